@@ -219,16 +219,32 @@ func (b *suite) close() {
 	}
 }
 
+// tune does what "queen bench" does, with a backlog of its own.
+func (b *suite) tune(ctx context.Context) error {
+	setup := b.setup
+	setup.Builds = b.builds[:1]
+	setup.Prefix += "/tune"
+	runner, err := bench.NewRunner(setup)
+	if err != nil {
+		return err
+	}
+	defer runner.Close()
+	if b.report.Tuning, err = runner.Tune(ctx, bench.DefaultTuneTime); err != nil {
+		return err
+	}
+	warning := b.report.Tuning.RateWarning()
+	if warning != "" {
+		b.report.notef("Warning: %s.", warning)
+	}
+	return nil
+}
+
 func (b *suite) measureAll(ctx context.Context) error {
 	if err := b.table(ctx); err != nil {
 		return err
 	}
 	if slices.Contains(b.only, "tune") {
-		setup := b.setup
-		setup.Builds = b.builds[:1]
-		setup.Prefix += "/tune"
-		var err error
-		if b.report.Tuning, err = bench.Tune(ctx, setup, bench.DefaultTuneTime); err != nil {
+		if err := b.tune(ctx); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"html"
 	"strings"
@@ -81,7 +82,7 @@ func tuningCharts(t *bench.Tuning) []chart {
 		throughput.bars = append(throughput.bars, bar{
 			label: label,
 			value: s.MBPerSecond.Median,
-			text:  s.MBPerSecond.String() + ", limit: " + s.Limit,
+			text:  s.MBPerSecond.String() + ", limit: " + cmp.Or(s.Limit, "unknown"),
 			color: colorNormal,
 		})
 		color := colorNormal

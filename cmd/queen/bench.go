@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"sync"
 	"syscall"
 	"time"
 
@@ -34,7 +35,9 @@ lake are not touched: all objects go under a new prefix, queen-bench-DATE-TIME-R
 are deleted at the end, even after an interrupt. If the bucket denies the deletes, a warning names
 the prefix.
 
-The size of the backlog is chosen so that each value can run three times within --time.`
+The size of the backlog is chosen so that each value can run three times within --time. With fewer
+runs, the command recommends nothing. The backlog and the producer both use --payloads. Without
+--rate, the producer pushes at most 6 MB per second, however large the payloads are.`
 
 const benchExamples = `  queen bench
   queen bench --payloads orders.jsonl --rate 5000
@@ -67,22 +70,82 @@ func newBenchCommand(environ []string) *cobra.Command {
 		case o.PushRate < 0:
 			return usagef("--rate must not be negative")
 		}
+		if !flags.Changed("rate") {
+			o.MaxPushBytes = o.PushRate * bench.EventBytes
+		}
 		o.Prefix = bench.ScratchPrefix(parent)
 		o.Dir = cmp.Or(o.Dir, os.TempDir())
-		return runBench(ctx, cmd, environ, o, limit)
+		ctx, progress, stop := watchTerminal(ctx, cmd.ErrOrStderr())
+		defer stop()
+		o.Progress = terminal.NewWriter(progress)
+		err := runBench(ctx, cmd, environ, o, limit)
+		if err != nil && ctx.Err() != nil {
+			return errInterrupted
+		}
+		return err
 	})
 	return cmd
 }
 
-func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench.Options, limit time.Duration) error {
-	// Clean up on SIGHUP too, so that closing the terminal does not leave a broker and gigabytes of
-	// data behind. Under nohup, SIGHUP is ignored and the benchmark continues.
-	if !signal.Ignored(syscall.SIGHUP) {
-		var stop context.CancelFunc
-		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
-		defer stop()
+// watchTerminal returns a context that ends when nobody reads the output any more: the terminal has
+// closed, or a write to progress has failed, as in "queen bench 2>&1 | head". By default, SIGHUP or
+// SIGPIPE would end the process at once, and leave gigabytes of data behind.
+func watchTerminal(ctx context.Context, stderr io.Writer) (_ context.Context, progress io.Writer, stop func()) {
+	// SIGPIPE must not cancel the context, because a write to a closed socket raises SIGPIPE too.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	ctx, cancel := context.WithCancel(ctx)
+	progress = cancelOnError{to: stderr, cancel: cancel}
+	if signal.Ignored(syscall.SIGHUP) { // under nohup, the benchmark continues
+		return ctx, progress, cancel
 	}
+	ctx, stopSignal := signal.NotifyContext(ctx, syscall.SIGHUP)
+	return ctx, progress, func() {
+		stopSignal()
+		cancel()
+	}
+}
 
+// cancelOnError is a writer that calls cancel when a write fails.
+type cancelOnError struct {
+	to     io.Writer
+	cancel context.CancelFunc
+}
+
+func (w cancelOnError) Write(p []byte) (int, error) {
+	n, err := w.to.Write(p)
+	if err != nil {
+		w.cancel()
+	}
+	return n, err
+}
+
+// warnOnForcedExit handles a second SIGINT or SIGTERM, which ends the process before it has cleaned
+// up. The handler names the leftovers, so that the user can delete them.
+func warnOnForcedExit(cmd *cobra.Command, leftovers string) (stop func()) {
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	var handler sync.WaitGroup
+	done := make(chan struct{})
+	handler.Go(func() {
+		for range 2 {
+			select {
+			case <-signals:
+			case <-done:
+				return
+			}
+		}
+		signal.Stop(signals) // if the warning blocks, a third signal ends the process
+		warnf(cmd, "interrupted twice, so the cleanup did not finish: delete %s", leftovers)
+		os.Exit(exitFailed)
+	})
+	return func() {
+		signal.Stop(signals)
+		close(done)
+		handler.Wait()
+	}
+}
+
+func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench.Options, limit time.Duration) error {
 	setup, err := bench.ReadSetup(environ, o.Prefix)
 	if err == nil {
 		err = s3client.CheckCABundle()
@@ -99,18 +162,39 @@ func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench
 	}
 	o.Builds = []bench.Build{{Name: "queen", Path: self, Environ: environ, Settings: setup.Settings}}
 	o.Bucket = setup.Bucket
-	o.Progress = terminal.NewWriter(cmd.ErrOrStderr())
 	if o.Bucket != nil {
 		if err := checkBenchBucket(ctx, setup.Config); err != nil {
-			return cmp.Or(ctx.Err(), err)
+			return err
 		}
+	}
+	runner, err := bench.NewRunner(o)
+	if err != nil {
+		return err
+	}
+	leftovers := runner.Work
+	if o.Bucket != nil {
+		leftovers += " and " + scratchLocation(setup.Config.Sink)
+	}
+	defer warnOnForcedExit(cmd, leftovers)()
+	if o.Bucket != nil {
 		defer deleteScratch(ctx, cmd, setup.Config.Sink)
 	}
-	result, err := bench.Tune(ctx, o, limit)
+	defer runner.Close()
+
+	result, err := runner.Tune(ctx, limit)
 	if err != nil {
-		return cmp.Or(ctx.Err(), err)
+		return err
 	}
-	return report(cmd, result, func(w io.Writer) { fmt.Fprint(w, result.Text()) })
+	err = report(cmd, result, func(w io.Writer) { fmt.Fprint(w, result.Text()) })
+	warning := result.RateWarning()
+	if warning != "" {
+		warnf(cmd, "%s", warning)
+	}
+	return err
+}
+
+func scratchLocation(sink *config.Sink) string {
+	return fmt.Sprintf("s3://%s/%s/", sink.Bucket, sink.Prefix)
 }
 
 // checkBenchBucket runs the bucket check of "queen check". It fails if the sink that c configures
@@ -129,7 +213,7 @@ func checkBenchBucket(ctx context.Context, c config.Config) error {
 func deleteScratch(ctx context.Context, cmd *cobra.Command, sink *config.Sink) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
-	location := fmt.Sprintf("s3://%s/%s/", sink.Bucket, sink.Prefix)
+	location := scratchLocation(sink)
 	client, err := s3client.New(node.BucketOptions(sink))
 	if err == nil {
 		defer client.Close()

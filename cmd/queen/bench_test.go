@@ -3,9 +3,13 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"io"
 	"net/http"
 	"os"
+	"os/exec"
+	"os/signal"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -71,10 +75,25 @@ func (u benchUser) checkUntouched(t *testing.T, output string) {
 	}
 }
 
-func TestBenchRecommendsAValueAndLeavesNothing(t *testing.T) {
+// confirmDeletes makes the bucket confirm each delete. The bucket still keeps the object.
+var confirmDeletes = fakes3.Rule{Op: "delete", Status: http.StatusNoContent}
+
+// checkObjectsDeleted fails the test unless the benchmark asked to delete exactly its own objects.
+func (u benchUser) checkObjectsDeleted(t *testing.T) {
+	t.Helper()
+	for _, r := range u.bucket.Requests() {
+		if r.Op == "delete" {
+			u.bucket.Delete(r.Key)
+		}
+	}
+	if !slices.Equal(u.bucket.Keys(), []string{benchLakeKey}) {
+		t.Errorf("the bucket has %v, want only the lake", u.bucket.Keys())
+	}
+}
+
+func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 	u := newBenchUser(t)
-	// The bucket confirms each delete, but keeps the object.
-	u.bucket.Script(fakes3.Rule{Op: "delete", Status: http.StatusNoContent})
+	u.bucket.Script(confirmDeletes)
 	var stdout, stderr bytes.Buffer
 	args := u.args("--json", "--payloads", "../../examples/orders.jsonl", "--rate=1000")
 	// With one core, the benchmark tries only concurrency 1, whatever the machine.
@@ -89,62 +108,162 @@ func TestBenchRecommendsAValueAndLeavesNothing(t *testing.T) {
 	if err := json.Unmarshal(stdout.Bytes(), &result); err != nil {
 		t.Fatal(err)
 	}
-	if len(result.Steps) != 1 || result.Steps[0].MBPerSecond.Median <= 0 || result.Recommended != 1 {
-		t.Errorf("want a throughput and a recommendation for concurrency 1:\n%s", &stdout)
+	if len(result.Steps) != 1 || result.Steps[0].MBPerSecond.Median <= 0 || result.AckedRate <= 0 {
+		t.Errorf("want a throughput for concurrency 1, and a push rate:\n%s", &stdout)
+	}
+	if result.NoSinkP99Ms.Median <= 0 || result.Recommended != 0 {
+		t.Errorf("want a push p99 without a sink, and no recommendation from a single run:\n%s", &stdout)
 	}
 	if !slices.ContainsFunc(u.bucket.Requests(), func(r fakes3.Request) bool { return r.Op == "put" }) {
 		t.Error("nothing was written to the bucket")
 	}
-	for _, r := range u.bucket.Requests() {
-		if r.Op == "delete" {
-			u.bucket.Delete(r.Key)
-		}
-	}
-	if !slices.Equal(u.bucket.Keys(), []string{benchLakeKey}) {
-		t.Errorf("the bucket has %v, want only the lake", u.bucket.Keys())
-	}
+	u.checkObjectsDeleted(t)
 	u.checkUntouched(t, stdout.String()+stderr.String())
 }
 
-func TestInterruptedBenchRemovesItsDataAndNamesWhatItCannotDelete(t *testing.T) {
+// command returns a benchmark that runs until it is interrupted, and writes to output.
+func (u benchUser) command(t *testing.T, output io.Writer) *exec.Cmd {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("starts four brokers")
 	}
-	u := newBenchUser(t)
-	upload := make(chan struct{})
-	u.bucket.Script(
-		fakes3.Rule{Op: "put", Hold: upload},
-		fakes3.Rule{Op: "delete", Status: http.StatusForbidden, Code: "AccessDenied"})
-	var output bytes.Buffer
 	c := selfCommand(t, "queen", u.environ...)
 	c.Args = append(c.Args, u.args("--rate=0", "--time=1h")...)
-	c.Stdout = &output
-	c.Stderr = &output
+	c.Stdout = output
+	c.Stderr = output
+	return c
+}
+
+// startUntil starts c, and waits for the first S3 request of the kind op. The channel receives the
+// result of c.Wait.
+func (u benchUser) startUntil(t *testing.T, c *exec.Cmd, op string) <-chan error {
+	t.Helper()
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
 	exited := make(chan error, 1)
 	go func() { exited <- c.Wait() }()
-	for !slices.ContainsFunc(u.bucket.Requests(), func(r fakes3.Request) bool { return r.Op == "put" }) {
+	u.waitForRequest(t, exited, op)
+	return exited
+}
+
+func (u benchUser) waitForRequest(t *testing.T, exited <-chan error, op string) {
+	t.Helper()
+	for !slices.ContainsFunc(u.bucket.Requests(), func(r fakes3.Request) bool { return r.Op == op }) {
 		select {
 		case err := <-exited:
-			t.Fatalf("exited before the first upload: %v\n%s", err, &output)
+			t.Fatalf("exited before the first %s: %v", op, err)
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
-	if err := c.Process.Signal(syscall.SIGINT); err != nil {
+}
+
+func signalBench(t *testing.T, c *exec.Cmd, s syscall.Signal) {
+	t.Helper()
+	if err := c.Process.Signal(s); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func TestInterruptedBenchRemovesItsDataAndNamesWhatItCannotDelete(t *testing.T) {
+	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGHUP} {
+		t.Run(s.String(), func(t *testing.T) {
+			if s == syscall.SIGHUP && signal.Ignored(s) {
+				t.Skip("under nohup, the benchmark ignores SIGHUP")
+			}
+			u := newBenchUser(t)
+			upload := make(chan struct{})
+			u.bucket.Script(
+				fakes3.Rule{Op: "put", Hold: upload},
+				fakes3.Rule{Op: "delete", Status: http.StatusForbidden, Code: "AccessDenied"})
+			var output bytes.Buffer
+			c := u.command(t, &output)
+			exited := u.startUntil(t, c, "put")
+			signalBench(t, c, s)
+			close(upload)
+			if err := <-exited; err == nil {
+				t.Error("exit code 0 after an interrupt")
+			}
+			for _, want := range []string{"queen: interrupted", "objects are left under s3://lake/queen-bench-"} {
+				if !strings.Contains(output.String(), want) {
+					t.Errorf("missing %q in:\n%s", want, &output)
+				}
+			}
+			u.checkUntouched(t, output.String())
+		})
+	}
+}
+
+func TestBenchCleansUpWhenItsOutputIsClosed(t *testing.T) {
+	u := newBenchUser(t)
+	upload := make(chan struct{})
+	u.bucket.Script(fakes3.Rule{Op: "put", Hold: upload}, confirmDeletes)
+	reader, writer := newPipe(t)
+	exited := u.startUntil(t, u.command(t, writer), "put")
+	reader.Close()
 	close(upload)
 	if err := <-exited; err == nil {
-		t.Error("exit code 0 after an interrupt")
+		t.Error("the benchmark ran to its end")
 	}
-	for _, want := range []string{"queen: interrupted", "objects are left under s3://lake/queen-bench-"} {
-		if !strings.Contains(output.String(), want) {
-			t.Errorf("missing %q in:\n%s", want, &output)
-		}
+	u.checkObjectsDeleted(t)
+	u.checkUntouched(t, "")
+}
+
+func TestBenchNamesItsLeftoversAtTheSecondInterrupt(t *testing.T) {
+	u := newBenchUser(t)
+	upload := make(chan struct{})
+	deletes := make(chan struct{})
+	defer close(deletes)
+	u.bucket.Script(fakes3.Rule{Op: "put", Hold: upload}, fakes3.Rule{Op: "delete", Hold: deletes})
+	var output bytes.Buffer
+	c := u.command(t, &output)
+	exited := u.startUntil(t, c, "put")
+	signalBench(t, c, syscall.SIGINT)
+	close(upload)
+	u.waitForRequest(t, exited, "delete")
+	signalBench(t, c, syscall.SIGINT)
+	<-exited
+	_, leftovers, _ := strings.Cut(output.String(), "the cleanup did not finish")
+	if !strings.Contains(leftovers, u.dir) || !strings.Contains(leftovers, "s3://lake/queen-bench-") {
+		t.Errorf("the directory and the prefix are not named:\n%s", &output)
 	}
-	u.checkUntouched(t, output.String())
+}
+
+func TestKilledBenchLeavesNoBrokerRunning(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux can kill a child when its parent ends")
+	}
+	u := newBenchUser(t)
+	upload := make(chan struct{})
+	defer close(upload)
+	u.bucket.Script(fakes3.Rule{Op: "put", Hold: upload})
+	// The benchmark and its broker inherit the pipe, so the reader gets EOF once both have ended.
+	reader, writer := newPipe(t)
+	c := u.command(t, io.Discard)
+	c.ExtraFiles = []*os.File{writer}
+	exited := u.startUntil(t, c, "put")
+	writer.Close()
+	signalBench(t, c, syscall.SIGKILL)
+	<-exited
+	if err := reader.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.ReadAll(reader); err != nil {
+		t.Errorf("the broker is still running: %v", err)
+	}
+}
+
+func newPipe(t *testing.T) (reader, writer *os.File) {
+	t.Helper()
+	reader, writer, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		reader.Close()
+		writer.Close()
+	})
+	return reader, writer
 }
 
 func TestBenchRejectsASettingAsABrokerDoes(t *testing.T) {

@@ -36,6 +36,7 @@ type Sample struct {
 	MemoryMiB   float64 `json:"memoryMiB,omitzero"` // peak, minus the peak with the sink off
 	Reserved    float64 `json:"reserved,omitzero"`  // peak, as a share of the memory budget
 	PushP99Ms   float64 `json:"pushP99Ms,omitzero"`
+	AckedRate   float64 `json:"ackedRate,omitzero"`   // pushed records per second that were acknowledged
 	Concurrency int     `json:"concurrency,omitzero"` // the fetch concurrency that the sink really used
 }
 
@@ -64,6 +65,7 @@ func (s Samples) Summary(name string) Sample {
 		MemoryMiB:   of(100, func(s Sample) float64 { return s.MemoryMiB }),
 		Reserved:    of(100, func(s Sample) float64 { return s.Reserved }),
 		PushP99Ms:   of(50, func(s Sample) float64 { return s.PushP99Ms }),
+		AckedRate:   of(50, func(s Sample) float64 { return s.AckedRate }),
 		Concurrency: int(of(100, func(s Sample) float64 { return float64(s.Concurrency) })),
 	}
 }
@@ -77,7 +79,7 @@ func (s Sample) String() string {
 		text += fmt.Sprintf(", %.1f cores, %.0f windows, %.1f MB stored", s.Cores, s.Windows, s.StoredMB)
 	}
 	if s.PushP99Ms > 0 {
-		text += fmt.Sprintf(", push p99 %.1f ms", s.PushP99Ms)
+		text += fmt.Sprintf(", push p99 %.1f ms at %.0f records/s", s.PushP99Ms, s.AckedRate)
 	}
 	return text
 }
@@ -156,7 +158,7 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 		group.Go(func() error {
 			err := p.WaitRestored(groupCtx, 1)
 			if err == nil {
-				s.PushP99Ms, err = r.LiveProducer(p).pushAtRate(running, r.opts.PushRate)
+				s.PushP99Ms, s.AckedRate, err = r.pushLive(running, p)
 			}
 			return err
 		})
@@ -232,9 +234,17 @@ func watchStatus(ctx context.Context, done <-chan struct{}, p *Process, s *Sampl
 	return nil
 }
 
-// LiveProducer returns a producer that pushes to a queue that no sink mirrors.
+// liveName is the name of the producers whose queue no sink mirrors.
+const liveName = "live"
+
+// LiveProducer returns a producer that pushes Events to a queue that no sink mirrors.
 func (r *Runner) LiveProducer(p *Process) *Producer {
-	return NewProducer(p.URL, "live", OneQueue, Events{})
+	return NewProducer(p.URL, liveName, OneQueue, Events{})
+}
+
+// pushLive pushes the user's payloads at the user's rate until ctx ends. See pushAtRate.
+func (r *Runner) pushLive(ctx context.Context, p *Process) (p99Ms, ackedRate float64, err error) {
+	return NewProducer(p.URL, liveName, OneQueue, r.Source).pushAtRate(ctx, r.opts.PushRate)
 }
 
 // NoSinkTrial returns a trial that measures the latency of pushes with the sink off.
@@ -247,10 +257,10 @@ func (r *Runner) NoSinkTrial(name string, duration time.Duration) Trial {
 		defer p.Kill()
 		ctx, cancel := context.WithTimeout(ctx, duration)
 		defer cancel()
-		p99, err := r.LiveProducer(p).pushAtRate(ctx, r.opts.PushRate)
+		p99Ms, ackedRate, err := r.pushLive(ctx, p)
 		if err != nil {
 			return Sample{}, err
 		}
-		return Sample{Seconds: duration.Seconds(), PushP99Ms: p99}, p.Stop()
+		return Sample{Seconds: duration.Seconds(), PushP99Ms: p99Ms, AckedRate: ackedRate}, p.Stop()
 	}}
 }

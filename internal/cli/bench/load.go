@@ -86,13 +86,18 @@ func (p *Producer) Push(ctx context.Context, first, n int) error {
 	return nil
 }
 
+// batchSize returns the records per push: PushBatch, or as many as surely fit into maxPushBytes.
+func (p *Producer) batchSize() int {
+	_, largest := p.source.Sizes()
+	return min(PushBatch, max(1, maxPushBytes/largest))
+}
+
 // PushAll pushes n records as fast as they are acknowledged.
 func (p *Producer) PushAll(ctx context.Context, n int) error { return p.pushRange(ctx, 0, n) }
 
 // pushRange is like PushAll, but pushes only the records with numbers in [from, n).
 func (p *Producer) pushRange(ctx context.Context, from, n int) error {
-	_, largest := p.source.Sizes()
-	batch := min(PushBatch, max(1, maxPushBytes/largest))
+	batch := p.batchSize()
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(PushConnections)
 	for first := from; first < n && groupCtx.Err() == nil; first += batch {
@@ -104,10 +109,11 @@ func (p *Producer) pushRange(ctx context.Context, from, n int) error {
 	return ctx.Err()
 }
 
-// pushAtRate pushes rate records per second until ctx ends, and returns the 99th percentile of the
-// latency in milliseconds. Latency is measured from the time at which a push was due, so a stall
-// adds to the latency of every push that it delays.
-func (p *Producer) pushAtRate(ctx context.Context, rate int) (float64, error) {
+// pushAtRate tries to push rate records per second until ctx ends, and sends at least one push. It
+// returns the 99th percentile of the latency, and the records per second that were acknowledged.
+// Latency is measured from the time at which a push was due, so a stall adds to the latency of
+// every push that it delays.
+func (p *Producer) pushAtRate(ctx context.Context, rate int) (p99Ms, ackedRate float64, err error) {
 	var (
 		mu        sync.Mutex
 		latencies []float64
@@ -115,23 +121,27 @@ func (p *Producer) pushAtRate(ctx context.Context, rate int) (float64, error) {
 	)
 	group.SetLimit(PushConnections)
 	inFlight := context.WithoutCancel(ctx)
-	interval := PushBatch * time.Second / time.Duration(rate)
+	batch := p.batchSize()
+	interval := time.Duration(batch) * time.Second / time.Duration(rate)
 	begin := time.Now()
 	for i := 0; ; i++ {
 		due := begin.Add(time.Duration(i) * interval)
-		if ctx.Err() != nil || Sleep(ctx, time.Until(due)) != nil {
+		if i > 0 && (ctx.Err() != nil || Sleep(ctx, time.Until(due)) != nil) {
 			break
 		}
 		group.Go(func() error {
-			err := p.Push(inFlight, i*PushBatch, PushBatch)
+			err := p.Push(inFlight, i*batch, batch)
 			mu.Lock()
 			defer mu.Unlock()
 			latencies = append(latencies, time.Since(due).Seconds()*1000)
 			return err
 		})
 	}
-	err := group.Wait()
-	return Percentile(latencies, 99), err
+	err = group.Wait()
+	// Each push stands for a whole interval, even if ctx ended early in the last interval.
+	pushes := len(latencies)
+	elapsed := max(time.Since(begin), time.Duration(pushes)*interval)
+	return Percentile(latencies, 99), Ratio(float64(pushes*batch), elapsed.Seconds()), err
 }
 
 // Dataset is a backlog of records. Each build has its own data directory with these records.

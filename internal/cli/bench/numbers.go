@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -25,12 +26,13 @@ func Align(table [][]string) string {
 }
 
 // Number formats v with three significant digits, but never rounds to less than a whole number:
-// 1.23, 12.3, 123, 1234.
+// 0.0000123, 1.23, 12.3, 123, 1234.
 func Number(v float64) string {
 	if math.Abs(v) >= 100 {
 		return fmt.Sprintf("%.0f", v)
 	}
-	return fmt.Sprintf("%.3g", v)
+	rounded, _ := strconv.ParseFloat(fmt.Sprintf("%.3g", v), 64) // cannot fail
+	return strconv.FormatFloat(rounded, 'f', -1, 64)
 }
 
 // Ratio returns a/b, or 0 if b is 0.

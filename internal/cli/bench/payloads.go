@@ -4,10 +4,12 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"strconv"
+	"unicode/utf8"
 )
 
 // Payloads is an endless sequence of JSON values. Value i is the same in every run.
@@ -61,6 +63,10 @@ func (Events) AppendPayload(dst []byte, i int) []byte {
 // repeat, but the repetitions are too far apart for a compressor to notice.
 const maxPayloadFileMB = 256
 
+// maxLineMiB limits a line of a payload file. The payload and the rest of its push must fit into
+// 32 MiB, the default of QUEEN_MAX_BODY_BYTES.
+const maxLineMiB = 31
+
 // payloadFile repeats the lines of a file.
 type payloadFile struct {
 	data    []byte
@@ -77,11 +83,15 @@ func readPayloads(path string, limit int) (*payloadFile, error) {
 	defer file.Close()
 	f := &payloadFile{offsets: []int{0}}
 	lines := bufio.NewScanner(file)
-	lines.Buffer(nil, 32<<20) // the default of QUEEN_MAX_BODY_BYTES
-	for n := 1; len(f.data) < limit && lines.Scan(); n++ {
+	lines.Buffer(nil, maxLineMiB<<20)
+	n := 1
+	for ; len(f.data) < limit && lines.Scan(); n++ {
 		line := bytes.TrimSpace(lines.Bytes())
 		if len(line) == 0 {
 			continue
+		}
+		if !utf8.Valid(line) {
+			return nil, fmt.Errorf("line %d of %s is not UTF-8: convert the file to UTF-8", n, path)
 		}
 		if !json.Valid(line) {
 			return nil, fmt.Errorf("line %d of %s is not JSON: put one JSON value on each line", n, path)
@@ -89,6 +99,10 @@ func readPayloads(path string, limit int) (*payloadFile, error) {
 		f.data = append(f.data, line...)
 		f.offsets = append(f.offsets, len(f.data))
 		f.largest = max(f.largest, len(line))
+	}
+	if errors.Is(lines.Err(), bufio.ErrTooLong) {
+		return nil, fmt.Errorf("line %d of %s is too long: put one JSON value of less than %d MiB on each line",
+			n, path, maxLineMiB)
 	}
 	if err := lines.Err(); err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)

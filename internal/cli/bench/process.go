@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"os/exec"
+	"runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -68,20 +69,32 @@ func Launch(bin Build, dir string, s Settings) (*Process, error) {
 	// Otherwise the SIGTERM from Stop would be its second signal, which forces an exit and leaves
 	// unfinished uploads in the bucket.
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	dieWithParent(p.cmd.SysProcAttr)
 	base := Settings{"PORT": "0", "QUEEN_BIND_ADDR": "127.0.0.1", "QUEEN_RAFT_DIR": dir, "QUEEN_LOG_FORMAT": "json"}
 	p.cmd.Env = base.With(bin.Settings, s).environ(bin.Environ)
 	log, err := p.cmd.StderrPipe()
 	if err != nil {
 		return nil, err
 	}
-	if err := p.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("cannot start a broker: %w", err)
-	}
+	started := make(chan error)
 	p.wg.Go(func() {
+		// For dieWithParent, the parent is the thread that starts the broker. Reserve this thread,
+		// so that the Go runtime cannot end the thread while the broker runs.
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		err := p.cmd.Start()
+		started <- err
+		if err != nil {
+			return
+		}
 		p.readLog(log)
 		_ = p.cmd.Wait() // the exit code is in ProcessState
 		close(p.exited)
 	})
+	if err := <-started; err != nil {
+		p.wg.Wait()
+		return nil, fmt.Errorf("cannot start a broker: %w", err)
+	}
 	if bin.MemoryMiB != nil {
 		p.wg.Go(func() { p.sampleMemory(bin.MemoryMiB) })
 	}

@@ -31,12 +31,16 @@ type Options struct {
 	SizeMB   int       // the payload of a backlog; for Tune, the maximum
 	PushRate int       // records per second, in trials with pushes
 	Progress io.Writer // receives a line for each step
+
+	// MaxPushBytes, if not 0, lowers PushRate to this many bytes of payload per second. The pushed
+	// records stay on disk until Close, so large payloads at a high rate would fill the disk.
+	MaxPushBytes int
 }
 
 // Runner runs trials, one at a time.
 type Runner struct {
 	Work    string             // the temporary directory
-	Source  Payloads           // generates the payloads of the backlogs
+	Source  Payloads           // generates the payloads of the backlogs, and of the timed pushes
 	Samples map[string]Samples // by build
 
 	opts     Options
@@ -69,6 +73,10 @@ func NewRunner(o Options) (*Runner, error) {
 		if r.Source, err = readPayloads(o.Payloads, min(o.SizeMB, maxPayloadFileMB)*1e6); err != nil {
 			return nil, err
 		}
+	}
+	if o.MaxPushBytes > 0 {
+		mean, _ := r.Source.Sizes()
+		r.opts.PushRate = min(o.PushRate, max(1, o.MaxPushBytes/mean))
 	}
 	if r.Work, err = os.MkdirTemp(o.Dir, "queen-bench-"); err != nil {
 		return nil, err
@@ -144,8 +152,8 @@ func (r *Runner) Notes(mb float64) []string {
 	file, isFile := r.Source.(*payloadFile)
 	if isFile && float64(len(file.data)) < 0.9*min(mb, maxPayloadFileMB)*1e6 {
 		notes = append(notes, fmt.Sprintf(
-			"The file has %s MB of payloads. They were repeated, and so may compress too well.",
-			Number(float64(len(file.data))/1e6)))
+			"The file has only %d bytes of payloads. They were repeated, and so may compress too well.",
+			len(file.data)))
 	}
 	return notes
 }

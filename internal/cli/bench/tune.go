@@ -33,14 +33,10 @@ const (
 
 // Tune runs backfills with a fetch concurrency of 1, 2, 4 and so on up to the number of cores, for
 // about the given time. Each value runs against the bucket, and against a simulated store without
-// latency (the instant store). The difference shows how much the upload costs. o.Builds must have
-// exactly one build.
-func Tune(ctx context.Context, o Options, limit time.Duration) (*Tuning, error) {
-	r, err := NewRunner(o)
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
+// latency (the instant store). The difference shows how much the upload costs. The Runner must
+// have exactly one build.
+func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Tuning, error) {
+	o := r.opts
 	cores := runtime.GOMAXPROCS(0) // unlike NumCPU, this respects the CPU limit of a container
 	var values []int
 	for n := 1; n < min(cores, 64); n *= 2 {
@@ -77,9 +73,11 @@ func Tune(ctx context.Context, o Options, limit time.Duration) (*Tuning, error) 
 		NoSinkP99Ms: newSpread(results.values(noSinkTrialName, latency)),
 		Notes:       r.Notes(d.MB),
 	}
+	t.AckedRate = results.Summary(noSinkTrialName).AckedRate
 	for _, n := range values {
 		name := r.tuneTrial(n, true).Name
 		summary := results.Summary(name)
+		t.AckedRate = min(t.AckedRate, summary.AckedRate)
 		t.Steps = append(t.Steps, Step{
 			Setting:            n,
 			Effective:          cmp.Or(summary.Concurrency, n),

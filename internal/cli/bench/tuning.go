@@ -20,6 +20,8 @@ const (
 	nearBest = 0.9
 	// busyShare is the utilization at which the cores, or the memory budget, count as fully used.
 	busyShare = 0.8
+	// reachedShare is the share of the requested push rate below which the result has a warning.
+	reachedShare = 0.9
 )
 
 // What limits a backfill. docs/tuning.md says what to do about each.
@@ -58,19 +60,24 @@ func (s Spread) below(share float64, other Spread) bool {
 
 // Tuning is the result of a sweep of the fetch concurrency.
 type Tuning struct {
-	Cores       int     `json:"cores"`
-	BacklogMB   float64 `json:"backlogMB"`
-	PushRate    int     `json:"pushRate"`
+	Cores     int     `json:"cores"`
+	BacklogMB float64 `json:"backlogMB"`
+	PushRate  int     `json:"pushRate"` // records per second, as requested
+	// AckedRate is the records per second that the broker acknowledged. It is the median of the runs
+	// of one step, or of the runs without a sink, whichever median is lowest.
+	AckedRate   float64 `json:"ackedRate,omitzero"`
 	Runs        int     `json:"runs"` // runs of each concurrency
 	NoSinkP99Ms Spread  `json:"noSinkP99Ms,omitzero"`
 	Steps       []Step  `json:"steps"` // in ascending order
 
-	Fastest int `json:"fastest"` // the lowest value that is not clearly slower than the best
+	// Fastest, Recommended and Limit are verdicts. With fewer than minRuns runs, they are not set.
+
+	Fastest int `json:"fastest,omitzero"` // the lowest value that is not clearly slower than the best
 	// Recommended is chosen like Fastest, but only among the values that do not slow pushes. It is
 	// 1 if all values slow pushes.
-	Recommended int      `json:"recommended"`
-	Limit       string   `json:"limit"` // what limits the backfill at the recommended value
-	Noise       []string `json:"noise"` // sentences about what the runs could not tell apart
+	Recommended int      `json:"recommended,omitzero"`
+	Limit       string   `json:"limit,omitzero"` // what limits the backfill at the recommended value
+	Noise       []string `json:"noise"`          // sentences about what the runs could not tell apart
 	Notes       []string `json:"notes,omitempty"`
 }
 
@@ -85,14 +92,20 @@ type Step struct {
 	Reserved           float64 `json:"reserved"` // peak memory, as a share of the memory budget
 
 	SlowsPushes bool   `json:"slowsPushes"`
-	Limit       string `json:"limit"`
+	Limit       string `json:"limit,omitzero"`
 }
 
 // Evaluate derives the limits, the recommendation and the remarks on noise from the measurements.
+// With fewer than minRuns runs the noise is unknown, so Evaluate gives no verdicts.
 func (t *Tuning) Evaluate() {
+	if t.Runs < minRuns {
+		t.Noise = []string{fmt.Sprintf("No recommendation: it takes %d runs of each value to tell a difference "+
+			"from noise, and there was time for %d. Raise --time.", minRuns, t.Runs)}
+		return
+	}
 	for i := range t.Steps {
 		s := &t.Steps[i]
-		s.Limit = t.limit(*s)
+		s.Limit = t.limit(t.workers(*s))
 		s.SlowsPushes = t.NoSinkP99Ms.below(1/LatencyTarget, s.PushP99Ms)
 	}
 	t.Fastest = lowestNearBest(t.Steps).Setting
@@ -117,23 +130,44 @@ func lowestNearBest(steps []Step) Step {
 	return steps[slices.IndexFunc(steps, func(s Step) bool { return !s.MBPerSecond.below(nearBest, top) })]
 }
 
-// limit names what keeps the backfill to the bucket from being faster.
-func (t *Tuning) limit(s Step) string {
-	usable := t.Cores
+// usableCores returns the cores that a backfill may use. The sink keeps one core free for pushes.
+func (t *Tuning) usableCores() int {
 	if t.PushRate > 0 {
-		usable = max(1, t.Cores-1)
+		return max(1, t.Cores-1)
 	}
-	storeMatters := s.MBPerSecond.below(DistantTarget, s.InstantMBPerSecond)
+	return t.Cores
+}
+
+// workers returns how many workers the sink ran in a step.
+func (t *Tuning) workers(s Step) int { return min(s.Effective, t.usableCores()) }
+
+// limit names what keeps a backfill with this many workers from being faster. Steps with the same
+// number of workers differ only by noise, so limit judges those steps together. For example, on two
+// cores under pushes, concurrency 1 and 2 both run one worker.
+func (t *Tuning) limit(workers int) string {
+	var setting int      // the highest of the steps
+	var reserved float64 // the highest of the steps
+	var cores []float64
+	storeMatters := true
+	for _, s := range t.Steps {
+		if t.workers(s) == workers {
+			setting = max(setting, s.Setting)
+			reserved = max(reserved, s.Reserved)
+			cores = append(cores, s.Cores)
+			storeMatters = storeMatters && s.slowedByStore()
+		}
+	}
+	usable := t.usableCores()
 	switch {
-	case storeMatters && s.Reserved >= busyShare:
+	case storeMatters && reserved >= busyShare:
 		return limitMemory // no room to encode ahead of the upload
 	case storeMatters:
 		return limitUpload
-	case s.Effective < min(s.Setting, usable):
+	case workers < min(setting, usable):
 		return limitMemory
-	case s.Cores < busyShare*float64(min(s.Effective, usable)):
+	case Percentile(cores, 50) < busyShare*float64(workers):
 		return limitWaiting
-	case s.Effective < usable:
+	case workers < usable:
 		return limitSetting
 	case usable < t.Cores:
 		return limitPushes
@@ -141,12 +175,14 @@ func (t *Tuning) limit(s Step) string {
 	return limitCPU
 }
 
+// slowedByStore reports whether even the fastest run with the bucket missed DistantTarget, and was
+// slower than every run with the instant store. A median alone can miss the target by chance.
+func (s Step) slowedByStore() bool {
+	return s.MBPerSecond.Max < min(DistantTarget*s.InstantMBPerSecond.Median, s.InstantMBPerSecond.Min)
+}
+
 func (t *Tuning) noise() []string {
 	remarks := []string{}
-	if t.Runs < minRuns {
-		remarks = append(remarks, fmt.Sprintf("It takes %d runs of each value to tell a difference from noise, "+
-			"and there was time for %d. Raise --time.", minRuns, t.Runs))
-	}
 	top := best(t.Steps).MBPerSecond
 	var sameSpeed, sameLatency []string
 	for _, s := range t.Steps {
@@ -180,8 +216,7 @@ func enumerate(items []string) string {
 // Text returns the result as a table and a recommendation.
 func (t *Tuning) Text() string {
 	var out strings.Builder
-	fmt.Fprintf(&out, "Cores: %d. Backlog: %.0f MB. Pushed meanwhile: %d records/s.\n",
-		t.Cores, t.BacklogMB, t.PushRate)
+	fmt.Fprintf(&out, "Cores: %d. Backlog: %.0f MB. Pushes: %s.\n", t.Cores, t.BacklogMB, t.pushesText())
 	fmt.Fprintf(&out, "Runs of each value: %d, shown as median (lowest-highest).\n\n", t.Runs)
 	table := [][]string{{"CONCURRENCY", "MB/S", "PUSH P99 MS", "INSTANT MB/S", "CORES", "LIMITED BY"}}
 	if t.PushRate > 0 {
@@ -189,8 +224,8 @@ func (t *Tuning) Text() string {
 	}
 	for _, s := range t.Steps {
 		setting := strconv.Itoa(s.Setting)
-		if s.Effective < s.Setting {
-			setting += fmt.Sprintf(" (used %d)", s.Effective)
+		if t.workers(s) < s.Setting {
+			setting += fmt.Sprintf(" (used %d)", t.workers(s))
 		}
 		latency := "-"
 		if t.PushRate > 0 {
@@ -198,10 +233,13 @@ func (t *Tuning) Text() string {
 		}
 		instant := Number(s.InstantMBPerSecond.Median)
 		cores := fmt.Sprintf("%.1f", s.Cores)
-		table = append(table, []string{setting, s.MBPerSecond.String(), latency, instant, cores, s.Limit})
+		limit := cmp.Or(s.Limit, "-")
+		table = append(table, []string{setting, s.MBPerSecond.String(), latency, instant, cores, limit})
 	}
-	fmt.Fprintf(&out, "%s\nRecommended: %s=%d, limited by %s.\n",
-		Align(table), concurrencySetting, t.Recommended, t.Limit)
+	fmt.Fprintln(&out, Align(table))
+	if t.Recommended > 0 {
+		fmt.Fprintf(&out, "Recommended: %s=%d, limited by %s.\n", concurrencySetting, t.Recommended, t.Limit)
+	}
 	if !slices.ContainsFunc(t.Steps, func(s Step) bool { return !s.SlowsPushes }) {
 		fmt.Fprintf(&out, "No value keeps push p99 within %v times that without a sink.\n", LatencyTarget)
 	}
@@ -212,4 +250,24 @@ func (t *Tuning) Text() string {
 		fmt.Fprintln(&out, line)
 	}
 	return out.String()
+}
+
+func (t *Tuning) pushesText() string {
+	if t.PushRate == 0 {
+		return "none"
+	}
+	text := fmt.Sprintf("%d records/s requested", t.PushRate)
+	if t.AckedRate > 0 {
+		text += fmt.Sprintf(", %s acknowledged", Number(t.AckedRate))
+	}
+	return text
+}
+
+// RateWarning returns a warning if the broker did not keep up with the pushes, and "" otherwise.
+func (t *Tuning) RateWarning() string {
+	if t.AckedRate == 0 || t.AckedRate >= reachedShare*float64(t.PushRate) {
+		return ""
+	}
+	return fmt.Sprintf("the broker acknowledged only %s of the requested %d records/s, so push p99 "+
+		"includes the time that pushes waited for their turn: lower --rate", Number(t.AckedRate), t.PushRate)
 }

@@ -70,13 +70,29 @@ func TestTuningNamesTheLimit(t *testing.T) {
 		{step: Step{Setting: 4, Effective: 4, MBPerSecond: slow, Cores: 2, Reserved: 0.9}, want: limitMemory},
 		{step: Step{Setting: 4, Effective: 4, MBPerSecond: slow, Cores: 2}, want: limitUpload},
 		{step: Step{Setting: 4, Effective: 4, MBPerSecond: around(80, 0.3), Cores: 3.6}, want: limitCPU},
+		{step: Step{Setting: 4, Effective: 4, MBPerSecond: around(80, 0.1), Cores: 3.6}, want: limitCPU},
 		{step: Step{Setting: 4, Effective: 4, MBPerSecond: fast, Cores: 2}, want: limitWaiting},
 	} {
 		c.step.InstantMBPerSecond = around(100, 0.01)
-		got := Tuning{Cores: 4, PushRate: c.pushRate, Steps: []Step{c.step}}
+		got := Tuning{Cores: 4, Runs: minRuns, PushRate: c.pushRate, Steps: []Step{c.step}}
 		got.Evaluate()
 		if got.Limit != c.want {
 			t.Errorf("%+v: limited by %s, want %s", c.step, got.Limit, c.want)
+		}
+	}
+}
+
+func TestStepsWithTheSameWorkersHaveTheSameLimit(t *testing.T) {
+	instant := around(100, 0.01)
+	for secondMBPerSecond, want := range map[float64]string{90: limitPushes, 70: limitUpload} {
+		got := Tuning{Cores: 2, Runs: minRuns, PushRate: 1, Steps: []Step{
+			{Setting: 1, Effective: 1, Cores: 1, InstantMBPerSecond: instant, MBPerSecond: around(80, 0.01)},
+			{Setting: 2, Effective: 2, Cores: 1, InstantMBPerSecond: instant},
+		}}
+		got.Steps[1].MBPerSecond = around(secondMBPerSecond, 0.01)
+		got.Evaluate()
+		if got.Steps[0].Limit != want || got.Steps[1].Limit != want {
+			t.Errorf("want both steps limited by %s:\n%s", want, got.Text())
 		}
 	}
 }
@@ -113,8 +129,33 @@ func TestTuningDoesNotMistakeNoiseForADifference(t *testing.T) {
 			t.Errorf("missing %q in:\n%s", want, noisy)
 		}
 	}
-	once := exampleTuning(10, 0, 1).Text()
-	if !strings.Contains(once, "there was time for 1") {
-		t.Errorf("a single run is not called out:\n%s", once)
+}
+
+func TestTooFewRunsGiveNoVerdict(t *testing.T) {
+	text := exampleTuning(1, 0, minRuns-1).Text()
+	if !strings.Contains(text, "there was time for 2") {
+		t.Errorf("the number of runs is not called out:\n%s", text)
+	}
+	for _, verdict := range []string{"Recommended", "No value keeps", "is faster", limitUpload, limitMemory} {
+		if strings.Contains(text, verdict) {
+			t.Errorf("found %q in:\n%s", verdict, text)
+		}
+	}
+}
+
+func TestTuningWarnsOfARateThatWasNotReached(t *testing.T) {
+	for acked, want := range map[float64]bool{899: true, 900: false} {
+		got := Tuning{PushRate: 1000, AckedRate: acked}
+		if (got.RateWarning() != "") != want || !strings.Contains(got.Text(), Number(acked)+" acknowledged") {
+			t.Errorf("%v of 1000 records/s: the warning is %q, and the text:\n%s", acked, got.RateWarning(), got.Text())
+		}
+	}
+}
+
+func TestNumberHasNoExponent(t *testing.T) {
+	for v, want := range map[float64]string{4e-6: "0.000004", 1.234: "1.23", 2e6: "2000000"} {
+		if Number(v) != want {
+			t.Errorf("got %s, want %s", Number(v), want)
+		}
 	}
 }

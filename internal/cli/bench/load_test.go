@@ -1,0 +1,67 @@
+package bench
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func writePayloads(t *testing.T, content string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "payloads.jsonl")
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestBadPayloadIsReportedWithItsLine(t *testing.T) {
+	for want, line := range map[string]string{
+		"is not JSON":  "{",
+		"is not UTF-8": "\"\xff\"",
+		"is too long":  strings.Repeat("1", maxLineMiB<<20),
+	} {
+		path := writePayloads(t, "{}\n\n"+line+"\n")
+		_, err := readPayloads(path, math.MaxInt)
+		if err == nil || !strings.Contains(err.Error(), "line 3 of "+path+" "+want) {
+			t.Errorf("got %v, want an error that line 3 %s", err, want)
+		}
+	}
+}
+
+func TestLivePushesUseTheUsersPayloadsAndReportTheRealRate(t *testing.T) {
+	const perPush = 4
+	const latency = 10 * time.Millisecond
+	payload := `"` + strings.Repeat("x", maxPushBytes/perPush-2) + `"`
+	broker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		body, _ := io.ReadAll(req.Body) // a short body fails the push
+		time.Sleep(latency)
+		_, _ = io.WriteString(w, strings.Repeat(`"queued"`, bytes.Count(body, []byte(payload))))
+		if len(body) > maxPushBytes+1000 {
+			t.Errorf("a push has %d bytes", len(body))
+		}
+	}))
+	defer broker.Close()
+	r, err := NewRunner(Options{
+		Dir: t.TempDir(), Payloads: writePayloads(t, payload), SizeMB: 1, PushRate: 1e6, Progress: io.Discard,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel() // only the first push is sent
+	_, ackedRate, err := r.pushLive(ctx, &Process{URL: broker.URL})
+	if err != nil || ackedRate <= 0 || ackedRate > perPush/latency.Seconds() {
+		t.Errorf("got %v records/s (%v), want at most %d records in %v", ackedRate, err, perPush, latency)
+	}
+}
