@@ -218,6 +218,7 @@ func (b *Broker) open(ctx context.Context) error {
 	b.loops.Go(func() { b.sweepLoop(loopCtx) })
 	b.loops.Go(func() { b.timerLoop(loopCtx) })
 	b.loops.Go(func() { b.expiryLoop(loopCtx) })
+	b.loops.Go(func() { b.cleanupLoop(loopCtx) })
 	if b.opts.UpgradeInterval > 0 {
 		b.loops.Go(func() { b.upgradeLoop(loopCtx) })
 	}

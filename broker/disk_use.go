@@ -62,6 +62,10 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 	case command.KindTick, command.KindRetain, command.KindExpire, command.KindSweep,
 		command.KindBootstrap, command.KindUpgrade, command.KindRecover:
 		use.class = essential
+	case command.KindKeepAlive:
+		// Groups expire even while the disk is full, so their consumers must be able to keep them.
+		// A group needs this command at most once in 10 s.
+		use.class = essential
 	default:
 	}
 	return use, err

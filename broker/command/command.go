@@ -40,6 +40,7 @@ const (
 	KindFire        Kind = 15 // body: Fire
 	KindExpire      Kind = 16 // body: Expire
 	KindSweep       Kind = 17 // no body: continues work that an earlier command left unfinished
+	KindKeepAlive   Kind = 19 // body: KeepAlive
 )
 
 // Sizes, in bytes.
@@ -108,6 +109,8 @@ func (k Kind) String() string {
 		return "expire"
 	case KindSweep:
 		return "sweep"
+	case KindKeepAlive:
+		return "keepalive"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }

@@ -95,6 +95,11 @@ func FuzzBodies(f *testing.F) {
 	f.Add(byte(1), command.KV{Ops: exampleKV().Ops, Scan: 7}.Append(nil))
 	f.Add(byte(10), []byte("\x01\x09\x01k"))
 	f.Add(byte(11), []byte("\x02id"))
+	f.Add(byte(11), command.Expire{
+		Groups:      []command.QueueGroup{{Queue: 1, Group: "g"}},
+		DeadLetters: []consume.LetterID{{Queue: 1, Sequence: 2}},
+	}.Append(nil))
+	f.Add(byte(12), append(command.KeepAlive{Group: "g", Wait: 5}.Append(nil), 1, 2))
 	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
 		again := body
 		hostile.Bounded(t, len(body), 64, func() {
@@ -103,7 +108,8 @@ func FuzzBodies(f *testing.F) {
 				reencode(command.DecodeRetain), reencode(command.DecodeDelete), reencode(command.DecodePop),
 				reencode(command.DecodeAck), reencode(command.DecodeLease), reencode(command.DecodeGroup),
 				reencode(command.DecodeTransaction), reencode(command.DecodeFire), reencode(command.DecodeExpire),
-			}[kind%12](body)
+				reencode(command.DecodeKeepAlive),
+			}[kind%13](body)
 		})
 		if !bytes.Equal(again, body) {
 			t.Fatalf("accepted %x, which encodes back to %x", body, again)

@@ -18,7 +18,8 @@ type Load struct {
 // retention, and for a body that is too short.
 func TenantOf(kind Kind, body []byte) (tenant [16]byte, ok bool) {
 	switch kind {
-	case KindPush, KindKV, KindConfigure, KindDelete, KindPop, KindAck, KindLease, KindGroup, KindTransaction:
+	case KindPush, KindKV, KindConfigure, KindDelete, KindPop, KindAck, KindLease, KindGroup, KindTransaction,
+		KindKeepAlive:
 		return tenant, copy(tenant[:], body) == len(tenant)
 	}
 	return tenant, false

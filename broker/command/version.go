@@ -39,17 +39,21 @@ const (
 // command's kind, unless the body uses something newer. A body that cannot be decoded is rejected
 // elsewhere.
 func ClusterVersionOf(kind Kind, body []byte) int {
-	if kind == KindConfigure {
+	isNewer := false
+	switch kind {
+	case KindConfigure:
 		c, _ := DecodeConfigure(body)
-		if slices.ContainsFunc(c.Options, func(o Option) bool { return o.Number >= OptRetryDelayMax }) {
-			return LifecycleVersion
-		}
-	}
-	if kind == KindTransaction {
+		isNewer = slices.ContainsFunc(c.Options, func(o Option) bool { return o.Number >= OptRetryDelayMax })
+	case KindTransaction:
 		t, _ := DecodeTransaction(body)
-		if t.Addressee != "" {
-			return LifecycleVersion
-		}
+		isNewer = t.Addressee != ""
+	case KindExpire:
+		e, _ := DecodeExpire(body)
+		isNewer = e.IsCleanup()
+	default:
+	}
+	if isNewer {
+		return LifecycleVersion
 	}
 	return kind.ClusterVersion()
 }
@@ -66,6 +70,8 @@ func (k Kind) ClusterVersion() int {
 		return 3
 	case KindExpire, KindSweep:
 		return BoundedWorkVersion
+	case KindKeepAlive:
+		return LifecycleVersion
 	}
 	return 0
 }

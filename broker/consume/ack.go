@@ -189,6 +189,12 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 	if next == s.next {
 		return nil
 	}
+	if next < min(s.lease.end, p.Start) && tx.CountsMissed() {
+		// Retention has removed messages that the consumer has got but not completed. advance would
+		// skip those messages, and the end of the lease could not count them (missed.go).
+		s.next = next
+		return nil
+	}
 	return out.cursor.group.advance(tx, s, p, next)
 }
 
@@ -253,6 +259,9 @@ func (out *Settlement) Commit(tx Tx) error {
 		if err := out.cursor.group.queue.addLetter(tx, d.letter, d.record); err != nil {
 			return err
 		}
+	}
+	if err := out.cursor.group.KeepAlive(tx, 0); err != nil {
+		return err
 	}
 	// Beyond the lease, the cursor has only passed over records. The group has not processed them.
 	out.cursor.group.noteCompleted(tx, min(out.next.next, out.next.lease.end)-out.cursor.next)

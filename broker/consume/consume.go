@@ -59,6 +59,8 @@ type Rules struct {
 	RetryDelay    record.Micros // how long a message waits after its first failure
 	RetryDelayMax record.Micros // if above RetryDelay, each further failure doubles the wait, up to this
 	DeliveryLimit int64         // how often a message is delivered before it is given up; 0 means no limit
+
+	GroupIdle record.Micros // how long a group may be unused before it is deleted; 0 means for ever
 }
 
 // Source is a queue as its consumers see it. Partitions are numbered from 0, in creation order.
@@ -101,6 +103,8 @@ type Tx interface {
 	// Record returns the record at an offset. The record must exist, and its timestamp must be at
 	// least from. The call may fail with ErrReadLimit.
 	Record(q record.QueueID, p record.PartitionID, from record.Micros, offset int64) (Record, error)
+	// CountsMissed reports whether the cluster version allows counting missed messages.
+	CountsMissed() bool
 }
 
 // Coordinator holds the state that all queues share: the leases by ID, and the deadlines.
@@ -237,6 +241,8 @@ type Queue struct {
 
 	addressed    map[record.PartitionID]addressSummary // the partitions with addressed records (address.go)
 	addressBytes int64                                 // sum of the summaries' bytes
+
+	lastMissed record.Micros // returned by LastMissed; kept only in memory
 }
 
 // NewQueue returns the consumer state of a queue that has no groups yet.

@@ -116,6 +116,22 @@ func ListLetters(store kv.Reader, from LetterID, limit int) (letters []Letter, e
 	return letters, errors.Join(err, decodeErr)
 }
 
+// BackwardScan is like kv.Reader.Scan, but begins with the highest key.
+type BackwardScan func(lower, upper []byte, fn func(key, value []byte) bool) error
+
+// ScanOldestLetters calls fn for the dead letters of from.Queue, oldest first, until fn returns
+// false. It begins at from.Sequence or the next higher sequence number.
+func ScanOldestLetters(scan BackwardScan, from LetterID, fn func(Letter) bool) error {
+	var decodeErr error
+	upper := append(from.key(tableDeadLetter), 0)
+	err := scan(queueKey(tableDeadLetter, from.Queue), upper, func(key, value []byte) bool {
+		var l Letter
+		l, decodeErr = decodeLetter(LetterID{Queue: from.Queue, Sequence: ^binary.BigEndian.Uint64(key[9:])}, value)
+		return decodeErr == nil && fn(l)
+	})
+	return errors.Join(err, decodeErr)
+}
+
 func decodeLetter(id LetterID, value []byte) (Letter, error) {
 	r := newReader(value)
 	l := Letter{

@@ -57,8 +57,13 @@ func newReader(value []byte) *wire.Reader {
 func (g *Group) append(dst []byte) []byte {
 	dst = wire.AppendBool(append(dst, formatVersion), g.Conflation)
 	dst = appendNumbers(dst, int64(g.Created), int64(g.Start), int64(g.position), int64(g.roundEnd))
-	if g.wakeBelow > 0 {
+	// Older builds cannot read the last fields, so they are left out while they are 0.
+	hasLifecycle := g.activeUntil != 0 || g.missed.Messages != 0
+	if g.wakeBelow > 0 || hasLifecycle {
 		dst = appendNumbers(dst, int64(g.wakeBelow))
+	}
+	if hasLifecycle {
+		dst = appendNumbers(dst, int64(g.activeUntil), g.missed.Messages, int64(g.missed.Last))
 	}
 	return dst
 }
@@ -113,6 +118,11 @@ func Load(store kv.Reader, now record.Micros, find func(record.QueueID) *Queue) 
 		g.roundEnd = int(r.Uvarint())
 		if r.Len() > 0 {
 			g.setWakeBelow(int(r.Uvarint()))
+		}
+		if r.Len() > 0 {
+			g.activeUntil = record.Micros(r.Uvarint())
+			g.missed = Missed{Messages: int64(r.Uvarint()), Last: record.Micros(r.Uvarint())}
+			q.lastMissed = max(q.lastMissed, g.missed.Last)
 		}
 		// Mark all partitions as having no cursor. loadCursor corrects this for each stored cursor.
 		g.findUnclaimed()

@@ -2,6 +2,7 @@ package consume
 
 import (
 	"container/heap"
+	"errors"
 	"slices"
 	"sync/atomic"
 
@@ -40,6 +41,11 @@ type Group struct {
 	// lastProgress is for monitoring only. It is not stored and differs between nodes, so no result
 	// may depend on it.
 	lastProgress record.Micros
+
+	// activeUntil is the time on the TTL clock until which the group counts as used (see idle.go).
+	// It is 0 if the groups of the queue never expire.
+	activeUntil record.Micros
+	missed      Missed
 
 	cursors   map[int32]*cursor // by partition index
 	unclaimed bitset            // partitions that have records for the group, but no cursor
@@ -148,9 +154,17 @@ func (g *Group) cursorAt(partition int) *cursor {
 
 // update replaces the state of a cursor, in memory and in the store.
 func (c *cursor) update(tx Tx, next cursorState) error {
+	wasLeased := c.lease.deadline != 0
 	c.set(next)
 	g := c.group
-	return tx.Set(g.cursorKey(g.queue.source.PartitionAt(int(c.partition)).ID), next.append(nil))
+	p := g.queue.source.PartitionAt(int(c.partition))
+	if wasLeased && next.lease.deadline == 0 {
+		// The group was in use for as long as it held the lease.
+		if err := errors.Join(g.KeepAlive(tx, 0), g.countMissedInLease(tx, p, &next)); err != nil {
+			return err
+		}
+	}
+	return tx.Set(g.cursorKey(p.ID), next.append(nil))
 }
 
 // set replaces the state of a cursor and updates all indexes.
@@ -224,7 +238,7 @@ func (g *Group) Seek(tx Tx, to record.Micros) error {
 	g.Start = resolveStart(tx, to)
 	g.lastProgress = tx.Now()
 	g.findUnclaimed()
-	return g.save(tx)
+	return errors.Join(g.KeepAlive(tx, 0), g.save(tx))
 }
 
 // SeekPartition is like Seek, for one partition. A timestamp in the future means the end of the
@@ -236,7 +250,7 @@ func (g *Group) SeekPartition(tx Tx, id record.PartitionID, to record.Micros) er
 		return err
 	}
 	g.lastProgress = tx.Now()
-	return g.cursorAt(index).update(tx, next)
+	return errors.Join(g.KeepAlive(tx, 0), g.cursorAt(index).update(tx, next))
 }
 
 func resolveStart(tx Tx, start record.Micros) record.Micros {

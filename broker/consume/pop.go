@@ -52,15 +52,20 @@ type Claim struct {
 // Subscribe returns the group of a pop, and creates it if necessary. It returns nil if the queue
 // has MaxGroups other groups.
 func (q *Queue) Subscribe(tx Tx, pop *Pop) (*Group, error) {
-	if g := q.Group(pop.Group); g != nil || len(q.groups) == MaxGroups {
-		return g, nil
+	g := q.Group(pop.Group)
+	if g != nil {
+		return g, g.KeepAlive(tx, 0)
 	}
-	g := q.addGroup(Subscription{
+	if len(q.groups) == MaxGroups {
+		return nil, nil
+	}
+	g = q.addGroup(Subscription{
 		Name:       pop.Group,
 		Created:    tx.Now(),
 		Start:      resolveStart(tx, pop.Start),
 		Conflation: pop.Conflation,
 	}, tx.Now())
+	g.activeUntil = q.activeUntil(tx.TTLNow())
 	g.findUnclaimed()
 	return g, g.save(tx)
 }

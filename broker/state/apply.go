@@ -194,6 +194,9 @@ func decodeEffect(c command.Command) (effect, error) {
 	case command.KindGroup:
 		body, err := command.DecodeGroup(c.Body)
 		return groupEffect{Group: body}, err
+	case command.KindKeepAlive:
+		body, err := command.DecodeKeepAlive(c.Body)
+		return keepAliveEffect{KeepAlive: body}, err
 	case command.KindTransaction:
 		return decodeTransaction(c.Body)
 	}

@@ -59,6 +59,8 @@ func (s *State) costOf(e effect) int {
 		return acksCost(e.Cursors)
 	case leaseEffect:
 		return costCursor
+	case keepAliveEffect:
+		return costGroup * len(e.Queues)
 	case *transactionEffect:
 		return s.transactionCost(e)
 	}

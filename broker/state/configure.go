@@ -39,6 +39,11 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 			return nil, err
 		}
 	}
+	if changed(command.OptGroupIdleSeconds) {
+		if err := q.consumers.RestartIdleTimes(tx.consumers()); err != nil {
+			return nil, err
+		}
+	}
 	return &config, tx.set(queueKey(tableQueue, config.ID), config.append(nil))
 }
 

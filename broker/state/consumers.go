@@ -40,6 +40,8 @@ func (q consumerSource) Rules() consume.Rules {
 		DeadLetter: q.config.KeepsDeadLetters(),
 		Delay:      seconds(command.OptDelayedProcessing),
 		Quiet:      seconds(command.OptWindowBuffer),
+
+		GroupIdle: seconds(command.OptGroupIdleSeconds),
 	}
 	if q.meta.clusterVersion >= command.LifecycleVersion { // older versions only store retryDelay
 		rules.RetryDelay = millis(command.OptRetryDelay)
@@ -301,15 +303,20 @@ func (c groupEffect) apply(tx *transaction) (any, error) {
 	case g == nil, c.Partition != "" && q.byName[c.Partition] == nil:
 		return GroupResult{}, nil
 	case c.Delete:
-		tx.s.watches.NotifyAll(watch.Key{Tenant: c.Tenant, Queue: c.Queue})
-		tx.s.watches.NotifyAll(watch.Key{Tenant: c.Tenant, Group: g.Name})
 		out := GroupResult{Found: true, Partitions: g.NumCursors()}
-		return out, g.Delete(tx.consumers())
+		return out, tx.deleteGroup(q, g)
 	case c.Partition == "":
 		return GroupResult{Found: true, Partitions: len(q.partitions)}, g.Seek(tx.consumers(), c.To)
 	default:
 		return GroupResult{Found: true, Partitions: 1}, g.SeekPartition(tx.consumers(), q.byName[c.Partition].ID, c.To)
 	}
+}
+
+// deleteGroup deletes a group, and wakes the pops that wait for its messages.
+func (tx *transaction) deleteGroup(q *queue, g *consume.Group) error {
+	tx.s.watches.NotifyAll(watch.Key{Tenant: q.config.Tenant, Queue: q.config.Name})
+	tx.s.watches.NotifyAll(watch.Key{Tenant: q.config.Tenant, Group: g.Name})
+	return g.Delete(tx.consumers())
 }
 
 // loadConsumers loads the consumer groups, and finds each queue's next timer. The offsets of all

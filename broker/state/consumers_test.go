@@ -146,14 +146,7 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 		for i, result := range n.apply(now, commands...) {
 			switch result := result.(type) {
 			case *state.PopResult:
-				pop, _ := command.DecodePop(commands[i].Body)
-				for _, claim := range result.Claims {
-					w.delivered = append(w.delivered, command.CursorAcks{
-						Group:     pop.Group,
-						Partition: claim.Partition.ID,
-						Acks:      []consume.Ack{{Offset: claim.End - 1, Lease: pop.Lease}},
-					})
-				}
+				w.notePop(commands[i], result)
 			case *state.TransactionResult:
 				replays += result.DeadLetters
 			case state.AckResults:

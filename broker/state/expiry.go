@@ -117,9 +117,11 @@ func (r *Reader) ExpireAmong(tenant [16]byte, names []kv.Name) (expire command.E
 	return expire, nil
 }
 
-// expireEffect removes the documents that the command names, unless they were written again.
+// expireEffect removes the documents that the command names, unless they were written again. It
+// also removes idle groups and old dead letters (cleanup.go).
 type expireEffect struct{ command.Expire }
 
+// apply returns an ExpireResult.
 func (e expireEffect) apply(tx *transaction) (any, error) {
 	docs := tx.documents()
 	for _, id := range e.Documents {
@@ -127,5 +129,5 @@ func (e expireEffect) apply(tx *transaction) (any, error) {
 			return nil, err
 		}
 	}
-	return nil, nil
+	return tx.cleanUp(e.Expire)
 }

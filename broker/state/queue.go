@@ -57,6 +57,9 @@ type queue struct {
 
 	consumers *consume.Queue
 
+	// oldestLetter is local to this node. Only PrepareCleanup uses it, without the lock.
+	oldestLetter letterBound
+
 	// firstTimer is the queue's earliest timer; Due is 0 if there are no timers. From cluster
 	// version command.BoundedWorkVersion on, firstTimer is only a lower bound. The bound differs
 	// between nodes, so no command's effect may depend on it.

@@ -3,6 +3,7 @@ package state
 import (
 	"fmt"
 
+	"queen/broker/consume"
 	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/stages/record"
@@ -20,6 +21,8 @@ type remover struct {
 	last      record.Micros  // timestamp of the last append visited
 	lost      []lossRecorder // one per element of plan.sinks
 	records   int64
+
+	missed *consume.MissCounter // nil until an append is counted (missed.go)
 }
 
 func (tx *transaction) newRemover(q *queue, p removalPlan, budget *uint64) *remover {
@@ -88,6 +91,9 @@ func (r *remover) walk(span retention.Span, advanceStart bool) error {
 		}
 		if advanceStart {
 			r.tx.s.advanceStart(r.q, p, h)
+			if err := r.countMissed(p, h); err != nil {
+				return err
+			}
 		}
 		if frozen.IsLive(h.TS) {
 			continue
@@ -125,6 +131,9 @@ func (r *remover) finish() (QueueRemoval, error) {
 		if n := r.lost[i].count; n > 0 && !r.plan.sinks[i].Retired {
 			out.Lost = append(out.Lost, LostCount{Sink: r.plan.sinks[i].Name, Records: n})
 		}
+	}
+	if err := r.storeMissed(); err != nil {
+		return out, err
 	}
 	return out, r.tx.removeRecords(q, r.plan)
 }
