@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// maxMetricGroups limits the consumer groups of a scrape. Each has four series.
+	// maxMetricGroups limits the consumer groups of a scrape. Each has five series.
 	maxMetricGroups = 10_000
 	// groupMetricsTimeout limits the time for measuring the groups. Prometheus gives up after 10 s.
 	groupMetricsTimeout = 5 * time.Second
@@ -42,6 +42,8 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 	stalled := newGauge("queen_consumer_stalled_seconds",
 		"Seconds for which a consumer group has had messages waiting without completing any. "+
 			"Messages that are not due yet do not count.")
+	missed := newCounterFamily("queen_consumer_missed_messages_total",
+		"Messages that retention removed before a consumer group had completed them.")
 	deadLetters := newGauge("queen_dlq_depth_by_queue", "Messages in the dead-letter queue of a queue.")
 	diskBytes := newGauge("queen_queue_disk_bytes",
 		"Approximate bytes of a queue on this node's disk: its log, indexes, transaction IDs, dead letters and timers.")
@@ -93,9 +95,10 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 			addSeries(seconds, labels, s.age(l.oldest))
 			addSeries(leased, labels, float64(l.leased))
 			addSeries(stalled, labels, s.age(l.stalledSince))
+			addSeries(missed, labels, float64(sub.missed.Messages))
 		}
 	}
-	return []*dto.MetricFamily{messages, seconds, leased, stalled, deadLetters, diskBytes}, complete
+	return []*dto.MetricFamily{messages, seconds, leased, stalled, missed, deadLetters, diskBytes}, complete
 }
 
 // meteredQueues returns the queues of all tenants. The cheapest to measure come first, so if a huge

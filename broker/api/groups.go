@@ -24,10 +24,11 @@ type subscription struct {
 	queue *state.QueueConfig
 	consume.Subscription
 	cursors int
+	missed  consume.Missed
 }
 
 func newSubscription(queue *state.QueueConfig, g *consume.Group) subscription {
-	return subscription{queue: queue, Subscription: g.Subscription, cursors: g.NumCursors()}
+	return subscription{queue: queue, Subscription: g.Subscription, cursors: g.NumCursors(), missed: g.Missed()}
 }
 
 // subscriptions returns the caller's consumer groups that have this name, one for each queue.
@@ -136,11 +137,14 @@ type GroupInfo struct {
 	PartitionsWithLag     int     `json:"partitionsWithLag"`
 	TotalLag              int64   `json:"totalLag"`   // messages that are not completed
 	MaxTimeLag            int64   `json:"maxTimeLag"` // age of the oldest such message, in seconds
-	State                 string  `json:"state"`      // Stable or Lagging
+	State                 string  `json:"state"`      // Lagging, Missed (within the last hour) or Stable
 	SubscriptionMode      string  `json:"subscriptionMode"`
 	SubscriptionTimestamp *string `json:"subscriptionTimestamp"`
 	SubscriptionCreatedAt string  `json:"subscriptionCreatedAt"`
 	Conflation            bool    `json:"conflation"`
+	// MissedMessages counts the messages that retention removed before the group completed them.
+	MissedMessages int64   `json:"missedMessages"`
+	LastMissedAt   *string `json:"lastMissedAt"`
 }
 
 // maxMembers limits how many leases are counted for a group, because a group may have a million.
@@ -177,6 +181,11 @@ func (s *server) handleListGroups(w http.ResponseWriter, r *http.Request, _ []st
 			SubscriptionTimestamp: optionalTime(sub.Start),
 			SubscriptionCreatedAt: sub.Created.ISO(),
 			Conflation:            sub.Conflation,
+			MissedMessages:        sub.missed.Messages,
+			LastMissedAt:          optionalTime(sub.missed.Last),
+		}
+		if sub.missed.IsRecent(s.opts.Broker.State().Now()) {
+			info.State = "Missed"
 		}
 		if info.MaxTimeLag >= laggingAfter {
 			info.State = "Lagging"
@@ -194,8 +203,11 @@ func (s *server) handleListGroups(w http.ResponseWriter, r *http.Request, _ []st
 
 // GroupDetail is the value for one queue in GET /api/v1/consumer-groups/:group.
 type GroupDetail struct {
-	Conflation bool             `json:"conflation"`
-	Partitions []GroupPartition `json:"partitions"`
+	Conflation bool `json:"conflation"`
+	// MissedMessages counts the messages that retention removed before the group completed them.
+	MissedMessages int64            `json:"missedMessages"`
+	LastMissedAt   *string          `json:"lastMissedAt"`
+	Partitions     []GroupPartition `json:"partitions"`
 }
 
 // GroupPartition is the position of a group in a partition.
@@ -224,7 +236,12 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *http.Request, params [
 	for _, sub := range subscriptions {
 		out.buf = append(jsontext.AppendQuoted(append(out.buf, separator), sub.queue.Name), ':')
 		separator = ','
-		list, err := newListStream(out, GroupDetail{Conflation: sub.Conflation}, "partitions")
+		detail := GroupDetail{
+			Conflation:     sub.Conflation,
+			MissedMessages: sub.missed.Messages,
+			LastMissedAt:   optionalTime(sub.missed.Last),
+		}
+		list, err := newListStream(out, detail, "partitions")
 		if err != nil {
 			return s.abort(r, out, err)
 		}

@@ -24,7 +24,7 @@ import (
 const (
 	defaultBatch     = 200
 	defaultPopMillis = 30_000
-	maxPopMillis     = 60_000
+	maxPopMillis     = int(consume.MaxWait / 1000)
 	maxPopBytes      = 16 << 20 // see consume.Pop.MaxBytes
 	// autopilotShare applies to a pop with autopilot=true, for which the broker chooses the number
 	// of partitions. Such a pop takes about 1/16 of the ready partitions, and leaves the rest for
@@ -63,6 +63,10 @@ type popRequest struct {
 	cmd       command.Pop   // the last command proposed
 	unknown   bool          // the outcome of cmd is unknown
 	creates   bool          // cmd creates the group
+
+	// These fields concern queues with groupIdleSeconds (keepalive.go).
+	canExpire bool             // the group is in such a queue
+	keepAlive []record.QueueID // the queues in which this use of the group has to be stored
 
 	// rejected has the errors of the queues that have rejected the pop, by queue name. A pop by
 	// namespace or task skips these queues, and fails only if every queue has rejected it.
@@ -211,6 +215,9 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 	}
 	for caughtUp := false; ; {
 		found, err := s.preparePop(r.Context(), p)
+		if err == nil {
+			err = s.proposeKeepAlive(ctx, poll, p)
+		}
 		switch {
 		case errors.Is(err, errGroupDeleted):
 			return nil, nil
@@ -239,14 +246,16 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 			if poll.isOver() {
 				return nil, nil
 			}
-		case p.wait:
+		// A group that can expire must catch up before it waits. A node that is behind may not see
+		// that the group needs a keepalive command.
+		case p.wait && (caughtUp || !p.canExpire):
 			if woken, err := poll.wait(len(p.rejected) * rejectionMemory); !woken {
 				return nil, err
 			}
 		case caughtUp:
 			return nil, nil
 		default:
-			if err := s.catchUp(r.Context()); err != nil {
+			if err := p.retryDuringElection(poll, func() error { return s.catchUp(r.Context()) }); err != nil {
 				return nil, err
 			}
 			caughtUp = true
@@ -320,6 +329,7 @@ func (p *popRequest) inspect(rd *state.Reader) (found bool, ready int, err error
 		return true, 0, nil
 	}
 	p.joined = true
+	p.noteGroup(rd, queue.ID, g)
 	p.conflates = g.Conflation
 	if p.cmd.Partition == "" {
 		return g.NumReady() > 0, g.NumReady(), nil
@@ -358,6 +368,7 @@ func (p *popRequest) discover(rd *state.Reader) (found bool, ready int, err erro
 			continue
 		}
 		joined = true
+		p.noteGroup(rd, queue.ID, g)
 		since = min(since, g.Created)
 		p.conflates = g.Conflation
 		turn := g.Turn.Load()

@@ -79,8 +79,19 @@ func newGauge(name, help string) *dto.MetricFamily {
 	return &dto.MetricFamily{Name: &name, Help: &help, Type: dto.MetricType_GAUGE.Enum()}
 }
 
-func addSeries(gauge *dto.MetricFamily, labels []*dto.LabelPair, value float64) {
-	gauge.Metric = append(gauge.Metric, &dto.Metric{Label: labels, Gauge: &dto.Gauge{Value: &value}})
+func newCounterFamily(name, help string) *dto.MetricFamily {
+	return &dto.MetricFamily{Name: &name, Help: &help, Type: dto.MetricType_COUNTER.Enum()}
+}
+
+// addSeries adds a series to a gauge or a counter.
+func addSeries(family *dto.MetricFamily, labels []*dto.LabelPair, value float64) {
+	series := &dto.Metric{Label: labels}
+	if family.GetType() == dto.MetricType_COUNTER {
+		series.Counter = &dto.Counter{Value: &value}
+	} else {
+		series.Gauge = &dto.Gauge{Value: &value}
+	}
+	family.Metric = append(family.Metric, series)
 }
 
 // hasName reports whether a series names a tenant, a queue or a group.

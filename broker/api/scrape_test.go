@@ -111,7 +111,7 @@ func TestTenantsShareTheLimitOnSeries(t *testing.T) {
 	f.addGroups(t, "5ec7e700-0000-4000-8000-000000000000", "other", consume.MaxGroups)
 	text := f.expect(t, 200, "GET", "/metrics/prometheus", "")
 	groups := strings.Count(text, "\nqueen_consumer_lag_messages{")
-	others := strings.Count(text, `,queue="other"`) / 4
+	others := strings.Count(text, `,queue="other"`) / 5
 	if groups != maxMetricGroups || others != consume.MaxGroups ||
 		!strings.Contains(text, "\nqueen_metrics_incomplete 1\n") {
 		t.Errorf("%d groups, of which %d are those of the other tenant", groups, others)

@@ -1,0 +1,66 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/state"
+	"queen/stages/record"
+)
+
+// A pop that finds nothing proposes no pop command. To the state, a consumer that polls a quiet
+// queue would therefore look like no consumer, and groupIdleSeconds would delete its group. So a
+// pop first makes sure that its groups count as used for as long as it may wait. Most pops find
+// that an earlier pop has seen to that (consume.Group.KeepAlive).
+
+// maxWait returns how long the pop may wait for messages.
+func (p *popRequest) maxWait() record.Micros {
+	if !p.wait {
+		return 0
+	}
+	return record.Micros(p.timeout.Microseconds())
+}
+
+// noteGroup must be called for the pop's group in each queue that the pop could get messages from.
+func (p *popRequest) noteGroup(rd *state.Reader, queue record.QueueID, g *consume.Group) {
+	p.canExpire = p.canExpire || g.CanExpire()
+	if g.NeedsKeepAlive(rd.TTLClock() + p.maxWait()) {
+		p.keepAlive = append(p.keepAlive, queue)
+	}
+}
+
+// proposeKeepAlive stores the use of the group in the queues that noteGroup has collected. If that
+// fails, the pop must fail: an empty response would tell the consumer that its group is safe.
+func (s *server) proposeKeepAlive(ctx context.Context, poll *longPoll, p *popRequest) error {
+	queues := p.keepAlive
+	p.keepAlive = nil
+	for chunk := range slices.Chunk(queues, command.MaxKeepAliveQueues) {
+		cmd := command.KeepAlive{Tenant: p.template.Tenant, Group: p.template.Group, Wait: p.maxWait(), Queues: chunk}
+		err := p.retryDuringElection(poll, func() error {
+			_, err := s.opts.Broker.Propose(ctx, command.KindKeepAlive, cmd.Append(nil))
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// retryDuringElection calls try. For a waiting pop, it repeats the call after a transient error,
+// until the wait is over.
+func (p *popRequest) retryDuringElection(poll *longPoll, try func() error) error {
+	for {
+		err := try()
+		if err == nil || !p.wait || !isTransient(err) || poll.isOver() {
+			return err
+		}
+		time.Sleep(popRetryDelay)
+		if err := poll.check(); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,138 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"queen/broker/command"
+	"queen/broker/raftnode"
+	"queen/broker/state"
+)
+
+// newExpiryFixture returns a fixture whose queue q has these options, at the cluster version that
+// lets groups expire and counts missed messages.
+func newExpiryFixture(t *testing.T, options string) *fixture {
+	f := newFixture(t, nil)
+	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.LifecycleVersion))
+	f.setOptions(t, options)
+	return f
+}
+
+// passSeconds lets time pass on both clocks, and then removes idle groups as the leader does.
+func (f *fixture) passSeconds(t *testing.T, seconds int) {
+	t.Helper()
+	f.run(t, seconds-1, command.KindTick, nil)
+	expire, _, err := f.st.PrepareCleanup(&state.CleanupCursor{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.run(t, 1, command.KindExpire, expire.Append(nil))
+}
+
+func (f *fixture) listGroups(t *testing.T) []GroupInfo {
+	t.Helper()
+	return decodeAs[[]GroupInfo](t, f.expect(t, 200, "GET", "/api/v1/consumer-groups", ""))
+}
+
+func TestGroupExpiresOnlyIfNobodyUsesIt(t *testing.T) {
+	const query = "?consumerGroup=g&subscriptionMode=all&batch=1"
+	for _, c := range []struct {
+		name, options string
+		use           string // a request that is sent every 15 s, or else "push" or "ack"
+		expires       bool
+	}{
+		{name: "unused", expires: true},
+		{name: "only pushes", use: "push", expires: true},
+		{name: "only reads of its lag", use: "GET consumer-groups/g", expires: true},
+		{name: "pops of another group", use: "GET pop/queue/q?consumerGroup=other", expires: true},
+		{name: "a lease that has expired", options: `,"leaseTime":1`, use: "lease", expires: true},
+		{name: "a lease that is held", options: `,"leaseTime":3600`, use: "lease"},
+		{name: "late acks", options: `,"leaseTime":1`, use: "ack"},
+		{name: "pops of delayed messages", options: `,"delayedProcessing":3600`, use: "GET pop/queue/q" + query},
+		{name: "pops of a quiet partition", use: "GET pop/queue/q/partition/quiet" + query},
+		{name: "pops by namespace", options: `,"delayedProcessing":3600`, use: "GET pop" + query + "&namespace=q"},
+		{name: "seeks", use: "POST consumer-groups/g/queues/q/seek"},
+		{name: "seeks in a partition", use: "POST consumer-groups/g/queues/q/partitions/a/seek"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			f := newExpiryFixture(t, `"groupIdleSeconds":20`+c.options)
+			f.pop(t, query, "")
+			f.pushIDs(t, "a", "0", "1", "2", "3")
+			var leased []popped
+			if c.use == "lease" || c.use == "ack" {
+				leased = f.pop(t, "?consumerGroup=g", "0 1 2 3")
+			}
+			for i := range 4 {
+				method, path, isRequest := strings.Cut(c.use, " ")
+				switch {
+				case isRequest:
+					f.do(method, "/api/v1/"+path, nil)
+				case c.use == "push":
+					f.pushIDs(t, "a", fmt.Sprint("more", i))
+				case c.use == "ack":
+					leased[i].LeaseID = ""
+					f.ack(t, "ok", leased[i].as("completed"))
+				}
+				f.passSeconds(t, 15)
+				expired := f.do("GET", "/api/v1/consumer-groups/g", nil).Code == 404
+				if (expired && (i == 0 || !c.expires)) || (!expired && i == 3 && c.expires) {
+					t.Fatalf("after %d s, expired is %v", 15*(i+1), expired)
+				}
+			}
+		})
+	}
+}
+
+func TestWaitingPopKeepsItsGroup(t *testing.T) {
+	for _, before := range []string{`"groupIdleSeconds":1`, `"groupIdleSeconds":0`} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newExpiryFixture(t, before)
+			f.pop(t, "?consumerGroup=g", "")
+			f.run(t, 10, command.KindTick, nil)
+			waiting := f.startPop(t.Context(), "/queue/q?consumerGroup=g&timeout=60000&autoAck=true")
+			f.setOptions(t, `"groupIdleSeconds":1`)
+			f.passSeconds(t, 58)
+			f.pushIDs(t, "a", "1")
+			if _, got := poppedMessages(t, <-waiting); got != "1" {
+				t.Errorf("with %s when the pop began, it got %q", before, got)
+			}
+		})
+	}
+}
+
+func TestClockJumpExpiresNoGroup(t *testing.T) {
+	f := newExpiryFixture(t, `"groupIdleSeconds":1`)
+	f.pop(t, "?consumerGroup=g", "")
+	f.clock += 365 * 24 * 3600 * 1_000_000
+	f.passSeconds(t, 2)
+	if len(f.listGroups(t)) != 1 {
+		t.Error("the group has expired")
+	}
+}
+
+func TestPollingManyQuietQueuesTakesOneCommand(t *testing.T) {
+	const pop = "/api/v1/pop?namespace=ns&consumerGroup=g"
+	f := newExpiryFixture(t, "")
+	for i := range 5 {
+		f.expect(t, 200, "POST", "/api/v1/configure", fmt.Sprintf(`{"queue":"ns.%d","groupIdleSeconds":100}`, i))
+	}
+	f.expect(t, 204, "GET", pop, "")
+	f.passSeconds(t, 20)
+
+	f.proposeErr = raftnode.ErrNoLeader
+	f.expect(t, 503, "GET", pop, "") // 204 would say that the groups are safe
+	f.proposeErr = nil
+	f.proposed = 0
+	for range 3 {
+		f.expect(t, 204, "GET", pop, "")
+	}
+	if f.proposed != 1 {
+		t.Errorf("three pops have proposed %d commands", f.proposed)
+	}
+	f.passSeconds(t, 100)
+	if groups := f.listGroups(t); len(groups) != 5 {
+		t.Errorf("%d of 5 groups are left", len(groups))
+	}
+}
