@@ -47,7 +47,8 @@ func newGroupCommand(environ []string) *cobra.Command {
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List the consumer groups with their lag",
-		Long:    "List the consumer groups of each queue. LAG counts the messages that a group has not completed.",
+		Long: "List the consumer groups of each queue. LAG counts the messages that a group has not completed.\n" +
+			"MISSED counts the messages that retention removed before the group had completed them.",
 		Example: "  queen group list",
 		Args:    cobra.NoArgs,
 	}, listGroups)
@@ -100,9 +101,10 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 			fmt.Fprintln(w, "no consumer groups: the first pop of a consumer creates its group")
 			return
 		}
-		t := terminal.NewTable(w, "GROUP", "QUEUE", "STATE", "LEASES", "LAG", "OLDEST")
+		t := terminal.NewTable(w, "GROUP", "QUEUE", "STATE", "LEASES", "LAG", "OLDEST", "MISSED")
 		for _, g := range groups {
-			t.Row(g.Name, g.QueueName, g.State, g.Members, g.TotalLag, time.Duration(g.MaxTimeLag)*time.Second)
+			age := time.Duration(g.MaxTimeLag) * time.Second
+			t.Row(g.Name, g.QueueName, g.State, g.Members, g.TotalLag, age, g.MissedMessages)
 		}
 		t.Flush()
 		if slices.ContainsFunc(groups, func(g api.GroupInfo) bool { return g.Name == consume.DefaultGroup }) {
@@ -127,6 +129,13 @@ func describeGroup(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 			}
 		}
 		t.Flush()
+		for _, queue := range slices.Sorted(maps.Keys(queues)) {
+			g := queues[queue]
+			if g.LastMissedAt != nil {
+				fmt.Fprintf(w, "\nmessages of queue %q that retention removed before completion: %d, last at %s\n",
+					queue, g.MissedMessages, *g.LastMissedAt)
+			}
+		}
 	})
 }
 

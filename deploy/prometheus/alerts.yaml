@@ -122,6 +122,18 @@ groups:
             completed none for {{ $value | humanizeDuration }}.
           description: Check its consumers, and run queen group describe. If the group is unused, run queen group delete.
 
+      # The counter is part of the replicated state, so a restart does not reset it.
+      - alert: QueenConsumerMissedMessages
+        expr: |
+          max by (job, tenant, queue, group) (
+            queen_consumer_missed_messages_total - min_over_time(queen_consumer_missed_messages_total[1h])
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Group {{ $labels.group }} of queue {{ $labels.queue }} has missed {{ $value }} messages within an hour.
+          description: Retention removed them before they were completed. Add consumers, or raise the retention.
+
       - alert: QueenDeadLettersGrowing
         expr: |
           max by (job, tenant, queue) (queen_dlq_depth_by_queue - min_over_time(queen_dlq_depth_by_queue[1h])) >= 10

@@ -226,6 +226,24 @@ tests:
               description: Check its consumers, and run queen group describe. If the group is unused, run queen group delete.
       - {alertname: QueenConsumerGroupStuck, eval_time: 9m, exp_alerts: []}
 
+  - name: missed messages alert for an hour
+    interval: 1m
+    input_series:
+      - series: queen_consumer_missed_messages_total{job="queen", instance="n1", queue="orders", group="billing"}
+        values: 0 0 777x70
+      - series: queen_consumer_missed_messages_total{job="queen", instance="n1", queue="orders", group="old"}
+        values: 50x72
+    alert_rule_test:
+      - {alertname: QueenConsumerMissedMessages, eval_time: 1m, exp_alerts: []}
+      - alertname: QueenConsumerMissedMessages
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, queue: orders, group: billing}
+            exp_annotations:
+              summary: Group billing of queue orders has missed 777 messages within an hour.
+              description: Retention removed them before they were completed. Add consumers, or raise the retention.
+      - {alertname: QueenConsumerMissedMessages, eval_time: 63m, exp_alerts: []}
+
   - name: new dead letters alert for an hour, and old or replayed dead letters do not
     interval: 1m
     input_series:

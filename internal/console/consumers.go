@@ -29,8 +29,8 @@ const (
 	stallPageSize  = 1024            // partitions that are read each time the state is locked
 )
 
-// consumerChecker finds stuck groups and growing dead letters. Every node has all groups, so the
-// checker needs no reports from other nodes.
+// consumerChecker finds stuck groups, missed messages and growing dead letters. Every node has all
+// groups, so the checker needs no reports from other nodes.
 //
 // A group is a suspect if it has a backlog and has completed nothing for stuckAfter. That test
 // takes constant time. But a suspect need not be stuck, because its messages may be delayed, or
@@ -122,6 +122,7 @@ func (c *consumerChecker) checkQueue(
 		out.key = queueKey{Tenant: config.Tenant, Queue: config.Name}
 		deadLetters = consumers.NumDeadLetters()
 		suspect = nextSuspect(consumers.Groups(), q.nextGroup, logNow)
+		out.problems = missedProblems(config.Name, consumers.Groups(), logNow)
 		visited = len(consumers.Groups())
 		return nil
 	})

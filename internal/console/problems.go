@@ -25,6 +25,7 @@ const (
 	CauseDiskFilling       Cause = "disk_filling"
 	CauseDiskLow           Cause = "disk_low"
 	CauseStuckGroup        Cause = "stuck_group"
+	CauseMissedMessages    Cause = "missed_messages"
 	CauseDeadLetters       Cause = "dead_letters"
 	CauseWrongCredentials  Cause = "wrong_credentials"
 	CauseAccessDenied      Cause = "access_denied"
@@ -121,6 +122,10 @@ var causes = append([]causeSpec{
 		"Check that its consumers run, and read their logs. `queen group describe %[2]s` shows where they " +
 			"stopped. If the group is no longer used, run `queen group delete %[2]s --queue %[1]s`.",
 		"#stuck-consumer-group"},
+	{CauseMissedMessages, SeverityWarning, "Missed messages", "A consumer group has missed messages",
+		"Start or add consumers, or raise the retention that `queen queue describe %[1]s` shows. If the group " +
+			"is no longer used, run `queen group delete %[2]s --queue %[1]s`.",
+		"#missed-messages"},
 	{CauseDeadLetters, SeverityWarning, "Dead letters", "Dead letters are piling up",
 		"Read their errors with `queen dlq list --queue %[1]s`, and fix the consumer. Then run " +
 			"`queen dlq replay --queue %[1]s`, or `queen dlq delete --queue %[1]s` to discard them.",

@@ -188,6 +188,9 @@ type Group struct {
 	// StalledSeconds is how long the group has had messages waiting without completing any.
 	StalledSeconds float64 `json:"stalledSeconds"`
 	Stuck          bool    `json:"stuck"` // the group has been stalled for 5 minutes or more
+	// Missed counts the messages that retention removed before the group had completed them.
+	Missed         int64 `json:"missed"`
+	MissedRecently bool  `json:"missedRecently"` // Missed has risen within the last hour
 }
 
 // GroupDetail is the body of GET group: a consumer group, and one page of its partitions.

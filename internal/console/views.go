@@ -314,6 +314,9 @@ func (c *Console) measureGroup(
 	stalled := stalledFor(stalledSince, now)
 	g.StalledSeconds = stalled.Round(time.Millisecond).Seconds()
 	g.Stuck = stalled >= stuckAfter
+	missed := missedBy(st, q.ID, name)
+	g.Missed = missed.Messages
+	g.MissedRecently = missed.IsRecent(now)
 	return g, messages, err
 }
 

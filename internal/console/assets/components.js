@@ -61,6 +61,9 @@ export const GroupLink = ({ queue, group, tenant, children }) => html`
 export const StuckBadge = ({ group }) =>
   group.stuck && html`<${Badge} tone="warning">Stuck for ${format.duration(group.stalledSeconds)}<//>`;
 
+export const MissedBadge = ({ group }) =>
+  group.missedRecently && html`<${Badge} tone="warning">Missed ${format.plural(group.missed, "message")}<//>`;
+
 // GroupLag shows the consumer lag of a queue's slowest group. A lag above 0 links to that group.
 export function GroupLag({ queue: { name, slowest }, tenant }) {
   const text = format.count(slowest?.lag);

@@ -1,6 +1,7 @@
 import { link, post, useView } from "./api.js";
 import {
-  Alert, Card, Confirm, Empty, Facts, Field, Heading, Name, Notice, Pending, StuckBadge, Tiles, groupName, html,
+  Alert, Card, Confirm, Empty, Facts, Field, Heading, MissedBadge, Name, Notice, Pending, StuckBadge, Tiles, groupName,
+  html,
 } from "./components.js";
 import * as format from "./format.js";
 import { OffsetPager, Table, serverList } from "./table.js";
@@ -19,7 +20,7 @@ export function GroupPage({ params }) {
   const heading = html`
     <${Heading} queue=${queue} tenant=${tenant} title=${html`Group <${Name} text=${groupName(group)} />`}
       actions=${!tenant && deadLetters}>
-      ${data && html`<${StuckBadge} group=${data.group} />`}
+      ${data && html`<${StuckBadge} group=${data.group} /> <${MissedBadge} group=${data.group} />`}
     <//>
   `;
   if (!data) return html`${heading}<div class="card"><${Pending} result=${result} /></div>`;
@@ -47,6 +48,7 @@ export function GroupPage({ params }) {
         ["Consumer lag", format.count(g.lag)],
         ["Oldest", format.duration(g.lag ? g.lagSeconds : null)],
         ["Leased", format.count(g.leased)],
+        ["Missed", format.count(g.missed)],
       ]}
     />
     <${Card} id="partitions" title="Partitions" actions=${list.searchField("Search partitions")}>

@@ -1,8 +1,8 @@
 import { link, useView } from "./api.js";
 import { Charts } from "./charts.js";
 import {
-  BackfillBar, Card, Code, DeadLetterCount, Empty, Facts, GroupLag, GroupLink, Heading, MirrorBadge, Pager, Pending,
-  ProblemBox, Prose, StuckBadge, Tiles, groupName, html, ownerOf,
+  BackfillBar, Card, Code, DeadLetterCount, Empty, Facts, GroupLag, GroupLink, Heading, MirrorBadge, MissedBadge,
+  Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, groupName, html, ownerOf,
 } from "./components.js";
 import * as format from "./format.js";
 import { Table, numberColumn } from "./table.js";
@@ -99,7 +99,10 @@ function Groups({ queue, tenant, groups, total }) {
       label: "Group",
       wide: true,
       value: (g) => groupName(g.name),
-      cell: (g) => html`<${GroupLink} queue=${queue} group=${g.name} tenant=${tenant} /> <${StuckBadge} group=${g} />`,
+      cell: (g) => html`
+        <${GroupLink} queue=${queue} group=${g.name} tenant=${tenant} /> <${StuckBadge} group=${g} />
+        ${" "}<${MissedBadge} group=${g} />
+      `,
     },
     numberColumn("Lag", (g) => g.lag),
     numberColumn("Oldest", (g) => (g.lag ? g.lagSeconds : null), format.duration),
