@@ -159,6 +159,10 @@ func (a *abuser) consumerCases() []abuseCase {
 		{request: popRequest("copies/partition/Default", "c{i}", "batch=10000&autoAck=true")},
 		{request: "GET /api/v1/pop?namespace=many&consumerGroup=g&subscriptionMode=all", note: "empty queues"},
 		{request: "GET /api/v1/pop?namespace=many&consumerGroup=new&subscriptionMode=new", note: "a new group"},
+		// A wait of more than 10 s needs a keepalive command for every queue. Expire commands later
+		// delete the groups.
+		{request: "GET /api/v1/pop?namespace=idle&consumerGroup=idle&wait=true&timeout=11000",
+			note: "groups that expire", prepare: a.createExpiringQueues},
 		{request: "POST /api/v1/ack", note: "a large dead letter", body: text("{id}"),
 			prepare: a.leases("large", "a", "batch=1", "dlq", first)},
 		{request: "POST /api/v1/ack/batch", note: "large dead letters", body: text("{id}"),
@@ -195,6 +199,8 @@ func (a *abuser) writeCases() []abuseCase {
 	value := `"` + strings.Repeat("x", 64<<10-2) + `"`
 	return []abuseCase{
 		{request: "POST /api/v1/configure", body: text(`{"queue":"crowded","options":{"delayedProcessing":{i}}}`)},
+		{request: "POST /api/v1/configure", note: "restarts the idle time of many groups",
+			body: text(`{"queue":"crowded","options":{"groupIdleSeconds":8640{i}}}`)},
 		{request: "PUT /api/v1/kv/big/k{i}", body: text(`{"forever":true,"value":` + value + `}`)},
 		{request: "POST /api/v1/kv", note: "large values", body: arrayOf("operations", maxKVOps,
 			`{"op":"put","ns":"big","key":"k{n}","ttlSeconds":1,"value":`+value+`}`)},

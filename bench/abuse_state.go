@@ -183,6 +183,17 @@ func (a *abuser) fillGroups(ctx context.Context) error {
 	return a.repeat(ctx, n, popRequest("many.{n}", "g", "autoAck=true"))
 }
 
+// createExpiringQueues is a prepare function. It creates queues whose groups expire after a second.
+func (a *abuser) createExpiringQueues(ctx context.Context) ([]string, error) {
+	for i := range maxQueues / 4 {
+		body := fmt.Sprintf(`{"queue":"idle.%d","options":{"groupIdleSeconds":1}}`, i)
+		if _, err := a.send(ctx, "POST /api/v1/configure", body); err != nil {
+			return nil, err
+		}
+	}
+	return numbers(abuseClients)(ctx)
+}
+
 func (a *abuser) fillRecords(ctx context.Context) error {
 	setWindow := func(seconds int) error {
 		_, err := a.send(ctx, "POST /api/v1/configure",

@@ -123,6 +123,9 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 				work.Go(func() { sim.history.runClient(ctx, id) })
 			}
 			work.Go(func() { sim.history.runQueueClients(ctx, runTime) })
+			if withConsumers {
+				work.Go(func() { sim.runExpiryClients(ctx) })
+			}
 			watchCtx, stopWatching := context.WithCancel(t.Context())
 			defer stopWatching()
 			work.Go(func() { sim.states.watch(watchCtx, sim) })
