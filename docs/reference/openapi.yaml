@@ -3580,9 +3580,14 @@ components:
     api.GroupDetail:
       description: GroupDetail is the value for one queue in GET /api/v1/consumer-groups/:group.
       type: object
-      required: [conflation, partitions]
+      required: [conflation, missedMessages, lastMissedAt, partitions]
       properties:
         conflation: {type: boolean}
+        lastMissedAt: {type: [string, "null"]}
+        missedMessages:
+          description: MissedMessages counts the messages that retention removed before the group completed them.
+          type: integer
+          format: int64
         partitions: {type: array, items: {$ref: '#/components/schemas/api.GroupPartition'}}
     api.GroupInfo:
       description: 'GroupInfo is one element of GET /api/v1/consumer-groups: one group of one queue.'
@@ -3601,18 +3606,25 @@ components:
         - subscriptionTimestamp
         - subscriptionCreatedAt
         - conflation
+        - missedMessages
+        - lastMissedAt
       properties:
         conflation: {type: boolean}
+        lastMissedAt: {type: [string, "null"]}
         maxTimeLag:
           description: age of the oldest such message, in seconds
           type: integer
           format: int64
         members: {description: 'number of active leases, counted up to 2,000', type: integer}
+        missedMessages:
+          description: MissedMessages counts the messages that retention removed before the group completed them.
+          type: integer
+          format: int64
         name: {type: string}
         partitionCursors: {type: integer}
         partitionsWithLag: {type: integer}
         queueName: {type: string}
-        state: {description: Stable or Lagging, type: string}
+        state: {description: 'Lagging, Missed (within the last hour) or Stable', type: string}
         subscriptionCreatedAt: {type: string}
         subscriptionMode: {type: string}
         subscriptionTimestamp: {type: [string, "null"]}
@@ -4360,6 +4372,7 @@ components:
         - disk_filling
         - disk_low
         - stuck_group
+        - missed_messages
         - dead_letters
         - wrong_credentials
         - access_denied
@@ -4391,7 +4404,7 @@ components:
     console.Group:
       description: Group is a consumer group of a queue.
       type: object
-      required: [name, lag, lagSeconds, leased, stalledSeconds, stuck]
+      required: [name, lag, lagSeconds, leased, stalledSeconds, stuck, missed, missedRecently]
       properties:
         lag:
           description: messages that the group has not completed
@@ -4399,6 +4412,11 @@ components:
           format: int64
         lagSeconds: {description: age of the oldest such message, type: number}
         leased: {type: integer, format: int64}
+        missed:
+          description: Missed counts the messages that retention removed before the group had completed them.
+          type: integer
+          format: int64
+        missedRecently: {description: Missed has risen within the last hour, type: boolean}
         name: {type: string}
         stalledSeconds:
           description: StalledSeconds is how long the group has had messages waiting without completing any.
