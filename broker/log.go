@@ -177,7 +177,21 @@ func (l *tenantLog) listWindow(
 	list.Start = start
 	list.End = end
 	list.Lost = lost.Ranges()
-	return list, l.fillPartitionNames(queue, list.Partitions)
+	err = l.fillPartitionNames(queue, list.Partitions)
+	// Unless the window is still open, retention may have removed a listed partition meanwhile.
+	if errors.Is(err, record.ErrCorrupt) && l.hasRemoved(queue, list.MinTS) {
+		err = fmt.Errorf("retention has removed listed records: %w", record.ErrStaleRef)
+	}
+	return list, err
+}
+
+// hasRemoved reports whether retention has removed the records of a queue with this timestamp.
+func (l *tenantLog) hasRemoved(queue record.QueueID, ts record.Micros) (removed bool) {
+	err := l.state.Read(func(r *state.Reader) error {
+		removed = !r.Removed(queue).IsLive(ts)
+		return nil
+	})
+	return err == nil && removed
 }
 
 // readPages calls read repeatedly, each time with a new view, until read reports that there is no

@@ -33,6 +33,7 @@ func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 		{options: `"retentionSinkHold":"lake"`, want: "retentionSinkHold=lake has no effect: set retentionEnabled"},
 		{options: day + `"retentionSinkHold":"typo"`, want: "retentionSinkHold=typo names no sink"},
 		{options: `"retentionSinkHoldMaxSeconds":60`, want: "set retentionSinkHold too"},
+		{options: `"removeEmptyPartitions":true`, want: "removeEmptyPartitions=true has no effect without retention"},
 		{options: `"deadLetterQueue":false`, want: "set dlqAfterMaxRetries=false too"},
 		{options: `"dlqAfterMaxRetries":false`, want: "set deadLetterQueue=false too"},
 		{options: day + `"delayedProcessing":86400`, want: "delays messages until retentionSeconds=86400"},

@@ -246,16 +246,18 @@ func (l *creationLimiter) check(have usage, need state.Counts) error {
 		limit.Partitions = max(limit.Partitions-have.total.Partitions+own.Partitions, 0) / 2
 	}
 	return cmp.Or(
-		checkLimit(have.queuesNoun(), "QUEEN_MAX_QUEUES", counted.Queues, need.Queues, limit.Queues),
-		checkLimit("partitions (counted once per consumer group)", "QUEEN_MAX_PARTITIONS",
+		checkLimit(have.queuesNoun(), "delete queues or raise QUEEN_MAX_QUEUES",
+			counted.Queues, need.Queues, limit.Queues),
+		checkLimit("partitions (counted once per consumer group)",
+			"set the queue option removeEmptyPartitions, delete queues or raise QUEEN_MAX_PARTITIONS",
 			counted.Partitions, need.Partitions, limit.Partitions))
 }
 
-func checkLimit(noun, setting string, have, need, limit int) error {
+func checkLimit(noun, advice string, have, need, limit int) error {
 	if need == 0 || have+need <= limit {
 		return nil
 	}
 	return newError(codeLimit, fmt.Sprintf(
-		"too many %s: %d exist, the request would create %d, and the limit is %d: delete queues or raise %s",
-		noun, have, need, limit, setting))
+		"too many %s: %d exist, the request would create %d, and the limit is %d: %s",
+		noun, have, need, limit, advice))
 }

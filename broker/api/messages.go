@@ -465,8 +465,11 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 			}
 			return err
 		})
-		if p == nil || err != nil {
+		if err != nil {
 			return err
+		}
+		if p == nil { // the partition or its queue was removed meanwhile
+			mq.steps--
 		}
 		if len(offsets) == 0 {
 			continue

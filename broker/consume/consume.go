@@ -63,11 +63,13 @@ type Rules struct {
 	GroupIdle record.Micros // how long a group may be unused before it is deleted; 0 means for ever
 }
 
-// Source is a queue as its consumers see it. Partitions are numbered from 0, in creation order.
+// Source is a queue as its consumers see it. Partitions are numbered from 0, in creation order. The
+// index of a partition changes when an older partition is removed (partitions.go).
 type Source interface {
 	Rules() Rules
 	NumPartitions() int
 	PartitionAt(index int) Partition
+	PartitionID(index int) record.PartitionID
 	PartitionIndex(id record.PartitionID) (index int, ok bool)
 	// LastAppends returns Partition.Last of all partitions. The caller must not modify the slice.
 	LastAppends() []record.Micros
@@ -243,6 +245,9 @@ type Queue struct {
 	addressBytes int64                                 // sum of the summaries' bytes
 
 	lastMissed record.Micros // returned by LastMissed; kept only in memory
+
+	letterCounts map[record.PartitionID]int64 // number of dead letters; Load counts them
+	withLetters  bitset                       // the partitions in letterCounts
 }
 
 // NewQueue returns the consumer state of a queue that has no groups yet.
@@ -325,7 +330,7 @@ func (q *Queue) OldestBacklog() (oldest Backlog, ok bool) {
 	for _, g := range q.groups {
 		if len(g.backlog.cursors) > 0 {
 			c := g.backlog.cursors[0]
-			consider(g, int(c.partition), c.head)
+			consider(g, c.partitionIndex(), c.head)
 		}
 		if i := g.unclaimed.next(0); i >= 0 { // later partitions were created later
 			consider(g, i, max(g.Start, q.source.PartitionAt(i).Created))
@@ -352,5 +357,7 @@ func (q *Queue) Drop(tx Tx) error {
 			return err
 		}
 	}
+	q.letterCounts = nil
+	q.withLetters = bitset{}
 	return q.addDeadLetters(tx, -q.deadLetters)
 }

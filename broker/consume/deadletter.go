@@ -51,6 +51,7 @@ func (q *Queue) NumDeadLetters() int64 { return q.deadLetters }
 func (q *Queue) addLetter(tx Tx, l Letter, rec Record) error {
 	id := LetterID{Queue: q.id, Sequence: tx.NextVersion()}
 	tx.SetNextVersion(id.Sequence + 1)
+	q.countLetters(l.Partition, 1)
 	value := wire.AppendString([]byte{formatVersion}, l.Group)
 	value = appendNumbers(value, int64(l.Partition), l.Offset, int64(l.TxHash), int64(l.Retries), int64(l.FailedAt))
 	value = wire.AppendString(value, l.Error)
@@ -63,9 +64,11 @@ func (q *Queue) addLetter(tx Tx, l Letter, rec Record) error {
 
 // DeleteLetter removes a dead letter of this queue, and reports whether it existed.
 func (q *Queue) DeleteLetter(tx Tx, id LetterID) (bool, error) {
-	if _, ok, err := FindLetter(tx, id); !ok {
+	l, ok, err := FindLetter(tx, id)
+	if !ok {
 		return false, err
 	}
+	q.countLetters(l.Partition, -1)
 	return true, errors.Join(
 		tx.Delete(id.key(tableDeadLetter)), tx.Delete(id.key(tableDeadRecord)), q.addDeadLetters(tx, -1))
 }

@@ -145,11 +145,19 @@ func Load(store kv.Reader, now record.Micros, find func(record.QueueID) *Queue) 
 		q.deadLetters = int64(r.Uvarint())
 		return r.End()
 	}
+	loadLetter := func(q *Queue, _, value []byte) error {
+		l, err := decodeLetter(LetterID{Queue: q.id}, value)
+		if err == nil {
+			q.countLetters(l.Partition, 1)
+		}
+		return err
+	}
 	return errors.Join(
 		loadTable(store, tableGroup, find, loadGroup),
 		loadTable(store, tableCursor, find, loadCursor),
 		loadTable(store, tableDeadLetterCount, find, loadCount),
 		loadSummaries(store, find),
+		loadTable(store, tableDeadLetter, find, loadLetter),
 	)
 }
 

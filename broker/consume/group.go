@@ -47,19 +47,20 @@ type Group struct {
 	activeUntil record.Micros
 	missed      Missed
 
-	cursors   map[int32]*cursor // by partition index
-	unclaimed bitset            // partitions that have records for the group, but no cursor
-	backlog   cursorHeap        // cursors that have records left to complete, oldest record first
-	ready     bitset            // partitions that have records for the group and are neither leased nor delayed
-	expiries  deadlines         // leased cursors
-	delays    deadlines         // delayed cursors
+	cursors   map[record.PartitionID]*cursor
+	unclaimed bitset     // partitions that have records for the group, but no cursor
+	backlog   cursorHeap // cursors that have records left to complete, oldest record first
+	ready     bitset     // partitions that have records for the group and are neither leased nor delayed
+	leased    bitset     // partitions of the cursors in expiries
+	expiries  deadlines  // leased cursors
+	delays    deadlines  // delayed cursors
 }
 
 // cursor is the position of a group in a partition.
 type cursor struct {
 	cursorState
 	group                     *Group
-	partition                 int32 // index of the partition
+	partitionID               record.PartitionID
 	backlogSlot, deadlineSlot int32
 }
 
@@ -105,7 +106,7 @@ type nack struct {
 }
 
 func (q *Queue) addGroup(s Subscription, now record.Micros) *Group {
-	g := &Group{Subscription: s, queue: q, lastProgress: now, cursors: make(map[int32]*cursor)}
+	g := &Group{Subscription: s, queue: q, lastProgress: now, cursors: make(map[record.PartitionID]*cursor)}
 	g.backlog.key = func(c *cursor) record.Micros { return c.head }
 	g.backlog.slot = func(c *cursor) *int32 { return &c.backlogSlot }
 	g.expiries = newDeadlines(&q.coordinator.expiries, func(c *cursor) record.Micros { return c.lease.deadline })
@@ -138,18 +139,26 @@ func (g *Group) setReady(partition int, ready bool) {
 }
 
 // findCursor returns the cursor of a partition, or nil.
-func (g *Group) findCursor(partition int) *cursor { return g.cursors[int32(partition)] }
+func (g *Group) findCursor(partition int) *cursor {
+	return g.cursors[g.queue.source.PartitionID(partition)]
+}
 
 // cursorAt returns the cursor of a partition. If there is no cursor yet, cursorAt creates an empty
 // one, which the caller must update.
 func (g *Group) cursorAt(partition int) *cursor {
 	c := g.findCursor(partition)
 	if c == nil {
-		c = &cursor{group: g, partition: int32(partition)}
-		g.cursors[c.partition] = c
+		c = &cursor{group: g, partitionID: g.queue.source.PartitionID(partition)}
+		g.cursors[c.partitionID] = c
 		g.unclaimed.set(partition, false)
 	}
 	return c
+}
+
+// partitionIndex returns the current index of the cursor's partition.
+func (c *cursor) partitionIndex() int {
+	index, _ := c.group.queue.source.PartitionIndex(c.partitionID)
+	return index
 }
 
 // update replaces the state of a cursor, in memory and in the store.
@@ -157,14 +166,14 @@ func (c *cursor) update(tx Tx, next cursorState) error {
 	wasLeased := c.lease.deadline != 0
 	c.set(next)
 	g := c.group
-	p := g.queue.source.PartitionAt(int(c.partition))
 	if wasLeased && next.lease.deadline == 0 {
+		p := g.queue.source.PartitionAt(c.partitionIndex())
 		// The group was in use for as long as it held the lease.
 		if err := errors.Join(g.KeepAlive(tx, 0), g.countMissedInLease(tx, p, &next)); err != nil {
 			return err
 		}
 	}
-	return tx.Set(g.cursorKey(p.ID), next.append(nil))
+	return tx.Set(g.cursorKey(c.partitionID), next.append(nil))
 }
 
 // set replaces the state of a cursor and updates all indexes.
@@ -191,11 +200,13 @@ func (c *cursor) set(next cursorState) {
 	} else if c.wakeAt != 0 {
 		g.delays.add(c)
 	}
-	g.setReady(int(c.partition), c.head != 0 && c.lease.deadline == 0 && c.wakeAt == 0)
+	index := c.partitionIndex()
+	g.leased.set(index, c.lease.deadline != 0)
+	g.setReady(index, c.head != 0 && c.lease.deadline == 0 && c.wakeAt == 0)
 }
 
 // isDropped reports whether a seek or a delete has dropped the cursor from its group.
-func (c *cursor) isDropped() bool { return c.group.cursors[c.partition] != c }
+func (c *cursor) isDropped() bool { return c.group.cursors[c.partitionID] != c }
 
 func (c *cursor) endDelay(tx Tx) error {
 	next := c.cursorState
@@ -281,7 +292,8 @@ func (g *Group) deleteCursors(tx Tx) error {
 	g.delays.clear()
 	g.setWakeBelow(0)
 	g.backlog.cursors = nil
-	g.cursors = make(map[int32]*cursor)
+	g.cursors = make(map[record.PartitionID]*cursor)
+	g.leased = bitset{}
 	g.unclaimed = bitset{}
 	g.ready = bitset{}
 	if !stored {

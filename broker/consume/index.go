@@ -59,6 +59,45 @@ func (b *bitset) next(from int) int {
 	return -1
 }
 
+// addAll adds the members of other.
+func (b *bitset) addAll(other *bitset) {
+	if other.count == 0 {
+		return
+	}
+	b.words = append(b.words, make([]uint64, max(len(other.words)-len(b.words), 0))...)
+	for w, word := range other.words {
+		b.count += bits.OnesCount64(word &^ b.words[w])
+		b.words[w] |= word
+	}
+}
+
+// closeGaps removes the given sorted indexes, and moves each other member down by the number of
+// removed indexes below it. For example, removing 1 and 2 from {0, 2, 5} leaves {0, 3}.
+func (b *bitset) closeGaps(removed []int) {
+	old := b.words
+	*b = bitset{}
+	length := 0 // bits copied so far
+	copyBits := func(from, end int) {
+		for end = min(end, 64*len(old)); from < end; {
+			n := min(end-from, 64-from%64, 64-length%64) // stay within one word of each set
+			chunk := (old[from/64] >> (from % 64)) & (1<<n - 1)
+			if length%64 == 0 {
+				b.words = append(b.words, 0)
+			}
+			b.words[length/64] |= chunk << (length % 64)
+			b.count += bits.OnesCount64(chunk)
+			from += n
+			length += n
+		}
+	}
+	from := 0
+	for _, index := range removed {
+		copyBits(from, index)
+		from = index + 1
+	}
+	copyBits(from, 64*len(old))
+}
+
 // cursorHeap implements heap.Interface. Its order is total, so the minimum does not depend on the
 // order of insertion.
 type cursorHeap struct {
@@ -75,7 +114,7 @@ func (h *cursorHeap) before(a, b *cursor) bool {
 	if x, y := h.key(a), h.key(b); x != y {
 		return x < y
 	}
-	return cmp.Or(cmp.Compare(a.group.Created, b.group.Created), cmp.Compare(a.partition, b.partition)) < 0
+	return cmp.Or(cmp.Compare(a.group.Created, b.group.Created), cmp.Compare(a.partitionID, b.partitionID)) < 0
 }
 
 func (h *cursorHeap) Swap(i, j int) {

@@ -119,7 +119,7 @@ func (g *Group) PopPartition(tx Tx, pop *Pop, id record.PartitionID) ([]Claim, e
 // repeatPop returns the claims of an earlier pop with the same lease, and restarts the lease.
 func (g *Group) repeatPop(tx Tx, pop *Pop) (claims []Claim, err error) {
 	held := slices.Clone(g.queue.coordinator.leases[pop.Lease])
-	slices.SortFunc(held, func(a, b *cursor) int { return cmp.Compare(a.partition, b.partition) })
+	slices.SortFunc(held, func(a, b *cursor) int { return cmp.Compare(a.partitionID, b.partitionID) })
 	for _, c := range held {
 		if c.group != g || c.isDropped() {
 			continue
@@ -129,7 +129,7 @@ func (g *Group) repeatPop(tx Tx, pop *Pop) (claims []Claim, err error) {
 		if err := c.update(tx, next); err != nil {
 			return nil, err
 		}
-		p := g.queue.source.PartitionAt(int(c.partition))
+		p := g.queue.source.PartitionAt(c.partitionIndex())
 		if from := max(c.lease.from, p.Start); from < c.lease.end {
 			claims = append(claims, Claim{
 				Partition: p, From: from, End: c.lease.end, TS: c.head, Attempt: int(c.attempts),

@@ -29,6 +29,8 @@ func (q *countingQueue) DeleteRange(_, _ []byte) error { q.calls++; return nil }
 
 func (q *countingQueue) PartitionIndex(id record.PartitionID) (int, bool) { return int(id), true }
 
+func (q *countingQueue) PartitionID(i int) record.PartitionID { return record.PartitionID(i) }
+
 func (q *countingQueue) PartitionAt(i int) Partition {
 	q.calls++
 	return Partition{ID: record.PartitionID(i), Created: q.last[i], Last: q.last[i], Next: 1}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"queen/broker/command"
 	"queen/broker/consume"
@@ -57,9 +58,10 @@ func (q consumerSource) PartitionAt(index int) consume.Partition {
 	return consume.Partition(q.partitions[index].Partition)
 }
 
+func (q consumerSource) PartitionID(index int) record.PartitionID { return q.partitionIDs[index] }
+
 func (q consumerSource) PartitionIndex(id record.PartitionID) (int, bool) {
-	i := q.searchPartition(id)
-	return i, i < len(q.partitions) && q.partitions[i].ID == id
+	return slices.BinarySearch(q.partitionIDs, id)
 }
 
 func (q consumerSource) LastAppends() []record.Micros { return q.lastAppends }
@@ -84,7 +86,7 @@ func (q consumerSource) NotifyReady(group string, partition int) {
 //	tenant                           all: a queue was created or configured
 //	tenant, queue                    all: the queue was deleted, or a group was created,
 //	                                 moved or deleted
-//	tenant, queue, partition         all: records were appended
+//	tenant, queue, partition         all: records were appended, or the partition was removed
 //	tenant, group                    all: a partition of any queue became ready, or the group
 //	                                 was deleted
 //	tenant, queue, group             one: a partition became ready
@@ -238,7 +240,7 @@ func (tx *transaction) settle(
 	results = make(AckResults, len(cursors))
 	for i, c := range cursors {
 		q := tx.s.findOwner(tenant, c.Partition)
-		if q == nil { // the queue was deleted after the command was prepared
+		if q == nil { // the queue or the partition was removed after the command was prepared
 			for range c.Acks {
 				results[i] = append(results[i], consume.AckResult{Rejection: consume.InvalidLease})
 			}
@@ -266,10 +268,8 @@ func (tx *transaction) commitSettlements(settlements []*consume.Settlement) erro
 // findOwner returns the queue that a partition belongs to, or nil if the tenant has no such
 // partition.
 func (s *State) findOwner(tenant [16]byte, id record.PartitionID) *queue {
-	if uint64(id) >= uint64(len(s.owners)) {
-		return nil
-	}
-	if q := s.owners[id]; q != nil && !q.hidden && q.config.Tenant == tenant {
+	q := s.owners.find(id)
+	if q != nil && !q.hidden && q.config.Tenant == tenant {
 		return q
 	}
 	return nil

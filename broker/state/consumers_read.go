@@ -2,6 +2,7 @@ package state
 
 import (
 	"context"
+	"math"
 
 	"queen/broker/consume"
 	"queen/broker/dedup"
@@ -22,7 +23,9 @@ func (r *Reader) Entries() kv.Reader { return dbReader{s: r.s} }
 type Location struct {
 	Queue     *QueueConfig
 	Partition Partition
-	Index     int // position among the queue's partitions, as package consume numbers them
+	// Index is the position among the queue's partitions, as package consume numbers them. Like the
+	// Reader, an index is valid only inside the Read callback.
+	Index int
 }
 
 // Locate finds a partition of a tenant by ID.
@@ -33,6 +36,13 @@ func (r *Reader) Locate(tenant [16]byte, id record.PartitionID) (Location, bool)
 	}
 	i := q.searchPartition(id)
 	return Location{Queue: q.config, Partition: q.partitions[i].Partition, Index: i}, true
+}
+
+// SearchPartition returns the index of a queue's first partition with this ID or a higher one. The
+// queue must exist. A reader that releases the lock between pages must continue by ID, because
+// removing a partition changes the indexes.
+func (r *Reader) SearchPartition(id record.QueueID, from record.PartitionID) int {
+	return r.s.queues[id].searchPartition(from)
 }
 
 // PartitionAt returns a partition of a queue by its index. Both must exist.
@@ -65,8 +75,8 @@ func (s *State) ScanProgress(
 	ctx context.Context, tenant [16]byte, id record.QueueID, group string, fn func(Partition, consume.Progress) error,
 ) error {
 	var page progressPage
-	for from := 0; ; from += progressPageSize {
-		err := s.InTurn(ctx, tenant, func() error { return page.read(s, id, group, from, from+progressPageSize) })
+	for {
+		err := s.InTurn(ctx, tenant, func() error { return page.readNext(s, id, group, math.MaxUint64) })
 		for i := 0; i < len(page.positions) && err == nil; i++ {
 			err = fn(page.positions[i].partition, page.positions[i].progress)
 		}
@@ -86,10 +96,12 @@ type position struct {
 type progressPage struct {
 	positions []position
 	view      segment.View
+	next      record.PartitionID // the next page begins at this ID
 }
 
-// read replaces the page with the partitions whose index is at least from and below end.
-func (page *progressPage) read(s *State, id record.QueueID, group string, from, end int) error {
+// readNext replaces the page with the next partitions whose ID is below end. Only the last page has
+// fewer than progressPageSize partitions.
+func (page *progressPage) readNext(s *State, id record.QueueID, group string, end record.PartitionID) error {
 	page.positions = page.positions[:0]
 	err := s.Read(func(*Reader) error {
 		q := s.queues[id]
@@ -98,8 +110,11 @@ func (page *progressPage) read(s *State, id record.QueueID, group string, from, 
 		}
 		g := q.consumers.Group(group)
 		page.view = s.segments.View(id)
-		for i := from; i < min(end, len(q.partitions)); i++ {
+		first := q.searchPartition(page.next)
+		pageEnd := min(first+progressPageSize, q.searchPartition(end))
+		for i := first; i < pageEnd; i++ {
 			p := q.partitions[i].Partition
+			page.next = p.ID + 1
 			progress := consume.Progress{Next: p.Start}
 			if g != nil {
 				progress = g.Progress(i)

@@ -145,7 +145,7 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	}
 	for _, table := range []byte{
 		tableQueue, tablePartitionByName, tablePartition, tableTail, tableHeads, tableIDs, tableRemoved, tableHidden,
-		tableDropped,
+		tableDropped, tableTimerCount,
 	} {
 		if err := tx.batch.DeleteRange(queueKey(table, id), queueKey(table, id+1), nil); err != nil {
 			return err
@@ -161,8 +161,8 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	s.dirty = slices.DeleteFunc(s.dirty, isPurged)
 	s.unstored = slices.DeleteFunc(s.unstored, isPurged)
 	s.recentBytes -= q.recentBytes
-	for _, p := range q.partitions {
-		s.owners[p.ID] = nil
+	for _, partition := range q.partitionIDs {
+		s.owners.remove(partition)
 	}
 	delete(s.queues, id)
 	s.purged = append(s.purged, id)

@@ -34,6 +34,7 @@ const (
 	tableDropped         = 'F'
 	tableLost            = 'L'
 	tableInheritance     = 'A'
+	tableTimerCount      = 'a'
 	tableClockJump       = 'b'
 
 	formatVersion = 1

@@ -45,6 +45,13 @@ func (s *State) SetMaxRecent(ids int, bytes int64) { s.maxRecent, s.maxRecentByt
 // FlushDB flushes only pebble. It imitates the flush that pebble starts when a memtable is full.
 func (s *State) FlushDB() error { return s.flushDB() }
 
+// FlushAround is like Flush, but calls fn after the heads were copied and before they are written.
+func (s *State) FlushAround(fn func()) error {
+	heads, err := s.takeDirty()
+	fn()
+	return errors.Join(err, s.writeHeads(heads), s.flushDB())
+}
+
 // BlocksRead returns how much Get and iterators have read so far, from disk or cache, in blocks of
 // 4 KiB. It leaves out compactions, which run at times that a test cannot know.
 func (s *State) BlocksRead() int64 {

@@ -74,9 +74,10 @@ func (s *State) flushDB() error {
 // queueHeads holds copies of a queue's partition entries (its heads) that changed since the last
 // flush. marker says how much of the queue's log the copies include.
 type queueHeads struct {
-	queue  record.QueueID
-	marker headsMarker
-	heads  []Partition
+	queue     record.QueueID
+	marker    headsMarker
+	heads     []Partition
+	originals []*partition // what each head is a copy of
 }
 
 // takeDirty returns the heads that changed since the last flush and marks them clean.
@@ -90,9 +91,10 @@ func (s *State) takeDirty() ([]queueHeads, error) {
 	taken := make([]queueHeads, 0, len(s.dirty))
 	for _, q := range s.dirty {
 		t := queueHeads{
-			queue:  q.config.ID,
-			marker: headsMarker{below: q.tail, removed: q.removed.Below},
-			heads:  make([]Partition, len(q.dirty)),
+			queue:     q.config.ID,
+			marker:    headsMarker{below: q.tail, removed: q.removed.Below},
+			heads:     make([]Partition, len(q.dirty)),
+			originals: q.dirty,
 		}
 		for i, p := range q.dirty {
 			t.heads[i] = p.Partition
@@ -126,6 +128,9 @@ func (s *State) writeHeads(taken []queueHeads) error {
 			continue
 		}
 		for i := range t.heads {
+			if t.originals[i].removed {
+				continue
+			}
 			if err := batch.Set(partitionKey(t.queue, t.heads[i].ID), t.heads[i].append(nil), nil); err != nil {
 				return err
 			}

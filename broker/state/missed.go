@@ -26,7 +26,7 @@ func (r *remover) countMissed(p *partition, h record.Header) error {
 		r.missed = r.q.consumers.NewMissCounter(r.plan.before)
 	}
 	*r.budget -= min(*r.budget, uint64(r.missed.NumGroups()/groupsPerAppend))
-	return r.missed.Add(r.tx.consumers(), int(p.index), h)
+	return r.missed.Add(r.tx.consumers(), r.q.searchPartition(p.ID), h)
 }
 
 // storeMissed stores what countMissed has counted.

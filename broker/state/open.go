@@ -76,6 +76,7 @@ func Load(opts Options) (*State, error) {
 		maxStartupIDs:  maxStartupIDs,
 		tenants:        make(map[[16]byte]*tenant),
 		queues:         make(map[record.QueueID]*queue),
+		owners:         make(ownerTable),
 		skipHeads:      make(map[record.QueueID]bool),
 		writeFailed:    make(chan struct{}),
 		closing:        make(chan struct{}),
@@ -219,6 +220,7 @@ func (s *State) load() error {
 		{table: tableQueue, read: s.loadQueue},
 		{table: tableHidden, read: s.loadHidden},
 		{table: tablePartition, read: s.loadPartition},
+		{table: tableTimerCount, read: s.loadTimerCount},
 		{table: tableTail, read: s.loadTail},
 		{table: tableHeads, read: s.loadHeads},
 		{table: tableRemoved, read: s.loadRemoved},
@@ -352,6 +354,8 @@ func (s *State) recoverHeads(q *queue) error {
 		}
 		p := q.partitionByID(h.Partition)
 		switch {
+		case p == nil && !q.removed.IsLive(h.TS): // the partition was removed after its records
+			continue
 		case p == nil:
 			return fmt.Errorf("frame at timestamp %d references unknown partition %d: %w",
 				h.TS, h.Partition, record.ErrCorrupt)

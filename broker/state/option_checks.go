@@ -88,6 +88,10 @@ func (q *QueueConfig) checkOption(
 		if q.Option(command.OptRetentionSinkHold).Str == "" {
 			return "has no effect: set retentionSinkHold too"
 		}
+	case command.OptRemoveEmptyPartitions:
+		if !rules.Enabled() {
+			return "has no effect without retention: set retentionEnabled=true and retentionSeconds too"
+		}
 	case command.OptDeadLetterQueue:
 		if q.Bool(command.OptDLQAfterMaxRetries) {
 			return "has no effect: set dlqAfterMaxRetries=false too"

@@ -54,6 +54,10 @@ type queue struct {
 	// lastAppends has a copy of each partition's Last. A seek compares all these timestamps, and
 	// reading them from a single array is ten times as fast.
 	lastAppends []record.Micros
+	// partitionIDs has a copy of each partition's ID, for a fast binary search.
+	partitionIDs   []record.PartitionID
+	timerCounts    []int64 // the number of timers of each partition (timer_counts.go)
+	peakPartitions int     // the most partitions that the queue has had since the last shrink
 
 	consumers *consume.Queue
 
@@ -90,34 +94,26 @@ func (q *queue) dedupTimes() dedupTimes {
 // partition is the part of a partition that is held in memory.
 type partition struct {
 	Partition
-	index int32 // position in queue.partitions
-	dirty bool  // its partition entry is out of date
+	dirty   bool // its partition entry is out of date
+	removed bool // its partition entry is deleted, and a flush must not write the entry again
 }
 
 // addPartition adds a partition to memory. Partitions of a queue must be added in ID order.
 func (s *State) addPartition(q *queue, info Partition) *partition {
-	p := &partition{Partition: info, index: int32(len(q.partitions))}
+	p := &partition{Partition: info}
 	q.byName[info.Name] = p
 	q.partitions = append(q.partitions, p)
 	q.lastAppends = append(q.lastAppends, info.Last)
-	if missing := int(info.ID) + 1 - len(s.owners); missing > 0 {
-		s.owners = append(s.owners, make([]*queue, missing)...)
-	}
-	s.owners[info.ID] = q
+	q.partitionIDs = append(q.partitionIDs, info.ID)
+	q.timerCounts = append(q.timerCounts, 0)
+	q.peakPartitions = max(q.peakPartitions, len(q.partitions))
+	s.owners.add(info.ID, q)
 	return p
 }
 
 // searchPartition returns the index of the first partition with this ID or a higher one.
 func (q *queue) searchPartition(id record.PartitionID) int {
-	i, _ := slices.BinarySearchFunc(q.partitions, id, func(p *partition, id record.PartitionID) int {
-		switch {
-		case p.ID < id:
-			return -1
-		case p.ID > id:
-			return 1
-		}
-		return 0
-	})
+	i, _ := slices.BinarySearch(q.partitionIDs, id)
 	return i
 }
 
@@ -210,7 +206,7 @@ func (s *State) advanceHead(q *queue, p *partition, next int64, ts record.Micros
 	q.pushed += next - p.Next
 	p.Next = next
 	p.Last = ts
-	q.lastAppends[p.index] = ts
+	q.lastAppends[q.searchPartition(p.ID)] = ts
 	s.markPartitionDirty(q, p)
 }
 

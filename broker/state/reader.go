@@ -366,6 +366,9 @@ func (r *Reader) DueForRetention(
 // mayBeDue is a cheap precheck, which runs for every queue every few seconds. It can ignore sinks,
 // because a sink only ever makes retention remove less.
 func (r *Reader) mayBeDue(q *queue) (bool, error) {
+	if q.mayHaveEmptyPartitions() {
+		return true, nil
+	}
 	if q.hidden || len(q.removed.Kept) > 0 || r.s.hasExpiredIDs(q) {
 		return true, nil
 	}
@@ -384,6 +387,10 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 func (r *Reader) isDue(q *queue) (bool, error) {
 	if q.deletion != nil || r.s.hasExpiredIDs(q) {
 		return true, nil
+	}
+	empty, err := q.findEmptyPartitions(r.sinkReader(q.config.Tenant), 1)
+	if err != nil || len(empty) > 0 {
+		return err == nil, err
 	}
 	p, err := q.planRemoval(r.sinkReader(q.config.Tenant))
 	if err != nil {

@@ -39,7 +39,8 @@ type LostCount struct {
 
 // retainEffect removes records that the retention rules of some queues no longer keep (package
 // retention). It reads only the headers of the removed appends, which are the same on every node.
-// It does not delete segment files (reclaim.go does).
+// It does not delete segment files (reclaim.go does). It may also remove the partitions that have
+// no records left (empty_partitions.go).
 type retainEffect struct{ command.Retain }
 
 // apply returns a RetainResult.
@@ -56,6 +57,9 @@ func (r retainEffect) apply(tx *transaction) (any, error) {
 		}
 		hadBudget := budget > 0
 		result, err := tx.applyRetention(q, &budget)
+		if err == nil {
+			err = tx.removeEmptyPartitions(q, &budget)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("retention of queue %d: %w", id, err)
 		}

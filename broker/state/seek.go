@@ -23,7 +23,8 @@ type SeekPreview struct {
 // Pushes and acks go on meanwhile, so the counts are exact only for a queue that is idle.
 func (s *State) PreviewSeek(ctx context.Context, seek command.Group) (out SeekPreview, err error) {
 	var id record.QueueID
-	var from, end int // indexes of partitions
+	var page progressPage
+	var end record.PartitionID
 	err = s.Read(func(*Reader) error {
 		q := s.findQueue(seek.Tenant, seek.Queue)
 		if q == nil || q.consumers.Group(seek.Group) == nil {
@@ -31,20 +32,19 @@ func (s *State) PreviewSeek(ctx context.Context, seek command.Group) (out SeekPr
 		}
 		id = q.config.ID
 		if seek.Partition == "" {
-			end = len(q.partitions)
+			end = record.PartitionID(s.meta.nextPartition)
 		} else if p := q.byName[seek.Partition]; p != nil {
-			from = q.searchPartition(p.ID)
-			end = from + 1
+			page.next = p.ID
+			end = p.ID + 1
 		} else {
 			return nil
 		}
-		out.GroupResult = GroupResult{Found: true, Partitions: end - from}
+		out.GroupResult = GroupResult{Found: true, Partitions: q.searchPartition(end) - q.searchPartition(page.next)}
 		return nil
 	})
-	var page progressPage
-	for ; from < end && err == nil; from += progressPageSize {
+	for more := out.Found; more && err == nil; more = len(page.positions) == progressPageSize {
 		err = s.InTurn(ctx, seek.Tenant, func() error {
-			if err := page.read(s, id, seek.Group, from, min(from+progressPageSize, end)); err != nil {
+			if err := page.readNext(s, id, seek.Group, end); err != nil {
 				return err
 			}
 			for _, p := range page.positions {

@@ -84,7 +84,7 @@ type State struct {
 	lastClockJump record.Micros // the log clock after its last jump, or 0 (retain_size.go)
 
 	coordinator *consume.Coordinator
-	owners      []*queue // the queue of each partition ID; nil once the queue is purged
+	owners      ownerTable
 	watches     watch.Registry
 
 	turns      *turns         // limits how many long reads run at once (scan.go)
@@ -132,7 +132,7 @@ type State struct {
 
 	reclaim []*queue // queues with files that may be removable
 
-	skipHeadsMu sync.Mutex              // always the last lock to be taken
+	skipHeadsMu sync.Mutex              // always the last lock to be taken; also guards partition.removed
 	skipHeads   map[record.QueueID]bool // queues that were purged during a flush, which must not write their heads
 
 	flushMu   sync.Mutex // allows one flush at a time, and none after Close

@@ -83,9 +83,9 @@ func (t *transactionEffect) applyTimers(tx *transaction) (results []TimerResult,
 // replaceTimer removes any timer with this key, and stores next unless next is nil.
 func (tx *transaction) replaceTimer(q *queue, key string, next *timer.Timer) (TimerResult, error) {
 	docs := tx.documents()
-	old, err := timer.Take(docs, q.config.ID, key)
+	old, err := tx.takeTimer(q, key)
 	if err == nil && next != nil {
-		err = timer.Put(docs, q.config.ID, next)
+		err = errors.Join(timer.Put(docs, q.config.ID, next), tx.countTimers(q, next.Partition, 1))
 	}
 	shown := cmp.Or(next, old)
 	if err != nil || shown == nil {
@@ -104,6 +104,15 @@ func (tx *transaction) replaceTimer(q *queue, key string, next *timer.Timer) (Ti
 		tx.s.setFirstTimer(q, timer.Position{Due: from})
 	}
 	return result, nil
+}
+
+// takeTimer removes a timer and returns it, or nil if there is none.
+func (tx *transaction) takeTimer(q *queue, key string) (*timer.Timer, error) {
+	t, err := timer.Take(tx.documents(), q.config.ID, key)
+	if t == nil || err != nil {
+		return nil, err
+	}
+	return t, tx.countTimers(q, t.Partition, -1)
 }
 
 // findNextTimer finds the earliest timer of a queue, and updates q.firstTimer. The caller knows
@@ -179,7 +188,7 @@ func (tx *transaction) fireOldest() error {
 // fireTimer removes a timer, which must exist, and pushes the timer's record unless the record is a
 // duplicate. It returns the size of the record in bytes.
 func (tx *transaction) fireTimer(q *queue, key string) (int, error) {
-	t, err := timer.Take(tx.documents(), q.config.ID, key)
+	t, err := tx.takeTimer(q, key)
 	if t == nil {
 		return 0, cmp.Or(err, fmt.Errorf("timer %q is only in the index: %w", key, record.ErrCorrupt))
 	}

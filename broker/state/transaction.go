@@ -26,6 +26,8 @@ type transaction struct {
 
 	touched []*queue // queues whose transaction IDs may have to be moved to pebble
 
+	removedPartitions []*partition // see commit
+
 	lastFrame copiedFrame // the last frame that was read for a dead letter
 	readBytes int         // bytes read and copied for dead letters
 
@@ -101,6 +103,16 @@ func (tx *transaction) commit() error {
 		return err
 	}
 	tx.s.written.Add(int64(tx.batch.Len()))
+	// A concurrent flush may hold copies of the removed partitions, and must not write them back.
+	// Nor may the flush skip them before this batch is committed: a crash could then leave outdated
+	// entries behind a new heads marker. So marking and committing are one step for writeHeads.
+	if len(tx.removedPartitions) > 0 {
+		tx.s.skipHeadsMu.Lock()
+		defer tx.s.skipHeadsMu.Unlock()
+		for _, p := range tx.removedPartitions {
+			p.removed = true
+		}
+	}
 	return tx.batch.Commit(pebble.NoSync)
 }
 

@@ -178,6 +178,7 @@ type stall struct {
 // measureStall measures a group without reading the disk. state.State.ScanProgress would give an
 // exact consumer lag, but may search the log once for each partition.
 func (c *consumerChecker) measureStall(id record.QueueID, group string) (s stall) {
+	var next record.PartitionID
 	for more := true; more; {
 		more = false
 		_ = c.state.Read(func(rd *state.Reader) error {
@@ -188,10 +189,14 @@ func (c *consumerChecker) measureStall(id record.QueueID, group string) (s stall
 			if g == nil {
 				return nil
 			}
-			end := min(s.partitions+stallPageSize, rd.PartitionCount(id))
-			for ; s.partitions < end; s.partitions++ {
-				progress := g.Progress(s.partitions)
-				s.lag += rd.PartitionAt(id, s.partitions).Next - progress.Next
+			first := rd.SearchPartition(id, next)
+			end := min(first+stallPageSize, rd.PartitionCount(id))
+			for i := first; i < end; i++ {
+				p := rd.PartitionAt(id, i)
+				next = p.ID + 1
+				progress := g.Progress(i)
+				s.partitions++
+				s.lag += p.Next - progress.Next
 				s.leased += progress.Leased()
 				s.inexact = s.inexact || progress.Inexact
 				s.since = progress.EarlierStall(s.since)

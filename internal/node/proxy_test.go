@@ -372,7 +372,7 @@ func TestTenantCannotUseUpTheLimits(t *testing.T) {
 	push("c", "1").expect("409 limit_exceeded", "QUEEN_MAX_QUEUES")
 	push("a", "2").expect("201")
 	push("a", "3").expect("201")
-	push("a", "4").expect("409 limit_exceeded", "QUEEN_MAX_PARTITIONS")
+	push("a", "4").expect("409 limit_exceeded", "removeEmptyPartitions, delete queues or raise QUEEN_MAX_PARTITIONS")
 	push("a", strings.Repeat("x", 1000)).expect("413")
 	f.push(other).expect("201")
 	push("a", "1").expect("201")

@@ -294,11 +294,13 @@ func (s *Sink) addSkipped(
 	if err != nil {
 		return err
 	}
-	for _, end := range ends { // both slices are sorted by name, and ends has every partition of starts
+	for _, end := range ends {
 		skipped := sinkapi.SkippedRange{Partition: end.Name, To: end.Offset - 1, InLake: span.inLake}
-		if len(starts) > 0 && starts[0].Name == end.Name {
-			skipped.From = starts[0].Offset
-			starts = starts[1:]
+		i, found := slices.BinarySearchFunc(starts, end.Name, func(p sinkapi.Position, name string) int {
+			return cmp.Compare(p.Name, name)
+		})
+		if found {
+			skipped.From = starts[i].Offset
 		}
 		if skipped.From > skipped.To {
 			continue
