@@ -36,6 +36,8 @@ type changedPage struct {
 	parts   []state.Partition
 	full    bool
 	errCode string
+	// removedBefore is the queue's retention cutoff, or 0. No older record can be fetched.
+	removedBefore record.Micros
 }
 
 // handleChanged serves POST /api/v1/partitions/changed. It lists the partitions of a queue in
@@ -107,8 +109,12 @@ func checkChangedScan(rd *state.Reader, tenant [16]byte, entries []changedEntry)
 // the page reports the unknown queue.
 func readChangedPage(ctx context.Context, st *state.State, tenant [16]byte, e *changedEntry) (changedPage, error) {
 	var queue *state.QueueConfig
+	var page changedPage
 	err := st.Read(func(rd *state.Reader) error {
 		queue, _ = rd.Queue(tenant, e.queue)
+		if queue != nil {
+			page.removedBefore = rd.Removed(queue.ID).Below
+		}
 		return nil
 	})
 	if queue == nil {
@@ -118,7 +124,6 @@ func readChangedPage(ctx context.Context, st *state.State, tenant [16]byte, e *c
 		return changedPage{errCode: badCursor}, nil
 	}
 	limit := int(min(max(e.limit, 1), maxChangedPage))
-	var page changedPage
 	err = st.ScanPartitions(ctx, tenant, queue.ID, e.cursor, func(p *state.Partition) bool {
 		if p.WrittenSince(e.since) {
 			page.parts = append(page.parts, *p)
@@ -156,6 +161,9 @@ func (p *changedPage) write(out *stream, queue string, clusterID [16]byte) {
 	if p.errCode != "" {
 		out.buf = append(appendMember(append(out.buf, ','), "error", p.errCode), '}')
 		return
+	}
+	if p.removedBefore > 0 {
+		out.buf = appendTimestamp(append(out.buf, `,"removedBefore":`...), p.removedBefore)
 	}
 	out.buf = append(out.buf, `,"partitions":[`...)
 	for i, part := range p.parts {

@@ -29,6 +29,7 @@ func TestRetentionAdvancesLogStart(t *testing.T) {
 		{"POST", "/api/v1/fetch", `{"entries":[{"queue":"q","offset":8}]}`, `[{"offset":8,`},
 		{"POST", "/api/v1/fetch/offsets", `{"entries":[{"queue":"q","timestamp":0}]}`, `"offset":8,`},
 		{"POST", "/api/v1/partitions/changed", `{"entries":[{"queue":"q"}]}`, `"lastOffset":15,"logStart":8,`},
+		{"POST", "/api/v1/partitions/changed", `{"entries":[{"queue":"q"}]}`, `"removedBefore":"20`},
 		{"GET", "/api/v1/resources/queues/q", "", `"messages":8,`},
 		{"GET", "/api/v1/resources/queues", "", `"messages":8}`},
 	} {

@@ -2824,6 +2824,7 @@ components:
       required: [queue]
       properties:
         queue: {type: string}
+        removedBefore: {$ref: '#/components/schemas/Timestamp'}
         partitions: {type: array, items: {$ref: '#/components/schemas/ChangedPartition'}}
         next: {type: [string, 'null'], description: Null on the last page.}
         error: {type: string, enum: [UNKNOWN_TOPIC_OR_PARTITION, BAD_CURSOR]}

@@ -53,11 +53,28 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 	if err != nil {
 		return err
 	}
-	for _, p := range partitions {
-		if err := l.checkStart(ctx, p); err != nil {
+	removedBefore, err := l.log.RemovedBefore(ctx, l.queue)
+	if err != nil {
+		return err
+	}
+	if removedBefore > 0 { // partitions may have been removed and created again
+		if l.firstWrites, err = l.log.FirstWrites(ctx, l.queue); err != nil {
 			return err
 		}
-		if err := l.checkTail(ctx, p); err != nil {
+	}
+	for _, p := range partitions {
+		created := l.createdAt
+		if removedBefore > 0 {
+			var exists bool
+			created, exists = l.firstWrites[p.Name]
+			if !exists || created > p.LastWrite { // never written, or removed during the audit
+				continue
+			}
+		}
+		if err := l.checkStart(ctx, p, created); err != nil {
+			return err
+		}
+		if err := l.checkTail(ctx, p, created); err != nil {
 			return err
 		}
 	}
@@ -100,10 +117,11 @@ func (l *logAudit) isCovered(ctx context.Context, partition string) (_ bool, err
 
 // checkStart audits the offsets before a partition's first record in the lake. If it can decide
 // whether those offsets belong in the lake, it removes the partition from history.lateStarts, so
-// that warnOfLateStarts ignores the partition.
-func (l *logAudit) checkStart(ctx context.Context, p Partition) error {
+// that warnOfLateStarts ignores the partition. Records from before the time created belong to an
+// earlier partition of the same name.
+func (l *logAudit) checkStart(ctx context.Context, p Partition, created record.Micros) error {
 	first, late := l.history.lateStarts[p.Name]
-	if !late || first.TS < l.createdAt {
+	if !late || first.TS < created {
 		return nil
 	}
 	missing, _, err := l.reportMissing(ctx, p.Name, p.Low, first.Offset)
@@ -151,8 +169,8 @@ func (l *logAudit) warnOfLateStarts() {
 
 // checkTail audits the offsets after a partition's last record in the lake. If the lake has no
 // record of the partition, it audits all offsets.
-func (l *logAudit) checkTail(ctx context.Context, p Partition) error {
-	next, err := l.nextOffset(ctx, p)
+func (l *logAudit) checkTail(ctx context.Context, p Partition, created record.Micros) error {
+	next, err := l.nextOffset(ctx, p, created)
 	if err != nil || next >= p.High {
 		return err
 	}
@@ -180,9 +198,9 @@ func (l *logAudit) checkTail(ctx context.Context, p Partition) error {
 }
 
 // nextOffset returns the first offset of a partition that the lake has yet to account for.
-func (l *logAudit) nextOffset(ctx context.Context, p Partition) (int64, error) {
+func (l *logAudit) nextOffset(ctx context.Context, p Partition, created record.Micros) (int64, error) {
 	h := l.history
-	if at := h.partitions[p.Name]; at != nil && at.ts >= l.createdAt {
+	if at := h.partitions[p.Name]; at != nil && at.ts >= created {
 		return h.skipLost(p.Name, at.next, p.Low), nil
 	}
 	if p.Low == 0 {

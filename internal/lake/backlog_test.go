@@ -92,6 +92,8 @@ func (l *memLog) FirstWrites(_ context.Context, queue string) (map[string]record
 	return map[string]record.Micros{"p": second(l.queues[queue].times[0])}, nil
 }
 
+func (l *memLog) RemovedBefore(context.Context, string) (record.Micros, error) { return 0, nil }
+
 func (l *memLog) Fetch(_ context.Context, queue, _ string, offset, _ int64) (rows []Row, low, high int64, _ error) {
 	l.onRead()
 	q := l.queues[queue]

@@ -20,14 +20,15 @@ const (
 // comparison compares the lake's records with the log. The records of a window are sorted by
 // partition and offset, so the comparison holds only one page of the log at a time.
 type comparison struct {
-	log       Log
-	queue     string
-	safeTime  record.Micros // the log's safeTime when it was last read
-	createdAt record.Micros // when the current queue of this name was created
-	partition string
-	page      []Row
-	last      int64 // offset of the previous row in this partition
-	size      int64 // size that was requested for the current page
+	log           Log
+	queue         string
+	safeTime      record.Micros // the log's safeTime when it was last read
+	createdAt     record.Micros // when the current queue of this name was created
+	removedBefore record.Micros // see Log.RemovedBefore
+	partition     string
+	page          []Row
+	last          int64 // offset of the previous row in this partition
+	size          int64 // size that was requested for the current page
 	// low holds each partition's lowest offset in the log, as of the last fetch. Partitions that
 	// begin at 0 have no entry.
 	low map[string]int64
@@ -47,8 +48,26 @@ func (c *comparison) checkCaughtUp(ctx context.Context, m *Manifest) (err error)
 			"retry when it has caught up, or use another node",
 			errLog, iso(c.safeTime), m.K, c.queue, iso(m.End))
 	}
-	c.createdAt, err = c.log.CreatedAt(ctx, c.queue)
+	return c.readBounds(ctx)
+}
+
+// readBounds reads the times before which the log has no records of the queue.
+func (c *comparison) readBounds(ctx context.Context) (err error) {
+	if c.createdAt, err = c.log.CreatedAt(ctx, c.queue); err != nil {
+		return err
+	}
+	c.removedBefore, err = c.log.RemovedBefore(ctx, c.queue)
 	return err
+}
+
+// skipIfGone reports whether a delete or retention has removed row from the log. It counts the
+// records of deleted queues.
+func (c *comparison) skipIfGone(r *objectChecker, row Row) bool {
+	if row.TS < c.createdAt {
+		r.audit.summary.FromDeleted++
+		return true
+	}
+	return row.TS < c.removedBefore
 }
 
 // fetchPage fetches the page of the log that begins at the partition and offset of row.
@@ -72,11 +91,7 @@ func (c *comparison) fetchPage(ctx context.Context, row Row) (low int64, err err
 // compareRow compares one record of the lake with the log. It skips a record that retention has
 // removed from the log, or that belongs to a deleted queue.
 func (c *comparison) compareRow(ctx context.Context, r *objectChecker, n int64, row Row) error {
-	if row.TS < c.createdAt {
-		r.audit.summary.FromDeleted++
-		return nil
-	}
-	if row.Offset < c.low[row.Partition] {
+	if c.skipIfGone(r, row) || row.Offset < c.low[row.Partition] {
 		return nil
 	}
 	if row.Partition != c.partition || len(c.page) == 0 || c.page[0].Offset != row.Offset {
@@ -94,10 +109,8 @@ func (c *comparison) compareRow(ctx context.Context, r *objectChecker, n int64, 
 	if difference == "" {
 		return nil
 	}
-	if r.limit > 0 { // the queue may have been deleted during the audit
-		var err error
-		if c.createdAt, err = c.log.CreatedAt(ctx, c.queue); err != nil || row.TS < c.createdAt {
-			r.audit.summary.FromDeleted++
+	if r.limit > 0 { // the queue or the partition may have been removed during the audit
+		if err := c.readBounds(ctx); err != nil || c.skipIfGone(r, row) {
 			return err
 		}
 	}

@@ -25,6 +25,9 @@ type Log interface {
 	// FirstWrites returns the timestamp of offset 0 in each partition of a queue, even if retention
 	// has removed that record.
 	FirstWrites(ctx context.Context, queue string) (map[string]record.Micros, error)
+	// RemovedBefore returns the timestamp below which retention has removed the records of a queue,
+	// or 0. The partitions of these records may be removed too, and may have been created again.
+	RemovedBefore(ctx context.Context, queue string) (record.Micros, error)
 	// SafeTime returns the time up to which the broker has applied its log. Every record with that
 	// timestamp or an earlier timestamp can be read.
 	SafeTime(ctx context.Context) (record.Micros, error)

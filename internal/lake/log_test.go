@@ -22,6 +22,7 @@ type broker map[string][]string
 type lineLog struct {
 	lines               broker
 	createdAt, safeTime string
+	removedBefore       record.Micros
 	fetchErr            error
 }
 
@@ -41,8 +42,18 @@ func (*lineLog) Start(context.Context, string, string) (record.Micros, bool, err
 	return 0, false, nil
 }
 
-func (*lineLog) FirstWrites(context.Context, string) (map[string]record.Micros, error) {
-	return nil, nil
+func (l *lineLog) FirstWrites(context.Context, string) (map[string]record.Micros, error) {
+	times := map[string]record.Micros{}
+	for name, lines := range l.lines {
+		if lines[0] != "" {
+			times[name] = rowOf(name, lines[0]).TS
+		}
+	}
+	return times, nil
+}
+
+func (l *lineLog) RemovedBefore(context.Context, string) (record.Micros, error) {
+	return l.removedBefore, nil
 }
 
 func (l *lineLog) SafeTime(context.Context) (record.Micros, error) { return parseISO(l.safeTime) }

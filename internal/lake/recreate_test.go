@@ -74,3 +74,30 @@ func TestRecreatedQueueComparesLastIncarnation(t *testing.T) {
 		})
 	}
 }
+
+// Retention has removed both partitions of window 1, and cust-1 was created again. The records of
+// the removed partitions are no problem, and must not hide a gap in the new partition.
+func TestRemovedPartitionComparesLastIncarnation(t *testing.T) {
+	for name, c := range map[string]struct {
+		lake          []string // window 2
+		removedBefore string
+		compared      int64
+		want          string
+	}{
+		"same":          {[]string{second0, second1}, secondCreatedAt, 2, ""},
+		"lacks the end": {[]string{second0}, secondCreatedAt, 1, `lacks 1 record of partition "cust-1"`},
+		"lacks all":     {[]string{secondTwo}, secondCreatedAt, 0, `lacks 2 records of partition "cust-1"`},
+		"duplicate":     {[]string{second0, second0, second1}, secondCreatedAt, 3, "again (duplicate)"},
+		"not removed":   {[]string{second0, second1}, "2026-10-03T06:00:00.000000Z", 4, "the log does not have"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			log := broker{"cust-1": {second0, second1}}.log()
+			log.removedBefore, _ = parseISO(c.removedBefore)
+			s, problems := verify(t, recreatedLake(t, c.lake...), Options{Log: log})
+			if s.Compared != c.compared || !strings.Contains(strings.Join(problems, "\n"), c.want) ||
+				(c.want == "") != (len(problems) == 0) {
+				t.Errorf("compared %d, problems %q", s.Compared, problems)
+			}
+		})
+	}
+}

@@ -469,6 +469,12 @@ def created_at(broker, queue):
         return None
 
 
+def removed_before(broker, queue):
+    """Retention has removed the records before this time, and perhaps their partitions."""
+    entry = json.loads(post(broker + "/api/v1/partitions/changed", {"entries": [{"queue": queue, "limit": 1}]}))["entries"][0]
+    return micros(entry["removedBefore"]) if "removedBefore" in entry else 0
+
+
 def partition_names(broker, queue):
     after = None
     while True:
@@ -527,8 +533,9 @@ def against_log(q, broker, name):
                 q.violation(where, "transactionId differs from the log")
             if not holds(there[0][4], rec[4]):
                 q.violation(where, "payload differs from the log")
+    removed = removed_before(broker, name)
     for key in sorted(lake):
-        if key[1] < starts.get(key[0], 0):
+        if key[1] < starts.get(key[0], 0) or key[2] < removed:
             continue
         q.violation("%s/%s/%d" % (name, key[0], key[1]), "is in the lake but not in the log")
     return compared

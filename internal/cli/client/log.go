@@ -118,6 +118,19 @@ func (l brokerLog) FirstWrites(ctx context.Context, queue string) (map[string]re
 	return times, nil
 }
 
+func (l brokerLog) RemovedBefore(ctx context.Context, queue string) (record.Micros, error) {
+	for page, err := range l.client.Partitions(ctx, queue, "") {
+		if err != nil && !errors.Is(err, errNoQueue) {
+			return 0, err
+		}
+		if page.RemovedBefore == "" {
+			break
+		}
+		return record.ParseISO(page.RemovedBefore)
+	}
+	return 0, nil
+}
+
 // SafeTime asks for the changed partitions of a queue, because that response includes safeTime. The
 // queue need not exist.
 func (l brokerLog) SafeTime(ctx context.Context) (record.Micros, error) {

@@ -82,8 +82,9 @@ type Partition struct {
 
 // PartitionPage is one page of the list of a queue's partitions.
 type PartitionPage struct {
-	SafeTime   string // the page reflects every write up to this time
-	Partitions []Partition
+	SafeTime      string // the page reflects every write up to this time
+	RemovedBefore string // retention has removed the earlier records; empty if it has removed none
+	Partitions    []Partition
 }
 
 // Partitions yields the partitions of a queue, in one or more pages. If since is not empty, it
@@ -99,8 +100,8 @@ func (c *Client) Partitions(ctx context.Context, queue, since string) iter.Seq2[
 			var resp struct {
 				SafeTime string
 				Entries  []struct {
-					Error, Next string
-					Partitions  []Partition
+					Error, Next, RemovedBefore string
+					Partitions                 []Partition
 				}
 			}
 			request := map[string][]entry{"entries": {{Queue: queue, Since: since, After: after}}}
@@ -120,7 +121,8 @@ func (c *Client) Partitions(ctx context.Context, queue, since string) iter.Seq2[
 			}
 			e := resp.Entries[0]
 			after = e.Next
-			if !yield(PartitionPage{SafeTime: resp.SafeTime, Partitions: e.Partitions}, nil) || after == "" {
+			page := PartitionPage{SafeTime: resp.SafeTime, RemovedBefore: e.RemovedBefore, Partitions: e.Partitions}
+			if !yield(page, nil) || after == "" {
 				return
 			}
 		}

@@ -86,6 +86,7 @@ type reader struct {
 type cursor struct {
 	client.FetchEntry
 	Timestamp string `json:"timestamp,omitempty"`
+	id        string // of the partition
 	end       int64
 	lastWrite string
 }
@@ -105,6 +106,7 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 				FetchEntry: client.FetchEntry{
 					Queue: r.opts.Queue, Partition: p.Name, Offset: max(p.LogStart, r.next[p.ID]),
 				},
+				id:        p.ID,
 				end:       p.LastOffset + 1,
 				lastWrite: p.LastWriteAt,
 			}
@@ -223,6 +225,7 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 	if err != nil {
 		return nil, err
 	}
+	var short []*cursor // the node is behind, or retention has removed these partitions meanwhile
 	for i, result := range results {
 		c := &cursors[i]
 		for _, row := range result.Records {
@@ -236,13 +239,37 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 		switch {
 		case result.Error == client.UnknownPartition:
 			return nil, client.QueueNotFound(r.opts.Queue)
+		case result.High < c.end && len(result.Records) == 0:
+			short = append(short, c)
 		case c.Offset < result.Low: // retention has removed the records meanwhile
 			c.Offset = result.Low
 		case result.Error != "":
 			return nil, fmt.Errorf("fetch partition %q at offset %d: %s", c.Partition, c.Offset, result.Error)
 		}
 	}
-	return records, nil
+	return records, r.endRemoved(ctx, short)
+}
+
+// endRemoved ends the cursors whose partitions retention has removed. A partition was removed if a
+// node has applied the partition's last write, but does not list the partition.
+func (r *reader) endRemoved(ctx context.Context, cursors []*cursor) error {
+	if len(cursors) == 0 {
+		return nil
+	}
+	oldest := slices.MinFunc(cursors, func(a, b *cursor) int { return cmp.Compare(a.lastWrite, b.lastWrite) })
+	for page, err := range r.broker.Partitions(ctx, r.opts.Queue, oldest.lastWrite) {
+		if err != nil {
+			return err
+		}
+		cursors = slices.DeleteFunc(cursors, func(c *cursor) bool {
+			listed := slices.ContainsFunc(page.Partitions, func(p client.Partition) bool { return p.ID == c.id })
+			return listed || page.SafeTime < c.lastWrite
+		})
+	}
+	for _, c := range cursors {
+		c.Offset = c.end
+	}
+	return nil
 }
 
 func newRecord(row lake.Row) Record {
