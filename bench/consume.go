@@ -79,7 +79,7 @@ func cpuPerCall(
 	return float64((cpuNow(p.PID()).cpu - before.cpu).Microseconds()) / float64(n), err
 }
 
-// withBroker runs fn on a new broker without a sink, and then deletes its data.
+// withBroker runs fn on a new broker with the settings s, and then deletes its data.
 func (b *suite) withBroker(
 	ctx context.Context, bin bench.Build, s bench.Settings, fn func(*bench.Process) error,
 ) error {

@@ -13,6 +13,7 @@ import (
 var scenarios = map[string]func(*suite, context.Context, bench.Build) ([]row, error){
 	"abuse":    (*suite).abuse,
 	"backlog":  (*suite).popBacklog,
+	"churn":    (*suite).churn,
 	"iceberg":  (*suite).iceberg,
 	"idle":     (*suite).idle,
 	"pop":      (*suite).popCosts,

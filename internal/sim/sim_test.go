@@ -126,6 +126,7 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			if withConsumers {
 				work.Go(func() { sim.runExpiryClients(ctx) })
 			}
+			work.Go(func() { sim.history.runChurnClients(ctx) })
 			watchCtx, stopWatching := context.WithCancel(t.Context())
 			defer stopWatching()
 			work.Go(func() { sim.states.watch(watchCtx, sim) })
