@@ -36,7 +36,8 @@ type replayNode struct {
 
 func newReplayNode(t *testing.T, letters int, pops ...consume.Pop) *replayNode {
 	n := &replayNode{node: newNode(t)}
-	n.apply(1e15, command.Command{Kind: command.KindUpgrade, Body: command.AppendUpgrade(nil, command.LifecycleVersion)})
+	upgrade := command.AppendUpgrade(nil, command.LifecycleVersion)
+	n.apply(1e15, command.Command{Kind: command.KindUpgrade, Body: upgrade})
 	for _, pop := range pops {
 		pop.Batch = 1
 		n.apply(1e15, popCmd("q", pop))

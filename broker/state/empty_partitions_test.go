@@ -108,7 +108,8 @@ func TestRemovedPartitionStartsAgainForEveryGroup(t *testing.T) {
 	if base := f.push(21, "a").Appends[0].Base; base != 0 {
 		t.Errorf("the new partition starts at offset %d", base)
 	}
-	if got := f.apply(atSecond(21), ackCmd(lateAck))[0].(state.AckResults)[0][0]; got.Rejection != consume.InvalidLease {
+	results := f.apply(atSecond(21), ackCmd(lateAck))[0].(state.AckResults)
+	if got := results[0][0]; got.Rejection != consume.InvalidLease {
 		t.Errorf("an ack for the old partition: %+v", got)
 	}
 	for _, n := range []*churnFixture{{node: f.restarted()}, f} {

@@ -67,7 +67,8 @@ func allSpecs() []OptionSpec {
 		intOption(command.OptGroupIdleSeconds, "groupIdleSeconds", 0, 0, math.MaxInt64),
 		intOption(command.OptDeadLetterRetentionSeconds, "deadLetterRetentionSeconds", 0, 0, math.MaxInt64),
 	}
-	for _, number := range []uint64{command.OptPriority, command.OptMaxSize, command.OptTTL, command.OptMinPopWaitTime} {
+	ignored := []uint64{command.OptPriority, command.OptMaxSize, command.OptTTL, command.OptMinPopWaitTime}
+	for _, number := range ignored {
 		all[number-1].Ignored = true
 	}
 	return all

@@ -222,7 +222,9 @@ func TestBenchNamesItsLeftoversAtTheSecondInterrupt(t *testing.T) {
 	close(upload)
 	u.waitForRequest(t, exited, "delete")
 	signalBench(t, c, syscall.SIGINT)
-	<-exited
+	if err := <-exited; err == nil {
+		t.Error("exit code 0 after two interrupts")
+	}
 	_, leftovers, _ := strings.Cut(output.String(), "the cleanup did not finish")
 	if !strings.Contains(leftovers, u.dir) || !strings.Contains(leftovers, "s3://lake/queen-bench-") {
 		t.Errorf("the directory and the prefix are not named:\n%s", &output)
@@ -244,7 +246,9 @@ func TestKilledBenchLeavesNoBrokerRunning(t *testing.T) {
 	exited := u.startUntil(t, c, "put")
 	writer.Close()
 	signalBench(t, c, syscall.SIGKILL)
-	<-exited
+	if err := <-exited; err == nil {
+		t.Fatal("the benchmark ended before it was killed")
+	}
 	if err := reader.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
