@@ -184,8 +184,9 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 	if next >= s.lease.end {
 		s.attempts = 0
 	}
-	s.updateSuspects(next)
-	s.updateRetryDelay(rules, max(next, p.Start), tx.Now())
+	low := max(next, p.Start) // the lowest offset that the group can still get
+	s.updateSuspects(low)
+	s.updateRetryDelay(rules, low, tx.Now())
 	if next == s.next {
 		return nil
 	}

@@ -59,7 +59,7 @@ func (s *cursorState) releaseLease() {
 	}
 }
 
-// updateSuspects is called after a call's acks, which move the cursor to the offset next.
+// updateSuspects is called after a call's acks. next is the offset that the group gets next.
 func (s *cursorState) updateSuspects(next int64) {
 	if next < s.suspectEnd {
 		s.attempts = max(s.attempts, 1) // the message at next was delivered under the expired lease
