@@ -163,7 +163,11 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 	c := g.cursorAt(index)
 	s := c.cursorState
 	if s.head == 0 || s.next < p.Start { // the cursor is new, or retention has removed its record
-		s.attempts = 0
+		// With conflation, the attempts belong to the last delivered message, which may still exist.
+		keepsAttempts := g.Conflation && q.source.Rules().DeliveryLimit > 0 && s.lease.from >= p.Start
+		if !keepsAttempts {
+			s.attempts = 0
+		}
 		if err := g.locate(tx, &s, p, cmp.Or(s.head, max(g.Start, p.Created)), s.next); err != nil {
 			return Claim{}, err
 		}

@@ -56,3 +56,16 @@ func TestRemovedSuspectsDoNotCountAgainstTheNextMessage(t *testing.T) {
 		n.tickSeconds(2)
 	}
 }
+
+func TestRemovalOfReplacedMessagesKeepsTheDeliveryCount(t *testing.T) {
+	n := newRetainingNode(t, "deliveryLimit 2")
+	n.appendRecords("...")
+	for range 2 {
+		n.leaseNext("n")
+		n.tickSeconds(2)
+		n.removeOldest(1)
+	}
+	if claim := n.leaseNext("n"); claim.From != 2 || !claim.Exhausted {
+		t.Errorf("after two deliveries: %+v", claim)
+	}
+}
