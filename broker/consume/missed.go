@@ -40,21 +40,34 @@ func (g *Group) addMissed(tx Tx, messages int64) error {
 	return g.save(tx)
 }
 
-// deliverable returns how many messages the group would receive of the offsets from, up to but not
-// including end. With conflation, that is at most the newest message of the partition.
-func (g *Group) deliverable(p Partition, from, end int64) int64 {
-	if g.Conflation {
-		from = max(from, p.Next-1)
+// deliverable returns how many messages the group would receive of the removed offsets from, up to
+// but not including end. With conflation, that is one message, or none if a newer message is left.
+func (g *Group) deliverable(tx Tx, p Partition, from, end int64) (int64, error) {
+	if !g.Conflation || from >= end {
+		return max(end-from, 0), nil
 	}
-	return max(end-from, 0)
+	if g.queue.hasOrdinaryRecord(p) {
+		return 0, nil
+	}
+	next, err := g.skipOthers(tx, p.ID, p.Start)
+	if err != nil || next < p.Next {
+		return 0, err
+	}
+	return 1, nil
+}
+
+// hasOrdinaryRecord reports whether a partition still has a record that is for all groups.
+func (q *Queue) hasOrdinaryRecord(p Partition) bool {
+	newest := q.addressed[p.ID].newest
+	return p.Start < p.Next && (p.Start < newest.from || newest.end < p.Next)
 }
 
 // countMissedInLease counts the messages that retention has removed during a lease, and that the
 // consumer has not completed. s is the state of the cursor after the lease has ended.
 func (g *Group) countMissedInLease(tx Tx, p Partition, s *cursorState) error {
-	messages := g.deliverable(p, s.next, min(s.lease.end, p.Start))
+	messages, err := g.deliverable(tx, p, s.next, min(s.lease.end, p.Start))
 	if messages == 0 || !tx.CountsMissed() {
-		return nil
+		return err
 	}
 	return g.addMissed(tx, messages)
 }
@@ -83,16 +96,18 @@ func (q *Queue) NewMissCounter(before record.Micros) *MissCounter {
 // not visited.
 func (m *MissCounter) NumGroups() int { return len(m.groups) }
 
-// Add counts a removed append of the partition with this index.
-func (m *MissCounter) Add(tx Tx, partition int, h record.Header) error {
+// Add counts a removed append of the partition with this index. The partition must now start right
+// after the append. Add returns how often it has searched the store for a group's newer message.
+func (m *MissCounter) Add(tx Tx, partition int, h record.Header) (searches int, err error) {
 	if len(m.groups) == 0 {
-		return nil
+		return 0, nil
 	}
 	addressee, err := m.queue.Addressee(tx, h)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	p := m.queue.source.PartitionAt(partition)
+	onlyAddressedLeft := p.Start < p.Next && !m.queue.hasOrdinaryRecord(p)
 	for i, g := range m.groups {
 		from := h.Base
 		switch c := g.findCursor(partition); {
@@ -104,9 +119,16 @@ func (m *MissCounter) Add(tx Tx, partition int, h record.Header) error {
 		default:
 			from = max(from, c.next)
 		}
-		m.counts[i] += g.deliverable(p, from, h.Base+int64(h.Count))
+		messages, err := g.deliverable(tx, p, from, p.Start)
+		if err != nil {
+			return 0, err
+		}
+		m.counts[i] += messages
+		if g.Conflation && onlyAddressedLeft && from < p.Start {
+			searches++
+		}
 	}
-	return nil
+	return searches, nil
 }
 
 // Commit adds the counts to the groups.

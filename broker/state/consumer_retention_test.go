@@ -21,10 +21,12 @@ func newRetainingNode(t *testing.T, options string) *replayNode {
 // removeOldest lets retention remove the oldest appends of q, which must be more than 1 s old.
 func (n *replayNode) removeOldest(appends uint64) {
 	n.t.Helper()
-	body := command.Retain{MaxAppends: appends, Queues: []record.QueueID{1}}.Append(nil)
-	result := n.apply(0, command.Command{Kind: command.KindRetain, Body: body})[0].(state.RetainResult)
-	if len(result) != 1 || result[0].Records != int64(appends) {
-		n.t.Fatalf("retention removed %+v, want %d records", result, appends)
+	body := command.Retain{MaxAppends: 1, Queues: []record.QueueID{1}}.Append(nil)
+	for range appends {
+		result := n.apply(0, command.Command{Kind: command.KindRetain, Body: body})[0].(state.RetainResult)
+		if len(result) != 1 || result[0].Records != 1 {
+			n.t.Fatalf("retention removed %+v, want one record", result)
+		}
 	}
 }
 
@@ -67,5 +69,40 @@ func TestRemovalOfReplacedMessagesKeepsTheDeliveryCount(t *testing.T) {
 	}
 	if claim := n.leaseNext("n"); claim.From != 2 || !claim.Exhausted {
 		t.Errorf("after two deliveries: %+v", claim)
+	}
+}
+
+func TestReplayIsMissedOnlyByItsGroup(t *testing.T) {
+	for _, c := range []struct {
+		records string
+		removed uint64
+		leased  bool     // group n holds a lease during the removal
+		missed  [3]int64 // by a, b and n
+	}{
+		{records: ".a.ab.", removed: 6, missed: [3]int64{5, 4, 1}},
+		{records: "aa", removed: 2, missed: [3]int64{2, 0, 0}},
+		{records: "..aa", removed: 4, missed: [3]int64{4, 2, 1}},
+		{records: ".ana", removed: 4, missed: [3]int64{3, 1, 1}},
+		{records: ".ana", removed: 2, missed: [3]int64{2, 1, 0}},
+		{records: ".a", removed: 1, leased: true, missed: [3]int64{1, 1, 1}},
+		{records: ".a", removed: 2, leased: true, missed: [3]int64{2, 1, 1}},
+	} {
+		n := newRetainingNode(t, "retryLimit 3")
+		n.appendRecords(c.records)
+		n.tickSeconds(2)
+		if c.leased {
+			n.leaseNext("n")
+		}
+		n.removeOldest(c.removed)
+		n.tickSeconds(2)
+		var got [3]int64
+		n.read(func(r *state.Reader) {
+			for i, g := range r.Consumers(1).Groups() {
+				got[i] = g.Missed().Messages
+			}
+		})
+		if got != c.missed {
+			t.Errorf("%+v: the groups have missed %v", c, got)
+		}
 	}
 }

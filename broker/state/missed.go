@@ -25,8 +25,9 @@ func (r *remover) countMissed(p *partition, h record.Header) error {
 	if r.missed == nil {
 		r.missed = r.q.consumers.NewMissCounter(r.plan.before)
 	}
-	*r.budget -= min(*r.budget, uint64(r.missed.NumGroups()/groupsPerAppend))
-	return r.missed.Add(r.tx.consumers(), r.q.searchPartition(p.ID), h)
+	searches, err := r.missed.Add(r.tx.consumers(), r.q.searchPartition(p.ID), h)
+	*r.budget -= min(*r.budget, uint64(r.missed.NumGroups()/groupsPerAppend+searches))
+	return err
 }
 
 // storeMissed stores what countMissed has counted.
