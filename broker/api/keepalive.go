@@ -50,6 +50,14 @@ func (s *server) proposeKeepAlive(ctx context.Context, poll *longPoll, p *popReq
 	return nil
 }
 
+// catchUpPop is catchUp for a pop. It ends at the deadline of ctx, or when the client leaves.
+func (s *server) catchUpPop(ctx context.Context, poll *longPoll, p *popRequest) error {
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithDeadline(poll.request.Context(), deadline)
+	defer cancel()
+	return p.retryDuringElection(poll, func() error { return s.catchUp(ctx) })
+}
+
 // retryDuringElection calls try. For a waiting pop, it repeats the call after a transient error,
 // until the wait is over.
 func (p *popRequest) retryDuringElection(poll *longPoll, try func() error) error {

@@ -1,10 +1,12 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"queen/broker/command"
 	"queen/broker/raftnode"
@@ -100,6 +102,60 @@ func TestWaitingPopKeepsItsGroup(t *testing.T) {
 			}
 		})
 	}
+}
+
+// laggingBroker is a follower that applies the entries that it lacks only in CatchUp.
+type laggingBroker struct {
+	Broker
+	catchUp func(context.Context) error
+}
+
+func (b *laggingBroker) CatchUp(ctx context.Context) error { return b.catchUp(ctx) }
+
+// newLaggingFixture returns a fixture whose queue q has the group g, which can expire.
+func newLaggingFixture(t *testing.T) (*fixture, *laggingBroker) {
+	follower := &laggingBroker{catchUp: func(context.Context) error { return nil }}
+	f := newFixture(t, func(o *Options) {
+		follower.Broker = o.Broker
+		o.Broker = follower
+	})
+	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.LifecycleVersion))
+	f.setOptions(t, `"groupIdleSeconds":20`)
+	f.pop(t, "?consumerGroup=g", "")
+	return f, follower
+}
+
+func TestPopOnALaggingFollowerKeepsItsGroup(t *testing.T) {
+	for _, query := range []string{"", "&wait=true&timeout=1000"} {
+		synctest.Test(t, func(t *testing.T) {
+			f, follower := newLaggingFixture(t)
+			follower.catchUp = func(context.Context) error {
+				f.run(t, 25, command.KindTick, nil)
+				return nil
+			}
+			f.pop(t, "?consumerGroup=g"+query, "")
+			follower.catchUp = func(context.Context) error { return nil }
+			f.passSeconds(t, 20)
+			if len(f.listGroups(t)) != 1 {
+				t.Errorf("the group has expired after a pop with %q", query)
+			}
+		})
+	}
+}
+
+func TestWaitingPopEndsInTimeIfItsNodeCannotCatchUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, follower := newLaggingFixture(t)
+		follower.catchUp = func(ctx context.Context) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		start := time.Now()
+		w := <-f.startPop(t.Context(), "/queue/q?consumerGroup=g&timeout=1000")
+		if took := time.Since(start); w.Code < 500 || took > time.Second+popGrace {
+			t.Errorf("status %d after %v", w.Code, took)
+		}
+	})
 }
 
 func TestClockJumpExpiresNoGroup(t *testing.T) {

@@ -255,7 +255,7 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 		case caughtUp:
 			return nil, nil
 		default:
-			if err := p.retryDuringElection(poll, func() error { return s.catchUp(r.Context()) }); err != nil {
+			if err := s.catchUpPop(ctx, poll, p); err != nil {
 				return nil, err
 			}
 			caughtUp = true
