@@ -104,6 +104,8 @@ func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 			{"pop of a new queue", command.KindPop, pop("new", "g"), true},
 			{"pop of a new group", command.KindPop, pop("q", "new"), true},
 			{"pop", command.KindPop, pop("q", "g"), false},
+			{"keepalive", command.KindKeepAlive,
+				command.KeepAlive{Tenant: tenant, Group: "g", Queues: []record.QueueID{1}}.Append(nil), false},
 			{"configure of a new queue", command.KindConfigure, configure("new"), true},
 			{"configure", command.KindConfigure, configure("q"), false},
 			{"completed", command.KindAck, ack(consume.Ack{Status: consume.Completed}), false},
