@@ -174,6 +174,11 @@ func (a *abuser) consumerCases() []abuseCase {
 		{request: "POST /api/v1/lease/{id}/extend", body: text(`{"seconds":600}`),
 			prepare: a.leases("crowded", "c", "partitions=64", "", lease)},
 		{request: "POST /api/v1/dlq/{id}/replay", prepare: letters},
+		// A replay to a new partition writes a cursor for each group that does not get the record.
+		{request: "POST /api/v1/dlq/{id}/replay", note: "for one of many groups", prepare: a.createCrowdedLetters,
+			body: text(`{"groupOnly":true,"queue":"crowded","partition":"replay{i}"}`)},
+		{request: popRequest("poison", "g", "batch=1"), note: "messages at their deliveryLimit",
+			prepare: a.createExhaustedMessages},
 		{request: "POST /api/v1/messages/{id}/d{i}/retry", prepare: dead},
 		{request: "DELETE /api/v1/messages/{id}/d{i}", prepare: dead},
 		{request: "POST /api/v1/consumer-groups/g/queues/wide/partitions/p{i}/seek", body: text(start)},
@@ -184,7 +189,12 @@ func (a *abuser) consumerCases() []abuseCase {
 }
 
 func (a *abuser) deleteCases() []abuseCase {
+	// The leader looks for something to remove every 5 s. These pops only make the case last that long.
+	const wait = "wait=true&timeout=7000"
 	return []abuseCase{
+		{request: popRequest("expiring", "g", wait), note: "dead letters expire", prepare: a.createExpiringLetters},
+		{request: popRequest("churn/partition/none", "g", wait), note: "empty partitions are removed",
+			prepare: a.createExpiringPartitions, operator: true},
 		{request: "DELETE /api/v1/kv/gone/k{i}"},
 		{request: "DELETE /api/v1/timers/timed/k{i}"},
 		{request: "DELETE /api/v1/dlq?queue=dead"},

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -29,6 +30,7 @@ const (
 	smallQueues    = 4096
 	copiesOfOneID  = 200_000
 	deadLetters    = 50_000
+	poisonMessages = 5000
 	deletedKeys    = 200_000 // and as many cancelled timers
 	largeMessages  = 100     // of 2 MiB
 )
@@ -215,13 +217,17 @@ func (a *abuser) fillRecords(ctx context.Context) error {
 const copyItem = `{"queue":"copies","transactionId":"same","payload":1}`
 
 func (a *abuser) fillDeadLetters(ctx context.Context) error {
+	return a.createLetters(ctx, "dead", "g", a.scaled(deadLetters))
+}
+
+// createLetters pushes n records to a new queue, and lets a group give them all up.
+func (a *abuser) createLetters(ctx context.Context, queue, group string, n int) error {
 	const batch = 4000 // one call stores at most 4,096 dead letters
-	n := a.scaled(deadLetters)
-	if err := a.pushAll(ctx, n, batch, `{"queue":"dead","transactionId":"d{n}","payload":1}`); err != nil {
+	if err := a.pushAll(ctx, n, batch, `{"queue":"`+queue+`","transactionId":"d{n}","payload":1}`); err != nil {
 		return err
 	}
 	for range (n + batch - 1) / batch {
-		acks, err := a.lease(ctx, "dead", "g", fmt.Sprint("batch=", batch), "dlq")
+		acks, err := a.lease(ctx, queue, group, fmt.Sprint("batch=", batch), "dlq")
 		if err == nil {
 			_, err = a.send(ctx, "POST /api/v1/ack/batch", acks.batch())
 		}
@@ -230,6 +236,54 @@ func (a *abuser) fillDeadLetters(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// createCrowdedLetters is a prepare function. It returns the IDs of new dead letters, whose group
+// also exists in the queue "crowded".
+func (a *abuser) createCrowdedLetters(ctx context.Context) ([]string, error) {
+	if err := a.createLetters(ctx, "replayed", "c0", abuseClients); err != nil {
+		return nil, err
+	}
+	return a.lookUp(fmt.Sprint("/api/v1/dlq?queue=replayed&limit=", abuseClients), "messages", "id")(ctx)
+}
+
+// createExpiringLetters is a prepare function. It creates dead letters that expire together.
+func (a *abuser) createExpiringLetters(ctx context.Context) ([]string, error) {
+	if err := a.createLetters(ctx, "expiring", "g", a.scaled(deadLetters)); err != nil {
+		return nil, err
+	}
+	_, err := a.send(ctx, "POST /api/v1/configure", `{"queue":"expiring","options":{"deadLetterRetentionSeconds":1}}`)
+	return []string{""}, err
+}
+
+// createExhaustedMessages is a prepare function. It creates messages that have reached their
+// deliveryLimit, so that a pop has to give up one message after the other.
+func (a *abuser) createExhaustedMessages(ctx context.Context) ([]string, error) {
+	n := a.scaled(poisonMessages)
+	if err := a.pushAll(ctx, n, maxPushRecords, `{"queue":"poison","partition":"p{n}","payload":1}`); err != nil {
+		return nil, err
+	}
+	if _, err := a.send(ctx, "POST /api/v1/configure", `{"queue":"poison","options":{"deliveryLimit":1}}`); err != nil {
+		return nil, err
+	}
+	if err := a.repeat(ctx, n, popRequest("poison/partition/p{n}", "g", "batch=1&leaseSeconds=1")); err != nil {
+		return nil, err
+	}
+	time.Sleep(2 * time.Second) // the leases expire
+	return []string{""}, nil
+}
+
+// createExpiringPartitions is a prepare function. It creates partitions that retention removes
+// together. They belong to the default tenant, because the attacker's dead sink would keep them.
+func (a *abuser) createExpiringPartitions(ctx context.Context) ([]string, error) {
+	items := array("items", 0, maxPushRecords, `{"queue":"churn","partition":"p{n}","payload":1}`)
+	if _, err := bench.Request(ctx, http.MethodPost, a.URL+"/api/v1/push", nil, []byte(items)); err != nil {
+		return nil, err
+	}
+	const configure = `{"queue":"churn","options":{"retentionEnabled":true,"retentionSeconds":1,` +
+		`"dedupWindowSeconds":0,"removeEmptyPartitions":true}}`
+	_, err := bench.Request(ctx, http.MethodPost, a.URL+"/api/v1/configure", nil, []byte(configure))
+	return []string{""}, err
 }
 
 func (a *abuser) fillDeleted(ctx context.Context) error {
