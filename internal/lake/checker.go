@@ -144,6 +144,8 @@ func (r *objectChecker) checkOffset(n int64, row Row) {
 		if !follows(0) {
 			r.history.lateStarts[row.Partition] = Row{Offset: row.Offset, TS: row.TS}
 		}
+	} else if r.history.compare.isRecreated(at.ts, row) {
+		at.next = 0 // otherwise a gap at the start could pass for a continuation of the old offsets
 	}
 	switch {
 	case row.TS >= at.ts && follows(at.next):

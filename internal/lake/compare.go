@@ -32,6 +32,8 @@ type comparison struct {
 	// low holds each partition's lowest offset in the log, as of the last fetch. Partitions that
 	// begin at 0 have no entry.
 	low map[string]int64
+	// firstWrites is Log.FirstWrites. It is nil unless retention may have removed partitions.
+	firstWrites map[string]record.Micros
 }
 
 // checkCaughtUp fails unless the node has applied the log up to the end of the window. On a node
@@ -48,7 +50,21 @@ func (c *comparison) checkCaughtUp(ctx context.Context, m *Manifest) (err error)
 			"retry when it has caught up, or use another node",
 			errLog, iso(c.safeTime), m.K, c.queue, iso(m.End))
 	}
-	return c.readBounds(ctx)
+	if err := c.readBounds(ctx); err != nil || c.removedBefore == 0 || c.firstWrites != nil {
+		return err
+	}
+	c.firstWrites, err = c.log.FirstWrites(ctx, c.queue)
+	return err
+}
+
+// isRecreated reports whether the partition of row was created again between the time previous and
+// row. Without a log, that is unknown, and the result is false.
+func (c *comparison) isRecreated(previous record.Micros, row Row) bool {
+	if c == nil {
+		return false
+	}
+	created := max(c.createdAt, c.firstWrites[row.Partition])
+	return previous < created && created <= row.TS
 }
 
 // readBounds reads the times before which the log has no records of the queue.

@@ -101,3 +101,20 @@ func TestRemovedPartitionComparesLastIncarnation(t *testing.T) {
 		})
 	}
 }
+
+// The lake has offsets 0 and 1 of the removed partition cust-1. Offset 2 of the new partition seems
+// to continue these offsets, and only the log shows that the lake lacks two records.
+func TestRemovedPartitionDoesNotHideTheMissingStartOfItsSuccessor(t *testing.T) {
+	lines := []string{
+		second0,
+		strings.Replace(second0, `"offset":0`, `"offset":1`, 1),
+		strings.Replace(second0, `"offset":0`, `"offset":2`, 1),
+		strings.Replace(second1, `"offset":1`, `"offset":3`, 1),
+	}
+	log := broker{"cust-1": lines}.log()
+	log.removedBefore, _ = parseISO(secondCreatedAt)
+	_, problems := verify(t, recreatedLake(t, lines[2:]...), Options{Log: log})
+	if len(problems) != 1 || !strings.Contains(problems[0], "0 to 1 are missing and not listed as lost") {
+		t.Errorf("problems %q", problems)
+	}
+}
