@@ -20,7 +20,8 @@ import (
 //   - None of its records is left, not even in a span that is kept for an open window. So no
 //     listing can need the partition's name.
 //   - Every sink that covers the queue has committed its records, or has listed them as lost. So a
-//     bucket that is down cannot cause more lost ranges than there are partitions.
+//     bucket that is down cannot cause more lost ranges than there are partitions. For a sink that
+//     no longer covers the queue, see lost_merge.go.
 //   - Its last push is older than the deduplication window. Transaction IDs are stored by partition
 //     ID, so a new partition would not recognize a repeated push.
 //   - It has no consumer lease, no dead letter and no timer.
@@ -102,15 +103,24 @@ func (q *queue) keptPartitions() func(index int) bool {
 // removeEmptyPartitions removes partitions of a queue until budget, a number of appends, is
 // exhausted. Any budget above 0 is enough for one partition.
 func (tx *transaction) removeEmptyPartitions(q *queue, budget *uint64) error {
-	if *budget == 0 {
+	if *budget == 0 || !q.mayHaveEmptyPartitions() {
 		return nil
 	}
-	cost := uint64(partitionEntryCount + len(q.consumers.Groups()))
+	retired, err := tx.sinksToMerge(q)
+	if err != nil {
+		return err
+	}
+	cost := uint64(partitionEntryCount + len(q.consumers.Groups()) + partitionCost*len(retired))
 	indexes, err := q.findEmptyPartitions(tx.sinkReader(q.config.Tenant), (*budget-1)/cost+1)
 	if err != nil || len(indexes) == 0 {
 		return err
 	}
 	*budget -= min(*budget, cost*uint64(len(indexes)))
+	for _, sink := range retired {
+		if err := tx.mergeLostRanges(q, sink, indexes); err != nil {
+			return err
+		}
+	}
 	if err := q.consumers.RemovePartitions(tx.consumers(), indexes); err != nil {
 		return err
 	}

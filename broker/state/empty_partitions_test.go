@@ -236,6 +236,48 @@ func TestRetiredSinkKeepsOnlyThePartitionsOfItsOpenWindow(t *testing.T) {
 	}
 }
 
+// A retired sink may never list its lost ranges, so the ranges must not grow with each partition
+// that the queue has ever had.
+func TestRetiredSinkHasBoundedLostRanges(t *testing.T) {
+	f := newChurnFixture(t)
+	f.apply(1, startCmd("s"))
+	f.push(1, "listed")
+	f.retain(20)
+	f.apply(atSecond(21), intentCmd(1, atSecond(21)))
+	large := item{queue: "q", partition: "stays", messages: slices.Repeat([]string{"=1"}, state.MaxNamedLosses)}
+	f.apply(atSecond(22), pushCmd(&f.nextID, 0, large))
+	for round := range 5 {
+		second := 30 + 20*round
+		f.apply(atSecond(second), pushToEach(&f.nextID, 0, 5))
+		f.apply(atSecond(second+1), pushToEach(&f.nextID, 3, 8))
+		f.push(second+14, "stays")
+		f.retain(second + 15)
+		f.requirePartitions("stays")
+	}
+	want := []record.Range{
+		{From: 0, To: 48}, {From: 49, To: 49}, {Partition: "listed"}, {Partition: "stays", To: state.MaxNamedLosses + 3},
+	}
+	restarted := f.restarted()
+	for _, n := range []*node{f.node, restarted} {
+		if lost, err := n.lostRanges("s"); err != nil || !slices.Equal(lost, want) {
+			t.Fatalf("lost ranges %v (%v), want %v", lost, err, want)
+		}
+	}
+	// The sink comes back, and commits windows that each list a part of the ranges.
+	for i, step := range []struct {
+		end  int
+		left int64
+	}{{end: 21, left: state.MaxNamedLosses + 54}, {end: 100, left: 1}, {end: 200, left: 0}} {
+		for _, n := range []*node{f.node, restarted} {
+			n.apply(atSecond(200), intentCmd(i+1, atSecond(step.end)), pointerCmd(i+1, atSecond(step.end)))
+			if left := n.lostRecords("s"); left != step.left {
+				t.Errorf("%d lost records are left after window %d, want %d", left, i+1, step.left)
+			}
+		}
+		requireSameEntries(t, f.node, restarted)
+	}
+}
+
 func TestFlushDoesNotWriteBackARemovedPartition(t *testing.T) {
 	f := newChurnFixture(t)
 	f.push(1, "a", "b")

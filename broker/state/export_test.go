@@ -39,6 +39,9 @@ func (s *State) SearchExpired(cursor *ExpiryCursor, steps int) (found []kv.Docum
 	return cursor.next(&limitedReader{from: s.db, steps: steps}, s.meta.ttlNow)
 }
 
+// MaxNamedLosses exports maxNamedLosses.
+const MaxNamedLosses = maxNamedLosses
+
 // SetMaxRecent overrides maxRecent and maxRecentBytes.
 func (s *State) SetMaxRecent(ids int, bytes int64) { s.maxRecent, s.maxRecentBytes = ids, bytes }
 
