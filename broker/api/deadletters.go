@@ -434,8 +434,13 @@ func (s *server) handleReplay(w http.ResponseWriter, r *http.Request, params []s
 
 // replay pushes a dead letter as a new message and removes the dead letter, in one transaction.
 func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.LetterID) error {
+	body, err := s.readBodyOnly(w, r)
+	if err != nil {
+		return err
+	}
 	var req ReplayRequest
-	_, err := s.decodeBody(w, r,
+	// A misspelled groupOnly must not deliver the message to every group.
+	_, err = decodeStrictly(body, "a replay takes queue, partition and groupOnly",
 		member{name: "queue", to: &req.Queue},
 		member{name: "partition", to: &req.Partition},
 		member{name: "groupOnly", to: &req.GroupOnly})

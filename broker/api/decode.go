@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -54,6 +55,41 @@ func decodeObject(c *jsontext.Cursor, members ...member) error {
 		_, err := c.Value()
 		return err
 	})
+}
+
+// decodeStrictly is decodeObject for a whole body in which a misspelled member must not be ignored.
+// It also reports whether the body has no members. takes describes the members, for the error.
+func decodeStrictly(body []byte, takes string, members ...member) (isEmpty bool, err error) {
+	if len(body) == 0 {
+		return true, nil
+	}
+	isEmpty = true
+	c := jsontext.NewCursor(body)
+	err = c.Object(func(name jsontext.Name) error {
+		isEmpty = false
+		text, _ := name.Text()
+		if i := slices.IndexFunc(members, func(m member) bool { return m.name == string(text) }); i >= 0 {
+			return members[i].decode(c)
+		}
+		v, err := c.Value()
+		if err == nil && !v.Absent() { // clients send null for an unset value
+			err = badRequestf("unknown member %.64q: %s", text, takes)
+		}
+		return err
+	})
+	if err == nil {
+		err = c.End()
+	}
+	return isEmpty, asBadBody(err)
+}
+
+// readBodyOnly is readBody for a route that must not ignore an option in the query string, such as
+// ?dryRun=true.
+func (s *server) readBodyOnly(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	if r.URL.RawQuery != "" {
+		return nil, badRequestf("this route takes no query parameters: put everything in the body")
+	}
+	return s.readBody(w, r)
 }
 
 func (m member) decode(c *jsontext.Cursor) error {

@@ -3,7 +3,6 @@ package api
 import (
 	"fmt"
 	"net/http"
-	"slices"
 	"time"
 
 	"queen/broker/command"
@@ -41,10 +40,7 @@ type SeekResponse struct {
 // handleSeek serves the routes that move a group to a time or to the end. The group moves in all
 // its queues (the route /subscription), in one queue, or in one partition.
 func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []string) error {
-	if r.URL.RawQuery != "" { // ?dryRun=true must not become a real seek
-		return badRequestf("this route takes no query parameters: put everything in the body")
-	}
-	body, err := s.readBody(w, r)
+	body, err := s.readBodyOnly(w, r)
 	if err != nil {
 		return err
 	}
@@ -98,40 +94,19 @@ func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []str
 	return writeJSON(w, http.StatusOK, resp)
 }
 
-// parseSeek parses the body of a seek, and reports whether the body has no members. Unlike other
-// bodies it may have no unknown members, because a misspelled dryRun must not become a real seek.
+// parseSeek parses the body of a seek, and reports whether the body has no members. The body may
+// have no unknown members, because a misspelled dryRun must not become a real seek.
 func parseSeek(body []byte) (req SeekRequest, isEmpty bool, err error) {
-	if len(body) == 0 {
-		return req, true, nil
-	}
 	var timestamp jsontext.Value
-	members := []member{
-		{name: "timestamp", to: &timestamp},
-		{name: "subscriptionTimestamp", to: &timestamp},
-		{name: "toEnd", to: &req.ToEnd},
-		{name: "dryRun", to: &req.DryRun},
-	}
-	isEmpty = true
-	c := jsontext.NewCursor(body)
-	err = c.Object(func(name jsontext.Name) error {
-		isEmpty = false
-		text, _ := name.Text()
-		if i := slices.IndexFunc(members, func(m member) bool { return m.name == string(text) }); i >= 0 {
-			return members[i].decode(c)
-		}
-		v, err := c.Value()
-		if err == nil && !v.Absent() { // clients send null for an unset value
-			err = badRequestf("unknown member %.64q: a seek takes timestamp or toEnd, and dryRun", text)
-		}
-		return err
-	})
-	if err == nil {
-		err = c.End()
-	}
+	isEmpty, err = decodeStrictly(body, "a seek takes timestamp or toEnd, and dryRun",
+		member{name: "timestamp", to: &timestamp},
+		member{name: "subscriptionTimestamp", to: &timestamp},
+		member{name: "toEnd", to: &req.ToEnd},
+		member{name: "dryRun", to: &req.DryRun})
 	if !timestamp.Absent() {
 		req.Timestamp = timestamp.Text
 	}
-	return req, isEmpty, asBadBody(err)
+	return req, isEmpty, err
 }
 
 // target returns the timestamp to seek to, or consume.FromNow for the end. now is the log clock.
