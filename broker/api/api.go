@@ -258,7 +258,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.observeLatency(route, caller, start)
 	params, err := decodeParams(params)
 	if err == nil && route.needsState() && !s.ready() {
-		err = raftnode.ErrNoLeader
+		err = newError(codeNoLeader, "this node is still starting: try again, and see its log if this lasts")
 	}
 	if err == nil {
 		err = s.admitRequest(r, policy)

@@ -90,3 +90,9 @@ func TestOptionsOfANewQueueWinOverTheDefaultRetention(t *testing.T) {
 	f.contains(t, 400, "POST configure", `{"queue":"slow","strict":true,"delayedProcessing":600}`,
 		"delays messages until retentionSeconds=600")
 }
+
+// A new cluster with a default retention has a leader while it waits for its last member.
+func TestNodeThatIsStartingDoesNotBlameTheLeader(t *testing.T) {
+	f := newFixture(t, func(o *Options) { o.Ready = make(chan struct{}) })
+	f.contains(t, 503, "POST push", `{"items":[{"queue":"q","payload":1}]}`, `"no_leader"`, "still starting")
+}

@@ -4367,6 +4367,7 @@ components:
         - raft_token
         - lost_quorum
         - no_leader
+        - starting
         - node_down
         - node_failed
         - disk_full

@@ -50,6 +50,7 @@ type Options struct {
 	Sinks   Sinks  // nil if the sink is off
 	Version string
 	Now     func() time.Time
+	Ready   <-chan struct{}        // closed once the node accepts requests; nil means that it does
 	Key     encryption.Fingerprint // identifies this node's encryption key; 0 if the node has no key
 }
 

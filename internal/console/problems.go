@@ -19,6 +19,7 @@ const (
 	CauseRaftToken         Cause = "raft_token"
 	CauseLostQuorum        Cause = "lost_quorum"
 	CauseNoLeader          Cause = "no_leader"
+	CauseStarting          Cause = "starting"
 	CauseNodeDown          Cause = "node_down"
 	CauseNodeFailed        Cause = "node_failed"
 	CauseDiskFull          Cause = "disk_full"
@@ -82,6 +83,9 @@ var causes = append([]causeSpec{
 			"delete a queue. Pushes then resume without a restart.", "#disk-full"},
 	{CauseNoLeader, SeverityError, "No leader", "The cluster has no leader",
 		"An election takes a few seconds. If this lasts, check the logs of the nodes.", "#lost-quorum"},
+	{CauseStarting, SeverityError, "Starting", "This node is still starting",
+		"If this lasts, read the node's log. A new cluster with a default retention waits until all its " +
+			"members have started.", "#node-still-starting"},
 	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The bucket rejects the credentials",
 		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart.",
 		"#wrong-credentials"},

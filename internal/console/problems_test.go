@@ -167,6 +167,17 @@ func (n *testNode) expectTexts(text string, wanted ...string) {
 	}
 }
 
+func TestNodeThatHasALeaderButAcceptsNoRequestsIsAProblem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t)
+		ready := make(chan struct{})
+		n.console.opts.Ready = ready
+		n.expectProblems(6*time.Second, "starting[]", "503", "default retention")
+		close(ready)
+		n.expectProblems(6*time.Second, "")
+	})
+}
+
 func TestProblemsOfConsumers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t)

@@ -52,11 +52,28 @@ func (c *Console) snapshot() *snapshot {
 		members := c.opts.Broker.Node().Membership()
 		reports := c.collect(members)
 		c.latest = merge(reports, members.Leader != nil)
+		c.latest.addProblems(c.startProblems(members))
 		c.latest.addProblems(c.settingsProblems(reports))
 		c.latest.addQueueProblems(c.consumers.problems())
 		c.latest.taken = c.opts.Now()
 	}
 	return c.latest
+}
+
+// startProblems reports a node that knows a leader, but does not accept requests yet. If there is
+// no leader, merge has already named the cause.
+func (c *Console) startProblems(membership raftnode.Membership) problemSet {
+	if c.opts.Ready == nil || membership.Leader == nil {
+		return nil
+	}
+	select {
+	case <-c.opts.Ready:
+		return nil
+	default:
+	}
+	problems := problemSet{}
+	problems.add(newProblem(CauseStarting, "Pushes and pops to this node get 503."), "", membership.NodeID, "")
+	return problems
 }
 
 // collect returns a report for each member of the cluster, and for this node even if it is not a

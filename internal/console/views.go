@@ -84,7 +84,7 @@ func forTenant(p *Problem) *Problem {
 	p.Nodes = nil
 	switch p.Cause {
 	case CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
-		CauseSinkCrashed, CauseSinkStalled:
+		CauseStarting, CauseSinkCrashed, CauseSinkStalled:
 		p.Detail = ""
 		p.Advice = "Tell the operator of this cluster."
 	}

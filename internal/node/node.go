@@ -275,7 +275,7 @@ func (n *Node) newHandler() (http.Handler, error) {
 }
 
 func (n *Node) newConsole() *console.Console {
-	o := console.Options{Broker: n.broker, Version: Version, Now: n.opts.Now, Key: n.key.Fingerprint()}
+	o := console.Options{Broker: n.broker, Version: Version, Now: n.opts.Now, Ready: n.ready, Key: n.key.Fingerprint()}
 	if n.sink != nil {
 		o.Sinks = n.sink
 	}
