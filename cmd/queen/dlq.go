@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/google/uuid"
@@ -312,6 +313,9 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 		return err
 	}
 	if f.dryRun {
+		if err := f.warnOfMissingGroups(ctx, cmd, c, s); err != nil {
+			return err
+		}
 		return reportSelection(cmd, s, "replay")
 	}
 	if err := confirmSelection(ctx, cmd, s, "replay"); err != nil {
@@ -352,6 +356,29 @@ func (f *letterFlags) checkRecipients(
 			"upgrade all its nodes, or add --all-groups to deliver the messages to every group")
 	}
 	return err
+}
+
+// warnOfMissingGroups warns of the dead letters that the broker would refuse to replay, because
+// their group was deleted or has expired.
+func (f *letterFlags) warnOfMissingGroups(
+	ctx context.Context, cmd *cobra.Command, c *client.Client, s *dlq.Selection,
+) error {
+	if f.allGroups || s.Len() == 0 {
+		return nil
+	}
+	var existing []api.GroupInfo
+	if err := c.Get(ctx, groupsPath, &existing); err != nil {
+		return err
+	}
+	for _, g := range s.Groups() {
+		isSame := func(e api.GroupInfo) bool { return string(e.QueueName) == g.Queue && string(e.Name) == g.Name }
+		if !slices.ContainsFunc(existing, isSame) {
+			warnf(cmd, "%s would not be replayed, because queue %q no longer has the group %q: "+
+				"start a consumer of that group first, or add --all-groups",
+				terminal.Count(g.Count, "dead letter"), g.Queue, g.Name)
+		}
+	}
+	return nil
 }
 
 // selectedTimes returns --from and --to flags that cover the failure times of the dead letters in

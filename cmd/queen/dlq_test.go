@@ -173,6 +173,12 @@ func TestReplayReachesOnlyTheGroupThatFailed(t *testing.T) {
 	if want := []string{"g:2", "g:3", "h:4", "h:5"}; !slices.Equal(got, want) {
 		t.Errorf("the groups got %v, want %v", got, want)
 	}
+
+	sh.expect(exitOK, "group delete h --yes")
+	_, warnings := sh.run(exitOK, "", "dlq replay --queue q --dry-run")
+	if strings.Count(warnings, "2 dead letters would not be replayed") != 1 || !strings.Contains(warnings, `"h"`) {
+		t.Errorf("the dry run warned %q", warnings)
+	}
 }
 
 func TestReplayReportsWhatItDid(t *testing.T) {
