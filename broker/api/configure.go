@@ -107,7 +107,9 @@ func (s *server) checkStrictly(r *http.Request, req *parsedConfigure) error {
 		return badRequestf("%q is not an option", req.unknown[0])
 	}
 	var before, after *state.QueueConfig
+	exists := false
 	err := s.readCurrent(r, func(rd *state.Reader) (err error) {
+		_, exists = rd.Queue(req.Tenant, req.Queue)
 		if before, err = rd.PreviewConfigure(command.Configure{Tenant: req.Tenant, Queue: req.Queue}); err != nil {
 			return err
 		}
@@ -128,10 +130,16 @@ func (s *server) checkStrictly(r *http.Request, req *parsedConfigure) error {
 			reasons = append(reasons, p.Text)
 		}
 	}
-	if len(reasons) > 0 {
-		return badRequestf("%s. Nothing was changed", strings.Join(reasons, "; "))
+	if len(reasons) == 0 {
+		return nil
 	}
-	return nil
+	text := strings.Join(reasons, "; ")
+	// A reason may name the default retention, which the user has not asked for.
+	inherited := fmt.Sprintf("retentionSeconds=%d ", before.Int(command.OptRetentionSeconds))
+	if !exists && before.Int(command.OptRetentionSeconds) > 0 && strings.Contains(text, inherited) {
+		text += ". " + inherited + "is the default for new queues, and retentionSeconds=0 leaves it out"
+	}
+	return badRequestf("%s. Nothing was changed", text)
 }
 
 // optionProblems returns the options of a queue that do not do what they say on this node.

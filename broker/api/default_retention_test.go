@@ -88,7 +88,8 @@ func TestOptionsOfANewQueueWinOverTheDefaultRetention(t *testing.T) {
 	f.contains(t, 200, "POST configure", `{"queue":"python",`+pythonCreate+`}`,
 		"retentionSeconds=0 replaces the default of 600")
 	f.contains(t, 400, "POST configure", `{"queue":"slow","strict":true,"delayedProcessing":600}`,
-		"delays messages until retentionSeconds=600")
+		"delays messages until retentionSeconds=600", "retentionSeconds=600 is the default for new queues")
+	f.contains(t, 200, "POST configure", `{"queue":"slow","strict":true,"delayedProcessing":600,"retentionSeconds":0}`)
 }
 
 // A new cluster with a default retention has a leader while it waits for its last member.
