@@ -46,6 +46,7 @@ func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 		{options: `"retryDelayMax":5000`, want: "retryDelayMax=5000 has no effect: set retryDelay too"},
 		{options: `"retryDelay":9,"retryDelayMax":9`, want: "use more than retryDelay=9"},
 		{options: `"retryDelay":1,"retryDelayMax":9,"retryLimit":1`, want: "before the second retry"},
+		{options: `"retryDelay":1,"retryDelayMax":9,"deliveryLimit":2`, want: "before the third delivery"},
 		{options: `"retryLimit":5,"deliveryLimit":5`, want: "because deliveryLimit=5 ends the retries earlier"},
 		{options: `"maxQueueSize":9`, want: "maxSize=9 has no effect in this version"},
 	} {

@@ -131,6 +131,8 @@ func (q *QueueConfig) checkRetryOption(o command.Option) string {
 			return fmt.Sprintf("has no effect: use more than retryDelay=%d, or 0 for a constant delay", delay)
 		case retries <= 1:
 			return "has no effect before the second retry: set retryLimit to 2 or more"
+		case q.Int(command.OptDeliveryLimit) == 1 || q.Int(command.OptDeliveryLimit) == 2:
+			return "has no effect before the third delivery: set deliveryLimit to 3 or more"
 		}
 	}
 	if name, age := q.maxAge(); age > 0 && age <= o.Int/1000 {
