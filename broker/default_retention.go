@@ -29,7 +29,7 @@ func (b *Broker) SetDefaultRetention(ctx context.Context, want state.DefaultRete
 		return err
 	}
 	if have != want {
-		b.opts.Log.Info().Int64("seconds", want.Seconds).Int64("bytes", want.Bytes).
+		b.opts.Log.Warn().Int64("seconds", want.Seconds).Int64("bytes", want.Bytes).
 			Int64("old_seconds", have.Seconds).Int64("old_bytes", have.Bytes).
 			Msg("changing the default retention of new queues")
 		if _, err := b.Propose(ctx, command.KindKV, want.Command().Append(nil)); err != nil {
