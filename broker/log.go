@@ -178,20 +178,24 @@ func (l *tenantLog) listWindow(
 	list.End = end
 	list.Lost = lost.Ranges()
 	err = l.fillPartitionNames(queue, list.Partitions)
-	// Unless the window is still open, retention may have removed a listed partition meanwhile.
-	if errors.Is(err, record.ErrCorrupt) && l.hasRemoved(queue, list.MinTS) {
-		err = fmt.Errorf("retention has removed listed records: %w", record.ErrStaleRef)
+	// Unless the window is still open, a listed partition may have been removed meanwhile.
+	if errors.Is(err, record.ErrCorrupt) && !l.isStillLive(queue, live) {
+		err = fmt.Errorf("listed records were removed: %w", record.ErrStaleRef)
 	}
 	return list, err
 }
 
-// hasRemoved reports whether retention has removed the records of a queue with this timestamp.
-func (l *tenantLog) hasRemoved(queue record.QueueID, ts record.Micros) (removed bool) {
+// isStillLive reports whether a queue still exists, and has all records of these spans. It is not
+// enough to check the oldest record, which may be kept for an open window.
+func (l *tenantLog) isStillLive(queue record.QueueID, spans []retention.Span) (live bool) {
 	err := l.state.Read(func(r *state.Reader) error {
-		removed = !r.Removed(queue).IsLive(ts)
+		_, exists := r.QueueByID(queue)
+		live = exists && !slices.ContainsFunc(spans, func(s retention.Span) bool {
+			return !slices.Equal(r.Removed(queue).Live(s.From, s.To), []retention.Span{s})
+		})
 		return nil
 	})
-	return err == nil && removed
+	return err != nil || live
 }
 
 // readPages calls read repeatedly, each time with a new view, until read reports that there is no

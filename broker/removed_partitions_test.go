@@ -1,0 +1,81 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/command"
+	"queen/stages/record"
+)
+
+// newRemovingFixture returns a fixture whose queue q, with the ID 1, removes empty partitions. The
+// sink s has mirrored one window of q, and no longer mirrors q. start is the end of that window.
+func newRemovingFixture(t *testing.T) (f *sinkFixture, start record.Micros) {
+	f = newSinkFixture(t, command.LifecycleVersion)
+	f.register("s", "earliest")
+	f.push(1)
+	start = f.commit("s", 1)
+	_, err := f.b.UnregisterSink(t.Context(), record.DefaultTenant, "s", "")
+	must(t, err)
+	f.propose(command.KindConfigure, command.Configure{
+		Tenant: uuid.MustParse(record.DefaultTenant),
+		Queue:  "q",
+		Options: []command.Option{
+			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
+			{Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: 1},
+			{Number: command.OptDedupWindowSeconds, Type: command.TypeInt, Int: 0},
+			{Number: command.OptRemoveEmptyPartitions, Type: command.TypeBool, Bool: true},
+		},
+	}.Append(nil))
+	return f, start
+}
+
+// hookContext calls hook at the first call of Err. A listing calls Err after it has taken its view
+// of the log, and before it looks up the names of the partitions.
+type hookContext struct {
+	context.Context
+	hook func()
+}
+
+func (c *hookContext) Err() error {
+	if hook := c.hook; hook != nil {
+		c.hook = nil
+		hook()
+	}
+	return c.Context.Err()
+}
+
+func TestRemovalDuringAPreviewIsNotCorruption(t *testing.T) {
+	for name, remove := range map[string]func(f *sinkFixture){
+		"retention": func(f *sinkFixture) { f.retainAfter(time.Minute) },
+		"retention that keeps the oldest record": func(f *sinkFixture) {
+			f.put("s3:s:q:intent", `{"k":2,"tStart":0,"tEnd":%d}`, f.firstAppend()+1)
+			f.retainAfter(time.Minute)
+		},
+		"delete": func(f *sinkFixture) { f.delete() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, start := newRemovingFixture(t)
+			f.retainAfter(time.Minute)
+			mustPush(t, f.b, "q", "a", 1, 1)
+			mustPush(t, f.b, "q", "b", 2, 1)
+			ctx := &hookContext{Context: t.Context(), hook: func() { remove(f) }}
+			_, err := f.b.Log(record.DefaultTenant).Preview(ctx, 1, "s", 2, start, f.b.state.Now()+1)
+			if !errors.Is(err, record.ErrStaleRef) {
+				t.Errorf("got %v, want a stale reference", err)
+			}
+		})
+	}
+}
+
+// firstAppend returns the timestamp of the oldest append that is left in q.
+func (f *sinkFixture) firstAppend() record.Micros {
+	f.t.Helper()
+	list, err := f.b.Log(record.DefaultTenant).Preview(f.t.Context(), 1, "s", 0, 0, f.b.state.Now()+1)
+	must(f.t, err)
+	return list.MinTS
+}
