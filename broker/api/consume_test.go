@@ -892,3 +892,17 @@ func TestMetricsShowLagAndDeadLetters(t *testing.T) {
 		}
 	}
 }
+
+func TestAckOfARemovedMessageClaimsNoDeadLetter(t *testing.T) {
+	for _, status := range []string{"dlq", "failed"} {
+		f := newFixture(t, nil)
+		f.setOptions(t, `"retryLimit":0,"leaseTime":3600`)
+		f.pushIDs(t, "a", "1")
+		m := f.pop(t, "", "1")
+		f.setOptions(t, `"retryLimit":0,"maxWaitTimeSeconds":1`)
+		f.retain(t)
+		f.ack(t, "ok", m[0].as(status))
+		f.ack(t, "noop", m[0].as(status))
+		f.contains(t, 200, "GET dlq", "", `"total":0`)
+	}
+}

@@ -93,6 +93,11 @@ func (q *Queue) Settle(tx Tx, group string, id record.PartitionID, acks []Ack) (
 	var accepted []int
 	for i := range acks {
 		out.Results[i] = out.next.check(&acks[i], tx.TTLNow(), rules)
+		// A repeated ack gets the result of the first ack. But if retention has removed the record,
+		// the first ack may have had nothing to copy into a dead letter.
+		if out.Results[i].DeadLettered && acks[i].Offset < q.source.PartitionAt(index).Start {
+			out.Results[i].DeadLettered = false
+		}
 		if out.Results[i] == (AckResult{}) {
 			accepted = append(accepted, i)
 		}
