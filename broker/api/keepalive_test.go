@@ -192,3 +192,28 @@ func TestPollingManyQuietQueuesTakesOneCommand(t *testing.T) {
 		t.Errorf("%d of 5 groups are left", len(groups))
 	}
 }
+
+// The group expires in ns.a and stays in ns.b, which it has joined later.
+func TestExpiredNamespaceGroupStartsWhenItJoinedTheRemainingQueue(t *testing.T) {
+	f := newExpiryFixture(t, "")
+	pop := func(want string) {
+		t.Helper()
+		w := f.do("GET", "/api/v1/pop?namespace=ns&consumerGroup=g&batch=10&autoAck=true", nil)
+		if _, got := poppedMessages(t, w); got != want {
+			t.Fatalf("the pop got %q, want %q", got, want)
+		}
+	}
+	push := func(id string) {
+		item := fmt.Sprintf(`{"queue":"ns.a","transactionId":%q,"payload":1}`, id)
+		f.expect(t, 201, "POST", "/api/v1/push", `{"items":[`+item+`]}`)
+	}
+	f.expect(t, 200, "POST", "/api/v1/configure", `{"queue":"ns.a","groupIdleSeconds":20}`)
+	pop("")
+	push("skipped")
+	f.expect(t, 204, "GET", "/api/v1/pop/queue/ns.b?consumerGroup=g", "")
+	push("waiting")
+	f.passSeconds(t, 100)
+	pop("waiting")
+	f.passSeconds(t, 100)
+	pop("waiting")
+}
