@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -78,4 +79,47 @@ func (f *sinkFixture) firstAppend() record.Micros {
 	list, err := f.b.Log(record.DefaultTenant).Preview(f.t.Context(), 1, "s", 0, 0, f.b.state.Now()+1)
 	must(f.t, err)
 	return list.MinTS
+}
+
+// A node that has not yet got the new settings may go on with a sink that is retired. The sink then
+// compares the digest of each preview with the digest of the open window.
+func TestMergingLostRangesDoesNotChangeAnOpenWindow(t *testing.T) {
+	if testing.Short() {
+		t.Skip("pushes 100,000 records")
+	}
+	f, start := newRemovingFixture(t)
+	log := f.b.Log(record.DefaultTenant)
+	lose := func(partition string, records int) {
+		mustPush(t, f.b, "q", partition, f.pushed, records)
+		f.pushed += uint64(records)
+		f.retainAfter(time.Minute)
+	}
+	listed := func(list record.Listing, err error) *record.Listing {
+		must(t, err)
+		return &list
+	}
+	lose("a", 100_001)
+	end := f.b.state.Now() + 1
+	preview := listed(log.Preview(t.Context(), 1, "s", 2, start, end))
+	if want := []record.Range{{From: 0, To: 100_000}}; !slices.Equal(preview.Lost, want) {
+		t.Fatalf("the preview lists %v, want %v", preview.Lost, want)
+	}
+	f.put("s3:s:q:intent", `{"k":2,"tStart":%d,"tEnd":%d}`, start, end)
+	lose("b", 2)
+	nextEnd := f.b.state.Now() + 1
+	ahead := listed(log.Preview(t.Context(), 1, "s", 3, end, nextEnd))
+	lose("c", 3)
+	if open := listed(log.Listing(t.Context(), 1, "s", 2)); open.Digest() != preview.Digest() {
+		t.Errorf("the open window lists %v, and its preview %v", open.Lost, preview.Lost)
+	}
+
+	// Window 3 had no intent, so merging has changed its ranges. The digest must show that.
+	f.put("s3:s:q:committed", `{"k":2,"tEnd":%d,"manifest":"queen/_queen/m"}`, end)
+	f.put("s3:s:q:intent", `{"k":3,"tStart":%d,"tEnd":%d}`, end, nextEnd)
+	if open := listed(log.Listing(t.Context(), 1, "s", 3)); open.Digest() == ahead.Digest() {
+		t.Errorf("window 3 lists %v, with the digest of %v", open.Lost, ahead.Lost)
+	}
+	if lost := f.b.Queues(record.DefaultTenant, "s").UnreportedLosses("q"); lost.Records != 5 {
+		t.Errorf("%d lost records are left, want 5", lost.Records)
+	}
 }
