@@ -115,8 +115,10 @@ func TestDistinctPartitions(t *testing.T) {
 	startup, idle := time.Since(restartedAt), rssAnon(t, b)
 	stop(b)
 	start := time.Now()
+	// With a guard, the watermark could lie between two pushes, and the window would close there.
 	b = harness.StartBroker(t, dir, harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_ALIGN", "hour", "QUEEN_S3_MEMORY_MB",
-		fmt.Sprint(memory), "QUEEN_S3_TARGET_MB", "1024", "QUEEN_S3_MAX_WINDOW_MS", "1000"))
+		fmt.Sprint(memory), "QUEEN_S3_TARGET_MB", "1024", "QUEEN_S3_MAX_WINDOW_MS", "1000",
+		"QUEEN_S3_SAFE_GUARD_MS", "0"))
 	var peak int64
 	var queue harness.QueueStatus
 	harness.Eventually(t, 8*time.Minute, func() (ok bool, what string) {
