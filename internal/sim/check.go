@@ -49,6 +49,12 @@ const settleTime = 15 * time.Second
 func (sim *simulation) check() {
 	sim.waitForConvergence()
 	time.Sleep(settleTime)
+	for _, m := range sim.machines {
+		if m.running() == nil {
+			sim.fail("the logs cannot be compared without node %d", m.id)
+			return
+		}
+	}
 	logs := sim.readLogs()
 	for range 30 { // retention continues, and one node may be an entry ahead of another
 		if logs[0] == logs[1] && logs[1] == logs[2] {

@@ -40,6 +40,7 @@ func (h *history) runChurnClients(ctx context.Context) {
 
 func (c *churnClient) run(ctx context.Context, g generator) {
 	c.history.configure(c.queue, c.retention)
+	sleep(ctx, g.duration(0, time.Second)) // so that the two clients do not run in lockstep
 	for ctx.Err() == nil {
 		for range 1 + g.IntN(3) {
 			c.push(g)
