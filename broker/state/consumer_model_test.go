@@ -87,7 +87,8 @@ func (m *consumerModel) push() {
 	count := 1
 	if addressee == "" {
 		count += m.rng.IntN(3)
-		m.apply(0, pushCmd(&m.next, 0, item{queue: "q", partition: name, messages: slices.Repeat([]string{"=1"}, count)}))
+		messages := slices.Repeat([]string{"=1"}, count)
+		m.apply(0, pushCmd(&m.next, 0, item{queue: "q", partition: name, messages: messages}))
 	} else {
 		m.apply(0, replayCmd(&m.next, m.letters[0], "q", name, addressee))
 		m.letters = m.letters[1:]

@@ -50,7 +50,8 @@ func TestRemovedSuspectsDoNotCountAgainstTheNextMessage(t *testing.T) {
 	n.appendRecords(".")
 	suspect := n.leaseNext("a")
 	n.removeOldest(2)
-	n.apply(0, ackCmd(command.CursorAcks{Group: "a", Partition: suspect.Partition.ID, Acks: []consume.Ack{{Offset: 0}}}))
+	ackFirst := command.CursorAcks{Group: "a", Partition: suspect.Partition.ID, Acks: []consume.Ack{{Offset: 0}}}
+	n.apply(0, ackCmd(ackFirst))
 	for attempt := 1; attempt <= 2; attempt++ {
 		if claim := n.leaseNext("a"); claim.From != 2 || claim.Attempt != attempt || claim.Exhausted {
 			t.Errorf("delivery %d: %+v", attempt, claim)

@@ -255,7 +255,8 @@ func TestRetiredSinkHasBoundedLostRanges(t *testing.T) {
 		f.requirePartitions("stays")
 	}
 	want := []record.Range{
-		{From: 0, To: 48}, {From: 49, To: 49}, {Partition: "listed"}, {Partition: "stays", To: state.MaxNamedLosses + 3},
+		{From: 0, To: 48}, {From: 49, To: 49}, {Partition: "listed"},
+		{Partition: "stays", To: state.MaxNamedLosses + 3},
 	}
 	restarted := f.restarted()
 	for _, n := range []*node{f.node, restarted} {
