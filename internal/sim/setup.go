@@ -8,6 +8,9 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
+// faultTime is how long a run goes on after the first outage of the bucket.
+const faultTime = 150 * time.Second
+
 // setup is how a run begins. It depends only on the seed.
 type setup struct {
 	start   string // QUEEN_S3_START

@@ -18,9 +18,6 @@ import (
 // the order of goroutines, so also turn each failure into a deterministic test.
 var fixedSeeds = []uint64{1, 2, 3, 4, 5, 1796047441712697917, 1798272274690808945}
 
-// faultTime is how long a run goes on after the first outage of the bucket.
-const faultTime = 150 * time.Second
-
 // TestSim simulates one cluster per seed. By default it runs fixedSeeds. It reads these variables:
 //
 //   - SEED=7 runs a single seed.
