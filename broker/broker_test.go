@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -127,7 +128,7 @@ func newLogFixture(t *testing.T) logFixture {
 	}
 	mustPush(t, b, "other", "p", 1000, 1)
 	q, ok := queues.Find("a/b")
-	if list := queues.List(); !ok || len(list) != 2 || list[0] != q || list[1].Name != "other" {
+	if list := queues.List(); !ok || len(list) != 2 || !reflect.DeepEqual(list[0], q) || list[1].Name != "other" {
 		t.Fatalf("queues %+v, found %+v", list, q)
 	}
 	f.queue = q

@@ -14,6 +14,8 @@ type CommittedWindow struct {
 	Redo    bool // an earlier pipeline run wrote the intent
 	Pointer sinkapi.Pointer
 	Lost    stages.LossSummary
+	// Mismatches has one count for each of Intent.Columns, or is nil (see stages.Stats).
+	Mismatches []int64
 }
 
 // CommitStage is the last stage of the pipeline. It advances the commit pointer with a fenced
@@ -41,12 +43,19 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 		Records:       up.Records,
 		Bytes:         up.Bytes,
 		CommittedAtMs: s.ledger.store().Now().UnixMilli(),
+		Columns:       up.Job.Intent.Columns,
 	}
 	value, err := p.Encode()
 	if err != nil {
 		return err
 	}
-	window := CommittedWindow{Intent: up.Job.Intent, Redo: up.Job.Redo, Pointer: p, Lost: up.Lost}
+	window := CommittedWindow{
+		Intent:     up.Job.Intent,
+		Redo:       up.Job.Redo,
+		Pointer:    p,
+		Lost:       up.Lost,
+		Mismatches: up.Mismatches,
+	}
 	s.ledger.pending = &pendingCommit{window: window, value: value}
 	applied, err := s.ledger.write(ctx, "commit", pointerEntry, value)
 	if !applied {
@@ -56,6 +65,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	// report the lost lease.
 	s.ledger.k = p.K
 	s.ledger.end = p.End
+	s.ledger.columns = p.Columns
 	s.ledger.open = nil
 	s.ledger.pending = nil
 	s.ledger.listener.Committed(window)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 
 	"queen/internal/retry"
@@ -24,6 +25,8 @@ import (
 type IntentStage struct {
 	opts   Options
 	ledger *Ledger
+	// columns are the typed columns of the latest window, whose predecessor may not be committed yet.
+	columns []sinkapi.LakeColumn
 }
 
 var _ stages.Stage[stages.Window, *stages.Job] = (*IntentStage)(nil)
@@ -31,9 +34,9 @@ var _ stages.Stage[stages.Window, *stages.Job] = (*IntentStage)(nil)
 // ErrWindowChanged means that a window which was encoded ahead has to be redone.
 var ErrWindowChanged = errors.New("retention or a delete changed the window before its intent; encoding it again")
 
-// NewIntentStage returns the stage.
+// NewIntentStage returns the stage for one pipeline run. Call it after Ledger.Recover.
 func NewIntentStage(opts Options) *IntentStage {
-	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger}
+	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger, columns: opts.Ledger.columns}
 }
 
 // Do acquires the window lock and the window's memory and emits one job. CommitStage releases
@@ -43,6 +46,11 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 		Queue:   s.ledger.queue,
 		Redo:    w.Reason == stages.Redo,
 		Backlog: w.Reason == stages.Size || w.Reason == stages.Boundary || w.Reason == stages.Pressure,
+	}
+	if !job.Redo {
+		s.columns = sinkapi.NextColumns(s.columns, s.opts.Columns(), w.KeyStart)
+	} else if s.ledger.open != nil { // a redo is the first window of its run, so no commit is changing the ledger
+		s.columns = s.ledger.open.Columns
 	}
 	if !s.opts.WindowLock.tryLock() {
 		if s.preview(ctx, w, job) {
@@ -55,7 +63,7 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 	if err := s.beforeWindow(ctx, w); err != nil {
 		return err
 	}
-	if err := s.opts.Memory.Acquire(ctx, w); err != nil {
+	if err := s.opts.Memory.Acquire(ctx, w, s.columns); err != nil {
 		return err
 	}
 	var err error
@@ -81,7 +89,7 @@ func (s *IntentStage) Drain(context.Context, func(*stages.Job) error) error { re
 // After a failed preview, Do handles the window in the ordinary way, and reports any error that
 // occurs again.
 func (s *IntentStage) preview(ctx context.Context, w stages.Window, job *stages.Job) bool {
-	if !s.opts.Memory.AcquireAhead(w) {
+	if !s.opts.Memory.AcquireAhead(w, s.columns) {
 		return false
 	}
 	store := s.ledger.store()
@@ -164,6 +172,7 @@ func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkap
 		Writer:      spec.Writer,
 		Encoder:     spec.Encoder,
 		Key:         queue.Key,
+		Columns:     s.columns,
 		OmitEmpty:   w.Reason == stages.Loss,
 	}
 	if w.Start != record.Beginning {
@@ -209,7 +218,7 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 		job.Finished = up
 		return nil
 	}
-	if resolved != job.Intent {
+	if !reflect.DeepEqual(resolved, job.Intent) {
 		// This binary's encoder will write different bytes to the same keys. Store the new encoder
 		// in the intent first. Then wait until the previous owner can have no request in flight.
 		resolved.NotBefore = s.ledger.store().Log.SafeTime().Add(s.opts.MaxRequestDuration)
@@ -248,7 +257,7 @@ func (s *IntentStage) waitNotBefore(ctx context.Context, w stages.Window, t reco
 	for waited := false; ; waited = true {
 		remaining := max(t.Sub(store.Log.SafeTime()), localDeadline.Sub(store.Now()))
 		if remaining <= 0 && waited {
-			return s.opts.Memory.Acquire(ctx, w)
+			return s.opts.Memory.Acquire(ctx, w, s.columns)
 		}
 		if remaining <= 0 {
 			return nil

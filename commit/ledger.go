@@ -39,8 +39,9 @@ type Ledger struct {
 	// The remaining fields need no lock. Between pipeline runs, Recover writes them. During a run,
 	// they belong to the holder of the WindowLock. That is IntentStage until the window may be
 	// uploaded, and CommitStage after that.
-	k         uint64        // last committed window, or 0
-	end       record.Micros // end of that window
+	k         uint64               // last committed window, or 0
+	end       record.Micros        // end of that window
+	columns   []sinkapi.LakeColumn // typed columns of that window
 	start     record.Micros
 	open      *sinkapi.Intent // the intent that is open, if any
 	pending   *pendingCommit  // the last commit, while its outcome is unknown
@@ -197,6 +198,7 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 	}
 	l.k = pointer.K
 	l.end = pointer.End
+	l.columns = pointer.Columns
 	// The entries were read through the log, so this node's safe time has passed any valid pointer.
 	// A pointer in the future would silently skip every record up to that time.
 	safe := l.store().Log.SafeTime()

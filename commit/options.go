@@ -57,6 +57,9 @@ type Options struct {
 	Ledger     *Ledger
 	WindowLock WindowLock
 	Output     OutputSpec
+	// Columns, if set, returns the queue option `columns` as it is now. It is called once for each
+	// new window. Without Columns, the option is taken from the QueueInfo of the Ledger.
+	Columns func() []sinkapi.Column
 	// Uploads, if set, lets a redo (a window that is repeated after a failure) skip the upload if
 	// an earlier attempt completed it. Without Uploads, a redo encodes the window again.
 	Uploads UploadFinder
@@ -89,6 +92,9 @@ type Options struct {
 
 // withDefaults fills in the optional fields that the stages call unconditionally.
 func (o Options) withDefaults() Options {
+	if o.Columns == nil {
+		o.Columns = func() []sinkapi.Column { return o.Ledger.queue.Columns }
+	}
 	if o.Uploads == nil {
 		o.Uploads = noUploads{}
 	}
@@ -112,19 +118,21 @@ func (noUploads) FindUpload(context.Context, *stages.Job) (*stages.Uploaded, boo
 
 type unlimitedMemory struct{}
 
-func (unlimitedMemory) Acquire(context.Context, stages.Window) error { return nil }
-func (unlimitedMemory) AcquireAhead(stages.Window) bool              { return false }
-func (unlimitedMemory) Release(uint64)                               {}
+func (unlimitedMemory) Acquire(context.Context, stages.Window, []sinkapi.LakeColumn) error {
+	return nil
+}
+func (unlimitedMemory) AcquireAhead(stages.Window, []sinkapi.LakeColumn) bool { return false }
+func (unlimitedMemory) Release(uint64)                                        {}
 
 // Reservation is a pipeline's share of the node's memory.
 type Reservation interface {
-	// Acquire blocks until all the memory of a window is available.
-	Acquire(ctx context.Context, w stages.Window) error
+	// Acquire blocks until all the memory of a window with these typed columns is available.
+	Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error
 	// AcquireAhead acquires the memory of a window that is encoded ahead. Such a window is listed
 	// twice, so it needs memory for two listings. AcquireAhead never waits, and returns false if
 	// the memory is not free. It also returns false if the previous window may call Acquire again,
 	// because the two windows could then deadlock.
-	AcquireAhead(w stages.Window) bool
+	AcquireAhead(w stages.Window, columns []sinkapi.LakeColumn) bool
 	// Release returns the memory of window k, if any is held.
 	Release(k uint64)
 }

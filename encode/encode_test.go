@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"reflect"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -56,7 +57,7 @@ func TestLinesHaveExactBytes(t *testing.T) {
 	if string(got) != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	if stats != (stages.Stats{Records: 8, Partitions: 4, MinTS: -1, MaxTS: 253402300799999999}) {
+	if !reflect.DeepEqual(stats, stages.Stats{Records: 8, Partitions: 4, MinTS: -1, MaxTS: 253402300799999999}) {
 		t.Errorf("stats %+v", stats)
 	}
 }
@@ -270,7 +271,8 @@ func TestUnsortedAppendsAreRejected(t *testing.T) {
 	} {
 		l := smallWindow()
 		r := l.rows(1)
-		if s, err := r.Check(); err != nil || s != (stages.Stats{Records: 6, Partitions: 2, MinTS: 10, MaxTS: 13}) {
+		want := stages.Stats{Records: 6, Partitions: 2, MinTS: 10, MaxTS: 13}
+		if s, err := r.Check(); err != nil || !reflect.DeepEqual(s, want) {
 			t.Fatalf("valid input: %+v, %v", s, err)
 		}
 		change(&r)

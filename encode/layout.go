@@ -91,6 +91,7 @@ func (s *Stage) encodeObject(
 		Workers: s.workers(w.job),
 		Queue:   w.job.Queue.Name,
 		Tenant:  s.tenant,
+		Columns: w.job.Intent.Columns,
 		Read: func(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
 			return s.read(ctx, list, appends, into)
 		},

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
@@ -104,7 +105,7 @@ func TestLayoutsContainSameRecords(t *testing.T) {
 			for name, want := range map[string][]encodedObject{"merged": merged, "per-partition": perPartition} {
 				got := objectsOf(t, l, f, name, 4)
 				if !slices.EqualFunc(got, want, func(a, b encodedObject) bool {
-					return bytes.Equal(a.data, b.data) && a.stats == b.stats
+					return bytes.Equal(a.data, b.data) && reflect.DeepEqual(a.stats, b.stats)
 				}) {
 					t.Errorf("seed %d, %s, %s: output differs with 8 cores and 4 readers", seed, f.Ext(), name)
 				}
@@ -148,7 +149,7 @@ func compareLayouts(t *testing.T, what string, f Format, merged, perPartition []
 		sum = stages.Stats{Records: sum.Records + o.stats.Records, Partitions: sum.Partitions + 1,
 			MinTS: min(sum.MinTS, o.stats.MinTS), MaxTS: max(sum.MaxTS, o.stats.MaxTS)}
 	}
-	if (len(want) > 0 && sum != merged[0].stats) || (len(want) == 0 && len(perPartition) != 0) {
+	if (len(want) > 0 && !reflect.DeepEqual(sum, merged[0].stats)) || (len(want) == 0 && len(perPartition) != 0) {
 		t.Errorf("%s: sums %+v, merged %+v, %d objects", what, sum, merged[0].stats, len(perPartition))
 	}
 	if !slices.EqualFunc(got, want, func(a, b decodetest.Row) bool {

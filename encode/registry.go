@@ -22,6 +22,7 @@ import (
 	"queen/encode/parquet"
 	"queen/encode/rows"
 	"queen/stages"
+	"queen/stages/sinkapi"
 )
 
 // Rows is the input of a Format.
@@ -49,6 +50,14 @@ var (
 	_ Format = jsonl.Format{}
 	_ Format = parquet.Format{}
 )
+
+// ColumnMemory is how many bytes a window's typed columns add to the Memory of its format.
+func ColumnMemory(f Format, columns []sinkapi.LakeColumn) int64 {
+	if _, writesColumns := f.(parquet.Format); !writesColumns {
+		return 0
+	}
+	return parquet.ColumnMemory(columns)
+}
 
 // NewRegistry returns a registry of all formats at all levels, the defaults first.
 func NewRegistry() Registry {

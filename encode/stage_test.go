@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"reflect"
 	"testing"
 	"testing/synctest"
 
@@ -52,7 +53,7 @@ func TestStageChunks(t *testing.T) {
 				t.Errorf("%s: a chunk of %d bytes, end %v", f.Ext(), len(c.Data), c.EndOfJob)
 			}
 			ended = c.EndOfJob
-			if ended && c.Stats != stats {
+			if ended && !reflect.DeepEqual(c.Stats, stats) {
 				t.Errorf("%s: stats %+v", f.Ext(), c.Stats)
 			}
 			got = append(got, c.Data...)

@@ -18,6 +18,7 @@ import (
 	"iter"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Lake is the part of a bucket's API that one table needs.
@@ -39,7 +40,8 @@ type Window struct {
 	Start, End   record.Micros
 	Format       string
 	Records      int64
-	MinTS, MaxTS record.Micros // valid if there are records
+	MinTS, MaxTS record.Micros        // valid if there are records
+	Columns      []sinkapi.LakeColumn // the typed columns, sorted by id
 	// Objects yields the data objects in the order of the manifest. It may read from the bucket.
 	Objects iter.Seq2[Object, error]
 	// Memory is the size of this Window in memory, in bytes. It is at most MaxWindowMemory.

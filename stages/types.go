@@ -111,6 +111,9 @@ type Stats struct {
 	Records      int64
 	Partitions   int           // distinct names
 	MinTS, MaxTS record.Micros // meaningless when Records is 0
+	// Mismatches counts, for each typed column, the values that became NULL because they had another
+	// type. It is nil if the format has written no typed columns.
+	Mismatches []int64
 }
 
 // Uploaded is a window whose objects and manifest are in the bucket.
@@ -120,6 +123,8 @@ type Uploaded struct {
 	Records  int64
 	Bytes    int64 // stored, after compression
 	Lost     LossSummary
+	// Mismatches has one count for each of the intent's columns, as in Stats.
+	Mismatches []int64
 }
 
 // maxLossExamples is how many ranges a LossSummary keeps.

@@ -36,7 +36,13 @@ func FindUploaded(
 	if m == nil || m.hasExtraText || !m.matchesIntent(id, in) {
 		return nil, false, nil // the upload will overwrite the manifest
 	}
-	return &stages.Uploaded{Manifest: key, Records: m.Records, Bytes: m.Bytes, Lost: m.losses}, true, nil
+	return &stages.Uploaded{
+		Manifest:   key,
+		Records:    m.Records,
+		Bytes:      m.Bytes,
+		Lost:       m.losses,
+		Mismatches: m.mismatches(),
+	}, true, nil
 }
 
 // manifestSummary is a manifest without its objects and lost ranges.

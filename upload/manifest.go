@@ -29,6 +29,7 @@ type Manifest struct {
 	MinTS       *record.Micros `json:"minTs"`
 	MaxTS       *record.Micros `json:"maxTs"`
 	Lost        []LostRange    `json:"lost"`
+	Columns     []Column       `json:"columns,omitempty"`
 	Writer      string         `json:"writer"`
 	CommittedAt string         `json:"committedAt"` // the intent's `at`
 }
@@ -42,6 +43,29 @@ type Object struct {
 	// Range gives the JSON fields partition, firstOffset and lastOffset. It is nil in the merged
 	// layout, where one object has all partitions, and these fields are omitted.
 	Range *stages.Object `json:"-"`
+}
+
+// Column is a typed column of a window.
+type Column struct {
+	sinkapi.LakeColumn
+	// Mismatches counts the values that became NULL because they had another type. It is omitted if
+	// it is 0. A format without typed columns, such as JSONL, counts no mismatches.
+	Mismatches int64 `json:"mismatches,omitempty"`
+}
+
+// LakeColumns returns the columns without their counts.
+func (m *Manifest) LakeColumns() (columns []sinkapi.LakeColumn) {
+	for _, c := range m.Columns {
+		columns = append(columns, c.LakeColumn)
+	}
+	return columns
+}
+
+func (m *Manifest) mismatches() (counts []int64) {
+	for _, c := range m.Columns {
+		counts = append(counts, c.Mismatches)
+	}
+	return counts
 }
 
 // LostRange is a range of offsets, both ends included, whose records retention removed before the
@@ -62,7 +86,7 @@ func (m *Manifest) describesWindow(id Identity, in sinkapi.Intent) bool {
 func (m *Manifest) matchesIntent(id Identity, in sinkapi.Intent) bool {
 	return m.describesWindow(id, in) &&
 		m.Format == in.Format && m.Compression == in.Compression && m.Layout == in.Layout &&
-		m.Writer == in.Writer && m.CommittedAt == in.At
+		m.Writer == in.Writer && m.CommittedAt == in.At && len(m.Columns) == len(in.Columns)
 }
 
 // Append appends the manifest to dst as compact JSON, without a newline. The fields are in the
@@ -139,9 +163,37 @@ func (l LostRange) append(dst []byte, first bool) []byte {
 	return append(dst, '}')
 }
 
+// append writes one element of the array "columns".
+func (c Column) append(dst []byte, first bool) []byte {
+	if !first {
+		dst = append(dst, ',')
+	}
+	dst = appendIntField(dst, `{"id":`, int64(c.ID))
+	dst = appendStringField(dst, `,"name":`, c.Name)
+	dst = appendStringField(dst, `,"type":`, string(c.Type))
+	separator := `,"path":[`
+	for _, name := range c.Path {
+		dst = appendStringField(dst, separator, name)
+		separator = ","
+	}
+	dst = appendIntField(dst, `],"since":`, int64(c.Since))
+	if c.Mismatches > 0 {
+		dst = appendIntField(dst, `,"mismatches":`, c.Mismatches)
+	}
+	return append(dst, '}')
+}
+
 // appendEnd writes what comes after `lost`.
 func (m *Manifest) appendEnd(dst []byte) []byte {
-	dst = appendStringField(dst, `],"writer":`, m.Writer)
+	dst = append(dst, ']')
+	if len(m.Columns) > 0 {
+		dst = append(dst, `,"columns":[`...)
+		for i, c := range m.Columns {
+			dst = c.append(dst, i == 0)
+		}
+		dst = append(dst, ']')
+	}
+	dst = appendStringField(dst, `,"writer":`, m.Writer)
 	dst = appendStringField(dst, `,"committedAt":`, m.CommittedAt)
 	return append(dst, '}')
 }

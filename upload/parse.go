@@ -3,6 +3,7 @@ package upload
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"slices"
 
 	"queen/stages"
+	"queen/stages/sinkapi"
 )
 
 // These limits bound the memory for reading a manifest, which may come from a tenant's bucket.
@@ -77,6 +79,7 @@ func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostR
 		"minTs":       into(&m.MinTS),
 		"maxTs":       into(&m.MaxTS),
 		"lost":        func() error { return readList(p, p.lostRange, visitLost) },
+		"columns":     func() error { return p.columns(m) },
 		"writer":      into(&m.Writer),
 		"committedAt": into(&m.CommittedAt),
 	})
@@ -86,8 +89,8 @@ func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostR
 	if _, err := p.token(); !errors.Is(err, io.EOF) {
 		return nil, errors.New("manifest is malformed: more text follows its end")
 	}
-	// A window without records has neither timestamp.
-	missing = slices.DeleteFunc(missing, func(name string) bool { return name == "minTs" || name == "maxTs" })
+	optional := []string{"minTs", "maxTs", "columns"} // a window without records has no timestamps
+	missing = slices.DeleteFunc(missing, func(name string) bool { return slices.Contains(optional, name) })
 	if len(missing) > 0 {
 		return nil, fmt.Errorf("manifest is malformed: it has no field %q", missing[0])
 	}
@@ -174,6 +177,19 @@ func (p *manifestParser) lostRange() (LostRange, error) {
 		return LostRange{}, errors.New("a lost range needs partition, from and to")
 	}
 	return LostRange{Partition: *v.Partition, From: *v.From, To: *v.To}, nil
+}
+
+// columns reads the list of typed columns into m.
+func (p *manifestParser) columns(m *Manifest) error {
+	column := func() (c Column, err error) {
+		if len(m.Columns) == sinkapi.MaxColumns {
+			return c, errors.New("too many columns")
+		}
+		err = p.decode(&c)
+		return c, cmp.Or(err, c.Check())
+	}
+	err := readList(p, column, func(c Column) { m.Columns = append(m.Columns, c) })
+	return cmp.Or(err, sinkapi.CheckLakeColumns(m.LakeColumns()))
 }
 
 // skipValue reads past a value token by token, so the value may be of any length.

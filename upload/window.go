@@ -69,6 +69,9 @@ func (s *Stage) startWindow(ctx context.Context, job *stages.Job) (*windowUpload
 	for _, l := range job.Listing.Lost {
 		w.manifest.Lost = append(w.manifest.Lost, LostRange{Partition: l.Partition, From: l.From, To: l.To})
 	}
+	for _, c := range in.Columns {
+		w.manifest.Columns = append(w.manifest.Columns, Column{LakeColumn: c})
+	}
 	w.limits = s.opts.limits(job.Backlog, !w.multiObject || len(job.Listing.Partitions) == 1)
 	// Subtract the chunk that the stage already holds while it waits in waitForCapacity.
 	w.puts = newRequestGroup(ctx, w.limits.memory-stages.ChunkBytes)
@@ -227,6 +230,9 @@ func (w *windowUpload) addToTotals(s objectSummary, st stages.Stats) {
 	w.manifest.Bytes += s.bytes
 	w.manifest.Records += st.Records
 	w.manifest.Partitions += st.Partitions
+	for i, n := range st.Mismatches {
+		w.manifest.Columns[i].Mismatches += n
+	}
 	if st.Records == 0 {
 		return
 	}
@@ -252,11 +258,12 @@ func (w *windowUpload) finish(ctx context.Context) error {
 	w.puts.stop()
 	w.stage.opts.Hook(PointAfterUpload)
 	w.result = &stages.Uploaded{
-		Job:      w.job,
-		Manifest: w.manifestWriter.sidecar.out.key,
-		Records:  w.manifest.Records,
-		Bytes:    w.manifest.Bytes,
-		Lost:     stages.SummarizeLosses(w.job.Listing.Lost),
+		Job:        w.job,
+		Manifest:   w.manifestWriter.sidecar.out.key,
+		Records:    w.manifest.Records,
+		Bytes:      w.manifest.Bytes,
+		Lost:       stages.SummarizeLosses(w.job.Listing.Lost),
+		Mismatches: w.manifest.mismatches(),
 	}
 	return nil
 }

@@ -24,13 +24,17 @@ func (e *encoder) writeGroup() error {
 		return fmt.Errorf("the window needs more than %d row groups, the limit of a Parquet file", maxGroups)
 	}
 	group := e.w.metadata.AppendRowGroup()
-	for index, write := range []func(file.ColumnChunkWriter) error{
+	writers := []func(file.ColumnChunkWriter) error{
 		partitionColumn: e.writePartitions,
 		offsetColumn:    e.writeInts(func(s *span, nth int64) int64 { return s.base + nth }),
 		txIDColumn:      e.writeTxIDs,
 		tsColumn:        e.writeInts(func(s *span, _ int64) int64 { return int64(s.ts) }),
 		payloadColumn:   e.writePayloads,
-	} {
+	}
+	for range e.rows.Columns {
+		writers = append(writers, e.writeTyped)
+	}
+	for index, write := range writers {
 		column, err := e.w.newColumn(group, e.groups-1, index)
 		if err != nil {
 			return err
@@ -45,6 +49,7 @@ func (e *encoder) writeGroup() error {
 			return fmt.Errorf("column %s: %w", column.Descr().Name(), err)
 		}
 	}
+	e.typed.reset()
 	e.written += int64(e.group.rows)
 	return e.w.finishGroup(group, e.groups-1, e.group.rows)
 }
@@ -67,7 +72,7 @@ func (p *pageSize) add(size int) {
 type stringColumn struct {
 	w        *file.ByteArrayColumnChunkWriter
 	scratch  *batchBuffers
-	optional bool // an empty value is NULL
+	optional bool // a nil value is NULL
 	page     pageSize
 	rows, n  int // rows and non-NULL values in the current batch
 }
@@ -83,7 +88,7 @@ func (e *encoder) newStringColumn(c file.ColumnChunkWriter, optional bool) (*str
 // add appends v to the batch. v must not change until the batch is flushed.
 func (t *stringColumn) add(v []byte) error {
 	size := 4 + len(v)
-	if t.optional && len(v) == 0 {
+	if t.optional && v == nil {
 		size = 0
 	}
 	if t.page.full(size) {
@@ -210,7 +215,7 @@ func (e *encoder) writeTxIDs(c file.ColumnChunkWriter) error {
 		return err
 	}
 	if e.txIDs != nil {
-		return t.copyFrom(e.txIDs, e.group.rows)
+		return t.copyFrom(e.txIDs, e.group.rows, t.add)
 	}
 	for rest := e.group.txIDs; len(rest) > 0; {
 		var v []byte
@@ -229,13 +234,21 @@ func (e *encoder) writePayloads(c file.ColumnChunkWriter) error {
 	if err != nil {
 		return err
 	}
-	return t.copyFrom(e.payload, e.group.rows)
+	return t.copyFrom(e.payload, e.group.rows, func(payload []byte) error {
+		if len(e.rows.Columns) > 0 {
+			e.typed.add(payload)
+		}
+		if len(payload) == 0 {
+			return t.add(nil)
+		}
+		return t.add(payload)
+	})
 }
 
-// copyFrom writes the next n values of s. The stream delivers its data in buffers (pieces), and
-// reading the next piece invalidates the values of the previous piece. So copyFrom flushes the
-// batch at the end of each piece.
-func (t *stringColumn) copyFrom(s *stream, n int) error {
+// copyFrom passes the next n values of s to add, which adds them to the column. The stream delivers
+// its data in buffers (pieces), and reading the next piece invalidates the values of the previous
+// piece. So copyFrom flushes the batch at the end of each piece.
+func (t *stringColumn) copyFrom(s *stream, n int, add func([]byte) error) error {
 	for range n {
 		if len(s.piece) == 0 {
 			if err := t.flush(); err != nil {
@@ -246,7 +259,7 @@ func (t *stringColumn) copyFrom(s *stream, n int) error {
 		if err != nil {
 			return err
 		}
-		if err := t.add(v); err != nil {
+		if err := add(v); err != nil {
 			return err
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // and payloads, which supply these columns:
 //
 //	ids      --> row group (spans, transaction ids) --> partition, offset, transaction_id, ts
-//	payloads -----------------------------------------> payload
+//	payloads -----------------------------------------> payload, typed columns
 //
 // Invariants:
 //   - Each stream makes one pass over the window, and reads ahead while columns are written. The
@@ -23,9 +23,9 @@ import (
 //     streams together read each record exactly twice, no matter where the groups end.
 //   - Where a group ends depends on its records alone. A record that does not fit stays in the
 //     stream for the next group.
-//   - The encoder buffers only the spans of one group, and at most maxBufferedTxIDs bytes of
-//     transaction ids. If a group's ids need more, a third stream starts at the group's first
-//     record, and supplies the transaction ids for the rest of the object.
+//   - The encoder buffers only the spans and the typed columns of one group, and at most
+//     maxBufferedTxIDs bytes of transaction ids. If a group's ids need more, a third stream starts
+//     at the group's first record, and supplies the transaction ids for the rest of the object.
 type encoder struct {
 	rows    rows.Rows
 	w       *fileWriter
@@ -33,6 +33,7 @@ type encoder struct {
 	payload *stream
 	txIDs   *stream // the third stream; nil while group.txIDs buffers the ids
 	group   rowGroup
+	typed   *typedRows
 	groups  int
 	written int64 // records written so far
 	scratch batchBuffers
@@ -59,12 +60,12 @@ type span struct {
 }
 
 // encode writes the object; Format.Encode has checked the order of the rows.
-func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) error {
+func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows, typed *typedRows) error {
 	out, err := newFileWriter(f, w, r)
 	if err != nil {
 		return err
 	}
-	e := &encoder{rows: r, w: out}
+	e := &encoder{rows: r, w: out, typed: typed}
 	defer e.close()
 	e.ids = idReader{s: e.startStream(ctx, 0, 1, newIDFormatter), last: idRecord{appendIndex: -1}}
 	e.payload = e.startStream(ctx, 0, r.Workers-1, valueFormatter(payloadField))
@@ -113,7 +114,7 @@ func (e *encoder) collectGroup(ctx context.Context) error {
 		rec := &e.ids.last
 		part := e.rows.Appends[rec.appendIndex].Partition
 		name := e.rows.List.Partitions[part].Name
-		weight := record.Weight(len(rec.txID), len(name), rec.payloadLen)
+		weight := record.Weight(len(rec.txID), len(name), rec.payloadLen) + cellWeight*len(e.rows.Columns)
 		if g.rows > 0 && g.weight+weight > groupWeight {
 			e.ids.unread = true
 			return nil

@@ -33,7 +33,7 @@ type fileWriter struct {
 }
 
 func newFileWriter(f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
-	root, err := recordSchema()
+	root, err := recordSchema(r.Columns)
 	if err != nil {
 		return nil, err
 	}

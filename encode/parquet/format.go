@@ -29,7 +29,7 @@ import (
 const arrowVersion = "v18.8.0"
 
 // layoutVersion identifies the file layout in encoder ids. Increment it when page or row group
-// boundaries, an encoding or the footer change.
+// boundaries, an encoding, the footer or the rules of package extract change.
 const layoutVersion = "parquet/2"
 
 // writerID begins the `writer` field of manifests. It includes the major version of arrow-go.
@@ -84,7 +84,8 @@ func (f Format) Encoder() string {
 		arrowVersion, f.id)
 }
 
-// Memory is the peak memory for encoding one object, in bytes, excluding rows.Memory. It covers:
+// Memory is the peak memory for encoding one object, in bytes, excluding rows.Memory and
+// ColumnMemory. It covers:
 //   - the transaction ids, offsets and timestamps of one row group;
 //   - the page that is being built, or the partition dictionary if that is larger;
 //   - the pages that are being compressed, and their compressors;
@@ -114,13 +115,17 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 		return stages.Stats{}, err
 	}
 	o := &stickyErrorWriter{w: w}
+	typed := newTypedRows(r.Columns)
 	// The library reports some errors by panicking, which must fail only this window.
-	err = stages.CatchPanic(func() error { return encode(ctx, f, o, r) })
+	err = stages.CatchPanic(func() error { return encode(ctx, f, o, r, typed) })
 	if o.err != nil {
 		err = o.err // the library may have dropped or replaced the write error
 	}
 	if err != nil {
 		return stages.Stats{}, err
+	}
+	if len(r.Columns) > 0 {
+		stats.Mismatches = typed.mismatches
 	}
 	return stats, nil
 }

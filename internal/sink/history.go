@@ -159,6 +159,7 @@ func (s *Sink) resumeQueue(
 		Records:       last.Records,
 		Bytes:         last.Bytes,
 		CommittedAtMs: s.now().UnixMilli(),
+		Columns:       last.LakeColumns(),
 	}
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()

@@ -229,7 +229,7 @@ func newReservation(out *queueOutput, cursor *cursor) *reservation {
 }
 
 // Acquire waits for the memory of a window.
-func (r *reservation) Acquire(ctx context.Context, w stages.Window) error {
+func (r *reservation) Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error {
 	format := r.out.format
 	layout := r.out.spec.Layout
 	if w.Reason == stages.Redo { // an earlier attempt cut the window, possibly with other settings
@@ -244,16 +244,16 @@ func (r *reservation) Acquire(ctx context.Context, w stages.Window) error {
 			}
 		}
 	}
-	r.add(w, r.estimate(w, format, layout, 1))
+	r.add(w, r.estimate(w, format, layout, columns, 1))
 	return r.reacquire(ctx, w.K)
 }
 
 // AcquireAhead implements commit.Reservation.
-func (r *reservation) AcquireAhead(w stages.Window) bool {
+func (r *reservation) AcquireAhead(w stages.Window, columns []sinkapi.LakeColumn) bool {
 	r.mu.Lock()
 	exclusive := r.exclusive
 	r.mu.Unlock()
-	m := r.estimate(w, r.out.format, r.out.spec.Layout, 2)
+	m := r.estimate(w, r.out.format, r.out.spec.Layout, columns, 2)
 	if exclusive || !r.out.account.TryAcquire(m.needed) {
 		return false
 	}
@@ -273,14 +273,23 @@ func (r *reservation) add(w stages.Window, m *windowMemory) {
 //
 // An administrator can override QUEEN_S3_FETCH_CONCURRENCY, but that must not change where a window
 // ends. So maxAppends leaves room only for the configured number of workers. A window gets
-// additional workers only if they fit into the budget together with its listing.
-func (r *reservation) estimate(w stages.Window, format encode.Format, layout string, listings int64) *windowMemory {
+// additional workers only if they fit into the budget together with its listing. Typed columns do
+// not move the end of a window either, so they may take the memory of all workers but one.
+func (r *reservation) estimate(
+	w stages.Window, format encode.Format, layout string, columns []sinkapi.LakeColumn, listings int64,
+) *windowMemory {
 	shared := r.out.shared
 	configured := r.out.cfg.FetchConcurrency
 	m := r.estimateWith(cmp.Or(shared.override(), configured), w, format, layout, listings)
-	for m.workers > configured && m.needed > shared.budget.Limit() {
+	columnBytes := encode.ColumnMemory(format, columns)
+	fewest := configured
+	if columnBytes > 0 {
+		fewest = 1
+	}
+	for m.workers > fewest && m.needed+columnBytes > shared.budget.Limit() {
 		m = r.estimateWith(m.workers-1, w, format, layout, listings)
 	}
+	m.needed += columnBytes
 	return m
 }
 

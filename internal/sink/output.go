@@ -263,6 +263,7 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *st
 		WindowLock:         commit.NewWindowLock(),
 		Output:             o.spec,
 		MaxRequestDuration: requestDeadline,
+		Columns:            func() []sinkapi.Column { return o.currentInfo(cur).Columns },
 		Uploads:            o,
 		ResolveIntent:      o.adaptIntent,
 		Crash:              o.crashPoint,
@@ -357,10 +358,15 @@ func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMe
 // for records or memory. It returns the queue's current info. If any record of the window is
 // encrypted, that info has the fingerprint of the key.
 func (o *queueOutput) checkBeforeIntent(cur *cursor) (sinkapi.QueueInfo, error) {
-	info := cur.queue
-	// If the queue was deleted, keep the old info. Listing the window will report the delete.
-	if current, ok := o.catalog.Find(o.name); ok && current.ID == info.ID {
-		info = current
-	}
+	info := o.currentInfo(cur)
 	return info, o.checkEncryptionKey(info)
+}
+
+// currentInfo returns the queue as this node has it now. If the queue was deleted, it returns the
+// old info, and listing the window will report the delete.
+func (o *queueOutput) currentInfo(cur *cursor) sinkapi.QueueInfo {
+	if current, ok := o.catalog.Find(o.name); ok && current.ID == cur.queue.ID {
+		return current
+	}
+	return cur.queue
 }

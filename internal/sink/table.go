@@ -361,7 +361,8 @@ func (l tableLake) Window(ctx context.Context, k uint64) (*iceberg.Window, error
 		End:     m.End,
 		Format:  m.Format,
 		Records: m.Records,
-		Memory:  2 * m.PageBytes, // the strings, and the structs that hold them
+		Columns: m.LakeColumns(),
+		Memory:  2*m.PageBytes + int64(len(m.Columns))<<9, // the strings, and the structs that hold them
 	}
 	if m.MinTS != nil {
 		w.MinTS = *m.MinTS

@@ -24,6 +24,8 @@ type Pointer struct {
 	Records       int64
 	Bytes         int64 // stored, after compression
 	CommittedAtMs int64 // wall clock, milliseconds since the epoch
+	// Columns are the window's typed columns, which the next window continues (see NextColumns).
+	Columns []LakeColumn
 }
 
 type pointerJSON struct {
@@ -33,6 +35,7 @@ type pointerJSON struct {
 	Records       int64           `json:"records"`
 	Bytes         int64           `json:"bytes"`
 	CommittedAtMs int64           `json:"committedAtMs"`
+	Columns       []LakeColumn    `json:"columns,omitempty"`
 }
 
 // Encode returns the JSON value of the entry.
@@ -48,6 +51,7 @@ func (p Pointer) Encode() ([]byte, error) {
 		Records:       p.Records,
 		Bytes:         p.Bytes,
 		CommittedAtMs: p.CommittedAtMs,
+		Columns:       p.Columns,
 	})
 }
 
@@ -78,7 +82,10 @@ func ParsePointer(value []byte) (Pointer, error) {
 	for _, f := range []struct {
 		name string
 		into any
-	}{{"manifest", &p.Manifest}, {"records", &p.Records}, {"bytes", &p.Bytes}, {"committedAtMs", &p.CommittedAtMs}} {
+	}{
+		{"manifest", &p.Manifest}, {"records", &p.Records}, {"bytes", &p.Bytes}, {"committedAtMs", &p.CommittedAtMs},
+		{"columns", &p.Columns},
+	} {
 		if text, ok := members[f.name]; ok {
 			if err := json.Unmarshal(text, f.into); err != nil {
 				return Pointer{}, fmt.Errorf("%s: %w", f.name, err)
@@ -120,6 +127,7 @@ func ParseIntent(value []byte) (Intent, error) {
 		"writer":      &in.Writer,
 		"encoder":     &in.Encoder,
 		"key":         &in.Key,
+		"columns":     &in.Columns,
 		"omitEmpty":   &in.OmitEmpty,
 		"notBefore":   &in.NotBefore,
 	}

@@ -2,6 +2,7 @@ package sinkapi_test
 
 import (
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -95,7 +96,7 @@ func TestEntriesRoundTrip(t *testing.T) {
 	if want := `{"k":9,"tEnd":"2026-11-29T10:00:00.000005Z","manifest":"a&b/9.json","records":3,"bytes":4,"committedAtMs":5}`; string(text) != want {
 		t.Errorf("%s, want %s", text, want)
 	}
-	if got, err := sinkapi.ParsePointer(text); err != nil || got != p {
+	if got, err := sinkapi.ParsePointer(text); err != nil || !reflect.DeepEqual(got, p) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	in := sinkapi.Intent{
@@ -110,7 +111,7 @@ func TestEntriesRoundTrip(t *testing.T) {
 		t.Fatalf("%+v, %v", got, err)
 	}
 	got.From = in.From
-	if got != in {
+	if !reflect.DeepEqual(got, in) {
 		t.Errorf("%+v, want %+v", got, in)
 	}
 	for _, at := range []record.Micros{record.Beginning, 0, 17} {

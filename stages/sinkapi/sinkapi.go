@@ -37,6 +37,8 @@ type Intent struct {
 	Encoder  string `json:"encoder"` // library, version and options: the same encoder writes the same bytes
 	// Key is the fingerprint of the queue's encryption key (QueueInfo.Key), or empty.
 	Key string `json:"key,omitempty"`
+	// Columns are the window's typed columns (see NextColumns).
+	Columns []LakeColumn `json:"columns,omitempty"`
 	// OmitEmpty means that a window without records gets no data object, whatever the layout.
 	OmitEmpty bool `json:"omitEmpty,omitempty"`
 	// NotBefore is set when an intent is rewritten for another encoder. Uploads wait until the safe
@@ -67,6 +69,8 @@ type QueueInfo struct {
 	// Key is the fingerprint of the key that encrypts the queue's payloads, or empty if no payload
 	// is encrypted. Once set, Key never changes.
 	Key string
+	// Columns is the queue option `columns`. The caller must not modify the list.
+	Columns []Column
 }
 
 // Log is read-only access to one tenant's records in this node's applied state.

@@ -1,0 +1,129 @@
+package extract
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+func column(t sinkapi.ColumnType, path ...string) sinkapi.LakeColumn {
+	return sinkapi.LakeColumn{Column: sinkapi.Column{Type: t, Path: path}}
+}
+
+// show returns the values of a payload as text: "-" is missing, and "!" is a mismatch.
+func show(e *Extractor, payload string) string {
+	var cells []string
+	for i, v := range e.Extract([]byte(payload)) {
+		cell := map[sinkapi.ColumnType]any{
+			sinkapi.String:    fmt.Sprintf("%q", v.Text),
+			sinkapi.Long:      int64(v.Bits),
+			sinkapi.Double:    math.Float64frombits(v.Bits),
+			sinkapi.Boolean:   v.Bits == 1,
+			sinkapi.Timestamp: record.Micros(v.Bits).ISO(),
+		}[e.columns[i].Type]
+		cells = append(cells, [...]string{Missing: "-", Mismatch: "!", Present: fmt.Sprint(cell)}[v.State])
+	}
+	return strings.Join(cells, " ")
+}
+
+func TestOnlyValuesOfTheColumnsTypeAreKept(t *testing.T) {
+	for columnType, cases := range map[sinkapi.ColumnType]map[string]string{
+		sinkapi.String: {
+			`""`: `""`, `"a\n\u00e9\ud83d\ude00"`: `"a\né😀"`, `"\ud800"`: "!", `5`: "!", `{}`: "!", `null`: "-",
+		},
+		sinkapi.Long: {
+			`-0`: "0", `-9223372036854775808`: "-9223372036854775808", `9223372036854775807`: "9223372036854775807",
+			`9223372036854775808`: "!", `1.0`: "!", `1e2`: "!", `"5"`: "!", `true`: "!", `[1]`: "!",
+		},
+		sinkapi.Double:  {`5`: "5", `-0.0`: "-0", `1.5E3`: "1500", `1e-400`: "0", `1e400`: "!", `"NaN"`: "!"},
+		sinkapi.Boolean: {`true`: "true", `false`: "false", `1`: "!", `"true"`: "!"},
+		sinkapi.Timestamp: {
+			`"2026-01-12T10:00:00Z"`:              "2026-01-12T10:00:00.000000Z",
+			`"2026-01-12t10:00:00.1234569999z"`:   "2026-01-12T10:00:00.123456Z",
+			`"2024-02-29T00:30:00.5\u002b05:45"`:  "2024-02-28T18:45:00.500000Z",
+			`"1969-12-31T23:59:59.9999999-00:00"`: "1969-12-31T23:59:59.999999Z",
+			`"0001-01-01T00:00:00Z"`:              "0001-01-01T00:00:00.000000Z",
+			`"0001-01-01T00:00:00+00:01"`:         "!",
+			`"9999-12-31T23:59:59-00:01"`:         "!",
+			`"2026-02-29T00:00:00Z"`:              "!",
+			`"2026-01-12T24:00:00Z"`:              "!",
+			`"2016-12-31T22:59:60-01:00"`:         "!",
+			`"2026-01-12T10:00:00"`:               "!",
+			`"2026-01-12T10:00:00.5"`:             "!",
+			`"2026-01-12T10:00:00.Z"`:             "!",
+			`"2026-01-12T10:00:00,5Z"`:            "!",
+			`"2026-01-12 10:00:00Z"`:              "!",
+			`"2026-01-12T10:00:00+0100"`:          "!",
+			`"2026-01-12T10:00:00+24:00"`:         "!",
+			`"2026-01-12"`:                        "!",
+			`1768212000`:                          "!",
+		},
+	} {
+		e := New([]sinkapi.LakeColumn{column(columnType, "v")})
+		for value, want := range cases {
+			if got := show(e, `{"v":`+value+`}`); got != want {
+				t.Errorf("%s as %s: got %s, want %s", value, columnType, got, want)
+			}
+		}
+	}
+}
+
+func TestPathsSelectTheFirstMemberOfTheirName(t *testing.T) {
+	e := New([]sinkapi.LakeColumn{
+		column(sinkapi.Long, "a", "b"), column(sinkapi.Long, "a"), column(sinkapi.Long, "a.b"),
+		column(sinkapi.Long, "a", "c", ""),
+	})
+	for payload, want := range map[string]string{
+		`{"a":{"b":1,"c":{"":4}},"a.b":3}`:         "1 ! 3 4",
+		` { "a.b" : 3 , "\u0061" : { "b" : 1 } } `: "1 ! 3 -",
+		`{"a":2,"a":{"b":1},"a.b":3}`:              "- 2 3 -",
+		`{"a":{"b":null,"b":1},"a":{"c":{"":4}}}`:  "- ! - -",
+		`{"x":{"a":2},"A":2,"a\ud800":2,"a":[{}]}`: "- ! - -",
+		`{"a.b":3,"a":{"c":{"":4},"b":1,"z":[]}}`:  "1 ! 3 4",
+		`[{"a":2}]`: "- - - -",
+		`"a"`:       "- - - -",
+		``:          "- - - -",
+	} {
+		if got := show(e, payload); got != want {
+			t.Errorf("%s: got %s, want %s", payload, got, want)
+		}
+	}
+}
+
+// FuzzTimestamp checks that the time package reads every accepted timestamp the same way.
+func FuzzTimestamp(f *testing.F) {
+	f.Add("2024-02-29T00:30:00.5+05:45")
+	f.Fuzz(func(t *testing.T, text string) {
+		micros, ok := parseTimestamp([]byte(text))
+		want, err := time.Parse(time.RFC3339, strings.ToUpper(text))
+		if ok && (err != nil || micros != want.UnixMicro()) {
+			t.Errorf("%q: got %d, want %d, %v", text, micros, want.UnixMicro(), err)
+		}
+	})
+}
+
+// FuzzExtract checks that a column's value does not depend on which other columns there are.
+func FuzzExtract(f *testing.F) {
+	f.Add(`{"a":{"b":1,"a":"x"},"b":true}`)
+	columns := []sinkapi.LakeColumn{
+		column(sinkapi.Double, "a", "b"), column(sinkapi.String, "a", "a"), column(sinkapi.Long, "a"),
+		column(sinkapi.Boolean, "b"),
+	}
+	f.Fuzz(func(t *testing.T, payload string) {
+		together := show(New(columns), payload)
+		var alone []string
+		for i := range columns {
+			alone = append(alone, show(New(columns[i:i+1]), payload))
+		}
+		if json.Valid([]byte(payload)) && strings.ToValidUTF8(payload, "") == payload &&
+			together != strings.Join(alone, " ") {
+			t.Errorf("%s: together %s, alone %s", payload, together, alone)
+		}
+	})
+}

@@ -1,0 +1,191 @@
+package sinkapi
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"queen/stages/record"
+)
+
+// ColumnType is the type of a typed column, spelled as in Iceberg. docs/reference/formats.md 7.4
+// says which JSON values each type accepts.
+type ColumnType string
+
+// The types of typed columns.
+const (
+	String    ColumnType = "string"
+	Long      ColumnType = "long"
+	Double    ColumnType = "double"
+	Boolean   ColumnType = "boolean"
+	Timestamp ColumnType = "timestamptz"
+)
+
+// The limits of a list of columns. Every intent, manifest and commit pointer repeats the list.
+const (
+	MaxColumns   = 64
+	MaxPathNames = 8
+	MaxPathBytes = 128 // all names of one path together
+)
+
+// FirstColumnID is the field id of a lake's first typed column. The ids 1 to 5 belong to partition,
+// offset, transaction_id, ts and payload.
+const FirstColumnID = 6
+
+// Column is an entry of the queue option `columns`. It copies one member of each payload into a
+// Parquet column of its own.
+type Column struct {
+	Name string     `json:"name"`
+	Type ColumnType `json:"type"`
+	// Path has the names of the members that lead to the value: ["order","total"] selects the 5 in
+	// {"order":{"total":5}}.
+	Path []string `json:"path"`
+}
+
+// Equal reports whether two columns have the same name, type and path.
+func (c Column) Equal(other Column) bool {
+	return c.Name == other.Name && c.Type == other.Type && slices.Equal(c.Path, other.Path)
+}
+
+// conflictsWith reports whether two columns cannot be in one list. Most query engines ignore the
+// case of a name. Distinct paths limit memory, because the strings that are copied from a payload
+// then cannot be larger than the payload.
+func (c Column) conflictsWith(other Column) bool {
+	return strings.EqualFold(c.Name, other.Name) || slices.Equal(c.Path, other.Path)
+}
+
+var columnName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_]{0,63}$`)
+
+// reservedNames are the columns that readers see anyway: the fields of a record in Parquet and in
+// JSONL, the parts of an object's key, and the partition field of an Iceberg table.
+var reservedNames = []string{
+	"partition", "offset", "transaction_id", "transactionid", "ts", "payload",
+	"tenant", "queue", "dt", "hour", "ts_day",
+}
+
+// Check returns an error that says why a column is invalid, or nil.
+func (c Column) Check() error {
+	unsupported := func(r rune) bool { return unicode.IsControl(r) || r == utf8.RuneError }
+	path := strings.Join(c.Path, "")
+	switch {
+	case !columnName.MatchString(c.Name):
+		return errors.New("the name must start with a letter, and have at most 64 letters, digits and underscores")
+	case slices.Contains(reservedNames, strings.ToLower(c.Name)):
+		return errors.New("the lake already has a column with this name: choose another name")
+	case !slices.Contains([]ColumnType{String, Long, Double, Boolean, Timestamp}, c.Type):
+		return fmt.Errorf("the type %.30q is not one of string, long, double, boolean and timestamptz", c.Type)
+	case len(c.Path) == 0 || len(c.Path) > MaxPathNames || len(path) > MaxPathBytes:
+		return fmt.Errorf("the path must have 1 to %d names, with at most %d bytes in all", MaxPathNames, MaxPathBytes)
+	case strings.ContainsFunc(path, unsupported):
+		return fmt.Errorf("the path %q has a control character or invalid Unicode", c.Path)
+	}
+	return nil
+}
+
+// CheckColumns returns an error that names the first invalid entry of a list, or nil.
+func CheckColumns(columns []Column) error {
+	if len(columns) > MaxColumns {
+		return fmt.Errorf("columns: the list has %d entries, the limit is %d", len(columns), MaxColumns)
+	}
+	for i, c := range columns {
+		err := c.Check()
+		other := slices.IndexFunc(columns[:i], c.conflictsWith)
+		if err == nil && other >= 0 {
+			err = fmt.Errorf("columns[%d] (%q) has the same name or path: remove one of the two",
+				other, columns[other].Name)
+		}
+		if err != nil {
+			return fmt.Errorf("columns[%d] (%.70q): %w", i, c.Name, err)
+		}
+	}
+	return nil
+}
+
+// ParseColumns parses and checks the value of the queue option `columns`. A column without a path
+// gets its name as the path. The error names the invalid entry.
+func ParseColumns(text []byte) ([]Column, error) {
+	const example = `{"name":"total","type":"double","path":["order","total"]}`
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	if token, _ := decoder.Token(); token != json.Delim('[') || !json.Valid(text) {
+		return nil, errors.New("columns: expected a list such as [" + example + "]")
+	}
+	var columns []Column
+	for decoder.More() {
+		if len(columns) == MaxColumns {
+			return nil, fmt.Errorf("columns: the list has more than %d entries, which is the limit", MaxColumns)
+		}
+		var c Column
+		if decoder.Decode(&c) != nil {
+			return nil, fmt.Errorf("columns[%d] (%.70q): expected only a name, a type and a path, as in %s",
+				len(columns), c.Name, example)
+		}
+		if c.Path == nil {
+			c.Path = []string{c.Name}
+		}
+		columns = append(columns, c)
+	}
+	return columns, CheckColumns(columns)
+}
+
+// LakeColumn is a typed column as the windows of a queue have it.
+type LakeColumn struct {
+	ID int `json:"id"` // the field id in Parquet and Iceberg, from FirstColumnID on
+	Column
+	// Since is the start of the first window that has the column. The objects of earlier windows
+	// lack the column, so readers see NULL there.
+	Since record.Micros `json:"since"`
+}
+
+// CheckLakeColumns returns an error unless the columns are valid and their ids ascend. Call it for
+// a list that was read from a bucket.
+func CheckLakeColumns(columns []LakeColumn) error {
+	const maxID = 1 << 30 // Iceberg reserves the highest 32-bit ids
+	definitions := make([]Column, len(columns))
+	last := FirstColumnID - 1
+	for i, c := range columns {
+		if c.ID <= last || c.ID > maxID {
+			return fmt.Errorf("columns[%d] (%.70q): the id %d is not between %d and %d", i, c.Name, c.ID, last+1, maxID)
+		}
+		last = c.ID
+		definitions[i] = c.Column
+	}
+	return CheckColumns(definitions)
+}
+
+// NextColumns returns the columns of a new window that starts at start. previous has the columns of
+// the window before it, and wanted is the queue's option. The result is sorted by id.
+//
+// A lake outlives its queue. The queue may be deleted and created again, or restored from a backup
+// that has fewer columns. If the ids came from the queue's option, id 6 could then return with
+// another type, and readers would misread the older objects. So each window continues the list of
+// the previous window, and every new column gets the next id.
+//
+// A column leaves the list only if the queue no longer has it and a new column needs its name, its
+// path or its place. The highest id therefore always stays in the list, and no id is used twice.
+func NextColumns(previous []LakeColumn, wanted []Column, start record.Micros) []LakeColumn {
+	id := FirstColumnID
+	if len(previous) > 0 {
+		id = previous[len(previous)-1].ID + 1
+	}
+	next := slices.Clone(previous)
+	for _, c := range wanted {
+		if slices.ContainsFunc(next, func(old LakeColumn) bool { return old.Equal(c) }) {
+			continue
+		}
+		next = slices.DeleteFunc(next, func(old LakeColumn) bool { return old.conflictsWith(c) })
+		if len(next) >= MaxColumns {
+			i := slices.IndexFunc(next, func(old LakeColumn) bool { return !slices.ContainsFunc(wanted, old.Equal) })
+			next = slices.Delete(next, i, i+1)
+		}
+		next = append(next, LakeColumn{ID: id, Column: c, Since: start})
+		id++
+	}
+	return next
+}
