@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Manifest is the content of a window's manifest (docs/reference/formats.md 7.3).
@@ -29,6 +30,7 @@ type Manifest struct {
 	MinTS       *record.Micros `json:"minTs"`
 	MaxTS       *record.Micros `json:"maxTs"`
 	Lost        []LostRange    `json:"lost"`
+	Columns     []Column       `json:"columns,omitempty"`
 	Writer      string         `json:"writer"`
 	CommittedAt string         `json:"committedAt"`
 }
@@ -52,6 +54,21 @@ type LostRange struct {
 	Partition string `json:"partition"`
 	From      int64  `json:"from"`
 	To        int64  `json:"to"`
+}
+
+// Column is a typed column of a window.
+type Column struct {
+	sinkapi.LakeColumn
+	// Mismatches counts the window's values that became NULL because they had another type.
+	Mismatches int64 `json:"mismatches,omitempty"`
+}
+
+// LakeColumns returns the window's typed columns without their counts.
+func (m *Manifest) LakeColumns() (columns []sinkapi.LakeColumn) {
+	for _, c := range m.Columns {
+		columns = append(columns, c.LakeColumn)
+	}
+	return columns
 }
 
 // lostRecords returns how many records the window lists as lost.
@@ -148,8 +165,34 @@ func (m *Manifest) bytes() []byte {
 		b = fmt.Appendf(b, `,"from":%d,"to":%d}`, l.From, l.To)
 	}
 	b = append(b, ']')
+	if len(m.Columns) > 0 {
+		separator := `,"columns":[`
+		for _, c := range m.Columns {
+			b = c.append(append(b, separator...))
+			separator = ","
+		}
+		b = append(b, ']')
+	}
 	text("writer", m.Writer)
 	text("committedAt", m.CommittedAt)
+	return append(b, '}')
+}
+
+// append writes one element of a manifest's columns.
+func (c Column) append(b []byte) []byte {
+	b = quote(fmt.Appendf(b, `{"id":%d,"name":`, c.ID), c.Name)
+	b = quote(append(b, `,"type":`...), string(c.Type))
+	b = append(b, `,"path":[`...)
+	for i, name := range c.Path {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		b = quote(b, name)
+	}
+	b = fmt.Appendf(b, `],"since":%d`, c.Since)
+	if c.Mismatches != 0 {
+		b = fmt.Appendf(b, `,"mismatches":%d`, c.Mismatches)
+	}
 	return append(b, '}')
 }
 
@@ -204,6 +247,13 @@ func (m *Manifest) check(at parsedKey) []string {
 		"minTs and maxTs are inconsistent with %d records", m.Records)
 	for _, l := range m.Lost {
 		want(l.From >= 0 && l.From <= l.To, "lost range %d to %d of %q", l.From, l.To, l.Partition)
+	}
+	err = sinkapi.CheckLakeColumns(m.LakeColumns())
+	want(err == nil, "%v", err)
+	for _, c := range m.Columns {
+		want(c.Since < m.End, "column %.70q has since %d, which is not before tEnd", c.Name, c.Since)
+		want(c.Mismatches >= 0 && c.Mismatches <= m.Records && (c.Mismatches == 0 || m.Format != "jsonl"),
+			"column %.70q has %d mismatches in %d records of %s", c.Name, c.Mismatches, m.Records, m.Format)
 	}
 	return bad
 }

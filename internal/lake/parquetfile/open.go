@@ -20,6 +20,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/schema"
 
 	_ "queen/internal/pagecodec" // bounds zstd output by the declared page size
+	"queen/stages/sinkapi"
 )
 
 // These limits of the format also bound the reader's memory.
@@ -34,7 +35,11 @@ const (
 type File struct {
 	Queue, Tenant string
 	Records       int64
+	Columns       []Column // the typed columns, in the order of their ids
 	ids, payloads *file.Reader
+	// payloadProperties belongs to the reader payloads, which reads the typed columns too.
+	payloadProperties *parquet.ReaderProperties
+	specs             []columnSpec // of all columns
 }
 
 // Open reads the footer of an object that is size bytes long. compression is the expected codec of
@@ -50,19 +55,22 @@ func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (f 
 	if err != nil {
 		return nil, err
 	}
-	open := func(page int64) (*file.Reader, error) {
+	properties := func(page int64) *parquet.ReaderProperties {
 		p := parquet.NewReaderProperties(memory.DefaultAllocator)
 		p.BufferedStreamEnabled = true
 		p.BufferSize = 64 << 10
 		p.MaxCompressedPageSize = min(page, size)
 		p.MaxUncompressedPageSize = page
+		return p
+	}
+	open := func(p *parquet.ReaderProperties) (*file.Reader, error) {
 		return file.NewParquetReader(io.NewSectionReader(r, 0, size), file.WithReadProps(p))
 	}
-	f = &File{}
-	if f.ids, err = open(maxIDPage); err != nil {
+	f = &File{payloadProperties: properties(min(maxPayload, limit))}
+	if f.ids, err = open(properties(maxIDPage)); err != nil {
 		return nil, err
 	}
-	if f.payloads, err = open(min(maxPayload, limit)); err != nil {
+	if f.payloads, err = open(f.payloadProperties); err != nil {
 		return nil, err
 	}
 	if err := f.checkFooter(); err != nil {
@@ -125,7 +133,7 @@ func (f *File) checkFooter() error {
 	f.Queue = values[1]
 	f.Tenant = values[2]
 	f.Records = m.GetNumRows()
-	return checkSchema(m)
+	return f.readSchema(m)
 }
 
 // columnSpec describes a column as the format requires it.
@@ -137,13 +145,16 @@ type columnSpec struct {
 	converted schema.ConvertedType
 	encoding  parquet.Encoding
 	stats     bool
+	// dictionary is set if a chunk may have a dictionary instead of the encoding.
+	dictionary bool
 }
 
+// columns are the columns that every object has. The typed columns follow them.
 var columns = [...]columnSpec{
 	{
 		name: "partition", physical: parquet.Types.ByteArray,
 		logical: schema.StringLogicalType{}, converted: schema.ConvertedTypes.UTF8,
-		encoding: parquet.Encodings.Plain, stats: true,
+		encoding: parquet.Encodings.Plain, stats: true, dictionary: true,
 	},
 	{
 		name: "offset", physical: parquet.Types.Int64,
@@ -178,14 +189,24 @@ func (want columnSpec) matches(c *schema.Column) bool {
 		want.logical.Equals(c.LogicalType()) && c.ConvertedType() == want.converted
 }
 
-func checkSchema(m *metadata.FileMetaData) error {
-	if m.Schema.Root().Name() != "queen_record" || m.NumSchemaElements() != len(columns)+1 ||
-		m.Schema.NumColumns() != len(columns) {
+// readSchema checks the schema, and sets f.Columns and f.specs.
+func (f *File) readSchema(m *metadata.FileMetaData) error {
+	n := m.Schema.NumColumns()
+	if n > len(columns)+sinkapi.MaxColumns {
+		return fmt.Errorf("its schema has %d columns", n)
+	}
+	if m.Schema.Root().Name() != "queen_record" || m.NumSchemaElements() != n+1 || n < len(columns) {
 		return fmt.Errorf("unexpected schema %s", m.Schema)
 	}
 	for i, want := range columns {
 		if !want.matches(m.Schema.Column(i)) {
 			return fmt.Errorf("column %s has another name or type in the schema %s", want.name, m.Schema)
+		}
+	}
+	f.specs = slices.Clone(columns[:])
+	for i := len(columns); i < n; i++ {
+		if err := f.addColumn(m.Schema.Column(i)); err != nil {
+			return fmt.Errorf("column %.70q: %w", m.Schema.Column(i).Path(), err)
 		}
 	}
 	return nil
@@ -199,7 +220,7 @@ func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 	rows := int64(0)
 	for g := range m.NumRowGroups() {
 		group := m.RowGroup(g)
-		if n := group.NumRows(); n < 1 || n > maxGroupRows || group.NumColumns() != len(columns) {
+		if n := group.NumRows(); n < 1 || n > maxGroupRows || group.NumColumns() != len(f.specs) {
 			return fmt.Errorf("row group %d has %d rows and %d columns", g, n, group.NumColumns())
 		}
 		if group.FileOffset() != at || int(group.Ordinal()) != g {
@@ -207,13 +228,13 @@ func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 				g, group.Ordinal(), group.FileOffset(), at)
 		}
 		rows += group.NumRows()
-		for c := range columns {
+		for c, spec := range f.specs {
 			chunk, err := group.ColumnChunk(c)
 			if err == nil {
-				err = checkChunk(chunk, c, codec, at, group.NumRows())
+				err = checkChunk(chunk, spec, codec, at, group.NumRows())
 			}
 			if err != nil {
-				return fmt.Errorf("row group %d, column %s: %w", g, columns[c].name, err)
+				return fmt.Errorf("row group %d, column %s: %w", g, spec.name, err)
 			}
 			at += chunk.TotalCompressedSize()
 		}
@@ -227,14 +248,13 @@ func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 	return nil
 }
 
-func checkChunk(chunk *metadata.ColumnChunkMetaData, index int, codec compress.Compression, at, rows int64) error {
-	want := columns[index]
+func checkChunk(chunk *metadata.ColumnChunkMetaData, want columnSpec, codec compress.Compression, at, rows int64) error {
 	begin := chunk.DataPageOffset()
 	encodings := []parquet.Encoding{want.encoding, parquet.Encodings.RLE}
 	if chunk.HasDictionaryPage() {
 		begin = chunk.DictionaryPageOffset()
 		encodings = []parquet.Encoding{parquet.Encodings.PlainDict, parquet.Encodings.Plain, parquet.Encodings.RLE}
-		if index != 0 || chunk.DataPageOffset() <= begin {
+		if !want.dictionary || chunk.DataPageOffset() <= begin {
 			return errors.New("unexpected dictionary page")
 		}
 	}

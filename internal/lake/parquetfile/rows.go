@@ -23,16 +23,27 @@ type Row struct {
 	TxID      string
 	TS        record.Micros
 	Payload   []byte
+	// Cells has one element for each of File.Columns, and is valid as long as Payload. Only
+	// RowsWithCells sets it.
+	Cells []Cell
 }
 
 // maxStatsBytes is the maximum length of a name in statistics.
 const maxStatsBytes = 1024
 
-// Rows reads all records. The first error ends the sequence. An error in a row includes the row's
-// number, counted from 1.
-func (f *File) Rows() iter.Seq2[Row, error] {
+// Rows reads all records, without their typed columns. The first error ends the sequence. An error
+// in a row includes the row's number, counted from 1.
+func (f *File) Rows() iter.Seq2[Row, error] { return f.rows(0) }
+
+// RowsWithCells is like Rows, but also reads the typed columns and checks their statistics.
+func (f *File) RowsWithCells() iter.Seq2[Row, error] { return f.rows(len(f.Columns)) }
+
+func (f *File) rows(cells int) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		r := reader{file: f}
+		if cells > 0 {
+			r.cells = make([]Cell, cells)
+		}
 		for n := int64(1); n <= f.Records; n++ {
 			row, err := r.next()
 			if err != nil {
@@ -49,15 +60,15 @@ func (f *File) Rows() iter.Seq2[Row, error] {
 	}
 }
 
-// reader is the state of Rows.
+// reader is the state of Rows and RowsWithCells.
 type reader struct {
 	file     *File
 	group    int   // index of the next row group
 	left     int64 // unread rows of the current group
 	firstRow bool  // no row of the current group has been read
 	chunks   [len(columns)]*metadata.ColumnChunkMetaData
-	strings  [len(columns)]*stringColumn // nil for integers
-	ints     [len(columns)]*intColumn
+	strings  [len(columns)]*valueReader[parquet.ByteArray] // nil for integers
+	ints     [len(columns)]*valueReader[int64]
 	name     string // partition name of the previous row
 	low      [len(columns)]int64
 	high     [len(columns)]int64
@@ -66,6 +77,9 @@ type reader struct {
 	// such a name must have no statistics of partition names.
 	omitNameStats   bool
 	groupsWithStats int // row groups that have partition name statistics
+
+	cells []Cell        // of the current row; nil if the typed columns are not read
+	typed []*typedChunk // one for each cell
 }
 
 func (r *reader) next() (row Row, err error) {
@@ -80,14 +94,14 @@ func (r *reader) next() (row Row, err error) {
 	if err != nil {
 		return Row{}, err
 	}
-	if row.Offset, err = r.ints[1].next(); err != nil {
+	if row.Offset, _, err = r.ints[1].next(); err != nil {
 		return Row{}, err
 	}
 	tx, _, err := r.strings[2].next()
 	if err != nil {
 		return Row{}, err
 	}
-	ts, err := r.ints[3].next()
+	ts, _, err := r.ints[3].next()
 	if err != nil {
 		return Row{}, err
 	}
@@ -102,8 +116,14 @@ func (r *reader) next() (row Row, err error) {
 	row.TxID = string(tx)
 	row.TS = record.Micros(ts)
 	if present {
-		row.Payload = payload
+		row.Payload = nonNil(payload)
 	}
+	for i, chunk := range r.typed {
+		if r.cells[i], err = chunk.next(); err != nil {
+			return Row{}, err
+		}
+	}
+	row.Cells = r.cells
 	r.updateStats(row)
 	return row, checkRow(row)
 }
@@ -170,18 +190,19 @@ func (r *reader) openGroup() error {
 		r.ints[c] = nil
 		switch column := column.(type) {
 		case *file.ByteArrayColumnChunkReader:
-			r.strings[c] = &stringColumn{
-				reader:   column,
-				name:     columns[c].name,
-				optional: columns[c].optional,
-			}
+			r.strings[c] = newValueReader(columns[c], column, column.ReadBatchInPage)
 		case *file.Int64ColumnChunkReader:
-			r.ints[c] = &intColumn{reader: column, name: columns[c].name}
+			r.ints[c] = newValueReader(columns[c], column, column.ReadBatch)
 		default:
 			return fmt.Errorf("column %s is read as %T", columns[c].name, column)
 		}
 	}
-	return nil
+	if r.cells == nil {
+		return nil
+	}
+	var err error
+	r.typed, err = f.openTyped(payloads)
+	return err
 }
 
 // finishGroup checks that the current row group, if any, has no extra values and that its
@@ -208,6 +229,11 @@ func (r *reader) finishGroup() (err error) {
 		if (present && !matches) || (!present && required) {
 			return fmt.Errorf("row group %d, column %s: has statistics from %q to %q, its values are from %q to %q",
 				r.group-1, column.name, low, high, wantLow, wantHigh)
+		}
+	}
+	for _, chunk := range r.typed {
+		if err := chunk.finish(); err != nil {
+			return fmt.Errorf("row group %d, column %s: %w", r.group-1, chunk.column.Name, err)
 		}
 	}
 	return nil
@@ -239,70 +265,57 @@ func (r *reader) expectedStats(c int) (low, high string, required bool) {
 // batchSize is how many values of one page are read at a time.
 const batchSize = 1024
 
-// stringColumn reads a column of strings.
-type stringColumn struct {
-	reader   *file.ByteArrayColumnChunkReader
-	name     string
-	optional bool
-	values   [batchSize]parquet.ByteArray
+// readBatch is the library's method that reads the next values of a column chunk.
+type readBatch[T any] func(size int64, values []T, definitionLevels, repetitionLevels []int16) (int64, int, error)
+
+// valueReader reads a column chunk, one row at a time.
+type valueReader[T any] struct {
+	spec     columnSpec
+	chunk    file.ColumnChunkReader
+	read     readBatch[T]
+	values   [batchSize]T
 	levels   [batchSize]int16
 	rows, at int // size of the batch, and index of its next row
 	value    int // index of the next non-NULL value
 }
 
-func (t *stringColumn) next() (v []byte, present bool, err error) {
+// newValueReader returns a reader of a chunk. Strings point into their page, so a batch of strings
+// must not span two pages.
+func newValueReader[T any](spec columnSpec, chunk file.ColumnChunkReader, read readBatch[T]) *valueReader[T] {
+	return &valueReader[T]{spec: spec, chunk: chunk, read: read}
+}
+
+func (t *valueReader[T]) next() (v T, present bool, err error) {
 	if t.at == t.rows {
 		var levels []int16
-		if t.optional {
+		if t.spec.optional {
 			levels = t.levels[:]
 		}
-		n, values, err := t.reader.ReadBatchInPage(batchSize, t.values[:], levels, nil)
+		n, values, err := t.read(batchSize, t.values[:], levels, nil)
 		if err == nil && (n < 1 || n > batchSize || values > int(n)) {
 			err = fmt.Errorf("ends early: %d levels of %d values", n, values)
 		}
 		if err != nil {
-			return nil, false, fmt.Errorf("column %s: %w", t.name, err)
+			return v, false, fmt.Errorf("column %s: %w", t.spec.name, err)
 		}
 		t.rows = int(n)
 		t.at = 0
 		t.value = 0
 	}
 	t.at++
-	if t.optional && t.levels[t.at-1] == 0 {
-		return nil, false, nil
+	if t.spec.optional && t.levels[t.at-1] == 0 {
+		return v, false, nil
 	}
 	t.value++
-	v = t.values[t.value-1]
+	return t.values[t.value-1], true, nil
+}
+
+func (t *valueReader[T]) more() bool { return t.at < t.rows || t.chunk.HasNext() }
+
+// nonNil keeps an empty string apart from NULL.
+func nonNil(v []byte) []byte {
 	if v == nil {
-		v = []byte{}
+		return []byte{}
 	}
-	return v, true, nil
+	return v
 }
-
-func (t *stringColumn) more() bool { return t.at < t.rows || t.reader.HasNext() }
-
-// intColumn reads a column of integers.
-type intColumn struct {
-	reader   *file.Int64ColumnChunkReader
-	name     string
-	values   [batchSize]int64
-	rows, at int
-}
-
-func (t *intColumn) next() (int64, error) {
-	if t.at == t.rows {
-		n, _, err := t.reader.ReadBatch(batchSize, t.values[:], nil, nil)
-		if err == nil && (n < 1 || n > batchSize) {
-			err = fmt.Errorf("ends early: %d values", n)
-		}
-		if err != nil {
-			return 0, fmt.Errorf("column %s: %w", t.name, err)
-		}
-		t.rows = int(n)
-		t.at = 0
-	}
-	t.at++
-	return t.values[t.at-1], nil
-}
-
-func (t *intColumn) more() bool { return t.at < t.rows || t.reader.HasNext() }
