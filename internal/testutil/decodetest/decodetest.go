@@ -55,7 +55,9 @@ func read(f Format, object io.Reader, each func(int64, Row) error) error {
 	}
 	for row, err := range file.Rows() {
 		if err == nil {
-			err = each(0, Row(row))
+			err = each(0, Row{
+				Partition: row.Partition, Offset: row.Offset, TxID: row.TxID, TS: row.TS, Payload: row.Payload,
+			})
 		}
 		if err != nil {
 			return err
