@@ -118,7 +118,7 @@ linters:
         iceberg:
           list-mode: lax
           files: ["${base-path}/iceberg/**", "!$test"]
-          allow: [queen/stages/record, queen/stages/sinkapi]
+          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/jsontext]
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         broker:

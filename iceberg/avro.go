@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 
 	"github.com/twmb/avro"
@@ -13,6 +15,10 @@ import (
 // This file defines Iceberg's two kinds of Avro files: manifest files and manifest lists. The
 // schemas have only those fields of the specification that Queen fills in. Readers find the fields
 // by their ids.
+
+const columnSizesField = `{"name":"column_sizes","default":null,"field-id":108,"type":["null",` +
+	`{"type":"array","logicalType":"map","items":{"type":"record","name":"k117_v118","fields":[` +
+	`{"name":"key","type":"int","field-id":117},{"name":"value","type":"long","field-id":118}]}}]},`
 
 const entrySchema = `{"type":"record","name":"manifest_entry","fields":[` +
 	`{"name":"status","type":"int","field-id":0},` +
@@ -27,6 +33,7 @@ const entrySchema = `{"type":"record","name":"manifest_entry","fields":[` +
 	`{"name":"ts_day","type":["null",{"type":"int","logicalType":"date"}],"default":null,"field-id":1000}]}},` +
 	`{"name":"record_count","type":"long","field-id":103},` +
 	`{"name":"file_size_in_bytes","type":"long","field-id":104},` +
+	columnSizesField +
 	`{"name":"value_counts","default":null,"field-id":109,"type":["null",` +
 	`{"type":"array","logicalType":"map","items":{"type":"record","name":"k119_v120","fields":[` +
 	`{"name":"key","type":"int","field-id":119},{"name":"value","type":"long","field-id":120}]}}]},` +
@@ -64,6 +71,7 @@ type dataFile struct {
 	} `avro:"partition"`
 	Records     int64                `avro:"record_count"`
 	Bytes       int64                `avro:"file_size_in_bytes"`
+	ColumnSizes []columnStat[int64]  `avro:"column_sizes"` // always empty
 	ValueCounts []columnStat[int64]  `avro:"value_counts"`
 	NullCounts  []columnStat[int64]  `avro:"null_value_counts"`
 	Lower       []columnStat[[]byte] `avro:"lower_bounds"`
@@ -140,43 +148,56 @@ func (m *manifestFile) startsBefore(day int32) bool {
 		int32(binary.LittleEndian.Uint32(m.Partitions[0].Lower)) < day
 }
 
-// container is a kind of Avro object container file: a fixed header and one uncompressed block. We
+// container is a kind of Avro object container file: a header and one uncompressed block. We
 // write these files ourselves, because the Avro library orders the header at random, and PyIceberg
 // cannot read the library's uncompressed files.
 type container struct {
 	schema *avro.Schema
-	header []byte
+	header []byte // the part of the header that all files of this kind share
 }
 
 // syncMarker takes the place of the 16 random bytes that follow the header and each block.
 const syncMarker = "queen-iceberg-v1"
 
-// newContainer returns the container for a schema. metadata has further keys and values for the
-// header, in alternation.
-func newContainer(schema string, metadata ...string) container {
-	metadata = append([]string{"avro.schema", schema, "avro.codec", "null", "format-version", "2"}, metadata...)
-	header := binary.AppendVarint([]byte("Obj\x01"), int64(len(metadata)/2))
-	for _, text := range metadata {
-		header = append(binary.AppendVarint(header, int64(len(text))), text...)
+// headerEnd ends the header. It cannot occur earlier, because the header's values are text.
+const headerEnd = "\x00" + syncMarker
+
+// newContainer returns the container for a schema. The header of each file has extraKeys more keys
+// than the three that every file has.
+func newContainer(schema string, extraKeys int) container {
+	header := binary.AppendVarint([]byte("Obj\x01"), int64(3+extraKeys))
+	header = appendStrings(header, "avro.schema", schema, "avro.codec", "null", "format-version", "2")
+	return container{schema: avro.MustParse(schema), header: header}
+}
+
+func appendStrings(b []byte, texts ...string) []byte {
+	for _, text := range texts {
+		b = append(binary.AppendVarint(b, int64(len(text))), text...)
 	}
-	return container{schema: avro.MustParse(schema), header: append(append(header, 0), syncMarker...)}
+	return b
+}
+
+func newManifestContainer(avroSchema string) container {
+	return newContainer(avroSchema, len(schema{}.manifestHeader())/2)
 }
 
 var (
-	manifestContainer = sync.OnceValue(func() container {
-		return newContainer(entrySchema, "schema", tableSchema, "schema-id", "0",
-			"partition-spec", partitionFields, "partition-spec-id", "0", "content", "data")
+	manifestContainer = sync.OnceValue(func() container { return newManifestContainer(entrySchema) })
+	// writer1Container reads the manifest files of writer 1, which have no column_sizes.
+	writer1Container = sync.OnceValue(func() container {
+		return newManifestContainer(strings.Replace(entrySchema, columnSizesField, "", 1))
 	})
-	listContainer = sync.OnceValue(func() container { return newContainer(listSchema) })
+	listContainer = sync.OnceValue(func() container { return newContainer(listSchema, 0) })
 )
 
-// file returns the file with n encoded records.
-func (c container) file(n int64, records []byte) []byte {
-	file := make([]byte, 0, len(c.header)+2*binary.MaxVarintLen64+len(records)+len(syncMarker))
-	file = append(file, c.header...)
+// file returns the file with n encoded records. extra has the header's extra keys and their values,
+// in alternation.
+func (c container) file(n int64, records []byte, extra ...string) []byte {
+	file := append(appendStrings(bytes.Clone(c.header), extra...), headerEnd...)
 	if n == 0 {
 		return file
 	}
+	file = slices.Grow(file, 2*binary.MaxVarintLen64+len(records)+len(syncMarker))
 	file = binary.AppendVarint(binary.AppendVarint(file, n), int64(len(records)))
 	return append(append(file, records...), syncMarker...)
 }
@@ -186,7 +207,8 @@ var errForeignFile = errors.New("not in the form that Queen writes")
 // decodeFile calls visit with each record of a file that c.file returned. The file must have n
 // records.
 func decodeFile[T any](c container, file []byte, n int64, visit func(T) error) error {
-	block, ok := bytes.CutPrefix(file, c.header)
+	_, block, ok := bytes.Cut(file, []byte(headerEnd))
+	ok = ok && bytes.HasPrefix(file, c.header)
 	if ok && n == 0 && len(block) == 0 {
 		return nil
 	}

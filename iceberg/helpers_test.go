@@ -32,6 +32,9 @@ type fixture struct {
 	windows map[uint64]*Window
 	k       uint64
 	clock   record.Micros // the end of window k
+	now     record.Micros // the log's time is at least clock, and advances whenever it is read
+	age     time.Duration
+	columns []sinkapi.LakeColumn // of the next window
 
 	// intercept, if set, is called in place of each request to the lake or the KV store.
 	intercept     func(request func()) error
@@ -47,6 +50,7 @@ func newFixture(t testing.TB) *fixture {
 		objects: map[string][]byte{},
 		sent:    map[string][]byte{},
 		windows: map[uint64]*Window{},
+		age:     12 * time.Hour,
 		clock:   record.MicrosOf(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)),
 	}
 }
@@ -60,6 +64,7 @@ func (f *fixture) manifestKey(k uint64) string {
 func (f *fixture) commit(format string, length time.Duration, objects int) {
 	f.k++
 	w := &Window{Start: f.clock, End: f.clock.Add(length), Format: format, Records: int64(10 * objects)}
+	w.Columns = f.columns
 	w.MinTS, w.MaxTS, f.clock = w.Start+1, w.End-1, w.End
 	var list []Object
 	for i := range objects {
@@ -110,15 +115,41 @@ func (f *fixture) removeFiles(prefix string) {
 	})
 }
 
+// findFile returns the key of a file of the table whose name begins with prefix, or "".
+func (f *fixture) findFile(prefix string) string {
+	for key := range f.objects {
+		if strings.HasPrefix(key, f.table.key("%s", prefix)) {
+			return key
+		}
+	}
+	return ""
+}
+
+// history parses the metadata file of the published version.
+func (f *fixture) history() history {
+	f.t.Helper()
+	version := f.entry().Published.Version
+	h, _, err := parseMetadata(f.objects[f.table.MetadataKey(version)], version)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return h
+}
+
 func (f *fixture) publisher() *Publisher {
 	return &Publisher{
 		Table:      f.table,
 		Lake:       f,
 		KV:         f,
 		PointerKey: pointerKey,
-		WithMemory: func(ctx context.Context, _ int64, fn func(context.Context) error) error { return fn(ctx) },
-		Hook:       func(string) {},
-		Notice:     func(message string) { f.notices = append(f.notices, message) },
+		Now: func() record.Micros {
+			f.now = max(f.now, f.clock) + 1
+			return f.now
+		},
+		SnapshotAge: f.age,
+		WithMemory:  func(ctx context.Context, _ int64, fn func(context.Context) error) error { return fn(ctx) },
+		Hook:        func(string) {},
+		Notice:      func(message string) { f.notices = append(f.notices, message) },
 	}
 }
 

@@ -2,35 +2,15 @@ package iceberg
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/google/uuid"
 
 	"queen/stages/sinkapi"
-)
-
-// The ids of the columns whose minimum and maximum (bounds) are recorded in manifest files. Parquet
-// files carry the same ids.
-const (
-	partitionColumn = 1
-	offsetColumn    = 2
-	tsColumn        = 4
-)
-
-const (
-	tableSchema = `{"type":"struct","schema-id":0,"fields":[` +
-		`{"id":1,"name":"partition","required":true,"type":"string"},` +
-		`{"id":2,"name":"offset","required":true,"type":"long"},` +
-		`{"id":3,"name":"transaction_id","required":true,"type":"string"},` +
-		`{"id":4,"name":"ts","required":true,"type":"timestamptz"},` +
-		`{"id":5,"name":"payload","required":false,"type":"string"}]}`
-	partitionFields = `[{"name":"ts_day","transform":"day","source-id":4,"field-id":1000}]`
-	// nameMapping lets readers find the columns of files that were written without field ids.
-	nameMapping = `[{"field-id":1,"names":["partition"]},{"field-id":2,"names":["offset"]},` +
-		`{"field-id":3,"names":["transaction_id"]},{"field-id":4,"names":["ts"]},{"field-id":5,"names":["payload"]}]`
 )
 
 // Table says where the table of a queue is.
@@ -42,8 +22,17 @@ func (t Table) Location() string { return t.url(sinkapi.TableRoot(t.Prefix, t.Te
 // MetadataKey returns the key of a version's metadata file.
 func (t Table) MetadataKey(version int64) string { return t.key("v%d.metadata.json", version) }
 
-func (t Table) listKey(version int64) string { return t.key("snap-%d.avro", version) }
-func (t Table) hintKey() string              { return t.key("version-hint.text") }
+func (t Table) hintKey() string { return t.key("version-hint.text") }
+
+// avroKey returns the key of an Avro file, such as snap-7-1f0c9a3e.avro for the name snap-7.
+// Readers cache these files by key. The key therefore has a part of the table's UUID, so that a new
+// table in the same location does not repeat the keys of a deleted table.
+func (t Table) avroKey(name string, id uuid.UUID) string { return t.key("%s-%x.avro", name, id[:4]) }
+
+// newUUID returns the UUID of a table whose first version has the given number and intent.
+func (t Table) newUUID(version int64, in sinkapi.TableIntent) uuid.UUID {
+	return uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "%s#%d-%d", t.Location(), version, int64(in.At)))
+}
 
 func (t Table) key(format string, args ...any) string {
 	return sinkapi.TableRoot(t.Prefix, t.Tenant, t.Queue) + "/metadata/" + fmt.Sprintf(format, args...)
@@ -51,6 +40,9 @@ func (t Table) key(format string, args ...any) string {
 
 // url returns the s3:// URL of a key. The key is not escaped, because readers do not unescape it.
 func (t Table) url(key string) string { return "s3://" + t.Bucket + "/" + key }
+
+// keyOf is the inverse of url.
+func (t Table) keyOf(url string) string { return strings.TrimPrefix(url, t.url("")) }
 
 // metadata is a metadata file.
 type metadata struct {
@@ -61,7 +53,7 @@ type metadata struct {
 	LastUpdatedMs   int64             `json:"last-updated-ms"`
 	LastColumn      int               `json:"last-column-id"`
 	CurrentSchema   int               `json:"current-schema-id"`
-	Schemas         json.RawMessage   `json:"schemas"`
+	Schemas         []json.RawMessage `json:"schemas"`
 	DefaultSpec     int               `json:"default-spec-id"`
 	Specs           json.RawMessage   `json:"partition-specs"`
 	LastPartition   int               `json:"last-partition-id"`
@@ -70,7 +62,7 @@ type metadata struct {
 	Properties      map[string]string `json:"properties"`
 	CurrentSnapshot int64             `json:"current-snapshot-id"`
 	Refs            json.RawMessage   `json:"refs"`
-	Snapshots       []snapshot        `json:"snapshots"`
+	Snapshots       []json.RawMessage `json:"snapshots"`
 	SnapshotLog     []logEntry        `json:"snapshot-log"`
 	MetadataLog     json.RawMessage   `json:"metadata-log"`
 }
@@ -90,7 +82,17 @@ type logEntry struct {
 	TimestampMs int64 `json:"timestamp-ms"`
 }
 
-const droppedBeforeProperty = "queen.dropped-before"
+// maxLogEntryBytes limits the JSON of a logEntry.
+const maxLogEntryBytes = 72
+
+const (
+	droppedBeforeProperty = "queen.dropped-before"
+	columnsProperty       = "queen.columns"
+)
+
+// omittedIfZero lists the counts that a snapshot's summary leaves out while they are 0, as they are
+// in most tables. Every metadata file repeats up to 1,000 summaries.
+var omittedIfZero = []string{"queen.excluded-records", "queen.missing-windows", "queen.dropped-records"}
 
 // summaryFields returns pointers to the numeric fields of v, keyed by their names in a snapshot's
 // summary.
@@ -127,9 +129,13 @@ func queenProperties(v sinkapi.TableVersion) map[string]string {
 
 func decimal(n int64) string { return strconv.FormatInt(n, 10) }
 
-// newSnapshot returns the snapshot of version v, which was built from base.
-func (t Table) newSnapshot(base, v sinkapi.TableVersion) snapshot {
+// newSnapshot returns the snapshot of the version that is being written.
+func (w *versionWriter) newSnapshot(in sinkapi.TableIntent) snapshot {
+	base, v := w.base, w.next
 	summary := queenProperties(v)
+	maps.DeleteFunc(summary, func(name, value string) bool {
+		return value == "0" && slices.Contains(omittedIfZero, name)
+	})
 	operation, change, sign := "append", "added", int64(1)
 	sizeChange := "added-files-size"
 	if v.DroppedBefore != base.DroppedBefore {
@@ -147,75 +153,94 @@ func (t Table) newSnapshot(base, v sinkapi.TableVersion) snapshot {
 		"total-delete-files":     "0",
 		"total-position-deletes": "0",
 		"total-equality-deletes": "0",
+		"queen.at":               decimal(int64(in.At)),
 	})
+	timestampMs := (int64(v.End) + 999) / 1000 // rounded up, so that no record is later
+	if n := len(w.snapshots); n > 0 {
+		// A Spark stream that starts at a timestamp skips all but the last of the snapshots with
+		// that timestamp. So no two snapshots may have the same timestamp.
+		timestampMs = max(timestampMs, w.snapshots[n-1].TimestampMs+1)
+	}
 	return snapshot{
 		ID:           v.Version,
 		Parent:       base.Version,
 		Sequence:     v.Version,
-		TimestampMs:  (int64(v.End) + 999) / 1000, // rounded up, so that no record is later
-		ManifestList: t.url(t.listKey(v.Version)),
+		TimestampMs:  timestampMs,
+		ManifestList: w.table.url(w.listKey()),
 		Summary:      summary,
+		Schema:       w.schema.id(),
 	}
 }
 
-// encodeMetadata returns the metadata file of version v. The last element of snapshots must be v's
-// snapshot.
-func (t Table) encodeMetadata(v sinkapi.TableVersion, snapshots []snapshot) ([]byte, error) {
+// unexpired returns the earlier snapshots that were current at some time within the intent's age.
+//
+// The age is not measured by the end of a snapshot's last window. A sink that catches up on three
+// days would otherwise expire, within seconds, the snapshot that a stream is reading.
+//
+// Snapshot 7 is current until snapshot 8 is published. No file has that time, and the intent of 8
+// may be much older if the bucket was down. But 8 was published before the intent of 9 was
+// recorded. So snapshot 7 expires when the intent of 9 is older than the age.
+func (h *history) unexpired(in sinkapi.TableIntent) []storedSnapshot {
+	first := max(0, len(h.snapshots)-2)
+	for first > 0 && h.snapshots[first+1].intentTime() > in.At-in.SnapshotAge {
+		first--
+	}
+	return h.snapshots[first:]
+}
+
+// encodeMetadata returns the metadata file of the version that is being written. The file has the
+// new snapshot, and as many of the unexpired snapshots as maxSnapshots and MaxMetadataBytes allow.
+func (w *versionWriter) encodeMetadata(in sinkapi.TableIntent) ([]byte, error) {
+	current := w.newSnapshot(in)
 	m := metadata{
 		FormatVersion:   2,
-		UUID:            uuid.NewSHA1(uuid.NameSpaceURL, []byte(t.Location())).String(),
-		Location:        t.Location(),
-		LastSequence:    v.Version,
-		LastUpdatedMs:   snapshots[len(snapshots)-1].TimestampMs,
-		LastColumn:      5,
-		Schemas:         json.RawMessage(`[` + tableSchema + `]`),
+		UUID:            w.uuid.String(),
+		Location:        w.table.Location(),
+		LastSequence:    current.ID,
+		LastUpdatedMs:   current.TimestampMs,
+		LastColumn:      w.schema.lastColumn(),
+		CurrentSchema:   current.Schema,
+		Schemas:         []json.RawMessage{w.schema.encode()},
 		Specs:           json.RawMessage(`[{"spec-id":0,"fields":` + partitionFields + `}]`),
 		LastPartition:   1000,
 		Orders:          json.RawMessage(`[{"order-id":0,"fields":[]}]`),
-		Properties:      queenProperties(v),
-		CurrentSnapshot: v.Version,
-		Refs:            fmt.Appendf(nil, `{"main":{"snapshot-id":%d,"type":"branch"}}`, v.Version),
-		Snapshots:       snapshots,
+		Properties:      queenProperties(w.next),
+		CurrentSnapshot: current.ID,
+		Refs:            fmt.Appendf(nil, `{"main":{"snapshot-id":%d,"type":"branch"}}`, current.ID),
+		Snapshots:       []json.RawMessage{mustMarshal(current)},
+		SnapshotLog:     []logEntry{{Snapshot: current.ID, TimestampMs: current.TimestampMs}},
 		MetadataLog:     json.RawMessage(`[]`),
 	}
 	maps.Copy(m.Properties, map[string]string{
 		"gc.enabled":                  "false", // or another engine's maintenance would delete our objects
-		"schema.name-mapping.default": nameMapping,
-		"queen.tenant":                t.Tenant,
-		"queen.queue":                 t.Queue,
+		"schema.name-mapping.default": w.schema.nameMapping(),
+		"queen.tenant":                w.table.Tenant,
+		"queen.queue":                 w.table.Queue,
 	})
-	for _, s := range snapshots {
+	if len(w.schema) > 0 {
+		m.Properties[columnsProperty] = string(mustMarshal(w.schema))
+	}
+
+	// Add the earlier snapshots and their schemas, newest first.
+	size, lastSchema := len(mustMarshal(m)), current.Schema
+	for _, s := range slices.Backward(w.unexpired(in)) {
+		var olderSchema json.RawMessage
+		if s.Schema != lastSchema {
+			olderSchema = w.schemas[s.Schema]
+		}
+		size += len(s.text) + len(olderSchema) + maxLogEntryBytes + len(",,,")
+		if size > MaxMetadataBytes || len(m.Snapshots) == maxSnapshots {
+			break
+		}
+		m.Snapshots = append(m.Snapshots, s.text)
 		m.SnapshotLog = append(m.SnapshotLog, logEntry{Snapshot: s.ID, TimestampMs: s.TimestampMs})
+		if olderSchema != nil {
+			m.Schemas = append(m.Schemas, olderSchema)
+			lastSchema = s.Schema
+		}
 	}
+	slices.Reverse(m.Snapshots)
+	slices.Reverse(m.SnapshotLog)
+	slices.Reverse(m.Schemas)
 	return sinkapi.MarshalEntry(m) // encoding/json sorts the keys of maps
-}
-
-// CheckMetadata returns an error unless file is a metadata file of the given version. A tenant can
-// point its sink at any HTTP service instead of S3. The REST catalog uses this check so that it
-// never passes such a service's responses on to clients.
-func (t Table) CheckMetadata(file []byte, version int64) error {
-	if _, _, err := parseMetadata(file, version); err != nil {
-		return t.unreadable(t.MetadataKey(version), err)
-	}
-	return nil
-}
-
-// parseMetadata parses the metadata file of a version. It also returns the values in the summary of
-// the file's last snapshot.
-func parseMetadata(file []byte, version int64) (*metadata, sinkapi.TableVersion, error) {
-	var m metadata
-	v := sinkapi.TableVersion{Version: version}
-	if json.Unmarshal(file, &m) != nil || len(m.Snapshots) == 0 || m.Snapshots[len(m.Snapshots)-1].ID != version {
-		return nil, v, errForeignFile
-	}
-	summary := m.Snapshots[len(m.Snapshots)-1].Summary
-	v.DroppedBefore = summary[droppedBeforeProperty]
-	_, err := parseDay(v.DroppedBefore)
-	for name, field := range summaryFields(&v) {
-		err = errors.Join(err, json.Unmarshal([]byte(summary[name]), field))
-	}
-	if err != nil || v.Manifests < 0 || v.Manifests > 2*maxManifests {
-		return nil, v, errForeignFile
-	}
-	return &m, v, nil
 }

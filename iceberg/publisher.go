@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -40,6 +42,10 @@ type Publisher struct {
 	Lake       Lake
 	KV         sinkapi.KV
 	PointerKey string // KV key of the queue's commit pointer
+	// Now returns the log's safe time.
+	Now func() record.Micros
+	// SnapshotAge is how long a snapshot stays in the table after it has ceased to be current.
+	SnapshotAge time.Duration
 	// WithMemory reserves the given number of bytes, calls fn, and releases the reservation.
 	WithMemory func(ctx context.Context, bytes int64, fn func(context.Context) error) error
 	// Hook is called after each PUT of a version. point names the step, so that a test can simulate
@@ -162,7 +168,11 @@ func (p *Publisher) step(ctx context.Context, s *state) error {
 		return p.store(ctx, s)
 	case s.Intent != nil || s.dropPending() || s.Published.K < s.pointer.K:
 		return p.WithMemory(ctx, versionMemory(s.Published), func(ctx context.Context) error {
-			return p.publish(ctx, s)
+			err := p.publish(ctx, s)
+			if errors.Is(err, errFileMissing) {
+				return p.rebuild(ctx, s, err.Error())
+			}
+			return err
 		})
 	case s.Published.K > s.pointer.K || s.Published.End != s.pointer.End:
 		var rebuilt bool
@@ -201,9 +211,6 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 	}
 	w := versionWriter{table: p.Table, lake: p.Lake, hook: p.Hook, base: s.Published}
 	next, err := w.write(ctx, s.LastVersion, *s.Intent, windows)
-	if errors.Is(err, errFileMissing) {
-		return p.rebuild(ctx, s, err.Error())
-	}
 	if err != nil {
 		return err
 	}
@@ -217,11 +224,19 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 }
 
 // plan stores the next intent and returns the intent's windows. If the table has to be built again,
-// plan resets s and stores no intent.
+// plan resets s and stores no intent. A drop that removes nothing needs no intent either.
 func (p *Publisher) plan(ctx context.Context, s *state) (windows []*Window, err error) {
-	in := sinkapi.TableIntent{Writer: writer}
+	in := sinkapi.TableIntent{Writer: writer, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
 	switch {
 	case s.dropPending():
+		w := versionWriter{table: p.Table, lake: p.Lake, base: s.Published}
+		switch found, err := w.hasDaysBefore(ctx, s.DropBefore); {
+		case err != nil:
+			return nil, err
+		case !found: // the date still keeps out the windows of those days that are published later
+			s.Published.DroppedBefore = s.DropBefore
+			return nil, p.store(ctx, s)
+		}
 		in.DropBefore = s.DropBefore
 	case s.Published.Manifests >= maxManifests:
 		return nil, fmt.Errorf("the table is full, with %d objects: drop old days from it", s.Published.Files)
@@ -355,12 +370,12 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 	}
 	s.reset()
 	if found {
-		m, v, err := parseMetadata(file, version)
+		h, v, err := parseMetadata(file, version)
 		if err != nil {
 			return p.Table.unreadable(p.Table.MetadataKey(version), err)
 		}
 		s.DropBefore = max(s.Published.DroppedBefore, v.DroppedBefore)
-		if m.Location == s.Location {
+		if h.location == s.Location {
 			s.Published = v
 		} else { // the lake is a copy, and its metadata still points at the original
 			s.reset()

@@ -113,12 +113,13 @@ func TestCatchUpCountsWhatCannotBeInTheTable(t *testing.T) {
 	f.check(5970)
 }
 
-// failAfterPut runs the publisher, and makes it fail right after the PUT of the named file.
+// failAfterPut runs the publisher, and makes it fail right after the PUT of the file whose name
+// begins with name.
 func (f *fixture) failAfterPut(name string) {
 	f.t.Helper()
 	f.intercept = func(request func()) error {
 		request()
-		if f.objects[f.table.key("%s", name)] != nil {
+		if f.findFile(name) != "" {
 			return errCrash
 		}
 		return nil
@@ -137,14 +138,14 @@ func TestIntentThatCannotBeRepeatedIsAbandoned(t *testing.T) {
 		"a manifest has expired": {func(f *fixture) { f.removeWindow(2) }, 20},
 		"another writer": {func(f *fixture) {
 			key := f.table.EntryKey()
-			f.kv.Put(key, strings.Replace(string(f.kv.Get(key).Value), `"writer":1`, `"writer":2`, 1), 0)
+			f.kv.Put(key, strings.Replace(string(f.kv.Get(key).Value), `"writer":2`, `"writer":1`, 1), 0)
 		}, 30},
 	} {
 		f := newFixture(t)
 		f.addDays(1)
 		f.commit("parquet", time.Hour, 1)
 		f.commit("parquet", time.Hour, 1)
-		f.failAfterPut("snap-2.avro")
+		f.failAfterPut("snap-2-")
 		c.change(f)
 		f.publish()
 		f.check(c.records)
@@ -170,8 +171,8 @@ func TestDropDays(t *testing.T) {
 	if n := f.drop("2026-01-02", false); n != 0 || f.entry().Published.Version != 8 {
 		t.Errorf("an earlier date: %d records, %+v", n, f.entry())
 	}
-	if m, _, _ := parseMetadata(f.objects[f.table.MetadataKey(8)], 8); len(m.Snapshots) != 1 {
-		t.Errorf("%d snapshots, some of which name dropped objects", len(m.Snapshots))
+	if h := f.history(); len(h.snapshots) < 2 {
+		t.Error("the drop has expired the earlier snapshots")
 	}
 
 	// Windows of dropped days stay out if they are published later, and if the table is rebuilt.
@@ -185,7 +186,7 @@ func TestDropDays(t *testing.T) {
 }
 
 func TestTableIsRebuiltIfAFileIsMissing(t *testing.T) {
-	for _, file := range []string{"", "v3.", "snap-3.", "m-3-"} {
+	for _, file := range []string{"", "v3.", "snap-3-", "m-3-"} {
 		f := newFixture(t)
 		f.addDays(3)
 		f.removeFiles(file)
@@ -245,7 +246,7 @@ func TestRestoredBrokerContinuesTheTableInTheBucket(t *testing.T) {
 			f.addDays(1)
 			if backup == "open intent" {
 				f.commit("parquet", 24*time.Hour, 0)
-				f.failAfterPut("snap-2.avro")
+				f.failAfterPut("snap-2-")
 			}
 			if backup != "no entry" {
 				restore = f.backup()
@@ -253,7 +254,7 @@ func TestRestoredBrokerContinuesTheTableInTheBucket(t *testing.T) {
 			f.addDays(2)
 			f.drop("2026-01-02", false)
 			f.commit("parquet", 24*time.Hour, 1)
-			f.failAfterPut(fmt.Sprintf("snap-%d.avro", f.entry().LastVersion+1))
+			f.failAfterPut(fmt.Sprintf("snap-%d-", f.entry().LastVersion+1))
 			if backup == "late hint" {
 				f.objects[f.table.hintKey()] = []byte("1")
 			}
@@ -320,7 +321,7 @@ func TestCraftedListIsRejectedBeforeItTakesMemory(t *testing.T) {
 	} {
 		f := newFixture(t)
 		f.addDays(1)
-		key := f.table.listKey(1)
+		key := f.findFile("snap-1-")
 		_ = decodeFile(listContainer(), f.objects[key], 1, func(m manifestFile) error {
 			craft(&m)
 			line, _ := listContainer().schema.AppendEncode(nil, &m)

@@ -1,10 +1,12 @@
 package iceberg
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,20 +18,20 @@ import (
 // writer whenever the encoded bytes change (TestVersionsMatchGoldenBytes then fails). If an open
 // intent has another value, the publisher abandons the intent and does not reuse its version
 // number.
-const writer = 1
+const writer = 2
 
 // These limits affect the output.
 const (
-	maxSnapshots = 16 // per metadata file; older snapshots expire
+	// maxSnapshots and MaxMetadataBytes limit a metadata file. The oldest snapshots expire early if
+	// the file would exceed either limit. A larger file is not read.
+	maxSnapshots     = 1000
+	MaxMetadataBytes = 1 << 20
 	// maxManifestBytes is the size at which a manifest file is full: about 3,000 entries.
 	maxManifestBytes = 1 << 20
 )
 
 // These limits bound memory, whatever a bucket contains.
 const (
-	// MaxMetadataBytes is the size of the largest metadata file that is read. Queen's own files
-	// have about 15 KB. Parsing a crafted file can take about 30 times the file's size in memory.
-	MaxMetadataBytes = 128 << 10
 	// maxManifests is the length of the manifest list at which a table takes no more windows. Such
 	// a table has tens of millions of objects.
 	maxManifests = 1 << 15
@@ -44,10 +46,11 @@ const (
 )
 
 // versionMemory returns how many bytes of memory it takes to write the version after base. The
-// result covers the windows, two manifest files (one is read, one is written), the metadata file,
-// and the manifest list.
+// result covers the windows, two manifest files (one is read, one is written), the previous
+// metadata file, and the manifest list. The new metadata file is encoded when the manifest files
+// are no longer in memory.
 func versionMemory(base sinkapi.TableVersion) int64 {
-	return 3*MaxWindowMemory + 5*maxManifestBytes + base.Manifests*listBytesPerManifest
+	return 3*MaxWindowMemory + 4*maxManifestBytes + MaxMetadataBytes + base.Manifests*listBytesPerManifest
 }
 
 // errFileMissing means that a file of the previous version is not in the bucket.
@@ -61,8 +64,8 @@ type versionWriter struct {
 	lake  Lake
 	hook  func(point string) // called after each PUT
 
+	history    // of base; only the schema changes
 	base, next sinkapi.TableVersion
-	snapshots  []snapshot
 	list       []manifestFile // oldest first
 	written    int            // number of manifest files written for this version
 }
@@ -74,6 +77,7 @@ func (w *versionWriter) write(
 ) (sinkapi.TableVersion, error) {
 	w.next = w.base
 	w.next.Version = version
+	w.uuid = w.table.newUUID(version, in) // readBase replaces it, unless this is the first version
 	err := w.readBase(ctx)
 	switch {
 	case err != nil:
@@ -85,7 +89,7 @@ func (w *versionWriter) write(
 		err = w.addWindows(ctx, windows)
 	}
 	if err == nil {
-		err = w.finish(ctx)
+		err = w.finish(ctx, in)
 	}
 	return w.next, err
 }
@@ -94,23 +98,25 @@ func (w *versionWriter) readBase(ctx context.Context) error {
 	if w.base.Version == 0 {
 		return nil
 	}
+	dir := w.table.url(w.table.key(""))
 	err := w.read(ctx, w.table.MetadataKey(w.base.Version), MaxMetadataBytes, func(file []byte) error {
-		m, v, err := parseMetadata(file, w.base.Version)
+		h, v, err := parseMetadata(file, w.base.Version)
 		if err != nil {
 			return err
 		}
-		if v != w.base {
+		// A drop that removes nothing changes only the KV entry.
+		v.DroppedBefore = max(v.DroppedBefore, w.base.DroppedBefore)
+		if v != w.base || !strings.HasPrefix(h.listURL, dir) {
 			return errors.New("it does not match the table's KV entry")
 		}
-		w.snapshots = m.Snapshots[max(0, len(m.Snapshots)-(maxSnapshots-1)):]
+		w.history = h
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	dir := w.table.url(w.table.key(""))
-	limit := int64(len(listContainer().header)) + (w.base.Manifests+1)*int64(len(dir)+maxLineOverhead)
-	return w.read(ctx, w.table.listKey(w.base.Version), limit, func(file []byte) error {
+	limit := int64(len(listContainer().file(0, nil))) + (w.base.Manifests+1)*int64(len(dir)+maxLineOverhead)
+	return w.read(ctx, w.table.keyOf(w.listURL), limit, func(file []byte) error {
 		return decodeFile(listContainer(), file, w.base.Manifests, func(m manifestFile) error {
 			// Reject implausible lines. In particular, merging relies on m.Length to bound its
 			// memory.
@@ -131,6 +137,12 @@ func (w *versionWriter) addWindows(ctx context.Context, windows []*Window) error
 	firstDay, err := parseDay(w.base.DroppedBefore)
 	if err != nil {
 		return err
+	}
+	// Take the newest columns first, because every manifest file of the version names the schema.
+	for _, window := range windows {
+		if schema(window.Columns).id() > w.schema.id() {
+			w.schema = window.Columns
+		}
 	}
 	var added manifestBuffer
 	for _, window := range windows {
@@ -186,6 +198,10 @@ func (w *versionWriter) addObject(ctx context.Context, added *manifestBuffer, wi
 //
 // An entry is thus rewritten about ten times in its life, and the list has about ten files that are
 // not full. Manifest files are merged nowhere else.
+//
+// A Spark stream numbers the new objects of a snapshot by adding up the entries of the snapshot's
+// manifest files, including EXISTING entries. Those numbers are right because only the last file of
+// a version has both kinds of entries.
 func (w *versionWriter) mergeAndFlush(ctx context.Context, added *manifestBuffer) error {
 	files, size := added.summary.files(), int64(len(added.entries))
 	keep := len(w.list)
@@ -206,15 +222,22 @@ func (w *versionWriter) mergeAndFlush(ctx context.Context, added *manifestBuffer
 	return w.flush(ctx, added)
 }
 
-// dropDays removes the objects of the days before a date. It also expires all earlier snapshots,
-// because they name objects that are about to be deleted.
+// hasDaysBefore reports whether the base version has an object of a day before a date.
+func (w *versionWriter) hasDaysBefore(ctx context.Context, date string) (bool, error) {
+	firstDay, err := parseDay(date)
+	if err == nil {
+		err = w.readBase(ctx)
+	}
+	return slices.ContainsFunc(w.list, func(m manifestFile) bool { return m.startsBefore(firstDay) }), err
+}
+
+// dropDays removes the objects of the days before a date. Earlier snapshots still list them.
 func (w *versionWriter) dropDays(ctx context.Context, date string) error {
 	firstDay, err := parseDay(date)
 	if err != nil {
 		return err
 	}
 	w.next.DroppedBefore = date
-	w.snapshots = nil
 	previous := w.list
 	w.list = nil
 	for _, m := range previous {
@@ -245,8 +268,12 @@ func (w *versionWriter) dropDays(ctx context.Context, date string) error {
 
 // readManifest calls visit with the entries of an earlier version's manifest file.
 func (w *versionWriter) readManifest(ctx context.Context, m manifestFile, visit func(manifestEntry) error) error {
-	return w.read(ctx, strings.TrimPrefix(m.Path, w.table.url("")), m.Length, func(file []byte) error {
-		return decodeFile(manifestContainer(), file, m.files(), func(e manifestEntry) error {
+	return w.read(ctx, w.table.keyOf(m.Path), m.Length, func(file []byte) error {
+		c := manifestContainer()
+		if bytes.HasPrefix(file, writer1Container().header) {
+			c = writer1Container()
+		}
+		return decodeFile(c, file, m.files(), func(e manifestEntry) error {
 			e.Status = statusExisting
 			return visit(e)
 		})
@@ -264,8 +291,8 @@ func (w *versionWriter) flush(ctx context.Context, b *manifestBuffer) error {
 	if len(w.list) >= 2*maxManifests {
 		return fmt.Errorf("the table is full, with %d objects: drop old days from it", w.next.Files)
 	}
-	key := w.table.key("m-%d-%d.avro", w.next.Version, w.written)
-	file := manifestContainer().file(m.files(), b.entries)
+	key := w.table.avroKey(fmt.Sprintf("m-%d-%d", w.next.Version, w.written), w.uuid)
+	file := manifestContainer().file(m.files(), b.entries, w.schema.manifestHeader()...)
 	m.Path = w.table.url(key)
 	m.Length = int64(len(file))
 	m.Sequence = w.next.Version
@@ -279,8 +306,12 @@ func (w *versionWriter) flush(ctx context.Context, b *manifestBuffer) error {
 
 const avroType = "application/avro"
 
+func (w *versionWriter) listKey() string {
+	return w.table.avroKey("snap-"+decimal(w.next.Version), w.uuid)
+}
+
 // finish writes the manifest list and the metadata file.
-func (w *versionWriter) finish(ctx context.Context) (err error) {
+func (w *versionWriter) finish(ctx context.Context, in sinkapi.TableIntent) (err error) {
 	w.next.Manifests = int64(len(w.list))
 	var records []byte
 	for i := range w.list {
@@ -289,10 +320,10 @@ func (w *versionWriter) finish(ctx context.Context) (err error) {
 		}
 	}
 	file := listContainer().file(w.next.Manifests, records)
-	if err := w.put(ctx, w.table.listKey(w.next.Version), avroType, file, "after_iceberg_list"); err != nil {
+	if err := w.put(ctx, w.listKey(), avroType, file, "after_iceberg_list"); err != nil {
 		return err
 	}
-	file, err = w.table.encodeMetadata(w.next, append(w.snapshots, w.table.newSnapshot(w.base, w.next)))
+	file, err = w.encodeMetadata(in)
 	if err != nil {
 		return err
 	}
@@ -352,6 +383,7 @@ func (b *manifestBuffer) add(e manifestEntry) (err error) {
 		m.ExistingFiles++
 		m.ExistingRecords += e.File.Records
 	}
+	e.File.ColumnSizes = []columnStat[int64]{} // PyIceberg's inspect.entries() fails on null
 	b.entries, err = manifestContainer().schema.AppendEncode(b.entries, &e)
 	return err
 }

@@ -11,17 +11,19 @@ import (
 	"time"
 
 	"queen/internal/testutil/tabletest"
+	"queen/stages/sinkapi"
 )
 
 var update = flag.Bool("update", false, "write the golden files again")
 
 // If this test fails, the encoding has changed: increment the constant writer. In the golden files,
-// version 2 merges two manifest files, and version 3 drops a day.
+// version 2 adds a column and merges two manifest files, and version 3 drops a day.
 func TestVersionsMatchGoldenBytes(t *testing.T) {
 	f := newFixture(t)
 	f.commit("jsonl", 24*time.Hour, 1)
 	f.commit("parquet", 24*time.Hour, 1)
 	f.publish()
+	f.addColumn("total", sinkapi.Double, "order", "total")
 	f.commit("parquet", time.Hour, 2)
 	f.publish()
 	f.drop("2026-01-03", false)
@@ -57,9 +59,8 @@ func TestManifestsAreMergedAndSnapshotsExpire(t *testing.T) {
 	}
 	f.commit("parquet", time.Hour, 1)
 	f.publish()
-	m, v, err := parseMetadata(f.objects[f.table.MetadataKey(256)], 256)
-	if err != nil || v.Manifests != 1 || len(m.Snapshots) != 16 {
-		t.Errorf("%+v with %d snapshots: %v", v, len(m.Snapshots), err)
+	if v, h := f.entry().Published, f.history(); v.Manifests != 1 || len(h.snapshots) != 14 {
+		t.Errorf("%+v with %d snapshots", v, len(h.snapshots))
 	}
 	f.check(2560)
 }
@@ -88,7 +89,9 @@ func TestCostPerWindowHardlyGrowsWithTheTable(t *testing.T) {
 		for f.k < windows {
 			f.commit("parquet", 5*time.Minute, 1)
 		}
+		f.age = 0 // expires the snapshots of catching up
 		f.publish()
+		f.age = time.Hour
 		f.requests, f.put = 0, 0
 		for range 64 {
 			f.commit("parquet", 5*time.Minute, 1)
@@ -107,10 +110,10 @@ func TestCostPerWindowHardlyGrowsWithTheTable(t *testing.T) {
 // Check can fail.
 func TestCheckFindsWrongTables(t *testing.T) {
 	for want, damage := range map[string]func(f *fixture){
-		"is not listed":  func(f *fixture) { f.objects[f.table.listKey(3)] = f.objects[f.table.listKey(2)] },
-		"no such window": func(f *fixture) { f.objects[f.table.listKey(2)] = f.objects[f.table.listKey(3)] },
+		"is not listed":  func(f *fixture) { f.objects[f.findFile("snap-3-")] = f.objects[f.findFile("snap-2-")] },
+		"no such window": func(f *fixture) { f.objects[f.findFile("snap-2-")] = f.objects[f.findFile("snap-3-")] },
 		"has 0 bytes":    func(f *fixture) { f.removeFiles("m-1-") },
-		"snap-1.avro":    func(f *fixture) { f.removeFiles("snap-1.") },
+		"snap-1-":        func(f *fixture) { f.removeFiles("snap-1-") },
 		"v4.metadata":    func(f *fixture) { f.objects[f.table.hintKey()] = []byte("4") },
 		"is listed twice": func(f *fixture) {
 			f.windows[3] = f.windows[2]
@@ -130,8 +133,9 @@ func TestCheckFindsWrongTables(t *testing.T) {
 // No file makes a decoder panic. If a manifest file decodes, it has exactly the expected number of
 // entries.
 func FuzzDecodeFile(f *testing.F) {
-	for _, name := range []string{"m-2-0.avro", "snap-2.avro", "v3.metadata.json"} {
-		file, err := os.ReadFile(filepath.Join("testdata", "golden", name))
+	names, _ := filepath.Glob(filepath.Join("testdata", "golden", "*"))
+	for _, name := range names {
+		file, err := os.ReadFile(name)
 		if err != nil {
 			f.Fatal(err)
 		}

@@ -106,6 +106,7 @@ type Sink struct {
 	Format, Compression, ParquetCodec, Layout, Align, Start string
 	CompressionLevel                                        int // 0 = the codec's default
 	Iceberg                                                 bool
+	IcebergSnapshotAge                                      time.Duration
 
 	TargetBytes        int64 // QUEEN_S3_TARGET_MB in bytes
 	MaxWindow          time.Duration

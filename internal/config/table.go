@@ -441,6 +441,13 @@ func outputSettings() []Setting {
 			parse: parseIceberg,
 		},
 		{
+			Env: "QUEEN_S3_ICEBERG_SNAPSHOT_HOURS", Scope: PerSink, Kind: Number, Default: "24", Max: 8760,
+			Unit: 3_600_000 * ms,
+			Purpose: "how many hours an Iceberg table keeps a snapshot after a newer snapshot has replaced it; " +
+				"a table keeps at most 1,000 snapshots",
+			field: func(c *Config) any { return &c.Sink.IcebergSnapshotAge },
+		},
+		{
 			Env: "QUEEN_S3_START", Scope: PerSink, Kind: Choice, Default: "latest", Noun: "start",
 			Options: []Option{
 				{

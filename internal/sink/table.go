@@ -266,13 +266,15 @@ func (o *output) findTable(ctx context.Context, key string) (sinkapi.Table, erro
 
 func (o *output) publisher(client *s3client.Client, queue string) *iceberg.Publisher {
 	return &iceberg.Publisher{
-		Table:      o.table(queue),
-		Lake:       tableLake{o.history(client, queue)},
-		KV:         o.kv,
-		PointerKey: kvKeys(o.cfg, queue).Committed(),
-		WithMemory: o.withTableMemory,
-		Hook:       o.crashPoint,
-		Notice:     func(message string) { o.reporter.TableNotice(queue, message) },
+		Table:       o.table(queue),
+		Lake:        tableLake{o.history(client, queue)},
+		KV:          o.kv,
+		PointerKey:  kvKeys(o.cfg, queue).Committed(),
+		Now:         o.log.SafeTime,
+		SnapshotAge: o.cfg.IcebergSnapshotAge,
+		WithMemory:  o.withTableMemory,
+		Hook:        o.crashPoint,
+		Notice:      func(message string) { o.reporter.TableNotice(queue, message) },
 	}
 }
 

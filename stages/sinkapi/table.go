@@ -89,7 +89,8 @@ type TableVersion struct {
 	// of their records is unknown.
 	MissingWindows int64 `json:"missingWindows"`
 	// DroppedRecords counts the records that were dropped for being older than DroppedBefore.
-	// DroppedBefore is a UTC date, or "".
+	// DroppedBefore is a UTC date, or "". A drop that removes nothing writes no version, so
+	// DroppedBefore may be later than the date in the version's metadata file.
 	DroppedRecords int64  `json:"droppedRecords"`
 	DroppedBefore  string `json:"droppedBefore,omitempty"`
 }
@@ -102,6 +103,10 @@ type TableIntent struct {
 	From       uint64 `json:"from,omitempty"`
 	To         uint64 `json:"to,omitempty"`
 	DropBefore string `json:"dropBefore,omitempty"`
+	// At is the log's safe time when the intent was recorded. The version keeps the snapshots that
+	// were current within SnapshotAge before that time.
+	At          record.Micros `json:"at"`
+	SnapshotAge record.Micros `json:"snapshotAge"`
 }
 
 // ParseTable parses a Table entry.

@@ -1,0 +1,117 @@
+package iceberg
+
+import (
+	"encoding/json"
+	"regexp"
+	"slices"
+	"strconv"
+
+	"queen/internal/jsontext"
+	"queen/stages/sinkapi"
+)
+
+// The ids of the columns whose minimum and maximum (bounds) are recorded in manifest files. Parquet
+// files carry the same ids.
+const (
+	partitionColumn = 1
+	offsetColumn    = 2
+	tsColumn        = 4
+)
+
+const partitionFields = `[{"name":"ts_day","transform":"day","source-id":4,"field-id":1000}]`
+
+// schema is a table's schema: the five columns of every record, and then these typed columns.
+type schema []sinkapi.LakeColumn
+
+// lastColumn returns the highest column id.
+func (s schema) lastColumn() int {
+	if len(s) == 0 {
+		return sinkapi.FirstColumnID - 1
+	}
+	return s[len(s)-1].ID
+}
+
+// id returns the schema's id, which is 0 without typed columns. Every change to a lake's columns
+// assigns a new column id (see sinkapi.NextColumns), so the highest column id identifies a schema.
+func (s schema) id() int { return s.lastColumn() - (sinkapi.FirstColumnID - 1) }
+
+type field struct {
+	ID       int                `json:"id"`
+	Name     string             `json:"name"`
+	Required bool               `json:"required"`
+	Type     sinkapi.ColumnType `json:"type"`
+	Doc      string             `json:"doc,omitempty"`
+}
+
+func (s schema) fields() []field {
+	fields := slices.Grow([]field{
+		{ID: partitionColumn, Name: "partition", Required: true, Type: sinkapi.String},
+		{ID: offsetColumn, Name: "offset", Required: true, Type: sinkapi.Long},
+		{ID: 3, Name: "transaction_id", Required: true, Type: sinkapi.String},
+		{ID: tsColumn, Name: "ts", Required: true, Type: sinkapi.Timestamp},
+		{ID: 5, Name: "payload", Type: sinkapi.String},
+	}, len(s))
+	for _, c := range s {
+		fields = append(fields, field{ID: c.ID, Name: c.Name, Type: c.Type, Doc: describe(c)})
+	}
+	return fields
+}
+
+var plainName = regexp.MustCompile(`^\w+$`)
+
+// describe returns the comment that query engines show for a typed column, such as
+// "payload.order.total; may be NULL for records before 2026-01-31T12:00:00.000000Z".
+func describe(c sinkapi.LakeColumn) string {
+	text := []byte("payload")
+	for _, name := range c.Path {
+		text = append(text, '.')
+		if plainName.MatchString(name) {
+			text = append(text, name...)
+		} else {
+			text = jsontext.AppendQuoted(text, name)
+		}
+	}
+	return string(text) + "; may be NULL for records before " + c.Since.ISO()
+}
+
+// encode returns the schema as it appears in metadata files and in the headers of manifest files.
+func (s schema) encode() json.RawMessage {
+	return mustMarshal(struct {
+		Type   string  `json:"type"`
+		ID     int     `json:"schema-id"`
+		Fields []field `json:"fields"`
+	}{Type: "struct", ID: s.id(), Fields: s.fields()})
+}
+
+// nameMapping lets readers find the columns of files that were written without field ids.
+func (s schema) nameMapping() string {
+	type mapping struct {
+		ID    int      `json:"field-id"`
+		Names []string `json:"names"`
+	}
+	var mappings []mapping
+	for _, f := range s.fields() {
+		mappings = append(mappings, mapping{ID: f.ID, Names: []string{f.Name}})
+	}
+	return string(mustMarshal(mappings))
+}
+
+// manifestHeader returns the keys and values that complete the header of a manifest file.
+//
+// The header must have the current schema. Once the snapshot that added an object has expired,
+// ClickHouse reads only those columns of the object that this header lists.
+func (s schema) manifestHeader() []string {
+	return []string{
+		"schema", string(s.encode()), "schema-id", strconv.Itoa(s.id()),
+		"partition-spec", partitionFields, "partition-spec-id", "0", "content", "data",
+	}
+}
+
+// mustMarshal returns the JSON of a value that consists of strings, integers and valid JSON.
+func mustMarshal(v any) []byte {
+	text, err := sinkapi.MarshalEntry(v)
+	if err != nil {
+		panic(err)
+	}
+	return text
+}
