@@ -101,9 +101,12 @@ func (r tableReader) superseded(ctx context.Context, cutoff time.Time) ([]tableF
 		return nil, err
 	}
 	needed := map[string]bool{hintName: true} // by file name
-	// Reading the newest version adds no old files, but it detects another writer. If another
-	// program wrote that version, the read fails, and nothing is removed.
-	for _, version := range []int64{base, hint, r.newestVersion(anyFile)} {
+	// If another program wrote the newest version, this read fails, and nothing is removed.
+	if _, err := r.readMetadata(ctx, r.newestVersion(anyFile)); err != nil {
+		return nil, err
+	}
+	// A version after the base refers to no older files than the base does.
+	for _, version := range []int64{base, min(base, hint)} {
 		if err := r.addReachable(ctx, version, needed); err != nil {
 			return nil, err
 		}

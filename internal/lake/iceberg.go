@@ -31,16 +31,18 @@ type tableFileKind uint8
 const (
 	hintFile     tableFileKind = iota // version-hint.text
 	metadataFile                      // v<version>.metadata.json
-	listFile                          // snap-<version>.avro
-	manifestFile                      // m-<version>-<n>.avro
+	listFile                          // snap-<version>-<table id>.avro
+	manifestFile                      // m-<version>-<n>-<table id>.avro
 )
 
 const hintName = "version-hint.text"
 
 // tableFilePattern captures the tenant, the table's name and the version. The version is in one of
-// three groups, which are in the order of tableFileKind: metadataFile, listFile, manifestFile.
+// three groups, which are in the order of tableFileKind: metadataFile, listFile, manifestFile. The
+// Avro files of earlier builds have no table id in their names.
 var tableFilePattern = regexp.MustCompile(`^_queen/iceberg/([0-9a-f_]{36})/([a-z0-9_]+)/metadata/(?:` +
-	`version-hint\.text|v([1-9]\d{0,17})\.metadata\.json|snap-([1-9]\d{0,17})\.avro|m-([1-9]\d{0,17})-\d+\.avro)$`)
+	`version-hint\.text|v([1-9]\d{0,17})\.metadata\.json|` +
+	`(?:snap-([1-9]\d{0,17})|m-([1-9]\d{0,17})-\d+)(?:-[0-9a-f]{8})?\.avro)$`)
 
 // tableFile is a listed file of a table.
 type tableFile struct {
@@ -130,20 +132,14 @@ func (t *tableKeys) metadataKey(version int64) string {
 
 // tableMetadata is a metadata file.
 type tableMetadata struct {
-	FormatVersion int    `json:"format-version"`
-	Location      string `json:"location"`
-	UUID          string `json:"table-uuid"`
-	LastColumn    int    `json:"last-column-id"`
-	CurrentSchema int    `json:"current-schema-id"`
-	DefaultSpec   int    `json:"default-spec-id"`
-	Schemas       []struct {
-		ID     int `json:"schema-id"`
-		Fields []struct {
-			ID         int
-			Name, Type string
-		}
-	} `json:"schemas"`
-	Specs []struct {
+	FormatVersion int           `json:"format-version"`
+	Location      string        `json:"location"`
+	UUID          string        `json:"table-uuid"`
+	LastColumn    int           `json:"last-column-id"`
+	CurrentSchema int           `json:"current-schema-id"`
+	DefaultSpec   int           `json:"default-spec-id"`
+	Schemas       []tableSchema `json:"schemas"`
+	Specs         []struct {
 		ID     int `json:"spec-id"`
 		Fields []struct {
 			Source    int `json:"source-id"`
@@ -162,11 +158,23 @@ type tableMetadata struct {
 	bucketURL string // s3://bucket/, according to Location
 }
 
+type tableSchema struct {
+	ID     int `json:"schema-id"`
+	Fields []tableField
+}
+
+type tableField struct {
+	ID         int
+	Name, Type string
+	Required   bool
+}
+
 type snapshot struct {
 	ID      int64             `json:"snapshot-id"` // equals the version that added the snapshot
 	Parent  int64             `json:"parent-snapshot-id"`
 	List    string            `json:"manifest-list"`
 	Summary map[string]string `json:"summary"`
+	Schema  int               `json:"schema-id"`
 }
 
 func (m *tableMetadata) current() snapshot { return m.Snapshots[len(m.Snapshots)-1] }

@@ -8,6 +8,7 @@ import (
 	"iter"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -44,13 +45,15 @@ func newTableLake(t *testing.T) *tableLake {
 	l := &tableLake{memStore: memStore{}, t: t, now: time.Unix(1e9, 0), modified: map[string]time.Time{}}
 	l.kv = committest.New(func() time.Time { return l.now })
 	l.publisher = &iceberg.Publisher{
-		Table:      iceberg.Table{Bucket: "lake", Prefix: "queen", Tenant: tenant, Queue: "orders"},
-		Lake:       l,
-		KV:         l.kv,
-		PointerKey: "pointer",
-		WithMemory: func(ctx context.Context, _ int64, fn func(context.Context) error) error { return fn(ctx) },
-		Hook:       func(string) {},
-		Notice:     func(message string) { t.Errorf("the publisher says: %s", message) },
+		Table:       iceberg.Table{Bucket: "lake", Prefix: "queen", Tenant: tenant, Queue: "orders"},
+		Lake:        l,
+		KV:          l.kv,
+		PointerKey:  "pointer",
+		Now:         func() record.Micros { return record.MicrosOf(l.now) },
+		SnapshotAge: 14 * time.Minute, // 16 snapshots, if the versions are a minute apart
+		WithMemory:  func(ctx context.Context, _ int64, fn func(context.Context) error) error { return fn(ctx) },
+		Hook:        func(string) {},
+		Notice:      func(message string) { t.Errorf("the publisher says: %s", message) },
 	}
 	return l
 }
@@ -107,13 +110,26 @@ func (l *tableLake) drop(date string) {
 func (l *tableLake) manifestKey(k int) string { return fmt.Sprintf("%s%010d.json", manifestDir, k) }
 func (l *tableLake) dataKey(k int) string     { return l.windows[k-1].Objects[0].Key }
 
+// file returns the key of a file of the table. The name of an Avro file is given without the id of
+// the table, as in snap-5.avro.
+func (l *tableLake) file(name string) string {
+	stem, isAvro := strings.CutSuffix(name, ".avro")
+	for key := range l.memStore {
+		if isAvro && strings.HasPrefix(key, tableDir+stem+"-") {
+			return key
+		}
+	}
+	return tableDir + name
+}
+
 // replace changes a file of the table.
 func (l *tableLake) replace(name, from, to string) {
 	l.t.Helper()
-	if !bytes.Contains(l.memStore[tableDir+name], []byte(from)) {
-		l.t.Fatalf("%s does not contain %s:\n%s", name, from, l.memStore[tableDir+name])
+	key := l.file(name)
+	if !bytes.Contains(l.memStore[key], []byte(from)) {
+		l.t.Fatalf("%s does not contain %s:\n%s", name, from, l.memStore[key])
 	}
-	l.memStore[tableDir+name] = bytes.ReplaceAll(l.memStore[tableDir+name], []byte(from), []byte(to))
+	l.memStore[key] = bytes.ReplaceAll(l.memStore[key], []byte(from), []byte(to))
 }
 
 func (l *tableLake) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
@@ -141,7 +157,7 @@ func (l *tableLake) Put(_ context.Context, key, _ string, data []byte) error {
 func (l *tableLake) Window(_ context.Context, k uint64) (*iceberg.Window, error) {
 	m := l.windows[k-1]
 	if m.Records == 0 {
-		return &iceberg.Window{Start: m.Start, End: m.End, Format: m.Format}, nil
+		return &iceberg.Window{Start: m.Start, End: m.End, Format: m.Format, Columns: m.LakeColumns()}, nil
 	}
 	o := m.Objects[0]
 	objects := []iceberg.Object{{Key: o.Key, Bytes: o.Bytes, Records: o.Records}}
@@ -153,6 +169,7 @@ func (l *tableLake) Window(_ context.Context, k uint64) (*iceberg.Window, error)
 	}
 	w := &iceberg.Window{
 		Start: m.Start, End: m.End, Format: m.Format, Records: m.Records, MinTS: *m.MinTS, MaxTS: *m.MaxTS,
+		Columns: m.LakeColumns(),
 	}
 	if l.distort != nil {
 		objects = l.distort(k, w, objects)
@@ -242,6 +259,10 @@ func TestTableThatDiffersFromManifestsIsReported(t *testing.T) {
 			w.MaxTS += 24 * hour
 			return o
 		},
+		"queen.columns that differs": func(w *iceberg.Window, o objects) objects {
+			w.Columns = sinkapi.NextColumns(nil, []sinkapi.Column{totalColumn}, w.Start)
+			return o
+		},
 		`queen.excluded-records "1", not 0`: func(w *iceberg.Window, o objects) objects { w.Format = "jsonl"; return o },
 		"after its last window, 2": func(_ *iceberg.Window, o objects) objects {
 			l.commit()
@@ -258,10 +279,12 @@ func TestTableThatDiffersFromManifestsIsReported(t *testing.T) {
 	}
 }
 
+var tableID = regexp.MustCompile(`-[0-9a-f]{8}\.avro`)
+
 func TestDamagedTableIsReported(t *testing.T) {
 	const newest = "v5.metadata.json"
 	remove := func(name string) func(*tableLake) {
-		return func(l *tableLake) { delete(l.memStore, tableDir+name) }
+		return func(l *tableLake) { delete(l.memStore, l.file(name)) }
 	}
 	replace := func(name, from, to string) func(*tableLake) {
 		return func(l *tableLake) { l.replace(name, from, to) }
@@ -277,7 +300,7 @@ func TestDamagedTableIsReported(t *testing.T) {
 			`"current-snapshot-id":5`, `"current-snapshot-id":4`),
 		"cannot be copied or moved":       replace(newest, `"s3://lake/queen/`, `"s3://lake/old/`),
 		"which is outside the table":      replace(newest, "metadata/snap-5", "snap-5"),
-		"has the schemas":                 replace(newest, `"timestamptz"`, `"timestamp"`),
+		"has the columns":                 replace(newest, `"timestamptz"`, `"timestamp"`),
 		"has the partition specs":         replace(newest, `"transform":"day"`, `"transform":"hour"`),
 		`property gc.enabled "true"`:      replace(newest, `"gc.enabled":"false"`, `"gc.enabled":"true"`),
 		"has the queue of table":          replace(newest, `"queen.queue":"orders"`, `"queen.queue":"other"`),
@@ -288,18 +311,52 @@ func TestDamagedTableIsReported(t *testing.T) {
 		"not as a Parquet data file":      replace("m-5-0.avro", "s3://lake/", "s3://pond/"),
 		"outside the bounds in the":       replace("snap-5.avro", "\x08\xfb\x50\x00\x00", "\x08\x00\x00\x00\x00"),
 		"its manifest list says":          replace("snap-5.avro", "m-5-0", "m-4-0"),
+		"so readers miss 1 record":        replace(newest, "snap-3-", "snap-2-"), // an old snapshot
 		"which no manifest names":         func(l *tableLake) { delete(l.memStore, l.manifestKey(5)) },
 		"drop its day with queen lake":    func(l *tableLake) { delete(l.memStore, l.dataKey(1)) },
 		"00001-x.metadata.json: is not a": func(l *tableLake) { l.memStore[tableDir+"00001-x.metadata.json"] = nil },
 		"snap-5.avro: is not the Avro": func(l *tableLake) {
-			file := l.memStore[tableDir+"snap-5.avro"]
-			l.memStore[tableDir+"snap-5.avro"] = file[:len(file)-20]
+			file := l.memStore[l.file("snap-5.avro")]
+			l.memStore[l.file("snap-5.avro")] = file[:len(file)-20]
 		},
 	} {
 		l := newTableLake(t)
 		l.publish(5)
 		damage(l)
-		if problems, _ := l.audit(); !strings.Contains(problems, want) {
+		problems, _ := l.audit()
+		if !strings.Contains(tableID.ReplaceAllString(problems, ".avro"), want) {
+			t.Errorf("want %q, got:\n%s", want, problems)
+		}
+	}
+}
+
+var totalColumn = sinkapi.Column{Name: "total", Type: sinkapi.Long, Path: []string{"total"}}
+
+func TestSchemasAreComparedWithTheManifests(t *testing.T) {
+	for want, change := range map[string][2]string{
+		"":                       {"total", "total"},
+		"has the columns":        {`"required":false,"type":"long"`, `"required":false,"type":"double"`},
+		"names schema 0, which":  {`"struct","schema-id":0`, `"struct","schema-id":9`},
+		"has the last column id": {`"last-column-id":6`, `"last-column-id":5`},
+		"has no name mapping":    {`[\"total\"]}]"`, `[\"other\"]}]"`},
+		"property queen.columns": {`\"path\":[\"total\"]`, `\"path\":[\"other\"]`},
+	} {
+		l := newTableLake(t)
+		l.publish(1)
+		l.commit() // a window without objects needs no Parquet file with the column
+		m := &l.windows[1]
+		delete(l.memStore, l.dataKey(2))
+		*m = Manifest{
+			Sink: m.Sink, Tenant: m.Tenant, Queue: m.Queue, K: m.K, Start: m.Start, End: m.End, Format: m.Format,
+			Compression: m.Compression, Layout: m.Layout, Writer: m.Writer, CommittedAt: m.CommittedAt,
+			Columns: []Column{{LakeColumn: sinkapi.LakeColumn{ID: 6, Column: totalColumn, Since: m.Start}}},
+		}
+		l.memStore[l.manifestKey(2)] = m.bytes()
+		if _, err := l.publisher.Step(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		l.replace("v2.metadata.json", change[0], change[1])
+		if problems, _ := l.audit(); !strings.Contains(problems, want) || (want == "" && problems != "") {
 			t.Errorf("want %q, got:\n%s", want, problems)
 		}
 	}
@@ -368,7 +425,7 @@ func TestGCKeepsWhatReadersNeed(t *testing.T) {
 		t.Errorf("versions %v are left", versions)
 	}
 	for name, want := range map[string]bool{"snap-5.avro": false, "snap-6.avro": true, "m-1-0.avro": false} {
-		if _, kept := l.memStore[tableDir+name]; kept != want {
+		if _, kept := l.memStore[l.file(name)]; kept != want {
 			t.Errorf("%s is kept: %v", name, kept)
 		}
 	}
@@ -410,14 +467,14 @@ func TestGCAfterEveryPutOfThePublisher(t *testing.T) {
 		}
 		l.mustBeClean()
 	}
-	if removed < 40 {
+	if removed < 30 {
 		t.Errorf("removed only %d files", removed)
 	}
 }
 
 func TestGCLeavesADamagedTableAlone(t *testing.T) {
 	for name, damage := range map[string]func(*tableLake){
-		"missing list": func(l *tableLake) { delete(l.memStore, tableDir+"snap-3.avro") },
+		"missing list": func(l *tableLake) { delete(l.memStore, l.file("snap-3.avro")) },
 		"another writer": func(l *tableLake) {
 			l.replace("v6.metadata.json", `"current-snapshot-id":6`, `"current-snapshot-id":4242424242`)
 		},

@@ -2,9 +2,9 @@ package lake
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -33,29 +33,50 @@ const (
 // that span days, or whose day was dropped.
 //
 // Snapshots are audited from newest to oldest. They share most of their files, so the audit stops
-// at the first snapshot with a problem instead of repeating that problem.
+// at the first snapshot with a problem instead of repeating that problem. For the same reason, only
+// the differences from the previously audited snapshot are examined. A table has up to 1,000
+// snapshots, and each may list millions of objects.
 type tableAudit struct {
 	tableReader
 	audit *audit
 
-	windows []*Manifest             // the valid manifests, in order
+	windows []*tableWindow          // the valid manifests, in order
 	objects map[string]windowObject // the objects that have records, by key
 	// checked holds the manifest files that were already audited, by URL. Snapshots share manifest
 	// files, and this avoids reading a file again.
-	checked  map[string]*checkedFile
-	problems int
+	checked map[string]*checkedFile
+	// listedFiles counts how often the snapshot under audit lists each manifest file, and listed
+	// counts how often it lists each object.
+	listedFiles map[*checkedFile]int
+	listed      map[string]int
+	// droppedBefore is the latest queen.dropped-before of the snapshots that were audited already.
+	// A lifecycle rule may have removed the objects of earlier days, which older snapshots list.
+	droppedBefore string
+	problems      int
+}
+
+// tableWindow is a window, and what the audit of the table knows about it.
+type tableWindow struct {
+	*Manifest
+	day    string               // of its records; "" if the window is not Parquet or spans days
+	schema []sinkapi.LakeColumn // the typed columns of a snapshot that ends with this window
+	// checked is set while the window's objects need no new check. They were checked for a snapshot
+	// that had to leave them out for reason, or had to list them if reason is "".
+	checked bool
+	reason  string
 }
 
 type windowObject struct {
 	DataObject
-	window *Manifest
+	window *tableWindow
 }
 
 // checkedFile is the content of a manifest file.
 type checkedFile struct {
 	entry listEntry // the manifest list entry that the file was checked against
 	keys  []string
-	bytes int64 // total size of the data objects
+	bytes int64  // total size of the data objects
+	lastK uint64 // the last window of the data objects
 }
 
 // checkTable audits the newest version of a table, and the version that version-hint.text names.
@@ -65,6 +86,7 @@ func (a *audit) checkTable(ctx context.Context, keys *tableKeys) error {
 		audit:       a,
 		objects:     map[string]windowObject{},
 		checked:     map[string]*checkedFile{},
+		listed:      map[string]int{},
 	}
 	a.summary.Tables++
 	err := t.check(ctx)
@@ -122,6 +144,7 @@ func (t *tableAudit) check(ctx context.Context) error {
 }
 
 func (t *tableAudit) readWindows(ctx context.Context) error {
+	var schema []sinkapi.LakeColumn
 	for _, k := range slices.Sorted(maps.Keys(t.manifests)) {
 		text, err := t.audit.read(ctx, t.manifests[k])
 		if err != nil {
@@ -131,10 +154,18 @@ func (t *tableAudit) readWindows(ctx context.Context) error {
 		if err != nil || m.K != k || (m.Records > 0 && (m.MinTS == nil || m.MaxTS == nil)) {
 			continue // the audit of the queue has reported this manifest
 		}
-		t.windows = append(t.windows, &m)
+		columns := m.LakeColumns()
+		if lastColumnID(columns) > lastColumnID(schema) {
+			schema = columns
+		}
+		w := &tableWindow{Manifest: &m, schema: schema}
+		if m.Records > 0 && m.Format == "parquet" && dayOf(*m.MinTS, false) == dayOf(*m.MaxTS, false) {
+			w.day = dayOf(*m.MinTS, false)
+		}
+		t.windows = append(t.windows, w)
 		for _, o := range m.Objects {
 			if o.Records > 0 && m.Records > 0 {
-				t.objects[o.Key] = windowObject{DataObject: o, window: &m}
+				t.objects[o.Key] = windowObject{DataObject: o, window: w}
 			}
 		}
 	}
@@ -155,10 +186,10 @@ func (t *tableAudit) warnIfIncomplete(s snapshot) {
 	}
 }
 
-// number returns a numeric property of the snapshot's summary, or -1 if the property is missing or
-// invalid.
+// number returns a numeric property of the snapshot's summary. It returns 0 if the property is
+// missing, and -1 if it is invalid.
 func (s snapshot) number(name string) int64 {
-	n, err := strconv.ParseInt(s.Summary[name], 10, 64)
+	n, err := strconv.ParseInt(cmp.Or(s.Summary[name], "0"), 10, 64)
 	if err != nil {
 		return -1
 	}
@@ -173,11 +204,8 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 	queue := m.Properties["queen.queue"]
 	for _, c := range []struct{ what, got, want string }{
 		{"format version", strconv.Itoa(m.FormatVersion), "2"},
-		{"schemas", fmt.Sprint(m.Schemas), "[{0 [{1 partition string} {2 offset long} {3 transaction_id string} " +
-			"{4 ts timestamptz} {5 payload string}]}]"},
 		{"partition specs", fmt.Sprint(m.Specs), "[{0 [{4 day}]}]"},
-		{"schema, spec and last column id", fmt.Sprint(m.CurrentSchema, m.DefaultSpec, m.LastColumn), "0 0 5"},
-		{"UUID", m.UUID, uuid.NewSHA1(uuid.NameSpaceURL, []byte(m.Location)).String()},
+		{"default spec", strconv.Itoa(m.DefaultSpec), "0"},
 		{"property gc.enabled", m.Properties["gc.enabled"], "false"},
 		{"property queen.tenant", m.Properties["queen.tenant"], t.tenant},
 		{"queue of table", sinkapi.TableName(queue), t.name},
@@ -186,18 +214,19 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 			t.reportf(t.metadataKey(version), "has the %s %q, not %q", c.what, c.got, c.want)
 		}
 	}
-	var mapping []struct{ Names []string }
-	_ = json.Unmarshal([]byte(m.Properties["schema.name-mapping.default"]), &mapping) // mapping is checked below
-	if fmt.Sprint(mapping) != "[{[partition]} {[offset]} {[transaction_id]} {[ts]} {[payload]}]" {
-		t.reportf(t.metadataKey(version), "has no name mapping of its columns, so older objects may be read as NULL")
+	if uuid.Validate(m.UUID) != nil {
+		t.reportf(t.metadataKey(version), "has the UUID %.40q, which is not valid", m.UUID)
 	}
+	t.checkCurrentSchema(m)
 	for _, s := range slices.Backward(m.Snapshots) {
 		if t.problems > 0 {
 			break
 		}
+		t.checkSchema(m, s)
 		if err := t.checkSnapshot(ctx, m, s); err != nil {
 			return nil, err
 		}
+		t.droppedBefore = max(t.droppedBefore, s.Summary["queen.dropped-before"])
 	}
 	return m, nil
 }
@@ -209,7 +238,7 @@ func (t *tableAudit) checkSnapshot(ctx context.Context, m *tableMetadata, s snap
 	}
 	where := strings.TrimPrefix(s.List, m.bucketURL)
 	totals := map[string]int64{"total-records": 0, "total-data-files": 0, "total-files-size": 0}
-	listed := map[string]bool{}
+	files := map[*checkedFile]int{}
 	for _, entry := range list {
 		file, err := t.checkManifestFile(ctx, m, entry)
 		if err != nil {
@@ -218,17 +247,16 @@ func (t *tableAudit) checkSnapshot(ctx context.Context, m *tableMetadata, s snap
 		totals["total-records"] += entry.AddedRecords + entry.ExistingRecords
 		totals["total-data-files"] += int64(len(file.keys))
 		totals["total-files-size"] += file.bytes
-		for _, key := range file.keys {
-			if listed[key] {
-				t.reportf(where, "lists %s twice, so readers see its records twice", key)
-			}
-			listed[key] = true
-			if int64(parseKey(t.audit.options.Prefix+"/", key).k) > s.number("queen.k") {
-				t.reportf(where, "lists %s, which is after its last window, %d", key, s.number("queen.k"))
-			}
+		files[file]++
+		if int64(file.lastK) > s.number("queen.k") {
+			t.reportf(where, "lists an object of window %d, which is after its last window, %d",
+				file.lastK, s.number("queen.k"))
 		}
 	}
-	t.checkWindows(s, where, listed, totals)
+	for _, key := range t.setListed(files) {
+		t.reportf(where, "lists %s twice, so readers see its records twice", key)
+	}
+	t.checkWindows(s, where, totals)
 	for _, name := range slices.Sorted(maps.Keys(totals)) {
 		if s.number(name) != totals[name] {
 			t.reportf(t.metadataKey(m.Current), "says that snapshot %d has %s %q, not %d",
@@ -238,13 +266,41 @@ func (t *tableAudit) checkSnapshot(ctx context.Context, m *tableMetadata, s snap
 	return nil
 }
 
+// setListed makes t.listed describe a snapshot with the given manifest files. It returns the sorted
+// keys that this snapshot lists more than once.
+func (t *tableAudit) setListed(files map[*checkedFile]int) (duplicates []string) {
+	changes := maps.Clone(files)
+	for file, n := range t.listedFiles {
+		changes[file] -= n
+	}
+	maps.DeleteFunc(changes, func(_ *checkedFile, change int) bool { return change == 0 })
+	t.listedFiles = files
+	for file, change := range changes {
+		for _, key := range file.keys {
+			t.listed[key] += change
+			w := t.objects[key].window
+			if w != nil {
+				w.checked = false
+			}
+		}
+	}
+	for file := range changes {
+		for _, key := range file.keys {
+			if t.listed[key] > 1 {
+				duplicates = append(duplicates, key)
+			}
+		}
+	}
+	slices.Sort(duplicates)
+	return slices.Compact(duplicates)
+}
+
 // checkWindows checks that a snapshot lists every object that belongs in the table, and no object
 // of an excluded or dropped window. It also counts the excluded and the dropped records, and stores
 // both counts in totals. It omits the counts if the manifest of any window of the snapshot is gone.
-func (t *tableAudit) checkWindows(s snapshot, where string, listed map[string]bool, totals map[string]int64) {
-	leftOut := map[string]int64{"queen.excluded-records": 0, "queen.dropped-records": 0}
-	last := s.number("queen.k")
-	var windows int64
+func (t *tableAudit) checkWindows(s snapshot, where string, totals map[string]int64) {
+	last, droppedBefore := s.number("queen.k"), s.Summary["queen.dropped-before"]
+	var windows, excluded, dropped int64
 	for _, w := range t.windows {
 		if int64(w.K) > last {
 			break
@@ -254,23 +310,30 @@ func (t *tableAudit) checkWindows(s snapshot, where string, listed map[string]bo
 		switch {
 		case w.Records == 0:
 			continue
-		case w.Format != "parquet" || dayOf(*w.MinTS, false) != dayOf(*w.MaxTS, false):
-			leftOut["queen.excluded-records"] += w.Records
+		case w.day == "":
+			excluded += w.Records
 			reason = "is not Parquet or spans days"
-		case dayOf(*w.MinTS, false) < s.Summary["queen.dropped-before"]:
-			leftOut["queen.dropped-records"] += w.Records
+		case w.day < droppedBefore:
+			dropped += w.Records
 			reason = "is of a day that was dropped"
 		}
+		if w.checked && w.reason == reason {
+			continue
+		}
+		w.checked = true
+		w.reason = reason
 		for _, o := range w.Objects {
-			if listed[o.Key] && reason != "" {
+			listed := t.listed[o.Key] > 0
+			if listed && reason != "" {
 				t.reportf(where, "lists %s, which %s", o.Key, reason)
-			} else if !listed[o.Key] && reason == "" && o.Records > 0 {
+			} else if !listed && reason == "" && o.Records > 0 {
 				t.reportf(where, "does not list %s, so readers miss %s", o.Key, count64(o.Records, "record"))
 			}
 		}
 	}
 	if windows == last {
-		maps.Copy(totals, leftOut)
+		totals["queen.excluded-records"] = excluded
+		totals["queen.dropped-records"] = dropped
 	}
 }
 
@@ -296,6 +359,7 @@ func (t *tableAudit) checkManifestFile(ctx context.Context, m *tableMetadata, in
 		}
 		file.keys = append(file.keys, key)
 		file.bytes += e.File.Bytes
+		file.lastK = max(file.lastK, parseKey(t.audit.options.Prefix+"/", key).k)
 		records += e.File.Records
 		if !in.hasDay(e.File.Partition.Day) {
 			t.reportf(where, "lists %s, whose day is outside the bounds in the manifest list", key)
@@ -322,6 +386,8 @@ func (l listEntry) hasDay(day int32) bool {
 		day <= int32(binary.LittleEndian.Uint32(l.Days[0].Upper))
 }
 
+const microsPerDay = 24 * 60 * 60 * 1e6
+
 // checkEntry returns what is wrong with the entry of a data object, or "".
 func (t *tableAudit) checkEntry(key string, e fileEntry) string {
 	object, exists := t.data[key]
@@ -329,6 +395,8 @@ func (t *tableAudit) checkEntry(key string, e fileEntry) string {
 	w := o.window
 	k := parseKey(t.audit.options.Prefix+"/", key).k
 	switch {
+	case !exists && dayOf(record.Micros(e.File.Partition.Day)*microsPerDay, false) < t.droppedBefore:
+		return ""
 	case !exists:
 		return "which is not an object of its queue, so queries fail " +
 			"(if it has expired, drop its day with queen lake drop)"
@@ -347,7 +415,6 @@ func (t *tableAudit) checkEntry(key string, e fileEntry) string {
 		lower[offsetColumn] = longBound(*o.First)
 		upper[offsetColumn] = longBound(*o.Last)
 	}
-	const microsPerDay = 24 * 60 * 60 * 1e6
 	switch {
 	case o.Records != e.File.Records:
 		return fmt.Sprintf("with %s, its manifest says %d", count64(e.File.Records, "record"), o.Records)
