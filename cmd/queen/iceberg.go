@@ -126,7 +126,8 @@ const dropHelp = `Drop the days before a date from Iceberg tables.
 
 Queries fail if a table lists an object that is gone. So run this command before a lifecycle rule
 deletes the objects of those days. The command deletes no object, and can be repeated. But a drop
-cannot be undone, and it also removes the table's earlier snapshots.
+cannot be undone. Earlier snapshots list the dropped days until they expire, so leave more time than
+QUEEN_S3_ICEBERG_SNAPSHOT_HOURS between the drop and the deletion.
 
 Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
 authentication is on, you need the admin role.`

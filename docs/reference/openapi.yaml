@@ -3276,6 +3276,9 @@ components:
         iceberg:
           description: As QUEEN_S3_ICEBERG. The default is "false".
           type: [boolean, string, "null"]
+        icebergSnapshotHours:
+          description: As QUEEN_S3_ICEBERG_SNAPSHOT_HOURS. The default is "24".
+          type: [integer, string, "null"]
         layout: {description: As QUEEN_S3_LAYOUT. The default is "merged"., type: [string, "null"]}
         maxWindowMs:
           description: As QUEEN_S3_MAX_WINDOW_MS. The default is "300000".
@@ -3318,6 +3321,9 @@ components:
         iceberg:
           description: As QUEEN_S3_ICEBERG. The default is "false".
           type: [boolean, string, "null"]
+        icebergSnapshotHours:
+          description: As QUEEN_S3_ICEBERG_SNAPSHOT_HOURS. The default is "24".
+          type: [integer, string, "null"]
         layout: {description: As QUEEN_S3_LAYOUT. The default is "merged"., type: [string, "null"]}
         maxWindowMs:
           description: As QUEEN_S3_MAX_WINDOW_MS. The default is "300000".

@@ -40,7 +40,9 @@ func defaults() Config {
 			Endpoint: "http://minio:9000", Region: "us-east-1", Bucket: "lake", Prefix: "queen",
 			AccessKey: "queen", SecretKey: "hunter2hunter2",
 			Format: "jsonl", Compression: "zstd", ParquetCodec: "zstd", Layout: "merged", Align: "hour",
-			Start:       "latest",
+			Start:              "latest",
+			IcebergSnapshotAge: 24 * time.Hour,
+
 			TargetBytes: 128 << 20, MaxWindow: 5 * time.Minute, MemoryBytes: 512 << 20, FetchConcurrency: 4,
 			DiscoveryInterval: 2 * time.Second, SafeGuard: 5 * time.Second, LeaseTTL: 30 * time.Second,
 			MultipartThreshold: 64 << 20, CheckpointEvery: 20, Instance: "node-1@pod-7", CrashAt: "never",
@@ -171,6 +173,8 @@ func TestEverySetting(t *testing.T) {
 			"PerPartition": withLayout("per-partition"),
 		},
 		"QUEEN_S3_ICEBERG": {"off": func(*Config) {}}, // true needs the Parquet format; see tenant_test.go
+		"QUEEN_S3_ICEBERG_SNAPSHOT_HOURS": {
+			"72": func(c *Config) { c.Sink.IcebergSnapshotAge = 72 * time.Hour }},
 		"QUEEN_S3_ALIGN": {
 			"daily": withAlign("day"), "off": withAlign("none"), "hourly": withAlign("hour"), "none": withAlign("none"),
 		},

@@ -346,13 +346,16 @@ func nodeCases() map[string][]settingCase {
 		elapse(time.Minute + time.Second)
 		return fmt.Sprint(count() - before)
 	}
+	withTables := []string{"QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true"}
 	return map[string][]settingCase{
 		"QUEEN_S3_QUEUES": {{nil, "", "orders", names}, {nil, "b,a", "a b", names},
 			{nil, "*", "a b orders", names}},
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {{nil, "", "30", polls}, {nil, "10000", "6", polls}},
 		"QUEEN_S3_LEASE_TTL_MS": {{nil, "", "30s every 10s", leaseTTL},
 			{nil, "60000", "1m0s every 20s", leaseTTL}},
-		"QUEEN_S3_ICEBERG":  {{nil, "", "no table", hint}, {[]string{"QUEEN_S3_FORMAT=parquet"}, "true", "1", hint}},
+		"QUEEN_S3_ICEBERG": {{nil, "", "no table", hint}, {[]string{"QUEEN_S3_FORMAT=parquet"}, "true", "1", hint}},
+		"QUEEN_S3_ICEBERG_SNAPSHOT_HOURS": {{withTables, "", "4 snapshots", snapshots},
+			{withTables, "0", "3 snapshots", snapshots}},
 		"QUEEN_S3_INSTANCE": {{nil, "", "node-1@h", owner}, {nil, "blue", "blue/node-1", owner}},
 		"QUEEN_S3_CRASH_AT": {{nil, "", "1", crashOutcome},
 			{nil, "after_intent", "dead with an intent and 0 objects", crashOutcome},
@@ -397,6 +400,20 @@ func hint(r *settingsFixture) string {
 		return string(version)
 	}
 	return "no table"
+}
+
+// snapshots returns how many snapshots the table has after four windows.
+func snapshots(r *settingsFixture) string {
+	r.broker.push("orders", "p", 1)
+	l := r.first()
+	defer l.stop()
+	for version := int64(1); version < 4; version++ {
+		r.waitFor(time.Hour, "published", func() bool { return l.table().Version == version })
+		r.broker.push("orders", "p", 1)
+	}
+	r.waitFor(time.Hour, "published", func() bool { return l.table().Version == 4 })
+	_, metadata, _ := l.s.LoadTable(r.t.Context(), "orders")
+	return fmt.Sprint(strings.Count(string(metadata), `"manifest-list"`), " snapshots")
 }
 
 func owner(r *settingsFixture) string {

@@ -35,12 +35,12 @@ func servedRecords(t *testing.T, b *harness.Broker) (records int) {
 }
 
 // TestCatalogAndGCWhilePublishing runs gc over and over, without a minimum age. Meanwhile a cluster
-// publishes 20 versions of a table, which keeps only 16 snapshots. No node may serve a version that
+// publishes 20 versions of a table, which keeps only 3 snapshots. No node may serve a version that
 // gc has removed, or a version older than one that any node has already served.
 func TestCatalogAndGCWhilePublishing(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	lake := g.Lake("lake")
-	c := harness.StartCluster(t, icebergEnv(g.URL))
+	c := harness.StartCluster(t, icebergEnv(g.URL).With("QUEEN_S3_ICEBERG_SNAPSHOT_HOURS", "0"))
 	run := func(want string, args ...string) {
 		t.Helper()
 		if code, out := harness.RunCommand(t, args...); code != 0 || !strings.Contains(out, want) {
@@ -76,7 +76,7 @@ func TestCatalogAndGCWhilePublishing(t *testing.T) {
 		}
 	}
 	for key := range harness.Keys(t, lake) {
-		if strings.HasSuffix(key, "/snap-1.avro") || strings.HasSuffix(key, "/v1.metadata.json") {
+		if strings.Contains(key, "/snap-1-") || strings.HasSuffix(key, "/v1.metadata.json") {
 			t.Errorf("gc has left %s", key)
 		}
 	}
