@@ -53,12 +53,12 @@ type Extractor struct {
 type node struct {
 	name     string
 	children []*node
-	column   int    // index of the column whose path ends here, or -1
+	ends     []int  // the indexes of the columns whose paths end here
 	columns  int    // how many paths end here or below
 	seen     uint64 // the number of the last payload that had this member
 }
 
-// New returns an Extractor. The columns must have distinct paths (sinkapi.CheckColumns).
+// New returns an Extractor. The columns must be valid (sinkapi.CheckColumns).
 func New(columns []sinkapi.LakeColumn) *Extractor {
 	e := &Extractor{columns: columns, values: make([]Value, len(columns))}
 	for i, c := range columns {
@@ -66,13 +66,13 @@ func New(columns []sinkapi.LakeColumn) *Extractor {
 		for _, name := range c.Path {
 			child := at.child([]byte(name))
 			if child == nil {
-				child = &node{name: name, column: -1}
+				child = &node{name: name}
 				at.children = append(at.children, child)
 			}
 			child.columns++
 			at = child
 		}
-		at.column = i
+		at.ends = append(at.ends, i)
 	}
 	return e
 }
@@ -128,14 +128,14 @@ func (e *Extractor) readObject(parent *node) error {
 // readMember consumes the value of a member that is part of a path.
 func (e *Extractor) readMember(member *node) error {
 	if kind, _ := e.cursor.Peek(); kind == jsontext.Object && len(member.children) > 0 {
-		if member.column >= 0 {
-			e.values[member.column].State = Mismatch
+		for _, i := range member.ends {
+			e.values[i].State = Mismatch
 		}
 		return e.readObject(member)
 	}
 	v, err := e.cursor.Value()
-	if member.column >= 0 {
-		e.values[member.column] = Convert(v, e.columns[member.column].Type)
+	for _, i := range member.ends {
+		e.values[i] = Convert(v, e.columns[i].Type)
 	}
 	return err
 }

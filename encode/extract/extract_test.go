@@ -96,6 +96,22 @@ func TestPathsSelectTheFirstMemberOfTheirName(t *testing.T) {
 	}
 }
 
+func TestColumnsOfDifferentTypesShareAPath(t *testing.T) {
+	e := New([]sinkapi.LakeColumn{
+		column(sinkapi.Long, "a"), column(sinkapi.Double, "a"), column(sinkapi.Long, "a", "b"),
+		column(sinkapi.Long, "z"),
+	})
+	for payload, want := range map[string]string{
+		`{"a":2,"z":1}`:       "2 2 - 1",
+		`{"a":2.5,"z":1}`:     "! 2.5 - 1",
+		`{"a":{"b":3},"z":1}`: "! ! 3 1",
+	} {
+		if got := show(e, payload); got != want {
+			t.Errorf("%s: got %s, want %s", payload, got, want)
+		}
+	}
+}
+
 // FuzzTimestamp checks that the time package reads every accepted timestamp the same way.
 func FuzzTimestamp(f *testing.F) {
 	f.Add("2024-02-29T00:30:00.5+05:45")
@@ -113,7 +129,7 @@ func FuzzExtract(f *testing.F) {
 	f.Add(`{"a":{"b":1,"a":"x"},"b":true}`)
 	columns := []sinkapi.LakeColumn{
 		column(sinkapi.Double, "a", "b"), column(sinkapi.String, "a", "a"), column(sinkapi.Long, "a"),
-		column(sinkapi.Boolean, "b"),
+		column(sinkapi.Boolean, "b"), column(sinkapi.Long, "a", "b"),
 	}
 	f.Fuzz(func(t *testing.T, payload string) {
 		together := show(New(columns), payload)

@@ -54,10 +54,11 @@ func (c Column) Equal(other Column) bool {
 }
 
 // conflictsWith reports whether two columns cannot be in one list. Most query engines ignore the
-// case of a name. Distinct paths limit memory, because the strings that are copied from a payload
-// then cannot be larger than the payload.
+// case of a name. A path may have one column of each type, so that a double can be added beside a
+// long that was the wrong choice. With only one string column per path, the strings that are copied
+// from a payload cannot be larger than the payload.
 func (c Column) conflictsWith(other Column) bool {
-	return strings.EqualFold(c.Name, other.Name) || slices.Equal(c.Path, other.Path)
+	return strings.EqualFold(c.Name, other.Name) || (c.Type == other.Type && slices.Equal(c.Path, other.Path))
 }
 
 var columnName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_]{0,63}$`)
@@ -97,7 +98,7 @@ func CheckColumns(columns []Column) error {
 		err := c.Check()
 		other := slices.IndexFunc(columns[:i], c.conflictsWith)
 		if err == nil && other >= 0 {
-			err = fmt.Errorf("columns[%d] (%q) has the same name or path: remove one of the two",
+			err = fmt.Errorf("columns[%d] (%q) has the same name, or the same path and type: remove one of the two",
 				other, columns[other].Name)
 		}
 		if err != nil {
@@ -111,6 +112,10 @@ func CheckColumns(columns []Column) error {
 // gets its name as the path. The error names the invalid entry.
 func ParseColumns(text []byte) ([]Column, error) {
 	const example = `{"name":"total","type":"double","path":["order","total"]}`
+	const maxText = 256 << 10 // ten times the longest valid list
+	if len(text) > maxText {
+		return nil, fmt.Errorf("columns: the list has %d bytes, the limit is %d", len(text), maxText)
+	}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if token, _ := decoder.Token(); token != json.Delim('[') || !json.Valid(text) {
@@ -167,8 +172,8 @@ func CheckLakeColumns(columns []LakeColumn) error {
 // another type, and readers would misread the older objects. So each window continues the list of
 // the previous window, and every new column gets the next id.
 //
-// A column leaves the list only if the queue no longer has it and a new column needs its name, its
-// path or its place. The highest id therefore always stays in the list, and no id is used twice.
+// A column leaves the list only if the queue no longer has it, and a new column conflicts with it or
+// needs its place. The highest id therefore always stays in the list, and no id is used twice.
 func NextColumns(previous []LakeColumn, wanted []Column, start record.Micros) []LakeColumn {
 	id := FirstColumnID
 	if len(previous) > 0 {

@@ -9,15 +9,15 @@ import (
 func TestInvalidColumnsAreNamed(t *testing.T) {
 	const first = `{"name":"total","type":"double","path":["order","total"]},`
 	for entry, want := range map[string]string{
-		`{"name":"TOTAL","type":"long"}`:                      `columns[1] ("TOTAL"): columns[0] ("total") has the same`,
-		`{"name":"b","type":"long","path":["order","total"]}`: `columns[1] ("b"): columns[0] ("total") has the same`,
-		`{"name":"Offset","type":"long"}`:                     `columns[1] ("Offset"): the lake already has`,
-		`{"name":"_file","type":"long"}`:                      `columns[1] ("_file"): the name must start`,
-		`{"name":"b","type":"int"}`:                           `columns[1] ("b"): the type "int"`,
-		`{"name":"b","type":"long","path":[]}`:                `columns[1] ("b"): the path must have`,
-		`{"name":"b","type":"long","path":"order.total"}`:     `columns[1] ("b"): expected only`,
-		`{"name":"b","type":"long","path":["\ud800"]}`:        `columns[1] ("b"): the path`,
-		`{"name":"b","type":"long","required":true}`:          `columns[1] ("b"): expected only`,
+		`{"name":"TOTAL","type":"long"}`:                        `columns[1] ("TOTAL"): columns[0] ("total") has the same`,
+		`{"name":"b","type":"double","path":["order","total"]}`: `columns[1] ("b"): columns[0] ("total") has the same`,
+		`{"name":"Offset","type":"long"}`:                       `columns[1] ("Offset"): the lake already has`,
+		`{"name":"_file","type":"long"}`:                        `columns[1] ("_file"): the name must start`,
+		`{"name":"b","type":"int"}`:                             `columns[1] ("b"): the type "int"`,
+		`{"name":"b","type":"long","path":[]}`:                  `columns[1] ("b"): the path must have`,
+		`{"name":"b","type":"long","path":"order.total"}`:       `columns[1] ("b"): expected only`,
+		`{"name":"b","type":"long","path":["\ud800"]}`:          `columns[1] ("b"): the path`,
+		`{"name":"b","type":"long","required":true}`:            `columns[1] ("b"): expected only`,
 		`null`:                                   `columns[1] (""): the name must start`,
 		strings.Repeat(first, MaxColumns) + `{}`: `more than 64 entries`,
 		`{"name":"b","type":"long"}] [{"name":"c"}`: `expected a list`,
@@ -47,6 +47,8 @@ func TestLakeColumnsNeverReuseAnID(t *testing.T) {
 		{"a name with another type", []Column{{Name: "B", Type: String, Path: []string{"x"}}},
 			"[{6 {a long [a]} 0} {8 {B string [x]} 0}]"},
 		{"a path with another name", []Column{longColumn("c", "a")}, "[{8 {B string [x]} 0} {9 {c long [a]} 0}]"},
+		{"a path with another type", []Column{{Name: "d", Type: Double, Path: []string{"a"}}},
+			"[{8 {B string [x]} 0} {9 {c long [a]} 0} {10 {d double [a]} 0}]"},
 	} {
 		columns = NextColumns(columns, step.wanted, 0)
 		if got := fmt.Sprint(columns); got != step.want {
@@ -60,7 +62,7 @@ func TestLakeColumnsNeverReuseAnID(t *testing.T) {
 	}
 	columns = NextColumns(columns, full, 5)
 	if err := CheckLakeColumns(columns); err != nil || columns[0].ID != 9 || columns[0].Since != 0 ||
-		columns[MaxColumns-1].ID != 9+MaxColumns-1 || columns[1].Since != 5 {
-		t.Errorf("a full list must displace only the column that the queue lacks: %v, %v", columns, err)
+		columns[MaxColumns-1].ID != 10+MaxColumns-1 || columns[1].Since != 5 {
+		t.Errorf("a full list must displace only the columns that the queue lacks: %v, %v", columns, err)
 	}
 }
