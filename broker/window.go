@@ -21,7 +21,7 @@ func openWindowBounds(
 	}
 	// An unreadable intent counts as absent. The sink overwrites such an intent, so this node has
 	// simply not applied the new intent yet.
-	intent, err := sinkapi.ParseIntent(value)
+	intent, err := sinkapi.ParseIntentWithoutColumns(value)
 	if err != nil || intent.K != k {
 		return 0, 0, sinkapi.ErrNoIntent
 	}
@@ -43,7 +43,7 @@ func windowStart(
 	get func(key string) ([]byte, error), prefix string, committed []byte, k uint64,
 ) (at record.Micros, err error) {
 	if committed != nil {
-		pointer, err := sinkapi.ParsePointer(committed)
+		pointer, err := sinkapi.ParsePointerWithoutColumns(committed)
 		switch {
 		case err != nil:
 			return 0, fmt.Errorf("KV entry %scommitted: %w", prefix, err)

@@ -40,7 +40,7 @@ func (r sinkReader) formerPosition(sink, queue string, k uint64) (record.Micros,
 		if err != nil {
 			return 0, err
 		}
-		pointer, err := sinkapi.ParsePointer(value)
+		pointer, err := sinkapi.ParsePointerWithoutColumns(value)
 		// The former name may also have been used for another lake.
 		sameLake := strings.HasPrefix(pointer.Manifest, prefix+"/_queen/")
 		if err == nil && pointer.K > k && sameLake {

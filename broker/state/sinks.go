@@ -149,7 +149,7 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 		return s, false, err
 	}
 	if value != nil {
-		pointer, err := sinkapi.ParsePointer(value)
+		pointer, err := sinkapi.ParsePointerWithoutColumns(value)
 		known = err == nil
 		if known {
 			k = pointer.K
@@ -159,7 +159,8 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 	if value, err = r.get(base + "intent"); err != nil {
 		return s, false, err
 	}
-	if in, err := sinkapi.ParseIntent(value); value != nil && err == nil && (in.K == k+1 || !known) {
+	in, err := sinkapi.ParseIntentWithoutColumns(value)
+	if err == nil && (in.K == k+1 || !known) {
 		s.Open = retention.Span{From: s.Position, To: in.End}
 		return s, true, nil
 	}
@@ -186,7 +187,7 @@ func (r sinkReader) readPointer(base string) (end record.Micros, known bool, err
 	if value == nil || err != nil {
 		return 0, false, err
 	}
-	p, err := sinkapi.ParsePointer(value)
+	p, err := sinkapi.ParsePointerWithoutColumns(value)
 	return p.End, err == nil, nil
 }
 
@@ -234,8 +235,8 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 	if err != nil {
 		return err
 	}
-	pointer, pointerErr := sinkapi.ParsePointer(pointerValue)
-	intent, intentErr := sinkapi.ParseIntent(intentValue)
+	pointer, pointerErr := sinkapi.ParsePointerWithoutColumns(pointerValue)
+	intent, intentErr := sinkapi.ParseIntentWithoutColumns(intentValue)
 	switch {
 	case pointerErr != nil:
 		return nil

@@ -93,7 +93,7 @@ func (c *Console) readLake(
 		return nil, err
 	}
 	for _, entry := range entries {
-		pointer, _ := sinkapi.ParsePointer(entry.Value) // the sink reports an invalid pointer
+		pointer, _ := sinkapi.ParsePointerWithoutColumns(entry.Value) // the sink reports an invalid pointer
 		l.last = pointer.K
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, bucketTimeout, errBucketTimeout)

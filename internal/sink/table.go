@@ -233,7 +233,8 @@ func (t *tableRunner) progress() *status.TableProgress {
 	pointerKey := kvKeys(t.out.cfg, t.out.name).Committed()
 	entries, err := t.out.applied.Entries(context.Background(), []string{pointerKey})
 	if err == nil && len(entries) > 0 {
-		progress.Pointer, _ = sinkapi.ParsePointer(entries[0].Value) // the queue's owner reports the error
+		// The queue's owner reports an invalid pointer.
+		progress.Pointer, _ = sinkapi.ParsePointerWithoutColumns(entries[0].Value)
 	}
 	return progress
 }

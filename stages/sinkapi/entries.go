@@ -35,7 +35,7 @@ type pointerJSON struct {
 	Records       int64           `json:"records"`
 	Bytes         int64           `json:"bytes"`
 	CommittedAtMs int64           `json:"committedAtMs"`
-	Columns       []LakeColumn    `json:"columns,omitempty"`
+	Columns       []LakeColumn    `json:"columns,omitempty"` // must be last (see cutColumns)
 }
 
 // Encode returns the JSON value of the entry.
@@ -141,6 +141,32 @@ func ParseIntent(value []byte) (Intent, error) {
 		}
 	}
 	return in, nil
+}
+
+// ParsePointerWithoutColumns is like ParsePointer, but does not read the columns.
+func ParsePointerWithoutColumns(value []byte) (Pointer, error) {
+	return ParsePointer(cutColumns(value))
+}
+
+// ParseIntentWithoutColumns is like ParseIntent, but does not read the columns.
+func ParseIntentWithoutColumns(value []byte) (Intent, error) { return ParseIntent(cutColumns(value)) }
+
+// cutColumns returns an intent or a pointer without its member `columns`.
+//
+// Columns can make an entry 27 KB long. One retain command reads up to three entries for each of 64
+// queues, and even skipping their columns with a JSON scanner would stall the broker for over 20 ms.
+// So the columns are the last member of both entries, and are cut off unread. The text that marks
+// their start cannot occur inside a string, where quotes are escaped.
+func cutColumns(value []byte) []byte {
+	before, _, found := bytes.Cut(value, []byte(`,"columns":[`))
+	if !found {
+		return value
+	}
+	short := slices.Concat(before, []byte("}"))
+	if !json.Valid(short) { // the member belongs to a nested object that a newer build has written
+		return value
+	}
+	return short
 }
 
 // Start is the entry that records where mirroring of a queue starts. The start is decided once, so

@@ -124,6 +124,27 @@ func TestEntriesRoundTrip(t *testing.T) {
 	}
 }
 
+func TestOnlyTheColumnsOfAnEntryAreSkipped(t *testing.T) {
+	const marker = `,"columns":[`
+	columns := []sinkapi.LakeColumn{{ID: 6, Column: sinkapi.Column{Name: "a", Path: []string{marker}}}}
+	in := sinkapi.Intent{K: 9, End: 7, Prefix: marker, Key: "k", OmitEmpty: true, NotBefore: 8, Columns: columns}
+	text, _ := sinkapi.MarshalEntry(in)
+	in.Columns = nil
+	if got, err := sinkapi.ParseIntentWithoutColumns(text); err != nil || !reflect.DeepEqual(got, in) {
+		t.Errorf("%s: %+v, %v", text, got, err)
+	}
+	p := sinkapi.Pointer{K: 9, End: 7, Manifest: marker, CommittedAtMs: 5, Columns: columns}
+	text, _ = p.Encode()
+	p.Columns = nil
+	if got, err := sinkapi.ParsePointerWithoutColumns(text); err != nil || !reflect.DeepEqual(got, p) {
+		t.Errorf("%s: %+v, %v", text, got, err)
+	}
+	text = []byte(`{"newer":{"a":1,"columns":[]},"k":9,"tEnd":7}`)
+	if got, err := sinkapi.ParsePointerWithoutColumns(text); err != nil || got.End != 7 {
+		t.Errorf("%s: %+v, %v", text, got, err)
+	}
+}
+
 // FuzzEntries checks that reading an entry gives a value or an error, never a panic. A pointer or
 // an intent keeps its meaning when its bounds are written as numbers.
 func FuzzEntries(f *testing.F) {
