@@ -64,6 +64,7 @@ func toQueueInfo(r *state.Reader, meta *state.QueueConfig) sinkapi.QueueInfo {
 		CreatedAt:  meta.Created,
 		Partitions: r.PartitionCount(meta.ID),
 		Key:        meta.Key.String(),
+		Columns:    meta.Columns,
 	}
 }
 

@@ -172,11 +172,21 @@ func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (
 	if err := s.checkNewQueue(ctx, cmd.Queue); err != nil {
 		return nil, err
 	}
-	err = s.creations.admit(ctx, missing, func(ctx context.Context) (err error) {
+	err = s.creations.admit(ctx, missing, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, configureTimeout)
 		defer cancel()
-		meta, err = propose[*state.QueueConfig](ctx, s, command.KindConfigure, cmd.Append(nil))
-		return err
+		result, err := propose[any](ctx, s, command.KindConfigure, cmd.Append(nil))
+		if err != nil {
+			return err
+		}
+		switch result := result.(type) {
+		case *state.QueueConfig:
+			meta = result
+			return nil
+		case *state.ColumnConflict:
+			return badRequestf("%s. Nothing was changed", result.Message())
+		}
+		return fmt.Errorf("configure: unexpected result type %T", result)
 	})
 	return meta, err
 }
@@ -326,7 +336,13 @@ func parseOptions(members map[string]jsontext.Value) ([]command.Option, error) {
 }
 
 // parseOption parses a value of the option's type.
-func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) error {
+func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) (err error) {
+	if spec.Number == command.OptColumns {
+		if *o, err = state.ColumnsOption(v.Text); err != nil {
+			return newError(codeBadRequest, err.Error())
+		}
+		return nil
+	}
 	o.Type = spec.Type
 	switch spec.Type {
 	case command.TypeBool:
@@ -392,15 +408,21 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 // the option. They also expect such a queue to retry at once, so the real default is 0.
 const unsetRetryDelay = 1000
 
-// encodeOptions returns all options of a queue with their current values.
+// encodeOptions returns all options of a queue with their current values. A queue without
+// columns has no member `columns`, so a client can send its options back to a cluster of any version.
 func encodeOptions(meta *state.QueueConfig) QueueOptions {
 	b := []byte{'{'}
 	for _, spec := range state.OptionSpecs() {
+		if spec.Number == command.OptColumns && len(meta.Columns) == 0 {
+			continue
+		}
 		b = append(jsontext.AppendQuoted(b, spec.Name), ':')
-		switch o := meta.Option(spec.Number); spec.Type {
-		case command.TypeBool:
+		switch o := meta.Option(spec.Number); {
+		case spec.Number == command.OptColumns:
+			b = append(b, o.Str...)
+		case spec.Type == command.TypeBool:
 			b = appendBool(b, o.Bool)
-		case command.TypeString:
+		case spec.Type == command.TypeString:
 			b = jsontext.AppendQuoted(b, o.Str)
 		default:
 			if spec.Number == command.OptRetryDelay && !meta.IsSet(spec.Number) {

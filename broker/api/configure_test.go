@@ -90,6 +90,30 @@ func TestStrictConfigureChecksItsOwnOptionsAgainstTheQueue(t *testing.T) {
 	configure(400, `"retentionEnabled":true`, "delayedProcessing=600 delays messages until retentionSeconds=90")
 }
 
+func TestColumnsOnlyGrow(t *testing.T) {
+	f := newFixture(t, nil)
+	configure := func(status int, members string, parts ...string) {
+		t.Helper()
+		f.contains(t, status, "POST configure", `{"queue":"q",`+members+"}", parts...)
+	}
+	const id = `{"name":"id","type":"long","path":["id"]}`
+	const total = `{"name":"total","type":"double","path":["order","total"]}`
+	configure(400, `"columns":[`+id+`,{"name":"n","type":"int"}]`, `columns[1] (\"n\"): the type`)
+	configure(400, `"columns":"[]"`, "expected a list")
+	f.contains(t, 404, "GET resources/queues/q", "")
+
+	configure(200, `"columns":[]`, `"deadLetterRetentionSeconds":0,"namespace"`)
+	configure(200, `"columns":[ {"name":"id", "type":"long"} ]`, `"columns":[`+id+`]`)
+	// A client that has read the list before the first column was added must not drop that column.
+	configure(400, `"leaseTime":7,"columns":[`+total+`]`, `lacks the queue's column {\"name\":\"id\"`)
+	configure(400, `"columns":null`, "cannot be removed")
+	configure(400, `"columns":[`+total+`,{"name":"id","type":"string"}]`, `columns[1] (\"id\")`, "a new name")
+	configure(200, `"columns":[`+total+`,`+id+`]`, `"leaseTime":300`)
+	configure(200, `"mode":"replace"`, `"columns":[`+total+`,`+id+`]`)
+	configure(200, `"columns":[`+id+`,`+total+`,{"name":"id2","type":"string","path":["id"]}]`)
+	f.contains(t, 200, "GET resources/queues/q", "", `"columns":[`+id)
+}
+
 func TestQueueChangesAreLogged(t *testing.T) {
 	var lines bytes.Buffer
 	var broker *fakeBroker

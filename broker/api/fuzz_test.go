@@ -138,6 +138,7 @@ func FuzzConfigure(f *testing.F) {
 		`{"queue":"q"}`,
 		`{"queue":"shop.orders","namespace":null,"task":"t","mode":"replace",` +
 			`"options":{"leaseTime":60,"retentionSinkHold":"lake","encryptionEnabled":false}}`,
+		`{"queue":"q","options":{"columns":[{"name":"total","type":"double","path":["order","total"]}]}}`,
 		`{"queue":"q","maxQueueSize":9,"maxSize":null,"minPopWaitTime":-1}`,
 		`{"queue":"q","options":{"namespace":null,"leaseTime":1e3}}`,
 		`{"queue":"q","options":[]}`, `{"\u0071ueue":"\ud83d\ude00","options":{"ttl":9223372036854775808}}`,

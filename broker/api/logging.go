@@ -61,6 +61,8 @@ func nonDefaultOptions(meta *state.QueueConfig) *zerolog.Event {
 	for _, spec := range state.OptionSpecs() {
 		switch o := meta.Option(spec.Number); {
 		case o == spec.Default:
+		case spec.Number == command.OptColumns:
+			options.RawJSON(spec.Name, []byte(o.Str))
 		case spec.Type == command.TypeBool:
 			options.Bool(spec.Name, o.Bool)
 		case spec.Type == command.TypeString:

@@ -103,7 +103,7 @@ type CPUUsage struct {
 }
 
 // QueueOptions is an object with every option of state.OptionSpecs in order, followed by namespace
-// and task.
+// and task. It has `columns` only if the queue has any.
 type QueueOptions = json.RawMessage
 
 // ConfigureResponse is the body of POST /api/v1/configure.

@@ -40,6 +40,9 @@ const (
 	OptRemoveEmptyPartitions
 	OptGroupIdleSeconds
 	OptDeadLetterRetentionSeconds
+
+	// OptColumns needs cluster version ColumnsVersion. Its string is a JSON list of sinkapi.Column.
+	OptColumns
 )
 
 // OptionType is the type of an option's value.
@@ -69,7 +72,7 @@ func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	case OptDeadLetterQueue, OptDLQAfterMaxRetries, OptRetentionEnabled, OptEncryptionEnabled,
 		OptRemoveEmptyPartitions:
 		return TypeBool, true
-	case OptRetentionSinkHold:
+	case OptRetentionSinkHold, OptColumns:
 		return TypeString, true
 	}
 	return TypeInt, number >= OptLeaseTime && number <= OptDeadLetterRetentionSeconds
@@ -136,7 +139,7 @@ type Mode uint8
 // The modes of a configure command.
 const (
 	Merge   Mode = 0 // unnamed options keep their values
-	Replace Mode = 1 // unnamed options go back to their defaults
+	Replace Mode = 1 // unnamed options go back to their defaults, except for OptColumns
 )
 
 // Configure is the body of a configure command. The command creates the queue if necessary.

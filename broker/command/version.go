@@ -17,7 +17,7 @@ const (
 	// existed.
 	MinClusterVersion = 1
 	// MaxClusterVersion is the highest version that this build supports.
-	MaxClusterVersion = 7
+	MaxClusterVersion = 8
 
 	// RegistrationVersion added no command. From this version on, retention and deletes respect the
 	// registrations of sinks, and a sink may write a window that has no records and only lists lost
@@ -31,8 +31,11 @@ const (
 	// records when the sink is renamed or resumed.
 	ContinuedWorkVersion = 6
 	// LifecycleVersion delays and limits the retries of a message, and lets partitions, groups and
-	// dead letters expire. It adds the queue options from OptRetryDelayMax on.
+	// dead letters expire. It adds the queue options from OptRetryDelayMax to
+	// OptDeadLetterRetentionSeconds.
 	LifecycleVersion = 7
+	// ColumnsVersion adds the queue option OptColumns.
+	ColumnsVersion = 8
 )
 
 // ClusterVersionOf returns the cluster version that a command needs. That is the version of the
@@ -43,6 +46,9 @@ func ClusterVersionOf(kind Kind, body []byte) int {
 	switch kind {
 	case KindConfigure:
 		c, _ := DecodeConfigure(body)
+		if slices.ContainsFunc(c.Options, func(o Option) bool { return o.Number == OptColumns }) {
+			return ColumnsVersion
+		}
 		isNewer = slices.ContainsFunc(c.Options, func(o Option) bool { return o.Number >= OptRetryDelayMax })
 	case KindTransaction:
 		t, _ := DecodeTransaction(body)

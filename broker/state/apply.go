@@ -169,7 +169,10 @@ func decodeEffect(c command.Command) (effect, error) {
 		return kvEffect{KV: body}, err
 	case command.KindConfigure:
 		body, err := command.DecodeConfigure(c.Body)
-		return configureEffect{Configure: body}, err
+		if err != nil {
+			return nil, err
+		}
+		return newConfigureEffect(body)
 	case command.KindRetain:
 		body, err := command.DecodeRetain(c.Body)
 		return retainEffect{Retain: body}, err

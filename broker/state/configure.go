@@ -6,12 +6,21 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/watch"
+	"queen/stages/sinkapi"
 )
 
 // configureEffect changes the options of a queue, and creates the queue if it does not exist.
-type configureEffect struct{ command.Configure }
+type configureEffect struct {
+	command.Configure
+	columns []sinkapi.Column // decoded from Options
+}
 
-// apply returns the new *QueueConfig.
+func newConfigureEffect(c command.Configure) (configureEffect, error) {
+	columns, err := decodeColumns(c.Options)
+	return configureEffect{Configure: c, columns: columns}, err
+}
+
+// apply returns the new *QueueConfig, or a *ColumnConflict.
 func (c configureEffect) apply(tx *transaction) (any, error) {
 	q := tx.s.findQueue(c.Tenant, c.Queue)
 	if q == nil {
@@ -27,6 +36,10 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 	}
 	config := *q.config
 	c.applyTo(&config, inherited)
+	conflict := findColumnConflict(q.config.Columns, config.Columns)
+	if conflict != nil {
+		return conflict, nil
+	}
 	config.Version++
 	old := q.config
 	q.config = &config
@@ -60,20 +73,25 @@ func (c configureEffect) create(tx *transaction) (*queue, error) {
 
 // PreviewConfigure returns the configuration that a queue would have after a command.
 func (r *Reader) PreviewConfigure(c command.Configure) (*QueueConfig, error) {
+	effect, err := newConfigureEffect(c)
+	if err != nil {
+		return nil, err
+	}
 	config := QueueConfig{Tenant: c.Tenant, Name: c.Queue}
 	q := r.s.findQueue(c.Tenant, c.Queue)
 	if q != nil {
 		config = *q.config
 	}
 	inherited, err := r.s.inheritedRetention(dbReader{s: r.s}, q, c.Mode)
-	configureEffect{Configure: c}.applyTo(&config, inherited)
+	effect.applyTo(&config, inherited)
 	return &config, err
 }
 
 // applyTo applies the command's settings to config, and inherited where the command names nothing.
 func (c configureEffect) applyTo(config *QueueConfig, inherited DefaultRetention) {
+	options := slices.Clone(config.Options)
 	if c.Mode == command.Replace {
-		config.Options = nil
+		options = slices.DeleteFunc(options, func(o command.Option) bool { return !isColumns(o) })
 		config.Namespace, config.Task = nameParts(config.Name)
 	}
 	if c.Namespace != nil {
@@ -82,7 +100,9 @@ func (c configureEffect) applyTo(config *QueueConfig, inherited DefaultRetention
 	if c.Task != nil {
 		config.Task = *c.Task
 	}
-	options := slices.Clone(config.Options)
+	if slices.ContainsFunc(c.Options, isColumns) {
+		config.Columns = c.columns
+	}
 	for _, o := range inherited.addTo(c.Options) {
 		options = slices.DeleteFunc(options, func(old command.Option) bool { return old.Number == o.Number })
 		if o.Type != command.TypeDefault {

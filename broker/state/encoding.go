@@ -14,6 +14,7 @@ import (
 	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // The first byte of a pebble key names the key's table (docs/reference/formats.md section 5). These
@@ -131,6 +132,7 @@ type QueueConfig struct {
 	// command, in the lower 32. Builds before 0.1 started at 1.
 	Version uint64
 	Options []command.Option // only the options that were set, sorted by number; Option adds the defaults
+	Columns []sinkapi.Column // decoded from Options
 	// Key is the fingerprint of the queue's encryption key. It is 0 until the first encrypted
 	// payload is stored.
 	Key encryption.Fingerprint
@@ -172,7 +174,11 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 		Version:   r.U64(),
 		Options:   command.ReadOptions(r),
 	}
-	return q, r.End()
+	if err := r.End(); err != nil {
+		return nil, err
+	}
+	q.Columns, err = decodeColumns(q.Options)
+	return q, err
 }
 
 // Partition is one incarnation of a partition: a partition that is deleted and created again has a

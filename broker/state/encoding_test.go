@@ -171,7 +171,7 @@ func TestOptionTable(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 25 {
+	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 26 {
 		t.Errorf("%d options", len(names))
 	}
 	empty := &QueueConfig{}

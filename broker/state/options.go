@@ -57,8 +57,7 @@ func allSpecs() []OptionSpec {
 		any64(command.OptMaxWaitTimeSeconds, "maxWaitTimeSeconds", 0),
 		intOption(command.OptDedupWindowSeconds, "dedupWindowSeconds", 3600, 0, math.MaxInt64),
 		boolOption(command.OptEncryptionEnabled, "encryptionEnabled", false),
-		{Number: command.OptRetentionSinkHold, Name: "retentionSinkHold", Type: command.TypeString,
-			Default: command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString}},
+		stringOption(command.OptRetentionSinkHold, "retentionSinkHold"),
 		intOption(command.OptRetentionSinkHoldMaxSeconds, "retentionSinkHoldMaxSeconds", 604_800, 60, 31_536_000),
 		intOption(command.OptRetryDelayMax, "retryDelayMax", 0, 0, math.MaxInt64), // milliseconds
 		intOption(command.OptDeliveryLimit, "deliveryLimit", 0, 0, math.MaxInt32),
@@ -66,6 +65,7 @@ func allSpecs() []OptionSpec {
 		boolOption(command.OptRemoveEmptyPartitions, "removeEmptyPartitions", false),
 		intOption(command.OptGroupIdleSeconds, "groupIdleSeconds", 0, 0, math.MaxInt64),
 		intOption(command.OptDeadLetterRetentionSeconds, "deadLetterRetentionSeconds", 0, 0, math.MaxInt64),
+		stringOption(command.OptColumns, "columns"), // users see the JSON list that the string holds
 	}
 	ignored := []uint64{command.OptPriority, command.OptMaxSize, command.OptTTL, command.OptMinPopWaitTime}
 	for _, number := range ignored {
@@ -90,12 +90,16 @@ func boolOption(number uint64, name string, def bool) OptionSpec {
 		Default: command.Option{Number: number, Type: command.TypeBool, Bool: def}}
 }
 
-// sinkName matches the values that a string option may have. The only string option holds the name
-// of a sink.
+func stringOption(number uint64, name string) OptionSpec {
+	return OptionSpec{Number: number, Name: name, Type: command.TypeString,
+		Default: command.Option{Number: number, Type: command.TypeString}}
+}
+
+// sinkName matches the values of retentionSinkHold.
 var sinkName = regexp.MustCompile(`^[A-Za-z0-9._-]{0,64}$`)
 
 // Check returns why a value is rejected for this option, or nil. Values that get clamped are not
-// rejected.
+// rejected. A list of columns is checked by ColumnsOption instead.
 func (s OptionSpec) Check(o command.Option) error {
 	switch {
 	case o.Type == command.TypeDefault:
@@ -107,7 +111,7 @@ func (s OptionSpec) Check(o command.Option) error {
 			return fmt.Errorf("%s: %d is below %d", s.Name, o.Int, s.Min)
 		}
 		return fmt.Errorf("%s: %d is not between %d and %d", s.Name, o.Int, s.Min, s.Max)
-	case s.Type == command.TypeString && !sinkName.MatchString(o.Str):
+	case s.Number == command.OptRetentionSinkHold && !sinkName.MatchString(o.Str):
 		return fmt.Errorf("%s: %q must match [A-Za-z0-9._-]{0,64}", s.Name, o.Str)
 	}
 	return nil

@@ -40,11 +40,14 @@ func randomCommand(rng *rand.Rand, next *uint32) command.Command {
 	case 0:
 		return tickCmd()
 	case 1:
+		options := []command.Option{
+			{Number: command.OptDedupWindowSeconds, Type: command.TypeInt, Int: int64(rng.IntN(3) * 3600)},
+		}
+		if rng.IntN(2) == 0 { // rejected if the queue has more columns, or a column of another type
+			options = append(options, columnsOption(rng.IntN(4), []string{"long", "long", "double"}[rng.IntN(3)]))
+		}
 		return configureCmd(command.Configure{
-			Queue: fmt.Sprintf("q%d", rng.IntN(4)), Mode: command.Mode(rng.IntN(2)),
-			Options: []command.Option{
-				{Number: command.OptDedupWindowSeconds, Type: command.TypeInt, Int: int64(rng.IntN(3) * 3600)},
-			},
+			Queue: fmt.Sprintf("q%d", rng.IntN(4)), Mode: command.Mode(rng.IntN(2)), Options: options,
 		})
 	case 2, 3, 4:
 		var batch []kv.Op

@@ -303,6 +303,13 @@ func (d *deriver) addQueueOptions() {
 	for _, spec := range state.OptionSpecs() {
 		s := schema{Type: "integer", Format: "int64", Default: spec.Default.Int}
 		switch {
+		case spec.Number == command.OptColumns:
+			column := schema{Type: "object", Required: []string{"name", "type"}, Properties: map[string]schema{
+				"name": {Type: "string"},
+				"type": ref("sinkapi.ColumnType"),
+				"path": {Description: "By default, only the name.", Type: "array", Items: &schema{Type: "string"}},
+			}}
+			s = schema{Description: "The list only grows. Absent if empty.", Type: "array", Items: &column}
 		case spec.Type == command.TypeBool:
 			s = schema{Type: "boolean", Default: spec.Default.Bool}
 		case spec.Type == command.TypeString:
@@ -325,7 +332,8 @@ func (d *deriver) addQueueOptions() {
 	for name, s := range all {
 		nullable[name] = s.orNull()
 	}
-	d.schemas["QueueOptions"] = schema{Type: "object", Required: slices.Sorted(maps.Keys(all)), Properties: all}
+	required := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return name == "columns" })
+	d.schemas["QueueOptions"] = schema{Type: "object", Required: required, Properties: all}
 	d.schemas["QueueOptionsUpdate"] = schema{
 		Description: "Null resets an option to its default.", Type: "object", Properties: nullable,
 	}

@@ -92,7 +92,7 @@ func TestUpgradeFromOldBuild(t *testing.T) {
 	c.Stop(1)
 	c.Launch(1)
 	for _, b := range c.Nodes {
-		waitForClusterVersion(t, b, 7)
+		waitForClusterVersion(t, b, 8)
 	}
 
 	launchOld(4, "QUEEN_RAFT_JOIN", "true").Membership(t)
@@ -103,7 +103,7 @@ func TestUpgradeFromOldBuild(t *testing.T) {
 	requireRefusal(t, launchOld(1), "version")
 	removeDataDir(t, c.Dir(1))
 	launchOld(1)
-	waitForLine(1, "a stream of kind 49") // a raft stream that requires version 7
+	waitForLine(1, "a stream of kind 57") // a raft stream that requires version 8
 	pushIDs(t, c.Nodes[2], "c")
 	if m := c.Nodes[1].Membership(t); m.Leader != 0 || len(m.Voters) > 0 {
 		t.Errorf("an old node has taken the place of a member: %+v", m)
