@@ -61,7 +61,11 @@ func (m *Manifest) LakeColumns() (columns []sinkapi.LakeColumn) {
 	return columns
 }
 
+// mismatches returns the count of each column, or nil if the format has no typed columns.
 func (m *Manifest) mismatches() (counts []int64) {
+	if m.Format != "parquet" {
+		return nil
+	}
 	for _, c := range m.Columns {
 		counts = append(counts, c.Mismatches)
 	}

@@ -3145,6 +3145,16 @@ components:
         - ttl
         - windowBuffer
       properties:
+        columns:
+          description: The list only grows. Absent if empty.
+          type: array
+          items:
+            type: object
+            required: [name, type]
+            properties:
+              name: {type: string}
+              path: {description: 'By default, only the name.', type: array, items: {type: string}}
+              type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
         completedRetentionSeconds: {type: integer, format: int64, default: 0}
         deadLetterQueue: {type: boolean, default: true}
         deadLetterRetentionSeconds: {type: integer, format: int64, minimum: 0, default: 0}
@@ -3198,6 +3208,16 @@ components:
       description: Null resets an option to its default.
       type: object
       properties:
+        columns:
+          description: The list only grows. Absent if empty.
+          type: [array, "null"]
+          items:
+            type: object
+            required: [name, type]
+            properties:
+              name: {type: string}
+              path: {description: 'By default, only the name.', type: array, items: {type: string}}
+              type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
         completedRetentionSeconds: {type: [integer, "null"], format: int64, default: 0}
         deadLetterQueue: {type: [boolean, "null"], default: true}
         deadLetterRetentionSeconds: {type: [integer, "null"], format: int64, minimum: 0, default: 0}
@@ -4401,6 +4421,26 @@ components:
         - encryption_key
         - queue_option
         - future_start
+    console.Column:
+      description: Column is a typed column of a queue.
+      type: object
+      required: [name, type, path, state, mismatches]
+      properties:
+        mismatches:
+          description: Mismatches is counted since the queue's owner started. It is null if there is no count.
+          type: [integer, "null"]
+          format: int64
+        name: {type: string}
+        path: {type: array, items: {type: string}}
+        since:
+          description: Since is the start of the first window that has the column. It is set if State is filled or kept.
+          type: string
+        state: {$ref: '#/components/schemas/console.ColumnState'}
+        type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
+    console.ColumnState:
+      description: ColumnState says whether the lake's objects have a typed column.
+      type: string
+      enum: [filled, pending, kept, jsonl, unmirrored]
     console.FetchConcurrency:
       description: FetchConcurrency is how many workers of a sink may read the log at once. The values come from the node that responded. If that node does not run the sink, they come from another node. All values are 0 if the sink has not started.
       type: object
@@ -4505,6 +4545,10 @@ components:
         lastError:
           description: stays after the queue has recovered
           anyOf: [{$ref: '#/components/schemas/console.LastError'}, {type: "null"}]
+        mismatches:
+          description: Mismatches has the owner's counts by typed column, as in the status of the sink.
+          type: object
+          additionalProperties: {type: integer, format: int64}
         owner:
           description: the instance that holds the queue's sink lease, if any
           type: string
@@ -4654,6 +4698,10 @@ components:
       type: object
       required: [queue, groups, options, sql]
       properties:
+        columns:
+          description: Columns has the queue's typed columns, followed by those that only the lake still has.
+          type: array
+          items: {$ref: '#/components/schemas/console.Column'}
         groups:
           description: the first 50 by name
           type: array
@@ -5120,6 +5168,10 @@ components:
         term: {type: integer, minimum: 0}
         viewAgeMs: {type: integer, format: int64}
         voters: {type: array, items: {type: integer}}
+    sinkapi.ColumnType:
+      description: ColumnType is the type of a typed column, spelled as in Iceberg. docs/reference/formats.md 7.4 says which JSON values each type accepts.
+      type: string
+      enum: [string, long, double, boolean, timestamptz]
     sinkapi.DeletedQueue:
       description: DeletedQueue counts the records of a deleted queue that are not in the lake, and that no manifest lists as lost yet. If Kept is set, the broker keeps the records for a window that is being uploaded. Otherwise the records are lost, and the count includes any losses of a new queue with the same name.
       type: object
@@ -5366,6 +5418,10 @@ components:
         k: {description: the last committed window, type: integer, minimum: 0}
         lagSeconds: {description: seconds by which the lake trails the log, type: [number, "null"]}
         lastError: {anyOf: [{$ref: '#/components/schemas/status.LastError'}, {type: "null"}]}
+        mismatches:
+          description: Mismatches counts, by typed column, the values that became NULL because they had another type. A column without mismatches is left out. The field is absent if nothing is counted, as with JSONL.
+          type: object
+          additionalProperties: {type: integer, format: int64}
         name: {type: string}
         ownedHere: {type: boolean}
         partitions: {type: integer}

@@ -146,6 +146,7 @@ func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Queue
 		m.Owner = s.Instance
 		m.OwnerNode = node
 		m.PayloadMBPerSecond = q.PayloadMBPerSecond
+		m.Mismatches = q.Mismatches
 		tenant, _ := uuid.Parse(s.Tenant)
 		key := queueKey{Tenant: tenant, Queue: q.Name}
 		// Check the backlog again, because the queue may have caught up since the last sample.

@@ -3,6 +3,7 @@ package console
 import (
 	"queen/internal/lake"
 	"queen/internal/sink/status"
+	"queen/stages/sinkapi"
 )
 
 // This file declares the bodies of the routes under api.ConsolePath. Timestamps are ISO 8601 in
@@ -143,6 +144,8 @@ type Mirror struct {
 	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
 
 	Iceberg *status.TableReport `json:"iceberg,omitempty"` // set if the owner publishes a table
+	// Mismatches has the owner's counts by typed column, as in the status of the sink.
+	Mismatches map[string]int64 `json:"mismatches,omitzero"`
 }
 
 // LastError is the most recent error of a queue.
@@ -220,7 +223,33 @@ type QueueDetail struct {
 	// SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the
 	// sink started at "latest". Records from before that time are not mirrored.
 	SkippedBefore string `json:"skippedBefore,omitempty"`
+	// Columns has the queue's typed columns, followed by those that only the lake still has.
+	Columns []Column `json:"columns,omitempty"`
 }
+
+// Column is a typed column of a queue.
+type Column struct {
+	Name  string             `json:"name"`
+	Type  sinkapi.ColumnType `json:"type"`
+	Path  []string           `json:"path"`
+	State ColumnState        `json:"state"`
+	// Since is the start of the first window that has the column. It is set if State is filled or kept.
+	Since string `json:"since,omitempty"`
+	// Mismatches is counted since the queue's owner started. It is null if there is no count.
+	Mismatches *int64 `json:"mismatches"`
+}
+
+// ColumnState says whether the lake's objects have a typed column.
+type ColumnState string
+
+// The states of a typed column.
+const (
+	ColumnFilled     ColumnState = "filled"
+	ColumnPending    ColumnState = "pending"    // the next window will have the column
+	ColumnKept       ColumnState = "kept"       // still filled, although only an earlier queue had the column
+	ColumnJSONL      ColumnState = "jsonl"      // the sink writes JSONL, so only views have the column
+	ColumnUnmirrored ColumnState = "unmirrored" // no sink mirrors the queue
+)
 
 // Option is an option of a queue. Its values are text, because a browser rounds large integers.
 type Option struct {

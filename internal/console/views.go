@@ -335,11 +335,15 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		return nil, err
 	}
 	tenant := req.Tenant.String()
-	q, groups, err := c.describeQueue(ctx, req, c.listQueue(c.snapshot(), config))
+	s := c.snapshot()
+	q, groups, err := c.describeQueue(ctx, req, c.listQueue(s, config))
 	if err != nil {
 		return nil, err
 	}
 	out := QueueDetail{Queue: q, Groups: []Group{}, Options: listOptions(config)}
+	if out.Columns, err = c.listColumns(ctx, s, config); err != nil {
+		return nil, err
+	}
 	for _, name := range groups {
 		g, _, err := c.measureGroup(ctx, config, name, nil)
 		if err != nil {
@@ -362,11 +366,12 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 }
 
 // listOptions returns the options that have an effect, and any other option that has been changed.
+// The option `columns` is left to listColumns.
 func listOptions(config *state.QueueConfig) []Option {
 	options := []Option{}
 	for _, spec := range state.OptionSpecs() {
 		o := Option{Name: spec.Name, Value: optionText(config.Option(spec.Number)), Default: optionText(spec.Default)}
-		if !spec.Ignored || o.Value != o.Default {
+		if spec.Number != command.OptColumns && (!spec.Ignored || o.Value != o.Default) {
 			options = append(options, o)
 		}
 	}

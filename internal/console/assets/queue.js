@@ -48,6 +48,7 @@ export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) 
       <${Groups} queue=${queue} tenant=${tenant} groups=${data.groups} total=${q.groupCount} />
     </div>
     ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
+    ${data.columns && html`<${TypedColumns} rows=${data.columns} />`}
     ${lastError &&
     html`<${ProblemBox} problem=${{ ...lastError.problem, title: `Last error: ${lastError.problem.label}` }}
       tone="past" note="${format.time(lastError.at)} UTC" />`}
@@ -89,6 +90,32 @@ function IcebergTable({ table: t }) {
           t.droppedBefore && ["Dropped", `The days before ${t.droppedBefore}`],
         ]}
       />
+    <//>
+  `;
+}
+
+const COLUMNS_NOTE = "A mismatch is a value of another type. It is NULL in the column, and stays in the payload. " +
+  "Mismatches are counted since the queue's owner started. Add columns with `queen queue columns`.";
+
+const NOT_FILLED = { pending: "The next window", jsonl: "Only in views (JSONL)", unmirrored: "Not mirrored" };
+
+function TypedColumns({ rows }) {
+  const columns = [
+    {
+      label: "Column",
+      wide: true,
+      value: (c) => c.name,
+      cell: (c) => html`${c.name}${c.state === "kept" && html` <span class="muted">(of an earlier queue)</span>`}`,
+    },
+    { label: "Type", value: (c) => c.type },
+    { label: "Path", value: (c) => format.visible(c.path.join(".")) },
+    { label: "Filled from (UTC)", value: (c) => NOT_FILLED[c.state] ?? format.time(c.since) },
+    numberColumn("Mismatches", (c) => c.mismatches),
+  ];
+  return html`
+    <${Card} id="typed-columns" title="Typed columns">
+      <${Table} columns=${columns} rows=${rows} rowKey=${(c) => `${c.name} ${c.state}`} />
+      <div class="body"><p class="muted"><${Prose} text=${COLUMNS_NOTE} /></p></div>
     <//>
   `;
 }

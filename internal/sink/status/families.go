@@ -56,6 +56,11 @@ func Families() []Family {
 				"lake. Alert on any increase.",
 		},
 		{
+			Name: "queen_s3_column_mismatches_total", Type: counter, Labels: []string{"queue", "column"},
+			Help: "Values that are NULL in a typed column because they have another type, in the Parquet windows " +
+				"that this node has committed. The payload still has them.",
+		},
+		{
 			Name: "queen_s3_window_records", Type: histogram,
 			Buckets: []float64{1, 10, 100, 1e3, 1e4, 1e5, 1e6, 1e7},
 			Help:    "Records per committed window.",

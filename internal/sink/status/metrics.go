@@ -45,12 +45,12 @@ func newRegistry(r *Reporter) *prometheus.Registry {
 // queueMetrics are the families with a queue label, and the health verdict. They are computed at
 // each scrape, so a series takes no memory and does not outlive its queue.
 type queueMetrics struct {
-	reporter                               *Reporter
-	healthy, queueHealthy, missing         *prometheus.Desc
-	windows, records, bytes, lost, fetches *prometheus.Desc
-	lag, partitions, checkpoint            *prometheus.Desc
-	tableLag, tableWindows, tableFailing   *prometheus.Desc
-	tableExcluded, tableMissing            *prometheus.Desc
+	reporter                                *Reporter
+	healthy, queueHealthy, missing          *prometheus.Desc
+	windows, records, bytes, lost, fetches  *prometheus.Desc
+	lag, partitions, checkpoint, mismatches *prometheus.Desc
+	tableLag, tableWindows, tableFailing    *prometheus.Desc
+	tableExcluded, tableMissing             *prometheus.Desc
 }
 
 var _ prometheus.Collector = (*queueMetrics)(nil)
@@ -65,6 +65,7 @@ func newQueueMetrics(r *Reporter) *queueMetrics {
 		records:      desc("queen_s3_records_written_total"),
 		bytes:        desc("queen_s3_bytes_written_total"),
 		lost:         desc("queen_s3_records_lost_total"),
+		mismatches:   desc("queen_s3_column_mismatches_total"),
 		fetches:      desc("queen_s3_fetch_calls_total"),
 		lag:          desc("queen_s3_lag_seconds"),
 		partitions:   desc("queen_s3_discovery_partitions"),
@@ -82,7 +83,7 @@ func newQueueMetrics(r *Reporter) *queueMetrics {
 func (g *queueMetrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint,
-		g.healthy, g.queueHealthy, g.missing,
+		g.healthy, g.queueHealthy, g.missing, g.mismatches,
 		g.tableLag, g.tableWindows, g.tableFailing, g.tableExcluded, g.tableMissing,
 	} {
 		ch <- d
@@ -95,9 +96,13 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
 	health := g.reporter.newHealthCheck()
+	var mismatches mismatchLimit
 	for queue := range g.reporter.opts.Queues {
 		q := queue.snapshot()
 		g.collectCounters(ch, q.Name, q.stats)
+		for column, n := range mismatches.take(q.stats.mismatches) {
+			ch <- prometheus.MustNewConstMetric(g.mismatches, prometheus.CounterValue, float64(n), q.Name, column)
+		}
 		healthy := health.add(q)
 		if q.owned || !healthy {
 			gauge(g.queueHealthy, oneIf(healthy), q.Name)

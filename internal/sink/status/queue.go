@@ -271,6 +271,9 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 			Float64("payload_mb_per_second", mbPerSecond(encoding.PayloadBytes, elapsed)).
 			Int("fetch_concurrency", encoding.Workers)
 	}
+	if slices.ContainsFunc(c.Mismatches, func(n int64) bool { return n > 0 }) {
+		line = line.Dict("mismatches", mismatchesByName(c))
+	}
 	line.Msg("window committed")
 	for _, r := range c.Lost.Examples {
 		q.logWarn().Uint64("k", p.K).Str("partition", r.Partition).Int64("from", r.From).Int64("to", r.To).
@@ -557,6 +560,7 @@ type queueStats struct {
 	fetches, fetchErrors   int64
 	bytes                  []formatBytes // almost always one element
 	throughput             throughput
+	mismatches             mismatchCounts
 	// unreported is how many of the records in lost are not listed by any window up to unreportedK.
 	unreported  int64
 	unreportedK uint64
@@ -582,6 +586,7 @@ func (s *queueStats) addUnreported(k uint64, n int64) {
 func (s *queueStats) addWindow(c commit.CommittedWindow, lost int64) {
 	s.windows++
 	s.records += c.Pointer.Records
+	s.mismatches = s.mismatches.plus(c)
 	s.addUnreported(c.Pointer.K-1, lost)
 	s.unreported -= lost
 	s.unreportedK = c.Pointer.K

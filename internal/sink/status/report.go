@@ -99,9 +99,13 @@ type QueueReport struct {
 	K          uint64       `json:"k"`          // the last committed window
 	LagSeconds *float64     `json:"lagSeconds"` // seconds by which the lake trails the log
 	LastError  *LastError   `json:"lastError"`
-	Name       string       `json:"name"`
-	OwnedHere  bool         `json:"ownedHere"`
-	Partitions int          `json:"partitions"`
+	// Mismatches counts, by typed column, the values that became NULL because they had another type.
+	// A column without mismatches is left out. The field is absent if nothing is counted, as with JSONL.
+	Mismatches map[string]int64 `json:"mismatches,omitzero"`
+
+	Name       string `json:"name"`
+	OwnedHere  bool   `json:"ownedHere"`
+	Partitions int    `json:"partitions"`
 	// PayloadMBPerSecond is how fast this node commits payload to the lake, in 10^6 bytes before
 	// compression.
 	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
@@ -187,8 +191,10 @@ func (r *Reporter) Report(placement Placement) Report {
 
 	sink.Memory = Memory{BufferedBytes: r.opts.Budget.Used(), LimitBytes: cfg.MemoryBytes}
 	health := r.newHealthCheck()
+	var mismatches mismatchLimit
 	for queue := range r.opts.Queues {
 		q := queue.snapshot()
+		q.Mismatches = mismatches.take(q.stats.mismatches)
 		q.Iceberg = queue.tableReport(q)
 		q.Reason = health.reason(q)
 		sink.Queues = append(sink.Queues, q.QueueReport)
