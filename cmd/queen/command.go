@@ -38,7 +38,7 @@ const exitCodesHelp = `Exit codes:
     0  success
     1  the command failed or was interrupted, or it found a problem
    64  invalid arguments
-   65  invalid input: a bad line in queen push
+   65  invalid input: a bad line in queen push, or a bad file of columns
    78  missing or invalid setting
   130  a second SIGINT ended the command at once (143 for SIGTERM)`
 

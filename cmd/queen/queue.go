@@ -79,6 +79,7 @@ func newQueueCommand(environ []string) *cobra.Command {
 	})
 	remove.Flags().Bool("no-wait", false, "do not wait for the sink: what it has not mirrored yet is lost")
 	add(remove, deleteQueue)
+	parent.AddCommand(newColumnsCommand(environ))
 	return parent
 }
 
@@ -115,6 +116,9 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		return err
 	}
 	options["retryDelay"] = strconv.AppendInt(nil, q.EffectiveRetryDelay, 10)
+	if options["columns"] == nil {
+		options["columns"] = []byte("[]")
+	}
 	// Print the warnings after the tables, which may be long.
 	defer warnAboutOptions(cmd, q.Warnings)
 	return report(cmd, q, func(w io.Writer) {
@@ -227,6 +231,11 @@ func parseOptions(args []string) (map[string]any, error) {
 			return nil, usagef("%s is given twice", name)
 		case value == "":
 			options[name] = nil
+		case name == "columns":
+			if !json.Valid([]byte(value)) {
+				return nil, usagef(`columns must be a JSON list: "queen queue columns add" is easier to use`)
+			}
+			options[name] = json.RawMessage(value)
 		case kind == command.TypeString:
 			options[name] = value
 		case kind == command.TypeBool:

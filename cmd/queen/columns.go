@@ -1,0 +1,246 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/internal/cli/client"
+	"queen/internal/cli/columns"
+	"queen/internal/cli/terminal"
+	"queen/internal/console"
+	"queen/stages/sinkapi"
+)
+
+const suggestColumnsHelp = `Propose typed columns from up to 2,000 recent records of a queue. The command changes nothing, and
+does not affect consumers.
+
+Standard output gets a JSON list of the new columns, for "queen queue columns add --file".
+Standard error says how full each column would be, and which members were left out.
+
+A column cannot be removed or changed, so keep only the columns that your queries need.`
+
+const addColumnsHelp = `Add typed columns to a queue. The queue is created if it does not exist. A column that the queue
+already has is skipped, so the command can be repeated.
+
+TYPE is string, long, double, boolean or timestamptz. PATH has the names of nested members with
+dots between them, and is NAME by default. For a member with a dot in its name, use --file.
+
+A column cannot be removed or changed. To correct a type, add the same path under a new name.`
+
+const listColumnsHelp = `List the typed columns of a queue.
+
+FILLED FROM is the start of the first window that has the column. Earlier objects have NULL there.
+MISMATCHES counts the values that became NULL because they had another type, since the node that
+mirrors the queue started.`
+
+// maxOmissionsShown limits the members that "suggest" lists as left out.
+const maxOmissionsShown = 50
+
+func newColumnsCommand(environ []string) *cobra.Command {
+	parent := &cobra.Command{
+		Use:     "columns",
+		Short:   "Suggest, add and list the typed columns that the lake has beside the payload",
+		Example: "  queen queue columns suggest orders\n  queen queue columns add orders total:double",
+	}
+	suggest := withJSON(&cobra.Command{
+		Use:   "suggest QUEUE",
+		Short: "Propose typed columns from recent records",
+		Long:  suggestColumnsHelp,
+		Example: "  queen queue columns suggest orders > columns.json\n" +
+			"  queen queue columns suggest orders | queen queue columns add orders --file -",
+		Args: exactArgs(0, "QUEUE"),
+	})
+	suggest.Flags().Uint("limit", 20, "let the queue have at most this `number` of columns, up to 64")
+	add := withJSON(&cobra.Command{
+		Use:   "add QUEUE [NAME:TYPE[:PATH]...]",
+		Short: "Add typed columns",
+		Long:  addColumnsHelp,
+		Example: "  queen queue columns add orders status:string total:double:order.total\n" +
+			"  queen queue columns add orders --file columns.json",
+		Args: exactArgs(anyNumber, "QUEUE"),
+	})
+	add.Flags().String("file", "", "read a JSON list of columns from this `file`, or from standard input for -")
+	list := withJSON(&cobra.Command{
+		Use:     "list QUEUE",
+		Aliases: []string{"ls"},
+		Short:   "List the typed columns, from when they are filled, and their mismatches",
+		Long:    listColumnsHelp,
+		Example: "  queen queue columns list orders",
+		Args:    exactArgs(0, "QUEUE"),
+	})
+	parent.AddCommand(
+		withBroker(environ, suggest, suggestColumns),
+		withBroker(environ, add, addColumns),
+		withBroker(environ, list, listColumns),
+	)
+	return parent
+}
+
+func suggestColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	limit, _ := cmd.Flags().GetUint("limit")
+	if limit == 0 || limit > sinkapi.MaxColumns {
+		return usagef("--limit must be from 1 to %d", sinkapi.MaxColumns)
+	}
+	payloads, err := columns.Sample(ctx, c, args[0])
+	if err != nil {
+		return err
+	}
+	if len(payloads) == 0 {
+		return fmt.Errorf(`queue %q has no records: push some, or name the columns in "queen queue columns add"`,
+			args[0])
+	}
+	existing, _, err := columns.Read(ctx, c, args[0])
+	if err != nil {
+		return err
+	}
+	suggestion := columns.Suggest(payloads, existing, int(limit))
+	explainSuggestion(cmd.ErrOrStderr(), suggestion, len(payloads))
+	proposed := []sinkapi.Column{}
+	var lines []string // one per column, so that a column is easy to delete
+	for _, p := range suggestion.Proposed {
+		line, _ := sinkapi.MarshalEntry(p.Column) // encoding strings cannot fail
+		lines = append(lines, "\n  "+string(line))
+		proposed = append(proposed, p.Column)
+	}
+	return report(cmd, proposed, func(w io.Writer) { fmt.Fprintf(w, "[%s\n]\n", strings.Join(lines, ",")) })
+}
+
+func explainSuggestion(w io.Writer, s columns.Suggestion, records int) {
+	fmt.Fprintf(w, "sampled %s, and found %s\n",
+		terminal.Count(records, "record"), terminal.Count(len(s.Proposed), "new column"))
+	if len(s.Proposed) > 0 {
+		fmt.Fprintln(w)
+		t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "FILLED")
+		for _, p := range s.Proposed {
+			t.Row(p.Name, p.Type, columns.FormatPath(p.Path), fmt.Sprintf("%d%%", 100*p.Filled/records))
+		}
+		t.Flush()
+	}
+	if len(s.Omitted) > 0 {
+		fmt.Fprintln(w)
+		t := terminal.NewTable(w, "LEFT OUT", "REASON")
+		for _, o := range s.Omitted[:min(len(s.Omitted), maxOmissionsShown)] {
+			t.Row(fmt.Sprintf("%.80s", o.Path), o.Reason)
+		}
+		t.Flush()
+	}
+	if len(s.Omitted) > maxOmissionsShown {
+		fmt.Fprintf(w, "and %d more\n", len(s.Omitted)-maxOmissionsShown)
+	}
+	if len(s.Proposed) > 0 {
+		fmt.Fprintln(w, "\nA column cannot be removed or changed. Keep only the columns that your queries need,\n"+
+			"and use double instead of long for a number that may have a fraction.")
+	}
+}
+
+func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	wanted, err := wantedColumns(cmd, args[1:])
+	if err != nil {
+		return err
+	}
+	result, err := columns.Add(ctx, c, args[0], wanted)
+	if err != nil {
+		return err
+	}
+	warnAboutOptions(cmd, result.Warnings)
+	return report(cmd, result, func(w io.Writer) {
+		queue := terminal.Escape(result.Queue)
+		if len(result.Added) == 0 {
+			fmt.Fprintf(w, "no new columns for queue %s: nothing was changed\n", queue)
+			return
+		}
+		if result.QueueCreated {
+			fmt.Fprintf(w, "created queue %s, which did not exist\n", queue)
+		}
+		var names []string
+		for _, column := range result.Added {
+			names = append(names, column.Name)
+		}
+		fmt.Fprintf(w, "added %s to queue %s: %s\n",
+			terminal.Count(len(names), "column"), queue, strings.Join(names, ", "))
+		fmt.Fprintln(w, "a Parquet sink fills new columns from its next window on; earlier objects do not change")
+	})
+}
+
+// wantedColumns returns the columns that the arguments or --file name.
+func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, _ error) {
+	path := cmd.Flag("file").Value.String()
+	if (path == "") == (len(args) == 0) {
+		return nil, usagef("name the columns either as NAME:TYPE[:PATH] or with --file")
+	}
+	if path != "" {
+		return readColumns(cmd, path)
+	}
+	for _, arg := range args {
+		column, err := columns.Parse(arg)
+		if err != nil {
+			return nil, usagef("%q: %w", arg, err)
+		}
+		wanted = append(wanted, column)
+	}
+	if err := sinkapi.CheckColumns(wanted); err != nil {
+		return nil, usagef("%w", err)
+	}
+	return wanted, nil
+}
+
+func readColumns(cmd *cobra.Command, path string) ([]sinkapi.Column, error) {
+	in, _, err := openInput(cmd, path)
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close()
+	text, err := io.ReadAll(io.LimitReader(in, 1<<20)) // ParseColumns rejects less than this
+	if err != nil {
+		return nil, err
+	}
+	wanted, err := sinkapi.ParseColumns(text)
+	if err != nil {
+		return nil, exitError{code: exitData, err: fmt.Errorf("--file %s: %w", path, err)}
+	}
+	return wanted, nil
+}
+
+func listColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	var detail console.QueueDetail
+	err := c.Get(ctx, api.ConsolePath+"queue?queue="+url.QueryEscape(args[0]), &detail)
+	if client.HasStatus(err, http.StatusNotFound) {
+		return client.QueueNotFound(args[0])
+	} else if err != nil {
+		return err
+	}
+	return report(cmd, orEmpty(detail.Columns), func(w io.Writer) {
+		if len(detail.Columns) == 0 {
+			fmt.Fprintln(w, `no typed columns: "queen queue columns suggest" proposes some`)
+			return
+		}
+		t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "MISMATCHES", "FILLED FROM")
+		for _, column := range detail.Columns {
+			t.Row(column.Name, column.Type, columns.FormatPath(column.Path), cell(column.Mismatches),
+				filledFrom(column))
+		}
+		t.Flush()
+	})
+}
+
+func filledFrom(c console.Column) string {
+	switch c.State {
+	case console.ColumnPending:
+		return "the next window"
+	case console.ColumnKept:
+		return c.Since + " (the lake keeps this column from an earlier queue)"
+	case console.ColumnJSONL:
+		return `only in the views of "queen lake ddl": the sink writes JSONL`
+	case console.ColumnUnmirrored:
+		return "no sink mirrors the queue yet"
+	default:
+		return c.Since
+	}
+}

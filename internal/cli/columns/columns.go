@@ -1,0 +1,123 @@
+// Package columns proposes typed columns for a queue and adds them, for queen queue columns.
+package columns
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"queen/broker/api"
+	"queen/internal/cli/client"
+	"queen/stages/sinkapi"
+)
+
+// Parse parses an argument of the form NAME:TYPE or NAME:TYPE:dotted.path.
+func Parse(arg string) (sinkapi.Column, error) {
+	name, rest, hasType := strings.Cut(arg, ":")
+	columnType, path, hasPath := strings.Cut(rest, ":")
+	if !hasPath {
+		path = name
+	}
+	c := sinkapi.Column{Name: name, Type: sinkapi.ColumnType(columnType), Path: strings.Split(path, ".")}
+	if !hasType {
+		return c, errors.New("use NAME:TYPE or NAME:TYPE:PATH, as in total:double:order.total")
+	}
+	if err := c.Check(); err != nil {
+		return c, err
+	}
+	if slices.Contains(c.Path, "") {
+		return c, errors.New("the path has an empty name: if that is intended, use --file")
+	}
+	return c, nil
+}
+
+// FormatPath returns a path with dots between its names, or as a JSON list if that would be ambiguous.
+func FormatPath(path []string) string {
+	if !slices.ContainsFunc(path, func(name string) bool { return name == "" || strings.Contains(name, ".") }) {
+		return strings.Join(path, ".")
+	}
+	text, _ := sinkapi.MarshalEntry(path) // encoding strings cannot fail
+	return string(text)
+}
+
+// Read returns the columns of a queue, and whether the queue exists.
+func Read(ctx context.Context, broker *client.Client, queue string) (_ []sinkapi.Column, exists bool, err error) {
+	q, err := broker.Queue(ctx, queue)
+	if q == nil {
+		return nil, false, err
+	}
+	var options struct{ Columns []sinkapi.Column }
+	err = json.Unmarshal(q.Options, &options)
+	return options.Columns, true, err
+}
+
+// AddResult is what Add has done.
+type AddResult struct {
+	Queue        string           `json:"queue"`
+	QueueCreated bool             `json:"queueCreated"`
+	Added        []sinkapi.Column `json:"added"`
+	Columns      []sinkapi.Column `json:"columns"` // all columns of the queue
+	Warnings     []api.Text       `json:"warnings,omitempty"`
+}
+
+// addAttempts is enough for any number of concurrent clients. An attempt is repeated only if
+// another client has added a column, which can happen 64 times.
+const addAttempts = sinkapi.MaxColumns + 1
+
+// Add adds the columns that a queue lacks. If there are any, it creates the queue if necessary.
+func Add(ctx context.Context, broker *client.Client, queue string, wanted []sinkapi.Column) (AddResult, error) {
+	var rejection error
+	var previous []sinkapi.Column
+	for range addAttempts {
+		existing, exists, err := Read(ctx, broker, queue)
+		if err != nil {
+			return AddResult{}, err
+		}
+		if rejection != nil && len(existing) == len(previous) { // no other client caused the rejection
+			break
+		}
+		all, err := merge(existing, wanted)
+		if err != nil {
+			return AddResult{}, fmt.Errorf("%w. Nothing was changed", err)
+		}
+		result := AddResult{Queue: queue, Added: all[len(existing):], Columns: all}
+		if len(result.Added) == 0 {
+			return result, nil
+		}
+		resp, err := broker.Configure(ctx, queue, map[string]any{"columns": all})
+		if !client.HasStatus(err, http.StatusBadRequest) {
+			result.QueueCreated = !exists
+			result.Warnings = resp.Warnings
+			return result, err
+		}
+		rejection = err
+		previous = existing
+	}
+	return AddResult{}, rejection
+}
+
+// merge returns the existing columns, followed by the wanted columns that are new.
+func merge(existing, wanted []sinkapi.Column) ([]sinkapi.Column, error) {
+	all := append([]sinkapi.Column{}, existing...)
+	for _, c := range wanted {
+		if slices.ContainsFunc(all, c.Equal) {
+			continue
+		}
+		for _, old := range existing {
+			if strings.EqualFold(old.Name, c.Name) {
+				return nil, fmt.Errorf("the queue has the column %s:%s:%s, and a column cannot be changed: "+
+					"choose another name for the new column", old.Name, old.Type, FormatPath(old.Path))
+			}
+			if old.Type == c.Type && slices.Equal(old.Path, c.Path) {
+				return nil, fmt.Errorf("the queue's column %s already has the path and type of %s: leave %[2]s out",
+					old.Name, c.Name)
+			}
+		}
+		all = append(all, c)
+	}
+	return all, sinkapi.CheckColumns(all)
+}

@@ -1,0 +1,69 @@
+package columns
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"queen/internal/cli/client"
+)
+
+// The limits of a sample.
+const (
+	sampleRecords    = 2000
+	samplePartitions = 200
+	sampleBytes      = 16 << 20
+)
+
+// Sample returns recent payloads from the partitions of a queue that were written last. It reads by
+// offset, so it does not affect consumers.
+func Sample(ctx context.Context, broker *client.Client, queue string) (payloads [][]byte, _ error) {
+	size := func(p client.Partition) int64 { return p.LastOffset + 1 - p.LogStart }
+	var partitions []client.Partition
+	for page, err := range broker.Partitions(ctx, queue, "") {
+		if err != nil {
+			return nil, err
+		}
+		partitions = append(partitions, page.Partitions...)
+		partitions = slices.DeleteFunc(partitions, func(p client.Partition) bool { return size(p) <= 0 })
+		slices.SortStableFunc(partitions, func(a, b client.Partition) int {
+			return cmp.Compare(b.LastWriteAt, a.LastWriteAt)
+		})
+		partitions = partitions[:min(len(partitions), samplePartitions)]
+	}
+	if len(partitions) == 0 {
+		return nil, nil
+	}
+
+	// Small partitions come first, so that the others can use what is left of their shares.
+	slices.SortStableFunc(partitions, func(a, b client.Partition) int { return cmp.Compare(size(a), size(b)) })
+	request := client.FetchRequest{MaxBytes: sampleBytes}
+	counts := make([]int64, len(partitions))
+	remaining := int64(sampleRecords)
+	for i, p := range partitions {
+		counts[i] = min(size(p), remaining/int64(len(partitions)-i))
+		remaining -= counts[i]
+		request.Entries = append(request.Entries, client.FetchEntry{
+			Queue:     queue,
+			Partition: p.Name,
+			Offset:    p.LastOffset + 1 - counts[i],
+			MaxBytes:  sampleBytes / int64(len(partitions)),
+		})
+	}
+	var results []client.FetchResult
+	err := broker.Retry(ctx, func() (err error) {
+		results, err = broker.Fetch(ctx, request)
+		return err
+	})
+	for i, result := range results {
+		// Retention may have removed the records or their partition in the meantime.
+		if result.Error != "" && result.Error != client.OffsetOutOfRange && result.Error != client.UnknownPartition {
+			return nil, fmt.Errorf("fetch partition %q of queue %q: %s", partitions[i].Name, queue, result.Error)
+		}
+		for _, row := range result.Records[:min(len(result.Records), int(counts[i]))] {
+			payloads = append(payloads, row.Payload)
+		}
+	}
+	return payloads, err
+}
