@@ -409,7 +409,8 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 const unsetRetryDelay = 1000
 
 // encodeOptions returns all options of a queue with their current values. A queue without
-// columns has no member `columns`, so a client can send its options back to a cluster of any version.
+// columns has no member `columns`, so a client can send its options back to a cluster of any
+// version.
 func encodeOptions(meta *state.QueueConfig) QueueOptions {
 	b := []byte{'{'}
 	for _, spec := range state.OptionSpecs() {

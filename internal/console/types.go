@@ -233,7 +233,8 @@ type Column struct {
 	Type  sinkapi.ColumnType `json:"type"`
 	Path  []string           `json:"path"`
 	State ColumnState        `json:"state"`
-	// Since is the start of the first window that has the column. It is set if State is filled or kept.
+	// Since is the start of the first window that has the column. It is set if State is filled or
+	// kept.
 	Since string `json:"since,omitempty"`
 	// Mismatches is counted since the queue's owner started. It is null if there is no count.
 	Mismatches *int64 `json:"mismatches"`

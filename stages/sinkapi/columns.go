@@ -172,8 +172,8 @@ func CheckLakeColumns(columns []LakeColumn) error {
 // another type, and readers would misread the older objects. So each window continues the list of
 // the previous window, and every new column gets the next id.
 //
-// A column leaves the list only if the queue no longer has it, and a new column conflicts with it or
-// needs its place. The highest id therefore always stays in the list, and no id is used twice.
+// A column leaves the list only if the queue no longer has it, and a new column conflicts with it
+// or needs its place. The highest id therefore always stays in the list, and no id is used twice.
 func NextColumns(previous []LakeColumn, wanted []Column, start record.Micros) []LakeColumn {
 	id := FirstColumnID
 	if len(previous) > 0 {

@@ -154,9 +154,9 @@ func ParseIntentWithoutColumns(value []byte) (Intent, error) { return ParseInten
 // cutColumns returns an intent or a pointer without its member `columns`.
 //
 // Columns can make an entry 27 KB long. One retain command reads up to three entries for each of 64
-// queues, and even skipping their columns with a JSON scanner would stall the broker for over 20 ms.
-// So the columns are the last member of both entries, and are cut off unread. The text that marks
-// their start cannot occur inside a string, where quotes are escaped.
+// queues, and even skipping their columns with a JSON scanner would stall the broker for over 20
+// ms. So the columns are the last member of both entries, and are cut off unread. The text that
+// marks their start cannot occur inside a string, where quotes are escaped.
 func cutColumns(value []byte) []byte {
 	before, _, found := bytes.Cut(value, []byte(`,"columns":[`))
 	if !found {

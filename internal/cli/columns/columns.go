@@ -35,7 +35,8 @@ func Parse(arg string) (sinkapi.Column, error) {
 	return c, nil
 }
 
-// FormatPath returns a path with dots between its names, or as a JSON list if that would be ambiguous.
+// FormatPath returns a path with dots between its names, or as a JSON list if that would be
+// ambiguous.
 func FormatPath(path []string) string {
 	if !slices.ContainsFunc(path, func(name string) bool { return name == "" || strings.Contains(name, ".") }) {
 		return strings.Join(path, ".")

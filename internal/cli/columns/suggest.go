@@ -14,12 +14,13 @@ import (
 )
 
 const (
-	// minFillPercent is the share of the payloads that must have a value for a member to be proposed.
+	// minFillPercent is the share of the payloads that must have a value for a member to be
+	// proposed.
 	minFillPercent = 10
 	// minMapKeys is how many rare members make an object look like a map.
 	minMapKeys = 20
-	// maxChildren and maxMembers limit the names that are tracked in one object, and in all objects.
-	// The lower limit keeps the keys of one map from displacing the other members.
+	// maxChildren and maxMembers limit the names that are tracked in one object, and in all
+	// objects. The lower limit keeps the keys of one map from displacing the other members.
 	maxChildren = 1000
 	maxMembers  = 50_000
 )
@@ -61,9 +62,9 @@ type survey struct {
 	members  int
 }
 
-// Suggest proposes new columns for a sample of payloads, so that the queue has at most limit columns
-// in all. If there are more candidates, it prefers those that most payloads have, and then those
-// that are nested least.
+// Suggest proposes new columns for a sample of payloads, so that the queue has at most limit
+// columns in all. If there are more candidates, it prefers those that most payloads have, and then
+// those that are nested least.
 func Suggest(payloads [][]byte, existing []sinkapi.Column, limit int) Suggestion {
 	var s survey
 	root := &member{}

@@ -14,8 +14,8 @@ type mismatchCounts struct {
 	lastID int // the highest column id of the last window
 }
 
-// plus returns the counts after another window. A column with a new id starts at 0, even if a column
-// of a deleted queue had its name.
+// plus returns the counts after another window. A column with a new id starts at 0, even if a
+// column of a deleted queue had its name.
 func (m mismatchCounts) plus(c commit.CommittedWindow) mismatchCounts {
 	if len(c.Mismatches) == 0 {
 		return mismatchCounts{}
