@@ -255,9 +255,9 @@ func (fx *fixture) Positions(context.Context, record.QueueID, record.Micros) ([]
 }
 
 func (*fixture) Preview(
-	context.Context, record.QueueID, string, uint64, record.Micros, record.Micros,
+	_ context.Context, _ record.QueueID, _ string, k uint64, _, end record.Micros,
 ) (record.Listing, error) {
-	panic("AcquireAhead never succeeds")
+	return record.Listing{K: k, End: end, Appends: make([]record.Append, 2)}, nil
 }
 
 func (fx *fixture) Listing(_ context.Context, _ record.QueueID, _ string, k uint64) (record.Listing, error) {

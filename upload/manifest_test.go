@@ -12,6 +12,7 @@ import (
 
 	"queen/stages"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 func goldenManifest() *Manifest {
@@ -45,6 +46,30 @@ func TestManifestGolden(t *testing.T) {
 	}
 	if d := cmp.Diff(goldenManifest(), m); d != "" {
 		t.Error(d)
+	}
+}
+
+func TestManifestWithColumnsGolden(t *testing.T) {
+	want, err := os.ReadFile("testdata/columns.golden")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := goldenManifest()
+	total := sinkapi.Column{Name: "total", Type: sinkapi.Double, Path: []string{"order", `"é" <\>`}}
+	paid := sinkapi.Column{Name: "Paid", Type: sinkapi.Boolean, Path: []string{""}}
+	m.Columns = []Column{
+		{LakeColumn: sinkapi.LakeColumn{ID: 6, Column: total, Since: m.Start - 1}, Mismatches: 2},
+		{LakeColumn: sinkapi.LakeColumn{ID: 9, Column: paid, Since: m.Start}},
+	}
+	if got := m.Append(nil); string(got) != string(want) {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+	parsed, err := ParseManifest(want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if d := cmp.Diff(m.LakeColumns(), parsed.LakeColumns()); d != "" || !bytes.Equal(parsed.Append(nil), want) {
+		t.Errorf("read back as %s\n%s", parsed.Append(nil), d)
 	}
 }
 

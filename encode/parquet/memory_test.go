@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"runtime"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -11,6 +12,7 @@ import (
 	"queen/internal/testutil/heaptest"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // blockingWriter accepts pass bytes, and then blocks until the channel wait is closed. After that,
@@ -52,16 +54,16 @@ func incompressibleWindow(appends, records, txID, payload int, names bool) *wind
 	return w
 }
 
-// peakMemory encodes w once for each element of passes, and blocks the output after that many
+// peakMemory encodes r once for each element of passes, and blocks the output after that many
 // bytes. It returns the largest growth of the live heap that it measured.
-func peakMemory(t *testing.T, w *window, readers int, passes ...int) (peak int64) {
+func peakMemory(t *testing.T, r rows.Rows, passes ...int) (peak int64) {
 	for _, pass := range passes {
 		synctest.Test(t, func(t *testing.T) {
 			before := heaptest.Live()
 			to := &blockingWriter{pass: pass, wait: make(chan struct{})}
 			done := make(chan error, 1)
 			go func() {
-				_, err := zstd().Encode(t.Context(), to, w.rows(readers))
+				_, err := zstd().Encode(t.Context(), to, r)
 				done <- err
 			}()
 			synctest.Wait()
@@ -72,7 +74,7 @@ func peakMemory(t *testing.T, w *window, readers int, passes ...int) (peak int64
 			}
 		})
 	}
-	runtime.KeepAlive(w)
+	runtime.KeepAlive(r)
 	return peak
 }
 
@@ -91,10 +93,59 @@ func TestMemoryMatchesEstimate(t *testing.T) {
 	}[:rounds.Of(4, 1)] {
 		name, w := c.name, c.w()
 		object := len(mustEncode(t, snappy(), w.rows(readers)))
-		peak := peakMemory(t, w, readers, 1000, object/5, object/2, object*3/4)
+		peak := peakMemory(t, w.rows(readers), 1000, object/5, object/2, object*3/4)
 		t.Logf("%s: %d KiB of %d", name, peak>>10, (zstd().Memory(readers)+rows.Memory(readers))>>10)
 		if limit := zstd().Memory(readers) + rows.Memory(readers); peak > limit || peak < limit/5 {
 			t.Errorf("%s: %d bytes are held, the limit is %d", name, peak, limit)
+		}
+	}
+}
+
+// The cells of a whole row group are held while the typed columns are written, which is in the
+// second half of the group's bytes.
+func TestMemoryOfTypedColumns(t *testing.T) {
+	if testing.Short() {
+		t.Skip("encodes several full row groups")
+	}
+	const readers = 2
+	random := rand.New(rand.NewPCG(1, 2))
+	text := func(n int) string {
+		b := make([]byte, n)
+		for i := range b {
+			b[i] = 'a' + byte(random.IntN(26))
+		}
+		return `"` + string(b) + `"`
+	}
+	number := func(int) string { return fmt.Sprint(random.IntN(10)) }
+	for _, c := range []struct {
+		name                   string
+		columnType             sinkapi.ColumnType
+		columns, records, size int
+		value                  func(size int) string
+	}{
+		// 4,097 bytes are just above a size class of the allocator.
+		{name: "long strings", columnType: sinkapi.String, columns: 1, records: 4000, size: 4095, value: text},
+		{name: "many rows", columnType: sinkapi.String, columns: 1, records: 100_000, size: 80, value: text},
+		{name: "many strings", columnType: sinkapi.String, columns: 64, records: 2000, size: 120, value: text},
+		{name: "many numbers", columnType: sinkapi.Long, columns: 64, records: 15_000, value: number},
+		{name: "few numbers", columnType: sinkapi.Double, columns: 4, records: 100_000, value: number},
+	} {
+		w := &window{}
+		for i := range c.records {
+			var members []string
+			for n := range c.columns {
+				members = append(members, fmt.Sprintf(`"c%d":%s`, n, c.value(c.size)))
+			}
+			w.add("p", record.Micros(i+1), int64(i), repeatRecord(1, "t", "{"+strings.Join(members, ",")+"}")...)
+		}
+		r := w.rows(readers)
+		r.Columns = numberedColumns(c.columns, c.columnType)
+		object := len(mustEncode(t, zstd(), r))
+		peak := peakMemory(t, r, object*3/5, object*9/10)
+		limit := zstd().Memory(readers) + rows.Memory(readers) + ColumnMemory(r.Columns)
+		t.Logf("%s: %d KiB of %d", c.name, peak>>10, limit>>10)
+		if peak > limit || peak < limit/10 {
+			t.Errorf("%s: %d bytes are held, the limit is %d", c.name, peak, limit)
 		}
 	}
 }
@@ -105,7 +156,7 @@ func TestMemoryOfALargeRecord(t *testing.T) {
 	const size = 32<<20 + 1<<10
 	w := incompressibleWindow(3, 1, 36, size, false)
 	object := len(mustEncode(t, snappy(), w.rows(2)))
-	peak := peakMemory(t, w, 2, 1000, object/3, object/2, object*3/4)
+	peak := peakMemory(t, w.rows(2), 1000, object/3, object/2, object*3/4)
 	t.Logf("%d MiB, %.1f times the record", peak>>20, float64(peak)/size)
 	if limit := zstd().Memory(2) + rows.Memory(2) + 8*size; peak > limit || peak < 3*size {
 		t.Errorf("%d bytes are held, want at most %d", peak, limit)

@@ -2,13 +2,19 @@ package parquet
 
 import (
 	"bytes"
+	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/file"
 
+	"queen/encode/extract"
+	"queen/internal/lake/parquetfile"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -103,5 +109,127 @@ func TestTypedColumnsHaveTheValuesOfThePayloads(t *testing.T) {
 	r.Workers = 8
 	if !bytes.Equal(mustEncode(t, zstd(), r), object.Bytes()) {
 		t.Error("the bytes depend on the number of workers")
+	}
+}
+
+// numberedColumns returns the columns c0, c1 and so on. Their types repeat the given types.
+func numberedColumns(n int, types ...sinkapi.ColumnType) []sinkapi.LakeColumn {
+	var columns []sinkapi.Column
+	for i := range n {
+		name := fmt.Sprintf("c%d", i)
+		columns = append(columns, sinkapi.Column{Name: name, Type: types[i%len(types)], Path: []string{name}})
+	}
+	return sinkapi.NextColumns(nil, columns, 0)
+}
+
+// checkCells reads an object with the strict reader, which checks encodings and statistics, and
+// compares each cell with what the writer has extracted.
+func checkCells(t *testing.T, f Format, object []byte, columns []sinkapi.LakeColumn) {
+	t.Helper()
+	opened, err := parquetfile.Open(bytes.NewReader(object), int64(len(object)), f.Compression())
+	if err != nil || len(opened.Columns) != len(columns) {
+		t.Fatalf("%+v, error %v", opened, err)
+	}
+	extractor := extract.New(columns)
+	for row, err := range opened.RowsWithCells() {
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, want := range extractor.Extract(row.Payload) {
+			got := row.Cells[i]
+			same := got.Bits == want.Bits && bytes.Equal(got.Text, want.Text)
+			if got.Present != (want.State == extract.Present) || (got.Present && !same) {
+				t.Fatalf("offset %d, column %d: got %.200s", row.Offset, i, fmt.Sprint(got, ", want ", want))
+			}
+		}
+	}
+}
+
+// Each case gives the same JSON value to a column of each type. The hash covers the zstd objects of
+// the fast cases. If it changes, layoutVersion must change too (contract B1).
+func TestEdgeCasesOfTypedColumns(t *testing.T) {
+	const golden = "e60816f2ed3a53082269852586545f3a9b09eb8a5dd07cc317b186f1b8879f29"
+	cycle := func(values ...string) func(int) string {
+		return func(i int) string { return values[i%len(values)] }
+	}
+	// nullPages makes the first and the third page of a chunk all NULL.
+	nullPages := func(value func(int) string) func(int) string {
+		return func(i int) string {
+			if i/pageRows != 1 {
+				return "null"
+			}
+			return value(i)
+		}
+	}
+	const year1, year9999 = `"0001-01-01T00:00:00Z"`, `"9999-12-31T23:59:59.999999Z"`
+	cases := []struct {
+		name             string
+		records, columns int // 5 columns by default
+		value            func(row int) string
+		slow             bool
+	}{
+		{name: "no records"},
+		{name: "only NULL", records: 10, value: cycle("null")},
+		{name: "only empty strings", records: 10, value: cycle(`""`)},
+		{name: "one empty string", records: 1, value: cycle(`""`)},
+		{name: "only -0", records: 2, value: cycle("-0", "-0.0")},
+		{name: "only 0", records: 2, value: cycle("0")},
+		{name: "both zeros", records: 3, value: cycle("0", "-0")},
+		{name: "negative", records: 3, value: cycle("-1", "-2", "-5e-324")},
+		{name: "positive", records: 3, value: cycle("1", "2", "5e-324")},
+		{name: "largest long", records: 2, value: cycle("9223372036854775807")},
+		{name: "smallest long", records: 2, value: cycle("-9223372036854775808")},
+		{name: "largest double", records: 2, value: cycle("1.7976931348623157e308")},
+		{name: "smallest double", records: 2, value: cycle("-1.7976931348623157e308")},
+		{name: "extremes", records: 7, value: cycle("9223372036854775807", "-9223372036854775808",
+			"1.7976931348623157e308", "-1.7976931348623157e308", "1e400", year1, year9999)},
+		{name: "64 columns", records: 50, columns: 64, value: cycle("1", `"a"`, "true", year1, "2.5", "null")},
+		{name: "booleans across batches", records: 3*batchRows + 5, value: cycle("true", "false", "null", "true", "1")},
+		{name: "a string above a page", records: 3, columns: 1, value: cycle(`"a"`, jsonString(pageBytes+9), `""`)},
+		{name: "booleans across pages", slow: true, records: 2*pageRows + 13,
+			value: cycle("true", "false", "null", "true", "true", "false", "false")},
+		{name: "NULL pages", slow: true, records: 2*pageRows + 13, value: nullPages(cycle(`"a"`, "7", "true", year1))},
+		{name: "NULL pages without a dictionary", slow: true, records: 2*pageRows + 13,
+			value: nullPages(func(i int) string { return fmt.Sprintf(`"%d"`, i) })},
+		{name: "one string in several pages", slow: true, records: 2*pageRows + 13, value: cycle(`""`)},
+		{name: "a dictionary that is too large", slow: true, records: 4400, columns: 1,
+			value: func(i int) string { return fmt.Sprintf(`"%01000d"`, i/4) }},
+		{name: "a dictionary only in the second group", slow: true, records: groupRows + 100, columns: 1,
+			value: func(i int) string { return fmt.Sprintf(`"%d"`, min(i, groupRows)) }},
+	}
+	hash := sha256.New()
+	for _, c := range cases {
+		if c.slow && testing.Short() {
+			continue
+		}
+		t.Run(c.name, func(t *testing.T) {
+			columns := numberedColumns(cmp.Or(c.columns, 5),
+				sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp)
+			w := &window{}
+			for i := range c.records {
+				var members []string
+				for _, column := range columns {
+					members = append(members, `"`+column.Name+`":`+c.value(i))
+				}
+				w.add("p", record.Micros(i+1), int64(i), repeatRecord(1, "t", "{"+strings.Join(members, ",")+"}")...)
+			}
+			for _, f := range []Format{zstd(), snappy()} {
+				r := w.rows(1)
+				r.Columns = columns
+				object := mustEncode(t, f, r)
+				checkCells(t, f, object, columns)
+				if !c.slow && f.Compression() == "zstd" {
+					hash.Write(object)
+				}
+				for _, r.Workers = range []int{8, 2}[:rounds.Of(2, 1)] {
+					if !bytes.Equal(mustEncode(t, f, r), object) {
+						t.Errorf("%s: %d workers write other bytes", f.Compression(), r.Workers)
+					}
+				}
+			}
+		})
+	}
+	if got := fmt.Sprintf("%x", hash.Sum(nil)); got != golden {
+		t.Errorf("the hash is %s, want %s: changed bytes need a new Encoder() id", got, golden)
 	}
 }

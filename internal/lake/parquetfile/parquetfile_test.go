@@ -15,11 +15,18 @@ import (
 	"queen/internal/lake/parquetfile"
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // encodeObject returns a Parquet file with one partition for each of names, which must be sorted.
 // Each partition has one record for each payload.
 func encodeObject(t testing.TB, codec string, names []string, payloads ...string) []byte {
+	t.Helper()
+	return encodeColumns(t, codec, nil, names, payloads...)
+}
+
+// encodeColumns is like encodeObject, with typed columns.
+func encodeColumns(t testing.TB, codec string, typed []sinkapi.LakeColumn, names []string, payloads ...string) []byte {
 	t.Helper()
 	f, err := encode.NewRegistry().Lookup("parquet", codec, 0)
 	if err != nil {
@@ -46,7 +53,7 @@ func encodeObject(t testing.TB, codec string, names []string, payloads ...string
 	}
 	var out bytes.Buffer
 	_, err = f.Encode(t.Context(), &out, encode.Rows{
-		Appends: list.Appends, List: &list, Workers: 1, Queue: "q", Tenant: "t",
+		Appends: list.Appends, List: &list, Workers: 1, Queue: "q", Tenant: "t", Columns: typed,
 		Read: rowstest.Read(bodies),
 	})
 	if err != nil {

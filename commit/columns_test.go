@@ -1,0 +1,116 @@
+package commit_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+
+	"github.com/cockroachdb/datadriven"
+
+	"queen/commit"
+	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// aheadFixture is a fixture in which windows can be encoded ahead.
+type aheadFixture struct{ *fixture }
+
+func (aheadFixture) AcquireAhead(stages.Window, []sinkapi.LakeColumn) bool { return true }
+
+// columnsRun is one pipeline run of a queue whose option `columns` can change.
+type columnsRun struct {
+	t      *testing.T
+	pos    commit.Position
+	option []sinkapi.Column
+	intent *commit.IntentStage
+	commit *commit.CommitStage
+}
+
+func newColumnsProcess(t *testing.T) *process {
+	fx := newFixture()
+	fx.onCommit = func(commit.CommittedWindow) {}
+	p := fx.newProcess(t, &datadriven.TestData{})
+	if c, err := p.lease.Acquire(t.Context(), true); err != nil || !c.Held {
+		t.Fatal(c, err)
+	}
+	return p
+}
+
+func startColumnsRun(t *testing.T, p *process) *columnsRun {
+	pos, err := p.ledger.Recover(t.Context(), p.fixture.start(true))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.fixture.safe = 9_000_000
+	r := &columnsRun{t: t, pos: pos}
+	o := commit.Options{
+		Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, Memory: aheadFixture{p.fixture},
+		Columns: func() []sinkapi.Column { return r.option },
+	}
+	r.intent = commit.NewIntentStage(o)
+	r.commit = commit.NewCommitStage(o)
+	return r
+}
+
+// begin sets the option to one column, and starts window k, which covers second k. It returns the
+// job once the stage has emitted it.
+func (r *columnsRun) begin(k uint64, reason stages.Reason, name string, columnType sinkapi.ColumnType) *stages.Job {
+	r.option = []sinkapi.Column{{Name: name, Type: columnType, Path: []string{name}}}
+	start := record.Micros(k * 1_000_000)
+	w := stages.Window{K: k, Start: start, KeyStart: start, End: start + 1_000_000, Reason: reason}
+	jobs := make(chan *stages.Job, 1)
+	go func() {
+		if err := r.intent.Do(r.t.Context(), w, func(job *stages.Job) error { jobs <- job; return nil }); err != nil {
+			r.t.Error(err)
+		}
+	}()
+	synctest.Wait()
+	return <-jobs
+}
+
+// finish checks the columns of a job, and commits the job.
+func (r *columnsRun) finish(job *stages.Job, want string) {
+	r.t.Helper()
+	if got := fmt.Sprint(job.Intent.Columns); got != want {
+		r.t.Errorf("window %d has the columns %s, want %s", job.Intent.K, got, want)
+	}
+	if err := r.commit.Do(context.Background(), &stages.Uploaded{Job: job, Manifest: "m"}); err != nil {
+		r.t.Fatal(err)
+	}
+	synctest.Wait()
+}
+
+func TestRedoKeepsTheColumnsOfItsIntent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newColumnsProcess(t)
+		startColumnsRun(t, p).begin(1, stages.Size, "a", sinkapi.Long) // the run ends before the commit
+
+		r := startColumnsRun(t, p)
+		if r.pos.Redo == nil {
+			t.Fatal("no redo")
+		}
+		r.finish(r.begin(1, stages.Redo, "b", sinkapi.String), "[{6 {a long [a]} 1000000}]")
+		r.finish(r.begin(2, stages.Size, "b", sinkapi.String), "[{6 {a long [a]} 1000000} {7 {b string [b]} 2000000}]")
+
+		r = startColumnsRun(t, p) // continues the list in the commit pointer
+		r.finish(r.begin(3, stages.Size, "a", sinkapi.Double),
+			"[{7 {b string [b]} 2000000} {8 {a double [a]} 3000000}]")
+	})
+}
+
+func TestWindowEncodedAheadContinuesItsPredecessor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startColumnsRun(t, newColumnsProcess(t))
+		first := r.begin(1, stages.Size, "a", sinkapi.Long)
+		second := r.begin(2, stages.Size, "b", sinkapi.String)
+		if second.Confirmed == nil {
+			t.Fatal("window 2 is not encoded ahead")
+		}
+		r.option = nil // a change after the preview must not reach the intent
+		r.finish(first, "[{6 {a long [a]} 1000000}]")
+		<-second.Confirmed
+		r.finish(second, "[{6 {a long [a]} 1000000} {7 {b string [b]} 2000000}]")
+	})
+}
