@@ -1,7 +1,9 @@
 package lake
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -26,6 +28,8 @@ type icebergReader struct {
 	// nil for a reader that needs the catalog.
 	setUp func(at Location) string
 	open  func(at Location, name, root string) string
+	// typedView returns a view over a table with typed columns. It is nil for a reader without views.
+	typedView func(name, table string, t typedColumns) string
 }
 
 func icebergReaders() map[string]icebergReader {
@@ -50,6 +54,9 @@ func icebergReaders() map[string]icebergReader {
 			open: func(at Location, name, root string) string {
 				return view(`VIEW "`+name+`"`, []string{"FROM iceberg_scan(" + quoted(at.s3URL(root)) + ")"})
 			},
+			typedView: func(name, table string, t typedColumns) string {
+				return view(`VIEW "`+name+`"`, duckDBColumns().tableSelects(t, table, duckDBPayload))
+			},
 		},
 		"clickhouse": {
 			comment:   "--",
@@ -60,8 +67,18 @@ func icebergReaders() map[string]icebergReader {
 				return fmt.Sprintf("CREATE OR REPLACE TABLE \"%s\" ENGINE = IcebergS3(\n  %s,\n"+
 					"  '<ACCESS_KEY>', '<SECRET_KEY>');\n", name, quoted(at.address()+"/"+root))
 			},
+			typedView: func(name, table string, t typedColumns) string {
+				return view(`VIEW "`+name+`"`, clickHouseColumns().tableSelects(t, table, "payload"))
+			},
 		},
-		"spark": {comment: "--", catalog: sparkCatalog, reference: "lake." + namespace + ".`%s`"},
+		"spark": {
+			comment:   "--",
+			catalog:   sparkCatalog,
+			reference: "lake." + namespace + ".`%s`",
+			typedView: func(name, table string, t typedColumns) string {
+				return view("TEMPORARY VIEW `"+name+"`", sparkColumns().tableSelects(t, table, "payload"))
+			},
+		},
 	}
 }
 
@@ -70,7 +87,8 @@ func IcebergReaders() []string { return slices.Sorted(maps.Keys(icebergReaders()
 
 // Attach prints the statements with which a reader opens the Iceberg tables of a bucket. catalog is
 // the URI of the REST catalog. If catalog is "", the statements open the tables directly from the
-// bucket. Credentials appear as placeholders.
+// bucket. Credentials appear as placeholders. A table with typed columns also gets a view, which fills
+// the columns for the records from before they were added.
 func Attach(
 	ctx context.Context, store Store, o Options, reader string, at Location, catalog string, to io.Writer,
 ) error {
@@ -100,19 +118,60 @@ func Attach(
 			return err
 		}
 		queue := record.EscapeName(m.Properties["queen.queue"])
-		if catalog != "" {
-			fmt.Fprintf(&b, "%s queue=%s is "+r.reference+"\n", r.comment, queue, t.name)
-			continue
+		typed, err := readTableColumns(ctx, store, o, t, m.Properties)
+		if err != nil {
+			return err
 		}
 		name := t.name
 		for n := 2; names[name]; n++ { // tenants may have queues of the same name
 			name = fmt.Sprintf("%s_%d", t.name, n)
 		}
 		names[name] = true
-		fmt.Fprintf(&b, "%s tenant=%s/queue=%s\n%s", r.comment, t.tenant, queue, r.open(at, name, t.root))
+		hasView := len(typed.columns) > 0 && r.typedView != nil
+		table := fmt.Sprintf(r.reference, t.name)
+		if catalog != "" {
+			fmt.Fprintf(&b, "%s queue=%s is %s\n", r.comment, queue, table)
+		} else {
+			opened := name
+			if hasView {
+				opened += "__table" // a table's name has two underscores only before its hash
+			}
+			table = `"` + opened + `"`
+			fmt.Fprintf(&b, "%s tenant=%s/queue=%s\n%s", r.comment, t.tenant, queue, r.open(at, opened, t.root))
+		}
+		for _, c := range typed.columns {
+			if c.Since > typed.first {
+				fmt.Fprintf(&b, "%s In the table, the column %s is NULL before %s.\n", r.comment, c.Name, iso(c.Since))
+			}
+		}
+		if hasView {
+			b.WriteString(r.typedView(name, table, typed))
+		}
 	}
 	_, err = io.WriteString(to, b.String())
 	return err
+}
+
+// readTableColumns returns the typed columns of a table, given the table's properties.
+func readTableColumns(
+	ctx context.Context, store Store, o Options, t *tableKeys, properties map[string]string,
+) (typedColumns, error) {
+	typed := typedColumns{first: record.Beginning}
+	text, found := properties["queen.columns"]
+	if !found {
+		return typed, nil
+	}
+	err := json.Unmarshal([]byte(text), &typed.columns)
+	if err := cmp.Or(err, sinkapi.CheckLakeColumns(typed.columns)); err != nil {
+		return typed, fmt.Errorf("%s: the property queen.columns is invalid: %w", t.root, err)
+	}
+	// Without the first manifest, which may have expired, the view only gets a period that may be empty.
+	a := &audit{store: store, options: o}
+	q := &queueKeys{tenant: t.tenant, queue: record.EscapeName(properties["queen.queue"])}
+	if m, err := a.readManifest(ctx, a.manifestDir(q)+"0000000001.json"); err == nil {
+		typed.first = m.Start
+	}
+	return typed, nil
 }
 
 func (p Location) s3URL(key string) string { return "s3://" + p.Bucket + "/" + key }

@@ -134,7 +134,7 @@ func (p *printer) printWindow(ctx context.Context, m *Manifest) error {
 func (p *printer) printObject(ctx context.Context, key string, m *Manifest, wantsAll bool) (objectStats, error) {
 	if m.Format == "parquet" {
 		var line []byte
-		return readParquet(ctx, p.store, key, m, func(_ int64, row Row) error {
+		return readParquet(ctx, p.store, key, m, nil, func(_ int64, row Row) error {
 			if !p.wantsRow(row) {
 				return nil
 			}

@@ -22,12 +22,16 @@ type objectChecker struct {
 	partitions int
 	minTS      record.Micros
 	maxTS      record.Micros
-	low, high  int64 // the lowest and highest offset
+	low, high  int64   // the lowest and highest offset
+	mismatches []int64 // for each typed column; nil for JSONL
 }
 
 // add counts the records of another object of the same window.
 func (r *objectChecker) add(o *objectChecker) {
 	r.partitions += o.partitions
+	for i, n := range o.mismatches {
+		r.mismatches[i] += n
+	}
 	if !o.hasRecords {
 		return
 	}
@@ -56,7 +60,9 @@ func (r *objectChecker) reportf(n int64, format string, args ...any) {
 // read reads the object and checks each of its records.
 func (r *objectChecker) read(ctx context.Context) (objectStats, error) {
 	if r.manifest.Format == "parquet" {
-		return readParquet(ctx, r.audit.store, r.key, r.manifest, func(n int64, row Row) error {
+		cells := newCellChecker(r.manifest.LakeColumns(), r.reportf)
+		r.mismatches = cells.mismatches
+		return readParquet(ctx, r.audit.store, r.key, r.manifest, cells, func(n int64, row Row) error {
 			return r.checkRow(ctx, n, row)
 		})
 	}

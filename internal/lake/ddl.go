@@ -37,7 +37,8 @@ func dialects() map[string]func(t *table) string {
 // DDL prints the statements that make each queue of a lake a view or a table of the engine. The
 // statements are derived from the manifests, so they cover all objects of a queue, even if its
 // format or alignment (by hour or by day) has changed. The columns are listed in
-// docs/reference/formats.md section 7. The columns dt and hour come from the object's path.
+// docs/reference/formats.md section 7. The columns dt and hour come from the object's path. The
+// views of DuckDB, ClickHouse and Spark also have the typed columns of the queue's newest window.
 func DDL(ctx context.Context, store Store, o Options, engine string, at Location, to io.Writer) (Summary, error) {
 	write := dialects()[engine]
 	if write == nil {
@@ -66,6 +67,7 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 			name:     identifier(unescapeName(q.queue)),
 			first:    dayOf(s.first, false),
 			shapes:   s.shapes,
+			typed:    s.typed,
 		}
 		if s.first == record.Beginning {
 			t.first = "2000-01-01"
@@ -89,6 +91,7 @@ type table struct {
 	name     string             // a plain identifier
 	first    string             // day of the first window
 	shapes   map[shape][]string // the sorted file extensions for each format and path layout
+	typed    typedColumns
 }
 
 // identifier turns a queue's name into an SQL identifier that every engine accepts: "Web-Clicks"
@@ -204,8 +207,10 @@ func cutLine(find string) string {
 		"      substr(line, %[1]s + %[2]d, length(line) - %[1]s - %[2]d) AS payload", at, len(payloadKey))
 }
 
+const unionAll = "\nUNION ALL\n"
+
 func view(name string, selects []string) string {
-	return "CREATE OR REPLACE " + name + " AS\n" + strings.Join(selects, "\nUNION ALL\n") + ";\n"
+	return "CREATE OR REPLACE " + name + " AS\n" + strings.Join(selects, unionAll) + ";\n"
 }
 
 // duckDBPayload casts the text in the column payload to JSON. DuckDB rejects unpaired surrogates,
@@ -214,13 +219,13 @@ func view(name string, selects []string) string {
 // unchanged, and chr(1) marks the end of each match.
 const duckDBPayload = `coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload`
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON)`
 
 // duckDBMaxLine exceeds the longest possible line, because a push request has at most 48 MiB.
 const duckDBMaxLine = 64 << 20
 
 func duckDB(t *table) string {
-	return view(`VIEW "`+t.name+`"`, t.eachShape(func(s shape) string {
+	return view(`VIEW "`+t.name+`"`, t.selects(duckDBColumns(), func(s shape, p period) string {
 		var globs []string
 		for _, ext := range t.shapes[s] {
 			globs = append(globs, quoted(t.url("s3")+s.glob(ext)))
@@ -231,11 +236,18 @@ func duckDB(t *table) string {
 			files += ", hour: 'VARCHAR'"
 		}
 		files += "}"
-		rest := duckDBPayload + ", dt, " + s.hourOr("NULL::VARCHAR")
+		rest := duckDBPayload + " AS payload, dt, " + s.hourOr("NULL::VARCHAR") + p.eachStored(duckDBColumns().listed)
 		if s.format == "parquet" {
+			where := p.where(compareKey("regexp_extract(_key, " + startInKey + ", 1)"))
+			if where != "" {
+				files += ", filename = '_key'"
+			}
+			if len(p.stored) > 0 {
+				files += ",\n      " + duckDBSchema(p)
+			}
 			return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts,
     %s
-  FROM read_parquet(%s)`, rest, files)
+  FROM read_parquet(%s)%s`, rest, files, where)
 		}
 		return fmt.Sprintf(`SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
@@ -248,7 +260,8 @@ func duckDB(t *table) string {
 }
 
 func clickHouse(t *table) string {
-	return view(`VIEW "`+t.name+`"`, t.eachShape(func(s shape) string {
+	d := clickHouseColumns()
+	return view(`VIEW "`+t.name+`"`, t.selects(d, func(s shape, p period) string {
 		source := "file(" + quoted(t.url("")+t.globAll(s))
 		if t.location.Bucket != "" {
 			// s3() takes a URL, so the percent signs in a key must be escaped.
@@ -256,11 +269,12 @@ func clickHouse(t *table) string {
 		}
 		const path = "extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour"
 		if s.format == "parquet" {
-			return fmt.Sprintf(`SELECT partition, offset, transaction_id, ts, payload,
+			return fmt.Sprintf(`SELECT partition, offset, transaction_id, ts, payload%s,
     %s
   FROM %s, 'Parquet',
-    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)')`,
-				path, source)
+    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)%s')%s`,
+				p.eachStored(d.listed), path, source, p.eachStored(d.declared),
+				p.where(compareKey("extract(_path, "+startInKey+")")))
 		}
 		return fmt.Sprintf(`SELECT JSONExtractString(head, 'partition') AS partition,
     JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
@@ -280,11 +294,13 @@ func (p Location) address() string {
 }
 
 func spark(t *table) string {
+	d := sparkColumns()
 	sources := t.eachShape(func(s shape) string {
 		columns := "line STRING"
 		using := "text"
 		if s.format == "parquet" {
-			columns = "`partition` STRING, `offset` BIGINT, transaction_id STRING, ts TIMESTAMP, payload STRING"
+			columns = "`partition` STRING, `offset` BIGINT, transaction_id STRING, ts TIMESTAMP, payload STRING" +
+				period{stored: t.typed.columns}.eachStored(d.declared)
 			using = "parquet"
 		}
 		columns += ", dt DATE"
@@ -294,11 +310,15 @@ func spark(t *table) string {
 		return fmt.Sprintf("CREATE OR REPLACE TEMPORARY VIEW `%s` (%s)\nUSING %s\nOPTIONS (path %s,\n  basePath %s);\n",
 			t.sourceName(s), columns, using, quoted(t.url("s3a")+t.globAll(s)), quoted(t.url("s3a")))
 	})
-	return strings.Join(sources, "") + view("TEMPORARY VIEW `"+t.name+"`", t.eachShape(func(s shape) string {
-		rest := "payload, dt, " + s.hourOr("CAST(NULL AS STRING)")
+	return strings.Join(sources, "") + view("TEMPORARY VIEW `"+t.name+"`", t.selects(d, func(s shape, p period) string {
+		rest := "payload, dt, " + s.hourOr("CAST(NULL AS STRING)") + p.eachStored(d.listed)
 		if s.format == "parquet" {
-			return fmt.Sprintf("SELECT `partition`, `offset`, transaction_id, ts, %s\n  FROM `%s`",
-				rest, t.sourceName(s))
+			return fmt.Sprintf("SELECT `partition`, `offset`, transaction_id, ts, %s\n  FROM `%s`%s",
+				rest, t.sourceName(s), p.where(func(operator string, bound record.Micros) string {
+					// dt lets Spark skip whole days. The day of the bound belongs to both periods.
+					return fmt.Sprintf("%s AND dt %s= DATE '%s'",
+						d.compareTS(operator, bound), operator[:1], dayOf(bound, false))
+				}))
 		}
 		return fmt.Sprintf("SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, %s\n"+
 			"  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, "+

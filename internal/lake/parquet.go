@@ -9,9 +9,9 @@ import (
 
 // readParquet passes each row of a data object to the callback row, with the row's number counted
 // from 1. The object is first copied to a temporary file, because a Parquet reader starts with the
-// footer.
+// footer. cells checks the typed columns. If cells is nil, they are not read.
 func readParquet(
-	ctx context.Context, store Store, key string, m *Manifest, row func(n int64, row Row) error,
+	ctx context.Context, store Store, key string, m *Manifest, cells *cellChecker, row func(n int64, row Row) error,
 ) (objectStats, error) {
 	object, sum, err := spool(ctx, store, key)
 	if err != nil {
@@ -19,12 +19,13 @@ func readParquet(
 	}
 	defer object.Close()
 	s := objectStats{bytes: object.Size, sum: sum}
-	s.records, err = readParquetRows(ctx, object, m, row)
+	s.records, err = readParquetRows(ctx, object, m, cells, row)
 	return s, err
 }
 
+// readParquetRows is like readParquet for a local file.
 func readParquetRows(
-	ctx context.Context, object *parquetfile.SpoolFile, m *Manifest, row func(n int64, row Row) error,
+	ctx context.Context, object *parquetfile.SpoolFile, m *Manifest, cells *cellChecker, row func(int64, Row) error,
 ) (n int64, _ error) {
 	f, err := parquetfile.Open(object, object.Size, m.Compression)
 	if err != nil {
@@ -33,7 +34,11 @@ func readParquetRows(
 	if f.Tenant != m.Tenant || f.Queue != m.Queue {
 		return 0, fmt.Errorf("its footer names tenant %q, queue %q", f.Tenant, f.Queue)
 	}
-	for r, err := range f.Rows() {
+	rows := f.Rows()
+	if cells != nil {
+		rows = cells.rows(f)
+	}
+	for r, err := range rows {
 		if err == nil {
 			err = ctx.Err()
 		}

@@ -10,10 +10,11 @@ import (
 	"queen/encode"
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // packParquet writes sorted rows as the sink does.
-func packParquet(t testing.TB, codec, queue string, all []Row) []byte {
+func packParquet(t testing.TB, codec, queue string, all []Row, columns ...sinkapi.LakeColumn) []byte {
 	t.Helper()
 	f, err := encode.NewRegistry().Lookup("parquet", codec, 0)
 	if err != nil {
@@ -37,7 +38,7 @@ func packParquet(t testing.TB, codec, queue string, all []Row) []byte {
 	}
 	var out bytes.Buffer
 	_, err = f.Encode(t.Context(), &out, encode.Rows{
-		Appends: list.Appends, List: &list, Workers: 1, Queue: queue, Tenant: tenant,
+		Appends: list.Appends, List: &list, Workers: 1, Queue: queue, Tenant: tenant, Columns: columns,
 		Read: rowstest.Read(bodies),
 	})
 	if err != nil {

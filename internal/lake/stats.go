@@ -20,6 +20,7 @@ type queueStats struct {
 	first, last            record.Micros
 	shapes                 map[shape][]string // the sorted file extensions of each shape
 	unreadable             error              // set if a window has an unknown format
+	typed                  typedColumns       // of the newest window
 }
 
 // shape is the format and path layout of data objects. Objects of one shape can be read by the same
@@ -97,7 +98,7 @@ func Stats(ctx context.Context, store Store, o Options, now time.Time) (StatsTab
 // manifest counts as a problem.
 func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 	a.summary.Queues++
-	s := queueStats{shapes: map[shape][]string{}}
+	s := queueStats{shapes: map[shape][]string{}, typed: typedColumns{first: record.Beginning}}
 	next := q.expired + 1
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		s.gaps += int(k - next)
@@ -131,6 +132,10 @@ func (s *queueStats) add(m *Manifest, prefix string) {
 	if s.windows == 0 {
 		s.first = m.Start
 	}
+	if m.K == 1 {
+		s.typed.first = m.Start
+	}
+	s.typed.columns = m.LakeColumns()
 	s.windows++
 	s.objects += len(m.Objects)
 	s.records += m.Records

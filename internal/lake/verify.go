@@ -60,6 +60,7 @@ const maxManifest = 512 << 20
 //   - Each manifest is in canonical form, matches its key, and has correct sums.
 //   - The manifest's objects fit its layout, exist, and have the listed sizes and hashes.
 //   - Records are well-formed, sorted, and inside their window and the path's hour or day.
+//   - Typed columns continue the previous window's list, and hold the values of the payloads.
 //   - Offsets continue from the previous window, except across lost ranges and after a resume.
 //   - Checkpoints can be read and belong to their windows.
 //   - Every data object is named by a manifest.
@@ -123,6 +124,7 @@ type queueKeys struct {
 	last          uint64         // the last window that has a manifest, expired or not
 	sink          string         // the sink that the most recently read valid manifest names
 	unread        map[string]int // for each unknown format, how many windows Verify could not read
+	columns       columnHistory
 }
 
 func (q *queueKeys) String() string { return "tenant=" + q.tenant + "/queue=" + q.queue }
@@ -362,6 +364,9 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 	for _, bad := range m.check(parsedKey{tenant: q.tenant, queue: q.queue, k: k}) {
 		a.reportf(key, "%s", bad)
 	}
+	for _, bad := range q.columns.advance(&m) {
+		a.reportf(key, "%s", bad)
+	}
 	if m.Start < h.end {
 		a.reportf(key, "begins at %d, before window %d ends at %d", m.Start, k-1, h.end)
 	}
@@ -391,7 +396,7 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 
 // checkObjects checks every object of a window, and compares their totals with the manifest.
 func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *Manifest, h *history) error {
-	sum := objectChecker{manifest: m}
+	sum := objectChecker{manifest: m, mismatches: make([]int64, len(m.Columns))}
 	complete := true
 	for _, o := range m.Objects {
 		r, err := a.checkObject(ctx, q, m, o, h)
@@ -409,6 +414,12 @@ func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *M
 	}
 	if sum.partitions != m.Partitions {
 		a.reportf(key, "has %s, its manifest says %d", count(sum.partitions, "partition"), m.Partitions)
+	}
+	for i, c := range m.Columns {
+		if sum.mismatches[i] != c.Mismatches {
+			a.reportf(key, "has %d mismatches in column %.70q, its manifest says %d",
+				sum.mismatches[i], c.Name, c.Mismatches)
+		}
 	}
 	if sum.hasRecords && (m.MinTS == nil || m.MaxTS == nil || *m.MinTS != sum.minTS || *m.MaxTS != sum.maxTS) {
 		a.reportf(key, "has timestamps from %d to %d, which differ from its manifest's minTs and maxTs",

@@ -164,7 +164,7 @@ func readVerified(ctx context.Context, store Store, m *Manifest, o DataObject, r
 		return fmt.Errorf("sha256 is %s, its manifest says %s", sum, o.SHA256)
 	}
 	if m.Format == "parquet" {
-		_, err := readParquetRows(ctx, file, m, row)
+		_, err := readParquetRows(ctx, file, m, nil, row)
 		return err
 	}
 	return ReadJSONL(io.NewSectionReader(file, 0, file.Size), m.Compression, func(n int64, r Row) error {

@@ -1,0 +1,241 @@
+package lake
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"queen/internal/lake/parquetfile"
+	"queen/stages/sinkapi"
+)
+
+// This file audits typed columns (docs/reference/formats.md 7.4). It computes each cell from the
+// payload with the standard library alone, so that it does not share a bug with the writer.
+
+// columnHistory has the typed columns of the last window that an audit has read.
+type columnHistory struct {
+	k       uint64 // 0 before the first window
+	columns []sinkapi.LakeColumn
+}
+
+// advance moves to the window m, and returns the ways in which m fails to continue the list of
+// columns. Windows in between may have expired or may be missing.
+func (h *columnHistory) advance(m *Manifest) (bad []string) {
+	previous := *h
+	*h = columnHistory{k: m.K, columns: m.LakeColumns()}
+	adjacent := m.K == previous.k+1
+	highest := 0
+	for _, old := range previous.columns {
+		highest = max(highest, old.ID)
+	}
+	added := false
+	for _, c := range h.columns {
+		i := slices.IndexFunc(previous.columns, func(old sinkapi.LakeColumn) bool { return old.ID == c.ID })
+		switch {
+		case i >= 0 && previous.columns[i].Equal(c.Column) && previous.columns[i].Since == c.Since:
+		case c.ID <= highest:
+			bad = append(bad, fmt.Sprintf("column %.70q has the id %d, which had another definition up to window %d",
+				c.Name, c.ID, previous.k))
+		case c.Since > m.Start || (adjacent && c.Since != m.Start):
+			bad = append(bad, fmt.Sprintf("the new column %.70q has since %d, but tStart is %d",
+				c.Name, c.Since, m.Start))
+		}
+		added = added || c.ID > highest
+	}
+	if !added && len(h.columns) < len(previous.columns) {
+		bad = append(bad, fmt.Sprintf("lacks a column of window %d, and has no new column instead", previous.k))
+	}
+	return bad
+}
+
+// cellChecker compares the typed columns of a Parquet file with the file's payloads. It needs no
+// manifest, and the rows may come in any order.
+type cellChecker struct {
+	columns    []sinkapi.LakeColumn
+	reportf    func(row int64, format string, args ...any)
+	mismatches []int64 // for each column, in the rows that were checked
+}
+
+func newCellChecker(columns []sinkapi.LakeColumn, reportf func(row int64, format string, args ...any)) *cellChecker {
+	return &cellChecker{columns: columns, reportf: reportf, mismatches: make([]int64, len(columns))}
+}
+
+// rows is like f.Rows, but reports each cell that differs from its payload. It yields an error if
+// the file has other columns than the checker.
+func (c *cellChecker) rows(f *parquetfile.File) iter.Seq2[parquetfile.Row, error] {
+	return func(yield func(parquetfile.Row, error) bool) {
+		var want []parquetfile.Column
+		for _, column := range c.columns {
+			want = append(want, parquetfile.Column{ID: column.ID, Name: column.Name, Type: column.Type})
+		}
+		if !slices.Equal(f.Columns, want) {
+			yield(parquetfile.Row{}, fmt.Errorf("has the typed columns %v, expected %v", f.Columns, want))
+			return
+		}
+		n := int64(0)
+		for row, err := range f.RowsWithCells() {
+			n++
+			if err == nil && len(c.columns) > 0 {
+				c.checkRow(n, row)
+			}
+			if !yield(row, err) {
+				return
+			}
+		}
+	}
+}
+
+func (c *cellChecker) checkRow(n int64, row parquetfile.Row) {
+	for i, member := range findMembers(row.Payload, c.columns) {
+		column := c.columns[i]
+		want, mismatch := cellOf(member, column.Type)
+		if mismatch {
+			c.mismatches[i]++
+		}
+		got := row.Cells[i]
+		if got.Present != want.Present || got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) {
+			c.reportf(n, "has %s in column %s, but its payload gives %s",
+				formatCell(got, column.Type), column.Name, formatCell(want, column.Type))
+		}
+	}
+}
+
+func formatCell(cell parquetfile.Cell, t sinkapi.ColumnType) string {
+	switch {
+	case !cell.Present:
+		return "NULL"
+	case t == sinkapi.String:
+		return fmt.Sprintf("%.60q", cell.Text)
+	case t == sinkapi.Double:
+		return fmt.Sprint(math.Float64frombits(cell.Bits))
+	case t == sinkapi.Boolean:
+		return fmt.Sprint(cell.Bits != 0)
+	}
+	return fmt.Sprint(int64(cell.Bits))
+}
+
+// findMembers returns the JSON text at the path of each column, or nil if the payload has no such
+// member. The payload must be valid JSON or nil.
+func findMembers(payload []byte, columns []sinkapi.LakeColumn) []json.RawMessage {
+	found := make([]json.RawMessage, len(columns))
+	// search looks in value for the columns with the indexes wanted. The first depth names of their
+	// paths have led to value.
+	var search func(value []byte, depth int, wanted []int)
+	search = func(value []byte, depth int, wanted []int) {
+		below := map[string][]int{}
+		for _, i := range wanted {
+			path := columns[i].Path
+			if len(path) == depth {
+				found[i] = value
+			} else {
+				below[path[depth]] = append(below[path[depth]], i)
+			}
+		}
+		if len(below) == 0 {
+			return
+		}
+		for name, member := range members(value) {
+			if len(below[name]) > 0 {
+				search(member, depth+1, below[name])
+				delete(below, name) // of two members with one name, the first counts
+			}
+		}
+	}
+	all := make([]int, len(columns))
+	for i := range all {
+		all[i] = i
+	}
+	search(payload, 0, all)
+	return found
+}
+
+// members yields the members of a JSON object, and nothing for any other value. An unpaired
+// surrogate in a name becomes U+FFFD, which no path contains.
+func members(value []byte) iter.Seq2[string, json.RawMessage] {
+	return func(yield func(string, json.RawMessage) bool) {
+		decoder := json.NewDecoder(bytes.NewReader(value))
+		if token, _ := decoder.Token(); token != json.Delim('{') {
+			return
+		}
+		for decoder.More() {
+			token, _ := decoder.Token()
+			name, ok := token.(string)
+			var member json.RawMessage
+			if !ok || decoder.Decode(&member) != nil || !yield(name, member) {
+				return
+			}
+		}
+	}
+}
+
+// cellOf returns the cell that a column of type t has for a member, and whether the member is a
+// mismatch.
+func cellOf(member json.RawMessage, t sinkapi.ColumnType) (cell parquetfile.Cell, mismatch bool) {
+	text := string(member)
+	if text == "" || text == "null" {
+		return cell, false
+	}
+	switch t {
+	case sinkapi.String:
+		var s string
+		cell.Present = json.Unmarshal(member, &s) == nil && !hasUnpairedSurrogate(text)
+		cell.Text = []byte(s)
+	case sinkapi.Long:
+		n, err := strconv.ParseInt(text, 10, 64)
+		cell = parquetfile.Cell{Present: err == nil, Bits: uint64(n)}
+	case sinkapi.Double:
+		f, err := strconv.ParseFloat(text, 64)
+		cell = parquetfile.Cell{Present: err == nil, Bits: math.Float64bits(f)}
+	case sinkapi.Boolean:
+		cell.Present = text == "true" || text == "false"
+		if text == "true" {
+			cell.Bits = 1
+		}
+	case sinkapi.Timestamp:
+		cell = timestampCell(member)
+	}
+	if !cell.Present {
+		return parquetfile.Cell{}, true
+	}
+	return cell, false
+}
+
+// stringEscape matches the escapes of a JSON string, and captures an unpaired surrogate.
+var stringEscape = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f])|\\.`)
+
+func hasUnpairedSurrogate(text string) bool {
+	for {
+		match := stringEscape.FindStringSubmatchIndex(text)
+		if match == nil || match[2] >= 0 {
+			return match != nil
+		}
+		text = text[match[1]:]
+	}
+}
+
+// afterYearPattern matches what follows the year in a date-time of RFC 3339, in upper case and
+// without a leap second. A parser must still check that the month has the day. Go and all query
+// engines understand this syntax.
+const afterYearPattern = `-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])` +
+	`T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z`
+
+var dateTime = regexp.MustCompile(`^[0-9]{4}` + afterYearPattern)
+
+func timestampCell(member json.RawMessage) parquetfile.Cell {
+	var text string
+	if json.Unmarshal(member, &text) != nil {
+		return parquetfile.Cell{}
+	}
+	text = strings.ToUpper(text)
+	at, err := time.Parse(time.RFC3339, text)
+	year := at.UTC().Year()
+	valid := err == nil && dateTime.MatchString(text) && year >= 1 && year <= 9999
+	return parquetfile.Cell{Present: valid, Bits: uint64(at.UnixMicro())}
+}

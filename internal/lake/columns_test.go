@@ -1,0 +1,260 @@
+package lake
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"queen/encode/extract"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+const typedStart = record.Micros(1791007200000000)
+
+// typedWindow describes a window of typedLake.
+type typedWindow struct {
+	format   string // parquet by default
+	option   string // the queue option `columns`, without its brackets
+	payloads []string
+}
+
+// typedLake returns a lake whose window k starts k-1 seconds after typedStart. change, which may be
+// nil, can alter each manifest.
+func typedLake(t testing.TB, change func(m *Manifest), windows ...typedWindow) memStore {
+	t.Helper()
+	store := memStore{}
+	var columns []sinkapi.LakeColumn
+	offset := int64(0)
+	for i, w := range windows {
+		start := typedStart + record.Micros(i)*1_000_000
+		columns = sinkapi.NextColumns(columns, parseColumns(t, w.option), start)
+		m := Manifest{
+			Sink: "default", Tenant: tenant, Queue: "orders", K: uint64(i + 1), Start: start, End: start + 1_000_000,
+			Format: "parquet", Compression: "zstd", Layout: "merged", Records: int64(len(w.payloads)), Partitions: 1,
+			MinTS: &start, MaxTS: &start, CommittedAt: iso(start),
+		}
+		for _, c := range columns {
+			m.Columns = append(m.Columns, Column{LakeColumn: c})
+		}
+		var rows []Row
+		var lines []byte
+		for _, payload := range w.payloads {
+			row := Row{Partition: "p", Offset: offset, TxID: "t", TS: start, Payload: []byte(payload)}
+			offset++
+			rows = append(rows, row)
+			lines = appendLine(lines, row)
+			for i, v := range extract.New(columns).Extract(row.Payload) {
+				if v.State == extract.Mismatch && w.format == "" {
+					m.Columns[i].Mismatches++
+				}
+			}
+		}
+		object := packParquet(t, "zstd", "orders", rows, columns...)
+		if w.format != "" {
+			m.Format = w.format
+			object = packZstd(t, string(lines))
+		}
+		o := DataObject{Bytes: int64(len(object)), Records: m.Records, SHA256: fmt.Sprintf("%x", sha256.Sum256(object))}
+		o.Key = m.key("queen", o, parsedKey{hour: true})
+		m.Objects = []DataObject{o}
+		m.Bytes = o.Bytes
+		m.Writer = m.writer()
+		if change != nil {
+			change(&m)
+		}
+		store[o.Key] = object
+		store[fmt.Sprintf("%s%010d.json", manifestDir, m.K)] = m.bytes()
+	}
+	return store
+}
+
+func parseColumns(t testing.TB, option string) []sinkapi.Column {
+	t.Helper()
+	columns, err := sinkapi.ParseColumns([]byte("[" + option + "]"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return columns
+}
+
+// changingColumns returns windows in which columns are added, the format changes, and the name n
+// returns with another type.
+func changingColumns() []typedWindow {
+	payloads := []string{`{"n":1,"m":2,"o":{"s":"a"}}`, `{"n":"1","m":"2"}`, `{"n":1.5,"m":2.5,"o":[]}`, "null"}
+	const n, s = `{"name":"n","type":"long"}`, `{"name":"select","type":"string","path":["o","s"]}`
+	return []typedWindow{
+		{payloads: payloads},
+		{payloads: payloads, option: n},
+		{payloads: payloads, option: n + "," + s},
+		{payloads: payloads, option: n + "," + s, format: "jsonl"},
+		{payloads: payloads, option: `{"name":"n","type":"double"}`},
+	}
+}
+
+func TestLakeWithTypedColumnsIsValidAndReadable(t *testing.T) {
+	store := typedLake(t, nil, changingColumns()...)
+	if s, problems := verify(t, store, Options{}); len(problems) > 0 || s.Records != 20 {
+		t.Errorf("%s\n%s", s, strings.Join(problems, "\n"))
+	}
+	var out strings.Builder
+	_, err := Cat(t.Context(), store, Options{Prefix: "queen"}, Filter{}, &out)
+	if err != nil || strings.Count(out.String(), `"payload":{"n":"1","m":"2"}}`) != 5 {
+		t.Errorf("cat: %v\n%s", err, &out)
+	}
+	delete(store, manifestDir+"0000000001.json") // the first manifest that remains has an old column
+	delete(store, manifestDir+"0000000002.json")
+	if _, problems := verify(t, store, Options{}); len(problems) > 0 {
+		t.Errorf("after expiry: %s", strings.Join(problems, "\n"))
+	}
+}
+
+func TestVerifyReportsWrongTypedColumns(t *testing.T) {
+	for want, change := range map[string]func(m *Manifest){
+		"row 1 has 1 in column n, but its payload gives 2":    func(m *Manifest) { m.Columns[0].Path = []string{"m"} },
+		"row 1 has 1 in column n, but its payload gives NULL": func(m *Manifest) { m.Columns[0].Path = []string{"x"} },
+		`has 2 mismatches in column "n", its manifest says 1`: func(m *Manifest) { m.Columns[0].Mismatches = 1 },
+		`column "n" has -1 mismatches`:                        func(m *Manifest) { m.Columns[0].Mismatches = -1 },
+		"the id 6, which had another definition":              func(m *Manifest) { m.Columns[0].Since++ },
+		`the new column "select" has since`:                   func(m *Manifest) { m.Columns[1].Since-- },
+		"expected [{6 n long} {8 select string}]":             func(m *Manifest) { m.Columns[1].ID++ },
+		"expected [{6 n long} {7 select long}]":               func(m *Manifest) { m.Columns[1].Type = sinkapi.Long },
+		"lacks a column of window 2":                          func(m *Manifest) { m.Columns = nil },
+		"the path must have 1 to 8 names":                     func(m *Manifest) { m.Columns[1].Path = nil },
+	} {
+		store := typedLake(t, func(m *Manifest) {
+			if m.K == 3 {
+				change(m)
+			}
+		}, changingColumns()[:3]...)
+		if _, problems := verify(t, store, Options{}); !strings.Contains(strings.Join(problems, "\n"), want) {
+			t.Errorf("%q is not among\n%s", want, strings.Join(problems, "\n"))
+		}
+	}
+}
+
+// difficultValues returns JSON values at the edges of the five types.
+func difficultValues() []string {
+	values := strings.Fields(`null true false 0 -0 -0.0 5 5.0 5e0 -7 0.1 1e400 -1e400 1e-400 9007199254740993
+		9223372036854775807 9223372036854775808 -9223372036854775808 -9223372036854775809 99999999999999999999
+		"" "5" "true" "null" "NaN" "Infinity" "é\u00e9\n\u0000" "\ud83d\ude00" "\ud83d" "\uDE00\ud83d" "\\ud83d" "\ufffd"
+		[] [5] {} {"a":5} "2026-01-12"`)
+	for _, at := range []string{
+		"2026-01-12T10:00:00Z", "2026-01-12t10:00:00.5z", "2026-01-12T10:00:00.1234567891234567891-01:30",
+		"1969-12-31T23:59:59.9999999Z", "2024-02-29T00:00:00+23:59", "2025-02-29T00:00:00Z", "2026-13-01T00:00:00Z",
+		"2026-00-00T00:00:00Z", "2026-01-12 10:00:00Z", "2026-01-12T10:00:00", "2026-01-12T24:00:00Z",
+		"2026-01-12T1:00:00Z", "2016-12-31T23:59:60Z", "2026-01-12T10:00:00,5Z", "2026-01-12T10:00:00+24:00",
+		`2026-01-12T10:00:00Z\n`, "0001-01-01T00:00:00Z", "0001-01-01T00:00:00+01:00", "0000-12-31T23:30:00-01:00",
+		"9999-12-31T23:59:59.999999Z", "9999-12-31T23:59:59-01:00",
+	} {
+		values = append(values, `"`+at+`"`)
+	}
+	return values
+}
+
+// The writer and the audit have separate implementations of the same rules.
+func FuzzAuditAgreesWithWriter(f *testing.F) {
+	for _, v := range difficultValues() {
+		f.Add([]byte(`{"a":` + v + `, "b" : { "a" : ` + v + ` ,"":` + v + `}}`))
+	}
+	for _, payload := range []string{
+		`{"a":null,"a":1}`, `{"b":1,"b":{"a":1}}`, `{"b":{},"b":{"a":1}}`, `{"\u0061":1,"A":2}`, `[{"a":1}]`, "1e400",
+		`{"\ud800":1,"x":1e400,"a":2}`, ` {"b":[{"a":1}]} `,
+	} {
+		f.Add([]byte(payload))
+	}
+	f.Fuzz(func(t *testing.T, payload []byte) {
+		if !json.Valid(payload) || !utf8.Valid(payload) {
+			return
+		}
+		for _, columnType := range []sinkapi.ColumnType{
+			sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp,
+		} {
+			var columns []sinkapi.LakeColumn
+			for _, path := range [][]string{{"a"}, {"b"}, {"b", "a"}, {"b", ""}} {
+				columns = append(columns, sinkapi.LakeColumn{Column: sinkapi.Column{Type: columnType, Path: path}})
+			}
+			found := findMembers(payload, columns)
+			for i, want := range extract.New(columns).Extract(payload) {
+				got, mismatch := cellOf(found[i], columnType)
+				if got.Present != (want.State == extract.Present) || mismatch != (want.State == extract.Mismatch) ||
+					got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) {
+					t.Errorf("%s at %q: the audit has %+v, the writer %+v", columnType, columns[i].Path, got, want)
+				}
+			}
+		}
+	})
+}
+
+func typedDDL(t *testing.T, store Store, engine string) string {
+	t.Helper()
+	var out strings.Builder
+	if _, err := DDL(t.Context(), store, Options{Prefix: "queen"}, engine, Location{Dir: "/lake"}, &out); err != nil {
+		t.Fatal(err)
+	}
+	return out.String()
+}
+
+func TestDDLWithTypedColumns(t *testing.T) {
+	const option = `{"name":"select","type":"string","path":["it's \"a.b\"; \\ ${x} ~/` + "`" + `","0"]},
+		{"name":"n","type":"long"},{"name":"x","type":"double"},{"name":"b","type":"boolean"}`
+	windows := []typedWindow{
+		{payloads: []string{"{}"}, option: option},
+		{payloads: []string{"{}"}, option: option + `,{"name":"at","type":"timestamptz"}`},
+		{payloads: []string{"{}"}, format: "jsonl"},
+	}
+	for engine, fallback := range map[string]string{"duckdb": "json_type", "clickhouse": "JSONType", "spark": "from_json"} {
+		golden(t, engine+"-columns.sql", typedDDL(t, typedLake(t, nil, windows...), engine))
+
+		store := typedLake(t, nil, windows[0], windows[0])
+		if sql := typedDDL(t, store, engine); strings.Contains(sql, fallback) {
+			t.Errorf("a fallback, although every window has the columns:\n%s", sql)
+		}
+		delete(store, manifestDir+"0000000001.json")
+		if sql := typedDDL(t, store, engine); !strings.Contains(sql, fallback) {
+			t.Errorf("no fallback for an object whose manifest has expired:\n%s", sql)
+		}
+	}
+}
+
+// However often columns were added, the periods cover all time, and no period reads a column that
+// some of its objects lack.
+func TestPeriodsAreLimited(t *testing.T) {
+	typed := typedColumns{first: 10}
+	for i, since := range []record.Micros{10, 20, 21, 30, 40, 41, 42, 50, 60, 61} {
+		typed.columns = append(typed.columns, sinkapi.LakeColumn{ID: 6 + i, Since: since})
+	}
+	var got []string
+	for _, p := range typed.periods() {
+		got = append(got, fmt.Sprintf("%d-%d:%d", max(p.from, 0), max(p.to, 0), len(p.stored)))
+	}
+	if want := []string{"0-21:1", "21-30:3", "30-42:4", "42-50:7", "50-61:8", "61-0:10"}; !slices.Equal(got, want) {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestTableColumnsComeFromItsProperty(t *testing.T) {
+	store := typedLake(t, nil, changingColumns()...)
+	read := func(columns string) (typedColumns, error) {
+		properties := map[string]string{"queen.queue": "orders", "queen.columns": columns}
+		return readTableColumns(t.Context(), store, Options{Prefix: "queen"}, &tableKeys{tenant: tenant}, properties)
+	}
+	if _, err := read(`[{"id":6,"name":"a\"; DROP TABLE t; --","type":"long","path":["a"]}]`); err == nil {
+		t.Error("a name with SQL in it is accepted")
+	}
+	typed, err := read(`[{"id":6,"name":"a","type":"long","path":["a"],"since":1791007200000000},
+		{"id":7,"name":"order","type":"string","path":["b"],"since":1791007201000000}]`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var views strings.Builder
+	for _, reader := range []string{"duckdb", "clickhouse", "spark"} {
+		fmt.Fprintf(&views, "-- %s\n%s", reader, icebergReaders()[reader].typedView("orders", "source", typed))
+	}
+	golden(t, "iceberg-columns.sql", views.String())
+}

@@ -1,0 +1,345 @@
+package lake
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// This file adds typed columns to the views of DDL and Attach.
+//
+// A typed column is only in the Parquet objects that were written after the column was added. A
+// query on the stored column alone would silently miss all other records, so for those records a
+// view computes the value from the payload (the fallback). But a CASE that chooses between the two
+// would make the engine read the payloads of every object. So a view is a UNION ALL of periods. Each
+// period reads only its own objects, and takes each column either from the objects or from the
+// payload.
+
+// typedColumns describes the typed columns of a view.
+type typedColumns struct {
+	columns []sinkapi.LakeColumn
+	// first is the start of window 1, or record.Beginning if that is unknown. A later window would
+	// not do, because an object may outlive its manifest.
+	first record.Micros
+}
+
+// period is the windows that start in [from, to). The first period of a view has no lower bound, and
+// the last period has no upper bound. A missing bound is record.Beginning.
+type period struct {
+	from, to record.Micros
+	stored   []sinkapi.LakeColumn // the columns that all these windows have
+}
+
+// wholeLake is the only period of JSONL objects, which store no columns.
+func wholeLake() period { return period{from: record.Beginning, to: record.Beginning} }
+
+// maxPeriods limits the length of a view, which repeats every column in every period. The engine
+// also lists the objects once for each period.
+const maxPeriods = 6
+
+// periods divides the Parquet objects of a lake at the times when columns were added. If that gives
+// too many periods, the shortest periods join their predecessors, and so use more fallbacks.
+func (t typedColumns) periods() []period {
+	starts := []record.Micros{t.first}
+	for _, c := range t.columns {
+		starts = append(starts, max(c.Since, t.first))
+	}
+	slices.Sort(starts)
+	starts = slices.Compact(starts)
+	for len(starts) > maxPeriods {
+		shortest := 1
+		for i := 2; i < len(starts)-1; i++ {
+			if starts[i+1]-starts[i] < starts[shortest+1]-starts[shortest] {
+				shortest = i
+			}
+		}
+		starts = slices.Delete(starts, shortest, shortest+1)
+	}
+	periods := slices.Repeat([]period{wholeLake()}, len(starts))
+	for i, start := range starts {
+		if i > 0 {
+			periods[i-1].to = start
+			periods[i].from = start
+		}
+		for _, c := range t.columns {
+			if c.Since <= start {
+				periods[i].stored = append(periods[i].stored, c)
+			}
+		}
+	}
+	return periods
+}
+
+// where returns the WHERE clause of a period, or "" if the period has no bounds. compare returns the
+// condition for one bound; its argument operator is >= or <.
+func (p period) where(compare func(operator string, bound record.Micros) string) string {
+	var conditions []string
+	if p.from != record.Beginning {
+		conditions = append(conditions, compare(">=", p.from))
+	}
+	if p.to != record.Beginning {
+		conditions = append(conditions, compare("<", p.to))
+	}
+	if len(conditions) == 0 {
+		return ""
+	}
+	return "\n  WHERE " + strings.Join(conditions, "\n    AND ")
+}
+
+// eachStored joins the results of format for the stored columns.
+func (p period) eachStored(format func(c sinkapi.LakeColumn) string) (text string) {
+	for _, c := range p.stored {
+		text += format(c)
+	}
+	return text
+}
+
+// columnDialect has an engine's SQL for typed columns.
+type columnDialect struct {
+	quote string // encloses a column's name, which has only letters, digits and underscores
+	types map[sinkapi.ColumnType]string
+	// fallback returns the expression that computes a column from the JSON in the column named json.
+	// The path comes from a bucket, and may contain any printable character.
+	fallback func(json string, c sinkapi.Column) string
+	// timestamp is the format of a literal, given a time such as 2026-01-12 10:00:00.000000 in UTC.
+	timestamp string
+}
+
+func (d columnDialect) name(c sinkapi.LakeColumn) string { return d.quote + c.Name + d.quote }
+
+// listed returns the name of a column as a further element of a list.
+func (d columnDialect) listed(c sinkapi.LakeColumn) string { return ", " + d.name(c) }
+
+// declared is like listed, but adds the column's type.
+func (d columnDialect) declared(c sinkapi.LakeColumn) string {
+	return d.listed(c) + " " + d.types[c.Type]
+}
+
+// compareTS is a function for period.where that compares the timestamps of records.
+func (d columnDialect) compareTS(operator string, bound record.Micros) string {
+	return "ts " + operator + " " + fmt.Sprintf(d.timestamp, bound.Time().UTC().Format("2006-01-02 15:04:05.000000"))
+}
+
+// selectTyped returns the query for one period of a view. source is a query for the records of the
+// period, with the period's stored columns and the column named json. pathColumns is "" or a list of
+// further columns to select, which begins with a comma.
+func (d columnDialect) selectTyped(t typedColumns, p period, source, json, pathColumns string) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "SELECT %[1]spartition%[1]s, %[1]soffset%[1]s, transaction_id, ts, payload%s", d.quote, pathColumns)
+	for _, c := range t.columns {
+		b.WriteString(",\n    ")
+		if !slices.ContainsFunc(p.stored, func(stored sinkapi.LakeColumn) bool { return stored.ID == c.ID }) {
+			b.WriteString(d.fallback(json, c.Column) + " AS ")
+		}
+		b.WriteString(d.name(c))
+	}
+	return b.String() + "\n  FROM (" + strings.ReplaceAll(source, "\n", "\n  ") + ")"
+}
+
+// selects returns the queries of a view over a queue's objects. source returns the query for the
+// objects of one shape and period.
+func (t *table) selects(d columnDialect, source func(s shape, p period) string) []string {
+	return t.eachShape(func(s shape) string {
+		if len(t.typed.columns) == 0 {
+			return source(s, wholeLake())
+		}
+		periods := []period{wholeLake()}
+		if s.format == "parquet" {
+			periods = t.typed.periods()
+		}
+		var selects []string
+		for _, p := range periods {
+			selects = append(selects, d.selectTyped(t.typed, p, source(s, p), "payload", ", dt, hour"))
+		}
+		return strings.Join(selects, unionAll)
+	})
+}
+
+// tableSelects returns the queries of a view over an Iceberg table. json is the expression that
+// prepares the payload for the fallback.
+func (d columnDialect) tableSelects(t typedColumns, table, json string) (selects []string) {
+	for _, p := range t.periods() {
+		source := "SELECT *"
+		if len(p.stored) < len(t.columns) {
+			// The stored columns are listed because ClickHouse confuses a column with an alias of that name.
+			source = fmt.Sprintf("SELECT %[1]spartition%[1]s, %[1]soffset%[1]s, transaction_id, ts, payload%s,\n"+
+				"    %s AS _json", d.quote, p.eachStored(d.listed), json)
+		}
+		selects = append(selects, d.selectTyped(t, p, source+"\n  FROM "+table+p.where(d.compareTS), "_json", ""))
+	}
+	return selects
+}
+
+// startInKey is a regular expression that captures the start of the window in an object's key.
+const startInKey = `'/w-[0-9]+-([0-9]+)-[^/]*$'`
+
+// compareKey returns a function for period.where that compares the start of an object's window. The
+// expression start must extract that start from the key. The engine then skips the objects of other
+// periods without opening them.
+func compareKey(start string) func(string, record.Micros) string {
+	return func(operator string, bound record.Micros) string {
+		return fmt.Sprintf("%s %s '%016d'", start, operator, bound)
+	}
+}
+
+// dateTimePattern selects the strings that a fallback passes to the engine's parser, which accepts
+// much more than RFC 3339. It excludes the year 0000, which ClickHouse reads as the current year.
+const dateTimePattern = `^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})` + afterYearPattern
+
+// escapeWith returns text as an SQL string for an engine whose strings have backslash escapes. format
+// is the escape of one ASCII character. Besides quotes and backslashes, it is applied to what a client
+// may interpret before the engine sees it, such as ${name} in Spark, or a semicolon.
+func escapeWith(format, text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		if strings.ContainsRune(`'"\$;`, r) {
+			fmt.Fprintf(&b, format, r)
+		} else {
+			b.WriteRune(r)
+		}
+	}
+	return "'" + b.String() + "'"
+}
+
+func duckDBColumns() columnDialect {
+	return columnDialect{
+		quote: `"`,
+		types: map[sinkapi.ColumnType]string{
+			sinkapi.String: "VARCHAR", sinkapi.Long: "BIGINT", sinkapi.Double: "DOUBLE",
+			sinkapi.Boolean: "BOOLEAN", sinkapi.Timestamp: "TIMESTAMPTZ",
+		},
+		fallback:  duckDBFallback,
+		timestamp: "TIMESTAMPTZ '%s+00'",
+	}
+}
+
+// duckDBFallback uses a JSON pointer (RFC 6901), because JSONPath cannot express every name.
+func duckDBFallback(json string, c sinkapi.Column) string {
+	pointer := ""
+	guards := ""
+	for _, name := range c.Path {
+		if name != "" && strings.Trim(name, "0123456789") == "" { // a pointer would also accept an array here
+			guards += fmt.Sprintf(" AND json_type(%s, %s) = 'OBJECT'", json, quoted(pointer))
+		}
+		pointer += "/" + strings.NewReplacer("~", "~0", "/", "~1").Replace(name)
+	}
+	text := fmt.Sprintf("json_extract_string(%s, %s)", json, quoted(pointer))
+	accepted := "= 'VARCHAR'"
+	value := text
+	switch c.Type {
+	case sinkapi.String:
+	case sinkapi.Long:
+		accepted = "IN ('BIGINT', 'UBIGINT')"
+		value = "try_cast(" + text + " AS BIGINT)"
+	case sinkapi.Double:
+		accepted = "IN ('BIGINT', 'UBIGINT', 'DOUBLE')"
+		value = "nullif(nullif(try_cast(" + text + " AS DOUBLE), 'inf'), '-inf')"
+	case sinkapi.Boolean:
+		accepted = "= 'BOOLEAN'"
+		value = text + " = 'true'"
+	case sinkapi.Timestamp:
+		value = "try_cast(regexp_extract(upper(" + text + "),\n        " + quoted(dateTimePattern) + ") AS TIMESTAMPTZ)"
+	}
+	return fmt.Sprintf("CASE WHEN json_type(%s, %s) %s%s\n      THEN %s END",
+		json, quoted(pointer), accepted, guards, value)
+}
+
+// duckDBSchema returns the argument of read_parquet that selects the columns by field id. Without
+// it, DuckDB would take the schema of the oldest object. union_by_name is no alternative: it opens
+// every object, and merges two columns that had the same name at different times.
+func duckDBSchema(p period) string {
+	field := func(id int, name string, t sinkapi.ColumnType) string {
+		return fmt.Sprintf("\n        %d: {name: '%s', type: '%s', default_value: NULL}",
+			id, name, duckDBColumns().types[t])
+	}
+	fields := []string{
+		field(1, "partition", sinkapi.String), field(2, "offset", sinkapi.Long),
+		field(3, "transaction_id", sinkapi.String), field(4, "ts", sinkapi.Timestamp),
+		field(5, "payload", sinkapi.String),
+	}
+	for _, c := range p.stored {
+		fields = append(fields, field(c.ID, c.Name, c.Type))
+	}
+	return "schema = MAP {" + strings.Join(fields, ",") + "}"
+}
+
+func clickHouseColumns() columnDialect {
+	return columnDialect{
+		quote: `"`,
+		types: map[sinkapi.ColumnType]string{
+			sinkapi.String: "Nullable(String)", sinkapi.Long: "Nullable(Int64)", sinkapi.Double: "Nullable(Float64)",
+			sinkapi.Boolean: "Nullable(Bool)", sinkapi.Timestamp: "Nullable(DateTime64(6, ''UTC''))", // within a string
+		},
+		fallback:  clickHouseFallback,
+		timestamp: "toDateTime64('%s', 6, 'UTC')",
+	}
+}
+
+func clickHouseFallback(json string, c sinkapi.Column) string {
+	const escape = `\x%02x`
+	member := json
+	for _, name := range c.Path {
+		member += ", " + escapeWith(escape, name)
+	}
+	accepted := "= 'String'"
+	value := "JSONExtractString(" + member + ")"
+	switch c.Type {
+	case sinkapi.String:
+	case sinkapi.Long:
+		accepted = "= 'Int64'" // a larger number is a UInt64
+		value = "JSONExtractInt(" + member + ")"
+	case sinkapi.Double:
+		accepted = "IN ('Int64', 'UInt64', 'Double')"
+		value = "JSONExtractFloat(" + member + ")"
+	case sinkapi.Boolean:
+		accepted = "= 'Bool'"
+		value = "toBool(JSONExtractBool(" + member + "))"
+	case sinkapi.Timestamp: // the parser rejects a long fraction
+		value = "parseDateTime64BestEffortOrNull(replaceRegexpOne(extract(upper(" + value + "),\n        " +
+			escapeWith(escape, dateTimePattern) + `), '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC')`
+	}
+	return fmt.Sprintf("if(JSONType(%s) %s,\n      %s, NULL)", member, accepted, value)
+}
+
+func sparkColumns() columnDialect {
+	return columnDialect{
+		quote: "`",
+		types: map[sinkapi.ColumnType]string{
+			sinkapi.String: "STRING", sinkapi.Long: "BIGINT", sinkapi.Double: "DOUBLE",
+			sinkapi.Boolean: "BOOLEAN", sinkapi.Timestamp: "TIMESTAMP",
+		},
+		fallback:  sparkFallback,
+		timestamp: "TIMESTAMP '%sZ'",
+	}
+}
+
+// sparkFallback uses from_json, which gives NULL for a value of another type. There are two
+// exceptions: DOUBLE accepts strings such as "NaN", and STRING accepts every value.
+func sparkFallback(json string, c sinkapi.Column) string {
+	const escape = `\u%04x`
+	parse := func(sqlType string) string {
+		schema := sqlType
+		for _, name := range slices.Backward(c.Path) {
+			schema = "STRUCT<`" + strings.ReplaceAll(name, "`", "``") + "`: " + schema + ">"
+		}
+		value := "from_json(" + json + ", " + escapeWith(escape, schema) + ")"
+		for _, name := range c.Path {
+			value += "[" + escapeWith(escape, name) + "]"
+		}
+		return value
+	}
+	switch c.Type {
+	case sinkapi.String:
+		return "CASE WHEN schema_of_variant(" + parse("VARIANT") + ") = 'STRING'\n      THEN " + parse("STRING") + " END"
+	case sinkapi.Double: // Spark sorts NaN above infinity
+		return "CASE WHEN abs(" + parse("DOUBLE") + ") < double('inf')\n      THEN " + parse("DOUBLE") + " END"
+	case sinkapi.Timestamp:
+		return "try_cast(regexp_extract(upper(" + parse("STRING") + "),\n        " +
+			escapeWith(escape, dateTimePattern) + ", 0) AS TIMESTAMP)"
+	default:
+		return parse(sparkColumns().types[c.Type])
+	}
+}

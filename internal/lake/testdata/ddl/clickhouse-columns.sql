@@ -1,0 +1,48 @@
+-- tenant=00000000-0000-0000-0000-000000000001/queue=orders
+CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    if(JSONType(payload, 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0') = 'String',
+      JSONExtractString(payload, 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0'), NULL) AS "select",
+    if(JSONType(payload, 'n') = 'Int64',
+      JSONExtractInt(payload, 'n'), NULL) AS "n",
+    if(JSONType(payload, 'x') IN ('Int64', 'UInt64', 'Double'),
+      JSONExtractFloat(payload, 'x'), NULL) AS "x",
+    if(JSONType(payload, 'b') = 'Bool',
+      toBool(JSONExtractBool(payload, 'b')), NULL) AS "b",
+    if(JSONType(payload, 'at') = 'String',
+      parseDateTime64BestEffortOrNull(replaceRegexpOne(extract(upper(JSONExtractString(payload, 'at')),
+        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\x5cz'), '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC'), NULL) AS "at"
+  FROM (SELECT JSONExtractString(head, 'partition') AS partition,
+      JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
+      parseDateTime64BestEffort(JSONExtractString(head, 'ts'), 6, 'UTC') AS ts, payload, dt, hour
+    FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
+        substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
+        extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+      FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.zst', 'LineAsString', 'line String')))
+UNION ALL
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    "select",
+    "n",
+    "x",
+    "b",
+    if(JSONType(payload, 'at') = 'String',
+      parseDateTime64BestEffortOrNull(replaceRegexpOne(extract(upper(JSONExtractString(payload, 'at')),
+        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\x5cz'), '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC'), NULL) AS "at"
+  FROM (SELECT partition, offset, transaction_id, ts, payload, "select", "n", "x", "b",
+      extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+    FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet', 'Parquet',
+      'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String), "select" Nullable(String), "n" Nullable(Int64), "x" Nullable(Float64), "b" Nullable(Bool)')
+    WHERE extract(_path, '/w-[0-9]+-([0-9]+)-[^/]*$') < '1791007201000000')
+UNION ALL
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    "select",
+    "n",
+    "x",
+    "b",
+    "at"
+  FROM (SELECT partition, offset, transaction_id, ts, payload, "select", "n", "x", "b", "at",
+      extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+    FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet', 'Parquet',
+      'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String), "select" Nullable(String), "n" Nullable(Int64), "x" Nullable(Float64), "b" Nullable(Bool), "at" Nullable(DateTime64(6, ''UTC''))')
+    WHERE extract(_path, '/w-[0-9]+-([0-9]+)-[^/]*$') >= '1791007201000000');
+

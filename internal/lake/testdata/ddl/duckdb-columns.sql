@@ -1,0 +1,77 @@
+-- tenant=00000000-0000-0000-0000-000000000001/queue=orders
+CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN json_type(payload, '/it''s "a.b"; \ ${x} ~0~1`/0') = 'VARCHAR' AND json_type(payload, '/it''s "a.b"; \ ${x} ~0~1`') = 'OBJECT'
+      THEN json_extract_string(payload, '/it''s "a.b"; \ ${x} ~0~1`/0') END AS "select",
+    CASE WHEN json_type(payload, '/n') IN ('BIGINT', 'UBIGINT')
+      THEN try_cast(json_extract_string(payload, '/n') AS BIGINT) END AS "n",
+    CASE WHEN json_type(payload, '/x') IN ('BIGINT', 'UBIGINT', 'DOUBLE')
+      THEN nullif(nullif(try_cast(json_extract_string(payload, '/x') AS DOUBLE), 'inf'), '-inf') END AS "x",
+    CASE WHEN json_type(payload, '/b') = 'BOOLEAN'
+      THEN json_extract_string(payload, '/b') = 'true' END AS "b",
+    CASE WHEN json_type(payload, '/at') = 'VARCHAR'
+      THEN try_cast(regexp_extract(upper(json_extract_string(payload, '/at')),
+        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z') AS TIMESTAMPTZ) END AS "at"
+  FROM (SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+      head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
+      coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+      replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+    FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
+        substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
+      FROM read_csv(['/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.zst'],
+        hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
+        columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
+        max_line_size = 67108864, buffer_size = 67108864)))
+UNION ALL
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    "select",
+    "n",
+    "x",
+    "b",
+    CASE WHEN json_type(payload, '/at') = 'VARCHAR'
+      THEN try_cast(regexp_extract(upper(json_extract_string(payload, '/at')),
+        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z') AS TIMESTAMPTZ) END AS "at"
+  FROM (SELECT partition, "offset", transaction_id, ts,
+      coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+      replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour, "select", "n", "x", "b"
+    FROM read_parquet(['/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet'],
+        hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'}, filename = '_key',
+        schema = MAP {
+          1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
+          2: {name: 'offset', type: 'BIGINT', default_value: NULL},
+          3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+          4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+          5: {name: 'payload', type: 'VARCHAR', default_value: NULL},
+          6: {name: 'select', type: 'VARCHAR', default_value: NULL},
+          7: {name: 'n', type: 'BIGINT', default_value: NULL},
+          8: {name: 'x', type: 'DOUBLE', default_value: NULL},
+          9: {name: 'b', type: 'BOOLEAN', default_value: NULL}})
+    WHERE regexp_extract(_key, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000')
+UNION ALL
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    "select",
+    "n",
+    "x",
+    "b",
+    "at"
+  FROM (SELECT partition, "offset", transaction_id, ts,
+      coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+      replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour, "select", "n", "x", "b", "at"
+    FROM read_parquet(['/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet'],
+        hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'}, filename = '_key',
+        schema = MAP {
+          1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
+          2: {name: 'offset', type: 'BIGINT', default_value: NULL},
+          3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+          4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+          5: {name: 'payload', type: 'VARCHAR', default_value: NULL},
+          6: {name: 'select', type: 'VARCHAR', default_value: NULL},
+          7: {name: 'n', type: 'BIGINT', default_value: NULL},
+          8: {name: 'x', type: 'DOUBLE', default_value: NULL},
+          9: {name: 'b', type: 'BOOLEAN', default_value: NULL},
+          10: {name: 'at', type: 'TIMESTAMPTZ', default_value: NULL}})
+    WHERE regexp_extract(_key, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000');
+

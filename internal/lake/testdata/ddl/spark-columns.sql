@@ -1,0 +1,46 @@
+-- tenant=00000000-0000-0000-0000-000000000001/queue=orders
+CREATE OR REPLACE TEMPORARY VIEW `_orders_jsonl` (line STRING, dt DATE, hour STRING)
+USING text
+OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.zst',
+  basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
+CREATE OR REPLACE TEMPORARY VIEW `_orders_parquet` (`partition` STRING, `offset` BIGINT, transaction_id STRING, ts TIMESTAMP, payload STRING, `select` STRING, `n` BIGINT, `x` DOUBLE, `b` BOOLEAN, `at` TIMESTAMP, dt DATE, hour STRING)
+USING parquet
+OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet',
+  basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
+CREATE OR REPLACE TEMPORARY VIEW `orders` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
+    CASE WHEN schema_of_variant(from_json(payload, 'STRUCT<`it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/```: STRUCT<`0`: VARIANT>>')['it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/`']['0']) = 'STRING'
+      THEN from_json(payload, 'STRUCT<`it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/```: STRUCT<`0`: STRING>>')['it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/`']['0'] END AS `select`,
+    from_json(payload, 'STRUCT<`n`: BIGINT>')['n'] AS `n`,
+    CASE WHEN abs(from_json(payload, 'STRUCT<`x`: DOUBLE>')['x']) < double('inf')
+      THEN from_json(payload, 'STRUCT<`x`: DOUBLE>')['x'] END AS `x`,
+    from_json(payload, 'STRUCT<`b`: BOOLEAN>')['b'] AS `b`,
+    try_cast(regexp_extract(upper(from_json(payload, 'STRUCT<`at`: STRING>')['at']),
+        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\u005cz', 0) AS TIMESTAMP) AS `at`
+  FROM (SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
+    FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
+      FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
+        substr(line, instr(line, ',"payload":') + 11, length(line) - instr(line, ',"payload":') - 11) AS payload
+        FROM `_orders_jsonl`)))
+UNION ALL
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
+    `select`,
+    `n`,
+    `x`,
+    `b`,
+    try_cast(regexp_extract(upper(from_json(payload, 'STRUCT<`at`: STRING>')['at']),
+        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\u005cz', 0) AS TIMESTAMP) AS `at`
+  FROM (SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`
+    FROM `_orders_parquet`
+    WHERE ts < TIMESTAMP '2026-10-03 06:00:01.000000Z' AND dt <= DATE '2026-10-03')
+UNION ALL
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
+    `select`,
+    `n`,
+    `x`,
+    `b`,
+    `at`
+  FROM (SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`, `at`
+    FROM `_orders_parquet`
+    WHERE ts >= TIMESTAMP '2026-10-03 06:00:01.000000Z' AND dt >= DATE '2026-10-03');
+
