@@ -26,7 +26,7 @@ import zlib
 import parquetobject
 
 FIELDS = ["sink", "tenant", "queue", "k", "tStart", "tEnd", "format", "compression", "layout", "objects", "records",
-          "bytes", "partitions", "minTs", "maxTs", "lost", "writer", "committedAt"]
+          "bytes", "partitions", "minTs", "maxTs", "lost", "columns", "writer", "committedAt"]
 ISO = re.compile(r"^(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)\.(\d{6})Z$")
 WRITERS = {("jsonl", "zstd"): "queen-s3/2.0.0 jsonl+zstd", ("jsonl", "gzip"): "queen-s3/2.0.0 jsonl+gzip", ("jsonl", "none"): "queen-s3/2.0.0 jsonl",
            ("parquet", "zstd"): "queen-s3/2.0.0 parquet/18 zstd", ("parquet", "snappy"): "queen-s3/2.0.0 parquet/18 snappy"}
@@ -190,12 +190,14 @@ def check_payload(payload):
 def parse_manifest(data):
     pairs = json.loads(data.decode("utf-8"), object_pairs_hook=list)
     names = [n for n, _ in pairs]
-    want = [f for f in FIELDS if f in names or f not in ("minTs", "maxTs")]
+    want = [f for f in FIELDS if f in names or f not in ("minTs", "maxTs", "columns")]
     if names != want:
         raise Violation("manifest fields are %s, not %s" % (",".join(names), ",".join(want)))
     m = dict(pairs)
     m["objects"] = [dict(o) for o in m["objects"]]
     m["lost"] = [dict(r) for r in m["lost"]]
+    if "columns" in m:
+        m["columns"] = [dict(c) for c in m["columns"]]
     if compact(m) != data.decode("utf-8"):
         raise Violation("manifest is not the compact text of its values")
     return m
@@ -360,7 +362,7 @@ class Queue:
 
     def parquet(self, m, key, data):
         try:
-            for rec in parquetobject.records(data, m["compression"], m["tenant"], m["queue"]):
+            for rec in parquetobject.records(data, m["compression"], m["tenant"], m["queue"], m.get("columns", [])):
                 if rec[4] is not None:
                     check_payload(rec[4])
                 yield rec[:4] + (Cell(rec[4]),)

@@ -1,6 +1,7 @@
 """Reads one Parquet object of a lake as docs/reference/formats.md 7.4 says, with pyarrow.
 
 What the format fixes is asked for: footer, schema, encodings, codec, where row groups end, which chunks have statistics and that these are the values'.
+Of typed columns it checks the schema and the statistics. `queen lake verify` compares their cells with the payloads.
 """
 
 import io
@@ -17,6 +18,13 @@ SCHEMA = """required group field_id=-1 queen_record {
   optional binary field_id=5 payload (String);
 }"""
 SCHEMA_WITHOUT_IDS = re.sub(r"field_id=\d", "field_id=-1", SCHEMA)  # version 1 of the layout
+TYPED = {
+    "string": "binary field_id=%d %s (String)",
+    "long": "int64 field_id=%d %s",
+    "double": "double field_id=%d %s",
+    "boolean": "boolean field_id=%d %s",
+    "timestamptz": "int64 field_id=%d %s " + re.search(r"\(Timestamp.*\)", SCHEMA)[0],
+}
 
 
 class FormatError(Exception):
@@ -30,34 +38,38 @@ def encodings(column, name):
     return plain + [("PLAIN_DICTIONARY", "PLAIN", "RLE")] if name == "partition" else plain
 
 
-def records(data, compression, tenant, queue):
-    """Yields (partition, offset, transaction id, timestamp, payload as text or None)."""
+def records(data, compression, tenant, queue, typed=()):
+    """Yields (partition, offset, transaction id, timestamp, payload as text or None). typed is the manifest's columns."""
     import pyarrow as pa
     import pyarrow.parquet as pq
     try:
         f = pq.ParquetFile(io.BytesIO(data))
-        yield from checked(f, compression, tenant, queue)
+        yield from checked(f, compression, tenant, queue, typed)
     except (pa.ArrowException, OSError, UnicodeDecodeError) as e:
         raise FormatError("not a Parquet file: %s" % " ".join(str(e).split())[:300])
 
 
-def checked(f, compression, tenant, queue):
+def checked(f, compression, tenant, queue, typed):
     m = f.metadata
     if (m.created_by, m.format_version) != ("queen-s3", "1.0"):
         raise FormatError("created by %s, version %s" % (m.created_by, m.format_version))
     pairs = {b"queen.envelope": b"1", b"queen.queue": queue.encode(), b"queen.tenant": tenant.encode()}
     if m.metadata != pairs:  # pyarrow does not show their order
         raise FormatError("the footer's pairs are %s" % m.metadata)
-    if SCHEMA not in str(f.schema) and SCHEMA_WITHOUT_IDS not in str(f.schema):
+    schema = SCHEMA[:-1] + "".join("  optional %s;\n" % (TYPED[c["type"]] % (c["id"], c["name"])) for c in typed) + "}"
+    if schema not in str(f.schema) and (typed or SCHEMA_WITHOUT_IDS not in str(f.schema)):
         raise FormatError("the schema is %s" % f.schema)
     last, odd, named = None, False, 0
     for g in range(m.num_row_groups):
         group = m.row_group(g)
-        rows = list(rows_of(f.read_row_group(g)))
-        last = fills(g, group, rows, last)
+        table = f.read_row_group(g)
+        rows = list(rows_of(table))
+        last = fills(g, group, rows, last, len(typed))
         odd = odd or any(not 1 <= len(r[0].encode()) <= 1024 for r in rows)
         for c, name in enumerate(COLUMNS):
             named += chunk(g, group.column(c), name, compression, rows)
+        for c, column in enumerate(typed, len(COLUMNS)):
+            typed_chunk(g, group.column(c), column, table[column["name"]])
         yield from rows
     if m.num_rows != sum(m.row_group(g).num_rows for g in range(m.num_row_groups)):
         raise FormatError("the footer counts %d rows" % m.num_rows)
@@ -71,18 +83,30 @@ def rows_of(table):
     yield from zip(*(c.to_pylist() for c in (table["partition"], table["offset"], table["transaction_id"], ts, table["payload"])))
 
 
-def weight(r):
-    return 64 + len(r[2].encode()) + len(r[0].encode()) + len((r[4] or "null").encode())
+def weight(r, cells):
+    return 64 + 9 * cells + len(r[2].encode()) + len(r[0].encode()) + len((r[4] or "null").encode())
 
 
-def fills(g, group, rows, last):
+def fills(g, group, rows, last, cells):
     """A row group ends where its records say: it is not too large, and the first record of the next one did not fit."""
-    total = sum(map(weight, rows))
+    total = sum(weight(r, cells) for r in rows)
     if not 1 <= len(rows) <= GROUP_ROWS or total > GROUP_WEIGHT and len(rows) > 1 or len(rows) != group.num_rows:
         raise FormatError("row group %d has %d rows of weight %d" % (g, len(rows), total))
-    if last is not None and last[0] < GROUP_ROWS and last[1] + weight(rows[0]) <= GROUP_WEIGHT:
-        raise FormatError("row group %d ends with %d rows of weight %d, and the next record weighs %d" % (g - 1, *last, weight(rows[0])))
+    if last is not None and last[0] < GROUP_ROWS and last[1] + weight(rows[0], cells) <= GROUP_WEIGHT:
+        raise FormatError("row group %d ends with %d rows of weight %d, and the next record weighs %d" % (g - 1, *last, weight(rows[0], cells)))
     return len(rows), total
+
+
+def typed_chunk(g, c, column, cells):
+    """Checks the statistics of a typed column's chunk."""
+    s = c.statistics
+    got = s and ((s.min_raw, s.max_raw) if s.has_min_max else None, s.null_count)
+    want = None
+    if column["type"] not in ("string", "boolean"):
+        values = (cells if column["type"] == "double" else cells.cast("int64")).drop_null().to_pylist()
+        want = ((min(values), max(values)) if values else None, cells.null_count)
+    if got != want:
+        raise FormatError("row group %d, column %s has statistics %s, not %s" % (g, column["name"], got, want))
 
 
 def chunk(g, c, name, compression, rows):
