@@ -28,7 +28,8 @@ type icebergReader struct {
 	// nil for a reader that needs the catalog.
 	setUp func(at Location) string
 	open  func(at Location, name, root string) string
-	// typedView returns a view over a table with typed columns. It is nil for a reader without views.
+	// typedView returns a view over a table with typed columns. It is nil for a reader without
+	// views.
 	typedView func(name, table string, t typedColumns) string
 }
 
@@ -87,8 +88,8 @@ func IcebergReaders() []string { return slices.Sorted(maps.Keys(icebergReaders()
 
 // Attach prints the statements with which a reader opens the Iceberg tables of a bucket. catalog is
 // the URI of the REST catalog. If catalog is "", the statements open the tables directly from the
-// bucket. Credentials appear as placeholders. A table with typed columns also gets a view, which fills
-// the columns for the records from before they were added.
+// bucket. Credentials appear as placeholders. A table with typed columns also gets a view, which
+// fills the columns for the records from before they were added.
 func Attach(
 	ctx context.Context, store Store, o Options, reader string, at Location, catalog string, to io.Writer,
 ) error {
@@ -165,7 +166,8 @@ func readTableColumns(
 	if err := cmp.Or(err, sinkapi.CheckLakeColumns(typed.columns)); err != nil {
 		return typed, fmt.Errorf("%s: the property queen.columns is invalid: %w", t.root, err)
 	}
-	// Without the first manifest, which may have expired, the view only gets a period that may be empty.
+	// Without the first manifest, which may have expired, the view only gets a period that may be
+	// empty.
 	a := &audit{store: store, options: o}
 	q := &queueKeys{tenant: t.tenant, queue: record.EscapeName(properties["queen.queue"])}
 	if m, err := a.readManifest(ctx, a.manifestDir(q)+"0000000001.json"); err == nil {

@@ -142,8 +142,8 @@ func TestVerifyReportsWrongTypedColumns(t *testing.T) {
 func difficultValues() []string {
 	values := strings.Fields(`null true false 0 -0 -0.0 5 5.0 5e0 -7 0.1 1e400 -1e400 1e-400 9007199254740993
 		9223372036854775807 9223372036854775808 -9223372036854775808 -9223372036854775809 99999999999999999999
-		"" "5" "true" "null" "NaN" "Infinity" "é\u00e9\n\u0000" "\ud83d\ude00" "\ud83d" "\uDE00\ud83d" "\\ud83d" "\ufffd"
-		[] [5] {} {"a":5} "2026-01-12"`)
+		"" "5" "true" "null" "NaN" "Infinity" "é\u00e9\n\u0000" "\ud83d\ude00" "\ud83d" "\uDE00\ud83d"
+		"\\ud83d" "\ufffd" [] [5] {} {"a":5} "2026-01-12"`)
 	for _, at := range []string{
 		"2026-01-12T10:00:00Z", "2026-01-12t10:00:00.5z", "2026-01-12T10:00:00.1234567891234567891-01:30",
 		"1969-12-31T23:59:59.9999999Z", "2024-02-29T00:00:00+23:59", "2025-02-29T00:00:00Z", "2026-13-01T00:00:00Z",
@@ -208,7 +208,8 @@ func TestDDLWithTypedColumns(t *testing.T) {
 		{payloads: []string{"{}"}, option: option + `,{"name":"at","type":"timestamptz"}`},
 		{payloads: []string{"{}"}, format: "jsonl"},
 	}
-	for engine, fallback := range map[string]string{"duckdb": "json_type", "clickhouse": "JSONType", "spark": "from_json"} {
+	fallbacks := map[string]string{"duckdb": "json_type", "clickhouse": "JSONType", "spark": "from_json"}
+	for engine, fallback := range fallbacks {
 		golden(t, engine+"-columns.sql", typedDDL(t, typedLake(t, nil, windows...), engine))
 
 		store := typedLake(t, nil, windows[0], windows[0])

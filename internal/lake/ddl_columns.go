@@ -14,8 +14,8 @@ import (
 // A typed column is only in the Parquet objects that were written after the column was added. A
 // query on the stored column alone would silently miss all other records, so for those records a
 // view computes the value from the payload (the fallback). But a CASE that chooses between the two
-// would make the engine read the payloads of every object. So a view is a UNION ALL of periods. Each
-// period reads only its own objects, and takes each column either from the objects or from the
+// would make the engine read the payloads of every object. So a view is a UNION ALL of periods.
+// Each period reads only its own objects, and takes each column either from the objects or from the
 // payload.
 
 // typedColumns describes the typed columns of a view.
@@ -26,8 +26,8 @@ type typedColumns struct {
 	first record.Micros
 }
 
-// period is the windows that start in [from, to). The first period of a view has no lower bound, and
-// the last period has no upper bound. A missing bound is record.Beginning.
+// period is the windows that start in [from, to). The first period of a view has no lower bound,
+// and the last period has no upper bound. A missing bound is record.Beginning.
 type period struct {
 	from, to record.Micros
 	stored   []sinkapi.LakeColumn // the columns that all these windows have
@@ -73,8 +73,8 @@ func (t typedColumns) periods() []period {
 	return periods
 }
 
-// where returns the WHERE clause of a period, or "" if the period has no bounds. compare returns the
-// condition for one bound; its argument operator is >= or <.
+// where returns the WHERE clause of a period, or "" if the period has no bounds. compare returns
+// the condition for one bound; its argument operator is >= or <.
 func (p period) where(compare func(operator string, bound record.Micros) string) string {
 	var conditions []string
 	if p.from != record.Beginning {
@@ -101,8 +101,8 @@ func (p period) eachStored(format func(c sinkapi.LakeColumn) string) (text strin
 type columnDialect struct {
 	quote string // encloses a column's name, which has only letters, digits and underscores
 	types map[sinkapi.ColumnType]string
-	// fallback returns the expression that computes a column from the JSON in the column named json.
-	// The path comes from a bucket, and may contain any printable character.
+	// fallback returns the expression that computes a column from the JSON in the column named
+	// json. The path comes from a bucket, and may contain any printable character.
 	fallback func(json string, c sinkapi.Column) string
 	// timestamp is the format of a literal, given a time such as 2026-01-12 10:00:00.000000 in UTC.
 	timestamp string
@@ -124,8 +124,8 @@ func (d columnDialect) compareTS(operator string, bound record.Micros) string {
 }
 
 // selectTyped returns the query for one period of a view. source is a query for the records of the
-// period, with the period's stored columns and the column named json. pathColumns is "" or a list of
-// further columns to select, which begins with a comma.
+// period, with the period's stored columns and the column named json. pathColumns is "" or a list
+// of further columns to select, which begins with a comma.
 func (d columnDialect) selectTyped(t typedColumns, p period, source, json, pathColumns string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "SELECT %[1]spartition%[1]s, %[1]soffset%[1]s, transaction_id, ts, payload%s", d.quote, pathColumns)
@@ -164,7 +164,8 @@ func (d columnDialect) tableSelects(t typedColumns, table, json string) (selects
 	for _, p := range t.periods() {
 		source := "SELECT *"
 		if len(p.stored) < len(t.columns) {
-			// The stored columns are listed because ClickHouse confuses a column with an alias of that name.
+			// The stored columns are listed because ClickHouse confuses a column with an alias of
+			// that name.
 			source = fmt.Sprintf("SELECT %[1]spartition%[1]s, %[1]soffset%[1]s, transaction_id, ts, payload%s,\n"+
 				"    %s AS _json", d.quote, p.eachStored(d.listed), json)
 		}
@@ -189,9 +190,9 @@ func compareKey(start string) func(string, record.Micros) string {
 // much more than RFC 3339. It excludes the year 0000, which ClickHouse reads as the current year.
 const dateTimePattern = `^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})` + afterYearPattern
 
-// escapeWith returns text as an SQL string for an engine whose strings have backslash escapes. format
-// is the escape of one ASCII character. Besides quotes and backslashes, it is applied to what a client
-// may interpret before the engine sees it, such as ${name} in Spark, or a semicolon.
+// escapeWith returns text as an SQL string for an engine whose strings have backslash escapes.
+// format is the escape of one ASCII character. Besides quotes and backslashes, it is applied to
+// what a client may interpret before the engine sees it, such as ${name} in Spark, or a semicolon.
 func escapeWith(format, text string) string {
 	var b strings.Builder
 	for _, r := range text {
@@ -333,7 +334,8 @@ func sparkFallback(json string, c sinkapi.Column) string {
 	}
 	switch c.Type {
 	case sinkapi.String:
-		return "CASE WHEN schema_of_variant(" + parse("VARIANT") + ") = 'STRING'\n      THEN " + parse("STRING") + " END"
+		return "CASE WHEN schema_of_variant(" + parse("VARIANT") + ") = 'STRING'\n      THEN " +
+			parse("STRING") + " END"
 	case sinkapi.Double: // Spark sorts NaN above infinity
 		return "CASE WHEN abs(" + parse("DOUBLE") + ") < double('inf')\n      THEN " + parse("DOUBLE") + " END"
 	case sinkapi.Timestamp:

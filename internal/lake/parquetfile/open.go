@@ -248,7 +248,9 @@ func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 	return nil
 }
 
-func checkChunk(chunk *metadata.ColumnChunkMetaData, want columnSpec, codec compress.Compression, at, rows int64) error {
+func checkChunk(
+	chunk *metadata.ColumnChunkMetaData, want columnSpec, codec compress.Compression, at, rows int64,
+) error {
 	begin := chunk.DataPageOffset()
 	encodings := []parquet.Encoding{want.encoding, parquet.Encodings.RLE}
 	if chunk.HasDictionaryPage() {
