@@ -1,7 +1,7 @@
 // Package iceberg publishes the committed windows of a queue as an Apache Iceberg table (format
 // version 2), so that query engines can read the lake as a table. The table refers to the Parquet
-// objects that the sink has already written. This package writes only metadata, and never reads,
-// copies or deletes a data object.
+// objects that the sink has already written. This package writes only metadata, and never reads
+// or deletes a data object. To compact a table, it asks a Merger for a copy (compact.go).
 //
 // A table is a series of versions, and each version adds one snapshot. Publishing a version takes
 // several writes to the bucket. A node may crash between two writes, and another node must then

@@ -155,6 +155,9 @@ func (w *versionWriter) newSnapshot(in sinkapi.TableIntent) snapshot {
 		"total-equality-deletes": "0",
 		"queen.at":               decimal(int64(in.At)),
 	})
+	if in.Compact {
+		w.describeReplace(summary)
+	}
 	timestampMs := (int64(v.End) + 999) / 1000 // rounded up, so that no record is later
 	if n := len(w.snapshots); n > 0 {
 		// A Spark stream that starts at a timestamp skips all but the last of the snapshots with

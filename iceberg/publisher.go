@@ -31,8 +31,8 @@ const (
 //  2. The entry changes only by compare-and-set. A publisher that has read an outdated entry
 //     therefore cannot change it, and several publishers may run at once, on any nodes.
 //  3. An intent names only committed windows, and starts after the last published window.
-//  4. The entry marks a version as published only after the version's files and the hint are
-//     written.
+//  4. The entry marks a version as published only after the version's files are written. The hint
+//     is written before that too, except in a compaction (compact.go).
 //
 // The hint (version-hint.text) names the current version, and is the only file that is ever
 // overwritten with different bytes. A late PUT can set the hint back to an older version. That
@@ -147,6 +147,7 @@ func (s *state) dropPending() bool { return s.DropBefore > s.Published.DroppedBe
 func (s *state) reset() {
 	s.Published = sinkapi.TableVersion{DroppedBefore: max(s.DropBefore, s.Published.DroppedBefore)}
 	s.Intent = nil
+	s.Compaction = sinkapi.TableCompaction{}
 }
 
 // step makes at most one change to the table, and updates s.
@@ -163,7 +164,7 @@ func (p *Publisher) step(ctx context.Context, s *state) error {
 		return p.WithMemory(ctx, versionMemory(sinkapi.TableVersion{}), func(ctx context.Context) error {
 			return p.adopt(ctx, s, newest)
 		})
-	case s.Intent != nil && s.Intent.Writer != writer:
+	case s.Intent != nil && s.Intent.Writer != writer: // another build's intent, or a compaction
 		s.Intent = nil
 		return p.store(ctx, s)
 	case s.Intent != nil || s.dropPending() || s.Published.K < s.pointer.K:

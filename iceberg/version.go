@@ -68,6 +68,7 @@ type versionWriter struct {
 	base, next sinkapi.TableVersion
 	list       []manifestFile // oldest first
 	written    int            // number of manifest files written for this version
+	copy       *dataFile      // the copy that a compaction adds
 }
 
 // write writes the version that the intent in describes, and returns that version. windows must be
@@ -197,7 +198,7 @@ func (w *versionWriter) addObject(ctx context.Context, added *manifestBuffer, wi
 // entry to files of 8, 2 and 1 entries leaves files of 8 and 4.
 //
 // An entry is thus rewritten about ten times in its life, and the list has about ten files that are
-// not full. Manifest files are merged nowhere else.
+// not full. Only a compaction merges manifest files elsewhere in the list.
 //
 // A Spark stream numbers the new objects of a snapshot by adding up the entries of the snapshot's
 // manifest files, including EXISTING entries. Those numbers are right because only the last file of

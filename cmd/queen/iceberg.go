@@ -46,11 +46,13 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	return report(cmd, map[string]any{"ok": true, "sql": text.String()}, func(w io.Writer) { fmt.Fprint(w, &text) })
 }
 
-const gcHelp = `Remove the metadata files of Iceberg tables that newer versions have superseded.
+const gcHelp = `Remove the metadata files of Iceberg tables that newer versions have superseded. In a compacted
+table, also remove the copies of dropped days, and the copies that the table does not use.
 
-Without --delete, the command only shows what it would remove. It never removes a data object or the
-manifest of a window. It can run while the sink publishes, and can be interrupted and repeated.
-Every version that was current within --min-age stays readable, with all its snapshots.
+Without --delete, the command only shows what it would remove. It never removes the data objects or
+the manifest of a window. It can run while the sink publishes, and can be interrupted and repeated.
+Every version that was current within --min-age stays readable, with all its snapshots. The only
+exception: an older snapshot loses the copies of days that were dropped more than --min-age ago.
 
 `
 
@@ -60,7 +62,7 @@ func newGCCommand(environ []string) *cobra.Command {
 	var remove bool
 	cmd := withJSON(&cobra.Command{
 		Use:     "gc TARGET",
-		Short:   "Remove superseded metadata of Iceberg tables",
+		Short:   "Remove superseded metadata and unused copies of Iceberg tables",
 		Long:    gcHelp + targetHelp,
 		Example: "  queen lake gc s3://lake\n  queen lake gc s3://lake --delete",
 	})
@@ -128,6 +130,9 @@ Queries fail if a table lists an object that is gone. So run this command before
 deletes the objects of those days. The command deletes no object, and can be repeated. But a drop
 cannot be undone. Earlier snapshots list the dropped days until they expire, so leave more time than
 QUEEN_S3_ICEBERG_SNAPSHOT_HOURS between the drop and the deletion.
+
+If a table is compacted, its copies of the dropped days stay in the bucket until you run
+"queen lake gc --delete". A lifecycle rule for the data objects does not cover the copies.
 
 Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
 authentication is on, you need the admin role.`
@@ -203,5 +208,8 @@ func printDropped(w io.Writer, resp sinkapi.DropResponse, before string) {
 		fmt.Fprintln(w, "nothing to drop: no table has been published")
 	case resp.DryRun:
 		fmt.Fprintln(w, "dry run: nothing was changed")
+	case slices.ContainsFunc(resp.Tables, func(t sinkapi.DroppedTable) bool { return t.Compacted && t.Records > 0 }):
+		fmt.Fprintln(w, "compaction may have copied these records: queen lake gc --delete removes the copies, "+
+			"once its --min-age has passed")
 	}
 }

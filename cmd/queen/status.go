@@ -258,6 +258,12 @@ func writeTables(w io.Writer, queues []console.Queue) {
 		table.Row(t.Table, t.Version, t.Records, t.LagWindows, t.ExcludedRecords)
 	}
 	table.Flush()
+	for _, q := range queues {
+		t := q.Mirror.Iceberg
+		if t.CompactionError != "" {
+			fmt.Fprintf(w, "table %s: compaction failed: %s\n", t.Table, terminal.Escape(string(t.CompactionError)))
+		}
+	}
 }
 
 func formatRate(perSecond float64) string { return strconv.FormatFloat(perSecond, 'f', 1, 64) }

@@ -5210,6 +5210,9 @@ components:
       type: object
       required: [queue, table, records]
       properties:
+        compacted:
+          description: Compacted means that the table has had copies. Only `queen lake gc` removes them from the bucket.
+          type: boolean
         error: {type: string}
         queue: {type: string}
         records: {description: dropped by this request, type: integer, format: int64}
@@ -5538,6 +5541,9 @@ components:
       description: TableReport describes the Iceberg table of a queue. The counts are those of the whole table.
       type: object
       required:
+        - compactionError
+        - compactionSkips
+        - compactions
         - droppedBefore
         - excludedRecords
         - k
@@ -5549,6 +5555,12 @@ components:
         - table
         - version
       properties:
+        compactionError: {description: null again after a success, type: [string, "null"]}
+        compactionSkips:
+          description: small objects that compaction could not merge
+          type: integer
+          format: int64
+        compactions: {description: copies that were added to the table, type: integer, format: int64}
         droppedBefore: {description: days before this UTC date were dropped, type: [string, "null"]}
         excludedRecords:
           description: records that are not Parquet, or whose window spans days

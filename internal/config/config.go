@@ -107,6 +107,7 @@ type Sink struct {
 	CompressionLevel                                        int // 0 = the codec's default
 	Iceberg                                                 bool
 	IcebergSnapshotAge                                      time.Duration
+	IcebergCompact                                          bool // never set for a tenant's sink
 
 	TargetBytes        int64 // QUEEN_S3_TARGET_MB in bytes
 	MaxWindow          time.Duration

@@ -484,6 +484,14 @@ func nodeSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.MemoryBytes },
 		},
 		{
+			// A tenant cannot set this, because compaction parses the Parquet objects in the
+			// bucket. The Parquet library can allocate gigabytes for a crafted file.
+			Env: "QUEEN_S3_ICEBERG_COMPACT", Scope: Node, Kind: Boolean, Default: "false",
+			Purpose: "whether to merge the small objects of finished days into copies that the Iceberg tables " +
+				"list instead; this does not apply to the sinks of tenants",
+			parse: parseIcebergCompact,
+		},
+		{
 			Env: "QUEEN_S3_FETCH_CONCURRENCY", Scope: Node, Kind: Number, Default: "4", Min: 1, Max: 256, Unit: 1,
 			Purpose: "how many cores may read and compress one window; lower it to slow down a backfill",
 			field:   func(c *Config) any { return &c.Sink.FetchConcurrency },
@@ -536,6 +544,8 @@ func nodeSettings() []Setting {
 				{Value: "after_upload", Description: "is after the manifest"},
 				{Value: "before_commit", Description: "is before the pointer moves"},
 				{Value: "after_commit", Description: "is right after it moved"},
+				{Value: "after_iceberg_copy", Description: "is after the copy of a compaction"},
+				{Value: "after_iceberg_copy_manifest", Description: "is after the JSON file beside the copy"},
 				{Value: "after_iceberg_manifest", Description: "is after an Iceberg manifest file"},
 				{Value: "after_iceberg_list", Description: "is after the manifest list"},
 				{Value: "after_iceberg_metadata", Description: "is after the metadata file"},

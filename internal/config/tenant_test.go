@@ -62,3 +62,25 @@ func TestInvalidTenantDocumentNamesTheField(t *testing.T) {
 		}
 	}
 }
+
+// Compaction parses Parquet files, which is safe only in the operator's own bucket.
+func TestCompactionNeedsMemoryAndIsNotForTenants(t *testing.T) {
+	settings := []string{"QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true", "QUEEN_S3_ICEBERG_COMPACT=true"}
+	_, err := FromEnv(sinkEnv(append(settings, "QUEEN_S3_MEMORY_MB=255")...))
+	if err == nil || !strings.Contains(err.Error(), "set QUEEN_S3_MEMORY_MB to at least 256") {
+		t.Errorf("with a small budget: %v", err)
+	}
+	node, err := FromEnv(sinkEnv(settings...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const document = `{"queues":"*","endpoint":"https://s3.example.com","region":"r","bucket":"lake",` +
+		`"accessKey":"a","format":"parquet","iceberg":true`
+	sink, err := node.Sink.ForTenant("t", []byte(document+`}`), "hunter2")
+	if err != nil || sink.IcebergCompact {
+		t.Errorf("the tenant's sink is %+v: %v", sink, err)
+	}
+	if _, err := node.Sink.ForTenant("t", []byte(document+`,"icebergCompact":true}`), "hunter2"); err == nil {
+		t.Error("a tenant can turn compaction on")
+	}
+}

@@ -209,6 +209,25 @@ func parseIceberg(s *Setting, c *Config, _ environment, v string) (err error) {
 	return nil
 }
 
+// minCompactionMemory is the smallest memory budget that has room for a compaction, which takes
+// about 100 MiB, beside two large windows.
+const minCompactionMemory = 256 << 20
+
+// parseIcebergCompact relies on the order of the table: Iceberg and the memory budget are already
+// set.
+func parseIcebergCompact(s *Setting, c *Config, _ environment, v string) (err error) {
+	switch c.Sink.IcebergCompact, err = s.parseBool(v); {
+	case err != nil || !c.Sink.IcebergCompact:
+		return err
+	case !c.Sink.Iceberg:
+		return fmt.Errorf("%s=%s needs Iceberg tables: set QUEEN_S3_ICEBERG=true", s.Env, oneLine(v))
+	case c.Sink.MemoryBytes < minCompactionMemory:
+		return fmt.Errorf("%s=%s needs a larger memory budget than %d MiB: set QUEEN_S3_MEMORY_MB to at least %d",
+			s.Env, oneLine(v), c.Sink.MemoryBytes>>20, minCompactionMemory>>20)
+	}
+	return nil
+}
+
 func parseSinkName(s *Setting, c *Config, _ environment, v string) error {
 	bad := strings.ContainsFunc(v, func(r rune) bool { return r > 0x7f || !strings.ContainsRune(nameChars, r) })
 	if bad || len(v) > 64 {

@@ -51,6 +51,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 		{"QUEEN_S3_LAYOUT=split", sink + "QUEEN_S3_LAYOUT=split is not a layout: merged *"},
 		{"QUEEN_S3_ALIGN=week", sink + "QUEEN_S3_ALIGN=week is not an alignment: hour *"},
 		{"QUEEN_S3_ICEBERG=true", sink + "QUEEN_S3_ICEBERG=true needs Parquet objects, but the format is jsonl: *"},
+		{"QUEEN_S3_ICEBERG_COMPACT=true", sink + "QUEEN_S3_ICEBERG_COMPACT=true needs Iceberg tables: *"},
 		{"QUEEN_S3_START=yesterday", sink + "QUEEN_S3_START=yesterday is not a start: latest *"},
 		{"QUEEN_S3_SSE=rot13", sink + "QUEEN_S3_SSE=rot13 is not a mode: AES256 *"},
 		{"QUEEN_S3_CRASH_AT=always", sink + "QUEEN_S3_CRASH_AT=always is not a fault point: never *"},

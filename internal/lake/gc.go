@@ -29,7 +29,7 @@ type GCOptions struct {
 	Delete func(ctx context.Context, key string) error
 }
 
-// Garbage counts the superseded metadata files of one table.
+// Garbage counts the superseded metadata files and the unused copies of one table.
 type Garbage struct {
 	Tenant    string `json:"tenant"`
 	Table     string `json:"table"`
@@ -42,9 +42,9 @@ type Garbage struct {
 }
 
 // GC removes the files of Iceberg tables that neither the sink nor a reader needs any more. It
-// never touches a data object or a window's manifest. GC may run while the sink publishes, and can
-// be interrupted and repeated. On an error, it also returns the results of the tables that it has
-// finished.
+// removes metadata and unused copies, but never a window's data objects or manifest. GC may run
+// while the sink publishes, and can be interrupted and repeated. On an error, it also returns the
+// results of the tables that it has finished.
 func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, error) {
 	tables, err := listTables(ctx, store, o)
 	if err != nil {
@@ -53,7 +53,7 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 	var results []Garbage
 	for _, t := range tables {
 		result := Garbage{Tenant: t.tenant, Table: t.name}
-		garbage, err := tableReader{tableKeys: t, store: store}.superseded(ctx, gc.Cutoff)
+		garbage, err := tableReader{tableKeys: t, store: store}.garbage(ctx, gc.Cutoff)
 		if d, ok := errors.AsType[damage](err); ok {
 			result.Error = d.Error()
 			err = nil
@@ -73,7 +73,20 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 	return results, nil
 }
 
-// superseded returns the files that may be removed.
+// garbage returns the files that may be removed.
+func (r tableReader) garbage(ctx context.Context, cutoff time.Time) ([]tableFile, error) {
+	metadata, err := r.superseded(ctx, cutoff)
+	if err != nil {
+		return nil, err
+	}
+	copies, err := r.unusedCopies(ctx, cutoff)
+	if err != nil {
+		return nil, err
+	}
+	return append(metadata, copies...), nil
+}
+
+// superseded returns the metadata files that may be removed.
 //
 // The version that was the newest at the cutoff may have been written but never published. Its
 // parent certainly was published; call that parent the base. The REST catalog serves the base or a
@@ -112,7 +125,7 @@ func (r tableReader) superseded(ctx context.Context, cutoff time.Time) ([]tableF
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(r.files), func(f tableFile) bool {
-		return f.version >= min(base, hint) || needed[path.Base(f.Key)]
+		return f.kind == copyFile || f.version >= min(base, hint) || needed[path.Base(f.Key)]
 	}), nil
 }
 
@@ -140,10 +153,10 @@ func (r tableReader) addReachable(ctx context.Context, version int64, names map[
 	return nil
 }
 
-// deleteFiles removes metadata files first, then manifest lists, then manifest files. In that
-// order, an interrupted run leaves no file that refers to a removed file.
+// deleteFiles removes metadata files first, then manifest lists, then manifest files, then copies.
+// In that order, an interrupted run leaves no superseded file that refers to a removed file.
 func deleteFiles(ctx context.Context, files []tableFile, remove func(context.Context, string) error) error {
-	for _, kind := range []tableFileKind{metadataFile, listFile, manifestFile} {
+	for _, kind := range []tableFileKind{metadataFile, listFile, manifestFile, copyFile} {
 		group, failed := errgroup.WithContext(ctx)
 		group.SetLimit(maxConcurrentDeletes)
 		for _, f := range files {

@@ -33,16 +33,18 @@ const (
 	metadataFile                      // v<version>.metadata.json
 	listFile                          // snap-<version>-<table id>.avro
 	manifestFile                      // m-<version>-<n>-<table id>.avro
+	copyFile                          // <day>-<version>-<table id>.pq, and the .json beside it
 )
 
 const hintName = "version-hint.text"
 
 // tableFilePattern captures the tenant, the table's name and the version. The version is in one of
-// three groups, which are in the order of tableFileKind: metadataFile, listFile, manifestFile. The
-// Avro files of earlier builds have no table id in their names.
-var tableFilePattern = regexp.MustCompile(`^_queen/iceberg/([0-9a-f_]{36})/([a-z0-9_]+)/metadata/(?:` +
+// four groups, which are in the order of tableFileKind, from metadataFile to copyFile. The Avro
+// files of earlier builds have no table id in their names.
+var tableFilePattern = regexp.MustCompile(`^_queen/iceberg/([0-9a-f_]{36})/([a-z0-9_]+)/(?:metadata/(?:` +
 	`version-hint\.text|v([1-9]\d{0,17})\.metadata\.json|` +
-	`(?:snap-([1-9]\d{0,17})|m-([1-9]\d{0,17})-\d+)(?:-[0-9a-f]{8})?\.avro)$`)
+	`(?:snap-([1-9]\d{0,17})|m-([1-9]\d{0,17})-\d+)(?:-[0-9a-f]{8})?\.avro)|` +
+	`data/\d{4}-\d\d-\d\d-([1-9]\d{0,17})-[0-9a-f]{8}\.(?:pq|json))$`)
 
 // tableFile is a listed file of a table.
 type tableFile struct {
@@ -83,7 +85,7 @@ func (s tableSet) add(o Options, object Object) bool {
 			file.version, _ = strconv.ParseInt(digits, 10, 64) // 18 digits fit
 		}
 	}
-	root := object.Key[:strings.LastIndex(object.Key, "/metadata/")]
+	root := o.Prefix + "/_queen/iceberg/" + m[1] + "/" + name
 	if s[root] == nil {
 		s[root] = &tableKeys{root: root, tenant: tenant, name: name}
 	}
@@ -234,6 +236,8 @@ func isMissing(err error) bool {
 	return ok && d.missing
 }
 
+func isNotFound(err error) bool { return errors.Is(err, fs.ErrNotExist) || s3client.IsNotFound(err) }
+
 // tableReader reads the files of one table. It opens files directly instead of looking them up in
 // the listing, because the listing may lack a file that was written while the listing ran.
 type tableReader struct {
@@ -246,7 +250,7 @@ const maxTableFile = 64 << 20
 
 func (r tableReader) read(ctx context.Context, key string) ([]byte, error) {
 	body, err := r.store.Open(ctx, key)
-	if errors.Is(err, fs.ErrNotExist) || s3client.IsNotFound(err) {
+	if isNotFound(err) {
 		return nil, damage{Problem: Problem{Where: key, What: "is part of the table but does not exist"}, missing: true}
 	}
 	if err != nil {

@@ -212,7 +212,7 @@ func (l *tableLake) gc(age time.Duration) Garbage {
 		Delete: func(_ context.Context, key string) error {
 			mu.Lock()
 			defer mu.Unlock()
-			if !strings.HasPrefix(key, tableDir) {
+			if !strings.HasPrefix(key, strings.TrimSuffix(tableDir, "metadata/")) {
 				l.t.Errorf("gc removed %s", key)
 			}
 			delete(l.memStore, key)

@@ -30,7 +30,7 @@ const (
 //
 // A snapshot's summary has a window number, queen.k. The snapshot must list each non-empty object
 // of the windows up to that number exactly once. The exceptions are windows that are not Parquet,
-// that span days, or whose day was dropped.
+// that span days, or whose day was dropped. A copy counts as the objects that it replaces.
 //
 // Snapshots are audited from newest to oldest. They share most of their files, so the audit stops
 // at the first snapshot with a problem instead of repeating that problem. For the same reason, only
@@ -52,6 +52,11 @@ type tableAudit struct {
 	// droppedBefore is the latest queen.dropped-before of the snapshots that were audited already.
 	// A lifecycle rule may have removed the objects of earlier days, which older snapshots list.
 	droppedBefore string
+	queue         string                 // the queue's name, according to the table
+	copies        map[string]checkedCopy // by key
+	// droppedCopies has the dropped days of which an older snapshot lists a copy. Such a copy is
+	// not read, so the audit does not know which objects the copy replaces.
+	droppedCopies map[string]bool
 	problems      int
 }
 
@@ -73,10 +78,11 @@ type windowObject struct {
 
 // checkedFile is the content of a manifest file.
 type checkedFile struct {
-	entry listEntry // the manifest list entry that the file was checked against
-	keys  []string
-	bytes int64  // total size of the data objects
-	lastK uint64 // the last window of the data objects
+	entry   listEntry // the manifest list entry that the file was checked against
+	entries int64
+	keys    []string // of the data objects, and of the originals of the copies
+	bytes   int64    // total size of the data objects
+	lastK   uint64   // the last window of the data objects
 }
 
 // checkTable audits the newest version of a table, and the version that version-hint.text names.
@@ -87,6 +93,9 @@ func (a *audit) checkTable(ctx context.Context, keys *tableKeys) error {
 		objects:     map[string]windowObject{},
 		checked:     map[string]*checkedFile{},
 		listed:      map[string]int{},
+
+		copies:        map[string]checkedCopy{},
+		droppedCopies: map[string]bool{},
 	}
 	a.summary.Tables++
 	err := t.check(ctx)
@@ -201,14 +210,14 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 	if err != nil {
 		return nil, err
 	}
-	queue := m.Properties["queen.queue"]
+	t.queue = m.Properties["queen.queue"]
 	for _, c := range []struct{ what, got, want string }{
 		{"format version", strconv.Itoa(m.FormatVersion), "2"},
 		{"partition specs", fmt.Sprint(m.Specs), "[{0 [{4 day}]}]"},
 		{"default spec", strconv.Itoa(m.DefaultSpec), "0"},
 		{"property gc.enabled", m.Properties["gc.enabled"], "false"},
 		{"property queen.tenant", m.Properties["queen.tenant"], t.tenant},
-		{"queue of table", sinkapi.TableName(queue), t.name},
+		{"queue of table", sinkapi.TableName(t.queue), t.name},
 	} {
 		if c.got != c.want {
 			t.reportf(t.metadataKey(version), "has the %s %q, not %q", c.what, c.got, c.want)
@@ -245,7 +254,7 @@ func (t *tableAudit) checkSnapshot(ctx context.Context, m *tableMetadata, s snap
 			return err
 		}
 		totals["total-records"] += entry.AddedRecords + entry.ExistingRecords
-		totals["total-data-files"] += int64(len(file.keys))
+		totals["total-data-files"] += file.entries
 		totals["total-files-size"] += file.bytes
 		files[file]++
 		if int64(file.lastK) > s.number("queen.k") {
@@ -326,7 +335,7 @@ func (t *tableAudit) checkWindows(s snapshot, where string, totals map[string]in
 			listed := t.listed[o.Key] > 0
 			if listed && reason != "" {
 				t.reportf(where, "lists %s, which %s", o.Key, reason)
-			} else if !listed && reason == "" && o.Records > 0 {
+			} else if !listed && reason == "" && o.Records > 0 && !t.droppedCopies[w.day] {
 				t.reportf(where, "does not list %s, so readers miss %s", o.Key, count64(o.Records, "record"))
 			}
 		}
@@ -357,16 +366,27 @@ func (t *tableAudit) checkManifestFile(ctx context.Context, m *tableMetadata, in
 			t.reportf(where, "lists %s, but not as a Parquet data file in this bucket", e.File.Path)
 			continue
 		}
-		file.keys = append(file.keys, key)
+		file.entries++
 		file.bytes += e.File.Bytes
-		file.lastK = max(file.lastK, parseKey(t.audit.options.Prefix+"/", key).k)
 		records += e.File.Records
 		if !in.hasDay(e.File.Partition.Day) {
 			t.reportf(where, "lists %s, whose day is outside the bounds in the manifest list", key)
 		}
+		if t.isCopy(key) {
+			originals, err := t.checkCopy(ctx, key, e)
+			if err != nil {
+				return nil, err
+			}
+			file.keys = append(file.keys, originals...)
+			continue
+		}
+		file.keys = append(file.keys, key)
 		if problem := t.checkEntry(key, e); problem != "" {
 			t.reportf(where, "lists %s, %s", key, problem)
 		}
+	}
+	for _, key := range file.keys {
+		file.lastK = max(file.lastK, parseKey(t.audit.options.Prefix+"/", key).k)
 	}
 	got := [...]int64{size, int64(len(entries)), records}
 	want := [...]int64{in.Length, in.AddedFiles + in.ExistingFiles, in.AddedRecords + in.ExistingRecords}

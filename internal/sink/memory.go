@@ -33,6 +33,8 @@ type Shared struct {
 	threads  int // the number of permits in encoders
 	pushing  func() bool
 	override func() int
+
+	compacting sync.Mutex // held while a table is compacted; see withFreeMemory
 }
 
 // SharedOptions configure a Shared.

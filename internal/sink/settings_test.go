@@ -356,7 +356,8 @@ func nodeCases() map[string][]settingCase {
 		"QUEEN_S3_ICEBERG": {{nil, "", "no table", hint}, {[]string{"QUEEN_S3_FORMAT=parquet"}, "true", "1", hint}},
 		"QUEEN_S3_ICEBERG_SNAPSHOT_HOURS": {{withTables, "", "4 snapshots", snapshots},
 			{withTables, "0", "3 snapshots", snapshots}},
-		"QUEEN_S3_INSTANCE": {{nil, "", "node-1@h", owner}, {nil, "blue", "blue/node-1", owner}},
+		"QUEEN_S3_ICEBERG_COMPACT": {{withTables, "", "0 copies", copies}, {withTables, "true", "1 copies", copies}},
+		"QUEEN_S3_INSTANCE":        {{nil, "", "node-1@h", owner}, {nil, "blue", "blue/node-1", owner}},
 		"QUEEN_S3_CRASH_AT": {{nil, "", "1", crashOutcome},
 			{nil, "after_intent", "dead with an intent and 0 objects", crashOutcome},
 			{nil, "after_upload", "dead with an intent and 2 objects", crashOutcome}},
@@ -414,6 +415,16 @@ func snapshots(r *settingsFixture) string {
 	r.waitFor(time.Hour, "published", func() bool { return l.table().Version == 4 })
 	_, metadata, _ := l.s.LoadTable(r.t.Context(), "orders")
 	return fmt.Sprint(strings.Count(string(metadata), `"manifest-list"`), " snapshots")
+}
+
+// copies returns the number of compactions after two windows of one day, and a window of the next.
+func copies(r *settingsFixture) string {
+	r.cfg.MaxWindow = 10 * time.Second
+	l := r.run()
+	defer l.stop()
+	l.finishDay(2)
+	elapse(5 * time.Second)
+	return fmt.Sprintf("%d copies", l.table().Compactions)
 }
 
 func owner(r *settingsFixture) string {

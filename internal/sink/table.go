@@ -69,6 +69,7 @@ type tableRunner struct {
 	// established is set once the queue is established (see queueOutput.established) and the table
 	// has caught up with it.
 	established bool
+	compaction  compactionState
 }
 
 // wake tells the runner that the queue was claimed or has committed a window.
@@ -143,6 +144,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	if err != nil && ctx.Err() == nil {
 		out.status.PublishFailed(err)
 	}
+	compacted := caughtUp && t.compact(ctx)
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -171,10 +173,10 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 		switch {
 		case !responsible:
 			t.task.Idle()
-		case wasPending:
-			t.sleepLocked(requestDeadline)
+		case wasPending || compacted:
+			t.sleepLocked(t.untilCompaction(requestDeadline))
 		default: // check at a random time, because thousands of queues may have been claimed at once
-			t.sleepLocked(time.Duration((1 - out.random()/2) * float64(idleCheckInterval)))
+			t.sleepLocked(t.untilCompaction(time.Duration((1 - out.random()/2) * float64(idleCheckInterval))))
 		}
 	}
 	return false
@@ -223,12 +225,13 @@ func (t *tableRunner) progress() *status.TableProgress {
 		return nil
 	}
 	t.mu.Lock()
-	progress := &status.TableProgress{PendingSince: t.pending, Err: t.err}
+	progress := &status.TableProgress{PendingSince: t.pending, Err: t.err, CompactionErr: t.compaction.err}
 	t.mu.Unlock()
 	table := t.out.table(t.out.name)
 	if entry, err := t.out.findTable(context.Background(), table.EntryKey()); err == nil &&
 		entry.Location == table.Location() {
 		progress.Published = entry.Published
+		progress.Compaction = entry.Compaction
 	}
 	pointerKey := kvKeys(t.out.cfg, t.out.name).Committed()
 	entries, err := t.out.applied.Entries(context.Background(), []string{pointerKey})

@@ -71,6 +71,18 @@ type Table struct {
 	// DropBefore is a UTC date, formatted as 2006-01-02. An operator has asked to drop all earlier
 	// days from the table.
 	DropBefore string `json:"dropBefore,omitempty"`
+	// Compaction starts from zero whenever the table is built again.
+	Compaction TableCompaction `json:"compaction,omitzero"`
+}
+
+// TableCompaction says how far compaction has come. TS and Key are a cursor in the table's objects,
+// which are ordered by the first timestamp of their window and then by key. Compaction has dealt
+// with all objects up to the cursor, and never returns to them.
+type TableCompaction struct {
+	TS             record.Micros `json:"ts"`
+	Key            string        `json:"key,omitempty"`
+	Copies         int64         `json:"copies"`         // published so far, including dropped copies
+	SkippedObjects int64         `json:"skippedObjects"` // small objects that could not be merged
 }
 
 // TableVersion describes one version of a table. The counts cover all windows up to K.
@@ -103,6 +115,9 @@ type TableIntent struct {
 	From       uint64 `json:"from,omitempty"`
 	To         uint64 `json:"to,omitempty"`
 	DropBefore string `json:"dropBefore,omitempty"`
+	// Compact means that the version replaces small objects by a copy instead. Such an intent does
+	// not fix the bytes, so its Writer is 0 and it is never repeated.
+	Compact bool `json:"compact,omitempty"`
 	// At is the log's safe time when the intent was recorded. The version keeps the snapshots that
 	// were current within SnapshotAge before that time.
 	At          record.Micros `json:"at"`
@@ -159,6 +174,9 @@ type DroppedTable struct {
 	Table   string `json:"table"`
 	Error   string `json:"error,omitempty"`
 	Records int64  `json:"records"` // dropped by this request
+	// Compacted means that the table has had copies. Only `queen lake gc` removes them from the
+	// bucket.
+	Compacted bool `json:"compacted,omitempty"`
 }
 
 // Tables gives access to the Iceberg tables of all tenants. Each method may fail with ErrNoIceberg.

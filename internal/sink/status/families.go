@@ -139,6 +139,14 @@ func Families() []Family {
 			Name: "queen_s3_iceberg_missing_windows", Type: gauge, Labels: queue,
 			Help: "Windows that the Iceberg table lacks because their manifests are missing from the bucket.",
 		},
+		{
+			Name: "queen_s3_iceberg_compactions", Type: gauge, Labels: queue,
+			Help: "Copies that compaction has added to the Iceberg table since the table was built.",
+		},
+		{
+			Name: "queen_s3_iceberg_compaction_failing", Type: gauge, Labels: queue,
+			Help: "1 if the last attempt to compact the Iceberg table failed, otherwise 0.",
+		},
 	}
 }
 

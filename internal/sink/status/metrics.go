@@ -51,6 +51,7 @@ type queueMetrics struct {
 	lag, partitions, checkpoint, mismatches *prometheus.Desc
 	tableLag, tableWindows, tableFailing    *prometheus.Desc
 	tableExcluded, tableMissing             *prometheus.Desc
+	compactions, compactionFailing          *prometheus.Desc
 }
 
 var _ prometheus.Collector = (*queueMetrics)(nil)
@@ -76,6 +77,9 @@ func newQueueMetrics(r *Reporter) *queueMetrics {
 		tableFailing:  desc("queen_s3_iceberg_failing"),
 		tableExcluded: desc("queen_s3_iceberg_excluded_records"),
 		tableMissing:  desc("queen_s3_iceberg_missing_windows"),
+
+		compactions:       desc("queen_s3_iceberg_compactions"),
+		compactionFailing: desc("queen_s3_iceberg_compaction_failing"),
 	}
 }
 
@@ -85,6 +89,7 @@ func (g *queueMetrics) Describe(ch chan<- *prometheus.Desc) {
 		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint,
 		g.healthy, g.queueHealthy, g.missing, g.mismatches,
 		g.tableLag, g.tableWindows, g.tableFailing, g.tableExcluded, g.tableMissing,
+		g.compactions, g.compactionFailing,
 	} {
 		ch <- d
 	}
@@ -121,6 +126,8 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 			gauge(g.tableFailing, oneIf(table.LastError != ""), q.Name)
 			gauge(g.tableExcluded, float64(table.ExcludedRecords), q.Name)
 			gauge(g.tableMissing, float64(table.MissingWindows), q.Name)
+			gauge(g.compactions, float64(table.Compactions), q.Name)
+			gauge(g.compactionFailing, oneIf(table.CompactionError != ""), q.Name)
 		}
 		if !q.hasGauges() {
 			continue

@@ -12,6 +12,9 @@ type TableProgress struct {
 	Pointer      sinkapi.Pointer // the queue's commit pointer; K is 0 if there is none
 	PendingSince time.Time       // since when this node may have something to publish, or zero
 	Err          error           // of the last attempt to publish
+
+	Compaction    sinkapi.TableCompaction
+	CompactionErr error // of the last attempt to compact
 }
 
 // lag returns for how long a table has at least been behind the lake. The exact time is not always
@@ -29,6 +32,9 @@ func (p *TableProgress) lag(now time.Time) (lag time.Duration) {
 
 // TableReport describes the Iceberg table of a queue. The counts are those of the whole table.
 type TableReport struct {
+	CompactionError NullString `json:"compactionError"` // null again after a success
+	CompactionSkips int64      `json:"compactionSkips"` // small objects that compaction could not merge
+	Compactions     int64      `json:"compactions"`     // copies that were added to the table
 	DroppedBefore   NullString `json:"droppedBefore"`   // days before this UTC date were dropped
 	ExcludedRecords int64      `json:"excludedRecords"` // records that are not Parquet, or whose window spans days
 	K               uint64     `json:"k"`               // the last window in the table
@@ -57,6 +63,8 @@ func (q *Queue) tableReport(snapshot queueSnapshot) *TableReport {
 		return nil
 	}
 	report := &TableReport{
+		CompactionSkips: progress.Compaction.SkippedObjects,
+		Compactions:     progress.Compaction.Copies,
 		DroppedBefore:   NullString(v.DroppedBefore),
 		ExcludedRecords: v.ExcludedRecords,
 		K:               v.K,
@@ -72,6 +80,9 @@ func (q *Queue) tableReport(snapshot queueSnapshot) *TableReport {
 	if progress.Err != nil {
 		report.LastError = NullString(progress.Err.Error())
 	}
+	if progress.CompactionErr != nil {
+		report.CompactionError = NullString(progress.CompactionErr.Error())
+	}
 	return report
 }
 
@@ -80,6 +91,22 @@ func (q *Queue) PublishFailed(err error) {
 	if suppressed, ok := q.reporter.throttle.allow("iceberg", shortInterval); ok {
 		q.logWarn().Err(err).Int("suppressed", suppressed).
 			Msg("cannot publish the Iceberg table, retrying; mirroring is not affected")
+	}
+}
+
+// CompactionFailed logs that compacting the table will be retried.
+func (q *Queue) CompactionFailed(err error) {
+	if suppressed, ok := q.reporter.throttle.allow("compaction", shortInterval); ok {
+		q.logWarn().Err(err).Int("suppressed", suppressed).
+			Msg("cannot compact the Iceberg table, retrying later; the table is complete")
+	}
+}
+
+// ObjectNotCompacted logs why compaction leaves an object in the table as it is.
+func (q *Queue) ObjectNotCompacted(key string, reason error) {
+	if suppressed, ok := q.reporter.throttle.allow("compaction skip", shortInterval); ok {
+		q.logWarn().Str("key", key).Err(reason).Int("suppressed", suppressed).
+			Msg("cannot compact an object; it stays in the Iceberg table as it is")
 	}
 }
 

@@ -4,6 +4,7 @@ package tabletest
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -59,7 +60,7 @@ type Head struct {
 // Check checks all tables, and returns their heads by queue. Every snapshot of every metadata file
 // must list exactly the objects of the windows 1 to k, each object once, where k is the snapshot's
 // property queen.k. A window must be left out if it is not Parquet, if it spans two days, or if its
-// day was dropped.
+// day was dropped. A copy counts as the objects that it replaces.
 func Check(b Bucket) (map[string]Head, error) {
 	c := checker{bucket: b, checked: map[string]bool{}, windows: map[string]*window{}, entries: map[string][]entry{}}
 	heads := map[string]Head{}
@@ -232,6 +233,12 @@ func (c checker) checkObjects(list string, want map[string]object) error {
 		for _, e := range c.entries[m.Path] {
 			key := keyOf(e.File.Path)
 			got := object{day: date(e.File.Partition.Day.UnixMicro()), bytes: e.File.Bytes, records: e.File.Records}
+			if path.Ext(key) == ".pq" && e.Status <= 1 {
+				if err := c.checkCopy(key, got, want); err != nil {
+					return fmt.Errorf("copy %s: %w", key, err)
+				}
+				continue
+			}
 			if got != want[key] || e.Status > 1 {
 				return fmt.Errorf("%s is listed twice, is in no such window, or is not %+v", key, got)
 			}
@@ -240,6 +247,36 @@ func (c checker) checkObjects(list string, want map[string]object) error {
 	}
 	for key := range want {
 		return fmt.Errorf("%s is not listed", key)
+	}
+	return nil
+}
+
+// checkCopy compares a copy with the JSON file beside it, and removes the objects that the copy
+// replaces from want. It does not read the copy's records; lake.Verify does.
+func (c checker) checkCopy(key string, got object, want map[string]object) error {
+	var manifest struct {
+		SHA256   string
+		Replaces []struct{ Key string }
+	}
+	text, _ := c.bucket.Object(strings.TrimSuffix(key, ".pq") + ".json")
+	if err := json.Unmarshal(text, &manifest); err != nil {
+		return err
+	}
+	data, _ := c.bucket.Object(key)
+	if int64(len(data)) != got.bytes || fmt.Sprintf("%x", sha256.Sum256(data)) != manifest.SHA256 {
+		return errors.New("is missing, or has another size or hash")
+	}
+	var records int64
+	for _, o := range manifest.Replaces {
+		original := o.Key
+		if want[original].day != got.day {
+			return fmt.Errorf("%s is listed twice, is in no such window, or is not of %s", original, got.day)
+		}
+		records += want[original].records
+		delete(want, original)
+	}
+	if records != got.records {
+		return fmt.Errorf("has %d records, its originals have %d", got.records, records)
 	}
 	return nil
 }

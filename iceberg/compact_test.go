@@ -1,0 +1,170 @@
+package iceberg
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/internal/testutil/tabletest"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// fakeMerger writes copies that have other bytes at each attempt.
+type fakeMerger struct {
+	*fixture
+	now     time.Duration // by how much the log's clock is ahead of the last window
+	damaged string        // objects with this text in their key cannot be merged
+	during  func()        // if set, called in each merge
+	batches [][]Original
+}
+
+func (m *fakeMerger) Merge(ctx context.Context, key string, objects []Original, _ []sinkapi.LakeColumn) (Copy, error) {
+	m.batches = append(m.batches, objects)
+	if m.during != nil {
+		m.during()
+	}
+	data := fmt.Append(nil, "attempt ", len(m.batches))
+	c := Copy{Bytes: int64(len(data)), SHA256: fmt.Sprintf("%x", sha256.Sum256(data))}
+	for _, o := range objects {
+		if m.damaged != "" && strings.Contains(o.Key, m.damaged) {
+			c.Skipped++
+		} else {
+			c.Originals = append(c.Originals, o)
+		}
+	}
+	if len(c.Originals) < 2 {
+		return c, nil
+	}
+	return c, m.Put(ctx, key, "", data)
+}
+
+// tryCompact publishes and compacts in turn, as the sink does, until nothing is left to do.
+func (m *fakeMerger) tryCompact() error {
+	p := m.publisher()
+	p.Now = func() record.Micros { return m.clock.Add(m.now) }
+	for range 100 {
+		if err := m.tryPublish(); err != nil {
+			return err
+		}
+		if more, err := p.Compact(m.t.Context(), m); !more || err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("no progress: %+v", m.entry())
+}
+
+// compact checks the table's records and files after all compactions.
+func (m *fakeMerger) compact(records, files int64) {
+	m.t.Helper()
+	if err := m.tryCompact(); err != nil {
+		m.t.Fatal(err)
+	}
+	m.check(records)
+	if got := m.entry().Published.Files; got != files {
+		m.t.Fatalf("the table has %d files, want %d", got, files)
+	}
+}
+
+// commitHours commits and publishes a window of each length.
+func (f *fixture) commitHours(hours ...int) {
+	for _, n := range hours {
+		f.commit("parquet", time.Duration(n)*time.Hour, 1)
+		f.publish()
+	}
+}
+
+func TestCompactionWorksThroughTheFinishedDays(t *testing.T) {
+	m := &fakeMerger{fixture: newFixture(t)}
+	m.commitHours(8, 8, 8, 24, 12, 12, 1, 1)
+	m.compact(80, 1+1+1+2)
+	if len(m.batches) != 2 || !slices.IsSortedFunc(m.batches[0], Original.compare) {
+		t.Errorf("merged %+v", m.batches)
+	}
+	metadata := string(m.objects[m.table.MetadataKey(m.entry().Published.Version)])
+	for _, want := range []string{`"operation":"replace"`, `"deleted-data-files":"3"`, `"removed-files-size":"2700"`} {
+		if !strings.Contains(metadata, want) {
+			t.Errorf("no %s in %s", want, metadata)
+		}
+	}
+
+	m.requests = 0
+	if more, err := m.publisher().Compact(t.Context(), m); more || err != nil || m.requests != 1 {
+		t.Errorf("with nothing to do: %v, %v, %d requests", more, err, m.requests)
+	}
+
+	m.now = 22 * time.Hour // midnight
+	m.compact(80, 5)
+	m.now += settleTime
+	m.compact(80, 4)
+	m.commitHours(1, 1) // late windows of the same day
+	m.compact(100, 5)
+
+	if dropped := m.drop("2026-01-03", false); dropped != 40 {
+		t.Errorf("dropped %d records", dropped)
+	}
+	m.compact(60, 3)
+	m.removeFiles("v")
+	m.commitHours(20)
+	m.compact(70, 2) // the rebuilt table starts from the originals
+}
+
+func TestLargeDayBecomesSeveralCopies(t *testing.T) {
+	m := &fakeMerger{fixture: newFixture(t)}
+	m.commit("parquet", 12*time.Hour, maxMergedObjects+10)
+	m.commitHours(12)
+	m.compact(10*(maxMergedObjects+11), 2)
+}
+
+func TestObjectThatCannotBeMergedStaysInTheTable(t *testing.T) {
+	for files, hours := range map[int64][]int{3: {8, 8, 8, 12, 12}, 4: {12, 12, 12, 12, 1}} {
+		m := &fakeMerger{fixture: newFixture(t), damaged: "/w-2-"}
+		m.commitHours(hours...)
+		m.compact(50, files)
+		if got := m.entry().Compaction; got.SkippedObjects != 1 || len(m.batches) != 2 {
+			t.Errorf("%+v after %d merges", got, len(m.batches))
+		}
+	}
+}
+
+func TestDropOvertakesACompaction(t *testing.T) {
+	m := &fakeMerger{fixture: newFixture(t)}
+	m.commitHours(12, 12, 1)
+	m.during = func() { m.drop("2026-01-02", false) }
+	m.compact(10, 1)
+}
+
+func TestCompactionSurvivesACrashAtAnyRequest(t *testing.T) {
+	errCrash := errors.New("crash")
+	for _, applied := range []bool{true, false} {
+		if !applied && testing.Short() {
+			return // a request that is not applied leaves the same state as a crash after the request before
+		}
+		for crashAt, crashed := 1, true; crashed; crashAt++ {
+			m := &fakeMerger{fixture: newFixture(t)}
+			m.commit("parquet", 24*time.Hour, 2)
+			m.commitHours(1)
+			m.requests = 0
+			m.intercept = func(request func()) error {
+				if m.requests != crashAt || applied {
+					request()
+				}
+				if m.requests == crashAt {
+					return errCrash
+				}
+				return nil
+			}
+			crashed = errors.Is(m.tryCompact(), errCrash)
+			m.intercept = nil
+			if _, err := tabletest.Check(m); err != nil {
+				t.Fatalf("after a crash at request %d: %v", crashAt, err)
+			}
+			m.compact(30, 2)
+		}
+	}
+}

@@ -1,0 +1,276 @@
+package lake
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash"
+	"math"
+	"path"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// This file audits and collects the copies of a compacted table (docs/reference/formats.md 7.7). A
+// copy holds the records of several small objects, its originals, and a snapshot lists the copy in
+// their place.
+
+const copySuffix = ".pq"
+
+// copyManifest is the JSON file beside a copy.
+type copyManifest struct {
+	SHA256      string               `json:"sha256"`
+	Compression string               `json:"compression"`
+	Columns     []sinkapi.LakeColumn `json:"columns"`
+	Replaces    []struct {
+		Key     string `json:"key"`
+		Records int64  `json:"records"`
+	} `json:"replaces"`
+}
+
+func (t *tableKeys) isCopy(key string) bool {
+	return path.Ext(key) == copySuffix && key == t.root+"/data/"+path.Base(key)
+}
+
+// copyStem returns the key of a copy or of its JSON file, without the suffix.
+func copyStem(key string) string { return strings.TrimSuffix(key, path.Ext(key)) }
+
+// checkedCopy is a copy that was audited.
+type checkedCopy struct {
+	entry     fileEntry // the entry that the copy was checked against
+	originals []string
+}
+
+// checkCopy audits a copy and its entry, and returns the keys of the copy's originals.
+func (t *tableAudit) checkCopy(ctx context.Context, key string, e fileEntry) ([]string, error) {
+	known := t.copies[key]
+	if reflect.DeepEqual(known.entry.File, e.File) {
+		return known.originals, nil
+	}
+	day := dayOf(record.Micros(e.File.Partition.Day)*microsPerDay, false)
+	if day < t.droppedBefore { // GC may remove the copy at any time
+		t.droppedCopies[day] = true
+		return nil, nil
+	}
+	manifestKey := copyStem(key) + ".json"
+	text, err := t.read(ctx, manifestKey)
+	if err != nil {
+		return nil, err
+	}
+	var m copyManifest
+	if err = json.Unmarshal(text, &m); err == nil {
+		err = sinkapi.CheckLakeColumns(m.Columns)
+	}
+	if err != nil {
+		return nil, damagef(manifestKey, "does not describe a copy: %v", err)
+	}
+	checked := checkedCopy{entry: e}
+	for _, o := range m.Replaces {
+		checked.originals = append(checked.originals, o.Key)
+	}
+	t.copies[key] = checked
+	t.checkCopyColumns(manifestKey, m.Columns)
+	digests, err := t.readCopy(ctx, key, e, m)
+	if err != nil {
+		return nil, err
+	}
+	for i, o := range m.Replaces {
+		if err := t.checkOriginal(ctx, key, o.Key, digests[i]); err != nil {
+			return nil, err
+		}
+	}
+	return checked.originals, nil
+}
+
+// checkCopyColumns checks that a copy's columns are those of one of the table's schemas.
+func (t *tableAudit) checkCopyColumns(where string, columns []sinkapi.LakeColumn) {
+	i := slices.IndexFunc(t.windows, func(w *tableWindow) bool {
+		return lastColumnID(w.schema) == lastColumnID(columns)
+	})
+	if i >= 0 && len(columns) > 0 && !reflect.DeepEqual(t.windows[i].schema, columns) {
+		t.reportf(where, "has other typed columns than window %d", t.windows[i].K)
+	}
+}
+
+// readCopy compares a copy with its entry and its JSON file. It returns a digest of the records
+// that each original must have.
+func (t *tableAudit) readCopy(ctx context.Context, key string, e fileEntry, m copyManifest) ([]rowDigest, error) {
+	digests := make([]rowDigest, len(m.Replaces))
+	minTS, maxTS := record.Micros(math.MaxInt64), record.Micros(math.MinInt64)
+	var original int
+	cells := newCellChecker(m.Columns, func(row int64, format string, args ...any) {
+		t.reportf(key, "row %d: %s", row, fmt.Sprintf(format, args...))
+	})
+	window := &Manifest{Tenant: t.tenant, Queue: t.queue, Compression: m.Compression}
+	stats, err := readParquet(ctx, t.store, key, window, cells, func(_ int64, row Row) error {
+		for original < len(digests) && digests[original].rows >= m.Replaces[original].Records {
+			original++
+		}
+		if original == len(digests) {
+			return errors.New("it has more records than its originals")
+		}
+		digests[original].add(row)
+		minTS = min(minTS, row.TS)
+		maxTS = max(maxTS, row.TS)
+		return nil
+	})
+	day := record.Micros(e.File.Partition.Day)
+	switch {
+	case isNotFound(err):
+		return nil, damagef(key, "is part of the table but does not exist")
+	case errors.Is(err, errStore) || ctx.Err() != nil:
+		return nil, errors.Join(err, ctx.Err())
+	case err != nil:
+		return nil, damagef(key, "is not a valid copy: %v", err)
+	case stats.sum != m.SHA256:
+		return nil, damagef(key, "has the sha256 %s, its JSON file says %.64q", stats.sum, m.SHA256)
+	case stats.bytes != e.File.Bytes || stats.records != e.File.Records:
+		t.reportf(key, "has %d bytes and %d records, but the table lists %d and %d",
+			stats.bytes, stats.records, e.File.Bytes, e.File.Records)
+	case minTS/microsPerDay != day || maxTS/microsPerDay != day:
+		t.reportf(key, "is listed under the wrong day, so filters miss its records")
+	case !isTSBound(e.File.Lower, func(ts record.Micros) bool { return ts <= minTS }),
+		!isTSBound(e.File.Upper, func(ts record.Micros) bool { return ts >= maxTS }):
+		t.reportf(key, "is listed with bounds that exclude some of its records, so filters may miss them")
+	}
+	return digests, nil
+}
+
+// isTSBound reports whether bounds has only the column ts, with a value that satisfies holds.
+func isTSBound(bounds []bound, holds func(record.Micros) bool) bool {
+	return len(bounds) == 1 && bounds[0].Column == tsColumn && len(bounds[0].Value) == 8 &&
+		holds(record.Micros(binary.LittleEndian.Uint64(bounds[0].Value)))
+}
+
+// checkOriginal compares an original with its records in a copy. If the original has expired, it
+// checks only the number of records, and only while the window's manifest exists.
+func (t *tableAudit) checkOriginal(ctx context.Context, copyKey, key string, inCopy rowDigest) error {
+	o, named := t.objects[key]
+	_, exists := t.data[key]
+	switch {
+	case !named && len(t.windows) > 0 && parseKey(t.audit.options.Prefix+"/", key).k >= t.windows[0].K:
+		t.reportf(copyKey, "replaces %s, which no manifest names", key)
+	case named && o.Records != inCopy.rows:
+		t.reportf(copyKey, "has %s of %s, whose manifest says %d", count64(inCopy.rows, "record"), key, o.Records)
+	case named && exists:
+		var stored rowDigest
+		_, err := readParquet(ctx, t.store, key, o.window.Manifest, nil, func(_ int64, row Row) error {
+			stored.add(row)
+			return nil
+		})
+		if errors.Is(err, errStore) {
+			return err
+		}
+		// The audit of the queue has reported an original that cannot be parsed.
+		if err == nil && !stored.equal(inCopy) {
+			t.reportf(copyKey, "has other records than %s, which it replaces", key)
+		}
+	}
+	return nil
+}
+
+// rowDigest is a hash of a sequence of records.
+type rowDigest struct {
+	rows int64
+	sum  hash.Hash // nil while there are no rows
+}
+
+func (d *rowDigest) add(row Row) {
+	if d.sum == nil {
+		d.sum = sha256.New()
+	}
+	d.rows++
+	fmt.Fprintf(d.sum, "%q %d %q %d %d ", row.Partition, row.Offset, row.TxID, row.TS, len(row.Payload))
+	d.sum.Write(row.Payload)
+}
+
+func (d rowDigest) equal(other rowDigest) bool {
+	return d.rows == other.rows && (d.rows == 0 || bytes.Equal(d.sum.Sum(nil), other.sum.Sum(nil)))
+}
+
+// unusedCopies returns the copies that may be removed, and their JSON files. There are two kinds:
+//
+//   - A copy of a day that was dropped before the cutoff. Older snapshots may still list the copy.
+//     But in an idle table they never expire, and the records must not outlive their originals.
+//   - A copy that the table has not listed since the cutoff, because its compaction was abandoned
+//     or the table was built again.
+//
+// A copy leaves a table only in these ways. So it is enough to read the current snapshots of a few
+// versions: the newest at the cutoff, the newest now, their parents (see superseded), and the
+// hint's.
+func (r tableReader) unusedCopies(ctx context.Context, cutoff time.Time) ([]tableFile, error) {
+	copies := slices.DeleteFunc(slices.Clone(r.files), func(f tableFile) bool { return f.kind != copyFile })
+	atCutoff := r.newestVersion(func(f tableFile) bool { return !f.Modified.After(cutoff) })
+	if len(copies) == 0 || atCutoff == 0 {
+		return nil, nil
+	}
+	hint, err := r.readHint(ctx)
+	if err != nil {
+		return nil, err
+	}
+	hasMetadata := map[int64]bool{}
+	var begun int64 // the last version that was begun before the cutoff; no earlier one is being written
+	for _, f := range r.files {
+		hasMetadata[f.version] = hasMetadata[f.version] || f.kind == metadataFile
+		if !f.Modified.After(cutoff) {
+			begun = max(begun, f.version)
+		}
+	}
+	listed := map[string]bool{}
+	var dates []string
+	for _, version := range []int64{atCutoff, hint, r.newestVersion(anyFile)} {
+		current, err := r.addCopies(ctx, version, listed)
+		if err == nil && hasMetadata[current.Parent] && current.Parent > 0 {
+			_, err = r.addCopies(ctx, current.Parent, listed)
+		}
+		if err != nil {
+			return nil, err
+		}
+		dates = append(dates, current.Summary["queen.dropped-before"])
+	}
+	droppedBefore := slices.Min(dates)
+	return slices.DeleteFunc(copies, func(f tableFile) bool {
+		dropped := path.Base(f.Key)[:len(time.DateOnly)] < droppedBefore
+		mayHaveBeenCurrent := f.version >= atCutoff && hasMetadata[f.version]
+		return !dropped && (f.version >= begun || mayHaveBeenCurrent || listed[copyStem(f.Key)])
+	}), nil
+}
+
+// addCopies adds to listed the stem of each copy in the current snapshot of a version, and returns
+// that snapshot. listed also notes the URLs of the manifest files, so that each file is read once.
+func (r tableReader) addCopies(ctx context.Context, version int64, listed map[string]bool) (snapshot, error) {
+	m, err := r.readMetadata(ctx, version)
+	if err != nil {
+		return snapshot{}, err
+	}
+	list, _, err := readAvro[listEntry](ctx, r, m, m.current().List)
+	if err != nil {
+		return snapshot{}, err
+	}
+	for _, file := range list {
+		if listed[file.Path] {
+			continue
+		}
+		listed[file.Path] = true
+		entries, _, err := readAvro[fileEntry](ctx, r, m, file.Path)
+		if err != nil {
+			return snapshot{}, err
+		}
+		for _, e := range entries {
+			key := strings.TrimPrefix(e.File.Path, m.bucketURL)
+			if r.isCopy(key) {
+				listed[copyStem(key)] = true
+			}
+		}
+	}
+	return m.current(), nil
+}

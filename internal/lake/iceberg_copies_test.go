@@ -1,0 +1,125 @@
+package lake
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/encode/parquet"
+	"queen/iceberg"
+	"queen/stages/sinkapi"
+)
+
+// copier merges the objects of a tableLake.
+type copier struct {
+	*tableLake
+	change func(rows []parquet.Row) // if set, distorts the records
+	err    error                    // returned after the copy is written
+}
+
+func (c copier) Merge(
+	ctx context.Context, key string, objects []iceberg.Original, columns []sinkapi.LakeColumn,
+) (iceberg.Copy, error) {
+	var rows []parquet.Row
+	for _, o := range objects {
+		k := int64(parseKey("queen/", o.Key).k)
+		rows = append(rows, parquet.Row{Partition: "p", Offset: k - 1, TxID: "tx", TS: o.MinTS, Payload: []byte("1")})
+	}
+	if c.change != nil {
+		c.change(rows)
+	}
+	var data bytes.Buffer
+	options := parquet.CopyOptions{Tenant: tenant, Queue: "orders", Columns: columns}
+	err := parquet.List()[0].EncodeCopy(&data, options, func(add func(parquet.Row) error) error {
+		return errors.Join(add(rows[0]), add(rows[1]))
+	})
+	result := iceberg.Copy{
+		Originals: objects, Bytes: int64(data.Len()), Compression: "zstd",
+		SHA256: fmt.Sprintf("%x", sha256.Sum256(data.Bytes())),
+	}
+	return result, errors.Join(err, c.Put(ctx, key, "", data.Bytes()), c.err)
+}
+
+// compact compacts all finished days, or makes one attempt that fails.
+func (c copier) compact() {
+	c.t.Helper()
+	for more := true; more; {
+		c.now = c.now.Add(time.Minute)
+		_, err := c.publisher.Step(c.t.Context())
+		if err == nil {
+			more, err = c.publisher.Compact(c.t.Context(), c)
+		}
+		if !errors.Is(err, c.err) {
+			c.t.Fatal(err)
+		}
+		more = more && err == nil
+	}
+}
+
+// copies returns the keys of the copies, oldest first.
+func (l *tableLake) copies() (keys []string) {
+	for key := range l.memStore {
+		if path.Ext(key) == copySuffix {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
+	return keys
+}
+
+func TestVerifyComparesCopiesWithTheirOriginals(t *testing.T) {
+	for want, change := range map[string]func([]parquet.Row){
+		"has other records than":      func(rows []parquet.Row) { rows[1].Payload = []byte("2") },
+		"which it replaces":           func(rows []parquet.Row) { slices.Reverse(rows) },
+		"exclude some of its records": func(rows []parquet.Row) { rows[1].TS++ },
+	} {
+		l := newTableLake(t)
+		l.publish(3)
+		copier{tableLake: l, change: change}.compact()
+		if problems, _ := l.audit(); !strings.Contains(problems, want) {
+			t.Errorf("want %q, got %q", want, problems)
+		}
+	}
+	l := newTableLake(t)
+	l.publish(3)
+	l.publisher.Hook = func(string) { l.mustBeClean() }
+	copier{tableLake: l}.compact()
+	delete(l.memStore, l.copies()[0])
+	if problems, _ := l.audit(); !strings.Contains(problems, ".pq: is part of the table but does not exist") {
+		t.Errorf("without the copy: %q", problems)
+	}
+}
+
+func TestGCRemovesAbandonedAndDroppedCopies(t *testing.T) {
+	l := newTableLake(t)
+	expect := func(age time.Duration, copies int) {
+		t.Helper()
+		if g := l.gc(age); g.Error != "" || len(l.copies()) != copies {
+			t.Fatalf("gc has left %q, want %d copies: %+v", l.copies(), copies, g)
+		}
+		l.mustBeClean()
+	}
+	l.publish(5)
+	failing := copier{tableLake: l, err: errors.New("crash")}
+	failing.compact()
+	expect(0, 1) // the version may still be written
+	failing.compact()
+	expect(0, 1)
+	copier{tableLake: l}.compact()
+	expect(time.Hour, 3)
+	expect(0, 2)
+	l.publish(3)
+	expect(0, 2)
+
+	l.now = l.now.Add(time.Minute)
+	l.drop("2026-10-04")
+	expect(time.Second, 2)
+	expect(0, 1) // although the table is idle, and older snapshots list the copy
+}

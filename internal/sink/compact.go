@@ -1,0 +1,144 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"queen/commit"
+	"queen/encode/parquet"
+	"queen/stages"
+)
+
+// This file schedules the compaction of a table (iceberg/compact.go). Nothing depends on a
+// compaction, so it gives way to all other work. It takes memory only if the memory is free, and is
+// cancelled when anyone waits for memory. It runs on the table's worker, and takes no permit of an
+// encoder.
+
+const (
+	// compactionTimeout limits a compaction, and so how long new windows wait to join the table.
+	compactionTimeout = time.Minute
+	// compactionCheckInterval is how often a running compaction checks whether it must give way.
+	compactionCheckInterval = 20 * time.Millisecond
+	// A failed compaction is retried after a delay that doubles between these two values. The
+	// longest delay is long, because each attempt may leave a copy in the bucket.
+	firstCompactionRetry = 10 * time.Second
+	lastCompactionRetry  = 6 * time.Hour
+)
+
+var (
+	errOtherCompaction = errors.New("another table is being compacted")
+	errNoFreeMemory    = errors.New("too little of the memory budget is free: if this lasts, raise QUEEN_S3_MEMORY_MB")
+	errMemoryWanted    = errors.New("cancelled because other work needed the memory: " +
+		"if this repeats, raise QUEEN_S3_MEMORY_MB")
+	errCompactionSlow = fmt.Errorf("cancelled after %v: check the bucket and the load of this node", compactionTimeout)
+	errNotOwner       = errors.New("this node is giving up the queue")
+)
+
+// compactionState is the outcome of a table's last compaction. Only the table's worker changes it,
+// under the runner's lock.
+type compactionState struct {
+	next     time.Time // when to continue; zero if nothing is left to do
+	failures int       // in a row
+	waits    int       // attempts in a row that could not start
+	err      error
+}
+
+// compact runs at most one compaction, unless the next one is not due yet. It reports whether the
+// compaction has started. The table must have caught up.
+func (t *tableRunner) compact(ctx context.Context) (started bool) {
+	out := t.out
+	format, isParquet := out.format.(parquet.Format)
+	state := t.compaction
+	if !out.cfg.IcebergCompact || !isParquet || t.givingUp() || out.now().Before(state.next) {
+		return false
+	}
+	publisher := out.publisher(out.leasedClient(), out.name)
+	publisher.WithMemory = func(ctx context.Context, bytes int64, fn func(context.Context) error) error {
+		return t.withFreeMemory(ctx, bytes+mergeMemory(format), func(ctx context.Context) error {
+			started = true
+			return fn(ctx)
+		})
+	}
+	var more bool
+	err := stages.CatchPanic(func() (err error) {
+		more, err = publisher.Compact(ctx, merger{out: out, format: format})
+		return err
+	})
+	switch {
+	case t.givingUp() || (err == nil && !more):
+		state = compactionState{}
+	case err == nil:
+		state = compactionState{next: out.now().Add(publishInterval)}
+	case !started:
+		state.next = out.now().Add(out.backoff.Delay(state.waits))
+		state.waits++
+	default:
+		backoff := commit.Backoff{First: firstCompactionRetry, Max: lastCompactionRetry, Random: out.random}
+		state.next = out.now().Add(backoff.Delay(state.failures))
+		state.failures++
+	}
+	if err != nil && !errors.Is(err, errOtherCompaction) && !t.givingUp() {
+		state.err = err
+		out.status.CompactionFailed(err)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.compaction = state
+	return started
+}
+
+// givingUp reports whether the sink is stopping, or this node no longer owns the queue.
+func (t *tableRunner) givingUp() bool { return t.out.lifecycle.isStopping() || !t.out.lease.Held() }
+
+// untilCompaction shortens an idle table's sleep, if a compaction is due before the sleep would
+// end.
+func (t *tableRunner) untilCompaction(sleep time.Duration) time.Duration {
+	if t.compaction.next.IsZero() || t.givingUp() {
+		return sleep
+	}
+	return min(sleep, max(publishInterval, t.compaction.next.Sub(t.out.now())))
+}
+
+// withFreeMemory calls fn with bytes of the memory budget, if they are free and no other table of
+// this node is being compacted. It cancels fn when fn has to give way.
+func (t *tableRunner) withFreeMemory(ctx context.Context, bytes int64, fn func(context.Context) error) error {
+	shared := t.out.shared
+	if !shared.compacting.TryLock() {
+		return errOtherCompaction
+	}
+	defer shared.compacting.Unlock()
+	// With an account of its own, the compaction sees the windows of its own sink as other waiters.
+	account := shared.budget.NewAccount()
+	if !account.TryAcquire(bytes) {
+		return errNoFreeMemory
+	}
+	defer account.Release(bytes)
+
+	ctx, stop := context.WithTimeoutCause(ctx, compactionTimeout, errCompactionSlow)
+	defer stop()
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel(nil)
+	watcher.Go(func() {
+		ticker := time.NewTicker(compactionCheckInterval)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-ticker.C:
+			}
+			switch {
+			case t.givingUp():
+				cancel(errNotOwner)
+			case account.OthersWaiting():
+				cancel(errMemoryWanted)
+			}
+		}
+	})
+	return fn(ctx)
+}

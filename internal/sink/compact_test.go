@@ -1,0 +1,109 @@
+package sink
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/internal/config"
+	"queen/internal/lake"
+	"queen/internal/testutil/fakes3"
+)
+
+func withCompaction(c *config.Sink) {
+	withIceberg(c)
+	c.IcebergCompact, c.MemoryBytes = true, 256<<20
+}
+
+// finishDay mirrors windows of one record, and then one more window on the next day.
+func (l *process) finishDay(windows int) {
+	l.w.t.Helper()
+	for range windows {
+		l.mirror(1)
+	}
+	l.w.broker.advanceClock(24 * time.Hour)
+	l.w.broker.push("orders", "p", 1)
+	l.w.broker.advanceClock(time.Minute)
+	l.w.waitFor(time.Minute, "the next day", func() bool { return l.k("orders") > uint64(windows) })
+}
+
+func (l *process) waitForCopy() {
+	l.w.t.Helper()
+	l.w.waitFor(5*time.Minute, "a copy", func() bool { return l.table().Compactions == 1 })
+	elapse(2 * time.Second)
+	if table := l.table(); table.CompactionError != "" || l.report().Memory.BufferedBytes != 0 {
+		l.w.t.Errorf("%+v, %+v", table, l.report().Memory)
+	}
+	isHint := func(problem string) bool { return strings.HasPrefix(problem, hintKey) }
+	l.w.report(slices.DeleteFunc(l.w.uploadProblems(), isHint))
+}
+
+func TestCompactionSkipsBadObjectsAndSurvivesACrash(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(func(c *config.Sink) { withIceberg(c); c.ParquetCodec = "zstd" })
+		l.finishDay(4)
+		l.stop()
+		objects := slices.DeleteFunc(w.s3.Keys(), func(key string) bool { return !strings.HasSuffix(key, ".parquet") })
+		slices.Sort(objects)
+		missing, _ := w.s3.Object(objects[0])
+		intact, _ := w.s3.Object(objects[2])
+		damaged := slices.Clone(intact)
+		clear(damaged[4:40])
+		w.s3.Delete(objects[0])
+		w.s3.Put(objects[2], damaged)
+
+		<-w.start(func(c *config.Sink) { withCompaction(c); c.CrashAt = "after_iceberg_copy" }).ended
+		l = w.start(withCompaction)
+		defer l.stop()
+		l.waitForCopy()
+		w.checkTable(5)
+		if skips := l.table().CompactionSkips; skips != 2 {
+			w.t.Errorf("%d objects were skipped", skips)
+		}
+
+		w.s3.Put(objects[0], missing)
+		w.s3.Put(objects[2], intact)
+		store := lake.Bucket{Client: l.s.output.client}
+		report := func(p lake.Problem) { w.t.Error(p) }
+		if _, err := lake.Verify(w.t.Context(), store, lake.Options{Prefix: "queen"}, report); err != nil {
+			w.t.Error(err)
+		}
+	})
+}
+
+func TestCompactionGivesWayToWindowsAndToShutdown(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.s3.Script(fakes3.Rule{Op: "put", Key: "*.pq", Delay: time.Hour})
+		l := w.start(withCompaction)
+		compacting := func() bool { return l.s.shared.budget.Used() > 64<<20 }
+		l.finishDay(2)
+		w.waitFor(time.Minute, "a compaction", compacting)
+
+		began := time.Now()
+		other := l.s.shared.budget.NewAccount()
+		granted, err := other.Acquire(w.t.Context(), 256<<20)
+		if took := time.Since(began); err != nil || took > compactionCheckInterval {
+			w.t.Errorf("waited %v for memory: %v", took, err)
+		}
+		other.Release(granted)
+		w.waitFor(time.Second, "the error", func() bool {
+			return strings.Contains(string(l.table().CompactionError), errMemoryWanted.Error())
+		})
+		if compacting() {
+			w.t.Error("the compaction was retried at once")
+		}
+
+		w.waitFor(time.Minute, "a retry", compacting)
+		began = time.Now()
+		l.stop()
+		if took := time.Since(began); took > time.Second {
+			w.t.Errorf("the shutdown took %v", took)
+		}
+		w.s3.ClearRules()
+		l = w.start(withCompaction)
+		defer l.stop()
+		l.waitForCopy()
+		w.checkTable(3)
+	})
+}
