@@ -230,24 +230,20 @@ func duckDB(t *table) string {
 		for _, ext := range t.shapes[s] {
 			globs = append(globs, quoted(t.url("s3")+s.glob(ext)))
 		}
-		files := "[" + strings.Join(globs, ", ") + "],\n      " +
-			"hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE'"
+		files := "[" + strings.Join(globs, ", ") + "],\n      "
+		if len(p.stored) > 0 {
+			return duckDBStored(p, files)
+		}
+		files += "hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE'"
 		if s.hour {
 			files += ", hour: 'VARCHAR'"
 		}
 		files += "}"
-		rest := duckDBPayload + " AS payload, dt, " + s.hourOr("NULL::VARCHAR") + p.eachStored(duckDBColumns().listed)
+		rest := duckDBPayload + " AS payload, dt, " + s.hourOr("NULL::VARCHAR")
 		if s.format == "parquet" {
-			where := p.where(compareKey("regexp_extract(_key, " + startInKey + ", 1)"))
-			if where != "" {
-				files += ", filename = '_key'"
-			}
-			if len(p.stored) > 0 {
-				files += ",\n      " + duckDBSchema(p)
-			}
 			return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts,
     %s
-  FROM read_parquet(%s)%s`, rest, files, where)
+  FROM read_parquet(%s)%s`, rest, files, p.where(duckDBColumns().compareTSAndDay))
 		}
 		return fmt.Sprintf(`SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
@@ -314,11 +310,7 @@ func spark(t *table) string {
 		rest := "payload, dt, " + s.hourOr("CAST(NULL AS STRING)") + p.eachStored(d.listed)
 		if s.format == "parquet" {
 			return fmt.Sprintf("SELECT `partition`, `offset`, transaction_id, ts, %s\n  FROM `%s`%s",
-				rest, t.sourceName(s), p.where(func(operator string, bound record.Micros) string {
-					// dt lets Spark skip whole days. The day of the bound belongs to both periods.
-					return fmt.Sprintf("%s AND dt %s= DATE '%s'",
-						d.compareTS(operator, bound), operator[:1], dayOf(bound, false))
-				}))
+				rest, t.sourceName(s), p.where(d.compareTSAndDay))
 		}
 		return fmt.Sprintf("SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, %s\n"+
 			"  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, "+

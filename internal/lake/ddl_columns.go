@@ -123,6 +123,12 @@ func (d columnDialect) compareTS(operator string, bound record.Micros) string {
 	return "ts " + operator + " " + fmt.Sprintf(d.timestamp, bound.Time().UTC().Format("2006-01-02 15:04:05.000000"))
 }
 
+// compareTSAndDay is like compareTS, but also lets the engine skip whole days without opening their
+// objects. The day of a bound belongs to the periods on both sides.
+func (d columnDialect) compareTSAndDay(operator string, bound record.Micros) string {
+	return fmt.Sprintf("%s AND dt %s= DATE '%s'", d.compareTS(operator, bound), operator[:1], dayOf(bound, false))
+}
+
 // selectTyped returns the query for one period of a view. source is a query for the records of the
 // period, with the period's stored columns and the column named json. pathColumns is "" or a list
 // of further columns to select, which begins with a comma.
@@ -248,10 +254,17 @@ func duckDBFallback(json string, c sinkapi.Column) string {
 		json, quoted(pointer), accepted, guards, value)
 }
 
-// duckDBSchema returns the argument of read_parquet that selects the columns by field id. Without
-// it, DuckDB would take the schema of the oldest object. union_by_name is no alternative: it opens
-// every object, and merges two columns that had the same name at different times.
-func duckDBSchema(p period) string {
+// duckDBStored returns the query for the objects of a period that has stored columns. files is the
+// first argument of read_parquet, followed by a comma.
+//
+// The query selects the columns by field id. Otherwise DuckDB would take the schema of the oldest
+// object. union_by_name is no alternative: it opens every object, and merges two columns that had
+// the same name at different times. DuckDB 1.5 cannot combine field ids with Hive partitioning, so
+// dt and hour are cut out of the key. A filter on them still skips objects.
+//
+// DuckDB 1.5 skips objects by their key only if the key's column is named filename. A typed column
+// may have that name too, so the typed columns are read under their ids and then renamed.
+func duckDBStored(p period, files string) string {
 	field := func(id int, name string, t sinkapi.ColumnType) string {
 		return fmt.Sprintf("\n        %d: {name: '%s', type: '%s', default_value: NULL}",
 			id, name, duckDBColumns().types[t])
@@ -262,9 +275,16 @@ func duckDBSchema(p period) string {
 		field(5, "payload", sinkapi.String),
 	}
 	for _, c := range p.stored {
-		fields = append(fields, field(c.ID, c.Name, c.Type))
+		fields = append(fields, field(c.ID, fmt.Sprintf("_%d", c.ID), c.Type))
 	}
-	return "schema = MAP {" + strings.Join(fields, ",") + "}"
+	renamed := p.eachStored(func(c sinkapi.LakeColumn) string { return fmt.Sprintf(`, _%d AS "%s"`, c.ID, c.Name) })
+	where := p.where(compareKey("regexp_extract(filename, " + startInKey + ", 1)"))
+	return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts%s,
+    %s AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
+  FROM read_parquet(%shive_partitioning = false, filename = true, schema = MAP {%s})%s`,
+		renamed, duckDBPayload, files, strings.Join(fields, ","), where)
 }
 
 func clickHouseColumns() columnDialect {

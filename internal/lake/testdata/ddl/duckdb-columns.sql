@@ -32,23 +32,24 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     CASE WHEN json_type(payload, '/at') = 'VARCHAR'
       THEN try_cast(regexp_extract(upper(json_extract_string(payload, '/at')),
         '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z') AS TIMESTAMPTZ) END AS "at"
-  FROM (SELECT partition, "offset", transaction_id, ts,
+  FROM (SELECT partition, "offset", transaction_id, ts, _6 AS "select", _7 AS "n", _8 AS "x", _9 AS "b",
       coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour, "select", "n", "x", "b"
+        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+      regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+      nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
     FROM read_parquet(['/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet'],
-        hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'}, filename = '_key',
-        schema = MAP {
+        hive_partitioning = false, filename = true, schema = MAP {
           1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
           2: {name: 'offset', type: 'BIGINT', default_value: NULL},
           3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
           4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
           5: {name: 'payload', type: 'VARCHAR', default_value: NULL},
-          6: {name: 'select', type: 'VARCHAR', default_value: NULL},
-          7: {name: 'n', type: 'BIGINT', default_value: NULL},
-          8: {name: 'x', type: 'DOUBLE', default_value: NULL},
-          9: {name: 'b', type: 'BOOLEAN', default_value: NULL}})
-    WHERE regexp_extract(_key, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000')
+          6: {name: '_6', type: 'VARCHAR', default_value: NULL},
+          7: {name: '_7', type: 'BIGINT', default_value: NULL},
+          8: {name: '_8', type: 'DOUBLE', default_value: NULL},
+          9: {name: '_9', type: 'BOOLEAN', default_value: NULL}})
+    WHERE regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000')
 UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "select",
@@ -56,22 +57,23 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "x",
     "b",
     "at"
-  FROM (SELECT partition, "offset", transaction_id, ts,
+  FROM (SELECT partition, "offset", transaction_id, ts, _6 AS "select", _7 AS "n", _8 AS "x", _9 AS "b", _10 AS "at",
       coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour, "select", "n", "x", "b", "at"
+        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+      regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+      nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
     FROM read_parquet(['/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet'],
-        hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'}, filename = '_key',
-        schema = MAP {
+        hive_partitioning = false, filename = true, schema = MAP {
           1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
           2: {name: 'offset', type: 'BIGINT', default_value: NULL},
           3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
           4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
           5: {name: 'payload', type: 'VARCHAR', default_value: NULL},
-          6: {name: 'select', type: 'VARCHAR', default_value: NULL},
-          7: {name: 'n', type: 'BIGINT', default_value: NULL},
-          8: {name: 'x', type: 'DOUBLE', default_value: NULL},
-          9: {name: 'b', type: 'BOOLEAN', default_value: NULL},
-          10: {name: 'at', type: 'TIMESTAMPTZ', default_value: NULL}})
-    WHERE regexp_extract(_key, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000');
+          6: {name: '_6', type: 'VARCHAR', default_value: NULL},
+          7: {name: '_7', type: 'BIGINT', default_value: NULL},
+          8: {name: '_8', type: 'DOUBLE', default_value: NULL},
+          9: {name: '_9', type: 'BOOLEAN', default_value: NULL},
+          10: {name: '_10', type: 'TIMESTAMPTZ', default_value: NULL}})
+    WHERE regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000');
 
