@@ -169,19 +169,9 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 	if err := w.finish(ctx, in); err != nil {
 		return err
 	}
-
-	// The entry goes before the hint here, so that the hint never names an abandoned version. If
-	// the hint is not written, the next step writes it.
 	s.Published = w.next
 	s.Compaction.Copies++
-	if err := p.store(ctx, s); err != nil {
-		return err
-	}
-	if err := p.writeHint(ctx, s.Published.Version); err != nil {
-		return err
-	}
-	p.Hook("after_iceberg_hint")
-	return nil
+	return p.storeThenWriteHint(ctx, s)
 }
 
 // smallObjects are the candidates for one copy.

@@ -112,6 +112,9 @@ func TestCompactionWorksThroughTheFinishedDays(t *testing.T) {
 	m.removeFiles("v")
 	m.commitHours(20)
 	m.compact(70, 2) // the rebuilt table starts from the originals
+	if copies := m.entry().Compaction.Copies; copies != int64(len(m.batches)) {
+		t.Errorf("the entry counts %d of %d copies", copies, len(m.batches))
+	}
 }
 
 func TestLargeDayBecomesSeveralCopies(t *testing.T) {

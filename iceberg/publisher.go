@@ -32,7 +32,7 @@ const (
 //     therefore cannot change it, and several publishers may run at once, on any nodes.
 //  3. An intent names only committed windows, and starts after the last published window.
 //  4. The entry marks a version as published only after the version's files are written. The hint
-//     is written before that too, except in a compaction (compact.go).
+//     is written before that too, except in a drop or a compaction (see storeThenWriteHint).
 //
 // The hint (version-hint.text) names the current version, and is the only file that is ever
 // overwritten with different bytes. A late PUT can set the hint back to an older version. That
@@ -110,7 +110,10 @@ func (p *Publisher) DropDays(ctx context.Context, date string, dryRun bool) (rec
 		case s.Published.DroppedBefore >= date && s.Published.K >= min(first.Published.K, s.pointer.K):
 			// The second condition waits for a rebuild to finish. A table is built again from its
 			// first window if the drop finds that a file is missing.
-			return max(0, s.Published.DroppedRecords-first.Published.DroppedRecords), nil
+			if !dryRun {
+				err = p.advanceHint(ctx, s.Published.Version)
+			}
+			return max(0, s.Published.DroppedRecords-first.Published.DroppedRecords), err
 		case dryRun:
 			return p.countBefore(ctx, s.Published, date)
 		case s.DropBefore < date:
@@ -123,6 +126,16 @@ func (p *Publisher) DropDays(ctx context.Context, date string, dryRun bool) (rec
 			return 0, err
 		}
 	}
+}
+
+// advanceHint writes the hint if it names an older version. An earlier drop may have failed before
+// it wrote the hint, and the table of a deleted queue has no owner to repair that.
+func (p *Publisher) advanceHint(ctx context.Context, version int64) error {
+	hint, err := p.readHint(ctx)
+	if err != nil || hint >= version {
+		return err
+	}
+	return p.writeHint(ctx, version)
 }
 
 // countBefore returns how many records of a version are older than a date.
@@ -147,7 +160,7 @@ func (s *state) dropPending() bool { return s.DropBefore > s.Published.DroppedBe
 func (s *state) reset() {
 	s.Published = sinkapi.TableVersion{DroppedBefore: max(s.DropBefore, s.Published.DroppedBefore)}
 	s.Intent = nil
-	s.Compaction = sinkapi.TableCompaction{}
+	s.Compaction = sinkapi.TableCompaction{Copies: s.Compaction.Copies} // the old copies are still in the bucket
 }
 
 // step makes at most one change to the table, and updates s.
@@ -215,13 +228,32 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
+	isDrop := s.Intent.DropBefore != ""
+	s.Published = next
+	s.Intent = nil
+	if isDrop {
+		return p.storeThenWriteHint(ctx, s)
+	}
 	if err := p.writeHint(ctx, next.Version); err != nil {
 		return err
 	}
 	p.Hook("after_iceberg_hint")
-	s.Published = next
-	s.Intent = nil
 	return p.store(ctx, s)
+}
+
+// storeThenWriteHint publishes a drop or a compaction. The hint must never name such a version
+// before the catalog serves it: a compaction may still be abandoned, and `queen lake gc` removes the
+// copies of the days that the hinted version has dropped. If the hint is not written, the next step
+// writes it.
+func (p *Publisher) storeThenWriteHint(ctx context.Context, s *state) error {
+	if err := p.store(ctx, s); err != nil {
+		return err
+	}
+	if err := p.writeHint(ctx, s.Published.Version); err != nil {
+		return err
+	}
+	p.Hook("after_iceberg_hint")
+	return nil
 }
 
 // plan stores the next intent and returns the intent's windows. If the table has to be built again,

@@ -185,6 +185,31 @@ func TestDropDays(t *testing.T) {
 	f.check(10)
 }
 
+// No owner takes a step here, as in the table of a deleted queue.
+func TestFailedDropNeverPutsTheHintAheadOfTheCatalog(t *testing.T) {
+	for failAt, failed := 1, true; failed; failAt++ {
+		f := newFixture(t)
+		f.addDays(2)
+		f.requests = 0
+		f.intercept = func(request func()) error {
+			if f.requests == failAt {
+				return errCrash
+			}
+			request()
+			return nil
+		}
+		_, err := f.publisher().DropDays(t.Context(), "2026-01-02", false)
+		failed = err != nil
+		f.intercept = nil
+		hint, _ := f.publisher().readHint(t.Context())
+		if served := f.entry().Published.Version; hint > served {
+			t.Errorf("request %d: the hint names version %d, but the catalog serves %d", failAt, hint, served)
+		}
+		f.drop("2026-01-02", false)
+		f.check(10)
+	}
+}
+
 func TestTableIsRebuiltIfAFileIsMissing(t *testing.T) {
 	for _, file := range []string{"", "v3.", "snap-3-", "m-3-"} {
 		f := newFixture(t)

@@ -206,7 +206,8 @@ func (d rowDigest) equal(other rowDigest) bool {
 //
 // A copy leaves a table only in these ways. So it is enough to read the current snapshots of a few
 // versions: the newest at the cutoff, the newest now, their parents (see superseded), and the
-// hint's.
+// hint's. The sink writes the hint of a drop last, so the catalog has served a drop that the hint
+// names.
 func (r tableReader) unusedCopies(ctx context.Context, cutoff time.Time) ([]tableFile, error) {
 	copies := slices.DeleteFunc(slices.Clone(r.files), func(f tableFile) bool { return f.kind != copyFile })
 	atCutoff := r.newestVersion(func(f tableFile) bool { return !f.Modified.After(cutoff) })
@@ -219,29 +220,40 @@ func (r tableReader) unusedCopies(ctx context.Context, cutoff time.Time) ([]tabl
 	}
 	hasMetadata := map[int64]bool{}
 	var begun int64 // the last version that was begun before the cutoff; no earlier one is being written
+	var hintIsNew bool
 	for _, f := range r.files {
 		hasMetadata[f.version] = hasMetadata[f.version] || f.kind == metadataFile
-		if !f.Modified.After(cutoff) {
+		switch {
+		case !f.Modified.After(cutoff):
 			begun = max(begun, f.version)
+		case f.kind == hintFile:
+			hintIsNew = true
 		}
 	}
 	listed := map[string]bool{}
 	var dates []string
 	for _, version := range []int64{atCutoff, hint, r.newestVersion(anyFile)} {
 		current, err := r.addCopies(ctx, version, listed)
+		parent := current
 		if err == nil && hasMetadata[current.Parent] && current.Parent > 0 {
-			_, err = r.addCopies(ctx, current.Parent, listed)
+			parent, err = r.addCopies(ctx, current.Parent, listed)
 		}
 		if err != nil {
 			return nil, err
+		}
+		if version == hint && hintIsNew { // at the cutoff, the hint may still have named the parent
+			current = parent
 		}
 		dates = append(dates, current.Summary["queen.dropped-before"])
 	}
 	droppedBefore := slices.Min(dates)
 	return slices.DeleteFunc(copies, func(f tableFile) bool {
 		dropped := path.Base(f.Key)[:len(time.DateOnly)] < droppedBefore
+		// A restored broker may use the numbers of abandoned compactions again, so a new copy can have
+		// a lower number than begun.
+		mayBeInFlight := f.version >= begun || f.Modified.After(cutoff)
 		mayHaveBeenCurrent := f.version >= atCutoff && hasMetadata[f.version]
-		return !dropped && (f.version >= begun || mayHaveBeenCurrent || listed[copyStem(f.Key)])
+		return !dropped && (mayBeInFlight || mayHaveBeenCurrent || listed[copyStem(f.Key)])
 	}), nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -122,4 +123,59 @@ func TestGCRemovesAbandonedAndDroppedCopies(t *testing.T) {
 	l.drop("2026-10-04")
 	expect(time.Second, 2)
 	expect(0, 1) // although the table is idle, and older snapshots list the copy
+}
+
+func TestGCKeepsTheCopiesOfADropUntilAllReadersHaveSeenIt(t *testing.T) {
+	l := newTableLake(t)
+	l.publish(3)
+	copier{tableLake: l}.compact()
+	hint := l.memStore[tableDir+hintName]
+	l.publisher.Hook = func(point string) {
+		if point == "after_iceberg_metadata" && (l.gc(0).Error != "" || len(l.copies()) != 1) {
+			t.Error("gc has removed a copy that the catalog still serves")
+		}
+	}
+	l.drop("2026-10-04")
+
+	l.memStore[tableDir+hintName] = hint // as if the drop had failed at its last request
+	l.now = l.now.Add(48 * time.Hour)
+	l.drop("2026-10-04")
+	if l.gc(time.Hour); len(l.copies()) != 1 {
+		t.Error("gc has removed a copy that the hint named a moment ago")
+	}
+	if l.gc(0); len(l.copies()) != 0 {
+		t.Errorf("gc has left %q", l.copies())
+	}
+}
+
+func TestGCKeepsTheCopyThatARestoredBrokerIsPublishing(t *testing.T) {
+	l := newTableLake(t)
+	l.publish(3)
+	backup := l.kv.Get(l.publisher.Table.EntryKey()).Value
+	failing := copier{tableLake: l, err: errors.New("crash")}
+	failing.compact()
+	failing.compact()
+
+	l.kv.Put(l.publisher.Table.EntryKey(), string(backup), 0)
+	l.now = l.now.Add(2 * time.Hour)
+	l.publisher.Hook = func(string) { l.gc(time.Hour) }
+	copier{tableLake: l}.compact()
+	l.mustBeClean()
+}
+
+func TestGCRemovesTheCopiesOfARebuiltTable(t *testing.T) {
+	l := newTableLake(t)
+	l.publish(3)
+	copier{tableLake: l}.compact()
+	l.publisher.Notice = func(string) {}
+	maps.DeleteFunc(l.memStore, func(key string, _ []byte) bool { return strings.HasSuffix(key, ".metadata.json") })
+	l.now = l.now.Add(time.Hour)
+	l.drop("2026-10-03") // finds the damage, and drops nothing
+	if l.gc(time.Minute); len(l.copies()) != 1 {
+		t.Error("gc has removed a copy that a running query may need")
+	}
+	if l.gc(0); len(l.copies()) != 0 {
+		t.Errorf("gc has left %q", l.copies())
+	}
+	l.mustBeClean()
 }
