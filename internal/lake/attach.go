@@ -114,7 +114,7 @@ func Attach(
 		if version == 0 {
 			continue
 		}
-		m, err := tableReader{tableKeys: t, store: store}.readMetadata(ctx, version)
+		m, err := newTableReader(t, store).readMetadata(ctx, version)
 		if err != nil {
 			return err
 		}

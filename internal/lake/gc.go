@@ -53,7 +53,7 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 	var results []Garbage
 	for _, t := range tables {
 		result := Garbage{Tenant: t.tenant, Table: t.name}
-		garbage, err := tableReader{tableKeys: t, store: store}.garbage(ctx, gc.Cutoff)
+		garbage, err := newTableReader(t, store).garbage(ctx, gc.Cutoff)
 		if d, ok := errors.AsType[damage](err); ok {
 			result.Error = d.Error()
 			err = nil
@@ -137,10 +137,9 @@ func (r tableReader) addReachable(ctx context.Context, version int64, names map[
 		return err
 	}
 	names[path.Base(r.metadataKey(version))] = true
-	for _, s := range m.Snapshots {
-		if names[path.Base(s.List)] {
-			continue
-		}
+	unread := slices.DeleteFunc(slices.Clone(m.Snapshots), func(s snapshot) bool { return names[path.Base(s.List)] })
+	listKey := func(s snapshot) []string { return []string{r.key(path.Base(s.List))} }
+	for _, s := range prefetch(ctx, r.store, unread, listKey) {
 		names[path.Base(s.List)] = true
 		list, _, err := readAvro[listEntry](ctx, r, m, s.List)
 		if err != nil {

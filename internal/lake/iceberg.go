@@ -242,7 +242,11 @@ func isNotFound(err error) bool { return errors.Is(err, fs.ErrNotExist) || s3cli
 // the listing, because the listing may lack a file that was written while the listing ran.
 type tableReader struct {
 	*tableKeys
-	store Store
+	store prefetcher
+}
+
+func newTableReader(keys *tableKeys, store Store) tableReader {
+	return tableReader{tableKeys: keys, store: prefetcher{Store: store, files: map[string][]byte{}}}
 }
 
 // maxTableFile limits how many bytes are read from one file of a table.

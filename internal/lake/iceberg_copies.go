@@ -83,8 +83,15 @@ func (t *tableAudit) checkCopy(ctx context.Context, key string, e fileEntry) ([]
 	if err != nil {
 		return nil, err
 	}
-	for i, o := range m.Replaces {
-		if err := t.checkOriginal(ctx, key, o.Key, digests[i]); err != nil {
+	ifStored := func(original string) []string {
+		_, exists := t.data[original]
+		if !exists {
+			return nil
+		}
+		return []string{original}
+	}
+	for i, original := range prefetch(ctx, t.store, checked.originals, ifStored) {
+		if err := t.checkOriginal(ctx, key, original, digests[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -268,10 +275,9 @@ func (r tableReader) addCopies(ctx context.Context, version int64, listed map[st
 	if err != nil {
 		return snapshot{}, err
 	}
-	for _, file := range list {
-		if listed[file.Path] {
-			continue
-		}
+	list = slices.DeleteFunc(list, func(file listEntry) bool { return listed[file.Path] })
+	fileKey := func(file listEntry) []string { return []string{r.key(path.Base(file.Path))} }
+	for _, file := range prefetch(ctx, r.store, list, fileKey) {
 		listed[file.Path] = true
 		entries, _, err := readAvro[fileEntry](ctx, r, m, file.Path)
 		if err != nil {

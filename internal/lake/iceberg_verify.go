@@ -88,7 +88,7 @@ type checkedFile struct {
 // checkTable audits the newest version of a table, and the version that version-hint.text names.
 func (a *audit) checkTable(ctx context.Context, keys *tableKeys) error {
 	t := &tableAudit{
-		tableReader: tableReader{tableKeys: keys, store: a.store},
+		tableReader: newTableReader(keys, a.store),
 		audit:       a,
 		objects:     map[string]windowObject{},
 		checked:     map[string]*checkedFile{},
@@ -154,8 +154,9 @@ func (t *tableAudit) check(ctx context.Context) error {
 
 func (t *tableAudit) readWindows(ctx context.Context) error {
 	var schema []sinkapi.LakeColumn
-	for _, k := range slices.Sorted(maps.Keys(t.manifests)) {
-		text, err := t.audit.read(ctx, t.manifests[k])
+	manifestKey := func(k uint64) []string { return []string{t.manifests[k]} }
+	for _, k := range prefetch(ctx, t.store, slices.Sorted(maps.Keys(t.manifests)), manifestKey) {
+		text, err := readManifestText(ctx, t.store, t.manifests[k])
 		if err != nil {
 			return err
 		}
@@ -227,7 +228,15 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 		t.reportf(t.metadataKey(version), "has the UUID %.40q, which is not valid", m.UUID)
 	}
 	t.checkCurrentSchema(m)
-	for _, s := range slices.Backward(m.Snapshots) {
+	written := map[int64][]string{} // the Avro files, by version
+	for _, f := range t.files {
+		if f.kind == listFile || f.kind == manifestFile {
+			written[f.version] = append(written[f.version], f.Key)
+		}
+	}
+	newestFirst := slices.Clone(m.Snapshots)
+	slices.Reverse(newestFirst)
+	for _, s := range prefetch(ctx, t.store, newestFirst, func(s snapshot) []string { return written[s.ID] }) {
 		if t.problems > 0 {
 			break
 		}

@@ -429,7 +429,11 @@ func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *M
 }
 
 func (a *audit) read(ctx context.Context, key string) ([]byte, error) {
-	body, err := a.store.Open(ctx, key)
+	return readManifestText(ctx, a.store, key)
+}
+
+func readManifestText(ctx context.Context, store Store, key string) ([]byte, error) {
+	body, err := store.Open(ctx, key)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", key, err)
 	}

@@ -1,0 +1,38 @@
+package lake
+
+import (
+	"context"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// slowStore takes one second to open a file.
+type slowStore struct{ Store }
+
+func (s slowStore) Open(ctx context.Context, key string) (io.ReadCloser, error) {
+	time.Sleep(time.Second)
+	return s.Store.Open(ctx, key)
+}
+
+func TestSnapshotsAreReadSeveralAtOnce(t *testing.T) {
+	const snapshots = 48
+	l := newTableLake(t)
+	l.publisher.SnapshotAge = 24 * time.Hour
+	l.publish(snapshots)
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		_, err := GC(t.Context(), slowStore{l}, Options{Prefix: "queen"}, GCOptions{Cutoff: l.now})
+		if rounds := time.Since(began).Seconds(); err != nil || rounds > snapshots/4 {
+			t.Errorf("gc waited for %v requests in a row: %v", rounds, err)
+		}
+
+		began = time.Now()
+		_, problems := verify(t, slowStore{l}, Options{})
+		const forTheQueue = 2 * snapshots // a manifest and an object for each window
+		if rounds := time.Since(began).Seconds() - forTheQueue; len(problems) > 0 || rounds > snapshots/2 {
+			t.Errorf("verify waited for %v requests in a row: %q", rounds, problems)
+		}
+	})
+}
