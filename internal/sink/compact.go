@@ -20,12 +20,22 @@ import (
 const (
 	// compactionTimeout limits a compaction, and so how long new windows wait to join the table.
 	compactionTimeout = time.Minute
+	// maxMergeTime ends a copy early. Otherwise a slow bucket would make every attempt exceed
+	// compactionTimeout, and no day would ever be compacted.
+	maxMergeTime = compactionTimeout / 3
+	// compactionAbortTimeout limits the abort of a copy's upload, during which the compaction still
+	// holds its memory.
+	compactionAbortTimeout = stallTimeout / 4
 	// compactionCheckInterval is how often a running compaction checks whether it must give way.
 	compactionCheckInterval = 20 * time.Millisecond
 	// A failed compaction is retried after a delay that doubles between these two values. The
 	// longest delay is long, because each attempt may leave a copy in the bucket.
 	firstCompactionRetry = 10 * time.Second
 	lastCompactionRetry  = 6 * time.Hour
+	// maxCompactionWait is the longest delay after an attempt that could not start. All tables finish
+	// their day at midnight, and each attempt costs four requests. With this delay, 1,000 waiting
+	// tables send 7 requests a second.
+	maxCompactionWait = 10 * time.Minute
 )
 
 var (
@@ -73,7 +83,8 @@ func (t *tableRunner) compact(ctx context.Context) (started bool) {
 	case err == nil:
 		state = compactionState{next: out.now().Add(publishInterval)}
 	case !started:
-		state.next = out.now().Add(out.backoff.Delay(state.waits))
+		backoff := commit.Backoff{First: publishInterval, Max: maxCompactionWait, Random: out.random}
+		state.next = out.now().Add(backoff.Delay(state.waits))
 		state.waits++
 	default:
 		backoff := commit.Backoff{First: firstCompactionRetry, Max: lastCompactionRetry, Random: out.random}

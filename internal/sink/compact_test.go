@@ -107,3 +107,17 @@ func TestCompactionGivesWayToWindowsAndToShutdown(t *testing.T) {
 		w.checkTable(3)
 	})
 }
+
+func TestSlowBucketGetsSmallerCopies(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(withCompaction)
+		defer l.stop()
+		w.s3.Script(fakes3.Rule{Op: "get", Key: "*.parquet", Delay: maxMergeTime})
+		l.finishDay(maxPrefetch + 1)
+		l.waitForCopy()
+		entry, err := l.s.readTable(w.t.Context(), "orders")
+		if err != nil || entry.Published.Files != 3 {
+			w.t.Errorf("want a copy, the last object of its day, and one of the next day: %+v, %v", entry, err)
+		}
+	})
+}

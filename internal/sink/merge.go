@@ -55,9 +55,11 @@ type merger struct {
 func (m merger) Merge(
 	ctx context.Context, key string, objects []iceberg.Original, columns []sinkapi.LakeColumn,
 ) (iceberg.Copy, error) {
+	uploadOptions := m.out.uploadOptions()
+	uploadOptions.Client = m.out.leasedClient().WithAbortTimeout(compactionAbortTimeout)
 	w := &copyWriter{
 		ctx:    ctx,
-		upload: upload.NewSidecar(m.out.uploadOptions(), key, m.format.ContentType()),
+		upload: upload.NewSidecar(uploadOptions, key, m.format.ContentType()),
 		sum:    sha256.New(),
 	}
 	defer w.upload.Abort()
@@ -86,8 +88,10 @@ func (m merger) addObjects(
 ) error {
 	var ahead []download
 	var total int64
+	began := m.out.now()
 	for i, o := range objects {
-		if total >= maxCopyWeight {
+		outOfTime := i >= 2 && len(ahead) == 0 && m.out.now().Sub(began) >= maxMergeTime
+		if total >= maxCopyWeight || outOfTime {
 			break
 		}
 		if len(ahead) == 0 {

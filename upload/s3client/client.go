@@ -188,5 +188,12 @@ func (c *Client) WithPermit(permit func() error) *Client {
 	return &clone
 }
 
+// WithAbortTimeout returns a copy of the client whose aborts take at most limit.
+func (c *Client) WithAbortTimeout(limit time.Duration) *Client {
+	clone := *c
+	clone.opts.AbortTimeout = func() time.Duration { return min(limit, c.opts.AbortTimeout()) }
+	return &clone
+}
+
 // Close closes idle connections. Requests in flight are not affected.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
