@@ -192,6 +192,15 @@ groups:
           summary: The Iceberg table of {{ $labels.queue }} has been behind its lake for over 15 minutes.
           description: Read iceberg.lastError of the queue in /status. Mirroring is not affected.
 
+      - alert: QueenIcebergCompactionFailing
+        expr: max by (job, tenant, queue) (queen_s3_iceberg_compaction_failing) == 1
+        for: 2h
+        labels:
+          severity: warning
+        annotations:
+          summary: Compaction of the Iceberg table of {{ $labels.queue }} has been failing for two hours.
+          description: Read iceberg.compactionError of the queue in /status. No record is missing.
+
       # The series does not exist before the first loss, which increase() would therefore miss.
       # This selects series that are new or have changed, and tolerates gaps between scrapes.
       - alert: QueenRecordsLost

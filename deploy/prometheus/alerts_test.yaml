@@ -392,6 +392,23 @@ tests:
               summary: The Iceberg table of orders has been behind its lake for over 15 minutes.
               description: Read iceberg.lastError of the queue in /status. Mirroring is not affected.
 
+  - name: one compaction keeps failing, and another recovers
+    interval: 1m
+    input_series:
+      - series: queen_s3_iceberg_compaction_failing{job="queen", instance="n1", queue="orders"}
+        values: 1x130
+      - series: queen_s3_iceberg_compaction_failing{job="queen", instance="n1", queue="clicks"}
+        values: 1x60 0x70
+    alert_rule_test:
+      - {alertname: QueenIcebergCompactionFailing, eval_time: 110m, exp_alerts: []}
+      - alertname: QueenIcebergCompactionFailing
+        eval_time: 125m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, queue: orders}
+            exp_annotations:
+              summary: Compaction of the Iceberg table of orders has been failing for two hours.
+              description: Read iceberg.compactionError of the queue in /status. No record is missing.
+
   - name: the first loss alerts, and so does the next
     interval: 1m
     input_series:

@@ -88,6 +88,9 @@ function IcebergTable({ table: t }) {
           t.excludedRecords > 0 && ["Not in the table", excluded],
           t.missingWindows > 0 && ["Windows without a manifest", format.count(t.missingWindows)],
           t.droppedBefore && ["Dropped", `The days before ${t.droppedBefore}`],
+          t.compactions > 0 && ["Compactions", format.count(t.compactions)],
+          t.compactionSkips > 0 && ["Objects that cannot be compacted", format.count(t.compactionSkips)],
+          t.compactionError && ["Last compaction failed", t.compactionError],
         ]}
       />
     <//>
