@@ -19,6 +19,16 @@ import (
 
 var _ sinkapi.Tables = (*Manager)(nil)
 
+// catalogReadLimit returns how many metadata files the catalog reads at once for one sink. Each file
+// takes up to 1 MiB outside the memory budget, for as long as the bucket likes. A node may run
+// hundreds of tenants' sinks, which are the sinks with a limit on connections. They get at most 4.
+func catalogReadLimit(tableWorkers, maxConns int) int64 {
+	if maxConns > 0 {
+		return int64(min(tableWorkers, 4))
+	}
+	return int64(tableWorkers)
+}
+
 // Tables implements sinkapi.Tables.
 func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkapi.Table, error) {
 	s, err := m.publishingSink(tenant)

@@ -145,7 +145,7 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		stuck:  make(chan struct{}),
 	}
 	s.tableWorkers = tableWorkers(s.shared.budget.Limit(), opts.MaxConns)
-	s.catalogReads = semaphore.NewWeighted(int64(s.tableWorkers))
+	s.catalogReads = semaphore.NewWeighted(catalogReadLimit(s.tableWorkers, opts.MaxConns))
 	tableLimits := scheduler.Limits{Workers: s.tableWorkers, NewWorkers: s.tableWorkers}
 	s.tablePool = scheduler.NewPool(tableLimits, lifecycle.abortOnPanic)
 	format, err := s.shared.formats.Lookup(cfg.Format, cfg.Codec(), cfg.CompressionLevel)
