@@ -142,7 +142,8 @@ func Attach(
 		}
 		for _, c := range typed.columns {
 			if c.Since > typed.first {
-				fmt.Fprintf(&b, "%s In the table, the column %s is NULL before %s.\n", r.comment, c.Name, iso(c.Since))
+				fmt.Fprintf(&b, "%s In the table, the column %s may be NULL before %s.\n",
+					r.comment, c.Name, iso(c.Since))
 			}
 		}
 		if hasView {
