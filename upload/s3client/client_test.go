@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"queen/internal/testutil/fakes3"
 )
@@ -74,6 +75,20 @@ func TestListWalksPages(t *testing.T) {
 		}
 		if n != 2400 || len(b.s3.Requests()) != 3 {
 			t.Errorf("%d keys in %d pages", n, len(b.s3.Requests()))
+		}
+	})
+}
+
+func TestHangingAbortEndsAtTheShorterTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Script(fakes3.Rule{Op: "multipart_abort", Delay: time.Hour})
+		for limit, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: MaxAbortTimeout} {
+			began := time.Now()
+			b.WithAbortTimeout(limit).AbortMultipart(t.Context(), "k", "id")
+			if took := time.Since(began); took != want {
+				t.Errorf("with a limit of %v, the abort took %v", limit, took)
+			}
 		}
 	})
 }
