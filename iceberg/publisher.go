@@ -242,9 +242,9 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 }
 
 // storeThenWriteHint publishes a drop or a compaction. The hint must never name such a version
-// before the catalog serves it: a compaction may still be abandoned, and `queen lake gc` removes the
-// copies of the days that the hinted version has dropped. If the hint is not written, the next step
-// writes it.
+// before the catalog serves it: a compaction may still be abandoned, and `queen lake gc` removes
+// the copies of the days that the hinted version has dropped. If the hint is not written, the next
+// step writes it.
 func (p *Publisher) storeThenWriteHint(ctx context.Context, s *state) error {
 	if err := p.store(ctx, s); err != nil {
 		return err

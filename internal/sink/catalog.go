@@ -19,8 +19,8 @@ import (
 
 var _ sinkapi.Tables = (*Manager)(nil)
 
-// catalogReadLimit returns how many metadata files the catalog reads at once for one sink. Each file
-// takes up to 1 MiB outside the memory budget, for as long as the bucket likes. A node may run
+// catalogReadLimit returns how many metadata files the catalog reads at once for one sink. Each
+// file takes up to 1 MiB outside the memory budget, for as long as the bucket likes. A node may run
 // hundreds of tenants' sinks, which are the sinks with a limit on connections. They get at most 4.
 func catalogReadLimit(tableWorkers, maxConns int) int64 {
 	if maxConns > 0 {

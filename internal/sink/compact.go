@@ -32,9 +32,9 @@ const (
 	// longest delay is long, because each attempt may leave a copy in the bucket.
 	firstCompactionRetry = 10 * time.Second
 	lastCompactionRetry  = 6 * time.Hour
-	// maxCompactionWait is the longest delay after an attempt that could not start. All tables finish
-	// their day at midnight, and each attempt costs four requests. With this delay, 1,000 waiting
-	// tables send 7 requests a second.
+	// maxCompactionWait is the longest delay after an attempt that could not start. All tables
+	// finish their day at midnight, and each attempt costs four requests. With this delay, 1,000
+	// waiting tables send 7 requests a second.
 	maxCompactionWait = 10 * time.Minute
 )
 

@@ -71,7 +71,8 @@ type Table struct {
 	// DropBefore is a UTC date, formatted as 2006-01-02. An operator has asked to drop all earlier
 	// days from the table.
 	DropBefore string `json:"dropBefore,omitempty"`
-	// Compaction starts from zero whenever the table is built again, except for its count of copies.
+	// Compaction starts from zero whenever the table is built again, except for its count of
+	// copies.
 	Compaction TableCompaction `json:"compaction,omitzero"`
 }
 
