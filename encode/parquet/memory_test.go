@@ -162,3 +162,57 @@ func TestMemoryOfALargeRecord(t *testing.T) {
 		t.Errorf("%d bytes are held, want at most %d", peak, limit)
 	}
 }
+
+// heapWriter discards its input, and measures the live heap at each write of a page.
+type heapWriter struct{ peak int64 }
+
+func (w *heapWriter) Write(p []byte) (int, error) {
+	if len(p) > smallPageBytes {
+		w.peak = max(w.peak, heaptest.Live())
+	}
+	return len(p), nil
+}
+
+// A copy holds the payloads and the cells of one row group, however many groups it has.
+func TestMemoryOfACopy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("encodes several full row groups")
+	}
+	random := rand.New(rand.NewPCG(1, 2))
+	text := func(n int) string {
+		b := make([]byte, n)
+		for i := range b {
+			b[i] = 'a' + byte(random.IntN(26))
+		}
+		return string(b)
+	}
+	for _, c := range []struct {
+		name                   string
+		groups                 int
+		partition, txID, value int // sizes in bytes
+	}{
+		{name: "largest records", groups: 5, partition: 1, value: maxCopyRowWeight - 100},
+		{name: "long names and ids", groups: 2, partition: 200, txID: 200, value: 1},
+		{name: "many rows", groups: 2, partition: 4, value: 1},
+	} {
+		before := heaptest.Live()
+		to := &heapWriter{}
+		options := CopyOptions{Tenant: "t", Queue: "q", Columns: numberedColumns(1, sinkapi.String)}
+		err := zstd().EncodeCopy(to, options, func(add func(Row) error) error {
+			for weight := 0; weight < c.groups*copyGroupWeight; {
+				payload := []byte(`{"c0":"` + text(c.value) + `"}`)
+				row := Row{Partition: text(c.partition), Offset: int64(weight), TxID: text(c.txID), Payload: payload}
+				if err := add(row); err != nil {
+					return err
+				}
+				weight += row.Weight()
+			}
+			return nil
+		})
+		peak, limit := to.peak-before, zstd().CopyMemory()
+		t.Logf("%s: %d KiB of %d", c.name, peak>>10, limit>>10)
+		if err != nil || peak > limit || peak < limit/5 {
+			t.Errorf("%s: %d bytes are held, the limit is %d: %v", c.name, peak, limit, err)
+		}
+	}
+}
