@@ -75,7 +75,7 @@ func (b *suite) abuse(ctx context.Context, bin bench.Build) ([]row, error) {
 		return nil, fmt.Errorf("-match: %w", err)
 	}
 	cases = slices.DeleteFunc(cases, func(c abuseCase) bool { return !match.MatchString(c.name()) })
-	s3 := newMetadataStore()
+	s3 := newMemoryStore(metadataKeys)
 	defer s3.Close()
 	dir, err := os.MkdirTemp(b.Work, "abuse-")
 	if err != nil {

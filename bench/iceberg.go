@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -8,8 +9,11 @@ import (
 	"net/http/httptest"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"testing/fstest"
 	"time"
 
 	"queen/internal/cli/bench"
@@ -20,7 +24,7 @@ var withTables = bench.Settings{"QUEEN_S3_ICEBERG": "true"}
 // iceberg measures what publishing Iceberg tables costs a backfill, and whether the cost of a window
 // grows with its table.
 func (b *suite) iceberg(ctx context.Context, bin bench.Build) ([]row, error) {
-	s := newMetadataStore()
+	s := newMemoryStore(metadataKeys)
 	defer s.Close()
 	parquet := parquetZstd.With(s.settings())
 	// Wait for the table. Otherwise a backfill whose table has failed would count as a result.
@@ -77,7 +81,7 @@ type publishCost struct {
 func (b *suite) windowCost(ctx context.Context, bin bench.Build, history int) (cost publishCost, err error) {
 	b.Logf("publishing after %d windows", history)
 	const queue = "live-0"
-	s := newMetadataStore()
+	s := newMemoryStore(metadataKeys)
 	defer s.Close()
 	sink := b.NewSink(s.settings(), queue)
 	s.addHistory(sink["QUEEN_S3_PREFIX"], queue, history)
@@ -130,13 +134,21 @@ func waitPublished(ctx context.Context, p *bench.Process, windows int) error {
 	})
 }
 
-// metadataStore is a simulated S3 store without latency. It keeps only the objects below _queen/,
-// because the Iceberg publisher reads those back.
-type metadataStore struct {
+// These arguments of newMemoryStore select the objects that the store keeps.
+const (
+	everyKey     = ""
+	metadataKeys = "/_queen/" // what the Iceberg publisher reads back
+)
+
+// memoryStore is a simulated S3 store without latency that keeps objects in memory.
+type memoryStore struct {
 	store
+	keep     string // objects are discarded unless their key contains this text
+	requests atomic.Int64
 
 	mu      sync.Mutex
 	objects map[string][]byte
+	parts   map[string][]byte // of unfinished uploads, by the key followed by the part number
 	usage   tableUsage
 	began   time.Time // when the publisher began the current version of the table
 }
@@ -149,26 +161,27 @@ type tableUsage struct {
 	busy time.Duration
 }
 
-func newMetadataStore() *metadataStore {
-	s := &metadataStore{objects: map[string][]byte{}}
+func newMemoryStore(keep string) *memoryStore {
+	s := &memoryStore{keep: keep, objects: map[string][]byte{}, parts: map[string][]byte{}}
 	s.Server = httptest.NewServer(s)
 	return s
 }
 
-func (s *metadataStore) takeUsage() (usage tableUsage) {
+func (s *memoryStore) takeUsage() (usage tableUsage) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	usage, s.usage = s.usage, tableUsage{}
 	return usage
 }
 
-func (s *metadataStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *memoryStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.requests.Add(1)
 	key, query := strings.TrimPrefix(r.URL.Path, "/"+bench.StoreBucket+"/"), r.URL.Query()
 	if query.Has("list-type") {
 		s.list(w, query.Get("prefix"), query.Get("start-after"), int(parseFloat(query.Get("max-keys"))))
 		return
 	}
-	if !strings.Contains(key, "/_queen/") {
+	if !strings.Contains(key, s.keep) {
 		s.store.ServeHTTP(w, r)
 		return
 	}
@@ -176,16 +189,61 @@ func (s *metadataStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		return
 	}
+	if query.Has("uploadId") {
+		s.multipart(r.Method, key, query.Get("partNumber"), body)
+		s.store.ServeHTTP(w, r)
+		return
+	}
 	data, found := s.access(r.Method, key, body)
-	if r.Method == http.MethodGet && found {
-		w.Write(data)
+	if found && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
 		return
 	}
 	s.store.ServeHTTP(w, r)
 }
 
+// multipart stores a part of an upload, or joins the parts when the upload is completed.
+func (s *memoryStore) multipart(method, key, part string, body []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch method {
+	case http.MethodPut:
+		s.parts[key+part] = body
+	case http.MethodPost:
+		var object []byte
+		for n := 1; s.parts[key+strconv.Itoa(n)] != nil; n++ {
+			object = append(object, s.parts[key+strconv.Itoa(n)]...)
+			delete(s.parts, key+strconv.Itoa(n))
+		}
+		s.objects[key] = object
+	}
+}
+
+// find returns the URL of an object whose key has this prefix and this suffix, or "".
+func (s *memoryStore) find(prefix, suffix string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key := range s.objects {
+		if strings.HasPrefix(key, prefix) && strings.HasSuffix(key, suffix) {
+			return "s3://" + bench.StoreBucket + "/" + key
+		}
+	}
+	return ""
+}
+
+// save writes all objects into a directory.
+func (s *memoryStore) save(dir string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	files := fstest.MapFS{}
+	for key, data := range s.objects {
+		files[key] = &fstest.MapFile{Data: data}
+	}
+	return os.CopyFS(dir, files)
+}
+
 // access stores the body of a PUT, counts the request, and returns the object.
-func (s *metadataStore) access(method, key string, body []byte) (data []byte, found bool) {
+func (s *memoryStore) access(method, key string, body []byte) (data []byte, found bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if method == http.MethodPut {
@@ -205,7 +263,7 @@ func (s *metadataStore) access(method, key string, body []byte) (data []byte, fo
 }
 
 // list responds with a page of keys.
-func (s *metadataStore) list(w io.Writer, prefix, after string, limit int) {
+func (s *memoryStore) list(w io.Writer, prefix, after string, limit int) {
 	var keys []string
 	s.mu.Lock()
 	for key := range s.objects {
@@ -224,7 +282,7 @@ func (s *metadataStore) list(w io.Writer, prefix, after string, limit int) {
 
 // addHistory adds the manifests of five-minute windows. The last window ended about an hour ago.
 // The data objects are not needed, because publishing does not read them.
-func (s *metadataStore) addHistory(prefix, queue string, windows int) {
+func (s *memoryStore) addHistory(prefix, queue string, windows int) {
 	const tenant = "00000000-0000-0000-0000-000000000001"
 	const length = 5 * time.Minute
 	s.mu.Lock()

@@ -11,17 +11,19 @@ import (
 
 // scenarios are the measurements outside the default run, by the names that -only takes.
 var scenarios = map[string]func(*suite, context.Context, bench.Build) ([]row, error){
-	"abuse":    (*suite).abuse,
-	"backlog":  (*suite).popBacklog,
-	"churn":    (*suite).churn,
-	"iceberg":  (*suite).iceberg,
-	"idle":     (*suite).idle,
-	"pop":      (*suite).popCosts,
-	"push":     (*suite).push,
-	"restart":  (*suite).restart,
-	"scale":    (*suite).scale,
-	"takeover": (*suite).takeover,
-	"tenants":  (*suite).tenants,
+	"abuse":      (*suite).abuse,
+	"backlog":    (*suite).popBacklog,
+	"churn":      (*suite).churn,
+	"columns":    (*suite).columns,
+	"compaction": (*suite).compaction,
+	"iceberg":    (*suite).iceberg,
+	"idle":       (*suite).idle,
+	"pop":        (*suite).popCosts,
+	"push":       (*suite).push,
+	"restart":    (*suite).restart,
+	"scale":      (*suite).scale,
+	"takeover":   (*suite).takeover,
+	"tenants":    (*suite).tenants,
 }
 
 // defaultGuard is the default of QUEEN_S3_SAFE_GUARD_MS.

@@ -17,7 +17,7 @@ import (
 // like settimeofday.
 const (
 	clockFile         = "CHAOS_CLOCK_FILE"
-	clockPollInterval = 100 * time.Millisecond
+	clockPollInterval = 5 * time.Millisecond // short, because a benchmark steps the clock 2,016 times
 )
 
 // clock returns a clock that chaos tests can step. It is only built with the chaosclock tag.

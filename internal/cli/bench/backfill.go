@@ -180,7 +180,7 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	s.Windows = float64(seen.Windows)
 	s.StoredMB = float64(seen.stored) / 1e6
 	if !t.Pushes { // pushes take memory of their own
-		s.MemoryMiB = seen.PeakMiB - d.idle[bin.Name].peakMiB
+		s.MemoryMiB = seen.PeakMiB - d.idle[bin.Name].PeakMiB
 	}
 	if t.After != nil {
 		if err := t.After(ctx, p); err != nil {

@@ -149,16 +149,16 @@ type Dataset struct {
 	Records int
 	MB      float64             // total size of the payloads
 	Dirs    map[string]string   // by build
-	idle    map[string]idleCost // by build
+	idle    map[string]IdleCost // by build
 
 	shape  Shape
 	source Payloads
 }
 
-// idleCost is what a broker needs to start and stop on a dataset with the sink off.
-type idleCost struct {
+// IdleCost is what a broker needs to start and stop on a dataset with the sink off.
+type IdleCost struct {
 	cpu     time.Duration
-	peakMiB float64
+	PeakMiB float64
 }
 
 // backlogName is the name of the producer that fills a dataset. The queues are backlog-0, backlog-1
@@ -175,7 +175,7 @@ func (r *Runner) Dataset(ctx context.Context, s Shape) (*Dataset, error) {
 }
 
 func (r *Runner) newDataset(s Shape) *Dataset {
-	d := &Dataset{Dirs: map[string]string{}, idle: map[string]idleCost{}, shape: s, source: r.Source}
+	d := &Dataset{Dirs: map[string]string{}, idle: map[string]IdleCost{}, shape: s, source: r.Source}
 	if s.Records > 0 {
 		d.source = Events{}
 	}
@@ -223,7 +223,7 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 		// Measure twice and keep the second result. The first start may do extra work that is left
 		// from the pushes, or upgrade the directory.
 		for range 2 {
-			if d.idle[bin.Name], err = measureIdle(ctx, bin, d.Dirs[bin.Name]); err != nil {
+			if d.idle[bin.Name], err = MeasureIdle(ctx, bin, d.Dirs[bin.Name]); err != nil {
 				return err
 			}
 		}
@@ -231,18 +231,19 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 	return nil
 }
 
-func measureIdle(ctx context.Context, bin Build, dir string) (idleCost, error) {
+// MeasureIdle starts and stops a broker with the sink off.
+func MeasureIdle(ctx context.Context, bin Build, dir string) (IdleCost, error) {
 	p, err := Start(ctx, bin, dir, nil)
 	if err != nil {
-		return idleCost{}, err
+		return IdleCost{}, err
 	}
 	defer p.Kill()
 	if bin.MemoryMiB != nil { // the memory takes a moment to settle
 		if err := Sleep(ctx, time.Second); err != nil {
-			return idleCost{}, err
+			return IdleCost{}, err
 		}
 	}
 	peakMiB := p.Observed().PeakMiB
 	err = p.Stop()
-	return idleCost{cpu: p.usedCPU(), peakMiB: peakMiB}, err
+	return IdleCost{cpu: p.usedCPU(), PeakMiB: peakMiB}, err
 }

@@ -261,7 +261,8 @@ type SinkStatus struct {
 		LagSeconds *float64
 		Iceberg    struct {
 			K, MissingWindows, ExcludedRecords int
-			LastError                          string
+			Compactions, CompactionSkips       int
+			LastError, CompactionError         string
 		}
 	}
 }
