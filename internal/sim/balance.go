@@ -136,17 +136,8 @@ func (sim *simulation) isMirrored(queue string) bool {
 // returns what it could read.
 func (sim *simulation) readLake(queue string) (map[string]lakePartition, error) {
 	partitions := map[string]lakePartition{}
-	store := bucketLake{sim: sim}
-	manifests := fmt.Sprintf("queen/_queen/tenant=%s/queue=%s/windows/", record.DefaultTenant, queue)
-	for object, err := range store.List(sim.t.Context(), manifests) {
-		if err != nil {
-			sim.fail("list %s: %v", manifests, err)
-		}
-		var m lake.Manifest
-		text, _ := sim.s3.Object(object.Key)
-		if err := json.Unmarshal(text, &m); err != nil {
-			return partitions, fmt.Errorf("%s: %w", object.Key, err)
-		}
+	manifests, err := sim.readManifests(queue)
+	for _, m := range manifests {
 		for _, lost := range m.Lost {
 			p := partitions[lost.Partition]
 			for offset := lost.From; offset <= lost.To; offset++ {
@@ -155,6 +146,10 @@ func (sim *simulation) readLake(queue string) (map[string]lakePartition, error) 
 			partitions[lost.Partition] = p
 		}
 	}
+	if err != nil {
+		return partitions, err
+	}
+	store := bucketLake{sim: sim}
 	var lines bytes.Buffer
 	_, catErr := lake.Cat(sim.t.Context(), store, lake.Options{Prefix: "queen", Queue: queue}, lake.Filter{}, &lines)
 	for line := range bytes.Lines(lines.Bytes()) {
@@ -174,6 +169,24 @@ func (sim *simulation) readLake(queue string) (map[string]lakePartition, error) 
 		partitions[row.Partition] = p
 	}
 	return partitions, catErr
+}
+
+// readManifests reads the manifests of a queue, in order. After an error it returns what it could
+// read.
+func (sim *simulation) readManifests(queue string) (manifests []lake.Manifest, err error) {
+	prefix := fmt.Sprintf("queen/_queen/tenant=%s/queue=%s/windows/", record.DefaultTenant, queue)
+	for _, key := range sim.s3.Keys() {
+		if !strings.HasPrefix(key, prefix) {
+			continue
+		}
+		var m lake.Manifest
+		text, _ := sim.s3.Object(key)
+		if err := json.Unmarshal(text, &m); err != nil {
+			return manifests, fmt.Errorf("%s: %w", key, err)
+		}
+		manifests = append(manifests, m)
+	}
+	return manifests, nil
 }
 
 // nextOffset returns the highest next offset that any node has for a partition.

@@ -24,8 +24,11 @@ type bucketLake struct{ sim *simulation }
 func (b bucketLake) List(_ context.Context, prefix string) iter.Seq2[lake.Object, error] {
 	return func(yield func(lake.Object, error) bool) {
 		for _, key := range b.sim.s3.Keys() {
+			if !strings.HasPrefix(key, prefix) {
+				continue
+			}
 			data, _ := b.sim.s3.Object(key)
-			if strings.HasPrefix(key, prefix) && !yield(lake.Object{Key: key, Size: int64(len(data))}, nil) {
+			if !yield(lake.Object{Key: key, Size: int64(len(data))}, nil) {
 				return
 			}
 		}
@@ -73,12 +76,17 @@ func (sim *simulation) check() {
 	sim.checkHistory()
 	sim.checkTimestamps()
 	sim.checkPuts()
+	sim.ambushes.countRedoneWindows()
 	sim.owners.check(sim)
 	windows := 0
 	records := int64(0)
 	lost := map[string]int{}
 	for _, queue := range sim.history.mirroredQueues() {
 		sim.checkBalances(queue)
+		sim.checkColumns(queue)
+		if sim.hasTables() {
+			sim.checkVersions(queue)
+		}
 		o := lake.Options{Prefix: "queen", Queue: queue, Log: sim.machines[rand.IntN(nodes)].running().log()}
 		sum, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, o, func(f lake.Problem) { sim.fail("%s", f) })
 		if err != nil {

@@ -9,13 +9,22 @@
 // records before the sink is configured. Later, clients create queues with every kind of retention,
 // delete some of the queues, and create some of those again.
 //
+// Clients add typed columns, and a queue that is created again gets a column with the old name and
+// another type. Runs with an odd seed have Iceberg tables, and cross midnight so that the tables are
+// compacted. In these runs, ambushes (ambush.go) crash a node at each step of a compaction, and
+// between a window's intent and its commit after a column was added. They also add a late PUT, a
+// lost response, a takeover and a drop to a compaction. `go test -v` prints how often each situation
+// has occurred.
+//
 // Each run audits the lake against the log, and checks that:
 //   - every acknowledged record is either in the lake or listed as lost, exactly once;
 //   - every record that was not removed is on every node, exactly once and in order;
 //   - no object key had two different bodies;
 //   - no two pushes share a timestamp;
 //   - only the holder of a queue's sink lease wrote the queue's KV entries;
-//   - nodes have the same state at the same raft index.
+//   - nodes have the same state at the same raft index;
+//   - every typed cell matches its payload, and no field id has two definitions;
+//   - every snapshot that was ever written holds exactly the windows up to some k.
 //
 // test/mutation verifies that these checks can fail.
 //
@@ -34,6 +43,6 @@
 // node knows and the time and author of each write to version-hint.text (tables.go).
 //
 // See simulation.go and setup.go for the setup, machine.go and process.go for a node, faults.go,
-// clients.go, queues.go and consumers.go for the workload, and check.go, balance.go, kv.go,
-// states.go and tables.go for the checks.
+// clients.go, queues.go, columns.go and consumers.go for the workload, and check.go, balance.go,
+// kv.go, states.go, tables.go and versions.go for the checks.
 package sim

@@ -133,6 +133,9 @@ func (sim *simulation) injectFaults(ctx context.Context, s stream, chosen []faul
 // do not involve the bucket. Then it injects all chosen faults until ctx ends, and finally resets
 // the clocks.
 func (sim *simulation) runFaults(ctx context.Context, chosen []fault) {
+	if sim.hasTables() {
+		sim.ambushes.lay()
+	}
 	outage, cancel := context.WithTimeout(ctx, sim.setup.firstOutage)
 	defer cancel()
 	others := slices.DeleteFunc(slices.Clone(chosen), func(f fault) bool { return f.usesBucket })
@@ -144,6 +147,7 @@ func (sim *simulation) runFaults(ctx context.Context, chosen []fault) {
 	early.Wait()
 
 	sim.injectFaults(ctx, faultStream, chosen)
+	sim.ambushes.stop()
 	for _, m := range sim.machines {
 		m.setClockOffset(0)
 	}

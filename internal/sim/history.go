@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
+
+	"queen/stages/sinkapi"
 )
 
 // history records what was acknowledged to the clients. The checks run after the clients have
@@ -26,6 +28,10 @@ type queueHistory struct {
 	lostByDeletes int  // records that the responses to deletes have reported as lost
 	deleted       bool // a delete was sent, so the queue may not exist
 	ofConsumers   bool // consumetest checks the log of this queue, and only offsets are known here
+	dropped       bool // a drop of the table's first day was acknowledged
+
+	columns []sinkapi.Column // every typed column that was sent
+	added   []addedColumn    // set only if the queue is never deleted
 }
 
 type partitionHistory struct {

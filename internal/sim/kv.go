@@ -16,7 +16,7 @@ import (
 
 // faultyKV wraps the KV store of one node's sink. It occasionally drops a batch or its response, or
 // delays a batch beyond the lease TTL as if the process had paused. It records all writes for the
-// ownership check.
+// checks.
 type faultyKV struct {
 	sinkapi.KV
 	proc *process
@@ -41,6 +41,7 @@ func (r faultyKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result
 	results, conflict, err := r.KV.Batch(ctx, ops)
 	if err == nil && conflict == nil {
 		sim.owners.record(sim, r.proc.machine.id, ops, results)
+		sim.intents.observe(r.proc, ops)
 	}
 	if err == nil && roll < 8 && roll >= 5 {
 		sim.count("KV response lost")

@@ -58,6 +58,8 @@ type process struct {
 	sink   *sink.Sink
 	resume chan struct{} // see stall
 
+	awaitingHint atomic.Pointer[versionIntent] // a published compaction whose hint has not been sent
+
 	ctx    context.Context // ends when the process does
 	cancel context.CancelFunc
 	done   sync.WaitGroup
@@ -131,11 +133,7 @@ func (proc *process) cutPower() {
 		proc.poweredOff.Store(true)
 		m.log.printf("power is lost")
 		m.sim.net.Kill(memberOf(m.id).Raft)
-		proc.mu.Lock()
-		for c := range proc.conns {
-			_ = c.Close() // the machine is off
-		}
-		proc.mu.Unlock()
+		proc.closeBucketConns()
 		disk := m.disk.CrashClone(vfs.CrashCloneCfg{
 			UnsyncedDataPercent: proc.unsyncedPercent,
 			RNG:                 proc.crashRand.split().Rand,
@@ -147,6 +145,21 @@ func (proc *process) cutPower() {
 		m.hook = hook
 		close(proc.crashed)
 	})
+}
+
+func (proc *process) closeBucketConns() {
+	proc.mu.Lock()
+	defer proc.mu.Unlock()
+	for c := range proc.conns {
+		_ = c.Close() // the connection may be closed already
+	}
+}
+
+// runningSink returns the process's sink, or nil if the sink has not started.
+func (proc *process) runningSink() *sink.Sink {
+	proc.mu.Lock()
+	defer proc.mu.Unlock()
+	return proc.sink
 }
 
 // runSink runs the sink once the node has applied what was in its log.
@@ -207,8 +220,10 @@ func (proc *process) registerSink(ctx context.Context, cfg *config.Sink) bool {
 func (sim *simulation) sinkConfig(id int) *config.Sink {
 	tables := sim.hasTables()
 	format := "jsonl"
+	memory := int64(64 << 20)
 	if tables {
 		format = "parquet"
+		memory = 256 << 20 // the least that allows compaction
 	}
 	return &config.Sink{
 		Tenant:             record.DefaultTenant,
@@ -225,12 +240,14 @@ func (sim *simulation) sinkConfig(id int) *config.Sink {
 		Compression:        "zstd",
 		ParquetCodec:       "snappy",
 		Iceberg:            tables,
+		IcebergCompact:     tables,
+		IcebergSnapshotAge: sim.setup.snapshotAges[id-1],
 		Layout:             "merged",
 		Align:              "hour",
 		Start:              sim.setup.start,
 		TargetBytes:        targetBytes,
 		MaxWindow:          5 * time.Second,
-		MemoryBytes:        64 << 20,
+		MemoryBytes:        memory,
 		FetchConcurrency:   2,
 		DiscoveryInterval:  200 * time.Millisecond,
 		SafeGuard:          200 * time.Millisecond,
@@ -273,9 +290,7 @@ func (proc *process) dialBucket(ctx context.Context, network, address string) (n
 
 func (proc *process) shutdown(drain bool) {
 	proc.ready.Store(false)
-	proc.mu.Lock()
-	s := proc.sink
-	proc.mu.Unlock()
+	s := proc.runningSink()
 	if s != nil && drain {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		_ = s.Drain(ctx) // an interrupted drain loses no data

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"sync"
@@ -88,13 +87,15 @@ func (c *queueClient) keep(ctx context.Context, g generator, r retention) {
 // createAndDelete creates the queue and deletes it, one or more times. In the end the queue may or
 // may not exist.
 func (c *queueClient) createAndDelete(ctx context.Context, g generator) {
-	for again := false; ctx.Err() == nil; again = true {
+	for n := 0; ctx.Err() == nil; n++ {
+		again := n > 0
 		if again {
 			c.history.sim.count("queue created again")
 		}
 		r := pick(g, noRetention, pick(g, retentions...))
 		if r.options != nil || g.oneIn(2) { // otherwise the first push creates the queue
 			c.history.configure(c.queue, r)
+			c.history.setFirstColumn(c.queue, n)
 		}
 		if g.oneIn(3) {
 			c.pushFor(ctx, g.split(), r, g.duration(0, 700*time.Millisecond))
@@ -151,7 +152,7 @@ func (c *queueClient) push(g generator) {
 			Queue:         c.queue,
 			Partition:     pick(g, "c0", "c1"),
 			TransactionID: id,
-			Payload:       json.RawMessage(`"` + id + `"`),
+			Payload:       fmt.Appendf(nil, `{"id":%q,%s}`, id, typedMembers(c.pushes+i)),
 		})
 	}
 	if c.history.push(batch) != outcomeUnknown {

@@ -19,6 +19,8 @@ const (
 	queueStream
 	setupStream
 	earlyFaultStream // the faults during the bucket's first outage
+	columnStream
+	ambushStream
 )
 
 // newGenerator returns the generator of the nth fault or client. Its numbers depend only on the

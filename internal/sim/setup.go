@@ -11,6 +11,10 @@ import (
 // faultTime is how long a run goes on after the first outage of the bucket.
 const faultTime = 150 * time.Second
 
+// secondDay is the day after the one on which simulated time begins. A run with tables crosses
+// midnight, so that the first day is compacted.
+const secondDay = "2000-01-02"
+
 // setup is how a run begins. It depends only on the seed.
 type setup struct {
 	start   string // QUEEN_S3_START
@@ -19,11 +23,15 @@ type setup struct {
 	// The bucket fails from the beginning, so the sinks cannot even probe it.
 	firstError  fakes3.Rule
 	firstOutage time.Duration // counted from the start of the clients
+
+	untilMidnight time.Duration // counted from the end of the first outage
+	// Each node has its own snapshot age, so a table's age changes with its owner.
+	snapshotAges [nodes]time.Duration
 }
 
 func (sim *simulation) chooseSetup() setup {
 	g := sim.newGenerator(setupStream, 0)
-	return setup{
+	s := setup{
 		// Odd seeds have Iceberg tables. Dividing by 2 makes four consecutive seeds cover both
 		// start modes, with and without tables.
 		start:   []string{"earliest", "latest"}[sim.seed/2%2],
@@ -35,7 +43,13 @@ func (sim *simulation) chooseSetup() setup {
 			fakes3.Rule{Disconnect: fakes3.BeforeResponse}),
 		// Retention waits about 70 s for a sink: a minute and two windows.
 		firstOutage: pick(g, g.duration(time.Second, 30*time.Second), g.duration(85*time.Second, 110*time.Second)),
+
+		untilMidnight: g.duration(25*time.Second, 60*time.Second),
 	}
+	for i := range s.snapshotAges {
+		s.snapshotAges[i] = pick(g, 0, 20*time.Second, time.Minute, 24*time.Hour)
+	}
+	return s
 }
 
 // startCluster starts the nodes and creates the queues of the clients. When it returns, the sink is

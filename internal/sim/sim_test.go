@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -38,13 +41,16 @@ func TestSim(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		run(t, n, chosen, withConsumers)
+		t.Log("\n" + formatCounts(run(t, n, chosen, withConsumers)))
 		return
 	}
 	if os.Getenv("SIM") == "" {
+		total := map[string]int{}
 		for _, seed := range fixedSeeds {
-			run(t, seed, chosen, withConsumers)
+			addCounts(total, run(t, seed, chosen, withConsumers))
 		}
+		t.Logf("the fixed seeds:\n%s", formatCounts(total))
+		checkSituations(t, total)
 		return
 	}
 	// SIM is a number of seeds, or else a duration.
@@ -60,15 +66,44 @@ func TestSim(t *testing.T) {
 	start, seeds := time.Now(), 0
 	total := map[string]int{}
 	for time.Since(start) < duration || seeds < count {
-		for kind, n := range run(t, first+uint64(seeds), chosen, withConsumers) {
-			total[kind] += n
-		}
+		addCounts(total, run(t, first+uint64(seeds), chosen, withConsumers))
 		seeds++
 		if t.Failed() && duration > 0 {
 			break
 		}
 	}
-	t.Logf("%d seeds from %d in %s: %v", seeds, first, time.Since(start).Round(time.Second), total)
+	t.Logf("%d seeds from %d in %s:\n%s", seeds, first, time.Since(start).Round(time.Second), formatCounts(total))
+}
+
+// checkSituations fails if the fixed seeds have missed a situation. One run may miss a situation,
+// because the order of goroutines varies. But five seeds have tables, and each lays every ambush.
+func checkSituations(t *testing.T, total map[string]int) {
+	situations := []string{
+		columnBeforeRedo, columnRetyped, mismatchCounted, compactionPublished, compactionAbandoned, copyWithColumns,
+		latePut, lostResponse, takeover, concurrentDrop, snapshotExpired, snapshotKept,
+	}
+	for _, s := range compactionSteps {
+		situations = append(situations, crashAt(s))
+	}
+	for _, situation := range situations {
+		if total[situation] == 0 {
+			t.Errorf("no seed has reached this situation: %s", situation)
+		}
+	}
+}
+
+func addCounts(total, counts map[string]int) {
+	for kind, n := range counts {
+		total[kind] += n
+	}
+}
+
+func formatCounts(counts map[string]int) string {
+	var b strings.Builder
+	for _, kind := range slices.Sorted(maps.Keys(counts)) {
+		fmt.Fprintf(&b, "%7d %s\n", counts[kind], kind)
+	}
+	return b.String()
 }
 
 func TestFaultsBetweenEncodingAheadAndTheIntent(t *testing.T) {
@@ -124,6 +159,7 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 				work.Go(func() { sim.runExpiryClients(ctx) })
 			}
 			work.Go(func() { sim.history.runChurnClients(ctx) })
+			work.Go(func() { sim.history.runColumnClient(ctx) })
 			watchCtx, stopWatching := context.WithCancel(t.Context())
 			defer stopWatching()
 			work.Go(func() { sim.states.watch(watchCtx, sim) })

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -14,6 +15,7 @@ import (
 	"queen/internal/testutil/crashwal"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/pipenet"
+	"queen/stages/sinkapi"
 )
 
 const nodes = 3
@@ -35,6 +37,9 @@ type simulation struct {
 	owners ownershipChecker
 	states stateChecker
 
+	intents  intentLog
+	ambushes ambushes
+
 	faultLog *journal
 	balances []balance // set by check
 
@@ -43,11 +48,17 @@ type simulation struct {
 }
 
 func newSimulation(t *testing.T, seed uint64) *simulation {
-	sim := &simulation{t: t, seed: seed, faultLog: newJournal(), counts: map[string]int{},
+	sim := &simulation{t: t, seed: seed, counts: map[string]int{},
 		owners: ownershipChecker{writes: map[string][]leaseWrite{}},
 		states: stateChecker{digests: map[uint64]stateDigest{}}}
-	sim.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})
+	sim.intents = intentLog{windows: map[windowID][]sinkapi.LakeColumn{}, versions: map[versionID]versionIntent{}}
+	sim.ambushes = ambushes{sim: sim, interrupted: map[string]time.Time{}}
 	sim.setup = sim.chooseSetup()
+	if sim.hasTables() {
+		time.Sleep(24*time.Hour - sim.setup.firstOutage - sim.setup.untilMidnight)
+	}
+	sim.faultLog = newJournal()
+	sim.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret, Proxy: sim.ambushes.onRequest})
 	sim.s3.Script(sim.setup.firstError)
 	sim.history = newHistory(sim)
 	for i := range sim.machines {
@@ -79,10 +90,12 @@ func (sim *simulation) anyNode() *process {
 	return proc
 }
 
-func (sim *simulation) count(kind string) {
+func (sim *simulation) count(kind string) { sim.add(kind, 1) }
+
+func (sim *simulation) add(kind string, n int) {
 	sim.countMu.Lock()
 	defer sim.countMu.Unlock()
-	sim.counts[kind]++
+	sim.counts[kind] += n
 }
 
 func (sim *simulation) fail(format string, args ...any) {

@@ -20,7 +20,8 @@ import (
 // publishing its last version.
 const hintRepairTime = 2*time.Minute + settleTime
 
-// checkTables checks the Iceberg tables, and returns the versions that their hints name.
+// checkTables checks the Iceberg tables, and returns the versions that their hints name. In this
+// file, the records of a table include the records that were dropped.
 //
 // Two places name a table's current version. The catalog and the status use the table's KV entry,
 // which must be up to date as soon as the status shows no lag. Readers without the catalog use the
@@ -35,6 +36,7 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 		time.Sleep(settleTime)
 		sim.waitForTableStatus()
 	}
+	sim.waitForCompactions()
 	queues := sim.history.pushedQueues()
 	for _, queue := range queues {
 		if sim.publishedRecords(queue) < sim.lakeRecords(queue) {
@@ -43,7 +45,7 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 	}
 	heads := sim.readHeads()
 	for _, queue := range queues {
-		if heads[queue].Records >= sim.lakeRecords(queue) {
+		if !sim.hintIsBehind(queue, heads[queue]) {
 			continue
 		}
 		// If the current owner has set the hint back, it notices and repairs the hint in its next
@@ -58,7 +60,7 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 		time.Sleep(limit)
 		sim.waitForTableStatus()
 		heads = sim.readHeads()
-		if heads[queue].Records < sim.lakeRecords(queue) {
+		if sim.hintIsBehind(queue, heads[queue]) {
 			sim.fail("the hint of %s was not repaired within %s:\n%s", queue, limit, sim.describeTable(queue))
 		}
 	}
@@ -70,12 +72,24 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 	return heads
 }
 
+// hintIsBehind reports whether a hint lacks records, or a compaction or drop. The hint of a deleted
+// queue only needs the records, because no owner corrects it.
+func (sim *simulation) hintIsBehind(queue string, head tabletest.Head) bool {
+	isOld := head.Version < sim.newestEntry(queue).Published.Version
+	return head.Records < sim.lakeRecords(queue) || (isOld && !sim.isDeleted(sim.machines[0].running(), queue))
+}
+
 // readHeads returns the version that each table's hint names. It also checks that every snapshot
 // ever written holds exactly the windows 1 to k, for some k.
 func (sim *simulation) readHeads() map[string]tabletest.Head {
 	heads, err := tabletest.Check(sim.s3)
 	if err != nil {
 		sim.fail("%v", err)
+	}
+	for queue, head := range heads {
+		dropped, _ := strconv.ParseInt(sim.readMetadata(queue, head.Version).Properties["queen.dropped-records"], 10, 64)
+		head.Records += dropped
+		heads[queue] = head
 	}
 	return heads
 }
@@ -130,9 +144,7 @@ func (m *machine) queueReports() []status.QueueReport {
 	if proc == nil {
 		return nil
 	}
-	proc.mu.Lock()
-	s := proc.sink
-	proc.mu.Unlock()
+	s := proc.runningSink()
 	if s == nil {
 		return nil
 	}
@@ -157,20 +169,28 @@ func (sim *simulation) recreateDeletedWithLaggingTables() (found bool) {
 }
 
 func (sim *simulation) lakeRecords(queue string) (records int64) {
-	partitions, _ := sim.readLake(queue) // checkBalances reports the error
-	for _, p := range partitions {
-		records += int64(len(p.records))
+	manifests, _ := sim.readManifests(queue) // checkBalances reports the error
+	for _, m := range manifests {
+		records += m.Records
 	}
 	return records
 }
 
-// publishedRecords returns how many records a table has according to its KV entry, on the most
-// up-to-date node.
-func (sim *simulation) publishedRecords(queue string) (records int64) {
+// publishedRecords returns how many records a table has according to its KV entry.
+func (sim *simulation) publishedRecords(queue string) int64 {
+	published := sim.newestEntry(queue).Published
+	return published.Records + published.DroppedRecords
+}
+
+// newestEntry returns the KV entry of a table, from a node that has its newest published version.
+func (sim *simulation) newestEntry(queue string) (newest sinkapi.Table) {
 	for _, m := range sim.machines {
-		records = max(records, m.tableEntry(queue).Published.Records)
+		entry := m.tableEntry(queue)
+		if entry.Published.Version >= newest.Published.Version {
+			newest = entry
+		}
 	}
-	return records
+	return newest
 }
 
 // tableEntry returns the KV entry of a table in the node's state. It is zero if there is none.
@@ -192,7 +212,7 @@ func (m *machine) tableEntry(queue string) (table sinkapi.Table) {
 
 // hintPuts returns the PUTs of a table's hint that took effect, in the order in which they did so.
 func (sim *simulation) hintPuts(queue string) []fakes3.Request {
-	key := sinkapi.TableRoot("queen", record.DefaultTenant, queue) + "/metadata/version-hint.text"
+	key := hintKey(queue)
 	puts := slices.DeleteFunc(sim.s3.Requests(), func(r fakes3.Request) bool {
 		return r.Op != "put" || r.Key != key || r.Executed.IsZero()
 	})
@@ -225,10 +245,8 @@ func (sim *simulation) describeTable(queue string) string {
 	}
 	puts := sim.hintPuts(queue)
 	for _, r := range puts[max(0, len(puts)-20):] {
-		_, credential, _ := strings.Cut(r.Header.Get("Authorization"), "Credential=")
-		node, _, _ := strings.Cut(credential, "/")
 		fmt.Fprintf(&b, "%8.3fs %s set the hint to %d, delayed by %s\n",
-			r.Executed.Sub(start).Seconds(), node, versions[r.SHA256], r.Executed.Sub(r.Arrived))
+			r.Executed.Sub(start).Seconds(), senderOf(r.Header), versions[r.SHA256], r.Executed.Sub(r.Arrived))
 	}
 	return b.String()
 }

@@ -1,0 +1,162 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"queen/internal/lake"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// This file has the clients that add typed columns, and the checks that need to know what those
+// clients did. lake.Verify compares each cell and each count of mismatches with the payloads.
+
+var (
+	columnTypes = []sinkapi.ColumnType{sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp}
+	columnPaths = [][]string{{"a"}, {"o", "b"}}
+
+	// memberValues has values of every column type, and values that no column accepts.
+	memberValues = []string{`7`, `"x"`, `-2.5`, `true`, `"2000-01-01T01:00:00+02:00"`, `null`, `[1]`}
+)
+
+// typedMembers returns the members that the columns select, for the nth payload of a client.
+func typedMembers(n int) string {
+	a := memberValues[n%len(memberValues)]
+	if n%5 == 0 {
+		return fmt.Sprintf(`"o":%s`, a) // neither path exists
+	}
+	return fmt.Sprintf(`"a":%s,"o":{"b":%s}`, a, memberValues[n/2%len(memberValues)])
+}
+
+// addedColumn is a column that was acknowledged.
+type addedColumn struct {
+	sinkapi.Column
+	at record.Micros // every window with a later record must have the column
+}
+
+// runColumnClient adds columns to the queues of the clients until ctx ends.
+func (h *history) runColumnClient(ctx context.Context) {
+	g := h.sim.newGenerator(columnStream, 0)
+	for {
+		sleep(ctx, g.duration(0, 40*time.Second))
+		if ctx.Err() != nil {
+			return
+		}
+		h.addColumn(g.split(), fmt.Sprint("q", g.IntN(queues)))
+	}
+}
+
+// addColumn tries for a few seconds to add a column to a queue that is never deleted. It reports
+// whether the column was acknowledged.
+func (h *history) addColumn(g generator, queue string) (added bool) {
+	var unused []sinkapi.Column
+	h.update(queue, func(q *queueHistory) {
+		for _, path := range columnPaths {
+			for _, t := range columnTypes {
+				c := sinkapi.Column{Name: fmt.Sprint(strings.Join(path, "_"), "_", t), Type: t, Path: path}
+				if !slices.ContainsFunc(q.columns, c.Equal) {
+					unused = append(unused, c)
+				}
+			}
+		}
+	})
+	if len(unused) == 0 {
+		return false
+	}
+	column := pick(g, unused...)
+	var columns []sinkapi.Column
+	h.update(queue, func(q *queueHistory) {
+		if slices.ContainsFunc(q.columns, column.Equal) {
+			return // another client was faster
+		}
+		q.columns = append(q.columns, column)
+		columns = slices.Clone(q.columns)
+	})
+	if columns == nil {
+		return false
+	}
+	at, added := h.sim.setColumns(queue, columns)
+	if added {
+		h.update(queue, func(q *queueHistory) { q.added = append(q.added, addedColumn{Column: column, at: at}) })
+		h.sim.count("column added")
+	}
+	return added
+}
+
+// setFirstColumn gives a queue that was created for the nth time the column "a", each time with
+// another type.
+func (h *history) setFirstColumn(queue string, n int) {
+	column := sinkapi.Column{Name: "a", Type: columnTypes[n%len(columnTypes)], Path: columnPaths[0]}
+	h.update(queue, func(q *queueHistory) { q.columns = append(q.columns, column) })
+	h.sim.setColumns(queue, []sinkapi.Column{column})
+}
+
+// setColumns tries for a few seconds to set a queue's option `columns`. If that succeeds, it
+// returns a time of the log at which the option was set.
+func (sim *simulation) setColumns(queue string, columns []sinkapi.Column) (at record.Micros, ok bool) {
+	body, err := json.Marshal(map[string]any{"queue": queue, "options": map[string]any{"columns": columns}})
+	if err != nil {
+		panic(err)
+	}
+	for range 20 {
+		time.Sleep(100 * time.Millisecond)
+		proc := sim.anyNode()
+		if proc == nil {
+			continue
+		}
+		status, text := proc.request(proc.ctx, "POST", "/api/v1/configure", body)
+		switch {
+		case status == http.StatusOK && !proc.poweredOff.Load():
+			return proc.broker.Log(record.DefaultTenant).SafeTime(), true
+		case status == http.StatusBadRequest:
+			// Another request has set a column that this list lacks.
+			sim.faultLog.printf("  (the columns of %s were rejected: %s)", queue, text)
+			return 0, false
+		}
+	}
+	return 0, false
+}
+
+// checkColumns compares the columns in a queue's manifests with the intents, and with what the
+// clients have asked for.
+func (sim *simulation) checkColumns(queue string) {
+	q := sim.history.queues[queue]
+	manifests, _ := sim.readManifests(queue) // checkBalances reports the error
+	byID := map[int]sinkapi.LakeColumn{}
+	typeOf := map[string]sinkapi.ColumnType{}
+	for _, m := range manifests {
+		columns := m.LakeColumns()
+		pinned, known := sim.intents.columnsOf(queue, m.K)
+		if known && !reflect.DeepEqual(columns, pinned) {
+			sim.fail("window %d of %s has the columns %v, but its intent has %v", m.K, queue, columns, pinned)
+		}
+		for _, c := range m.Columns {
+			if !slices.ContainsFunc(q.columns, c.Equal) {
+				sim.fail("window %d of %s has the column %v, which no client has added", m.K, queue, c)
+			}
+			old, seen := byID[c.ID]
+			if seen && !reflect.DeepEqual(old, c.LakeColumn) {
+				sim.fail("the field id %d of %s has two definitions: %v and %v", c.ID, queue, old, c.LakeColumn)
+			}
+			if typeOf[c.Name] != "" && typeOf[c.Name] != c.Type {
+				sim.count(columnRetyped)
+			}
+			byID[c.ID] = c.LakeColumn
+			typeOf[c.Name] = c.Type
+			sim.add(mismatchCounted, int(c.Mismatches))
+		}
+		for _, added := range q.added {
+			has := slices.ContainsFunc(m.Columns, func(c lake.Column) bool { return c.Equal(added.Column) })
+			if !has && m.MaxTS != nil && *m.MaxTS > added.at {
+				sim.fail("window %d of %s lacks the column %s, which is older than a record", m.K, queue, added.Name)
+			}
+		}
+	}
+}

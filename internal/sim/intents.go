@@ -1,0 +1,109 @@
+package sim
+
+import (
+	"strings"
+	"sync"
+
+	"queen/stages/sinkapi"
+)
+
+// intentLog has the intents that the sinks have stored. It lacks an intent if the outcome of its
+// write stayed unknown.
+type intentLog struct {
+	mu       sync.Mutex
+	windows  map[windowID][]sinkapi.LakeColumn // the columns of each window's first intent
+	versions map[versionID]versionIntent
+}
+
+type windowID struct {
+	queue string
+	k     uint64
+}
+
+type versionID struct {
+	table   string // see sinkapi.TableName
+	version int64
+}
+
+// versionIntent is the intent of a table version.
+type versionIntent struct {
+	sinkapi.TableIntent
+	queue     string
+	version   int64
+	author    *process
+	published bool
+}
+
+// observe notes the intents in a batch that was applied. If the batch begins or publishes a
+// compaction, an ambush may strike.
+func (l *intentLog) observe(proc *process, ops []sinkapi.Op) {
+	for _, op := range ops {
+		if op.Kind != sinkapi.OpPut && op.Kind != sinkapi.OpPutIfAbsent {
+			continue
+		}
+		var err error
+		switch {
+		case strings.HasPrefix(op.Key, sinkapi.TableKeyPrefix):
+			err = l.observeTable(proc, op.Value)
+		case strings.HasSuffix(op.Key, ":intent"):
+			err = l.observeWindow(strings.Split(op.Key, ":")[2], op.Value) // s3:SINK:QUEUE:intent
+		}
+		if err != nil {
+			proc.machine.sim.fail("node %d wrote %s: %v", proc.machine.id, op.Key, err)
+		}
+	}
+}
+
+func (l *intentLog) observeWindow(queue string, value []byte) error {
+	in, err := sinkapi.ParseIntent(value)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	id := windowID{queue: queue, k: in.K}
+	if _, known := l.windows[id]; !known {
+		l.windows[id] = in.Columns
+	}
+	return err
+}
+
+func (l *intentLog) observeTable(proc *process, value []byte) error {
+	table, err := sinkapi.ParseTable(value)
+	id := versionID{table: sinkapi.TableName(table.Queue), version: table.LastVersion}
+	l.mu.Lock()
+	in, known := l.versions[id]
+	begins := !known && table.Intent != nil
+	publishes := known && !in.published && table.Published.Version == id.version
+	if begins {
+		in = versionIntent{TableIntent: *table.Intent, queue: table.Queue, version: id.version, author: proc}
+	}
+	if begins || publishes {
+		in.published = publishes
+		l.versions[id] = in
+	}
+	l.mu.Unlock()
+
+	sim := proc.machine.sim
+	switch {
+	case in.Compact && begins:
+		sim.count("compaction begun")
+		sim.ambushes.reach(atIntent, in)
+	case in.Compact && publishes:
+		sim.count(compactionPublished)
+		proc.awaitingHint.Store(&in)
+		sim.ambushes.reach(atEntry, in)
+	}
+	return err
+}
+
+func (l *intentLog) columnsOf(queue string, k uint64) (columns []sinkapi.LakeColumn, known bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	columns, known = l.windows[windowID{queue: queue, k: k}]
+	return columns, known
+}
+
+func (l *intentLog) find(table string, version int64) (in versionIntent, known bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	in, known = l.versions[versionID{table: table, version: version}]
+	return in, known
+}

@@ -1,0 +1,188 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"iter"
+	"maps"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"queen/internal/lake"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// This file checks the history of a table. tabletest.Check compares the objects of every snapshot
+// with the windows, and lake.Verify reads the copies of the newest version. The checks here cover
+// the other copies, the schemas and the expiry of snapshots.
+
+// tableMetadata has the parts of a metadata file that the checks read.
+type tableMetadata struct {
+	Properties map[string]string
+	Schemas    []struct{ Fields []tableField }
+	Snapshots  []struct {
+		Parent  int64 `json:"parent-snapshot-id"`
+		Summary struct {
+			Operation string
+			At        int64 `json:"queen.at,string"` // the time of the intent
+		}
+	}
+}
+
+type tableField struct {
+	ID              int
+	Name, Type, Doc string
+}
+
+func tableRoot(queue string) string { return sinkapi.TableRoot("queen", record.DefaultTenant, queue) }
+
+func hintKey(queue string) string { return tableRoot(queue) + "/metadata/version-hint.text" }
+
+func (sim *simulation) readMetadata(queue string, version int64) (m tableMetadata) {
+	key := fmt.Sprintf("%s/metadata/v%d.metadata.json", tableRoot(queue), version)
+	text, _ := sim.s3.Object(key)
+	if err := json.Unmarshal(text, &m); err != nil {
+		sim.fail("%s: %v", key, err)
+	}
+	return m
+}
+
+// versionOf returns the version of a metadata file, or 0 for any other key.
+func versionOf(key string) int64 {
+	number, isMetadata := strings.CutSuffix(path.Base(key), ".metadata.json")
+	if !isMetadata {
+		return 0
+	}
+	version, _ := strconv.ParseInt(number[1:], 10, 64)
+	return version
+}
+
+// checkVersions checks every metadata file of a queue's table, including the files of abandoned
+// versions.
+func (sim *simulation) checkVersions(queue string) {
+	versions := map[int64]tableMetadata{}
+	published := map[int64]bool{}
+	directory := tableRoot(queue) + "/metadata/"
+	for _, key := range sim.s3.Keys() {
+		if strings.HasPrefix(key, directory) && versionOf(key) > 0 {
+			versions[versionOf(key)] = sim.readMetadata(queue, versionOf(key))
+		}
+	}
+	entry := sim.newestEntry(queue)
+	for v := entry.Published.Version; len(versions[v].Snapshots) > 0; {
+		published[v] = true
+		v = versions[v].Snapshots[len(versions[v].Snapshots)-1].Parent
+	}
+	if sim.history.queues[queue].dropped && entry.Published.DroppedBefore != secondDay {
+		sim.fail("a drop was acknowledged, but the table of %s is %+v", queue, entry)
+	}
+
+	fields := map[int]tableField{}
+	for _, version := range slices.Sorted(maps.Keys(versions)) {
+		m := versions[version]
+		for _, schema := range m.Schemas {
+			for _, f := range schema.Fields {
+				old, seen := fields[f.ID]
+				if seen && old != f {
+					sim.fail("the field id %d of %s has two definitions: %v and %v", f.ID, queue, old, f)
+				}
+				fields[f.ID] = f
+			}
+		}
+		if len(m.Snapshots) == 0 {
+			continue // readMetadata has reported the file
+		}
+		current := m.Snapshots[len(m.Snapshots)-1]
+		sim.checkExpiry(queue, version, m, versions[current.Parent])
+		if current.Summary.Operation != "replace" {
+			continue
+		}
+		if m.Properties["queen.columns"] != "" {
+			sim.count(copyWithColumns)
+		}
+		if !published[version] {
+			sim.count(compactionAbandoned)
+		}
+		if !published[version] || entry.Published.DroppedBefore != "" {
+			sim.verifyVersion(queue, version)
+		}
+	}
+}
+
+// checkExpiry checks that a version has expired the snapshots of its parent that are older than the
+// age in its intent, and no others. Snapshot 7 is as old as the intent of snapshot 9
+// (docs/DESIGN.md, "Iceberg tables").
+func (sim *simulation) checkExpiry(queue string, version int64, m, parent tableMetadata) {
+	in, known := sim.intents.find(sinkapi.TableName(queue), version)
+	if !known {
+		return
+	}
+	expired := 0
+	for expired+2 < len(parent.Snapshots) && parent.Snapshots[expired+2].Summary.At <= int64(in.At-in.SnapshotAge) {
+		expired++
+	}
+	want := len(parent.Snapshots) - expired + 1
+	if len(m.Snapshots) != want {
+		sim.fail("version %d of %s has %d snapshots, want %d", version, queue, len(m.Snapshots), want)
+	}
+	sim.add(snapshotExpired, expired)
+	if want > 3 {
+		sim.count(snapshotKept)
+	}
+}
+
+// verifyVersion audits a table as if it ended with the given version.
+func (sim *simulation) verifyVersion(queue string, version int64) {
+	store := earlierLake{bucketLake: bucketLake{sim: sim}, version: version}
+	report := func(p lake.Problem) { sim.fail("version %d: %s", version, p) }
+	sum, err := lake.Verify(sim.t.Context(), store, lake.Options{Prefix: "queen", Queue: queue}, report)
+	if err != nil || sum.Tables != 1 {
+		sim.fail("audit of version %d of %s: %s, %v", version, queue, sum, err)
+	}
+}
+
+// earlierLake shows the bucket without the metadata files after a version.
+type earlierLake struct {
+	bucketLake
+	version int64
+}
+
+func (l earlierLake) List(ctx context.Context, prefix string) iter.Seq2[lake.Object, error] {
+	return func(yield func(lake.Object, error) bool) {
+		for object, err := range l.bucketLake.List(ctx, prefix) {
+			if versionOf(object.Key) <= l.version && !yield(object, err) {
+				return
+			}
+		}
+	}
+}
+
+func (l earlierLake) Open(ctx context.Context, key string) (io.ReadCloser, error) {
+	if path.Base(key) == "version-hint.text" {
+		return io.NopCloser(strings.NewReader(fmt.Sprint(l.version))), nil
+	}
+	return l.bucketLake.Open(ctx, key)
+}
+
+// waitForCompactions waits until every table that has passed midnight has compacted the first day,
+// unless the table's queue is deleted. No object is damaged, so none may be skipped.
+func (sim *simulation) waitForCompactions() {
+	midnight, _ := time.Parse(time.DateOnly, secondDay)
+	for _, queue := range sim.history.mirroredQueues() {
+		var entry sinkapi.Table
+		done := waitFor(func() bool {
+			entry = sim.newestEntry(queue)
+			return entry.Compaction.TS >= record.MicrosOf(midnight) || entry.Published.End < record.MicrosOf(midnight) ||
+				sim.isDeleted(sim.machines[0].running(), queue)
+		})
+		if !done || entry.Compaction.SkippedObjects > 0 {
+			sim.fail("the first day of %s was not compacted:\n%s", queue, sim.describeTable(queue))
+		}
+	}
+}
