@@ -78,8 +78,8 @@ type ambushes struct {
 	interrupted map[string]time.Time
 }
 
-// lay sets up a crash at each step of a compaction, each other fault at one random step, and two
-// crashes in windows.
+// lay sets up the crashes of compactions, each other fault at one random step, and a crash in a
+// window.
 func (a *ambushes) lay() {
 	g := a.sim.newGenerator(ambushStream, 0)
 	puts := []step{atCopy, atCopyManifest, atManifest, atList, atMetadata, atHint}
@@ -88,17 +88,19 @@ func (a *ambushes) lay() {
 		{situation: latePut, step: pick(g, puts...), strike: a.crashAndDelay},
 		{situation: takeover, step: pick(g, puts[:len(puts)-1]...), strike: a.stallUntilTakeover},
 		{situation: concurrentDrop, step: pick(g, puts...), strike: a.drop},
-	}
-	for _, s := range compactionSteps {
-		waiting = append(waiting, ambush{situation: crashAt(s), step: s, strike: a.crash})
-	}
-	for range 2 {
-		waiting = append(waiting, ambush{
+		{
 			situation: "column added before a crash",
 			step:      atWindowObject,
 			notBefore: time.Now().Add(a.sim.setup.firstOutage + g.duration(0, faultTime/2)),
 			strike:    a.addColumnAndCrash,
-		})
+		},
+	}
+	// Restarts are the expensive part of a run, so each run leaves out a third of the steps. The
+	// seeds 1, 3 and 5 together crash twice at each step.
+	for i, s := range compactionSteps {
+		if (uint64(i)+a.sim.seed)%3 != 0 {
+			waiting = append(waiting, ambush{situation: crashAt(s), step: s, strike: a.crash})
+		}
 	}
 	for i := range waiting {
 		waiting[i].rand = g.split()

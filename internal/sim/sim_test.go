@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -76,7 +77,7 @@ func TestSim(t *testing.T) {
 }
 
 // checkSituations fails if the fixed seeds have missed a situation. One run may miss a situation,
-// because the order of goroutines varies. But five seeds have tables, and each lays every ambush.
+// because the order of goroutines varies. But at least two seeds lay each ambush.
 func checkSituations(t *testing.T, total map[string]int) {
 	situations := []string{
 		columnBeforeRedo, columnRetyped, mismatchCounted, compactionPublished, compactionAbandoned, copyWithColumns,
@@ -101,7 +102,9 @@ func addCounts(total, counts map[string]int) {
 func formatCounts(counts map[string]int) string {
 	var b strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(counts)) {
-		fmt.Fprintf(&b, "%7d %s\n", counts[kind], kind)
+		if counts[kind] > 0 {
+			fmt.Fprintf(&b, "%7d %s\n", counts[kind], kind)
+		}
 	}
 	return b.String()
 }
@@ -134,6 +137,7 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 		t.Skip("takes about 10 s per seed: run make sim-fixed")
 	}
 	t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
+		defer debug.SetGCPercent(debug.SetGCPercent(300)) // a run allocates much, and keeps little
 		synctest.Test(t, func(t *testing.T) {
 			sim := newSimulation(t, seed)
 			defer sim.s3.Close()

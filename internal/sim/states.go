@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -40,8 +41,13 @@ func (s *stateChecker) watch(ctx context.Context, sim *simulation) {
 // index. It skips a node that is stopping.
 func (s *stateChecker) compare(sim *simulation, proc *process) {
 	hash := sha256.New()
+	var lengths [8]byte
 	applied, err := proc.broker.State().ScanReplicated(func(key, value []byte) {
-		fmt.Fprintf(hash, "%x %x\n", key, value)
+		binary.BigEndian.PutUint32(lengths[:], uint32(len(key)))
+		binary.BigEndian.PutUint32(lengths[4:], uint32(len(value)))
+		hash.Write(lengths[:])
+		hash.Write(key)
+		hash.Write(value)
 	})
 	if err != nil {
 		return
