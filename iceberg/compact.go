@@ -142,6 +142,10 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 		s.Compaction.Key = ""
 		return p.store(ctx, s)
 	}
+	// After a restore, the bucket may have the next version already. The next step adopts it.
+	if _, found, err := p.readMetadata(ctx, s.LastVersion+1); found || err != nil {
+		return cmp.Or(err, errChanged)
+	}
 	in := sinkapi.TableIntent{Compact: true, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
 	s.LastVersion++
 	s.Intent = &in
@@ -271,8 +275,15 @@ func (m *manifestFile) days() (first, last int32) {
 // reason given at avroKey.
 func (w *versionWriter) copyName(day int32, version int64) string {
 	date := time.UnixMicro(int64(startOfDay(day))).UTC().Format(time.DateOnly)
-	root := sinkapi.TableRoot(w.table.Prefix, w.table.Tenant, w.table.Queue)
-	return fmt.Sprintf("%s/data/%s-%d-%x", root, date, version, w.uuid[:4])
+	return fmt.Sprintf("%s%s-%d-%x", w.table.copyDir(), date, version, w.uuid[:4])
+}
+
+func (t Table) copyDir() string { return sinkapi.TableRoot(t.Prefix, t.Tenant, t.Queue) + "/data/" }
+
+// versionOfCopy returns the version in the file name of a copy: "7" for 2026-01-31-7-1f0c9a3e.pq.
+func versionOfCopy(name string) string {
+	version, _, _ := strings.Cut(name[min(len(name), len(time.DateOnly+"-")):], "-")
+	return version
 }
 
 // describeReplace turns the summary of a snapshot into that of a compaction, which has added one

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -140,6 +141,67 @@ func TestDropOvertakesACompaction(t *testing.T) {
 	m.commitHours(12, 12, 1)
 	m.during = func() { m.drop("2026-01-02", false) }
 	m.compact(10, 1)
+}
+
+// failCompaction makes one attempt, which crashes after it has written a file whose key has the
+// given text.
+func (m *fakeMerger) failCompaction(text string) {
+	m.t.Helper()
+	before := maps.Clone(m.objects)
+	m.intercept = func(request func()) error {
+		request()
+		for key := range m.objects {
+			if before[key] == nil && strings.Contains(key, text) {
+				return errCrash
+			}
+		}
+		return nil
+	}
+	if err := m.tryCompact(); !errors.Is(err, errCrash) {
+		m.t.Fatal(err)
+	}
+	m.intercept = nil
+}
+
+func TestAbandonedCompactionIsNotRepeated(t *testing.T) {
+	m := &fakeMerger{fixture: newFixture(t)}
+	m.commitHours(12, 12, 1)
+	m.failCompaction(copySuffix)
+	m.compact(30, 2)
+}
+
+func TestRestoredBrokerSkipsTheNumbersOfFailedCompactions(t *testing.T) {
+	m := &fakeMerger{fixture: newFixture(t)}
+	m.commitHours(12, 12)
+	restore := m.backup()
+	m.commitHours(1)
+	m.failCompaction(copySuffix)
+	m.failCompaction(copySuffix)
+	restore()
+	m.setPointer() // stands for `queen lake resume`
+	m.compact(30, 2)
+}
+
+func TestRestoredBrokerDoesNotOverwriteAnAbandonedCompaction(t *testing.T) {
+	m := &fakeMerger{fixture: newFixture(t)}
+	m.commitHours(12, 12, 1)
+	restore := m.backup()
+	m.failCompaction(copySuffix)
+	m.failCompaction(".metadata.json")
+	restore()
+	m.commit("parquet", time.Hour, 1) // takes the number of the first attempt
+	m.compact(40, 3)
+}
+
+func TestBackupDuringACompactionKeepsThatCompaction(t *testing.T) {
+	m := &fakeMerger{fixture: newFixture(t)}
+	m.commitHours(12, 12, 1)
+	var restore func()
+	m.during = func() { restore = m.backup() }
+	m.compact(30, 2)
+	restore()
+	m.publish()
+	m.check(30)
 }
 
 func TestCompactionSurvivesACrashAtAnyRequest(t *testing.T) {

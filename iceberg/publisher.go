@@ -173,7 +173,9 @@ func (p *Publisher) step(ctx context.Context, s *state) error {
 	switch {
 	case err != nil:
 		return err
-	case newest > s.LastVersion:
+	// The hint names a compaction only after the entry does. So in the second case, the entry comes
+	// from a backup that was taken during that compaction.
+	case newest > s.LastVersion, hint == s.LastVersion && s.Intent != nil && s.Intent.Compact:
 		return p.WithMemory(ctx, versionMemory(sinkapi.TableVersion{}), func(ctx context.Context) error {
 			return p.adopt(ctx, s, newest)
 		})
@@ -377,17 +379,26 @@ func (p *Publisher) findNewest(ctx context.Context, s *state, hint int64) (int64
 			return newest, err
 		}
 	}
-	prefix := p.Table.key("v")
+	listed, err := p.highestListed(ctx, p.Table.key("v"), func(name string) string {
+		return strings.TrimSuffix(name, ".metadata.json")
+	})
+	return max(newest, listed), err
+}
+
+// highestListed returns the highest version number in the keys that begin with prefix, or 0. number
+// returns the part that has the number, given the rest of a key.
+func (p *Publisher) highestListed(
+	ctx context.Context, prefix string, number func(name string) string,
+) (highest int64, err error) {
 	for key, err := range p.Lake.ListKeys(ctx, prefix) {
 		if err != nil {
 			return 0, err
 		}
-		number := strings.TrimSuffix(strings.TrimPrefix(key, prefix), ".metadata.json")
-		if version, err := strconv.ParseUint(number, 10, versionBits); err == nil {
-			newest = max(newest, int64(version))
+		if version, err := strconv.ParseUint(number(strings.TrimPrefix(key, prefix)), 10, versionBits); err == nil {
+			highest = max(highest, int64(version))
 		}
 	}
-	return newest, nil
+	return highest, nil
 }
 
 func (p *Publisher) readMetadata(ctx context.Context, version int64) (file []byte, found bool, err error) {
@@ -414,7 +425,12 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 			s.reset()
 		}
 	}
-	s.LastVersion = version + 1 // the previous broker may have begun version+1
+	// Each compaction that failed has used a number, and may have left only its copy.
+	lastCopy, err := p.highestListed(ctx, p.Table.copyDir(), versionOfCopy)
+	if err != nil {
+		return err
+	}
+	s.LastVersion = max(version, lastCopy) + 1 // the previous broker may have begun one more version
 	if err := p.store(ctx, s); err != nil {
 		return err
 	}
