@@ -5211,7 +5211,7 @@ components:
       required: [queue, table, records]
       properties:
         compacted:
-          description: Compacted means that the table has had copies. Only `queen lake gc` removes them from the bucket.
+          description: Compacted means that the table may have copies. Only `queen lake gc` removes them from the bucket.
           type: boolean
         error: {type: string}
         queue: {type: string}

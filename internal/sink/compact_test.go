@@ -9,6 +9,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/lake"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/sinkapi"
 )
 
 func withCompaction(c *config.Sink) {
@@ -79,6 +80,11 @@ func TestCompactionGivesWayToWindowsAndToShutdown(t *testing.T) {
 		compacting := func() bool { return l.s.shared.budget.Used() > 64<<20 }
 		l.finishDay(2)
 		w.waitFor(time.Minute, "a compaction", compacting)
+
+		request := sinkapi.DropRequest{Before: "2000-01-01", DryRun: true}
+		if response, err := l.s.DropDays(w.t.Context(), request); err != nil || !response.Tables[0].Compacted {
+			w.t.Errorf("a drop does not mention the copy that is being written: %+v, %v", response, err)
+		}
 
 		began := time.Now()
 		other := l.s.shared.budget.NewAccount()

@@ -175,7 +175,7 @@ type DroppedTable struct {
 	Table   string `json:"table"`
 	Error   string `json:"error,omitempty"`
 	Records int64  `json:"records"` // dropped by this request
-	// Compacted means that the table has had copies. Only `queen lake gc` removes them from the
+	// Compacted means that the table may have copies. Only `queen lake gc` removes them from the
 	// bucket.
 	Compacted bool `json:"compacted,omitempty"`
 }
