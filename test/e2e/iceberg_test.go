@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"net/http"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -74,6 +75,60 @@ func TestCrashPointsOfTables(t *testing.T) {
 				b.Kill()
 			}
 		})
+	}
+}
+
+// TestCompactionSurvivesACrash crashes a broker at the two points that only a compaction has. A
+// special build, whose clock is set back, first stores the records of a day that is over.
+func TestCompactionSurvivesACrash(t *testing.T) {
+	adjustable, err := harness.BuildInto(t.TempDir(), "-tags", "chaosclock")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir, clock := t.TempDir(), filepath.Join(t.TempDir(), "clock")
+	if err := os.WriteFile(clock, fmt.Append(nil, -2*24*60*60), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	push := func(b *harness.Broker, id string) {
+		t.Helper()
+		if err := b.Push(
+			harness.Item{Queue: "orders", Partition: "a", TxID: id, Payload: "1"},
+			harness.Item{Queue: "orders", Partition: "b", TxID: id, Payload: "2"},
+		); err != nil {
+			t.Fatal(err)
+		}
+		b.Kill()
+	}
+	push(harness.StartBroker(t, dir, harness.Env{"CHAOS_CLOCK_FILE": clock}, "sh", "-c", `exec "$0"`, adjustable.Queen),
+		"old")
+	push(harness.StartBroker(t, dir, nil), "new")
+
+	g := harness.StartStore(t, t.TempDir(), "lake")
+	env := icebergEnv(g.URL).With("QUEEN_S3_LAYOUT", "per-partition", "QUEEN_S3_START", "earliest",
+		"QUEEN_S3_ICEBERG_COMPACT", "true", "QUEEN_S3_MEMORY_MB", "256")
+	for _, point := range []string{"copy", "copy_manifest"} {
+		b := harness.LaunchBroker(t, dir, env.With("QUEEN_S3_CRASH_AT", "after_iceberg_"+point))
+		if code, err := b.Wait(time.Minute); err != nil || code != 128+6 {
+			t.Fatalf("%s: exit %d (want SIGABRT), %v", point, code, err)
+		}
+		if got := tableOfOrders(t, g.Lake("lake")); got.Records != 4 {
+			t.Errorf("after the crash at %s: %+v", point, got)
+		}
+	}
+	before, head := harness.Keys(t, g.Lake("lake")), tableOfOrders(t, g.Lake("lake"))
+
+	b := harness.StartBroker(t, dir, env)
+	head.Version += 3 // each crash has used a number
+	harness.Eventually(t, time.Minute, func() (bool, string) {
+		got := tableOfOrders(t, g.Lake("lake"))
+		return got == head, fmt.Sprintf("%+v, want %+v", got, head)
+	})
+	b.Kill()
+	after := harness.Keys(t, g.Lake("lake"))
+	for key, sum := range before {
+		if after[key] != sum && !strings.HasSuffix(key, "/version-hint.text") {
+			t.Errorf("%s has changed", key)
+		}
 	}
 }
 
