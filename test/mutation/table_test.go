@@ -12,7 +12,8 @@ const (
 // consumers stands for the rules that internal/testutil/consumetest checks.
 const consumers = "consumers"
 
-// tables stands for the rule that a snapshot holds exactly the windows up to some k.
+// tables stands for the rules of Iceberg tables. Above all, a snapshot holds exactly the windows up
+// to some k.
 const tables = "tables"
 
 // table lists the mutations that unit tests must detect.
@@ -28,6 +29,41 @@ var table = []mutation{
 		file: "iceberg/publisher.go", from: "p.readWindows(ctx, in.From, in.To)",
 		to:  "p.readWindows(ctx, in.From, s.pointer.K)",
 		pkg: "iceberg", test: "TestCrashBeforeOrAfterAnyRequestLeavesWholeVersions", wantMessage: "is listed twice",
+	},
+	{
+		invariant: tables, description: "the version number of a compaction that has failed is used again",
+		file: "iceberg/publisher.go", from: "// another build's intent, or a compaction\n",
+		to:  "\ns.LastVersion--\n",
+		pkg: "iceberg", test: "TestAbandonedCompactionIsNotRepeated", wantMessage: "was sent with two different bodies",
+	},
+	{
+		invariant: tables, description: "a compaction keeps an original beside its copy",
+		file: "iceberg/compact.go", from: "replaced[w.table.url(o.Key)] = true",
+		to:  "replaced[w.table.url(o.Key)] = o != c.Originals[0]",
+		pkg: "iceberg", test: "TestCompactionWorksThroughTheFinishedDays", wantMessage: "is listed twice",
+	},
+	{
+		invariant: tables, description: "a compaction removes an object that is not in its copy",
+		file: "iceberg/compact.go", from: "if replaced[e.File.Path] {",
+		to:  "if e.File.Partition.Day == file.Partition.Day {",
+		pkg: "iceberg", test: "TestObjectThatCannotBeMergedStaysInTheTable", wantMessage: "is not listed",
+	},
+	{
+		invariant: tables, description: "a drop expires the earlier snapshots",
+		file: "iceberg/version.go", from: "w.next.DroppedBefore = date", to: "w.next.DroppedBefore = date; w.snapshots = nil",
+		pkg: "iceberg", test: "TestDropDays", wantMessage: "the drop has expired the earlier snapshots",
+	},
+	{
+		invariant: bytes, description: "a redo takes the queue's current columns",
+		file: "commit/intentstage.go", from: "s.columns = s.ledger.open.Columns",
+		to: "s.columns = sinkapi.NextColumns(s.columns, s.opts.Columns(), w.KeyStart); " +
+			"s.ledger.open.Columns = s.columns",
+		pkg: "commit", test: "TestRedoKeepsTheColumnsOfItsIntent", wantMessage: "window 1 has the columns",
+	},
+	{
+		invariant: tables, description: "field ids come from the queue's list, not from the previous window",
+		file: "commit/intentstage.go", from: "sinkapi.NextColumns(s.columns, ", to: "sinkapi.NextColumns(nil, ",
+		pkg: "commit", test: "TestRedoKeepsTheColumnsOfItsIntent", wantMessage: "window 2 has the columns",
 	},
 	{
 		invariant: timestamps, description: "the timestamp is what was proposed, not what the applied log allows",
