@@ -10,11 +10,11 @@
 // delete some of the queues, and create some of those again.
 //
 // Clients add typed columns, and a queue that is created again gets a column with the old name and
-// another type. Runs with an odd seed have Iceberg tables, and cross midnight so that the tables are
-// compacted. In these runs, ambushes (ambush.go) crash a node at the steps of a compaction, and
+// another type. Runs with an odd seed have Iceberg tables, and cross midnight so that the tables
+// are compacted. In these runs, ambushes (ambush.go) crash a node at the steps of a compaction, and
 // between a window's intent and its commit after a column was added. They also add a late PUT, a
-// lost response, a takeover and a drop to a compaction. `go test -v` prints how often each situation
-// has occurred.
+// lost response, a takeover and a drop to a compaction. `go test -v` prints how often each
+// situation has occurred.
 //
 // Each run audits the lake against the log, and checks that:
 //   - every acknowledged record is either in the lake or listed as lost, exactly once;

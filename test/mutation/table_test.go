@@ -50,7 +50,8 @@ var table = []mutation{
 	},
 	{
 		invariant: tables, description: "a drop expires the earlier snapshots",
-		file: "iceberg/version.go", from: "w.next.DroppedBefore = date", to: "w.next.DroppedBefore = date; w.snapshots = nil",
+		file: "iceberg/version.go", from: "w.next.DroppedBefore = date",
+		to:  "w.next.DroppedBefore = date; w.snapshots = nil",
 		pkg: "iceberg", test: "TestDropDays", wantMessage: "the drop has expired the earlier snapshots",
 	},
 	{
