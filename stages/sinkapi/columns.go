@@ -126,13 +126,20 @@ func ParseColumns(text []byte) ([]Column, error) {
 		if len(columns) == MaxColumns {
 			return nil, fmt.Errorf("columns: the list has more than %d entries, which is the limit", MaxColumns)
 		}
-		var c Column
-		if decoder.Decode(&c) != nil {
-			return nil, fmt.Errorf("columns[%d] (%.70q): expected only a name, a type and a path, as in %s",
-				len(columns), c.Name, example)
+		var entry struct {
+			Column
+			Path []*string `json:"path"` // a []string would turn null into the name ""
 		}
-		if c.Path == nil {
+		if decoder.Decode(&entry) != nil || slices.Contains(entry.Path, nil) {
+			return nil, fmt.Errorf("columns[%d] (%.70q): expected only a name, a type and a path, as in %s",
+				len(columns), entry.Name, example)
+		}
+		c := entry.Column
+		if entry.Path == nil {
 			c.Path = []string{c.Name}
+		}
+		for _, name := range entry.Path {
+			c.Path = append(c.Path, *name)
 		}
 		columns = append(columns, c)
 	}

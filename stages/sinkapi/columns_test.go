@@ -17,6 +17,7 @@ func TestInvalidColumnsAreNamed(t *testing.T) {
 		`{"name":"b","type":"long","path":[]}`:                  `columns[1] ("b"): the path must have`,
 		`{"name":"b","type":"long","path":"order.total"}`:       `columns[1] ("b"): expected only`,
 		`{"name":"b","type":"long","path":["\ud800"]}`:          `columns[1] ("b"): the path`,
+		`{"name":"b","type":"long","path":["a",null]}`:          `columns[1] ("b"): expected only`,
 		`{"name":"b","type":"long","required":true}`:            `columns[1] ("b"): expected only`,
 		`null`:                                   `columns[1] (""): the name must start`,
 		strings.Repeat(first, MaxColumns) + `{}`: `more than 64 entries`,
