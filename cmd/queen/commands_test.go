@@ -148,6 +148,7 @@ func TestPush(t *testing.T) {
 	// If a file has a bad line, nothing is stored. From a pipe, the lines before the bad line are
 	// stored.
 	sh.expect(exitData, "push bad "+writeFile(t, "1\n\n{3\n4\n"), "line 3: not one JSON value", "Nothing was stored")
+	sh.expect(exitData, "push bad "+writeFile(t, "[\n  1,\n  2\n]\n"), "line 1: not one JSON value", "jq -c '.[]'")
 	sh.expect(exitFailed, "tail bad", "does not exist")
 	if _, stderr := sh.run(exitData, "1\n\n{3\n4\n", "push bad --id x"); !strings.Contains(stderr, "line 3: ") ||
 		!strings.Contains(stderr, `--skip 1 --id "x"`) {

@@ -149,7 +149,7 @@ func (o *Options) scan(in io.Reader, each func(line) error) error {
 func (o *Options) parse(text []byte, number int64) (client.Item, error) {
 	value, err := jsontext.Scan(text)
 	if err != nil {
-		return client.Item{}, fmt.Errorf("not one JSON value: %w", err)
+		return client.Item{}, fmt.Errorf("not one JSON value: %w%s", err, multilineHint(text))
 	}
 	item := client.Item{Partition: o.Partition, TxID: o.ID + ":" + strconv.FormatInt(number, 10), Payload: value.Text}
 	if o.PartitionField != "" {
@@ -301,4 +301,15 @@ func DedupWindow(ctx context.Context, broker *client.Client, name string) (secon
 	var options struct{ DedupWindowSeconds float64 }
 	err = json.Unmarshal(queue.Options, &options)
 	return options.DedupWindowSeconds, err == nil, err
+}
+
+// multilineHint returns advice if a line looks like the start of an indented JSON file, or else "".
+func multilineHint(line []byte) string {
+	switch string(bytes.TrimSpace(line)) {
+	case "[":
+		return `. To push each element of an array, pipe the file through jq -c '.[]'`
+	case "{":
+		return ". To put each value on one line, pipe the file through jq -c ."
+	}
+	return ""
 }
