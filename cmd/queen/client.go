@@ -45,6 +45,11 @@ func (f *clientFlags) register(cmd *cobra.Command) {
 	}
 }
 
+// isSet reports whether --broker or QUEEN_BROKER names a broker.
+func (f *clientFlags) isSet(environ []string) bool {
+	return f.address != "" || config.ClientBroker(environ) != ""
+}
+
 // brokerAction is the body of a command that sends requests to a broker.
 type brokerAction func(ctx context.Context, cmd *cobra.Command, broker *client.Client, args []string) error
 

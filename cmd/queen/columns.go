@@ -165,7 +165,7 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 		}
 		fmt.Fprintf(w, "added %s to queue %s: %s\n",
 			terminal.Count(len(names), "column"), queue, strings.Join(names, ", "))
-		fmt.Fprintln(w, "a Parquet sink fills new columns from its next window on; earlier objects do not change")
+		fmt.Fprintln(w, `to query the new columns, run "queen lake ddl" with --broker`)
 	})
 }
 

@@ -1,8 +1,13 @@
 package main
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"queen/stages/record"
 )
 
 func TestColumnsAreSuggestedAddedAndListed(t *testing.T) {
@@ -18,4 +23,37 @@ func TestColumnsAreSuggestedAddedAndListed(t *testing.T) {
 	sh.expect(exitFailed, "queue columns add orders id:double", "has the column id:long:id", "Nothing was changed")
 	sh.expect(exitOK, "queue columns list orders", "order_total double order.total - no sink mirrors", "id2 string id")
 	sh.expect(exitOK, "queue columns add ordrs id:long", "created queue ordrs")
+}
+
+func TestDDLTakesNewColumnsFromTheBroker(t *testing.T) {
+	t.Parallel()
+	l := startLake(t)
+	l.run(exitOK, "{}", "push q")
+	l.wait(1)
+	l.expect(exitOK, "queue columns add q total:double")
+	dir := l.copy(func(_ string, data []byte) []byte { return data })
+	check := func(s shell, flags string, wantColumn bool, wantNote string) {
+		t.Helper()
+		sql, notes := s.run(exitOK, "", "lake ddl --for duckdb "+dir+flags)
+		if strings.Contains(sql, `"total"`) != wantColumn || !strings.Contains(notes, wantNote) {
+			t.Errorf("want the column: %t, and the note %q:\n%s%s", wantColumn, wantNote, sql, notes)
+		}
+	}
+	check(l.shell, "", true, "")
+	check(shell{t: t}, "", false, "need --broker")
+	check(l.shell, " --broker 127.0.0.1:1", false, "warning: the views may lack typed columns")
+
+	// Each fake broker serves one tenant, whose queues all have one column.
+	fake := func(tenant, column string) string {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(record.TenantHeader, tenant)
+			fmt.Fprintf(w, `{"id":"1","createdAt":"1","options":{"columns":[{"name":%q,"type":"long","path":["a"]}]}}`,
+				column)
+		}))
+		t.Cleanup(server.Close)
+		return " --broker " + server.URL
+	}
+	check(l.shell, fake(record.DefaultTenant, "total"), true, "")
+	check(l.shell, fake("00000000-0000-0000-0000-000000000002", "total"), false, "")
+	check(l.shell, fake(record.DefaultTenant, `total"; DROP TABLE t; --`), false, "the name must start with a letter")
 }

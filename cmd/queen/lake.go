@@ -9,14 +9,17 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"queen/internal/cli/columns"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/lake"
 	"queen/internal/node"
+	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 
@@ -30,6 +33,14 @@ With --broker or QUEEN_BROKER, the command also compares each record with the br
 reports how many records are not mirrored yet, and how old the oldest of them is. Such records are
 normally not an error. With --wait, the command waits until the lake has the records that the broker
 has now, and fails if they do not arrive in time.`
+
+const ddlHelp = `Print SQL statements that define a view or table for each queue.
+
+The views have the typed columns of each queue's newest window. With --broker or QUEEN_BROKER, they
+also have the columns that were added since, and compute those from the payload. If the broker does
+not answer, the command prints a warning and leaves those columns out.
+
+With --iceberg and --broker, the statements use the broker's catalog.`
 
 const catHelp = `Print the records of a lake as uncompressed JSON lines.
 
@@ -81,18 +92,25 @@ func newLakeCommand(environ []string) *cobra.Command {
 		Example: "  queen lake stats s3://lake\n  queen lake stats ./copy-of-the-bucket --json",
 	}), lakeStats)
 
+	var broker clientFlags
 	ddl := add(withJSON(&cobra.Command{
 		Use:   "ddl TARGET",
 		Short: "Print SQL statements that define a view or table for each queue",
-		Example: "  queen lake ddl s3://lake --for duckdb > views.sql\n" +
+		Long:  ddlHelp,
+		Example: "  queen lake ddl s3://lake --for duckdb --broker 127.0.0.1:6632 > views.sql\n" +
 			"  queen lake ddl s3://lake --for spark --iceberg --broker 127.0.0.1:6632",
-	}), lakeDDL)
+	}), func(ctx context.Context, cmd *cobra.Command, l *openLake) error {
+		if err := l.takeColumnsFrom(ctx, cmd, environ, broker); err != nil {
+			return err
+		}
+		return lakeDDL(ctx, cmd, l)
+	})
+	broker.register(ddl)
+	ddl.Flag("broker").Usage = "ask the broker or proxy at this `address` for new columns (default: QUEEN_BROKER)"
 	ddl.Flags().String("for", "", "query `engine` (required): "+strings.Join(lake.Engines(), ", "))
 	completeFlag(ddl, "for", append(lake.Engines(), "pyiceberg"))
 	ddl.Flags().Bool("iceberg", false, "open the Iceberg tables instead, in "+strings.Join(lake.IcebergReaders(), ", "))
-	ddl.Flags().String("broker", "", "with --iceberg, use the catalog of the broker or proxy at this `address`")
 
-	var broker clientFlags
 	verify := add(withJSON(&cobra.Command{
 		Use:     "verify TARGET",
 		Short:   "Audit a lake, and exit with code 1 if it has errors",
@@ -172,9 +190,6 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if iceberg, _ := cmd.Flags().GetBool("iceberg"); iceberg || engine == "pyiceberg" {
 		return attachTables(ctx, cmd, l)
 	}
-	if cmd.Flags().Changed("broker") {
-		return usagef("--broker needs --iceberg")
-	}
 	if !slices.Contains(lake.Engines(), engine) {
 		return usagef("--for must be one of %s", strings.Join(lake.Engines(), ", "))
 	}
@@ -187,6 +202,9 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	}
 	if !wantsJSON(cmd) {
 		fmt.Fprint(payloadOutput(cmd), sql.String())
+		if l.options.QueueColumns == nil && sql.Len() > 0 {
+			fmt.Fprintln(cmd.ErrOrStderr(), "typed columns that were added after a queue's newest window need --broker")
+		}
 	}
 	return l.finish(ctx, cmd, summary, map[string]any{"sql": sql.String()}, cmd.ErrOrStderr())
 }
@@ -325,7 +343,7 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ []string, target string) (*
 // compareWith sets l.options.Log and l.options.Tenant, so that the audit compares the lake with the
 // broker's log. It does nothing unless --broker or QUEEN_BROKER is set.
 func (l *openLake) compareWith(ctx context.Context, environ []string, broker clientFlags) error {
-	if broker.address == "" && config.ClientBroker(environ) == "" {
+	if !broker.isSet(environ) {
 		return nil
 	}
 	broker.tenant = l.options.Tenant
@@ -336,6 +354,39 @@ func (l *openLake) compareWith(ctx context.Context, environ []string, broker cli
 	l.options.Log = c.Log()
 	l.options.Tenant, err = c.ResolveTenant(ctx)
 	return err
+}
+
+// takeColumnsFrom sets l.options.QueueColumns, if --broker or QUEEN_BROKER is set. The views are
+// correct without the broker's columns, and a lake must stay readable while the broker is down. So
+// the first failed request only causes a warning, and no further request is sent.
+func (l *openLake) takeColumnsFrom(
+	ctx context.Context, cmd *cobra.Command, environ []string, broker clientFlags,
+) error {
+	if !broker.isSet(environ) {
+		return nil
+	}
+	c, err := broker.newClient(environ)
+	if err != nil {
+		return err
+	}
+	resolveTenant := sync.OnceValues(func() (string, error) { return c.ResolveTenant(ctx) })
+	failed := false
+	l.options.QueueColumns = func(tenant, queue string) (list []sinkapi.Column) {
+		if failed {
+			return nil
+		}
+		served, err := resolveTenant()
+		if err == nil && tenant == served { // another tenant may have a queue of the same name
+			list, _, err = columns.Read(ctx, c, queue)
+		}
+		if err != nil {
+			failed = true
+			warnf(cmd, "the views may lack typed columns that were added after a queue's newest window: %v", err)
+			return nil
+		}
+		return list
+	}
+	return nil
 }
 
 // showProgress starts a bar that counts the bytes that are read from the lake.

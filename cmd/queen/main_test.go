@@ -100,7 +100,7 @@ func TestArguments(t *testing.T) {
 		{"lake ddl --for oracle a", exitUsage, "", "--for must be one of athena"},
 		{"lake ddl --for trino --iceberg a", exitUsage, "", "must be one of clickhouse, duckdb, pyiceberg, spark"},
 		{"lake ddl --for pyiceberg a", exitUsage, "", "TARGET must be s3://BUCKET"},
-		{"lake ddl --for duckdb --broker h:1 a", exitUsage, "", "--broker needs --iceberg"},
+		{"lake ddl --for duckdb --broker= a", exitUsage, "", "--broker is invalid"},
 		{"lake gc ../../docs", exitFailed, "", "no Iceberg table under queen/"},
 		{"lake gc --min-age -1h a", exitUsage, "", "must not be negative"},
 		{"lake drop --before yesterday --yes", exitUsage, "", "must be a date"},

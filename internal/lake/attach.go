@@ -123,6 +123,7 @@ func Attach(
 		if err != nil {
 			return err
 		}
+		typed = typed.withQueueColumns(o, unescapeName(t.tenant), m.Properties["queen.queue"])
 		name := t.name
 		for n := 2; names[name]; n++ { // tenants may have queues of the same name
 			name = fmt.Sprintf("%s_%d", t.name, n)
@@ -141,7 +142,9 @@ func Attach(
 			fmt.Fprintf(&b, "%s tenant=%s/queue=%s\n%s", r.comment, t.tenant, queue, r.open(at, opened, t.root))
 		}
 		for _, c := range typed.columns {
-			if c.Since > typed.first {
+			if c.Since == never {
+				fmt.Fprintf(&b, "%s The table does not have the column %s yet.\n", r.comment, c.Name)
+			} else if c.Since > typed.first {
 				fmt.Fprintf(&b, "%s In the table, the column %s may be NULL before %s.\n",
 					r.comment, c.Name, iso(c.Since))
 			}

@@ -223,6 +223,36 @@ func TestDDLWithTypedColumns(t *testing.T) {
 	}
 }
 
+// A view must compute a column that only the broker has. It must not read a stored column of the
+// same name, which belongs to a deleted queue.
+func TestViewsComputeColumnsThatNoWindowHas(t *testing.T) {
+	const kept = `{"name":"kept","type":"long"},`
+	store := typedLake(t, nil, typedWindow{payloads: []string{"{}"}, option: kept + `{"name":"n","type":"long"}`})
+	o := Options{Prefix: "queen", QueueColumns: func(id, queue string) []sinkapi.Column {
+		if id != tenant || queue != "orders" {
+			t.Errorf("asked for queue %q of tenant %q", queue, id)
+		}
+		return parseColumns(t, kept+`{"name":"n","type":"boolean"},{"name":"added","type":"double"}`)
+	}}
+	var views strings.Builder
+	for _, engine := range []string{"duckdb", "clickhouse", "spark"} {
+		if _, err := DDL(t.Context(), store, o, engine, Location{Dir: "/lake"}, &views); err != nil {
+			t.Fatal(err)
+		}
+	}
+	golden(t, "unwritten-columns.sql", views.String())
+
+	l := newTableLake(t)
+	l.publish(1)
+	views.Reset()
+	err := Attach(t.Context(), l, o, "duckdb", Location{Bucket: "lake"}, "", &views)
+	for _, want := range []string{"The table does not have the column added yet", `END AS "added"`} {
+		if err != nil || !strings.Contains(views.String(), want) {
+			t.Errorf("%v; want %s in\n%s", err, want, &views)
+		}
+	}
+}
+
 // However often columns were added, the periods cover all time, and no period reads a column that
 // some of its objects lack.
 func TestPeriodsAreLimited(t *testing.T) {

@@ -38,7 +38,8 @@ func dialects() map[string]func(t *table) string {
 // statements are derived from the manifests, so they cover all objects of a queue, even if its
 // format or alignment (by hour or by day) has changed. The columns are listed in
 // docs/reference/formats.md section 7. The columns dt and hour come from the object's path. The
-// views of DuckDB, ClickHouse and Spark also have the typed columns of the queue's newest window.
+// views of DuckDB, ClickHouse and Spark also have the typed columns of the queue's newest window,
+// and those of Options.QueueColumns.
 func DDL(ctx context.Context, store Store, o Options, engine string, at Location, to io.Writer) (Summary, error) {
 	write := dialects()[engine]
 	if write == nil {
@@ -67,7 +68,7 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 			name:     identifier(unescapeName(q.queue)),
 			first:    dayOf(s.first, false),
 			shapes:   s.shapes,
-			typed:    s.typed,
+			typed:    s.typed.withQueueColumns(o, unescapeName(q.tenant), unescapeName(q.queue)),
 		}
 		if s.first == record.Beginning {
 			t.first = "2000-01-01"
@@ -296,7 +297,7 @@ func spark(t *table) string {
 		using := "text"
 		if s.format == "parquet" {
 			columns = "`partition` STRING, `offset` BIGINT, transaction_id STRING, ts TIMESTAMP, payload STRING" +
-				period{stored: t.typed.columns}.eachStored(d.declared)
+				period{stored: t.typed.written()}.eachStored(d.declared)
 			using = "parquet"
 		}
 		columns += ", dt DATE"

@@ -20,10 +20,25 @@ import (
 
 // typedColumns describes the typed columns of a view.
 type typedColumns struct {
-	columns []sinkapi.LakeColumn
+	columns []sinkapi.LakeColumn // Since is never for a column that no window has yet
 	// first is the start of window 1, or record.Beginning if that is unknown. A later window would
 	// not do, because an object may outlive its manifest.
 	first record.Micros
+}
+
+// withQueueColumns adds the columns that the broker has for a queue, but that no window has yet. The
+// sink writes a window only for new records, so an idle queue could lack them forever. The result is
+// the list that the next window will have. A view computes the added columns from the payload.
+func (t typedColumns) withQueueColumns(o Options, tenant, queue string) typedColumns {
+	if o.QueueColumns != nil {
+		t.columns = sinkapi.NextColumns(t.columns, o.QueueColumns(tenant, queue), never)
+	}
+	return t
+}
+
+// written returns the columns that the newest window has.
+func (t typedColumns) written() []sinkapi.LakeColumn {
+	return slices.DeleteFunc(slices.Clone(t.columns), func(c sinkapi.LakeColumn) bool { return c.Since == never })
 }
 
 // period is the windows that start in [from, to). The first period of a view has no lower bound,
@@ -44,7 +59,7 @@ const maxPeriods = 6
 // too many periods, the shortest periods join their predecessors, and so use more fallbacks.
 func (t typedColumns) periods() []period {
 	starts := []record.Micros{t.first}
-	for _, c := range t.columns {
+	for _, c := range t.written() {
 		starts = append(starts, max(c.Since, t.first))
 	}
 	slices.Sort(starts)

@@ -44,6 +44,9 @@ type Options struct {
 	// Warn receives warnings: findings that are not problems, such as records that could not be
 	// verified. It may be nil.
 	Warn func(Problem)
+	// QueueColumns, which may be nil, returns the queue option `columns` as the broker has it now.
+	// The list must be valid (sinkapi.CheckColumns). DDL and Attach add these columns to their views.
+	QueueColumns func(tenant, queue string) []sinkapi.Column
 }
 
 // maxManifest limits how many bytes of a manifest are read. A larger manifest is reported as a

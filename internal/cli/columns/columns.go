@@ -2,6 +2,7 @@
 package columns
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -53,7 +54,7 @@ func Read(ctx context.Context, broker *client.Client, queue string) (_ []sinkapi
 	}
 	var options struct{ Columns []sinkapi.Column }
 	err = json.Unmarshal(q.Options, &options)
-	return options.Columns, true, err
+	return options.Columns, true, cmp.Or(err, sinkapi.CheckColumns(options.Columns)) // the names may go into SQL
 }
 
 // AddResult is what Add has done.
