@@ -26,9 +26,10 @@ type typedColumns struct {
 	first record.Micros
 }
 
-// withQueueColumns adds the columns that the broker has for a queue, but that no window has yet. The
-// sink writes a window only for new records, so an idle queue could lack them forever. The result is
-// the list that the next window will have. A view computes the added columns from the payload.
+// withQueueColumns adds the columns that the broker has for a queue, but that no window has yet.
+// The sink writes a window only for new records, so an idle queue could lack them forever. The
+// result is the list that the next window will have. A view computes the added columns from the
+// payload.
 func (t typedColumns) withQueueColumns(o Options, tenant, queue string) typedColumns {
 	if o.QueueColumns != nil {
 		t.columns = sinkapi.NextColumns(t.columns, o.QueueColumns(tenant, queue), never)

@@ -45,7 +45,7 @@ type Options struct {
 	// verified. It may be nil.
 	Warn func(Problem)
 	// QueueColumns, which may be nil, returns the queue option `columns` as the broker has it now.
-	// The list must be valid (sinkapi.CheckColumns). DDL and Attach add these columns to their views.
+	// The list must be valid (sinkapi.CheckColumns). DDL and Attach add it to their views.
 	QueueColumns func(tenant, queue string) []sinkapi.Column
 }
 
