@@ -40,7 +40,7 @@ func TestDDLTakesNewColumnsFromTheBroker(t *testing.T) {
 		}
 	}
 	check(l.shell, "", true, "")
-	check(shell{t: t}, "", false, "need --broker")
+	check(shell{t: t}, "", false, "")
 	check(l.shell, " --broker 127.0.0.1:1", false, "warning: the views may lack typed columns")
 
 	// Each fake broker serves one tenant, whose queues all have one column.

@@ -202,9 +202,6 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	}
 	if !wantsJSON(cmd) {
 		fmt.Fprint(payloadOutput(cmd), sql.String())
-		if l.options.QueueColumns == nil && sql.Len() > 0 {
-			fmt.Fprintln(cmd.ErrOrStderr(), "typed columns that were added after a queue's newest window need --broker")
-		}
 	}
 	return l.finish(ctx, cmd, summary, map[string]any{"sql": sql.String()}, cmd.ErrOrStderr())
 }
