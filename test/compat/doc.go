@@ -4,5 +4,6 @@
 //
 // compat_test.go makes the lakes with a real broker and a real S3 gateway; read.py reads them and
 // compares. views_test.go and views.py do the same through the views of `queen lake ddl`.
-// iceberg_test.go and tables.py read Iceberg tables, also with PyIceberg.
+// iceberg_test.go and tables.py read Iceberg tables, also with PyIceberg. columns_test.go adds
+// typed columns and compaction, and stream_test.go follows a table with Spark.
 package compat

@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/url"
@@ -215,16 +214,21 @@ func (f *tableFixture) startWithAuthentication(t *testing.T) *harness.Broker {
 	return b
 }
 
-// pushDay sets the broker's clock to date, and publishes one window for each queue. The queue
-// bothLayouts gets two windows.
-func (f *tableFixture) pushDay(t *testing.T, date string) {
-	noon, err := time.Parse(time.DateTime, date+" 12:00:00")
+// setClock sets the broker's clock to a time such as 2026-01-10 12:00:00.
+func (f *tableFixture) setClock(t *testing.T, dateTime string) {
+	at, err := time.Parse(time.DateTime, dateTime)
 	if err == nil {
-		err = os.WriteFile(f.env["CHAOS_CLOCK_FILE"], fmt.Append(nil, int64(time.Until(noon).Seconds())), 0o600)
+		err = os.WriteFile(f.env["CHAOS_CLOCK_FILE"], fmt.Append(nil, int64(time.Until(at).Seconds())), 0o600)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// pushDay sets the broker's clock to date, and publishes one window for each queue. The queue
+// bothLayouts gets two windows.
+func (f *tableFixture) pushDay(t *testing.T, date string) {
+	f.setClock(t, date+" 12:00:00")
 	partitions := []string{"Default", "клиент/1", "a \"quoted\\ name\t", "a+b@c.d 100%"}
 	payloads := append(typedPayloads(), textOnlyPayloads()[:9]...)
 	for _, run := range []struct {
@@ -311,21 +315,11 @@ func rowsSince(rows []row, ts string) []row {
 	return slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return r.TS < ts })
 }
 
-// check is a query and its expected result. The query must either fail, or return count rows. If
-// the field rows is set, the result must also equal it.
-type check struct {
-	query string
-	fails bool
-	count int
-	rows  [][]string // sorted
-}
-
 func wantRows(rows []row, format string, args ...any) check {
 	c := check{query: fmt.Sprintf(format, args...), count: len(rows)}
 	for _, r := range rows {
 		c.rows = append(c.rows, []string{r.Partition, fmt.Sprint(r.Offset), r.TxID, r.TS, r.Payload})
 	}
-	slices.SortFunc(c.rows, slices.Compare)
 	return c
 }
 
@@ -352,57 +346,9 @@ func (f *tableFixture) read(t *testing.T, b *harness.Broker, checks func(tableRe
 			if !slices.Equal(slices.Sorted(maps.Keys(tables)), slices.Sorted(maps.Keys(f.rows))) {
 				t.Fatalf("not one table for each queue:\n%s", statements)
 			}
-			f.run(t, r.name, statements, checks(r, tables))
+			s := startSession(t, f.bins, r.name)
+			s.execute(t, statements, f.token)
+			s.check(t, checks(r, tables)...)
 		})
 	}
-}
-
-func (f *tableFixture) run(t *testing.T, reader, statements string, checks []check) {
-	statements = strings.NewReplacer("<ACCESS_KEY>", harness.AccessKey, "<SECRET_KEY>", harness.SecretKey,
-		"<TOKEN>", f.token).Replace(statements)
-	var queries []string
-	for _, c := range checks {
-		queries = append(queries, c.query)
-	}
-	input, _ := json.Marshal(queries)
-	python := f.bins.Python
-	fallback, err := exec.LookPath(f.bins.Root + "/bin/iceberg/duckdb/bin/python") // an older DuckDB; see Makefile
-	if err == nil && reader == "duckdb" {
-		python = fallback
-	}
-	resultFile := writeFile(t, nil)
-	cmd := exec.Command(python, "-B", filepath.Join(f.bins.Root, "test", "compat", "tables.py"), reader,
-		writeFile(t, []byte(statements)), writeFile(t, input), resultFile)
-	cmd.Dir = t.TempDir()
-	cmd.Env = append(os.Environ(), "TZ=UTC", "AWS_EC2_METADATA_DISABLED=true")
-	output(t, cmd)
-	var results []struct {
-		Rows  [][]string
-		Error string
-	}
-	text, err := os.ReadFile(resultFile)
-	if err != nil || json.Unmarshal(text, &results) != nil || len(results) != len(checks) {
-		t.Fatalf("results: %v %.300s", err, text)
-	}
-	rows := 0
-	for i, c := range checks {
-		got := results[i]
-		slices.SortFunc(got.Rows, slices.Compare)
-		rows += len(c.rows)
-		switch {
-		case c.fails && got.Error != "":
-			t.Logf("fails as it should: %.60s: %.300q", c.query, got.Error)
-		case c.fails, got.Error != "", len(got.Rows) != c.count, c.count == 0:
-			t.Errorf("%s: got %d rows, want %d (failure: %v); %.1500s",
-				c.query, len(got.Rows), c.count, c.fails, got.Error)
-		default:
-			for j, want := range c.rows {
-				if !slices.Equal(got.Rows[j], want) {
-					t.Errorf("%s: got %.100q, want %.100q", c.query, got.Rows[j], want)
-					break
-				}
-			}
-		}
-	}
-	t.Logf("compared %d rows of %d queries", rows, len(checks))
 }

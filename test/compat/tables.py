@@ -1,82 +1,121 @@
 #!/usr/bin/env python3
-"""Runs queries on Iceberg tables, after the statements of `queen lake ddl` for a reader.
+"""Runs a session of a reader: the statements of `queen lake ddl`, and queries on the tables and views.
 
-    tables.py READER STATEMENTS QUERIES RESULTS
+    tables.py READER
 
-READER is pyiceberg, duckdb, clickhouse (chdb) or spark. QUERIES is a JSON list of SQL queries, or of Python expressions for
-pyiceberg. RESULTS gets a JSON list with one object for each: {"rows": [[text, ...], ...]} or {"error": text}.
+READER is pyiceberg, duckdb, clickhouse (chdb) or spark. Each line of the standard input is a JSON list of a method of
+the reader and its argument, such as ["query", "SELECT 1"]. Each gets one line of output: {"rows": [[text, ...], ...]}
+or {"error": text}.
 """
 
 import datetime
 import importlib.util
 import json
+import os
 import pathlib
 import sys
 
-from views import split
+import views
 
 JARS = pathlib.Path(__file__).resolve().parents[2] / "bin/iceberg/jars"
 
-# Each reader returns a function that runs a query.
+
+def split(statements):
+    """Leaves out the comments at the end, because no engine takes a comment as a statement."""
+    lines = statements.splitlines()
+    while lines and lines[-1].startswith("--"):
+        lines.pop()
+    return views.split("\n".join(lines) + "\n")
 
 
-def pyiceberg(statements):
-    scope = {}
-    exec(statements, scope)
-
-    def run(query):
-        result = eval(query, scope)
-        return [row.values() for row in result.to_arrow().to_pylist()] if hasattr(result, "to_arrow") else result
-    return run
+def arrow_rows(table):
+    return zip(*(column.to_pylist() for column in table.columns))
 
 
-def duckdb(statements):
-    import duckdb
-    db = duckdb.connect()
-    for name in "httpfs", "avro", "iceberg":
-        package = importlib.util.find_spec("duckdb_extension_" + name)  # see the Makefile
-        db.load_extension(str(next(pathlib.Path(package.origin).parent.rglob("*.duckdb_extension"))) if package else name)
-    db.execute("SET TimeZone = 'UTC'")
-    db.execute(statements)
-    return lambda query: db.execute(query).fetchall()
+class PyIceberg:
+    """Statements are Python code, and a query is a Python expression."""
+
+    def __init__(self):
+        self.scope = {}
+
+    def execute(self, statements):
+        exec(statements, self.scope)
+
+    def query(self, query):
+        result = eval(query, self.scope)
+        return arrow_rows(result.to_arrow()) if hasattr(result, "to_arrow") else result
 
 
-def clickhouse(statements):
-    import chdb.session
-    db = chdb.session.Session()
-    for statement in split(statements):
-        db.query(statement)
-    return lambda query: [json.loads(r) for r in str(db.query(query, "JSONCompactEachRow")).split("\n")[:-1]]
+class DuckDB:
+    def __init__(self):
+        import duckdb
+        self.db = duckdb.connect()
+        for name in "httpfs", "avro", "iceberg":
+            package = importlib.util.find_spec("duckdb_extension_" + name)  # see the Makefile
+            self.db.load_extension(
+                str(next(pathlib.Path(package.origin).parent.rglob("*.duckdb_extension"))) if package else name)
+        self.db.execute("SET TimeZone = 'UTC'")
+
+    def execute(self, statements):
+        self.db.execute(statements)
+
+    def query(self, query):
+        return self.db.execute(query).fetchall()
 
 
-def spark(statements):
-    from pyspark.sql import SparkSession
-    db = SparkSession.builder.master("local[2]").config(map={
-        "spark.ui.enabled": False, "spark.driver.host": "127.0.0.1", "spark.sql.session.timeZone": "UTC",
-        "spark.driver.extraClassPath": str(JARS / "*"),
-    }).getOrCreate()
-    for statement in split(statements):
-        db.sql(statement)
-    return lambda query: db.sql(query).collect()
+class ClickHouse:
+    def __init__(self):
+        import chdb.session
+        self.db = chdb.session.Session()
+
+    def execute(self, statements):
+        for statement in split(statements):
+            self.db.query(statement)
+
+    def query(self, query):
+        import pyarrow
+        result = self.db.query(query, "Arrow").bytes()  # JSON would not tell the double 5 from the long 5
+        return arrow_rows(pyarrow.ipc.open_file(result).read_all()) if result else []
+
+
+class Spark:
+    def __init__(self):
+        from pyspark.sql import SparkSession
+        self.db = SparkSession.builder.master("local[2]").config(map={
+            "spark.ui.enabled": False, "spark.driver.host": "127.0.0.1", "spark.sql.session.timeZone": "UTC",
+            "spark.driver.extraClassPath": str(JARS / "*"), "spark.ui.showConsoleProgress": False,
+            "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC",  # suits short sessions
+        }).getOrCreate()
+        self.scope = {"spark": self.db}
+
+    def execute(self, statements):
+        for statement in split(statements):
+            self.db.sql(statement)
+
+    def query(self, query):
+        return self.db.sql(query).collect()
+
+    def python(self, code):
+        exec(code, self.scope)
 
 
 def text(value):
-    return value.strftime("%Y-%m-%dT%H:%M:%S.%fZ") if isinstance(value, datetime.datetime) else str(value)
+    if isinstance(value, datetime.datetime):
+        return value.replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
+    return "NULL" if value is None else str(value)
 
 
 def main():
-    reader, statements, queries, output = sys.argv[1:]
-    statements = pathlib.Path(statements).read_text().removesuffix("\n")
-    while statements.rpartition("\n")[2].startswith("--"):  # no engine takes a comment as a statement
-        statements = statements.rpartition("\n")[0]
-    run = {"pyiceberg": pyiceberg, "duckdb": duckdb, "clickhouse": clickhouse, "spark": spark}[reader](statements + "\n")
-    results = []
-    for query in json.loads(pathlib.Path(queries).read_text()):
+    output = os.fdopen(os.dup(1), "w")
+    os.dup2(2, 1)  # whatever a reader prints is not a response
+    reader = {"pyiceberg": PyIceberg, "duckdb": DuckDB, "clickhouse": ClickHouse, "spark": Spark}[sys.argv[1]]()
+    for line in sys.stdin:
+        method, argument = json.loads(line)
         try:
-            results.append({"rows": [[text(value) for value in row] for row in run(query)]})
+            response = {"rows": [[text(value) for value in row] for row in getattr(reader, method)(argument) or []]}
         except Exception as e:
-            results.append({"error": "%s: %s" % (type(e).__name__, e)})
-    pathlib.Path(output).write_text(json.dumps(results))
+            response = {"error": "%s: %s" % (type(e).__name__, e)}
+        print(json.dumps(response), file=output, flush=True)
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -72,7 +73,7 @@ func LaunchBroker(t testing.TB, dir string, env Env, wrap ...string) *Broker {
 	if err != nil {
 		t.Fatal(err)
 	}
-	port := FreePort(t)
+	port := cmp.Or(env["PORT"], fmt.Sprint(FreePort(t)))
 	line := append(append([]string{}, wrap...), bins.Queen)
 	cmd := exec.Command(line[0], line[1:]...)
 	for _, kv := range os.Environ() {
@@ -82,13 +83,13 @@ func LaunchBroker(t testing.TB, dir string, env Env, wrap ...string) *Broker {
 			cmd.Env = append(cmd.Env, kv)
 		}
 	}
-	cmd.Env = append(cmd.Env, "QUEEN_RAFT_DIR="+dir, fmt.Sprintf("PORT=%d", port), "QUEEN_BIND_ADDR=127.0.0.1")
+	cmd.Env = append(cmd.Env, "QUEEN_RAFT_DIR="+dir, "PORT="+port, "QUEEN_BIND_ADDR=127.0.0.1")
 	for k, v := range env {
 		if v != "" {
 			cmd.Env = append(cmd.Env, k+"="+v)
 		}
 	}
-	return &Broker{Process: Start(t, cmd), URL: fmt.Sprintf("http://127.0.0.1:%d", port), Dir: dir}
+	return &Broker{Process: Start(t, cmd), URL: "http://127.0.0.1:" + port, Dir: dir}
 }
 
 // WaitHealthy waits until /health returns 200.
@@ -209,6 +210,7 @@ type QueueStatus struct {
 // TableStatus is the status of a queue's Iceberg table.
 type TableStatus struct {
 	Version, K, Records int64
+	Compactions         int64
 	LastError           string
 }
 
