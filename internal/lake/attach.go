@@ -31,6 +31,9 @@ type icebergReader struct {
 	// typedView returns a view over a table with typed columns. It is nil for a reader without
 	// views.
 	typedView func(name, table string, t typedColumns) string
+	// afterReplacement has the statements that the reader needs for a table in which a typed column
+	// has been replaced.
+	afterReplacement string
 }
 
 func icebergReaders() map[string]icebergReader {
@@ -71,6 +74,7 @@ func icebergReaders() map[string]icebergReader {
 			typedView: func(name, table string, t typedColumns) string {
 				return view(`VIEW "`+name+`"`, clickHouseColumns().tableSelects(t, table, "payload"))
 			},
+			afterReplacement: clickHouseAfterReplacement,
 		},
 		"spark": {
 			comment:   "--",
@@ -148,6 +152,9 @@ func Attach(
 				fmt.Fprintf(&b, "%s In the table, the column %s may be NULL before %s.\n",
 					r.comment, c.Name, iso(c.Since))
 			}
+		}
+		if typed.hasLostAColumn() {
+			b.WriteString(r.afterReplacement)
 		}
 		if hasView {
 			b.WriteString(r.typedView(name, table, typed))
@@ -233,6 +240,13 @@ SETTINGS catalog_type = 'rest', warehouse = 'lake', auth_header = 'Authorization
   storage_endpoint = %s, vended_credentials = 0;
 `, quoted(uri), quoted(at.address()))
 }
+
+// clickHouseAfterReplacement works around ClickHouse 26.11, which reads the columns of a table by
+// field id, but finds their statistics by name. In an old file, that name may belong to the
+// replaced column. IS NULL would then skip the file, although the new column is NULL in all of it.
+const clickHouseAfterReplacement = `-- A column was replaced. Filters must not use the old statistics.
+SET input_format_parquet_filter_push_down = 0;
+`
 
 func sparkCatalog(at Location, uri string) (statements string) {
 	for _, s := range [][2]string{

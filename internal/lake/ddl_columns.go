@@ -42,6 +42,13 @@ func (t typedColumns) written() []sinkapi.LakeColumn {
 	return slices.DeleteFunc(slices.Clone(t.columns), func(c sinkapi.LakeColumn) bool { return c.Since == never })
 }
 
+// hasLostAColumn reports whether the lake once had a further column. A lake gives out its ids in
+// order, so a column that was replaced leaves a gap.
+func (t typedColumns) hasLostAColumn() bool {
+	n := len(t.columns)
+	return n > 0 && t.columns[n-1].ID >= sinkapi.FirstColumnID+n
+}
+
 // period is the windows that start in [from, to). The first period of a view has no lower bound,
 // and the last period has no upper bound. A missing bound is record.Beginning.
 type period struct {

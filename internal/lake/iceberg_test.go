@@ -509,6 +509,23 @@ func TestIcebergPageShowsWhatAttachPrints(t *testing.T) {
 	}
 }
 
+func TestClickHouseIgnoresStatisticsOnlyAfterAColumnWasReplaced(t *testing.T) {
+	for id, want := range map[int]bool{6: false, 7: true} { // the id 7 leaves a gap
+		l := newTableLake(t)
+		l.commit()
+		m := &l.windows[0]
+		m.Columns = []Column{{LakeColumn: sinkapi.LakeColumn{ID: id, Column: totalColumn, Since: m.Start}}}
+		if _, err := l.publisher.Step(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		err := Attach(t.Context(), l, Options{Prefix: "queen"}, "clickhouse", Location{Bucket: "lake"}, "", &out)
+		if err != nil || strings.Contains(out.String(), "filter_push_down = 0") != want {
+			t.Errorf("with the column id %d: %v\n%s", id, err, &out)
+		}
+	}
+}
+
 func (l *tableLake) ListKeys(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		for object, err := range l.List(ctx, prefix) {
