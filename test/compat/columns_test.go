@@ -31,28 +31,6 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 	}
 	events, again, lines := l.queues["events"], l.queues["again"], l.queues["lines"]
 
-	each("catalog", func(t *testing.T, r *typedReader) {
-		r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg", "--broker", l.broker.URL), "")
-		r.checkTables(t, r.inCatalog, events, again)
-		for _, q := range []*typedQueue{events, again} {
-			r.check(t, r.filters(r.inCatalog(q.name), q, record.inTable)...)
-		}
-		for _, q := range past {
-			r.check(t, r.all(r.inCatalog(q.name), q, q.snapshot, record.inTable))
-		}
-		if r.name == "pyiceberg" {
-			query := `[[sum(e["data_file"]["record_count"] for e in %s.inspect.entries().to_pylist())]]`
-			want := [][]string{{fmt.Sprint(len(events.records))}}
-			r.check(t, wantCells(fmt.Sprintf(query, r.inCatalog("events")), want))
-			return
-		}
-		// An engine may answer this query from metadata, and it reads no column that every file has.
-		// Of each window's samples, 8 have an OrderID, and 7 windows have the column or a copy.
-		r.check(t, wantCells(fmt.Sprintf("SELECT count(*), count(%[1]s), min(%[1]s), max(%[1]s) FROM %s",
-			fmt.Sprintf(r.quote, "OrderID"), r.inCatalog("events")),
-			[][]string{{fmt.Sprint(len(events.records)), "56", "-9223372036854775808", "9223372036854775807"}}))
-		r.check(t, r.filters("again", again, r.inView)...)
-	})
 	each("objects", func(t *testing.T, r *typedReader) {
 		if r.name == "pyiceberg" {
 			t.Skip("PyIceberg reads only tables")
@@ -64,15 +42,40 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 		r.check(t, r.filters("events", events, r.inView)...)
 		r.check(t, r.filters("again", again, r.inView)...)
 		if r.name == "duckdb" { // a glob over the whole bucket must not match the copies
-			r.check(t, wantCells("SELECT transaction_id FROM read_parquet('s3://tables/**/*.parquet', "+
-				"hive_partitioning = false)", slices.Concat(events.ids(), again.ids())))
+			query := "SELECT transaction_id FROM read_parquet('%s/**/*.parquet', hive_partitioning = false)"
+			r.check(t, wantCells(fmt.Sprintf(query, l.lake), slices.Concat(events.ids(), again.ids())))
 		}
+	})
+	each("catalog", func(t *testing.T, r *typedReader) {
+		r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg", "--broker", l.broker.URL), "")
+		r.checkTables(t, r.inCatalog, events, again)
+		r.checkReplacedColumns(t, r.inCatalog("again"), again)
+		if r.name == "clickhouse" { // the statements have turned statistics off, because of the queue named again
+			r.must(t, "execute", "SET input_format_parquet_filter_push_down = 1")
+		}
+		table := r.inCatalog("events")
+		r.check(t, r.filters(table, events, record.inTable)...)
+		for _, q := range past {
+			r.check(t, r.all(r.inCatalog(q.name), q, q.snapshot, record.inTable))
+		}
+		total := fmt.Sprint(len(events.records))
+		if r.name == "pyiceberg" {
+			query := `[[sum(e["data_file"]["record_count"] for e in %s.inspect.entries().to_pylist())]]`
+			r.check(t, wantCells(fmt.Sprintf(query, table), [][]string{{total}}))
+			return
+		}
+		r.check(t, r.filters("again", again, r.inView)...)
+		// An engine may try to answer this query from metadata. 8 samples have an OrderID, and the
+		// table has that column for 7 windows.
+		query := fmt.Sprintf("SELECT count(*), count(%[1]s), min(%[1]s), max(%[1]s) FROM %[2]s",
+			fmt.Sprintf(r.quote, "OrderID"), table)
+		r.check(t, wantCells(query, [][]string{{total, "56", "-9223372036854775808", "9223372036854775807"}}))
 	})
 
 	// Let all but three snapshots expire. Then remove the first day as docs/iceberg.md describes.
 	l.restart(t, "2026-01-14 13:00:00", "QUEEN_S3_ICEBERG_SNAPSHOT_HOURS", "0")
 	l.push(t, "events", eventSamples())
-	l.push(t, "again", againSamples("string"))
+	l.push(t, "again", againSamples(true))
 	l.drop(t, "2026-01-11")
 	if len(l.copies(t, "2026-01-10")) == 0 {
 		t.Error("the dropped day had no copy")
@@ -99,6 +102,7 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 		}
 		r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg"), "")
 		r.checkTables(t, r.inBucket, events, again)
+		r.checkReplacedColumns(t, r.inBucket("again"), again)
 	})
 }
 
@@ -111,14 +115,17 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 //	January 13  4, 5                    5
 //	January 14  5                       not compacted, because the day is not finished
 //
-// The queue named again has the long column v, until the queue is deleted and created with a string
-// column v. The queue lines has only JSONL. fill returns earlier states of tables, for time travel.
+// The queue named again is deleted and created again on January 12. The queue named lines has only
+// JSONL. fill returns earlier states of tables, for time travel.
 func (l *typedLake) fill(t *testing.T) (past []*typedQueue) {
 	columns := eventColumns()
 	l.restart(t, "2026-01-09 12:00:00", "QUEEN_S3_FORMAT", "jsonl", "QUEEN_S3_ICEBERG", "false",
 		"QUEEN_S3_ICEBERG_COMPACT", "false")
 	l.addColumns(t, "lines", columns...)
 	l.send(t, "lines", eventSamples())
+	for i := range l.queues["lines"].records {
+		l.queues["lines"].records[i].inObject = 0 // JSONL stores no columns
+	}
 	l.broker.WaitWindows(t, "lines", 1, time.Minute)
 
 	keepSnapshots := []string{"QUEEN_S3_ICEBERG_SNAPSHOT_HOURS", "240"}
@@ -129,18 +136,18 @@ func (l *typedLake) fill(t *testing.T) (past []*typedQueue) {
 
 	l.restart(t, "2026-01-11 12:00:00", noCompaction...)
 	l.push(t, "events", eventSamples())
-	l.addColumns(t, "again", column{name: "v", kind: "long", path: "v"})
-	l.push(t, "again", againSamples("long"))
+	l.addColumns(t, "again", column{name: "v", kind: "long", path: "v"}, column{name: "w", kind: "long", path: "a"})
+	l.push(t, "again", againSamples(false))
 
 	l.restart(t, "2026-01-12 12:00:00", noCompaction...)
 	l.addColumns(t, "events", columns[:2]...)
 	l.push(t, "events", eventSamples())
-	l.push(t, "again", againSamples("long"))
+	l.push(t, "again", againSamples(false))
 	past = []*typedQueue{l.queues["events"].clone(), l.queues["again"].clone()}
 	l.addColumns(t, "events", columns[2:4]...)
 	l.push(t, "events", eventSamples())
 	l.replaceAgain(t)
-	l.push(t, "again", againSamples("string"))
+	l.push(t, "again", againSamples(true))
 
 	l.restart(t, "2026-01-13 12:00:00", keepSnapshots...)
 	l.waitForCopies(t, "events", "2026-01-10", "2026-01-12")
@@ -153,33 +160,38 @@ func (l *typedLake) fill(t *testing.T) (past []*typedQueue) {
 	l.restart(t, "2026-01-14 12:00:00", slices.Concat(keepSnapshots, []string{"QUEEN_S3_LAYOUT", "per-partition"})...)
 	l.waitForCopies(t, "events", "2026-01-13")
 	l.push(t, "events", eventSamples())
-	l.push(t, "again", againSamples("string"))
+	l.push(t, "again", againSamples(true))
 	return past
 }
 
-// againSamples returns the payloads of the queue named again, with their values in a column of
-// this type.
-func againSamples(kind string) []sample {
-	if kind == "long" {
-		return []sample{{payload: `{"v":5}`, stored: cells{"v": "5"}}, {payload: `{"v":"five"}`}}
+// againSamples returns the payloads of the queue named again, with their values before or after
+// replaceAgain.
+func againSamples(replaced bool) []sample {
+	samples := []sample{
+		{payload: `{"v":5,"a":1,"b":2}`, stored: cells{"v": "5", "w": "1"}},
+		{payload: `{"v":"five","a":1}`, stored: cells{"w": "1"}},
 	}
-	return []sample{{payload: `{"v":5}`}, {payload: `{"v":"five"}`, stored: cells{"v": "five"}}}
+	if replaced {
+		samples[0].stored = cells{"w": "2"}
+		samples[1].stored = cells{"v": "five"}
+	}
+	return samples
 }
 
-// replaceAgain deletes the queue named again, and creates it with another type for the column v.
-// For the lake that is a new column, which the earlier objects lack.
+// replaceAgain deletes the queue named again, and creates it with another type for the column v and
+// another path for w. For the lake those are new columns, which the earlier objects lack.
 func (l *typedLake) replaceAgain(t *testing.T) {
 	if status, text, err := l.broker.Do("DELETE", "/api/v1/resources/queues/again", nil); status != 200 {
 		t.Fatalf("delete the queue: %d %s %v", status, text, err)
 	}
 	q := l.queues["again"]
 	q.columns = nil
-	samples := againSamples("string")
+	samples := againSamples(true)
 	for i := range q.records {
 		q.records[i].sample = samples[i%len(samples)]
 		q.records[i].inObject = 0
 	}
-	l.addColumns(t, "again", column{name: "v", kind: "string", path: "v"})
+	l.addColumns(t, "again", column{name: "v", kind: "string", path: "v"}, column{name: "w", kind: "long", path: "b"})
 }
 
 // typedLake drives a broker, and notes what the lake must then contain.
@@ -343,8 +355,7 @@ func (r record) inTable(i int, c column) string {
 // inView is the expectation for a view, which computes what the object lacks from the payload.
 func (r *typedReader) inView(rec record, i int, c column) string {
 	fallback, differs := rec.fallback[r.name]
-	isJSONL := strings.HasPrefix(rec.id, "lines/")
-	if differs && (isJSONL || i >= rec.inObject) {
+	if differs && i >= rec.inObject {
 		return fallback.get(c.name)
 	}
 	return rec.stored.get(c.name)
@@ -408,6 +419,17 @@ func (r *typedReader) checkTables(t *testing.T, table func(queue string) string,
 			r.check(t, r.all(q.name, q, 0, r.inView))
 		}
 	}
+}
+
+// checkReplacedColumns runs the filters on a table whose older objects have other columns of the
+// same names.
+func (r *typedReader) checkReplacedColumns(t *testing.T, table string, q *typedQueue) {
+	t.Helper()
+	checks := r.filters(table, q, record.inTable)
+	for i, c := range checks { // docs/reference/lake.md describes this failure
+		checks[i].fails = r.name == "clickhouse" && strings.HasSuffix(c.query, "= 'five'")
+	}
+	r.check(t, checks...)
 }
 
 // all returns the check of all typed cells of a table or view. snapshot is 0 for the current state.

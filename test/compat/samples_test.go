@@ -121,6 +121,8 @@ func filters() []filter {
 	return []filter{
 		where("v", "=", "'five'", "five"),
 		where("v", "IS", "NULL", null),
+		where("w", "=", "2", "2"),
+		where("w", "IS", "NULL", null),
 		where("name", "=", "''", ""),
 		where("name", "IS", "NULL", null),
 		where("OrderID", ">", "9007199254740992", "9007199254740993", "9223372036854775807"),
