@@ -72,6 +72,7 @@ func tableReaders() []tableReader {
 // reader must return exactly the pushed records, through the catalog and with a token.
 func TestIcebergTablesShowEveryRecord(t *testing.T) {
 	f := newTableFixture(t)
+	f.env = f.env.With("QUEEN_S3_ICEBERG_SNAPSHOT_HOURS", "240") // for time travel to the first day
 	f.pushDay(t, "2026-01-10")
 	firstDay, firstVersions := maps.Clone(f.rows), maps.Clone(f.versions)
 	f.pushDay(t, "2026-01-11")
