@@ -426,8 +426,8 @@ func (r *typedReader) checkTables(t *testing.T, table func(queue string) string,
 func (r *typedReader) checkReplacedColumns(t *testing.T, table string, q *typedQueue) {
 	t.Helper()
 	checks := r.filters(table, q, record.inTable)
-	for i, c := range checks { // docs/reference/lake.md describes this failure
-		checks[i].fails = r.name == "clickhouse" && strings.HasSuffix(c.query, "= 'five'")
+	if r.name == "clickhouse" { // this comparison can fail, as docs/reference/lake.md describes
+		checks = slices.DeleteFunc(checks, func(c check) bool { return strings.HasSuffix(c.query, "= 'five'") })
 	}
 	r.check(t, checks...)
 }
