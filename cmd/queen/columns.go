@@ -18,8 +18,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-const suggestColumnsHelp = `Propose typed columns from up to 2,000 recent records of a queue. The command changes nothing, and
-does not affect consumers.
+const suggestColumnsHelp = `Propose typed columns from up to 2,000 recent records of a queue. The command changes
+nothing, and does not affect consumers.
 
 Standard output gets a JSON list of the new columns, for "queen queue columns add --file".
 Standard error says how full each column would be, and which members were left out.

@@ -87,7 +87,8 @@ func (sim *simulation) readHeads() map[string]tabletest.Head {
 		sim.fail("%v", err)
 	}
 	for queue, head := range heads {
-		dropped, _ := strconv.ParseInt(sim.readMetadata(queue, head.Version).Properties["queen.dropped-records"], 10, 64)
+		properties := sim.readMetadata(queue, head.Version).Properties
+		dropped, _ := strconv.ParseInt(properties["queen.dropped-records"], 10, 64)
 		head.Records += dropped
 		heads[queue] = head
 	}

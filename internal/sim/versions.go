@@ -178,7 +178,8 @@ func (sim *simulation) waitForCompactions() {
 		var entry sinkapi.Table
 		done := waitFor(func() bool {
 			entry = sim.newestEntry(queue)
-			return entry.Compaction.TS >= record.MicrosOf(midnight) || entry.Published.End < record.MicrosOf(midnight) ||
+			return entry.Compaction.TS >= record.MicrosOf(midnight) ||
+				entry.Published.End < record.MicrosOf(midnight) ||
 				sim.isDeleted(sim.machines[0].running(), queue)
 		})
 		if !done || entry.Compaction.SkippedObjects > 0 {

@@ -23,7 +23,8 @@ func TestInvalidColumnsAreNamed(t *testing.T) {
 		strings.Repeat(first, MaxColumns) + `{}`: `more than 64 entries`,
 		`{"name":"b","type":"long"}] [{"name":"c"}`: `expected a list`,
 	} {
-		if _, err := ParseColumns([]byte("[" + first + entry + "]")); err == nil || !strings.Contains(err.Error(), want) {
+		_, err := ParseColumns([]byte("[" + first + entry + "]"))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.80s: got %v, want %s", entry, err, want)
 		}
 	}
