@@ -66,7 +66,8 @@ func followGetStarted(t *testing.T, format string) {
 	for _, block := range regexp.MustCompile("(?s)```(\\w*)\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		language, text := block[1], block[2]
 		if language == "sql" {
-			const script = "import duckdb, sys; duckdb.execute(open(sys.argv[1]).read()); print(duckdb.sql(sys.argv[2]))"
+			const script = "import duckdb, sys; duckdb.execute(open(sys.argv[1]).read()); " +
+				"print(duckdb.sql(sys.argv[2]))"
 			result = strings.TrimSpace(run(bins.Python, "-c", script, views, text))
 		}
 		if language != "sh" {
