@@ -1,7 +1,7 @@
 // Package iceberg publishes the committed windows of a queue as an Apache Iceberg table (format
 // version 2), so that query engines can read the lake as a table. The table refers to the Parquet
-// objects that the sink has already written. This package writes only metadata, and never reads
-// or deletes a data object. To compact a table, it asks a Merger for a copy (compact.go).
+// objects that the sink has already written. This package itself writes only metadata, and deletes
+// nothing. To compact a table, it has a Merger read small objects and write a copy (compact.go).
 //
 // A table is a series of versions, and each version adds one snapshot. Publishing a version takes
 // several writes to the bucket. A node may crash between two writes, and another node must then
@@ -11,6 +11,7 @@
 //     intent says which version comes next (publisher.go).
 //   - The bytes of a version depend only on the previous version, the intent, and the manifests of
 //     the added windows. So every node that writes the version writes the same bytes (version.go).
+//     A compaction cannot be repeated in this way, so an unfinished compaction is abandoned.
 package iceberg
 
 import (

@@ -4,9 +4,9 @@
 // a lake.
 //
 // The package deliberately has its own code for keys, manifests, lines and Iceberg metadata. If it
-// shared that code with the writer, a bug in the writer would pass the audit. Only the naming of
-// queues and tables is shared (record.EscapeName, sinkapi.TableName). Start with verify.go, which
-// describes the order of an audit.
+// shared that code with the writer, a bug in the writer would pass the audit. It shares only the
+// naming of queues and tables (record.EscapeName, sinkapi.TableName) and the rules for a list of
+// typed columns. Start with verify.go, which describes the order of an audit.
 package lake
 
 import (

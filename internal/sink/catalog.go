@@ -147,7 +147,7 @@ func (s *Sink) DropDays(ctx context.Context, req sinkapi.DropRequest) (sinkapi.D
 	for i, table := range tables {
 		result := &results[i]
 		*result = sinkapi.DroppedTable{Queue: table.Queue, Table: sinkapi.TableName(table.Queue)}
-		// The count leaves out abandoned copies, and starts again after a restore or a rebuild.
+		// The count leaves out abandoned copies, and a restored broker may have an older count.
 		result.Compacted = s.cfg.IcebergCompact || table.Compaction.Copies > 0
 		group.Go(func() error {
 			err := stages.CatchPanic(func() (err error) {
