@@ -155,7 +155,7 @@ func TestDropRoute(t *testing.T) {
 			t.Errorf("%s: %s, %v", body, got, err)
 		}
 	}
-	if got := tableOfOrders(t, g.Lake("lake")); got.Version != 2 || got.Records != 1 {
-		t.Errorf("%+v", got)
+	if got := tableOfOrders(t, g.Lake("lake")); got.Version != 1 || got.Records != 1 {
+		t.Errorf("a drop that removes nothing must write no version: %+v", got)
 	}
 }
