@@ -241,8 +241,11 @@ func TestForeignVersionStopsPublishing(t *testing.T) {
 	f.addDays(1)
 	f.objects[f.table.MetadataKey(2)] = []byte(`{"snapshots":[{"snapshot-id":2,"summary":{"operation":"replace"}}]}`)
 	f.commit("parquet", time.Hour, 1)
-	if err := f.tryPublish(); err == nil || !strings.Contains(err.Error(), "Queen must be the only writer") {
-		t.Fatal(err)
+	err := f.tryPublish()
+	for _, advice := range []string{"upgrade this node", "Queen must be the only writer"} {
+		if err == nil || !strings.Contains(err.Error(), advice) {
+			t.Fatal(err)
+		}
 	}
 	f.removeFiles("") // follow the advice in the error
 	f.publish()

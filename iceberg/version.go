@@ -355,7 +355,8 @@ func (w *versionWriter) read(ctx context.Context, key string, limit int64, parse
 }
 
 func (t Table) unreadable(key string, err error) error {
-	return fmt.Errorf("read %s: %w; Queen must be the only writer of the table: "+
+	return fmt.Errorf("read %s: %w; if a newer version of Queen has written to the table, upgrade this node; "+
+		"otherwise, Queen must be the only writer of the table: "+
 		"delete the files v*.metadata.json under %s/metadata/, and Queen builds the table again from the windows",
 		key, err, t.Location())
 }
