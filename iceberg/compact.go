@@ -146,6 +146,17 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 	if _, found, err := p.readMetadata(ctx, s.LastVersion+1); found || err != nil {
 		return cmp.Or(err, errChanged)
 	}
+	// The bucket may also have copies from failed compactions that the entry does not know. Their
+	// keys must not be used again, because `queen lake gc` may be about to remove them.
+	day := dayOf(batch.objects[0].MinTS)
+	lastCopy, err := p.highestListed(ctx, p.Table.copyPrefix(day), beforeHyphen)
+	if err != nil {
+		return err
+	}
+	if lastCopy > s.LastVersion {
+		s.LastVersion = lastCopy
+		return p.store(ctx, s)
+	}
 	in := sinkapi.TableIntent{Compact: true, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
 	s.LastVersion++
 	s.Intent = &in
@@ -153,7 +164,7 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 		return err
 	}
 
-	name := w.copyName(dayOf(batch.objects[0].MinTS), s.LastVersion)
+	name := w.copyName(day, s.LastVersion)
 	merged, err := merger.Merge(ctx, name+copySuffix, batch.objects, w.schema)
 	if err != nil {
 		return err
@@ -274,16 +285,24 @@ func (m *manifestFile) days() (first, last int32) {
 // copyName returns the key of a copy, without the suffix. It has a part of the table's UUID for the
 // reason given at avroKey.
 func (w *versionWriter) copyName(day int32, version int64) string {
-	date := time.UnixMicro(int64(startOfDay(day))).UTC().Format(time.DateOnly)
-	return fmt.Sprintf("%s%s-%d-%x", w.table.copyDir(), date, version, w.uuid[:4])
+	return fmt.Sprintf("%s%d-%x", w.table.copyPrefix(day), version, w.uuid[:4])
+}
+
+// copyPrefix returns what precedes the version in the keys of a day's copies.
+func (t Table) copyPrefix(day int32) string {
+	return t.copyDir() + time.UnixMicro(int64(startOfDay(day))).UTC().Format(time.DateOnly) + "-"
 }
 
 func (t Table) copyDir() string { return sinkapi.TableRoot(t.Prefix, t.Tenant, t.Queue) + "/data/" }
 
 // versionOfCopy returns the version in the file name of a copy: "7" for 2026-01-31-7-1f0c9a3e.pq.
 func versionOfCopy(name string) string {
-	version, _, _ := strings.Cut(name[min(len(name), len(time.DateOnly+"-")):], "-")
-	return version
+	return beforeHyphen(name[min(len(name), len(time.DateOnly+"-")):])
+}
+
+func beforeHyphen(text string) string {
+	before, _, _ := strings.Cut(text, "-")
+	return before
 }
 
 // describeReplace turns the summary of a snapshot into that of a compaction, which has added one

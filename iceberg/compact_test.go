@@ -167,7 +167,9 @@ func TestAbandonedCompactionIsNotRepeated(t *testing.T) {
 	m := &fakeMerger{fixture: newFixture(t)}
 	m.commitHours(12, 12, 1)
 	m.failCompaction(copySuffix)
-	m.compact(30, 2)
+	m.failCompaction("/m-")
+	m.commit("parquet", time.Hour, 1) // must not take the number of the second attempt either
+	m.compact(40, 3)
 }
 
 func TestRestoredBrokerSkipsTheNumbersOfFailedCompactions(t *testing.T) {
@@ -179,6 +181,16 @@ func TestRestoredBrokerSkipsTheNumbersOfFailedCompactions(t *testing.T) {
 	m.failCompaction(copySuffix)
 	restore()
 	m.setPointer() // stands for `queen lake resume`
+	m.compact(30, 2)
+}
+
+func TestRestoredBrokerDoesNotOverwriteAnAbandonedCopy(t *testing.T) {
+	m := &fakeMerger{fixture: newFixture(t)}
+	m.commitHours(12, 12, 1)
+	restore := m.backup() // has the newest version, so there is nothing to adopt
+	m.failCompaction(copySuffix)
+	m.failCompaction(copySuffix)
+	restore()
 	m.compact(30, 2)
 }
 

@@ -256,8 +256,8 @@ func (r tableReader) unusedCopies(ctx context.Context, cutoff time.Time) ([]tabl
 	droppedBefore := slices.Min(dates)
 	return slices.DeleteFunc(copies, func(f tableFile) bool {
 		dropped := path.Base(f.Key)[:len(time.DateOnly)] < droppedBefore
-		// A restored broker may use the numbers of abandoned compactions again, so a new copy can
-		// have a lower number than begun.
+		// A restored broker may use the number of another day's abandoned compaction again, so a
+		// new copy can have a lower number than begun.
 		mayBeInFlight := f.version >= begun || f.Modified.After(cutoff)
 		mayHaveBeenCurrent := f.version >= atCutoff && hasMetadata[f.version]
 		return !dropped && (mayBeInFlight || mayHaveBeenCurrent || listed[copyStem(f.Key)])

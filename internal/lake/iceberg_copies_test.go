@@ -155,6 +155,13 @@ func TestGCKeepsTheCopyThatARestoredBrokerIsPublishing(t *testing.T) {
 	failing := copier{tableLake: l, err: errors.New("crash")}
 	failing.compact()
 	failing.compact()
+	for _, key := range l.copies() { // as if another day had failed, so that the numbers are used again
+		data := l.memStore[key]
+		delete(l.memStore, key)
+		if err := l.Put(t.Context(), strings.Replace(key, "/data/2026-", "/data/2025-", 1), "", data); err != nil {
+			t.Fatal(err)
+		}
+	}
 
 	l.kv.Put(l.publisher.Table.EntryKey(), string(backup), 0)
 	l.now = l.now.Add(2 * time.Hour)
