@@ -203,12 +203,32 @@ func (b *suite) scans(ctx context.Context, l *smallLake) ([]row, error) {
 	return rows, sameResults(costs)
 }
 
+// createLiveQueue creates the other queue, and mirrors its first record. A sink looks for a missing
+// queue only every 5 s, and that wait would otherwise count as lag.
+func (b *suite) createLiveQueue(ctx context.Context, l *smallLake) error {
+	p, err := bench.Start(ctx, l.bin, l.dir, l.sink)
+	if err != nil {
+		return err
+	}
+	defer p.Kill()
+	if err := b.LiveProducer(p).Push(ctx, 0, 1); err != nil {
+		return err
+	}
+	if err := waitWindows(ctx, p, 1); err != nil {
+		return err
+	}
+	return p.Stop()
+}
+
 // compact compacts every day of a lake, while the sink also mirrors another queue. It returns the
 // time and the memory of that, and compares the other queue's lag with its lag afterwards.
 func (b *suite) compact(ctx context.Context, l *smallLake, name string) ([]row, error) {
 	b.Logf("%s", name)
 	idle, err := bench.MeasureIdle(ctx, l.bin, l.dir)
 	if err != nil {
+		return nil, err
+	}
+	if err := b.createLiveQueue(ctx, l); err != nil {
 		return nil, err
 	}
 	p, err := bench.Start(ctx, l.bin, l.dir, l.sink.With(bench.Settings{"QUEEN_S3_ICEBERG_COMPACT": "true"}))
@@ -221,7 +241,7 @@ func (b *suite) compact(ctx context.Context, l *smallLake, name string) ([]row, 
 	var lags []float64 // from a push until the commit of its window, in ms
 	mirrorOne := func() error {
 		pushed := time.Now()
-		if err := producer.Push(ctx, len(lags), 1); err != nil {
+		if err := producer.Push(ctx, len(lags)+1, 1); err != nil {
 			return err
 		}
 		err := waitWindows(ctx, p, len(lags)+1)
