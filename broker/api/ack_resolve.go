@@ -196,7 +196,7 @@ func (s *server) leasedIDs(
 		hashes = append(hashes, s.leased.hash(segment.TxText(m, text[:])))
 		return nil
 	})
-	s.responses.release(r)
+	s.responses.release(r.Context())
 	if errors.Is(err, record.ErrStaleRef) {
 		return nil, 0, nil
 	}

@@ -155,10 +155,13 @@ type server struct {
 	lastPlaintextWarning atomic.Int64 // Unix time in nanoseconds; 0: never
 }
 
-var _ http.Handler = (*server)(nil)
+// Handler serves all routes. It also serves the requests of other protocols: see Begin.
+type Handler struct{ *server }
+
+var _ http.Handler = (*Handler)(nil)
 
 // New returns the handler of all routes.
-func New(opts Options) (http.Handler, error) {
+func New(opts Options) (*Handler, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
 	}
@@ -183,7 +186,7 @@ func New(opts Options) (http.Handler, error) {
 		return nil, err
 	}
 	s.scraper = scraper
-	return s, nil
+	return &Handler{server: s}, nil
 }
 
 // ready reports whether the node has replayed its log after startup.
@@ -199,6 +202,10 @@ func (s *server) ready() bool {
 	}
 }
 
+func errStarting() error {
+	return newError(codeNoLeader, "this node is still starting: try again, and see its log if this lasts")
+}
+
 // propose proposes a command whose result has the type T.
 func propose[T any](ctx context.Context, s *server, kind command.Kind, body []byte) (T, error) {
 	applied, err := s.opts.Broker.Propose(ctx, kind, body)
@@ -210,11 +217,11 @@ func propose[T any](ctx context.Context, s *server, kind command.Kind, body []by
 }
 
 // releaseMemory releases the memory that a request holds in all budgets.
-func (s *server) releaseMemory(r *http.Request) {
-	s.bodies.release(r)
-	s.responses.release(r)
-	s.writeBuffers.release(r)
-	s.waiting.release(r)
+func (s *server) releaseMemory(ctx context.Context) {
+	s.bodies.release(ctx)
+	s.responses.release(ctx)
+	s.writeBuffers.release(ctx)
+	s.waiting.release(ctx)
 }
 
 // ServeHTTP finds the route, authorizes the request and runs its handler. Errors are written in the
@@ -258,7 +265,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.observeLatency(route, caller, start)
 	params, err := decodeParams(params)
 	if err == nil && route.needsState() && !s.ready() {
-		err = newError(codeNoLeader, "this node is still starting: try again, and see its log if this lasts")
+		err = errStarting()
 	}
 	if err == nil {
 		err = s.admitRequest(r, policy)
@@ -266,14 +273,14 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		s.logIfAdministrative(r, &route.Route)
 		defer caller.quota.finish(r.Context())
-		defer s.releaseMemory(r)
+		defer s.releaseMemory(r.Context())
 		err = route.handle(s, w, r, params)
 	}
 	if err == nil {
 		return
 	}
 	if caller.rejection != nil {
-		s.releaseMemory(r)
+		s.releaseMemory(r.Context())
 		caller.rejection.ServeHTTP(w, r)
 		return
 	}

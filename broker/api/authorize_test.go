@@ -37,7 +37,7 @@ func (f *fixture) send(p *Principal, method, target, body string, headers ...str
 
 func TestRouteWithoutAccessLevelIsDenied(t *testing.T) {
 	f := newFixture(t, nil)
-	f.handler.(*server).routes = compileRoutes([]Route{
+	f.handler.routes = compileRoutes([]Route{
 		{Method: "GET", Pattern: "/new", handle: (*server).handleLiveness},
 	})
 	f.expect(t, http.StatusForbidden, "GET", "/new", "")
@@ -52,7 +52,7 @@ func TestCrossOriginRequestsCannotChangeState(t *testing.T) {
 			routes[i].handle = (*server).handleLiveness
 		}
 	}
-	f.handler.(*server).routes = compileRoutes(routes)
+	f.handler.routes = compileRoutes(routes)
 	for _, route := range routes {
 		want := route.Access != AccessPublic && route.Access != AccessReadOnly
 		for _, header := range []string{

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -90,7 +91,7 @@ func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 		w.Header().Set("Accept-Encoding", "gzip, zstd")
 		return nil, err
 	}
-	body, err := s.readAll(r, r.Body, r.ContentLength)
+	body, err := s.readAll(r.Context(), r.Body, r.ContentLength, 0)
 	switch {
 	case errors.As(err, new(*Error)):
 		return nil, err
@@ -102,7 +103,7 @@ func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 		return nil, errLapsed
 	case encoding != "" && len(body) > 0:
 		defer s.buffers.put(body)
-		if body, err = s.decompress(r, encoding, body); err != nil {
+		if body, err = s.decompress(r.Context(), encoding, body, s.bodies.heldBy(r.Context())); err != nil {
 			return nil, err
 		}
 	}
@@ -113,14 +114,14 @@ func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 	return body, nil
 }
 
-// readAll reads all bytes from the reader in. The buffer counts against the budget for bodies, on
-// behalf of r. length is the declared number of bytes, or -1. If a limit is exceeded, the error is
-// an *Error. Any other error comes from the reader.
+// readAll reads all bytes from the reader in. The buffer counts against the budget for bodies, in
+// addition to the held bytes that the request already uses. length is the declared number of bytes,
+// or -1. If a limit is exceeded, the error is an *Error. Any other error comes from the reader.
 //
 // A client must not be able to fill the budget by declaring bytes that it never sends. So the
 // buffer for a large body starts with at most maxPrealloc bytes, and doubles as it fills. If more
 // than a quarter of the budget is in use, the buffer starts with only smallBody bytes.
-func (s *server) readAll(r *http.Request, in io.Reader, length int64) (_ []byte, err error) {
+func (s *server) readAll(ctx context.Context, in io.Reader, length, held int64) (_ []byte, err error) {
 	size := min(length, maxPrealloc)
 	reserve := (*memoryBudget).grow
 	switch {
@@ -134,14 +135,14 @@ func (s *server) readAll(r *http.Request, in io.Reader, length int64) (_ []byte,
 	}
 	var b []byte
 	defer func() {
-		quotaOf(r.Context()).noteBody(len(b))
+		quotaOf(ctx).noteBody(len(b))
 		if err != nil {
 			// Under overload most requests fail here, so their buffers are worth reusing.
 			s.buffers.put(b)
 		}
 	}()
-	for held := s.bodies.heldBy(r); ; size = min(2*size, length) {
-		if size > smallBody && !reserve(s.bodies, r, held+size) {
+	for ; ; size = min(2*size, length) {
+		if size > smallBody && !reserve(s.bodies, ctx, held+size) {
 			return nil, s.bodies.exhausted("request bodies")
 		}
 		// The buffer has one spare byte, so that the end of the body is detected without growing
@@ -164,10 +165,25 @@ func (s *server) readAll(r *http.Request, in io.Reader, length int64) (_ []byte,
 	}
 }
 
+// growBuffer returns b with room for n more bytes. The buffer counts against the budget for bodies,
+// in addition to the held bytes that the request already uses. After an error, b is unchanged.
+func (s *server) growBuffer(ctx context.Context, b []byte, n int, held int64) ([]byte, error) {
+	if cap(b)-len(b) >= n {
+		return b, nil
+	}
+	size := max(len(b)+n, cap(b)+cap(b)/2)
+	if total := held + int64(size); total > smallBody && !s.bodies.grow(ctx, total) {
+		return b, s.bodies.exhausted("request bodies")
+	}
+	grown := append(s.buffers.getBounded(size), b...)
+	s.buffers.put(b)
+	return grown, nil
+}
+
 // rejectAndDrain sends an error at once, and then discards the rest of the body. Many clients read
 // the response only when they have sent everything, and would otherwise see a connection reset.
 func (s *server) rejectAndDrain(w http.ResponseWriter, r *http.Request, format errorFormat, e *Error) {
-	s.releaseMemory(r)
+	s.releaseMemory(r.Context())
 	w.Header().Set("Connection", "close")
 	conn := http.NewResponseController(w)
 	duplex := conn.EnableFullDuplex() == nil

@@ -51,7 +51,8 @@ func (o Options) bodyMemory() int64 {
 }
 
 // memoryBudget limits the memory that all requests together hold for one purpose. The memory that
-// one request holds is its share. A request keeps its share until its response is sent.
+// one request holds is its share. A request keeps its share until its response is sent. The methods
+// identify a request by the caller in its context.
 //
 //   - A request may use half of what the other requests leave: 50 of 100 MiB, or 30 MiB if the
 //     others hold 40. So large requests cannot lock out smaller requests. The same limit applies to
@@ -71,7 +72,7 @@ type memoryBudget struct {
 
 	mu       sync.Mutex
 	used     int64
-	shares   map[*http.Request]*share
+	shares   map[*caller]*share
 	byTenant map[[16]byte]int64
 	waiters  []*waiter // oldest first, by caller.firstWait
 	polling  bool      // a call of poll is scheduled
@@ -79,10 +80,9 @@ type memoryBudget struct {
 
 // share is what one request holds of a budget.
 type share struct {
-	request *http.Request
-	caller  *caller
-	conn    Conn
-	bytes   int64
+	caller *caller
+	conn   Conn
+	bytes  int64
 }
 
 // waiter is a request that waits for its share.
@@ -96,25 +96,25 @@ func newMemoryBudget(capacity int64, waits *atomic.Uint64) *memoryBudget {
 	return &memoryBudget{
 		capacity: capacity,
 		waits:    waits,
-		shares:   map[*http.Request]*share{},
+		shares:   map[*caller]*share{},
 		byTenant: map[[16]byte]int64{},
 	}
 }
 
 // tryGrow raises the share of a request to size if that much is free, and reports whether that
 // succeeded.
-func (b *memoryBudget) tryGrow(r *http.Request, size int64) bool {
+func (b *memoryBudget) tryGrow(ctx context.Context, size int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.admit(b.shareOf(r), size, nil)
+	return b.admit(b.shareOf(ctx), size, nil)
 }
 
 // grow is like tryGrow, but evicts lagging requests if necessary. If newer requests are waiting,
 // they get the freed memory first.
-func (b *memoryBudget) grow(r *http.Request, size int64) bool {
+func (b *memoryBudget) grow(ctx context.Context, size int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := b.shareOf(r)
+	s := b.shareOf(ctx)
 	if b.admit(s, size, nil) {
 		return true
 	}
@@ -125,12 +125,12 @@ func (b *memoryBudget) grow(r *http.Request, size int64) bool {
 
 // acquire is like grow. But if grow fails, acquire gives up the current share and waits for up to
 // maxBudgetWait.
-func (b *memoryBudget) acquire(r *http.Request, size int64) bool {
-	if b.grow(r, size) {
+func (b *memoryBudget) acquire(ctx context.Context, size int64) bool {
+	if b.grow(ctx, size) {
 		return true
 	}
 	b.mu.Lock()
-	w := &waiter{share: b.shareOf(r), bytes: size, admitted: make(chan struct{})}
+	w := &waiter{share: b.shareOf(ctx), bytes: size, admitted: make(chan struct{})}
 	b.resize(w.share, 0)
 	if w.share.caller.firstWait == 0 {
 		w.share.caller.firstWait = b.waits.Add(1)
@@ -139,7 +139,7 @@ func (b *memoryBudget) acquire(r *http.Request, size int64) bool {
 	b.admitWaiters(nil)
 	b.mu.Unlock()
 
-	ctx, cancel := context.WithTimeout(r.Context(), maxBudgetWait)
+	ctx, cancel := context.WithTimeout(ctx, maxBudgetWait)
 	defer cancel()
 	select {
 	case <-w.admitted:
@@ -153,23 +153,23 @@ func (b *memoryBudget) acquire(r *http.Request, size int64) bool {
 }
 
 // shrink lowers the share of a request to size, if it is larger.
-func (b *memoryBudget) shrink(r *http.Request, size int64) {
+func (b *memoryBudget) shrink(ctx context.Context, size int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if s := b.shares[r]; s != nil && s.bytes > size {
+	if s := b.shares[callerOf(ctx)]; s != nil && s.bytes > size {
 		b.resize(s, size)
 		b.admitWaiters(nil)
 	}
 }
 
 // release frees any share that a request holds.
-func (b *memoryBudget) release(r *http.Request) { b.shrink(r, 0) }
+func (b *memoryBudget) release(ctx context.Context) { b.shrink(ctx, 0) }
 
 // heldBy returns the share of a request in bytes.
-func (b *memoryBudget) heldBy(r *http.Request) int64 {
+func (b *memoryBudget) heldBy(ctx context.Context) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if s := b.shares[r]; s != nil {
+	if s := b.shares[callerOf(ctx)]; s != nil {
 		return s.bytes
 	}
 	return 0
@@ -192,11 +192,11 @@ func (b *memoryBudget) poll() {
 }
 
 // shareOf returns the share of a request, which may be empty. The caller holds mu.
-func (b *memoryBudget) shareOf(r *http.Request) *share {
-	if s := b.shares[r]; s != nil {
+func (b *memoryBudget) shareOf(ctx context.Context) *share {
+	if s := b.shares[callerOf(ctx)]; s != nil {
 		return s
 	}
-	return &share{request: r, caller: callerOf(r.Context()), conn: ConnOf(r.Context())}
+	return &share{caller: callerOf(ctx), conn: ConnOf(ctx)}
 }
 
 // placeOf returns the index of the first waiter that is newer than the request of c. A request that
@@ -272,9 +272,9 @@ func (b *memoryBudget) resize(s *share, size int64) {
 	b.used += size - s.bytes
 	s.bytes = size
 	if size == 0 {
-		delete(b.shares, s.request)
+		delete(b.shares, s.caller)
 	} else {
-		b.shares[s.request] = s
+		b.shares[s.caller] = s
 	}
 }
 
@@ -305,11 +305,11 @@ func (s *server) responseShare(size int) int64 {
 	return min(int64(size), s.responses.capacity/4)
 }
 
-// reserveResponse makes sure that size bytes are reserved for the response to r. A handler calls
-// reserveResponse before loading data that stays in memory while the response is written. The
+// reserveResponse makes sure that size bytes are reserved for the response to a request. A handler
+// calls reserveResponse before loading data that stays in memory while the response is written. The
 // buffer of a stream needs no reservation.
-func (s *server) reserveResponse(r *http.Request, size int) error {
-	if share := s.responseShare(size); share > 0 && !s.responses.acquire(r, share) {
+func (s *server) reserveResponse(ctx context.Context, size int) error {
+	if share := s.responseShare(size); share > 0 && !s.responses.acquire(ctx, share) {
 		return s.responses.exhausted("responses")
 	}
 	return nil
@@ -319,10 +319,10 @@ func (s *server) reserveResponse(r *http.Request, size int) error {
 // does not fit is dropped, and loaded again after the wait.
 func loadReserved[T any](s *server, r *http.Request, load func() (data T, size int, err error)) (none T, _ error) {
 	data, size, err := load()
-	if err != nil || s.responses.grow(r, s.responseShare(size)) {
+	if err != nil || s.responses.grow(r.Context(), s.responseShare(size)) {
 		return data, err
 	}
-	if err := s.reserveResponse(r, size); err != nil {
+	if err := s.reserveResponse(r.Context(), size); err != nil {
 		return none, err
 	}
 	data, _, err = load()

@@ -91,7 +91,7 @@ func (f *fixture) stall(t *testing.T, method, target, body string, missing int) 
 // expectEmptyBudgets checks that no memory is still reserved once the clients of the test are gone.
 func (f *fixture) expectEmptyBudgets(t *testing.T) {
 	t.Cleanup(func() {
-		s := f.handler.(*server)
+		s := f.handler
 		for _, b := range []*memoryBudget{s.bodies, s.responses, s.writeBuffers} {
 			if used := b.usedBytes(); used != 0 {
 				t.Errorf("%d bytes are still reserved", used)
@@ -180,8 +180,8 @@ func TestUnreadPushResponsesUseSmallBuffers(t *testing.T) {
 func TestRequestThatGetsNoResponseMemoryStoresNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, func(o *Options) { o.BodyMemory = 1 << 20 })
-		other := new(http.Request).WithContext(context.WithValue(t.Context(), callerKey{}, &caller{}))
-		f.handler.(*server).responses.tryGrow(other, 1<<20)
+		other := context.WithValue(t.Context(), callerKey{}, &caller{})
+		f.handler.responses.tryGrow(other, 1<<20)
 		f.expect(t, 429, "POST", "/api/v1/kv",
 			`[{"op":"put","ns":"n","key":"k","value":1,"forever":true},{"op":"getPrefix","ns":"n","prefix":"k"}]`)
 		f.checkNoProposals(t, "no memory for the response")
@@ -221,9 +221,9 @@ func TestSlowSendersDoNotDenyPromptRequests(t *testing.T) {
 func TestTenantDoesNotEvictOneThatHoldsLess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		budget := newMemoryBudget(100, new(atomic.Uint64))
-		request := func(tenant byte, conn Conn) *http.Request {
+		request := func(tenant byte, conn Conn) context.Context {
 			ctx := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{tenant}})
-			return new(http.Request).WithContext(WithConn(ctx, conn))
+			return WithConn(ctx, conn)
 		}
 		budget.grow(request(1, &stalledClient{closed: make(chan struct{}), waitingSince: time.Now()}), 20)
 		budget.grow(request(2, untrackedConn{}), 40)
@@ -244,9 +244,9 @@ func TestOlderRequestDoesNotOvertakeInTheNextBudget(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				request := func(conn Conn) *http.Request {
+				request := func(conn Conn) context.Context {
 					ctx := context.WithValue(t.Context(), callerKey{}, &caller{})
-					return new(http.Request).WithContext(WithConn(ctx, conn))
+					return WithConn(ctx, conn)
 				}
 				bodies := newMemoryBudget(100, new(atomic.Uint64))
 				responses := newMemoryBudget(100, bodies.waits)

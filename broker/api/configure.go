@@ -172,6 +172,9 @@ func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (
 	if err := s.checkNewQueue(ctx, cmd.Queue); err != nil {
 		return nil, err
 	}
+	if err := s.checkTopicOptions(ctx, cmd); err != nil {
+		return nil, err
+	}
 	err = s.creations.admit(ctx, missing, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, configureTimeout)
 		defer cancel()

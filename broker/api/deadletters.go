@@ -223,7 +223,7 @@ func (s *server) loadLetter(r *http.Request, id consume.LetterID) (*deadLetter, 
 func (s *server) selectQueues(r *http.Request, name string) (queues []*state.QueueConfig, err error) {
 	tenant := callerOf(r.Context()).tenantID
 	if name == "" {
-		if err := s.reserveResponse(r, s.queueCount(r.Context())*queueMemory); err != nil {
+		if err := s.reserveResponse(r.Context(), s.queueCount(r.Context())*queueMemory); err != nil {
 			return nil, err
 		}
 	}
@@ -249,7 +249,7 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 	}
 	end := resp.Pagination.Offset + resp.Pagination.Limit
 	wanted := end + 1 // one more for resp.Next
-	if err := s.reserveResponse(r, 4*wanted*letterIDMemory); err != nil {
+	if err := s.reserveResponse(r.Context(), 4*wanted*letterIDMemory); err != nil {
 		return err
 	}
 	queues, err := s.selectQueues(r, name)

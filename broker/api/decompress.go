@@ -2,6 +2,8 @@ package api
 
 import (
 	"bytes"
+	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -9,7 +11,9 @@ import (
 	"strings"
 
 	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/snappy"
 	"github.com/klauspost/compress/zstd"
+	"github.com/pierrec/lz4/v4"
 )
 
 const (
@@ -53,11 +57,14 @@ func newDecoderPool() chan *decoder {
 	return pool
 }
 
-// open returns a reader of the decompressed bytes. encoding is "gzip" or "zstd".
+// open returns a reader of the decompressed bytes. encoding is "gzip", "lz4" or "zstd".
 func (d *decoder) open(encoding string, compressed []byte) (_ io.Reader, err error) {
 	d.input.Reset(compressed)
-	if encoding == "gzip" {
+	switch encoding {
+	case "gzip":
 		return &d.gzip, d.gzip.Reset(&d.input)
+	case "lz4":
+		return lz4.NewReader(&d.input), nil // the library pools the buffers
 	}
 	if d.zstd == nil {
 		d.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxZstdWindow))
@@ -68,24 +75,69 @@ func (d *decoder) open(encoding string, compressed []byte) (_ io.Reader, err err
 	return d.zstd, d.zstd.Reset(&d.input)
 }
 
+// decode is decompress with a decoder.
+func (s *server) decode(ctx context.Context, d *decoder, encoding string, in []byte, held int64) ([]byte, error) {
+	if encoding == "snappy" {
+		return s.decodeSnappy(ctx, in, held)
+	}
+	plain, err := d.open(encoding, in)
+	if err != nil {
+		return nil, err
+	}
+	return s.readAll(ctx, plain, -1, held)
+}
+
+// decodeSnappy decodes a single snappy block, or a stream of blocks as the library snappy-java
+// writes it: a header of 16 bytes, and then each block after its length.
+func (s *server) decodeSnappy(ctx context.Context, in []byte, held int64) (out []byte, _ error) {
+	const magic, headerBytes, lengthBytes = "\x82SNAPPY\x00", 16, 4
+	isStream := len(in) >= headerBytes && bytes.HasPrefix(in, []byte(magic))
+	if isStream {
+		in = in[headerBytes:]
+	}
+	defer func() { quotaOf(ctx).noteBody(len(out)) }()
+	for len(in) > 0 {
+		length := len(in)
+		if isStream {
+			if len(in) < lengthBytes || int(binary.BigEndian.Uint32(in)) > len(in)-lengthBytes {
+				return out, io.ErrUnexpectedEOF
+			}
+			length = int(binary.BigEndian.Uint32(in))
+			in = in[lengthBytes:]
+		}
+		n, err := snappy.DecodedLen(in[:length])
+		if err != nil {
+			return out, err
+		}
+		if int64(len(out)+n) > s.opts.MaxBody {
+			return out, s.bodyTooLarge()
+		}
+		if out, err = s.growBuffer(ctx, out, n, held); err != nil {
+			return out, err
+		}
+		if _, err := snappy.DecodeStrict(out[len(out):len(out)+n], in[:length]); err != nil {
+			return out, err
+		}
+		out = out[:len(out)+n]
+		in = in[length:]
+	}
+	return out, nil
+}
+
 // decompress decodes a body, within the body limit and the budget. It takes the complete body and
-// not a stream, so that a slow client cannot occupy a decoder.
-func (s *server) decompress(r *http.Request, encoding string, compressed []byte) ([]byte, error) {
+// not a stream, so that a slow client cannot occupy a decoder. held is as for readAll.
+func (s *server) decompress(ctx context.Context, encoding string, compressed []byte, held int64) ([]byte, error) {
 	var d *decoder
 	select {
 	case d = <-s.decoders:
-	case <-r.Context().Done():
-		return nil, r.Context().Err()
+	case <-ctx.Done():
+		return nil, ctx.Err()
 	}
 	defer func() {
 		d.input.Reset(nil)
 		s.decoders <- d
 	}()
-	var body []byte
-	in, err := d.open(encoding, compressed)
-	if err == nil {
-		body, err = s.readAll(r, in, -1)
-	}
+	body, err := s.decode(ctx, d, encoding, compressed, held)
 	switch {
 	case err == nil, errors.As(err, new(*Error)):
 		return body, err

@@ -14,6 +14,9 @@
 // Request bodies and the data of responses count against memory budgets (budget.go), because a slow
 // client keeps them in memory.
 //
+// The Kafka listener has no limits of its own. Each of its requests is a Call (call.go), which uses
+// the same access levels, quotas and budgets, and the same code to push and to fetch.
+//
 // Two rules hold everywhere. First, a payload is never decoded: internal/jsontext slices the
 // payload from the request, and the bytes are copied into responses unchanged. Second, a path is
 // matched as it was sent, still escaped, and its segments are percent-decoded exactly once. Nothing

@@ -48,7 +48,7 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 	if err != nil {
 		return err
 	}
-	cursors, err := s.waitForRecords(r, f)
+	cursors, err := s.waitForRecords(s.newLongPoll(r, f.wait()), f)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		if err := s.appendEntry(r, out, &f.entries[i], cursors[i], held, call); err != nil {
+		if err := s.appendEntry(r.Context(), out, &f.entries[i], cursors[i], held, call); err != nil {
 			return s.abort(r, out, err)
 		}
 		if !out.flushIfFull() {
@@ -73,22 +73,23 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 }
 
 // waitForRecords waits until at least minBytes are available, an entry has an error, or the time is
-// up. The memory of the cursors is reserved for each attempt, and released during the wait.
-func (s *server) waitForRecords(r *http.Request, f *fetchRequest) ([]fetchCursor, error) {
-	tenant := callerOf(r.Context()).tenantID
-	poll := s.newLongPoll(r, time.Duration(f.waitMs)*time.Millisecond)
+// up. The memory of the cursors is reserved for each attempt, and released during the wait. The
+// function closes poll.
+func (s *server) waitForRecords(poll *longPoll, f *fetchRequest) ([]fetchCursor, error) {
+	ctx := poll.request
+	tenant := callerOf(ctx).tenantID
 	defer poll.close()
 	held := 0
 	for {
-		if err := s.reserveResponse(r, len(f.entries)*entryMemory); err != nil {
+		if err := s.reserveResponse(ctx, len(f.entries)*entryMemory); err != nil {
 			return nil, err
 		}
-		cursors, ready, err := s.openCursors(r.Context(), f)
+		cursors, ready, err := s.openCursors(ctx, f)
 		if err != nil || ready || poll.isOver() {
 			return cursors, err
 		}
 		if poll.waiter != nil {
-			s.responses.release(r)
+			s.responses.release(ctx)
 			if _, err := poll.wait(held); err != nil {
 				return nil, err
 			}
@@ -99,7 +100,7 @@ func (s *server) waitForRecords(r *http.Request, f *fetchRequest) ([]fetchCursor
 		if err := poll.reserve(held); err != nil {
 			return nil, err
 		}
-		s.bodies.release(r) // only the parsed entries are still needed, not the body
+		s.bodies.release(ctx) // only the parsed entries are still needed, not the body
 		poll.waiter = s.opts.Broker.State().Watches().Watch(keys...)
 		// The loop now reads the state again, so that it misses no push from before Watch.
 		defer poll.waiter.Stop()
@@ -119,6 +120,8 @@ func (f *fetchRequest) watchKeys(tenant [16]byte) []watch.Key {
 	}
 	return slices.AppendSeq(make([]watch.Key, 0, len(keys)), maps.Keys(keys))
 }
+
+func (f *fetchRequest) wait() time.Duration { return time.Duration(f.waitMs) * time.Millisecond }
 
 // memory returns the memory of the entries in bytes.
 func (f *fetchRequest) memory() (size int) {
@@ -298,6 +301,8 @@ type fetchBudget struct {
 	left    int64
 	started bool
 	read    int64 // bytes of the appends that were read
+	// perRecord is how many bytes each record counts in addition to its payload.
+	perRecord int
 }
 
 // maxFetchRead limits the bytes that a fetch reads, whether or not the bytes are returned. An
@@ -308,73 +313,86 @@ const maxFetchRead = 256 << 20
 // take reports whether a payload fits. After the first payload that does not fit, take always
 // returns false.
 func (b *fetchBudget) take(size int) bool {
+	size += b.perRecord
 	fits := !b.started || int64(size) <= b.left
 	b.started = true
 	b.left -= int64(size)
 	return fits
 }
 
-// appendEntry writes one entry. held is the memory in bytes that the fetch holds for all entries.
-// cur is a copy, so that the listed appends are freed once the entry is written.
+// appendEntry writes one entry. Payloads are copied as they are stored. held is as for readEntry.
 func (s *server) appendEntry(
-	r *http.Request, out *stream, e *fetchEntry, cur fetchCursor, held int, call *fetchBudget,
+	ctx context.Context, out *stream, e *fetchEntry, cur fetchCursor, held int, call *fetchBudget,
 ) error {
-	ctx := r.Context()
 	out.buf = appendMember(append(out.buf, '{'), "queue", e.queue)
 	out.buf = appendMember(append(out.buf, ','), "partition", e.partition)
 	out.buf = append(out.buf, `,"records":[`...)
-	rw := recordWriter{out: out, entry: e, call: call}
-	for len(cur.appends) > 0 && call.left > 0 && call.read < maxFetchRead {
-		if err := s.reserveResponse(r, held+cur.readMemory(e.maxBytes)); err != nil {
-			return err
+	var lastTS record.Micros // of the previous record; 0 if there is none
+	var tsText []byte
+	err := s.readEntry(ctx, e, cur, held, call, func(rec record.Record, ts record.Micros) error {
+		if lastTS != 0 {
+			out.buf = append(out.buf, ',')
 		}
-		list := segment.NewListing(cur.queue, cur.appends)
-		err := s.opts.Broker.Log(callerOf(ctx).Tenant).Bodies(ctx, &list, list.Appends, rw.append)
-		if errors.Is(err, errEntryFull) {
-			break
+		if ts != lastTS {
+			lastTS = ts
+			tsText = appendTimestamp(tsText[:0], ts)
 		}
-		if err == nil {
-			_, err = cur.listAppends(min(int64(e.maxBytes-rw.size), call.left), int64(maxFetchRecords-rw.n))
+		out.writeRecord(rec, tsText)
+		if !out.flushIfFull() {
+			return out.err
 		}
-		if err != nil {
-			return fmt.Errorf("fetch %s/%s at %d: %w", e.queue, e.partition, e.offset, err)
-		}
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	out.buf = append(cur.appendBounds(append(out.buf, ']')), '}')
 	return nil
 }
 
-// recordWriter writes the records of one entry, up to its limits.
-type recordWriter struct {
-	out   *stream
-	entry *fetchEntry
-	call  *fetchBudget
-	n     int // records written
-	size  int // payload bytes written
-}
-
-// append writes the records of one append. Payloads are copied as they are stored.
-func (rw *recordWriter) append(_ int, body record.Body) error {
-	ts := appendTimestamp(make([]byte, 0, 32), body.Header().TS)
-	rw.call.read += int64(body.Header().Ref.Len)
-	for rec, err := range body.Records() {
-		switch {
-		case err != nil:
+// readEntry passes the records of one entry to visit, up to the limits of the entry and of the
+// whole fetch. held is the memory in bytes that the fetch holds for all entries. cur is a copy, so
+// that the listed appends are freed once the entry is read.
+func (s *server) readEntry(
+	ctx context.Context, e *fetchEntry, cur fetchCursor, held int, call *fetchBudget,
+	visit func(rec record.Record, ts record.Micros) error,
+) error {
+	count, size := 0, 0 // records and payload bytes so far
+	readAppend := func(_ int, body record.Body) error {
+		h := body.Header()
+		call.read += int64(h.Ref.Len)
+		for rec, err := range body.Records() {
+			switch {
+			case err != nil:
+				return err
+			case rec.Offset < e.offset:
+				continue
+			case count == maxFetchRecords || (count > 0 && size+len(rec.Payload) > e.maxBytes),
+				!call.take(len(rec.Payload)):
+				return errEntryFull
+			}
+			count++
+			size += len(rec.Payload)
+			if err := visit(rec, h.TS); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for len(cur.appends) > 0 && call.left > 0 && call.read < maxFetchRead {
+		if err := s.reserveResponse(ctx, held+cur.readMemory(e.maxBytes)); err != nil {
 			return err
-		case rec.Offset < rw.entry.offset:
-			continue
-		case rw.n == maxFetchRecords || (rw.n > 0 && rw.size+len(rec.Payload) > rw.entry.maxBytes),
-			!rw.call.take(len(rec.Payload)):
-			return errEntryFull
 		}
-		if rw.n > 0 {
-			rw.out.buf = append(rw.out.buf, ',')
+		list := segment.NewListing(cur.queue, cur.appends)
+		err := s.opts.Broker.Log(callerOf(ctx).Tenant).Bodies(ctx, &list, list.Appends, readAppend)
+		if errors.Is(err, errEntryFull) {
+			break
 		}
-		rw.n++
-		rw.size += len(rec.Payload)
-		rw.out.writeRecord(rec, ts)
-		if !rw.out.flushIfFull() {
-			return rw.out.err
+		if err == nil {
+			_, err = cur.listAppends(min(int64(e.maxBytes-size), call.left), int64(maxFetchRecords-count))
+		}
+		if err != nil {
+			return fmt.Errorf("fetch %s/%s at %d: %w", e.queue, e.partition, e.offset, err)
 		}
 	}
 	return nil

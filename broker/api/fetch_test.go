@@ -205,7 +205,7 @@ func TestFetchMemoryIsBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{15: 1}})
-	all, _, err := f.handler.(*server).openCursors(ctx, parsed)
+	all, _, err := f.handler.openCursors(ctx, parsed)
 	if err != nil || len(all[0].appends) > maxCachedAppends || len(all[1].appends) > maxCachedAppends {
 		t.Errorf("%d and %d appends are held, %v", len(all[0].appends), len(all[1].appends), err)
 	}

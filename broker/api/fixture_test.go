@@ -123,7 +123,7 @@ func (c *counterReader) Read(p []byte) (int, error) {
 // fixture is a handler with a new state.
 type fixture struct {
 	*fakeBroker
-	handler http.Handler
+	handler *Handler
 }
 
 func newFixture(t testing.TB, change func(*Options)) *fixture {

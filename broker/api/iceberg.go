@@ -183,7 +183,7 @@ func (s *server) handleListTables(w http.ResponseWriter, r *http.Request, params
 		return catalogError(sinkapi.ErrNoIceberg)
 	}
 	// Reserve memory before reading the list. That limits how many lists are being read at once.
-	if err := s.reserveResponse(r, s.queueCount(r.Context())*listedTableBytes); err != nil {
+	if err := s.reserveResponse(r.Context(), s.queueCount(r.Context())*listedTableBytes); err != nil {
 		return err
 	}
 	resp, err := loadReserved(s, r, func() (IcebergTablesResponse, int, error) {

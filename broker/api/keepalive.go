@@ -53,7 +53,7 @@ func (s *server) proposeKeepAlive(ctx context.Context, poll *longPoll, p *popReq
 // catchUpPop is catchUp for a pop. It ends at the deadline of ctx, or when the client leaves.
 func (s *server) catchUpPop(ctx context.Context, poll *longPoll, p *popRequest) error {
 	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithDeadline(poll.request.Context(), deadline)
+	ctx, cancel := context.WithDeadline(poll.request, deadline)
 	defer cancel()
 	return p.retryDuringElection(poll, func() error { return s.catchUp(ctx) })
 }

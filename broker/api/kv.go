@@ -106,7 +106,7 @@ func (s *server) runKV(r *http.Request, ops []kv.Op) (*kv.Outcome, error) {
 	out, err := propose[*kv.Outcome](ctx, s, command.KindKV, cmd.Append(nil))
 	if err == nil {
 		scan.Complete(out)
-		s.responses.shrink(r, s.responseShare(outcomeMemory(out)))
+		s.responses.shrink(r.Context(), s.responseShare(outcomeMemory(out)))
 	}
 	return out, err
 }
@@ -123,14 +123,20 @@ func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
 		}
 	}
 	for i := range ops {
-		if ops[i].NS == state.SinkNamespace && ops[i].Kind.Writes() {
+		switch {
+		case !ops[i].Kind.Writes():
+		case ops[i].NS == state.SinkNamespace:
 			e := newError(codeReadOnly, "")
 			e.Reason = "kv_sink_namespace"
+			return e
+		case ops[i].NS == TopicNamespace:
+			e := newError(codeReadOnly, "this namespace is written by the Kafka listener and is read-only over HTTP")
+			e.Reason = "kv_kafka_namespace"
 			return e
 		}
 	}
 	// Reserve the memory now, because a batch cannot be rejected once it is applied.
-	return s.reserveResponse(r, maxOutcomeMemory(ops))
+	return s.reserveResponse(r.Context(), maxOutcomeMemory(ops))
 }
 
 func (s *server) handleKVGet(w http.ResponseWriter, r *http.Request, params []string) error {

@@ -77,7 +77,7 @@ func testBodyBudget(t *testing.T) {
 	expect(smallBody, 201)
 	expect(2*smallBody, 429)
 	client.Close()
-	if status, used := <-done, f.handler.(*server).bodies.usedBytes(); status != 201 || used != 0 {
+	if status, used := <-done, f.handler.bodies.usedBytes(); status != 201 || used != 0 {
 		t.Errorf("status %d, %d bytes are still reserved", status, used)
 	}
 }

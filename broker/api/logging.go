@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -15,8 +16,12 @@ import (
 
 // logFor returns a logger that names the caller of an authorized request.
 func (s *server) logFor(r *http.Request) *zerolog.Logger {
-	caller := callerOf(r.Context())
-	fields := withTenant(s.opts.Log.With().Str("client", r.RemoteAddr), caller.Tenant)
+	return s.logForCaller(r.Context(), r.RemoteAddr)
+}
+
+func (s *server) logForCaller(ctx context.Context, address string) *zerolog.Logger {
+	caller := callerOf(ctx)
+	fields := withTenant(s.opts.Log.With().Str("client", address), caller.Tenant)
 	if caller.Subject != "" {
 		fields = fields.Str("subject", caller.Subject)
 	}

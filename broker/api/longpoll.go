@@ -23,22 +23,38 @@ const (
 // for the bucket.
 type longPoll struct {
 	server  *server
-	request *http.Request
+	request context.Context // the context of the request
 	ctx     context.Context // ends with the request or the timeout
 	cancel  context.CancelFunc
 	waiter  *watch.Waiter // the handler sets it before reading the state
 	counted bool          // the request is included in server.longPolls
+
+	headerBytes int          // memory of the request's URL and headers
+	recheck     func() error // authorizes the request again
 }
 
 func (s *server) newLongPoll(r *http.Request, timeout time.Duration) *longPoll {
-	ctx, cancel := context.WithTimeout(r.Context(), timeout)
-	return &longPoll{server: s, request: r, ctx: ctx, cancel: cancel}
+	l := s.newCallPoll(r.Context(), timeout)
+	l.recheck = func() error { return s.recheck(r) }
+	l.headerBytes = 2 * len(r.RequestURI) // the URL is kept twice: as it was sent, and decoded
+	for name, values := range r.Header {
+		for _, value := range values {
+			l.headerBytes += headerMemory + len(name) + len(value)
+		}
+	}
+	return l
+}
+
+// newCallPoll is like newLongPoll, for a Call.
+func (s *server) newCallPoll(request context.Context, timeout time.Duration) *longPoll {
+	ctx, cancel := context.WithTimeout(request, timeout)
+	return &longPoll{server: s, request: request, ctx: ctx, cancel: cancel, recheck: func() error { return nil }}
 }
 
 // count adds the request to the number of waiting requests, unless it is already counted. It fails
 // if too many requests are waiting. A waiting request occupies a connection, and some connections
-// must remain for other requests. Requests from the embedded proxy are not counted, because the
-// proxy has its own connections and its own limit.
+// must remain for other requests. Requests on the proxy port and the Kafka port are not counted,
+// because these ports have their own connections and their own limits.
 func (l *longPoll) count() error {
 	if l.counted || l.ctx.Value(principalKey{}) != nil {
 		return nil
@@ -55,14 +71,8 @@ func (l *longPoll) count() error {
 // bytes more. If that does not fit, reserve fails at once, because the other waiting requests may
 // keep their memory for a long time.
 func (l *longPoll) reserve(size int) error {
-	r := l.request
-	size += 2 * len(r.RequestURI) // the URL is kept twice: as it was sent, and decoded
-	for name, values := range r.Header {
-		for _, value := range values {
-			size += headerMemory + len(name) + len(value)
-		}
-	}
-	if size > smallWait && !l.server.waiting.tryGrow(r, int64(size)) {
+	size += l.headerBytes
+	if size > smallWait && !l.server.waiting.tryGrow(l.request, int64(size)) {
 		return l.server.waiting.exhausted("waiting fetches and pops")
 	}
 	return nil
@@ -101,7 +111,7 @@ func (l *longPoll) wait(size int) (woken bool, err error) {
 // check fails if the request may not continue to wait. A node without a leader gets no new
 // records, and an empty response would keep the client on that node.
 func (l *longPoll) check() error {
-	if err := l.server.recheck(l.request); err != nil {
+	if err := l.recheck(); err != nil {
 		return err
 	}
 	select {

@@ -237,7 +237,7 @@ func (s *server) findPartition(r *http.Request, text string) (*partitionSnapshot
 	if p == nil || err != nil {
 		return nil, cmp.Or(err, messageNotFound())
 	}
-	return p, s.reserveResponse(r, len(p.groups)*groupMemory)
+	return p, s.reserveResponse(r.Context(), len(p.groups)*groupMemory)
 }
 
 // parsePartitionID returns the ID for a decimal number or a UUID, or 0. A UUID is a hash of the ID,
@@ -474,7 +474,7 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 		if len(offsets) == 0 {
 			continue
 		}
-		if err := s.reserveResponse(r, len(p.groups)*groupMemory); err != nil {
+		if err := s.reserveResponse(r.Context(), len(p.groups)*groupMemory); err != nil {
 			return err
 		}
 		mq.limit -= len(offsets)

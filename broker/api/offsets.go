@@ -34,7 +34,7 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []strin
 	if err != nil {
 		return err
 	}
-	if err := s.reserveResponse(r, len(entries)*entryMemory); err != nil {
+	if err := s.reserveResponse(r.Context(), len(entries)*entryMemory); err != nil {
 		return err
 	}
 	tenant := callerOf(r.Context()).tenantID

@@ -409,12 +409,12 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 	// With autoAck, the command completes the messages, and the request can no longer be rejected
 	// afterwards. So the memory for the response is reserved first.
 	if p.autoAck {
-		if err := s.reserveResponse(r, maxReadBytes); err != nil {
+		if err := s.reserveResponse(r.Context(), maxReadBytes); err != nil {
 			return nil, err
 		}
 		defer func() {
 			if result == nil {
-				s.responses.release(r)
+				s.responses.release(r.Context())
 			}
 		}()
 	}

@@ -30,18 +30,8 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 		return err
 	}
 	defer func() { s.buffers.put(body) }() // runs last, when the push no longer refers to body
-	p, ok := s.pushes.Get().(*pushRequest)
-	if !ok {
-		p = newPushRequest()
-	}
-	defer func() {
-		if p.reset() {
-			s.pushes.Put(p)
-		}
-	}()
-	caller := callerOf(r.Context())
-	p.tenant = caller.tenantID
-	p.producer = []byte(caller.Subject)
+	p := s.newPush(r.Context())
+	defer s.releasePush(p)
 	if err := p.parse(body); err != nil {
 		return err
 	}
@@ -51,20 +41,43 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 		out.finish()
 		return nil
 	}
-	ids, err := s.ids.generate(len(p.items))
+	ids, result, err := s.storePush(r.Context(), p)
 	if err != nil {
 		return err
 	}
-	var result *state.PushResult
-	err = s.creations.admit(r.Context(), p.countMissing, func(ctx context.Context) (err error) {
-		result, err = s.proposePush(ctx, r.Context(), p, ids)
+	return p.render(out, &s.buffers, ids, result)
+}
+
+// newPush returns an empty push of the caller. Pass it to releasePush after use.
+func (s *server) newPush(ctx context.Context) *pushRequest {
+	p, ok := s.pushes.Get().(*pushRequest)
+	if !ok {
+		p = newPushRequest()
+	}
+	p.tenant = callerOf(ctx).tenantID
+	p.producer = []byte(callerOf(ctx).Subject)
+	return p
+}
+
+func (s *server) releasePush(p *pushRequest) {
+	if p.reset() {
+		s.pushes.Put(p)
+	}
+}
+
+// storePush stores a push with at least one record, within the limits on queues and partitions.
+func (s *server) storePush(request context.Context, p *pushRequest) (ids idBatch, result *state.PushResult, err error) {
+	if ids, err = s.ids.generate(len(p.items)); err != nil {
+		return ids, nil, err
+	}
+	err = s.creations.admit(request, p.countMissing, func(ctx context.Context) (err error) {
+		result, err = s.proposePush(ctx, request, p, ids)
 		return err
 	})
-	if err != nil {
-		return err
+	if err == nil {
+		s.countPushed(p, result)
 	}
-	s.countPushed(p, result)
-	return p.render(out, &s.buffers, ids, result)
+	return ids, result, err
 }
 
 func (s *server) countPushed(p *pushRequest, result *state.PushResult) {

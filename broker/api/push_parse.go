@@ -189,10 +189,14 @@ func (f *itemFields) lookup(name jsontext.Name) *jsontext.Value {
 	return nil
 }
 
+func errTooManyRecords() error {
+	return newError(codeTooLarge,
+		fmt.Sprintf("a push may have at most %d records: split it into several", maxPushRecords))
+}
+
 func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	if len(p.items) == maxPushRecords {
-		return newError(codeTooLarge,
-			fmt.Sprintf("a push may have at most %d records: split it into several", maxPushRecords))
+		return errTooManyRecords()
 	}
 	var f itemFields
 	_, start := c.Peek()

@@ -9,6 +9,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -262,6 +263,10 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
 	respondBy := time.After(deleteWait + lossWait)
+	topicKey, err := s.findTopicKey(ctx, name)
+	if err != nil {
+		return err
+	}
 	gone, err := s.prepareDelete(ctx, tenant, name, wait)
 	if err != nil {
 		return err
@@ -273,6 +278,10 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 			s.logIfOutcomeUnknown(r, err, name, "queue may have been deleted")
 			return err
 		}
+	}
+	if topicKey != "" {
+		// An error leaves an unused entry behind. A new queue with this name has another key.
+		_, _ = s.proposeKV(ctx, kv.Op{Kind: kv.Delete, NS: TopicNamespace, Key: topicKey})
 	}
 	resp := DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: Text(name)}
 	if out.Existed {

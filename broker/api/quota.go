@@ -90,11 +90,15 @@ func (u *quotaUse) admitBody(ctx context.Context) error {
 // reserveStorage reserves the size of the body in the storage quota, as far as the size is known.
 // The method may be called repeatedly, and before the body is read.
 func (u *quotaUse) reserveStorage(ctx context.Context) error {
-	if u == nil || u.limits.StoredBytes == 0 {
+	if u == nil {
 		return nil
 	}
-	n := max(u.declaredBytes, u.bodyBytes, 1)
-	if n == u.reserved {
+	return u.reserve(ctx, max(u.declaredBytes, u.bodyBytes, 1))
+}
+
+// reserve sets the request's reservation in the storage quota to n bytes.
+func (u *quotaUse) reserve(ctx context.Context, n int64) error {
+	if u == nil || u.limits.StoredBytes == 0 || n == u.reserved {
 		return nil
 	}
 	u.endReservation()

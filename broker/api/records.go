@@ -79,7 +79,7 @@ func (s *server) readRange(
 
 // readAppends reserves the memory for some appends and reads them.
 func (s *server) readAppends(r *http.Request, view segment.View, appends []record.Header, visit visitFunc) error {
-	if err := s.reserveResponse(r, appendsMemory(appends, 0)); err != nil {
+	if err := s.reserveResponse(r.Context(), appendsMemory(appends, 0)); err != nil {
 		return err
 	}
 	return view.Read(r.Context(), appends, visit)

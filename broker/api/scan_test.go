@@ -201,7 +201,7 @@ func TestWaitingRequestsStayWithinTheirBudget(t *testing.T) {
 
 		leave()
 		synctest.Wait()
-		if used := f.handler.(*server).waiting.usedBytes(); used != 0 {
+		if used := f.handler.waiting.usedBytes(); used != 0 {
 			t.Errorf("%d bytes are still reserved", used)
 		}
 	})

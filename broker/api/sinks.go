@@ -46,7 +46,7 @@ func (s *server) writeSinks(w http.ResponseWriter, r *http.Request, tenant [16]b
 		return err
 	}
 	resp.Deleted = append(resp.Deleted, kept...)
-	if err := s.reserveResponse(r, len(resp.Deleted)*entryMemory); err != nil {
+	if err := s.reserveResponse(r.Context(), len(resp.Deleted)*entryMemory); err != nil {
 		return err
 	}
 	slices.SortStableFunc(resp.Deleted, func(a, b sinkapi.DeletedQueue) int {

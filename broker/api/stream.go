@@ -36,7 +36,7 @@ func (s *server) newStream(w http.ResponseWriter, r *http.Request, status int) *
 // tryEnlarge raises the threshold if the budget allows it. The buffer's capacity can exceed the
 // threshold, so twice as much is reserved.
 func (s *stream) tryEnlarge() {
-	if s.threshold < flushThreshold && s.budget.tryGrow(s.request, 2*flushThreshold) {
+	if s.threshold < flushThreshold && s.budget.tryGrow(s.request.Context(), 2*flushThreshold) {
 		s.threshold = flushThreshold
 	}
 }

@@ -218,7 +218,7 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *http.Request, _ 
 	if err != nil {
 		return err
 	}
-	if err := s.reserveResponse(r, len(queues)*queueMemory+4*limit*partitionMemory); err != nil {
+	if err := s.reserveResponse(r.Context(), len(queues)*queueMemory+4*limit*partitionMemory); err != nil {
 		return err
 	}
 	var top []PartitionBacklog

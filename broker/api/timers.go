@@ -261,11 +261,11 @@ func (s *server) decodeTimerPayload(
 		return payload, badRequestf("the payload of timer %q is not base64", key)
 	}
 	if compressed {
-		held := s.bodies.heldBy(r)
-		if raw, err = s.decompress(r, "zstd", raw); err != nil {
+		held := s.bodies.heldBy(r.Context())
+		if raw, err = s.decompress(r.Context(), "zstd", raw, held); err != nil {
 			return payload, err
 		}
-		s.bodies.shrink(r, held+int64(len(raw)))
+		s.bodies.shrink(r.Context(), held+int64(len(raw)))
 	}
 	if len(raw) > maxTimerPayload {
 		return payload, newError(codeTooLarge,
@@ -280,7 +280,7 @@ func (s *server) decodeTimerPayload(
 // handleGetTimer serves GET /api/v1/timers/:queue/*key. The status is 200 even if there is no such
 // timer.
 func (s *server) handleGetTimer(w http.ResponseWriter, r *http.Request, params []string) error {
-	if err := s.reserveResponse(r, 4*maxTimerPayload); err != nil {
+	if err := s.reserveResponse(r.Context(), 4*maxTimerPayload); err != nil {
 		return err
 	}
 	var queue *state.QueueConfig
@@ -335,7 +335,7 @@ func (s *server) handleListTimers(w http.ResponseWriter, r *http.Request, params
 	if q.err != nil {
 		return q.err
 	}
-	if err := s.reserveResponse(r, limit*2*maxTimerKey); err != nil {
+	if err := s.reserveResponse(r.Context(), limit*2*maxTimerKey); err != nil {
 		return err
 	}
 	resp := TimerListResponse{Rows: []TimerInfo{}}

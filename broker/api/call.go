@@ -1,0 +1,217 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"queen/broker/command"
+	"queen/broker/kv"
+	"queen/broker/quota"
+	"queen/broker/state"
+	"queen/internal/retry"
+)
+
+// Client is an authenticated connection that speaks another protocol than HTTP. The owner of the
+// connection must close it when the credentials lapse.
+type Client struct {
+	Principal
+	// Operator is false for the holder of an API key. Quotas and a tenant's share of each limit
+	// apply only then.
+	Operator bool
+	Address  string // host:port, for the log
+	Conn     Conn
+}
+
+// Call is one request of a Client. It has the same access levels, quotas, memory budgets and limits
+// as an HTTP request, and shares them with all HTTP requests. A Call is not safe for concurrent
+// use. Pass the errors of its methods to AsError.
+type Call struct {
+	server  *server
+	ctx     context.Context
+	address string
+	// used is how many bytes of the budget for bodies the call uses. Its share may be larger.
+	used         int64
+	decompressed int64 // bytes
+}
+
+// Begin starts a request with a body of size bytes. If the tenant is over a rate quota, Begin waits
+// until the quota allows the request. stores says whether the request carries data to store. Only
+// then does a small body count against the bytes per second. The caller must call End.
+func (h *Handler) Begin(ctx context.Context, client Client, size int, stores bool) (*Call, error) {
+	if !h.ready() {
+		return nil, errStarting()
+	}
+	c := &caller{Principal: client.Principal, operator: client.Operator}
+	if denied := c.resolveTenant(); denied != nil {
+		return nil, denied.err
+	}
+	ctx = context.WithValue(WithConn(WithPrincipal(ctx, c.Principal), client.Conn), callerKey{}, c)
+	call := &Call{server: h.server, ctx: ctx, address: client.Address}
+	if h.opts.Quotas == nil || c.operator {
+		return call, nil
+	}
+	use := &quotaUse{limits: c.Quotas, declaredBytes: int64(size)}
+	if !stores {
+		use.freeBytes = smallBody
+	}
+	c.quota = use
+	for {
+		use.tenant = h.opts.Quotas.Tenant(c.tenantID)
+		err := use.tenant.AdmitRequest(use.limits, use.declaredBytes > use.freeBytes)
+		overRate, ok := errors.AsType[*quota.RateError](err)
+		if !ok {
+			return call, err
+		}
+		if err := retry.Sleep(ctx, min(overRate.RetryAfter, time.Second)); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// End releases the memory of the call, and counts its body against the tenant's quota.
+func (c *Call) End() {
+	c.server.releaseMemory(c.ctx)
+	quotaOf(c.ctx).finish(c.ctx)
+}
+
+// AsError returns what a client is told about an error of a Call.
+func AsError(err error) *Error { return asError(err) }
+
+// OutcomeUnknown reports whether the request may have changed something although it failed.
+func (e *Error) OutcomeUnknown() bool { return e.Code == codeOutcomeUnknown || e.Code == codeInternal }
+
+// Denied reports whether the caller lacks an access level.
+func (e *Error) Denied() bool { return e.Code == codeForbidden }
+
+// NoLeader reports whether the client should try another node.
+func (e *Error) NoLeader() bool { return e.Code == codeNoLeader || e.Code == codeTimeout }
+
+// Tenant returns the caller's tenant.
+func (c *Call) Tenant() [16]byte { return callerOf(c.ctx).tenantID }
+
+// Log returns a logger that names the caller.
+func (c *Call) Log() *zerolog.Logger { return c.server.logForCaller(c.ctx, c.address) }
+
+// Require fails unless the caller has an access level.
+func (c *Call) Require(level Access) error {
+	if !callerOf(c.ctx).Allows(level) {
+		return newError(codeForbidden, fmt.Sprintf("this request needs %s access", level))
+	}
+	return nil
+}
+
+// ReadBody reads the body of size bytes. A body of up to 1 MiB waits for its memory, and for room
+// bytes more. Decompress and Grow use that room first, so that a request whose body was admitted
+// rarely fails for lack of memory.
+func (c *Call) ReadBody(in io.Reader, size, room int) (body []byte, err error) {
+	s := c.server
+	c.used = int64(size)
+	if size > maxPrealloc {
+		body, err = s.readAll(c.ctx, io.LimitReader(in, c.used), c.used, 0)
+		if err == nil && len(body) < size {
+			err = io.ErrUnexpectedEOF
+		}
+		return body, err
+	}
+	if total := int64(size + room); total > smallBody && !s.bodies.acquire(c.ctx, total) {
+		return nil, s.bodies.exhausted("request bodies")
+	}
+	body = s.buffers.getBounded(size)[:size]
+	n, err := io.ReadFull(in, body)
+	quotaOf(c.ctx).noteBody(n)
+	return body, err
+}
+
+// Reserve counts n more bytes against the budget for bodies, until the call ends or waits for
+// records.
+func (c *Call) Reserve(n int) error {
+	total := c.used + int64(n)
+	if total > smallBody && !c.server.bodies.grow(c.ctx, total) {
+		return c.server.bodies.exhausted("request bodies")
+	}
+	c.used = total
+	return nil
+}
+
+// Grow returns b with room for n more bytes, and reserves the memory. b must be nil or a result of
+// Grow. After an error, b is unchanged.
+func (c *Call) Grow(b []byte, n int) ([]byte, error) {
+	grown, err := c.server.growBuffer(c.ctx, b, n, c.used-int64(cap(b)))
+	c.used += int64(cap(grown) - cap(b))
+	return grown, err
+}
+
+// Recycle offers a result of ReadBody or Grow for reuse. The caller must keep no reference to it.
+func (c *Call) Recycle(b []byte) { c.server.buffers.put(b) }
+
+// Decompress passes the decompressed bytes to use, which must not keep them. encoding is "gzip",
+// "snappy", "lz4" or "zstd". Once a call has decompressed as much as the body limit, Decompress
+// fails. It must not be called again after an error.
+func (c *Call) Decompress(encoding string, compressed []byte, use func([]byte) error) error {
+	s := c.server
+	if c.decompressed >= s.opts.MaxBody {
+		return s.bodyTooLarge()
+	}
+	plain, err := s.decompress(c.ctx, encoding, compressed, c.used)
+	if err != nil {
+		return err
+	}
+	c.decompressed += int64(len(plain))
+	quotaOf(c.ctx).noteBody(int(c.decompressed))
+	c.used += int64(len(plain))
+	err = use(plain)
+	c.used -= int64(len(plain))
+	s.buffers.put(plain)
+	return err
+}
+
+// ReserveResponse sets the memory in bytes that the call holds while it writes its response.
+func (c *Call) ReserveResponse(size int) error {
+	c.server.responses.shrink(c.ctx, c.server.responseShare(size))
+	return c.server.reserveResponse(c.ctx, size)
+}
+
+// TryCatchUp waits, for at most a second, until this node has applied everything that the client
+// may have seen on other nodes.
+func (c *Call) TryCatchUp() { c.server.tryCatchUp(c.ctx) }
+
+// LookUp calls lookUp for 0 to n-1, each time with a new view of the state. Many lookups take turns
+// with those of other tenants. The function lookUp must keep to the caller's tenant.
+func (c *Call) LookUp(n int, lookUp func(rd *state.Reader, i int) error) error {
+	return c.server.lookUpAll(c.ctx, n, func(i int) error {
+		return c.server.opts.Broker.State().Read(func(rd *state.Reader) error { return lookUp(rd, i) })
+	})
+}
+
+// CreateTopic creates a queue if it does not exist, and stores value under the queue's TopicKey if
+// there is no such entry. created reports whether the entry was stored. Like a push, creating a
+// queue needs write-only access. Setting options needs read-write access.
+func (c *Call) CreateTopic(name string, options []command.Option, value []byte) (created bool, err error) {
+	s := c.server
+	level := AccessWriteOnly
+	if len(options) > 0 {
+		level = AccessReadWrite
+	}
+	if err := c.Require(level); err != nil {
+		return false, err
+	}
+	if err := s.checkStorage(c.ctx); err != nil {
+		return false, err
+	}
+	meta, err := s.proposeConfigure(c.ctx, &command.Configure{Tenant: c.Tenant(), Queue: name, Options: options})
+	if err != nil {
+		return false, err
+	}
+	op := kv.Op{Kind: kv.PutIfAbsent, NS: TopicNamespace, Key: TopicKey(meta.ID), Value: value, Forever: true}
+	result, err := s.proposeKV(c.ctx, op)
+	if result.Applied {
+		c.Log().Info().Str("queue", name).RawJSON("topic", value).Dict("options", nonDefaultOptions(meta)).
+			Msg("topic created")
+	}
+	return result.Applied, err
+}
