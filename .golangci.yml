@@ -229,6 +229,11 @@ linters:
           allow: [github.com/cockroachdb/pebble/v2/vfs]
           deny:
             - {pkg: github.com/cockroachdb/pebble, desc: "use broker/state"}
+        franz-go:
+          list-mode: lax
+          files: ["$all", "!${base-path}/broker/kafka/**", "!${base-path}/bench/**", "!$test"]
+          deny:
+            - {pkg: github.com/twmb/franz-go, desc: "only broker/kafka speaks Kafka's protocol"}
         goldmark:
           list-mode: lax
           files: ["$all", "!${base-path}/internal/console/**"]

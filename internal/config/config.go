@@ -36,6 +36,7 @@ type Config struct {
 	Cluster       *Cluster // nil in single-node mode
 	Sink          *Sink    // nil: QUEEN_S3_EMBEDDED is off
 	Proxy         *Proxy   // nil: QUEEN_PROXY_EMBEDDED is off
+	Kafka         *Kafka   // nil: QUEEN_KAFKA_PORT is not set
 	Quotas        Quotas
 	Warnings      []string
 

@@ -74,6 +74,7 @@ func Settings() []Setting {
 	all := brokerSettings()
 	all = append(all, securitySettings()...)
 	all = append(all, proxySettings()...)
+	all = append(all, kafkaSettings()...)
 	all = append(all, processSettings()...)
 	all = append(all, targetSettings()...)
 	all = append(all, outputSettings()...)

@@ -53,7 +53,7 @@ const (
 	phaseDraining               // the request was answered, and its unread bytes are being discarded
 )
 
-// clientConn is a connection to the HTTP API. It renews its deadlines while the client makes
+// clientConn is a connection to a port for clients. It renews its deadlines while the client makes
 // progress, and tracks how long the server has been waiting for the client.
 type clientConn struct {
 	net.Conn

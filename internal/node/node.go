@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"path/filepath"
 	"sync"
 	"syscall"
@@ -91,9 +90,10 @@ type Node struct {
 	key       *encryption.Key // encrypts payloads at rest; nil if not configured
 	sink      *sinkRunner     // nil if the sink is off
 	console   *console.Console
-	tls       *tls.Config // shared by all HTTP ports; nil if TLS is off
+	tls       *tls.Config // shared by all ports for clients; nil if TLS is off
 	client    *httpPort   // the port for clients, which the setting PORT selects
-	ports     []*httpPort // all HTTP ports that are bound
+	kafka     *port       // nil: the Kafka listener is off
+	ports     []*port     // all ports for clients that are bound
 	opened    bool
 	ready     chan struct{} // closed once the log is replayed and the sinks are registered
 	stopping  chan struct{} // closed by Close: long polls complete, /health returns 503
@@ -180,6 +180,13 @@ func (n *Node) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if c := n.opts.Config.Kafka; c != nil {
+		bind := cmp.Or(c.Bind, n.opts.Config.Bind)
+		log := logline.Named(n.opts.Log, "kafka")
+		if n.kafka, err = n.bind(bind, c.Port, "QUEEN_KAFKA_PORT", n.client.listener.limit, log); err != nil {
+			return err
+		}
+	}
 	if err := n.openBroker(ctx); err != nil {
 		return err // the error names the directory, or the raft port
 	}
@@ -191,7 +198,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 		}
 	}
 	n.console = n.newConsole()
-	handler, err := n.newHandler()
+	security := n.apiSecurity()
+	handler, err := n.newHandler(security)
 	if err != nil {
 		return err
 	}
@@ -203,6 +211,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.client.startup.Finish(handler)
 	if n.proxy != nil {
 		n.serveProxy(handler)
+	}
+	if n.kafka != nil {
+		n.serveKafka(handler, security.Verify)
 	}
 	n.serving.Go(n.startSink)
 	n.serving.Go(func() { n.console.Run(n.stopping) })
@@ -217,9 +228,14 @@ func (n *Node) connectionLimit() int {
 		n.opts.Log.Warn().Str(logline.Component, "boot").Int("limit", shares.Limit).Int("wanted", fdlimit.Min).
 			Msg("the open file limit is too low, the node may fail under load: raise it (ulimit -Hn, LimitNOFILE)")
 	}
+	ports := 1
 	if n.opts.Config.Proxy != nil {
-		shares.ClientConns = max(1, shares.ClientConns/2)
+		ports++
 	}
+	if n.opts.Config.Kafka != nil {
+		ports++
+	}
+	shares.ClientConns = max(1, shares.ClientConns/ports)
 	if configured := n.opts.Config.Limits.Connections; configured > 0 {
 		return min(configured, shares.ClientConns)
 	}
@@ -236,7 +252,7 @@ func (n *Node) startSink() {
 	}
 }
 
-func (n *Node) newHandler() (http.Handler, error) {
+func (n *Node) newHandler(security api.Security) (*api.Handler, error) {
 	o := api.Options{
 		Broker:  n.broker,
 		Members: n.broker.Node(),
@@ -270,7 +286,7 @@ func (n *Node) newHandler() (http.Handler, error) {
 		o.Gatherers = []prometheus.Gatherer{n.sink}
 	}
 	o.Gatherers = append(o.Gatherers, n.processMetrics(), n.authMetrics)
-	o.Security = n.apiSecurity()
+	o.Security = security
 	return api.New(o)
 }
 
@@ -308,6 +324,7 @@ func (n *Node) logStartup() {
 		log.Info().Str("url", n.ProxyURL()).Stringer("listen", n.proxy.addr()).
 			Bool("control_plane", n.opts.Config.Proxy.Token.Set()).Msg("the proxy is on")
 	}
+	n.logKafka()
 	n.logCluster(log)
 	if n.key != nil {
 		log.Info().Str("key", n.key.String()).Msg("encryption at rest is on for queues with encryptionEnabled")

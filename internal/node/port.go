@@ -22,46 +22,69 @@ const (
 	listenerGrace = 30 * time.Second // to handle the request and send the response
 )
 
-// httpPort is a port of the node that serves HTTP or HTTPS. Each port has its own connection limit,
-// so a flood on one port cannot lock clients out of another port.
-type httpPort struct {
+// port is a port for clients. Each port has its own connection limit, so a flood on one port cannot
+// lock clients out of another port.
+type port struct {
 	listener *limitListener
-	tls      *tls.Config // nil: plain HTTP
-	server   *http.Server
-	startup  *api.Startup // answers probes until Node.open installs the real handler
+	tls      *tls.Config // nil: TLS is off
+	server   portServer  // nil until the port is served
 }
 
-// listen binds a port for at most maxConns connections, and starts to answer health probes on it.
-// setting is the name of the port's environment variable, for error messages.
-func (n *Node) listen(host string, port int, setting string, maxConns int) (*httpPort, error) {
-	address := net.JoinHostPort(host, strconv.Itoa(port))
+// portServer is an http.Server or a kafka.Server.
+type portServer interface {
+	Shutdown(context.Context) error
+	Close() error
+}
+
+// httpPort is a port that serves HTTP or HTTPS.
+type httpPort struct {
+	*port
+	startup *api.Startup // answers probes until Node.open installs the real handler
+}
+
+// bind binds a port for at most maxConns connections. setting is the name of the port's environment
+// variable, for error messages.
+func (n *Node) bind(host string, number int, setting string, maxConns int, log zerolog.Logger) (*port, error) {
+	address := net.JoinHostPort(host, strconv.Itoa(number))
 	tcp, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, listenError(address, setting, err)
 	}
-	log := logline.Named(n.opts.Log, "http")
-	p := &httpPort{
-		listener: newLimitListener(tcp, maxConns, log),
-		tls:      n.tls,
-		startup:  api.NewStartup(Version, n.stopping, maxConns/2),
-	}
-	p.server = newServer(p.startup, log)
+	p := &port{listener: newLimitListener(tcp, maxConns, log), tls: n.tls}
 	n.ports = append(n.ports, p)
-	var l net.Listener = p.listener
-	if p.tls != nil {
-		l = tls.NewListener(l, p.tls) // TLS wraps the limitListener, so the limits also cover handshakes
+	return p, nil
+}
+
+// secured returns the listener with TLS, if that is on. TLS wraps the limitListener, so the limits
+// also cover handshakes.
+func (p *port) secured() net.Listener {
+	if p.tls == nil {
+		return p.listener
 	}
+	return tls.NewListener(p.listener, p.tls)
+}
+
+// listen binds an HTTP port, and starts to answer health probes on it.
+func (n *Node) listen(host string, number int, setting string, maxConns int) (*httpPort, error) {
+	log := logline.Named(n.opts.Log, "http")
+	bound, err := n.bind(host, number, setting, maxConns, log)
+	if err != nil {
+		return nil, err
+	}
+	p := &httpPort{port: bound, startup: api.NewStartup(Version, n.stopping, maxConns/2)}
+	server := newServer(p.startup, log)
+	p.server = server
 	n.serving.Go(func() {
-		if err := p.server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			n.opts.Fatal(fmt.Errorf("serve %s: %w", l.Addr(), err))
+		if err := server.Serve(p.secured()); !errors.Is(err, http.ErrServerClosed) {
+			n.opts.Fatal(fmt.Errorf("serve %s: %w", p.addr(), err))
 		}
 	})
 	return p, nil
 }
 
-func (p *httpPort) addr() *net.TCPAddr { return p.listener.Addr().(*net.TCPAddr) }
+func (p *port) addr() *net.TCPAddr { return p.listener.Addr().(*net.TCPAddr) }
 
-func (p *httpPort) isLoopback() bool { return p.addr().IP.IsLoopback() }
+func (p *port) isLoopback() bool { return p.addr().IP.IsLoopback() }
 
 // url returns where a client on this machine reaches the port.
 func (p *httpPort) url() string {
@@ -76,7 +99,10 @@ func (p *httpPort) url() string {
 }
 
 // shutdown closes the port and waits for its requests, within their grace periods.
-func (p *httpPort) shutdown(ctx context.Context, log zerolog.Logger) error {
+func (p *port) shutdown(ctx context.Context, log zerolog.Logger) error {
+	if p.server == nil {
+		return p.listener.Close()
+	}
 	graceCtx, cancel := context.WithTimeout(ctx, listenerGrace)
 	defer cancel()
 	timer := time.AfterFunc(bodyGrace, func() {

@@ -25,7 +25,8 @@ const registerTimeout = 10 * time.Second
 // registerSinks tells the broker about the sink in this node's settings, and the sinks of the
 // tenants. A sink that starts at "latest" skips the records from before its registration. The node
 // therefore accepts pushes only after registerSinks has succeeded. The default retention has to be
-// in the log before the first push too, so registerSinks also stores that.
+// in the log before the first push too, so registerSinks also stores that, and the address of the
+// Kafka listener.
 func (n *Node) registerSinks(ctx context.Context) error {
 	cfg := n.opts.Config.Sink
 	if cfg != nil && cfg.HasQueues() {
@@ -45,6 +46,9 @@ func (n *Node) registerSinks(ctx context.Context) error {
 	}
 	if err := n.broker.SetDefaultRetention(ctx, state.DefaultRetention(n.opts.Config.DefaultRetention)); err != nil {
 		return fmt.Errorf("set the default retention: %w", err)
+	}
+	if err := n.announceKafka(ctx); err != nil {
+		return fmt.Errorf("store the address of the Kafka listener: %w", err)
 	}
 	pinned := n.opts.Config.UpgradeInterval == 0 && n.broker.State().ClusterVersion() < command.RegistrationVersion
 	if cfg != nil && pinned {

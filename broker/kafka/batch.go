@@ -1,0 +1,133 @@
+package kafka
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The format of a record batch is specified at https://kafka.apache.org/documentation/#recordbatch.
+// kmsg handles the batch's header. The records are handled here, because kmsg allocates as many
+// headers as a record claims to have.
+const (
+	batchMagic = 2 // the version of the format
+
+	// Positions in a batch, in bytes.
+	magicOffset      = 16
+	crcOffset        = 17
+	crcStart         = 21 // the checksum covers the rest of the batch
+	lengthStart      = 12 // the length counts the rest of the batch
+	batchHeaderBytes = 61
+
+	// Bits of a batch's attributes.
+	codecMask         = 0x07
+	transactionalMask = 0x30 // the batch is part of a transaction, or ends one
+)
+
+// codecs has the names of the compression codecs, by their number in the attributes.
+var codecs = []string{"", "gzip", "snappy", "lz4", "zstd"}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// errOldFormat is the error for the record formats of Kafka before 0.11.
+var errOldFormat = errors.New("only record format 2 is supported: use a client for Kafka 0.11 or later")
+
+// parseBatch checks that b is exactly one batch. The records may still be compressed.
+func parseBatch(b []byte) (batch kmsg.RecordBatch, err error) {
+	if len(b) > magicOffset && b[magicOffset] < batchMagic {
+		return batch, errOldFormat
+	}
+	switch {
+	case batch.ReadFrom(b) != nil || int(batch.Length) != len(b)-lengthStart || batch.Magic != batchMagic:
+		err = malformed("the records of a partition are not exactly one batch")
+	case uint32(batch.CRC) != crc32.Checksum(b[crcStart:], castagnoli):
+		err = malformed("a batch has a wrong checksum")
+	case int(batch.Attributes&codecMask) >= len(codecs):
+		err = malformed("a batch has the unknown codec %d", batch.Attributes&codecMask)
+	case batch.NumRecords < 1:
+		err = malformed("a batch has %d records", batch.NumRecords)
+	case batch.ProducerID >= 0 && (batch.ProducerEpoch < 0 || batch.FirstSequence < 0):
+		err = malformed("a batch has a producer ID, but no epoch or sequence number")
+	}
+	return batch, err
+}
+
+// readRecords passes each record of a batch to visit. records is the decompressed batch.Records,
+// and the messages refer to it.
+func readRecords(batch *kmsg.RecordBatch, records []byte, visit func(i int32, m *message) error) error {
+	all := kbin.Reader{Src: records}
+	var m message
+	for i := range batch.NumRecords {
+		in := kbin.Reader{Src: all.VarintBytes()}
+		in.Int8() // attributes, which are unused
+		m = message{timestamp: batch.FirstTimestamp + in.Varlong()}
+		in.Varint() // the offset within the batch, which follows from the order
+		m.key = in.VarintBytes()
+		m.value = in.VarintBytes()
+		m.headerCount = int(in.Varint())
+		m.headers = in.Src
+		valid := m.headerCount >= 0
+		for n := 0; valid && n < m.headerCount; n++ {
+			valid = in.VarintBytes() != nil // the name may not be null
+			in.VarintBytes()
+		}
+		if !valid || !in.Ok() || len(in.Src) > 0 {
+			return malformed("record %d of a batch is invalid", i)
+		}
+		if err := visit(i, &m); err != nil {
+			return err
+		}
+	}
+	if len(all.Src) > 0 {
+		return malformed("a batch has more than the %d records that it declares", batch.NumRecords)
+	}
+	return nil
+}
+
+// batchWriter encodes records with consecutive offsets as one uncompressed batch. The zero value is
+// an empty batch.
+type batchWriter struct {
+	header kmsg.RecordBatch
+	buf    []byte // room for the header, and then the records
+}
+
+func (w *batchWriter) add(offset int64, m *message) {
+	h := &w.header
+	if h.NumRecords == 0 {
+		h.FirstOffset = offset
+		h.FirstTimestamp = m.timestamp
+		h.MaxTimestamp = m.timestamp
+		w.buf = make([]byte, batchHeaderBytes, 1<<10)
+	}
+	h.NumRecords++
+	h.LastOffsetDelta = int32(offset - h.FirstOffset)
+	h.MaxTimestamp = max(h.MaxTimestamp, m.timestamp)
+
+	timeDelta := m.timestamp - h.FirstTimestamp
+	size := 1 + kbin.VarlongLen(timeDelta) + kbin.VarintLen(h.LastOffsetDelta) + varintBytesLen(m.key) +
+		varintBytesLen(m.value) + kbin.VarintLen(int32(m.headerCount)) + len(m.headers)
+	b := append(kbin.AppendVarint(w.buf, int32(size)), 0) // no attributes
+	b = kbin.AppendVarint(kbin.AppendVarlong(b, timeDelta), h.LastOffsetDelta)
+	b = kbin.AppendVarintBytes(kbin.AppendVarintBytes(b, m.key), m.value)
+	w.buf = append(kbin.AppendVarint(b, int32(m.headerCount)), m.headers...)
+}
+
+// varintBytesLen returns how many bytes kbin.AppendVarintBytes appends. Both null and empty take 1.
+func varintBytesLen(b []byte) int { return kbin.VarintLen(int32(len(b))) + len(b) }
+
+// finish returns the batch, which must have a record.
+func (w *batchWriter) finish() []byte {
+	h := &w.header
+	h.Length = int32(len(w.buf) - lengthStart)
+	h.Magic = batchMagic
+	h.PartitionLeaderEpoch = -1
+	h.ProducerID = -1
+	h.ProducerEpoch = -1
+	h.FirstSequence = -1
+	h.AppendTo(w.buf[:0])
+	binary.BigEndian.PutUint32(w.buf[crcOffset:], crc32.Checksum(w.buf[crcStart:], castagnoli))
+	return w.buf
+}

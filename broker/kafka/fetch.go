@@ -1,0 +1,188 @@
+package kafka
+
+import (
+	"errors"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/api"
+	"queen/stages/record"
+)
+
+// wanted is one partition that a request names.
+type wanted struct {
+	topic     string
+	partition int32
+	position  int64 // the offset of a Fetch, or the timestamp of a ListOffsets
+	maxBytes  int32
+	failure
+}
+
+// checkWanted sets the failure of each partition that cannot be read.
+func (c *conn) checkWanted(call *api.Call, partitions []wanted) error {
+	if len(partitions) > maxEntries {
+		return errTooManyEntries()
+	}
+	names := make([]string, len(partitions))
+	for i, w := range partitions {
+		names[i] = w.topic
+	}
+	topics, err := c.lookUpTopics(call, names)
+	denied := call.Require(api.AccessReadOnly) != nil
+	for i, w := range partitions {
+		partitions[i].failure = topics[w.topic].check(w.partition)
+		if denied {
+			partitions[i].failure = failure{code: kerr.TopicAuthorizationFailed}
+		}
+	}
+	return err
+}
+
+// translateRead is like translate, for the error of a read. A consumer stops at an error that is
+// not retriable, so it never passes a record that it could not read.
+func (c *conn) translateRead(call *api.Call, err error) failure {
+	switch {
+	case err == nil:
+		return failure{}
+	case errors.Is(err, api.ErrNoQueue):
+		return failure{code: kerr.UnknownTopicOrPartition}
+	case errors.Is(err, api.ErrOutOfRange):
+		return failure{code: kerr.OffsetOutOfRange}
+	}
+	return c.translate(call, err, kerr.NotLeaderForPartition)
+}
+
+// fetch answers a Fetch. It never opens a fetch session, so each request names all its partitions.
+func (c *conn) fetch(call *api.Call, req *kmsg.FetchRequest) (kmsg.Response, error) {
+	resp := req.ResponseKind().(*kmsg.FetchResponse)
+	if req.SessionID != 0 && req.SessionEpoch > 0 {
+		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
+		return resp, nil
+	}
+	var partitions []wanted
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			partitions = append(partitions, wanted{
+				topic:     t.Topic,
+				partition: p.Partition,
+				position:  p.FetchOffset,
+				maxBytes:  p.PartitionMaxBytes,
+			})
+		}
+	}
+	if err := c.checkWanted(call, partitions); err != nil {
+		return nil, err
+	}
+	f := api.Fetch{
+		MaxWait:  time.Duration(req.MaxWaitMillis) * time.Millisecond,
+		MinBytes: int(req.MinBytes),
+		MaxBytes: int(req.MaxBytes),
+	}
+	for _, w := range partitions {
+		if w.failed() {
+			f.MaxWait = 0
+			continue
+		}
+		f.Partitions = append(f.Partitions, api.FetchPartition{
+			Queue:     w.topic,
+			Partition: partitionName(w.partition),
+			Offset:    w.position,
+			MaxBytes:  int(w.maxBytes),
+		})
+	}
+	batches := map[int]*batchWriter{}
+	results, err := call.Fetch(f, func(i int, rec record.Record, ts record.Micros) {
+		if batches[i] == nil {
+			batches[i] = &batchWriter{}
+		}
+		m := readPayload(rec.Payload, int64(ts)/1000)
+		batches[i].add(rec.Offset, &m)
+	})
+	next := 0 // index into f.Partitions
+	for i, w := range partitions {
+		out := kmsg.NewFetchResponseTopicPartition()
+		out.Partition = w.partition
+		out.HighWatermark = -1
+		out.RecordBatches = []byte{} // some clients fail on null
+		if !w.failed() {
+			result := api.FetchResult{Err: err}
+			if err == nil {
+				result = results[next]
+				out.HighWatermark = result.High
+				out.LastStableOffset = result.High
+				out.LogStartOffset = result.Low
+			}
+			if batches[next] != nil { // an error after these records will come again
+				out.RecordBatches = batches[next].finish()
+			} else {
+				w.failure = c.translateRead(call, result.Err)
+			}
+			next++
+		}
+		out.ErrorCode = w.number()
+		if i == 0 || w.topic != partitions[i-1].topic {
+			resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: w.topic})
+		}
+		t := &resp.Topics[len(resp.Topics)-1]
+		t.Partitions = append(t.Partitions, out)
+	}
+	return resp, nil
+}
+
+// The special timestamps of ListOffsets.
+const (
+	latestOffset   = -1
+	earliestOffset = -2
+)
+
+// listOffsets answers a ListOffsets. A timestamp is compared with the time at which a record was
+// stored, not with the producer's timestamp, which the log does not index.
+func (c *conn) listOffsets(call *api.Call, req *kmsg.ListOffsetsRequest) (kmsg.Response, error) {
+	var partitions []wanted
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			partitions = append(partitions, wanted{topic: t.Topic, partition: p.Partition, position: p.Timestamp})
+		}
+	}
+	call.TryCatchUp()
+	if err := c.checkWanted(call, partitions); err != nil {
+		return nil, err
+	}
+	searches := make([]api.OffsetSearch, len(partitions))
+	for i, w := range partitions {
+		searches[i] = api.OffsetSearch{Queue: w.topic, Partition: partitionName(w.partition), From: math.MaxInt64}
+		if w.position >= 0 && w.position < math.MaxInt64/1000 {
+			searches[i].From = record.Micros(w.position * 1000)
+		}
+	}
+	err := call.FindOffsets(searches)
+	resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
+	for i, w := range partitions {
+		found := searches[i]
+		if !w.failed() {
+			w.failure = c.translateRead(call, errors.Join(err, found.Err))
+		}
+		out := kmsg.NewListOffsetsResponseTopicPartition()
+		out.Partition = w.partition
+		out.ErrorCode = w.number()
+		switch {
+		case w.failed():
+		case w.position == latestOffset:
+			out.Offset = found.High
+		case w.position == earliestOffset:
+			out.Offset = found.Low
+		case found.TS != 0:
+			out.Offset = found.Offset
+			out.Timestamp = int64(found.TS) / 1000
+		}
+		if i == 0 || w.topic != partitions[i-1].topic {
+			resp.Topics = append(resp.Topics, kmsg.ListOffsetsResponseTopic{Topic: w.topic})
+		}
+		t := &resp.Topics[len(resp.Topics)-1]
+		t.Partitions = append(t.Partitions, out)
+	}
+	return resp, nil
+}

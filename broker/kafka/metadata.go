@@ -1,0 +1,150 @@
+package kafka
+
+import (
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/api"
+	"queen/broker/state"
+)
+
+const (
+	// maxDescribedPartitions limits the partitions in one Metadata response.
+	maxDescribedPartitions = 100_000
+	// describedPartitionMemory is the memory in bytes of one such partition, before and after it is
+	// encoded.
+	describedPartitionMemory = 256
+)
+
+// metadata describes the nodes and topics, and creates missing topics if the client allows that.
+func (c *conn) metadata(call *api.Call, req *kmsg.MetadataRequest) (kmsg.Response, error) {
+	if len(req.Topics) > maxEntries {
+		return nil, errTooManyEntries()
+	}
+	call.TryCatchUp()
+	listsAll := req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0)
+	names, err := topicNames(call, req, listsAll)
+	if err != nil {
+		return nil, err
+	}
+	topics, err := c.lookUpTopics(call, names)
+	if err != nil {
+		return nil, err
+	}
+	if !listsAll && (req.Version < 4 || req.AllowAutoTopicCreation) && call.Require(api.AccessWriteOnly) == nil {
+		c.createMissing(call, names, topics)
+	}
+	cluster, err := c.server.opts.Cluster(c.socket)
+	if err != nil {
+		return nil, err
+	}
+	resp := describeCluster(req, cluster)
+	described := 0
+	for _, name := range names {
+		t := topics[name]
+		if listsAll && t.failed() {
+			continue
+		}
+		described += 1 + int(t.partitions)
+		if described > maxDescribedPartitions && !t.failed() {
+			t.failure = failure{code: kerr.PolicyViolation, text: "the response has too many partitions"}
+		}
+		if t.text != "" { // the response has no room for the text
+			c.server.warn(call.Log(), "metadata "+t.code.Message).Str("topic", name[:min(len(name), 255)]).
+				Str("reason", t.text).Msg("Kafka topic is not available")
+		}
+		if err := call.ReserveResponse(min(described, maxDescribedPartitions) * describedPartitionMemory); err != nil {
+			return nil, err
+		}
+		resp.Topics = append(resp.Topics, describeTopic(name, t, cluster))
+	}
+	return resp, nil
+}
+
+// topicNames returns the sorted and distinct names that a request asks for. Listing all topics
+// needs read-only access. Without that access, the list is empty.
+func topicNames(call *api.Call, req *kmsg.MetadataRequest, listsAll bool) (names []string, err error) {
+	for _, t := range req.Topics {
+		if t.Topic != nil {
+			names = append(names, *t.Topic)
+		}
+	}
+	if listsAll && call.Require(api.AccessReadOnly) == nil {
+		err = call.LookUp(1, func(rd *state.Reader, _ int) error {
+			for _, q := range rd.Queues(call.Tenant()) {
+				names = append(names, q.Name)
+			}
+			return nil
+		})
+	}
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
+
+// createMissing creates the topics that do not exist, and updates topics. The client asks again for
+// a topic that gets LEADER_NOT_AVAILABLE.
+func (c *conn) createMissing(call *api.Call, names []string, topics map[string]topic) {
+	later := topic{failure: failure{code: kerr.LeaderNotAvailable}}
+	left := maxCreations
+	for _, name := range names {
+		if topics[name].code != kerr.UnknownTopicOrPartition {
+			continue
+		}
+		topics[name] = later
+		if left == 0 {
+			continue
+		}
+		left--
+		created, err := createTopic(call, name, defaultPartitions, nil)
+		if created {
+			topics[name] = topic{partitions: defaultPartitions}
+		}
+		if err == nil {
+			continue
+		}
+		left = 0
+		f := c.translate(call, err, kerr.LeaderNotAvailable)
+		if !f.code.Retriable {
+			topics[name] = topic{failure: failure{code: f.code}}
+		}
+	}
+}
+
+func describeCluster(req *kmsg.MetadataRequest, cluster Cluster) *kmsg.MetadataResponse {
+	resp := req.ResponseKind().(*kmsg.MetadataResponse)
+	resp.ClusterID = &cluster.ID
+	if cluster.Leader.Host != "" {
+		resp.ControllerID = cluster.Leader.ID
+	}
+	for _, n := range cluster.Nodes {
+		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{NodeID: n.ID, Host: n.Host, Port: n.Port})
+	}
+	return resp
+}
+
+func describeTopic(name string, t topic, cluster Cluster) kmsg.MetadataResponseTopic {
+	out := kmsg.NewMetadataResponseTopic()
+	out.Topic = &name
+	out.ErrorCode = t.number()
+	if t.failed() {
+		return out
+	}
+	// The partitions have no leader epoch. With an epoch, clients would check after each election
+	// whether the log was truncated, which never happens to records that a client has seen.
+	p := kmsg.NewMetadataResponseTopicPartition()
+	p.Leader = cluster.Leader.ID
+	p.Replicas = cluster.Members
+	p.ISR = cluster.Members
+	if cluster.Leader.Host == "" {
+		p.Leader = -1
+		p.ErrorCode = kerr.LeaderNotAvailable.Code
+	}
+	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, t.partitions)
+	for i := range t.partitions {
+		p.Partition = i
+		out.Partitions[i] = p
+	}
+	return out
+}

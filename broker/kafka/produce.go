@@ -1,0 +1,324 @@
+package kafka
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/api"
+	"queen/broker/command"
+)
+
+const (
+	// Requests are merged into one push until their records have maxMergedBytes.
+	maxMergedBytes = 4 << 20
+	// batchMemory is the memory in bytes of a batch without its records, with its response.
+	batchMemory = 768
+	// minDedupSeconds is the shortest dedupWindowSeconds that an idempotent producer may rely on. By
+	// default, librdkafka retries for 300 s and Java for 120 s.
+	minDedupSeconds = 900
+)
+
+// retryLater makes a producer send a batch again. The code says that the batch was not stored.
+var retryLater = kerr.NotEnoughReplicas
+
+// produceMemory estimates the memory in bytes that converting a request of size bytes takes.
+func produceMemory(size int) int { return min(4*size, maxMergedBytes) }
+
+// batch is the records that one request has for one partition.
+type batch struct {
+	topic     string
+	partition int32
+	raw       []byte
+	header    kmsg.RecordBatch
+
+	// The converted records are produceRequest.data[start:end].
+	start, end int
+	records    api.Batch
+
+	failure       // once it is set, the batch is not stored
+	offset  int64 // of the first record, after the push
+}
+
+// answerProduce answers a Produce request, together with the Produce requests that are queued right
+// behind it (invariant 4). If it has taken another request from the queue, it returns that request.
+func (c *conn) answerProduce(first *request) (next *request, err error) {
+	taken := []*request{first}
+	defer func() {
+		for _, r := range taken {
+			c.finish(r)
+		}
+	}()
+	var merged []*produceRequest
+	var invalid error // the requests before a malformed request are still answered
+	for size := 0; ; {
+		p, err := c.convert(taken[len(taken)-1])
+		if err != nil {
+			invalid = err
+			break
+		}
+		merged = append(merged, p)
+		size += len(p.data)
+		if size >= maxMergedBytes || len(c.queue) == 0 {
+			break
+		}
+		r := <-c.queue
+		if r.key != kmsg.Produce.Int16() {
+			next = r
+			break
+		}
+		taken = append(taken, r)
+	}
+	var batches []*batch
+	for _, p := range merged {
+		batches = append(batches, p.batches...)
+	}
+	if err := c.store(first.call, batches); err != nil {
+		return next, err
+	}
+	return next, errors.Join(c.respond(merged), invalid)
+}
+
+// convert parses a request, and converts its records to payloads. A batch that cannot be stored
+// gets a failure. After an error, nothing of the request may be stored.
+func (c *conn) convert(r *request) (*produceRequest, error) {
+	p, err := parseProduce(r)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.call.Reserve(len(p.batches) * batchMemory); err != nil {
+		return nil, err
+	}
+	if err := c.checkBatches(p); err != nil {
+		return nil, err
+	}
+	var exhausted failure // set once the request has reached a limit
+	for _, b := range p.batches {
+		if b.failed() {
+			continue
+		}
+		b.failure = exhausted
+		if b.failed() {
+			continue
+		}
+		err := p.convertBatch(b)
+		switch {
+		case err == nil:
+			continue
+		case errors.Is(err, errMalformed):
+			return nil, err
+		case errors.Is(err, errTooLarge):
+			b.failure = failure{code: kerr.MessageTooLarge, text: err.Error()}
+		default:
+			b.failure = c.translate(r.call, err, retryLater)
+		}
+		if b.code == kerr.PolicyViolation { // the decompression has failed
+			return nil, malformed("%s", b.text)
+		}
+		exhausted = failure{code: retryLater, text: b.text}
+		if b.start > 0 { // the batch may fit without the earlier batches
+			b.failure = exhausted
+		}
+	}
+	for _, b := range p.batches {
+		if !b.failed() {
+			b.records.Data = p.data[b.start:b.end]
+		}
+	}
+	return p, nil
+}
+
+// checkBatches parses the header of each batch, and checks the batch against its topic.
+func (c *conn) checkBatches(p *produceRequest) error {
+	names := make([]string, len(p.batches))
+	for i, b := range p.batches {
+		names[i] = b.topic
+		var err error
+		b.header, err = parseBatch(b.raw)
+		switch {
+		case errors.Is(err, errOldFormat):
+			c.logUnsupported("Produce", "record formats before 2")
+			b.failure = failure{code: kerr.UnsupportedForMessageFormat, text: err.Error()}
+		case err != nil:
+			return err
+		case p.transactional || b.header.Attributes&transactionalMask != 0:
+			c.logUnsupported("Produce", "transactions")
+			b.failure = noTransactions
+		}
+	}
+	topics, err := c.lookUpWritable(p.call, names)
+	if err != nil {
+		return err
+	}
+	for _, b := range p.batches {
+		t := topics[b.topic]
+		if !b.failed() {
+			b.failure = t.check(b.partition)
+		}
+		if !b.failed() && b.isIdempotent() {
+			b.failure = c.checkIdempotent(p.call, b, t.queue.Int(command.OptDedupWindowSeconds))
+		}
+	}
+	return nil
+}
+
+// lookUpWritable is like lookUpTopics, for a producer. A queue that was created over HTTP gets its
+// KV entry here, which protects it from removeEmptyPartitions.
+func (c *conn) lookUpWritable(call *api.Call, names []string) (map[string]topic, error) {
+	topics, err := c.lookUpTopics(call, names)
+	if err != nil {
+		return nil, err
+	}
+	denied := call.Require(api.AccessWriteOnly)
+	left := maxCreations
+	for name, t := range topics {
+		switch {
+		case denied != nil:
+			t.failure = c.translate(call, denied, retryLater)
+		case t.failed() || t.hasEntry || left == 0:
+		default:
+			left--
+			if _, err := createTopic(call, name, t.partitions, nil); err != nil {
+				left = 0
+				t.failure = c.translate(call, err, retryLater)
+			}
+		}
+		topics[name] = t
+	}
+	return topics, nil
+}
+
+var errTooLarge = fmt.Errorf("a batch may have %d records, and %d bytes after its conversion to JSON",
+	api.MaxPushRecords, command.MaxEntry)
+
+// convertBatch appends the transaction id and the payload of each record to p.data.
+func (p *produceRequest) convertBatch(b *batch) error {
+	b.start = len(p.data)
+	if b.header.NumRecords > api.MaxPushRecords {
+		return errTooLarge
+	}
+	b.records = api.Batch{Queue: b.topic, Partition: partitionName(b.partition)}
+	convert := func(records []byte) (err error) {
+		const typicalOverhead, minRecordBytes = 96, 7
+		count := min(int(b.header.NumRecords), len(records)/minRecordBytes)
+		b.records.Records = make([]api.RecordSize, 0, count)
+		if p.data, err = p.call.Grow(p.data, min(len(records)+count*typicalOverhead, command.MaxEntry)); err != nil {
+			return err
+		}
+		return readRecords(&b.header, records, func(i int32, m *message) error { return p.addRecord(b, i, m) })
+	}
+	codec := codecs[b.header.Attributes&codecMask]
+	if codec == "" {
+		return convert(b.header.Records)
+	}
+	return p.call.Decompress(codec, b.header.Records, convert)
+}
+
+func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
+	size := maxTransactionID + m.maxEnvelopeSize()
+	if len(p.data)+size > command.MaxEntry {
+		return errTooLarge
+	}
+	if p.data, err = p.call.Grow(p.data, size); err != nil {
+		return err
+	}
+	start := len(p.data)
+	if b.isIdempotent() {
+		p.data = b.appendTransactionID(p.data, b.header.FirstSequence+i)
+	}
+	payload := len(p.data)
+	p.data = m.appendEnvelope(p.data)
+	b.end = len(p.data)
+	b.records.Records = append(b.records.Records, api.RecordSize{
+		TxID:    uint32(payload - start),
+		Payload: uint32(b.end - payload),
+	})
+	return nil
+}
+
+// store stores the batches that have not failed, as one push if possible. Each batch gets an offset
+// or a failure. After an error, it is unknown what was stored.
+func (c *conn) store(call *api.Call, batches []*batch) error {
+	admitted, err := c.admitInOrder(call, batches)
+	if err != nil || len(admitted) == 0 {
+		return err
+	}
+	push := make([]api.Batch, len(admitted))
+	for i, b := range admitted {
+		push[i] = b.records
+	}
+	offsets, err := call.Push(push)
+	if err == nil {
+		for i, b := range admitted {
+			b.offset = offsets[i]
+			c.refusals.note(b)
+		}
+		return nil
+	}
+	if api.AsError(err).OutcomeUnknown() {
+		return fmt.Errorf("%w: %w", api.AsError(err), err)
+	}
+	f := c.translate(call, err, retryLater)
+	if !f.code.Retriable && len(admitted) > 1 {
+		// A producer gives up after this error, so only the batches that cause it may get it.
+		for half := range slices.Chunk(admitted, (len(admitted)+1)/2) {
+			if err := c.store(call, half); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for _, b := range admitted {
+		b.failure = f
+		c.refusals.note(b)
+	}
+	return nil
+}
+
+// respond sends the responses to requests whose batches are stored or have failed.
+func (c *conn) respond(requests []*produceRequest) (err error) {
+	var frames []byte
+	for _, p := range requests {
+		resp := &kmsg.ProduceResponse{Version: p.version}
+		for i, b := range p.batches {
+			if b.failed() && p.acks == 0 {
+				// Such a producer reads no response, so it can only learn from a closed connection.
+				c.server.warn(p.call.Log(), "acks=0").Str("error", b.code.Message).Str("reason", b.text).
+					Msg("records of a Kafka producer with acks=0 were not stored")
+				err = b.code
+			}
+			if i == 0 || b.topic != p.batches[i-1].topic {
+				resp.Topics = append(resp.Topics, kmsg.ProduceResponseTopic{Topic: b.topic})
+			}
+			t := &resp.Topics[len(resp.Topics)-1]
+			t.Partitions = append(t.Partitions, b.response())
+		}
+		if p.acks != 0 {
+			frames = appendResponse(frames, p.header, resp)
+		}
+		p.call.Recycle(p.data)
+		p.call.Recycle(p.body)
+	}
+	if len(frames) == 0 {
+		return err
+	}
+	_, writeErr := c.socket.Write(frames)
+	return errors.Join(err, writeErr)
+}
+
+func (b *batch) response() kmsg.ProduceResponseTopicPartition {
+	out := kmsg.NewProduceResponseTopicPartition()
+	out.Partition = b.partition
+	out.BaseOffset = b.offset
+	out.ErrorCode, out.ErrorMessage = b.fields()
+	if b.failed() {
+		out.BaseOffset = -1
+	}
+	if b.code == kerr.UnknownProducerID {
+		out.LogStartOffset = 0 // with -1, Java repeats the batch instead of starting a new epoch
+	}
+	return out
+}

@@ -1,0 +1,233 @@
+package kafka
+
+import (
+	"math/rand/v2"
+	"net/http"
+	"reflect"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/api"
+)
+
+// handler answers one request. An error closes the connection.
+type handler func(*conn, *api.Call, kmsg.Request) (kmsg.Response, error)
+
+// requestType is a kind of request with the versions that the listener accepts.
+type requestType struct {
+	key      kmsg.Key
+	min, max int16
+	handle   handler
+}
+
+// requestTypes is the complete list of requests, as ApiVersions reports it. librdkafka infers
+// features from this list. For example, it does not compress unless the list has version 0 of
+// Produce, and does not use lz4 unless the list has FindCoordinator.
+func requestTypes() []requestType {
+	return []requestType{
+		{kmsg.Produce, 0, maxProduceVersion, nil}, // see answerProduce
+		{kmsg.Fetch, 4, 12, typed((*conn).fetch)},
+		{kmsg.ListOffsets, 1, 6, typed((*conn).listOffsets)},
+		{kmsg.Metadata, 0, 9, typed((*conn).metadata)},
+		{kmsg.FindCoordinator, 0, 3, typed((*conn).findCoordinator)},
+		{kmsg.SASLHandshake, 0, 1, typed((*conn).rejectHandshake)},
+		{kmsg.ApiVersions, 0, maxAPIVersionsVersion, typed((*conn).apiVersions)},
+		{kmsg.CreateTopics, 0, 6, typed((*conn).createTopics)},
+		{kmsg.InitProducerID, 0, 4, typed((*conn).initProducerID)},
+		{kmsg.DescribeACLs, 0, 3, (*conn).rejectACLs},
+		{kmsg.CreateACLs, 0, 3, (*conn).rejectACLs},
+		{kmsg.DeleteACLs, 0, 3, (*conn).rejectACLs},
+		{kmsg.SASLAuthenticate, 0, 2, (*conn).rejectUnsupported}, // see login
+	}
+}
+
+const (
+	maxProduceVersion     = 9
+	maxAPIVersionsVersion = 3
+)
+
+func typed[R kmsg.Request](handle func(*conn, *api.Call, R) (kmsg.Response, error)) handler {
+	return func(c *conn, call *api.Call, req kmsg.Request) (kmsg.Response, error) {
+		return handle(c, call, req.(R))
+	}
+}
+
+// decode returns a request other than Produce, and its handler. A request that is not supported
+// stays empty, except for its version.
+func (c *conn) decode(h header, body []byte) (handler, kmsg.Request, error) {
+	req := kmsg.RequestForKey(h.key)
+	req.SetVersion(h.version)
+	t, known := c.server.requests[h.key]
+	switch {
+	case known && t.min <= h.version && h.version <= t.max:
+		if err := req.ReadFrom(body); err != nil {
+			return nil, nil, malformed("%s version %d is cut off", h.name(), h.version)
+		}
+		return t.handle, req, nil
+	case t.key == kmsg.ApiVersions:
+		return t.handle, req, nil
+	}
+	return (*conn).rejectUnsupported, req, nil
+}
+
+func (c *conn) apiVersions(_ *api.Call, req *kmsg.ApiVersionsRequest) (kmsg.Response, error) {
+	return apiVersions(req), nil
+}
+
+func apiVersions(req *kmsg.ApiVersionsRequest) kmsg.Response {
+	resp := req.ResponseKind().(*kmsg.ApiVersionsResponse)
+	if req.Version < 0 || req.Version > maxAPIVersionsVersion { // the client then repeats its request (KIP-511)
+		resp.Version = 0
+		resp.ErrorCode = kerr.UnsupportedVersion.Code
+	}
+	for _, t := range requestTypes() {
+		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
+			ApiKey:     t.key.Int16(),
+			MinVersion: t.min,
+			MaxVersion: t.max,
+		})
+	}
+	return resp
+}
+
+// logUnsupported logs that a client has asked for a feature that the listener lacks.
+func (c *conn) logUnsupported(request, feature string) {
+	c.server.warn(&c.log, request+feature).Str("request", request).Str("feature", feature).
+		Msg("unsupported Kafka request")
+}
+
+// rejectUnsupported answers a request that ApiVersions does not list. If the response has no error
+// code of its own, the connection is closed, as Kafka does.
+func (c *conn) rejectUnsupported(_ *api.Call, req kmsg.Request) (kmsg.Response, error) {
+	c.logUnsupported(kmsg.NameForKey(req.Key()), "this request or version")
+	resp := req.ResponseKind()
+	code := reflect.ValueOf(resp).Elem().FieldByName("ErrorCode")
+	// An old version may lack the code, and the client would then take the response for a success.
+	success := string(resp.AppendTo(nil))
+	if code.IsValid() {
+		code.SetInt(int64(kerr.UnsupportedVersion.Code))
+	}
+	if req.GetVersion() > req.MaxVersion() || string(resp.AppendTo(nil)) == success {
+		return nil, kerr.UnsupportedVersion
+	}
+	return resp, nil
+}
+
+func (c *conn) rejectHandshake(_ *api.Call, req *kmsg.SASLHandshakeRequest) (kmsg.Response, error) {
+	c.logUnsupported("SaslHandshake", "SASL while authentication is off, or after the login")
+	resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
+	resp.ErrorCode = kerr.IllegalSaslState.Code
+	return resp, nil
+}
+
+func (c *conn) rejectACLs(_ *api.Call, req kmsg.Request) (kmsg.Response, error) {
+	c.logUnsupported(kmsg.NameForKey(req.Key()), "ACLs")
+	code := kerr.SecurityDisabled.Code
+	text := new("Queen has no ACLs: use the roles of a JWT or the scopes of an API key")
+	resp := req.ResponseKind()
+	switch resp := resp.(type) {
+	case *kmsg.DescribeACLsResponse:
+		resp.ErrorCode = code
+		resp.ErrorMessage = text
+	case *kmsg.CreateACLsResponse:
+		for range min(len(req.(*kmsg.CreateACLsRequest).Creations), maxEntries) {
+			resp.Results = append(resp.Results, kmsg.CreateACLsResponseResult{ErrorCode: code, ErrorMessage: text})
+		}
+	case *kmsg.DeleteACLsResponse:
+		for range min(len(req.(*kmsg.DeleteACLsRequest).Filters), maxEntries) {
+			resp.Results = append(resp.Results, kmsg.DeleteACLsResponseResult{ErrorCode: code, ErrorMessage: text})
+		}
+	}
+	return resp, nil
+}
+
+// noTransactions is the error for a transactional producer. Clients retry most other errors until
+// they time out.
+var noTransactions = failure{
+	code: kerr.TransactionalIDAuthorizationFailed,
+	text: "Queen does not support Kafka transactions: remove transactional.id",
+}
+
+func (c *conn) findCoordinator(_ *api.Call, req *kmsg.FindCoordinatorRequest) (kmsg.Response, error) {
+	const groupCoordinator = 0
+	cluster, err := c.server.opts.Cluster(c.socket)
+	if err != nil {
+		return nil, err
+	}
+	resp := req.ResponseKind().(*kmsg.FindCoordinatorResponse)
+	resp.NodeID = -1
+	switch {
+	case req.CoordinatorType != groupCoordinator:
+		c.logUnsupported("FindCoordinator", "transactions")
+		resp.ErrorCode, resp.ErrorMessage = noTransactions.fields()
+	case cluster.Leader.Host == "":
+		resp.ErrorCode = kerr.CoordinatorNotAvailable.Code
+	default:
+		// A client sends no group request that ApiVersions does not list, so this is the only chance
+		// to tell the operator.
+		c.logUnsupported("FindCoordinator", "consumer groups")
+		resp.NodeID = cluster.Leader.ID
+		resp.Host = cluster.Leader.Host
+		resp.Port = cluster.Leader.Port
+	}
+	return resp, nil
+}
+
+// initProducerID gives an idempotent producer a random ID of 63 bits, so the broker needs no state.
+func (c *conn) initProducerID(call *api.Call, req *kmsg.InitProducerIDRequest) (kmsg.Response, error) {
+	resp := req.ResponseKind().(*kmsg.InitProducerIDResponse)
+	switch {
+	case req.TransactionalID != nil:
+		c.logUnsupported("InitProducerId", "transactions")
+		resp.ErrorCode = noTransactions.code.Code
+	case call.Require(api.AccessWriteOnly) != nil:
+		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
+	default:
+		resp.ProducerID = rand.Int64()
+	}
+	return resp, nil
+}
+
+// failure is the error of one topic or partition. The zero value is a success.
+type failure struct {
+	code *kerr.Error
+	text string // for the client, if its version of the response has room for a text
+}
+
+func (f failure) failed() bool { return f.code != nil }
+
+// fields returns the failure as the two fields of a response.
+func (f failure) fields() (code int16, text *string) {
+	if f.text != "" {
+		text = &f.text
+	}
+	return f.number(), text
+}
+
+func (f failure) number() int16 {
+	if f.code == nil {
+		return 0
+	}
+	return f.code.Code
+}
+
+// translate converts an error of an api.Call, and logs it, because many clients show only the code.
+// retriable is the code that makes the client repeat this kind of request.
+func (c *conn) translate(call *api.Call, err error, retriable *kerr.Error) failure {
+	e := api.AsError(err)
+	f := failure{code: retriable, text: e.Text}
+	switch {
+	case e.Denied():
+		f.code = kerr.TopicAuthorizationFailed
+	case e.NoLeader():
+		// This code makes the client ask for the leader again. The node reports the outage itself.
+		return failure{code: kerr.NotLeaderForPartition, text: e.Text}
+	case e.Status == http.StatusRequestEntityTooLarge:
+		f.code = kerr.MessageTooLarge
+	case e.Status != http.StatusTooManyRequests && e.Status < http.StatusInternalServerError:
+		f.code = kerr.PolicyViolation
+	}
+	c.server.warn(call.Log(), string(e.Code)).Err(err).Msg("Kafka request rejected")
+	return f
+}
