@@ -279,8 +279,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		return
 	}
+	s.releaseMemory(r.Context()) // sending the error may take long
 	if caller.rejection != nil {
-		s.releaseMemory(r.Context())
 		caller.rejection.ServeHTTP(w, r)
 		return
 	}

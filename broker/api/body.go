@@ -183,7 +183,6 @@ func (s *server) growBuffer(ctx context.Context, b []byte, n int, held int64) ([
 // rejectAndDrain sends an error at once, and then discards the rest of the body. Many clients read
 // the response only when they have sent everything, and would otherwise see a connection reset.
 func (s *server) rejectAndDrain(w http.ResponseWriter, r *http.Request, format errorFormat, e *Error) {
-	s.releaseMemory(r.Context())
 	w.Header().Set("Connection", "close")
 	conn := http.NewResponseController(w)
 	duplex := conn.EnableFullDuplex() == nil

@@ -196,13 +196,12 @@ func TestQueueLimitIsExactForConcurrentPushes(t *testing.T) {
 
 func TestTenantCannotUseUpTheBodyBudget(t *testing.T) {
 	budget := newMemoryBudget(100, new(atomic.Uint64))
-	var held []*http.Request
+	var held []context.Context
 	acquireAll := func(tenant byte) (n int) {
-		ctx := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{tenant}})
 		for ; ; n++ {
-			r := new(http.Request).WithContext(ctx)
-			held = append(held, r)
-			if !budget.tryGrow(r, 5) {
+			request := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{tenant}})
+			held = append(held, request)
+			if !budget.tryGrow(request, 5) {
 				return n
 			}
 		}
@@ -211,8 +210,8 @@ func TestTenantCannotUseUpTheBodyBudget(t *testing.T) {
 		if first, second := acquireAll(1), acquireAll(2); first != 10 || second != 5 {
 			t.Errorf("the tenants got %d and %d bodies", first, second)
 		}
-		for _, r := range held {
-			budget.release(r)
+		for _, request := range held {
+			budget.release(request)
 		}
 	}
 }
