@@ -64,7 +64,12 @@ type streamKey struct {
 }
 
 func (b *batch) stream() streamKey {
-	return streamKey{topic: b.topic, partition: b.partition, producer: b.header.ProducerID, epoch: b.header.ProducerEpoch}
+	return streamKey{
+		topic:     b.topic,
+		partition: b.partition,
+		producer:  b.header.ProducerID,
+		epoch:     b.header.ProducerEpoch,
+	}
 }
 
 // admitInOrder returns the batches that may be stored together, and gives the others a failure.
