@@ -58,9 +58,10 @@ build: ## build bin/queen
 static: ## build bin/queen-static, the binary of the image
 	$(BUILD_STATIC) -o bin/queen-static ./cmd/queen
 
-dev: build ## run a broker, its sink and a local S3 store, with the data in queen-dev/ (PORT=n, S3_PORT=n)
+dev: build ## run a broker, its sink and a local S3 store, with the data in queen-dev/ (PORT=n, KAFKA_PORT=n, S3_PORT=n)
 	$(GO) -C cmd/demo build -o ../../bin/queen-demo .
-	@bin/queen-demo --dev $(if $(PORT),--port $(PORT)) $(if $(S3_PORT),--s3-port $(S3_PORT))
+	@bin/queen-demo --dev $(if $(PORT),--port $(PORT)) $(if $(KAFKA_PORT),--kafka-port $(KAFKA_PORT)) \
+		$(if $(S3_PORT),--s3-port $(S3_PORT))
 
 demo: ## push three records, show them in a local S3 bucket, and exit
 	cd cmd/demo && $(GO) run .

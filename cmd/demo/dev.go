@@ -16,9 +16,13 @@ const devDir = "queen-dev"
 
 // Default ports of `make dev`. The store avoids 9000, which MinIO and ClickHouse use.
 const (
-	defaultPort   = 6632
-	defaultS3Port = 6639
+	defaultPort      = 6632
+	defaultKafkaPort = 9092
+	defaultS3Port    = 6639
 )
+
+// devPorts holds the ports of `make dev`. Port 0 selects a free port.
+type devPorts struct{ http, kafka, s3 int }
 
 // devBanner is printed at startup. Its commands must work when pasted into a shell in the root of
 // the repository, with no environment variables set.
@@ -26,6 +30,7 @@ const devBanner = `
 Queen is running, and mirrors every queue to a local S3 store.
 
   Console   %[1]s/
+  Kafka     %[9]s (see docs/kafka.md)
   S3 store  http://%[2]s (bucket %[3]s, access key %[4]s, secret key %[5]s)
   Data      %[6]s (kept between runs; delete it to start over)
 
@@ -41,12 +46,15 @@ Within about ten seconds, the records are in the lake. Print them, or query them
 Press Ctrl-C to stop.
 `
 
-// runDev runs the store and Queen until ctx ends. Port 0 selects a free port.
-func runDev(ctx context.Context, port, s3Port int, verbose bool, out io.Writer) (err error) {
-	if _, err := checkPort(port, "PORT"); err != nil {
+// runDev runs the store and Queen until ctx ends.
+func runDev(ctx context.Context, ports devPorts, verbose bool, out io.Writer) (err error) {
+	if _, err := checkPort(ports.http, "PORT"); err != nil {
 		return err
 	}
-	store, err := checkPort(s3Port, "S3_PORT")
+	if _, err := checkPort(ports.kafka, "KAFKA_PORT"); err != nil {
+		return err
+	}
+	store, err := checkPort(ports.s3, "S3_PORT")
 	if err != nil {
 		return err
 	}
@@ -60,17 +68,20 @@ func runDev(ctx context.Context, port, s3Port int, verbose bool, out io.Writer) 
 	}
 	defer func() { err = errors.Join(err, g.stop()) }()
 
-	env := append(settings(store, dirs), "PORT="+strconv.Itoa(port), "QUEEN_S3_QUEUES=*", "QUEEN_S3_MAX_WINDOW_MS=2000")
+	env := append(settings(store, dirs),
+		"PORT="+strconv.Itoa(ports.http), "QUEEN_KAFKA_PORT="+strconv.Itoa(ports.kafka),
+		"QUEEN_S3_QUEUES=*", "QUEEN_S3_MAX_WINDOW_MS=2000")
 	n, err := startQueen(ctx, env, verbose)
 	if err != nil {
 		return err
 	}
 	brokerFlag := ""
-	if port != defaultPort {
+	if ports.http != defaultPort {
 		brokerFlag = " --broker " + n.Addr().String()
 	}
 	lakeDir := filepath.Join(devDir, filepath.Base(dirs.buckets), bucket)
-	fmt.Fprintf(out, devBanner, n.URL(), store, bucket, accessKey, secretKey, dirs.root, brokerFlag, lakeDir)
+	fmt.Fprintf(out, devBanner, n.URL(), store, bucket, accessKey, secretKey, dirs.root, brokerFlag, lakeDir,
+		n.KafkaAddr())
 
 	<-ctx.Done()
 	fmt.Fprintln(out, "\nStopping. Records that are not in the lake yet are mirrored after the next start.")

@@ -44,8 +44,10 @@ func main() {
 	dir := flag.String("dir", "",
 		"directory for the data and the lake (default: a new temporary directory)")
 	dev := flag.Bool("dev", false, "keep running, with the data in ./"+devDir)
-	port := flag.Int("port", defaultPort, "with --dev: the port of the broker")
-	s3Port := flag.Int("s3-port", defaultS3Port, "with --dev: the port of the S3 store")
+	var ports devPorts
+	flag.IntVar(&ports.http, "port", defaultPort, "with --dev: the port of the broker")
+	flag.IntVar(&ports.kafka, "kafka-port", defaultKafkaPort, "with --dev: the port for Kafka clients")
+	flag.IntVar(&ports.s3, "s3-port", defaultS3Port, "with --dev: the port of the S3 store")
 	verbose := flag.Bool("v", false, "show all log lines of broker and sink, not only warnings and errors")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -57,7 +59,7 @@ func main() {
 	}
 	var err error
 	if *dev {
-		err = runDev(ctx, *port, *s3Port, *verbose, out)
+		err = runDev(ctx, ports, *verbose, out)
 	} else {
 		err = runDemo(ctx, *dir, *verbose, out)
 	}
