@@ -24,6 +24,6 @@ ENV QUEEN_BIND_ADDR=0.0.0.0
 # Kubernetes can verify runAsNonRoot only for a numeric user.
 USER 65532:65532
 VOLUME /var/lib/queen/raft
-# Clients, the embedded proxy, and other nodes.
-EXPOSE 6632 6711 7400
+# HTTP clients, the embedded proxy, other nodes, and Kafka clients (with QUEEN_KAFKA_PORT=9092).
+EXPOSE 6632 6711 7400 9092
 ENTRYPOINT ["/usr/local/bin/queen"]

@@ -39,8 +39,13 @@ services:
       QUEEN_S3_SECRET_KEY: queen-secret-key
       QUEEN_S3_START: earliest
       QUEEN_S3_MAX_WINDOW_MS: "10000"
+      QUEEN_KAFKA_PORT: "9092"
+      # The address at which Kafka clients reach the broker. For clients in other containers of
+      # this file, use queen:9092 instead.
+      QUEEN_KAFKA_ADVERTISED_ADDR: 127.0.0.1:9092
     ports:
       - 127.0.0.1:6632:6632
+      - 127.0.0.1:9092:9092
     volumes:
       - queen-data:/var/lib/queen/raft
     # Longer than QUEEN_S3_SHUTDOWN_GRACE_MS (30 s).

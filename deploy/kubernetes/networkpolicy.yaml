@@ -1,4 +1,4 @@
-# Anyone may reach the client port, and only other nodes the raft port.
+# Anyone may reach the HTTP and Kafka ports, and only other nodes the raft port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -11,6 +11,7 @@ spec:
   ingress:
     - ports:
         - port: 6632
+        - port: 9092
     - ports:
         - port: 7400
       from:

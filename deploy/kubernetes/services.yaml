@@ -10,8 +10,12 @@ spec:
     - name: http
       port: 6632
       targetPort: http
+    # Kafka clients start here, and then connect to the pods by their DNS names.
+    - name: kafka
+      port: 9092
+      targetPort: kafka
 ---
-# Gives each pod the DNS name that QUEEN_RAFT_PEERS uses.
+# Gives each pod the DNS name that QUEEN_RAFT_PEERS and QUEEN_KAFKA_ADVERTISED_ADDR use.
 apiVersion: v1
 kind: Service
 metadata:

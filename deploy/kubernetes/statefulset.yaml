@@ -50,6 +50,8 @@ spec:
           ports:
             - name: http
               containerPort: 6632
+            - name: kafka
+              containerPort: 9092
             - name: raft
               containerPort: 7400
           envFrom:
@@ -63,6 +65,19 @@ spec:
                 1=queen-0.queen-peers:7400/queen-0.queen-peers:6632,
                 2=queen-1.queen-peers:7400/queen-1.queen-peers:6632,
                 3=queen-2.queen-peers:7400/queen-2.queen-peers:6632
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            - name: QUEEN_KAFKA_PORT
+              value: "9092"
+            # The default, such as queen-0.queen-peers, would not resolve in other namespaces.
+            - name: QUEEN_KAFKA_ADVERTISED_ADDR
+              value: $(POD_NAME).queen-peers.$(POD_NAMESPACE).svc:9092
             - name: QUEEN_RAFT_TOKEN_FILE
               value: /etc/queen/secrets/raft-token
             - name: JWT_SECRET_FILE

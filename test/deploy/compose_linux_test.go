@@ -1,13 +1,18 @@
 package deploy
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net"
 	"net/http"
 	"os/exec"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"queen/test/harness"
 )
@@ -17,9 +22,28 @@ type service struct {
 	Command         []string
 	Environment     harness.Env
 	Healthcheck     struct{ Test []string }
-	Ports           []struct{ Target int }
+	Ports           []publishedPort
 	Volumes         []struct{ Target string }
 	StopGracePeriod string `json:"stop_grace_period"`
+}
+
+type publishedPort struct {
+	HostIP    string `json:"host_ip"`
+	Published string
+	Target    int
+}
+
+// dialFromHost returns a dialer that reaches a container only through the published ports of its
+// service, as a program on the host does.
+func (s service) dialFromHost(c *container) func(context.Context, string, string) (net.Conn, error) {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		for _, port := range s.Ports {
+			if address == net.JoinHostPort(port.HostIP, port.Published) {
+				return new(net.Dialer).DialContext(ctx, network, fmt.Sprintf("%s:%d", c.ip, port.Target))
+			}
+		}
+		return nil, fmt.Errorf("%s is not published", address)
+	}
 }
 
 // composeServices validates the compose file. Docker Compose rejects unknown fields.
@@ -55,8 +79,11 @@ func TestComposeMirrorsRecordsAcrossARestart(t *testing.T) {
 	n := newNetwork(t)
 	services := composeServices(t)
 	s := services["queen"]
-	if want := harness.SinkEnv("http://minio:9000", "lake"); !maps.Equal(s.Environment, want) {
-		t.Errorf("environment is %v, but the guide has %v", s.Environment, want)
+	got := maps.Clone(s.Environment)
+	maps.DeleteFunc(got, func(name, _ string) bool { return strings.HasPrefix(name, "QUEEN_KAFKA_") })
+	want := harness.SinkEnv("http://minio:9000", "lake")
+	if !maps.Equal(got, want) {
+		t.Errorf("the sink's settings are %v, but the guide has %v", got, want)
 	}
 	grace, err := time.ParseDuration(s.StopGracePeriod)
 	check(t, err)
@@ -75,5 +102,6 @@ func TestComposeMirrorsRecordsAcrossARestart(t *testing.T) {
 	queen.start(t, s.Command...)
 	waitStatus(t, queen.process, url+"/health", http.StatusOK)
 	push(t, url, "", "after")
-	verifyLake(t, queen, 2)
+	produce(t, "127.0.0.1:9092", kgo.Dialer(s.dialFromHost(queen)))
+	verifyLake(t, queen, 3)
 }

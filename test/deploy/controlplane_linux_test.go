@@ -84,8 +84,11 @@ func (k *controlPlane) apply(manifests string) *exec.Cmd {
 // The following types have the fields of the Kubernetes API that the test reads.
 
 type podObject struct {
-	Metadata struct{ Labels map[string]string }
-	Spec     struct {
+	Metadata struct {
+		Name, Namespace string
+		Labels          map[string]string
+	}
+	Spec struct {
 		Hostname, Subdomain           string
 		TerminationGracePeriodSeconds int
 		SecurityContext               struct{ RunAsUser, RunAsGroup, FSGroup int }
@@ -95,7 +98,7 @@ type podObject struct {
 }
 
 type containerSpec struct {
-	Env          []struct{ Name, Value string }
+	Env          []envVar
 	EnvFrom      []struct{ ConfigMapRef struct{ Name string } }
 	VolumeMounts []struct{ Name, MountPath string }
 	Ports        []struct {
@@ -103,6 +106,11 @@ type containerSpec struct {
 		ContainerPort int
 	}
 	LivenessProbe, ReadinessProbe probe
+}
+
+type envVar struct {
+	Name, Value string
+	ValueFrom   struct{ FieldRef struct{ FieldPath string } }
 }
 
 type probe struct {
@@ -123,7 +131,7 @@ type serviceObject struct {
 		ClusterIP                string
 		PublishNotReadyAddresses bool
 		Selector                 map[string]string
-		Ports                    []struct{ TargetPort string }
+		Ports                    []struct{ Name, TargetPort string }
 	}
 }
 

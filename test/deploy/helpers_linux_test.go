@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"queen/test/harness"
 )
@@ -111,6 +114,17 @@ func push(t *testing.T, url, token, id string) {
 		}
 		return status == http.StatusCreated, body
 	})
+}
+
+// produce stores one record in the queue "orders" with a Kafka client.
+func produce(t *testing.T, address string, options ...kgo.Opt) {
+	t.Helper()
+	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(address))...)
+	check(t, err)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	check(t, client.ProduceSync(ctx, &kgo.Record{Topic: "orders", Value: []byte("{}")}).FirstErr())
 }
 
 // verifyLake waits until the lake has the given number of records and matches the log. It runs

@@ -1,8 +1,10 @@
 package deploy
 
 import (
+	"context"
 	"fmt"
 	"maps"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -12,6 +14,8 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"queen/test/harness"
 )
@@ -65,11 +69,27 @@ func TestStatefulSetSurvivesRestartsAndIsMonitored(t *testing.T) {
 	}
 	verifyLake(t, first.container, 6, "--token", token)
 
+	t.Log("a Kafka client in another namespace can start at any pod")
+	for _, p := range pods {
+		produce(t, p.address(t, p.servicePorts["kafka"]), kgo.Dialer(dialFromOtherNamespace),
+			kgo.SASL(plain.Auth{User: "queen", Pass: token}.AsMechanism()))
+	}
+	verifyLake(t, first.container, 9, "--token", token)
+
 	t.Log("a pod that has lost the quorum is live but not ready")
 	for _, p := range pods[1:] {
 		p.process.Kill()
 	}
 	first.waitLiveButNotReady(t)
+}
+
+// dialFromOtherNamespace fails for host names that resolve only in Queen's own namespace.
+func dialFromOtherNamespace(ctx context.Context, network, address string) (net.Conn, error) {
+	host, _, _ := net.SplitHostPort(address)
+	if net.ParseIP(host) == nil && !strings.HasSuffix(host, ".svc") {
+		return nil, fmt.Errorf("%s does not resolve in another namespace", host)
+	}
+	return new(net.Dialer).DialContext(ctx, network, address)
 }
 
 // install applies the manifests. As a user would, it fills in the Secret and the S3 endpoint. It
@@ -95,10 +115,10 @@ func install(t *testing.T, k *controlPlane) {
 // pod is the container of a pod of the StatefulSet.
 type pod struct {
 	*container
-	spec       containerSpec
-	grace      time.Duration
-	dnsNames   []string
-	clientPort string // where the Service "queen" sends requests
+	spec         containerSpec
+	grace        time.Duration
+	dnsNames     []string
+	servicePorts map[string]string // maps each port of the Service "queen" to its target port
 }
 
 // newPod waits until Kubernetes has created a pod, and prepares its container as a kubelet would.
@@ -127,7 +147,10 @@ func newPod(t *testing.T, n *network, k *controlPlane, name string) *pod {
 	if !clients.selects(object) {
 		t.Fatalf("the Service for clients does not select %s", name)
 	}
-	p.clientPort = clients.Spec.Ports[0].TargetPort
+	p.servicePorts = map[string]string{}
+	for _, port := range clients.Spec.Ports {
+		p.servicePorts[port.Name] = port.TargetPort
+	}
 
 	for _, from := range p.spec.EnvFrom {
 		var configMap struct{ Data harness.Env }
@@ -135,7 +158,7 @@ func newPod(t *testing.T, n *network, k *controlPlane, name string) *pod {
 		maps.Copy(p.env, configMap.Data)
 	}
 	for _, v := range p.spec.Env {
-		p.env[v.Name] = v.Value
+		p.env[v.Name] = p.resolve(object, v)
 	}
 	for _, m := range p.spec.VolumeMounts {
 		i := slices.IndexFunc(spec.Volumes, func(v volumeSpec) bool { return v.Name == m.Name })
@@ -143,6 +166,22 @@ func newPod(t *testing.T, n *network, k *controlPlane, name string) *pod {
 	}
 	p.makeReadOnly(t)
 	return p
+}
+
+// resolve returns the value of a variable. Like a kubelet, it reads fields of the pod, and replaces
+// $(NAME) with the value of an earlier variable.
+func (p *pod) resolve(object podObject, v envVar) string {
+	switch v.ValueFrom.FieldRef.FieldPath {
+	case "metadata.name":
+		return object.Metadata.Name
+	case "metadata.namespace":
+		return object.Metadata.Namespace
+	}
+	value := v.Value
+	for name, earlier := range p.env {
+		value = strings.ReplaceAll(value, "$("+name+")", earlier)
+	}
+	return value
 }
 
 // mountVolume mounts a volume that belongs to root, so the pod has access only through fsGroup.
@@ -165,19 +204,21 @@ func (p *pod) mountVolume(t *testing.T, k *controlPlane, v volumeSpec, target st
 	}
 }
 
-// url returns the address of a named port.
-func (p *pod) url(t *testing.T, name string) string {
+// address returns host:port for a named port.
+func (p *pod) address(t *testing.T, name string) string {
 	t.Helper()
 	for _, port := range p.spec.Ports {
 		if port.Name == name {
-			return fmt.Sprintf("http://%s:%d", p.ip, port.ContainerPort)
+			return fmt.Sprintf("%s:%d", p.ip, port.ContainerPort)
 		}
 	}
 	t.Fatalf("%s has no port %q", p.name, name)
 	return ""
 }
 
-func (p *pod) clientURL(t *testing.T) string { return p.url(t, p.clientPort) }
+func (p *pod) url(t *testing.T, name string) string { return "http://" + p.address(t, name) }
+
+func (p *pod) clientURL(t *testing.T) string { return p.url(t, p.servicePorts["http"]) }
 
 func (p *pod) waitProbe(t *testing.T, probe probe, status int) {
 	t.Helper()
