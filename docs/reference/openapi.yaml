@@ -1094,8 +1094,8 @@ paths:
       tags: [Documents]
       summary: Apply operations on documents atomically
       description: >-
-        They run in order, except that `getMany` and `getPrefix` run last. Clients can read the namespace `queen-s3` of
-        the sink, but not write it.
+        They run in order, except that `getMany` and `getPrefix` run last. Clients can read the namespaces `queen-s3` of
+        the sink and `queen-kafka` of the Kafka listener, but not write them.
       security: [{token: [read-write]}]
       requestBody:
         required: true
