@@ -66,7 +66,7 @@ func (n *Node) newAuthGuard(port string, connections int) *authfail.Guard {
 	}
 	register("queen_auth_failures_total",
 		"Authentications that failed because a token, key or certificate was missing or invalid. "+
-			"The port is client, proxy or raft.", guard.Failures)
+			"The port is client, proxy, kafka or raft.", guard.Failures)
 	register("queen_auth_throttled_total",
 		"Failed authentications that were throttled because their address had failed too often.", guard.Throttled)
 	return guard
