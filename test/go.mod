@@ -68,6 +68,7 @@ require (
 	github.com/smira/go-statsd v1.3.4 // indirect
 	github.com/tinylib/msgp v1.6.4 // indirect
 	github.com/twmb/avro v1.9.1 // indirect
+	github.com/twmb/franz-go/pkg/kmsg v1.15.3 // indirect
 	github.com/twpayne/go-geom v1.6.1 // indirect
 	github.com/valyala/bytebufferpool v1.0.0 // indirect
 	github.com/valyala/fasthttp v1.73.0 // indirect
@@ -83,6 +84,7 @@ require (
 
 require (
 	github.com/chromedp/chromedp v0.24.8
+	github.com/twmb/franz-go v1.22.3
 	queen v0.0.0
 )
 
