@@ -20,8 +20,8 @@ func (n *Node) tenantPolicy() *s3client.EndpointPolicy {
 	return policy
 }
 
-// ownAddresses returns the host:port addresses of this node and of all cluster members. Members do
-// not announce their proxy port, so each member is assumed to use the same proxy port as this node.
+// ownAddresses returns the host:port addresses of this node and of all cluster members. Each
+// member is assumed to use the same proxy port and Kafka port as this node.
 func (n *Node) ownAddresses() (addresses []string) {
 	for _, p := range n.ports {
 		addresses = append(addresses, p.addr().String())
@@ -40,8 +40,11 @@ func (n *Node) ownAddresses() (addresses []string) {
 	for _, server := range n.broker.Node().Members() {
 		member := peer.ParseMember(string(server.ID), string(server.Address))
 		addresses = append(addresses, member.Raft, member.HTTP)
-		if host, _, err := net.SplitHostPort(member.HTTP); err == nil && n.proxy != nil {
-			addresses = append(addresses, net.JoinHostPort(host, strconv.Itoa(n.proxy.addr().Port)))
+		host, _, err := net.SplitHostPort(member.HTTP)
+		for _, p := range n.ports {
+			if err == nil && p != n.client.port {
+				addresses = append(addresses, net.JoinHostPort(host, strconv.Itoa(p.addr().Port)))
+			}
 		}
 	}
 	return addresses
