@@ -35,7 +35,8 @@
 //   - In a partition that was never written, an offset above 0 is out of range, and the reported
 //     range is 0 to 0.
 //   - Writes to the namespace queen-s3 are rejected even if the sink is off. The response is a 403
-//     with the code read_only_namespace and the reason kv_sink_namespace.
+//     with the code read_only_namespace and the reason kv_sink_namespace. The namespace
+//     queen-kafka is read-only too.
 //
 // The package makes no decisions about queues, KV entries or offsets. broker/state makes these
 // decisions, at the time when a command is applied. This package uses raft only through Broker and

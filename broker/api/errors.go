@@ -83,7 +83,7 @@ func errorTable() []errorSpec {
 		{codeNoRoute, http.StatusNotFound, 0, "not found"},
 		{codeNotFound, http.StatusNotFound, 0, "not found"},
 		{codeMethod, http.StatusMethodNotAllowed, 0, "method not allowed"},
-		{codeReadOnly, http.StatusForbidden, 0, "this namespace is written by the S3 sink and is read-only over HTTP"},
+		{codeReadOnly, http.StatusForbidden, 0, "this namespace is written by Queen and is read-only over HTTP"},
 		{codeKVBadRequest, http.StatusBadRequest, 0, "bad request"},
 		{codeKVUnavailable, http.StatusServiceUnavailable, 1, "try again"},
 		{codeKVError, http.StatusInternalServerError, 0, "internal error"},

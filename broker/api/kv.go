@@ -126,7 +126,7 @@ func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
 		switch {
 		case !ops[i].Kind.Writes():
 		case ops[i].NS == state.SinkNamespace:
-			e := newError(codeReadOnly, "")
+			e := newError(codeReadOnly, "this namespace is written by the S3 sink and is read-only over HTTP")
 			e.Reason = "kv_sink_namespace"
 			return e
 		case ops[i].NS == TopicNamespace:
