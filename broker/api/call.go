@@ -170,10 +170,19 @@ func (c *Call) Decompress(encoding string, compressed []byte, use func([]byte) e
 	return err
 }
 
-// ReserveResponse sets the memory in bytes that the call holds while it writes its response.
-func (c *Call) ReserveResponse(size int) error {
-	c.server.responses.shrink(c.ctx, c.server.responseShare(size))
-	return c.server.reserveResponse(c.ctx, size)
+// ReserveResponse waits for size bytes of the budget for responses. Call it before the response is
+// built, because a call that waits has no share of that budget.
+func (c *Call) ReserveResponse(size int) error { return c.server.reserveResponse(c.ctx, size) }
+
+// HoldResponse sets the memory in bytes that the call holds while it writes a finished response. It
+// fails at once if that memory is not free.
+func (c *Call) HoldResponse(size int) error {
+	s := c.server
+	s.responses.shrink(c.ctx, s.responseShare(size))
+	if !s.responses.grow(c.ctx, s.responseShare(size)) {
+		return s.responses.exhausted("responses")
+	}
+	return nil
 }
 
 // TryCatchUp waits, for at most a second, until this node has applied everything that the client

@@ -131,7 +131,7 @@ const (
 
 // Fetch waits for records, and passes them to visit in the order of the partitions. i is an index
 // into f.Partitions, and ts is when the record was stored. Fetch reserves the memory for a response
-// that holds all the records.
+// that holds all the records, and returns fewer records if memory is short.
 //
 // A consumer that gets ErrOutOfRange may jump to the end of the partition and skip records. So the
 // error is only returned after a command has passed through the log. Without that command, this
@@ -164,11 +164,14 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, ts record.Mic
 		return nil, err
 	}
 	results := make([]FetchResult, len(cursors))
-	budget := &fetchBudget{left: req.maxBytes, perRecord: fetchRecordBytes}
+	budget := &fetchBudget{left: req.maxBytes, perRecord: fetchRecordBytes, keepsRecords: true}
 	for i, cur := range cursors {
 		e := &req.entries[i]
 		results[i] = cur.result()
 		bytes := req.maxBytes - budget.left + min(budget.left, int64(e.maxBytes))
+		if len(cur.appends) > 0 { // the first record may exceed every limit
+			bytes = max(bytes, int64(cur.appends[0].Weight)/int64(cur.appends[0].Count))
+		}
 		held := len(cursors)*entryMemory + fetchCopies*int(bytes)
 		err := s.readEntry(c.ctx, e, cur, held, budget, func(rec record.Record, ts record.Micros) error {
 			if rec.Encrypted {

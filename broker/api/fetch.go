@@ -303,6 +303,9 @@ type fetchBudget struct {
 	read    int64 // bytes of the appends that were read
 	// perRecord is how many bytes each record counts in addition to its payload.
 	perRecord int
+	// keepsRecords says that the records stay in memory until the whole fetch is read. Such a fetch
+	// ends early instead of waiting for more memory, because a request that waits has no share.
+	keepsRecords bool
 }
 
 // maxFetchRead limits the bytes that a fetch reads, whether or not the bytes are returned. An
@@ -380,7 +383,12 @@ func (s *server) readEntry(
 		return nil
 	}
 	for len(cur.appends) > 0 && call.left > 0 && call.read < maxFetchRead {
-		if err := s.reserveResponse(ctx, held+cur.readMemory(e.maxBytes)); err != nil {
+		memory := held + cur.readMemory(e.maxBytes)
+		if call.keepsRecords && call.started && !s.responses.grow(ctx, s.responseShare(memory)) {
+			call.left = 0
+			break
+		}
+		if err := s.reserveResponse(ctx, memory); err != nil {
 			return err
 		}
 		list := segment.NewListing(cur.queue, cur.appends)

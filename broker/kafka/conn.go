@@ -299,7 +299,7 @@ func (c *conn) answer(r *request) error {
 		return fmt.Errorf("%s: %w", h.name(), err)
 	}
 	frame := appendResponse(nil, h, resp)
-	if err := r.call.ReserveResponse(cap(frame)); err != nil {
+	if err := r.call.HoldResponse(cap(frame)); err != nil {
 		return err
 	}
 	_, err = c.socket.Write(frame)

@@ -40,6 +40,13 @@ func (c *conn) metadata(call *api.Call, req *kmsg.MetadataRequest) (kmsg.Respons
 	if err != nil {
 		return nil, err
 	}
+	entries := 0
+	for _, t := range topics {
+		entries += 1 + int(t.partitions)
+	}
+	if err := call.ReserveResponse(min(entries, maxDescribedPartitions) * describedPartitionMemory); err != nil {
+		return nil, err
+	}
 	resp := describeCluster(req, cluster)
 	described := 0
 	for _, name := range names {
@@ -54,9 +61,6 @@ func (c *conn) metadata(call *api.Call, req *kmsg.MetadataRequest) (kmsg.Respons
 		if t.text != "" { // the response has no room for the text
 			c.server.warn(call.Log(), "metadata "+t.code.Message).Str("topic", name[:min(len(name), 255)]).
 				Str("reason", t.text).Msg("Kafka topic is not available")
-		}
-		if err := call.ReserveResponse(min(described, maxDescribedPartitions) * describedPartitionMemory); err != nil {
-			return nil, err
 		}
 		resp.Topics = append(resp.Topics, describeTopic(name, t, cluster))
 	}
