@@ -33,8 +33,9 @@ const (
 	// maxEntries limits the topics and the partitions that one request names.
 	maxEntries = 10_000
 
-	// A connection holds at most maxQueued unanswered requests, with at most maxQueuedBytes
-	// together. A larger request is read only when the connection holds no other request.
+	// A connection holds at most maxQueued unanswered Produce requests, with at most maxQueuedBytes
+	// together. A larger request, or a request of another kind, is held alone. Otherwise requests
+	// could keep their memory for 30 s behind a fetch that waits.
 	maxQueued      = 16
 	maxQueuedBytes = 4 << 20
 )
@@ -198,7 +199,9 @@ func (c *conn) readRequest() (*request, error) {
 	ctx := c.reading
 	limit := maxRequestBytes
 	memory := 0
+	r := &request{room: maxQueuedBytes}
 	if isProduce {
+		r.room = int64(min(max(size, maxQueuedBytes/maxQueued), maxQueuedBytes))
 		ctx = c.open
 		limit = c.server.opts.MaxBody
 		memory = produceMemory(size)
@@ -207,7 +210,6 @@ func (c *conn) readRequest() (*request, error) {
 		return nil, malformed("%s has %d bytes, at most %d are allowed (is the client set up for TLS, "+
 			"or for another protocol?)", kmsg.NameForKey(key), size, limit)
 	}
-	r := &request{room: int64(min(max(size, maxQueuedBytes/maxQueued), maxQueuedBytes))}
 	if err := c.room.Acquire(c.reading, r.room); err != nil {
 		return nil, err
 	}
@@ -253,32 +255,21 @@ func parseHeader(key int16, frame []byte) (h header, rest []byte, err error) {
 
 // answerRequests answers the queued requests in order, until the queue is closed.
 func (c *conn) answerRequests() error {
-	var next *request // taken from the queue, but not answered yet
-	defer func() {
-		if next != nil {
-			c.finish(next)
-		}
-	}()
-	for {
-		r := next
-		next = nil
-		if r == nil {
-			r = <-c.queue
-		}
-		if r == nil || c.open.Err() != nil {
-			next = r
-			return c.open.Err()
-		}
-		var err error
-		if r.key == kmsg.Produce.Int16() {
-			next, err = c.answerProduce(r)
-		} else {
+	for r := range c.queue {
+		err := c.open.Err()
+		switch {
+		case err != nil:
+			c.finish(r)
+		case r.key == kmsg.Produce.Int16():
+			err = c.answerProduce(r)
+		default:
 			err = c.answer(r)
 		}
 		if err != nil {
 			return err
 		}
 	}
+	return c.open.Err()
 }
 
 // answer answers a request other than Produce, and finishes it.
@@ -322,7 +313,7 @@ func appendResponse(dst []byte, h header, resp kmsg.Response) []byte {
 // finish releases what a request holds.
 func (c *conn) finish(r *request) {
 	r.call.End()
-	c.room.Release(r.room)
+	defer c.room.Release(r.room) // last, so that a connection is idle between two fetches
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.unanswered--

@@ -43,9 +43,9 @@ type batch struct {
 	offset  int64 // of the first record, after the push
 }
 
-// answerProduce answers a Produce request, together with the Produce requests that are queued right
-// behind it (invariant 4). If it has taken another request from the queue, it returns that request.
-func (c *conn) answerProduce(first *request) (next *request, err error) {
+// answerProduce answers a Produce request, together with the requests that are queued behind it
+// (invariant 4). Those are Produce requests too: see maxQueued.
+func (c *conn) answerProduce(first *request) error {
 	taken := []*request{first}
 	defer func() {
 		for _, r := range taken {
@@ -65,21 +65,16 @@ func (c *conn) answerProduce(first *request) (next *request, err error) {
 		if size >= maxMergedBytes || len(c.queue) == 0 {
 			break
 		}
-		r := <-c.queue
-		if r.key != kmsg.Produce.Int16() {
-			next = r
-			break
-		}
-		taken = append(taken, r)
+		taken = append(taken, <-c.queue)
 	}
 	var batches []*batch
 	for _, p := range merged {
 		batches = append(batches, p.batches...)
 	}
 	if err := c.store(first.call, batches); err != nil {
-		return next, err
+		return err
 	}
-	return next, errors.Join(c.respond(merged), invalid)
+	return errors.Join(c.respond(merged), invalid)
 }
 
 // convert parses a request, and converts its records to payloads. A batch that cannot be stored
