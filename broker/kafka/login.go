@@ -18,6 +18,10 @@ const (
 	// A client has loginTimeout to log in, and each of its requests may have maxLoginBytes.
 	loginTimeout  = 10 * time.Second
 	maxLoginBytes = 16 << 10
+	// maxLoginRequests limits the requests up to SaslHandshake. A client needs three if its first
+	// version of ApiVersions is too new. Each response protects the connection from eviction for a
+	// moment, so without a limit, anonymous clients could keep all connection slots.
+	maxLoginRequests = 4
 
 	renewInterval = time.Second
 	mechanism     = "PLAIN"
@@ -27,7 +31,7 @@ const (
 // SaslHandshake, and then its credentials.
 func (c *conn) login() (*Session, error) {
 	c.idle.Reset(loginTimeout)
-	for {
+	for range maxLoginRequests {
 		h, req, err := c.readLoginRequest()
 		if err != nil {
 			return nil, err
@@ -43,6 +47,7 @@ func (c *conn) login() (*Session, error) {
 			return nil, c.rejectAnonymous(h)
 		}
 	}
+	return nil, malformed("%d requests without SaslHandshake", maxLoginRequests)
 }
 
 func (c *conn) rejectAnonymous(h header) error {
