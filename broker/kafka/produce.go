@@ -17,6 +17,9 @@ const (
 	maxMergedBytes = 4 << 20
 	// batchMemory is the memory in bytes of a batch without its records, with its response.
 	batchMemory = 768
+	// maxPushes limits the pushes with which store looks for the batches that cause an error. The
+	// first batch is always reached, so each retry of a producer makes progress.
+	maxPushes = 64
 	// minDedupSeconds is the shortest dedupWindowSeconds that an idempotent producer may rely on. By
 	// default, librdkafka retries for 300 s and Java for 120 s.
 	minDedupSeconds = 900
@@ -71,7 +74,7 @@ func (c *conn) answerProduce(first *request) error {
 	for _, p := range merged {
 		batches = append(batches, p.batches...)
 	}
-	if err := c.store(first.call, batches); err != nil {
+	if err := c.store(first.call, batches, new(maxPushes)); err != nil {
 		return err
 	}
 	return errors.Join(c.respond(merged), invalid)
@@ -235,8 +238,13 @@ func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
 }
 
 // store stores the batches that have not failed, as one push if possible. Each batch gets an offset
-// or a failure. After an error, it is unknown what was stored.
-func (c *conn) store(call *api.Call, batches []*batch) error {
+// or a failure. After an error, it is unknown what was stored. store counts pushesLeft down.
+func (c *conn) store(call *api.Call, batches []*batch, pushesLeft *int) error {
+	if *pushesLeft == 0 {
+		c.refuse(batches, failure{code: retryLater, text: "too many other batches were rejected: send it again"})
+		return nil
+	}
+	*pushesLeft--
 	admitted, err := c.admitInOrder(call, batches)
 	if err != nil || len(admitted) == 0 {
 		return err
@@ -260,17 +268,21 @@ func (c *conn) store(call *api.Call, batches []*batch) error {
 	if !f.code.Retriable && len(admitted) > 1 {
 		// A producer gives up after this error, so only the batches that cause it may get it.
 		for half := range slices.Chunk(admitted, (len(admitted)+1)/2) {
-			if err := c.store(call, half); err != nil {
+			if err := c.store(call, half, pushesLeft); err != nil {
 				return err
 			}
 		}
 		return nil
 	}
-	for _, b := range admitted {
+	c.refuse(admitted, f)
+	return nil
+}
+
+func (c *conn) refuse(batches []*batch, f failure) {
+	for _, b := range batches {
 		b.failure = f
 		c.refusals.note(b)
 	}
-	return nil
 }
 
 // respond sends the responses to requests whose batches are stored or have failed.
