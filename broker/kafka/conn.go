@@ -96,6 +96,7 @@ func (s *Server) serve(socket net.Conn) {
 		queue:   make(chan *request, maxQueued),
 		room:    semaphore.NewWeighted(maxQueuedBytes),
 	}
+	c.refusals.now = s.opts.Now
 	c.open, c.close = context.WithCancel(s.closed)
 	c.reading, c.stopReading = context.WithCancel(c.open)
 	context.AfterFunc(c.open, func() { _ = c.tracker.Close() })

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"strconv"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -30,6 +31,9 @@ const (
 	maxSequence = 1 << 30
 	// maxRefusals is how many partitions a connection remembers a refusal for.
 	maxRefusals = 4096
+	// refusalLifetime is how long a refusal counts if its batch does not come again. The producer
+	// may have sent that batch to another node. A later batch could then never be the lowest.
+	refusalLifetime = 30 * time.Second
 )
 
 func (b *batch) isIdempotent() bool { return b.header.ProducerID >= 0 }
@@ -123,16 +127,22 @@ func followsStored(call *api.Call, b *batch) (found bool, err error) {
 }
 
 // refusals remembers, for each stream, the lowest sequence number that the producer was told to
-// send again. The zero value is empty.
+// send again.
 type refusals struct {
+	now    func() time.Time
 	seed   maphash.Seed
-	lowest map[uint64]int32 // by the hash of the streamKey, so that no names are kept
+	lowest map[uint64]refusal // by the hash of the streamKey, so that no names are kept
+}
+
+type refusal struct {
+	sequence int32
+	at       time.Time
 }
 
 func (r *refusals) keyOf(b *batch) uint64 {
 	if r.lowest == nil {
 		r.seed = maphash.MakeSeed()
-		r.lowest = map[uint64]int32{}
+		r.lowest = map[uint64]refusal{}
 	}
 	return maphash.Comparable(r.seed, b.stream())
 }
@@ -140,7 +150,7 @@ func (r *refusals) keyOf(b *batch) uint64 {
 func (r *refusals) isLowest(b *batch) bool {
 	key := r.keyOf(b)
 	lowest, refused := r.lowest[key]
-	return refused && lowest == b.header.FirstSequence
+	return refused && lowest.sequence == b.header.FirstSequence
 }
 
 // note records the outcome of a batch. Every error that the producer retries counts as a refusal.
@@ -155,7 +165,9 @@ func (r *refusals) note(b *batch) {
 	case !b.failed() || !b.code.Retriable:
 		delete(r.lowest, key)
 	case refused:
-		r.lowest[key] = min(lowest, sequence)
+		if sequence <= lowest.sequence || r.now().Sub(lowest.at) > refusalLifetime {
+			r.lowest[key] = refusal{sequence: sequence, at: r.now()}
+		}
 	default:
 		for other := range r.lowest { // forgetting a refusal only costs another retry
 			if len(r.lowest) < maxRefusals {
@@ -163,6 +175,6 @@ func (r *refusals) note(b *batch) {
 			}
 			delete(r.lowest, other)
 		}
-		r.lowest[key] = sequence
+		r.lowest[key] = refusal{sequence: sequence, at: r.now()}
 	}
 }
