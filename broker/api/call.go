@@ -65,6 +65,7 @@ func (h *Handler) Begin(ctx context.Context, client Client, size int, stores boo
 		err := use.tenant.AdmitRequest(use.limits, use.declaredBytes > use.freeBytes)
 		overRate, ok := errors.AsType[*quota.RateError](err)
 		if !ok {
+			use.chargeDeclared()
 			return call, err
 		}
 		if err := retry.Sleep(ctx, min(overRate.RetryAfter, time.Second)); err != nil {
@@ -73,7 +74,8 @@ func (h *Handler) Begin(ctx context.Context, client Client, size int, stores boo
 	}
 }
 
-// End releases the memory of the call, and counts its body against the tenant's quota.
+// End releases the memory of the call, and counts the bytes that decompression has added against
+// the tenant's quota.
 func (c *Call) End() {
 	c.server.releaseMemory(c.ctx)
 	quotaOf(c.ctx).finish(c.ctx)

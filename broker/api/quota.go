@@ -26,6 +26,7 @@ type quotaUse struct {
 	declaredBytes int64 // Content-Length, or -1
 	bodyBytes     int64 // bytes read so far, before or after decompression, whichever is more
 	bodyRead      bool  // the body was read completely
+	chargedBytes  int64 // bytes that were counted before the body was read
 
 	reserved int64 // bytes reserved in the storage quota
 }
@@ -59,6 +60,15 @@ func (s *server) admitRequest(r *http.Request, route *Route) (err error) {
 	c.quota = use
 	unknownSize := r.ContentLength < 0 || r.Header.Get("Content-Encoding") != ""
 	return quotaError(use.tenant.AdmitRequest(use.limits, unknownSize || r.ContentLength > use.freeBytes))
+}
+
+// chargeDeclared counts the body of a Call before it is read. A Call waits only at its start, so
+// any number of calls could otherwise start before the first body is counted.
+func (u *quotaUse) chargeDeclared() {
+	if u.declaredBytes > u.freeBytes {
+		u.tenant.ChargeBytes(u.limits, u.declaredBytes)
+		u.chargedBytes = u.declaredBytes
+	}
 }
 
 // noteBody records that n bytes of the body were read or decompressed.
@@ -123,8 +133,8 @@ func (u *quotaUse) finish(ctx context.Context) {
 	if u == nil {
 		return
 	}
-	if !u.bodyRead && u.bodyBytes > u.freeBytes {
-		u.tenant.ChargeBytes(u.limits, u.bodyBytes)
+	if !u.bodyRead && u.bodyBytes > max(u.freeBytes, u.chargedBytes) {
+		u.tenant.ChargeBytes(u.limits, u.bodyBytes-u.chargedBytes)
 	}
 	switch {
 	case u.reserved == 0:
