@@ -13,7 +13,6 @@ import (
 	"queen/broker/kv"
 	"queen/broker/quota"
 	"queen/broker/state"
-	"queen/internal/retry"
 )
 
 // Client is an authenticated connection that speaks another protocol than HTTP. The owner of the
@@ -40,8 +39,9 @@ type Call struct {
 }
 
 // Begin starts a request with a body of size bytes. If the tenant is over a rate quota, Begin waits
-// until the quota allows the request. stores says whether the request carries data to store. Only
-// then does a small body count against the bytes per second. The caller must call End.
+// until the quota allows the request, or fails when the node stops. stores says whether the request
+// carries data to store. Only then does a small body count against the bytes per second. The caller
+// must call End.
 func (h *Handler) Begin(ctx context.Context, client Client, size int, stores bool) (*Call, error) {
 	if !h.ready() {
 		return nil, errStarting()
@@ -68,8 +68,12 @@ func (h *Handler) Begin(ctx context.Context, client Client, size int, stores boo
 			use.chargeDeclared()
 			return call, err
 		}
-		if err := retry.Sleep(ctx, min(overRate.RetryAfter, time.Second)); err != nil {
-			return nil, err
+		select {
+		case <-time.After(min(overRate.RetryAfter, time.Second)):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-h.opts.Stop:
+			return nil, quotaError(err)
 		}
 	}
 }
