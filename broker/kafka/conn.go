@@ -28,7 +28,8 @@ const (
 
 	// maxRequestBytes is the size limit of every request except Produce.
 	maxRequestBytes = 1 << 20
-	// decodeFactor is how many times its size a crafted request may take once kmsg has decoded it.
+	// decodeFactor is how many times its size a request reserves for kmsg to decode it. Crafted
+	// tagged fields take up to three times as much. The budget for bodies leaves room for that.
 	decodeFactor = 32
 	// maxEntries limits the topics and the partitions that one request names.
 	maxEntries = 10_000
