@@ -157,11 +157,15 @@ func (c *Call) Recycle(b []byte) { c.server.buffers.put(b) }
 
 // Decompress passes the decompressed bytes to use, which must not keep them. encoding is "gzip",
 // "snappy", "lz4" or "zstd". Once a call has decompressed as much as the body limit, Decompress
-// fails. It must not be called again after an error.
+// fails. It also fails if the tenant is far over its bytes per second. It must not be called again
+// after an error.
 func (c *Call) Decompress(encoding string, compressed []byte, use func([]byte) error) error {
 	s := c.server
 	if c.decompressed >= s.opts.MaxBody {
 		return s.bodyTooLarge()
+	}
+	if err := quotaOf(c.ctx).checkDebt(); err != nil {
+		return err
 	}
 	plain, err := s.decompress(c.ctx, encoding, compressed, c.used)
 	if err != nil {

@@ -71,6 +71,28 @@ func (u *quotaUse) chargeDeclared() {
 	}
 }
 
+// maxDebt is for how long a tenant may be over its bytes per second before checkDebt fails. Kafka
+// clients give up on a request after about that time anyway.
+const maxDebt = 30 * time.Second
+
+// checkDebt fails if other requests have put the tenant far over its bytes per second. Without the
+// check, 1,000 calls of 1 KB could begin together, and each decompress to 32 MiB.
+func (u *quotaUse) checkDebt() error {
+	if u == nil {
+		return nil
+	}
+	err := u.tenant.AdmitBytes(u.limits, 0)
+	overRate, ok := errors.AsType[*quota.RateError](err)
+	if !ok {
+		return err
+	}
+	own := time.Duration(u.chargedBytes) * time.Second / time.Duration(overRate.PerSecond)
+	if overRate.RetryAfter <= own+maxDebt {
+		return nil
+	}
+	return quotaError(err)
+}
+
 // noteBody records that n bytes of the body were read or decompressed.
 func (u *quotaUse) noteBody(n int) {
 	if u != nil {
