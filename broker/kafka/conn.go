@@ -3,6 +3,7 @@ package kafka
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -161,6 +162,8 @@ func (c *conn) run(work func() error) (ok bool) {
 	err := work()
 	refusal, refused := errors.AsType[*api.Error](err)
 	switch {
+	case errors.As(err, new(tls.RecordHeaderError)):
+		c.server.warn(&c.log, "plaintext").Msg("closing a Kafka connection, because the client does not use TLS")
 	case errors.Is(err, errMalformed):
 		c.server.warn(&c.log, "malformed").Err(err).Msg("closing a Kafka connection")
 	case refused:

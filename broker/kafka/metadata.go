@@ -62,6 +62,10 @@ func (c *conn) metadata(call *api.Call, req *kmsg.MetadataRequest) (kmsg.Respons
 			c.server.warn(call.Log(), "metadata "+t.code.Message).Str("topic", name[:min(len(name), 255)]).
 				Str("reason", t.text).Msg("Kafka topic is not available")
 		}
+		if t.hidden > 0 && !listsAll {
+			c.server.warn(call.Log(), "hidden partitions").Str("topic", name).Int("hidden", t.hidden).
+				Msg("Kafka consumers do not see all partitions of this queue, only those named 0 to 1023")
+		}
 		resp.Topics = append(resp.Topics, describeTopic(name, t, cluster))
 	}
 	return resp, nil

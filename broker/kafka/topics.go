@@ -43,6 +43,7 @@ type topic struct {
 	partitions int32
 	hasEntry   bool
 	isEmpty    bool // the queue has no partition of any name
+	hidden     int  // partitions that Kafka clients cannot see, such as "Default"
 }
 
 // check returns why a partition cannot be used.
@@ -96,29 +97,33 @@ func readTopic(rd *state.Reader, tenant [16]byte, name string) (topic, error) {
 	// Older builds let clients write to the namespace. A foreign value counts as 0 partitions.
 	_ = json.Unmarshal(stored.Value, &entry)
 	t.hasEntry = hasEntry
-	t.partitions = max(min(entry.Partitions, maxPartitions), writtenPartitions(rd, q), defaultPartitions)
+	numbered, end := numberedPartitions(rd, q)
+	t.partitions = max(min(entry.Partitions, maxPartitions), end, defaultPartitions)
+	t.hidden = rd.PartitionCount(q.ID) - numbered
 	return t, err
 }
 
-// writtenPartitions returns 1 more than the highest number that names a partition of a queue, or 0.
-// Only numbers below maxPartitions count, so at most that many partitions are looked at.
-func writtenPartitions(rd *state.Reader, q *state.QueueConfig) (count int32) {
+// numberedPartitions counts the partitions of a queue whose names are numbers below maxPartitions.
+// end is 1 more than the highest of these numbers, or 0. At most maxPartitions names are looked at.
+func numberedPartitions(rd *state.Reader, q *state.QueueConfig) (count int, end int32) {
 	if rd.PartitionCount(q.ID) > maxPartitions {
-		for count = maxPartitions; count > 0; count-- {
-			if _, ok := rd.Partition(q.ID, partitionName(count-1)); ok {
-				break
+		for n := range int32(maxPartitions) {
+			if _, ok := rd.Partition(q.ID, partitionName(n)); ok {
+				count++
+				end = n + 1
 			}
 		}
-		return count
+		return count, end
 	}
 	for i := range rd.PartitionCount(q.ID) {
 		name := rd.PartitionAt(q.ID, i).Name
 		n, err := strconv.ParseUint(name, 10, 16)
 		if err == nil && n < maxPartitions && (name == "0" || name[0] != '0') {
-			count = max(count, int32(n)+1)
+			count++
+			end = max(end, int32(n)+1)
 		}
 	}
-	return count
+	return count, end
 }
 
 // createTopic creates the queue and the KV entry of a topic, unless they exist.
