@@ -1,16 +1,11 @@
 package e2e
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -55,7 +50,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	adminFile := secretFile(admin)
 	bins, err := harness.Build()
 	must(err)
-	cert, key := selfSigned(t)
+	cert, key := harness.SelfSigned(t)
 
 	// call repeats a request until the response contains want, and returns its body.
 	call := func(token, method, url, body, want string) (text []byte) {
@@ -139,7 +134,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	// Both ports switch to a certificate of another CA.
 	oldCA := cert + ".old"
 	must(os.Link(cert, oldCA))
-	newCert, newKey := selfSigned(t)
+	newCert, newKey := harness.SelfSigned(t)
 	must(os.Rename(newCert, cert))
 	must(os.Rename(newKey, key))
 	call("", "GET", proxy+"/livez", "", "alive")
@@ -171,21 +166,4 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	queen(0, `"pushed": 3`, "QUEEN_TOKEN="+apiKey, append(replay, "--tenant", tenant, "--json")...)
 	queen(0, proxy, "QUEEN_TOKEN="+apiKey, "tail", "again", "--broker", proxy)
 	queen(1, "does not exist", "QUEEN_TOKEN="+admin, "tail", "again", "--broker", broker)
-}
-
-// selfSigned returns the paths of a new certificate for 127.0.0.1 and of its key.
-func selfSigned(t *testing.T) (cert, key string) {
-	t.Helper()
-	public, private, keyErr := ed25519.GenerateKey(nil)
-	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
-	certDER, certErr := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	keyDER, marshalErr := x509.MarshalPKCS8PrivateKey(private)
-	cert, key = filepath.Join(t.TempDir(), "cert.pem"), filepath.Join(t.TempDir(), "key.pem")
-	if err := errors.Join(keyErr, certErr, marshalErr,
-		os.WriteFile(cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certDER}), 0o600),
-		os.WriteFile(key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), 0o600),
-	); err != nil {
-		t.Fatal(err)
-	}
-	return cert, key
 }
