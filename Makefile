@@ -15,6 +15,7 @@ PACKAGES ?= ./...
 GOLANGCI_VERSION    := v2.15.0
 GOVULNCHECK_VERSION := v1.10.0
 ICEBERG_VERSION     := 1.12.0
+KCAT_VERSION        := 1.7.1
 MINIO_VERSION       := 2025.01.20.14.49.07
 RUST_CLIENT_VERSION := 2.7.0
 GOLANGCI    := bin/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
@@ -45,7 +46,7 @@ MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|Te
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core console-core \
 	demo-test sim-fixed static release deploy-test ci-full test-long race e2e console minio corruption compat \
-	openapi clients mutation chaos sim fuzz stress
+	openapi clients kafka mutation chaos sim fuzz stress
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -117,8 +118,8 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 ##@ Slow or randomized
 
 ci-full: ## run all of the following and print the time of each (needs root on Linux)
-	@test/steps.sh "make e2e" "make console" "make minio" "make chaos" "make compat" "make openapi" "make clients" "make mutation" \
-		"make corruption" "make sim" "make fuzz" "make test-long" "make race" "make stress" \
+	@test/steps.sh "make e2e" "make console" "make minio" "make chaos" "make compat" "make openapi" "make clients" "make kafka" \
+		"make mutation" "make corruption" "make sim" "make fuzz" "make test-long" "make race" "make stress" \
 		"make deploy-test" "make release"
 
 release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums, in dist/
@@ -166,6 +167,9 @@ openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with op
 clients: bin/clients/ready bin/rust-client/ready ## run the tests of the public Python and Rust clients (needs cargo), and the examples in docs/consumers.md
 	cp test/clients/conftest.py bin/clients/source/tests/
 	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
+
+kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run six public Kafka clients against the Kafka listener (needs Java 17, mvn, apt-get)
+	cd test && $(GO) test -count=1 -timeout 20m -v ./kafka
 
 mutation: ## break each exactly-once invariant in the source and check that a test fails
 	cd test && $(GO) test -count=1 -timeout 90m -v ./mutation
@@ -216,6 +220,29 @@ bin/rust-client/ready: test/clients/crate.sha256
 		cargo test --quiet --locked --no-run --target-dir target \
 		$(addprefix --test ,admin core coverage docs kv_timers locks reads semantics streams)
 	touch $@
+
+bin/kafka/jars/ready: test/kafka/pom.xml
+	rm -rf $(@D)
+	mvn --batch-mode --quiet --strict-checksums --file $< \
+		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory="$(CURDIR)/$(@D)"
+	touch $@
+
+bin/kafka/Client.class: test/kafka/Client.java bin/kafka/jars/ready
+	javac -proc:none -cp 'bin/kafka/jars/*' -d $(@D) $<
+
+bin/kafka/venv/ready: test/kafka/requirements.txt
+	rm -rf $(@D)
+	$(PYTHON) -m venv $(@D)
+	$(@D)/bin/pip install --quiet --retries 10 -r $<
+	touch $@
+
+# conda-forge has no kcat. Debian's is unpacked with its libraries, which the script then finds.
+bin/kafka/kcat:
+	rm -rf $@.d && mkdir -p $@.d
+	cd $@.d && apt-get download 'kcat=$(KCAT_VERSION)*' librdkafka1 libyajl2 libsasl2-2 && \
+		for deb in *.deb; do dpkg -x "$$deb" . || exit; done
+	printf '#!/bin/sh\nLD_LIBRARY_PATH=$$(echo "$$0".d/usr/lib/*-linux-*) exec "$$0".d/usr/bin/kcat "$$@"\n' > $@
+	chmod +x $@
 
 bin/iceberg/jars/ready: test/compat/jars.sha256
 	rm -rf $(@D) && mkdir -p $(@D)

@@ -1,0 +1,92 @@
+import java.io.*;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.*;
+import java.util.stream.IntStream;
+import org.apache.kafka.clients.admin.*;
+import org.apache.kafka.clients.consumer.*;
+import org.apache.kafka.clients.producer.*;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.header.Headers;
+import org.apache.kafka.common.serialization.*;
+
+/** Drives the Java client. doc.go describes the arguments and the lines. */
+public class Client {
+    public static void main(String[] args) throws Exception {
+        var settings = new Properties();
+        for (var arg : args) {
+            var pair = arg.split("=", 2);
+            if (pair.length == 2) settings.put(pair[0], pair[1]);
+        }
+        switch (args[0]) {
+            case "create" -> create(settings, args[1], Integer.parseInt(args[2]));
+            case "produce" -> produce(settings, args[1]);
+            case "consume" -> consume(settings, args[1], Integer.parseInt(args[2]), Integer.parseInt(args[3]));
+            case "subscribe" -> subscribe(settings, args[1]);
+            default -> throw new IllegalArgumentException(args[0]);
+        }
+    }
+
+    static void create(Properties settings, String topic, int partitions) throws Exception {
+        try (var admin = Admin.create(settings)) {
+            admin.createTopics(List.of(new NewTopic(topic, Optional.of(partitions), Optional.empty()))).all().get();
+        }
+    }
+
+    static void produce(Properties settings, String topic) throws Exception {
+        try (var producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer())) {
+            if (settings.containsKey("transactional.id")) producer.initTransactions();
+            var input = new BufferedReader(new InputStreamReader(System.in));
+            for (var line = input.readLine(); line != null; line = input.readLine()) {
+                var f = line.split(" ");
+                var r = new ProducerRecord<>(
+                    topic, Integer.valueOf(f[0]), Long.valueOf(f[2]), decode(f[3]), decode(f[4]));
+                for (int i = 5; i < f.length; i += 2) {
+                    r.headers().add(new String(decode(f[i]), StandardCharsets.UTF_8), decode(f[i + 1]));
+                }
+                producer.send(r, (stored, error) -> {
+                    if (error != null) {
+                        error.printStackTrace();
+                        Runtime.getRuntime().halt(1);
+                    }
+                    print(stored.partition(), stored.offset(), stored.timestamp(), r.key(), r.value(), r.headers());
+                });
+            }
+        }
+    }
+
+    static void consume(Properties settings, String topic, int partitions, int count) {
+        try (var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+            var assigned = IntStream.range(0, partitions).mapToObj(p -> new TopicPartition(topic, p)).toList();
+            consumer.assign(assigned);
+            consumer.seekToBeginning(assigned);
+            while (count > 0) {
+                for (var r : consumer.poll(Duration.ofSeconds(1))) {
+                    print(r.partition(), r.offset(), r.timestamp(), r.key(), r.value(), r.headers());
+                    count--;
+                }
+            }
+        }
+    }
+
+    static void subscribe(Properties settings, String topic) {
+        try (var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+            consumer.subscribe(List.of(topic));
+            while (true) consumer.poll(Duration.ofSeconds(1));
+        }
+    }
+
+    static void print(int partition, long offset, long timestamp, byte[] key, byte[] value, Headers headers) {
+        var line = partition + " " + offset + " " + timestamp + " " + encode(key) + " " + encode(value);
+        for (var h : headers) line += " " + encode(h.key().getBytes(StandardCharsets.UTF_8)) + " " + encode(h.value());
+        System.out.println(line);
+    }
+
+    static String encode(byte[] bytes) {
+        return bytes == null ? "-" : "x" + HexFormat.of().formatHex(bytes);
+    }
+
+    static byte[] decode(String field) {
+        return field.equals("-") ? null : HexFormat.of().parseHex(field.substring(1));
+    }
+}

@@ -1,0 +1,116 @@
+"""Drives librdkafka or kafka-python, as the first argument says. doc.go describes the rest."""
+
+import functools
+import os
+import sys
+import threading
+
+
+def encode(data):
+    return "-" if data is None else "x" + data.hex()
+
+
+def decode(field):
+    return None if field == "-" else bytes.fromhex(field[1:])
+
+
+def read_records():
+    for line in sys.stdin:
+        partition, _, timestamp, *fields = line.split()
+        key, value, *rest = map(decode, fields)
+        headers = [(name.decode(), data) for name, data in zip(rest[::2], rest[1::2])]
+        yield int(partition), int(timestamp), key, value, headers
+
+
+def show(partition, offset, timestamp, key, value, headers):
+    fields = [key, value] + [field for name, data in headers or [] for field in (name.encode(), data)]
+    sys.stdout.write(f"{partition} {offset} {timestamp} {' '.join(map(encode, fields))}\n")
+    sys.stdout.flush()
+
+
+def fail(error):
+    print(error, file=sys.stderr, flush=True)
+    os._exit(1)
+
+
+class Librdkafka:
+    def __init__(self, settings):
+        import confluent_kafka.admin
+
+        self.lib = confluent_kafka
+        self.settings = settings
+
+    def create(self, topic, partitions):
+        admin = self.lib.admin.AdminClient(self.settings)
+        admin.create_topics([self.lib.admin.NewTopic(topic, partitions)])[topic].result()
+
+    def produce(self, topic):
+        producer = self.lib.Producer(self.settings)
+        if "transactional.id" in self.settings:
+            producer.init_transactions()
+
+        def report(headers, error, m):
+            if error:
+                fail(error)
+            show(m.partition(), m.offset(), m.timestamp()[1], m.key(), m.value(), headers)
+
+        def send():
+            for partition, timestamp, key, value, headers in read_records():
+                producer.produce(topic, value, key, partition, timestamp=timestamp, headers=headers,
+                                 on_delivery=functools.partial(report, headers))
+
+        sender = threading.Thread(target=send, daemon=True)
+        sender.start()
+        while sender.is_alive():
+            producer.poll(0.05)
+        producer.flush()
+
+    def consume(self, topic, partitions, count):
+        # This client needs a group.id even if it joins no group.
+        consumer = self.lib.Consumer({"group.id": "unused", "enable.auto.commit": False} | self.settings)
+        consumer.assign([self.lib.TopicPartition(topic, p, self.lib.OFFSET_BEGINNING) for p in range(partitions)])
+        for _ in range(count):
+            m = consumer.poll()
+            if m.error():
+                fail(m.error())
+            show(m.partition(), m.offset(), m.timestamp()[1], m.key(), m.value(), m.headers())
+        consumer.close()
+
+    def subscribe(self, topic):
+        consumer = self.lib.Consumer(self.settings)
+        consumer.subscribe([topic])
+        fail(consumer.poll().error())
+
+
+class KafkaPython:
+    def __init__(self, settings):
+        import kafka
+
+        self.lib = kafka
+        self.settings = {name.replace(".", "_"): value for name, value in settings.items()}
+
+    def produce(self, topic):
+        producer = self.lib.KafkaProducer(**self.settings)
+        sent = [(producer.send(topic, value, key, headers, partition, timestamp), key, value, headers)
+                for partition, timestamp, key, value, headers in read_records()]
+        for future, *content in sent:
+            stored = future.get()
+            show(stored.partition, stored.offset, stored.timestamp, *content)
+        producer.close()
+
+    def consume(self, topic, partitions, count):
+        consumer = self.lib.KafkaConsumer(**self.settings)
+        consumer.assign([self.lib.TopicPartition(topic, p) for p in range(partitions)])
+        consumer.seek_to_beginning()
+        for _, m in zip(range(count), consumer):
+            show(m.partition, m.offset, m.timestamp, m.key, m.value, m.headers)
+        consumer.close()
+
+    def subscribe(self, topic):
+        next(self.lib.KafkaConsumer(topic, **self.settings))
+
+
+library, action, topic, *args = sys.argv[1:]
+client = {"librdkafka": Librdkafka, "kafka-python": KafkaPython}[library]
+settings = dict(arg.split("=", 1) for arg in args if "=" in arg)
+getattr(client(settings), action)(topic, *(int(arg) for arg in args if "=" not in arg))

@@ -1,0 +1,199 @@
+package kafka
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"queen/test/harness"
+)
+
+const (
+	bin       = "../../bin/kafka/"
+	timeLimit = 3 * time.Minute
+)
+
+// A client is a name and the start of a command line.
+type client struct {
+	name    string
+	command []string
+}
+
+var (
+	jvm = []string{"java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+		"-cp", bin + ":" + bin + "jars/*"}
+	python = []string{bin + "venv/bin/python", "client.py"}
+
+	java        = client{name: "java", command: with(jvm, "Client")}
+	connect     = client{name: "connect", command: with(jvm, "org.apache.kafka.connect.cli.ConnectStandalone")}
+	librdkafka  = client{name: "librdkafka", command: with(python, "librdkafka")}
+	kafkaPython = client{name: "kafka-python", command: with(python, "kafka-python")}
+	kcat        = client{name: "kcat", command: []string{bin + "kcat"}}
+)
+
+func with(args []string, more ...string) []string { return slices.Concat(args, more) }
+
+func (c client) cmd(t *testing.T, args ...string) *exec.Cmd {
+	ctx, cancel := context.WithTimeout(t.Context(), timeLimit)
+	t.Cleanup(cancel)
+	return exec.CommandContext(ctx, c.command[0], with(c.command[1:], args...)...)
+}
+
+// run runs the client to its end, and returns the lines that it printed.
+func (c client) run(t *testing.T, input []string, args ...string) []string {
+	t.Helper()
+	p := c.start(t, args...)
+	p.send(input)
+	return p.finish(t)
+}
+
+// mustFail checks that the client ends with an error that contains want.
+func (c client) mustFail(t *testing.T, want string, args ...string) {
+	t.Helper()
+	cmd := c.cmd(t, args...)
+	out, err := cmd.CombinedOutput()
+	if cmd.ProcessState.ExitCode() != 1 || !bytes.Contains(out, []byte(want)) {
+		t.Errorf("%s: %v, want exit code 1 and %q:\n%s", c.name, err, want, out)
+	}
+}
+
+// produce sends the records, and checks that each is acknowledged with its offset.
+func (c client) produce(t *testing.T, addr, topic string, records []string, settings ...string) {
+	t.Helper()
+	p := c.start(t, with([]string{"produce", topic, bootstrap(addr)}, settings...)...)
+	p.send(records)
+	p.finishProducing(t, records)
+}
+
+// consume checks that the topic starts with the records.
+func (c client) consume(t *testing.T, addr, topic string, partitions int, records []string, settings ...string) {
+	t.Helper()
+	args := []string{"consume", topic, fmt.Sprint(partitions), fmt.Sprint(len(records)), bootstrap(addr)}
+	mustMatch(t, c.name+" read", c.run(t, nil, with(args, settings...)...), records)
+}
+
+func bootstrap(addr string) string { return "bootstrap.servers=" + addr }
+
+// A process is a running client.
+type process struct {
+	cmd      *exec.Cmd
+	input    io.WriteCloser
+	out, log bytes.Buffer
+	printed  atomic.Int64 // the lines in out
+	done     chan struct{}
+}
+
+func (c client) start(t *testing.T, args ...string) *process {
+	t.Helper()
+	p := &process{cmd: c.cmd(t, args...), done: make(chan struct{})}
+	p.cmd.Stdout = p
+	p.cmd.Stderr = &p.log
+	var err error
+	if p.input, err = p.cmd.StdinPipe(); err != nil {
+		t.Fatal(err)
+	}
+	if err := p.cmd.Start(); err != nil {
+		t.Fatalf("%v; `make kafka` installs the clients", err)
+	}
+	go func() {
+		defer close(p.done)
+		_ = p.cmd.Wait() // finish reads the result from ProcessState
+	}()
+	t.Cleanup(func() {
+		<-p.done // the end of the test's context has killed the process
+		if t.Failed() && p.log.Len() > 0 {
+			t.Logf("%s %v ended its log with:\n%s", c.name, args, p.log.Bytes()[max(0, p.log.Len()-4000):])
+		}
+	})
+	return p
+}
+
+func (p *process) Write(b []byte) (int, error) {
+	p.printed.Add(int64(bytes.Count(b, []byte("\n"))))
+	return p.out.Write(b)
+}
+
+// send writes lines to the input. A write fails only if the process has ended; finish says so.
+func (p *process) send(lines []string) {
+	for _, line := range lines {
+		fmt.Fprintln(p.input, line)
+	}
+}
+
+func (p *process) waitForLines(t *testing.T, n int) {
+	t.Helper()
+	harness.Eventually(t, timeLimit, func() (bool, string) {
+		select {
+		case <-p.done:
+			t.Fatalf("the client ended early: %v", p.cmd.ProcessState)
+		default:
+		}
+		return p.printed.Load() >= int64(n), fmt.Sprintf("%d of %d lines", p.printed.Load(), n)
+	})
+}
+
+// finish closes the input, waits for a successful end, and returns the lines of the output.
+func (p *process) finish(t *testing.T) []string {
+	t.Helper()
+	p.input.Close()
+	<-p.done
+	if !p.cmd.ProcessState.Success() {
+		t.Fatalf("the client failed: %v", p.cmd.ProcessState)
+	}
+	return strings.FieldsFunc(p.out.String(), func(r rune) bool { return r == '\n' })
+}
+
+// finishProducing checks that each record is acknowledged once, with its offset. After a lost
+// response, the acknowledgements may come in another order than the records.
+func (p *process) finishProducing(t *testing.T, records []string) {
+	t.Helper()
+	acknowledged := slices.Sorted(slices.Values(p.finish(t)))
+	mustMatch(t, "acknowledged", acknowledged, slices.Sorted(slices.Values(records)))
+}
+
+// record returns a line in the format of doc.go. The fields are the key, the value and the headers.
+func record(partition, offset int, fields ...[]byte) string {
+	line := fmt.Sprint(partition, offset, 1_700_000_000_000+offset)
+	for _, field := range fields {
+		if field == nil {
+			line += " -"
+		} else {
+			line += fmt.Sprintf(" x%x", field)
+		}
+	}
+	return line
+}
+
+func order(n int) string { return fmt.Sprintf(`{"total":%d}`, n) }
+
+// orders returns records with the totals 0 to count-1, which go to the partitions in turn.
+func orders(count, partitions int) []string {
+	var records []string
+	for n := range count {
+		records = append(records, record(n%partitions, n/partitions, fmt.Append(nil, "customer-", n), []byte(order(n))))
+	}
+	return records
+}
+
+// mustMatch compares two lists of lines. Only the order within a partition matters.
+func mustMatch(t *testing.T, what string, got, want []string) {
+	t.Helper()
+	byPartition := func(a, b string) int { return strings.Compare(a[:2], b[:2]) }
+	got = slices.SortedStableFunc(slices.Values(got), byPartition)
+	want = slices.SortedStableFunc(slices.Values(want), byPartition)
+	for i := range min(len(got), len(want)) {
+		if got[i] != want[i] {
+			t.Fatalf("%s\n%.300s, want\n%.300s", what, got[i], want[i])
+		}
+	}
+	if len(got) != len(want) {
+		t.Fatalf("%s %d records, want %d", what, len(got), len(want))
+	}
+}

@@ -1,0 +1,138 @@
+package kafka
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/test/harness"
+)
+
+const clusterPartitions = 3
+
+// idempotent lists the producers of the cluster tests. Each writes to the topic with its name.
+// Small batches keep several requests in flight, and fresh metadata follows the leader quickly.
+var idempotent = []struct {
+	client
+	settings []string
+}{
+	{client: java, settings: []string{"batch.size=2048", "metadata.max.age.ms=100", "retry.backoff.ms=20"}},
+	{client: librdkafka, settings: []string{"enable.idempotence=true", "batch.num.messages=100",
+		"topic.metadata.refresh.interval.ms=100", "metadata.max.age.ms=60000", "retry.backoff.ms=20",
+		"reconnect.backoff.max.ms=200"}},
+}
+
+// cluster is three nodes that mirror every queue.
+type cluster struct {
+	*harness.Cluster
+	lake     string
+	addr     string           // the advertised addresses, with commas
+	nodes    []string         // the addresses that the nodes listen on
+	settings map[int][]string // by node ID
+}
+
+// startCluster puts the proxy, unless it is nil, in front of each node.
+func startCluster(t *testing.T, p *proxy) *cluster {
+	lake, env := startLake(t)
+	c := &cluster{Cluster: harness.NewCluster(t, env), lake: lake, settings: map[int][]string{}}
+	var advertised []string
+	for id := 1; id <= 3; id++ {
+		addr, env := listener(t, nil)
+		c.nodes = append(c.nodes, addr)
+		c.settings[id] = []string{"QUEEN_KAFKA_PORT", env["QUEEN_KAFKA_PORT"]}
+		if p != nil {
+			addr = p.listen(t, addr)
+			c.settings[id] = with(c.settings[id], "QUEEN_KAFKA_ADVERTISED_ADDR", addr)
+		}
+		advertised = append(advertised, addr)
+		c.Launch(id, c.settings[id]...)
+	}
+	c.addr = strings.Join(advertised, ",")
+	for _, b := range c.Nodes {
+		b.WaitHealthy(t)
+	}
+	return c
+}
+
+func (c *cluster) startProducers(t *testing.T) []*process {
+	var producers []*process
+	for _, p := range idempotent {
+		librdkafka.run(t, nil, "create", p.name, fmt.Sprint(clusterPartitions), bootstrap(c.addr))
+		args := with([]string{"produce", p.name, bootstrap(c.addr)}, p.settings...)
+		producers = append(producers, p.start(t, args...))
+	}
+	return producers
+}
+
+// check waits for the producers. The log must then have the records in order, and the lake must
+// have each record once.
+func (c *cluster) check(t *testing.T, producers []*process, records []string) {
+	var topics []string
+	for i, p := range idempotent {
+		producers[i].finishProducing(t, records)
+		p.consume(t, c.addr, p.name, clusterPartitions, records)
+		topics = append(topics, p.name)
+	}
+	checkLake(t, c.lake, c.Nodes[1], topics, len(records))
+}
+
+func TestKilledLeadersLoseAndRepeatNothing(t *testing.T) {
+	const kills, perKill = 3, 12_000
+	c := startCluster(t, nil)
+	producers := c.startProducers(t)
+	records := orders(kills*perKill, clusterPartitions)
+	for round := range kills {
+		var leader int
+		harness.Eventually(t, time.Minute, func() (bool, string) {
+			leader = c.Nodes[1].Membership(t).Leader
+			return leader != 0, "no leader"
+		})
+		// The leader dies while it handles the second third. Its successor gets the last third.
+		part := records[round*perKill : (round+1)*perKill]
+		for _, p := range producers {
+			p.send(part[:perKill/3])
+			p.waitForLines(t, round*perKill+perKill/3)
+		}
+		for i := perKill / 3; i < 2*perKill/3; i++ {
+			for _, p := range producers {
+				p.send(part[i : i+1])
+			}
+		}
+		c.Nodes[leader].Kill()
+		for _, p := range producers {
+			t.Logf("killed node %d; %d records were not acknowledged yet", leader,
+				round*perKill+2*perKill/3-int(p.printed.Load()))
+			p.send(part[2*perKill/3:])
+		}
+		for _, p := range producers {
+			p.waitForLines(t, (round+1)*perKill)
+		}
+		c.Launch(leader, c.settings[leader]...).WaitHealthy(t)
+	}
+	c.check(t, producers, records)
+}
+
+func TestMovingLeaderAndLostResponsesLoseAndRepeatNothing(t *testing.T) {
+	proxy := newProxy(true)
+	c := startCluster(t, proxy)
+	producers := c.startProducers(t)
+	records := orders(20_000, clusterPartitions)
+	for _, p := range producers {
+		p.send(records)
+	}
+	c.check(t, producers, records)
+
+	for _, p := range idempotent {
+		dropped := proxy.count(event{topic: p.name, kind: "response"}) / dropEvery
+		var requests []int
+		for _, node := range c.nodes {
+			requests = append(requests, proxy.count(event{topic: p.name, kind: "node", value: node}))
+		}
+		t.Logf("%s: %d lost responses, requests by node: %v", p.name, dropped, requests)
+		if dropped == 0 || slices.Max(requests) == proxy.count(event{topic: p.name, kind: "request"}) {
+			t.Errorf("%s lost no response, or used only one node", p.name)
+		}
+	}
+}

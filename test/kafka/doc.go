@@ -1,0 +1,18 @@
+// Package kafka runs public Kafka clients, unmodified, against real Queen processes. `make kafka`
+// downloads the clients into bin/kafka. Faults come from signals and from a TCP proxy.
+//
+// Client.java and client.py give three of the clients the same command line:
+//
+//	create    TOPIC PARTITIONS       [setting=value ...]
+//	produce   TOPIC                  [setting=value ...]
+//	consume   TOPIC PARTITIONS COUNT [setting=value ...]
+//	subscribe TOPIC                  [setting=value ...]
+//
+// produce reads one record from each line of its input. It prints each record that the broker has
+// acknowledged, and consume prints each record that it has read. A line has these fields:
+//
+//	partition offset timestamp key value [header-name header-value ...]
+//
+// Bytes are written as x and their hex digits, and null as a dash. produce ignores the offset in
+// its input, and prints the offset that the broker has returned.
+package kafka
