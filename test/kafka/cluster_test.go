@@ -13,15 +13,15 @@ import (
 const clusterPartitions = 3
 
 // idempotent lists the producers of the cluster tests. Each writes to the topic with its name.
-// Small batches keep several requests in flight, and fresh metadata follows the leader quickly.
 var idempotent = []struct {
 	client
-	settings []string
+	// With these settings, small batches keep several requests in flight, and the producer notices
+	// a new leader within 100 ms.
+	eager []string
 }{
-	{client: java, settings: []string{"batch.size=2048", "metadata.max.age.ms=100", "retry.backoff.ms=20"}},
-	{client: librdkafka, settings: []string{"enable.idempotence=true", "batch.num.messages=100",
-		"topic.metadata.refresh.interval.ms=100", "metadata.max.age.ms=60000", "retry.backoff.ms=20",
-		"reconnect.backoff.max.ms=200"}},
+	{client: java, eager: []string{"batch.size=2048", "metadata.max.age.ms=100", "retry.backoff.ms=20"}},
+	{client: librdkafka, eager: []string{"batch.num.messages=100", "topic.metadata.refresh.interval.ms=100",
+		"metadata.max.age.ms=60000", "retry.backoff.ms=20", "reconnect.backoff.max.ms=200"}},
 }
 
 // cluster is three nodes that mirror every queue.
@@ -56,11 +56,14 @@ func startCluster(t *testing.T, p *proxy) *cluster {
 	return c
 }
 
-func (c *cluster) startProducers(t *testing.T) []*process {
+func (c *cluster) startProducers(t *testing.T, eager bool) []*process {
 	var producers []*process
 	for _, p := range idempotent {
 		librdkafka.run(t, nil, "create", p.name, fmt.Sprint(clusterPartitions), bootstrap(c.addr))
-		args := with([]string{"produce", p.name, bootstrap(c.addr)}, p.settings...)
+		args := []string{"produce", p.name, bootstrap(c.addr), "enable.idempotence=true"}
+		if eager {
+			args = with(args, p.eager...)
+		}
 		producers = append(producers, p.start(t, args...))
 	}
 	return producers
@@ -81,7 +84,7 @@ func (c *cluster) check(t *testing.T, producers []*process, records []string) {
 func TestKilledLeadersLoseAndRepeatNothing(t *testing.T) {
 	const kills, perKill = 3, 12_000
 	c := startCluster(t, nil)
-	producers := c.startProducers(t)
+	producers := c.startProducers(t, false)
 	records := orders(kills*perKill, clusterPartitions)
 	for round := range kills {
 		var leader int
@@ -117,7 +120,7 @@ func TestKilledLeadersLoseAndRepeatNothing(t *testing.T) {
 func TestMovingLeaderAndLostResponsesLoseAndRepeatNothing(t *testing.T) {
 	proxy := newProxy(true)
 	c := startCluster(t, proxy)
-	producers := c.startProducers(t)
+	producers := c.startProducers(t, true)
 	records := orders(20_000, clusterPartitions)
 	for _, p := range producers {
 		p.send(records)
