@@ -48,9 +48,13 @@ func (c *conn) metadata(call *api.Call, req *kmsg.MetadataRequest) (kmsg.Respons
 		return nil, err
 	}
 	resp := describeCluster(req, cluster)
+	denied := call.Require(api.AccessReadOnly) != nil && call.Require(api.AccessWriteOnly) != nil
 	described := 0
 	for _, name := range names {
 		t := topics[name]
+		if denied {
+			t = topic{failure: failure{code: kerr.TopicAuthorizationFailed}}
+		}
 		if listsAll && t.failed() {
 			continue
 		}
