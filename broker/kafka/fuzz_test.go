@@ -1,0 +1,219 @@
+package kafka
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/internal/testutil/hostile"
+)
+
+// The listener as a whole is tested in internal/node.
+
+// maxDecodeFactor is how many times its size a crafted request may take. See decodeFactor.
+const maxDecodeFactor = 3 * decodeFactor
+
+// encodeFrame returns the part of a request's frame that follows the API key.
+func encodeFrame(req kmsg.Request) []byte {
+	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("test")).AppendRequest(nil, req, 1)[6:]
+}
+
+// FuzzRequest checks that decoding a request takes limited memory, and that parseProduce agrees
+// with kmsg.
+func FuzzRequest(f *testing.F) {
+	for _, t := range requestTypes() {
+		for _, version := range []int16{t.min, t.max, t.max + 1} {
+			req := t.key.Request()
+			req.SetVersion(version)
+			produce, ok := req.(*kmsg.ProduceRequest)
+			if ok {
+				partitions := []kmsg.ProduceRequestTopicPartition{{Partition: 1, Records: exampleBatch()}}
+				produce.Topics = []kmsg.ProduceRequestTopic{{Topic: "orders", Partitions: partitions}}
+			}
+			f.Add(t.key.Int16(), encodeFrame(req))
+		}
+	}
+	c := &conn{server: NewServer(Options{})}
+	f.Fuzz(func(t *testing.T, key int16, frame []byte) {
+		var produce *produceRequest
+		var err error
+		hostile.Bounded(t, len(frame), maxDecodeFactor, func() {
+			r := &request{}
+			r.header, r.rest, err = parseHeader(key, frame)
+			switch {
+			case err != nil:
+			case key == kmsg.Produce.Int16():
+				produce, err = parseProduce(r)
+			default:
+				_, _, err = c.decode(r.header, r.rest)
+			}
+		})
+		if err != nil && !errors.Is(err, errMalformed) {
+			t.Fatalf("unexpected error: %v", err)
+		}
+		if produce != nil {
+			compareProduce(t, produce)
+		}
+	})
+}
+
+// compareProduce checks that kmsg finds the same batches in a request, if kmsg accepts it.
+func compareProduce(t *testing.T, p *produceRequest) {
+	reference := kmsg.ProduceRequest{Version: p.version}
+	if reference.ReadFrom(p.rest) != nil {
+		return
+	}
+	var got, want []string
+	for _, b := range p.batches {
+		got = append(got, fmt.Sprintf("%q %d %x", b.topic, b.partition, b.raw))
+	}
+	for _, topic := range reference.Topics {
+		for _, partition := range topic.Partitions {
+			want = append(want, fmt.Sprintf("%q %d %x", topic.Topic, partition.Partition, partition.Records))
+		}
+	}
+	if !slices.Equal(got, want) || p.acks != reference.Acks {
+		t.Errorf("got acks %d and %v, want acks %d and %v", p.acks, got, reference.Acks, want)
+	}
+}
+
+// A crafted request has many elements that are small on the wire, but large once they are decoded.
+// The fuzzer does not find such requests, because it prefers small inputs.
+func TestCraftedRequestTakesLimitedMemory(t *testing.T) {
+	const count = 20_000
+	var tags, oneTag kmsg.Tags
+	oneTag.Set(9, nil)
+	for key := range uint32(count) {
+		tags.Set(key, nil)
+	}
+	c := &conn{server: NewServer(Options{})}
+	for name, req := range map[string]kmsg.Request{
+		"many tags":       &kmsg.MetadataRequest{Version: 9, UnknownTags: tags},
+		"Metadata topics": &kmsg.MetadataRequest{Version: 9, Topics: make([]kmsg.MetadataRequestTopic, count)},
+		"Fetch topics":    &kmsg.FetchRequest{Version: 12, Topics: make([]kmsg.FetchRequestTopic, count)},
+		"new topics":      &kmsg.CreateTopicsRequest{Version: 6, Topics: make([]kmsg.CreateTopicsRequestTopic, count)},
+		"topics with a tag": &kmsg.MetadataRequest{
+			Version: 9,
+			Topics:  slices.Repeat([]kmsg.MetadataRequestTopic{{UnknownTags: oneTag}}, count),
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			body := req.AppendTo(nil)
+			hostile.Bounded(t, len(body), maxDecodeFactor, func() {
+				if _, _, err := c.decode(header{key: req.Key(), version: req.GetVersion()}, body); err != nil {
+					t.Fatal(err)
+				}
+			})
+		})
+	}
+}
+
+func exampleBatch() []byte {
+	var w batchWriter
+	w.add(0, &message{timestamp: 1798249336793, key: []byte("k"), value: []byte(`{"total":42}`)})
+	w.add(1, &message{timestamp: -1, headers: []byte("\x02h\x01"), headerCount: 1})
+	return w.finish()
+}
+
+// describe returns the content of a message. It distinguishes null from empty.
+func describe(m *message) string {
+	text := fmt.Sprintf("%d %#v %#v", m.timestamp, m.key, m.value)
+	in := kbin.Reader{Src: m.headers}
+	for range m.headerCount {
+		text += fmt.Sprintf(" %#v=%#v", in.VarintBytes(), in.VarintBytes())
+	}
+	return text
+}
+
+// FuzzBatch checks that the records of a batch that is accepted reach a consumer unchanged.
+func FuzzBatch(f *testing.F) {
+	f.Add(exampleBatch())
+	f.Fuzz(func(t *testing.T, input []byte) {
+		raw := slices.Clone(input)
+		if len(raw) >= batchHeaderBytes { // the fuzzer cannot guess the length and the checksum
+			binary.BigEndian.PutUint32(raw[lengthStart-4:], uint32(len(raw)-lengthStart))
+			binary.BigEndian.PutUint32(raw[crcOffset:], crc32.Checksum(raw[crcStart:], castagnoli))
+		}
+		decode := func(raw []byte, visit func(i int32, m *message)) error {
+			batch, err := parseBatch(raw)
+			if err != nil {
+				return err
+			}
+			return readRecords(&batch, batch.Records, func(i int32, m *message) error {
+				visit(i, m)
+				return nil
+			})
+		}
+		var err error
+		hostile.Bounded(t, len(raw), 0, func() { err = decode(raw, func(int32, *message) {}) })
+		if err != nil {
+			return
+		}
+		var produced, fetched []string
+		var w batchWriter
+		_ = decode(raw, func(i int32, m *message) { // has succeeded above
+			produced = append(produced, describe(m))
+			w.add(int64(i), new(readPayload(m.appendEnvelope(nil), 0)))
+		})
+		err = decode(w.finish(), func(_ int32, m *message) { fetched = append(fetched, describe(m)) })
+		if err != nil || !slices.Equal(fetched, produced) {
+			t.Errorf("produced %q, fetched %q, %v", produced, fetched, err)
+		}
+	})
+}
+
+// FuzzEnvelope checks that an envelope is a valid payload, and gives the record back. Bits 0 to 2
+// of nulls make the key, the value and the header's value null.
+func FuzzEnvelope(f *testing.F) {
+	f.Add(int64(1798249336793), []byte("k"), []byte(`{"total":42}`), []byte("h"), []byte("1"), uint8(0))
+	f.Add(int64(-1), []byte("\xff"), []byte("{\n}"), []byte(""), []byte("\x00"), uint8(4))
+	f.Add(int64(0), []byte(""), []byte(envelopePrefix+`1,"headers":[{"name":"h"}],"text":""}`),
+		[]byte("\xff"), []byte(""), uint8(1))
+	f.Fuzz(func(t *testing.T, timestamp int64, key, value, headerName, headerValue []byte, nulls uint8) {
+		field := func(b []byte, bit uint8) []byte {
+			if nulls&(1<<bit) != 0 {
+				return nil
+			}
+			return append([]byte{}, b...)
+		}
+		header := kbin.AppendVarintBytes(kbin.AppendVarintString(nil, string(headerName)), field(headerValue, 2))
+		m := &message{
+			timestamp:   timestamp,
+			key:         field(key, 0),
+			value:       field(value, 1),
+			headers:     bytes.Repeat(header, 2),
+			headerCount: 2,
+		}
+		payload := m.appendEnvelope(nil)
+		if !json.Valid(payload) || !utf8.Valid(payload) || bytes.ContainsAny(payload, "\r\n") {
+			t.Fatalf("%q is not JSON on one line", payload)
+		}
+		if len(payload) > m.maxEnvelopeSize() {
+			t.Errorf("%q has more than %d bytes", payload, m.maxEnvelopeSize())
+		}
+		got := describe(new(readPayload(payload, 0)))
+		if got != describe(m) {
+			t.Errorf("%s\ngives %s\nwant  %s", payload, got, describe(m))
+		}
+
+		// Over HTTP, anybody can push a payload that only looks like an envelope.
+		var w batchWriter
+		w.add(0, new(readPayload(value, 0)))
+		batch, err := parseBatch(w.finish())
+		if err == nil {
+			err = readRecords(&batch, batch.Records, func(int32, *message) error { return nil })
+		}
+		if err != nil {
+			t.Errorf("the payload %q gives an invalid batch: %v", value, err)
+		}
+	})
+}
