@@ -113,6 +113,8 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 			{append(cluster[:len(cluster):len(cluster)], "QUEEN_RAFT_JOIN=true"), "joining", clustered}},
 		"QUEEN_RAFT_LISTEN": {{cluster, "false", reached},
 			{append(cluster[:len(cluster):len(cluster)], "QUEEN_RAFT_LISTEN=127.0.0.1:"+listenAt), "true", reached}},
+		"QUEEN_KAFKA_PORT": {{nil, "false", reached}, {[]string{"QUEEN_KAFKA_PORT=" + listenAt}, "true", reached}},
+
 		"PORT": {{nil, "false", listens}, {[]string{"PORT=" + port}, "true", listens}},
 		"QUEEN_BIND_ADDR": {{nil, "127.0.0.1", hostOf},
 			{[]string{"QUEEN_BIND_ADDR=127.0.0.2"}, "127.0.0.2", hostOf}},
@@ -154,6 +156,9 @@ var testedElsewhere = map[string]string{
 	"QUEEN_PROXY_SHARED_HOSTS":  "internal/node: host routing",
 	"QUEEN_PROXY_TENANT_HEADER": "internal/node: the responses of the S3 routes",
 	"QUEEN_PROXY_S3_ALLOW":      "internal/node: a denied endpoint of a tenant's sink",
+
+	"QUEEN_KAFKA_BIND_ADDR":       "internal/node: TestKafkaAddresses",
+	"QUEEN_KAFKA_ADVERTISED_ADDR": "internal/node: TestKafkaAddresses",
 
 	"QUEEN_DEFAULT_RETENTION_SECONDS": "internal/node: TestFirstQueueGetsTheDefaultRetention",
 	"QUEEN_DEFAULT_RETENTION_BYTES":   "internal/node: TestFirstQueueGetsTheDefaultRetention",

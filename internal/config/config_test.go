@@ -208,8 +208,10 @@ func TestEverySetting(t *testing.T) {
 	}
 	for _, s := range Settings() {
 		values, ok := cases[s.Env]
-		// security_test.go and proxy_test.go have the other cases.
-		if !ok && parseEnviron(securityEnv)[s.Env] == "" && !strings.HasPrefix(s.Env, "QUEEN_PROXY_") {
+		// security_test.go, proxy_test.go and kafka_test.go have the other cases.
+		testedElsewhere := parseEnviron(securityEnv)[s.Env] != "" || strings.HasPrefix(s.Env, "QUEEN_PROXY_") ||
+			strings.HasPrefix(s.Env, "QUEEN_KAFKA_")
+		if !ok && !testedElsewhere {
 			t.Errorf("%s has no case", s.Env)
 		}
 		for value, effect := range values {
@@ -291,7 +293,7 @@ func TestEveryFieldIsFilled(t *testing.T) {
 		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1", "QUEEN_PROXY_EMBEDDED=true",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca",
 		"QUEEN_S3_MULTIPART_THRESHOLD_MB=5", "QUEEN_CONFIRM_CLOCK_DATE=2031-02-03", "QUEEN_QUOTA_STORED_MB=1",
-		"QUEEN_DEFAULT_RETENTION_SECONDS=1"))
+		"QUEEN_DEFAULT_RETENTION_SECONDS=1", "QUEEN_KAFKA_PORT=9092"))
 	if err != nil {
 		t.Fatal(err)
 	}
