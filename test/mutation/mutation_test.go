@@ -1,8 +1,8 @@
 // Package mutation checks that the tests can detect a broken guarantee. It covers the five
-// exactly-once invariants (docs/internals/guarantees.md), the consumer rules and Iceberg tables.
-// Each mutation changes one line of the real source through `go test -overlay`, without touching
-// the tree, and names a test that must then fail with a given message. Run the suite with `make
-// mutation`. With -short, the suite only checks that the mutations still apply.
+// exactly-once invariants (docs/internals/guarantees.md), the consumer rules, Iceberg tables and
+// the Kafka listener. Each mutation changes one line of the real source through `go test -overlay`,
+// without touching the tree, and names a test that must then fail with a given message. Run the
+// suite with `make mutation`. With -short, the suite only checks that the mutations still apply.
 package mutation
 
 import (

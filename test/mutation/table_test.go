@@ -16,8 +16,22 @@ const consumers = "consumers"
 // to some k.
 const tables = "tables"
 
+// kafka stands for the invariants of the Kafka listener (broker/kafka/doc.go).
+const kafka = "kafka"
+
 // table lists the mutations that unit tests must detect.
 var table = []mutation{
+	{
+		invariant: kafka, description: "the records of an idempotent producer get no transaction id",
+		file: "broker/kafka/produce.go", from: "p.data = b.appendTransactionID(p.data, b.header.FirstSequence+i)",
+		to:  "",
+		pkg: "internal/node", test: "TestKafkaRetryReturnsTheFirstOffsets", wantMessage: "retry on a new connection",
+	},
+	{
+		invariant: kafka, description: "a batch is stored although the record before it is missing",
+		file: "broker/kafka/sequence.go", from: "inOrder := b.failed() ||", to: "inOrder := true ||",
+		pkg: "internal/node", test: "TestKafkaBatchAfterAGapIsRefused", wantMessage: "batch after a gap",
+	},
 	{
 		invariant: tables, description: "a publisher that is out of date may write the table's entry",
 		file: "iceberg/publisher.go", from: "Expect:   new(s.entryVersion),", to: "Expect: nil,",
