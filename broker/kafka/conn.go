@@ -326,7 +326,9 @@ func (c *conn) finish(r *request) {
 		return
 	}
 	c.idle.Reset(idleTimeout)
-	if !c.tracker.Idle() {
+	// Every connection starts with ApiVersions, so giving way earlier would let no client do work.
+	didWork := r.key == kmsg.Produce.Int16() || r.key == kmsg.Fetch.Int16()
+	if !c.tracker.Idle() && didWork {
 		c.stopReading()
 	}
 }
