@@ -9,8 +9,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/quota"
 	"queen/broker/state"
 )
@@ -195,9 +193,13 @@ func (c *Call) HoldResponse(size int) error {
 	return nil
 }
 
-// TryCatchUp waits, for at most a second, until this node has applied everything that the client
-// may have seen on other nodes.
-func (c *Call) TryCatchUp() { c.server.tryCatchUp(c.ctx) }
+// CatchUp waits, for at most a second, until this node has applied everything that the client may
+// have seen on other nodes.
+func (c *Call) CatchUp() error {
+	ctx, cancel := context.WithTimeout(c.ctx, time.Second)
+	defer cancel()
+	return c.server.catchUp(ctx)
+}
 
 // LookUp calls lookUp for 0 to n-1, each time with a new view of the state. Many lookups take turns
 // with those of other tenants. The function lookUp must keep to the caller's tenant.
@@ -205,32 +207,4 @@ func (c *Call) LookUp(n int, lookUp func(rd *state.Reader, i int) error) error {
 	return c.server.lookUpAll(c.ctx, n, func(i int) error {
 		return c.server.opts.Broker.State().Read(func(rd *state.Reader) error { return lookUp(rd, i) })
 	})
-}
-
-// CreateTopic creates a queue if it does not exist, and stores value under the queue's TopicKey if
-// there is no such entry. created reports whether the entry was stored. Like a push, creating a
-// queue needs write-only access. Setting options needs read-write access.
-func (c *Call) CreateTopic(name string, options []command.Option, value []byte) (created bool, err error) {
-	s := c.server
-	level := AccessWriteOnly
-	if len(options) > 0 {
-		level = AccessReadWrite
-	}
-	if err := c.Require(level); err != nil {
-		return false, err
-	}
-	if err := s.checkStorage(c.ctx); err != nil {
-		return false, err
-	}
-	meta, err := s.proposeConfigure(c.ctx, &command.Configure{Tenant: c.Tenant(), Queue: name, Options: options})
-	if err != nil {
-		return false, err
-	}
-	op := kv.Op{Kind: kv.PutIfAbsent, NS: TopicNamespace, Key: TopicKey(meta.ID), Value: value, Forever: true}
-	result, err := s.proposeKV(c.ctx, op)
-	if result.Applied {
-		c.Log().Info().Str("queue", name).RawJSON("topic", value).Dict("options", nonDefaultOptions(meta)).
-			Msg("topic created")
-	}
-	return result.Applied, err
 }

@@ -18,6 +18,64 @@ const TopicNamespace = "queen-kafka"
 // has the queue's ID, so a queue that is created again does not inherit the entry.
 func TopicKey(queue record.QueueID) string { return "topic/" + strconv.FormatUint(uint64(queue), 10) }
 
+// topicMark is the value of the entry of a topic that no client has asked to create.
+const topicMark = "{}"
+
+func putTopic(queue record.QueueID, value []byte) kv.Op {
+	return kv.Op{Kind: kv.PutIfAbsent, NS: TopicNamespace, Key: TopicKey(queue), Value: value, Forever: true}
+}
+
+// MarkTopic stores the entry of a queue that a Kafka client uses, unless the entry exists. It needs
+// no access level and no quota, because the entry also protects a client that may only read.
+func (c *Call) MarkTopic(queue record.QueueID) error {
+	_, err := c.server.proposeKV(c.ctx, putTopic(queue, []byte(topicMark)))
+	return err
+}
+
+// CreateQueue creates a queue, unless it exists. Like a push, it needs write-only access.
+func (c *Call) CreateQueue(name string) (record.QueueID, error) {
+	if err := c.Require(AccessWriteOnly); err != nil {
+		return 0, err
+	}
+	meta, err := c.server.proposeConfigure(c.ctx, &command.Configure{Tenant: c.Tenant(), Queue: name})
+	if err != nil {
+		return 0, err
+	}
+	return meta.ID, nil
+}
+
+// CreateTopic creates a queue, stores value as its entry, and sets options. It needs read-write
+// access. If the queue already has such an entry, nothing changes and created is false.
+//
+// These steps are separate commands. A producer may mark the queue in between, so value replaces a
+// mark. The options come last, because they must not shorten the retention of an existing topic.
+func (c *Call) CreateTopic(name string, value []byte, options []command.Option) (created bool, err error) {
+	if err := c.Require(AccessReadWrite); err != nil {
+		return false, err
+	}
+	queue, err := c.CreateQueue(name)
+	if err != nil {
+		return false, err
+	}
+	op := putTopic(queue, value)
+	result, err := c.server.proposeKV(c.ctx, op)
+	if err == nil && !result.Applied && string(result.Value) == topicMark {
+		op.Kind = kv.Put
+		op.Expect = new(result.Version)
+		result, err = c.server.proposeKV(c.ctx, op)
+	}
+	if err != nil || !result.Applied {
+		return false, err
+	}
+	meta, err := c.server.proposeConfigure(c.ctx, &command.Configure{Tenant: c.Tenant(), Queue: name, Options: options})
+	if err != nil {
+		return false, err
+	}
+	c.Log().Info().Str("queue", name).RawJSON("topic", value).Dict("options", nonDefaultOptions(meta)).
+		Msg("topic created")
+	return true, nil
+}
+
 // findTopicKey returns the TopicKey of a queue of the caller, or "" if there is no such entry.
 func (s *server) findTopicKey(ctx context.Context, queue string) (key string, err error) {
 	tenant := callerOf(ctx).tenantID

@@ -32,6 +32,9 @@ func (c *conn) checkWanted(call *api.Call, partitions []wanted) error {
 	}
 	topics, err := c.lookUpTopics(call, names)
 	denied := call.Require(api.AccessReadOnly) != nil
+	if err == nil && !denied { // looking at a queue that shows no records must not make it a topic
+		markTopics(call, topics, func(t topic) bool { return t.numbered > 0 })
+	}
 	for i, w := range partitions {
 		partitions[i].failure = topics[w.topic].check(w.partition)
 		if denied {
@@ -147,7 +150,7 @@ func (c *conn) listOffsets(call *api.Call, req *kmsg.ListOffsetsRequest) (kmsg.R
 			partitions = append(partitions, wanted{topic: t.Topic, partition: p.Partition, position: p.Timestamp})
 		}
 	}
-	call.TryCatchUp()
+	stale := call.CatchUp() // an old end offset could make a consumer stop early, or skip records
 	if err := c.checkWanted(call, partitions); err != nil {
 		return nil, err
 	}
@@ -163,7 +166,7 @@ func (c *conn) listOffsets(call *api.Call, req *kmsg.ListOffsetsRequest) (kmsg.R
 	for i, w := range partitions {
 		found := searches[i]
 		if !w.failed() {
-			w.failure = c.translateRead(call, errors.Join(err, found.Err))
+			w.failure = c.translateRead(call, errors.Join(stale, err, found.Err))
 		}
 		out := kmsg.NewListOffsetsResponseTopicPartition()
 		out.Partition = w.partition

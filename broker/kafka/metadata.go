@@ -23,7 +23,7 @@ func (c *conn) metadata(call *api.Call, req *kmsg.MetadataRequest) (kmsg.Respons
 	if len(req.Topics) > maxEntries {
 		return nil, errTooManyEntries()
 	}
-	call.TryCatchUp()
+	_ = call.CatchUp() // without a leader, the response says so
 	listsAll := req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0)
 	names, err := topicNames(call, req, listsAll)
 	if err != nil {
@@ -109,11 +109,12 @@ func (c *conn) createMissing(call *api.Call, names []string, topics map[string]t
 			continue
 		}
 		left--
-		created, err := createTopic(call, name, defaultPartitions, nil)
-		if created {
-			topics[name] = topic{partitions: defaultPartitions}
+		queue, err := call.CreateQueue(name)
+		if err == nil {
+			err = call.MarkTopic(queue)
 		}
 		if err == nil {
+			topics[name] = topic{partitions: defaultPartitions}
 			continue
 		}
 		left = 0

@@ -147,10 +147,15 @@ func (c *conn) checkBatches(p *produceRequest) error {
 			b.failure = noTransactions
 		}
 	}
-	topics, err := c.lookUpWritable(p.call, names)
+	if err := p.call.Require(api.AccessWriteOnly); err != nil {
+		c.refuse(p.batches, c.translate(p.call, err, retryLater))
+		return nil
+	}
+	topics, err := c.lookUpTopics(p.call, names)
 	if err != nil {
 		return err
 	}
+	markTopics(p.call, topics, func(topic) bool { return true })
 	for _, b := range p.batches {
 		t := topics[b.topic]
 		if !b.failed() {
@@ -161,32 +166,6 @@ func (c *conn) checkBatches(p *produceRequest) error {
 		}
 	}
 	return nil
-}
-
-// lookUpWritable is like lookUpTopics, for a producer. A queue that was created over HTTP gets its
-// KV entry here, which protects it from removeEmptyPartitions.
-func (c *conn) lookUpWritable(call *api.Call, names []string) (map[string]topic, error) {
-	topics, err := c.lookUpTopics(call, names)
-	if err != nil {
-		return nil, err
-	}
-	denied := call.Require(api.AccessWriteOnly)
-	left := maxCreations
-	for name, t := range topics {
-		switch {
-		case denied != nil:
-			t.failure = c.translate(call, denied, retryLater)
-		case t.failed() || t.hasEntry || left == 0:
-		default:
-			left--
-			if _, err := createTopic(call, name, t.partitions, nil); err != nil {
-				left = 0
-				t.failure = c.translate(call, err, retryLater)
-			}
-		}
-		topics[name] = t
-	}
-	return topics, nil
 }
 
 var errTooLarge = fmt.Errorf("a batch may have %d records, and %d bytes after its conversion to JSON",

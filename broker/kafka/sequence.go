@@ -88,7 +88,7 @@ func (c *conn) admitInOrder(call *api.Call, batches []*batch) (admitted []*batch
 			inOrder, err = followsStored(call, b)
 		}
 		if err == nil && !inOrder && !caughtUp { // another node may have stored the record
-			call.TryCatchUp()
+			_ = call.CatchUp() // after an error, the batch is refused
 			caughtUp = true
 			inOrder, err = followsStored(call, b)
 		}

@@ -17,7 +17,7 @@ import (
 const (
 	defaultPartitions = 1     // of a topic that is created automatically, as in Kafka
 	maxPartitions     = 1_024 // of one topic
-	// maxCreations is how many topics one request may create. Each takes two commands.
+	// maxCreations is how many topics one request may create. Each takes up to four commands.
 	maxCreations = 100
 )
 
@@ -43,6 +43,7 @@ type topic struct {
 	partitions int32
 	hasEntry   bool
 	isEmpty    bool // the queue has no partition of any name
+	numbered   int  // partitions that have been written, and that Kafka clients can see
 	hidden     int  // partitions that Kafka clients cannot see, such as "Default"
 }
 
@@ -99,6 +100,7 @@ func readTopic(rd *state.Reader, tenant [16]byte, name string) (topic, error) {
 	t.hasEntry = hasEntry
 	numbered, end := numberedPartitions(rd, q)
 	t.partitions = max(min(entry.Partitions, maxPartitions), end, defaultPartitions)
+	t.numbered = numbered
 	t.hidden = rd.PartitionCount(q.ID) - numbered
 	return t, err
 }
@@ -126,13 +128,19 @@ func numberedPartitions(rd *state.Reader, q *state.QueueConfig) (count int, end 
 	return count, end
 }
 
-// createTopic creates the queue and the KV entry of a topic, unless they exist.
-func createTopic(call *api.Call, name string, partitions int32, options []command.Option) (created bool, err error) {
-	value, err := json.Marshal(topicEntry{Partitions: partitions})
-	if err != nil {
-		return false, err
+// markTopics gives a KV entry to the topics that lack one, which protects them from the queue option
+// removeEmptyPartitions. An error does not stop the client, whose next request tries again.
+func markTopics(call *api.Call, topics map[string]topic, needsMark func(topic) bool) {
+	left := maxCreations
+	for _, t := range topics {
+		if t.failed() || t.hasEntry || !needsMark(t) {
+			continue
+		}
+		left--
+		if call.MarkTopic(t.queue.ID) != nil || left == 0 {
+			return
+		}
 	}
-	return call.CreateTopic(name, options, value)
 }
 
 func (c *conn) createTopics(call *api.Call, req *kmsg.CreateTopicsRequest) (kmsg.Response, error) {
@@ -143,7 +151,7 @@ func (c *conn) createTopics(call *api.Call, req *kmsg.CreateTopicsRequest) (kmsg
 	if err != nil {
 		return nil, err
 	}
-	call.TryCatchUp()
+	stale := call.CatchUp() // a node that is behind could take an existing topic for a new topic
 	resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 	for i, want := range req.Topics {
 		out := kmsg.NewCreateTopicsResponseTopic()
@@ -152,7 +160,9 @@ func (c *conn) createTopics(call *api.Call, req *kmsg.CreateTopicsRequest) (kmsg
 			want.NumPartitions = defaultPartitions
 		}
 		f := failure{code: kerr.PolicyViolation, text: fmt.Sprintf("a request may create %d topics", maxCreations)}
-		if i < maxCreations {
+		if stale != nil {
+			f = failure{code: kerr.NotController, text: api.AsError(stale).Text}
+		} else if i < maxCreations {
 			f = c.createRequestedTopic(call, want, len(cluster.Members), req.ValidateOnly)
 		}
 		out.ErrorCode, out.ErrorMessage = f.fields()
@@ -195,7 +205,8 @@ func (c *conn) createRequestedTopic(call *api.Call, want kmsg.CreateTopicsReques
 	if f.failed() || dry {
 		return f
 	}
-	created, err := createTopic(call, want.Topic, want.NumPartitions, options)
+	entry, _ := json.Marshal(topicEntry{Partitions: want.NumPartitions}) // encoding a number cannot fail
+	created, err := call.CreateTopic(want.Topic, entry, options)
 	switch {
 	case err != nil && api.AsError(err).NoLeader():
 		return failure{code: kerr.NotController, text: api.AsError(err).Text}
