@@ -145,6 +145,8 @@ func (c *conn) checkBatches(p *produceRequest) error {
 		case p.transactional || b.header.Attributes&transactionalMask != 0:
 			c.logUnsupported("Produce", "transactions")
 			b.failure = noTransactions
+		case b.header.NumRecords > api.MaxPushRecords:
+			b.failure = failure{code: kerr.MessageTooLarge, text: errTooLarge.Error()}
 		}
 	}
 	if err := p.call.Require(api.AccessWriteOnly); err != nil {
@@ -174,9 +176,6 @@ var errTooLarge = fmt.Errorf("a batch may have %d records, and %d bytes after it
 // convertBatch appends the transaction id and the payload of each record to p.data.
 func (p *produceRequest) convertBatch(b *batch) error {
 	b.start = len(p.data)
-	if b.header.NumRecords > api.MaxPushRecords {
-		return errTooLarge
-	}
 	b.records = api.Batch{Queue: b.topic, Partition: partitionName(b.partition)}
 	convert := func(records []byte) (err error) {
 		const typicalOverhead, minRecordBytes = 96, 7
