@@ -63,7 +63,7 @@ func (h *Handler) Begin(ctx context.Context, client Client, size int, stores boo
 		err := use.tenant.AdmitRequest(use.limits, use.declaredBytes > use.freeBytes)
 		overRate, ok := errors.AsType[*quota.RateError](err)
 		if !ok {
-			use.chargeDeclared()
+			use.chargeUpTo(use.declaredBytes)
 			return call, err
 		}
 		select {
@@ -76,8 +76,7 @@ func (h *Handler) Begin(ctx context.Context, client Client, size int, stores boo
 	}
 }
 
-// End releases the memory of the call, and counts the bytes that decompression has added against
-// the tenant's quota.
+// End releases the memory of the call, and its reservation in the storage quota.
 func (c *Call) End() {
 	c.server.releaseMemory(c.ctx)
 	quotaOf(c.ctx).finish(c.ctx)
@@ -162,15 +161,12 @@ func (c *Call) Decompress(encoding string, compressed []byte, use func([]byte) e
 	if c.decompressed >= s.opts.MaxBody {
 		return s.bodyTooLarge()
 	}
-	if err := quotaOf(c.ctx).checkDebt(); err != nil {
-		return err
-	}
 	plain, err := s.decompress(c.ctx, encoding, compressed, c.used)
 	if err != nil {
 		return err
 	}
 	c.decompressed += int64(len(plain))
-	quotaOf(c.ctx).noteBody(int(c.decompressed))
+	quotaOf(c.ctx).chargeUpTo(c.decompressed)
 	c.used += int64(len(plain))
 	err = use(plain)
 	c.used -= int64(len(plain))

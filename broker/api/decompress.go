@@ -137,6 +137,9 @@ func (s *server) decompress(ctx context.Context, encoding string, compressed []b
 		d.input.Reset(nil)
 		s.decoders <- d
 	}()
+	if err := quotaOf(ctx).checkDebt(); err != nil {
+		return nil, err
+	}
 	body, err := s.decode(ctx, d, encoding, compressed, held)
 	switch {
 	case err == nil, errors.As(err, new(*Error)):

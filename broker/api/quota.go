@@ -26,7 +26,7 @@ type quotaUse struct {
 	declaredBytes int64 // Content-Length, or -1
 	bodyBytes     int64 // bytes read so far, before or after decompression, whichever is more
 	bodyRead      bool  // the body was read completely
-	chargedBytes  int64 // bytes that were counted before the body was read
+	chargedBytes  int64 // bytes of a Call that have been counted
 
 	reserved int64 // bytes reserved in the storage quota
 }
@@ -62,12 +62,12 @@ func (s *server) admitRequest(r *http.Request, route *Route) (err error) {
 	return quotaError(use.tenant.AdmitRequest(use.limits, unknownSize || r.ContentLength > use.freeBytes))
 }
 
-// chargeDeclared counts the body of a Call before it is read. A Call waits only at its start, so
-// any number of calls could otherwise start before the first body is counted.
-func (u *quotaUse) chargeDeclared() {
-	if u.declaredBytes > u.freeBytes {
-		u.tenant.ChargeBytes(u.limits, u.declaredBytes)
-		u.chargedBytes = u.declaredBytes
+// chargeUpTo counts the body of a Call as soon as it is known to have n bytes. A Call waits only at
+// its start, so any number of calls could otherwise start before the first body is counted.
+func (u *quotaUse) chargeUpTo(n int64) {
+	if u != nil && n > max(u.freeBytes, u.chargedBytes) {
+		u.tenant.ChargeBytes(u.limits, n-u.chargedBytes)
+		u.chargedBytes = n
 	}
 }
 
@@ -76,9 +76,10 @@ func (u *quotaUse) chargeDeclared() {
 const maxDebt = 30 * time.Second
 
 // checkDebt fails if other requests have put the tenant far over its bytes per second. Without the
-// check, 1,000 calls of 1 KB could begin together, and each decompress to 32 MiB.
+// check, 1,000 calls of 1 KB could begin together, and each decompress to 32 MiB. An HTTP request
+// has no chargedBytes, and is checked by admitBody instead.
 func (u *quotaUse) checkDebt() error {
-	if u == nil {
+	if u == nil || u.chargedBytes == 0 {
 		return nil
 	}
 	err := u.tenant.AdmitBytes(u.limits, 0)

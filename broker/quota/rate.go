@@ -60,7 +60,7 @@ func (t *Tenant) AdmitBytes(limits Limits, n int64) error {
 	return nil
 }
 
-// ChargeBytes counts n bytes that the node has read or decompressed for a request that then failed.
+// ChargeBytes counts n bytes even if the tenant is in debt, such as those of a failed request.
 func (t *Tenant) ChargeBytes(limits Limits, n int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
