@@ -30,7 +30,7 @@ const (
 	// maxRequestBytes is the size limit of every request except Produce.
 	maxRequestBytes = 1 << 20
 	// decodeFactor is how many times its size a request reserves for kmsg to decode it. Crafted
-	// tagged fields take up to three times as much. The budget for bodies leaves room for that.
+	// tagged fields take three times the reservation. The budget for bodies leaves room for that.
 	decodeFactor = 32
 	// maxEntries limits the topics and the partitions that one request names.
 	maxEntries = 10_000
@@ -43,8 +43,8 @@ const (
 )
 
 // conn is a client's connection. After the login, one goroutine reads requests, and another answers
-// them in order. Reading ahead lets the second goroutine merge Produce requests, and ends a waiting
-// fetch when its client leaves.
+// them in order. Reading ahead lets the second goroutine merge Produce requests. It also ends a
+// waiting fetch when its client leaves, unless the client has sent another request.
 type conn struct {
 	server  *Server
 	socket  net.Conn

@@ -44,8 +44,8 @@ func (c *conn) checkWanted(call *api.Call, partitions []wanted) error {
 	return err
 }
 
-// translateRead is like translate, for the error of a read. A consumer stops at an error that is
-// not retriable, so it never passes a record that it could not read.
+// translateRead is like translate, for the error of a read. A consumer either stops or retries, so
+// it never passes a record that it could not read.
 func (c *conn) translateRead(call *api.Call, err error) failure {
 	switch {
 	case err == nil:

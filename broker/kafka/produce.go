@@ -25,7 +25,7 @@ const (
 	minDedupSeconds = 900
 )
 
-// retryLater makes a producer send a batch again. The code says that the batch was not stored.
+// retryLater makes a producer send a batch again. The code says that this attempt stored nothing.
 var retryLater = kerr.NotEnoughReplicas
 
 // produceMemory estimates the memory in bytes that converting a request of size bytes takes.

@@ -31,8 +31,8 @@ const (
 	maxSequence = 1 << 30
 	// maxRefusals is how many partitions a connection remembers a refusal for.
 	maxRefusals = 4096
-	// refusalLifetime is how long a refusal counts if its batch does not come again. The producer
-	// may have sent that batch to another node. A later batch could then never be the lowest.
+	// After refusalLifetime, a higher batch may replace the lowest refused batch. The producer may
+	// have sent the lowest batch to another node, and would otherwise be refused here forever.
 	refusalLifetime = 30 * time.Second
 )
 

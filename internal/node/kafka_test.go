@@ -367,6 +367,9 @@ func TestKafkaTopicCannotRemoveEmptyPartitions(t *testing.T) {
 	pushOverHTTP(t, n, "pushed", "0", "1")
 	c.expect("a produce makes a queue a topic", c.produce("pushed", plainBatch("a")), "offset 1")
 	configureQueue(t, n, 400, "pushed", options)
+	pushOverHTTP(t, n, "read", "0", "1")
+	c.expect("so does a fetch", c.fetch("read", 0), "1")
+	configureQueue(t, n, 400, "read", options)
 
 	const refused = "INVALID_TOPIC_EXCEPTION"
 	configureQueue(t, n, 200, "sessions", options)
@@ -375,7 +378,7 @@ func TestKafkaTopicCannotRemoveEmptyPartitions(t *testing.T) {
 	c.expect("metadata", c.partitions("sessions", true), refused)
 	c.expect("produce", c.produce("sessions", plainBatch("a")), refused)
 	c.expect("fetch", c.fetch("sessions", 0), refused)
-	c.expect("topics", c.topics(), "orders:1 pushed:1")
+	c.expect("topics", c.topics(), "orders:1 pushed:1 read:1")
 }
 
 const retryLater = "NOT_ENOUGH_REPLICAS"
