@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -25,55 +26,54 @@ func putTopic(queue record.QueueID, value []byte) kv.Op {
 	return kv.Op{Kind: kv.PutIfAbsent, NS: TopicNamespace, Key: TopicKey(queue), Value: value, Forever: true}
 }
 
-// MarkTopic stores the entry of a queue that a Kafka client uses, unless the entry exists. It needs
-// no access level and no quota, because the entry also protects a client that may only read.
-func (c *Call) MarkTopic(queue record.QueueID) error {
-	_, err := c.server.proposeKV(c.ctx, putTopic(queue, []byte(topicMark)))
-	return err
+// MarkTopic stores the entry of a queue that a Kafka client uses, and reports whether the queue had
+// no entry. It needs no access level and no quota, because the entry also protects a client that
+// may only read.
+func (c *Call) MarkTopic(queue record.QueueID) (marked bool, err error) {
+	result, err := c.server.proposeKV(c.ctx, putTopic(queue, []byte(topicMark)))
+	return result.Applied, err
 }
 
-// CreateQueue creates a queue, unless it exists. Like a push, it needs write-only access.
-func (c *Call) CreateQueue(name string) (record.QueueID, error) {
+// AutoCreateTopic creates a queue and marks it. Like a push, it needs write-only access. created is
+// false if the queue already has an entry.
+func (c *Call) AutoCreateTopic(name string) (created bool, err error) {
 	if err := c.Require(AccessWriteOnly); err != nil {
-		return 0, err
+		return false, err
 	}
 	meta, err := c.server.proposeConfigure(c.ctx, &command.Configure{Tenant: c.Tenant(), Queue: name})
 	if err != nil {
-		return 0, err
-	}
-	return meta.ID, nil
-}
-
-// CreateTopic creates a queue, stores value as its entry, and sets options. It needs read-write
-// access. If the queue already has such an entry, nothing changes and created is false.
-//
-// These steps are separate commands. A producer may mark the queue in between, so value replaces a
-// mark. The options come last, because they must not shorten the retention of an existing topic.
-func (c *Call) CreateTopic(name string, value []byte, options []command.Option) (created bool, err error) {
-	if err := c.Require(AccessReadWrite); err != nil {
 		return false, err
 	}
-	queue, err := c.CreateQueue(name)
+	return c.MarkTopic(meta.ID)
+}
+
+// CreateTopic configures a queue, and stores value as its entry. It needs read-write access.
+// created is false if the queue already has an entry other than a mark. The caller must have
+// checked, after CatchUp, that the queue has no records, because options may shorten the retention.
+//
+// The steps are separate commands. The entry comes last, so that a client can repeat a request that
+// has failed. A producer may mark the queue in between, so value replaces a mark.
+func (c *Call) CreateTopic(name string, value []byte, options []command.Option) (created bool, err error) {
+	s := c.server
+	if err := cmp.Or(c.Require(AccessReadWrite), s.checkStorage(c.ctx)); err != nil {
+		return false, err
+	}
+	meta, err := s.proposeConfigure(c.ctx, &command.Configure{Tenant: c.Tenant(), Queue: name, Options: options})
 	if err != nil {
 		return false, err
 	}
-	op := putTopic(queue, value)
-	result, err := c.server.proposeKV(c.ctx, op)
+	op := putTopic(meta.ID, value)
+	result, err := s.proposeKV(c.ctx, op)
 	if err == nil && !result.Applied && string(result.Value) == topicMark {
 		op.Kind = kv.Put
 		op.Expect = new(result.Version)
-		result, err = c.server.proposeKV(c.ctx, op)
+		result, err = s.proposeKV(c.ctx, op)
 	}
-	if err != nil || !result.Applied {
-		return false, err
+	if result.Applied {
+		c.Log().Info().Str("queue", name).RawJSON("topic", value).Dict("options", nonDefaultOptions(meta)).
+			Msg("topic created")
 	}
-	meta, err := c.server.proposeConfigure(c.ctx, &command.Configure{Tenant: c.Tenant(), Queue: name, Options: options})
-	if err != nil {
-		return false, err
-	}
-	c.Log().Info().Str("queue", name).RawJSON("topic", value).Dict("options", nonDefaultOptions(meta)).
-		Msg("topic created")
-	return true, nil
+	return result.Applied, err
 }
 
 // findTopicKey returns the TopicKey of a queue of the caller, or "" if there is no such entry.

@@ -109,12 +109,11 @@ func (c *conn) createMissing(call *api.Call, names []string, topics map[string]t
 			continue
 		}
 		left--
-		queue, err := call.CreateQueue(name)
-		if err == nil {
-			err = call.MarkTopic(queue)
+		created, err := call.AutoCreateTopic(name)
+		if created {
+			topics[name] = topic{partitions: defaultPartitions}
 		}
 		if err == nil {
-			topics[name] = topic{partitions: defaultPartitions}
 			continue
 		}
 		left = 0

@@ -17,7 +17,7 @@ import (
 const (
 	defaultPartitions = 1     // of a topic that is created automatically, as in Kafka
 	maxPartitions     = 1_024 // of one topic
-	// maxCreations is how many topics one request may create. Each takes up to four commands.
+	// maxCreations is how many topics one request may create. Each takes up to three commands.
 	maxCreations = 100
 )
 
@@ -137,7 +137,7 @@ func markTopics(call *api.Call, topics map[string]topic, needsMark func(topic) b
 			continue
 		}
 		left--
-		if call.MarkTopic(t.queue.ID) != nil || left == 0 {
+		if _, err := call.MarkTopic(t.queue.ID); err != nil || left == 0 {
 			return
 		}
 	}
