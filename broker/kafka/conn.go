@@ -67,6 +67,7 @@ type conn struct {
 
 	mu         sync.Mutex
 	unanswered int
+	answered   int
 	idle       *time.Timer // closes the connection
 }
 
@@ -322,13 +323,15 @@ func (c *conn) finish(r *request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.unanswered--
+	c.answered++
 	if c.unanswered > 0 || c.reading.Err() != nil {
 		return
 	}
 	c.idle.Reset(idleTimeout)
 	// Every connection starts with ApiVersions, so giving way earlier would let no client do work.
-	didWork := r.key == kmsg.Produce.Int16() || r.key == kmsg.Fetch.Int16()
-	if !c.tracker.Idle() && didWork {
+	const maxPreparations = 10
+	hadTurn := r.key == kmsg.Produce.Int16() || r.key == kmsg.Fetch.Int16() || c.answered > maxPreparations
+	if !c.tracker.Idle() && hadTurn {
 		c.stopReading()
 	}
 }
