@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -151,10 +152,20 @@ func (p *process) finish(t *testing.T) []string {
 }
 
 // finishProducing checks that each record is acknowledged once, with its offset. After a lost
-// response, the acknowledgements may come in another order than the records.
+// response, the acknowledgements may come in another order than the records, and librdkafka may
+// confirm a batch without its offsets. The caller checks the stored offsets by consuming.
 func (p *process) finishProducing(t *testing.T, records []string) {
 	t.Helper()
-	acknowledged := slices.Sorted(slices.Values(p.finish(t)))
+	byContent := map[string]string{} // the records, with "None" in place of the offset
+	for _, line := range records {
+		fields := strings.SplitN(line, " ", 3)
+		byContent[fields[0]+" None "+fields[2]] = line
+	}
+	var acknowledged []string
+	for _, line := range p.finish(t) {
+		acknowledged = append(acknowledged, cmp.Or(byContent[line], line))
+	}
+	slices.Sort(acknowledged)
 	mustMatch(t, "acknowledged", acknowledged, slices.Sorted(slices.Values(records)))
 }
 
