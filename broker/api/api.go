@@ -55,8 +55,8 @@ type Options struct {
 	// MaxBody is the size limit of a request body in bytes, both before and after decompression.
 	MaxBody int64
 	// BodyMemory is the budget for all request bodies in bytes; 0 means a fraction of Memory.
-	// Response data and waiting requests each have another budget of this size, and write buffers
-	// have a budget of half this size.
+	// Response data, waiting requests and Kafka groups each have another budget of this size, and
+	// write buffers have a budget of half this size.
 	BodyMemory int64
 	// MaxQueues and MaxPartitions limit the total number of queues and partitions; 0 means no
 	// limit.
@@ -138,6 +138,7 @@ type server struct {
 	responses    *memoryBudget // data that is held while a response is written
 	writeBuffers *memoryBudget // large buffers of streamed responses
 	waiting      *memoryBudget // what large fetches and pops hold while they wait for records
+	kafkaGroups  *memoryBudget // the members of Kafka groups (GroupMemory)
 
 	decoders  chan *decoder
 	creations *creationLimiter
@@ -174,6 +175,7 @@ func New(opts Options) (*Handler, error) {
 		responses:    newMemoryBudget(opts.bodyMemory(), waits),
 		writeBuffers: newMemoryBudget(opts.bodyMemory()/2, waits),
 		waiting:      newMemoryBudget(opts.bodyMemory(), waits),
+		kafkaGroups:  newMemoryBudget(opts.bodyMemory(), waits),
 		decoders:     newDecoderPool(),
 		creations:    newCreationLimiter(opts),
 		leased:       newLeaseCache(),

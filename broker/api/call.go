@@ -94,6 +94,9 @@ func (e *Error) Denied() bool { return e.Code == codeForbidden }
 // NoLeader reports whether the client should try another node.
 func (e *Error) NoLeader() bool { return e.Code == codeNoLeader || e.Code == codeTimeout }
 
+// Context returns a context that ends with the context given to Begin.
+func (c *Call) Context() context.Context { return c.ctx }
+
 // Tenant returns the caller's tenant.
 func (c *Call) Tenant() [16]byte { return callerOf(c.ctx).tenantID }
 
@@ -139,6 +142,21 @@ func (c *Call) Reserve(n int) error {
 	}
 	c.used = total
 	return nil
+}
+
+// ReleaseBody releases the call's share of the budget for bodies, before a long wait.
+func (c *Call) ReleaseBody() {
+	c.server.bodies.release(c.ctx)
+	c.used = 0
+}
+
+// ReserveStorage reserves size bytes of the tenant's storage quota until the call ends. It fails if
+// the tenant is over that quota, or may store nothing.
+func (c *Call) ReserveStorage(size int) error {
+	if err := c.server.checkStorage(c.ctx); err != nil {
+		return err
+	}
+	return quotaOf(c.ctx).reserve(c.ctx, int64(size))
 }
 
 // Grow returns b with room for n more bytes, and reserves the memory. b must be nil or a result of
@@ -203,4 +221,26 @@ func (c *Call) LookUp(n int, lookUp func(rd *state.Reader, i int) error) error {
 	return c.server.lookUpAll(c.ctx, n, func(i int) error {
 		return c.server.opts.Broker.State().Read(func(rd *state.Reader) error { return lookUp(rd, i) })
 	})
+}
+
+// GroupMemory is the memory of one Kafka group's members, which outlive their requests.
+type GroupMemory struct {
+	budget *memoryBudget
+	owner  context.Context
+}
+
+// NewGroupMemory returns an empty share for a group of the caller's tenant. A share can last for
+// days, so even an operator's groups may take only a tenant's part of the budget.
+func (c *Call) NewGroupMemory() GroupMemory {
+	owner := context.WithValue(context.Background(), callerKey{}, &caller{tenantID: c.Tenant()})
+	return GroupMemory{budget: c.server.kafkaGroups, owner: owner}
+}
+
+// Resize sets the share to size bytes. It fails at once if the share must grow and does not fit.
+func (m GroupMemory) Resize(size int) error {
+	m.budget.shrink(m.owner, int64(size))
+	if !m.budget.tryGrow(m.owner, int64(size)) {
+		return m.budget.exhausted("the members of Kafka groups")
+	}
+	return nil
 }

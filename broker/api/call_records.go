@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/stages/record"
 )
 
@@ -42,10 +41,7 @@ func (c *Call) Push(batches []Batch) (offsets []int64, err error) {
 		return nil, errTooManyRecords()
 	}
 	defer quotaOf(c.ctx).endReservation()
-	if err := cmp.Or(c.Require(AccessWriteOnly), s.checkStorage(c.ctx)); err != nil {
-		return nil, err
-	}
-	if err := quotaOf(c.ctx).reserve(c.ctx, int64(size)); err != nil {
+	if err := cmp.Or(c.Require(AccessWriteOnly), c.ReserveStorage(size)); err != nil {
 		return nil, err
 	}
 	p := s.newPush(c.ctx)
@@ -156,7 +152,7 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, ts record.Mic
 	}
 	cursors, err := s.waitForRecords(s.newCallPoll(c.ctx, req.wait()), req)
 	if err == nil && anyOutOfRange(cursors) {
-		if _, err = s.proposeKV(c.ctx, kv.Op{Kind: kv.Get, NS: TopicNamespace, Key: "barrier"}); err == nil {
+		if err = c.Barrier(); err == nil {
 			cursors, err = s.waitForRecords(s.newCallPoll(c.ctx, 0), req)
 		}
 	}

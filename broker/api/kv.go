@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/kafkastore"
 	"queen/broker/kv"
 	"queen/broker/state"
 	"queen/internal/jsontext"
@@ -129,7 +130,7 @@ func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
 			e := newError(codeReadOnly, "this namespace is written by the S3 sink and is read-only over HTTP")
 			e.Reason = "kv_sink_namespace"
 			return e
-		case ops[i].NS == TopicNamespace:
+		case ops[i].NS == kafkastore.Namespace:
 			e := newError(codeReadOnly, "this namespace is written by the Kafka listener and is read-only over HTTP")
 			e.Reason = "kv_kafka_namespace"
 			return e

@@ -9,7 +9,6 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
-	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -263,7 +262,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
 	respondBy := time.After(deleteWait + lossWait)
-	topicKey, err := s.findTopicKey(ctx, name)
+	topic, err := s.findTopic(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -279,9 +278,9 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 			return err
 		}
 	}
-	if topicKey != "" {
-		// An error leaves an unused entry behind. A new queue with this name has another key.
-		_, _ = s.proposeKV(ctx, kv.Op{Kind: kv.Delete, NS: TopicNamespace, Key: topicKey})
+	if topic != nil {
+		// An error leaves unused entries behind. A new queue with this name has other keys.
+		_ = s.deleteTopicEntries(ctx, topic.ID)
 	}
 	resp := DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: Text(name)}
 	if out.Existed {

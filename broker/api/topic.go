@@ -4,33 +4,27 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strconv"
+	"time"
 
 	"queen/broker/command"
+	"queen/broker/kafkastore"
 	"queen/broker/kv"
 	"queen/broker/state"
 	"queen/stages/record"
 )
 
-// TopicNamespace is the KV namespace of the Kafka listener's entries (docs/reference/formats.md).
-const TopicNamespace = "queen-kafka"
-
-// TopicKey returns the key of the entry that says that a queue is used as a Kafka topic. The key
-// has the queue's ID, so a queue that is created again does not inherit the entry.
-func TopicKey(queue record.QueueID) string { return "topic/" + strconv.FormatUint(uint64(queue), 10) }
-
 // topicMark is the value of the entry of a topic that no client has asked to create.
 const topicMark = "{}"
 
 func putTopic(queue record.QueueID, value []byte) kv.Op {
-	return kv.Op{Kind: kv.PutIfAbsent, NS: TopicNamespace, Key: TopicKey(queue), Value: value, Forever: true}
+	return kv.Op{Kind: kv.PutIfAbsent, Key: kafkastore.TopicKey(queue), Value: value, Forever: true}
 }
 
 // MarkTopic stores the entry of a queue that a Kafka client uses, and reports whether the queue had
 // no entry. It needs no access level and no quota, because the entry also protects a client that
 // may only read.
 func (c *Call) MarkTopic(queue record.QueueID) (marked bool, err error) {
-	result, err := c.server.proposeKV(c.ctx, putTopic(queue, []byte(topicMark)))
+	result, err := c.changeEntry(putTopic(queue, []byte(topicMark)))
 	return result.Applied, err
 }
 
@@ -63,11 +57,11 @@ func (c *Call) CreateTopic(name string, value []byte, options []command.Option) 
 		return false, err
 	}
 	op := putTopic(meta.ID, value)
-	result, err := s.proposeKV(c.ctx, op)
+	result, err := c.changeEntry(op)
 	if err == nil && !result.Applied && string(result.Value) == topicMark {
 		op.Kind = kv.Put
 		op.Expect = new(result.Version)
-		result, err = s.proposeKV(c.ctx, op)
+		result, err = c.changeEntry(op)
 	}
 	if result.Applied {
 		c.Log().Info().Str("queue", name).RawJSON("topic", value).Dict("options", nonDefaultOptions(meta)).
@@ -76,49 +70,125 @@ func (c *Call) CreateTopic(name string, value []byte, options []command.Option) 
 	return result.Applied, err
 }
 
-// findTopicKey returns the TopicKey of a queue of the caller, or "" if there is no such entry.
-func (s *server) findTopicKey(ctx context.Context, queue string) (key string, err error) {
+// findTopic returns the caller's queue with this name, or nil unless the queue is a topic.
+func (s *server) findTopic(ctx context.Context, name string) (topic *state.QueueConfig, err error) {
 	tenant := callerOf(ctx).tenantID
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		q, ok := rd.Queue(tenant, queue)
+		q, ok := rd.Queue(tenant, name)
 		if !ok {
 			return nil
 		}
-		entry, _, err := rd.Document(tenant, TopicNamespace, TopicKey(q.ID))
-		key = entry.Key
+		_, isTopic, err := rd.Document(tenant, kafkastore.Namespace, kafkastore.TopicKey(q.ID))
+		if isTopic {
+			topic = q
+		}
 		return err
 	})
-	return key, err
+	return topic, err
 }
 
-// checkTopicOptions rejects removeEmptyPartitions for a Kafka topic. A partition that is removed
-// starts again at offset 0, so a consumer that has kept its offset would skip records.
+// checkTopicOptions rejects two options that would make Kafka consumers skip records. A partition
+// that removeEmptyPartitions has removed starts again at offset 0. And completedRetentionSeconds
+// waits only for Queen's own groups, because the state machine does not know Kafka's groups.
 func (s *server) checkTopicOptions(ctx context.Context, cmd *command.Configure) error {
-	removes := func(o command.Option) bool { return o.Number == command.OptRemoveEmptyPartitions && o.Bool }
-	if !slices.ContainsFunc(cmd.Options, removes) {
+	removesPartitions := slices.ContainsFunc(cmd.Options, func(o command.Option) bool {
+		return o.Number == command.OptRemoveEmptyPartitions && o.Bool
+	})
+	removesCompleted := slices.ContainsFunc(cmd.Options, func(o command.Option) bool {
+		return o.Number == command.OptCompletedRetentionSeconds && o.Int > 0
+	})
+	if !removesPartitions && !removesCompleted {
 		return nil
 	}
 	s.tryCatchUp(ctx)
-	key, err := s.findTopicKey(ctx, cmd.Queue)
-	if key != "" {
+	topic, err := s.findTopic(ctx, cmd.Queue)
+	if topic == nil {
+		return err
+	}
+	if removesPartitions {
 		return badRequestf("removeEmptyPartitions cannot be set, because queue %q is a Kafka topic, "+
 			"whose consumers keep offsets. Nothing was changed", cmd.Queue)
+	}
+	groups, _, err := s.kafkaOffsets(ctx).Groups(ctx, topic.ID, 1)
+	if len(groups) > 0 {
+		return badRequestf("completedRetentionSeconds cannot be set, because it would not wait for the Kafka "+
+			"group %q of queue %q: use retentionSeconds. Nothing was changed", groups[0], cmd.Queue)
 	}
 	return err
 }
 
-// proposeKV runs one single-key operation of the caller, in any namespace.
-func (s *server) proposeKV(ctx context.Context, op kv.Op) (kv.Result, error) {
-	ops := []kv.Op{op}
-	if err := kv.Validate(ops); err != nil {
-		return kv.Result{}, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, kvTimeout)
+// topicCleanupTimeout limits the time that deleting a topic spends on its entries.
+const topicCleanupTimeout = 5 * time.Second
+
+// deleteTopicEntries deletes the entries of a topic whose queue has been deleted. It also deletes
+// the offsets that earlier calls have left behind.
+func (s *server) deleteTopicEntries(ctx context.Context, queue record.QueueID) error {
+	ctx, cancel := context.WithTimeout(ctx, topicCleanupTimeout)
 	defer cancel()
-	cmd := command.KV{Tenant: callerOf(ctx).tenantID, Ops: ops}
-	out, err := propose[*kv.Outcome](ctx, s, command.KindKV, cmd.Append(nil))
+	if _, err := s.changeKafkaEntries(ctx, kv.Op{Kind: kv.Delete, Key: kafkastore.TopicKey(queue)}); err != nil {
+		return err
+	}
+	offsets := s.kafkaOffsets(ctx)
+	return offsets.Subscriptions(ctx, func(sub kafkastore.Subscription, topic string) error {
+		if topic != "" {
+			return nil
+		}
+		return offsets.Scan(ctx, kafkastore.QueuePrefix(sub.Queue), func(page []kafkastore.Offset) error {
+			_, err := s.changeKafkaEntries(ctx, kafkastore.Deletions(page)...)
+			return err
+		})
+	})
+}
+
+// Offsets returns a reader of the offsets that the caller's Kafka groups have committed.
+func (c *Call) Offsets() kafkastore.Reader { return c.server.kafkaOffsets(c.ctx) }
+
+func (s *server) kafkaOffsets(ctx context.Context) kafkastore.Reader {
+	tenant := callerOf(ctx).tenantID
+	return kafkastore.Reader{State: s.opts.Broker.State(), Tenant: tenant, Turns: tenant}
+}
+
+// Barrier passes a command through the log. Afterwards, this node has applied every earlier write.
+// CatchUp is cheaper, but cannot promise that on a leader that has just been replaced.
+func (c *Call) Barrier() error {
+	_, err := c.changeEntry(kv.Op{Kind: kv.Get, Key: "barrier"})
+	return err
+}
+
+// LocalEntry reads an entry of the caller's kafkastore.Namespace from this node's applied state. A
+// missing entry is the zero value.
+func (c *Call) LocalEntry(key string) (entry kv.Entry, err error) {
+	err = c.server.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		entry, _, err = rd.Document(c.Tenant(), kafkastore.Namespace, key)
+		return err
+	})
+	return entry, err
+}
+
+// changeEntry is like ChangeEntries, for one operation that is not Required.
+func (c *Call) changeEntry(op kv.Op) (kv.Result, error) {
+	out, err := c.ChangeEntries(op)
 	if err != nil {
 		return kv.Result{}, err
 	}
 	return out.Results[0], nil
+}
+
+// ChangeEntries runs a batch of single-key operations in the caller's kafkastore.Namespace. It
+// checks neither an access level nor a quota.
+func (c *Call) ChangeEntries(ops ...kv.Op) (*kv.Outcome, error) {
+	return c.server.changeKafkaEntries(c.ctx, ops...)
+}
+
+func (s *server) changeKafkaEntries(ctx context.Context, ops ...kv.Op) (*kv.Outcome, error) {
+	for i := range ops {
+		ops[i].NS = kafkastore.Namespace
+	}
+	if err := kv.Validate(ops); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, kvTimeout)
+	defer cancel()
+	cmd := command.KV{Tenant: callerOf(ctx).tenantID, Ops: ops}
+	return propose[*kv.Outcome](ctx, s, command.KindKV, cmd.Append(nil))
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"runtime/debug"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -64,6 +65,7 @@ type conn struct {
 	queue    chan *request
 	room     *semaphore.Weighted // of maxQueuedBytes
 	refusals refusals            // only used by the goroutine that answers
+	clientID string              // of the request that is being answered
 
 	mu         sync.Mutex
 	unanswered int
@@ -84,6 +86,7 @@ type request struct {
 type header struct {
 	key, version  int16
 	correlationID int32
+	clientID      string // cut to maxNameBytes
 }
 
 func (h header) name() string { return kmsg.NameForKey(h.key) }
@@ -91,16 +94,16 @@ func (h header) name() string { return kmsg.NameForKey(h.key) }
 // serve serves a connection until it is closed.
 func (s *Server) serve(socket net.Conn) {
 	c := &conn{
-		server:  s,
-		socket:  socket,
-		tracker: s.opts.Track(socket),
-		in:      bufio.NewReader(socket),
-		log:     s.opts.Log.With().Stringer("client", socket.RemoteAddr()).Logger(),
-		queue:   make(chan *request, maxQueued),
-		room:    semaphore.NewWeighted(maxQueuedBytes),
+		server: s,
+		socket: socket,
+		in:     bufio.NewReader(socket),
+		log:    s.opts.Log.With().Stringer("client", socket.RemoteAddr()).Logger(),
+		queue:  make(chan *request, maxQueued),
+		room:   semaphore.NewWeighted(maxQueuedBytes),
 	}
 	c.refusals.now = s.opts.Now
 	c.open, c.close = context.WithCancel(s.closed)
+	c.tracker = s.opts.Track(socket, c.close)
 	c.reading, c.stopReading = context.WithCancel(c.open)
 	context.AfterFunc(c.open, func() { _ = c.tracker.Close() })
 	context.AfterFunc(c.reading, func() { _ = socket.SetReadDeadline(time.Unix(1, 0)) })
@@ -244,7 +247,8 @@ func (c *conn) readRequest() (*request, error) {
 func parseHeader(key int16, frame []byte) (h header, rest []byte, err error) {
 	in := kbin.Reader{Src: frame}
 	h = header{key: key, version: in.Int16(), correlationID: in.Int32()}
-	in.Span(max(int(in.Int16()), 0)) // the client id
+	clientID := in.Span(max(int(in.Int16()), 0))
+	h.clientID = strings.ToValidUTF8(string(clientID[:min(len(clientID), maxNameBytes)]), "")
 	req := kmsg.RequestForKey(key)
 	if req == nil {
 		return h, nil, malformed("unknown API key %d", key)
@@ -285,6 +289,7 @@ func (c *conn) answer(r *request) error {
 		return err
 	}
 	h := r.header
+	c.clientID = h.clientID
 	handle, req, err := c.decode(h, r.rest)
 	r.body = nil // a fetch must not keep its bytes while it waits
 	r.rest = nil

@@ -20,6 +20,8 @@
 //  4. A connection has one push in flight, and requests that wait behind that push are merged into
 //     the next push. If the outcome of a push is unknown, the connection is closed.
 //  5. Only an offset that really does not exist gets OFFSET_OUT_OF_RANGE (api.Call.Fetch).
+//  6. A commit that arrives late, or at a former coordinator, cannot overwrite the offset that the
+//     next owner of the partition has committed (fence.go).
 //
-// Start reading at conn.go, then requests.go and produce.go.
+// Start reading at conn.go, then requests.go and produce.go. Consumer groups start at group.go.
 package kafka

@@ -96,6 +96,7 @@ func (c *conn) fetch(call *api.Call, req *kmsg.FetchRequest) (kmsg.Response, err
 			MaxBytes:  int(w.maxBytes),
 		})
 	}
+	c.tracker.Waiting()
 	batches := map[int]*batchWriter{}
 	results, err := call.Fetch(f, func(i int, rec record.Record, ts record.Micros) {
 		if batches[i] == nil {

@@ -30,7 +30,15 @@ func requestTypes() []requestType {
 		{kmsg.Fetch, 4, 12, typed((*conn).fetch)},
 		{kmsg.ListOffsets, 1, 6, typed((*conn).listOffsets)},
 		{kmsg.Metadata, 0, 9, typed((*conn).metadata)},
+		{kmsg.OffsetCommit, 1, 8, typed((*conn).offsetCommit)},
+		{kmsg.OffsetFetch, 1, 7, typed((*conn).offsetFetch)},
 		{kmsg.FindCoordinator, 0, 3, typed((*conn).findCoordinator)},
+		{kmsg.JoinGroup, 0, 7, typed((*conn).joinGroup)},
+		{kmsg.Heartbeat, 0, 4, typed((*conn).heartbeat)},
+		{kmsg.LeaveGroup, 0, 4, typed((*conn).leaveGroup)},
+		{kmsg.SyncGroup, 0, 5, typed((*conn).syncGroup)},
+		{kmsg.DescribeGroups, 0, 5, typed((*conn).describeGroups)},
+		{kmsg.ListGroups, 0, 5, typed((*conn).listGroups)},
 		{kmsg.SASLHandshake, 0, 1, typed((*conn).rejectHandshake)},
 		{kmsg.ApiVersions, 0, maxAPIVersionsVersion, typed((*conn).apiVersions)},
 		{kmsg.CreateTopics, 0, 6, typed((*conn).createTopics)},
@@ -39,6 +47,8 @@ func requestTypes() []requestType {
 		{kmsg.CreateACLs, 0, 3, (*conn).rejectACLs},
 		{kmsg.DeleteACLs, 0, 3, (*conn).rejectACLs},
 		{kmsg.SASLAuthenticate, 0, 2, (*conn).rejectUnsupported}, // see login
+		{kmsg.DeleteGroups, 0, 2, typed((*conn).deleteGroups)},
+		{kmsg.OffsetDelete, 0, 0, typed((*conn).offsetDelete)},
 	}
 }
 
@@ -163,13 +173,14 @@ func (c *conn) findCoordinator(_ *api.Call, req *kmsg.FindCoordinatorRequest) (k
 		resp.ErrorCode, resp.ErrorMessage = noTransactions.fields()
 	case cluster.Leader.Host == "":
 		resp.ErrorCode = kerr.CoordinatorNotAvailable.Code
+	case cluster.Coordinator.Host == "":
+		c.server.warn(&c.log, "no coordinator").
+			Msg("Kafka groups cannot work, because the raft leader has no listener: set QUEEN_KAFKA_PORT on every node")
+		resp.ErrorCode = kerr.CoordinatorNotAvailable.Code
 	default:
-		// A client sends no group request that ApiVersions does not list, so this is the only chance
-		// to tell the operator.
-		c.logUnsupported("FindCoordinator", "consumer groups")
-		resp.NodeID = cluster.Leader.ID
-		resp.Host = cluster.Leader.Host
-		resp.Port = cluster.Leader.Port
+		resp.NodeID = cluster.Coordinator.ID
+		resp.Host = cluster.Coordinator.Host
+		resp.Port = cluster.Coordinator.Port
 	}
 	return resp, nil
 }

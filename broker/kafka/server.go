@@ -27,8 +27,11 @@ type Options struct {
 	Failures *authfail.Guard
 	// Cluster describes the nodes to the client of a connection.
 	Cluster func(net.Conn) (Cluster, error)
-	// Track returns the tracker of an accepted connection.
-	Track func(net.Conn) Tracker
+	// LeaderTerm returns the raft term in which this node leads, or 0.
+	LeaderTerm func() uint64
+	// Track returns the tracker of an accepted connection. The tracker calls closed, which does not
+	// block, when anyone closes the connection.
+	Track func(c net.Conn, closed func()) Tracker
 	Now   func() time.Time
 	Log   zerolog.Logger
 }
@@ -53,6 +56,10 @@ type Cluster struct {
 	ID     string
 	Nodes  []Node // the members that have a Kafka listener
 	Leader Node   // serves all partitions; Host is empty if the raft cluster has no leader
+	// Coordinator serves all groups. It is the raft leader, so Host is also empty if that node has no
+	// Kafka listener.
+	Coordinator Node
+	Self        int32 // the ID of this node
 	// Members has the IDs of all members, each of which stores every partition.
 	Members []int32
 }
@@ -70,6 +77,7 @@ type Tracker interface {
 	api.Conn
 	Receiving() // a request has begun to arrive
 	Handling()  // the request has arrived
+	Waiting()   // the request may wait as long as its client wants, so it must not keep a needed slot
 	// Idle says that all requests are answered. It returns false if another client waits for a
 	// slot, and the connection should be closed.
 	Idle() (keep bool)
@@ -77,8 +85,9 @@ type Tracker interface {
 
 // Server serves the Kafka protocol.
 type Server struct {
-	opts     Options
-	requests map[int16]requestType
+	opts        Options
+	requests    map[int16]requestType
+	coordinator coordinator
 
 	stopping context.Context // ends when connections must read no more requests
 	stop     context.CancelFunc
@@ -96,6 +105,7 @@ func NewServer(opts Options) *Server {
 	for _, t := range requestTypes() {
 		s.requests[t.key.Int16()] = t
 	}
+	s.coordinator = coordinator{leaderTerm: opts.LeaderTerm, now: opts.Now}
 	s.closed, s.close = context.WithCancel(context.Background())
 	s.stopping, s.stop = context.WithCancel(s.closed)
 	return s
@@ -107,6 +117,11 @@ const acceptRetryDelay = 100 * time.Millisecond
 // Start serves the connections of l in the background, until Shutdown or Close closes l.
 func (s *Server) Start(l net.Listener) {
 	context.AfterFunc(s.stopping, func() { _ = l.Close() })
+	s.serving.Go(func() {
+		for retry.Sleep(s.stopping, expiryInterval) == nil {
+			s.expireMembers()
+		}
+	})
 	s.serving.Go(func() {
 		for {
 			nc, err := l.Accept()

@@ -11,6 +11,7 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/command"
+	"queen/broker/kafkastore"
 	"queen/broker/state"
 )
 
@@ -26,7 +27,7 @@ var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
 
 func isTopicName(name string) bool { return name != "." && name != ".." && topicName.MatchString(name) }
 
-// topicEntry is the value of a topic's KV entry (api.TopicKey).
+// topicEntry is the value of a topic's KV entry (kafkastore.TopicKey).
 type topicEntry struct {
 	Partitions int32 `json:"partitions"`
 }
@@ -93,7 +94,7 @@ func readTopic(rd *state.Reader, tenant [16]byte, name string) (topic, error) {
 		}
 		return t, nil
 	}
-	stored, hasEntry, err := rd.Document(tenant, api.TopicNamespace, api.TopicKey(q.ID))
+	stored, hasEntry, err := rd.Document(tenant, kafkastore.Namespace, kafkastore.TopicKey(q.ID))
 	var entry topicEntry
 	// Older builds let clients write to the namespace. A foreign value counts as 0 partitions.
 	_ = json.Unmarshal(stored.Value, &entry)

@@ -341,6 +341,16 @@ func (n *Node) IsLeader() bool {
 	return n.leading.Load() && !n.hasFailed() && !n.fsm.replaced.Load()
 }
 
+// LeaderTerm returns the raft term in which this node leads, or 0 if it does not lead. A leader
+// that is cut off returns its term for a moment longer, but never after applying a later term.
+func (n *Node) LeaderTerm() uint64 {
+	term := n.raft.CurrentTerm()
+	if !n.IsLeader() || n.raft.State() != raft.Leader || n.raft.CurrentTerm() != term {
+		return 0
+	}
+	return term
+}
+
 func (n *Node) hasFailed() bool {
 	select {
 	case <-n.failed:

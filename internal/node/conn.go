@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"queen/broker/api"
@@ -50,6 +51,7 @@ const (
 	phaseIdle                   // waiting for the header of another request
 	phaseReceiving              // the body has not been read to its end
 	phaseHandling               // the request is complete
+	phaseWaiting                // a Kafka request waits for records, or for the other members of its group
 	phaseDraining               // the request was answered, and its unread bytes are being discarded
 )
 
@@ -58,6 +60,7 @@ const (
 type clientConn struct {
 	net.Conn
 	listener *limitListener
+	onClose  atomic.Pointer[func()] // if set, Close calls it
 
 	mu               sync.Mutex
 	phase            phase
@@ -196,7 +199,7 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 }
 
 // evictableAt returns the time from which the listener may close the connection to make room. ok is
-// false if the server is not waiting for the client. useless is true if the client has neither sent
+// false if the server is working on a request. useless is true if the client has neither sent
 // a request nor begun a TLS handshake, or if its request was rejected.
 func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) {
 	c.mu.Lock()
@@ -211,6 +214,8 @@ func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) 
 		return c.lastProgress.Add(age), useless, c.reading
 	case phaseDraining:
 		return c.started.Add(age), useless, true
+	case phaseWaiting:
+		return c.lastProgress.Add(stalledEvictionAge), useless, true
 	default:
 		return c.lastProgress.Add(stalledEvictionAge), useless, c.waitsForClient()
 	}
@@ -245,5 +250,9 @@ func (c *clientConn) CloseWrite() error {
 // Close closes the connection and frees its slot.
 func (c *clientConn) Close() error {
 	defer c.listener.remove(c)
+	onClose := c.onClose.Load()
+	if onClose != nil {
+		(*onClose)()
+	}
 	return c.Conn.Close()
 }

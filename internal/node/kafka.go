@@ -27,14 +27,15 @@ import (
 func (n *Node) serveKafka(handler *api.Handler, verify func(token string) (api.Principal, error)) {
 	p := n.kafka
 	server := kafka.NewServer(kafka.Options{
-		API:      handler,
-		MaxBody:  int(n.opts.Config.MaxBody),
-		Login:    n.newKafkaLogin(verify),
-		Failures: n.newAuthGuard("kafka", p.listener.limit),
-		Cluster:  n.kafkaCluster,
-		Track:    func(c net.Conn) kafka.Tracker { return kafkaConn{clientConn: clientConnOf(c)} },
-		Now:      n.opts.Now,
-		Log:      logline.Named(n.opts.Log, "kafka"),
+		API:        handler,
+		MaxBody:    int(n.opts.Config.MaxBody),
+		Login:      n.newKafkaLogin(verify),
+		Failures:   n.newAuthGuard("kafka", p.listener.limit),
+		Cluster:    n.kafkaCluster,
+		Track:      trackKafkaConn,
+		LeaderTerm: n.broker.Node().LeaderTerm,
+		Now:        n.opts.Now,
+		Log:        logline.Named(n.opts.Log, "kafka"),
 	})
 	p.server = server
 	if p.tls != nil {
@@ -80,6 +81,14 @@ func (n *Node) newKafkaLogin(verify func(string) (api.Principal, error)) func(st
 
 // kafkaConn implements kafka.Tracker.
 type kafkaConn struct{ *clientConn }
+
+func trackKafkaConn(socket net.Conn, closed func()) kafka.Tracker {
+	c := clientConnOf(socket)
+	c.onClose.Store(&closed)
+	return kafkaConn{clientConn: c}
+}
+
+func (c kafkaConn) Waiting() { c.setPhase(phaseWaiting) }
 
 func (c kafkaConn) Receiving() {
 	c.setPhase(phaseReceiving)
@@ -166,6 +175,7 @@ func (n *Node) kafkaCluster(client net.Conn) (cluster kafka.Cluster, err error) 
 	self := kafkaNode(n.opts.Config.NodeID, n.kafkaAddress(client))
 	leader := n.broker.Status().Leader
 	cluster.Nodes = []kafka.Node{self}
+	cluster.Self = self.ID
 	if leader != "" {
 		cluster.Leader = self
 	}
@@ -190,6 +200,9 @@ func (n *Node) kafkaCluster(client net.Conn) (cluster kafka.Cluster, err error) 
 		}
 		return nil
 	})
+	if strconv.Itoa(int(cluster.Leader.ID)) == leader {
+		cluster.Coordinator = cluster.Leader
+	}
 	slices.SortFunc(cluster.Nodes, func(a, b kafka.Node) int { return cmp.Compare(a.ID, b.ID) })
 	return cluster, err
 }

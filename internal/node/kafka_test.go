@@ -600,8 +600,8 @@ func TestKafkaUnsupportedRequestGetsAnErrorAndOneLogLine(t *testing.T) {
 			response := c.roundTrip(&kmsg.DescribeACLsRequest{Version: 1})
 			return outcome(response.(*kmsg.DescribeACLsResponse).ErrorCode, "ok")
 		}},
-		{name: "Heartbeat", want: "UNSUPPORTED_VERSION", send: func() string {
-			return outcome(c.roundTrip(&kmsg.HeartbeatRequest{}).(*kmsg.HeartbeatResponse).ErrorCode, "ok")
+		{name: "EndTxn", want: "UNSUPPORTED_VERSION", send: func() string {
+			return outcome(c.roundTrip(&kmsg.EndTxnRequest{}).(*kmsg.EndTxnResponse).ErrorCode, "ok")
 		}},
 		{name: "compaction", want: "INVALID_CONFIG", send: func() string {
 			return c.create(newTopic("table", 1, "cleanup.policy=compact"))

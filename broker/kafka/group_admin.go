@@ -1,0 +1,273 @@
+package kafka
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/api"
+	"queen/broker/kafkastore"
+	"queen/broker/kv"
+)
+
+const (
+	// classicType is Kafka's name for a group that uses JoinGroup and SyncGroup.
+	classicType = "Classic"
+	// consumerProtocol is reported for a group without members, whose protocol type is not stored.
+	consumerProtocol = "consumer"
+	// listedGroupMemory is the memory in bytes of a group in a response, without its members.
+	listedGroupMemory = 768
+)
+
+// listGroups lists the groups that have members or offsets. An admin client asks every node and
+// joins the results, so only the coordinator lists anything.
+func (c *conn) listGroups(call *api.Call, req *kmsg.ListGroupsRequest) (kmsg.Response, error) {
+	const maxFilters = 16
+	if len(req.StatesFilter) > maxFilters {
+		return nil, malformed("ListGroups names more than %d states", maxFilters)
+	}
+	resp := req.ResponseKind().(*kmsg.ListGroupsResponse)
+	groups, err := c.findGroups(call)
+	if errors.Is(err, kerr.NotCoordinator) {
+		err = c.checkOtherCoordinator()
+	}
+	resp.ErrorCode = c.groupCode(call, err)
+	if err != nil || !passes(req.TypesFilter, classicType) {
+		return resp, nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		if passes(req.StatesFilter, groups[name].GroupState) {
+			resp.Groups = append(resp.Groups, groups[name])
+		}
+	}
+	return resp, nil
+}
+
+// passes reports whether a filter is empty or has the value.
+func passes(filter []string, value string) bool {
+	return len(filter) == 0 || slices.ContainsFunc(filter, func(s string) bool { return strings.EqualFold(s, value) })
+}
+
+// checkOtherCoordinator fails during an election, when an empty list of groups would be wrong.
+func (c *conn) checkOtherCoordinator() error {
+	cluster, err := c.server.opts.Cluster(c.socket)
+	if err == nil && (cluster.Coordinator.Host == "" || cluster.Coordinator.ID == cluster.Self) {
+		return kerr.CoordinatorNotAvailable
+	}
+	return err
+}
+
+func (c *conn) findGroups(call *api.Call) (map[string]kmsg.ListGroupsResponseGroup, error) {
+	if err := call.Require(api.AccessReadOnly); err != nil {
+		return nil, err
+	}
+	groups := map[string]kmsg.ListGroupsResponseGroup{}
+	add := func(name, protocolType string, state groupState) {
+		groups[name] = kmsg.ListGroupsResponseGroup{
+			Group:        name,
+			ProtocolType: protocolType,
+			GroupState:   string(state),
+			GroupType:    classicType,
+		}
+	}
+	tenant := call.Tenant()
+	err := c.server.coordinator.forEach(func(key groupKey, g *group, _ time.Time) {
+		if key.tenant == tenant {
+			add(key.name, g.protocolType, g.state)
+		}
+	})
+	if err := cmp.Or(err, call.HoldResponse(len(groups)*listedGroupMemory)); err != nil {
+		return nil, err
+	}
+	return groups, forEachSubscription(call, func(s kafkastore.Subscription, _ string) error {
+		_, listed := groups[s.Group]
+		if !listed {
+			add(s.Group, consumerProtocol, stateEmpty)
+		}
+		return call.HoldResponse(len(groups) * listedGroupMemory)
+	})
+}
+
+// findSubscriptions checks an access level, and returns the subscriptions of some groups.
+func findSubscriptions(call *api.Call, level api.Access, names []string) (map[string][]kafkastore.Subscription, error) {
+	if err := call.Require(level); err != nil {
+		return nil, err
+	}
+	found := map[string][]kafkastore.Subscription{}
+	for _, name := range names {
+		found[name] = nil
+	}
+	return found, forEachSubscription(call, func(s kafkastore.Subscription, _ string) error {
+		list, isWanted := found[s.Group]
+		if !isWanted {
+			return nil
+		}
+		found[s.Group] = append(list, s)
+		return call.Reserve(offsetMemory + len(s.Group))
+	})
+}
+
+func (c *conn) describeGroups(call *api.Call, req *kmsg.DescribeGroupsRequest) (kmsg.Response, error) {
+	if len(req.Groups) > maxEntries {
+		return nil, errTooManyEntries()
+	}
+	resp := req.ResponseKind().(*kmsg.DescribeGroupsResponse)
+	stored, storedErr := findSubscriptions(call, api.AccessReadOnly, req.Groups)
+	size := 0
+	seen := map[string]bool{} // a large group could otherwise be described 10,000 times
+	for _, name := range req.Groups {
+		if seen[name] {
+			continue
+		}
+		seen[name] = true
+		out := kmsg.NewDescribeGroupsResponseGroup()
+		out.Group = name
+		out.ErrorCode = c.groupCode(call, cmp.Or(storedErr, c.describeGroup(call, &out, len(stored[name]) > 0)))
+		resp.Groups = append(resp.Groups, out)
+		size += listedGroupMemory
+		for _, m := range out.Members {
+			size += memberMemory + len(m.ProtocolMetadata) + len(m.MemberAssignment)
+		}
+	}
+	return resp, call.HoldResponse(size)
+}
+
+// describeGroup completes out, which has the name of the group.
+func (c *conn) describeGroup(call *api.Call, out *kmsg.DescribeGroupsResponseGroup, hasOffsets bool) error {
+	key, err := groupOf(call, out.Group, api.AccessReadOnly)
+	if err != nil {
+		return err
+	}
+	_, err = c.server.coordinator.withGroup(key, func(g *group, _ time.Time) error {
+		out.State = string(g.state)
+		out.ProtocolType = g.protocolType
+		for _, m := range g.members {
+			described := kmsg.DescribeGroupsResponseGroupMember{
+				MemberID:   m.id,
+				InstanceID: m.instanceID,
+				ClientID:   m.clientID,
+				ClientHost: "/" + m.host, // as Java prints an address
+			}
+			if g.state == stateStable {
+				out.Protocol = g.protocol
+				described.ProtocolMetadata, _ = m.metadata(g.protocol)
+				described.MemberAssignment = m.assignment
+			}
+			out.Members = append(out.Members, described)
+		}
+		return nil
+	})
+	if err != nil || len(out.Members) > 0 {
+		return err
+	}
+	out.State = string(stateDead)
+	if hasOffsets {
+		out.State = string(stateEmpty)
+		out.ProtocolType = consumerProtocol
+	}
+	return nil
+}
+
+func (c *conn) deleteGroups(call *api.Call, req *kmsg.DeleteGroupsRequest) (kmsg.Response, error) {
+	if len(req.Groups) > maxEntries {
+		return nil, errTooManyEntries()
+	}
+	resp := req.ResponseKind().(*kmsg.DeleteGroupsResponse)
+	stored, storedErr := findSubscriptions(call, api.AccessAdmin, req.Groups)
+	for _, name := range req.Groups {
+		err := storedErr
+		if err == nil {
+			err = c.deleteGroup(call, name, stored[name])
+		}
+		delete(stored, name) // a name may repeat
+		code := c.groupCode(call, err)
+		resp.Groups = append(resp.Groups, kmsg.DeleteGroupsResponseGroup{Group: name, ErrorCode: code})
+	}
+	return resp, nil
+}
+
+// newDeleter returns a writer for an administrator, which works while the group has no members.
+func (c *conn) newDeleter(call *api.Call, name string) (offsetWriter, error) {
+	key, err := groupOf(call, name, api.AccessAdmin)
+	w := offsetWriter{coordinator: &c.server.coordinator, store: call, key: key}
+	w.allowed = func(g *group, _ time.Time) error {
+		if len(g.members) > 0 {
+			return kerr.NonEmptyGroup
+		}
+		return nil
+	}
+	if err == nil {
+		_, err = w.check()
+	}
+	return w, err
+}
+
+func (c *conn) deleteGroup(call *api.Call, name string, subscriptions []kafkastore.Subscription) error {
+	w, err := c.newDeleter(call, name)
+	if err != nil {
+		return err
+	}
+	if len(subscriptions) == 0 {
+		return kerr.GroupIDNotFound
+	}
+	for _, s := range subscriptions {
+		err := call.Offsets().Scan(call.Context(), s.Prefix(), func(page []kafkastore.Offset) error {
+			return w.write(kafkastore.Deletions(page))
+		})
+		if err != nil {
+			return err
+		}
+	}
+	call.Log().Info().Str("group", name).Msg("Kafka group deleted")
+	return nil
+}
+
+// offsetDelete deletes single offsets. Without it, a group that no longer reads one of its topics
+// would show a growing lag there forever.
+func (c *conn) offsetDelete(call *api.Call, req *kmsg.OffsetDeleteRequest) (kmsg.Response, error) {
+	resp := req.ResponseKind().(*kmsg.OffsetDeleteResponse)
+	var names []string
+	entries := 0
+	for _, t := range req.Topics {
+		names = append(names, t.Topic)
+		entries += max(len(t.Partitions), 1)
+	}
+	if entries > maxEntries {
+		return nil, errTooManyEntries()
+	}
+	w, err := c.newDeleter(call, req.Group)
+	if err != nil {
+		resp.ErrorCode = c.groupCode(call, err)
+		return resp, nil
+	}
+	topics, err := c.lookUpTopics(call, names)
+	if err != nil {
+		return nil, err
+	}
+	ops := map[string]kv.Op{} // a partition may be named twice
+	for _, named := range req.Topics {
+		t := topics[named.Topic]
+		out := kmsg.OffsetDeleteResponseTopic{Topic: named.Topic}
+		for _, p := range named.Partitions {
+			f := t.check(p.Partition)
+			if !f.failed() {
+				key := kafkastore.Subscription{Queue: t.queue.ID, Group: req.Group}.At(p.Partition).Key()
+				ops[key] = kv.Op{Kind: kv.Delete, Key: key}
+			}
+			out.Partitions = append(out.Partitions,
+				kmsg.OffsetDeleteResponseTopicPartition{Partition: p.Partition, ErrorCode: f.number()})
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	resp.ErrorCode = c.groupCode(call, w.write(slices.Collect(maps.Values(ops))))
+	if resp.ErrorCode == 0 {
+		call.Log().Info().Str("group", req.Group).Int("partitions", len(ops)).Msg("Kafka offsets deleted")
+	}
+	return resp, nil
+}

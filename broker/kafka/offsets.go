@@ -1,0 +1,291 @@
+package kafka
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/api"
+	"queen/broker/command"
+	"queen/broker/kafkastore"
+	"queen/broker/kv"
+	"queen/broker/state"
+)
+
+const (
+	// maxSubscriptions limits the pairs of a group and a topic that have offsets, per tenant. Commits
+	// that are in flight together can exceed the limit.
+	maxSubscriptions = 10_000
+	// maxMetadataBytes is Kafka's default for offset.metadata.max.bytes.
+	maxMetadataBytes = 4096
+	// The offsets in one response may take maxOffsetsBytes. Each takes offsetMemory and its metadata.
+	maxOffsetsBytes = 32 << 20
+	offsetMemory    = 128
+)
+
+// commit is one partition of an OffsetCommit.
+type commit struct {
+	wanted
+	metadata string
+}
+
+func (c *conn) offsetCommit(call *api.Call, req *kmsg.OffsetCommitRequest) (kmsg.Response, error) {
+	var commits []commit
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			next := commit{wanted: wanted{topic: t.Topic, partition: p.Partition, position: p.Offset}}
+			if p.Metadata != nil {
+				next.metadata = *p.Metadata
+			}
+			commits = append(commits, next)
+		}
+	}
+	if len(commits) > maxEntries {
+		return nil, errTooManyEntries()
+	}
+	code := c.groupCode(call, c.commitOffsets(call, req, commits))
+	resp := req.ResponseKind().(*kmsg.OffsetCommitResponse)
+	for i, commit := range commits {
+		out := kmsg.OffsetCommitResponseTopicPartition{Partition: commit.partition, ErrorCode: code}
+		if commit.failed() {
+			out.ErrorCode = commit.number()
+		}
+		if i == 0 || commit.topic != commits[i-1].topic {
+			resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: commit.topic})
+		}
+		t := &resp.Topics[len(resp.Topics)-1]
+		t.Partitions = append(t.Partitions, out)
+	}
+	return resp, nil
+}
+
+// commitOffsets gives a failure to each commit that is invalid, and stores the others.
+func (c *conn) commitOffsets(call *api.Call, req *kmsg.OffsetCommitRequest, commits []commit) error {
+	key, err := groupOf(call, req.Group, api.AccessConsume)
+	if err != nil {
+		return err
+	}
+	w := offsetWriter{coordinator: &c.server.coordinator, store: call, key: key}
+	w.allowed = func(g *group, now time.Time) error {
+		return g.mayCommit(now, identity{id: req.MemberID, instanceID: req.InstanceID}, req.Generation)
+	}
+	if _, err := w.check(); err != nil {
+		return err
+	}
+	names := make([]string, len(commits))
+	for i, commit := range commits {
+		names[i] = commit.topic
+	}
+	topics, err := c.lookUpTopics(call, names)
+	if err != nil {
+		return err
+	}
+	markTopics(call, topics, func(topic) bool { return true })
+	c.warnAboutRetention(call, topics)
+	offsets := map[kafkastore.Position]kafkastore.Commit{} // a partition may be named twice
+	for i, commit := range commits {
+		t := topics[commit.topic]
+		f := t.check(commit.partition)
+		switch {
+		case f.failed():
+			commits[i].failure = f
+		case len(commit.metadata) > maxMetadataBytes:
+			commits[i].code = kerr.OffsetMetadataTooLarge
+		case !utf8.ValidString(commit.metadata):
+			commits[i].code = kerr.InvalidRequest
+		default:
+			at := kafkastore.Subscription{Queue: t.queue.ID, Group: req.Group}.At(commit.partition)
+			offsets[at] = kafkastore.Commit{Offset: commit.position, Metadata: commit.metadata}
+		}
+	}
+	if err := checkGrowth(call, offsets); err != nil {
+		return err
+	}
+	var ops []kv.Op
+	for at, commit := range offsets {
+		value, _ := json.Marshal(commit) // encoding a number and a string cannot fail
+		ops = append(ops, kv.Op{Kind: kv.Put, Key: at.Key(), Value: value, Forever: true})
+	}
+	return w.write(ops)
+}
+
+// warnAboutRetention covers the queues that had completedRetentionSeconds before their first Kafka
+// group. Afterwards, the option is rejected.
+func (c *conn) warnAboutRetention(call *api.Call, topics map[string]topic) {
+	for name, t := range topics {
+		if !t.failed() && t.queue.Int(command.OptCompletedRetentionSeconds) > 0 {
+			c.server.warn(call.Log(), "completed retention").Str("topic", name).
+				Msg("completedRetentionSeconds does not wait for Kafka groups: set it to 0, and use retentionSeconds")
+		}
+	}
+}
+
+// checkGrowth checks the storage quota and maxSubscriptions if a commit adds data. Other commits
+// are always allowed, so that a group keeps working while its tenant is over the quota.
+func checkGrowth(call *api.Call, offsets map[kafkastore.Position]kafkastore.Commit) error {
+	// Some clients put their member id into the metadata, whose length then varies a little.
+	const freeMetadataBytes = 512
+	positions := slices.Collect(maps.Keys(offsets))
+	growing := map[kafkastore.Subscription]bool{}
+	growth := 0
+	err := call.LookUp(len(positions), func(rd *state.Reader, i int) error {
+		at := positions[i]
+		old, found, err := kafkastore.Find(rd, call.Tenant(), at)
+		size := len(offsets[at].Metadata)
+		if !found || size > max(len(old.Metadata), freeMetadataBytes) {
+			growing[at.Subscription] = true
+			growth += offsetMemory + len(at.Group) + size
+		}
+		return err
+	})
+	if err != nil || growth == 0 {
+		return err
+	}
+	if err := call.ReserveStorage(growth); err != nil {
+		return err
+	}
+	existing := 0
+	err = forEachSubscription(call, func(s kafkastore.Subscription, _ string) error {
+		existing++
+		delete(growing, s)
+		return nil
+	})
+	if err == nil && len(growing) > 0 && existing+len(growing) > maxSubscriptions {
+		return fmt.Errorf("%w: group %q cannot commit, because at most %d pairs of a group and a topic may have "+
+			"offsets: delete unused groups", kerr.PolicyViolation, positions[0].Group, maxSubscriptions)
+	}
+	return err
+}
+
+// forEachSubscription visits the caller's subscriptions, except those of deleted topics.
+func forEachSubscription(call *api.Call, visit func(s kafkastore.Subscription, topic string) error) error {
+	return call.Offsets().Subscriptions(call.Context(), func(s kafkastore.Subscription, topic string) error {
+		if topic == "" {
+			return nil
+		}
+		return visit(s, topic)
+	})
+}
+
+func (c *conn) offsetFetch(call *api.Call, req *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
+	resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
+	entries := 0
+	for _, t := range req.Topics {
+		entries += max(len(t.Partitions), 1)
+	}
+	if entries > maxEntries {
+		return nil, errTooManyEntries()
+	}
+	list := offsetList{call: call}
+	_, err := groupOf(call, req.Group, api.AccessReadOnly)
+	if err == nil {
+		// A consumer that finds no offset may start at the end of the partition, and skip records.
+		err = call.Barrier()
+	}
+	if err == nil && req.Topics == nil && req.Version >= 2 {
+		err = list.addAll(req.Group)
+	} else if err == nil {
+		err = list.addNamed(req)
+	}
+	resp.ErrorCode = c.groupCode(call, err)
+	if err == nil {
+		resp.Topics = list.topics
+		return resp, nil
+	}
+	for _, t := range req.Topics { // version 1 has no other place for the error
+		out := kmsg.OffsetFetchResponseTopic{Topic: t.Topic}
+		for _, partition := range t.Partitions {
+			p := newFetchedOffset(partition, kafkastore.Commit{Offset: noOffset})
+			p.ErrorCode = resp.ErrorCode
+			out.Partitions = append(out.Partitions, p)
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	return resp, nil
+}
+
+const noOffset = -1
+
+func newFetchedOffset(partition int32, commit kafkastore.Commit) kmsg.OffsetFetchResponseTopicPartition {
+	p := kmsg.NewOffsetFetchResponseTopicPartition()
+	p.Partition = partition
+	p.Offset = commit.Offset
+	p.Metadata = &commit.Metadata
+	return p
+}
+
+// offsetList collects the offsets of a response, within the budget for responses.
+type offsetList struct {
+	call   *api.Call
+	topics []kmsg.OffsetFetchResponseTopic
+	bytes  int
+}
+
+func (l *offsetList) add(topic string, partition int32, commit kafkastore.Commit) error {
+	if len(l.topics) == 0 || l.topics[len(l.topics)-1].Topic != topic {
+		l.topics = append(l.topics, kmsg.OffsetFetchResponseTopic{Topic: topic})
+		l.bytes += offsetMemory + len(topic)
+	}
+	t := &l.topics[len(l.topics)-1]
+	t.Partitions = append(t.Partitions, newFetchedOffset(partition, commit))
+	l.bytes += offsetMemory + len(commit.Metadata)
+	if l.bytes > maxOffsetsBytes {
+		return fmt.Errorf("%w: the offsets take more than %d MiB: ask for fewer partitions",
+			kerr.PolicyViolation, maxOffsetsBytes>>20)
+	}
+	return l.call.HoldResponse(l.bytes)
+}
+
+// addNamed adds the partitions that a request names, also those without an offset.
+func (l *offsetList) addNamed(req *kmsg.OffsetFetchRequest) error {
+	var partitions []wanted
+	for _, t := range req.Topics {
+		for _, partition := range t.Partitions {
+			partitions = append(partitions, wanted{topic: t.Topic, partition: partition})
+		}
+	}
+	const pageSize = 64 // a page is read before its memory is reserved
+	for page := range slices.Chunk(partitions, pageSize) {
+		commits := slices.Repeat([]kafkastore.Commit{{Offset: noOffset}}, len(page))
+		err := l.call.LookUp(len(page), func(rd *state.Reader, i int) error {
+			q, exists := rd.Queue(l.call.Tenant(), page[i].topic)
+			if !exists {
+				return nil
+			}
+			at := kafkastore.Subscription{Queue: q.ID, Group: req.Group}.At(page[i].partition)
+			stored, found, err := kafkastore.Find(rd, l.call.Tenant(), at)
+			if found {
+				commits[i] = stored.Commit
+			}
+			return err
+		})
+		for i := 0; i < len(page) && err == nil; i++ {
+			err = l.add(page[i].topic, page[i].partition, commits[i])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addAll adds all offsets of a group.
+func (l *offsetList) addAll(group string) error {
+	return forEachSubscription(l.call, func(s kafkastore.Subscription, topic string) error {
+		if s.Group != group {
+			return nil
+		}
+		return l.call.Offsets().Scan(l.call.Context(), s.Prefix(), func(page []kafkastore.Offset) (err error) {
+			for i := 0; i < len(page) && err == nil; i++ {
+				err = l.add(topic, page[i].Partition, page[i].Commit)
+			}
+			return err
+		})
+	})
+}

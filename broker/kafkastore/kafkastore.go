@@ -1,0 +1,104 @@
+// Package kafkastore defines the KV entries of the Kafka listener, and reads the offsets that Kafka
+// consumer groups have committed (docs/reference/formats.md section 11). Every node has these
+// entries, so the console and the metrics can show a group's lag without asking its coordinator.
+//
+// Keys have the ID of a queue instead of its name. So a queue that is deleted and created again
+// inherits nothing.
+package kafkastore
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"queen/broker/kv"
+	"queen/broker/state"
+	"queen/stages/record"
+)
+
+// Namespace is the KV namespace of the entries. Clients can read it over HTTP, but not write it.
+const Namespace = "queen-kafka"
+
+// TopicKey returns the key of the entry that says that a queue is used as a topic.
+func TopicKey(queue record.QueueID) string { return fmt.Sprintf("topic/%d", queue) }
+
+// FenceKey returns the key of the entry whose version every change of a group's offsets checks.
+func FenceKey(group string) string { return "fence/" + group }
+
+// The key of an offset is "offset/<queue>/<group>\t<partition>". The name of a group may contain
+// slashes, but no control characters. So with the tab, the groups of a queue are sorted by name.
+const offsetPrefix = "offset/"
+
+// QueuePrefix returns the prefix of the keys of all offsets in a queue.
+func QueuePrefix(queue record.QueueID) string { return fmt.Sprintf("%s%d/", offsetPrefix, queue) }
+
+// Subscription is a group together with one queue in which it has committed offsets.
+type Subscription struct {
+	Queue record.QueueID
+	Group string
+}
+
+// Prefix returns the prefix of the keys of the subscription's offsets.
+func (s Subscription) Prefix() string { return QueuePrefix(s.Queue) + s.Group + "\t" }
+
+// At returns the position of the subscription in a partition.
+func (s Subscription) At(partition int32) Position {
+	return Position{Subscription: s, Partition: partition}
+}
+
+// Position is a partition of a queue, as read by one group.
+type Position struct {
+	Subscription
+	Partition int32
+}
+
+// Key returns the key of the committed offset.
+func (p Position) Key() string { return p.Prefix() + strconv.Itoa(int(p.Partition)) }
+
+func parseKey(key string) (p Position, ok bool) {
+	queueDigits, rest, _ := strings.Cut(strings.TrimPrefix(key, offsetPrefix), "/")
+	group, partitionDigits, _ := strings.Cut(rest, "\t")
+	queue, queueErr := strconv.ParseUint(queueDigits, 10, 64)
+	partition, partitionErr := strconv.ParseUint(partitionDigits, 10, 31)
+	p = Subscription{Queue: record.QueueID(queue), Group: group}.At(int32(partition))
+	return p, errors.Join(queueErr, partitionErr) == nil && p.Key() == key
+}
+
+// Commit is the value of an offset's entry.
+type Commit struct {
+	Offset   int64  `json:"offset"`             // of the next record that the group will read
+	Metadata string `json:"metadata,omitempty"` // the client's own text
+}
+
+// Offset is a committed offset.
+type Offset struct {
+	Position
+	Commit
+}
+
+// parseEntry decodes an entry. Older builds let clients write to the namespace, so an entry that is
+// not an offset is no error.
+func parseEntry(entry kv.Entry) (o Offset, ok bool) {
+	o.Position, ok = parseKey(entry.Key)
+	return o, ok && json.Unmarshal(entry.Value, &o.Commit) == nil
+}
+
+// Find returns one committed offset.
+func Find(rd *state.Reader, tenant [16]byte, p Position) (o Offset, found bool, err error) {
+	entry, found, err := rd.Document(tenant, Namespace, p.Key())
+	if found {
+		o, found = parseEntry(entry)
+	}
+	return o, found, err
+}
+
+// Deletions returns the operations that delete offsets.
+func Deletions(offsets []Offset) []kv.Op {
+	ops := make([]kv.Op, len(offsets))
+	for i, o := range offsets {
+		ops[i] = kv.Op{Kind: kv.Delete, Key: o.Key()}
+	}
+	return ops
+}
