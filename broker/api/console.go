@@ -41,6 +41,7 @@ type ConsoleRequest struct {
 	OwnTenant bool
 
 	Queue, Group  string
+	Kafka         bool // Group is a Kafka group
 	Search, Sort  string
 	Reverse       bool // the opposite of the order that Sort names
 	Offset, Limit int
@@ -76,6 +77,7 @@ func parseConsoleRequest(r *http.Request) (ConsoleRequest, error) {
 		Tenant:   c.tenantID,
 		Queue:    q.text("queue"),
 		Group:    q.text("group"),
+		Kafka:    q.flag("kafka", false),
 		Search:   q.text("search"),
 		Sort:     q.text("sort"),
 		Reverse:  q.flag("reverse", false),

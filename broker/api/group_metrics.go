@@ -11,6 +11,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"queen/broker/consume"
+	"queen/broker/kafkastore"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -26,6 +27,7 @@ const (
 type meteredQueue struct {
 	config             *state.QueueConfig
 	partitions, groups int
+	kafkaGroups        int
 	deadLetters        int64
 }
 
@@ -55,7 +57,6 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 	// that it does not queue behind the reads of a real tenant.
 	owner := uuid.MustParse(record.InternalTenant)
 	queues := s.meteredQueues()
-	allowed := shareGroups(queues, maxMetricGroups)
 	complete = true
 	// Measure the sizes first, because measuring the groups may use up the time.
 	for _, q := range queues {
@@ -66,6 +67,8 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 		}
 		addSeries(diskBytes, queueLabels(q.config), float64(size))
 	}
+	complete = s.countKafkaGroups(ctx, owner, queues) && complete
+	allowed := shareGroups(queues, maxMetricGroups)
 	for _, q := range queues {
 		if q.groups == 0 && q.deadLetters == 0 {
 			continue
@@ -98,7 +101,58 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 			addSeries(missed, labels, float64(sub.missed.Messages))
 		}
 	}
+	// As above, the cheapest queues come first.
+	slices.SortStableFunc(queues, func(a, b meteredQueue) int { return cmp.Compare(a.kafkaGroups, b.kafkaGroups) })
+	for _, q := range queues {
+		n := min(q.kafkaGroups, allowed[q.config.Tenant])
+		allowed[q.config.Tenant] -= n
+		err := s.measureKafkaGroups(ctx, owner, q.config, n, func(labels []*dto.LabelPair, l lag) {
+			addSeries(messages, labels, float64(l.open))
+			addSeries(seconds, labels, s.age(l.oldest))
+		})
+		complete = complete && n == q.kafkaGroups && err == nil
+	}
 	return []*dto.MetricFamily{messages, seconds, leased, stalled, missed, deadLetters, diskBytes}, complete
+}
+
+// countKafkaGroups sets kafkaGroups of each queue, and reports whether it has found all groups.
+func (s *server) countKafkaGroups(ctx context.Context, owner [16]byte, queues []meteredQueue) (complete bool) {
+	// A tenant's groups take up to 10,000 searches. Many such tenants must leave time for measuring.
+	ctx, cancel := context.WithTimeout(ctx, groupMetricsTimeout/2)
+	defer cancel()
+	for i, q := range queues {
+		offsets := kafkastore.Reader{State: s.opts.Broker.State(), Tenant: q.config.Tenant, Turns: owner}
+		_, total, err := offsets.Groups(ctx, q.config.ID, 0)
+		if err != nil {
+			return false
+		}
+		queues[i].kafkaGroups = total
+	}
+	return true
+}
+
+// measureKafkaGroups reports the lag of the first n Kafka groups of a queue.
+func (s *server) measureKafkaGroups(
+	ctx context.Context, owner [16]byte, queue *state.QueueConfig, n int, report func([]*dto.LabelPair, lag),
+) error {
+	if n == 0 {
+		return nil
+	}
+	offsets := kafkastore.Reader{State: s.opts.Broker.State(), Tenant: queue.Tenant, Turns: owner}
+	groups, _, err := offsets.Groups(ctx, queue.ID, n)
+	for _, group := range groups {
+		var l lag
+		err := offsets.ScanProgress(ctx, queue.ID, group, func(p state.Partition, progress consume.Progress) error {
+			l.add(p, progress)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		labels := []*dto.LabelPair{{Name: new("group"), Value: &group}, {Name: new("protocol"), Value: new("kafka")}}
+		report(append(labels, queueLabels(queue)...), l)
+	}
+	return err
 }
 
 // meteredQueues returns the queues of all tenants. The cheapest to measure come first, so if a huge
@@ -133,7 +187,7 @@ func (s *server) meteredQueues() (queues []meteredQueue) {
 func shareGroups(queues []meteredQueue, limit int) map[[16]byte]int {
 	groups := make(map[[16]byte]int)
 	for _, q := range queues {
-		groups[q.config.Tenant] += q.groups
+		groups[q.config.Tenant] += q.groups + q.kafkaGroups
 	}
 	tenants := slices.SortedFunc(maps.Keys(groups), func(a, b [16]byte) int {
 		return cmp.Or(cmp.Compare(groups[a], groups[b]), slices.Compare(a[:], b[:]))

@@ -1316,6 +1316,10 @@ paths:
           in: query
           required: true
           schema: {type: string, minLength: 1}
+        - name: kafka
+          in: query
+          description: Selects the Kafka group with this name.
+          schema: {type: boolean, default: false}
         - name: search
           in: query
           description: A part of the partition's name, in any case.

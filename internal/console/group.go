@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"queen/broker/api"
+	"queen/broker/kafkastore"
 	"queen/broker/state"
 )
 
@@ -38,15 +39,7 @@ func (c *Console) Group(ctx context.Context, req api.ConsoleRequest) (any, error
 		return nil, api.BadRequestError(fmt.Sprintf(
 			"offset is %d, but must be at most %d: search or sort the partitions", req.Offset, maxPartitionOffset))
 	}
-	var config *state.QueueConfig
-	err = c.opts.Broker.State().Read(func(rd *state.Reader) error {
-		var exists bool
-		config, exists = rd.Queue(req.Tenant, req.Queue)
-		if !exists || rd.Consumers(config.ID).Group(req.Group) == nil {
-			return api.NotFoundError(fmt.Sprintf("there is no group %.256q of queue %.256q", req.Group, req.Queue))
-		}
-		return nil
-	})
+	config, err := c.findGroup(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +50,7 @@ func (c *Console) Group(ctx context.Context, req api.ConsoleRequest) (any, error
 	var first []GroupPartition
 	wanted := req.Offset + req.Limit
 	search := strings.ToLower(req.Search)
-	out.Group, _, err = c.measureGroup(ctx, config, req.Group, func(p GroupPartition) {
+	out.Group, _, err = c.measureGroup(ctx, config, Group{Name: req.Group, Kafka: req.Kafka}, func(p GroupPartition) {
 		if !strings.Contains(strings.ToLower(p.Name), search) {
 			return
 		}
@@ -71,4 +64,21 @@ func (c *Console) Group(ctx context.Context, req api.ConsoleRequest) (any, error
 	slices.SortFunc(first, compare)
 	out.Partitions = pageOf(first, req)
 	return out, err
+}
+
+// findGroup checks that the group of a request exists, and returns its queue.
+func (c *Console) findGroup(ctx context.Context, req api.ConsoleRequest) (config *state.QueueConfig, err error) {
+	exists := false
+	err = c.opts.Broker.State().Read(func(rd *state.Reader) error {
+		config, _ = rd.Queue(req.Tenant, req.Queue)
+		exists = config != nil && rd.Consumers(config.ID).Group(req.Group) != nil
+		return nil
+	})
+	if config != nil && req.Kafka {
+		exists, err = c.kafkaOffsets(config).Has(ctx, kafkastore.Subscription{Queue: config.ID, Group: req.Group})
+	}
+	if err == nil && !exists {
+		err = api.NotFoundError(fmt.Sprintf("there is no group %.256q of queue %.256q", req.Group, req.Queue))
+	}
+	return config, err
 }

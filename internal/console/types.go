@@ -185,8 +185,9 @@ type Queue struct {
 // Group is a consumer group of a queue.
 type Group struct {
 	Name       string  `json:"name"`
-	Lag        int64   `json:"lag"`        // messages that the group has not completed
-	LagSeconds float64 `json:"lagSeconds"` // age of the oldest such message
+	Kafka      bool    `json:"kafka,omitempty"` // a Kafka group has only a name and a lag
+	Lag        int64   `json:"lag"`             // messages that the group has not completed
+	LagSeconds float64 `json:"lagSeconds"`      // age of the oldest such message
 	Leased     int64   `json:"leased"`
 	// StalledSeconds is how long the group has had messages waiting without completing any.
 	StalledSeconds float64 `json:"stalledSeconds"`
@@ -217,7 +218,7 @@ type GroupPartition struct {
 // QueueDetail is the body of GET queue.
 type QueueDetail struct {
 	Queue   Queue    `json:"queue"`
-	Groups  []Group  `json:"groups"` // the first 50 by name
+	Groups  []Group  `json:"groups"` // the first 50 by name, and then the first 50 Kafka groups
 	Options []Option `json:"options"`
 	SQL     string   `json:"sql"` // a DuckDB script that queries the lake; empty if no sink mirrors the queue
 	// SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the

@@ -14,6 +14,7 @@ import (
 	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/kafkastore"
 	"queen/broker/state"
 	"queen/commit"
 	"queen/stages/record"
@@ -236,10 +237,11 @@ func (c *Console) findQueues(ctx context.Context, req api.ConsoleRequest) (found
 	return found, err
 }
 
-// describeQueue returns the details of a queue and the names of its first 50 groups.
+// describeQueue returns the details of a queue, its first 50 groups and its first 50 Kafka groups.
+// Only the Kafka groups are measured, because nothing else tells which of them is the slowest.
 func (c *Console) describeQueue(
 	ctx context.Context, req api.ConsoleRequest, listed listedQueue,
-) (q Queue, groups []string, err error) {
+) (q Queue, groups []Group, err error) {
 	q, config := listed.Queue, listed.config
 	if q.Mirror != nil && !req.Operator {
 		q.Mirror = new(*q.Mirror)
@@ -261,7 +263,7 @@ func (c *Console) describeQueue(
 		q.DeadLetters = consumers.NumDeadLetters()
 		q.GroupCount = len(consumers.Groups())
 		for _, g := range consumers.Groups()[:min(q.GroupCount, maxGroups)] {
-			groups = append(groups, g.Name)
+			groups = append(groups, Group{Name: g.Name})
 			slowest = cmp.Or(slowest, g.Name)
 		}
 		if oldest, ok := consumers.OldestBacklog(); ok {
@@ -276,25 +278,43 @@ func (c *Console) describeQueue(
 	if err != nil {
 		return q, nil, err
 	}
-	group, messages, err := c.measureGroup(ctx, config, slowest, nil)
+	group, messages, err := c.measureGroup(ctx, config, Group{Name: slowest}, nil)
+	if err != nil {
+		return q, nil, err
+	}
 	q.Messages = messages
 	if q.GroupCount > 0 {
 		q.Slowest = &group
 	}
+	names, total, err := c.kafkaOffsets(config).Groups(ctx, config.ID, maxGroups)
+	q.GroupCount += total
+	for _, name := range names {
+		g, _, err := c.measureGroup(ctx, config, Group{Name: name, Kafka: true}, nil)
+		if err != nil {
+			return q, nil, err
+		}
+		groups = append(groups, g)
+		if q.Slowest == nil || q.Slowest.Lag == 0 || g.LagSeconds > q.Slowest.LagSeconds {
+			q.Slowest = &g
+		}
+	}
 	return q, groups, err
 }
 
-// measureGroup returns a group's consumer lag, and the number of messages in the queue. Unless
-// visit is nil, it is called for each partition.
+func (c *Console) kafkaOffsets(q *state.QueueConfig) kafkastore.Reader {
+	return kafkastore.Reader{State: c.opts.Broker.State(), Tenant: q.Tenant, Turns: q.Tenant}
+}
+
+// measureGroup completes g, which has only Name and Kafka. It also returns the number of messages
+// in the group's partitions. Unless visit is nil, it is called for each partition.
 func (c *Console) measureGroup(
-	ctx context.Context, q *state.QueueConfig, name string, visit func(GroupPartition),
+	ctx context.Context, q *state.QueueConfig, g Group, visit func(GroupPartition),
 ) (Group, int64, error) {
 	st := c.opts.Broker.State()
-	g := Group{Name: name}
 	var messages int64
 	var stalledSince record.Micros
 	now := st.Now()
-	err := st.ScanProgress(ctx, q.Tenant, q.ID, name, func(p state.Partition, progress consume.Progress) error {
+	add := func(p state.Partition, progress consume.Progress) error {
 		messages += p.Next - p.Start
 		partition := GroupPartition{Name: p.Name, Next: progress.Next, End: p.Next}
 		if progress.Head != 0 {
@@ -310,11 +330,16 @@ func (c *Console) measureGroup(
 			visit(partition)
 		}
 		return nil
-	})
+	}
+	if g.Kafka {
+		err := c.kafkaOffsets(q).ScanProgress(ctx, q.ID, g.Name, add)
+		return g, messages, err
+	}
+	err := st.ScanProgress(ctx, q.Tenant, q.ID, g.Name, add)
 	stalled := stalledFor(stalledSince, now)
 	g.StalledSeconds = stalled.Round(time.Millisecond).Seconds()
 	g.Stuck = stalled >= stuckAfter
-	missed := missedBy(st, q.ID, name)
+	missed := missedBy(st, q.ID, g.Name)
 	g.Missed = missed.Messages
 	g.MissedRecently = missed.IsRecent(now)
 	return g, messages, err
@@ -344,8 +369,10 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 	if out.Columns, err = c.listColumns(ctx, s, config); err != nil {
 		return nil, err
 	}
-	for _, name := range groups {
-		g, _, err := c.measureGroup(ctx, config, name, nil)
+	for _, g := range groups {
+		if !g.Kafka {
+			g, _, err = c.measureGroup(ctx, config, g, nil)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -54,9 +54,13 @@ export const Heading = ({ queue, tenant, title, actions, children }) => html`
 // __QUEUE_MODE__.
 export const groupName = (name) => (name === "__QUEUE_MODE__" ? "(no group name)" : name);
 
-export const GroupLink = ({ queue, group, tenant, children }) => html`
-  <a href=${link("group", { queue, group, tenant })}>${children ?? html`<${Name} text=${groupName(group)} />`}</a>
+export const GroupLink = ({ queue, group, kafka, tenant, children }) => html`
+  <a href=${link("group", { queue, group, kafka, tenant })}>
+    ${children ?? html`<${Name} text=${groupName(group)} />`}
+  </a>
 `;
+
+export const KafkaBadge = ({ group }) => group.kafka && html`<${Badge}>Kafka<//>`;
 
 export const StuckBadge = ({ group }) =>
   group.stuck && html`<${Badge} tone="warning">Stuck for ${format.duration(group.stalledSeconds)}<//>`;
@@ -67,7 +71,8 @@ export const MissedBadge = ({ group }) =>
 // GroupLag shows the consumer lag of a queue's slowest group. A lag above 0 links to that group.
 export function GroupLag({ queue: { name, slowest }, tenant }) {
   const text = format.count(slowest?.lag);
-  return slowest?.lag ? html`<${GroupLink} queue=${name} group=${slowest.name} tenant=${tenant}>${text}<//>` : text;
+  if (!slowest?.lag) return text;
+  return html`<${GroupLink} queue=${name} group=${slowest.name} kafka=${slowest.kafka} tenant=${tenant}>${text}<//>`;
 }
 
 // DeadLetterCount links to the dead letters, unless they belong to another tenant.

@@ -1,7 +1,7 @@
 import { link, post, useView } from "./api.js";
 import {
-  Alert, Card, Confirm, Empty, Facts, Field, Heading, MissedBadge, Name, Notice, Pending, StuckBadge, Tiles, groupName,
-  html,
+  Alert, Card, Confirm, Empty, Facts, Field, Heading, KafkaBadge, MissedBadge, Name, Notice, Pending, StuckBadge, Tiles,
+  groupName, html,
 } from "./components.js";
 import * as format from "./format.js";
 import { OffsetPager, Table, serverList } from "./table.js";
@@ -12,14 +12,17 @@ const MAX_OFFSET = 10000; // the same as maxPartitionOffset in group.go
 
 export function GroupPage({ params }) {
   const { queue = "", group = "", tenant } = params;
+  const kafka = params.kafka === "true" || undefined;
+  const hasActions = !tenant && !kafka;
   const [moved, setMoved] = useState(); // the response to the last seek
   const list = serverList("group", params, 25);
-  const result = useView("group", { queue, group, tenant, ...list.query }, { version: moved });
+  const result = useView("group", { queue, group, kafka, tenant, ...list.query }, { version: moved });
   const data = result.error?.status === 404 ? undefined : result.data;
   const deadLetters = html`<a class="button" href=${link("dead-letters", { queue, group })}>Show dead letters</a>`;
   const heading = html`
     <${Heading} queue=${queue} tenant=${tenant} title=${html`Group <${Name} text=${groupName(group)} />`}
-      actions=${!tenant && deadLetters}>
+      actions=${hasActions && deadLetters}>
+      <${KafkaBadge} group=${{ kafka }} />
       ${data && html`<${StuckBadge} group=${data.group} /> <${MissedBadge} group=${data.group} />`}
     <//>
   `;
@@ -35,10 +38,10 @@ export function GroupPage({ params }) {
     { label: "Partition", key: "name", wide: true, cell: partitionCell },
     { label: "Lag", key: "lag", numeric: true, cell: (p) => format.count(p.lag) },
     { label: "Oldest", key: "oldest", numeric: true, cell: (p) => format.duration(p.lag ? p.lagSeconds : null) },
-    { label: "Leased", key: "leased", numeric: true, cell: (p) => format.count(p.leased) },
+    !kafka && { label: "Leased", key: "leased", numeric: true, cell: (p) => format.count(p.leased) },
     { label: "Next offset", key: "next", numeric: true, cell: (p) => p.next },
     { label: "End offset", key: "end", numeric: true, cell: (p) => p.end },
-  ];
+  ].filter(Boolean);
   const g = data.group;
   return html`
     ${heading}
@@ -47,8 +50,8 @@ export function GroupPage({ params }) {
       items=${[
         ["Consumer lag", format.count(g.lag)],
         ["Oldest", format.duration(g.lag ? g.lagSeconds : null)],
-        ["Leased", format.count(g.leased)],
-        ["Missed", format.count(g.missed)],
+        !kafka && ["Leased", format.count(g.leased)],
+        !kafka && ["Missed", format.count(g.missed)],
       ]}
     />
     <${Card} id="partitions" title="Partitions" actions=${list.searchField("Search partitions")}>
@@ -57,7 +60,7 @@ export function GroupPage({ params }) {
         : html`<${Empty}>${params.search ? "No partition matches the search." : "There are no partitions here."}<//>`}
       <${OffsetPager} total=${data.total} maxOffset=${MAX_OFFSET} ...${list.pager} />
     <//>
-    ${!tenant && html`<${Seek} queue=${queue} group=${group} onDone=${setMoved} />`}
+    ${hasActions && html`<${Seek} queue=${queue} group=${group} onDone=${setMoved} />`}
   `;
 }
 

@@ -1,8 +1,8 @@
 import { link, useView } from "./api.js";
 import { Charts } from "./charts.js";
 import {
-  BackfillBar, Card, Code, DeadLetterCount, Empty, Facts, GroupLag, GroupLink, Heading, MirrorBadge, MissedBadge,
-  Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, groupName, html, ownerOf,
+  BackfillBar, Card, Code, DeadLetterCount, Empty, Facts, GroupLag, GroupLink, Heading, KafkaBadge, MirrorBadge,
+  MissedBadge, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, groupName, html, ownerOf,
 } from "./components.js";
 import * as format from "./format.js";
 import { Table, numberColumn } from "./table.js";
@@ -130,18 +130,18 @@ function Groups({ queue, tenant, groups, total }) {
       wide: true,
       value: (g) => groupName(g.name),
       cell: (g) => html`
-        <${GroupLink} queue=${queue} group=${g.name} tenant=${tenant} /> <${StuckBadge} group=${g} />
-        ${" "}<${MissedBadge} group=${g} />
+        <${GroupLink} queue=${queue} group=${g.name} kafka=${g.kafka} tenant=${tenant} /> <${KafkaBadge} group=${g} />
+        <${StuckBadge} group=${g} /> <${MissedBadge} group=${g} />
       `,
     },
     numberColumn("Lag", (g) => g.lag),
     numberColumn("Oldest", (g) => (g.lag ? g.lagSeconds : null), format.duration),
-    numberColumn("Leased", (g) => g.leased),
+    numberColumn("Leased", (g) => (g.kafka ? null : g.leased)),
   ];
   return html`
     <${Card} id="groups" title="Consumer groups">
       ${groups.length > 0
-        ? html`<${Table} columns=${columns} rows=${groups} rowKey=${(g) => g.name} pageSize=${10} />`
+        ? html`<${Table} columns=${columns} rows=${groups} rowKey=${(g) => `${g.kafka} ${g.name}`} pageSize=${10} />`
         : html`<${Empty}>No group has consumed from this queue.<//>`}
       ${total > groups.length &&
       html`<footer><span>The first ${groups.length} of ${format.count(total)} groups, by name</span></footer>`}
