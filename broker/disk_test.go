@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"os"
@@ -14,6 +15,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/kafkastore"
 	"queen/broker/kv"
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
@@ -75,6 +77,11 @@ func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 		op := kv.Op{Kind: kind, NS: ns, Key: "k", Value: []byte("1"), Forever: true}
 		return command.KV{Tenant: tenant, Ops: []kv.Op{op}}.Append(nil)
 	}
+	kafkaPut := func(key string, size int, ttl record.Micros) []byte {
+		op := kv.Op{Kind: kv.Put, NS: kafkastore.Namespace, Key: key, TTL: ttl, Forever: ttl == 0}
+		op.Value = bytes.Repeat([]byte("1"), size)
+		return command.KV{Tenant: tenant, Ops: []kv.Op{op}}.Append(nil)
+	}
 	transaction := func(parts command.Transaction) []byte {
 		parts.Tenant = tenant
 		return parts.Append(nil)
@@ -86,6 +93,8 @@ func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 		awaitUpgrade(t, b)
 		mustPush(t, b, "q", "p", 0, 1)
 		_, err := b.Propose(t.Context(), command.KindPop, pop("q", "g"))
+		must(t, err)
+		_, err = b.Propose(t.Context(), command.KindKV, kafkaPut("offset", 1, 0))
 		must(t, err)
 		disk.setFree(b, testReserve-1)
 		for _, c := range []struct {
@@ -101,6 +110,10 @@ func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 			{"delete of a key", command.KindKV, batch(tenant, kv.Delete, "n"), false},
 			{"put of the sink", command.KindKV, batch(tenant, kv.Put, state.SinkNamespace), false},
 			{"put of the control plane", command.KindKV, batch(state.RegistrationTenant, kv.Put, "n"), false},
+			{"next offset of a Kafka group", command.KindKV, kafkaPut("offset", 2, 0), false},
+			{"fence of a Kafka group", command.KindKV, kafkaPut("fence", 1, 1_000_000), false},
+			{"first offset of a Kafka group", command.KindKV, kafkaPut("new", 1, 0), true},
+			{"offset with more metadata", command.KindKV, kafkaPut("offset", 1000, 0), true},
 			{"pop of a new queue", command.KindPop, pop("new", "g"), true},
 			{"pop of a new group", command.KindPop, pop("q", "new"), true},
 			{"pop", command.KindPop, pop("q", "g"), false},

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
+	"queen/broker/kafkastore"
 	"queen/broker/kv"
 	"queen/broker/state"
 )
@@ -46,7 +47,7 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 	case command.KindFire:
 		use = diskUse{class: storesData, bytes: maxCopiedBytes}
 	case command.KindKV:
-		use.class, err = kvClass(body)
+		use.class, err = b.kvClass(body)
 	case command.KindAck:
 		var ack command.Ack
 		if ack, err = command.DecodeAck(body); err == nil {
@@ -74,22 +75,36 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 // kvClass classifies a KV batch. Entries of sinks and of the control plane are essential. That is
 // safe because no client can write these entries, and the control plane checks the disk itself
 // before it adds an entry.
-func kvClass(body []byte) (diskClass, error) {
+func (b *Broker) kvClass(body []byte) (diskClass, error) {
 	batch, err := command.DecodeKV(body)
 	writesSinkEntry := func(op kv.Op) bool { return op.NS == state.SinkNamespace && op.Kind.Writes() }
 	switch {
 	case batch.Tenant == state.RegistrationTenant, slices.ContainsFunc(batch.Ops, writesSinkEntry):
 		return essential, err
-	case slices.ContainsFunc(batch.Ops, func(op kv.Op) bool { return op.Kind.Stores() }):
+	case slices.ContainsFunc(batch.Ops, func(op kv.Op) bool { return b.addsData(batch.Tenant, op) }):
 		return storesData, err
 	}
 	return growsLog, err
 }
 
+// addsData reports whether a KV operation adds data that stays. A Kafka group must advance on a full
+// disk, as a Queen group does. So it may write its fence, which expires, and replace its offsets.
+func (b *Broker) addsData(tenant [16]byte, op kv.Op) (adds bool) {
+	if !op.Kind.Stores() || op.NS != kafkastore.Namespace || !b.space.anyFull() {
+		return op.Kind.Stores()
+	}
+	err := b.state.Read(func(r *state.Reader) error {
+		old, _, err := r.Document(tenant, op.NS, op.Key)
+		adds = op.Forever && kafkastore.AddsData(old.Value, op.Value)
+		return err
+	})
+	return adds || err != nil
+}
+
 func (b *Broker) classifyTransaction(use *diskUse, body []byte) error {
 	t, err := command.DecodeTransaction(body)
 	if err == nil && len(t.KV) > 0 {
-		use.class, err = kvClass(t.KV)
+		use.class, err = b.kvClass(t.KV)
 	}
 	if err != nil {
 		return err

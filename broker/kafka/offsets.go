@@ -88,7 +88,7 @@ func (c *conn) commitOffsets(call *api.Call, req *kmsg.OffsetCommitRequest, comm
 	}
 	markTopics(call, topics, func(topic) bool { return true })
 	c.warnAboutRetention(call, topics)
-	offsets := map[kafkastore.Position]kafkastore.Commit{} // a partition may be named twice
+	offsets := map[kafkastore.Position][]byte{} // a partition may be named twice
 	for i, commit := range commits {
 		t := topics[commit.topic]
 		f := t.check(commit.partition)
@@ -101,15 +101,15 @@ func (c *conn) commitOffsets(call *api.Call, req *kmsg.OffsetCommitRequest, comm
 			commits[i].code = kerr.InvalidRequest
 		default:
 			at := kafkastore.Subscription{Queue: t.queue.ID, Group: req.Group}.At(commit.partition)
-			offsets[at] = kafkastore.Commit{Offset: commit.position, Metadata: commit.metadata}
+			// Encoding a number and a string cannot fail.
+			offsets[at], _ = json.Marshal(kafkastore.Commit{Offset: commit.position, Metadata: commit.metadata})
 		}
 	}
 	if err := checkGrowth(call, offsets); err != nil {
 		return err
 	}
 	var ops []kv.Op
-	for at, commit := range offsets {
-		value, _ := json.Marshal(commit) // encoding a number and a string cannot fail
+	for at, value := range offsets {
 		ops = append(ops, kv.Op{Kind: kv.Put, Key: at.Key(), Value: value, Forever: true})
 	}
 	return w.write(ops)
@@ -128,19 +128,16 @@ func (c *conn) warnAboutRetention(call *api.Call, topics map[string]topic) {
 
 // checkGrowth checks the storage quota and maxSubscriptions if a commit adds data. Other commits
 // are always allowed, so that a group keeps working while its tenant is over the quota.
-func checkGrowth(call *api.Call, offsets map[kafkastore.Position]kafkastore.Commit) error {
-	// Some clients put their member id into the metadata, whose length then varies a little.
-	const freeMetadataBytes = 512
+func checkGrowth(call *api.Call, offsets map[kafkastore.Position][]byte) error {
 	positions := slices.Collect(maps.Keys(offsets))
 	growing := map[kafkastore.Subscription]bool{}
 	growth := 0
 	err := call.LookUp(len(positions), func(rd *state.Reader, i int) error {
 		at := positions[i]
-		old, found, err := kafkastore.Find(rd, call.Tenant(), at)
-		size := len(offsets[at].Metadata)
-		if !found || size > max(len(old.Metadata), freeMetadataBytes) {
+		old, _, err := rd.Document(call.Tenant(), kafkastore.Namespace, at.Key())
+		if kafkastore.AddsData(old.Value, offsets[at]) {
 			growing[at.Subscription] = true
-			growth += offsetMemory + len(at.Group) + size
+			growth += offsetMemory + len(at.Group) + len(offsets[at])
 		}
 		return err
 	})

@@ -102,3 +102,11 @@ func Deletions(offsets []Offset) []kv.Op {
 	}
 	return ops
 }
+
+// AddsData reports whether replacing the value of an entry counts as storing more data. old is nil
+// for a new entry. A value may grow within its multiple of 512 bytes, because an offset gains
+// digits, and some clients put their member id into the metadata.
+func AddsData(old, value []byte) bool {
+	const step = 512
+	return old == nil || len(value)/step > len(old)/step
+}
