@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -92,4 +93,25 @@ func TestKafkaCompressionDoesNotEscapeTheQuota(t *testing.T) {
 	c.setTimeout(time.Second)
 	_, _ = c.Read(make([]byte, 1)) // the second request is refused, or still waits for the quota
 	c.expect("the end of the log", loginKafka(t, f.node, key).listOffset("orders", 0, latestOffset), "1")
+}
+
+func TestKafkaWaitingRequestsGiveWayToANewClient(t *testing.T) {
+	t.Parallel()
+	const connections = 4
+	for name, request := range map[string]kmsg.Request{
+		"fetch": fetchRequest("events", 0, 0, longWait),
+		"join":  joinRequest("g", ""),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n, c := openKafka(t, fmt.Sprint("QUEEN_MAX_CONNECTIONS=", connections))
+			c.mustCreate("events", 1)
+			c.join(joinRequest("g", "")) // later members wait for this member
+			for range connections {
+				dialKafka(t, n).send(request, request)
+			}
+			c = dialKafka(t, n)
+			c.expect("a new client", c.partitions("events", false), "1")
+		})
+	}
 }

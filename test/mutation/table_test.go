@@ -33,6 +33,16 @@ var table = []mutation{
 		pkg: "internal/node", test: "TestKafkaBatchAfterAGapIsRefused", wantMessage: "batch after a gap",
 	},
 	{
+		invariant: kafka, description: "a commit is applied although its group's fence has changed",
+		file: "broker/kafka/fence.go", from: "Required: true", to: "Required: false",
+		pkg: "broker/kafka", test: "TestLateCommitCannotMoveAnOffsetBack", wantMessage: "the stored offset is 5",
+	},
+	{
+		invariant: kafka, description: "a rebalance leaves the group's fence as it is",
+		file: "broker/kafka/membership.go", from: "err = deleteFence(call, req.Group)", to: "",
+		pkg: "internal/node", test: "TestKafkaCommitNeedsTheCurrentGeneration", wantMessage: "kept its version",
+	},
+	{
 		invariant: tables, description: "a publisher that is out of date may write the table's entry",
 		file: "iceberg/publisher.go", from: "Expect:   new(s.entryVersion),", to: "Expect: nil,",
 		pkg: "iceberg", test: "TestStalePublisherWritesTheSameBytes",
