@@ -4458,6 +4458,7 @@ components:
       type: object
       required: [name, lag, lagSeconds, leased, stalledSeconds, stuck, missed, missedRecently]
       properties:
+        kafka: {description: a Kafka group has only a name and a lag, type: boolean}
         lag:
           description: messages that the group has not completed
           type: integer
@@ -4707,7 +4708,7 @@ components:
           type: array
           items: {$ref: '#/components/schemas/console.Column'}
         groups:
-          description: the first 50 by name
+          description: the first 50 by name, and then the first 50 Kafka groups
           type: array
           items: {$ref: '#/components/schemas/console.Group'}
         options: {type: array, items: {$ref: '#/components/schemas/console.Option'}}

@@ -91,7 +91,7 @@ function Session({ theme, toggleTheme, onToken }) {
   const data = result.stale ? undefined : result.data; // never the overview of the previous tenant
   const denied = error?.status === 401 || error?.status === 403;
   const Page = findPage({ page, params });
-  const identity = JSON.stringify([page, params.tenant, params.queue, params.group, params.k]);
+  const identity = JSON.stringify([page, params.tenant, params.queue, params.group, params.kafka, params.k]);
 
   // When the page changes, move the focus to its top, as a browser does when it loads a page.
   // Keyboards and screen readers then start there.
