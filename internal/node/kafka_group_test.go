@@ -283,5 +283,6 @@ func TestKafkaTenantsShareNeitherGroupsNorTheirMemory(t *testing.T) {
 	globex.expect("commit", globex.commit("g", "orders", 1), "ok")
 	globex.join(large("g"))
 	globex.expect("the group of globex", globex.describeGroup("g"), "CompletingRebalance 1")
-	acme.expect("the group of acme", acme.describeGroup("g")+" "+acme.committed("g"), "CompletingRebalance 1 orders/0:5")
+	acme.expect("the group of acme", acme.describeGroup("g"), "CompletingRebalance 1")
+	acme.expect("the offsets of acme", acme.committed("g"), "orders/0:5")
 }
