@@ -199,7 +199,7 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 }
 
 // evictableAt returns the time from which the listener may close the connection to make room. ok is
-// false if the server is working on a request. useless is true if the client has neither sent
+// false if the server is not waiting for the client. useless is true if the client has neither sent
 // a request nor begun a TLS handshake, or if its request was rejected.
 func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) {
 	c.mu.Lock()
@@ -214,11 +214,16 @@ func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) 
 		return c.lastProgress.Add(age), useless, c.reading
 	case phaseDraining:
 		return c.started.Add(age), useless, true
-	case phaseWaiting:
-		return c.lastProgress.Add(stalledEvictionAge), useless, true
 	default:
 		return c.lastProgress.Add(stalledEvictionAge), useless, c.waitsForClient()
 	}
+}
+
+// waitStart reports whether the connection is in phaseWaiting, and since when.
+func (c *clientConn) waitStart() (since time.Time, isWaiting bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.lastProgress, c.phase == phaseWaiting
 }
 
 // abortRead interrupts a request that has not been fully received, and reports whether there was

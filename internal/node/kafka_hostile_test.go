@@ -115,3 +115,18 @@ func TestKafkaWaitingRequestsGiveWayToANewClient(t *testing.T) {
 		})
 	}
 }
+
+func TestKafkaSilentConnectionsDoNotInterruptARebalance(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t, "QUEEN_MAX_CONNECTIONS=4")
+	request := joinRequest("g", "")
+	c.send(request)
+	observer := dialKafka(t, n)
+	for observer.groups() == "" { // until the request has been read, its connection counts as idle
+		time.Sleep(time.Millisecond)
+	}
+	for range 100 { // they take turns in the other slots while the group waits for more members
+		dialKafka(t, n)
+	}
+	c.expect("join", outcome(c.receive(request).(*kmsg.JoinGroupResponse).ErrorCode, "ok"), "ok")
+}

@@ -106,18 +106,34 @@ func (l *limitListener) remove(c *clientConn) {
 	}
 }
 
-// findEvictable returns the connection that has been evictable for the longest time, or nil.
+// findEvictable returns the connection that has been evictable for the longest time, or nil. A
+// connection in phaseWaiting is the last choice, and only if such connections hold over three
+// quarters of the slots. Otherwise a flood of anonymous connections could interrupt every rebalance.
 func (l *limitListener) findEvictable() (found *clientConn, useless bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	earliest := socketNow()
 	flooded := earliest.Before(l.floodedUntil)
+	var longestWaiting *clientConn
+	longestSince := earliest.Add(-stalledEvictionAge)
+	waiting := 0
 	for c := range l.conns {
+		since, isWaiting := c.waitStart()
+		if isWaiting {
+			waiting++
+		}
+		if isWaiting && since.Before(longestSince) {
+			longestWaiting = c
+			longestSince = since
+		}
 		if at, isUseless, ok := c.evictableAt(flooded); ok && !at.After(earliest) {
 			found = c
 			useless = isUseless
 			earliest = at
 		}
+	}
+	if found == nil && waiting > l.limit*3/4 {
+		return longestWaiting, false
 	}
 	return found, useless
 }
