@@ -240,7 +240,8 @@ func (c *Call) NewGroupMemory() GroupMemory {
 func (m GroupMemory) Resize(size int) error {
 	m.budget.shrink(m.owner, int64(size))
 	if !m.budget.tryGrow(m.owner, int64(size)) {
-		return m.budget.exhausted("the members of Kafka groups")
+		return newError(codeOverloaded, "the members of this tenant's Kafka groups have used up their memory: "+
+			"stop some consumers, or raise QUEEN_BODY_MEMORY_MB")
 	}
 	return nil
 }

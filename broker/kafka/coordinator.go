@@ -1,30 +1,41 @@
 package kafka
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"queen/broker/api"
 )
 
 // expiryInterval is how often the coordinator checks the timeouts of all groups.
 const expiryInterval = 100 * time.Millisecond
 
-// coordinator holds the groups that have members. It holds groups only while this node is the raft
-// leader, and forgets them when the raft term changes. The members then join again at the new
-// leader, and continue from their committed offsets.
+// coordinator holds one tenant's groups that have members, so tenants never wait for each other's
+// lock. It holds groups only while this node is the raft leader, and forgets them when the raft
+// term changes. The next leader restores them from their rosters (roster.go).
 type coordinator struct {
 	leaderTerm func() uint64 // as in Options
 	now        func() time.Time
 
 	mu     sync.Mutex
 	term   uint64 // in which the groups were formed
-	groups map[groupKey]*group
+	groups map[string]*group
 }
 
-type groupKey struct {
-	tenant [16]byte
-	name   string
+// coordinatorOf returns the coordinator of the caller's tenant.
+func (s *Server) coordinatorOf(call *api.Call) *coordinator {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	co := s.coordinators[call.Tenant()]
+	if co == nil {
+		co = &coordinator{leaderTerm: s.opts.LeaderTerm, now: s.opts.Now}
+		s.coordinators[call.Tenant()] = co
+	}
+	return co
 }
 
 // checkTerm dissolves the groups of an earlier term, and fails unless this node leads. The caller
@@ -35,7 +46,7 @@ func (co *coordinator) checkTerm() error {
 		for _, g := range co.groups {
 			g.dissolve(co.now())
 		}
-		co.groups = map[groupKey]*group{}
+		co.groups = map[string]*group{}
 		co.term = term
 	}
 	if term == 0 {
@@ -45,38 +56,38 @@ func (co *coordinator) checkTerm() error {
 }
 
 // withGroup calls use with a group, which may have no members, and returns the error of use. term
-// is the raft term in which this node has led meanwhile. use must not block, or keep the group.
-func (co *coordinator) withGroup(key groupKey, use func(g *group, now time.Time) error) (term uint64, err error) {
+// is the raft term in which this node has led meanwhile. use must not propose, or keep the group.
+func (co *coordinator) withGroup(name string, use func(g *group, now time.Time) error) (term uint64, err error) {
 	co.mu.Lock()
 	defer co.mu.Unlock()
 	if err := co.checkTerm(); err != nil {
 		return 0, err
 	}
-	g := co.groups[key]
+	g := co.groups[name]
 	if g == nil {
 		g = &group{}
 	}
 	err = use(g, co.now())
 	if len(g.members) > 0 {
-		co.groups[key] = g
+		co.groups[name] = g
 	} else {
-		delete(co.groups, key)
+		delete(co.groups, name)
 	}
 	return co.term, err
 }
 
 // forEach calls use with each group that has members, by the rules of withGroup.
-func (co *coordinator) forEach(use func(key groupKey, g *group, now time.Time)) error {
+func (co *coordinator) forEach(use func(name string, g *group, now time.Time)) error {
 	co.mu.Lock()
 	defer co.mu.Unlock()
 	if err := co.checkTerm(); err != nil {
 		return err
 	}
 	now := co.now()
-	for key, g := range co.groups {
-		use(key, g, now)
+	for name, g := range co.groups {
+		use(name, g, now)
 		if len(g.members) == 0 {
-			delete(co.groups, key)
+			delete(co.groups, name)
 		}
 	}
 	return nil
@@ -84,15 +95,20 @@ func (co *coordinator) forEach(use func(key groupKey, g *group, now time.Time)) 
 
 // expireMembers removes the members whose time is up, and logs one of them.
 func (s *Server) expireMembers() {
-	var name, member string
-	_ = s.coordinator.forEach(func(key groupKey, g *group, now time.Time) { // a follower has no groups
-		for _, m := range g.expire(now) {
-			name = key.name
-			member = m.id
-		}
-	})
+	s.mu.Lock()
+	coordinators := slices.Collect(maps.Values(s.coordinators))
+	s.mu.Unlock()
+	var groupName, member string
+	for _, co := range coordinators {
+		_ = co.forEach(func(name string, g *group, now time.Time) { // a follower has no groups
+			for _, m := range g.expire(now) {
+				groupName = name
+				member = m.id
+			}
+		})
+	}
 	if member != "" {
-		s.warn(&s.opts.Log, "member expired").Str("group", name).Str("member", member).
+		s.warn(&s.opts.Log, "member expired").Str("group", groupName).Str("member", member).
 			Msg("removed a member of a Kafka group, because it has missed its session or rebalance timeout")
 	}
 }

@@ -2,7 +2,7 @@ package kafka
 
 import (
 	"bytes"
-	"fmt"
+	"encoding/json"
 	"slices"
 	"time"
 
@@ -19,17 +19,24 @@ import (
 // not move that offset back (invariant 6).
 //
 // So each group has a KV entry, its fence. A commit reads the version of the fence, then checks the
-// member, and is applied only if the fence still has that version. The version changes in two ways:
-//
-//   - The fence is deleted before the members of a generation get their partitions.
-//   - A commit rewrites a fence that is missing, or that is from another raft term.
+// member, and is applied only if the fence still has that version. The value of the fence is the
+// coordinator's raft term and the group's roster (roster.go). A fence with an outdated value is
+// rewritten before a commit, and before the members of a generation get their partitions.
 
 const (
-	// fenceLifetime keeps the fences of unused groups from piling up.
+	// fenceLifetime keeps the fences of unused groups from piling up. While a group has members, a
+	// heartbeat rewrites its fence after each fenceRenewal.
 	fenceLifetime = record.Micros(10 * time.Minute / time.Microsecond)
-	// fenceAttempts is how often a change is tried, because the fence may expire at any time.
+	fenceRenewal  = 3 * time.Minute
+	// fenceAttempts is how often a change is tried, because the fence may be renewed at any time.
 	fenceAttempts = 3
 )
+
+// fenceValue is the value of a fence. Roster is missing until the group has assigned partitions.
+type fenceValue struct {
+	Term   uint64          `json:"term"`
+	Roster json.RawMessage `json:"roster,omitempty"`
+}
 
 // entryStore is the part of api.Call that reads and writes the listener's KV entries.
 type entryStore interface {
@@ -37,53 +44,47 @@ type entryStore interface {
 	ChangeEntries(...kv.Op) (*kv.Outcome, error)
 }
 
-// deleteFence makes the changes of a group's offsets fail that are in flight.
-func deleteFence(store entryStore, group string) error {
-	_, err := store.ChangeEntries(kv.Op{Kind: kv.Delete, Key: kafkastore.FenceKey(group)})
+// groupHandle is one request's access to a group, in memory and in the KV store.
+type groupHandle struct {
+	coordinator *coordinator
+	store       entryStore
+	name        string
+}
+
+// groupFunc runs under the lock of the group's coordinator.
+type groupFunc = func(g *group, now time.Time) error
+
+func (h groupHandle) use(f groupFunc) error {
+	_, err := h.coordinator.withGroup(h.name, f)
 	return err
 }
 
-// offsetWriter changes the offsets of one group, for as long as allowed returns no error.
-type offsetWriter struct {
-	coordinator *coordinator
-	store       entryStore
-	key         groupKey
-	allowed     func(*group, time.Time) error
-}
-
-func (w offsetWriter) check() (term uint64, err error) {
-	return w.coordinator.withGroup(w.key, w.allowed)
-}
-
-// write applies ops, in several commands if necessary. After an error, some may have been applied.
-func (w offsetWriter) write(ops []kv.Op) error {
-	term, err := w.check()
+// write changes the group's offsets, for as long as allowed returns no error. It may take several
+// commands, so after an error, some of ops may have been applied.
+func (h groupHandle) write(ops []kv.Op, allowed groupFunc) error {
+	term, err := h.coordinator.withGroup(h.name, allowed)
+	inSameTerm := func(g *group, now time.Time) error {
+		if h.coordinator.term != term { // the client may have committed elsewhere in between
+			return kerr.NotCoordinator
+		}
+		return allowed(g, now)
+	}
 	for batch := range slices.Chunk(ops, kv.MaxOps-1) {
 		if err == nil {
-			err = w.writeBatch(term, batch)
+			err = h.writeBatch(batch, inSameTerm)
 		}
 	}
 	return err
 }
 
-func (w offsetWriter) writeBatch(term uint64, ops []kv.Op) error {
+func (h groupHandle) writeBatch(ops []kv.Op, allowed groupFunc) error {
 	for range fenceAttempts {
-		version, ok, err := w.fenceVersion(term)
+		version, err := h.updateFence(false, allowed)
 		if err != nil {
 			return err
 		}
-		// Only a check that comes after reading the fence is protected by the fence.
-		currentTerm, err := w.check()
-		switch {
-		case err != nil:
-			return err
-		case currentTerm != term:
-			return kerr.NotCoordinator
-		case !ok:
-			continue
-		}
-		fence := kv.Op{Kind: kv.Check, Key: kafkastore.FenceKey(w.key.name), Expect: &version, Required: true}
-		out, err := w.store.ChangeEntries(append([]kv.Op{fence}, ops...)...)
+		fence := kv.Op{Kind: kv.Check, Key: kafkastore.FenceKey(h.name), Expect: &version, Required: true}
+		out, err := h.store.ChangeEntries(append([]kv.Op{fence}, ops...)...)
 		if err != nil || out.Conflict == nil {
 			return err
 		}
@@ -91,19 +92,32 @@ func (w offsetWriter) writeBatch(term uint64, ops []kv.Op) error {
 	return kerr.CoordinatorNotAvailable
 }
 
-// fenceVersion returns the version of a fence that was written in term. If several commits rewrite
-// the fence at once, all use the fence of the first. ok is false if another change came in between.
-func (w offsetWriter) fenceVersion(term uint64) (version uint64, ok bool, err error) {
-	key := kafkastore.FenceKey(w.key.name)
-	value := fmt.Appendf(nil, `{"term":%d}`, term)
-	fence, err := w.store.LocalEntry(key)
-	if err != nil || bytes.Equal(fence.Value, value) {
-		return fence.Version, err == nil, err
+// updateFence rewrites the fence if it is outdated, or if renew is set. It returns a version that
+// was read before allowed was last called, because the fence protects only such a check.
+func (h groupHandle) updateFence(renew bool, allowed groupFunc) (version uint64, _ error) {
+	key := kafkastore.FenceKey(h.name)
+	for range fenceAttempts {
+		stored, err := h.store.LocalEntry(key)
+		if err != nil {
+			return 0, err
+		}
+		var current fenceValue
+		current.Term, err = h.coordinator.withGroup(h.name, func(g *group, now time.Time) error {
+			current.Roster = g.roster
+			return allowed(g, now)
+		})
+		if err != nil {
+			return 0, err
+		}
+		value, _ := json.Marshal(current) // a roster is valid JSON
+		if !renew && bytes.Equal(stored.Value, value) {
+			return stored.Version, nil
+		}
+		renew = false
+		put := kv.Op{Kind: kv.Put, Key: key, Value: value, TTL: fenceLifetime, Expect: &stored.Version}
+		if _, err := h.store.ChangeEntries(put); err != nil {
+			return 0, err
+		}
 	}
-	put := kv.Op{Kind: kv.Put, Key: key, Value: value, TTL: fenceLifetime, Expect: &fence.Version}
-	out, err := w.store.ChangeEntries(put)
-	if err != nil {
-		return 0, false, err
-	}
-	return out.Results[0].Version, bytes.Equal(out.Results[0].Value, value), nil
+	return 0, kerr.CoordinatorNotAvailable
 }

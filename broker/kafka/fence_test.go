@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-
 	"queen/broker/kv"
 )
 
@@ -45,31 +43,36 @@ func (s *memoryStore) ChangeEntries(ops ...kv.Op) (*kv.Outcome, error) {
 }
 
 func TestLateCommitCannotMoveAnOffsetBack(t *testing.T) {
-	// A first commit reads the fence, writes the fence, and then writes the offset.
-	for steps := range 3 {
+	// A first commit reads the fence, writes it, reads it again, and then writes the offset.
+	for steps := range 4 {
 		for _, change := range []string{"election", "rebalance"} {
 			t.Run(fmt.Sprintf("%s after %d steps", change, steps), func(t *testing.T) {
 				store := &memoryStore{entries: map[string][]byte{}, version: 1, steps: steps}
 				term := uint64(1)
-				generation := 1
+				g := newStableGroup(t)
 				co := &coordinator{leaderTerm: func() uint64 { return term }, now: time.Now}
+				h := groupHandle{coordinator: co, store: store, name: "g"}
+				generation := int32(-1) // not a member, so only the term stops the late commit
+				if change == "rebalance" {
+					generation = 1
+					co.term = term
+					co.groups = map[string]*group{"g": &g.group}
+				}
 				commit := func(offset string) error {
 					joined := generation
-					w := offsetWriter{coordinator: co, store: store, key: groupKey{name: "g"}}
-					w.allowed = func(*group, time.Time) error {
-						if generation != joined {
-							return kerr.IllegalGeneration
-						}
-						return nil
-					}
-					return w.write([]kv.Op{{Kind: kv.Put, Key: "offset", Value: []byte(offset), Forever: true}})
+					put := kv.Op{Kind: kv.Put, Key: "offset", Value: []byte(offset), Forever: true}
+					return h.write([]kv.Op{put}, func(g *group, now time.Time) error {
+						return g.mayCommit(now, identity{id: "a"}, joined)
+					})
 				}
 				store.delay = func() {
 					if change == "election" {
 						term++
 					} else {
 						generation++
-						expectError(t, deleteFence(store, "g"), nil)
+						g.sendJoin(identity{id: "a"})
+						g.sendJoin(identity{id: "b"})
+						g.sendSync("a", nil)
 					}
 					expectError(t, commit("9"), nil)
 				}

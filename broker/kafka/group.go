@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/kv"
 )
 
 // The members of a group divide partitions among themselves in a rebalance, which has two rounds.
@@ -28,8 +30,7 @@ const (
 )
 
 const (
-	// initialDelay is how long a new group waits for more members. After an election, it also gives
-	// the old members time to notice that they have lost their partitions. It is Kafka's default for
+	// initialDelay is how long a new group waits for more members. It is Kafka's default for
 	// group.initial.rebalance.delay.ms.
 	initialDelay = 3 * time.Second
 
@@ -58,6 +59,10 @@ type group struct {
 	notBefore time.Time // the first round does not end earlier
 	deadline  time.Time // of the current round
 	memory    reservation
+
+	assigned     bool   // the leader has sent the assignments of this generation
+	roster       []byte // of the last generation that was assigned; never modified
+	renewFenceAt time.Time
 }
 
 // reservation is memory of a shared budget. Resize fails if the budget lacks room.
@@ -125,6 +130,14 @@ func sizeOf(members []*member) (size int) {
 		size += m.size()
 	}
 	return size
+}
+
+// reserve sets the group's memory to what it needs with these members.
+func (g *group) reserve(members []*member) error {
+	if len(members) == 0 {
+		return g.memory.Resize(0)
+	}
+	return g.memory.Resize(sizeOf(members) + len(g.roster))
 }
 
 // commonProtocol returns the protocol that the first member prefers among those that all support.
@@ -201,7 +214,7 @@ func (g *group) join(now time.Time, protocolType string, m *member) (err error) 
 	case len(members) > maxMembers || sizeOf(members) > maxGroupBytes:
 		return kerr.GroupMaxSizeReached
 	}
-	if err := g.memory.Resize(sizeOf(members)); err != nil {
+	if err := g.reserve(members); err != nil {
 		return err
 	}
 	switch {
@@ -255,6 +268,7 @@ func (g *group) tryEndJoining(now time.Time) {
 		return
 	}
 	g.generation++
+	g.assigned = false
 	g.notBefore = time.Time{}
 	g.protocol, _ = commonProtocol(g.members)
 	g.startRound(now, stateSyncing, g.members)
@@ -291,36 +305,13 @@ func (g *group) joinReply(m *member) reply {
 	return r
 }
 
-// sync handles SyncGroup. assignments is by member id, and counts only if the leader sends it.
-// Unless sync fails, the reply is sent to waiting, at once or when the second round ends.
-func (g *group) sync(
-	now time.Time, who identity, generation int32, assignments map[string][]byte, waiting chan reply,
-) error {
-	m, err := g.touch(now, who, generation)
-	if err != nil {
-		return err
+// assign is the first step of SyncGroup. assignments is by member id, and counts only the first
+// time that the leader sends it. rosterLimit is as in encodeRoster.
+func (g *group) assign(who identity, assignments map[string][]byte, rosterLimit int) error {
+	if g.state != stateSyncing || g.assigned || who.id != g.members[0].id {
+		return nil
 	}
-	if g.state == stateJoining {
-		return kerr.RebalanceInProgress
-	}
-	if g.state == stateSyncing && m == g.members[0] {
-		if err := g.assign(assignments); err != nil {
-			return err
-		}
-	}
-	m.answer(now, reply{err: kerr.RebalanceInProgress})
-	m.waiting = waiting
-	if g.state == stateStable {
-		for _, m := range g.members {
-			m.answer(now, g.replyTo(m))
-		}
-	}
-	return nil
-}
-
-// assign ends the second round.
-func (g *group) assign(assignments map[string][]byte) error {
-	size := sizeOf(g.members)
+	size := sizeOf(g.members) + kv.MaxValue // the roster is not encoded yet
 	for _, m := range g.members {
 		size += len(assignments[m.id])
 	}
@@ -330,7 +321,31 @@ func (g *group) assign(assignments map[string][]byte) error {
 	for _, m := range g.members {
 		m.assignment = bytes.Clone(assignments[m.id])
 	}
-	g.state = stateStable
+	g.assigned = true
+	g.roster = g.encodeRoster(rosterLimit)
+	return g.reserve(g.members)
+}
+
+// sync is the last step of SyncGroup. The leader's call ends the second round, so the roster must
+// have been stored. Unless sync fails, the reply is sent to waiting, at once or when the round ends.
+func (g *group) sync(now time.Time, who identity, generation int32, waiting chan reply) error {
+	m, err := g.touch(now, who, generation)
+	if err != nil {
+		return err
+	}
+	if g.state == stateJoining {
+		return kerr.RebalanceInProgress
+	}
+	if m == g.members[0] {
+		g.state = stateStable
+	}
+	m.answer(now, reply{err: kerr.RebalanceInProgress})
+	m.waiting = waiting
+	if g.state == stateStable {
+		for _, m := range g.members {
+			m.answer(now, g.replyTo(m))
+		}
+	}
 	return nil
 }
 
@@ -382,7 +397,7 @@ func (g *group) remove(now time.Time, matches func(*member) bool) (removed []*me
 		m.answer(now, reply{err: kerr.UnknownMemberID})
 	}
 	if len(removed) > 0 {
-		_ = g.memory.Resize(sizeOf(g.members)) // shrinking cannot fail
+		_ = g.reserve(g.members) // shrinking cannot fail
 		g.rebalance(now)
 	}
 	g.tryEndJoining(now)

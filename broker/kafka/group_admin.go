@@ -76,11 +76,8 @@ func (c *conn) findGroups(call *api.Call) (map[string]kmsg.ListGroupsResponseGro
 			GroupType:    classicType,
 		}
 	}
-	tenant := call.Tenant()
-	err := c.server.coordinator.forEach(func(key groupKey, g *group, _ time.Time) {
-		if key.tenant == tenant {
-			add(key.name, g.protocolType, g.state)
-		}
+	err := c.server.coordinatorOf(call).forEach(func(name string, g *group, _ time.Time) {
+		add(name, g.protocolType, g.state)
 	})
 	if err := cmp.Or(err, call.HoldResponse(len(groups)*listedGroupMemory)); err != nil {
 		return nil, err
@@ -140,11 +137,11 @@ func (c *conn) describeGroups(call *api.Call, req *kmsg.DescribeGroupsRequest) (
 
 // describeGroup completes out, which has the name of the group.
 func (c *conn) describeGroup(call *api.Call, out *kmsg.DescribeGroupsResponseGroup, hasOffsets bool) error {
-	key, err := groupOf(call, out.Group, api.AccessReadOnly)
+	h, err := c.openGroup(call, out.Group, api.AccessReadOnly)
 	if err != nil {
 		return err
 	}
-	_, err = c.server.coordinator.withGroup(key, func(g *group, _ time.Time) error {
+	err = h.use(func(g *group, _ time.Time) error {
 		out.State = string(g.state)
 		out.ProtocolType = g.protocolType
 		for _, m := range g.members {
@@ -192,33 +189,33 @@ func (c *conn) deleteGroups(call *api.Call, req *kmsg.DeleteGroupsRequest) (kmsg
 	return resp, nil
 }
 
-// newDeleter returns a writer for an administrator, which works while the group has no members.
-func (c *conn) newDeleter(call *api.Call, name string) (offsetWriter, error) {
-	key, err := groupOf(call, name, api.AccessAdmin)
-	w := offsetWriter{coordinator: &c.server.coordinator, store: call, key: key}
-	w.allowed = func(g *group, _ time.Time) error {
-		if len(g.members) > 0 {
-			return kerr.NonEmptyGroup
-		}
-		return nil
+func requireEmpty(g *group, _ time.Time) error {
+	if len(g.members) > 0 {
+		return kerr.NonEmptyGroup
 	}
+	return nil
+}
+
+// openForDeletion is like openGroup, but requires a group that has offsets and no members.
+func (c *conn) openForDeletion(call *api.Call, name string, hasOffsets bool) (groupHandle, error) {
+	h, err := c.openGroup(call, name, api.AccessAdmin)
 	if err == nil {
-		_, err = w.check()
+		err = h.use(requireEmpty)
 	}
-	return w, err
+	if err == nil && !hasOffsets {
+		err = kerr.GroupIDNotFound
+	}
+	return h, err
 }
 
 func (c *conn) deleteGroup(call *api.Call, name string, subscriptions []kafkastore.Subscription) error {
-	w, err := c.newDeleter(call, name)
+	h, err := c.openForDeletion(call, name, len(subscriptions) > 0)
 	if err != nil {
 		return err
 	}
-	if len(subscriptions) == 0 {
-		return kerr.GroupIDNotFound
-	}
 	for _, s := range subscriptions {
 		err := call.Offsets().Scan(call.Context(), s.Prefix(), func(page []kafkastore.Offset) error {
-			return w.write(kafkastore.Deletions(page))
+			return h.write(kafkastore.Deletions(page), requireEmpty)
 		})
 		if err != nil {
 			return err
@@ -241,8 +238,9 @@ func (c *conn) offsetDelete(call *api.Call, req *kmsg.OffsetDeleteRequest) (kmsg
 	if entries > maxEntries {
 		return nil, errTooManyEntries()
 	}
-	w, err := c.newDeleter(call, req.Group)
-	if err != nil {
+	stored, storedErr := findSubscriptions(call, api.AccessAdmin, []string{req.Group})
+	h, err := c.openForDeletion(call, req.Group, len(stored[req.Group]) > 0)
+	if err := cmp.Or(storedErr, err); err != nil {
 		resp.ErrorCode = c.groupCode(call, err)
 		return resp, nil
 	}
@@ -265,7 +263,7 @@ func (c *conn) offsetDelete(call *api.Call, req *kmsg.OffsetDeleteRequest) (kmsg
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	resp.ErrorCode = c.groupCode(call, w.write(slices.Collect(maps.Values(ops))))
+	resp.ErrorCode = c.groupCode(call, h.write(slices.Collect(maps.Values(ops)), requireEmpty))
 	if resp.ErrorCode == 0 {
 		call.Log().Info().Str("group", req.Group).Int("partitions", len(ops)).Msg("Kafka offsets deleted")
 	}

@@ -77,7 +77,8 @@ func (f *groupFixture) sendJoin(who identity) chan reply {
 func (f *groupFixture) sendSync(id string, assignments map[string][]byte) chan reply {
 	f.t.Helper()
 	waiting := make(chan reply, 1)
-	expectError(f.t, f.sync(f.now, identity{id: id}, f.generation, assignments, waiting), nil)
+	expectError(f.t, f.assign(identity{id: id}, assignments, maxRosterBytes), nil)
+	expectError(f.t, f.sync(f.now, identity{id: id}, f.generation, waiting), nil)
 	return waiting
 }
 
@@ -160,7 +161,7 @@ func TestFormerLeaderSendsWaitingMembersAway(t *testing.T) {
 		leaderTerm: func() uint64 { return 0 },
 		now:        func() time.Time { return f.now },
 		term:       1,
-		groups:     map[groupKey]*group{{name: "g"}: &f.group},
+		groups:     map[string]*group{"g": &f.group},
 	}
 	expectError(t, co.forEach(nil), kerr.NotCoordinator)
 	expectError(t, f.reply(waiting).err, kerr.NotCoordinator)

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -23,21 +24,30 @@ const (
 	maxSessionTimeout = 30 * time.Minute
 	// maxNameBytes limits the name of a group or a protocol, a client.id and a group.instance.id.
 	maxNameBytes = 255
-	maxProtocols = 16 // of one member
+	maxProtocols = 8 // of one member
 )
 
-// groupOf checks the caller's access level and the name of a group.
-func groupOf(call *api.Call, name string, level api.Access) (groupKey, error) {
-	key := groupKey{tenant: call.Tenant(), name: name}
+// openGroup checks the caller's access level and the name of a group.
+func (c *conn) openGroup(call *api.Call, name string, level api.Access) (groupHandle, error) {
+	h := groupHandle{coordinator: c.server.coordinatorOf(call), store: call, name: name}
 	if err := call.Require(level); err != nil {
-		return key, err
+		return h, err
 	}
 	isText := utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
 	if name == "" || len(name) > maxNameBytes || !isText {
-		return key, fmt.Errorf("%w: a group.id has 1 to %d bytes of UTF-8, without control characters",
+		return h, fmt.Errorf("%w A group.id has 1 to %d bytes of UTF-8, without control characters",
 			kerr.InvalidGroupID, maxNameBytes)
 	}
-	return key, nil
+	return h, nil
+}
+
+// openAsMember is like openGroup, for a client that consumes. memberID may be empty.
+func (c *conn) openAsMember(call *api.Call, name, memberID string) (groupHandle, error) {
+	h, err := c.openGroup(call, name, api.AccessConsume)
+	if err != nil {
+		return h, err
+	}
+	return h, h.restoreFor(call, memberID)
 }
 
 // groupCode returns the error code of a group request. err is nil, a *kerr.Error, an error of an
@@ -54,6 +64,9 @@ func (c *conn) groupCode(call *api.Call, err error) int16 {
 		}
 		return code.Code
 	}
+	if call.Context().Err() != nil { // the client has left, or the node stops
+		return kerr.NotCoordinator.Code
+	}
 	f := c.translate(call, err, kerr.CoordinatorNotAvailable)
 	switch f.code {
 	case kerr.TopicAuthorizationFailed:
@@ -64,20 +77,11 @@ func (c *conn) groupCode(call *api.Call, err error) int16 {
 	return f.number()
 }
 
-// asMember is like coordinator.withGroup, for a request of a member.
-func (c *conn) asMember(call *api.Call, name string, use func(*group, time.Time) error) error {
-	key, err := groupOf(call, name, api.AccessConsume)
-	if err == nil {
-		_, err = c.server.coordinator.withGroup(key, use)
-	}
-	return err
-}
-
 // await passes a request to its group, and waits for the reply on waiting. That can take as long as
 // the longest rebalance timeout of the members. Meanwhile only the group holds memory, so the
 // caller must keep no reference to the request.
-func (c *conn) await(call *api.Call, name string, waiting chan reply, submit func(*group, time.Time) error) reply {
-	if err := c.asMember(call, name, submit); err != nil {
+func (c *conn) await(call *api.Call, h groupHandle, waiting chan reply, submit groupFunc) reply {
+	if err := h.use(submit); err != nil {
 		return reply{err: err}
 	}
 	call.ReleaseBody()
@@ -86,7 +90,7 @@ func (c *conn) await(call *api.Call, name string, waiting chan reply, submit fun
 	case r := <-waiting:
 		return r
 	case <-c.reading.Done():
-		_ = c.asMember(call, name, func(g *group, now time.Time) error { // an error means that the group is gone
+		_ = h.use(func(g *group, now time.Time) error { // an error means that the group is gone
 			g.abandon(now, waiting)
 			return nil
 		})
@@ -97,10 +101,11 @@ func (c *conn) await(call *api.Call, name string, waiting chan reply, submit fun
 func (c *conn) joinGroup(call *api.Call, req *kmsg.JoinGroupRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
 	protocolType := req.ProtocolType
-	m, err := c.newMember(req)
-	r := reply{err: err}
-	if err == nil {
-		r = c.await(call, req.Group, m.waiting, func(g *group, now time.Time) error {
+	h, err := c.openAsMember(call, req.Group, req.MemberID)
+	m, invalid := c.newMember(req)
+	r := reply{err: cmp.Or(err, invalid)}
+	if r.err == nil {
+		r = c.await(call, h, m.waiting, func(g *group, now time.Time) error {
 			if g.memory == nil {
 				g.memory = call.NewGroupMemory()
 			}
@@ -143,11 +148,11 @@ func (c *conn) newMember(req *kmsg.JoinGroupRequest) (*member, error) {
 		m.isNew = true
 	}
 	if m.sessionTimeout < minSessionTimeout || m.sessionTimeout > maxSessionTimeout {
-		return nil, fmt.Errorf("%w: session.timeout.ms=%d: give %d to %d", kerr.InvalidSessionTimeout,
+		return nil, fmt.Errorf("%w session.timeout.ms=%d: give %d to %d", kerr.InvalidSessionTimeout,
 			req.SessionTimeoutMillis, minSessionTimeout.Milliseconds(), maxSessionTimeout.Milliseconds())
 	}
 	if req.ProtocolType == "" || len(req.Protocols) == 0 || len(req.Protocols) > maxProtocols {
-		return nil, fmt.Errorf("%w: a member needs a protocol type, and 1 to %d assignors",
+		return nil, fmt.Errorf("%w A member needs a protocol type, and 1 to %d assignors",
 			kerr.InconsistentGroupProtocol, maxProtocols)
 	}
 	longest := len(req.ProtocolType)
@@ -160,7 +165,7 @@ func (c *conn) newMember(req *kmsg.JoinGroupRequest) (*member, error) {
 		m.protocols = append(m.protocols, kept)
 	}
 	if longest > maxNameBytes {
-		return nil, fmt.Errorf("%w: a group.instance.id, or the name of a protocol, has at most %d bytes",
+		return nil, fmt.Errorf("%w A group.instance.id, or the name of a protocol, has at most %d bytes",
 			kerr.InvalidRequest, maxNameBytes)
 	}
 	return m, nil
@@ -170,21 +175,15 @@ func (c *conn) syncGroup(call *api.Call, req *kmsg.SyncGroupRequest) (kmsg.Respo
 	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
 	who := identity{id: req.MemberID, instanceID: req.InstanceID}
 	generation := req.Generation
-	assignments := map[string][]byte{}
-	for _, a := range req.GroupAssignment {
-		assignments[a.MemberID] = a.MemberAssignment
-	}
-	err := c.asMember(call, req.Group, func(g *group, now time.Time) error {
-		return g.heartbeat(now, who, generation)
-	})
-	if err == nil && len(assignments) > 0 { // partitions are about to change hands (invariant 6)
-		err = deleteFence(call, req.Group)
+	h, err := c.openAsMember(call, req.Group, who.id)
+	if err == nil {
+		err = storeAssignments(call, h, req)
 	}
 	r := reply{err: err}
 	if err == nil {
 		waiting := make(chan reply, 1)
-		r = c.await(call, req.Group, waiting, func(g *group, now time.Time) error {
-			return g.sync(now, who, generation, assignments, waiting)
+		r = c.await(call, h, waiting, func(g *group, now time.Time) error {
+			return g.sync(now, who, generation, waiting)
 		})
 	}
 	resp.ErrorCode = c.groupCode(call, r.err)
@@ -196,10 +195,51 @@ func (c *conn) syncGroup(call *api.Call, req *kmsg.SyncGroupRequest) (kmsg.Respo
 	return resp, nil
 }
 
-func (c *conn) heartbeat(call *api.Call, req *kmsg.HeartbeatRequest) (kmsg.Response, error) {
-	err := c.asMember(call, req.Group, func(g *group, now time.Time) error {
-		return g.heartbeat(now, identity{id: req.MemberID, instanceID: req.InstanceID}, req.Generation)
+// storeAssignments puts a new roster into the group's fence, if the request is from the leader. That
+// also makes the commits fail that earlier generations have in flight (invariant 6).
+func storeAssignments(call *api.Call, h groupHandle, req *kmsg.SyncGroupRequest) error {
+	who := identity{id: req.MemberID, instanceID: req.InstanceID}
+	assignments := map[string][]byte{}
+	for _, a := range req.GroupAssignment {
+		assignments[a.MemberID] = a.MemberAssignment
+	}
+	rosterLimit := 0 // a group must keep working while its tenant is over the storage quota
+	if len(assignments) > 0 && call.ReserveStorage(maxRosterBytes) == nil {
+		rosterLimit = maxRosterBytes
+	}
+	isCurrent := func(g *group, now time.Time) error { return g.heartbeat(now, who, req.Generation) }
+	isLeader := false
+	err := h.use(func(g *group, now time.Time) error {
+		if err := isCurrent(g, now); err != nil {
+			return err
+		}
+		isLeader = who.id == g.members[0].id
+		return g.assign(who, assignments, rosterLimit)
 	})
+	if err == nil && isLeader {
+		_, err = h.updateFence(false, isCurrent)
+	}
+	return err
+}
+
+func (c *conn) heartbeat(call *api.Call, req *kmsg.HeartbeatRequest) (kmsg.Response, error) {
+	who := identity{id: req.MemberID, instanceID: req.InstanceID}
+	beat := func(g *group, now time.Time) error { return g.heartbeat(now, who, req.Generation) }
+	renew := false
+	h, err := c.openAsMember(call, req.Group, who.id)
+	if err == nil {
+		err = h.use(func(g *group, now time.Time) error {
+			err := beat(g, now)
+			renew = err == nil && now.After(g.renewFenceAt)
+			if renew {
+				g.renewFenceAt = now.Add(fenceRenewal)
+			}
+			return err
+		})
+	}
+	if renew {
+		_, _ = h.updateFence(true, beat) // the fence outlasts two renewals that fail
+	}
 	resp := req.ResponseKind().(*kmsg.HeartbeatResponse)
 	resp.ErrorCode = c.groupCode(call, err)
 	return resp, nil
@@ -210,9 +250,17 @@ func (c *conn) leaveGroup(call *api.Call, req *kmsg.LeaveGroupRequest) (kmsg.Res
 		return nil, malformed("more than %d members in one request", maxMembers)
 	}
 	resp := req.ResponseKind().(*kmsg.LeaveGroupResponse)
+	sender := req.MemberID
+	if len(req.Members) > 0 {
+		sender = req.Members[0].MemberID
+	}
+	h, err := c.openAsMember(call, req.Group, sender)
+	if err != nil {
+		resp.ErrorCode = c.groupCode(call, err)
+		return resp, nil
+	}
 	leave := func(who identity) int16 {
-		err := c.asMember(call, req.Group, func(g *group, now time.Time) error { return g.leave(now, who) })
-		return c.groupCode(call, err)
+		return c.groupCode(call, h.use(func(g *group, now time.Time) error { return g.leave(now, who) }))
 	}
 	if req.Version < 3 {
 		resp.ErrorCode = leave(identity{id: req.MemberID})

@@ -33,6 +33,7 @@ const (
 type commit struct {
 	wanted
 	metadata string
+	at       kafkastore.Position // set unless the commit is invalid
 }
 
 func (c *conn) offsetCommit(call *api.Call, req *kmsg.OffsetCommitRequest) (kmsg.Response, error) {
@@ -67,15 +68,14 @@ func (c *conn) offsetCommit(call *api.Call, req *kmsg.OffsetCommitRequest) (kmsg
 
 // commitOffsets gives a failure to each commit that is invalid, and stores the others.
 func (c *conn) commitOffsets(call *api.Call, req *kmsg.OffsetCommitRequest, commits []commit) error {
-	key, err := groupOf(call, req.Group, api.AccessConsume)
+	h, err := c.openAsMember(call, req.Group, req.MemberID)
 	if err != nil {
 		return err
 	}
-	w := offsetWriter{coordinator: &c.server.coordinator, store: call, key: key}
-	w.allowed = func(g *group, now time.Time) error {
+	allowed := func(g *group, now time.Time) error {
 		return g.mayCommit(now, identity{id: req.MemberID, instanceID: req.InstanceID}, req.Generation)
 	}
-	if _, err := w.check(); err != nil {
+	if err := h.use(allowed); err != nil {
 		return err
 	}
 	names := make([]string, len(commits))
@@ -88,7 +88,7 @@ func (c *conn) commitOffsets(call *api.Call, req *kmsg.OffsetCommitRequest, comm
 	}
 	markTopics(call, topics, func(topic) bool { return true })
 	c.warnAboutRetention(call, topics)
-	offsets := map[kafkastore.Position][]byte{} // a partition may be named twice
+	offsets := encodedOffsets{} // a partition may be named twice
 	for i, commit := range commits {
 		t := topics[commit.topic]
 		f := t.check(commit.partition)
@@ -101,18 +101,54 @@ func (c *conn) commitOffsets(call *api.Call, req *kmsg.OffsetCommitRequest, comm
 			commits[i].code = kerr.InvalidRequest
 		default:
 			at := kafkastore.Subscription{Queue: t.queue.ID, Group: req.Group}.At(commit.partition)
+			commits[i].at = at
 			// Encoding a number and a string cannot fail.
 			offsets[at], _ = json.Marshal(kafkastore.Commit{Offset: commit.position, Metadata: commit.metadata})
 		}
 	}
-	if err := checkGrowth(call, offsets); err != nil {
+	// A quota or a full disk may refuse the offsets that add data. The others must still advance.
+	added, err := takeAdditions(call, offsets)
+	if err == nil {
+		err = h.write(putOffsets(offsets), allowed)
+	}
+	if err != nil || len(added) == 0 {
 		return err
 	}
-	var ops []kv.Op
+	if err = checkGrowth(call, req.Group, added); err == nil {
+		err = h.write(putOffsets(added), allowed)
+	}
+	code := kerr.TypedErrorForCode(c.groupCode(call, err))
+	for i, commit := range commits {
+		if added[commit.at] != nil {
+			commits[i].code = code
+		}
+	}
+	return nil
+}
+
+// encodedOffsets has the values of KV entries.
+type encodedOffsets map[kafkastore.Position][]byte
+
+func putOffsets(offsets encodedOffsets) (ops []kv.Op) {
 	for at, value := range offsets {
 		ops = append(ops, kv.Op{Kind: kv.Put, Key: at.Key(), Value: value, Forever: true})
 	}
-	return w.write(ops)
+	return ops
+}
+
+// takeAdditions removes and returns the offsets that add data (kafkastore.AddsData).
+func takeAdditions(call *api.Call, offsets encodedOffsets) (encodedOffsets, error) {
+	positions := slices.Collect(maps.Keys(offsets))
+	added := encodedOffsets{}
+	return added, call.LookUp(len(positions), func(rd *state.Reader, i int) error {
+		at := positions[i]
+		old, _, err := rd.Document(call.Tenant(), kafkastore.Namespace, at.Key())
+		if kafkastore.AddsData(old.Value, offsets[at]) {
+			added[at] = offsets[at]
+			delete(offsets, at)
+		}
+		return err
+	})
 }
 
 // warnAboutRetention covers the queues that had completedRetentionSeconds before their first Kafka
@@ -126,36 +162,26 @@ func (c *conn) warnAboutRetention(call *api.Call, topics map[string]topic) {
 	}
 }
 
-// checkGrowth checks the storage quota and maxSubscriptions if a commit adds data. Other commits
-// are always allowed, so that a group keeps working while its tenant is over the quota.
-func checkGrowth(call *api.Call, offsets map[kafkastore.Position][]byte) error {
-	positions := slices.Collect(maps.Keys(offsets))
+// checkGrowth checks the storage quota and maxSubscriptions.
+func checkGrowth(call *api.Call, group string, added encodedOffsets) error {
 	growing := map[kafkastore.Subscription]bool{}
 	growth := 0
-	err := call.LookUp(len(positions), func(rd *state.Reader, i int) error {
-		at := positions[i]
-		old, _, err := rd.Document(call.Tenant(), kafkastore.Namespace, at.Key())
-		if kafkastore.AddsData(old.Value, offsets[at]) {
-			growing[at.Subscription] = true
-			growth += offsetMemory + len(at.Group) + len(offsets[at])
-		}
-		return err
-	})
-	if err != nil || growth == 0 {
-		return err
+	for at, value := range added {
+		growing[at.Subscription] = true
+		growth += len(at.Key()) + len(value)
 	}
 	if err := call.ReserveStorage(growth); err != nil {
 		return err
 	}
 	existing := 0
-	err = forEachSubscription(call, func(s kafkastore.Subscription, _ string) error {
+	err := forEachSubscription(call, func(s kafkastore.Subscription, _ string) error {
 		existing++
 		delete(growing, s)
 		return nil
 	})
 	if err == nil && len(growing) > 0 && existing+len(growing) > maxSubscriptions {
-		return fmt.Errorf("%w: group %q cannot commit, because at most %d pairs of a group and a topic may have "+
-			"offsets: delete unused groups", kerr.PolicyViolation, positions[0].Group, maxSubscriptions)
+		return fmt.Errorf("%w Group %q cannot commit, because at most %d pairs of a group and a topic may have "+
+			"offsets: delete unused groups", kerr.PolicyViolation, group, maxSubscriptions)
 	}
 	return err
 }
@@ -180,7 +206,7 @@ func (c *conn) offsetFetch(call *api.Call, req *kmsg.OffsetFetchRequest) (kmsg.R
 		return nil, errTooManyEntries()
 	}
 	list := offsetList{call: call}
-	_, err := groupOf(call, req.Group, api.AccessReadOnly)
+	_, err := c.openGroup(call, req.Group, api.AccessReadOnly)
 	if err == nil {
 		// A consumer that finds no offset may start at the end of the partition, and skip records.
 		err = call.Barrier()
@@ -233,7 +259,7 @@ func (l *offsetList) add(topic string, partition int32, commit kafkastore.Commit
 	t.Partitions = append(t.Partitions, newFetchedOffset(partition, commit))
 	l.bytes += offsetMemory + len(commit.Metadata)
 	if l.bytes > maxOffsetsBytes {
-		return fmt.Errorf("%w: the offsets take more than %d MiB: ask for fewer partitions",
+		return fmt.Errorf("%w The offsets take more than %d MiB: ask for fewer partitions",
 			kerr.PolicyViolation, maxOffsetsBytes>>20)
 	}
 	return l.call.HoldResponse(l.bytes)

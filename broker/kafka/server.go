@@ -85,9 +85,8 @@ type Tracker interface {
 
 // Server serves the Kafka protocol.
 type Server struct {
-	opts        Options
-	requests    map[int16]requestType
-	coordinator coordinator
+	opts     Options
+	requests map[int16]requestType
 
 	stopping context.Context // ends when connections must read no more requests
 	stop     context.CancelFunc
@@ -95,8 +94,9 @@ type Server struct {
 	close    context.CancelFunc
 	serving  sync.WaitGroup
 
-	mu         sync.Mutex
-	lastLogged map[string]time.Time // by reason
+	mu           sync.Mutex
+	lastLogged   map[string]time.Time      // by reason
+	coordinators map[[16]byte]*coordinator // by tenant
 }
 
 // NewServer returns a server that is not serving yet.
@@ -105,7 +105,7 @@ func NewServer(opts Options) *Server {
 	for _, t := range requestTypes() {
 		s.requests[t.key.Int16()] = t
 	}
-	s.coordinator = coordinator{leaderTerm: opts.LeaderTerm, now: opts.Now}
+	s.coordinators = map[[16]byte]*coordinator{}
 	s.closed, s.close = context.WithCancel(context.Background())
 	s.stopping, s.stop = context.WithCancel(s.closed)
 	return s

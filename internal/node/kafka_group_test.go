@@ -97,6 +97,50 @@ func (c *rawClient) join(request *kmsg.JoinGroupRequest) string {
 	return outcome(response.ErrorCode, response.MemberID)
 }
 
+// sync sends the SyncGroup of a group's only member. Its result is the assignment.
+func (c *rawClient) sync(group, member string, generation int32, assignment string) string {
+	c.t.Helper()
+	own := kmsg.SyncGroupRequestGroupAssignment{MemberID: member, MemberAssignment: []byte(assignment)}
+	response := c.roundTrip(&kmsg.SyncGroupRequest{
+		Group:           group,
+		MemberID:        member,
+		Generation:      generation,
+		GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{own},
+	}).(*kmsg.SyncGroupResponse)
+	return outcome(response.ErrorCode, string(response.MemberAssignment))
+}
+
+func TestKafkaMemberSurvivesRestarts(t *testing.T) {
+	t.Parallel()
+	const unknown = "UNKNOWN_MEMBER_ID"
+	dir := t.TempDir()
+	n, _ := openNode(t, dir, kafkaOn)
+	c := dialKafka(t, n)
+	c.mustCreate("events", 1)
+	members := map[string]string{}
+	for group, assignment := range map[string]string{"kept": "p", "reset": "p", "large": strings.Repeat("p", 50_000)} {
+		c.setTimeout(kafkaTimeout)
+		members[group] = c.join(joinRequest(group, ""))
+		c.expect("sync", c.sync(group, members[group], 1, assignment), assignment)
+	}
+	c.roundTrip(&kmsg.LeaveGroupRequest{Group: "reset", MemberID: members["reset"]})
+	c.expect("a member that has left", c.sync("reset", members["reset"], 1, ""), unknown)
+	c.expect("reset the offset", c.commit("reset", "events", 0), "ok")
+
+	for range 2 {
+		closeNode(t, n)
+		n, _ = openNode(t, dir, kafkaOn)
+		c = dialKafka(t, n)
+		for group, want := range map[string]string{"kept": "p", "reset": unknown, "large": unknown} {
+			c.expect("the assignment of "+group, c.sync(group, members[group], 1, ""), want)
+		}
+		request := commitRequest("kept", "events", 1)
+		request.MemberID = members["kept"]
+		request.Generation = 1
+		c.expect("commit", c.sendCommit(request), "ok")
+	}
+}
+
 func TestKafkaGroupContinuesAfterARestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -134,8 +178,7 @@ func TestKafkaCommitNeedsTheCurrentGeneration(t *testing.T) {
 	// assignAndCommit returns the version of the group's fence.
 	assignAndCommit := func(generation int32) uint64 {
 		c.expect("before the assignment", commit(generation, 0), "REBALANCE_IN_PROGRESS")
-		c.roundTrip(&kmsg.SyncGroupRequest{Group: "g", MemberID: member, Generation: generation,
-			GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: member}}})
+		c.sync("g", member, generation, "p")
 		c.expect("after the assignment", commit(generation, 5), "ok")
 		return getJSON[struct{ Version uint64 }](t, n, "/api/v1/kv/queen-kafka/fence/g").Version
 	}
@@ -186,6 +229,7 @@ func TestKafkaOffsetsLastUntilTheirGroupOrTopicIsDeleted(t *testing.T) {
 	configureQueue(t, n, 400, "events", `{"retentionEnabled":true,"completedRetentionSeconds":60}`)
 
 	c.expect("delete a group", c.deleteGroup("g"), "ok")
+	c.expect("delete its offset", c.deleteOffset("g", "events"), "GROUP_ID_NOT_FOUND")
 	c.expect("delete it again", c.deleteGroup("g"), "GROUP_ID_NOT_FOUND")
 	c.expect("delete an offset", c.deleteOffset("g/0", "events"), "ok")
 	c.expect("groups", c.groups(), "g/0:Empty h:Empty")
@@ -241,7 +285,7 @@ func TestKafkaGroupsKeepToAccessLevelsAndQuotas(t *testing.T) {
 	f := openProxy(t, t.TempDir(), kafkaOn)
 	key, _ := f.provision("acme")
 	withScope := func(scope string) *rawClient { return loginKafka(t, f.node, f.createKey("acme", scope).APIKey) }
-	loginKafka(t, f.node, key).mustCreate("orders", 1)
+	loginKafka(t, f.node, key).mustCreate("orders", 2)
 
 	c := withScope(`"consume"`)
 	c.expect("a consumer commits", c.commit("g", "orders", 1), "ok")
@@ -256,7 +300,10 @@ func TestKafkaGroupsKeepToAccessLevelsAndQuotas(t *testing.T) {
 
 	f.control("PUT", "clusters/acme/quotas", `{"stored_bytes":1}`).expect("200")
 	c = loginKafka(t, f.node, key)
-	c.expect("an existing group over the quota", c.commit("g", "orders", 100), "ok")
+	mixed := commitRequest("g", "orders", 100)
+	partitions := &mixed.Topics[0].Partitions
+	*partitions = append(*partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: 1})
+	c.expect("an old and a new partition over the quota", c.sendCommit(mixed)+" "+c.committed("g"), "ok orders/0:100")
 	c.expect("a new group over the quota", c.commit("new", "orders", 1), "POLICY_VIOLATION")
 }
 

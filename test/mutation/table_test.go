@@ -39,8 +39,8 @@ var table = []mutation{
 	},
 	{
 		invariant: kafka, description: "a rebalance leaves the group's fence as it is",
-		file: "broker/kafka/membership.go", from: "err = deleteFence(call, req.Group)", to: "",
-		pkg: "internal/node", test: "TestKafkaCommitNeedsTheCurrentGeneration", wantMessage: "kept its version",
+		file: "broker/kafka/membership.go", from: "_, err = h.updateFence(false, isCurrent)", to: "",
+		pkg: "internal/node", test: "TestKafkaMemberSurvivesRestarts", wantMessage: "the assignment of kept",
 	},
 	{
 		invariant: tables, description: "a publisher that is out of date may write the table's entry",

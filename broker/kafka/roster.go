@@ -1,0 +1,140 @@
+package kafka
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/api"
+	"queen/broker/kafkastore"
+	"queen/broker/kv"
+)
+
+// Clients expect a group to survive a restart of its coordinator. If the next coordinator did not
+// know the members, Java's commitSync would throw. And with auto.offset.reset=latest, a member
+// would skip the new records of each partition in which it has not committed yet.
+//
+// So the group's fence holds a roster: the members that were last given partitions. The next
+// coordinator restores the group when one of these members sends a request. A group whose members
+// have all left is never restored, so nothing has to be written when a member leaves.
+
+// maxRosterBytes leaves room for the rest of the fence. It holds about 200 typical members.
+const maxRosterBytes = kv.MaxValue - 6<<10
+
+// roster is the stored form of a generation (docs/reference/formats.md section 11).
+type roster struct {
+	// Generation and Leader together differ from those of any other roster.
+	Generation int32  `json:"generation"`
+	Leader     string `json:"leader"`
+
+	ProtocolType string         `json:"protocolType"`
+	Protocol     string         `json:"protocol"`
+	Members      []rosterMember `json:"members,omitempty"`
+}
+
+// rosterMember lacks the member's subscription, which the member sends again in the next rebalance.
+type rosterMember struct {
+	ID              string   `json:"id"`
+	InstanceID      *string  `json:"instanceId,omitempty"`
+	ClientID        string   `json:"clientId"`
+	Host            string   `json:"host"`
+	SessionMillis   int64    `json:"sessionMs"`
+	RebalanceMillis int64    `json:"rebalanceMs"`
+	Protocols       []string `json:"protocols"`
+	Assignment      []byte   `json:"assignment"`
+}
+
+// encodeRoster returns the roster of the current generation. If the members take more than limit
+// bytes, they are left out, and will have to join again at the next coordinator.
+func (g *group) encodeRoster(limit int) []byte {
+	r := roster{Generation: g.generation, Leader: g.members[0].id, ProtocolType: g.protocolType, Protocol: g.protocol}
+	for _, m := range g.members {
+		stored := rosterMember{
+			ID:              m.id,
+			InstanceID:      m.instanceID,
+			ClientID:        m.clientID,
+			Host:            m.host,
+			SessionMillis:   m.sessionTimeout.Milliseconds(),
+			RebalanceMillis: m.rebalanceTimeout.Milliseconds(),
+			Assignment:      m.assignment,
+		}
+		for _, p := range m.protocols {
+			stored.Protocols = append(stored.Protocols, p.Name)
+		}
+		encoded, _ := json.Marshal(stored) // encoding strings and numbers cannot fail
+		limit -= len(encoded) + 1
+		if limit < 0 {
+			r.Members = nil
+			break
+		}
+		r.Members = append(r.Members, stored)
+	}
+	encoded, _ := json.Marshal(r)
+	return encoded
+}
+
+// restore turns a group without members into the stable group of a roster.
+func (g *group) restore(now time.Time, r roster, memory reservation) error {
+	restored := group{
+		state:        stateStable,
+		generation:   r.Generation,
+		protocolType: r.ProtocolType,
+		protocol:     r.Protocol,
+		memory:       memory,
+	}
+	for _, stored := range r.Members {
+		m := &member{
+			identity:         identity{id: stored.ID, instanceID: stored.InstanceID},
+			clientID:         stored.ClientID,
+			host:             stored.Host,
+			sessionTimeout:   time.Duration(stored.SessionMillis) * time.Millisecond,
+			rebalanceTimeout: time.Duration(stored.RebalanceMillis) * time.Millisecond,
+			assignment:       stored.Assignment,
+		}
+		m.expires = now.Add(m.sessionTimeout)
+		for _, name := range stored.Protocols {
+			m.protocols = append(m.protocols, kmsg.JoinGroupRequestProtocol{Name: name})
+		}
+		restored.members = append(restored.members, m)
+	}
+	restored.roster = restored.encodeRoster(maxRosterBytes)
+	if err := restored.reserve(restored.members); err != nil {
+		return err
+	}
+	*g = restored
+	return nil
+}
+
+// restoreFor restores a group that has no members, if a roster of an earlier term has memberID.
+func (h groupHandle) restoreFor(call *api.Call, memberID string) error {
+	isEmpty := false
+	term, err := h.coordinator.withGroup(h.name, func(g *group, _ time.Time) error {
+		isEmpty = len(g.members) == 0
+		return nil
+	})
+	if err != nil || !isEmpty || memberID == "" {
+		return err
+	}
+	if err := call.Barrier(); err != nil { // an older roster has members that have been replaced
+		return err
+	}
+	entry, err := h.store.LocalEntry(kafkastore.FenceKey(h.name))
+	var fence fenceValue
+	var r roster
+	if json.Unmarshal(entry.Value, &fence) != nil || fence.Term == term || json.Unmarshal(fence.Roster, &r) != nil {
+		return err
+	}
+	if !slices.ContainsFunc(r.Members, func(m rosterMember) bool { return m.ID == memberID }) {
+		return nil
+	}
+	return h.use(func(g *group, now time.Time) error {
+		latest, err := h.store.LocalEntry(entry.Key)
+		if len(g.members) > 0 || h.coordinator.term != term || !bytes.Equal(latest.Value, entry.Value) {
+			return err
+		}
+		return g.restore(now, r, call.NewGroupMemory())
+	})
+}
