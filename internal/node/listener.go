@@ -106,36 +106,50 @@ func (l *limitListener) remove(c *clientConn) {
 	}
 }
 
-// findEvictable returns the connection that has been evictable for the longest time, or nil. A
-// connection in phaseWaiting is the last choice, and only if such connections hold over three
-// quarters of the slots. Otherwise a flood of anonymous connections could interrupt every rebalance.
+// findEvictable returns the connection that has been evictable for the longest time, or nil.
+// Useless connections go first, so that a flood of them does not displace the idle connections that
+// a Kafka consumer needs between two steps of a rebalance.
 func (l *limitListener) findEvictable() (found *clientConn, useless bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	earliest := socketNow()
-	flooded := earliest.Before(l.floodedUntil)
-	var longestWaiting *clientConn
-	longestSince := earliest.Add(-stalledEvictionAge)
-	waiting := 0
+	now := socketNow()
+	earliest := now
+	flooded := now.Before(l.floodedUntil)
 	for c := range l.conns {
-		since, isWaiting := c.waitStart()
-		if isWaiting {
-			waiting++
-		}
-		if isWaiting && since.Before(longestSince) {
-			longestWaiting = c
-			longestSince = since
-		}
-		if at, isUseless, ok := c.evictableAt(flooded); ok && !at.After(earliest) {
+		at, isUseless, ok := c.evictableAt(flooded)
+		goesFirst := (isUseless && !useless) || (isUseless == useless && !at.After(earliest))
+		if ok && !at.After(now) && goesFirst {
 			found = c
 			useless = isUseless
 			earliest = at
 		}
 	}
-	if found == nil && waiting > l.limit*3/4 {
-		return longestWaiting, false
+	if found == nil {
+		found = l.findLongestWait(now)
 	}
 	return found, useless
+}
+
+// findLongestWait returns the connection that has been in phaseWaiting for the longest time, if such
+// connections hold over three quarters of the slots. Otherwise it returns nil. The caller holds mu.
+func (l *limitListener) findLongestWait(now time.Time) (found *clientConn) {
+	earliest := now.Add(-stalledEvictionAge)
+	waiting := 0
+	for c := range l.conns {
+		since, isWaiting := c.waitStart()
+		if !isWaiting {
+			continue
+		}
+		waiting++
+		if since.Before(earliest) {
+			found = c
+			earliest = since
+		}
+	}
+	if waiting <= l.limit*3/4 {
+		return nil
+	}
+	return found
 }
 
 func (l *limitListener) logLimit() {
