@@ -49,6 +49,7 @@ func requestTypes() []requestType {
 		{kmsg.SASLAuthenticate, 0, 2, (*conn).rejectUnsupported}, // see login
 		{kmsg.DeleteGroups, 0, 2, typed((*conn).deleteGroups)},
 		{kmsg.OffsetDelete, 0, 0, typed((*conn).offsetDelete)},
+		{kmsg.ConsumerGroupHeartbeat, 0, 1, typed((*conn).rejectNewGroupProtocol)},
 	}
 }
 
@@ -149,6 +150,17 @@ func (c *conn) rejectACLs(_ *api.Call, req kmsg.Request) (kmsg.Response, error) 
 			resp.Results = append(resp.Results, kmsg.DeleteACLsResponseResult{ErrorCode: code, ErrorMessage: text})
 		}
 	}
+	return resp, nil
+}
+
+// rejectNewGroupProtocol answers a consumer with group.protocol=consumer (KIP-848), as a Kafka
+// broker does that has this protocol turned off. If ApiVersions did not list the request, librdkafka
+// would wait forever without an error.
+func (c *conn) rejectNewGroupProtocol(_ *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) (kmsg.Response, error) {
+	c.logUnsupported("ConsumerGroupHeartbeat", "group.protocol=consumer")
+	resp := req.ResponseKind().(*kmsg.ConsumerGroupHeartbeatResponse)
+	resp.ErrorCode = kerr.UnsupportedVersion.Code
+	resp.ErrorMessage = new("Queen does not support group.protocol=consumer: use group.protocol=classic")
 	return resp, nil
 }
 

@@ -603,6 +603,10 @@ func TestKafkaUnsupportedRequestGetsAnErrorAndOneLogLine(t *testing.T) {
 		{name: "EndTxn", want: "UNSUPPORTED_VERSION", send: func() string {
 			return outcome(c.roundTrip(&kmsg.EndTxnRequest{}).(*kmsg.EndTxnResponse).ErrorCode, "ok")
 		}},
+		{name: "group.protocol", want: "UNSUPPORTED_VERSION", send: func() string {
+			response := c.roundTrip(&kmsg.ConsumerGroupHeartbeatRequest{Version: 1})
+			return outcome(response.(*kmsg.ConsumerGroupHeartbeatResponse).ErrorCode, "ok")
+		}},
 		{name: "compaction", want: "INVALID_CONFIG", send: func() string {
 			return c.create(newTopic("table", 1, "cleanup.policy=compact"))
 		}},
