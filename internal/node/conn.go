@@ -219,11 +219,11 @@ func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) 
 	}
 }
 
-// waitStart reports whether the connection is in phaseWaiting, and since when.
-func (c *clientConn) waitStart() (since time.Time, isWaiting bool) {
+// progress returns the phase of the connection, and the time of its last progress.
+func (c *clientConn) progress() (phase, time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.lastProgress, c.phase == phaseWaiting
+	return c.phase, c.lastProgress
 }
 
 // abortRead interrupts a request that has not been fully received, and reports whether there was

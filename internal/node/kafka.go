@@ -38,6 +38,7 @@ func (n *Node) serveKafka(handler *api.Handler, verify func(token string) (api.P
 		Log:        logline.Named(n.opts.Log, "kafka"),
 	})
 	p.server = server
+	p.listener.evictsNewFirst = true
 	if p.tls != nil {
 		p.tls = p.tls.Clone()
 		p.tls.NextProtos = nil

@@ -25,6 +25,9 @@ type limitListener struct {
 	net.Listener
 	limit int
 	log   zerolog.Logger
+	// evictsNewFirst prefers connections that have stalled before their first request or login. A
+	// Kafka consumer cannot finish a rebalance while a flood keeps displacing its idle connections.
+	evictsNewFirst bool
 
 	waiting      atomic.Bool   // a new connection waits for a slot
 	freed        chan struct{} // signals that a connection was closed
@@ -107,49 +110,53 @@ func (l *limitListener) remove(c *clientConn) {
 }
 
 // findEvictable returns the connection that has been evictable for the longest time, or nil.
-// Useless connections go first, so that a flood of them does not displace the idle connections that
-// a Kafka consumer needs between two steps of a rebalance.
 func (l *limitListener) findEvictable() (found *clientConn, useless bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := socketNow()
+	if l.evictsNewFirst {
+		found, _ = l.findOldest(phaseNew, now.Add(-idleEvictionAge))
+		if found != nil {
+			_, useless, _ = found.evictableAt(false)
+			return found, useless
+		}
+	}
 	earliest := now
 	flooded := now.Before(l.floodedUntil)
 	for c := range l.conns {
 		at, isUseless, ok := c.evictableAt(flooded)
-		goesFirst := (isUseless && !useless) || (isUseless == useless && !at.After(earliest))
-		if ok && !at.After(now) && goesFirst {
+		if ok && !at.After(earliest) {
 			found = c
 			useless = isUseless
 			earliest = at
 		}
 	}
-	if found == nil {
-		found = l.findLongestWait(now)
+	if found != nil {
+		return found, useless
 	}
-	return found, useless
+	// Waiting requests are the last choice, and may keep three quarters of the slots.
+	found, waiting := l.findOldest(phaseWaiting, now.Add(-stalledEvictionAge))
+	if waiting <= l.limit*3/4 {
+		return nil, false
+	}
+	return found, false
 }
 
-// findLongestWait returns the connection that has been in phaseWaiting for the longest time, if such
-// connections hold over three quarters of the slots. Otherwise it returns nil. The caller holds mu.
-func (l *limitListener) findLongestWait(now time.Time) (found *clientConn) {
-	earliest := now.Add(-stalledEvictionAge)
-	waiting := 0
+// findOldest counts the connections in a phase. It also returns the connection whose last progress
+// is the oldest, if that progress was before the given time. The caller holds mu.
+func (l *limitListener) findOldest(p phase, before time.Time) (oldest *clientConn, count int) {
 	for c := range l.conns {
-		since, isWaiting := c.waitStart()
-		if !isWaiting {
+		current, lastProgress := c.progress()
+		if current != p {
 			continue
 		}
-		waiting++
-		if since.Before(earliest) {
-			found = c
-			earliest = since
+		count++
+		if lastProgress.Before(before) {
+			oldest = c
+			before = lastProgress
 		}
 	}
-	if waiting <= l.limit*3/4 {
-		return nil
-	}
-	return found
+	return oldest, count
 }
 
 func (l *limitListener) logLimit() {
