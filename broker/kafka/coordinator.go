@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -20,6 +21,7 @@ const expiryInterval = 100 * time.Millisecond
 type coordinator struct {
 	leaderTerm func() uint64 // as in Options
 	now        func() time.Time
+	caughtUpIn atomic.Uint64 // the last term in which a barrier has passed through the log
 
 	mu     sync.Mutex
 	term   uint64 // in which the groups were formed

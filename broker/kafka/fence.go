@@ -2,7 +2,7 @@ package kafka
 
 import (
 	"bytes"
-	"encoding/json"
+	"fmt"
 	"slices"
 	"time"
 
@@ -32,10 +32,12 @@ const (
 	fenceAttempts = 3
 )
 
-// fenceValue is the value of a fence. Roster is missing until the group has assigned partitions.
-type fenceValue struct {
-	Term   uint64          `json:"term"`
-	Roster json.RawMessage `json:"roster,omitempty"`
+// encodeFence returns the value of a fence. roster is nil until the group has assigned partitions.
+func encodeFence(term uint64, roster []byte) []byte {
+	if roster == nil {
+		return fmt.Appendf(nil, `{"term":%d}`, term)
+	}
+	return fmt.Appendf(nil, `{"term":%d,"roster":%s}`, term, roster)
 }
 
 // entryStore is the part of api.Call that reads and writes the listener's KV entries.
@@ -101,15 +103,15 @@ func (h groupHandle) updateFence(renew bool, allowed groupFunc) (version uint64,
 		if err != nil {
 			return 0, err
 		}
-		var current fenceValue
-		current.Term, err = h.coordinator.withGroup(h.name, func(g *group, now time.Time) error {
-			current.Roster = g.roster
+		var roster []byte
+		term, err := h.coordinator.withGroup(h.name, func(g *group, now time.Time) error {
+			roster = g.roster
 			return allowed(g, now)
 		})
 		if err != nil {
 			return 0, err
 		}
-		value, _ := json.Marshal(current) // a roster is valid JSON
+		value := encodeFence(term, roster)
 		if !renew && bytes.Equal(stored.Value, value) {
 			return stored.Version, nil
 		}

@@ -83,8 +83,11 @@ type member struct {
 	assignment                       []byte
 
 	expires time.Time
-	isNew   bool       // the client has not been told the id yet
-	waiting chan reply // set while a request waits; has room for the reply
+	isNew   bool // the client has not been told the id yet
+	// isRestored says that the member is only known from a roster. A newer process may have taken
+	// over its instanceID just before the election, so the member must not fence that process.
+	isRestored bool
+	waiting    chan reply // set while a request waits; has room for the reply
 }
 
 // reply is the result of JoinGroup or SyncGroup.
@@ -164,7 +167,7 @@ func (g *group) indexOfInstance(instanceID *string) int {
 // find returns the index of a member.
 func (g *group) find(who identity) (int, error) {
 	i := g.indexOfInstance(who.instanceID)
-	if i >= 0 && g.members[i].id != who.id {
+	if i >= 0 && g.members[i].id != who.id && !g.members[i].isRestored {
 		return -1, kerr.FencedInstanceID
 	}
 	i = slices.IndexFunc(g.members, func(m *member) bool { return m.id == who.id })
@@ -184,6 +187,7 @@ func (g *group) touch(now time.Time, who identity, generation int32) (*member, e
 		return nil, kerr.IllegalGeneration
 	}
 	m := g.members[i]
+	m.isRestored = false
 	m.expires = now.Add(m.sessionTimeout)
 	return m, nil
 }

@@ -199,6 +199,9 @@ func requireEmpty(g *group, _ time.Time) error {
 // openForDeletion is like openGroup, but requires a group that has offsets and no members.
 func (c *conn) openForDeletion(call *api.Call, name string, hasOffsets bool) (groupHandle, error) {
 	h, err := c.openGroup(call, name, api.AccessAdmin)
+	if err == nil && hasOffsets {
+		err = c.server.restoreGroup(call, h)
+	}
 	if err == nil {
 		err = h.use(requireEmpty)
 	}

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"encoding/json"
 	"errors"
 	"testing"
 	"time"
@@ -168,4 +169,19 @@ func TestFormerLeaderSendsWaitingMembersAway(t *testing.T) {
 	if f.held != 0 {
 		t.Errorf("a dissolved group holds %d bytes", f.held)
 	}
+}
+
+func TestRestoredMemberFencesNobodyAndExpiresOnTime(t *testing.T) {
+	f := newStableGroup(t)
+	var stored roster
+	expectError(t, json.Unmarshal(f.roster, &stored), nil)
+	f.dissolve(f.now)
+	expectError(t, f.restore(f.now.Add(time.Second-testSession), stored, f), nil)
+
+	successor := identity{id: "b2", instanceID: new("host-b")}
+	expectError(t, f.heartbeat(f.now, successor, 2), kerr.UnknownMemberID)
+	f.expectHeartbeat("b", nil)
+	expectError(t, f.heartbeat(f.now, successor, 2), kerr.FencedInstanceID)
+	f.advance(time.Second)
+	f.expectHeartbeat("a", kerr.UnknownMemberID)
 }

@@ -41,13 +41,13 @@ func (c *conn) openGroup(call *api.Call, name string, level api.Access) (groupHa
 	return h, nil
 }
 
-// openAsMember is like openGroup, for a client that consumes. memberID may be empty.
-func (c *conn) openAsMember(call *api.Call, name, memberID string) (groupHandle, error) {
+// openAsMember is like openGroup, for a client that consumes. It also restores the group.
+func (c *conn) openAsMember(call *api.Call, name string) (groupHandle, error) {
 	h, err := c.openGroup(call, name, api.AccessConsume)
 	if err != nil {
 		return h, err
 	}
-	return h, h.restoreFor(call, memberID)
+	return h, c.server.restoreGroup(call, h)
 }
 
 // groupCode returns the error code of a group request. err is nil, a *kerr.Error, an error of an
@@ -101,7 +101,7 @@ func (c *conn) await(call *api.Call, h groupHandle, waiting chan reply, submit g
 func (c *conn) joinGroup(call *api.Call, req *kmsg.JoinGroupRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
 	protocolType := req.ProtocolType
-	h, err := c.openAsMember(call, req.Group, req.MemberID)
+	h, err := c.openAsMember(call, req.Group)
 	m, invalid := c.newMember(req)
 	r := reply{err: cmp.Or(err, invalid)}
 	if r.err == nil {
@@ -175,7 +175,7 @@ func (c *conn) syncGroup(call *api.Call, req *kmsg.SyncGroupRequest) (kmsg.Respo
 	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
 	who := identity{id: req.MemberID, instanceID: req.InstanceID}
 	generation := req.Generation
-	h, err := c.openAsMember(call, req.Group, who.id)
+	h, err := c.openAsMember(call, req.Group)
 	if err == nil {
 		err = storeAssignments(call, h, req)
 	}
@@ -226,7 +226,7 @@ func (c *conn) heartbeat(call *api.Call, req *kmsg.HeartbeatRequest) (kmsg.Respo
 	who := identity{id: req.MemberID, instanceID: req.InstanceID}
 	beat := func(g *group, now time.Time) error { return g.heartbeat(now, who, req.Generation) }
 	renew := false
-	h, err := c.openAsMember(call, req.Group, who.id)
+	h, err := c.openAsMember(call, req.Group)
 	if err == nil {
 		err = h.use(func(g *group, now time.Time) error {
 			err := beat(g, now)
@@ -250,17 +250,21 @@ func (c *conn) leaveGroup(call *api.Call, req *kmsg.LeaveGroupRequest) (kmsg.Res
 		return nil, malformed("more than %d members in one request", maxMembers)
 	}
 	resp := req.ResponseKind().(*kmsg.LeaveGroupResponse)
-	sender := req.MemberID
-	if len(req.Members) > 0 {
-		sender = req.Members[0].MemberID
-	}
-	h, err := c.openAsMember(call, req.Group, sender)
+	h, err := c.openAsMember(call, req.Group)
 	if err != nil {
 		resp.ErrorCode = c.groupCode(call, err)
 		return resp, nil
 	}
 	leave := func(who identity) int16 {
-		return c.groupCode(call, h.use(func(g *group, now time.Time) error { return g.leave(now, who) }))
+		wasLast := false
+		err := h.use(func(g *group, now time.Time) error {
+			wasLast = len(g.members) == 1
+			return g.leave(now, who)
+		})
+		if err == nil && wasLast {
+			_, _ = h.updateFence(false, requireEmpty) // clears the roster, which otherwise expires
+		}
+		return c.groupCode(call, err)
 	}
 	if req.Version < 3 {
 		resp.ErrorCode = leave(identity{id: req.MemberID})

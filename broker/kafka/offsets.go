@@ -68,7 +68,7 @@ func (c *conn) offsetCommit(call *api.Call, req *kmsg.OffsetCommitRequest) (kmsg
 
 // commitOffsets gives a failure to each commit that is invalid, and stores the others.
 func (c *conn) commitOffsets(call *api.Call, req *kmsg.OffsetCommitRequest, commits []commit) error {
-	h, err := c.openAsMember(call, req.Group, req.MemberID)
+	h, err := c.openAsMember(call, req.Group)
 	if err != nil {
 		return err
 	}

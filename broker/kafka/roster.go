@@ -3,9 +3,9 @@ package kafka
 import (
 	"bytes"
 	"encoding/json"
-	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/api"
@@ -18,8 +18,8 @@ import (
 // would skip the new records of each partition in which it has not committed yet.
 //
 // So the group's fence holds a roster: the members that were last given partitions. The next
-// coordinator restores the group when one of these members sends a request. A group whose members
-// have all left is never restored, so nothing has to be written when a member leaves.
+// coordinator restores the group before the first request that could change it. The last member
+// that leaves clears the roster. If that member crashes instead, the roster expires with the fence.
 
 // maxRosterBytes leaves room for the rest of the fence. It holds about 200 typical members.
 const maxRosterBytes = kv.MaxValue - 6<<10
@@ -76,8 +76,9 @@ func (g *group) encodeRoster(limit int) []byte {
 	return encoded
 }
 
-// restore turns a group without members into the stable group of a roster.
-func (g *group) restore(now time.Time, r roster, memory reservation) error {
+// restore turns a group without members into the stable group of a roster. The sessions of the
+// members begin at elected.
+func (g *group) restore(elected time.Time, r roster, memory reservation) error {
 	restored := group{
 		state:        stateStable,
 		generation:   r.Generation,
@@ -94,7 +95,8 @@ func (g *group) restore(now time.Time, r roster, memory reservation) error {
 			rebalanceTimeout: time.Duration(stored.RebalanceMillis) * time.Millisecond,
 			assignment:       stored.Assignment,
 		}
-		m.expires = now.Add(m.sessionTimeout)
+		m.expires = elected.Add(m.sessionTimeout)
+		m.isRestored = true
 		for _, name := range stored.Protocols {
 			m.protocols = append(m.protocols, kmsg.JoinGroupRequestProtocol{Name: name})
 		}
@@ -108,33 +110,53 @@ func (g *group) restore(now time.Time, r roster, memory reservation) error {
 	return nil
 }
 
-// restoreFor restores a group that has no members, if a roster of an earlier term has memberID.
-func (h groupHandle) restoreFor(call *api.Call, memberID string) error {
+// restoreGroup restores a group that has no members, if its fence has a roster of an earlier term.
+func (s *Server) restoreGroup(call *api.Call, h groupHandle) error {
+	co := h.coordinator
 	isEmpty := false
-	term, err := h.coordinator.withGroup(h.name, func(g *group, _ time.Time) error {
+	term, err := co.withGroup(h.name, func(g *group, _ time.Time) error {
 		isEmpty = len(g.members) == 0
 		return nil
 	})
-	if err != nil || !isEmpty || memberID == "" {
+	if err != nil || !isEmpty {
 		return err
 	}
-	if err := call.Barrier(); err != nil { // an older roster has members that have been replaced
-		return err
-	}
-	entry, err := h.store.LocalEntry(kafkastore.FenceKey(h.name))
-	var fence fenceValue
-	var r roster
-	if json.Unmarshal(entry.Value, &fence) != nil || fence.Term == term || json.Unmarshal(fence.Roster, &r) != nil {
-		return err
-	}
-	if !slices.ContainsFunc(r.Members, func(m rosterMember) bool { return m.ID == memberID }) {
-		return nil
-	}
-	return h.use(func(g *group, now time.Time) error {
-		latest, err := h.store.LocalEntry(entry.Key)
-		if len(g.members) > 0 || h.coordinator.term != term || !bytes.Equal(latest.Value, entry.Value) {
+	if co.caughtUpIn.Load() != term { // an older roster has members that have been replaced
+		if err := call.Barrier(); err != nil {
 			return err
 		}
-		return g.restore(now, r, call.NewGroupMemory())
+		co.caughtUpIn.Store(term)
+	}
+	entry, err := h.store.LocalEntry(kafkastore.FenceKey(h.name))
+	var fence struct { // see encodeFence
+		Term   uint64
+		Roster roster
+	}
+	if json.Unmarshal(entry.Value, &fence) != nil || fence.Term == term || len(fence.Roster.Members) == 0 {
+		return err
+	}
+	elected := s.startOf(term)
+	return h.use(func(g *group, now time.Time) error {
+		if co.term != term {
+			return kerr.NotCoordinator
+		}
+		latest, err := h.store.LocalEntry(entry.Key)
+		if len(g.members) > 0 || !bytes.Equal(latest.Value, entry.Value) {
+			return err
+		}
+		err = g.restore(elected, fence.Roster, call.NewGroupMemory())
+		g.expire(now)
+		return err
 	})
+}
+
+// startOf returns when this node first noticed that it leads in a term.
+func (s *Server) startOf(term uint64) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if term > s.term {
+		s.term = term
+		s.termStart = s.opts.Now()
+	}
+	return s.termStart
 }

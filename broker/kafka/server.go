@@ -97,6 +97,8 @@ type Server struct {
 	mu           sync.Mutex
 	lastLogged   map[string]time.Time      // by reason
 	coordinators map[[16]byte]*coordinator // by tenant
+	term         uint64                    // the last raft term in which this node has led
+	termStart    time.Time
 }
 
 // NewServer returns a server that is not serving yet.
@@ -119,6 +121,7 @@ func (s *Server) Start(l net.Listener) {
 	context.AfterFunc(s.stopping, func() { _ = l.Close() })
 	s.serving.Go(func() {
 		for retry.Sleep(s.stopping, expiryInterval) == nil {
+			s.startOf(s.opts.LeaderTerm()) // notices an election even if no client sends anything
 			s.expireMembers()
 		}
 	})

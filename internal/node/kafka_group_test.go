@@ -118,20 +118,24 @@ func TestKafkaMemberSurvivesRestarts(t *testing.T) {
 	c := dialKafka(t, n)
 	c.mustCreate("events", 1)
 	members := map[string]string{}
-	for group, assignment := range map[string]string{"kept": "p", "reset": "p", "large": strings.Repeat("p", 50_000)} {
+	for group, assignment := range map[string]string{"kept": "p", "left": "p", "large": strings.Repeat("p", 50_000)} {
 		c.setTimeout(kafkaTimeout)
 		members[group] = c.join(joinRequest(group, ""))
 		c.expect("sync", c.sync(group, members[group], 1, assignment), assignment)
 	}
-	c.roundTrip(&kmsg.LeaveGroupRequest{Group: "reset", MemberID: members["reset"]})
-	c.expect("a member that has left", c.sync("reset", members["reset"], 1, ""), unknown)
-	c.expect("reset the offset", c.commit("reset", "events", 0), "ok")
+	c.roundTrip(&kmsg.LeaveGroupRequest{Group: "left", MemberID: members["left"]})
+	c.expect("a member that has left", c.sync("left", members["left"], 1, ""), unknown)
 
-	for range 2 {
+	for restart := range 2 {
 		closeNode(t, n)
 		n, _ = openNode(t, dir, kafkaOn)
 		c = dialKafka(t, n)
-		for group, want := range map[string]string{"kept": "p", "reset": unknown, "large": unknown} {
+		if restart == 0 {
+			c.expect("a reset before the member is back", c.commit("kept", "events", 0), unknown)
+		} else {
+			c.expect("a delete before the member is back", c.deleteGroup("kept"), "NON_EMPTY_GROUP")
+		}
+		for group, want := range map[string]string{"kept": "p", "left": unknown, "large": unknown} {
 			c.expect("the assignment of "+group, c.sync(group, members[group], 1, ""), want)
 		}
 		request := commitRequest("kept", "events", 1)
