@@ -1,4 +1,4 @@
-<!-- The Java clients that `make kafka` downloads. Nothing is built from this file. -->
+<!-- Kafka's Java clients, tools and broker, for `make kafka` and `bench -only kafka`. Nothing is built from this file. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>queen</groupId>
@@ -14,6 +14,12 @@
     </dependency>
     <dependency>
       <groupId>org.apache.kafka</groupId><artifactId>connect-file</artifactId><version>${kafka}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId><version>${kafka}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>${kafka}</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version>
