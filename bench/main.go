@@ -37,6 +37,7 @@ type options struct {
 	bucket   string
 	payloads string
 	python   string
+	jars     string
 	dir      string
 	out      string
 	profile  string
@@ -93,6 +94,7 @@ func parseOptions(args []string) (options, error) {
 	f.StringVar(&o.bucket, "bucket", "", "your own bucket; endpoint, region and keys come from the environment")
 	f.StringVar(&o.payloads, "payloads", "", "a file of your own payloads, one JSON value per line")
 	f.StringVar(&o.python, "python", ".venv/bin/python", "a Python that can import duckdb")
+	f.StringVar(&o.jars, "jars", "bin/kafka/jars", "a directory with the jars of Kafka's broker and tools")
 	f.StringVar(&o.dir, "dir", "bin", "a directory on a disk, for scratch data")
 	f.StringVar(&o.out, "out", "", "a directory for the results as JSON, text and SVG")
 	f.StringVar(&o.profile, "profile", "", "a directory for a CPU profile of each backfill, taken in an extra run")

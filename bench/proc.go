@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -58,4 +59,16 @@ func procValue(path, name string) string {
 func parseFloat(text string) float64 {
 	v, _ := strconv.ParseFloat(strings.TrimSpace(text), 64)
 	return v
+}
+
+// compilerCPU returns the CPU time of a JVM's JIT compiler threads, and 0 for any other process.
+func compilerCPU(pid int) (total time.Duration) {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid)) // the pattern is valid
+	for _, path := range threads {
+		stat, _ := os.ReadFile(path) // empty if the thread has exited
+		if strings.Contains(string(stat), " CompilerThre") {
+			total += cpuTime(string(stat))
+		}
+	}
+	return total
 }

@@ -18,6 +18,7 @@ var scenarios = map[string]func(*suite, context.Context, bench.Build) ([]row, er
 	"compaction": (*suite).compaction,
 	"iceberg":    (*suite).iceberg,
 	"idle":       (*suite).idle,
+	"kafka":      (*suite).kafka,
 	"pop":        (*suite).popCosts,
 	"push":       (*suite).push,
 	"restart":    (*suite).restart,

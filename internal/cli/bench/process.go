@@ -29,6 +29,7 @@ var Client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: PushCo
 type Build struct {
 	Name     string
 	Path     string
+	Args     []string
 	Environ  []string // inherited, except for the variables that configure Queen or the Go runtime
 	Settings Settings
 
@@ -64,7 +65,7 @@ type Observed struct {
 // Launch starts a binary on a data directory and a free loopback port. The caller must call Stop or
 // Kill.
 func Launch(bin Build, dir string, s Settings) (*Process, error) {
-	p := &Process{cmd: exec.Command(bin.Path), exited: make(chan struct{})}
+	p := &Process{cmd: exec.Command(bin.Path, bin.Args...), exited: make(chan struct{})}
 	// Put the broker in its own process group, so that it does not get the terminal's SIGINT.
 	// Otherwise the SIGTERM from Stop would be its second signal, which forces an exit and leaves
 	// unfinished uploads in the bucket.
