@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// Requests are merged into one push until their records have maxMergedBytes.
-	maxMergedBytes = 4 << 20
+	// Requests are merged into one push until their records have maxMergedBytes. The last request
+	// may add over 1 MiB, and the push should still fit the 4 MiB buffers that the broker reuses.
+	maxMergedBytes = 2 << 20
 	// batchMemory is the memory in bytes of a batch without its records, with its response.
 	batchMemory = 768
 	// maxPushes limits the pushes with which store looks for the batches that cause an error. The
@@ -29,7 +30,7 @@ const (
 var retryLater = kerr.NotEnoughReplicas
 
 // produceMemory estimates the memory in bytes that converting a request of size bytes takes.
-func produceMemory(size int) int { return min(4*size, maxMergedBytes) }
+func produceMemory(size int) int { return min(4*size, maxQueuedBytes) }
 
 // batch is the records that one request has for one partition.
 type batch struct {

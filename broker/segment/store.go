@@ -177,6 +177,7 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 		return nil, Tail{}, fmt.Errorf("append to queue %d: segment %d would be too large (%d bytes)",
 			queue, tail.Seg, size)
 	}
+	buf = slices.Grow(buf, int(framesLen(frames)))
 	refs := make([]record.Ref, len(frames))
 	for i, f := range frames {
 		off := tail.Len + int64(len(buf))
