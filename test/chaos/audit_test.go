@@ -26,19 +26,25 @@ type fetchedRecord struct {
 
 type partitionKey struct{ queue, partition string }
 
-// readLog reads every partition from its beginning.
-func (c *cluster) readLog(t testing.TB, n *node) map[partitionKey][]fetchedRecord {
-	t.Helper()
-	out := map[partitionKey][]fetchedRecord{}
+func pushedPartitions() (all []partitionKey) {
 	for _, q := range queues() {
 		for p := range partitions {
-			at := partitionKey{q, fmt.Sprintf("p%d", p)}
-			all, err := c.readPartition(n, at)
-			if err != nil {
-				t.Fatalf("node %d: %v", n.id, err)
-			}
-			out[at] = all
+			all = append(all, partitionKey{q, fmt.Sprintf("p%d", p)})
 		}
+	}
+	return all
+}
+
+// readLog reads partitions from their beginning.
+func (c *cluster) readLog(t testing.TB, n *node, keys []partitionKey) map[partitionKey][]fetchedRecord {
+	t.Helper()
+	out := map[partitionKey][]fetchedRecord{}
+	for _, at := range keys {
+		all, err := c.readPartition(n, at)
+		if err != nil {
+			t.Fatalf("node %d: %v", n.id, err)
+		}
+		out[at] = all
 	}
 	return out
 }
@@ -145,13 +151,12 @@ func (f violations) report(t testing.TB) {
 	}
 }
 
-// auditNodes checks that all nodes have the same records, queues, queue options and KV entries.
-func (c *cluster) auditNodes(t testing.TB) (log map[partitionKey][]fetchedRecord) {
+// auditReplicas checks that all nodes have the same records in the partitions, and returns the records.
+func (c *cluster) auditReplicas(t testing.TB, keys []partitionKey) (log map[partitionKey][]fetchedRecord) {
 	t.Helper()
-	log = c.readLog(t, c.nodes[0])
-	want := c.stateResponses(t, c.nodes[0])
+	log = c.readLog(t, c.nodes[0], keys)
 	for _, n := range c.nodes[1:] {
-		for at, records := range c.readLog(t, n) {
+		for at, records := range c.readLog(t, n, keys) {
 			same := slices.EqualFunc(records, log[at], func(a, b fetchedRecord) bool {
 				return a.Offset == b.Offset && a.TransactionID == b.TransactionID && a.TS == b.TS &&
 					bytes.Equal(a.Payload, b.Payload)
@@ -161,13 +166,21 @@ func (c *cluster) auditNodes(t testing.TB) (log map[partitionKey][]fetchedRecord
 					at, n.id, len(records), len(log[at]))
 			}
 		}
+	}
+	return log
+}
+
+// auditState checks that all nodes have the same queues, queue options and KV entries.
+func (c *cluster) auditState(t testing.TB) {
+	t.Helper()
+	want := c.stateResponses(t, c.nodes[0])
+	for _, n := range c.nodes[1:] {
 		for path, got := range c.stateResponses(t, n) {
 			if got != want[path] {
 				t.Errorf("node %d responds to %s with\n%s\nand node 1 with\n%s", n.id, path, got, want[path])
 			}
 		}
 	}
-	return log
 }
 
 // stateResponses returns a node's responses about its queues and KV entries. It leaves out the

@@ -136,6 +136,7 @@ func (c *cluster) heal() {
 type load struct {
 	pushers []*pusher
 	kv      *kvHistory
+	kafka   *kafkaLoad
 	stats   *loadStats
 	stop    func()
 
@@ -162,6 +163,8 @@ func startLoad(c *cluster, seed uint64) *load {
 		}
 		group.Go(func() { k.run(ctx) })
 	}
+	l.kafka = startKafkaGroup(c, seed)
+	group.Go(func() { l.kafka.produce(ctx, rand.New(rand.NewPCG(seed, 300))) })
 	consumers := startConsumers(c, seed, l.stats)
 	l.stop = func() {
 		cancel()
@@ -174,10 +177,14 @@ func startLoad(c *cluster, seed uint64) *load {
 // audit checks every guarantee, and prints which faults were injected.
 func (c *cluster) audit(t testing.TB, l *load) {
 	t.Helper()
-	log := c.auditNodes(t)
+	c.auditState(t)
+	log := c.auditReplicas(t, pushedPartitions())
 	auditLog(l.pushers, log).report(t)
 	auditKV(t, l.kv)
 	maps.Copy(log, c.auditConsumers(t, l.consumers))
+	topic := c.auditReplicas(t, kafkaPartitions())
+	l.kafka.audit(t, topic)
+	maps.Copy(log, topic)
 	windows := c.waitMirrored(t, log, drainLimit)
 	c.auditTables(t, drainLimit)
 	harness.MustBeClean(t, c.lake, c.nodes[0].url) // one node is enough, because all have the same log

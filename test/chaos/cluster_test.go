@@ -83,7 +83,10 @@ func newCluster(t testing.TB, work string) *cluster {
 // configure creates the queues. Their dedup window is a week, so that a repeated push is still
 // recognized after a clock has jumped by an hour.
 func (c *cluster) configure() error {
-	for _, q := range queues() {
+	if err := createKafkaTopic(c.t.Context()); err != nil {
+		return fmt.Errorf("create the topic: %w", err)
+	}
+	for _, q := range append(queues(), kafkaTopic) {
 		body := fmt.Sprintf(`{"queue":%q,"options":{"dedupWindowSeconds":604800}}`, q)
 		status, out, err := post(c.clients.slow, c.nodes[0].url+"/api/v1/configure", []byte(body))
 		if err != nil {

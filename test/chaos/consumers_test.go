@@ -17,7 +17,7 @@ import (
 // mirroredQueues returns the queues that the sink mirrors. The audit needs the whole log of each
 // mirrored queue, so the consumers' queue that has retention is left out.
 func mirroredQueues() []string {
-	return append(queues(), consumetest.JobsQueue, consumetest.ResultsQueue)
+	return append(queues(), kafkaTopic, consumetest.JobsQueue, consumetest.ResultsQueue)
 }
 
 func startConsumers(c *cluster, seed uint64, stats *loadStats) *consumetest.Workload {

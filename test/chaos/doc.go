@@ -7,6 +7,7 @@
 //	bucket_test.go     an S3 proxy that injects faults and records every body sent to a key
 //	load_test.go       clients that push and record the responses
 //	consumers_test.go  consumers, transactions and timers (see internal/testutil/consumetest)
+//	kafka_test.go      an idempotent Kafka producer and a consumer group (see test/groupaudit)
 //	kv_test.go         KV clients and the linearizability model
 //	faults_test.go     node, network and disk faults
 //	schedule_test.go   the seeded order of faults

@@ -65,6 +65,13 @@ func (w *monitor) observeLeader(id int) {
 	}
 }
 
+// leaderChanges returns how often the leader has changed so far.
+func (w *monitor) leaderChanges() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return max(w.leaders-1, 0)
+}
+
 func (w *monitor) observeQueues(id int, statuses []queueStatus) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -11,9 +11,10 @@ import (
 // Addresses in the test's private network. Node i has the address nodeAddr(i), on a link of its
 // own. The store and the clients use the address hub.
 const (
-	hub      = "10.77.0.254"
-	httpPort = 6632
-	raftPort = 7400
+	hub       = "10.77.0.254"
+	httpPort  = 6632
+	raftPort  = 7400
+	kafkaPort = 9092
 )
 
 func nodeAddr(i int) string { return fmt.Sprintf("10.77.%d.1", i) }
