@@ -169,6 +169,8 @@ clients: bin/clients/ready bin/rust-client/ready ## run the tests of the public 
 	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
 
 kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run six public Kafka clients against the Kafka listener (needs Java 17, mvn, apt-get)
+	$(GO) test -count=1 ./broker/kafka
+	$(GO) test -count=1 -run '^TestKafka' ./internal/node
 	cd test && $(GO) test -count=1 -timeout 20m -v ./kafka
 
 mutation: ## break each exactly-once invariant in the source and check that a test fails

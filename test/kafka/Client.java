@@ -2,11 +2,13 @@ import java.io.*;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.*;
+import java.util.concurrent.FutureTask;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.*;
 import org.apache.kafka.clients.consumer.*;
 import org.apache.kafka.clients.producer.*;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.RebalanceInProgressException;
 import org.apache.kafka.common.header.Headers;
 import org.apache.kafka.common.serialization.*;
 
@@ -22,7 +24,7 @@ public class Client {
             case "create" -> create(settings, args[1], Integer.parseInt(args[2]));
             case "produce" -> produce(settings, args[1]);
             case "consume" -> consume(settings, args[1], Integer.parseInt(args[2]), Integer.parseInt(args[3]));
-            case "subscribe" -> subscribe(settings, args[1]);
+            case "member" -> member(settings, args[1]);
             default -> throw new IllegalArgumentException(args[0]);
         }
     }
@@ -69,10 +71,30 @@ public class Client {
         }
     }
 
-    static void subscribe(Properties settings, String topic) {
+    static void member(Properties settings, String topic) {
+        var input = new FutureTask<>(System.in::readAllBytes);
+        var reader = new Thread(input);
+        reader.setDaemon(true);
+        reader.start();
         try (var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
-            consumer.subscribe(List.of(topic));
-            while (true) consumer.poll(Duration.ofSeconds(1));
+            consumer.subscribe(List.of(topic), new ConsumerRebalanceListener() {
+                public void onPartitionsRevoked(Collection<TopicPartition> partitions) {}
+
+                public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
+                    System.out.println("assigned " + partitions.size());
+                }
+            });
+            while (!input.isDone()) {
+                var records = consumer.poll(Duration.ofMillis(100));
+                for (var r : records) print(r.partition(), r.offset(), r.timestamp(), r.key(), r.value(), r.headers());
+                var offsets = records.nextOffsets();
+                try {
+                    consumer.commitSync(offsets);
+                    offsets.forEach((p, next) -> System.out.println("committed " + p.partition() + " " + next.offset()));
+                } catch (CommitFailedException | RebalanceInProgressException e) {
+                    System.err.println(e); // the next poll joins again
+                }
+            }
         }
     }
 

@@ -76,10 +76,27 @@ class Librdkafka:
             show(m.partition(), m.offset(), m.timestamp()[1], m.key(), m.value(), m.headers())
         consumer.close()
 
-    def subscribe(self, topic):
+    def member(self, topic):
+        reader = threading.Thread(target=sys.stdin.read, daemon=True)
+        reader.start()
         consumer = self.lib.Consumer(self.settings)
-        consumer.subscribe([topic])
-        fail(consumer.poll().error())
+        consumer.subscribe([topic], on_assign=lambda _, partitions: print("assigned", len(partitions), flush=True))
+        while reader.is_alive():
+            m = consumer.poll(0.1)
+            if m is None:
+                continue
+            while m is not None:
+                if m.error():
+                    fail(m.error())
+                show(m.partition(), m.offset(), m.timestamp()[1], m.key(), m.value(), m.headers())
+                m = consumer.poll(0)
+            try:
+                for p in consumer.commit(asynchronous=False):
+                    if p.error is None:
+                        print("committed", p.partition, p.offset, flush=True)
+            except self.lib.KafkaException as error:
+                print(error, file=sys.stderr)  # the next poll joins again
+        consumer.close()
 
 
 class KafkaPython:
@@ -106,8 +123,12 @@ class KafkaPython:
             show(m.partition, m.offset, m.timestamp, m.key, m.value, m.headers)
         consumer.close()
 
-    def subscribe(self, topic):
-        next(self.lib.KafkaConsumer(topic, **self.settings))
+    def subscribe(self, topic, count):
+        consumer = self.lib.KafkaConsumer(topic, **self.settings)
+        for _, m in zip(range(count), consumer):
+            print(m.value.decode())
+        consumer.commit()
+        consumer.close()
 
 
 library, action, topic, *args = sys.argv[1:]

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -18,7 +19,7 @@ import (
 
 const (
 	bin       = "../../bin/kafka/"
-	timeLimit = 3 * time.Minute
+	timeLimit = 5 * time.Minute
 )
 
 // A client is a name and the start of a command line.
@@ -37,6 +38,11 @@ var (
 	librdkafka  = client{name: "librdkafka", command: with(python, "librdkafka")}
 	kafkaPython = client{name: "kafka-python", command: with(python, "kafka-python")}
 	kcat        = client{name: "kcat", command: []string{bin + "kcat"}}
+
+	consumerGroups = client{
+		name:    "kafka-consumer-groups",
+		command: with(jvm, "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"),
+	}
 )
 
 func with(args []string, more ...string) []string { return slices.Concat(args, more) }
@@ -88,12 +94,19 @@ type process struct {
 	input    io.WriteCloser
 	out, log bytes.Buffer
 	printed  atomic.Int64 // the lines in out
+	onLine   func(string)
 	done     chan struct{}
 }
 
 func (c client) start(t *testing.T, args ...string) *process {
 	t.Helper()
-	p := &process{cmd: c.cmd(t, args...), done: make(chan struct{})}
+	return c.follow(t, nil, args...)
+}
+
+// follow starts the client. If onLine is set, it gets each line of the output, and finish gets none.
+func (c client) follow(t *testing.T, onLine func(string), args ...string) *process {
+	t.Helper()
+	p := &process{cmd: c.cmd(t, args...), onLine: onLine, done: make(chan struct{})}
 	p.cmd.Stdout = p
 	p.cmd.Stderr = &p.log
 	var err error
@@ -118,7 +131,19 @@ func (c client) start(t *testing.T, args ...string) *process {
 
 func (p *process) Write(b []byte) (int, error) {
 	p.printed.Add(int64(bytes.Count(b, []byte("\n"))))
-	return p.out.Write(b)
+	p.out.Write(b)
+	for p.onLine != nil && bytes.ContainsRune(p.out.Bytes(), '\n') {
+		line, _ := p.out.ReadString('\n') // the buffer has a whole line
+		p.onLine(strings.TrimSuffix(line, "\n"))
+	}
+	return len(b), nil
+}
+
+func (p *process) signal(t *testing.T, sig os.Signal) {
+	t.Helper()
+	if err := p.cmd.Process.Signal(sig); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // send writes lines to the input. A write fails only if the process has ended; finish says so.

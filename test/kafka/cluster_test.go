@@ -56,6 +56,14 @@ func startCluster(t *testing.T, p *proxy) *cluster {
 	return c
 }
 
+func (c *cluster) leader(t *testing.T) (id int) {
+	harness.Eventually(t, time.Minute, func() (bool, string) {
+		id = c.Nodes[1].Membership(t).Leader
+		return id != 0, "no leader"
+	})
+	return id
+}
+
 func (c *cluster) startProducers(t *testing.T, eager bool) []*process {
 	var producers []*process
 	for _, p := range idempotent {
@@ -87,11 +95,7 @@ func TestKilledLeadersLoseAndRepeatNothing(t *testing.T) {
 	producers := c.startProducers(t, false)
 	records := orders(kills*perKill, clusterPartitions)
 	for round := range kills {
-		var leader int
-		harness.Eventually(t, time.Minute, func() (bool, string) {
-			leader = c.Nodes[1].Membership(t).Leader
-			return leader != 0, "no leader"
-		})
+		leader := c.leader(t)
 		// The leader dies while it handles the second third. Its successor gets the last third.
 		part := records[round*perKill : (round+1)*perKill]
 		for _, p := range producers {

@@ -6,7 +6,8 @@
 //	create    TOPIC PARTITIONS       [setting=value ...]
 //	produce   TOPIC                  [setting=value ...]
 //	consume   TOPIC PARTITIONS COUNT [setting=value ...]
-//	subscribe TOPIC                  [setting=value ...]
+//	subscribe TOPIC COUNT            [setting=value ...]
+//	member    TOPIC                  [setting=value ...]
 //
 // produce reads one record from each line of its input. It prints each record that the broker has
 // acknowledged, and consume prints each record that it has read. A line has these fields:
@@ -15,4 +16,8 @@
 //
 // Bytes are written as x and their hex digits, and null as a dash. produce ignores the offset in
 // its input, and prints the offset that the broker has returned.
+//
+// subscribe joins a group, prints COUNT values as text, commits and leaves. member stays in its group
+// until its input ends, and commits after each poll. Besides the records, it prints "assigned COUNT"
+// when it gets partitions, and "committed PARTITION OFFSET" for each acknowledged commit.
 package kafka

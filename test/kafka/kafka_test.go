@@ -77,6 +77,14 @@ func writeFile(t *testing.T, lines ...string) string {
 	return path
 }
 
+// startConnect starts a standalone worker with the settings of one connector.
+func startConnect(t *testing.T, addr string, connector ...string) *process {
+	const converter = "converter=org.apache.kafka.connect.storage.StringConverter"
+	worker := writeFile(t, bootstrap(addr), "key."+converter, "value."+converter, "plugin.discovery=service_load",
+		"listeners=http://127.0.0.1:0", "offset.storage.file.filename="+filepath.Join(t.TempDir(), "offsets"))
+	return connect.start(t, worker, writeFile(t, connector...))
+}
+
 func TestRecordsOfSixProducersReachTheLake(t *testing.T) {
 	const count = 500
 	lake, env := startLake(t)
@@ -124,12 +132,8 @@ func TestRecordsOfSixProducersReachTheLake(t *testing.T) {
 		}
 	})
 	run("connect", func(t *testing.T, topic string) {
-		const converter = "converter=org.apache.kafka.connect.storage.StringConverter"
-		worker := writeFile(t, bootstrap(addr), "key."+converter, "value."+converter, "plugin.discovery=service_load",
-			"listeners=http://127.0.0.1:0", "offset.storage.file.filename="+filepath.Join(t.TempDir(), "offsets"))
-		source := writeFile(t, "name=file", "connector.class=FileStreamSource", "topic="+topic,
+		startConnect(t, addr, "name=file", "connector.class=FileStreamSource", "topic="+topic,
 			"file="+writeFile(t, values...))
-		connect.start(t, worker, source)
 		waitForLake(t, lake, topic, count)
 	})
 	checkLake(t, lake, b, topics, count)
@@ -218,16 +222,6 @@ func TestTransactionalProducerGetsAnError(t *testing.T) {
 	args := []string{"produce", "orders", bootstrap(addr), "transactional.id=billing"}
 	java.mustFail(t, "TransactionalIdAuthorizationException", args...)
 	librdkafka.mustFail(t, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", args...)
-}
-
-func TestConsumerGroupGetsAnError(t *testing.T) {
-	addr, env := listener(t, nil)
-	harness.StartBroker(t, t.TempDir(), env)
-	kcat.run(t, []string{order(0)}, "-P", "-b", addr, "-t", "orders")
-	args := []string{"subscribe", "orders", bootstrap(addr), "group.id=billing"}
-	java.mustFail(t, "does not support JOIN_GROUP", args...)
-	librdkafka.mustFail(t, "JoinGroup failed: Local: Required feature not supported by broker", args...)
-	kafkaPython.mustFail(t, "does not support the 'JoinGroupRequest'", args...)
 }
 
 func TestPasswordOverTLS(t *testing.T) {
