@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/errgroup"
 
 	"queen/broker/api"
@@ -35,7 +36,7 @@ const (
 
 // abuseCase is an expensive request that many clients send at once.
 type abuseCase struct {
-	request string // method and path
+	request string // method and path, or "Kafka" and the name of a request
 	note    string // what makes it expensive
 	body    func() string
 	// prepare, if set, returns one value for each client, which replaces {id} in the path and the
@@ -43,6 +44,8 @@ type abuseCase struct {
 	prepare  func(context.Context) ([]string, error)
 	operator bool // bypass the proxy, and send the request as the default tenant
 	status   int  // at least one response must have this status; 0 means any 2xx
+	// kafka, if set, returns the requests that the clients send to the Kafka listener.
+	kafka func() []kmsg.Request
 }
 
 func (c abuseCase) name() string {
@@ -56,7 +59,8 @@ func (c abuseCase) name() string {
 // abuser is a broker with two tenants. The first sends expensive requests, and the second is the victim.
 type abuser struct {
 	tenantLoad
-	scale float64 // multiplies the size of the attacker's state; 1 at -mb 1000
+	scale     float64 // multiplies the size of the attacker's state; 1 at -mb 1000
+	kafkaAddr string
 }
 
 // abuse measures, route by route, how much one tenant can delay another. The attacker sends the
@@ -81,12 +85,21 @@ func (b *suite) abuse(ctx context.Context, bin bench.Build) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
+	addresses, err := freeAddresses(1)
+	if err != nil {
+		return nil, err
+	}
+	a.kafkaAddr = addresses[0]
 	env := b.NewSink(s3.settings(), mirroredQueue).With(proxySettings, withTables, abuseSettings)
+	_, env["QUEEN_KAFKA_PORT"], _ = strings.Cut(a.kafkaAddr, ":")
 	if a.Process, err = bench.Start(ctx, bin, dir, env); err != nil {
 		return nil, err
 	}
 	defer func() { a.Kill() }()
 	if err := a.provision(ctx, 2); err != nil {
+		return nil, err
+	}
+	if err := a.checkKafkaCases(); err != nil {
 		return nil, err
 	}
 	if err := a.fill(ctx, b.Logf); err != nil {
@@ -143,7 +156,7 @@ func routesWithoutCase(cases []abuseCase) []string {
 	for _, c := range cases {
 		method, path, _ := strings.Cut(c.request, " ")
 		req, err := http.NewRequest(method, path, nil)
-		if err != nil {
+		if err != nil || c.kafka != nil {
 			continue
 		}
 		if r := api.NewRouter().Find(req); r != nil {
@@ -190,8 +203,13 @@ func (a *abuser) timePush(ctx context.Context, body string) (float64, error) {
 // attacker's responses.
 func (a *abuser) attack(ctx context.Context, c abuseCase) (row, map[int]int, error) {
 	r := row{Name: c.name(), Unit: "ms"}
-	clients, err := a.clients(ctx, c)
-	if err != nil {
+	var clients []func() (int, error)
+	var err error
+	if c.kafka != nil {
+		var disconnect func()
+		clients, disconnect = a.kafkaClients(ctx, c)
+		defer disconnect()
+	} else if clients, err = a.clients(ctx, c); err != nil {
 		return r, nil, err
 	}
 	a.ResetPeakMemory()
@@ -199,9 +217,16 @@ func (a *abuser) attack(ctx context.Context, c abuseCase) (row, map[int]int, err
 	attackOver := make(chan struct{})
 	var victim, attackers errgroup.Group
 	victim.Go(func() (err error) {
-		r.Value, err = a.longestWait(ctx, attackOver)
+		r.Value, err = longestWait(ctx, attackOver, func() error { return a.push(ctx, 1, 1, bench.Events{}, 1) })
 		return err
 	})
+	var commitWait float64
+	if c.kafka != nil {
+		victim.Go(func() (err error) {
+			commitWait, err = a.longestKafkaWait(ctx, attackOver, len(clients) > abuseClients)
+			return err
+		})
+	}
 	var mu sync.Mutex
 	statuses := map[int]int{}
 	for _, send := range clients {
@@ -218,8 +243,15 @@ func (a *abuser) attack(ctx context.Context, c abuseCase) (row, map[int]int, err
 		})
 	}
 	err = attackers.Wait()
+	if c.kafka != nil && err == nil && c.checkStatuses(statuses) != nil {
+		// A request that grows beyond half of the budget for bodies is served only when it is alone.
+		var status int
+		status, err = clients[0]()
+		statuses[status]++
+	}
 	close(attackOver)
 	err = errors.Join(err, victim.Wait(), c.checkStatuses(statuses))
+	r.Value = max(r.Value, commitWait)
 	r.Cores = cpuNow(a.PID()).coresSince(begin)
 	r.MemoryMiB = a.Observed().PeakMiB
 	return r, statuses, err
@@ -285,12 +317,12 @@ func discardResponse(ctx context.Context, method, url string, header http.Header
 	return 0, ctx.Err()
 }
 
-// longestWait pushes single records as the second tenant until stop is closed, and returns the
-// longest time that a push took, in ms.
-func (a *abuser) longestWait(ctx context.Context, stop <-chan struct{}) (longest float64, err error) {
+// longestWait repeats a request of the second tenant until stop is closed, and returns the longest
+// time that the request took, in ms.
+func longestWait(ctx context.Context, stop <-chan struct{}, request func() error) (longest float64, err error) {
 	for {
 		begin := time.Now()
-		err := a.push(ctx, 1, 1, bench.Events{}, 1)
+		err := request()
 		longest = max(longest, time.Since(begin).Seconds()*1000)
 		select {
 		case <-stop:
@@ -298,7 +330,7 @@ func (a *abuser) longestWait(ctx context.Context, stop <-chan struct{}) (longest
 		case <-time.After(5 * time.Millisecond):
 		}
 		if err := cmp.Or(err, ctx.Err()); err != nil {
-			return longest, fmt.Errorf("the other tenant's push: %w", err)
+			return longest, fmt.Errorf("the other tenant's request: %w", err)
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 // destroy state run after the cases that need that state, and the final cases leave a log that is
 // expensive to replay.
 func (a *abuser) cases() []abuseCase {
-	return slices.Concat(a.readCases(), a.nodeCases(), a.controlPlaneCases(), a.consumerCases(), a.deleteCases(),
-		a.writeCases())
+	return slices.Concat(a.readCases(), a.nodeCases(), a.controlPlaneCases(), a.consumerCases(), kafkaReadCases(),
+		kafkaGroupCases(), a.deleteCases(), kafkaWriteCases(), a.writeCases())
 }
 
 func text(body string) func() string { return func() string { return body } }

@@ -134,6 +134,7 @@ func (a *abuser) fill(ctx context.Context, logf func(string, ...any)) error {
 		{name: "copies of one transaction id, and large messages", run: a.fillRecords},
 		{name: "dead letters", run: a.fillDeadLetters},
 		{name: "deleted keys and timers", run: a.fillDeleted},
+		{name: "Kafka topics and groups", run: a.fillKafka},
 	} {
 		logf("creating %s", step.name)
 		if err := step.run(ctx); err != nil {
