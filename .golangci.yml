@@ -231,7 +231,7 @@ linters:
             - {pkg: github.com/cockroachdb/pebble, desc: "use broker/state"}
         franz-go:
           list-mode: lax
-          files: ["$all", "!${base-path}/broker/kafka/**", "!${base-path}/bench/**", "!$test"]
+          files: ["$all", "!${base-path}/broker/kafka/**", "!${base-path}/bench/**", "!${base-path}/test/**", "!$test"]
           deny:
             - {pkg: github.com/twmb/franz-go, desc: "only broker/kafka speaks Kafka's protocol"}
         goldmark:
