@@ -40,7 +40,7 @@ CONCURRENT := ./internal/sink ./stages ./source ./upload/... ./commit ./internal
 SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|TestRetentionWaitsForASink
 # These tests encode or check much data, which is ten times slower under the race detector. `make
 # race-core` skips them too, to keep .ci/run within its 20 minutes.
-BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold
+BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold|TestKafkaLimitsThePairs
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 

@@ -22,6 +22,9 @@ type coordinator struct {
 	leaderTerm func() uint64 // as in Options
 	now        func() time.Time
 	caughtUpIn atomic.Uint64 // the last term in which a barrier has passed through the log
+	// room is how many subscriptions may be added before they must be counted again, which takes
+	// 0.1 s near maxSubscriptions.
+	room atomic.Int64
 
 	mu     sync.Mutex
 	term   uint64 // in which the groups were formed
@@ -50,6 +53,7 @@ func (co *coordinator) checkTerm() error {
 		}
 		co.groups = map[string]*group{}
 		co.term = term
+		co.room.Store(0)
 	}
 	if term == 0 {
 		return kerr.NotCoordinator

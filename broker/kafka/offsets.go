@@ -114,7 +114,7 @@ func (c *conn) commitOffsets(call *api.Call, req *kmsg.OffsetCommitRequest, comm
 	if err != nil || len(added) == 0 {
 		return err
 	}
-	if err = checkGrowth(call, req.Group, added); err == nil {
+	if err = h.checkGrowth(call, added); err == nil {
 		err = h.write(putOffsets(added), allowed)
 	}
 	code := kerr.TypedErrorForCode(c.groupCode(call, err))
@@ -163,7 +163,7 @@ func (c *conn) warnAboutRetention(call *api.Call, topics map[string]topic) {
 }
 
 // checkGrowth checks the storage quota and maxSubscriptions.
-func checkGrowth(call *api.Call, group string, added encodedOffsets) error {
+func (h groupHandle) checkGrowth(call *api.Call, added encodedOffsets) error {
 	growing := map[kafkastore.Subscription]bool{}
 	growth := 0
 	for at, value := range added {
@@ -173,17 +173,25 @@ func checkGrowth(call *api.Call, group string, added encodedOffsets) error {
 	if err := call.ReserveStorage(growth); err != nil {
 		return err
 	}
+	if h.coordinator.room.Add(-int64(len(growing))) >= 0 {
+		return nil
+	}
 	existing := 0
 	err := forEachSubscription(call, func(s kafkastore.Subscription, _ string) error {
 		existing++
 		delete(growing, s)
 		return nil
 	})
-	if err == nil && len(growing) > 0 && existing+len(growing) > maxSubscriptions {
-		return fmt.Errorf("%w Group %q cannot commit, because at most %d pairs of a group and a topic may have "+
-			"offsets: delete unused groups", kerr.PolicyViolation, group, maxSubscriptions)
+	if err != nil {
+		return err
 	}
-	return err
+	room := maxSubscriptions - existing - len(growing)
+	h.coordinator.room.Store(int64(room))
+	if len(growing) > 0 && room < 0 {
+		return fmt.Errorf("%w Group %q cannot commit, because at most %d pairs of a group and a topic may have "+
+			"offsets: delete unused groups", kerr.PolicyViolation, h.name, maxSubscriptions)
+	}
+	return nil
 }
 
 // forEachSubscription visits the caller's subscriptions, except those of deleted topics.

@@ -337,3 +337,24 @@ func TestKafkaTenantsShareNeitherGroupsNorTheirMemory(t *testing.T) {
 	acme.expect("the group of acme", acme.describeGroup("g"), "CompletingRebalance 1")
 	acme.expect("the offsets of acme", acme.committed("g"), "orders/0:5")
 }
+
+func TestKafkaLimitsThePairsOfAGroupAndATopic(t *testing.T) {
+	t.Parallel()
+	const topics, groups = 50, 200
+	_, c := openKafka(t)
+	request := &kmsg.OffsetCommitRequest{Version: 8, Generation: -1}
+	for i := range topics {
+		c.mustCreate(fmt.Sprint("t", i), 1)
+		request.Topics = append(request.Topics, commitRequest("", fmt.Sprint("t", i), 1).Topics...)
+	}
+	for i := range groups {
+		c.setTimeout(kafkaTimeout)
+		request.Group = fmt.Sprint("g", i)
+		c.expect(request.Group, c.sendCommit(request), "ok")
+	}
+	c.expect("one pair more", c.commit("new", "t0", 1), "POLICY_VIOLATION")
+	c.expect("an existing pair", c.commit("g0", "t0", 2), "ok")
+	c.setTimeout(kafkaTimeout)
+	c.deleteGroup("g0")
+	c.expect("after a delete", c.commit("new", "t0", 1), "ok")
+}
