@@ -59,8 +59,8 @@ func byTopic[P, T any](first, n int, partition func(int32) P, topic func(string,
 	return topics
 }
 
-// A tenant may have 10,000 pairs of a group and a topic. Each new group counts the pairs, so 10,000
-// small groups would take minutes to create. With the other groups, these make 9,947 pairs.
+// A tenant may have 10,000 pairs of a group and a topic. With the other groups, these groups make
+// 9,947 pairs.
 const (
 	smallKafkaGroups  = 1000 // with one offset
 	spreadKafkaGroups = 88   // with one offset in each topic
