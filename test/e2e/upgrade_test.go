@@ -103,7 +103,8 @@ func TestUpgradeFromOldBuild(t *testing.T) {
 	requireRefusal(t, launchOld(1), "version")
 	removeDataDir(t, c.Dir(1))
 	launchOld(1)
-	waitForLine(1, "a stream of kind 57") // a raft stream that requires version 8
+	// The kinds 57 to 59 require version 8. The old build logs only the stream that arrives first.
+	waitForLine(1, "a stream of kind 5")
 	pushIDs(t, c.Nodes[2], "c")
 	if m := c.Nodes[1].Membership(t); m.Leader != 0 || len(m.Voters) > 0 {
 		t.Errorf("an old node has taken the place of a member: %+v", m)
