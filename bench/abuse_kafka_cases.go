@@ -22,7 +22,7 @@ import (
 const (
 	maxKafkaEntries   = 10_000 // topics, partitions or groups in a request
 	maxKafkaMembers   = 1000
-	maxKafkaProtocols = 16
+	maxKafkaProtocols = 8
 	maxNewTopics      = 100
 	maxOffsetMetadata = 4096
 	// These sizes leave room for the rest of the request.
