@@ -18,6 +18,9 @@ import (
 // Options configures a Server. Only Login and Failures may be nil.
 type Options struct {
 	API *api.Handler
+	// Ready is closed once API serves requests. Until then, connections wait to be accepted. They must
+	// not be closed, because franz-go takes that for a wrong setting and gives up its records.
+	Ready <-chan struct{}
 	// MaxBody is the size limit of a Produce request in bytes.
 	MaxBody int
 	// Login checks the password of SASL/PLAIN. The text of an error is sent to the client. If Login
@@ -126,6 +129,10 @@ func (s *Server) Start(l net.Listener) {
 		}
 	})
 	s.serving.Go(func() {
+		select {
+		case <-s.opts.Ready:
+		case <-s.stopping.Done():
+		}
 		for {
 			nc, err := l.Accept()
 			if err == nil {

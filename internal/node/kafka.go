@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net"
 	"slices"
 	"strconv"
@@ -28,6 +27,7 @@ func (n *Node) serveKafka(handler *api.Handler, verify func(token string) (api.P
 	p := n.kafka
 	server := kafka.NewServer(kafka.Options{
 		API:        handler,
+		Ready:      n.ready,
 		MaxBody:    int(n.opts.Config.MaxBody),
 		Login:      n.newKafkaLogin(verify),
 		Failures:   n.newAuthGuard("kafka", p.listener.limit),
@@ -57,11 +57,6 @@ func (n *Node) newKafkaLogin(verify func(string) (api.Principal, error)) func(st
 		withKey = proxy.NewLogin(n.controlPlane, n.kafka.listener.limit*3/4)
 	}
 	return func(password string) (*kafka.Session, error) {
-		select {
-		case <-n.ready:
-		default: // this node may not know the key yet, and clients do not retry a failed login
-			return nil, fmt.Errorf("%w: this node is still starting", kafka.ErrBusy)
-		}
 		session, err := withKey(password)
 		if verify == nil || !errors.Is(err, proxy.ErrNoKey) {
 			return session, err

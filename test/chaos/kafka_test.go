@@ -37,6 +37,7 @@ func kafkaAddrs() (addrs []string) {
 func kafkaClient(opts ...kgo.Opt) *kgo.Client {
 	cl, err := kgo.NewClient(append(opts,
 		kgo.SeedBrokers(kafkaAddrs()...),
+		kgo.AlwaysRetryEOF(), // a node may be killed before its first response
 		kgo.MetadataMinAge(100*time.Millisecond),
 		kgo.RequestTimeoutOverhead(time.Second),
 		kgo.ProduceRequestTimeout(time.Second),

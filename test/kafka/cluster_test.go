@@ -2,10 +2,13 @@ package kafka
 
 import (
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/test/harness"
 )
@@ -141,5 +144,29 @@ func TestMovingLeaderAndLostResponsesLoseAndRepeatNothing(t *testing.T) {
 		if dropped == 0 || slices.Max(requests) == proxy.count(event{topic: p.name, kind: "request"}) {
 			t.Errorf("%s lost no response, or used only one node", p.name)
 		}
+	}
+}
+
+// franz-go gives up its records if a node closes a connection before the first response.
+func TestStartingNodeAnswersOnceItIsReady(t *testing.T) {
+	c := harness.NewCluster(t, harness.Env{})
+	address, env := listener(t, c.Env(1))
+	c.Nodes[1] = harness.LaunchBroker(t, c.Dir(1), env)
+	if _, err := c.Nodes[1].WaitLine("the Kafka listener is on", time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	conn, err := net.Dial("tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if _, err := conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, &kmsg.ApiVersionsRequest{}, 1)); err != nil {
+		t.Fatal(err)
+	}
+	c.Launch(2)
+	c.Launch(3).WaitHealthy(t)
+	_ = conn.SetDeadline(time.Now().Add(time.Minute)) // if this fails, so does the read
+	if _, err := conn.Read(make([]byte, 1)); err != nil {
+		t.Fatal("no response:", err)
 	}
 }
