@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -183,6 +184,10 @@ func (c *cluster) auditState(t testing.TB) {
 	}
 }
 
+// diskBytes matches a member that may differ between nodes. After a restart, a node only estimates
+// the size of the transaction IDs of earlier hours.
+var diskBytes = regexp.MustCompile(`"diskBytes":\d+`)
+
 // stateResponses returns a node's responses about its queues and KV entries. It leaves out the
 // sink's KV entries, because the sink keeps renewing its leases.
 func (c *cluster) stateResponses(t testing.TB, n *node) map[string]string {
@@ -194,7 +199,7 @@ func (c *cluster) stateResponses(t testing.TB, n *node) map[string]string {
 		if status, err := n.get(c.clients.slow, path, &body); err != nil || status != http.StatusOK {
 			t.Fatalf("node %d: GET %s: %d %v", n.id, path, status, err)
 		}
-		out[path] = string(body)
+		out[path] = diskBytes.ReplaceAllString(string(body), "")
 	}
 	for after, page := "", 0; ; page++ {
 		body := fmt.Sprintf(`[{"op":"getPrefix","ns":%q,"prefix":"k","limit":1000,"after":%q}]`, kvNamespace, after)
