@@ -36,6 +36,11 @@ func NewCommitStage(opts Options) *CommitStage {
 // applied, the next Ledger.Recover finds out and notifies the Listener.
 func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	s.opts.Crash(PointBeforeCommit)
+	series := s.ledger.pointer.SeriesIn(up.Job.Intent.Location())
+	if series.First == up.Job.Intent.K {
+		series.From = up.Job.Intent.Start
+	}
+	series.Records += up.Records
 	p := sinkapi.Pointer{
 		K:             up.Job.Intent.K,
 		End:           up.Job.Intent.End,
@@ -43,6 +48,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 		Records:       up.Records,
 		Bytes:         up.Bytes,
 		CommittedAtMs: s.ledger.store().Now().UnixMilli(),
+		Series:        series,
 		Columns:       up.Job.Intent.Columns,
 	}
 	value, err := p.Encode()
@@ -63,9 +69,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	}
 	// The window is committed, even if err says that the sink lease is gone. The next write will
 	// report the lost lease.
-	s.ledger.k = p.K
-	s.ledger.end = p.End
-	s.ledger.columns = p.Columns
+	s.ledger.pointer = p
 	s.ledger.open = nil
 	s.ledger.pending = nil
 	s.ledger.listener.Committed(window)

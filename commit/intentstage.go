@@ -36,7 +36,7 @@ var ErrWindowChanged = errors.New("retention or a delete changed the window befo
 
 // NewIntentStage returns the stage for one pipeline run. Call it after Ledger.Recover.
 func NewIntentStage(opts Options) *IntentStage {
-	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger, columns: opts.Ledger.columns}
+	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger, columns: opts.Ledger.pointer.Columns}
 }
 
 // Do acquires the window lock and the window's memory and emits one job. CommitStage releases
@@ -183,8 +183,8 @@ func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkap
 
 // startWindow writes the intent of a new window.
 func (s *IntentStage) startWindow(ctx context.Context, in sinkapi.Intent) error {
-	if s.ledger.open != nil || in.K != s.ledger.k+1 {
-		return corruptError("window %d does not follow the commit pointer at %d", in.K, s.ledger.k)
+	if s.ledger.open != nil || in.K != s.ledger.pointer.K+1 {
+		return corruptError("window %d does not follow the commit pointer at %d", in.K, s.ledger.pointer.K)
 	}
 	if err := s.writeIntent(ctx, in); err != nil {
 		return err

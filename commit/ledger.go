@@ -39,9 +39,7 @@ type Ledger struct {
 	// The remaining fields need no lock. Between pipeline runs, Recover writes them. During a run,
 	// they belong to the holder of the WindowLock. That is IntentStage until the window may be
 	// uploaded, and CommitStage after that.
-	k         uint64               // last committed window, or 0
-	end       record.Micros        // end of that window
-	columns   []sinkapi.LakeColumn // typed columns of that window
+	pointer   sinkapi.Pointer // K is 0 before the first commit
 	start     record.Micros
 	open      *sinkapi.Intent // the intent that is open, if any
 	pending   *pendingCommit  // the last commit, while its outcome is unknown
@@ -182,8 +180,7 @@ func (l *Ledger) resolvePending(pointer sinkapi.Entry) {
 
 // restorePosition derives the queue's position from its entries.
 func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
-	l.k = 0
-	l.end = 0
+	l.pointer = sinkapi.Pointer{}
 	l.open = nil
 	l.start = record.Beginning
 	var pointer sinkapi.Pointer
@@ -196,31 +193,29 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 				"or delete it to mirror the queue again from its start entry", l.key(pointerEntry), err)
 		}
 	}
-	l.k = pointer.K
-	l.end = pointer.End
-	l.columns = pointer.Columns
+	l.pointer = pointer
 	// The entries were read through the log, so this node's safe time has passed any valid pointer.
 	// A pointer in the future would silently skip every record up to that time.
 	safe := l.store().Log.SafeTime()
-	if l.k > 0 && l.end > safe {
+	if l.pointer.K > 0 && l.pointer.End > safe {
 		return Position{}, fatalError(
 			"KV entry %s is invalid: the commit pointer %s is after the log's safe time %s; restore the entry, "+
 				"or delete it to mirror the queue again from its start entry", l.key(pointerEntry),
-			l.end.ISO(), safe.ISO())
+			l.pointer.End.ISO(), safe.ISO())
 	}
 	l.resolvePending(r.targets[pointerEntry])
-	if l.start, err = sinkapi.ParseStart(r.targets[startEntry].Value); err != nil && l.k == 0 {
+	if l.start, err = sinkapi.ParseStart(r.targets[startEntry].Value); err != nil && l.pointer.K == 0 {
 		return Position{},
 			fatalError("KV entry %s cannot be read (%w): restore it, or delete it to reset the queue's start position",
 				l.key(startEntry), err)
 	}
-	if l.k == 0 && l.start > safe {
+	if l.pointer.K == 0 && l.start > safe {
 		return Position{},
 			fatalError("KV entry %s is invalid: the start position %s is after the log's safe time %s; "+
 				"restore the entry, or delete it to reset the queue's start position", l.key(startEntry),
 				l.start.ISO(), safe.ISO())
 	}
-	p := Position{K: l.k, At: l.nextStart()}
+	p := Position{K: l.pointer.K, At: l.nextStart()}
 	if r.targets[intentEntry].Version == 0 {
 		// A commit leaves its intent in place. Only a resume leaves a pointer without an intent.
 		p.Resumed = p.K > 0
@@ -231,7 +226,7 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 		l.listener.EntryIgnored(l.queue.Name, l.key(intentEntry))
 		return p, nil
 	}
-	if in.K == l.k+1 {
+	if in.K == l.pointer.K+1 {
 		l.open = &in
 		p.Redo = &in
 	}
@@ -240,8 +235,8 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 
 // nextStart returns where the next window starts.
 func (l *Ledger) nextStart() record.Micros {
-	if l.k > 0 {
-		return l.end
+	if l.pointer.K > 0 {
+		return l.pointer.End
 	}
 	return l.start
 }

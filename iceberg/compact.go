@@ -94,7 +94,7 @@ func (p *Publisher) Compact(ctx context.Context, merger Merger) (more bool, err 
 	switch {
 	case err != nil:
 		return false, err
-	case s.Location != p.Table.Location() || s.Compaction.TS >= s.finishedBefore(p.Now()):
+	case s.Location != p.Table.Location() || s.pointer.Rewound() || s.Compaction.TS >= s.finishedBefore(p.Now()):
 		return false, nil
 	case s.Intent != nil || s.dropPending():
 		return true, nil // a drop goes first

@@ -13,8 +13,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Table says where the table of a queue is.
-type Table struct{ Bucket, Prefix, Tenant, Queue string }
+// Table says where the table of a queue is. Sink affects only the key of the table's KV entry.
+type Table struct{ Bucket, Prefix, Tenant, Queue, Sink string }
 
 // Location returns the table's URL.
 func (t Table) Location() string { return t.url(sinkapi.TableRoot(t.Prefix, t.Tenant, t.Queue)) }

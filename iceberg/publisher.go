@@ -68,7 +68,7 @@ type state struct {
 var errChanged = errors.New("the entry has changed")
 
 // EntryKey returns the KV key of the table's entry.
-func (t Table) EntryKey() string { return sinkapi.TableKeyPrefix + sinkapi.TableName(t.Queue) }
+func (t Table) EntryKey() string { return sinkapi.TableKey(t.Sink, t.Queue) }
 
 // Step publishes at most one version. It reports whether the table has caught up with the commit
 // pointer that Step read at its start. If not, the caller should call Step again.
@@ -77,13 +77,13 @@ func (p *Publisher) Step(ctx context.Context) (caughtUp bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if s.pointer.K == 0 {
+	if s.pointer.K == 0 || s.pointer.Rewound() {
 		return true, nil
 	}
 	// The locations differ if the table is new, or if the bucket or prefix has changed.
 	if s.Location != p.Table.Location() {
 		s.Location = p.Table.Location()
-		s.reset()
+		s.Reset()
 	}
 	if err = p.step(ctx, s); errors.Is(err, errChanged) {
 		return false, nil
@@ -103,6 +103,8 @@ func (p *Publisher) DropDays(ctx context.Context, date string, dryRun bool) (rec
 			return 0, err
 		case s.Location != p.Table.Location():
 			return 0, fmt.Errorf("the table is at %q, which is not where this sink writes", s.Location)
+		case s.pointer.Rewound():
+			return 0, errors.New("the queue is being mirrored again, and has no table yet")
 		case first == nil:
 			first = new(*s)
 		}
@@ -155,13 +157,6 @@ type readOnly struct{ Lake }
 func (readOnly) Put(context.Context, string, string, []byte) error { return nil }
 
 func (s *state) dropPending() bool { return s.DropBefore > s.Published.DroppedBefore }
-
-// reset starts the table again from its first window. Days that were dropped stay out.
-func (s *state) reset() {
-	s.Published = sinkapi.TableVersion{DroppedBefore: max(s.DropBefore, s.Published.DroppedBefore)}
-	s.Intent = nil
-	s.Compaction = sinkapi.TableCompaction{Copies: s.Compaction.Copies} // the old copies are still in the bucket
-}
 
 // step makes at most one change to the table, and updates s.
 func (p *Publisher) step(ctx context.Context, s *state) error {
@@ -359,7 +354,7 @@ func (p *Publisher) checkLastWindow(ctx context.Context, s *state) (rebuilt bool
 }
 
 func (p *Publisher) rebuild(ctx context.Context, s *state, reason string) error {
-	s.reset()
+	s.Reset()
 	if err := p.store(ctx, s); err != nil {
 		return err
 	}
@@ -412,7 +407,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 	if err != nil {
 		return err
 	}
-	s.reset()
+	s.Reset()
 	if found {
 		h, v, err := parseMetadata(file, version)
 		if err != nil {
@@ -422,7 +417,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 		if h.location == s.Location {
 			s.Published = v
 		} else { // the lake is a copy, and its metadata still points at the original
-			s.reset()
+			s.Reset()
 		}
 	}
 	// Each compaction that failed has used a number, and may have left only its copy.

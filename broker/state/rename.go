@@ -34,7 +34,7 @@ func (r sinkReader) formerPosition(sink, queue string, k uint64) (record.Micros,
 	}
 	registered, err := r.readRegistrations()
 	registration, _ := registered.sinks.Find(sink)
-	_, prefix := registration.Location()
+	_, prefix := registration.Location().Split()
 	for _, name := range registration.Formerly {
 		value, err := r.get(sinkKeyPrefix(name, queue) + "committed")
 		if err != nil {

@@ -40,7 +40,7 @@ func (a *audit) openLog(ctx context.Context) error {
 		return err
 	}
 	for _, r := range registered.Sinks {
-		if _, prefix := r.Location(); prefix == a.options.Prefix {
+		if _, prefix := r.Location().Split(); prefix == a.options.Prefix {
 			a.sinks = append(a.sinks, r)
 			a.addSinkName(r.Name)
 		}
@@ -260,7 +260,7 @@ func (q Queue) MirroredBy(ctx context.Context, log Log, at Location) (string, er
 	}
 	for _, r := range registered.Sinks {
 		_, covered := r.Coverage(q.Name)
-		bucket, prefix := r.Location()
+		bucket, prefix := r.Location().Split()
 		switch {
 		case !covered || prefix != q.audit.options.Prefix || bucket != cmp.Or(at.Bucket, bucket):
 		case at.Bucket != "" && at.Endpoint == r.Endpoint:

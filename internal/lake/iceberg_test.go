@@ -454,7 +454,7 @@ func TestGCAfterEveryPutOfThePublisher(t *testing.T) {
 	l.publisher.Hook = func(point string) {
 		g := l.gc(0)
 		removed += g.Files
-		entry, _ := sinkapi.ParseTable(l.kv.Get(sinkapi.TableKeyPrefix + "orders").Value)
+		entry, _ := sinkapi.ParseTable(l.kv.Get(l.publisher.Table.EntryKey()).Value)
 		served := strings.TrimPrefix(entry.MetadataLocation(), "s3://lake/")
 		if g.Error != "" || (entry.Published.Version > 0 && l.memStore[served] == nil) {
 			t.Fatalf("%s: the catalog serves %s; %+v", point, served, g)

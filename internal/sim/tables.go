@@ -200,7 +200,7 @@ func (m *machine) tableEntry(queue string) (table sinkapi.Table) {
 	if proc == nil {
 		return table
 	}
-	key := sinkapi.TableKeyPrefix + sinkapi.TableName(queue)
+	key := sinkapi.TableKey(sinkName, queue)
 	entries, err := proc.broker.LocalKV(record.DefaultTenant).Entries(m.sim.t.Context(), []string{key})
 	if err == nil && len(entries) > 0 {
 		table, err = sinkapi.ParseTable(entries[0].Value)

@@ -87,7 +87,8 @@ func (s *Sink) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkapi.
 
 // Tables returns the tables that have a published version, sorted by table name.
 func (s *Sink) Tables(ctx context.Context) ([]sinkapi.Table, error) {
-	return s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: sinkapi.TableKeyPrefix, Limit: 1000})
+	prefix := sinkapi.SinkTablesPrefix(s.cfg.Name)
+	return s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: prefix, Limit: 1000})
 }
 
 // readTable returns one table, or sinkapi.ErrNoTable.
@@ -95,7 +96,8 @@ func (s *Sink) readTable(ctx context.Context, name string) (sinkapi.Table, error
 	if !sinkapi.IsTableName(name) {
 		return sinkapi.Table{}, sinkapi.ErrNoTable
 	}
-	tables, err := s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetMany, Keys: []string{sinkapi.TableKeyPrefix + name}})
+	key := sinkapi.SinkTablesPrefix(s.cfg.Name) + name
+	tables, err := s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetMany, Keys: []string{key}})
 	if len(tables) == 0 {
 		return sinkapi.Table{}, cmp.Or(err, sinkapi.ErrNoTable)
 	}

@@ -161,6 +161,7 @@ func (s *Sink) resumeQueue(
 		CommittedAtMs: s.now().UnixMilli(),
 		Columns:       last.LakeColumns(),
 	}
+	pointer.Series = pointer.NextSeries(sinkapi.NewLocation(s.cfg.Endpoint, s.cfg.Bucket, s.cfg.Prefix), sinkapi.OriginResume)
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
 	err = s.listSkipped(ctx, result, history, limits, position.Position, last)

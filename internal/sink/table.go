@@ -253,7 +253,7 @@ func (s *Sink) drainTables(cancel context.CancelFunc) {
 }
 
 func (o *output) table(queue string) iceberg.Table {
-	return iceberg.Table{Bucket: o.cfg.Bucket, Prefix: o.cfg.Prefix, Tenant: o.cfg.Tenant, Queue: queue}
+	return iceberg.Table{Bucket: o.cfg.Bucket, Prefix: o.cfg.Prefix, Tenant: o.cfg.Tenant, Queue: queue, Sink: o.cfg.Name}
 }
 
 // findTable returns a table's entry from this node's copy of the KV store, or sinkapi.ErrNoTable.

@@ -384,7 +384,7 @@ func TestResumedLakeContinuesItsTable(t *testing.T) {
 		l := w.start(withIceberg)
 		l.mirror(1)
 		l.waitForTable(1)
-		restore, entry := w.backupEntries(), w.broker.kv.Get("iceberg:orders")
+		restore, entry := w.backupEntries(), w.broker.kv.Get("iceberg:default:orders")
 		l.mirror(2)
 		l.mirror(4)
 		l.stop()

@@ -24,6 +24,11 @@ type Pointer struct {
 	Records       int64
 	Bytes         int64 // stored, after compression
 	CommittedAtMs int64 // wall clock, milliseconds since the epoch
+	// Series describes the windows up to K that are in the same lake. Read it with SeriesIn.
+	Series Series
+	// Paused means that the queue is to be mirrored again, and waits until the operator has emptied
+	// its part of the lake.
+	Paused bool
 	// Columns are the window's typed columns, which the next window continues (see NextColumns).
 	Columns []LakeColumn
 }
@@ -35,6 +40,8 @@ type pointerJSON struct {
 	Records       int64           `json:"records"`
 	Bytes         int64           `json:"bytes"`
 	CommittedAtMs int64           `json:"committedAtMs"`
+	Series        Series          `json:"series,omitzero"`
+	Paused        bool            `json:"paused,omitempty"`
 	Columns       []LakeColumn    `json:"columns,omitempty"` // must be last (see cutColumns)
 }
 
@@ -51,6 +58,8 @@ func (p Pointer) Encode() ([]byte, error) {
 		Records:       p.Records,
 		Bytes:         p.Bytes,
 		CommittedAtMs: p.CommittedAtMs,
+		Series:        p.Series,
+		Paused:        p.Paused,
 		Columns:       p.Columns,
 	})
 }
@@ -84,7 +93,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 		into any
 	}{
 		{"manifest", &p.Manifest}, {"records", &p.Records}, {"bytes", &p.Bytes}, {"committedAtMs", &p.CommittedAtMs},
-		{"columns", &p.Columns},
+		{"series", &p.Series}, {"paused", &p.Paused}, {"columns", &p.Columns},
 	} {
 		if text, ok := members[f.name]; ok {
 			if err := json.Unmarshal(text, f.into); err != nil {

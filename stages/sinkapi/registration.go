@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 
 	"queen/stages/record"
 )
@@ -78,11 +77,8 @@ func (r Registration) Coverage(queue string) (c Coverage, ok bool) {
 	return c, ok
 }
 
-// Location returns the bucket and the prefix of the lake.
-func (r Registration) Location() (bucket, prefix string) {
-	bucket, prefix, _ = strings.Cut(strings.TrimPrefix(r.Lake, "s3://"), "/")
-	return bucket, prefix
-}
+// Location returns the lake that the sink is bound to.
+func (r Registration) Location() Location { return Location{Endpoint: r.Endpoint, Lake: r.Lake} }
 
 // WritesTo reports whether the sink has this endpoint and lake.
 func (r Registration) WritesTo(endpoint, lake string) bool {

@@ -14,9 +14,14 @@ import (
 // TableNamespace is the Iceberg namespace of all tables of a tenant.
 const TableNamespace = "queen"
 
-// TableKeyPrefix and the name of a table together form the KV key of a Table entry. The key has no
-// sink name, because the table's location in the bucket does not depend on the sink's name.
+// TableKeyPrefix begins the KV key of every Table entry.
 const TableKeyPrefix = "iceberg:"
+
+// SinkTablesPrefix and the name of a table together form the KV key of a sink's Table entry.
+func SinkTablesPrefix(sink string) string { return TableKeyPrefix + sink + ":" }
+
+// TableKey returns the KV key of the Table entry of a sink and a queue.
+func TableKey(sink, queue string) string { return SinkTablesPrefix(sink) + TableName(queue) }
 
 // maxTableStem is how many bytes of a queue's name appear in the name of its table.
 const maxTableStem = 100
@@ -135,6 +140,13 @@ func ParseTable(value []byte) (Table, error) {
 		return Table{}, errors.New("queue or location is missing")
 	}
 	return t, nil
+}
+
+// Reset starts the table again from its first window. Days that were dropped stay out.
+func (t *Table) Reset() {
+	t.Published = TableVersion{DroppedBefore: max(t.DropBefore, t.Published.DroppedBefore)}
+	t.Intent = nil
+	t.Compaction = TableCompaction{Copies: t.Compaction.Copies} // the old copies are still in the bucket
 }
 
 // MetadataLocation returns the URL of the published version's metadata file.

@@ -47,7 +47,7 @@ var simulationTable = []mutation{
 		pkg: "internal/sim", test: "TestSim", wantMessage: "the lake of ahead: ",
 		faults: "ahead-retention,ahead-delete"},
 	{invariant: bytes, description: "an open intent is not redone; its window is cut again, with another end",
-		file: "commit/ledger.go", from: "if in.K == l.k+1 {", to: "if in.K == l.k+2 {",
+		file: "commit/ledger.go", from: "if in.K == l.pointer.K+1 {", to: "if in.K == l.pointer.K+2 {",
 		pkg: "internal/sim", test: "TestSim", wantMessage: "was sent with two different bodies",
 		faults: "crash,bucket,stop"},
 	{invariant: bytes, description: "appends are not sorted",

@@ -1,0 +1,83 @@
+package sinkapi
+
+import (
+	"strings"
+
+	"queen/stages/record"
+)
+
+// Location says where a lake is.
+type Location struct {
+	Endpoint string `json:"endpoint"`
+	Lake     string `json:"lake"` // s3://bucket/prefix
+}
+
+// NewLocation returns the location of the lake under a prefix of a bucket.
+func NewLocation(endpoint, bucket, prefix string) Location {
+	return Location{Endpoint: endpoint, Lake: "s3://" + bucket + "/" + prefix}
+}
+
+// Split returns the bucket and the prefix of the lake.
+func (l Location) Split() (bucket, prefix string) {
+	bucket, prefix, _ = strings.Cut(strings.TrimPrefix(l.Lake, "s3://"), "/")
+	return bucket, prefix
+}
+
+// Describe returns the location for a message, such as "s3://lake/queen at https://s3.example.com".
+func (l Location) Describe() string { return l.Lake + " at " + l.Endpoint }
+
+// Series describes the consecutive windows of a queue that this broker has committed to one lake, up
+// to the commit pointer. Window numbers continue from one series to the next.
+type Series struct {
+	Location
+	// First is the number of the first window. A series without windows has the number of the next.
+	First   uint64        `json:"first"`
+	From    record.Micros `json:"from"`    // where window First starts
+	Records int64         `json:"records"` // in all windows of the series
+	Origin  Origin        `json:"origin,omitempty"`
+	// Earlier is the lake that has the windows before First, if the sink has moved here from there.
+	Earlier Location `json:"earlier,omitzero"`
+}
+
+// Origin says why a Series began. It is empty for the series that begins with window 1.
+type Origin string
+
+// The values of Origin.
+const (
+	OriginMove     Origin = "move"     // the sink has moved, and the earlier windows are in another lake
+	OriginRemirror Origin = "remirror" // the queue is mirrored again, and the earlier windows were removed
+	OriginResume   Origin = "resume"   // the lake had the earlier windows, but this broker did not know them all
+)
+
+// SeriesIn returns the queue's current series, given the lake that the sink is bound to. Moving a
+// sink does not rewrite its pointers, so the series of a pointer may still be in the previous lake.
+// The current series then has no window yet.
+func (p Pointer) SeriesIn(lake Location) Series {
+	s := p.Series
+	switch {
+	case p.K == 0:
+		return Series{Location: lake, First: 1}
+	case s.Location == lake:
+		return s
+	case s.Location == (Location{}): // the pointer has no series, so nothing is known about its windows
+		return p.NextSeries(lake, OriginResume)
+	case p.Rewound(): // the previous lake has nothing that is still needed
+		s.Location = lake
+		return s
+	}
+	next := p.NextSeries(lake, OriginMove)
+	next.Earlier = s.Location
+	return next
+}
+
+// NextSeries returns a series without windows that begins after the pointer.
+func (p Pointer) NextSeries(lake Location, origin Origin) Series {
+	return Series{Location: lake, First: p.K + 1, From: p.End, Origin: origin}
+}
+
+// Rewound reports whether the queue is being mirrored again, and has not committed a window since.
+// The pointer then names no manifest.
+func (p Pointer) Rewound() bool { return p.Series.Origin == OriginRemirror && p.Series.First > p.K }
+
+// Location returns the lake that the window is written to.
+func (in Intent) Location() Location { return NewLocation(in.Endpoint, in.Bucket, in.Prefix) }
