@@ -76,7 +76,11 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 			var first, closed record.Micros
 			for range 1440 { // two hours
 				a.push(l.queue)
-				a.now += 5_000_000
+				for range 4 { // a longer step would count as a pause
+					a.now += 1_000_000
+					a.apply(command.KindTick, nil)
+				}
+				a.now += 1_000_000
 				if first == 0 {
 					first = a.now
 				}

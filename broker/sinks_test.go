@@ -88,8 +88,10 @@ func (f *sinkFixture) retainAfter(d time.Duration) {
 			{Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: 1},
 		},
 	}.Append(nil))
-	f.clock.elapsed.Add(int64(d))
-	f.propose(command.KindTick, nil)
+	for ; d > 0; d -= time.Second { // a longer step would count as a pause
+		f.clock.elapsed.Add(int64(min(d, time.Second)))
+		f.propose(command.KindTick, nil)
+	}
 	must(f.t, f.b.enforceRetention(f.t.Context()))
 }
 

@@ -44,12 +44,12 @@ func TestCutoff(t *testing.T) {
 		"a wait that is over for one": {retention.Rules{Seconds: 60}, append(sink(0, 100), sink(9900, 665)...), 0,
 			9840},
 	} {
-		if got := tc.rules.Cutoff(now, tc.sinks, at(tc.end), tc.end != 0); got != at(tc.want) {
+		if got := tc.rules.Cutoff(retention.Clock{Now: now}, tc.sinks, at(tc.end), tc.end != 0); got != at(tc.want) {
 			t.Errorf("%s: %d s, want %d s", name, got/second, tc.want)
 		}
 	}
 	earliest := []retention.Sink{{Position: record.Beginning, Wait: 665 * second}}
-	if got := (retention.Rules{Seconds: 60}).Cutoff(now, earliest, 0, false); got != at(9275) {
+	if got := (retention.Rules{Seconds: 60}).Cutoff(retention.Clock{Now: now}, earliest, 0, false); got != at(9275) {
 		t.Errorf("from the beginning: %d s", got/second)
 	}
 }
@@ -120,5 +120,19 @@ func TestFrozenReturnsOpenWindows(t *testing.T) {
 	if diff := cmp.Diff([]retention.Span{open},
 		retention.Frozen([]retention.Sink{{}, {Position: 3, Open: open}})); diff != "" {
 		t.Error(diff)
+	}
+}
+
+func TestClockRemembersALimitedNumberOfPauses(t *testing.T) {
+	var clock retention.Clock
+	for range 5000 { // 1 s of running, then a pause of 9 s
+		clock.Now += 10 * second
+		clock.Pauses = retention.AddPause(clock.Pauses, retention.Span{From: clock.Now - 9*second, To: clock.Now})
+	}
+	if len(clock.Pauses) != 1024 {
+		t.Errorf("%d pauses, want 1024", len(clock.Pauses))
+	}
+	if got := clock.Now - clock.Rewind(665*second).Now; got != 6650*second {
+		t.Errorf("a wait of 665 s began %d s ago, want 6650 s", got/second)
 	}
 }

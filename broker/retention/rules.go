@@ -22,7 +22,7 @@ type Rules struct {
 	Seconds int64  // records older than this many seconds are removed; 0 means never
 	MaxWait int64  // like Seconds, but ignores Hold
 	Hold    string // the other rules remove only what this sink has committed; "" means no sink
-	HoldMax int64  // the longest wait for that sink, in seconds
+	HoldMax int64  // the longest wait for that sink, in seconds outside pauses (see Clock)
 
 	// Records older than Completed seconds are removed if all consumer groups have completed them.
 	// The groups have completed every record with a timestamp < CompletedBelow. If Completed is 0,
@@ -58,17 +58,17 @@ type Sink struct {
 
 // Cutoff returns the timestamp below which records are removed. end is where the last committed
 // window of the sink r.Hold ends. end is valid only if known is true.
-func (r Rules) Cutoff(now record.Micros, sinks []Sink, end record.Micros, known bool) record.Micros {
-	return max(r.cutoffByAge(now, sinks, end, known), r.cutoffBySize(now, sinks, end, known))
+func (r Rules) Cutoff(clock Clock, sinks []Sink, end record.Micros, known bool) record.Micros {
+	return max(r.cutoffByAge(clock, sinks, end, known), r.cutoffBySize(clock, sinks, end, known))
 }
 
 // cutoffBySize is Cutoff for the rule Bytes. Unlike a cutoff by age, ExcessBelow stands still when
-// the pushes stop. So a margin below it would never shrink, and neither holdSlack nor holdForSinks
-// can be used.
-func (r Rules) cutoffBySize(now record.Micros, sinks []Sink, end record.Micros, known bool) record.Micros {
+// the pushes stop. So a margin below it would never shrink, and neither holdSlack nor a margin of
+// one Wait can be used.
+func (r Rules) cutoffBySize(clock Clock, sinks []Sink, end record.Micros, known bool) record.Micros {
 	cutoff := r.ExcessBelow
 	if r.Hold != "" {
-		floor := secondsBefore(now, r.HoldMax)
+		floor := r.holdFloor(clock)
 		if known {
 			floor = max(floor, end)
 		}
@@ -81,36 +81,45 @@ func (r Rules) cutoffBySize(now record.Micros, sinks []Sink, end record.Micros, 
 }
 
 // cutoffByAge is Cutoff for the rules Seconds, Completed and MaxWait.
-func (r Rules) cutoffByAge(now record.Micros, sinks []Sink, end record.Micros, known bool) record.Micros {
+//
+// A sink lowers the cutoff to its position, but by at most its Wait. For example, with a cutoff of
+// 10:00 and a Wait of 10 minutes, a sink at 9:55 lowers the cutoff to 9:55, and a sink at 9:00
+// lowers it to 9:50. After a pause, a sink also keeps what had not expired when its wait began.
+func (r Rules) cutoffByAge(clock Clock, sinks []Sink, end record.Micros, known bool) record.Micros {
+	expired := r.expiredBelow(clock, end, known)
+	cutoff := expired
+	for _, s := range sinks {
+		overdue := min(expired-s.Wait, r.expiredBelow(clock.Rewind(s.Wait), end, known))
+		cutoff = min(cutoff, max(s.Position, overdue))
+	}
+	return max(cutoff, 0)
+}
+
+// expiredBelow is cutoffByAge without the wait for sinks.
+func (r Rules) expiredBelow(clock Clock, end record.Micros, known bool) record.Micros {
 	cutoff := record.Micros(0)
 	if r.Seconds > 0 {
-		cutoff = secondsBefore(now, r.Seconds)
+		cutoff = secondsBefore(clock.Now, r.Seconds)
 	}
 	if r.Completed > 0 {
-		cutoff = max(cutoff, min(secondsBefore(now, r.Completed), r.CompletedBelow))
+		cutoff = max(cutoff, min(secondsBefore(clock.Now, r.Completed), r.CompletedBelow))
 	}
 	if r.Hold != "" {
-		floor := secondsBefore(now, r.HoldMax)
+		floor := r.holdFloor(clock)
 		if known {
 			floor = max(floor, end-holdSlack)
 		}
 		cutoff = min(cutoff, floor)
 	}
 	if r.MaxWait > 0 {
-		cutoff = max(cutoff, secondsBefore(now, r.MaxWait))
+		cutoff = max(cutoff, secondsBefore(clock.Now, r.MaxWait))
 	}
-	return holdForSinks(cutoff, sinks)
+	return cutoff
 }
 
-// holdForSinks lowers a cutoff to the position of the slowest sink. Each sink can lower the cutoff
-// by at most its Wait. For example, with a cutoff of 10:00 and a Wait of 10 minutes, a sink at 9:55
-// lowers the cutoff to 9:55, and a sink at 9:00 lowers it to 9:50.
-func holdForSinks(cutoff record.Micros, sinks []Sink) record.Micros {
-	lowest := cutoff
-	for _, s := range sinks {
-		lowest = min(lowest, max(s.Position, cutoff-s.Wait))
-	}
-	return max(lowest, 0)
+// holdFloor returns the timestamp below which the hold is over.
+func (r Rules) holdFloor(clock Clock) record.Micros {
+	return max(0, clock.Rewind(record.Micros(r.HoldMax)*second).Now)
 }
 
 // Frozen returns what must not be removed: the open windows of all sinks.

@@ -89,7 +89,7 @@ func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 		if err := s.meta.advanceClocks(st.time); err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
-		if err := tx.noteClockJump(previous); err != nil {
+		if err := tx.notePause(previous); err != nil {
 			return nil, err
 		}
 		var err error

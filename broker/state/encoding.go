@@ -36,7 +36,7 @@ const (
 	tableLost            = 'L'
 	tableInheritance     = 'A'
 	tableTimerCount      = 'a'
-	tableClockJump       = 'b'
+	tablePauses          = 'b'
 
 	formatVersion = 1
 

@@ -210,7 +210,7 @@ func (s *State) load() error {
 		}
 		s.ids.ClusterID = s.meta.clusterID
 	}
-	if err := s.loadClockJump(); err != nil {
+	if err := s.loadPauses(); err != nil {
 		return err
 	}
 	for _, t := range []struct {

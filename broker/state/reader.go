@@ -381,7 +381,7 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 		return false, err
 	}
 	oldest, ok, err := r.s.segments.View(q.config.ID).OldestTimestamp(q.removed.Below)
-	return ok && oldest < rules.Cutoff(r.s.meta.now, nil, 0, false), err
+	return ok && oldest < rules.Cutoff(r.s.retentionClock(), nil, 0, false), err
 }
 
 func (r *Reader) isDue(q *queue) (bool, error) {

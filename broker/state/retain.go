@@ -133,7 +133,7 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	if err := reader.s.measureExcess(q, &rules, p.sinks); err != nil {
 		return p, err
 	}
-	p.before = max(rules.Cutoff(now, p.sinks, end, known), q.removed.Below)
+	p.before = max(rules.Cutoff(reader.s.retentionClock(), p.sinks, end, known), q.removed.Below)
 	p.frozen = retention.Frozen(p.sinks)
 	return p, nil
 }

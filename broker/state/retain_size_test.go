@@ -151,19 +151,6 @@ func TestSizeLimitWaitsForAStuckSinkOnlyForItsWait(t *testing.T) {
 	q.expect(3, 6)
 }
 
-func TestDowntimeDoesNotEndTheWaitOfASizeLimit(t *testing.T) {
-	q := newSizedQueue(t, sizeLimit(roomForThreePushes)...)
-	q.addSink()
-	q.push(5)
-	q.apply(q.Now()+3600*sizedSecond, tickCmd())
-	q.expect(5, 0)
-	q.node = q.restarted()
-	q.run(sizedWait - 1)
-	q.expect(5, 0)
-	q.run(1)
-	q.expect(3, 2)
-}
-
 func TestSizeLimitRespectsTheHold(t *testing.T) {
 	q := newSizedQueue(t, append(sizeLimit(roomForThreePushes),
 		command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: "s"},

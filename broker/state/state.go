@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/consume"
 	"queen/broker/dedup"
+	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/watch"
 	"queen/stages/record"
@@ -81,7 +82,7 @@ type State struct {
 	nextExpiry record.Micros    // lower bound for the next document expiry, on the TTL clock; 0 means unknown
 	failed     error            // the first fatal error; never cleared
 
-	lastClockJump record.Micros // the log clock after its last jump, or 0 (retain_size.go)
+	pauses []retention.Span // in which the cluster did not run (pauses.go)
 
 	coordinator *consume.Coordinator
 	owners      ownerTable

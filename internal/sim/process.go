@@ -251,7 +251,7 @@ func (sim *simulation) sinkConfig(id int) *config.Sink {
 		FetchConcurrency:   2,
 		DiscoveryInterval:  200 * time.Millisecond,
 		SafeGuard:          200 * time.Millisecond,
-		LeaseTTL:           3 * time.Second,
+		LeaseTTL:           sim.setup.leaseTTL,
 		MultipartThreshold: 64 << 20,
 		CheckpointEvery:    20,
 		Instance:           fmt.Sprintf("node-%d@sim/node-%d", id, id),

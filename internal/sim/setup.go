@@ -20,6 +20,8 @@ type setup struct {
 	start   string // QUEEN_S3_START
 	backlog bool   // the queues have records before the sink is configured
 
+	leaseTTL time.Duration
+
 	// The bucket fails from the beginning, so the sinks cannot even probe it.
 	firstError  fakes3.Rule
 	firstOutage time.Duration // counted from the start of the clients
@@ -34,8 +36,9 @@ func (sim *simulation) chooseSetup() setup {
 	s := setup{
 		// Odd seeds have Iceberg tables. Dividing by 2 makes four consecutive seeds cover both
 		// start modes, with and without tables.
-		start:   []string{"earliest", "latest"}[sim.seed/2%2],
-		backlog: g.oneIn(2),
+		start:    []string{"earliest", "latest"}[sim.seed/2%2],
+		backlog:  g.oneIn(2),
+		leaseTTL: 3 * time.Second,
 		firstError: pick(g,
 			fakes3.Rule{Status: 403, Code: "SignatureDoesNotMatch"},
 			fakes3.Rule{Status: 404, Code: "NoSuchBucket"},

@@ -171,7 +171,7 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "retention does not wait for a sink that keeps up",
-		file: "broker/retention/rules.go", from: "return holdForSinks(cutoff, sinks)", to: "return max(cutoff, 0)",
+		file: "broker/retention/rules.go", from: "max(s.Position, overdue))", to: "max(overdue, expired))",
 		pkg: "broker", test: "TestRetentionWaitsForASinkThatKeepsUp", wantMessage: "records in objects",
 	},
 	{
