@@ -68,9 +68,6 @@ func (l *localKV) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveEntry,
 	}
 	var out []sinkapi.LiveEntry
 	err := l.state.ScanDocuments(l.tenant, sinkNamespace, prefix, func(r *state.Reader, entry kv.Entry) error {
-		if len(out) == kv.MaxLimit {
-			return fmt.Errorf("more than %d entries have prefix %q", kv.MaxLimit, prefix)
-		}
 		out = append(out, toLiveEntry(entry, r.SafeTime()))
 		return nil
 	})

@@ -32,10 +32,6 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 		return nil
 	}
 	sim.waitForTableStatus()
-	if sim.recreateDeletedWithLaggingTables() {
-		time.Sleep(settleTime)
-		sim.waitForTableStatus()
-	}
 	sim.waitForCompactions()
 	queues := sim.history.pushedQueues()
 	for _, queue := range queues {
@@ -72,11 +68,10 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 	return heads
 }
 
-// hintIsBehind reports whether a hint lacks records, or a compaction or drop. The hint of a deleted
-// queue only needs the records, because no owner corrects it.
+// hintIsBehind reports whether a hint lacks records, or a compaction or drop.
 func (sim *simulation) hintIsBehind(queue string, head tabletest.Head) bool {
 	isOld := head.Version < sim.newestEntry(queue).Published.Version
-	return head.Records < sim.lakeRecords(queue) || (isOld && !sim.isDeleted(sim.machines[0].running(), queue))
+	return head.Records < sim.lakeRecords(queue) || isOld
 }
 
 // readHeads returns the version that each table's hint names. It also checks that every snapshot
@@ -119,7 +114,8 @@ func (sim *simulation) findUnsettledQueue() (queue string, found bool) {
 			switch {
 			case q.Iceberg != nil && q.Iceberg.LagWindows > 0:
 				return q.Name, true
-			case q.State == status.Missing: // a deleted queue stays in the status for a while
+			case q.State == status.Missing: // a deleted queue, which is owned until its table is closed
+				owned[q.Name] = true
 			case q.State == status.Held:
 				held = append(held, q.Name)
 			case q.State == status.Filling && !q.Redo:
@@ -150,23 +146,6 @@ func (m *machine) queueReports() []status.QueueReport {
 		return nil
 	}
 	return s.Status().Sinks[0].Queues
-}
-
-// recreateDeletedWithLaggingTables recreates every deleted queue whose table lacks records of its
-// lake, and reports whether there was such a queue. A deleted queue has no owner, so its table
-// cannot catch up until the queue exists again (docs/DESIGN.md, "Iceberg tables").
-func (sim *simulation) recreateDeletedWithLaggingTables() (found bool) {
-	heads := sim.readHeads()
-	for _, queue := range sim.history.pushedQueues() {
-		records := min(heads[queue].Records, sim.publishedRecords(queue))
-		if sim.isDeleted(sim.machines[0].running(), queue) && records < sim.lakeRecords(queue) {
-			sim.faultLog.printf("the table of %s lags, so the queue is created again", queue)
-			sim.history.configure(queue, noRetention)
-			sim.count("table of a deleted queue left behind")
-			found = true
-		}
-	}
-	return found
 }
 
 func (sim *simulation) lakeRecords(queue string) (records int64) {

@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -129,7 +130,9 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 			return err
 		}
 		if !q.historyChecked {
-			err = q.out.checkHistory(ctx, cur.committed())
+			if err = q.out.checkHistory(ctx, cur.committed()); err == nil {
+				err = q.openTable(ctx)
+			}
 			q.historyChecked = err == nil
 			if q.historyChecked {
 				q.table.wake() // an earlier owner may have left windows unpublished
@@ -172,10 +175,11 @@ func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool,
 	info, ok := q.catalog.Find(q.name)
 	if !ok {
 		// The commit pointer stays, so window numbers continue if the queue is created again.
-		if q.lease.Held() {
+		closed, err := q.closeTable(ctx)
+		if closed && q.lease.Held() {
 			q.releaseLease(ctx)
 		}
-		return nil, false, errQueueMissing
+		return nil, false, cmp.Or(err, errQueueMissing)
 	}
 	if err := q.out.checkName(); err != nil {
 		return nil, false, err
@@ -213,6 +217,7 @@ func (q *queueRunner) claim(ctx context.Context) error {
 	q.claimedBefore = true
 	q.historyChecked = false
 	if result.Held {
+		q.table.onClaimed()
 		q.transition(leaseAcquired)
 		q.placer.withdrawClaim(q.name)
 		q.status.Claimed()

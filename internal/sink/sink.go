@@ -329,13 +329,13 @@ func (s *Sink) listLoop(ctx context.Context) {
 	defer all.Stop()
 	urgent := time.NewTicker(urgentInterval)
 	defer urgent.Stop()
-	s.syncQueues()
+	s.syncQueues(ctx)
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-all.C:
-			s.syncQueues()
+			s.syncQueues(ctx)
 		case <-urgent.C:
 			s.syncUrgentQueues()
 		}
@@ -343,17 +343,18 @@ func (s *Sink) listLoop(ctx context.Context) {
 }
 
 // syncQueues tells each runner the current state of its queue. With QUEEN_S3_QUEUES=*, it also adds
-// runners for new queues and removes the runners of deleted queues.
-func (s *Sink) syncQueues() {
+// runners for new queues and for open tables, and removes the runners of the other deleted queues.
+func (s *Sink) syncQueues(ctx context.Context) {
 	// Allocate all runners before any starts, so that the long-lived runners are not scattered
 	// among short-lived garbage on the heap.
 	for _, q := range s.addNewQueues() {
 		q.wake()
 	}
+	openTables := s.addOpenTables(ctx)
 	for _, q := range s.queues.all() {
 		info, exists := s.catalog.Find(q.name)
 		q.onQueueInfo(info, exists)
-		if !exists && s.cfg.All && !q.status.LostRecently() && q.tryRemove() {
+		if !exists && s.cfg.All && !openTables[q.name] && !q.status.LostRecently() && q.tryRemove() {
 			s.queues.remove(q.name)
 		}
 	}

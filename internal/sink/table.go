@@ -70,6 +70,38 @@ type tableRunner struct {
 	// has caught up with it.
 	established bool
 	compaction  compactionState
+	// quietSince is the time since which this node has held the lease and had nothing to publish. It
+	// is zero until the first step after a claim.
+	quietSince time.Time
+	// settled means that the hint was checked requestDeadline after quietSince, so that no delayed
+	// PUT can set it back any more.
+	settled bool
+}
+
+// onClaimed forgets what the runner knew before this node acquired the lease, because another node
+// may have published meanwhile.
+func (t *tableRunner) onClaimed() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.quietSince = time.Time{}
+	t.settled = false
+}
+
+// settle reports whether the table has all windows and a hint that stays correct. If not, the
+// runner is working towards that when settle returns.
+func (t *tableRunner) settle() bool {
+	t.mu.Lock()
+	idle := t.pending.IsZero() && !t.task.Active()
+	started := !t.quietSince.IsZero()
+	settled := t.settled
+	t.mu.Unlock()
+	if idle && !started {
+		t.wake()
+	}
+	return idle && settled
 }
 
 // wake tells the runner that the queue was claimed or has committed a window.
@@ -124,11 +156,14 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 
 	var caughtUp, startedOver bool
 	held := out.lease.Held()
-	err := t.checkLease()
+	err := out.lease.Check()
 	responsible := held || err == nil
 	if err == nil {
 		err = stages.CatchPanic(func() (err error) {
-			publisher := out.publisher(out.client.WithPermit(t.checkLease), out.name)
+			// The lease is checked before each attempt at a request. Otherwise a former owner could
+			// retry the PUT of an old hint for many minutes, and overwrite the hint after the new
+			// owner has checked it.
+			publisher := out.publisher(out.leasedClient(), out.name)
 			publisher.Notice = func(message string) {
 				startedOver = true
 				out.reporter.TableNotice(out.name, message)
@@ -137,7 +172,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 			return err
 		})
 	}
-	responsible = responsible && (out.lease.Held() || t.checkLease() == nil)
+	responsible = responsible && (out.lease.Held() || out.lease.Check() == nil)
 	if !responsible {
 		err = nil // the next owner finishes the version
 	}
@@ -157,6 +192,13 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 		t.pending = started
 	}
 	switch {
+	case !responsible:
+		t.quietSince = time.Time{}
+	case wasPending || compacted || !caughtUp || t.quietSince.IsZero():
+		t.quietSince = out.now()
+	}
+	t.settled = responsible && started.Sub(t.quietSince) >= requestDeadline
+	switch {
 	case err != nil:
 		t.sleepLocked(out.backoff.Delay(t.failures))
 		t.failures++
@@ -173,24 +215,13 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 		switch {
 		case !responsible:
 			t.task.Idle()
-		case wasPending || compacted:
-			t.sleepLocked(t.untilCompaction(requestDeadline))
+		case !t.settled:
+			t.sleepLocked(t.untilCompaction(requestDeadline - out.now().Sub(t.quietSince)))
 		default: // check at a random time, because thousands of queues may have been claimed at once
 			t.sleepLocked(t.untilCompaction(time.Duration((1 - out.random()/2) * float64(idleCheckInterval))))
 		}
 	}
 	return false
-}
-
-// checkLease returns an error unless this node may send a request for the table. It is called
-// before each attempt at a request. Otherwise a former owner could retry the PUT of an old version
-// hint for many minutes, and overwrite the hint after the new owner has checked it.
-func (t *tableRunner) checkLease() error {
-	_, exists := t.out.catalog.Find(t.out.name)
-	if !exists {
-		return nil // a deleted queue has no owner, but its last windows belong in the table
-	}
-	return t.out.lease.Check()
 }
 
 // drain stops the timer, and publishes what is pending.

@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -199,13 +200,98 @@ func TestLastWindowsArePublished(t *testing.T) {
 			w.broker.drop("orders")
 			elapse(time.Minute)
 			w.s3.ClearRules()
-			w.waitFor(2*time.Minute, "removed", func() bool { return len(l.report().Queues) == 0 })
+			w.waitFor(5*time.Minute, "removed", func() bool { return len(l.report().Queues) == 0 })
 			w.checkTable(3)
 
 			l.mirror(1) // a new queue with that name continues the table
 			l.waitForTable(4)
 		})
 	})
+}
+
+// checkTableClosed waits until nothing is left of the deleted queue "orders" but its complete table
+// and its position.
+func (w *fixture) checkTableClosed(records int64) {
+	w.t.Helper()
+	elapse(time.Minute + requestDeadline)
+	w.checkTable(records)
+	if keys := strings.Join(w.broker.kv.Keys(), " "); strings.Contains(keys, ":lease") || strings.Contains(keys, "open") {
+		w.t.Errorf("left behind: %s", keys)
+	}
+}
+
+func TestTableOfADeletedQueueOutlivesItsOwner(t *testing.T) {
+	for name, c := range map[string]struct {
+		deniedOp, deniedKey string // by default, the PUTs of Avro files
+		stop                func(*process)
+		listed              bool // the queue is named in the settings
+		otherIsUp           bool // otherwise, all nodes restart
+		deleteLater         bool // the queue is deleted while no node runs
+	}{
+		"restart":                {stop: (*process).stop},
+		"crash of all nodes":     {stop: (*process).killAndWait},
+		"takeover":               {stop: (*process).killAndWait, otherIsUp: true},
+		"listed queue":           {stop: (*process).killAndWait, listed: true},
+		"deleted without owner":  {stop: (*process).killAndWait, deleteLater: true},
+		"table without an entry": {stop: (*process).killAndWait, deniedOp: "get", deniedKey: hintKey},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(w *fixture) {
+				configure := func(cfg *config.Sink) { withIceberg(cfg); cfg.All = !c.listed }
+				var queues []string
+				if c.listed {
+					queues = []string{"orders"}
+				}
+				w.s3.Script(fakes3.Rule{
+					Op: cmp.Or(c.deniedOp, "put"), Key: cmp.Or(c.deniedKey, "*.avro"), Status: 403, Code: "AccessDenied",
+				})
+				former := w.node(1, queues, configure)
+				former.mirror(1)
+				former.mirror(2)
+				if c.otherIsUp {
+					defer w.node(2, queues, configure).stop()
+				}
+				if !c.deleteLater {
+					w.broker.drop("orders")
+				}
+				elapse(20 * time.Second)
+				c.stop(former)
+				if c.deleteLater {
+					w.broker.drop("orders")
+				}
+				w.s3.ClearRules()
+				if !c.otherIsUp {
+					defer w.node(2, queues, configure).stop()
+				}
+				w.checkTableClosed(3)
+			})
+		})
+	}
+}
+
+func TestHintOfADeletedQueueIsRepaired(t *testing.T) {
+	for name, restart := range map[string]bool{"by its owner": false, "after a crash": true} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(w *fixture) {
+				configure := func(c *config.Sink) { withIceberg(c); c.All = true }
+				l := w.node(1, nil, configure)
+				defer func() { l.stop() }()
+				l.mirror(1)
+				l.waitForTable(1)
+				l.mirror(1)
+				l.waitForTable(2)
+				w.broker.drop("orders")
+				elapse(20 * time.Second)
+				if restart {
+					l.killAndWait()
+					l = w.node(2, nil, configure)
+				}
+				elapse(90 * time.Second)
+				w.s3.Put(hintKey, []byte("1")) // a delayed PUT sets the hint back to version 1
+				w.checkTableClosed(2)
+			})
+		})
+	}
 }
 
 func TestHungPublisherHardlyDelaysShutdown(t *testing.T) {

@@ -1,0 +1,87 @@
+package sink
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// Only the owner of a queue publishes the queue's table. When the queue is deleted, the table may
+// still lack the last windows, and a delayed PUT may still set the hint back. The owner may stop at
+// that moment, so the other nodes must be able to find the table without the queue.
+//
+// So a KV entry says that the table is open. The owner writes the entry before it commits a window.
+// A deleted queue with an open table is claimed, handed off and taken over like any other queue.
+// Once the table has settled, the owner deletes the entry and releases the lease.
+
+// openTablePrefix begins the KV keys of a sink's open tables. The escaped name of the queue
+// follows.
+func openTablePrefix(sink string) string { return "open-table:" + sink + ":" }
+
+func (q *queueRunner) openTableKey() string {
+	return openTablePrefix(q.cfg.Name) + record.EscapeName(q.name)
+}
+
+// openTable marks the queue's table as open. It writes the entry even if the entry exists: the new
+// version makes a delayed delete from an earlier closeTable fail.
+func (q *queueRunner) openTable(ctx context.Context) error {
+	if q.table == nil {
+		return nil
+	}
+	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: q.openTableKey(), Value: []byte("{}"), Forever: true}
+	if _, _, err := q.kv.Batch(ctx, []sinkapi.Op{op}); err != nil {
+		return fmt.Errorf("write KV entry %s: %w", op.Key, err)
+	}
+	return nil
+}
+
+// closeTable takes the next step towards closing the table of a deleted queue, and claims the queue
+// if necessary. closed is true if the queue has no open table any more.
+func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
+	if q.table == nil {
+		return true, nil
+	}
+	q.historyChecked = false // so that a new queue of this name opens the table again
+	entries, err := q.out.applied.Entries(ctx, []string{q.openTableKey()})
+	if err != nil || len(entries) == 0 {
+		return err == nil, err
+	}
+	if err := q.claim(ctx); err != nil || !q.table.settle() {
+		return false, err
+	}
+	op := sinkapi.Op{Kind: sinkapi.OpDelete, Key: q.openTableKey(), Expect: &entries[0].Version, Required: true}
+	_, conflict, err := q.kv.Batch(ctx, []sinkapi.Op{op})
+	if err != nil {
+		return false, fmt.Errorf("delete KV entry %s: %w", op.Key, err)
+	}
+	return conflict == nil, nil
+}
+
+// addOpenTables starts the missing runners of the queues with an open table if QUEEN_S3_QUEUES is
+// *, and returns the names of all such queues.
+func (s *Sink) addOpenTables(ctx context.Context) map[string]bool {
+	if !s.cfg.All || !s.cfg.Iceberg {
+		return nil
+	}
+	prefix := openTablePrefix(s.cfg.Name)
+	entries, err := s.output.applied.Prefix(ctx, prefix)
+	if err != nil {
+		s.reporter.Retrying("list", err)
+	}
+	names := make(map[string]bool, len(entries))
+	for _, entry := range entries {
+		name, err := url.PathUnescape(strings.TrimPrefix(entry.Key, prefix))
+		if err != nil {
+			continue
+		}
+		names[name] = true
+		if q := s.tryAddQueue(name); q != nil {
+			q.wake()
+		}
+	}
+	return names
+}
