@@ -34,6 +34,16 @@ func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string)
 	return found, err
 }
 
+// UnregisterTables ends the registration of a sink's Iceberg tables. found is false if the sink has
+// none.
+func (b *Broker) UnregisterTables(ctx context.Context, tenant, sink string) (found bool, err error) {
+	err = b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
+		rs, found = rs.RemoveTables(sink)
+		return rs
+	})
+	return found, err
+}
+
 // changeRegistrations replaces the registrations of a tenant with the result of the function
 // change. The function's second argument is the lowest timestamp that a new record can have. If
 // another node changes the registrations first, change is called again.

@@ -130,11 +130,14 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *http.Request, _ 
 	if req.Sink == "" {
 		return badRequestf("sink is required")
 	}
+	if req.Tables && req.Queue != "" {
+		return badRequestf("give either queue or tables: a sink publishes a table for all of its queues, or for none")
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
 	if err := s.opts.Unregister(ctx, req); err != nil {
 		return err
 	}
-	s.logChange(r).Str("sink", req.Sink).Str("queue", req.Queue).Msg("sink unregistered")
+	s.logChange(r).Str("sink", req.Sink).Str("queue", req.Queue).Bool("tables", req.Tables).Msg("sink unregistered")
 	return s.writeSinks(w, r, uuid.MustParse(record.DefaultTenant))
 }

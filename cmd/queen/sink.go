@@ -29,6 +29,9 @@ one entry that you have removed from QUEEN_S3_QUEUES: a queue's name, or '*'. Fi
 node with the new settings, because a node with the old settings would register the sink again. The
 lake stays as it is.
 
+After you have turned QUEEN_S3_ICEBERG off on every node, use --tables. The status then no longer
+expects the Iceberg tables to keep up with the lake.
+
 To unregister a tenant's sink, use "queen tenant sink delete" instead.
 
 Connect to the client port (6632 by default), not to the proxy. If authentication is on, you need
@@ -68,6 +71,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 		Args:    exactArgs(0, "SINK"),
 	})
 	unregister.Flags().String("queue", "", "end only the registration for the queue with this `NAME`, or for *")
+	unregister.Flags().Bool("tables", false, "end only the registration of the sink's Iceberg tables")
 	concurrency := withJSON(&cobra.Command{
 		Use:     "concurrency [N]",
 		Short:   "Override the fetch concurrency of the whole cluster",
@@ -121,6 +125,7 @@ func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []st
 
 func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	req := sinkapi.UnregisterRequest{Sink: args[0], Queue: cmd.Flag("queue").Value.String()}
+	req.Tables, _ = cmd.Flags().GetBool("tables")
 	var resp sinkapi.SinksResponse
 	if err := c.Call(ctx, http.MethodPost, sinkapi.UnregisterPath, req, &resp); err != nil {
 		return err

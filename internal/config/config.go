@@ -147,6 +147,7 @@ func (s Sink) Spec() sinkapi.SinkSpec {
 		All:      s.All,
 		Queues:   s.Queues,
 		Start:    s.Start,
+		Iceberg:  s.Iceberg,
 	}
 }
 

@@ -166,6 +166,9 @@ func (n *Node) warnAboutUnusedRegistrations() {
 
 // unregisterSink implements api.Options.Unregister.
 func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest) error {
+	if req.Tables {
+		return n.unregisterTables(ctx, req.Sink)
+	}
 	if n.selects(req.Sink, req.Queue) {
 		return api.RequestError(fmt.Sprintf("sink %q is in the settings of this node: remove the sink from the "+
 			"settings (or the queue from QUEEN_S3_QUEUES), restart every node, and try again", req.Sink))
@@ -183,6 +186,18 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest
 	found, err := n.broker.UnregisterSink(ctx, record.DefaultTenant, req.Sink, req.Queue)
 	if err == nil && !found {
 		return api.RequestError("no such sink or queue is registered: `queen sink list` shows what is registered")
+	}
+	return err
+}
+
+func (n *Node) unregisterTables(ctx context.Context, sink string) error {
+	if n.selects(sink, "") && n.opts.Config.Sink.Iceberg {
+		return api.RequestError(fmt.Sprintf("this node publishes the tables of sink %q: unset QUEEN_S3_ICEBERG, "+
+			"restart every node, and try again", sink))
+	}
+	found, err := n.broker.UnregisterTables(ctx, record.DefaultTenant, sink)
+	if err == nil && !found {
+		return api.RequestError(fmt.Sprintf("no sink %.64q is registered with Iceberg tables", sink))
 	}
 	return err
 }

@@ -20,9 +20,13 @@ type Registration struct {
 	Endpoint string `json:"endpoint"`
 	Lake     string `json:"lake"` // s3://bucket/prefix
 	// Wait is how long retention keeps an expired record that the sink has not mirrored yet, in
-	// microseconds.
+	// microseconds. It is also the allowed lag: the status reports an older record that the lake
+	// lacks.
 	Wait       record.Micros `json:"wait"`
 	Selections []Selection   `json:"selections"` // oldest first
+	// Iceberg means that the covered queues must be published as tables. Like a selected queue, it
+	// stays registered when a node starts without it.
+	Iceberg bool `json:"iceberg,omitempty"`
 	// Formerly has up to eight earlier names of the sink that writes to this lake, oldest first.
 	Formerly []string `json:"formerly,omitempty"`
 }
@@ -92,6 +96,7 @@ type SinkSpec struct {
 	All                  bool
 	Queues               []string
 	Start                string // earliest or latest
+	Iceberg              bool
 }
 
 // Registrations are the sinks of one tenant, sorted by name. The methods never modify the receiver.
@@ -113,6 +118,8 @@ func (rs Registrations) Find(sink string) (Registration, bool) {
 // earliest. If a registered sink with another name writes to the same lake, the sink counts as
 // renamed, and the new registration replaces the old.
 func (rs Registrations) Add(spec SinkSpec, now record.Micros) Registrations {
+	old, _ := rs.Find(spec.Name)
+	spec.Iceberg = spec.Iceberg || old.Iceberg
 	others, covered := rs.split(spec)
 	maps.Copy(covered, covered.selectedBy(spec, now))
 	return others.with(rs.newRegistration(spec, covered))
@@ -151,6 +158,19 @@ func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bo
 	return rest.with(r), found
 }
 
+// RemoveTables ends the registration of a sink's Iceberg tables. found is false if the sink has
+// none.
+func (rs Registrations) RemoveTables(sink string) (rest Registrations, found bool) {
+	rest = slices.Clone(rs)
+	for i, r := range rest {
+		if r.Name == sink && r.Iceberg {
+			rest[i].Iceberg = false
+			return rest, true
+		}
+	}
+	return rs, false
+}
+
 // split finds the registrations with the same name or the same lake as spec, and returns their
 // combined coverage. others has the remaining registrations.
 func (rs Registrations) split(spec SinkSpec) (others Registrations, covered coverageByQueue) {
@@ -183,12 +203,16 @@ func (rs Registrations) newRegistration(spec SinkSpec, covered coverageByQueue) 
 		Lake:       spec.Lake,
 		Wait:       spec.Wait,
 		Selections: covered.selections(),
+		Iceberg:    spec.Iceberg,
 		Formerly:   formerly[max(0, len(formerly)-maxFormerNames):],
 	}
 }
 
 // Covers reports whether all queues of spec are covered, even if the sink has since been renamed.
 func (rs Registrations) Covers(spec SinkSpec) bool {
+	if r, found := rs.Find(spec.Name); found && spec.Iceberg && !r.Iceberg {
+		return false
+	}
 	_, covered := rs.split(spec)
 	_, all := covered[allQueues]
 	isMissing := func(key string) bool {
@@ -297,4 +321,6 @@ const UnregisterPath = "/api/v1/system/s3/unregister"
 type UnregisterRequest struct {
 	Sink  string `json:"sink"`
 	Queue string `json:"queue,omitempty"` // if set, unregister only this queue, or only the selection *
+	// Tables unregisters only the sink's Iceberg tables. Queue must then be empty.
+	Tables bool `json:"tables,omitempty"`
 }
