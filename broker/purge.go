@@ -93,6 +93,10 @@ func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind c
 		retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: hidden[:1]}
 		return command.KindRetain, retain.Append(nil), nil
 	}
+	tallies, err := r.PurgeTalliesOps(tenant)
+	if err != nil || len(tallies) > 0 {
+		return command.KindKV, command.KV{Tenant: state.RegistrationTenant, Ops: tallies}.Append(nil), err
+	}
 	// Only the ranges of lost records can be left now, and only the commit of a window removes such
 	// ranges. So write an intent and a commit pointer that cover all the ranges. The next command
 	// deletes both entries again.

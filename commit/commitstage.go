@@ -49,6 +49,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 		Bytes:         up.Bytes,
 		CommittedAtMs: s.ledger.store().Now().UnixMilli(),
 		Series:        series,
+		MinTS:         up.MinTS,
 		Columns:       up.Job.Intent.Columns,
 	}
 	value, err := p.Encode()

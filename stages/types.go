@@ -121,7 +121,8 @@ type Uploaded struct {
 	Job      *Job
 	Manifest string // object key
 	Records  int64
-	Bytes    int64 // stored, after compression
+	Bytes    int64         // stored, after compression
+	MinTS    record.Micros // timestamp of the oldest record, or 0 if there is none
 	Lost     LossSummary
 	// Mismatches has one count for each of the intent's columns, as in Stats.
 	Mismatches []int64

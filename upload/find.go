@@ -40,6 +40,7 @@ func FindUploaded(
 		Manifest:   key,
 		Records:    m.Records,
 		Bytes:      m.Bytes,
+		MinTS:      m.oldest(),
 		Lost:       m.losses,
 		Mismatches: m.mismatches(),
 	}, true, nil

@@ -217,3 +217,11 @@ func appendIntField(dst []byte, name string, value int64) []byte {
 func appendString(dst []byte, s string) []byte {
 	return append(jsontext.AppendEscaped(append(dst, '"'), s), '"')
 }
+
+// oldest returns the timestamp of the window's oldest record, or 0 if the window has none.
+func (m *Manifest) oldest() record.Micros {
+	if m.MinTS == nil {
+		return 0
+	}
+	return *m.MinTS
+}

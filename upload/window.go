@@ -262,6 +262,7 @@ func (w *windowUpload) finish(ctx context.Context) error {
 		Manifest:   w.manifestWriter.sidecar.out.key,
 		Records:    w.manifest.Records,
 		Bytes:      w.manifest.Bytes,
+		MinTS:      w.manifest.oldest(),
 		Lost:       stages.SummarizeLosses(w.job.Listing.Lost),
 		Mismatches: w.manifest.mismatches(),
 	}

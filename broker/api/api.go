@@ -35,6 +35,11 @@ type Broker interface {
 	// PrepareDelete waits until the sinks have mirrored a queue, for at most wait. gone is true if
 	// another request has deleted the queue meanwhile.
 	PrepareDelete(ctx context.Context, tenant [16]byte, queue string, wait time.Duration) (gone bool, err error)
+	// AcknowledgeLosses acknowledges a sink's losses up to a time on the log clock, and returns the
+	// losses that are left.
+	AcknowledgeLosses(
+		ctx context.Context, tenant [16]byte, sink string, through record.Micros,
+	) (sinkapi.AcknowledgeResponse, error)
 	// State returns this node's applied state.
 	State() *state.State
 	// Log returns a reader for the stored records of one tenant.

@@ -88,6 +88,12 @@ func (d *fakeBroker) State() *state.State     { return d.st }
 func (d *fakeBroker) Status() raftnode.Status { return d.status }
 func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{broker: d} }
 
+func (d *fakeBroker) AcknowledgeLosses(
+	context.Context, [16]byte, string, record.Micros,
+) (sinkapi.AcknowledgeResponse, error) {
+	return sinkapi.AcknowledgeResponse{Remaining: []sinkapi.Loss{}}, nil
+}
+
 // fakeLog is a Log of which only Bodies is used.
 type fakeLog struct {
 	sinkapi.Log

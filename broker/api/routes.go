@@ -103,6 +103,7 @@ func Routes() []Route {
 			(*server).handleRemoveMember},
 		{"POST", sinkapi.ResumePath, AccessAdmin, ScopeNode, formatStandard, (*server).handleResume},
 		{"POST", sinkapi.UnregisterPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleUnregisterSink},
+		{"POST", sinkapi.AcknowledgePath, AccessAdmin, ScopeNode, formatStandard, (*server).handleAcknowledgeLosses},
 		{"POST", sinkapi.DropPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleDropDays},
 		{"PUT", FetchConcurrencyPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleSetFetchConcurrency},
 		{"DELETE", FetchConcurrencyPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleClearFetchConcurrency},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/google/uuid"
 
@@ -14,6 +15,9 @@ import (
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
+
+// maxSinkName is the longest name that QUEEN_S3_SINK accepts, in bytes.
+const maxSinkName = 64
 
 // RequestError returns an error that is sent to the client as a 400 with this text.
 func RequestError(text string) error { return newError(codeBadRequest, text) }
@@ -140,4 +144,40 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *http.Request, _ 
 	}
 	s.logChange(r).Str("sink", req.Sink).Str("queue", req.Queue).Bool("tables", req.Tables).Msg("sink unregistered")
 	return s.writeSinks(w, r, uuid.MustParse(record.DefaultTenant))
+}
+
+// handleAcknowledgeLosses serves POST /api/v1/system/s3/acknowledge.
+func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *http.Request, _ []string) error {
+	var req sinkapi.AcknowledgeRequest
+	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
+	if err != nil {
+		return err
+	}
+	if req.Sink == "" || len(req.Sink) > maxSinkName || strings.Contains(req.Sink, ":") {
+		return badRequestf("sink is %.80q, which is not the name of a sink: `queen status` shows it", req.Sink)
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
+	defer cancel()
+	var through record.Micros
+	if req.Through != "" {
+		if through, err = record.ParseISO(req.Through); err != nil {
+			return badRequestf("through: %v: copy it from `queen status`", err)
+		}
+		if err := s.opts.Broker.CatchUp(ctx); err != nil {
+			return err
+		}
+		// With a future time, the same request would later acknowledge losses that nobody has seen.
+		if through > s.opts.Broker.State().Now() {
+			return badRequestf("through is %s, which is in the future: copy it from `queen status`", req.Through)
+		}
+	}
+	resp, err := s.opts.Broker.AcknowledgeLosses(ctx, uuid.MustParse(tenant), req.Sink, through)
+	if resp.AcknowledgedRecords > 0 {
+		s.logChange(r).Str("sink_tenant", tenant).Str("sink", req.Sink).Str("through", req.Through).
+			Int64("records", resp.AcknowledgedRecords).Msg("lost records acknowledged")
+	}
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, resp)
 }

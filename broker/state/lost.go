@@ -125,6 +125,7 @@ type lossRecorder struct {
 	tx          *transaction
 	sink        sinkID
 	queue       string
+	kind        lossKind
 	prefix      []byte
 	mutableFrom record.Micros // ranges that start earlier belong to a committed or open window
 	ranges      map[record.PartitionID]*lostRange
@@ -213,6 +214,9 @@ func (l *lossRecorder) put(lost *lostRange) error {
 func (l *lossRecorder) store() error {
 	if l.count > 0 {
 		l.tx.s.losses.add(l.sink, l.queue, l.count, l.oldest, l.newestRange)
+		if err := l.tx.tallyLoss(l.sink, l.queue, l.kind, l.count); err != nil {
+			return err
+		}
 	}
 	// There may be thousands of ranges, and pebble inserts sorted keys twice as fast.
 	for _, id := range slices.Sorted(maps.Keys(l.ranges)) {

@@ -29,10 +29,15 @@ func (tx *transaction) newRemover(q *queue, p removalPlan, budget *uint64) *remo
 	r := &remover{tx: tx, q: q, plan: p, view: tx.s.segments.View(q.config.ID), budget: budget, last: record.Beginning}
 	for _, s := range p.sinks {
 		sink := sinkID{tenant: q.config.Tenant, name: s.Name}
+		kind := lossRemoved
+		if s.Retired {
+			kind = lossUnregistered
+		}
 		r.lost = append(r.lost, lossRecorder{
 			tx:          tx,
 			sink:        sink,
 			queue:       q.config.Name,
+			kind:        kind,
 			prefix:      lostPrefix(sink, q.config.Name),
 			oldest:      retention.Forever,
 			mutableFrom: firstUnread(s),

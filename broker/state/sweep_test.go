@@ -3,6 +3,7 @@ package state_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -226,7 +227,12 @@ func TestDeleteRecordsAtMost1000PartitionsPerEntry(t *testing.T) {
 		atOnce.apply(1, tickCmd())
 	}
 	requireSameEntries(t, n, other)
-	requireSameEntries(t, n, atOnce)
+	// The loss tallies have the same count, but another time and version.
+	got, err := n.lostRanges("s")
+	want, wantErr := atOnce.lostRanges("s")
+	if len(want) != partitions || !slices.Equal(got, want) || errors.Join(err, wantErr) != nil {
+		t.Errorf("%d lost ranges (%v) differ from the %d of a single command (%v)", len(got), err, len(want), wantErr)
+	}
 	if len(result.Rest) != 1 || (<-result.Rest)[0].Records != partitions {
 		t.Error("the result of the delete does not have all losses")
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,6 +14,7 @@ import (
 	"queen/broker/api"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
+	"queen/internal/console"
 	"queen/stages/sinkapi"
 )
 
@@ -37,6 +39,18 @@ To unregister a tenant's sink, use "queen tenant sink delete" instead.
 Connect to the client port (6632 by default), not to the proxy. If authentication is on, you need
 the admin role.`
 
+const acknowledgeHelp = `Confirm that you know of records that were removed before the sink had mirrored them.
+
+"queen status" reports such a loss until it is acknowledged, even after a restart, after the queue
+was deleted, and after the sink was unregistered. The lake's manifests list the lost records either
+way.
+
+Without --through, the command only lists the losses, and prints the command that acknowledges them.
+A queue that loses more records after the time in --through keeps all of its losses unacknowledged.
+
+Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
+authentication is on, you need the admin role.`
+
 const concurrencyHelp = `Override QUEEN_S3_FETCH_CONCURRENCY on all nodes, without a restart.
 
 The override applies to the sinks of all tenants. Windows that are being written, at most two per
@@ -52,7 +66,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:     "sink",
 		Aliases: []string{"sinks"},
-		Short:   "List, tune and unregister sinks",
+		Short:   "List, tune and unregister sinks, and acknowledge their losses",
 		Example: "  queen sink list",
 	}
 	list := withJSON(&cobra.Command{
@@ -84,8 +98,53 @@ func newSinkCommand(environ []string) *cobra.Command {
 		withBroker(environ, list, listSinks),
 		withBroker(environ, concurrency, overrideConcurrency),
 		withBroker(environ, unregister, unregisterSink),
+		newAcknowledgeCommand(environ),
 	)
 	return parent
+}
+
+func newAcknowledgeCommand(environ []string) *cobra.Command {
+	var req sinkapi.AcknowledgeRequest
+	cmd := withJSON(&cobra.Command{
+		Use:   "acknowledge SINK",
+		Short: "List a sink's lost records, or acknowledge them",
+		Long:  acknowledgeHelp,
+		Example: "  queen sink acknowledge default\n" +
+			"  queen sink acknowledge default --through 2026-01-31T12:00:00.000000Z",
+		Args: exactArgs(0, "SINK"),
+	})
+	addTenantFlag(cmd, &req.Tenant, "the sink belongs to the tenant with this `UUID`, not to the default tenant")
+	cmd.Flags().StringVar(&req.Through, "through", "", "acknowledge the losses up to this `TIME`, as the status gives it")
+	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+		req.Sink = args[0]
+		var resp sinkapi.AcknowledgeResponse
+		if err := c.Call(ctx, http.MethodPost, sinkapi.AcknowledgePath, req, &resp); err != nil {
+			return err
+		}
+		err := report(cmd, resp, func(w io.Writer) { printLosses(w, req, resp) })
+		if err == nil && req.Through != "" && resp.RemainingRecords > 0 {
+			return errors.New("more records have been lost since that time")
+		}
+		return err
+	})
+}
+
+func printLosses(w io.Writer, req sinkapi.AcknowledgeRequest, resp sinkapi.AcknowledgeResponse) {
+	if req.Through != "" {
+		fmt.Fprintf(w, "acknowledged %d lost record(s)\n", resp.AcknowledgedRecords)
+	}
+	if resp.RemainingRecords == 0 {
+		fmt.Fprintf(w, "sink %q has no unacknowledged losses\n", req.Sink)
+		return
+	}
+	t := terminal.NewTable(w, "QUEUE", "RECORDS LOST", "LAST LOSS")
+	for _, loss := range resp.Remaining {
+		t.Row(loss.Queue, loss.Records, loss.Last)
+	}
+	t.Flush()
+	req.Through = resp.Through
+	fmt.Fprintf(w, "%d lost record(s) are unacknowledged. To acknowledge them, run:\n  %s\n",
+		resp.RemainingRecords, console.AcknowledgeCommand(req))
 }
 
 func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {

@@ -29,7 +29,7 @@ const (
 
 // clusterStatus is the report of `queen status`.
 type clusterStatus struct {
-	Healthy bool `json:"healthy"` // false if any problem has the severity "error"
+	Healthy bool `json:"healthy"` // there is no problem, not even a warning
 	console.Overview
 	Queues console.QueuePage `json:"queues"`
 }
@@ -43,6 +43,8 @@ func newStatusCommand(environ []string) *cobra.Command {
 		Short: "Show the state of the whole cluster, what is wrong, and what to do",
 		Long: "Show the problems, nodes, sinks and queues of the whole cluster, as the console does. Any node\n" +
 			"can report, even without a quorum. Queues with problems come first.\n\n" +
+			"Healthy means that every record of a registered queue that is older than the sink's allowed\n" +
+			"lag is in the lake, unless the sink is paused or you have acknowledged the record's loss.\n\n" +
 			"PAYLOAD MB/S is how fast records reach the lake, in millions of bytes of payload before\n" +
 			"compression. FETCH CONCURRENCY is the value in force on the node that reports.\n\n" +
 			"The exit code is 1 if any problem is reported as ERROR, and 0 if there are only warnings.",
@@ -66,7 +68,7 @@ func newStatusCommand(environ []string) *cobra.Command {
 		if err == nil {
 			err = report(cmd, s, s.write)
 		}
-		if err == nil && !s.Healthy {
+		if err == nil && s.hasError() {
 			return exitWith(exitFailed)
 		}
 		return err
@@ -79,10 +81,12 @@ func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clus
 	if err := c.Get(ctx, api.ConsolePath+"overview?"+query.Encode(), &s.Overview); err != nil {
 		return s, err
 	}
-	s.Healthy = !slices.ContainsFunc(s.Problems, func(p console.Problem) bool {
-		return p.Severity == console.SeverityError
-	})
+	s.Healthy = len(s.Problems) == 0
 	return s, c.Get(ctx, api.ConsolePath+"queues?"+query.Encode(), &s.Queues)
+}
+
+func (s clusterStatus) hasError() bool {
+	return slices.ContainsFunc(s.Problems, func(p console.Problem) bool { return p.Severity == console.SeverityError })
 }
 
 // watchStatus prints the status repeatedly until ctx ends. It keeps going while the broker
@@ -119,9 +123,9 @@ func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, quer
 
 func (s clusterStatus) write(w io.Writer) {
 	switch {
-	case !s.Healthy:
+	case s.hasError():
 		fmt.Fprintf(w, "Unhealthy: %s\n", terminal.Count(len(s.Problems), "problem"))
-	case len(s.Problems) > 0:
+	case !s.Healthy:
 		fmt.Fprintf(w, "Working, with %s\n", terminal.Count(len(s.Problems), "warning"))
 	default:
 		fmt.Fprintln(w, "Healthy")
@@ -147,6 +151,7 @@ func (s clusterStatus) writeProblem(w io.Writer, p console.Problem) {
 	if p.Tenant != s.Tenant {
 		line("Tenant:", p.Tenant)
 	}
+	line("Sink:", p.Sink)
 	line("Nodes:", strings.ReplaceAll(strings.Trim(fmt.Sprint(p.Nodes), "[]"), " ", ", "))
 	queues := strings.Join(p.Queues, ", ")
 	if more := p.QueueCount - len(p.Queues); more > 0 {
@@ -194,6 +199,12 @@ func writeSinks(w io.Writer, sinks []console.Sink) {
 		"SINK", "LAKE", "FORMAT", "QUEUES", "FETCH CONCURRENCY", "PAYLOAD MB/S", "LAKE LAG", "STATE")
 	for _, s := range sinks {
 		state := cmp.Or(string(s.Severity), formatBackfill(s.Backfill), "ok")
+		switch {
+		case s.Paused:
+			state = "paused"
+		case s.Off:
+			state = "off"
+		}
 		lake := ""
 		if s.Bucket != "" {
 			lake = "s3://" + s.Bucket + "/" + s.Prefix

@@ -215,3 +215,32 @@ groups:
         annotations:
           summary: Records of queue {{ $labels.queue }} were removed before they were mirrored.
           description: The manifests list them as lost. Set retentionSinkHold or a longer retention.
+
+  # Every node computes these metrics from the log, even if no node runs the sink.
+  - name: queen-registered-sinks
+    rules:
+      - alert: QueenLakeOverdue
+        expr: max by (job, tenant, sink) (queen_sink_overdue_queues) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The lake of sink {{ $labels.sink }} lacks overdue records of {{ $value }} queue(s).
+          description: Run queen status to find the cause. This is expected during a backfill.
+
+      - alert: QueenTableOverdue
+        expr: max by (job, tenant, sink) (queen_sink_overdue_tables) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} Iceberg table(s) of sink {{ $labels.sink }} lack overdue records."
+          description: Run queen status to find the cause.
+
+      - alert: QueenLossUnacknowledged
+        expr: max by (job, tenant, sink) (queen_sink_unacknowledged_lost_records) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: Sink {{ $labels.sink }} has lost {{ $value }} record(s).
+          description: Run queen status, fix the cause, and then run queen sink acknowledge.

@@ -454,3 +454,41 @@ tests:
             exp_annotations:
               summary: Records of queue orders were removed before they were mirrored.
               description: The manifests list them as lost. Set retentionSinkHold or a longer retention.
+
+  - name: a registered sink that no node runs alerts, and its loss alerts until it is acknowledged
+    interval: 1m
+    input_series:
+      - series: queen_sink_overdue_queues{job="queen", instance="n1", sink="default"}
+        values: 0x9 2x20 0x200
+      - series: queen_sink_overdue_tables{job="queen", instance="n1", sink="default"}
+        values: 0x9 1x20 0x200
+      - series: queen_sink_unacknowledged_lost_records{job="queen", instance="n1", sink="default"}
+        values: 0x19 7x10 stale _x9 7x139 0x30
+      - series: queen_sink_unacknowledged_lost_records{job="queen", instance="n2", sink="default"}
+        values: 0x19 7x160 0x30
+    alert_rule_test:
+      - {alertname: QueenLakeOverdue, eval_time: 14m, exp_alerts: []}
+      - alertname: QueenLakeOverdue
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen, sink: default}
+            exp_annotations:
+              summary: The lake of sink default lacks overdue records of 2 queue(s).
+              description: Run queen status to find the cause. This is expected during a backfill.
+      - alertname: QueenTableOverdue
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, sink: default}
+            exp_annotations:
+              summary: 1 Iceberg table(s) of sink default lack overdue records.
+              description: Run queen status to find the cause.
+      - {alertname: QueenLakeOverdue, eval_time: 35m, exp_alerts: []}
+      - {alertname: QueenLossUnacknowledged, eval_time: 19m, exp_alerts: []}
+      - alertname: QueenLossUnacknowledged
+        eval_time: 170m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen, sink: default}
+            exp_annotations:
+              summary: Sink default has lost 7 record(s).
+              description: Run queen status, fix the cause, and then run queen sink acknowledge.
+      - {alertname: QueenLossUnacknowledged, eval_time: 190m, exp_alerts: []}

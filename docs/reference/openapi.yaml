@@ -1605,6 +1605,28 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/system/s3/acknowledge:
+    post:
+      operationId: acknowledgeLosses
+      tags: [Node]
+      summary: Acknowledge a sink's lost records, so that the status no longer reports them
+      description: Without `through`, the request only lists the losses. Unknown members are rejected.
+      security: [{operatorToken: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.AcknowledgeRequest'}
+            example: {sink: default, through: '2026-01-31T12:00:00.000000Z'}
+      responses:
+        '200':
+          description: What was acknowledged, and the losses that are left.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.AcknowledgeResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/system/s3/fetch-concurrency:
     put:
       operationId: setFetchConcurrency
@@ -4398,6 +4420,7 @@ components:
         - lost_quorum
         - no_leader
         - starting
+        - stale
         - node_down
         - node_failed
         - disk_full
@@ -4417,8 +4440,11 @@ components:
         - sink_crashed
         - sink_stalled
         - queue_error
+        - sink_off
         - unclaimed
         - lag
+        - backfill
+        - table_behind
         - iceberg
         - records_lost
         - missing_queue
@@ -4564,7 +4590,7 @@ components:
         problem:
           description: what is wrong now
           anyOf: [{$ref: '#/components/schemas/console.Problem'}, {type: "null"}]
-        recordsLost: {description: counted since the owner started, type: integer, format: int64}
+        recordsLost: {description: not acknowledged yet, type: integer, format: int64}
         state: {$ref: '#/components/schemas/status.State'}
     console.Node:
       description: Node is a member of the cluster. If the node did not respond, Error is set and the node's state is unknown.
@@ -4619,19 +4645,22 @@ components:
     console.Overview:
       description: Overview is the body of GET overview.
       type: object
-      required: [version, tenant, operator, problems, nodes, sinks, totals]
+      required: [version, tenant, operator, checkedAt, problems, nodes, sinks, totals]
       properties:
+        checkedAt:
+          description: CheckedAt is the time on the log clock at which the lakes were last checked against the log.
+          type: string
         nodes:
           description: sorted by ID; empty unless the caller is an operator
           type: array
           items: {$ref: '#/components/schemas/console.Node'}
         operator: {type: boolean}
         problems:
-          description: Problems lists errors before warnings. It is empty if the cluster is healthy.
+          description: Problems lists errors before warnings. It is empty if the cluster is healthy. Each record of a registered queue that is older than its sink's allowed lag is then in the lake, unless the sink is paused or an operator has acknowledged the record's loss.
           type: array
           items: {$ref: '#/components/schemas/console.Problem'}
         sinks:
-          description: sorted by tenant
+          description: those that run or are registered, sorted by tenant
           type: array
           items: {$ref: '#/components/schemas/console.Sink'}
         tenant: {type: string}
@@ -4652,8 +4681,12 @@ components:
         queueCount: {type: integer}
         queues: {description: the first 5 affected queues, type: array, items: {type: string}}
         severity: {$ref: '#/components/schemas/console.Severity'}
+        sink: {description: 'the affected sink, if the problem is a lag or a loss', type: string}
         tenant:
           description: the affected tenant; empty for a problem of the cluster
+          type: string
+        through:
+          description: Through is the value for sinkapi.AcknowledgeRequest that acknowledges a problem's losses.
           type: string
         title: {type: string}
     console.Queue:
@@ -4746,7 +4779,7 @@ components:
       type: string
       enum: [error, warning]
     console.Sink:
-      description: Sink describes the sink of one tenant. It combines the reports of all nodes.
+      description: Sink describes a sink of one tenant. It combines the sink's registration with the reports of all nodes. If no node runs the sink, its format is unknown.
       type: object
       required:
         - tenant
@@ -4757,12 +4790,23 @@ components:
         - format
         - compression
         - layout
+        - paused
+        - "off"
+        - allowedLagSeconds
+        - allowedTableLagSeconds
+        - recordsLost
         - queues
         - lagSeconds
         - backfill
         - payloadMBPerSecond
         - fetchConcurrency
       properties:
+        allowedLagSeconds:
+          description: AllowedLagSeconds is how old a record may be before the lake must have it. It is 0 if the sink is not registered.
+          type: number
+        allowedTableLagSeconds:
+          description: AllowedTableLagSeconds is the same for the Iceberg tables. It is 0 if none are registered.
+          type: number
         backfill:
           description: the sum over all queues that are behind
           anyOf: [{$ref: '#/components/schemas/console.Backfill'}, {type: "null"}]
@@ -4775,11 +4819,18 @@ components:
         lagSeconds: {description: the largest lake lag of any queue, type: [number, "null"]}
         layout: {type: string}
         name: {type: string}
+        "off":
+          description: the sink is registered and not paused, but no node that responds runs it
+          type: boolean
+        paused:
+          description: the tenant's sink is disabled, or its cluster is suspended
+          type: boolean
         payloadMBPerSecond:
           description: PayloadMBPerSecond is the sum over all queues; see Mirror.
           type: number
         prefix: {type: string}
         queues: {type: integer}
+        recordsLost: {description: not acknowledged yet, type: integer, format: int64}
         severity:
           $ref: '#/components/schemas/console.Severity'
           description: the severity of the sink's worst problem
@@ -5173,6 +5224,30 @@ components:
         term: {type: integer, minimum: 0}
         viewAgeMs: {type: integer, format: int64}
         voters: {type: array, items: {type: integer}}
+    sinkapi.AcknowledgeRequest:
+      description: AcknowledgeRequest says that an operator knows of a sink's losses, so that the status no longer reports them. The request can be repeated.
+      type: object
+      required: [sink]
+      properties:
+        sink: {type: string}
+        tenant: {description: a UUID; empty means the default tenant, type: string}
+        through:
+          description: Through is an ISO 8601 time on the log clock, as the status or an AcknowledgeResponse gives it. A queue that has lost records after this time keeps all of its losses unacknowledged. If Through is empty, the request only lists the losses.
+          type: string
+    sinkapi.AcknowledgeResponse:
+      description: AcknowledgeResponse has what an AcknowledgeRequest has acknowledged, and what is left.
+      type: object
+      required: [acknowledgedRecords, remainingRecords, remaining]
+      properties:
+        acknowledgedRecords: {type: integer, format: int64}
+        remaining:
+          description: Remaining has the first MaxListedLosses of the losses that are left.
+          type: array
+          items: {$ref: '#/components/schemas/sinkapi.Loss'}
+        remainingRecords: {type: integer, format: int64}
+        through:
+          description: Through acknowledges the losses that are left, if it is sent in the next request.
+          type: string
     sinkapi.ColumnType:
       description: ColumnType is the type of a typed column, spelled as in Iceberg. docs/reference/formats.md 7.4 says which JSON values each type accepts.
       type: string
@@ -5222,6 +5297,14 @@ components:
         queue: {type: string}
         records: {description: dropped by this request, type: integer, format: int64}
         table: {type: string}
+    sinkapi.Loss:
+      description: Loss counts unacknowledged lost records of one queue.
+      type: object
+      required: [queue, records, last]
+      properties:
+        last: {description: when the last of the records was lost; ISO 8601, type: string}
+        queue: {type: string}
+        records: {type: integer, format: int64}
     sinkapi.Presence:
       description: Presence says whether the lake has the records of a range.
       type: string
@@ -5236,6 +5319,9 @@ components:
           description: Formerly has up to eight earlier names of the sink that writes to this lake, oldest first.
           type: array
           items: {type: string}
+        iceberg:
+          description: Iceberg means that the covered queues must be published as tables. Like a selected queue, it stays registered when a node starts without it.
+          type: boolean
         lake: {description: 's3://bucket/prefix', type: string}
         name: {type: string}
         selections:
@@ -5243,7 +5329,7 @@ components:
           type: array
           items: {$ref: '#/components/schemas/sinkapi.Selection'}
         wait:
-          description: Wait is how long retention keeps an expired record that the sink has not mirrored yet, in microseconds.
+          description: 'Wait is how long retention keeps an expired record that the sink has not mirrored yet, in microseconds. It is also the allowed lag: the status reports an older record that the lake lacks.'
           type: integer
           format: int64
     sinkapi.ResumeRequest:
@@ -5339,6 +5425,9 @@ components:
           description: if set, unregister only this queue, or only the selection *
           type: string
         sink: {type: string}
+        tables:
+          description: Tables unregisters only the sink's Iceberg tables. Queue must then be empty.
+          type: boolean
     status.Bucket:
       description: Bucket describes the bucket and the result of its last probe.
       type: object

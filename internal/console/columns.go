@@ -20,7 +20,7 @@ func (c *Console) listColumns(ctx context.Context, s *snapshot, config *state.Qu
 	unwritten := ColumnPending
 	var written []sinkapi.LakeColumn
 	switch {
-	case mirror == nil || sink < 0:
+	case mirror == nil || sink < 0 || s.sinks[sink].Format == "": // no node runs the sink
 		unwritten = ColumnUnmirrored
 	case s.sinks[sink].Format != "parquet":
 		unwritten = ColumnJSONL

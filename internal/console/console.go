@@ -2,9 +2,11 @@
 //
 // Each node samples its own rates and lags (sampler.go) and diagnoses its own sinks (report.go,
 // problems.go). The node that gets a request collects these reports over the raft port and merges
-// them (snapshot.go). Nothing goes through the log, so the console works without a quorum. Each
-// route then returns the part of the merged reports that its caller may see (views.go). The pages
-// themselves are the static files in assets. The console also serves the documentation (docs.go).
+// them (snapshot.go). It computes what the lakes lack from its own copy of the replicated state
+// (lake.go), which also gives the metrics of the registered sinks (metrics.go). Nothing goes through
+// the log, so the console works without a quorum. Each route then returns the part of the merged
+// reports that its caller may see (views.go). The pages themselves are the static files in assets.
+// The console also serves the documentation (docs.go).
 package console
 
 import (
@@ -33,6 +35,7 @@ type Broker interface {
 	Queues(tenant, sink string) sinkapi.Queues
 	LocalKV(tenant string) sinkapi.LocalKV
 	Ready() <-chan struct{}
+	CatchUp(ctx context.Context) error
 }
 
 // Sinks is what the console needs from the sinks of this node.
@@ -52,6 +55,9 @@ type Options struct {
 	Now     func() time.Time
 	Ready   <-chan struct{}        // closed once the node accepts requests; nil means that it does
 	Key     encryption.Fingerprint // identifies this node's encryption key; 0 if the node has no key
+	// PausedTenants returns the UUIDs of the tenants whose sinks are paused on purpose. It may be
+	// nil.
+	PausedTenants func() (map[string]bool, error)
 }
 
 // Console implements api.Console. It is safe for concurrent use.
@@ -63,6 +69,7 @@ type Console struct {
 	reads   *bucketLimiter
 
 	consumers *consumerChecker
+	lakes     *lakeChecker
 
 	refreshing sync.Mutex // held while latest is read or replaced
 	latest     *snapshot
@@ -77,6 +84,9 @@ func New(opts Options) *Console {
 	if opts.Sinks == nil {
 		opts.Sinks = noSinks{}
 	}
+	if opts.PausedTenants == nil {
+		opts.PausedTenants = func() (map[string]bool, error) { return nil, nil }
+	}
 	c := &Console{
 		opts:    opts,
 		started: opts.Now(),
@@ -86,6 +96,7 @@ func New(opts Options) *Console {
 		queries: semaphore.NewWeighted(maxHistoryQueries),
 
 		consumers: &consumerChecker{state: opts.Broker.State()},
+		lakes:     &lakeChecker{opts: opts},
 	}
 	opts.Broker.Node().HandleQueries(c.handleQuery)
 	return c

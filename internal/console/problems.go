@@ -20,6 +20,7 @@ const (
 	CauseLostQuorum        Cause = "lost_quorum"
 	CauseNoLeader          Cause = "no_leader"
 	CauseStarting          Cause = "starting"
+	CauseStale             Cause = "stale"
 	CauseNodeDown          Cause = "node_down"
 	CauseNodeFailed        Cause = "node_failed"
 	CauseDiskFull          Cause = "disk_full"
@@ -39,8 +40,11 @@ const (
 	CauseSinkCrashed       Cause = "sink_crashed"
 	CauseSinkStalled       Cause = "sink_stalled"
 	CauseQueueError        Cause = "queue_error"
+	CauseSinkOff           Cause = "sink_off"
 	CauseUnclaimed         Cause = "unclaimed"
 	CauseLag               Cause = "lag"
+	CauseBackfill          Cause = "backfill"
+	CauseTableBehind       Cause = "table_behind"
 	CauseIceberg           Cause = "iceberg"
 	CauseRecordsLost       Cause = "records_lost"
 	CauseMissingQueue      Cause = "missing_queue"
@@ -66,7 +70,7 @@ type causeSpec struct {
 
 // causes lists every cause, in the order in which problems of one severity are shown. A root cause
 // comes before its usual consequences. In the advice for a queue's consumers, %[1]s stands for the
-// queue and %[2]s for the group.
+// queue and %[2]s for the group. In the advice for a lag or a loss, %s stands for a command.
 var causes = append([]causeSpec{
 	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
 		"This node serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
@@ -86,6 +90,9 @@ var causes = append([]causeSpec{
 	{CauseStarting, SeverityError, "Starting", "This node is still starting",
 		"If this lasts, read the node's log. A new cluster with a default retention waits until all its " +
 			"members have started.", "#node-still-starting"},
+	{CauseStale, SeverityError, "Out of date", "This node cannot tell whether the lakes are complete",
+		"Ask another node for the status. If this lasts, check this node's connection to the leader, its disk " +
+			"and its clock.", "#node-out-of-date"},
 	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The bucket rejects the credentials",
 		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart.",
 		"#wrong-credentials"},
@@ -115,8 +122,16 @@ var causes = append([]causeSpec{
 		"Fix what the message names. The queue is tried again every minute.", ""},
 	{CauseSinkStalled, SeverityError, "Stalled", "A node receives nothing from the leader",
 		"Check that node's network and log. The other nodes take over its queues.", "#node-down"},
-	{CauseUnclaimed, SeverityError, "No owner", "No node mirrors the queue",
-		"Check that the nodes have the same sink settings, and look for errors in their logs.", "#lag-keeps-growing"},
+	{CauseSinkOff, SeverityError, "Sink off", "No node runs a registered sink",
+		"Start the nodes with QUEEN_S3_EMBEDDED=true and the settings of this sink. If the sink is gone for " +
+			"good, run `%s`.", "#registered-but-not-mirrored"},
+	{CauseUnclaimed, SeverityError, "Not selected", "No node mirrors a registered queue",
+		"Add the queue to QUEEN_S3_QUEUES, and restart the nodes. If it should no longer be mirrored, run `%s`.",
+		"#registered-but-not-mirrored"},
+	{CauseRecordsLost, SeverityError, "Records lost", "Records were removed before they were mirrored",
+		"The manifests list the records under `lost`. Unless the queue was deleted, retention removed them: " +
+			"make the retention longer than the longest outage of the sink. An operator then clears this " +
+			"problem with `%s`.", "#records-missing-from-the-lake"},
 	{CauseNodeDown, SeverityWarning, "Node down", "A node is down",
 		"The other nodes take over its queues, and the node catches up when it returns. Start the node again, or " +
 			"replace it (docs/recovery.md), before another node fails.", "#node-down"},
@@ -137,13 +152,15 @@ var causes = append([]causeSpec{
 	{CauseLag, SeverityWarning, "Falling behind", "The lake is falling behind",
 		"The backlog is not shrinking. Check with `queen check` that the bucket responds. If it does, raise " +
 			"the fetch concurrency with `queen sink concurrency` (docs/tuning.md).", "#lag-keeps-growing"},
+	{CauseBackfill, SeverityWarning, "Catching up", "The lake is catching up",
+		"The backlog is shrinking, so there is nothing to do. `queen sink concurrency` can speed it up " +
+			"(docs/tuning.md).", "#lag-keeps-growing"},
 	{CauseIceberg, SeverityWarning, "Table behind", "The Iceberg table cannot be published",
 		"Fix what the message names. Mirroring goes on, readers see the last snapshot, and the table catches up " +
 			"by itself (docs/iceberg.md).", ""},
-	{CauseRecordsLost, SeverityWarning, "Records lost", "Records were removed before they were mirrored",
-		"The manifests list the records under `lost`. Unless the queue was deleted, retention removed them: " +
-			"make the retention longer than the longest outage of the bucket.",
-		"#records-missing-from-the-lake"},
+	{CauseTableBehind, SeverityWarning, "Table behind", "The Iceberg table lacks records that are in the lake",
+		"Start every node with QUEEN_S3_ICEBERG=true. The table then catches up by itself. If the tables are no " +
+			"longer wanted, run `%s`.", "#registered-but-not-mirrored"},
 	{CauseMissingQueue, SeverityWarning, "Missing queue", "The settings name a queue that does not exist",
 		"Mirroring begins with the first push to the queue. If the queue should already exist, check the " +
 			"spelling of its name in the settings.",
@@ -198,18 +215,18 @@ func diagnose(tenant string, err error) *Problem {
 	return p
 }
 
-// problemSet merges problems that have the same cause and tenant. The first problem added provides
-// the text.
+// problemSet merges problems that have the same cause, tenant and sink. The first problem added
+// provides the text.
 type problemSet map[problemKey]*Problem
 
 type problemKey struct {
-	cause  Cause
-	tenant string
+	cause        Cause
+	tenant, sink string
 }
 
 // add adds a problem that affects a node, a queue, or both. Pass 0 for no node and "" for no queue.
 func (s problemSet) add(p *Problem, tenant string, node int, queue string) {
-	key := problemKey{cause: p.Cause, tenant: tenant}
+	key := problemKey{cause: p.Cause, tenant: tenant, sink: p.Sink}
 	merged := s[key]
 	if merged == nil {
 		merged = new(*p)

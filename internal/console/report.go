@@ -103,7 +103,7 @@ func (c *Console) report(all bool) nodeReport {
 			Problems: sinkProblems(&s),
 		}
 		for _, q := range s.Queues {
-			deleted := q.State == status.Missing && cfg != nil && cfg.All && q.RecordsLost == 0
+			deleted := q.State == status.Missing && cfg != nil && cfg.All
 			if !deleted && (all || q.State != status.Held) {
 				sink.Queues = append(sink.Queues, queueReport{Name: q.Name, Mirror: c.mirror(&s, cfg, &q, r.Node.ID)})
 			}
@@ -139,7 +139,6 @@ func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Queue
 		LagSeconds:      q.LagSeconds,
 		CompleteThrough: string(q.CompleteThrough),
 		K:               q.K,
-		RecordsLost:     q.RecordsLost,
 		Iceberg:         q.Iceberg,
 	}
 	if q.OwnedHere {
@@ -164,7 +163,6 @@ func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Queue
 		retrying = q.OwnedHere && !e.Recovered && record.MicrosOf(c.opts.Now()).Sub(at) < recentError &&
 			m.LastError.Problem.Cause != CauseQueueError
 	}
-	shrinking := m.Backfill != nil && m.Backfill.ETASeconds != nil
 	switch {
 	case q.Reason == status.ReasonFailed && m.LastError != nil:
 		m.Problem = new(m.LastError.Problem)
@@ -173,14 +171,8 @@ func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Queue
 		if q.Reason == "" {
 			m.Problem.Severity = SeverityWarning
 		}
-	case q.Reason == status.ReasonUnclaimed:
-		m.Problem = newProblem(CauseUnclaimed, "The queue has had no owner for more than three windows.")
-	case q.Reason == status.ReasonLag && !shrinking:
-		m.Problem = newProblem(CauseLag, "The lag exceeds %v.", time.Duration(s.Health.LimitMs)*time.Millisecond)
 	case q.Iceberg != nil && q.Iceberg.LastError != "":
 		m.Problem = newProblem(CauseIceberg, "%s", q.Iceberg.LastError)
-	case q.RecordsLost > 0:
-		m.Problem = newProblem(CauseRecordsLost, "Records lost from queue %q: %d.", q.Name, q.RecordsLost)
 	case q.State == status.Missing:
 		m.Problem = newProblem(CauseMissingQueue, "The broker has no queue %q.", q.Name)
 	}

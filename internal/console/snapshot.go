@@ -15,6 +15,7 @@ import (
 
 	"queen/broker/raftnode"
 	"queen/internal/sink/status"
+	"queen/stages/record"
 )
 
 const (
@@ -41,6 +42,9 @@ type snapshot struct {
 	mirrors  map[string]map[string]*Mirror // by tenant and queue
 	problems []Problem                     // the most urgent first
 
+	noLeader  *Problem      // the problem that stops the whole cluster, or nil
+	checkedAt record.Micros // see Overview.CheckedAt
+
 	queueProblems map[queueKey][]Problem // the problems of each queue's consumers
 }
 
@@ -50,9 +54,23 @@ func (c *Console) snapshot() *snapshot {
 	defer c.refreshing.Unlock()
 	if c.latest == nil || c.opts.Now().Sub(c.latest.taken).Abs() >= snapshotTTL {
 		members := c.opts.Broker.Node().Membership()
+		var catchUpErr error
+		var catchingUp sync.WaitGroup
+		if members.Leader != nil {
+			catchingUp.Go(func() { catchUpErr = c.catchUp() })
+		}
 		reports := c.collect(members)
+		catchingUp.Wait()
 		c.latest = merge(reports, members.Leader != nil)
-		c.latest.addProblems(c.startProblems(members))
+
+		check := c.lakes.check()
+		now := record.MicrosOf(c.opts.Now())
+		stale := c.latest.noLeader
+		if stale == nil {
+			stale = cmp.Or(c.startProblem(), check.staleProblem(now, catchUpErr))
+			c.latest.addNodeProblem(stale, members.NodeID)
+		}
+		c.latest.addLakes(check, reports, now, stale)
 		c.latest.addProblems(c.settingsProblems(reports))
 		c.latest.addQueueProblems(c.consumers.problems())
 		c.latest.taken = c.opts.Now()
@@ -60,20 +78,38 @@ func (c *Console) snapshot() *snapshot {
 	return c.latest
 }
 
-// startProblems reports a node that knows a leader, but does not accept requests yet. If there is
-// no leader, merge has already named the cause.
-func (c *Console) startProblems(membership raftnode.Membership) problemSet {
-	if c.opts.Ready == nil || membership.Leader == nil {
+// catchUp waits until this node has applied what the leader has. Otherwise the node might miss a
+// registration, a loss or an acknowledgement.
+func (c *Console) catchUp() error {
+	ctx, cancel := withPeerTimeout(context.Background())
+	defer cancel()
+	if err := c.opts.Broker.CatchUp(ctx); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
+}
+
+// startProblem returns a problem if this node does not accept requests yet, and otherwise nil.
+func (c *Console) startProblem() *Problem {
+	if c.opts.Ready == nil {
 		return nil
 	}
 	select {
 	case <-c.opts.Ready:
 		return nil
 	default:
+		return newProblem(CauseStarting, "Pushes and pops to this node get 503.")
 	}
-	problems := problemSet{}
-	problems.add(newProblem(CauseStarting, "Pushes and pops to this node get 503."), "", membership.NodeID, "")
-	return problems
+}
+
+// addNodeProblem adds a problem of one node to a snapshot that is still being built, unless p is
+// nil.
+func (s *snapshot) addNodeProblem(p *Problem, node int) {
+	if p != nil {
+		problems := problemSet{}
+		problems.add(p, "", node, "")
+		s.addProblems(problems)
+	}
 }
 
 // collect returns a report for each member of the cluster, and for this node even if it is not a
@@ -132,6 +168,7 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 	}
 	problems := problemSet{}
 	noLeader := addClusterProblems(problems, s.nodes, hasLeader)
+	s.noLeader = noLeader
 
 	sinks := map[string]*Sink{}
 	for _, r := range reports {
@@ -175,12 +212,18 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 		summarize(sinks[tenant], s.mirrors[tenant], problems, noLeader)
 	}
 	for _, p := range problems {
-		if sink := sinks[p.Tenant]; sink != nil && sink.Severity != SeverityError {
-			sink.Severity = p.Severity
+		if sink := sinks[p.Tenant]; sink != nil {
+			sink.raiseSeverity(p.Severity)
 		}
 	}
 	s.addProblems(problems)
 	return s
+}
+
+func (s *Sink) raiseSeverity(severity Severity) {
+	if s.Severity != SeverityError {
+		s.Severity = severity
+	}
 }
 
 // addProblems adds problems to a snapshot that is still being built, and keeps them in order.
@@ -190,7 +233,7 @@ func (s *snapshot) addProblems(problems problemSet) {
 	}
 	slices.SortFunc(s.problems, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Severity, b.Severity), // "error" comes before "warning"
-			a.Cause.rank()-b.Cause.rank(), cmp.Compare(a.Tenant, b.Tenant))
+			a.Cause.rank()-b.Cause.rank(), cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Sink, b.Sink))
 	})
 }
 

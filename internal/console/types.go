@@ -14,10 +14,14 @@ type Overview struct {
 	Version  string `json:"version"` // the version of the node that responded
 	Tenant   string `json:"tenant"`
 	Operator bool   `json:"operator"`
-	// Problems lists errors before warnings. It is empty if the cluster is healthy.
+	// CheckedAt is the time on the log clock at which the lakes were last checked against the log.
+	CheckedAt string `json:"checkedAt"`
+	// Problems lists errors before warnings. It is empty if the cluster is healthy. Each record of
+	// a registered queue that is older than its sink's allowed lag is then in the lake, unless the
+	// sink is paused or an operator has acknowledged the record's loss.
 	Problems []Problem `json:"problems"`
 	Nodes    []Node    `json:"nodes"` // sorted by ID; empty unless the caller is an operator
-	Sinks    []Sink    `json:"sinks"` // sorted by tenant
+	Sinks    []Sink    `json:"sinks"` // those that run or are registered, sorted by tenant
 	Totals   Totals    `json:"totals"`
 }
 
@@ -40,10 +44,13 @@ type Problem struct {
 	Docs     string   `json:"docs"`   // a page of the documentation
 
 	Tenant     string   `json:"tenant,omitempty"` // the affected tenant; empty for a problem of the cluster
+	Sink       string   `json:"sink,omitempty"`   // the affected sink, if the problem is a lag or a loss
 	Nodes      []int    `json:"nodes,omitempty"`  // the affected nodes
 	Queues     []string `json:"queues,omitempty"` // the first 5 affected queues
 	QueueCount int      `json:"queueCount,omitempty"`
 	Group      string   `json:"group,omitempty"` // the affected consumer group of the first queue
+	// Through is the value for sinkapi.AcknowledgeRequest that acknowledges a problem's losses.
+	Through string `json:"through,omitempty"`
 }
 
 // Severity says how urgent a Problem is.
@@ -51,7 +58,7 @@ type Severity string
 
 // The severities.
 const (
-	SeverityError   Severity = "error" // records are not being stored or mirrored
+	SeverityError   Severity = "error" // records are lost, or are not being stored or mirrored
 	SeverityWarning Severity = "warning"
 )
 
@@ -85,7 +92,8 @@ type Node struct {
 	DiskGrowthBytesPerSecond int64 `json:"diskGrowthBytesPerSecond"`
 }
 
-// Sink describes the sink of one tenant. It combines the reports of all nodes.
+// Sink describes a sink of one tenant. It combines the sink's registration with the reports of all
+// nodes. If no node runs the sink, its format is unknown.
 type Sink struct {
 	Tenant      string `json:"tenant"`
 	Cluster     string `json:"cluster,omitempty"` // the tenant's name in the control plane
@@ -96,6 +104,15 @@ type Sink struct {
 	Format      string `json:"format"`
 	Compression string `json:"compression"`
 	Layout      string `json:"layout"`
+
+	Paused bool `json:"paused"` // the tenant's sink is disabled, or its cluster is suspended
+	Off    bool `json:"off"`    // the sink is registered and not paused, but no node that responds runs it
+	// AllowedLagSeconds is how old a record may be before the lake must have it. It is 0 if the
+	// sink is not registered.
+	AllowedLagSeconds float64 `json:"allowedLagSeconds"`
+	// AllowedTableLagSeconds is the same for the Iceberg tables. It is 0 if none are registered.
+	AllowedTableLagSeconds float64 `json:"allowedTableLagSeconds"`
+	RecordsLost            int64   `json:"recordsLost"` // not acknowledged yet
 
 	Severity   Severity  `json:"severity,omitempty"` // the severity of the sink's worst problem
 	Queues     int       `json:"queues"`
@@ -135,7 +152,7 @@ type Mirror struct {
 	LagSeconds      *float64   `json:"lagSeconds"`
 	CompleteThrough string     `json:"completeThrough,omitempty"`
 	K               uint64     `json:"k"`           // the last committed window, if the owner responded
-	RecordsLost     int64      `json:"recordsLost"` // counted since the owner started
+	RecordsLost     int64      `json:"recordsLost"` // not acknowledged yet
 	Backfill        *Backfill  `json:"backfill"`
 	Problem         *Problem   `json:"problem"`   // what is wrong now
 	LastError       *LastError `json:"lastError"` // stays after the queue has recovered
@@ -147,6 +164,12 @@ type Mirror struct {
 	// Mismatches has the owner's counts by typed column, as in the status of the sink.
 	Mismatches map[string]int64 `json:"mismatches,omitzero"`
 }
+
+// Values of Mirror.State in addition to the states that a sink reports.
+const (
+	StatePaused status.State = "paused" // the queue is not mirrored, on purpose
+	StateOff    status.State = "off"    // the queue is registered, but no node that responds has selected it
+)
 
 // LastError is the most recent error of a queue.
 type LastError struct {

@@ -33,12 +33,13 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 	s := c.snapshot()
 	tenant := req.Tenant.String()
 	out := Overview{
-		Version:  c.opts.Version,
-		Tenant:   tenant,
-		Operator: req.Operator,
-		Problems: []Problem{},
-		Nodes:    []Node{},
-		Sinks:    []Sink{},
+		Version:   c.opts.Version,
+		Tenant:    tenant,
+		Operator:  req.Operator,
+		CheckedAt: s.checkedAt.ISO(),
+		Problems:  []Problem{},
+		Nodes:     []Node{},
+		Sinks:     []Sink{},
 	}
 	for _, p := range s.problems {
 		if req.Operator {
@@ -85,7 +86,7 @@ func forTenant(p *Problem) *Problem {
 	p.Nodes = nil
 	switch p.Cause {
 	case CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
-		CauseStarting, CauseSinkCrashed, CauseSinkStalled:
+		CauseStarting, CauseStale, CauseSinkCrashed, CauseSinkStalled:
 		p.Detail = ""
 		p.Advice = "Tell the operator of this cluster."
 	}

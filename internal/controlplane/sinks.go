@@ -95,6 +95,20 @@ func (s *Store) Sinks(ctx context.Context) ([]Sink, error) {
 	return running, nil
 }
 
+// PausedTenants returns the UUIDs of the broker tenants whose sinks should not run now, because the
+// sink is disabled or its cluster is suspended. The call fails until the node has replayed its log.
+func (s *Store) PausedTenants() (map[string]bool, error) {
+	paused := map[string]bool{}
+	err := sinks.scan(s, func(tx *transaction, row *sinkRow) error {
+		c, err := tx.cluster(row.ClusterID)
+		if err == nil && !(row.Enabled && c.EffectiveStatus.Serving()) {
+			paused[row.BrokerTenant] = true
+		}
+		return err
+	})
+	return paused, err
+}
+
 func (s *Store) encrypt(plain secret.String) (envelope string, err error) {
 	if s.opts.Key == nil {
 		return "", CodeEncryptionRequired.Errorf(

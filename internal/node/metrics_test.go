@@ -12,6 +12,8 @@ import (
 	"github.com/prometheus/common/model"
 
 	"queen/internal/sink/status"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 var update = flag.Bool("update", false, "write the table of metrics in docs/reference/metrics.md")
@@ -19,6 +21,10 @@ var update = flag.Bool("update", false, "write the table of metrics in docs/refe
 // TestDocMetrics checks that the table in docs/reference/metrics.md lists the metrics of a node.
 func TestDocMetrics(t *testing.T) {
 	n, _ := openNode(t, t.TempDir())
+	err := n.broker.RegisterSink(t.Context(), record.DefaultTenant, sinkapi.SinkSpec{Name: "default", All: true})
+	if err != nil {
+		t.Fatal(err)
+	}
 	doRequest(t, "POST", n.URL()+"/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
 	doRequest(t, "GET", n.URL()+"/api/v1/pop/queue/q?consumerGroup=g", "")
 	_, scrape := doRequest(t, "GET", n.URL()+"/metrics/prometheus", "")

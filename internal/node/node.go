@@ -285,7 +285,7 @@ func (n *Node) newHandler(security api.Security) (*api.Handler, error) {
 		o.Tables = n.sink
 		o.Gatherers = []prometheus.Gatherer{n.sink}
 	}
-	o.Gatherers = append(o.Gatherers, n.processMetrics(), n.authMetrics)
+	o.Gatherers = append(o.Gatherers, n.console, n.processMetrics(), n.authMetrics)
 	o.Security = security
 	return api.New(o)
 }
@@ -295,6 +295,8 @@ func (n *Node) newConsole() *console.Console {
 	if n.sink != nil {
 		o.Sinks = n.sink
 	}
+	// The stored sinks can be read even if this node has the proxy off.
+	o.PausedTenants = controlplane.NewStore(controlplane.Options{Broker: n.broker}).PausedTenants
 	return console.New(o)
 }
 

@@ -47,6 +47,11 @@ func (o *logBuffer) String() string {
 // openNode starts a node on a free port with these settings.
 func openNode(t *testing.T, dir string, settings ...string) (*Node, *logBuffer) {
 	t.Helper()
+	return openNodeWithClock(t, dir, time.Now, settings...)
+}
+
+func openNodeWithClock(t *testing.T, dir string, now func() time.Time, settings ...string) (*Node, *logBuffer) {
+	t.Helper()
 	c, err := config.FromEnv(append(settings, "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+dir))
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +59,7 @@ func openNode(t *testing.T, dir string, settings ...string) (*Node, *logBuffer) 
 	logs := &logBuffer{}
 	n, err := New(Options{
 		Config:           c,
-		Now:              time.Now,
+		Now:              now,
 		Log:              logline.New(logs, false, time.Now),
 		Fatal:            func(err error) { t.Error("fatal:", err) },
 		Restart:          func() { t.Error("unexpected restart") },

@@ -29,6 +29,9 @@ type Pointer struct {
 	// Paused means that the queue is to be mirrored again, and waits until the operator has emptied
 	// its part of the lake.
 	Paused bool
+	// MinTS is the timestamp of the window's oldest record, or 0 if it has none or a resume has
+	// written the pointer. The status uses it for the lag of an Iceberg table.
+	MinTS record.Micros
 	// Columns are the window's typed columns, which the next window continues (see NextColumns).
 	Columns []LakeColumn
 }
@@ -42,6 +45,7 @@ type pointerJSON struct {
 	CommittedAtMs int64           `json:"committedAtMs"`
 	Series        Series          `json:"series,omitzero"`
 	Paused        bool            `json:"paused,omitempty"`
+	MinTS         record.Micros   `json:"minTs,omitempty"`
 	Columns       []LakeColumn    `json:"columns,omitempty"` // must be last (see cutColumns)
 }
 
@@ -60,6 +64,7 @@ func (p Pointer) Encode() ([]byte, error) {
 		CommittedAtMs: p.CommittedAtMs,
 		Series:        p.Series,
 		Paused:        p.Paused,
+		MinTS:         p.MinTS,
 		Columns:       p.Columns,
 	})
 }
@@ -93,7 +98,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 		into any
 	}{
 		{"manifest", &p.Manifest}, {"records", &p.Records}, {"bytes", &p.Bytes}, {"committedAtMs", &p.CommittedAtMs},
-		{"series", &p.Series}, {"paused", &p.Paused}, {"columns", &p.Columns},
+		{"series", &p.Series}, {"paused", &p.Paused}, {"minTs", &p.MinTS}, {"columns", &p.Columns},
 	} {
 		if text, ok := members[f.name]; ok {
 			if err := json.Unmarshal(text, f.into); err != nil {

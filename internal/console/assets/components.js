@@ -237,6 +237,8 @@ const STATES = {
   claiming: ["none", "Waiting for an owner"],
   restoring: ["none", "Starting"],
   held: ["warning", "Owner not responding"],
+  paused: ["none", "Paused"],
+  off: ["warning", "Not running"],
   failed: ["error", "Stopped"],
   crashed: ["error", "Stopped"],
 };

@@ -89,7 +89,11 @@ function Nodes({ nodes }) {
 const SINK_STATES = { error: "Failing", warning: "Warning", ok: "Healthy" };
 const FORMATS = { jsonl: "JSONL", parquet: "Parquet" };
 
-const SinkBadge = ({ sink: { severity = "ok" } }) => html`<${Badge} tone=${severity}>${SINK_STATES[severity]}<//>`;
+function SinkBadge({ sink: { severity, paused, off } }) {
+  if (paused && !severity) return html`<${Badge} tone="none">Paused<//>`;
+  if (off && !severity) return html`<${Badge} tone="warning">Not running<//>`;
+  return html`<${Badge} tone=${severity ?? "ok"}>${SINK_STATES[severity ?? "ok"]}<//>`;
+}
 
 const lakeURL = (sink) => (sink.bucket ? `s3://${sink.bucket}/${sink.prefix}` : "–");
 
@@ -116,6 +120,7 @@ function Sink({ sink }) {
           sink.cluster && ["Tenant", sink.cluster],
           ["Lake", lakeURL(sink)],
           sink.endpoint && ["Endpoint", sink.endpoint],
+          sink.allowedLagSeconds > 0 && ["Allowed lag", format.duration(sink.allowedLagSeconds)],
           sink.format && ["Format", `${FORMATS[sink.format]}, ${sink.compression}, ${sink.layout}`],
           sink.fetchConcurrency.effective > 0 && ["Fetch concurrency", concurrencyText(sink.fetchConcurrency)],
         ]}
@@ -146,7 +151,7 @@ function OtherSinks({ sinks, ownTenant }) {
   const rows = sinks.toSorted((a, b) => urgency(a) - urgency(b));
   return html`
     <${Card} id="tenants" title="Sinks of other tenants">
-      <${Table} columns=${columns} rows=${rows} rowKey=${(s) => s.tenant} pageSize=${25} />
+      <${Table} columns=${columns} rows=${rows} rowKey=${(s) => s.tenant + s.name} pageSize=${25} />
     <//>
   `;
 }

@@ -1,0 +1,162 @@
+package state
+
+import (
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"queen/broker/kv"
+	"queen/broker/retention"
+	"queen/broker/segment"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// Backlog says what a registered sink still has to do for one queue name. It depends only on the
+// replicated state, so every node can compute it, whether or not any node runs the sink. Records
+// that were removed unread are not a backlog, but a loss (loss_tally.go).
+type Backlog struct {
+	Queue   string
+	Deleted bool // no queue has the name now
+	Paused  bool // see sinkapi.Pointer.Paused
+	// Lake is the timestamp of the oldest record that no committed window has, or retention.Forever.
+	Lake record.Micros
+	// Table is at or below the timestamp of the oldest committed record that the Iceberg table
+	// lacks. It is retention.Forever if the table lacks none, or if no tables are registered.
+	Table record.Micros
+}
+
+// Backlogs returns the backlog of each queue that a sink covers, sorted by name. A deleted queue is
+// included while the lake or the table lacks some of its records.
+//
+// The state is locked for one queue at a time, for a few lookups. Commands are applied in
+// between, so each Backlog is from some moment during the call.
+func (s *State) Backlogs(tenant [16]byte, sink sinkapi.Registration) (backlogs []Backlog, _ error) {
+	names, err := s.backlogNames(tenant, sink)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		b, covered, err := s.backlog(tenant, sink, name)
+		if err != nil {
+			return nil, err
+		}
+		done := b.Deleted && min(b.Lake, b.Table) == retention.Forever
+		if covered && !done {
+			backlogs = append(backlogs, b)
+		}
+	}
+	return backlogs, nil
+}
+
+// backlogNames returns the queue names for which a sink may have a backlog, sorted.
+func (s *State) backlogNames(tenant [16]byte, sink sinkapi.Registration) ([]string, error) {
+	names := map[string]bool{}
+	err := s.Read(func(r *Reader) error {
+		if t := s.tenants[tenant]; t != nil {
+			for _, q := range slices.Concat(t.queues, t.hidden) {
+				names[q.config.Name] = true
+			}
+		}
+		return nil
+	})
+	if err == nil && sink.Iceberg {
+		// Of a deleted queue whose table is behind, only the sink's entries may be left.
+		prefix := sinkPrefix + sink.Name + ":"
+		err = s.ScanDocuments(tenant, SinkNamespace, prefix, func(_ *Reader, entry kv.Entry) error {
+			escaped, isPointer := strings.CutSuffix(entry.Key[len(prefix):], ":committed")
+			if name, err := url.PathUnescape(escaped); isPointer && err == nil {
+				names[name] = true
+			}
+			return nil
+		})
+	}
+	return slices.Sorted(maps.Keys(names)), err
+}
+
+func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string) (b Backlog, covered bool, _ error) {
+	type unreadSpan struct {
+		retention.Span
+		log segment.View
+	}
+	var unread []unreadSpan
+	b = Backlog{Queue: name, Lake: retention.Forever, Table: retention.Forever}
+	err := s.Read(func(r *Reader) error {
+		reader := r.sinkReader(tenant)
+		progress, found, err := reader.readSink(sink.Name, name)
+		covered = found && !progress.Retired
+		if !covered || err != nil {
+			return err
+		}
+		// A deleted queue still has records for the sink if it is kept for the sink's open window,
+		// or if its records have not all been counted as lost yet.
+		queues := slices.DeleteFunc(s.hiddenQueues(queueName{tenant: tenant, name: name}), func(q *queue) bool {
+			return q.deletion == nil && !slices.Contains(q.holds, windowHold{sink: sink.Name, window: progress.Open})
+		})
+		live := s.findQueue(tenant, name)
+		b.Deleted = live == nil
+		if live != nil {
+			queues = append(queues, live)
+		}
+		for _, q := range queues {
+			for _, span := range q.removed.Live(progress.Position, q.last+1) {
+				unread = append(unread, unreadSpan{Span: span, log: r.Segments(q.config.ID)})
+			}
+		}
+		value, err := reader.get(sinkKeyPrefix(sink.Name, name) + "committed")
+		// With a missing or invalid pointer nothing counts as committed, so b.Lake has all records.
+		pointer, _ := sinkapi.ParsePointerWithoutColumns(value)
+		b.Paused = pointer.Paused
+		if err == nil && sink.Iceberg && pointer.K > 0 {
+			b.Table, err = reader.oldestUnpublished(sink, name, pointer)
+		}
+		return err
+	})
+	if err != nil {
+		return b, false, err
+	}
+	// This may read an index file, so it runs without the lock.
+	for _, span := range unread {
+		oldest, ok, err := span.log.OldestTimestamp(span.From)
+		if err != nil {
+			return b, false, err
+		}
+		if ok && oldest < span.To {
+			b.Lake = min(b.Lake, oldest)
+		}
+	}
+	return b, covered, nil
+}
+
+// oldestUnpublished returns Backlog.Table. The log may no longer have the records of a committed
+// window, so the result comes from the commit pointer and the table's entry alone. It is exact if
+// the table lacks one window. Otherwise it is the end of the table's last window.
+func (r sinkReader) oldestUnpublished(
+	sink sinkapi.Registration, queue string, pointer sinkapi.Pointer,
+) (record.Micros, error) {
+	value, err := r.get(sinkapi.TableKey(sink.Name, queue))
+	if err != nil {
+		return 0, err
+	}
+	var published sinkapi.TableVersion
+	table, invalid := sinkapi.ParseTable(value)
+	if invalid == nil && table.Location == sinkapi.TableRoot(sink.Lake, uuid.UUID(r.tenant).String(), queue) {
+		published = table.Published
+	}
+	// After a move or a remirror, the earlier windows are not in this lake. A resume leaves them.
+	series := pointer.SeriesIn(sink.Location())
+	if series.Origin != sinkapi.OriginResume && published.K+1 < series.First {
+		published = sinkapi.TableVersion{K: series.First - 1, End: series.From}
+	}
+	lacksOne := published.K+1 == pointer.K
+	switch {
+	case published.K >= pointer.K, lacksOne && pointer.Records == 0:
+		return retention.Forever, nil
+	case lacksOne:
+		return max(published.End, pointer.MinTS), nil
+	}
+	return published.End, nil
+}

@@ -1,0 +1,132 @@
+package state
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"queen/broker/kv"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// The lost ranges of a sink are deleted as soon as a manifest lists them (lost.go), but an operator
+// has to hear of a loss even if nobody looked at that moment. So each command that loses records
+// also adds them to a tally: a KV entry per sink and queue name, which only an acknowledgement
+// deletes. The entries belong to RegistrationTenant, which no client can reach. They outlive the
+// queue and the sink's registration.
+//
+// Records that are removed while a sink is unregistered are no loss, unless the sink is registered
+// again and continues where it stopped. They have a tally of their own, which counts only while the
+// sink covers the queue.
+const tallyNamespace = "losses"
+
+// lossKind says why records are missing.
+type lossKind string
+
+const (
+	lossRemoved      lossKind = "removed"      // retention or a delete removed them unread
+	lossUnregistered lossKind = "unregistered" // the same, while the sink did not cover the queue
+)
+
+// tallyEntry is the value of a tally. The time of the last loss is the time of the entry's last
+// update.
+type tallyEntry struct {
+	Tenant  uuid.UUID `json:"tenant"`
+	Sink    string    `json:"sink"`
+	Queue   string    `json:"queue"`
+	Kind    lossKind  `json:"kind"`
+	Records int64     `json:"records"`
+}
+
+// tallyLoss adds records to a tally.
+func (tx *transaction) tallyLoss(sink sinkID, queue string, kind lossKind, records int64) error {
+	m := &tx.s.meta
+	key := tallyPrefix(sink.tenant) + sink.name + ":" + record.EscapeName(queue) + ":" + string(kind)
+	doc, found, err := kv.Find(tx.documents(), RegistrationTenant, m.now, m.ttlNow, tallyNamespace, key)
+	if err != nil {
+		return err
+	}
+	tally := tallyEntry{Tenant: sink.tenant, Sink: sink.name, Queue: queue, Kind: kind}
+	if found {
+		if err := json.Unmarshal(doc.Value, &tally); err != nil {
+			return fmt.Errorf("tally %q: %w", key, err)
+		}
+	}
+	tally.Records += records
+	op := kv.Op{Kind: kv.Put, NS: tallyNamespace, Key: key, Forever: true}
+	if op.Value, err = sinkapi.MarshalEntry(tally); err != nil {
+		return err
+	}
+	_, err = kv.Apply(tx.documents(), RegistrationTenant, m.now, m.ttlNow, []kv.Op{op})
+	return err
+}
+
+func tallyPrefix(tenant [16]byte) string { return uuid.UUID(tenant).String() + ":" }
+
+// LossTally counts the records of one queue name that a sink has lost since an operator last
+// acknowledged a loss of that queue. A sink and a queue may have more than one LossTally.
+type LossTally struct {
+	Tenant      [16]byte
+	Sink, Queue string
+	Records     int64
+	Last        record.Micros // when the last of the records was lost, on the log clock
+
+	key     string
+	version uint64
+}
+
+// AcknowledgeOp returns the operation that deletes the tally, for a KV batch of RegistrationTenant.
+// The operation does nothing if more records have been lost since the tally was read.
+func (t LossTally) AcknowledgeOp() kv.Op {
+	return kv.Op{Kind: kv.Delete, NS: tallyNamespace, Key: t.key, Expect: &t.version}
+}
+
+// LossTallies returns the unacknowledged losses of all tenants, grouped by tenant and sink. Commands
+// are applied during the call, so a loss that happens meanwhile may be missing.
+func (s *State) LossTallies() ([]LossTally, error) { return s.lossTallies("") }
+
+// SinkLossTallies is LossTallies for one sink.
+func (s *State) SinkLossTallies(tenant [16]byte, sink string) ([]LossTally, error) {
+	return s.lossTallies(tallyPrefix(tenant) + sink + ":")
+}
+
+func (s *State) lossTallies(prefix string) (tallies []LossTally, _ error) {
+	coverage := map[[16]byte]func(sink, queue string) bool{}
+	err := s.ScanDocuments(RegistrationTenant, tallyNamespace, prefix, func(r *Reader, entry kv.Entry) error {
+		var t tallyEntry
+		if err := json.Unmarshal(entry.Value, &t); err != nil {
+			return fmt.Errorf("tally %q: %w", entry.Key, err)
+		}
+		if t.Kind == lossUnregistered {
+			if coverage[t.Tenant] == nil {
+				coverage[t.Tenant] = r.coverageOf(t.Tenant)
+			}
+			if !coverage[t.Tenant](t.Sink, t.Queue) {
+				return nil
+			}
+		}
+		tallies = append(tallies, LossTally{
+			Tenant:  t.Tenant,
+			Sink:    t.Sink,
+			Queue:   t.Queue,
+			Records: t.Records,
+			Last:    entry.Updated,
+			key:     entry.Key,
+			version: entry.Version,
+		})
+		return nil
+	})
+	return tallies, err
+}
+
+// PurgeTalliesOps returns operations that delete some of a tenant's tallies, for a KV batch of
+// RegistrationTenant. It returns none if the tenant has no tally.
+func (r *Reader) PurgeTalliesOps(tenant [16]byte) (ops []kv.Op, _ error) {
+	entries, _, err := r.Documents(RegistrationTenant, tallyNamespace, tallyPrefix(tenant), kv.MaxOps)
+	for _, entry := range entries {
+		ops = append(ops, kv.Op{Kind: kv.Delete, NS: tallyNamespace, Key: entry.Key})
+	}
+	return ops, err
+}

@@ -1,0 +1,400 @@
+package console
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/retention"
+	"queen/broker/state"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// A sink reports only the queues that it runs, and forgets its losses when it restarts. So what the
+// lakes lack is computed here, from the replicated state alone. The reports of the nodes only help
+// to name the cause.
+//
+// Invariant: if the status has no problem, then at Overview.CheckedAt each record of a registered
+// queue was younger than its sink's allowed lag, was in the lake (and the table), or was part of an
+// acknowledged loss. Paused sinks and queues are exempt from the lag, but not from losses.
+
+const (
+	// tableAllowance is how much a table may lag in addition to its lake. It covers the second
+	// between two versions of a table, and the time that it takes to write a version.
+	tableAllowance = 10 * time.Second
+	// maxStateAge is how old a node's state may be before the node cannot vouch for the lakes. It
+	// is less than any allowed lag. The alert QueenNodeBehind has the same threshold.
+	maxStateAge = 30 * time.Second
+	// A check is reused for reusePerQueue for each queue and loss that it has found, and for at
+	// most maxReuse. That keeps the checks to a few percent of one core, however many clients ask.
+	reusePerQueue = time.Millisecond
+	maxReuse      = 10 * time.Second
+)
+
+// sinkKey names a sink among those of all tenants.
+type sinkKey struct{ tenant, name string }
+
+// lakeCheck is what the replicated state says about the lakes. It is immutable.
+type lakeCheck struct {
+	at    record.Micros // the log clock when the check began
+	sinks []*sinkCheck  // the sinks that are registered or have losses, sorted by tenant and name
+	err   error         // if set, sinks is empty
+}
+
+type sinkCheck struct {
+	sinkKey
+	registration *sinkapi.Registration // nil if the sink has only left losses behind
+	paused       bool
+	backlogs     []state.Backlog
+	losses       []state.LossTally
+}
+
+// lakeChecker checks the lakes on demand. It is safe for concurrent use.
+type lakeChecker struct {
+	opts Options
+
+	mu     sync.Mutex
+	latest *lakeCheck
+	taken  time.Time
+	reuse  time.Duration
+}
+
+// check returns a recent check.
+func (c *lakeChecker) check() *lakeCheck {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.opts.Now().Sub(c.taken).Abs() < c.reuse {
+		return c.latest
+	}
+	c.latest = &lakeCheck{at: c.opts.Broker.State().Now()}
+	c.latest.sinks, c.latest.err = c.checkSinks()
+	c.taken = c.opts.Now()
+	c.reuse = 0
+	for _, sink := range c.latest.sinks {
+		c.reuse = min(c.reuse+time.Duration(len(sink.backlogs)+len(sink.losses))*reusePerQueue, maxReuse)
+	}
+	return c.latest
+}
+
+func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
+	st := c.opts.Broker.State()
+	var tenants [][16]byte
+	err := st.ScanRegisteredTenants(func(tenant [16]byte) { tenants = append(tenants, tenant) })
+	paused, pausedErr := c.opts.PausedTenants()
+	if err := errors.Join(err, pausedErr); err != nil {
+		return nil, err
+	}
+	byKey := map[sinkKey]*sinkCheck{}
+	find := func(tenant [16]byte, name string) *sinkCheck {
+		key := sinkKey{tenant: uuid.UUID(tenant).String(), name: name}
+		if byKey[key] == nil {
+			byKey[key] = &sinkCheck{sinkKey: key}
+			sinks = append(sinks, byKey[key])
+		}
+		return byKey[key]
+	}
+	for _, tenant := range tenants {
+		var registered sinkapi.Registrations
+		err := st.Read(func(rd *state.Reader) (err error) {
+			registered, err = rd.Registrations(tenant)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		for _, r := range registered {
+			sink := find(tenant, r.Name)
+			sink.registration = &r
+			sink.paused = paused[sink.tenant]
+			if sink.backlogs, err = st.Backlogs(tenant, r); err != nil {
+				return nil, err
+			}
+		}
+	}
+	// Retention turns a backlog into a loss. Reading the losses last ensures that such records are
+	// seen at least once.
+	losses, err := st.LossTallies()
+	if err != nil {
+		return nil, err
+	}
+	for _, loss := range losses {
+		sink := find(loss.Tenant, loss.Sink)
+		sink.losses = append(sink.losses, loss)
+	}
+	slices.SortFunc(sinks, func(a, b *sinkCheck) int {
+		return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.name, b.name))
+	})
+	return sinks, nil
+}
+
+func (s *sinkCheck) allowedLag() time.Duration { return s.registration.Wait.Sub(0) }
+
+func (s *sinkCheck) allowedTableLag() time.Duration { return s.allowedLag() + tableAllowance }
+
+// overdue reports whether, at the time now, the lake and the table lack records of a queue that are
+// older than the allowed lag.
+func (s *sinkCheck) overdue(b state.Backlog, now record.Micros) (lake, table bool) {
+	if s.paused || b.Paused {
+		return false, false
+	}
+	return age(b.Lake, now) > s.allowedLag(), age(b.Table, now) > s.allowedTableLag()
+}
+
+// age returns the age of a timestamp of a state.Backlog, which is 0 if there is no backlog.
+func age(ts, now record.Micros) time.Duration {
+	if ts == retention.Forever {
+		return 0
+	}
+	return max(now.Sub(ts), 0)
+}
+
+func (s *sinkCheck) lostRecords() (records int64) {
+	for _, loss := range s.losses {
+		records += loss.Records
+	}
+	return records
+}
+
+// staleProblem returns a problem if a check says too little about the present, and otherwise nil.
+// catchUpErr is the result of waiting for the leader's state before the check.
+func (l *lakeCheck) staleProblem(now record.Micros, catchUpErr error) *Problem {
+	switch {
+	case l.err != nil:
+		return newProblem(CauseStale, "The node cannot read its state: %v", l.err)
+	case catchUpErr != nil:
+		return newProblem(CauseStale, "The node has not caught up with the leader: %v", catchUpErr)
+	case now.Sub(l.at) > maxStateAge:
+		return newProblem(CauseStale, "The newest raft entry that the node has applied is %v old.",
+			now.Sub(l.at).Round(time.Second))
+	}
+	return nil
+}
+
+// addLakes adds the registered sinks and their problems to a snapshot that is still being built.
+// stale, unless it is nil, is the problem that makes the check out of date. Lags are then not
+// reported.
+func (s *snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.Micros, stale *Problem) {
+	s.checkedAt = check.at
+	now = max(now, check.at)
+	running := runningSinks(reports)
+	shown := map[sinkKey]*Sink{}
+	for _, sink := range s.sinks {
+		shown[sinkKey{tenant: sink.Tenant, name: sink.Name}] = sink
+	}
+	problems := problemSet{}
+	for _, c := range check.sinks {
+		if c.registration != nil {
+			if shown[c.sinkKey] == nil {
+				shown[c.sinkKey] = &Sink{Tenant: c.tenant, Name: c.name}
+				s.sinks = append(s.sinks, shown[c.sinkKey])
+			}
+			c.describe(shown[c.sinkKey], running[c.sinkKey], now)
+			s.addBacklogs(c, running[c.sinkKey], now, stale, problems)
+		}
+		s.addLosses(c, problems)
+	}
+	for key, p := range problems {
+		if sink := shown[sinkKey{tenant: key.tenant, name: key.sink}]; sink != nil {
+			sink.raiseSeverity(p.Severity)
+		}
+	}
+	if stale != nil {
+		for _, sink := range s.sinks {
+			sink.raiseSeverity(stale.Severity)
+		}
+	}
+	slices.SortStableFunc(s.sinks, func(a, b *Sink) int { return cmp.Compare(a.Tenant, b.Tenant) })
+	s.addProblems(problems)
+}
+
+// runningSink is what the nodes that respond do for one sink.
+type runningSink struct {
+	failing bool               // a node reports a problem of the whole sink
+	queues  map[string]*Mirror // the queues that a node has selected
+}
+
+func runningSinks(reports []nodeReport) map[sinkKey]*runningSink {
+	running := map[sinkKey]*runningSink{}
+	for _, r := range reports {
+		for _, sink := range r.Sinks {
+			key := sinkKey{tenant: sink.Sink.Tenant, name: sink.Sink.Name}
+			if running[key] == nil {
+				running[key] = &runningSink{queues: map[string]*Mirror{}}
+			}
+			run := running[key]
+			run.failing = run.failing || len(sink.Problems) > 0
+			for _, q := range sink.Queues {
+				if known := run.queues[q.Name]; known == nil || authority(&q.Mirror) > authority(known) {
+					run.queues[q.Name] = &q.Mirror
+				}
+			}
+		}
+	}
+	return running
+}
+
+// mirror returns what the nodes report about a queue, or nil. The receiver may be nil.
+func (r *runningSink) mirror(queue string) *Mirror {
+	if r == nil {
+		return nil
+	}
+	return r.queues[queue]
+}
+
+// describe completes the description of a registered sink. run is nil if no node runs the sink.
+func (s *sinkCheck) describe(sink *Sink, run *runningSink, now record.Micros) {
+	if sink.Bucket == "" {
+		sink.Endpoint = s.registration.Endpoint
+		sink.Bucket, sink.Prefix = s.registration.Location().Split()
+	}
+	sink.Paused = s.paused
+	sink.Off = run == nil && !s.paused
+	sink.AllowedLagSeconds = s.allowedLag().Seconds()
+	if s.registration.Iceberg {
+		sink.AllowedTableLagSeconds = s.allowedTableLag().Seconds()
+	}
+	sink.RecordsLost = s.lostRecords()
+	for _, b := range s.backlogs {
+		if b.Deleted || run.mirror(b.Queue) != nil {
+			continue
+		}
+		sink.Queues++
+		if lag := lagSeconds(b, now); sink.LagSeconds == nil || *lag > *sink.LagSeconds {
+			sink.LagSeconds = lag
+		}
+	}
+}
+
+func lagSeconds(b state.Backlog, now record.Micros) *float64 {
+	return new(age(b.Lake, now).Round(time.Millisecond).Seconds())
+}
+
+// addBacklogs adds the queues of a registered sink that no node reports, and adds the queues that
+// lag too far to problems. run is nil if no node runs the sink.
+func (s *snapshot) addBacklogs(c *sinkCheck, run *runningSink, now record.Micros, stale *Problem, problems problemSet) {
+	if s.mirrors[c.tenant] == nil {
+		s.mirrors[c.tenant] = map[string]*Mirror{}
+	}
+	for _, b := range c.backlogs {
+		m := s.mirrors[c.tenant][b.Queue]
+		if m == nil {
+			m = &Mirror{State: StateOff, LagSeconds: lagSeconds(b, now), Problem: stale}
+			s.mirrors[c.tenant][b.Queue] = m
+		}
+		if c.paused || b.Paused {
+			m.State = StatePaused
+		}
+		p := c.lagProblem(b, run, now)
+		if p == nil || stale != nil {
+			continue
+		}
+		// Name a cause instead of its consequence. The snapshot has both of these problems already.
+		reported := run.mirror(b.Queue)
+		sinkFails := reported == nil && run != nil && run.failing
+		queueFails := reported != nil && m.Problem != nil && m.Problem.Cause.rank() < p.Cause.rank()
+		if sinkFails || queueFails {
+			continue
+		}
+		node := 0
+		if reported != nil {
+			node = reported.OwnerNode
+		}
+		problems.add(p, c.tenant, node, b.Queue)
+		m.Problem = p
+	}
+}
+
+// addLosses adds the losses of a sink to its queues and to problems.
+func (s *snapshot) addLosses(c *sinkCheck, problems problemSet) {
+	p := c.lossProblem(s.checkedAt)
+	for i, loss := range c.losses {
+		if i == 0 || c.losses[i-1].Queue != loss.Queue { // the tallies of one queue are adjacent
+			problems.add(p, c.tenant, 0, loss.Queue)
+		}
+		if m := s.mirrors[c.tenant][loss.Queue]; m != nil {
+			m.RecordsLost += loss.Records
+			m.Problem = cmp.Or(m.Problem, p)
+		}
+	}
+}
+
+// lagProblem returns the problem of a queue whose backlog is too old, or nil. run is nil if no node
+// runs the sink.
+func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Micros) *Problem {
+	lake, table := s.overdue(b, now)
+	if !lake && !table {
+		return nil
+	}
+	detail := fmt.Sprintf("Sink %q has not mirrored a record of queue %.256q that is %v old. The allowed lag is %v.",
+		s.name, b.Queue, age(b.Lake, now).Round(time.Second), s.allowedLag())
+	if !lake {
+		detail = fmt.Sprintf("Sink %q has not published records of queue %.256q within the allowed %v.",
+			s.name, b.Queue, s.allowedTableLag())
+	}
+	unregister := "queen sink unregister " + argument(s.name, "SINK")
+	var cause Cause
+	switch m := run.mirror(b.Queue); {
+	case run == nil:
+		cause = CauseSinkOff
+	case !lake && (m != nil || b.Deleted):
+		cause = CauseTableBehind
+		unregister += " --tables"
+	case m == nil:
+		cause = CauseUnclaimed
+		unregister += " --queue " + s.selection(b.Queue)
+	case m.Backfill != nil && m.Backfill.ETASeconds != nil:
+		cause = CauseBackfill
+	default:
+		cause = CauseLag
+	}
+	p := newProblem(cause, "%s", detail)
+	p.Sink = s.name
+	switch {
+	case cause == CauseLag || cause == CauseBackfill:
+	case s.tenant == record.DefaultTenant:
+		p.Advice = fmt.Sprintf(p.Advice, unregister)
+	default: // the settings of a tenant's sink are in the log, so only a node can be at fault
+		p.Advice = "The operator has to start every node with QUEEN_S3_EMBEDDED=true and the proxy, and to look " +
+			"for errors in the logs. If the sink is no longer wanted, disable or delete it (docs/tenants.md)."
+	}
+	return p
+}
+
+// selection returns the entry of QUEEN_S3_QUEUES that has registered a queue, quoted for a shell.
+func (s *sinkCheck) selection(queue string) string {
+	if slices.ContainsFunc(s.registration.Selections, func(s sinkapi.Selection) bool { return s.All }) {
+		return "'*'"
+	}
+	return argument(queue, "QUEUE")
+}
+
+// lossProblem returns the problem of a sink that has losses, and otherwise nil. The check began at
+// checkedAt, and may have missed later losses. So the advice does not acknowledge those.
+func (s *sinkCheck) lossProblem(checkedAt record.Micros) *Problem {
+	if len(s.losses) == 0 {
+		return nil
+	}
+	last := slices.MaxFunc(s.losses, func(a, b state.LossTally) int { return cmp.Compare(a.Last, b.Last) })
+	p := newProblem(CauseRecordsLost, "Records lost by sink %q: %d. The last loss was from queue %.256q, at %s.",
+		s.name, s.lostRecords(), last.Queue, last.Last.ISO())
+	p.Sink = s.name
+	p.Through = min(last.Last, checkedAt).ISO()
+	p.Advice = fmt.Sprintf(p.Advice,
+		AcknowledgeCommand(sinkapi.AcknowledgeRequest{Tenant: s.tenant, Sink: s.name, Through: p.Through}))
+	return p
+}
+
+// AcknowledgeCommand returns the command line that sends a request.
+func AcknowledgeCommand(req sinkapi.AcknowledgeRequest) string {
+	command := "queen sink acknowledge " + argument(req.Sink, "SINK")
+	if req.Tenant != "" && req.Tenant != record.DefaultTenant {
+		command += " --tenant " + req.Tenant
+	}
+	return command + " --through " + req.Through
+}

@@ -1,0 +1,206 @@
+package node
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"queen/broker/api"
+	"queen/internal/console"
+	"queen/stages/sinkapi"
+)
+
+// pastAllowedLag is more than the allowed lag of a lake or a table with windows of 100 ms.
+const pastAllowedLag = 2 * time.Minute
+
+// healthFixture is a node that restarts with other settings, and whose clock can jump ahead.
+type healthFixture struct {
+	t        *testing.T
+	dir      string
+	endpoint string
+	skipped  atomic.Int64 // nanoseconds
+	node     *Node
+}
+
+func newHealthFixture(t *testing.T) *healthFixture {
+	_, endpoint := openBucket(t, s3Secret)
+	return &healthFixture{t: t, dir: t.TempDir(), endpoint: endpoint}
+}
+
+// sink returns the settings of a sink that mirrors the queues orders and clicks.
+func (f *healthFixture) sink(overrides ...string) []string {
+	return slices.Concat(overrides, []string{
+		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders,clicks", "QUEEN_S3_REGION=r", "QUEEN_S3_BUCKET=lake",
+		"QUEEN_S3_ENDPOINT=" + f.endpoint, "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_ACCESS_KEY=queen",
+		"QUEEN_S3_SECRET_KEY=" + s3Secret, "QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100",
+		"QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=20", "QUEEN_S3_FORMAT=parquet",
+	})
+}
+
+func (f *healthFixture) restart(settings ...string) {
+	f.t.Helper()
+	if f.node != nil {
+		if err := f.node.Close(f.t.Context()); err != nil {
+			f.t.Fatal(err)
+		}
+	}
+	now := func() time.Time { return time.Now().Add(time.Duration(f.skipped.Load())) }
+	f.node, _ = openNodeWithClock(f.t, f.dir, now, settings...)
+}
+
+func (f *healthFixture) call(status int, method, path, body string) string {
+	f.t.Helper()
+	return identity{url: f.node.URL()}.expect(f.t, status, method, path, body)
+}
+
+func (f *healthFixture) push() {
+	f.t.Helper()
+	f.call(201, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":1},{"queue":"clicks","payload":2}]}`)
+}
+
+// await moves the clock ahead, and waits until the status has the wanted problems, such as
+// "lag default[orders]". It returns the status.
+func (f *healthFixture) await(skip time.Duration, want string) (overview console.Overview) {
+	f.t.Helper()
+	f.skipped.Add(int64(skip))
+	last := "?"
+	waitUntil(f.t, fmt.Sprintf("the problems are %q", want), func() bool {
+		overview = console.Overview{}
+		if err := json.Unmarshal([]byte(f.call(200, "GET", api.ConsolePath+"overview", "")), &overview); err != nil {
+			f.t.Fatal(err)
+		}
+		var problems []string
+		for _, p := range overview.Problems {
+			if p.Cause != console.CauseDiskLow { // depends on the machine
+				problems = append(problems, fmt.Sprint(p.Cause, " ", p.Sink, p.Queues))
+			}
+		}
+		if got := strings.Join(problems, ", "); got != last {
+			last = got
+			f.t.Logf("problems: %q", got)
+		}
+		return last == want
+	})
+	return overview
+}
+
+func (f *healthFixture) expectMetrics(series ...string) {
+	f.t.Helper()
+	waitUntil(f.t, fmt.Sprint("the metrics have ", series), func() bool {
+		lines := strings.Split(f.call(200, "GET", "/metrics/prometheus", ""), "\n")
+		return !slices.ContainsFunc(series, func(s string) bool { return !slices.Contains(lines, s) })
+	})
+}
+
+func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
+	for name, c := range map[string]struct {
+		first, second   []string // added to the sink's settings; a nil second turns the sink off
+		problem, advice string
+		metric          string
+		unregister      string
+	}{
+		"sink off": {
+			problem:    "sink_off default[clicks orders]",
+			advice:     "`queen sink unregister default`",
+			metric:     `queen_sink_overdue_queues{sink="default"} 2`,
+			unregister: `{"sink":"default"}`,
+		},
+		"queue dropped": {
+			second:     []string{"QUEEN_S3_QUEUES=orders"},
+			problem:    "unclaimed default[clicks]",
+			advice:     "`queen sink unregister default --queue clicks`",
+			metric:     `queen_sink_overdue_queues{sink="default"} 1`,
+			unregister: `{"sink":"default","queue":"clicks"}`,
+		},
+		"list instead of all": {
+			first:      []string{"QUEEN_S3_QUEUES=*"},
+			second:     []string{"QUEEN_S3_QUEUES=orders"},
+			problem:    "unclaimed default[clicks]",
+			advice:     "`queen sink unregister default --queue '*'`",
+			metric:     `queen_sink_overdue_queues{sink="default"} 1`,
+			unregister: `{"sink":"default","queue":"*"}`,
+		},
+		"second sink": {
+			second:     []string{"QUEEN_S3_SINK=other", "QUEEN_S3_PREFIX=other"},
+			problem:    "sink_off default[clicks orders]",
+			advice:     "`queen sink unregister default`",
+			metric:     `queen_sink_overdue_queues{sink="other"} 0`,
+			unregister: `{"sink":"default"}`,
+		},
+		"tables off": {
+			first:      []string{"QUEEN_S3_ICEBERG=true"},
+			second:     []string{},
+			problem:    "table_behind default[clicks orders]",
+			advice:     "`queen sink unregister default --tables`",
+			metric:     `queen_sink_overdue_tables{sink="default"} 2`,
+			unregister: `{"sink":"default","tables":true}`,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newHealthFixture(t)
+			var mistake []string
+			if c.second != nil {
+				mistake = f.sink(c.second...)
+			}
+			f.restart(f.sink(c.first...)...)
+			f.push()
+			f.await(pastAllowedLag, "")
+
+			f.restart(mistake...)
+			f.push()
+			f.await(0, "")
+			problems := f.await(pastAllowedLag, c.problem).Problems
+			if !slices.ContainsFunc(problems, func(p console.Problem) bool { return strings.Contains(p.Advice, c.advice) }) {
+				t.Errorf("no advice has %s: %+v", c.advice, problems)
+			}
+			f.expectMetrics(c.metric)
+
+			// Both remedies work.
+			f.restart(f.sink(c.first...)...)
+			f.await(0, "")
+			f.restart(mistake...)
+			f.push()
+			f.await(pastAllowedLag, c.problem)
+			f.call(200, "POST", sinkapi.UnregisterPath, c.unregister)
+			f.await(time.Second, "")
+		})
+	}
+}
+
+func TestLossStaysAProblemUntilItIsAcknowledged(t *testing.T) {
+	t.Parallel()
+	const problem = "records_lost default[orders]"
+	f := newHealthFixture(t)
+	f.restart(f.sink("QUEEN_S3_QUEUES=*")...)
+	f.restart()
+	f.push()
+	f.call(200, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
+	f.await(0, problem)
+	f.expectMetrics(`queen_sink_unacknowledged_lost_records{sink="default"} 1`)
+
+	f.restart(f.sink("QUEEN_S3_QUEUES=*")...)
+	waitUntil(t, "a manifest lists the loss", func() bool {
+		return !strings.Contains(f.call(200, "GET", sinkapi.SinksPath, ""), `"deleted"`)
+	})
+	f.await(pastAllowedLag, problem)
+	f.restart()
+	f.call(200, "POST", sinkapi.UnregisterPath, `{"sink":"default"}`)
+	through := f.await(time.Second, problem).Problems[0].Through
+
+	f.call(400, "POST", sinkapi.AcknowledgePath, `{"sink":"default","through":"2999-01-01T00:00:00.000000Z"}`)
+	f.call(400, "POST", sinkapi.AcknowledgePath, `{"sink":"default","through":"now"}`)
+	for _, body := range []string{`{"sink":"default"}`, fmt.Sprintf(`{"sink":"other","through":%q}`, through)} {
+		f.call(200, "POST", sinkapi.AcknowledgePath, body)
+	}
+	text := f.call(200, "POST", sinkapi.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
+	if !strings.Contains(text, `"acknowledgedRecords":1,"remainingRecords":0`) {
+		t.Error(text)
+	}
+	f.restart()
+	f.await(0, "")
+}
