@@ -128,13 +128,13 @@ func (b *Broker) unpackBackup(ctx context.Context, backup io.Reader) (*snapshot.
 	if err := b.verifyData(ctx, m); err != nil {
 		return nil, fmt.Errorf("verify the data in the backup: %w", err)
 	}
-	if err := createSubdirs(b.disk, dir, formatTruncatedLog, m.ClusterID); err != nil {
+	if err := createSubdirs(b.disk, dir, m.ClusterID); err != nil {
 		return nil, err
 	}
 	if err := durable.WriteFile(b.disk, dir, recoveryFile, []byte(recoveryFromBackup)); err != nil {
 		return nil, err
 	}
-	return m, writeFormat(b.disk, dir, formatTruncatedLog, m.ClusterID)
+	return m, writeFormat(b.disk, dir, m.ClusterID)
 }
 
 // verifyData reads the whole state and all records. The stream's checksums are not enough: they

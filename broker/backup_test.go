@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"queen/broker/snapshot"
@@ -48,6 +49,20 @@ func TestBackupIsIndependentOfLaterWrites(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(b.opts.Dir, outgoingDir)); err == nil {
 		t.Error("the snapshot of the backup was not removed")
+	}
+}
+
+func TestRestoreRejectsBackupOfADevelopmentBuild(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, diskOptions(t, t.TempDir()))
+	old := bytes.Replace(readBackup(t, b), []byte("queen snapshot 2"), []byte("queen snapshot 1"), 1)
+	dir := t.TempDir()
+	_, err := Restore(t.Context(), dir, bytes.NewReader(old))
+	if err == nil || !strings.Contains(err.Error(), "written by a development build") {
+		t.Errorf("got %v", err)
+	}
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+		t.Errorf("left %v (%v)", left, err)
 	}
 }
 

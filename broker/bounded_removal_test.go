@@ -78,7 +78,7 @@ func TestListingWaitsForAContinuedDelete(t *testing.T) {
 		a := newRetentionAudit(t, 1)
 		defer a.run.close()
 		l := a.sinks[0]
-		a.putSinkEntry(l, "start", `{"start":"earliest","wait":0}`)
+		a.putStart(l, `{"start":"earliest","wait":0}`)
 		a.apply(command.KindPush, pushToPartitions(a.tenant(), l.queue, partitions))
 		a.deleteLimit = command.DefaultMaxAppends
 		a.delete(l.queue)
@@ -137,11 +137,11 @@ func TestQueuesTakeTurnsAtRetention(t *testing.T) {
 func TestLeaderContinuesADelete(t *testing.T) {
 	t.Parallel()
 	const partitions = 2500
-	f := newSinkFixture(t, command.BoundedWorkVersion)
+	f := newSinkFixture(t)
 	tenant := uuid.MustParse(record.DefaultTenant)
 	f.register("s", "earliest")
 	f.propose(command.KindPush, pushToPartitions(tenant, "q", partitions))
-	result := f.propose(command.KindDelete, f.b.state.NewDelete(tenant, "q").Append(nil)).(*state.DeleteResult)
+	result := f.propose(command.KindDelete, command.Delete{Tenant: tenant, Queue: "q"}.Append(nil)).(*state.DeleteResult)
 	if result.Rest == nil {
 		t.Fatal("one command has recorded all losses")
 	}

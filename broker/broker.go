@@ -69,6 +69,10 @@ type Options struct {
 	UpgradeInterval time.Duration
 	// JumpLimit limits how far the log clock follows a wall clock that jumps ahead.
 	JumpLimit raftnode.JumpLimit
+
+	// maxClusterVersion is the highest cluster version that this node supports; 0 means
+	// command.MaxClusterVersion. Tests set it to stand in for a later release.
+	maxClusterVersion int
 }
 
 // Validate reports all problems at once.
@@ -96,7 +100,7 @@ func (opts Options) Validate() error {
 //
 // Open starts the node in these steps:
 //
-//  1. It locks the data directory and reads the FORMAT file.
+//  1. It checks the FORMAT file and locks the data directory.
 //  2. It validates the snapshots, the segments (the files with the records), the state and the
 //     raft log (startup.go). If necessary, it restores the state and the segments from a snapshot
 //     (restore.go).
@@ -158,6 +162,9 @@ func New(opts Options) (*Broker, error) {
 	if opts.Rand == nil {
 		b.opts.Rand = rand.Reader
 	}
+	if opts.maxClusterVersion == 0 {
+		b.opts.maxClusterVersion = command.MaxClusterVersion
+	}
 	if opts.SnapshotBytes == 0 {
 		b.opts.SnapshotBytes = defaultSnapshotBytes
 	}
@@ -176,6 +183,9 @@ func (b *Broker) Open(ctx context.Context) error {
 
 func (b *Broker) open(ctx context.Context) error {
 	dir := b.opts.Dir
+	if err := CheckFormat(b.disk, dir); err != nil {
+		return err
+	}
 	if err := createDataDir(b.disk, dir); err != nil {
 		return err
 	}
@@ -228,12 +238,21 @@ func (b *Broker) open(ctx context.Context) error {
 // bootstrapSingleNode proposes the cluster ID if the state has none, and marks the broker ready.
 func (b *Broker) bootstrapSingleNode(ctx context.Context, clusterID [16]byte) error {
 	if _, known := b.state.ClusterID(); !known {
-		if _, err := b.node.Propose(ctx, command.KindBootstrap, clusterID[:]); err != nil {
+		if err := b.proposeBootstrap(ctx, clusterID); err != nil {
 			return fmt.Errorf("bootstrap cluster: %w", err)
 		}
 	}
 	close(b.ready)
 	return b.checkStateClusterID(clusterID)
+}
+
+// proposeBootstrap proposes the first command of a new cluster, which starts at the highest cluster
+// version of this node. Unlike an upgrade, a bootstrap does not wait for all members: a member may
+// never start, and the others have to work without it.
+func (b *Broker) proposeBootstrap(ctx context.Context, clusterID [16]byte) error {
+	bootstrap := command.Bootstrap{ClusterID: clusterID, Version: b.opts.maxClusterVersion}
+	_, err := b.node.Propose(ctx, command.KindBootstrap, bootstrap.Append(nil))
+	return err
 }
 
 // checkStateClusterID rejects the state of another cluster. A node that has not joined its cluster
@@ -284,7 +303,6 @@ func (b *Broker) Close() error {
 // (raftnode.Node.Propose). A command that stores data fails with a raftnode.DiskFullError while any
 // live member has less free space than its Options.DiskReserve.
 func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
-	b.awaitClusterVersion(ctx, command.ClusterVersionOf(kind, body))
 	release, err := b.admit(ctx, kind, body)
 	if err != nil {
 		return nil, err
@@ -337,9 +355,6 @@ func (b *Broker) awaitState(ctx context.Context, done func() bool) error {
 func (b *Broker) admit(ctx context.Context, kind command.Kind, body []byte) (release func(), err error) {
 	if b.failure.Load() != nil {
 		return nil, raftnode.ErrNoLeader
-	}
-	if err := b.checkClusterVersion(kind, body); err != nil {
-		return nil, err
 	}
 	use, err := b.diskUseOf(kind, body)
 	if err != nil { // a newer build may have forwarded the command

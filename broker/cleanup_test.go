@@ -18,14 +18,12 @@ func TestRemovalsAreLoggedWithoutAFlood(t *testing.T) {
 		var log lockedBuffer
 		c := newCluster(t, 1)
 		c.configure = func(_ int, opts *Options) {
-			opts.UpgradeInterval = time.Second
 			opts.Log = zerolog.New(&log)
 		}
 		c.start(1, false)
 		defer c.stopAll()
 		c.waitReady(1)
 		b := c.nodes[1]
-		must(t, b.awaitState(t.Context(), func() bool { return b.state.ClusterVersion() == command.MaxClusterVersion }))
 		push, err := command.DecodePush(pushBody("q", "p", 0, 1, 10))
 		must(t, err)
 		tenant := push.Tenant

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"time"
 
-	"queen/broker/command"
 	"queen/broker/peer"
 	"queen/broker/raftnode"
 	"queen/internal/authfail"
@@ -72,7 +71,7 @@ func (b *Broker) peerOptions(storedID [16]byte) peer.Options {
 		Failures:       c.Failures,
 		ClusterID:      func() [16]byte { return b.handshakeID(storedID) },
 		ClusterVersion: b.state.ClusterVersion,
-		MaxVersion:     command.MaxClusterVersion,
+		MaxVersion:     b.opts.maxClusterVersion,
 		Now:            b.opts.Now,
 		Log:            b.opts.Log,
 	}
@@ -150,7 +149,7 @@ func (b *Broker) tryBootstrap(ctx context.Context) {
 		b.fatal(fmt.Errorf("generate cluster ID: %w", err))
 		return
 	}
-	_, err := b.node.Propose(ctx, command.KindBootstrap, clusterID[:])
+	err := b.proposeBootstrap(ctx, clusterID)
 	if err != nil && !isRetriable(err) && ctx.Err() == nil {
 		b.fatal(fmt.Errorf("bootstrap cluster: %w", err))
 	}
@@ -161,7 +160,7 @@ func (b *Broker) persistClusterID(storedID, appliedID [16]byte) error {
 		return clusterMismatchError(b.opts.Dir, "the replicated state of node "+strconv.Itoa(b.opts.NodeID),
 			appliedID, storedID)
 	}
-	return markClustered(b.disk, b.opts.Dir, appliedID)
+	return storeClusterID(b.disk, b.opts.Dir, appliedID)
 }
 
 // Ready returns a channel that is closed once this node has applied every entry that was in its log

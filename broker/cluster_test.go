@@ -91,13 +91,11 @@ func testReplication(t *testing.T, configure func(id int, opts *Options)) {
 func TestDeleteStopsWaitingForTheSinkWithoutALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		c.configure = func(_ int, opts *Options) { opts.UpgradeInterval = time.Second }
 		for id := 1; id <= 3; id++ {
 			c.start(id, false)
 		}
 		defer c.stopAll()
 		c.waitReady(1, 2, 3)
-		time.Sleep(2 * time.Second) // for the cluster version that registrations need
 		b := c.nodes[1]
 		spec := sinkapi.SinkSpec{Name: "s", Lake: "s3://lake/queen", All: true, Start: "earliest"}
 		must(t, b.RegisterSink(t.Context(), record.DefaultTenant, spec))

@@ -26,11 +26,11 @@ import (
 	"queen/stages/record"
 )
 
-// fixturesDir holds data directories of earlier builds and their expected contents; see the
+// fixturesDir holds a data directory of each supported format, and its expected contents; see the
 // README.md there.
 const fixturesDir = "testdata/datadirs"
 
-var newFixtureName = flag.String("write", "", "write a data directory fixture with this name, such as v1-2762678")
+var newFixtureName = flag.String("write", "", "write a data directory fixture with this name, such as v4")
 
 // manualClock is a fake wall clock, so that a dump does not depend on when the test runs.
 type manualClock struct {
@@ -48,9 +48,9 @@ func (c *manualClock) options(t testing.TB, dir string) Options {
 	return opts
 }
 
-// Each fixture is a data directory that an earlier build left after a kill. This build must open
+// Each fixture is a data directory that a build left after a kill. This build must open
 // the directory, find all its contents, and be able to keep writing to it.
-func TestOpensDataDirsOfEarlierBuilds(t *testing.T) {
+func TestOpensDataDirFixtures(t *testing.T) {
 	t.Parallel()
 	if *newFixtureName != "" {
 		writeFixture(t, *newFixtureName)

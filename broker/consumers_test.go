@@ -13,7 +13,6 @@ import (
 
 func startUpgradingCluster(t *testing.T) *testCluster {
 	c := newCluster(t, 3)
-	c.configure = func(_ int, opts *Options) { opts.UpgradeInterval = time.Second }
 	for id := 1; id <= 3; id++ {
 		c.start(id, false)
 	}
@@ -50,7 +49,6 @@ func TestTimerThatFellDueDuringAnOutageFires(t *testing.T) {
 func TestFullDiskRejectsOnlyTransactionsWithMessages(t *testing.T) {
 	opts := diskOptions(t, t.TempDir())
 	opts.DiskReserve = 1 << 62
-	opts.UpgradeInterval = time.Second
 	b := startBroker(t, opts)
 	for _, body := range [][]byte{
 		scheduleBody(t, 0),
@@ -60,7 +58,6 @@ func TestFullDiskRejectsOnlyTransactionsWithMessages(t *testing.T) {
 			t.Errorf("a transaction with a message: %v", err)
 		}
 	}
-	must(t, b.awaitState(t.Context(), func() bool { return b.state.ClusterVersion() == command.MaxClusterVersion }))
 	_, err := b.Propose(t.Context(), command.KindTransaction, command.Transaction{}.Append(nil))
 	must(t, err)
 }

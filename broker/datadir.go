@@ -38,11 +38,20 @@ const (
 
 // Lines of FORMAT. On disk, the cluster ID is called "seed".
 const (
-	formatFullLog      = "queen data 1" // the raft log begins with its first entry
-	formatTruncatedLog = "queen data 2" // the log may be truncated up to a snapshot
-	formatClustered    = "queen data 3" // like formatTruncatedLog, for a cluster member
-	noClusterID        = "seed -"       // the node does not know its cluster ID yet
+	formatLine  = "queen data 4"
+	noClusterID = "seed -" // the node does not know its cluster ID yet
 )
+
+// CheckFormat rejects a data directory that this build cannot read. Open calls it before changing
+// anything, so that the build that wrote the directory can still open it.
+func CheckFormat(disk vfs.FS, dir string) error {
+	text, err := readSmallFile(disk, filepath.Join(dir, formatFile))
+	if err != nil {
+		return nil //nolint:nilerr // The directory is new, or the steps that follow report the error.
+	}
+	_, err = parseFormat(dir, text)
+	return err
+}
 
 // loadOrCreateClusterID reads the cluster ID from FORMAT, and creates that file if the directory is
 // new. A single node then generates a random ID. A cluster member learns the ID from the log, and
@@ -55,12 +64,12 @@ func loadOrCreateClusterID(disk vfs.FS, dir string, random io.Reader, clustered 
 			return clusterID, err
 		}
 		if clustered {
-			return clusterID, writeFormat(disk, dir, formatClustered, clusterID)
+			return clusterID, writeFormat(disk, dir, clusterID)
 		}
 		if _, err := io.ReadFull(random, clusterID[:]); err != nil {
 			return clusterID, fmt.Errorf("generate cluster ID: %w", err)
 		}
-		return clusterID, writeFormat(disk, dir, formatFullLog, clusterID)
+		return clusterID, writeFormat(disk, dir, clusterID)
 	case err != nil:
 		return clusterID, fmt.Errorf("data directory: %w", err)
 	}
@@ -141,12 +150,18 @@ func checkNoData(disk vfs.FS, dir string) error {
 
 func parseFormat(dir, text string) (clusterID [16]byte, err error) {
 	first, rest, _ := strings.Cut(text, "\n")
-	if first != formatFullLog && first != formatTruncatedLog && first != formatClustered {
-		return clusterID, fmt.Errorf("data directory %s has unsupported format %q (supported: %q, %q, %q): "+
+	switch first {
+	case formatLine:
+	case "queen data 1", "queen data 2", "queen data 3":
+		return clusterID, fmt.Errorf("data directory %s was written by a development build (format %q), "+
+			"which this build cannot read; nothing was changed: set QUEEN_RAFT_DIR to an empty directory, "+
+			"after the build that wrote this one has mirrored the records that you need", dir, first)
+	default:
+		return clusterID, fmt.Errorf("data directory %s has unsupported format %q (supported: %q): "+
 			"use the binary that wrote it or a newer one; if %s is corrupt, restore it from a backup",
-			dir, first, formatFullLog, formatTruncatedLog, formatClustered, formatFile)
+			dir, first, formatLine, formatFile)
 	}
-	if first == formatClustered && rest == noClusterID+"\n" {
+	if rest == noClusterID+"\n" {
 		return clusterID, nil
 	}
 	hexID, found := strings.CutPrefix(strings.TrimSuffix(rest, "\n"), "seed ")
@@ -159,39 +174,16 @@ func parseFormat(dir, text string) (clusterID [16]byte, err error) {
 }
 
 // writeFormat replaces FORMAT atomically.
-func writeFormat(disk vfs.FS, dir, format string, clusterID [16]byte) error {
+func writeFormat(disk vfs.FS, dir string, clusterID [16]byte) error {
 	if clusterID == [16]byte{} {
-		return durable.WriteFile(disk, dir, formatFile, []byte(format+"\n"+noClusterID+"\n"))
+		return durable.WriteFile(disk, dir, formatFile, []byte(formatLine+"\n"+noClusterID+"\n"))
 	}
-	return durable.WriteFile(disk, dir, formatFile, fmt.Appendf(nil, "%s\nseed %x\n", format, clusterID))
+	return durable.WriteFile(disk, dir, formatFile, fmt.Appendf(nil, "%s\nseed %x\n", formatLine, clusterID))
 }
 
-// markLogTruncated upgrades FORMAT before the raft log is first truncated, so that binaries that
-// need the whole log reject the directory. The copies in the subdirectories are updated first.
-func markLogTruncated(disk vfs.FS, dir string) error {
-	for _, subdir := range append(subdirsWithFormat(), "") {
-		subdir = filepath.Join(dir, subdir)
-		text, err := readSmallFile(disk, filepath.Join(subdir, formatFile))
-		if err != nil {
-			return fmt.Errorf("data directory: %w", err)
-		}
-		clusterID, err := parseFormat(subdir, text)
-		if err != nil {
-			return err
-		}
-		if !strings.HasPrefix(text, formatFullLog+"\n") {
-			continue
-		}
-		if err := writeFormat(disk, subdir, formatTruncatedLog, clusterID); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// markClustered records the cluster ID in FORMAT and marks the node as a cluster member. The copies
-// in the subdirectories are updated first.
-func markClustered(disk vfs.FS, dir string, clusterID [16]byte) error {
+// storeClusterID records in FORMAT the cluster ID that a member has learned. The copies in
+// the subdirectories are updated first.
+func storeClusterID(disk vfs.FS, dir string, clusterID [16]byte) error {
 	for _, subdir := range append(subdirsWithFormat(), "") {
 		subdir = filepath.Join(dir, subdir)
 		text, err := readSmallFile(disk, filepath.Join(subdir, formatFile))
@@ -202,10 +194,10 @@ func markClustered(disk vfs.FS, dir string, clusterID [16]byte) error {
 		if err != nil {
 			return err
 		}
-		if strings.HasPrefix(text, formatClustered+"\n") && foundID == clusterID {
+		if foundID == clusterID {
 			continue
 		}
-		if err := writeFormat(disk, subdir, formatClustered, clusterID); err != nil {
+		if err := writeFormat(disk, subdir, clusterID); err != nil {
 			return err
 		}
 	}
@@ -236,7 +228,7 @@ func createDataDir(disk vfs.FS, dir string) error {
 // createSubdirs durably creates the subdirectories and their copies of FORMAT. Without the sync of
 // the parent, a power loss could remove a new directory along with the raft log in it, even if the
 // log's files were synced.
-func createSubdirs(disk vfs.FS, dir, format string, clusterID [16]byte) error {
+func createSubdirs(disk vfs.FS, dir string, clusterID [16]byte) error {
 	for _, name := range []string{raftDir, stateDir, segmentsDir} {
 		if err := disk.MkdirAll(filepath.Join(dir, name), 0o755); err != nil {
 			return fmt.Errorf("data directory: %w", err)
@@ -251,7 +243,7 @@ func createSubdirs(disk vfs.FS, dir, format string, clusterID [16]byte) error {
 		} else if !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("data directory: %w", err)
 		}
-		if err := writeFormat(disk, filepath.Join(dir, subdir), format, clusterID); err != nil {
+		if err := writeFormat(disk, filepath.Join(dir, subdir), clusterID); err != nil {
 			return err
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/rs/zerolog"
 
@@ -18,7 +17,6 @@ func TestDefaultRetentionInANewCluster(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
 		c.configure = func(_ int, opts *Options) {
-			opts.UpgradeInterval = time.Second
 			opts.Log = zerolog.New(&logs)
 		}
 		c.start(1, false)
@@ -33,15 +31,11 @@ func TestDefaultRetentionInANewCluster(t *testing.T) {
 		}
 
 		day := state.DefaultRetention{Seconds: 86400}
-		if err := c.nodes[1].SetDefaultRetention(t.Context(), day); err == nil {
-			t.Error("the node may become ready, although the first queue would get no default")
-		}
+		must(t, c.nodes[1].SetDefaultRetention(t.Context(), day))
+		mustPush(t, c.nodes[1], "first", "p", 0, 1)
 		c.start(3, false)
 		c.waitReady(3)
-		for id := 1; id <= 3; id++ {
-			must(t, c.nodes[id].SetDefaultRetention(t.Context(), day))
-		}
-		mustPush(t, c.nodes[1], "first", "p", 0, 1)
+		must(t, c.nodes[3].SetDefaultRetention(t.Context(), day))
 		must(t, c.nodes[2].SetDefaultRetention(t.Context(), state.DefaultRetention{}))
 		mustPush(t, c.nodes[1], "second", "p", 0, 1)
 
@@ -56,27 +50,6 @@ func TestDefaultRetentionInANewCluster(t *testing.T) {
 		}))
 		if n := strings.Count(logs.String(), "changing the default retention"); n != 2 {
 			t.Errorf("%d changes were logged, want 2", n)
-		}
-	})
-}
-
-// During a rolling upgrade, a node has to become ready before the cluster version can be raised.
-func TestDefaultRetentionDoesNotBlockAnUpgrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var logs lockedBuffer
-		c := newCluster(t, 3)
-		defer c.stopAll()
-		c.configure = func(_ int, opts *Options) {
-			opts.UpgradeInterval = time.Second
-			opts.Log = zerolog.New(&logs)
-		}
-		c.start(1, false)
-		c.start(2, false)
-		c.waitReady(1, 2)
-		c.push(1, "p", 0, 1, 10)
-		must(t, c.nodes[1].SetDefaultRetention(t.Context(), state.DefaultRetention{Bytes: 1}))
-		if !strings.Contains(logs.String(), "new queues get no default retention") {
-			t.Errorf("no warning in %s", logs.String())
 		}
 	})
 }

@@ -18,7 +18,6 @@ import (
 	"queen/broker/kafkastore"
 	"queen/broker/kv"
 	"queen/broker/raftlog"
-	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
@@ -52,13 +51,7 @@ func reportingOptions(t *testing.T) (Options, *reportingFS) {
 	disk.free.Store(roomyDisk)
 	opts := memoryOptions(disk, crashwal.New(nil), func(err error) { t.Error("fatal:", err) })
 	opts.DiskReserve = testReserve
-	opts.UpgradeInterval = time.Second
 	return opts, disk
-}
-
-func awaitUpgrade(t *testing.T, b *Broker) {
-	t.Helper()
-	must(t, b.awaitState(t.Context(), func() bool { return b.state.ClusterVersion() == command.MaxClusterVersion }))
 }
 
 func ackCursors(a consume.Ack) []command.CursorAcks {
@@ -90,7 +83,6 @@ func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts, disk := reportingOptions(t)
 		b := startBroker(t, opts)
-		awaitUpgrade(t, b)
 		mustPush(t, b, "q", "p", 0, 1)
 		_, err := b.Propose(t.Context(), command.KindPop, pop("q", "g"))
 		must(t, err)
@@ -143,26 +135,10 @@ func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 	})
 }
 
-func TestAckWithoutDeadLetterNeedsItsClusterVersion(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		opts, _ := reportingOptions(t)
-		opts.UpgradeInterval = 0
-		b := startBroker(t, opts)
-		for version := 2; version < command.BoundedWorkVersion; version++ {
-			must(t, b.node.RaiseClusterVersion(t.Context(), version))
-		}
-		body := command.Ack{Cursors: ackCursors(consume.Ack{Status: consume.Failed, NoDeadLetter: true})}.Append(nil)
-		if _, err := b.Propose(t.Context(), command.KindAck, body); !errors.Is(err, raftnode.ErrUnknownCommand) {
-			t.Error(err)
-		}
-	})
-}
-
 func TestCommandsInFlightMustFitAboveTheReserve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts, disk := reportingOptions(t)
 		b := startBroker(t, opts)
-		awaitUpgrade(t, b)
 		disk.setFree(b, testReserve+200<<20)
 		ack := command.Ack{Cursors: ackCursors(consume.Ack{Status: consume.DeadLetter})}.Append(nil)
 		admitted := make(chan func(), 10)
@@ -279,7 +255,6 @@ func TestClaimsOfOneTenantLeaveRoomForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts, disk := reportingOptions(t)
 		b := startBroker(t, opts)
-		awaitUpgrade(t, b)
 		disk.setFree(b, testReserve+300<<20)
 		ack := command.Ack{Tenant: [16]byte{7}, Cursors: ackCursors(consume.Ack{Status: consume.Failed})}.Append(nil)
 		for range 8 {

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"fmt"
 	"slices"
 
 	"queen/broker/command"
@@ -51,7 +50,7 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 	case command.KindAck:
 		var ack command.Ack
 		if ack, err = command.DecodeAck(body); err == nil {
-			err = b.addDeadLetters(&use, ack.Cursors)
+			use.addDeadLetters(ack.Cursors)
 		}
 	case command.KindTransaction:
 		err = b.classifyTransaction(&use, body)
@@ -112,20 +111,16 @@ func (b *Broker) classifyTransaction(use *diskUse, body []byte) error {
 	if len(t.Push)+len(t.Scheduled) > 0 {
 		use.class = storesData
 	}
-	return b.addDeadLetters(use, t.Acks)
+	use.addDeadLetters(t.Acks)
+	return nil
 }
 
 // addDeadLetters increases use by the dead letters that the acks may store.
-func (b *Broker) addDeadLetters(use *diskUse, cursors []command.CursorAcks) error {
+func (use *diskUse) addDeadLetters(cursors []command.CursorAcks) {
 	if command.MayStoreDeadLetters(cursors) {
 		use.class = storesData
 		use.bytes += maxCopiedBytes
 	}
-	if have := b.state.ClusterVersion(); have < command.BoundedWorkVersion && command.ForbidsDeadLetters(cursors) {
-		return fmt.Errorf("an ack that must not store a dead letter needs cluster version %d, the cluster has %d",
-			command.BoundedWorkVersion, have)
-	}
-	return nil
 }
 
 // queueCommandClass classifies a pop, a configure or a delete. The class depends on whether the

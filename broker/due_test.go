@@ -11,26 +11,23 @@ import (
 	"queen/broker/kv"
 )
 
-// startUpgradedNode starts a cluster of one node, whose wall clock is ahead by the value of offset.
-func startUpgradedNode(t *testing.T, offset *atomic.Int64) (*testCluster, *Broker) {
+// startNodeWithClockOffset starts a cluster of one node, whose wall clock is ahead by offset.
+func startNodeWithClockOffset(t *testing.T, offset *atomic.Int64) (*testCluster, *Broker) {
 	c := newCluster(t, 1)
 	start := time.Now()
 	c.configure = func(_ int, opts *Options) {
-		opts.UpgradeInterval = time.Second
 		opts.Elapsed = func() time.Duration { return time.Since(start) }
 		opts.Now = func() time.Time { return time.Now().Add(time.Duration(offset.Load())) }
 	}
 	c.start(1, false)
 	c.waitReady(1)
-	b := c.nodes[1]
-	must(t, b.awaitState(t.Context(), func() bool { return b.state.ClusterVersion() == command.MaxClusterVersion }))
-	return c, b
+	return c, c.nodes[1]
 }
 
 func TestPendingClockJumpCausesNoStreamOfFireCommands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var offset atomic.Int64
-		c, b := startUpgradedNode(t, &offset)
+		c, b := startNodeWithClockOffset(t, &offset)
 		defer c.stopAll()
 		c.propose(1, command.KindTransaction, scheduleBody(t, 10e6))
 		before := b.state.Applied()
@@ -49,7 +46,7 @@ func TestPendingClockJumpCausesNoStreamOfFireCommands(t *testing.T) {
 
 func TestExpiredDocumentsAreRemovedWithoutPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, b := startUpgradedNode(t, new(atomic.Int64))
+		c, b := startNodeWithClockOffset(t, new(atomic.Int64))
 		defer c.stopAll()
 		var batch command.KV
 		for i := range 10 * kv.MaxSweep {
@@ -65,7 +62,7 @@ func TestExpiredDocumentsAreRemovedWithoutPauses(t *testing.T) {
 
 func TestPurgeDoesNotWaitForExpiredDocuments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, b := startUpgradedNode(t, new(atomic.Int64))
+		c, b := startNodeWithClockOffset(t, new(atomic.Int64))
 		defer c.stopAll()
 		batch := command.KV{Tenant: [16]byte{9}, Ops: []kv.Op{
 			{Kind: kv.Put, NS: "n", Key: "expired", Value: []byte("1"), TTL: 1},

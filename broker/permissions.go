@@ -9,8 +9,7 @@ import (
 )
 
 // restrictDataDir closes a data directory to other users. An existing directory may be readable by
-// everyone, because an operator created it, or because an earlier build wrote its files with mode
-// 0644.
+// everyone, because an operator created it.
 //
 // Changing the directory and its subdirectories is enough to protect all files below them. The top
 // directory is left unchanged if it also serves another purpose, as /tmp or /var/lib would.

@@ -51,7 +51,7 @@ func findForSink(r *state.Reader, tenant [16]byte, sink, name string) (sinkapi.Q
 		return toQueueInfo(r, meta), true, nil
 	}
 	losses := r.Losses(tenant, sink, name)
-	if losses.Records == 0 || !r.UsesRegistrations() {
+	if losses.Records == 0 {
 		return sinkapi.QueueInfo{}, false, nil
 	}
 	return sinkapi.QueueInfo{ID: losses.Placeholder, Name: name}, true, nil
@@ -155,9 +155,7 @@ func (q *tenantQueues) UnreportedLosses(name string) (losses sinkapi.Losses) {
 	_ = q.state.Read(func(r *state.Reader) error {
 		found := r.Losses(q.tenant, q.sink, name)
 		losses.Records = found.Records
-		if r.UsesRegistrations() {
-			losses.Since = found.First
-		}
+		losses.Since = found.First
 		return nil
 	})
 	return losses

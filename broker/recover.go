@@ -144,10 +144,7 @@ func (b *Broker) recoverCluster() error {
 		}
 		b.snapshots.newest = m
 		b.base = raftlog.Base{Index: m.Applied, Term: m.Term}
-		if err := snapshot.Prune(b.disk, b.snapshotsPath(), m.Applied); err != nil {
-			return err
-		}
-		return markLogTruncated(b.disk, b.opts.Dir)
+		return snapshot.Prune(b.disk, b.snapshotsPath(), m.Applied)
 	})
 	if err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 // newRemovingFixture returns a fixture whose queue q, with the ID 1, removes empty partitions. The
 // sink s has mirrored one window of q, and no longer mirrors q. start is the end of that window.
 func newRemovingFixture(t *testing.T) (f *sinkFixture, start record.Micros) {
-	f = newSinkFixture(t, command.LifecycleVersion)
+	f = newSinkFixture(t)
 	f.register("s", "earliest")
 	f.push(1)
 	start = f.commit("s", 1)

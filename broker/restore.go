@@ -105,7 +105,13 @@ func (b *Broker) verifySnapshot(snap *snapshot.Info) (err error) {
 		return err
 	}
 	err = guardStateOpen(statePath, func() error {
-		s, err := state.Load(state.Options{FS: b.disk, Dir: statePath, Segments: segs, Fatal: func(error) {}})
+		s, err := state.Load(state.Options{
+			FS:                b.disk,
+			Dir:               statePath,
+			Segments:          segs,
+			Fatal:             func(error) {},
+			MaxClusterVersion: b.opts.maxClusterVersion,
+		})
 		if err != nil {
 			return err
 		}

@@ -56,8 +56,8 @@ func newRetentionAudit(t *testing.T, seed uint64) *retentionAudit {
 		}
 	}
 	a.open(crashdisk.New())
-	clusterID := [16]byte{1, 2, 3}
-	a.apply(command.KindBootstrap, clusterID[:])
+	bootstrap := command.Bootstrap{ClusterID: [16]byte{1, 2, 3}, Version: command.MaxClusterVersion}
+	a.apply(command.KindBootstrap, bootstrap.Append(nil))
 	return a
 }
 
@@ -262,6 +262,20 @@ func (a *retentionAudit) push(queue string) {
 	}
 }
 
+// putStart registers a sink for its queue, and writes its start entry.
+func (a *retentionAudit) putStart(l *modelSink, value string) {
+	spec := sinkapi.SinkSpec{Name: l.sink, Lake: "s3://lake/" + l.sink, Queues: []string{l.queue}, Start: "earliest"}
+	batch := command.KV{Tenant: state.RegistrationTenant}
+	must(a.t, a.run.Read(func(r *state.Reader) (err error) {
+		batch.Ops, err = r.RegistrationOps(a.tenant(), func(rs sinkapi.Registrations) sinkapi.Registrations {
+			return rs.Add(spec, r.SafeTime()+1)
+		})
+		return err
+	}))
+	a.apply(command.KindKV, batch.Append(nil))
+	a.putSinkEntry(l, "start", value)
+}
+
 func (a *retentionAudit) putSinkEntry(l *modelSink, name, value string) {
 	op := kv.Op{
 		Kind: kv.Put, NS: sinkNamespace, Key: "s3:" + l.sink + ":" + record.EscapeName(l.queue) + ":" + name,
@@ -306,7 +320,7 @@ func (a *retentionAudit) startSink(l *modelSink, id record.QueueID) {
 		a.countRecords(kept, l.queue, id, h)
 	}
 	a.pushed[l] = kept // earlier records do not count
-	a.putSinkEntry(l, "start", value)
+	a.putStart(l, value)
 }
 
 func (a *retentionAudit) countRecords(into map[recordKey]int, queue string, id record.QueueID, h record.Header) {
@@ -342,7 +356,7 @@ func (a *retentionAudit) listWindow(l *modelSink) {
 		a.t.Fatal(err)
 	}
 	now := &windowContents{Lost: list.Lost}
-	err = a.log().Bodies(a.t.Context(), &list, list.Appends, func(i int, b record.Body) error {
+	visit := func(i int, b record.Body) error {
 		for rec, err := range b.Records() {
 			if err != nil {
 				return err
@@ -352,7 +366,10 @@ func (a *retentionAudit) listWindow(l *modelSink) {
 			})
 		}
 		return nil
-	})
+	}
+	if len(list.Appends) > 0 { // a window that only lists losses may belong to a queue that is gone
+		err = a.log().Bodies(a.t.Context(), &list, list.Appends, visit)
+	}
 	if err != nil {
 		a.t.Errorf("open window %d of %s, %s: %v", l.k+1, l.sink, l.queue, err)
 		return

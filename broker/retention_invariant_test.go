@@ -67,7 +67,7 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 			for other := range a.pushed {
 				other.started = other == l
 			}
-			a.putSinkEntry(l, "start", fmt.Sprintf(`{"start":"earliest","wait":%d}`, 2*5*minute+5_000_000+minute))
+			a.putStart(l, fmt.Sprintf(`{"start":"earliest","wait":%d}`, 2*5*minute+5_000_000+minute))
 			a.apply(command.KindConfigure,
 				command.Configure{Tenant: a.tenant(), Queue: l.queue, Options: tc.options}.Append(nil))
 			l.position = record.Beginning
@@ -132,7 +132,7 @@ func TestDeletedQueueIsVisibleOnlyToSinkWithOpenWindow(t *testing.T) {
 	owner, other := a.sinks[0], a.sinks[1] // two sinks of the same queue
 	a.push(owner.queue)
 	for _, l := range []*modelSink{owner, other} {
-		a.putSinkEntry(l, "start", `{"start":"earliest","wait":0}`)
+		a.putStart(l, `{"start":"earliest","wait":0}`)
 	}
 	a.now += 1_000_000
 	a.apply(command.KindTick, nil)
@@ -148,8 +148,9 @@ func TestDeletedQueueIsVisibleOnlyToSinkWithOpenWindow(t *testing.T) {
 	if got := a.queueNames(owner.sink); !slices.Equal(got, []string{owner.queue}) {
 		t.Errorf("queues of the sink with the open window: %q", got)
 	}
-	if got := a.queueNames(other.sink); len(got) > 0 {
-		t.Errorf("queues of another sink: %q, want none", got)
+	// The other sink sees only a placeholder, so that it can list its losses.
+	if found, ok := a.find(other.sink, owner.queue); !ok || found.ID == info.ID {
+		t.Errorf("another sink finds %+v, %v, want a placeholder", found, ok)
 	}
 	a.push(owner.queue) // recreates the queue
 	for _, sink := range []string{owner.sink, other.sink} {

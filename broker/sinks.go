@@ -77,8 +77,7 @@ func (b *Broker) changeRegistrations(
 }
 
 // barrier returns when this node has applied everything that was committed before the call. Unlike
-// CatchUp, barrier goes through the log. So barrier is exact even while the leader changes, and
-// works with a leader of any earlier build.
+// CatchUp, barrier goes through the log. So barrier is exact even while the leader changes.
 func (b *Broker) barrier(ctx context.Context) error {
 	_, _, err := b.KV(record.DefaultTenant).Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: "barrier"}})
 	return err
@@ -107,8 +106,6 @@ const flushPollInterval = 50 * time.Millisecond
 func (b *Broker) PrepareDelete(
 	ctx context.Context, tenant [16]byte, name string, wait time.Duration,
 ) (gone bool, err error) {
-	// Below this cluster version, a delete may remove unread records without listing them as lost.
-	b.awaitClusterVersion(ctx, command.RegistrationVersion)
 	if wait == 0 {
 		return false, nil
 	}

@@ -25,12 +25,9 @@ type sinkFixture struct {
 	pushed uint64
 }
 
-func newSinkFixture(t *testing.T, version int) *sinkFixture {
+func newSinkFixture(t *testing.T) *sinkFixture {
 	f := &sinkFixture{t: t, dir: t.TempDir(), clock: &manualClock{start: time.Now()}}
 	f.b = startBroker(t, f.clock.options(t, f.dir))
-	for next := command.MinClusterVersion + 1; next <= version; next++ {
-		must(t, f.b.node.RaiseClusterVersion(t.Context(), next))
-	}
 	return f
 }
 
@@ -132,7 +129,7 @@ func (f *sinkFixture) expect(sink string, stored int64, lost string) {
 }
 
 func TestRetentionWaitsForARegisteredSinkAndRecordsWhatItMissed(t *testing.T) {
-	f := newSinkFixture(t, command.RegistrationVersion)
+	f := newSinkFixture(t)
 	f.push(2)
 	f.register("s", "latest")
 	f.push(3)
@@ -144,25 +141,8 @@ func TestRetentionWaitsForARegisteredSinkAndRecordsWhatItMissed(t *testing.T) {
 	f.expect("s", 0, "[{p 2 4}]")
 }
 
-// A member with an older build applies the same entries, and must get the same state.
-func TestRegistrationHasNoEffectOnApplyBeforeItsClusterVersion(t *testing.T) {
-	f := newSinkFixture(t, command.RegistrationVersion-1)
-	f.register("s", "earliest")
-	f.push(3)
-	f.retainAfter(2 * time.Second)
-	f.expect("s", 0, "[]")
-
-	f.commit("s", 1)
-	f.push(1)
-	f.delete()
-	queues := f.b.Queues(record.DefaultTenant, "s")
-	if losses := queues.UnreportedLosses("q"); losses != (sinkapi.Losses{Records: 1}) || len(queues.List()) > 0 {
-		t.Errorf("the sink is asked for a window that older builds do not know: %+v, %+v", losses, queues.List())
-	}
-}
-
 func TestRetentionDoesNotWaitForAnUnregisteredSink(t *testing.T) {
-	f := newSinkFixture(t, command.RegistrationVersion)
+	f := newSinkFixture(t)
 	f.register("s", "latest")
 	f.push(1)
 	f.commit("s", 1)
@@ -179,7 +159,7 @@ func TestRetentionDoesNotWaitForAnUnregisteredSink(t *testing.T) {
 }
 
 func TestDeletedQueueIsFoundUntilItsLossesAreListed(t *testing.T) {
-	f := newSinkFixture(t, command.RegistrationVersion)
+	f := newSinkFixture(t)
 	f.register("s", "latest")
 	f.push(3)
 	if got := fmt.Sprint(f.delete().RetainResult[0].Lost); got != "[{s 3}]" {
@@ -215,7 +195,7 @@ func TestDeletedQueueIsFoundUntilItsLossesAreListed(t *testing.T) {
 // A sink fails on a queue whose name is too long. Deleting such a queue must leave nothing for the
 // sink to list, or the sink would stay failed.
 func TestDeletingAQueueThatNoSinkCanMirrorLeavesNothing(t *testing.T) {
-	f := newSinkFixture(t, command.RegistrationVersion)
+	f := newSinkFixture(t)
 	f.register("s", "latest")
 	longest := strings.Repeat("n", 249)
 	for _, name := range []string{longest, longest + "n"} {
@@ -230,7 +210,7 @@ func TestDeletingAQueueThatNoSinkCanMirrorLeavesNothing(t *testing.T) {
 
 func TestRenamedSinkInheritsLosses(t *testing.T) {
 	t.Run("before the first window", func(t *testing.T) {
-		f := newSinkFixture(t, command.RegistrationVersion)
+		f := newSinkFixture(t)
 		f.register("old", "latest")
 		f.push(2)
 		f.retainAfter(2 * testWait)
@@ -240,7 +220,7 @@ func TestRenamedSinkInheritsLosses(t *testing.T) {
 		f.expect("new", 0, "[{p 0 4}]")
 	})
 	t.Run("at a resume", func(t *testing.T) {
-		f := newSinkFixture(t, command.RegistrationVersion)
+		f := newSinkFixture(t)
 		f.register("old", "latest")
 		f.push(2)
 		end := f.commit("old", 1)
@@ -252,7 +232,7 @@ func TestRenamedSinkInheritsLosses(t *testing.T) {
 		f.expect("new", 0, "[{p 2 4}]")
 	})
 	t.Run("after the old name wrote to another prefix", func(t *testing.T) {
-		f := newSinkFixture(t, command.RegistrationVersion)
+		f := newSinkFixture(t)
 		f.register("old", "latest")
 		f.register("new", "latest")
 		f.push(2)
@@ -261,7 +241,7 @@ func TestRenamedSinkInheritsLosses(t *testing.T) {
 		f.expect("new", 0, "[{p 0 1}]")
 	})
 	t.Run("from a build without registrations", func(t *testing.T) {
-		f := newSinkFixture(t, command.RegistrationVersion)
+		f := newSinkFixture(t)
 		f.push(2)
 		end := f.commit("old", 1)
 		f.push(3)
@@ -273,7 +253,7 @@ func TestRenamedSinkInheritsLosses(t *testing.T) {
 	for _, order := range []string{"delete, rename", "rename, delete"} {
 		for uploaded, want := range map[bool]string{false: "[{p 2 5} {p 6 6}]", true: "[{p 6 6}]"} {
 			t.Run(fmt.Sprintf("open window; %s; uploaded: %v", order, uploaded), func(t *testing.T) {
-				f := newSinkFixture(t, command.RegistrationVersion)
+				f := newSinkFixture(t)
 				f.register("old", "latest")
 				f.push(2)
 				k := 1
@@ -303,7 +283,7 @@ func TestRenamedSinkInheritsLosses(t *testing.T) {
 }
 
 func TestPrepareDeleteReportsThatAnotherRequestWasFaster(t *testing.T) {
-	f := newSinkFixture(t, command.RegistrationVersion)
+	f := newSinkFixture(t)
 	f.register("s", "latest")
 	f.push(1)
 	done := make(chan string)

@@ -152,9 +152,6 @@ func (b *Broker) compactLog(index uint64) error {
 	if err := snapshot.Prune(b.disk, filepath.Join(b.opts.Dir, snapshotsDir), index); err != nil {
 		return err
 	}
-	if err := markLogTruncated(b.disk, b.opts.Dir); err != nil {
-		return err
-	}
 	complete, err := b.node.Truncate(index)
 	if err == nil && !complete { // a lagging follower still needs the rest: retry later
 		b.snapshots.delayTicks = snapshotRetryTicks

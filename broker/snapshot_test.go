@@ -312,37 +312,6 @@ func listFiles(t *testing.T, dir string) string {
 	return b.String()
 }
 
-// Earlier builds need the whole raft log. This build opens their directories, and upgrades FORMAT
-// before it first truncates the log, so that an earlier build rejects the directory afterwards.
-func TestLogTruncationUpgradesFormat(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "data")
-	fatal := func(err error) { t.Error("fatal:", err) }
-	b := startBroker(t, smallFileOptions(dir, zerolog.Nop(), fatal))
-	want := expectedData{pushes: make(map[uint64]ackedPush)}
-	pushWorkload(t, b, want, 0, 20)
-	formats := func() (all string) {
-		for _, part := range []string{"", raftDir, segmentsDir} {
-			text, err := os.ReadFile(filepath.Join(dir, part, formatFile))
-			must(t, err)
-			line, _, _ := strings.Cut(string(text), "\n")
-			all += line + ";"
-		}
-		return all
-	}
-	if got := formats(); got != strings.Repeat(formatFullLog+";", 3) {
-		t.Errorf("FORMAT of a new directory: %s", got)
-	}
-	must(t, b.Close())
-	must(t, os.RemoveAll(filepath.Join(dir, snapshotsDir)))
-	b = startBroker(t, smallFileOptions(dir, zerolog.Nop(), fatal))
-	must(t, b.takeSnapshot())
-	if got := formats(); got != strings.Repeat(formatTruncatedLog+";", 3) {
-		t.Errorf("FORMAT after log truncation: %s", got)
-	}
-	must(t, verifyAll(t.Context(), b, want))
-	must(t, b.Close())
-}
-
 // The size of the raft log decides when a snapshot is due, and bytes from before a restart count
 // too. After the snapshot, the full log files are removed.
 func TestSnapshotsBoundTheLog(t *testing.T) {

@@ -73,6 +73,8 @@ func (b *Broker) load(clusterID [16]byte) error {
 			Segments:    b.segments,
 			FilterBytes: b.opts.FilterBytes,
 			Fatal:       b.fatal,
+
+			MaxClusterVersion: b.opts.maxClusterVersion,
 		})
 		return err
 	})
@@ -143,11 +145,7 @@ func (b *Broker) openLog() (err error) {
 // startRaft creates missing subdirectories, truncates the segments to match the state, and starts
 // raft, which replays the entries that the state lacks.
 func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
-	format := formatFullLog
-	if b.opts.Cluster != nil {
-		format = formatClustered
-	}
-	if err := createSubdirs(b.disk, b.opts.Dir, format, clusterID); err != nil {
+	if err := createSubdirs(b.disk, b.opts.Dir, clusterID); err != nil {
 		return err
 	}
 	if b.logStore == nil {

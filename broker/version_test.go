@@ -1,41 +1,127 @@
 package broker
 
 import (
-	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"queen/broker/command"
-	"queen/broker/raftnode"
 )
 
-func TestClusterVersionWaitsForEveryMember(t *testing.T) {
+// nextVersion is the cluster version of a later release. It exists only in these tests.
+const nextVersion = command.MaxClusterVersion + 1
+
+// versionCluster is a cluster of three nodes, each of which runs this release or the next.
+type versionCluster struct {
+	*testCluster
+	supported map[int]int // the highest cluster version of each node; absent: that of this release
+	logs      lockedBuffer
+}
+
+func newVersionCluster(t *testing.T, supported map[int]int) *versionCluster {
+	c := &versionCluster{testCluster: newCluster(t, 3), supported: supported}
+	c.configure = func(id int, opts *Options) {
+		opts.UpgradeInterval = time.Second
+		opts.maxClusterVersion = c.supported[id]
+		opts.Log = zerolog.New(&c.logs)
+	}
+	return c
+}
+
+// upgrade restarts a node with the next release.
+func (c *versionCluster) upgrade(id int) {
+	c.stop(id)
+	c.supported[id] = nextVersion
+	c.start(id, false)
+	c.waitReady(id)
+}
+
+func (c *versionCluster) requireVersion(when string, want int) {
+	c.t.Helper()
+	for id, b := range c.nodes {
+		if got := b.State().ClusterVersion(); got != want {
+			c.t.Fatalf("%s: node %d has cluster version %d, want %d", when, id, got, want)
+		}
+	}
+}
+
+func TestNewClusterStartsAtTheNewestVersionWithoutAllMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3)
+		c := newVersionCluster(t, map[int]int{1: nextVersion, 2: nextVersion})
 		defer c.stopAll()
-		c.configure = func(_ int, opts *Options) { opts.UpgradeInterval = time.Second }
 		c.start(1, false)
 		c.start(2, false)
 		c.waitReady(1, 2)
-		time.Sleep(3 * time.Second)
-		newCommand := command.AppendUpgrade(nil, command.MaxClusterVersion)
-		for id, b := range c.nodes {
-			_, err := b.Propose(t.Context(), command.KindUpgrade, newCommand)
-			if !errors.Is(err, raftnode.ErrUnknownCommand) {
-				t.Errorf("node %d proposed a new kind of command while a member is down: %v", id, err)
-			}
-		}
+		c.requireVersion("two of three nodes are ready", nextVersion)
+	})
+}
 
+func TestSingleNodeStartsAtTheNewestVersion(t *testing.T) {
+	opts := diskOptions(t, t.TempDir())
+	opts.maxClusterVersion = nextVersion
+	b := startBroker(t, opts)
+	if got := b.State().ClusterVersion(); got != nextVersion {
+		t.Errorf("cluster version %d, want %d", got, nextVersion)
+	}
+	must(t, b.Close())
+
+	opts.maxClusterVersion = 0
+	older, err := New(opts)
+	must(t, err)
+	if err := older.Open(t.Context()); err == nil || !strings.Contains(err.Error(), "upgrade this node") {
+		t.Errorf("an earlier release opens the directory: %v", err)
+	}
+}
+
+func TestClusterVersionWaitsForEveryMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newVersionCluster(t, map[int]int{})
+		defer c.stopAll()
+		for id := 1; id <= 3; id++ {
+			c.start(id, false)
+		}
+		c.waitReady(1, 2, 3)
+		c.upgrade(1)
+		c.upgrade(2)
+		time.Sleep(time.Minute)
+		c.requireVersion("one member runs the earlier release", command.MaxClusterVersion)
+		c.stop(3)
+		time.Sleep(time.Minute)
+		c.requireVersion("that member is down", command.MaxClusterVersion)
+
+		c.supported[3] = nextVersion
 		c.start(3, false)
 		c.waitReady(3)
-		time.Sleep(command.MaxClusterVersion * 2 * time.Second)
-		c.propose(3, command.KindUpgrade, newCommand)
+		time.Sleep(time.Minute)
+		c.requireVersion("all members are upgraded", nextVersion)
 		c.requireSameState("upgraded", 1, 2, 3)
 		c.stopAll()
 		c.start(1, false)
-		if got := c.nodes[1].State().ClusterVersion(); got != command.MaxClusterVersion {
-			t.Errorf("cluster version %d after a restart, want %d", got, command.MaxClusterVersion)
+		c.requireVersion("after a restart", nextVersion)
+	})
+}
+
+// The node would stop at the first command that it cannot apply, so it must get none.
+func TestMemberBelowTheClusterVersionGetsNoEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newVersionCluster(t, map[int]int{1: nextVersion, 2: nextVersion})
+		defer c.stopAll()
+		c.start(1, false)
+		c.start(2, false)
+		c.waitReady(1, 2)
+		c.start(3, false)
+		c.push(1, "p", 0, 1, 10)
+		time.Sleep(time.Minute)
+		if applied := c.nodes[3].State().Applied(); applied > 0 {
+			t.Errorf("the node has applied entry %d", applied)
 		}
+		if !strings.Contains(c.logs.String(), "upgrade this node") {
+			t.Errorf("the log does not say what to do: %s", c.logs.String())
+		}
+		c.upgrade(3)
+		c.requireSameState("upgraded", 1, 2, 3)
 	})
 }

@@ -49,9 +49,6 @@ func (s *server) proposeAcks(
 			return nil, refusal
 		}
 	}
-	if s.opts.Broker.State().ClusterVersion() < command.BoundedWorkVersion {
-		return nil, refusal
-	}
 	for _, c := range cursors {
 		for i := range c.Acks {
 			if a := &c.Acks[i]; a.MayStoreDeadLetter() {

@@ -501,6 +501,16 @@ func scheduleOp(key string, delayMs int, payload string) string {
 
 func operations(ops ...string) string { return `{"operations":[` + strings.Join(ops, ",") + `]}` }
 
+// fireTimers fires the timers that are due, as the leader does.
+func (f *fixture) fireTimers(t *testing.T) {
+	t.Helper()
+	fire, _, err := f.st.PrepareFire(f.clock)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.run(t, 1, command.KindFire, fire.Append(nil))
+}
+
 func TestTimersFireInOrderOfTheirDueTime(t *testing.T) {
 	f := newFixture(t, withKey(t, strings.Repeat("1", 64)))
 	f.setEncryption(t, "q", true)
@@ -510,10 +520,10 @@ func TestTimersFireInOrderOfTheirDueTime(t *testing.T) {
 	f.contains(t, 200, "DELETE timers/q/d", "", "cancelled")
 	f.contains(t, 200, "GET timers/q/a/1", "", `"encrypted":true,"payload":"InNlY3JldCI="`)
 	f.contains(t, 200, "GET timers/q?limit=1&after=a/1", "", `"timerKey":"b"`, `"nextAfter":"b"`)
-	f.run(t, 1, command.KindFire, nil)
+	f.fireTimers(t)
 	f.pop(t, "?autoAck=true", "c")
 	f.run(t, 10, command.KindTick, nil)
-	f.run(t, 2, command.KindFire, nil)
+	f.fireTimers(t)
 	if m := f.pop(t, "", "b a/1"); string(m[0].Data) != "5" || string(m[1].Data) != `"secret"` {
 		t.Errorf("%+v", m)
 	}
@@ -540,11 +550,7 @@ func TestTimersWithTheSameDelayFireInOrderOfTheCall(t *testing.T) {
 		}
 		f.contains(t, 200, "POST timers", operations(ops...))
 		f.run(t, 2, command.KindTick, nil)
-		fire, _, err := f.st.PrepareFire(f.clock)
-		if err != nil {
-			t.Fatal(err)
-		}
-		f.run(t, 1, command.KindFire, fire.Append(nil))
+		f.fireTimers(t)
 		f.pop(t, "?batch=10000", strings.Join(keys, " ")+" later")
 	}
 	longest := int(consume.MaxDuration / 1000)
@@ -559,10 +565,10 @@ func TestDeletingAQueueRemovesGroupsTimersAndDeadLetters(t *testing.T) {
 	leased := f.pop(t, "", "2")
 	f.contains(t, 200, "POST timers", operations(scheduleOp("t", 0, "1")))
 	f.contains(t, 200, "DELETE resources/queues/q", "")
-	f.run(t, 1, command.KindFire, nil)
+	f.fireTimers(t)
 	f.ack(t, "partition", leased...)
 	if _, err := f.st.ScanReplicated(func(key, _ []byte) {
-		if key[0] != 'M' {
+		if key[0] != 'M' && key[0] != 'b' { // the meta entry and the last jump of the clock
 			t.Errorf("entry %q remains", key)
 		}
 	}); err != nil {

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 
-	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/encryption"
 	"queen/broker/kv"
@@ -62,10 +61,6 @@ type MessageListResponse struct {
 	// Truncated means that the search for messages reached its limit on work. Narrow the search, or
 	// begin at a later time.
 	Truncated bool `json:"truncated,omitempty"`
-
-	// CanReplayGroupOnly is set in a list of dead letters if all nodes support groupOnly in a
-	// replay. Older nodes ignore groupOnly, and replay to all groups.
-	CanReplayGroupOnly bool `json:"canReplayGroupOnly,omitempty"`
 
 	Mode *ConsumerMode `json:"mode,omitempty"` // only in a list of messages
 }
@@ -256,7 +251,6 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 	if err != nil {
 		return err
 	}
-	resp.CanReplayGroupOnly = s.opts.Broker.State().ClusterVersion() >= command.LifecycleVersion
 	var ids []consume.LetterID
 	keepNewest := func() {
 		slices.SortFunc(ids, func(a, b consume.LetterID) int { return cmp.Compare(b.Sequence, a.Sequence) })

@@ -40,9 +40,8 @@ func TestOnlyNewQueuesGetTheDefaultRetention(t *testing.T) {
 	push := func(queue string) {
 		f.contains(t, 201, "POST push", `{"items":[{"queue":"`+queue+`","payload":1}]}`)
 	}
+	push("old")
 	f.setDefaultRetention(t, state.DefaultRetention{Seconds: 600, Bytes: 9000})
-	push("old") // the cluster version is too low for the default
-	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.LifecycleVersion))
 
 	push("old")
 	f.contains(t, 200, "POST configure", `{"queue":"old","options":{`+pythonCreate+`}}`)
@@ -65,7 +64,6 @@ func TestOnlyNewQueuesGetTheDefaultRetention(t *testing.T) {
 
 func TestOptionsOfANewQueueWinOverTheDefaultRetention(t *testing.T) {
 	f := newFixture(t, nil)
-	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.LifecycleVersion))
 	f.setDefaultRetention(t, state.DefaultRetention{Seconds: 600, Bytes: 9000})
 	for i, c := range []struct{ members, want string }{
 		{members: `"strict":true`, want: "true 600 9000"},

@@ -13,11 +13,9 @@ import (
 	"queen/broker/state"
 )
 
-// newExpiryFixture returns a fixture whose queue q has these options, at the cluster version that
-// lets groups expire and counts missed messages.
+// newExpiryFixture returns a fixture whose queue q has these options.
 func newExpiryFixture(t *testing.T, options string) *fixture {
 	f := newFixture(t, nil)
-	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.LifecycleVersion))
 	f.setOptions(t, options)
 	return f
 }
@@ -119,7 +117,6 @@ func newLaggingFixture(t *testing.T) (*fixture, *laggingBroker) {
 		follower.Broker = o.Broker
 		o.Broker = follower
 	})
-	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.LifecycleVersion))
 	f.setOptions(t, `"groupIdleSeconds":20`)
 	f.pop(t, "?consumerGroup=g", "")
 	return f, follower

@@ -132,9 +132,7 @@ func (s *server) parsePop(r *http.Request, params []string) (*popRequest, error)
 		Partitions: max(q.number("partitions", 1, 0, consume.MaxPartitions), 1),
 		LeaseTime:  record.Micros(q.number("leaseSeconds", 0, 0, maxLeaseSeconds)) * 1_000_000,
 	}
-	if s.opts.Broker.State().ClusterVersion() >= command.BoundedWorkVersion {
-		cmd.MaxBytes = maxPopBytes
-	}
+	cmd.MaxBytes = maxPopBytes
 	p.conflates = cmd.Conflation
 	if cmd.Group == consume.DefaultGroup {
 		cmd.Start = 0

@@ -272,7 +272,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	}
 	out := &state.DeleteResult{}
 	if !gone {
-		body := s.opts.Broker.State().NewDelete(tenant, name).Append(nil)
+		body := command.Delete{Tenant: tenant, Queue: name}.Append(nil)
 		if out, err = propose[*state.DeleteResult](ctx, s, command.KindDelete, body); err != nil {
 			s.logIfOutcomeUnknown(r, err, name, "queue may have been deleted")
 			return err

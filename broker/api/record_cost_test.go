@@ -65,7 +65,6 @@ func (f *fixture) defaultTenant(t *testing.T) (tenant [16]byte) {
 func TestGetPrefixPagesOverDeletedKeys(t *testing.T) {
 	const deleted = 51_200
 	f := newFixture(t, nil)
-	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.BoundedWorkVersion))
 	tenant := f.defaultTenant(t)
 	for first := 0; first < deleted; first += kv.MaxOps {
 		var puts, deletes []kv.Op

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"queen/broker/command"
 	"queen/broker/dedup"
 	"queen/stages/record"
 )
@@ -37,12 +36,9 @@ func itemWithID(queue int, id string) string {
 // spreadIDs returns a fixture whose deduplication index has more than dedup.MaxEntries entries. It
 // pushes one transaction ID per queue and hour, and each ID gets its own entry. A real queue needs
 // millions of IDs for that many entries.
-func spreadIDs(t *testing.T, version int) (f *fixture, items []string, results []pushedItem) {
+func spreadIDs(t *testing.T) (f *fixture, items []string, results []pushedItem) {
 	const queues = 512
 	f = newFixture(t, nil)
-	if _, err := f.apply(command.KindUpgrade, command.AppendUpgrade(nil, version)); err != nil {
-		t.Fatal(err)
-	}
 	for q := range queues {
 		f.expect(t, http.StatusOK, "POST", "/api/v1/configure",
 			fmt.Sprintf(`{"queue":"q%d","options":{"dedupWindowSeconds":86400}}`, q))
@@ -59,40 +55,38 @@ func spreadIDs(t *testing.T, version int) (f *fixture, items []string, results [
 }
 
 func TestRepeatedPushIsLookedUpInSeveralCommands(t *testing.T) {
-	for version, commands := range map[int]int{command.BoundedWorkVersion: 1, command.ContinuedWorkVersion: 2} {
-		f, items, first := spreadIDs(t, version)
-		// The first command finds all duplicates of q0, and none of q511.
-		items = append(items, itemWithID(0, "new"), itemWithID(511, "new"), itemWithID(511, "new"))
-		again := f.pushItems(t, items)
-		if f.proposed != commands {
-			t.Errorf("version %d: %d commands, want %d", version, f.proposed, commands)
+	f, items, first := spreadIDs(t)
+	// The first command finds all duplicates of q0, and none of q511.
+	items = append(items, itemWithID(0, "new"), itemWithID(511, "new"), itemWithID(511, "new"))
+	again := f.pushItems(t, items)
+	if f.proposed != 2 {
+		t.Errorf("%d commands, want 2", f.proposed)
+	}
+	for i, want := range first {
+		want.Status = "duplicate"
+		if again[i] != want {
+			t.Fatalf("item %d is %+v, want %+v", i, again[i], want)
 		}
-		for i, want := range first {
-			want.Status = "duplicate"
-			if again[i] != want {
-				t.Fatalf("version %d: item %d is %+v, want %+v", version, i, again[i], want)
-			}
+	}
+	added := again[len(first):]
+	next := first[len(first)-1].Offset + 1
+	for i, status := range []string{"queued", "queued", "duplicate"} {
+		if added[i].Status != status || added[i].Offset != next {
+			t.Errorf("new item %d is %+v, want %s at offset %d", i, added[i], status, next)
 		}
-		added := again[len(first):]
-		next := first[len(first)-1].Offset + 1
-		for i, status := range []string{"queued", "queued", "duplicate"} {
-			if added[i].Status != status || added[i].Offset != next {
-				t.Errorf("version %d: new item %d is %+v, want %s at offset %d", version, i, added[i], status, next)
-			}
-		}
+	}
 
-		// These items use exactly the limit of one command, so nothing is left for a second
-		// command.
-		for i, got := range f.pushItems(t, items[:dedup.MaxEntries]) {
-			if got != again[i] {
-				t.Fatalf("version %d: item %d is %+v, want %+v", version, i, got, again[i])
-			}
+	// These items use exactly the limit of one command, so nothing is left for a second
+	// command.
+	for i, got := range f.pushItems(t, items[:dedup.MaxEntries]) {
+		if got != again[i] {
+			t.Fatalf("item %d is %+v, want %+v", i, got, again[i])
 		}
 	}
 }
 
 func TestTransactionWithTooManyRepeatsNamesADuplicate(t *testing.T) {
-	f, items, _ := spreadIDs(t, command.ContinuedWorkVersion)
+	f, items, _ := spreadIDs(t)
 	body := f.expect(t, http.StatusOK, "POST", "/api/v1/transaction",
 		`{"operations":[{"type":"push","items":[`+strings.Join(items, ",")+`]}]}`)
 	if !strings.Contains(body, `"reason":"duplicate"`) {
@@ -102,9 +96,6 @@ func TestTransactionWithTooManyRepeatsNamesADuplicate(t *testing.T) {
 
 func TestTooManyIDsThatHaveJustLeftTheWindowAreRejected(t *testing.T) {
 	f := newFixture(t, nil)
-	if _, err := f.apply(command.KindUpgrade, command.AppendUpgrade(nil, command.ContinuedWorkVersion)); err != nil {
-		t.Fatal(err)
-	}
 	for q := range maxPushQueues {
 		f.expect(t, http.StatusOK, "POST", "/api/v1/configure",
 			fmt.Sprintf(`{"queue":"q%d","options":{"dedupWindowSeconds":7200}}`, q))

@@ -2,11 +2,8 @@ package api
 
 import (
 	"net/http/httptest"
-	"strings"
 	"testing"
 	"testing/synctest"
-
-	"queen/broker/command"
 )
 
 const (
@@ -19,7 +16,6 @@ const (
 // has given up.
 func newReplayFixture(t *testing.T) *fixture {
 	f := newFixture(t, nil)
-	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.LifecycleVersion))
 	f.pushIDs(t, "a", "1")
 	f.ack(t, "ok", f.pop(t, popShipping, "1")...)
 	f.ack(t, "dlq", f.pop(t, popBilling, "1")[0].as("dlq"))
@@ -29,7 +25,7 @@ func newReplayFixture(t *testing.T) *fixture {
 // billingLetter returns the ID of the only dead letter, which must belong to the group billing.
 func (f *fixture) billingLetter(t *testing.T) string {
 	t.Helper()
-	list := f.contains(t, 200, "GET dlq", "", `"total":1`, `"consumerGroup":"billing"`, `"canReplayGroupOnly":true`)
+	list := f.contains(t, 200, "GET dlq", "", `"total":1`, `"consumerGroup":"billing"`)
 	return decodeAs[struct{ Messages []struct{ ID string } }](t, list).Messages[0].ID
 }
 
@@ -92,12 +88,4 @@ func TestGroupOnlyReplayWakesOnlyItsGroup(t *testing.T) {
 			t.Errorf("shipping got %q", got)
 		}
 	})
-}
-
-func TestListDoesNotOfferGroupOnlyBeforeItsClusterVersion(t *testing.T) {
-	f := newFixture(t, nil)
-	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.LifecycleVersion-1))
-	if list := f.contains(t, 200, "GET dlq", ""); strings.Contains(list, "canReplayGroupOnly") {
-		t.Error(list)
-	}
 }

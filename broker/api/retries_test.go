@@ -24,7 +24,6 @@ import (
 // command advances the fixture's clock by one second.
 func newRetryFixture(t *testing.T, options string, change func(*Options)) *fixture {
 	f := newFixture(t, change)
-	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.LifecycleVersion))
 	f.setOptions(t, `"leaseTime":5,`+options)
 	return f
 }
@@ -92,11 +91,7 @@ func TestRetryDelayAppliesOnlyIfSet(t *testing.T) {
 	f.setOptions(t, `"retryLimit":9,"retryDelay":1000`)
 	f.pushIDs(t, "a", "1")
 	f.ack(t, "ok", f.pop(t, "", "1")[0].as("failed"))
-	m := f.pop(t, "", "1")[0] // an older cluster version only stores the option
-
-	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.LifecycleVersion))
-	f.ack(t, "ok", m.as("failed"))
-	m = f.popAfter(t, 1, "", "1")[0]
+	m := f.popAfter(t, 1, "", "1")[0]
 	f.contains(t, 200, "GET resources/queues/q", "", `"retryDelay":1000`, `"effectiveRetryDelay":1000`)
 	if !strings.Contains(lines.String(), `"retryDelay":1000`) {
 		t.Errorf("the option was not logged: %s", &lines)

@@ -146,9 +146,6 @@ func TestFetchLimitsWhatItReadsWithoutReturningIt(t *testing.T) {
 
 func TestPopOfLargeMessagesIsLimitedByBytes(t *testing.T) {
 	f := newFixture(t, nil)
-	for version := 2; version <= command.BoundedWorkVersion; version++ {
-		f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, version))
-	}
 	item := `{"queue":"q","transactionId":"#","payload":"` + strings.Repeat("x", 2<<20) + `"}`
 	f.expect(t, 201, "POST", "/api/v1/push", `{"items":[`+repeatJSON(9, item)+`]}`)
 	for _, want := range []int{8, 1} {

@@ -54,7 +54,6 @@ func testRefusedDeadLetter(t *testing.T, status int, code string) {
 			o.Broker = fullDiskBroker{Broker: o.Broker}
 		}
 	})
-	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.BoundedWorkVersion))
 	f.setOptions(t, `"retryLimit":1`)
 	f.pushIDs(t, "a", "1", "2")
 	second := func() popped { return f.pop(t, "", "2")[0] }

@@ -4,15 +4,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"queen/broker/command"
 )
 
 func TestWriteOnlyCannotRemoveTimersOfOthers(t *testing.T) {
 	f := newFixture(t, nil)
-	if _, err := f.apply(command.KindUpgrade, command.AppendUpgrade(nil, command.BoundedWorkVersion)); err != nil {
-		t.Fatal(err)
-	}
 	for i, c := range []struct {
 		subject string
 		level   Access

@@ -171,7 +171,7 @@ func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Curso
 	op.Cancel = kind == "cancel"
 	// Replacing a timer discards its record, as cancelling does, so both need the same access.
 	writeOnly := !callerOf(r.Context()).Allows(AccessReadWrite)
-	op.OwnOnly = writeOnly && s.opts.Broker.State().ClusterVersion() >= command.BoundedWorkVersion
+	op.OwnOnly = writeOnly
 	switch {
 	case op.Cancel && writeOnly:
 		return newError(codeForbidden, fmt.Sprintf("cancelling timer %q needs read-write access", op.Key))

@@ -22,7 +22,7 @@ type Kind uint8
 
 // The kinds of commands.
 const (
-	KindBootstrap Kind = 1 // body: 16 bytes cluster ID
+	KindBootstrap Kind = 1 // body: Bootstrap
 	KindTick      Kind = 2 // no body: only advances the log clock
 	KindPush      Kind = 3 // body: Push
 	KindKV        Kind = 4 // body: KV
@@ -71,6 +71,9 @@ type Command struct {
 	RequestID [16]byte      // random, made by the proposer
 	Body      []byte
 }
+
+// isKnown reports whether this build can apply commands of this kind.
+func (k Kind) isKnown() bool { return (k >= KindBootstrap && k <= KindSweep) || k == KindKeepAlive }
 
 // String returns the name used in docs/reference/formats.md.
 func (k Kind) String() string {
@@ -184,7 +187,7 @@ func decodeOne(b []byte) (Command, int, error) {
 	}
 	c := Command{Kind: Kind(b[1]), Time: record.Micros(binary.BigEndian.Uint64(b[8:])), Body: body}
 	copy(c.RequestID[:], b[16:])
-	if c.Kind.ClusterVersion() == 0 {
+	if !c.Kind.isKnown() {
 		return Command{}, 0, fmt.Errorf("%v: %w", c.Kind, ErrVersion)
 	}
 	if flags := binary.BigEndian.Uint16(b[2:]); flags != 0 {
@@ -197,17 +200,4 @@ func decodeOne(b []byte) (Command, int, error) {
 func checksum(header, body []byte) uint32 {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	return crc32.Update(crc32.Checksum(header[:crcOffset], table), table, body)
-}
-
-// DecodeBootstrap returns the cluster ID of a bootstrap command. A cluster ID of zeros is rejected,
-// because the state uses zeros to mean "no ID".
-func DecodeBootstrap(body []byte) (clusterID [16]byte, err error) {
-	if len(body) != len(clusterID) {
-		return clusterID, fmt.Errorf("bootstrap body has %d bytes, expected %d", len(body), len(clusterID))
-	}
-	copy(clusterID[:], body)
-	if clusterID == ([16]byte{}) {
-		return clusterID, errors.New("bootstrap body: cluster ID is zero")
-	}
-	return clusterID, nil
 }

@@ -90,13 +90,14 @@ func queueIDs(n int) (ids []record.QueueID) {
 	return ids
 }
 
-func exampleDelete() command.Delete { return command.Delete{Tenant: id(4), Queue: "orders"} }
+func exampleDelete() command.Delete {
+	return command.Delete{Tenant: id(4), Queue: "orders", MaxAppends: 100}
+}
 
 func exampleEntry() []byte {
 	entry := command.AppendEntry(nil)
-	clusterID := id(9)
 	for i, c := range []command.Command{
-		{Kind: command.KindBootstrap, Body: clusterID[:]},
+		{Kind: command.KindBootstrap, Body: command.Bootstrap{ClusterID: id(9), Version: 8}.Append(nil)},
 		{Kind: command.KindTick},
 		{Kind: command.KindPush, Body: examplePush().Append(nil)},
 		{Kind: command.KindKV, Body: exampleKV().Append(nil)},
@@ -157,9 +158,9 @@ func TestRoundTrip(t *testing.T) {
 	if len(commands) != 7 || commands[4].Time != 1_760_000_000_000_004 || commands[4].RequestID != id(4) {
 		t.Fatalf("commands %+v", commands)
 	}
-	clusterID, err := command.DecodeBootstrap(commands[0].Body)
-	if err != nil || clusterID != id(9) {
-		t.Errorf("bootstrap: %x, %v", clusterID, err)
+	bootstrap, err := command.DecodeBootstrap(commands[0].Body)
+	if err != nil || bootstrap != (command.Bootstrap{ClusterID: id(9), Version: 8}) {
+		t.Errorf("bootstrap: %+v, %v", bootstrap, err)
 	}
 	push, err := command.DecodePush(commands[2].Body)
 	if diff := cmp.Diff(examplePush(), push); diff != "" || err != nil {
@@ -297,9 +298,9 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 			t.Errorf("%s: %v, want ErrMalformed", name, err)
 		}
 	}
-	for _, clusterID := range [][]byte{nil, make([]byte, 15), make([]byte, 16), make([]byte, 17)} {
-		if _, err := command.DecodeBootstrap(clusterID); err == nil {
-			t.Errorf("a cluster ID of %d zeros was accepted", len(clusterID))
+	for _, body := range [][]byte{nil, make([]byte, 16), make([]byte, 20), make([]byte, 21)} {
+		if _, err := command.DecodeBootstrap(body); err == nil {
+			t.Errorf("a bootstrap of %d zeros was accepted", len(body))
 		}
 	}
 }

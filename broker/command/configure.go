@@ -31,18 +31,13 @@ const (
 	OptEncryptionEnabled
 	OptRetentionSinkHold
 	OptRetentionSinkHoldMaxSeconds
-
-	// The following options need cluster version LifecycleVersion.
-
 	OptRetryDelayMax
 	OptDeliveryLimit
 	OptRetentionBytes
 	OptRemoveEmptyPartitions
 	OptGroupIdleSeconds
 	OptDeadLetterRetentionSeconds
-
-	// OptColumns needs cluster version ColumnsVersion. Its string is a JSON list of sinkapi.Column.
-	OptColumns
+	OptColumns // its string is a JSON list of sinkapi.Column
 )
 
 // OptionType is the type of an option's value.

@@ -34,7 +34,7 @@ func (p Pop) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(p.Partitions))
 	dst = append(dst, p.Lease[:]...)
 	dst = binary.AppendUvarint(dst, uint64(p.LeaseTime))
-	if p.MaxBytes > 0 { // this field needs cluster version BoundedWorkVersion
+	if p.MaxBytes > 0 {
 		dst = binary.AppendUvarint(dst, uint64(p.MaxBytes))
 	}
 	return dst
@@ -137,8 +137,7 @@ func readAcks(r *wire.Reader) (cursors []CursorAcks) {
 	return cursors
 }
 
-// ackNoDeadLetter is a flag in the status byte of an ack. The flag needs cluster version
-// BoundedWorkVersion.
+// ackNoDeadLetter is a flag in the status byte of an ack.
 const ackNoDeadLetter = 1 << 2
 
 func statusByte(a consume.Ack) byte {

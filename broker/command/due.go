@@ -14,8 +14,7 @@ import (
 // MaxFiredTimers limits the timers of one fire command.
 const MaxFiredTimers = 1024
 
-// Fire pushes the records of timers that are due. In cluster versions before BoundedWorkVersion,
-// the body is empty, and every node searches for the due timers itself.
+// Fire pushes the records of timers that are due.
 type Fire struct{ Timers []DueTimer }
 
 // DueTimer names a timer. A timer that has since been cancelled or rescheduled does not fire.
@@ -54,9 +53,7 @@ const (
 // Expire removes the listed KV documents, consumer groups and dead letters, except for those that
 // have not expired.
 type Expire struct {
-	Documents []kv.DocumentID
-
-	// These fields need cluster version LifecycleVersion.
+	Documents   []kv.DocumentID
 	Groups      []QueueGroup
 	DeadLetters []consume.LetterID
 }

@@ -27,8 +27,7 @@ type KV struct {
 	Tenant [16]byte
 	Ops    []kv.Op
 	// Scan, unless it is 0, identifies the node that waits for the result. Only that node runs the
-	// getMany and getPrefix operations (see state.LocalScan). The field needs cluster version
-	// BoundedWorkVersion.
+	// getMany and getPrefix operations (see state.LocalScan).
 	Scan uint64
 }
 

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -62,27 +63,20 @@ type Delete struct {
 	Tenant [16]byte
 	Queue  string
 	// MaxAppends limits how many appends the delete examines to list the records that sinks will
-	// lose. Later retain commands examine the rest. 0 means no limit. Any other value needs cluster
-	// version BoundedWorkVersion.
+	// lose. Later retain commands examine the rest. Append encodes 0 as DefaultMaxAppends.
 	MaxAppends uint64
 }
 
 // Append appends the encoded body.
 func (d Delete) Append(dst []byte) []byte {
 	dst = wire.AppendString(append(dst, d.Tenant[:]...), d.Queue)
-	if d.MaxAppends > 0 {
-		dst = binary.AppendUvarint(dst, d.MaxAppends)
-	}
-	return dst
+	return binary.AppendUvarint(dst, cmp.Or(d.MaxAppends, DefaultMaxAppends))
 }
 
 // DecodeDelete decodes a body.
 func DecodeDelete(body []byte) (Delete, error) {
 	in := wire.NewReader(body)
-	d := Delete{Tenant: in.ID(), Queue: in.String()}
-	if in.Len() > 0 {
-		d.MaxAppends = uint64(in.Bounded(1, math.MaxInt64))
-	}
+	d := Delete{Tenant: in.ID(), Queue: in.String(), MaxAppends: uint64(in.Bounded(1, math.MaxInt64))}
 	if err := in.End(); err != nil {
 		return d, fmt.Errorf("delete: %w", err)
 	}

@@ -26,8 +26,7 @@ type Transaction struct {
 	// duplicate.
 	DeadLetters []consume.LetterID
 	// Addressee is the only consumer group that gets the record of a replay. If Addressee is empty,
-	// all groups get the record. The field needs cluster version LifecycleVersion, and a push of
-	// exactly one record.
+	// all groups get the record. The field needs a push of exactly one record.
 	Addressee string
 }
 
@@ -36,8 +35,8 @@ type TimerOp struct {
 	Queue, Key string
 	Cancel     bool
 	// OwnOnly allows the operation to replace only a timer of the same producer. If the existing
-	// timer has another producer or no producer, the transaction is rolled back. The flag needs
-	// cluster version BoundedWorkVersion, and cannot be combined with Cancel.
+	// timer has another producer or no producer, the transaction is rolled back. The flag cannot
+	// be combined with Cancel.
 	OwnOnly bool
 	// The timer is due after Delay. Append is the index of an append in Transaction.Scheduled, and
 	// the timer takes the next unused record of that append. Both fields are unused if Cancel is

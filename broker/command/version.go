@@ -3,83 +3,43 @@ package command
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
-	"slices"
+
+	"queen/broker/command/wire"
 )
 
-// The cluster version says which commands every member can apply. A leader raises the version once
-// all members support the next version. The version is never lowered.
+// The cluster version says which commands every member can apply. A new cluster starts at the
+// highest version of its first leader (Bootstrap). Later, a leader raises the version once all
+// members support the next version. The version is never lowered.
 //
-// To add a kind of command, increment MaxClusterVersion and return the new value from
-// Kind.ClusterVersion. A new field or a changed effect needs a new version too.
+// A new kind of command, a new field and a changed effect each need a new version, and may be used
+// only once the state has reached that version. A release adds at most one version.
 const (
-	// MinClusterVersion is the version of a new cluster, and of builds from before cluster versions
-	// existed.
-	MinClusterVersion = 1
+	// MinClusterVersion is the lowest version that this build supports. Lower versions were never
+	// released.
+	MinClusterVersion = 8
 	// MaxClusterVersion is the highest version that this build supports.
 	MaxClusterVersion = 8
-
-	// RegistrationVersion added no command. From this version on, retention and deletes respect the
-	// registrations of sinks, and a sink may write a window that has no records and only lists lost
-	// records.
-	RegistrationVersion = 4
-	// BoundedWorkVersion limits the work that one command may cause, and what a tenant may store
-	// (docs/reference/costs.md).
-	BoundedWorkVersion = 5
-	// ContinuedWorkVersion added no command. From this version on, two more jobs may be spread over
-	// several commands: searching for the duplicates of a push, and copying a sink's list of lost
-	// records when the sink is renamed or resumed.
-	ContinuedWorkVersion = 6
-	// LifecycleVersion delays and limits the retries of a message, and lets partitions, groups and
-	// dead letters expire. It adds the queue options from OptRetryDelayMax to
-	// OptDeadLetterRetentionSeconds.
-	LifecycleVersion = 7
-	// ColumnsVersion adds the queue option OptColumns.
-	ColumnsVersion = 8
 )
 
-// ClusterVersionOf returns the cluster version that a command needs. That is the version of the
-// command's kind, unless the body uses something newer. A body that cannot be decoded is rejected
-// elsewhere.
-func ClusterVersionOf(kind Kind, body []byte) int {
-	isNewer := false
-	switch kind {
-	case KindConfigure:
-		c, _ := DecodeConfigure(body)
-		if slices.ContainsFunc(c.Options, func(o Option) bool { return o.Number == OptColumns }) {
-			return ColumnsVersion
-		}
-		isNewer = slices.ContainsFunc(c.Options, func(o Option) bool { return o.Number >= OptRetryDelayMax })
-	case KindTransaction:
-		t, _ := DecodeTransaction(body)
-		isNewer = t.Addressee != ""
-	case KindExpire:
-		e, _ := DecodeExpire(body)
-		isNewer = e.IsCleanup()
-	default:
-	}
-	if isNewer {
-		return LifecycleVersion
-	}
-	return kind.ClusterVersion()
+// Bootstrap is the first command of a new cluster.
+type Bootstrap struct {
+	ClusterID [16]byte // not all zero, because the state uses zeros to mean "no ID"
+	Version   int      // the cluster version
 }
 
-// ClusterVersion returns the cluster version that introduced the kind, or 0 if this build does not
-// know the kind.
-func (k Kind) ClusterVersion() int {
-	switch k {
-	case KindBootstrap, KindTick, KindPush, KindKV, KindConfigure, KindRetain, KindDelete:
-		return 1
-	case KindUpgrade, KindRecover:
-		return 2
-	case KindPop, KindAck, KindLease, KindGroup, KindTransaction, KindFire:
-		return 3
-	case KindExpire, KindSweep:
-		return BoundedWorkVersion
-	case KindKeepAlive:
-		return LifecycleVersion
+// Append appends the encoded body.
+func (b Bootstrap) Append(dst []byte) []byte {
+	return binary.BigEndian.AppendUint32(append(dst, b.ClusterID[:]...), uint32(b.Version))
+}
+
+// DecodeBootstrap decodes a body. The state checks whether it supports the version.
+func DecodeBootstrap(body []byte) (Bootstrap, error) {
+	r := wire.NewReader(body)
+	b := Bootstrap{ClusterID: r.ID(), Version: int(r.U32())}
+	if b.ClusterID == [16]byte{} {
+		r.Failf("cluster ID is zero")
 	}
-	return 0
+	return b, endBody(r, KindBootstrap)
 }
 
 // AppendUpgrade appends the body of a command that raises the cluster version.
@@ -87,23 +47,12 @@ func AppendUpgrade(dst []byte, version int) []byte {
 	return binary.BigEndian.AppendUint32(dst, uint32(version))
 }
 
-// DecodeUpgrade returns the cluster version of an upgrade command. The error is ErrVersion if this
-// build does not support that version.
+// DecodeUpgrade returns the cluster version of an upgrade command. The state checks whether it
+// supports the version.
 func DecodeUpgrade(body []byte) (int, error) {
-	if len(body) != 4 {
-		return 0, fmt.Errorf("upgrade body has %d bytes, expected 4", len(body))
-	}
-	version := int(binary.BigEndian.Uint32(body))
-	return version, CheckUpgrade(version)
-}
-
-// CheckUpgrade returns ErrVersion unless this build can run a cluster that was raised to version.
-func CheckUpgrade(version int) error {
-	if version <= MinClusterVersion || version > MaxClusterVersion {
-		return fmt.Errorf("%w: cluster version %d, this build supports up to %d: upgrade this node",
-			ErrVersion, version, MaxClusterVersion)
-	}
-	return nil
+	r := wire.NewReader(body)
+	version := int(r.U32())
+	return version, endBody(r, KindUpgrade)
 }
 
 // DecodeRecover returns the recovery ID of a recover command. Zeros are rejected, because the state

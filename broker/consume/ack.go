@@ -195,7 +195,7 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 	if next == s.next {
 		return nil
 	}
-	if next < min(s.lease.end, p.Start) && tx.CountsMissed() {
+	if next < min(s.lease.end, p.Start) {
 		// Retention has removed messages that the consumer has got but not completed. advance would
 		// skip those messages, and the end of the lease could not count them (missed.go).
 		s.next = next

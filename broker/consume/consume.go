@@ -105,8 +105,6 @@ type Tx interface {
 	// Record returns the record at an offset. The record must exist, and its timestamp must be at
 	// least from. The call may fail with ErrReadLimit.
 	Record(q record.QueueID, p record.PartitionID, from record.Micros, offset int64) (Record, error)
-	// CountsMissed reports whether the cluster version allows counting missed messages.
-	CountsMissed() bool
 }
 
 // Coordinator holds the state that all queues share: the leases by ID, and the deadlines.

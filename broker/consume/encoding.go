@@ -56,23 +56,15 @@ func newReader(value []byte) *wire.Reader {
 
 func (g *Group) append(dst []byte) []byte {
 	dst = wire.AppendBool(append(dst, formatVersion), g.Conflation)
-	dst = appendNumbers(dst, int64(g.Created), int64(g.Start), int64(g.position), int64(g.roundEnd))
-	// Older builds cannot read the last fields, so they are left out while they are 0.
-	hasLifecycle := g.activeUntil != 0 || g.missed.Messages != 0
-	if g.wakeBelow > 0 || hasLifecycle {
-		dst = appendNumbers(dst, int64(g.wakeBelow))
-	}
-	if hasLifecycle {
-		dst = appendNumbers(dst, int64(g.activeUntil), g.missed.Messages, int64(g.missed.Last))
-	}
-	return dst
+	return appendNumbers(dst, int64(g.Created), int64(g.Start), int64(g.position), int64(g.roundEnd),
+		int64(g.wakeBelow), int64(g.activeUntil), g.missed.Messages, int64(g.missed.Last))
 }
 
 func (s *cursorState) append(dst []byte) []byte {
 	dst = append(append(append(dst, formatVersion), s.lease.id[:]...), s.nack.lease[:]...)
 	dst = appendNumbers(dst, s.next, int64(s.head), int64(s.attempts), int64(s.failures), int64(s.wakeAt),
 		s.lease.from, s.lease.end, int64(s.lease.deadline), s.nack.from, s.nack.next, s.failed)
-	// Only a RetryDelay or a DeliveryLimit sets these fields, so older cluster versions have none.
+	// Only a RetryDelay or a DeliveryLimit sets these fields, so most cursors leave them out.
 	if s.failedAt != 0 || s.suspectEnd != 0 || s.lease.kind != leaseShared {
 		dst = appendNumbers(dst, int64(s.failedAt), s.suspectEnd, int64(s.lease.kind))
 	}
@@ -116,14 +108,10 @@ func Load(store kv.Reader, now record.Micros, find func(record.QueueID) *Queue) 
 		}, now)
 		g.position = int(r.Uvarint())
 		g.roundEnd = int(r.Uvarint())
-		if r.Len() > 0 {
-			g.setWakeBelow(int(r.Uvarint()))
-		}
-		if r.Len() > 0 {
-			g.activeUntil = record.Micros(r.Uvarint())
-			g.missed = Missed{Messages: int64(r.Uvarint()), Last: record.Micros(r.Uvarint())}
-			q.lastMissed = max(q.lastMissed, g.missed.Last)
-		}
+		g.setWakeBelow(int(r.Uvarint()))
+		g.activeUntil = record.Micros(r.Uvarint())
+		g.missed = Missed{Messages: int64(r.Uvarint()), Last: record.Micros(r.Uvarint())}
+		q.lastMissed = max(q.lastMissed, g.missed.Last)
 		// Mark all partitions as having no cursor. loadCursor corrects this for each stored cursor.
 		g.findUnclaimed()
 		groups[g.Created] = g

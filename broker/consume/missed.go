@@ -66,7 +66,7 @@ func (q *Queue) hasOrdinaryRecord(p Partition) bool {
 // consumer has not completed. s is the state of the cursor after the lease has ended.
 func (g *Group) countMissedInLease(tx Tx, p Partition, s *cursorState) error {
 	messages, err := g.deliverable(tx, p, s.next, min(s.lease.end, p.Start))
-	if messages == 0 || !tx.CountsMissed() {
+	if messages == 0 {
 		return err
 	}
 	return g.addMissed(tx, messages)

@@ -12,8 +12,8 @@ import (
 //
 //   - Store skips each copy that has a newer copy in memory. So each call of Store writes at most
 //     one copy per bucket (one hour of IDs).
-//   - A search rewrites any entry that is larger than maxGroupBytes. An older build may have
-//     written such an entry.
+//   - A search rewrites any entry that is larger than maxGroupBytes. Many calls of Store can add up
+//     to such an entry.
 //
 // Which entries a node reads depends on its Bloom filters and its clients. So nodes may differ in
 // the older copies that they still have, but a search finds the same record on every node.

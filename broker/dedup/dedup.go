@@ -1,6 +1,6 @@
 // Package dedup indexes transaction IDs so that a producer can safely retry a push. IDs are scoped
 // to a partition and kept for a time window on the log clock, in one-hour buckets that are dropped
-// as a whole (docs/reference/formats.md section 5, tables I, U and D).
+// as a whole (docs/reference/formats.md section 5, tables I and U).
 //
 // The package is deterministic and reaches storage only through Tx. Its caller,
 // broker/state/push.go, looks up each record and inserts the new IDs. Read this file first, then
@@ -102,7 +102,6 @@ type bucket struct {
 	number uint32
 	stored uint64  // number of IDs in the levels; after startup, known only for the newest bucket
 	levels []level // in ascending order, the order in which they were filled
-	legacy *level  // entries of older builds, with one ID each; nil if there are none
 
 	loadedBytes int64 // size of the levels at startup, estimated
 }
@@ -182,10 +181,8 @@ func (x *Index) DropExpired(tx Tx, now, horizon record.Micros) error {
 		expired++
 	}
 	if expired > 0 {
-		for _, table := range []byte{tableGroup, tableLegacy} {
-			if err := tx.DeleteRange(bucketKey(table, x.queue, 0), bucketKey(table, x.queue, keep)); err != nil {
-				return fmt.Errorf("drop dedup buckets of queue %d: %w", x.queue, err)
-			}
+		if err := tx.DeleteRange(bucketKey(x.queue, 0), bucketKey(x.queue, keep)); err != nil {
+			return fmt.Errorf("drop dedup buckets of queue %d: %w", x.queue, err)
 		}
 	}
 	x.buckets = slices.Clone(x.buckets[expired:])
@@ -202,9 +199,6 @@ func (b *bucket) release(shared *Shared) {
 		}
 		l.filter = nil
 		l.rebuild = nil
-	}
-	if b.legacy != nil {
-		b.legacy.filter.release(shared)
 	}
 }
 

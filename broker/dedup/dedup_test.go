@@ -153,35 +153,32 @@ func TestRecentIDsAreDroppedWithBucket(t *testing.T) {
 // TestLoadedIndexFindsSameIDs checks that an index loaded from storage finds the same IDs as the
 // original index, with all, some or none of the Bloom filters.
 func TestLoadedIndexFindsSameIDs(t *testing.T) {
-	for _, m := range []mode{inStorage, inLegacy} {
-		s := newFixture(t, m, newTx(), 2)
-		for i, at := range []record.Micros{1, 2, hour, 7 * hour, 8*hour - 1} {
-			s.insert(string(rune('a'+i)), int64(i), at, 100*hour)
-			s.mode = inStorage
-		}
-		newFixture(t, m, s.tx, 1).insert("x", 1, 3*hour, hour)
-		newFixture(t, m, s.tx, 3).insert("x", 1, 9*hour, hour)
-		for _, memory := range []int64{0, 64, 256, 300, 1 << 20} {
-			for _, budget := range []int{0, 1, 2, 3, 100} {
-				for _, since := range []record.Micros{-5, hour, 100 * hour} {
-					loaded := *s
-					loaded.tx, loaded.mode = &memTx{n: maps.Clone(s.tx.n)}, inMemory
-					loaded.index = loaded.load(2, since, memory, budget)
-					for i := range 5 {
-						loaded.wantOffset(string(rune('a'+i)), 8*hour, 100*hour, int64(i))
-					}
-					loaded.wantOffset("x", 8*hour, 100*hour, -1)
-					loaded.insert("f", 9, 8*hour-1, 100*hour)
-					loaded.wantOffset("f", 8*hour, hour, 9)
-					loaded.insert("g", 10, 9*hour, 2*hour)
-					loaded.wantOffset("f", 9*hour, 2*hour, 9)
-					loaded.wantOffset("a", 9*hour, 100*hour, -1)
+	s := newFixture(t, inStorage, newTx(), 2)
+	for i, at := range []record.Micros{1, 2, hour, 7 * hour, 8*hour - 1} {
+		s.insert(string(rune('a'+i)), int64(i), at, 100*hour)
+	}
+	newFixture(t, inStorage, s.tx, 1).insert("x", 1, 3*hour, hour)
+	newFixture(t, inStorage, s.tx, 3).insert("x", 1, 9*hour, hour)
+	for _, memory := range []int64{0, 64, 256, 300, 1 << 20} {
+		for _, budget := range []int{0, 1, 2, 3, 100} {
+			for _, since := range []record.Micros{-5, hour, 100 * hour} {
+				loaded := *s
+				loaded.tx, loaded.mode = &memTx{n: maps.Clone(s.tx.n)}, inMemory
+				loaded.index = loaded.load(2, since, memory, budget)
+				for i := range 5 {
+					loaded.wantOffset(string(rune('a'+i)), 8*hour, 100*hour, int64(i))
 				}
+				loaded.wantOffset("x", 8*hour, 100*hour, -1)
+				loaded.insert("f", 9, 8*hour-1, 100*hour)
+				loaded.wantOffset("f", 8*hour, hour, 9)
+				loaded.insert("g", 10, 9*hour, 2*hour)
+				loaded.wantOffset("f", 9*hour, 2*hour, 9)
+				loaded.wantOffset("a", 9*hour, 100*hour, -1)
 			}
 		}
-		if x := s.load(4, 0, 0, 0); x == nil {
-			t.Error("a queue without ids has no index")
-		}
+	}
+	if x := s.load(4, 0, 0, 0); x == nil {
+		t.Error("a queue without ids has no index")
 	}
 }
 
@@ -322,23 +319,21 @@ func referenceGroup(clusterID [16]byte, value string) int {
 }
 
 func TestCorruptEntryIsRejected(t *testing.T) {
-	for _, m := range []mode{inStorage, inLegacy} {
-		size := map[mode]int{inStorage: 57, inLegacy: 33}[m]
-		for _, value := range []string{
-			"", "\x02" + strings.Repeat("\x00", size-1), "\x01", strings.Repeat("\x01", size+1),
-		} {
-			s := newFixture(t, m, newTx(), 2)
-			s.insert("a", 1, 1, hour)
-			for k := range s.tx.n {
-				s.tx.n[k] = value
-			}
-			if _, _, err := s.index.Find(s.tx, 2, dedup.HashOf([]byte("a")), 2, hour); err == nil {
-				t.Errorf("%s: entry %q was accepted", m, value)
-			}
-			budget := 100
-			if _, err := dedup.Load(2, s.shared, s.tx.scan, 0, &budget, 1); err == nil && m == inStorage {
-				t.Errorf("entry %q was accepted at startup", value)
-			}
+	const size = 57
+	for _, value := range []string{
+		"", "\x02" + strings.Repeat("\x00", size-1), "\x01", strings.Repeat("\x01", size+1),
+	} {
+		s := newFixture(t, inStorage, newTx(), 2)
+		s.insert("a", 1, 1, hour)
+		for k := range s.tx.n {
+			s.tx.n[k] = value
+		}
+		if _, _, err := s.index.Find(s.tx, 2, dedup.HashOf([]byte("a")), 2, hour); err == nil {
+			t.Errorf("entry %q was accepted", value)
+		}
+		budget := 100
+		if _, err := dedup.Load(2, s.shared, s.tx.scan, 0, &budget, 1); err == nil {
+			t.Errorf("entry %q was accepted at startup", value)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package dedup
 
 import (
 	"bytes"
-	"encoding/binary"
 	"testing"
 
 	"queen/internal/testutil/hostile"
@@ -10,9 +9,8 @@ import (
 )
 
 // FuzzEntry decodes arbitrary bytes as a storage entry with many IDs. A valid entry must encode
-// back to the same bytes, and a search must find the last record of each ID. The bytes are also
-// decoded as a legacy entry, which has one ID and needs the right length and version. checkGroup
-// must allocate nothing but its error.
+// back to the same bytes, and a search must find the last record of each ID. checkGroup must
+// allocate nothing but its error.
 func FuzzEntry(f *testing.F) {
 	e := idRecord{
 		idKey: idKey{partition: 3, hash: HashOf([]byte("tx"))}, record: Record{Offset: 7, TS: 9, ID: [16]byte{1}},
@@ -24,7 +22,6 @@ func FuzzEntry(f *testing.F) {
 	f.Add(two)
 	f.Add(two[:len(two)-1])
 	f.Add(append(bytes.Clone(one), append([]byte{2}, one[1:]...)...))
-	f.Add(append([]byte{formatVersion}, make([]byte, legacyValueSize-1)...))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		var bad error
 		hostile.Bounded(t, len(value), 0, func() { bad = checkGroup(value) })
@@ -41,15 +38,6 @@ func FuzzEntry(f *testing.F) {
 			if _, found := findNewest(value[i:i+recordSize], p+1, h); found {
 				t.Fatalf("record %d of %x is found in another partition", i/recordSize, value)
 			}
-		}
-		single, err := decodeLegacy(value)
-		if (err == nil) != (len(value) == legacyValueSize && value[0] == formatVersion) {
-			t.Fatalf("%x: %v", value, err)
-		}
-		if err == nil && (uint64(single.Offset) != binary.BigEndian.Uint64(value[1:]) ||
-			single.TS != record.Micros(binary.BigEndian.Uint64(value[9:])) ||
-			!bytes.Equal(single.ID[:], value[17:])) {
-			t.Fatalf("%x is read as %+v", value, single)
 		}
 	})
 }

@@ -1,7 +1,6 @@
 package dedup_test
 
 import (
-	"encoding/binary"
 	"maps"
 	"slices"
 	"testing"
@@ -68,10 +67,9 @@ type mode string
 const (
 	inMemory  mode = "ids in memory" // as in broker/state, the first ID of each hour is stored at once
 	inStorage mode = "ids in storage"
-	inLegacy  mode = "entries of an older version" // IDs are written with one entry each
 )
 
-func modes() []mode { return []mode{inMemory, inStorage, inLegacy} }
+func modes() []mode { return []mode{inMemory, inStorage} }
 
 // fixture holds the IDs of one queue.
 type fixture struct {
@@ -92,10 +90,6 @@ func newFixture(t *testing.T, m mode, tx *memTx, queue record.QueueID) *fixture 
 func (s *fixture) insert(tx string, offset int64, now, horizon record.Micros) {
 	s.t.Helper()
 	r := dedup.Record{Offset: offset, TS: now, ID: [16]byte{byte(offset)}}
-	if s.mode == inLegacy {
-		s.insertLegacy(tx, r)
-		return
-	}
 	if err := s.index.Insert(s.tx, s.p, dedup.HashOf([]byte(tx)), r, horizon); err != nil {
 		s.t.Fatal(err)
 	}
@@ -109,18 +103,6 @@ func (s *fixture) store() {
 	if err := s.index.Store(s.tx); err != nil {
 		s.t.Fatal(err)
 	}
-}
-
-// insertLegacy writes the entry that older versions wrote for an ID, and loads the index again.
-func (s *fixture) insertLegacy(tx string, r dedup.Record) {
-	h := dedup.HashOf([]byte(tx))
-	key := binary.BigEndian.AppendUint64([]byte{'D'}, uint64(s.queue))
-	key = binary.BigEndian.AppendUint32(key, uint32(r.TS/hour))
-	key = append(binary.BigEndian.AppendUint64(key, uint64(s.p)), h[:]...)
-	value := binary.BigEndian.AppendUint64([]byte{1}, uint64(r.Offset))
-	value = append(binary.BigEndian.AppendUint64(value, uint64(r.TS)), r.ID[:]...)
-	s.tx.n[string(key)] = string(value)
-	s.index = s.load(s.queue, 0, 1<<20, 1000)
 }
 
 func (s *fixture) wantOffset(tx string, now, window record.Micros, offset int64) {

@@ -9,8 +9,7 @@ import (
 )
 
 // A bucket holds the transaction IDs of one hour. A bucket is divided into levels of growing size,
-// which are filled in order. Each level has a Bloom filter. A storage entry holds a group of IDs,
-// except for the legacy entries of older builds, which hold one ID each.
+// which are filled in order. Each level has a Bloom filter. A storage entry holds a group of IDs.
 
 // ScanFunc reads the state at startup. It calls fn for the entries with lower <= key < upper, in
 // byte order, until fn returns false. Keys and values are only valid until fn returns.
@@ -48,27 +47,17 @@ func Load(
 // nextBucket returns the first stored bucket whose number is >= from. It does not load the bucket's
 // filters.
 func (x *Index) nextBucket(scan ScanFunc, from uint32) (b bucket, found bool, err error) {
-	for _, table := range []byte{tableLegacy, tableGroup} {
-		err := scan(bucketKey(table, x.queue, from), bucketKey(table, x.queue+1, 0), func(key, _ []byte) bool {
-			if number, ok := bucketOfKey(key); ok && (!found || number < b.number) {
-				b.number = number
-				found = true
-			}
-			return false
-		})
-		if err != nil {
-			return b, false, err
+	err = scan(bucketKey(x.queue, from), bucketKey(x.queue+1, 0), func(key, _ []byte) bool {
+		found = len(key) == groupKeySize
+		if found {
+			b.number = binary.BigEndian.Uint32(key[9:])
 		}
+		return false
+	})
+	if err != nil || !found {
+		return b, false, err
 	}
-	if !found {
-		return b, false, nil
-	}
-	err = scan(bucketKey(tableLegacy, x.queue, b.number), bucketEnd(tableLegacy, x.queue, b.number),
-		func(_, _ []byte) bool {
-			b.legacy = &level{}
-			return false
-		})
-	end := bucketEnd(tableGroup, x.queue, b.number)
+	end := bucketEnd(x.queue, b.number)
 	for next := 0; err == nil && next <= math.MaxUint8; {
 		from := groupKey(x.queue, b.number, uint8(next), 0)
 		next = math.MaxUint8 + 1
@@ -84,13 +73,6 @@ func (x *Index) nextBucket(scan ScanFunc, from uint32) (b bucket, found bool, er
 	return b, err == nil, err
 }
 
-func bucketOfKey(key []byte) (uint32, bool) {
-	if len(key) != groupKeySize && len(key) != legacyKeySize {
-		return 0, false
-	}
-	return binary.BigEndian.Uint32(key[9:]), true
-}
-
 // loadFilters rebuilds the filters of a bucket from storage.
 func (x *Index) loadFilters(b *bucket, scan ScanFunc, budget *int) error {
 	// Load small levels first: every lookup checks each level, and a large level could exhaust the
@@ -100,35 +82,8 @@ func (x *Index) loadFilters(b *bucket, scan ScanFunc, budget *int) error {
 			return err
 		}
 	}
-	if b.legacy == nil {
-		return nil
-	}
-	var all []mixedHash
-	err := scan(bucketKey(tableLegacy, x.queue, b.number), bucketEnd(tableLegacy, x.queue, b.number),
-		func(key, _ []byte) bool {
-			*budget -= legacyReadCost
-			if *budget < 0 || len(key) != legacyKeySize {
-				all = nil
-				return false
-			}
-			all = append(all, x.shared.mixHash(record.PartitionID(binary.BigEndian.Uint64(key[13:])), Hash(key[21:])))
-			return true
-		})
-	if err != nil || all == nil {
-		return err
-	}
-	n := uint64(len(all))
-	b.legacy.filter.grow(x.shared, math.MaxUint8, n, n)
-	if b.legacy.filter != nil {
-		for _, mixed := range all {
-			b.legacy.filter.add(mixed)
-		}
-	}
 	return nil
 }
-
-// legacyReadCost is the cost of reading a legacy entry, relative to reading one ID of a group.
-const legacyReadCost = 8
 
 // loadFilter rebuilds the filter of a level.
 func (x *Index) loadFilter(b *bucket, l *level, scan ScanFunc, budget *int) error {
@@ -197,7 +152,7 @@ func (x *Index) estimateIDs(b *bucket, l *level) int {
 
 // levelBounds returns the key range of a level's entries.
 func levelBounds(queue record.QueueID, bucket uint32, level uint8) (from, end []byte) {
-	from, end = groupKey(queue, bucket, level, 0), bucketEnd(tableGroup, queue, bucket)
+	from, end = groupKey(queue, bucket, level, 0), bucketEnd(queue, bucket)
 	if level < math.MaxUint8 {
 		end = groupKey(queue, bucket, level+1, 0)
 	}
@@ -205,9 +160,9 @@ func levelBounds(queue record.QueueID, bucket uint32, level uint8) (from, end []
 }
 
 // bucketEnd returns the first key after the entries of a bucket.
-func bucketEnd(table byte, queue record.QueueID, bucket uint32) []byte {
+func bucketEnd(queue record.QueueID, bucket uint32) []byte {
 	if bucket == math.MaxUint32 {
-		return bucketKey(table, queue+1, 0)
+		return bucketKey(queue+1, 0)
 	}
-	return bucketKey(table, queue, bucket+1)
+	return bucketKey(queue, bucket+1)
 }

@@ -91,7 +91,7 @@ func (b *bucket) mayHave(mixed mixedHash) bool {
 			return true
 		}
 	}
-	return b.legacy != nil && b.legacy.mayHave(mixed)
+	return false
 }
 
 func (l *level) mayHave(mixed mixedHash) bool { return l.filter == nil || l.filter.has(mixed) }
@@ -111,9 +111,6 @@ func (s *Search) Run(tx Tx, entries *int) error {
 			if err := s.searchLevel(tx, b.number, &b.levels[k], entries); err != nil {
 				return err
 			}
-		}
-		if err := s.searchLegacy(tx, b); err != nil {
-			return err
 		}
 		s.candidates = slices.DeleteFunc(s.candidates, func(c candidate) bool { return c.found })
 	}
@@ -197,27 +194,6 @@ func (s *Search) searchGroup(value []byte, candidates []candidate) {
 			}
 		}
 	}
-}
-
-func (s *Search) searchLegacy(tx Tx, b *bucket) error {
-	for i := 0; i < len(s.candidates) && b.legacy != nil; i++ {
-		c := &s.candidates[i]
-		if c.found || !b.legacy.mayHave(c.mixed) {
-			continue
-		}
-		key := legacyKey(s.index.queue, b.number, c.partition, c.hash)
-		err := tx.Get(key, func(value []byte) error {
-			r, err := decodeLegacy(value)
-			if err == nil {
-				s.markFound(c, r)
-			}
-			return err
-		})
-		if err != nil {
-			return fmt.Errorf("dedup entry %x: %w", key, err)
-		}
-	}
-	return nil
 }
 
 func (s *Search) markFound(c *candidate, r Record) {

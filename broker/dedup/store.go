@@ -15,13 +15,10 @@ import (
 
 const (
 	tableGroup    = 'I'
-	tableLegacy   = 'D' // written by older builds, with one entry per ID
 	formatVersion = 1
 
-	recordSize      = 1 + 8 + 16 + 8 + 8 + 16
-	groupKeySize    = 1 + 8 + 4 + 1 + 4
-	legacyKeySize   = 1 + 8 + 4 + 8 + 16
-	legacyValueSize = 1 + 8 + 8 + 16
+	recordSize   = 1 + 8 + 16 + 8 + 8 + 16
+	groupKeySize = 1 + 8 + 4 + 1 + 4
 
 	// firstLevelIDs is the capacity of level 0. Each later level is four times as large.
 	firstLevelIDs = 64
@@ -95,10 +92,8 @@ func (x *Index) Store(tx Tx) error {
 
 // Drop removes all IDs of a deleted queue.
 func (x *Index) Drop(tx Tx) error {
-	for _, table := range []byte{tableGroup, tableLegacy} {
-		if err := tx.DeleteRange(bucketKey(table, x.queue, 0), bucketKey(table, x.queue+1, 0)); err != nil {
-			return fmt.Errorf("drop ids of queue %d: %w", x.queue, err)
-		}
+	if err := tx.DeleteRange(bucketKey(x.queue, 0), bucketKey(x.queue+1, 0)); err != nil {
+		return fmt.Errorf("drop ids of queue %d: %w", x.queue, err)
 	}
 	for i := range x.buckets {
 		x.buckets[i].release(x.shared)
@@ -123,8 +118,7 @@ func compareBucket(e idRecord, number int64) int {
 }
 
 // storeInBucket writes IDs to the entries of their bucket. It skips the older copies of a repeated
-// ID (copies.go). These copies still count towards the size of the level, because older builds
-// count them, and all nodes must choose the same level.
+// ID (copies.go). These copies still count towards the size of the level.
 func (x *Index) storeInBucket(tx Tx, b *bucket, records []idRecord) error {
 	l := x.levelFor(b, uint64(len(records)))
 	var value []byte
@@ -232,32 +226,12 @@ func decodeRecord(b []byte) Record {
 	}
 }
 
-// decodeLegacy decodes an entry with a single ID.
-func decodeLegacy(value []byte) (Record, error) {
-	if len(value) != legacyValueSize {
-		return Record{}, fmt.Errorf("%d bytes, not %d", len(value), legacyValueSize)
-	}
-	if value[0] != formatVersion {
-		return Record{}, fmt.Errorf("version %d is unknown", value[0])
-	}
-	return Record{
-		Offset: int64(binary.BigEndian.Uint64(value[1:])),
-		TS:     record.Micros(binary.BigEndian.Uint64(value[9:])),
-		ID:     [16]byte(value[17:]),
-	}, nil
-}
-
-func bucketKey(table byte, queue record.QueueID, bucket uint32) []byte {
-	b := binary.BigEndian.AppendUint64([]byte{table}, uint64(queue))
+func bucketKey(queue record.QueueID, bucket uint32) []byte {
+	b := binary.BigEndian.AppendUint64([]byte{tableGroup}, uint64(queue))
 	return binary.BigEndian.AppendUint32(b, bucket)
 }
 
 func groupKey(queue record.QueueID, bucket uint32, level uint8, group uint32) []byte {
-	key := append(make([]byte, 0, groupKeySize), bucketKey(tableGroup, queue, bucket)...)
+	key := append(make([]byte, 0, groupKeySize), bucketKey(queue, bucket)...)
 	return binary.BigEndian.AppendUint32(append(key, level), group)
-}
-
-func legacyKey(queue record.QueueID, bucket uint32, p record.PartitionID, h Hash) []byte {
-	key := append(make([]byte, 0, legacyKeySize), bucketKey(tableLegacy, queue, bucket)...)
-	return append(binary.BigEndian.AppendUint64(key, uint64(p)), h[:]...)
 }

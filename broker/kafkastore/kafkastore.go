@@ -78,8 +78,7 @@ type Offset struct {
 	Commit
 }
 
-// parseEntry decodes an entry. Older builds let clients write to the namespace, so an entry that is
-// not an offset is no error.
+// parseEntry decodes an entry. ok is false if the entry is not an offset.
 func parseEntry(entry kv.Entry) (o Offset, ok bool) {
 	o.Position, ok = parseKey(entry.Key)
 	return o, ok && json.Unmarshal(entry.Value, &o.Commit) == nil

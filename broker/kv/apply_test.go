@@ -2,6 +2,7 @@ package kv_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -61,11 +62,10 @@ func runCommand(t *testing.T, tx *memTx, d *datadriven.TestData) string {
 		return ""
 	case "sweep":
 		before := len(tx.entries)
-		if err := kv.Sweep(tx, ttlTime); err != nil {
+		if err := removeExpired(tx, ttlTime); err != nil {
 			return err.Error()
 		}
-		next, err := kv.NextExpiry(tx)
-		return fmt.Sprintf("%d entries removed, next %d, %v\n", before-len(tx.entries), next, err)
+		return fmt.Sprintf("%d entries removed\n", before-len(tx.entries))
 	case "find":
 		entry, ok, err := kv.Find(tx, id, at, ttlTime, ns, key)
 		return fmt.Sprintf("%v %v %v\n", formatEntry(entry), ok, err)
@@ -216,10 +216,10 @@ func TestRandomBatchesKeepInvariants(t *testing.T) {
 		}
 		checkVersions(t, ops, out, newest)
 		if rng.IntN(10) == 0 {
-			if err := kv.Sweep(tx, ttlNow); err != nil {
+			if err := removeExpired(tx, ttlNow); err != nil {
 				t.Fatal(err)
 			}
-			if err := kv.Sweep(twin, ttlNow); err != nil {
+			if err := removeExpired(twin, ttlNow); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -228,6 +228,15 @@ func TestRandomBatchesKeepInvariants(t *testing.T) {
 	if conflicts < 100 || conflicts > 4900 {
 		t.Errorf("%d of 5000 batches conflicted, want a mix of outcomes", conflicts)
 	}
+}
+
+// removeExpired removes one page of expired documents, as an expire command does.
+func removeExpired(tx kv.Tx, ttlNow record.Micros) error {
+	page, err := kv.FindExpired(tx, nil, ttlNow, func([16]byte) bool { return true })
+	for _, id := range page.Documents {
+		err = errors.Join(err, kv.RemoveExpired(tx, id, ttlNow))
+	}
+	return err
 }
 
 func randomBatch(rng *rand.Rand, newest map[string]uint64) (ops []kv.Op) {

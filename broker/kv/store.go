@@ -2,7 +2,6 @@ package kv
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 
 	"queen/stages/record"
@@ -57,39 +56,6 @@ func prefixEnd(prefix []byte) []byte {
 	}
 	end[len(end)-1]++
 	return end
-}
-
-// Sweep removes up to MaxSweep documents that have expired by ttlNow, earliest expiry first.
-func Sweep(tx Tx, ttlNow record.Micros) error {
-	var expired [][]byte
-	upper := binary.BigEndian.AppendUint64([]byte{tableExpiry}, uint64(ttlNow)+1)
-	err := tx.Scan([]byte{tableExpiry}, upper, func(key, _ []byte) bool {
-		expired = append(expired, bytes.Clone(key))
-		return len(expired) < MaxSweep
-	})
-	if err != nil {
-		return fmt.Errorf("sweep: %w", err)
-	}
-	for _, key := range expired {
-		document := append([]byte{tableDocument}, key[9:]...)
-		if err := tx.Delete(document); err != nil {
-			return fmt.Errorf("sweep: %w", err)
-		}
-		if err := tx.Delete(key); err != nil {
-			return fmt.Errorf("sweep: %w", err)
-		}
-	}
-	return nil
-}
-
-// NextExpiry returns the earliest stored expiry on the TTL clock, or Never if there is none.
-func NextExpiry(tx Reader) (record.Micros, error) {
-	next := Never
-	err := tx.Scan([]byte{tableExpiry}, []byte{tableExpiry + 1}, func(key, _ []byte) bool {
-		next = record.Micros(binary.BigEndian.Uint64(key[1:]))
-		return false
-	})
-	return next, err
 }
 
 // Find returns a document, unless it is missing or has expired by ttlNow. now is the time on the

@@ -23,7 +23,7 @@ import (
 // therefore valid for one stream in one direction. The token itself is never sent.
 const (
 	handshakeMagic   = "QPEER"
-	handshakeVersion = 1
+	handshakeVersion = 2
 	nonceLen         = 32
 	clusterIDLen     = 16
 	maxNodeIDLen     = 255
@@ -40,9 +40,7 @@ const (
 )
 
 // kindBits is the number of low bits that hold the Kind in the first byte of a hello. The other
-// bits hold v-1, where v is the cluster version that the server must support. For version 1 these
-// bits are zero. So builds that predate cluster versions accept version 1, and reject any other
-// version as an unknown kind.
+// bits hold v-1, where v is the cluster version that the server must support.
 const kindBits = 3
 
 // maxVersion is the highest cluster version that fits into a hello.

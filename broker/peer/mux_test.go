@@ -128,7 +128,7 @@ func TestServerWithoutTokenIsRejected(t *testing.T) {
 	} {
 		local, remote := net.Pipe()
 		go func() {
-			if _, err := remote.Write(append([]byte(handshakeMagic+"\x01"), make([]byte, nonceLen)...)); err == nil {
+			if _, err := remote.Write(zeroChallenge()); err == nil {
 				if h, _, err := readHello(remote); err == nil {
 					respond(remote, h)
 				}
@@ -142,6 +142,11 @@ func TestServerWithoutTokenIsRejected(t *testing.T) {
 	}
 }
 
+// zeroChallenge returns the server's first message, with a nonce of zeros.
+func zeroChallenge() []byte {
+	return append(append([]byte(handshakeMagic), handshakeVersion), make([]byte, nonceLen)...)
+}
+
 // TestReplayedHandshakeIsRejected checks that a recorded handshake is rejected when it is sent
 // again.
 func TestReplayedHandshakeIsRejected(t *testing.T) {
@@ -149,7 +154,7 @@ func TestReplayedHandshakeIsRejected(t *testing.T) {
 		local, remote := net.Pipe()
 		sent := make(chan []byte, 1)
 		go func() {
-			if _, err := remote.Write(append([]byte(handshakeMagic+"\x01"), make([]byte, nonceLen)...)); err != nil {
+			if _, err := remote.Write(zeroChallenge()); err != nil {
 				t.Error(err)
 			}
 			text := make([]byte, 1+nonceLen+clusterIDLen+2+2+32)

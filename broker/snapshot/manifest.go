@@ -16,7 +16,7 @@ const (
 	stateName    = "state"
 	segmentsName = "segments"
 
-	firstLine = "queen snapshot 1"
+	firstLine = "queen snapshot 2"
 )
 
 // Manifest is the content of the file SNAPSHOT.
@@ -59,8 +59,12 @@ func trailer(text []byte) string { return fmt.Sprintf("end %08x\n", checksum(tex
 
 // decode parses exactly what encode writes, and rejects everything else.
 func decode(text []byte) (*Manifest, error) {
-	if line, _, found := bytes.Cut(text, []byte("\n")); found && string(line) != firstLine &&
-		strings.HasPrefix(string(line), "queen snapshot ") {
+	switch line, _, found := bytes.Cut(text, []byte("\n")); {
+	case !found || string(line) == firstLine:
+	case string(line) == "queen snapshot 1":
+		return nil, fmt.Errorf("it was written by a development build (format %q), which this build cannot read: "+
+			"use the build that wrote it", line)
+	case bytes.HasPrefix(line, []byte("queen snapshot ")):
 		return nil, fmt.Errorf("unsupported version %q, expected %q", line, firstLine)
 	}
 	body := bytes.TrimSuffix(text, []byte("\n"))

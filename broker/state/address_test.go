@@ -36,8 +36,6 @@ type replayNode struct {
 
 func newReplayNode(t *testing.T, letters int, pops ...consume.Pop) *replayNode {
 	n := &replayNode{node: newNode(t)}
-	upgrade := command.AppendUpgrade(nil, command.LifecycleVersion)
-	n.apply(1e15, command.Command{Kind: command.KindUpgrade, Body: upgrade})
 	for _, pop := range pops {
 		pop.Batch = 1
 		n.apply(1e15, popCmd("q", pop))
@@ -320,15 +318,8 @@ func TestAddressesGoWithTheirRecords(t *testing.T) {
 	}
 }
 
-func TestAddresseeNeedsItsClusterVersionAndOneRecord(t *testing.T) {
+func TestAddresseeNeedsExactlyOneRecord(t *testing.T) {
 	var next uint32
-	versions := map[string]int{"": command.KindTransaction.ClusterVersion(), "g": command.LifecycleVersion}
-	for group, want := range versions {
-		c := replayCmd(&next, consume.LetterID{}, "q", "p", group)
-		if got := command.ClusterVersionOf(c.Kind, c.Body); got != want {
-			t.Errorf("addressee %q needs version %d, want %d", group, got, want)
-		}
-	}
 	c := transactionCmd(command.Transaction{
 		Push:        pushCmd(&next, 0, item{queue: "q", partition: "p", messages: []string{"=1", "=2"}}).Body,
 		DeadLetters: []consume.LetterID{{}},

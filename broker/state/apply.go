@@ -98,9 +98,6 @@ func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 		}
 	}
 	s.meta.applied = index
-	if err := tx.sweepExpired(); err != nil {
-		return nil, err
-	}
 	if s.coordinator.HasExpired(s.meta.now, s.meta.ttlNow) {
 		if err := s.coordinator.Expire(tx.consumers()); err != nil {
 			return nil, err
@@ -150,8 +147,8 @@ func decode(entry []byte) ([]step, error) {
 func decodeEffect(c command.Command) (effect, error) {
 	switch c.Kind {
 	case command.KindBootstrap:
-		clusterID, err := command.DecodeBootstrap(c.Body)
-		return bootstrapEffect{clusterID: clusterID}, err
+		body, err := command.DecodeBootstrap(c.Body)
+		return bootstrapEffect{Bootstrap: body}, err
 	case command.KindTick:
 		return tickEffect{}, checkNoBody(c)
 	case command.KindFire:
@@ -217,15 +214,3 @@ func checkNoBody(c command.Command) error {
 type tickEffect struct{}
 
 func (tickEffect) apply(*transaction) (any, error) { return nil, nil }
-
-// bootstrapEffect sets the cluster ID. If two leaders have each proposed one, the first in the log
-// wins.
-type bootstrapEffect struct{ clusterID [16]byte }
-
-func (f bootstrapEffect) apply(tx *transaction) (any, error) {
-	if m := &tx.s.meta; m.clusterID == [16]byte{} {
-		m.clusterID = f.clusterID
-		tx.s.ids.ClusterID = f.clusterID
-	}
-	return nil, nil
-}

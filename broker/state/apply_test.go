@@ -215,7 +215,7 @@ func TestChangedFiresOnNextApply(t *testing.T) {
 }
 
 // TestSweepIsBoundedAndNeverEarly checks that expired documents (KV entries) are removed from disk,
-// at most 512 per raft entry, and never early.
+// at most 512 per expire command, and never early.
 func TestSweepIsBoundedAndNeverEarly(t *testing.T) {
 	n := newNode(t)
 	at := record.Micros(1_000_000)
@@ -237,30 +237,40 @@ func TestSweepIsBoundedAndNeverEarly(t *testing.T) {
 	if got := documents(); got != 801 {
 		t.Fatalf("%d documents", got)
 	}
-	n.apply(at+999_990, tickCmd())
+	n.apply(at+999_980, tickCmd())
+	n.expireDocuments()
 	if got := documents(); got != 801 {
 		t.Errorf("%d documents before expiry, want 801", got)
 	}
 	for _, want := range []int{801 - 512, 1, 1} {
 		n.apply(at+2_000_000, tickCmd())
+		n.expireDocuments()
 		if got := documents(); got != want {
 			t.Errorf("%d documents, want %d", got, want)
 		}
 	}
 }
 
-// TestSweepAtExactExpiry checks when a document is removed: in the same raft entry in which the TTL
-// clock reaches the document's expiry, not one entry later.
+// TestSweepAtExactExpiry checks that a document can be removed as soon as the TTL clock reaches the
+// document's expiry, and not a microsecond earlier.
 func TestSweepAtExactExpiry(t *testing.T) {
-	n := newNode(t)
-	n.apply(1_000_000, kvCmd(put("k", "1", 10)))
-	for i, at := range []record.Micros{1_000_009, 1_000_010} {
+	for at, want := range map[record.Micros]bool{1_000_009: false, 1_000_010: true} {
+		n := newNode(t)
+		n.apply(1_000_000, kvCmd(put("k", "1", 10)))
 		n.apply(at, tickCmd())
+		n.expireDocuments()
 		stored, err := n.Dump()
-		if gone := !strings.Contains(stored, "K "); gone != (i == 1) || err != nil {
+		if gone := !strings.Contains(stored, "K "); gone != want || err != nil {
 			t.Errorf("at %d: gone %v, %v", at, gone, err)
 		}
 	}
+}
+
+// expireDocuments prepares and applies one expire command.
+func (n *node) expireDocuments() {
+	n.t.Helper()
+	expire, _ := n.prepareExpire(new(state.ExpiryCursor))
+	n.apply(0, expire)
 }
 
 // TestFailedSyncStopsState checks that a failed sync of the segments fails the flush, reports a

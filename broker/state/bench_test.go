@@ -132,7 +132,7 @@ func BenchmarkDelete(b *testing.B) {
 	for _, partitions := range []int{1, 1000, 100_000} {
 		b.Run(fmt.Sprint("partitions=", partitions), func(b *testing.B) {
 			n, next := &node{t: b, State: openOnDisk(b)}, uint32(0)
-			n.apply(1, putSinkDoc("q", "start", `{"start":"earliest","wait":0}`))
+			n.apply(1, registerCmd("s"), putSinkDoc("q", "start", `{"start":"earliest","wait":0}`))
 			for b.Loop() {
 				b.StopTimer()
 				for i := 0; i < appends; {

@@ -43,8 +43,12 @@ func (s *State) Check(kind command.Kind, body []byte) (load command.Load, err er
 		load.DeadLetters = command.MayStoreDeadLetters(e.Cursors)
 	case *transactionEffect:
 		load.DeadLetters = command.MayStoreDeadLetters(e.Acks)
+	case bootstrapEffect:
+		err = s.checkClusterVersion(e.Version)
+	case upgradeEffect:
+		err = s.checkClusterVersion(e.version)
 	}
-	return load, nil
+	return load, err
 }
 
 func (s *State) costOf(e effect) int {

@@ -60,9 +60,6 @@ func (q *queue) letterCutoff(now record.Micros) record.Micros {
 // caller should call PrepareCleanup again as soon as the command is applied, or at once if the
 // command is empty. Only one goroutine may call PrepareCleanup.
 func (s *State) PrepareCleanup(cursor *CleanupCursor) (expire command.Expire, more bool, err error) {
-	if s.ClusterVersion() < command.LifecycleVersion {
-		return expire, false, nil
-	}
 	if cursor.next == 0 {
 		cursor.unfinished = false
 	}

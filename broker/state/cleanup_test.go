@@ -11,10 +11,6 @@ import (
 	"queen/stages/record"
 )
 
-func expiryVersionCmd() command.Command {
-	return command.Command{Kind: command.KindUpgrade, Body: command.AppendUpgrade(nil, command.LifecycleVersion)}
-}
-
 func secondsCmd(queue string, option uint64, seconds int64) command.Command {
 	options := []command.Option{{Number: option, Type: command.TypeInt, Int: seconds}}
 	return configureCmd(command.Configure{Queue: queue, Mode: command.Merge, Options: options})
@@ -74,9 +70,8 @@ func (n *node) makeDeadLetters(queue string, count int) {
 }
 
 func TestOldDeadLettersAreRemovedInSteps(t *testing.T) {
-	n := newLargeBoundedNode(t)
-	n.apply(1e15, expiryVersionCmd(),
-		secondsCmd("large", command.OptDeadLetterRetentionSeconds, 60),
+	n := newLargeNode(t)
+	n.apply(1e15, secondsCmd("large", command.OptDeadLetterRetentionSeconds, 60),
 		secondsCmd("small", command.OptDeadLetterRetentionSeconds, 60))
 	n.makeDeadLetters("large", 800)
 	n.makeDeadLetters("small", 2)
@@ -115,8 +110,8 @@ func TestOldDeadLettersAreRemovedInSteps(t *testing.T) {
 
 func TestExpireSparesWhatHasChangedSinceTheSearch(t *testing.T) {
 	n := newNode(t)
-	n.apply(1e15, expiryVersionCmd(),
-		secondsCmd("q", command.OptDeadLetterRetentionSeconds, 1), secondsCmd("q", command.OptGroupIdleSeconds, 1))
+	n.apply(1e15, secondsCmd("q", command.OptDeadLetterRetentionSeconds, 1),
+		secondsCmd("q", command.OptGroupIdleSeconds, 1))
 	n.makeDeadLetters("q", 1)
 	n.apply(0, popCmd("q", consume.Pop{Group: "stray", Start: consume.FromNow, Batch: 1}))
 	n.tickSeconds(72)
@@ -132,7 +127,7 @@ func TestExpireSparesWhatHasChangedSinceTheSearch(t *testing.T) {
 func TestExpiredGroupNoLongerHoldsCompletedRetention(t *testing.T) {
 	n := newNode(t)
 	var next uint32
-	n.apply(1e15, expiryVersionCmd(), configureCmd(command.Configure{Queue: "q", Options: []command.Option{
+	n.apply(1e15, configureCmd(command.Configure{Queue: "q", Options: []command.Option{
 		{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
 		{Number: command.OptCompletedRetentionSeconds, Type: command.TypeInt, Int: 1},
 		{Number: command.OptGroupIdleSeconds, Type: command.TypeInt, Int: 1},
@@ -158,17 +153,15 @@ func TestCountingMissedMessagesUsesTheBudgetOfRetention(t *testing.T) {
 	const groups, appends = 128, 100
 	for _, c := range []struct {
 		name            string
-		version         command.Command
 		start           record.Micros
 		removed, missed int64
 	}{
-		{name: "groups that are behind", version: expiryVersionCmd(), removed: 20, missed: 20},
-		{name: "groups that miss nothing", version: expiryVersionCmd(), start: consume.FromNow, removed: appends},
-		{name: "an older cluster version", version: boundedWorkCmd(), removed: appends},
+		{name: "groups that are behind", removed: 20, missed: 20},
+		{name: "groups that miss nothing", start: consume.FromNow, removed: appends},
 	} {
 		n := newNode(t)
 		var next uint32
-		commands := []command.Command{c.version, secondsCmd("q", command.OptMaxWaitTimeSeconds, 1)}
+		commands := []command.Command{secondsCmd("q", command.OptMaxWaitTimeSeconds, 1)}
 		for range appends {
 			commands = append(commands, pushCmd(&next, 0, item{queue: "q", partition: "p", messages: []string{"=1"}}))
 		}
@@ -209,9 +202,6 @@ func TestRestartedNodeExpiresAndMissesTheSame(t *testing.T) {
 			popCmd(queue, consume.Pop{Group: rare, Batch: 1}),
 			keepAliveCmd(tenantOne, rare, 1, 2),
 		)}
-		if i == 0 {
-			commands[0] = expiryVersionCmd()
-		}
 		entries = append(entries, entry(now, commands...))
 		for i, result := range leader.apply(now, commands...) {
 			switch result := result.(type) {

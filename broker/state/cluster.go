@@ -1,10 +1,26 @@
 package state
 
-import "queen/broker/command"
+import (
+	"fmt"
 
-// ClusterVersion returns the cluster version, at least command.MinClusterVersion.
-func (s *State) ClusterVersion() int {
-	return max(int(s.clusterVersion.Load()), command.MinClusterVersion)
+	"queen/broker/command"
+)
+
+// ClusterVersion returns the cluster version. Until the bootstrap command is applied, that is
+// command.MinClusterVersion.
+func (s *State) ClusterVersion() int { return int(s.clusterVersion.Load()) }
+
+// checkClusterVersion returns command.ErrVersion unless this build can run a cluster at version.
+func (s *State) checkClusterVersion(version int) error {
+	switch {
+	case version < command.MinClusterVersion:
+		return fmt.Errorf("%w: cluster version %d, this build needs at least %d",
+			command.ErrVersion, version, command.MinClusterVersion)
+	case version > s.opts.MaxClusterVersion:
+		return fmt.Errorf("%w: cluster version %d, this build supports up to %d: upgrade this node",
+			command.ErrVersion, version, s.opts.MaxClusterVersion)
+	}
+	return nil
 }
 
 // RecoveryID returns the random ID of the latest recovery from a backup or a lost quorum; ok is
@@ -15,20 +31,34 @@ func (s *State) RecoveryID() (id [16]byte, ok bool) {
 	return s.meta.recoveryID, s.meta.recoveryID != [16]byte{}
 }
 
+// bootstrapEffect sets the cluster ID and the cluster version. If two leaders have each proposed a
+// bootstrap command, the first in the log wins.
+type bootstrapEffect struct{ command.Bootstrap }
+
+func (f bootstrapEffect) apply(tx *transaction) (any, error) {
+	if tx.s.meta.clusterID != [16]byte{} {
+		return nil, nil
+	}
+	tx.s.meta.clusterID = f.ClusterID
+	tx.s.ids.ClusterID = f.ClusterID
+	return upgradeEffect{version: f.Version}.apply(tx)
+}
+
 // upgradeEffect raises the cluster version. A lower version is ignored.
 type upgradeEffect struct{ version int }
 
 func (f upgradeEffect) apply(tx *transaction) (any, error) {
+	if err := tx.s.checkClusterVersion(f.version); err != nil {
+		return nil, err
+	}
 	tx.s.meta.clusterVersion = max(tx.s.meta.clusterVersion, f.version)
 	return nil, nil
 }
 
-// recoverEffect sets the recovery ID, and raises the cluster version to the version that introduced
-// the recover command. The upgrade is safe, because the node that wrote the command was the only
-// member of the cluster.
+// recoverEffect sets the recovery ID.
 type recoverEffect struct{ id [16]byte }
 
 func (f recoverEffect) apply(tx *transaction) (any, error) {
 	tx.s.meta.recoveryID = f.id
-	return upgradeEffect{version: command.KindRecover.ClusterVersion()}.apply(tx)
+	return nil, nil
 }

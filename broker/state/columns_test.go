@@ -30,9 +30,6 @@ func TestColumnsCannotBeRemovedAfterARestart(t *testing.T) {
 	configure := func(count int) command.Command {
 		return configureCmd(command.Configure{Queue: "q", Options: []command.Option{columnsOption(count, "long")}})
 	}
-	if got := command.ClusterVersionOf(command.KindConfigure, configure(2).Body); got != command.ColumnsVersion {
-		t.Errorf("the option needs cluster version %d", got)
-	}
 	fs := crashdisk.New()
 	n := openNode(t, fs, 1)
 	n.apply(1e15, configure(2))

@@ -45,10 +45,9 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 	q.config = &config
 	tx.s.watches.NotifyAll(watch.Key{Tenant: c.Tenant})
 	changed := func(option uint64) bool { return old.Int(option) != config.Int(option) }
-	changedRetryDelay := tx.s.meta.clusterVersion >= command.LifecycleVersion &&
-		(changed(command.OptRetryDelay) || changed(command.OptRetryDelayMax))
+	changedRetryDelay := changed(command.OptRetryDelay) || changed(command.OptRetryDelayMax)
 	if changed(command.OptDelayedProcessing) || changed(command.OptWindowBuffer) || changedRetryDelay {
-		if err := q.consumers.EndDelays(tx.consumers(), tx.sweepLimit()); err != nil {
+		if err := q.consumers.EndDelays(tx.consumers(), maxSweep); err != nil {
 			return nil, err
 		}
 	}

@@ -25,7 +25,6 @@ const defaultLeaseSeconds = 60
 type consumerSource struct {
 	*queue
 	watches *watch.Registry
-	meta    *meta
 }
 
 func (q consumerSource) Rules() consume.Rules {
@@ -35,7 +34,7 @@ func (q consumerSource) Rules() consume.Rules {
 	millis := func(option uint64) record.Micros {
 		return min(record.Micros(max(q.config.Int(option), 0)), consume.MaxDuration/1000) * 1000
 	}
-	rules := consume.Rules{
+	return consume.Rules{
 		LeaseTime:  cmp.Or(seconds(command.OptLeaseTime), dedup.Seconds(defaultLeaseSeconds)),
 		RetryLimit: q.config.Int(command.OptRetryLimit),
 		DeadLetter: q.config.KeepsDeadLetters(),
@@ -43,13 +42,11 @@ func (q consumerSource) Rules() consume.Rules {
 		Quiet:      seconds(command.OptWindowBuffer),
 
 		GroupIdle: seconds(command.OptGroupIdleSeconds),
+
+		RetryDelay:    millis(command.OptRetryDelay),
+		RetryDelayMax: millis(command.OptRetryDelayMax),
+		DeliveryLimit: q.config.Int(command.OptDeliveryLimit),
 	}
-	if q.meta.clusterVersion >= command.LifecycleVersion { // older versions only store retryDelay
-		rules.RetryDelay = millis(command.OptRetryDelay)
-		rules.RetryDelayMax = millis(command.OptRetryDelayMax)
-		rules.DeliveryLimit = q.config.Int(command.OptDeliveryLimit)
-	}
-	return rules
 }
 
 func (q consumerSource) NumPartitions() int { return len(q.partitions) }
@@ -132,7 +129,7 @@ const maxEntryRead = 64 << 20
 
 // minLetterRead is the least that one dead letter counts against maxEntryRead. Even a small dead
 // letter costs a search and three writes, so this minimum limits a raft entry to 4,096 dead
-// letters. It applies from cluster version command.BoundedWorkVersion on.
+// letters.
 const minLetterRead = maxEntryRead / 4096
 
 // copiedFrame caches the append that the current raft entry read last for a dead letter.
@@ -173,9 +170,7 @@ func (t consumerTx) Record(
 	}
 	data := f.records[offset-f.header.Base]
 	t.readBytes += len(data)
-	if t.s.meta.clusterVersion >= command.BoundedWorkVersion {
-		t.readBytes = max(t.readBytes, readBefore+minLetterRead)
-	}
+	t.readBytes = max(t.readBytes, readBefore+minLetterRead)
 	return consume.Record{TS: f.header.TS, Flags: f.header.Flags, Data: data}, nil
 }
 
@@ -329,7 +324,7 @@ func (s *State) loadConsumers() error {
 		return nil
 	})
 	for _, q := range s.queues {
-		err = cmp.Or(err, s.findNextTimer(dbReader{s: s}, q, 0))
+		err = cmp.Or(err, s.loadFirstTimer(q))
 	}
 	return err
 }

@@ -132,12 +132,13 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 	for i := range count {
 		now := record.Micros(1e15 + i*500_000)
 		var commands []command.Command
-		if i == count/5 { // the entries before have the effects of the oldest cluster version
-			upgrade := command.AppendUpgrade(nil, command.LifecycleVersion)
-			commands = append(commands, command.Command{Kind: command.KindUpgrade, Body: upgrade})
-		}
 		for range 1 + w.rng.IntN(4) {
 			commands = append(commands, w.next(now))
+		}
+		for i := range commands {
+			if commands[i].Kind == command.KindFire {
+				commands[i] = n.prepareFire(n.Now())
+			}
 		}
 		if i%10 == 9 {
 			commands = append(w.replayLetters(n), commands...)

@@ -8,7 +8,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"queen/broker/command"
 	"queen/broker/dedup"
 	"queen/broker/segment"
 	"queen/stages/record"
@@ -37,7 +36,7 @@ const (
 // dedupMarker records which transaction IDs of a queue are in pebble.
 type dedupMarker struct {
 	below  segment.Tail // the IDs of all frames below this position are in pebble
-	stored uint64       // how many of these IDs are in the newest bucket; 0 in markers of older builds
+	stored uint64       // how many of these IDs are in the newest bucket
 }
 
 func (p dedupMarker) append() []byte {
@@ -135,14 +134,14 @@ func (tx *transaction) storeQueueIDs(q *queue) error {
 	}
 	tx.s.recentBytes -= q.recentBytes
 	q.recentBytes = 0
-	q.dedupMarker = &dedupMarker{below: q.tail, stored: q.ids.StoredCount()}
+	q.dedupMarker = dedupMarker{below: q.tail, stored: q.ids.StoredCount()}
 	return tx.set(queueKey(tableIDs, q.config.ID), q.dedupMarker.append())
 }
 
 // hasExpiredIDs reports whether a retain command would drop transaction IDs of a queue. A push also
 // drops expired IDs, but no push reaches an idle queue, or any queue while the disk is full.
 func (s *State) hasExpiredIDs(q *queue) bool {
-	return s.meta.clusterVersion >= command.BoundedWorkVersion && q.ids.HasExpired(s.meta.now, q.config.dedupHorizon())
+	return q.ids.HasExpired(s.meta.now, q.config.dedupHorizon())
 }
 
 func (tx *transaction) dropExpiredIDs(q *queue) error {
@@ -162,8 +161,7 @@ func (tx *transaction) dropExpiredIDs(q *queue) error {
 func (s *State) loadDedupMarker(key, value []byte) error {
 	q, err := s.queueForKey(key)
 	if err == nil {
-		q.dedupMarker = new(dedupMarker)
-		*q.dedupMarker, err = decodeDedupMarker(value)
+		q.dedupMarker, err = decodeDedupMarker(value)
 	}
 	return err
 }
@@ -172,16 +170,7 @@ func (s *State) loadDedupMarker(key, value []byte) error {
 // shared by all queues.
 func (s *State) loadIDs(q *queue, budget *int) error {
 	id := q.config.ID
-	if q.dedupMarker == nil {
-		q.dedupMarker = &dedupMarker{below: q.tail}
-		// Older builds wrote no marker, because they stored each ID in pebble at once.
-		if q.tail != (segment.Tail{}) {
-			if err := s.db.Set(queueKey(tableIDs, id), q.dedupMarker.append(), pebble.NoSync); err != nil {
-				return err
-			}
-		}
-	}
-	marker := *q.dedupMarker
+	marker := q.dedupMarker
 	var err error
 	since := s.meta.now - q.dedupTimes().window
 	if q.ids, err = dedup.Load(id, &s.ids, s.scanIDs, since, budget, marker.stored); err != nil {

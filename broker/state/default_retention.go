@@ -12,8 +12,7 @@ import (
 // queue's own options, so a later change of the default affects no existing queue.
 //
 // The default comes from the settings of the nodes, which Apply must not read. So the default is a
-// KV entry of the control plane's tenant, like the registrations of sinks. The entry has an effect
-// from cluster version command.LifecycleVersion on.
+// KV entry of the control plane's tenant, like the registrations of sinks.
 type DefaultRetention struct {
 	Seconds int64 `json:"seconds"` // for retentionSeconds; 0 means none
 	Bytes   int64 `json:"bytes"`   // for retentionBytes; 0 means none
@@ -35,7 +34,7 @@ func (d DefaultRetention) Command() command.KV {
 	return command.KV{Tenant: RegistrationTenant, Ops: []kv.Op{op}}
 }
 
-// DefaultRetention returns the stored default, even if the cluster version is too low to use it.
+// DefaultRetention returns the stored default.
 func (r *Reader) DefaultRetention() (DefaultRetention, error) {
 	return r.s.readDefaultRetention(dbReader{s: r.s})
 }
@@ -56,7 +55,7 @@ func (s *State) readDefaultRetention(from kv.Reader) (d DefaultRetention, err er
 // a limit that equals the default. Otherwise an application that configures its queue at each start
 // would lose the default at its second start.
 func (s *State) inheritedRetention(from kv.Reader, q *queue, mode command.Mode) (DefaultRetention, error) {
-	if s.meta.clusterVersion < command.LifecycleVersion || (q != nil && mode != command.Replace) {
+	if q != nil && mode != command.Replace {
 		return DefaultRetention{}, nil
 	}
 	d, err := s.readDefaultRetention(from)

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 
@@ -18,16 +17,6 @@ type DeleteResult struct {
 	// commands record the remaining losses, and RetainResult is empty. The result then arrives on
 	// Rest, once this node has applied the last of those commands.
 	Rest <-chan RetainResult
-}
-
-// NewDelete returns the command that deletes a queue, and limits the command's work if the cluster
-// version supports that.
-func (s *State) NewDelete(tenant [16]byte, queue string) command.Delete {
-	d := command.Delete{Tenant: tenant, Queue: queue}
-	if s.ClusterVersion() >= command.BoundedWorkVersion {
-		d.MaxAppends = command.DefaultMaxAppends
-	}
-	return d
 }
 
 // deleteEffect removes a queue with its groups, dead letters and timers. The queue's name is free
@@ -75,7 +64,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		return nil, err
 	}
 	q.deletion = newDeletion(tx.now(), sinks)
-	budget := cmp.Or(d.MaxAppends, Unbounded)
+	budget := d.MaxAppends
 	result, err := tx.continueDeletion(q, &budget)
 	if q.deletion != nil {
 		q.deletion.done = make(chan RetainResult, 1)
@@ -91,9 +80,6 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 // window's records. Keeping q too would be dangerous: all deleted queues of one name count as a
 // single queue (kept_names.go), so a tenant whose bucket is down could pile them up without limit.
 func (s *State) isHeldByOlderQueue(q *queue, hold windowHold) bool {
-	if s.meta.clusterVersion < command.BoundedWorkVersion {
-		return false
-	}
 	older := s.tenants[q.config.Tenant].hiddenByName[q.config.Name]
 	return slices.ContainsFunc(older, func(x *queue) bool { return slices.Contains(x.holds, hold) })
 }

@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"fmt"
+	"math"
 	"path"
 	"sync/atomic"
 	"testing"
@@ -19,6 +20,12 @@ import (
 
 func deleteCmd(queue string) command.Command {
 	return command.Command{Kind: command.KindDelete, Body: command.Delete{Tenant: tenantOne, Queue: queue}.Append(nil)}
+}
+
+// deleteAtOnceCmd returns a delete that leaves no work to retain commands.
+func deleteAtOnceCmd(queue string) command.Command {
+	d := command.Delete{Tenant: tenantOne, Queue: queue, MaxAppends: math.MaxInt64}
+	return command.Command{Kind: command.KindDelete, Body: d.Append(nil)}
 }
 
 func putSinkDoc(queue, name, value string) command.Command {
@@ -82,7 +89,7 @@ func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
 	push := func(partition string) command.Command {
 		return pushCmd(&next, 1, item{queue: "q", partition: partition, messages: []string{"=x"}})
 	}
-	n.apply(1, bootstrapCmd([16]byte{1}))
+	n.apply(1, bootstrapCmd([16]byte{1}), registerCmd("s"))
 	n.apply(1, push("busy"), push("seldom"), push("silent"))
 	n.apply(1, putSinkDoc("q", "start", fmt.Sprintf(`{"start":"latest","t":%d,"wait":0}`, n.Now()+1)))
 	for range appends / inEntry {
@@ -124,7 +131,7 @@ func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
 func TestDeleteOfManyPartitionsReadsFewBlocks(t *testing.T) {
 	const partitions = 20_000
 	n, next := newNode(t), uint32(0)
-	n.apply(1, bootstrapCmd([16]byte{1}), putSinkDoc("q", "start", `{"start":"earliest","wait":0}`))
+	n.apply(1, bootstrapCmd([16]byte{1}), registerCmd("s"), startCmd("s"))
 	var items []item
 	for p := range partitions {
 		items = append(items, item{queue: "q", partition: fmt.Sprint(p), messages: []string{"=x"}})
@@ -134,7 +141,7 @@ func TestDeleteOfManyPartitionsReadsFewBlocks(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := n.BlocksRead()
-	out := n.apply(1, deleteCmd("q"))[0].(*state.DeleteResult)
+	out := n.apply(1, deleteAtOnceCmd("q"))[0].(*state.DeleteResult)
 	if len(out.RetainResult) != 1 || len(out.RetainResult[0].Lost) != 1 ||
 		out.RetainResult[0].Lost[0].Records != partitions {
 		t.Errorf("lost %+v, want a record of each partition", out.RetainResult)
@@ -147,7 +154,7 @@ func TestDeleteOfManyPartitionsReadsFewBlocks(t *testing.T) {
 func TestCommitReleasesTheWindowOfADeletedQueueWithoutReadingIt(t *testing.T) {
 	n, read := newIndexCountingNode(t)
 	next := uint32(0)
-	n.apply(1, bootstrapCmd([16]byte{1}), startCmd("s"), startCmd("behind"))
+	n.apply(1, bootstrapCmd([16]byte{1}), registerCmd("s", "behind"), startCmd("s"), startCmd("behind"))
 	for range 20 { // enough to fill a segment, so that its index is written to a file
 		n.apply(1, pushToEach(&next, 0, 1000))
 	}

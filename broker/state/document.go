@@ -37,29 +37,6 @@ func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 				return nil, err
 			}
 		}
-		for i := range d.Ops {
-			if op := &d.Ops[i]; op.Kind.Expires() && !op.Forever && op.TTL < kv.Never-m.ttlNow {
-				// nextExpiry is only a lower bound, because the operation may have failed, or the
-				// document may live longer.
-				tx.s.nextExpiry = min(tx.s.nextExpiry, m.ttlNow+op.TTL)
-			}
-		}
 	}
 	return &out, nil
-}
-
-// sweepExpired removes expired documents if the cluster version is below
-// command.BoundedWorkVersion. Later versions use the expire command instead (expiry.go).
-// sweepExpired does nothing until the TTL clock reaches State.nextExpiry.
-func (tx *transaction) sweepExpired() error {
-	s := tx.s
-	if s.meta.ttlNow < s.nextExpiry || s.meta.clusterVersion >= command.BoundedWorkVersion {
-		return nil
-	}
-	if err := kv.Sweep(tx.documents(), s.meta.ttlNow); err != nil {
-		return err
-	}
-	next, err := kv.NextExpiry(tx.documents())
-	s.nextExpiry = next
-	return err
 }

@@ -16,16 +16,11 @@ import (
 	"queen/stages/record"
 )
 
-// newBoundedNode returns a node with the cluster version command.BoundedWorkVersion.
-func newBoundedNode(t testing.TB) *node {
+// newBufferingNode returns a node that keeps its transaction IDs in memory.
+func newBufferingNode(t testing.TB) *node {
 	n := newNode(t)
 	n.SetMaxRecent(math.MaxInt, math.MaxInt64)
-	n.apply(1, boundedWorkCmd())
 	return n
-}
-
-func boundedWorkCmd() command.Command {
-	return command.Command{Kind: command.KindUpgrade, Body: command.AppendUpgrade(nil, command.BoundedWorkVersion)}
 }
 
 // timersCmd schedules timers, or cancels them if delay is negative.
@@ -95,7 +90,7 @@ func (n *node) countTable(table byte) (entries int) {
 
 func TestBacklogOfTimersDoesNotDelayOtherQueues(t *testing.T) {
 	const queues = 100 // more queues than one fire command can serve
-	n := newBoundedNode(t)
+	n := newBufferingNode(t)
 	n.apply(10, timersCmd("backlog", 0, numberedKeys("t", 3000)...))
 	for i := range queues {
 		n.apply(20, timersCmd(fmt.Sprint(i), 0, numberedKeys("t", 20)...))
@@ -115,7 +110,7 @@ func TestBacklogOfTimersDoesNotDelayOtherQueues(t *testing.T) {
 }
 
 func TestFireIsLimitedByConsumerGroups(t *testing.T) {
-	n := newBoundedNode(t)
+	n := newBufferingNode(t)
 	n.apply(10, timersCmd("q", 0, numberedKeys("t", 1000)...))
 	for g := range 64 {
 		n.apply(10, popCmd("q", consume.Pop{Group: fmt.Sprint(g), Batch: 1}))
@@ -127,7 +122,7 @@ func TestFireIsLimitedByConsumerGroups(t *testing.T) {
 }
 
 func TestFireSkipsTimersThatHaveChanged(t *testing.T) {
-	n := newBoundedNode(t)
+	n := newBufferingNode(t)
 	n.apply(10, timersCmd("q", 0, "cancelled", "moved", "due"), timersCmd("q", 5e6, "early"), timersCmd("r", 0, "t"))
 	fire := n.prepareFire(9e6) // prepared with a wall clock that is ahead of the log clock
 	n.apply(20, timersCmd("q", -1, "cancelled"), timersCmd("q", 1e6, "moved"), deleteCmd("r"), fire, fire)
@@ -142,7 +137,7 @@ func TestFireSkipsTimersThatHaveChanged(t *testing.T) {
 }
 
 func TestCancelledTimersArePassedInSteps(t *testing.T) {
-	n := newBoundedNode(t)
+	n := newBufferingNode(t)
 	// All these timers are due at the same time. Once they are cancelled, a search takes two
 	// iterator steps to pass each timer.
 	keys := numberedKeys("t", 10_000)
@@ -154,7 +149,7 @@ func TestCancelledTimersArePassedInSteps(t *testing.T) {
 }
 
 func TestExpiredDocumentsAreRemovedInSteps(t *testing.T) {
-	n := newBoundedNode(t)
+	n := newBufferingNode(t)
 	var puts, deletes []kv.Op
 	for i, key := range numberedKeys("k", 11_200) {
 		puts = append(puts, put(key, "1", 100))
@@ -184,7 +179,7 @@ func TestExpiredDocumentsAreRemovedInSteps(t *testing.T) {
 }
 
 func TestBacklogOfExpiredDocumentsDoesNotDelayOtherTenants(t *testing.T) {
-	n := newBoundedNode(t)
+	n := newBufferingNode(t)
 	write := func(tenant [16]byte, pages int, ttl record.Micros) {
 		batch := command.KV{Tenant: tenant}
 		for _, key := range numberedKeys("k", pages*kv.MaxSweep) {
@@ -214,7 +209,7 @@ func TestBacklogOfExpiredDocumentsDoesNotDelayOtherTenants(t *testing.T) {
 }
 
 func TestScanDocumentsReleasesTheLockAmongDeletedKeys(t *testing.T) {
-	n := newBoundedNode(t)
+	n := newBufferingNode(t)
 	var puts, deletes []kv.Op
 	for _, key := range numberedKeys("k", 10_000) {
 		puts = append(puts, put(key, "1", 0))
@@ -234,7 +229,7 @@ func TestScanDocumentsReleasesTheLockAmongDeletedKeys(t *testing.T) {
 }
 
 func TestDocumentNamesReturnsToTheFirstKeyOnlyAtTheEnd(t *testing.T) {
-	n := newBoundedNode(t)
+	n := newBufferingNode(t)
 	n.apply(10, kvCmd(put("b", "1", 0), put("c", "1", 0)))
 	for _, want := range []string{"b", "c", "a"} {
 		names, err := n.DocumentNames(t.Context(), tenantOne, 1)
@@ -246,7 +241,7 @@ func TestDocumentNamesReturnsToTheFirstKeyOnlyAtTheEnd(t *testing.T) {
 }
 
 func TestExpireSparesADocumentThatWasWrittenAgain(t *testing.T) {
-	n := newBoundedNode(t)
+	n := newBufferingNode(t)
 	n.apply(10, kvCmd(put("a", "1", 100), put("b", "1", 100)))
 	n.apply(1000, tickCmd())
 	var cursor state.ExpiryCursor
@@ -269,20 +264,17 @@ func TestLocalScanSeesItsBatchAndNothingLater(t *testing.T) {
 		cmd := command.Command{Kind: command.KindKV, Body: batch.Append(nil)}
 		return n.apply(10, kvCmd(put("k1", "1", 0)), cmd, kvCmd(put("k2", "3", 0), put("k3", "3", 0)))[1].(*kv.Outcome)
 	}
-	want := run(newBoundedNode(t))
-	waiting := newBoundedNode(t)
+	want := run(newBufferingNode(t))
+	waiting := newBufferingNode(t)
 	scan := waiting.StartLocalScan(&batch, 7)
 	defer scan.Close()
 	got := run(waiting)
-	if other := run(newBoundedNode(t)); batch.Scan == 0 || !reflect.DeepEqual(got, other) {
+	if other := run(newBufferingNode(t)); batch.Scan == 0 || !reflect.DeepEqual(got, other) {
 		t.Errorf("scan %d: the result is %+v, and on another node %+v", batch.Scan, got, other)
 	}
 	scan.Complete(got)
 	if !reflect.DeepEqual(got, want) || len(got.Results[0].Entries) != 2 {
 		t.Errorf("got %+v, want %+v", got, want)
-	}
-	if newNode(t).StartLocalScan(&batch, 7) != nil {
-		t.Error("a scan below its cluster version")
 	}
 }
 
@@ -302,9 +294,6 @@ func TestRestartedNodeFiresAndExpiresTheSame(t *testing.T) {
 			kvCmd(put(key, "1", 2e6)),
 			pickOne(rng, leader.prepareFire(now), expire),
 		}
-		if i == 30 {
-			commands = slices.Insert(commands, 0, boundedWorkCmd())
-		}
 		entries = append(entries, entry(now, commands...))
 		leader.apply(now, commands...)
 	}
@@ -312,7 +301,7 @@ func TestRestartedNodeFiresAndExpiresTheSame(t *testing.T) {
 }
 
 func TestDeletedKeysDoNotSlowDownALargeBatch(t *testing.T) {
-	n := newBoundedNode(t)
+	n := newBufferingNode(t)
 	var puts, deletes, gets []kv.Op
 	for _, key := range numberedKeys("k", 20_000) {
 		puts = append(puts, put(key, "1", 0))

@@ -34,13 +34,9 @@ func churnOptionsCmd(queue string, retentionSeconds, dedupSeconds int64) command
 	}})
 }
 
-func upgradeForChurnCmd() command.Command {
-	return command.Command{Kind: command.KindUpgrade, Body: command.AppendUpgrade(nil, command.LifecycleVersion)}
-}
-
 func newChurnFixture(t *testing.T) *churnFixture {
 	f := &churnFixture{node: openLargeNode(t, crashdisk.New())}
-	f.apply(1, upgradeForChurnCmd(), churnOptionsCmd("q", 10, 0))
+	f.apply(1, churnOptionsCmd("q", 10, 0))
 	return f
 }
 
@@ -327,7 +323,7 @@ func BenchmarkRemoveMillionPartitions(b *testing.B) {
 	for range b.N {
 		b.StopTimer()
 		f := &churnFixture{node: &node{t: b, State: openOnDisk(b)}}
-		f.apply(1, upgradeForChurnCmd(), churnOptionsCmd("q", 10, 0))
+		f.apply(1, churnOptionsCmd("q", 10, 0))
 		for from := 0; from < partitions; from += perPush {
 			f.apply(atSecond(1), pushToEach(&f.nextID, from, from+perPush))
 		}
@@ -369,8 +365,6 @@ func churnEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 		queue := pickOne(w.rng, "a", "b")
 		commands := []command.Command{w.next(now), w.next(now)}
 		switch step := w.rng.IntN(10); {
-		case i == 0:
-			commands = []command.Command{upgradeForChurnCmd()}
 		case step < 2:
 			commands = append(commands, churnOptionsCmd(queue, 1+w.rng.Int64N(3), w.rng.Int64N(4)))
 		case step < 3:
@@ -384,7 +378,7 @@ func churnEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 		}
 		w.rng.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
 		for i := range commands {
-			if commands[i].Kind == command.KindFire { // from cluster version 5, the command names its timers
+			if commands[i].Kind == command.KindFire { // the command names its timers
 				commands[i] = n.prepareFire(n.Now())
 			}
 		}

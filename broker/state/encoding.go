@@ -18,7 +18,7 @@ import (
 )
 
 // The first byte of a pebble key names the key's table (docs/reference/formats.md section 5). These
-// are the tables of this package. `K` and `X` belong to broker/kv. `I` and `D` belong to
+// are the tables of this package. `K` and `X` belong to broker/kv. `I` belongs to
 // broker/dedup. `G`, `C`, `E`, `B`, `O` and `r` belong to broker/consume. `J` and `Y` belong to
 // broker/timer.
 const (
@@ -43,20 +43,6 @@ const (
 	// encryptedQueueVersion is the version of a queue entry that has the fingerprint of an
 	// encryption key.
 	encryptedQueueVersion = 2
-
-	// headsVersion is the format version of a headsMarker. Version 1 has no removed field, because
-	// the builds that wrote it never removed records.
-	headsVersion = 2
-
-	// metaVersion is the format version of the meta entry. It rises with new tables, so that older
-	// builds refuse to open the state. Version 2 added table I. Version 3 added the tables about
-	// removed data (W, Z, F, L).
-	metaVersion = 3
-
-	// upgradedMetaVersion adds the cluster version and the recovery ID. This version is written
-	// only after the cluster version has been raised. Until then, a node may go back to an earlier
-	// build.
-	upgradedMetaVersion = 4
 )
 
 // meta is the only entry of table M: the applied index, the clocks and the counters.
@@ -68,34 +54,23 @@ type meta struct {
 	nextVersion   uint64   // version that the next changed KV entry gets
 	clusterID     [16]byte // zero until the cluster is bootstrapped
 
-	clusterVersion int      // 0 until it is first raised
+	clusterVersion int
 	recoveryID     [16]byte // zero until the first recovery
 }
 
 func (m *meta) append(dst []byte) []byte {
-	if m.clusterVersion == 0 {
-		dst = append(dst, metaVersion)
-	} else {
-		dst = append(dst, upgradedMetaVersion)
-	}
+	dst = append(dst, formatVersion)
 	for _, n := range []uint64{
 		m.applied, uint64(m.now), uint64(m.ttlNow), m.nextQueue, m.nextPartition, m.nextVersion,
 	} {
 		dst = binary.BigEndian.AppendUint64(dst, n)
 	}
 	dst = append(dst, m.clusterID[:]...)
-	if m.clusterVersion == 0 {
-		return dst
-	}
 	dst = binary.BigEndian.AppendUint32(dst, uint32(m.clusterVersion))
 	return append(dst, m.recoveryID[:]...)
 }
 
 func decodeMeta(value []byte) (m meta, err error) {
-	upgraded := len(value) > 0 && value[0] == upgradedMetaVersion
-	if upgraded || (len(value) > 0 && (value[0] == 2 || value[0] == metaVersion)) {
-		value = append([]byte{formatVersion}, value[1:]...) // all versions begin with the fields of version 1
-	}
 	r, err := newValueReader(value)
 	if err != nil {
 		return m, err
@@ -108,16 +83,11 @@ func decodeMeta(value []byte) (m meta, err error) {
 		nextPartition: r.U64(),
 		nextVersion:   r.U64(),
 		clusterID:     r.ID(),
+
+		clusterVersion: int(r.U32()),
+		recoveryID:     r.ID(),
 	}
-	if !upgraded {
-		return m, r.End()
-	}
-	m.clusterVersion = int(r.U32())
-	m.recoveryID = r.ID()
-	if err := r.End(); err != nil {
-		return m, err
-	}
-	return m, command.CheckUpgrade(m.clusterVersion)
+	return m, r.End()
 }
 
 // QueueConfig holds the configuration of a queue, and the fingerprint of its encryption key. A
@@ -129,7 +99,7 @@ type QueueConfig struct {
 	Namespace, Task string
 	Created         record.Micros
 	// Version has the queue ID in its upper 32 bits and a counter, incremented by each configure
-	// command, in the lower 32. Builds before 0.1 started at 1.
+	// command, in the lower 32.
 	Version uint64
 	Options []command.Option // only the options that were set, sorted by number; Option adds the defaults
 	Columns []sinkapi.Column // decoded from Options
@@ -238,23 +208,12 @@ type headsMarker struct {
 }
 
 func (h headsMarker) append() []byte {
-	b := appendPosition(h.below)
-	b[0] = headsVersion
-	return binary.BigEndian.AppendUint64(b, uint64(h.removed))
+	return appendTail(h.below, h.removed)
 }
 
 func decodeHeads(value []byte) (h headsMarker, err error) {
-	if len(value) > 0 && value[0] == headsVersion {
-		r := wire.NewReader(value[1:])
-		h = headsMarker{below: segment.Tail{Seg: r.U32(), Len: r.I64()}, removed: record.Micros(r.I64())}
-		return h, r.End()
-	}
-	r, err := newValueReader(value)
-	if err != nil {
-		return h, err
-	}
-	h.below = segment.Tail{Seg: r.U32(), Len: r.I64()}
-	return h, r.End()
+	h.below, h.removed, err = decodeTail(value)
+	return h, err
 }
 
 // newValueReader checks the version byte of an entry and returns a reader of the rest.

@@ -16,12 +16,8 @@ import (
 // docs/reference/formats.md section 5.
 func TestEncodingMatchesSpec(t *testing.T) {
 	m := meta{applied: 1, now: 2, ttlNow: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, clusterID: [16]byte{7}}
-	for _, version := range []byte{1, 2} {
-		earlier := append([]byte{version}, m.append(nil)[1:]...)
-		if got, err := decodeMeta(earlier); got != m || err != nil {
-			t.Errorf("of an older version: %+v, %v", got, err)
-		}
-	}
+	m.clusterVersion = 8
+	m.recoveryID = [16]byte{9}
 	q := &QueueConfig{
 		ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Version: 3,
 		Options: PushDefaults(),
@@ -33,12 +29,13 @@ func TestEncodingMatchesSpec(t *testing.T) {
 		want string
 	}{
 		"meta": {m.append(nil),
-			"03" + u64(1) + u64(2) + u64(3) + u64(4) + u64(5) + u64(6) + "07" + strings.Repeat("00", 15)},
+			"01" + u64(1) + u64(2) + u64(3) + u64(4) + u64(5) + u64(6) + "07" + strings.Repeat("00", 15) +
+				"00000008" + "09" + strings.Repeat("00", 15)},
 		"queue": {q.append(nil), "01" + "01" + strings.Repeat("00", 15) + "03612e62" + "0161" + "0162" + u64(2) +
 			u64(3) + "010101" + u64(60)},
 		"partition": {p.append(nil), "01" + "0170" + u64(1) + u64(2) + u64(0) + u64(3)},
 		"tail":      {appendTail(segment.Tail{Seg: 1, Len: 2}, 3), "01" + "00000001" + u64(2) + u64(3)},
-		"heads":     {headsMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(), "02" + "00000001" + u64(2) + u64(3)},
+		"heads":     {headsMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(), "01" + "00000001" + u64(2) + u64(3)},
 		"removed":   {appendRemoved(exampleRemoved()), "01" + u64(90) + "02" + u64(10) + u64(20) + u64(30) + u64(90)},
 		"hidden":    {appendHidden(7, exampleHolds()), "01" + u64(7) + "01" + "046c616b65" + u64(3) + u64(9)},
 		"dropped": {appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
@@ -75,12 +72,9 @@ func TestEncodingMatchesSpec(t *testing.T) {
 	if got, err := decodeDedupMarker(marker.append()); got != marker || err != nil {
 		t.Errorf("%+v %v", got, err)
 	}
-	for want, value := range map[headsMarker][]byte{
-		{tail, 3}: headsMarker{tail, 3}.append(), {tail, 0}: appendPosition(tail),
-	} {
-		if got, err := decodeHeads(value); got != want || err != nil {
-			t.Errorf("%+v %v", got, err)
-		}
+	heads := headsMarker{tail, 3}
+	if got, err := decodeHeads(heads.append()); got != heads || err != nil {
+		t.Errorf("%+v %v", got, err)
 	}
 	if got, err := decodeRemoved(appendRemoved(exampleRemoved())); cmp.Diff(exampleRemoved(), got) != "" || err != nil {
 		t.Errorf("%+v %v", got, err)

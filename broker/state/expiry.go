@@ -42,9 +42,6 @@ type expiryBacklog struct {
 // the caller should call PrepareExpire again as soon as the command is applied, or at once if the
 // command is empty.
 func (s *State) PrepareExpire(cursor *ExpiryCursor) (expire command.Expire, more bool, err error) {
-	if s.ClusterVersion() < command.BoundedWorkVersion {
-		return expire, false, nil
-	}
 	var ttlNow record.Micros
 	err = s.Read(func(r *Reader) error {
 		ttlNow = r.TTLClock()
@@ -99,12 +96,8 @@ func (c *ExpiryCursor) searchShared(store kv.Reader, ttlNow record.Micros) ([]kv
 }
 
 // ExpireAmong returns a command that removes each named document if it has expired. The caller
-// passes at most kv.MaxSweep names. Below cluster version command.BoundedWorkVersion, the command
-// is empty, because every raft entry removes expired documents anyway.
+// passes at most kv.MaxSweep names.
 func (r *Reader) ExpireAmong(tenant [16]byte, names []kv.Name) (expire command.Expire, err error) {
-	if r.s.meta.clusterVersion < command.BoundedWorkVersion {
-		return expire, nil
-	}
 	for _, name := range names {
 		_, live, err := r.Document(tenant, name.NS, name.Key)
 		if err != nil {

@@ -25,9 +25,6 @@ const (
 // command lists the first timer of every queue, then the second, and so on. So a backlog of a
 // million timers delays the timer of another queue by only one command.
 func (s *State) PrepareFire(now record.Micros) (fire command.Fire, due bool, err error) {
-	if s.ClusterVersion() < command.BoundedWorkVersion {
-		return fire, true, nil
-	}
 	fire.Timers, err = s.findDueTimers(now)
 	if err != nil {
 		return fire, false, s.abortUnlessFailed(err)
@@ -95,9 +92,6 @@ func (s *State) endTimerTurn(q *queue) {
 type fireEffect struct{ command.Fire }
 
 func (f fireEffect) apply(tx *transaction) (any, error) {
-	if tx.s.meta.clusterVersion < command.BoundedWorkVersion {
-		return nil, tx.fireOldest()
-	}
 	// Read the clock once. Firing advances the clock, and a timer that becomes due that way could
 	// overtake an earlier timer that was skipped.
 	now := tx.now()

@@ -57,9 +57,6 @@ func FuzzEntries(f *testing.F) {
 			case 4:
 				if h, err := decodeHeads(value); err == nil {
 					again = h.append()
-					if value[0] == 1 { // the format of older builds
-						again = appendPosition(h.below)
-					}
 				}
 			case 5:
 				if r, err := decodeRemoved(value); err == nil {

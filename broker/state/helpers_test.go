@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/uuid"
+
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/retention"
@@ -14,6 +16,7 @@ import (
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 var tenantOne = [16]byte{0: 1}
@@ -108,7 +111,26 @@ func (n *node) apply(at record.Micros, commands ...command.Command) []any {
 func tickCmd() command.Command { return command.Command{Kind: command.KindTick} }
 
 func bootstrapCmd(clusterID [16]byte) command.Command {
-	return command.Command{Kind: command.KindBootstrap, Body: clusterID[:]}
+	bootstrap := command.Bootstrap{ClusterID: clusterID, Version: command.MaxClusterVersion}
+	return command.Command{Kind: command.KindBootstrap, Body: bootstrap.Append(nil)}
+}
+
+// registerCmd makes these the registered sinks of tenantOne. Each mirrors all queues, and retention
+// does not wait for it until it has a start entry.
+func registerCmd(sinks ...string) command.Command {
+	var registered sinkapi.Registrations
+	for _, name := range sinks {
+		spec := sinkapi.SinkSpec{Name: name, Lake: "s3://lake/" + name, All: true, Start: "earliest"}
+		registered = registered.Add(spec, 1)
+	}
+	value, err := sinkapi.MarshalEntry(registered)
+	if err != nil {
+		panic(err)
+	}
+	op := kv.Op{Kind: kv.Put, NS: "sinks", Key: uuid.UUID(tenantOne).String(), Value: value, Forever: true}
+	return command.Command{
+		Kind: command.KindKV, Body: command.KV{Tenant: state.RegistrationTenant, Ops: []kv.Op{op}}.Append(nil),
+	}
 }
 
 func kvCmd(ops ...kv.Op) command.Command {

@@ -8,7 +8,6 @@ import (
 	"math"
 	"slices"
 
-	"queen/broker/command"
 	"queen/broker/command/wire"
 	"queen/broker/retention"
 	"queen/stages/record"
@@ -63,11 +62,6 @@ func (tx *transaction) inherit(sink sinkID, oldName, queue string, from record.M
 		old:     windowHold{sink: oldName, window: old.Open},
 		from:    from,
 		walked:  max(from, old.Open.From),
-	}
-	if tx.s.meta.clusterVersion < command.ContinuedWorkVersion {
-		budget := Unbounded
-		_, err := tx.continueInheritance(h, &budget)
-		return cmp.Or(err, tx.completeSweep(h.source(), record.Beginning))
 	}
 	line := tx.s.inheritances[h.name()]
 	if len(line) > 0 {

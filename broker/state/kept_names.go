@@ -97,11 +97,11 @@ func (r *Reader) nameKeeper() func(sink sinkID, queue string) bool {
 
 // coverageOf returns a function that reports whether a sink of the tenant covers a queue, that is,
 // whether the sink is registered to mirror the queue. The function takes constant time, unlike
-// Registration.Coverage. If the registrations are not known, every sink counts as covering every
+// Registration.Coverage. If the registrations cannot be read, every sink counts as covering every
 // queue.
 func (r *Reader) coverageOf(tenant [16]byte) func(sink, queue string) bool {
 	registered, err := r.Registrations(tenant)
-	if err != nil || !r.UsesRegistrations() {
+	if err != nil {
 		return func(_, _ string) bool { return true }
 	}
 	type selection struct{ sink, queue string }

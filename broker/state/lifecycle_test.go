@@ -14,8 +14,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// lifecycleWorkload is consumerWorkload on queues that have all options of cluster version
-// command.LifecycleVersion at once. It builds its commands from the state of a leader.
+// lifecycleWorkload is consumerWorkload on queues that have all options for retries, expiry and
+// size limits at once. It builds its commands from the state of a leader.
 type lifecycleWorkload struct {
 	consumerWorkload
 	leader    *node
@@ -78,8 +78,7 @@ func (w *lifecycleWorkload) consumerCommand(now record.Micros) command.Command {
 	}
 }
 
-// lifecycleCommands returns commands that need cluster version command.LifecycleVersion, or that
-// concern its features.
+// lifecycleCommands returns commands that concern the options of a lifecycleWorkload.
 func (w *lifecycleWorkload) lifecycleCommands(now record.Micros) []command.Command {
 	queue := pickOne(w.rng, "a", "b")
 	rare := fmt.Sprint("rare", w.rng.IntN(30))
@@ -155,7 +154,7 @@ func runLifecycle(t *testing.T, seed uint64, count int, seen map[string]int) (en
 	}
 	follower := openNode(t, crashdisk.New(), 1)
 	defer func() { follower.close() }()
-	const upgradeAt = 10
+	const configureAt = 10
 	now := record.Micros(1e15)
 	for i := range count {
 		now += atSecond(1)
@@ -168,10 +167,10 @@ func runLifecycle(t *testing.T, seed uint64, count int, seen map[string]int) (en
 		}
 		switch {
 		case i == 0:
-			commands = []command.Command{raiseVersionCmd(command.LifecycleVersion - 1), w.register("s")}
-		case i == upgradeAt:
-			commands = append(commands, raiseVersionCmd(command.LifecycleVersion), w.configure("a"), w.configure("b"))
-		case i > upgradeAt:
+			commands = []command.Command{w.register("s")}
+		case i == configureAt:
+			commands = append(commands, w.configure("a"), w.configure("b"))
+		case i > configureAt:
 			commands = append(commands, w.lifecycleCommands(now)...)
 			w.rng.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
 		}

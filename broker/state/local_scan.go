@@ -22,11 +22,11 @@ type LocalScan struct {
 
 // StartLocalScan prepares a batch that is about to be proposed. random becomes the scan's ID, and
 // must differ in each call. The caller must call Complete once this node has applied the batch, and
-// Close in any case. The result is nil if the batch needs no local scan or the cluster does not
-// support local scans yet. The methods of a nil LocalScan do nothing.
+// Close in any case. The result is nil if the batch needs no local scan. The methods of a nil
+// LocalScan do nothing.
 func (s *State) StartLocalScan(batch *command.KV, random uint64) *LocalScan {
 	isScan := func(op kv.Op) bool { return op.Kind == kv.GetPrefix }
-	if !slices.ContainsFunc(batch.Ops, isScan) || s.ClusterVersion() < command.BoundedWorkVersion {
+	if !slices.ContainsFunc(batch.Ops, isScan) {
 		return nil
 	}
 	batch.Scan = random | 1 // never 0

@@ -52,7 +52,7 @@ func (tx *transaction) deleteLostRanges(sink sinkID, queue string, below record.
 	case sweep == nil && below <= losses.First, sweep != nil && below <= sweep.below:
 		return nil
 	}
-	return tx.sweepLost(x.startSweep(key, below), tx.sweepLimit())
+	return tx.sweepLost(x.startSweep(key, below), maxSweep)
 }
 
 func (x *lossIndex) startSweep(key lossKey, below record.Micros) *lostSweep {

@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 
@@ -16,6 +17,7 @@ import (
 func mirroredQueueCmds() []command.Command {
 	return []command.Command{
 		bootstrapCmd([16]byte{1}),
+		registerCmd("s"),
 		putSinkDoc("q", "start", `{"start":"earliest","wait":0}`),
 		configureCmd(command.Configure{Queue: "q", Options: []command.Option{
 			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
@@ -25,7 +27,7 @@ func mirroredQueueCmds() []command.Command {
 }
 
 func retainFirstQueueCmd() command.Command {
-	retain := command.Retain{MaxAppends: state.Unbounded, Queues: []record.QueueID{1}}
+	retain := command.Retain{MaxAppends: math.MaxUint64, Queues: []record.QueueID{1}}
 	return command.Command{Kind: command.KindRetain, Body: retain.Append(nil)}
 }
 

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/stages/record"
 )
@@ -14,14 +13,8 @@ const (
 	groupWriteCost  = 2  // storing the count of a group
 )
 
-// CountsMissed implements consume.Tx.
-func (t consumerTx) CountsMissed() bool { return t.s.meta.clusterVersion >= command.LifecycleVersion }
-
 // countMissed counts the messages of an append that consumers can no longer get.
 func (r *remover) countMissed(p *partition, h record.Header) error {
-	if r.tx.s.meta.clusterVersion < command.LifecycleVersion {
-		return nil
-	}
 	if r.missed == nil {
 		r.missed = r.q.consumers.NewMissCounter(r.plan.before)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/dedup"
 	"queen/broker/segment"
@@ -66,10 +67,13 @@ func Load(opts Options) (*State, error) {
 	if opts.FilterBytes == 0 {
 		opts.FilterBytes = defaultFilterBytes
 	}
+	if opts.MaxClusterVersion == 0 {
+		opts.MaxClusterVersion = command.MaxClusterVersion
+	}
 	s := &State{
 		opts:           opts,
 		segments:       opts.Segments,
-		meta:           meta{nextQueue: 1, nextPartition: 1, nextVersion: 1},
+		meta:           meta{nextQueue: 1, nextPartition: 1, nextVersion: 1, clusterVersion: command.MinClusterVersion},
 		ids:            dedup.Shared{FilterBudget: opts.FilterBytes},
 		maxRecent:      maxRecent,
 		maxRecentBytes: maxRecentBytes,
@@ -208,6 +212,9 @@ func (s *State) load() error {
 		if s.meta, err = decodeMeta(value); err != nil {
 			return fmt.Errorf("meta entry: %w", err)
 		}
+		if err := s.checkClusterVersion(s.meta.clusterVersion); err != nil {
+			return err
+		}
 		s.ids.ClusterID = s.meta.clusterID
 	}
 	if err := s.loadPauses(); err != nil {
@@ -330,7 +337,7 @@ func (s *State) loadLogs() error {
 		}
 	}
 	slices.SortStableFunc(ids, func(a, b record.QueueID) int {
-		return cmp.Compare(s.queues[a].storedIDs(), s.queues[b].storedIDs())
+		return cmp.Compare(s.queues[a].dedupMarker.stored, s.queues[b].dedupMarker.stored)
 	})
 	budget := s.maxStartupIDs
 	for _, id := range ids {

@@ -214,9 +214,6 @@ func (p *pushEffect) searchIDs(tx *transaction) error {
 		}
 	}
 	entries := dedup.MaxEntries
-	if tx.s.meta.clusterVersion < command.ContinuedWorkVersion {
-		entries = math.MaxInt
-	}
 	for i := range searches {
 		if searches[i].queue == nil {
 			continue

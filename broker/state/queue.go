@@ -47,9 +47,9 @@ type queue struct {
 	counters queueCounters
 
 	ids         *dedup.Index
-	dedupMarker *dedupMarker // how much of the log has its transaction IDs in pebble; may be nil
-	unstored    bool         // the queue is in State.unstored
-	recentBytes int64        // size of the appends whose transaction IDs are only in memory
+	dedupMarker dedupMarker // how much of the log has its transaction IDs in pebble
+	unstored    bool        // the queue is in State.unstored
+	recentBytes int64       // size of the appends whose transaction IDs are only in memory
 
 	// lastAppends has a copy of each partition's Last. A seek compares all these timestamps, and
 	// reading them from a single array is ten times as fast.
@@ -64,9 +64,8 @@ type queue struct {
 	// oldestLetter is local to this node. Only PrepareCleanup uses it, without the lock.
 	oldestLetter letterBound
 
-	// firstTimer is the queue's earliest timer; Due is 0 if there are no timers. From cluster
-	// version command.BoundedWorkVersion on, firstTimer is only a lower bound. The bound differs
-	// between nodes, so no command's effect may depend on it.
+	// firstTimer is a lower bound for the queue's earliest timer; Due is 0 if there are no timers.
+	// The bound differs between nodes, so no command's effect may depend on it.
 	firstTimer timer.Position
 	timerTurn  uint64 // when the queue last had a turn to fire timers (fire.go); local to this node
 }
@@ -125,15 +124,6 @@ func (q *queue) partitionByID(id record.PartitionID) *partition {
 	return nil
 }
 
-// storedIDs returns how many transaction IDs of the queue's newest hour are in pebble. It is used
-// at startup.
-func (q *queue) storedIDs() uint64 {
-	if q.dedupMarker == nil {
-		return 0
-	}
-	return q.dedupMarker.stored
-}
-
 // fullyRemoved reports whether no record of a queue is left, neither for readers nor for sinks.
 func (q *queue) fullyRemoved() bool { return q.last < q.removed.Below && len(q.removed.Kept) == 0 }
 
@@ -188,7 +178,7 @@ func (tx *transaction) ensurePartition(q *queue, name string) (*partition, error
 // addQueue adds a queue to memory. Queues must be added in ID order.
 func (s *State) addQueue(config *QueueConfig) *queue {
 	q := &queue{config: config, byName: make(map[string]*partition), ids: dedup.NewIndex(config.ID, &s.ids)}
-	source := consumerSource{queue: q, watches: &s.watches, meta: &s.meta}
+	source := consumerSource{queue: q, watches: &s.watches}
 	q.consumers = s.coordinator.NewQueue(config.ID, config.Tenant, source)
 	t := s.tenants[config.Tenant]
 	if t == nil {

@@ -110,10 +110,7 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
 	below := q.heads.below
 	if n, _ := q.ids.Pending(); n > 0 {
-		ids := segment.Tail{}
-		if q.dedupMarker != nil {
-			ids = q.dedupMarker.below
-		}
+		ids := q.dedupMarker.below
 		if ids.Seg < below.Seg || (ids.Seg == below.Seg && ids.Len < below.Len) {
 			below = ids
 		}

@@ -29,9 +29,6 @@ import (
 // as lost.
 func (r sinkReader) formerPosition(sink, queue string, k uint64) (record.Micros, error) {
 	position := record.Beginning
-	if !r.usesRegistrations() {
-		return position, nil
-	}
 	registered, err := r.readRegistrations()
 	registration, _ := registered.sinks.Find(sink)
 	_, prefix := registration.Location().Split()
@@ -58,7 +55,7 @@ type rename struct {
 
 // findRenames returns the renames that a KV batch makes if it is applied.
 func (tx *transaction) findRenames(batch command.KV) (renames []rename, err error) {
-	if batch.Tenant != RegistrationTenant || tx.s.meta.clusterVersion < command.RegistrationVersion {
+	if batch.Tenant != RegistrationTenant {
 		return nil, nil
 	}
 	for i := range batch.Ops {

@@ -2,17 +2,12 @@ package state
 
 import (
 	"fmt"
-	"math"
 	"slices"
-	"time"
 
 	"queen/broker/command"
 	"queen/broker/retention"
 	"queen/stages/record"
 )
-
-// Unbounded puts no limit on the number of appends.
-const Unbounded = uint64(math.MaxUint64)
 
 // RetainResult is the result of a retain command. It has an element for each queue from which the
 // command removed records. The queue at which the command reached its limit has an element too.
@@ -109,19 +104,6 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	}
 	if p.sinks, err = reader.sinksOf(q.config.Name); err != nil {
 		return p, err
-	}
-	now := reader.s.meta.now
-	if !reader.usesRegistrations() && now.Sub(q.config.Created) < time.Minute {
-		// In older builds, retention of completed messages waits a minute for the sinks to find a
-		// new queue. All nodes must apply a raft entry in the same way, so this rule stays until
-		// the cluster version is raised.
-		names, err := reader.sinkNames()
-		if err != nil {
-			return p, err
-		}
-		if len(names) > len(p.sinks) {
-			rules.CompletedBelow = 0
-		}
 	}
 	var end record.Micros
 	var known bool

@@ -36,14 +36,9 @@ func sizeLimit(bytes int64) []command.Option {
 	}
 }
 
-func raiseVersionCmd(version int) command.Command {
-	return command.Command{Kind: command.KindUpgrade, Body: command.AppendUpgrade(nil, version)}
-}
-
 func newSizedQueue(t *testing.T, options ...command.Option) *sizedQueue {
 	q := &sizedQueue{node: newNode(t)}
-	q.apply(1000*sizedSecond, raiseVersionCmd(command.LifecycleVersion),
-		configureCmd(command.Configure{Queue: "q", Options: options}))
+	q.apply(1000*sizedSecond, configureCmd(command.Configure{Queue: "q", Options: options}))
 	return q
 }
 
@@ -101,11 +96,10 @@ func (q *sizedQueue) expect(left, lost int64) {
 	})
 }
 
-func TestSizeLimitAppliesToRecordsFromBeforeTheUpgrade(t *testing.T) {
+func TestSizeLimitAppliesToRecordsFromBeforeItWasSet(t *testing.T) {
 	q := &sizedQueue{node: newNode(t)}
 	q.push(20)
-	q.apply(0, raiseVersionCmd(command.LifecycleVersion),
-		configureCmd(command.Configure{Queue: "q", Options: sizeLimit(roomForThreePushes)}))
+	q.apply(0, configureCmd(command.Configure{Queue: "q", Options: sizeLimit(roomForThreePushes)}))
 	q.expect(3, 0)
 	q.push(1)
 	q.expect(3, 0)
@@ -191,7 +185,7 @@ func sizeWorkload(seed uint64, n int) [][]byte {
 		// Unlike the small steps of removalWorkload, this command reaches the cutoff.
 		entries = slices.Insert(entries, i, entry(0, c, limitedRetainCmd(1, 2, 3, 4, 5, 6, 7, 8)))
 	}
-	return slices.Insert(entries, 5, entry(0, raiseVersionCmd(command.LifecycleVersion)))
+	return entries
 }
 
 // One node keeps everything in one segment. The other has small segments, deletes them, restarts

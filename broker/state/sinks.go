@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/retention"
 	"queen/stages/record"
@@ -39,13 +38,6 @@ func (r *Reader) sinkReader(tenant [16]byte) sinkReader {
 	return sinkReader{s: r.s, tx: dbReader{s: r.s}, tenant: tenant}
 }
 
-// UsesRegistrations is false while the cluster may have members that do not support registrations.
-func (r *Reader) UsesRegistrations() bool {
-	return r.s.meta.clusterVersion >= command.RegistrationVersion
-}
-
-func (r sinkReader) usesRegistrations() bool { return (&Reader{s: r.s}).UsesRegistrations() }
-
 func (r sinkReader) get(key string) ([]byte, error) {
 	doc, ok, err := kv.Find(r.tx, r.tenant, r.s.meta.now, r.s.meta.ttlNow, SinkNamespace, key)
 	if !ok || err != nil {
@@ -72,9 +64,6 @@ func (r sinkReader) sinkNames() (names []string, err error) {
 		}
 		from = sinkPrefix + sink + ";" // greater than all keys of this sink
 		names = append(names, sink)
-	}
-	if !r.usesRegistrations() {
-		return names, nil
 	}
 	registered, err := r.readRegistrations()
 	for _, sink := range registered.sinks {
@@ -115,9 +104,6 @@ func (r sinkReader) readStart(name, queue string) (s retention.Sink, found bool,
 		if s.Position, err = sinkapi.ParseStart(value); err != nil {
 			s.Position = record.Beginning
 		}
-	}
-	if !r.usesRegistrations() {
-		return s, started, nil
 	}
 	registered, err := r.readRegistrations()
 	registration, _ := registered.sinks.Find(name)
@@ -242,7 +228,7 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 		return nil
 	case intentErr == nil && intent.K == pointer.K:
 		return tx.deleteLostRanges(sink, queue, pointer.End)
-	case intentValue == nil && written && reader.usesRegistrations():
+	case intentValue == nil && written:
 		return tx.inheritAtResume(sink, queue, pointer.End)
 	}
 	return nil

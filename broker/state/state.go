@@ -22,6 +22,9 @@ type Options struct {
 	Dir         string         // pebble directory, created if missing
 	Segments    *segment.Store // record bodies; the caller closes it after the State
 	FilterBytes int64          // memory for deduplication filters; 0 means 512 MiB
+	// MaxClusterVersion is the highest cluster version that the state accepts; 0 means
+	// command.MaxClusterVersion. Tests set it to stand in for a later release.
+	MaxClusterVersion int
 	// Fatal is called once, when the state cannot continue. After a failed sync, written data may
 	// be lost, and only a restart from the raft log is safe. Fatal must end the process. Fatal may
 	// return before the process has ended, because the state no longer applies, reads or writes
@@ -58,8 +61,7 @@ type Options struct {
 //  2. Decode all commands and their records, before taking the lock.
 //  3. Take the write lock. For each command, advance the clocks and apply its effect, which updates
 //     memory, collects frames and writes to one pebble batch.
-//  4. End up to 512 consumer leases and 512 delivery delays that are over. Below cluster version 5,
-//     also remove up to 512 expired documents.
+//  4. End up to 512 consumer leases and 512 delivery delays that are over.
 //  5. Append the frames to the segments, queue by queue, and put each new tail into the batch.
 //  6. If it is time, move the buffered transaction IDs from memory to pebble (dedup.go).
 //  7. Put the meta entry (applied index, clocks and counters) into the batch, and commit the batch.
@@ -72,15 +74,14 @@ type State struct {
 	cache    *pebble.Cache // db's block cache
 	segments *segment.Store
 
-	mu         sync.RWMutex
-	meta       meta
-	tenants    map[[16]byte]*tenant
-	queues     map[record.QueueID]*queue
-	ids        dedup.Shared
-	dirty      []*queue         // queues whose heads the next flush must write
-	purged     []record.QueueID // queues whose files the next Reclaim may remove
-	nextExpiry record.Micros    // lower bound for the next document expiry, on the TTL clock; 0 means unknown
-	failed     error            // the first fatal error; never cleared
+	mu      sync.RWMutex
+	meta    meta
+	tenants map[[16]byte]*tenant
+	queues  map[record.QueueID]*queue
+	ids     dedup.Shared
+	dirty   []*queue         // queues whose heads the next flush must write
+	purged  []record.QueueID // queues whose files the next Reclaim may remove
+	failed  error            // the first fatal error; never cleared
 
 	pauses []retention.Span // in which the cluster did not run (pauses.go)
 

@@ -1,11 +1,5 @@
 package state
 
-import (
-	"math"
-
-	"queen/broker/command"
-)
-
 // Some commands cause more work than one raft entry may do. For example:
 //   - A million consumer leases expire together.
 //   - A configure command ends a million delivery delays.
@@ -18,14 +12,6 @@ import (
 // maxSweep limits the work of one command to this many consumer cursors and this many lost ranges.
 // Each of the two takes about 10 ms.
 const maxSweep = 4096
-
-// sweepLimit returns maxSweep, or no limit if the cluster has no sweep command yet.
-func (tx *transaction) sweepLimit() int {
-	if tx.s.meta.clusterVersion < command.BoundedWorkVersion {
-		return math.MaxInt
-	}
-	return maxSweep
-}
 
 // sweepEffect continues the remaining work. Expired consumer leases need no code here, because
 // every raft entry ends some of them.
@@ -63,7 +49,7 @@ func (s *State) announceWork() {
 	}
 	isDue := len(s.losses.sweeps) > 0 || len(s.inheritances) > 0 ||
 		s.coordinator.IsWaking() || s.coordinator.HasExpired(s.meta.now, s.meta.ttlNow)
-	if isDue && s.meta.clusterVersion >= command.BoundedWorkVersion {
+	if isDue {
 		signal(s.sweepDue)
 	}
 }

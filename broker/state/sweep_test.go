@@ -41,10 +41,9 @@ func openLargeNodeAt(t testing.TB, fs *crashdisk.FS, stateDir string) *node {
 	return n
 }
 
-func newLargeBoundedNode(t *testing.T) *node {
+func newLargeNode(t *testing.T) *node {
 	t.Parallel()
 	n := openLargeNode(t, crashdisk.New())
-	n.apply(1, command.Command{Kind: command.KindUpgrade, Body: command.AppendUpgrade(nil, command.BoundedWorkVersion)})
 	return n
 }
 
@@ -70,10 +69,6 @@ func startCmd(sink string) command.Command {
 
 func sinkPointerCmd(sink string, k int, end record.Micros) command.Command {
 	return sinkEntryCmd(sink, "committed", fmt.Sprintf(`{"k":%d,"tEnd":%d}`, k, end))
-}
-
-func (n *node) limitedDeleteCmd() command.Command {
-	return command.Command{Kind: command.KindDelete, Body: n.NewDelete(tenantOne, "q").Append(nil)}
 }
 
 func limitedRetainCmd(queues ...record.QueueID) command.Command {
@@ -132,7 +127,7 @@ func (n *node) lostRanges(sink string) (lost []record.Range, err error) {
 }
 
 func TestConfigureEndsManyDelaysInLaterEntries(t *testing.T) {
-	n, next := newLargeBoundedNode(t), uint32(0)
+	n, next := newLargeNode(t), uint32(0)
 	delay := func(seconds int64) command.Command {
 		return configureCmd(command.Configure{Queue: "q", Options: []command.Option{
 			{Number: command.OptDelayedProcessing, Type: command.TypeInt, Int: seconds},
@@ -160,7 +155,7 @@ func TestConfigureEndsManyDelaysInLaterEntries(t *testing.T) {
 }
 
 func TestExpiredLeasesAskForMoreEntries(t *testing.T) {
-	n, next := newLargeBoundedNode(t), uint32(0)
+	n, next := newLargeNode(t), uint32(0)
 	n.apply(1, pushToEach(&next, 0, 2048))
 	for i := range uint32(2048 / consume.MaxPartitions) {
 		pop := consume.Pop{Group: "g", Batch: 100, Partitions: 64, Lease: messageID(i + 1), LeaseTime: 1000}
@@ -173,7 +168,7 @@ func TestExpiredLeasesAskForMoreEntries(t *testing.T) {
 
 func TestCommitDeletesManyLostRangesInLaterEntries(t *testing.T) {
 	const hour = record.Micros(3600_000_000)
-	n, next := newLargeBoundedNode(t), uint32(0)
+	n, next := newLargeNode(t), uint32(0)
 	n.apply(1, mirroredQueueCmds()...)
 	n.apply(hour, pushToEach(&next, 0, manyPartitions))
 	n.apply(3*hour, retainFirstQueueCmd(), intentCmd(1, 2*hour), pushToEach(&next, 10, 12))
@@ -205,14 +200,14 @@ func TestCommitDeletesManyLostRangesInLaterEntries(t *testing.T) {
 
 func TestDeleteRecordsAtMost1000PartitionsPerEntry(t *testing.T) {
 	const partitions = 2500
-	n, next := newLargeBoundedNode(t), uint32(0)
+	n, next := newLargeNode(t), uint32(0)
 	n.apply(1, pushToEach(&next, 0, partitions))
-	n.apply(1, putSinkDoc("q", "start", `{"start":"earliest","wait":0}`), intentCmd(1, n.Now()+1))
+	n.apply(1, registerCmd("s"), startCmd("s"), intentCmd(1, n.Now()+1))
 	n.apply(1, pushToEach(&next, 0, partitions))
 	atOnce := n.restarted()
-	atOnce.apply(1, deleteCmd("q"))
+	atOnce.apply(1, deleteAtOnceCmd("q"))
 
-	result := n.apply(1, n.limitedDeleteCmd())[0].(*state.DeleteResult)
+	result := n.apply(1, deleteCmd("q"))[0].(*state.DeleteResult)
 	other := n.restarted()
 	for _, want := range []int64{1000, 2000} {
 		n.read(func(r *state.Reader) {
@@ -242,11 +237,12 @@ func TestDeleteRecordsAtMost1000PartitionsPerEntry(t *testing.T) {
 // command that cannot finish in one raft entry. The sink "behind" has read nothing. The sink
 // "ahead" has read the first record of each partition.
 func startDeleteWithTwoSinks(t *testing.T) (*node, *state.DeleteResult) {
-	n, next := newLargeBoundedNode(t), uint32(0)
+	n, next := newLargeNode(t), uint32(0)
 	n.apply(1, pushToEach(&next, 0, 1200))
-	n.apply(1, startCmd("ahead"), startCmd("behind"), sinkPointerCmd("ahead", 1, n.Now()+1))
+	n.apply(1, registerCmd("ahead", "behind"), startCmd("ahead"), startCmd("behind"))
+	n.apply(1, sinkPointerCmd("ahead", 1, n.Now()+1))
 	n.apply(1, pushToEach(&next, 0, 1200))
-	return n, n.apply(1, n.limitedDeleteCmd())[0].(*state.DeleteResult)
+	return n, n.apply(1, deleteCmd("q"))[0].(*state.DeleteResult)
 }
 
 // finishDeleteWithTwoSinks applies the two retain commands that are left, and checks the losses.
@@ -292,8 +288,8 @@ func TestDeleteContinuesFromASnapshot(t *testing.T) {
 }
 
 func TestResumeInheritsTheLossesOfAnUnfinishedDelete(t *testing.T) {
-	n, next := newLargeBoundedNode(t), uint32(0)
-	n.apply(1, putSinkDoc("q", "start", `{"start":"earliest","wait":0}`), pointerCmd(1, 2))
+	n, next := newLargeNode(t), uint32(0)
+	n.apply(1, registerCmd("s"), startCmd("s"), pointerCmd(1, 2))
 	n.apply(10, pushToEach(&next, 0, 3))
 	limited := command.Delete{Tenant: tenantOne, Queue: "q", MaxAppends: 1}
 	n.apply(10, command.Command{Kind: command.KindDelete, Body: limited.Append(nil)})
@@ -307,7 +303,7 @@ func TestResumeInheritsTheLossesOfAnUnfinishedDelete(t *testing.T) {
 
 func TestEntryMakesAtMost4096DeadLetters(t *testing.T) {
 	const count = 4100
-	n, next := newLargeBoundedNode(t), uint32(0)
+	n, next := newLargeNode(t), uint32(0)
 	messages := make([]string, count)
 	acks := command.CursorAcks{Group: "g", Partition: 1}
 	for i := range messages {
@@ -327,20 +323,17 @@ func TestEntryMakesAtMost4096DeadLetters(t *testing.T) {
 }
 
 func TestOpenWindowKeepsOneDeletedQueueOfAName(t *testing.T) {
-	for version, want := range map[int]int{command.RegistrationVersion: 10, command.BoundedWorkVersion: 1} {
-		n, next := openLargeNode(t, crashdisk.New()), uint32(0)
-		n.apply(1, command.Command{Kind: command.KindUpgrade, Body: command.AppendUpgrade(nil, version)})
-		n.apply(1, pushToEach(&next, 0, 1))
-		n.apply(1, putSinkDoc("q", "start", `{"start":"earliest","wait":0}`), intentCmd(1, n.Now()+1))
-		for range 10 {
-			n.apply(1, deleteCmd("q"), pushToEach(&next, 0, 1))
-		}
-		n.read(func(r *state.Reader) {
-			kept := r.HiddenQueueIDs(tenantOne)
-			lost := r.Losses(tenantOne, "s", "q").Records
-			if len(kept) != want || kept[0] != 1 || lost != 9 {
-				t.Errorf("version %d: the queues %v are kept, and %d records are lost", version, kept, lost)
-			}
-		})
+	n, next := openLargeNode(t, crashdisk.New()), uint32(0)
+	n.apply(1, pushToEach(&next, 0, 1))
+	n.apply(1, registerCmd("s"), startCmd("s"), intentCmd(1, n.Now()+1))
+	for range 10 {
+		n.apply(1, deleteCmd("q"), pushToEach(&next, 0, 1))
 	}
+	n.read(func(r *state.Reader) {
+		kept := r.HiddenQueueIDs(tenantOne)
+		lost := r.Losses(tenantOne, "s", "q").Records
+		if len(kept) != 1 || kept[0] != 1 || lost != 9 {
+			t.Errorf("the queues %v are kept, and %d records are lost", kept, lost)
+		}
+	})
 }

@@ -5,16 +5,12 @@ import (
 	"errors"
 	"slices"
 
-	"queen/broker/command"
 	"queen/stages/record"
 )
 
 // Firing a timer cannot be rejected, so the timer's partition is created when the timer is
 // scheduled, and counts against the limit on partitions from then on. Retention must therefore keep
 // a partition that has timers. Timers are too large to count at startup, so the counts are stored.
-//
-// A timer from before cluster version command.LifecycleVersion is not counted. Its partition may be
-// removed, and firing the timer then creates the partition again.
 
 func timerCountKey(q record.QueueID, p record.PartitionID) []byte {
 	return binary.BigEndian.AppendUint64(queueKey(tableTimerCount, q), uint64(p))
@@ -23,7 +19,7 @@ func timerCountKey(q record.QueueID, p record.PartitionID) []byte {
 // countTimers adds n to the number of timers of the named partition.
 func (tx *transaction) countTimers(q *queue, partition string, n int64) error {
 	p := q.byName[partition]
-	if p == nil || tx.s.meta.clusterVersion < command.LifecycleVersion {
+	if p == nil {
 		return nil
 	}
 	index := q.searchPartition(p.ID)

@@ -4,13 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
-	"slices"
 
 	"queen/broker/command"
 	"queen/broker/encryption"
-	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/timer"
 	"queen/stages/record"
@@ -97,9 +94,6 @@ func (tx *transaction) replaceTimer(q *queue, key string, next *timer.Timer) (Ti
 	}
 	result := TimerResult{Existed: old != nil, Due: shown.Due, TxID: string(segment.TxText(m, nil)), ID: m.ID}
 	from := min(cmp.Or(q.firstTimer.Due, shown.Due), shown.Due)
-	if tx.s.meta.clusterVersion < command.BoundedWorkVersion {
-		return result, tx.s.findNextTimer(docs, q, from)
-	}
 	if next != nil && next.Due == from {
 		tx.s.setFirstTimer(q, timer.Position{Due: from})
 	}
@@ -115,10 +109,9 @@ func (tx *transaction) takeTimer(q *queue, key string) (*timer.Timer, error) {
 	return t, tx.countTimers(q, t.Partition, -1)
 }
 
-// findNextTimer finds the earliest timer of a queue, and updates q.firstTimer. The caller knows
-// that no timer is due before the timestamp from.
-func (s *State) findNextTimer(store kv.Reader, q *queue, from record.Micros) error {
-	key, due, err := timer.Next(store, q.config.ID, from)
+// loadFirstTimer finds the earliest timer of a queue at startup.
+func (s *State) loadFirstTimer(q *queue) error {
+	key, due, err := timer.Next(dbReader{s: s}, q.config.ID)
 	s.setFirstTimer(q, timer.Position{Due: due, Key: key})
 	return err
 }
@@ -155,35 +148,6 @@ func (s *State) NextTimer() record.Micros { return record.Micros(s.nextTimer.Loa
 // TimerScheduled returns a channel that gets a value when NextTimer has moved to an earlier time.
 // Only one goroutine may receive from the channel.
 func (s *State) TimerScheduled() <-chan struct{} { return s.timerScheduled }
-
-// fireOldest is the effect of a fire command below cluster version command.BoundedWorkVersion. It
-// pushes the records of the timers that are due, starting with the queue whose first timer is the
-// oldest.
-func (tx *transaction) fireOldest() error {
-	s := tx.s
-	now := tx.now()
-	isDue := func(q *queue) bool { return q.firstTimer.Due != 0 && q.firstTimer.Due <= now }
-	queues := slices.Collect(maps.Keys(s.timerQueues))
-	queues = slices.DeleteFunc(queues, func(q *queue) bool { return !isDue(q) })
-	slices.SortFunc(queues, func(a, b *queue) int {
-		return cmp.Or(cmp.Compare(a.firstTimer.Due, b.firstTimer.Due), cmp.Compare(a.config.ID, b.config.ID))
-	})
-	fired, bytes := 0, 0
-	for _, q := range queues {
-		for ; isDue(q) && fired < command.MaxFiredTimers && bytes < maxFiredBytes; fired++ {
-			size, err := tx.fireTimer(q, q.firstTimer.Key)
-			if err == nil {
-				err = s.findNextTimer(tx.documents(), q, q.firstTimer.Due)
-			}
-			if err != nil {
-				return fmt.Errorf("timers of queue %d: %w", q.config.ID, err)
-			}
-			bytes += size
-		}
-	}
-	s.updateNextTimer()
-	return nil
-}
 
 // fireTimer removes a timer, which must exist, and pushes the timer's record unless the record is a
 // duplicate. It returns the size of the record in bytes.

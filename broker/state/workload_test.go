@@ -84,7 +84,7 @@ func randomCommand(rng *rand.Rand, next *uint32) command.Command {
 // pushes create the deleted queues again.
 func removalWorkload(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 8))
-	entries := [][]byte{entry(1_000_000, bootstrapCmd([16]byte{1, 2, 3}))}
+	entries := [][]byte{entry(1_000_000, bootstrapCmd([16]byte{1, 2, 3}), registerCmd("s0", "s1"))}
 	at, next := record.Micros(1_000_000), uint32(0)
 	k := make(map[string]uint64)
 	for len(entries) < n {

@@ -99,10 +99,8 @@ func Take(tx kv.Tx, q record.QueueID, key string) (*Timer, error) {
 }
 
 // Next returns the key and due time of the earliest timer of a queue; due is 0 if there is none.
-// The queue must have no timer that is due before from. Starting there lets the search skip the
-// entries of deleted timers.
-func Next(store kv.Reader, q record.QueueID, from record.Micros) (key string, due record.Micros, err error) {
-	err = store.Scan(dueKey(q, from, ""), prefix(tableDue, q+1), func(entry, _ []byte) bool {
+func Next(store kv.Reader, q record.QueueID) (key string, due record.Micros, err error) {
+	err = store.Scan(prefix(tableDue, q), prefix(tableDue, q+1), func(entry, _ []byte) bool {
 		due = record.Micros(binary.BigEndian.Uint64(entry[prefixLen:]))
 		key = string(entry[prefixLen+8:])
 		return false

@@ -309,8 +309,9 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 	if err != nil {
 		return err
 	}
-	if err := f.checkRecipients(ctx, cmd, c, s); err != nil {
-		return err
+	if f.allGroups && s.Copies() > 0 {
+		warnf(cmd, "some records have several dead letters, so every group gets %s: select one group with --group",
+			terminal.Count(s.Copies(), "duplicate"))
 	}
 	if f.dryRun {
 		if err := f.warnOfMissingGroups(ctx, cmd, c, s); err != nil {
@@ -336,26 +337,6 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 		return err
 	}
 	return fmt.Errorf("%w\nTo continue, run the command again with %s", err, selectedTimes(s))
-}
-
-// checkRecipients fails if the broker would replay to more groups than the user asked for, and
-// warns if a group would get a message several times.
-func (f *letterFlags) checkRecipients(
-	ctx context.Context, cmd *cobra.Command, c *client.Client, s *dlq.Selection,
-) error {
-	if f.allGroups && s.Copies() > 0 {
-		warnf(cmd, "some records have several dead letters, so every group gets %s: select one group with --group",
-			terminal.Count(s.Copies(), "duplicate"))
-	}
-	if f.allGroups || s.Len() == 0 {
-		return nil
-	}
-	supported, err := c.CanReplayGroupOnly(ctx, s.Groups()[0].Queue)
-	if err == nil && !supported {
-		return errors.New("nothing was replayed, because this cluster cannot replay to a single group yet: " +
-			"upgrade all its nodes, or add --all-groups to deliver the messages to every group")
-	}
-	return err
 }
 
 // warnOfMissingGroups warns of the dead letters that the broker would refuse to replay, because

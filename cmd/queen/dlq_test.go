@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"queen/broker/api"
 )
@@ -70,7 +69,6 @@ func TestDeadLettersAreSelectedShownAndDeleted(t *testing.T) {
 	}
 	odd, newest := letters[0], letters[1007]
 
-	awaitGroupOnlyReplay(t, broker)
 	sh.expect(exitOK, "dlq list -n 1", newest.ID+" "+newest.FailedAt+" q h a 1 boom", "the newest 1 of 1008")
 	sh.expect(exitFailed, "dlq list --queue typo", "does not exist")
 	sh.expect(exitFailed, "dlq replay --group typo --yes", "no dead letter has this group")
@@ -107,7 +105,6 @@ func TestReplayKeepsOrderAndEndsWhileMessagesFailAgain(t *testing.T) {
 	sh.run(exitOK, numbers(0, 3), "push q -p a")
 	failMessages(t, broker, "q", "g", 3)
 	failMessages(t, broker, "q", "slow", 1) // offset 0 fails after offset 2
-	awaitGroupOnlyReplay(t, broker)
 	sh.expect(exitUsage, "dlq replay --queue q", `add --yes to replay 4 dead letters of queue "q"`)
 
 	var replays atomic.Int64
@@ -134,33 +131,12 @@ func TestReplayKeepsOrderAndEndsWhileMessagesFailAgain(t *testing.T) {
 	}
 }
 
-// awaitGroupOnlyReplay waits until a new broker has raised its cluster version.
-func awaitGroupOnlyReplay(t *testing.T, broker *process) {
-	t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for !strings.Contains(request(t, broker, "GET", "/api/v1/dlq?limit=1", ""), "canReplayGroupOnly") {
-		if time.Now().After(deadline) {
-			t.Fatal("the broker does not support a replay to one group")
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-}
-
 func TestReplayReachesOnlyTheGroupThatFailed(t *testing.T) {
 	t.Parallel()
 	sh, broker := startBroker(t)
 	sh.run(exitOK, numbers(0, 2), "push q -p a")
 	failMessages(t, broker, "q", "g", 2)
 	failMessages(t, broker, "q", "h", 2)
-	awaitGroupOnlyReplay(t, broker)
-
-	older := sh.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
-		resp := httptest.NewRecorder()
-		forward(resp, r)
-		w.WriteHeader(resp.Code)
-		_, _ = fmt.Fprint(w, strings.ReplaceAll(resp.Body.String(), `,"canReplayGroupOnly":true`, ""))
-	})
-	older.expect(exitFailed, "dlq replay --queue q --yes", "nothing was replayed", "--all-groups")
 
 	sh.expect(exitOK, "dlq replay --queue q --yes", "replayed 4 of 4")
 	// One pop of each group gets both its messages, and nothing else.
@@ -189,7 +165,6 @@ func TestReplayReportsWhatItDid(t *testing.T) {
 	failMessages(t, broker, "q/partition/a", "g", 3)
 	failMessages(t, broker, "q/partition/b", "g", 3)
 	letters := sh.deadLetters("")
-	awaitGroupOnlyReplay(t, broker)
 
 	// The broker rejects the second dead letter of partition a. Meanwhile, someone deletes the
 	// second dead letter of partition b.

@@ -134,7 +134,7 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 // tested.
 var testedElsewhere = map[string]string{
 	"QUEEN_RAFT_FORCE_RECOVER":      "test/e2e: a cluster recovers from a lost quorum",
-	"QUEEN_RAFT_CLUSTER_VERSION_MS": "test/e2e: the version is raised once no member runs an old build",
+	"QUEEN_RAFT_CLUSTER_VERSION_MS": "broker: the version is raised once every member supports it",
 	"QUEEN_MAX_CLOCK_JUMP_DAYS":     "test/e2e: TestClockJumpNeedsConfirmation",
 	"QUEEN_CONFIRM_CLOCK_DATE":      "test/e2e: TestClockJumpNeedsConfirmation",
 

@@ -63,7 +63,7 @@ func startNode(t *testing.T) *testNode {
 	n := &testNode{t: t, disk: &testDisk{FS: crashdisk.New()}}
 	wal := crashwal.New(nil)
 	b, err := broker.New(broker.Options{
-		Dir: "/data", NodeID: 1, Now: n.now, Log: zerolog.Nop(), FS: n.disk, UpgradeInterval: time.Second,
+		Dir: "/data", NodeID: 1, Now: n.now, Log: zerolog.Nop(), FS: n.disk,
 		DiskReserve: gib / 2,
 		Fatal:       func(err error) { t.Error("fatal:", err) },
 		OpenStore: func(string) (raftlog.Store, error) {

@@ -1,14 +1,11 @@
 package controlplane
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/google/uuid"
 
-	"queen/broker/command"
 	"queen/internal/config"
-	"queen/internal/secret"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -68,56 +65,4 @@ func (s *Store) SinkStarted(ctx context.Context, cfg *config.Sink, updatedAt int
 			return rs.Replace(cfg.Spec(), row.UpdatedAt)
 		})
 	})
-}
-
-// RepairRegistrations makes the registrations match the stored sinks, because an older build writes
-// and deletes sinks without registering them. Once a call has succeeded after all nodes were
-// upgraded, later calls do nothing.
-func (s *Store) RepairRegistrations(ctx context.Context) error {
-	if s.opts.Sink == nil || s.opts.SingleTenant || s.repaired.Load() {
-		return nil
-	}
-	state := s.opts.Broker.State()
-	upgraded := state.ClusterVersion() >= command.RegistrationVersion
-	tenants := map[uuid.UUID]bool{}
-	err := sinks.scan(s, func(_ *transaction, row *sinkRow) error {
-		tenant, err := uuid.Parse(row.BrokerTenant)
-		tenants[tenant] = true
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	if err := state.ScanRegisteredTenants(func(tenant [16]byte) { tenants[tenant] = true }); err != nil {
-		return err
-	}
-	delete(tenants, defaultTenant) // the default tenant's sinks come from the nodes' settings, not from rows
-	for tenant := range tenants {
-		if err := s.update(ctx, func(tx *transaction) error { return s.repairRegistration(tx, tenant) }); err != nil {
-			return err
-		}
-	}
-	s.repaired.Store(upgraded)
-	return nil
-}
-
-func (s *Store) repairRegistration(tx *transaction, tenant uuid.UUID) error {
-	row, err := tx.sinkOf(tenant)
-	if err != nil {
-		return err
-	}
-	if row == nil {
-		return tx.unregister(tenant)
-	}
-	cfg, err := s.opts.Sink.ForTenant(row.BrokerTenant, row.Config, secret.Mask)
-	if err != nil {
-		return nil // the status of the tenant's sink reports the error
-	}
-	since := row.UpdatedAt
-	if registered, err := tx.reader.Registrations(tenant); err != nil {
-		return err
-	} else if len(registered) == 0 {
-		since = cmp.Or(row.CreatedAt, since)
-	}
-	return tx.register(tenant, cfg.Spec(), since)
 }

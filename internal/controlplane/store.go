@@ -11,7 +11,6 @@ package controlplane
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
 
 	"github.com/google/uuid"
 	"github.com/rs/zerolog"
@@ -63,8 +62,6 @@ type Store struct {
 	opts Options
 	// writer is held during an update, so that only updates on different nodes can conflict.
 	writer chan struct{}
-
-	repaired atomic.Bool // see RepairRegistrations
 }
 
 // NewStore returns a store. It does no I/O.

@@ -19,7 +19,7 @@ import (
 func openAllPorts(t *testing.T, settings ...string) (*proxyFixture, *logBuffer) {
 	n, logs := openNode(t, t.TempDir(), append(settings, "JWT_ENABLED=true", "JWT_SECRET="+jwtSecret,
 		"QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_PORT=0", "QUEEN_PROXY_CP_TOKEN="+controlToken,
-		"QUEEN_PROXY_SHARED_HOSTS=127.0.0.1", "QUEEN_RAFT_CLUSTER_VERSION_MS=1")...)
+		"QUEEN_PROXY_SHARED_HOSTS=127.0.0.1")...)
 	t.Cleanup(func() { checkNoSecret(t, "the log", logs.String()) })
 	return &proxyFixture{t: t, node: n}, logs
 }

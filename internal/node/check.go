@@ -88,6 +88,9 @@ func checkDir(dir string, reserve int64) error {
 	if err != nil {
 		return fmt.Errorf("cannot write to %s: %w: set QUEEN_RAFT_DIR to a writable directory", dir, err)
 	}
+	if err := broker.CheckFormat(vfs.Default, dir); err != nil {
+		return err
+	}
 	usage, err := vfs.Default.GetDiskUsage(dir)
 	if wanted := broker.DiskReserve(reserve, usage.TotalBytes); err == nil && usage.AvailBytes < wanted {
 		return fmt.Errorf("%s has %d MiB free, and pushes are rejected below %d MiB: "+

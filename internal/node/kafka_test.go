@@ -26,13 +26,10 @@ var kafkaCodecs = map[string]kgo.CompressionCodec{
 	"zstd":   kgo.ZstdCompression(),
 }
 
-// A delete, and some options of a queue, wait until a new node has raised its cluster version.
-const upgradeAtOnce = "QUEEN_RAFT_CLUSTER_VERSION_MS=1"
-
 // openKafka starts a node with the Kafka listener and the topic "orders", which has one partition.
 func openKafka(t *testing.T, settings ...string) (*Node, *rawClient) {
 	t.Helper()
-	n, _ := openNode(t, t.TempDir(), append(settings, kafkaOn, upgradeAtOnce)...)
+	n, _ := openNode(t, t.TempDir(), append(settings, kafkaOn)...)
 	c := dialKafka(t, n)
 	c.mustCreate("orders", 1)
 	return n, c
@@ -343,7 +340,7 @@ func TestKafkaPartitionCountSurvivesARestartButNotADelete(t *testing.T) {
 	pushOverHTTP(t, n, "no/topic", "0", "1")
 	closeNode(t, n)
 
-	n, _ = openNode(t, dir, kafkaOn, upgradeAtOnce)
+	n, _ = openNode(t, dir, kafkaOn)
 	c := dialKafka(t, n)
 	c.expect("after a restart", c.topics(), "orders:12 pushed:3")
 	deleteQueue(t, n, "orders")

@@ -10,7 +10,6 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/api"
-	"queen/broker/command"
 	"queen/broker/state"
 	"queen/commit"
 	"queen/internal/logline"
@@ -39,22 +38,11 @@ func (n *Node) registerSinks(ctx context.Context) error {
 			return fmt.Errorf("register sink %q: %w", cfg.Name, err)
 		}
 	}
-	if n.controlPlane != nil {
-		if err := n.controlPlane.RepairRegistrations(ctx); err != nil {
-			return fmt.Errorf("register the sinks of the tenants: %w", err)
-		}
-	}
 	if err := n.broker.SetDefaultRetention(ctx, state.DefaultRetention(n.opts.Config.DefaultRetention)); err != nil {
 		return fmt.Errorf("set the default retention: %w", err)
 	}
 	if err := n.announceKafka(ctx); err != nil {
 		return fmt.Errorf("store the address of the Kafka listener: %w", err)
-	}
-	pinned := n.opts.Config.UpgradeInterval == 0 && n.broker.State().ClusterVersion() < command.RegistrationVersion
-	if cfg != nil && pinned {
-		log := logline.Named(n.opts.Log, "queen")
-		log.Warn().Msg("retention and deletes ignore a sink until it has reached a queue, " +
-			"because QUEEN_RAFT_CLUSTER_VERSION_MS=0 keeps an old cluster version: unset it after the upgrade")
 	}
 	n.warnAboutUnusedRegistrations()
 	close(n.ready)

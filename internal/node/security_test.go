@@ -196,9 +196,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 		"/api/v1/kv/n/k":             `{"value":"OWNER","forever":true}`,
 		"/api/v1/configure":          `{"queue":"q","namespace":"OWNER"}`,
 	}
-	// A new node raises its cluster version after a moment, which adds canReplayGroupOnly.
-	changesOverTime := regexp.MustCompile(
-		`"timeRange":{[^}]*}|"(lagSeconds|diskBytes)":\d+|,"canReplayGroupOnly":true`)
+	changesOverTime := regexp.MustCompile(`"timeRange":{[^}]*}|"(lagSeconds|diskBytes)":\d+`)
 	// call sends a request to each tenant route with one of the given access levels, and returns
 	// the responses.
 	call := func(id identity, owner string, deletes bool, levels ...api.Access) (responses string) {

@@ -84,9 +84,6 @@ func (n *Node) tenantSinks(ctx context.Context) (settings []sink.TenantSettings,
 	}
 	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
 	defer cancel()
-	if err := n.controlPlane.RepairRegistrations(ctx); err != nil {
-		return nil, err
-	}
 	sinks, err := n.controlPlane.Sinks(ctx)
 	for _, s := range sinks {
 		settings = append(settings, sink.TenantSettings(s))

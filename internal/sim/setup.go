@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"queen/broker/command"
 	"queen/internal/testutil/fakes3"
 )
 
@@ -92,12 +91,11 @@ func (sim *simulation) addSinkAfterBacklog() {
 	}
 }
 
-// waitUntilReady waits until all nodes serve requests and have reached the newest cluster version.
-// The registration of a sink takes effect only at a high enough version.
+// waitUntilReady waits until all nodes serve requests.
 func (sim *simulation) waitUntilReady() {
 	notReady := func(m *machine) bool {
 		proc := m.running()
-		return proc == nil || !proc.ready.Load() || proc.broker.State().ClusterVersion() < command.MaxClusterVersion
+		return proc == nil || !proc.ready.Load()
 	}
 	for range 600 {
 		if !slices.ContainsFunc(sim.machines[:], notReady) {

@@ -139,8 +139,7 @@ type UrgentQueue struct {
 type Losses struct {
 	Records int64
 	// Since is the timestamp of the oldest lost record. The next window that ends after Since lists
-	// that record as lost. Since is 0 if nothing is lost. It is also 0 while the cluster version is
-	// too old to allow an empty window that only lists losses.
+	// that record as lost. Since is 0 if nothing is lost.
 	Since record.Micros
 }
 

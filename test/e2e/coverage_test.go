@@ -211,6 +211,29 @@ func TestDeleteWaitsForTheLakeOrListsTheLoss(t *testing.T) {
 	harness.MustBeClean(t, lake, b.URL)
 }
 
+func TestClusterWorksBeforeItsThirdNodeHasStarted(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	proxy := harness.StartProxy(t, g.URL)
+	proxy.SetFault(harness.Down)
+	c := harness.NewCluster(t, coverEnv(proxy.URL))
+	c.Launch(1)
+	c.Launch(2).WaitHealthy(t)
+	b := c.Nodes[1]
+	b.WaitHealthy(t)
+	pushRecords(t, b, "orders", 100)
+	if status, out, err := b.Do("GET", "/api/v1/pop/queue/orders", nil); status != http.StatusOK {
+		t.Errorf("pop: %d %s %v", status, out, err)
+	}
+
+	code, out := harness.RunCommand(t, "queue", "delete", "orders", "--yes", "--no-wait", "--broker", b.URL)
+	if code != 0 || !strings.Contains(out, "100 record(s) were not mirrored") {
+		t.Fatalf("the delete exits with code %d:\n%s", code, out)
+	}
+	proxy.SetFault(nil)
+	waitForCounts(t, g.Lake("lake"), "orders", 0, 100)
+}
+
 // In a cluster, the node that gets the delete may not be the owner of the queue.
 func TestDeleteOnAnyNodeWaitsForTheOwner(t *testing.T) {
 	t.Parallel()
@@ -394,32 +417,4 @@ func TestRenameListsTheOpenWindowOfADeletedQueue(t *testing.T) {
 	waitForText(t, b, "/status", "queen lake resume")
 	mustRunCommand(t, "lake", "resume", "--broker", b.URL)
 	waitForCounts(t, lake, "orders", 10, 20)
-}
-
-// lastRevisionWithoutRegistrations is the last git commit in which sinks do not register with the
-// broker. Its cluster version is 3.
-const lastRevisionWithoutRegistrations = "53e905c"
-
-func TestRollingUpgradeListsLossesOfTheOlderBuild(t *testing.T) {
-	old := buildRevision(t, lastRevisionWithoutRegistrations)
-	g := harness.StartGateway(t, t.TempDir(), "lake")
-	lake := g.Lake("lake")
-	c := harness.NewCluster(t, coverEnv(g.URL).With("QUEEN_S3_START", "earliest", "QUEEN_S3_SAFE_GUARD_MS", "3000"))
-	for id := 1; id <= 3; id++ {
-		c.Nodes[id] = harness.LaunchBroker(t, c.Dir(id), c.Env(id), "sh", "-c", `exec "$0"`, old)
-	}
-	for _, b := range c.Nodes {
-		b.WaitHealthy(t)
-	}
-	pushRecords(t, c.Nodes[1], "deleted", 2)
-	waitForCounts(t, lake, "deleted", 2, 0)
-	pushRecords(t, c.Nodes[1], "deleted", 3)
-	requestOK(t, c.Nodes[1], "DELETE", "/api/v1/resources/queues/deleted", "")
-	for id := 1; id <= 3; id++ {
-		c.Stop(id)
-		c.Launch(id).WaitHealthy(t)
-		pushRecords(t, c.Nodes[id], "orders", 10)
-		waitForCounts(t, lake, "orders", int64(10*id), 0)
-	}
-	waitForCounts(t, lake, "deleted", 2, 3)
 }

@@ -98,12 +98,6 @@ func (c *Client) DeadLetterPayload(ctx context.Context, id string) ([]byte, erro
 	return payload, nil
 }
 
-// CanReplayGroupOnly reports whether all nodes support api.ReplayRequest.GroupOnly.
-func (c *Client) CanReplayGroupOnly(ctx context.Context, queue string) (bool, error) {
-	page, err := c.DeadLetters(ctx, LetterFilter{Queue: queue}, 1)
-	return page.CanReplayGroupOnly, err
-}
-
 // ReplayDeadLetter pushes a dead letter again and removes it. It does not retry. The error has the
 // status 404 if the dead letter does not exist.
 func (c *Client) ReplayDeadLetter(
