@@ -141,7 +141,8 @@ func TestLeaderContinuesADelete(t *testing.T) {
 	tenant := uuid.MustParse(record.DefaultTenant)
 	f.register("s", "earliest")
 	f.propose(command.KindPush, pushToPartitions(tenant, "q", partitions))
-	result := f.propose(command.KindDelete, command.Delete{Tenant: tenant, Queue: "q"}.Append(nil)).(*state.DeleteResult)
+	body := command.Delete{Tenant: tenant, Queue: "q"}.Append(nil)
+	result := f.propose(command.KindDelete, body).(*state.DeleteResult)
 	if result.Rest == nil {
 		t.Fatal("one command has recorded all losses")
 	}

@@ -12,7 +12,7 @@ func TestExistingDataDirIsClosedToOtherUsers(t *testing.T) {
 		mode, want fs.FileMode
 		neighbor   string
 	}{
-		"earlier build":       {mode: 0o755, want: 0o700, neighbor: "lost+found"},
+		"own disk":            {mode: 0o755, want: 0o700, neighbor: "lost+found"},
 		"volume with fsGroup": {mode: fs.ModeSetgid | 0o775, want: fs.ModeSetgid | 0o770, neighbor: "lost+found"},
 		"like /tmp":           {mode: fs.ModeSticky | 0o777, want: fs.ModeSticky | 0o777, neighbor: "lost+found"},
 		"like /var/lib":       {mode: 0o755, want: 0o755, neighbor: "postgresql"},

@@ -39,8 +39,8 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The registration has no Wait, so only the queues with a start entry are held.
 	spec := sinkapi.SinkSpec{Name: "lake", Lake: "s3://lake/queen", All: true, Start: "earliest"}
-	spec.Wait = 0 // only the queues with a start entry are held
 	must(t, b.RegisterSink(t.Context(), record.DefaultTenant, spec))
 	const numQueues = 150 // more than two batches
 	var starts []sinkapi.Op

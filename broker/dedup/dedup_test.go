@@ -38,10 +38,10 @@ func TestWindowEndIsExclusive(t *testing.T) {
 }
 
 // TestNewestRecordWins stores the same ID several times. A lookup must return the newest record,
-// whether the copies are in memory, in storage or in the entries of an older build.
+// whether the copies are in memory or in storage.
 func TestNewestRecordWins(t *testing.T) {
 	for i, first := range modes() {
-		for _, then := range modes()[:i+1] { // an older build never writes after this build
+		for _, then := range modes()[:i+1] {
 			if first == inMemory {
 				then = inStorage
 			}
@@ -89,7 +89,6 @@ func TestIDsAreScopedToQueueAndPartition(t *testing.T) {
 
 // TestBucketIsDroppedAfterHorizon checks when a bucket is dropped. The queue must start a new
 // bucket, and the old bucket must have ended a full horizon ago. Other queues keep their buckets.
-// The entries of an older build are dropped in the same way.
 func TestBucketIsDroppedAfterHorizon(t *testing.T) {
 	for _, m := range modes() {
 		horizon := 2 * hour

@@ -117,7 +117,7 @@ func TestOversizedEntryIsReadOnlyOnce(t *testing.T) {
 	f.insert("a", 3, hour, hour)
 	var key string
 	for key = range f.tx.n {
-		f.tx.n[key] = strings.Repeat(f.tx.n[key], 20_000) // older builds stored every copy of an ID
+		f.tx.n[key] = strings.Repeat(f.tx.n[key], 20_000) // as if each copy of the ID was stored by itself
 	}
 	before := string(dedup.Canonical([]byte(key), []byte(f.tx.n[key])))
 	f.wantOffset("a", hour, hour, 3)

@@ -96,7 +96,7 @@ func readTopic(rd *state.Reader, tenant [16]byte, name string) (topic, error) {
 	}
 	stored, hasEntry, err := rd.Document(tenant, kafkastore.Namespace, kafkastore.TopicKey(q.ID))
 	var entry topicEntry
-	// Older builds let clients write to the namespace. A foreign value counts as 0 partitions.
+	// A value that cannot be read counts as 0 partitions.
 	_ = json.Unmarshal(stored.Value, &entry)
 	t.hasEntry = hasEntry
 	numbered, end := numberedPartitions(rd, q)

@@ -126,7 +126,8 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 		return clusterID, errors.New("peer is not a queen node")
 	}
 	if v := challenge[len(handshakeMagic)]; v != handshakeVersion {
-		return clusterID, fmt.Errorf("peer uses handshake version %d, this node uses %d", v, handshakeVersion)
+		return clusterID, fmt.Errorf("peer uses handshake version %d, this node uses %d: "+
+			"run the same release on both", v, handshakeVersion)
 	}
 	var serverNonce [nonceLen]byte
 	copy(serverNonce[:], challenge[len(handshakeMagic)+1:])

@@ -54,7 +54,7 @@ func TestCopiesOfAnIDDoNotSlowDownItsLookup(t *testing.T) {
 	}
 }
 
-// Older builds stored every copy of a repeated transaction ID, so an entry could become huge. The
+// Copies of a repeated transaction ID that are stored one at a time can make an entry huge. The
 // first lookup in such an entry rewrites the entry without the older copies.
 func TestOversizedEntryIsRewrittenByItsFirstReader(t *testing.T) {
 	n := newNode(t)

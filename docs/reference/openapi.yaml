@@ -934,7 +934,6 @@ paths:
                   messages: {type: array, items: {$ref: '#/components/schemas/api.DeadLetterInfo'}}
                   total: {type: integer, format: int64}
                   next: {type: string, format: uuid, description: Send it as `upTo` to get the next page.}
-                  canReplayGroupOnly: {const: true, description: All nodes support `groupOnly` in a replay.}
                   pagination: {$ref: '#/components/schemas/api.Pagination'}
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}

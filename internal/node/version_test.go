@@ -37,7 +37,8 @@ func TestNewNodeDelaysRetriesFromItsFirstRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := popped.Messages[0]
-	nack := fmt.Sprintf(`{"transactionId":"a","partitionId":%q,"leaseId":%q,"status":"failed"}`, m.PartitionID, m.LeaseID)
+	nack := fmt.Sprintf(`{"transactionId":"a","partitionId":%q,"leaseId":%q,"status":"failed"}`,
+		m.PartitionID, m.LeaseID)
 	if text := call("POST", "ack", nack, http.StatusOK); !strings.Contains(text, `"success":true`) {
 		t.Fatal(text)
 	}
@@ -47,8 +48,8 @@ func TestNewNodeDelaysRetriesFromItsFirstRequest(t *testing.T) {
 func TestDirectoryOfADevelopmentBuildIsRefusedUntouched(t *testing.T) {
 	for format := 1; format <= 3; format++ {
 		dir := t.TempDir()
-		// The files and modes invite every change that a start makes: no lock file, access for
-		// other users, and the remains of an interrupted backup.
+		// A normal start would add a lock file, close the directory to other users, and remove the
+		// remains of the interrupted backup.
 		for name, text := range map[string]string{
 			"FORMAT":                  fmt.Sprintf("queen data %d\nseed %032x\n", format, 1),
 			"BALLAST":                 "ballast",
