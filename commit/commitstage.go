@@ -50,6 +50,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 		CommittedAtMs: s.ledger.store().Now().UnixMilli(),
 		Series:        series,
 		MinTS:         up.MinTS,
+		Recent:        s.ledger.pointer.Recent.Add(up.Job.Intent.K, s.ledger.store().Log.SafeTime()),
 		Columns:       up.Job.Intent.Columns,
 	}
 	value, err := p.Encode()

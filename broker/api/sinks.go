@@ -50,7 +50,13 @@ func (s *server) writeSinks(w http.ResponseWriter, r *http.Request, tenant [16]b
 		return err
 	}
 	resp.Deleted = append(resp.Deleted, kept...)
-	if err := s.reserveResponse(r.Context(), len(resp.Deleted)*entryMemory); err != nil {
+	if r.URL.Query().Get("recentlyMirrored") == "true" {
+		if resp.RecentlyMirrored, err = s.opts.Broker.State().RecentlyMirrored(r.Context(), tenant); err != nil {
+			return err
+		}
+	}
+	entries := len(resp.Deleted) + len(resp.RecentlyMirrored)
+	if err := s.reserveResponse(r.Context(), entries*entryMemory); err != nil {
 		return err
 	}
 	slices.SortStableFunc(resp.Deleted, func(a, b sinkapi.DeletedQueue) int {

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"context"
 	"net/url"
 	"slices"
 	"strings"
@@ -182,6 +183,32 @@ func sinkKeyPrefix(sink, queue string) string {
 	return sinkPrefix + sink + ":" + record.EscapeName(queue) + ":"
 }
 
+// parsePointerKey returns the sink and the queue of a commit pointer. ok is false for any other key.
+func parsePointerKey(key string) (sink, queue string, ok bool) {
+	base, isPointer := strings.CutSuffix(key, "committed")
+	sink, rest, hasSink := strings.Cut(strings.TrimPrefix(base, sinkPrefix), ":")
+	escaped, hasQueue := strings.CutSuffix(rest, ":")
+	queue, err := url.PathUnescape(escaped)
+	return sink, queue, isPointer && hasSink && hasQueue && err == nil
+}
+
+// RecentlyMirrored returns the sorted names of a tenant's deleted queues of which a sink has
+// committed a window within sinkapi.MinObjectLifetime. It scans the sinks' KV entries in pages.
+func (s *State) RecentlyMirrored(ctx context.Context, tenant [16]byte) (names []string, err error) {
+	err = s.ScanDocuments(tenant, SinkNamespace, sinkPrefix, func(r *Reader, entry kv.Entry) error {
+		_, queue, isPointer := parsePointerKey(entry.Key)
+		if _, exists := r.Queue(tenant, queue); isPointer && !exists {
+			pointer, _ := sinkapi.ParsePointerWithoutColumns(entry.Value) // the queue's owner reports an error
+			if _, recent := pointer.Recent.First(r.SafeTime()); recent {
+				names = append(names, queue)
+			}
+		}
+		return ctx.Err()
+	})
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
+
 // handleCommits runs after a KV batch. For each commit pointer in the batch, it updates the lost
 // ranges and purges any deleted queue that was kept only for the window.
 func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
@@ -189,11 +216,8 @@ func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 		if ops[i].NS != SinkNamespace {
 			continue
 		}
-		base, ok := strings.CutSuffix(ops[i].Key, "committed")
-		sink, rest, hasSink := strings.Cut(strings.TrimPrefix(base, sinkPrefix), ":")
-		escaped, hasQueue := strings.CutSuffix(rest, ":")
-		queue, err := url.PathUnescape(escaped)
-		if !ok || !hasSink || !hasQueue || err != nil {
+		sink, queue, ok := parsePointerKey(ops[i].Key)
+		if !ok {
 			continue
 		}
 		if err := tx.handlePointer(sinkID{tenant: tenant, name: sink}, queue, ops[i].Kind == kv.Put); err != nil {

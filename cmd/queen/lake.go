@@ -246,6 +246,11 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if err != nil {
 		return err
 	}
+	if summary.Broker != nil && !wantsJSON(cmd) {
+		for _, earlier := range summary.Broker.EarlierWindows {
+			fmt.Fprintf(cmd.OutOrStdout(), "queue %q: %s\n", earlier.Queue, terminal.Escape(earlier.String()))
+		}
+	}
 	// Print the queues that are behind. With --wait, they have already been printed as problems.
 	if summary.Broker != nil && l.options.Wait == 0 && !wantsJSON(cmd) {
 		for _, backlog := range summary.Broker.NotMirrored {
@@ -332,6 +337,7 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ []string, target string) (*
 		return nil, exitError{code: exitConfig, err: fmt.Errorf("%s: %w", l.target, err)}
 	}
 	l.store = lake.Bucket{Client: client}
+	l.options.Location = sinkapi.NewLocation(c.Sink.Endpoint, bucket, c.Sink.Prefix)
 	l.location = lake.Location{Bucket: bucket, Endpoint: c.Sink.Endpoint, Region: c.Sink.Region}
 	l.location.PathStyle = c.Sink.PathStyle
 	return l, nil

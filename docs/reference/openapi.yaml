@@ -392,6 +392,11 @@ paths:
       tags: [Queues]
       summary: List the registered sinks, and since when each has covered its queues
       security: [{token: [read-only]}]
+      parameters:
+        - name: recentlyMirrored
+          in: query
+          description: Also list the deleted queues of which a window was committed within the last day.
+          schema: {type: boolean, default: false}
       responses:
         '200':
           description: The sinks of the caller's tenant.
@@ -5405,6 +5410,10 @@ components:
           description: Deleted has the deleted queues with records that the lake neither contains nor lists as lost. It is sorted by sink and queue.
           type: array
           items: {$ref: '#/components/schemas/sinkapi.DeletedQueue'}
+        recentlyMirrored:
+          description: RecentlyMirrored has the sorted names of the deleted queues of which a sink has committed a window within the last day. It is set only if the request has recentlyMirrored=true.
+          type: array
+          items: {type: string}
         sinks: {type: array, items: {$ref: '#/components/schemas/sinkapi.Registration'}}
     sinkapi.SkippedRange:
       description: SkippedRange is a range of offsets, both ends included.

@@ -79,6 +79,9 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 		}
 	}
 	l.warnOfLateStarts()
+	if c.movedAway { // the newer records belong in another lake
+		return nil
+	}
 	return a.addBacklog(ctx, q, l.backlog, l.oldest)
 }
 
@@ -86,7 +89,8 @@ func (l *logAudit) setBounds(c coverage) {
 	h := l.history
 	l.begin = h.begin
 	l.end = h.end
-	l.whole = l.keys.expired == 0 && len(l.keys.resumes) == 0 && len(l.keys.unread) == 0
+	l.whole = l.keys.expired == 0 && len(l.keys.resumes) == 0 && len(l.keys.unread) == 0 &&
+		(c.firstWindow() == 1 || c.movedAway)
 	if h.end == record.Beginning && c.pointer != nil { // the queue's windows have expired, or are elsewhere
 		l.begin = c.pointer.End
 		l.end = c.pointer.End

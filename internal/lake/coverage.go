@@ -29,6 +29,59 @@ type coverage struct {
 	// record that was removed before the sink's first window. If the broker does not know it, since
 	// is the constant never.
 	since record.Micros
+
+	series sinkapi.Series // the queue's windows in the lake that the sink writes to now
+	// movedAway means that the audited lake is the one in which the sink wrote before it moved.
+	movedAway bool
+	// otherLake describes the sink's lake if the audited lake is neither that lake, nor a copy of it,
+	// nor the one before it. Otherwise it is "".
+	otherLake string
+}
+
+// firstWindow returns the first window that belongs in the sink's lake. Earlier windows were
+// written to another lake, or were removed so that the queue could be mirrored again.
+func (c coverage) firstWindow() uint64 {
+	if c.series.Origin == sinkapi.OriginMove || c.series.Origin == sinkapi.OriginRemirror {
+		return c.series.First
+	}
+	return 1
+}
+
+// locate compares the audited lake with the lake that the sink is registered to.
+func (a *audit) locate(c *coverage) {
+	r, registered := a.allSinks.Find(c.sink)
+	switch {
+	case c.pointer != nil && registered:
+		c.series = c.pointer.SeriesIn(r.Location())
+	case c.pointer != nil && a.hasPrefixOf(c.pointer.Series.Location):
+		c.series = c.pointer.Series
+	}
+	if !registered {
+		return
+	}
+	c.movedAway = c.series.Origin == sinkapi.OriginMove && a.likeness(c.series.Earlier) > a.likeness(r.Location())
+	if !c.movedAway && !a.hasPrefixOf(r.Location()) {
+		c.otherLake = r.Location().Describe()
+	}
+}
+
+func (a *audit) hasPrefixOf(l sinkapi.Location) bool {
+	_, prefix := l.Split()
+	return l.Lake != "" && prefix == a.options.Prefix
+}
+
+// likeness says how well a location matches the audited lake, from 0 (not at all) to 3. Equality
+// would be too strict, because a lake can be copied, and a store can have several addresses.
+func (a *audit) likeness(l sinkapi.Location) int {
+	switch {
+	case !a.hasPrefixOf(l):
+		return 0
+	case l.Lake != a.options.Location.Lake:
+		return 1
+	case l.Endpoint != a.options.Location.Endpoint:
+		return 2
+	}
+	return 3
 }
 
 // openLog finds the sinks that write to the lake and, if Options.Wait is set, waits for them to
@@ -39,11 +92,18 @@ func (a *audit) openLog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	a.allSinks = registered.Sinks
 	for _, r := range registered.Sinks {
-		if _, prefix := r.Location().Split(); prefix == a.options.Prefix {
+		if a.hasPrefixOf(r.Location()) {
 			a.sinks = append(a.sinks, r)
 			a.addSinkName(r.Name)
 		}
+	}
+	here := a.options.Location.Lake
+	isHere := func(r sinkapi.Registration) bool { return r.Lake == here }
+	if here != "" && len(a.sinks) > 0 && !slices.ContainsFunc(a.sinks, isHere) {
+		a.warnf(here, "is not the lake of sink %q, which is registered to %s: the sink does not write here",
+			a.sinks[0].Name, a.sinks[0].Location().Describe())
 	}
 	if a.options.Wait <= 0 {
 		return nil
@@ -111,15 +171,21 @@ func (a *audit) readCoverage(ctx context.Context, sink, queue string) (c coverag
 		c.since = start
 	}
 	c.pointer, err = a.options.Log.Pointer(ctx, sink, queue)
+	a.locate(&c)
 	return c, registered, err
 }
 
-// brokerQueues returns the broker's queues that the options select, by percent-encoded name. The
-// results have only the tenant and the queue set.
+// brokerQueues returns the broker's queues that the options select, by percent-encoded name. That
+// includes the deleted queues whose last window cannot have expired. The results have only the
+// tenant and the queue set.
 func (a *audit) brokerQueues(ctx context.Context) (map[string]*queueKeys, error) {
 	names, err := a.options.Log.Queues(ctx)
+	if err != nil {
+		return nil, err
+	}
+	deleted, err := a.options.Log.RecentlyMirrored(ctx)
 	queues := map[string]*queueKeys{}
-	for _, name := range names {
+	for _, name := range slices.Concat(names, deleted) {
 		if a.options.Queue == "" || name == a.options.Queue {
 			q := &queueKeys{tenant: record.EscapeName(a.options.Tenant), queue: record.EscapeName(name)}
 			queues[q.queue] = q
@@ -149,12 +215,16 @@ func (a *audit) checkUnlistedQueue(ctx context.Context, q *queueKeys) error {
 	if err != nil {
 		return err
 	}
-	if c.sink == "" {
+	if c.sink == "" || c.movedAway || c.otherLake != "" {
 		a.summary.Broker.UncoveredQueues++
 		return nil
 	}
-	if err := a.checkEnd(ctx, q, c.pointer); err != nil {
+	problems := a.summary.Problems
+	if err := a.checkEnd(ctx, q, c); err != nil {
 		return err
+	}
+	if a.summary.Problems > problems { // the queue's windows are missing, so the lake is not merely empty
+		a.summary.Queues++
 	}
 	return a.checkLog(ctx, q, newHistory(record.Beginning), c)
 }
@@ -219,7 +289,7 @@ func (a *audit) waitForQueue(ctx context.Context, q *queueKeys) error {
 	log := a.options.Log
 	queue := unescapeName(q.queue)
 	c, err := a.findCoverage(ctx, q)
-	if err != nil || c.sink == "" {
+	if err != nil || c.sink == "" || c.movedAway || c.otherLake != "" {
 		return err
 	}
 	partitions, err := log.Partitions(ctx, queue)

@@ -15,6 +15,8 @@ import (
 	"io"
 	"iter"
 	"time"
+
+	"queen/stages/sinkapi"
 )
 
 // Object is one object of the store.
@@ -74,6 +76,19 @@ type BrokerSummary struct {
 	// those records were written before the sink became responsible for the queue.
 	EarlierPartitions int `json:"partitionsOlderThanSink"`
 	UncoveredQueues   int `json:"queuesWithoutSink"` // queues that no sink mirrors into this lake
+	// EarlierWindows has an element for each queue that began in another lake.
+	EarlierWindows []EarlierWindows `json:"earlierWindows,omitempty"`
+}
+
+// EarlierWindows names the lake to which a queue was mirrored before its sink moved to this lake.
+type EarlierWindows struct {
+	Queue string `json:"queue"`
+	Last  uint64 `json:"last"` // the last window in that lake
+	sinkapi.Location
+}
+
+func (e EarlierWindows) String() string {
+	return fmt.Sprintf("the windows up to %d were written to %s, before the sink moved here", e.Last, e.Describe())
 }
 
 // Backlog is the records of a queue that are neither in the lake nor listed as lost yet.

@@ -13,6 +13,9 @@ import (
 type Log interface {
 	// Queues returns the names of all queues.
 	Queues(ctx context.Context) ([]string, error)
+	// RecentlyMirrored returns the names of the deleted queues of which a sink has committed a window
+	// within the last day.
+	RecentlyMirrored(ctx context.Context) ([]string, error)
 	// Pointer returns the commit pointer that a sink has for a queue, or nil.
 	Pointer(ctx context.Context, sink, queue string) (*Pointer, error)
 	// Sinks returns the registered sinks. An older broker has none.
@@ -43,11 +46,7 @@ type Log interface {
 
 // Pointer describes the last window that a sink has committed (docs/reference/formats.md section
 // 8).
-type Pointer struct {
-	K        uint64
-	End      record.Micros
-	Manifest string // object key
-}
+type Pointer = sinkapi.Pointer
 
 // Partition is a partition of the log. It has the offsets Low <= offset < High.
 type Partition struct {

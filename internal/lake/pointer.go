@@ -7,21 +7,31 @@ import (
 	"time"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
-// This file finds windows that are missing at the end of a lake. They leave no gap, so only the
-// broker's commit pointer shows that they existed.
+// This file finds windows that are missing at the beginning or the end of a lake. They leave no gap,
+// so only the broker's commit pointer shows that they existed, and when they were committed.
 
-// minExpiryAge is the shortest lifetime that a lifecycle rule can give an object.
-const minExpiryAge = 24 * time.Hour
-
-// checkEnd compares a queue's last window in the lake with the broker's commit pointer p, which may
-// be nil.
-func (a *audit) checkEnd(ctx context.Context, q *queueKeys, p *Pointer) error {
-	if a.isUnderPrefix(q, p) {
-		return a.checkPointer(ctx, q, p)
-	}
+// checkEnd compares a queue's first and last window in the lake with the broker's commit pointer.
+func (a *audit) checkEnd(ctx context.Context, q *queueKeys, c coverage) error {
+	p := c.pointer
 	switch {
+	case c.movedAway:
+		a.warnf(q.String(), "sink %q has moved to %s, which has the windows from %d on",
+			c.sink, c.series.Describe(), c.series.First)
+		if len(q.manifests) > 0 && q.last+1 < c.series.First {
+			a.reportMissingEnd(q, q.last+1, c.series.First-1)
+		}
+	case c.otherLake != "":
+		a.reportf(q.String(), "is not in the lake of sink %q, which is registered to %s: "+
+			"verify that lake, or this one without the broker", c.sink, c.otherLake)
+	case p != nil && p.K < c.firstWindow(): // nothing was committed to this lake yet
+		a.noteEarlierWindows(q, c)
+		return nil
+	case a.isUnderPrefix(q, p):
+		a.noteEarlierWindows(q, c)
+		return a.checkPointer(ctx, q, c)
 	case q.sink == "": // the queue has no valid manifest; an invalid manifest was reported already
 		return nil
 	case p != nil:
@@ -31,69 +41,118 @@ func (a *audit) checkEnd(ctx context.Context, q *queueKeys, p *Pointer) error {
 		a.warnf(q.String(),
 			"the broker has no commit pointer of sink %q, so missing last windows cannot be detected", q.sink)
 	}
-	return a.checkAllExpired(ctx, q, q.expired, q.expiredEnd, false)
+	a.warnIfAllExpired(q, q.expired, q.expiredEnd)
+	return nil
 }
 
-// checkPointer checks that the lake has every window up to the commit pointer p. The pointer was
-// read after the lake was listed.
-func (a *audit) checkPointer(ctx context.Context, q *queueKeys, p *Pointer) error {
-	next := q.last + 1
+// noteEarlierWindows notes in the summary where a queue's earlier windows are, if the sink has moved
+// here.
+func (a *audit) noteEarlierWindows(q *queueKeys, c coverage) {
+	if c.series.Origin == sinkapi.OriginMove {
+		earlier := EarlierWindows{Queue: unescapeName(q.queue), Last: c.series.First - 1, Location: c.series.Earlier}
+		a.summary.Broker.EarlierWindows = append(a.summary.Broker.EarlierWindows, earlier)
+	}
+}
+
+// checkPointer checks that the lake has every window up to the commit pointer, except for windows
+// that may have expired. The pointer was read after the lake was listed.
+func (a *audit) checkPointer(ctx context.Context, q *queueKeys, c coverage) error {
+	p := c.pointer
+	now, err := a.options.Log.SafeTime(ctx)
+	if err != nil {
+		return err
+	}
+	recent := max(firstRecentWindow(p, now), c.firstWindow())
+	next := max(q.last+1, c.firstWindow())
 	if q.last == 0 {
-		next = p.K
+		next = min(recent, p.K)
 	}
 	if next <= p.K { // the sink may have committed more since the listing
-		now, err := a.listManifests(ctx, q)
+		listed, err := a.listManifests(ctx, q)
 		if err != nil {
 			return err
 		}
-		for now[next] {
+		for listed[next] {
 			next++
 		}
 		maps.DeleteFunc(q.data, func(key string, _ Object) bool {
 			k := parseKey(a.options.Prefix+"/", key).k
-			return k > q.last && now[k]
+			return k > q.last && listed[k]
 		})
 	}
+	absent, end := q.expired, q.expiredEnd // the last window that is absent from the lake's beginning
 	switch {
 	case next > p.K:
-		return a.checkAllExpired(ctx, q, q.expired, q.expiredEnd, true)
 	case len(q.manifests) == 0:
-		return a.checkAllExpired(ctx, q, p.K, p.End, true)
+		absent, end = p.K, p.End
+	default:
+		a.reportMissingEnd(q, next, p.K)
 	}
-	a.reportf(q.String(), "windows %d to %d are committed but have no manifest: "+
-		"they were deleted, or are in another bucket, or this is an outdated copy of the lake", next, p.K)
+	if absent >= recent && !a.wasDropped(ctx, q, absent, end) {
+		a.reportf(q.String(), "windows %d to %d are missing or incomplete, but were committed within the last day, "+
+			"too recently to have expired: their objects were deleted, or are in another bucket", recent, absent)
+		return nil
+	}
+	a.warnIfAllExpired(q, absent, end)
 	return nil
 }
 
-// checkAllExpired reports a queue that has no complete window left. k is the last expired window,
-// and end is the time at which that window ended. current is set if the broker still writes to this
-// lake.
-//
-// Normally the report is only a warning, because all windows of a quiet queue can expire. But no
-// lifecycle rule removes an object within 24 hours. So the report is a problem if current is set
-// and window k ended less than 24 hours ago.
-func (a *audit) checkAllExpired(ctx context.Context, q *queueKeys, k uint64, end record.Micros, current bool) error {
+// firstRecentWindow returns the first window that cannot have expired by now, or p.K+1.
+func firstRecentWindow(p *Pointer, now record.Micros) uint64 {
+	if k, ok := p.Recent.First(now); ok {
+		return k
+	}
+	// A pointer that a resume has written lists no commits. But no window is committed before it
+	// ends.
+	if now < p.End.Add(sinkapi.MinObjectLifetime) {
+		return p.K
+	}
+	return p.K + 1
+}
+
+func (a *audit) reportMissingEnd(q *queueKeys, first, last uint64) {
+	a.reportf(q.String(), "windows %d to %d are committed but have no manifest: "+
+		"they were deleted, or are in another bucket, or this is an outdated copy of the lake", first, last)
+}
+
+// wasDropped reports whether `queen lake drop` has taken the windows up to k out of the queue's
+// table, after which the operator may delete them. end is when window k ended, or 0 if its manifest
+// is gone.
+func (a *audit) wasDropped(ctx context.Context, q *queueKeys, k uint64, end record.Micros) bool {
+	table := a.tables[sinkapi.TableRoot(a.options.Prefix, unescapeName(q.tenant), unescapeName(q.queue))]
+	if table == nil {
+		return false
+	}
+	m, err := newTableReader(table, a.store).readMetadata(ctx, table.newestVersion(anyFile))
+	if err != nil {
+		return false // the audit of the table reports the error
+	}
+	s := m.current()
+	before, err := time.Parse(time.DateOnly, s.Summary["queen.dropped-before"])
+	switch {
+	case err != nil:
+		return false
+	case end != 0:
+		return end <= record.MicrosOf(before)
+	}
+	// The table lists each of these windows unless it was dropped, and the audit of the table
+	// reports a listed object that is missing.
+	return s.number("queen.k") >= int64(k) && s.number("queen.excluded-records") == 0 &&
+		s.number("queen.missing-windows") == 0
+}
+
+// warnIfAllExpired warns of a queue that has no complete window left. k is the last expired window,
+// and end is the time at which that window ended. This is no problem, because all windows of a quiet
+// queue can expire.
+func (a *audit) warnIfAllExpired(q *queueKeys, k uint64, end record.Micros) {
 	// The remaining windows may have no objects because they list only lost records. That is worth
 	// reporting only if an earlier manifest names objects that are gone, which is the case when end
 	// is nonzero.
 	verified := len(q.manifests) > 0 && (len(q.data) > 0 || end == 0)
-	if k == 0 || verified {
-		return nil
+	if k > 0 && !verified {
+		a.warnf(q.String(), "has no complete window, so no record was verified: "+
+			"all windows up to %d, which ended at %s, have expired or were deleted", k, iso(end))
 	}
-	if current {
-		now, err := a.options.Log.SafeTime(ctx)
-		if err != nil {
-			return err
-		}
-		if now < end.Add(minExpiryAge) {
-			a.reportf(q.String(), "has no complete window, and window %d ended at %s, too recently to have expired: "+
-				"its objects were deleted, or are in another bucket", k, iso(end))
-			return nil
-		}
-	}
-	a.warnf(q.String(), "has no complete window, so no record was verified: "+
-		"all windows up to %d, which ended at %s, have expired or were deleted", k, iso(end))
-	return nil
 }
 
 // isUnderPrefix reports whether p, which may be nil, names a manifest of the audited lake.

@@ -3,11 +3,13 @@ package lake
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"strings"
 	"testing"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
@@ -28,9 +30,9 @@ func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
 		"deleted long ago":          {deleted: []string{key2, manifest2}, now: nextDay, problem: "windows 2 to 2"},
 		"committed meanwhile":       {deleted: []string{key2, manifest2}, duringAudit: true},
 		"uploading during the list": {deleted: []string{manifest2}, duringAudit: true},
-		"all data deleted":          {deleted: []string{key1, key2}, problem: "window 2 ended at 2026-10-03T07:00"},
+		"all data deleted":          {deleted: []string{key1, key2}, problem: "windows 2 to 2 are missing"},
 		"all data expired":          {deleted: []string{key1, key2}, now: nextDay, warning: "all windows up to 2"},
-		"only an old manifest left": {deleted: []string{key1, key2, manifest2}, problem: "window 2 ended at"},
+		"only an old manifest left": {deleted: []string{key1, key2, manifest2}, problem: "windows 2 to 2 are missing"},
 		"only manifest 1 expired":   {deleted: []string{manifest1}},
 		"no pointer":                {pointers: map[string]string{"orders": ""}, warning: "no commit pointer"},
 		"moved to another prefix": {
@@ -40,7 +42,7 @@ func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
 		},
 		"whole queue deleted": {
 			pointers: map[string]string{"a%2Fb": otherManifest},
-			problem:  "queue=a%2Fb: has no complete window",
+			problem:  "queue=a%2Fb: windows 2 to 2 are missing",
 		},
 		"whole queue expired": {
 			pointers: map[string]string{"a%2Fb": otherManifest},
@@ -109,5 +111,141 @@ func TestFullyExpiredQueueIsNamedWithoutABroker(t *testing.T) {
 	_, problems := verify(t, m, Options{Warn: func(p Problem) { warnings = append(warnings, p) }})
 	if len(problems) > 0 || len(warnings) != 1 || !strings.Contains(warnings[0].What, "no record was verified") {
 		t.Errorf("problems %q, warnings %q", problems, warnings)
+	}
+}
+
+// boundLog is a memLog whose sink has the given lake, and the given pointer for the queue "orders".
+type boundLog struct {
+	*memLog
+	lake    sinkapi.Location
+	pointer Pointer
+	now     record.Micros // 0 means the time of the memLog
+}
+
+func (l boundLog) SafeTime(context.Context) (record.Micros, error) {
+	return cmp.Or(l.now, second(100)), nil
+}
+
+func (l boundLog) Sinks(ctx context.Context) (sinkapi.SinksResponse, error) {
+	resp, err := l.memLog.Sinks(ctx)
+	resp.Sinks[0].Endpoint = l.lake.Endpoint
+	resp.Sinks[0].Lake = l.lake.Lake
+	return resp, err
+}
+
+func (l boundLog) Pointer(context.Context, string, string) (*Pointer, error) { return &l.pointer, nil }
+
+// The sink has committed four windows within the last day, each with one record.
+func TestVerifyExpectsOnlyTheWindowsOfThisLake(t *testing.T) {
+	var (
+		here        = sinkapi.NewLocation("https://s3", "lake", "queen")
+		otherBucket = sinkapi.NewLocation("https://s3", "other", "queen")
+		otherPrefix = sinkapi.NewLocation("https://s3", "lake", "other")
+	)
+	whole := func(l sinkapi.Location) sinkapi.Series { return sinkapi.Series{Location: l, First: 1} }
+	moved := func(from, to sinkapi.Location, first int) sinkapi.Series {
+		return sinkapi.Series{
+			Location: to, First: uint64(first), From: second(10 * first), Origin: sinkapi.OriginMove, Earlier: from,
+		}
+	}
+	again := func(first uint64) sinkapi.Series {
+		return sinkapi.Series{Location: here, First: first, Origin: sinkapi.OriginRemirror}
+	}
+	for name, c := range map[string]struct {
+		windows    string           // that the audited lake has
+		registered sinkapi.Location // by default, that of the series
+		series     sinkapi.Series
+		finding    string
+		earlier    uint64 // the last window that is said to be in the earlier lake
+	}{
+		"complete":                   {windows: "1234", series: whole(here)},
+		"first windows missing":      {windows: "34", series: whole(here), finding: "windows 1 to 2 are missing"},
+		"emptied":                    {series: whole(here), finding: "windows 1 to 4 are missing"},
+		"moved here":                 {windows: "34", series: moved(otherPrefix, here, 3), earlier: 2},
+		"moved here, nothing yet":    {series: whole(otherBucket), registered: here, earlier: 4},
+		"moved back":                 {windows: "134", series: moved(otherBucket, here, 3), earlier: 2},
+		"moved back, nothing yet":    {windows: "1", series: moved(here, otherBucket, 2), registered: here, earlier: 4},
+		"mirrored again":             {windows: "34", series: again(3)},
+		"to be mirrored again":       {series: again(5)},
+		"mirrored again, one absent": {windows: "4", series: again(3), finding: "windows 3 to 3 are missing"},
+		"moved here, one absent": {
+			windows: "4", series: moved(otherPrefix, here, 3), earlier: 2, finding: "windows 3 to 3 are missing",
+		},
+		"moved to another prefix": {
+			windows: "12", series: moved(here, otherPrefix, 3), finding: `warning: sink "default" has moved to s3://lake/other`,
+		},
+		"moved to another bucket": {
+			windows: "12", series: moved(here, otherBucket, 3), finding: `warning: sink "default" has moved to s3://other/`,
+		},
+		"moved away, one absent": {
+			windows: "1", series: moved(here, otherPrefix, 3), finding: "windows 2 to 2 are committed but have no manifest",
+		},
+		"registered to another prefix": {
+			windows: "12", series: whole(otherPrefix),
+			finding: `queue=orders: is not in the lake of sink "default", which is registered to s3://lake/other`,
+		},
+		"copy in another bucket": {
+			windows: "1234", series: whole(otherBucket), finding: `warning: is not the lake of sink "default"`,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var windows []testWindow
+			log := boundLog{
+				memLog: newMemLog("earliest", &memQueue{created: 6, times: []int{10, 20, 30, 40}}, 4),
+				lake:   cmp.Or(c.registered, c.series.Location),
+			}
+			_, prefix := c.series.Split()
+			log.pointer = Pointer{K: 4, End: second(50), Series: c.series}
+			log.pointer.Manifest = prefix + strings.TrimPrefix(manifestDir, "queen") + "0000000004.json"
+			for k := range uint64(4) {
+				windows = append(windows, testWindow{offsets: []int64{int64(k)}})
+				log.pointer.Recent = log.pointer.Recent.Add(k+1, second(60))
+			}
+			m := memStore{}.addWindows(t, "orders", "jsonl", "merged", windows...)
+			maps.DeleteFunc(m, func(key string, _ []byte) bool {
+				return !strings.Contains(c.windows, fmt.Sprint(parseKey("queen/", key).k))
+			})
+			var warnings []string
+			warn := func(p Problem) { warnings = append(warnings, "warning: "+p.What) }
+			s, problems := verify(t, m, Options{Log: log, Location: here, Warn: warn})
+			findings := strings.Join(append(problems, warnings...), "\n")
+			wantsProblem := c.finding != "" && !strings.HasPrefix(c.finding, "warning")
+			if !strings.Contains(findings, c.finding) || (findings == "") != (c.finding == "") ||
+				(len(problems) > 0) != wantsProblem {
+				t.Errorf("want %q, got:\n%s", c.finding, findings)
+			}
+			var earlier uint64
+			for _, e := range s.Broker.EarlierWindows {
+				earlier = e.Last
+			}
+			if earlier != c.earlier || len(s.Broker.NotMirrored) > 0 {
+				t.Errorf("the summary is %+v", s.Broker)
+			}
+		})
+	}
+}
+
+// A backfill commits old days today, and the operator may drop and delete them at once.
+func TestWindowsOfDroppedDaysMayBeMissingAtOnce(t *testing.T) {
+	for _, withManifests := range []bool{false, true} {
+		l := newTableLake(t)
+		l.publish(5)
+		l.drop("2026-10-04")
+		here := sinkapi.NewLocation("https://s3", "lake", "queen")
+		log := boundLog{memLog: newMemLog("earliest", nil, 5), lake: here, now: l.windows[4].End + 100*hour}
+		delete(log.queues, "orders")
+		log.pointer = Pointer{
+			K: 5, End: l.windows[4].End, Manifest: l.manifestKey(5), Series: sinkapi.Series{Location: here, First: 1},
+			Recent: sinkapi.RecentCommits{}.Add(1, log.now),
+		}
+		for k := 1; k <= 3; k++ { // window 3 belongs to a day that was not dropped
+			delete(l.memStore, l.dataKey(k))
+			if withManifests {
+				delete(l.memStore, l.manifestKey(k))
+			}
+			if _, problems := verify(t, l, Options{Log: log}); (len(problems) > 0) != (k == 3) {
+				t.Errorf("without windows 1 to %d (and their manifests: %t): %q", k, withManifests, problems)
+			}
+		}
 	}
 }

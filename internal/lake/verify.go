@@ -37,6 +37,9 @@ type Options struct {
 	Queue  string // only this queue; empty = all
 	Align  Align
 	Log    Log // nil: the records are not compared with the log
+	// Location is where the store is. It is zero for a directory, which counts as a copy of any lake
+	// with the same prefix.
+	Location sinkapi.Location
 	// Wait, if positive, is how long Verify waits for the sink to catch up. The sink must mirror
 	// all records that were in the log when the audit started. Any such record that is still not in
 	// the lake after the wait is a problem.
@@ -68,10 +71,11 @@ const maxManifest = 512 << 20
 //   - Checkpoints can be read and belong to their windows.
 //   - Every data object is named by a manifest.
 //
-// With Options.Log, Verify also checks that the windows reach up to the commit pointer, and that
-// every record equals the log's record. It checks that every offset of the log is accounted for
-// (logAudit), even in queues that have no window yet. Records of a deleted queue, or from before a
-// `queen lake resume`, may exist only in the lake, so they are counted instead of compared.
+// With Options.Log, Verify also checks that the lake is the sink's, that the windows reach up to the
+// commit pointer, that no window of the last day's commits is missing, and that every record equals
+// the log's record. It checks that every offset of the log is accounted for (logAudit), even in
+// queues that have no window yet. Records of a deleted queue, or from before a `queen lake resume`,
+// may exist only in the lake, so they are counted instead of compared.
 //
 // Each Iceberg table is then compared with the manifests (tableAudit).
 //
@@ -110,6 +114,7 @@ type audit struct {
 	summary Summary
 	tables  tableSet // set by listKeys
 
+	allSinks  sinkapi.Registrations
 	sinks     []sinkapi.Registration // the sinks that write under the prefix
 	sinkNames []string               // names of those sinks, and of the sinks in the manifests read so far
 	deadline  record.Micros          // records up to this time must be mirrored; see Options.Wait
@@ -303,9 +308,20 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 			h.compare = &comparison{log: a.options.Log, queue: unescapeName(q.queue), safeTime: record.Beginning}
 		}
 		if k != next {
-			a.reportf(q.String(),
-				"windows %d to %d have no manifest: they were deleted, and their records are not part of the lake",
-				next, k-1)
+			c, err := a.findCoverage(ctx, q)
+			switch {
+			case err != nil:
+				return err
+			case k == c.firstWindow() && !c.movedAway: // the sink has come back from another lake
+				compare := h.compare
+				h = newHistory(h.end)
+				h.compare = compare
+				h.begin = c.series.From
+			default:
+				a.reportf(q.String(),
+					"windows %d to %d have no manifest: they were deleted, and their records are not part of the lake",
+					next, k-1)
+			}
 		}
 		next = k + 1
 		if err := a.checkWindow(ctx, q, k, h, named); err != nil {
@@ -324,7 +340,7 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	if err != nil {
 		return err
 	}
-	if err := a.checkEnd(ctx, q, c.pointer); err != nil {
+	if err := a.checkEnd(ctx, q, c); err != nil {
 		return err
 	}
 	for _, key := range slices.Sorted(maps.Keys(q.data)) {
@@ -339,8 +355,11 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 			a.reportf(q.checkpoints[k].Key, "is a checkpoint of a window that has no manifest")
 		}
 	}
-	if a.options.Log == nil {
+	if a.options.Log == nil || c.otherLake != "" {
 		return nil
+	}
+	if q.last < c.firstWindow() && !c.movedAway { // the lake's windows say nothing about what comes next
+		h = newHistory(record.Beginning)
 	}
 	return a.checkLog(ctx, q, h, c)
 }

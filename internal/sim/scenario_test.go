@@ -2,13 +2,18 @@ package sim
 
 import (
 	"fmt"
+	"path"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"queen/internal/lake"
 )
 
 // runScenario runs a script against a cluster that has no random faults and no clients.
-func runScenario(t *testing.T, seed uint64, leaseTTL time.Duration, script func(sim *simulation, g generator)) {
+func runScenario(t *testing.T, seed uint64, leaseTTL time.Duration, script func(sim *simulation)) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := newSimulation(t, seed)
 		defer sim.s3.Close()
@@ -16,7 +21,7 @@ func runScenario(t *testing.T, seed uint64, leaseTTL time.Duration, script func(
 		sim.setup.leaseTTL = leaseTTL
 		sim.s3.ClearRules()
 		sim.startCluster()
-		script(sim, sim.newGenerator(setupStream, 1))
+		script(sim)
 		if t.Failed() {
 			sim.report()
 		}
@@ -39,7 +44,7 @@ func (sim *simulation) pushOne(queue string, n int) {
 // The late node holds a third of the sink leases, so its queues have no sink when retention first
 // runs.
 func TestDowntimeAndALateNodeLoseNothing(t *testing.T) {
-	runScenario(t, 4, 30*time.Second, func(sim *simulation, _ generator) {
+	runScenario(t, 4, 30*time.Second, func(sim *simulation) {
 		var names []string
 		for n := range 6 {
 			names = append(names, fmt.Sprint("expiring", n))
@@ -60,6 +65,56 @@ func TestDowntimeAndALateNodeLoseNothing(t *testing.T) {
 			if got := sim.lakeRecords(queue); got != 1 {
 				t.Errorf("the lake of %s has %d records, want 1", queue, got)
 			}
+		}
+	})
+}
+
+func TestVerifyFailsForMissingWindowsOfTheLastDay(t *testing.T) {
+	runScenario(t, 4, 3*time.Second, func(sim *simulation) {
+		commit := func(queue string, n int) {
+			sim.pushOne(queue, n)
+			time.Sleep(10 * time.Second)
+		}
+		remove := func(queue string) {
+			for _, key := range sim.s3.Keys() {
+				if strings.Contains(key, "/queue="+queue+"/") {
+					sim.s3.Delete(key)
+				}
+			}
+		}
+		sim.history.configure("old", noRetention)
+		sim.history.configure("backfilled", noRetention)
+		commit("old", 0)
+		sim.pushOne("backfilled", 0)
+		sim.stopAll()
+		time.Sleep(25 * time.Hour)
+		for _, m := range sim.machines {
+			m.start()
+		}
+		sim.waitUntilReady()
+		for _, queue := range []string{"idle", "continued", "deleted"} {
+			sim.history.configure(queue, noRetention)
+			commit(queue, 0)
+		}
+		sim.history.deleteQueue("deleted", true)
+		for _, queue := range []string{"old", "backfilled", "idle", "continued", "deleted"} {
+			remove(queue)
+		}
+		commit("old", 1)
+		commit("continued", 1)
+
+		var got []string
+		options := lake.Options{Prefix: "queen", Log: sim.machines[0].running().log()}
+		_, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, options, func(p lake.Problem) {
+			if !strings.HasPrefix(p.What, "windows 1 to 1 are missing") {
+				sim.fail("%s", p)
+			}
+			got = append(got, path.Base(p.Where))
+		})
+		slices.Sort(got)
+		want := []string{"queue=backfilled", "queue=continued", "queue=deleted", "queue=idle"}
+		if err != nil || !slices.Equal(got, want) {
+			sim.fail("problems of %q, want %q; error %v", got, want, err)
 		}
 	})
 }

@@ -26,6 +26,7 @@ type Pointer struct {
 	CommittedAtMs int64 // wall clock, milliseconds since the epoch
 	// Series describes the windows up to K that are in the same lake. Read it with SeriesIn.
 	Series Series
+	Recent RecentCommits // may include windows from before Series
 	// Paused means that the queue is to be mirrored again, and waits until the operator has emptied
 	// its part of the lake.
 	Paused bool
@@ -44,6 +45,7 @@ type pointerJSON struct {
 	Bytes         int64           `json:"bytes"`
 	CommittedAtMs int64           `json:"committedAtMs"`
 	Series        Series          `json:"series,omitzero"`
+	Recent        RecentCommits   `json:"recent,omitempty"`
 	Paused        bool            `json:"paused,omitempty"`
 	MinTS         record.Micros   `json:"minTs,omitempty"`
 	Columns       []LakeColumn    `json:"columns,omitempty"` // must be last (see cutColumns)
@@ -63,6 +65,7 @@ func (p Pointer) Encode() ([]byte, error) {
 		Bytes:         p.Bytes,
 		CommittedAtMs: p.CommittedAtMs,
 		Series:        p.Series,
+		Recent:        p.Recent,
 		Paused:        p.Paused,
 		MinTS:         p.MinTS,
 		Columns:       p.Columns,
@@ -98,7 +101,8 @@ func ParsePointer(value []byte) (Pointer, error) {
 		into any
 	}{
 		{"manifest", &p.Manifest}, {"records", &p.Records}, {"bytes", &p.Bytes}, {"committedAtMs", &p.CommittedAtMs},
-		{"series", &p.Series}, {"paused", &p.Paused}, {"minTs", &p.MinTS}, {"columns", &p.Columns},
+		{"series", &p.Series}, {"recent", &p.Recent}, {"paused", &p.Paused}, {"minTs", &p.MinTS},
+		{"columns", &p.Columns},
 	} {
 		if text, ok := members[f.name]; ok {
 			if err := json.Unmarshal(text, f.into); err != nil {

@@ -299,6 +299,9 @@ type SinksResponse struct {
 	// Deleted has the deleted queues with records that the lake neither contains nor lists as lost.
 	// It is sorted by sink and queue.
 	Deleted []DeletedQueue `json:"deleted,omitempty"`
+	// RecentlyMirrored has the sorted names of the deleted queues of which a sink has committed a
+	// window within the last day. It is set only if the request has recentlyMirrored=true.
+	RecentlyMirrored []string `json:"recentlyMirrored,omitempty"`
 }
 
 // DeletedQueue counts the records of a deleted queue that are not in the lake, and that no manifest

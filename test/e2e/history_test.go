@@ -203,6 +203,10 @@ func TestVerifyReportsDeletedNewestWindows(t *testing.T) {
 	l.remove("/w-0000000001-")
 	l.fail("too recently to have expired", "verify", l.dir, "--broker", b.URL)
 	l.run("no record was verified", "verify", l.dir)
+	l.remove("queen/")
+	l.fail("FAULTS: 1", "verify", l.dir, "--broker", b.URL)
+	l.commit(b, 3)
+	l.fail("windows 1 to 2 are missing", "verify", l.dir, "--broker", b.URL)
 }
 
 // This test follows the runbook "Start again without the data directory" in docs/recovery.md, on a

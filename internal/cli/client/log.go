@@ -49,16 +49,17 @@ func (l brokerLog) Pointer(ctx context.Context, sink, queue string) (*lake.Point
 	if value == nil {
 		return nil, err
 	}
-	var p struct {
-		K              uint64
-		TEnd, Manifest string
-	}
-	err = json.Unmarshal(value, &p)
-	end, endErr := record.ParseISO(p.TEnd)
-	if err := errors.Join(err, endErr); err != nil {
+	p, err := sinkapi.ParsePointer(value)
+	if err != nil {
 		return nil, fmt.Errorf("read the commit pointer of queue %q: %w", queue, err)
 	}
-	return &lake.Pointer{K: p.K, End: end, Manifest: p.Manifest}, nil
+	return &p, nil
+}
+
+func (l brokerLog) RecentlyMirrored(ctx context.Context) ([]string, error) {
+	var resp sinkapi.SinksResponse
+	err := l.client.Get(ctx, sinkapi.SinksPath+"?recentlyMirrored=true", &resp)
+	return resp.RecentlyMirrored, err
 }
 
 func (l brokerLog) Start(ctx context.Context, sink, queue string) (at record.Micros, found bool, err error) {
