@@ -131,7 +131,7 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		}
 		if !q.historyChecked {
 			if err = q.out.checkHistory(ctx, cur.committed()); err == nil {
-				err = q.openTable(ctx)
+				err = q.openTable(ctx, q.name)
 			}
 			q.historyChecked = err == nil
 			if q.historyChecked {

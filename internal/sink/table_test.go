@@ -269,6 +269,26 @@ func TestTableOfADeletedQueueOutlivesItsOwner(t *testing.T) {
 	}
 }
 
+func TestQueueThatWasDeletedWithoutTablesGetsItsTable(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.node(1, nil, func(c *config.Sink) { withIceberg(c); c.All, c.Iceberg = true, false })
+		l.mirror(3)
+		w.broker.drop("orders")
+		l.stop()
+		configure := func(c *config.Sink) { withIceberg(c); c.All = true }
+		l = w.node(1, nil, configure)
+		w.checkTableClosed(3)
+		l.stop()
+
+		l = w.node(1, nil, configure)
+		defer l.stop()
+		elapse(time.Minute)
+		if queues := l.report().Queues; len(queues) > 0 {
+			t.Errorf("the complete table was opened again: %+v", queues)
+		}
+	})
+}
+
 func TestHintOfADeletedQueueIsRepaired(t *testing.T) {
 	for name, restart := range map[string]bool{"by its owner": false, "after a crash": true} {
 		t.Run(name, func(t *testing.T) {
