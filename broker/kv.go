@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
@@ -23,7 +24,12 @@ type replicatedKV struct {
 	propose   func(context.Context, command.Kind, []byte) (any, error)
 	tenant    [16]byte
 	tenantErr error // set if the tenant name is not a UUID
+	// fence, if set, is a required check that is added to every batch.
+	fence *kv.Op
 }
+
+// errFenced means that a batch of a sink was rejected, because the sink has been bound differently.
+var errFenced = errors.New("kv batch: the name or the lake of the sink has changed")
 
 var _ sinkapi.KV = (*replicatedKV)(nil)
 
@@ -36,19 +42,25 @@ func (s *replicatedKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.R
 	if err != nil {
 		return nil, nil, err
 	}
+	if s.fence != nil {
+		batch = append(batch, *s.fence)
+	}
 	response, err := s.propose(ctx, command.KindKV, command.KV{Tenant: s.tenant, Ops: batch}.Append(nil))
 	if err != nil {
 		return nil, nil, fmt.Errorf("kv batch: %w", err)
 	}
 	out, ok := response.(*kv.Outcome)
-	if !ok || (out.Conflict == nil && len(out.Results) != len(ops)) {
+	if !ok || (out.Conflict == nil && len(out.Results) != len(batch)) {
 		return nil, nil, fmt.Errorf("kv batch: %w: unexpected result of type %T", sinkapi.ErrOutcomeUnknown, response)
 	}
 	if l := out.Conflict; l != nil {
+		if l.FailedIndex == len(ops) {
+			return nil, nil, errFenced
+		}
 		return nil, &sinkapi.Conflict{Index: l.FailedIndex, Reason: l.Reason, Version: l.Version, Value: l.Value}, nil
 	}
 	results := make([]sinkapi.Result, len(ops))
-	for i, r := range out.Results {
+	for i, r := range out.Results[:len(ops)] {
 		results[i] = toSinkResult(ops[i], r)
 	}
 	return results, nil, nil

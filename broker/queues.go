@@ -3,7 +3,6 @@ package broker
 import (
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"slices"
 
 	"queen/broker/kv"
@@ -134,12 +133,7 @@ func (q *tenantQueues) Start(name string) (start record.Micros, err error) {
 	start = record.Beginning
 	err = q.state.Read(func(r *state.Reader) error {
 		registered, err := r.Registrations(q.tenant)
-		registration, found := registered.Find(q.sink)
-		for _, other := range registered {
-			if !found && slices.Contains(other.Formerly, q.sink) {
-				return fmt.Errorf("%w to %q", sinkapi.ErrRenamed, other.Name)
-			}
-		}
+		registration, _ := registered.Find(q.sink)
 		coverage, covered := registration.Coverage(name)
 		queue, exists := r.Queue(q.tenant, name)
 		if covered && exists && queue.Created < coverage.Start {

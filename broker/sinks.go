@@ -18,9 +18,38 @@ import (
 // were registered for the sink earlier stay registered (sinkapi.Registrations.Add). A repeated call
 // changes nothing.
 func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.SinkSpec) error {
+	id, err := parseTenantID(tenant)
+	if err != nil {
+		return err
+	}
+	if err := b.barrier(ctx); err != nil {
+		return err
+	}
+	registered, err := b.registrations(id)
+	if _, found := registered.Match(spec); err == nil && !found {
+		// Commit pointers outlive a registration, and are still valid only for their own lake.
+		var last sinkapi.Pointer
+		_, last, err = b.newestCommit(id, spec.Name, func(p sinkapi.Pointer) bool { return p.Series.Lake != "" })
+		if _, taken := registered.FindLake(last.Series.Lake); last.K > 0 && !taken {
+			spec.Endpoint = last.Series.Endpoint
+			spec.Lake = last.Series.Lake
+		}
+	}
+	if err != nil {
+		return err
+	}
 	return b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, now record.Micros) sinkapi.Registrations {
 		return rs.Add(spec, now)
 	})
+}
+
+// registrations returns the sinks of a tenant, as this node has applied them.
+func (b *Broker) registrations(tenant [16]byte) (registered sinkapi.Registrations, err error) {
+	err = b.state.Read(func(r *state.Reader) error {
+		registered, err = r.Registrations(tenant)
+		return err
+	})
+	return registered, err
 }
 
 // UnregisterSink ends the registration of a sink. If queue is not empty, it removes only that queue

@@ -194,11 +194,16 @@ func (s *IntentStage) startWindow(ctx context.Context, in sinkapi.Intent) error 
 }
 
 // redoWindow continues with the open intent as it was written, regardless of the current settings.
+// Only the lake can differ: if the sink has moved, the window belongs in the new lake.
 func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stages.Job) error {
 	if s.ledger.open == nil || s.ledger.open.K != w.K {
 		return corruptError("cannot redo window %d: its intent is not open", w.K)
 	}
-	job.Intent = *s.ledger.open
+	begun := *s.ledger.open
+	job.Intent = begun
+	job.Intent.Endpoint = s.opts.Output.Endpoint
+	job.Intent.Bucket = s.opts.Output.Bucket
+	job.Intent.Prefix = s.opts.Output.Prefix
 	resolved, err := s.resolveIntent(job.Intent)
 	if err != nil {
 		return fatalError("the intent of window %d is not supported by this version: %w", w.K, err)
@@ -208,6 +213,12 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 		return fatalError("KV entry %s is invalid: window %d ends at %s, after the log's safe time %s; "+
 			"restore the entry or delete it",
 			s.ledger.key(intentEntry), w.K, job.Intent.End.ISO(), safe.ISO())
+	}
+	if begun.Location() != job.Intent.Location() {
+		if err := s.writeIntent(ctx, job.Intent); err != nil {
+			return err
+		}
+		s.opts.Moved(begun)
 	}
 	up, ok, err := s.opts.Uploads.FindUpload(ctx, job)
 	if err != nil {

@@ -54,6 +54,8 @@ type Position struct {
 	// Resumed means that `queen lake resume` moved the pointer to K, and no window has been opened
 	// since. Only Recover sets Resumed.
 	Resumed bool
+	// Paused means that the queue is to be mirrored again. Write no window before Ledger.Unpause.
+	Paused bool
 }
 
 // pendingCommit is a commit with an unknown outcome. The next Recover finds out the outcome.
@@ -215,9 +217,9 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 				"restore the entry, or delete it to reset the queue's start position", l.key(startEntry),
 				l.start.ISO(), safe.ISO())
 	}
-	p := Position{K: l.pointer.K, At: l.nextStart()}
+	p := Position{K: l.pointer.K, At: l.nextStart(), Paused: pointer.Paused}
 	if r.targets[intentEntry].Version == 0 {
-		// A commit leaves its intent in place. Only a resume leaves a pointer without an intent.
+		// A commit leaves its intent in place. Only a resume or a rewind leaves a pointer without an intent.
 		p.Resumed = p.K > 0
 		return p, nil
 	}
@@ -231,6 +233,17 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 		p.Redo = &in
 	}
 	return p, nil
+}
+
+// Unpause lets a queue that is to be mirrored again continue. Call it after Recover, once the lake
+// has no object of the queue.
+func (l *Ledger) Unpause(ctx context.Context) error {
+	l.pointer.Paused = false
+	value, err := l.pointer.Encode()
+	if err == nil {
+		_, err = l.write(ctx, "unpause", pointerEntry, value)
+	}
+	return err
 }
 
 // nextStart returns where the next window starts.

@@ -70,6 +70,9 @@ type Options struct {
 	// write it: unchanged, or with a different encoder. It fails if the intent is not supported.
 	// Without ResolveIntent, the intent stays unchanged.
 	ResolveIntent func(in sinkapi.Intent) (resolved sinkapi.Intent, err error)
+	// Moved, if set, is called with the intent of a window that was begun in another lake, and is
+	// now redone in the lake of Output.
+	Moved func(begun sinkapi.Intent)
 	// Crash, if set, is called at each crash point.
 	Crash func(point string)
 	// BeforeWindow, if set, is called once for each window, after the previous window is committed.
@@ -100,6 +103,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.ResolveIntent == nil {
 		o.ResolveIntent = func(in sinkapi.Intent) (sinkapi.Intent, error) { return in, nil }
+	}
+	if o.Moved == nil {
+		o.Moved = func(sinkapi.Intent) {}
 	}
 	if o.Crash == nil {
 		o.Crash = func(string) {}

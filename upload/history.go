@@ -41,7 +41,7 @@ func (h History) manifestKey(k uint64) string {
 // OwnsObject reports whether a key is under the queue's directory of data objects. Without this
 // check, a forged manifest could make the sink read any object that its credentials can reach.
 func (h History) OwnsObject(key string) bool {
-	root := dataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue)
+	root := sinkapi.DataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue)
 	return strings.HasPrefix(key, root) && !strings.Contains(key, "/../")
 }
 
@@ -55,6 +55,13 @@ func (h History) Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (k
 		return "", ignoreAccessDenied(err)
 	}
 	return h.manifestKey(k), nil
+}
+
+// Has reports whether the bucket has the manifest of the window that a commit pointer names.
+func (h History) Has(ctx context.Context, p sinkapi.Pointer) (bool, error) {
+	m, _, err := fetchManifest(ctx, h.Client, h.manifestKey(p.K))
+	same := m != nil && m.K == p.K && m.Records == p.Records && m.Bytes == p.Bytes && m.End == p.End
+	return same, ignoreAccessDenied(err)
 }
 
 // AnyAfter returns the key of a manifest or data object of a window after k, or "" if it finds
@@ -195,7 +202,7 @@ func (h History) probeAfter(ctx context.Context, k uint64, yield func(uint64, er
 // DataAfter returns the key of a data object of a window after k. end is the end of window k.
 // DataAfter returns "" if there is no such object, or if the bucket cannot be listed.
 func (h History) DataAfter(ctx context.Context, k uint64, end record.Micros) (key string, err error) {
-	root := dataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue)
+	root := sinkapi.DataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue)
 	next := fmt.Sprintf("w-%010d", k+1)
 	after := ""
 	// No later window starts before end, so skip the keys of earlier hours. Keys that are aligned
@@ -228,7 +235,7 @@ listing:
 // MarkResumed writes a small object that warns readers of the lake: offsets may repeat after the
 // window of manifest m (docs/reference/formats.md 7.6). It is safe to call twice.
 func (h History) MarkResumed(ctx context.Context, m *Manifest) error {
-	key := fmt.Sprintf("%sresume/%010d.json", metadataRoot(h.Prefix, m.Tenant, m.Queue), m.K)
+	key := fmt.Sprintf("%sresume/%010d.json", sinkapi.MetadataRoot(h.Prefix, m.Tenant, m.Queue), m.K)
 	marker := NewSidecar(StageOptions{Client: h.Client}, key, "application/json")
 	defer marker.Abort()
 	if err := marker.Write(ctx, fmt.Appendf(nil, `{"k":%d,"tEnd":%d}`, m.K, m.End)); err != nil {

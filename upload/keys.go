@@ -80,7 +80,7 @@ func dataStem(in sinkapi.Intent, params KeyParams) (string, error) {
 	}
 	iso := max(at, 0).ISO()
 	var b strings.Builder
-	fmt.Fprintf(&b, "%sdt=%s/", dataRoot(in.Prefix, params.Tenant, params.Queue), iso[:len("2006-01-02")])
+	fmt.Fprintf(&b, "%sdt=%s/", sinkapi.DataRoot(in.Prefix, params.Tenant, params.Queue), iso[:len("2006-01-02")])
 	switch in.Align {
 	case "day":
 	case "hour", "none":
@@ -103,24 +103,14 @@ func escapePartition(name string) string {
 	return esc[:truncatedPartition] + "~" + hex.EncodeToString(sum[:8]) // escaped names never contain ~
 }
 
-// dataRoot returns the common prefix of a queue's data keys.
-func dataRoot(prefix, tenant, queue string) string {
-	return fmt.Sprintf("%s/tenant=%s/queue=%s/", prefix, record.EscapeName(tenant), record.EscapeName(queue))
-}
-
-// metadataRoot returns the common prefix of a queue's manifests, checkpoints and other metadata.
-func metadataRoot(prefix, tenant, queue string) string {
-	return dataRoot(prefix+"/_queen", tenant, queue)
-}
-
 // ManifestKey returns the key of the manifest of window k.
 func ManifestKey(prefix, tenant, queue string, k uint64) string {
-	return fmt.Sprintf("%swindows/%010d.json", metadataRoot(prefix, tenant, queue), k)
+	return fmt.Sprintf("%swindows/%010d.json", sinkapi.MetadataRoot(prefix, tenant, queue), k)
 }
 
 // CheckpointKey returns the key of the checkpoint of window k.
 func CheckpointKey(prefix, tenant, queue string, k uint64) string {
-	return fmt.Sprintf("%scheckpoint/%010d.json.zst", metadataRoot(prefix, tenant, queue), k)
+	return fmt.Sprintf("%scheckpoint/%010d.json.zst", sinkapi.MetadataRoot(prefix, tenant, queue), k)
 }
 
 // KeyError reports that a queue's object keys would be too long.

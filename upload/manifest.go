@@ -81,14 +81,15 @@ type LostRange struct {
 }
 
 // describesWindow reports whether the manifest and the intent describe the same window. The file
-// format may differ.
+// format may differ. So may the sink's name, if that was corrected after this very intent's upload.
 func (m *Manifest) describesWindow(id Identity, in sinkapi.Intent) bool {
-	return m.Sink == id.Sink && m.Tenant == id.Tenant && m.Queue == id.Queue && m.K == in.K && m.Start == in.Start &&
+	sameSink := m.Sink == id.Sink || m.CommittedAt == in.At
+	return sameSink && m.Tenant == id.Tenant && m.Queue == id.Queue && m.K == in.K && m.Start == in.Start &&
 		m.End == in.End
 }
 
 func (m *Manifest) matchesIntent(id Identity, in sinkapi.Intent) bool {
-	return m.describesWindow(id, in) &&
+	return m.describesWindow(id, in) && m.Sink == id.Sink &&
 		m.Format == in.Format && m.Compression == in.Compression && m.Layout == in.Layout &&
 		m.Writer == in.Writer && m.CommittedAt == in.At && len(m.Columns) == len(in.Columns)
 }

@@ -409,7 +409,8 @@ func TestConflictingManifestIsDetected(t *testing.T) {
 		}{
 			{"no intent", id, nil, true}, {"own", id, &in, false}, {"own, different format", id, &written, false},
 			{"end", id, &ended, true},
-			{"start", id, &started, true}, {"sink", Identity{"other", id.Tenant, id.Queue}, &in, true},
+			{"start", id, &started, true}, {"sink", Identity{"other", id.Tenant, id.Queue}, &written, true},
+			{"own, corrected name", Identity{"other", id.Tenant, id.Queue}, &in, false},
 		} {
 			if other, err := find(c.id, c.own); other != c.want || err != nil {
 				t.Errorf("%s: %v %v", c.name, other, err)

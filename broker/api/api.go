@@ -40,6 +40,10 @@ type Broker interface {
 	AcknowledgeLosses(
 		ctx context.Context, tenant [16]byte, sink string, through record.Micros,
 	) (sinkapi.AcknowledgeResponse, error)
+	// MoveSink binds a sink to another lake, and Remirror mirrors a queue again. Both may fail with a
+	// sinkapi.Refusal.
+	MoveSink(ctx context.Context, req sinkapi.MoveRequest) (sinkapi.MoveResponse, error)
+	Remirror(ctx context.Context, tenant string, req sinkapi.RemirrorRequest) (sinkapi.RemirrorResponse, error)
 	// State returns this node's applied state.
 	State() *state.State
 	// Log returns a reader for the stored records of one tenant.

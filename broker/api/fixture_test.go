@@ -26,6 +26,8 @@ import (
 // fakeBroker is a broker without raft. It applies proposals at once to a real in-memory state
 // machine. Its clock starts at 2026-10-02T10:00:00Z and advances one second per command.
 type fakeBroker struct {
+	Broker // nil: no test of this package moves a sink
+
 	mu         sync.Mutex
 	st         *state.State
 	segments   *segment.Store

@@ -104,6 +104,8 @@ func Routes() []Route {
 		{"POST", sinkapi.ResumePath, AccessAdmin, ScopeNode, formatStandard, (*server).handleResume},
 		{"POST", sinkapi.UnregisterPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleUnregisterSink},
 		{"POST", sinkapi.AcknowledgePath, AccessAdmin, ScopeNode, formatStandard, (*server).handleAcknowledgeLosses},
+		{"POST", sinkapi.MovePath, AccessAdmin, ScopeNode, formatStandard, (*server).handleMoveSink},
+		{"POST", sinkapi.RemirrorPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleRemirror},
 		{"POST", sinkapi.DropPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleDropDays},
 		{"PUT", FetchConcurrencyPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleSetFetchConcurrency},
 		{"DELETE", FetchConcurrencyPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleClearFetchConcurrency},

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -186,4 +187,45 @@ func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *http.Request,
 		return err
 	}
 	return writeJSON(w, http.StatusOK, resp)
+}
+
+// handleMoveSink serves POST /api/v1/system/s3/move.
+func (s *server) handleMoveSink(w http.ResponseWriter, r *http.Request, _ []string) error {
+	var req sinkapi.MoveRequest
+	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
+		return err
+	}
+	resp, err := s.opts.Broker.MoveSink(r.Context(), req)
+	if err != nil {
+		return refusalToBadRequest(err)
+	}
+	if !req.DryRun {
+		s.logChange(r).Str("sink", req.Sink).Str("mode", string(req.Mode)).Str("lake", resp.To.Lake).Msg("sink moved")
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}
+
+// handleRemirror serves POST /api/v1/system/s3/remirror.
+func (s *server) handleRemirror(w http.ResponseWriter, r *http.Request, _ []string) error {
+	var req sinkapi.RemirrorRequest
+	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
+	if err != nil {
+		return err
+	}
+	resp, err := s.opts.Broker.Remirror(r.Context(), tenant, req)
+	if err != nil {
+		return refusalToBadRequest(err)
+	}
+	if !req.DryRun {
+		s.logChange(r).Str("sink_tenant", tenant).Str("sink", resp.Sink).Str("queue", req.Queue).
+			Int64("only_in_lake", resp.OnlyInLake).Msg("queue paused to be mirrored again")
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}
+
+func refusalToBadRequest(err error) error {
+	if _, refused := errors.AsType[sinkapi.Refusal](err); refused {
+		return badRequestf("%.1000s", err.Error())
+	}
+	return err
 }

@@ -41,6 +41,8 @@ const (
 	KindExpire      Kind = 16 // body: Expire
 	KindSweep       Kind = 17 // no body: continues work that an earlier command left unfinished
 	KindKeepAlive   Kind = 19 // body: KeepAlive
+	KindRebind      Kind = 20 // body: Rebind
+	KindRewind      Kind = 21 // body: Rewind
 )
 
 // Sizes, in bytes.
@@ -73,7 +75,9 @@ type Command struct {
 }
 
 // isKnown reports whether this build can apply commands of this kind.
-func (k Kind) isKnown() bool { return (k >= KindBootstrap && k <= KindSweep) || k == KindKeepAlive }
+func (k Kind) isKnown() bool {
+	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindRewind)
+}
 
 // String returns the name used in docs/reference/formats.md.
 func (k Kind) String() string {
@@ -114,6 +118,10 @@ func (k Kind) String() string {
 		return "sweep"
 	case KindKeepAlive:
 		return "keepalive"
+	case KindRebind:
+		return "rebind"
+	case KindRewind:
+		return "rewind"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }

@@ -108,7 +108,7 @@ func FuzzBodies(f *testing.F) {
 				reencode(command.DecodeRetain), reencode(command.DecodeDelete), reencode(command.DecodePop),
 				reencode(command.DecodeAck), reencode(command.DecodeLease), reencode(command.DecodeGroup),
 				reencode(command.DecodeTransaction), reencode(command.DecodeFire), reencode(command.DecodeExpire),
-				reencode(command.DecodeKeepAlive),
+				reencode(command.DecodeKeepAlive), reencode(command.DecodeRebind), reencode(command.DecodeRewind),
 			}[kind%13](body)
 		})
 		if !bytes.Equal(again, body) {

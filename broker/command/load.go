@@ -19,7 +19,7 @@ type Load struct {
 func TenantOf(kind Kind, body []byte) (tenant [16]byte, ok bool) {
 	switch kind {
 	case KindPush, KindKV, KindConfigure, KindDelete, KindPop, KindAck, KindLease, KindGroup, KindTransaction,
-		KindKeepAlive:
+		KindKeepAlive, KindRebind, KindRewind:
 		return tenant, copy(tenant[:], body) == len(tenant)
 	}
 	return tenant, false

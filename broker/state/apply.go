@@ -197,6 +197,12 @@ func decodeEffect(c command.Command) (effect, error) {
 	case command.KindKeepAlive:
 		body, err := command.DecodeKeepAlive(c.Body)
 		return keepAliveEffect{KeepAlive: body}, err
+	case command.KindRebind:
+		body, err := command.DecodeRebind(c.Body)
+		return rebindEffect{Rebind: body}, err
+	case command.KindRewind:
+		body, err := command.DecodeRewind(c.Body)
+		return rewindEffect{Rewind: body}, err
 	case command.KindTransaction:
 		return decodeTransaction(c.Body)
 	}

@@ -2,9 +2,7 @@ package state
 
 import (
 	"maps"
-	"net/url"
 	"slices"
-	"strings"
 
 	"github.com/google/uuid"
 
@@ -65,10 +63,8 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkapi.Registration) ([]stri
 	})
 	if err == nil && sink.Iceberg {
 		// Of a deleted queue whose table is behind, only the sink's entries may be left.
-		prefix := sinkPrefix + sink.Name + ":"
-		err = s.ScanDocuments(tenant, SinkNamespace, prefix, func(_ *Reader, entry kv.Entry) error {
-			escaped, isPointer := strings.CutSuffix(entry.Key[len(prefix):], ":committed")
-			if name, err := url.PathUnescape(escaped); isPointer && err == nil {
+		err = s.ScanDocuments(tenant, SinkNamespace, sinkEntryPrefix(sink.Name), func(_ *Reader, entry kv.Entry) error {
+			if _, name, isPointer := parsePointerKey(entry.Key); isPointer {
 				names[name] = true
 			}
 			return nil

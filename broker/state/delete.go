@@ -60,7 +60,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		}
 	}
 	tx.s.hideQueue(q)
-	if err := tx.set(queueKey(tableHidden, q.config.ID), appendHidden(tx.now(), q.holds)); err != nil {
+	if err := tx.set(queueKey(tableHidden, q.config.ID), appendHidden(q.holds)); err != nil {
 		return nil, err
 	}
 	q.deletion = newDeletion(tx.now(), sinks)

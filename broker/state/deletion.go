@@ -2,6 +2,7 @@ package state
 
 import (
 	"encoding/binary"
+	"maps"
 	"slices"
 
 	"queen/broker/command/wire"
@@ -54,9 +55,6 @@ func newDeletion(at record.Micros, sinks []retention.Sink) *deletion {
 // records, sets q.deletion to nil, and returns the total losses of the delete.
 func (tx *transaction) continueDeletion(q *queue, budget *uint64) (QueueRemoval, error) {
 	d := q.deletion
-	if tx.s.deletionWaits(q) {
-		budget = new(uint64)
-	}
 	plan := removalPlan{before: d.at + 1}
 	for _, s := range d.sinks {
 		plan.sinks = append(plan.sinks, s.Sink)
@@ -110,30 +108,16 @@ func (tx *transaction) finishDeletion(q *queue) error {
 	return nil
 }
 
-// deletionWaits reports whether the deletion of q has to wait for an earlier rename or resume of a
-// sink. During the wait, a retain command for q would do nothing.
-func (s *State) deletionWaits(q *queue) bool {
-	line := s.inheritances[q.name()]
-	return len(line) > 0 && line[0].at < q.deletion.at
-}
-
 // UnfinishedDeletes returns the deleted queues that need retain commands to record their losses, in
-// ascending order. It leaves out the deletions that wait for a rename or a resume.
-func (r *Reader) UnfinishedDeletes() (ids []record.QueueID) {
-	for id, q := range r.s.deleting {
-		if !r.s.deletionWaits(q) {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	return ids
+// ascending order.
+func (r *Reader) UnfinishedDeletes() []record.QueueID {
+	return slices.Sorted(maps.Keys(r.s.deleting))
 }
 
 // lossesPending reports whether later commands will still add or remove lost ranges of a sink. Only
 // ranges that begin before the given timestamp matter.
 func (s *State) lossesPending(sink sinkID, queue string, before record.Micros) bool {
-	isInheriting := len(s.inheritances[queueName{tenant: sink.tenant, name: queue}]) > 0
-	if isInheriting || s.losses.sweeps[lossKey{sink: sink, queue: queue}] != nil {
+	if s.losses.sweeps[lossKey{sink: sink, queue: queue}] != nil {
 		return true
 	}
 	isAffected := func(d sinkDeletion) bool { return d.Name == sink.name && firstUnread(d.Sink) < before }

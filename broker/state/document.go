@@ -15,10 +15,6 @@ func (d kvEffect) apply(tx *transaction) (any, error) { return d.run(tx) }
 
 func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 	m := &tx.s.meta
-	renames, err := tx.findRenames(d.KV)
-	if err != nil {
-		return nil, err
-	}
 	docs := tx.documents()
 	docs.ordered = true
 	out, err := kv.Apply(docs, d.Tenant, m.now, m.ttlNow, replicatedOps(d.KV))
@@ -31,11 +27,6 @@ func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 		}
 		if err := tx.handleCommits(d.Tenant, d.Ops); err != nil {
 			return nil, err
-		}
-		for _, r := range renames {
-			if err := tx.inheritAtRename(r); err != nil {
-				return nil, err
-			}
 		}
 	}
 	return &out, nil

@@ -41,8 +41,7 @@ func (q *queue) mayHaveEmptyPartitions() bool {
 // findEmptyPartitions returns the indexes of the first partitions that may be removed, at most
 // limit. It reads only arrays, so a million partitions take a few milliseconds.
 func (q *queue) findEmptyPartitions(reader sinkReader, limit uint64) (indexes []int, err error) {
-	// While lost ranges are being copied to a renamed sink, that sink's losses are not known yet.
-	if !q.mayHaveEmptyPartitions() || len(reader.s.inheritances[q.name()]) > 0 {
+	if !q.mayHaveEmptyPartitions() {
 		return nil, nil
 	}
 	before, err := q.emptyBefore(reader)

@@ -190,9 +190,7 @@ func TestEmptyPartitionStaysForLeasesDeadLettersAndTimers(t *testing.T) {
 func TestEmptyPartitionStaysUntilTheSinkHasCommittedOrListedIt(t *testing.T) {
 	f := newChurnFixture(t)
 	// This sink is registered, so it covers the queue.
-	renames := &renameFixture{node: f.node}
-	renames.rename("s")
-	f.apply(1, startCmd("s"))
+	f.apply(1, registerCmd("s"), startCmd("s"))
 	f.push(1, "mirrored")
 	f.apply(atSecond(2), intentCmd(1, atSecond(2)), pointerCmd(1, atSecond(2)))
 	f.push(3, "open")
@@ -423,4 +421,9 @@ func TestCrashWhilePartitionsAreRemovedRecovers(t *testing.T) {
 			})
 		})
 	}
+}
+
+func (n *node) lostRecords(sink string) (records int64) {
+	n.read(func(r *state.Reader) { records = r.Losses(tenantOne, sink, "q").Records })
+	return records
 }

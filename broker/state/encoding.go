@@ -34,7 +34,6 @@ const (
 	tableHidden          = 'Z'
 	tableDropped         = 'F'
 	tableLost            = 'L'
-	tableInheritance     = 'A'
 	tableTimerCount      = 'a'
 	tablePauses          = 'b'
 
@@ -341,11 +340,9 @@ func decodeDropped(value []byte) (dropped segment.DroppedSet, err error) {
 	return dropped, r.End()
 }
 
-// appendHidden encodes the entry of a deleted queue that is kept for open windows. at is the
-// timestamp of the delete.
-func appendHidden(at record.Micros, holds []windowHold) []byte {
-	b := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(at))
-	b = binary.AppendUvarint(b, uint64(len(holds)))
+// appendHidden encodes the entry of a deleted queue that is kept for open windows.
+func appendHidden(holds []windowHold) []byte {
+	b := binary.AppendUvarint([]byte{formatVersion}, uint64(len(holds)))
 	for _, h := range holds {
 		b = wire.AppendString(b, h.sink)
 		b = binary.BigEndian.AppendUint64(b, uint64(h.window.From))
@@ -354,17 +351,16 @@ func appendHidden(at record.Micros, holds []windowHold) []byte {
 	return b
 }
 
-func decodeHidden(value []byte) (at record.Micros, holds []windowHold, err error) {
+func decodeHidden(value []byte) (holds []windowHold, err error) {
 	r, err := newValueReader(value)
 	if err != nil {
-		return 0, nil, err
+		return nil, err
 	}
-	at = record.Micros(r.I64())
 	for range r.Count(17) {
 		holds = append(holds, windowHold{
 			sink:   r.String(),
 			window: retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())},
 		})
 	}
-	return at, holds, r.End()
+	return holds, r.End()
 }

@@ -37,7 +37,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 		"tail":      {appendTail(segment.Tail{Seg: 1, Len: 2}, 3), "01" + "00000001" + u64(2) + u64(3)},
 		"heads":     {headsMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(), "01" + "00000001" + u64(2) + u64(3)},
 		"removed":   {appendRemoved(exampleRemoved()), "01" + u64(90) + "02" + u64(10) + u64(20) + u64(30) + u64(90)},
-		"hidden":    {appendHidden(7, exampleHolds()), "01" + u64(7) + "01" + "046c616b65" + u64(3) + u64(9)},
+		"hidden":    {appendHidden(exampleHolds()), "01" + "01" + "046c616b65" + u64(3) + u64(9)},
 		"dropped": {appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
 			"0102" + "00000001" + "00000002" + "00000005" + "00000009"},
 		"lost": {exampleLost().append(), "01" + "0170" + u64(3) + u64(9)},
@@ -126,7 +126,7 @@ func TestMalformedValuesAreRejected(t *testing.T) {
 			return err
 		}},
 		"dropped": {appendDropped(nil), func(b []byte) error { _, err := decodeDropped(b); return err }},
-		"hidden":  {appendHidden(0, nil), func(b []byte) error { _, _, err := decodeHidden(b); return err }},
+		"hidden":  {appendHidden(nil), func(b []byte) error { _, err := decodeHidden(b); return err }},
 		"lost": {new(lostRange).append(), func(b []byte) error {
 			_, err := decodeLost(nil, make([]byte, 16), b)
 			return err

@@ -7,7 +7,7 @@ import "slices"
 // memory, the queue's name is "kept": the name still counts as one queue against the limits. A name
 // is kept until the sink is done, or until a new queue takes the name.
 //
-// A sink that was removed or renamed no longer covers the queue, and keeps no names. The sink's
+// A sink that was removed no longer covers the queue, and keeps no names. The sink's
 // losses and open window stay in case the sink comes back, but later deletes add nothing to them.
 
 type queueName struct {

@@ -11,7 +11,6 @@ import (
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // lifecycleWorkload is consumerWorkload on queues that have all options for retries, expiry and
@@ -45,25 +44,6 @@ func (w *lifecycleWorkload) configure(queue string) command.Command {
 		option(command.OptGroupIdleSeconds, 2),
 		option(command.OptDeadLetterRetentionSeconds, 4, 12),
 	}})
-}
-
-// register makes the named sink the only registered sink. A sink with another name is retired.
-func (w *lifecycleWorkload) register(name string) command.Command {
-	spec := sinkapi.SinkSpec{Name: name, Lake: "s3://lake/queen", All: true, Start: "earliest"}
-	batch := command.KV{Tenant: state.RegistrationTenant}
-	w.leader.read(func(r *state.Reader) {
-		var err error
-		batch.Ops, err = r.RegistrationOps(tenantOne, func(rs sinkapi.Registrations) sinkapi.Registrations {
-			return rs.Replace(spec, 1)
-		})
-		if err != nil {
-			w.leader.t.Fatal(err)
-		}
-	})
-	if len(batch.Ops) == 0 {
-		return tickCmd()
-	}
-	return command.Command{Kind: command.KindKV, Body: batch.Append(nil)}
 }
 
 // consumerCommand returns a command of consumerWorkload that leaves the options as they are.
@@ -107,7 +87,7 @@ func (w *lifecycleWorkload) lifecycleCommands(now record.Micros) []command.Comma
 		defaults := state.DefaultRetention{Seconds: w.rng.Int64N(9), Bytes: w.rng.Int64N(2000)}
 		return append(commands, command.Command{Kind: command.KindKV, Body: defaults.Command().Append(nil)})
 	}
-	return append(commands, w.register(pickOne(w.rng, "s", "s", "t")))
+	return append(commands, registerCmd(pickOne(w.rng, "s", "s", "t")))
 }
 
 // noteResults counts the effects of a raft entry that the leader has applied.
@@ -167,7 +147,7 @@ func runLifecycle(t *testing.T, seed uint64, count int, seen map[string]int) (en
 		}
 		switch {
 		case i == 0:
-			commands = []command.Command{w.register("s")}
+			commands = []command.Command{registerCmd("s")}
 		case i == configureAt:
 			commands = append(commands, w.configure("a"), w.configure("b"))
 		case i > configureAt:

@@ -10,7 +10,7 @@ import (
 )
 
 // A retired sink no longer mirrors a queue, and may never list its lost ranges. Such a sink cannot
-// hold back the removal of empty partitions, because a sink that was renamed stays retired forever.
+// hold back the removal of empty partitions, because it may stay retired forever.
 // But each removed partition would then leave a lost range behind, without a limit.
 //
 // So once a retired sink has lost more than maxNamedLosses records of a queue, the ranges of each

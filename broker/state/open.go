@@ -88,7 +88,6 @@ func Load(opts Options) (*State, error) {
 		turns:          newTurns(runtime.GOMAXPROCS(0)),
 		timerQueues:    make(map[*queue]struct{}),
 		timerScheduled: make(chan struct{}, 1),
-		inheritances:   make(map[queueName][]*inheritance),
 		deleting:       make(map[record.QueueID]*queue),
 		deleteDue:      make(chan struct{}, 1),
 		sweepDue:       make(chan struct{}, 1),
@@ -234,7 +233,6 @@ func (s *State) load() error {
 		{table: tableDropped, read: s.loadDropped},
 		{table: tableIDs, read: s.loadDedupMarker},
 		{table: tableLost, read: s.loadLost},
-		{table: tableInheritance, read: s.loadInheritance},
 	} {
 		if err := s.loadTable(t.table, t.read); err != nil {
 			return err
@@ -421,7 +419,7 @@ func (s *State) loadHidden(key, value []byte) error {
 		return err
 	}
 	if err == nil {
-		_, q.holds, err = decodeHidden(value)
+		q.holds, err = decodeHidden(value)
 	}
 	if err == nil {
 		s.hideQueue(q)

@@ -74,7 +74,11 @@ func (s *State) ScanRegisteredTenants(fn func(tenant [16]byte)) error {
 func (r *Reader) RegistrationOps(
 	tenant [16]byte, change func(sinkapi.Registrations) sinkapi.Registrations,
 ) ([]kv.Op, error) {
-	current, err := r.sinkReader(tenant).readRegistrations()
+	return r.sinkReader(tenant).registrationOps(change)
+}
+
+func (r sinkReader) registrationOps(change func(sinkapi.Registrations) sinkapi.Registrations) ([]kv.Op, error) {
+	current, err := r.readRegistrations()
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +89,7 @@ func (r *Reader) RegistrationOps(
 	op := kv.Op{
 		Kind:     kv.Delete,
 		NS:       registrationNamespace,
-		Key:      uuid.UUID(tenant).String(),
+		Key:      uuid.UUID(r.tenant).String(),
 		Expect:   &current.version,
 		Required: true,
 	}

@@ -97,11 +97,6 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	if !rules.Enabled() && len(q.removed.Kept) == 0 {
 		return p, nil
 	}
-	// Remove nothing while a renamed sink's lost ranges are being copied (inheritance.go), because
-	// a removal could change the ranges.
-	if len(reader.s.inheritances[q.name()]) > 0 {
-		return p, nil
-	}
 	if p.sinks, err = reader.sinksOf(q.config.Name); err != nil {
 		return p, err
 	}
@@ -122,16 +117,9 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 
 // planHidden describes what may be removed from a deleted queue: everything except the windows that
 // were open at the delete and are still open. The losses of the other sinks were recorded at the
-// delete. While a renamed sink's losses are being copied (inheritance.go), all windows stay,
-// because the copy may have to read them.
+// delete.
 func (q *queue) planHidden(reader sinkReader) (p removalPlan, err error) {
 	p.before = q.removed.Below
-	if len(reader.s.inheritances[q.name()]) > 0 {
-		for _, hold := range q.holds {
-			p.frozen = append(p.frozen, hold.window)
-		}
-		return p, nil
-	}
 	sinks, err := reader.sinksOf(q.config.Name)
 	for _, s := range sinks {
 		if slices.Contains(q.holds, windowHold{sink: s.Name, window: s.Open}) {

@@ -2,6 +2,7 @@ package state
 
 import (
 	"context"
+	"errors"
 	"net/url"
 	"slices"
 	"strings"
@@ -149,11 +150,8 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 	in, err := sinkapi.ParseIntentWithoutColumns(value)
 	if err == nil && (in.K == k+1 || !known) {
 		s.Open = retention.Span{From: s.Position, To: in.End}
-		return s, true, nil
 	}
-	mirrored, err := r.formerPosition(name, queue, k)
-	s.Position = max(s.Position, mirrored)
-	return s, true, err
+	return s, true, nil
 }
 
 // Sinks returns the progress of the sinks that cover the named queue, or have ever mirrored it.
@@ -180,16 +178,43 @@ func (r sinkReader) readPointer(base string) (end record.Micros, known bool, err
 
 // sinkKeyPrefix returns the key prefix of the entries of a sink and a queue.
 func sinkKeyPrefix(sink, queue string) string {
-	return sinkPrefix + sink + ":" + record.EscapeName(queue) + ":"
+	return sinkEntryPrefix(sink) + record.EscapeName(queue) + ":"
 }
+
+// sinkEntryPrefix returns the key prefix of all entries of a sink.
+func sinkEntryPrefix(sink string) string { return sinkPrefix + sink + ":" }
 
 // parsePointerKey returns the sink and the queue of a commit pointer. ok is false for any other key.
 func parsePointerKey(key string) (sink, queue string, ok bool) {
-	base, isPointer := strings.CutSuffix(key, "committed")
-	sink, rest, hasSink := strings.Cut(strings.TrimPrefix(base, sinkPrefix), ":")
-	escaped, hasQueue := strings.CutSuffix(rest, ":")
+	base, isPointer := strings.CutSuffix(key, ":committed")
+	sink, escaped, hasQueue := strings.Cut(strings.TrimPrefix(base, sinkPrefix), ":")
 	queue, err := url.PathUnescape(escaped)
-	return sink, queue, isPointer && hasSink && hasQueue && err == nil
+	return sink, queue, isPointer && hasQueue && strings.HasPrefix(key, sinkPrefix) && err == nil
+}
+
+// ScanPointers calls fn with each commit pointer of a sink, without its columns, and with the
+// version of its entry. A pointer that cannot be read is passed as the zero value.
+func (s *State) ScanPointers(
+	tenant [16]byte, sink string, fn func(queue string, p sinkapi.Pointer, version uint64) error,
+) error {
+	return s.ScanDocuments(tenant, SinkNamespace, sinkEntryPrefix(sink), func(_ *Reader, e kv.Entry) error {
+		_, queue, ok := parsePointerKey(e.Key)
+		if !ok {
+			return nil
+		}
+		p, _ := sinkapi.ParsePointerWithoutColumns(e.Value)
+		return fn(queue, p, e.Version)
+	})
+}
+
+// HasCommitted reports whether a sink has the commit pointer of any queue. If so, the search usually
+// ends at the first queue. Otherwise it reads up to three entries per queue.
+func (r *Reader) HasCommitted(tenant [16]byte, sink string) (bool, error) {
+	err := r.sinkReader(tenant).scanEntries(sink, func(e kv.Entry) error { return refuseCommitted(sink, e) })
+	if _, committed := errors.AsType[sinkapi.Refusal](err); committed {
+		return true, nil
+	}
+	return false, err
 }
 
 // RecentlyMirrored returns the sorted names of a tenant's deleted queues of which a sink has
@@ -220,7 +245,7 @@ func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 		if !ok {
 			continue
 		}
-		if err := tx.handlePointer(sinkID{tenant: tenant, name: sink}, queue, ops[i].Kind == kv.Put); err != nil {
+		if err := tx.handlePointer(sinkID{tenant: tenant, name: sink}, queue); err != nil {
 			return err
 		}
 		if err := tx.releaseHidden(tenant, queue); err != nil {
@@ -232,9 +257,9 @@ func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 
 // handlePointer updates a sink's lost ranges (lost.go) after an operation on its commit pointer. If
 // the pointer commits a window, the ranges that the window has listed are deleted. A pointer that
-// was written without an intent comes from a resume. A resume deletes no range, because no manifest
-// has listed the ranges yet.
-func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) error {
+// was written without an intent comes from a resume or a rewind. These delete no range, because no
+// manifest has listed the ranges yet.
+func (tx *transaction) handlePointer(sink sinkID, queue string) error {
 	reader := tx.sinkReader(sink.tenant)
 	base := sinkKeyPrefix(sink.name, queue)
 	pointerValue, err := reader.get(base + "committed")
@@ -247,15 +272,10 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 	}
 	pointer, pointerErr := sinkapi.ParsePointerWithoutColumns(pointerValue)
 	intent, intentErr := sinkapi.ParseIntentWithoutColumns(intentValue)
-	switch {
-	case pointerErr != nil:
+	if pointerErr != nil || intentErr != nil || intent.K != pointer.K {
 		return nil
-	case intentErr == nil && intent.K == pointer.K:
-		return tx.deleteLostRanges(sink, queue, pointer.End)
-	case intentValue == nil && written:
-		return tx.inheritAtResume(sink, queue, pointer.End)
 	}
-	return nil
+	return tx.deleteLostRanges(sink, queue, pointer.End)
 }
 
 // releaseHidden removes what is left of deleted queues with this name, unless an open

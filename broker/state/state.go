@@ -119,9 +119,7 @@ type State struct {
 	deleteDue chan struct{}             // see DeleteDue
 	sweepDue  chan struct{}             // see SweepDue
 
-	losses lossIndex
-	// inheritances has the unfinished copies of a renamed sink's losses, oldest first.
-	inheritances  map[queueName][]*inheritance
+	losses        lossIndex
 	registrations sync.Map // caches the registrationEntry of each tenant
 
 	unflushed atomic.Int64 // bytes of raft entries applied since the last flush began

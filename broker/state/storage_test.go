@@ -192,7 +192,7 @@ func TestMeasuringAgainReadsNothing(t *testing.T) {
 
 func TestRetentionDropsExpiredIDsOfIdleQueues(t *testing.T) {
 	const hour = record.Micros(3600_000_000)
-	n := newLargeBoundedNode(t)
+	n := newLargeNode(t)
 	next := uint32(0)
 	push := func(n *node, at record.Micros, queue, message string) {
 		n.apply(at, pushCmd(&next, 0, item{queue: queue, partition: "p", messages: []string{message}}))

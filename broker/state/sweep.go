@@ -4,7 +4,6 @@ package state
 //   - A million consumer leases expire together.
 //   - A configure command ends a million delivery delays.
 //   - A sink commits a window that reports a million lost ranges of offsets (lost.go).
-//   - A renamed sink inherits a million lost ranges.
 //
 // The remaining work is part of the state, and the leader proposes sweep commands until the work is
 // done.
@@ -19,9 +18,6 @@ type sweepEffect struct{}
 
 func (sweepEffect) apply(tx *transaction) (any, error) {
 	if err := tx.s.coordinator.Wake(tx.consumers(), maxSweep); err != nil {
-		return nil, err
-	}
-	if err := tx.sweepInheritance(); err != nil {
 		return nil, err
 	}
 	if next := tx.s.losses.nextSweep(); next != nil {
@@ -41,14 +37,10 @@ func (s *State) DeleteDue() <-chan struct{} { return s.deleteDue }
 // announceWork signals SweepDue and DeleteDue if work remains. It runs after each raft entry, under
 // the write lock.
 func (s *State) announceWork() {
-	for _, q := range s.deleting {
-		if !s.deletionWaits(q) {
-			signal(s.deleteDue)
-			break
-		}
+	if len(s.deleting) > 0 {
+		signal(s.deleteDue)
 	}
-	isDue := len(s.losses.sweeps) > 0 || len(s.inheritances) > 0 ||
-		s.coordinator.IsWaking() || s.coordinator.HasExpired(s.meta.now, s.meta.ttlNow)
+	isDue := len(s.losses.sweeps) > 0 || s.coordinator.IsWaking() || s.coordinator.HasExpired(s.meta.now, s.meta.ttlNow)
 	if isDue {
 		signal(s.sweepDue)
 	}

@@ -287,20 +287,6 @@ func TestDeleteContinuesFromASnapshot(t *testing.T) {
 	requireSameEntries(t, n, follower)
 }
 
-func TestResumeInheritsTheLossesOfAnUnfinishedDelete(t *testing.T) {
-	n, next := newLargeNode(t), uint32(0)
-	n.apply(1, registerCmd("s"), startCmd("s"), pointerCmd(1, 2))
-	n.apply(10, pushToEach(&next, 0, 3))
-	limited := command.Delete{Tenant: tenantOne, Queue: "q", MaxAppends: 1}
-	n.apply(10, command.Command{Kind: command.KindDelete, Body: limited.Append(nil)})
-	n.apply(10, sinkPointerCmd("renamed", 1, 2))
-	n.read(func(r *state.Reader) {
-		if got := r.Losses(tenantOne, "renamed", "q").Records; got != 3 {
-			t.Errorf("the new name has %d lost records, want 3", got)
-		}
-	})
-}
-
 func TestEntryMakesAtMost4096DeadLetters(t *testing.T) {
 	const count = 4100
 	n, next := newLargeNode(t), uint32(0)

@@ -21,8 +21,7 @@ type transaction struct {
 	frames map[*queue][]segment.Frame // appended to the segments at the end of the raft entry
 	order  []*queue                   // the keys of the frames map, in order of first use
 
-	counterReadBytes int    // see maxCounterReadBytes
-	inheritBudget    uint64 // lost ranges and appends that renames and resumes may still visit
+	counterReadBytes int // see maxCounterReadBytes
 
 	touched []*queue // queues whose transaction IDs may have to be moved to pebble
 
@@ -35,7 +34,7 @@ type transaction struct {
 }
 
 func (s *State) begin() *transaction {
-	return &transaction{s: s, batch: s.db.NewBatch(), inheritBudget: maxSweep}
+	return &transaction{s: s, batch: s.db.NewBatch()}
 }
 
 // now returns the timestamp of the current command.

@@ -66,7 +66,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:     "sink",
 		Aliases: []string{"sinks"},
-		Short:   "List, tune and unregister sinks, and acknowledge their losses",
+		Short:   "List, tune, move and unregister sinks, and acknowledge their losses",
 		Example: "  queen sink list",
 	}
 	list := withJSON(&cobra.Command{
@@ -97,6 +97,8 @@ func newSinkCommand(environ []string) *cobra.Command {
 	parent.AddCommand(
 		withBroker(environ, list, listSinks),
 		withBroker(environ, concurrency, overrideConcurrency),
+		newMoveCommand(environ),
+		newRemirrorCommand(environ),
 		withBroker(environ, unregister, unregisterSink),
 		newAcknowledgeCommand(environ),
 	)

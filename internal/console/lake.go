@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -289,6 +290,13 @@ func (s *snapshot) addBacklogs(c *sinkCheck, run *runningSink, now record.Micros
 		}
 		if c.paused || b.Paused {
 			m.State = StatePaused
+		}
+		if b.Paused {
+			dirs := sinkapi.QueueDirectories(c.registration.Lake, c.tenant, b.Queue)
+			p := newProblem(CauseRemirror, "The directories of queue %.256q are %s.", b.Queue, strings.Join(dirs, ", "))
+			p.Sink = c.name
+			problems.add(p, c.tenant, 0, b.Queue)
+			m.Problem = cmp.Or(m.Problem, p)
 		}
 		p := c.lagProblem(b, run, now)
 		if p == nil || stale != nil {

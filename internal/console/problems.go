@@ -36,6 +36,7 @@ const (
 	CauseBucketUnreachable Cause = "bucket_unreachable"
 	CauseBucketError       Cause = "bucket_error"
 	CauseLakeAhead         Cause = "lake_ahead"
+	CauseLakeMismatch      Cause = "lake_mismatch"
 	CauseSinkSettings      Cause = "sink_settings"
 	CauseSinkCrashed       Cause = "sink_crashed"
 	CauseSinkStalled       Cause = "sink_stalled"
@@ -46,6 +47,7 @@ const (
 	CauseBackfill          Cause = "backfill"
 	CauseTableBehind       Cause = "table_behind"
 	CauseIceberg           Cause = "iceberg"
+	CauseRemirror          Cause = "remirror"
 	CauseRecordsLost       Cause = "records_lost"
 	CauseMissingQueue      Cause = "missing_queue"
 )
@@ -110,6 +112,9 @@ var causes = append([]causeSpec{
 	{CauseBucketError, SeverityError, "Bucket error", "The bucket returns errors",
 		"Look for the cause in the store's log or on its status page. The sink keeps retrying, and catches up " +
 			"by itself.", "#uploads-rejected"},
+	{CauseLakeMismatch, SeverityError, "Other lake", "A node's settings name another lake or sink than the cluster",
+		"The node serves clients, but mirrors nothing. Give every node the same sink name, endpoint, bucket and " +
+			"prefix. To change the lake after the first commit, then run `queen sink move`.", "#another-lake-or-name"},
 	{CauseLakeAhead, SeverityError, "Lake ahead", "The lake is ahead of the broker",
 		"The queue is stopped so that it overwrites nothing. After a restore, run `queen lake resume`. " +
 			"If another broker writes to this prefix, give each broker its own prefix.", "#lake-ahead-of-the-broker"},
@@ -128,6 +133,10 @@ var causes = append([]causeSpec{
 	{CauseUnclaimed, SeverityError, "Not selected", "No node mirrors a registered queue",
 		"Add the queue to QUEEN_S3_QUEUES, and restart the nodes. If it should no longer be mirrored, run `%s`.",
 		"#registered-but-not-mirrored"},
+	{CauseRemirror, SeverityWarning, "Paused", "A queue waits to be mirrored again",
+		"Empty the queue's directories in the lake. The sink starts by itself once they are empty, but no earlier " +
+			"than about two and a half minutes after `queen sink remirror`. Retention goes on meanwhile.",
+		"#paused-queue"},
 	{CauseRecordsLost, SeverityError, "Records lost", "Records were removed before they were mirrored",
 		"The manifests list the records under `lost`. Unless the queue was deleted, retention removed them: " +
 			"make the retention longer than the longest outage of the sink. An operator then clears this " +

@@ -119,7 +119,9 @@ func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 	if s.Bucket.Err != nil {
 		problems = append(problems, diagnose(s.Tenant, s.Bucket.Err))
 	}
-	if s.Error != "" {
+	if s.Health.Reason == status.ReasonMismatch {
+		problems = append(problems, newProblem(CauseLakeMismatch, "%s", s.Error))
+	} else if s.Error != "" {
 		problems = append(problems, newProblem(CauseSinkSettings, "%s", s.Error))
 	}
 	switch s.Health.Reason {

@@ -36,6 +36,21 @@ func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, since r
 	})
 }
 
+// checkSinkName rejects settings that give a lake another name than its sink has. Before that sink's
+// first commit, the new name counts as a correction.
+func (tx *transaction) checkSinkName(tenant uuid.UUID, spec sinkapi.SinkSpec) error {
+	registered, err := tx.reader.Registrations(tenant)
+	owner, found := registered.FindLake(spec.Lake)
+	if !found || owner.Name == spec.Name {
+		return err
+	}
+	committed, err := tx.reader.HasCommitted(tenant, owner.Name)
+	if _, taken := registered.Find(spec.Name); committed || taken {
+		return CodeConflict.Errorf("sink: %v", owner.RefuseName())
+	}
+	return err
+}
+
 func (tx *transaction) unregister(tenant uuid.UUID) error {
 	return tx.changeRegistrations(tenant, func(sinkapi.Registrations) sinkapi.Registrations { return nil })
 }

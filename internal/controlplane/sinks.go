@@ -231,6 +231,9 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	case row.Enabled == req.enabled && bytes.Equal(row.Config, req.config):
 		return row.response(c.Slug), nil
 	}
+	if err := tx.checkSinkName(c.BrokerTenant, cfg.Spec()); err != nil {
+		return resp, err
+	}
 	row.Enabled = req.enabled
 	row.Config = req.config
 	row.UpdatedAt = max(tx.reader.SafeTime(), row.UpdatedAt+1)

@@ -242,12 +242,11 @@ func (n *Node) connectionLimit() int {
 	return shares.ClientConns
 }
 
-// startSink starts the sink once this node is ready, and returns when the node stops.
+// startSink starts the sink once this node is ready, unless the node stops first.
 func (n *Node) startSink() {
 	select {
 	case <-n.ready:
 		n.sink.start()
-		n.keepSinkRegistered()
 	case <-n.stopping:
 	}
 }

@@ -80,25 +80,6 @@ func (n *Node) registerSinksInCluster() {
 	}
 }
 
-// keepSinkRegistered registers this node's sink again whenever an operator has unregistered it.
-// That can happen through another node, which does not know that this node still runs the sink.
-// keepSinkRegistered returns when the node stops.
-func (n *Node) keepSinkRegistered() {
-	cfg := n.opts.Config.Sink
-	if cfg == nil || !cfg.HasQueues() || n.opts.Config.Cluster == nil {
-		return
-	}
-	ctx, cancel := n.untilStopping()
-	defer cancel()
-	log := logline.Named(n.opts.Log, "queen")
-	for retry.Sleep(ctx, time.Second) == nil {
-		if !n.registrations().Covers(cfg.Spec()) && n.broker.RegisterSink(ctx, cfg.Tenant, cfg.Spec()) == nil {
-			log.Warn().Str("sink", cfg.Name).
-				Msg("registered the sink again, because this node still runs it: change its settings first")
-		}
-	}
-}
-
 // registrations returns the sinks of the default tenant.
 func (n *Node) registrations() (registered sinkapi.Registrations) {
 	// Read fails only if the state is closed or has failed, which is reported elsewhere.

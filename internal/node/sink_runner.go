@@ -47,7 +47,7 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 		return sink.Options{
 			Config:  cfg,
 			Log:     b.Log(cfg.Tenant),
-			KV:      b.KV(cfg.Tenant),
+			Binder:  b.Binder(cfg.Tenant),
 			Applied: b.LocalKV(cfg.Tenant),
 			Queues:  b.Queues(cfg.Tenant, cfg.Name),
 			Now:     n.opts.Now,

@@ -134,3 +134,13 @@ func (o *ownershipChecker) check(sim *simulation) {
 		}
 	}
 }
+
+// faultyBinder gives a sink a faultyKV.
+type faultyBinder struct {
+	sinkapi.Binder
+	proc *process
+}
+
+func (b faultyBinder) KV(binding sinkapi.Binding) sinkapi.KV {
+	return faultyKV{KV: b.Binder.KV(binding), proc: b.proc}
+}

@@ -180,7 +180,7 @@ func (proc *process) runSink(ctx context.Context) {
 	s, err := sink.New(sink.Options{
 		Config:  cfg,
 		Log:     previewLog{Log: proc.broker.Log(record.DefaultTenant), proc: proc},
-		KV:      faultyKV{KV: proc.broker.KV(record.DefaultTenant), proc: proc},
+		Binder:  faultyBinder{Binder: proc.broker.Binder(record.DefaultTenant), proc: proc},
 		Applied: proc.broker.LocalKV(record.DefaultTenant),
 		Queues:  proc.broker.Queues(record.DefaultTenant, sinkName),
 		Now:     stages.Now(time.Now),

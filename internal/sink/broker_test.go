@@ -430,3 +430,12 @@ func (b memBody) Records() iter.Seq2[record.Record, error] {
 		}
 	}
 }
+
+// fixedBinder accepts all settings. Package broker tests the real Binder.
+type fixedBinder struct{ kv sinkapi.KV }
+
+func (b fixedBinder) KV(sinkapi.Binding) sinkapi.KV { return b.kv }
+
+func (fixedBinder) Bind(_ context.Context, req sinkapi.BindRequest) (sinkapi.Binding, error) {
+	return sinkapi.Binding{Name: req.Spec.Name, Location: req.Spec.Location()}, nil
+}

@@ -258,15 +258,15 @@ func TestChangedSettings(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
 		<-l.ended
-		l = w.start(func(c *config.Sink) { c.Compression, c.Align, c.Prefix = "gzip", "day", "new" })
+		l = w.start(func(c *config.Sink) { c.Compression, c.Align = "gzip", "day" })
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
 		var kinds []string
 		for _, key := range w.s3.Keys() {
-			kinds = append(kinds, key[:strings.IndexByte(key, '/')]+" "+key[strings.LastIndexByte(key, '.'):])
+			kinds = append(kinds, fmt.Sprint(key[strings.LastIndexByte(key, '.'):], " ", strings.Contains(key, "hour=")))
 		}
-		if got := strings.Join(kinds, ", "); got != "new .json, new .gz, queen .json, queen .zst" {
+		if got := strings.Join(kinds, ", "); got != ".json false, .json false, .zst true, .gz false" {
 			t.Errorf("objects: %s", got)
 		}
 		l.stop()

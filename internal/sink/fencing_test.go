@@ -133,7 +133,7 @@ func TestLostLeaseAbortsTheUpload(t *testing.T) {
 }
 
 // A build with another encoder first writes its encoder into the intent. It then waits for
-// requestDeadline, so that the old owner's requests have ended, before it redoes the window.
+// sinkapi.RequestDeadline, so that the old owner's requests have ended, before it redoes the window.
 func TestAnotherEncoder(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -154,7 +154,7 @@ func TestAnotherEncoder(t *testing.T) {
 		before := w.requests("put")
 		elapse(time.Second)
 		l = w.start(nil)
-		elapse(requestDeadline - time.Second)
+		elapse(sinkapi.RequestDeadline - time.Second)
 		if n := w.requests("put"); n != before {
 			t.Errorf("%d requests before the deadline of the old owner's had passed", n-before)
 		}
@@ -223,7 +223,7 @@ func (w *fixture) rewritten() (rewrittenIntent, *process) {
 // afterwards.
 func (r rewrittenIntent) waits(l *process) {
 	r.t.Helper()
-	for time.Since(r.startedAt) < requestDeadline-time.Second {
+	for time.Since(r.startedAt) < sinkapi.RequestDeadline-time.Second {
 		elapse(time.Second)
 		if n := r.requests("put"); n != r.puts {
 			r.t.Fatalf("put %v after the intent was rewritten", time.Since(r.startedAt))

@@ -34,9 +34,7 @@ func findUnexplained(ctx context.Context, history upload.History, p commit.Posit
 	if p.Redo == nil {
 		return history.AnyAfter(ctx, p.K, p.At)
 	}
-	pinned := history
-	pinned.Prefix = p.Redo.Prefix
-	if key, err := pinned.Conflict(ctx, p.Redo.K, p.Redo); key != "" || err != nil {
+	if key, err := history.Conflict(ctx, p.Redo.K, p.Redo); key != "" || err != nil {
 		return key, err
 	}
 	return history.AnyAfter(ctx, p.Redo.K, p.Redo.End)
@@ -69,17 +67,15 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 	if committed > 0 {
 		position = fmt.Sprintf("has committed only up to window %d", committed)
 	}
-	resume, setting := "queen lake resume", "QUEEN_S3_SINK"
+	resume := "queen lake resume"
 	if o.cfg.Tenant != record.DefaultTenant {
 		resume += " --tenant " + o.cfg.Tenant
-		setting = "the setting sink"
 	}
 	return &blockedError{err: fmt.Errorf(
 		"the bucket already holds windows of queue %q (%s), but this broker %s: after a restore or a loss of data, "+
 			"run `%s` to continue after the lake's last window; "+
-			"if the sink was renamed to %q, change %s back or run that command; "+
-			"if the lake belongs to another broker, use another QUEEN_S3_PREFIX",
-		o.name, key, position, resume, o.cfg.Name, setting)}
+			"if the lake belongs to another broker or sink, use another QUEEN_S3_PREFIX",
+		o.name, key, position, resume)}
 }
 
 // Resume finds the queues whose lake is ahead of the broker, and moves their commit pointers to the
@@ -161,7 +157,7 @@ func (s *Sink) resumeQueue(
 		CommittedAtMs: s.now().UnixMilli(),
 		Columns:       last.LakeColumns(),
 	}
-	pointer.Series = pointer.NextSeries(sinkapi.NewLocation(s.cfg.Endpoint, s.cfg.Bucket, s.cfg.Prefix), sinkapi.OriginResume)
+	pointer.Series = pointer.NextSeries(s.bound.binding.Load().Location, sinkapi.OriginResume)
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
 	err = s.listSkipped(ctx, result, history, limits, position.Position, last)
@@ -207,6 +203,9 @@ func (s *Sink) findResumePoint(
 	case last.End > safe:
 		return nil, fmt.Errorf("the lake ends at %s, which is ahead of the broker's clock, %s, "+
 			"so new records would be skipped: correct the clock or wait, then resume again", last.End.ISO(), safe.ISO())
+	case last.Sink != s.cfg.Name:
+		return nil, fmt.Errorf("the lake belongs to sink %q, not to %q: use that name, or a new prefix",
+			last.Sink, s.cfg.Name)
 	}
 	return last, nil
 }

@@ -96,7 +96,7 @@ func TestRedoKeepsTheIntent(t *testing.T) {
 		<-l.ended
 		w.broker.push("orders", "p", 5)
 		elapse(time.Minute)
-		l = w.start(func(c *config.Sink) { c.Compression, c.Align, c.Prefix = "gzip", "day", "new" })
+		l = w.start(func(c *config.Sink) { c.Compression, c.Align = "gzip", "day" })
 		w.drainAndAudit(l)
 	})
 }
@@ -169,7 +169,8 @@ func TestShortReadFailsTheWindow(t *testing.T) {
 		defer cancel()
 		l := &process{w: w, cancel: cancel, ended: make(chan struct{})}
 		s, err := New(Options{
-			Config: cfg, Log: &shortLog{fakeBroker: w.broker}, KV: w.broker.kv, Applied: w.broker.kv, Queues: w.broker,
+			Config: cfg, Log: &shortLog{fakeBroker: w.broker}, Binder: fixedBinder{kv: w.broker.kv},
+			Applied: w.broker.kv, Queues: w.broker,
 			Now:    time.Now,
 			Logger: zerolog.New(&w.logs), Dial: l.dial, Abort: l.kill,
 		})

@@ -60,9 +60,9 @@ func TestPerPartition(t *testing.T) {
 // each record is in the bucket once, and each key has one content. Later windows use the new
 // settings.
 func TestRedoAcrossSettings(t *testing.T) {
-	set := func(format, compression, layout, align, prefix string) func(*config.Sink) {
+	set := func(format, compression, layout, align string) func(*config.Sink) {
 		return func(c *config.Sink) {
-			c.Format, c.Layout, c.Align, c.Prefix = format, layout, align, prefix
+			c.Format, c.Layout, c.Align = format, layout, align
 			c.ParquetCodec = "zstd"
 			if format == "jsonl" {
 				c.Compression = compression
@@ -73,30 +73,28 @@ func TestRedoAcrossSettings(t *testing.T) {
 		point    string
 		from, to func(*config.Sink)
 	}{
-		{"mid_upload", set("jsonl", "zstd", "merged", "hour", "queen"),
-			set("jsonl", "zstd", "per-partition", "hour", "queen")},
-		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour", "queen"),
-			set("jsonl", "zstd", "merged", "hour", "queen")},
-		{"mid_upload", set("jsonl", "none", "per-partition", "day", "queen"),
-			set("jsonl", "gzip", "per-partition", "day", "queen")},
-		{"mid_upload", set("jsonl", "gzip", "per-partition", "none", "queen"),
-			set("jsonl", "gzip", "per-partition", "day", "queen")},
-		{"mid_upload", set("jsonl", "none", "per-partition", "hour", "queen"),
-			set("jsonl", "none", "per-partition", "hour", "new/place")},
-		{"mid_upload", set("jsonl", "none", "merged", "day", "queen"),
-			set("jsonl", "zstd", "per-partition", "none", "new")},
-		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour", "old/place"),
-			set("jsonl", "gzip", "merged", "day", "queen")},
-		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour", "queen"),
-			set("parquet", "zstd", "per-partition", "hour", "queen")},
-		{"mid_upload", set("parquet", "zstd", "per-partition", "day", "queen"),
-			set("jsonl", "none", "merged", "hour", "queen")},
-		{"after_intent", set("jsonl", "gzip", "per-partition", "day", "queen"),
-			set("jsonl", "none", "merged", "hour", "new")},
-		{"after_upload", set("jsonl", "zstd", "per-partition", "hour", "queen"),
-			set("jsonl", "none", "merged", "day", "new")},
-		{"before_commit", set("jsonl", "none", "merged", "none", "queen"),
-			set("jsonl", "gzip", "per-partition", "hour", "new")},
+		{"mid_upload", set("jsonl", "zstd", "merged", "hour"),
+			set("jsonl", "zstd", "per-partition", "hour")},
+		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour"),
+			set("jsonl", "zstd", "merged", "hour")},
+		{"mid_upload", set("jsonl", "none", "per-partition", "day"),
+			set("jsonl", "gzip", "per-partition", "day")},
+		{"mid_upload", set("jsonl", "gzip", "per-partition", "none"),
+			set("jsonl", "gzip", "per-partition", "day")},
+		{"mid_upload", set("jsonl", "none", "merged", "day"),
+			set("jsonl", "zstd", "per-partition", "none")},
+		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour"),
+			set("jsonl", "gzip", "merged", "day")},
+		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour"),
+			set("parquet", "zstd", "per-partition", "hour")},
+		{"mid_upload", set("parquet", "zstd", "per-partition", "day"),
+			set("jsonl", "none", "merged", "hour")},
+		{"after_intent", set("jsonl", "gzip", "per-partition", "day"),
+			set("jsonl", "none", "merged", "hour")},
+		{"after_upload", set("jsonl", "zstd", "per-partition", "hour"),
+			set("jsonl", "none", "merged", "day")},
+		{"before_commit", set("jsonl", "none", "merged", "none"),
+			set("jsonl", "gzip", "per-partition", "hour")},
 	} {
 		t.Run(fmt.Sprint(i, " ", c.point), func(t *testing.T) {
 			withFixture(t, func(w *fixture) {

@@ -25,11 +25,9 @@ import (
 const (
 	// maxKVKey is the longest key that the KV store accepts, in bytes.
 	maxKVKey = 512
-	// requestDeadline is how long an S3 request of a previous owner may still be in flight.
-	requestDeadline = 120 * time.Second
 )
 
-// output is where and how a sink writes windows. Only slowQueues ever changes.
+// output is where and how a sink writes windows. Only slowQueues changes while the sink serves.
 type output struct {
 	*env
 	client   *s3client.Client
@@ -262,10 +260,11 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *st
 		Ledger:             cur.ledger,
 		WindowLock:         commit.NewWindowLock(),
 		Output:             o.spec,
-		MaxRequestDuration: requestDeadline,
+		MaxRequestDuration: sinkapi.RequestDeadline,
 		Columns:            func() []sinkapi.Column { return o.currentInfo(cur).Columns },
 		Uploads:            o,
 		ResolveIntent:      o.adaptIntent,
+		Moved:              o.reportMoved,
 		Crash:              o.crashPoint,
 		Memory:             memory,
 		BeforeWindow: func(ctx context.Context, w stages.Window) error {
@@ -285,15 +284,17 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *st
 // FindUpload implements commit.UploadFinder.
 func (o *queueOutput) FindUpload(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
 	in := job.Intent
-	if in.Bucket != o.spec.Bucket || in.Endpoint != o.spec.Endpoint {
-		keys, _ := upload.DataPattern(in, o.cfg.Tenant, o.name) // adaptIntent has already checked for this error
-		o.status.BucketChanged(in.K, in.Endpoint+"/"+in.Bucket, keys)
-	}
 	up, ok, err := upload.FindUploaded(ctx, o.leasedClient(), o.identity(o.name), in)
 	if ok {
 		o.status.UploadFound(in.K)
 	}
 	return up, ok, err
+}
+
+// reportMoved logs that an earlier attempt at a window may have left objects in another lake.
+func (o *queueOutput) reportMoved(begun sinkapi.Intent) {
+	keys, _ := upload.DataPattern(begun, o.cfg.Tenant, o.name) // adaptIntent has already checked for this error
+	o.status.BucketChanged(begun.K, begun.Endpoint+"/"+begun.Bucket, keys)
 }
 
 // checkName rejects a queue name that is too long for object keys or KV keys (contract B9).
@@ -320,32 +321,11 @@ func (o *queueOutput) checkEncryptionKey(info sinkapi.QueueInfo) error {
 	return nil
 }
 
-// start returns where mirroring of the queue starts.
-//
-// It fails if the sink has been renamed on another node. The old and the new name have separate
-// sink leases, so two nodes could write the first window at once. Later windows need no such check.
-// The renamed sink finds the earlier windows in the bucket, and stops the queue until an operator
-// resumes it.
-func (o *queueOutput) start() (record.Micros, error) {
-	at, err := o.catalog.Start(o.name)
-	if errors.Is(err, sinkapi.ErrRenamed) {
-		err = fmt.Errorf("queue %q: %w, so its old name starts no new queue: use the same name on every node",
-			o.name, err)
-		return 0, &commit.Error{Kind: commit.Fatal, Err: err}
-	}
-	return at, err
-}
-
 // beforeWindow checks that the bucket does not have the window yet, unless the window repeats an
 // earlier attempt. If the bucket is not responding, beforeWindow first waits for a response. It
 // does not wait if the window already holds memory, because that would delay other sinks.
 func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMemory bool) error {
 	o.status.Enter(status.Intent)
-	if w.K == 1 && w.Reason != stages.Redo {
-		if _, err := o.start(); err != nil {
-			return err
-		}
-	}
 	if !holdsMemory {
 		if err := o.bucket.waitUntilResponsive(ctx); err != nil || w.Reason == stages.Redo {
 			return err

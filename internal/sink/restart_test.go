@@ -207,7 +207,7 @@ func TestStartLine(t *testing.T) {
 	cfg := settings("http://s3.example")
 	cfg.SSE, cfg.SSEKMSKeyID = "aws:kms", "arn:key/1234abcd"
 	s, err := New(Options{
-		Config: cfg, Log: newFakeBroker(), KV: newFakeBroker().kv, Applied: newFakeBroker().kv, Queues: newFakeBroker(),
+		Config: cfg, Log: newFakeBroker(), Binder: fixedBinder{}, Applied: newFakeBroker().kv, Queues: newFakeBroker(),
 		Now:    time.Now,
 		Logger: zerolog.New(&b),
 	})

@@ -424,14 +424,18 @@ func TestResumeRestartsAQueueWhoseUnfinishedWindowWasRemoved(t *testing.T) {
 	})
 }
 
-func TestRenamedSinkIsNamedAsACause(t *testing.T) {
+// A sink was unregistered, and another name was then given to its lake. That name does not know which
+// records the first name has lost, so it must not continue the lake.
+func TestResumeRefusesTheLakeOfAnotherSink(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.crashAt("after_commit")
+		w.broker.unregisterAll()
 		l := w.start(func(c *config.Sink) { c.Name = "renamed" })
 		defer l.stop()
 		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
-		if message := l.queue("orders").LastError.Message; !strings.Contains(message, `sink was renamed to "renamed"`) {
-			t.Error(message)
+		resp, err := l.s.Resume(w.t.Context(), sinkapi.ResumeRequest{AcceptLoss: true})
+		if err != nil || len(resp.Queues) != 1 || !strings.Contains(resp.Queues[0].Error, `belongs to sink "default"`) {
+			t.Errorf("%+v, %v", resp, err)
 		}
 	})
 }

@@ -18,6 +18,7 @@ import (
 // Delays before the next attempt.
 const (
 	missingDelay    = 5 * time.Second
+	pausedDelay     = 5 * time.Second
 	failedDelay     = time.Minute
 	maxHandoffDelay = 250 * time.Millisecond
 )
@@ -71,6 +72,7 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 	var (
 		held      *heldError
 		blocked   *blockedError
+		paused    *pausedError
 		panicked  *stages.PanicError
 		unknown   *encode.UnknownError
 		commitErr *commit.Error
@@ -85,6 +87,9 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 	case errors.As(err, &held):
 		q.status.HeldBy(held.holder)
 		return suspend(scheduler.Forever)
+	case errors.As(err, &paused):
+		q.status.Paused(paused)
+		return suspend(pausedDelay)
 	case errors.As(err, &blocked):
 		q.status.Blocked(blocked)
 		return suspend(failedDelay)

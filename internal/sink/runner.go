@@ -245,7 +245,12 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	} else {
 		ledger = commit.NewLedger(q.lease, info, ledgerListener{q: q})
 	}
-	position, err := ledger.Recover(ctx, q.out.start)
+	position, err := ledger.Recover(ctx, func() (record.Micros, error) { return q.catalog.Start(q.name) })
+	if err == nil && position.Paused {
+		if err = q.out.checkEmptied(ctx); err == nil {
+			err = ledger.Unpause(ctx)
+		}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("recover queue %q: %w", q.name, err)
 	}

@@ -50,7 +50,7 @@ const urgentInterval = 500 * time.Millisecond
 type Options struct {
 	Config *config.Sink
 	Log    sinkapi.Log
-	KV     sinkapi.KV
+	Binder sinkapi.Binder // gives access to the KV store
 	Queues sinkapi.Queues
 	// Applied reads this node's copy of the KV store. It lets the sink watch the leases of other
 	// nodes without writing to the raft log.
@@ -77,6 +77,7 @@ type Options struct {
 // Sink mirrors the queues of one tenant into one bucket.
 type Sink struct {
 	*env
+	bound     *boundKV
 	reporter  *status.Reporter
 	output    *output
 	pool      *scheduler.Pool
@@ -108,8 +109,8 @@ func New(opts Options) (*Sink, error) {
 // newSink returns a sink that continues the counters and errors in history.
 func newSink(opts Options, history status.History) (*Sink, error) {
 	cfg := opts.Config
-	if cfg == nil || opts.Log == nil || opts.KV == nil || opts.Applied == nil || opts.Queues == nil || opts.Now == nil {
-		return nil, errors.New("the options Config, Log, KV, Applied, Queues and Now are required")
+	if cfg == nil || opts.Log == nil || opts.Binder == nil || opts.Applied == nil || opts.Queues == nil || opts.Now == nil {
+		return nil, errors.New("the options Config, Log, Binder, Applied, Queues and Now are required")
 	}
 	if opts.Rand == nil {
 		opts.Rand = rand.Reader
@@ -122,11 +123,12 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		return nil, err
 	}
 	lifecycle := newLifecycle()
+	bound := newBoundKV(opts.Binder)
 	s := &Sink{
 		env: &env{
 			cfg:     cfg,
 			log:     opts.Log,
-			kv:      timeoutKV{KV: opts.KV},
+			kv:      timeoutKV{KV: bound},
 			catalog: opts.Queues,
 			now:     opts.Now,
 			random:  random,
@@ -139,6 +141,7 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 			},
 			lifecycle: lifecycle,
 		},
+		bound:  bound,
 		pool:   scheduler.NewPool(queueLimits(opts.MaxConns), lifecycle.abortOnPanic),
 		queues: &queueSet{byName: map[string]*queueRunner{}},
 		done:   make(chan struct{}),
@@ -229,8 +232,16 @@ func (s *Sink) Run(ctx context.Context) error {
 
 	serving, stop := s.untilDrain(ctx)
 	defer stop()
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	watching, stopWatching := context.WithCancel(ctx)
+	defer stopWatching()
 	var reachable bool
 	s.lifecycle.abortOnPanic("probe", func() {
+		if !s.waitForBinding(serving) {
+			return
+		}
+		watcher.Go(func() { s.lifecycle.abortOnPanic("binding", func() { s.watchBinding(watching) }) })
 		// While the bucket is unreachable, keep adding queues, so that the status and the metrics
 		// show them as waiting.
 		reachable = s.output.bucket.waitForBucket(serving, func() { s.addNewQueues() })

@@ -2,6 +2,7 @@ package sink
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -32,7 +33,8 @@ func (e *crashError) Unwrap() error { return e.err }
 
 // Supervisor runs a sink, and replaces it when a component that serves all queues panics. A sink
 // recovers all its state from the KV store, so a new sink is as good as a new process, and the
-// broker keeps running. (A panic in a single queue only suspends that queue.)
+// broker keeps running. (A panic in a single queue only suspends that queue.) The supervisor also
+// replaces a sink whose name has been bound to another lake.
 type Supervisor struct {
 	opts Options
 
@@ -59,6 +61,12 @@ func (v *Supervisor) Run(ctx context.Context) error {
 	for crashes := 0; ; crashes++ {
 		s := v.current()
 		err := runSink(ctx, s)
+		if errors.Is(err, errRebound) {
+			if restarted, err := v.restart(ctx, s, 0); !restarted {
+				return err
+			}
+			continue
+		}
 		crash, ok := err.(*crashError) //nolint:errorlint // a wrapped one comes from a sink that is stuck
 		if !ok {
 			return err
@@ -66,7 +74,8 @@ func (v *Supervisor) Run(ctx context.Context) error {
 		if s.now().Sub(s.lifecycle.started) >= stableUptime {
 			crashes = 0
 		}
-		if restarted, err := v.restart(ctx, s, crash, backoff.Delay(crashes)); !restarted {
+		s.reporter.Crashed(crash, backoff.Delay(crashes))
+		if restarted, err := v.restart(ctx, s, backoff.Delay(crashes)); !restarted {
 			return err
 		}
 	}
@@ -114,9 +123,8 @@ func runSink(ctx context.Context, s *Sink) error {
 	}
 }
 
-// restart replaces a crashed sink after a delay, unless a drain begins or ctx ends first.
-func (v *Supervisor) restart(ctx context.Context, s *Sink, crash *crashError, delay time.Duration) (bool, error) {
-	s.reporter.Crashed(crash, delay)
+// restart replaces a sink after a delay, unless a drain begins or ctx ends first.
+func (v *Supervisor) restart(ctx context.Context, s *Sink, delay time.Duration) (bool, error) {
 	select {
 	case <-time.After(delay):
 	case <-v.drained:
@@ -130,7 +138,7 @@ func (v *Supervisor) restart(ctx context.Context, s *Sink, crash *crashError, de
 	}
 	next, err := newSink(v.opts, s.reporter.History())
 	if err != nil {
-		return false, fmt.Errorf("restart after a panic (%w): %w", crash, err)
+		return false, fmt.Errorf("restart the sink: %w", err)
 	}
 	v.sink = next
 	return true, nil

@@ -26,7 +26,7 @@ const (
 	publishInterval = time.Second
 	// idleCheckInterval is how often an idle table's version hint is checked. The hint is the
 	// object that names the latest version, and a delayed PUT can set it back to an older version.
-	// The first check comes sooner, after requestDeadline, when any delayed PUT has normally
+	// The first check comes sooner, after sinkapi.RequestDeadline, when any delayed PUT has normally
 	// arrived.
 	idleCheckInterval = time.Hour
 	// tableDrainTimeout limits publishing at shutdown. The next owner does the rest.
@@ -73,7 +73,7 @@ type tableRunner struct {
 	// quietSince is the time since which this node has held the lease and had nothing to publish. It
 	// is zero until the first step after a claim.
 	quietSince time.Time
-	// settled means that the hint was checked requestDeadline after quietSince, so that no delayed
+	// settled means that the hint was checked sinkapi.RequestDeadline after quietSince, so that no delayed
 	// PUT can set it back any more.
 	settled bool
 }
@@ -197,7 +197,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	case wasPending || compacted || !caughtUp || t.quietSince.IsZero():
 		t.quietSince = out.now()
 	}
-	t.settled = responsible && started.Sub(t.quietSince) >= requestDeadline
+	t.settled = responsible && started.Sub(t.quietSince) >= sinkapi.RequestDeadline
 	switch {
 	case err != nil:
 		t.sleepLocked(out.backoff.Delay(t.failures))
@@ -216,7 +216,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 		case !responsible:
 			t.task.Idle()
 		case !t.settled:
-			t.sleepLocked(t.untilCompaction(requestDeadline - out.now().Sub(t.quietSince)))
+			t.sleepLocked(t.untilCompaction(sinkapi.RequestDeadline - out.now().Sub(t.quietSince)))
 		default: // check at a random time, because thousands of queues may have been claimed at once
 			t.sleepLocked(t.untilCompaction(time.Duration((1 - out.random()/2) * float64(idleCheckInterval))))
 		}

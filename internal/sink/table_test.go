@@ -213,7 +213,7 @@ func TestLastWindowsArePublished(t *testing.T) {
 // and its position.
 func (w *fixture) checkTableClosed(records int64) {
 	w.t.Helper()
-	elapse(time.Minute + requestDeadline)
+	elapse(time.Minute + sinkapi.RequestDeadline)
 	w.checkTable(records)
 	if keys := strings.Join(w.broker.kv.Keys(), " "); strings.Contains(keys, ":lease") || strings.Contains(keys, "open") {
 		w.t.Errorf("left behind: %s", keys)
@@ -338,7 +338,7 @@ func TestIdleTableHasNoGoroutineAndRepairsItsHint(t *testing.T) {
 		l.waitForTable(1)
 		l.mirror(1)
 		l.waitForTable(2)
-		for _, wait := range []time.Duration{requestDeadline + time.Second, idleCheckInterval} {
+		for _, wait := range []time.Duration{sinkapi.RequestDeadline + time.Second, idleCheckInterval} {
 			w.s3.Put(hintKey, []byte("1")) // a delayed PUT sets the hint back to version 1
 			elapse(wait)
 			w.checkTable(2)
@@ -382,7 +382,7 @@ func TestHintIsRepairedAfterALatePutOfTheFormerOwner(t *testing.T) {
 		defer former.stall.end()
 		elapse(50 * time.Second)
 		w.checkTable(1)
-		elapse(requestDeadline - 49*time.Second)
+		elapse(sinkapi.RequestDeadline - 49*time.Second)
 		w.checkTable(2)
 	})
 }
@@ -392,7 +392,7 @@ func TestFormerOwnerDoesNotRetryAnOldHint(t *testing.T) {
 		former, owner := w.takeOverDuringHintPut(fakes3.Rule{Delay: 5 * time.Second, Status: 503, Code: "SlowDown"})
 		defer owner.stop()
 		defer former.stop()
-		elapse(requestDeadline + time.Second) // the owner's next check is half an hour away, or more
+		elapse(sinkapi.RequestDeadline + time.Second) // the owner's next check is half an hour away, or more
 		former.stall.end()
 		elapse(time.Minute)
 		w.checkTable(2)

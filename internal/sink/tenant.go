@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -230,7 +231,7 @@ func (t *tenantSink) report() status.SinkReport {
 	if t.opts != nil {
 		report.Source = "cp"
 		report.Cluster = status.NullString(settings.Cluster)
-		report.Error = status.NullString(problem)
+		report.Error = cmp.Or(status.NullString(problem), report.Error)
 	}
 	return report
 }

@@ -15,6 +15,7 @@ import (
 // that is removed before the sink has read it is listed as lost (contract S10).
 
 // Registration is what the log knows about a configured sink (docs/reference/formats.md section 8).
+// It binds the sink's name to one lake: see Binder.
 type Registration struct {
 	Name     string `json:"name"`
 	Endpoint string `json:"endpoint"`
@@ -27,11 +28,11 @@ type Registration struct {
 	// Iceberg means that the covered queues must be published as tables. Like a selected queue, it
 	// stays registered when a node starts without it.
 	Iceberg bool `json:"iceberg,omitempty"`
-	// Formerly has up to eight earlier names of the sink that writes to this lake, oldest first.
-	Formerly []string `json:"formerly,omitempty"`
+	// Aliases has up to eight other endpoints that have served the lake's newest manifest.
+	Aliases []string `json:"aliases,omitempty"`
 }
 
-const maxFormerNames = 8
+const maxAliases = 8
 
 // Selection is a set of queues that were added to a sink at the same time.
 type Selection struct {
@@ -84,9 +85,15 @@ func (r Registration) Coverage(queue string) (c Coverage, ok bool) {
 // Location returns the lake that the sink is bound to.
 func (r Registration) Location() Location { return Location{Endpoint: r.Endpoint, Lake: r.Lake} }
 
-// WritesTo reports whether the sink has this endpoint and lake.
-func (r Registration) WritesTo(endpoint, lake string) bool {
-	return r.Endpoint == endpoint && r.Lake == lake
+// Accepts reports whether a node with this sink name and location may mirror.
+func (r Registration) Accepts(name string, l Location) bool {
+	knownEndpoint := l.Endpoint == r.Endpoint || slices.Contains(r.Aliases, l.Endpoint)
+	return name == r.Name && l.Lake == r.Lake && knownEndpoint
+}
+
+// RefuseName returns the error for a sink with another name and the same lake.
+func (r Registration) RefuseName() Refusal {
+	return Refusef("%s belongs to sink %q: use that name, or a new prefix", r.Lake, r.Name)
 }
 
 // SinkSpec is the part of a sink's settings that is registered.
@@ -99,7 +106,11 @@ type SinkSpec struct {
 	Iceberg              bool
 }
 
-// Registrations are the sinks of one tenant, sorted by name. The methods never modify the receiver.
+// Location returns the lake in the settings.
+func (s SinkSpec) Location() Location { return Location{Endpoint: s.Endpoint, Lake: s.Lake} }
+
+// Registrations are the sinks of one tenant, sorted by name. No two have the same name or the same
+// Lake. The methods never modify the receiver.
 type Registrations []Registration
 
 // Find returns the registration of a sink.
@@ -111,25 +122,85 @@ func (rs Registrations) Find(sink string) (Registration, bool) {
 	return rs[i], true
 }
 
+// FindLake returns the registration of the sink that is bound to a lake, given as s3://bucket/prefix.
+func (rs Registrations) FindLake(lake string) (Registration, bool) {
+	i := slices.IndexFunc(rs, func(r Registration) bool { return r.Lake == lake })
+	if i < 0 {
+		return Registration{}, false
+	}
+	return rs[i], true
+}
+
+// Match returns the registration that a node's settings refer to: the one with the same name, or
+// else the one with the same lake. Settings with another name and another lake describe another sink.
+func (rs Registrations) Match(spec SinkSpec) (Registration, bool) {
+	if r, found := rs.Find(spec.Name); found {
+		return r, true
+	}
+	return rs.FindLake(spec.Lake)
+}
+
 // Add registers a sink at the time now. Queues that were covered before stay covered, because other
-// nodes may still run with earlier settings.
+// nodes may still run with earlier settings. A queue that is covered already keeps its Since, and
+// its start can only change from latest to earliest.
 //
-// A queue that is covered already keeps its Since, and its start can only change from latest to
-// earliest. If a registered sink with another name writes to the same lake, the sink counts as
-// renamed, and the new registration replaces the old.
+// If spec matches a registration, that registration gets the queues, but keeps its name and its
+// lake. So no record is skipped while the two differ, whichever of them turns out to be right.
 func (rs Registrations) Add(spec SinkSpec, now record.Micros) Registrations {
-	old, _ := rs.Find(spec.Name)
-	spec.Iceberg = spec.Iceberg || old.Iceberg
-	others, covered := rs.split(spec)
+	r, covered := rs.configure(spec)
 	maps.Copy(covered, covered.selectedBy(spec, now))
-	return others.with(rs.newRegistration(spec, covered))
+	r.Selections = covered.selections()
+	return rs.without(r.Name).with(r)
 }
 
 // Replace is like Add, but the result has only this sink, and covers only the queues that spec
 // selects. Use Replace for settings that supersede all earlier settings.
 func (rs Registrations) Replace(spec SinkSpec, now record.Micros) Registrations {
-	_, covered := rs.split(spec)
-	return Registrations{rs.newRegistration(spec, covered.selectedBy(spec, now))}
+	r, covered := rs.configure(spec)
+	r.Selections = covered.selectedBy(spec, now).selections()
+	r.Iceberg = spec.Iceberg
+	return Registrations{r}
+}
+
+// configure returns the registration that matches spec, or a new one, with the settings of spec
+// other than the queues. covered is what the registration has covered so far.
+func (rs Registrations) configure(spec SinkSpec) (r Registration, covered coverageByQueue) {
+	r, found := rs.Match(spec)
+	if !found {
+		r = Registration{Name: spec.Name, Endpoint: spec.Endpoint, Lake: spec.Lake}
+	}
+	r.Wait = spec.Wait
+	r.Iceberg = r.Iceberg || spec.Iceberg
+	covered = coverageByQueue{}
+	covered.addAll(r)
+	return r, covered
+}
+
+// Rebind gives a registered sink another name or location. It returns a Refusal if another sink has
+// that name or that lake.
+func (rs Registrations) Rebind(sink, name string, to Location) (Registrations, error) {
+	r, _ := rs.Find(sink)
+	others := rs.without(sink)
+	if other, taken := others.Match(SinkSpec{Name: name, Lake: to.Lake}); taken {
+		return nil, other.RefuseName()
+	}
+	if r.Location() != to {
+		r.Aliases = nil
+	}
+	r.Name = name
+	r.Endpoint = to.Endpoint
+	r.Lake = to.Lake
+	return others.with(r), nil
+}
+
+// AddAlias adds another endpoint of a sink's lake, unless the sink has moved away from that lake.
+func (rs Registrations) AddAlias(sink string, lake Location, endpoint string) Registrations {
+	r, found := rs.Find(sink)
+	if !found || r.Location() != lake || slices.Contains(r.Aliases, endpoint) {
+		return rs
+	}
+	r.Aliases = append(slices.Clip(r.Aliases[max(0, len(r.Aliases)+1-maxAliases):]), endpoint)
+	return rs.without(sink).with(r)
 }
 
 // Remove unregisters a sink. If queue is not empty, Remove takes only that queue out of the sink's
@@ -140,7 +211,7 @@ func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bo
 	if !found {
 		return rs, false
 	}
-	rest = slices.DeleteFunc(slices.Clone(rs), func(r Registration) bool { return r.Name == sink })
+	rest = rs.without(sink)
 	if queue == "" {
 		return rest, true
 	}
@@ -161,65 +232,30 @@ func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bo
 // RemoveTables ends the registration of a sink's Iceberg tables. found is false if the sink has
 // none.
 func (rs Registrations) RemoveTables(sink string) (rest Registrations, found bool) {
-	rest = slices.Clone(rs)
-	for i, r := range rest {
-		if r.Name == sink && r.Iceberg {
-			rest[i].Iceberg = false
-			return rest, true
-		}
+	r, _ := rs.Find(sink)
+	if !r.Iceberg {
+		return rs, false
 	}
-	return rs, false
+	r.Iceberg = false
+	return rs.without(sink).with(r), true
 }
 
-// split finds the registrations with the same name or the same lake as spec, and returns their
-// combined coverage. others has the remaining registrations.
-func (rs Registrations) split(spec SinkSpec) (others Registrations, covered coverageByQueue) {
-	covered = coverageByQueue{}
-	for _, r := range rs {
-		if r.Name == spec.Name || r.WritesTo(spec.Endpoint, spec.Lake) {
-			covered.addAll(r)
-		} else {
-			others = append(others, r)
-		}
-	}
-	return others, covered
-}
-
-func (rs Registrations) newRegistration(spec SinkSpec, covered coverageByQueue) Registration {
-	var formerly []string
-	for _, r := range rs {
-		if !r.WritesTo(spec.Endpoint, spec.Lake) {
-			continue
-		}
-		for _, name := range append(slices.Clip(r.Formerly), r.Name) {
-			if name != spec.Name {
-				formerly = append(formerly, name)
-			}
-		}
-	}
-	return Registration{
-		Name:       spec.Name,
-		Endpoint:   spec.Endpoint,
-		Lake:       spec.Lake,
-		Wait:       spec.Wait,
-		Selections: covered.selections(),
-		Iceberg:    spec.Iceberg,
-		Formerly:   formerly[max(0, len(formerly)-maxFormerNames):],
-	}
-}
-
-// Covers reports whether all queues of spec are covered, even if the sink has since been renamed.
+// Covers reports whether the registration that matches spec covers the queues and tables of spec.
 func (rs Registrations) Covers(spec SinkSpec) bool {
-	if r, found := rs.Find(spec.Name); found && spec.Iceberg && !r.Iceberg {
+	if r, _ := rs.Match(spec); spec.Iceberg && !r.Iceberg {
 		return false
 	}
-	_, covered := rs.split(spec)
+	_, covered := rs.configure(spec)
 	_, all := covered[allQueues]
 	isMissing := func(key string) bool {
 		_, ok := covered[key]
 		return !ok
 	}
 	return all || !slices.ContainsFunc(selectedKeys(spec.All, spec.Queues), isMissing)
+}
+
+func (rs Registrations) without(sink string) Registrations {
+	return slices.DeleteFunc(slices.Clone(rs), func(r Registration) bool { return r.Name == sink })
 }
 
 func (rs Registrations) with(r Registration) Registrations {

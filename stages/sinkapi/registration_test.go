@@ -19,8 +19,8 @@ func TestRegistrationsKeepTheTimeAtWhichAQueueWasFirstSelected(t *testing.T) {
 		{"add s lake1 latest c", "s: a latest 0, b earliest 1, *,c latest 4"},
 		{"remove s *", "s: a latest 0, b earliest 1, c latest 4"},
 		{"add other lake2 latest a", "other: a latest 7; s: a latest 0, b earliest 1, c latest 4"},
-		{"add renamed lake1 latest a", "other: a latest 7; renamed: a latest 0, b earliest 1, c latest 4"},
-		{"replace renamed lake3 latest c,d", "renamed: c latest 4, d latest 9"},
+		{"add renamed lake1 latest a", "other: a latest 7; s: a latest 0, b earliest 1, c latest 4"},
+		{"replace s lake3 latest c,d", "s: c latest 4, d latest 9"},
 		{"replace new lake4 latest c", "new: c latest 10"},
 		{"remove new c", ""},
 	} {

@@ -120,8 +120,7 @@ type Queues interface {
 	// records. It is cheap enough to be polled.
 	Urgent() []UrgentQueue
 	// Start returns where mirroring of a queue starts, according to the sink's registration. The
-	// result is record.Beginning if no record is to be skipped. Start fails with ErrRenamed if a
-	// sink with another name has taken over the lake.
+	// result is record.Beginning if no record is to be skipped.
 	Start(name string) (record.Micros, error)
 	// UnreportedLosses returns the records of a queue that were removed before the sink read them,
 	// and that no committed window lists yet.
@@ -229,8 +228,6 @@ type LocalKV interface {
 var (
 	// ErrOutcomeUnknown means that a write may or may not have been applied: read the entries back.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
-	// ErrRenamed means that a sink's registration was replaced by one with another name.
-	ErrRenamed = errors.New("the sink was renamed")
 	// ErrNoIntent means that an intent is not applied on this node yet, or is already committed.
 	ErrNoIntent = errors.New("intent not open on this node")
 )

@@ -25,9 +25,10 @@ type Health struct {
 // Reason says why a queue is not being mirrored; docs/reference/status.md says what to do.
 type Reason string
 
-// The reasons. The first four affect every queue of a sink.
+// The reasons. The first five affect every queue of a sink.
 const (
 	ReasonSettings  Reason = "settings"  // PhaseError, or unusable settings that add queues
+	ReasonMismatch  Reason = "mismatch"  // the cluster has another lake for this name, or another name for this lake
 	ReasonBucket    Reason = "bucket"    // the bucket has not been reachable since the start
 	ReasonCrashed   Reason = "crashed"   // the sink is waiting to restart after a panic
 	ReasonStalled   Reason = "stalled"   // safeTime does not advance on this node
@@ -64,6 +65,8 @@ func (r *Reporter) newHealthCheck() *healthCheck {
 	switch {
 	case r.phase == PhaseBackoff:
 		c.sinkReason = ReasonCrashed
+	case r.mismatch != nil:
+		c.sinkReason = ReasonMismatch
 	case r.awaitsBucketLocked():
 		c.sinkReason = ReasonBucket
 	case now.Sub(r.advancedAt) > minLagLimit:

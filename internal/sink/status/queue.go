@@ -31,13 +31,16 @@ const (
 	Missing   State = "missing"
 	Crashed   State = "crashed"
 	Released  State = "released"
+	Paused    State = "paused"
 )
 
 func (s State) writing() bool { return s == Intent || s == Upload || s == Commit }
 
 // exempt reports whether the state is exempt from the limit on the lake lag. This node is not
 // expected to mirror a queue in such a state.
-func (s State) exempt() bool { return s == Held || s == Fenced || s == Missing || s == Drained }
+func (s State) exempt() bool {
+	return s == Held || s == Fenced || s == Missing || s == Drained || s == Paused
+}
 
 // Source provides the values of a queue that have to be polled, because no event reports their
 // changes. Its methods are called with no lock held.
@@ -82,7 +85,6 @@ type Queue struct {
 	lostAt     time.Time // when the last window with lost records was committed
 
 	failedCheckpoint uint64 // last window whose checkpoint could not be written
-	bucketWarning    uint64 // last window for which a changed bucket was logged
 }
 
 // checkpoint is the last checkpoint of a queue.
@@ -218,14 +220,10 @@ func (q *Queue) Fetched(err error) {
 	})
 }
 
-// BucketChanged logs, once per window, that an earlier attempt may have left keys in oldBucket.
+// BucketChanged logs that an earlier attempt at window k may have left keys in oldBucket.
 func (q *Queue) BucketChanged(k uint64, oldBucket, keys string) {
-	var previous uint64
-	q.update(func() { previous, q.bucketWarning = q.bucketWarning, k })
-	if previous != k {
-		q.logWarn().Uint64("k", k).Str("left_in", oldBucket).Str("key", keys).
-			Msg("the window being redone was begun in another bucket; its objects there are orphaned")
-	}
+	q.logWarn().Uint64("k", k).Str("left_in", oldBucket).Str("key", keys).
+		Msg("the window being redone was begun in another bucket; its objects there are orphaned")
 }
 
 // UploadFound reports that window k needs no new upload.
@@ -354,6 +352,21 @@ func (q *Queue) HeldBy(holder string) {
 	q.update(func() { q.disownLocked(Held, holder) })
 	if _, ok := q.reporter.throttle.allow("held "+q.name, longInterval); ok {
 		q.logInfo().Str("owner", holder).Msg("another node owns this queue; it is left alone")
+	}
+}
+
+// Paused reports that the queue waits to be mirrored again. why names an object that is in the way.
+func (q *Queue) Paused(why error) {
+	var first bool
+	q.update(func() {
+		first = q.lastError == nil || q.lastError.Message != why.Error()
+		q.state = Paused
+		q.stopped = false
+		q.through = record.Beginning
+		q.setErrorLocked(why)
+	})
+	if first {
+		q.logWarn().AnErr("why", why).Msg("queue paused")
 	}
 }
 

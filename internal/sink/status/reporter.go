@@ -83,6 +83,7 @@ type Reporter struct {
 	restartDelay time.Duration
 	probedAt     time.Time
 	probeErr     error
+	mismatch     error         // see Mismatched
 	polledAt     time.Time     // when discovery last polled the log successfully
 	safeTime     record.Micros // as last observed
 	advancedAt   time.Time     // when safeTime was last seen to change
@@ -211,6 +212,20 @@ func (r *Reporter) Crashed(err error, delay time.Duration) {
 		line = line.Bytes("stack", p.Stack)
 	}
 	line.Msg("S3 sink panicked, restarting; no data lost; please report this bug")
+}
+
+// Mismatched reports that the sink mirrors nothing, because its settings contradict the name or the
+// lake that the cluster has. A nil error ends that state.
+func (r *Reporter) Mismatched(err error) {
+	r.mu.Lock()
+	r.mismatch = err
+	r.mu.Unlock()
+	if err == nil {
+		return
+	}
+	if _, ok := r.throttle.allow("mismatch", longInterval); ok {
+		r.log.Error().AnErr("why", err).Msg("the settings of the sink differ from the cluster's")
+	}
 }
 
 // Probed reports the result of a bucket probe.

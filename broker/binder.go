@@ -1,0 +1,253 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"queen/broker/command"
+	"queen/broker/kv"
+	"queen/broker/state"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// announcementPrefix begins the KV key of an announcement. The escaped name of the node follows.
+const announcementPrefix = "settings:"
+
+// announcement is the KV entry in which a running node says which sink its settings describe. The
+// entry expires when the node stops. Announcements only decide when a binding changes; the fence
+// keeps a node that was wrongly taken for stopped from doing harm.
+type announcement struct {
+	Instance string `json:"instance"`
+	Name     string `json:"name"`
+	sinkapi.Location
+}
+
+// binder implements sinkapi.Binder.
+type binder struct {
+	broker    *Broker
+	tenant    [16]byte
+	tenantErr error // set if the tenant name is not a UUID
+}
+
+// Binder returns the Binder for the sinks of one tenant. The broker must be open.
+func (b *Broker) Binder(tenant string) sinkapi.Binder {
+	id, err := parseTenantID(tenant)
+	return &binder{broker: b, tenant: id, tenantErr: err}
+}
+
+// KV implements sinkapi.Binder.
+func (b *binder) KV(binding sinkapi.Binding) sinkapi.KV {
+	fence := kv.Op{
+		Kind:     kv.Check,
+		NS:       sinkNamespace,
+		Key:      state.FenceKey(binding.Name),
+		Expect:   &binding.Fence,
+		Required: true,
+	}
+	return &replicatedKV{propose: b.broker.Propose, tenant: b.tenant, tenantErr: b.tenantErr, fence: &fence}
+}
+
+// isDefault reports whether the sinks come from the nodes' environment, and not from the control
+// plane. The control plane registers its sinks itself, and their settings cannot differ by mistake.
+func (b *binder) isDefault() bool { return b.tenant == uuid.MustParse(record.DefaultTenant) }
+
+// Bind implements sinkapi.Binder.
+func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Binding, error) {
+	if b.tenantErr != nil {
+		return sinkapi.Binding{}, b.tenantErr
+	}
+	if err := b.announce(ctx, req); err != nil {
+		return sinkapi.Binding{}, fmt.Errorf("announce the settings of the sink: %w", err)
+	}
+	spec := req.Spec
+	for ctx.Err() == nil {
+		var registered sinkapi.Registrations
+		binding := sinkapi.Binding{Name: spec.Name, Location: spec.Location()}
+		err := b.broker.state.Read(func(r *state.Reader) error {
+			fence, _, err := r.Document(b.tenant, sinkNamespace, state.FenceKey(spec.Name))
+			if err == nil {
+				binding.Fence = fence.Version
+				registered, err = r.Registrations(b.tenant)
+			}
+			return err
+		})
+		switch r, found := registered.Match(spec); {
+		case err != nil:
+		case b.isDefault() && !registered.Covers(spec):
+			// An operator has unregistered the sink through a node that does not run it.
+			if err = b.broker.RegisterSink(ctx, record.DefaultTenant, spec); err == nil {
+				b.broker.opts.Log.Warn().Str("sink", spec.Name).
+					Msg("registered the sink again, because this node still runs it: change its settings first")
+			}
+		case !found: // the control plane has deleted the sink, which may still finish its windows
+			return binding, nil
+		case r.Accepts(spec.Name, spec.Location()):
+			binding.Location = r.Location()
+			return binding, nil
+		default:
+			err = b.resolve(ctx, r, req)
+			if refusal, ok := errors.AsType[sinkapi.Refusal](err); ok {
+				err = &sinkapi.MismatchError{Registered: r, Configured: spec, Remedy: string(refusal)}
+			}
+		}
+		if err != nil {
+			return sinkapi.Binding{}, err
+		}
+	}
+	return sinkapi.Binding{}, context.Cause(ctx)
+}
+
+// announce writes the node's announcement if that has changed, or if a third of its TTL has passed.
+func (b *binder) announce(ctx context.Context, req sinkapi.BindRequest) error {
+	key := announcementPrefix + record.EscapeName(req.Instance)
+	value, err := sinkapi.MarshalEntry(announcement{Instance: req.Instance, Name: req.Spec.Name, Location: req.Spec.Location()})
+	if err != nil {
+		return err
+	}
+	stored, err := (&localKV{state: b.broker.state, tenant: b.tenant}).Entries(ctx, []string{key})
+	if err != nil || (len(stored) == 1 && slices.Equal(stored[0].Value, value) && stored[0].TTL > req.TTL*2/3) {
+		return err
+	}
+	store := replicatedKV{propose: b.broker.Propose, tenant: b.tenant}
+	_, _, err = store.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpPut, Key: key, Value: value, TTL: req.TTL}})
+	return err
+}
+
+// resolve changes a registration so that it accepts a node's settings, or returns a sinkapi.Refusal.
+func (b *binder) resolve(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) error {
+	spec := req.Spec
+	var committed bool
+	err := b.broker.state.Read(func(rd *state.Reader) (err error) {
+		committed, err = rd.HasCommitted(b.tenant, r.Name)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if committed && spec.Name != r.Name {
+		return r.RefuseName()
+	}
+	var reason string
+	if committed && spec.Lake == r.Lake {
+		if reason, err = b.addAlias(ctx, r, req); reason == "" {
+			return err
+		}
+	}
+	if committed && b.isDefault() {
+		return sinkapi.Refusef("%scorrect QUEEN_S3_ENDPOINT, QUEEN_S3_BUCKET and QUEEN_S3_PREFIX, and restart this node; "+
+			"or, to change the lake, give every node the new settings and run `queen sink move %s`", reason, r.Name)
+	}
+	target, err := b.broker.agreedSettings(b.tenant, r)
+	if err != nil {
+		return err
+	}
+	if target.Name != spec.Name || target.Lake != spec.Lake { // this node's own announcement has expired
+		return sinkapi.Refusal("the other nodes have other settings: give every node the same settings")
+	}
+	return b.broker.rebind(ctx, b.tenant, r, spec.Name, spec.Location(), !b.isDefault())
+}
+
+// addAlias registers a node's endpoint as another way to reach the lake, if the endpoint serves the
+// newest committed manifest. Otherwise it returns the reason, as the beginning of a remedy.
+func (b *binder) addAlias(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) (string, error) {
+	queue, pointer, err := b.broker.newestCommit(b.tenant, r.Name, func(p sinkapi.Pointer) bool {
+		return !p.Rewound() && p.Series.Location == r.Location()
+	})
+	if err != nil {
+		return "", err
+	}
+	if pointer.K == 0 {
+		return "the lake has no manifest yet that would show that both endpoints are one store; ", nil
+	}
+	switch served, err := req.Serves(ctx, queue, pointer); {
+	case err != nil:
+		return "", sinkapi.Refusef("check the endpoint and the credentials, because this node cannot read "+
+			"the newest manifest: %v", err)
+	case !served:
+		return fmt.Sprintf("this node's endpoint does not serve the newest manifest, %s; ", pointer.Manifest), nil
+	}
+	add := func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
+		return rs.AddAlias(r.Name, r.Location(), req.Spec.Endpoint)
+	}
+	return "", b.broker.changeRegistrations(ctx, uuid.UUID(b.tenant).String(), add)
+}
+
+// agreedSettings returns the name and the lake that the running nodes have instead of those of a
+// registration. It returns a sinkapi.Refusal if the nodes differ, or if a node still mirrors to the
+// registered lake. Nodes that run another sink, or none, do not count.
+func (b *Broker) agreedSettings(tenant [16]byte, r sinkapi.Registration) (announcement, error) {
+	var nodes []announcement
+	err := b.state.ScanDocuments(tenant, sinkNamespace, announcementPrefix, func(_ *state.Reader, e kv.Entry) error {
+		var a announcement
+		if json.Unmarshal(e.Value, &a) == nil && (a.Name == r.Name || a.Lake == r.Lake) {
+			nodes = append(nodes, a)
+		}
+		return nil
+	})
+	if err != nil {
+		return announcement{}, err
+	}
+	if len(nodes) == 0 {
+		return announcement{}, sinkapi.Refusef("no node runs sink %q: start the nodes with the new settings", r.Name)
+	}
+	var described []string
+	agreed := true
+	for _, a := range nodes {
+		described = append(described, fmt.Sprintf("%s has sink %q with %s", a.Instance, a.Name, a.Describe()))
+		agreed = agreed && a.Name == nodes[0].Name && a.Lake == nodes[0].Lake && !r.Accepts(a.Name, a.Location)
+	}
+	if !agreed {
+		return announcement{}, sinkapi.Refusef("the lake and the name change only when all running nodes have "+
+			"the new settings (%s): restart each node that has the wrong settings", strings.Join(described, "; "))
+	}
+	return nodes[0], nil
+}
+
+// rebind binds a sink to another name or lake. Unless move is set, the sink must have no commit.
+func (b *Broker) rebind(
+	ctx context.Context, tenant [16]byte, r sinkapi.Registration, name string, to sinkapi.Location, move bool,
+) error {
+	c := command.Rebind{
+		Tenant: tenant,
+		From:   command.SinkBinding{Name: r.Name, Endpoint: r.Endpoint, Lake: r.Lake},
+		To:     command.SinkBinding{Name: name, Endpoint: to.Endpoint, Lake: to.Lake},
+		Move:   move,
+	}
+	if err := refusalOf(b.Propose(ctx, command.KindRebind, c.Append(nil))); err != nil {
+		return err
+	}
+	b.opts.Log.Warn().Stringer("tenant", uuid.UUID(tenant)).Str("sink", name).Str("lake", to.Describe()).
+		Str("previous_sink", r.Name).Str("previous_lake", r.Location().Describe()).Msg("the sink has a new lake or name")
+	return nil
+}
+
+// refusalOf returns the error of a command whose result is nil or a sinkapi.Refusal.
+func refusalOf(result any, err error) error {
+	refusal, _ := result.(error)
+	return cmp.Or(err, refusal)
+}
+
+// newestCommit returns the commit pointer that a sink has written last, out of those that keep
+// accepts. K is 0 if there is none.
+func (b *Broker) newestCommit(
+	tenant [16]byte, sink string, keep func(sinkapi.Pointer) bool,
+) (queue string, newest sinkapi.Pointer, err error) {
+	var version uint64
+	err = b.state.ScanPointers(tenant, sink, func(name string, p sinkapi.Pointer, v uint64) error {
+		if v > version && keep(p) {
+			queue = name
+			newest = p
+			version = v
+		}
+		return nil
+	})
+	return queue, newest, err
+}

@@ -1,0 +1,172 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"queen/broker/command"
+	"queen/broker/state"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// MoveSink binds a sink of the default tenant to the lake that all running nodes have in their
+// settings. If the request cannot be carried out, the error is a sinkapi.Refusal. After any other
+// error, repeat the request: some queues may be paused until then.
+func (b *Broker) MoveSink(ctx context.Context, req sinkapi.MoveRequest) (resp sinkapi.MoveResponse, err error) {
+	if req.Mode != sinkapi.MoveContinue && req.Mode != sinkapi.MoveAgain {
+		return resp, sinkapi.Refusef("mode %q is neither %q nor %q", req.Mode, sinkapi.MoveContinue, sinkapi.MoveAgain)
+	}
+	tenant := uuid.MustParse(record.DefaultTenant)
+	registered, r, err := b.findSink(ctx, tenant, req.Sink)
+	if err != nil {
+		return resp, err
+	}
+	target, err := b.agreedSettings(tenant, r)
+	switch {
+	case err != nil:
+		return resp, err
+	case target.Name != r.Name:
+		return resp, r.RefuseName()
+	case req.To != "" && req.To != target.Lake:
+		return resp, sinkapi.Refusef("the settings of the nodes have %s, not %s", target.Lake, req.To)
+	}
+	if _, err := registered.Rebind(r.Name, r.Name, target.Location); err != nil {
+		return resp, err
+	}
+	resp = sinkapi.MoveResponse{DryRun: req.DryRun, From: r.Location(), To: target.Location}
+	var rewinds []string
+	if resp.Queues, rewinds, err = b.planMove(ctx, r, req.Mode); err != nil || req.DryRun {
+		return resp, err
+	}
+	// The queues are paused first, so that none continues in the new lake before its turn.
+	for _, queue := range rewinds {
+		c := command.Rewind{Tenant: tenant, Sink: r.Name, Queue: queue, Moving: true}
+		if err := refusalOf(b.Propose(ctx, command.KindRewind, c.Append(nil))); err != nil {
+			return resp, fmt.Errorf("the move is unfinished, so repeat it: %w", err)
+		}
+	}
+	return resp, b.rebind(ctx, tenant, r, r.Name, target.Location, true)
+}
+
+// planMove counts the committed records of each queue, and returns the queues to mirror again.
+func (b *Broker) planMove(
+	ctx context.Context, r sinkapi.Registration, mode sinkapi.MoveMode,
+) (queues []sinkapi.QueueContents, rewinds []string, err error) {
+	tenant := uuid.MustParse(record.DefaultTenant)
+	queues = []sinkapi.QueueContents{}
+	err = b.state.ScanPointers(tenant, r.Name, func(queue string, p sinkapi.Pointer, _ uint64) error {
+		queues = append(queues, contentsOf(queue, p.SeriesIn(r.Location())))
+		return ctx.Err()
+	})
+	slices.SortFunc(queues, func(a, b sinkapi.QueueContents) int { return strings.Compare(a.Queue, b.Queue) })
+	if err != nil || mode == sinkapi.MoveContinue {
+		return queues, nil, err
+	}
+	mirrored := b.Queues(record.DefaultTenant, r.Name)
+	for i, q := range queues {
+		_, covered := r.Coverage(q.Queue)
+		if info, exists := mirrored.Find(q.Queue); !covered || !exists || state.IsPlaceholder(info.ID) {
+			continue
+		}
+		if queues[i], err = b.countRewind(ctx, tenant, r, q.Queue); err != nil {
+			return nil, nil, err
+		}
+		rewinds = append(rewinds, q.Queue)
+	}
+	return queues, rewinds, nil
+}
+
+// Remirror pauses a queue and its table, so that the sink mirrors the queue again once its part of
+// the lake is empty. If the request cannot be carried out, the error is a sinkapi.Refusal. The
+// request can be repeated while the queue is paused.
+func (b *Broker) Remirror(
+	ctx context.Context, tenant string, req sinkapi.RemirrorRequest,
+) (resp sinkapi.RemirrorResponse, err error) {
+	id, err := parseTenantID(tenant)
+	if err != nil {
+		return resp, err
+	}
+	_, r, err := b.findSink(ctx, id, req.Sink)
+	if err != nil {
+		return resp, err
+	}
+	resp = sinkapi.RemirrorResponse{
+		DryRun:      req.DryRun,
+		Sink:        r.Name,
+		Directories: sinkapi.QueueDirectories(r.Lake, tenant, req.Queue),
+	}
+	if resp.QueueContents, err = b.countRewind(ctx, id, r, req.Queue); err != nil || req.DryRun {
+		return resp, err
+	}
+	c := command.Rewind{Tenant: id, Sink: r.Name, Queue: req.Queue}
+	return resp, refusalOf(b.Propose(ctx, command.KindRewind, c.Append(nil)))
+}
+
+// findSink returns the current registrations of a tenant, and the one with the given name. An empty
+// name stands for the tenant's only sink.
+func (b *Broker) findSink(
+	ctx context.Context, tenant [16]byte, name string,
+) (registered sinkapi.Registrations, found sinkapi.Registration, err error) {
+	if err := b.barrier(ctx); err != nil {
+		return nil, found, err
+	}
+	if registered, err = b.registrations(tenant); err != nil {
+		return nil, found, err
+	}
+	if name == "" && len(registered) == 1 {
+		name = registered[0].Name
+	}
+	found, ok := registered.Find(name)
+	switch {
+	case !ok && name == "":
+		err = sinkapi.Refusef("%d sinks are registered: name one from `queen sink list`", len(registered))
+	case !ok:
+		err = sinkapi.Refusef("no sink %q is registered: `queen sink list` shows the sinks", name)
+	}
+	return registered, found, err
+}
+
+// contentsOf returns the contents of a series if none of its records is mirrored again.
+func contentsOf(queue string, s sinkapi.Series) sinkapi.QueueContents {
+	contents := sinkapi.QueueContents{Queue: queue, OnlyInLake: s.Records}
+	if s.Origin != sinkapi.OriginRemirror {
+		contents.UncountedWindows = s.First - 1
+	}
+	return contents
+}
+
+// countRewind counts the committed records of a queue that a rewind would mirror again, and those
+// that it would not. It reads the headers of the queue's appends, and holds no lock meanwhile.
+func (b *Broker) countRewind(
+	ctx context.Context, tenant [16]byte, r sinkapi.Registration, queue string,
+) (sinkapi.QueueContents, error) {
+	var before, after sinkapi.Pointer
+	var id record.QueueID
+	err := b.state.Read(func(rd *state.Reader) (err error) {
+		if q, exists := rd.Queue(tenant, queue); exists {
+			id = q.ID
+		}
+		before, after, err = rd.PlanRewind(tenant, r.Name, queue)
+		return err
+	})
+	if err != nil {
+		return sinkapi.QueueContents{}, err
+	}
+	series := before.SeriesIn(r.Location())
+	contents := contentsOf(queue, series)
+	for h, err := range b.Log(uuid.UUID(tenant).String()).Headers(ctx, id, after.End, before.End) {
+		if err != nil {
+			return contents, err
+		}
+		contents.Again += int64(h.Count)
+		if h.TS >= series.From {
+			contents.OnlyInLake -= int64(h.Count)
+		}
+	}
+	return contents, nil
+}

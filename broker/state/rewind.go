@@ -1,0 +1,119 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/google/uuid"
+
+	"queen/broker/command"
+	"queen/broker/kv"
+	"queen/broker/retention"
+	"queen/stages/sinkapi"
+)
+
+// rewindEffect prepares a queue for being mirrored again. The queue's next owner waits until the
+// queue's part of the lake is empty, and then continues at the commit pointer as usual. From this
+// command on, retention waits for the sink again, and lists what it removes as lost.
+type rewindEffect struct{ command.Rewind }
+
+// apply returns a sinkapi.Refusal, or nil.
+func (c rewindEffect) apply(tx *transaction) (any, error) { return refusalAsResult(c.run(tx)) }
+
+func (c rewindEffect) run(tx *transaction) error {
+	reader := tx.sinkReader(c.Tenant)
+	before, after, err := reader.planRewind(c.Sink, c.Queue)
+	if err != nil || before.Paused {
+		return err
+	}
+	base := sinkKeyPrefix(c.Sink, c.Queue)
+	lease := kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: base + "lease"}
+	if c.Moving {
+		after.Series.Earlier = after.Series.Location
+	} else if lease, err = reader.blockLease(lease.Key, "remirror"); err != nil {
+		return err
+	}
+	value, err := after.Encode()
+	if err != nil {
+		return err
+	}
+	ops := []kv.Op{lease, {Kind: kv.Delete, NS: SinkNamespace, Key: base + "intent"}}
+	ops = append(ops, putSinkEntry(base+"committed", value))
+	resetTable, err := reader.resetTableOps(c.Sink, c.Queue)
+	if err != nil {
+		return err
+	}
+	return tx.writeEntries(c.Tenant, append(ops, resetTable...)...)
+}
+
+// resetTableOps returns the operation that empties the entry of a queue's table, if the queue has a
+// table or is about to get one. The write also fences the table's publishers, because they change the
+// entry only by compare-and-set.
+func (r sinkReader) resetTableOps(sink, queue string) ([]kv.Op, error) {
+	registered, err := r.readRegistrations()
+	if err != nil {
+		return nil, err
+	}
+	registration, _ := registered.sinks.Find(sink)
+	key := sinkapi.TableKey(sink, queue)
+	value, err := r.get(key)
+	if err != nil || (value == nil && !registration.Iceberg) {
+		return nil, err
+	}
+	table, _ := sinkapi.ParseTable(value)
+	table.Queue = queue
+	table.Location = sinkapi.TableRoot(registration.Lake, uuid.UUID(r.tenant).String(), queue)
+	table.Reset()
+	value, err = sinkapi.MarshalEntry(table)
+	return []kv.Op{putSinkEntry(key, value)}, err
+}
+
+// PlanRewind returns the commit pointer of a sink's queue as it is, and as a rewind command would
+// leave it. If the queue cannot be rewound, the error is a sinkapi.Refusal.
+func (r *Reader) PlanRewind(tenant [16]byte, sink, queue string) (before, after sinkapi.Pointer, err error) {
+	return r.sinkReader(tenant).planRewind(sink, queue)
+}
+
+func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointer, _ error) {
+	registered, err := r.readRegistrations()
+	if err != nil {
+		return before, after, err
+	}
+	registration, _ := registered.sinks.Find(sink)
+	q := r.s.findQueue(r.tenant, queue)
+	if _, covered := registration.Coverage(queue); !covered || q == nil {
+		return before, after, sinkapi.Refusef("queue %q does not exist, or sink %q does not mirror it: "+
+			"`queen sink list` shows the queues of the sink", queue, sink)
+	}
+	value, err := r.get(sinkKeyPrefix(sink, queue) + "committed")
+	if err != nil {
+		return before, after, err
+	}
+	if before, err = sinkapi.ParsePointer(value); err != nil {
+		return before, after, sinkapi.Refusef("sink %q has committed no window of queue %q", sink, queue)
+	}
+	progress, _, err := r.readSink(sink, queue)
+	if err != nil {
+		return before, after, err
+	}
+	// A deleted queue is kept only while its window is open, so discarding the intent would lose it.
+	hold := windowHold{sink: sink, window: progress.Open}
+	for _, deleted := range r.s.hiddenQueues(q.name()) {
+		if slices.Contains(deleted.holds, hold) {
+			return before, after, sinkapi.Refusef("an earlier queue %q was deleted while its window %d was open: "+
+				"let the sink finish that window first, if necessary after a move that continues", queue, before.K+1)
+		}
+	}
+	start, _, err := r.readStart(sink, queue)
+	if err != nil {
+		return before, after, err
+	}
+	after = sinkapi.Pointer{K: before.K, End: before.End, Paused: true}
+	if progress.Open != (retention.Span{}) {
+		after.K++ // the window may have been uploaded, and no key may get two contents
+	}
+	if live := q.removed.Live(max(start.Position, q.config.Created), before.End); len(live) > 0 {
+		after.End = live[0].From
+	}
+	after.Series = after.NextSeries(registration.Location(), sinkapi.OriginRemirror)
+	return before, after, nil
+}

@@ -1,0 +1,125 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"queen/internal/retry"
+	"queen/stages/sinkapi"
+)
+
+// errRebound ends a sink whose name has been bound to another lake. A Supervisor then starts a new
+// sink, which waits until the settings and the binding agree again.
+var errRebound = errors.New("the sink's name or lake has changed in the cluster")
+
+// boundKV is the KV store of a sink. Its batches fail while the sink's settings contradict the
+// cluster's binding, and once the sink's own binding is out of date.
+type boundKV struct {
+	binder  sinkapi.Binder
+	binding atomic.Pointer[sinkapi.Binding] // set once
+	// compared is closed once the settings have been compared with the binding.
+	compared    <-chan struct{}
+	setCompared func()
+}
+
+func newBoundKV(binder sinkapi.Binder) *boundKV {
+	k := &boundKV{binder: binder}
+	k.compared, k.setCompared = newLatch()
+	return k
+}
+
+func (k *boundKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
+	select {
+	case <-k.compared: // an operator's request may arrive before the sink runs
+	case <-ctx.Done():
+		return nil, nil, context.Cause(ctx)
+	}
+	binding := k.binding.Load()
+	if binding == nil {
+		return nil, nil, errors.New("this node's settings name another lake or sink than the cluster: " +
+			"use another node, or see `queen status`")
+	}
+	return k.binder.KV(*binding).Batch(ctx, ops)
+}
+
+// bindInterval is how often a sink compares its settings with the cluster's binding.
+func (e *env) bindInterval() time.Duration { return min(time.Second, e.renewInterval()) }
+
+// waitForBinding returns true once the settings agree with the cluster's binding, or false if ctx
+// ends first.
+func (s *Sink) waitForBinding(ctx context.Context) bool {
+	for {
+		binding, err := s.bind(ctx)
+		_, mismatched := errors.AsType[*sinkapi.MismatchError](err)
+		switch {
+		case err == nil:
+			s.reporter.Mismatched(nil)
+			s.output.spec.Endpoint = binding.Location.Endpoint
+			s.bound.binding.Store(&binding)
+			s.bound.setCompared()
+			return true
+		case mismatched:
+			s.reporter.Mismatched(err)
+			s.bound.setCompared()
+		case ctx.Err() == nil:
+			s.reporter.Retrying("kv", err)
+		}
+		if retry.Sleep(ctx, s.bindInterval()) != nil {
+			return false
+		}
+	}
+}
+
+// watchBinding keeps this node's settings announced until ctx ends, and aborts the sink if the
+// binding changes. That happens only if the other nodes have taken this node for stopped.
+func (s *Sink) watchBinding(ctx context.Context) {
+	for retry.Sleep(ctx, s.bindInterval()) == nil {
+		binding, err := s.bind(ctx)
+		_, mismatched := errors.AsType[*sinkapi.MismatchError](err)
+		if mismatched || (err == nil && binding != *s.bound.binding.Load()) {
+			s.lifecycle.abort(errRebound)
+		}
+	}
+}
+
+func (s *Sink) bind(ctx context.Context) (sinkapi.Binding, error) {
+	ctx, cancel := context.WithTimeout(ctx, kvTimeout)
+	defer cancel()
+	return s.bound.binder.Bind(ctx, sinkapi.BindRequest{
+		Spec:     s.cfg.Spec(),
+		Instance: s.cfg.Instance,
+		TTL:      s.leaseTTL(),
+		Serves: func(ctx context.Context, queue string, p sinkapi.Pointer) (bool, error) {
+			return s.output.history(s.output.client, queue).Has(ctx, p)
+		},
+	})
+}
+
+// pausedError means that a queue is to be mirrored again, and that the lake still has an object of
+// the queue.
+type pausedError struct{ key string }
+
+func (e *pausedError) Error() string {
+	return fmt.Sprintf("the queue is to be mirrored again, and waits until its part of the lake is empty: "+
+		"the bucket still has %s", e.key)
+}
+
+// checkEmptied returns a *pausedError while the lake has an object of the queue or of its table.
+func (o *queueOutput) checkEmptied(ctx context.Context) error {
+	for _, dir := range sinkapi.QueueDirectories(o.cfg.Prefix, o.cfg.Tenant, o.name) {
+		for object, err := range o.leasedClient().ListPaged(ctx, dir, "", tablePageSize) {
+			if err != nil {
+				return err
+			}
+			// Some stores list a directory that is left after its files were removed.
+			if !strings.HasSuffix(object.Key, "/") {
+				return &pausedError{key: object.Key}
+			}
+		}
+	}
+	return nil
+}

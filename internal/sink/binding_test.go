@@ -1,0 +1,119 @@
+package sink
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"queen/internal/config"
+	"queen/internal/sink/status"
+	"queen/internal/testutil/fakes3"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// switchableBinder refuses the settings while mismatched is set.
+type switchableBinder struct {
+	sinkapi.Binder
+	mismatched atomic.Bool
+}
+
+func (b *switchableBinder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Binding, error) {
+	if b.mismatched.Load() {
+		return sinkapi.Binding{}, &sinkapi.MismatchError{Configured: req.Spec, Remedy: "the remedy"}
+	}
+	return b.Binder.Bind(ctx, req)
+}
+
+func TestSinkMirrorsOnlyWhileItsSettingsMatchTheBinding(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		opts := w.options(&process{w: w}, settings(w.s3.Endpoint()))
+		binder := &switchableBinder{Binder: opts.Binder}
+		opts.Binder = binder
+		supervisor, err := NewSupervisor(opts)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		binder.mismatched.Store(true)
+		defer supervisor.start(w.t.Context(), func(err error) { w.t.Error(err) })()
+		for k := range uint64(2) {
+			binder.mismatched.Store(true)
+			elapse(5 * time.Second)
+			requests := len(w.s3.Requests())
+			w.broker.push("orders", "p", 5)
+			elapse(5 * time.Minute)
+			report := supervisor.Status().Sinks[0]
+			if report.OK || report.Health.Reason != status.ReasonMismatch ||
+				!strings.Contains(string(report.Error), "the remedy") || len(w.s3.Requests()) != requests {
+				w.t.Fatalf("%d requests; %+v", len(w.s3.Requests())-requests, report)
+			}
+			binder.mismatched.Store(false)
+			elapse(time.Minute)
+			if report = supervisor.Status().Sinks[0]; !report.OK || report.Error != "" || report.Queues[0].K != k+1 {
+				w.t.Fatalf("%+v", report)
+			}
+		}
+		w.audit("orders")
+	})
+}
+
+func TestOpenIntentFollowsACorrectedPrefix(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.s3.Script(fakes3.Rule{Op: "put", Status: 403, Times: 1000})
+		w.broker.push("orders", "p", 20)
+		l := w.start(func(c *config.Sink) { c.Prefix = "wrong" })
+		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+		l.stop()
+		w.s3.ClearRules()
+		l = w.start(nil)
+		defer l.stop()
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.audit("orders")
+		for _, key := range w.s3.Keys() {
+			if !strings.HasPrefix(key, "queen/") {
+				w.t.Errorf("%s is under the old prefix", key)
+			}
+		}
+	})
+}
+
+func TestPausedQueueIsMirroredAgainOnceItsDirectoriesAreEmpty(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		first := w.broker.SafeTime()
+		w.broker.push("orders", "p", 5)
+		l := w.start(nil)
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		l.stop()
+		rewound := sinkapi.Pointer{K: 1, End: first, Paused: true}
+		rewound.Series = rewound.NextSeries(settings(w.s3.Endpoint()).Spec().Location(), sinkapi.OriginRemirror)
+		value, _ := rewound.Encode()
+		w.broker.kv.Put("s3:default:orders:committed", string(value), 0)
+		w.broker.kv.Delete("s3:default:orders:intent")
+		w.s3.Put(sinkapi.TableRoot("queen", record.DefaultTenant, "orders")+"/metadata/version-hint.text", []byte("1"))
+
+		l = w.start(func(c *config.Sink) {
+			c.Format = "parquet"
+			c.ParquetCodec = "zstd"
+			c.Iceberg = true
+		})
+		defer l.stop()
+		for len(w.s3.Keys()) > 0 {
+			keys := w.s3.Keys()
+			elapse(time.Minute)
+			if q := l.queue("orders"); q.State != status.Paused || len(w.s3.Keys()) != len(keys) {
+				w.t.Fatalf("the queue is %s, and the bucket has changed from %q to %q", q.State, keys, w.s3.Keys())
+			}
+			w.s3.Delete(keys[len(keys)-1])
+		}
+		w.waitFor(time.Minute, "the table", func() bool {
+			table := l.queue("orders").Iceberg
+			return table != nil && table.K == 2 && table.Records == 5
+		})
+		p, _ := sinkapi.ParsePointer(w.broker.kv.Get("s3:default:orders:committed").Value)
+		if p.Paused || p.Series.First != 2 || p.Series.Records != 5 {
+			w.t.Errorf("%+v", p)
+		}
+	})
+}
