@@ -55,6 +55,7 @@ type leaseValue struct {
 	Instance    string `json:"instance"`
 	Incarnation string `json:"incarnation"`
 	SinceMs     int64  `json:"sinceMs"`
+	Bucket      string `json:"bucket,omitempty"` // only in a presence entry
 }
 
 // parseLease reads a lease entry. If the entry cannot be parsed, the Instance is "unknown".
@@ -69,6 +70,13 @@ func parseLease(value []byte) leaseValue {
 // HolderOf returns the name of the node that a lease entry or presence entry belongs to, or
 // "unknown" if the entry cannot be parsed.
 func HolderOf(entry sinkapi.Entry) string { return parseLease(entry.Value).Instance }
+
+// ParsePresence returns the node that a presence entry belongs to (see HolderOf), and the state of
+// the bucket that the node has passed to Presence.Heartbeat.
+func ParsePresence(entry sinkapi.Entry) (node, bucket string) {
+	value := parseLease(entry.Value)
+	return value.Instance, value.Bucket
+}
 
 // sameJSON reports whether a and b are equal apart from whitespace, which the store removes.
 func sameJSON(a, b []byte) bool {

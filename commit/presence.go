@@ -34,8 +34,9 @@ func (p *Presence) key() string {
 }
 
 // Heartbeat rewrites the entry and returns the entries of all live nodes, including this node. One
-// KV batch does the write and reads the first 1000 entries.
-func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
+// KV batch does the write and reads the first 1000 entries. bucket tells the other nodes whether
+// this node can use the bucket, and may be empty.
+func (p *Presence) Heartbeat(ctx context.Context, bucket string) ([]sinkapi.Entry, error) {
 	if p.since == 0 {
 		p.since = p.store.Now().UnixMilli()
 	}
@@ -43,6 +44,7 @@ func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 		Instance:    p.store.Instance,
 		Incarnation: p.incarnation,
 		SinceMs:     p.since,
+		Bucket:      bucket,
 	})
 	if err != nil {
 		return nil, err

@@ -33,7 +33,7 @@ func TestHeartbeatListsNodesInPages(t *testing.T) {
 		var batches []string
 		kv.Trace(func(line string) { batches = append(batches, line) })
 		p := newPresence(kv, "node-1@host", "00000000000000a1")
-		entries, err := p.Heartbeat(t.Context())
+		entries, err := p.Heartbeat(t.Context(), "")
 		if err != nil || len(entries) != 2501 || len(batches) != 3 {
 			t.Fatalf("%d entries in %d batches: %v", len(entries), len(batches), err)
 		}
@@ -46,7 +46,7 @@ func TestHeartbeatListsNodesInPages(t *testing.T) {
 			t.Errorf("last holder is %s", name)
 		}
 		<-time.After(2 * time.Second)
-		if _, err := p.Heartbeat(t.Context()); err != nil {
+		if _, err := p.Heartbeat(t.Context(), ""); err != nil {
 			t.Fatal(err)
 		}
 		if entry := kv.Get("s3:default:node=node-1%40host"); !strings.Contains(string(entry.Value),
@@ -79,7 +79,7 @@ func TestHeartbeatRejectsRepeatedPage(t *testing.T) {
 	for i := range 1500 {
 		kv.Put(fmt.Sprintf("s3:default:node=n%04d", i), `{}`, 0)
 	}
-	if _, err := newPresence(noCursorKV{kv}, "n", "a").Heartbeat(t.Context()); err == nil {
+	if _, err := newPresence(noCursorKV{kv}, "n", "a").Heartbeat(t.Context(), ""); err == nil {
 		t.Error("Heartbeat accepted a repeated page")
 	}
 }
@@ -91,7 +91,7 @@ func TestLeaveDeletesOnlyOwnEntry(t *testing.T) {
 		kv := committest.New(time.Now)
 		p, next := newPresence(kv, "n", "a1"), newPresence(kv, "n", "a2")
 		for _, one := range []*commit.Presence{p, next} {
-			if _, err := one.Heartbeat(t.Context()); err != nil {
+			if _, err := one.Heartbeat(t.Context(), ""); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -123,11 +123,11 @@ func TestLeaveHandlesDelayedHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		p := newPresence(racingKV{kv, sinkapi.OpDelete, kv.ApplyDelayed}, "n", "a1")
-		if _, err := p.Heartbeat(t.Context()); err != nil {
+		if _, err := p.Heartbeat(t.Context(), ""); err != nil {
 			t.Fatal(err)
 		}
 		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.Delayed })
-		if _, err := p.Heartbeat(t.Context()); err == nil {
+		if _, err := p.Heartbeat(t.Context(), ""); err == nil {
 			t.Fatal("the response was not lost")
 		}
 		kv.Script(nil)

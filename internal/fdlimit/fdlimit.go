@@ -25,7 +25,8 @@ type Shares struct {
 	ClientConns  int
 	ForwardConns int // connections from each follower to the leader
 	BucketConns  int // connections to the S3 endpoint
-	// TenantSinks counts the sinks of tenants, each of which may have TenantConns connections.
+	// TenantSinks counts the sinks of tenants, each of which may have TenantConns connections, and
+	// three more for probes.
 	TenantSinks, TenantConns int
 }
 

@@ -7,76 +7,107 @@ import (
 	"time"
 
 	"queen/internal/retry"
+	"queen/internal/sink/placement"
 	"queen/internal/sink/status"
 	"queen/upload/s3client"
 )
 
+// Mirroring resumes within 10 s after an outage. While the bucket is down, the queues back off and
+// only the probes are frequent. The first probe that succeeds in time ends all delays.
 const (
-	probeInterval       = time.Minute // while the bucket is reachable (contract B8)
-	requestedProbeDelay = time.Second
+	// maxProbeInterval is the time between two probes of a working bucket (contract B8). The
+	// interval is also at most one TTL of the sink leases.
+	maxProbeInterval = time.Minute
+	// maxProbeDelay is the time between two probes of a bucket that is down or under suspicion. The
+	// delay is also at most a third of the TTL.
+	maxProbeDelay = 3 * time.Second
+	// probeTimeout is how long a probe may take before the bucket counts as down.
+	probeTimeout = 5 * time.Second
+	// maxRetryDelay limits the backoff after a transient error that the probes do not see.
+	maxRetryDelay = 5 * time.Second
 )
 
-// bucketMonitor probes the bucket and reports whether it is reachable.
+// bucketMonitor probes the bucket, and knows whether this node can use it. A periodic probe only
+// reads. A probe that was requested, or that follows a failed probe, also writes.
 type bucketMonitor struct {
 	*env
-	client    *s3client.Client
+	client    *s3client.Client // has its own connections, see s3client.Client.ForProbes
 	reporter  *status.Reporter
 	requested chan struct{}
 
 	mu sync.Mutex
 	// responded is nil if the last probe got a response. Otherwise the channel is open, and the
 	// next probe that gets a response closes it.
-	responded chan struct{}
+	responded  chan struct{}
+	result     placement.Access // of the last probe
+	recoveries int              // how often the bucket has come back
+	uploadedAt time.Time        // when an object or a part was last uploaded
 }
+
+func (m *bucketMonitor) probeDelay() time.Duration { return min(maxProbeDelay, m.renewInterval()) }
 
 // waitForBucket probes until the bucket is reachable, and calls onFailure after each failed probe.
 // It returns false if the sink stops first.
 func (m *bucketMonitor) waitForBucket(ctx context.Context, onFailure func()) bool {
 	stopping := m.lifecycle.isStopping
-	for n := 0; !m.probe(ctx); n++ {
+	for n := 0; m.probe(ctx, m.client.Probe).err != nil; n++ {
 		onFailure()
-		if stopping() || m.backoff.Wait(ctx, m.backoff.Delay(n)) != nil || stopping() {
+		if stopping() || m.backoff.Wait(ctx, min(m.backoff.Delay(n), maxProbeDelay)) != nil || stopping() {
 			return false
 		}
 	}
+	m.setResult(placement.AccessUnknown)
 	return !stopping()
 }
 
-// run probes periodically until ctx ends, and more often while the bucket is unreachable.
-func (m *bucketMonitor) run(ctx context.Context) {
-	for failures := 0; ; {
-		delay := probeInterval
-		if failures > 0 {
-			delay = m.backoff.Delay(failures - 1)
-		}
+// run probes until ctx ends. It calls onRecovery when the bucket works again after it was down.
+func (m *bucketMonitor) run(ctx context.Context, onRecovery func()) {
+	for {
+		send, result := m.client.ProbeWrite, placement.AccessWorking
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(delay):
 		case <-m.requested:
-			if retry.Sleep(ctx, min(delay, requestedProbeDelay)) != nil {
-				return
-			}
+		case <-time.After(min(maxProbeInterval, m.leaseTTL()) - m.probeDelay()):
+			send, result = m.client.Probe, placement.AccessUnknown
 		}
-		if m.probe(ctx) {
-			failures = 0
-		} else {
-			failures++
+		outcome := m.probe(ctx, send)
+		if ctx.Err() != nil {
+			return
+		}
+		if outcome.err != nil || outcome.late {
+			result = placement.AccessFailing
+			m.requestProbe()
+		}
+		if m.setResult(result) {
+			onRecovery()
+		}
+		if retry.Sleep(ctx, m.probeDelay()) != nil {
+			return
 		}
 	}
 }
 
-// requestProbe asks for a probe soon. A queue calls it after an error, because the cause may be the
-// bucket, which all queues share.
+// requestProbe asks for a probe soon. It is called when a request fails or is slow, because the
+// cause may be the bucket, which all queues share.
 func (m *bucketMonitor) requestProbe() { notify(m.requested) }
 
-func (m *bucketMonitor) probe(ctx context.Context) (reachable bool) {
-	err := m.client.Probe(ctx, m.cfg.Prefix)
-	if err != nil && ctx.Err() != nil {
-		return false
+// probeFunc is Probe or ProbeWrite of an s3client.Client.
+type probeFunc func(ctx context.Context, prefix string) error
+
+type probeOutcome struct {
+	err  error
+	late bool // the probe took longer than probeTimeout
+}
+
+// probe probes the bucket and reports the outcome.
+func (m *bucketMonitor) probe(ctx context.Context, send probeFunc) probeOutcome {
+	outcome := m.hedge(ctx, send)
+	if outcome.err != nil && ctx.Err() != nil {
+		return outcome
 	}
 	// After any response, even an error, an upload may still succeed.
-	s3Err, ok := errors.AsType[*s3client.Error](err)
+	s3Err, ok := errors.AsType[*s3client.Error](outcome.err)
 	noResponse := ok && s3Err.Status == 0
 	m.mu.Lock()
 	switch {
@@ -87,8 +118,104 @@ func (m *bucketMonitor) probe(ctx context.Context) (reachable bool) {
 		m.responded = nil
 	}
 	m.mu.Unlock()
-	m.reporter.Probed(err)
-	return err == nil
+	m.reporter.Probed(outcome.err)
+	return outcome
+}
+
+// hedge sends a probe, which may wait a minute for a slow bucket. But a probe that was sent during
+// an outage may never get a response. So hedge sends a further, short probe every probeTimeout, and
+// returns the first outcome.
+func (m *bucketMonitor) hedge(ctx context.Context, send probeFunc) probeOutcome {
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	outcomes := make(chan probeOutcome, 1)
+	attempt := func(ctx context.Context) {
+		started := time.Now()
+		var err error
+		m.lifecycle.abortOnPanic("probe", func() { err = send(ctx, m.cfg.Prefix) })
+		if ctx.Err() != nil {
+			return
+		}
+		select {
+		case outcomes <- probeOutcome{err: err, late: time.Since(started) >= probeTimeout}:
+		default:
+		}
+	}
+	probes.Go(func() { attempt(ctx) })
+	for {
+		select {
+		case <-ctx.Done():
+			return probeOutcome{err: context.Cause(ctx)}
+		case outcome := <-outcomes:
+			return outcome
+		case <-time.After(probeTimeout):
+		}
+		m.setResult(placement.AccessFailing)
+		probes.Go(func() {
+			short, cancel := context.WithTimeout(ctx, probeTimeout)
+			defer cancel()
+			attempt(short)
+		})
+	}
+}
+
+// setResult records the result of a probe, and reports whether the bucket has come back.
+func (m *bucketMonitor) setResult(result placement.Access) (recovered bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	recovered = m.result == placement.AccessFailing && result != placement.AccessFailing
+	if recovered {
+		m.recoveries++
+	}
+	m.result = result
+	return recovered
+}
+
+// state returns whether the bucket is down, and how often it has come back.
+func (m *bucketMonitor) state() (down bool, recoveries int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.result == placement.AccessFailing, m.recoveries
+}
+
+// watchAttempt is called before each attempt at a request, except for probes. It requests a probe
+// if the attempt is slow or fails with a transient error.
+func (m *bucketMonitor) watchAttempt(op s3client.Op) (done func(*s3client.Error)) {
+	slow := time.AfterFunc(stallTimeout, m.requestProbe)
+	return func(err *s3client.Error) {
+		slow.Stop()
+		switch {
+		case err != nil && err.Retryable && !errors.Is(err, context.Canceled):
+			m.requestProbe()
+		case err == nil && (op == s3client.OpPut || op == s3client.OpMultipartPart):
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.uploadedAt = m.now()
+		}
+	}
+}
+
+// access returns what this node tells the other nodes. A node whose uploads succeed is not failing,
+// even if its probes are: the uploads may saturate the network.
+func (m *bucketMonitor) access() placement.Access {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.result == placement.AccessFailing && m.now().Sub(m.uploadedAt) < m.probeDelay() {
+		return placement.AccessUnknown
+	}
+	return m.result
+}
+
+// retryDelay returns the delay after a request has failed with err, given the number of earlier
+// failures. The delay may be long if the bucket is down, because a recovery ends the delay.
+func (m *bucketMonitor) retryDelay(err *s3client.Error, failures int) time.Duration {
+	delay := m.backoff.Delay(failures)
+	if down, _ := m.state(); !down && err.Retryable {
+		delay = min(delay, maxRetryDelay)
+	}
+	return max(delay, err.RetryAfter)
 }
 
 // waitUntilResponsive blocks while probes get no response. Callers wait here before they reserve
@@ -105,5 +232,14 @@ func (m *bucketMonitor) waitUntilResponsive(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
+	}
+}
+
+// resumeAfterOutage ends every wait that the outage of the bucket has caused.
+func (s *Sink) resumeAfterOutage() {
+	s.output.client.RetryNow()
+	for _, q := range s.queues.all() {
+		q.onBucketRecovered()
+		q.table.onBucketRecovered()
 	}
 }

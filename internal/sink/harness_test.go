@@ -88,9 +88,20 @@ type process struct {
 	err    error
 	stall  stall
 	hooks  hooks
+	link   atomic.Pointer[link] // nil while the way to the bucket works
 }
 
-var errDead = errors.New("the process is dead")
+// link is a fault between one process and the bucket.
+type link struct {
+	refuses bool           // connections are refused
+	hangs   bool           // requests are dropped, and never get a response
+	server  *fakes3.Server // responds instead of the bucket
+}
+
+var (
+	errDead    = errors.New("the process is dead")
+	errRefused = errors.New("connection refused")
+)
 
 func settings(endpoint string) *config.Sink {
 	return &config.Sink{
@@ -212,13 +223,22 @@ func (l *process) dial(ctx context.Context, network, addr string) (net.Conn, err
 	if l.dead.Load() {
 		return nil, errDead
 	}
-	c, err := l.w.s3.Dial(ctx, network, addr)
-	return processConn{c, l}, err
+	server := l.w.s3
+	link := l.link.Load()
+	if link != nil && link.refuses {
+		return nil, errRefused
+	}
+	if link != nil && link.server != nil {
+		server = link.server
+	}
+	c, err := server.Dial(ctx, network, addr)
+	return processConn{c, l, link}, err
 }
 
 type processConn struct {
 	net.Conn
-	l *process
+	l    *process
+	link *link // when the connection was opened
 }
 
 func (c processConn) Read(p []byte) (int, error) {
@@ -231,6 +251,13 @@ func (c processConn) Write(p []byte) (int, error) {
 	c.l.stall.wait(context.Background())
 	if c.l.dead.Load() {
 		return 0, errDead
+	}
+	link := c.l.link.Load()
+	switch {
+	case link != nil && link.hangs:
+		return len(p), nil
+	case link != c.link:
+		return 0, errRefused
 	}
 	return c.Conn.Write(p)
 }
@@ -390,9 +417,10 @@ func (b *lockedBuffer) Len() int {
 
 func (w *fixture) logged(line string) int { return strings.Count(w.logs.String(), line) }
 
+// requests counts the requests of one type, except for the writes of probes.
 func (w *fixture) requests(op string) (n int) {
 	for _, r := range w.s3.Requests() {
-		if r.Op == op {
+		if r.Op == op && !strings.HasSuffix(r.Key, "/_queen/probe") {
 			n++
 		}
 	}

@@ -84,6 +84,7 @@ func newOutput(
 	if cfg.Tenant != record.DefaultTenant {
 		policy = &opts.TenantPolicy
 	}
+	o.bucket = &bucketMonitor{env: env, reporter: reporter, requested: make(chan struct{}, 1)}
 	var err error
 	o.client, err = s3client.New(s3client.Options{
 		Endpoint:              cfg.Endpoint,
@@ -103,11 +104,12 @@ func newOutput(
 		Contended:             contended,
 		AbortTimeout:          o.abortTimeout,
 		Observe:               func(op s3client.Op, code int) { reporter.CountRequest(string(op), code) },
+		OnAttempt:             o.bucket.watchAttempt,
 	})
 	if err != nil {
 		return nil, err
 	}
-	o.bucket = &bucketMonitor{env: env, client: o.client, reporter: reporter, requested: make(chan struct{}, 1)}
+	o.bucket.client = o.client.ForProbes()
 	return o, nil
 }
 
@@ -118,7 +120,8 @@ func newOutput(
 // for the manifest. So each abort gets a fortieth of the grace period.
 func (o *output) abortTimeout() time.Duration {
 	timeout := s3client.MaxAbortTimeout
-	if o.Slow() { // others may be waiting for the window's memory
+	// Others may be waiting for the window's memory, or another node for the queue.
+	if down, _ := o.bucket.state(); down || o.Slow() {
 		timeout = stallTimeout / 4
 	}
 	if o.lifecycle.isStopping() {

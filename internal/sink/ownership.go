@@ -27,7 +27,7 @@ const (
 	claimPostponed                       // the queue cannot run here for a while
 	leaseAcquired
 	leaseGone        // released, or held by another process
-	handoffRequested // this node holds more than its share of the queues
+	handoffRequested // this node holds more than its share of the queues, or cannot use the bucket
 	handoffForced    // the open window cannot be finished in time
 	handoffCancelled // the lease was lost, so there is nothing to hand off
 	handoffFinished

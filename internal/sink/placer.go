@@ -2,6 +2,7 @@ package sink
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -16,6 +17,8 @@ import (
 // placementInterval is the longest time between two polls of the local KV state.
 const placementInterval = 250 * time.Millisecond
 
+var errGivenUp = errors.New("this node cannot write to the bucket, and leaves the queue to a node that can")
+
 // placer balances a sink's queues over the nodes. It reads the sink leases, and the presence
 // entries with which nodes show that they are alive. It passes both to a placement.Planner, and
 // passes the planner's decisions to the runners of the queues.
@@ -24,26 +27,33 @@ type placer struct {
 	presence *commit.Presence
 	local    sinkapi.LocalKV
 	queues   *queueSet
+	bucket   *bucketMonitor
 	reporter *status.Reporter
 	epoch    time.Time // zero of the planner's clock
 	wakeup   chan struct{}
-	counts   placement.Counts // used only by run
+	announce chan struct{} // asks for a heartbeat now
+
+	// Used only by run.
+	counts placement.Counts
+	access placement.Access
 
 	mu      sync.Mutex // never held while waiting or calling a runner
 	planner *placement.Planner
 }
 
 func newPlacer(
-	env *env, presence *commit.Presence, local sinkapi.LocalKV, queues *queueSet, reporter *status.Reporter,
+	env *env, presence *commit.Presence, local sinkapi.LocalKV, queues *queueSet, out *output,
 ) *placer {
 	return &placer{
 		env:      env,
 		presence: presence,
 		local:    local,
 		queues:   queues,
-		reporter: reporter,
+		bucket:   out.bucket,
+		reporter: out.reporter,
 		epoch:    env.now(),
 		wakeup:   make(chan struct{}, 1),
+		announce: make(chan struct{}, 1),
 		planner: placement.New(placement.Options{
 			Instance:   env.cfg.Instance,
 			TTL:        env.leaseTTL(),
@@ -111,10 +121,12 @@ func (p *placer) report() status.Placement {
 // ctx ends. While heartbeats fail, the planner uses the last known list of nodes.
 func (p *placer) heartbeatLoop(ctx context.Context) {
 	backoff := retry.Backoff{First: time.Second, Max: p.renewInterval()}
-	for {
-		err := backoff.Do(ctx, func() error { return p.heartbeat(ctx) })
-		if err != nil || retry.Sleep(ctx, p.renewInterval()) != nil {
+	for backoff.Do(ctx, func() error { return p.heartbeat(ctx) }) == nil {
+		select {
+		case <-ctx.Done():
 			return
+		case <-p.announce:
+		case <-time.After(p.renewInterval()):
 		}
 	}
 }
@@ -122,7 +134,7 @@ func (p *placer) heartbeatLoop(ctx context.Context) {
 func (p *placer) heartbeat(ctx context.Context) error {
 	attempt, cancel := context.WithTimeout(ctx, p.renewTimeout())
 	defer cancel()
-	entries, err := p.presence.Heartbeat(attempt)
+	entries, err := p.presence.Heartbeat(attempt, string(p.bucket.access()))
 	if err != nil {
 		if ctx.Err() == nil {
 			p.reporter.Retrying("presence", err)
@@ -144,7 +156,8 @@ func (p *placer) heartbeat(ctx context.Context) error {
 }
 
 func placementEntry(e sinkapi.LiveEntry) placement.Entry {
-	return placement.Entry{Node: commit.HolderOf(e.Entry), Version: e.Version, TTL: e.TTL}
+	node, bucket := commit.ParsePresence(e.Entry)
+	return placement.Entry{Node: node, Version: e.Version, Access: placement.Access(bucket), TTL: e.TTL}
 }
 
 // leave deletes the presence entry. Call it after heartbeatLoop has returned. If the delete fails,
@@ -221,7 +234,14 @@ func (p *placer) poll(ctx context.Context, now placement.Instant) error {
 // should run again.
 func (p *placer) applyPlan(now placement.Instant) time.Duration {
 	p.recount()
+	if access := p.bucket.access(); access != p.access {
+		p.access = access
+		notify(p.announce)
+	}
 	p.mu.Lock()
+	p.planner.SetAccess(p.access)
+	shouldProbe := p.planner.ShouldProbe()
+	giveUp := p.planner.GiveUp(now, p.counts)
 	grants := p.planner.Claims(now, p.counts)
 	overShare := p.planner.ShouldHandOff(now, p.counts)
 	changes := p.planner.Changes()
@@ -245,10 +265,16 @@ func (p *placer) applyPlan(now placement.Instant) time.Duration {
 		q.status.HandoffSettled(newOwner)
 	}
 	if q := p.queues.get(handoff); q != nil && elapsed >= p.cfg.ShutdownGrace {
-		q.onHandoffTimeout()
+		q.abandon(errGraceExpired)
 	}
 	if overShare {
 		p.beginHandoff(now)
+	}
+	if shouldProbe {
+		p.bucket.requestProbe()
+	}
+	if giveUp {
+		p.giveUpQueues()
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -262,6 +288,17 @@ func (p *placer) recount() {
 		p.counts.Queues, p.counts.Held = p.queues.count()
 	}
 	p.counts.Load = int(p.shared.load.Add(int64(p.counts.Held - heldBefore)))
+}
+
+// giveUpQueues releases all held queues, without finishing their windows.
+func (p *placer) giveUpQueues() {
+	p.reporter.GivingUp(p.counts.Held)
+	for _, q := range p.queues.all() {
+		if q.lease.Held() {
+			q.transition(handoffRequested)
+			q.abandon(errGivenUp)
+		}
+	}
 }
 
 // beginHandoff hands off the held queue with the smallest open window.

@@ -52,6 +52,8 @@ type retryDecision struct {
 	// startOver means that the error is not transient. The runner resets its backoff, and gives up
 	// its turn to claim the queue. Neither a shutdown nor a handoff waits for the open window.
 	startOver bool
+	// bucket means that the bucket has caused the error. Its recovery ends the delay.
+	bucket bool
 }
 
 func suspend(delay time.Duration) retryDecision { return retryDecision{delay: delay, startOver: true} }
@@ -110,14 +112,14 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 		q.out.bucket.requestProbe()
 		if !s3Err.Retryable {
 			q.status.Failed(err)
-			return suspend(failedDelay)
+			return retryDecision{delay: failedDelay, startOver: true, bucket: true}
 		}
 		q.status.Retrying(string(s3Err.Op), err)
-		return retryDecision{delay: max(q.backoff.Delay(failures), s3Err.RetryAfter)}
+		return retryDecision{delay: q.out.bucket.retryDelay(s3Err, failures), bucket: true}
 	}
 	q.status.Retrying("pipeline", err)
 	if errors.Is(err, errStalled) {
-		q.out.bucket.requestProbe()
+		return retryDecision{delay: q.backoff.Delay(failures), bucket: true}
 	}
 	if failures == 0 && (errors.Is(err, record.ErrStaleRef) || errors.Is(err, commit.ErrWindowChanged)) {
 		return retryDecision{delay: 0}
@@ -202,9 +204,13 @@ func (q *queueRunner) sleep(decision retryDecision) bool {
 			q.placer.withdrawClaim(q.name)
 		}
 	}
+	q.awaitsBucket = decision.bucket
+	_, recoveries := q.out.bucket.state()
 	switch {
 	case stopping:
 		delay = scheduler.Forever
+	case decision.bucket && recoveries != q.recoveries:
+		delay = 0 // the bucket has come back since the attempt began
 	case delay == scheduler.Forever && (q.ownership == claimable || q.ownership.inHandoff()):
 		delay = 0 // the placer has already granted a claim or requested a handoff
 	}

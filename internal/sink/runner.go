@@ -39,6 +39,7 @@ type queueRunner struct {
 	// Used only by Run.
 	claimedBefore  bool // an earlier attempt to acquire the lease got a response
 	historyChecked bool // checkHistory has passed; reset by a claim or a non-transient error
+	recoveries     int  // of the bucket, before the current attempt
 
 	mu        sync.Mutex
 	task      *scheduler.Task
@@ -46,6 +47,10 @@ type queueRunner struct {
 	cursor    *cursor   // from the last recovery; nil before the first
 	pipeline  *pipeline // nil unless it is running
 	retries   retryCounts
+	// cancelCheck cancels the latest check of the bucket's history. It is nil before the first check.
+	cancelCheck context.CancelCauseFunc
+	// awaitsBucket means that the runner sleeps after an error of the bucket.
+	awaitsBucket bool
 }
 
 // queuePlacer is what a runner needs from the placer.
@@ -104,6 +109,8 @@ func (q *queueRunner) beginIteration() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.task.Begin()
+	q.awaitsBucket = false
+	_, q.recoveries = q.out.bucket.state()
 	if !q.Runnable() {
 		q.task.Idle()
 		q.reportDrainedLocked()
@@ -130,7 +137,7 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 			return err
 		}
 		if !q.historyChecked {
-			if err = q.out.checkHistory(ctx, cur.committed()); err == nil {
+			if err = q.checkHistory(ctx, cur); err == nil {
 				err = q.openTable(ctx, q.name)
 			}
 			q.historyChecked = err == nil
@@ -158,6 +165,19 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 	defer q.mu.Unlock()
 	q.retries = retryCounts{}
 	return q.task.Yield(), nil
+}
+
+// checkHistory runs the check in a way that abandon can cancel, because the bucket may hang.
+func (q *queueRunner) checkHistory(ctx context.Context, cur *cursor) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	q.mu.Lock()
+	q.cancelCheck = cancel
+	if q.ownership == abandoning {
+		cancel(errGivenUp)
+	}
+	q.mu.Unlock()
+	return q.out.checkHistory(ctx, cur.committed())
 }
 
 // prepare returns a valid cursor. If the runner has none, prepare validates the queue, claims the
@@ -282,6 +302,9 @@ func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
 	cur.cutter.SetPaused(false)
 	if q.lifecycle.isStopping() || q.ownership.inHandoff() || !cur.valid() {
 		p.stopReading()
+	}
+	if q.ownership == abandoning {
+		cancel(errGivenUp)
 	}
 	q.mu.Unlock()
 
@@ -490,9 +513,9 @@ func (q *queueRunner) onHandoffRequested() {
 	}
 }
 
-// onHandoffTimeout abandons a window that cannot be finished, for example because the bucket is
+// abandon completes a handoff without finishing the open window, for example because the bucket is
 // down.
-func (q *queueRunner) onHandoffTimeout() {
+func (q *queueRunner) abandon(cause error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.transitionLocked(handoffForced)
@@ -500,9 +523,24 @@ func (q *queueRunner) onHandoffTimeout() {
 		return
 	}
 	if q.pipeline != nil {
-		q.pipeline.cancel(errGraceExpired)
+		q.pipeline.cancel(cause)
 	}
+	if q.cancelCheck != nil {
+		q.cancelCheck(cause)
+	}
+	q.task.Notify()
 	q.task.Start()
+}
+
+// onBucketRecovered ends the delays that an outage of the bucket has caused.
+func (q *queueRunner) onBucketRecovered() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.out.stalls.Store(0)
+	q.out.setSlow(false)
+	if q.awaitsBucket {
+		q.task.Start()
+	}
 }
 
 func (q *queueRunner) onLeaseLost(cause error) {

@@ -186,7 +186,7 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.placer = newPlacer(s.env, commit.NewPresence(store, incarnation), opts.Applied, s.queues, s.reporter)
+	s.placer = newPlacer(s.env, commit.NewPresence(store, incarnation), opts.Applied, s.queues, s.output)
 	s.leases = &leaseKeeper{
 		env:      s.env,
 		store:    store,
@@ -221,6 +221,7 @@ func (s *Sink) Run(ctx context.Context) error {
 	defer cancelWork(nil)
 	defer close(s.done)
 	defer s.output.client.Close()
+	defer s.output.bucket.client.Close()
 
 	s.lifecycle.started = s.now()
 	s.lifecycle.abort = abort
@@ -280,7 +281,7 @@ func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
 	keeping, stopKeepers := context.WithCancel(ctx)
 	start(keeping, &keepers, "refresh", s.leases.refreshLoop)
 	start(keeping, &keepers, "presence", s.placer.heartbeatLoop)
-	start(keeping, &keepers, "bucket", s.output.bucket.run)
+	start(keeping, &keepers, "bucket", func(ctx context.Context) { s.output.bucket.run(ctx, s.resumeAfterOutage) })
 
 	publishing, stopPublishing := context.WithCancel(work)
 	defer stopPublishing()

@@ -150,6 +150,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	t.mu.Lock()
 	t.task.Begin()
 	started := out.now()
+	_, recoveriesBefore := out.bucket.state()
 	wasPending := !t.pending.IsZero()
 	queueEstablished := out.established.Load()
 	t.mu.Unlock()
@@ -200,7 +201,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	t.settled = responsible && started.Sub(t.quietSince) >= sinkapi.RequestDeadline
 	switch {
 	case err != nil:
-		t.sleepLocked(out.backoff.Delay(t.failures))
+		t.sleepLocked(t.retryDelay(recoveriesBefore))
 		t.failures++
 	case startedOver: // a bucket that loses files must not cause a busy loop
 		t.sleepLocked(publishInterval)
@@ -222,6 +223,32 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 		}
 	}
 	return false
+}
+
+// retryDelay returns the delay after a failed step. recoveriesBefore is how often the bucket had
+// come back when the step began.
+func (t *tableRunner) retryDelay(recoveriesBefore int) time.Duration {
+	s3Err, ok := errors.AsType[*s3client.Error](t.err)
+	if !ok {
+		return t.out.backoff.Delay(t.failures)
+	}
+	t.out.bucket.requestProbe()
+	if _, recoveries := t.out.bucket.state(); recoveries != recoveriesBefore {
+		return 0
+	}
+	return t.out.bucket.retryDelay(s3Err, t.failures)
+}
+
+// onBucketRecovered ends the delay after a failed step.
+func (t *tableRunner) onBucketRecovered() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.err != nil {
+		t.task.Start()
+	}
 }
 
 // drain stops the timer, and publishes what is pending.

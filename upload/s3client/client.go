@@ -46,6 +46,7 @@ type Client struct {
 	permit    func() error // see WithPermit; may be nil
 
 	partsNeedMD5 *atomic.Bool // see UploadPart
+	wakeups      *broadcast   // see RetryNow
 }
 
 // Secret is a string that prints as stars. Convert a string with Secret(s).
@@ -76,8 +77,11 @@ type Options struct {
 	// may connect. With a Policy, errors also quote nothing from a server that is not an S3 store.
 	Policy *EndpointPolicy
 	// Observe is called with the HTTP status of each attempt, or 0 if there was no response.
-	Observe  func(op Op, code int)
-	Attempts int // maximum attempts per request; the default is 6
+	Observe func(op Op, code int)
+	// OnAttempt is called before each attempt at a request, and done is called afterwards with the
+	// error or nil. It may be nil.
+	OnAttempt func(op Op) (done func(*Error))
+	Attempts  int // maximum attempts per request; the default is 6
 	// RequestTimeout limits one attempt, including the body. The default is 120 s.
 	RequestTimeout time.Duration
 	// ResponseTimeout limits the wait for the response headers. The default is 60 s.
@@ -151,8 +155,34 @@ func New(o Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{opts: o, creds: o.newCredentialSource(), limiter: &adaptiveLimiter{}, transport: transport}
-	c.partsNeedMD5 = new(atomic.Bool)
+	c := &Client{opts: o, creds: o.newCredentialSource(), partsNeedMD5: new(atomic.Bool)}
+	c.connect(transport)
+	return c, nil
+}
+
+// probeConns is enough for two probes, and the TLS handshake that a cancelled probe has left behind.
+const probeConns = 3
+
+// ForProbes returns a client with the same credentials, for checking whether the store works. It
+// makes one attempt per request. It has up to three connections of its own, so a probe never
+// waits for uploads that hang. The caller must close both clients.
+func (c *Client) ForProbes() *Client {
+	clone := *c
+	clone.opts.Attempts = 1
+	clone.opts.OnAttempt = nil
+	transport := c.transport.Clone()
+	transport.MaxConnsPerHost = probeConns
+	transport.MaxIdleConnsPerHost = 1
+	clone.connect(transport)
+	return &clone
+}
+
+// connect makes the client send its requests through transport.
+func (c *Client) connect(transport *http.Transport) {
+	o := c.opts
+	c.transport = transport
+	c.limiter = &adaptiveLimiter{}
+	c.wakeups = &broadcast{}
 	var roundTripper http.RoundTripper = &observingTransport{next: transport, observe: o.Observe}
 	if o.Policy != nil {
 		roundTripper = &untrustedTransport{next: roundTripper, transport: transport}
@@ -175,7 +205,6 @@ func New(o Options) (*Client, error) {
 
 		DisableLogOutputChecksumValidationSkipped: true,
 	})
-	return c, nil
 }
 
 // WithPermit returns a copy of the client that calls permit before each attempt, on the request's

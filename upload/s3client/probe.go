@@ -2,6 +2,7 @@ package s3client
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net/http"
@@ -71,16 +72,19 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 }
 
 // ProbeWrite calls Probe, and also checks that objects may be written under the prefix. It starts a
-// multipart upload and aborts it, which leaves no object.
+// multipart upload, sends one byte and aborts the upload, which leaves no object.
 func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 	if err := c.Probe(ctx, prefix); err != nil {
 		return err
 	}
 	key := prefix + "/_queen/probe"
 	id, err := c.CreateMultipart(ctx, key, "application/octet-stream")
-	if err == nil {
-		c.AbortMultipart(ctx, key, id)
+	if err != nil {
+		return err
 	}
+	defer c.AbortMultipart(ctx, key, id)
+	part := []byte{0}
+	_, err = c.UploadPart(ctx, key, id, 1, [][]byte{part}, fmt.Sprintf("%x", sha256.Sum256(part)))
 	return err
 }
 

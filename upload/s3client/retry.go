@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync"
 	"time"
 
 	"queen/internal/retry"
@@ -14,7 +15,7 @@ import (
 // [d/10, d].
 const (
 	firstRetryDelay = time.Second
-	maxRetryDelay   = 60 * time.Second
+	maxRetryDelay   = 8 * time.Second
 )
 
 // errAttemptTimeout is the cancellation cause when RequestTimeout expires.
@@ -26,7 +27,7 @@ var errAttemptTimeout = errors.New("request timed out")
 // While Options.Contended returns true, a timeout is not retried. A hung store would otherwise tie
 // up the caller's resources for minutes per attempt. Fast failures are still retried, because
 // giving up after one 503 could mean resending every part of a multipart upload. The delays between
-// those retries total at most 31 s, unless Retry-After asks for more.
+// those retries total at most 23 s, unless Retry-After asks for more.
 //
 // A permanent error gets one immediate retry if the credentials have changed or the clock skew has
 // been corrected.
@@ -40,17 +41,25 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 	backoff := retry.Backoff{First: firstRetryDelay, Max: maxRetryDelay, Jitter: retry.Scale(0.1, 1, c.opts.Random)}
 	waits := 0
 	var rejection *Error // the error that used up the one immediate retry
+	// woken also ends at the next call of RetryNow. A request follows only one such call, so that a
+	// large upload is not restarted again and again while the store is overloaded.
+	woken, stop := c.wakeups.subscribe(ctx)
+	defer stop()
 	for n := 1; ; n++ {
 		if err := c.checkPermit(op); err != nil {
 			return c.WrapError(op, key, err)
 		}
 		gen := c.creds.generation()
-		e, timedOut := c.attemptOnce(ctx, op, key, attempt)
+		e, timedOut := c.attemptOnce(woken, op, key, attempt)
 		if e == nil {
 			return nil
 		}
 		if ctx.Err() != nil {
 			return c.WrapError(op, key, context.Cause(ctx))
+		}
+		if woken.Err() != nil {
+			woken = ctx
+			continue
 		}
 		if !e.Retryable && rejection == nil && c.refreshSigning(ctx, e, gen) {
 			rejection = e
@@ -62,10 +71,52 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 		if !e.Retryable || n >= c.opts.Attempts || (timedOut && c.opts.Contended()) {
 			return e
 		}
-		if err := retry.Sleep(ctx, max(backoff.Delay(waits), e.RetryAfter)); err != nil {
-			return c.WrapError(op, key, err)
+		if err := retry.Sleep(woken, max(backoff.Delay(waits), e.RetryAfter)); err != nil {
+			if ctx.Err() != nil {
+				return c.WrapError(op, key, context.Cause(ctx))
+			}
+			woken = ctx
 		}
 		waits++
+	}
+}
+
+// RetryNow makes the requests in progress start a new attempt at once, on new connections. Call it
+// when the store works again after an outage. An attempt that was sent during the outage may
+// otherwise wait for its whole timeout.
+func (c *Client) RetryNow() {
+	c.transport.CloseIdleConnections()
+	c.wakeups.send()
+}
+
+// broadcast cancels the contexts of its current subscribers. The zero value is ready to use.
+type broadcast struct {
+	mu      sync.Mutex
+	cancels map[context.Context]context.CancelFunc
+}
+
+// subscribe returns a context that ends with parent or at the next send. The caller must call stop.
+func (b *broadcast) subscribe(parent context.Context) (ctx context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(parent)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.cancels == nil {
+		b.cancels = map[context.Context]context.CancelFunc{}
+	}
+	b.cancels[ctx] = cancel
+	return ctx, func() {
+		cancel()
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		delete(b.cancels, ctx)
+	}
+}
+
+func (b *broadcast) send() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, cancel := range b.cancels {
+		cancel()
 	}
 }
 
@@ -81,6 +132,10 @@ func WithWatch(ctx context.Context, watch func() (done func())) context.Context 
 func (c *Client) attemptOnce(
 	ctx context.Context, op Op, key string, attempt func(ctx context.Context) error,
 ) (e *Error, timedOut bool) {
+	if c.opts.OnAttempt != nil {
+		done := c.opts.OnAttempt(op)
+		defer func() { done(e) }()
+	}
 	if op != OpMultipartAbort { // aborts free the store's resources, so they are not limited
 		if err := c.limiter.acquire(ctx, c.opts.ResponseTimeout); err != nil {
 			return c.notSentError(op, key, err), true

@@ -89,11 +89,11 @@ func TestRetriesOutlastTenMinutesOf503(t *testing.T) {
 			}
 			rounds++
 		}
-		// Each round: attempts at 0, 1, 3, 7, 15 and 31 s.
-		if took := time.Since(start); took < 10*time.Minute || took > 11*time.Minute || rounds != 19 {
+		// Each round: attempts at 0, 1, 3, 7, 15 and 23 s.
+		if took := time.Since(start); took < 10*time.Minute || took > 11*time.Minute || rounds != 26 {
 			t.Errorf("took %v in %d rounds", took, rounds)
 		}
-		if n := b.count("put 503"); n < 115 || n > 125 {
+		if n := b.count("put 503"); n < 155 || n > 165 {
 			t.Errorf("%d attempts got 503", n)
 		}
 		if n := b.count("put 200"); n != 1 {
@@ -110,12 +110,12 @@ func TestDelaysHonorJitterAndRetryAfter(t *testing.T) {
 		retryAfter string
 		want       time.Duration // for six attempts
 	}{
-		{0, "", 3100 * time.Millisecond},
-		{1, "", 31 * time.Second},
+		{0, "", 2300 * time.Millisecond},
+		{1, "", 23 * time.Second},
 		{0, "3", 15100*time.Millisecond - 100*time.Millisecond},
 		{1, "20", 100 * time.Second},
 		{0, "86400", 300 * time.Second},
-		{0, "soon", 3100 * time.Millisecond},
+		{0, "soon", 2300 * time.Millisecond},
 	} {
 		t.Run(fmt.Sprint(c.random, c.retryAfter), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -41,6 +41,7 @@ type member struct {
 	looked        bool
 	nextHeartbeat placement.Instant // when the next heartbeat is due
 	handoffs      int
+	access        placement.Access
 	claims        int
 }
 
@@ -97,14 +98,14 @@ func (m *member) holds() (held []string) {
 
 // heartbeat writes the node's presence entry, and reads the entries of the other nodes.
 func (m *member) heartbeat() {
-	entries, err := m.presence.Heartbeat(m.w.t.Context())
+	entries, err := m.presence.Heartbeat(m.w.t.Context(), string(m.access))
 	if err != nil {
 		m.w.printf("%s: %v", m.name, err)
 		return
 	}
 	var nodes []placement.Entry
 	for _, r := range entries {
-		nodes = append(nodes, placement.Entry{Node: commit.HolderOf(r), Version: r.Version, TTL: -1})
+		nodes = append(nodes, toEntry(sinkapi.LiveEntry{Entry: r, TTL: -1}))
 	}
 	m.planner.ObserveNodes(m.w.now, nodes)
 	m.planner.MarkAnnounced(m.w.now)
@@ -129,7 +130,8 @@ func (m *member) refresh() {
 }
 
 func toEntry(r sinkapi.LiveEntry) placement.Entry {
-	return placement.Entry{Node: commit.HolderOf(r.Entry), Version: r.Version, TTL: r.TTL}
+	node, bucket := commit.ParsePresence(r.Entry)
+	return placement.Entry{Node: node, Version: r.Version, Access: placement.Access(bucket), TTL: r.TTL}
 }
 
 // poll reads the presence entries and the leases that are due. In this test, all nodes read the
@@ -162,6 +164,13 @@ func (m *member) poll() (due []string) {
 // step does what the planner decides.
 func (m *member) step() {
 	w := m.w
+	m.planner.SetAccess(m.access)
+	if m.planner.GiveUp(w.now, m.size()) {
+		for _, q := range m.holds() {
+			m.release(q)
+			m.planner.MarkReleased(w.now, q)
+		}
+	}
 	for _, q := range m.planner.Claims(w.now, m.size()) {
 		w.printf("%s claims %s", m.name, q)
 		c, err := m.leases[q].Acquire(w.t.Context(), true)

@@ -164,7 +164,7 @@ func (p *Planner) MarkReported(c Change) {
 
 // ShouldHandOff reports whether one of the queues that this node holds is to be handed off now.
 func (p *Planner) ShouldHandOff(now Instant, counts Counts) bool {
-	if p.announcedAt == never || counts.Held <= p.Share(counts.Queues) {
+	if p.announcedAt == never || p.access == AccessFailing || counts.Held <= p.Share(counts.Queues) {
 		p.overShareSince = never
 		return false
 	}

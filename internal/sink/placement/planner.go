@@ -10,6 +10,7 @@
 //
 //	planner.go  what is known about nodes and leases
 //	decide.go   when to poll, claim and hand off
+//	access.go   nodes that cannot write to the bucket
 //
 // A node's share is the number of queues divided by the number of live nodes, rounded up: 4 for 10
 // queues on 3 nodes. The rules are:
@@ -22,6 +23,8 @@
 //     smallest open window. The node does not claim that queue for two TTLs (the cool-down).
 //   - A node hands off one queue at a time. The next handoff begins when another node has taken the
 //     queue, or when no node has taken the queue within a TTL.
+//   - A node that cannot write to the bucket has no share, unless no node can write. It gives up
+//     all its queues once another node has shown for a whole TTL that it can write.
 package placement
 
 import "time"
@@ -55,6 +58,9 @@ type Planner struct {
 	overShareSince Instant // since when this node has held more than its share, or never
 	failedHandoffs int     // handoffs in a row that no node took; reset when a node joins or leaves
 	handoff        handoff
+
+	access            Access  // of this node
+	failingAloneSince Instant // since when this node has been failing while another node works, or never
 }
 
 // node is another node, as its presence entry shows it.
@@ -62,6 +68,7 @@ type node struct {
 	version uint64
 	expires Instant // of the entry
 	suspect bool    // a lease of the node has expired since the entry was written
+	access  Access
 }
 
 // wantedQueue is a queue that this node does not hold.
@@ -94,6 +101,8 @@ func New(o Options) *Planner {
 		wanted:         map[string]*wantedQueue{},
 		announcedAt:    never,
 		overShareSince: never,
+
+		failingAloneSince: never,
 	}
 }
 
@@ -101,6 +110,7 @@ func New(o Options) *Planner {
 type Entry struct {
 	Node    string // the node that wrote the entry; "" if there is no entry
 	Version uint64
+	Access  Access // only in a presence entry
 	// TTL is the time until the entry expires, or negative if that time is unknown. With a negative
 	// TTL, the planner assumes that the entry expires Options.TTL after it first saw this version.
 	TTL time.Duration
@@ -125,6 +135,10 @@ func (p *Planner) ObserveNodes(now Instant, entries []Entry) {
 			n.version = r.Version
 			n.suspect = false
 		}
+		if (n.access == AccessFailing) != (r.Access == AccessFailing) {
+			p.failedHandoffs = 0
+		}
+		n.access = r.Access
 	}
 	for name := range p.nodes {
 		if !present[name] {
@@ -237,17 +251,17 @@ type Counts struct {
 
 // NodeCount returns how many nodes share the queues.
 func (p *Planner) NodeCount() int {
-	n := 1
-	for _, other := range p.nodes {
-		if !other.suspect {
-			n++
-		}
+	if n := p.usableNodes(); n > 0 {
+		return n
 	}
-	return n
+	return 1 + p.countOthers(AccessFailing) // each queue still needs an owner, which reports the fault
 }
 
 // Share returns how many of the given number of queues are this node's share.
 func (p *Planner) Share(queues int) int {
+	if p.access == AccessFailing && p.usableNodes() > 0 {
+		return 0
+	}
 	n := p.NodeCount()
 	return (queues + n - 1) / n
 }

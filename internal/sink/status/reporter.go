@@ -243,6 +243,15 @@ func (r *Reporter) Probed(err error) {
 	}
 }
 
+// GivingUp logs that this node releases all its queues, because only other nodes can use the bucket.
+func (r *Reporter) GivingUp(queues int) {
+	r.mu.Lock()
+	err := r.probeErr
+	r.mu.Unlock()
+	r.log.Warn().Err(err).Int("queues", queues).
+		Msg("this node cannot write to the bucket and another node can: giving up all queues")
+}
+
 // Polled reports the result of polling the log for new records. An error affects every owned queue.
 func (r *Reporter) Polled(err error) {
 	if err == nil {
