@@ -25,9 +25,16 @@ type Batch struct {
 // RecordSize gives the sizes of one record in Batch.Data, in bytes. TxID is 0 if there is no id.
 type RecordSize struct{ TxID, Payload uint32 }
 
-// Push stores batches as one push: all or nothing. It returns the offset of the first record of
-// each batch. A duplicate has the offset of the record that was stored first.
-func (c *Call) Push(batches []Batch) (offsets []int64, err error) {
+// BatchResult is the outcome of one Batch.
+type BatchResult struct {
+	// Offset is the offset of the first record. A duplicate has the offset of the record that was
+	// stored first.
+	Offset     int64
+	Duplicates int // records that were not stored, because their transaction ids were known
+}
+
+// Push stores batches as one push: all or nothing. It returns one result for each batch.
+func (c *Call) Push(batches []Batch) ([]BatchResult, error) {
 	s := c.server
 	size, records := 0, 0
 	for _, b := range batches {
@@ -58,14 +65,19 @@ func (c *Call) Push(batches []Batch) (offsets []int64, err error) {
 		return nil, err
 	}
 	outcomes := newPushOutcomes(p, ids, result)
-	for _, b := range batches {
-		_, _, first, _ := outcomes.next()
-		offsets = append(offsets, first)
-		for range b.Records[1:] {
-			outcomes.next()
+	results := make([]BatchResult, len(batches))
+	for i, b := range batches {
+		for j := range b.Records {
+			_, _, offset, duplicate := outcomes.next()
+			if j == 0 {
+				results[i].Offset = offset
+			}
+			if duplicate {
+				results[i].Duplicates++
+			}
 		}
 	}
-	return offsets, nil
+	return results, nil
 }
 
 func (p *pushRequest) addBatch(b Batch) error {
@@ -133,10 +145,25 @@ const (
 // error is only returned after a command has passed through the log. Without that command, this
 // node could be behind, or be a leader that has been replaced.
 func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, ts record.Micros)) ([]FetchResult, error) {
-	s := c.server
 	if err := c.Require(AccessReadOnly); err != nil {
 		return nil, err
 	}
+	return c.fetch(f, visit)
+}
+
+// ReadBack is like a Fetch of one partition that does not wait. It serves to compare a push with
+// what is stored, and so needs no read access. The caller must not pass the records to the client.
+func (c *Call) ReadBack(from FetchPartition, visit func(record.Record)) error {
+	f := Fetch{Partitions: []FetchPartition{from}, MaxBytes: from.MaxBytes}
+	results, err := c.fetch(f, func(_ int, rec record.Record, _ record.Micros) { visit(rec) })
+	if err != nil {
+		return err
+	}
+	return results[0].Err
+}
+
+func (c *Call) fetch(f Fetch, visit func(i int, rec record.Record, ts record.Micros)) ([]FetchResult, error) {
+	s := c.server
 	req := &fetchRequest{
 		waitMs:   min(max(f.MaxWait.Milliseconds(), 0), maxWaitMillis),
 		maxBytes: int64(min(max(f.MaxBytes, 1), maxFetchBytes)),

@@ -15,7 +15,8 @@
 //
 //  1. A batch is acknowledged only after its push is applied, whatever `acks` says.
 //  2. Each record of an idempotent producer has the transaction id k<producer>.<epoch>.<sequence>.
-//     So a batch that is sent again is not stored again, and gets its first offset.
+//     So a batch that is sent again is not stored again, and gets its first offset. A different
+//     batch with the same sequence numbers is refused (repeat.go).
 //  3. A batch of an idempotent producer is stored only after the record before it (sequence.go).
 //  4. A connection has one push in flight, and requests that wait behind that push are merged into
 //     the next push. If the outcome of a push is unknown, the connection is closed.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -42,6 +43,7 @@ type batch struct {
 	// The converted records are produceRequest.data[start:end].
 	start, end int
 	records    api.Batch
+	compared   int // how many records, from the first, are known to be stored already
 
 	failure       // once it is set, the batch is not stored
 	offset  int64 // of the first record, after the push
@@ -223,6 +225,12 @@ func (c *conn) store(call *api.Call, batches []*batch, pushesLeft *int) error {
 		c.refuse(batches, failure{code: retryLater, text: "too many other batches were rejected: send it again"})
 		return nil
 	}
+	if i := firstOverlap(batches); i > 0 {
+		if err := c.store(call, batches[:i], pushesLeft); err != nil {
+			return err
+		}
+		return c.store(call, batches[i:], pushesLeft)
+	}
 	*pushesLeft--
 	admitted, err := c.admitInOrder(call, batches)
 	if err != nil || len(admitted) == 0 {
@@ -232,13 +240,9 @@ func (c *conn) store(call *api.Call, batches []*batch, pushesLeft *int) error {
 	for i, b := range admitted {
 		push[i] = b.records
 	}
-	offsets, err := call.Push(push)
+	results, err := call.Push(push)
 	if err == nil {
-		for i, b := range admitted {
-			b.offset = offsets[i]
-			c.refusals.note(b)
-		}
-		return nil
+		return c.acknowledge(call, admitted, results)
 	}
 	if api.AsError(err).OutcomeUnknown() {
 		return fmt.Errorf("%w: %w", api.AsError(err), err)
@@ -254,6 +258,25 @@ func (c *conn) store(call *api.Call, batches []*batch, pushesLeft *int) error {
 		return nil
 	}
 	c.refuse(admitted, f)
+	return nil
+}
+
+// acknowledge gives the batches of a push their offsets. A batch may have duplicates that were not
+// compared before the push, for example because another connection has just stored them.
+func (c *conn) acknowledge(call *api.Call, batches []*batch, results []api.BatchResult) error {
+	catchUp := sync.OnceValue(call.Barrier)
+	for i, b := range batches {
+		b.offset = results[i].Offset
+		if results[i].Duplicates > b.compared {
+			if err := catchUp(); err != nil {
+				return err
+			}
+			if err := c.checkRepeated(call, b); err != nil {
+				return err
+			}
+		}
+		c.refusals.note(b)
+	}
 	return nil
 }
 

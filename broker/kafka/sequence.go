@@ -9,14 +9,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"queen/broker/api"
-	"queen/broker/state"
 )
 
 // An idempotent producer sends batches 1, 2 and 3 without waiting. If batch 1 fails, batch 2 must
 // not be stored before batch 1 has been sent again. So a batch is stored only if the record before
 // it is in the same push, or is in the log (invariant 3). Any other batch is refused with an error
-// that makes the producer retry. OUT_OF_ORDER_SEQUENCE_NUMBER is never sent, because librdkafka
-// treats that error as fatal.
+// that makes the producer retry. OUT_OF_ORDER_SEQUENCE_NUMBER is not sent for a gap, because
+// librdkafka treats that error as fatal.
 //
 // The log may have forgotten the record before a batch: the producer was idle for longer than the
 // deduplication window, or the queue was deleted. So the connection remembers the lowest batch that
@@ -98,6 +97,11 @@ func (c *conn) admitInOrder(call *api.Call, batches []*batch) (admitted []*batch
 		if !inOrder {
 			b.failure = failure{code: retryLater, text: "the producer's previous record is not known: send it again"}
 		}
+		if !b.failed() && b.isIdempotent() {
+			if err := c.checkRepeated(call, b); err != nil {
+				b.failure = c.translate(call, err, retryLater)
+			}
+		}
 		if b.failed() {
 			c.refusals.note(b)
 			continue
@@ -109,21 +113,9 @@ func (c *conn) admitInOrder(call *api.Call, batches []*batch) (admitted []*batch
 }
 
 // followsStored reports whether this node has applied the record before a batch.
-func followsStored(call *api.Call, b *batch) (found bool, err error) {
-	err = call.LookUp(1, func(rd *state.Reader, _ int) (err error) {
-		q, ok := rd.Queue(call.Tenant(), b.topic)
-		if !ok {
-			return nil
-		}
-		p, ok := rd.Partition(q.ID, b.records.Partition)
-		if !ok {
-			return nil
-		}
-		previous := b.appendTransactionID(nil, b.header.FirstSequence-1)
-		_, found, err = rd.FindMessage(state.Location{Queue: q, Partition: p}, previous)
-		return err
-	})
-	return found, err
+func followsStored(call *api.Call, b *batch) (bool, error) {
+	previous, err := findStored(call, b, b.appendTransactionID(nil, b.header.FirstSequence-1))
+	return previous.found, err
 }
 
 // refusals remembers, for each stream, the lowest sequence number that the producer was told to

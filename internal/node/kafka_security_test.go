@@ -100,6 +100,16 @@ func TestKafkaRequiresAuthentication(t *testing.T) {
 	admin.expect("the log", admin.fetch("orders", 0), "")
 }
 
+// A retry is compared with the stored records, although its producer may not read them.
+func TestKafkaWriteOnlyProducerCanRetry(t *testing.T) {
+	t.Parallel()
+	f, _ := openAllPorts(t, kafkaOn)
+	loginKafka(t, f.node, roleToken(t, "admin")).mustCreate("orders", 1)
+	c := loginKafka(t, f.node, roleToken(t, "write-only"))
+	c.expect("first batch", c.produce("orders", sequencedBatch(0, 1)), "offset 0")
+	c.expect("retry", c.produce("orders", sequencedBatch(0, 1)), "offset 0")
+}
+
 func TestKafkaEnforcesAccessLevels(t *testing.T) {
 	t.Parallel()
 	f, _ := openAllPorts(t, kafkaOn)

@@ -406,6 +406,81 @@ func TestKafkaRetryReturnsTheFirstOffsets(t *testing.T) {
 	c.expect("a high sequence number", c.produce("orders", sequencedBatch(1<<30, 1<<30)), "UNKNOWN_PRODUCER_ID")
 }
 
+const outOfOrder = "OUT_OF_ORDER_SEQUENCE_NUMBER"
+
+// batchAt returns a batch of the idempotent producer 7.
+func batchAt(sequence int32, records ...kmsg.Record) kmsg.RecordBatch {
+	batch := sequencedBatch(sequence, sequence+int32(len(records))-1)
+	batch.Records = nil
+	for i, r := range records {
+		r.OffsetDelta = int32(i)
+		r.Length = int32(len(r.AppendTo(nil)) - 1) // the length 0 takes one byte
+		batch.Records = r.AppendTo(batch.Records)
+	}
+	return batch
+}
+
+// withValues returns a record for each word of text.
+func withValues(text string) (records []kmsg.Record) {
+	for value := range strings.FieldsSeq(text) {
+		records = append(records, kmsg.Record{Value: []byte(value)})
+	}
+	return records
+}
+
+// KafkaJS reuses sequence numbers for other records after a lost response.
+func TestKafkaDifferentBatchIsNotADuplicate(t *testing.T) {
+	t.Parallel()
+	n, logs := openNode(t, t.TempDir(), kafkaOn)
+	c := dialKafka(t, n)
+	c.mustCreate("orders", 1)
+	c.expect("first batch", c.produce("orders", sequencedBatch(0, 9)), "offset 0")
+	for name, batch := range map[string]kmsg.RecordBatch{
+		"other values":    batchAt(0, withValues("a b c")...),
+		"one other value": batchAt(0, withValues("0 1 2 3 4 5 6 7 8 x")...),
+		"longer":          batchAt(0, withValues("a b c d e f g h i j k l")...),
+		"partial overlap": batchAt(8, withValues("8 x y z")...),
+		"other key":       batchAt(0, kmsg.Record{Key: []byte{}, Value: []byte("0")}),
+		"other headers":   batchAt(0, kmsg.Record{Headers: []kmsg.Header{{Key: "h"}}, Value: []byte("0")}),
+	} {
+		c.expect(name, c.produce("orders", batch), outOfOrder)
+	}
+	c.expect("the log", c.fetch("orders", 0), "0 1 2 3 4 5 6 7 8 9")
+	if !strings.Contains(logs.String(), "has reused sequence number") {
+		t.Errorf("the log does not show the refusal:\n%s", logs)
+	}
+
+	later := sequencedBatch(0, 9)
+	later.FirstTimestamp = 1798249336793
+	c.expect("retry with other timestamps", c.produce("orders", later), "offset 0")
+	c.expect("next batch", c.produce("orders", sequencedBatch(10, 11)), "offset 10")
+}
+
+// Requests that arrive together may be merged into one push.
+func TestKafkaDifferentBatchInFlightIsNotADuplicate(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t)
+	request := func(sequence int32, values string) kmsg.Request {
+		return produceRequest("orders", 0, encodeBatch(batchAt(sequence, withValues(values)...)))
+	}
+	requests := []kmsg.Request{request(0, "a"), request(1, "b c"), request(1, "x y z"), request(1, "b c")}
+	c.send(requests...)
+	for i, want := range []string{"offset 0", "offset 1", outOfOrder, "offset 1"} {
+		c.expect(fmt.Sprint("request ", i), produceOutcome(c.receive(requests[i])), want)
+	}
+	c.expect("the log", c.fetch("orders", 0), "a b c")
+
+	other := dialKafka(t, n)
+	for sequence := int32(3); sequence < 13; sequence++ {
+		first, second := request(sequence, "first"), request(sequence, "second")
+		c.send(first)
+		other.send(second)
+		got := []string{produceOutcome(c.receive(first)), produceOutcome(other.receive(second))}
+		slices.Sort(got)
+		c.expect("two connections", strings.Join(got, ", "), fmt.Sprint(outOfOrder, ", offset ", sequence))
+	}
+}
+
 func TestKafkaBatchAfterAGapIsRefused(t *testing.T) {
 	t.Parallel()
 	_, c := openKafka(t)

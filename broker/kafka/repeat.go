@@ -1,0 +1,131 @@
+package kafka
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"queen/broker/api"
+	"queen/broker/state"
+	"queen/stages/record"
+)
+
+// After a lost response, KafkaJS may reuse sequence numbers for other records, which deduplication
+// would drop. So the records of a batch that have known transaction ids are compared with the stored
+// records (invariant 2). A record that retention has removed cannot be compared, and counts as equal.
+
+// maxComparisonReads limits the reads for one batch. A retry needs one read for each 8 MiB
+// or 10,000 records.
+const maxComparisonReads = 64
+
+var errDifferent = errors.New("the records differ")
+
+// firstOverlap returns the index of the first batch that goes back to the sequence numbers of an
+// earlier batch, or 0. Such a batch can only be compared once the earlier batch is stored.
+func firstOverlap(batches []*batch) int {
+	next := map[streamKey]int32{}
+	for i, b := range batches {
+		if b.failed() || !b.isIdempotent() {
+			continue
+		}
+		if b.header.FirstSequence < next[b.stream()] {
+			return i
+		}
+		next[b.stream()] = b.header.FirstSequence + b.header.NumRecords
+	}
+	return 0
+}
+
+// checkRepeated gives a batch a failure if it differs from the stored records with the same sequence
+// numbers. It stops at the first record that is not stored, and sets b.compared.
+func (c *conn) checkRepeated(call *api.Call, b *batch) error {
+	err := b.compareWithStored(call)
+	if !errors.Is(err, errDifferent) {
+		return err
+	}
+	text := fmt.Sprintf("producer %d has reused sequence number %d of partition %d of topic %q for another record: "+
+		"send the records again with a new producer; with KafkaJS, wait for each send before the next",
+		b.header.ProducerID, int(b.header.FirstSequence)+b.compared, b.partition, b.topic)
+	c.server.warn(call.Log(), "reused sequence").Str("error", text).Msg("Kafka request rejected")
+	b.failure = failure{code: kerr.OutOfOrderSequenceNumber, text: text}
+	return nil
+}
+
+func (b *batch) compareWithStored(call *api.Call) error {
+	data, sizes := b.records.Data, b.records.Records // the records that are left to compare
+	b.compared = 0
+	advance := func() {
+		data = data[sizes[0].TxID+sizes[0].Payload:]
+		sizes = sizes[1:]
+		b.compared++
+	}
+	for reads := 0; len(sizes) > 0; {
+		stored, err := findStored(call, b, data[:sizes[0].TxID])
+		switch {
+		case err != nil || !stored.found:
+			return err
+		case stored.removed:
+			advance()
+			continue
+		case reads == maxComparisonReads:
+			return errDifferent // the batch repeats the records of many scattered batches
+		}
+		reads++
+		different := false
+		from := api.FetchPartition{
+			Queue:     b.topic,
+			Partition: b.records.Partition,
+			Offset:    stored.offset,
+			MaxBytes:  len(data),
+		}
+		err = call.ReadBack(from, func(rec record.Record) {
+			if different || len(sizes) == 0 || !bytes.Equal(rec.TxID, data[:sizes[0].TxID]) {
+				return
+			}
+			payload := data[sizes[0].TxID:][:sizes[0].Payload]
+			different = !bytes.Equal(withoutTimestamp(rec.Payload), withoutTimestamp(payload))
+			if !different {
+				advance()
+			}
+		})
+		switch {
+		case different:
+			return errDifferent
+		case err != nil && !errors.Is(err, api.ErrOutOfRange): // retention has just removed the record
+			return err
+		}
+	}
+	return nil
+}
+
+// withoutTimestamp returns the part of an envelope that has the key, the headers and the value.
+func withoutTimestamp(envelope []byte) []byte {
+	return bytes.TrimLeft(bytes.TrimPrefix(envelope, []byte(envelopePrefix)), "-0123456789")
+}
+
+// storedRecord is what the deduplication index knows about a transaction id.
+type storedRecord struct {
+	found   bool
+	removed bool // by retention
+	offset  int64
+}
+
+// findStored looks up a transaction id in the batch's partition, as far as this node has applied it.
+func findStored(call *api.Call, b *batch, txID []byte) (stored storedRecord, err error) {
+	err = call.LookUp(1, func(rd *state.Reader, _ int) error {
+		q, ok := rd.Queue(call.Tenant(), b.topic)
+		if !ok {
+			return nil
+		}
+		p, ok := rd.Partition(q.ID, b.records.Partition)
+		if !ok {
+			return nil
+		}
+		message, found, err := rd.FindMessage(state.Location{Queue: q, Partition: p}, txID)
+		stored = storedRecord{found: found, removed: message.Offset < p.Start, offset: message.Offset}
+		return err
+	})
+	return stored, err
+}
