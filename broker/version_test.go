@@ -14,6 +14,9 @@ import (
 // nextVersion is the cluster version of a later release. It exists only in these tests.
 const nextVersion = command.MaxClusterVersion + 1
 
+// settleTime is long enough for an election and several attempts to raise the cluster version.
+const settleTime = 15 * time.Second
+
 // versionCluster is a cluster of three nodes, each of which runs this release or the next.
 type versionCluster struct {
 	*testCluster
@@ -86,16 +89,16 @@ func TestClusterVersionWaitsForEveryMember(t *testing.T) {
 		c.waitReady(1, 2, 3)
 		c.upgrade(1)
 		c.upgrade(2)
-		time.Sleep(time.Minute)
+		time.Sleep(settleTime)
 		c.requireVersion("one member runs the earlier release", command.MaxClusterVersion)
 		c.stop(3)
-		time.Sleep(time.Minute)
+		time.Sleep(settleTime)
 		c.requireVersion("that member is down", command.MaxClusterVersion)
 
 		c.supported[3] = nextVersion
 		c.start(3, false)
 		c.waitReady(3)
-		time.Sleep(time.Minute)
+		time.Sleep(settleTime)
 		c.requireVersion("all members are upgraded", nextVersion)
 		c.requireSameState("upgraded", 1, 2, 3)
 		c.stopAll()
@@ -114,7 +117,7 @@ func TestMemberBelowTheClusterVersionGetsNoEntries(t *testing.T) {
 		c.waitReady(1, 2)
 		c.start(3, false)
 		c.push(1, "p", 0, 1, 10)
-		time.Sleep(time.Minute)
+		time.Sleep(settleTime)
 		if applied := c.nodes[3].State().Applied(); applied > 0 {
 			t.Errorf("the node has applied entry %d", applied)
 		}
