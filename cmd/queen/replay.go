@@ -43,7 +43,7 @@ options, run "queen queue create" first.
 
 A replay is refused if the broker mirrors the target queue into the same lake, because the lake
 would then have every record twice. This also applies to a queue that was deleted. Replay such a
-queue under another name with --into, or give the sink another prefix first.
+queue under another name with --into, or first move the sink to another prefix.
 
 ` + timeHelp + "\n\n" + targetHelp
 

@@ -1609,6 +1609,50 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/system/s3/move:
+    post:
+      operationId: moveSink
+      tags: [Node]
+      summary: Move a sink of the default tenant to the lake in the nodes' settings
+      description: All running nodes must have the new settings. Unknown members are rejected.
+      security: [{operatorToken: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.MoveRequest'}
+            example: {sink: archive, mode: continue, dryRun: true}
+      responses:
+        '200':
+          description: The two lakes, and the records that stay only in the old one.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.MoveResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/system/s3/remirror:
+    post:
+      operationId: remirrorQueue
+      tags: [Node]
+      summary: Pause a queue, and mirror it again once its part of the lake is empty
+      description: The sink deletes nothing. Unknown members are rejected.
+      security: [{operatorToken: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.RemirrorRequest'}
+            example: {sink: archive, queue: clicks, dryRun: true}
+      responses:
+        '200':
+          description: The records that exist only in the lake, and the directories to empty.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.RemirrorResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/system/s3/acknowledge:
     post:
       operationId: acknowledgeLosses

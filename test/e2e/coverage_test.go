@@ -249,16 +249,21 @@ func TestDeleteOnAnyNodeWaitsForTheOwner(t *testing.T) {
 	}
 }
 
-func TestDisabledTenantSinkCoversNewQueuesUntilItIsDeleted(t *testing.T) {
-	t.Parallel()
+// startTenantNode starts a single node with the proxy and the control plane.
+func startTenantNode(t *testing.T) (*tenantCell, *harness.Broker) {
 	c := &tenantCell{t: t}
 	c.ports[1] = harness.FreePort(t)
-	b := harness.StartBroker(t, t.TempDir(), harness.Env{
+	return c, harness.StartBroker(t, t.TempDir(), harness.Env{
 		"QUEEN_PROXY_EMBEDDED": "true", "QUEEN_S3_EMBEDDED": "true", "QUEEN_PROXY_SHARED_HOSTS": "127.0.0.1",
 		"QUEEN_PROXY_CP_TOKEN": walkthroughToken, "QUEEN_ENCRYPTION_KEY": strings.Repeat("ab", 32),
 		"QUEEN_S3_SAFE_GUARD_MS": "100", "QUEEN_S3_DISCOVERY_INTERVAL_MS": "100",
 		"QUEEN_PROXY_PORT": fmt.Sprint(c.ports[1]),
 	})
+}
+
+func TestDisabledTenantSinkCoversNewQueuesUntilItIsDeleted(t *testing.T) {
+	t.Parallel()
+	c, b := startTenantNode(t)
 	acme := c.provision("acme", "jsonl")
 	call := func(method, path, body string) string {
 		t.Helper()
@@ -297,31 +302,6 @@ func TestDisabledTenantSinkCoversNewQueuesUntilItIsDeleted(t *testing.T) {
 	c.control("DELETE", "clusters/acme/s3", "")
 	if out := call("GET", "/api/v1/sinks", ""); strings.TrimSpace(out) != `{"sinks":[]}` {
 		t.Errorf("after the DELETE: %s", out)
-	}
-}
-
-func TestRenamedSinkListsWhatWasLostBeforeItsResume(t *testing.T) {
-	t.Parallel()
-	g := harness.StartGateway(t, t.TempDir(), "lake")
-	dir := t.TempDir()
-	b := harness.StartBroker(t, dir, coverEnv(g.URL).With("QUEEN_S3_START", "earliest"))
-	pushRecords(t, b, "orders", 10)
-	b.WaitWindows(t, "orders", 1, time.Minute)
-	expectCleanExit(t, b)
-
-	b = harness.StartBroker(t, dir, nil)
-	pushRecords(t, b, "orders", 110)
-	requestOK(t, b, "POST", "/api/v1/configure", shortRetention("orders"))
-	waitForRemoval(t, b, "default")
-	expectCleanExit(t, b)
-
-	b = harness.StartBroker(t, dir, coverEnv(g.URL).With("QUEEN_S3_SINK", "renamed"))
-	waitForText(t, b, "/status", "queen lake resume")
-	mustRunCommand(t, "lake", "resume", "--broker", b.URL)
-	pushRecords(t, b, "orders", 1)
-	waitForCounts(t, g.Lake("lake"), "orders", 11, 110)
-	if _, out := harness.RunCommand(t, "sink", "list", "--broker", b.URL); strings.Contains(out, "default") {
-		t.Errorf("the old name is still registered:\n%s", out)
 	}
 }
 
@@ -366,31 +346,7 @@ func TestSinkThatStillRunsOnAnotherNodeStaysRegistered(t *testing.T) {
 	waitForText(t, c.Nodes[1], "/api/v1/sinks", `"all":true`)
 }
 
-// During a rolling rename, the sink runs under both its old and its new name. Only the new name may
-// start to mirror a queue, for two reasons. Only the new name knows which of the queue's records
-// were lost. And if both names wrote a first window, the records would be in the lake twice.
-func TestRollingRenameLeavesNewQueuesToTheNewName(t *testing.T) {
-	t.Parallel()
-	g := harness.StartGateway(t, t.TempDir(), "lake")
-	c := harness.StartCluster(t, coverEnv(g.URL))
-	c.Stop(1)
-	b := c.Launch(1, "QUEEN_S3_SINK", "renamed", "QUEEN_S3_SECRET_KEY", "mistyped-secret")
-	b.WaitHealthy(t)
-	pushRecords(t, b, "orders", 6)
-	requestOK(t, b, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
-	pushRecords(t, b, "orders", 2)
-	harness.Eventually(t, time.Minute, func() (bool, string) {
-		const refusal = "its old name starts no new queue"
-		return c.Nodes[2].Count(refusal)+c.Nodes[3].Count(refusal) > 0, "the old name has not refused the queue"
-	})
-	c.Stop(1)
-	c.Launch(1, "QUEEN_S3_SINK", "renamed")
-	waitForCounts(t, g.Lake("lake"), "orders", 2, 6)
-}
-
-// The queue is deleted while a window is open, and then the sink is renamed. Only the old name
-// could finish that window, so the new name must list the window's records as lost.
-func TestRenameListsTheOpenWindowOfADeletedQueue(t *testing.T) {
+func TestOpenWindowOfADeletedQueueIsPendingUntilItIsMirrored(t *testing.T) {
 	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	lake := g.Lake("lake")
@@ -413,8 +369,6 @@ func TestRenameListsTheOpenWindowOfADeletedQueue(t *testing.T) {
 	b.Kill()
 
 	proxy.SetFault(nil)
-	b = harness.StartBroker(t, dir, coverEnv(proxy.URL).With("QUEEN_S3_SINK", "renamed"))
-	waitForText(t, b, "/status", "queen lake resume")
-	mustRunCommand(t, "lake", "resume", "--broker", b.URL)
-	waitForCounts(t, lake, "orders", 10, 20)
+	harness.StartBroker(t, dir, coverEnv(proxy.URL))
+	waitForCounts(t, lake, "orders", 30, 0)
 }

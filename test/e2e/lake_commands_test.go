@@ -145,6 +145,7 @@ func TestReplayDoesNotMirrorRecordsIntoTheirOwnLakeAgain(t *testing.T) {
 
 	b.Kill()
 	b = harness.StartBroker(t, b.Dir, env.With("QUEEN_S3_PREFIX", "new"))
+	expectCommand(t, b, 0, "sink move default --continue --yes")
 	l.runAgainst(b, 0, "replay s3://lake/queen --queue orders")
 	l.runAgainst(b, 0, "verify s3://lake/new --wait 1m --queue orders", " 100 records")
 	l.runAgainst(b, 0, "stats s3://lake/queen --queue orders", " 100 records")

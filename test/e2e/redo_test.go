@@ -13,18 +13,10 @@ import (
 	"queen/test/harness"
 )
 
-// outputSpec is everything that affects an object and its key.
-type outputSpec struct {
-	outputFormat
-	prefix string
-}
-
-func (w outputSpec) env() []string { return append(w.outputFormat.env(), "QUEEN_S3_PREFIX", w.prefix) }
-
 // TestRedoAcrossSettings checks B1 of docs/reference/contract.md with real processes. A broker
 // crashes during a window, and restarts with other settings. The broker must redo the window with
 // the old settings, which the intent has recorded, so that no record is in two objects. The next
-// window must use the new settings. The test tries ten changes and every crash point.
+// window must use the new settings. The test tries nine changes and every crash point.
 func TestRedoAcrossSettings(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 1, randomPayload)
@@ -35,21 +27,17 @@ func TestRedoAcrossSettings(t *testing.T) {
 	day := with(j, func(s *outputFormat) { s.align = "day" })
 	for _, c := range []struct {
 		name, point string
-		from, to    outputSpec
+		from, to    outputFormat
 	}{
-		{"format", "after_upload", outputSpec{j, "queen"}, outputSpec{p, "queen"}},
-		{"compression", "mid_upload", outputSpec{j, "queen"}, outputSpec{gzip, "queen"}},
-		{"codec", "after_upload", outputSpec{p, "queen"}, outputSpec{
-			with(p, func(s *outputFormat) { s.codec = "snappy" }), "queen",
-		}},
-		{"layout", "mid_upload", outputSpec{perPartition, "queen"}, outputSpec{j, "queen"}},
-		{"align", "before_commit", outputSpec{day, "queen"}, outputSpec{j, "queen"}},
-		{"prefix", "after_upload", outputSpec{j, "queen"}, outputSpec{j, "other/place"}},
-		{"format and layout", "mid_upload", outputSpec{p, "queen"}, outputSpec{perPartition, "queen"}},
-		{"compression and align", "after_intent", outputSpec{gzip, "queen"}, outputSpec{day, "queen"}},
-		{"layout and prefix", "before_commit", outputSpec{j, "queen"}, outputSpec{perPartition, "other"}},
-		{"codec and prefix", "after_commit", outputSpec{with(p, func(s *outputFormat) { s.codec = "snappy" }), "a/b"},
-			outputSpec{p, "queen"}},
+		{"format", "after_upload", j, p},
+		{"compression", "mid_upload", j, gzip},
+		{"codec", "after_upload", p, with(p, func(s *outputFormat) { s.codec = "snappy" })},
+		{"layout", "mid_upload", perPartition, j},
+		{"align", "before_commit", day, j},
+		{"format and layout", "mid_upload", p, perPartition},
+		{"compression and align", "after_intent", gzip, day},
+		{"to per-partition", "before_commit", j, perPartition},
+		{"codec after the commit", "after_commit", with(p, func(s *outputFormat) { s.codec = "snappy" }), p},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -61,7 +49,7 @@ func TestRedoAcrossSettings(t *testing.T) {
 // testRedo copies the data directory origin, and crashes a broker on the copy during window 1. It
 // restarts the broker with other settings, writes one more window, and checks the content of the
 // bucket.
-func testRedo(t *testing.T, origin, point string, from, to outputSpec) {
+func testRedo(t *testing.T, origin, point string, from, to outputFormat) {
 	dir := filepath.Join(t.TempDir(), "data")
 	harness.CopyDir(t, origin, dir)
 	g := harness.StartGateway(t, t.TempDir(), "lake")
@@ -80,17 +68,12 @@ func testRedo(t *testing.T, origin, point string, from, to outputSpec) {
 	lake := g.Lake("lake")
 	checkWindowObjects(t, lake, 1, 3, from)
 	checkWindowObjects(t, lake, 2, 1, to)
-	if from.prefix == to.prefix {
-		harness.MustBeClean(t, lake, b.URL)
-	} else {
-		// Each prefix has only a part of the log, so checkExactlyOnce does the comparison.
-		harness.MustBeClean(t, lake, "", "--prefix", from.prefix)
-	}
-	checkExactlyOnce(t, lake, b, from.prefix, to.prefix)
+	harness.MustBeClean(t, lake, b.URL)
+	checkExactlyOnce(t, lake, b, "queen")
 }
 
-// checkWindowObjects compares the data objects of a window, under any prefix, with the output spec.
-func checkWindowObjects(t *testing.T, lake string, k, partitions int, w outputSpec) {
+// checkWindowObjects compares the data objects of a window with an output format.
+func checkWindowObjects(t *testing.T, lake string, k, partitions int, w outputFormat) {
 	t.Helper()
 	want, ext := 1, map[string]string{"zstd": ".jsonl.zst", "gzip": ".jsonl.gz", "none": ".jsonl"}[w.codec]
 	if w.layout == "per-partition" {
@@ -105,7 +88,7 @@ func checkWindowObjects(t *testing.T, lake string, k, partitions int, w outputSp
 			continue
 		}
 		n++
-		if !strings.HasPrefix(key, w.prefix+"/tenant=") || !strings.HasSuffix(key, ext) ||
+		if !strings.HasPrefix(key, "queen/tenant=") || !strings.HasSuffix(key, ext) ||
 			strings.Contains(key, "-p-") != (w.layout == "per-partition") ||
 			strings.Contains(key, "/hour=") != (w.align == "hour") {
 			t.Errorf("window %d: %s does not match %v", k, key, w)

@@ -112,7 +112,23 @@ func startFuzzer(t *testing.T) *fuzzer {
 	c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1), "QUEEN_S3_SINK", "retired", "QUEEN_S3_PREFIX", "retired",
 		"QUEEN_S3_QUEUES", "unused").WaitHealthy(t)
 	c.Stop(1)
-	b := c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1))
+	// The examples of moveSink and remirrorQueue need a sink with a commit, and a node that has another
+	// prefix for that sink. The long TTL keeps the node's settings announced after it has stopped.
+	archive := []string{"QUEEN_RAFT_PEERS", c.Peers(1), "QUEEN_S3_SINK", "archive", "QUEEN_S3_QUEUES", "clicks",
+		"QUEEN_S3_INSTANCE", "archiver", "QUEEN_S3_LEASE_TTL_MS", "3600000", "QUEEN_S3_ICEBERG", "false"}
+	b := c.Launch(1, append(archive, "QUEEN_S3_PREFIX", "old")...)
+	b.WaitHealthy(t)
+	if err := b.Push(harness.Item{Queue: "clicks", Partition: "p", Payload: `1`}); err != nil {
+		t.Fatal(err)
+	}
+	b.WaitWindows(t, "clicks", 1, time.Minute)
+	c.Stop(1)
+	b = c.Launch(1, append(archive, "QUEEN_S3_PREFIX", "new")...)
+	if _, err := b.WaitLine("mirrors nothing", time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	c.Stop(1)
+	b = c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1))
 	b.WaitHealthy(t)
 	if err := b.Push(harness.Item{Queue: "mirrored", Partition: "p", Payload: `{"order":0}`}); err != nil {
 		t.Fatal(err)
