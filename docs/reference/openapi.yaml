@@ -4484,6 +4484,7 @@ components:
         - bucket_unreachable
         - bucket_error
         - lake_ahead
+        - lake_mismatch
         - sink_settings
         - sink_crashed
         - sink_stalled
@@ -4494,6 +4495,7 @@ components:
         - backfill
         - table_behind
         - iceberg
+        - remirror
         - records_lost
         - missing_queue
         - encryption_key
@@ -5345,6 +5347,11 @@ components:
         queue: {type: string}
         records: {description: dropped by this request, type: integer, format: int64}
         table: {type: string}
+    sinkapi.Location:
+      description: Location says where a lake is.
+      type: object
+      required: [endpoint, lake]
+      properties: {endpoint: {type: string}, lake: {description: 's3://bucket/prefix', type: string}}
     sinkapi.Loss:
       description: Loss counts unacknowledged lost records of one queue.
       type: object
@@ -5353,20 +5360,59 @@ components:
         last: {description: when the last of the records was lost; ISO 8601, type: string}
         queue: {type: string}
         records: {type: integer, format: int64}
+    sinkapi.MoveMode:
+      description: MoveMode says what the new lake gets.
+      type: string
+      enum: [continue, again]
+    sinkapi.MoveRequest:
+      description: MoveRequest binds a sink of the default tenant to the lake that all running nodes have in their settings.
+      type: object
+      required: [sink, mode]
+      properties:
+        dryRun: {type: boolean}
+        mode: {$ref: '#/components/schemas/sinkapi.MoveMode'}
+        sink: {type: string}
+        to:
+          description: To, if set, makes the request fail unless the nodes' settings have this lake, as s3://bucket/prefix.
+          type: string
+    sinkapi.MoveResponse:
+      description: MoveResponse describes a move.
+      type: object
+      required: [dryRun, from, to, queues]
+      properties:
+        dryRun: {type: boolean}
+        from: {$ref: '#/components/schemas/sinkapi.Location'}
+        queues:
+          description: Queues has the queues with committed windows, sorted by name. Their OnlyInLake counts the records that the new lake will not get.
+          type: array
+          items: {$ref: '#/components/schemas/sinkapi.QueueContents'}
+        to: {$ref: '#/components/schemas/sinkapi.Location'}
     sinkapi.Presence:
       description: Presence says whether the lake has the records of a range.
       type: string
       enum: ["yes", "no", unknown]
+    sinkapi.QueueContents:
+      description: QueueContents counts the records that a sink has committed for a queue.
+      type: object
+      required: [queue, again, onlyInLake, uncountedWindows]
+      properties:
+        again: {description: records that will be mirrored again, type: integer, format: int64}
+        onlyInLake: {description: records that will not, type: integer, format: int64}
+        queue: {type: string}
+        uncountedWindows:
+          description: UncountedWindows is the number of earlier windows that the lake may have too. This broker did not commit them to this lake, so OnlyInLake leaves out their records.
+          type: integer
+          minimum: 0
     sinkapi.Registration:
-      description: Registration is what the log knows about a configured sink (docs/reference/formats.md section 8).
+      description: 'Registration is what the log knows about a configured sink (docs/reference/formats.md section 8). It binds the sink''s name to one lake: see Binder.'
       type: object
       required: [name, endpoint, lake, wait, selections]
       properties:
-        endpoint: {type: string}
-        formerly:
-          description: Formerly has up to eight earlier names of the sink that writes to this lake, oldest first.
+        aliases:
+          description: Aliases has up to eight other endpoints that have served the lake's newest manifest.
           type: array
           items: {type: string}
+        endpoint: {type: string}
         iceberg:
           description: Iceberg means that the covered queues must be published as tables. Like a selected queue, it stays registered when a node starts without it.
           type: boolean
@@ -5380,6 +5426,30 @@ components:
           description: 'Wait is how long retention keeps an expired record that the sink has not mirrored yet, in microseconds. It is also the allowed lag: the status reports an older record that the lake lacks.'
           type: integer
           format: int64
+    sinkapi.RemirrorRequest:
+      description: RemirrorRequest stops a queue and its table. Once the operator has emptied the queue's part of the lake, the sink mirrors again what the log still has.
+      type: object
+      required: [queue]
+      properties:
+        dryRun: {type: boolean}
+        queue: {type: string}
+        sink: {description: may be empty if the tenant has only one sink, type: string}
+        tenant: {description: a UUID; empty means the default tenant, type: string}
+    sinkapi.RemirrorResponse:
+      description: RemirrorResponse says what the operator loses by emptying the directories.
+      type: object
+      required: [queue, again, onlyInLake, uncountedWindows, dryRun, sink, directories]
+      properties:
+        again: {description: records that will be mirrored again, type: integer, format: int64}
+        directories: {description: 'each as s3://bucket/prefix/.../', type: array, items: {type: string}}
+        dryRun: {type: boolean}
+        onlyInLake: {description: records that will not, type: integer, format: int64}
+        queue: {type: string}
+        sink: {type: string}
+        uncountedWindows:
+          description: UncountedWindows is the number of earlier windows that the lake may have too. This broker did not commit them to this lake, so OnlyInLake leaves out their records.
+          type: integer
+          minimum: 0
     sinkapi.ResumeRequest:
       description: ResumeRequest asks the sink to continue after the last window in its lake (docs/recovery.md).
       type: object
@@ -5587,7 +5657,7 @@ components:
     status.Reason:
       description: Reason says why a queue is not being mirrored; docs/reference/status.md says what to do.
       type: string
-      enum: [settings, bucket, crashed, stalled, failed, unclaimed, lag, missing]
+      enum: [settings, mismatch, bucket, crashed, stalled, failed, unclaimed, lag, missing]
     status.Report:
       description: Report is the `s3` object of GET /status. Here and in the types below, fields are in alphabetical order (contract S12), and timestamps are ISO 8601 in UTC with six fractional digits.
       type: object
@@ -5683,6 +5753,7 @@ components:
         - missing
         - crashed
         - released
+        - paused
     status.TableReport:
       description: TableReport describes the Iceberg table of a queue. The counts are those of the whole table.
       type: object

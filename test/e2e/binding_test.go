@@ -128,7 +128,7 @@ func TestMoveAfterACommit(t *testing.T) {
 			b = harness.StartBroker(t, b.Dir, env)
 			pushRecords(t, b, "orders", 1)
 			expectCommand(t, b, 1, "status", "s3://lake/mistyped", "s3://lake/queen", "queen sink move")
-			expectCommand(t, b, 2, "sink move default "+mode, "add --yes")
+			expectCommand(t, b, 64, "sink move default "+mode, "add --yes")
 			if mirrored, _ := countInLake(t, lake, "orders"); mirrored > 0 {
 				t.Fatalf("%d records were mirrored before the move", mirrored)
 			}
@@ -156,7 +156,7 @@ func TestQueueIsMirroredAgainInAnotherFormat(t *testing.T) {
 
 	b = harness.StartBroker(t, b.Dir, coverEnv(g.URL).With("QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true"))
 	b.WaitTable(t, "orders", 2, time.Minute)
-	expectCommand(t, b, 2, "sink remirror orders", "7 records only in the lake, and 100 to be mirrored again")
+	expectCommand(t, b, 64, "sink remirror orders", "7 records only in the lake, and 100 to be mirrored again")
 	_, out := harness.RunCommand(t, "sink", "remirror", "orders", "--yes", "--broker", b.URL)
 	expectCommand(t, b, 1, "status", "waits to be mirrored again")
 	pushRecords(t, b, "orders", 1)
