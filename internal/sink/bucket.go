@@ -132,14 +132,14 @@ func (m *bucketMonitor) hedge(ctx context.Context, send probeFunc) probeOutcome 
 	defer cancel()
 	outcomes := make(chan probeOutcome, 1)
 	attempt := func(ctx context.Context) {
-		started := time.Now()
+		started := m.now()
 		var err error
 		m.lifecycle.abortOnPanic("probe", func() { err = send(ctx, m.cfg.Prefix) })
 		if ctx.Err() != nil {
 			return
 		}
 		select {
-		case outcomes <- probeOutcome{err: err, late: time.Since(started) >= probeTimeout}:
+		case outcomes <- probeOutcome{err: err, late: m.now().Sub(started) >= probeTimeout}:
 		default:
 		}
 	}
