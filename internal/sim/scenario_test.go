@@ -71,9 +71,18 @@ func TestDowntimeAndALateNodeLoseNothing(t *testing.T) {
 
 func TestVerifyFailsForMissingWindowsOfTheLastDay(t *testing.T) {
 	runScenario(t, 4, 3*time.Second, func(sim *simulation) {
+		waitForWindow := func(queue string, k int) {
+			committed := waitFor(func() bool {
+				p, _ := sim.machines[0].running().log().Pointer(sim.t.Context(), sinkName, queue)
+				return p != nil && p.K == uint64(k)
+			})
+			if !committed {
+				sim.fail("window %d of %s was not committed", k, queue)
+			}
+		}
 		commit := func(queue string, n int) {
 			sim.pushOne(queue, n)
-			time.Sleep(10 * time.Second)
+			waitForWindow(queue, n+1)
 		}
 		remove := func(queue string) {
 			for _, key := range sim.s3.Keys() {
@@ -92,6 +101,7 @@ func TestVerifyFailsForMissingWindowsOfTheLastDay(t *testing.T) {
 			m.start()
 		}
 		sim.waitUntilReady()
+		waitForWindow("backfilled", 1)
 		for _, queue := range []string{"idle", "continued", "deleted"} {
 			sim.history.configure(queue, noRetention)
 			commit(queue, 0)
