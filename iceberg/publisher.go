@@ -85,6 +85,9 @@ func (p *Publisher) Step(ctx context.Context) (caughtUp bool, err error) {
 		s.Location = p.Table.Location()
 		s.Reset()
 	}
+	if series := s.pointer.Series; series.Origin == sinkapi.OriginRemirror && s.Published.K == 0 && s.Intent == nil {
+		s.Published.K = series.First - 1 // the earlier windows were replaced, so they are not missing
+	}
 	if err = p.step(ctx, s); errors.Is(err, errChanged) {
 		return false, nil
 	}

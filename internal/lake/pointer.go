@@ -48,7 +48,7 @@ func (a *audit) checkEnd(ctx context.Context, q *queueKeys, c coverage) error {
 // noteEarlierWindows notes in the summary where a queue's earlier windows are, if the sink has moved
 // here.
 func (a *audit) noteEarlierWindows(q *queueKeys, c coverage) {
-	if c.series.Origin == sinkapi.OriginMove {
+	if c.series.Earlier.Lake != "" {
 		earlier := EarlierWindows{Queue: unescapeName(q.queue), Last: c.series.First - 1, Location: c.series.Earlier}
 		a.summary.Broker.EarlierWindows = append(a.summary.Broker.EarlierWindows, earlier)
 	}

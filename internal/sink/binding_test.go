@@ -109,7 +109,7 @@ func TestPausedQueueIsMirroredAgainOnceItsDirectoriesAreEmpty(t *testing.T) {
 		}
 		w.waitFor(time.Minute, "the table", func() bool {
 			table := l.queue("orders").Iceberg
-			return table != nil && table.K == 2 && table.Records == 5
+			return table != nil && table.K == 2 && table.Records == 5 && table.MissingWindows == 0
 		})
 		p, _ := sinkapi.ParsePointer(w.broker.kv.Get("s3:default:orders:committed").Value)
 		if p.Paused || p.Series.First != 2 || p.Series.Records != 5 {

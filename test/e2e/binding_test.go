@@ -158,7 +158,7 @@ func TestQueueIsMirroredAgainInAnotherFormat(t *testing.T) {
 	b.WaitTable(t, "orders", 2, time.Minute)
 	expectCommand(t, b, 64, "sink remirror orders", "7 records only in the lake, and 100 to be mirrored again")
 	_, out := harness.RunCommand(t, "sink", "remirror", "orders", "--yes", "--broker", b.URL)
-	expectCommand(t, b, 1, "status", "waits to be mirrored again")
+	expectCommand(t, b, 0, "status", "waits to be mirrored again")
 	pushRecords(t, b, "orders", 1)
 	pushRecords(t, b, "other", 3)
 	waitForCounts(t, lake, "other", 3, 0)

@@ -208,6 +208,11 @@ var table = []mutation{
 		pkg: "internal/sink", test: "TestStartIsDecidedOnce", wantMessage: "lost: record",
 	},
 	{
+		invariant: fence, description: "a node with the sink's previous lake can still commit",
+		file: "broker/kv.go", from: "if s.fence != nil {", to: "if s.fence != nil && false {",
+		pkg: "broker", test: "TestCorrectionBeforeTheFirstCommitKeepsStartAndLosses", wantMessage: "has changed",
+	},
+	{
 		invariant: set, description: "an open intent is not redone; its window is cut again, with another end",
 		file: "commit/ledger.go", from: "if in.K == l.pointer.K+1 {", to: "if in.K == l.pointer.K+2 {",
 		pkg: "internal/sink", test: "TestRedoKeepsTheIntent", wantMessage: "duplicated: record",
