@@ -108,7 +108,8 @@ func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Bin
 // announce writes the node's announcement if that has changed, or if a third of its TTL has passed.
 func (b *binder) announce(ctx context.Context, req sinkapi.BindRequest) error {
 	key := announcementPrefix + record.EscapeName(req.Instance)
-	value, err := sinkapi.MarshalEntry(announcement{Instance: req.Instance, Name: req.Spec.Name, Location: req.Spec.Location()})
+	own := announcement{Instance: req.Instance, Name: req.Spec.Name, Location: req.Spec.Location()}
+	value, err := sinkapi.MarshalEntry(own)
 	if err != nil {
 		return err
 	}
@@ -142,8 +143,9 @@ func (b *binder) resolve(ctx context.Context, r sinkapi.Registration, req sinkap
 		}
 	}
 	if committed && b.isDefault() {
-		return sinkapi.Refusef("%scorrect QUEEN_S3_ENDPOINT, QUEEN_S3_BUCKET and QUEEN_S3_PREFIX, and restart this node; "+
-			"or, to change the lake, give every node the new settings and run `queen sink move %s`", reason, r.Name)
+		return sinkapi.Refusef("%scorrect QUEEN_S3_ENDPOINT, QUEEN_S3_BUCKET and QUEEN_S3_PREFIX, and restart "+
+			"this node; or, to change the lake, give every node the new settings and run `queen sink move %s`",
+			reason, r.Name)
 	}
 	target, err := b.broker.agreedSettings(b.tenant, r)
 	if err != nil {
@@ -225,7 +227,8 @@ func (b *Broker) rebind(
 		return err
 	}
 	b.opts.Log.Warn().Stringer("tenant", uuid.UUID(tenant)).Str("sink", name).Str("lake", to.Describe()).
-		Str("previous_sink", r.Name).Str("previous_lake", r.Location().Describe()).Msg("the sink has a new lake or name")
+		Str("previous_sink", r.Name).Str("previous_lake", r.Location().Describe()).
+		Msg("the sink has a new lake or name")
 	return nil
 }
 

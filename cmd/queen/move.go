@@ -54,7 +54,7 @@ func newMoveCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&continuing, "continue", false, "mirror only the records that are not in the old lake")
 	cmd.Flags().BoolVar(&again, "again", false, "mirror again what the log still has")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show what the new lake would lack, and change nothing")
-	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if continuing == again {
 			return usagef("give either --continue (only new records go to the new lake) or --again " +
 				"(all records that the log still has)")
@@ -88,7 +88,8 @@ func newMoveCommand(environ []string) *cobra.Command {
 				fmt.Fprintf(w, "sink %q has moved to %s\n", req.Sink, resp.To.Describe())
 			}
 		})
-	})
+	}
+	return withBroker(environ, cmd, run)
 }
 
 func printLeftBehind(w io.Writer, resp sinkapi.MoveResponse) {
@@ -117,8 +118,8 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 	}))
 	addTenantFlag(cmd, &req.Tenant, "use the sink of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().StringVar(&req.Sink, "sink", "", "the `NAME` of the sink, if several are registered")
-	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "count the records that exist only in the lake, and change nothing")
-	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "count the records, and change nothing")
+	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Queue = args[0]
 		var resp sinkapi.RemirrorResponse
 		if !req.DryRun && !isConfirmed(cmd) {
@@ -147,5 +148,6 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 				fmt.Fprintln(w, "  "+dir)
 			}
 		})
-	})
+	}
+	return withBroker(environ, cmd, run)
 }

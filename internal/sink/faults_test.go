@@ -264,7 +264,8 @@ func TestChangedSettings(t *testing.T) {
 		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
 		var kinds []string
 		for _, key := range w.s3.Keys() {
-			kinds = append(kinds, fmt.Sprint(key[strings.LastIndexByte(key, '.'):], " ", strings.Contains(key, "hour=")))
+			extension := key[strings.LastIndexByte(key, '.'):]
+			kinds = append(kinds, fmt.Sprint(extension, " ", strings.Contains(key, "hour=")))
 		}
 		if got := strings.Join(kinds, ", "); got != ".json false, .json false, .zst true, .gz false" {
 			t.Errorf("objects: %s", got)

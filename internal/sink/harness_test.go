@@ -146,8 +146,8 @@ func (w *fixture) options(l *process, cfg *config.Sink) Options {
 		now = l.stall.now
 	}
 	return Options{
-		Config: cfg, Log: w.broker, Binder: fixedBinder{kv: processKV{w.broker.kv, l}}, Applied: processLocalKV{w.broker.kv, l},
-		Queues: w.broker, Now: now,
+		Config: cfg, Log: w.broker, Binder: fixedBinder{kv: processKV{w.broker.kv, l}},
+		Applied: processLocalKV{w.broker.kv, l}, Queues: w.broker, Now: now,
 		Rand: w.rand, Logger: zerolog.New(&w.logs),
 		Dial: l.dial, Abort: l.kill, Shared: w.shared, Key: w.key, MaxConns: w.maxConns,
 	}

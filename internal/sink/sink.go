@@ -109,7 +109,8 @@ func New(opts Options) (*Sink, error) {
 // newSink returns a sink that continues the counters and errors in history.
 func newSink(opts Options, history status.History) (*Sink, error) {
 	cfg := opts.Config
-	if cfg == nil || opts.Log == nil || opts.Binder == nil || opts.Applied == nil || opts.Queues == nil || opts.Now == nil {
+	if cfg == nil || opts.Log == nil || opts.Binder == nil || opts.Applied == nil ||
+		opts.Queues == nil || opts.Now == nil {
 		return nil, errors.New("the options Config, Log, Binder, Applied, Queues and Now are required")
 	}
 	if opts.Rand == nil {

@@ -311,7 +311,8 @@ func (s *Sink) drainTables(cancel context.CancelFunc) {
 }
 
 func (o *output) table(queue string) iceberg.Table {
-	return iceberg.Table{Bucket: o.cfg.Bucket, Prefix: o.cfg.Prefix, Tenant: o.cfg.Tenant, Queue: queue, Sink: o.cfg.Name}
+	cfg := o.cfg
+	return iceberg.Table{Bucket: cfg.Bucket, Prefix: cfg.Prefix, Tenant: cfg.Tenant, Queue: queue, Sink: cfg.Name}
 }
 
 // findTable returns a table's entry from this node's copy of the KV store, or sinkapi.ErrNoTable.
