@@ -47,7 +47,7 @@ func TestPausesNeitherUseUpNorRestartTheWaitForASink(t *testing.T) {
 				q.addSink()
 				q.push(5)
 				q.apply(0, popCmd("q", consume.Pop{Group: "g", Batch: 5})) // without a lease, this completes them
-				for range pauses.count { // each round counts as 2 s of running
+				for range pauses.count {                                   // each round counts as 2 s of running
 					q.run(1)
 					q.apply(q.Now()+pauses.duration, tickCmd())
 					q.expect(5, 0)

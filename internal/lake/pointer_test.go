@@ -172,13 +172,16 @@ func TestVerifyExpectsOnlyTheWindowsOfThisLake(t *testing.T) {
 			windows: "4", series: moved(otherPrefix, here, 3), earlier: 2, finding: "windows 3 to 3 are missing",
 		},
 		"moved to another prefix": {
-			windows: "12", series: moved(here, otherPrefix, 3), finding: `warning: sink "default" has moved to s3://lake/other`,
+			windows: "12", series: moved(here, otherPrefix, 3),
+			finding: `warning: sink "default" has moved to s3://lake/other`,
 		},
 		"moved to another bucket": {
-			windows: "12", series: moved(here, otherBucket, 3), finding: `warning: sink "default" has moved to s3://other/`,
+			windows: "12", series: moved(here, otherBucket, 3),
+			finding: `warning: sink "default" has moved to s3://other/`,
 		},
 		"moved away, one absent": {
-			windows: "1", series: moved(here, otherPrefix, 3), finding: "windows 2 to 2 are committed but have no manifest",
+			windows: "1", series: moved(here, otherPrefix, 3),
+			finding: "windows 2 to 2 are committed but have no manifest",
 		},
 		"registered to another prefix": {
 			windows: "12", series: whole(otherPrefix),

@@ -215,7 +215,8 @@ func (w *fixture) checkTableClosed(records int64) {
 	w.t.Helper()
 	elapse(time.Minute + sinkapi.RequestDeadline)
 	w.checkTable(records)
-	if keys := strings.Join(w.broker.kv.Keys(), " "); strings.Contains(keys, ":lease") || strings.Contains(keys, "open") {
+	keys := strings.Join(w.broker.kv.Keys(), " ")
+	if strings.Contains(keys, ":lease") || strings.Contains(keys, "open") {
 		w.t.Errorf("left behind: %s", keys)
 	}
 }
@@ -243,7 +244,8 @@ func TestTableOfADeletedQueueOutlivesItsOwner(t *testing.T) {
 					queues = []string{"orders"}
 				}
 				w.s3.Script(fakes3.Rule{
-					Op: cmp.Or(c.deniedOp, "put"), Key: cmp.Or(c.deniedKey, "*.avro"), Status: 403, Code: "AccessDenied",
+					Op: cmp.Or(c.deniedOp, "put"), Key: cmp.Or(c.deniedKey, "*.avro"),
+					Status: 403, Code: "AccessDenied",
 				})
 				former := w.node(1, queues, configure)
 				former.mirror(1)
