@@ -2,6 +2,7 @@ package state
 
 import (
 	"maps"
+	"net/url"
 	"slices"
 
 	"github.com/google/uuid"
@@ -62,9 +63,9 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkapi.Registration) ([]stri
 		return nil
 	})
 	if err == nil && sink.Iceberg {
-		// Of a deleted queue whose table is behind, only the sink's entries may be left.
-		err = s.ScanDocuments(tenant, SinkNamespace, sinkEntryPrefix(sink.Name), func(_ *Reader, entry kv.Entry) error {
-			if _, name, isPointer := parsePointerKey(entry.Key); isPointer {
+		prefix := sinkapi.OpenTablePrefix(sink.Name)
+		err = s.ScanDocuments(tenant, SinkNamespace, prefix, func(_ *Reader, entry kv.Entry) error {
+			if name, err := url.PathUnescape(entry.Key[len(prefix):]); err == nil {
 				names[name] = true
 			}
 			return nil

@@ -138,7 +138,7 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		}
 		if !q.historyChecked {
 			if err = q.checkHistory(ctx, cur); err == nil {
-				err = q.openTable(ctx, q.name)
+				err = q.openTable(ctx)
 			}
 			q.historyChecked = err == nil
 			if q.historyChecked {

@@ -23,6 +23,10 @@ func SinkTablesPrefix(sink string) string { return TableKeyPrefix + sink + ":" }
 // TableKey returns the KV key of the Table entry of a sink and a queue.
 func TableKey(sink, queue string) string { return SinkTablesPrefix(sink) + TableName(queue) }
 
+// OpenTablePrefix and the escaped name of a queue together form the KV key of an entry that says
+// that the queue's table is open. A deleted queue without such an entry has a complete table.
+func OpenTablePrefix(sink string) string { return "open-table:" + sink + ":" }
+
 // maxTableStem is how many bytes of a queue's name appear in the name of its table.
 const maxTableStem = 100
 
