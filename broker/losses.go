@@ -52,7 +52,8 @@ func (b *Broker) AcknowledgeLosses(
 		resp.RemainingRecords += t.Records
 		last = max(last, t.Last)
 		if len(resp.Remaining) < sinkapi.MaxListedLosses {
-			resp.Remaining = append(resp.Remaining, sinkapi.Loss{Queue: t.Queue, Records: t.Records, Last: t.Last.ISO()})
+			loss := sinkapi.Loss{Queue: t.Queue, Records: t.Records, Last: t.Last.ISO(), TableOnly: t.TableOnly}
+			resp.Remaining = append(resp.Remaining, loss)
 		}
 	}
 	if len(tallies) > 0 {

@@ -31,8 +31,8 @@ type Backlog struct {
 // Backlogs returns the backlog of each queue that a sink covers, sorted by name. A deleted queue is
 // included while the lake or the table lacks some of its records.
 //
-// The state is locked for one queue at a time, for a few lookups. Commands are applied in
-// between, so each Backlog is from some moment during the call.
+// The state is locked for one queue at a time, for a few lookups. Commands are applied in between,
+// so each Backlog is from some moment during the call.
 func (s *State) Backlogs(tenant [16]byte, sink sinkapi.Registration) (backlogs []Backlog, _ error) {
 	names, err := s.backlogNames(tenant, sink)
 	if err != nil {
@@ -74,7 +74,12 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkapi.Registration) ([]stri
 	return slices.Sorted(maps.Keys(names)), err
 }
 
+// backlog returns the backlog of one queue name. covered is false if the sink has not selected the
+// name, or could never mirror a queue with such a long name.
 func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string) (b Backlog, covered bool, _ error) {
+	if _, covered = sink.Coverage(name); !covered {
+		return b, false, nil
+	}
 	type unreadSpan struct {
 		retention.Span
 		log segment.View
@@ -83,14 +88,23 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 	b = Backlog{Queue: name, Lake: retention.Forever, Table: retention.Forever}
 	err := s.Read(func(r *Reader) error {
 		reader := r.sinkReader(tenant)
-		progress, found, err := reader.readSink(sink.Name, name)
-		covered = found && !progress.Retired
-		if !covered || err != nil {
+		value, err := reader.get(sinkKeyPrefix(sink.Name, name) + "committed")
+		if err != nil {
 			return err
+		}
+		pointer, _ := sinkapi.ParsePointerWithoutColumns(value) // an invalid pointer commits nothing
+		b.Paused = pointer.Paused
+		progress := retention.Sink{Position: pointer.End}
+		queues := s.hiddenQueues(queueName{tenant: tenant, name: name})
+		// Usually the pointer is enough, and the sink's other entries would triple the cost.
+		if pointer.K == 0 || len(queues) > 0 {
+			if progress, covered, err = reader.readSink(sink.Name, name); !covered || err != nil {
+				return err
+			}
 		}
 		// A deleted queue still has records for the sink if it is kept for the sink's open window,
 		// or if its records have not all been counted as lost yet.
-		queues := slices.DeleteFunc(s.hiddenQueues(queueName{tenant: tenant, name: name}), func(q *queue) bool {
+		queues = slices.DeleteFunc(queues, func(q *queue) bool {
 			return q.deletion == nil && !slices.Contains(q.holds, windowHold{sink: sink.Name, window: progress.Open})
 		})
 		live := s.findQueue(tenant, name)
@@ -103,11 +117,7 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 				unread = append(unread, unreadSpan{Span: span, log: r.Segments(q.config.ID)})
 			}
 		}
-		value, err := reader.get(sinkKeyPrefix(sink.Name, name) + "committed")
-		// With a missing or invalid pointer nothing counts as committed, so b.Lake has all records.
-		pointer, _ := sinkapi.ParsePointerWithoutColumns(value)
-		b.Paused = pointer.Paused
-		if err == nil && sink.Iceberg && pointer.K > 0 {
+		if sink.Iceberg && pointer.K > 0 {
 			b.Table, err = reader.oldestUnpublished(sink, name, pointer)
 		}
 		return err

@@ -15,6 +15,10 @@ func (d kvEffect) apply(tx *transaction) (any, error) { return d.run(tx) }
 
 func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 	m := &tx.s.meta
+	exclusions, err := tx.findExclusions(d.KV)
+	if err != nil {
+		return nil, err
+	}
 	docs := tx.documents()
 	docs.ordered = true
 	out, err := kv.Apply(docs, d.Tenant, m.now, m.ttlNow, replicatedOps(d.KV))
@@ -23,6 +27,9 @@ func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 	}
 	if out.Conflict == nil {
 		if err := tx.runLocalScan(d.KV); err != nil {
+			return nil, err
+		}
+		if err := tx.tallyExclusions(exclusions, out.Results); err != nil {
 			return nil, err
 		}
 		if err := tx.handleCommits(d.Tenant, d.Ops); err != nil {

@@ -1,11 +1,14 @@
 package state
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"strings"
 
 	"github.com/google/uuid"
 
+	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -19,7 +22,7 @@ import (
 //
 // Records that are removed while a sink is unregistered are no loss, unless the sink is registered
 // again and continues where it stopped. They have a tally of their own, which counts only while the
-// sink covers the queue.
+// sink covers the queue. A third tally counts the records that an Iceberg table has left out.
 const tallyNamespace = "losses"
 
 // lossKind says why records are missing.
@@ -28,6 +31,7 @@ type lossKind string
 const (
 	lossRemoved      lossKind = "removed"      // retention or a delete removed them unread
 	lossUnregistered lossKind = "unregistered" // the same, while the sink did not cover the queue
+	lossExcluded     lossKind = "excluded"     // they are in the lake, but cannot be in the Iceberg table
 )
 
 // tallyEntry is the value of a tally. The time of the last loss is the time of the entry's last
@@ -40,7 +44,7 @@ type tallyEntry struct {
 	Records int64     `json:"records"`
 }
 
-// tallyLoss adds records to a tally.
+// tallyLoss adds records to a tally. If records is negative, the tally may end.
 func (tx *transaction) tallyLoss(sink sinkID, queue string, kind lossKind, records int64) error {
 	m := &tx.s.meta
 	key := tallyPrefix(sink.tenant) + sink.name + ":" + record.EscapeName(queue) + ":" + string(kind)
@@ -59,7 +63,52 @@ func (tx *transaction) tallyLoss(sink sinkID, queue string, kind lossKind, recor
 	if op.Value, err = sinkapi.MarshalEntry(tally); err != nil {
 		return err
 	}
+	if tally.Records <= 0 {
+		op = kv.Op{Kind: kv.Delete, NS: tallyNamespace, Key: key}
+	}
 	_, err = kv.Apply(tx.documents(), RegistrationTenant, m.now, m.ttlNow, []kv.Op{op})
+	return err
+}
+
+// exclusion is a write of a table's entry that changes sinkapi.TableVersion.ExcludedRecords.
+type exclusion struct {
+	op      int // index in the KV batch
+	sink    sinkID
+	queue   string
+	records int64 // negative if the table starts over
+}
+
+// findExclusions returns the exclusions of a KV batch that has not been applied yet.
+func (tx *transaction) findExclusions(batch command.KV) (found []exclusion, _ error) {
+	for i := range batch.Ops {
+		op := &batch.Ops[i]
+		name, isTable := strings.CutPrefix(op.Key, sinkapi.TableKeyPrefix)
+		if op.NS != SinkNamespace || op.Kind != kv.Put || !isTable {
+			continue
+		}
+		value, err := tx.sinkReader(batch.Tenant).get(op.Key)
+		if err != nil {
+			return nil, err
+		}
+		// A missing or invalid entry has excluded nothing.
+		old, _ := sinkapi.ParseTable(value)
+		next, _ := sinkapi.ParseTable(op.Value)
+		if records := next.Published.ExcludedRecords - old.Published.ExcludedRecords; records != 0 {
+			sink, _, _ := strings.Cut(name, ":")
+			id := sinkID{tenant: batch.Tenant, name: sink}
+			found = append(found, exclusion{op: i, sink: id, queue: cmp.Or(next.Queue, old.Queue), records: records})
+		}
+	}
+	return found, nil
+}
+
+// tallyExclusions tallies the exclusions that a KV batch has applied.
+func (tx *transaction) tallyExclusions(exclusions []exclusion, results []kv.Result) (err error) {
+	for _, e := range exclusions {
+		if err == nil && results[e.op].Applied {
+			err = tx.tallyLoss(e.sink, e.queue, lossExcluded, e.records)
+		}
+	}
 	return err
 }
 
@@ -72,6 +121,7 @@ type LossTally struct {
 	Sink, Queue string
 	Records     int64
 	Last        record.Micros // when the last of the records was lost, on the log clock
+	TableOnly   bool          // the lake has the records, but the Iceberg table leaves them out
 
 	key     string
 	version uint64
@@ -108,13 +158,14 @@ func (s *State) lossTallies(prefix string) (tallies []LossTally, _ error) {
 			}
 		}
 		tallies = append(tallies, LossTally{
-			Tenant:  t.Tenant,
-			Sink:    t.Sink,
-			Queue:   t.Queue,
-			Records: t.Records,
-			Last:    entry.Updated,
-			key:     entry.Key,
-			version: entry.Version,
+			Tenant:    t.Tenant,
+			Sink:      t.Sink,
+			Queue:     t.Queue,
+			Records:   t.Records,
+			Last:      entry.Updated,
+			TableOnly: t.Kind == lossExcluded,
+			key:       entry.Key,
+			version:   entry.Version,
 		})
 		return nil
 	})

@@ -43,7 +43,8 @@ const acknowledgeHelp = `Confirm that you know of records that were removed befo
 
 "queen status" reports such a loss until it is acknowledged, even after a restart, after the queue
 was deleted, and after the sink was unregistered. The lake's manifests list the lost records either
-way.
+way. The command also acknowledges records that are in the lake, but that an Iceberg table has to
+leave out, for example because they were written as JSONL.
 
 Without --through, the command only lists the losses, and prints the command that acknowledges them.
 A queue that loses more records after the time in --through keeps all of its losses unacknowledged.
@@ -139,9 +140,13 @@ func printLosses(w io.Writer, req sinkapi.AcknowledgeRequest, resp sinkapi.Ackno
 		fmt.Fprintf(w, "sink %q has no unacknowledged losses\n", req.Sink)
 		return
 	}
-	t := terminal.NewTable(w, "QUEUE", "RECORDS LOST", "LAST LOSS")
+	t := terminal.NewTable(w, "QUEUE", "RECORDS", "MISSING FROM", "LAST LOSS")
 	for _, loss := range resp.Remaining {
-		t.Row(loss.Queue, loss.Records, loss.Last)
+		place := "lake"
+		if loss.TableOnly {
+			place = "table"
+		}
+		t.Row(loss.Queue, loss.Records, place, loss.Last)
 	}
 	t.Flush()
 	req.Through = resp.Through

@@ -4494,6 +4494,7 @@ components:
         - lag
         - backfill
         - table_behind
+        - table_incomplete
         - iceberg
         - remirror
         - records_lost
@@ -5360,6 +5361,9 @@ components:
         last: {description: when the last of the records was lost; ISO 8601, type: string}
         queue: {type: string}
         records: {type: integer, format: int64}
+        tableOnly:
+          description: TableOnly means that the lake has the records, but that the Iceberg table leaves them out.
+          type: boolean
     sinkapi.MoveMode:
       description: MoveMode says what the new lake gets.
       type: string

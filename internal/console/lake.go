@@ -53,7 +53,8 @@ type sinkCheck struct {
 	registration *sinkapi.Registration // nil if the sink has only left losses behind
 	paused       bool
 	backlogs     []state.Backlog
-	losses       []state.LossTally
+	losses       []state.LossTally // records that the lake lacks
+	exclusions   []state.LossTally // records that only the tables lack
 }
 
 // lakeChecker checks the lakes on demand. It is safe for concurrent use.
@@ -78,7 +79,8 @@ func (c *lakeChecker) check() *lakeCheck {
 	c.taken = c.opts.Now()
 	c.reuse = 0
 	for _, sink := range c.latest.sinks {
-		c.reuse = min(c.reuse+time.Duration(len(sink.backlogs)+len(sink.losses))*reusePerQueue, maxReuse)
+		found := len(sink.backlogs) + len(sink.losses) + len(sink.exclusions)
+		c.reuse = min(c.reuse+time.Duration(found)*reusePerQueue, maxReuse)
 	}
 	return c.latest
 }
@@ -126,7 +128,11 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 	}
 	for _, loss := range losses {
 		sink := find(loss.Tenant, loss.Sink)
-		sink.losses = append(sink.losses, loss)
+		if loss.TableOnly {
+			sink.exclusions = append(sink.exclusions, loss)
+		} else {
+			sink.losses = append(sink.losses, loss)
+		}
 	}
 	slices.SortFunc(sinks, func(a, b *sinkCheck) int {
 		return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.name, b.name))
@@ -155,8 +161,8 @@ func age(ts, now record.Micros) time.Duration {
 	return max(now.Sub(ts), 0)
 }
 
-func (s *sinkCheck) lostRecords() (records int64) {
-	for _, loss := range s.losses {
+func countRecords(losses []state.LossTally) (records int64) {
+	for _, loss := range losses {
 		records += loss.Records
 	}
 	return records
@@ -198,7 +204,8 @@ func (s *snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 			c.describe(shown[c.sinkKey], running[c.sinkKey], now)
 			s.addBacklogs(c, running[c.sinkKey], now, stale, problems)
 		}
-		s.addLosses(c, problems)
+		s.addLosses(c.sinkKey, CauseRecordsLost, c.losses, problems)
+		s.addLosses(c.sinkKey, CauseTableIncomplete, c.exclusions, problems)
 	}
 	for key, p := range problems {
 		if sink := shown[sinkKey{tenant: key.tenant, name: key.sink}]; sink != nil {
@@ -260,7 +267,7 @@ func (s *sinkCheck) describe(sink *Sink, run *runningSink, now record.Micros) {
 	if s.registration.Iceberg {
 		sink.AllowedTableLagSeconds = s.allowedTableLag().Seconds()
 	}
-	sink.RecordsLost = s.lostRecords()
+	sink.RecordsLost = countRecords(s.losses)
 	for _, b := range s.backlogs {
 		if b.Deleted || run.mirror(b.Queue) != nil {
 			continue
@@ -318,16 +325,30 @@ func (s *snapshot) addBacklogs(c *sinkCheck, run *runningSink, now record.Micros
 	}
 }
 
-// addLosses adds the losses of a sink to its queues and to problems.
-func (s *snapshot) addLosses(c *sinkCheck, problems problemSet) {
-	p := c.lossProblem(s.checkedAt)
-	for i, loss := range c.losses {
-		if i == 0 || c.losses[i-1].Queue != loss.Queue { // the tallies of one queue are adjacent
-			problems.add(p, c.tenant, 0, loss.Queue)
+// addLosses adds losses of one sink to its queues and to problems.
+func (s *snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally, problems problemSet) {
+	if len(losses) == 0 {
+		return
+	}
+	last := slices.MaxFunc(losses, func(a, b state.LossTally) int { return cmp.Compare(a.Last, b.Last) })
+	p := newProblem(cause, "Records missing from sink %q: %d, most recently of queue %.256q at %s.",
+		sink.name, countRecords(losses), last.Queue, last.Last.ISO())
+	p.Sink = sink.name
+	// The check may have missed a loss that happened while it ran, so the advice stops before that.
+	p.Through = min(last.Last, s.checkedAt).ISO()
+	p.Advice = fmt.Sprintf(p.Advice,
+		AcknowledgeCommand(sinkapi.AcknowledgeRequest{Tenant: sink.tenant, Sink: sink.name, Through: p.Through}))
+	for i, loss := range losses {
+		if i == 0 || losses[i-1].Queue != loss.Queue { // the tallies of one queue are adjacent
+			problems.add(p, sink.tenant, 0, loss.Queue)
 		}
-		if m := s.mirrors[c.tenant][loss.Queue]; m != nil {
+		m := s.mirrors[sink.tenant][loss.Queue]
+		if m == nil {
+			continue
+		}
+		m.Problem = cmp.Or(m.Problem, p)
+		if !loss.TableOnly {
 			m.RecordsLost += loss.Records
-			m.Problem = cmp.Or(m.Problem, p)
 		}
 	}
 }
@@ -380,22 +401,6 @@ func (s *sinkCheck) selection(queue string) string {
 		return "'*'"
 	}
 	return argument(queue, "QUEUE")
-}
-
-// lossProblem returns the problem of a sink that has losses, and otherwise nil. The check began at
-// checkedAt, and may have missed later losses. So the advice does not acknowledge those.
-func (s *sinkCheck) lossProblem(checkedAt record.Micros) *Problem {
-	if len(s.losses) == 0 {
-		return nil
-	}
-	last := slices.MaxFunc(s.losses, func(a, b state.LossTally) int { return cmp.Compare(a.Last, b.Last) })
-	p := newProblem(CauseRecordsLost, "Records lost by sink %q: %d. The last loss was from queue %.256q, at %s.",
-		s.name, s.lostRecords(), last.Queue, last.Last.ISO())
-	p.Sink = s.name
-	p.Through = min(last.Last, checkedAt).ISO()
-	p.Advice = fmt.Sprintf(p.Advice,
-		AcknowledgeCommand(sinkapi.AcknowledgeRequest{Tenant: s.tenant, Sink: s.name, Through: p.Through}))
-	return p
 }
 
 // AcknowledgeCommand returns the command line that sends a request.

@@ -41,7 +41,7 @@ func (c *Console) Gather() ([]*dto.MetricFamily, error) {
 		"Records that a sink has lost, and whose loss no operator has acknowledged yet. Alert on this.")
 	for _, sink := range check.sinks {
 		labels := []string{sink.name, sink.tenant}
-		lost.WithLabelValues(labels...).Set(float64(sink.lostRecords()))
+		lost.WithLabelValues(labels...).Set(float64(countRecords(sink.losses)))
 		if sink.registration == nil {
 			continue
 		}

@@ -46,6 +46,7 @@ const (
 	CauseLag               Cause = "lag"
 	CauseBackfill          Cause = "backfill"
 	CauseTableBehind       Cause = "table_behind"
+	CauseTableIncomplete   Cause = "table_incomplete"
 	CauseIceberg           Cause = "iceberg"
 	CauseRemirror          Cause = "remirror"
 	CauseRecordsLost       Cause = "records_lost"
@@ -170,6 +171,9 @@ var causes = append([]causeSpec{
 	{CauseTableBehind, SeverityWarning, "Table behind", "The Iceberg table lacks records that are in the lake",
 		"Start every node with QUEEN_S3_ICEBERG=true. The table then catches up by itself. If the tables are no " +
 			"longer wanted, run `%s`.", "#registered-but-not-mirrored"},
+	{CauseTableIncomplete, SeverityWarning, "Table incomplete", "The Iceberg table leaves out records of the lake",
+		"A table cannot have a window that is JSONL or spans two days, so read those windows from the lake " +
+			"(docs/iceberg.md). An operator clears this problem with `%s`.", "#records-missing-from-the-lake"},
 	{CauseMissingQueue, SeverityWarning, "Missing queue", "The settings name a queue that does not exist",
 		"Mirroring begins with the first push to the queue. If the queue should already exist, check the " +
 			"spelling of its name in the settings.",

@@ -44,6 +44,7 @@ func (d *testDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 type testNode struct {
 	t       *testing.T
 	disk    *testDisk
+	broker  *broker.Broker
 	console *Console
 	handler http.Handler
 	skipped atomic.Int64 // nanoseconds by which the node's clock is ahead of the bubble's clock
@@ -72,6 +73,7 @@ func startNode(t *testing.T) *testNode {
 	})
 	n.must(err)
 	n.must(b.Open(t.Context()))
+	n.broker = b
 	n.console = New(Options{Broker: b, Now: n.now})
 	n.handler, err = api.New(api.Options{Broker: b, MaxBody: 1 << 20, Now: n.now, Rand: rand.Reader})
 	n.must(err)

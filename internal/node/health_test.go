@@ -204,3 +204,52 @@ func TestLossStaysAProblemUntilItIsAcknowledged(t *testing.T) {
 	f.restart()
 	f.await(0, "")
 }
+
+func TestRecordsThatATableLeavesOutAreAProblem(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	f.restart(f.sink("QUEEN_S3_FORMAT=jsonl")...)
+	f.push()
+	f.await(pastAllowedLag, "")
+	f.restart(f.sink("QUEEN_S3_ICEBERG=true")...)
+	through := f.await(0, "table_incomplete default[clicks orders]").Problems[0].Through
+	f.expectMetrics(`queen_sink_unacknowledged_lost_records{sink="default"} 0`)
+	f.call(200, "POST", sinkapi.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
+	f.push()
+	f.await(pastAllowedLag, "")
+}
+
+func TestTableOfAQueueThatWasDeletedWhileIcebergWasOffIsPublishedLater(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	f.restart(f.sink("QUEEN_S3_QUEUES=*", "QUEEN_S3_ICEBERG=true")...)
+	f.restart(f.sink("QUEEN_S3_QUEUES=*")...)
+	f.push()
+	f.call(200, "DELETE", "/api/v1/resources/queues/orders", "")
+	f.await(pastAllowedLag, "table_behind default[clicks orders]")
+	f.restart(f.sink("QUEEN_S3_QUEUES=*", "QUEEN_S3_ICEBERG=true")...)
+	f.await(0, "")
+	f.call(200, "GET", tablesPath+"/orders", "")
+}
+
+func TestDisabledSinkOfATenantIsPaused(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	p := openProxy(t, f.dir)
+	key, cluster := p.provision("acme")
+	p.control("PUT", "clusters/acme/s3", sinkBody(withSecret+`,"enabled":false`)).expect("200")
+	p.push(key).expect("201")
+	p.close()
+
+	// Even a node without the proxy and the sink knows that the sink is paused.
+	f.restart()
+	sinks := f.await(time.Hour, "").Sinks
+	if len(sinks) != 1 || !sinks[0].Paused || sinks[0].Off || sinks[0].Tenant != cluster.BrokerTenant.String() {
+		t.Fatalf("%+v", sinks)
+	}
+	text := f.call(200, "GET", api.ConsolePath+"queues?tenant="+sinks[0].Tenant, "")
+	if !strings.Contains(text, `"state":"paused"`) {
+		t.Error(text)
+	}
+	f.expectMetrics(fmt.Sprintf(`queen_sink_overdue_queues{sink="default",tenant=%q} 0`, sinks[0].Tenant))
+}

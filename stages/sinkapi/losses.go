@@ -32,4 +32,6 @@ type Loss struct {
 	Queue   string `json:"queue"`
 	Records int64  `json:"records"`
 	Last    string `json:"last"` // when the last of the records was lost; ISO 8601
+	// TableOnly means that the lake has the records, but that the Iceberg table leaves them out.
+	TableOnly bool `json:"tableOnly,omitempty"`
 }

@@ -1,0 +1,24 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestAcknowledgeListsLossesAndPrintsTheCommandThatClearsThem(t *testing.T) {
+	t.Parallel()
+	store, env := startBucket(t)
+	store.Close()
+	sh, broker := startBroker(t, env...)
+	request(t, broker, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":1},{"queue":"orders","payload":2}]}`)
+	request(t, broker, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
+
+	listing, _ := sh.run(exitOK, "", "sink acknowledge default")
+	_, command, _ := strings.Cut(listing, "run:\n  queen ")
+	command = strings.TrimSpace(command)
+	sh.expect(exitOK, "sink acknowledge default", "orders 2 lake")
+	sh.expect(exitFailed, "status", "Sink: default Queues: orders", "`queen "+command+"`")
+	sh.expect(exitFailed, "sink acknowledge default --through 2000-01-01T00:00:00.000000Z",
+		"acknowledged 0 lost", "more records have been lost")
+	sh.expect(exitOK, command, "acknowledged 2 lost", "no unacknowledged losses")
+}
