@@ -438,6 +438,23 @@ func TestStatusShowsTheLagThatAFormerOwnerHasLeft(t *testing.T) {
 	}
 }
 
+func TestTableDoesNotLagIfNothingIsLeftToMirrorAgain(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 1)
+		elapse(time.Second)
+		rewound := sinkapi.Pointer{K: 3, End: w.broker.SafeTime()}
+		rewound.Series = rewound.NextSeries(settings(w.s3.Endpoint()).Spec().Location(), sinkapi.OriginRemirror)
+		value, _ := rewound.Encode()
+		w.broker.kv.Put("s3:default:orders:committed", string(value), 0)
+		l := w.start(withIceberg)
+		defer l.stop()
+		elapse(time.Minute)
+		if q := l.queue("orders"); !q.OwnedHere || l.table().LagWindows != 0 {
+			t.Errorf("the queue is %+v, and its table is %+v", q, l.table())
+		}
+	})
+}
+
 func TestDaysAreDroppedThroughAnyNode(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		owner := w.start(withIceberg)

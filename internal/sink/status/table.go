@@ -57,6 +57,9 @@ func (q *Queue) tableReport(snapshot queueSnapshot) *TableReport {
 	v := progress.Published
 	// snapshot.K is out of date until this node has claimed and restored the queue.
 	committed := max(snapshot.K, progress.Pointer.K)
+	if progress.Pointer.Rewound() { // the earlier windows will never be published
+		committed = 0
+	}
 	publishes := snapshot.owned || !progress.PendingSince.IsZero()
 	awaitsOwner := committed > v.K && !snapshot.State.exempt()
 	if !publishes && !awaitsOwner {
