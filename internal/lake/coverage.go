@@ -47,6 +47,14 @@ func (c coverage) firstWindow() uint64 {
 	return 1
 }
 
+// belongsElsewhere reports whether a move has assigned window k to another lake than the audited one.
+func (c coverage) belongsElsewhere(k uint64) bool {
+	if c.movedAway {
+		return k >= c.series.First
+	}
+	return c.series.Origin == sinkapi.OriginMove && k < c.series.First
+}
+
 // locate compares the audited lake with the lake that the sink is registered to.
 func (a *audit) locate(c *coverage) {
 	r, registered := a.allSinks.Find(c.sink)

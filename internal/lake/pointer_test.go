@@ -153,6 +153,7 @@ func TestVerifyExpectsOnlyTheWindowsOfThisLake(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		windows    string           // that the audited lake has
+		open       uint64           // a window that has objects, but no manifest
 		registered sinkapi.Location // by default, that of the series
 		series     sinkapi.Series
 		finding    string
@@ -178,6 +179,13 @@ func TestVerifyExpectsOnlyTheWindowsOfThisLake(t *testing.T) {
 		"moved to another bucket": {
 			windows: "12", series: moved(here, otherBucket, 3),
 			finding: `warning: sink "default" has moved to s3://other/`,
+		},
+		"moved away from an open window": {
+			windows: "123", open: 3, series: moved(here, otherPrefix, 3), finding: "warning: is left from a window",
+		},
+		"moved back to an open window": {
+			windows: "1", open: 1, series: whole(otherBucket), registered: here, earlier: 4,
+			finding: "warning: is left from a window",
 		},
 		"moved away, one absent": {
 			windows: "1", series: moved(here, otherPrefix, 3),
@@ -208,6 +216,7 @@ func TestVerifyExpectsOnlyTheWindowsOfThisLake(t *testing.T) {
 			maps.DeleteFunc(m, func(key string, _ []byte) bool {
 				return !strings.Contains(c.windows, fmt.Sprint(parseKey("queen/", key).k))
 			})
+			delete(m, fmt.Sprintf("%s%010d.json", manifestDir, c.open))
 			var warnings []string
 			warn := func(p Problem) { warnings = append(warnings, "warning: "+p.What) }
 			s, problems := verify(t, m, Options{Log: log, Location: here, Warn: warn})

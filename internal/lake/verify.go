@@ -344,7 +344,12 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 		return err
 	}
 	for _, key := range slices.Sorted(maps.Keys(q.data)) {
-		if !named[key] {
+		switch {
+		case named[key]:
+		case c.belongsElsewhere(parseKey(a.options.Prefix+"/", key).k):
+			a.warnf(key, "is left from a window that was open when the sink moved away: "+
+				"the other lake has its records, so remove it")
+		default:
 			a.reportf(key,
 				"is not listed in any manifest (while the sink runs, an upload may be in progress: "+
 					"verify again when it is idle)")
