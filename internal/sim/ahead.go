@@ -42,7 +42,7 @@ func aheadFault(name string, strike func(sim *simulation, owner *process, releas
 		defer sim.resetBucket()
 		hold := func() (release func()) {
 			ctx, release := context.WithCancel(context.Background())
-			sim.s3.Script(fakes3.Rule{Op: "put", Key: "queen/*/queue=" + aheadQueue + "/*/*/*", Hold: ctx.Done()})
+			sim.s3.Script(fakes3.Rule{Op: "put", Key: "*/*/*/queue=" + aheadQueue + "/*/*/*", Hold: ctx.Done()})
 			return release
 		}
 		// Hold one upload while more records arrive. The sink then has a backlog of several

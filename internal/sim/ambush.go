@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -145,7 +146,7 @@ func (a *ambushes) reach(s step, in versionIntent) (succeeded bool) {
 }
 
 var (
-	windowObjectKey = regexp.MustCompile(`^queen/tenant=[^/]+/queue=(q\d)/.*\.parquet$`)
+	windowObjectKey = regexp.MustCompile(`^[^/]+/tenant=[^/]+/queue=(q\d)/.*\.parquet$`)
 	// tableFileKey captures the table, the start of the file's name, the version and the suffix.
 	tableFileKey = regexp.MustCompile(`/(\w+)/(?:metadata/|data/\d+-\d+-\d+)(-|m-|snap-|v)(\d+)[-\w]*\.([.\w]+)$`)
 	// tableFileSteps has the steps by the start and the suffix of a file's name.
@@ -159,7 +160,11 @@ func (a *ambushes) onRequest(r *http.Request) {
 	if r.Method != http.MethodPut || !a.sim.hasTables() {
 		return
 	}
-	key := strings.TrimPrefix(r.URL.Path, "/lake/")
+	current := a.sim.lake()
+	key, inLake := strings.CutPrefix(r.URL.Path, "/"+current.bucket+"/")
+	if !inLake || !strings.HasPrefix(key, current.prefix+"/") {
+		return
+	}
 	if match := tableFileKey.FindStringSubmatch(key); match != nil {
 		version, _ := strconv.ParseInt(match[3], 10, 64) // the pattern has only digits
 		in, _ := a.sim.intents.find(match[1], version)
@@ -174,14 +179,14 @@ func (a *ambushes) onRequest(r *http.Request) {
 		return
 	}
 	in := sender.awaitingHint.Load()
-	if in != nil && key == hintKey(in.queue) && sender.awaitingHint.CompareAndSwap(in, nil) {
+	if in != nil && key == current.hintKey(in.queue) && sender.awaitingHint.CompareAndSwap(in, nil) {
 		a.reach(atHint, *in)
 	}
 	match := windowObjectKey.FindStringSubmatch(key)
 	if match != nil && a.reach(atWindowObject, versionIntent{queue: match[1], author: sender}) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		a.interrupted[key] = time.Now()
+		a.interrupted[current.bucket+"/"+key] = time.Now()
 	}
 }
 
@@ -241,12 +246,12 @@ func (a *ambushes) stallUntilTakeover(_ generator, in versionIntent) bool {
 func (a *ambushes) drop(_ generator, in versionIntent) bool {
 	time.Sleep(100 * time.Millisecond)
 	proc := a.sim.anyNode()
-	if proc == nil {
+	if proc == nil || proc.sink == nil || proc.settings.name == secondSink {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(proc.ctx, 20*time.Second)
 	defer cancel()
-	response, err := proc.runningSink().DropDays(ctx, sinkapi.DropRequest{Queue: in.queue, Before: secondDay})
+	response, err := proc.sink.DropDays(ctx, record.DefaultTenant, sinkapi.DropRequest{Queue: in.queue, Before: secondDay})
 	if err != nil || response.Tables[0].Error != "" || proc.poweredOff.Load() {
 		return false
 	}

@@ -1,17 +1,12 @@
 package sim
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"text/tabwriter"
-
-	"queen/internal/lake"
-	"queen/stages/record"
 )
 
 // balance compares what was acknowledged in one partition with what the lake has of that partition.
@@ -48,21 +43,22 @@ type lakePartition struct {
 	lost    []int64
 }
 
-// balancesOf returns the balance of each partition of a queue. The clients must have stopped.
-func (sim *simulation) balancesOf(queue string) ([]balance, error) {
-	mirrored, err := sim.readLake(queue)
-	q := sim.history.queues[queue]
-	names := slices.Concat(slices.Collect(maps.Keys(mirrored)), slices.Collect(maps.Keys(q.partitions)))
-	slices.Sort(names)
-	var balances []balance
-	for _, name := range slices.Compact(names) {
-		b := newBalance(q.partition(name), mirrored[name])
-		b.queue = queue
-		b.partition = name
-		b.next = sim.nextOffset(queue, name)
-		balances = append(balances, b)
-	}
-	return balances, err
+// balancesOf returns the balance of each partition of a queue, over all lakes that the sink has
+// had. The clients must have stopped.
+func (sim *simulation) balancesOf(queue string) (balances []balance) {
+	windows := sim.lakes.windowsOf(queue)
+	sim.history.update(queue, func(q *queueHistory) {
+		mirrored := q.partitionsOf(windows)
+		names := slices.Concat(slices.Collect(maps.Keys(mirrored)), slices.Collect(maps.Keys(q.partitions)))
+		slices.Sort(names)
+		for _, name := range slices.Compact(names) {
+			b := newBalance(q.partition(name), mirrored[name])
+			b.queue = queue
+			b.partition = name
+			balances = append(balances, b)
+		}
+	})
+	return balances
 }
 
 func newBalance(pushed *partitionHistory, mirrored lakePartition) balance {
@@ -106,14 +102,13 @@ func newBalance(pushed *partitionHistory, mirrored lakePartition) balance {
 }
 
 // checkBalances checks that each acknowledged record of a queue is either in the lake or listed as
-// lost, once, and that the lake has nothing else.
-func (sim *simulation) checkBalances(queue string) {
-	balances, err := sim.balancesOf(queue)
-	if err != nil {
-		sim.fail("cannot read the lake of queue %s: %v", queue, err)
-	}
-	sim.balances = append(sim.balances, balances...)
-	for _, b := range balances {
+// lost, once, and that the lake has nothing else. It returns how many records are of each kind.
+func (sim *simulation) checkBalances(queue string) (records, lost int) {
+	for _, b := range sim.balancesOf(queue) {
+		b.next = sim.nextOffset(queue, b.partition)
+		sim.balances = append(sim.balances, b)
+		records += b.inLake
+		lost += b.lost
 		failIfAny := func(offsets []int64, what string) {
 			if len(offsets) > 0 {
 				sim.fail("the lake of %s: partition %s: %s: offsets %s",
@@ -124,69 +119,40 @@ func (sim *simulation) checkBalances(queue string) {
 		failIfAny(b.surplusInLake, "in the lake twice, or not expected there")
 		failIfAny(b.surplusLost, "listed as lost too often, or without being lost")
 	}
+	return records, lost
 }
 
 // isMirrored reports whether each acknowledged record of a queue is in the lake or listed as lost.
 func (sim *simulation) isMirrored(queue string) bool {
-	balances, err := sim.balancesOf(queue)
-	return err == nil && !slices.ContainsFunc(balances, func(b balance) bool { return len(b.missing) > 0 })
+	sim.lakes.update()
+	return !slices.ContainsFunc(sim.balancesOf(queue), func(b balance) bool { return len(b.missing) > 0 })
 }
 
-// readLake reads the records and the lost offsets of a queue, by partition. After an error it
-// returns what it could read.
-func (sim *simulation) readLake(queue string) (map[string]lakePartition, error) {
+// partitionsOf returns the records and the lost offsets of the queue's windows, by partition.
+func (q *queueHistory) partitionsOf(windows []countedWindow) map[string]lakePartition {
 	partitions := map[string]lakePartition{}
-	manifests, err := sim.readManifests(queue)
-	for _, m := range manifests {
-		for _, lost := range m.Lost {
+	for _, w := range windows {
+		for _, lost := range w.Lost {
 			p := partitions[lost.Partition]
 			for offset := lost.From; offset <= lost.To; offset++ {
 				p.lost = append(p.lost, offset)
 			}
 			partitions[lost.Partition] = p
 		}
-	}
-	if err != nil {
-		return partitions, err
-	}
-	store := bucketLake{sim: sim}
-	var lines bytes.Buffer
-	_, catErr := lake.Cat(sim.t.Context(), store, lake.Options{Prefix: "queen", Queue: queue}, lake.Filter{}, &lines)
-	for line := range bytes.Lines(lines.Bytes()) {
-		var row struct {
-			Partition string
-			Offset    int64
-			Payload   json.RawMessage
+		for _, row := range w.rows {
+			p := partitions[row.Partition]
+			p.records = append(p.records, q.identify(row))
+			partitions[row.Partition] = p
 		}
-		if err := json.Unmarshal(line, &row); err != nil {
-			return partitions, cmp.Or(catErr, err)
-		}
-		if sim.history.queues[queue].ofConsumers {
-			row.Payload = nil
-		}
-		p := partitions[row.Partition]
-		p.records = append(p.records, storedRecord{offset: row.Offset, payload: string(row.Payload)})
-		partitions[row.Partition] = p
 	}
-	return partitions, catErr
+	return partitions
 }
 
-// readManifests reads the manifests of a queue, in order. After an error it returns what it could
-// read.
-func (sim *simulation) readManifests(queue string) (manifests []lake.Manifest, err error) {
-	prefix := fmt.Sprintf("queen/_queen/tenant=%s/queue=%s/windows/", record.DefaultTenant, queue)
-	for _, key := range sim.s3.Keys() {
-		if !strings.HasPrefix(key, prefix) {
-			continue
-		}
-		var m lake.Manifest
-		text, _ := sim.s3.Object(key)
-		if err := json.Unmarshal(text, &m); err != nil {
-			return manifests, fmt.Errorf("%s: %w", key, err)
-		}
-		manifests = append(manifests, m)
+func (q *queueHistory) identify(row lakeRow) storedRecord {
+	if q.ofConsumers {
+		return storedRecord{offset: row.Offset}
 	}
-	return manifests, nil
+	return storedRecord{offset: row.Offset, payload: string(row.Payload)}
 }
 
 // nextOffset returns the highest next offset that any node has for a partition.

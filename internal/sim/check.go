@@ -1,13 +1,8 @@
 package sim
 
 import (
-	"bytes"
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
-	"io"
-	"iter"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -15,33 +10,10 @@ import (
 	"time"
 
 	"queen/internal/lake"
+	"queen/internal/testutil/tabletest"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
-
-// bucketLake exposes the fake bucket to the lake audit.
-type bucketLake struct{ sim *simulation }
-
-func (b bucketLake) List(_ context.Context, prefix string) iter.Seq2[lake.Object, error] {
-	return func(yield func(lake.Object, error) bool) {
-		for _, key := range b.sim.s3.Keys() {
-			if !strings.HasPrefix(key, prefix) {
-				continue
-			}
-			data, _ := b.sim.s3.Object(key)
-			if !yield(lake.Object{Key: key, Size: int64(len(data))}, nil) {
-				return
-			}
-		}
-	}
-}
-
-func (b bucketLake) Open(_ context.Context, key string) (io.ReadCloser, error) {
-	data, ok := b.sim.s3.Object(key)
-	if !ok {
-		return nil, errors.New("no such object: " + key)
-	}
-	return io.NopCloser(bytes.NewReader(data)), nil
-}
 
 // settleTime is how long the sinks keep running once every acknowledged record is in the lake. In
 // that time they mirror the pushes with an unknown outcome, and a broken sink gets the chance to
@@ -78,43 +50,85 @@ func (sim *simulation) check() {
 	sim.checkPuts()
 	sim.ambushes.countRedoneWindows()
 	sim.owners.check(sim)
-	windows := 0
-	records := int64(0)
-	lost := map[string]int{}
 	for _, queue := range sim.history.mirroredQueues() {
-		sim.checkBalances(queue)
+		sim.checkLakes(queue, heads[queue])
 		sim.checkColumns(queue)
 		if sim.hasTables() {
 			sim.checkVersions(queue)
 		}
-		o := lake.Options{Prefix: "queen", Queue: queue, Log: sim.machines[rand.IntN(nodes)].running().log()}
-		sum, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, o, func(f lake.Problem) { sim.fail("%s", f) })
-		if err != nil {
-			sim.fail("audit: %v", err)
-		}
-		q := sim.history.queues[queue]
-		all := int(sum.Records + sum.Lost)
-		if all < q.total || all > q.total+q.unknown || (!q.mayRemove && sum.Compared != sum.Records) {
-			sim.fail("the lake of %s: %s; %d records were acknowledged, and %d have an unknown outcome",
-				queue, sum, q.total, q.unknown)
-		}
-		if int(sum.Lost) < q.lostByDeletes || (!q.mayLose && int(sum.Lost) > q.lostByDeletes) {
-			sim.fail("the lake of %s: %s; deletes have reported %d records as lost", queue, sum, q.lostByDeletes)
-		}
-		if sim.hasTables() && heads[queue].Records != sum.Records {
-			sim.fail("the table of %s is %+v, but the lake has %s", queue, heads[queue], sum)
-		}
-		windows += sum.Windows
-		records += sum.Records
-		lost[queue] = int(sum.Lost)
 	}
-	sim.countMu.Lock()
-	defer sim.countMu.Unlock()
-	sim.counts["windows"] = windows
-	sim.counts["records"] = int(records)
-	for queue, n := range lost {
-		sim.counts["lost"] += n
-		sim.counts["lost in "+queue] = n
+}
+
+// checkLakes audits a queue's part of the current lake, and compares all lakes with what was
+// acknowledged.
+func (sim *simulation) checkLakes(queue string, table tabletest.Head) {
+	q := sim.history.queues[queue]
+	current := sim.lake()
+	o := lake.Options{Prefix: current.prefix, Queue: queue, Log: sim.machines[rand.IntN(nodes)].running().log()}
+	o.Location = sinkapi.NewLocation(sim.s3.Endpoint(), current.bucket, current.prefix)
+	sum, err := lake.Verify(sim.t.Context(), current, o, func(f lake.Problem) { sim.fail("%s", f) })
+	if err != nil {
+		sim.fail("audit: %v", err)
+	}
+	inCurrent := sim.lakeRecords(queue)
+	if sum.Records != inCurrent || (!q.mayRemove && sum.Compared != sum.Records) {
+		sim.fail("the lake of %s: %s; want %d records", queue, sum, inCurrent)
+	}
+	if sim.hasTables() && table.Records != sum.Records {
+		sim.fail("the table of %s is %+v, but the lake has %s", queue, table, sum)
+	}
+	records, lost := sim.checkBalances(queue)
+	if records+lost < q.total || records+lost > q.total+q.unknown {
+		sim.fail("the lake of %s: %d records, %d lost; %d records were acknowledged, and %d have an unknown outcome",
+			queue, records, lost, q.total, q.unknown)
+	}
+	mayLose := q.mayLose || (q.held && sim.operator.plans(wrongName)) // the hold may name no sink
+	if lost < q.lostByDeletes || (!mayLose && lost > q.lostByDeletes) {
+		sim.fail("the lake of %s: %d lost; deletes have reported %d records as lost", queue, lost, q.lostByDeletes)
+	}
+	sim.checkSuperseded(queue)
+	for _, earlier := range sim.lakes.earlier {
+		if earlier != current && !sim.operator.emptied[lakePart{lake: earlier, queue: queue}] {
+			sim.checkLeftBehind(earlier.snapshot().part(queue))
+		}
+	}
+	sim.add("windows", sum.Windows)
+	sim.add("records", records)
+	sim.add("lost", lost)
+	sim.add("lost in "+queue, lost)
+}
+
+// checkLeftBehind audits a part of a lake that the sink no longer writes to. The sink may have been
+// fenced in the middle of a window.
+func (sim *simulation) checkLeftBehind(part partialLake) {
+	report := func(p lake.Problem) {
+		if !strings.HasPrefix(p.What, "is not listed in any manifest") {
+			sim.fail("left behind in %s: %s", part, p)
+		}
+	}
+	_, err := lake.Verify(sim.t.Context(), part, lake.Options{Prefix: part.prefix}, report)
+	_, tableErr := tabletest.Check(part)
+	if err := cmp.Or(err, tableErr); err != nil {
+		sim.fail("left behind in %s: %v", part, err)
+	}
+}
+
+// checkSuperseded checks that a queue that was mirrored again has left out no record that the log
+// still has.
+func (sim *simulation) checkSuperseded(queue string) {
+	left := map[string]record.Micros{} // by partition: the newest record that was left out
+	for _, w := range sim.lakes.windowsOf(queue) {
+		for _, row := range w.rows {
+			if w.rewinds > 0 {
+				left[row.Partition] = record.MicrosOf(row.TS)
+			}
+		}
+	}
+	for partition, ts := range left {
+		rows := sim.machines[0].running().readPartition(sim, queue, partition)
+		if len(rows) > 0 && rows[0].TS <= ts {
+			sim.fail("%s/%s: offset %d is in the log, but was not mirrored again", queue, partition, rows[0].Offset)
+		}
 	}
 }
 
@@ -237,12 +251,14 @@ func (sim *simulation) checkTimestamps() {
 }
 
 // checkPuts checks that all uploads to one key had the same body, except for checkpoints and
-// version hints.
+// version hints. A manifest names its sink, so the first manifest may also change with that name.
 func (sim *simulation) checkPuts() {
+	mayRename := sim.operator.plans(wrongName)
 	sums := map[string]string{}
 	for _, r := range sim.s3.Requests() {
 		if r.Op != "put" || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
 			strings.HasSuffix(r.Key, "/version-hint.text") ||
+			(mayRename && strings.HasSuffix(r.Key, "/windows/0000000001.json")) ||
 			r.Header.Get("Content-Length") != fmt.Sprint(r.Bytes) {
 			continue
 		}

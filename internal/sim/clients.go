@@ -64,6 +64,7 @@ func (h *history) configure(queue string, r retention) {
 	h.update(queue, func(q *queueHistory) {
 		q.mayRemove = q.mayRemove || r.options != nil
 		q.mayLose = q.mayLose || !r.lossless
+		q.held = q.held || r.options["retentionSinkHold"] != nil
 	})
 	options := map[string]any{"dedupWindowSeconds": 1_000_000}
 	maps.Copy(options, r.options)
@@ -95,7 +96,9 @@ func (h *history) deleteQueue(queue string, wait bool) {
 	h.update(queue, func(q *queueHistory) {
 		q.mayLose = q.mayLose || repeated // an earlier attempt may have deleted the queue
 		for _, lost := range response.Lost {
-			q.lostByDeletes += int(lost.Records)
+			if lost.Sink != secondSink {
+				q.lostByDeletes += int(lost.Records)
+			}
 		}
 	})
 	h.sim.count(fmt.Sprintf("queue deleted, wait=%t", wait))
@@ -190,7 +193,7 @@ func (h *history) push(batch []pushedRecord) outcome {
 	}
 	for i, r := range batch {
 		h.update(r.Queue, func(q *queueHistory) {
-			q.acknowledge(r.Partition, storedRecord{offset: results[i].Offset, payload: string(r.Payload)})
+			q.acknowledge(r.Partition, storedRecord{offset: results[i].Offset, payload: string(r.Payload)}, proc.now())
 		})
 	}
 	return acknowledged

@@ -128,10 +128,14 @@ func (sim *simulation) setColumns(queue string, columns []sinkapi.Column) (at re
 // clients have asked for.
 func (sim *simulation) checkColumns(queue string) {
 	q := sim.history.queues[queue]
-	manifests, _ := sim.readManifests(queue) // checkBalances reports the error
 	byID := map[int]sinkapi.LakeColumn{}
 	typeOf := map[string]sinkapi.ColumnType{}
-	for _, m := range manifests {
+	rewinds := 0
+	for _, m := range sim.lakes.windowsOf(queue) {
+		if m.rewinds != rewinds { // an emptied lake gets new field ids
+			rewinds = m.rewinds
+			clear(byID)
+		}
 		columns := m.LakeColumns()
 		pinned, known := sim.intents.columnsOf(queue, m.K)
 		if known && !reflect.DeepEqual(columns, pinned) {

@@ -28,23 +28,33 @@ func (sim *simulation) finishConsumers(w *consumetest.Workload) {
 		sim.fail("%s", text)
 	}
 	for queue, n := range report.Records {
-		sim.history.update(queue, func(q *queueHistory) {
-			q.ofConsumers = true
-			q.total = n
-			q.mayRemove = queue == consumetest.TrimmedQueue
-			q.mayLose = q.mayRemove
-			for _, partition := range report.Partitions[queue] {
-				p := q.partition(partition)
-				for offset := range sim.nextOffset(queue, partition) {
-					p.acked = append(p.acked, storedRecord{offset: offset})
-				}
-			}
-		})
+		sim.noteConsumerRecords(queue)
+		sim.history.update(queue, func(q *queueHistory) { q.total = n })
 	}
 	sim.countMu.Lock()
 	defer sim.countMu.Unlock()
 	for kind, n := range report.Counts {
 		sim.counts[kind] = n
+	}
+}
+
+// noteConsumerRecords counts every record that the log has in a queue of the consumers as
+// acknowledged.
+func (sim *simulation) noteConsumerRecords(queue string) {
+	proc := sim.newestNode()
+	if proc == nil {
+		return
+	}
+	partitions, _ := proc.log().Partitions(proc.ctx, queue) // a later call makes up for a failure
+	for _, p := range partitions {
+		sim.history.update(queue, func(q *queueHistory) {
+			q.ofConsumers = true
+			q.mayRemove = queue == consumetest.TrimmedQueue
+			q.mayLose = q.mayRemove
+			for offset := int64(len(q.partition(p.Name).acked)); offset < p.High; offset++ {
+				q.acknowledge(p.Name, storedRecord{offset: offset}, proc.now())
+			}
+		})
 	}
 }
 

@@ -261,10 +261,11 @@ func (in injection) failSomeRequests() {
 // resetBucket ends the faults of the bucket. With an even seed, the bucket then still appears empty
 // to the sinks. That has two purposes. It checks that exactly-once delivery does not depend on
 // reads or listings. It also disables the sink's check of the lake's history, which would stop a
-// broken sink before the audit could see the damage.
+// broken sink before the audit could see the damage. Only a queue that is mirrored again needs a
+// true listing.
 func (sim *simulation) resetBucket() {
 	sim.s3.ClearRules()
-	if sim.seed%2 == 0 {
+	if sim.seed%2 == 0 && !sim.operator.plans(moveAgain, mirrorAgain) {
 		sim.s3.Script(fakes3.Rule{Op: "list", Status: 200, Body: "<ListBucketResult/>"},
 			fakes3.Rule{Op: "get", Status: 404, Code: "NoSuchKey"})
 	}

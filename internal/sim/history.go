@@ -4,11 +4,13 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
-// history records what was acknowledged to the clients. The checks run after the clients have
+// history records what was acknowledged to the clients. The final checks run after the clients have
 // stopped, and so need no lock.
 type history struct {
 	sim    *simulation
@@ -25,6 +27,7 @@ type queueHistory struct {
 	unknown       int  // records that may have been stored without an acknowledgement
 	mayRemove     bool // records may be gone from the log
 	mayLose       bool // records may be lost without a delete response that reports the loss
+	held          bool // retentionSinkHold has named the sink
 	lostByDeletes int  // records that the responses to deletes have reported as lost
 	deleted       bool // a delete was sent, so the queue may not exist
 	ofConsumers   bool // consumetest checks the log of this queue, and only offsets are known here
@@ -36,9 +39,23 @@ type queueHistory struct {
 
 type partitionHistory struct {
 	acked   []storedRecord  // in the order of their pushes
+	ackedAt []instant       // when each record of acked was acknowledged
 	skipped int             // how many records at the start of acked are older than the sink
 	unknown map[string]bool // payloads of pushes that have an unknown outcome and were not repeated
 }
+
+// instant is a point in time on two clocks.
+type instant struct {
+	time time.Time     // the true time
+	log  record.Micros // the log's clock, which may jump, and stops while there is no leader
+}
+
+// since returns the time that has passed on both clocks.
+func (i instant) since(earlier instant) time.Duration {
+	return min(i.time.Sub(earlier.time), i.log.Sub(earlier.log))
+}
+
+func (proc *process) now() instant { return instant{time: time.Now(), log: proc.broker.State().Now()} }
 
 func newHistory(sim *simulation) *history {
 	return &history{sim: sim, queues: map[string]*queueHistory{}}
@@ -55,7 +72,11 @@ func (h *history) update(queue string, change func(q *queueHistory)) {
 }
 
 // mirroredQueues returns the names of all queues, in order.
-func (h *history) mirroredQueues() []string { return slices.Sorted(maps.Keys(h.queues)) }
+func (h *history) mirroredQueues() []string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Sorted(maps.Keys(h.queues))
+}
 
 // pushedQueues returns the names of the queues that do not belong to the consumers, in order.
 func (h *history) pushedQueues() []string {
@@ -80,9 +101,10 @@ func (q *queueHistory) partition(name string) *partitionHistory {
 	return q.partitions[name]
 }
 
-func (q *queueHistory) acknowledge(partition string, r storedRecord) {
+func (q *queueHistory) acknowledge(partition string, r storedRecord, at instant) {
 	p := q.partition(partition)
 	p.acked = append(p.acked, r)
+	p.ackedAt = append(p.ackedAt, at)
 	q.total++
 }
 

@@ -37,6 +37,9 @@ type versionIntent struct {
 // observe notes the intents in a batch that was applied. If the batch begins or publishes a
 // compaction, an ambush may strike.
 func (l *intentLog) observe(proc *process, ops []sinkapi.Op) {
+	if proc.settings.name == secondSink {
+		return
+	}
 	for _, op := range ops {
 		if op.Kind != sinkapi.OpPut && op.Kind != sinkapi.OpPutIfAbsent {
 			continue
@@ -47,6 +50,12 @@ func (l *intentLog) observe(proc *process, ops []sinkapi.Op) {
 			err = l.observeTable(proc, op.Value)
 		case strings.HasSuffix(op.Key, ":intent"):
 			err = l.observeWindow(strings.Split(op.Key, ":")[2], op.Value) // s3:SINK:QUEUE:intent
+		case strings.HasSuffix(op.Key, ":committed"):
+			var p sinkapi.Pointer
+			p, err = sinkapi.ParsePointer(op.Value)
+			if !p.Rewound() {
+				proc.machine.sim.lakes.noteCommit(strings.Split(op.Key, ":")[2], p.K)
+			}
 		}
 		if err != nil {
 			proc.machine.sim.fail("node %d wrote %s: %v", proc.machine.id, op.Key, err)

@@ -28,6 +28,7 @@ type machine struct {
 	// lifecycle serializes starts and stops. It is a semaphore because simulated time does not
 	// advance while a goroutine waits for a mutex.
 	lifecycle *semaphore.Weighted
+	settings  settings // of the next process; guarded by lifecycle
 
 	mu          sync.Mutex
 	clockOffset time.Duration // how far the machine's wall clock is from the true time
@@ -66,9 +67,21 @@ func (m *machine) running() *process {
 	return m.proc
 }
 
-// start starts a process on the machine's disks.
+// start starts a process on the machine's disks, unless the operator has forgotten the machine.
 func (m *machine) start() {
-	proc := &process{machine: m, wal: m.wal, crashed: make(chan struct{}), conns: map[net.Conn]bool{}}
+	if m.settings.absent {
+		return
+	}
+	proc := &process{
+		machine:   m,
+		settings:  m.settings,
+		wal:       m.wal,
+		serving:   make(chan struct{}),
+		asking:    semaphore.NewWeighted(1),
+		sinkEnded: make(chan struct{}),
+		crashed:   make(chan struct{}),
+		conns:     map[net.Conn]bool{},
+	}
 	m.hook.Store(proc)
 	m.log.printf("process starts")
 	b, err := broker.New(proc.options())
@@ -92,6 +105,7 @@ func (m *machine) start() {
 	if err != nil {
 		m.sim.fail("node %d: %v", m.id, err)
 	}
+	proc.newSinkAndConsole()
 	ctx, cancel := context.WithCancel(context.Background())
 	proc.ctx = ctx
 	proc.cancel = cancel
@@ -99,6 +113,7 @@ func (m *machine) start() {
 	m.proc = proc
 	m.mu.Unlock()
 	proc.done.Go(func() { proc.runSink(ctx) })
+	proc.done.Go(func() { proc.console.Run(ctx.Done()) })
 }
 
 // crash cuts the power at a random disk operation. The given percentage of unsynced data survives.

@@ -19,13 +19,16 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"golang.org/x/sync/semaphore"
 
 	"queen/broker"
 	"queen/broker/peer"
 	"queen/broker/raftlog"
 	cli "queen/internal/cli/client"
 	"queen/internal/config"
+	"queen/internal/console"
 	"queen/internal/lake"
+	"queen/internal/secret"
 	"queen/internal/sink"
 	"queen/internal/testutil/crashwal"
 	"queen/stages"
@@ -34,17 +37,24 @@ import (
 
 const (
 	sinkName     = "default"
-	secret       = "never-to-be-seen"
+	secretKey    = "never-to-be-seen"
 	walFileBytes = 64 << 10
+	maxWindow    = 5 * time.Second
+	safeGuard    = 200 * time.Millisecond
 )
 
 // process is one run of a node, from start to shutdown or crash.
 type process struct {
-	machine *machine
-	wal     *crashwal.FS
-	broker  *broker.Broker
-	handler http.Handler
-	ready   atomic.Bool // the node is serving, and its sink is running if it has one
+	machine  *machine
+	settings settings
+	wal      *crashwal.FS
+	broker   *broker.Broker
+	handler  http.Handler
+	sink     *sink.Manager // nil if the sink is off
+	console  *console.Console
+	asking   *semaphore.Weighted // held while the console is asked, which holds a mutex for seconds
+	serving  chan struct{}       // closed once the sink is registered
+	ready    atomic.Bool         // the node is serving, and its sink is running if it has one
 
 	eventsUntilCrash atomic.Int64 // disk events until power loss; 0 if none is scheduled
 	unsyncedPercent  int          // share of unsynced data that survives the crash
@@ -55,14 +65,14 @@ type process struct {
 
 	mu     sync.Mutex
 	conns  map[net.Conn]bool // connections to the bucket
-	sink   *sink.Sink
-	resume chan struct{} // see stall
+	resume chan struct{}     // see stall
 
 	awaitingHint atomic.Pointer[versionIntent] // a published compaction whose hint has not been sent
 
-	ctx    context.Context // ends when the process does
-	cancel context.CancelFunc
-	done   sync.WaitGroup
+	ctx       context.Context // ends when the process does
+	cancel    context.CancelFunc
+	done      sync.WaitGroup
+	sinkEnded chan struct{}
 }
 
 func (proc *process) options() broker.Options {
@@ -155,48 +165,57 @@ func (proc *process) closeBucketConns() {
 	}
 }
 
-// runningSink returns the process's sink, or nil if the sink has not started.
-func (proc *process) runningSink() *sink.Sink {
-	proc.mu.Lock()
-	defer proc.mu.Unlock()
-	return proc.sink
+// newSinkAndConsole connects the sink and the console to the broker, as internal/node does.
+func (proc *process) newSinkAndConsole() {
+	m := proc.machine
+	options := console.Options{Broker: proc.broker, Now: m.now, Ready: proc.serving}
+	if m.sim.hasSink.Load() && !proc.settings.sinkOff {
+		var err error
+		proc.sink, err = sink.NewManager(sink.ManagerOptions{
+			Config:  proc.sinkConfig(),
+			Connect: proc.sinkOptions,
+			Tenants: func(context.Context) ([]sink.TenantSettings, error) { return nil, nil },
+			Logger:  proc.logger(),
+		})
+		if err != nil {
+			panic(err) // the settings are valid
+		}
+		options.Sinks = proc.sink
+	}
+	proc.console = console.New(options)
+}
+
+func (proc *process) sinkOptions(cfg *config.Sink) sink.Options {
+	return sink.Options{
+		Config:  cfg,
+		Log:     previewLog{Log: proc.broker.Log(cfg.Tenant), proc: proc},
+		Binder:  faultyBinder{Binder: proc.broker.Binder(cfg.Tenant), proc: proc},
+		Applied: proc.broker.LocalKV(cfg.Tenant),
+		Queues:  proc.broker.Queues(cfg.Tenant, cfg.Name),
+		Now:     stages.Now(time.Now),
+		Logger:  proc.logger(),
+		Dial:    proc.dialBucket,
+	}
 }
 
 // runSink runs the sink once the node has applied what was in its log.
 func (proc *process) runSink(ctx context.Context) {
+	defer close(proc.sinkEnded)
 	select {
 	case <-proc.broker.Ready():
 	case <-ctx.Done():
 		return
 	}
-	if !proc.machine.sim.hasSink.Load() {
-		proc.ready.Store(true)
+	if proc.sink != nil && !proc.registerSink(ctx, proc.sinkConfig()) {
 		return
 	}
-	cfg := proc.machine.sim.sinkConfig(proc.machine.id)
-	if !proc.registerSink(ctx, cfg) {
-		return
-	}
-	s, err := sink.New(sink.Options{
-		Config:  cfg,
-		Log:     previewLog{Log: proc.broker.Log(record.DefaultTenant), proc: proc},
-		Binder:  faultyBinder{Binder: proc.broker.Binder(record.DefaultTenant), proc: proc},
-		Applied: proc.broker.LocalKV(record.DefaultTenant),
-		Queues:  proc.broker.Queues(record.DefaultTenant, sinkName),
-		Now:     stages.Now(time.Now),
-		Logger:  proc.logger(),
-		Dial:    proc.dialBucket,
-	})
-	if err != nil {
-		proc.machine.sim.fail("node %d: sink: %v", proc.machine.id, err)
-		return
-	}
-	proc.mu.Lock()
-	proc.sink = s
-	proc.mu.Unlock()
+	close(proc.serving)
 	proc.ready.Store(true)
+	if proc.sink == nil {
+		return
+	}
 	// An error is expected if the sink is being stopped.
-	if err := s.Run(ctx); err != nil && ctx.Err() == nil && !proc.poweredOff.Load() && proc.ready.Load() {
+	if err := proc.sink.Run(ctx); err != nil && ctx.Err() == nil && !proc.poweredOff.Load() && proc.ready.Load() {
 		proc.machine.sim.fail("node %d: the sink ended: %v", proc.machine.id, err)
 	}
 }
@@ -217,7 +236,9 @@ func (proc *process) registerSink(ctx context.Context, cfg *config.Sink) bool {
 	return false
 }
 
-func (sim *simulation) sinkConfig(id int) *config.Sink {
+func (proc *process) sinkConfig() *config.Sink {
+	sim := proc.machine.sim
+	id := proc.machine.id
 	tables := sim.hasTables()
 	format := "jsonl"
 	memory := int64(64 << 20)
@@ -227,14 +248,15 @@ func (sim *simulation) sinkConfig(id int) *config.Sink {
 	}
 	return &config.Sink{
 		Tenant:             record.DefaultTenant,
-		Name:               sinkName,
-		All:                true,
+		Name:               proc.settings.name,
+		All:                proc.settings.queues == "",
+		Queues:             strings.Fields(proc.settings.queues),
 		Endpoint:           "http://fakes3.test",
 		Region:             "us-east-1",
-		Bucket:             "lake",
-		Prefix:             "queen",
+		Bucket:             proc.settings.bucket,
+		Prefix:             proc.settings.prefix,
 		AccessKey:          fmt.Sprint("node-", id), // shows which node sent a request
-		SecretKey:          secret,
+		SecretKey:          secret.String(proc.settings.secret),
 		PathStyle:          true,
 		Format:             format,
 		Compression:        "zstd",
@@ -246,11 +268,11 @@ func (sim *simulation) sinkConfig(id int) *config.Sink {
 		Align:              "hour",
 		Start:              sim.setup.start,
 		TargetBytes:        targetBytes,
-		MaxWindow:          5 * time.Second,
+		MaxWindow:          maxWindow,
 		MemoryBytes:        memory,
 		FetchConcurrency:   2,
 		DiscoveryInterval:  200 * time.Millisecond,
-		SafeGuard:          200 * time.Millisecond,
+		SafeGuard:          safeGuard,
 		LeaseTTL:           sim.setup.leaseTTL,
 		MultipartThreshold: 64 << 20,
 		CheckpointEvery:    20,
@@ -289,12 +311,10 @@ func (proc *process) dialBucket(ctx context.Context, network, address string) (n
 }
 
 func (proc *process) shutdown(drain bool) {
-	proc.ready.Store(false)
-	s := proc.runningSink()
-	if s != nil && drain {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		_ = s.Drain(ctx) // an interrupted drain loses no data
-		cancel()
+	wasReady := proc.ready.Swap(false)
+	if wasReady && proc.sink != nil && drain {
+		proc.sink.Stop()
+		<-proc.sinkEnded // after ShutdownGrace at the latest
 	}
 	proc.cancel()
 	proc.done.Wait()
@@ -353,12 +373,10 @@ func (proc *process) resumed() <-chan struct{} {
 
 // sinkStatus returns the sink's own status, one line for each queue.
 func (proc *process) sinkStatus() string {
-	proc.mu.Lock()
-	defer proc.mu.Unlock()
 	if proc.sink == nil {
 		return "no sink"
 	}
-	text, err := json.Marshal(proc.sink.Status())
+	text, err := json.Marshal(proc.sink.Status(""))
 	if err != nil {
 		return err.Error()
 	}

@@ -21,6 +21,7 @@ const (
 	earlyFaultStream // the faults during the bucket's first outage
 	columnStream
 	ambushStream
+	operatorStream
 )
 
 // newGenerator returns the generator of the nth fault or client. Its numbers depend only on the

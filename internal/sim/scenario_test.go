@@ -15,7 +15,7 @@ import (
 // runScenario runs a script against a cluster that has no random faults and no clients.
 func runScenario(t *testing.T, seed uint64, leaseTTL time.Duration, script func(sim *simulation)) {
 	synctest.Test(t, func(t *testing.T) {
-		sim := newSimulation(t, seed)
+		sim := newSimulation(t, seed, nil)
 		defer sim.s3.Close()
 		sim.setup.backlog = false
 		sim.setup.leaseTTL = leaseTTL
@@ -115,7 +115,7 @@ func TestVerifyFailsForMissingWindowsOfTheLastDay(t *testing.T) {
 
 		var got []string
 		options := lake.Options{Prefix: "queen", Log: sim.machines[0].running().log()}
-		_, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, options, func(p lake.Problem) {
+		_, err := lake.Verify(sim.t.Context(), sim.lake(), options, func(p lake.Problem) {
 			if !strings.HasPrefix(p.What, "windows 1 to 1 are missing") {
 				sim.fail("%s", p)
 			}

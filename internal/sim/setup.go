@@ -51,6 +51,9 @@ func (sim *simulation) chooseSetup() setup {
 	for i := range s.snapshotAges {
 		s.snapshotAges[i] = pick(g, 0, 20*time.Second, time.Minute, 24*time.Hour)
 	}
+	if g.oneIn(4) { // the probe succeeds, so the queues get intents and objects, but no commit
+		s.firstError = fakes3.Rule{Op: "put", Key: "*.json", Status: 403, Code: "AccessDenied"}
+	}
 	return s
 }
 
@@ -61,6 +64,9 @@ func (sim *simulation) startCluster() {
 	sim.faultLog.printf("start=%s backlog=%t tables=%t; the bucket fails for %s with status %d",
 		s.start, s.backlog, sim.hasTables(), s.firstOutage, s.firstError.Status)
 	sim.hasSink.Store(!s.backlog)
+	if o := sim.operator; o.atFirstStart {
+		o.makeMistake(o.plan[0], func(m *machine, s settings) { m.settings = s })
+	}
 	for _, m := range sim.machines {
 		m.start()
 	}
@@ -95,7 +101,7 @@ func (sim *simulation) addSinkAfterBacklog() {
 func (sim *simulation) waitUntilReady() {
 	notReady := func(m *machine) bool {
 		proc := m.running()
-		return proc == nil || !proc.ready.Load()
+		return !m.settings.absent && (proc == nil || !proc.ready.Load())
 	}
 	for range 600 {
 		if !slices.ContainsFunc(sim.machines[:], notReady) {

@@ -20,7 +20,7 @@ import (
 
 // fixedSeeds are run by CI. Add every seed that has ever failed. A seed fixes the faults but not
 // the order of goroutines, so also turn each failure into a deterministic test.
-var fixedSeeds = []uint64{1, 2, 3, 4, 5, 1796047441712697917, 1798272274690808945}
+var fixedSeeds = []uint64{1, 3, 4, 5, 53, 94, 1796047441712697917, 1798272274690808945}
 
 // TestSim simulates one cluster per seed. By default it runs fixedSeeds. It reads these variables:
 //
@@ -29,6 +29,8 @@ var fixedSeeds = []uint64{1, 2, 3, 4, 5, 1796047441712697917, 179827227469080894
 //     goes on after a failure.
 //   - SIM_FAULTS lists the kinds of faults to inject (see faults.go). A kind that is listed twice
 //     is twice as likely.
+//   - SIM_ACTIONS lists the operator's mistakes and commands in the same way (see mistakes.go), or
+//     is "none". By default, a quarter of the seeds have none, among them the seeds 0 to 7.
 //   - SIM_CONSUMERS=false leaves out the consumers.
 //   - SIM_REPORT=true prints the detailed report even if the seed passes.
 func TestSim(t *testing.T) {
@@ -82,9 +84,13 @@ func checkSituations(t *testing.T, total map[string]int) {
 	situations := []string{
 		columnBeforeRedo, columnRetyped, mismatchCounted, compactionPublished, compactionAbandoned, copyWithColumns,
 		latePut, lostResponse, takeover, concurrentDrop, snapshotExpired, snapshotKept,
+		emptiedEarly, mistakeOn(1, "before"), mistakeOn(1, "after"), mistakeOn(nodes, "before"), mistakeOn(nodes, "after"),
 	}
 	for _, s := range compactionSteps {
 		situations = append(situations, crashAt(s))
+	}
+	for _, a := range actions {
+		situations = append(situations, a.situation())
 	}
 	for _, situation := range situations {
 		if total[situation] == 0 {
@@ -136,10 +142,18 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 	if testing.Short() {
 		t.Skip("takes about 10 s per seed: run make sim-fixed")
 	}
+	list := defaultActionMix
+	if seed%32 < 8 {
+		list = "none"
+	}
+	mix, err := parseActionMix(cmp.Or(os.Getenv("SIM_ACTIONS"), list))
+	if err != nil {
+		t.Fatal(err)
+	}
 	t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 		defer debug.SetGCPercent(debug.SetGCPercent(300)) // a run allocates much, and keeps little
 		synctest.Test(t, func(t *testing.T) {
-			sim := newSimulation(t, seed)
+			sim := newSimulation(t, seed, mix)
 			defer sim.s3.Close()
 			defer func() {
 				if t.Failed() || os.Getenv("SIM_REPORT") == "true" {
@@ -154,6 +168,11 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			runTime := sim.setup.firstOutage + faultTime
 			ctx, cancel := context.WithTimeout(t.Context(), runTime)
 			defer cancel()
+			stopStatusChecks := background(t.Context(), sim.watchStatus)
+			stopOperator := background(t.Context(), func(working context.Context) {
+				sim.operator.act(ctx)
+				sim.operator.workFor(working, 24*time.Hour, sim.operator.followAdvice)
+			})
 			var work sync.WaitGroup
 			for id := range clients {
 				work.Go(func() { sim.history.runClient(ctx, id) })
@@ -164,15 +183,21 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			}
 			work.Go(func() { sim.history.runChurnClients(ctx) })
 			work.Go(func() { sim.history.runColumnClient(ctx) })
-			watchCtx, stopWatching := context.WithCancel(t.Context())
-			defer stopWatching()
-			work.Go(func() { sim.states.watch(watchCtx, sim) })
+			stopWatching := background(t.Context(), func(ctx context.Context) { sim.states.watch(ctx, sim) })
 			sim.runFaults(ctx, chosen)
 			stopWatching()
 			work.Wait()
 			if withConsumers {
 				sim.finishConsumers(consumers)
 			}
+			stopOperator()
+			sim.operator.recover()
+			stopStatusChecks()
+			if !t.Failed() && sim.counts[healthyChecked] == 0 {
+				sim.fail("the status was never checked")
+			}
+			// Some mistakes do no harm, so the status need not report them.
+			sim.operator.correctAll()
 			sim.check()
 			for _, m := range sim.machines {
 				m.withLifecycleLock(func() { m.stop(true) })
@@ -181,4 +206,15 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 		})
 	})
 	return counts
+}
+
+// background runs work until stop is called.
+func background(ctx context.Context, work func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { work(ctx) })
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }

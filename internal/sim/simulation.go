@@ -29,6 +29,8 @@ type simulation struct {
 	s3       *fakes3.Server
 	machines [nodes]*machine
 	history  *history
+	lakes    *lakeHistory
+	operator *operator
 
 	lastPreview atomic.Pointer[process] // the last node to encode a window of aheadQueue before its intent
 
@@ -47,7 +49,7 @@ type simulation struct {
 	counts  map[string]int
 }
 
-func newSimulation(t *testing.T, seed uint64) *simulation {
+func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
 	sim := &simulation{t: t, seed: seed, counts: map[string]int{},
 		owners: ownershipChecker{writes: map[string][]leaseWrite{}},
 		states: stateChecker{digests: map[uint64]stateDigest{}}}
@@ -58,9 +60,17 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 		time.Sleep(24*time.Hour - sim.setup.firstOutage - sim.setup.untilMidnight)
 	}
 	sim.faultLog = newJournal()
-	sim.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret, Proxy: sim.ambushes.onRequest})
+	sim.s3 = fakes3.New(fakes3.Options{Secret: secretKey, Proxy: sim.ambushes.onRequest})
 	sim.s3.Script(sim.setup.firstError)
 	sim.history = newHistory(sim)
+	sim.operator = newOperator(sim, mix)
+	sim.lakes = &lakeHistory{
+		sim:          sim,
+		sink:         sinkName,
+		current:      sim.operator.intended.lake(sim),
+		queues:       map[string]*queueLake{},
+		askedRewinds: map[string]bool{},
+	}
 	for i := range sim.machines {
 		hook := &diskHook{}
 		sim.machines[i] = &machine{
@@ -69,6 +79,7 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 			disk:      crashdisk.New(),
 			wal:       crashwal.New(hook.event),
 			hook:      hook,
+			settings:  sim.operator.intended,
 			log:       newJournal(),
 			lifecycle: semaphore.NewWeighted(1),
 		}
@@ -89,6 +100,23 @@ func (sim *simulation) anyNode() *process {
 	}
 	return proc
 }
+
+// newestNode returns the running node that has applied the most, or nil.
+func (sim *simulation) newestNode() (newest *process) {
+	for _, m := range sim.machines {
+		proc := m.running()
+		if proc == nil || proc.poweredOff.Load() {
+			continue
+		}
+		if newest == nil || proc.broker.State().Applied() > newest.broker.State().Applied() {
+			newest = proc
+		}
+	}
+	return newest
+}
+
+// elapsed returns the time on the scale of the journals.
+func (sim *simulation) elapsed() time.Duration { return time.Since(sim.faultLog.start) }
 
 func (sim *simulation) count(kind string) { sim.add(kind, 1) }
 

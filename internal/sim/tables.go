@@ -77,7 +77,7 @@ func (sim *simulation) hintIsBehind(queue string, head tabletest.Head) bool {
 // readHeads returns the version that each table's hint names. It also checks that every snapshot
 // ever written holds exactly the windows 1 to k, for some k.
 func (sim *simulation) readHeads() map[string]tabletest.Head {
-	heads, err := tabletest.Check(sim.s3)
+	heads, err := tabletest.Check(sim.lake())
 	if err != nil {
 		sim.fail("%v", err)
 	}
@@ -138,22 +138,10 @@ func (sim *simulation) findUnsettledQueue() (queue string, found bool) {
 // queueReports returns the queues in the status of the node's sink, if it has a sink.
 func (m *machine) queueReports() []status.QueueReport {
 	proc := m.running()
-	if proc == nil {
+	if proc == nil || proc.sink == nil {
 		return nil
 	}
-	s := proc.runningSink()
-	if s == nil {
-		return nil
-	}
-	return s.Status().Sinks[0].Queues
-}
-
-func (sim *simulation) lakeRecords(queue string) (records int64) {
-	manifests, _ := sim.readManifests(queue) // checkBalances reports the error
-	for _, m := range manifests {
-		records += m.Records
-	}
-	return records
+	return proc.sink.Status("").Sinks[0].Queues
 }
 
 // publishedRecords returns how many records a table has according to its KV entry.
@@ -179,7 +167,8 @@ func (m *machine) tableEntry(queue string) (table sinkapi.Table) {
 	if proc == nil {
 		return table
 	}
-	key := sinkapi.TableKey(sinkName, queue)
+	name, in := m.sim.lakes.binding()
+	key := sinkapi.TableKey(name, queue)
 	entries, err := proc.broker.LocalKV(record.DefaultTenant).Entries(m.sim.t.Context(), []string{key})
 	if err == nil && len(entries) > 0 {
 		table, err = sinkapi.ParseTable(entries[0].Value)
@@ -187,12 +176,15 @@ func (m *machine) tableEntry(queue string) (table sinkapi.Table) {
 	if err != nil {
 		m.sim.fail("node %d: read %s: %v", m.id, key, err)
 	}
+	if table.Location != "s3://"+in.bucket+"/"+in.tableRoot(queue) {
+		table.Reset() // the sink has moved, and has published nothing since
+	}
 	return table
 }
 
 // hintPuts returns the PUTs of a table's hint that took effect, in the order in which they did so.
 func (sim *simulation) hintPuts(queue string) []fakes3.Request {
-	key := hintKey(queue)
+	key := sim.lake().bucket + "/" + sim.lake().hintKey(queue)
 	puts := slices.DeleteFunc(sim.s3.Requests(), func(r fakes3.Request) bool {
 		return r.Op != "put" || r.Key != key || r.Executed.IsZero()
 	})

@@ -30,7 +30,8 @@ type tableMetadata struct {
 		Parent  int64 `json:"parent-snapshot-id"`
 		Summary struct {
 			Operation string
-			At        int64 `json:"queen.at,string"` // the time of the intent
+			K         uint64 `json:"queen.k,string"`  // the last window
+			At        int64  `json:"queen.at,string"` // the time of the intent
 		}
 	}
 }
@@ -40,15 +41,19 @@ type tableField struct {
 	Name, Type, Doc string
 }
 
-func tableRoot(queue string) string { return sinkapi.TableRoot("queen", record.DefaultTenant, queue) }
-
-func hintKey(queue string) string { return tableRoot(queue) + "/metadata/version-hint.text" }
-
-func (sim *simulation) readMetadata(queue string, version int64) (m tableMetadata) {
-	key := fmt.Sprintf("%s/metadata/v%d.metadata.json", tableRoot(queue), version)
-	text, _ := sim.s3.Object(key)
+func (l lakeStore) readMetadata(queue string, version int64) (m tableMetadata, err error) {
+	key := fmt.Sprintf("%s/metadata/v%d.metadata.json", l.tableRoot(queue), version)
+	text, _ := l.Object(key)
 	if err := json.Unmarshal(text, &m); err != nil {
-		sim.fail("%s: %v", key, err)
+		return m, fmt.Errorf("%s: %w", key, err)
+	}
+	return m, nil
+}
+
+func (sim *simulation) readMetadata(queue string, version int64) tableMetadata {
+	m, err := sim.lake().readMetadata(queue, version)
+	if err != nil {
+		sim.fail("%v", err)
 	}
 	return m
 }
@@ -68,8 +73,8 @@ func versionOf(key string) int64 {
 func (sim *simulation) checkVersions(queue string) {
 	versions := map[int64]tableMetadata{}
 	published := map[int64]bool{}
-	directory := tableRoot(queue) + "/metadata/"
-	for _, key := range sim.s3.Keys() {
+	directory := sim.lake().tableRoot(queue) + "/metadata/"
+	for _, key := range sim.lake().Keys() {
 		if strings.HasPrefix(key, directory) && versionOf(key) > 0 {
 			versions[versionOf(key)] = sim.readMetadata(queue, versionOf(key))
 		}
@@ -139,9 +144,9 @@ func (sim *simulation) checkExpiry(queue string, version int64, m, parent tableM
 
 // verifyVersion audits a table as if it ended with the given version.
 func (sim *simulation) verifyVersion(queue string, version int64) {
-	store := earlierLake{bucketLake: bucketLake{sim: sim}, version: version}
+	store := earlierLake{lakeStore: sim.lake(), version: version}
 	report := func(p lake.Problem) { sim.fail("version %d: %s", version, p) }
-	sum, err := lake.Verify(sim.t.Context(), store, lake.Options{Prefix: "queen", Queue: queue}, report)
+	sum, err := lake.Verify(sim.t.Context(), store, lake.Options{Prefix: store.prefix, Queue: queue}, report)
 	if err != nil || sum.Tables != 1 {
 		sim.fail("audit of version %d of %s: %s, %v", version, queue, sum, err)
 	}
@@ -149,13 +154,13 @@ func (sim *simulation) verifyVersion(queue string, version int64) {
 
 // earlierLake shows the bucket without the metadata files after a version.
 type earlierLake struct {
-	bucketLake
+	lakeStore
 	version int64
 }
 
 func (l earlierLake) List(ctx context.Context, prefix string) iter.Seq2[lake.Object, error] {
 	return func(yield func(lake.Object, error) bool) {
-		for object, err := range l.bucketLake.List(ctx, prefix) {
+		for object, err := range l.lakeStore.List(ctx, prefix) {
 			if versionOf(object.Key) <= l.version && !yield(object, err) {
 				return
 			}
@@ -167,7 +172,7 @@ func (l earlierLake) Open(ctx context.Context, key string) (io.ReadCloser, error
 	if path.Base(key) == "version-hint.text" {
 		return io.NopCloser(strings.NewReader(fmt.Sprint(l.version))), nil
 	}
-	return l.bucketLake.Open(ctx, key)
+	return l.lakeStore.Open(ctx, key)
 }
 
 // waitForCompactions waits until every table that has passed midnight has compacted the first day,

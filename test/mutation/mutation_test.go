@@ -29,6 +29,7 @@ type mutation struct {
 
 	moreEdits  [][2]string // further replacements in file
 	faults     string      // SIM_FAULTS, for simulationTable
+	actions    string      // SIM_ACTIONS, for simulationTable; the default is none
 	altMessage string      // a message that is accepted instead of wantMessage
 }
 

@@ -1,6 +1,7 @@
 package mutation
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -58,6 +59,12 @@ var simulationTable = []mutation{
 		to:  "Required: version > 0,",
 		pkg: "internal/sim", test: "TestSim", wantMessage: "while the lease was held by node-",
 		faults: "stall,stall,bucket,partition"},
+	{invariant: health, description: "the status hides the lag of a queue that no node mirrors",
+		file: "internal/console/lake.go", from: "return age(b.Lake, now) > s.allowedLag(),", to: "return false,",
+		pkg: "internal/sim", test: "TestSim", wantMessage: "says Healthy", faults: "stall", actions: "off"},
+	{invariant: health, description: "the status hides lost records",
+		file: "internal/console/lake.go", from: "\t\ts.addLosses(c, problems)\n", to: "",
+		pkg: "internal/sim", test: "TestSim", wantMessage: "says Healthy", faults: "crash,stop"},
 	{invariant: consumers, description: "an ack without effect does not roll a transaction back",
 		file: "broker/state/atomic.go", from: "return r.Rejection != 0 || r.Noop }", to: "return r.Rejection != 0 }",
 		pkg: "internal/sim", test: "TestSim", wantMessage: "did not take effect exactly once", faults: "crash,stop"},
@@ -87,7 +94,7 @@ func TestSimulationDetectsBrokenInvariants(t *testing.T) {
 		sim := buildSimulation(t, "")
 		var tried []string
 		for _, m := range simulationTable {
-			setup := fmt.Sprint(m.faults, m.invariant == consumers)
+			setup := fmt.Sprint(m.faults, m.actions, m.invariant == consumers)
 			if slices.Contains(tried, setup) {
 				continue
 			}
@@ -162,7 +169,8 @@ func runSimulation(binary string, m mutation, setting string) (string, error) {
 			cmd.Env = append(cmd.Env, entry)
 		}
 	}
-	cmd.Env = append(cmd.Env, setting, "SIM_FAULTS="+m.faults, fmt.Sprint("SIM_CONSUMERS=", m.invariant == consumers))
+	cmd.Env = append(cmd.Env, setting, "SIM_FAULTS="+m.faults, "SIM_ACTIONS="+cmp.Or(m.actions, "none"),
+		fmt.Sprint("SIM_CONSUMERS=", m.invariant == consumers))
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

@@ -16,6 +16,9 @@ const consumers = "consumers"
 // to some k.
 const tables = "tables"
 
+// health stands for the rule that the status is Healthy only while the lakes are complete.
+const health = "health"
+
 // kafka stands for the invariants of the Kafka listener (broker/kafka/doc.go).
 const kafka = "kafka"
 

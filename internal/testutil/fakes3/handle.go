@@ -263,8 +263,13 @@ func (s *Server) list(rec *Request) response {
 		limit = 1000
 	}
 	out := listResult{Prefix: rec.Query.Get("prefix"), MaxKeys: limit}
-	for _, key := range sortedKeys(s.objects) {
-		if !strings.HasPrefix(key, out.Prefix) || key <= rec.Query.Get("start-after") {
+	var bucket string
+	if s.opts.Bucket == "" {
+		bucket = strings.TrimSuffix(rec.Key, "/") + "/"
+	}
+	for _, stored := range sortedKeys(s.objects) {
+		key, inBucket := strings.CutPrefix(stored, bucket)
+		if !inBucket || !strings.HasPrefix(key, out.Prefix) || key <= rec.Query.Get("start-after") {
 			continue
 		}
 		if len(out.Contents) == limit {
@@ -273,8 +278,8 @@ func (s *Server) list(rec *Request) response {
 		}
 		out.Contents = append(out.Contents, listEntry{
 			Key:  key,
-			Size: len(s.objects[key].data),
-			ETag: s.objects[key].etag,
+			Size: len(s.objects[stored].data),
+			ETag: s.objects[stored].etag,
 		})
 	}
 	out.KeyCount = len(out.Contents)

@@ -21,6 +21,8 @@ import (
 
 // Options configures a Server.
 type Options struct {
+	// Bucket is the name of the bucket. If it is empty, every bucket exists, and the keys in rules
+	// and in the server's methods begin with the name of their bucket and a slash.
 	Bucket string
 	Secret string // if set, requests must be signed with it; see also SetCredentials
 	// Now, if set, is the server's clock. It sets the Date header, and requests with a skew above

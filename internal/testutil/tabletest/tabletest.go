@@ -181,11 +181,15 @@ func (c checker) checkSnapshot(s snapshot, windows string) error {
 	counts := map[string]int64{
 		"total-records": 0, "queen.excluded-records": 0, "queen.dropped-records": 0, "queen.missing-windows": 0,
 	}
+	var leading int64 // windows before the first manifest
 	for k := range s.number("queen.k") {
 		w := c.window(fmt.Sprintf("%s%010d.json", windows, k+1))
 		switch {
 		case w == nil:
 			counts["queen.missing-windows"]++
+			if leading == k {
+				leading++
+			}
 		case w.Format != "parquet" || date(w.MinTS) != date(w.MaxTS):
 			counts["queen.excluded-records"] += w.Records
 		case date(w.MinTS) < s.Summary["queen.dropped-before"]:
@@ -202,6 +206,9 @@ func (c checker) checkSnapshot(s snapshot, windows string) error {
 	if err := c.checkObjects(s.List, want); err != nil {
 		return err
 	}
+	// Windows that were replaced by mirroring the queue again do not count as missing.
+	replaced := counts["queen.missing-windows"] - s.number("queen.missing-windows")
+	counts["queen.missing-windows"] -= min(max(replaced, 0), leading)
 	for name := range counts {
 		if s.number(name) != counts[name] {
 			return fmt.Errorf("%s is %d, want %d", name, s.number(name), counts[name])

@@ -1,0 +1,301 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/internal/console"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+const (
+	emptiedEarly = "operator: lake emptied right after remirror"
+	// recoveryTime is how long the status may take to become Healthy after the last fault.
+	recoveryTime = 15 * time.Minute
+)
+
+// operator makes mistakes (mistakes.go), and follows the advice of the status. One goroutine at a
+// time runs it.
+type operator struct {
+	sim          *simulation
+	plan         []plannedAction
+	atFirstStart bool
+
+	intended settings // what every node should have
+	moves    int
+	moveMode sinkapi.MoveMode // of the next move
+	// finishing is set once the clients have stopped. The operator may then change their queues.
+	finishing bool
+	listed    partialLake
+	emptied   map[lakePart]bool
+
+	mu           sync.Mutex
+	acknowledged map[string]int // lost records, by queue
+}
+
+// lakePart is a queue's part of a lake.
+type lakePart struct {
+	lake  lakeStore
+	queue string
+}
+
+func newOperator(sim *simulation, mix []action) *operator {
+	o := &operator{
+		sim:          sim,
+		intended:     settings{name: sinkName, bucket: "lake", prefix: "queen", secret: secretKey},
+		moveMode:     sinkapi.MoveContinue,
+		emptied:      map[lakePart]bool{},
+		acknowledged: map[string]int{},
+	}
+	o.plan, o.atFirstStart = sim.planActions(mix)
+	return o
+}
+
+func (o *operator) notef(format string, args ...any) {
+	o.sim.faultLog.printf("operator: "+format, args...)
+}
+
+// workFor calls work every few seconds, for the duration or until ctx ends.
+func (o *operator) workFor(ctx context.Context, duration time.Duration, work func()) {
+	ctx, cancel := context.WithTimeout(ctx, duration)
+	defer cancel()
+	for sleep(ctx, 3*time.Second); ctx.Err() == nil; sleep(ctx, 3*time.Second) {
+		work()
+	}
+}
+
+// recover follows the advice of the status until all nodes say Healthy, and the lake is complete.
+func (o *operator) recover() {
+	o.finishing = true
+	pending := o.sim.history.mirroredQueues()
+	var problems []console.Problem
+	for start := time.Now(); time.Since(start) < recoveryTime; time.Sleep(3 * time.Second) {
+		o.followAdvice()
+		healthy := true
+		problems = nil
+		for _, m := range o.sim.machines {
+			status, ok := m.running().status()
+			problems = append(problems, status.Problems...)
+			healthy = healthy && ok && len(status.Problems) == 0
+		}
+		if healthy && !slices.ContainsFunc(pending, func(queue string) bool { return !o.sim.isMirrored(queue) }) {
+			time.Sleep(2 * statusInterval) // so that watchStatus sees it
+			return
+		}
+	}
+	o.sim.fail("%s after the last fault, the lake is incomplete or the status is not Healthy: %+v", recoveryTime, problems)
+}
+
+// problems returns the problems in the status of a random node.
+func (o *operator) problems() []console.Problem {
+	status, _ := o.sim.machines[rand.IntN(nodes)].running().status()
+	return status.Problems
+}
+
+func (o *operator) acknowledgeOnly() {
+	for _, p := range o.problems() {
+		if p.Cause == console.CauseRecordsLost {
+			o.acknowledge(p.Sink)
+		}
+	}
+}
+
+// followAdvice reads the status once, and does what each problem advises. For other causes, such
+// as a bucket that is down, the advice is to wait.
+func (o *operator) followAdvice() {
+	// The status may be a few seconds old, and a newer object may belong to a queue that is no longer
+	// paused. So the operator removes only what the previous round has listed.
+	listed := o.listed
+	defer func() { o.listed = o.sim.lake().snapshot() }()
+	for _, p := range o.problems() {
+		o.sim.count("status: " + string(p.Cause))
+		switch p.Cause {
+		case console.CauseNodeDown, console.CauseLostQuorum:
+			o.correct(p.Nodes, func(s settings) bool { return s.absent })
+		case console.CauseWrongCredentials:
+			o.correct(p.Nodes, func(s settings) bool { return s.secret != o.intended.secret })
+		case console.CauseSinkOff, console.CauseUnclaimed, console.CauseTableBehind, console.CauseMissingQueue:
+			o.correctAll()
+			if p.Sink == secondSink {
+				o.unregister(secondSink)
+			}
+		case console.CauseLakeMismatch:
+			o.resolveMismatch(p)
+		case console.CauseRemirror:
+			for _, queue := range p.Queues {
+				o.empty(listed.part(queue), queue)
+			}
+		case console.CauseRecordsLost:
+			o.acknowledge(p.Sink)
+		default:
+			if o.finishing {
+				o.tidyQueues(p)
+			}
+		}
+	}
+}
+
+// tidyQueues follows the advice for the warnings about consumers and options.
+func (o *operator) tidyQueues(p console.Problem) {
+	// If a request fails, the status repeats its advice.
+	switch p.Cause {
+	case console.CauseMissedMessages, console.CauseStuckGroup:
+		_, _, _ = o.sim.requestAnyNode("DELETE", "/api/v1/consumer-groups/"+p.Group+"/queues/"+p.Queues[0], nil)
+	case console.CauseDeadLetters:
+		_, _, _ = o.sim.requestAnyNode("DELETE", "/api/v1/dlq?queue="+p.Queues[0], nil)
+	case console.CauseQueueOption:
+		sink, _ := o.sim.lakes.binding()
+		_, _, _ = o.sim.requestAnyNode("POST", "/api/v1/configure",
+			fmt.Appendf(nil, `{"queue":%q,"options":{"retentionSinkHold":%q}}`, p.Queues[0], sink))
+	}
+}
+
+// restart restarts a node with new settings.
+func (o *operator) restart(m *machine, s settings) {
+	m.withLifecycleLock(func() {
+		o.notef("node %d gets %+v", m.id, s)
+		m.stop(true)
+		m.settings = s
+		m.start()
+	})
+}
+
+// correct gives the intended settings to those of the nodes whose settings are wrong, and reports
+// whether there was such a node.
+func (o *operator) correct(ids []int, isWrong func(settings) bool) (corrected bool) {
+	for _, id := range ids {
+		if m := o.sim.machines[id-1]; isWrong(m.settings) {
+			o.restart(m, o.intended)
+			corrected = true
+		}
+	}
+	return corrected
+}
+
+// correctAll compares the settings of all nodes with the intended ones.
+func (o *operator) correctAll() (corrected bool) {
+	return o.correct([]int{1, 2, 3}, func(s settings) bool { return s != o.intended })
+}
+
+// resolveMismatch first makes the nodes agree. If they still contradict the log, it moves the sink
+// to the intended lake. A sink cannot be renamed, so the operator accepts its name.
+func (o *operator) resolveMismatch(p console.Problem) {
+	lakes := o.sim.lakes
+	lakes.update()
+	sink, bound := lakes.binding()
+	target := o.intended.lake(o.sim)
+	switch {
+	case o.correctAll():
+	case !lakes.hasCommit() && !strings.Contains(p.Detail, "keep th"): // the sink adopts the settings
+	case sink != o.intended.name:
+		o.intended.name = sink
+		o.correctAll()
+		o.sim.count("operator: wrong name kept")
+	case bound != target:
+		lakes.locked(func() {
+			lakes.askedMove = target
+			lakes.askedRewinds["*"] = lakes.askedRewinds["*"] || o.moveMode == sinkapi.MoveAgain
+		})
+		o.command(fmt.Sprintf("move to %s, %s", target, o.moveMode), func(ctx context.Context, proc *process) error {
+			_, err := proc.broker.MoveSink(ctx, sinkapi.MoveRequest{Sink: sink, Mode: o.moveMode})
+			if err == nil {
+				o.sim.count("operator: move-" + string(o.moveMode))
+			}
+			return err
+		})
+	}
+}
+
+// command sends a command to a random node. It tries up to five times.
+func (o *operator) command(what string, send func(ctx context.Context, proc *process) error) {
+	for range 5 {
+		if proc := o.sim.anyNode(); proc != nil {
+			o.sim.lakes.update()
+			ctx, cancel := context.WithTimeout(proc.ctx, 20*time.Second)
+			err := send(ctx, proc)
+			cancel()
+			o.notef("%s, on node %d: error %v", what, proc.machine.id, err)
+			if err == nil {
+				return
+			}
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+func (o *operator) unregister(sink string) {
+	o.command("unregister "+sink, func(ctx context.Context, proc *process) error {
+		_, err := proc.broker.UnregisterSink(ctx, record.DefaultTenant, sink, "")
+		return err
+	})
+	o.sim.count("operator: sink unregistered")
+}
+
+// acknowledge lists the losses of a sink, and acknowledges them.
+func (o *operator) acknowledge(sink string) {
+	tenant := uuid.MustParse(record.DefaultTenant)
+	o.command("acknowledge the losses of "+sink, func(ctx context.Context, proc *process) error {
+		listed, err := proc.broker.AcknowledgeLosses(ctx, tenant, sink, 0)
+		if err != nil || len(listed.Remaining) == 0 {
+			return err
+		}
+		through, err := record.ParseISO(listed.Through)
+		if err != nil {
+			return err
+		}
+		o.noteAcknowledged(sink, listed.Remaining, 1) // even if the outcome will be unknown
+		response, err := proc.broker.AcknowledgeLosses(ctx, tenant, sink, through)
+		if err == nil && response.AcknowledgedRecords < listed.RemainingRecords {
+			// A queue that has lost more records meanwhile keeps all of its losses.
+			o.noteAcknowledged(sink, slices.DeleteFunc(listed.Remaining, func(old sinkapi.Loss) bool {
+				return !slices.ContainsFunc(response.Remaining, func(l sinkapi.Loss) bool {
+					return l.Queue == old.Queue && l.Records > old.Records
+				})
+			}), -1)
+		}
+		o.sim.add("operator: lost records acknowledged", int(response.AcknowledgedRecords))
+		return err
+	})
+}
+
+func (o *operator) noteAcknowledged(sink string, losses []sinkapi.Loss, sign int) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, loss := range losses {
+		if sink != secondSink {
+			o.acknowledged[loss.Queue] += sign * int(loss.Records)
+		}
+	}
+}
+
+func (o *operator) acknowledgedLosses(queue string) int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.acknowledged[queue]
+}
+
+// empty removes the objects of a queue's part of a lake, unless the sink has moved since the listing.
+func (o *operator) empty(part partialLake, queue string) {
+	if len(part.keys) == 0 || part.lakeStore != o.sim.lake() {
+		return
+	}
+	o.sim.lakes.update()
+	id := lakePart{lake: part.lakeStore, queue: queue}
+	if !o.emptied[id] {
+		o.sim.checkLeftBehind(part.snapshot().part(queue))
+	}
+	o.emptied[id] = true
+	o.listed = partialLake{}
+	o.notef("removes %d objects of %s", len(part.keys), queue)
+	for _, key := range part.keys {
+		o.sim.s3.Delete(part.bucket + "/" + key)
+	}
+}

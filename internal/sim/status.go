@@ -1,0 +1,156 @@
+package sim
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/api"
+	"queen/internal/console"
+	"queen/internal/testutil/consumetest"
+	"queen/stages/record"
+)
+
+// This file checks the verdict of `queen status` against the clients' history and the bucket.
+
+const (
+	// allowedLag is two windows, the guard and a minute. A table may lag 10 s more.
+	allowedLag      = 2*maxWindow + safeGuard + time.Minute
+	allowedTableLag = allowedLag + 10*time.Second
+
+	statusInterval = 2 * time.Second
+	// statusAge is how old a status may be: a node waits 2 s for the other nodes, and reuses the
+	// result for 1 s.
+	statusAge = 3 * time.Second
+
+	healthyChecked = "Healthy checked against overdue records"
+)
+
+// unrelatedCauses are the warnings that do not excuse a missing record, except in a paused queue.
+// Some of them last for most of a run, so the checks treat a status that has only these as
+// Healthy.
+var unrelatedCauses = []console.Cause{
+	console.CauseMissedMessages, console.CauseDeadLetters, console.CauseStuckGroup, console.CauseQueueOption,
+	console.CauseNodeDown, console.CauseRemirror,
+}
+
+// status returns what `queen status` shows on this node. ok is false if the node has stopped.
+func (proc *process) status() (status console.Overview, ok bool) {
+	if proc == nil || proc.asking.Acquire(proc.ctx, 1) != nil {
+		return status, false
+	}
+	defer proc.asking.Release(1)
+	request := api.ConsoleRequest{Operator: true, Admin: true, Tenant: uuid.MustParse(record.DefaultTenant)}
+	response, err := proc.console.Overview(proc.ctx, request)
+	if err != nil || proc.poweredOff.Load() || proc.machine.running() != proc {
+		return status, false
+	}
+	return response.(console.Overview), true
+}
+
+// watchStatus checks the status of every running node until ctx ends.
+func (sim *simulation) watchStatus(ctx context.Context) {
+	var logTime record.Micros // of the previous round, so that no status is older
+	for ; ctx.Err() == nil; sleep(ctx, statusInterval) {
+		for _, queue := range []string{consumetest.JobsQueue, consumetest.TrimmedQueue, consumetest.ResultsQueue} {
+			sim.noteConsumerRecords(queue)
+		}
+		sim.checkStatus(instant{time: time.Now().Add(-statusAge), log: logTime})
+		if proc := sim.newestNode(); proc != nil {
+			logTime = max(logTime, proc.now().log)
+		}
+	}
+}
+
+// checkStatus asks all nodes for their status. If one says Healthy, the lake must be complete as of
+// the instant at.
+func (sim *simulation) checkStatus(at instant) {
+	var healthy, hidesPause [nodes]bool
+	var asking sync.WaitGroup
+	for i, m := range sim.machines {
+		asking.Go(func() {
+			status, ok := m.running().status()
+			isRelated := func(p console.Problem) bool { return !slices.Contains(unrelatedCauses, p.Cause) }
+			healthy[i] = ok && !slices.ContainsFunc(status.Problems, isRelated)
+			isPause := func(p console.Problem) bool { return p.Cause == console.CauseRemirror }
+			hidesPause[i] = healthy[i] && !slices.ContainsFunc(status.Problems, isPause)
+		})
+	}
+	asking.Wait()
+	sim.lakes.update()
+	node := slices.Index(healthy[:], true) + 1
+	if node == 0 || sim.lakes.changedSince(at.time) || sim.t.Failed() {
+		return
+	}
+	checked := 0
+	for _, queue := range sim.history.mirroredQueues() {
+		if sim.lakes.isPaused(queue) && !slices.Contains(hidesPause[:], true) {
+			continue
+		}
+		o := sim.findOverdue(queue, at)
+		checked += o.records
+		if acknowledged := sim.operator.acknowledgedLosses(queue); o.notInLake > acknowledged {
+			sim.fail("node %d says Healthy at %s, but the lake lacks %d overdue records of %s, "+
+				"and the operator has acknowledged the loss of %d", node, sim.elapsed(), o.notInLake, queue, acknowledged)
+		}
+		if o.notInTable > 0 {
+			sim.fail("node %d says Healthy at %s, but the table lacks %d overdue records of %s:\n%s",
+				node, sim.elapsed(), o.notInTable, queue, sim.describeTable(queue))
+		}
+	}
+	if checked > 0 {
+		sim.count(healthyChecked)
+	}
+}
+
+// overdue counts the acknowledged records of a queue that are older than the allowed lag.
+type overdue struct{ records, notInLake, notInTable int }
+
+// findOverdue looks for the overdue records of a queue. A record counts as in the lake and the
+// table if the operator has left it behind, by a move or by mirroring the queue again.
+func (sim *simulation) findOverdue(queue string, at instant) (o overdue) {
+	type recordID struct {
+		partition string
+		storedRecord
+	}
+	windows := sim.lakes.windowsOf(queue)
+	published := sim.lastPublishedWindow(queue)
+	sim.history.update(queue, func(q *queueHistory) {
+		inTable := map[recordID]bool{} // has every record of the lake
+		for _, w := range windows {
+			for _, row := range w.rows {
+				id := recordID{partition: row.Partition, storedRecord: q.identify(row)}
+				inTable[id] = !sim.hasTables() || !w.current || w.K <= published
+			}
+		}
+		for name, p := range q.partitions {
+			for i := p.skipped; i < len(p.acked) && at.since(p.ackedAt[i]) > allowedLag; i++ {
+				o.records++
+				isPublished, inLake := inTable[recordID{partition: name, storedRecord: p.acked[i]}]
+				switch {
+				case !inLake:
+					o.notInLake++
+				case !isPublished && at.since(p.ackedAt[i]) > allowedTableLag:
+					o.notInTable++
+				}
+			}
+		}
+	})
+	return o
+}
+
+// lastPublishedWindow returns the last window of the table that the catalog serves, according to
+// the table's metadata file in the current lake.
+func (sim *simulation) lastPublishedWindow(queue string) uint64 {
+	if !sim.hasTables() {
+		return 0
+	}
+	m, err := sim.lake().readMetadata(queue, sim.newestEntry(queue).Published.Version)
+	if err != nil || len(m.Snapshots) == 0 {
+		return 0
+	}
+	return m.Snapshots[len(m.Snapshots)-1].Summary.K
+}
