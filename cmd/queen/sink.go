@@ -117,8 +117,8 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 		Args: exactArgs(0, "SINK"),
 	})
 	addTenantFlag(cmd, &req.Tenant, "the sink belongs to the tenant with this `UUID`, not to the default tenant")
-	cmd.Flags().StringVar(&req.Through, "through", "", "acknowledge the losses up to this `TIME`, as the status gives it")
-	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	cmd.Flags().StringVar(&req.Through, "through", "", "acknowledge the losses up to this `TIME` from the status")
+	acknowledge := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Sink = args[0]
 		var resp sinkapi.AcknowledgeResponse
 		if err := c.Call(ctx, http.MethodPost, sinkapi.AcknowledgePath, req, &resp); err != nil {
@@ -129,7 +129,8 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 			return errors.New("more records have been lost since that time")
 		}
 		return err
-	})
+	}
+	return withBroker(environ, cmd, acknowledge)
 }
 
 func printLosses(w io.Writer, req sinkapi.AcknowledgeRequest, resp sinkapi.AcknowledgeResponse) {

@@ -166,9 +166,10 @@ func (laggard) CatchUp(context.Context) error { return raftnode.ErrNoLeader }
 func TestNodeWithAnOldStateDoesNotSayHealthy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t)
+		later := func() time.Time { return n.now().Add(maxStateAge + time.Second) }
 		for name, opts := range map[string]Options{
 			"behind the leader": {Broker: laggard{n.broker}, Now: n.now},
-			"log stands still":  {Broker: n.broker, Now: func() time.Time { return n.now().Add(maxStateAge + time.Second) }},
+			"log stands still":  {Broker: n.broker, Now: later},
 		} {
 			view, err := New(opts).Overview(t.Context(), api.ConsoleRequest{Tenant: uuid.UUID{1}})
 			n.must(err)
@@ -217,11 +218,11 @@ func TestCheckOfManyQueuesIsReused(t *testing.T) {
 			n.push(fmt.Sprint(i), 1)
 		}
 		first := n.console.lakes.check()
-		time.Sleep(queues*reusePerQueue - 1)
+		time.Sleep(queues*reusePerQueue - time.Nanosecond)
 		if n.console.lakes.check() != first {
 			t.Error("the check was repeated too early")
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if n.console.lakes.check() == first {
 			t.Error("the check was not repeated")
 		}

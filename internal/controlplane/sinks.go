@@ -101,7 +101,7 @@ func (s *Store) PausedTenants() (map[string]bool, error) {
 	paused := map[string]bool{}
 	err := sinks.scan(s, func(tx *transaction, row *sinkRow) error {
 		c, err := tx.cluster(row.ClusterID)
-		if err == nil && !(row.Enabled && c.EffectiveStatus.Serving()) {
+		if err == nil && (!row.Enabled || !c.EffectiveStatus.Serving()) {
 			paused[row.BrokerTenant] = true
 		}
 		return err

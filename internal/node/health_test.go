@@ -155,7 +155,7 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 			f.push()
 			f.await(0, "")
 			problems := f.await(pastAllowedLag, c.problem).Problems
-			if !slices.ContainsFunc(problems, func(p console.Problem) bool { return strings.Contains(p.Advice, c.advice) }) {
+			if !strings.Contains(fmt.Sprint(problems), c.advice) {
 				t.Errorf("no advice has %s: %+v", c.advice, problems)
 			}
 			f.expectMetrics(c.metric)

@@ -348,6 +348,10 @@ func TestIcebergTable(t *testing.T) {
 	expectStatus(t, b, 0, "WARNING: The Iceberg table cannot be published")
 
 	proxy.SetFault(nil)
+	p.expect(".problem.warning", "^The Iceberg table leaves out records")
+	_, listing := harness.RunCommand(t, "sink", "acknowledge", "default", "--broker", b.URL)
+	_, through, _ := strings.Cut(listing, "--through ")
+	harness.RunCommand(t, "sink", "acknowledge", "default", "--through", strings.TrimSpace(through), "--broker", b.URL)
 	p.expect("#health", "Healthy")
 	p.expect("#iceberg", "up to window 2 Records 1 Behind the lake No Not in the table 2 records")
 	p.screenshot("iceberg")
