@@ -108,6 +108,7 @@ func (a *abuser) nodeCases() []abuseCase {
 		// These requests are expected to fail. A single node rejects membership changes, and the
 		// only real sink must stay registered.
 		{request: "POST /api/v1/system/s3/unregister", body: text(`{"sink":"unknown"}`), status: http.StatusBadRequest},
+		{request: "POST /api/v1/system/s3/acknowledge", body: text(`{"sink":"a:b"}`), status: http.StatusBadRequest},
 		{request: "POST /api/v1/system/s3/move", body: text(`{"mode":"again"}`), status: http.StatusBadRequest},
 		{request: "POST /api/v1/system/s3/remirror", body: text(`{"queue":"unknown"}`), status: http.StatusBadRequest},
 		{request: "POST " + members + "/learners", body: text(`{}`), status: http.StatusBadRequest},

@@ -91,7 +91,7 @@ func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Bin
 			return binding, nil
 		case r.Accepts(spec.Name, spec.Location()):
 			binding.Location = r.Location()
-			return binding, nil
+			return binding, b.update(ctx, r, req)
 		default:
 			err = b.resolve(ctx, r, req)
 			if refusal, ok := errors.AsType[sinkapi.Refusal](err); ok {
@@ -103,6 +103,34 @@ func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Bin
 		}
 	}
 	return sinkapi.Binding{}, context.Cause(ctx)
+}
+
+// update keeps the registration of a node's sink current.
+func (b *binder) update(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) error {
+	// The node registered its settings when it started, but they may have taken effect only now.
+	if req.Starting && b.isDefault() && r.Wait != req.Spec.Wait {
+		return b.broker.RegisterSink(ctx, record.DefaultTenant, req.Spec)
+	}
+	if len(r.Endpoints) < 2 {
+		return nil
+	}
+	// An endpoint may be a copy of the bucket, which falls behind as soon as nobody writes to it. So
+	// a node that returns to an unused endpoint has to check it again.
+	nodes, err := b.broker.announcements(b.tenant, r)
+	used := slices.DeleteFunc(slices.Clone(r.Endpoints), func(endpoint string) bool {
+		return !slices.ContainsFunc(nodes, func(a announcement) bool { return a.Endpoint == endpoint })
+	})
+	if err != nil || len(used) == 0 || len(used) == len(r.Endpoints) {
+		return err
+	}
+	return b.setEndpoints(ctx, r, used)
+}
+
+func (b *binder) setEndpoints(ctx context.Context, r sinkapi.Registration, endpoints []string) error {
+	set := func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
+		return rs.SetEndpoints(r, endpoints)
+	}
+	return b.broker.changeRegistrations(ctx, uuid.UUID(b.tenant).String(), set)
 }
 
 // announce writes the node's announcement if that has changed, or if a third of its TTL has passed.
@@ -138,7 +166,7 @@ func (b *binder) resolve(ctx context.Context, r sinkapi.Registration, req sinkap
 	}
 	var reason string
 	if committed && spec.Lake == r.Lake {
-		if reason, err = b.addAlias(ctx, r, req); reason == "" {
+		if reason, err = b.addEndpoint(ctx, r, req); reason == "" {
 			return err
 		}
 	}
@@ -157,9 +185,9 @@ func (b *binder) resolve(ctx context.Context, r sinkapi.Registration, req sinkap
 	return b.broker.rebind(ctx, b.tenant, r, spec.Name, spec.Location(), !b.isDefault())
 }
 
-// addAlias registers a node's endpoint as another way to reach the lake, if the endpoint serves the
+// addEndpoint registers a node's endpoint as another way to reach the lake, if the endpoint serves the
 // newest committed manifest. Otherwise it returns the reason, as the beginning of a remedy.
-func (b *binder) addAlias(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) (string, error) {
+func (b *binder) addEndpoint(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) (string, error) {
 	queue, pointer, err := b.broker.newestCommit(b.tenant, r.Name, func(p sinkapi.Pointer) bool {
 		return !p.Rewound() && p.Series.Location == r.Location()
 	})
@@ -176,24 +204,26 @@ func (b *binder) addAlias(ctx context.Context, r sinkapi.Registration, req sinka
 	case !served:
 		return fmt.Sprintf("this node's endpoint does not serve the newest manifest, %s; ", pointer.Manifest), nil
 	}
-	add := func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
-		return rs.AddAlias(r.Name, r.Location(), req.Spec.Endpoint)
-	}
-	return "", b.broker.changeRegistrations(ctx, uuid.UUID(b.tenant).String(), add)
+	return "", b.setEndpoints(ctx, r, append(slices.Clip(r.KnownEndpoints()), req.Spec.Endpoint))
 }
 
-// agreedSettings returns the name and the lake that the running nodes have instead of those of a
-// registration. It returns a sinkapi.Refusal if the nodes differ, or if a node still mirrors to the
-// registered lake. Nodes that run another sink, or none, do not count.
-func (b *Broker) agreedSettings(tenant [16]byte, r sinkapi.Registration) (announcement, error) {
-	var nodes []announcement
-	err := b.state.ScanDocuments(tenant, sinkNamespace, announcementPrefix, func(_ *state.Reader, e kv.Entry) error {
+// announcements returns the announcements that have the name or the lake of a registration.
+func (b *Broker) announcements(tenant [16]byte, r sinkapi.Registration) (nodes []announcement, err error) {
+	err = b.state.ScanDocuments(tenant, sinkNamespace, announcementPrefix, func(_ *state.Reader, e kv.Entry) error {
 		var a announcement
 		if json.Unmarshal(e.Value, &a) == nil && (a.Name == r.Name || a.Lake == r.Lake) {
 			nodes = append(nodes, a)
 		}
 		return nil
 	})
+	return nodes, err
+}
+
+// agreedSettings returns the name and the lake that the running nodes have instead of those of a
+// registration. It returns a sinkapi.Refusal if the nodes differ, or if a node still mirrors to the
+// registered lake. Nodes that run another sink, or none, do not count.
+func (b *Broker) agreedSettings(tenant [16]byte, r sinkapi.Registration) (announcement, error) {
+	nodes, err := b.announcements(tenant, r)
 	if err != nil {
 		return announcement{}, err
 	}

@@ -23,11 +23,12 @@ const announcementTTL = time.Hour // longer than any test lets pass
 type bindingFixture struct {
 	*sinkFixture
 	tenant string
-	served bool // whether another endpoint has the newest manifest
+	wait   time.Duration // in the settings of the next node
+	served bool          // whether another endpoint has the newest manifest
 }
 
 func newBindingFixture(t *testing.T) *bindingFixture {
-	return &bindingFixture{sinkFixture: newSinkFixture(t), tenant: record.DefaultTenant}
+	return &bindingFixture{sinkFixture: newSinkFixture(t), tenant: record.DefaultTenant, wait: testWait}
 }
 
 func specOf(settings string) sinkapi.SinkSpec {
@@ -38,16 +39,18 @@ func specOf(settings string) sinkapi.SinkSpec {
 		Lake:     "s3://lake/" + f[2],
 		All:      true,
 		Start:    "latest",
-		Wait:     record.Micros(testWait.Microseconds()),
 	}
 }
 
 // start does what a node does when it starts with these settings.
 func (f *bindingFixture) start(node, settings string) (sinkapi.Binding, error) {
 	f.t.Helper()
-	must(f.t, f.b.RegisterSink(f.t.Context(), f.tenant, specOf(settings)))
+	spec := specOf(settings)
+	spec.Wait = record.Micros(f.wait.Microseconds())
+	must(f.t, f.b.RegisterSink(f.t.Context(), f.tenant, spec))
 	return f.b.Binder(f.tenant).Bind(f.t.Context(), sinkapi.BindRequest{
-		Spec:     specOf(settings),
+		Spec:     spec,
+		Starting: true,
 		Instance: node,
 		TTL:      announcementTTL,
 		Serves:   func(context.Context, string, sinkapi.Pointer) (bool, error) { return f.served, nil },
@@ -145,6 +148,28 @@ func TestAnotherEndpointIsTheSameLakeIfItServesTheNewestManifest(t *testing.T) {
 	}
 	f.served = false // a lifecycle rule has removed the manifest
 	f.mustBind("node-2", "s http://b queen")
+	f.mustBind("node-1", "s http://a queen")
+
+	// Nobody writes through the first endpoint any more, and it may be another store.
+	f.mustBind("node-1", "s http://b queen")
+	f.mustMismatch("node-1", "s http://a queen", "does not serve the newest manifest")
+}
+
+func TestOnlySettingsThatAreInUseSetTheWait(t *testing.T) {
+	f := newBindingFixture(t)
+	f.mustBind("node-1", "s http://a queen")
+	f.wait = time.Hour
+	requireWait := func(want time.Duration) {
+		t.Helper()
+		registered, err := f.b.registrations(uuid.MustParse(f.tenant))
+		if err != nil || registered[0].Wait.Sub(0) != want {
+			t.Errorf("got %+v, %v, want a wait of %v", registered, err, want)
+		}
+	}
+	f.mustMismatch("node-2", "s http://a new")
+	requireWait(testWait)
+	f.mustBind("node-1", "s http://a new")
+	requireWait(time.Hour)
 }
 
 func TestCorrectionBeforeTheFirstCommitKeepsStartAndLosses(t *testing.T) {
@@ -296,8 +321,9 @@ func TestRemirror(t *testing.T) {
 	if err != nil || resp.Again != 3 || resp.OnlyInLake != 2 || len(resp.Directories) != 3 {
 		t.Fatalf("%+v, %v", resp, err)
 	}
-	_, err = remirror(false) // changes nothing
-	must(t, err)
+	if resp, err = remirror(false); err != nil || resp.UncountedWindows != 3 { // changes nothing
+		t.Errorf("during the pause: %+v, %v", resp, err)
+	}
 	table, _ := sinkapi.ParseTable(f.entry("iceberg:s:q").Value)
 	if p := f.pointer("s"); p.K != 3 || !p.Paused || table.Published.Version != 0 || table.LastVersion != 2 {
 		t.Errorf("the pointer is %+v, and the table %+v", p, table)
@@ -306,7 +332,7 @@ func TestRemirror(t *testing.T) {
 		t.Errorf("the queue can be claimed in %v", ttl)
 	}
 	// The records count as unread again: retention waits for them, and then lists them as lost.
-	f.retainAfter(testWait / 2)
+	f.retainAfter(5*time.Minute + testWait/2)
 	f.expect("s", 7, "[]")
 	f.retainAfter(testWait)
 	f.expect("s", 0, "[{p 3 9}]")

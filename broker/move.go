@@ -60,7 +60,7 @@ func (b *Broker) planMove(
 	tenant := uuid.MustParse(record.DefaultTenant)
 	queues = []sinkapi.QueueContents{}
 	err = b.state.ScanPointers(tenant, r.Name, func(queue string, p sinkapi.Pointer, _ uint64) error {
-		queues = append(queues, contentsOf(queue, p.SeriesIn(r.Location())))
+		queues = append(queues, contentsOf(queue, p, r.Location()))
 		return ctx.Err()
 	})
 	slices.SortFunc(queues, func(a, b sinkapi.QueueContents) int { return strings.Compare(a.Queue, b.Queue) })
@@ -131,11 +131,13 @@ func (b *Broker) findSink(
 	return registered, found, err
 }
 
-// contentsOf returns the contents of a series if none of its records is mirrored again.
-func contentsOf(queue string, s sinkapi.Series) sinkapi.QueueContents {
-	contents := sinkapi.QueueContents{Queue: queue, OnlyInLake: s.Records}
-	if s.Origin != sinkapi.OriginRemirror {
-		contents.UncountedWindows = s.First - 1
+// contentsOf returns what a lake has of a queue, if none of the records is mirrored again.
+func contentsOf(queue string, p sinkapi.Pointer, lake sinkapi.Location) sinkapi.QueueContents {
+	series := p.SeriesIn(lake)
+	contents := sinkapi.QueueContents{Queue: queue, OnlyInLake: series.Records}
+	// Only the end of a pause proves that the lake has no earlier window.
+	if series.Origin != sinkapi.OriginRemirror || p.Paused {
+		contents.UncountedWindows = series.First - 1
 	}
 	return contents
 }
@@ -158,7 +160,7 @@ func (b *Broker) countRewind(
 		return sinkapi.QueueContents{}, err
 	}
 	series := before.SeriesIn(r.Location())
-	contents := contentsOf(queue, series)
+	contents := contentsOf(queue, before, r.Location())
 	for h, err := range b.Log(uuid.UUID(tenant).String()).Headers(ctx, id, after.End, before.End) {
 		if err != nil {
 			return contents, err

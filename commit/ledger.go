@@ -235,9 +235,10 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 	return p, nil
 }
 
-// Unpause lets a queue that is to be mirrored again continue. Call it after Recover, once the lake
-// has no object of the queue.
-func (l *Ledger) Unpause(ctx context.Context) error {
+// Unpause lets a queue that is to be mirrored again continue. Call it after Recover, once the given
+// lake has no object of the queue.
+func (l *Ledger) Unpause(ctx context.Context, lake sinkapi.Location) error {
+	l.pointer.Series = l.pointer.SeriesIn(lake)
 	l.pointer.Paused = false
 	value, err := l.pointer.Encode()
 	if err == nil {
@@ -253,6 +254,10 @@ func (l *Ledger) nextStart() record.Micros {
 	}
 	return l.start
 }
+
+// Pointer returns the commit pointer, whose K is 0 before the first commit. Call Pointer only between
+// pipeline runs.
+func (l *Ledger) Pointer() sinkapi.Pointer { return l.pointer }
 
 // HasOpenIntent reports whether a window has an intent but is not committed. Call HasOpenIntent
 // only between pipeline runs.

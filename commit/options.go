@@ -27,6 +27,11 @@ type OutputSpec struct {
 	Writer, Encoder          string
 }
 
+// Location returns the lake that new windows are written to.
+func (s OutputSpec) Location() sinkapi.Location {
+	return sinkapi.NewLocation(s.Endpoint, s.Bucket, s.Prefix)
+}
+
 // UploadFinder looks for a window that an earlier attempt uploaded completely.
 type UploadFinder interface {
 	// FindUpload returns the upload that matches the job's intent, or false if there is none. A

@@ -43,7 +43,7 @@ func (s *State) Backlogs(tenant [16]byte, sink sinkapi.Registration) (backlogs [
 		if err != nil {
 			return nil, err
 		}
-		done := b.Deleted && min(b.Lake, b.Table) == retention.Forever
+		done := b.Deleted && !b.Paused && min(b.Lake, b.Table) == retention.Forever
 		if covered && !done {
 			backlogs = append(backlogs, b)
 		}
@@ -59,6 +59,9 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkapi.Registration) ([]stri
 			for _, q := range slices.Concat(t.queues, t.hidden) {
 				names[q.config.Name] = true
 			}
+		}
+		for _, l := range r.DeletedWithLosses(tenant, sink.Name) { // a pause keeps the lake from listing them
+			names[l.Queue] = true
 		}
 		return nil
 	})

@@ -79,7 +79,8 @@ func refuseCommitted(sink string, e kv.Entry) error {
 func (tx *transaction) renameSink(old sinkID, name string) error {
 	renamed := sinkID{tenant: old.tenant, name: name}
 	reader := tx.sinkReader(old.tenant)
-	used := sinkapi.Refusef("an earlier sink had the name %q: keep the name %q, or use a new name", name, old.name)
+	used := sinkapi.Refusef("an earlier sink had the name %q: to continue that sink, run `queen sink unregister %s` "+
+		"(a tenant deletes its sink instead); otherwise use another name", name, old.name)
 	if len(tx.s.losses.bySink[renamed]) > 0 {
 		return used
 	}

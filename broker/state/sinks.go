@@ -143,6 +143,9 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 			k = pointer.K
 			s.Position = pointer.End
 		}
+		if pointer.Series.Origin == sinkapi.OriginRemirror && !s.Retired {
+			s.Wait += remirrorWait
+		}
 	}
 	if value, err = r.get(base + "intent"); err != nil {
 		return s, false, err

@@ -160,12 +160,14 @@ func TestCountingReadsABoundedPartOfALargeDelete(t *testing.T) {
 	const documents = 250 // 15 MiB in total
 	n := newNode(t)
 	var puts []command.Command
+	var deletes []kv.Op
 	for i := range documents {
 		puts = append(puts, kvCmd(put(fmt.Sprint(i), strings.Repeat("1", 60<<10), 1000)))
+		deletes = append(deletes, kv.Op{Kind: kv.Delete, NS: put("", "", 0).NS, Key: fmt.Sprint(i)})
 	}
 	n.apply(1, puts...)
 	full := n.storage().KV
-	n.apply(1e6, tickCmd()) // all documents expire
+	n.apply(2, kvCmd(deletes...))
 	s, err := n.Storage(t.Context(), tenantOne, math.MaxInt64)
 	if err != nil || full-s.KV > 9<<20 {
 		t.Errorf("one entry has looked up %d bytes (%v)", full-s.KV, err)

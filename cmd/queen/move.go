@@ -99,12 +99,13 @@ func printLeftBehind(w io.Writer, resp sinkapi.MoveResponse) {
 }
 
 func printContents(w io.Writer, q sinkapi.QueueContents, lake string) {
+	if q.UncountedWindows > 0 {
+		fmt.Fprintf(w, "queue %q: an unknown number of records (at least %d) only in %s, because windows 1 to %d "+
+			"are from before a move, a resume or the current pause\n", q.Queue, q.OnlyInLake, lake, q.UncountedWindows)
+		return
+	}
 	fmt.Fprintf(w, "queue %q: %s only in %s, and %d to be mirrored again\n",
 		q.Queue, terminal.Count(q.OnlyInLake, "record"), lake, q.Again)
-	if q.UncountedWindows > 0 {
-		fmt.Fprintf(w, "  that lake may also have windows 1 to %d, from before a move or a resume; "+
-			"their records are not counted\n", q.UncountedWindows)
-	}
 }
 
 func newRemirrorCommand(environ []string) *cobra.Command {

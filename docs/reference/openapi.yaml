@@ -5404,7 +5404,7 @@ components:
         onlyInLake: {description: records that will not, type: integer, format: int64}
         queue: {type: string}
         uncountedWindows:
-          description: UncountedWindows is the number of earlier windows that the lake may have too. This broker did not commit them to this lake, so OnlyInLake leaves out their records.
+          description: UncountedWindows is the number of earlier windows that the lake may have too. They are from before a move, a resume or the current pause, and OnlyInLake leaves out their records.
           type: integer
           minimum: 0
     sinkapi.Registration:
@@ -5412,11 +5412,11 @@ components:
       type: object
       required: [name, endpoint, lake, wait, selections]
       properties:
-        aliases:
-          description: Aliases has up to eight other endpoints that have served the lake's newest manifest.
+        endpoint: {type: string}
+        endpoints:
+          description: Endpoints, unless it is empty, replaces Endpoint as the list of endpoints that a node may use without a check. Each has served the lake's newest manifest, and has been in use since.
           type: array
           items: {type: string}
-        endpoint: {type: string}
         iceberg:
           description: Iceberg means that the covered queues must be published as tables. Like a selected queue, it stays registered when a node starts without it.
           type: boolean
@@ -5451,7 +5451,7 @@ components:
         queue: {type: string}
         sink: {type: string}
         uncountedWindows:
-          description: UncountedWindows is the number of earlier windows that the lake may have too. This broker did not commit them to this lake, so OnlyInLake leaves out their records.
+          description: UncountedWindows is the number of earlier windows that the lake may have too. They are from before a move, a resume or the current pause, and OnlyInLake leaves out their records.
           type: integer
           minimum: 0
     sinkapi.ResumeRequest:

@@ -135,8 +135,9 @@ var causes = append([]causeSpec{
 		"Add the queue to QUEEN_S3_QUEUES, and restart the nodes. If it should no longer be mirrored, run `%s`.",
 		"#registered-but-not-mirrored"},
 	{CauseRemirror, SeverityWarning, "Paused", "A queue waits to be mirrored again",
-		"Empty the queue's directories in the lake. The sink starts by itself once they are empty, but no earlier " +
-			"than about two and a half minutes after `queen sink remirror`. Retention goes on meanwhile.",
+		"Empty the queue's directories in the lake. They may have the only copy of older records, so move the " +
+			"objects out of the prefix instead of deleting them. The sink then starts by itself, but no earlier than " +
+			"about two and a half minutes after `queen sink remirror`.",
 		"#paused-queue"},
 	{CauseRecordsLost, SeverityError, "Records lost", "Records were removed before they were mirrored",
 		"The manifests list the records under `lost`. Unless the queue was deleted, retention removed them: " +

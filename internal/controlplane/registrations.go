@@ -36,17 +36,19 @@ func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, since r
 	})
 }
 
-// checkSinkName rejects settings that give a lake another name than its sink has. Before that sink's
-// first commit, the new name counts as a correction.
+// checkSinkName rejects settings with another name than the tenant's sink has. A tenant has one sink,
+// so a new name would abandon the records that the old name has not mirrored yet. The exception is a
+// new name for the same lake before the first commit, which counts as a correction.
 func (tx *transaction) checkSinkName(tenant uuid.UUID, spec sinkapi.SinkSpec) error {
 	registered, err := tx.reader.Registrations(tenant)
-	owner, found := registered.FindLake(spec.Lake)
-	if !found || owner.Name == spec.Name {
+	if err != nil || len(registered) == 0 || registered[0].Name == spec.Name {
 		return err
 	}
-	committed, err := tx.reader.HasCommitted(tenant, owner.Name)
-	if _, taken := registered.Find(spec.Name); committed || taken {
-		return CodeConflict.Errorf("sink: %v", owner.RefuseName())
+	current := registered[0]
+	committed, err := tx.reader.HasCommitted(tenant, current.Name)
+	if committed || current.Lake != spec.Lake {
+		return CodeConflict.Errorf("sink: the tenant's sink is named %q: keep that name, also for a new bucket or "+
+			"prefix; or DELETE the sink, and start one with a new name and a new prefix", current.Name)
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"queen/commit"
 	"queen/internal/retry"
 	"queen/stages/sinkapi"
 )
@@ -93,6 +94,7 @@ func (s *Sink) bind(ctx context.Context) (sinkapi.Binding, error) {
 		Spec:     s.cfg.Spec(),
 		Instance: s.cfg.Instance,
 		TTL:      s.leaseTTL(),
+		Starting: s.bound.binding.Load() == nil,
 		Serves: func(ctx context.Context, queue string, p sinkapi.Pointer) (bool, error) {
 			return s.output.history(s.output.client, queue).Has(ctx, p)
 		},
@@ -109,7 +111,11 @@ func (e *pausedError) Error() string {
 }
 
 // checkEmptied returns a *pausedError while the lake has an object of the queue or of its table.
-func (o *queueOutput) checkEmptied(ctx context.Context) error {
+func (o *queueOutput) checkEmptied(ctx context.Context, p commit.Position) error {
+	// A broker that was restored from a backup may not know that the pause has ended long ago.
+	if err := o.checkHistory(ctx, p); err != nil {
+		return err
+	}
 	for _, dir := range sinkapi.QueueDirectories(o.cfg.Prefix, o.cfg.Tenant, o.name) {
 		for object, err := range o.leasedClient().ListPaged(ctx, dir, "", tablePageSize) {
 			if err != nil {
@@ -122,4 +128,22 @@ func (o *queueOutput) checkEmptied(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// checkNoOverlap stops a queue whose sink has moved to a lake that already has records after the
+// commit pointer. That happens if the sink returns to a lake that it had left in order to mirror
+// everything again elsewhere. checkHistory does not notice, because the window numbers are lower.
+func (o *queueOutput) checkNoOverlap(ctx context.Context, p sinkapi.Pointer) error {
+	series := p.SeriesIn(o.spec.Location())
+	if series.Origin != sinkapi.OriginMove || series.First <= p.K {
+		return nil
+	}
+	last, err := o.history(o.leasedClient(), o.name).LastAfter(ctx, 0)
+	if last == nil || last.K > p.K || last.End <= p.End {
+		return err
+	}
+	err = fmt.Errorf("queue %q would continue at %s, but window %d of this lake already has its records up to %s: "+
+		"move the sink to another prefix, or mirror the queue again with `queen sink remirror`",
+		o.name, p.End.ISO(), last.K, last.End.ISO())
+	return &commit.Error{Kind: commit.Fatal, Err: err}
 }

@@ -79,21 +79,43 @@ func TestOpenIntentFollowsACorrectedPrefix(t *testing.T) {
 	})
 }
 
+// commitAndRewind mirrors five records as window 1. It then moves the commit pointer back, as a remirror
+// under the given prefix does.
+func (w *fixture) commitAndRewind(prefix string, paused bool) {
+	first := w.broker.SafeTime()
+	w.broker.push("orders", "p", 5)
+	l := w.start(nil)
+	w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+	l.stop()
+	rewound := sinkapi.Pointer{K: 1, End: first, Paused: paused}
+	rewound.Series = rewound.NextSeries(sinkapi.NewLocation(w.s3.Endpoint(), "lake", prefix), sinkapi.OriginRemirror)
+	value, _ := rewound.Encode()
+	w.broker.kv.Put("s3:default:orders:committed", string(value), 0)
+	w.broker.kv.Delete("s3:default:orders:intent")
+}
+
+func TestReturningToALakeDoesNotRepeatItsRecords(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.commitAndRewind("abandoned", false)
+		l := w.start(nil)
+		defer l.stop()
+		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+		if message := l.queue("orders").LastError.Message; !strings.Contains(message, "window 1 of this lake") {
+			w.t.Error(message)
+		}
+		elapse(5 * time.Minute)
+		if keys := w.s3.Keys(); len(keys) != 2 {
+			w.t.Errorf("the bucket has %q", keys)
+		}
+	})
+}
+
 func TestPausedQueueIsMirroredAgainOnceItsDirectoriesAreEmpty(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		first := w.broker.SafeTime()
-		w.broker.push("orders", "p", 5)
-		l := w.start(nil)
-		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		l.stop()
-		rewound := sinkapi.Pointer{K: 1, End: first, Paused: true}
-		rewound.Series = rewound.NextSeries(settings(w.s3.Endpoint()).Spec().Location(), sinkapi.OriginRemirror)
-		value, _ := rewound.Encode()
-		w.broker.kv.Put("s3:default:orders:committed", string(value), 0)
-		w.broker.kv.Delete("s3:default:orders:intent")
+		w.commitAndRewind("previous", true) // the sink has moved since
 		w.s3.Put(sinkapi.TableRoot("queen", record.DefaultTenant, "orders")+"/metadata/version-hint.text", []byte("1"))
 
-		l = w.start(func(c *config.Sink) {
+		l := w.start(func(c *config.Sink) {
 			c.Format = "parquet"
 			c.ParquetCodec = "zstd"
 			c.Iceberg = true
@@ -112,7 +134,7 @@ func TestPausedQueueIsMirroredAgainOnceItsDirectoriesAreEmpty(t *testing.T) {
 			return table != nil && table.K == 2 && table.Records == 5 && table.MissingWindows == 0
 		})
 		p, _ := sinkapi.ParsePointer(w.broker.kv.Get("s3:default:orders:committed").Value)
-		if p.Paused || p.Series.First != 2 || p.Series.Records != 5 {
+		if p.Paused || p.Series.Origin != sinkapi.OriginRemirror || p.Series.First != 2 || p.Series.Records != 5 {
 			w.t.Errorf("%+v", p)
 		}
 	})

@@ -157,7 +157,7 @@ func (s *Sink) resumeQueue(
 		CommittedAtMs: s.now().UnixMilli(),
 		Columns:       last.LakeColumns(),
 	}
-	pointer.Series = pointer.NextSeries(s.bound.binding.Load().Location, sinkapi.OriginResume)
+	pointer.Series = pointer.NextSeries(s.output.spec.Location(), sinkapi.OriginResume)
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
 	err = s.listSkipped(ctx, result, history, limits, position.Position, last)

@@ -177,7 +177,10 @@ func (q *queueRunner) checkHistory(ctx context.Context, cur *cursor) error {
 		cancel(errGivenUp)
 	}
 	q.mu.Unlock()
-	return q.out.checkHistory(ctx, cur.committed())
+	if err := q.out.checkHistory(ctx, cur.committed()); err != nil {
+		return err
+	}
+	return q.out.checkNoOverlap(ctx, cur.ledger.Pointer())
 }
 
 // prepare returns a valid cursor. If the runner has none, prepare validates the queue, claims the
@@ -267,8 +270,8 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	}
 	position, err := ledger.Recover(ctx, func() (record.Micros, error) { return q.catalog.Start(q.name) })
 	if err == nil && position.Paused {
-		if err = q.out.checkEmptied(ctx); err == nil {
-			err = ledger.Unpause(ctx)
+		if err = q.out.checkEmptied(ctx, position); err == nil {
+			err = ledger.Unpause(ctx, q.out.spec.Location())
 		}
 	}
 	if err != nil {

@@ -19,7 +19,7 @@ const RequestDeadline = 120 * time.Second
 // Binding is a node's permission to mirror to a lake.
 type Binding struct {
 	Name string
-	// Location has the endpoint of the registration, even if the node uses an alias.
+	// Location has the endpoint of the registration, even if the node uses another one.
 	Location Location
 	// Fence is the version of the KV entry that changes whenever the sink is bound differently.
 	Fence uint64
@@ -41,6 +41,7 @@ type BindRequest struct {
 	Spec     SinkSpec
 	Instance string        // the node's name
 	TTL      time.Duration // whole seconds
+	Starting bool          // the sink has no binding yet
 	// Serves reports whether the node's endpoint has the manifest that a queue's commit pointer names.
 	Serves func(ctx context.Context, queue string, p Pointer) (bool, error)
 }
@@ -105,8 +106,8 @@ type QueueContents struct {
 	Queue      string `json:"queue"`
 	Again      int64  `json:"again"`      // records that will be mirrored again
 	OnlyInLake int64  `json:"onlyInLake"` // records that will not
-	// UncountedWindows is the number of earlier windows that the lake may have too. This broker did
-	// not commit them to this lake, so OnlyInLake leaves out their records.
+	// UncountedWindows is the number of earlier windows that the lake may have too. They are from
+	// before a move, a resume or the current pause, and OnlyInLake leaves out their records.
 	UncountedWindows uint64 `json:"uncountedWindows"`
 }
 

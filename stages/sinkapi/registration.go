@@ -28,11 +28,10 @@ type Registration struct {
 	// Iceberg means that the covered queues must be published as tables. Like a selected queue, it
 	// stays registered when a node starts without it.
 	Iceberg bool `json:"iceberg,omitempty"`
-	// Aliases has up to eight other endpoints that have served the lake's newest manifest.
-	Aliases []string `json:"aliases,omitempty"`
+	// Endpoints, unless it is empty, replaces Endpoint as the list of endpoints that a node may use
+	// without a check. Each has served the lake's newest manifest, and has been in use since.
+	Endpoints []string `json:"endpoints,omitempty"`
 }
-
-const maxAliases = 8
 
 // Selection is a set of queues that were added to a sink at the same time.
 type Selection struct {
@@ -87,8 +86,15 @@ func (r Registration) Location() Location { return Location{Endpoint: r.Endpoint
 
 // Accepts reports whether a node with this sink name and location may mirror.
 func (r Registration) Accepts(name string, l Location) bool {
-	knownEndpoint := l.Endpoint == r.Endpoint || slices.Contains(r.Aliases, l.Endpoint)
-	return name == r.Name && l.Lake == r.Lake && knownEndpoint
+	return name == r.Name && l.Lake == r.Lake && slices.Contains(r.KnownEndpoints(), l.Endpoint)
+}
+
+// KnownEndpoints returns the endpoints that a node may use without a check.
+func (r Registration) KnownEndpoints() []string {
+	if len(r.Endpoints) == 0 {
+		return []string{r.Endpoint}
+	}
+	return r.Endpoints
 }
 
 // RefuseName returns the error for a sink with another name and the same lake.
@@ -169,7 +175,9 @@ func (rs Registrations) configure(spec SinkSpec) (r Registration, covered covera
 	if !found {
 		r = Registration{Name: spec.Name, Endpoint: spec.Endpoint, Lake: spec.Lake}
 	}
-	r.Wait = spec.Wait
+	if r.Name == spec.Name && r.Lake == spec.Lake { // other settings mirror nothing
+		r.Wait = spec.Wait
+	}
 	r.Iceberg = r.Iceberg || spec.Iceberg
 	covered = coverageByQueue{}
 	covered.addAll(r)
@@ -184,23 +192,22 @@ func (rs Registrations) Rebind(sink, name string, to Location) (Registrations, e
 	if other, taken := others.Match(SinkSpec{Name: name, Lake: to.Lake}); taken {
 		return nil, other.RefuseName()
 	}
-	if r.Location() != to {
-		r.Aliases = nil
-	}
+	r.Endpoints = nil
 	r.Name = name
 	r.Endpoint = to.Endpoint
 	r.Lake = to.Lake
 	return others.with(r), nil
 }
 
-// AddAlias adds another endpoint of a sink's lake, unless the sink has moved away from that lake.
-func (rs Registrations) AddAlias(sink string, lake Location, endpoint string) Registrations {
-	r, found := rs.Find(sink)
-	if !found || r.Location() != lake || slices.Contains(r.Aliases, endpoint) {
+// SetEndpoints changes the endpoints of a sink, unless its location or its endpoints have changed
+// since the caller has seen the registration.
+func (rs Registrations) SetEndpoints(seen Registration, endpoints []string) Registrations {
+	r, found := rs.Find(seen.Name)
+	if !found || r.Location() != seen.Location() || !slices.Equal(r.Endpoints, seen.Endpoints) {
 		return rs
 	}
-	r.Aliases = append(slices.Clip(r.Aliases[max(0, len(r.Aliases)+1-maxAliases):]), endpoint)
-	return rs.without(sink).with(r)
+	r.Endpoints = endpoints
+	return rs.without(r.Name).with(r)
 }
 
 // Remove unregisters a sink. If queue is not empty, Remove takes only that queue out of the sink's

@@ -61,12 +61,15 @@ func (p Pointer) SeriesIn(lake Location) Series {
 		return s
 	case s.Location == (Location{}): // the pointer has no series, so nothing is known about its windows
 		return p.NextSeries(lake, OriginResume)
-	case p.Rewound(): // the previous lake has nothing that is still needed
+	case p.Paused: // the queue continues only once its part of the current lake is empty
 		s.Location = lake
 		return s
 	}
 	next := p.NextSeries(lake, OriginMove)
 	next.Earlier = s.Location
+	if s.First > p.K { // the previous lake got no window
+		next.Earlier = s.Earlier
+	}
 	return next
 }
 

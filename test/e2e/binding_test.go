@@ -195,8 +195,11 @@ func TestTenantMovesWithAPutAndCannotRenameItsSink(t *testing.T) {
 	waitForCounts(t, acme.store.Lake("acme"), "orders", 5, 0)
 	waitForText(t, b, "/status", `"windowsCommitted":1`)
 	token := http.Header{"X-Queen-Cp-Token": {walkthroughToken}}
-	if status, out := c.call(1, "PUT", "/api/cp/clusters/acme/s3", settings("renamed", "queen"), token); status != 409 {
-		t.Errorf("a rename got %d %s", status, out)
+	for _, prefix := range []string{"queen", "other"} {
+		status, out := c.call(1, "PUT", "/api/cp/clusters/acme/s3", settings("renamed", prefix), token)
+		if status != 409 {
+			t.Errorf("a rename got %d %s", status, out)
+		}
 	}
 	c.control("PUT", "clusters/acme/s3", settings("default", "new/queen"))
 	waitForText(t, b, "/status", `"prefix":"new/queen"`)

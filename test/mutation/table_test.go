@@ -250,15 +250,15 @@ var table = []mutation{
 	},
 	{
 		invariant: bytes, description: "a redo uses the current settings",
-		file: "commit/intentstage.go", from: "job.Intent = *s.ledger.open",
-		to: "job.Intent = *s.ledger.open; job.Intent.Compression, job.Intent.Align = s.opts.Output.Compression, " +
+		file: "commit/intentstage.go", from: "job.Intent = begun",
+		to: "job.Intent = begun; job.Intent.Compression, job.Intent.Align = s.opts.Output.Compression, " +
 			"s.opts.Output.Align",
 		pkg: "internal/sink", test: "TestRedoKeepsTheIntent", wantMessage: "duplicated: record",
 	},
 	{
 		invariant: bytes, description: "the manifest's time is that of the redo",
-		file: "commit/intentstage.go", from: "job.Intent = *s.ledger.open",
-		to:  "job.Intent = *s.ledger.open; job.Intent.At = record.MicrosOf(s.ledger.store().Now()).ISO()",
+		file: "commit/intentstage.go", from: "job.Intent = begun",
+		to:  "job.Intent = begun; job.Intent.At = record.MicrosOf(s.ledger.store().Now()).ISO()",
 		pkg: "internal/sink", test: "TestRedoIsTheSameOnAnyNode",
 		wantMessage: "0000000001.json was put with 2 contents",
 	},
