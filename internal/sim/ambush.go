@@ -251,7 +251,8 @@ func (a *ambushes) drop(_ generator, in versionIntent) bool {
 	}
 	ctx, cancel := context.WithTimeout(proc.ctx, 20*time.Second)
 	defer cancel()
-	response, err := proc.sink.DropDays(ctx, record.DefaultTenant, sinkapi.DropRequest{Queue: in.queue, Before: secondDay})
+	request := sinkapi.DropRequest{Queue: in.queue, Before: secondDay}
+	response, err := proc.sink.DropDays(ctx, record.DefaultTenant, request)
 	if err != nil || response.Tables[0].Error != "" || proc.poweredOff.Load() {
 		return false
 	}

@@ -193,7 +193,9 @@ func (h *history) push(batch []pushedRecord) outcome {
 	}
 	for i, r := range batch {
 		h.update(r.Queue, func(q *queueHistory) {
-			q.acknowledge(r.Partition, storedRecord{offset: results[i].Offset, payload: string(r.Payload)}, proc.now())
+			stored := storedRecord{offset: results[i].Offset, payload: string(r.Payload)}
+			q.partition(r.Partition).acknowledge(stored, proc.now())
+			q.total++
 		})
 	}
 	return acknowledged

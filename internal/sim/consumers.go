@@ -52,7 +52,7 @@ func (sim *simulation) noteConsumerRecords(queue string) {
 			q.mayRemove = queue == consumetest.TrimmedQueue
 			q.mayLose = q.mayRemove
 			for offset := int64(len(q.partition(p.Name).acked)); offset < p.High; offset++ {
-				q.acknowledge(p.Name, storedRecord{offset: offset}, proc.now())
+				q.partition(p.Name).acknowledge(storedRecord{offset: offset}, proc.now())
 			}
 		})
 	}

@@ -17,11 +17,11 @@
 // situation has occurred.
 //
 // In most runs, an operator makes mistakes (mistakes.go): a node is not started, or some nodes get
-// another prefix, bucket, sink name, queue list or secret, or run without the sink. The operator also
-// moves the sink to other lakes, and mirrors queues again. Every two seconds, the status of each
-// node is checked (status.go): if it says Healthy, every acknowledged record that is older than the
-// allowed lag must be in the lake and the table, unless the operator has acknowledged its loss or
-// has left it behind. In the end, following the advice of the status must make it Healthy
+// another prefix, bucket, sink name, queue list or secret, or run without the sink. The operator
+// also moves the sink to other lakes, and mirrors queues again. Every two seconds, the status of
+// each node is checked (status.go): if it says Healthy, every acknowledged record that is older
+// than the allowed lag must be in the lake and the table, unless the operator has acknowledged its
+// loss or has left it behind. In the end, following the advice of the status must make it Healthy
 // (operator.go).
 //
 // Each run audits the lake against the log, and checks that:

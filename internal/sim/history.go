@@ -101,11 +101,9 @@ func (q *queueHistory) partition(name string) *partitionHistory {
 	return q.partitions[name]
 }
 
-func (q *queueHistory) acknowledge(partition string, r storedRecord, at instant) {
-	p := q.partition(partition)
+func (p *partitionHistory) acknowledge(r storedRecord, at instant) {
 	p.acked = append(p.acked, r)
 	p.ackedAt = append(p.ackedAt, at)
-	q.total++
 }
 
 func (q *queueHistory) addUnknown(partition, payload string) {

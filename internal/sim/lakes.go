@@ -311,7 +311,8 @@ func (w *window) read(key string) error {
 		}
 	}
 	var lines bytes.Buffer
-	if _, err := lake.Cat(context.Background(), store, lake.Options{Prefix: w.in.prefix}, lake.Filter{}, &lines); err != nil {
+	_, err := lake.Cat(context.Background(), store, lake.Options{Prefix: w.in.prefix}, lake.Filter{}, &lines)
+	if err != nil {
 		return err
 	}
 	for line := range bytes.Lines(lines.Bytes()) {

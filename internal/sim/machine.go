@@ -28,7 +28,7 @@ type machine struct {
 	// lifecycle serializes starts and stops. It is a semaphore because simulated time does not
 	// advance while a goroutine waits for a mutex.
 	lifecycle *semaphore.Weighted
-	settings  settings // of the next process; guarded by lifecycle
+	settings  settings // of the next process; only the operator writes it, holding lifecycle
 
 	mu          sync.Mutex
 	clockOffset time.Duration // how far the machine's wall clock is from the true time

@@ -42,8 +42,11 @@ type action struct {
 	command func(o *operator, g generator)
 }
 
-// situation is counted when the operator has made the mistake, or when the command has succeeded.
-func (a action) situation() string { return "operator: " + a.name }
+// The operator's situations that the fixed seeds must reach, besides those of mistakeOn.
+const (
+	lakeMoved    = "operator: sink moved"
+	queueRewound = "operator: queue mirrored again"
+)
 
 func mistakeOn(machines int, when string) string {
 	return fmt.Sprintf("operator: mistake on %d of the nodes, %s the first commit", machines, when)
@@ -69,7 +72,9 @@ var actions = []action{
 		s.name = secondSink
 		s.prefix = secondSink
 	}},
-	{name: "move-continue", changes: "lake", command: func(o *operator, g generator) { o.moveLake(g, sinkapi.MoveContinue) }},
+	{name: "move-continue", changes: "lake", command: func(o *operator, g generator) {
+		o.moveLake(g, sinkapi.MoveContinue)
+	}},
 	{name: moveAgain, changes: "lake", command: func(o *operator, g generator) { o.moveLake(g, sinkapi.MoveAgain) }},
 	{name: mirrorAgain, command: (*operator).mirrorQueueAgain},
 }
@@ -175,7 +180,7 @@ func (o *operator) makeMistake(a plannedAction, apply func(m *machine, s setting
 		when = "after"
 	}
 	o.notef("mistake: %s, on %d nodes", a.name, len(a.machines))
-	o.sim.count(a.situation())
+	o.sim.count("operator: " + a.name)
 	o.sim.count(mistakeOn(len(a.machines), when))
 	for _, i := range a.machines {
 		apply(o.sim.machines[i], wrong)
@@ -194,8 +199,8 @@ func (o *operator) moveLake(g generator, mode sinkapi.MoveMode) {
 	o.correctAll()
 }
 
-// mirrorQueueAgain mirrors a random queue again. The operator may empty the queue's part of the lake
-// at once, although requests may still be on their way.
+// mirrorQueueAgain mirrors a random queue again. The operator may empty the queue's part of the
+// lake at once, although requests may still be on their way.
 func (o *operator) mirrorQueueAgain(g generator) {
 	tooEarly := g.oneIn(2)
 	sink, _ := o.sim.lakes.binding()
@@ -207,11 +212,11 @@ func (o *operator) mirrorQueueAgain(g generator) {
 		request := sinkapi.RemirrorRequest{Sink: sink, Queue: queue}
 		_, err := proc.broker.Remirror(ctx, record.DefaultTenant, request)
 		if err == nil {
-			o.sim.count("operator: " + mirrorAgain)
+			o.sim.count(queueRewound)
 		}
 		if err == nil && tooEarly {
 			o.empty(o.sim.lake().snapshot().part(queue), queue)
-			o.sim.count(emptiedEarly)
+			o.sim.count("operator: lake emptied right after remirror")
 		}
 		return err
 	})

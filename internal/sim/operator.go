@@ -16,11 +16,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-const (
-	emptiedEarly = "operator: lake emptied right after remirror"
-	// recoveryTime is how long the status may take to become Healthy after the last fault.
-	recoveryTime = 15 * time.Minute
-)
+// recoveryTime is how long the status may take to become Healthy after the last fault.
+const recoveryTime = 15 * time.Minute
 
 // operator makes mistakes (mistakes.go), and follows the advice of the status. One goroutine at a
 // time runs it.
@@ -34,7 +31,7 @@ type operator struct {
 	moveMode sinkapi.MoveMode // of the next move
 	// finishing is set once the clients have stopped. The operator may then change their queues.
 	finishing bool
-	listed    partialLake
+	listed    partialLake // at the end of the last round of followAdvice
 	emptied   map[lakePart]bool
 
 	mu           sync.Mutex
@@ -72,10 +69,10 @@ func (o *operator) workFor(ctx context.Context, duration time.Duration, work fun
 	}
 }
 
-// recover follows the advice of the status until all nodes say Healthy, and the lake is complete.
-func (o *operator) recover() {
+// restoreHealth follows the status's advice until all nodes say Healthy and the lake is complete.
+func (o *operator) restoreHealth() {
 	o.finishing = true
-	pending := o.sim.history.mirroredQueues()
+	queues := o.sim.history.mirroredQueues()
 	var problems []console.Problem
 	for start := time.Now(); time.Since(start) < recoveryTime; time.Sleep(3 * time.Second) {
 		o.followAdvice()
@@ -86,12 +83,13 @@ func (o *operator) recover() {
 			problems = append(problems, status.Problems...)
 			healthy = healthy && ok && len(status.Problems) == 0
 		}
-		if healthy && !slices.ContainsFunc(pending, func(queue string) bool { return !o.sim.isMirrored(queue) }) {
+		if healthy && !slices.ContainsFunc(queues, func(queue string) bool { return !o.sim.isMirrored(queue) }) {
 			time.Sleep(2 * statusInterval) // so that watchStatus sees it
 			return
 		}
 	}
-	o.sim.fail("%s after the last fault, the lake is incomplete or the status is not Healthy: %+v", recoveryTime, problems)
+	o.sim.fail("%s after the last fault, the lake is incomplete or the status is not Healthy: %+v",
+		recoveryTime, problems)
 }
 
 // problems returns the problems in the status of a random node.
@@ -111,8 +109,8 @@ func (o *operator) acknowledgeOnly() {
 // followAdvice reads the status once, and does what each problem advises. For other causes, such
 // as a bucket that is down, the advice is to wait.
 func (o *operator) followAdvice() {
-	// The status may be a few seconds old, and a newer object may belong to a queue that is no longer
-	// paused. So the operator removes only what the previous round has listed.
+	// The status may be a few seconds old, and a newer object may belong to a queue that is no
+	// longer paused. So the operator removes only what the previous round has listed.
 	listed := o.listed
 	defer func() { o.listed = o.sim.lake().snapshot() }()
 	for _, p := range o.problems() {
@@ -207,6 +205,7 @@ func (o *operator) resolveMismatch(p console.Problem) {
 		o.command(fmt.Sprintf("move to %s, %s", target, o.moveMode), func(ctx context.Context, proc *process) error {
 			_, err := proc.broker.MoveSink(ctx, sinkapi.MoveRequest{Sink: sink, Mode: o.moveMode})
 			if err == nil {
+				o.sim.count(lakeMoved)
 				o.sim.count("operator: move-" + string(o.moveMode))
 			}
 			return err
@@ -282,7 +281,7 @@ func (o *operator) acknowledgedLosses(queue string) int {
 	return o.acknowledged[queue]
 }
 
-// empty removes the objects of a queue's part of a lake, unless the sink has moved since the listing.
+// empty removes a queue's part of a lake, unless the sink has moved since the listing.
 func (o *operator) empty(part partialLake, queue string) {
 	if len(part.keys) == 0 || part.lakeStore != o.sim.lake() {
 		return

@@ -55,7 +55,7 @@ func (proc *process) status() (status console.Overview, ok bool) {
 func (sim *simulation) watchStatus(ctx context.Context) {
 	var logTime record.Micros // of the previous round, so that no status is older
 	for ; ctx.Err() == nil; sleep(ctx, statusInterval) {
-		for _, queue := range []string{consumetest.JobsQueue, consumetest.TrimmedQueue, consumetest.ResultsQueue} {
+		for _, queue := range consumetest.Queues {
 			sim.noteConsumerRecords(queue)
 		}
 		sim.checkStatus(instant{time: time.Now().Add(-statusAge), log: logTime})
@@ -94,7 +94,8 @@ func (sim *simulation) checkStatus(at instant) {
 		checked += o.records
 		if acknowledged := sim.operator.acknowledgedLosses(queue); o.notInLake > acknowledged {
 			sim.fail("node %d says Healthy at %s, but the lake lacks %d overdue records of %s, "+
-				"and the operator has acknowledged the loss of %d", node, sim.elapsed(), o.notInLake, queue, acknowledged)
+				"and the operator has acknowledged the loss of %d",
+				node, sim.elapsed(), o.notInLake, queue, acknowledged)
 		}
 		if o.notInTable > 0 {
 			sim.fail("node %d says Healthy at %s, but the table lacks %d overdue records of %s:\n%s",
@@ -103,6 +104,15 @@ func (sim *simulation) checkStatus(at instant) {
 	}
 	if checked > 0 {
 		sim.count(healthyChecked)
+	}
+}
+
+// checkStatusWasChecked fails a run in which no node ever said Healthy while records were overdue.
+func (sim *simulation) checkStatusWasChecked() {
+	sim.countMu.Lock()
+	defer sim.countMu.Unlock()
+	if sim.counts[healthyChecked] == 0 && !sim.t.Failed() {
+		sim.fail("the status was never checked")
 	}
 }
 

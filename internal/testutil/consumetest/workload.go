@@ -31,6 +31,9 @@ const (
 	ResultsQueue = "results" // transactions copy each message of the other two queues here
 )
 
+// Queues lists every queue that a workload may create.
+var Queues = []string{JobsQueue, TrimmedQueue, ResultsQueue, ReplayQueue, retriedQueue}
+
 const (
 	ackGroup       = "ack"     // acks and nacks
 	forwardGroup   = "forward" // acks in transactions
