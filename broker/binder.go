@@ -91,6 +91,7 @@ func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Bin
 			return binding, nil
 		case r.Accepts(spec.Name, spec.Location()):
 			binding.Location = r.Location()
+			binding.OtherEndpoints = len(r.Endpoints) > 0
 			return binding, b.update(ctx, r, req)
 		default:
 			err = b.resolve(ctx, r, req)

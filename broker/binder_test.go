@@ -143,6 +143,7 @@ func TestAnotherEndpointIsTheSameLakeIfItServesTheNewestManifest(t *testing.T) {
 	f.commitWindow(first, 0)
 	f.mustMismatch("node-2", "s http://b queen", "does not serve the newest manifest")
 	f.served = true
+	first.OtherEndpoints = true
 	if second := f.mustBind("node-2", "s http://b queen"); second != first {
 		t.Errorf("got %+v, want %+v", second, first)
 	}
@@ -152,7 +153,10 @@ func TestAnotherEndpointIsTheSameLakeIfItServesTheNewestManifest(t *testing.T) {
 
 	// Nobody writes through the first endpoint any more, and it may be another store.
 	f.mustBind("node-1", "s http://b queen")
-	f.mustMismatch("node-1", "s http://a queen", "does not serve the newest manifest")
+	f.mustMismatch("node-1", "s http://a queen", "does not serve the newest manifest", "at http://b")
+	f.mustMismatch("node-2", "s http://a queen")
+	_, err := f.b.MoveSink(t.Context(), sinkapi.MoveRequest{Sink: "s", Mode: sinkapi.MoveContinue})
+	requireText(t, err, "use a new prefix")
 }
 
 func TestOnlySettingsThatAreInUseSetTheWait(t *testing.T) {
@@ -166,6 +170,7 @@ func TestOnlySettingsThatAreInUseSetTheWait(t *testing.T) {
 			t.Errorf("got %+v, %v, want a wait of %v", registered, err, want)
 		}
 	}
+	f.mustMismatch("node-2", "s http://b queen")
 	f.mustMismatch("node-2", "s http://a new")
 	requireWait(testWait)
 	f.mustBind("node-1", "s http://a new")

@@ -137,7 +137,8 @@ var causes = append([]causeSpec{
 	{CauseRemirror, SeverityWarning, "Paused", "A queue waits to be mirrored again",
 		"Empty the queue's directories in the lake. They may have the only copy of older records, so move the " +
 			"objects out of the prefix instead of deleting them. The sink then starts by itself, but no earlier than " +
-			"about two and a half minutes after `queen sink remirror`.",
+			"about two and a half minutes after `queen sink remirror`. If the broker was restored from a backup, " +
+			"empty nothing, and run `queen lake resume` first.",
 		"#paused-queue"},
 	{CauseRecordsLost, SeverityError, "Records lost", "Records were removed before they were mirrored",
 		"The manifests list the records under `lost`. Unless the queue was deleted, retention removed them: " +

@@ -38,17 +38,19 @@ func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, since r
 
 // checkSinkName rejects settings with another name than the tenant's sink has. A tenant has one sink,
 // so a new name would abandon the records that the old name has not mirrored yet. The exception is a
-// new name for the same lake before the first commit, which counts as a correction.
-func (tx *transaction) checkSinkName(tenant uuid.UUID, spec sinkapi.SinkSpec) error {
+// new name for the same lake before the first commit, which counts as a correction. storedLake is
+// the lake in the previous settings, to which the sink may be about to move.
+func (tx *transaction) checkSinkName(tenant uuid.UUID, spec sinkapi.SinkSpec, storedLake string) error {
 	registered, err := tx.reader.Registrations(tenant)
 	if err != nil || len(registered) == 0 || registered[0].Name == spec.Name {
 		return err
 	}
 	current := registered[0]
 	committed, err := tx.reader.HasCommitted(tenant, current.Name)
-	if committed || current.Lake != spec.Lake {
+	if committed || current.Lake != spec.Lake || storedLake != spec.Lake {
 		return CodeConflict.Errorf("sink: the tenant's sink is named %q: keep that name, also for a new bucket or "+
-			"prefix; or DELETE the sink, and start one with a new name and a new prefix", current.Name)
+			"prefix; or DELETE the sink, and start one with a new name, a new prefix and start=earliest, because "+
+			"latest would skip what is not mirrored yet", current.Name)
 	}
 	return err
 }

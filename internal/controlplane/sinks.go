@@ -231,7 +231,11 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	case row.Enabled == req.enabled && bytes.Equal(row.Config, req.config):
 		return row.response(c.Slug), nil
 	}
-	if err := tx.checkSinkName(c.BrokerTenant, cfg.Spec()); err != nil {
+	var storedLake string
+	if stored, err := s.opts.Sink.ForTenant(row.BrokerTenant, row.Config, secret.Mask); err == nil {
+		storedLake = stored.Spec().Lake
+	}
+	if err := tx.checkSinkName(c.BrokerTenant, cfg.Spec(), storedLake); err != nil {
 		return resp, err
 	}
 	row.Enabled = req.enabled

@@ -60,6 +60,7 @@ func (s *Sink) waitForBinding(ctx context.Context) bool {
 		case err == nil:
 			s.reporter.Mismatched(nil)
 			s.output.spec.Endpoint = binding.Location.Endpoint
+			s.output.otherEndpoints.Store(binding.OtherEndpoints)
 			s.bound.binding.Store(&binding)
 			s.bound.setCompared()
 			return true
@@ -81,8 +82,12 @@ func (s *Sink) watchBinding(ctx context.Context) {
 	for retry.Sleep(ctx, s.bindInterval()) == nil {
 		binding, err := s.bind(ctx)
 		_, mismatched := errors.AsType[*sinkapi.MismatchError](err)
-		if mismatched || (err == nil && binding != *s.bound.binding.Load()) {
+		switch {
+		case mismatched, err == nil && binding.Fence != s.bound.binding.Load().Fence,
+			err == nil && binding.Location != s.output.spec.Location():
 			s.lifecycle.abort(errRebound)
+		case err == nil:
+			s.output.otherEndpoints.Store(binding.OtherEndpoints)
 		}
 	}
 }
@@ -130,20 +135,46 @@ func (o *queueOutput) checkEmptied(ctx context.Context, p commit.Position) error
 	return nil
 }
 
+// checkContinuity checks that the lake ends where the commit pointer says, if the sink has moved or
+// uses several endpoints.
+func (o *queueOutput) checkContinuity(ctx context.Context, p sinkapi.Pointer) error {
+	switch series := p.SeriesIn(o.spec.Location()); {
+	case series.First > p.K && series.Origin == sinkapi.OriginMove:
+		return o.checkNoOverlap(ctx, p)
+	case series.First <= p.K && o.otherEndpoints.Load():
+		return o.checkSameStore(ctx, p)
+	}
+	return nil
+}
+
+// checkSameStore stops a queue whose last window is not at this node's endpoint. An endpoint that
+// once served the newest manifest may be a copy of the bucket, to which other nodes do not write.
+func (o *queueOutput) checkSameStore(ctx context.Context, p sinkapi.Pointer) error {
+	history := o.history(o.leasedClient(), o.name)
+	if found, err := history.Has(ctx, p); found || err != nil {
+		return err
+	}
+	// A lifecycle rule may have removed the window, but only after a day, and after all earlier ones.
+	if _, recent := p.Recent.First(o.log.SafeTime()); !recent {
+		if earlier, err := history.LastAfter(ctx, 0); earlier == nil {
+			return err
+		}
+	}
+	err := fmt.Errorf("queue %q: %s lacks the committed window %d, so the endpoints that the nodes have used are "+
+		"not one store: copy the missing objects of the lake to that endpoint", o.name, o.cfg.Endpoint, p.K)
+	return &commit.Error{Kind: commit.Fatal, Err: err}
+}
+
 // checkNoOverlap stops a queue whose sink has moved to a lake that already has records after the
 // commit pointer. That happens if the sink returns to a lake that it had left in order to mirror
 // everything again elsewhere. checkHistory does not notice, because the window numbers are lower.
 func (o *queueOutput) checkNoOverlap(ctx context.Context, p sinkapi.Pointer) error {
-	series := p.SeriesIn(o.spec.Location())
-	if series.Origin != sinkapi.OriginMove || series.First <= p.K {
-		return nil
-	}
 	last, err := o.history(o.leasedClient(), o.name).LastAfter(ctx, 0)
 	if last == nil || last.K > p.K || last.End <= p.End {
 		return err
 	}
 	err = fmt.Errorf("queue %q would continue at %s, but window %d of this lake already has its records up to %s: "+
-		"move the sink to another prefix, or mirror the queue again with `queen sink remirror`",
+		"move the sink back or to a new prefix, or mirror the queue again with `queen sink remirror`",
 		o.name, p.End.ISO(), last.K, last.End.ISO())
 	return &commit.Error{Kind: commit.Fatal, Err: err}
 }

@@ -12,19 +12,23 @@ import (
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/upload"
 )
 
 // switchableBinder refuses the settings while mismatched is set.
 type switchableBinder struct {
 	sinkapi.Binder
-	mismatched atomic.Bool
+	mismatched     atomic.Bool
+	otherEndpoints bool
 }
 
 func (b *switchableBinder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Binding, error) {
 	if b.mismatched.Load() {
 		return sinkapi.Binding{}, &sinkapi.MismatchError{Configured: req.Spec, Remedy: "the remedy"}
 	}
-	return b.Binder.Bind(ctx, req)
+	binding, err := b.Binder.Bind(ctx, req)
+	binding.OtherEndpoints = b.otherEndpoints
+	return binding, err
 }
 
 func TestSinkMirrorsOnlyWhileItsSettingsMatchTheBinding(t *testing.T) {
@@ -55,6 +59,37 @@ func TestSinkMirrorsOnlyWhileItsSettingsMatchTheBinding(t *testing.T) {
 				w.t.Fatalf("%+v", report)
 			}
 		}
+		w.audit("orders")
+	})
+}
+
+func TestQueueStopsAtACopyOfTheBucketThatLacksItsLastWindow(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(nil)
+		for k := range uint64(2) {
+			w.broker.push("orders", "p", 5)
+			w.waitFor(time.Minute, "a window", func() bool { return l.k("orders") == k+1 })
+		}
+		l.stop()
+		key := upload.ManifestKey("queen", record.DefaultTenant, "orders", 2)
+		manifest, _ := w.s3.Object(key)
+		w.s3.Delete(key)
+
+		opts := w.options(&process{w: w}, settings(w.s3.Endpoint()))
+		opts.Binder = &switchableBinder{Binder: opts.Binder, otherEndpoints: true}
+		supervisor, err := NewSupervisor(opts)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		defer supervisor.start(w.t.Context(), func(err error) { w.t.Error(err) })()
+		w.broker.push("orders", "p", 5)
+		elapse(5 * time.Minute)
+		q := supervisor.Status().Sinks[0].Queues[0]
+		if q.WindowsCommitted > 0 || q.LastError == nil || !strings.Contains(q.LastError.Message, "not one store") {
+			w.t.Errorf("%+v", q)
+		}
+		w.s3.Put(key, manifest)
+		elapse(2 * time.Minute)
 		w.audit("orders")
 	})
 }

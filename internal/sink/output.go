@@ -27,7 +27,7 @@ const (
 	maxKVKey = 512
 )
 
-// output is where and how a sink writes windows. Only slowQueues changes while the sink serves.
+// output is where and how a sink writes windows. Only its atomic fields change while the sink serves.
 type output struct {
 	*env
 	client   *s3client.Client
@@ -39,6 +39,8 @@ type output struct {
 	plan     memoryPlan // for a large window in format, at the configured fetch concurrency
 	key      string     // see Options.Key
 	abort    func()     // see Options.Abort
+
+	otherEndpoints atomic.Bool // see sinkapi.Binding.OtherEndpoints
 
 	account *stages.Account // active from the first successful probe of the bucket until Run returns
 

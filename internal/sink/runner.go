@@ -180,7 +180,7 @@ func (q *queueRunner) checkHistory(ctx context.Context, cur *cursor) error {
 	if err := q.out.checkHistory(ctx, cur.committed()); err != nil {
 		return err
 	}
-	return q.out.checkNoOverlap(ctx, cur.ledger.Pointer())
+	return q.out.checkContinuity(ctx, cur.ledger.Pointer())
 }
 
 // prepare returns a valid cursor. If the runner has none, prepare validates the queue, claims the

@@ -3,6 +3,7 @@ package sinkapi
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"queen/stages/record"
@@ -23,6 +24,8 @@ type Binding struct {
 	Location Location
 	// Fence is the version of the KV entry that changes whenever the sink is bound differently.
 	Fence uint64
+	// OtherEndpoints means that the lake has been written through more than one endpoint.
+	OtherEndpoints bool
 }
 
 // Binder checks the settings of one tenant's sinks against their registrations.
@@ -56,8 +59,8 @@ type MismatchError struct {
 
 func (e *MismatchError) Error() string {
 	return fmt.Sprintf("this node mirrors nothing, because its settings have sink %q with %s, "+
-		"but the cluster has sink %q with %s: %s", e.Configured.Name, e.Configured.Location().Describe(),
-		e.Registered.Name, e.Registered.Location().Describe(), e.Remedy)
+		"but the cluster has sink %q with %s at %s: %s", e.Configured.Name, e.Configured.Location().Describe(),
+		e.Registered.Name, e.Registered.Lake, strings.Join(e.Registered.KnownEndpoints(), " or "), e.Remedy)
 }
 
 // Refusal is the reason why a sink or a queue was left as it is. The text says what to do.

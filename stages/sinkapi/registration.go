@@ -175,7 +175,7 @@ func (rs Registrations) configure(spec SinkSpec) (r Registration, covered covera
 	if !found {
 		r = Registration{Name: spec.Name, Endpoint: spec.Endpoint, Lake: spec.Lake}
 	}
-	if r.Name == spec.Name && r.Lake == spec.Lake { // other settings mirror nothing
+	if r.Accepts(spec.Name, spec.Location()) { // other settings mirror nothing
 		r.Wait = spec.Wait
 	}
 	r.Iceberg = r.Iceberg || spec.Iceberg
