@@ -105,7 +105,7 @@ func TestAnotherEndpointMustServeTheNewestManifest(t *testing.T) {
 	expectCommand(t, b, 1, "status", "does not serve the newest manifest", g.URL, other.URL)
 	expectCleanExit(t, b)
 
-	b = harness.StartBroker(t, b.Dir, coverEnv(harness.StartProxy(t, g.URL).URL))
+	harness.StartBroker(t, b.Dir, coverEnv(harness.StartProxy(t, g.URL).URL))
 	waitForCounts(t, g.Lake("lake"), "orders", 15, 0)
 	if keys := harness.Keys(t, other.Lake("lake")); len(keys) > 0 {
 		t.Errorf("the other store has %v", keys)

@@ -41,8 +41,8 @@ func TestMemoryOfLargeRecords(t *testing.T) {
 			off := rssAnon(t, b)
 			stop(b)
 			for format, times := range map[string]int64{"parquet": 8, "jsonl": 3} {
-				g := harness.StartGateway(t, t.TempDir(), "lake")
-				env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_SINK", format, "QUEEN_S3_FORMAT", format,
+				g := harness.StartGateway(t, t.TempDir(), format) // a second sink needs another lake
+				env := harness.SinkEnv(g.URL, format).With("QUEEN_S3_SINK", format, "QUEEN_S3_FORMAT", format,
 					"QUEEN_S3_MEMORY_MB", fmt.Sprint(c.memory), "QUEEN_S3_TARGET_MB", "5120",
 					"QUEEN_S3_ALIGN", "none", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100")
 				b := harness.StartBroker(t, dir, env)
@@ -63,7 +63,7 @@ func TestMemoryOfLargeRecords(t *testing.T) {
 					t.Errorf("%s: the sink took %d MiB, its bound is %d", format, (peak-off)>>20, bound>>20)
 				}
 				stop(b)
-				harness.MustBeClean(t, g.Lake("lake"), "", "--align", "none")
+				harness.MustBeClean(t, g.Lake(format), "", "--align", "none")
 			}
 		})
 	}

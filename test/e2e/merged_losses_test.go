@@ -112,50 +112,37 @@ func TestLakeCountsTheLossesOfRemovedPartitions(t *testing.T) {
 		t.Skip("waits for several rounds of retention")
 	}
 	t.Parallel()
-	for _, sink := range []string{"default", "renamed"} {
-		t.Run(sink, func(t *testing.T) {
-			t.Parallel()
-			c := &churnFixture{retentionFixture: newRetentionFixture(t, "earliest")}
-			c.env = c.env.With("QUEEN_S3_ALIGN", "none") // the end of an hour must not split window 2
-			lake := c.g.Lake("lake")
-			c.withBroker(func(b *harness.Broker) { c.push(b, 2) })
-			c.runUntilWindow(1)
-			c.loseUnmirrored(2, 101) // the ranges of the first round keep their partitions
+	c := &churnFixture{retentionFixture: newRetentionFixture(t, "earliest")}
+	c.env = c.env.With("QUEEN_S3_ALIGN", "none") // the end of an hour must not split window 2
+	lake := c.g.Lake("lake")
+	c.withBroker(func(b *harness.Broker) { c.push(b, 2) })
+	c.runUntilWindow(1)
+	c.loseUnmirrored(2, 101) // the ranges of the first round keep their partitions
 
-			// Window 2 stays open while the broker merges more ranges.
-			c.crash("before_commit")
-			ranges, _ := c.lost(2)
-			if !slices.Contains(ranges, "p-1 2-1001") || !strings.HasPrefix(ranges[0], " 0-") {
-				t.Fatalf("window 2 lists %q, want ranges with and without a partition", ranges)
-			}
-			manifest := filepath.Join(lake, "queen/_queen/tenant="+record.DefaultTenant,
-				"queue=orders/windows/0000000002.json")
-			uploaded, err := os.ReadFile(manifest)
-			if err != nil {
-				t.Fatal(err)
-			}
-			_, listed := countInLake(t, lake, "orders")
-			c.loseUnmirrored(3)
-
-			// Without the manifest, the same sink has to list window 2 again.
-			if sink == "default" {
-				listed = 0
-				if err := os.Remove(manifest); err != nil {
-					t.Fatal(err)
-				}
-			}
-			b := harness.StartBroker(t, c.dir, c.env.With("QUEEN_S3_SINK", sink))
-			if sink == "renamed" {
-				waitForText(t, b, "/status", "queen lake resume")
-				mustRunCommand(t, "lake", "resume", "--broker", b.URL)
-			}
-			c.push(b, 3) // creates p-0 and p-1 again
-			waitForCounts(t, lake, "orders", 10, c.unmirrored)
-			if redone, err := os.ReadFile(manifest); err != nil || !bytes.Equal(redone, uploaded) {
-				t.Errorf("window 2 has changed (%v) from\n%s\nto\n%s", err, uploaded, redone)
-			}
-			c.waitForLostMetric(b, c.unmirrored-listed)
-			c.checkReports(b)
-		})
+	// Window 2 stays open while the broker merges more ranges.
+	c.crash("before_commit")
+	ranges, _ := c.lost(2)
+	if !slices.Contains(ranges, "p-1 2-1001") || !strings.HasPrefix(ranges[0], " 0-") {
+		t.Fatalf("window 2 lists %q, want ranges with and without a partition", ranges)
 	}
+	manifest := filepath.Join(lake, "queen/_queen/tenant="+record.DefaultTenant,
+		"queue=orders/windows/0000000002.json")
+	uploaded, err := os.ReadFile(manifest)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.loseUnmirrored(3)
+
+	// Without the manifest, the sink has to list window 2 again.
+	if err := os.Remove(manifest); err != nil {
+		t.Fatal(err)
+	}
+	b := harness.StartBroker(t, c.dir, c.env)
+	c.push(b, 3) // creates p-0 and p-1 again
+	waitForCounts(t, lake, "orders", 10, c.unmirrored)
+	if redone, err := os.ReadFile(manifest); err != nil || !bytes.Equal(redone, uploaded) {
+		t.Errorf("window 2 has changed (%v) from\n%s\nto\n%s", err, uploaded, redone)
+	}
+	c.waitForLostMetric(b, c.unmirrored)
+	c.checkReports(b)
 }
