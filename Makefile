@@ -41,6 +41,8 @@ SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|Tes
 # These tests encode or check much data, which is ten times slower under the race detector. `make
 # race-core` skips them too, to keep .ci/run within its 20 minutes.
 BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold|TestKafkaLimitsThePairs
+# These tests repeat long outages of the bucket for every kind of fault, and are skipped for the same reason.
+OUTAGES    := TestQueuesLeaveNodeThatCannot|TestQueuesStayWhileNoNode|TestMirroringResumesSoon
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
@@ -100,7 +102,7 @@ test: ## run the unit and integration tests; needs only Go
 	$(GO) test -short -vet=off ./...
 
 race-core: ## run the concurrent packages under the race detector
-	$(GO) test -race -short -vet=off -timeout 20m -skip '^($(SEQUENTIAL)|$(BULKY))' $(CONCURRENT)
+	$(GO) test -race -short -vet=off -timeout 20m -skip '^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES))' $(CONCURRENT)
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
 	cd test && $(GO) test -count=1 -short -vet=off -timeout 20m -run '^($(CORE_E2E))' ./e2e
