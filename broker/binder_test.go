@@ -298,6 +298,23 @@ func TestMove(t *testing.T) {
 	}
 }
 
+func TestMoveAgainLetsADeletedQueueFinishItsOpenWindow(t *testing.T) {
+	f := newBindingFixture(t)
+	old := f.mustBind("node-1", "s http://a queen")
+	f.commitWindow(old, 0)
+	f.push(2)
+	f.open(old, 2)
+	f.delete()
+	f.mustMismatch("node-1", "s http://a new")
+	_, err := f.b.MoveSink(t.Context(), sinkapi.MoveRequest{Sink: "s", Mode: sinkapi.MoveAgain})
+	must(t, err)
+	kept, _ := f.b.Queues(f.tenant, "s").Find("q")
+	listing, err := f.b.Log(f.tenant).Listing(t.Context(), kept.ID, "s", 2)
+	if err != nil || len(listing.Appends) != 1 {
+		t.Errorf("the open window is %+v, %v", listing, err)
+	}
+}
+
 func TestRemirror(t *testing.T) {
 	f := newBindingFixture(t)
 	f.push(1) // before the start position

@@ -71,10 +71,17 @@ func (b *Broker) planMove(
 	if err != nil || mode == sinkapi.MoveContinue {
 		return queues, nil, err
 	}
-	mirrored := b.Queues(record.DefaultTenant, r.Name)
 	for i, q := range queues {
-		_, covered := r.Coverage(q.Queue)
-		if info, exists := mirrored.Find(q.Queue); !covered || !exists || state.IsPlaceholder(info.ID) {
+		var exists bool
+		err := b.state.Read(func(rd *state.Reader) error {
+			_, exists = rd.Queue(tenant, q.Queue)
+			return nil
+		})
+		if err != nil {
+			return nil, nil, err
+		}
+		// A deleted queue only continues: its open window and its losses go to the new lake.
+		if _, covered := r.Coverage(q.Queue); !covered || !exists {
 			continue
 		}
 		if queues[i], err = b.countRewind(ctx, tenant, r, q.Queue); err != nil {
