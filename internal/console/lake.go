@@ -298,7 +298,8 @@ func (s *snapshot) addBacklogs(c *sinkCheck, run *runningSink, now record.Micros
 		if c.paused || b.Paused {
 			m.State = StatePaused
 		}
-		if b.Paused {
+		// On a node that is behind, the pause may be long over, and the advice would delete new windows.
+		if b.Paused && stale == nil {
 			dirs := sinkapi.QueueDirectories(c.registration.Lake, c.tenant, b.Queue)
 			p := newProblem(CauseRemirror, "The directories of queue %.256q are %s.", b.Queue, strings.Join(dirs, ", "))
 			p.Sink = c.name

@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -227,4 +228,19 @@ func TestCheckOfManyQueuesIsReused(t *testing.T) {
 			t.Error("the check was not repeated")
 		}
 	})
+}
+
+func TestNodeThatIsBehindDoesNotAdviseEmptyingALake(t *testing.T) {
+	check := &lakeCheck{sinks: []*sinkCheck{{
+		sinkKey:      sinkKey{tenant: record.DefaultTenant, name: "default"},
+		registration: &sinkapi.Registration{Name: "default", Lake: "s3://lake/queen"},
+		backlogs:     []state.Backlog{{Queue: "orders", Paused: true}},
+	}}}
+	for stale, want := range map[*Problem]bool{nil: true, newProblem(CauseStale, "behind"): false} {
+		s := merge(nil, true)
+		s.addLakes(check, nil, 0, stale)
+		if slices.ContainsFunc(s.problems, func(p Problem) bool { return p.Cause == CauseRemirror }) != want {
+			t.Errorf("stale: %v; problems: %+v", stale != nil, s.problems)
+		}
+	}
 }
