@@ -5758,6 +5758,7 @@ components:
         - crashed
         - released
         - paused
+        - "off"
     status.TableReport:
       description: TableReport describes the Iceberg table of a queue. The counts are those of the whole table.
       type: object

@@ -167,8 +167,8 @@ type Mirror struct {
 
 // Values of Mirror.State in addition to the states that a sink reports.
 const (
-	StatePaused status.State = "paused" // the queue is not mirrored, on purpose
-	StateOff    status.State = "off"    // the queue is registered, but no node that responds has selected it
+	StatePaused = status.Paused // the queue is not mirrored, on purpose
+	StateOff    = status.Off    // the queue is registered, but no node that responds has selected it
 )
 
 // LastError is the most recent error of a queue.

@@ -32,6 +32,7 @@ const (
 	Crashed   State = "crashed"
 	Released  State = "released"
 	Paused    State = "paused"
+	Off       State = "off" // only in the console: no node has selected the queue
 )
 
 func (s State) writing() bool { return s == Intent || s == Upload || s == Commit }
