@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"iter"
 	"maps"
 	"slices"
@@ -48,7 +48,7 @@ func (l lakeStore) List(ctx context.Context, prefix string) iter.Seq2[lake.Objec
 func (l lakeStore) Open(_ context.Context, key string) (io.ReadCloser, error) {
 	data, ok := l.Object(key)
 	if !ok {
-		return nil, errors.New("no such object: " + key)
+		return nil, fmt.Errorf("%s: %w", key, fs.ErrNotExist)
 	}
 	return io.NopCloser(bytes.NewReader(data)), nil
 }

@@ -207,6 +207,9 @@ func (o *operator) resolveMismatch(p console.Problem) {
 			if err == nil {
 				o.sim.count(lakeMoved)
 				o.sim.count("operator: move-" + string(o.moveMode))
+			} else if strings.Contains(err.Error(), "after a move that continues") {
+				o.moveMode = sinkapi.MoveContinue
+				o.sim.count("operator: advised to continue")
 			}
 			return err
 		})

@@ -20,8 +20,11 @@ import (
 
 // fixedSeeds are run by CI. Add every seed that has ever failed. A seed fixes the faults but not
 // the order of goroutines, so also turn each failure into a deterministic test.
-// The last four seeds together plan every action of the operator.
-var fixedSeeds = []uint64{1, 3, 4, 5, 53, 94, 1796047441712697917, 1798272274690808945}
+var fixedSeeds = []uint64{
+	1, 3, 4, 5,
+	53, 94, 1796047441712697917, 1798272274690808945, // together, these plan every action of the operator
+	1798371188299897013, 1798371617181842012, 1798371617181842014, 1798371617181842015,
+}
 
 // TestSim simulates one cluster per seed. By default it runs fixedSeeds. It reads these variables:
 //
