@@ -14,13 +14,21 @@ import (
 
 // After a lost response, KafkaJS may reuse sequence numbers for other records, which deduplication
 // would drop. So the records of a batch that have known transaction ids are compared with the stored
-// records (invariant 2). A record that retention has removed cannot be compared, and counts as equal.
+// records (invariant 2).
+//
+// A record that retention has removed cannot be compared. Acknowledging the batch could then lose
+// records. OUT_OF_ORDER_SEQUENCE_NUMBER could duplicate them without notice, because most clients
+// answer it by sending the batch again in a new epoch. So the batch gets an error that reaches the
+// application.
 
 // maxComparisonReads limits the reads for one batch. A retry needs one read for each 8 MiB
 // or 10,000 records.
 const maxComparisonReads = 64
 
-var errDifferent = errors.New("the records differ")
+var (
+	errDifferent = errors.New("the records differ")
+	errRemoved   = errors.New("the stored record was removed")
+)
 
 // firstOverlap returns the index of the first batch that goes back to the sequence numbers of an
 // earlier batch, or 0. Such a batch can only be compared once the earlier batch is stored.
@@ -38,37 +46,40 @@ func firstOverlap(batches []*batch) int {
 	return 0
 }
 
-// checkRepeated gives a batch a failure if it differs from the stored records with the same sequence
+// checkRepeated gives a batch a failure unless it equals the stored records with the same sequence
 // numbers. It stops at the first record that is not stored, and sets b.compared.
 func (c *conn) checkRepeated(call *api.Call, b *batch) error {
-	err := b.compareWithStored(call)
-	if !errors.Is(err, errDifferent) {
+	var code *kerr.Error
+	var reason string
+	switch err := b.compareWithStored(call); {
+	case errors.Is(err, errDifferent):
+		code = kerr.OutOfOrderSequenceNumber
+		reason = "for another record: send the records again with a new producer; " +
+			"with KafkaJS, wait for each send before the next"
+	case errors.Is(err, errRemoved):
+		code = kerr.InvalidRecord
+		reason = "after retention has removed its record, so it is unknown whether the batch was stored before: " +
+			"keep records for longer than the producer's delivery timeout"
+	default:
 		return err
 	}
-	text := fmt.Sprintf("producer %d has reused sequence number %d of partition %d of topic %q for another record: "+
-		"send the records again with a new producer; with KafkaJS, wait for each send before the next",
-		b.header.ProducerID, int(b.header.FirstSequence)+b.compared, b.partition, b.topic)
+	text := fmt.Sprintf("producer %d has reused sequence number %d of partition %d of topic %q %s",
+		b.header.ProducerID, int(b.header.FirstSequence)+b.compared, b.partition, b.topic, reason)
 	c.server.warn(call.Log(), "reused sequence").Str("error", text).Msg("Kafka request rejected")
-	b.failure = failure{code: kerr.OutOfOrderSequenceNumber, text: text}
+	b.failure = failure{code: code, text: text}
 	return nil
 }
 
 func (b *batch) compareWithStored(call *api.Call) error {
 	data, sizes := b.records.Data, b.records.Records // the records that are left to compare
 	b.compared = 0
-	advance := func() {
-		data = data[sizes[0].TxID+sizes[0].Payload:]
-		sizes = sizes[1:]
-		b.compared++
-	}
 	for reads := 0; len(sizes) > 0; {
 		stored, err := findStored(call, b, data[:sizes[0].TxID])
 		switch {
 		case err != nil || !stored.found:
 			return err
 		case stored.removed:
-			advance()
-			continue
+			return errRemoved
 		case reads == maxComparisonReads:
 			return errDifferent // the batch repeats the records of many scattered batches
 		}
@@ -87,7 +98,9 @@ func (b *batch) compareWithStored(call *api.Call) error {
 			payload := data[sizes[0].TxID:][:sizes[0].Payload]
 			different = !bytes.Equal(withoutTimestamp(rec.Payload), withoutTimestamp(payload))
 			if !different {
-				advance()
+				data = data[sizes[0].TxID+sizes[0].Payload:]
+				sizes = sizes[1:]
+				b.compared++
 			}
 		})
 		switch {

@@ -456,6 +456,17 @@ func TestKafkaDifferentBatchIsNotADuplicate(t *testing.T) {
 	c.expect("next batch", c.produce("orders", sequencedBatch(10, 11)), "offset 10")
 }
 
+func TestKafkaBatchThatCannotBeComparedIsNotAcknowledged(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t)
+	c.expect("first batch", c.produce("orders", sequencedBatch(0, 9)), "offset 0")
+	configureQueue(t, n, 200, "orders", `{"retentionEnabled":true,"retentionSeconds":1}`)
+	waitUntil(t, "retention removes the batch", func() bool { return c.fetch("orders", 0) == "OFFSET_OUT_OF_RANGE" })
+	c.expect("other values", c.produce("orders", batchAt(0, withValues("a b c")...)), "INVALID_RECORD")
+	c.expect("retry", c.produce("orders", sequencedBatch(0, 9)), "INVALID_RECORD")
+	c.expect("next batch", c.produce("orders", sequencedBatch(10, 11)), "offset 10")
+}
+
 // Requests that arrive together may be merged into one push.
 func TestKafkaDifferentBatchInFlightIsNotADuplicate(t *testing.T) {
 	t.Parallel()
