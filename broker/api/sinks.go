@@ -149,7 +149,8 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *http.Request, _ 
 	if err := s.opts.Unregister(ctx, req); err != nil {
 		return err
 	}
-	s.logChange(r).Str("sink", req.Sink).Str("queue", req.Queue).Bool("tables", req.Tables).Msg("sink unregistered")
+	s.logChange(r).Str("sink", req.Sink).Str("queue", req.Queue).Bool("tables", req.Tables).
+		Bool("abandon", req.Abandon).Msg("sink unregistered")
 	return s.writeSinks(w, r, uuid.MustParse(record.DefaultTenant))
 }
 

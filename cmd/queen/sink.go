@@ -31,6 +31,9 @@ one entry that you have removed from QUEEN_S3_QUEUES: a queue's name, or '*'. Fi
 node with the new settings, because a node with the old settings would register the sink again. The
 lake stays as it is.
 
+If the queues have records that are not in the lake, the command names the oldest and changes
+nothing. Add --abandon to leave those records out of the lake.
+
 After you have turned QUEEN_S3_ICEBERG off on every node, use --tables. The status then no longer
 expects the Iceberg tables to keep up with the lake.
 
@@ -87,6 +90,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 	})
 	unregister.Flags().String("queue", "", "end only the registration for the queue with this `NAME`, or for *")
 	unregister.Flags().Bool("tables", false, "end only the registration of the sink's Iceberg tables")
+	unregister.Flags().Bool("abandon", false, "unregister even though the lake lacks records of the queues")
 	concurrency := withJSON(&cobra.Command{
 		Use:     "concurrency [N]",
 		Short:   "Override the fetch concurrency of the whole cluster",
@@ -193,6 +197,7 @@ func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []st
 func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	req := sinkapi.UnregisterRequest{Sink: args[0], Queue: cmd.Flag("queue").Value.String()}
 	req.Tables, _ = cmd.Flags().GetBool("tables")
+	req.Abandon, _ = cmd.Flags().GetBool("abandon")
 	var resp sinkapi.SinksResponse
 	if err := c.Call(ctx, http.MethodPost, sinkapi.UnregisterPath, req, &resp); err != nil {
 		return err

@@ -33,7 +33,8 @@ An empty VALUE restores the default. The settings are:`
 
 const deleteSinkHelp = `Stop a tenant's sink, and delete its settings and its secret key. The bucket stays as it is.
 
-Retention and deletes then no longer wait for the sink. To pause a sink, set enabled=false instead.`
+Records that are not in the lake yet stay out of it, and retention and deletes no longer wait for
+the sink. To pause a sink, set enabled=false instead.`
 
 func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 	parent := &cobra.Command{
@@ -194,7 +195,8 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 }
 
 func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	if err := confirm(ctx, cmd, fmt.Sprintf("delete the sink of tenant %q and its settings", args[0])); err != nil {
+	change := fmt.Sprintf("delete the sink of tenant %q and its settings, even if the lake lacks records", args[0])
+	if err := confirm(ctx, cmd, change); err != nil {
 		return err
 	}
 	var resp controlplane.DeleteSinkResponse
@@ -204,5 +206,11 @@ func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	if !resp.Removed {
 		return fmt.Errorf("tenant %q has no sink", args[0])
 	}
-	return report(cmd, resp, func(w io.Writer) { fmt.Fprintln(w, "deleted the sink of tenant", resp.Cluster) })
+	return report(cmd, resp, func(w io.Writer) {
+		fmt.Fprintln(w, "deleted the sink of tenant", resp.Cluster)
+		if resp.Unmirrored != nil {
+			fmt.Fprintf(w, "warning: %s: to mirror them, set the sink again with the same name and lake, "+
+				"and with start=earliest\n", resp.Unmirrored)
+		}
+	})
 }

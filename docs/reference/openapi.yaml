@@ -1592,7 +1592,9 @@ paths:
       operationId: unregisterSink
       tags: [Node]
       summary: End the registration of a sink of the default tenant that is gone for good
-      description: Unknown members are rejected, and so is a sink that still runs.
+      description: >-
+        Unknown members are rejected, and so is a sink that still runs. If the lake lacks records of
+        the queues, the request needs `abandon`.
       security: [{operatorToken: [admin]}]
       requestBody:
         required: true
@@ -5009,7 +5011,12 @@ components:
       description: DeleteSinkResponse is the response to DELETE clusters/{slug}/s3.
       type: object
       required: [cluster, removed]
-      properties: {cluster: {type: string}, removed: {type: boolean}}
+      properties:
+        cluster: {type: string}
+        removed: {type: boolean}
+        unmirrored:
+          $ref: '#/components/schemas/sinkapi.Unmirrored'
+          description: Unmirrored is set if the sink had not mirrored all records when it was deleted.
     controlplane.ErrorResponse:
       description: ErrorResponse is the body of an error.
       type: object
@@ -5542,11 +5549,22 @@ components:
         inLake: {$ref: '#/components/schemas/sinkapi.Presence'}
         partition: {type: string}
         to: {type: integer, format: int64}
+    sinkapi.Unmirrored:
+      description: Unmirrored describes the records that a lake lacks when a registration ends.
+      type: object
+      required: [queues, queue, oldest]
+      properties:
+        oldest: {description: 'the time of that record, in ISO 8601', type: string}
+        queue: {description: the queue with the oldest record, type: string}
+        queues: {description: how many queues have such records, type: integer}
     sinkapi.UnregisterRequest:
       description: UnregisterRequest ends the registration of a sink of the default tenant.
       type: object
       required: [sink]
       properties:
+        abandon:
+          description: Abandon allows the request although the lake lacks records of the queues that it unregisters.
+          type: boolean
         queue:
           description: if set, unregister only this queue, or only the selection *
           type: string

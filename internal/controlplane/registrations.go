@@ -59,6 +59,28 @@ func (tx *transaction) unregister(tenant uuid.UUID) error {
 	return tx.changeRegistrations(tenant, func(sinkapi.Registrations) sinkapi.Registrations { return nil })
 }
 
+// unmirrored describes the records that a cluster's sink has not mirrored, or returns nil. It reads
+// every queue of the tenant, which is too much work for a transaction.
+func (s *Store) unmirrored(ctx context.Context, ref string) (*sinkapi.Unmirrored, error) {
+	if err := s.opts.Broker.CatchUp(ctx); err != nil {
+		return nil, err
+	}
+	var tenant uuid.UUID
+	var registered sinkapi.Registrations
+	err := s.view(func(tx *transaction) error {
+		c, _, err := s.findSink(tx, ref)
+		if err == nil {
+			tenant = c.BrokerTenant
+			registered, err = tx.reader.Registrations(tenant)
+		}
+		return err
+	})
+	if err != nil || len(registered) == 0 {
+		return nil, err
+	}
+	return s.opts.Broker.State().Unmirrored(tenant, registered[0].Name, "")
+}
+
 // sinkOf returns the sink of a broker tenant, or nil.
 func (tx *transaction) sinkOf(tenant uuid.UUID) (*sinkRow, error) {
 	c, err := clusters.lookup(tx, byBrokerTenant+tenant.String())

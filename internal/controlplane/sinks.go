@@ -46,6 +46,8 @@ type SinkResponse struct {
 type DeleteSinkResponse struct {
 	Cluster string `json:"cluster"`
 	Removed bool   `json:"removed"`
+	// Unmirrored is set if the sink had not mirrored all records when it was deleted.
+	Unmirrored *sinkapi.Unmirrored `json:"unmirrored,omitempty"`
 }
 
 // sinkRow is a sink as it is stored.
@@ -298,13 +300,17 @@ func (h *handler) handleGetSink(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
+	unmirrored, err := h.store.unmirrored(r.Context(), r.ref)
+	if err != nil {
+		return err
+	}
 	var resp DeleteSinkResponse
-	err := h.store.update(r.Context(), func(tx *transaction) error {
+	err = h.store.update(r.Context(), func(tx *transaction) error {
 		c, row, err := h.store.findSink(tx, r.ref)
 		if err != nil {
 			return err
 		}
-		resp = DeleteSinkResponse{Cluster: c.Slug, Removed: row != nil}
+		resp = DeleteSinkResponse{Cluster: c.Slug, Removed: row != nil, Unmirrored: unmirrored}
 		if resp.Removed {
 			sinks.delete(tx, row)
 		}
@@ -314,7 +320,7 @@ func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
 		return err
 	}
 	if resp.Removed {
-		h.logChange(r).Str("cluster", resp.Cluster).Msg("s3 sink removed")
+		h.logChange(r).Str("cluster", resp.Cluster).Any("unmirrored", unmirrored).Msg("s3 sink removed")
 	}
 	return writeJSON(w, http.StatusOK, resp)
 }

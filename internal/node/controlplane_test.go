@@ -204,8 +204,17 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 		t.Errorf("with another key: %v", sinks)
 	}
 	f.control("PUT", path, sinkBody(`,"enabled":false`)).expect("200")
-	f.control("DELETE", path, "").expect("200", `"removed":true`)
+	f.control("DELETE", path, "").expect("200", `{"cluster":"acme","removed":true}`)
 	f.control("GET", path, "").expect("404 s3_unset")
+}
+
+func TestDeletingASinkSaysWhatTheLakeLacks(t *testing.T) {
+	f := openProxy(t, t.TempDir())
+	key, _ := f.provision("acme")
+	const path = "clusters/acme/s3"
+	f.control("PUT", path, sinkBody(withSecret+`,"enabled":false`)).expect("200")
+	f.push(key).expect("201")
+	f.control("DELETE", path, "").expect("200", `"unmirrored":{"queues":1,"queue":"orders","oldest":"2`)
 }
 
 func TestPurgeAndDelete(t *testing.T) {

@@ -166,7 +166,15 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 			f.restart(mistake...)
 			f.push()
 			f.await(pastAllowedLag, c.problem)
-			f.call(200, "POST", sinkapi.UnregisterPath, c.unregister)
+			request := c.unregister
+			if !strings.Contains(request, "tables") {
+				if text := f.call(400, "POST", sinkapi.UnregisterPath, request); !strings.Contains(text, "--abandon") {
+					t.Errorf("the refusal does not say how to go on: %s", text)
+				}
+				f.await(0, c.problem)
+				request = strings.TrimSuffix(request, "}") + `,"abandon":true}`
+			}
+			f.call(200, "POST", sinkapi.UnregisterPath, request)
 			f.await(time.Second, "")
 		})
 	}

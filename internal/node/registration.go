@@ -152,6 +152,17 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest
 				req.Sink, commit.HolderOf(nodes[0].Entry)))
 		}
 	}
+	if err := n.broker.CatchUp(ctx); err != nil {
+		return err
+	}
+	unmirrored, err := n.broker.State().Unmirrored(uuid.MustParse(record.DefaultTenant), req.Sink, req.Queue)
+	if err != nil {
+		return err
+	}
+	if unmirrored != nil && !req.Abandon {
+		return api.RequestError(fmt.Sprintf("%s: to mirror them, run sink %q for these queues again; "+
+			"to leave them out of the lake, add --abandon", unmirrored, req.Sink))
+	}
 	found, err := n.broker.UnregisterSink(ctx, record.DefaultTenant, req.Sink, req.Queue)
 	if err == nil && !found {
 		return api.RequestError("no such sink or queue is registered: `queen sink list` shows what is registered")

@@ -2,6 +2,7 @@ package sinkapi
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -369,4 +370,18 @@ type UnregisterRequest struct {
 	Queue string `json:"queue,omitempty"` // if set, unregister only this queue, or only the selection *
 	// Tables unregisters only the sink's Iceberg tables. Queue must then be empty.
 	Tables bool `json:"tables,omitempty"`
+	// Abandon allows the request although the lake lacks records of the queues that it unregisters.
+	Abandon bool `json:"abandon,omitempty"`
+}
+
+// Unmirrored describes the records that a lake lacks when a registration ends.
+type Unmirrored struct {
+	Queues int    `json:"queues"` // how many queues have such records
+	Queue  string `json:"queue"`  // the queue with the oldest record
+	Oldest string `json:"oldest"` // the time of that record, in ISO 8601
+}
+
+func (u Unmirrored) String() string {
+	return fmt.Sprintf("the lake lacks records of %d queue(s), the oldest from %s in queue %.256q",
+		u.Queues, u.Oldest, u.Queue)
 }

@@ -330,7 +330,8 @@ func TestOperatorUnregistersASinkThatIsGone(t *testing.T) {
 
 	b = harness.StartBroker(t, dir, nil)
 	pushRecords(t, b, "orders", 1)
-	run(0, "no sink is registered", "sink", "unregister", "default")
+	run(1, `the lake lacks records of 1 queue(s)`, "sink", "unregister", "default")
+	run(0, "no sink is registered", "sink", "unregister", "default", "--abandon")
 	if out := requestOK(t, b, "DELETE", "/api/v1/resources/queues/orders", ""); strings.Contains(out, "lost") {
 		t.Errorf("the delete reports a loss: %s", out)
 	}

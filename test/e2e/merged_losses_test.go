@@ -33,7 +33,7 @@ func (c *churnFixture) loseUnmirrored(rounds ...int) {
 	c.t.Helper()
 	b := harness.StartBroker(c.t, c.dir, nil)
 	harness.Eventually(c.t, 30*time.Second, func() (bool, string) { // the sink lease has to expire first
-		code, out := harness.RunCommand(c.t, "sink", "unregister", "default", "--broker", b.URL)
+		code, out := harness.RunCommand(c.t, "sink", "unregister", "default", "--abandon", "--broker", b.URL)
 		return code == 0, out
 	})
 	for _, thousands := range rounds {
