@@ -107,8 +107,15 @@ func opOf(r *http.Request) string {
 	}
 }
 
-// respond executes the operation, unless the rule overrides the response.
+// respond executes the operation, unless the rule overrides the response. As in a real store, a
+// request with wrong credentials gets no further than their check.
 func (s *Server) respond(rec *Request, rule Rule, r *http.Request, data []byte) response {
+	if s.opts.Proxy != nil {
+		s.opts.Proxy(r)
+	}
+	if resp, ok := s.authenticate(r, rec.SHA256); !ok {
+		return resp
+	}
 	if rule.Status != 0 {
 		if rule.Apply {
 			s.execute(rec, data)
@@ -117,12 +124,6 @@ func (s *Server) respond(rec *Request, rule Rule, r *http.Request, data []byte) 
 		if rule.Code != "" {
 			resp.body = errorDocument(rule.Code, rule.Body)
 		}
-		return resp
-	}
-	if s.opts.Proxy != nil {
-		s.opts.Proxy(r)
-	}
-	if resp, ok := s.authenticate(r, rec.SHA256); !ok {
 		return resp
 	}
 	resp := s.execute(rec, data)
