@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -35,6 +37,8 @@ type binder struct {
 	broker    *Broker
 	tenant    [16]byte
 	tenantErr error // set if the tenant name is not a UUID
+
+	recheckedAt atomic.Int64 // the log clock at the last recheckEndpoint
 }
 
 // Binder returns the Binder for the sinks of one tenant. The broker must be open.
@@ -121,10 +125,45 @@ func (b *binder) update(ctx context.Context, r sinkapi.Registration, req sinkapi
 	used := slices.DeleteFunc(slices.Clone(r.Endpoints), func(endpoint string) bool {
 		return !slices.ContainsFunc(nodes, func(a announcement) bool { return a.Endpoint == endpoint })
 	})
-	if err != nil || len(used) == 0 || len(used) == len(r.Endpoints) {
+	switch {
+	case err != nil || len(used) == 0:
 		return err
+	case len(used) == len(r.Endpoints):
+		return b.recheckEndpoint(ctx, r, req)
 	}
 	return b.setEndpoints(ctx, r, used)
+}
+
+// endpointRecheckInterval is much less than any allowed lag.
+const endpointRecheckInterval = 5 * time.Second
+
+// recheckEndpoint withdraws a node's endpoint if it no longer serves the newest manifest. A fresh copy
+// of the bucket passes the first check, but then gets only the windows of the nodes that use it.
+func (b *binder) recheckEndpoint(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) error {
+	now := b.broker.state.Now()
+	if now.Sub(record.Micros(b.recheckedAt.Load())) < endpointRecheckInterval {
+		return nil
+	}
+	b.recheckedAt.Store(int64(now))
+	queue, pointer, err := b.newestManifest(r)
+	if _, recent := pointer.Recent.First(now); err != nil || !recent { // a lifecycle rule may remove old windows
+		return err
+	}
+	checkCtx, cancel := context.WithTimeout(ctx, req.TTL/3) // the announcement must not expire meanwhile
+	defer cancel()
+	if served, err := req.Serves(checkCtx, queue, pointer); served || err != nil {
+		return nil //nolint:nilerr // The sink's probes report a bucket that fails.
+	}
+	isOwn := func(endpoint string) bool { return endpoint == req.Spec.Endpoint }
+	return b.setEndpoints(ctx, r, slices.DeleteFunc(slices.Clone(r.Endpoints), isOwn))
+}
+
+// newestManifest returns the newest commit pointer whose manifest is in the registered lake. K is 0 if
+// there is none.
+func (b *binder) newestManifest(r sinkapi.Registration) (queue string, p sinkapi.Pointer, err error) {
+	return b.broker.newestCommit(b.tenant, r.Name, func(p sinkapi.Pointer) bool {
+		return !p.Rewound() && p.Series.Location == r.Location()
+	})
 }
 
 func (b *binder) setEndpoints(ctx context.Context, r sinkapi.Registration, endpoints []string) error {
@@ -171,6 +210,9 @@ func (b *binder) resolve(ctx context.Context, r sinkapi.Registration, req sinkap
 			return err
 		}
 	}
+	if committed && spec.Location() == r.Location() {
+		return sinkapi.Refusal(reason) + refuseReturn(r)
+	}
 	if committed && b.isDefault() {
 		return sinkapi.Refusef("%scorrect QUEEN_S3_ENDPOINT, QUEEN_S3_BUCKET and QUEEN_S3_PREFIX, and restart "+
 			"this node; or, to change the lake, give every node the new settings and run `queen sink move %s`",
@@ -186,12 +228,18 @@ func (b *binder) resolve(ctx context.Context, r sinkapi.Registration, req sinkap
 	return b.broker.rebind(ctx, b.tenant, r, spec.Name, spec.Location(), !b.isDefault())
 }
 
+// refuseReturn refuses a move to the endpoint at which a lake began, after the lake has continued at
+// another endpoint. The commit pointers could not tell the two stores apart.
+func refuseReturn(r sinkapi.Registration) sinkapi.Refusal {
+	return sinkapi.Refusef("the lake began as %s, but has later windows only at %s: "+
+		"use that endpoint, copy the windows back, or use a new prefix",
+		r.Location().Describe(), strings.Join(r.KnownEndpoints(), " or "))
+}
+
 // addEndpoint registers a node's endpoint as another way to reach the lake, if the endpoint serves the
 // newest committed manifest. Otherwise it returns the reason, as the beginning of a remedy.
 func (b *binder) addEndpoint(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) (string, error) {
-	queue, pointer, err := b.broker.newestCommit(b.tenant, r.Name, func(p sinkapi.Pointer) bool {
-		return !p.Rewound() && p.Series.Location == r.Location()
-	})
+	queue, pointer, err := b.newestManifest(r)
 	if err != nil {
 		return "", err
 	}

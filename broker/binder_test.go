@@ -25,6 +25,7 @@ type bindingFixture struct {
 	tenant string
 	wait   time.Duration // in the settings of the next node
 	served bool          // whether another endpoint has the newest manifest
+	recent bool          // whether the next window counts as too new for a lifecycle rule
 }
 
 func newBindingFixture(t *testing.T) *bindingFixture {
@@ -104,6 +105,9 @@ func (f *bindingFixture) commitWindow(binding sinkapi.Binding, records int64) {
 	p := sinkapi.Pointer{K: previous.K + 1, Manifest: "m", Series: previous.SeriesIn(binding.Location)}
 	p.End = f.open(binding, p.K)
 	p.Series.Records += records
+	if f.recent {
+		p.Recent = previous.Recent.Add(p.K, f.b.state.Now())
+	}
 	value, err := p.Encode()
 	must(f.t, errors.Join(err, f.write(binding, "committed", value)))
 }
@@ -157,6 +161,49 @@ func TestAnotherEndpointIsTheSameLakeIfItServesTheNewestManifest(t *testing.T) {
 	f.mustMismatch("node-2", "s http://a queen")
 	_, err := f.b.MoveSink(t.Context(), sinkapi.MoveRequest{Sink: "s", Mode: sinkapi.MoveContinue})
 	requireText(t, err, "use a new prefix")
+}
+
+// A fresh copy of the bucket serves the newest manifest only until the next commit.
+func TestEndpointIsWithdrawnOnceItLacksANewManifest(t *testing.T) {
+	f := newBindingFixture(t)
+	first := f.mustBind("node-1", "s http://a queen")
+	f.commitWindow(first, 0)
+	f.served = true
+	f.mustBind("node-2", "s http://b queen")
+	f.recent = true
+	f.commitWindow(first, 0)
+	f.mustBind("node-1", "s http://a queen")
+	f.served = false
+	f.mustBind("node-2", "s http://b queen") // its next call notices the withdrawal
+	f.mustMismatch("node-2", "s http://b queen", "does not serve the newest manifest", "at http://a:")
+	f.mustBind("node-1", "s http://a queen")
+}
+
+func TestTenantsSinkCannotReturnToAnEndpointThatLacksWindows(t *testing.T) {
+	f := newBindingFixture(t)
+	f.tenant = "11111111-1111-1111-1111-111111111111"
+	f.commitWindow(f.mustBind("node-1", "s http://a queen"), 0)
+	f.served = true
+	f.commitWindow(f.mustBind("node-1", "s http://b queen"), 0)
+	f.served = false
+	f.mustMismatch("node-1", "s http://a queen", "later windows only at http://b")
+}
+
+func TestRemirrorStartsAtTheOldestRecordOnceTheSettingsSayEarliest(t *testing.T) {
+	f := newBindingFixture(t)
+	f.push(5) // before the start position
+	binding := f.mustBind("node-1", "s http://a queen")
+	must(t, f.write(binding, "start", fmt.Appendf(nil, `{"start":"latest","t":%d,"wait":0}`, f.b.state.Now())))
+	f.push(2)
+	f.commitWindow(binding, 2)
+	spec := specOf("s http://a queen")
+	for _, spec.Start = range []string{"latest", "earliest"} {
+		must(t, f.b.RegisterSink(t.Context(), f.tenant, spec))
+		resp, err := f.b.Remirror(t.Context(), f.tenant, sinkapi.RemirrorRequest{Queue: "q", DryRun: true})
+		if want := map[string]int64{"latest": 2, "earliest": 7}[spec.Start]; err != nil || resp.Again != want {
+			t.Errorf("with %s: %+v, %v, want %d records again", spec.Start, resp, err, want)
+		}
+	}
 }
 
 func TestOnlySettingsThatAreInUseSetTheWait(t *testing.T) {

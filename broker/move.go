@@ -32,10 +32,8 @@ func (b *Broker) MoveSink(ctx context.Context, req sinkapi.MoveRequest) (resp si
 		return resp, err
 	case target.Name != r.Name:
 		return resp, r.RefuseName()
-	case target.Location == r.Location(): // the commit pointers could not tell the two stores apart
-		return resp, sinkapi.Refusef("the lake began as %s, but has later windows only at %s: "+
-			"use that endpoint, copy the windows back, or use a new prefix",
-			target.Describe(), strings.Join(r.KnownEndpoints(), " or "))
+	case target.Location == r.Location():
+		return resp, refuseReturn(r)
 	case req.To != "" && req.To != target.Lake:
 		return resp, sinkapi.Refusef("the settings of the nodes have %s, not %s", target.Lake, req.To)
 	}

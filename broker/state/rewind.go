@@ -85,7 +85,8 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 	}
 	registration, _ := registered.sinks.Find(sink)
 	q := r.s.findQueue(r.tenant, queue)
-	if _, covered := registration.Coverage(queue); !covered || q == nil {
+	coverage, covered := registration.Coverage(queue)
+	if !covered || q == nil {
 		return before, after, sinkapi.Refusef("queue %q does not exist, or sink %q does not mirror it: "+
 			"`queen sink list` shows the queues of the sink", queue, sink)
 	}
@@ -111,6 +112,9 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 	start, _, err := r.readStart(sink, queue)
 	if err != nil {
 		return before, after, err
+	}
+	if coverage.Start == record.Beginning { // the settings may have changed from latest to earliest
+		start.Position = record.Beginning
 	}
 	after = sinkapi.Pointer{K: before.K, End: before.End, Paused: true}
 	if progress.Open != (retention.Span{}) {

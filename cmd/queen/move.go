@@ -35,8 +35,8 @@ their directories in the lake. Empty these directories yourself, because the sin
 
 The sink waits about two and a half minutes for requests that are still on their way. Once the
 directories are empty, it mirrors what the log still has, from the sink's start position on, with
-the current settings. Window numbers continue. Retention goes on in the meantime. See
-docs/operate.md.
+the current settings. That includes a change of QUEEN_S3_START to earliest. Window numbers continue.
+Retention goes on in the meantime. See docs/operate.md.
 
 Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
 authentication is on, you need the admin role.`
