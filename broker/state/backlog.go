@@ -52,21 +52,9 @@ func (s *State) Backlogs(tenant [16]byte, sink sinkapi.Registration) (backlogs [
 	return backlogs, nil
 }
 
-// Unmirrored describes the records that a sink has not mirrored, in the queues that ending its
-// registration would no longer cover. sink and queue are as in sinkapi.Registrations.Remove. The
-// result is nil if there are no such records.
-func (s *State) Unmirrored(tenant [16]byte, sink, queue string) (*sinkapi.Unmirrored, error) {
-	var registered sinkapi.Registrations
-	err := s.Read(func(r *Reader) (err error) {
-		registered, err = r.Registrations(tenant)
-		return err
-	})
-	before, found := registered.Find(sink)
-	if err != nil || !found {
-		return nil, err
-	}
-	registered, _ = registered.Remove(sink, queue)
-	after, _ := registered.Find(sink)
+// Unmirrored describes the records that a sink has not mirrored, in the queues that it would no
+// longer cover if its registration changed from before to after. The result is nil if there are none.
+func (s *State) Unmirrored(tenant [16]byte, before, after sinkapi.Registration) (*sinkapi.Unmirrored, error) {
 	backlogs, err := s.Backlogs(tenant, before)
 	backlogs = slices.DeleteFunc(backlogs, func(b Backlog) bool {
 		_, covered := after.Coverage(b.Queue)
@@ -76,7 +64,7 @@ func (s *State) Unmirrored(tenant [16]byte, sink, queue string) (*sinkapi.Unmirr
 		return nil, err
 	}
 	oldest := slices.MinFunc(backlogs, func(a, b Backlog) int { return cmp.Compare(a.Lake, b.Lake) })
-	return &sinkapi.Unmirrored{Queues: len(backlogs), Queue: oldest.Queue, Oldest: oldest.Lake.ISO()}, nil
+	return &sinkapi.Unmirrored{Queues: len(backlogs), Queue: oldest.Queue, Oldest: oldest.Lake}, nil
 }
 
 // backlogNames returns the queue names for which a sink may have a backlog, sorted.

@@ -18,6 +18,7 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/controlplane"
+	"queen/stages/sinkapi"
 )
 
 const setSinkHelp = `Create the sink of a tenant, or change some of its settings. All other settings keep their values.
@@ -33,8 +34,10 @@ An empty VALUE restores the default. The settings are:`
 
 const deleteSinkHelp = `Stop a tenant's sink, and delete its settings and its secret key. The bucket stays as it is.
 
-Records that are not in the lake yet stay out of it, and retention and deletes no longer wait for
-the sink. To pause a sink, set enabled=false instead.`
+Retention and deletes then no longer wait for the sink. To pause a sink, set enabled=false instead.
+
+If the lake lacks records, the command names the oldest and changes nothing. Add --abandon to leave
+those records out of the lake.`
 
 func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 	parent := &cobra.Command{
@@ -72,6 +75,8 @@ func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 		Example: "  queen tenant sink delete acme",
 		Args:    exactArgs(0, "TENANT"),
 	})
+	set.Flags().Bool("abandon", false, "drop queues even though a disabled or lagging sink has not mirrored them")
+	remove.Flags().Bool("abandon", false, "delete the sink even though the lake lacks records")
 	parent.AddCommand(flags.with(show, showSink), flags.with(set, setSink), flags.with(remove, deleteSink))
 	return parent
 }
@@ -145,6 +150,7 @@ func reportSink(cmd *cobra.Command, sink controlplane.SinkResponse) error {
 			t.Row(name, settings[name])
 		}
 		t.Flush()
+		printUnmirrored(w, sink.Unmirrored)
 	})
 }
 
@@ -188,6 +194,9 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 	case !sink.SecretKeySet || settings["accessKey"] != oldAccessKey:
 		return usagef("a new sink or a new accessKey needs its secret key: add --secret-key-file")
 	}
+	if abandon, _ := cmd.Flags().GetBool("abandon"); abandon {
+		path += "?abandon=true"
+	}
 	if err := c.Call(ctx, http.MethodPut, path, settings, &sink); err != nil {
 		return err
 	}
@@ -195,12 +204,18 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 }
 
 func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	change := fmt.Sprintf("delete the sink of tenant %q and its settings, even if the lake lacks records", args[0])
-	if err := confirm(ctx, cmd, change); err != nil {
+	path := tenantPath(args[0]) + "/s3"
+	var trial, resp controlplane.DeleteSinkResponse
+	if err := c.Call(ctx, http.MethodDelete, path+"?dryRun=true", nil, &trial); err != nil {
 		return err
 	}
-	var resp controlplane.DeleteSinkResponse
-	if err := c.Call(ctx, http.MethodDelete, tenantPath(args[0])+"/s3", nil, &resp); err != nil {
+	if abandon, _ := cmd.Flags().GetBool("abandon"); trial.Unmirrored != nil && !abandon {
+		return fmt.Errorf("%s: let the sink catch up, or add --abandon to leave them out of the lake", trial.Unmirrored)
+	}
+	if err := confirm(ctx, cmd, fmt.Sprintf("delete the sink of tenant %q and its settings", args[0])); err != nil {
+		return err
+	}
+	if err := c.Call(ctx, http.MethodDelete, path, nil, &resp); err != nil {
 		return err
 	}
 	if !resp.Removed {
@@ -208,9 +223,12 @@ func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	}
 	return report(cmd, resp, func(w io.Writer) {
 		fmt.Fprintln(w, "deleted the sink of tenant", resp.Cluster)
-		if resp.Unmirrored != nil {
-			fmt.Fprintf(w, "warning: %s: to mirror them, set the sink again with the same name and lake, "+
-				"and with start=earliest\n", resp.Unmirrored)
-		}
+		printUnmirrored(w, resp.Unmirrored)
 	})
+}
+
+func printUnmirrored(w io.Writer, u *sinkapi.Unmirrored) {
+	if u != nil {
+		fmt.Fprintf(w, "warning: %s, and no sink mirrors these queues any more\n", u)
+	}
 }

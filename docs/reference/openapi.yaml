@@ -2316,6 +2316,11 @@ paths:
       tags: [Control plane]
       summary: Create or replace the sink of a cluster
       security: [{controlPlaneToken: []}]
+      parameters:
+        - name: abandon
+          in: query
+          description: Drop queues even though a disabled or lagging sink has not mirrored all their records.
+          schema: {type: boolean, default: false}
       requestBody:
         required: true
         content:
@@ -2343,12 +2348,18 @@ paths:
       tags: [Control plane]
       summary: Remove the sink of a cluster
       security: [{controlPlaneToken: []}]
+      parameters:
+        - name: dryRun
+          in: query
+          description: Only say whether the lake lacks records.
+          schema: {type: boolean, default: false}
       responses:
         '200':
-          description: The cluster has no sink. Its bucket is unchanged.
+          description: The cluster has no sink, unless this was a dry run. Its bucket is unchanged.
           content:
             application/json:
               schema: {$ref: '#/components/schemas/controlplane.DeleteSinkResponse'}
+        '400': {$ref: '#/components/responses/Invalid'}
         '404': {$ref: '#/components/responses/Unknown'}
         '409': {$ref: '#/components/responses/StateConflict'}
         default: {$ref: '#/components/responses/ControlPlaneError'}
@@ -5016,7 +5027,7 @@ components:
         removed: {type: boolean}
         unmirrored:
           $ref: '#/components/schemas/sinkapi.Unmirrored'
-          description: Unmirrored is set if the sink had not mirrored all records when it was deleted.
+          description: Unmirrored is set if the lake lacks records.
     controlplane.ErrorResponse:
       description: ErrorResponse is the body of an error.
       type: object
@@ -5126,6 +5137,9 @@ components:
         enabled: {type: boolean}
         secretKeySet: {type: boolean}
         tenant: {description: the broker tenant's UUID, type: string}
+        unmirrored:
+          $ref: '#/components/schemas/sinkapi.Unmirrored'
+          description: Unmirrored is set if a PUT drops queues of which the lake lacks records.
         updatedAt: {type: string}
     controlplane.Status:
       description: Status says what a tenant or a cluster may do.
@@ -5554,7 +5568,10 @@ components:
       type: object
       required: [queues, queue, oldest]
       properties:
-        oldest: {description: 'the time of that record, in ISO 8601', type: string}
+        oldest:
+          description: timestamp of that record, in microseconds
+          type: integer
+          format: int64
         queue: {description: the queue with the oldest record, type: string}
         queues: {description: how many queues have such records, type: integer}
     sinkapi.UnregisterRequest:

@@ -2,10 +2,12 @@ package controlplane
 
 import (
 	"context"
+	"encoding/json"
 
 	"github.com/google/uuid"
 
 	"queen/internal/config"
+	"queen/internal/secret"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -50,7 +52,7 @@ func (tx *transaction) checkSinkName(tenant uuid.UUID, spec sinkapi.SinkSpec, st
 	if committed || current.Lake != spec.Lake || storedLake != spec.Lake {
 		return CodeConflict.Errorf("sink: the tenant's sink is named %q: keep that name, also for a new bucket or "+
 			"prefix; or DELETE the sink, and start one with a new name, a new prefix and start=earliest, because "+
-			"latest would skip what is not mirrored yet", current.Name)
+			"latest would skip what is not mirrored yet (retention does not wait in between)", current.Name)
 	}
 	return err
 }
@@ -59,26 +61,44 @@ func (tx *transaction) unregister(tenant uuid.UUID) error {
 	return tx.changeRegistrations(tenant, func(sinkapi.Registrations) sinkapi.Registrations { return nil })
 }
 
-// unmirrored describes the records that a cluster's sink has not mirrored, or returns nil. It reads
-// every queue of the tenant, which is too much work for a transaction.
-func (s *Store) unmirrored(ctx context.Context, ref string) (*sinkapi.Unmirrored, error) {
+// backlog describes the records that a change of a tenant's sink would leave out of the lake.
+type backlog struct {
+	unmirrored *sinkapi.Unmirrored // nil if there are none
+	// stuck is false for the usual lag of a sink that works. Such records are of the last minutes.
+	stuck bool
+}
+
+// findBacklog returns what a cluster's sink would leave behind with new settings, or with none if
+// settings is nil. It reads every queue of the tenant, which is too much work for a transaction.
+func (s *Store) findBacklog(ctx context.Context, ref string, settings json.RawMessage) (b backlog, _ error) {
 	if err := s.opts.Broker.CatchUp(ctx); err != nil {
-		return nil, err
+		return b, err
 	}
-	var tenant uuid.UUID
+	var c *ClusterInfo
+	var row *sinkRow
 	var registered sinkapi.Registrations
-	err := s.view(func(tx *transaction) error {
-		c, _, err := s.findSink(tx, ref)
-		if err == nil {
-			tenant = c.BrokerTenant
-			registered, err = tx.reader.Registrations(tenant)
+	err := s.view(func(tx *transaction) (err error) {
+		if c, row, err = s.findSink(tx, ref); err == nil {
+			registered, err = tx.reader.Registrations(c.BrokerTenant)
 		}
 		return err
 	})
-	if err != nil || len(registered) == 0 {
-		return nil, err
+	if err != nil || row == nil || len(registered) == 0 {
+		return b, err
 	}
-	return s.opts.Broker.State().Unmirrored(tenant, registered[0].Name, "")
+	var after sinkapi.Registration
+	if settings != nil {
+		cfg, err := s.opts.Sink.ForTenant(row.BrokerTenant, settings, secret.Mask)
+		if err != nil {
+			return b, nil //nolint:nilerr // putSink rejects the settings.
+		}
+		after = registered.Replace(cfg.Spec(), 0)[0]
+	}
+	st := s.opts.Broker.State()
+	if b.unmirrored, err = st.Unmirrored(c.BrokerTenant, registered[0], after); b.unmirrored != nil {
+		b.stuck = !row.Enabled || st.Now()-b.unmirrored.Oldest > registered[0].Wait
+	}
+	return b, err
 }
 
 // sinkOf returns the sink of a broker tenant, or nil.

@@ -40,13 +40,15 @@ type SinkResponse struct {
 	Config       json.RawMessage `json:"config"`
 	SecretKeySet bool            `json:"secretKeySet"`
 	UpdatedAt    string          `json:"updatedAt"`
+	// Unmirrored is set if a PUT drops queues of which the lake lacks records.
+	Unmirrored *sinkapi.Unmirrored `json:"unmirrored,omitempty"`
 }
 
 // DeleteSinkResponse is the response to DELETE clusters/{slug}/s3.
 type DeleteSinkResponse struct {
 	Cluster string `json:"cluster"`
 	Removed bool   `json:"removed"`
-	// Unmirrored is set if the sink had not mirrored all records when it was deleted.
+	// Unmirrored is set if the lake lacks records.
 	Unmirrored *sinkapi.Unmirrored `json:"unmirrored,omitempty"`
 }
 
@@ -252,6 +254,17 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	return row.response(c.Slug), sinks.put(tx, row)
 }
 
+// onlyFlag returns the value of the only query parameter that a route has.
+func (r *request) onlyFlag(name string) (bool, error) {
+	switch r.URL.RawQuery {
+	case "", name + "=false":
+		return false, nil
+	case name + "=true":
+		return true, nil
+	}
+	return false, CodeInvalid.Errorf("the only query parameter is %s, which is true or false", name)
+}
+
 func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	if err := h.store.checkRunsSinks(); err != nil {
 		return err
@@ -263,20 +276,32 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	if err := h.store.checkEndpoint(r.Context(), req); err != nil {
 		return err
 	}
+	abandon, err := r.onlyFlag("abandon")
+	if err != nil {
+		return err
+	}
+	left, err := h.store.findBacklog(r.Context(), r.ref, req.config)
+	if err != nil {
+		return err
+	}
 	var resp SinkResponse
 	err = h.store.create(r.Context(), func(tx *transaction) (err error) {
-		resp, err = h.store.putSink(tx, r.ref, req)
+		if resp, err = h.store.putSink(tx, r.ref, req); err == nil && left.stuck && !abandon {
+			return CodeConflict.Errorf("queues: %s, and the new settings drop these queues: let the sink catch up "+
+				"first; or leave the records out of the lake with ?abandon=true (in a command, --abandon)", left.unmirrored)
+		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
+	resp.Unmirrored = left.unmirrored
 	action := "kept"
 	if req.secretKey.Set() {
 		action = "set"
 	}
 	h.logChange(r).Str("cluster", resp.Cluster).Str("broker_tenant", resp.Tenant).Bool("enabled", resp.Enabled).
-		Str("secret", action).Msg("s3 sink set")
+		Str("secret", action).Any("unmirrored", left.unmirrored).Msg("s3 sink set")
 	return writeJSON(w, http.StatusOK, resp)
 }
 
@@ -300,7 +325,11 @@ func (h *handler) handleGetSink(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
-	unmirrored, err := h.store.unmirrored(r.Context(), r.ref)
+	dryRun, err := r.onlyFlag("dryRun")
+	if err != nil {
+		return err
+	}
+	left, err := h.store.findBacklog(r.Context(), r.ref, nil)
 	if err != nil {
 		return err
 	}
@@ -310,7 +339,10 @@ func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
 		if err != nil {
 			return err
 		}
-		resp = DeleteSinkResponse{Cluster: c.Slug, Removed: row != nil, Unmirrored: unmirrored}
+		resp = DeleteSinkResponse{Cluster: c.Slug, Removed: row != nil && !dryRun, Unmirrored: left.unmirrored}
+		if dryRun {
+			return nil
+		}
 		if resp.Removed {
 			sinks.delete(tx, row)
 		}
@@ -320,7 +352,7 @@ func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
 		return err
 	}
 	if resp.Removed {
-		h.logChange(r).Str("cluster", resp.Cluster).Any("unmirrored", unmirrored).Msg("s3 sink removed")
+		h.logChange(r).Str("cluster", resp.Cluster).Any("unmirrored", left.unmirrored).Msg("s3 sink removed")
 	}
 	return writeJSON(w, http.StatusOK, resp)
 }

@@ -208,13 +208,20 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 	f.control("GET", path, "").expect("404 s3_unset")
 }
 
-func TestDeletingASinkSaysWhatTheLakeLacks(t *testing.T) {
+func TestTenantLearnsWhatItsLakeLacksBeforeItStopsMirroring(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	key, _ := f.provision("acme")
-	const path = "clusters/acme/s3"
+	const path, unmirrored = "clusters/acme/s3", `"unmirrored":{"queues":1,"queue":"orders","oldest":1`
 	f.control("PUT", path, sinkBody(withSecret+`,"enabled":false`)).expect("200")
 	f.push(key).expect("201")
-	f.control("DELETE", path, "").expect("200", `"unmirrored":{"queues":1,"queue":"orders","oldest":"2`)
+	f.control("PUT", path, sinkBody(`,"enabled":false,"queues":"orders"`)).expect("200")
+	f.control("PUT", path, sinkBody(`,"queues":"other"`)).expect("409 conflict", "orders", "abandon=true")
+	f.control("GET", path, "").expect("200", `"queues":"orders"`)
+	f.control("PUT", path+"?abandon=true", sinkBody(`,"enabled":false,"queues":"other"`)).expect("200", unmirrored)
+
+	f.control("DELETE", path+"?dry_run=true", "").expect("400 invalid")
+	f.control("DELETE", path+"?dryRun=true", "").expect("200", `"removed":false`, unmirrored)
+	f.control("DELETE", path, "").expect("200", `"removed":true`, unmirrored)
 }
 
 func TestPurgeAndDelete(t *testing.T) {

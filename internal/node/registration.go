@@ -155,13 +155,17 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest
 	if err := n.broker.CatchUp(ctx); err != nil {
 		return err
 	}
-	unmirrored, err := n.broker.State().Unmirrored(uuid.MustParse(record.DefaultTenant), req.Sink, req.Queue)
+	registered := n.registrations()
+	before, _ := registered.Find(req.Sink)
+	registered, _ = registered.Remove(req.Sink, req.Queue)
+	after, _ := registered.Find(req.Sink)
+	unmirrored, err := n.broker.State().Unmirrored(uuid.MustParse(record.DefaultTenant), before, after)
 	if err != nil {
 		return err
 	}
 	if unmirrored != nil && !req.Abandon {
-		return api.RequestError(fmt.Sprintf("%s: to mirror them, run sink %q for these queues again; "+
-			"to leave them out of the lake, add --abandon", unmirrored, req.Sink))
+		return api.RequestError(fmt.Sprintf("%s: to mirror them, run sink %q for these queues again "+
+			"(with a new prefix if its lake was a mistake); to leave them out of the lake, add --abandon", unmirrored, req.Sink))
 	}
 	found, err := n.broker.UnregisterSink(ctx, record.DefaultTenant, req.Sink, req.Queue)
 	if err == nil && !found {

@@ -376,12 +376,12 @@ type UnregisterRequest struct {
 
 // Unmirrored describes the records that a lake lacks when a registration ends.
 type Unmirrored struct {
-	Queues int    `json:"queues"` // how many queues have such records
-	Queue  string `json:"queue"`  // the queue with the oldest record
-	Oldest string `json:"oldest"` // the time of that record, in ISO 8601
+	Queues int           `json:"queues"` // how many queues have such records
+	Queue  string        `json:"queue"`  // the queue with the oldest record
+	Oldest record.Micros `json:"oldest"` // timestamp of that record, in microseconds
 }
 
 func (u Unmirrored) String() string {
 	return fmt.Sprintf("the lake lacks records of %d queue(s), the oldest from %s in queue %.256q",
-		u.Queues, u.Oldest, u.Queue)
+		u.Queues, u.Oldest.ISO(), u.Queue)
 }
