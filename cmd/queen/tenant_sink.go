@@ -75,7 +75,7 @@ func newTenantSinkCommand(flags *controlFlags) *cobra.Command {
 		Example: "  queen tenant sink delete acme",
 		Args:    exactArgs(0, "TENANT"),
 	})
-	set.Flags().Bool("abandon", false, "drop queues even though a disabled or lagging sink has not mirrored them")
+	set.Flags().Bool("abandon", false, "drop queues even though the lake lacks records of them")
 	remove.Flags().Bool("abandon", false, "delete the sink even though the lake lacks records")
 	parent.AddCommand(flags.with(show, showSink), flags.with(set, setSink), flags.with(remove, deleteSink))
 	return parent
@@ -194,9 +194,7 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 	case !sink.SecretKeySet || settings["accessKey"] != oldAccessKey:
 		return usagef("a new sink or a new accessKey needs its secret key: add --secret-key-file")
 	}
-	if abandon, _ := cmd.Flags().GetBool("abandon"); abandon {
-		path += "?abandon=true"
-	}
+	path += "?abandon=" + cmd.Flag("abandon").Value.String()
 	if err := c.Call(ctx, http.MethodPut, path, settings, &sink); err != nil {
 		return err
 	}
@@ -210,7 +208,8 @@ func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 		return err
 	}
 	if abandon, _ := cmd.Flags().GetBool("abandon"); trial.Unmirrored != nil && !abandon {
-		return fmt.Errorf("%s: let the sink catch up, or add --abandon to leave them out of the lake", trial.Unmirrored)
+		return fmt.Errorf("%s: first stop the pushes (`queen tenant status %s push_blocked`) and let the enabled "+
+			"sink catch up; or add --abandon to leave the records out of the lake", trial.Unmirrored, args[0])
 	}
 	if err := confirm(ctx, cmd, fmt.Sprintf("delete the sink of tenant %q and its settings", args[0])); err != nil {
 		return err

@@ -2319,8 +2319,10 @@ paths:
       parameters:
         - name: abandon
           in: query
-          description: Drop queues even though a disabled or lagging sink has not mirrored all their records.
-          schema: {type: boolean, default: false}
+          description: >-
+            Whether to drop queues of which the lake lacks records. By default, only a sink that is
+            enabled and within its allowed lag does.
+          schema: {type: boolean}
       requestBody:
         required: true
         content:

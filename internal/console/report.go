@@ -119,7 +119,7 @@ func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 	if s.Bucket.Err != nil {
 		problems = append(problems, diagnose(s.Tenant, s.Bucket.Err))
 	}
-	if s.Health.Reason == status.ReasonMismatch {
+	if s.Health.Reason == status.ReasonMismatch && s.Tenant == record.DefaultTenant {
 		problems = append(problems, newProblem(CauseLakeMismatch, "%s", s.Error))
 	} else if s.Error != "" {
 		problems = append(problems, newProblem(CauseSinkSettings, "%s", s.Error))

@@ -8,7 +8,6 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/secret"
-	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -30,11 +29,14 @@ func (tx *transaction) changeRegistrations(
 	return err
 }
 
-// register adds the queues of spec to the tenant's registration. For a queue that was not covered
-// before, coverage begins at the timestamp since.
-func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, since record.Micros) error {
+// register adds the queues of spec to the tenant's registration. If replace is set, it also removes
+// all other queues.
+func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, replace bool) error {
 	return tx.changeRegistrations(tenant, func(rs sinkapi.Registrations) sinkapi.Registrations {
-		return rs.Add(spec, since)
+		if replace {
+			return rs.Replace(spec, tx.reader.SafeTime()+1)
+		}
+		return rs.Add(spec, tx.reader.SafeTime()+1)
 	})
 }
 

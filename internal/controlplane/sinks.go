@@ -134,6 +134,7 @@ func (s *Store) decrypt(envelope string) (secret.String, error) {
 
 // sinkRequest is the body of PUT clusters/{slug}/s3.
 type sinkRequest struct {
+	abandon   bool          // unregister the queues that config drops, without waiting for SinkStarted
 	secretKey secret.String // unset: keep the stored secret
 	enabled   bool
 	config    []byte // all other fields: compact JSON, sorted by name
@@ -232,7 +233,7 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 		}
 	case row.EncryptedSecret == "":
 		return resp, CodeInvalid.Errorf("secretKey is required, because cluster %s has no sink yet", c.Slug)
-	case row.Enabled == req.enabled && bytes.Equal(row.Config, req.config):
+	case row.Enabled == req.enabled && bytes.Equal(row.Config, req.config) && !req.abandon:
 		return row.response(c.Slug), nil
 	}
 	var storedLake string
@@ -246,7 +247,7 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	row.Config = req.config
 	row.UpdatedAt = max(tx.reader.SafeTime(), row.UpdatedAt+1)
 	row.CreatedAt = cmp.Or(row.CreatedAt, row.UpdatedAt)
-	if err := tx.register(c.BrokerTenant, cfg.Spec(), tx.reader.SafeTime()+1); errors.Is(err, state.ErrTooManyNames) {
+	if err := tx.register(c.BrokerTenant, cfg.Spec(), req.abandon); errors.Is(err, state.ErrTooManyNames) {
 		return resp, CodeInvalid.Errorf("queues: %v: use *", err)
 	} else if err != nil {
 		return resp, err
@@ -276,19 +277,21 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	if err := h.store.checkEndpoint(r.Context(), req); err != nil {
 		return err
 	}
-	abandon, err := r.onlyFlag("abandon")
-	if err != nil {
+	if req.abandon, err = r.onlyFlag("abandon"); err != nil {
 		return err
 	}
 	left, err := h.store.findBacklog(r.Context(), r.ref, req.config)
 	if err != nil {
 		return err
 	}
+	// The guide has no such parameter, and lets a working sink drop a queue.
+	refuse := left.unmirrored != nil && !req.abandon && (left.stuck || r.URL.Query().Has("abandon"))
 	var resp SinkResponse
 	err = h.store.create(r.Context(), func(tx *transaction) (err error) {
-		if resp, err = h.store.putSink(tx, r.ref, req); err == nil && left.stuck && !abandon {
-			return CodeConflict.Errorf("queues: %s, and the new settings drop these queues: let the sink catch up "+
-				"first; or leave the records out of the lake with ?abandon=true (in a command, --abandon)", left.unmirrored)
+		if resp, err = h.store.putSink(tx, r.ref, req); err == nil && refuse {
+			return CodeConflict.Errorf("queues: %s, and the new settings drop these queues: first stop their pushes "+
+				"and let the enabled sink catch up; or leave the records out of the lake with ?abandon=true "+
+				"(in a command, --abandon)", left.unmirrored)
 		}
 		return err
 	})

@@ -217,8 +217,13 @@ func TestTenantLearnsWhatItsLakeLacksBeforeItStopsMirroring(t *testing.T) {
 	f.control("PUT", path, sinkBody(`,"enabled":false,"queues":"orders"`)).expect("200")
 	f.control("PUT", path, sinkBody(`,"queues":"other"`)).expect("409 conflict", "orders", "abandon=true")
 	f.control("GET", path, "").expect("200", `"queues":"orders"`)
+	f.control("PUT", path, sinkBody("")).expect("200")
+	f.control("PUT", path+"?abandon=false", sinkBody(`,"queues":"other"`)).expect("409 conflict")
 	f.control("PUT", path+"?abandon=true", sinkBody(`,"enabled":false,"queues":"other"`)).expect("200", unmirrored)
+	f.control("PUT", path+"?abandon=false", sinkBody(`,"queues":"other"`)).expect("200")
 
+	f.control("PUT", path, sinkBody("")).expect("200")
+	f.push(key).expect("201")
 	f.control("DELETE", path+"?dry_run=true", "").expect("400 invalid")
 	f.control("DELETE", path+"?dryRun=true", "").expect("200", `"removed":false`, unmirrored)
 	f.control("DELETE", path, "").expect("200", `"removed":true`, unmirrored)
