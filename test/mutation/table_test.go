@@ -218,7 +218,7 @@ var table = []mutation{
 	{
 		invariant: set, description: "an open intent is not redone; its window is cut again, with another end",
 		file: "commit/ledger.go", from: "if in.K == l.pointer.K+1 {", to: "if in.K == l.pointer.K+2 {",
-		pkg: "internal/sink", test: "TestRedoKeepsTheIntent", wantMessage: "duplicated: record",
+		pkg: "internal/sink", test: "TestRedoKeepsTheIntent", wantMessage: "is in no manifest",
 	},
 	{
 		invariant: set, description: "bytes that were encoded ahead are sent although the listing has changed",
