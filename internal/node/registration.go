@@ -165,7 +165,8 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest
 	}
 	if unmirrored != nil && !req.Abandon {
 		return api.RequestError(fmt.Sprintf("%s: to mirror them, run sink %q for these queues again "+
-			"(with a new prefix if its lake was a mistake); to leave them out of the lake, add --abandon", unmirrored, req.Sink))
+			"(with a new prefix if its lake was a mistake); to leave them out of the lake, add --abandon",
+			unmirrored, req.Sink))
 	}
 	found, err := n.broker.UnregisterSink(ctx, record.DefaultTenant, req.Sink, req.Queue)
 	if err == nil && !found {
