@@ -206,6 +206,26 @@ func TestRemirrorStartsAtTheOldestRecordOnceTheSettingsSayEarliest(t *testing.T)
 	}
 }
 
+func TestRemirrorLeavesNoGapAfterTheOpenWindowOfAnotherSink(t *testing.T) {
+	f := newBindingFixture(t)
+	binding := f.mustBind("node-1", "s http://a queen")
+	other := f.mustBind("node-2", "other http://a other")
+	f.push(1)
+	must(t, f.write(other, "start", []byte(`{"start":"earliest","wait":0}`)))
+	f.open(other, 1)
+	_, err := f.b.UnregisterSink(t.Context(), f.tenant, "other", "")
+	must(t, err)
+	f.push(2)
+	f.commitWindow(binding, 3)
+	f.retainAfter(2 * time.Second)
+	f.push(4)
+	f.commitWindow(binding, 4)
+	resp, err := f.b.Remirror(t.Context(), f.tenant, sinkapi.RemirrorRequest{Queue: "q"})
+	if err != nil || resp.Again != 4 || resp.OnlyInLake != 3 {
+		t.Errorf("got %+v, %v, want 4 records again and 3 only in the lake", resp, err)
+	}
+}
+
 func TestOnlySettingsThatAreInUseSetTheWait(t *testing.T) {
 	f := newBindingFixture(t)
 	f.mustBind("node-1", "s http://a queen")

@@ -120,8 +120,13 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 	if progress.Open != (retention.Span{}) {
 		after.K++ // the window may have been uploaded, and no key may get two contents
 	}
-	if live := q.removed.Live(max(start.Position, q.config.Created), before.End); len(live) > 0 {
-		after.End = live[0].From
+	// Another sink's open window may keep older records, with removed ones after them. No manifest would
+	// list that gap as lost, so only the records after the last gap are mirrored again.
+	live := q.removed.Live(max(start.Position, q.config.Created), before.End)
+	for _, span := range slices.Backward(live) {
+		if span.To == after.End {
+			after.End = span.From
+		}
 	}
 	after.Series = after.NextSeries(registration.Location(), sinkapi.OriginRemirror)
 	return before, after, nil

@@ -24,6 +24,7 @@ var fixedSeeds = []uint64{
 	1, 3, 4, 5,
 	53, 94, 1796047441712697917, 1798272274690808945, // together, these plan every action of the operator
 	1798371188299897013, 1798371617181842012, 1798371617181842014, 1798371617181842015, 1798373866649767446,
+	1798375663225630355,
 }
 
 // TestSim simulates one cluster per seed. By default it runs fixedSeeds. It reads these variables:
