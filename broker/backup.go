@@ -155,7 +155,7 @@ func (b *Broker) verifyData(ctx context.Context, m *snapshot.Manifest) (err erro
 	}
 	return b.state.Read(func(r *state.Reader) error {
 		for _, id := range r.QueueIDs() {
-			if err := b.segments.Verify(ctx, id); err != nil {
+			if err := b.segments.Verify(ctx, id, r.Removed(id)); err != nil {
 				return err
 			}
 		}

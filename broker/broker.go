@@ -52,6 +52,8 @@ type Options struct {
 	// DiskReserve is the free space in bytes below which nothing new is stored; 0 means 512 MiB, or
 	// half of the disk if that is less.
 	DiskReserve int64
+	// EraseDeadline is how long a removed payload may stay on this node's disk; 0 means a day.
+	EraseDeadline time.Duration
 	// Fatal is called once, with an error after which only a restart is safe. The function must not
 	// wait for Close.
 	Fatal func(error)
@@ -168,6 +170,9 @@ func New(opts Options) (*Broker, error) {
 	if opts.SnapshotBytes == 0 {
 		b.opts.SnapshotBytes = defaultSnapshotBytes
 	}
+	if opts.EraseDeadline == 0 {
+		b.opts.EraseDeadline = defaultEraseDeadline
+	}
 	return b, nil
 }
 
@@ -224,6 +229,7 @@ func (b *Broker) open(ctx context.Context) error {
 	b.checkDiskSpace()
 	b.loops.Go(func() { b.flushLoop(loopCtx) })
 	b.loops.Go(func() { b.compactLoop(loopCtx) })
+	b.loops.Go(func() { b.erasureLoop(loopCtx) })
 	b.loops.Go(func() { b.retentionLoop(loopCtx) })
 	b.loops.Go(func() { b.sweepLoop(loopCtx) })
 	b.loops.Go(func() { b.timerLoop(loopCtx) })

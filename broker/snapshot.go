@@ -51,12 +51,15 @@ type snapshotState struct {
 	offeredIndex atomic.Uint64
 }
 
+// inTransfer reports whether a snapshot is being sent, or waits to be installed. The caller holds mu.
+func (s *snapshotState) inTransfer() bool { return s.sending.Load() > 0 || s.pendingIndex > 0 }
+
 // snapshotDue reports whether to take a snapshot now. The log since the last snapshot is measured
 // by the size of its files, so the decision survives a restart.
 func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
-	if b.snapshots.sending.Load() > 0 || b.snapshots.pendingIndex > 0 {
+	if b.snapshots.inTransfer() {
 		return false, nil
 	}
 	// While space is low, retry sooner: the raft log could fill the disk within the usual minute.
@@ -111,9 +114,23 @@ func (b *Broker) trySnapshot(tick bool) {
 func (b *Broker) takeSnapshot() error {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
-	if b.snapshots.sending.Load() > 0 || b.snapshots.pendingIndex > 0 { // may have changed since snapshotDue
+	if b.snapshots.inTransfer() { // may have changed since snapshotDue
 		return nil
 	}
+	if err := b.replaceSnapshot(); err != nil || b.snapshots.newest == nil {
+		return err
+	}
+	complete, err := b.node.Truncate(b.snapshots.newest.Applied)
+	if err == nil && !complete { // a lagging follower still needs the rest: retry later
+		b.snapshots.delayTicks = snapshotRetryTicks
+		b.snapshots.logHeld = true
+	}
+	return err
+}
+
+// replaceSnapshot takes a snapshot and removes the older ones. An empty state gets no snapshot. The
+// caller holds snapshots.mu.
+func (b *Broker) replaceSnapshot() error {
 	source := b.snapshotSource(b.snapshotsPath(), b.node.SnapshotMeta)
 	if b.snapshots.newest != nil {
 		source.Latest = b.snapshots.newest.Applied
@@ -129,9 +146,9 @@ func (b *Broker) takeSnapshot() error {
 		b.opts.Log.Info().Uint64("entry", m.Applied).Int("files", len(m.Files)).Msg("snapshot taken")
 	}
 	if b.snapshots.newest == nil {
-		return nil // the state is empty
+		return nil
 	}
-	return b.compactLog(b.snapshots.newest.Applied)
+	return snapshot.Prune(b.disk, b.snapshotsPath(), b.snapshots.newest.Applied)
 }
 
 // snapshotSource describes this node for a snapshot in the directory root.
@@ -144,18 +161,4 @@ func (b *Broker) snapshotSource(root string, meta func(uint64) (raftnode.Snapsho
 		Segments: b.segments,
 		Meta:     meta,
 	}
-}
-
-// compactLog removes the older snapshots and the part of the raft log that the snapshot at this
-// index replaces.
-func (b *Broker) compactLog(index uint64) error {
-	if err := snapshot.Prune(b.disk, filepath.Join(b.opts.Dir, snapshotsDir), index); err != nil {
-		return err
-	}
-	complete, err := b.node.Truncate(index)
-	if err == nil && !complete { // a lagging follower still needs the rest: retry later
-		b.snapshots.delayTicks = snapshotRetryTicks
-		b.snapshots.logHeld = true
-	}
-	return err
 }

@@ -38,6 +38,7 @@ var (
 	_ syncer                 = (*walStore)(nil)
 	_ sizer                  = (*walStore)(nil)
 	_ tailTruncater          = (*walStore)(nil)
+	_ rotator                = (*walStore)(nil)
 )
 
 // walStore is raft-wal plus a tailMarker, the file that records the last acknowledged index.
@@ -46,6 +47,7 @@ type walStore struct {
 	marker      *tailMarker
 	remover     *remover
 	sealedBytes atomic.Int64 // total size of the full (sealed) files
+	rotationDue atomic.Bool  // see Rotate
 }
 
 // OpenDisk opens the log in a directory on disk, and creates the directory if it is missing (its
@@ -75,9 +77,10 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 		MetaStore: repairingMetaStore{MetaStore: meta, files: files, marker: m},
 		bytes:     &s.sealedBytes,
 	}
+	filer := rotatingFiler{SegmentFiler: segment.NewFiler(dir, s.remover), due: &s.rotationDue}
 	w, err := catchPanic(func() (*wal.WAL, error) {
 		return wal.Open(dir, wal.WithLogger(NewLogger(log, nil).Named("wal")), wal.WithSegmentSize(fileBytes),
-			wal.WithSegmentFiler(segment.NewFiler(dir, s.remover)), wal.WithMetaStore(meta))
+			wal.WithSegmentFiler(filer), wal.WithMetaStore(meta))
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open raft log %s: %w", dir, err), meta.Close(), m.close())

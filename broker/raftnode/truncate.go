@@ -92,3 +92,6 @@ func (n *Node) truncationLimit(index uint64) uint64 {
 // LogBytes returns the size of the full (sealed) log files. A snapshot could free that much space,
 // give or take one file. The result is 0 if the store does not know its size.
 func (n *Node) LogBytes() int64 { return n.raftLog.Size() }
+
+// RotateLog makes the log begin a new file soon (raftlog.Log.Rotate).
+func (n *Node) RotateLog() { n.raftLog.Rotate() }

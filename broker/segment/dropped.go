@@ -46,9 +46,8 @@ type Removal struct {
 	Segments []uint32 // nil means the queue's whole directory
 }
 
-// Drop removes segments from a queue's log: new Views do not show them. If the segment that
-// receives appends is dropped, it gets no index file, and the next append starts a new segment.
-// Drop must not run concurrently with Append. The files stay until Remove.
+// Drop removes sealed segments from a queue's log: new Views do not show them. Drop must not run
+// concurrently with Append or Seal. The files stay until Remove.
 func (s *Store) Drop(queue record.QueueID, segs []uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,15 +59,6 @@ func (s *Store) Drop(queue record.QueueID, segs []uint32) {
 	q.sealed = slices.DeleteFunc(slices.Clone(q.sealed), func(x *sealedSegment) bool {
 		return slices.Contains(segs, x.seg)
 	})
-	if q.open && slices.Contains(segs, q.tail.Seg) {
-		if q.file != nil {
-			q.file.sealed = true
-		}
-		q.open = false
-		q.entries = nil
-		q.sorted = nil
-		q.file = nil
-	}
 }
 
 // Detach removes a deleted queue from the store. The caller has made sure that no state on disk

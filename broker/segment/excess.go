@@ -6,9 +6,19 @@ import (
 	"queen/stages/record"
 )
 
-// Retention by size has to remove the same appends on every node, but the nodes' files differ: each
-// node seals and drops segments at its own times. Only the frames themselves are the same. So the
-// size of an append is the length of its frame plus its index entry, and file headers do not count.
+// Retention by size has to remove the same appends on every node, but each node drops segments at
+// its own times. So the size of an append is the length of its frame plus its index entry, and file
+// headers do not count.
+
+// AppendSize returns the size of the append at a position.
+func AppendSize(ref record.Ref) int64 { return int64(ref.Len) + entryLen }
+
+// AppendsSize returns the total size of the appends with TS >= from. It reads at most one chunk of
+// an index file.
+func (v View) AppendsSize(from record.Micros) (int64, error) {
+	older, _, err := v.findLast(func(ts record.Micros, _ int64) bool { return ts < from })
+	return v.Size() + v.IndexSize() - int64(v.NumSegments())*segmentHeaderLen - older.end, err
+}
 
 // ExcessBelow returns the timestamp below which appends must be removed, so that the remaining
 // appends with from <= TS <= through take at most limit bytes. The appends with the newest

@@ -17,8 +17,8 @@ import (
 	"queen/stages/record"
 )
 
-// A sealed segment is full and has an index file. The open segment still receives appends. The tail
-// is the position at which a queue's log ends.
+// A sealed segment is complete and has an index file. The open segment still receives appends. The
+// tail is the position at which a queue's log ends.
 
 // writeCategory is the category under which a vfs counts the writes of this package.
 const writeCategory vfs.DiskWriteCategory = "queen-segment"

@@ -9,8 +9,8 @@ import (
 	"queen/stages/record"
 )
 
-// A frame is one append as a segment file stores it: a header and the records. A full segment is
-// sealed, and gets an index file with two lists:
+// A frame is one append as a segment file stores it: a header and the records. A sealed segment
+// has an index file with two lists:
 //   - The entries describe the frames, in file order. A chunk is chunkEntries consecutive entries.
 //   - The positions are the numbers of the entries, sorted by (partition, offset). A run is
 //     runEntries consecutive positions.

@@ -23,12 +23,12 @@ type LinkedFile struct {
 // skipped. The caller must have synced everything up to the tail, and must sync the directory
 // afterwards.
 //
-// Link may run concurrently with Append. Bytes before the tail never change, and bytes after the
-// tail are truncated when the links are used (Attach, Reconcile).
+// Link may run concurrently with Append. Live appends before the tail never change, and bytes after
+// the tail are truncated when the links are used (Attach, Reconcile).
 //
 // Index files can be rebuilt, so a missing index is left out. The last segment's index is also left
-// out if tail.Len is less than SealBytes. Later appends may have sealed that segment and written an
-// index, but that index covers appends after the tail, and may not be durable.
+// out if the tail is open. That segment may have been sealed since, but its index may then cover
+// appends after the tail, and may not be durable.
 func (s *Store) Link(queue record.QueueID, tail Tail, dropped DroppedSet, linkDir string) ([]LinkedFile, error) {
 	var links []LinkedFile
 	dir := s.queueDir(queue)
@@ -49,7 +49,7 @@ func (s *Store) Link(queue record.QueueID, tail Tail, dropped DroppedSet, linkDi
 			return nil, err
 		}
 		links = append(links, LinkedFile{Name: name, Length: length})
-		if seg == tail.Seg && tail.Len < s.opts.SealBytes {
+		if seg == tail.Seg && !tail.Sealed {
 			break
 		}
 		index, err := s.linkIndex(queue, dir, seg, linkDir)

@@ -26,12 +26,12 @@ func TestLinksRestoreLogUpToTail(t *testing.T) {
 			}
 		}
 	}
-	for grow(60); !s.queues[7].open; {
+	for grow(60); !s.queues[7].tail.IsOpen(); {
 		grow(1)
 	}
 	tail := s.View(7).Tail()
 	want, err := collectHeaders(s.View(7).Headers(0, maxMicros))
-	if err != nil || tail.Seg < 3 || !s.queues[7].open {
+	if err != nil || tail.Seg < 3 || !s.queues[7].tail.IsOpen() {
 		t.Fatal(tail, err)
 	}
 	grow(1 + 25) // fill the last segment, so that it gets an index after the tail

@@ -17,7 +17,7 @@ import (
 
 // A frame is one append as a segment file stores it: a header and the records. The tail is the
 // position at which a queue's log ends. The replicated state stores each tail. A sealed segment is
-// full and has an index file. The open segment still receives appends.
+// complete and has an index file. The open segment still receives appends.
 
 // queueRecovery recovers one queue at startup. Attach verifies everything up to the tail without
 // modifying the disk. Reconcile makes the changes below, once the caller knows that the raft log
@@ -218,7 +218,6 @@ type loadedSegment struct {
 func (r *queueRecovery) addSegment(loaded loadedSegment) {
 	r.log.lastTS = loaded.lastTS
 	if loaded.sealed == nil {
-		r.log.open = true
 		r.log.entries = loaded.entries
 		r.log.maxWeight = max(r.log.maxWeight, maxWeight(loaded.entries))
 		r.log.sorted = sortBlocks(nil, loaded.entries)
@@ -244,7 +243,7 @@ func (r *queueRecovery) loadSegment(seg uint32) (loadedSegment, error) {
 	if !ok || size < minSize {
 		return loadedSegment{}, &ShortError{File: r.path(segmentName(seg)), Wanted: minSize, Found: size}
 	}
-	if seg < r.tail.Seg || r.tail.Len >= r.store.opts.SealBytes {
+	if seg < r.tail.Seg || r.tail.Sealed {
 		return r.loadSealed(seg, size)
 	}
 	return r.loadOpen(seg)

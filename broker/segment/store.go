@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/broker/retention"
 	"queen/internal/durable"
 	"queen/internal/fdlimit"
 	"queen/stages/record"
@@ -17,9 +18,8 @@ import (
 type Options struct {
 	FS  vfs.FS
 	Dir string // holds one directory per queue; Reconcile creates it if missing
-	// SealBytes is the size at which a segment is sealed: the segment gets an index file, and
-	// appends go to a new open segment. 0 means DefaultSealBytes. The size may change between
-	// restarts.
+	// SealBytes is the size at which Append seals a segment (see Seal). 0 means DefaultSealBytes.
+	// Only tests set it, to the same value on all nodes.
 	SealBytes  int64
 	Generation uint32 // part of every record.Ref; must change with each startup, restore and rewrite
 }
@@ -27,9 +27,13 @@ type Options struct {
 // Tail is the end of a queue's log: the number of the last segment and the length of its file in
 // bytes. The zero Tail is an empty log.
 type Tail struct {
-	Seg uint32
-	Len int64
+	Seg    uint32
+	Len    int64
+	Sealed bool // the next append begins a new segment
 }
+
+// IsOpen reports whether the log has a segment that accepts appends.
+func (t Tail) IsOpen() bool { return t.Seg > 0 && !t.Sealed }
 
 // Frame is one append to be stored. Body is a record block (AppendMessage) with Count records.
 type Frame struct {
@@ -67,10 +71,11 @@ func corruptionError(file string, off int64, cause error) error {
 
 // Store holds the segment logs of all queues of one node.
 //
-// One goroutine, the writer, belongs to the state machine and calls Attach, Reconcile and Append.
-// Sync, View, Bodies and all methods of a View may run concurrently on any goroutine. mu guards
-// what the writer shares with the other goroutines: the map of queues, and the fields of each log
-// that View copies. The writer reads these fields without mu, because only the writer changes them.
+// One goroutine, the writer, belongs to the state machine and calls Attach, Reconcile, Append and
+// Seal. Sync, View, Bodies and all methods of a View may run concurrently on any goroutine. mu
+// guards what the writer shares with the other goroutines: the map of queues, and the fields of each
+// log that View copies. The writer reads these fields without mu, because only the writer changes
+// them.
 //
 //	Append: encode frames -> one WriteAt -> mark dirty -> publish under mu -> seal when full
 //	Sync:   take the dirty lists under mu -> fsync files, then directories -> close sealed files
@@ -110,13 +115,15 @@ type queueLog struct {
 	dirExists bool
 	sealed    []*sealedSegment // all sealed segments except the dropped ones
 	dropped   DroppedSet
-	open      bool   // segment tail.Seg accepts appends
 	entries   []byte // index of the open segment: entryLen bytes per frame, in file order
 	sorted    [][]uint32
 	lastTS    record.Micros // timestamp of the last frame, or record.Beginning if there is none
 	maxWeight int32         // see View.MaxWeight
 	tail      Tail
 	file      *appendFile // the open segment's file; nil until the first append
+
+	erasing retention.Removed // the argument of the last Erase
+	erased  retention.Removed // the argument of the last Erase that succeeded; only used by Erase
 }
 
 // Open returns a Store without accessing the disk. Call Attach for each queue and then Reconcile
@@ -168,7 +175,7 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	tail := q.tail
 	entries := q.entries
 	buf := s.buf[:0]
-	if !q.open {
+	if !tail.IsOpen() {
 		tail = Tail{Seg: q.tail.Seg + 1}
 		entries = nil
 		buf = appendSegmentHeader(buf, queue, tail.Seg)
@@ -205,7 +212,6 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	sorted := sortBlocks(q.sortedFor(tail.Seg), entries)
 	s.mu.Lock()
 	s.queues[queue] = q
-	q.open = true
 	q.maxWeight = max(q.maxWeight, maxWeight(entries[len(entries)-len(frames)*entryLen:]))
 	q.entries = entries
 	q.sorted = sorted
@@ -213,11 +219,9 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	q.lastTS = frames[len(frames)-1].TS
 	s.mu.Unlock()
 	if tail.Len >= s.opts.SealBytes {
-		if err := s.seal(q); err != nil {
-			return nil, Tail{}, s.fail(err)
-		}
+		tail, err = s.Seal(queue)
 	}
-	return refs, tail, nil
+	return refs, tail, err
 }
 
 // maxPooledBuffer is the size of the largest read or write buffer that is kept for reuse.
@@ -261,13 +265,17 @@ func (q *queueLog) validateFrames(frames []Frame) error {
 	return nil
 }
 
-// seal writes the index of the open segment and marks the segment as sealed.
-func (s *Store) seal(q *queueLog) error {
-	positions := sortedPositions(q.entries)
-	index := encodeIndex(q.id, q.tail.Seg, q.entries, positions)
+// Seal ends the open segment of a queue, and returns the new tail. The segment gets an index file,
+// and the next append begins a new segment. The queue must have an open segment. An error is
+// permanent, as in Append.
+func (s *Store) Seal(queue record.QueueID) (Tail, error) {
+	s.mu.Lock()
+	q := s.queues[queue]
+	s.mu.Unlock()
+	index := encodeIndex(q.id, q.tail.Seg, q.entries, sortedPositions(q.entries))
 	sealed := newSealedSegment(q.tail.Seg, index)
 	if err := s.writeIndex(q, q.tail.Seg, index); err != nil {
-		return err
+		return Tail{}, s.fail(err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -275,11 +283,11 @@ func (s *Store) seal(q *queueLog) error {
 		q.file.sealed = true
 	}
 	q.sealed = append(q.sealed, sealed)
-	q.open = false
+	q.tail.Sealed = true
 	q.entries = nil
 	q.sorted = nil
 	q.file = nil
-	return nil
+	return q.tail, nil
 }
 
 // checkUsable returns an error if the store is closed or has failed. The caller holds mu.

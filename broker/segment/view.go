@@ -15,8 +15,8 @@ import (
 )
 
 // A frame is one append as a segment file stores it: a header and the records. A sealed segment is
-// full and has an index file. The open segment still receives appends. An index entry describes one
-// frame, including where the frame is in the file. Index files are verified in chunks of 32
+// complete and has an index file. The open segment still receives appends. An index entry describes
+// one frame, including where the frame is in the file. Index files are verified in chunks of 32
 // entries.
 
 // View is a snapshot of a queue's log. It is a value, and does not change while the log grows. Many
@@ -43,6 +43,15 @@ func (v View) MaxWeight() int32 { return v.weight }
 
 // Tail returns the end of the view.
 func (v View) Tail() Tail { return v.tail }
+
+// OpenSegment returns the number of appends in the open segment, and the timestamp of the first.
+// Both are 0 if there is no open segment.
+func (v View) OpenSegment() (appends int, since record.Micros) {
+	if len(v.entries) == 0 {
+		return 0, 0
+	}
+	return len(v.entries) / entryLen, entryTS(v.entries)
+}
 
 // NumSegments returns the number of segments in the view. Dropped segments do not count, so the
 // result may be lower than the number of the last segment.
@@ -344,20 +353,15 @@ func (v View) scanRange(from, before record.Micros, fn func(seg uint32, entries 
 	return err
 }
 
-// DeadSegments returns the segments that end at or before the position below, and hold no append
-// that is still needed. The callback live gets the first and the last timestamp of a segment, and
-// reports whether anything between them is still needed. The open segment is included only if the
-// whole segment lies below the position.
+// DeadSegments returns the sealed segments that end at or before the position below, and hold no
+// append that is still needed. The callback live gets the first and the last timestamp of a segment,
+// and reports whether anything between them is still needed.
 func (v View) DeadSegments(below Tail, live func(first, last record.Micros) bool) (segs []uint32) {
 	for _, sealed := range v.sealed {
 		if (sealed.seg < below.Seg || (sealed.seg == below.Seg && sealed.size <= below.Len)) &&
 			!live(sealed.firstTS, sealed.lastTS) {
 			segs = append(segs, sealed.seg)
 		}
-	}
-	if n := len(v.entries) / entryLen; n > 0 && below == v.tail &&
-		!live(entryTS(v.entries), entryTS(entryAt(v.entries, n-1))) {
-		segs = append(segs, v.tail.Seg)
 	}
 	return segs
 }

@@ -288,9 +288,15 @@ func TestAddressesGoWithTheirRecords(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for id := range record.QueueID(3) {
-			storage.Records -= n.segments.View(id).Size() + n.segments.View(id).IndexSize()
-		}
+		n.read(func(r *state.Reader) {
+			for _, id := range r.QueueIDs() {
+				size, err := r.Segments(id).AppendsSize(r.Removed(id).Below)
+				if err != nil {
+					t.Error(err)
+				}
+				storage.Records -= size
+			}
+		})
 		return storage.Records
 	}
 

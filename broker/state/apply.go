@@ -106,6 +106,9 @@ func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	if err := tx.appendFrames(); err != nil {
 		return nil, err
 	}
+	if err := tx.sealSegments(); err != nil {
+		return nil, err
+	}
 	if err := tx.storeIDs(); err != nil {
 		return nil, err
 	}

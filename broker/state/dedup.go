@@ -21,8 +21,8 @@ import (
 // index. There are three cases:
 //
 //   - The IDs of one queue are moved to pebble at the end of a raft entry that begins a new bucket
-//     (one hour of IDs) for the queue, or that removes the queue's last record. The frames that
-//     hold the IDs may then be deleted (reclaim.go).
+//     (one hour of IDs) for the queue, or that may have removed a frame after the marker. So
+//     startup needs no removed frame, and such frames may be deleted or erased.
 //   - The IDs of one queue are discarded by a retain command that finds them all expired.
 //   - The IDs of all queues are moved at the end of a raft entry that exceeds a limit: more than
 //     maxRecent IDs in memory, or more than maxRecentBytes of frames to read at startup.
@@ -35,12 +35,13 @@ const (
 
 // dedupMarker records which transaction IDs of a queue are in pebble.
 type dedupMarker struct {
-	below  segment.Tail // the IDs of all frames below this position are in pebble
-	stored uint64       // how many of these IDs are in the newest bucket
+	below  segment.Tail  // the IDs of all frames below this position are in pebble
+	last   record.Micros // timestamp of the last of these frames
+	stored uint64        // how many of these IDs are in the newest bucket
 }
 
 func (p dedupMarker) append() []byte {
-	return binary.BigEndian.AppendUint64(appendPosition(p.below), p.stored)
+	return binary.BigEndian.AppendUint64(appendTail(p.below, p.last), p.stored)
 }
 
 func decodeDedupMarker(value []byte) (p dedupMarker, err error) {
@@ -48,7 +49,7 @@ func decodeDedupMarker(value []byte) (p dedupMarker, err error) {
 	if err != nil {
 		return p, err
 	}
-	p = dedupMarker{below: segment.Tail{Seg: r.U32(), Len: r.I64()}, stored: r.U64()}
+	p = dedupMarker{below: readTail(r), last: record.Micros(r.I64()), stored: r.U64()}
 	return p, r.End()
 }
 
@@ -111,7 +112,9 @@ func (tx *transaction) storeIDs() error {
 		return nil
 	}
 	for _, q := range tx.touched {
-		if _, newBucket := q.ids.Pending(); (newBucket || q.fullyRemoved()) && s.queues[q.config.ID] == q {
+		_, newBucket := q.ids.Pending()
+		markerPassed := q.removed.Below > q.dedupMarker.last+1
+		if (newBucket || markerPassed) && s.queues[q.config.ID] == q {
 			if err := tx.storeQueueIDs(q); err != nil {
 				return err
 			}
@@ -134,7 +137,7 @@ func (tx *transaction) storeQueueIDs(q *queue) error {
 	}
 	tx.s.recentBytes -= q.recentBytes
 	q.recentBytes = 0
-	q.dedupMarker = dedupMarker{below: q.tail, stored: q.ids.StoredCount()}
+	q.dedupMarker = dedupMarker{below: q.tail, last: q.last, stored: q.ids.StoredCount()}
 	return tx.set(queueKey(tableIDs, q.config.ID), q.dedupMarker.append())
 }
 

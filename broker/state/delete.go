@@ -147,6 +147,7 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	s.dirty = slices.DeleteFunc(s.dirty, isPurged)
 	s.unstored = slices.DeleteFunc(s.unstored, isPurged)
 	s.recentBytes -= q.recentBytes
+	s.openAppends -= q.openAppends
 	for _, partition := range q.partitionIDs {
 		s.owners.remove(partition)
 	}

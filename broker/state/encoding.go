@@ -36,6 +36,7 @@ const (
 	tableLost            = 'L'
 	tableTimerCount      = 'a'
 	tablePauses          = 'b'
+	tableErasure         = 'e'
 
 	formatVersion = 1
 
@@ -188,7 +189,7 @@ func decodeTail(value []byte) (t segment.Tail, last record.Micros, err error) {
 	if err != nil {
 		return t, 0, err
 	}
-	t = segment.Tail{Seg: r.U32(), Len: r.I64()}
+	t = readTail(r)
 	last = record.Micros(r.I64())
 	return t, last, r.End()
 }
@@ -196,7 +197,12 @@ func decodeTail(value []byte) (t segment.Tail, last record.Micros, err error) {
 // appendPosition encodes the version byte and a position in a queue's log.
 func appendPosition(t segment.Tail) []byte {
 	b := binary.BigEndian.AppendUint32([]byte{formatVersion}, t.Seg)
-	return binary.BigEndian.AppendUint64(b, uint64(t.Len))
+	return wire.AppendBool(binary.BigEndian.AppendUint64(b, uint64(t.Len)), t.Sealed)
+}
+
+// readTail reads what appendPosition has written after the version byte.
+func readTail(r *wire.Reader) segment.Tail {
+	return segment.Tail{Seg: r.U32(), Len: r.I64(), Sealed: r.Bool()}
 }
 
 // headsMarker records how up to date the stored partition entries (the heads) of a queue are. The

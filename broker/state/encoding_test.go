@@ -23,6 +23,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 		Options: PushDefaults(),
 	}
 	p := Partition{ID: 8, Name: "p", Created: 1, Next: 2, Start: 0, Last: 3}
+	open, sealed := segment.Tail{Seg: 1, Len: 2}, segment.Tail{Seg: 1, Len: 2, Sealed: true}
 	u64 := func(b byte) string { return strings.Repeat("00", 7) + hex.EncodeToString([]byte{b}) }
 	for name, tc := range map[string]struct {
 		got  []byte
@@ -34,8 +35,8 @@ func TestEncodingMatchesSpec(t *testing.T) {
 		"queue": {q.append(nil), "01" + "01" + strings.Repeat("00", 15) + "03612e62" + "0161" + "0162" + u64(2) +
 			u64(3) + "010101" + u64(60)},
 		"partition": {p.append(nil), "01" + "0170" + u64(1) + u64(2) + u64(0) + u64(3)},
-		"tail":      {appendTail(segment.Tail{Seg: 1, Len: 2}, 3), "01" + "00000001" + u64(2) + u64(3)},
-		"heads":     {headsMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(), "01" + "00000001" + u64(2) + u64(3)},
+		"tail":      {appendTail(sealed, 3), "01" + "00000001" + u64(2) + "01" + u64(3)},
+		"heads":     {headsMarker{open, 3}.append(), "01" + "00000001" + u64(2) + "00" + u64(3)},
 		"removed":   {appendRemoved(exampleRemoved()), "01" + u64(90) + "02" + u64(10) + u64(20) + u64(30) + u64(90)},
 		"hidden":    {appendHidden(exampleHolds()), "01" + "01" + "046c616b65" + u64(3) + u64(9)},
 		"dropped": {appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
@@ -43,7 +44,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 		"lost": {exampleLost().append(), "01" + "0170" + u64(3) + u64(9)},
 		"lost key": {exampleLost().key(lostPrefix(sinkID{tenant: [16]byte{1}, name: "lake"}, "a/b")),
 			"4c01" + strings.Repeat("00", 15) + "046c616b65" + "000561253246" + "62" + u64(4) + u64(5)},
-		"ids up to": {dedupMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(), "01" + "00000001" + u64(2) + u64(3)},
+		"ids up to": {dedupMarker{sealed, 3, 4}.append(), "01" + "00000001" + u64(2) + "01" + u64(3) + u64(4)},
 		"id":        {appendID(5), "01" + u64(5)},
 		"keys": {
 			append(append(append(queueNameKey([16]byte{1}, "n"), partitionKey(2, 3)...), partitionNameKey(2, "n")...),
@@ -64,11 +65,11 @@ func TestEncodingMatchesSpec(t *testing.T) {
 	if got, err := decodePartition(8, p.append(nil)); got != p || err != nil {
 		t.Errorf("%+v, %v", got, err)
 	}
-	tail, last, err := decodeTail(appendTail(segment.Tail{Seg: 1, Len: 2}, 3))
-	if tail != (segment.Tail{Seg: 1, Len: 2}) || last != 3 || err != nil {
+	tail, last, err := decodeTail(appendTail(sealed, 3))
+	if tail != sealed || last != 3 || err != nil {
 		t.Errorf("%+v %d %v", tail, last, err)
 	}
-	marker := dedupMarker{tail, 3}
+	marker := dedupMarker{tail, 3, 4}
 	if got, err := decodeDedupMarker(marker.append()); got != marker || err != nil {
 		t.Errorf("%+v %v", got, err)
 	}

@@ -45,6 +45,9 @@ const MaxNamedLosses = maxNamedLosses
 // SetMaxRecent overrides maxRecent and maxRecentBytes.
 func (s *State) SetMaxRecent(ids int, bytes int64) { s.maxRecent, s.maxRecentBytes = ids, bytes }
 
+// SetMaxOpenAppends lowers the limit on the appends in open segments.
+func (s *State) SetMaxOpenAppends(n int) { s.maxOpenAppends = n }
+
 // FlushDB flushes only pebble. It imitates the flush that pebble starts when a memtable is full.
 func (s *State) FlushDB() error { return s.flushDB() }
 

@@ -26,7 +26,7 @@ func FuzzEntries(f *testing.F) {
 		headsMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
 		appendRemoved(exampleRemoved()), appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
 		appendHidden(exampleHolds()), exampleLost().append(),
-		dedupMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
+		dedupMarker{segment.Tail{Seg: 1, Len: 2}, 3, 4}.append(),
 	} {
 		f.Add(byte(kind), value)
 		f.Add(byte(kind), append([]byte{2}, value[1:]...))

@@ -78,6 +78,7 @@ func Load(opts Options) (*State, error) {
 		maxRecent:      maxRecent,
 		maxRecentBytes: maxRecentBytes,
 		maxStartupIDs:  maxStartupIDs,
+		maxOpenAppends: maxOpenAppends,
 		tenants:        make(map[[16]byte]*tenant),
 		queues:         make(map[record.QueueID]*queue),
 		owners:         make(ownerTable),
@@ -330,6 +331,10 @@ func (s *State) loadLogs() error {
 		if err := s.recoverHeads(q); err != nil {
 			return fmt.Errorf("queue %d: %w", id, err)
 		}
+		if err := s.measureLive(q); err != nil {
+			return fmt.Errorf("queue %d: %w", id, err)
+		}
+		s.measureOpen(q)
 		if q.removed.Below > 0 {
 			s.markReclaimable(q)
 		}

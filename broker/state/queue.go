@@ -33,6 +33,9 @@ type queue struct {
 	last          record.Micros // timestamp of the newest append
 	pushed        int64         // records appended since this process loaded the queue
 	tail          segment.Tail  // where the queue's segment files end
+	openAppends   int           // appends in the open segment
+	openSince     record.Micros // timestamp of the first of these appends
+	liveBytes     int64         // size of the appends from the oldest live one on (segment.AppendSize)
 	heads         headsMarker   // how much of the log the stored partition entries include
 	dirty         []*partition  // partitions whose partition entry is out of date
 	inDirtyList   bool          // the queue is in State.dirty
@@ -123,9 +126,6 @@ func (q *queue) partitionByID(id record.PartitionID) *partition {
 	}
 	return nil
 }
-
-// fullyRemoved reports whether no record of a queue is left, neither for readers nor for sinks.
-func (q *queue) fullyRemoved() bool { return q.last < q.removed.Below && len(q.removed.Kept) == 0 }
 
 // findQueue returns a queue by name, or nil.
 func (s *State) findQueue(tenant [16]byte, name string) *queue {

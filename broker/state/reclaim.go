@@ -10,9 +10,9 @@ import (
 )
 
 // File removal. The replicated state determines which records are removed, and each node deletes
-// its files later, independently. A segment may be deleted once it has no live records and startup
-// would not read it. Startup reads a segment only to update stale partition entries (the heads), or
-// to restore transaction IDs that are not in pebble yet.
+// its files later, independently. A sealed segment may be deleted once it has no live records and
+// startup would not read it. Startup reads removed appends only to update stale partition entries
+// (the heads).
 //
 // Each queue stores a dropped set, which lists the segments that may be deleted. Removal has two
 // steps:
@@ -25,8 +25,9 @@ import (
 // all earlier writes durable, including the writes that made the segments unnecessary.
 //
 // Only whole segments are deleted, so a segment with some live records keeps its removed records
-// too. Such segments are few, because removed data is contiguous. There is at most one at each end
-// of the removed data, and one at each end of an open window.
+// too, until they are erased (erasure.go). Such segments are few, because removed data is
+// contiguous. There is at most one at each end of the removed data, and one at each end of an open
+// window.
 
 // markReclaimable notes that a queue may have files to delete.
 func (s *State) markReclaimable(q *queue) {
@@ -108,16 +109,9 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 // deadSegments returns the segments that can be deleted now. more reports whether other segments
 // have no live records either, but must stay because startup would still read them.
 func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
-	below := q.heads.below
-	if n, _ := q.ids.Pending(); n > 0 {
-		ids := q.dedupMarker.below
-		if ids.Seg < below.Seg || (ids.Seg == below.Seg && ids.Len < below.Len) {
-			below = ids
-		}
-	}
 	live := func(first, last record.Micros) bool { return len(q.removed.Live(first, last+1)) > 0 }
 	all := v.DeadSegments(q.tail, live)
-	segs = v.DeadSegments(below, func(first, last record.Micros) bool {
+	segs = v.DeadSegments(q.heads.below, func(first, last record.Micros) bool {
 		return last >= q.heads.removed || live(first, last)
 	})
 	return segs, len(segs) < len(all)

@@ -153,6 +153,9 @@ func (tx *transaction) removeRecords(q *queue, plan removalPlan) error {
 	if q.hidden && len(q.removed.Kept) == 0 {
 		return tx.purgeQueue(q)
 	}
+	if err := tx.s.measureLive(q); err != nil {
+		return err
+	}
 	tx.s.markQueueDirty(q)
 	tx.s.markReclaimable(q)
 	tx.touched = append(tx.touched, q)

@@ -14,7 +14,7 @@ import (
 //
 // The scan omits data that differs between nodes:
 //   - the lists of dropped segments;
-//   - the file positions in tableTail and tableIDs;
+//   - the time of the last erasure;
 //   - tableHeads, which says how up to date the stored partition entries are;
 //   - older copies of a repeated transaction ID.
 //
@@ -29,9 +29,7 @@ func (s *State) ScanReplicated(fn func(key, value []byte)) (applied uint64, err 
 				heads = heads[1:]
 			}
 			switch key[0] {
-			case tableDropped, tableHeads, tablePartition:
-			case tableTail, tableIDs:
-				fn(key, value[positionBytes:])
+			case tableDropped, tableHeads, tablePartition, tableErasure:
 			default:
 				fn(key, dedup.Canonical(key, value))
 			}
@@ -44,9 +42,6 @@ func (s *State) ScanReplicated(fn func(key, value []byte)) (applied uint64, err 
 	})
 	return applied, err
 }
-
-// positionBytes is the length of an entry's version byte and log position.
-const positionBytes = 1 + 4 + 8
 
 type keyValue struct{ key, value []byte }
 

@@ -8,10 +8,8 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
-	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -188,22 +186,10 @@ func sizeWorkload(seed uint64, n int) [][]byte {
 	return entries
 }
 
-// One node keeps everything in one segment. The other has small segments, deletes them, restarts
-// and crashes.
+// One node keeps all segments. The other deletes them, restarts and crashes.
 func TestSizeLimitRemovesTheSameOnEveryNode(t *testing.T) {
 	entries := sizeWorkload(3, 120)
-	fs := crashdisk.New()
-	segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", Generation: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(error) {}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.SetMaxRecent(maxRecent, maxRecentBytes)
-	one := &node{t: t, fs: fs, segments: segments, State: s}
-	defer one.close()
+	one := newNode(t)
 	other := openNode(t, crashdisk.New(), 1)
 	defer func() { other.close() }()
 	deleted := 0

@@ -62,7 +62,8 @@ type Options struct {
 //  3. Take the write lock. For each command, advance the clocks and apply its effect, which updates
 //     memory, collects frames and writes to one pebble batch.
 //  4. End up to 512 consumer leases and 512 delivery delays that are over.
-//  5. Append the frames to the segments, queue by queue, and put each new tail into the batch.
+//  5. Append the frames to the segments, queue by queue, seal the segments that are due (seal.go),
+//     and put each new tail into the batch.
 //  6. If it is time, move the buffered transaction IDs from memory to pebble (dedup.go).
 //  7. Put the meta entry (applied index, clocks and counters) into the batch, and commit the batch.
 //     No sync is needed, because the raft log is the write-ahead log.
@@ -103,10 +104,13 @@ type State struct {
 	unstored    []*queue // queues that may have transaction IDs only in memory (dedup.go)
 	recentBytes int64    // bytes of the frames that hold those IDs
 
+	openAppends int // appends in the open segments of all queues (seal.go)
+
 	// These fields copy the constants of the same names, so that tests can lower the limits.
 	maxRecent      int
 	maxRecentBytes int64
 	maxStartupIDs  int
+	maxOpenAppends int
 
 	applied atomic.Uint64 // copy of meta.applied, readable without the lock
 	now     atomic.Int64  // copy of meta.now, readable without the lock

@@ -20,13 +20,17 @@ import (
 // counters are not stored and do not slow startup, and a restored or older data directory needs no
 // migration.
 
+// Removed records do not count, although their segment may stay until its other records are removed.
+// Otherwise a tenant at its quota could be stuck: with retentionBytes, only new pushes remove those
+// other records.
+
 // maxCountedTenants limits the tenants that have counters. A tenant whose counters are evicted is
 // scanned again when they are next needed.
 const maxCountedTenants = 1 << 15
 
 // Storage is what a tenant stores on this node, in bytes.
 type Storage struct {
-	Records     int64 // segments, their indexes and addresses, including those of deleted queues that are kept
+	Records     int64 // live appends with their index entries and addresses, also of deleted queues that are kept
 	Dedup       int64 // transaction IDs that have not expired
 	DeadLetters int64
 	Timers      int64
@@ -36,8 +40,8 @@ type Storage struct {
 	// Documents describes the KV entries as clients see them, without the overhead that the KV
 	// field includes.
 	Documents kv.Usage
-	// Parts is the cost of this measurement: the number of queues, segments and hours of
-	// transaction IDs that were added up.
+	// Parts is the cost of this measurement: the number of queues and hours of transaction IDs that
+	// were added up.
 	Parts int
 }
 
@@ -83,6 +87,16 @@ func (s *State) Storage(ctx context.Context, tenant [16]byte, exactAbove int64) 
 	return storage, err
 }
 
+// measureLive sets q.liveBytes. The result does not depend on the segments that this node has dropped.
+func (s *State) measureLive(q *queue) (err error) {
+	oldest := q.removed.Below
+	if len(q.removed.Kept) > 0 {
+		oldest = q.removed.Kept[0].From
+	}
+	q.liveBytes, err = s.segments.View(q.config.ID).AppendsSize(oldest)
+	return err
+}
+
 // withCounters calls fn with the locks that counters need. It fails once the state is closed.
 func (s *State) withCounters(fn func()) error {
 	return s.Read(func(*Reader) error {
@@ -104,14 +118,13 @@ func (s *State) measure(tenant [16]byte) (storage Storage, status tenantCounters
 		}
 		exact := t.documents.exact && t.lost.exact
 		s.forEachQueue(tenant, func(q *queue) {
-			view := s.segments.View(q.config.ID)
 			ids := q.ids.Size(s.meta.now, q.config.dedupHorizon())
 			c := &q.counters
-			storage.Records += view.Size() + view.IndexSize() + q.consumers.AddressBytes()
+			storage.Records += q.liveBytes + q.consumers.AddressBytes()
 			storage.Dedup += ids.Bytes
 			storage.DeadLetters += c.letters.bytes + c.letterRecords.bytes
 			storage.Timers += c.timers.bytes
-			storage.Parts += 1 + view.NumSegments() + ids.Buckets
+			storage.Parts += 1 + ids.Buckets
 			exact = exact && c.letters.exact && c.letterRecords.exact && c.timers.exact
 		})
 		if !exact && t.scanDone == nil {

@@ -23,7 +23,7 @@ type transaction struct {
 
 	counterReadBytes int // see maxCounterReadBytes
 
-	touched []*queue // queues whose transaction IDs may have to be moved to pebble
+	touched []*queue // queues that have gained or lost records
 
 	removedPartitions []*partition // see commit
 
@@ -75,13 +75,13 @@ func (tx *transaction) appendFrames() error {
 		if err != nil {
 			return fmt.Errorf("append to queue %d: %w", q.config.ID, err)
 		}
-		q.tail = tail
 		q.last = frames[len(frames)-1].TS
 		for _, r := range refs {
+			q.liveBytes += segment.AppendSize(r)
 			tx.s.addRecentBytes(q, int64(r.Len))
 			tx.s.written.Add(int64(r.Len))
 		}
-		if err := tx.set(queueKey(tableTail, q.config.ID), appendTail(q.tail, q.last)); err != nil {
+		if err := tx.setTail(q, tail); err != nil {
 			return err
 		}
 	}

@@ -46,6 +46,7 @@ type Config struct {
 	ConfirmedDate   time.Time     // QUEEN_CONFIRM_CLOCK_DATE, at midnight UTC; zero = none
 
 	DefaultRetention Retention
+	EraseDeadline    time.Duration // QUEEN_ERASE_DEADLINE_SECONDS, a day
 }
 
 // Retention holds the retention that a new queue gets. 0 means no limit.

@@ -207,6 +207,12 @@ func brokerSettings() []Setting {
 			field:      func(c *Config) any { return &c.Limits.DiskReserve },
 		},
 		{
+			Env: "QUEEN_ERASE_DEADLINE_SECONDS", Scope: Broker, Kind: Number, Default: "86400",
+			Min: 120, Max: math.MaxInt32, Unit: 1000 * ms,
+			Purpose: "how long a payload may stay on this node's disk after retention or a delete has removed it",
+			field:   func(c *Config) any { return &c.EraseDeadline },
+		},
+		{
 			Env: "QUEEN_DEFAULT_RETENTION_SECONDS", Scope: Broker, Kind: Number, Default: "0",
 			Max: math.MaxInt32, Unit: 1,
 			Purpose: "the retentionSeconds of each queue that is created from now on, the same on every node; " +
