@@ -13,6 +13,7 @@ import (
 	"queen/broker/snapshot"
 	"queen/broker/state"
 	"queen/internal/durable"
+	"queen/stages/record"
 )
 
 // findSnapshots returns the newest valid snapshot, if any. It also logs and returns the errors of
@@ -71,7 +72,7 @@ func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) 
 		return cannotRestore(fmt.Errorf("the raft log ends at entry %d but the state had applied entry %d: "+
 			"restore the directory from a backup", last, old.Applied))
 	}
-	if err := b.verifySnapshot(snap); err != nil {
+	if err := b.verifySnapshot(snap, 0); err != nil {
 		return cannotRestore(err)
 	}
 	b.opts.Log.Warn().AnErr("why", reason).Str("snapshot", snap.Dir).Uint64("last_entry", last).
@@ -86,8 +87,9 @@ func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) 
 }
 
 // verifySnapshot opens the snapshot in a temporary directory. This verifies what the snapshot's
-// manifest cannot: pebble's data, the segment indexes and the ends of the segments.
-func (b *Broker) verifySnapshot(snap *snapshot.Info) (err error) {
+// manifest cannot: pebble's data, the segment indexes and the ends of the segments. The snapshot's
+// log clock must be at least minTime.
+func (b *Broker) verifySnapshot(snap *snapshot.Info, minTime record.Micros) (err error) {
 	tempDir := filepath.Join(b.opts.Dir, snapshotsDir, snapshot.VerifyDir)
 	defer func() { err = errors.Join(err, b.disk.RemoveAll(tempDir)) }()
 	statePath := filepath.Join(tempDir, stateDir)
@@ -115,12 +117,16 @@ func (b *Broker) verifySnapshot(snap *snapshot.Info) (err error) {
 		if err != nil {
 			return err
 		}
-		applied := s.Applied()
+		applied, now := s.Applied(), s.Now()
 		if err := s.Close(); err != nil {
 			return err
 		}
 		if applied != snap.Index {
 			return fmt.Errorf("%s: snapshot state is at unexpected entry %d", snap.Dir, applied)
+		}
+		if now < minTime {
+			return fmt.Errorf("the snapshot has later entries than this node, but an earlier log clock: %w",
+				raftlog.ErrDiverged)
 		}
 		return nil
 	})

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 
+	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/snapshot"
 	"queen/internal/durable"
@@ -111,7 +112,11 @@ func (r *incomingSnapshot) Commit() error {
 	if err != nil {
 		return err
 	}
-	if err := r.broker.verifySnapshot(&snap); err != nil { // keep the old state if the new one does not open
+	// Keep the old state if the new one does not open, or cannot have followed from the old state.
+	if err := r.broker.verifySnapshot(&snap, r.broker.state.Now()); err != nil {
+		if errors.Is(err, raftlog.ErrDiverged) {
+			r.broker.fatal(err)
+		}
 		return errors.Join(err, r.Abort())
 	}
 	marker := []byte(snap.Name + "\n" + fromLeader + "\n")

@@ -18,6 +18,11 @@ const entryOverhead = 160
 // retried.
 var ErrDiskFull = errors.New("raft log disk is full")
 
+// ErrDiverged reports that the leader's log contradicts an entry that this node has applied.
+var ErrDiverged = errors.New("the nodes have two histories, for example because a majority has returned to old " +
+	"disk copies; this node may have the only copy of acknowledged records, so preserve its data directory " +
+	"(docs/recovery.md#a-node-contradicts-the-leader)")
+
 var errLogFailed = errors.New("raft log is read-only after a failed write")
 
 // Options configures a Log. The zero value is enough for reading.
@@ -217,9 +222,8 @@ func (l *Log) DeleteRange(from, to uint64) error {
 		return errors.Join(err, l.store.DeleteRange(from, to))
 	}
 	if applied := l.opts.Applied(); from <= applied {
-		err := fmt.Errorf("raft log: cannot truncate entries %d to %d because entry %d is applied: "+
-			"the leader is missing acknowledged entries, a member has lost its disk", from, to, applied)
-		return l.fail(err)
+		return l.fail(fmt.Errorf("raft log: cannot truncate entries %d to %d because entry %d is applied: %w",
+			from, to, applied, ErrDiverged))
 	}
 	l.tailTruncated.Store(true)
 	if c, ok := l.store.(tailTruncater); ok {

@@ -109,8 +109,9 @@ func (n *Node) newTransport() raft.Transport {
 	n.progress = newProgressTracker(n.opts.Elapsed)
 	n.transport = &peerTransport{
 		NetworkTransport: inner,
+		log:              n.raftLog,
 		progress:         n.progress,
-		filter:           newRPCFilter(inner.Consumer(), &n.voteGate, c.Mux, n.raftLog),
+		filter:           newRPCFilter(inner.Consumer(), n),
 		conns:            conns,
 	}
 	return n.transport

@@ -306,7 +306,7 @@ func TestRequestIsMovedToTheStartOfATruncatedLog(t *testing.T) {
 	if err := log.StoreLogs([]*raft.Log{{Index: 10, Term: 2}, {Index: 11, Term: 2}}); err != nil {
 		t.Fatal(err)
 	}
-	filter := rpcFilter{log: log}
+	filter := rpcFilter{node: &Node{raftLog: log}}
 	for _, c := range []struct {
 		prev, last           uint64 // the request has the entries prev+1 to last
 		wantPrev, wantCommit uint64

@@ -8,25 +8,23 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/peer"
-	"queen/broker/raftlog"
 )
 
 // rpcFilter filters inbound RPCs. It rejects vote requests while this node may not vote (see
-// voteGate), records how far the leader has committed, skips entries that were truncated here, and
-// detects stalled snapshot transfers.
+// voteGate), records how far the leader has committed, compares the leader's entries with this
+// node's, skips entries that were truncated here, and detects stalled snapshot transfers.
 type rpcFilter struct {
-	in       <-chan raft.RPC
-	out      chan raft.RPC
-	stop     chan struct{}
-	voteGate *voteGate
-	mux      *peer.Mux
-	log      *raftlog.Log
-	once     sync.Once
-	wg       sync.WaitGroup
+	in   <-chan raft.RPC
+	out  chan raft.RPC
+	stop chan struct{}
+	node *Node // whose raft may not have started yet
+	mux  *peer.Mux
+	once sync.Once
+	wg   sync.WaitGroup
 }
 
-func newRPCFilter(in <-chan raft.RPC, gate *voteGate, mux *peer.Mux, log *raftlog.Log) *rpcFilter {
-	r := &rpcFilter{in: in, out: make(chan raft.RPC), stop: make(chan struct{}), voteGate: gate, mux: mux, log: log}
+func newRPCFilter(in <-chan raft.RPC, n *Node) *rpcFilter {
+	r := &rpcFilter{in: in, out: make(chan raft.RPC), stop: make(chan struct{}), node: n, mux: n.opts.Cluster.Mux}
 	r.wg.Go(r.run)
 	return r
 }
@@ -54,13 +52,17 @@ func (r *rpcFilter) run() {
 func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 	switch c := rpc.Command.(type) {
 	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest:
-		if r.voteGate.isClosed() {
+		if r.node.voteGate.isClosed() {
 			rpc.Respond(nil, errCannotVote)
 			return false
 		}
 	case *raft.AppendEntriesRequest:
 		r.mux.MarkBootstrapped()
-		r.voteGate.observeCommit(c.LeaderCommitIndex, c.Term)
+		r.node.voteGate.observeCommit(c.LeaderCommitIndex, c.Term)
+		if err := r.node.checkHistory(c); err != nil {
+			rpc.Respond(nil, err)
+			return false
+		}
 		r.skipTruncated(c)
 	case *raft.InstallSnapshotRequest:
 		r.mux.MarkBootstrapped()
@@ -75,12 +77,12 @@ func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 // Whenever a follower rejects a request, the leader retries from one entry earlier, even if the
 // reason was a full disk. So the leader may reach entries that the follower has truncated. raft
 // rejects those requests too, and the follower would never catch up. Skipping truncated entries is
-// safe: they are committed, so every leader has the same entries.
+// safe: they are committed, so every leader has the same entries (see history.go).
 func (r *rpcFilter) skipTruncated(req *raft.AppendEntriesRequest) {
 	if req.PrevLogEntry == 0 && len(req.Entries) == 0 {
 		return // a heartbeat
 	}
-	oldest, truncated := r.log.OldestAfter(req.PrevLogEntry)
+	oldest, truncated := r.node.raftLog.OldestAfter(req.PrevLogEntry)
 	if !truncated {
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/peer"
+	"queen/broker/raftlog"
 )
 
 // streamLayer is the StreamLayer of raft's transport. Its addresses have the form `id=address`, so
@@ -43,6 +44,7 @@ func peerAddress(id raft.ServerID, address raft.ServerAddress) raft.ServerAddres
 // follower progress, which raft does not expose.
 type peerTransport struct {
 	*raft.NetworkTransport
+	log      *raftlog.Log
 	progress *progressTracker
 	filter   *rpcFilter
 	conns    *connSet
@@ -103,6 +105,7 @@ func (c *peerTransport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
 	limitEntries(args)
+	addPrevChecksum(c.log, args)
 	err := c.NetworkTransport.AppendEntries(id, peerAddress(id, target), args, resp)
 	c.recordResponse(id, args, resp, err)
 	return err
@@ -131,7 +134,6 @@ func (c *peerTransport) InstallSnapshot(
 	req := &raft.AppendEntriesRequest{
 		RPCHeader:    args.RPCHeader,
 		Term:         args.Term,
-		Leader:       args.Leader, //nolint:staticcheck // raft still sets and reads this field
 		PrevLogEntry: args.LastLogIndex,
 		PrevLogTerm:  args.LastLogTerm,
 	}
