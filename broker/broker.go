@@ -52,6 +52,8 @@ type Options struct {
 	// DiskReserve is the free space in bytes below which nothing new is stored; 0 means 512 MiB, or
 	// half of the disk if that is less.
 	DiskReserve int64
+	// WriteTimeout is raftnode.Options.WriteTimeout.
+	WriteTimeout time.Duration
 	// EraseDeadline is how long a removed payload may stay on this node's disk; 0 means a day.
 	EraseDeadline time.Duration
 	// Fatal is called once, with an error after which only a restart is safe. The function must not
@@ -378,7 +380,7 @@ func (b *Broker) Node() *raftnode.Node { return b.node }
 // Status describes this node's replication.
 func (b *Broker) Status() raftnode.Status {
 	s := b.node.Status()
-	s.Stalled = b.watchdog.stalled.Load()
+	s.Stalled = s.Stalled || b.watchdog.stalled.Load()
 	s.DiskFull = s.DiskFull || b.space.full.Load()
 	s.Disk = b.space.status()
 	if f := b.failure.Load(); f != nil {

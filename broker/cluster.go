@@ -109,9 +109,8 @@ func (b *Broker) closePeerPort() error {
 // readyPollInterval is the poll interval of a node that waits for its cluster.
 const readyPollInterval = 50 * time.Millisecond
 
-// awaitCluster waits until this node has applied every entry that was in its log at startup, and
-// has learned the cluster ID from a leader. awaitCluster then writes the ID to FORMAT and marks the
-// broker ready. A failure is fatal.
+// awaitCluster waits until this node has caught up, and has learned the cluster ID from a leader.
+// awaitCluster then writes the ID to FORMAT and marks the broker ready. A failure is fatal.
 func (b *Broker) awaitCluster(ctx context.Context, clusterID [16]byte) {
 	tick := time.NewTicker(readyPollInterval)
 	defer tick.Stop()
@@ -163,6 +162,6 @@ func (b *Broker) persistClusterID(storedID, appliedID [16]byte) error {
 	return storeClusterID(b.disk, b.opts.Dir, appliedID)
 }
 
-// Ready returns a channel that is closed once this node has applied every entry that was in its log
-// at startup. From then on the node serves reads and accepts commands.
+// Ready returns a channel that is closed once this node has first caught up with the cluster
+// (raftnode.Node.CaughtUp). From then on the node serves reads and accepts commands.
 func (b *Broker) Ready() <-chan struct{} { return b.ready }

@@ -195,9 +195,10 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 			b.logStore = nil // the node closes the store, even if it does not start
 			return store, nil
 		},
-		Rand:       b.opts.Rand,
-		Fatal:      b.fatal,
-		CacheBytes: cache,
+		Rand:         b.opts.Rand,
+		Fatal:        b.fatal,
+		CacheBytes:   cache,
+		WriteTimeout: b.opts.WriteTimeout,
 	}, stateMachine{State: b.state, broker: b})
 	return err
 }

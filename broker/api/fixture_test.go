@@ -157,7 +157,8 @@ func newFixture(t testing.TB, change func(*Options)) *fixture {
 	})
 	d := &fakeBroker{st: st, segments: segments, clock: record.Micros(start.UnixMicro()) - 1_000_000}
 	d.status = raftnode.Status{
-		ID: "1", Role: "leader", Leader: "1", Ready: true, Term: 2, LastLog: 9, Commit: 8, Applied: 7, Pending: 3,
+		ID: "1", Role: "leader", Leader: "1", Ready: true, CaughtUp: true,
+		Term: 2, LastLog: 9, Commit: 8, Applied: 7, Pending: 3,
 	}
 	bootstrap := command.Bootstrap{ClusterID: [16]byte([]byte("0123456789abcdef")), Version: command.MaxClusterVersion}
 	if _, err := d.apply(command.KindBootstrap, bootstrap.Append(nil)); err != nil {

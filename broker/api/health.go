@@ -24,11 +24,10 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request, _ []string
 	st := s.opts.Broker.Status()
 	health := "healthy"
 	status := http.StatusOK
-	ready := st.Ready || (st.Role != "leader" && st.Leader != "") // a leader must also be accepting proposals
 	if st.Stalled {
 		health = "stalled"
 		status = http.StatusServiceUnavailable
-	} else if !ready || !s.ready() || st.Failure != "" || s.stopping() {
+	} else if !st.CaughtUp || !s.ready() || st.Failure != "" || s.stopping() {
 		health = "settling"
 		status = http.StatusServiceUnavailable
 	} else if st.DiskFull {

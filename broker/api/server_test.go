@@ -143,19 +143,19 @@ func TestStatusBlock(t *testing.T) {
 func TestHealth(t *testing.T) {
 	for _, c := range []struct {
 		role, leader string
-		ready        bool
+		caughtUp     bool
 		failure      string
 		status       int
 	}{
 		{"leader", "1", true, "", 200},
-		{"leader", "1", false, "", 503}, // a new leader that does not accept proposals yet
-		{"follower", "2", false, "", 200},
-		{"follower", "", false, "", 503},
+		{"follower", "2", true, "", 200},
+		{"follower", "2", false, "", 503},
+		{"candidate", "", true, "", 200}, // during an election
 		{"candidate", "", false, "", 503},
 		{"leader", "1", true, "disk failed", 503},
 	} {
 		f := newFixture(t, nil)
-		f.status.Role, f.status.Leader, f.status.Ready, f.status.Failure = c.role, c.leader, c.ready, c.failure
+		f.status.Role, f.status.Leader, f.status.CaughtUp, f.status.Failure = c.role, c.leader, c.caughtUp, c.failure
 		w := f.do("GET", "/health", nil)
 		if w.Code != c.status {
 			t.Errorf("%+v: %d %s", c, w.Code, w.Body)

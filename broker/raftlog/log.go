@@ -61,7 +61,8 @@ type Log struct {
 	// tailTruncated is set from a tail truncation until the next append. Meanwhile raft has a wrong
 	// last index.
 	tailTruncated atomic.Bool
-	failed        atomic.Bool // a write left the disk in an unknown state
+	writeSteps    atomic.Uint64 // see WriteSteps
+	failed        atomic.Bool   // a write left the disk in an unknown state
 
 	mu         sync.Mutex
 	cache      []*raft.Log
@@ -103,6 +104,9 @@ func (l *Log) OldestAfter(index uint64) (oldest Base, ok bool) {
 
 // DiskFull reports whether the last write failed with ErrDiskFull.
 func (l *Log) DiskFull() bool { return l.full.Load() }
+
+// WriteSteps returns a number that rises when StoreLogs begins to write, and again when it has finished.
+func (l *Log) WriteSteps() uint64 { return l.writeSteps.Load() }
 
 // Size returns the total size of the full (sealed) log files in bytes, or 0 if the store does not
 // track it.
@@ -184,6 +188,8 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	for i, e := range entries {
 		stored[i] = withChecksum(e)
 	}
+	l.writeSteps.Add(1)
+	defer l.writeSteps.Add(1)
 	if err := l.store.StoreLogs(stored); err != nil {
 		l.clearCache()
 		if errors.Is(err, syscall.ENOSPC) && !l.tailTruncated.Load() && !l.changesMembers(entries) {

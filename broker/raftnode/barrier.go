@@ -42,26 +42,32 @@ func (f *forwarder) askApplied(ctx context.Context) (uint64, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, responseGrace)
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+hostPrefix+string(leader)+appliedPath, nil)
-	if err != nil {
-		return 0, err
-	}
-	resp, err := f.client.Do(r)
-	if err != nil {
-		return 0, err
-	}
-	defer drain(resp.Body)
-	if resp.StatusCode != http.StatusOK {
-		return 0, fmt.Errorf("node %s: %s", leader, resp.Status)
-	}
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
+	text, err := f.get(ctx, string(leader), appliedPath+"?from="+f.node.opts.NodeID)
 	if err != nil {
 		return 0, err
 	}
 	return strconv.ParseUint(string(text), 10, 64)
 }
 
-func (f *forwarder) handleApplied(w http.ResponseWriter, _ *http.Request) {
+// get sends a GET to another member, and returns the body of a short response with the status 200.
+func (f *forwarder) get(ctx context.Context, id, path string) ([]byte, error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+hostPrefix+id+path, nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := f.client.Do(r)
+	if err != nil {
+		return nil, err
+	}
+	defer drain(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("node %s: %s", id, resp.Status)
+	}
+	return io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
+}
+
+func (f *forwarder) handleApplied(w http.ResponseWriter, r *http.Request) {
+	f.node.progress.recordQuestion(r.URL.Query().Get("from"))
 	if !f.node.IsLeader() {
 		w.WriteHeader(statusNoLeader)
 		return

@@ -138,6 +138,21 @@ func (n *Node) Members() []raft.Server {
 	return n.raft.GetConfiguration().Configuration().Servers
 }
 
+// otherVoters returns the IDs of the voters except this node, and how many voters form a quorum.
+func (n *Node) otherVoters() (ids []string, quorum int) {
+	voters := 0
+	for _, s := range n.Members() {
+		if s.Suffrage != raft.Voter {
+			continue
+		}
+		voters++
+		if string(s.ID) != n.opts.NodeID {
+			ids = append(ids, string(s.ID))
+		}
+	}
+	return ids, voters/2 + 1
+}
+
 // addressOf returns the address of a member.
 func (n *Node) addressOf(id string) (string, bool) {
 	for _, s := range n.Members() {

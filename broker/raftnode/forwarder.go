@@ -90,6 +90,7 @@ func newForwarder(n *Node) *forwarder {
 	mux.HandleFunc("POST "+changePath, f.handleChange)
 	mux.HandleFunc("GET "+appliedPath, f.handleApplied)
 	mux.HandleFunc("POST "+queryPath, f.handleQuery)
+	mux.HandleFunc("GET "+diskPath, f.handleDiskProbe)
 	mux.HandleFunc("GET "+spacePath, f.handleSpace)
 	f.server = &http.Server{Handler: mux, ReadHeaderTimeout: rpcTimeout, IdleTimeout: 2 * idleTimeout}
 	return f

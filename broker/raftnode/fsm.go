@@ -46,6 +46,7 @@ type fsm struct {
 	onConfiguration func(index uint64, config raft.Configuration)
 	fatal           func(error)
 	failed          atomic.Bool
+	steps           atomic.Uint64 // see operationTimer
 	// replaced is set once a received snapshot is due to replace the state at the next startup.
 	// Later entries are applied only after that startup.
 	replaced atomic.Bool
@@ -101,7 +102,9 @@ func (m *fsm) Apply(entry *raft.Log) any {
 	if m.replaced.Load() {
 		return applyResult{err: errReplaced}
 	}
+	m.steps.Add(1)
 	results, err := m.state.Apply(entry.Index, entry.Data)
+	m.steps.Add(1)
 	if err != nil {
 		m.failed.Store(true)
 		m.fatal(err)

@@ -66,9 +66,11 @@ type Options struct {
 	// CacheBytes limits the cache of recent entries used for replication. Zero means 64 MiB; a
 	// negative value disables the cache.
 	CacheBytes int64
+	// WriteTimeout limits a log write, and applying an entry (stall.go). 0 means DefaultWriteTimeout.
+	WriteTimeout time.Duration
 	// Fatal is called once, with an error after which the node cannot continue: the state rejected
-	// an entry, the log's disk failed, or the wall clock is so far ahead that the operator must
-	// confirm the date. The function must not wait for Close.
+	// an entry, the log's disk failed or hangs, or the wall clock is so far ahead that the operator
+	// must confirm the date. The function must not wait for Close.
 	Fatal func(error)
 }
 
@@ -109,6 +111,9 @@ func (o Options) withDefaults() Options {
 	if o.Rand == nil {
 		o.Rand = rand.Reader
 	}
+	if o.WriteTimeout == 0 {
+		o.WriteTimeout = DefaultWriteTimeout
+	}
 	if o.CacheBytes == 0 {
 		o.CacheBytes = defaultCacheBytes
 	}
@@ -116,8 +121,8 @@ func (o Options) withDefaults() Options {
 }
 
 // Node is one member of a cluster. In addition to raft's goroutines, it runs leadershipLoop,
-// catchUp, watchClock and the proposer's two loops. In a multi-node cluster it also runs the
-// forwarder, watchLeader and waitUntilCanVote. Close waits for all these goroutines.
+// watchDisk, watchClock and the proposer's two loops. In a multi-node cluster it also runs the
+// forwarder, watchLeader, watchCatchUp and waitUntilCanVote. Close waits for all these goroutines.
 type Node struct {
 	opts      Options
 	store     raftlog.Store
@@ -140,7 +145,7 @@ type Node struct {
 
 	leading      atomic.Bool   // this node leads, and has applied all entries of earlier terms
 	becameLeader chan struct{} // closed when leading becomes true for the first time
-	caughtUp     chan struct{} // closed when the state machine has applied what was in the log at startup
+	caughtUp     chan struct{} // see CaughtUp
 	closed       chan struct{} // closed by Close
 	failed       chan struct{} // closed by the first fatal error
 	cause        error         // that error; readable once failed is closed
@@ -150,6 +155,10 @@ type Node struct {
 	// startup, and while a leader is known.
 	leaderLostAt atomic.Pointer[time.Duration]
 	outage       outageSignal
+	// caughtUpAt is the last value of Options.Elapsed at which the leader had nothing that this node
+	// has not applied by now. It is nil at startup.
+	caughtUpAt atomic.Pointer[time.Duration]
+	disk       diskState
 
 	running      atomic.Bool                // raft has started
 	restartTimer atomic.Pointer[time.Timer] // set when a snapshot was received
@@ -206,6 +215,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	}
 	select {
 	case <-n.becameLeader:
+		close(n.caughtUp)
 		return n, nil
 	case <-n.failed:
 		return nil, errors.Join(n.cause, n.Close())
@@ -216,8 +226,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 
 // start checks that the log and the state fit together without a gap, and starts raft.
 func (n *Node) start(applied uint64) error {
-	last, err := raftlog.CheckBounds(n.opts.Dir, n.store, applied, n.opts.Base)
-	if err != nil {
+	if _, err := raftlog.CheckBounds(n.opts.Dir, n.store, applied, n.opts.Base); err != nil {
 		return err
 	}
 	if err := n.checkNodeID(); err != nil {
@@ -230,9 +239,6 @@ func (n *Node) start(applied uint64) error {
 		return fmt.Errorf("bootstrap cluster in %s: %w", n.opts.Dir, err)
 	}
 	if err := n.checkMembership(raft.ServerID(n.opts.NodeID)); err != nil {
-		return err
-	}
-	if last, err = lastCommand(n.raftLog, applied, last); err != nil {
 		return err
 	}
 	snapshots, err := newSnapshotStore(n.raftLog, n.members, applied)
@@ -251,14 +257,15 @@ func (n *Node) start(applied uint64) error {
 	n.wg.Go(func() { n.leadershipLoop(ctx) })
 	n.wg.Go(func() { n.proposer.packLoop(ctx) })
 	n.wg.Go(n.proposer.respondLoop)
-	n.wg.Go(func() { n.catchUp(ctx, last) })
 	n.wg.Go(func() { n.watchClock(ctx) })
 	if n.opts.Cluster != nil {
 		n.forwarder = newForwarder(n)
 		n.forwarder.start(n.opts.Cluster.Mux.Listener(peer.Forward))
 		n.wg.Go(func() { n.watchLeader(ctx) })
 		n.wg.Go(func() { n.waitUntilCanVote(ctx) })
+		n.wg.Go(func() { n.watchCatchUp(ctx) })
 	}
+	n.wg.Go(func() { n.watchDisk(ctx) })
 	return nil
 }
 
@@ -443,6 +450,7 @@ type Status struct {
 	Role     string // leader, follower, candidate, shutdown
 	Leader   string // ID of the leader, empty when none is known
 	Ready    bool   // this node leads and accepts proposals
+	CaughtUp bool   // this node has recently reached the leader, and applied what the leader had then
 	Term     uint64
 	FirstLog uint64 // lowest index kept, 0 when there is none
 	LastLog  uint64
@@ -450,7 +458,8 @@ type Status struct {
 	Applied  uint64 // last entry that the state machine has applied; raft's own count is ahead
 	Pending  int64  // commands queued or in flight
 	DiskFull bool   // the disk is full, or nearly: pushes are rejected
-	Stalled  bool   // an entry is taking too long to apply; set by the owner of the state
+	Stalled  bool   // a log write, or applying an entry, is taking too long
+	DiskSlow bool   // several log writes of the last minute took a second or more
 	Failure  string // the fatal error, if there was one
 
 	Disk DiskStatus // set by the owner of the state
@@ -480,6 +489,9 @@ func (n *Node) Status() Status {
 		Applied:  n.fsm.state.Applied(),
 		Pending:  n.proposer.pending.Load(),
 		DiskFull: n.raftLog.DiskFull(),
+		CaughtUp: n.hasCaughtUp(),
+		Stalled:  n.isStalled(),
+		DiskSlow: n.disk.slow.Load(),
 	}
 	if n.hasFailed() {
 		s.Failure = n.cause.Error()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 
 	"queen/broker/raftlog"
@@ -35,19 +34,11 @@ func (e *DiskFullError) Unwrap() error { return raftlog.ErrDiskFull }
 // does not apply.
 func (n *Node) AskSpace(ctx context.Context, id string) (SpaceReport, error) {
 	var report SpaceReport
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+hostPrefix+id+spacePath, nil)
+	text, err := n.forwarder.get(ctx, id, spacePath)
 	if err != nil {
 		return report, err
 	}
-	resp, err := n.forwarder.client.Do(r)
-	if err != nil {
-		return report, err
-	}
-	defer drain(resp.Body)
-	if resp.StatusCode != http.StatusOK {
-		return report, fmt.Errorf("node %s: %s", id, resp.Status)
-	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxErrorBytes)).Decode(&report); err != nil {
+	if err := json.Unmarshal(text, &report); err != nil {
 		return report, err
 	}
 	first, err := n.raftLog.FirstIndex()

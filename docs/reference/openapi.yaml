@@ -4486,6 +4486,9 @@ components:
         - stale
         - node_down
         - node_failed
+        - node_behind
+        - disk_stalled
+        - disk_slow
         - disk_full
         - disk_filling
         - disk_low
@@ -4669,7 +4672,10 @@ components:
         - version
         - uptimeSeconds
         - applied
+        - caughtUp
         - diskFull
+        - diskSlow
+        - stalled
         - ownedQueues
         - diskFreeBytes
         - diskUsedBytes
@@ -4678,6 +4684,9 @@ components:
       properties:
         address: {description: the raft address; shown only to administrators, type: string}
         applied: {description: the last applied index of the raft log, type: integer, minimum: 0}
+        caughtUp:
+          description: within the last 10 s, the node had applied all that the leader had
+          type: boolean
         diskFreeBytes:
           description: DiskFreeBytes and DiskUsedBytes describe the file system of the data directory. Both are 0 if they are unknown.
           type: integer
@@ -4691,6 +4700,9 @@ components:
           description: DiskReserveBytes is the free space below which pushes are rejected.
           type: integer
           format: int64
+        diskSlow:
+          description: three log writes of the last minute took a second or more
+          type: boolean
         diskUsedBytes: {type: integer, format: int64}
         error: {type: string}
         failure: {description: the node's fatal error, type: string}
@@ -4700,6 +4712,9 @@ components:
           description: Role is leader, follower, candidate or shutdown, as in raft. It is unreachable if the node did not respond, and unknown if the node runs an older version. It is nonmember if the node that served the request is not in the cluster.
           type: string
         self: {description: this node served the request, type: boolean}
+        stalled:
+          description: a log write, or applying an entry, has taken 5 s so far
+          type: boolean
         uptimeSeconds: {type: number}
         version: {type: string}
         voter: {type: boolean}

@@ -42,6 +42,7 @@ type Config struct {
 
 	ForceRecover    int           // QUEEN_RAFT_FORCE_RECOVER: a node ID; 0 = none
 	UpgradeInterval time.Duration // QUEEN_RAFT_CLUSTER_VERSION_MS, 1 s; 0 = never
+	WriteTimeout    time.Duration // QUEEN_RAFT_WRITE_TIMEOUT_MS, 15 s
 	MaxClockJump    time.Duration // QUEEN_MAX_CLOCK_JUMP_DAYS, 30 days
 	ConfirmedDate   time.Time     // QUEEN_CONFIRM_CLOCK_DATE, at midnight UTC; zero = none
 

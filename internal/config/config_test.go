@@ -33,6 +33,7 @@ func defaults() Config {
 		Port: 6632, Bind: "127.0.0.1", Dir: "./queen-data", NodeID: 1, MaxBody: 32 << 20, LogLevel: zerolog.InfoLevel,
 		UpgradeInterval: time.Second,
 		MaxClockJump:    30 * 24 * time.Hour,
+		WriteTimeout:    15 * time.Second,
 		EraseDeadline:   24 * time.Hour,
 		Security:        defaultSecurity(),
 		Limits:          Limits{Connections: 10_000, Queues: 20_000, Partitions: 5_000_000},
@@ -114,6 +115,7 @@ func TestEverySetting(t *testing.T) {
 			c.EncryptionKey = secret.String(encryptionKey)
 		}},
 
+		"QUEEN_RAFT_WRITE_TIMEOUT_MS":     {"3000": func(c *Config) { c.WriteTimeout = 3 * time.Second }},
 		"QUEEN_ERASE_DEADLINE_SECONDS":    {"3600": func(c *Config) { c.EraseDeadline = time.Hour }},
 		"QUEEN_DEFAULT_RETENTION_SECONDS": {"7": func(c *Config) { c.DefaultRetention.Seconds = 7 }},
 		"QUEEN_DEFAULT_RETENTION_BYTES":   {"7": func(c *Config) { c.DefaultRetention.Bytes = 7 }},
@@ -295,7 +297,8 @@ func TestEveryFieldIsFilled(t *testing.T) {
 		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1", "QUEEN_PROXY_EMBEDDED=true",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca",
 		"QUEEN_S3_MULTIPART_THRESHOLD_MB=5", "QUEEN_CONFIRM_CLOCK_DATE=2031-02-03", "QUEEN_QUOTA_STORED_MB=1",
-		"QUEEN_DEFAULT_RETENTION_SECONDS=1", "QUEEN_ERASE_DEADLINE_SECONDS=3600", "QUEEN_KAFKA_PORT=9092"))
+		"QUEEN_DEFAULT_RETENTION_SECONDS=1", "QUEEN_ERASE_DEADLINE_SECONDS=3600",
+		"QUEEN_RAFT_WRITE_TIMEOUT_MS=3000", "QUEEN_KAFKA_PORT=9092"))
 	if err != nil {
 		t.Fatal(err)
 	}

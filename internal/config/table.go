@@ -122,6 +122,12 @@ func brokerSettings() []Setting {
 			parse: parseForceRecover,
 		},
 		{
+			Env: "QUEEN_RAFT_WRITE_TIMEOUT_MS", Scope: Broker, Kind: Number, Default: "15000",
+			Min: 2000, Max: 3_600_000, Unit: ms,
+			Purpose: "how long the disk may hang before the node exits, if the other nodes can go on without it",
+			field:   func(c *Config) any { return &c.WriteTimeout },
+		},
+		{
 			Env: "QUEEN_RAFT_CLUSTER_VERSION_MS", Scope: Broker, Kind: Number, Default: "1000", Min: 0,
 			Max: 3_600_000, Unit: ms,
 			Purpose: "how often the leader checks whether all members support the next cluster version; " +

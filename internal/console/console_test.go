@@ -25,7 +25,7 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 		if sinkProblem != nil {
 			sink.Problems = []*Problem{sinkProblem}
 		}
-		return nodeReport{Node: Node{ID: id, Voter: true, Role: "follower"}, Sinks: []sinkReport{sink}}
+		return nodeReport{Node: Node{ID: id, Voter: true, Role: "follower", CaughtUp: true}, Sinks: []sinkReport{sink}}
 	}
 	down := func(id int) nodeReport { return nodeReport{Node: Node{ID: id, Voter: true, Role: roleUnreachable}} }
 	rejecting := down(2)
@@ -50,6 +50,11 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 			[]string{"error bucket_unreachable [1] [a]", "warning node_down [3] []", "warning lag [2] [b]"}},
 		{"one bucket", true, []nodeReport{up(1, unreachable, lagging("a", 1)), up(2, unreachable, lagging("b", 2))},
 			[]string{"error bucket_unreachable [1 2] [a b]"}},
+		{"sick nodes", true, []nodeReport{
+			{Node: Node{ID: 1, Voter: true, Stalled: true, DiskSlow: true}},
+			{Node: Node{ID: 2, Voter: true, CaughtUp: true, DiskSlow: true}},
+			{Node: Node{ID: 3, Voter: true}},
+		}, []string{"error disk_stalled [1] []", "warning node_behind [3] []", "warning disk_slow [2] []"}},
 		{"an election", false, []nodeReport{up(1, nil), up(2, nil), down(3)},
 			[]string{"error no_leader [] []", "warning node_down [3] []"}},
 		{"a removed node", false, []nodeReport{up(1, nil), {Node: Node{ID: 2, Role: roleNonMember}}},

@@ -197,7 +197,7 @@ func TestOverdueQueueIsAProblemWhateverItsOwnerReports(t *testing.T) {
 		m.State = status.Upload
 		m.OwnerNode = 1
 		sink := sinkReport{Sink: Sink{Tenant: "t", Name: "s"}, Queues: []queueReport{{Name: "q", Mirror: m}}}
-		reports := []nodeReport{{Node: Node{ID: 1, Voter: true}, Sinks: []sinkReport{sink}}}
+		reports := []nodeReport{{Node: Node{ID: 1, Voter: true, CaughtUp: true}, Sinks: []sinkReport{sink}}}
 		s := merge(reports, true)
 		s.addLakes(check, reports, now, nil)
 		var got []string

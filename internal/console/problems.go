@@ -23,6 +23,9 @@ const (
 	CauseStale             Cause = "stale"
 	CauseNodeDown          Cause = "node_down"
 	CauseNodeFailed        Cause = "node_failed"
+	CauseNodeBehind        Cause = "node_behind"
+	CauseDiskStalled       Cause = "disk_stalled"
+	CauseDiskSlow          Cause = "disk_slow"
 	CauseDiskFull          Cause = "disk_full"
 	CauseDiskFilling       Cause = "disk_filling"
 	CauseDiskLow           Cause = "disk_low"
@@ -85,6 +88,9 @@ var causes = append([]causeSpec{
 			"Only if they are gone for good, recover the cluster (docs/recovery.md).", "#lost-quorum"},
 	{CauseNodeFailed, SeverityError, "Node failed", "A node has failed",
 		"The node exits by itself. Fix the cause, then start the node again.", "#node-down"},
+	{CauseDiskStalled, SeverityError, "Disk stalled", "A node's disk does not respond",
+		"Check the disk and its storage system. The node exits by itself if the other nodes can go on without it. " +
+			"Otherwise start the nodes that are down; pushes wait until then, and nothing is lost.", "#disk-stalled"},
 	{CauseDiskFull, SeverityError, "Disk full", "The disk is full",
 		"Pushes are rejected, and nothing is lost. Free up space in the data directory, enlarge the volume, or " +
 			"delete a queue. Pushes then resume without a restart.", "#disk-full"},
@@ -147,6 +153,12 @@ var causes = append([]causeSpec{
 	{CauseNodeDown, SeverityWarning, "Node down", "A node is down",
 		"The other nodes take over its queues, and the node catches up when it returns. Start the node again, or " +
 			"replace it (docs/recovery.md), before another node fails.", "#node-down"},
+	{CauseNodeBehind, SeverityWarning, "Node behind", "A node has not caught up with the leader",
+		"A node that has just returned needs some time. If its applied index does not rise, check that it and the " +
+			"leader can reach each other's raft port.", "#node-behind"},
+	{CauseDiskSlow, SeverityWarning, "Disk slow", "A node's disk is slow",
+		"Pushes wait for the disk of the leader, and of one follower. Move other work off the disk, or use a " +
+			"faster one. Restarting a slow leader makes another node the leader.", "#disk-slow"},
 	{CauseDiskFilling, SeverityWarning, "Disk filling", "A disk will soon be full", freeDiskAdvice, "#disk-filling-up"},
 	{CauseDiskLow, SeverityWarning, "Disk low", "A disk is nearly full", freeDiskAdvice, "#disk-filling-up"},
 	{CauseStuckGroup, SeverityWarning, "Stuck group", "A consumer group is stuck",

@@ -72,7 +72,10 @@ func (c *Console) report(all bool) nodeReport {
 		Version:       c.opts.Version,
 		UptimeSeconds: c.opts.Now().Sub(c.started).Round(time.Second).Seconds(),
 		Applied:       raft.Applied,
+		CaughtUp:      raft.CaughtUp,
 		DiskFull:      raft.DiskFull,
+		DiskSlow:      raft.DiskSlow,
+		Stalled:       raft.Stalled,
 		Failure:       raft.Failure,
 
 		DiskFreeBytes:            raft.Disk.Free,

@@ -276,6 +276,11 @@ func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLe
 		if disk != nil {
 			problems.add(disk, "", n.ID, "")
 		}
+		if n.Stalled {
+			problems.add(newProblem(CauseDiskStalled, "A write to the raft log or the state hangs."), "", n.ID, "")
+		} else if n.DiskSlow {
+			problems.add(newProblem(CauseDiskSlow, "Writes to the raft log take a second or more."), "", n.ID, "")
+		}
 		if n.Failure != "" {
 			problems.add(newProblem(CauseNodeFailed, "%s", n.Failure), "", n.ID, "")
 		}
@@ -298,8 +303,11 @@ func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLe
 		problems.add(noLeader, "", 0, "")
 	}
 	for _, n := range nodes {
-		if n.Role == roleUnreachable {
+		switch {
+		case n.Role == roleUnreachable:
 			problems.add(newProblem(CauseNodeDown, "%s", counts), "", n.ID, "")
+		case !n.CaughtUp && hasLeader && !n.Stalled && !n.Self && n.Role != roleUnknown: // for Self, see staleProblem
+			problems.add(newProblem(CauseNodeBehind, "Node %d has applied entry %d.", n.ID, n.Applied), "", n.ID, "")
 		}
 	}
 	return noLeader

@@ -77,8 +77,11 @@ type Node struct {
 	Role          string  `json:"role"`
 	Version       string  `json:"version"`
 	UptimeSeconds float64 `json:"uptimeSeconds"`
-	Applied       uint64  `json:"applied"` // the last applied index of the raft log
+	Applied       uint64  `json:"applied"`  // the last applied index of the raft log
+	CaughtUp      bool    `json:"caughtUp"` // within the last 10 s, the node had applied all that the leader had
 	DiskFull      bool    `json:"diskFull"`
+	DiskSlow      bool    `json:"diskSlow"`          // three log writes of the last minute took a second or more
+	Stalled       bool    `json:"stalled"`           // a log write, or applying an entry, has taken 5 s so far
 	Failure       string  `json:"failure,omitempty"` // the node's fatal error
 	OwnedQueues   int     `json:"ownedQueues"`       // queues that the node mirrors, of all tenants
 

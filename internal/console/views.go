@@ -86,7 +86,7 @@ func forTenant(p *Problem) *Problem {
 	p.Nodes = nil
 	switch p.Cause {
 	case CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
-		CauseStarting, CauseStale, CauseSinkCrashed, CauseSinkStalled:
+		CauseDiskStalled, CauseStarting, CauseStale, CauseSinkCrashed, CauseSinkStalled:
 		p.Detail = ""
 		p.Advice = "Tell the operator of this cluster."
 	}

@@ -31,6 +31,7 @@ func (n *Node) openBroker(ctx context.Context) error {
 		Key:         n.key,
 		Log:         logline.Named(n.opts.Log, "broker"),
 
+		WriteTimeout:    n.opts.Config.WriteTimeout,
 		EraseDeadline:   n.opts.Config.EraseDeadline,
 		ForceRecover:    n.opts.Config.ForceRecover == n.opts.Config.NodeID,
 		UpgradeInterval: n.opts.Config.UpgradeInterval,

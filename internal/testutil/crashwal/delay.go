@@ -1,0 +1,33 @@
+package crashwal
+
+import (
+	"io"
+
+	"github.com/hashicorp/raft"
+)
+
+// Store is a raft log together with raft's stable values.
+type Store interface {
+	raft.LogStore
+	raft.StableStore
+	io.Closer
+}
+
+// DelayedStore calls Wait before it writes entries or a number. Unlike the hook of an FS, Wait runs
+// outside raft-wal's locks, so a synctest bubble can advance its clock while a write hangs.
+type DelayedStore struct {
+	Store
+	Wait func()
+}
+
+// StoreLogs waits, and then stores the entries.
+func (s DelayedStore) StoreLogs(entries []*raft.Log) error {
+	s.Wait()
+	return s.Store.StoreLogs(entries)
+}
+
+// SetUint64 waits, and then stores the number.
+func (s DelayedStore) SetUint64(key []byte, value uint64) error {
+	s.Wait()
+	return s.Store.SetUint64(key, value)
+}
