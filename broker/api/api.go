@@ -150,6 +150,7 @@ type server struct {
 	kafkaGroups  *memoryBudget // the members of Kafka groups (GroupMemory)
 
 	decoders  chan *decoder
+	decoding  *state.Turns // at the decoders
 	creations *creationLimiter
 	leased    *leaseCache
 
@@ -186,6 +187,7 @@ func New(opts Options) (*Handler, error) {
 		waiting:      newMemoryBudget(opts.bodyMemory(), waits),
 		kafkaGroups:  newMemoryBudget(opts.bodyMemory(), waits),
 		decoders:     newDecoderPool(),
+		decoding:     state.NewTurns(maxTenantDecoders, maxDecoders),
 		creations:    newCreationLimiter(opts),
 		leased:       newLeaseCache(),
 		latency:      newLatencyHistogram(),

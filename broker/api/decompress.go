@@ -20,6 +20,9 @@ const (
 	// maxDecoders is how many bodies are decompressed at once. The limit bounds the CPU time and
 	// the memory of the decoders.
 	maxDecoders = 4
+	// maxTenantDecoders leaves a decoder free for other tenants. It is more than the usual half,
+	// because most nodes have only one tenant.
+	maxTenantDecoders = maxDecoders - 1
 	// maxZstdWindow is the limit that RFC 9659 sets for HTTP, in bytes. A decoder allocates a
 	// window of the size that the compressed data asks for.
 	maxZstdWindow = 8 << 20
@@ -124,25 +127,29 @@ func (s *server) decodeSnappy(ctx context.Context, in []byte, held int64) (out [
 	return out, nil
 }
 
+// decodeInTurn is decode with a decoder from the pool, for which the tenants take turns.
+func (s *server) decodeInTurn(ctx context.Context, encoding string, in []byte, held int64) (out []byte, err error) {
+	err = s.decoding.Run(ctx, callerOf(ctx).tenantID, func() error {
+		d := <-s.decoders // there is one for each turn
+		defer func() {
+			d.input.Reset(nil)
+			s.decoders <- d
+		}()
+		if err := quotaOf(ctx).checkDebt(); err != nil {
+			return err
+		}
+		out, err = s.decode(ctx, d, encoding, in, held)
+		return err
+	})
+	return out, err
+}
+
 // decompress decodes a body, within the body limit and the budget. It takes the complete body and
 // not a stream, so that a slow client cannot occupy a decoder. held is as for readAll.
 func (s *server) decompress(ctx context.Context, encoding string, compressed []byte, held int64) ([]byte, error) {
-	var d *decoder
-	select {
-	case d = <-s.decoders:
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	defer func() {
-		d.input.Reset(nil)
-		s.decoders <- d
-	}()
-	if err := quotaOf(ctx).checkDebt(); err != nil {
-		return nil, err
-	}
-	body, err := s.decode(ctx, d, encoding, compressed, held)
+	body, err := s.decodeInTurn(ctx, encoding, compressed, held)
 	switch {
-	case err == nil, errors.As(err, new(*Error)):
+	case err == nil, errors.As(err, new(*Error)), errors.Is(err, ctx.Err()):
 		return body, err
 	case errors.Is(err, zstd.ErrWindowSizeExceeded), errors.Is(err, zstd.ErrDecoderSizeExceeded):
 		return nil, newError(codeBadBody,

@@ -186,12 +186,9 @@ func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Curso
 		return badRequestf("timer %q needs a delayMs of at most a hundred years", op.Key)
 	}
 	op.Delay = record.Micros(max(delay, 0)) * 1000
-	message, err := s.decodeTimerPayload(r, op.Key, payload, compressed)
+	message, err := s.decodeTimerPayload(r, t, op.Key, payload, compressed)
 	if err != nil {
 		return err
-	}
-	if size := len(t.scheduled.extra) + len(message.Text); int64(size) > s.opts.MaxBody {
-		return s.bodyTooLarge()
 	}
 	op.Append, err = t.scheduled.addMessage(op.Queue, partition, segment.Message{TxID: []byte(op.txn)}, message)
 	t.timers = append(t.timers, op)
@@ -250,7 +247,7 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 // decodeTimerPayload returns the payload of a timer's record. The payload must pass the same check
 // as a pushed payload, because both end up in the lake.
 func (s *server) decodeTimerPayload(
-	r *http.Request, key string, encoded jsontext.Value, compressed bool,
+	r *http.Request, t *transaction, key string, encoded jsontext.Value, compressed bool,
 ) (payload jsontext.Value, err error) {
 	text, err := parseString(encoded, "payload")
 	if err != nil {
@@ -270,6 +267,10 @@ func (s *server) decodeTimerPayload(
 	if len(raw) > maxTimerPayload {
 		return payload, newError(codeTooLarge,
 			fmt.Sprintf("the payload of timer %q has %d bytes, at most %d are allowed", key, len(raw), maxTimerPayload))
+	}
+	t.timerBytes += int64(len(raw))
+	if t.timerBytes > s.opts.MaxBody {
+		return payload, s.bodyTooLarge()
 	}
 	if payload, err = jsontext.Scan(raw); err != nil {
 		return payload, badRequestf("the payload of timer %q must be base64 of JSON: %v", key, err)

@@ -29,6 +29,7 @@ type transaction struct {
 	leases          []consume.LeaseID
 	kv              []kv.Op
 	timers          []timerOp
+	timerBytes      int64 // of the payloads of timers, after decompression
 	deadLetters     []consume.LetterID
 	addressee       string // see command.Transaction.Addressee
 

@@ -14,35 +14,42 @@ import (
 // without the lock, 40 such reads at once would take all cores. So long reads work in pages of
 // about a millisecond, and each page waits for a turn (docs/reference/costs.md).
 
-// turns limits how many pages of long reads run at once. A tenant may use half of the node's turns,
-// so a single tenant cannot keep the others waiting. With 8 cores, the node runs 4 pages at once,
-// and a tenant 2. Both limits serve their waiters in order.
-type turns struct {
+// Turns limits how many pieces of work run at once, on the node and for each tenant. Both limits
+// serve their waiters in order. Work waits for the tenant's limit first, so however much work a
+// tenant has waiting, only perTenant pieces of it are ahead of another tenant's work.
+type Turns struct {
 	perTenant int
-	node      chan struct{} // one element per running page
+	node      chan struct{} // one element per running piece
 
 	mu      sync.Mutex
-	tenants map[[16]byte]*tenantTurns // only tenants with a page that runs or waits
+	tenants map[[16]byte]*tenantTurns // only tenants with work that runs or waits
 }
 
 type tenantTurns struct {
 	running chan struct{}
-	users   int // number of pages that run or wait
+	users   int // number of pieces that run or wait
 }
 
-// newTurns gives a tenant a quarter of the cores, and at least one.
-func newTurns(cores int) *turns {
-	perTenant := max(cores/4, 1)
-	return &turns{
+// NewTurns returns Turns that run perNode pieces of work at once, and perTenant for one tenant.
+func NewTurns(perTenant, perNode int) *Turns {
+	return &Turns{
 		perTenant: perTenant,
-		node:      make(chan struct{}, 2*perTenant),
+		node:      make(chan struct{}, perNode),
 		tenants:   make(map[[16]byte]*tenantTurns),
 	}
 }
 
-// join returns the semaphore that limits a tenant's pages. The semaphore exists until every join
+// newTurns returns the turns for the pages of long reads. A tenant gets a quarter of the cores, and
+// at least one. That is half of the node's turns, so a single tenant cannot keep the others
+// waiting. With 8 cores, the node runs 4 pages at once, and a tenant 2.
+func newTurns(cores int) *Turns {
+	perTenant := max(cores/4, 1)
+	return NewTurns(perTenant, 2*perTenant)
+}
+
+// join returns the semaphore that limits a tenant's work. The semaphore exists until every join
 // has been matched by a leave.
-func (t *turns) join(tenant [16]byte) chan struct{} {
+func (t *Turns) join(tenant [16]byte) chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	own := t.tenants[tenant]
@@ -54,7 +61,7 @@ func (t *turns) join(tenant [16]byte) chan struct{} {
 	return own.running
 }
 
-func (t *turns) leave(tenant [16]byte) {
+func (t *Turns) leave(tenant [16]byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	own := t.tenants[tenant]
@@ -64,13 +71,11 @@ func (t *turns) leave(tenant [16]byte) {
 	}
 }
 
-// InTurn waits for the tenant's turn and then runs one page of a long read, unless ctx ends first.
-// Other reads wait while the page function runs, so that function must not write to a client, wait
-// for memory or take another turn.
-func (s *State) InTurn(ctx context.Context, tenant [16]byte, page func() error) error {
-	own := s.turns.join(tenant)
-	defer s.turns.leave(tenant)
-	for _, limit := range []chan struct{}{own, s.turns.node} {
+// Run waits for the tenant's turn and then runs work, unless ctx ends first.
+func (t *Turns) Run(ctx context.Context, tenant [16]byte, work func() error) error {
+	own := t.join(tenant)
+	defer t.leave(tenant)
+	for _, limit := range []chan struct{}{own, t.node} {
 		select {
 		case limit <- struct{}{}:
 			defer func() { <-limit }()
@@ -81,7 +86,14 @@ func (s *State) InTurn(ctx context.Context, tenant [16]byte, page func() error) 
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return page()
+	return work()
+}
+
+// InTurn waits for the tenant's turn and then runs one page of a long read, unless ctx ends first.
+// Other reads wait while the page function runs, so that function must not write to a client, wait
+// for memory or take another turn.
+func (s *State) InTurn(ctx context.Context, tenant [16]byte, page func() error) error {
+	return s.turns.Run(ctx, tenant, page)
 }
 
 // ReadInTurn is like Read, but first waits for the tenant's turn (InTurn).

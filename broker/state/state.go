@@ -90,7 +90,7 @@ type State struct {
 	owners      ownerTable
 	watches     watch.Registry
 
-	turns      *turns         // limits how many long reads run at once (scan.go)
+	turns      *Turns         // limits how many long reads run at once (scan.go)
 	entryReads sync.WaitGroup // pebble reads that run without the lock; Close waits for them
 
 	localScans   sync.Map // maps a scan ID to its *LocalScan
