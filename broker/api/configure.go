@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -216,7 +215,7 @@ func (s *server) queueUUID(meta *state.QueueConfig) string {
 
 // parseConfigure parses the body. Every error is an *Error.
 func parseConfigure(body []byte) (*parsedConfigure, error) {
-	top, err := objectMembers(jsontext.Value{Text: body})
+	top, _, err := configureMembers(jsontext.Value{Text: body}, "queue", "mode", "strict", "options")
 	if err != nil {
 		return nil, badBody(err)
 	}
@@ -248,69 +247,67 @@ func parseConfigure(body []byte) (*parsedConfigure, error) {
 		}
 		cmd.strict = strict.Text[0] == 't'
 	}
-	options, err := optionMembers(top)
+	options, unknown, err := optionMembers(top)
 	if err != nil {
 		return nil, err
 	}
 	if cmd.Options, err = parseOptions(options); err != nil {
 		return nil, err
 	}
-	if !top["options"].Absent() {
-		cmd.unknown = unknownOptions(options)
-	}
+	cmd.unknown = unknown
 	return cmd, parseLabels(&cmd.Configure, top, options)
 }
 
-// unknownOptions returns up to 8 member names that are not options. They are reported, because a
-// misspelled retention option would silently remove nothing.
-func unknownOptions(members map[string]jsontext.Value) []string {
+// configureMembers returns the members of an object that are options or have one of the other
+// names. If a name occurs several times, the last occurrence counts. The remaining members are
+// skipped, because two million of them would take 500 MB. Up to 8 of their names are returned as
+// unknown, because a misspelled retention option would silently remove nothing.
+func configureMembers(
+	object jsontext.Value, others ...string,
+) (members map[string]jsontext.Value, unknown []string, err error) {
 	known := map[string]bool{"namespace": true, "task": true}
+	for _, name := range others {
+		known[name] = true
+	}
 	for _, spec := range state.OptionSpecs() {
 		known[spec.Name] = true
 		known[spec.Alias] = true
 	}
-	var out []string
-	for _, name := range slices.Sorted(maps.Keys(members)) {
-		if !known[name] && len(out) < 8 && len(name) <= 64 {
-			out = append(out, name)
-		}
-	}
-	return out
-}
-
-// objectMembers returns the members of an object by decoded name. If a name occurs several times,
-// the last occurrence counts.
-func objectMembers(object jsontext.Value) (map[string]jsontext.Value, error) {
-	out := make(map[string]jsontext.Value)
+	members = make(map[string]jsontext.Value)
 	c := jsontext.NewCursor(object.Text)
-	err := c.Object(func(name jsontext.Name) error {
+	err = c.Object(func(name jsontext.Name) error {
 		v, err := c.Value()
 		if err != nil {
 			return err
 		}
 		v.Offset += object.Offset
-		if key, ok := name.Text(); ok { // a name without a UTF-8 form cannot be an option
-			out[string(key)] = v
+		key, ok := name.Text()
+		switch {
+		case !ok || len(key) > 64: // cannot be an option
+		case known[string(key)]:
+			members[string(key)] = v
+		case len(unknown) < 8 && !slices.Contains(unknown, string(key)):
+			unknown = append(unknown, string(key))
 		}
 		return nil
 	})
 	if err == nil {
 		err = c.End()
 	}
-	return out, err
+	return members, unknown, err
 }
 
 // optionMembers returns the members that hold the options: the object `options`, or else the top
-// level.
-func optionMembers(top map[string]jsontext.Value) (map[string]jsontext.Value, error) {
+// level. Only the object `options` has unknown names.
+func optionMembers(top map[string]jsontext.Value) (members map[string]jsontext.Value, unknown []string, err error) {
 	v := top["options"]
 	switch {
 	case v.Absent():
-		return top, nil
+		return top, nil, nil
 	case v.Kind() != jsontext.Object:
-		return nil, newError(codeBadRequest, "options must be an object")
+		return nil, nil, newError(codeBadRequest, "options must be an object")
 	}
-	return objectMembers(v)
+	return configureMembers(v)
 }
 
 // parseOptions parses all options that are present.

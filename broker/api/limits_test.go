@@ -194,6 +194,27 @@ func TestQueueLimitIsExactForConcurrentPushes(t *testing.T) {
 	}
 }
 
+// A request may take a few times the size of its body: the buffer that doubles as it fills, and a
+// copy of a value.
+func TestCraftedBodyTakesLimitedMemory(t *testing.T) {
+	f := newFixture(t, nil)
+	members := repeatJSON(20_000, `"#":0`)
+	long := `"` + strings.Repeat("\x7f", 200_000) + `"` // quoting makes it four times as long
+	for name, c := range map[string]struct {
+		path, body string
+		status     int
+	}{
+		"unknown options": {"configure", `{"queue":"q","options":{` + members + `}}`, 200},
+		"unknown members": {"configure", `{"queue":"q",` + members + `}`, 200},
+		"option value":    {"configure", `{"queue":"q","retentionSinkHold":` + long + `}`, 400},
+		"KV operation":    {"kv", `[{"op":` + long + `}]`, 400},
+	} {
+		t.Run(name, func(t *testing.T) {
+			hostile.Bounded(t, len(c.body), 8, func() { f.contains(t, c.status, "POST "+c.path, c.body) })
+		})
+	}
+}
+
 func TestTenantCannotUseUpTheBodyBudget(t *testing.T) {
 	budget := newMemoryBudget(100, new(atomic.Uint64))
 	var held []context.Context

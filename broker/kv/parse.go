@@ -144,7 +144,7 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 	p.decodeField("op", UnknownOp, "a string", &name)
 	kind, ok := KindOf(name)
 	if !ok {
-		return badRequest(UnknownOp, "unknown operation %q", name)
+		return badRequest(UnknownOp, "unknown operation %.32q", name)
 	}
 	op.Kind = kind
 	p.decodeField("ns", BadNamespace, "a string", &op.NS)

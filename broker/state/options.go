@@ -112,7 +112,7 @@ func (s OptionSpec) Check(o command.Option) error {
 		}
 		return fmt.Errorf("%s: %d is not between %d and %d", s.Name, o.Int, s.Min, s.Max)
 	case s.Number == command.OptRetentionSinkHold && !sinkName.MatchString(o.Str):
-		return fmt.Errorf("%s: %q must match [A-Za-z0-9._-]{0,64}", s.Name, o.Str)
+		return fmt.Errorf("%s: %.80q must match [A-Za-z0-9._-]{0,64}", s.Name, o.Str)
 	}
 	return nil
 }
