@@ -40,6 +40,10 @@ type Call struct {
 // until the quota allows the request, or fails when the node stops. stores says whether the request
 // carries data to store. Only then does a small body count against the bytes per second. The caller
 // must call End.
+//
+// Nothing is read from the connection during the wait, so nobody notices if the client leaves, and
+// abandoned connections could use up the tenant's share. So Begin also fails if the wait would
+// exceed maxDebt. It still waits for a second, which slows down a client that reconnects at once.
 func (h *Handler) Begin(ctx context.Context, client Client, size int, stores bool) (*Call, error) {
 	if !h.ready() {
 		return nil, errStarting()
@@ -58,7 +62,7 @@ func (h *Handler) Begin(ctx context.Context, client Client, size int, stores boo
 		use.freeBytes = smallBody
 	}
 	c.quota = use
-	for {
+	for waited := time.Duration(0); ; {
 		use.tenant = h.opts.Quotas.Tenant(c.tenantID)
 		err := use.tenant.AdmitRequest(use.limits, use.declaredBytes > use.freeBytes)
 		overRate, ok := errors.AsType[*quota.RateError](err)
@@ -66,8 +70,13 @@ func (h *Handler) Begin(ctx context.Context, client Client, size int, stores boo
 			use.chargeUpTo(use.declaredBytes)
 			return call, err
 		}
+		if waited >= time.Second && waited+overRate.RetryAfter > maxDebt {
+			return nil, quotaError(err)
+		}
+		pause := min(overRate.RetryAfter, time.Second)
+		waited += pause
 		select {
-		case <-time.After(min(overRate.RetryAfter, time.Second)):
+		case <-time.After(pause):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-h.opts.Stop:

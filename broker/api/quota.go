@@ -71,8 +71,8 @@ func (u *quotaUse) chargeUpTo(n int64) {
 	}
 }
 
-// maxDebt is for how long a tenant may be over its bytes per second before checkDebt fails. Kafka
-// clients give up on a request after about that time anyway.
+// maxDebt is for how long a tenant may be over its bytes per second before Begin or checkDebt
+// fails. Kafka clients give up on a request after about that time anyway.
 const maxDebt = 30 * time.Second
 
 // checkDebt fails if other requests have put the tenant far over its bytes per second. Without the

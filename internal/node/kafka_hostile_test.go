@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"strings"
 	"testing"
@@ -60,7 +61,7 @@ func TestKafkaLimitsThePushesOfOneRequest(t *testing.T) {
 func TestKafkaPipelineIsThrottledAndDoesNotDelayShutdown(t *testing.T) {
 	f := openProxy(t, t.TempDir(), kafkaOn)
 	key, _ := f.provision("acme")
-	f.control("PUT", "clusters/acme/quotas", `{"bytes_per_second":10}`).expect("200")
+	f.control("PUT", "clusters/acme/quotas", `{"bytes_per_second":40}`).expect("200") // a wait of 27 s
 	c := loginKafka(t, f.node, key)
 	c.mustCreate("orders", 1)
 
@@ -76,6 +77,24 @@ func TestKafkaPipelineIsThrottledAndDoesNotDelayShutdown(t *testing.T) {
 	if err := errors.Join(f.node.Close(ctx), ctx.Err()); err != nil {
 		t.Error("close:", err)
 	}
+}
+
+// A connection counts against its tenant's share until the listener closes it.
+func TestKafkaClosesAnAbandonedConnectionThatWaitsForTheQuota(t *testing.T) {
+	t.Parallel()
+	f := openProxy(t, t.TempDir(), kafkaOn)
+	key, _ := f.provision("acme")
+	f.control("PUT", "clusters/acme/quotas", `{"bytes_per_second":1}`).expect("200")
+	c := loginKafka(t, f.node, key)
+	c.mustCreate("orders", 1)
+	batch := plainBatch(strings.Repeat("x", 10_000))
+	c.expect("the first request", c.produce("orders", batch), "offset 0")
+
+	c.send(produceRequest("orders", 0, encodeBatch(batch)))
+	if err := c.Conn.(*net.TCPConn).CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	c.expect("the second request", string(c.expectClosed("the second request")), "")
 }
 
 func TestKafkaCompressionDoesNotEscapeTheQuota(t *testing.T) {
