@@ -170,7 +170,7 @@ func kafkaGroupCases() []abuseCase {
 	}, func(name string, partitions []kmsg.OffsetDeleteRequestTopicPartition) kmsg.OffsetDeleteRequestTopic {
 		return kmsg.OffsetDeleteRequestTopic{Topic: name, Partitions: partitions}
 	})
-	assignments := generate(maxKafkaField/12, func(i int) kmsg.SyncGroupRequestGroupAssignment {
+	assignments := generate(maxKafkaEntries, func(i int) kmsg.SyncGroupRequestGroupAssignment {
 		return kmsg.SyncGroupRequestGroupAssignment{MemberID: fmt.Sprint(i)}
 	})
 	strangers := make([]kmsg.LeaveGroupRequestMember, maxKafkaMembers)

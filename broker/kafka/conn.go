@@ -30,10 +30,9 @@ const (
 
 	// maxRequestBytes is the size limit of every request except Produce.
 	maxRequestBytes = 1 << 20
-	// decodeFactor is how many times its size a request reserves for kmsg to decode it. Crafted
-	// tagged fields take three times the reservation. The budget for bodies leaves room for that.
+	// decodeFactor is how many times its size a request reserves for kmsg to decode it.
 	decodeFactor = 32
-	// maxEntries limits the topics and the partitions that one request names.
+	// maxEntries limits the topics, partitions, groups and other entries that one request names.
 	maxEntries = 10_000
 
 	// A connection holds at most maxQueued unanswered Produce requests, with at most maxQueuedBytes

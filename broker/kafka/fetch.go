@@ -23,9 +23,6 @@ type wanted struct {
 
 // checkWanted sets the failure of each partition that cannot be read.
 func (c *conn) checkWanted(call *api.Call, partitions []wanted) error {
-	if len(partitions) > maxEntries {
-		return errTooManyEntries()
-	}
 	names := make([]string, len(partitions))
 	for i, w := range partitions {
 		names[i] = w.topic

@@ -19,9 +19,6 @@ import (
 
 // The listener as a whole is tested in internal/node.
 
-// maxDecodeFactor is how many times its size a crafted request may take. See decodeFactor.
-const maxDecodeFactor = 3 * decodeFactor
-
 // encodeFrame returns the part of a request's frame that follows the API key.
 func encodeFrame(req kmsg.Request) []byte {
 	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("test")).AppendRequest(nil, req, 1)[6:]
@@ -46,7 +43,7 @@ func FuzzRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, key int16, frame []byte) {
 		var produce *produceRequest
 		var err error
-		hostile.Bounded(t, len(frame), maxDecodeFactor, func() {
+		hostile.Bounded(t, len(frame), decodeFactor, func() {
 			r := &request{}
 			r.header, r.rest, err = parseHeader(key, frame)
 			switch {
@@ -89,30 +86,52 @@ func compareProduce(t *testing.T, p *produceRequest) {
 // A crafted request has many elements that are small on the wire, but large once they are decoded.
 // The fuzzer does not find such requests, because it prefers small inputs.
 func TestCraftedRequestTakesLimitedMemory(t *testing.T) {
-	const count = 20_000
 	var tags, oneTag kmsg.Tags
 	oneTag.Set(9, nil)
-	for key := range uint32(count) {
+	for key := range uint32(maxEntries) {
 		tags.Set(key, nil)
 	}
+	withTags := func(n int) kmsg.Request {
+		topics := slices.Repeat([]kmsg.MetadataRequestTopic{{UnknownTags: oneTag}}, n)
+		return &kmsg.MetadataRequest{Version: 9, Topics: topics}
+	}
+	fetch := func(topics, partitions int) kmsg.Request {
+		topic := kmsg.FetchRequestTopic{Partitions: make([]kmsg.FetchRequestTopicPartition, partitions)}
+		return &kmsg.FetchRequest{Version: 12, Topics: slices.Repeat([]kmsg.FetchRequestTopic{topic}, topics)}
+	}
 	c := &conn{server: NewServer(Options{})}
-	for name, req := range map[string]kmsg.Request{
-		"many tags":       &kmsg.MetadataRequest{Version: 9, UnknownTags: tags},
-		"Metadata topics": &kmsg.MetadataRequest{Version: 9, Topics: make([]kmsg.MetadataRequestTopic, count)},
-		"Fetch topics":    &kmsg.FetchRequest{Version: 12, Topics: make([]kmsg.FetchRequestTopic, count)},
-		"new topics":      &kmsg.CreateTopicsRequest{Version: 6, Topics: make([]kmsg.CreateTopicsRequestTopic, count)},
-		"topics with a tag": &kmsg.MetadataRequest{
-			Version: 9,
-			Topics:  slices.Repeat([]kmsg.MetadataRequestTopic{{UnknownTags: oneTag}}, count),
+	for name, test := range map[string]struct {
+		req      kmsg.Request
+		rejected bool
+	}{
+		"many tags":           {req: &kmsg.MetadataRequest{Version: 9, UnknownTags: tags}},
+		"topics with a tag":   {req: withTags(maxEntries)},
+		"too many topics":     {req: withTags(maxEntries + 1), rejected: true},
+		"empty topics":        {req: fetch(maxEntries, 0)},
+		"too many empty ones": {req: fetch(maxEntries+1, 0), rejected: true},
+		"a partition each":    {req: fetch(maxEntries, 1)},
+		"too many partitions": {req: fetch(2, maxEntries/2+1), rejected: true},
+		"new topics": {
+			req: &kmsg.CreateTopicsRequest{Version: 6, Topics: make([]kmsg.CreateTopicsRequestTopic, maxEntries)},
+		},
+		"too many filters": {
+			req:      &kmsg.ListGroupsRequest{Version: 5, TypesFilter: make([]string, 100_000)},
+			rejected: true,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			body := req.AppendTo(nil)
-			hostile.Bounded(t, len(body), maxDecodeFactor, func() {
-				if _, _, err := c.decode(header{key: req.Key(), version: req.GetVersion()}, body); err != nil {
-					t.Fatal(err)
-				}
+			body := test.req.AppendTo(nil)
+			factor := decodeFactor
+			if test.rejected {
+				factor = 1
+			}
+			var err error
+			hostile.Bounded(t, len(body), factor, func() {
+				_, _, err = c.decode(header{key: test.req.Key(), version: test.req.GetVersion()}, body)
 			})
+			if (err != nil) != test.rejected {
+				t.Errorf("error %v", err)
+			}
 		})
 	}
 }

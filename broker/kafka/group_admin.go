@@ -111,9 +111,6 @@ func findSubscriptions(call *api.Call, level api.Access, names []string) (map[st
 }
 
 func (c *conn) describeGroups(call *api.Call, req *kmsg.DescribeGroupsRequest) (kmsg.Response, error) {
-	if len(req.Groups) > maxEntries {
-		return nil, errTooManyEntries()
-	}
 	resp := req.ResponseKind().(*kmsg.DescribeGroupsResponse)
 	stored, storedErr := findSubscriptions(call, api.AccessReadOnly, req.Groups)
 	size := 0
@@ -172,9 +169,6 @@ func (c *conn) describeGroup(call *api.Call, out *kmsg.DescribeGroupsResponseGro
 }
 
 func (c *conn) deleteGroups(call *api.Call, req *kmsg.DeleteGroupsRequest) (kmsg.Response, error) {
-	if len(req.Groups) > maxEntries {
-		return nil, errTooManyEntries()
-	}
 	resp := req.ResponseKind().(*kmsg.DeleteGroupsResponse)
 	stored, storedErr := findSubscriptions(call, api.AccessAdmin, req.Groups)
 	for _, name := range req.Groups {
@@ -233,13 +227,8 @@ func (c *conn) deleteGroup(call *api.Call, name string, subscriptions []kafkasto
 func (c *conn) offsetDelete(call *api.Call, req *kmsg.OffsetDeleteRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.OffsetDeleteResponse)
 	var names []string
-	entries := 0
 	for _, t := range req.Topics {
 		names = append(names, t.Topic)
-		entries += max(len(t.Partitions), 1)
-	}
-	if entries > maxEntries {
-		return nil, errTooManyEntries()
 	}
 	stored, storedErr := findSubscriptions(call, api.AccessAdmin, []string{req.Group})
 	h, err := c.openForDeletion(call, req.Group, len(stored[req.Group]) > 0)

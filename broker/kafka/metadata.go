@@ -20,9 +20,6 @@ const (
 
 // metadata describes the nodes and topics, and creates missing topics if the client allows that.
 func (c *conn) metadata(call *api.Call, req *kmsg.MetadataRequest) (kmsg.Response, error) {
-	if len(req.Topics) > maxEntries {
-		return nil, errTooManyEntries()
-	}
 	_ = call.CatchUp() // without a leader, the response says so
 	listsAll := req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0)
 	names, err := topicNames(call, req, listsAll)

@@ -47,9 +47,6 @@ func (c *conn) offsetCommit(call *api.Call, req *kmsg.OffsetCommitRequest) (kmsg
 			commits = append(commits, next)
 		}
 	}
-	if len(commits) > maxEntries {
-		return nil, errTooManyEntries()
-	}
 	code := c.groupCode(call, c.commitOffsets(call, req, commits))
 	resp := req.ResponseKind().(*kmsg.OffsetCommitResponse)
 	for i, commit := range commits {
@@ -206,13 +203,6 @@ func forEachSubscription(call *api.Call, visit func(s kafkastore.Subscription, t
 
 func (c *conn) offsetFetch(call *api.Call, req *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
-	entries := 0
-	for _, t := range req.Topics {
-		entries += max(len(t.Partitions), 1)
-	}
-	if entries > maxEntries {
-		return nil, errTooManyEntries()
-	}
 	list := offsetList{call: call}
 	_, err := c.openGroup(call, req.Group, api.AccessReadOnly)
 	if err == nil {

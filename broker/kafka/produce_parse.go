@@ -14,14 +14,14 @@ type produceRequest struct {
 	data          []byte // the converted records of all batches
 }
 
-// produceReader reads the fields whose encoding changed in version 9.
-type produceReader struct {
+// fieldReader reads the fields whose encoding differs in the flexible versions of a request.
+type fieldReader struct {
 	kbin.Reader
 	flexible bool
 }
 
 // length reads the length of an array or of bytes, which is -1 for null.
-func (in *produceReader) length() int {
+func (in *fieldReader) length() int {
 	if in.flexible {
 		return int(in.Uvarint()) - 1
 	}
@@ -29,7 +29,7 @@ func (in *produceReader) length() int {
 }
 
 // text reads a string, or returns nil for null.
-func (in *produceReader) text() []byte {
+func (in *fieldReader) text() []byte {
 	if in.flexible {
 		return in.CompactNullableBytes()
 	}
@@ -40,7 +40,7 @@ func (in *produceReader) text() []byte {
 	return in.Span(int(n))
 }
 
-func (in *produceReader) skipTags() {
+func (in *fieldReader) skipTags() {
 	if in.flexible {
 		kmsg.SkipTags(&in.Reader)
 	}
@@ -55,7 +55,7 @@ func parseProduce(r *request) (*produceRequest, error) {
 	if r.version < 0 || r.version > maxProduceVersion {
 		return nil, malformed("Produce version %d, at most %d is supported", r.version, maxProduceVersion)
 	}
-	in := produceReader{Reader: kbin.Reader{Src: r.rest}, flexible: r.version >= 9}
+	in := fieldReader{Reader: kbin.Reader{Src: r.rest}, flexible: r.version >= 9}
 	p := &produceRequest{request: r}
 	if r.version >= 3 {
 		p.transactional = in.text() != nil

@@ -23,7 +23,8 @@ type requestType struct {
 
 // requestTypes is the complete list of requests, as ApiVersions reports it. librdkafka infers
 // features from this list. For example, it does not compress unless the list has version 0 of
-// Produce, and does not use lz4 unless the list has FindCoordinator.
+// Produce, and does not use lz4 unless the list has FindCoordinator. A new request or version
+// also needs its layout (layout.go).
 func requestTypes() []requestType {
 	return []requestType{
 		{kmsg.Produce, 0, maxProduceVersion, nil}, // see answerProduce
@@ -72,8 +73,12 @@ func (c *conn) decode(h header, body []byte) (handler, kmsg.Request, error) {
 	t, known := c.server.requests[h.key]
 	switch {
 	case known && t.min <= h.version && h.version <= t.max:
+		body, err := screen(c.server.layouts[t.key], req, body)
+		if err != nil {
+			return nil, nil, err
+		}
 		if err := req.ReadFrom(body); err != nil {
-			return nil, nil, malformed("%s version %d is cut off", h.name(), h.version)
+			return nil, nil, errCutOff(req)
 		}
 		return t.handle, req, nil
 	case t.key == kmsg.ApiVersions:
@@ -142,11 +147,11 @@ func (c *conn) rejectACLs(_ *api.Call, req kmsg.Request) (kmsg.Response, error) 
 		resp.ErrorCode = code
 		resp.ErrorMessage = text
 	case *kmsg.CreateACLsResponse:
-		for range min(len(req.(*kmsg.CreateACLsRequest).Creations), maxEntries) {
+		for range req.(*kmsg.CreateACLsRequest).Creations {
 			resp.Results = append(resp.Results, kmsg.CreateACLsResponseResult{ErrorCode: code, ErrorMessage: text})
 		}
 	case *kmsg.DeleteACLsResponse:
-		for range min(len(req.(*kmsg.DeleteACLsRequest).Filters), maxEntries) {
+		for range req.(*kmsg.DeleteACLsRequest).Filters {
 			resp.Results = append(resp.Results, kmsg.DeleteACLsResponseResult{ErrorCode: code, ErrorMessage: text})
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/api"
 	"queen/internal/authfail"
@@ -90,6 +91,7 @@ type Tracker interface {
 type Server struct {
 	opts     Options
 	requests map[int16]requestType
+	layouts  map[kmsg.Key]field
 
 	stopping context.Context // ends when connections must read no more requests
 	stop     context.CancelFunc
@@ -110,6 +112,7 @@ func NewServer(opts Options) *Server {
 	for _, t := range requestTypes() {
 		s.requests[t.key.Int16()] = t
 	}
+	s.layouts = layouts()
 	s.coordinators = map[[16]byte]*coordinator{}
 	s.closed, s.close = context.WithCancel(context.Background())
 	s.stopping, s.stop = context.WithCancel(s.closed)

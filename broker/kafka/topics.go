@@ -145,9 +145,6 @@ func markTopics(call *api.Call, topics map[string]topic, needsMark func(topic) b
 }
 
 func (c *conn) createTopics(call *api.Call, req *kmsg.CreateTopicsRequest) (kmsg.Response, error) {
-	if len(req.Topics) > maxEntries {
-		return nil, errTooManyEntries()
-	}
 	cluster, err := c.server.opts.Cluster(c.socket)
 	if err != nil {
 		return nil, err
@@ -262,5 +259,5 @@ func retentionOptions(millis int64) []command.Option {
 }
 
 func errTooManyEntries() error {
-	return malformed("more than %d topics or partitions in one request", maxEntries)
+	return malformed("more than %d topics, partitions, groups or other entries in one request", maxEntries)
 }
