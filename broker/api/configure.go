@@ -168,7 +168,7 @@ func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (
 		}
 		return state.Counts{Queues: rd.NewNames(cmd.Tenant, cmd.Queue)}
 	}
-	if err := s.checkNewQueue(ctx, cmd.Queue); err != nil {
+	if err := s.checkGrowth(ctx, cmd); err != nil {
 		return nil, err
 	}
 	if err := s.checkTopicOptions(ctx, cmd); err != nil {
@@ -193,15 +193,18 @@ func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (
 	return meta, err
 }
 
-// checkNewQueue calls checkStorage unless the queue exists. The options of an existing queue can
-// always be changed, because a shorter retention frees space.
-func (s *server) checkNewQueue(ctx context.Context, name string) error {
-	exists := false
+// checkGrowth calls checkStorage if cmd creates a queue or adds columns. The other options of an
+// existing queue can always be changed, because a shorter retention frees space.
+func (s *server) checkGrowth(ctx context.Context, cmd *command.Configure) error {
+	grows := false
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		_, exists = rd.Queue(callerOf(ctx).tenantID, name)
+		meta, exists := rd.Queue(cmd.Tenant, cmd.Queue)
+		grows = !exists || slices.ContainsFunc(cmd.Options, func(o command.Option) bool {
+			return o.Number == command.OptColumns && len(o.Str) > len(meta.Option(o.Number).Str)
+		})
 		return nil
 	})
-	if exists || err != nil {
+	if !grows || err != nil {
 		return err
 	}
 	return s.checkStorage(ctx)

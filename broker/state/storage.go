@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/kv"
 	"queen/broker/timer"
@@ -36,6 +37,7 @@ type Storage struct {
 	Timers      int64
 	KV          int64
 	LostRanges  int64
+	Columns     int64 // the lists of typed columns, as JSON
 
 	// Documents describes the KV entries as clients see them, without the overhead that the KV
 	// field includes.
@@ -47,7 +49,7 @@ type Storage struct {
 
 // Total returns the sum of all bytes.
 func (s Storage) Total() int64 {
-	return s.Records + s.Dedup + s.DeadLetters + s.Timers + s.KV + s.LostRanges
+	return s.Records + s.Dedup + s.DeadLetters + s.Timers + s.KV + s.LostRanges + s.Columns
 }
 
 // storageIndex has the counters that belong to no queue. Apply uses all counters under the state's
@@ -124,6 +126,7 @@ func (s *State) measure(tenant [16]byte) (storage Storage, status tenantCounters
 			storage.Dedup += ids.Bytes
 			storage.DeadLetters += c.letters.bytes + c.letterRecords.bytes
 			storage.Timers += c.timers.bytes
+			storage.Columns += int64(len(q.config.Option(command.OptColumns).Str))
 			storage.Parts += 1 + ids.Buckets
 			exact = exact && c.letters.exact && c.letterRecords.exact && c.timers.exact
 		})

@@ -5170,7 +5170,7 @@ components:
     controlplane.StoredUsage:
       description: StoredUsage has the parts of the stored bytes, as they count against the quota.
       type: object
-      required: [records, dedup, dead_letters, timers, kv, lost_ranges]
+      required: [records, dedup, dead_letters, timers, kv, lost_ranges, columns]
       properties:
         dead_letters: {type: integer, format: int64}
         dedup:
@@ -5178,6 +5178,7 @@ components:
           type: integer
           format: int64
         kv: {type: integer, format: int64}
+        columns: {description: the queues' lists of typed columns, type: integer, format: int64}
         lost_ranges:
           description: lists of lost records that a sink has yet to report
           type: integer

@@ -32,6 +32,7 @@ type StoredUsage struct {
 	Timers      int64 `json:"timers"`
 	KV          int64 `json:"kv"`
 	LostRanges  int64 `json:"lost_ranges"` // lists of lost records that a sink has yet to report
+	Columns     int64 `json:"columns"`     // the queues' lists of typed columns
 }
 
 // QuotaUsage shows each quota, and how much of it is used. The rates are measured on the node that
@@ -85,6 +86,7 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 		Timers:      storage.Timers,
 		KV:          storage.KV,
 		LostRanges:  storage.LostRanges,
+		Columns:     storage.Columns,
 	}
 	requests, bytes := h.store.opts.Quotas.Tenant(tenant).Rates()
 	usage.Quotas = QuotaUsage{

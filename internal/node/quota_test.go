@@ -112,6 +112,29 @@ func TestStorageQuota(t *testing.T) {
 	f.withKey(key, "PUT", "/api/v1/kv/n/k", kvBody(900)).expect("200")
 }
 
+func TestColumnsCountAsStoredBytes(t *testing.T) {
+	f := openProxy(t, t.TempDir())
+	key, _ := f.provision("acme")
+	f.control("PUT", "clusters/acme/quotas", `{"stored_bytes":4000}`).expect("200")
+	var columns []string
+	for i := range 20 {
+		columns = append(columns, fmt.Sprintf(`{"name":"c%d","type":"string","path":["%0100d"]}`, i, i))
+	}
+	wide := `"columns":[` + strings.Join(columns, ",") + `]` // 2,800 bytes
+	configure := func(queue, options string) proxyResponse {
+		return f.withKey(key, "POST", "/api/v1/configure", `{"queue":"`+queue+`","options":{`+options+`}}`)
+	}
+	configure("a", wide).expect("200")
+	configure("b", "").expect("200")
+	configure("b", wide).expect(overQuota)
+	configure("c", wide).expect(overQuota)
+
+	// A client may send the columns that the queue has along with a shorter retention.
+	configure("a", wide+`,"retentionEnabled":true,"retentionSeconds":60`).expect("200")
+	f.withKey(key, "DELETE", "/api/v1/resources/queues/a", "").expect("200")
+	configure("b", wide).expect("200")
+}
+
 func TestStorageQuotaStopsPushesAndDeadLetters(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	key, _ := f.provision("acme")
