@@ -287,6 +287,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.logIfAdministrative(r, &route.Route)
 		defer caller.quota.finish(r.Context())
 		defer s.releaseMemory(r.Context())
+		err = s.checkInputs(w, r, policy)
+	}
+	if err == nil {
 		err = route.handle(s, w, r, params)
 	}
 	if err == nil {

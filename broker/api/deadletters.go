@@ -428,7 +428,7 @@ func (s *server) handleReplay(w http.ResponseWriter, r *http.Request, params []s
 
 // replay pushes a dead letter as a new message and removes the dead letter, in one transaction.
 func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.LetterID) error {
-	body, err := s.readBodyOnly(w, r)
+	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
 	}

@@ -83,15 +83,6 @@ func decodeStrictly(body []byte, takes string, members ...member) (isEmpty bool,
 	return isEmpty, asBadBody(err)
 }
 
-// readBodyOnly is readBody for a route that must not ignore an option in the query string, such as
-// ?dryRun=true.
-func (s *server) readBodyOnly(w http.ResponseWriter, r *http.Request) ([]byte, error) {
-	if r.URL.RawQuery != "" {
-		return nil, badRequestf("this route takes no query parameters: put everything in the body")
-	}
-	return s.readBody(w, r)
-}
-
 func (m member) decode(c *jsontext.Cursor) error {
 	if to, ok := m.to.(*int64); ok {
 		return parseInteger(c, m.name, to)

@@ -167,14 +167,6 @@ func (s *server) handleKVDelete(w http.ResponseWriter, r *http.Request, params [
 // whose other members are in the body. The response is the result of that operation. A read returns
 // the version as ETag.
 func (s *server) serveSingleKV(w http.ResponseWriter, r *http.Request, op string, params []string, body []byte) error {
-	if r.URL.RawQuery != "" || r.URL.ForceQuery {
-		return fromKVError(&kv.Error{
-			Status: http.StatusBadRequest,
-			Code:   kv.CodeBadRequest,
-			Reason: kv.NoQueryString,
-			Detail: "a query string is not allowed here",
-		})
-	}
 	rest, err := pathMembers(body)
 	if err != nil {
 		return err

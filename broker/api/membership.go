@@ -135,7 +135,9 @@ func (s *server) changeMembership(
 		if err != nil {
 			return err
 		}
-		if err := json.NewDecoder(io.LimitReader(bytes.NewReader(body), maxChangeBody)).Decode(req); err != nil {
+		decoder := json.NewDecoder(io.LimitReader(bytes.NewReader(body), maxChangeBody))
+		decoder.DisallowUnknownFields()
+		if err := decoder.Decode(req); err != nil {
 			writeChangeError(w, "bad_request", "bad body: "+err.Error())
 			return nil
 		}

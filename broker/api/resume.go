@@ -76,9 +76,6 @@ func (s *server) readSinkRequest(w http.ResponseWriter, r *http.Request, req any
 	if err := decoder.Decode(req); err != nil {
 		return "", badBody(err)
 	}
-	if r.URL.RawQuery != "" {
-		return "", newError(codeBadRequest, "this route takes no query parameters: put everything in the body")
-	}
 	id, ok := parseUUID([]byte(cmp.Or(*tenant, record.DefaultTenant)))
 	if !ok {
 		return "", newError(codeBadRequest, fmt.Sprintf("tenant %q is not a UUID", *tenant))

@@ -20,14 +20,44 @@ type Route struct {
 	Pattern string
 	Access  Access
 	Scope   Scope
+	// Query has the query parameters that a route other than GET takes. All others are rejected.
+	Query []string
 
 	errorFormat errorFormat
-	handle      func(*server, http.ResponseWriter, *http.Request, []string) error
+	handle      routeHandler
+}
+
+type routeHandler func(*server, http.ResponseWriter, *http.Request, []string) error
+
+// routeRow is a Route as the table has it. The target is the pattern, followed by the names of
+// Route.Query as in "/path?a b".
+type routeRow struct {
+	method, target string
+	access         Access
+	scope          Scope
+	errorFormat    errorFormat
+	handle         routeHandler
 }
 
 // Routes is the complete list of routes. HEAD is served wherever GET is, except for pops.
-func Routes() []Route {
-	return []Route{
+func Routes() (routes []Route) {
+	for _, row := range routeTable() {
+		pattern, query, _ := strings.Cut(row.target, "?")
+		routes = append(routes, Route{
+			Method:      row.method,
+			Pattern:     pattern,
+			Access:      row.access,
+			Scope:       row.scope,
+			Query:       strings.Fields(query),
+			errorFormat: row.errorFormat,
+			handle:      row.handle,
+		})
+	}
+	return routes
+}
+
+func routeTable() []routeRow {
+	return []routeRow{
 		{"POST", "/api/v1/push", AccessWriteOnly, ScopeTenant, formatStandard, (*server).handlePush},
 		{"POST", "/api/v1/fetch", AccessReadOnly, ScopeTenant, formatPlain, (*server).handleFetch},
 		{"POST", "/api/v1/fetch/offsets", AccessReadOnly, ScopeTenant, formatPlain, (*server).handleOffsets},
@@ -44,10 +74,11 @@ func Routes() []Route {
 		{"POST", "/api/v1/timers", AccessWriteOnly, ScopeTenant, formatTimers, (*server).handleTimers},
 		{"GET", "/api/v1/timers/:queue", AccessReadOnly, ScopeTenant, formatTimers, (*server).handleListTimers},
 		{"GET", "/api/v1/timers/:queue/*key", AccessReadOnly, ScopeTenant, formatTimers, (*server).handleGetTimer},
-		{"DELETE", "/api/v1/timers/:queue/*key", AccessReadWrite, ScopeTenant, formatTimers,
+		{"DELETE", "/api/v1/timers/:queue/*key?txn", AccessReadWrite, ScopeTenant, formatTimers,
 			(*server).handleCancelTimer},
 		{"GET", "/api/v1/dlq", AccessReadOnly, ScopeTenant, formatStandard, (*server).handleListLetters},
-		{"DELETE", "/api/v1/dlq", AccessAdmin, ScopeTenant, formatStandard, (*server).handleDeleteLetters},
+		{"DELETE", "/api/v1/dlq?queue consumerGroup partition from to id upTo", AccessAdmin, ScopeTenant,
+			formatStandard, (*server).handleDeleteLetters},
 		{"POST", "/api/v1/dlq/:id/replay", AccessReadWrite, ScopeTenant, formatStandard, (*server).handleReplay},
 		{"GET", "/api/v1/messages", AccessReadOnly, ScopeTenant, formatStandard, (*server).handleListMessages},
 		{"GET", messagePath, AccessReadOnly, ScopeTenant, formatStandard, (*server).handleGetMessage},
@@ -57,8 +88,10 @@ func Routes() []Route {
 		{"GET", "/api/v1/consumer-groups/lagging", AccessReadOnly, ScopeTenant, formatStandard,
 			(*server).handleLagging},
 		{"GET", groupPath, AccessReadOnly, ScopeTenant, formatStandard, (*server).handleGetGroup},
-		{"DELETE", groupPath, AccessAdmin, ScopeTenant, formatStandard, (*server).handleDeleteGroup},
-		{"DELETE", groupPath + "/queues/:queue", AccessAdmin, ScopeTenant, formatStandard, (*server).handleDeleteGroup},
+		{"DELETE", groupPath + "?deleteMetadata", AccessAdmin, ScopeTenant, formatStandard,
+			(*server).handleDeleteGroup},
+		{"DELETE", groupPath + "/queues/:queue?deleteMetadata", AccessAdmin, ScopeTenant, formatStandard,
+			(*server).handleDeleteGroup},
 		{"POST", groupPath + "/subscription", AccessReadWrite, ScopeTenant, formatStandard, (*server).handleSeek},
 		{"POST", groupPath + "/queues/:queue/seek", AccessReadWrite, ScopeTenant, formatStandard, (*server).handleSeek},
 		{"POST", groupPath + "/queues/:queue/partitions/:partition/seek", AccessReadWrite, ScopeTenant, formatStandard,
@@ -71,7 +104,7 @@ func Routes() []Route {
 		{"GET", "/api/v1/resources/queues", AccessReadOnly, ScopeTenant, formatStandard, (*server).handleListQueues},
 		{"GET", "/api/v1/resources/queues/:queue", AccessReadOnly, ScopeTenant, formatPlain,
 			(*server).handleQueueDetail},
-		{"DELETE", "/api/v1/resources/queues/:queue", AccessAdmin, ScopeTenant, formatPlain,
+		{"DELETE", "/api/v1/resources/queues/:queue?wait", AccessAdmin, ScopeTenant, formatPlain,
 			(*server).handleDeleteQueue},
 		{"GET", "/api/v1/resources/queues/:queue/depth", AccessReadOnly, ScopeTenant, formatPlain,
 			(*server).handleDepth},
@@ -96,10 +129,11 @@ func Routes() []Route {
 			(*server).handleLoadTable},
 		{"GET", BackupPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleBackup},
 		{"GET", membershipPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleMembership},
-		{"POST", membershipPath + "/learners", AccessAdmin, ScopeNode, formatStandard, (*server).handleAddLearner},
-		{"POST", membershipPath + "/promote", AccessAdmin, ScopeNode, formatStandard, (*server).handlePromote},
-		{"PUT", membershipPath + "/voters", AccessAdmin, ScopeNode, formatStandard, (*server).handleSetVoters},
-		{"DELETE", membershipPath + "/members/:id", AccessAdmin, ScopeNode, formatStandard,
+		{"POST", membershipPath + "/learners?timeoutMs", AccessAdmin, ScopeNode, formatSystem,
+			(*server).handleAddLearner},
+		{"POST", membershipPath + "/promote?timeoutMs", AccessAdmin, ScopeNode, formatSystem, (*server).handlePromote},
+		{"PUT", membershipPath + "/voters?timeoutMs", AccessAdmin, ScopeNode, formatSystem, (*server).handleSetVoters},
+		{"DELETE", membershipPath + "/members/:id?timeoutMs", AccessAdmin, ScopeNode, formatSystem,
 			(*server).handleRemoveMember},
 		{"POST", sinkapi.ResumePath, AccessAdmin, ScopeNode, formatStandard, (*server).handleResume},
 		{"POST", sinkapi.UnregisterPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleUnregisterSink},

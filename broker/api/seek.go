@@ -40,7 +40,7 @@ type SeekResponse struct {
 // handleSeek serves the routes that move a group to a time or to the end. The group moves in all
 // its queues (the route /subscription), in one queue, or in one partition.
 func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []string) error {
-	body, err := s.readBodyOnly(w, r)
+	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
 	}

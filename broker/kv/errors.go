@@ -41,8 +41,8 @@ const (
 	TooManyKeys        = "kv_too_many_keys"
 	DuplicateKey       = "kv_duplicate_key_in_call"
 	TenantNotAnInput   = "kv_tenant_not_an_input"
-	NoQueryString      = "kv_no_query_string" // only for requests with the key in the path
-	FieldInPath        = "kv_field_in_path"   // only for requests with the key in the path
+	NoQueryString      = "kv_no_query_string"
+	FieldInPath        = "kv_field_in_path" // only for requests with the key in the path
 	ValueTooLarge      = "kv_value_too_large"
 )
 

@@ -127,11 +127,10 @@ type opParser struct {
 
 func parseOp(raw json.RawMessage, op *Op) *Error {
 	tenant := []string{"tenant", "tenantId", "tenant_id"}
-	p := opParser{
-		members: objectMembers(raw, append(tenant,
-			"op", "ns", "key", "keys", "prefix", "after", "keysOnly", "limit",
-			"required", "expect", "ttlSeconds", "forever", "value", "delta", "min", "max")...),
-	}
+	known := append(tenant,
+		"op", "ns", "key", "keys", "prefix", "after", "keysOnly", "limit",
+		"required", "expect", "ttlSeconds", "forever", "value", "delta", "min", "max")
+	p := opParser{members: objectMembers(raw, known...)}
 	if p.members == nil {
 		return badRequest(BadBody, "an operation is a JSON object")
 	}
@@ -147,6 +146,9 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 		return badRequest(UnknownOp, "unknown operation %.32q", name)
 	}
 	op.Kind = kind
+	if kind == Delete {
+		p.checkDeleteMembers(raw, known)
+	}
 	p.decodeField("ns", BadNamespace, "a string", &op.NS)
 	switch kind {
 	case GetMany:
@@ -170,6 +172,20 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 		p.checkStoreKeyLen(op)
 	}
 	return p.err
+}
+
+// checkDeleteMembers rejects a member that no operation has, unless it is null. A misspelled expect
+// would otherwise make the delete unconditional.
+func (p *opParser) checkDeleteMembers(raw json.RawMessage, known []string) {
+	c := jsontext.NewCursor(raw)
+	_ = c.Object(func(name jsontext.Name) error { // objectMembers has checked the syntax
+		v, err := c.Value()
+		text, _ := name.Text()
+		if p.err == nil && !v.Absent() && !slices.Contains(known, string(text)) {
+			p.fail(badRequest(BadBody, "unknown member %.64q: a delete takes ns, key, expect and required", text))
+		}
+		return err
+	})
 }
 
 // parseWriteFields parses the members that only writes and checks have.

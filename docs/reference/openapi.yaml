@@ -7,6 +7,8 @@ info:
     Any node of a cluster accepts any request. Bodies are JSON in UTF-8, and may be compressed (`Content-Encoding: gzip`
     or `zstd`). Percent-encode names in a path, including slashes. HEAD works wherever GET does, except for pops.
     Later versions may add members to responses, and values to their enumerations.
+    An operation other than GET rejects a query parameter that it does not list, and a DELETE rejects the members of a
+    body that it does not list.
 
     Besides those that it lists, any operation can return these errors:
 
@@ -1709,6 +1711,7 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/api.FetchConcurrencyResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
   /iceberg/v1/config:
@@ -2054,6 +2057,7 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/controlplane.DeleteResponse'}
+        '400': {$ref: '#/components/responses/Invalid'}
         '404': {$ref: '#/components/responses/Unknown'}
         '409': {$ref: '#/components/responses/StateConflict'}
         default: {$ref: '#/components/responses/ControlPlaneError'}
@@ -2100,6 +2104,7 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/controlplane.PurgeResponse'}
+        '400': {$ref: '#/components/responses/Invalid'}
         '404': {$ref: '#/components/responses/Unknown'}
         '409': {$ref: '#/components/responses/StateConflict'}
         default: {$ref: '#/components/responses/ControlPlaneError'}
@@ -2410,6 +2415,7 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/controlplane.DeleteResponse'}
+        '400': {$ref: '#/components/responses/Invalid'}
         '404': {$ref: '#/components/responses/Unknown'}
         default: {$ref: '#/components/responses/ControlPlaneError'}
 
@@ -5172,13 +5178,13 @@ components:
       type: object
       required: [records, dedup, dead_letters, timers, kv, lost_ranges, columns]
       properties:
+        columns: {description: the queues' lists of typed columns, type: integer, format: int64}
         dead_letters: {type: integer, format: int64}
         dedup:
           description: transaction IDs, kept to detect duplicates
           type: integer
           format: int64
         kv: {type: integer, format: int64}
-        columns: {description: the queues' lists of typed columns, type: integer, format: int64}
         lost_ranges:
           description: lists of lost records that a sink has yet to report
           type: integer

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/broker/api"
 	"queen/internal/authfail"
 	"queen/internal/secret"
 	"queen/stages/sinkapi"
@@ -28,6 +29,8 @@ const (
 	// subject is the name under which the log shows the holder of that token.
 	subject = "control-plane"
 
+	purgePattern = "tenants/{ref}/purge"
+
 	maxBodyBytes   = 1 << 20
 	requestTimeout = 20 * time.Second
 )
@@ -37,6 +40,8 @@ type Route struct {
 	Method string
 	// Pattern follows PathPrefix. {ref} is the ID or slug of a tenant or cluster, or a key's ID.
 	Pattern string
+	// Query has the query parameters that a route other than GET takes. All others are rejected.
+	Query []string
 
 	handle func(*handler, http.ResponseWriter, *request) error
 }
@@ -44,29 +49,42 @@ type Route struct {
 // Routes is the complete list of routes.
 func Routes() []Route {
 	return []Route{
-		{"POST", "bootstrap", (*handler).handleBootstrap},
-		{"POST", "provision", (*handler).handleProvision},
-		{"GET", "tenants", (*handler).handleListTenants},
-		{"POST", "tenants", (*handler).handleCreateTenant},
-		{"GET", "tenants/{ref}", (*handler).handleGetTenant},
-		{"PUT", "tenants/{ref}/status", (*handler).handleTenantStatus},
-		{"POST", "tenants/{ref}/purge", (*handler).handlePurge},
-		{"DELETE", "tenants/{ref}", (*handler).handleDeleteTenant},
-		{"GET", "clusters", (*handler).handleListClusters},
-		{"POST", "clusters", (*handler).handleCreateCluster},
-		{"GET", "clusters/{ref}", (*handler).handleGetCluster},
-		{"PUT", "clusters/{ref}/status", (*handler).handleClusterStatus},
-		{"GET", "clusters/{ref}/queues", (*handler).handleQueues},
-		{"POST", "clusters/{ref}/configure", (*handler).handleConfigure},
-		{"PUT", "clusters/{ref}/quotas", (*handler).handlePutQuotas},
-		{"GET", "clusters/{ref}/usage", (*handler).handleUsage},
-		{"GET", "clusters/{ref}/keys", (*handler).handleListKeys},
-		{"PUT", "clusters/{ref}/s3", (*handler).handlePutSink},
-		{"GET", "clusters/{ref}/s3", (*handler).handleGetSink},
-		{"DELETE", "clusters/{ref}/s3", (*handler).handleDeleteSink},
-		{"POST", "keys", (*handler).handleCreateKey},
-		{"DELETE", "keys/{ref}", (*handler).handleDeleteKey},
+		{"POST", "bootstrap", nil, (*handler).handleBootstrap},
+		{"POST", "provision", nil, (*handler).handleProvision},
+		{"GET", "tenants", nil, (*handler).handleListTenants},
+		{"POST", "tenants", nil, (*handler).handleCreateTenant},
+		{"GET", "tenants/{ref}", nil, (*handler).handleGetTenant},
+		{"PUT", "tenants/{ref}/status", nil, (*handler).handleTenantStatus},
+		{"POST", purgePattern, nil, (*handler).handlePurge},
+		{"DELETE", "tenants/{ref}", []string{"force"}, (*handler).handleDeleteTenant},
+		{"GET", "clusters", nil, (*handler).handleListClusters},
+		{"POST", "clusters", nil, (*handler).handleCreateCluster},
+		{"GET", "clusters/{ref}", nil, (*handler).handleGetCluster},
+		{"PUT", "clusters/{ref}/status", nil, (*handler).handleClusterStatus},
+		{"GET", "clusters/{ref}/queues", nil, (*handler).handleQueues},
+		{"POST", "clusters/{ref}/configure", nil, (*handler).handleConfigure},
+		{"PUT", "clusters/{ref}/quotas", nil, (*handler).handlePutQuotas},
+		{"GET", "clusters/{ref}/usage", nil, (*handler).handleUsage},
+		{"GET", "clusters/{ref}/keys", nil, (*handler).handleListKeys},
+		{"PUT", "clusters/{ref}/s3", []string{"abandon"}, (*handler).handlePutSink},
+		{"GET", "clusters/{ref}/s3", nil, (*handler).handleGetSink},
+		{"DELETE", "clusters/{ref}/s3", []string{"dryRun"}, (*handler).handleDeleteSink},
+		{"POST", "keys", nil, (*handler).handleCreateKey},
+		{"DELETE", "keys/{ref}", nil, (*handler).handleDeleteKey},
 	}
+}
+
+// checkInputs rejects the query parameters that the route does not take, and the members of a body
+// that its handler does not decode.
+func (route Route) checkInputs(r *http.Request, body []byte) error {
+	err := api.CheckQuery(r, route.Query)
+	if err == nil && (route.Method == http.MethodDelete || route.Pattern == purgePattern) {
+		err = api.CheckNoMembers(body)
+	}
+	if err != nil {
+		return CodeInvalid.Errorf("%s", api.AsError(err).Text)
+	}
+	return nil
 }
 
 type handler struct {
@@ -140,6 +158,9 @@ func (h *handler) serveRoute(route Route, w http.ResponseWriter, r *http.Request
 	if err != nil {
 		return CodeInvalid.Errorf("the body is incomplete")
 	}
+	if err := route.checkInputs(r, body); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	if err := h.store.barrier(ctx); err != nil {
@@ -173,6 +194,16 @@ func (r *request) decode(into any) error {
 		return CodeInvalid.Errorf("%.100s", strings.TrimPrefix(err.Error(), "json: "))
 	}
 	return nil
+}
+
+// flag returns the value of a query parameter that is true or false, and false by default.
+func (r *request) flag(name string) (bool, error) {
+	query := r.URL.Query()
+	value := query.Get(name)
+	if query.Has(name) && value != "true" && value != "false" {
+		return false, CodeInvalid.Errorf("%s is %.64q, but must be true or false", name, value)
+	}
+	return value == "true", nil
 }
 
 // writeJSON writes a complete response. If it returns an error, it has written nothing.

@@ -125,9 +125,12 @@ func (h *handler) handlePurge(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) handleDeleteTenant(w http.ResponseWriter, r *request) error {
-	force := r.URL.Query().Get("force") == "true"
+	force, err := r.flag("force")
+	if err != nil {
+		return err
+	}
 	var t *Tenant
-	err := h.store.update(r.Context(), func(tx *transaction) (err error) {
+	err = h.store.update(r.Context(), func(tx *transaction) (err error) {
 		var owned []*Cluster
 		if t, owned, err = tx.deletingTenant(r.ref); err != nil {
 			return err

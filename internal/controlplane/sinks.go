@@ -255,17 +255,6 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	return row.response(c.Slug), sinks.put(tx, row)
 }
 
-// onlyFlag returns the value of the only query parameter that a route has.
-func (r *request) onlyFlag(name string) (bool, error) {
-	switch r.URL.RawQuery {
-	case "", name + "=false":
-		return false, nil
-	case name + "=true":
-		return true, nil
-	}
-	return false, CodeInvalid.Errorf("the only query parameter is %s, which is true or false", name)
-}
-
 func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	if err := h.store.checkRunsSinks(); err != nil {
 		return err
@@ -277,7 +266,7 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	if err := h.store.checkEndpoint(r.Context(), req); err != nil {
 		return err
 	}
-	if req.abandon, err = r.onlyFlag("abandon"); err != nil {
+	if req.abandon, err = r.flag("abandon"); err != nil {
 		return err
 	}
 	left, err := h.store.findBacklog(r.Context(), r.ref, req.config)
@@ -328,7 +317,7 @@ func (h *handler) handleGetSink(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
-	dryRun, err := r.onlyFlag("dryRun")
+	dryRun, err := r.flag("dryRun")
 	if err != nil {
 		return err
 	}

@@ -71,6 +71,22 @@ func TestControlPlaneNeedsItsToken(t *testing.T) {
 	}
 }
 
+func TestControlPlaneChangesRejectUnknownParametersAndMembers(t *testing.T) {
+	f := openProxy(t, t.TempDir())
+	for _, route := range controlplane.Routes() {
+		if route.Method == "GET" {
+			continue
+		}
+		path := strings.Replace(route.Pattern, "{ref}", "acme", 1)
+		f.control(route.Method, path+"?dryrun=true", "").expect("400 invalid", `query parameter \"dryrun\"`)
+		if route.Method == "DELETE" || strings.HasSuffix(path, "/purge") {
+			f.control(route.Method, path, `{"dryRun":true}`).expect("400 invalid", `\"dryRun\"`)
+		}
+	}
+	f.control("DELETE", "clusters/acme/s3?dryRun", "").expect("400 invalid", "true or false")
+	f.control("DELETE", "tenants/acme?force=yes", "").expect("400 invalid", "true or false")
+}
+
 func TestTenantsAndClusters(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	key, acme := f.provision("acme")
@@ -124,7 +140,7 @@ func TestS3ResponseTable(t *testing.T) {
 		expect("201")
 	everyMethod := func(slug, body, want string) {
 		t.Helper()
-		for _, method := range []string{"PUT", "GET", "DELETE"} {
+		for method, body := range map[string]string{"PUT": body, "GET": "", "DELETE": ""} {
 			f.control(method, "clusters/"+slug+"/s3", body).expect(want)
 		}
 	}

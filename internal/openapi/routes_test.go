@@ -1,8 +1,10 @@
 package openapi
 
 import (
+	"errors"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -58,6 +60,55 @@ func TestOperationsMatchRouteTables(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("edit the paths of docs/reference/openapi.yaml (-route tables +file):\n%s", diff)
+	}
+}
+
+// A route other than GET rejects the query parameters that its table lacks.
+func TestQueryParametersMatchRouteTables(t *testing.T) {
+	want := map[string][]string{}
+	parameter := regexp.MustCompile(`[:*](\w+)`)
+	for _, r := range api.Routes() {
+		want[r.Method+" "+parameter.ReplaceAllString(r.Pattern, "{$1}")] = r.Query
+	}
+	for _, r := range controlplane.Routes() {
+		want[r.Method+" "+controlplane.PathPrefix+r.Pattern] = r.Query
+	}
+
+	type declared struct {
+		Name, In string
+		Ref      string `yaml:"$ref"`
+	}
+	var description struct {
+		Paths      map[string]map[string]yaml.Node
+		Components struct{ Parameters map[string]declared }
+	}
+	if err := yaml.Unmarshal([]byte(readDescription(t)), &description); err != nil {
+		t.Fatal(err)
+	}
+	for name, query := range want {
+		method, path, _ := strings.Cut(name, " ")
+		if method == "GET" {
+			continue
+		}
+		var shared []declared
+		var operation struct{ Parameters []declared }
+		item := description.Paths[path]
+		node := item[strings.ToLower(method)]
+		if err := errors.Join(new(item["parameters"]).Decode(&shared), node.Decode(&operation)); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		var got []string
+		for _, p := range append(shared, operation.Parameters...) {
+			if p.Ref != "" {
+				p = description.Components.Parameters[strings.TrimPrefix(p.Ref, "#/components/parameters/")]
+			}
+			if p.In == "query" {
+				got = append(got, p.Name)
+			}
+		}
+		if !slices.Equal(got, query) {
+			t.Errorf("%s takes %v, but docs/reference/openapi.yaml lists %v", name, query, got)
+		}
 	}
 }
 
