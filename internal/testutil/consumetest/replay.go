@@ -87,8 +87,8 @@ func (g *replayGroup) checkMessage(m message) {
 	g.end = max(g.end, m.Offset+1)
 }
 
-// replayLetters tries once to replay each dead letter of the group, and reports whether all are
-// known to be gone.
+// replayLetters tries once to replay each dead letter of the group that a node lists, and reports
+// whether all of these are known to be gone.
 func (g *replayGroup) replayLetters() bool {
 	var list struct{ Messages []struct{ ID string } }
 	if !g.w.try("GET", fmt.Sprintf("/api/v1/dlq?queue=%s&consumerGroup=%s", ReplayQueue, g.name), nil, &list) {
@@ -118,6 +118,8 @@ func (w *Workload) finishReplays(report *Report) {
 	report.Records[at.queue] = pushed
 	report.Partitions[at.queue] = []string{at.partition}
 	for _, g := range w.replayGroups {
+		// A node without a leader lists only the dead letters that it has, so the last list may have been short.
+		w.eventually(g.replayLetters)
 		want := pushed + len(g.replayed)
 		w.eventually(func() bool {
 			g.consume()
