@@ -18,13 +18,27 @@ import (
 	"queen/internal/testutil/consumetest"
 )
 
-// fixedSeeds are run by CI. Add every seed that has ever failed. A seed fixes the faults but not
-// the order of goroutines, so also turn each failure into a deterministic test.
-var fixedSeeds = []uint64{
-	1, 3, 4, 5,
-	53, 94, 1796047441712697917, 1798272274690808945, // together, these plan every action of the operator
+// fixedSeeds are run by CI. The last four together plan every action of the operator.
+var fixedSeeds = []uint64{1, 3, 4, 5, 53, 94, 1796047441712697917, 1798272274690808945}
+
+// failedSeeds are run by `make sim`. Add every seed that has ever failed. A seed fixes the faults but
+// not the order of goroutines, so also turn each failure into a deterministic test.
+var failedSeeds = []uint64{
 	1798371188299897013, 1798371617181842012, 1798371617181842014, 1798371617181842015, 1798373866649767446,
 	1798375663225630355, 1798378301715371786,
+}
+
+func TestSeedsThatHaveFailed(t *testing.T) {
+	if os.Getenv("SIM") == "" || os.Getenv("SEED") != "" {
+		t.Skip("run by make sim")
+	}
+	chosen, err := parseFaultMix(defaultFaultMix)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, seed := range failedSeeds {
+		run(t, seed, chosen, true)
+	}
 }
 
 // TestSim simulates one cluster per seed. By default it runs fixedSeeds. It reads these variables:
