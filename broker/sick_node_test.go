@@ -87,6 +87,10 @@ func TestNodeWithAHungDiskStopsIfTheOthersCanGoOn(t *testing.T) {
 				if err := c.fatal[sick].get(); err == nil || !strings.Contains(err.Error(), "repair or replace") {
 					t.Errorf("the node has stopped with %v", err)
 				}
+				time.Sleep(5 * time.Second) // the node is not closed, as that would wait for the disk
+				for _, id := range others {
+					mustPush(t, c.nodes[id], "orders", "p", 0, 1)
+				}
 				c.expectRunning(others[:]...)
 			})
 		})

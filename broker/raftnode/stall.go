@@ -104,6 +104,7 @@ func (n *Node) handleStall(ctx context.Context, op *operationTimer) {
 	switch {
 	case op.steps() != op.seen || ctx.Err() != nil: // if all disks hung, they may all have recovered just now
 	case working >= quorum:
+		n.transport.conns.close() // ends the heartbeats at once, because Close will hang on the disk
 		n.fail(fmt.Errorf("%s has not finished within %v, while the disks of the other nodes work: "+
 			"repair or replace this node's disk", op.name, op.took))
 	default:

@@ -95,7 +95,8 @@ var causes = append([]causeSpec{
 		"Pushes are rejected, and nothing is lost. Free up space in the data directory, enlarge the volume, or " +
 			"delete a queue. Pushes then resume without a restart.", "#disk-full"},
 	{CauseNoLeader, SeverityError, "No leader", "The cluster has no leader",
-		"An election takes a few seconds. If this lasts, check the logs of the nodes.", "#lost-quorum"},
+		"An election takes a few seconds. If this lasts, check the logs of the nodes, and that they can connect to " +
+			"this node's raft port.", "#lost-quorum"},
 	{CauseStarting, SeverityError, "Starting", "This node is still starting",
 		"If this lasts, read the node's log. A new cluster with a default retention waits until all its " +
 			"members have started.", "#node-still-starting"},
@@ -152,7 +153,8 @@ var causes = append([]causeSpec{
 			"problem with `%s`.", "#records-missing-from-the-lake"},
 	{CauseNodeDown, SeverityWarning, "Node down", "A node is down",
 		"The other nodes take over its queues, and the node catches up when it returns. Start the node again, or " +
-			"replace it (docs/recovery.md), before another node fails.", "#node-down"},
+			"replace it (docs/recovery.md), before another node fails. If it runs, check that the other nodes " +
+			"can connect to its raft port.", "#node-down"},
 	{CauseNodeBehind, SeverityWarning, "Node behind", "A node has not caught up with the leader",
 		"A node that has just returned needs some time. If its applied index does not rise, check that it and the " +
 			"leader can reach each other's raft port.", "#node-behind"},
