@@ -23,6 +23,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/internal/durable"
 	"queen/stages/sinkapi"
 )
 
@@ -274,9 +275,15 @@ func (b *Broker) checkStateClusterID(clusterID [16]byte) error {
 
 // fatal reports the first fatal error to the owner, and stops proposals and background flushes.
 func (b *Broker) fatal(err error) {
-	if b.failure.CompareAndSwap(nil, &err) {
-		b.opts.Fatal(err)
+	if !b.failure.CompareAndSwap(nil, &err) {
+		return
 	}
+	if errors.Is(err, raftlog.ErrDiverged) {
+		if err := durable.WriteFile(b.disk, b.opts.Dir, recoveryFile, []byte(recoveryNeeded)); err != nil {
+			b.opts.Log.Error().Err(err).Msg("cannot mark the data directory: do not start this node again")
+		}
+	}
+	b.opts.Fatal(err)
 }
 
 // Close stops the node's components in order and flushes the applied state. It is safe to call

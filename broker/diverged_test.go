@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -59,7 +60,13 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 	c.stopAll()
 
 	var fatal firstError
-	c.configure = func(_ int, opts *Options) { opts.Fatal = fatal.set }
+	var stopped atomic.Int64
+	c.configure = func(id int, opts *Options) {
+		opts.Fatal = func(err error) {
+			fatal.set(err)
+			stopped.Store(int64(id))
+		}
+	}
 	for id := 1; id <= 2; id++ {
 		c.disks[id], c.wals[id] = disks[id], wals[id]
 	}
@@ -71,7 +78,7 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 	c.start(3, false)
 	time.Sleep(30 * time.Second)
 	if err := fatal.get(); !errors.Is(err, raftlog.ErrDiverged) || len(c.restarts) > 0 {
-		t.Errorf("the first node has stopped with %v, and %d nodes accept a snapshot", err, len(c.restarts))
+		t.Fatalf("the first node has stopped with %v, and %d nodes accept a snapshot", err, len(c.restarts))
 	}
 	c.stop(2)
 	for _, id := range []int{1, 3} {
@@ -81,4 +88,16 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 	}
 	c.waitSameAppends(6, 1)
 	c.waitSameAppends(105, 3)
+
+	// A node that has stopped starts again only for a recovery.
+	c.stopAll()
+	id := int(stopped.Load())
+	b, err := New(c.options(id, false))
+	must(t, err)
+	if err := b.Open(t.Context()); !errors.Is(err, raftlog.ErrDiverged) {
+		t.Errorf("node %d starts again: %v", id, errors.Join(err, b.Close()))
+	}
+	c.configure = func(_ int, opts *Options) { opts.ForceRecover = true }
+	restart(id)
+	c.waitSameAppends(map[int]int{1: 6, 2: 6, 3: 105}[id], id)
 }

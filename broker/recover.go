@@ -33,6 +33,9 @@ const (
 	recoveryFromBackup = "from backup\n" // written by Restore: a recovery is due
 	recoveryStarted    = "started\n"     // a forced recovery has begun
 	recoveryDone       = "done\n"        // the previous start had ForceRecover
+	// recoveryNeeded follows raftlog.ErrDiverged. The node must not return by itself: the other history
+	// could by then arrive as a snapshot, and replace the only copy of this one.
+	recoveryNeeded = "diverged\n"
 )
 
 // recoverIfRequested runs a recovery if one is due. storedID is the cluster ID from FORMAT.
@@ -43,7 +46,9 @@ func (b *Broker) recoverIfRequested(ctx context.Context, storedID [16]byte) erro
 	switch {
 	case missing && !b.opts.ForceRecover:
 		return nil
-	case missing:
+	case stage == recoveryNeeded && !b.opts.ForceRecover:
+		return fmt.Errorf("data directory %s: %w", b.opts.Dir, raftlog.ErrDiverged)
+	case missing, stage == recoveryNeeded:
 		err = b.forceRecover(ctx, storedID)
 	case err != nil:
 		return fmt.Errorf("data directory: %w", err)

@@ -89,7 +89,8 @@ func (s *State) Storage(ctx context.Context, tenant [16]byte, exactAbove int64) 
 	return storage, err
 }
 
-// measureLive sets q.liveBytes. The result does not depend on the segments that this node has dropped.
+// measureLive sets q.liveBytes. Removed appends after an open window count too, unless this node has
+// dropped their segment. That cannot change what is sealed: the open segment then counts as a whole.
 func (s *State) measureLive(q *queue) (err error) {
 	oldest := q.removed.Below
 	if len(q.removed.Kept) > 0 {
