@@ -3,7 +3,7 @@ package e2e
 import (
 	"fmt"
 	"os"
-	"strings"
+	"regexp"
 	"testing"
 	"time"
 
@@ -17,9 +17,10 @@ func TestOthersGoOnWhenTheLeadersDiskHangs(t *testing.T) {
 	leader, follower := c.Nodes[id], c.Nodes[id%3+1]
 	harness.Attach(t, leader.Process, "strace", "-f", "-qq", "-e", "trace=fsync,fdatasync", "-o", os.DevNull,
 		"-e", "inject=fsync,fdatasync:delay_enter=120s", "-p", fmt.Sprint(leader.Pid()))
+	stalled := regexp.MustCompile(fmt.Sprintf(`disk does not respond\s+Nodes:\s+%d\n`, id))
 	harness.Eventually(t, time.Minute, func() (bool, string) {
 		_, out := harness.RunCommand(t, "status", "--broker", follower.URL)
-		return strings.Contains(out, "disk does not respond") && strings.Contains(out, fmt.Sprint("Nodes: ", id)), out
+		return stalled.MatchString(out), out
 	})
 	if _, err := leader.WaitLine("replace this node's disk", time.Minute); err != nil {
 		t.Fatal(err)
