@@ -182,7 +182,10 @@ func TestWipedSoleInitialVoterRejoins(t *testing.T) {
 				}
 			}
 			c.start(1, false)
-			c.waitReady(1)
+			time.Sleep(30 * time.Second)
+			if caughtUp := c.nodes[1].Status().CaughtUp; caughtUp == dialFails {
+				t.Errorf("node 1 has caught up: %v; it can reach the leader: %v", caughtUp, !dialFails)
+			}
 			if got, _ := c.nodes[1].State().ClusterID(); got != clusterID {
 				t.Fatalf("node 1 bootstrapped cluster %x, the others are in %x", got, clusterID)
 			}
