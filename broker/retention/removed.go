@@ -57,6 +57,9 @@ func (r Removed) IsLive(ts record.Micros) bool {
 	return ts >= r.Below || contains(r.Kept, ts)
 }
 
+// Keeps reports whether an append still exists.
+func (r Removed) Keeps(h record.Header) bool { return r.IsLive(h.TS) }
+
 func contains(spans []Span, ts record.Micros) bool {
 	return slices.ContainsFunc(spans, func(s Span) bool { return s.From <= ts && ts < s.To })
 }
