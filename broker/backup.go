@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -23,12 +24,13 @@ import (
 // snapshot.ErrBackupRunning.
 //
 // The snapshot has a directory of its own, so a slow reader delays neither the node's snapshots nor
-// the truncation of the raft log.
+// the truncation of the raft log. Each file is verified before it is sent, and repaired if necessary.
+// The stream fails at a file that stays damaged.
 func (b *Broker) Backup() (stream io.ReadCloser, size int64, err error) {
 	if !b.backingUp.CompareAndSwap(false, true) {
 		return nil, 0, snapshot.ErrBackupRunning
 	}
-	root := filepath.Join(b.opts.Dir, outgoingDir)
+	root := filepath.Join(b.opts.Dir, outgoingDir, "backup")
 	release := sync.OnceFunc(func() {
 		if err := b.disk.RemoveAll(root); err != nil {
 			b.opts.Log.Warn().Err(err).Msg("cannot remove the snapshot of a backup; the next backup or start does")
@@ -42,13 +44,57 @@ func (b *Broker) Backup() (stream io.ReadCloser, size int64, err error) {
 		err = errors.New("this node has no data yet")
 	}
 	if err == nil {
-		stream, err = snapshot.Send(b.disk, snapshot.Describe(b.disk, root, m))
+		stream, err = b.sendVerified(snapshot.Describe(b.disk, root, m))
 	}
 	if err != nil {
 		release()
 		return nil, 0, fmt.Errorf("take a snapshot: %w", err)
 	}
-	return &outgoingSnapshot{ReadCloser: stream, release: release}, snapshot.StreamSize(m), nil
+	return &backupStream{ReadCloser: stream, release: release}, snapshot.StreamSize(m), nil
+}
+
+func (b *Broker) sendVerified(snap snapshot.Info) (io.ReadCloser, error) {
+	removed, err := snapshot.ReadRemoved(b.disk, snap.Dir)
+	if err != nil {
+		return nil, err
+	}
+	verified := ""
+	return snapshot.Send(b.disk, snap, func(f snapshot.File) error {
+		// A segment's index comes first in the stream, and is verified with the segment.
+		if path, isIndex := strings.CutSuffix(f.Path, ".idx"); isIndex {
+			f, _ = snap.Manifest.File(path + ".seg")
+		}
+		file, isSegment := snap.Manifest.Segment(b.disk, snap.Dir, f)
+		if !isSegment {
+			return b.verifyStateFile(b.running, f.In(b.disk, snap.Dir))
+		}
+		if file.Path == verified {
+			return nil
+		}
+		verified = file.Path
+		return b.repairSegment(b.running, file, removed[file.Queue].Keeps).err
+	})
+}
+
+// backupStream releases the snapshot of a backup at the end of the stream.
+type backupStream struct {
+	io.ReadCloser
+	release func()
+}
+
+// Read reads the stream.
+func (s *backupStream) Read(b []byte) (int, error) {
+	n, err := s.ReadCloser.Read(b)
+	if errors.Is(err, io.EOF) {
+		s.release()
+	}
+	return n, err
+}
+
+// Close closes the stream.
+func (s *backupStream) Close() error {
+	s.release()
+	return s.ReadCloser.Close()
 }
 
 // Restore makes a data directory from the stream of Backup, verifies every record, and returns the

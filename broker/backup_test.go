@@ -47,7 +47,7 @@ func TestBackupIsIndependentOfLaterWrites(t *testing.T) {
 	if base := mustPush(t, startBroker(t, opts), "orders", "p", 3, 1).Appends[0].Base; base != 3 {
 		t.Errorf("the restored partition continues at offset %d, want 3", base)
 	}
-	if _, err := os.Stat(filepath.Join(b.opts.Dir, outgoingDir)); err == nil {
+	if left, _ := os.ReadDir(filepath.Join(b.opts.Dir, outgoingDir)); len(left) > 0 {
 		t.Error("the snapshot of the backup was not removed")
 	}
 }
@@ -87,19 +87,25 @@ func TestRestoreRejectsDamagedBackup(t *testing.T) {
 	_, err := Restore(t.Context(), t.TempDir(), bytes.NewReader(intact))
 	must(t, err)
 
-	// Corrupt a record on the sender's disk. The checksums of a later backup are still right, so
-	// only Restore's check of each record finds the damage.
+	// Corrupt a record on the sender's disk. If the sender misses that, the checksums of the stream are
+	// still right, so only Restore's check of each record finds the damage.
 	files, err := filepath.Glob(filepath.Join(opts.Dir, segmentsDir, "*", "*.seg"))
 	must(t, err)
 	content, err := os.ReadFile(files[0])
 	must(t, err)
 	must(t, os.WriteFile(files[0], bytes.Replace(content, []byte(`"pad"`), []byte(`"bad"`), 1), 0o644))
+	must(t, b.takeSnapshot())
+	stream, err := snapshot.Send(b.disk, snapshot.Describe(b.disk, b.snapshotsPath(), b.snapshots.newest),
+		func(snapshot.File) error { return nil })
+	must(t, err)
+	unverified, err := io.ReadAll(stream)
+	must(t, err)
 
 	for name, data := range map[string][]byte{
 		"empty":          nil,
 		"truncated":      intact[:len(intact)/2],
 		"too long":       append(slices.Clone(intact), 0),
-		"corrupt record": readBackup(t, b),
+		"corrupt record": unverified,
 	} {
 		parent := t.TempDir()
 		for _, dir := range []string{parent, filepath.Join(parent, "new")} {

@@ -50,6 +50,11 @@ type Options struct {
 	// SnapshotBytes is the total size of full raft log files that triggers a snapshot; 0 means 512
 	// MiB.
 	SnapshotBytes int64
+	// TrailingLogBytes is how much of the raft log a cluster member keeps before its newest snapshot, so
+	// that a node that was down can catch up from the log. 0 means SnapshotBytes; negative means none.
+	TrailingLogBytes int64
+	// ScrubInterval is the time in which the node reads all its files once to find damage; 0 means a day.
+	ScrubInterval time.Duration
 	// DiskReserve is the free space in bytes below which nothing new is stored; 0 means 512 MiB, or
 	// half of the disk if that is less.
 	DiskReserve int64
@@ -63,8 +68,8 @@ type Options struct {
 	// FilterBytes is the memory for the filters that let most duplicate checks skip the lookup of
 	// the transaction ID. 0 means 512 MiB.
 	FilterBytes int64
-	// Restart is called once, when a snapshot from another node is about to replace the state. The
-	// broker's owner then has to close this broker and open a new broker on the same directory.
+	// Restart is called once, when the node begins or ends a suspension (suspended.go). The broker's owner
+	// then has to close this broker and open a new broker on the same directory.
 	// Restart is required with Cluster, and must not wait for Close.
 	Restart func()
 	// ForceRecover makes this node the only member of its cluster, unless the previous start had
@@ -129,6 +134,12 @@ type Broker struct {
 	mux             *peer.Mux // nil in single-node mode
 	snapshots       snapshotState
 	pendingRemovals []segment.Removal // files that the next reclaim deletes; guarded by snapshots.mu
+	offers          offers
+	damage          damageList
+	suspension      *suspension // nil unless the node was started with incomplete data
+	restartOnce     sync.Once
+	started         chan struct{} // closed once node is set
+	serving         sync.RWMutex  // read-locked while a file is served to another node
 
 	wakeFlush chan struct{}         // wakes the flush loop each time wakeFlushBytes were applied
 	ready     chan struct{}         // closed once the log is replayed and the cluster ID is known
@@ -139,7 +150,8 @@ type Broker struct {
 	backingUp atomic.Bool           // the stream of a backup is open
 	failure   atomic.Pointer[error] // the first fatal error
 
-	stop      context.CancelFunc // stops the loops
+	running   context.Context    //nolint:containedctx // apply and a backup's stream have no context of their own
+	stop      context.CancelFunc // ends running, and so stops the loops
 	loops     sync.WaitGroup
 	closeOnce sync.Once
 	closeErr  error // result of Close
@@ -151,6 +163,9 @@ func New(opts Options) (*Broker, error) {
 		return nil, err
 	}
 	b := &Broker{opts: opts, disk: opts.FS, wakeFlush: make(chan struct{}, 1), ready: make(chan struct{})}
+	b.running, b.stop = context.WithCancel(context.Background())
+	b.started = make(chan struct{})
+	b.damage.wake = make(chan struct{}, 1)
 	b.space.self = strconv.Itoa(opts.NodeID)
 	b.space.peers = make(map[string]peerSpace)
 	b.watchdog.timeout = stallTimeout
@@ -172,6 +187,9 @@ func New(opts Options) (*Broker, error) {
 	}
 	if opts.SnapshotBytes == 0 {
 		b.opts.SnapshotBytes = defaultSnapshotBytes
+	}
+	if opts.ScrubInterval == 0 {
+		b.opts.ScrubInterval = defaultScrubInterval
 	}
 	if opts.EraseDeadline == 0 {
 		b.opts.EraseDeadline = defaultEraseDeadline
@@ -221,8 +239,12 @@ func (b *Broker) open(ctx context.Context) error {
 	if err := b.startRaft(ctx, clusterID); err != nil {
 		return err
 	}
-	loopCtx, stop := context.WithCancel(context.Background())
-	b.stop = stop
+	loopCtx := b.running
+	b.loadDamage()
+	if b.suspension != nil {
+		b.loops.Go(func() { b.suspendedLoop(loopCtx, clusterID) })
+		return nil
+	}
 	if b.opts.Cluster != nil {
 		b.loops.Go(func() { b.awaitCluster(loopCtx, clusterID) })
 		b.loops.Go(func() { b.peerSpaceLoop(loopCtx) })
@@ -233,6 +255,8 @@ func (b *Broker) open(ctx context.Context) error {
 	b.loops.Go(func() { b.flushLoop(loopCtx) })
 	b.loops.Go(func() { b.compactLoop(loopCtx) })
 	b.loops.Go(func() { b.erasureLoop(loopCtx) })
+	b.loops.Go(func() { b.scrubLoop(loopCtx) })
+	b.loops.Go(func() { b.repairLoop(loopCtx) })
 	b.loops.Go(func() { b.retentionLoop(loopCtx) })
 	b.loops.Go(func() { b.sweepLoop(loopCtx) })
 	b.loops.Go(func() { b.timerLoop(loopCtx) })
@@ -291,14 +315,14 @@ func (b *Broker) fatal(err error) {
 func (b *Broker) Close() error {
 	b.closeOnce.Do(func() {
 		var errs []error
-		if b.stop != nil {
-			b.stop()
-			b.loops.Wait()
-		}
+		b.stop()
+		b.loops.Wait()
 		if b.node != nil {
 			errs = append(errs, b.node.Close())
 		}
 		errs = append(errs, b.closePeerPort())
+		b.serving.Lock()
+		defer b.serving.Unlock()
 		if b.logStore != nil {
 			errs = append(errs, b.logStore.Close())
 		}
@@ -390,6 +414,8 @@ func (b *Broker) Status() raftnode.Status {
 	s.Stalled = s.Stalled || b.watchdog.stalled.Load()
 	s.DiskFull = s.DiskFull || b.space.full.Load()
 	s.Disk = b.space.status()
+	s.Suspended = b.suspension.describe()
+	s.Damage = b.damage.list()
 	if f := b.failure.Load(); f != nil {
 		s.Ready = false
 		s.Failure = (*f).Error()

@@ -143,21 +143,7 @@ func TestLaggingFollowerCatchesUpFromSnapshot(t *testing.T) {
 		}
 		push(10)
 		c.start(3, false)
-		restartOnRequest := func(id int, join bool) {
-			t.Helper()
-			select {
-			case got := <-c.restarts:
-				if got != id {
-					t.Fatalf("node %d asks for a restart", got)
-				}
-			case <-time.After(time.Minute):
-				t.Fatalf("node %d does not ask for a restart: %+v", id, c.nodes[id].Status())
-			}
-			c.stop(id)
-			c.start(id, join)
-			c.waitReady(id)
-		}
-		restartOnRequest(3, false)
+		c.installSnapshot(3, false)
 		push(5)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
@@ -242,14 +228,7 @@ func TestSingleNodeGrowsIntoCluster(t *testing.T) {
 			change(1, "not_a_learner", raftnode.Change{Op: raftnode.OpPromote, IDs: []int{id}})
 			change(1, "", add)
 			change(1, "", add)
-			select {
-			case got := <-c.restarts:
-				c.stop(got)
-				c.start(got, true)
-			case <-time.After(30 * time.Second):
-				t.Fatalf("node %d received no snapshot: %+v", id, c.nodes[id].Status())
-			}
-			c.waitReady(id)
+			c.installSnapshot(id, true)
 			time.Sleep(2 * time.Second)
 			change(id, "", raftnode.Change{Op: raftnode.OpPromote, IDs: []int{id}}) // sent to the learner itself
 			change(1, "already_voter", add)

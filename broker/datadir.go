@@ -27,10 +27,12 @@ const (
 	stateDir    = "state"
 	segmentsDir = "segments"
 
-	snapshotsDir = "snapshots"
-	outgoingDir  = "snapshots-outgoing" // the snapshot that a backup is reading
-	recoveryFile = "RECOVERY"
-	restoreFile  = "RESTORE"
+	snapshotsDir  = "snapshots"
+	outgoingDir   = "snapshots-outgoing" // the snapshots that a backup or other nodes are reading
+	recoveryFile  = "RECOVERY"
+	receivingFile = "RECEIVING" // see suspended.go
+	damagedFile   = "DAMAGED"   // see damage.go
+	restoreFile   = "RESTORE"
 	// fromLeader is the second line of RESTORE if the snapshot came from another node. In that case
 	// the raft log must be made to continue from the snapshot.
 	fromLeader = "from leader"

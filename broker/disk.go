@@ -53,6 +53,7 @@ type diskSpace struct {
 	checkMu sync.Mutex  // one check at a time
 	full    atomic.Bool // less than the reserve is free
 	low     atomic.Bool // less than the reserve plus lowSpaceMargin is free
+	short   atomic.Bool // less than the reserve plus half of lowSpaceMargin is free
 
 	mu       sync.Mutex
 	disk     raftnode.DiskStatus  // as of the last check
@@ -85,6 +86,7 @@ func (b *Broker) checkDiskSpace() {
 	wanted := reserve + b.ballast.missing.Load()
 	full := free < wanted
 	s.low.Store(free < wanted+lowSpaceMargin)
+	s.short.Store(free < wanted+lowSpaceMargin/2)
 
 	s.mu.Lock()
 	wasFull := s.full.Swap(full)
@@ -153,7 +155,7 @@ func (b *Broker) claimSpace(ctx context.Context, use diskUse) (release func(), e
 func (b *Broker) hasSealedLog() bool {
 	select {
 	case <-b.ready:
-		return b.node.LogBytes() >= lowSpaceSnapshotBytes
+		return b.node.LogBytes(0) >= lowSpaceSnapshotBytes
 	default:
 		return false
 	}

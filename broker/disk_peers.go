@@ -61,20 +61,19 @@ func (marks writeMarks) writtenAt(index uint64) int64 {
 	return marks[0].written
 }
 
-// reportSpace returns this node's report for the other members. A node that waits for a snapshot
-// sends no report. Such a node stores no entries until the snapshot arrives, and must not block
-// writes if the snapshot never fits.
+// reportSpace returns this node's report for the other members. A suspended node sends no report.
+// Such a node applies no entries, and must not block writes if its snapshot never fits.
 func (b *Broker) reportSpace() (report raftnode.SpaceReport, ok bool) {
 	// Read the index before the free space, so that the free space includes the effect of that
 	// entry.
 	applied := b.state.Applied()
-	if applied < b.snapshots.offeredIndex.Load() {
+	if b.suspension != nil {
 		return report, false
 	}
 	b.checkDiskSpace()
 	b.space.mu.Lock()
 	defer b.space.mu.Unlock()
-	return raftnode.SpaceReport{Room: b.space.dataRoom, Applied: applied}, true
+	return raftnode.SpaceReport{Room: b.space.dataRoom, Applied: applied, Damaged: b.damage.any()}, true
 }
 
 // peerSpaceLoop keeps the reports of the other members current.

@@ -148,9 +148,10 @@ func TestSnapshotThatDoesNotFitIsRefusedAndBlocksNoPushes(t *testing.T) {
 		c.makeNode3Lag()
 		c.space[3].free.Store(2 << 10)
 		c.start(3, false)
+		c.restartOnRequest(3, false)
 		time.Sleep(20 * time.Second)
-		if len(c.restarts) > 0 {
-			t.Fatal("node 3 has stored a snapshot that is larger than its free space")
+		if why := c.nodes[3].Status().Suspended; len(c.restarts) > 0 || !strings.Contains(why, "no space left") {
+			t.Fatalf("node 3 has stored a snapshot that is larger than its free space, or says %q", why)
 		}
 		_, err := push(t.Context(), c.nodes[1], "other", "p", 0, 1, 10)
 		must(t, err)

@@ -76,9 +76,19 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 	c.pushRange(1000, 1)
 	c.waitSameAppends(6, 1, 2)
 	c.start(3, false)
-	time.Sleep(30 * time.Second)
-	if err := fatal.get(); !errors.Is(err, raftlog.ErrDiverged) || len(c.restarts) > 0 {
-		t.Fatalf("the first node has stopped with %v, and %d nodes accept a snapshot", err, len(c.restarts))
+	for range 30 {
+		time.Sleep(time.Second)
+		for len(c.restarts) > 0 {
+			id := <-c.restarts
+			if c.nodes[id].Status().Suspended != "" {
+				t.Fatalf("node %d has accepted a snapshot", id)
+			}
+			c.stop(id)
+			c.start(id, false)
+		}
+	}
+	if err := fatal.get(); !errors.Is(err, raftlog.ErrDiverged) {
+		t.Fatalf("the first node has stopped with %v", err)
 	}
 	c.stop(2)
 	for _, id := range []int{1, 3} {
@@ -86,7 +96,9 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 			t.Errorf("node %d has acknowledged a push that is on one disk", id)
 		}
 	}
-	c.waitSameAppends(6, 1)
+	if c.nodes[1].Status().Suspended == "" {
+		c.waitSameAppends(6, 1)
+	}
 	c.waitSameAppends(105, 3)
 
 	// A node that has stopped starts again only for a recovery.

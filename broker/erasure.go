@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"queen/broker/raftnode"
 	"queen/broker/retention"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -125,12 +126,14 @@ func (e *eraser) replaceSnapshot(keepFrom uint64) error {
 	b := e.broker
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
-	if b.snapshots.inTransfer() {
-		return errors.New("a snapshot is being transferred")
+	// The snapshots that other nodes are reading have removed payloads too. These nodes continue with a
+	// newer snapshot.
+	if err := b.withdrawOffers(func(*offer) bool { return true }); err != nil {
+		return err
 	}
 	if err := b.replaceSnapshot(); err != nil {
 		return err
 	}
-	_, err := b.node.Truncate(keepFrom)
+	_, err := b.node.Truncate(keepFrom, raftnode.Keep{})
 	return err
 }

@@ -91,6 +91,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 			}
 		}
 		b.trySnapshot(ticked)
+		b.expireOffers()
 		b.checkDiskSpace()
 		if ticked {
 			b.space.updateGrowth(growth, b.opts.Now())

@@ -129,6 +129,7 @@ func (c *crashRecorder) recordAck(a ackedPush) {
 func memoryOptions(disk vfs.FS, wal *crashwal.FS, fatal func(error)) Options {
 	return Options{
 		Dir: "/data", NodeID: 1, Now: time.Now, Log: zerolog.Nop(), FS: disk, Fatal: fatal, SealBytes: 8 << 10,
+		TrailingLogBytes: -1,
 		OpenStore: func(string) (raftlog.Store, error) {
 			return raftlog.OpenWAL(crashwal.Dir, wal, wal.Meta(), crashWALFileBytes, zerolog.Nop())
 		},

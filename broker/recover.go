@@ -38,6 +38,15 @@ const (
 	recoveryNeeded = "diverged\n"
 )
 
+// rejectIfDiverged fails if this node has met another history, unless it is started for a recovery.
+func (b *Broker) rejectIfDiverged() error {
+	stage, _ := readSmallFile(b.disk, filepath.Join(b.opts.Dir, recoveryFile)) // recoverIfRequested reports errors
+	if stage == recoveryNeeded && !b.opts.ForceRecover {
+		return fmt.Errorf("data directory %s: %w", b.opts.Dir, raftlog.ErrDiverged)
+	}
+	return nil
+}
+
 // recoverIfRequested runs a recovery if one is due. storedID is the cluster ID from FORMAT.
 func (b *Broker) recoverIfRequested(ctx context.Context, storedID [16]byte) error {
 	path := filepath.Join(b.opts.Dir, recoveryFile)
@@ -46,8 +55,6 @@ func (b *Broker) recoverIfRequested(ctx context.Context, storedID [16]byte) erro
 	switch {
 	case missing && !b.opts.ForceRecover:
 		return nil
-	case stage == recoveryNeeded && !b.opts.ForceRecover:
-		return fmt.Errorf("data directory %s: %w", b.opts.Dir, raftlog.ErrDiverged)
 	case missing, stage == recoveryNeeded:
 		err = b.forceRecover(ctx, storedID)
 	case err != nil:
@@ -147,7 +154,7 @@ func (b *Broker) recoverCluster() error {
 		if err != nil {
 			return fmt.Errorf("take a snapshot: %w", err)
 		}
-		b.snapshots.newest = m
+		b.snapshots.setNewest(m)
 		b.base = raftlog.Base{Index: m.Applied, Term: m.Term}
 		return snapshot.Prune(b.disk, b.snapshotsPath(), m.Applied)
 	})

@@ -27,7 +27,7 @@ func (b *Broker) findSnapshots(clusterID [16]byte) (snap *snapshot.Info, snapsho
 	for i := range found {
 		f := &found[i]
 		if f.Err == nil {
-			b.snapshots.newest = f.Manifest
+			b.snapshots.setNewest(f.Manifest)
 			b.base = raftlog.Base{Index: f.Index, Term: f.Manifest.Term}
 			return f, snapshotErrs, nil
 		}
@@ -160,6 +160,9 @@ func (b *Broker) installSnapshot(snap *snapshot.Info) error {
 	}
 	if err := durable.WriteFile(b.disk, segmentsPath, formatFile, []byte(text)); err != nil {
 		return err
+	}
+	if err := b.disk.RemoveAll(filepath.Join(b.opts.Dir, receivingFile)); err != nil {
+		return fmt.Errorf("data directory: %w", err)
 	}
 	if err := durable.SyncDir(b.disk, b.opts.Dir); err != nil {
 		return err

@@ -39,6 +39,7 @@ func startSickCluster(t *testing.T) (c *sickCluster, leader int, followers [2]in
 	t.Cleanup(func() {
 		c.setDelay(0, 1, 2, 3)
 		c.stopAll()
+		time.Sleep(time.Second) // raft does not wait for a heartbeat that is being handled
 	})
 	c.waitReady(1, 2, 3)
 	time.Sleep(2 * time.Second)

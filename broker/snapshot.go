@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"sync"
@@ -40,28 +41,20 @@ type snapshotState struct {
 
 	pinnedTicks int // ticks for which at least lowSpaceSnapshotBytes have been pinned
 
-	// sending counts the streams of the newest snapshot to other nodes. Incrementing requires mu;
-	// decrementing does not.
-	sending atomic.Int64
-	// pendingIndex is the index of a received snapshot that will be installed at the next startup,
-	// or 0. Until then, no snapshot is taken or removed.
-	pendingIndex uint64
-	// offeredIndex is the index of the last snapshot that a leader began to send to this node, or
-	// 0.
-	offeredIndex atomic.Uint64
+	// newestIndex is the index of newest, or 0. Reading it does not require mu.
+	newestIndex atomic.Uint64
 }
 
-// inTransfer reports whether a snapshot is being sent, or waits to be installed. The caller holds mu.
-func (s *snapshotState) inTransfer() bool { return s.sending.Load() > 0 || s.pendingIndex > 0 }
+func (s *snapshotState) setNewest(m *snapshot.Manifest) {
+	s.newest = m
+	s.newestIndex.Store(m.Applied)
+}
 
 // snapshotDue reports whether to take a snapshot now. The log since the last snapshot is measured
 // by the size of its files, so the decision survives a restart.
 func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
-	if b.snapshots.inTransfer() {
-		return false, nil
-	}
 	// While space is low, retry sooner: the raft log could fill the disk within the usual minute.
 	if b.snapshots.logHeld && b.space.low.Load() {
 		b.snapshots.delayTicks = min(b.snapshots.delayTicks, 1)
@@ -73,12 +66,14 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 		return false, nil
 	}
 	maxLog := b.opts.SnapshotBytes
+	logBytes := b.node.LogBytes(b.snapshots.newestIndex.Load())
 	maxPinned := int64(maxPinnedBytes)
 	if b.space.low.Load() {
 		maxLog = min(maxLog, lowSpaceSnapshotBytes)
 		maxPinned = lowSpaceSnapshotBytes
+		logBytes = b.node.LogBytes(0) // the trailing log gives way
 	}
-	if b.snapshots.forced || b.node.LogBytes() >= maxLog {
+	if b.snapshots.forced || b.snapshots.logHeld || logBytes >= maxLog || b.node.UnreadableEntry() > 0 {
 		return true, nil
 	}
 	if b.snapshots.newest == nil || !tick {
@@ -114,18 +109,30 @@ func (b *Broker) trySnapshot(tick bool) {
 func (b *Broker) takeSnapshot() error {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
-	if b.snapshots.inTransfer() { // may have changed since snapshotDue
-		return nil
-	}
 	if err := b.replaceSnapshot(); err != nil || b.snapshots.newest == nil {
 		return err
 	}
-	complete, err := b.node.Truncate(b.snapshots.newest.Applied)
-	if err == nil && !complete { // a lagging follower still needs the rest: retry later
+	if index := b.node.UnreadableEntry(); index > 0 {
+		b.opts.Log.Error().Uint64("entry", index).Msg("damaged entry found in the raft log, truncating the log past it")
+	}
+	complete, err := b.node.Truncate(b.snapshots.newest.Applied, b.logToKeep())
+	b.snapshots.logHeld = err == nil && !complete
+	if b.snapshots.logHeld { // a lagging follower still needs the rest: retry later
 		b.snapshots.delayTicks = snapshotRetryTicks
-		b.snapshots.logHeld = true
 	}
 	return err
+}
+
+// logToKeep says how much of the raft log a snapshot leaves for other nodes. As the disk fills, the
+// trailing log gives way first, and then the entries for a follower that is catching up.
+func (b *Broker) logToKeep() (keep raftnode.Keep) {
+	if b.opts.Cluster != nil && !b.space.low.Load() {
+		keep.Trail = cmp.Or(b.opts.TrailingLogBytes, b.opts.SnapshotBytes)
+	}
+	if b.space.short.Load() {
+		keep.MaxHeld = lowSpaceMargin / 2
+	}
+	return keep
 }
 
 // replaceSnapshot takes a snapshot and removes the older ones. An empty state gets no snapshot. The
@@ -140,7 +147,7 @@ func (b *Broker) replaceSnapshot() error {
 		return fmt.Errorf("take a snapshot: %w", err)
 	}
 	if m != nil {
-		b.snapshots.newest = m
+		b.snapshots.setNewest(m)
 		b.snapshots.forced = false
 		b.snapshots.pinnedTicks = 0
 		b.opts.Log.Info().Uint64("entry", m.Applied).Int("files", len(m.Files)).Msg("snapshot taken")
@@ -162,3 +169,5 @@ func (b *Broker) snapshotSource(root string, meta func(uint64) (raftnode.Snapsho
 		Meta:     meta,
 	}
 }
+
+func (b *Broker) snapshotsPath() string { return filepath.Join(b.opts.Dir, snapshotsDir) }

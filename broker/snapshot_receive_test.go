@@ -13,7 +13,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"queen/broker/command"
-	"queen/broker/snapshot"
 	"queen/stages/record"
 )
 
@@ -25,8 +24,8 @@ const (
 
 // The test simulates a power loss before each disk write, from the start of a snapshot transfer
 // until the node has restarted from the snapshot. While it is cut off from the other nodes, the
-// node must start with either its old state or the snapshot's state. Once reconnected, it must
-// catch up.
+// node must start with its old state, with the snapshot's state, or suspended. Once reconnected, it
+// must catch up.
 func TestPowerLossWhileReceivingSnapshot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -49,14 +48,16 @@ func TestPowerLossWhileReceivingSnapshot(t *testing.T) {
 		recorder.captureEveryWrite(false)
 		c.stop(3)
 		want := c.appends(1, "orders")
-		old, restored := 0, 0
+		old, suspended, restored := 0, 0, 0
 		images := sampleCrashImages(recorder.images)
 		for _, m := range images {
 			c.disks[3], c.wals[3] = m.disk, m.wal
 			c.isolate(3, true)
 			c.start(3, false)
 			got := c.appends(3, "orders")
-			if n := len(got); n == appendsBeforeStop {
+			if n := len(got); c.nodes[3].Status().Suspended != "" {
+				suspended++
+			} else if n == appendsBeforeStop {
 				old++
 			} else if n == appendsInSnapshot {
 				restored++
@@ -70,10 +71,10 @@ func TestPowerLossWhileReceivingSnapshot(t *testing.T) {
 			c.catchUpNode3(m.name)
 			c.stop(3)
 		}
-		t.Logf("%d of %d crash points: %d with the old state, %d with the new one",
-			len(images), len(recorder.images), old, restored)
-		if old < 10 || restored < 10 {
-			t.Error("setup: want at least 10 crash points with each outcome")
+		t.Logf("%d of %d crash points: %d with the old state, %d suspended, %d with the new state",
+			len(images), len(recorder.images), old, suspended, restored)
+		if old == 0 || suspended < 10 || restored < 10 {
+			t.Error("setup: too few crash points with some outcome")
 		}
 	})
 }
@@ -101,21 +102,19 @@ func TestStartsWithEmptyLogAfterSnapshot(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		c.makeNode3Lag()
-		m, stream := c.readSnapshot(1)
 		want := c.appends(1, "orders")
-		c.stop(1)
-		c.stop(2)
 		c.start(3, false)
-		c.receiveSnapshot(3, m, stream)
-		c.stop(3)
+		c.restartOnRequest(3, false)
+		<-c.restarts
+		c.stopAll()
 		startIsolated := func(stage string) {
 			t.Helper()
 			c.start(3, false)
 			if got := c.appends(3, "orders"); !slices.Equal(got, want) {
 				t.Errorf("%s: node 3 has %d appends, the snapshot %d", stage, len(got), len(want))
 			}
-			if last := c.nodes[3].Status().LastLog; last > m.Applied {
-				t.Errorf("%s: the log ends at entry %d, the snapshot is at %d", stage, last, m.Applied)
+			if s := c.nodes[3].Status(); s.FirstLog != 0 {
+				t.Errorf("%s: the log has entries %d to %d", stage, s.FirstLog, s.LastLog)
 			}
 			c.stop(3)
 		}
@@ -128,36 +127,6 @@ func TestStartsWithEmptyLogAfterSnapshot(t *testing.T) {
 		// snapshot.
 		c.push(1, "p0", 9000, 1, 10)
 		c.catchUpNode3("after another push")
-	})
-}
-
-// A node that is about to restart from a snapshot rejects an older snapshot, and a second copy of
-// the same snapshot. Otherwise the RESTORE file would name the older snapshot.
-func TestStaleSnapshotIsRejectedWhileOneIsPending(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.makeNode3Lag()
-		older, _ := c.readSnapshot(1)
-		c.pushRange(appendsInSnapshot, 20)
-		c.takeSnapshots()
-		newer, stream := c.readSnapshot(1)
-		c.isolate(3, true)
-		c.start(3, false)
-		c.receiveSnapshot(3, newer, stream)
-		for _, m := range []*snapshot.Manifest{older, newer} {
-			if in, err := (snapshotTransfer{broker: c.nodes[3]}).Receive(m.Applied, pointOf(m)); err == nil {
-				t.Errorf("snapshot at entry %d was accepted while %d is pending: %v",
-					m.Applied, newer.Applied, in.Abort())
-			}
-		}
-		c.stop(3)
-		c.start(3, false)
-		if got := c.nodes[3].State().Applied(); got != newer.Applied {
-			t.Errorf("node 3 starts at entry %d, the snapshot is at %d", got, newer.Applied)
-		}
-		c.isolate(3, false)
-		c.catchUpNode3("with the others")
 	})
 }
 
@@ -209,7 +178,7 @@ func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 		c.takeSnapshots()
 		c.pushRange(10, 10)
 		c.catchUpNode3("after log truncation")
-		if at := c.nodes[3].Status().FirstLog; at < 5 {
+		if at := c.nodes[3].Status().FirstLog; at == 1 {
 			t.Fatalf("log of node 3 starts at entry %d: no snapshot was installed", at)
 		}
 		c.requireSameState("with a snapshot", 1, 2, 3)

@@ -320,19 +320,19 @@ func TestSnapshotsBoundTheLog(t *testing.T) {
 	opts.SnapshotBytes = 4 * smallWALFileBytes
 	b := startBroker(t, opts)
 	want := expectedData{pushes: make(map[uint64]ackedPush)}
-	for n := 0; b.Node().LogBytes() < opts.SnapshotBytes; n++ {
+	for n := 0; b.Node().LogBytes(0) < opts.SnapshotBytes; n++ {
 		if due, err := b.snapshotDue(true); due || err != nil {
-			t.Fatalf("due %v, %v, with %d bytes", due, err, b.Node().LogBytes())
+			t.Fatalf("due %v, %v, with %d bytes", due, err, b.Node().LogBytes(0))
 		}
 		pushWorkload(t, b, want, n, n+1)
 	}
 	must(t, b.Close())
 	b = startBroker(t, opts)
 	if due, err := b.snapshotDue(true); !due || err != nil {
-		t.Fatalf("after a restart: due %v, %v, with %d bytes", due, err, b.Node().LogBytes())
+		t.Fatalf("after a restart: due %v, %v, with %d bytes", due, err, b.Node().LogBytes(0))
 	}
 	b.trySnapshot(true)
-	if left := b.Node().LogBytes(); left > smallWALFileBytes {
+	if left := b.Node().LogBytes(0); left > smallWALFileBytes {
 		t.Errorf("%d bytes of the log are left", left)
 	}
 	must(t, b.Close())

@@ -2,32 +2,29 @@ package broker
 
 import (
 	"context"
-	"io"
 	"net"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"queen/broker/command"
+	"queen/stages/record"
 )
 
-// throttledConn is a connection that is limited to 30 kB/s while enabled.
+// throttledConn is a connection whose reads are limited to 30 kB/s while enabled.
 type throttledConn struct {
 	net.Conn
 	enabled *atomic.Bool
 }
 
-func (s throttledConn) Write(b []byte) (done int, err error) {
-	for len(b) > 0 && err == nil {
-		k := len(b)
-		if s.enabled.Load() {
-			k = min(k, 3000)
-			time.Sleep(time.Duration(k) * time.Second / 30_000)
-		}
-		var n int
-		n, err = s.Conn.Write(b[:k])
-		done, b = done+n, b[n:]
+func (s throttledConn) Read(b []byte) (int, error) {
+	if !s.enabled.Load() {
+		return s.Conn.Read(b)
 	}
-	return done, err
+	n, err := s.Conn.Read(b[:min(len(b), 3000)])
+	time.Sleep(time.Duration(n) * time.Second / 30_000)
+	return n, err
 }
 
 // newLaggingCluster returns a cluster whose node 3 is down and will need a snapshot. Nodes 1 and 2
@@ -68,6 +65,7 @@ func startSlowTransfer(t *testing.T) (c *testCluster, from int, on *atomic.Bool)
 	c = newLaggingCluster(t, func(conn net.Conn) net.Conn { return throttledConn{Conn: conn, enabled: on} })
 	on.Store(true)
 	c.start(3, false)
+	c.restartOnRequest(3, false)
 	for range 300 {
 		time.Sleep(100 * time.Millisecond)
 		for _, id := range []int{1, 2} {
@@ -79,33 +77,6 @@ func startSlowTransfer(t *testing.T) (c *testCluster, from int, on *atomic.Bool)
 	}
 	t.Fatal("no snapshot is sent")
 	return nil, 0, nil
-}
-
-// A snapshot can be read to its end while old files are being removed. Removal may take longer than
-// the 10 s after which the receiver abandons a stalled stream.
-func TestFileRemovalDoesNotBlockSnapshotStream(t *testing.T) {
-	b := startBroker(t, diskOptions(t, t.TempDir()))
-	mustPush(t, b, "q", "p", 0, 1)
-	must(t, b.takeSnapshot())
-	index, _, size, _ := snapshotTransfer{broker: b}.Latest()
-	r, err := snapshotTransfer{broker: b}.Send(index)
-	must(t, err)
-	b.snapshots.mu.Lock() // as reclaim does
-	read := make(chan int, 1)
-	go func() {
-		all, _ := io.ReadAll(r)
-		read <- len(all)
-	}()
-	select {
-	case n := <-read:
-		if int64(n) != size {
-			t.Errorf("%d of %d bytes", n, size)
-		}
-	case <-time.After(time.Minute):
-		t.Error("reading the end of the snapshot is blocked")
-	}
-	b.snapshots.mu.Unlock()
-	must(t, r.Close())
 }
 
 // closeLimit is how long a cluster member may take to stop. It covers a failed leadership transfer
@@ -134,9 +105,8 @@ func TestSnapshotTransferDoesNotDelayShutdown(t *testing.T) {
 	}
 }
 
-// A node that is receiving a snapshot waits at most 10 s for an unreachable sender, and then votes.
-// The third node becomes the leader and sends its own snapshot. The two nodes then continue without
-// the sender.
+// A node that is receiving a snapshot still votes. If the sender becomes unreachable, the third node
+// becomes the leader and sends its own snapshot. The two nodes then continue without the sender.
 func TestReceiverRecoversFromUnreachableSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, from, on := startSlowTransfer(t)
@@ -144,20 +114,12 @@ func TestReceiverRecoversFromUnreachableSender(t *testing.T) {
 		next := 3 - from
 		c.isolate(from, true)
 		for startTime := time.Now(); c.nodes[next].Status().Role != "leader"; time.Sleep(50 * time.Millisecond) {
-			// Allow for the 10 s timeout and for elections. Once in a thousand runs, split votes
-			// delay the election by 5 s.
 			if time.Since(startTime) > 30*time.Second {
 				t.Fatalf("no leader elected within 30 s: %+v %+v", c.nodes[next].Status(), c.nodes[3].Status())
 			}
 		}
 		on.Store(false)
-		select {
-		case id := <-c.restarts:
-			c.stop(id)
-			c.start(id, false)
-		case <-time.After(time.Minute):
-			t.Fatal("node 3 received no snapshot from the new leader")
-		}
+		c.restartOnRequest(3, false)
 		c.push(next, "p", 10_000, 1, 10)
 		c.isolate(from, false)
 		c.waitReady(1, 2, 3)
@@ -165,17 +127,23 @@ func TestReceiverRecoversFromUnreachableSender(t *testing.T) {
 	})
 }
 
-// The receiver becomes unreachable during a transfer. The sender must abort the transfer, or it
-// could never replace its snapshot or truncate its log. The receiver gets a complete snapshot once
-// it is reachable again.
+// The receiver becomes unreachable during a transfer. The sender goes on taking snapshots and truncating
+// its log, and soon removes the snapshot of the transfer. The receiver gets a complete snapshot once it is
+// reachable again.
 func TestSenderAbortsTransferToUnreachableReceiver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, from, on := startSlowTransfer(t)
 		defer c.stopAll()
 		c.isolate(3, true)
+		time.Sleep(11 * time.Second)
+		c.push(from, "p", 9000, 1, 10)
+		must(t, c.nodes[from].takeSnapshot())
+		if s := c.nodes[from].Status(); s.FirstLog+5 < s.Applied || !c.isSendingSnapshot(from) {
+			t.Errorf("during the transfer, the log begins at entry %d of %d", s.FirstLog, s.Applied)
+		}
 		for startTime := time.Now(); c.isSendingSnapshot(from); time.Sleep(50 * time.Millisecond) {
-			if time.Since(startTime) > 16*time.Second {
-				t.Fatal("still sending the snapshot 16 s after the receiver became unreachable")
+			if time.Since(startTime) > time.Minute {
+				t.Fatal("still sending the snapshot a minute after the receiver became unreachable")
 			}
 		}
 		c.push(from, "p", 10_000, 1, 10)
@@ -185,54 +153,155 @@ func TestSenderAbortsTransferToUnreachableReceiver(t *testing.T) {
 	})
 }
 
-// unresponsiveConn is a connection that drops all responses once 1 MiB was written while it is
-// enabled. It simulates a peer that receives everything and then hangs.
-type unresponsiveConn struct {
+// countingConn counts the bytes that it reads and writes.
+type countingConn struct {
 	net.Conn
-	enabled *atomic.Bool
-	written atomic.Int64
+	bytes *atomic.Int64
 }
 
-func (m *unresponsiveConn) Write(b []byte) (int, error) {
-	n, err := m.Conn.Write(b)
-	if m.enabled.Load() {
-		m.written.Add(int64(n))
-	}
+func (c countingConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.bytes.Add(int64(n))
 	return n, err
 }
 
-func (m *unresponsiveConn) Read(b []byte) (int, error) {
-	for {
-		if n, err := m.Conn.Read(b); err != nil || m.written.Load() < 1<<20 {
-			return n, err
+func (c countingConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	c.bytes.Add(int64(n))
+	return n, err
+}
+
+const largeAppendBytes = 4 * 25_000
+
+// startCountingCluster returns a cluster with 95 large appends, whose node 3 has missed 25 more. The
+// counter has the bytes that node 3 exchanges from now on.
+func startCountingCluster(t *testing.T, trail int64, wrap func(net.Conn) net.Conn) (*testCluster, *atomic.Int64) {
+	c := newCluster(t, 3)
+	bytes := &atomic.Int64{}
+	c.configure = func(id int, opts *Options) {
+		opts.SealBytes = 10 * largeAppendBytes
+		opts.TrailingLogBytes = trail
+		dial := opts.Cluster.Dial
+		opts.Cluster.Dial = func(ctx context.Context, to string) (net.Conn, error) {
+			conn, err := dial(ctx, to)
+			if err == nil && (id == 3 || to == testMember(3).Raft) {
+				conn = countingConn{Conn: wrap(conn), bytes: bytes}
+			}
+			return conn, err
 		}
+	}
+	for id := 1; id <= 3; id++ {
+		c.start(id, false)
+	}
+	t.Cleanup(c.stopAll)
+	c.waitReady(1, 2, 3)
+	for n := range 120 {
+		if n == 95 {
+			c.waitSameAppends(95, 1, 2, 3)
+			time.Sleep(time.Second)
+			c.stop(3)
+		}
+		c.push(1, "p", uint64(n*4), 4, largeAppendBytes/4)
+	}
+	time.Sleep(20 * time.Second) // the others no longer wait for node 3
+	c.takeSnapshots()
+	bytes.Store(0)
+	return c, bytes
+}
+
+const missedBytes = 25 * largeAppendBytes
+
+func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
+	for name, trail := range map[string]int64{"trailing log": 2 * missedBytes, "snapshot": missedBytes / 2} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, bytes := startCountingCluster(t, trail, func(conn net.Conn) net.Conn { return conn })
+				c.start(3, false)
+				if name == "snapshot" {
+					c.flipBit(3, segmentFile(2), inBody)
+					c.installSnapshot(3, false)
+				}
+				c.waitReady(3)
+				c.waitSameAppends(120, 1, 2, 3)
+				// The damaged append costs one response.
+				if got := bytes.Load(); got < missedBytes || got > missedBytes*12/10+readAheadBytes {
+					t.Errorf("node 3 has missed %d bytes, and exchanged %d", missedBytes, got)
+				}
+				if name == "snapshot" {
+					c.requireIntact(c.allSegments(1))
+				}
+			})
+		})
 	}
 }
 
-// A node receives a snapshot and never confirms it, for example because its disk hangs. raft may
-// wait for the response for hours or days. The others must keep taking snapshots, or their raft
-// logs would fill the disk.
-func TestHungReceiverDoesNotBlockNewSnapshots(t *testing.T) {
+func TestDownloadContinuesAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var on atomic.Bool
-		c := newLaggingCluster(t, func(conn net.Conn) net.Conn { return &unresponsiveConn{Conn: conn, enabled: &on} })
-		defer c.stopAll()
-		on.Store(true)
+		var slow atomic.Bool
+		c, bytes := startCountingCluster(t, -1, func(conn net.Conn) net.Conn {
+			return throttledConn{Conn: conn, enabled: &slow}
+		})
+		slow.Store(true)
 		c.start(3, false)
-		select {
-		case <-c.restarts: // node 3 has received the whole snapshot
-		case <-time.After(time.Minute):
-			t.Fatal("node 3 received no snapshot")
+		c.restartOnRequest(3, false)
+		for c.readFile(3, "/data/snapshots/incoming/segments/0000000000000001-0000000b.idx") == nil {
+			time.Sleep(time.Second)
 		}
-		for _, id := range []int{1, 2} {
-			before, _, _, _ := snapshotTransfer{broker: c.nodes[id]}.Latest()
-			c.push(id, "p", uint64(1000+id), 1, 10)
-			if err := c.nodes[id].takeSnapshot(); err != nil {
-				t.Fatal(err)
-			}
-			if after, _, _, _ := (snapshotTransfer{broker: c.nodes[id]}).Latest(); after == before {
-				t.Errorf("node %d takes no snapshot while it waits for node 3", id)
-			}
+		c.stop(3)
+		slow.Store(false)
+		bytes.Store(0)
+		c.start(3, false)
+		c.restartOnRequest(3, false)
+		c.waitReady(3)
+		if got := bytes.Load(); got > missedBytes/2 {
+			t.Errorf("of %d missed bytes, node 3 has exchanged %d after its restart", missedBytes, got)
+		}
+		c.requireIntact(c.allSegments(1))
+	})
+}
+
+// The receiver deletes what the cluster has expired before it needs room, and remains suspended meanwhile.
+func TestReceiverFirstDropsExpiredSegments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSpaceCluster(t)
+		defer c.stopAll()
+		c.makeNode3Lag()
+		tenant, err := parseTenantID(record.DefaultTenant)
+		must(t, err)
+		c.propose(1, command.KindDelete, command.Delete{Tenant: tenant, Queue: "orders"}.Append(nil))
+		c.pushRange(0, 10)
+		time.Sleep(time.Minute)
+		c.space[3].free.Store(2 << 10)
+		c.start(3, false)
+		c.restartOnRequest(3, false)
+		time.Sleep(10 * time.Second)
+		c.stop(3)
+		c.start(3, false)
+		if s := c.nodes[3].Status(); c.readFile(3, segmentFile(1)) != nil || s.Suspended == "" || s.LastLog == 0 {
+			t.Errorf("node 3 has kept an expired segment, is not suspended, or has lost its log: %+v", s)
+		}
+		c.space[3].free.Store(roomyDisk)
+		c.catchUpNode3("with more room")
+	})
+}
+
+func TestTrailingLogGivesWayWhenTheDiskIsLow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSpaceCluster(t)
+		defer c.stopAll()
+		b := c.nodes[1]
+		b.opts.TrailingLogBytes = 0
+		for n := range 50 {
+			c.push(1, "p", uint64(n*4), 4, 25_000)
+		}
+		must(t, b.takeSnapshot())
+		if first := b.Status().FirstLog; first != 1 {
+			t.Errorf("with a roomy disk, the log begins at entry %d", first)
+		}
+		c.space[1].free.Store(testReserve + lowSpaceMargin - 1)
+		time.Sleep(2 * flushInterval)
+		if size := b.Node().LogBytes(0); size > 2*largeAppendBytes {
+			t.Errorf("with a low disk, the log has %d bytes", size)
 		}
 	})
 }

@@ -24,6 +24,9 @@ import (
 // loadAndValidate modifies the disk in only two cases: it repairs a raft log torn by a power loss,
 // and it restores missing or outdated state and segments from a snapshot.
 func (b *Broker) loadAndValidate(clusterID [16]byte) error {
+	if err := b.rejectIfDiverged(); err != nil {
+		return err
+	}
 	if err := b.finishRestore(clusterID); err != nil {
 		return err
 	}
@@ -34,9 +37,14 @@ func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 	if err != nil {
 		return err
 	}
+	if receiving, err := b.loadReceivingMark(); err != nil {
+		return err
+	} else if receiving {
+		return b.loadSuspended(clusterID, errReceiving)
+	}
 	loadErr := b.load(clusterID)
 	if loadErr != nil && (snap == nil || !errors.Is(loadErr, segment.ErrShort)) {
-		return withSnapshotErrors(loadErr, snapshotErrs)
+		return withSnapshotErrors(b.loadSuspended(clusterID, loadErr), snapshotErrs)
 	}
 	if err := b.openLogIfExists(); err != nil {
 		return err
@@ -61,6 +69,10 @@ func (b *Broker) load(clusterID [16]byte) error {
 		Dir:        filepath.Join(b.opts.Dir, segmentsDir),
 		SealBytes:  b.opts.SealBytes,
 		Generation: binary.BigEndian.Uint32(generation[:]),
+		Damaged:    b.suspectSegment,
+		IndexRebuilt: func(why error) {
+			b.opts.Log.Warn().AnErr("why", why).Msg("damaged file repaired: rebuilt the index of a segment")
+		},
 	})
 	if err != nil {
 		return fmt.Errorf("open segments: %w", err)
@@ -73,7 +85,9 @@ func (b *Broker) load(clusterID [16]byte) error {
 			Segments:    b.segments,
 			FilterBytes: b.opts.FilterBytes,
 			Fatal:       b.fatal,
+			Repair:      b.repairForApply,
 
+			WithoutSegments:   b.suspension != nil,
 			MaxClusterVersion: b.opts.maxClusterVersion,
 		})
 		return err
@@ -107,7 +121,7 @@ func (b *Broker) openLogIfExists() error {
 	}
 	// Opening would create a log, so check first. Tests use an in-memory log, which has no files in
 	// this directory and is always opened.
-	if len(names) > 0 || b.opts.FS != nil {
+	if b.logStore == nil && (len(names) > 0 || b.opts.FS != nil) {
 		return b.openLog()
 	}
 	return nil
@@ -153,20 +167,11 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 			return err
 		}
 	}
-	if err := guardStateOpen(filepath.Join(b.opts.Dir, stateDir), b.state.Recover); err != nil {
-		return err
-	}
-	if err := snapshot.Clean(b.disk, b.snapshotsPath(), ""); err != nil {
-		return err
-	}
-	if err := snapshot.CleanIncoming(b.disk, b.snapshotsPath()); err != nil {
+	if err := b.recoverState(ctx, clusterID); err != nil {
 		return err
 	}
 	if err := b.disk.RemoveAll(filepath.Join(b.opts.Dir, outgoingDir)); err != nil {
-		return fmt.Errorf("remove the snapshot of an interrupted backup: %w", err)
-	}
-	if err := b.recoverIfRequested(ctx, clusterID); err != nil {
-		return err
+		return fmt.Errorf("remove the snapshots of interrupted transfers: %w", err)
 	}
 	cluster, err := b.openPeerPort(clusterID)
 	if err != nil {
@@ -181,9 +186,8 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 		Admit:     b.admit,
 		Space:     b.reportSpace,
 		Check:     b.state.Check,
-		Snapshots: snapshotTransfer{broker: b},
+		Suspended: b.suspension != nil,
 		Base:      b.base,
-		Restart:   b.requestRestart,
 		Dir:       filepath.Join(b.opts.Dir, raftDir),
 		NodeID:    strconv.Itoa(b.opts.NodeID),
 		Now:       b.opts.Now,
@@ -195,12 +199,38 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 			b.logStore = nil // the node closes the store, even if it does not start
 			return store, nil
 		},
+		NeedSnapshot: b.needSnapshot,
 		Rand:         b.opts.Rand,
 		Fatal:        b.fatal,
 		CacheBytes:   cache,
 		WriteTimeout: b.opts.WriteTimeout,
 	}, stateMachine{State: b.state, broker: b})
+	if err == nil {
+		close(b.started)
+		b.node.HandleFiles(b.serveFile)
+	}
 	return err
+}
+
+// recoverState makes the state ready for the next entry. If that needs a damaged record, it suspends
+// the node instead.
+func (b *Broker) recoverState(ctx context.Context, clusterID [16]byte) error {
+	if b.suspension != nil {
+		return nil
+	}
+	if err := guardStateOpen(filepath.Join(b.opts.Dir, stateDir), b.state.Recover); err != nil {
+		return b.loadSuspended(clusterID, err)
+	}
+	if err := snapshot.Clean(b.disk, b.snapshotsPath(), ""); err != nil {
+		return err
+	}
+	if err := snapshot.CleanIncoming(b.disk, b.snapshotsPath()); err != nil {
+		return err
+	}
+	if err := b.clearReceivingMark(); err != nil {
+		return err
+	}
+	return b.recoverIfRequested(ctx, clusterID)
 }
 
 // guardStateOpen runs one step of opening the state. On corrupt files pebble may panic or return a

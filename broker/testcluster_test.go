@@ -1,12 +1,10 @@
 package broker
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -18,7 +16,6 @@ import (
 	"queen/broker/command"
 	"queen/broker/peer"
 	"queen/broker/raftnode"
-	"queen/broker/snapshot"
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
@@ -415,42 +412,27 @@ func (c *testCluster) takeSnapshots() {
 	}
 }
 
-// readSnapshot returns the manifest and the wire format of a node's newest snapshot.
-func (c *testCluster) readSnapshot(id int) (*snapshot.Manifest, []byte) {
+// restartOnRequest waits until a node asks for a restart, and restarts it.
+func (c *testCluster) restartOnRequest(id int, join bool) {
 	c.t.Helper()
-	from := c.nodes[id]
-	m := from.snapshots.newest
-	r, err := snapshot.Send(from.disk, snapshot.Describe(from.disk, from.snapshotsPath(), m))
-	if err != nil {
-		c.t.Fatal(err)
+	select {
+	case got := <-c.restarts:
+		if got != id {
+			c.t.Fatalf("node %d asks for a restart", got)
+		}
+	case <-time.After(2 * time.Minute):
+		c.t.Fatalf("node %d does not ask for a restart: %+v", id, c.nodes[id].Status())
 	}
-	stream, err := io.ReadAll(r)
-	if err := r.Close(); err != nil {
-		c.t.Error(err)
-	}
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return m, stream
+	c.stop(id)
+	c.start(id, join)
 }
 
-func pointOf(m *snapshot.Manifest) raftnode.SnapshotMeta {
-	return raftnode.SnapshotMeta{Term: m.Term, MembersIndex: m.MembersIndex, Members: m.Members}
-}
-
-// receiveSnapshot delivers a snapshot to a running node.
-func (c *testCluster) receiveSnapshot(id int, m *snapshot.Manifest, stream []byte) {
+// installSnapshot lets a node that needs a snapshot restart twice: to download it, and to install it.
+func (c *testCluster) installSnapshot(id int, join bool) {
 	c.t.Helper()
-	in, err := snapshotTransfer{broker: c.nodes[id]}.Receive(m.Applied, pointOf(m))
-	if err == nil {
-		_, err = io.Copy(in, bytes.NewReader(stream))
-	}
-	if err == nil {
-		err = in.Commit()
-	}
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.restartOnRequest(id, join)
+	c.restartOnRequest(id, join)
+	c.waitReady(id)
 }
 
 // catchUpNode3 starts node 3, restarts it on request, and waits until it has the same appends as
@@ -482,5 +464,8 @@ func (c *testCluster) catchUpNode3(stage string) {
 
 // isSendingSnapshot reports whether a node is sending a snapshot.
 func (c *testCluster) isSendingSnapshot(id int) bool {
-	return c.nodes[id].snapshots.sending.Load() > 0
+	all := &c.nodes[id].offers
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	return len(all.byNode) > 0
 }

@@ -82,7 +82,7 @@ type Mux struct {
 	wg           sync.WaitGroup
 
 	mu          sync.Mutex
-	accepted    map[net.Conn]Kind // accepted connections; 0 during the handshake
+	accepted    map[net.Conn]bool // accepted connections
 	handshaking []net.Conn        // connections still in the handshake, oldest first
 	lastLogged  time.Time
 	suppressed  int
@@ -97,7 +97,7 @@ func New(o Options) (*Mux, error) {
 		return nil, fmt.Errorf("peer: MaxVersion is %d, the handshake allows %d", o.MaxVersion, maxVersion)
 	}
 	o.setDefaults()
-	m := &Mux{opts: o, stop: make(chan struct{}), accepted: map[net.Conn]Kind{}}
+	m := &Mux{opts: o, stop: make(chan struct{}), accepted: map[net.Conn]bool{}}
 	m.bootstrapped.Store(o.Bootstrapped)
 	address := raftAddr(o.Self.Address())
 	if o.Self.Raft == "" { // the address is unknown until a cluster adds this node
@@ -240,7 +240,7 @@ func (m *Mux) handleConn(c net.Conn) {
 	if !timeout.Stop() && err == nil {
 		err = errors.New("handshake timed out")
 	}
-	m.finishHandshake(c, h.kind)
+	m.finishHandshake(c)
 	if err == nil {
 		m.observeClusterID(h.clusterID)
 	}
@@ -260,10 +260,9 @@ func (m *Mux) handleConn(c net.Conn) {
 }
 
 // finishHandshake records the end of a handshake.
-func (m *Mux) finishHandshake(c net.Conn, k Kind) {
+func (m *Mux) finishHandshake(c net.Conn) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.accepted[c] = k
 	m.handshaking = slices.DeleteFunc(m.handshaking, func(other net.Conn) bool { return other == c })
 }
 
@@ -289,19 +288,8 @@ func (m *Mux) trackConn(c net.Conn, add bool) bool {
 		m.handshaking = m.handshaking[1:]
 	}
 	m.handshaking = append(m.handshaking, c)
-	m.accepted[c] = 0
+	m.accepted[c] = true
 	return true
-}
-
-// CloseAccepted closes all accepted streams of one kind. The other ends will open new streams.
-func (m *Mux) CloseAccepted(k Kind) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for c, kind := range m.accepted {
-		if kind == k {
-			closeConn(c)
-		}
-	}
 }
 
 // logRejected logs a rejected stream, at most once a minute, so that unauthenticated clients cannot

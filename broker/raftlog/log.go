@@ -62,6 +62,7 @@ type Log struct {
 	// last index.
 	tailTruncated atomic.Bool
 	writeSteps    atomic.Uint64 // see WriteSteps
+	unreadable    atomic.Uint64 // see Unreadable
 	failed        atomic.Bool   // a write left the disk in an unknown state
 
 	mu         sync.Mutex
@@ -108,14 +109,44 @@ func (l *Log) DiskFull() bool { return l.full.Load() }
 // WriteSteps returns a number that rises when StoreLogs begins to write, and again when it has finished.
 func (l *Log) WriteSteps() uint64 { return l.writeSteps.Load() }
 
-// Size returns the total size of the full (sealed) log files in bytes, or 0 if the store does not
-// track it.
-func (l *Log) Size() int64 {
+func (l *Log) files() []File {
 	if s, ok := l.store.(sizer); ok {
-		return s.Bytes()
+		return s.Files()
+	}
+	return nil
+}
+
+// SizeAfter returns the size in bytes of the full (sealed) log files that have entries after index. It
+// returns 0 if the store does not track its files.
+func (l *Log) SizeAfter(index uint64) (size int64) {
+	for _, f := range l.files() {
+		if f.Last > index {
+			size += f.Bytes
+		}
+	}
+	return size
+}
+
+// TrailStart returns the first entry to keep, so that at most size bytes of full files stay before the
+// entry at index. The result is 0 if the whole log may stay.
+func (l *Log) TrailStart(index uint64, size int64) uint64 {
+	if size <= 0 {
+		return index
+	}
+	for _, f := range slices.Backward(l.files()) {
+		if f.Last >= index {
+			continue
+		}
+		if size -= f.Bytes; size < 0 {
+			return f.Last + 1
+		}
 	}
 	return 0
 }
+
+// Unreadable returns the highest index for which GetLog has failed, or 0. The entry may have been
+// truncated since.
+func (l *Log) Unreadable() uint64 { return l.unreadable.Load() }
 
 // Sync syncs the file that records the log's last index (see tailMarker). Entries are durable
 // without a call of Sync.
@@ -156,6 +187,7 @@ func (l *Log) GetLog(index uint64, dst *raft.Log) error {
 		err = verifyChecksum(index, &e)
 	}
 	if err != nil {
+		l.unreadable.Store(max(index, l.unreadable.Load()))
 		return fmt.Errorf("raft log entry %d: %w", index, err)
 	}
 	*dst = e

@@ -46,8 +46,8 @@ type walStore struct {
 	*wal.WAL
 	marker      *tailMarker
 	remover     *remover
-	sealedBytes atomic.Int64 // total size of the full (sealed) files
-	rotationDue atomic.Bool  // see Rotate
+	files       atomic.Pointer[[]File]
+	rotationDue atomic.Bool // see Rotate
 }
 
 // OpenDisk opens the log in a directory on disk, and creates the directory if it is missing (its
@@ -75,7 +75,7 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 	s := &walStore{marker: m, remover: newRemover(files, disk, log)}
 	meta = sizingMetaStore{
 		MetaStore: repairingMetaStore{MetaStore: meta, files: files, marker: m},
-		bytes:     &s.sealedBytes,
+		files:     &s.files,
 	}
 	filer := rotatingFiler{SegmentFiler: segment.NewFiler(dir, s.remover), due: &s.rotationDue}
 	w, err := catchPanic(func() (*wal.WAL, error) {
@@ -172,8 +172,8 @@ func (s *walStore) TruncateTail(from uint64) error {
 	return s.WAL.DeleteRange(from, last)
 }
 
-// Bytes returns the size of the sealed files of the log.
-func (s *walStore) Bytes() int64 { return s.sealedBytes.Load() }
+// Files implements sizer.
+func (s *walStore) Files() []File { return *s.files.Load() }
 
 // Sync makes the marker durable; it is not synced with each entry.
 func (s *walStore) Sync() error { return s.marker.sync() }
@@ -190,13 +190,19 @@ func segmentPath(dir string, info types.SegmentInfo) string {
 	return filepath.Join(dir, segment.FileName(info))
 }
 
-// sizer is a Store that knows its size.
-type sizer interface{ Bytes() int64 }
+// File describes a full (sealed) file of the log.
+type File struct {
+	First, Last uint64 // indexes of the entries
+	Bytes       int64
+}
 
-// sizingMetaStore is a meta store of raft-wal that records the total size of the sealed log files.
+// sizer is a Store that knows its full files. The oldest comes first.
+type sizer interface{ Files() []File }
+
+// sizingMetaStore is a meta store of raft-wal that records the sealed log files.
 type sizingMetaStore struct {
 	types.MetaStore
-	bytes *atomic.Int64
+	files *atomic.Pointer[[]File]
 }
 
 var _ types.MetaStore = sizingMetaStore{}
@@ -217,14 +223,14 @@ func (z sizingMetaStore) CommitState(s types.PersistentState) error {
 	return err
 }
 
-// updateSize adds up the sealed files. A file's size is taken to be the offset of its index, which
+// updateSize lists the sealed files. A file's size is taken to be the offset of its index, which
 // is the last part of the file.
 func (z sizingMetaStore) updateSize(s types.PersistentState) {
-	n := int64(0)
+	var files []File
 	for _, f := range s.Segments {
 		if !f.SealTime.IsZero() {
-			n += int64(f.IndexStart)
+			files = append(files, File{First: f.MinIndex, Last: f.MaxIndex, Bytes: int64(f.IndexStart)})
 		}
 	}
-	z.bytes.Store(n)
+	z.files.Store(&files)
 }

@@ -38,8 +38,8 @@ func (o Options) validateCluster() error {
 		return nil
 	}
 	var errs []error
-	if o.Snapshots == nil || o.Restart == nil {
-		errs = append(errs, errors.New("raft node: Cluster requires Snapshots and Restart"))
+	if o.NeedSnapshot == nil {
+		errs = append(errs, errors.New("raft node: Cluster requires NeedSnapshot"))
 	}
 	if c.Mux == nil {
 		errs = append(errs, errors.New("raft node: Cluster.Mux is required"))
@@ -109,6 +109,7 @@ func (n *Node) newTransport() raft.Transport {
 	n.progress = newProgressTracker(n.opts.Elapsed)
 	n.transport = &peerTransport{
 		NetworkTransport: inner,
+		node:             n,
 		log:              n.raftLog,
 		progress:         n.progress,
 		filter:           newRPCFilter(inner.Consumer(), n),
@@ -133,8 +134,12 @@ func (n *Node) configureCluster(c *raft.Config) {
 	c.ShutdownOnRemove = false // a removed node keeps serving its status and local data
 }
 
-// Members returns the servers in this node's latest raft configuration.
+// Members returns the servers in this node's latest raft configuration. A node that needs a snapshot
+// returns those of the leader.
 func (n *Node) Members() []raft.Server {
+	if noticed := n.noticedMembers.Load(); noticed != nil {
+		return *noticed
+	}
 	return n.raft.GetConfiguration().Configuration().Servers
 }
 
@@ -176,4 +181,19 @@ func (n *Node) tryUpdateAddress() {
 	}
 	// The result does not matter: the next term tries again.
 	n.raft.AddVoter(raft.ServerID(n.opts.NodeID), n.opts.address(), 0, rpcTimeout)
+}
+
+// OtherMembers returns the IDs of all members except this node, with the leader first. hasLeader is
+// false if no other node is known to lead.
+func (n *Node) OtherMembers() (ids []string, hasLeader bool) {
+	_, leader := n.raft.LeaderWithID()
+	for _, s := range n.Members() {
+		if id := string(s.ID); id != n.opts.NodeID && s.ID != leader {
+			ids = append(ids, id)
+		}
+	}
+	if leader == "" || string(leader) == n.opts.NodeID {
+		return ids, false
+	}
+	return slices.Insert(ids, 0, string(leader)), true
 }

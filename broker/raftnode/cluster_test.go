@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"sync"
 	"testing"
@@ -30,15 +29,6 @@ type testCluster struct {
 	initialVoters []peer.Member
 	// configure, if set, adjusts a node's options each time it starts.
 	configure func(id string, p *peer.Options, o *Options)
-}
-
-// noSnapshots implements Snapshots and never has a snapshot.
-type noSnapshots struct{}
-
-func (noSnapshots) Latest() (uint64, SnapshotMeta, int64, bool) { return 0, SnapshotMeta{}, 0, false }
-func (noSnapshots) Send(uint64) (io.ReadCloser, error)          { return nil, errNoSnapshots }
-func (noSnapshots) Receive(uint64, SnapshotMeta) (IncomingSnapshot, error) {
-	return nil, errNoSnapshots
 }
 
 func testMember(id string) peer.Member {
@@ -90,13 +80,10 @@ func (c *testCluster) start(id string, join bool) {
 		OpenStore: func(string) (raftlog.Store, error) {
 			return c.stores[id], nil
 		},
-		Log:       zerolog.Nop(),
-		Fatal:     func(err error) { c.t.Errorf("node %s: fatal: %v", id, err) },
-		Cluster:   &Cluster{Self: testMember(id), InitialVoters: c.initialVoters},
-		Snapshots: noSnapshots{},
-		Restart: func() {
-			c.t.Error("unexpected snapshot received")
-		},
+		Log:          zerolog.Nop(),
+		Fatal:        func(err error) { c.t.Errorf("node %s: fatal: %v", id, err) },
+		Cluster:      &Cluster{Self: testMember(id), InitialVoters: c.initialVoters},
+		NeedSnapshot: func() { c.t.Error("a snapshot is needed") },
 	}
 	if join {
 		o.Cluster.InitialVoters = nil

@@ -7,9 +7,7 @@ import (
 )
 
 // stallTimeout is how long a stream between nodes may stall in the middle of a transfer. The limit
-// keeps an unreachable node from blocking the others. raft's own deadlines are not enough: for a
-// snapshot, raft sets a deadline of days on the sender and none on the receiver. While the receiver
-// waits, its raft can neither vote nor stop.
+// keeps an unreachable node from blocking the others.
 const stallTimeout = 10 * time.Second
 
 // outboundConn is an outgoing raft stream. A stalled write closes the stream, whatever deadline

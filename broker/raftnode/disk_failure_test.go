@@ -282,7 +282,7 @@ func TestFollowerWithATruncatedLogCatchesUpAfterAFullDisk(t *testing.T) {
 				}
 			}
 			time.Sleep(time.Second)
-			if _, err := c.nodes[follower].Truncate(c.states[follower].Applied()); err != nil {
+			if _, err := c.nodes[follower].Truncate(c.states[follower].Applied(), Keep{}); err != nil {
 				t.Fatal(err)
 			}
 			full := error(syscall.ENOSPC)

@@ -207,39 +207,30 @@ func (c *testCluster) checkConverged(acked map[string]bool) {
 	}
 }
 
-// TestNodeAwaitingRestoreDoesNotLead checks a node that has received a snapshot and waits for its
-// restart. If that node is elected, it must pass the leadership on.
-func TestNodeAwaitingRestoreDoesNotLead(t *testing.T) {
+// A suspended node neither applies nor leads, even if it has the longest log or is asked to. It still
+// votes and stores entries, so the cluster goes on without its leader.
+func TestSuspendedNodeOnlyVotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		restarts := make(chan string, 1)
-		c := newClusterWith(t, 3, func(id string, _ *peer.Options, o *Options) {
-			o.Restart = func() { restarts <- id }
-		})
+		c := newCluster(t, 3)
 		defer c.stopAll()
 		leader := c.waitForLeader(c.ids()...)
-		if err := c.push(leader, "before"); err != nil {
-			t.Fatal(err)
+		time.Sleep(time.Second)
+		id, third := c.others(leader)[0], c.others(leader)[1]
+		c.stop(id)
+		c.configure = func(_ string, _ *peer.Options, o *Options) { o.Suspended = true }
+		c.start(id, false)
+		time.Sleep(2 * time.Second)
+		if err := c.nodes[leader].raft.LeadershipTransferToServer(raft.ServerID(id),
+			raft.ServerAddress(testMember(id).Address())).Error(); err == nil {
+			t.Error("the suspended node has accepted the leadership")
+		}
+		c.partition(leader, c.others(leader), true)
+		if next := c.waitForLeader(id, third); next != third || c.push(next, "after") != nil {
+			t.Errorf("node %s leads, and node %s should accept a push", next, third)
 		}
 		time.Sleep(time.Second)
-		id := c.others(leader)[0]
-		n := c.nodes[id]
-		n.onSnapshotReceived(raftlog.Base{Index: n.fsm.state.Applied() + 100, Term: 1})
-		had := c.states[id].pushed()
-		if err := c.nodes[leader].raft.LeadershipTransferToServer(raft.ServerID(id),
-			raft.ServerAddress(testMember(id).Address())).Error(); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(5 * time.Second)
-		if n.raft.State() == raft.Leader || n.IsLeader() {
-			t.Errorf("node %s leads the cluster and its state is being replaced", id)
-		} else if next := c.waitForLeader(c.others(id)...); c.push(next, "after") != nil {
-			t.Errorf("node %s rejected a push", next)
-		}
-		if got := c.states[id].pushed(); !slices.Equal(got, had) {
-			t.Errorf("entries were applied to a state that is being replaced: %q", got)
-		}
-		if got := <-restarts; got != id {
-			t.Errorf("node %s asks for a restart", got)
+		if got := c.states[id].pushed(); len(got) > 0 || c.nodes[id].Status().CaughtUp {
+			t.Errorf("the suspended node has applied %q, or counts as caught up", got)
 		}
 	})
 }
@@ -306,14 +297,13 @@ func TestMemberRejectsLogOfAnotherNode(t *testing.T) {
 				t.Fatal(err)
 			}
 			o := Options{
-				Dir:       "node-2",
-				NodeID:    "3",
-				Now:       time.Now,
-				Log:       zerolog.Nop(),
-				Fatal:     func(err error) { t.Error("fatal:", err) },
-				Snapshots: noSnapshots{},
-				Restart:   func() {},
-				Cluster:   &Cluster{Mux: mux, Self: testMember("3"), InitialVoters: c.initialVoters},
+				Dir:          "node-2",
+				NodeID:       "3",
+				Now:          time.Now,
+				Log:          zerolog.Nop(),
+				Fatal:        func(err error) { t.Error("fatal:", err) },
+				NeedSnapshot: func() {},
+				Cluster:      &Cluster{Mux: mux, Self: testMember("3"), InitialVoters: c.initialVoters},
 			}
 			if join {
 				o.Cluster.InitialVoters = nil

@@ -62,6 +62,7 @@ type forwarder struct {
 
 	received     atomic.Uint64 // commands from other nodes
 	queryHandler atomic.Pointer[QueryHandler]
+	fileHandler  atomic.Pointer[FileHandler]
 }
 
 func newForwarder(n *Node) *forwarder {
@@ -92,6 +93,7 @@ func newForwarder(n *Node) *forwarder {
 	mux.HandleFunc("POST "+queryPath, f.handleQuery)
 	mux.HandleFunc("GET "+diskPath, f.handleDiskProbe)
 	mux.HandleFunc("GET "+spacePath, f.handleSpace)
+	mux.HandleFunc("GET "+filesPath+"{kind}", f.handleFile)
 	f.server = &http.Server{Handler: mux, ReadHeaderTimeout: rpcTimeout, IdleTimeout: 2 * idleTimeout}
 	return f
 }

@@ -47,9 +47,7 @@ type fsm struct {
 	fatal           func(error)
 	failed          atomic.Bool
 	steps           atomic.Uint64 // see operationTimer
-	// replaced is set once a received snapshot is due to replace the state at the next startup.
-	// Later entries are applied only after that startup.
-	replaced atomic.Bool
+	suspended       bool          // see Options.Suspended
 
 	mu      sync.Mutex
 	waiters map[[16]byte]chan any // by request ID; each channel holds one result
@@ -99,8 +97,8 @@ func (m *fsm) Apply(entry *raft.Log) any {
 	if m.failed.Load() {
 		return applyResult{err: errStateFailed}
 	}
-	if m.replaced.Load() {
-		return applyResult{err: errReplaced}
+	if m.suspended {
+		return applyResult{err: errSuspended}
 	}
 	m.steps.Add(1)
 	results, err := m.state.Apply(entry.Index, entry.Data)
@@ -117,7 +115,7 @@ func (m *fsm) Apply(entry *raft.Log) any {
 
 // StoreConfiguration reports a committed configuration entry.
 func (m *fsm) StoreConfiguration(index uint64, config raft.Configuration) {
-	if !m.failed.Load() && !m.replaced.Load() {
+	if !m.failed.Load() && !m.suspended {
 		m.onConfiguration(index, config)
 	}
 }
@@ -125,11 +123,5 @@ func (m *fsm) StoreConfiguration(index uint64, config raft.Configuration) {
 // Snapshot always fails: the broker takes the snapshots, not raft (see truncate.go).
 func (m *fsm) Snapshot() (raft.FSMSnapshot, error) { return nil, errNoSnapshots }
 
-// Restore is called after a snapshot was received. It reads nothing: the broker installs the
-// snapshot at the next startup.
-func (m *fsm) Restore(r io.ReadCloser) error {
-	if !m.replaced.Load() {
-		return errNoSnapshots
-	}
-	return r.Close()
-}
+// Restore always fails: the broker installs snapshots at startup (see snapshot.go).
+func (m *fsm) Restore(io.ReadCloser) error { return errNoSnapshots }

@@ -51,12 +51,7 @@ func (n *Node) beginTerm() error {
 	if err := n.raft.Barrier(0).Error(); err != nil {
 		return err
 	}
-	if n.hasFailed() {
-		return nil
-	}
-	// The state is stale until a restart installs the received snapshot.
-	if n.fsm.replaced.Load() {
-		n.wg.Go(func() { n.tryTransferLeadership() })
+	if n.hasFailed() || n.opts.Suspended { // only a sole voter is elected while it is suspended
 		return nil
 	}
 	if err := n.beginClockTerm(); err != nil {

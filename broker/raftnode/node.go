@@ -37,14 +37,14 @@ type Options struct {
 	NodeID string // also the raft address in single-node mode
 	// Cluster is nil in single-node mode, which opens no port.
 	Cluster *Cluster
-	// Snapshots stores the snapshots that are sent to followers or received from a leader; required
-	// with Cluster. Base is the last entry that the latest snapshot covers. The log may begin right
-	// after that entry.
-	Snapshots Snapshots
-	Base      raftlog.Base
-	// Restart is called once, when a complete snapshot was received: the node's owner then closes
-	// everything and starts again. The function must not wait for Close.
-	Restart func()
+	// Base is the last entry that the latest snapshot covers. The log may begin right after that entry.
+	Base raftlog.Base
+	// NeedSnapshot is called repeatedly while this node needs entries that the leader has truncated
+	// (snapshot.go). It is required with Cluster, and must not wait for Close.
+	NeedSnapshot func()
+	// Suspended starts a member whose state is incomplete. Such a node votes and stores entries, but
+	// applies nothing, never leads, and never counts as caught up.
+	Suspended bool
 	// Admit, if set, may reject a command that another node has forwarded. If Admit succeeds,
 	// release is called when the proposal has ended.
 	Admit func(ctx context.Context, kind command.Kind, body []byte) (release func(), err error)
@@ -160,8 +160,9 @@ type Node struct {
 	caughtUpAt atomic.Pointer[time.Duration]
 	disk       diskState
 
-	running      atomic.Bool                // raft has started
-	restartTimer atomic.Pointer[time.Timer] // set when a snapshot was received
+	running atomic.Bool // raft has started
+	// noticedMembers is what the leader has told a suspended node, whose own log may not name the leader.
+	noticedMembers atomic.Pointer[[]raft.Server]
 
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
@@ -196,16 +197,17 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 		CacheBytes: o.CacheBytes,
 		Fatal:      n.fail,
 		Clustered:  o.Cluster != nil,
-		Applied: func() uint64 {
-			if n.fsm.replaced.Load() { // a snapshot is about to replace the state
-				return 0
-			}
-			return m.Applied()
-		},
-		IsLeader: func() bool { return n.running.Load() && n.raft.State() == raft.Leader },
+		Applied:    m.Applied,
+		IsLeader:   n.isRaftLeader,
 	})
 	n.raftLog.SetBase(o.Base)
-	n.fsm = &fsm{state: m, onApply: n.observeAppliedTime, onConfiguration: n.storeMembers, fatal: n.fail}
+	n.fsm = &fsm{
+		state:           m,
+		onApply:         n.observeAppliedTime,
+		onConfiguration: n.storeMembers,
+		fatal:           n.fail,
+		suspended:       o.Suspended,
+	}
 	n.clock.Applied(m.Now(), o.Elapsed())
 	if err := n.start(m.Applied()); err != nil {
 		return nil, errors.Join(err, store.Close())
@@ -243,9 +245,7 @@ func (n *Node) start(applied uint64) error {
 	}
 	snapshots, err := newSnapshotStore(n.raftLog, n.members, applied)
 	if err == nil {
-		snapshots.snapshots = n.opts.Snapshots
-		snapshots.running = &n.running
-		snapshots.onReceived = n.onSnapshotReceived
+		snapshots.isLeader = n.isRaftLeader
 		err = n.startRaft(snapshots)
 	}
 	if err != nil {
@@ -345,8 +345,11 @@ func (n *Node) proposeLocal(ctx context.Context, kind command.Kind, request [16]
 
 // IsLeader reports whether this node accepts proposals.
 func (n *Node) IsLeader() bool {
-	return n.leading.Load() && !n.hasFailed() && !n.fsm.replaced.Load()
+	return n.leading.Load() && !n.hasFailed()
 }
+
+// isRaftLeader may be called before raft has started.
+func (n *Node) isRaftLeader() bool { return n.running.Load() && n.raft.State() == raft.Leader }
 
 // LeaderTerm returns the raft term in which this node leads, or 0 if it does not lead. A leader
 // that is cut off returns its term for a moment longer, but never after applying a later term.
@@ -418,9 +421,6 @@ func (n *Node) Flush() error {
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
 		close(n.closed)
-		if t := n.restartTimer.Load(); t != nil {
-			t.Stop()
-		}
 		n.leading.Store(false)
 		n.stop()
 		drained := make(chan struct{})
@@ -462,8 +462,31 @@ type Status struct {
 	DiskSlow bool   // several log writes of the last minute took a second or more
 	Failure  string // the fatal error, if there was one
 
-	Disk DiskStatus // set by the owner of the state
+	// The owner of the state sets the remaining fields.
+	Disk DiskStatus
+	// Suspended says why the node applies nothing (Options.Suspended), and what it is waiting for.
+	Suspended string
+	Damage    []Damage
 }
+
+// Damage describes a damaged file that is not repaired yet.
+type Damage struct {
+	File   string // relative to the data directory
+	Remedy Remedy
+	Detail string // what is unreadable, or why the repair has to wait
+	// Tenant (a UUID) and Queue name the owner of a segment, if it is known.
+	Tenant, Queue string
+}
+
+// Remedy says what ends a Damage.
+type Remedy int
+
+// The remedies.
+const (
+	RemedyCopy    Remedy = iota // the node fetches a copy, as soon as one is available
+	RemedyGiveUp                // no node has a good copy, so an operator has to give the records up
+	RemedyNewDisk               // the node cannot repair this kind of file
+)
 
 // DiskStatus describes the file system of the data directory, in bytes. All fields are 0 if the
 // file system does not report its size.

@@ -2,8 +2,7 @@ package raftnode
 
 import (
 	"fmt"
-	"io"
-	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -36,7 +35,7 @@ func TestLogHoldExpiresPerFollower(t *testing.T) {
 				}
 			}
 			time.Sleep(100 * time.Millisecond) // let reachable followers catch up
-			if complete, err := c.nodes[leader].Truncate(c.states[leader].Applied()); complete != want || err != nil {
+			if complete, err := c.nodes[leader].Truncate(c.states[leader].Applied(), Keep{}); complete != want || err != nil {
 				t.Errorf("after %s Truncate returned %v, %v, want %v",
 					c.nodes[leader].opts.Elapsed(), complete, err, want)
 			}
@@ -65,33 +64,6 @@ func TestLogHoldExpiresPerFollower(t *testing.T) {
 	})
 }
 
-// blockingSnapshots offers one snapshot. The receiver blocks in Commit until release is closed.
-type blockingSnapshots struct {
-	index    atomic.Uint64 // 0 = there is none yet
-	meta     SnapshotMeta
-	received chan struct{} // signalled when Commit is called
-	release  chan struct{} // close to unblock Commit
-}
-
-func (l *blockingSnapshots) Latest() (uint64, SnapshotMeta, int64, bool) {
-	index := l.index.Load()
-	return index, l.meta, 3, index > 0
-}
-func (l *blockingSnapshots) Send(uint64) (io.ReadCloser, error) {
-	return io.NopCloser(strings.NewReader("all")), nil
-}
-func (l *blockingSnapshots) Receive(uint64, SnapshotMeta) (IncomingSnapshot, error) { return l, nil }
-func (l *blockingSnapshots) Write(b []byte) (int, error)                            { return len(b), nil }
-func (l *blockingSnapshots) Abort() error                                           { return nil }
-func (l *blockingSnapshots) Commit() error {
-	select {
-	case l.received <- struct{}{}:
-	default:
-	}
-	<-l.release
-	return errNoSnapshots
-}
-
 // TestLogIsKeptAfterSentSnapshot checks that the leader keeps the entries after a sent snapshot
 // while the follower still verifies the snapshot. Otherwise the follower would need another
 // snapshot, again and again.
@@ -99,13 +71,12 @@ func TestLogIsKeptAfterSentSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
 		start := time.Now()
-		s := &blockingSnapshots{received: make(chan struct{}, 1), release: make(chan struct{})}
+		needed := make(chan struct{})
 		c := newClusterWith(t, 3, func(_ string, _ *peer.Options, o *Options) {
-			o.Snapshots = s
+			o.NeedSnapshot = sync.OnceFunc(func() { close(needed) })
 			o.Elapsed = func() time.Duration { return time.Since(start) + time.Duration(ahead.Load()) }
 		})
 		defer c.stopAll()
-		defer close(s.release)
 		leader := c.waitForLeader(c.ids()...)
 		behind, node := c.others(leader)[0], c.nodes[leader]
 		truncate := func() (at uint64, complete bool) {
@@ -115,7 +86,7 @@ func TestLogIsKeptAfterSentSnapshot(t *testing.T) {
 				}
 			}
 			at = c.states[leader].Applied()
-			complete, err := node.Truncate(at)
+			complete, err := node.Truncate(at, Keep{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -132,13 +103,9 @@ func TestLogIsKeptAfterSentSnapshot(t *testing.T) {
 		if !complete {
 			t.Fatal("the log is kept for longer than the limit")
 		}
-		var err error
-		if s.meta, err = node.SnapshotMeta(at); err != nil {
-			t.Fatal(err)
-		}
-		s.index.Store(at)
 		c.partition(behind, []string{leader}, false)
-		<-s.received
+		<-needed
+		node.KeepLogFor(behind, at)
 		time.Sleep(time.Second)
 		if _, complete := truncate(); complete || node.Status().FirstLog > at {
 			t.Errorf("the log begins at entry %d, and node %s has a snapshot of entry %d",

@@ -64,6 +64,9 @@ func (n *Node) hasCaughtUp() bool {
 	if n.opts.Cluster == nil {
 		return n.IsLeader()
 	}
+	if n.opts.Suspended {
+		return false
+	}
 	select {
 	case <-n.Outage():
 		return false

@@ -1,9 +1,7 @@
 package raftnode
 
 import (
-	"io"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -12,7 +10,7 @@ import (
 
 // rpcFilter filters inbound RPCs. It rejects vote requests while this node may not vote (see
 // voteGate), records how far the leader has committed, compares the leader's entries with this
-// node's, skips entries that were truncated here, and detects stalled snapshot transfers.
+// node's, skips entries that were truncated here, and handles the notice that a snapshot is needed.
 type rpcFilter struct {
 	in   <-chan raft.RPC
 	out  chan raft.RPC
@@ -66,7 +64,14 @@ func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 		r.skipTruncated(c)
 	case *raft.InstallSnapshotRequest:
 		r.mux.MarkBootstrapped()
-		rpc.Reader = &snapshotReader{Reader: rpc.Reader, mux: r.mux}
+		r.node.handleSnapshotNotice(c)
+		rpc.Respond(&raft.InstallSnapshotResponse{}, nil)
+		return false
+	case *raft.TimeoutNowRequest:
+		if r.node.opts.Suspended {
+			rpc.Respond(nil, errSuspended)
+			return false
+		}
 	}
 	return true
 }
@@ -105,19 +110,4 @@ func (r *rpcFilter) skipTruncated(req *raft.AppendEntriesRequest) {
 func (r *rpcFilter) close() {
 	r.once.Do(func() { close(r.stop) })
 	r.wg.Wait()
-}
-
-// snapshotReader is a snapshot stream from another node. If the stream stalls, all accepted raft
-// streams are closed, which ends the wait. The other nodes then open new streams. When this node
-// stops, the mux closes the streams.
-type snapshotReader struct {
-	io.Reader
-	mux *peer.Mux
-}
-
-// Read waits for bytes, but no longer than stallTimeout.
-func (w *snapshotReader) Read(b []byte) (int, error) {
-	timeout := time.AfterFunc(stallTimeout, func() { w.mux.CloseAccepted(peer.Raft) })
-	defer timeout.Stop()
-	return w.Reader.Read(b)
 }

@@ -2,10 +2,8 @@ package raftnode
 
 import (
 	"errors"
-	"fmt"
 	"io"
-	"sync"
-	"sync/atomic"
+	"net/http"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -13,46 +11,28 @@ import (
 	"queen/broker/raftlog"
 )
 
-// Snapshots gives access to the broker's snapshots. A follower needs a snapshot only if the log no
-// longer has the entries that the follower lacks.
-type Snapshots interface {
-	// Latest describes the latest durable snapshot; ok is false when there is none.
-	Latest() (index uint64, p SnapshotMeta, size int64, ok bool)
-	// Send opens the snapshot at this index as a stream of the size that Latest returned. The
-	// snapshot is kept until the stream is read to its end or closed.
-	Send(index uint64) (io.ReadCloser, error)
-	// Receive begins to store a snapshot that a leader sends. Once Commit has returned, this
-	// snapshot must replace the state.
-	Receive(index uint64, p SnapshotMeta) (IncomingSnapshot, error)
-}
+// raft would push a whole snapshot to a follower that needs truncated entries, and the follower could
+// neither vote nor stop meanwhile. Instead, the leader only tells the follower that it is too far behind
+// (Options.NeedSnapshot). The follower's owner then fetches what it lacks, and installs the snapshot
+// at a restart. The leader keeps asking until the follower has an entry from which the log can continue.
 
-// IncomingSnapshot is a snapshot that is being received.
-type IncomingSnapshot interface {
-	io.Writer
-	Commit() error // keeps a complete snapshot
-	Abort() error  // discards an incomplete snapshot
-}
+// snapshotPollInterval is how often the leader asks a follower that needs a snapshot.
+const snapshotPollInterval = 250 * time.Millisecond
 
-// restartDelay is the time between receiving a snapshot and calling Options.Restart. The delay lets
-// raft respond to the leader. Without a response the leader would send the snapshot again.
-const restartDelay = 500 * time.Millisecond
+var (
+	errSuspended   = errors.New("this node applies nothing until its data is complete")
+	errNoSnapshots = errors.New("raft neither takes nor installs snapshots")
+)
 
-// snapshotStore implements raft.SnapshotStore.
+// snapshotStore implements raft.SnapshotStore, without storing anything.
 //
 // At startup, the store presents the state on this node's disk as a snapshot. raft never opens that
 // snapshot (NoSnapshotRestoreOnStart). raft only learns that the entries up to the snapshot's index
-// are applied, and neither reads nor replays them. Later the store lists the broker's latest
-// snapshot, which raft sends to a follower that needs entries that the log no longer has.
-//
-// raft is never asked to take a snapshot (truncate.go), so Create is only called when a leader
-// sends a snapshot. Where Create cannot store a snapshot, it must return an error. If it returned a
-// raft.SnapshotSink that discards the data, raft would consider the snapshot valid and truncate the
-// log.
+// are applied, and neither reads nor replays them. Later, raft opens a snapshot only to pass it to
+// peerTransport.InstallSnapshot.
 type snapshotStore struct {
-	initial    *raft.SnapshotMeta // nil: the state is empty
-	snapshots  Snapshots          // nil in single-node mode
-	running    *atomic.Bool       // raft has started
-	onReceived func(raftlog.Base) // called when a snapshot was received completely
+	initial  *raft.SnapshotMeta // nil: the state is empty
+	isLeader func() bool
 }
 
 var _ raft.SnapshotStore = snapshotStore{}
@@ -79,125 +59,116 @@ func newSnapshotStore(l *raftlog.Log, m configEntry, applied uint64) (snapshotSt
 	}}, nil
 }
 
-// Create begins to receive a snapshot from a leader.
-func (s snapshotStore) Create(
-	_ raft.SnapshotVersion, index, term uint64, config raft.Configuration, configIndex uint64, _ raft.Transport,
+// Create always fails. If it returned a raft.SnapshotSink that discards the data, raft would consider
+// the snapshot valid and truncate the log.
+func (snapshotStore) Create(
+	raft.SnapshotVersion, uint64, uint64, raft.Configuration, uint64, raft.Transport,
 ) (raft.SnapshotSink, error) {
-	if s.snapshots == nil {
-		return nil, errNoSnapshots
-	}
-	a, err := s.snapshots.Receive(index, SnapshotMeta{
-		Term:         term,
-		MembersIndex: configIndex,
-		Members:      raft.EncodeConfiguration(config),
-	})
-	if err != nil {
-		return nil, err
-	}
-	return &snapshotSink{IncomingSnapshot: a, id: fmt.Sprint(index), onCommit: func() {
-		s.onReceived(raftlog.Base{Index: index, Term: term})
-	}}, nil
+	return nil, errNoSnapshots
 }
 
 // List returns at most one snapshot.
 func (s snapshotStore) List() ([]*raft.SnapshotMeta, error) {
-	if s.running == nil || !s.running.Load() {
-		if s.initial == nil {
-			return nil, nil
-		}
-		return []*raft.SnapshotMeta{s.initial}, nil
-	}
-	meta, err := s.latest()
-	if meta == nil || err != nil {
-		return nil, err
-	}
-	return []*raft.SnapshotMeta{meta}, nil
-}
-
-func (s snapshotStore) latest() (*raft.SnapshotMeta, error) {
-	if s.snapshots == nil {
+	switch {
+	case s.isLeader():
+		return []*raft.SnapshotMeta{{ID: stateID}}, nil
+	case s.initial == nil:
 		return nil, nil
 	}
-	index, p, size, ok := s.snapshots.Latest()
+	return []*raft.SnapshotMeta{s.initial}, nil
+}
+
+// Open returns a snapshotPlaceholder.
+func (snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	p := &snapshotPlaceholder{ReadCloser: http.NoBody, meta: raft.SnapshotMeta{Version: raft.SnapshotVersionMax, ID: id}}
+	return &p.meta, p, nil
+}
+
+// snapshotPlaceholder is an empty snapshot. Once it is "installed", raft continues to replicate after
+// meta.Index. That index is known only then, because the follower fetches a snapshot of its own.
+type snapshotPlaceholder struct {
+	io.ReadCloser
+	meta raft.SnapshotMeta
+}
+
+// InstallSnapshot returns once a follower can continue from this node's log. It gives up if the
+// follower does not respond for holdAckTimeout, or this node no longer leads.
+func (c *peerTransport) InstallSnapshot(
+	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
+	data io.Reader,
+) error {
+	n := c.node
+	respondedAt := n.opts.Elapsed()
+	for {
+		matched, err := c.findMatch(id, target, args, resp)
+		if err == nil && (resp.Success || resp.Term > args.Term) {
+			data.(*snapshotPlaceholder).meta.Index = matched
+			return nil
+		}
+		if err == nil {
+			respondedAt = n.opts.Elapsed()
+		} else if n.opts.Elapsed()-respondedAt > holdAckTimeout {
+			return err
+		}
+		time.Sleep(snapshotPollInterval)
+		address, _ := n.addressOf(string(id))
+		if n.raft.State() != raft.Leader || n.raft.CurrentTerm() != args.Term || address != string(target) {
+			return raft.ErrNotLeader
+		}
+	}
+}
+
+// findMatch returns the last entry that a follower shares with this node's log, and sets resp.Success.
+// If the follower lacks even the oldest entry, findMatch tells it so.
+func (c *peerTransport) findMatch(
+	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
+) (matched uint64, err error) {
+	probe := func(index, term uint64) (got raft.AppendEntriesResponse, err error) {
+		req := &raft.AppendEntriesRequest{
+			RPCHeader: args.RPCHeader, Term: args.Term, PrevLogEntry: index, PrevLogTerm: term,
+		}
+		err = c.AppendEntries(id, target, req, &got)
+		return got, err
+	}
+	oldest, ok := c.log.OldestAfter(0)
 	if !ok {
-		return nil, nil
+		return 0, errors.New("cannot read the oldest entry of the raft log")
 	}
-	config, err := decodeMembers(p.Members)
-	if err != nil {
-		return nil, err
+	got, err := probe(oldest.Index, oldest.Term)
+	*resp = raft.InstallSnapshotResponse{RPCHeader: got.RPCHeader, Term: got.Term, Success: got.Success}
+	if err != nil || got.Term > args.Term {
+		return 0, err
 	}
-	return &raft.SnapshotMeta{
-		Version:            raft.SnapshotVersionMax,
-		ID:                 fmt.Sprint(index),
-		Index:              index,
-		Term:               p.Term,
-		Configuration:      config,
-		ConfigurationIndex: p.MembersIndex,
-		Size:               size,
-	}, nil
-}
-
-// Open opens the latest snapshot for a follower. raft also opens a snapshot that was just received,
-// in order to restore the state. The broker restores the state itself at the next startup, so raft
-// gets an empty stream.
-func (s snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	if s.snapshots == nil {
-		return nil, nil, errNoSnapshots
-	}
-	meta, err := s.latest()
-	if err != nil {
-		return nil, nil, err
-	}
-	if meta == nil || meta.ID != id {
-		return &raft.SnapshotMeta{ID: id}, io.NopCloser(emptyReader{}), nil
-	}
-	r, err := s.snapshots.Send(meta.Index)
-	return meta, r, err
-}
-
-// emptyReader is an empty stream.
-type emptyReader struct{}
-
-func (emptyReader) Read([]byte) (int, error) { return 0, io.EOF }
-
-// snapshotSink is the writer to which raft passes a received snapshot.
-type snapshotSink struct {
-	IncomingSnapshot
-	id       string
-	onCommit func()
-	once     sync.Once
-	err      error
-}
-
-var _ raft.SnapshotSink = (*snapshotSink)(nil)
-
-// ID implements raft.SnapshotSink.
-func (a *snapshotSink) ID() string { return a.id }
-
-// Close keeps the complete snapshot.
-func (a *snapshotSink) Close() error {
-	a.once.Do(func() {
-		if a.err = a.Commit(); a.err == nil {
-			a.onCommit()
+	if !got.Success {
+		notice := &raft.InstallSnapshotRequest{
+			RPCHeader: args.RPCHeader, Term: args.Term, LastLogIndex: oldest.Index, LastLogTerm: oldest.Term,
+			Configuration: raft.EncodeConfiguration(raft.Configuration{Servers: c.node.Members()}),
 		}
-	})
-	return a.err
+		var ignored raft.InstallSnapshotResponse
+		return 0, c.NetworkTransport.InstallSnapshot(id, peerAddress(id, target), notice, &ignored, http.NoBody)
+	}
+	var last raft.Log
+	if got.LastLog > oldest.Index && c.log.GetLog(got.LastLog, &last) == nil {
+		if got, err := probe(last.Index, last.Term); err == nil && got.Success {
+			return last.Index, nil
+		}
+	}
+	return oldest.Index, nil
 }
 
-// Cancel drops an incomplete snapshot.
-func (a *snapshotSink) Cancel() error {
-	a.once.Do(func() { a.err = a.Abort() })
-	return a.err
+// handleSnapshotNotice calls Options.NeedSnapshot, unless the notice is outdated.
+func (n *Node) handleSnapshotNotice(notice *raft.InstallSnapshotRequest) {
+	var e raft.Log
+	has := n.raftLog.GetLog(notice.LastLogIndex, &e) == nil && e.Term == notice.LastLogTerm
+	if has || notice.LastLogIndex <= n.fsm.state.Applied() || n.hasFailed() {
+		return
+	}
+	if config, err := decodeMembers(notice.Configuration); err == nil && n.opts.Suspended {
+		n.noticedMembers.Store(&config.Servers)
+	}
+	n.opts.NeedSnapshot()
 }
 
-// onSnapshotReceived stops the state machine: the snapshot replaces the state at the next startup.
-func (n *Node) onSnapshotReceived(base raftlog.Base) {
-	n.raftLog.SetBase(base)
-	n.fsm.replaced.Store(true)
-	n.leading.Store(false)
-	n.restartTimer.Store(time.AfterFunc(restartDelay, n.opts.Restart))
-}
-
-var errReplaced = errors.New("the state is being replaced by a snapshot from the leader")
-
-var errNoSnapshots = errors.New("snapshot transfer is not available on this node")
+// KeepLogFor tells the leader that a follower is fetching the snapshot at index, and so needs only the
+// later entries.
+func (n *Node) KeepLogFor(id string, index uint64) { n.progress.recordSnapshot(id, index) }

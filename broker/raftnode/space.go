@@ -18,6 +18,7 @@ type SpaceReport struct {
 	Room    int64  // bytes that the node can still store; negative if its disk is full
 	Applied uint64 // the last entry that Room accounts for
 	LastLog uint64 // the last entry that the node has received; set by this package
+	Damaged bool   // the node has a damaged file
 }
 
 // DiskFullError is a raftlog.ErrDiskFull that names the node that is short of space.

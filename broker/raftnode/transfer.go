@@ -81,8 +81,42 @@ func (n *Node) tryTransferLeadership() bool {
 	if n.opts.Cluster == nil || n.raft.State() != raft.Leader || len(n.Members()) < 2 {
 		return false
 	}
+	return n.awaitTransfer(n.raft.LeadershipTransfer)
+}
+
+// HandOverToIntactVoter transfers the leadership to a voter that has no damaged file, and has applied
+// what this node had applied a moment ago. Without such a voter, this node remains the leader.
+func (n *Node) HandOverToIntactVoter(ctx context.Context) {
+	if n.forwarder == nil || !n.IsLeader() {
+		return
+	}
+	applied := n.fsm.state.Applied()
+	select {
+	case <-time.After(responseGrace):
+	case <-ctx.Done():
+		return
+	}
+	voters, _ := n.otherVoters()
+	for _, id := range voters {
+		askCtx, cancel := context.WithTimeout(ctx, responseGrace)
+		report, err := n.AskSpace(askCtx, id)
+		cancel()
+		if err != nil || report.Damaged || report.Applied < applied {
+			continue
+		}
+		address, _ := n.addressOf(id)
+		n.opts.Log.Warn().Str("to", id).Msg("handing over the leadership, because this node has a damaged file")
+		n.awaitTransfer(func() raft.Future {
+			return n.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(address))
+		})
+		return
+	}
+}
+
+// awaitTransfer starts a transfer of the leadership, and reports whether it has succeeded in time.
+func (n *Node) awaitTransfer(start func() raft.Future) bool {
 	done := make(chan error, 1)
-	go func() { done <- n.raft.LeadershipTransfer().Error() }()
+	go func() { done <- start().Error() }()
 	select {
 	case err := <-done:
 		if err != nil {

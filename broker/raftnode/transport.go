@@ -2,7 +2,6 @@ package raftnode
 
 import (
 	"context"
-	"io"
 	"net"
 	"strings"
 	"sync"
@@ -44,6 +43,7 @@ func peerAddress(id raft.ServerID, address raft.ServerAddress) raft.ServerAddres
 // follower progress, which raft does not expose.
 type peerTransport struct {
 	*raft.NetworkTransport
+	node     *Node
 	log      *raftlog.Log
 	progress *progressTracker
 	filter   *rpcFilter
@@ -122,31 +122,10 @@ func (c *peerTransport) RequestVote(
 func (c *peerTransport) RequestPreVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
-	return c.NetworkTransport.RequestPreVote(id, peerAddress(id, target), args, resp)
-}
-
-// InstallSnapshot sends a snapshot, unless the follower already has the snapshot's last entry. That
-// happens if the follower installed an earlier transfer, and restarted before its response arrived.
-func (c *peerTransport) InstallSnapshot(
-	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
-	data io.Reader,
-) error {
-	req := &raft.AppendEntriesRequest{
-		RPCHeader:    args.RPCHeader,
-		Term:         args.Term,
-		PrevLogEntry: args.LastLogIndex,
-		PrevLogTerm:  args.LastLogTerm,
-	}
-	var probe raft.AppendEntriesResponse
-	if err := c.AppendEntries(id, target, req, &probe); err != nil {
-		return err
-	}
-	if probe.Success {
-		*resp = raft.InstallSnapshotResponse{RPCHeader: probe.RPCHeader, Term: probe.Term, Success: true}
+	if c.node.opts.Suspended { // a refusal keeps this node from ever starting an election
 		return nil
 	}
-	c.progress.recordSnapshot(string(id), args.LastLogIndex)
-	return c.NetworkTransport.InstallSnapshot(id, peerAddress(id, target), args, resp, data)
+	return c.NetworkTransport.RequestPreVote(id, peerAddress(id, target), args, resp)
 }
 
 // TimeoutNow asks a node to take over the leadership.

@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -36,14 +37,23 @@ func (n *Node) SnapshotMeta(index uint64) (SnapshotMeta, error) {
 	return SnapshotMeta{Term: e.Term, MembersIndex: m.index, Members: m.data}, nil
 }
 
-// Truncate removes the log entries below index, which a durable snapshot at index replaces. The
-// entry at index stays: its term is needed, and a log is never empty. A leader also keeps, for up
-// to maxHoldTime, the entries that a live follower still lacks. complete is false if entries were
-// kept for that reason.
+// Keep says which entries a truncation keeps although a snapshot replaces them. The zero value keeps
+// only what a live follower lacks.
+type Keep struct {
+	// Trail is the size of the trailing log in bytes. It lets a node that was down catch up.
+	Trail int64
+	// MaxHeld, if not 0, limits the bytes that are kept for a live follower.
+	MaxHeld int64
+}
+
+// Truncate removes log entries below index, which a durable snapshot at index replaces. The entry at
+// index stays: its term is needed, and a log is never empty. A leader also keeps, for up to maxHoldTime,
+// the entries that a live follower still lacks. complete is false if entries were kept for that reason.
+// Nothing is kept up to an unreadable entry, because a follower could never get past that entry.
 //
 // Truncate may run concurrently with Propose. After an error, Truncate may be called again: the log
 // is unchanged, or has lost only entries that were to be removed.
-func (n *Node) Truncate(index uint64) (complete bool, err error) {
+func (n *Node) Truncate(index uint64, keep Keep) (complete bool, err error) {
 	first, err := n.raftLog.FirstIndex()
 	if err != nil {
 		return false, fmt.Errorf("raft log: %w", err)
@@ -52,7 +62,12 @@ func (n *Node) Truncate(index uint64) (complete bool, err error) {
 		return false, fmt.Errorf("raft log: cannot truncate at entry %d, the applied index is %d",
 			index, applied)
 	}
-	limit := n.truncationLimit(index)
+	lowest := min(n.raftLog.Unreadable()+1, index)
+	if keep.MaxHeld > 0 {
+		lowest = max(lowest, n.raftLog.TrailStart(index, keep.MaxHeld))
+	}
+	index = max(n.raftLog.TrailStart(index, keep.Trail), lowest)
+	limit := max(n.truncationLimit(index), lowest)
 	if limit <= first {
 		return limit == index || index <= first, nil
 	}
@@ -89,9 +104,28 @@ func (n *Node) truncationLimit(index uint64) uint64 {
 	return limit
 }
 
-// LogBytes returns the size of the full (sealed) log files. A snapshot could free that much space,
-// give or take one file. The result is 0 if the store does not know its size.
-func (n *Node) LogBytes() int64 { return n.raftLog.Size() }
+// LogBytes returns the size of the full (sealed) log files that have entries after index. The result is
+// 0 if the store does not know its size.
+func (n *Node) LogBytes(after uint64) int64 { return n.raftLog.SizeAfter(after) }
+
+// VerifyLog reads the applied entries that the log still has. See UnreadableEntry for the result.
+func (n *Node) VerifyLog(ctx context.Context) {
+	first, _ := n.raftLog.FirstIndex() // 0 if the log is closed
+	applied := n.fsm.state.Applied()
+	for index := first; 0 < index && index <= applied && ctx.Err() == nil; index++ {
+		_ = n.raftLog.GetLog(index, &raft.Log{}) // the log remembers a failure
+	}
+}
+
+// UnreadableEntry returns the index of an applied entry that is in the log but could not be read, or 0.
+// A snapshot and a truncation remove the entry.
+func (n *Node) UnreadableEntry() uint64 {
+	index := n.raftLog.Unreadable()
+	if first, err := n.raftLog.FirstIndex(); err != nil || index < first || index >= n.fsm.state.Applied() {
+		return 0
+	}
+	return index
+}
 
 // RotateLog makes the log begin a new file soon (raftlog.Log.Rotate).
 func (n *Node) RotateLog() { n.raftLog.Rotate() }

@@ -29,7 +29,7 @@ func TestTruncatedLogNeedsMatchingState(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	full := n.LogBytes()
+	full := n.LogBytes(0)
 	if full < 40*8<<10-128<<10 || full > 40*9<<10 {
 		t.Errorf("%d bytes in full files", full)
 	}
@@ -38,16 +38,16 @@ func TestTruncatedLogNeedsMatchingState(t *testing.T) {
 	if err != nil || before.Term == 0 || before.MembersIndex != 1 {
 		t.Fatal(before, err)
 	}
-	if _, err := n.Truncate(at + 1); err == nil {
+	if _, err := n.Truncate(at+1, Keep{}); err == nil {
 		t.Error("Truncate accepted an unapplied index")
 	}
 	for range 2 {
-		if complete, err := n.Truncate(at); err != nil || !complete {
+		if complete, err := n.Truncate(at, Keep{}); err != nil || !complete {
 			t.Fatal(err)
 		}
 	}
-	if first := n.Status().FirstLog; first != at || n.LogBytes() > 128<<10 {
-		t.Errorf("the log begins at entry %d, want %d, with %d bytes", first, at, n.LogBytes())
+	if first := n.Status().FirstLog; first != at || n.LogBytes(0) > 128<<10 {
+		t.Errorf("the log begins at entry %d, want %d, with %d bytes", first, at, n.LogBytes(0))
 	}
 	if after, err := n.SnapshotMeta(at); err != nil || after.Term != before.Term {
 		t.Errorf("%+v, %v", after, err)

@@ -139,7 +139,7 @@ func (s *appendScan) scanSealed(sealed *sealedSegment) (more bool, err error) {
 		return false, err
 	}
 	defer s.view.store.handles.release(f)
-	r := newSortedReader(f, sealed)
+	r := newSortedReader(s.view, f, sealed)
 	begin := max(firstRun, 0) * runEntries
 	end := min(endRun*runEntries, sealed.frames)
 	// The first probe is the end of the first run, not the middle of the range. The match is

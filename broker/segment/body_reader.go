@@ -89,7 +89,7 @@ func (s *Store) Bodies(
 		r.mapSegments(ctx, appends)
 	}
 	defer r.closeAll()
-	return s.wrapIfErased(list, r.read(ctx, appends))
+	return s.reportDamage(s.wrapIfErased(list, r.read(ctx, appends)))
 }
 
 // bodyReader holds the state of one call to Bodies.

@@ -216,6 +216,7 @@ func (s *sealedSegment) chunkRange(from, before record.Micros) (first, last int)
 // sortedReader reads the entries of a sealed segment in the order of (partition, base). It caches
 // the last run and the last chunk.
 type sortedReader struct {
+	view      View
 	file      *handle
 	sealed    *sealedSegment
 	run       int // number of the run that is cached in positions, or -1
@@ -224,8 +225,8 @@ type sortedReader struct {
 	entries   [chunkEntries * entryLen]byte
 }
 
-func newSortedReader(f *handle, sealed *sealedSegment) *sortedReader {
-	return &sortedReader{file: f, sealed: sealed, run: -1, chunk: -1}
+func newSortedReader(view View, f *handle, sealed *sealedSegment) *sortedReader {
+	return &sortedReader{view: view, file: f, sealed: sealed, run: -1, chunk: -1}
 }
 
 // entry returns entry i of the sorted order. The result is valid until the next call.
@@ -252,11 +253,13 @@ func (r *sortedReader) entry(i int) ([]byte, error) {
 
 // read fills b from the index file and verifies it against the checksum in memory.
 func (r *sortedReader) read(b []byte, off int64, sum uint32) error {
-	if err := readFull(r.file, r.file.path, b, off); err != nil {
-		return err
-	}
-	if checksum(b) != sum {
-		return corruptionError(r.file.path, off, errIndexChanged)
-	}
-	return nil
+	return r.view.retryWithNewIndex(r.sealed, func() error {
+		if err := readFull(r.file, r.file.path, b, off); err != nil {
+			return err
+		}
+		if checksum(b) != sum {
+			return corruptionError(r.file.path, off, errIndexChanged)
+		}
+		return nil
+	})
 }

@@ -114,3 +114,30 @@ func RestoreLinks(disk vfs.FS, linkDir string, names []string, dir string) error
 	s.markDirDirty(dir)
 	return s.Sync()
 }
+
+// LinkOrRemove hard-links some files of the store into linkDir, unless they are there already, and
+// deletes all other segments and indexes. wanted gets a file's name in linkDir. No queue may be attached.
+func (s *Store) LinkOrRemove(linkDir string, wanted func(name string) bool) error {
+	queues, err := s.Queues()
+	if err != nil {
+		return err
+	}
+	for _, queue := range queues {
+		dir := s.queueDir(queue)
+		names, err := s.opts.FS.List(dir)
+		if err != nil {
+			return fmt.Errorf("list %s: %w", dir, err)
+		}
+		for _, name := range names {
+			if wanted(linkName(queue, name)) {
+				err = s.link(dir, name, linkDir, linkName(queue, name))
+			} else {
+				err = s.opts.FS.Remove(s.opts.FS.PathJoin(dir, name))
+			}
+			if err != nil && !errors.Is(err, fs.ErrExist) {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -22,6 +22,10 @@ type Options struct {
 	// Only tests set it, to the same value on all nodes.
 	SealBytes  int64
 	Generation uint32 // part of every record.Ref; must change with each startup, restore and rewrite
+	// Damaged, if set, is called when a read fails because a segment is damaged. It must not block.
+	Damaged func(ID)
+	// IndexRebuilt, if set, is called when a read has replaced a damaged index.
+	IndexRebuilt func(why error)
 }
 
 // Tail is the end of a queue's log: the number of the last segment and the length of its file in
@@ -62,12 +66,6 @@ func (e *ShortError) Error() string {
 
 // Unwrap returns ErrShort.
 func (e *ShortError) Unwrap() error { return ErrShort }
-
-// corruptionError wraps cause and record.ErrCorrupt, and adds the file and offset of the
-// corruption.
-func corruptionError(file string, off int64, cause error) error {
-	return fmt.Errorf("%s at byte %d: %w: %w", file, off, cause, record.ErrCorrupt)
-}
 
 // Store holds the segment logs of all queues of one node.
 //

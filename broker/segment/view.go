@@ -188,15 +188,10 @@ func (v View) readChunks(
 		start, _ := sealed.chunkExtent(c)
 		stop, length := sealed.chunkExtent(last)
 		b := buf[:stop+int64(length)-start]
-		if err := readFull(f, f.path, b, start); err != nil {
+		if err := v.retryWithNewIndex(sealed, func() error { return sealed.readChunks(f, c, last, b) }); err != nil {
 			return false, err
 		}
-		for ; c <= last; c++ {
-			off, n := sealed.chunkExtent(c)
-			if checksum(b[off-start:][:n]) != sealed.chunks[c].crc {
-				return false, corruptionError(f.path, off, errIndexChanged)
-			}
-		}
+		c = last + 1
 		if more, err := fn(b); !more || err != nil {
 			return false, err
 		}
@@ -204,10 +199,28 @@ func (v View) readChunks(
 	return true, nil
 }
 
+// readChunks fills b with the chunks from first to last, and verifies them.
+func (s *sealedSegment) readChunks(f *handle, first, last int, b []byte) error {
+	start, _ := s.chunkExtent(first)
+	if err := readFull(f, f.path, b, start); err != nil {
+		return err
+	}
+	for c := first; c <= last; c++ {
+		off, n := s.chunkExtent(c)
+		if checksum(b[off-start:][:n]) != s.chunks[c].crc {
+			return corruptionError(f.path, off, errIndexChanged)
+		}
+	}
+	return nil
+}
+
 var errIndexChanged = errors.New("index checksum mismatch: file changed since it was verified")
 
-func (v View) openIndex(sealed *sealedSegment) (*handle, error) {
-	f, err := v.store.handles.acquire(v.store.opts.FS.PathJoin(v.dir, indexName(sealed.seg)))
+func (v View) openIndex(sealed *sealedSegment) (f *handle, err error) {
+	err = v.retryWithNewIndex(sealed, func() error {
+		f, err = v.store.handles.acquire(v.store.opts.FS.PathJoin(v.dir, indexName(sealed.seg)))
+		return err
+	})
 	return f, v.store.wrapIfDropped(v.queue, sealed.seg, err)
 }
 

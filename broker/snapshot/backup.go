@@ -14,26 +14,33 @@ var ErrBackupRunning = errors.New("this node is already sending a backup")
 // Verify reads a stream from Send to the end. If the stream is complete and all its checksums
 // match, Verify returns the snapshot's manifest. Verify stores nothing.
 func Verify(stream io.Reader) (*Manifest, error) {
-	r := &Receiver{create: func(string) (syncWriter, error) { return discardFile{}, nil }}
-	if _, err := io.Copy(r, stream); err != nil {
+	r := &receiver{create: func(string) (syncWriter, error) { return discardFile{}, nil }}
+	if err := r.readAll(stream); err != nil {
 		return nil, err
 	}
-	return r.manifest, r.checkComplete()
+	return r.manifest, nil
 }
 
-// Import is like Verify, but stores the stream as a durable snapshot in root.
+// Import is like Verify, but stores the stream as a durable snapshot in root. After an error, no snapshot
+// was added.
 func Import(disk vfs.FS, root string, stream io.Reader) (Info, error) {
-	r, err := Receive(disk, root, [16]byte{}, 0, 0)
+	if err := createIncoming(disk, root); err != nil {
+		return Info{}, err
+	}
+	r := &receiver{
+		admit: func(m *Manifest) error { return checkFits(disk, root, StreamSize(m)) },
+		create: func(path string) (syncWriter, error) {
+			return disk.Create(incomingPath(disk, root, path), vfs.WriteCategoryUnspecified)
+		},
+	}
+	if err := r.readAll(stream); err != nil {
+		return Info{}, errors.Join(err, CleanIncoming(disk, root))
+	}
+	received, err := finishIncoming(disk, root, r.manifest)
 	if err != nil {
 		return Info{}, err
 	}
-	if _, err := io.Copy(r, stream); err != nil {
-		return Info{}, errors.Join(err, r.Abort())
-	}
-	if _, err := r.Finish(); err != nil {
-		return Info{}, err
-	}
-	return Describe(disk, root, r.manifest), r.Commit()
+	return Describe(disk, root, r.manifest), Commit(disk, received)
 }
 
 // discardFile is a file that stores nothing.

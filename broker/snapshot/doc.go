@@ -3,8 +3,8 @@
 // of hard links (docs/reference/formats.md section 6).
 //
 // The package takes a snapshot (take.go), lists and validates snapshots (find.go), converts a
-// snapshot back to a state and segments (restore.go), and sends a snapshot to another node
-// (send.go, receive.go) or to a backup (backup.go). The package has no policy. The broker decides
+// snapshot back to a state and segments (restore.go), downloads the snapshot of another node
+// (download.go), and streams a snapshot as a backup (send.go, receive.go, backup.go). The package has no policy. The broker decides
 // when to take or use a snapshot, and how much of the raft log to remove (broker/snapshot.go,
 // broker/restore.go).
 //
@@ -14,6 +14,6 @@
 //     durable. The rename is the last step.
 //   - The snapshot shares files with the live state, but the bytes within a file's recorded length
 //     never change. Segments are only appended to, and truncation removes only what the state has
-//     not applied.
+//     not applied. The exceptions are the repair of damaged bytes, and the erasure of removed records.
 //   - A snapshot that fails a check is never used, and is reported.
 package snapshot

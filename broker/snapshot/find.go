@@ -91,7 +91,7 @@ func (f *Info) check(disk vfs.FS, clusterID [16]byte) {
 	}
 	f.Manifest = m
 	for _, file := range m.Files {
-		path := disk.PathJoin(f.Dir, disk.PathJoin(strings.Split(file.Path, "/")...))
+		path := file.In(disk, f.Dir)
 		if err := file.check(disk, path); err != nil {
 			f.Err = fmt.Errorf("%s: %w", path, err)
 			return
@@ -104,7 +104,7 @@ func readManifest(disk vfs.FS, path string) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	return decode(text)
+	return Decode(text)
 }
 
 func readAll(disk vfs.FS, path string) ([]byte, error) {

@@ -39,8 +39,8 @@ type File struct {
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-// encode returns the manifest as text.
-func (m *Manifest) encode() []byte {
+// Encode returns the manifest as text.
+func (m *Manifest) Encode() []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s\nseed %x\napplied %d\nterm %d\nmembers %d %x\n",
 		firstLine, m.ClusterID, m.Applied, m.Term, m.MembersIndex, m.Members)
@@ -57,8 +57,8 @@ func (m *Manifest) encode() []byte {
 // trailer returns the last line of a manifest, which holds the checksum of the text before it.
 func trailer(text []byte) string { return fmt.Sprintf("end %08x\n", checksum(text)) }
 
-// decode parses exactly what encode writes, and rejects everything else.
-func decode(text []byte) (*Manifest, error) {
+// Decode parses exactly what Encode writes, and rejects everything else.
+func Decode(text []byte) (*Manifest, error) {
 	switch line, _, found := bytes.Cut(text, []byte("\n")); {
 	case !found || string(line) == firstLine:
 	case string(line) == "queen snapshot 1", string(line) == "queen snapshot 2":
@@ -107,7 +107,7 @@ func decode(text []byte) (*Manifest, error) {
 		}
 		m.Files = append(m.Files, f)
 	}
-	if !bytes.Equal(m.encode(), text) {
+	if !bytes.Equal(m.Encode(), text) {
 		return nil, errors.New("manifest is not in canonical form")
 	}
 	return m, nil
@@ -122,6 +122,10 @@ func parseFile(line string) (f File, err error) {
 		if part == "" || part == "." || part == ".." {
 			return f, errors.New("path escapes the snapshot directory")
 		}
+	}
+	if subdir, name, found := strings.Cut(f.Path, "/"); found && (strings.Contains(name, "/") ||
+		(subdir != stateName && subdir != segmentsName)) {
+		return f, errors.New("unexpected directory")
 	}
 	f.HasChecksum = sumField != "-"
 	if f.HasChecksum {

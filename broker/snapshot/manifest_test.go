@@ -43,10 +43,10 @@ end 8c27ae6c
 `
 
 func TestManifestMatchesDocumentedFormat(t *testing.T) {
-	if got := string(exampleManifest().encode()); got != exampleText {
+	if got := string(exampleManifest().Encode()); got != exampleText {
 		t.Errorf("encodes to\n%s\nwant\n%s", got, exampleText)
 	}
-	m, err := decode([]byte(exampleText))
+	m, err := Decode([]byte(exampleText))
 	if err != nil || m.Applied != 4711 || m.Term != 3 || len(m.Files) != 5 || m.Files[2].Length != 67108990 ||
 		m.Files[0].Checksum != 0xabc {
 		t.Errorf("%+v, %v", m, err)
@@ -57,18 +57,18 @@ func TestManifestMatchesDocumentedFormat(t *testing.T) {
 // flipped bit.
 func TestCorruptManifestIsRejected(t *testing.T) {
 	for i := range exampleText {
-		if _, err := decode([]byte(exampleText[:i])); err == nil {
+		if _, err := Decode([]byte(exampleText[:i])); err == nil {
 			t.Errorf("input truncated to %d bytes was accepted", i)
 		}
 		for bit := range 8 {
 			text := []byte(exampleText)
 			text[i] ^= 1 << bit
-			if _, err := decode(text); err == nil {
+			if _, err := Decode(text); err == nil {
 				t.Errorf("bit %d of byte %d: accepted", bit, i)
 			}
 		}
 	}
-	_, err := decode([]byte(strings.Replace(exampleText, "snapshot 3", "snapshot 4", 1)))
+	_, err := Decode([]byte(strings.Replace(exampleText, "snapshot 3", "snapshot 4", 1)))
 	if err == nil || !strings.Contains(err.Error(), `unsupported version "queen snapshot 4"`) {
 		t.Errorf("another version: %v", err)
 	}
@@ -83,12 +83,12 @@ func FuzzManifest(f *testing.F) {
 		if i := bytes.LastIndex(text, []byte("end ")); i >= 0 {
 			text = append(bytes.Clone(text[:i]), trailer(text[:i])...)
 		}
-		m, err := decode(text)
+		m, err := Decode(text)
 		if err != nil {
 			return
 		}
-		if !bytes.Equal(m.encode(), text) {
-			t.Errorf("accepted, and encodes to %q, was %q", m.encode(), text)
+		if !bytes.Equal(m.Encode(), text) {
+			t.Errorf("accepted, and encodes to %q, was %q", m.Encode(), text)
 		}
 		for _, file := range m.Files {
 			if strings.Contains("/"+file.Path+"/", "/../") || strings.HasPrefix(file.Path, "/") {

@@ -7,15 +7,13 @@ import (
 	"hash"
 	"hash/crc32"
 	"io"
-	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// A snapshot travels to another node as one stream (docs/reference/formats.md section 9.2). The
-// stream has the magic, the manifest, and then the files. Each file is sent up to its recorded
-// length, and is followed by a checksum. The transfer needs these checksums, because the manifest
-// has checksums for only some files.
+// A backup is a snapshot as one stream (docs/reference/formats.md section 6.4). The stream has the
+// magic, the manifest, and then the files. Each file is sent up to its recorded length, and is followed
+// by a checksum. The stream needs these checksums, because the manifest has checksums for only some files.
 const (
 	streamMagic      = "QSNAP\x01"
 	checksumLen      = 4
@@ -24,7 +22,7 @@ const (
 
 // StreamSize returns the length of the stream that Send returns for a manifest.
 func StreamSize(m *Manifest) int64 {
-	size := int64(len(streamMagic) + 4 + len(m.encode()))
+	size := int64(len(streamMagic) + 4 + len(m.Encode()))
 	for _, f := range m.Files {
 		size += f.Length + checksumLen
 	}
@@ -32,21 +30,24 @@ func StreamSize(m *Manifest) int64 {
 }
 
 // Send opens a snapshot as one stream. The snapshot must not be removed until the stream is closed.
-func Send(disk vfs.FS, f Info) (io.ReadCloser, error) {
+// verify is called before each file is read, and its error ends the stream.
+func Send(disk vfs.FS, f Info, verify func(File) error) (io.ReadCloser, error) {
 	if f.Err != nil {
 		return nil, f.Err
 	}
-	text := f.Manifest.encode()
+	text := f.Manifest.Encode()
 	head := binary.BigEndian.AppendUint32([]byte(streamMagic), uint32(len(text)))
-	return &streamReader{disk: disk, dir: f.Dir, files: f.Manifest.Files, buf: append(head, text...)}, nil
+	r := &streamReader{disk: disk, dir: f.Dir, files: f.Manifest.Files, verify: verify, buf: append(head, text...)}
+	return r, nil
 }
 
 // streamReader reads the files of a snapshot one after the other.
 type streamReader struct {
-	disk  vfs.FS
-	dir   string
-	files []File
-	buf   []byte // pending output: the manifest or a checksum
+	disk   vfs.FS
+	dir    string
+	files  []File
+	verify func(File) error
+	buf    []byte // pending output: the manifest or a checksum
 
 	file      vfs.File
 	name      string
@@ -92,8 +93,11 @@ func (r *streamReader) Read(b []byte) (int, error) {
 
 func (r *streamReader) open() (err error) {
 	next := r.files[0]
+	if err := r.verify(next); err != nil {
+		return err
+	}
 	r.files = r.files[1:]
-	r.name = r.disk.PathJoin(r.dir, r.disk.PathJoin(strings.Split(next.Path, "/")...))
+	r.name = next.In(r.disk, r.dir)
 	r.file, err = r.disk.Open(r.name, vfs.SequentialReadsOption)
 	r.remaining = next.Length
 	r.sum = crc32.New(crc32.MakeTable(crc32.Castagnoli))

@@ -47,7 +47,7 @@ func exampleStream(t *testing.T) (Info, []byte) {
 		}
 	}
 	found := Info{Dir: "/from/" + dirName(4711), Name: dirName(4711), Index: 4711, Manifest: m}
-	r, err := Send(disk, found)
+	r, err := Send(disk, found, acceptAll)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,26 +58,19 @@ func exampleStream(t *testing.T) (Info, []byte) {
 	return found, text
 }
 
+func acceptAll(File) error { return nil }
+
+// chunkReader returns at most size bytes per call.
+type chunkReader struct {
+	r    io.Reader
+	size int
+}
+
+func (c chunkReader) Read(b []byte) (int, error) { return c.r.Read(b[:min(len(b), c.size)]) }
+
 func receive(t *testing.T, disk vfs.FS, text []byte, chunkSize int) error {
 	t.Helper()
-	in, err := Receive(disk, "/to/snapshots", [16]byte([]byte("0123456789abcdef")), 4711, 3)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for len(text) > 0 && err == nil {
-		n := min(chunkSize, len(text))
-		_, err = in.Write(text[:n])
-		text = text[n:]
-	}
-	if err != nil {
-		if err := in.Abort(); err != nil {
-			t.Fatal(err)
-		}
-		return err
-	}
-	if _, err = in.Finish(); err == nil {
-		err = in.Commit()
-	}
+	_, err := Import(disk, "/to/snapshots", chunkReader{r: bytes.NewReader(text), size: chunkSize})
 	return err
 }
 
@@ -94,7 +87,7 @@ func TestSendAndReceive(t *testing.T) {
 		if err != nil || len(found) != 1 || found[0].Err != nil {
 			t.Fatalf("%+v, %v", found, err)
 		}
-		r, err := Send(disk, found[0])
+		r, err := Send(disk, found[0], acceptAll)
 		if err != nil {
 			t.Fatal(err)
 		}

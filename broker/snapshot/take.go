@@ -176,7 +176,7 @@ func (s Source) describe(path string) (File, error) {
 
 // finish writes the manifest and gives the snapshot its final name.
 func (s Source) finish(dir string, m *Manifest) error {
-	if err := durable.WriteFile(s.FS, dir, manifestName, m.encode()); err != nil {
+	if err := durable.WriteFile(s.FS, dir, manifestName, m.Encode()); err != nil {
 		return err
 	}
 	to := s.FS.PathJoin(s.Root, dirName(m.Applied))

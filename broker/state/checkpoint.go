@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/stages/record"
 )
@@ -25,6 +26,7 @@ type QueueTail struct {
 	Queue   record.QueueID
 	Tail    segment.Tail
 	Dropped segment.DroppedSet // earlier segments that the state no longer needs
+	Removed retention.Removed
 }
 
 // Checkpoint flushes everything applied so far and writes a pebble checkpoint (hard links and small
@@ -96,6 +98,9 @@ func readPosition(db *pebble.DB, p *Position) error {
 		}
 		t := QueueTail{Queue: record.QueueID(binary.BigEndian.Uint64(key[1:])), Tail: tail}
 		t.Dropped, visitErr = readDropped(db, t.Queue)
+		if visitErr == nil {
+			t.Removed, visitErr = readRemoved(db, t.Queue)
+		}
 		p.Tails = append(p.Tails, t)
 		return visitErr == nil
 	})
@@ -108,4 +113,12 @@ func readDropped(db *pebble.DB, id record.QueueID) (segment.DroppedSet, error) {
 		return nil, err
 	}
 	return decodeDropped(value)
+}
+
+func readRemoved(db *pebble.DB, id record.QueueID) (retention.Removed, error) {
+	value, err := get(db, queueKey(tableRemoved, id))
+	if err != nil || value == nil {
+		return retention.Removed{}, err
+	}
+	return decodeRemoved(value)
 }

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -138,6 +139,18 @@ type copiedFrame struct {
 	records [][]byte // each element is one record, encoded by segment.AppendMessage
 }
 
+func (f *copiedFrame) read(view segment.View) error {
+	f.records = nil
+	block := make([]byte, 0, f.header.Ref.Len)
+	return view.Read(context.Background(), []record.Header{f.header},
+		func(_ *record.Header, _ int64, m segment.Message) error {
+			start := len(block)
+			block = segment.AppendMessage(block, m)
+			f.records = append(f.records, block[start:])
+			return nil
+		})
+}
+
 func (t consumerTx) Record(
 	q record.QueueID, p record.PartitionID, from record.Micros, offset int64,
 ) (consume.Record, error) {
@@ -156,14 +169,13 @@ func (t consumerTx) Record(
 		}
 		*f = copiedFrame{header: h}
 		t.readBytes += int(h.Ref.Len)
-		block := make([]byte, 0, h.Ref.Len)
-		err = t.s.segments.View(q).Read(context.Background(), []record.Header{h},
-			func(_ *record.Header, _ int64, m segment.Message) error {
-				start := len(block)
-				block = segment.AppendMessage(block, m)
-				f.records = append(f.records, block[start:])
-				return nil
-			})
+		err = f.read(t.s.segments.View(q))
+		if errors.Is(err, record.ErrCorrupt) && t.s.opts.Repair != nil {
+			if repairErr := t.s.opts.Repair(q, h); repairErr != nil {
+				return consume.Record{}, fmt.Errorf("%w; %w", err, repairErr)
+			}
+			err = f.read(t.s.segments.View(q))
+		}
 		if err != nil {
 			return consume.Record{}, err
 		}

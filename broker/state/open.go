@@ -97,6 +97,11 @@ func Load(opts Options) (*State, error) {
 	if err := s.openDB(true); err != nil {
 		return nil, err
 	}
+	if s.db == nil && opts.WithoutSegments { // Recover will not create the database
+		if err := s.openDB(false); err != nil {
+			return nil, err
+		}
+	}
 	if s.db != nil {
 		if err := s.load(); err != nil {
 			return nil, errors.Join(fmt.Errorf("open state %s: %w", opts.Dir, err), s.db.Close())
@@ -238,6 +243,9 @@ func (s *State) load() error {
 		if err := s.loadTable(t.table, t.read); err != nil {
 			return err
 		}
+	}
+	if s.opts.WithoutSegments {
+		return nil
 	}
 	return s.attachLogs()
 }

@@ -198,6 +198,15 @@ func (r *Reader) Pushed(id record.QueueID) int64 { return r.s.queues[id].pushed 
 // invalid.
 func (r *Reader) Segments(id record.QueueID) segment.View { return r.s.segments.View(id) }
 
+// SegmentFile describes a segment that the state refers to, even with Options.WithoutSegments.
+func (r *Reader) SegmentFile(id segment.ID) (_ segment.File, ok bool) {
+	q := r.s.queues[id.Queue]
+	if q == nil || !r.s.opts.WithoutSegments {
+		return r.Segments(id.Queue).File(id.Seg)
+	}
+	return r.s.segments.UnattachedFile(id, q.tail), id.Seg <= q.tail.Seg && !q.dropped.Has(id.Seg)
+}
+
 // QueueIDs returns the IDs of all queues of all tenants, in creation order.
 func (r *Reader) QueueIDs() []record.QueueID {
 	ids := make([]record.QueueID, 0, len(r.s.queues))

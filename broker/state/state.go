@@ -30,6 +30,12 @@ type Options struct {
 	// return before the process has ended, because the state no longer applies, reads or writes
 	// anything. Fatal must not wait for Close, because pebble may hold locks during the call.
 	Fatal func(error)
+	// Repair, if set, is called when Apply cannot read an append. It returns once the append is readable
+	// again. After an error, Apply fails. Repair must not read the state.
+	Repair func(record.QueueID, record.Header) error
+	// WithoutSegments makes Load ignore the segments. Such a state shows its queues as empty, and must
+	// neither be recovered nor apply anything.
+	WithoutSegments bool
 }
 
 // State is the state machine. It keeps records in segment files, and everything else in pebble. A

@@ -138,6 +138,10 @@ var testedElsewhere = map[string]string{
 	"QUEEN_MAX_CLOCK_JUMP_DAYS":     "test/e2e: TestClockJumpNeedsConfirmation",
 	"QUEEN_CONFIRM_CLOCK_DATE":      "test/e2e: TestClockJumpNeedsConfirmation",
 
+	"QUEEN_RAFT_WRITE_TIMEOUT_MS":  "test/e2e: hung_disk_test.go",
+	"QUEEN_ERASE_DEADLINE_SECONDS": "broker: erasure_test.go",
+	"QUEEN_SCRUB_INTERVAL_SECONDS": "test/e2e: flipped bits are repaired",
+
 	"QUEEN_TLS_CERT":         "internal/node: TestCertificateIsReloaded",
 	"QUEEN_TLS_KEY":          "internal/node: TestCertificateIsReloaded",
 	"QUEEN_ALLOWED_HOSTS":    "internal/node: TestDefaultsKeepWebPagesOut",

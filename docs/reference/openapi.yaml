@@ -4494,6 +4494,9 @@ components:
         - node_failed
         - node_behind
         - disk_stalled
+        - disk_damaged
+        - data_damaged
+        - records_unreadable
         - disk_slow
         - disk_full
         - disk_filling
@@ -4721,6 +4724,9 @@ components:
         stalled:
           description: a log write, or applying an entry, has taken 5 s so far
           type: boolean
+        suspended:
+          description: 'why the node only votes: it lacks data, and is fetching it'
+          type: string
         uptimeSeconds: {type: number}
         version: {type: string}
         voter: {type: boolean}

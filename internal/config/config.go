@@ -48,6 +48,7 @@ type Config struct {
 
 	DefaultRetention Retention
 	EraseDeadline    time.Duration // QUEEN_ERASE_DEADLINE_SECONDS, a day
+	ScrubInterval    time.Duration // QUEEN_SCRUB_INTERVAL_SECONDS, a day
 }
 
 // Retention holds the retention that a new queue gets. 0 means no limit.

@@ -35,6 +35,7 @@ func defaults() Config {
 		MaxClockJump:    30 * 24 * time.Hour,
 		WriteTimeout:    15 * time.Second,
 		EraseDeadline:   24 * time.Hour,
+		ScrubInterval:   24 * time.Hour,
 		Security:        defaultSecurity(),
 		Limits:          Limits{Connections: 10_000, Queues: 20_000, Partitions: 5_000_000},
 		Sink: &Sink{
@@ -117,6 +118,7 @@ func TestEverySetting(t *testing.T) {
 
 		"QUEEN_RAFT_WRITE_TIMEOUT_MS":     {"3000": func(c *Config) { c.WriteTimeout = 3 * time.Second }},
 		"QUEEN_ERASE_DEADLINE_SECONDS":    {"3600": func(c *Config) { c.EraseDeadline = time.Hour }},
+		"QUEEN_SCRUB_INTERVAL_SECONDS":    {"3600": func(c *Config) { c.ScrubInterval = time.Hour }},
 		"QUEEN_DEFAULT_RETENTION_SECONDS": {"7": func(c *Config) { c.DefaultRetention.Seconds = 7 }},
 		"QUEEN_DEFAULT_RETENTION_BYTES":   {"7": func(c *Config) { c.DefaultRetention.Bytes = 7 }},
 

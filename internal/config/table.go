@@ -219,6 +219,12 @@ func brokerSettings() []Setting {
 			field:   func(c *Config) any { return &c.EraseDeadline },
 		},
 		{
+			Env: "QUEEN_SCRUB_INTERVAL_SECONDS", Scope: Broker, Kind: Number, Default: "86400",
+			Min: 1, Max: math.MaxInt32, Unit: 1000 * ms,
+			Purpose: "the time in which this node reads all its files once, to find and repair damage",
+			field:   func(c *Config) any { return &c.ScrubInterval },
+		},
+		{
 			Env: "QUEEN_DEFAULT_RETENTION_SECONDS", Scope: Broker, Kind: Number, Default: "0",
 			Max: math.MaxInt32, Unit: 1,
 			Purpose: "the retentionSeconds of each queue that is created from now on, the same on every node; " +

@@ -25,6 +25,9 @@ const (
 	CauseNodeFailed        Cause = "node_failed"
 	CauseNodeBehind        Cause = "node_behind"
 	CauseDiskStalled       Cause = "disk_stalled"
+	CauseDiskDamaged       Cause = "disk_damaged"
+	CauseDataDamaged       Cause = "data_damaged"
+	CauseRecordsUnreadable Cause = "records_unreadable"
 	CauseDiskSlow          Cause = "disk_slow"
 	CauseDiskFull          Cause = "disk_full"
 	CauseDiskFilling       Cause = "disk_filling"
@@ -91,6 +94,12 @@ var causes = append([]causeSpec{
 	{CauseDiskStalled, SeverityError, "Disk stalled", "A node's disk does not respond",
 		"Check the disk and its storage system. The node exits by itself if the other nodes can go on without it. " +
 			"Otherwise start the nodes that are down; pushes wait until then, and nothing is lost.", "#disk-stalled"},
+	{CauseRecordsUnreadable, SeverityError, "Records unreadable", "No node can read some records",
+		"Consumers and sinks stop at these records. Copy the file from an older copy of a disk, if there is one. " +
+			"Otherwise give the records up with `queen queue give-up %s`, which lists them as lost.", "#damaged-files"},
+	{CauseDiskDamaged, SeverityError, "Disk damaged", "A node cannot repair a damaged file",
+		"The other nodes carry on. Replace this node's disk (docs/operate.md#replace-a-lost-disk), but no other disk " +
+			"until the status is healthy. Restore a single node from a backup.", "#damaged-files"},
 	{CauseDiskFull, SeverityError, "Disk full", "The disk is full",
 		"Pushes are rejected, and nothing is lost. Free up space in the data directory, enlarge the volume, or " +
 			"delete a queue. Pushes then resume without a restart.", "#disk-full"},
@@ -151,6 +160,9 @@ var causes = append([]causeSpec{
 		"The manifests list the records under `lost`. Unless the queue was deleted, retention removed them: " +
 			"make the retention longer than the longest outage of the sink. An operator then clears this " +
 			"problem with `%s`.", "#records-missing-from-the-lake"},
+	{CauseDataDamaged, SeverityWarning, "Damaged file", "A node is repairing a damaged file",
+		"The node fetches a good copy from another node. Start the nodes that are down, and replace no disk until " +
+			"the repair is done.", "#damaged-files"},
 	{CauseNodeDown, SeverityWarning, "Node down", "A node is down",
 		"The other nodes take over its queues, and the node catches up when it returns. Start the node again, or " +
 			"replace it (docs/recovery.md), before another node fails. If it runs, check that the other nodes " +

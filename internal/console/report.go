@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/encryption"
+	"queen/broker/raftnode"
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/stages/record"
@@ -25,8 +26,9 @@ type query struct {
 
 // nodeReport is what a node knows about itself.
 type nodeReport struct {
-	Node  Node
-	Sinks []sinkReport
+	Node   Node
+	Sinks  []sinkReport
+	Damage []raftnode.Damage
 	// Key identifies the node's encryption key, and points to 0 if the node has no key. Key is nil
 	// if the node did not respond, or runs an older version.
 	Key *encryption.Fingerprint
@@ -77,12 +79,14 @@ func (c *Console) report(all bool) nodeReport {
 		DiskSlow:      raft.DiskSlow,
 		Stalled:       raft.Stalled,
 		Failure:       raft.Failure,
+		Suspended:     raft.Suspended,
 
 		DiskFreeBytes:            raft.Disk.Free,
 		DiskUsedBytes:            raft.Disk.Used,
 		DiskReserveBytes:         raft.Disk.Reserve,
 		DiskGrowthBytesPerSecond: raft.Disk.GrowthPerSecond,
 	}}
+	r.Damage = raft.Damage[:min(len(raft.Damage), maxProblemQueues)]
 	r.Key = new(c.opts.Key)
 	for _, s := range c.opts.Sinks.Status("").Sinks {
 		cfg, _ := c.opts.Sinks.Bucket(s.Tenant)

@@ -169,6 +169,9 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 	problems := problemSet{}
 	noLeader := addClusterProblems(problems, s.nodes, hasLeader)
 	s.noLeader = noLeader
+	for _, r := range reports {
+		addDamageProblems(problems, r.Node.ID, r.Damage)
+	}
 
 	sinks := map[string]*Sink{}
 	for _, r := range reports {
@@ -280,6 +283,9 @@ func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLe
 			problems.add(newProblem(CauseDiskStalled, "A write to the raft log or the state hangs."), "", n.ID, "")
 		} else if n.DiskSlow {
 			problems.add(newProblem(CauseDiskSlow, "Writes to the raft log take a second or more."), "", n.ID, "")
+		}
+		if n.Suspended != "" {
+			problems.add(newProblem(CauseNodeBehind, "Node %d only votes: %s.", n.ID, n.Suspended), "", n.ID, "")
 		}
 		if n.Failure != "" {
 			problems.add(newProblem(CauseNodeFailed, "%s", n.Failure), "", n.ID, "")

@@ -80,10 +80,11 @@ type Node struct {
 	Applied       uint64  `json:"applied"`  // the last applied index of the raft log
 	CaughtUp      bool    `json:"caughtUp"` // within the last 10 s, the node had applied all that the leader had
 	DiskFull      bool    `json:"diskFull"`
-	DiskSlow      bool    `json:"diskSlow"`          // three log writes of the last minute took a second or more
-	Stalled       bool    `json:"stalled"`           // a log write, or applying an entry, has taken 5 s so far
-	Failure       string  `json:"failure,omitempty"` // the node's fatal error
-	OwnedQueues   int     `json:"ownedQueues"`       // queues that the node mirrors, of all tenants
+	DiskSlow      bool    `json:"diskSlow"`            // three log writes of the last minute took a second or more
+	Stalled       bool    `json:"stalled"`             // a log write, or applying an entry, has taken 5 s so far
+	Failure       string  `json:"failure,omitempty"`   // the node's fatal error
+	Suspended     string  `json:"suspended,omitempty"` // why the node only votes: it lacks data, and is fetching it
+	OwnedQueues   int     `json:"ownedQueues"`         // queues that the node mirrors, of all tenants
 
 	// DiskFreeBytes and DiskUsedBytes describe the file system of the data directory. Both are 0 if
 	// they are unknown.

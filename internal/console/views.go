@@ -86,7 +86,8 @@ func forTenant(p *Problem) *Problem {
 	p.Nodes = nil
 	switch p.Cause {
 	case CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
-		CauseDiskStalled, CauseStarting, CauseStale, CauseSinkCrashed, CauseSinkStalled:
+		CauseDiskStalled, CauseStarting, CauseStale, CauseSinkCrashed, CauseSinkStalled, CauseDiskDamaged,
+		CauseDataDamaged, CauseRecordsUnreadable:
 		p.Detail = ""
 		p.Advice = "Tell the operator of this cluster."
 	}

@@ -33,6 +33,7 @@ func (n *Node) openBroker(ctx context.Context) error {
 
 		WriteTimeout:    n.opts.Config.WriteTimeout,
 		EraseDeadline:   n.opts.Config.EraseDeadline,
+		ScrubInterval:   n.opts.Config.ScrubInterval,
 		ForceRecover:    n.opts.Config.ForceRecover == n.opts.Config.NodeID,
 		UpgradeInterval: n.opts.Config.UpgradeInterval,
 		JumpLimit: raftnode.JumpLimit{

@@ -89,7 +89,7 @@ func (proc *process) options() broker.Options {
 		Dir: "/data", NodeID: m.id, Now: m.now, Elapsed: newMonotonicClock(), Log: proc.logger(),
 		FS:        errorfs.Wrap(m.disk, proc),
 		SealBytes: 32 << 10, SnapshotBytes: 128 << 10, UpgradeInterval: time.Second,
-		EraseDeadline: 2 * time.Minute,
+		EraseDeadline: 2 * time.Minute, ScrubInterval: time.Minute,
 		Cluster: &broker.Cluster{
 			Self:          memberOf(m.id),
 			InitialVoters: first,

@@ -1,0 +1,409 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/raftnode"
+	"queen/broker/retention"
+	"queen/broker/segment"
+	"queen/broker/state"
+	"queen/internal/durable"
+	"queen/stages/record"
+)
+
+// A node finds damage when it reads a file: for a client, for a backup, for another node, or in the scrub,
+// which reads everything once a day. What it does then depends on the kind of file:
+//
+//   - A segment is repaired from the other members (segment/repair.go). An index is rebuilt.
+//   - The raft log is truncated past the damaged entry (snapshot.go).
+//   - A file of the state differs from node to node, so only a new disk helps.
+//
+// The node reports a damaged file until the file is repaired or deleted. The file DAMAGED lists these
+// files, so that a restart does not forget them. Meanwhile the node keeps voting. If it leads, it hands
+// the leadership to a voter without damage.
+const (
+	defaultScrubInterval = 24 * time.Hour
+	maxScrubTick         = time.Minute
+	// A repair that has to wait is tried again every repairRetryInterval.
+	repairRetryInterval = 5 * time.Second
+	// maxNamedAppends is how many unreadable appends of a segment the status names.
+	maxNamedAppends = 3
+)
+
+// errNoCopy means that every member was asked for a damaged append, and that none can read it.
+var errNoCopy = errors.New("no node has a good copy")
+
+// damageList holds the files that are damaged, or may be. Paths are relative to the data directory.
+type damageList struct {
+	wake chan struct{} // wakes repairLoop
+
+	mu       sync.Mutex
+	suspects map[string]bool // not checked yet
+	files    map[string]raftnode.Damage
+
+	saveMu sync.Mutex // serializes the writes of DAMAGED
+}
+
+func (l *damageList) suspect(path string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, known := l.files[path]; known {
+		return
+	}
+	if l.suspects == nil {
+		l.suspects = map[string]bool{}
+	}
+	l.suspects[path] = true
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+// takeDue returns the suspects, and with all also the files that are known to be damaged.
+func (l *damageList) takeDue(all bool) []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	paths := slices.Collect(maps.Keys(l.suspects))
+	clear(l.suspects)
+	if all {
+		paths = slices.AppendSeq(paths, maps.Keys(l.files))
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
+}
+
+// set records the damage of a file, or with nil that the file is intact. It reports whether that is news.
+func (l *damageList) set(path string, d *raftnode.Damage) (changed bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, known := l.files[path]
+	if d == nil {
+		delete(l.files, path)
+		return known
+	}
+	if l.files == nil {
+		l.files = map[string]raftnode.Damage{}
+	}
+	d.File = path
+	l.files[path] = *d
+	return !known
+}
+
+func (l *damageList) list() []raftnode.Damage {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.SortedFunc(maps.Values(l.files), func(a, b raftnode.Damage) int { return cmp.Compare(a.File, b.File) })
+}
+
+func (l *damageList) any() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.files) > 0
+}
+
+// setDamage calls damageList.set, and keeps the file DAMAGED current.
+func (b *Broker) setDamage(path string, d *raftnode.Damage) {
+	if !b.damage.set(path, d) {
+		return
+	}
+	if d != nil {
+		b.opts.Log.Error().Str("file", path).Str("detail", d.Detail).Msg("damaged file found")
+	}
+	b.damage.saveMu.Lock()
+	defer b.damage.saveMu.Unlock()
+	var text []byte
+	for _, d := range b.damage.list() {
+		text = fmt.Appendln(text, d.File)
+	}
+	if err := durable.WriteFile(b.disk, b.opts.Dir, damagedFile, text); err != nil {
+		b.opts.Log.Warn().Err(err).Msg("cannot store the list of damaged files; after a restart, the scrub finds them")
+	}
+}
+
+// loadDamage reads the file DAMAGED. Each file counts as damaged until it is checked.
+func (b *Broker) loadDamage() {
+	text, _ := readSmallFile(b.disk, filepath.Join(b.opts.Dir, damagedFile)) // the scrub finds what is not listed
+	paths := strings.Split(text, "\n")
+	for _, path := range paths[:len(paths)-1] {
+		b.damage.suspect(path)
+		b.damage.set(path, &raftnode.Damage{Detail: "the file has not been checked since the start"})
+	}
+}
+
+// replaceDamage forgets the damage of files that a snapshot replaces, and records the snapshot's.
+func (b *Broker) replaceDamage(segments []segment.ID) {
+	for _, d := range b.damage.list() {
+		b.setDamage(d.File, nil)
+	}
+	for _, id := range segments {
+		b.setDamage(b.segmentPath(id), &raftnode.Damage{Detail: "no good copy was available for the snapshot"})
+	}
+}
+
+func (b *Broker) segmentPath(id segment.ID) string {
+	path, _ := b.segments.Paths(id)
+	return strings.TrimPrefix(path, filepath.Clean(b.opts.Dir)+string(filepath.Separator))
+}
+
+func (b *Broker) suspectSegment(id segment.ID) { b.damage.suspect(b.segmentPath(id)) }
+
+// repairLoop checks the files in which a reader has met damage, and retries the repairs that had to wait.
+func (b *Broker) repairLoop(ctx context.Context) {
+	tick := time.NewTicker(repairRetryInterval)
+	defer tick.Stop()
+	for {
+		retry := false
+		select {
+		case <-b.damage.wake:
+		case <-tick.C:
+			retry = true
+		case <-ctx.Done():
+			return
+		}
+		for _, path := range b.damage.takeDue(retry) {
+			b.checkFile(ctx, path)
+		}
+		if b.damage.any() {
+			b.node.HandOverToIntactVoter(ctx)
+		}
+	}
+}
+
+// scrubLoop reads each file once per Options.ScrubInterval. A file's turn follows from its name and the
+// wall clock. That spreads the reads evenly, and a node that often restarts still gets to all files.
+func (b *Broker) scrubLoop(ctx context.Context) {
+	interval := b.opts.ScrubInterval
+	for last := b.opts.Now(); ; {
+		select {
+		case <-time.After(min(interval, maxScrubTick)):
+		case <-ctx.Done():
+			return
+		}
+		now := b.opts.Now()
+		for _, path := range b.allFiles() {
+			hash := fnv.New64a()
+			fmt.Fprint(hash, b.opts.NodeID, path) // the nodes do not all read the same file at once
+			turn := time.Duration(hash.Sum64() % uint64(interval))
+			if !now.Add(turn).Truncate(interval).Equal(last.Add(turn).Truncate(interval)) {
+				b.checkFile(ctx, path)
+			}
+		}
+		last = now
+	}
+}
+
+// allFiles returns the paths for checkFile.
+func (b *Broker) allFiles() []string {
+	paths := []string{raftDir}
+	tables, _ := b.state.Tables() // fails only if the node is stopping
+	for _, table := range tables {
+		paths = append(paths, filepath.Join(stateDir, filepath.Base(table)))
+	}
+	var queues []record.QueueID
+	_ = b.state.Read(func(r *state.Reader) error { // likewise
+		queues = r.QueueIDs()
+		return nil
+	})
+	for _, queue := range queues {
+		for _, id := range b.segments.View(queue).Segments() {
+			paths = append(paths, b.segmentPath(id))
+		}
+	}
+	return paths
+}
+
+// checkFile verifies a file, repairs it if possible, and records the outcome.
+func (b *Broker) checkFile(ctx context.Context, path string) {
+	id, isSegment := b.segments.IDOf(path)
+	switch {
+	case ctx.Err() != nil:
+	case isSegment:
+		b.checkSegment(ctx, id)
+	case path == raftDir:
+		b.node.VerifyLog(ctx)
+	default:
+		if err := b.verifyStateFile(ctx, filepath.Join(b.opts.Dir, path)); err == nil || errors.Is(err, fs.ErrNotExist) {
+			b.setDamage(path, nil)
+		}
+	}
+}
+
+// verifyStateFile verifies a table of the state or of a snapshot, and records any damage. It ignores other
+// files.
+func (b *Broker) verifyStateFile(ctx context.Context, path string) error {
+	if filepath.Ext(path) != ".sst" {
+		return nil
+	}
+	err := b.state.VerifyTable(ctx, path)
+	if errors.Is(err, record.ErrCorrupt) {
+		d := &raftnode.Damage{Remedy: raftnode.RemedyNewDisk, Detail: err.Error()}
+		b.setDamage(filepath.Join(stateDir, filepath.Base(path)), d)
+	}
+	return err
+}
+
+// segmentCheck is the outcome of a repair.
+type segmentCheck struct {
+	damaged []record.Header // the appends that are still unreadable
+	written int64           // bytes
+	err     error           // nil if the segment is intact now
+}
+
+// checkSegment verifies and repairs a segment of this node.
+func (b *Broker) checkSegment(ctx context.Context, id segment.ID) segmentCheck {
+	var file segment.File
+	var removed retention.Removed
+	exists := false
+	err := b.state.Read(func(r *state.Reader) error {
+		removed = r.Removed(id.Queue)
+		file, exists = r.SegmentFile(id)
+		return nil
+	})
+	if err != nil {
+		return segmentCheck{err: err}
+	}
+	if !exists {
+		b.setDamage(b.segmentPath(id), nil)
+		return segmentCheck{}
+	}
+	return b.repairSegment(ctx, file, removed.Keeps)
+}
+
+// repairSegment verifies and repairs a segment, which may be a link in a snapshot, and records the outcome.
+func (b *Broker) repairSegment(ctx context.Context, file segment.File, keeps func(record.Header) bool) segmentCheck {
+	id := segment.ID{Queue: file.Queue, Seg: file.Seg}
+	path := b.segmentPath(id)
+	members, _ := b.node.OtherMembers()
+	result, err := file.Repair(ctx, keeps, b.copiesOf(id, members, b.state.Applied()))
+	b.reportBadCopies(ctx, id, members, result)
+	check := segmentCheck{damaged: result.Damaged, written: result.Written, err: repairError(result, err)}
+	switch {
+	case ctx.Err() != nil:
+	case check.err != nil:
+		d := b.describeDamage(id.Queue, check)
+		b.setDamage(path, &d)
+		check.err = fmt.Errorf("%s is damaged: %w", path, check.err)
+	default:
+		b.setDamage(path, nil)
+		if result.Written > 0 {
+			b.opts.Log.Warn().Str("file", path).Int64("bytes", result.Written).
+				Msg("damaged file repaired; replace the disk if this happens again")
+		}
+	}
+	return check
+}
+
+// repairError returns nil if a repair has succeeded, and errNoCopy if it never can.
+func repairError(result segment.RepairResult, err error) error {
+	unavailable := cmp.Or(result.Unavailable...)
+	switch {
+	case err != nil && !errors.Is(err, record.ErrCorrupt), err == nil && len(result.Damaged) == 0:
+		return err
+	case unavailable != nil:
+		return fmt.Errorf("waiting for a copy from %w", unavailable)
+	case err != nil:
+		return fmt.Errorf("%w: %w", errNoCopy, err)
+	}
+	return errNoCopy
+}
+
+func (b *Broker) describeDamage(queue record.QueueID, check segmentCheck) raftnode.Damage {
+	d := raftnode.Damage{Detail: check.err.Error()}
+	if errors.Is(check.err, errNoCopy) {
+		d.Remedy = raftnode.RemedyGiveUp
+	}
+	var names []string
+	_ = b.state.Read(func(r *state.Reader) error { // a state that has failed has no names
+		if config, ok := r.QueueByID(queue); ok {
+			d.Tenant = uuid.UUID(config.Tenant).String()
+			d.Queue = config.Name
+		}
+		for _, h := range check.damaged[:min(len(check.damaged), maxNamedAppends)] {
+			partition, _ := r.PartitionName(queue, h.Partition)
+			names = append(names, fmt.Sprintf("offsets %d to %d of partition %q",
+				h.Base, h.Base+int64(h.Count)-1, partition))
+		}
+		return nil
+	})
+	if more := len(check.damaged) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("%d more appends", more))
+	}
+	if len(names) > 0 {
+		d.Detail = fmt.Sprintf("cannot read %s; %s", strings.Join(names, ", "), d.Detail)
+	}
+	return d
+}
+
+// copiesOf returns the members' copies of a segment, as it was at the index applied.
+func (b *Broker) copiesOf(id segment.ID, members []string, applied uint64) (copies []segment.Copy) {
+	for _, member := range members {
+		copies = append(copies, func(ctx context.Context, off int64, n int) ([]byte, error) {
+			req := fileRequest{Queue: id.Queue, Seg: id.Seg, Applied: applied, Off: off, Length: int64(n)}
+			return b.askFile(ctx, member, kindSegment, req)
+		})
+	}
+	return copies
+}
+
+// reportBadCopies tells the members whose copies are damaged too.
+func (b *Broker) reportBadCopies(ctx context.Context, id segment.ID, members []string, result segment.RepairResult) {
+	for i, member := range members {
+		if result.Bad[i] {
+			_, _ = b.askFile(ctx, member, kindCheck, fileRequest{Queue: id.Queue, Seg: id.Seg}) // its scrub finds it too
+		}
+	}
+}
+
+// repairForApply returns once an append that apply needs is readable. Apply holds the lock of the state
+// meanwhile. The node that proposed the command could read the append, so a good copy exists.
+func (b *Broker) repairForApply(queue record.QueueID, h record.Header) error {
+	if b.opts.Cluster == nil {
+		return errNoCopy
+	}
+	id := segment.ID{Queue: queue, Seg: h.Ref.Seg}
+	file, _ := b.segments.View(queue).File(id.Seg)
+	<-b.started // nothing is committed before raft has started
+	for {
+		members, _ := b.node.OtherMembers()
+		err := repairError(file.RepairAppend(b.running, h, b.copiesOf(id, members, b.state.Applied())))
+		if err == nil || b.running.Err() != nil {
+			return err
+		}
+		b.setDamage(b.segmentPath(id), &raftnode.Damage{Detail: "applying the log has stopped: " + err.Error()})
+		select {
+		case <-time.After(time.Second):
+		case <-b.running.Done():
+		}
+	}
+}
+
+// Unrecoverable returns the damaged appends of a queue of which no node has a good copy. It first tries to
+// repair them. It fails if a member cannot be asked.
+func (b *Broker) Unrecoverable(ctx context.Context, queue record.QueueID) (appends []record.Header, _ error) {
+	for _, d := range b.damage.list() {
+		id, ok := b.segments.IDOf(d.File)
+		if !ok || id.Queue != queue {
+			continue
+		}
+		check := b.checkSegment(ctx, id)
+		if check.err != nil && !errors.Is(check.err, errNoCopy) {
+			return nil, check.err
+		}
+		appends = append(appends, check.damaged...)
+	}
+	return appends, nil
+}

@@ -1,0 +1,373 @@
+package broker
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/raft"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/raftlog"
+	"queen/broker/raftnode"
+	"queen/broker/snapshot"
+	"queen/broker/state"
+	"queen/stages/record"
+)
+
+const (
+	scrubInterval = time.Minute
+	inHeader      = 50  // a byte in the header of a segment's first frame
+	inBody        = 500 // a byte in the body of that frame
+)
+
+// startFilledCluster returns three nodes with 40 appends in seven segments, of which the last is open.
+func startFilledCluster(t *testing.T, scrub time.Duration) *testCluster {
+	c := newCluster(t, 3)
+	c.configure = func(_ int, opts *Options) { opts.ScrubInterval = scrub }
+	for id := 1; id <= 3; id++ {
+		c.start(id, false)
+	}
+	t.Cleanup(c.stopAll)
+	c.waitReady(1, 2, 3)
+	c.pushRange(0, 40)
+	c.waitSameAppends(40, 1, 2, 3)
+	time.Sleep(time.Second) // a new node may vote only once it has caught up
+	return c
+}
+
+func segmentFile(seg int) string { return fmt.Sprintf("/data/segments/%016x/%08x.seg", 1, seg) }
+
+func (c *testCluster) readFile(id int, path string) []byte {
+	c.t.Helper()
+	f, err := c.disks[id].Open(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	must(c.t, err)
+	b, err := io.ReadAll(f)
+	must(c.t, errors.Join(err, f.Close()))
+	return b
+}
+
+func (c *testCluster) flipBit(id int, path string, at int64) {
+	c.t.Helper()
+	b := c.readFile(id, path)
+	f, err := c.disks[id].OpenReadWrite(path, vfs.WriteCategoryUnspecified)
+	must(c.t, err)
+	_, err = f.WriteAt([]byte{b[at] ^ 4}, at)
+	must(c.t, errors.Join(err, f.Sync(), f.Close()))
+}
+
+// allSegments returns the content of all segments and indexes of a node.
+func (c *testCluster) allSegments(id int) (all []byte) {
+	dir := filepath.Dir(segmentFile(1))
+	names, err := c.disks[id].List(dir)
+	must(c.t, err)
+	slices.Sort(names)
+	for _, name := range names {
+		all = append(append(all, name...), c.readFile(id, filepath.Join(dir, name))...)
+	}
+	return all
+}
+
+// run lets time pass, and restarts the nodes that ask for it.
+func (c *testCluster) run(d time.Duration) {
+	for end := time.After(d); ; {
+		select {
+		case id := <-c.restarts:
+			c.stop(id)
+			c.start(id, false)
+		case <-end:
+			return
+		}
+	}
+}
+
+func (c *testCluster) requireIntact(want []byte) {
+	c.t.Helper()
+	for id, b := range c.nodes {
+		if s := b.Status(); !bytes.Equal(c.allSegments(id), want) || len(s.Damage) > 0 || !s.CaughtUp {
+			c.t.Errorf("node %d has other files than before, or is not well: %+v", id, s)
+		}
+	}
+}
+
+// requireDamage checks that a node reports exactly one damaged file.
+func (c *testCluster) requireDamage(id int, remedy raftnode.Remedy, detail string) {
+	c.t.Helper()
+	if d := c.nodes[id].Status().Damage; len(d) != 1 || d[0].Remedy != remedy || !strings.Contains(d[0].Detail, detail) {
+		c.t.Errorf("node %d reports %+v, want remedy %d and %q", id, d, remedy, detail)
+	}
+}
+
+func (c *testCluster) readAll(id int) error {
+	b := c.nodes[id]
+	return b.State().Read(func(r *state.Reader) error { return b.segments.Verify(c.t.Context(), 1, r.Removed(1)) })
+}
+
+func (c *testCluster) leader() int {
+	for {
+		for id, b := range c.nodes {
+			if b.Node().IsLeader() {
+				return id
+			}
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// damages lists the ways to damage the files of three nodes at once.
+func damages() map[string]func(c *testCluster, id int) {
+	index := func(seg int) string { return strings.TrimSuffix(segmentFile(seg), "seg") + "idx" }
+	return map[string]func(c *testCluster, id int){
+		"body":           func(c *testCluster, id int) { c.flipBit(id, segmentFile(id), inBody) },
+		"frame header":   func(c *testCluster, id int) { c.flipBit(id, segmentFile(id), inHeader) },
+		"segment header": func(c *testCluster, id int) { c.flipBit(id, segmentFile(id), 9) },
+		"index":          func(c *testCluster, id int) { c.flipBit(id, index(id), 40) },
+		"missing index":  func(c *testCluster, id int) { must(c.t, c.disks[id].Remove(index(id))) },
+		"the same file":  func(c *testCluster, id int) { c.flipBit(id, segmentFile(2), int64(id)*2000) },
+		"open segment": func(c *testCluster, id int) {
+			c.flipBit(id, segmentFile(7), []int64{inHeader, 2000, 3500}[id-1])
+		},
+		"missing file": func(c *testCluster, id int) {
+			if id == 1 {
+				must(c.t, c.disks[id].Remove(segmentFile(3)))
+			}
+		},
+	}
+}
+
+func TestDamageOnAllNodesIsRepaired(t *testing.T) {
+	for name, damage := range damages() {
+		for _, stopped := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, stopped=%v", name, stopped), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := startFilledCluster(t, scrubInterval)
+					want := c.allSegments(1)
+					if stopped {
+						c.stopAll()
+					}
+					for id := 1; id <= 3; id++ {
+						damage(c, id)
+						if stopped {
+							c.start(id, false)
+						}
+					}
+					c.run(2*scrubInterval + 10*time.Second)
+					c.requireIntact(want)
+					c.pushRange(40, 1)
+					c.requireSameState("after the repair", 1, 2, 3)
+				})
+			})
+		}
+	}
+}
+
+func TestFailedReadStartsARepair(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, 0)
+		want := c.allSegments(1)
+		c.flipBit(2, segmentFile(1), inBody)
+		if err := c.readAll(2); !errors.Is(err, record.ErrCorrupt) {
+			t.Fatalf("the read has returned %v", err)
+		}
+		time.Sleep(time.Second)
+		must(t, c.readAll(2))
+		c.requireIntact(want)
+	})
+}
+
+// The only good copy is on a node that is down. The others report the damage, also after a restart, and
+// do not call the records lost.
+func TestUnreachablePeerIsNotABadCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, 0)
+		want := c.allSegments(1)
+		c.stop(3)
+		c.flipBit(1, segmentFile(1), inBody)
+		c.flipBit(2, segmentFile(1), inBody)
+		_ = c.readAll(1)
+		time.Sleep(20 * time.Second)
+		for id := 1; id <= 2; id++ {
+			c.requireDamage(id, raftnode.RemedyCopy, "waiting for a copy from node 3")
+			if lost, err := c.nodes[id].Unrecoverable(t.Context(), 1); err == nil {
+				t.Errorf("node %d would give up %d appends", id, len(lost))
+			}
+		}
+		c.stop(1)
+		c.start(1, false)
+		if len(c.nodes[1].Status().Damage) == 0 {
+			t.Error("a restart has cleared the damage")
+		}
+		c.start(3, false)
+		c.run(30 * time.Second)
+		c.requireIntact(want)
+	})
+}
+
+func TestRecordsWithoutAGoodCopyAreNamed(t *testing.T) {
+	for _, at := range []int64{inHeader, inBody} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startFilledCluster(t, 0)
+			for id := 1; id <= 3; id++ {
+				c.flipBit(id, segmentFile(1), at)
+			}
+			leader := c.leader()
+			_ = c.readAll(1)
+			time.Sleep(20 * time.Second)
+			for id := 1; id <= 3; id++ {
+				c.requireDamage(id, raftnode.RemedyGiveUp, `offsets 0 to 3 of partition "p0"`)
+				if lost, err := c.nodes[id].Unrecoverable(t.Context(), 1); err != nil || len(lost) != 1 {
+					t.Errorf("node %d would give up %+v, %v", id, lost, err)
+				}
+			}
+			if c.leader() != leader {
+				t.Error("the leadership has moved to another damaged node")
+			}
+			c.pushRange(40, 1)
+		})
+	}
+}
+
+// Both followers get new disks, while the leader has damage that nobody has noticed.
+func TestNewDisksDoNotCopyTheLeadersDamage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, 0)
+		want := c.allSegments(1)
+		leader := c.leader()
+		c.flipBit(leader, segmentFile(2), inBody)
+		for _, id := range []int{leader%3 + 1, (leader+1)%3 + 1} {
+			for _, b := range c.nodes {
+				must(t, b.takeSnapshot())
+			}
+			c.stop(id)
+			delete(c.disks, id)
+			c.start(id, false)
+			c.run(30 * time.Second)
+			c.requireIntact(want)
+		}
+	})
+}
+
+func TestBackupIsRepairedOrFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, 0)
+		want := c.allSegments(1)
+		intact := c.readFile(1, segmentFile(2))
+		backup := func() ([]byte, error) {
+			stream, _, err := c.nodes[1].Backup()
+			must(t, err)
+			defer stream.Close()
+			return io.ReadAll(stream)
+		}
+		c.flipBit(1, segmentFile(2), inBody)
+		stream, err := backup()
+		if err != nil || !bytes.Contains(stream, intact) {
+			t.Errorf("the backup has the damage: %v", err)
+		}
+		c.requireIntact(want)
+		for id := 1; id <= 3; id++ {
+			c.flipBit(id, segmentFile(2), inBody)
+		}
+		stream, err = backup()
+		if _, verifyErr := snapshot.Verify(bytes.NewReader(stream)); !errors.Is(err, errNoCopy) || verifyErr == nil {
+			t.Errorf("a backup of damaged records has ended with %v, and its check with %v", err, verifyErr)
+		}
+	})
+}
+
+func TestLeaderWithADamagedStateHandsOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, scrubInterval)
+		leader := c.leader()
+		must(t, c.nodes[leader].flush())
+		time.Sleep(time.Second) // a compaction that meets the damage would stop the node
+		tables, err := c.nodes[leader].state.Tables()
+		must(t, err)
+		c.flipBit(leader, tables[0], 10)
+		c.nodes[leader].checkFile(t.Context(), strings.TrimPrefix(tables[0], "/data/"))
+		c.requireDamage(leader, raftnode.RemedyNewDisk, ".sst")
+		time.Sleep(2 * repairRetryInterval)
+		if c.leader() == leader {
+			t.Error("the damaged node still leads")
+		}
+		c.flipBit(leader, tables[0], 10)
+	})
+}
+
+// rottenStore cannot read one entry.
+type rottenStore struct {
+	raftlog.Store
+	index uint64
+}
+
+func (s rottenStore) GetLog(index uint64, e *raft.Log) error {
+	err := s.Store.GetLog(index, e)
+	if index == s.index {
+		e.Term++
+	}
+	return err
+}
+
+func TestDamagedLogEntryDoesNotKeepAFollowerBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, 0)
+		c.stop(3)
+		missed := c.nodes[1].Status().LastLog + 10
+		c.pushRange(40, 20)
+		c.stopAll()
+		c.configure = func(id int, opts *Options) {
+			open := opts.OpenStore
+			opts.TrailingLogBytes = 0
+			opts.OpenStore = func(dir string) (raftlog.Store, error) {
+				store, err := open(dir)
+				if id == 3 {
+					return store, err
+				}
+				return rottenStore{Store: store, index: missed}, err
+			}
+		}
+		for id := 1; id <= 3; id++ {
+			c.start(id, false)
+		}
+		c.run(time.Minute)
+		c.waitSameAppends(60, 1, 2, 3)
+	})
+}
+
+// A follower has to copy a damaged record into a dead letter.
+func TestApplyWaitsForARepair(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, 0)
+		leader := c.leader()
+		tenant, err := parseTenantID(record.DefaultTenant)
+		must(t, err)
+		pop := command.Pop{Tenant: tenant, Queue: "orders", Pop: consume.Pop{Group: "g", Batch: 1, Partitions: 1}}
+		c.propose(leader, command.KindPop, pop.Append(nil))
+		c.pushRange(40, 1)
+		c.waitSameAppends(41, 1, 2, 3)
+		want := c.allSegments(1)
+		pop.Lease = consume.LeaseID{1}
+		claim := c.propose(leader, command.KindPop, pop.Append(nil)).(*state.PopResult).Claims[0]
+		h, _, err := c.nodes[leader].segments.View(1).First(claim.Partition.ID, 0, claim.From)
+		must(t, err)
+		c.flipBit(leader%3+1, segmentFile(int(h.Ref.Seg)), int64(h.Ref.Off)+inBody)
+		acks := []consume.Ack{{Offset: claim.From, Status: consume.DeadLetter}}
+		cursor := command.CursorAcks{Group: "g", Partition: claim.Partition.ID, Acks: acks}
+		c.propose(leader, command.KindAck, command.Ack{Tenant: tenant, Cursors: []command.CursorAcks{cursor}}.Append(nil))
+		c.requireSameState("after the dead letter", 1, 2, 3)
+		time.Sleep(time.Second)
+		c.requireIntact(want)
+	})
+}
