@@ -106,7 +106,8 @@ func (l *damageList) set(path string, d *raftnode.Damage) (changed bool) {
 func (l *damageList) list() []raftnode.Damage {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.SortedFunc(maps.Values(l.files), func(a, b raftnode.Damage) int { return cmp.Compare(a.File, b.File) })
+	byFile := func(a, b raftnode.Damage) int { return cmp.Compare(a.File, b.File) }
+	return slices.SortedFunc(maps.Values(l.files), byFile)
 }
 
 func (l *damageList) any() bool {
@@ -236,7 +237,8 @@ func (b *Broker) checkFile(ctx context.Context, path string) {
 	case path == raftDir:
 		b.node.VerifyLog(ctx)
 	default:
-		if err := b.verifyStateFile(ctx, filepath.Join(b.opts.Dir, path)); err == nil || errors.Is(err, fs.ErrNotExist) {
+		err := b.verifyStateFile(ctx, filepath.Join(b.opts.Dir, path))
+		if err == nil || errors.Is(err, fs.ErrNotExist) {
 			b.setDamage(path, nil)
 		}
 	}
@@ -359,11 +361,12 @@ func (b *Broker) copiesOf(id segment.ID, members []string, applied uint64) (copi
 	return copies
 }
 
-// reportBadCopies tells the members whose copies are damaged too.
+// reportBadCopies tells the members whose copies are damaged too. A member that misses the message finds
+// the damage in its scrub.
 func (b *Broker) reportBadCopies(ctx context.Context, id segment.ID, members []string, result segment.RepairResult) {
 	for i, member := range members {
 		if result.Bad[i] {
-			_, _ = b.askFile(ctx, member, kindCheck, fileRequest{Queue: id.Queue, Seg: id.Seg}) // its scrub finds it too
+			_, _ = b.askFile(ctx, member, kindCheck, fileRequest{Queue: id.Queue, Seg: id.Seg})
 		}
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
 	"queen/broker/consume"
@@ -22,6 +21,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/snapshot"
 	"queen/broker/state"
+	"queen/internal/testutil/crashwal"
 	"queen/stages/record"
 )
 
@@ -106,7 +106,8 @@ func (c *testCluster) requireIntact(want []byte) {
 // requireDamage checks that a node reports exactly one damaged file.
 func (c *testCluster) requireDamage(id int, remedy raftnode.Remedy, detail string) {
 	c.t.Helper()
-	if d := c.nodes[id].Status().Damage; len(d) != 1 || d[0].Remedy != remedy || !strings.Contains(d[0].Detail, detail) {
+	d := c.nodes[id].Status().Damage
+	if len(d) != 1 || d[0].Remedy != remedy || !strings.Contains(d[0].Detail, detail) {
 		c.t.Errorf("node %d reports %+v, want remedy %d and %q", id, d, remedy, detail)
 	}
 }
@@ -306,20 +307,6 @@ func TestLeaderWithADamagedStateHandsOver(t *testing.T) {
 	})
 }
 
-// rottenStore cannot read one entry.
-type rottenStore struct {
-	raftlog.Store
-	index uint64
-}
-
-func (s rottenStore) GetLog(index uint64, e *raft.Log) error {
-	err := s.Store.GetLog(index, e)
-	if index == s.index {
-		e.Term++
-	}
-	return err
-}
-
 func TestDamagedLogEntryDoesNotKeepAFollowerBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startFilledCluster(t, 0)
@@ -335,7 +322,7 @@ func TestDamagedLogEntryDoesNotKeepAFollowerBehind(t *testing.T) {
 				if id == 3 {
 					return store, err
 				}
-				return rottenStore{Store: store, index: missed}, err
+				return crashwal.CorruptStore{Store: store, Index: missed}, err
 			}
 		}
 		for id := 1; id <= 3; id++ {
@@ -365,7 +352,8 @@ func TestApplyWaitsForARepair(t *testing.T) {
 		c.flipBit(leader%3+1, segmentFile(int(h.Ref.Seg)), int64(h.Ref.Off)+inBody)
 		acks := []consume.Ack{{Offset: claim.From, Status: consume.DeadLetter}}
 		cursor := command.CursorAcks{Group: "g", Partition: claim.Partition.ID, Acks: acks}
-		c.propose(leader, command.KindAck, command.Ack{Tenant: tenant, Cursors: []command.CursorAcks{cursor}}.Append(nil))
+		ack := command.Ack{Tenant: tenant, Cursors: []command.CursorAcks{cursor}}
+		c.propose(leader, command.KindAck, ack.Append(nil))
 		c.requireSameState("after the dead letter", 1, 2, 3)
 		time.Sleep(time.Second)
 		c.requireIntact(want)

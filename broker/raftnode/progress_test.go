@@ -35,7 +35,8 @@ func TestLogHoldExpiresPerFollower(t *testing.T) {
 				}
 			}
 			time.Sleep(100 * time.Millisecond) // let reachable followers catch up
-			if complete, err := c.nodes[leader].Truncate(c.states[leader].Applied(), Keep{}); complete != want || err != nil {
+			complete, err := c.nodes[leader].Truncate(c.states[leader].Applied(), Keep{})
+			if complete != want || err != nil {
 				t.Errorf("after %s Truncate returned %v, %v, want %v",
 					c.nodes[leader].opts.Elapsed(), complete, err, want)
 			}

@@ -80,7 +80,7 @@ func (s snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 
 // Open returns a snapshotPlaceholder.
 func (snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	p := &snapshotPlaceholder{ReadCloser: http.NoBody, meta: raft.SnapshotMeta{Version: raft.SnapshotVersionMax, ID: id}}
+	p := &snapshotPlaceholder{ReadCloser: http.NoBody, meta: raft.SnapshotMeta{ID: id}}
 	return &p.meta, p, nil
 }
 

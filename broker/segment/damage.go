@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sort"
@@ -117,7 +118,9 @@ func (v View) retryWithNewIndex(sealed *sealedSegment, read func() error) error 
 
 // entryAtOffset returns the entry of the frame that begins at off, or nil.
 func entryAtOffset(entries []byte, off int64) []byte {
-	i, found := sort.Find(len(entries)/entryLen, func(i int) int { return int(off - int64(entryOff(entryAt(entries, i)))) })
+	i, found := sort.Find(len(entries)/entryLen, func(i int) int {
+		return cmp.Compare(off, int64(entryOff(entryAt(entries, i))))
+	})
 	if !found {
 		return nil
 	}

@@ -4,9 +4,9 @@
 //
 // The package takes a snapshot (take.go), lists and validates snapshots (find.go), converts a
 // snapshot back to a state and segments (restore.go), downloads the snapshot of another node
-// (download.go), and streams a snapshot as a backup (send.go, receive.go, backup.go). The package has no policy. The broker decides
-// when to take or use a snapshot, and how much of the raft log to remove (broker/snapshot.go,
-// broker/restore.go).
+// (download.go), and streams a snapshot as a backup (send.go, receive.go, backup.go). The package
+// has no policy. The broker decides when to take or use a snapshot, and how much of the raft log to remove
+// (broker/snapshot.go, broker/restore.go).
 //
 // Invariants:
 //

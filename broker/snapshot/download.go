@@ -140,8 +140,8 @@ func (d *Download) prepare(m *Manifest) error {
 			return err
 		}
 	}
-	err := d.Segments.LinkOrRemove(d.path(segmentsName), func(name string) bool { return wanted[segmentsName+"/"+name] })
-	if err != nil {
+	isWanted := func(name string) bool { return wanted[segmentsName+"/"+name] }
+	if err := d.Segments.LinkOrRemove(d.path(segmentsName), isWanted); err != nil {
 		return err
 	}
 	missing := int64(0)

@@ -164,8 +164,8 @@ func downloadBackup(ctx context.Context, from *client.Client, stale bool, w io.W
 		return resp.Body.Read(b)
 	}), w))
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		err = fmt.Errorf("the connection to %s ended before the backup was complete: see the node's log",
-			from.URL().Host)
+		err = fmt.Errorf("the connection to %s ended before the backup was complete: "+
+			"see `queen status` and the node's log", from.URL().Host)
 	}
 	return m, err
 }
