@@ -19,6 +19,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
+	"queen/broker/segment"
 	"queen/broker/snapshot"
 	"queen/broker/state"
 	"queen/internal/testutil/crashwal"
@@ -358,4 +359,29 @@ func TestApplyWaitsForARepair(t *testing.T) {
 		time.Sleep(time.Second)
 		c.requireIntact(want)
 	})
+}
+
+// A sealed segment that was cut between two appends looks complete.
+func TestBackupNoticesACutOrMissingSegment(t *testing.T) {
+	t.Parallel()
+	opts := diskOptions(t, t.TempDir())
+	opts.SealBytes = 1 << 10
+	b := startBroker(t, opts)
+	for i := range uint64(20) {
+		mustPush(t, b, "orders", "p", i, 1)
+	}
+	first, _, err := b.segments.View(1).First(1, 0, 0)
+	must(t, err)
+	path, _ := b.segments.Paths(segment.ID{Queue: 1, Seg: 1})
+	must(t, os.Truncate(path, int64(first.Ref.Off+first.Ref.Len)))
+	stream, _, err := b.Backup()
+	must(t, err)
+	if _, err := io.Copy(io.Discard, stream); !errors.Is(err, errNoCopy) {
+		t.Errorf("the backup of a cut segment has ended with %v", err)
+	}
+	must(t, stream.Close())
+	must(t, os.Remove(path))
+	if _, _, err := b.Backup(); !errors.Is(err, record.ErrCorrupt) {
+		t.Errorf("the backup of a missing segment has begun with %v", err)
+	}
 }

@@ -20,8 +20,8 @@ type LinkedFile struct {
 
 // Link hard-links the segments and indexes of an attached queue into an existing directory. tail
 // says where the linked log ends, and may be earlier than the current end. Dropped segments are
-// skipped. The caller must have synced everything up to the tail, and must sync the directory
-// afterwards.
+// skipped. The caller must have synced everything up to the tail, must not call Drop meanwhile, and must
+// sync the directory afterwards.
 //
 // Link may run concurrently with Append. Live appends before the tail never change, and bytes after
 // the tail are truncated when the links are used (Attach, Reconcile).
@@ -32,20 +32,21 @@ type LinkedFile struct {
 func (s *Store) Link(queue record.QueueID, tail Tail, dropped DroppedSet, linkDir string) ([]LinkedFile, error) {
 	var links []LinkedFile
 	dir := s.queueDir(queue)
+	view := s.View(queue)
 	for seg := uint32(1); seg <= tail.Seg; seg++ {
 		if dropped.Has(seg) {
 			continue
 		}
 		length := tail.Len
 		if seg < tail.Seg {
-			info, err := s.opts.FS.Stat(s.opts.FS.PathJoin(dir, segmentName(seg)))
-			if err != nil {
-				return nil, fmt.Errorf("link segment: %w", err)
-			}
-			length = info.Size()
+			length = view.segmentSize(seg) // not the size of the file, which may have been cut
 		}
 		name := linkName(queue, segmentName(seg))
-		if err := s.link(dir, segmentName(seg), linkDir, name); err != nil {
+		err := s.link(dir, segmentName(seg), linkDir, name)
+		if errors.Is(err, fs.ErrNotExist) {
+			err = s.reportDamage(corruptionError(s.opts.FS.PathJoin(dir, segmentName(seg)), 0, err))
+		}
+		if err != nil {
 			return nil, err
 		}
 		links = append(links, LinkedFile{Name: name, Length: length})
