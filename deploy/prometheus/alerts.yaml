@@ -67,6 +67,15 @@ groups:
           summary: "{{ $labels.instance }} rejects pushes because its disk is nearly full."
           description: Grow the volume or shorten the retention.
 
+      - alert: QueenFilesDamaged
+        expr: queen_disk_damaged_files > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has damaged files that it cannot repair."
+          description: Run queen status, which names the files and the remedy.
+
       # The node measures the growth without the rise and fall that snapshots and retention cause.
       # A growth of 0 gives +Inf.
       - alert: QueenDiskFilling

@@ -132,6 +132,21 @@ tests:
               description: Grow the volume or shorten the retention.
       - {alertname: QueenStorageFull, eval_time: 4m, exp_alerts: []}
 
+  - name: damage is not repaired
+    interval: 1m
+    input_series:
+      - series: queen_disk_damaged_files{job="queen", instance="n1"}
+        values: 0 0 1 1 0
+    alert_rule_test:
+      - {alertname: QueenFilesDamaged, eval_time: 2m, exp_alerts: []}
+      - alertname: QueenFilesDamaged
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen, instance: n1}
+            exp_annotations:
+              summary: n1 has damaged files that it cannot repair.
+              description: Run queen status, which names the files and the remedy.
+
   - name: only a disk that reaches its reserve within six hours is filling
     interval: 1m
     input_series:
