@@ -146,6 +146,7 @@ type Broker struct {
 	space     diskSpace             // free disk space, and how much of it commands have claimed
 	watchdog  watchdog              // reports an entry that is not applied in time
 	applyTime atomic.Int64          // nanoseconds spent in Apply since the last flush began
+	gaveUp    atomic.Bool           // a give-up was applied, and the flush loop has not seen that yet
 	ballast   ballast               // a file that is deleted to start on a full disk
 	backingUp atomic.Bool           // the stream of a backup is open
 	failure   atomic.Pointer[error] // the first fatal error

@@ -60,7 +60,8 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 			use.class, err = b.queueCommandClass(kind, body)
 		}
 	case command.KindTick, command.KindRetain, command.KindExpire, command.KindSweep,
-		command.KindBootstrap, command.KindUpgrade, command.KindRecover, command.KindRebind, command.KindRewind:
+		command.KindBootstrap, command.KindUpgrade, command.KindRecover, command.KindRebind, command.KindRewind,
+		command.KindGiveUp:
 		use.class = essential
 	case command.KindKeepAlive:
 		// Groups expire even while the disk is full, so their consumers must be able to keep them.

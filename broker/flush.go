@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"queen/broker/state"
@@ -42,6 +43,10 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 		m.broker.checkDiskSpace()
 		wake = wake || m.broker.space.full.Load() // to truncate the raft log as soon as possible
 	}
+	if slices.ContainsFunc(results, isGiveUp) {
+		m.broker.gaveUp.Store(true)
+		wake = true
+	}
 	if wake {
 		select {
 		case m.broker.wakeFlush <- struct{}{}:
@@ -49,6 +54,11 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 		}
 	}
 	return results, err
+}
+
+func isGiveUp(result any) bool {
+	r, ok := result.(state.GiveUpResult)
+	return ok && r.Records > 0
 }
 
 // flushLoop makes the applied state durable outside of the raft log, every 5 s and after every
@@ -72,6 +82,13 @@ func (b *Broker) flushLoop(ctx context.Context) {
 			ticked = true
 		case <-b.wakeFlush:
 			due = b.state.Unflushed() >= flushBytes
+		}
+		// A start from an earlier state or snapshot could need the appends that were given up.
+		if b.gaveUp.Swap(false) {
+			due = true
+			b.snapshots.mu.Lock()
+			b.snapshots.forced = true
+			b.snapshots.mu.Unlock()
 		}
 		b.checkDiskSpace()
 		if b.failure.Load() == nil && due {

@@ -62,7 +62,7 @@ func (l *tenantLog) ChangedQueues(
 }
 
 // Headers yields the appends with from <= TS < before in timestamp order, except for removed
-// appends.
+// appends. It includes given-up appends, because a window has to list them as lost.
 func (l *tenantLog) Headers(
 	ctx context.Context, queue record.QueueID, from, before record.Micros,
 ) iter.Seq2[record.Header, error] {
@@ -119,6 +119,10 @@ func (l *tenantLog) lookupQueue(r *state.Reader, id record.QueueID) (*state.Queu
 // that view.
 func (l *tenantLog) Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error) {
 	bounds := func(r *state.Reader, name string) (start, end record.Micros, err error) {
+		// The previous owner may not know yet that it has lost the lease, and must upload no new bytes.
+		if waits, err := r.AwaitsLateRequests(l.tenant, sink, name); waits || err != nil {
+			return 0, 0, cmp.Or(err, sinkapi.ErrNoIntent)
+		}
 		return openWindowBounds(func(key string) ([]byte, error) {
 			entry, _, err := r.Document(l.tenant, sinkNamespace, key)
 			return entry.Value, err
@@ -162,9 +166,13 @@ func (l *tenantLog) listWindow(
 		if err != nil {
 			return false, err
 		}
-		view = r.Segments(queue)
+		view = r.Segments(queue).Without(r.Removed(queue).GivenUp)
 		live = r.Removed(queue).Live(start, end)
-		return lost.ReadPage(r, l.tenant, sink, name, lostFrom, end)
+		more, err = lost.ReadPage(r, l.tenant, sink, name, lostFrom, end)
+		if !more && err == nil {
+			lost.AddGivenUp(r, queue, retention.Span{From: start, To: end})
+		}
+		return more, err
 	})
 	if err != nil {
 		return record.Listing{}, err

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
+	"queen/broker/retention"
 	"queen/broker/state"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -158,9 +159,11 @@ func (b *Broker) countRewind(
 ) (sinkapi.QueueContents, error) {
 	var before, after sinkapi.Pointer
 	var id record.QueueID
+	var givenUp retention.GivenUp
 	err := b.state.Read(func(rd *state.Reader) (err error) {
 		if q, exists := rd.Queue(tenant, queue); exists {
 			id = q.ID
+			givenUp = rd.Removed(id).GivenUp
 		}
 		before, after, err = rd.PlanRewind(tenant, r.Name, queue)
 		return err
@@ -173,6 +176,9 @@ func (b *Broker) countRewind(
 	for h, err := range b.Log(uuid.UUID(tenant).String()).Headers(ctx, id, after.End, before.End) {
 		if err != nil {
 			return contents, err
+		}
+		if givenUp.Has(h.Partition, h.Base) { // the lake may have the only copy
+			continue
 		}
 		contents.Again += int64(h.Count)
 		if h.TS >= series.From {

@@ -43,6 +43,7 @@ const (
 	KindKeepAlive   Kind = 19 // body: KeepAlive
 	KindRebind      Kind = 20 // body: Rebind
 	KindRewind      Kind = 21 // body: Rewind
+	KindGiveUp      Kind = 22 // body: GiveUp
 )
 
 // Sizes, in bytes.
@@ -76,7 +77,7 @@ type Command struct {
 
 // isKnown reports whether this build can apply commands of this kind.
 func (k Kind) isKnown() bool {
-	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindRewind)
+	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindGiveUp)
 }
 
 // String returns the name used in docs/reference/formats.md.
@@ -122,6 +123,8 @@ func (k Kind) String() string {
 		return "rebind"
 	case KindRewind:
 		return "rewind"
+	case KindGiveUp:
+		return "give-up"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }

@@ -109,7 +109,8 @@ func FuzzBodies(f *testing.F) {
 				reencode(command.DecodeAck), reencode(command.DecodeLease), reencode(command.DecodeGroup),
 				reencode(command.DecodeTransaction), reencode(command.DecodeFire), reencode(command.DecodeExpire),
 				reencode(command.DecodeKeepAlive), reencode(command.DecodeRebind), reencode(command.DecodeRewind),
-			}[kind%13](body)
+				reencode(command.DecodeGiveUp),
+			}[kind%14](body)
 		})
 		if !bytes.Equal(again, body) {
 			t.Fatalf("accepted %x, which encodes back to %x", body, again)

@@ -93,10 +93,12 @@ func (q *Queue) Settle(tx Tx, group string, id record.PartitionID, acks []Ack) (
 	var accepted []int
 	for i := range acks {
 		out.Results[i] = out.next.check(&acks[i], tx.TTLNow(), rules)
-		// A repeated ack gets the result of the first ack. But if retention has removed the record,
+		// A repeated ack gets the result of the first ack. But if the record is removed or given up,
 		// the first ack may have had nothing to copy into a dead letter.
-		if out.Results[i].DeadLettered && acks[i].Offset < q.source.PartitionAt(index).Start {
-			out.Results[i].DeadLettered = false
+		if out.Results[i].DeadLettered {
+			offset := acks[i].Offset
+			out.Results[i].DeadLettered = offset >= q.source.PartitionAt(index).Start &&
+				!q.source.GivenUp().Has(id, offset)
 		}
 		if out.Results[i] == (AckResult{}) {
 			accepted = append(accepted, i)
@@ -222,6 +224,8 @@ func (out *Settlement) fail(tx Tx, p Partition, a *Ack, result *AckResult) (give
 		s.failures++
 		return false, nil
 	case a.Status == Failed && !rules.DeadLetter, a.Offset < p.Start: // retention has removed the offsets below Start
+		return true, nil
+	case g.queue.source.GivenUp().Has(p.ID, a.Offset): // there is nothing to copy
 		return true, nil
 	case a.NoDeadLetter:
 		result.Rejection = DeadLetterRefused

@@ -24,6 +24,7 @@ import (
 	"slices"
 
 	"queen/broker/kv"
+	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/stages/record"
 )
@@ -73,6 +74,8 @@ type Source interface {
 	PartitionIndex(id record.PartitionID) (index int, ok bool)
 	// LastAppends returns Partition.Last of all partitions. The caller must not modify the slice.
 	LastAppends() []record.Micros
+	// GivenUp returns the appends that must not be read (given_up.go).
+	GivenUp() retention.GivenUp
 	// NotifyReady is called when a group becomes able to pop from a partition.
 	NotifyReady(group string, partition int)
 	// NotifyAllReady is like NotifyReady, for any number of partitions.

@@ -130,9 +130,11 @@ func (g *Group) repeatPop(tx Tx, pop *Pop) (claims []Claim, err error) {
 			return nil, err
 		}
 		p := g.queue.source.PartitionAt(c.partitionIndex())
-		if from := max(c.lease.from, p.Start); from < c.lease.end {
+		from := max(c.lease.from, p.Start)
+		end := min(c.lease.end, g.queue.source.GivenUp().Next(p.ID, from).Base)
+		if from < end {
 			claims = append(claims, Claim{
-				Partition: p, From: from, End: c.lease.end, TS: c.head, Attempt: int(c.attempts),
+				Partition: p, From: from, End: end, TS: c.head, Attempt: int(c.attempts),
 				Exhausted: c.lease.kind == leaseExhausted,
 			})
 		}
@@ -156,7 +158,7 @@ func (g *Group) nextReady() int {
 }
 
 // claim claims up to limit messages of a ready partition. An empty claim means that the partition
-// is no longer ready: either the partition is delayed, or retention has removed its records.
+// is no longer ready: either the partition is delayed, or its records are removed or given up.
 func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64) (Claim, error) {
 	q := g.queue
 	p := q.source.PartitionAt(index)
@@ -172,6 +174,9 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 			return Claim{}, err
 		}
 	}
+	if err := g.skipGivenUp(tx, &s, p); err != nil {
+		return Claim{}, err
+	}
 	end, err := q.visibleEnd(tx, &s, p)
 	if err != nil {
 		return Claim{}, err
@@ -184,7 +189,7 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 		claim.From = end - 1
 		claim.End = end
 	}
-	if err := g.excludeOthers(tx, &claim, s.next); err != nil {
+	if err := g.excludeUnavailable(tx, &claim, s.next); err != nil {
 		return Claim{}, err
 	}
 	kind := g.countDelivery(pop, &s, &claim, limit == int64(pop.Batch))

@@ -3,6 +3,7 @@ package consume
 import (
 	"testing"
 
+	"queen/broker/retention"
 	"queen/stages/record"
 )
 
@@ -18,6 +19,7 @@ type countingQueue struct {
 func (q *countingQueue) Rules() Rules                 { return Rules{LeaseTime: 1000} }
 func (q *countingQueue) NumPartitions() int           { return len(q.last) }
 func (q *countingQueue) LastAppends() []record.Micros { return q.last }
+func (q *countingQueue) GivenUp() retention.GivenUp   { return nil }
 func (q *countingQueue) NotifyReady(string, int)      { q.calls++ }
 func (q *countingQueue) NotifyAllReady(string)        { q.calls++ }
 func (q *countingQueue) Now() record.Micros           { return q.now }

@@ -35,6 +35,9 @@ func (s Span) intersect(o Span) Span { return Span{From: max(s.From, o.From), To
 type Removed struct {
 	Below record.Micros // 0 means nothing was ever removed
 	Kept  []Span
+
+	// GivenUp has the appends that are live by their timestamps, but that no node can read.
+	GivenUp GivenUp
 }
 
 // Live returns the spans that still exist within from <= ts < before, in order.
@@ -57,8 +60,10 @@ func (r Removed) IsLive(ts record.Micros) bool {
 	return ts >= r.Below || contains(r.Kept, ts)
 }
 
-// Keeps reports whether an append still exists.
-func (r Removed) Keeps(h record.Header) bool { return r.IsLive(h.TS) }
+// Keeps reports whether an append still exists, and was not given up.
+func (r Removed) Keeps(h record.Header) bool {
+	return r.IsLive(h.TS) && !r.GivenUp.Has(h.Partition, h.Base)
+}
 
 func contains(spans []Span, ts record.Micros) bool {
 	return slices.ContainsFunc(spans, func(s Span) bool { return s.From <= ts && ts < s.To })
@@ -83,7 +88,9 @@ func (r Removed) Remove(before record.Micros, frozen []Span) Removed {
 			}
 		}
 	}
-	return Removed{Below: max(r.Below, before), Kept: union(kept)}
+	after := Removed{Below: max(r.Below, before), Kept: union(kept)}
+	after.GivenUp = r.GivenUp.filter(after.IsLive)
+	return after
 }
 
 // subtract returns the parts of spans that overlap no span in others. spans must be sorted.

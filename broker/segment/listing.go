@@ -3,6 +3,7 @@ package segment
 import (
 	"encoding/binary"
 
+	"queen/broker/retention"
 	"queen/stages/record"
 )
 
@@ -41,6 +42,18 @@ func newListingBuilder(queue record.QueueID, gen uint32, capacity int) *listingB
 	l.seen.limit = uint64(capacity) + 1024
 	l.prefixCRC = checksum(binary.BigEndian.AppendUint64([]byte(frameMagic), uint64(queue)))
 	return l
+}
+
+// addExcept is like add, but leaves out the entries of given-up appends.
+func (l *listingBuilder) addExcept(seg uint32, entries []byte, givenUp retention.GivenUp) {
+	start := 0
+	for at := 0; at < len(entries) && len(givenUp) > 0; at += entryLen {
+		if e := entries[at:]; givenUp.Has(entryPartition(e), entryBase(e)) {
+			l.add(seg, entries[start:at])
+			start = at + entryLen
+		}
+	}
+	l.add(seg, entries[start:])
 }
 
 // add adds entries of one segment, in timestamp order.

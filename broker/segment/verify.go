@@ -10,10 +10,10 @@ import (
 // verifyBatch is about how many appends Verify lists at once, which bounds its memory.
 const verifyBatch = 1 << 16
 
-// Verify reads the appends of an attached queue that are not removed. It makes the same checks as
-// Bodies, and returns the same errors.
+// Verify reads the appends of an attached queue that are neither removed nor given up. It makes the
+// same checks as Bodies, and returns the same errors.
 func (s *Store) Verify(ctx context.Context, queue record.QueueID, removed retention.Removed) error {
-	view := s.View(queue)
+	view := s.View(queue).Without(removed.GivenUp)
 	for _, span := range removed.Live(record.Beginning, maxTimestamp) {
 		if err := s.verifySpan(ctx, view, span); err != nil {
 			return err

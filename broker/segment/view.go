@@ -35,6 +35,15 @@ type View struct {
 	sorted  [][]uint32 // for each full block of entries, the entry numbers by partition (sort.go)
 	tail    Tail
 	weight  int32 // see MaxWeight
+
+	unlisted retention.GivenUp // see Without
+}
+
+// Without returns a view whose listings (List and ListSpans) leave out the given-up appends. The
+// other methods still find the headers of these appends.
+func (v View) Without(givenUp retention.GivenUp) View {
+	v.unlisted = givenUp
+	return v
 }
 
 // MaxWeight returns an upper bound for the size (Frame.Weight) of any append in the view. The bound
@@ -310,7 +319,7 @@ func (v View) ListSpans(ctx context.Context, spans []retention.Span) (record.Lis
 	l := newListingBuilder(v.queue, v.store.opts.Generation, capacity)
 	for _, span := range spans {
 		err := v.scanRange(span.From, span.To, func(seg uint32, entries []byte) (bool, error) {
-			l.add(seg, entries)
+			l.addExcept(seg, entries, v.unlisted)
 			return true, ctx.Err()
 		})
 		if err != nil {

@@ -206,6 +206,9 @@ func decodeEffect(c command.Command) (effect, error) {
 	case command.KindRewind:
 		body, err := command.DecodeRewind(c.Body)
 		return rewindEffect{Rewind: body}, err
+	case command.KindGiveUp:
+		body, err := command.DecodeGiveUp(c.Body)
+		return giveUpEffect{GiveUp: body}, err
 	case command.KindTransaction:
 		return decodeTransaction(c.Body)
 	}

@@ -11,6 +11,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/dedup"
 	"queen/broker/encryption"
+	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/watch"
 	"queen/stages/record"
@@ -63,6 +64,8 @@ func (q consumerSource) PartitionIndex(id record.PartitionID) (int, bool) {
 }
 
 func (q consumerSource) LastAppends() []record.Micros { return q.lastAppends }
+
+func (q consumerSource) GivenUp() retention.GivenUp { return q.removed.GivenUp }
 
 func (q consumerSource) NotifyAllReady(group string) {
 	q.watches.NotifyAll(watch.Key{Tenant: q.config.Tenant, Group: group})

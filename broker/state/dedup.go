@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -21,8 +22,8 @@ import (
 // index. There are three cases:
 //
 //   - The IDs of one queue are moved to pebble at the end of a raft entry that begins a new bucket
-//     (one hour of IDs) for the queue, or that may have removed a frame after the marker. So
-//     startup needs no removed frame, and such frames may be deleted or erased.
+//     (one hour of IDs) for the queue, or that may have removed or given up a frame after the
+//     marker. So startup needs no such frame, and removed frames may be deleted or erased.
 //   - The IDs of one queue are discarded by a retain command that finds them all expired.
 //   - The IDs of all queues are moved at the end of a raft entry that exceeds a limit: more than
 //     maxRecent IDs in memory, or more than maxRecentBytes of frames to read at startup.
@@ -113,7 +114,7 @@ func (tx *transaction) storeIDs() error {
 	}
 	for _, q := range tx.touched {
 		_, newBucket := q.ids.Pending()
-		markerPassed := q.removed.Below > q.dedupMarker.last+1
+		markerPassed := q.removed.Below > q.dedupMarker.last+1 || slices.Contains(tx.gaveUp, q)
 		if (newBucket || markerPassed) && s.queues[q.config.ID] == q {
 			if err := tx.storeQueueIDs(q); err != nil {
 				return err

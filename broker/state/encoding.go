@@ -299,6 +299,9 @@ func appendRemoved(r retention.Removed) []byte {
 		b = binary.BigEndian.AppendUint64(b, uint64(k.From))
 		b = binary.BigEndian.AppendUint64(b, uint64(k.To))
 	}
+	if len(r.GivenUp) > 0 {
+		b = command.AppendGivenUp(b, r.GivenUp)
+	}
 	return b
 }
 
@@ -316,6 +319,9 @@ func decodeRemoved(value []byte) (removed retention.Removed, err error) {
 		}
 		last = k.To
 		removed.Kept = append(removed.Kept, k)
+	}
+	if r.Len() > 0 {
+		removed.GivenUp = command.ReadGivenUp(r)
 	}
 	return removed, r.End()
 }

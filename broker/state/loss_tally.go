@@ -29,7 +29,7 @@ const tallyNamespace = "losses"
 type lossKind string
 
 const (
-	lossRemoved      lossKind = "removed"      // retention or a delete removed them unread
+	lossRemoved      lossKind = "removed"      // retention, a delete or a give-up removed them unread
 	lossUnregistered lossKind = "unregistered" // the same, while the sink did not cover the queue
 	lossExcluded     lossKind = "excluded"     // they are in the lake, but cannot be in the Iceberg table
 )

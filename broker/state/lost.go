@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/command/wire"
 	"queen/broker/kv"
+	"queen/broker/retention"
 	"queen/stages/record"
 )
 
@@ -133,6 +134,9 @@ type lossRecorder struct {
 	count       int64
 	oldest      record.Micros // timestamp of the oldest record in count
 	newestRange record.Micros // timestamp at which the newest added range begins, or 0
+
+	givenUp retention.GivenUp
+	tallied int64 // the records in count that a give-up has already tallied
 }
 
 // add records the loss of a range of offsets of a partition, from one append or several. at is the
@@ -144,6 +148,7 @@ func (l *lossRecorder) add(p *partition, at record.Micros, from, to int64) error
 		}
 	}
 	l.count += to - from + 1
+	l.tallied += l.givenUp.Count(p.ID, from, to+1)
 	l.oldest = min(l.oldest, at)
 	lost, err := l.newest(p.ID)
 	if err != nil {
@@ -214,7 +219,9 @@ func (l *lossRecorder) put(lost *lostRange) error {
 func (l *lossRecorder) store() error {
 	if l.count > 0 {
 		l.tx.s.losses.add(l.sink, l.queue, l.count, l.oldest, l.newestRange)
-		if err := l.tx.tallyLoss(l.sink, l.queue, l.kind, l.count); err != nil {
+	}
+	if l.count > l.tallied {
+		if err := l.tx.tallyLoss(l.sink, l.queue, l.kind, l.count-l.tallied); err != nil {
 			return err
 		}
 	}

@@ -167,9 +167,10 @@ func (r sinkReader) blockLease(key, reason string) (kv.Op, error) {
 	if held && lease.Expires != kv.Never {
 		ttl += lease.Expires - now
 	}
-	value := fmt.Appendf(nil, `{"instance":%q}`, reason)
-	return kv.Op{Kind: kv.Put, NS: SinkNamespace, Key: key, Value: value, TTL: ttl}, err
+	return kv.Op{Kind: kv.Put, NS: SinkNamespace, Key: key, Value: blockedLease(reason), TTL: ttl}, err
 }
+
+func blockedLease(reason string) []byte { return fmt.Appendf(nil, `{"instance":%q}`, reason) }
 
 // scanEntries calls fn for each KV entry of a sink, until fn fails.
 func (r sinkReader) scanEntries(sink string, fn func(kv.Entry) error) error {

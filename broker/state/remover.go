@@ -29,15 +29,12 @@ func (tx *transaction) newRemover(q *queue, p removalPlan, budget *uint64) *remo
 	r := &remover{tx: tx, q: q, plan: p, view: tx.s.segments.View(q.config.ID), budget: budget, last: record.Beginning}
 	for _, s := range p.sinks {
 		sink := sinkID{tenant: q.config.Tenant, name: s.Name}
-		kind := lossRemoved
-		if s.Retired {
-			kind = lossUnregistered
-		}
 		r.lost = append(r.lost, lossRecorder{
 			tx:          tx,
 			sink:        sink,
 			queue:       q.config.Name,
-			kind:        kind,
+			kind:        lossKindOf(s),
+			givenUp:     q.removed.GivenUp,
 			prefix:      lostPrefix(sink, q.config.Name),
 			oldest:      retention.Forever,
 			mutableFrom: firstUnread(s),
@@ -45,6 +42,13 @@ func (tx *transaction) newRemover(q *queue, p removalPlan, budget *uint64) *remo
 		})
 	}
 	return r
+}
+
+func lossKindOf(s retention.Sink) lossKind {
+	if s.Retired {
+		return lossUnregistered
+	}
+	return lossRemoved
 }
 
 // firstUnread returns the lowest timestamp that a sink has neither committed nor included in its

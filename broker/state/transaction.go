@@ -24,6 +24,7 @@ type transaction struct {
 	counterReadBytes int // see maxCounterReadBytes
 
 	touched []*queue // queues that have gained or lost records
+	gaveUp  []*queue // queues that have given up appends; also in touched
 
 	removedPartitions []*partition // see commit
 
