@@ -213,8 +213,8 @@ func (it *ackItem) outcome(results state.AckResults) (result consume.AckResult, 
 		failure = "too many dead letters, or too many bytes of them, at once: the message will be delivered again; " +
 			"send fewer per call"
 	case consume.DeadLetterRefused:
-		failure = "no dead letter can be stored, because the disk is full or the cluster may not store more: " +
-			"the message will be delivered again"
+		failure = "no dead letter can be stored, because the disk is full, the cluster may not store more " +
+			"or the message cannot be read: the message will be delivered again"
 	}
 	return result, failure
 }

@@ -27,7 +27,7 @@ const refusalDelay = time.Second
 // tenant is blocked or the disk is full, but acks that store nothing must still work. Only the
 // state machine can tell the two apart, because it knows which messages have reached their retry
 // limit. So the acks are then proposed with a flag that forbids dead letters, and refusal is the
-// reason for the flag.
+// reason for the flag. An ack also gets the flag if its message cannot be read (ack_check.go).
 func (s *server) proposeAcks(
 	ctx context.Context, cursors []command.CursorAcks, propose func(context.Context) error,
 ) (refusal, err error) {
@@ -41,12 +41,13 @@ func (s *server) proposeAcks(
 	defer endTurn()
 	refusal = s.checkStorage(ctx)
 	if refusal == nil {
+		unreadable := s.forbidUnreadableLetters(ctx, cursors)
 		// The broker checks for disk space on this node and on the leader. It reserves space for
 		// the dead letters until the proposal ends. A client that disconnects must therefore not
 		// end the proposal early.
 		refusal = propose(context.WithoutCancel(ctx))
 		if !errors.Is(refusal, raftlog.ErrDiskFull) || errors.Is(refusal, sinkapi.ErrOutcomeUnknown) {
-			return nil, refusal
+			return unreadable, refusal
 		}
 	}
 	for _, c := range cursors {
