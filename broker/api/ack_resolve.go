@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -83,10 +84,12 @@ func (s *server) resolveCursor(r *http.Request, items []*ackItem) (inLease bool,
 	var exists bool
 	var progress consume.Progress
 	var view segment.View
+	var givenUp retention.GivenUp
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		at, exists = rd.Locate(tenant, items[0].partition)
 		if exists {
 			view = rd.Segments(at.Queue.ID)
+			givenUp = rd.Removed(at.Queue.ID).GivenUp
 			if g := rd.Consumers(at.Queue.ID).Group(items[0].group); g != nil {
 				progress = g.Progress(at.Index)
 			}
@@ -106,7 +109,7 @@ func (s *server) resolveCursor(r *http.Request, items []*ackItem) (inLease bool,
 	if err != nil || !exists {
 		return false, err
 	}
-	hashes, from, err := s.leasedIDs(r, view, at.Partition, progress)
+	hashes, from, err := s.leasedIDs(r, view, givenUp, at.Partition, progress)
 	if err != nil {
 		return false, err
 	}
@@ -172,10 +175,10 @@ func (s *server) resolveOutsideLease(tenant [16]byte, it *ackItem) error {
 }
 
 // leasedIDs returns the hashes of the transaction IDs in a group's last delivery. The first hash
-// belongs to the record at offset from. If retention has removed some of the records, only the node
-// that delivered them still has their hashes.
+// belongs to the record at offset from. If some of the records are removed or given up, only the
+// node that delivered them still has their hashes. On other nodes, a given-up record has the hash 0.
 func (s *server) leasedIDs(
-	r *http.Request, view segment.View, p state.Partition, progress consume.Progress,
+	r *http.Request, view segment.View, givenUp retention.GivenUp, p state.Partition, progress consume.Progress,
 ) (hashes []uint64, from int64, err error) {
 	rng := recordRange{partition: p.ID, from: progress.LeaseFrom, end: progress.LeaseEnd}
 	hashes = s.leased.get(rng)
@@ -192,10 +195,16 @@ func (s *server) leasedIDs(
 		ts = 0
 	}
 	var text [36]byte
-	err = s.readRange(r, view, rng, ts, func(_ *record.Header, _ int64, m segment.Message) error {
-		hashes = append(hashes, s.leased.hash(segment.TxText(m, text[:])))
+	hashes = make([]uint64, rng.end-rng.from)
+	visit := func(_ *record.Header, offset int64, m segment.Message) error {
+		hashes[offset-rng.from] = s.leased.hash(segment.TxText(m, text[:]))
 		return nil
-	})
+	}
+	for next := givenUp.Skip(p.ID, rng.from); next < rng.end && err == nil; {
+		part := recordRange{partition: p.ID, from: next, end: min(rng.end, givenUp.Next(p.ID, next).Base)}
+		err = s.readRange(r, view, part, ts, visit)
+		next = givenUp.Skip(p.ID, part.end)
+	}
 	s.responses.release(r.Context())
 	if errors.Is(err, record.ErrStaleRef) {
 		return nil, 0, nil

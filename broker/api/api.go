@@ -44,6 +44,8 @@ type Broker interface {
 	// sinkapi.Refusal.
 	MoveSink(ctx context.Context, req sinkapi.MoveRequest) (sinkapi.MoveResponse, error)
 	Remirror(ctx context.Context, tenant string, req sinkapi.RemirrorRequest) (sinkapi.RemirrorResponse, error)
+	// GiveUp gives up the records of a queue that no node can read. It may fail with a sinkapi.Refusal.
+	GiveUp(ctx context.Context, tenant string, req sinkapi.GiveUpRequest) (sinkapi.GiveUpResponse, error)
 	// State returns this node's applied state.
 	State() *state.State
 	// Log returns a reader for the stored records of one tenant.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/broker/watch"
@@ -35,6 +36,9 @@ type fetchCursor struct {
 	next      int64           // offset after the listed appends
 	ts        record.Micros   // timestamp of the last append that was listed; 0 if there was none
 	errCode   string          // error code of the entry
+
+	givenUp   retention.GivenUp
+	skippedTo int64 // if the entry's offset is given up, the next offset that is not; otherwise 0
 }
 
 // handleFetch serves POST /api/v1/fetch. It reads records by offset from this node's applied state,
@@ -202,7 +206,11 @@ func (cur *fetchCursor) seek(rd *state.Reader, tenant [16]byte, e *fetchEntry) {
 		cur.errCode = outOfRange
 		return
 	}
-	cur.next = e.offset
+	cur.givenUp = rd.Removed(cur.queue).GivenUp
+	cur.next = cur.givenUp.Skip(cur.part, e.offset)
+	if cur.next > e.offset {
+		cur.skippedTo = cur.next
+	}
 	if cur.next < cur.high {
 		cur.view = rd.Segments(cur.queue)
 	}
@@ -232,6 +240,9 @@ func (cur *fetchCursor) loadBounds(
 func (cur *fetchCursor) appendBounds(b []byte) []byte {
 	b = appendInt(append(b, `,"highWatermark":`...), cur.high)
 	b = appendInt(append(b, `,"logStartOffset":`...), cur.low)
+	if cur.skippedTo != 0 {
+		b = appendInt(append(b, `,"skippedTo":`...), cur.skippedTo)
+	}
 	if cur.errCode != "" {
 		b = appendMember(append(b, ','), "error", cur.errCode)
 	}
@@ -262,17 +273,19 @@ func (cur *fetchCursor) listAppends(bytes, records int64) (size int64, err error
 			break
 		}
 		wanted := h.Base + int64(h.Count) - cur.next
-		recordBytes := int64(h.Weight)/int64(h.Count) - recordOverhead
-		size += max(recordBytes, 1) * wanted
-		records -= wanted
 		cur.next += wanted
 		cur.ts = h.TS
-		cur.appends = append(cur.appends, h)
+		if !cur.givenUp.Has(cur.part, h.Base) {
+			recordBytes := int64(h.Weight)/int64(h.Count) - recordOverhead
+			size += max(recordBytes, 1) * wanted
+			records -= wanted
+			cur.appends = append(cur.appends, h)
+		}
 		if isDone() {
 			return size, nil
 		}
 	}
-	// Offsets have no gaps below the high watermark.
+	// The headers have no gaps below the high watermark.
 	return 0, fmt.Errorf("offset %d of partition %d: %w", cur.next, cur.part, record.ErrCorrupt)
 }
 

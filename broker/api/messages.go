@@ -13,6 +13,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/dedup"
 	"queen/broker/encryption"
+	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -326,6 +327,9 @@ func (s *server) writeIndexedMessage(r *http.Request, out *stream, p *partitionS
 		if !ok || found.Offset < p.Partition.Start || found.Offset >= p.Partition.Next {
 			return cmp.Or(err, messageNotFound())
 		}
+		if rd.Removed(p.Queue.ID).GivenUp.Has(p.Partition.ID, found.Offset) {
+			return messageNotFound()
+		}
 		rng.from, rng.end, ts = found.Offset, found.Offset+1, found.TS
 		return nil
 	})
@@ -437,15 +441,16 @@ func inNamespace(queue *state.QueueConfig, namespace, task string) bool {
 func (s *server) listMessages(r *http.Request, list *listStream, queue record.QueueID, mq *messageQuery) error {
 	var view segment.View
 	var only state.Partition
-	var from record.Micros
+	var removed retention.Removed
 	if err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		view = rd.Segments(queue)
 		only, _ = rd.Partition(queue, mq.partition)
-		from = max(mq.from, rd.Removed(queue).Below)
+		removed = rd.Removed(queue)
 		return nil
 	}); err != nil {
 		return err
 	}
+	from := max(mq.from, removed.Below)
 	appends := view.Headers(from, mq.before)
 	if mq.partition != "" {
 		appends = view.Appends(only.ID, from, mq.fromOffset)
@@ -456,6 +461,10 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 		}
 		if mq.steps <= 0 {
 			return errStopReading
+		}
+		if !removed.Keeps(h) {
+			mq.steps--
+			continue
 		}
 		var p *partitionSnapshot
 		var offsets []int64

@@ -140,6 +140,7 @@ func routeTable() []routeRow {
 		{"POST", sinkapi.AcknowledgePath, AccessAdmin, ScopeNode, formatStandard, (*server).handleAcknowledgeLosses},
 		{"POST", sinkapi.MovePath, AccessAdmin, ScopeNode, formatStandard, (*server).handleMoveSink},
 		{"POST", sinkapi.RemirrorPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleRemirror},
+		{"POST", sinkapi.GiveUpPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleGiveUp},
 		{"POST", sinkapi.DropPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleDropDays},
 		{"PUT", FetchConcurrencyPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleSetFetchConcurrency},
 		{"DELETE", FetchConcurrencyPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleClearFetchConcurrency},

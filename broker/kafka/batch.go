@@ -87,7 +87,7 @@ func readRecords(batch *kmsg.RecordBatch, records []byte, visit func(i int32, m 
 	return nil
 }
 
-// batchWriter encodes records with consecutive offsets as one uncompressed batch. The zero value is
+// batchWriter encodes records with increasing offsets as one uncompressed batch. The zero value is
 // an empty batch.
 type batchWriter struct {
 	header kmsg.RecordBatch

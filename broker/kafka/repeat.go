@@ -121,7 +121,7 @@ func withoutTimestamp(envelope []byte) []byte {
 // storedRecord is what the deduplication index knows about a transaction id.
 type storedRecord struct {
 	found   bool
-	removed bool // by retention
+	removed bool // by retention, or given up
 	offset  int64
 }
 
@@ -137,7 +137,8 @@ func findStored(call *api.Call, b *batch, txID []byte) (stored storedRecord, err
 			return nil
 		}
 		message, found, err := rd.FindMessage(state.Location{Queue: q, Partition: p}, txID)
-		stored = storedRecord{found: found, removed: message.Offset < p.Start, offset: message.Offset}
+		removed := message.Offset < p.Start || rd.Removed(q.ID).GivenUp.Has(p.ID, message.Offset)
+		stored = storedRecord{found: found, removed: removed, offset: message.Offset}
 		return err
 	})
 	return stored, err

@@ -79,7 +79,7 @@ func newQueueCommand(environ []string) *cobra.Command {
 	})
 	remove.Flags().Bool("no-wait", false, "do not wait for the sink: what it has not mirrored yet is lost")
 	add(remove, deleteQueue)
-	parent.AddCommand(newColumnsCommand(environ))
+	parent.AddCommand(newColumnsCommand(environ), newGiveUpCommand(environ))
 	return parent
 }
 

@@ -1657,6 +1657,28 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/system/give-up:
+    post:
+      operationId: giveUpRecords
+      tags: [Node]
+      summary: Give up the records of a queue that no node can read
+      description: Fails if a member cannot be asked for its copy. Unknown members of the body are rejected.
+      security: [{operatorToken: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.GiveUpRequest'}
+            example: {queue: clicks, dryRun: true}
+      responses:
+        '200':
+          description: The records that were given up, or that would be.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.GiveUpResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/system/s3/acknowledge:
     post:
       operationId: acknowledgeLosses
@@ -2877,6 +2899,10 @@ components:
         records: {type: array, items: {$ref: '#/components/schemas/Record'}}
         highWatermark: {type: integer, format: int64, minimum: 0, description: The offset of the next record.}
         logStartOffset: {type: integer, format: int64, minimum: 0, description: The oldest stored offset.}
+        skippedTo:
+          type: integer
+          format: int64
+          description: Only if the requested offset was given up. The next offset that was not.
         error: {type: string, enum: [OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION]}
     Record:
       type: object

@@ -40,7 +40,8 @@ type Log interface {
 	CreatedAt(ctx context.Context, queue string) (record.Micros, error)
 	// Fetch returns about maxBytes bytes of records, and at least one record, starting at offset.
 	// It also returns the partition's bounds: the log has the offsets low <= offset < high. A
-	// partition that does not exist is treated as empty.
+	// partition that does not exist is treated as empty. If the record at offset was given up, low
+	// is the next offset that was not. The records may also pass over given-up offsets.
 	Fetch(ctx context.Context, queue, partition string, offset, maxBytes int64) (rows []Row, low, high int64, err error)
 }
 

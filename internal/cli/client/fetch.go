@@ -36,6 +36,7 @@ type FetchEntry struct {
 type FetchResult struct {
 	Records   []lake.Row // each payload is the producer's text, byte for byte
 	Low, High int64
+	SkippedTo int64  // if the requested offset is given up, the next offset that is not; otherwise 0
 	Error     string // empty, or a code such as UnknownPartition
 }
 
@@ -83,6 +84,7 @@ func parseFetchResponse(body []byte) (results []FetchResult, err error) {
 		result = FetchResult{}
 		err := decodeObject(d, map[string]any{
 			"records": readRecord, "logStartOffset": &result.Low, "highWatermark": &result.High, "error": &result.Error,
+			"skippedTo": &result.SkippedTo,
 		})
 		results = append(results, result)
 		return err

@@ -160,5 +160,5 @@ func (l brokerLog) Fetch(
 	if r.Error != "" && r.Error != OffsetOutOfRange && r.Error != UnknownPartition {
 		return nil, 0, 0, fmt.Errorf("fetch partition %q of queue %q: %s", partition, queue, r.Error)
 	}
-	return r.Records, r.Low, r.High, nil
+	return r.Records, max(r.Low, r.SkippedTo), r.High, nil
 }

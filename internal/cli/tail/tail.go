@@ -228,6 +228,7 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 	var short []*cursor // the node is behind, or retention has removed these partitions meanwhile
 	for i, result := range results {
 		c := &cursors[i]
+		c.Offset = max(c.Offset, result.SkippedTo)
 		for _, row := range result.Records {
 			tooEarly := r.opts.From != nil && row.TS < *r.opts.From // with Follow, From may be in the future
 			// Records from c.end on are out of range. With Follow, the next poll returns them.
