@@ -29,6 +29,7 @@ type fakeBroker struct {
 	Broker // nil: no test of this package moves a sink
 
 	mu         sync.Mutex
+	fs         vfs.FS
 	st         *state.State
 	segments   *segment.Store
 	index      uint64
@@ -155,7 +156,7 @@ func newFixture(t testing.TB, change func(*Options)) *fixture {
 			t.Error(err)
 		}
 	})
-	d := &fakeBroker{st: st, segments: segments, clock: record.Micros(start.UnixMicro()) - 1_000_000}
+	d := &fakeBroker{fs: fs, st: st, segments: segments, clock: record.Micros(start.UnixMicro()) - 1_000_000}
 	d.status = raftnode.Status{
 		ID: "1", Role: "leader", Leader: "1", Ready: true, CaughtUp: true,
 		Term: 2, LastLog: 9, Commit: 8, Applied: 7, Pending: 3,

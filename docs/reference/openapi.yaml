@@ -5425,6 +5425,35 @@ components:
         queue: {type: string}
         records: {description: dropped by this request, type: integer, format: int64}
         table: {type: string}
+    sinkapi.GiveUpRequest:
+      description: GiveUpRequest gives up the records of a queue that no node can read.
+      type: object
+      required: [queue]
+      properties:
+        dryRun: {type: boolean}
+        queue: {type: string}
+        records:
+          description: Records is the number of records that a dry run has found. Unless it is 0, the request is refused if it finds another number.
+          type: integer
+          format: int64
+        tenant: {description: a UUID; empty means the default tenant, type: string}
+    sinkapi.GiveUpResponse:
+      description: GiveUpResponse lists the records that no node can read.
+      type: object
+      required: [queue, dryRun, records, ranges]
+      properties:
+        dryRun: {type: boolean}
+        queue: {type: string}
+        ranges: {type: array, items: {$ref: '#/components/schemas/sinkapi.GivenUpRange'}}
+        records: {type: integer, format: int64}
+    sinkapi.GivenUpRange:
+      description: GivenUpRange is a range of offsets in a partition. Both ends are included.
+      type: object
+      required: [partition, from, to]
+      properties:
+        from: {type: integer, format: int64}
+        partition: {type: string}
+        to: {type: integer, format: int64}
     sinkapi.Location:
       description: Location says where a lake is.
       type: object
