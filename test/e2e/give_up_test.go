@@ -67,7 +67,7 @@ func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 	expectCommand(t, b, 64, "queue give-up orders", "PARTITION", "add --yes to give up 3 records")
 	expectCommand(t, b, 0, "queue give-up orders --dry-run", "would give up 3 records")
 	expectCommand(t, b, 0, "queue give-up orders --yes", "gave up 3 records")
-	expectCommand(t, b, 1, "status", "Records lost")
+	expectCommand(t, b, 1, "status", `Records missing from sink "default": 2`)
 	for _, want := range []string{"order-a", "order-c", "order-e"} {
 		var popped struct{ Messages []struct{ Data string } }
 		out := requestOK(t, b, "GET", "/api/v1/pop/queue/orders?batch=10&autoAck=true", "")

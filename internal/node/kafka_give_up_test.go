@@ -1,0 +1,32 @@
+package node
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"queen/stages/sinkapi"
+)
+
+func TestKafkaConsumerPassesOverGivenUpRecords(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n, _ := openNode(t, dir, kafkaOn)
+	for _, payload := range []string{`"damaged"`, `"first"`, `"damaged"`, `"second"`} {
+		pushOverHTTP(t, n, "orders", "0", payload)
+	}
+	paths, _ := filepath.Glob(filepath.Join(dir, "segments", "*", "*.seg"))
+	data, err := os.ReadFile(paths[0])
+	if err == nil {
+		err = os.WriteFile(paths[0], bytes.ReplaceAll(data, []byte("damaged"), []byte("Damaged")), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	identity{url: n.URL()}.expect(t, 200, "POST", sinkapi.GiveUpPath, `{"queue":"orders"}`)
+	got := consumeRecords(t, n, "orders", 2)
+	if len(got) != 2 || got[0].Offset != 1 || got[1].Offset != 3 {
+		t.Errorf("got %d records, the first two at the offsets %d and %d", len(got), got[0].Offset, got[1].Offset)
+	}
+}
