@@ -18,23 +18,26 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// damageRecord flips a bit in the payload of the test record with this number.
-func (f *sinkFixture) damageRecord(n uint64) {
+// damage flips a bit in the first occurrence of some bytes in the segments, and lets the node find that.
+func (f *sinkFixture) damage(text []byte) {
 	f.t.Helper()
 	paths, err := filepath.Glob(filepath.Join(f.dir, "segments", "*", "*"))
 	must(f.t, err)
 	for _, path := range paths {
 		data, err := os.ReadFile(path)
 		must(f.t, err)
-		if at := bytes.Index(data, testMessage(n, 10).Payload); at >= 0 {
+		if at := bytes.Index(data, text); at >= 0 {
 			file, err := os.OpenFile(path, os.O_WRONLY, 0)
 			must(f.t, err)
 			_, err = file.WriteAt([]byte{data[at] ^ 1}, int64(at))
 			must(f.t, errors.Join(err, file.Close()))
+			for _, path := range f.b.allFiles() { // as the scrub would
+				f.b.checkFile(f.t.Context(), path)
+			}
 			return
 		}
 	}
-	f.t.Fatalf("no segment has record %d", n)
+	f.t.Fatalf("no segment has %q", text)
 }
 
 func (f *sinkFixture) giveUp(dryRun bool, want string) {
@@ -83,8 +86,8 @@ func newDamagedFixture(t *testing.T) *sinkFixture {
 	for range 4 {
 		f.push(2)
 	}
-	f.damageRecord(3)
-	f.damageRecord(4)
+	f.damage(testMessage(3, 10).Payload)
+	f.damage(testMessage(4, 10).Payload)
 	return f
 }
 
@@ -112,6 +115,21 @@ func TestGivenUpRecordsAreLostForEverySinkThatLacksThem(t *testing.T) {
 		t.Errorf("the restart has forgotten transaction IDs: %+v", again.Appends[0])
 	}
 	_, err = Restore(t.Context(), t.TempDir(), bytes.NewReader(readBackup(t, f.b)))
+	must(t, err)
+}
+
+func TestNodeRestartsAfterGivingUpAnAppendWithADamagedHeader(t *testing.T) {
+	t.Parallel()
+	f := newSinkFixture(t)
+	f.push(2)
+	f.push(2)
+	f.damage([]byte("QFR1"))
+	f.giveUp(false, "[{p 0 1}]")
+	f.restart()
+	f.push(1)
+	f.openWindow("s")
+	f.expectWindow("s", 3, "[{p 0 1}]")
+	_, err := Restore(t.Context(), t.TempDir(), bytes.NewReader(readBackup(t, f.b)))
 	must(t, err)
 }
 

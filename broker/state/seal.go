@@ -2,16 +2,18 @@ package state
 
 import (
 	"fmt"
+	"slices"
 
 	"queen/broker/segment"
 )
 
 // An open segment cannot be deleted, and keeps its index in memory. So besides the segment store,
-// which seals a segment at 64 MiB, Apply seals a segment in three cases:
+// which seals a segment at 64 MiB, Apply seals a segment in four cases:
 //
 //   - Most of the segment is removed.
 //   - The queue removes records by age, and the segment spans many hours.
 //   - The open segments of all queues together have too many appends.
+//   - The queue has given up appends. Startup scans an open segment, and would fail at a damaged header.
 //
 // These rules use only the replicated state, and nothing else seals. So a segment has the same
 // number, length and appends on every node.
@@ -32,7 +34,7 @@ const (
 func (tx *transaction) sealSegments() error {
 	s := tx.s
 	for _, q := range tx.touched {
-		if s.queues[q.config.ID] == q && q.tail.IsOpen() && s.isDueForSeal(q) {
+		if s.queues[q.config.ID] == q && q.tail.IsOpen() && (s.isDueForSeal(q) || slices.Contains(tx.gaveUp, q)) {
 			if err := tx.seal(q); err != nil {
 				return err
 			}

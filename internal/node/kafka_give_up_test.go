@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"queen/stages/sinkapi"
 )
@@ -24,7 +26,14 @@ func TestKafkaConsumerPassesOverGivenUpRecords(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	identity{url: n.URL()}.expect(t, 200, "POST", sinkapi.GiveUpPath, `{"queue":"orders"}`)
+	admin := identity{url: n.URL()}
+	admin.expect(t, 500, "POST", "/api/v1/fetch", `{"entries":[{"queue":"orders","partition":"0","offset":0}]}`)
+	// The node checks the file in the background, after a reader has met the damage.
+	for ctx := kafkaContext(t); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+		if strings.Contains(admin.expect(t, 200, "POST", sinkapi.GiveUpPath, `{"queue":"orders"}`), `"records":2`) {
+			break
+		}
+	}
 	got := consumeRecords(t, n, "orders", 2)
 	if len(got) != 2 || got[0].Offset != 1 || got[1].Offset != 3 {
 		t.Errorf("got %d records, the first two at the offsets %d and %d", len(got), got[0].Offset, got[1].Offset)

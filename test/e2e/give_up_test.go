@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 	"time"
 
@@ -64,6 +65,7 @@ func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 		return status.LastError != nil, fmt.Sprintf("the sink is not stuck: %+v, %v", status, err)
 	})
 
+	expectCommand(t, b, 1, "status", "queen queue give-up orders")
 	expectCommand(t, b, 64, "queue give-up orders", "PARTITION", "add --yes to give up 3 records")
 	expectCommand(t, b, 0, "queue give-up orders --dry-run", "would give up 3 records")
 	expectCommand(t, b, 0, "queue give-up orders --yes", "gave up 3 records")
@@ -80,6 +82,10 @@ func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 	b.WaitWindows(t, "orders", 2, 4*time.Minute)
 	waitForCounts(t, lake, "orders", 4, 2)
 	expectCommand(t, b, 0, "lake verify "+lake, "ok")
+
+	_, status := harness.RunCommand(t, "status", "--broker", b.URL)
+	expectCommand(t, b, 0, regexp.MustCompile("sink acknowledge [^`]+").FindString(status))
+	expectCommand(t, b, 0, "status", "Healthy")
 
 	b.Kill()
 	b = harness.StartBroker(t, b.Dir, env)
