@@ -85,7 +85,7 @@ func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 
 	_, status := harness.RunCommand(t, "status", "--broker", b.URL)
 	expectCommand(t, b, 0, regexp.MustCompile("sink acknowledge [^`]+").FindString(status))
-	expectCommand(t, b, 0, "status", "Healthy")
+	expectCommand(t, b, 0, "status", "1 warning", "has missed messages")
 
 	b.Kill()
 	b = harness.StartBroker(t, b.Dir, env)
