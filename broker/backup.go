@@ -38,7 +38,7 @@ func (b *Broker) Backup() (stream io.ReadCloser, size int64, err error) {
 		b.backingUp.Store(false)
 	})
 	b.snapshots.mu.Lock() // keeps segment files and log entries from being removed
-	m, err := snapshot.Take(b.snapshotSource(root, b.node.SnapshotMeta))
+	m, err := b.take(b.snapshotSource(root, b.node.SnapshotMeta))
 	b.snapshots.mu.Unlock()
 	if err == nil && m == nil {
 		err = errors.New("this node has no data yet")

@@ -235,7 +235,7 @@ func (b *Broker) open(ctx context.Context) error {
 		return err
 	}
 	if err := b.loadAndValidate(clusterID); err != nil {
-		return err
+		return b.withRemedy(err)
 	}
 	if err := b.startRaft(ctx, clusterID); err != nil {
 		return err
@@ -300,7 +300,7 @@ func (b *Broker) checkStateClusterID(clusterID [16]byte) error {
 
 // fatal reports the first fatal error to the owner, and stops proposals and background flushes.
 func (b *Broker) fatal(err error) {
-	if !b.failure.CompareAndSwap(nil, &err) {
+	if !b.failure.CompareAndSwap(nil, &err) || errors.Is(err, errReceiving) { // a restart is under way
 		return
 	}
 	if errors.Is(err, raftlog.ErrDiverged) {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/google/uuid"
@@ -19,6 +20,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/snapshot"
 	"queen/broker/state"
 	"queen/internal/durable"
 	"queen/stages/record"
@@ -39,6 +41,8 @@ const (
 	maxScrubTick         = time.Minute
 	// A repair that has to wait is tried again every repairRetryInterval.
 	repairRetryInterval = 5 * time.Second
+	// copyTimeout is how long a member may take for each MiB of a copy, before the next member is asked.
+	copyTimeout = 3 * time.Second
 	// maxNamedAppends is how many unreadable appends of a segment the status names.
 	maxNamedAppends = 3
 )
@@ -108,6 +112,13 @@ func (l *damageList) list() []raftnode.Damage {
 	defer l.mu.Unlock()
 	byFile := func(a, b raftnode.Damage) int { return cmp.Compare(a.File, b.File) }
 	return slices.SortedFunc(maps.Values(l.files), byFile)
+}
+
+func (l *damageList) has(path string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, known := l.files[path]
+	return known
 }
 
 func (l *damageList) any() bool {
@@ -209,7 +220,7 @@ func (b *Broker) scrubLoop(ctx context.Context) {
 
 // allFiles returns the paths for checkFile.
 func (b *Broker) allFiles() []string {
-	paths := []string{raftDir}
+	paths := []string{raftDir, stateDir}
 	tables, _ := b.state.Tables() // fails only if the node is stopping
 	for _, table := range tables {
 		paths = append(paths, filepath.Join(stateDir, filepath.Base(table)))
@@ -236,12 +247,30 @@ func (b *Broker) checkFile(ctx context.Context, path string) {
 		b.checkSegment(ctx, id)
 	case path == raftDir:
 		b.node.VerifyLog(ctx)
+	case path == stateDir: // a trial snapshot reads pebble's list of files, and links every file
+		root := filepath.Join(b.opts.Dir, outgoingDir, "scrub")
+		b.snapshots.mu.Lock()
+		defer b.snapshots.mu.Unlock()
+		_, _ = b.take(b.snapshotSource(root, b.node.SnapshotMeta)) // take records any damage
+		_ = b.disk.RemoveAll(root)                                 // if this fails, the next start does it
 	default:
 		err := b.verifyStateFile(ctx, filepath.Join(b.opts.Dir, path))
 		if err == nil || errors.Is(err, fs.ErrNotExist) {
 			b.setDamage(path, nil)
 		}
 	}
+}
+
+// take calls snapshot.Take, and records whether the state could be copied. The caller holds snapshots.mu.
+func (b *Broker) take(source snapshot.Source) (*snapshot.Manifest, error) {
+	m, err := snapshot.Take(source)
+	switch {
+	case err == nil:
+		b.setDamage(stateDir, nil)
+	case errors.Is(err, snapshot.ErrState) && !errors.Is(err, syscall.ENOSPC) && b.running.Err() == nil:
+		b.setDamage(stateDir, &raftnode.Damage{Remedy: raftnode.RemedyNewDisk, Detail: err.Error()})
+	}
+	return m, err
 }
 
 // verifyStateFile verifies a table of the state or of a snapshot, and records any damage. It ignores other
@@ -302,11 +331,15 @@ func (b *Broker) repairSegment(ctx context.Context, file segment.File, keeps fun
 	default:
 		b.setDamage(path, nil)
 		if result.Written > 0 {
-			b.opts.Log.Warn().Str("file", path).Int64("bytes", result.Written).
-				Msg("damaged file repaired; replace the disk if this happens again")
+			b.logRepair(path, result.Written)
 		}
 	}
 	return check
+}
+
+func (b *Broker) logRepair(path string, bytes int64) {
+	b.opts.Log.Warn().Str("file", path).Int64("bytes", bytes).
+		Msg("damaged file repaired; replace the disk if this happens again")
 }
 
 // repairError returns nil if a repair has succeeded, and errNoCopy if it never can.
@@ -325,7 +358,8 @@ func repairError(result segment.RepairResult, err error) error {
 
 func (b *Broker) describeDamage(queue record.QueueID, check segmentCheck) raftnode.Damage {
 	d := raftnode.Damage{Detail: check.err.Error()}
-	if errors.Is(check.err, errNoCopy) {
+	// A node that is behind may only lack the command that has removed the records.
+	if errors.Is(check.err, errNoCopy) && b.node.Status().CaughtUp {
 		d.Remedy = raftnode.RemedyGiveUp
 	}
 	var names []string
@@ -354,6 +388,8 @@ func (b *Broker) describeDamage(queue record.QueueID, check segmentCheck) raftno
 func (b *Broker) copiesOf(id segment.ID, members []string, applied uint64) (copies []segment.Copy) {
 	for _, member := range members {
 		copies = append(copies, func(ctx context.Context, off int64, n int) ([]byte, error) {
+			ctx, cancel := context.WithTimeout(ctx, copyTimeout*time.Duration(1+n/readAheadBytes))
+			defer cancel()
 			req := fileRequest{Queue: id.Queue, Seg: id.Seg, Applied: applied, Off: off, Length: int64(n)}
 			return b.askFile(ctx, member, kindSegment, req)
 		})
@@ -371,22 +407,51 @@ func (b *Broker) reportBadCopies(ctx context.Context, id segment.ID, members []s
 	}
 }
 
+// repairAppend makes one attempt to repair an append. It takes no lock of the state.
+func (b *Broker) repairAppend(ctx context.Context, queue record.QueueID, ref record.Ref) error {
+	id := segment.ID{Queue: queue, Seg: ref.Seg}
+	file, _ := b.segments.View(queue).File(id.Seg)
+	members, _ := b.node.OtherMembers()
+	result, err := file.RepairAppend(ctx, int64(ref.Off), b.copiesOf(id, members, b.state.Applied()))
+	err = repairError(result, err)
+	if err == nil && result.Written > 0 {
+		b.logRepair(b.segmentPath(id), result.Written)
+	}
+	return err
+}
+
+// repairForReader reports whether an append that a reader could not read is intact now. So a client does
+// not notice the damage, unless the repair has to wait.
+func (b *Broker) repairForReader(ctx context.Context, queue record.QueueID, ref record.Ref) bool {
+	select {
+	case <-b.started:
+	default:
+		return false
+	}
+	return !b.damage.has(b.segmentPath(segment.ID{Queue: queue, Seg: ref.Seg})) && b.repairAppend(ctx, queue, ref) == nil
+}
+
 // repairForApply returns once an append that apply needs is readable. Apply holds the lock of the state
-// meanwhile. The node that proposed the command could read the append, so a good copy exists.
+// meanwhile. The node that proposed the command could read the append, so a good copy existed then. If the
+// other nodes have since removed the append, this node needs a snapshot.
 func (b *Broker) repairForApply(queue record.QueueID, h record.Header) error {
 	if b.opts.Cluster == nil {
 		return errNoCopy
 	}
-	id := segment.ID{Queue: queue, Seg: h.Ref.Seg}
-	file, _ := b.segments.View(queue).File(id.Seg)
 	<-b.started // nothing is committed before raft has started
 	for {
-		members, _ := b.node.OtherMembers()
-		err := repairError(file.RepairAppend(b.running, h, b.copiesOf(id, members, b.state.Applied())))
+		err := b.repairAppend(b.running, queue, h.Ref)
 		if err == nil || b.running.Err() != nil {
 			return err
 		}
-		b.setDamage(b.segmentPath(id), &raftnode.Damage{Detail: "applying the log has stopped: " + err.Error()})
+		if errors.Is(err, errNoCopy) {
+			if index, err := b.node.LeaderApplied(b.running); err == nil && index > b.state.Applied() {
+				b.needSnapshot()
+				return errReceiving
+			}
+		}
+		path := b.segmentPath(segment.ID{Queue: queue, Seg: h.Ref.Seg})
+		b.setDamage(path, &raftnode.Damage{Detail: "applying the log has stopped: " + err.Error()})
 		select {
 		case <-time.After(time.Second):
 		case <-b.running.Done():

@@ -22,6 +22,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/snapshot"
 	"queen/broker/state"
+	"queen/internal/durable"
 	"queen/internal/testutil/crashwal"
 	"queen/stages/record"
 )
@@ -142,6 +143,11 @@ func damages() map[string]func(c *testCluster, id int) {
 		"open segment": func(c *testCluster, id int) {
 			c.flipBit(id, segmentFile(7), []int64{inHeader, 2000, 3500}[id-1])
 		},
+		"cut file": func(c *testCluster, id int) {
+			text := c.readFile(id, segmentFile(id))
+			must(c.t, durable.WriteFile(c.disks[id], filepath.Dir(segmentFile(id)), filepath.Base(segmentFile(id)),
+				text[:len(text)/2]))
+		},
 		"missing file": func(c *testCluster, id int) {
 			if id == 1 {
 				must(c.t, c.disks[id].Remove(segmentFile(3)))
@@ -176,15 +182,12 @@ func TestDamageOnAllNodesIsRepaired(t *testing.T) {
 	}
 }
 
-func TestFailedReadStartsARepair(t *testing.T) {
+func TestReaderGetsRepairedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startFilledCluster(t, 0)
 		want := c.allSegments(1)
 		c.flipBit(2, segmentFile(1), inBody)
-		if err := c.readAll(2); !errors.Is(err, record.ErrCorrupt) {
-			t.Fatalf("the read has returned %v", err)
-		}
-		time.Sleep(time.Second)
+		c.flipBit(2, segmentFile(1), 3000)
 		must(t, c.readAll(2))
 		c.requireIntact(want)
 	})
@@ -334,30 +337,63 @@ func TestDamagedLogEntryDoesNotKeepAFollowerBehind(t *testing.T) {
 	})
 }
 
-// A follower has to copy a damaged record into a dead letter.
-func TestApplyWaitsForARepair(t *testing.T) {
+// deadLetter makes a dead letter of a record, after it has damaged the record on one node.
+func (c *testCluster) deadLetter(through, damaged int) {
+	c.t.Helper()
+	tenant, err := parseTenantID(record.DefaultTenant)
+	must(c.t, err)
+	pop := command.Pop{Tenant: tenant, Queue: "orders", Pop: consume.Pop{Group: "g", Batch: 1, Partitions: 1}}
+	c.propose(through, command.KindPop, pop.Append(nil))
+	c.pushRange(40, 1)
+	pop.Lease = consume.LeaseID{1}
+	claim := c.propose(through, command.KindPop, pop.Append(nil)).(*state.PopResult).Claims[0]
+	h, _, err := c.nodes[through].segments.View(1).First(claim.Partition.ID, 0, claim.From)
+	must(c.t, err)
+	c.waitSameAppends(41, 1, 2, 3)
+	c.isolate(damaged, true)
+	c.flipBit(damaged, segmentFile(int(h.Ref.Seg)), int64(h.Ref.Off)+inBody)
+	acks := []consume.Ack{{Offset: claim.From, Status: consume.DeadLetter}}
+	cursor := command.CursorAcks{Group: "g", Partition: claim.Partition.ID, Acks: acks}
+	c.propose(through, command.KindAck, command.Ack{Tenant: tenant, Cursors: []command.CursorAcks{cursor}}.Append(nil))
+}
+
+// A follower has to copy a damaged record into a dead letter. The other nodes may have deleted the record.
+func TestApplyNeverSkipsADamagedRecord(t *testing.T) {
+	for _, deleted := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startFilledCluster(t, 0)
+			leader := c.leader()
+			follower := leader%3 + 1
+			c.deadLetter(leader, follower)
+			if deleted {
+				tenant, _ := parseTenantID(record.DefaultTenant)
+				c.propose(leader, command.KindDelete, command.Delete{Tenant: tenant, Queue: "orders"}.Append(nil))
+				time.Sleep(time.Minute)
+			}
+			c.isolate(follower, false)
+			c.run(time.Minute)
+			c.requireSameState("after the dead letter", 1, 2, 3)
+			if s := c.nodes[follower].Status(); !s.CaughtUp || len(s.Damage) > 0 {
+				t.Errorf("the follower is not well: %+v", s)
+			}
+		})
+	}
+}
+
+func TestStateThatCannotBeCopiedIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startFilledCluster(t, 0)
+		c := startFilledCluster(t, 2*time.Second)
 		leader := c.leader()
-		tenant, err := parseTenantID(record.DefaultTenant)
+		names, err := c.disks[leader].List("/data/state")
 		must(t, err)
-		pop := command.Pop{Tenant: tenant, Queue: "orders", Pop: consume.Pop{Group: "g", Batch: 1, Partitions: 1}}
-		c.propose(leader, command.KindPop, pop.Append(nil))
-		c.pushRange(40, 1)
-		c.waitSameAppends(41, 1, 2, 3)
-		want := c.allSegments(1)
-		pop.Lease = consume.LeaseID{1}
-		claim := c.propose(leader, command.KindPop, pop.Append(nil)).(*state.PopResult).Claims[0]
-		h, _, err := c.nodes[leader].segments.View(1).First(claim.Partition.ID, 0, claim.From)
-		must(t, err)
-		c.flipBit(leader%3+1, segmentFile(int(h.Ref.Seg)), int64(h.Ref.Off)+inBody)
-		acks := []consume.Ack{{Offset: claim.From, Status: consume.DeadLetter}}
-		cursor := command.CursorAcks{Group: "g", Partition: claim.Partition.ID, Acks: acks}
-		ack := command.Ack{Tenant: tenant, Cursors: []command.CursorAcks{cursor}}
-		c.propose(leader, command.KindAck, ack.Append(nil))
-		c.requireSameState("after the dead letter", 1, 2, 3)
-		time.Sleep(time.Second)
-		c.requireIntact(want)
+		slices.Sort(names)
+		names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, "MANIFEST-") })
+		c.flipBit(leader, "/data/state/"+names[len(names)-1], 20)
+		time.Sleep(3 * repairRetryInterval)
+		c.requireDamage(leader, raftnode.RemedyNewDisk, "cannot copy the state")
+		if c.leader() == leader {
+			t.Error("the damaged node still leads")
+		}
 	})
 }
 

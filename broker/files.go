@@ -126,7 +126,7 @@ func (b *Broker) serveOffer(to string) ([]byte, error) {
 	if err := b.withdrawOffers(func(o *offer) bool { return filepath.Dir(o.Dir) == root }); err != nil {
 		return nil, err
 	}
-	m, err := snapshot.Take(b.snapshotSource(root, b.node.SnapshotMeta))
+	m, err := b.take(b.snapshotSource(root, b.node.SnapshotMeta))
 	if err != nil {
 		return nil, fmt.Errorf("take a snapshot: %w", err)
 	}

@@ -142,7 +142,7 @@ func (b *Broker) replaceSnapshot() error {
 	if b.snapshots.newest != nil {
 		source.Latest = b.snapshots.newest.Applied
 	}
-	m, err := snapshot.Take(source)
+	m, err := b.take(source)
 	if err != nil {
 		return fmt.Errorf("take a snapshot: %w", err)
 	}

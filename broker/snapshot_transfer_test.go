@@ -90,6 +90,7 @@ func TestSnapshotTransferDoesNotDelayShutdown(t *testing.T) {
 		t.Run(end, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, from, _ := startSlowTransfer(t)
+				defer time.Sleep(time.Second) // raft does not wait for a throttled read
 				defer c.stopAll()
 				id := from
 				if end == "receiver" {

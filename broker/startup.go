@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
@@ -57,6 +59,15 @@ func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 	return withSnapshotErrors(b.validateLog(), snapshotErrs)
 }
 
+// withRemedy adds the advice for a cluster member to an error of loadAndValidate.
+func (b *Broker) withRemedy(err error) error {
+	if !b.maySuspend() || errors.Is(err, syscall.ENOSPC) || errors.Is(err, fs.ErrPermission) {
+		return err
+	}
+	return fmt.Errorf("%w; if the other nodes are healthy, no backup is needed: replace this node's disk "+
+		"(docs/operate.md#replace-a-lost-disk)", err)
+}
+
 // load opens the segments and reads the state, without modifying either.
 func (b *Broker) load(clusterID [16]byte) error {
 	var generation [4]byte // invalidates segment references from before this startup
@@ -70,6 +81,7 @@ func (b *Broker) load(clusterID [16]byte) error {
 		SealBytes:  b.opts.SealBytes,
 		Generation: binary.BigEndian.Uint32(generation[:]),
 		Damaged:    b.suspectSegment,
+		Repair:     b.repairForReader,
 		IndexRebuilt: func(why error) {
 			b.opts.Log.Warn().AnErr("why", why).Msg("damaged file repaired: rebuilt the index of a segment")
 		},

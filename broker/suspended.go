@@ -25,14 +25,14 @@ import (
 //   - The leader has truncated entries that the node needs. The node then downloads a snapshot. The
 //     download deletes the segments that the cluster has expired, so the node first writes the file
 //     RECEIVING, which suspends every start until a snapshot is installed.
-//   - Startup has found a damaged segment that it cannot do without. The node repairs the segment. If the
-//     file is too short, or no peer has a copy, the node downloads a snapshot instead.
+//   - Startup has found a damaged segment that it cannot do without. The node repairs the segment. If no
+//     peer has a copy, the node downloads a snapshot instead.
 
 const (
 	minSuspendedRetry = 250 * time.Millisecond
 	maxSuspendedRetry = 5 * time.Second
-	// minSuspension is how long a node waits before it replaces data that no other node has either. The
-	// snapshot may have the same damage, and the node would otherwise restart all the time.
+	// minSuspension delays the download for damage that was known before the start. The damage may have come
+	// with the last snapshot, and the node would otherwise restart all the time.
 	minSuspension = time.Minute
 )
 
@@ -67,14 +67,19 @@ func (b *Broker) maySuspend() bool {
 // loadSuspended loads the state without the segments. It returns cause if a suspension cannot help.
 func (b *Broker) loadSuspended(clusterID [16]byte, cause error) error {
 	s := &suspension{cause: cause}
-	corrupt, isCorrupt := errors.AsType[*segment.CorruptError](cause)
+	file := ""
+	if corrupt, ok := errors.AsType[*segment.CorruptError](cause); ok {
+		file = corrupt.File
+	} else if short, ok := errors.AsType[*segment.ShortError](cause); ok {
+		file = short.File
+	}
 	switch {
 	case !b.maySuspend():
 		return cause
-	case isCorrupt:
-		id, _ := b.segments.IDOf(corrupt.File)
+	case file != "":
+		id, _ := b.segments.IDOf(file)
 		s.damaged = &id
-	case errors.Is(cause, errReceiving), errors.Is(cause, segment.ErrShort):
+	case errors.Is(cause, errReceiving):
 		s.mustReceive.Store(true)
 	default:
 		return cause
@@ -129,7 +134,7 @@ func (b *Broker) clearReceivingMark() error {
 	return errors.Join(err, durable.SyncDir(b.disk, b.opts.Dir))
 }
 
-// needSnapshot is called when the leader has truncated entries that this node needs.
+// needSnapshot is called when the leader has removed entries or records that this node needs.
 func (b *Broker) needSnapshot() {
 	if b.suspension != nil {
 		b.suspension.mustReceive.Store(true)
@@ -140,7 +145,7 @@ func (b *Broker) needSnapshot() {
 			b.fatal(fmt.Errorf("prepare to download a snapshot: %w", err))
 		} else if b.failure.Load() == nil {
 			b.opts.Log.Warn().Uint64("applied", b.state.Applied()).
-				Msg("the leader's log no longer has what this node needs, restarting the broker to download a snapshot")
+				Msg("the leader no longer has what this node needs, restarting the broker to download a snapshot")
 			b.opts.Restart()
 		}
 	})
@@ -151,19 +156,20 @@ func (b *Broker) suspendedLoop(ctx context.Context, clusterID [16]byte) {
 	s := b.suspension
 	b.opts.Log.Warn().AnErr("why", s.cause).Msg("this node only votes until its data is complete")
 	d := &snapshot.Download{FS: b.disk, Root: b.snapshotsPath(), Segments: b.segments}
-	start := b.opts.Now()
+	downloadAt := b.opts.Now()
+	if s.damaged != nil && b.damage.has(b.segmentPath(*s.damaged)) {
+		downloadAt = downloadAt.Add(minSuspension)
+	}
 	for delay := minSuspendedRetry; ; delay = min(2*delay, maxSuspendedRetry) {
-		var err error
-		if s.mustReceive.Load() {
+		err := errNoCopy
+		if s.damaged != nil { // a repair needs no leader, so it comes first
+			// If the repair finds nothing to do, a restart would fail again.
+			if check := b.checkSegment(ctx, *s.damaged); check.err != nil || check.written > 0 {
+				err = check.err
+			}
+		}
+		if (err != nil && s.mustReceive.Load()) || (errors.Is(err, errNoCopy) && !b.opts.Now().Before(downloadAt)) {
 			err = b.download(ctx, d, clusterID)
-		} else {
-			check := b.checkSegment(ctx, *s.damaged)
-			if err = check.err; err == nil && check.written == 0 { // a restart would fail again
-				err = errNoCopy
-			}
-			if errors.Is(err, errNoCopy) && b.opts.Now().Sub(start) >= minSuspension {
-				s.mustReceive.Store(true)
-			}
 		}
 		switch last := s.lastErr.Swap(&err); {
 		case ctx.Err() != nil:

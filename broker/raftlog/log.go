@@ -175,6 +175,11 @@ func (l *Log) GetLog(index uint64, dst *raft.Log) error {
 		*dst = *e
 		return nil
 	}
+	return l.ReadStored(index, dst)
+}
+
+// ReadStored is like GetLog, but ignores the cache.
+func (l *Log) ReadStored(index uint64, dst *raft.Log) error {
 	e, err := catchPanic(func() (e raft.Log, err error) { err = l.store.GetLog(index, &e); return e, err })
 	if errors.Is(err, raft.ErrLogNotFound) {
 		if base := l.base.Load(); base != nil && index == base.Index && index > 0 { // raft only needs the term

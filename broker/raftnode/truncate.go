@@ -113,7 +113,7 @@ func (n *Node) VerifyLog(ctx context.Context) {
 	first, _ := n.raftLog.FirstIndex() // 0 if the log is closed
 	applied := n.fsm.state.Applied()
 	for index := first; 0 < index && index <= applied && ctx.Err() == nil; index++ {
-		_ = n.raftLog.GetLog(index, &raft.Log{}) // the log remembers a failure
+		_ = n.raftLog.ReadStored(index, &raft.Log{}) // the log remembers a failure
 	}
 }
 

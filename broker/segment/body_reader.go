@@ -89,7 +89,15 @@ func (s *Store) Bodies(
 		r.mapSegments(ctx, appends)
 	}
 	defer r.closeAll()
-	return s.reportDamage(s.wrapIfErased(list, r.read(ctx, appends)))
+	for repaired := -1; ; repaired = r.next {
+		err := s.reportDamage(s.wrapIfErased(list, r.read(ctx, appends)))
+		if !errors.Is(err, record.ErrCorrupt) || s.opts.Repair == nil || r.visiting || r.next == repaired {
+			return err
+		}
+		if a := appends[r.next]; !s.opts.Repair(ctx, list.Queue, record.Ref{Seg: a.Seg, Off: a.Off, Len: a.Len}) {
+			return err
+		}
+	}
 }
 
 // bodyReader holds the state of one call to Bodies.
@@ -97,6 +105,8 @@ type bodyReader struct {
 	store      *Store
 	list       *record.Listing
 	visit      func(i int, b record.Body) error
+	next       int  // index of the first append that is not visited completely
+	visiting   bool // visit was called for that append
 	body       frameBody
 	buf        []byte
 	firstSeg   uint32          // number of the segment in files[0]
@@ -152,7 +162,7 @@ func (r *bodyReader) closeAll() {
 	}
 }
 
-// read reads all appends. Accessing a mapped page that is unreadable or was truncated causes a
+// read reads the remaining appends. Accessing a mapped page that is unreadable or was truncated causes a
 // memory fault, which is converted to an error that names the file.
 func (r *bodyReader) read(ctx context.Context, appends []record.Append) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(r.mapped))
@@ -161,7 +171,7 @@ func (r *bodyReader) read(ctx context.Context, appends []record.Append) (err err
 			err = r.faultToError(p)
 		}
 	}()
-	for first := 0; first < len(appends); {
+	for first := r.next; first < len(appends); {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -242,16 +252,21 @@ func (r *bodyReader) visitFrame(i int, a record.Append, frame []byte, path strin
 	if err := b.load(frame, r.list, a); err != nil {
 		return corruptionError(path, int64(a.Off), err)
 	}
-	if err := r.visit(i, b); err != nil || b.countVerified {
+	r.visiting = true
+	if err := r.visit(i, b); err != nil {
 		return err
 	}
-	n, err := countMessages(b.block)
-	if err == nil && n != int(b.header.Count) {
-		err = fmt.Errorf("body has %d records, header declares %d", n, b.header.Count)
+	if !b.countVerified {
+		n, err := countMessages(b.block)
+		if err == nil && n != int(b.header.Count) {
+			err = fmt.Errorf("body has %d records, header declares %d", n, b.header.Count)
+		}
+		if err != nil {
+			return corruptionError(path, int64(a.Off), err)
+		}
 	}
-	if err != nil {
-		return corruptionError(path, int64(a.Off), err)
-	}
+	r.visiting = false
+	r.next = i + 1
 	return nil
 }
 

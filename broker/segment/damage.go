@@ -72,17 +72,23 @@ func (v View) File(seg uint32) (f File, ok bool) {
 	return f, f.Length > 0
 }
 
-// UnattachedFile describes a segment of a queue that is not attached, and whose log ends at tail.
-func (s *Store) UnattachedFile(id ID, tail Tail) File {
-	f := File{FS: s.opts.FS, Queue: id.Queue, Seg: id.Seg, Length: tail.Len}
+// UnattachedFile describes a segment of a queue that is not attached, and whose log ends at tail. ok is
+// false if the segment's length is unknown.
+func (s *Store) UnattachedFile(id ID, tail Tail) (f File, ok bool) {
+	f = File{FS: s.opts.FS, Queue: id.Queue, Seg: id.Seg, Length: tail.Len}
 	f.Path, f.Index = s.Paths(id)
-	if info, err := f.FS.Stat(f.Path); err == nil && id.Seg < tail.Seg {
-		f.Length = info.Size()
+	if id.Seg >= tail.Seg {
+		if !tail.Sealed {
+			f.Index = ""
+		}
+		return f, id.Seg == tail.Seg
 	}
-	if id.Seg == tail.Seg && !tail.Sealed {
-		f.Index = ""
+	sealed, err := decodeIndex(readIfPossible(f.FS, f.Index), id.Queue, id.Seg)
+	if err != nil {
+		return f, false
 	}
-	return f
+	f.Length = sealed.size
+	return f, true
 }
 
 // reportDamage calls Options.Damaged if err names a damaged file. It returns err.

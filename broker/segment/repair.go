@@ -59,10 +59,10 @@ func (f File) Repair(ctx context.Context, keeps func(record.Header) bool, copies
 	return r.result, errors.Join(err, r.close())
 }
 
-// RepairAppend is like Repair, for one append that still exists.
-func (f File) RepairAppend(ctx context.Context, h record.Header, copies []Copy) (RepairResult, error) {
+// RepairAppend is like Repair, for the append at off, which still exists.
+func (f File) RepairAppend(ctx context.Context, off int64, copies []Copy) (RepairResult, error) {
 	r := newRepairer(ctx, f, func(record.Header) bool { return true }, copies)
-	_, err := r.repairFrame(int64(h.Ref.Off))
+	_, err := r.repairFrame(off)
 	return r.result, errors.Join(err, r.close())
 }
 
@@ -304,6 +304,9 @@ func (r *repairer) flush() (err error) {
 		return nil
 	}
 	if r.writer == nil {
+		if err := r.FS.MkdirAll(r.FS.PathDir(r.Path), 0o755); err != nil {
+			return err
+		}
 		if r.writer, err = r.FS.OpenReadWrite(r.Path, writeCategory); err != nil {
 			return err
 		}
@@ -322,6 +325,9 @@ func (r *repairer) close() error {
 	}
 	if r.writer != nil {
 		err = errors.Join(err, r.writer.Sync(), r.writer.Close())
+	}
+	if r.writer != nil && r.reader == nil { // the file is new
+		err = errors.Join(err, durable.SyncDir(r.FS, r.FS.PathDir(r.Path)))
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,6 +25,8 @@ type Options struct {
 	Generation uint32 // part of every record.Ref; must change with each startup, restore and rewrite
 	// Damaged, if set, is called when a read fails because a segment is damaged. It must not block.
 	Damaged func(ID)
+	// Repair, if set, is called when Bodies meets a damaged append. If it returns true, Bodies continues.
+	Repair func(ctx context.Context, queue record.QueueID, ref record.Ref) bool
 	// IndexRebuilt, if set, is called when a read has replaced a damaged index.
 	IndexRebuilt func(why error)
 }

@@ -33,6 +33,9 @@ type Source struct {
 var ErrNoLinks = errors.New("snapshots and raft log truncation are disabled because the file system does not " +
 	"support hard links: move the data directory to one that does")
 
+// ErrState means that the files of the state could not be copied or read.
+var ErrState = errors.New("cannot copy the state")
+
 // Take takes a snapshot of everything that is applied at the time of the call, or a little later.
 // It returns the manifest once the snapshot is durable, or nil if nothing was applied since
 // Source.Latest. Take copies no records, and may run concurrently with everything else. After an
@@ -51,11 +54,14 @@ func (s Source) take() (*Manifest, error) {
 	}
 	dir := s.FS.PathJoin(s.Root, pendingName)
 	if err := s.State.Checkpoint(s.FS.PathJoin(dir, stateName)); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", ErrState, err)
 	}
 	pos, err := state.ReadPosition(s.FS, s.FS.PathJoin(dir, stateName))
-	if err != nil || pos.Applied == s.Latest {
-		return nil, err
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrState, err)
+	}
+	if pos.Applied == s.Latest {
+		return nil, nil
 	}
 	meta, err := s.Meta(pos.Applied)
 	if err != nil {

@@ -204,7 +204,8 @@ func (r *Reader) SegmentFile(id segment.ID) (_ segment.File, ok bool) {
 	if q == nil || !r.s.opts.WithoutSegments {
 		return r.Segments(id.Queue).File(id.Seg)
 	}
-	return r.s.segments.UnattachedFile(id, q.tail), id.Seg <= q.tail.Seg && !q.dropped.Has(id.Seg)
+	file, ok := r.s.segments.UnattachedFile(id, q.tail)
+	return file, ok && !q.dropped.Has(id.Seg)
 }
 
 // QueueIDs returns the IDs of all queues of all tenants, in creation order.
