@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/broker/command"
 	"queen/broker/raftnode"
 	"queen/broker/retention"
 	"queen/broker/segment"
@@ -177,6 +178,7 @@ func (b *Broker) suspectSegment(id segment.ID) { b.damage.suspect(b.segmentPath(
 func (b *Broker) repairLoop(ctx context.Context) {
 	tick := time.NewTicker(repairRetryInterval)
 	defer tick.Stop()
+	prepared := map[string]bool{}
 	for {
 		retry := false
 		select {
@@ -189,10 +191,26 @@ func (b *Broker) repairLoop(ctx context.Context) {
 		for _, path := range b.damage.takeDue(retry) {
 			b.checkFile(ctx, path)
 		}
+		prepared = b.prepareForRestart(ctx, prepared)
 		if b.damage.any() {
 			b.node.HandOverToIntactVoter(ctx)
 		}
 	}
+}
+
+// prepareForRestart makes sure that no node needs a segment without a good copy in order to start
+// (state/give_up.go). It skips the files in done, and returns the files that are done now.
+func (b *Broker) prepareForRestart(ctx context.Context, done map[string]bool) map[string]bool {
+	now := map[string]bool{}
+	for _, d := range b.damage.list() {
+		id, _ := b.segments.IDOf(d.File)
+		now[d.File] = done[d.File]
+		if d.Remedy == raftnode.RemedyGiveUp && !done[d.File] {
+			_, err := b.Propose(ctx, command.KindGiveUp, command.GiveUp{Queue: id.Queue}.Append(nil))
+			now[d.File] = err == nil
+		}
+	}
+	return now
 }
 
 // scrubLoop reads each file once per Options.ScrubInterval. A file's turn follows from its name and the
@@ -311,7 +329,22 @@ func (b *Broker) checkSegment(ctx context.Context, id segment.ID) segmentCheck {
 		b.setDamage(b.segmentPath(id), nil)
 		return segmentCheck{}
 	}
+	if file.Index != "" && b.suspension == nil && b.isLongerElsewhere(ctx, file) {
+		b.opts.Log.Error().Str("file", b.segmentPath(id)).Msg("damaged file found: the segment has lost its end")
+		b.needSnapshot()
+	}
 	return b.repairSegment(ctx, file, removed.Keeps)
+}
+
+// isLongerElsewhere reports whether a member's copy of a sealed segment goes on after this node's. A node
+// cannot tell by itself if it has lost both the end of the segment and the index.
+func (b *Broker) isLongerElsewhere(ctx context.Context, file segment.File) bool {
+	members, _ := b.node.OtherMembers()
+	copies := b.copiesOf(segment.ID{Queue: file.Queue, Seg: file.Seg}, members, 0)
+	return slices.ContainsFunc(copies, func(read segment.Copy) bool {
+		rest, _ := read(ctx, file.Length, 1) // the next scrub asks again
+		return len(rest) > 0
+	})
 }
 
 // repairSegment verifies and repairs a segment, which may be a link in a snapshot, and records the outcome.

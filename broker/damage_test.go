@@ -25,6 +25,7 @@ import (
 	"queen/internal/durable"
 	"queen/internal/testutil/crashwal"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const (
@@ -147,6 +148,14 @@ func damages() map[string]func(c *testCluster, id int) {
 			text := c.readFile(id, segmentFile(id))
 			must(c.t, durable.WriteFile(c.disks[id], filepath.Dir(segmentFile(id)), filepath.Base(segmentFile(id)),
 				text[:len(text)/2]))
+		},
+		"cut between frames, without index": func(c *testCluster, id int) {
+			if id == 1 && c.nodes[id] == nil {
+				text := c.readFile(id, segmentFile(2))
+				text = text[:bytes.LastIndex(text, []byte("QFR1"))-4]
+				must(c.t, durable.WriteFile(c.disks[id], filepath.Dir(segmentFile(2)), "00000002.seg", text))
+				must(c.t, c.disks[id].Remove(index(2)))
+			}
 		},
 		"missing file": func(c *testCluster, id int) {
 			if id == 1 {
@@ -419,5 +428,31 @@ func TestBackupNoticesACutOrMissingSegment(t *testing.T) {
 	must(t, os.Remove(path))
 	if _, _, err := b.Backup(); !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("the backup of a missing segment has begun with %v", err)
+	}
+}
+
+func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
+	for _, at := range []int64{inHeader, inBody} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startFilledCluster(t, 0)
+			for id := 1; id <= 3; id++ {
+				c.flipBit(id, segmentFile(7), at)
+			}
+			_ = c.readAll(1)
+			time.Sleep(10 * time.Second)
+			c.stopAll()
+			for id := 1; id <= 3; id++ {
+				c.start(id, false)
+			}
+			c.waitReady(1, 2, 3)
+			resp, err := c.nodes[2].GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "orders"})
+			if err != nil || resp.Records != 4 {
+				t.Fatalf("gave up %+v, %v", resp, err)
+			}
+			time.Sleep(3 * repairRetryInterval)
+			must(t, c.readAll(3))
+			c.requireIntact(c.allSegments(1))
+			c.requireSameState("after the give-up", 1, 2, 3)
+		})
 	}
 }

@@ -41,7 +41,8 @@ type fileRequest struct {
 	Path     string         `json:",omitzero"` // as in the offer's manifest
 	Queue    record.QueueID `json:",omitzero"`
 	Seg      uint32         `json:",omitzero"`
-	// Applied is an index at which the caller had the requested bytes of a segment.
+	// Applied is an index at which the caller had the requested bytes of a segment. With 0, the caller asks
+	// whether there are such bytes.
 	Applied uint64 `json:",omitzero"`
 	Off     int64  `json:",omitzero"`
 	Length  int64  `json:",omitzero"`
@@ -223,6 +224,8 @@ func (b *Broker) serveSegment(req fileRequest) ([]byte, error) {
 	if b.suspension == nil { // an append may be writing after the end
 		file, _ := b.segments.View(req.Queue).File(req.Seg)
 		end = file.Length
+	} else if req.Applied == 0 {
+		return nil, errors.New("the node does not know where its segments end")
 	}
 	part, err := b.readPart(path, req, end)
 	if err == nil && int64(len(part)) < req.Length && applied < req.Applied {

@@ -57,8 +57,8 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 }
 
 func isGiveUp(result any) bool {
-	r, ok := result.(state.GiveUpResult)
-	return ok && r.Records > 0
+	_, ok := result.(state.GiveUpResult)
+	return ok
 }
 
 // flushLoop makes the applied state durable outside of the raft log, every 5 s and after every

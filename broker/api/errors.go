@@ -11,6 +11,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/jsontext"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -165,6 +166,8 @@ func asError(err error) *Error {
 		return newError(codeTooLarge, err.Error())
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return newError(codeTimeout, "")
+	case errors.Is(err, record.ErrCorrupt):
+		return newError(codeInternal, "stored data is damaged on this node: try another node, and see `queen status`")
 	}
 	return newError(codeInternal, "")
 }

@@ -185,7 +185,7 @@ func TestFetchFailsOnCorruptSegment(t *testing.T) {
 			return false
 		}()
 		if aborted != c.aborted ||
-			(!aborted && (w.Code != http.StatusInternalServerError || w.Body.String() != `{"error":"internal error"}`)) {
+			(!aborted && (w.Code != http.StatusInternalServerError || !strings.Contains(w.Body.String(), "damaged"))) {
 			t.Errorf("payloads of %d bytes: aborted %v, %d %.100s", c.size, aborted, w.Code, w.Body)
 		}
 	}

@@ -38,10 +38,10 @@ func AppendGivenUp(dst []byte, list retention.GivenUp) []byte {
 	return dst
 }
 
-// ReadGivenUp decodes a list of 1 to retention.MaxGivenUp appends, and checks their order.
+// ReadGivenUp decodes a list of up to retention.MaxGivenUp appends, and checks their order.
 func ReadGivenUp(r *wire.Reader) (list retention.GivenUp) {
 	n := r.Count(4)
-	if n < 1 || n > retention.MaxGivenUp {
+	if n > retention.MaxGivenUp {
 		r.Failf("invalid number of given-up appends: %d", n)
 		return nil
 	}

@@ -355,6 +355,9 @@ func (r *queueRecovery) buildIndex(seg uint32, entries []byte) []byte {
 // rebuildIndex rewrites the index of a sealed segment. It scans the segment a second time, because
 // keeping all indexes from Attach's scan would take too much memory.
 func (r *queueRecovery) rebuildIndex(missing missingIndex) error {
+	if damaged := r.store.opts.Damaged; damaged != nil { // the segment may have lost its end too
+		damaged(ID{Queue: r.log.id, Seg: missing.seg})
+	}
 	entries, err := r.scan(missing.seg, missing.end)
 	if err != nil {
 		return err

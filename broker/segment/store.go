@@ -23,7 +23,7 @@ type Options struct {
 	// Only tests set it, to the same value on all nodes.
 	SealBytes  int64
 	Generation uint32 // part of every record.Ref; must change with each startup, restore and rewrite
-	// Damaged, if set, is called when a read fails because a segment is damaged. It must not block.
+	// Damaged, if set, is called when a segment is damaged, or may be. It must not block.
 	Damaged func(ID)
 	// Repair, if set, is called when Bodies meets a damaged append. If it returns true, Bodies continues.
 	Repair func(ctx context.Context, queue record.QueueID, ref record.Ref) bool

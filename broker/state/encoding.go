@@ -322,6 +322,9 @@ func decodeRemoved(value []byte) (removed retention.Removed, err error) {
 	}
 	if r.Len() > 0 {
 		removed.GivenUp = command.ReadGivenUp(r)
+		if len(removed.GivenUp) == 0 {
+			r.Failf("empty list of given-up appends")
+		}
 	}
 	return removed, r.End()
 }

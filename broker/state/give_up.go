@@ -23,6 +23,10 @@ import (
 // the sink lease away until all such requests have ended, and the window cannot be listed meanwhile
 // (Reader.AwaitsLateRequests). The next owner then either finds the earlier attempt's manifest,
 // which has the records, or overwrites the window's objects.
+//
+// Startup reads a queue's newest appends, for their transaction IDs and for the index of the open segment.
+// A give-up ends that need. So a node that finds such damage at once proposes a give-up of no appends,
+// and can then restart before the operator has decided.
 
 // giveUpHolder is the holder of a sink lease that a give-up has taken away.
 const giveUpHolder = "give-up"
@@ -43,9 +47,6 @@ func (c giveUpEffect) apply(tx *transaction) (any, error) {
 	added := slices.DeleteFunc(slices.Clone(c.Appends), func(a retention.Append) bool {
 		return !q.removed.IsLive(a.TS) || q.removed.GivenUp.Count(a.Partition, a.Base, a.End) > 0
 	})
-	if len(added) == 0 {
-		return GiveUpResult{}, nil
-	}
 	if err := q.checkGiveUp(len(added)); err != nil {
 		return refusalAsResult(err)
 	}

@@ -38,7 +38,7 @@ func missedProblems(queue string, groups []*consume.Group, now record.Micros) []
 		return nil
 	}
 	p := newProblem(CauseMissedMessages,
-		"Retention has removed messages of queue %q before group %q had completed them: %d in all, last at %s.",
+		"Messages of queue %q were removed or given up before group %q had completed them: %d in all, last at %s.",
 		queue, worst.Name, worst.Missed().Messages, worst.Missed().Last.ISO())
 	if affected > 1 {
 		p.Detail += fmt.Sprintf(" %d groups of the queue have missed messages within the last hour.", affected)

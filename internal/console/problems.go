@@ -157,8 +157,8 @@ var causes = append([]causeSpec{
 			"empty nothing, and run `queen lake resume` first.",
 		"#paused-queue"},
 	{CauseRecordsLost, SeverityError, "Records lost", "Records were removed before they were mirrored",
-		"The manifests list the records under `lost`. Unless the queue was deleted, retention removed them: " +
-			"make the retention longer than the longest outage of the sink. An operator then clears this " +
+		"The manifests list the records under `lost`. Unless they were deleted or given up, retention removed " +
+			"them: make the retention longer than the longest outage of the sink. An operator then clears this " +
 			"problem with `%s`.", "#records-missing-from-the-lake"},
 	{CauseDataDamaged, SeverityWarning, "Damaged file", "A node is repairing a damaged file",
 		"The node fetches a good copy from another node. Start the nodes that are down, and replace no disk until " +
