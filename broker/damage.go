@@ -461,7 +461,8 @@ func (b *Broker) repairForReader(ctx context.Context, queue record.QueueID, ref 
 	default:
 		return false
 	}
-	return !b.damage.has(b.segmentPath(segment.ID{Queue: queue, Seg: ref.Seg})) && b.repairAppend(ctx, queue, ref) == nil
+	known := b.damage.has(b.segmentPath(segment.ID{Queue: queue, Seg: ref.Seg})) // repairLoop is trying already
+	return !known && b.repairAppend(ctx, queue, ref) == nil
 }
 
 // repairForApply returns once an append that apply needs is readable. Apply holds the lock of the state
