@@ -238,23 +238,11 @@ func (c *cluster) waitMirrored(
 		}
 		var k int64
 		harness.Eventually(t, limit, func() (bool, string) {
-			body := fmt.Sprintf(`[{"op":"get","ns":"queen-s3","key":"s3:default:%s:committed"}]`, q)
-			status, text, err := post(c.clients.slow, c.nodes[0].url+"/api/v1/kv", []byte(body))
-			if err != nil || status != http.StatusOK {
-				return false, fmt.Sprintf("%d %s %v", status, text, err)
+			pointers, err := c.commitPointers(c.nodes[0], q)
+			if err != nil {
+				return false, err.Error()
 			}
-			var response struct {
-				Results []struct {
-					Value struct {
-						K    int64
-						TEnd string
-					}
-				}
-			}
-			if err := json.Unmarshal(text, &response); err != nil || len(response.Results) != 1 {
-				return false, fmt.Sprintf("%v: %s", err, text)
-			}
-			p := response.Results[0].Value
+			p := pointers[0]
 			k = p.K
 			return p.TEnd > last, fmt.Sprintf("the last record of %s is of %s, its lake ends at %s\n%s",
 				q, last, p.TEnd, c.describeSinks())
@@ -262,6 +250,34 @@ func (c *cluster) waitMirrored(
 		windows += k
 	}
 	return windows
+}
+
+// commitPointer says that the lake has the windows up to K, which ends at TEnd.
+type commitPointer struct {
+	K    int64
+	TEnd string
+}
+
+// commitPointers reads the commit pointers of some queues, in one request.
+func (c *cluster) commitPointers(n *node, queues ...string) (pointers []commitPointer, err error) {
+	var ops []string
+	for _, queue := range queues {
+		ops = append(ops, fmt.Sprintf(`{"op":"get","ns":"queen-s3","key":"s3:default:%s:committed"}`, queue))
+	}
+	status, text, err := post(c.clients.slow, n.url+"/api/v1/kv", []byte("["+strings.Join(ops, ",")+"]"))
+	if err != nil {
+		return nil, err
+	}
+	var response struct {
+		Results []struct{ Value commitPointer }
+	}
+	if status != http.StatusOK || json.Unmarshal(text, &response) != nil || len(response.Results) != len(queues) {
+		return nil, fmt.Errorf("read commit pointers: %d %s", status, text)
+	}
+	for _, result := range response.Results {
+		pointers = append(pointers, result.Value)
+	}
+	return pointers, nil
 }
 
 // auditTables waits until each Iceberg table has all committed windows, and checks that every

@@ -25,12 +25,13 @@ const (
 	// send. The default is a random seed.
 	seedVar = "CHAOS_SEED"
 	keepVar = "CHAOS_KEEP" // a directory for the output of every process
+	onlyVar = "CHAOS_ONLY" // a regular expression that selects the faults of nodes by name; default all
 )
 
 const (
 	defaultDuration   = 5 * time.Minute
-	maxExtension      = 5 * time.Minute // extra time for a slow machine to inject each kind of fault
-	setupAndAuditTime = 8 * time.Minute // extra time to start, finish mirroring and audit
+	maxExtension      = 15 * time.Minute // extra time to inject each kind of fault
+	setupAndAuditTime = 8 * time.Minute  // extra time to start, finish mirroring and audit
 	drainLimit        = 2 * time.Minute
 	// noLeaderLimit is the longest time that the cluster may have no leader. No single fault takes
 	// that long to recover from, so a longer time means that the cluster hangs.
@@ -46,6 +47,9 @@ func TestChaos(t *testing.T) {
 		if duration, err = time.ParseDuration(text); err != nil {
 			t.Fatalf("%s: %v", durationVar, err)
 		}
+	}
+	if len(nodeFaults()) == 0 {
+		t.Fatalf("%s matches no fault", onlyVar)
 	}
 	if os.Getenv(workVar) == "" {
 		if missing := missingTools(); len(missing) > 0 {

@@ -10,6 +10,8 @@
 //	kafka_test.go      an idempotent Kafka producer and a consumer group (see test/groupaudit)
 //	kv_test.go         KV clients and the linearizability model
 //	faults_test.go     node, network and disk faults
+//	sick_test.go       faults that stay on one node until the other two have worked around them
+//	goal_test.go       what must hold meanwhile: pushes, the status and the lake
 //	schedule_test.go   the seeded order of faults
 //	monitor_test.go    tracks the leader and the queue owners
 //	audit_test.go      the final checks

@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"regexp"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -18,8 +21,16 @@ type fault struct {
 }
 
 // nodeFaults returns the faults of nodes, their disks and their network. They are injected one at a
-// time, because writes need two of three nodes.
+// time, because writes need two of three nodes. CHAOS_ONLY selects some of them.
 func nodeFaults() []fault {
+	only := regexp.MustCompile(os.Getenv(onlyVar))
+	return slices.DeleteFunc(append(briefFaults(), sickNodeFaults()...), func(f fault) bool {
+		return !only.MatchString(f.kind)
+	})
+}
+
+// briefFaults returns the faults that end after some seconds, whatever the cluster does.
+func briefFaults() []fault {
 	return []fault{
 		{"kill -9 of the leader", killNode(func(c *cluster, _ *rand.Rand) (*node, error) { return c.leader() })},
 		{"kill -9 of a follower", killNode((*cluster).follower)},

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -23,7 +24,7 @@ func nodeAddr(i int) string { return fmt.Sprintf("10.77.%d.1", i) }
 // To partition two nodes, the router silently drops the packets from one node to the other. Traffic
 // with clients and the store is not affected.
 type network struct {
-	blocked map[[2]int]bool // from, to
+	rules []string // the routing rules that drop packets
 }
 
 func newNetwork(t testing.TB, nodes int) *network {
@@ -45,7 +46,7 @@ func newNetwork(t testing.TB, nodes int) *network {
 	if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	return &network{blocked: map[[2]int]bool{}}
+	return &network{}
 }
 
 func ip(line string) error {
@@ -56,31 +57,27 @@ func ip(line string) error {
 }
 
 // block drops packets from node from to node to.
-func (n *network) block(from, to int) error { return n.rule("add", from, to) }
+func (n *network) block(from, to int) error { return n.drop(from, to, "") }
 
-// unblock removes a block.
-func (n *network) unblock(from, to int) error { return n.rule("del", from, to) }
+// blockRaftPort drops only the packets of the connections that node from opens to node to.
+func (n *network) blockRaftPort(from, to int) error {
+	return n.drop(from, to, fmt.Sprint("ipproto tcp dport ", raftPort))
+}
 
-func (n *network) rule(verb string, from, to int) error {
-	if n.blocked[[2]int{from, to}] == (verb == "add") {
-		return nil
-	}
-	if err := ip(fmt.Sprintf("rule %s priority %d from %s to %s blackhole",
-		verb, 100+10*from+to, nodeAddr(from), nodeAddr(to))); err != nil {
+func (n *network) drop(from, to int, selector string) error {
+	rule := fmt.Sprintf("priority 100 from %s to %s %s blackhole", nodeAddr(from), nodeAddr(to), selector)
+	if err := ip("rule add " + rule); err != nil {
 		return err
 	}
-	n.blocked[[2]int{from, to}] = verb == "add"
+	n.rules = append(n.rules, rule)
 	return nil
 }
 
 // heal removes all blocks.
-func (n *network) heal() error {
-	for pair, cut := range n.blocked {
-		if cut {
-			if err := n.unblock(pair[0], pair[1]); err != nil {
-				return err
-			}
-		}
+func (n *network) heal() (err error) {
+	for _, rule := range n.rules {
+		err = errors.Join(err, ip("rule del "+rule))
 	}
-	return nil
+	n.rules = nil
+	return err
 }

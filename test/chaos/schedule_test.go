@@ -56,7 +56,7 @@ func (c *cluster) runNodeFaults(ctx context.Context, r *rand.Rand) {
 		f := all[next()]
 		start := time.Now()
 		err := f.inject(ctx, c, r)
-		if err == nil && ctx.Err() == nil {
+		if err != nil || ctx.Err() == nil { // a failure must not prolong the run
 			c.count(f.kind)
 		}
 		if err != nil {

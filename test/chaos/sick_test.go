@@ -1,0 +1,199 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"time"
+
+	"queen/test/harness"
+)
+
+// sickNodeFaults returns the faults that stay on one node until the other two have proven that they
+// can work around it (goal_test.go). Each fault is injected on the leader, and on a follower.
+func sickNodeFaults() []fault {
+	leader := func(c *cluster, _ *rand.Rand) (*node, error) { return c.leader() }
+	all := []fault{
+		{kind: "slow disk, on the leader", inject: withDefaultLease(leaveInPlace(leader, slowDownDisk))},
+		{kind: "slow disk, on a follower", inject: leaveInPlace((*cluster).follower, slowDownDisk)},
+	}
+	for _, f := range []struct {
+		kind   string
+		inject func(*sickNode, *rand.Rand) error
+	}{
+		{"hung disk", hangDisk},
+		{"no connections in", refuseConnections(true)},
+		{"no connections out", refuseConnections(false)},
+		{"replaced disk", replaceDisk},
+		{"flipped bit in a segment", damageSegment},
+		{"flipped bit in the state", damageState},
+	} {
+		all = append(all,
+			fault{kind: f.kind + ", on the leader", inject: leaveInPlace(leader, f.inject)},
+			fault{kind: f.kind + ", on a follower", inject: leaveInPlace((*cluster).follower, f.inject)})
+	}
+	return all
+}
+
+type injector = func(context.Context, *cluster, *rand.Rand) error
+
+// withDefaultLease injects a fault while the sink leases have their default TTL of 30 s. On a leader
+// whose fsync takes 2 s, every write takes longer than leaseTTL, so no node could keep such a lease.
+func withDefaultLease(inject injector) injector {
+	return func(ctx context.Context, c *cluster, r *rand.Rand) error {
+		if err := c.restartWithLease(30 * time.Second); err != nil {
+			return err
+		}
+		return errors.Join(inject(ctx, c, r), c.restartWithLease(leaseTTL))
+	}
+}
+
+// restartWithLease restarts one node after another with another TTL of the sink leases.
+func (c *cluster) restartWithLease(ttl time.Duration) error {
+	for _, n := range c.nodes {
+		n.env = append(n.env, fmt.Sprint("QUEEN_S3_LEASE_TTL_MS=", ttl.Milliseconds())) // the last value wins
+		if err := n.stop(); err != nil {
+			return err
+		}
+		n.start()
+		if err := c.waitHealthy(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func leaveInPlace(pick nodePicker, inject func(*sickNode, *rand.Rand) error) injector {
+	return func(_ context.Context, c *cluster, r *rand.Rand) error {
+		n, err := pick(c, r)
+		if err != nil {
+			return err
+		}
+		s := watchSickNode(c, n)
+		err = inject(s, r)
+		if err == nil {
+			err = c.waitHealthy() // the node's return must not stop the pushes either
+		}
+		return errors.Join(err, s.stop())
+	}
+}
+
+// hangDisk makes every fsync hang. The node must exit. A supervisor then starts it again on the
+// same disk, where it hangs during its startup.
+func hangDisk(s *sickNode, _ *rand.Rand) error {
+	const hang = "delay_enter=600s"
+	s.expectedExit = "hung disk"
+	t := s.c.trace(s.node, hang)
+	err := s.checkGoal("disk_stalled", "node_failed", "node_down")
+	// Like a real disk, strace keeps the process from ending while a thread hangs.
+	err = errors.Join(err, poll(goalLimit, func() error {
+		if !s.exited() && s.process().Count("forcing exit") == 0 {
+			return fmt.Errorf("node %d does not exit", s.id)
+		}
+		return nil
+	}))
+	t.p.Kill()
+	s.kill()
+	s.start()
+	t = s.c.trace(s.node, hang)
+	defer t.p.Kill()
+	return errors.Join(err, s.checkGoal("disk_stalled", "node_behind", "node_down"))
+}
+
+func slowDownDisk(s *sickNode, _ *rand.Rand) error {
+	if leader, _ := s.c.leader(); leader == s.node {
+		s.busyQueues = queues() // the Kafka producer gives a request only a second (kafkaClient)
+	}
+	t := s.c.trace(s.node, "delay_enter=2s")
+	return errors.Join(s.checkGoal("disk_slow"), t.detach())
+}
+
+// refuseConnections blocks the connections to a node's raft port, or those that the node opens to the
+// others. Connections in the other direction still work, which they don't if all packets of one
+// direction are dropped.
+func refuseConnections(inbound bool) func(*sickNode, *rand.Rand) error {
+	return func(s *sickNode, _ *rand.Rand) error {
+		var errs []error
+		for _, other := range s.c.others(s.node) {
+			if inbound {
+				errs = append(errs, s.c.net.blockRaftPort(other.id, s.id))
+			} else {
+				errs = append(errs, s.c.net.blockRaftPort(s.id, other.id))
+			}
+		}
+		return errors.Join(append(errs, s.checkGoal("node_down", "node_behind"), s.c.net.heal())...)
+	}
+}
+
+func replaceDisk(s *sickNode, _ *rand.Rand) error {
+	s.kill()
+	return errors.Join(s.checkGoal("node_down"), s.startOnNewDisk())
+}
+
+// startOnNewDisk follows the runbook "Replace a lost disk".
+func (n *node) startOnNewDisk() error {
+	n.kill()
+	err := harness.EmptyDir(n.dir)
+	n.start()
+	return err
+}
+
+// damageSegment flips a bit in any segment. The node must repair the file by itself. That is usually
+// too quick for the status to show.
+func damageSegment(s *sickNode, r *rand.Rand) error {
+	path, offset, was, err := flipAnyBit(filepath.Join(s.dir, "segments", "*", "*.seg"), r)
+	if err != nil {
+		return err
+	}
+	err = poll(goalLimit, func() error {
+		data, err := os.ReadFile(path)
+		switch {
+		case errors.Is(err, fs.ErrNotExist): // retention has removed the segment
+			return nil
+		case err == nil && (offset >= int64(len(data)) || data[offset] != was):
+			return fmt.Errorf("byte %d of %s is not repaired", offset, path)
+		}
+		return err
+	})
+	return errors.Join(err, s.checkProgress())
+}
+
+// damageState flips a bit in a table of pebble. The node cannot repair that, so the status must ask
+// for a new disk. The node may exit, because apply never skips what it cannot read.
+func damageState(s *sickNode, r *rand.Rand) error {
+	s.expectedExit = "damaged state"
+	var path string
+	err := poll(2*goalLimit, func() (err error) {
+		// A compaction may delete the table without reading the damaged block.
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) && !s.exited() {
+			if path, _, _, err = flipAnyBit(filepath.Join(s.dir, "state", "*.sst"), r); err != nil {
+				return err
+			}
+		}
+		return s.checkStatus("disk_damaged", "node_failed", "node_down")
+	})
+	if err != nil {
+		err = fmt.Errorf("after a flipped bit in %s: %w", path, err)
+	}
+	return errors.Join(err, s.checkGoal("disk_damaged", "node_failed", "node_down"), s.startOnNewDisk())
+}
+
+// flipAnyBit flips a bit at a random offset, in a random file that matches the pattern.
+func flipAnyBit(pattern string, r *rand.Rand) (path string, offset int64, was byte, err error) {
+	paths, err := filepath.Glob(pattern)
+	if err != nil {
+		return "", 0, 0, err
+	}
+	for _, i := range r.Perm(len(paths)) {
+		if info, err := os.Stat(paths[i]); err == nil && info.Size() > 0 {
+			offset = r.Int64N(info.Size())
+			was, err = harness.FlipBit(paths[i], offset)
+			return paths[i], offset, was, err
+		}
+	}
+	return "", 0, 0, fmt.Errorf("no file matches %s", pattern)
+}
