@@ -312,9 +312,14 @@ func TestCompressedPushes(t *testing.T) {
 // a command line that runs a program in that namespace.
 func mountSmallDisk(t *testing.T) (dir string, enter []string) {
 	t.Helper()
+	return mountDisk(t, 600_000_000)
+}
+
+func mountDisk(t *testing.T, size int64) (dir string, enter []string) {
+	t.Helper()
 	dir = t.TempDir()
 	holder := harness.Start(t, exec.Command("unshare", "--map-root-user", "--mount", "sh", "-c",
-		`mount -t tmpfs -o size=600000000 disk "$0" && echo ready && exec sleep 3600`, dir))
+		`mount -t tmpfs -o size="$1" disk "$0" && echo ready && exec sleep 3600`, dir, fmt.Sprint(size)))
 	if _, err := holder.WaitLine("ready", time.Minute); err != nil {
 		t.Fatalf("cannot mount in a user namespace: %v %s", err, holder.Lines())
 	}
