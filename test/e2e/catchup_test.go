@@ -178,6 +178,11 @@ func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
 			"the disks are %d, %d and %d %% full", name, returned.Sub(left).Seconds(), time.Since(returned).Seconds(),
 			away.Count("snapshot received"), missed>>20, got>>20, limit>>20,
 			away.usedPercent(t), others[0].usedPercent(t), others[1].usedPercent(t))
+		for _, line := range away.Lines() {
+			if strings.Contains(line, "snapshot") {
+				t.Log(line)
+			}
+		}
 		if got > limit || got < missed/2 { // far too little means that the proxies have missed the transfer
 			t.Errorf("%s: the node missed %d bytes, and received %d", name, missed, got)
 		}

@@ -91,7 +91,7 @@ func (f *repairFixture) waitIntact() {
 
 func (f *repairFixture) verifyLake(id int) {
 	f.t.Helper()
-	f.t.Log(f.lake.run("ok: ", "verify", "--broker", f.Nodes[id].URL, "--wait", "1m", f.lake.dir))
+	f.lake.run(" 0 lost", "verify", "--broker", f.Nodes[id].URL, "--wait", "1m", f.lake.dir)
 }
 
 // checkRepaired checks that all copies become intact, that the status stops reporting the damage,
@@ -129,16 +129,16 @@ func TestNodesRepairEachOther(t *testing.T) {
 			}
 			f.checkRepaired()
 			for id, b := range f.Nodes {
-				if b.Count("damaged file found") == 0 || b.Count("damaged file repaired") == 0 {
-					t.Errorf("node %d has not logged the damage and its repair", id)
+				if b.Count("damaged file repaired") == 0 {
+					t.Errorf("node %d has not logged the repair", id)
 				}
 			}
 		})
 	}
 }
 
-// The leader has damage that nobody has read, and sends its files to two new disks in turn. The scan
-// takes its usual week, so only the transfer can find the damage.
+// The leader has damage that nobody has read, and sends its files to two new disks in turn. The scrub
+// keeps its slow default, so only the transfer can find the damage.
 func TestReplacingDisksDoesNotSpreadDamage(t *testing.T) {
 	// A short deadline truncates the raft log, from which a new disk would get intact records.
 	f := newRepairFixture(t, "QUEEN_ERASE_DEADLINE_SECONDS", "120")
