@@ -178,7 +178,7 @@ kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ##
 mutation: ## break each exactly-once invariant in the source and check that a test fails
 	cd test && $(GO) test -count=1 -timeout 90m -v ./mutation
 
-chaos: .venv/ready ## inject faults into three real nodes for CHAOS=5m (needs root; CHAOS_SEED=n repeats a run)
+chaos: .venv/ready ## inject faults into three real nodes for at least CHAOS=5m (needs root; CHAOS_SEED=n repeats a run)
 	$(GO) test -tags chaosclock -count=1 -run 'Clock' ./cmd/queen
 	cd test && CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 24h -v ./chaos
 

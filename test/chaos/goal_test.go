@@ -16,7 +16,8 @@ import (
 // names the node and a remedy, and the lake keeps advancing.
 const (
 	goalLimit = 30 * time.Second
-	lakeLimit = 90 * time.Second // the faults of the bucket go on meanwhile
+	// On a slow leader a window takes 30 s, and the faults of the bucket go on meanwhile.
+	lakeLimit = 2 * time.Minute
 	// minSickTime keeps a fault in place for longer than a node counts as caught up, which is 10 s.
 	minSickTime = 15 * time.Second
 	probeQueue  = "probe" // not mirrored, and not audited
