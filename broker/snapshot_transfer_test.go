@@ -306,3 +306,18 @@ func TestTrailingLogGivesWayWhenTheDiskIsLow(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeAppendsAreDownloadedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, bytes := startCountingCluster(t, -1, func(conn net.Conn) net.Conn { return conn })
+		const appendBytes = readAheadBytes * 6 / 10
+		for n := range uint64(10) {
+			c.push(1, "p", 1000+n, 1, appendBytes)
+		}
+		c.start(3, false)
+		c.installSnapshot(3, false)
+		if got, missed := bytes.Load(), int64(missedBytes+10*appendBytes); got > missed*105/100 {
+			t.Errorf("node 3 has missed %d bytes, and exchanged %d", missed, got)
+		}
+	})
+}

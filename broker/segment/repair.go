@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -85,18 +86,26 @@ func (f File) Digest(ctx context.Context) (end int64, digest []byte, _ error) {
 
 // copyReader reads one copy of a segment through a buffer.
 type copyReader struct {
-	read  Copy
-	buf   []byte
-	start int64 // position of buf in the file
-	err   error // the copy is not available
+	read   Copy
+	remote bool
+	buf    []byte
+	start  int64 // position of buf in the file
+	err    error // the copy is not available
 }
 
 // bytesAt returns n bytes at off, or nil. They are valid until the next call.
 func (c *copyReader) bytesAt(ctx context.Context, off int64, n int) []byte {
 	has := func() bool { return off >= c.start && off+int64(n) <= c.start+int64(len(c.buf)) }
 	if c.err == nil && !has() {
+		var kept []byte // the beginning of a large frame is not fetched twice
+		if off >= c.start && off < c.start+int64(len(c.buf)) && c.remote {
+			kept = c.buf[off-c.start:]
+		}
 		c.start = off
-		c.buf, c.err = c.read(ctx, off, n)
+		c.buf, c.err = c.read(ctx, off+int64(len(kept)), n-len(kept))
+		if kept != nil {
+			c.buf = slices.Concat(kept, c.buf)
+		}
 	}
 	if c.err != nil || !has() {
 		return nil
@@ -133,7 +142,7 @@ func newRepairer(ctx context.Context, f File, keeps func(record.Header) bool, co
 	r := &repairer{File: f, ctx: ctx, keeps: keeps}
 	r.own = &copyReader{read: r.readOwn}
 	for _, c := range copies {
-		r.copies = append(r.copies, &copyReader{read: c})
+		r.copies = append(r.copies, &copyReader{read: c, remote: true})
 	}
 	r.result.Unavailable = make([]error, len(copies))
 	r.result.Bad = make([]bool, len(copies))
