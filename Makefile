@@ -31,6 +31,10 @@ PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
 # other target would compile all dependencies again instead of sharing them with `go test`.
 BUILD_STATIC := CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w'
 
+# On two threads, Go's race detector can crash when timers of one synctest bubble fire at the same time
+# (https://go.dev/issue/78156). It finds races by the order of events, so it needs no second thread.
+RACE       := -race -cpu 1
+
 MODULES    := . cmd/demo test
 # The slowest package comes first, so that the others run beside it.
 CONCURRENT := ./internal/sink ./stages ./source ./upload/... ./commit ./internal/sink/scheduler \
@@ -43,6 +47,8 @@ SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|Tes
 BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold|TestKafkaLimitsThePairs
 # These tests repeat long outages of the bucket for every kind of fault, and are skipped for the same reason.
 OUTAGES    := TestQueuesLeaveNodeThatCannot|TestQueuesStayWhileNoNode|TestMirroringResumesSoon
+# These tests repeat one repair or download for many kinds of damage, and are skipped for the same reason.
+REPAIRS    := TestDamageOnAllNodes|TestCatchingUpCosts|TestDownloadContinues|TestLargeAppendsAre|TestTrailingLog
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
@@ -102,7 +108,7 @@ test: ## run the unit and integration tests; needs only Go
 	$(GO) test -short -vet=off ./...
 
 race-core: ## run the concurrent packages under the race detector
-	$(GO) test -race -short -vet=off -timeout 20m -skip '^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES))' $(CONCURRENT)
+	$(GO) test $(RACE) -short -vet=off -timeout 20m -skip '^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES)|$(REPAIRS))' $(CONCURRENT)
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
 	cd test && $(GO) test -count=1 -short -vet=off -timeout 20m -run '^($(CORE_E2E))' ./e2e
@@ -142,7 +148,7 @@ test-long: ## run the tests of `make test` with more rounds and larger inputs
 	$(GO) test -timeout 20m ./...
 
 race: ## run all packages under the race detector
-	$(GO) test -race -short -timeout 40m ./...
+	$(GO) test $(RACE) -short -timeout 40m ./...
 
 stress: ## look for flaky tests: STRESS=10 shuffled runs, without and with CPU load (PACKAGES=./...)
 	GO="$(GO)" test/stress.sh $(STRESS) -skip '^($(SEQUENTIAL))' $(PACKAGES)
