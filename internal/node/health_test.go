@@ -73,11 +73,12 @@ func (f *healthFixture) await(skip time.Duration, want string) (overview console
 		if err := json.Unmarshal([]byte(f.call(200, "GET", api.ConsolePath+"overview", "")), &overview); err != nil {
 			f.t.Fatal(err)
 		}
+		overview.Problems = slices.DeleteFunc(overview.Problems, func(p console.Problem) bool {
+			return p.Cause == console.CauseDiskLow // depends on the machine
+		})
 		var problems []string
 		for _, p := range overview.Problems {
-			if p.Cause != console.CauseDiskLow { // depends on the machine
-				problems = append(problems, fmt.Sprint(p.Cause, " ", p.Sink, p.Queues))
-			}
+			problems = append(problems, fmt.Sprint(p.Cause, " ", p.Sink, p.Queues))
 		}
 		if got := strings.Join(problems, ", "); got != last {
 			last = got
@@ -220,7 +221,10 @@ func TestRecordsThatATableLeavesOutAreAProblem(t *testing.T) {
 	f.push()
 	f.await(pastAllowedLag, "")
 	f.restart(f.sink("QUEEN_S3_ICEBERG=true")...)
-	through := f.await(0, "table_incomplete default[clicks orders]").Problems[0].Through
+	const problem = "table_incomplete default[clicks orders]"
+	f.await(0, problem)
+	// The advice covers only what was lost before the check began, so it is taken from a later check.
+	through := f.await(time.Second, problem).Problems[0].Through
 	f.expectMetrics(`queen_sink_unacknowledged_lost_records{sink="default"} 0`)
 	f.call(200, "POST", sinkapi.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
 	f.push()

@@ -95,7 +95,7 @@ func expectProblem(p *page, b *harness.Broker, title, advice string) {
 }
 
 func TestEmptyBroker(t *testing.T) {
-	b := harness.StartBroker(t, t.TempDir(), nil)
+	b := harness.StartBroker(t, dataDir(t), nil)
 	p := openPage(t, b.URL)
 	p.expect("#welcome", "No queues yet .*queen push orders")
 	p.expect("#nodes", `1 \(this one\) Leader`)
@@ -115,7 +115,7 @@ func TestEmptyBroker(t *testing.T) {
 // page.
 func TestOrders(t *testing.T) {
 	gateway, env := newLake(t, "orders")
-	b := harness.StartBroker(t, t.TempDir(), env)
+	b := harness.StartBroker(t, dataDir(t), env)
 	push(t, b, "orders", `{"id":9007199254740993,"total":42.00}`, `{"id":2}`, `{"id":3}`)
 	var popped struct {
 		Messages []struct{ PartitionID, TransactionID string }
@@ -229,7 +229,7 @@ func TestCluster(t *testing.T) {
 
 func TestBackfill(t *testing.T) {
 	gateway, env := newLake(t, "orders")
-	dir := t.TempDir()
+	dir := dataDir(t)
 	b := harness.StartBroker(t, dir, nil)
 	for range 100 {
 		push(t, b, "orders", fmt.Sprintf("%q", strings.Repeat(fmt.Sprint(rand.Uint64()), 15_000)))
@@ -261,7 +261,7 @@ func TestBackfill(t *testing.T) {
 
 func TestSkippedBacklogIsShown(t *testing.T) {
 	_, env := newLake(t, "orders")
-	dir := t.TempDir()
+	dir := dataDir(t)
 	b := harness.StartBroker(t, dir, nil)
 	push(t, b, "orders", "1")
 	b.Kill()
@@ -271,7 +271,7 @@ func TestSkippedBacklogIsShown(t *testing.T) {
 
 func TestBucketDown(t *testing.T) {
 	gateway, env := newLake(t, "orders")
-	b := harness.StartBroker(t, t.TempDir(), env)
+	b := harness.StartBroker(t, dataDir(t), env)
 	push(t, b, "orders", "1")
 	b.WaitWindows(t, "orders", 1, patience)
 	gateway.Kill()
@@ -294,7 +294,7 @@ func TestBucketDown(t *testing.T) {
 
 func TestCauses(t *testing.T) {
 	gateway, env := newLake(t, "orders")
-	first := harness.StartBroker(t, t.TempDir(), env)
+	first := harness.StartBroker(t, dataDir(t), env)
 	push(t, first, "orders", "1")
 	first.WaitWindows(t, "orders", 1, patience)
 	first.Kill()
@@ -315,7 +315,7 @@ func TestCauses(t *testing.T) {
 			"The disk is full", "Free up space"},
 		{"lake-ahead", nil, "The lake is ahead of the broker", "queen lake resume"},
 	} {
-		b := harness.StartBroker(t, t.TempDir(), env.With(c.settings...))
+		b := harness.StartBroker(t, dataDir(t), env.With(c.settings...))
 		// Ignore the error, because the push fails in the case "disk-full".
 		_ = b.Push(harness.Item{Queue: "orders", Partition: "p", Payload: "1"})
 		p.do(chromedp.Navigate(b.URL))
@@ -330,7 +330,7 @@ func TestCauses(t *testing.T) {
 
 func TestIcebergTable(t *testing.T) {
 	gateway, env := newLake(t, "orders")
-	dir := t.TempDir()
+	dir := dataDir(t)
 	b := harness.StartBroker(t, dir, env)
 	push(t, b, "orders", "1", "2") // mirrored as JSONL, which an Iceberg table cannot include
 	b.WaitWindows(t, "orders", 1, patience)
@@ -362,7 +362,7 @@ func TestLogin(t *testing.T) {
 	const secret, controlToken = "a-secret-of-at-least-thirty-two-bytes", "a-token-for-the-control-plane"
 	gateway, env := newLake(t, "orders")
 	port := fmt.Sprint(harness.FreePort(t))
-	b := harness.StartBroker(t, t.TempDir(), env.With("JWT_ENABLED", "true", "JWT_SECRET", secret,
+	b := harness.StartBroker(t, dataDir(t), env.With("JWT_ENABLED", "true", "JWT_SECRET", secret,
 		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_PORT", port, "QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1",
 		"QUEEN_PROXY_CP_TOKEN", controlToken, "QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32)))
 	proxy := "http://127.0.0.1:" + port
@@ -432,7 +432,7 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 	for _, format := range []string{"jsonl", "parquet"} {
 		t.Run(format, func(t *testing.T) {
 			_, env := newLake(t, "*")
-			dir := t.TempDir()
+			dir := dataDir(t)
 			b := harness.StartBroker(t, dir, nil)
 			for _, name := range names {
 				var items []harness.Item
@@ -470,7 +470,7 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 }
 
 func TestTenThousandQueues(t *testing.T) {
-	b := harness.StartBroker(t, t.TempDir(), nil)
+	b := harness.StartBroker(t, dataDir(t), nil)
 	for from := 0; from < 10_000; from += 500 {
 		var items []harness.Item
 		for i := range 500 {
