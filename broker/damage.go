@@ -32,6 +32,7 @@ import (
 //
 //   - A segment is repaired from the other members (segment/repair.go). An index is rebuilt.
 //   - The raft log is truncated past the damaged entry (snapshot.go).
+//   - FORMAT and raft's meta file are written again from memory.
 //   - A file of the state differs from node to node, so only a new disk helps.
 //
 // The node reports a damaged file until the file is repaired or deleted. The file DAMAGED lists these
@@ -127,6 +128,9 @@ func (l *damageList) any() bool {
 	defer l.mu.Unlock()
 	return len(l.files) > 0
 }
+
+// HasDamage reports whether this node knows of a damaged file that is not repaired yet.
+func (b *Broker) HasDamage() bool { return b.damage.any() }
 
 // setDamage calls damageList.set, and keeps the file DAMAGED current.
 func (b *Broker) setDamage(path string, d *raftnode.Damage) {
@@ -238,7 +242,7 @@ func (b *Broker) scrubLoop(ctx context.Context) {
 
 // allFiles returns the paths for checkFile.
 func (b *Broker) allFiles() []string {
-	paths := []string{raftDir, stateDir}
+	paths := []string{formatFile, raftDir, stateDir}
 	tables, _ := b.state.Tables() // fails only if the node is stopping
 	for _, table := range tables {
 		paths = append(paths, filepath.Join(stateDir, filepath.Base(table)))
@@ -263,6 +267,8 @@ func (b *Broker) checkFile(ctx context.Context, path string) {
 	case ctx.Err() != nil:
 	case isSegment:
 		b.checkSegment(ctx, id)
+	case path == formatFile:
+		b.repairFormat()
 	case path == raftDir:
 		b.node.VerifyLog(ctx)
 	case path == stateDir: // a trial snapshot reads pebble's list of files, and links every file
@@ -277,6 +283,29 @@ func (b *Broker) checkFile(ctx context.Context, path string) {
 			b.setDamage(path, nil)
 		}
 	}
+}
+
+// repairFormat replaces each copy of FORMAT that differs from what this node has written.
+func (b *Broker) repairFormat() {
+	select {
+	case <-b.ready:
+	default:
+		return // the cluster ID may not be stored yet
+	}
+	clusterID, _ := b.state.ClusterID()
+	want := formatText(clusterID)
+	for _, subdir := range append(subdirsWithFormat(), "") {
+		dir := filepath.Join(b.opts.Dir, subdir)
+		if text, _ := readSmallFile(b.disk, filepath.Join(dir, formatFile)); text == want {
+			continue
+		}
+		if err := writeFormat(b.disk, dir, clusterID); err != nil {
+			b.setDamage(formatFile, &raftnode.Damage{Remedy: raftnode.RemedyNewDisk, Detail: err.Error()})
+			return
+		}
+		b.logRepair(filepath.Join(subdir, formatFile), int64(len(want)))
+	}
+	b.setDamage(formatFile, nil)
 }
 
 // take calls snapshot.Take, and records whether the state could be copied. The caller holds snapshots.mu.
@@ -329,22 +358,7 @@ func (b *Broker) checkSegment(ctx context.Context, id segment.ID) segmentCheck {
 		b.setDamage(b.segmentPath(id), nil)
 		return segmentCheck{}
 	}
-	if file.Index != "" && b.suspension == nil && b.isLongerElsewhere(ctx, file) {
-		b.opts.Log.Error().Str("file", b.segmentPath(id)).Msg("damaged file found: the segment has lost its end")
-		b.needSnapshot()
-	}
 	return b.repairSegment(ctx, file, removed.Keeps)
-}
-
-// isLongerElsewhere reports whether a member's copy of a sealed segment goes on after this node's. A node
-// cannot tell by itself if it has lost both the end of the segment and the index.
-func (b *Broker) isLongerElsewhere(ctx context.Context, file segment.File) bool {
-	members, _ := b.node.OtherMembers()
-	copies := b.copiesOf(segment.ID{Queue: file.Queue, Seg: file.Seg}, members, 0)
-	return slices.ContainsFunc(copies, func(read segment.Copy) bool {
-		rest, _ := read(ctx, file.Length, 1) // the next scrub asks again
-		return len(rest) > 0
-	})
 }
 
 // repairSegment verifies and repairs a segment, which may be a link in a snapshot, and records the outcome.

@@ -19,6 +19,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
+	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/snapshot"
 	"queen/broker/state"
@@ -150,7 +151,7 @@ func damages() map[string]func(c *testCluster, id int) {
 				text[:len(text)/2]))
 		},
 		"cut between frames, without index": func(c *testCluster, id int) {
-			if id == 1 && c.nodes[id] == nil {
+			if id == 1 {
 				text := c.readFile(id, segmentFile(2))
 				text = text[:bytes.LastIndex(text, []byte("QFR1"))-4]
 				must(c.t, durable.WriteFile(c.disks[id], filepath.Dir(segmentFile(2)), "00000002.seg", text))
@@ -429,6 +430,53 @@ func TestBackupNoticesACutOrMissingSegment(t *testing.T) {
 	if _, _, err := b.Backup(); !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("the backup of a missing segment has begun with %v", err)
 	}
+}
+
+func TestSingleNodeNoticesASegmentThatHasLostItsEndAndItsIndex(t *testing.T) {
+	t.Parallel()
+	opts := diskOptions(t, t.TempDir())
+	opts.SealBytes = 1 << 10
+	b := startBroker(t, opts)
+	for i := range uint64(20) {
+		mustPush(t, b, "orders", "p", i, 1)
+	}
+	first, _, err := b.segments.View(1).First(1, 0, 0)
+	must(t, err)
+	path, index := b.segments.Paths(segment.ID{Queue: 1, Seg: 1})
+	must(t, b.Close())
+
+	// Bytes after the end do no harm.
+	text, err := os.ReadFile(path)
+	must(t, err)
+	must(t, errors.Join(os.WriteFile(path, append(text, "junk"...), 0o600), os.Remove(index)))
+	b = startBroker(t, opts)
+	must(t, errors.Join(b.segments.Verify(t.Context(), 1, retention.Removed{}), b.Close()))
+
+	must(t, errors.Join(os.Truncate(path, int64(first.Ref.Off+first.Ref.Len)), os.Remove(index)))
+	b, err = New(opts)
+	must(t, err)
+	if err := b.Open(t.Context()); !errors.Is(err, segment.ErrShort) {
+		t.Errorf("the start has ended with %v", errors.Join(err, b.Close()))
+	}
+}
+
+func TestScrubRepairsTheSmallFilesThatOnlyStartupReads(t *testing.T) {
+	t.Parallel()
+	opts := diskOptions(t, t.TempDir())
+	b := startBroker(t, opts)
+	mustPush(t, b, "orders", "p", 0, 1)
+	for _, name := range []string{"FORMAT", "raft/FORMAT", "segments/FORMAT", "raft/meta"} {
+		path := filepath.Join(opts.Dir, name)
+		text, err := os.ReadFile(path)
+		must(t, err)
+		text[len(text)-2] ^= 1
+		must(t, os.WriteFile(path, text, 0o600))
+	}
+	for _, path := range b.allFiles() {
+		b.checkFile(t.Context(), path)
+	}
+	must(t, b.Close())
+	mustPush(t, startBroker(t, opts), "orders", "p", 1, 1)
 }
 
 func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {

@@ -177,10 +177,14 @@ func parseFormat(dir, text string) (clusterID [16]byte, err error) {
 
 // writeFormat replaces FORMAT atomically.
 func writeFormat(disk vfs.FS, dir string, clusterID [16]byte) error {
+	return durable.WriteFile(disk, dir, formatFile, []byte(formatText(clusterID)))
+}
+
+func formatText(clusterID [16]byte) string {
 	if clusterID == [16]byte{} {
-		return durable.WriteFile(disk, dir, formatFile, []byte(formatLine+"\n"+noClusterID+"\n"))
+		return formatLine + "\n" + noClusterID + "\n"
 	}
-	return durable.WriteFile(disk, dir, formatFile, fmt.Appendf(nil, "%s\nseed %x\n", formatLine, clusterID))
+	return fmt.Sprintf("%s\nseed %x\n", formatLine, clusterID)
 }
 
 // storeClusterID records in FORMAT the cluster ID that a member has learned. The copies in

@@ -36,7 +36,10 @@ const (
 	minSuspension = time.Minute
 )
 
-var errReceiving = errors.New("the node is downloading a snapshot")
+var (
+	errReceiving     = errors.New("the node is downloading a snapshot")
+	errNoLeaderKnown = errors.New("no leader is known")
+)
 
 // suspension is the state of a suspended node.
 type suspension struct {
@@ -181,6 +184,7 @@ func (b *Broker) suspendedLoop(ctx context.Context, clusterID [16]byte) {
 		case errors.Is(err, raftlog.ErrDiverged):
 			b.fatal(err)
 			return
+		case errors.Is(err, errNoLeaderKnown): // normal right after the start
 		case last == nil || (*last).Error() != err.Error():
 			b.opts.Log.Warn().Err(err).Msg("cannot complete this node's data yet, retrying")
 		}
@@ -232,7 +236,7 @@ func (b *Broker) download(ctx context.Context, d *snapshot.Download, clusterID [
 func (b *Broker) askForOffer(ctx context.Context, clusterID [16]byte) (*sender, *snapshot.Manifest, error) {
 	members, hasLeader := b.node.OtherMembers()
 	if !hasLeader {
-		return nil, nil, errors.New("no leader is known")
+		return nil, nil, errNoLeaderKnown
 	}
 	var got offerResponse
 	text, err := b.askFile(ctx, members[0], kindOffer, fileRequest{})

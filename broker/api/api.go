@@ -46,6 +46,8 @@ type Broker interface {
 	Remirror(ctx context.Context, tenant string, req sinkapi.RemirrorRequest) (sinkapi.RemirrorResponse, error)
 	// GiveUp gives up the records of a queue that no node can read. It may fail with a sinkapi.Refusal.
 	GiveUp(ctx context.Context, tenant string, req sinkapi.GiveUpRequest) (sinkapi.GiveUpResponse, error)
+	// HasDamage reports whether this node knows of a damaged file that is not repaired yet.
+	HasDamage() bool
 	// State returns this node's applied state.
 	State() *state.State
 	// Log returns a reader for the stored records of one tenant.

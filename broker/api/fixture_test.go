@@ -88,6 +88,7 @@ func (d *fakeBroker) PrepareDelete(context.Context, [16]byte, string, time.Durat
 
 func (d *fakeBroker) Outage() <-chan struct{} { return d.outage }
 func (d *fakeBroker) State() *state.State     { return d.st }
+func (d *fakeBroker) HasDamage() bool         { return len(d.status.Damage) > 0 }
 func (d *fakeBroker) Status() raftnode.Status { return d.status }
 func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{broker: d} }
 

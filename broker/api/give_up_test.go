@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/raftnode"
 	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
@@ -91,6 +92,21 @@ func TestGroupMissesGivenUpMessagesOnce(t *testing.T) {
 	f.setOptions(t, `"retentionEnabled":true,"retentionSeconds":1`)
 	f.retain(t)
 	f.expectMissedByDefaultGroup(t, 3)
+}
+
+func TestAutoAckCompletesNoMessagesThatItCannotRead(t *testing.T) {
+	f := newFixtureWithAppends(t, "a", "b", "c", "d")
+	giveUp := f.damage(t, "c")
+	f.status.Damage = []raftnode.Damage{{File: "segment"}}
+	f.contains(t, 200, "GET pop/queue/q?autoAck=true&batch=1", "", `"a"`, `"leaseId":""`)
+	for range 3 {
+		f.expect(t, 500, "GET", "/api/v1/pop/queue/q?autoAck=true&batch=9", "")
+	}
+	giveUp()
+	f.pop(t, "?autoAck=true&batch=9", "b")
+	f.pop(t, "?autoAck=true&batch=9", "d")
+	f.pop(t, "?batch=9", "")
+	f.expectMissedByDefaultGroup(t, 1)
 }
 
 func (f *fixture) expectMissedByDefaultGroup(t *testing.T, want int64) {

@@ -63,6 +63,9 @@ type popRequest struct {
 	cmd       command.Pop   // the last command proposed
 	unknown   bool          // the outcome of cmd is unknown
 	creates   bool          // cmd creates the group
+	// ackAfterRead replaces autoAck on a node with a damaged file. autoAck would complete messages
+	// that may then be unreadable, so the pop takes a lease, reads the messages, and acks them itself.
+	ackAfterRead bool
 
 	// These fields concern queues with groupIdleSeconds (keepalive.go).
 	canExpire bool             // the group is in such a queue
@@ -85,6 +88,13 @@ func (s *server) handlePop(w http.ResponseWriter, r *http.Request, params []stri
 	}
 	w.Header().Set("Cache-Control", "no-store")
 	result, err := s.awaitMessages(r, p)
+	if result != nil && p.ackAfterRead {
+		if err := s.readAndAck(r, p, result); err != nil {
+			s.release(r, p)
+			return err
+		}
+		p.autoAck = true
+	}
 	switch {
 	case result != nil:
 		return s.deliver(w, r, p, result)
@@ -282,6 +292,10 @@ func (s *server) preparePop(ctx context.Context, p *popRequest) (found bool, err
 	if p.unknown && !p.autoAck { // a retry with the same lease ID gets the same messages
 		return true, nil
 	}
+	if p.autoAck && !p.unknown && s.opts.Broker.HasDamage() {
+		p.autoAck = false
+		p.ackAfterRead = true
+	}
 	p.cmd = p.template
 	p.creates = false
 	ready := 0
@@ -471,6 +485,42 @@ func (s *server) release(r *http.Request, p *popRequest) {
 	defer cancel()
 	cmd := command.Lease{Tenant: p.cmd.Tenant, ID: p.cmd.Lease}
 	_, _ = s.opts.Broker.Propose(ctx, command.KindLease, cmd.Append(nil))
+}
+
+// readAndAck completes the leased messages of a pop, unless one of them cannot be read.
+func (s *server) readAndAck(r *http.Request, p *popRequest, result *state.PopResult) error {
+	if err := s.reserveResponse(r.Context(), maxReadBytes); err != nil {
+		return err
+	}
+	cmd := command.Ack{Tenant: p.cmd.Tenant}
+	for _, claim := range result.Claims {
+		rng := recordRange{partition: claim.Partition.ID, from: claim.From, end: claim.End}
+		discard := func(*record.Header, int64, segment.Message) error { return nil }
+		if err := s.readRange(r, result.View, rng, claim.TS, discard); err != nil {
+			return err
+		}
+		ack := consume.Ack{Offset: claim.End - 1, Lease: p.cmd.Lease, Status: consume.Completed}
+		cmd.Cursors = append(cmd.Cursors,
+			command.CursorAcks{Group: p.cmd.Group, Partition: claim.Partition.ID, Acks: []consume.Ack{ack}})
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
+	defer cancel()
+	results, err := propose[state.AckResults](ctx, s, command.KindAck, cmd.Append(nil))
+	if err != nil {
+		return err
+	}
+	// If the lease has ended meanwhile, another consumer may have got the messages.
+	completed := result.Claims[:0]
+	for i, claim := range result.Claims {
+		if results[i][0].Rejection == 0 && !results[i][0].Noop {
+			completed = append(completed, claim)
+		}
+	}
+	result.Claims = completed
+	if len(completed) == 0 {
+		return fmt.Errorf("the lease has ended while the messages were read: %w", context.DeadlineExceeded)
+	}
+	return nil
 }
 
 // deliver writes the messages of a pop.

@@ -72,23 +72,16 @@ func (v View) File(seg uint32) (f File, ok bool) {
 	return f, f.Length > 0
 }
 
-// UnattachedFile describes a segment of a queue that is not attached, and whose log ends at tail. ok is
+// UnattachedFile describes a segment of a queue that is not attached. tail and lengths are as in Attach. ok is
 // false if the segment's length is unknown.
-func (s *Store) UnattachedFile(id ID, tail Tail) (f File, ok bool) {
-	f = File{FS: s.opts.FS, Queue: id.Queue, Seg: id.Seg, Length: tail.Len}
+func (s *Store) UnattachedFile(id ID, tail Tail, lengths map[uint32]int64) (f File, ok bool) {
+	f = File{FS: s.opts.FS, Queue: id.Queue, Seg: id.Seg, Length: lengths[id.Seg]}
 	f.Path, f.Index = s.Paths(id)
-	if id.Seg >= tail.Seg {
-		if !tail.Sealed {
-			f.Index = ""
-		}
-		return f, id.Seg == tail.Seg
+	if id.Seg == tail.Seg && !tail.Sealed {
+		f.Length = tail.Len
+		f.Index = ""
 	}
-	sealed, err := decodeIndex(readIfPossible(f.FS, f.Index), id.Queue, id.Seg)
-	if err != nil {
-		return f, false
-	}
-	f.Length = sealed.size
-	return f, true
+	return f, f.Length > 0
 }
 
 // reportDamage calls Options.Damaged if err names a damaged file. It returns err.

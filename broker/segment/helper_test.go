@@ -90,7 +90,7 @@ func openStore(t testing.TB, fsys vfs.FS, seal int64) *Store {
 
 // recoverQueue runs the whole startup recovery for one queue.
 func (s *Store) recoverQueue(q record.QueueID, to Tail) error {
-	if err := s.Attach(q, to, nil); err != nil {
+	if err := s.Attach(q, to, nil, nil); err != nil {
 		return err
 	}
 	return s.Reconcile()

@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -33,6 +34,7 @@ type queueRecovery struct {
 	log            *queueLog
 	tail           Tail
 	dropped        DroppedSet
+	lengths        map[uint32]int64 // see Attach
 	segments       map[uint32]int64 // length of each .seg file, by segment number
 	indexes        map[uint32]bool
 	tempFiles      []string       // names of temporary files
@@ -48,13 +50,14 @@ type missingIndex struct {
 }
 
 // Attach loads and verifies the files of a queue at startup, without modifying them. The arguments
-// tail and dropped come from the state. Until Reconcile, only the queue's last timestamp can be
-// read.
+// come from the state. lengths has the bytes of the sealed segments, by number: a segment that was cut
+// between two frames and has lost its index would otherwise look complete. A segment that lengths lacks
+// ends with its file. Until Reconcile, only the queue's last timestamp can be read.
 //   - If the files go on after the tail, Reconcile removes the rest, along with dropped segments.
 //   - If the files end before the tail, the error is ErrShort.
 //   - If the scanned data is corrupt, or the tail is inside a frame, the error wraps
 //     record.ErrCorrupt and names the file and offset.
-func (s *Store) Attach(queue record.QueueID, tail Tail, dropped DroppedSet) error {
+func (s *Store) Attach(queue record.QueueID, tail Tail, dropped DroppedSet, lengths map[uint32]int64) error {
 	s.mu.Lock()
 	known := s.queues[queue]
 	err := s.checkUsable()
@@ -70,6 +73,7 @@ func (s *Store) Attach(queue record.QueueID, tail Tail, dropped DroppedSet) erro
 		log:      s.newLog(queue),
 		tail:     tail,
 		dropped:  dropped,
+		lengths:  lengths,
 		segments: make(map[uint32]int64),
 		indexes:  make(map[uint32]bool),
 	}
@@ -236,7 +240,7 @@ func (r *queueRecovery) addSegment(loaded loadedSegment) {
 // loadSegment reads one segment. Calls run concurrently, so loadSegment must not modify r.
 func (r *queueRecovery) loadSegment(seg uint32) (loadedSegment, error) {
 	size, ok := r.segments[seg]
-	minSize := int64(segmentHeaderLen + frameHeaderLen)
+	minSize := max(segmentHeaderLen+frameHeaderLen, r.lengths[seg])
 	if seg == r.tail.Seg {
 		minSize = max(minSize, r.tail.Len)
 	}
@@ -252,7 +256,7 @@ func (r *queueRecovery) loadSegment(seg uint32) (loadedSegment, error) {
 // loadSealed reads the index of a sealed segment, or scans the segment if the index is missing or
 // unusable.
 func (r *queueRecovery) loadSealed(seg uint32, size int64) (loadedSegment, error) {
-	end := size
+	end := cmp.Or(r.lengths[seg], size)
 	if seg == r.tail.Seg {
 		end = r.tail.Len
 	}
@@ -355,9 +359,6 @@ func (r *queueRecovery) buildIndex(seg uint32, entries []byte) []byte {
 // rebuildIndex rewrites the index of a sealed segment. It scans the segment a second time, because
 // keeping all indexes from Attach's scan would take too much memory.
 func (r *queueRecovery) rebuildIndex(missing missingIndex) error {
-	if damaged := r.store.opts.Damaged; damaged != nil { // the segment may have lost its end too
-		damaged(ID{Queue: r.log.id, Seg: missing.seg})
-	}
 	entries, err := r.scan(missing.seg, missing.end)
 	if err != nil {
 		return err

@@ -131,7 +131,7 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	}
 	for _, table := range []byte{
 		tableQueue, tablePartitionByName, tablePartition, tableTail, tableHeads, tableIDs, tableRemoved, tableHidden,
-		tableDropped, tableTimerCount,
+		tableDropped, tableSealed, tableTimerCount,
 	} {
 		if err := tx.batch.DeleteRange(queueKey(table, id), queueKey(table, id+1), nil); err != nil {
 			return err

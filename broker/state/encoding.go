@@ -28,6 +28,7 @@ const (
 	tablePartitionByName = 'P'
 	tablePartition       = 'R'
 	tableTail            = 'T'
+	tableSealed          = 'S'
 	tableHeads           = 'H'
 	tableIDs             = 'U'
 	tableRemoved         = 'W'

@@ -234,6 +234,7 @@ func (s *State) load() error {
 		{table: tablePartition, read: s.loadPartition},
 		{table: tableTimerCount, read: s.loadTimerCount},
 		{table: tableTail, read: s.loadTail},
+		{table: tableSealed, read: s.loadSealed},
 		{table: tableHeads, read: s.loadHeads},
 		{table: tableRemoved, read: s.loadRemoved},
 		{table: tableDropped, read: s.loadDropped},
@@ -304,6 +305,19 @@ func (s *State) loadTail(key, value []byte) error {
 	return err
 }
 
+func (s *State) loadSealed(key, value []byte) error {
+	q, err := s.queueForKey(key)
+	if err != nil {
+		return err
+	}
+	tail, _, err := decodeTail(value)
+	if q.sealedLengths == nil {
+		q.sealedLengths = map[uint32]int64{}
+	}
+	q.sealedLengths[tail.Seg] = tail.Len
+	return err
+}
+
 func (s *State) loadHeads(key, value []byte) error {
 	q, err := s.queueForKey(key)
 	if err == nil {
@@ -317,9 +331,10 @@ func (s *State) loadHeads(key, value []byte) error {
 func (s *State) attachLogs() error {
 	for _, id := range (&Reader{s: s}).QueueIDs() {
 		q := s.queues[id]
-		if err := s.segments.Attach(id, q.tail, q.dropped); err != nil {
+		if err := s.segments.Attach(id, q.tail, q.dropped, q.sealedLengths); err != nil {
 			return fmt.Errorf("queue %d: %w", id, err)
 		}
+		q.sealedLengths = nil
 		if last := s.segments.LastTimestamp(id); q.tail != (segment.Tail{}) && !q.dropped.Has(q.tail.Seg) &&
 			last != q.last {
 			return fmt.Errorf("queue %d: segments belong to a different log: last timestamp is %d, expected %d: %w",

@@ -204,8 +204,7 @@ func (r *Reader) SegmentFile(id segment.ID) (_ segment.File, ok bool) {
 	if q == nil || !r.s.opts.WithoutSegments {
 		return r.Segments(id.Queue).File(id.Seg)
 	}
-	file, ok := r.s.segments.UnattachedFile(id, q.tail)
-	return file, ok && !q.dropped.Has(id.Seg)
+	return r.s.segments.UnattachedFile(id, q.tail, q.sealedLengths)
 }
 
 // QueueIDs returns the IDs of all queues of all tenants, in creation order.

@@ -99,6 +99,11 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 		if err := batch.Set(queueKey(tableDropped, q.config.ID), appendDropped(q.dropped), nil); err != nil {
 			return nil, err
 		}
+		for _, seg := range segs {
+			if err := batch.Delete(sealedKey(q.config.ID, seg), nil); err != nil {
+				return nil, err
+			}
+		}
 		s.segments.Drop(q.config.ID, segs)
 		removals = append(removals, segment.Removal{Queue: q.config.ID, Segments: segs})
 	}

@@ -13,7 +13,7 @@ import (
 // consistent state. fn must not retain its arguments.
 //
 // The scan omits data that differs between nodes:
-//   - the lists of dropped segments;
+//   - the lists of dropped segments, and the lengths of the other sealed segments;
 //   - the time of the last erasure;
 //   - tableHeads, which says how up to date the stored partition entries are;
 //   - older copies of a repeated transaction ID.
@@ -29,7 +29,7 @@ func (s *State) ScanReplicated(fn func(key, value []byte)) (applied uint64, err 
 				heads = heads[1:]
 			}
 			switch key[0] {
-			case tableDropped, tableHeads, tablePartition, tableErasure:
+			case tableDropped, tableSealed, tableHeads, tablePartition, tableErasure:
 			default:
 				fn(key, dedup.Canonical(key, value))
 			}

@@ -1,10 +1,12 @@
 package state
 
 import (
+	"encoding/binary"
 	"fmt"
 	"slices"
 
 	"queen/broker/segment"
+	"queen/stages/record"
 )
 
 // An open segment cannot be deleted, and keeps its index in memory. So besides the segment store,
@@ -84,7 +86,17 @@ func (tx *transaction) seal(q *queue) error {
 func (tx *transaction) setTail(q *queue, tail segment.Tail) error {
 	q.tail = tail
 	tx.s.measureOpen(q)
-	return tx.set(queueKey(tableTail, q.config.ID), appendTail(q.tail, q.last))
+	value := appendTail(q.tail, q.last)
+	if tail.Sealed {
+		if err := tx.set(sealedKey(q.config.ID, tail.Seg), value); err != nil {
+			return err
+		}
+	}
+	return tx.set(queueKey(tableTail, q.config.ID), value)
+}
+
+func sealedKey(queue record.QueueID, seg uint32) []byte {
+	return binary.BigEndian.AppendUint32(queueKey(tableSealed, queue), seg)
 }
 
 // measureOpen updates what the state knows about the open segment of a queue.
