@@ -332,7 +332,8 @@ func TestSnapshotsBoundTheLog(t *testing.T) {
 		t.Fatalf("after a restart: due %v, %v, with %d bytes", due, err, b.Node().LogBytes(0))
 	}
 	b.trySnapshot(true)
-	if left := b.Node().LogBytes(0); left > smallWALFileBytes {
+	// The snapshot's own entry stays. It may be in a full file, which exceeds the limit by its last append.
+	if left := b.Node().LogBytes(0); left >= 2*smallWALFileBytes {
 		t.Errorf("%d bytes of the log are left", left)
 	}
 	must(t, b.Close())
