@@ -42,11 +42,16 @@ type fakeBroker struct {
 	proposed   int
 	status     raftnode.Status
 	outage     chan struct{}
+	beforeAck  func() // if set, called before the next ack is proposed
 }
 
 var _ Broker = (*fakeBroker)(nil)
 
 func (d *fakeBroker) Propose(_ context.Context, kind command.Kind, body []byte) (any, error) {
+	if hook := d.beforeAck; hook != nil && kind == command.KindAck {
+		d.beforeAck = nil
+		hook()
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.proposed++

@@ -109,6 +109,17 @@ func TestAutoAckCompletesNoMessagesThatItCannotRead(t *testing.T) {
 	f.expectMissedByDefaultGroup(t, 1)
 }
 
+// autoAck delivers at most once, also if the lease ends while a node with damage reads the messages.
+func TestAutoAckDeliversNothingThatAnotherConsumerGot(t *testing.T) {
+	f := newFixtureWithAppends(t, "a")
+	f.status.Damage = []raftnode.Damage{{File: "segment"}}
+	f.beforeAck = func() {
+		f.run(t, 5, command.KindTick, nil)
+		f.pop(t, "", "a")
+	}
+	f.expect(t, 503, "GET", "/api/v1/pop/queue/q?autoAck=true&leaseSeconds=5", "")
+}
+
 func (f *fixture) expectMissedByDefaultGroup(t *testing.T, want int64) {
 	t.Helper()
 	err := f.st.Read(func(r *state.Reader) error {
