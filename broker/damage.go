@@ -270,7 +270,7 @@ func (b *Broker) checkFile(ctx context.Context, path string) {
 	case path == formatFile:
 		b.repairFormat()
 	case path == raftDir:
-		b.node.VerifyLog(ctx)
+		b.checkRaftLog(ctx)
 	case path == stateDir: // a trial snapshot reads pebble's list of files, and links every file
 		root := filepath.Join(b.opts.Dir, outgoingDir, "scrub")
 		b.snapshots.mu.Lock()
@@ -283,6 +283,18 @@ func (b *Broker) checkFile(ctx context.Context, path string) {
 			b.setDamage(path, nil)
 		}
 	}
+}
+
+// checkRaftLog rewrites raft's meta file, and reads the log. A node that cannot write that file cannot vote.
+func (b *Broker) checkRaftLog(ctx context.Context) {
+	switch err := b.node.RewriteMeta(); {
+	case err == nil:
+		b.setDamage(raftDir, nil)
+	case !errors.Is(err, syscall.ENOSPC) && b.running.Err() == nil:
+		b.setDamage(raftDir, &raftnode.Damage{Remedy: raftnode.RemedyNewDisk, Detail: err.Error()})
+		return
+	}
+	b.node.VerifyLog(ctx)
 }
 
 // repairFormat replaces each copy of FORMAT that differs from what this node has written.

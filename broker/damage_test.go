@@ -407,19 +407,27 @@ func TestStateThatCannotBeCopiedIsReported(t *testing.T) {
 	})
 }
 
-// A sealed segment that was cut between two appends looks complete.
-func TestBackupNoticesACutOrMissingSegment(t *testing.T) {
-	t.Parallel()
+// startWithSealedSegment starts a single node whose first segment is sealed, and returns the offset in
+// that file at which its first append ends.
+func startWithSealedSegment(t *testing.T) (b *Broker, firstEnd int64) {
+	t.Helper()
 	opts := diskOptions(t, t.TempDir())
 	opts.SealBytes = 1 << 10
-	b := startBroker(t, opts)
+	b = startBroker(t, opts)
 	for i := range uint64(20) {
 		mustPush(t, b, "orders", "p", i, 1)
 	}
 	first, _, err := b.segments.View(1).First(1, 0, 0)
 	must(t, err)
+	return b, int64(first.Ref.Off + first.Ref.Len)
+}
+
+// A sealed segment that was cut between two appends looks complete.
+func TestBackupNoticesACutOrMissingSegment(t *testing.T) {
+	t.Parallel()
+	b, firstEnd := startWithSealedSegment(t)
 	path, _ := b.segments.Paths(segment.ID{Queue: 1, Seg: 1})
-	must(t, os.Truncate(path, int64(first.Ref.Off+first.Ref.Len)))
+	must(t, os.Truncate(path, firstEnd))
 	stream, _, err := b.Backup()
 	must(t, err)
 	if _, err := io.Copy(io.Discard, stream); !errors.Is(err, errNoCopy) {
@@ -434,15 +442,9 @@ func TestBackupNoticesACutOrMissingSegment(t *testing.T) {
 
 func TestSingleNodeNoticesASegmentThatHasLostItsEndAndItsIndex(t *testing.T) {
 	t.Parallel()
-	opts := diskOptions(t, t.TempDir())
-	opts.SealBytes = 1 << 10
-	b := startBroker(t, opts)
-	for i := range uint64(20) {
-		mustPush(t, b, "orders", "p", i, 1)
-	}
-	first, _, err := b.segments.View(1).First(1, 0, 0)
-	must(t, err)
+	b, firstEnd := startWithSealedSegment(t)
 	path, index := b.segments.Paths(segment.ID{Queue: 1, Seg: 1})
+	opts := b.opts
 	must(t, b.Close())
 
 	// Bytes after the end do no harm.
@@ -452,7 +454,7 @@ func TestSingleNodeNoticesASegmentThatHasLostItsEndAndItsIndex(t *testing.T) {
 	b = startBroker(t, opts)
 	must(t, errors.Join(b.segments.Verify(t.Context(), 1, retention.Removed{}), b.Close()))
 
-	must(t, errors.Join(os.Truncate(path, int64(first.Ref.Off+first.Ref.Len)), os.Remove(index)))
+	must(t, errors.Join(os.Truncate(path, firstEnd), os.Remove(index)))
 	b, err = New(opts)
 	must(t, err)
 	if err := b.Open(t.Context()); !errors.Is(err, segment.ErrShort) {
@@ -502,5 +504,21 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 			c.requireIntact(c.allSegments(1))
 			c.requireSameState("after the give-up", 1, 2, 3)
 		})
+	}
+}
+
+func TestScrubReportsAMetaFileThatCannotBeWritten(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, diskOptions(t, t.TempDir()))
+	obstacle := filepath.Join(b.opts.Dir, raftDir, "meta"+durable.TempExt)
+	must(t, os.MkdirAll(filepath.Join(obstacle, "in the way"), 0o700))
+	b.checkFile(t.Context(), raftDir)
+	if d := b.Status().Damage; len(d) != 1 || d[0].File != raftDir || d[0].Remedy != raftnode.RemedyNewDisk {
+		t.Errorf("the status reports %v", d)
+	}
+	must(t, os.RemoveAll(obstacle))
+	b.checkFile(t.Context(), raftDir)
+	if d := b.Status().Damage; len(d) > 0 {
+		t.Errorf("the status still reports %v", d)
 	}
 }

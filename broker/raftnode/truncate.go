@@ -109,17 +109,16 @@ func (n *Node) truncationLimit(index uint64) uint64 {
 func (n *Node) LogBytes(after uint64) int64 { return n.raftLog.SizeAfter(after) }
 
 // VerifyLog reads the applied entries that the log still has. See UnreadableEntry for the result.
-// It also stores a value, which replaces the whole file with the term, the vote and the list of log files.
 func (n *Node) VerifyLog(ctx context.Context) {
-	if err := n.store.SetUint64([]byte(diskProbeKey), 0); err != nil {
-		n.opts.Log.Warn().Err(err).Msg("cannot write the meta file of the raft log")
-	}
 	first, _ := n.raftLog.FirstIndex() // 0 if the log is closed
 	applied := n.fsm.state.Applied()
 	for index := first; 0 < index && index <= applied && ctx.Err() == nil; index++ {
 		_ = n.raftLog.ReadStored(index, &raft.Log{}) // the log remembers a failure
 	}
 }
+
+// RewriteMeta replaces the file with the term, the vote and the list of log files, from memory.
+func (n *Node) RewriteMeta() error { return n.store.SetUint64([]byte(diskProbeKey), 0) }
 
 // UnreadableEntry returns the index of an applied entry that is in the log but could not be read, or 0.
 // A snapshot and a truncation remove the entry.
