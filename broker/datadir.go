@@ -40,9 +40,11 @@ const (
 
 // Lines of FORMAT. On disk, the cluster ID is called "seed".
 const (
-	formatLine  = "queen data 5"
+	formatLine  = "queen data 6"
 	noClusterID = "seed -" // the node does not know its cluster ID yet
 )
+
+const formatRemedy = "restore the file from one of its copies: the data directory, raft and segments each have one"
 
 // CheckFormat rejects a data directory that this build cannot read. Open calls it before changing
 // anything, so that the build that wrote the directory can still open it.
@@ -144,7 +146,7 @@ func checkNoData(disk vfs.FS, dir string) error {
 		names, err := disk.List(filepath.Join(dir, name))
 		if err == nil && len(names) > 0 {
 			return fmt.Errorf("data directory %s contains %s but no %s: "+
-				"restore that file from a backup, or use an empty directory", dir, name, formatFile)
+				"use an empty directory, or %s", dir, name, formatFile, formatRemedy)
 		}
 	}
 	return nil
@@ -154,14 +156,14 @@ func parseFormat(dir, text string) (clusterID [16]byte, err error) {
 	first, rest, _ := strings.Cut(text, "\n")
 	switch first {
 	case formatLine:
-	case "queen data 1", "queen data 2", "queen data 3", "queen data 4":
+	case "queen data 1", "queen data 2", "queen data 3", "queen data 4", "queen data 5":
 		return clusterID, fmt.Errorf("data directory %s was written by a development build (format %q), "+
 			"which this build cannot read; nothing was changed: set QUEEN_RAFT_DIR to an empty directory, "+
 			"after the build that wrote this one has mirrored the records that you need", dir, first)
 	default:
 		return clusterID, fmt.Errorf("data directory %s has unsupported format %q (supported: %q): "+
-			"use the binary that wrote it or a newer one; if %s is corrupt, restore it from a backup",
-			dir, first, formatLine, formatFile)
+			"use the binary that wrote it or a newer one; if %s is corrupt, %s",
+			dir, first, formatLine, formatFile, formatRemedy)
 	}
 	if rest == noClusterID+"\n" {
 		return clusterID, nil
@@ -169,8 +171,7 @@ func parseFormat(dir, text string) (clusterID [16]byte, err error) {
 	hexID, found := strings.CutPrefix(strings.TrimSuffix(rest, "\n"), "seed ")
 	id, err := hex.DecodeString(hexID)
 	if !found || err != nil || len(id) != len(clusterID) {
-		return clusterID, fmt.Errorf("data directory %s: %s is corrupt (%q), restore it from a backup",
-			dir, formatFile, text)
+		return clusterID, fmt.Errorf("data directory %s: %s is corrupt (%q): %s", dir, formatFile, text, formatRemedy)
 	}
 	return [16]byte(id), nil
 }

@@ -90,10 +90,23 @@ func openStore(t testing.TB, fsys vfs.FS, seal int64) *Store {
 
 // recoverQueue runs the whole startup recovery for one queue.
 func (s *Store) recoverQueue(q record.QueueID, to Tail) error {
-	if err := s.Attach(q, to, nil, nil); err != nil {
+	if err := s.Attach(q, to, nil, s.fileLengths(q, to)); err != nil {
 		return err
 	}
 	return s.Reconcile()
+}
+
+// fileLengths returns the sizes of the segment files before a tail. They stand in for the lengths that
+// the state stores.
+func (s *Store) fileLengths(q record.QueueID, tail Tail) map[uint32]int64 {
+	lengths := map[uint32]int64{}
+	for seg := uint32(1); seg < tail.Seg; seg++ {
+		path, _ := s.Paths(ID{Queue: q, Seg: seg})
+		if info, err := s.opts.FS.Stat(path); err == nil {
+			lengths[seg] = info.Size()
+		}
+	}
+	return lengths
 }
 
 func mustAppend(t testing.TB, s *Store, q record.QueueID, fs []Frame) Tail {

@@ -1,7 +1,6 @@
 package segment
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -51,8 +50,8 @@ type missingIndex struct {
 
 // Attach loads and verifies the files of a queue at startup, without modifying them. The arguments
 // come from the state. lengths has the bytes of the sealed segments, by number: a segment that was cut
-// between two frames and has lost its index would otherwise look complete. A segment that lengths lacks
-// ends with its file. Until Reconcile, only the queue's last timestamp can be read.
+// between two frames and has lost its index would otherwise look complete. Until Reconcile, only the
+// queue's last timestamp can be read.
 //   - If the files go on after the tail, Reconcile removes the rest, along with dropped segments.
 //   - If the files end before the tail, the error is ErrShort.
 //   - If the scanned data is corrupt, or the tail is inside a frame, the error wraps
@@ -256,7 +255,7 @@ func (r *queueRecovery) loadSegment(seg uint32) (loadedSegment, error) {
 // loadSealed reads the index of a sealed segment, or scans the segment if the index is missing or
 // unusable.
 func (r *queueRecovery) loadSealed(seg uint32, size int64) (loadedSegment, error) {
-	end := cmp.Or(r.lengths[seg], size)
+	end := r.lengths[seg]
 	if seg == r.tail.Seg {
 		end = r.tail.Len
 	}

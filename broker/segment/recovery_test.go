@@ -280,7 +280,7 @@ func TestAttachChangesNothing(t *testing.T) {
 	putFile(t, fsys, queue1Dir+"00000001.idx.tmp", []byte("rest"))
 	before := fsys.String()
 	s = openStore(t, fsys, 600)
-	if err := s.Attach(1, tail, nil, nil); err != nil {
+	if err := s.Attach(1, tail, nil, s.fileLengths(1, tail)); err != nil {
 		t.Fatal(err)
 	}
 	if got := s.LastTimestamp(1); got != want[len(want)-1].TS {
