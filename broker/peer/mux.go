@@ -163,7 +163,21 @@ func (m *Mux) observeClusterID(clusterID [16]byte) {
 // configuration.
 func (m *Mux) Dial(ctx context.Context, to, address string, k Kind) (net.Conn, error) {
 	c, _, err := m.dial(ctx, to, address, k, m.opts.ClusterVersion())
+	if err == nil && k == Forward {
+		discardOnClose(c)
+	}
 	return c, err
+}
+
+// discardOnClose makes Close drop the bytes that the peer has not received. Otherwise the kernel delivers
+// them once a partition has ended, and a command is applied long after its client was told of the failure.
+func discardOnClose(c net.Conn) {
+	if secure, ok := c.(tlsConn); ok {
+		c = secure.NetConn()
+	}
+	if tcp, ok := c.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0) // fails only if the connection is already broken
+	}
 }
 
 func (m *Mux) dial(

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -331,5 +332,26 @@ func TestNoStreamToNodeBelowClusterVersion(t *testing.T) {
 	a.opts.ClusterVersion = func() int { return 2 }
 	if _, err := a.Dial(t.Context(), "2", address, Raft); !errors.Is(err, ErrTooOld) {
 		t.Errorf("stream at version 2: %v", err)
+	}
+}
+
+// A reset is the sign that the kernel has kept nothing to send later.
+func TestClosingAForwardStreamResetsIt(t *testing.T) {
+	a, _ := openMux(t, "1", "secret", 7)
+	b, address := openMux(t, "2", "secret", 7)
+	dialled, err := a.Dial(t.Context(), "2", address, Forward)
+	if err != nil {
+		t.Fatal(err)
+	}
+	accepted, err := b.Listener(Forward).Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer accepted.Close()
+	if err := dialled.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := accepted.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("the stream has ended with %v", err)
 	}
 }
