@@ -142,6 +142,28 @@ func TestSlowDiskIsOnlyReported(t *testing.T) {
 	})
 }
 
+func TestLeaderWhoseWritesJustMeetTheDeadlineHandsOver(t *testing.T) {
+	for _, delay := range []time.Duration{6 * time.Second, 14 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			c, leader, followers := startSickCluster(t)
+			c.setDelay(delay, leader)
+			time.Sleep(30 * time.Second)
+			for range 60 {
+				start := time.Now()
+				c.push(followers[0], "p", 0, 1, 10)
+				if took := time.Since(start); took > time.Second {
+					t.Fatalf("with writes of %s, a push takes %s", delay, took)
+				}
+				time.Sleep(time.Second)
+			}
+			if !c.nodes[leader].Status().DiskSlow {
+				t.Error("the former leader does not report its disk")
+			}
+			c.expectRunning(1, 2, 3)
+		})
+	}
+}
+
 func TestLeaderThatNobodyCanReachHandsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, leader, followers := startSickCluster(t)

@@ -13,6 +13,9 @@ import (
 // nothing. watchDisk therefore stops a node whose log write, or whose apply, has missed
 // Options.WriteTimeout. It does so only if the other voters are a majority with working disks. If the
 // storage of all nodes hangs, or a command stalls all of them, stopping would only prolong the outage.
+//
+// A push waits for about three writes of the leader, so writes just below the timeout would stop the
+// clients of all nodes too. A leader whose write has stalled therefore hands over, on the same condition.
 const (
 	// DefaultWriteTimeout is the default of Options.WriteTimeout.
 	DefaultWriteTimeout = 15 * time.Second
@@ -87,6 +90,10 @@ func (n *Node) watchDisk(ctx context.Context) {
 			n.opts.Log.Warn().Dur("longer_than", slowWriteTime).Msg("writes to the raft log are slow, check the disk")
 		}
 
+		if writing == stalledAfter && n.IsLeader() {
+			n.wg.Go(func() { n.leaveStalledDisk(ctx) })
+		}
+
 		longest := &write
 		if apply.tick() > writing {
 			longest = &apply
@@ -96,6 +103,16 @@ func (n *Node) watchDisk(ctx context.Context) {
 			n.handleStall(ctx, longest)
 		}
 	}
+}
+
+// leaveStalledDisk hands over the leadership if the other voters can go on without this node's disk.
+func (n *Node) leaveStalledDisk(ctx context.Context) {
+	if working, quorum := n.countWorkingDisks(ctx); working < quorum || ctx.Err() != nil {
+		return
+	}
+	n.opts.Log.Warn().Dur("longer_than", stalledAfter).
+		Msg("a write to the raft log has stalled, handing over the leadership")
+	n.awaitTransfer(n.raft.LeadershipTransfer)
 }
 
 // handleStall stops the node if the other voters can go on without it.
