@@ -174,7 +174,8 @@ func produce(t *testing.T, b *harness.Broker, queues ...string) {
 }
 
 func TestCluster(t *testing.T) {
-	queues := []string{"orders", "page-views", "payments", "shipments"}
+	// A node's share is rounded up, so with four queues one node could be left without any.
+	queues := []string{"orders", "page-views", "payments", "refunds", "shipments"}
 	_, env := newLake(t, strings.Join(queues, ","))
 	c := harness.StartCluster(t, env.With("QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_MAX_WINDOW_MS", "5000"))
 	leader := c.Nodes[1].Membership(t).Leader
@@ -211,7 +212,7 @@ func TestCluster(t *testing.T) {
 	c.Nodes[leader].Signal(syscall.SIGSTOP)
 	p.expect(".problem", fmt.Sprintf("^A node is down Node %d 2 of 3 voters", leader))
 	p.expect("#nodes tbody", fmt.Sprintf(`%d Unreachable`, leader))
-	p.expect("#queues tbody", fmt.Sprintf(`^(.*? Node [%d%d]){4}$`, self, other))
+	p.expect("#queues tbody", fmt.Sprintf(`^(.*? Node [%d%d]){5}$`, self, other))
 	p.screenshot("node-lost")
 	expectStatus(t, c.Nodes[self], 0, "^Working, with 1 warning\n\nWARNING: A node is down")
 
@@ -284,6 +285,11 @@ func TestBucketDown(t *testing.T) {
 	p.expect(".problem", "^The bucket is unreachable")
 	p.expect("#windows", "the bucket did not respond")
 	p.screenshot("bucket-down-queue")
+	// The probe reports the outage at once, while the queue's upload is still being retried.
+	harness.Eventually(t, patience, func() (bool, string) {
+		status, err := b.QueueStatus("orders")
+		return status.LastError != nil, fmt.Sprintf("the queue has no error: %+v, %v", status, err)
+	})
 
 	gateway.SetAccount(t, harness.AccessKey, harness.SecretKey)
 	p.expect("#windows tbody", "^Window 2 ")
