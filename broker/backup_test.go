@@ -95,7 +95,7 @@ func TestRestoreRejectsDamagedBackup(t *testing.T) {
 	must(t, err)
 	must(t, os.WriteFile(files[0], bytes.Replace(content, []byte(`"pad"`), []byte(`"bad"`), 1), 0o644))
 	must(t, b.takeSnapshot())
-	stream, err := snapshot.Send(b.disk, snapshot.Describe(b.disk, b.snapshotsPath(), b.snapshots.newest),
+	stream, err := snapshot.Send(b.disk, snapshot.Describe(b.disk, b.snapshotsPath(), b.snapshots.newest.Load()),
 		func(snapshot.File) error { return nil })
 	must(t, err)
 	unverified, err := io.ReadAll(stream)

@@ -68,8 +68,8 @@ type Options struct {
 	// FilterBytes is the memory for the filters that let most duplicate checks skip the lookup of
 	// the transaction ID. 0 means 512 MiB.
 	FilterBytes int64
-	// Restart is called once, when the node begins or ends a suspension (suspended.go). The broker's owner
-	// then has to close this broker and open a new broker on the same directory.
+	// Restart is called once, when the node begins or ends a suspension (suspended.go), or has to reopen
+	// its files. The broker's owner then has to close this broker and open a new broker on the same directory.
 	// Restart is required with Cluster, and must not wait for Close.
 	Restart func()
 	// ForceRecover makes this node the only member of its cluster, unless the previous start had
@@ -141,15 +141,17 @@ type Broker struct {
 	started         chan struct{} // closed once node is set
 	serving         sync.RWMutex  // read-locked while a file is served to another node
 
-	wakeFlush chan struct{}         // wakes the flush loop each time wakeFlushBytes were applied
-	ready     chan struct{}         // closed once the log is replayed and the cluster ID is known
-	space     diskSpace             // free disk space, and how much of it commands have claimed
-	watchdog  watchdog              // reports an entry that is not applied in time
-	applyTime atomic.Int64          // nanoseconds spent in Apply since the last flush began
-	gaveUp    atomic.Bool           // a give-up was applied, and the flush loop has not seen that yet
-	ballast   ballast               // a file that is deleted to start on a full disk
-	backingUp atomic.Bool           // the stream of a backup is open
-	failure   atomic.Pointer[error] // the first fatal error
+	wakeFlush   chan struct{}         // wakes the flush loop each time wakeFlushBytes were applied
+	ready       chan struct{}         // closed once the log is replayed and the cluster ID is known
+	space       diskSpace             // free disk space, and how much of it commands have claimed
+	watchdog    watchdog              // reports an entry that is not applied in time
+	applyTime   atomic.Int64          // nanoseconds spent in Apply since the last flush began
+	mustFlush   atomic.Bool           // a give-up was applied, and the flush loop has not seen that yet
+	gaveUp      atomic.Int64          // the records of these give-ups
+	overdueWork atomic.Int64          // see watchDiskWork
+	ballast     ballast               // a file that is deleted to start on a full disk
+	backingUp   atomic.Bool           // the stream of a backup is open
+	failure     atomic.Pointer[error] // the first fatal error
 
 	running   context.Context    //nolint:containedctx // apply and a backup's stream have no context of their own
 	stop      context.CancelFunc // ends running, and so stops the loops
@@ -413,6 +415,7 @@ func (b *Broker) Node() *raftnode.Node { return b.node }
 func (b *Broker) Status() raftnode.Status {
 	s := b.node.Status()
 	s.Stalled = s.Stalled || b.watchdog.stalled.Load()
+	s.DiskSlow = s.DiskSlow || b.overdueWork.Load() > 0
 	s.DiskFull = s.DiskFull || b.space.full.Load()
 	s.Disk = b.space.status()
 	s.Suspended = b.suspension.describe()

@@ -108,7 +108,7 @@ func (l *removalLog) writeMissed() (total int) {
 	})
 	for _, g := range groups {
 		withQueue(l.log.Warn(), g.Queue).Str("group", g.Group).Int64("missed_total", g.Messages).
-			Msg("consumer group missed messages: retention removed them before they were completed")
+			Msg("consumer group missed messages: they were removed or given up before they were completed")
 	}
 	if total > len(groups) {
 		l.log.Warn().Int("groups", total-len(groups)).Msg("more consumer groups missed messages: see queen group list")

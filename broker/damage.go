@@ -49,8 +49,18 @@ const (
 	maxNamedAppends = 3
 )
 
-// errNoCopy means that every member was asked for a damaged append, and that none can read it.
-var errNoCopy = errors.New("no node has a good copy")
+var (
+	// errNoCopy means that every member was asked for a damaged append, and that none can read it.
+	errNoCopy = errors.New("no node has a good copy")
+	// errUnlisted comes with errNoCopy if an index and the frame headers that it was made from are both lost.
+	errUnlisted = errors.New("the records cannot be given up, because the list of them is lost too: " +
+		"delete the queue, or restore a backup")
+	errNotKept = errors.New("the file is still unreadable after a repair")
+)
+
+// rebuildAdvice is for damage in appends that are newer than the node's snapshot (Broker.logHas).
+const rebuildAdvice = "this node's raft log still has the records, so first rebuild the node " +
+	"(docs/recovery.md#rebuild-a-node-from-its-raft-log)"
 
 // damageList holds the files that are damaged, or may be. Paths are relative to the data directory.
 type damageList struct {
@@ -79,14 +89,17 @@ func (l *damageList) suspect(path string) {
 	}
 }
 
-// takeDue returns the suspects, and with all also the files that are known to be damaged.
+// takeDue returns the suspects, and with all also the files that are known to be damaged. It leaves a
+// segment that needs a new disk to the scrub, because each attempt may fetch the whole segment.
 func (l *damageList) takeDue(all bool) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	paths := slices.Collect(maps.Keys(l.suspects))
 	clear(l.suspects)
-	if all {
-		paths = slices.AppendSeq(paths, maps.Keys(l.files))
+	for path, d := range l.files {
+		if all && (d.Remedy != raftnode.RemedyNewDisk || !strings.HasPrefix(path, segmentsDir)) {
+			paths = append(paths, path)
+		}
 	}
 	slices.Sort(paths)
 	return slices.Compact(paths)
@@ -262,6 +275,7 @@ func (b *Broker) allFiles() []string {
 
 // checkFile verifies a file, repairs it if possible, and records the outcome.
 func (b *Broker) checkFile(ctx context.Context, path string) {
+	defer b.watchDiskWork()()
 	id, isSegment := b.segments.IDOf(path)
 	switch {
 	case ctx.Err() != nil:
@@ -285,9 +299,9 @@ func (b *Broker) checkFile(ctx context.Context, path string) {
 	}
 }
 
-// checkRaftLog rewrites raft's meta file, and reads the log. A node that cannot write that file cannot vote.
+// checkRaftLog reads the log, unless its files would keep the node from starting again.
 func (b *Broker) checkRaftLog(ctx context.Context) {
-	switch err := b.node.RewriteMeta(); {
+	switch err := b.node.CheckLogFiles(); {
 	case err == nil:
 		b.setDamage(raftDir, nil)
 	case !errors.Is(err, syscall.ENOSPC) && b.running.Err() == nil:
@@ -353,6 +367,26 @@ type segmentCheck struct {
 	err     error           // nil if the segment is intact now
 }
 
+// firstDamage returns the position in the file at which the damage begins.
+func (c segmentCheck) firstDamage() int64 {
+	if len(c.damaged) > 0 {
+		return int64(c.damaged[0].Ref.Off)
+	}
+	_, off, _ := damagedPosition(c.err)
+	return off
+}
+
+// damagedPosition returns the segment file and the position that an error names.
+func damagedPosition(err error) (file string, off int64, ok bool) {
+	if corrupt, ok := errors.AsType[*segment.CorruptError](err); ok {
+		return corrupt.File, corrupt.Off, true
+	}
+	if short, ok := errors.AsType[*segment.ShortError](err); ok {
+		return short.File, short.Found, true
+	}
+	return "", 0, false
+}
+
 // checkSegment verifies and repairs a segment of this node.
 func (b *Broker) checkSegment(ctx context.Context, id segment.ID) segmentCheck {
 	var file segment.File
@@ -370,7 +404,46 @@ func (b *Broker) checkSegment(ctx context.Context, id segment.ID) segmentCheck {
 		b.setDamage(b.segmentPath(id), nil)
 		return segmentCheck{}
 	}
-	return b.repairSegment(ctx, file, removed.Keeps)
+	missing := b.isMissing(file.Path) && !b.relinkFromSnapshot(file)
+	check := b.repairSegment(ctx, file, removed.Keeps)
+	if missing && file.Index == "" && check.err == nil && b.suspension == nil && b.opts.Cluster != nil {
+		b.opts.Log.Warn().Str("file", file.Path).Msg("an open segment was deleted, restarting the broker to reopen it")
+		b.restartOnce.Do(b.opts.Restart)
+	}
+	return check
+}
+
+func (b *Broker) isMissing(path string) bool {
+	_, err := b.disk.Stat(path)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// relinkFromSnapshot brings back a deleted segment to which this node's snapshot still has a link. That
+// link may be the last good copy, and the next snapshot would replace it.
+func (b *Broker) relinkFromSnapshot(file segment.File) bool {
+	m := b.snapshots.newest.Load()
+	if m == nil {
+		return false
+	}
+	link, ok := m.File(snapshot.SegmentPath(segment.ID{Queue: file.Queue, Seg: file.Seg}))
+	if !ok || b.disk.MkdirAll(filepath.Dir(file.Path), 0o755) != nil ||
+		b.disk.Link(link.In(b.disk, snapshot.Describe(b.disk, b.snapshotsPath(), m).Dir), file.Path) != nil {
+		return false
+	}
+	_ = durable.SyncDir(b.disk, filepath.Dir(file.Path)) // if the link is lost again, startup restores the snapshot
+	b.logRepair(b.segmentPath(segment.ID{Queue: file.Queue, Seg: file.Seg}), link.Length)
+	return true
+}
+
+// logHas reports whether a segment's bytes from off on are newer than this node's snapshot. A node that
+// starts without its state writes them again, from its raft log.
+func (b *Broker) logHas(id segment.ID, off int64) bool {
+	m := b.snapshots.newest.Load()
+	if m == nil {
+		return b.node == nil || b.node.Status().FirstLog <= 1
+	}
+	link, _ := m.File(snapshot.SegmentPath(id))
+	return off >= link.Length
 }
 
 // repairSegment verifies and repairs a segment, which may be a link in a snapshot, and records the outcome.
@@ -381,10 +454,15 @@ func (b *Broker) repairSegment(ctx context.Context, file segment.File, keeps fun
 	result, err := file.Repair(ctx, keeps, b.copiesOf(id, members, b.state.Applied()))
 	b.reportBadCopies(ctx, id, members, result)
 	check := segmentCheck{damaged: result.Damaged, written: result.Written, err: repairError(result, err)}
+	if check.err == nil && result.Written > 0 {
+		if again, err := file.Repair(ctx, keeps, nil); err != nil || len(again.Damaged) > 0 {
+			check.err = errNotKept
+		}
+	}
 	switch {
 	case ctx.Err() != nil:
 	case check.err != nil:
-		d := b.describeDamage(id.Queue, check)
+		d := b.describeDamage(id, check)
 		b.setDamage(path, &d)
 		check.err = fmt.Errorf("%s is damaged: %w", path, check.err)
 	default:
@@ -410,16 +488,27 @@ func repairError(result segment.RepairResult, err error) error {
 	case unavailable != nil:
 		return fmt.Errorf("waiting for a copy from %w", unavailable)
 	case err != nil:
-		return fmt.Errorf("%w: %w", errNoCopy, err)
+		return fmt.Errorf("%w: %w; %w", errNoCopy, err, errUnlisted)
 	}
 	return errNoCopy
 }
 
-func (b *Broker) describeDamage(queue record.QueueID, check segmentCheck) raftnode.Damage {
+func (b *Broker) describeDamage(id segment.ID, check segmentCheck) raftnode.Damage {
+	queue := id.Queue
 	d := raftnode.Damage{Detail: check.err.Error()}
-	// A node that is behind may only lack the command that has removed the records.
-	if errors.Is(check.err, errNoCopy) && b.node.Status().CaughtUp {
-		d.Remedy = raftnode.RemedyGiveUp
+	switch {
+	case errors.Is(check.err, errNoCopy):
+		// A node that is behind may only lack the command that has removed the records.
+		if b.node.Status().CaughtUp {
+			d.Remedy = raftnode.RemedyGiveUp
+		}
+		if b.logHas(id, check.firstDamage()) {
+			d.Detail += "; " + rebuildAdvice
+		} else if b.suspension != nil {
+			d.Detail += "; if no node can start, restore a backup"
+		}
+	case errors.Is(check.err, errNotKept), errors.Is(check.err, syscall.EIO), errors.Is(check.err, syscall.EROFS):
+		d.Remedy = raftnode.RemedyNewDisk
 	}
 	var names []string
 	_ = b.state.Read(func(r *state.Reader) error { // a state that has failed has no names
@@ -528,7 +617,7 @@ func (b *Broker) Unrecoverable(ctx context.Context, queue record.QueueID) (appen
 			continue
 		}
 		check := b.checkSegment(ctx, id)
-		if check.err != nil && !errors.Is(check.err, errNoCopy) {
+		if errors.Is(check.err, errUnlisted) || (check.err != nil && !errors.Is(check.err, errNoCopy)) {
 			return nil, check.err
 		}
 		appends = append(appends, check.damaged...)

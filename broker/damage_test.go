@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,6 +73,13 @@ func (c *testCluster) flipBit(id int, path string, at int64) {
 	must(c.t, err)
 	_, err = f.WriteAt([]byte{b[at] ^ 4}, at)
 	must(c.t, errors.Join(err, f.Sync(), f.Close()))
+}
+
+// cutLastByte replaces a file with a shorter one.
+func (c *testCluster) cutLastByte(id int, path string) {
+	c.t.Helper()
+	b := c.readFile(id, path)
+	must(c.t, durable.WriteFile(c.disks[id], filepath.Dir(path), filepath.Base(path), b[:len(b)-1]))
 }
 
 // allSegments returns the content of all segments and indexes of a node.
@@ -482,12 +491,17 @@ func TestScrubRepairsTheSmallFilesThatOnlyStartupReads(t *testing.T) {
 }
 
 func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
-	for _, at := range []int64{inHeader, inBody} {
+	for _, damage := range []func(c *testCluster, id int){
+		func(c *testCluster, id int) { c.flipBit(id, segmentFile(7), inHeader) },
+		func(c *testCluster, id int) { c.flipBit(id, segmentFile(7), inBody) },
+		func(c *testCluster, id int) { c.cutLastByte(id, segmentFile(2)) },
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := startFilledCluster(t, 0)
 			for id := 1; id <= 3; id++ {
-				c.flipBit(id, segmentFile(7), at)
+				damage(c, id)
 			}
+			c.nodes[1].checkFile(t.Context(), strings.TrimPrefix(segmentFile(2), "/data/"))
 			_ = c.readAll(1)
 			time.Sleep(10 * time.Second)
 			c.stopAll()
@@ -495,7 +509,8 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 				c.start(id, false)
 			}
 			c.waitReady(1, 2, 3)
-			resp, err := c.nodes[2].GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "orders"})
+			leader := c.nodes[c.leader()] // is ahead of the nodes that it asks
+			resp, err := leader.GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "orders"})
 			if err != nil || resp.Records != 4 {
 				t.Fatalf("gave up %+v, %v", resp, err)
 			}
@@ -507,7 +522,7 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 	}
 }
 
-func TestScrubReportsAMetaFileThatCannotBeWritten(t *testing.T) {
+func TestScrubReportsLogFilesThatWouldPreventAStart(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, diskOptions(t, t.TempDir()))
 	obstacle := filepath.Join(b.opts.Dir, raftDir, "meta"+durable.TempExt)
@@ -521,4 +536,144 @@ func TestScrubReportsAMetaFileThatCannotBeWritten(t *testing.T) {
 	if d := b.Status().Damage; len(d) > 0 {
 		t.Errorf("the status still reports %v", d)
 	}
+	logs, err := filepath.Glob(filepath.Join(b.opts.Dir, raftDir, "*.wal"))
+	must(t, errors.Join(err, os.Remove(logs[0])))
+	b.checkFile(t.Context(), raftDir)
+	if d := b.Status().Damage; len(d) != 1 || !strings.Contains(d[0].Detail, filepath.Base(logs[0])) {
+		t.Errorf("without a log file, the status reports %v", d)
+	}
+}
+
+func TestDeletedSegmentComesBackFromTheSnapshot(t *testing.T) {
+	t.Parallel()
+	b, _ := startWithSealedSegment(t)
+	must(t, b.takeSnapshot())
+	id := segment.ID{Queue: 1, Seg: 1}
+	must(t, errors.Join(os.RemoveAll(filepath.Join(b.opts.Dir, b.segmentPath(id))), b.checkSegment(t.Context(), id).err))
+	must(t, errors.Join(b.takeSnapshot(), b.Close()))
+	must(t, startBroker(t, b.opts).segments.Verify(t.Context(), 1, retention.Removed{}))
+}
+
+func TestAppendsReachAnOpenSegmentThatWasDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, 0)
+		id := c.leader()%3 + 1
+		must(t, c.disks[id].Remove(segmentFile(7)))
+		c.nodes[id].suspectSegment(segment.ID{Queue: 1, Seg: 7})
+		c.run(10 * time.Second)
+		c.pushRange(40, 1)
+		c.waitSameAppends(41, 1, 2, 3)
+		c.requireIntact(c.allSegments(c.leader()))
+	})
+}
+
+func TestGiveUpIsRefusedIfTheRecordsCannotBeListed(t *testing.T) {
+	t.Parallel()
+	b, firstEnd := startWithSealedSegment(t)
+	id := segment.ID{Queue: 1, Seg: 1}
+	path, index := b.segments.Paths(id)
+	must(t, errors.Join(os.Truncate(path, firstEnd), os.Remove(index)))
+	b.checkSegment(t.Context(), id)
+	_, err := b.GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "orders"})
+	if !errors.Is(err, errUnlisted) {
+		t.Errorf("the give-up has ended with %v", err)
+	}
+}
+
+// The node advises a rebuild exactly if that restores the records, and keeps the log that has them.
+func TestRecordsAfterTheSnapshotAreRebuiltFromTheLog(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ snapshotAfter, noticed int }{{0, 0}, {0, 1}, {1, 0}, {1, 1}, {2, 1}} {
+		opts := diskOptions(t, t.TempDir())
+		b := startBroker(t, opts)
+		for i := range 2 {
+			mustPush(t, b, "orders", "p", uint64(i), 1)
+			if i+1 == c.snapshotAfter {
+				must(t, b.takeSnapshot())
+			}
+		}
+		id := segment.ID{Queue: 1, Seg: 1}
+		second, _, err := b.segments.View(1).First(1, 0, 1)
+		must(t, err)
+		f, err := os.OpenFile(filepath.Join(opts.Dir, b.segmentPath(id)), os.O_WRONLY, 0)
+		must(t, err)
+		_, err = f.WriteAt([]byte("junk"), int64(second.Ref.Off)+inHeader/2)
+		must(t, errors.Join(err, f.Close()))
+
+		var report string
+		if c.noticed == 1 {
+			b.checkSegment(t.Context(), id)
+			report = b.Status().Damage[0].Detail
+			b.prepareForRestart(t.Context(), nil)
+			must(t, b.Close())
+		} else {
+			must(t, b.Close())
+			b, err = New(opts)
+			must(t, err)
+			report = fmt.Sprint(b.Open(t.Context()))
+		}
+		if advised := strings.Contains(report, rebuildAdvice); advised != (c.snapshotAfter < 2) {
+			t.Fatalf("%+v: %s", c, report)
+		} else if advised {
+			must(t, os.RemoveAll(filepath.Join(opts.Dir, stateDir)))
+			b = startBroker(t, opts)
+			must(t, b.segments.Verify(t.Context(), 1, retention.Removed{}))
+			if _, found, err := b.segments.View(1).First(1, 0, 1); !found {
+				t.Errorf("%+v: the record is gone: %v", c, err)
+			}
+		}
+	}
+}
+
+// badSegmentFS is a disk on which the reads of the first segment fail or hang.
+type badSegmentFS struct {
+	vfs.FS
+	read *atomic.Pointer[func() error]
+}
+
+type badSegmentFile struct {
+	vfs.File
+	read *atomic.Pointer[func() error]
+}
+
+func (d badSegmentFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := d.FS.Open(name, opts...)
+	if err != nil || name != segmentFile(1) {
+		return f, err
+	}
+	return badSegmentFile{File: f, read: d.read}, nil
+}
+
+func (f badSegmentFile) ReadAt(b []byte, off int64) (int, error) {
+	if read := f.read.Load(); read != nil {
+		return 0, (*read)()
+	}
+	return f.File.ReadAt(b, off)
+}
+
+func TestSegmentWhoseReadsKeepFailingIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, 0)
+		var read atomic.Pointer[func() error]
+		c.stop(1)
+		c.configure = func(_ int, opts *Options) { opts.FS = badSegmentFS{FS: opts.FS, read: &read} }
+		c.start(1, false)
+		c.waitReady(1)
+
+		read.Store(new(func() error {
+			time.Sleep(time.Minute)
+			read.Store(new(func() error { return syscall.EIO }))
+			return syscall.EIO
+		}))
+		c.nodes[1].suspectSegment(segment.ID{Queue: 1, Seg: 1})
+		time.Sleep(50 * time.Second)
+		if !c.nodes[1].Status().DiskSlow {
+			t.Error("a read that hangs is not reported")
+		}
+		time.Sleep(30 * time.Second)
+		c.requireDamage(1, raftnode.RemedyNewDisk, errNotKept.Error())
+		if c.nodes[1].Status().DiskSlow {
+			t.Error("the disk still counts as slow")
+		}
+	})
 }

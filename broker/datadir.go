@@ -157,9 +157,9 @@ func parseFormat(dir, text string) (clusterID [16]byte, err error) {
 	switch first {
 	case formatLine:
 	case "queen data 1", "queen data 2", "queen data 3", "queen data 4", "queen data 5":
-		return clusterID, fmt.Errorf("data directory %s was written by a development build (format %q), "+
+		return clusterID, fmt.Errorf("data directory %s was written by a development build (its %s says %q), "+
 			"which this build cannot read; nothing was changed: set QUEEN_RAFT_DIR to an empty directory, "+
-			"after the build that wrote this one has mirrored the records that you need", dir, first)
+			"after the build that wrote this one has mirrored the records that you need", dir, formatFile, first)
 	default:
 		return clusterID, fmt.Errorf("data directory %s has unsupported format %q (supported: %q): "+
 			"use the binary that wrote it or a newer one; if %s is corrupt, %s",

@@ -236,7 +236,7 @@ func TestSnapshotKeepsNoDeletedQueueForLong(t *testing.T) {
 		newest := func() uint64 {
 			b.snapshots.mu.Lock()
 			defer b.snapshots.mu.Unlock()
-			return b.snapshots.newest.Applied
+			return b.snapshots.index()
 		}
 		before := newest()
 		tenant, _ := parseTenantID(record.DefaultTenant)

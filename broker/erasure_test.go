@@ -225,7 +225,7 @@ func TestSegmentsAreTheSameOnAllNodes(t *testing.T) {
 			c.push(1, "p", n, 1, 10)
 			time.Sleep(30 * time.Second)
 		}
-		if c.nodes[1].snapshots.newest == nil {
+		if c.nodes[1].snapshots.index() == 0 {
 			t.Fatal("there was no erasure while node 3 was down")
 		}
 		c.push(1, "p", 2, 1, 10)

@@ -228,7 +228,8 @@ func (b *Broker) serveSegment(req fileRequest) ([]byte, error) {
 		return nil, errors.New("the node does not know where its segments end")
 	}
 	part, err := b.readPart(path, req, end)
-	if err == nil && int64(len(part)) < req.Length && applied < req.Applied {
+	wrote := b.suspension == nil && end >= req.Off+req.Length // so missing bytes are damage
+	if err == nil && int64(len(part)) < req.Length && applied < req.Applied && !wrote {
 		return nil, errors.New("the node has not caught up yet")
 	}
 	return part, err

@@ -3,7 +3,6 @@ package broker
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"queen/broker/state"
@@ -43,9 +42,12 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 		m.broker.checkDiskSpace()
 		wake = wake || m.broker.space.full.Load() // to truncate the raft log as soon as possible
 	}
-	if slices.ContainsFunc(results, isGiveUp) {
-		m.broker.gaveUp.Store(true)
-		wake = true
+	for _, result := range results {
+		if r, ok := result.(state.GiveUpResult); ok {
+			m.broker.gaveUp.Add(r.Records)
+			m.broker.mustFlush.Store(true)
+			wake = true
+		}
 	}
 	if wake {
 		select {
@@ -54,11 +56,6 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 		}
 	}
 	return results, err
-}
-
-func isGiveUp(result any) bool {
-	_, ok := result.(state.GiveUpResult)
-	return ok
 }
 
 // flushLoop makes the applied state durable outside of the raft log, every 5 s and after every
@@ -83,13 +80,15 @@ func (b *Broker) flushLoop(ctx context.Context) {
 		case <-b.wakeFlush:
 			due = b.state.Unflushed() >= flushBytes
 		}
-		// A start from an earlier state or snapshot could need the appends that were given up.
-		if b.gaveUp.Swap(false) {
-			due = true
+		// A start from an earlier state or snapshot could need the appends that were given up. Until an
+		// operator has done so, the snapshot stays, because the log after it may have the last good copy.
+		due = b.mustFlush.Swap(false) || due
+		if b.gaveUp.Swap(0) > 0 {
 			b.snapshots.mu.Lock()
 			b.snapshots.forced = true
 			b.snapshots.mu.Unlock()
 		}
+		done := b.watchDiskWork()
 		b.checkDiskSpace()
 		if b.failure.Load() == nil && due {
 			ticks = 0
@@ -114,6 +113,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 			b.space.updateGrowth(growth, b.opts.Now())
 			b.restoreBallast()
 		}
+		done()
 	}
 }
 

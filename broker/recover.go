@@ -154,7 +154,7 @@ func (b *Broker) recoverCluster() error {
 		if err != nil {
 			return fmt.Errorf("take a snapshot: %w", err)
 		}
-		b.snapshots.setNewest(m)
+		b.snapshots.newest.Store(m)
 		b.base = raftlog.Base{Index: m.Applied, Term: m.Term}
 		return snapshot.Prune(b.disk, b.snapshotsPath(), m.Applied)
 	})

@@ -27,7 +27,7 @@ func (b *Broker) findSnapshots(clusterID [16]byte) (snap *snapshot.Info, snapsho
 	for i := range found {
 		f := &found[i]
 		if f.Err == nil {
-			b.snapshots.setNewest(f.Manifest)
+			b.snapshots.newest.Store(f.Manifest)
 			b.base = raftlog.Base{Index: f.Index, Term: f.Manifest.Term}
 			return f, snapshotErrs, nil
 		}

@@ -33,21 +33,23 @@ const (
 
 // snapshotState tracks the newest snapshot and when the next one is due.
 type snapshotState struct {
-	mu         sync.Mutex         // one snapshot at a time
-	newest     *snapshot.Manifest // complete and durable; nil: none
-	forced     bool               // the current snapshot is corrupt or missing
-	delayTicks int                // ticks until the next attempt
-	logHeld    bool               // the delay is due to a lagging follower, not to a failure
+	mu         sync.Mutex // one snapshot at a time
+	forced     bool       // the current snapshot is corrupt or missing
+	delayTicks int        // ticks until the next attempt
+	logHeld    bool       // the delay is due to a lagging follower, not to a failure
 
 	pinnedTicks int // ticks for which at least lowSpaceSnapshotBytes have been pinned
 
-	// newestIndex is the index of newest, or 0. Reading it does not require mu.
-	newestIndex atomic.Uint64
+	// newest is complete and durable, or nil. Reading it does not require mu.
+	newest atomic.Pointer[snapshot.Manifest]
 }
 
-func (s *snapshotState) setNewest(m *snapshot.Manifest) {
-	s.newest = m
-	s.newestIndex.Store(m.Applied)
+// index returns the last entry of the newest snapshot, or 0.
+func (s *snapshotState) index() uint64 {
+	if m := s.newest.Load(); m != nil {
+		return m.Applied
+	}
+	return 0
 }
 
 // snapshotDue reports whether to take a snapshot now. The log since the last snapshot is measured
@@ -66,7 +68,7 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 		return false, nil
 	}
 	maxLog := b.opts.SnapshotBytes
-	logBytes := b.node.LogBytes(b.snapshots.newestIndex.Load())
+	logBytes := b.node.LogBytes(b.snapshots.index())
 	maxPinned := int64(maxPinnedBytes)
 	if b.space.low.Load() {
 		maxLog = min(maxLog, lowSpaceSnapshotBytes)
@@ -76,10 +78,11 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	if b.snapshots.forced || b.snapshots.logHeld || logBytes >= maxLog || b.node.UnreadableEntry() > 0 {
 		return true, nil
 	}
-	if b.snapshots.newest == nil || !tick {
+	newest := b.snapshots.newest.Load()
+	if newest == nil || !tick {
 		return false, nil
 	}
-	pinned, err := b.snapshots.newest.PinnedBytes(b.disk, filepath.Join(b.opts.Dir, stateDir), b.segments.IsDropped)
+	pinned, err := newest.PinnedBytes(b.disk, filepath.Join(b.opts.Dir, stateDir), b.segments.IsDropped)
 	if pinned >= lowSpaceSnapshotBytes {
 		b.snapshots.pinnedTicks++
 	}
@@ -109,13 +112,13 @@ func (b *Broker) trySnapshot(tick bool) {
 func (b *Broker) takeSnapshot() error {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
-	if err := b.replaceSnapshot(); err != nil || b.snapshots.newest == nil {
+	if err := b.replaceSnapshot(); err != nil || b.snapshots.index() == 0 {
 		return err
 	}
 	if index := b.node.UnreadableEntry(); index > 0 {
 		b.opts.Log.Error().Uint64("entry", index).Msg("damaged entry found in the raft log, truncating the log past it")
 	}
-	complete, err := b.node.Truncate(b.snapshots.newest.Applied, b.logToKeep())
+	complete, err := b.node.Truncate(b.snapshots.index(), b.logToKeep())
 	b.snapshots.logHeld = err == nil && !complete
 	if b.snapshots.logHeld { // a lagging follower still needs the rest: retry later
 		b.snapshots.delayTicks = snapshotRetryTicks
@@ -139,23 +142,21 @@ func (b *Broker) logToKeep() (keep raftnode.Keep) {
 // caller holds snapshots.mu.
 func (b *Broker) replaceSnapshot() error {
 	source := b.snapshotSource(b.snapshotsPath(), b.node.SnapshotMeta)
-	if b.snapshots.newest != nil {
-		source.Latest = b.snapshots.newest.Applied
-	}
+	source.Latest = b.snapshots.index()
 	m, err := b.take(source)
 	if err != nil {
 		return fmt.Errorf("take a snapshot: %w", err)
 	}
 	if m != nil {
-		b.snapshots.setNewest(m)
+		b.snapshots.newest.Store(m)
 		b.snapshots.forced = false
 		b.snapshots.pinnedTicks = 0
 		b.opts.Log.Info().Uint64("entry", m.Applied).Int("files", len(m.Files)).Msg("snapshot taken")
 	}
-	if b.snapshots.newest == nil {
+	if b.snapshots.index() == 0 {
 		return nil
 	}
-	return snapshot.Prune(b.disk, b.snapshotsPath(), b.snapshots.newest.Applied)
+	return snapshot.Prune(b.disk, b.snapshotsPath(), b.snapshots.index())
 }
 
 // snapshotSource describes this node for a snapshot in the directory root.

@@ -50,12 +50,12 @@ func TestPowerLossDuringSnapshotLosesNothing(t *testing.T) {
 		c.captureEveryWrite(true)
 		must(t, b.takeSnapshot())
 		c.captureEveryWrite(false)
-		if b.snapshots.newest == nil {
+		if b.snapshots.index() == 0 {
 			t.Fatalf("round %d: no snapshot was taken, entry %d is applied", round, b.state.Applied())
 		}
-		if first := b.Status().FirstLog; first != b.snapshots.newest.Applied {
+		if first := b.Status().FirstLog; first != b.snapshots.index() {
 			t.Errorf("round %d: the log begins at entry %d, the snapshot is at %d",
-				round, first, b.snapshots.newest.Applied)
+				round, first, b.snapshots.index())
 		}
 	}
 	must(t, b.Close())

@@ -67,7 +67,7 @@ func newSnapshotFixture(t *testing.T) snapshotFixture {
 	if err := b.takeSnapshot(); err != nil {
 		t.Fatal(err)
 	}
-	f.index = b.snapshots.newest.Applied
+	f.index = b.snapshots.index()
 	if first := b.Status().FirstLog; first != f.index {
 		t.Fatalf("the log begins at entry %d, the snapshot is at %d", first, f.index)
 	}

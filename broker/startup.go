@@ -59,13 +59,21 @@ func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 	return withSnapshotErrors(b.validateLog(), snapshotErrs)
 }
 
-// withRemedy adds the advice for a cluster member to an error of loadAndValidate.
+// withRemedy adds advice to an error of startup.
 func (b *Broker) withRemedy(err error) error {
-	if !b.maySuspend() || errors.Is(err, syscall.ENOSPC) || errors.Is(err, fs.ErrPermission) {
+	file, off, isDamage := damagedPosition(err)
+	switch {
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, fs.ErrPermission):
 		return err
+	case b.maySuspend():
+		return fmt.Errorf("%w; if the other nodes are healthy, no backup is needed: replace this node's disk "+
+			"(docs/operate.md#replace-a-lost-disk)", err)
+	case isDamage && b.segments != nil:
+		if id, ok := b.segments.IDOf(file); ok && b.logHas(id, off) {
+			return fmt.Errorf("%w; %s", err, rebuildAdvice)
+		}
 	}
-	return fmt.Errorf("%w; if the other nodes are healthy, no backup is needed: replace this node's disk "+
-		"(docs/operate.md#replace-a-lost-disk)", err)
+	return err
 }
 
 // load opens the segments and reads the state, without modifying either.
@@ -231,7 +239,10 @@ func (b *Broker) recoverState(ctx context.Context, clusterID [16]byte) error {
 		return nil
 	}
 	if err := guardStateOpen(filepath.Join(b.opts.Dir, stateDir), b.state.Recover); err != nil {
-		return b.loadSuspended(clusterID, err)
+		if err := b.loadSuspended(clusterID, err); err != nil {
+			return b.withRemedy(err)
+		}
+		return nil
 	}
 	if err := snapshot.Clean(b.disk, b.snapshotsPath(), ""); err != nil {
 		return err

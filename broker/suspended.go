@@ -70,16 +70,11 @@ func (b *Broker) maySuspend() bool {
 // loadSuspended loads the state without the segments. It returns cause if a suspension cannot help.
 func (b *Broker) loadSuspended(clusterID [16]byte, cause error) error {
 	s := &suspension{cause: cause}
-	file := ""
-	if corrupt, ok := errors.AsType[*segment.CorruptError](cause); ok {
-		file = corrupt.File
-	} else if short, ok := errors.AsType[*segment.ShortError](cause); ok {
-		file = short.File
-	}
+	file, _, isDamage := damagedPosition(cause)
 	switch {
 	case !b.maySuspend():
 		return cause
-	case file != "":
+	case isDamage:
 		id, _ := b.segments.IDOf(file)
 		s.damaged = &id
 	case errors.Is(cause, errReceiving):

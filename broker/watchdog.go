@@ -68,3 +68,17 @@ func (w *watchdog) report() {
 	}
 	event.Dur("limit", w.timeout).Msg("applying a raft entry has stalled, /health fails until it is done")
 }
+
+// slowWorkTime is how long a flush, or the check of one file, may take before the disk counts as slow.
+const slowWorkTime = 30 * time.Second
+
+// watchDiskWork makes the status report a slow disk from slowWorkTime on, until done is called. That
+// covers the files which raft does not wait for. The node does not stop, because such work has no bound.
+func (b *Broker) watchDiskWork() (done func()) {
+	timer := time.AfterFunc(slowWorkTime, func() { b.overdueWork.Add(1) })
+	return func() {
+		if !timer.Stop() {
+			b.overdueWork.Add(-1)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -48,6 +49,8 @@ type walStore struct {
 	remover     *remover
 	files       atomic.Pointer[[]File]
 	rotationDue atomic.Bool // see Rotate
+	listFiles   func() ([]string, error)
+	listed      atomic.Pointer[[]types.SegmentInfo] // the files that the meta file lists
 }
 
 // OpenDisk opens the log in a directory on disk, and creates the directory if it is missing (its
@@ -73,9 +76,11 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 		return nil, fmt.Errorf("open raft log: %w", err)
 	}
 	s := &walStore{marker: m, remover: newRemover(files, disk, log)}
+	s.listFiles = func() ([]string, error) { return disk.ListDir(dir) }
 	meta = sizingMetaStore{
 		MetaStore: repairingMetaStore{MetaStore: meta, files: files, marker: m},
 		files:     &s.files,
+		listed:    &s.listed,
 	}
 	filer := rotatingFiler{SegmentFiler: segment.NewFiler(dir, s.remover), due: &s.rotationDue}
 	w, err := catchPanic(func() (*wal.WAL, error) {
@@ -175,6 +180,28 @@ func (s *walStore) TruncateTail(from uint64) error {
 // Files implements sizer.
 func (s *walStore) Files() []File { return *s.files.Load() }
 
+// CheckFiles fails if a log file has been deleted. The log goes on working, because the file is open, but
+// it could not be opened again.
+func (l *Log) CheckFiles() error {
+	s, ok := l.store.(*walStore)
+	if !ok {
+		return nil
+	}
+	listed := s.listed.Load()
+	last, _ := s.LastIndex() // 0 if the log is closed
+	names, err := s.listFiles()
+	if err != nil || listed != s.listed.Load() { // a truncation may have deleted files meanwhile
+		return err
+	}
+	for _, f := range *listed {
+		// A file is listed before it is created, so only a file with entries has to exist.
+		if name := segment.FileName(f); f.BaseIndex <= last && !slices.Contains(names, name) {
+			return fmt.Errorf("the file %s of the raft log is missing", name)
+		}
+	}
+	return nil
+}
+
 // Sync makes the marker durable; it is not synced with each entry.
 func (s *walStore) Sync() error { return s.marker.sync() }
 
@@ -202,7 +229,8 @@ type sizer interface{ Files() []File }
 // sizingMetaStore is a meta store of raft-wal that records the sealed log files.
 type sizingMetaStore struct {
 	types.MetaStore
-	files *atomic.Pointer[[]File]
+	files  *atomic.Pointer[[]File]
+	listed *atomic.Pointer[[]types.SegmentInfo]
 }
 
 var _ types.MetaStore = sizingMetaStore{}
@@ -233,4 +261,5 @@ func (z sizingMetaStore) updateSize(s types.PersistentState) {
 		}
 	}
 	z.files.Store(&files)
+	z.listed.Store(&s.Segments)
 }

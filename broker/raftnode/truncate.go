@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -117,8 +118,11 @@ func (n *Node) VerifyLog(ctx context.Context) {
 	}
 }
 
-// RewriteMeta replaces the file with the term, the vote and the list of log files, from memory.
-func (n *Node) RewriteMeta() error { return n.store.SetUint64([]byte(diskProbeKey), 0) }
+// CheckLogFiles replaces the meta file, which has the term, the vote and the list of log files, from
+// memory. It fails if it cannot, or if a log file has been deleted.
+func (n *Node) CheckLogFiles() error {
+	return errors.Join(n.store.SetUint64([]byte(diskProbeKey), 0), n.raftLog.CheckFiles())
+}
 
 // UnreadableEntry returns the index of an applied entry that is in the log but could not be read, or 0.
 // A snapshot and a truncation remove the entry.

@@ -53,7 +53,8 @@ type missingIndex struct {
 // between two frames and has lost its index would otherwise look complete. Until Reconcile, only the
 // queue's last timestamp can be read.
 //   - If the files go on after the tail, Reconcile removes the rest, along with dropped segments.
-//   - If the files end before the tail, the error is ErrShort.
+//   - If the files end before the tail, the error is ErrShort. The exception is a sealed segment whose
+//     index is intact: it is reported to Options.Damaged, and only reads of the missing appends fail.
 //   - If the scanned data is corrupt, or the tail is inside a frame, the error wraps
 //     record.ErrCorrupt and names the file and offset.
 func (s *Store) Attach(queue record.QueueID, tail Tail, dropped DroppedSet, lengths map[uint32]int64) error {
@@ -213,6 +214,7 @@ type loadedSegment struct {
 	firstTS, lastTS record.Micros
 	sealed          *sealedSegment // nil if the segment is open
 	needsIndex      bool           // the segment's index must be rebuilt
+	cut             bool           // the file ends before its last frame does
 	end             int64          // file offset at which the segment's frames end
 	entries         []byte         // index entries; set only for the open segment
 }
@@ -231,6 +233,9 @@ func (r *queueRecovery) addSegment(loaded loadedSegment) {
 	}
 	r.log.sealed = append(r.log.sealed, loaded.sealed)
 	r.log.maxWeight = max(r.log.maxWeight, loaded.sealed.maxWeight)
+	if damaged := r.store.opts.Damaged; loaded.cut && damaged != nil {
+		damaged(ID{Queue: r.log.id, Seg: loaded.seg})
+	}
 	if loaded.needsIndex {
 		r.missingIndexes = append(r.missingIndexes, missingIndex{seg: loaded.seg, end: loaded.end})
 	}
@@ -243,13 +248,18 @@ func (r *queueRecovery) loadSegment(seg uint32) (loadedSegment, error) {
 	if seg == r.tail.Seg {
 		minSize = max(minSize, r.tail.Len)
 	}
-	if !ok || size < minSize {
-		return loadedSegment{}, &ShortError{File: r.path(segmentName(seg)), Wanted: minSize, Found: size}
-	}
-	if seg < r.tail.Seg || r.tail.Sealed {
+	isSealed := seg < r.tail.Seg || r.tail.Sealed
+	switch {
+	case size >= minSize && isSealed:
 		return r.loadSealed(seg, size)
+	case size >= minSize:
+		return r.loadOpen(seg)
+	case ok && isSealed && size >= segmentHeaderLen:
+		if sealed, _ := r.readIndex(seg); sealed != nil && sealed.size == minSize {
+			return loadedSegment{seg: seg, firstTS: sealed.firstTS, lastTS: sealed.lastTS, sealed: sealed, cut: true}, nil
+		}
 	}
-	return r.loadOpen(seg)
+	return loadedSegment{}, &ShortError{File: r.path(segmentName(seg)), Wanted: minSize, Found: size}
 }
 
 // loadSealed reads the index of a sealed segment, or scans the segment if the index is missing or

@@ -4736,7 +4736,7 @@ components:
           type: integer
           format: int64
         diskSlow:
-          description: three log writes of the last minute took a second or more
+          description: log writes take seconds, or a flush or a scrub is overdue
           type: boolean
         diskUsedBytes: {type: integer, format: int64}
         error: {type: string}

@@ -164,9 +164,9 @@ var causes = append([]causeSpec{
 		"The node fetches a good copy from another node. Start the nodes that are down, and replace no disk until " +
 			"the repair is done.", "#damaged-files"},
 	{CauseNodeDown, SeverityWarning, "Node down", "A node is down",
-		"The other nodes take over its queues, and the node catches up when it returns. Start the node again, or " +
-			"replace it (docs/recovery.md), before another node fails. If it runs, check that the other nodes " +
-			"can connect to its raft port.", "#node-down"},
+		"The other nodes take over its queues, and the node catches up when it returns. Read the end of its log, " +
+			"which says if its disk must be kept. Then start the node again, or replace it (docs/recovery.md), " +
+			"before another node fails. If it runs, check that the other nodes can connect to its raft port.", "#node-down"},
 	{CauseNodeBehind, SeverityWarning, "Node behind", "A node has not caught up with the leader",
 		"A node that has just returned needs some time. If its applied index does not rise, check that it and the " +
 			"leader can reach each other's raft port.", "#node-behind"},

@@ -282,7 +282,8 @@ func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLe
 		if n.Stalled {
 			problems.add(newProblem(CauseDiskStalled, "A write to the raft log or the state hangs."), "", n.ID, "")
 		} else if n.DiskSlow {
-			problems.add(newProblem(CauseDiskSlow, "Writes to the raft log take a second or more."), "", n.ID, "")
+			p := newProblem(CauseDiskSlow, "Writes to the raft log take seconds, or a flush or a scrub is overdue.")
+			problems.add(p, "", n.ID, "")
 		}
 		if n.Suspended != "" {
 			problems.add(newProblem(CauseNodeBehind, "Node %d only votes: %s.", n.ID, n.Suspended), "", n.ID, "")
