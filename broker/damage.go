@@ -408,6 +408,7 @@ func (b *Broker) checkSegment(ctx context.Context, id segment.ID) segmentCheck {
 	check := b.repairSegment(ctx, file, removed.Keeps)
 	if missing && file.Index == "" && check.err == nil && b.suspension == nil && b.opts.Cluster != nil {
 		b.opts.Log.Warn().Str("file", file.Path).Msg("an open segment was deleted, restarting the broker to reopen it")
+		b.repairFormat() // it may have been deleted too, and the start needs it
 		b.restartOnce.Do(b.opts.Restart)
 	}
 	return check
@@ -439,8 +440,11 @@ func (b *Broker) relinkFromSnapshot(file segment.File) bool {
 // starts without its state writes them again, from its raft log.
 func (b *Broker) logHas(id segment.ID, off int64) bool {
 	m := b.snapshots.newest.Load()
-	if m == nil {
-		return b.node == nil || b.node.Status().FirstLog <= 1
+	switch {
+	case m == nil && b.node == nil:
+		return !b.snapshots.forced // startup sets it if there is a snapshot that cannot be used
+	case m == nil:
+		return b.node.Status().FirstLog <= 1
 	}
 	link, _ := m.File(snapshot.SegmentPath(id))
 	return off >= link.Length

@@ -549,7 +549,8 @@ func TestDeletedSegmentComesBackFromTheSnapshot(t *testing.T) {
 	b, _ := startWithSealedSegment(t)
 	must(t, b.takeSnapshot())
 	id := segment.ID{Queue: 1, Seg: 1}
-	must(t, errors.Join(os.RemoveAll(filepath.Join(b.opts.Dir, b.segmentPath(id))), b.checkSegment(t.Context(), id).err))
+	must(t, os.Remove(filepath.Join(b.opts.Dir, b.segmentPath(id))))
+	must(t, b.checkSegment(t.Context(), id).err)
 	must(t, errors.Join(b.takeSnapshot(), b.Close()))
 	must(t, startBroker(t, b.opts).segments.Verify(t.Context(), 1, retention.Removed{}))
 }
@@ -558,7 +559,7 @@ func TestAppendsReachAnOpenSegmentThatWasDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startFilledCluster(t, 0)
 		id := c.leader()%3 + 1
-		must(t, c.disks[id].Remove(segmentFile(7)))
+		must(t, errors.Join(c.disks[id].Remove(segmentFile(7)), c.disks[id].Remove("/data/segments/FORMAT")))
 		c.nodes[id].suspectSegment(segment.ID{Queue: 1, Seg: 7})
 		c.run(10 * time.Second)
 		c.pushRange(40, 1)

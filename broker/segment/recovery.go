@@ -255,8 +255,8 @@ func (r *queueRecovery) loadSegment(seg uint32) (loadedSegment, error) {
 	case size >= minSize:
 		return r.loadOpen(seg)
 	case ok && isSealed && size >= segmentHeaderLen:
-		if sealed, _ := r.readIndex(seg); sealed != nil && sealed.size == minSize {
-			return loadedSegment{seg: seg, firstTS: sealed.firstTS, lastTS: sealed.lastTS, sealed: sealed, cut: true}, nil
+		if s, _ := r.readIndex(seg); s != nil && s.size == minSize {
+			return loadedSegment{seg: seg, firstTS: s.firstTS, lastTS: s.lastTS, sealed: s, cut: true}, nil
 		}
 	}
 	return loadedSegment{}, &ShortError{File: r.path(segmentName(seg)), Wanted: minSize, Found: size}

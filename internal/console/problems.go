@@ -95,8 +95,8 @@ var causes = append([]causeSpec{
 		"Check the disk and its storage system. The node exits by itself if the other nodes can go on without it. " +
 			"Otherwise start the nodes that are down; pushes wait until then, and nothing is lost.", "#disk-stalled"},
 	{CauseRecordsUnreadable, SeverityError, "Records unreadable", "No node can read some records",
-		"Consumers and sinks stop at these records. To go on without the records, run `queen queue give-up %s`, " +
-			"which lists them as lost.", "#damaged-files"},
+		"Consumers and sinks stop at these records. If the detail advises a rebuild, do that first. To go on " +
+			"without the records, run `queen queue give-up %s`, which lists them as lost.", "#damaged-files"},
 	{CauseDiskDamaged, SeverityError, "Disk damaged", "A node cannot repair a damaged file",
 		"The other nodes carry on. Replace this node's disk (docs/operate.md#replace-a-lost-disk), but no other disk " +
 			"until the status is healthy. Restore a single node from a backup.", "#damaged-files"},
@@ -166,7 +166,8 @@ var causes = append([]causeSpec{
 	{CauseNodeDown, SeverityWarning, "Node down", "A node is down",
 		"The other nodes take over its queues, and the node catches up when it returns. Read the end of its log, " +
 			"which says if its disk must be kept. Then start the node again, or replace it (docs/recovery.md), " +
-			"before another node fails. If it runs, check that the other nodes can connect to its raft port.", "#node-down"},
+			"before another node fails. If it runs, check that the other nodes can connect to its raft port.",
+		"#node-down"},
 	{CauseNodeBehind, SeverityWarning, "Node behind", "A node has not caught up with the leader",
 		"A node that has just returned needs some time. If its applied index does not rise, check that it and the " +
 			"leader can reach each other's raft port.", "#node-behind"},
