@@ -93,12 +93,17 @@ type copyReader struct {
 	err    error // the copy is not available
 }
 
+// minKeptBytes is the least part of a frame that is worth keeping from one request to the next.
+const minKeptBytes = 64 << 10
+
 // bytesAt returns n bytes at off, or nil. They are valid until the next call.
 func (c *copyReader) bytesAt(ctx context.Context, off int64, n int) []byte {
 	has := func() bool { return off >= c.start && off+int64(n) <= c.start+int64(len(c.buf)) }
 	if c.err == nil && !has() {
-		var kept []byte // the beginning of a large frame is not fetched twice
-		if off >= c.start && off < c.start+int64(len(c.buf)) && c.remote {
+		// The beginning of a large frame is not fetched twice. Other frames are read in one piece, because
+		// the other node may replace a given-up frame between two requests (replaceLostHeader).
+		var kept []byte
+		if off >= c.start && off+minKeptBytes <= c.start+int64(len(c.buf)) && c.remote {
 			kept = c.buf[off-c.start:]
 		}
 		c.start = off
