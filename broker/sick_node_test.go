@@ -164,6 +164,21 @@ func TestLeaderWhoseWritesJustMeetTheDeadlineHandsOver(t *testing.T) {
 	}
 }
 
+// An idle cluster writes two small entries per second.
+func TestFollowerCatchesUpWithFewWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _, followers := startSickCluster(t)
+		c.stop(followers[0])
+		time.Sleep(3 * time.Minute)
+		c.setDelay(500*time.Millisecond, followers[0])
+		c.start(followers[0], false)
+		time.Sleep(15 * time.Second) // 8 entries per write would take 22 s
+		if s := c.nodes[followers[0]].Status(); !s.CaughtUp {
+			t.Errorf("the follower reports %+v", s)
+		}
+	})
+}
+
 func TestLeaderThatNobodyCanReachHandsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, leader, followers := startSickCluster(t)

@@ -88,7 +88,7 @@ func (s *memStore) StoreLogs(l []*raft.Log) error {
 	if p := s.fail.Load(); p != nil {
 		return *p
 	}
-	if gate := s.gate.Load(); gate != nil && l[0].Type == raft.LogCommand {
+	if gate := s.gate.Load(); gate != nil && l[len(l)-1].Type == raft.LogCommand {
 		<-*gate
 	}
 	s.writes.Add(1)

@@ -289,7 +289,7 @@ func (n *Node) raftConfig() *raft.Config {
 	c.HeartbeatTimeout = electionTimeout
 	c.ElectionTimeout = electionTimeout
 	c.LeaderLeaseTimeout = electionTimeout
-	c.MaxAppendEntries = maxInflightEntries // bounds one RPC or write; an entry can have 48 MiB
+	c.MaxAppendEntries = maxInflightEntries // an entry can have 48 MiB; see resizeEntries
 	c.BatchApplyCh = true                   // entries in flight wait inside raft, so one fsync takes all of them
 	c.SnapshotInterval = 24 * time.Hour     // raft takes no snapshots (truncate.go)
 	c.SnapshotThreshold = math.MaxUint64

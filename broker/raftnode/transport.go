@@ -75,16 +75,30 @@ func (c *peerTransport) interrupt() {
 // rpcTimeout.
 const maxAppendBytes = 8 << 20
 
-// limitEntries shortens a request to at most maxAppendBytes of entries. The dropped entries are
-// sent later: raft looks at the request after the response, and continues after the request's last
-// entry.
-func limitEntries(args *raft.AppendEntriesRequest) {
+// A request for a follower that is catching up grows until it has reached one of these limits.
+const (
+	catchUpEntries = 1024
+	catchUpBytes   = 1 << 20
+)
+
+// resizeEntries sizes a request by bytes, which raft cannot do: it reads at most maxInflightEntries, in
+// case they are large. A follower needs one fsync per request, so small entries would catch up slowly.
+//
+// raft looks at the request after the response, and continues after the request's last entry.
+func resizeEntries(log raft.LogStore, args *raft.AppendEntriesRequest) {
 	size := 0
-	for i, e := range args.Entries {
-		size += len(e.Data)
+	for i := 0; i < len(args.Entries); i++ {
+		size += len(args.Entries[i].Data)
 		if i > 0 && size > maxAppendBytes {
 			args.Entries = args.Entries[:i]
 			return
+		}
+		// Only committed entries are added, because a later leader may be replacing the others right now.
+		next := args.Entries[i].Index + 1
+		if i == len(args.Entries)-1 && next <= args.LeaderCommitIndex && i+1 < catchUpEntries && size < catchUpBytes {
+			if e := new(raft.Log); log.GetLog(next, e) == nil { // raft handles the error in its next request
+				args.Entries = append(args.Entries, e)
+			}
 		}
 	}
 }
@@ -97,14 +111,15 @@ func (c *peerTransport) AppendEntriesPipeline(
 	if err != nil {
 		return nil, err
 	}
-	return newPipeline(p, func(f raft.AppendFuture) { c.recordResponse(id, f.Request(), f.Response(), f.Error()) }), nil
+	observe := func(f raft.AppendFuture) { c.recordResponse(id, f.Request(), f.Response(), f.Error()) }
+	return newPipeline(p, c.log, observe), nil
 }
 
 // AppendEntries sends a size-limited request and records the response.
 func (c *peerTransport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
-	limitEntries(args)
+	resizeEntries(c.log, args)
 	addPrevChecksum(c.log, args)
 	err := c.NetworkTransport.AppendEntries(id, peerAddress(id, target), args, resp)
 	c.recordResponse(id, args, resp, err)
@@ -158,13 +173,14 @@ func (c *peerTransport) recordResponse(
 // follower and prevent a shutdown. So pipeline keeps reading responses after raft has stopped.
 type pipeline struct {
 	raft.AppendPipeline
+	log  raft.LogStore
 	out  chan raft.AppendFuture
 	stop chan struct{}
 	once sync.Once
 }
 
-func newPipeline(inner raft.AppendPipeline, observe func(raft.AppendFuture)) *pipeline {
-	p := &pipeline{AppendPipeline: inner, out: make(chan raft.AppendFuture), stop: make(chan struct{})}
+func newPipeline(inner raft.AppendPipeline, log raft.LogStore, observe func(raft.AppendFuture)) *pipeline {
+	p := &pipeline{AppendPipeline: inner, log: log, out: make(chan raft.AppendFuture), stop: make(chan struct{})}
 	go p.relay(observe)
 	return p
 }
@@ -197,7 +213,7 @@ func (p *pipeline) relay(observe func(raft.AppendFuture)) {
 func (p *pipeline) AppendEntries(
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
-	limitEntries(args)
+	resizeEntries(p.log, args)
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 

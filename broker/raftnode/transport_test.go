@@ -63,7 +63,7 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 			t.Fatal(err)
 		}
 		observed := 0
-		p := newPipeline(inner, func(raft.AppendFuture) { observed++ })
+		p := newPipeline(inner, nil, func(raft.AppendFuture) { observed++ })
 		const calls = 20
 		sent := make(chan error, 1)
 		go func() {
