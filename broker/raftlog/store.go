@@ -47,7 +47,6 @@ type walStore struct {
 	*wal.WAL
 	marker      *tailMarker
 	remover     *remover
-	files       atomic.Pointer[[]File]
 	rotationDue atomic.Bool // see Rotate
 	listFiles   func() ([]string, error)
 	listed      atomic.Pointer[[]types.SegmentInfo] // the files that the meta file lists
@@ -77,9 +76,8 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 	}
 	s := &walStore{marker: m, remover: newRemover(files, disk, log)}
 	s.listFiles = func() ([]string, error) { return disk.ListDir(dir) }
-	meta = sizingMetaStore{
+	meta = listingMetaStore{
 		MetaStore: repairingMetaStore{MetaStore: meta, files: files, marker: m},
-		files:     &s.files,
 		listed:    &s.listed,
 	}
 	filer := rotatingFiler{SegmentFiler: segment.NewFiler(dir, s.remover), due: &s.rotationDue}
@@ -177,8 +175,16 @@ func (s *walStore) TruncateTail(from uint64) error {
 	return s.WAL.DeleteRange(from, last)
 }
 
-// Files implements sizer.
-func (s *walStore) Files() []File { return *s.files.Load() }
+// Files implements sizer. A file's size is taken to be the offset of its index, which is the last part of
+// the file.
+func (s *walStore) Files() (files []File) {
+	for _, f := range *s.listed.Load() {
+		if !f.SealTime.IsZero() {
+			files = append(files, File{First: f.MinIndex, Last: f.MaxIndex, Bytes: int64(f.IndexStart)})
+		}
+	}
+	return files
+}
 
 // CheckFiles fails if a log file has been deleted. The log goes on working, because the file is open, but
 // it could not be opened again.
@@ -226,40 +232,26 @@ type File struct {
 // sizer is a Store that knows its full files. The oldest comes first.
 type sizer interface{ Files() []File }
 
-// sizingMetaStore is a meta store of raft-wal that records the sealed log files.
-type sizingMetaStore struct {
+// listingMetaStore is a meta store of raft-wal that records the list of log files.
+type listingMetaStore struct {
 	types.MetaStore
-	files  *atomic.Pointer[[]File]
 	listed *atomic.Pointer[[]types.SegmentInfo]
 }
 
-var _ types.MetaStore = sizingMetaStore{}
+var _ types.MetaStore = listingMetaStore{}
 
 // Load reads the metadata.
-func (z sizingMetaStore) Load(dir string) (types.PersistentState, error) {
+func (z listingMetaStore) Load(dir string) (types.PersistentState, error) {
 	s, err := z.MetaStore.Load(dir)
-	z.updateSize(s)
+	z.listed.Store(&s.Segments)
 	return s, err
 }
 
 // CommitState replaces the list of log files.
-func (z sizingMetaStore) CommitState(s types.PersistentState) error {
+func (z listingMetaStore) CommitState(s types.PersistentState) error {
 	err := z.MetaStore.CommitState(s)
 	if err == nil {
-		z.updateSize(s)
+		z.listed.Store(&s.Segments)
 	}
 	return err
-}
-
-// updateSize lists the sealed files. A file's size is taken to be the offset of its index, which
-// is the last part of the file.
-func (z sizingMetaStore) updateSize(s types.PersistentState) {
-	var files []File
-	for _, f := range s.Segments {
-		if !f.SealTime.IsZero() {
-			files = append(files, File{First: f.MinIndex, Last: f.MaxIndex, Bytes: int64(f.IndexStart)})
-		}
-	}
-	z.files.Store(&files)
-	z.listed.Store(&s.Segments)
 }
