@@ -115,6 +115,21 @@ func appendFrame(dst []byte, queue record.QueueID, f Frame) []byte {
 	return append(dst, f.Body...)
 }
 
+// newFiller returns a frame that takes the place of an append whose header is lost. The checksums of its
+// blocks are zero, so it is never taken for a good copy of the append, or for another append.
+func newFiller(queue record.QueueID, h record.Header) []byte {
+	body := make([]byte, bodyLen(h.Ref.Len))
+	frame := appendFrame(nil, queue, Frame{
+		Partition: h.Partition, TS: h.TS, Base: h.Base, Count: h.Count, Weight: h.Weight, Flags: h.Flags, Body: body,
+	})
+	clear(frame[frameHeaderLen:])
+	binary.BigEndian.PutUint32(frame, checksum(frame[4:len(frame)-len(body)]))
+	return frame
+}
+
+// isFiller reports whether a header, with its block checksums, is that of a filler.
+func isFiller(header []byte) bool { return len(bytes.TrimLeft(header[frameHeaderLen:], "\x00")) == 0 }
+
 // fullHeaderLen returns the length of a frame's header with its block checksums. b is the first 64
 // bytes of the frame. fullHeaderLen only verifies the magic and that the body length is possible.
 func fullHeaderLen(b []byte) (int, error) {

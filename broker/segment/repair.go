@@ -68,14 +68,14 @@ func (f File) RepairAppend(ctx context.Context, off int64, copies []Copy) (Repai
 }
 
 // Digest returns the SHA-256 of the frame headers, and the position up to which it has read them. It
-// stops at Length, or at the first header that is damaged or missing. The headers have the checksums
-// of the bodies, so the digest covers the records but does not change when they are erased.
+// stops at Length, or at the first header that is damaged, missing or a filler's. The headers have the
+// checksums of the bodies, so the digest covers the records but does not change when they are erased.
 func (f File) Digest(ctx context.Context) (end int64, digest []byte, _ error) {
 	r := newRepairer(ctx, f, nil, nil)
 	sum := sha256.New()
 	for off := int64(segmentHeaderLen); off < f.Length && ctx.Err() == nil; off = end {
 		frame := r.readFrame(r.own, off)
-		if frame.data == nil {
+		if !frame.isOriginal() {
 			break
 		}
 		sum.Write(frame.header())
@@ -93,17 +93,12 @@ type copyReader struct {
 	err    error // the copy is not available
 }
 
-// minKeptBytes is the least part of a frame that is worth keeping from one request to the next.
-const minKeptBytes = 64 << 10
-
 // bytesAt returns n bytes at off, or nil. They are valid until the next call.
 func (c *copyReader) bytesAt(ctx context.Context, off int64, n int) []byte {
 	has := func() bool { return off >= c.start && off+int64(n) <= c.start+int64(len(c.buf)) }
 	if c.err == nil && !has() {
-		// The beginning of a large frame is not fetched twice. Other frames are read in one piece, because
-		// the other node may replace a given-up frame between two requests (replaceLostHeader).
-		var kept []byte
-		if off >= c.start && off+minKeptBytes <= c.start+int64(len(c.buf)) && c.remote {
+		var kept []byte // the beginning of a frame is not fetched twice
+		if off >= c.start && off < c.start+int64(len(c.buf)) && c.remote {
 			kept = c.buf[off-c.start:]
 		}
 		c.start = off
@@ -126,6 +121,9 @@ type storedFrame struct {
 }
 
 func (f storedFrame) header() []byte { return f.data[:len(f.data)-int(f.fields.bodyLen)] }
+
+// isOriginal reports whether the frame has the header with which it was appended.
+func (f storedFrame) isOriginal() bool { return f.data != nil && (f.intact || !isFiller(f.header())) }
 
 // repairer holds the state of one call to Repair.
 type repairer struct {
@@ -246,7 +244,7 @@ func (r *repairer) repairFrame(off int64) (frameHeader, error) {
 		switch {
 		case c.err != nil:
 			r.result.Unavailable[i] = c.err
-		case own.data != nil && other.data != nil && !bytes.Equal(own.header(), other.header()):
+		case own.isOriginal() && other.isOriginal() && !bytes.Equal(own.header(), other.header()):
 			r.result.Unavailable[i] = fmt.Errorf("%s: another node has another append at byte %d", r.Path, off)
 		case r.isUsable(other, off):
 			return other.fields, r.write(off, other.data)
@@ -276,7 +274,7 @@ func (r *repairer) describe(h frameHeader, off int64) record.Header {
 }
 
 // replaceLostHeader handles a frame whose header no available copy has. The index says what the frame
-// was. Once its append is removed, an empty frame takes its place, so that the segment can be scanned.
+// was. Once its append is removed, a filler takes its place, so that the segment can be scanned.
 func (r *repairer) replaceLostHeader(off int64) (frameHeader, error) {
 	if r.entries == nil && r.Index != "" {
 		index := readIfPossible(r.FS, r.Index)
@@ -289,16 +287,13 @@ func (r *repairer) replaceLostHeader(off int64) (frameHeader, error) {
 		return frameHeader{}, corruptionError(r.Path, off, errors.New("no available copy has this frame header"))
 	}
 	h := entryHeader(e, 0, r.Seg)
-	empty := appendFrame(nil, r.Queue, Frame{
-		Partition: h.Partition, TS: h.TS, Base: h.Base, Count: h.Count, Weight: h.Weight, Flags: h.Flags,
-		Body: make([]byte, bodyLen(h.Ref.Len)),
-	})
-	fields, _, err := decodeFrame(empty)
+	filler := newFiller(r.Queue, h)
+	fields, err := decodeFrameHeader(filler[:len(filler)-int(bodyLen(h.Ref.Len))])
 	if err != nil || r.keeps(h) || errors.Join(r.result.Unavailable...) != nil {
 		r.result.Damaged = append(r.result.Damaged, h)
 		return fields, err
 	}
-	return fields, r.write(off, empty)
+	return fields, r.write(off, filler)
 }
 
 // write replaces the bytes at off, at the latest in close.

@@ -1,0 +1,62 @@
+package segment
+
+import (
+	"bytes"
+	"context"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"queen/internal/durable"
+	"queen/stages/record"
+)
+
+// One node may replace a lost header with a filler while another node still has the original.
+func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
+	disk := vfs.NewMem()
+	s := openStore(t, disk, 0)
+	gen := newFrameGenerator(1, 1)
+	mustAppend(t, s, 1, []Frame{gen.frame(100), gen.frame(1 << 20), gen.frame(100)})
+	f, _ := s.View(1).File(1)
+	original := readIfPossible(disk, f.Path)
+	lost := int64(entryOff(entryAt(f.entries, 1)))
+	f.Path = "data/copy"
+	// repair returns the outcome for a file with this content, and the content afterwards.
+	repair := func(content []byte, kept bool, peers ...[]byte) (RepairResult, []byte) {
+		t.Helper()
+		if err := durable.WriteFile(disk, "data", "copy", content); err != nil {
+			t.Fatal(err)
+		}
+		var copies []Copy
+		for _, peer := range peers {
+			copies = append(copies, func(_ context.Context, off int64, _ int) ([]byte, error) { return peer[off:], nil })
+		}
+		result, err := f.Repair(t.Context(), func(record.Header) bool { return kept }, copies)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return result, readIfPossible(disk, f.Path)
+	}
+	flipped := func(at int64) []byte {
+		content := bytes.Clone(original)
+		content[at] ^= 1
+		return content
+	}
+
+	_, filled := repair(flipped(lost+20), false)
+	if _, err := scanSegment(disk, f.Path, f.Length, 1, 1); err != nil {
+		t.Fatal(err)
+	}
+	if end, _, err := f.Digest(t.Context()); end != lost || err != nil {
+		t.Errorf("the digest ends at %d (%v), want %d", end, err, lost)
+	}
+	// A node that is behind still needs the append.
+	for _, at := range []int64{lost + 20, lost + 200} {
+		if result, _ := repair(flipped(at), true, filled); len(result.Damaged) != 1 || !result.Bad[0] {
+			t.Errorf("with damage at byte %d, a filler gives %+v", at, result)
+		}
+	}
+	if _, repaired := repair(filled, true, original); !bytes.Equal(repaired, original) {
+		t.Error("the original has not replaced the filler")
+	}
+}
