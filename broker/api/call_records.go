@@ -120,7 +120,9 @@ type Bounds struct{ Low, High int64 }
 // FetchResult describes one partition of a fetch. Records may have been visited before Err.
 type FetchResult struct {
 	Bounds
-	Err error
+	// SkippedTo is 0, unless the requested offset was given up. Then it is the next offset that was not.
+	SkippedTo int64
+	Err       error
 }
 
 // Errors of one partition.
@@ -225,7 +227,7 @@ func anyOutOfRange(cursors []fetchCursor) bool {
 }
 
 func (cur *fetchCursor) result() FetchResult {
-	r := FetchResult{Bounds: Bounds{Low: cur.low, High: cur.high}}
+	r := FetchResult{Bounds: Bounds{Low: cur.low, High: cur.high}, SkippedTo: cur.skippedTo}
 	switch cur.errCode {
 	case unknownPartition:
 		r.Err = ErrNoQueue

@@ -118,7 +118,15 @@ func (w *batchWriter) add(offset int64, m *message) {
 // varintBytesLen returns how many bytes kbin.AppendVarintBytes appends. Both null and empty take 1.
 func varintBytesLen(b []byte) int { return kbin.VarintLen(int32(len(b))) + len(b) }
 
-// finish returns the batch, which must have a record.
+// emptyBatch returns a batch without records, as Kafka's compaction leaves them. It moves a consumer past
+// an offset, so that the consumer can reach the end of a partition whose last records were given up.
+func emptyBatch(offset int64) []byte {
+	w := batchWriter{buf: make([]byte, batchHeaderBytes)}
+	w.header = kmsg.RecordBatch{FirstOffset: offset, FirstTimestamp: -1, MaxTimestamp: -1}
+	return w.finish()
+}
+
+// finish returns the batch. Call add first.
 func (w *batchWriter) finish() []byte {
 	h := &w.header
 	h.Length = int32(len(w.buf) - lengthStart)

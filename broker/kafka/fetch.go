@@ -116,9 +116,12 @@ func (c *conn) fetch(call *api.Call, req *kmsg.FetchRequest) (kmsg.Response, err
 				out.LastStableOffset = result.High
 				out.LogStartOffset = result.Low
 			}
-			if batches[next] != nil { // an error after these records will come again
+			switch {
+			case batches[next] != nil: // an error after these records will come again
 				out.RecordBatches = batches[next].finish()
-			} else {
+			case result.SkippedTo != 0:
+				out.RecordBatches = emptyBatch(result.SkippedTo - 1)
+			default:
 				w.failure = c.translateRead(call, result.Err)
 			}
 			next++
