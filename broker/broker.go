@@ -72,6 +72,9 @@ type Options struct {
 	// its files. The broker's owner then has to close this broker and open a new broker on the same directory.
 	// Restart is required with Cluster, and must not wait for Close.
 	Restart func()
+	// Stopping is closed when the owner begins to shut down; it may be nil. Apply then waits for no repair,
+	// because the requests that the owner wants to finish would wait too.
+	Stopping <-chan struct{}
 	// ForceRecover makes this node the only member of its cluster, unless the previous start had
 	// this option too (recover.go).
 	ForceRecover bool

@@ -53,14 +53,12 @@ var (
 	// errNoCopy means that every member was asked for a damaged append, and that none can read it.
 	errNoCopy = errors.New("no node has a good copy")
 	// errUnlisted comes with errNoCopy if an index and the frame headers that it was made from are both lost.
-	errUnlisted = errors.New("the records cannot be given up, because the list of them is lost too: " +
-		"delete the queue, or restore a backup")
+	errUnlisted = errors.New("the records cannot be given up, because the list of them is lost too")
+	// errRebuild is the advice for damage in appends that are newer than a node's snapshot (Broker.logHas).
+	errRebuild = errors.New("still has the records in its raft log, so rebuild that node " +
+		"(docs/recovery.md#rebuild-a-node-from-its-raft-log)")
 	errNotKept = errors.New("the file is still unreadable after a repair")
 )
-
-// rebuildAdvice is for damage in appends that are newer than the node's snapshot (Broker.logHas).
-const rebuildAdvice = "this node's raft log still has the records, so first rebuild the node " +
-	"(docs/recovery.md#rebuild-a-node-from-its-raft-log)"
 
 // damageList holds the files that are damaged, or may be. Paths are relative to the data directory.
 type damageList struct {
@@ -275,17 +273,20 @@ func (b *Broker) allFiles() []string {
 
 // checkFile verifies a file, repairs it if possible, and records the outcome.
 func (b *Broker) checkFile(ctx context.Context, path string) {
+	if ctx.Err() != nil {
+		return
+	}
+	if id, ok := b.segments.IDOf(path); ok {
+		b.checkSegment(ctx, id) // may wait for other nodes, so only its reads are timed (watchedFS)
+		return
+	}
 	defer b.watchDiskWork()()
-	id, isSegment := b.segments.IDOf(path)
-	switch {
-	case ctx.Err() != nil:
-	case isSegment:
-		b.checkSegment(ctx, id)
-	case path == formatFile:
+	switch path {
+	case formatFile:
 		b.repairFormat()
-	case path == raftDir:
+	case raftDir:
 		b.checkRaftLog(ctx)
-	case path == stateDir: // a trial snapshot reads pebble's list of files, and links every file
+	case stateDir: // a trial snapshot reads pebble's list of files, and links every file
 		root := filepath.Join(b.opts.Dir, outgoingDir, "scrub")
 		b.snapshots.mu.Lock()
 		defer b.snapshots.mu.Unlock()
@@ -463,6 +464,9 @@ func (b *Broker) repairSegment(ctx context.Context, file segment.File, keeps fun
 			check.err = errNotKept
 		}
 	}
+	if errors.Is(check.err, errNoCopy) {
+		check.err = b.withAdvice(ctx, id, members, check)
+	}
 	switch {
 	case ctx.Err() != nil:
 	case check.err != nil:
@@ -476,6 +480,29 @@ func (b *Broker) repairSegment(ctx context.Context, file segment.File, keeps fun
 		}
 	}
 	return check
+}
+
+// withAdvice returns the error of a segment without a good copy, with what may still bring the records back.
+func (b *Broker) withAdvice(ctx context.Context, id segment.ID, members []string, check segmentCheck) error {
+	req := fileRequest{Queue: id.Queue, Seg: id.Seg, Off: check.firstDamage()}
+	if b.logHas(id, req.Off) {
+		return fmt.Errorf("%w; node %d %w", check.err, b.opts.NodeID, errRebuild)
+	}
+	for _, member := range members {
+		switch has, err := b.askFile(ctx, member, kindLogged, req); {
+		case err != nil:
+			return fmt.Errorf("waiting for a copy from %w", err)
+		case string(has) == "true":
+			return fmt.Errorf("%w; node %s %w", check.err, member, errRebuild)
+		}
+	}
+	switch {
+	case errors.Is(check.err, errUnlisted):
+		return fmt.Errorf("%w: delete the queue, or restore a backup", check.err)
+	case b.suspension != nil:
+		return fmt.Errorf("%w; if no node can start, restore a backup", check.err)
+	}
+	return check.err
 }
 
 func (b *Broker) logRepair(path string, bytes int64) {
@@ -505,11 +532,6 @@ func (b *Broker) describeDamage(id segment.ID, check segmentCheck) raftnode.Dama
 		// A node that is behind may only lack the command that has removed the records.
 		if b.node.Status().CaughtUp {
 			d.Remedy = raftnode.RemedyGiveUp
-		}
-		if b.logHas(id, check.firstDamage()) {
-			d.Detail += "; " + rebuildAdvice
-		} else if b.suspension != nil {
-			d.Detail += "; if no node can start, restore a backup"
 		}
 	case errors.Is(check.err, errNotKept), errors.Is(check.err, syscall.EIO), errors.Is(check.err, syscall.EROFS):
 		d.Remedy = raftnode.RemedyNewDisk
@@ -608,13 +630,16 @@ func (b *Broker) repairForApply(queue record.QueueID, h record.Header) error {
 		select {
 		case <-time.After(time.Second):
 		case <-b.running.Done():
+		case <-b.opts.Stopping:
+			return err
 		}
 	}
 }
 
-// Unrecoverable returns the damaged appends of a queue of which no node has a good copy. It first tries to
-// repair them. It fails if a member cannot be asked.
-func (b *Broker) Unrecoverable(ctx context.Context, queue record.QueueID) (appends []record.Header, _ error) {
+// unrecoverable returns the damaged appends of a queue of which no node has a good copy. It first tries to
+// repair them. It fails if a member cannot be asked, and without force also if a rebuild would recover any.
+func (b *Broker) unrecoverable(ctx context.Context, queue record.QueueID, force bool) ([]record.Header, error) {
+	var appends []record.Header
 	for _, d := range b.damage.list() {
 		id, ok := b.segments.IDOf(d.File)
 		if !ok || id.Queue != queue {
@@ -623,6 +648,9 @@ func (b *Broker) Unrecoverable(ctx context.Context, queue record.QueueID) (appen
 		check := b.checkSegment(ctx, id)
 		if errors.Is(check.err, errUnlisted) || (check.err != nil && !errors.Is(check.err, errNoCopy)) {
 			return nil, check.err
+		}
+		if errors.Is(check.err, errRebuild) && !force {
+			return nil, fmt.Errorf("%w; to give the records up anyway, use --force", check.err)
 		}
 		appends = append(appends, check.damaged...)
 	}

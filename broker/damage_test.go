@@ -225,7 +225,7 @@ func TestUnreachablePeerIsNotABadCopy(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		for id := 1; id <= 2; id++ {
 			c.requireDamage(id, raftnode.RemedyCopy, "waiting for a copy from node 3")
-			if lost, err := c.nodes[id].Unrecoverable(t.Context(), 1); err == nil {
+			if lost, err := c.nodes[id].unrecoverable(t.Context(), 1, true); err == nil {
 				t.Errorf("node %d would give up %d appends", id, len(lost))
 			}
 		}
@@ -252,7 +252,7 @@ func TestRecordsWithoutAGoodCopyAreNamed(t *testing.T) {
 			time.Sleep(20 * time.Second)
 			for id := 1; id <= 3; id++ {
 				c.requireDamage(id, raftnode.RemedyGiveUp, `offsets 0 to 3 of partition "p0"`)
-				if lost, err := c.nodes[id].Unrecoverable(t.Context(), 1); err != nil || len(lost) != 1 {
+				if lost, err := c.nodes[id].unrecoverable(t.Context(), 1, true); err != nil || len(lost) != 1 {
 					t.Errorf("node %d would give up %+v, %v", id, lost, err)
 				}
 			}
@@ -399,6 +399,23 @@ func TestApplyNeverSkipsADamagedRecord(t *testing.T) {
 	}
 }
 
+func TestShutdownDoesNotWaitForARepair(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, 0)
+		follower := c.leader()%3 + 1
+		stopping := make(chan struct{})
+		c.nodes[follower].opts.Stopping = stopping
+		close(stopping)
+		c.isolate(follower, true)
+		c.flipBit(follower, segmentFile(1), inBody)
+		h, _, err := c.nodes[follower].segments.View(1).Find(1, 0)
+		must(t, err)
+		if err := c.nodes[follower].repairForApply(1, h); err == nil {
+			t.Error("the repair has succeeded without the other nodes")
+		}
+	})
+}
+
 func TestStateThatCannotBeCopiedIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startFilledCluster(t, 2*time.Second)
@@ -510,14 +527,29 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 			}
 			c.waitReady(1, 2, 3)
 			leader := c.nodes[c.leader()] // is ahead of the nodes that it asks
-			resp, err := leader.GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "orders"})
+			req := sinkapi.GiveUpRequest{Queue: "orders", Force: true}
+			resp, err := leader.GiveUp(t.Context(), record.DefaultTenant, req)
 			if err != nil || resp.Records != 4 {
 				t.Fatalf("gave up %+v, %v", resp, err)
 			}
 			time.Sleep(3 * repairRetryInterval)
-			must(t, c.readAll(3))
-			c.requireIntact(c.allSegments(1))
+			// The files may differ, because one node may keep a header that another replaces with a filler.
+			for id, b := range c.nodes {
+				if s, err := b.Status(), c.readAll(id); err != nil || len(s.Damage) > 0 || !s.CaughtUp {
+					t.Errorf("node %d is not well: %v, %+v", id, err, s)
+				}
+			}
 			c.requireSameState("after the give-up", 1, 2, 3)
+			for id, b := range c.nodes {
+				if b != leader {
+					from, m, err := b.askForOffer(t.Context(), [16]byte{})
+					must(t, err)
+					d := snapshot.Download{FS: b.disk, Root: b.snapshotsPath(), Segments: b.segments}
+					if err := d.Compare(t.Context(), m, from); err != nil {
+						t.Errorf("node %d would refuse a snapshot: %v", id, err)
+					}
+				}
+			}
 		})
 	}
 }
@@ -606,6 +638,7 @@ func TestRecordsAfterTheSnapshotAreRebuiltFromTheLog(t *testing.T) {
 			b.checkSegment(t.Context(), id)
 			report = b.Status().Damage[0].Detail
 			b.prepareForRestart(t.Context(), nil)
+			b.trySnapshot(true) // the damage must not make one due
 			must(t, b.Close())
 		} else {
 			must(t, b.Close())
@@ -613,7 +646,7 @@ func TestRecordsAfterTheSnapshotAreRebuiltFromTheLog(t *testing.T) {
 			must(t, err)
 			report = fmt.Sprint(b.Open(t.Context()))
 		}
-		if advised := strings.Contains(report, rebuildAdvice); advised != (c.snapshotAfter < 2) {
+		if advised := strings.Contains(report, errRebuild.Error()); advised != (c.snapshotAfter < 2) {
 			t.Fatalf("%+v: %s", c, report)
 		} else if advised {
 			must(t, os.RemoveAll(filepath.Join(opts.Dir, stateDir)))
@@ -624,6 +657,32 @@ func TestRecordsAfterTheSnapshotAreRebuiltFromTheLog(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestGiveUpIsRefusedWhileAnyNodeCanBeRebuilt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, 0)
+		for id := 1; id <= 3; id++ {
+			c.flipBit(id, segmentFile(1), inBody)
+		}
+		_ = c.readAll(1)
+		time.Sleep(20 * time.Second)
+		req := sinkapi.GiveUpRequest{Queue: "orders"}
+		expectRefusal := func(node string) {
+			t.Helper()
+			_, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, req)
+			if want := node + " " + errRebuild.Error(); !strings.Contains(fmt.Sprint(err), want) {
+				t.Fatalf("the give-up has ended with %v, want %q", err, want)
+			}
+		}
+		expectRefusal("node 1")
+		must(t, errors.Join(c.nodes[1].takeSnapshot(), c.nodes[2].takeSnapshot()))
+		expectRefusal("node 3")
+		must(t, c.nodes[3].takeSnapshot())
+		if resp, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, req); err != nil || resp.Records != 4 {
+			t.Errorf("gave up %+v, %v", resp, err)
+		}
+	})
 }
 
 // badSegmentFS is a disk on which the reads of the first segment fail or hang.
@@ -666,7 +725,11 @@ func TestSegmentWhoseReadsKeepFailingIsReported(t *testing.T) {
 			read.Store(new(func() error { return syscall.EIO }))
 			return syscall.EIO
 		}))
-		c.nodes[1].suspectSegment(segment.ID{Queue: 1, Seg: 1})
+		go func() { // a client
+			view := c.nodes[1].segments.View(1)
+			h, _, _ := view.Find(1, 0)
+			_ = view.Read(t.Context(), []record.Header{h}, nil)
+		}()
 		time.Sleep(50 * time.Second)
 		if !c.nodes[1].Status().DiskSlow {
 			t.Error("a read that hangs is not reported")

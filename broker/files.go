@@ -26,6 +26,7 @@ const (
 	kindRead    = "read"    // part of a file of that snapshot
 	kindSegment = "segment" // part of a segment of the node itself
 	kindCheck   = "check"   // asks the node to verify one of its segments
+	kindLogged  = "logged"  // asks whether the node's raft log has a part of a segment
 
 	// readAheadBytes is how much a response has, unless the file ends or the caller needs more.
 	readAheadBytes = 1 << 20
@@ -41,8 +42,7 @@ type fileRequest struct {
 	Path     string         `json:",omitzero"` // as in the offer's manifest
 	Queue    record.QueueID `json:",omitzero"`
 	Seg      uint32         `json:",omitzero"`
-	// Applied is an index at which the caller had the requested bytes of a segment. With 0, the caller asks
-	// whether there are such bytes.
+	// Applied is an index at which the caller had the requested bytes of a segment.
 	Applied uint64 `json:",omitzero"`
 	Off     int64  `json:",omitzero"`
 	Length  int64  `json:",omitzero"`
@@ -110,6 +110,8 @@ func (b *Broker) serveFile(ctx context.Context, kind string, args url.Values) ([
 	case kindCheck:
 		b.suspectSegment(segment.ID{Queue: req.Queue, Seg: req.Seg})
 		return nil, nil
+	case kindLogged:
+		return json.Marshal(b.logHas(segment.ID{Queue: req.Queue, Seg: req.Seg}, req.Off))
 	}
 	return nil, fmt.Errorf("unknown request %q", kind)
 }
@@ -224,8 +226,6 @@ func (b *Broker) serveSegment(req fileRequest) ([]byte, error) {
 	if b.suspension == nil { // an append may be writing after the end
 		file, _ := b.segments.View(req.Queue).File(req.Seg)
 		end = file.Length
-	} else if req.Applied == 0 {
-		return nil, errors.New("the node does not know where its segments end")
 	}
 	part, err := b.readPart(path, req, end)
 	wrote := b.suspension == nil && end >= req.Off+req.Length // so missing bytes are damage

@@ -24,7 +24,7 @@ func (b *Broker) GiveUp(
 	resp = sinkapi.GiveUpResponse{Queue: req.Queue, DryRun: req.DryRun, Ranges: []sinkapi.GivenUpRange{}}
 	var commands []command.GiveUp
 	for _, id := range queues {
-		appends, ranges, err := b.planGiveUp(ctx, id)
+		appends, ranges, err := b.planGiveUp(ctx, id, req.Force)
 		if err != nil {
 			return resp, err
 		}
@@ -65,9 +65,9 @@ func (b *Broker) queuesNamed(ctx context.Context, tenant, name string) (queues [
 
 // planGiveUp returns the appends of a queue that no node can read, and their offsets for an operator.
 func (b *Broker) planGiveUp(
-	ctx context.Context, queue record.QueueID,
+	ctx context.Context, queue record.QueueID, force bool,
 ) (appends retention.GivenUp, ranges []sinkapi.GivenUpRange, _ error) {
-	headers, err := b.Unrecoverable(ctx, queue)
+	headers, err := b.unrecoverable(ctx, queue, force)
 	if err != nil {
 		// The operator needs the reason, which is usually a member that cannot be asked.
 		return nil, nil, fmt.Errorf("%w: %w", sinkapi.Refusal("nothing was given up"), err)

@@ -42,7 +42,8 @@ func (f *sinkFixture) damage(text []byte) {
 
 func (f *sinkFixture) giveUp(dryRun bool, want string) {
 	f.t.Helper()
-	resp, err := f.b.GiveUp(f.t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "q", DryRun: dryRun})
+	req := sinkapi.GiveUpRequest{Queue: "q", DryRun: dryRun, Force: true}
+	resp, err := f.b.GiveUp(f.t.Context(), record.DefaultTenant, req)
 	if got := fmt.Sprint(resp.Ranges); err != nil || got != want {
 		f.t.Fatalf("gave up %s (%v), want %s", got, err, want)
 	}
@@ -96,7 +97,7 @@ func TestGivenUpRecordsAreLostForEverySinkThatLacksThem(t *testing.T) {
 	f := newDamagedFixture(t)
 	f.commit("done", 1)
 	f.giveUp(true, "[{p 2 5}]")
-	_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "q", Records: 2})
+	_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "q", Records: 2, Force: true})
 	if _, refused := errors.AsType[sinkapi.Refusal](err); !refused {
 		t.Errorf("a request for other records than the damaged ones: %v", err)
 	}

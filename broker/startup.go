@@ -70,7 +70,7 @@ func (b *Broker) withRemedy(err error) error {
 			"(docs/operate.md#replace-a-lost-disk)", err)
 	case isDamage && b.segments != nil:
 		if id, ok := b.segments.IDOf(file); ok && b.logHas(id, off) {
-			return fmt.Errorf("%w; %s", err, rebuildAdvice)
+			return fmt.Errorf("%w; node %d %w", err, b.opts.NodeID, errRebuild)
 		}
 	}
 	return err
@@ -84,7 +84,7 @@ func (b *Broker) load(clusterID [16]byte) error {
 		return fmt.Errorf("choose segment generation: %w", err)
 	}
 	b.segments, err = segment.Open(segment.Options{
-		FS:         b.disk,
+		FS:         watchedFS{FS: b.disk, broker: b},
 		Dir:        filepath.Join(b.opts.Dir, segmentsDir),
 		SealBytes:  b.opts.SealBytes,
 		Generation: binary.BigEndian.Uint32(generation[:]),

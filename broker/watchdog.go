@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
@@ -69,7 +70,7 @@ func (w *watchdog) report() {
 	event.Dur("limit", w.timeout).Msg("applying a raft entry has stalled, /health fails until it is done")
 }
 
-// slowWorkTime is how long a flush, or the check of one file, may take before the disk counts as slow.
+// slowWorkTime is how long a flush, a read or the check of one file may take before the disk counts as slow.
 const slowWorkTime = 30 * time.Second
 
 // watchDiskWork makes the status report a slow disk from slowWorkTime on, until done is called. That
@@ -81,4 +82,30 @@ func (b *Broker) watchDiskWork() (done func()) {
 			b.overdueWork.Add(-1)
 		}
 	}
+}
+
+// watchedFS applies watchDiskWork to each read of a file.
+type watchedFS struct {
+	vfs.FS
+	broker *Broker
+}
+
+// Open implements vfs.FS.
+func (w watchedFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := w.FS.Open(name, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return watchedFile{File: f, broker: w.broker}, nil
+}
+
+type watchedFile struct {
+	vfs.File
+	broker *Broker
+}
+
+// ReadAt implements io.ReaderAt.
+func (f watchedFile) ReadAt(b []byte, off int64) (int, error) {
+	defer f.broker.watchDiskWork()()
+	return f.File.ReadAt(b, off)
 }

@@ -16,7 +16,8 @@ const giveUpHelp = `Give up the records of a queue that no node can read. This c
 
 Sinks and consumers wait at a damaged record until a node has a good copy. The command first tries
 to repair the queue, and lists the records that are damaged on every node. It gives up only those,
-and it fails if a member of the cluster cannot be asked.
+and it fails if a member of the cluster cannot be asked. It also fails if a node can still be rebuilt
+from its raft log, which loses nothing.
 
 Consumers and fetches then pass over the records, and the lake lists them as lost. A sink that was
 stuck first waits about two and a half minutes for requests that are still on their way. See
@@ -36,6 +37,7 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 	}))
 	addTenantFlag(cmd, &req.Tenant, "use the queue of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "list the records, and give up nothing")
+	cmd.Flags().BoolVar(&req.Force, "force", false, "give up the records even if a node's raft log still has them")
 	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Queue = args[0]
 		var resp sinkapi.GiveUpResponse

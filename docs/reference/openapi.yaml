@@ -4736,7 +4736,7 @@ components:
           type: integer
           format: int64
         diskSlow:
-          description: log writes take seconds, or a flush or a scrub is overdue
+          description: log writes take seconds, or a flush or a read is overdue
           type: boolean
         diskUsedBytes: {type: integer, format: int64}
         error: {type: string}
@@ -5431,6 +5431,9 @@ components:
       required: [queue]
       properties:
         dryRun: {type: boolean}
+        force:
+          description: Force also gives up records that rebuilding a node from its raft log would recover.
+          type: boolean
         queue: {type: string}
         records:
           description: Records is the number of records that a dry run has found. Unless it is 0, the request is refused if it finds another number.

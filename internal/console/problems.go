@@ -95,8 +95,8 @@ var causes = append([]causeSpec{
 		"Check the disk and its storage system. The node exits by itself if the other nodes can go on without it. " +
 			"Otherwise start the nodes that are down; pushes wait until then, and nothing is lost.", "#disk-stalled"},
 	{CauseRecordsUnreadable, SeverityError, "Records unreadable", "No node can read some records",
-		"Consumers and sinks stop at these records. If the detail advises a rebuild, do that first. To go on " +
-			"without the records, run `queen queue give-up %s`, which lists them as lost.", "#damaged-files"},
+		"Consumers and sinks stop at these records. Unless the detail has other advice, run " +
+			"`queen queue give-up %s`, which goes on without the records and lists them as lost.", "#damaged-files"},
 	{CauseDiskDamaged, SeverityError, "Disk damaged", "A node cannot repair a damaged file",
 		"The other nodes carry on. Replace this node's disk (docs/operate.md#replace-a-lost-disk), but no other disk " +
 			"until the status is healthy. Restore a single node from a backup.", "#damaged-files"},

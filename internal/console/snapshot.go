@@ -282,7 +282,7 @@ func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLe
 		if n.Stalled {
 			problems.add(newProblem(CauseDiskStalled, "A write to the raft log or the state hangs."), "", n.ID, "")
 		} else if n.DiskSlow {
-			p := newProblem(CauseDiskSlow, "Writes to the raft log take seconds, or a flush or a scrub is overdue.")
+			p := newProblem(CauseDiskSlow, "Writes to the raft log take seconds, or a flush or a read is overdue.")
 			problems.add(p, "", n.ID, "")
 		}
 		if n.Suspended != "" {

@@ -80,7 +80,7 @@ type Node struct {
 	Applied       uint64  `json:"applied"`  // the last applied index of the raft log
 	CaughtUp      bool    `json:"caughtUp"` // within the last 10 s, the node had applied all that the leader had
 	DiskFull      bool    `json:"diskFull"`
-	DiskSlow      bool    `json:"diskSlow"`            // log writes take seconds, or a flush or a scrub is overdue
+	DiskSlow      bool    `json:"diskSlow"`            // log writes take seconds, or a flush or a read is overdue
 	Stalled       bool    `json:"stalled"`             // a log write, or applying an entry, has taken 5 s so far
 	Failure       string  `json:"failure,omitempty"`   // the node's fatal error
 	Suspended     string  `json:"suspended,omitempty"` // why the node only votes: it lacks data, and is fetching it

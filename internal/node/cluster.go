@@ -26,6 +26,7 @@ func (n *Node) openBroker(ctx context.Context) error {
 		Rand:        n.opts.Rand,
 		Fatal:       n.opts.Fatal,
 		Restart:     n.opts.Restart,
+		Stopping:    n.stopping,
 		DiskReserve: n.opts.Config.Limits.DiskReserve,
 		FilterBytes: dedupFilterBytes(n.opts.Memory),
 		Key:         n.key,

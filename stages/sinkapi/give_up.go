@@ -8,6 +8,8 @@ type GiveUpRequest struct {
 	Tenant string `json:"tenant,omitempty"` // a UUID; empty means the default tenant
 	Queue  string `json:"queue"`
 	DryRun bool   `json:"dryRun,omitempty"`
+	// Force also gives up records that rebuilding a node from its raft log would recover.
+	Force bool `json:"force,omitempty"`
 	// Records is the number of records that a dry run has found. Unless it is 0, the request is refused
 	// if it finds another number.
 	Records int64 `json:"records,omitempty"`

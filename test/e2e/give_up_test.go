@@ -1,40 +1,44 @@
 package e2e
 
 import (
-	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
+	"syscall"
 	"testing"
 	"time"
 
 	"queen/test/harness"
 )
 
-// damagePayload flips a bit in the first occurrence of a text in the segments of a running node.
-func damagePayload(t *testing.T, b *harness.Broker, text string) {
-	t.Helper()
-	paths, _ := filepath.Glob(filepath.Join(b.Dir, "segments", "*", "*"))
-	for _, path := range paths {
-		data, _ := os.ReadFile(path)
-		at := bytes.Index(data, []byte(text))
-		if at < 0 {
-			continue
-		}
-		file, err := os.OpenFile(path, os.O_WRONLY, 0)
-		if err == nil {
-			_, err = file.WriteAt([]byte{data[at] ^ 1}, int64(at))
-			err = errors.Join(err, file.Close())
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		return
+// This test follows "Rebuild a node from its raft log" in docs/recovery.md.
+func TestOperatorRebuildsANode(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.Env{}.With("QUEEN_SCRUB_INTERVAL_SECONDS", "3"))
+	ids := []string{"first-order", "second-order", "third-order"}
+	pushIDs(t, c.Nodes[1], ids...)
+	for _, b := range c.Nodes {
+		waitForIDs(t, b, ids...)
 	}
-	t.Fatalf("no segment has %q", text)
+	for _, b := range c.Nodes { // otherwise a node could repair its file from one that is not damaged yet
+		b.Signal(syscall.SIGSTOP)
+	}
+	for _, b := range c.Nodes {
+		b.DamagePayload(t, "second-order")
+	}
+	for _, b := range c.Nodes {
+		b.Signal(syscall.SIGCONT)
+	}
+	expectCommand(t, c.Nodes[1], 1, "status", "node 1 still has the records in its raft log")
+
+	c.Stop(1)
+	removeDataDir(t, filepath.Join(c.Dir(1), "state"))
+	c.Launch(1).WaitHealthy(t)
+	pushIDs(t, c.Nodes[2], "fourth-order")
+	for _, b := range c.Nodes {
+		waitForIDs(t, b, append(ids, "fourth-order")...)
+	}
 }
 
 // This test follows "Records that no node can read" in docs/recovery.md. It waits two minutes for
@@ -58,7 +62,7 @@ func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 	expectCommand(t, b, 0, "queue give-up orders", "no record to give up")
 	push("c", "d", "e", "f")
 	for _, name := range []string{"b", "d", "f"} { // the lake already has b
-		damagePayload(t, b, "order-"+name)
+		b.DamagePayload(t, "order-"+name)
 	}
 	harness.Eventually(t, time.Minute, func() (bool, string) {
 		status, err := b.QueueStatus("orders")
@@ -66,9 +70,10 @@ func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 	})
 
 	expectCommand(t, b, 1, "status", "queen queue give-up orders")
-	expectCommand(t, b, 64, "queue give-up orders", "PARTITION", "add --yes to give up 3 records")
-	expectCommand(t, b, 0, "queue give-up orders --dry-run", "would give up 3 records")
-	expectCommand(t, b, 0, "queue give-up orders --yes", "gave up 3 records")
+	expectCommand(t, b, 1, "queue give-up orders --yes", "nothing was given up", "rebuild that node", "--force")
+	expectCommand(t, b, 64, "queue give-up orders --force", "PARTITION", "add --yes to give up 3 records")
+	expectCommand(t, b, 0, "queue give-up orders --force --dry-run", "would give up 3 records")
+	expectCommand(t, b, 0, "queue give-up orders --force --yes", "gave up 3 records")
 	expectCommand(t, b, 1, "status", `Records missing from sink "default": 2`)
 	for _, want := range []string{"order-a", "order-c", "order-e"} {
 		var popped struct{ Messages []struct{ Data string } }

@@ -1,9 +1,11 @@
 package harness
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
+	"testing"
 )
 
 // FlipBit inverts one bit of a file in place, as a failing disk would. It returns the byte that was
@@ -18,6 +20,22 @@ func FlipBit(path string, offset int64) (was byte, err error) {
 		_, err = f.WriteAt([]byte{b[0] ^ 0x10}, offset)
 	}
 	return b[0], errors.Join(err, f.Close())
+}
+
+// DamagePayload flips a bit in the first occurrence of a text in the node's segments.
+func (b *Broker) DamagePayload(t testing.TB, text string) {
+	t.Helper()
+	paths, _ := filepath.Glob(filepath.Join(b.Dir, "segments", "*", "*"))
+	for _, path := range paths {
+		data, _ := os.ReadFile(path)
+		if at := bytes.Index(data, []byte(text)); at >= 0 {
+			if _, err := FlipBit(path, int64(at)); err != nil {
+				t.Fatal(err)
+			}
+			return
+		}
+	}
+	t.Fatalf("no segment has %q", text)
 }
 
 // EmptyDir removes everything in a directory. The directory stays, because it may be a mount point.

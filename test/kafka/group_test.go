@@ -229,18 +229,22 @@ func (g *billing) checkLag(t *testing.T, lag int64) {
 	}
 }
 
-func TestFourClientsResumeFromTheirCommits(t *testing.T) {
-	const count = 100
-	addr, env := listener(t, nil)
-	harness.StartBroker(t, t.TempDir(), env)
-	// Each function joins a group, reads count values, commits and leaves. The group and the topic have
-	// the same name.
-	for name, read := range map[string]func(t *testing.T, addr, name string, count int) []string{
+// groupReaders returns a function for each client that joins a group, reads count values, commits and
+// leaves. The group and the topic have the same name.
+func groupReaders() map[string]func(t *testing.T, addr, name string, count int) []string {
+	return map[string]func(t *testing.T, addr, name string, count int) []string{
 		"kcat":         readWithKcat,
 		"kafka-python": readWithKafkaPython,
 		"sarama":       readWithSarama,
 		"connect":      readWithConnect,
-	} {
+	}
+}
+
+func TestFourClientsResumeFromTheirCommits(t *testing.T) {
+	const count = 100
+	addr, env := listener(t, nil)
+	harness.StartBroker(t, t.TempDir(), env)
+	for name, read := range groupReaders() {
 		t.Run(name, func(t *testing.T) {
 			for run := range 2 {
 				var values []string
@@ -311,4 +315,26 @@ func readWithConnect(t *testing.T, addr, name string, count int) []string {
 	p.signal(t, syscall.SIGTERM) // the worker commits before it exits
 	<-p.done
 	return values
+}
+
+// A client has to pass the last records of a partition too, or it never sees the end.
+func TestClientsPassOverGivenUpRecords(t *testing.T) {
+	addr, env := listener(t, nil)
+	b := harness.StartBroker(t, t.TempDir(), env.With("QUEEN_SCRUB_INTERVAL_SECONDS", "1"))
+	for name, read := range groupReaders() {
+		t.Run(name, func(t *testing.T) {
+			for run := range 2 {
+				values := []string{order(run)}
+				kcat.run(t, values, "-P", "-b", addr, "-t", name)
+				damaged := fmt.Sprint("damaged-", name, run)
+				kcat.run(t, []string{damaged}, "-P", "-b", addr, "-t", name)
+				b.DamagePayload(t, damaged)
+				harness.Eventually(t, time.Minute, func() (bool, string) {
+					_, out := harness.RunCommand(t, "queue", "give-up", name, "--force", "--yes", "--broker", b.URL)
+					return strings.Contains(out, "gave up 1 record"), out
+				})
+				mustMatch(t, fmt.Sprint("run ", run+1, " read"), read(t, addr, name, 1), values)
+			}
+		})
+	}
 }
