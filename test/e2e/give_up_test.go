@@ -35,6 +35,11 @@ func TestOperatorRebuildsANode(t *testing.T) {
 	c.Stop(1)
 	removeDataDir(t, filepath.Join(c.Dir(1), "state"))
 	c.Launch(1).WaitHealthy(t)
+	for _, id := range []int{2, 3} {
+		harness.Eventually(t, time.Minute, func() (bool, string) {
+			return c.Nodes[id].Count("damaged file repaired") > 0, fmt.Sprintf("node %d has not repaired its file", id)
+		})
+	}
 	pushIDs(t, c.Nodes[2], "fourth-order")
 	for _, b := range c.Nodes {
 		waitForIDs(t, b, append(ids, "fourth-order")...)
