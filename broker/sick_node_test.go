@@ -1,7 +1,9 @@
 package broker
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -18,6 +20,36 @@ type sickCluster struct {
 	*testCluster
 	delays [4]atomic.Int64 // of each write of a node, in nanoseconds
 	fatal  [4]firstError
+
+	hungVotes atomic.Int64 // the node that cannot store a term or a vote
+	laggy     atomic.Int64 // the node whose responses arrive two seconds late
+}
+
+// hungVoteStore is the store of a node that may be sickCluster.hungVotes.
+type hungVoteStore struct {
+	raftlog.Store
+	isHung func() bool
+}
+
+func (s hungVoteStore) SetUint64(key []byte, value uint64) error {
+	for s.isHung() {
+		time.Sleep(100 * time.Millisecond)
+	}
+	return s.Store.SetUint64(key, value)
+}
+
+// laggyConn is a connection to a node that may be sickCluster.laggy.
+type laggyConn struct {
+	net.Conn
+	isLaggy func() bool
+}
+
+func (c laggyConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.isLaggy() {
+		time.Sleep(2 * time.Second)
+	}
+	return n, err
 }
 
 const hung = time.Hour
@@ -28,16 +60,26 @@ func startSickCluster(t *testing.T) (c *sickCluster, leader int, followers [2]in
 		open := opts.OpenStore
 		opts.OpenStore = func(dir string) (raftlog.Store, error) {
 			store, err := open(dir)
+			store = hungVoteStore{Store: store, isHung: func() bool { return c.hungVotes.Load() == int64(id) }}
 			return crashwal.DelayedStore{Store: store, Wait: func() { c.delayWrite(id) }}, err
 		}
 		opts.Fatal = c.fatal[id].set
-		opts.Cluster.Dial = c.net.Dialer(fmt.Sprint("from-", id))
+		opts.Cluster.Dial = func(ctx context.Context, to string) (net.Conn, error) {
+			conn, err := c.net.Dialer(fmt.Sprint("from-", id))(ctx, to)
+			if err != nil {
+				return nil, err
+			}
+			return laggyConn{Conn: conn, isLaggy: func() bool { return to == testMember(int(c.laggy.Load())).Raft }}, nil
+		}
 	}
 	for id := 1; id <= 3; id++ {
 		c.start(id, false)
 	}
 	t.Cleanup(func() {
 		c.setDelay(0, 1, 2, 3)
+		c.hungVotes.Store(0)
+		c.laggy.Store(0)
+		time.Sleep(2 * time.Second)
 		c.stopAll()
 		time.Sleep(time.Second) // raft does not wait for a heartbeat that is being handled
 	})
@@ -162,6 +204,37 @@ func TestLeaderWhoseWritesJustMeetTheDeadlineHandsOver(t *testing.T) {
 			c.expectRunning(1, 2, 3)
 		})
 	}
+}
+
+// raft stores the new term before it signals that this node no longer leads.
+func TestFormerLeaderThatCannotStoreTheNewTermIsNotReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader, followers := startSickCluster(t)
+		c.hungVotes.Store(int64(leader))
+		go c.nodes[leader].Node().HandOverToIntactVoter(t.Context())
+		time.Sleep(13 * time.Second)
+		if s := c.nodes[leader].Status(); s.CaughtUp || s.Ready || !s.Stalled {
+			t.Errorf("the former leader reports %+v", s)
+		}
+		time.Sleep(5 * time.Second)
+		if err := c.fatal[leader].get(); err == nil || !strings.Contains(err.Error(), "term or vote") {
+			t.Errorf("the node has stopped with %v", err)
+		}
+		mustPush(t, c.nodes[followers[0]], "orders", "p", 0, 1)
+	})
+}
+
+func TestLeaderWhoseAnswersComeTooLateHandsOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader, followers := startSickCluster(t)
+		c.laggy.Store(int64(leader))
+		time.Sleep(25 * time.Second)
+		for _, id := range followers {
+			if s := c.nodes[id].Status(); !s.CaughtUp {
+				t.Errorf("node %d reports %+v", id, s)
+			}
+		}
+	})
 }
 
 // An idle cluster writes two small entries per second.

@@ -4,7 +4,7 @@
 //
 // [OpenDisk] opens a [Store] and repairs a torn write at the end of the log; [OpenWAL] does the
 // same on any file system. [Check] verifies that the log continues a given state. raft accesses the
-// store through two wrappers: [Log] for entries and [NewStableStore] for the term and vote.
+// store through two wrappers: [Log] for entries and [StableStore] for the term and vote.
 //
 // Invariants:
 //

@@ -42,7 +42,13 @@ func (f *forwarder) askApplied(ctx context.Context) (uint64, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, responseGrace)
 	defer cancel()
-	text, err := f.get(ctx, string(leader), appliedPath+"?from="+f.node.opts.NodeID)
+	// The leader counts a node as connected only if its answers arrive in time (leaveIfUnreachable).
+	path := appliedPath
+	if !f.unanswered.Load() {
+		path += "?from=" + f.node.opts.NodeID
+	}
+	text, err := f.get(ctx, string(leader), path)
+	f.unanswered.Store(err != nil)
 	if err != nil {
 		return 0, err
 	}

@@ -61,6 +61,7 @@ type forwarder struct {
 	wg     sync.WaitGroup
 
 	received     atomic.Uint64 // commands from other nodes
+	unanswered   atomic.Bool   // the last askApplied has failed
 	queryHandler atomic.Pointer[QueryHandler]
 	fileHandler  atomic.Pointer[FileHandler]
 }

@@ -127,6 +127,7 @@ type Node struct {
 	opts      Options
 	store     raftlog.Store
 	raftLog   *raftlog.Log
+	stable    *raftlog.StableStore
 	fsm       *fsm
 	raft      *raft.Raft
 	proposer  *proposer
@@ -277,8 +278,8 @@ func (n *Node) startRaft(snapshots snapshotStore) (err error) {
 			err = fmt.Errorf("the raft log is corrupt, restore the directory from a backup: %v", p)
 		}
 	}()
-	stable := raftlog.NewStableStore(n.store, n.fail)
-	n.raft, err = raft.NewRaft(n.raftConfig(), n.fsm, n.raftLog, stable, snapshots, n.newTransport())
+	n.stable = raftlog.NewStableStore(n.store, n.fail)
+	n.raft, err = raft.NewRaft(n.raftConfig(), n.fsm, n.raftLog, n.stable, snapshots, n.newTransport())
 	n.running.Store(err == nil)
 	return err
 }
@@ -343,9 +344,10 @@ func (n *Node) proposeLocal(ctx context.Context, kind command.Kind, request [16]
 	return result, err
 }
 
-// IsLeader reports whether this node accepts proposals.
+// IsLeader reports whether this node accepts proposals. It also asks raft, because raft signals the end of
+// a leadership only after it has stored the new term, which takes long on a sick disk.
 func (n *Node) IsLeader() bool {
-	return n.leading.Load() && !n.hasFailed()
+	return n.leading.Load() && !n.hasFailed() && n.isRaftLeader()
 }
 
 // isRaftLeader may be called before raft has started.
@@ -355,7 +357,7 @@ func (n *Node) isRaftLeader() bool { return n.running.Load() && n.raft.State() =
 // that is cut off returns its term for a moment longer, but never after applying a later term.
 func (n *Node) LeaderTerm() uint64 {
 	term := n.raft.CurrentTerm()
-	if !n.IsLeader() || n.raft.State() != raft.Leader || n.raft.CurrentTerm() != term {
+	if !n.IsLeader() || n.raft.CurrentTerm() != term {
 		return 0
 	}
 	return term
@@ -485,6 +487,7 @@ type Remedy int
 const (
 	RemedyCopy    Remedy = iota // the node fetches a copy, as soon as one is available
 	RemedyGiveUp                // no node has a good copy, so an operator has to give the records up
+	RemedyRebuild               // no node has a good copy, but a raft log has the records
 	RemedyNewDisk               // the node cannot repair this kind of file
 )
 

@@ -67,7 +67,8 @@ func (n *Node) isStalled() bool {
 }
 
 func (n *Node) watchDisk(ctx context.Context) {
-	write := operationTimer{name: "a write to the raft log", steps: n.raftLog.WriteSteps}
+	entries := operationTimer{name: "a write to the raft log", steps: n.raftLog.WriteSteps}
+	vote := operationTimer{name: "storing raft's term or vote", steps: n.stable.WriteSteps}
 	apply := operationTimer{name: "applying a raft entry", steps: n.fsm.steps.Load}
 	var slowAt [slowWrites]time.Duration // the times of the last slow writes, oldest first
 	slowSeen := 0
@@ -79,7 +80,11 @@ func (n *Node) watchDisk(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		writing := write.tick()
+		write := &entries
+		if vote.tick() > entries.tick() {
+			write = &vote
+		}
+		writing := write.took
 		if writing == slowWriteTime {
 			copy(slowAt[:], slowAt[1:])
 			slowAt[slowWrites-1] = n.opts.Elapsed()
@@ -94,7 +99,7 @@ func (n *Node) watchDisk(ctx context.Context) {
 			n.wg.Go(func() { n.leaveStalledDisk(ctx) })
 		}
 
-		longest := &write
+		longest := write
 		if apply.tick() > writing {
 			longest = &apply
 		}
