@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"sort"
 	"strconv"
 
@@ -103,6 +104,9 @@ func (v View) retryWithNewIndex(sealed *sealedSegment, read func() error) error 
 	}
 	f, _ := v.File(sealed.seg)
 	entries, scanErr := scanSegment(f.FS, f.Path, f.Length, f.Queue, f.Seg)
+	if errors.Is(scanErr, fs.ErrNotExist) && !v.store.IsDropped(v.queue, sealed.seg) {
+		scanErr = corruptionError(f.Path, 0, scanErr)
+	}
 	if scanErr != nil {
 		return v.store.reportDamage(errors.Join(err, scanErr))
 	}

@@ -3,6 +3,7 @@ package segment
 import (
 	"bytes"
 	"context"
+	"errors"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -58,5 +59,23 @@ func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
 	}
 	if _, repaired := repair(filled, true, original); !bytes.Equal(repaired, original) {
 		t.Error("the original has not replaced the filler")
+	}
+}
+
+func TestSegmentThatWasDeletedWithItsIndexIsReported(t *testing.T) {
+	disk := vfs.NewMem()
+	s := openStore(t, disk, 1)
+	var reported ID
+	s.opts.Damaged = func(id ID) { reported = id }
+	gen := newFrameGenerator(1, 1)
+	mustAppend(t, s, 1, []Frame{gen.frame(100)})
+	mustAppend(t, s, 1, []Frame{gen.frame(100)})
+	id := ID{Queue: 1, Seg: 1}
+	path, index := s.Paths(id)
+	if err := errors.Join(s.Sync(), disk.Remove(path), disk.Remove(index)); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := s.View(1).Find(1, 0); !errors.Is(err, record.ErrCorrupt) || reported != id {
+		t.Errorf("the read has ended with %v, and reported %+v", err, reported)
 	}
 }
