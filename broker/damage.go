@@ -220,7 +220,7 @@ func (b *Broker) prepareForRestart(ctx context.Context, done map[string]bool) ma
 	for _, d := range b.damage.list() {
 		id, _ := b.segments.IDOf(d.File)
 		now[d.File] = done[d.File]
-		if d.Remedy == raftnode.RemedyGiveUp && !done[d.File] {
+		if (d.Remedy == raftnode.RemedyGiveUp || d.Remedy == raftnode.RemedyRebuild) && !done[d.File] {
 			_, err := b.Propose(ctx, command.KindGiveUp, command.GiveUp{Queue: id.Queue}.Append(nil))
 			now[d.File] = err == nil
 		}
@@ -368,12 +368,12 @@ type segmentCheck struct {
 	err     error           // nil if the segment is intact now
 }
 
-// firstDamage returns the position in the file at which the damage begins.
-func (c segmentCheck) firstDamage() int64 {
-	if len(c.damaged) > 0 {
-		return int64(c.damaged[0].Ref.Off)
-	}
+// lastDamage returns the position in the file of the last damage that was found.
+func (c segmentCheck) lastDamage() int64 {
 	_, off, _ := damagedPosition(c.err)
+	if len(c.damaged) > 0 {
+		return max(off, int64(c.damaged[len(c.damaged)-1].Ref.Off))
+	}
 	return off
 }
 
@@ -484,7 +484,7 @@ func (b *Broker) repairSegment(ctx context.Context, file segment.File, keeps fun
 
 // withAdvice returns the error of a segment without a good copy, with what may still bring the records back.
 func (b *Broker) withAdvice(ctx context.Context, id segment.ID, members []string, check segmentCheck) error {
-	req := fileRequest{Queue: id.Queue, Seg: id.Seg, Off: check.firstDamage()}
+	req := fileRequest{Queue: id.Queue, Seg: id.Seg, Off: check.lastDamage()}
 	if b.logHas(id, req.Off) {
 		return fmt.Errorf("%w; node %d %w", check.err, b.opts.NodeID, errRebuild)
 	}
@@ -527,12 +527,12 @@ func repairError(result segment.RepairResult, err error) error {
 func (b *Broker) describeDamage(id segment.ID, check segmentCheck) raftnode.Damage {
 	queue := id.Queue
 	d := raftnode.Damage{Detail: check.err.Error()}
-	switch {
-	case errors.Is(check.err, errNoCopy):
-		// A node that is behind may only lack the command that has removed the records.
-		if b.node.Status().CaughtUp {
-			d.Remedy = raftnode.RemedyGiveUp
-		}
+	// A node that is behind may only lack the command that has removed the records.
+	switch status := b.node.Status(); {
+	case errors.Is(check.err, errRebuild) && (status.CaughtUp || status.Leader == ""):
+		d.Remedy = raftnode.RemedyRebuild
+	case errors.Is(check.err, errNoCopy) && status.CaughtUp:
+		d.Remedy = raftnode.RemedyGiveUp
 	case errors.Is(check.err, errNotKept), errors.Is(check.err, syscall.EIO), errors.Is(check.err, syscall.EROFS):
 		d.Remedy = raftnode.RemedyNewDisk
 	}
@@ -637,20 +637,23 @@ func (b *Broker) repairForApply(queue record.QueueID, h record.Header) error {
 }
 
 // unrecoverable returns the damaged appends of a queue of which no node has a good copy. It first tries to
-// repair them. It fails if a member cannot be asked, and without force also if a rebuild would recover any.
+// repair them. It fails if a member cannot be asked. Without force, it also fails if a rebuild would recover
+// records of any queue, because a give-up takes a snapshot (flushLoop).
 func (b *Broker) unrecoverable(ctx context.Context, queue record.QueueID, force bool) ([]record.Header, error) {
 	var appends []record.Header
 	for _, d := range b.damage.list() {
 		id, ok := b.segments.IDOf(d.File)
-		if !ok || id.Queue != queue {
+		if !ok || (id.Queue != queue && force) {
 			continue
 		}
 		check := b.checkSegment(ctx, id)
-		if errors.Is(check.err, errUnlisted) || (check.err != nil && !errors.Is(check.err, errNoCopy)) {
+		switch {
+		case errors.Is(check.err, errRebuild) && !force:
+			return nil, fmt.Errorf("%w; a give-up of any queue would end that, so it needs --force", check.err)
+		case id.Queue != queue:
+			continue
+		case errors.Is(check.err, errUnlisted), check.err != nil && !errors.Is(check.err, errNoCopy):
 			return nil, check.err
-		}
-		if errors.Is(check.err, errRebuild) && !force {
-			return nil, fmt.Errorf("%w; to give the records up anyway, use --force", check.err)
 		}
 		appends = append(appends, check.damaged...)
 	}

@@ -251,7 +251,7 @@ func TestRecordsWithoutAGoodCopyAreNamed(t *testing.T) {
 			_ = c.readAll(1)
 			time.Sleep(20 * time.Second)
 			for id := 1; id <= 3; id++ {
-				c.requireDamage(id, raftnode.RemedyGiveUp, `offsets 0 to 3 of partition "p0"`)
+				c.requireDamage(id, raftnode.RemedyRebuild, `offsets 0 to 3 of partition "p0"`)
 				if lost, err := c.nodes[id].unrecoverable(t.Context(), 1, true); err != nil || len(lost) != 1 {
 					t.Errorf("node %d would give up %+v, %v", id, lost, err)
 				}
@@ -679,10 +679,29 @@ func TestGiveUpIsRefusedWhileAnyNodeCanBeRebuilt(t *testing.T) {
 		must(t, errors.Join(c.nodes[1].takeSnapshot(), c.nodes[2].takeSnapshot()))
 		expectRefusal("node 3")
 		must(t, c.nodes[3].takeSnapshot())
+		time.Sleep(2 * repairRetryInterval)
+		c.requireDamage(1, raftnode.RemedyGiveUp, `offsets 0 to 3 of partition "p0"`)
 		if resp, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, req); err != nil || resp.Records != 4 {
 			t.Errorf("gave up %+v, %v", resp, err)
 		}
 	})
+}
+
+// A give-up takes a snapshot, after which the raft log no longer has the newer records.
+func TestGiveUpOfOldRecordsIsRefusedWhileNewOnesCanBeRebuilt(t *testing.T) {
+	t.Parallel()
+	for _, newer := range []string{"q", "other"} {
+		f := newSinkFixture(t)
+		f.push(2)
+		must(t, f.b.takeSnapshot())
+		mustPush(t, f.b, newer, "p", 100, 1)
+		f.damage(testMessage(1, 10).Payload)
+		f.damage(testMessage(100, 10).Payload)
+		_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "q"})
+		if !errors.Is(err, errRebuild) {
+			t.Errorf("with newer damage in the queue %s, the give-up has ended with %v", newer, err)
+		}
+	}
 }
 
 // badSegmentFS is a disk on which the reads of the first segment fail or hang.

@@ -72,6 +72,7 @@ func (b *Broker) withRemedy(err error) error {
 		if id, ok := b.segments.IDOf(file); ok && b.logHas(id, off) {
 			return fmt.Errorf("%w; node %d %w", err, b.opts.NodeID, errRebuild)
 		}
+		return fmt.Errorf("%w; restore a backup (docs/recovery.md#restore-a-backup)", err)
 	}
 	return err
 }

@@ -4522,6 +4522,7 @@ components:
         - disk_stalled
         - disk_damaged
         - data_damaged
+        - rebuild_needed
         - records_unreadable
         - disk_slow
         - disk_full

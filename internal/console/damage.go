@@ -16,6 +16,8 @@ func addDamageProblems(problems problemSet, node int, damage []raftnode.Damage) 
 		switch d.Remedy {
 		case raftnode.RemedyGiveUp:
 			cause = CauseRecordsUnreadable
+		case raftnode.RemedyRebuild:
+			cause = CauseRebuildNeeded
 		case raftnode.RemedyNewDisk:
 			cause = CauseDiskDamaged
 		case raftnode.RemedyCopy:

@@ -27,6 +27,7 @@ const (
 	CauseDiskStalled       Cause = "disk_stalled"
 	CauseDiskDamaged       Cause = "disk_damaged"
 	CauseDataDamaged       Cause = "data_damaged"
+	CauseRebuildNeeded     Cause = "rebuild_needed"
 	CauseRecordsUnreadable Cause = "records_unreadable"
 	CauseDiskSlow          Cause = "disk_slow"
 	CauseDiskFull          Cause = "disk_full"
@@ -94,6 +95,9 @@ var causes = append([]causeSpec{
 	{CauseDiskStalled, SeverityError, "Disk stalled", "A node's disk does not respond",
 		"Check the disk and its storage system. The node exits by itself if the other nodes can go on without it. " +
 			"Otherwise start the nodes that are down; pushes wait until then, and nothing is lost.", "#disk-stalled"},
+	{CauseRebuildNeeded, SeverityError, "Rebuild needed", "Only a raft log still has some records",
+		"Rebuild the node that the detail names now, because its next snapshot drops the records. Give up no " +
+			"records before that.", "#damaged-files"},
 	{CauseRecordsUnreadable, SeverityError, "Records unreadable", "No node can read some records",
 		"Consumers and sinks stop at these records. Unless the detail has other advice, run " +
 			"`queen queue give-up %s`, which goes on without the records and lists them as lost.", "#damaged-files"},

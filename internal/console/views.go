@@ -87,7 +87,7 @@ func forTenant(p *Problem) *Problem {
 	switch p.Cause {
 	case CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
 		CauseDiskStalled, CauseStarting, CauseStale, CauseSinkCrashed, CauseSinkStalled, CauseDiskDamaged,
-		CauseDataDamaged, CauseRecordsUnreadable:
+		CauseDataDamaged, CauseRebuildNeeded, CauseRecordsUnreadable:
 		p.Detail = ""
 		p.Advice = "Tell the operator of this cluster."
 	}
