@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"runtime"
 	"testing"
 	"time"
 
@@ -47,6 +48,7 @@ func TestCompleteThroughDuringDiscovery(t *testing.T) {
 					t.Fatal(err)
 				}
 			default:
+				runtime.Gosched() // on one thread, the poll would otherwise wait for a preemption
 			}
 			q.status.Lag(q.Progress())
 		}
