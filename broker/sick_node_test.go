@@ -189,7 +189,13 @@ func TestLeaderWhoseWritesJustMeetTheDeadlineHandsOver(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, leader, followers := startSickCluster(t)
 			c.setDelay(delay, leader)
-			time.Sleep(30 * time.Second)
+			time.Sleep(7 * time.Second)
+			for range 23 {
+				if s := c.nodes[leader].Status(); !s.Stalled && !s.DiskSlow {
+					t.Fatalf("with writes of %s, the node reports %+v", delay, s)
+				}
+				time.Sleep(time.Second)
+			}
 			for range 60 {
 				start := time.Now()
 				c.push(followers[0], "p", 0, 1, 10)

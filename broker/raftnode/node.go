@@ -461,7 +461,7 @@ type Status struct {
 	Pending  int64  // commands queued or in flight
 	DiskFull bool   // the disk is full, or nearly: pushes are rejected
 	Stalled  bool   // a log write, or applying an entry, is taking too long
-	DiskSlow bool   // several log writes of the last minute took a second or more
+	DiskSlow bool   // several log writes of the last minute took a second or more, or one has stalled
 	Failure  string // the fatal error, if there was one
 
 	// The owner of the state sets the remaining fields.

@@ -22,7 +22,8 @@ const (
 	// watchInterval is the unit in which an operation is timed. Counting intervals, instead of reading
 	// a clock, ignores the time for which the whole process was suspended.
 	watchInterval = 250 * time.Millisecond
-	// A disk is slow if slowWrites log writes within slowPeriod have each taken slowWriteTime.
+	// A disk is slow if slowWrites log writes within slowPeriod have each taken slowWriteTime. A stalled
+	// write counts again in every watchInterval, so the node does not look well between two such writes.
 	slowWriteTime = time.Second
 	slowWrites    = 3
 	slowPeriod    = time.Minute
@@ -85,7 +86,7 @@ func (n *Node) watchDisk(ctx context.Context) {
 			write = &vote
 		}
 		writing := write.took
-		if writing == slowWriteTime {
+		if writing == slowWriteTime || writing >= stalledAfter {
 			copy(slowAt[:], slowAt[1:])
 			slowAt[slowWrites-1] = n.opts.Elapsed()
 			slowSeen++
