@@ -650,9 +650,11 @@ func (b *Broker) unrecoverable(ctx context.Context, queue record.QueueID, force 
 		switch {
 		case errors.Is(check.err, errRebuild) && !force:
 			return nil, fmt.Errorf("%w; a give-up of any queue would end that, so it needs --force", check.err)
+		case check.err != nil && !errors.Is(check.err, errNoCopy): // a rebuild may be under way
+			return nil, check.err
 		case id.Queue != queue:
 			continue
-		case errors.Is(check.err, errUnlisted), check.err != nil && !errors.Is(check.err, errNoCopy):
+		case errors.Is(check.err, errUnlisted):
 			return nil, check.err
 		}
 		appends = append(appends, check.damaged...)

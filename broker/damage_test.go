@@ -704,6 +704,22 @@ func TestGiveUpOfOldRecordsIsRefusedWhileNewOnesCanBeRebuilt(t *testing.T) {
 	}
 }
 
+func TestGiveUpWaitsForTheRepairOfAnotherQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startFilledCluster(t, 0)
+		mustPush(t, c.nodes[1], "other", "p", 0, 1)
+		c.stop(3) // as for a rebuild
+		c.flipBit(1, segmentFile(1), inBody)
+		c.flipBit(2, segmentFile(1), inBody)
+		_ = c.readAll(1)
+		time.Sleep(20 * time.Second)
+		_, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "other"})
+		if !strings.Contains(fmt.Sprint(err), "waiting for a copy from node 3") {
+			t.Errorf("the give-up has ended with %v", err)
+		}
+	})
+}
+
 // badSegmentFS is a disk on which the reads of the first segment fail or hang.
 type badSegmentFS struct {
 	vfs.FS

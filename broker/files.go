@@ -230,7 +230,8 @@ func (b *Broker) serveSegment(req fileRequest) ([]byte, error) {
 	part, err := b.readPart(path, req, end)
 	wrote := b.suspension == nil && end >= req.Off+req.Length // so missing bytes are damage
 	if err == nil && int64(len(part)) < req.Length && applied < req.Applied && !wrote {
-		return nil, errors.New("the node has not caught up yet; if it cannot, remove it from the cluster")
+		return nil, errors.New("the node has not caught up yet; if it never does, see " +
+			"docs/recovery.md#records-that-no-node-can-read")
 	}
 	return part, err
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -106,7 +107,7 @@ func (f *repairFixture) checkRepaired() {
 		harness.Eventually(f.t, time.Minute, func() (bool, string) {
 			status, out, err := b.Do("GET", "/api/v1/console/overview", nil)
 			text := string(out)
-			reported := strings.Contains(text, `_damaged"`) || strings.Contains(text, `"records_unreadable"`)
+			reported := regexp.MustCompile(`_damaged"|"records_unreadable"|"rebuild_needed"`).MatchString(text)
 			return status == 200 && !reported, fmt.Sprint(status, text, err)
 		})
 		f.verifyLake(id)
