@@ -68,6 +68,12 @@ func TestTableVerdicts(t *testing.T) {
 		if got := r.verdict(); got != want[r.Name] {
 			t.Errorf("%s: got %q, want %q", r.Name, got, want[r.Name])
 		}
+		overMemory := want[r.Name] == "OVER MEMORY"
+		for speed, fails := range map[bool]bool{true: overMemory || want[r.Name] == "MISSED", false: overMemory} {
+			if err := (&report{Rows: []row{r}}).check(speed); (err != nil) != fails {
+				t.Errorf("%s: with -check-speed=%v, the run ends with %v", r.Name, speed, err)
+			}
+		}
 	}
 }
 

@@ -41,6 +41,7 @@ type options struct {
 	dir      string
 	out      string
 	profile  string
+	speed    bool
 }
 
 const (
@@ -98,6 +99,7 @@ func parseOptions(args []string) (options, error) {
 	f.StringVar(&o.dir, "dir", "bin", "a directory on a disk, for scratch data")
 	f.StringVar(&o.out, "out", "", "a directory for the results as JSON, text and SVG")
 	f.StringVar(&o.profile, "profile", "", "a directory for a CPU profile of each backfill, taken in an extra run")
+	f.BoolVar(&o.speed, "check-speed", true, "fail if a speed target is missed; turn it off on a busy machine")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -161,7 +163,7 @@ func run(ctx context.Context, args []string) error {
 	if o.out != "" {
 		err = errors.Join(err, b.report.save(o.out))
 	}
-	return err
+	return errors.Join(err, b.report.check(o.speed))
 }
 
 func newSuite(o options) (*suite, error) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -66,12 +67,26 @@ func (r row) missed() bool {
 	return r.hasTarget() && (r.Ratio < r.Min || (r.Max > 0 && r.Ratio > r.Max))
 }
 
+func (r row) overMemory() bool { return r.BoundMiB > 0 && r.MemoryMiB > r.BoundMiB }
+
+// check fails if a row of the measured build is over its memory bound, or has missed its target while
+// speed counts.
+func (r *report) check(speed bool) error {
+	var errs []error
+	for _, row := range r.Rows {
+		if !row.Baseline && (row.overMemory() || (speed && row.missed())) {
+			errs = append(errs, fmt.Errorf("%s: %s", row.Name, row.verdict()))
+		}
+	}
+	return errors.Join(errs...)
+}
+
 func (r row) verdict() string {
 	var problems []string
 	if r.missed() {
 		problems = append(problems, "MISSED")
 	}
-	if r.BoundMiB > 0 && r.MemoryMiB > r.BoundMiB {
+	if r.overMemory() {
 		problems = append(problems, "OVER MEMORY")
 	}
 	if r.Skipped != "" {
