@@ -54,7 +54,7 @@ MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|Te
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core console-core \
 	demo-test sim-fixed static release deploy-test ci-full test-long race e2e console minio corruption compat \
-	openapi clients kafka mutation chaos sim fuzz stress
+	openapi clients kafka abuse mutation chaos sim fuzz stress release-check
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -125,10 +125,12 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 
 ##@ Slow or randomized
 
-ci-full: ## run all of the following and print the time of each (needs root on Linux)
-	@test/steps.sh "make e2e" "make console" "make minio" "make chaos" "make compat" "make openapi" "make clients" "make kafka" \
-		"make mutation" "make corruption" "make sim" "make fuzz" "make test-long" "make race" "make stress" \
-		"make deploy-test" "make release"
+ci-full: ## run the slow suites that release-check leaves out, and print the time of each (needs root on Linux)
+	@test/steps.sh "make e2e" "make console" "make minio" "make chaos" "make compat" "make openapi" "make clients" \
+		"make kafka" "make abuse" "make corruption" "make sim" "make test-long" "make race" "make deploy-test"
+
+release-check: ## run the suites that take hours and belong before a release, after ci-full
+	@test/steps.sh "make mutation" "make fuzz" "make stress" "make release"
 
 release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums, in dist/
 	$(if $(VERSION),,$(error internal/node/node.go does not declare const Version))
@@ -154,7 +156,7 @@ stress: ## look for flaky tests: STRESS=10 shuffled runs, without and with CPU l
 	GO="$(GO)" test/stress.sh $(STRESS) -skip '^($(SEQUENTIAL))' $(PACKAGES)
 
 e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
-	cd test && $(GO) test -count=1 -timeout 60m -v ./e2e
+	cd test && $(GO) test -count=1 -parallel 8 -timeout 60m -v ./e2e
 
 console: .venv/ready ## test the console and `queen status` (needs chromium; SCREENSHOTS=directory saves pictures)
 	cd test && $(GO) test -count=1 -timeout 30m -v ./console
@@ -180,6 +182,9 @@ kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ##
 	$(GO) test -count=1 ./broker/kafka
 	$(GO) test -count=1 -run '^TestKafka' ./internal/node
 	cd test && $(GO) test -count=1 -timeout 20m -v ./kafka
+
+abuse: build ## send the most expensive request of every route, and check the broker's memory
+	$(GO) run ./bench -only abuse -mb 20 -check-speed=false $(BENCH)
 
 mutation: ## break each exactly-once invariant in the source and check that a test fails
 	cd test && $(GO) test -count=1 -timeout 90m -v ./mutation
