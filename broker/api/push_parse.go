@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/jsontext"
@@ -15,7 +16,7 @@ import (
 // Limits of names and ids, in bytes.
 const (
 	MaxTransactionID = 65_535
-	maxNameBytes     = 447 // for tenant, queue and partition together; likewise for tenant, queue and group
+	maxNameBytes     = command.MaxNameBytes
 )
 
 // maxPushRecords limits the records of a push, because all other writes wait while a push is

@@ -13,6 +13,10 @@ import (
 // partition. The limit bounds how long a push blocks other writes (contract R6).
 const MaxAppends = 100_000
 
+// MaxNameBytes limits the names of a tenant, a queue and a partition together, and likewise those of a
+// tenant, a queue and a group. Whoever builds a command checks it.
+const MaxNameBytes = 447
+
 const knownFrameFlags = record.FlagLineBreaks | record.FlagEncrypted
 
 // Push is the body of a push command. A push is applied completely or not at all, and all its
