@@ -185,6 +185,7 @@ linters:
           files: ["${base-path}/examples/**", "!$test"]
           deny:
             - {pkg: queen/internal, desc: "a copy of an example must build in another module"}
+            - {pkg: queen/broker/, desc: "a program that embeds the broker needs no package below it"}
         node:
           list-mode: lax
           files:

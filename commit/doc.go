@@ -15,8 +15,8 @@
 //
 // A program uses the package in this order, as examples/csv does:
 //
-//	Lease.Acquire    become the owner of the queue
-//	Ledger.Recover   find out where to continue, and whether a redo is due
+//	Open             become the owner of the queue (Lease.Acquire), and find out where to
+//	                 continue and whether a redo is due (Ledger.Recover)
 //	IntentStage      write the intent, and list the window's records
 //	                 (other packages sort, encode and upload the records)
 //	CommitStage      write the commit pointer

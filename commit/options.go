@@ -27,6 +27,25 @@ type OutputSpec struct {
 	Writer, Encoder          string
 }
 
+// Format names an encoding of objects. encode.Format implements it.
+type Format interface {
+	Name() string
+	Compression() string
+	Level() int
+	Writer() string
+	Encoder() string
+}
+
+// WithFormat returns s with the fields that describe a format.
+func (s OutputSpec) WithFormat(f Format) OutputSpec {
+	s.Format = f.Name()
+	s.Compression = f.Compression()
+	s.Level = f.Level()
+	s.Writer = f.Writer()
+	s.Encoder = f.Encoder()
+	return s
+}
+
 // Location returns the lake that new windows are written to.
 func (s OutputSpec) Location() sinkapi.Location {
 	return sinkapi.NewLocation(s.Endpoint, s.Bucket, s.Prefix)

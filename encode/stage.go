@@ -56,6 +56,15 @@ func New(
 	return &Stage{formats: formats, read: read, workers: workers, chunks: chunks, tenant: tenant}
 }
 
+// Describe returns the file extension and the media type of a format, for upload.StageOptions.
+func (r Registry) Describe(format, compression string) (ext, contentType string, err error) {
+	f, err := r.Lookup(format, compression, 0)
+	if err != nil {
+		return "", "", err
+	}
+	return f.Ext(), f.ContentType(), nil
+}
+
 // Check returns the format that an intent specifies, or an *UnknownError or *EncoderError if this
 // binary cannot write the window exactly as specified.
 func (r Registry) Check(in sinkapi.Intent) (Format, error) {

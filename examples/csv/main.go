@@ -9,7 +9,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -18,14 +17,10 @@ import (
 	"os"
 	"os/signal"
 	"time"
-	"unicode/utf8"
 
-	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
 	"queen/broker"
-	"queen/broker/command"
-	"queen/broker/segment"
 	"queen/stages/record"
 	"queen/upload/s3client"
 )
@@ -81,7 +76,7 @@ func run(ctx context.Context, dir string, bucket s3client.Options, in io.Reader,
 		if len(payload) == 0 {
 			continue
 		}
-		if err := push(ctx, b, payload); err != nil {
+		if _, err := b.Push(ctx, tenant, queueName, "default", payload); err != nil {
 			return fmt.Errorf("line %d: %w", n, err)
 		}
 	}
@@ -92,20 +87,4 @@ func run(ctx context.Context, dir string, bucket s3client.Options, in io.Reader,
 		return err
 	}
 	return mirror(ctx, b, bucket, out)
-}
-
-// push stores one record durably, and creates the queue if necessary. The broker trusts the
-// commands that it is given, so push checks the payload as the HTTP interface would.
-func push(ctx context.Context, b *broker.Broker, payload []byte) error {
-	if !json.Valid(payload) || !utf8.Valid(payload) {
-		return fmt.Errorf("the payload %.100q is not JSON in UTF-8", payload)
-	}
-	block := segment.AppendMessage(nil, segment.Message{ID: uuid.New(), Payload: payload})
-	cmd := command.Push{
-		Tenant:  uuid.MustParse(tenant),
-		Queues:  []command.PushQueue{{Name: queueName}},
-		Appends: []command.PushAppend{{Partition: "default", Count: 1, Block: block}},
-	}
-	_, err := b.Propose(ctx, command.KindPush, cmd.Append(nil))
-	return err
 }

@@ -3,18 +3,20 @@ package main
 import (
 	"bytes"
 	"encoding/csv"
+	"errors"
 	"io"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
 
+	"queen/commit"
 	"queen/internal/testutil/fakes3"
 	"queen/upload/s3client"
 )
 
 // The second run of the program fails after it has uploaded a data object, and before the manifest.
-// The third run repeats that window, and then writes the new record.
+// The third run repeats that window, and then writes the new record. The fourth must write nothing.
 func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 	server := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "secret"})
 	defer server.Close()
@@ -47,6 +49,11 @@ func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 	server.ClearRules()
 	if err := runWith(payloads[3:], io.Discard); err != nil {
 		t.Fatal(err)
+	}
+
+	dir = t.TempDir() // this broker does not know the lake's windows
+	if err := runWith([]string{`"new"`}, io.Discard); !errors.Is(err, commit.ErrLakeAhead) {
+		t.Errorf("a run with a new data directory returned %v", err)
 	}
 
 	var got []string

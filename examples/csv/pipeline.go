@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"time"
 
 	"github.com/reugn/go-streams/flow"
@@ -14,7 +13,6 @@ import (
 	"queen/encode"
 	"queen/source"
 	"queen/stages"
-	"queen/stages/record"
 	"queen/upload"
 	"queen/upload/s3client"
 	"queen/window"
@@ -27,72 +25,47 @@ func mirror(ctx context.Context, b *broker.Broker, bucket s3client.Options, out 
 		return err
 	}
 	defer client.Close()
-	log := b.Log(tenant)
 	queue, found := b.Queues(tenant, sinkName).Find(queueName)
 	if !found {
 		return fmt.Errorf("queue %q does not exist: push a record first", queueName)
 	}
-
 	// The sink lease makes this process the only writer of the queue's windows. Each intent and
 	// each commit renews the lease, so a window has 10 minutes for its upload.
 	store := &commit.Store{
-		KV:       b.KV(tenant),
-		Log:      log,
-		Now:      time.Now,
-		Sink:     sinkName,
-		Instance: "example",
-		TTL:      10 * time.Minute,
+		KV: b.KV(tenant), Log: b.Log(tenant), Now: time.Now, Sink: sinkName, Instance: "example", TTL: 10 * time.Minute,
 	}
-	keys := commit.NewKeys(sinkName, record.EscapeName(queueName))
-	lease := commit.NewLease(store, keys, fmt.Sprintf("%016x", rand.Uint64()))
-	claim, err := lease.Acquire(ctx, true) // true: take the lease over from an earlier run
+	output := commit.OutputSpec{
+		Layout: "merged", Align: string(window.Hour),
+		Prefix: keyPrefix, Bucket: bucket.Bucket, Endpoint: bucket.Endpoint,
+	}
+	identity := upload.Identity{Sink: sinkName, Tenant: tenant, Queue: queueName}
+	history := upload.History{Client: client, Identity: identity, Prefix: keyPrefix}
+	w, err := commit.Open(ctx, store, queue, output.WithFormat(csvFormat{}), history)
 	if err != nil {
 		return err
 	}
-	if !claim.Held {
-		return fmt.Errorf("%s is mirroring the queue", claim.Holder)
-	}
+	return runPipeline(ctx, w, source.Headers{Log: store.Log, Queue: queue.ID}, client, out)
+}
 
-	// The ledger knows the last committed window, and any window that a failed run left unfinished.
-	ledger := commit.NewLedger(lease, queue, nil)
-	position, err := ledger.Recover(ctx, func() (record.Micros, error) { return record.Beginning, nil })
+// runPipeline composes the stages, and runs them until the source has read the whole log.
+func runPipeline(
+	ctx context.Context, w *commit.Writer, headers source.Headers, client *s3client.Client, out io.Writer,
+) error {
+	// Without a MaxAge, the last window closes at the end of the log.
+	cutter, err := window.New(window.Rules{Target: 16 << 20, Align: window.Hour}, w.At, w.K+1, w.Redo)
 	if err != nil {
 		return err
 	}
-	// Without a MaxAge, the last window closes as soon as the source has read the whole log.
-	rules := window.Rules{Target: 16 << 20, Align: window.Hour}
-	cutter, err := window.New(rules, position.At, position.K+1, position.Redo)
-	if err != nil {
-		return err
-	}
-
-	format := csvFormat{}
-	opts := commit.Options{
-		Ledger:     ledger,
-		WindowLock: commit.NewWindowLock(),
-		Output: commit.OutputSpec{
-			Format:      format.Name(),
-			Compression: format.Compression(),
-			Writer:      format.Writer(),
-			Encoder:     format.Encoder(),
-			Layout:      "merged",
-			Align:       string(rules.Align),
-			Prefix:      keyPrefix,
-			Bucket:      bucket.Bucket,
-			Endpoint:    bucket.Endpoint,
-		},
-	}
-	headers := source.Headers{Log: log, Queue: queue.ID, From: cutter.From()}
+	headers.From = cutter.From()
+	formats := encode.Registry{csvFormat{}}
 	workers := func(*stages.Job) int { return 1 }
-	encoder := encode.New(encode.Registry{format}, log.Bodies, workers, &stages.ChunkPool{}, tenant)
+	encoder := encode.New(formats, headers.Log.Bodies, workers, &stages.ChunkPool{}, tenant)
 	uploader := upload.NewStage(upload.StageOptions{
-		Client:    client.WithPermit(lease.Check), // send nothing once the lease has expired
+		Client:    client.WithPermit(w.Lease.Check), // send nothing once the lease has expired
 		Sink:      sinkName,
 		Tenant:    tenant,
 		Threshold: 16 << 20,
-		Describe: func(_, _ string) (ext, contentType string, err error) {
-			return format.Ext(), format.ContentType(), nil
-		},
+		Describe:  formats.Describe,
 	})
 	defer uploader.Close()
 
@@ -106,11 +79,11 @@ func mirror(ctx context.Context, b *broker.Broker, bucket s3client.Options, out 
 	p := stages.NewPipeline(ctx)
 	stages.Source(p, "source", headers.Generate).
 		Via(stages.Via(p, "window", cutter, 1)).
-		Via(stages.Via(p, "intent", commit.NewIntentStage(opts), 0)).
+		Via(stages.Via(p, "intent", commit.NewIntentStage(w.Options), 0)).
 		Via(stages.Via(p, "sort", window.SortStage{}, 0)).
 		Via(stages.Via(p, "encode", encoder, 0)).
 		Via(stages.Via(p, "upload", uploader, 1)).
 		Via(report).
-		To(stages.Sink(p, "commit", commit.NewCommitStage(opts).Do))
+		To(stages.Sink(p, "commit", commit.NewCommitStage(w.Options).Do))
 	return p.Wait()
 }

@@ -3,7 +3,6 @@ package sink
 import (
 	"context"
 	"encoding/binary"
-	"encoding/hex"
 	"fmt"
 	"io"
 	mathrand "math/rand/v2"
@@ -124,16 +123,6 @@ func newRandom(entropy io.Reader) (func() float64, error) {
 		defer mu.Unlock()
 		return random.Float64()
 	}, nil
-}
-
-// newIncarnation returns a random id that distinguishes this process from others with the same
-// instance name.
-func newIncarnation(entropy io.Reader) (string, error) {
-	id := make([]byte, 8)
-	if _, err := io.ReadFull(entropy, id); err != nil {
-		return "", fmt.Errorf("generate an incarnation id: %w", err)
-	}
-	return hex.EncodeToString(id), nil
 }
 
 // kvTimeout limits each KV batch, so that a batch that hangs cannot block a sink lease forever. A

@@ -28,22 +28,10 @@ func (o *output) history(client *s3client.Client, queue string) upload.History {
 	return upload.History{Client: client, Identity: o.identity(queue), Prefix: o.cfg.Prefix}
 }
 
-// findUnexplained looks in the bucket for an object that belongs neither to a committed window nor
-// to the open intent. It returns the object's key, or "" if there is no such object.
-func findUnexplained(ctx context.Context, history upload.History, p commit.Position) (key string, err error) {
-	if p.Redo == nil {
-		return history.AnyAfter(ctx, p.K, p.At)
-	}
-	if key, err := history.Conflict(ctx, p.Redo.K, p.Redo); key != "" || err != nil {
-		return key, err
-	}
-	return history.AnyAfter(ctx, p.Redo.K, p.Redo.End)
-}
-
 // checkHistory blocks the queue if the bucket has a window that is neither committed nor covered by
 // the open intent.
 func (o *queueOutput) checkHistory(ctx context.Context, p commit.Position) error {
-	key, err := findUnexplained(ctx, o.history(o.leasedClient(), o.name), p)
+	key, err := p.FindUnexplained(ctx, o.history(o.leasedClient(), o.name))
 	return cmp.Or(err, o.blockOn(key, p.K))
 }
 
@@ -126,7 +114,7 @@ func (s *Sink) resumeQueue(
 		return err
 	}
 	history := s.output.history(s.output.client, name)
-	key, err := findUnexplained(ctx, history, position.Position)
+	key, err := position.FindUnexplained(ctx, history)
 	if err != nil {
 		return err
 	}

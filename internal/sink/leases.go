@@ -35,7 +35,7 @@ func kvKeys(cfg *config.Sink, queue string) commit.Keys {
 }
 
 func (k *leaseKeeper) newLease(queue string) (*commit.Lease, error) {
-	incarnation, err := newIncarnation(k.entropy)
+	incarnation, err := commit.NewIncarnation(k.entropy)
 	if err != nil {
 		return nil, fmt.Errorf("queue %q: %w", queue, err)
 	}

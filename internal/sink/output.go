@@ -60,17 +60,12 @@ func newOutput(
 	o := &output{
 		env: env,
 		spec: commit.OutputSpec{
-			Format:      format.Name(),
-			Compression: format.Compression(),
-			Level:       format.Level(),
-			Layout:      cfg.Layout,
-			Align:       cfg.Align,
-			Prefix:      cfg.Prefix,
-			Bucket:      cfg.Bucket,
-			Endpoint:    cfg.Endpoint,
-			Writer:      format.Writer(),
-			Encoder:     format.Encoder(),
-		},
+			Layout:   cfg.Layout,
+			Align:    cfg.Align,
+			Prefix:   cfg.Prefix,
+			Bucket:   cfg.Bucket,
+			Endpoint: cfg.Endpoint,
+		}.WithFormat(format),
 		applied:  opts.Applied,
 		reporter: reporter,
 		format:   format,
@@ -250,13 +245,7 @@ func (o *queueOutput) uploadOptions() upload.StageOptions {
 		Hook:      o.crashPoint,
 
 		KeepThreshold: o.cfg.MultipartThresholdSet,
-		Describe: func(format, compression string) (ext, contentType string, err error) {
-			f, err := o.shared.formats.Lookup(format, compression, 0)
-			if err != nil {
-				return "", "", err
-			}
-			return f.Ext(), f.ContentType(), nil
-		},
+		Describe:      o.shared.formats.Describe,
 	}
 }
 

@@ -183,7 +183,7 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 
 		RetentionWait: cfg.RetentionWait(),
 	}
-	incarnation, err := newIncarnation(opts.Rand)
+	incarnation, err := commit.NewIncarnation(opts.Rand)
 	if err != nil {
 		return nil, err
 	}

@@ -42,7 +42,8 @@ func TestExampleRunsInAnotherModule(t *testing.T) {
 			t.Fatalf("%v: %v\n%s", cmd, err, out)
 		}
 	}
-	inModule(exec.Command("go", "build", "-mod=mod", "-o", "csv", "."))
+	inModule(exec.Command("go", "mod", "tidy"))
+	inModule(exec.Command("go", "build", "-o", "csv", "."))
 
 	orders, err := os.ReadFile(filepath.Join(binaries.Root, "examples/orders.jsonl"))
 	must(err)
@@ -53,6 +54,13 @@ func TestExampleRunsInAnotherModule(t *testing.T) {
 		example.Env = append(example.Env, name+"="+value)
 	}
 	inModule(example)
+
+	again := exec.Command(example.Path, "-dir", t.TempDir())
+	again.Stdin = strings.NewReader(`"from a new data directory"`)
+	again.Env = example.Env
+	if out, err := again.CombinedOutput(); err == nil || !bytes.Contains(out, []byte("already holds windows")) {
+		t.Errorf("a run with a new data directory has ended with %v: %s", err, out)
+	}
 
 	objects, err := filepath.Glob(filepath.Join(gateway.Lake("lake"), "csv/tenant=*/queue=orders/dt=*/hour=*/*.csv"))
 	must(err)
