@@ -69,7 +69,8 @@ func startSickCluster(t *testing.T) (c *sickCluster, leader int, followers [2]in
 			if err != nil {
 				return nil, err
 			}
-			return laggyConn{Conn: conn, isLaggy: func() bool { return to == testMember(int(c.laggy.Load())).Raft }}, nil
+			isLaggy := func() bool { return to == testMember(int(c.laggy.Load())).Raft }
+			return laggyConn{Conn: conn, isLaggy: isLaggy}, nil
 		}
 	}
 	for id := 1; id <= 3; id++ {

@@ -30,7 +30,8 @@ func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
 		}
 		var copies []Copy
 		for _, peer := range peers {
-			copies = append(copies, func(_ context.Context, off int64, _ int) ([]byte, error) { return peer[off:], nil })
+			read := func(_ context.Context, off int64, _ int) ([]byte, error) { return peer[off:], nil }
+			copies = append(copies, read)
 		}
 		result, err := f.Repair(t.Context(), func(record.Header) bool { return kept }, copies)
 		if err != nil {
