@@ -533,23 +533,9 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 				t.Fatalf("gave up %+v, %v", resp, err)
 			}
 			time.Sleep(3 * repairRetryInterval)
-			// The files may differ, because one node may keep a header that another replaces with a filler.
-			for id, b := range c.nodes {
-				if s, err := b.Status(), c.readAll(id); err != nil || len(s.Damage) > 0 || !s.CaughtUp {
-					t.Errorf("node %d is not well: %v, %+v", id, err, s)
-				}
-			}
+			must(t, c.readAll(3))
+			c.requireIntact(c.allSegments(1))
 			c.requireSameState("after the give-up", 1, 2, 3)
-			for id, b := range c.nodes {
-				if b != leader {
-					from, m, err := b.askForOffer(t.Context(), [16]byte{})
-					must(t, err)
-					d := snapshot.Download{FS: b.disk, Root: b.snapshotsPath(), Segments: b.segments}
-					if err := d.Compare(t.Context(), m, from); err != nil {
-						t.Errorf("node %d would refuse a snapshot: %v", id, err)
-					}
-				}
-			}
 		})
 	}
 }

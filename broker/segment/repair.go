@@ -90,6 +90,7 @@ type copyReader struct {
 	remote bool
 	buf    []byte
 	start  int64 // position of buf in the file
+	joined bool  // the beginning of buf is from an earlier request than the rest
 	err    error // the copy is not available
 }
 
@@ -103,7 +104,7 @@ func (c *copyReader) bytesAt(ctx context.Context, off int64, n int) []byte {
 		}
 		c.start = off
 		c.buf, c.err = c.read(ctx, off+int64(len(kept)), n-len(kept))
-		if kept != nil {
+		if c.joined = kept != nil; c.joined {
 			c.buf = slices.Concat(kept, c.buf)
 		}
 	}
@@ -200,6 +201,11 @@ func (r *repairer) readFrame(c *copyReader, off int64) storedFrame {
 	}
 	frame := storedFrame{data: c.bytesAt(r.ctx, off, int(length)), fields: h}
 	_, _, err = decodeFrame(frame.data)
+	if err != nil && c.joined && c.start == off { // the other node may have written a filler between two requests
+		c.buf = nil
+		frame.data = c.bytesAt(r.ctx, off, int(length))
+		_, _, err = decodeFrame(frame.data)
+	}
 	frame.intact = err == nil
 	return frame
 }

@@ -58,6 +58,19 @@ func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
 			t.Errorf("with damage at byte %d, a filler gives %+v", at, result)
 		}
 	}
+	// The other node's file ends within the frame at the first request, and has the filler at the next.
+	cut := original[:lost+200]
+	changing := []Copy{func(_ context.Context, off int64, _ int) (part []byte, _ error) {
+		part, cut = cut[off:], filled
+		return part, nil
+	}}
+	if err := durable.WriteFile(disk, "data", "copy", original[:lost]); err != nil {
+		t.Fatal(err)
+	}
+	_, err := f.Repair(t.Context(), func(record.Header) bool { return false }, changing)
+	if err != nil || !bytes.Equal(readIfPossible(disk, f.Path), filled) {
+		t.Errorf("the two nodes have different files (%v)", err)
+	}
 	if _, repaired := repair(filled, true, original); !bytes.Equal(repaired, original) {
 		t.Error("the original has not replaced the filler")
 	}
