@@ -273,20 +273,17 @@ func (b *Broker) allFiles() []string {
 
 // checkFile verifies a file, repairs it if possible, and records the outcome.
 func (b *Broker) checkFile(ctx context.Context, path string) {
-	if ctx.Err() != nil {
-		return
-	}
-	if id, ok := b.segments.IDOf(path); ok {
-		b.checkSegment(ctx, id) // may wait for other nodes, so only its reads are timed (watchedFS)
-		return
-	}
 	defer b.watchDiskWork()()
-	switch path {
-	case formatFile:
+	id, isSegment := b.segments.IDOf(path)
+	switch {
+	case ctx.Err() != nil:
+	case isSegment:
+		b.checkSegment(ctx, id)
+	case path == formatFile:
 		b.repairFormat()
-	case raftDir:
+	case path == raftDir:
 		b.checkRaftLog(ctx)
-	case stateDir: // a trial snapshot reads pebble's list of files, and links every file
+	case path == stateDir: // a trial snapshot reads pebble's list of files, and links every file
 		root := filepath.Join(b.opts.Dir, outgoingDir, "scrub")
 		b.snapshots.mu.Lock()
 		defer b.snapshots.mu.Unlock()
