@@ -3,7 +3,6 @@ package commit
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -59,14 +58,14 @@ type Writer struct {
 
 // Open acquires the sink lease of a queue, and recovers the queue's position. A queue that the sink has not
 // mirrored before begins at its first record. Open is for a program that is the only one with its
-// Store.Instance, so it takes over the lease of an earlier run.
+// Store.Instance, so it takes over the lease of an earlier run. entropy is for NewIncarnation.
 //
 // Open fails with ErrLakeAhead if history finds a window that the broker does not know. The Writer's
 // Options repeat that check before each window.
 func Open(
-	ctx context.Context, store *Store, queue sinkapi.QueueInfo, output OutputSpec, history History,
+	ctx context.Context, store *Store, queue sinkapi.QueueInfo, output OutputSpec, history History, entropy io.Reader,
 ) (*Writer, error) {
-	incarnation, err := NewIncarnation(rand.Reader)
+	incarnation, err := NewIncarnation(entropy)
 	if err != nil {
 		return nil, err
 	}

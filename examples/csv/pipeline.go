@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"time"
@@ -40,7 +41,7 @@ func mirror(ctx context.Context, b *broker.Broker, bucket s3client.Options, out 
 	}
 	identity := upload.Identity{Sink: sinkName, Tenant: tenant, Queue: queueName}
 	history := upload.History{Client: client, Identity: identity, Prefix: keyPrefix}
-	w, err := commit.Open(ctx, store, queue, output.WithFormat(csvFormat{}), history)
+	w, err := commit.Open(ctx, store, queue, output.WithFormat(csvFormat{}), history, rand.Reader)
 	if err != nil {
 		return err
 	}
