@@ -32,6 +32,17 @@
 //   - A window is listed only while its intent is open. The open intent keeps retention from
 //     removing the window's records, so a redo lists the same records.
 //
+// Three shortcuts look safe, and are not:
+//
+//   - Trusting the index of a batch's failed operation. The store may check the commit pointer
+//     before the lease, so a process that has lost the lease would see only an outdated pointer.
+//   - Treating an unknown outcome as a failure. The write may have been applied, and a process
+//     that did not recognize its own write of the lease would fence itself.
+//   - Continuing after the lease has expired. Another owner may have acquired the lease, committed
+//     and released the lease. So the process acquires the lease again, and recovers the Ledger.
+//
+// Each file in testdata/transcripts covers one fault, and shows every batch and every PUT.
+//
 // Presence entries are separate from this protocol. They record which nodes are alive, so that the
-// sink can distribute the queues. DESIGN.md in this directory lists the rejected alternatives.
+// sink can distribute the queues.
 package commit

@@ -12,6 +12,12 @@
 //   - The bytes of a version depend only on the previous version, the intent, and the manifests of
 //     the added windows. So every node that writes the version writes the same bytes (version.go).
 //     A compaction cannot be repeated in this way, so an unfinished compaction is abandoned.
+//
+// Before each version, the Publisher compares the table's KV entry with the bucket. After a restore
+// of the broker, the bucket may have a newer version, and the Publisher continues from there. If
+// files of the table are missing, it builds the table again from the manifests of the windows. If
+// another engine has committed a version, the Publisher stops with an error, because its next
+// version would undo that commit.
 package iceberg
 
 import (

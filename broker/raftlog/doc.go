@@ -1,10 +1,14 @@
 // Package raftlog stores the raft log, term and vote on disk. It builds on hashicorp/raft-wal and
-// adds what is needed to tell corruption from a torn write (docs/reference/formats.md sections 1
+// adds what is needed to tell corruption from a torn write (docs/internals/formats.md sections 1
 // and 2.1).
 //
 // [OpenDisk] opens a [Store] and repairs a torn write at the end of the log; [OpenWAL] does the
 // same on any file system. [Check] verifies that the log continues a given state. raft accesses the
 // store through two wrappers: [Log] for entries and [StableStore] for the term and vote.
+//
+// raft-wal returns a flipped bit in an old entry without an error, so every entry gets a checksum
+// (checksum.go). A flipped bit in the last batch looks like a torn write, and raft-wal silently
+// drops that batch. So a marker file records the last acknowledged entry (marker.go).
 //
 // Invariants:
 //

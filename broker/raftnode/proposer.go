@@ -16,7 +16,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Limits of a proposer (design section 4).
+// Limits of a proposer.
 const (
 	maxGroupBytes      = 256 << 10              // waiting commands are joined into one entry up to this size
 	maxInflightEntries = 8                      // entries in flight

@@ -26,7 +26,7 @@ const hintRepairTime = 2*time.Minute + settleTime
 // Two places name a table's current version. The catalog and the status use the table's KV entry,
 // which must be up to date as soon as the status shows no lag. Readers without the catalog use the
 // hint. A late PUT from a former owner can set the hint back to an older version, and the status
-// does not show that (docs/DESIGN.md, "Iceberg tables").
+// does not show that (docs/internals/guarantees.md, "Iceberg tables").
 func (sim *simulation) checkTables() map[string]tabletest.Head {
 	if !sim.hasTables() {
 		return nil

@@ -122,7 +122,7 @@ func (sim *simulation) checkVersions(queue string) {
 
 // checkExpiry checks that a version has expired the snapshots of its parent that are older than the
 // age in its intent, and no others. Snapshot 7 is as old as the intent of snapshot 9
-// (docs/DESIGN.md, "Iceberg tables").
+// (docs/reference/formats.md 7.7).
 func (sim *simulation) checkExpiry(queue string, version int64, m, parent tableMetadata) {
 	in, known := sim.intents.find(sinkapi.TableName(queue), version)
 	if !known {
