@@ -12,7 +12,7 @@ import (
 
 // A read that visits a million partitions would block Apply if it held the lock throughout. Even
 // without the lock, 40 such reads at once would take all cores. So long reads work in pages of
-// about a millisecond, and each page waits for a turn (docs/reference/costs.md).
+// about a millisecond, and each page waits for a turn (docs/reference/limits.md).
 
 // Turns limits how many pieces of work run at once, on the node and for each tenant. Both limits
 // serve their waiters in order. Work waits for the tenant's limit first, so however much work a
