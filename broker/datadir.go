@@ -17,7 +17,7 @@ import (
 	"queen/internal/durable"
 )
 
-// Names in the data directory (docs/reference/formats.md section 1).
+// Names in the data directory (docs/internals/formats.md section 1).
 const (
 	formatFile  = "FORMAT"
 	formatTemp  = formatFile + durable.TempExt

@@ -19,7 +19,7 @@ import (
 )
 
 // This file has the requests with which one node reads the files of another, to repair a segment or to
-// download a snapshot (docs/reference/formats.md section 9.2).
+// download a snapshot (docs/internals/formats.md section 9.2).
 const (
 	kindOffer   = "offer"   // takes a snapshot for the caller
 	kindDigest  = "digest"  // of a file of that snapshot

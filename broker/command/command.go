@@ -1,5 +1,5 @@
 // Package command is the codec for the content of the raft log: entries, their commands and the
-// bodies of commands, exactly as defined in docs/reference/formats.md section 2.
+// bodies of commands, exactly as defined in docs/internals/formats.md section 2.
 //
 // The package is only a codec. broker/state defines what a command does; broker/raftnode and
 // broker/api propose commands. Decoders are strict, because every node must read an entry the same
@@ -80,7 +80,7 @@ func (k Kind) isKnown() bool {
 	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindGiveUp)
 }
 
-// String returns the name used in docs/reference/formats.md.
+// String returns the name used in docs/internals/formats.md.
 func (k Kind) String() string {
 	switch k {
 	case KindBootstrap:

@@ -111,7 +111,7 @@ func exampleEntry() []byte {
 	return entry
 }
 
-// TestEntryMatchesGoldenFile compares an entry with the bytes of docs/reference/formats.md section
+// TestEntryMatchesGoldenFile compares an entry with the bytes of docs/internals/formats.md section
 // 2.
 func TestEntryMatchesGoldenFile(t *testing.T) {
 	entry := exampleEntry()

@@ -9,7 +9,7 @@ import (
 	"queen/broker/command/wire"
 )
 
-// Option numbers, as in docs/reference/formats.md section 2. Names, defaults and ranges are in
+// Option numbers, as in docs/internals/formats.md section 2. Names, defaults and ranges are in
 // broker/state/options.go.
 const (
 	OptLeaseTime uint64 = iota + 1

@@ -44,7 +44,7 @@ type PushAppend struct {
 	Partition string // name
 	Flags     uint32 // any of record.FlagLineBreaks and record.FlagEncrypted
 	Count     int    // number of records in Block, at least 1
-	// Block holds the encoded records (docs/reference/formats.md section 3). After decoding, Block
+	// Block holds the encoded records (docs/internals/formats.md section 3). After decoding, Block
 	// aliases the body.
 	Block []byte
 }

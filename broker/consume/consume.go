@@ -86,7 +86,7 @@ type Source interface {
 type Record struct {
 	TS    record.Micros
 	Flags uint32 // the record.Header flags of the append that held the record
-	Data  []byte // this one record, encoded as in docs/reference/formats.md section 3
+	Data  []byte // this one record, encoded as in docs/internals/formats.md section 3
 }
 
 // ErrReadLimit means that the current raft entry has reached its limit on reading record bodies.

@@ -1,6 +1,6 @@
 // Package dedup indexes transaction IDs so that a producer can safely retry a push. IDs are scoped
 // to a partition and kept for a time window on the log clock, in one-hour buckets that are dropped
-// as a whole (docs/reference/formats.md section 5, tables I and U).
+// as a whole (docs/internals/formats.md section 5, tables I and U).
 //
 // The package is deterministic and reaches storage only through Tx. Its caller,
 // broker/state/push.go, looks up each record and inserts the new IDs. Read this file first, then

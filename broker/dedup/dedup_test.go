@@ -270,7 +270,7 @@ func TestLargeBucketStaysWithinBounds(t *testing.T) {
 }
 
 // TestEncodingMatchesSpec compares entries with bytes that were written by hand from
-// docs/reference/formats.md section 5.
+// docs/internals/formats.md section 5.
 func TestEncodingMatchesSpec(t *testing.T) {
 	s := newFixture(t, inStorage, newTx(), 0x0102030405060708)
 	s.shared.ClusterID = [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
@@ -304,7 +304,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 }
 
 // referenceGroup computes the first four bits of a record's mixed hash, following
-// docs/reference/formats.md.
+// docs/internals/formats.md.
 func referenceGroup(clusterID [16]byte, value string) int {
 	u64 := func(s string) uint64 { return binary.BigEndian.Uint64([]byte(s)) }
 	a := u64(value[9:17]) ^ u64(string(clusterID[:8])) ^ 0x2d358dccaa6c78a5

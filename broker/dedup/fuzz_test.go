@@ -50,7 +50,7 @@ func findNewest(value []byte, p record.PartitionID, h Hash) (Record, bool) {
 	return s.stored.find(key)
 }
 
-// isWellFormed reports whether an entry has the format in docs/reference/formats.md: a sequence of
+// isWellFormed reports whether an entry has the format in docs/internals/formats.md: a sequence of
 // fixed-size records that each begin with the version byte.
 func isWellFormed(value []byte) bool {
 	for i := range value {

@@ -7,7 +7,7 @@ import (
 	"queen/stages/record"
 )
 
-// Table bytes of the state entries that this package owns (docs/reference/formats.md section 5).
+// Table bytes of the state entries that this package owns (docs/internals/formats.md section 5).
 const (
 	tableDocument = 'K'
 	tableExpiry   = 'X'

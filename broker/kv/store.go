@@ -8,7 +8,7 @@ import (
 )
 
 // MaxSweep is the maximum number of expired documents that one sweep removes
-// (docs/reference/formats.md 5.2).
+// (docs/internals/formats.md 5.2).
 const MaxSweep = 512
 
 // loadDocument returns the stored document with this document key, live or expired, or nil.

@@ -10,7 +10,7 @@ import (
 	"io"
 )
 
-// The handshake (docs/reference/formats.md section 9):
+// The handshake (docs/internals/formats.md section 9):
 //
 //	server: "QPEER", version, nonce[32]
 //	client: kind, nonce[32], clusterID[16], len+client ID, len+expected server ID, proof[32]

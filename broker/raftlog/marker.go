@@ -14,7 +14,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Layout of the marker file (docs/reference/formats.md section 1.1).
+// Layout of the marker file (docs/internals/formats.md section 1.1).
 const (
 	markerFile    = "acked"
 	markerSlots   = 2

@@ -20,7 +20,7 @@ import (
 	"queen/internal/durable"
 )
 
-// The meta file (docs/reference/formats.md section 1.2).
+// The meta file (docs/internals/formats.md section 1.2).
 const (
 	metaName       = "meta"
 	metaMagic      = "QUEENMET"

@@ -9,7 +9,7 @@ import (
 )
 
 // appliedPath is the HTTP path that returns the leader's applied index as decimal text
-// (docs/reference/formats.md section 9).
+// (docs/internals/formats.md section 9).
 const appliedPath = "/applied"
 
 // LeaderApplied returns the leader's applied index. The index covers every command that any node

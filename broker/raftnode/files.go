@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// A node that lacks data asks other members for parts of their files (docs/reference/formats.md section
+// A node that lacks data asks other members for parts of their files (docs/internals/formats.md section
 // 9.2). Each response is short, so an interruption loses little, and no request keeps a file for long.
 const (
 	filesPath       = "/files/"

@@ -25,7 +25,7 @@ import (
 )
 
 // A follower forwards its commands to the leader, over HTTP on a separate stream
-// (docs/reference/formats.md section 9). The leader responds once the command is applied, and sends
+// (docs/internals/formats.md section 9). The leader responds once the command is applied, and sends
 // no result. The follower recognizes the command by its request ID, and takes the result from its
 // own state machine when it applies the command. So clients of a follower read their own writes,
 // and results need no encoding.

@@ -20,7 +20,7 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // fakeState is a StateMachine that records what it applied. Its clock follows
-// docs/reference/formats.md section 2.
+// docs/internals/formats.md section 2.
 type fakeState struct {
 	mu         sync.Mutex
 	applied    uint64

@@ -9,7 +9,7 @@ import (
 	"queen/broker/raftlog"
 )
 
-// spacePath is the HTTP path that returns a node's SpaceReport as JSON (docs/reference/formats.md
+// spacePath is the HTTP path that returns a node's SpaceReport as JSON (docs/internals/formats.md
 // section 9).
 const spacePath = "/space"
 

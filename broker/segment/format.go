@@ -15,7 +15,7 @@ import (
 // block of the body, and the body with the records. An index entry describes one frame, including
 // where the frame is in the file.
 
-// Format version and sizes in bytes; see docs/reference/formats.md section 4.
+// Format version and sizes in bytes; see docs/internals/formats.md section 4.
 const (
 	formatVersion = 1
 

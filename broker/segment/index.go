@@ -53,7 +53,7 @@ type sealedSegment struct {
 	partitions      partitionFilter
 }
 
-// encodeIndex returns the content of the index file for these entries (docs/reference/formats.md
+// encodeIndex returns the content of the index file for these entries (docs/internals/formats.md
 // 4.3).
 func encodeIndex(queue record.QueueID, seg uint32, entries []byte, positions []uint32) []byte {
 	b := make([]byte, 0, indexHeaderLen+len(entries)+4*len(positions))

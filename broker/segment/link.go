@@ -14,7 +14,7 @@ import (
 
 // LinkedFile is a file of a queue's log that was hard-linked into a directory.
 type LinkedFile struct {
-	Name   string // name in that directory (docs/reference/formats.md section 6.1)
+	Name   string // name in that directory (docs/internals/formats.md section 6.1)
 	Length int64  // bytes that belong to the log; the last segment's file may be longer
 }
 

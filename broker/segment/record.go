@@ -11,7 +11,7 @@ import (
 )
 
 // Message is one record of a block. A block is the encoded records of one append
-// (docs/reference/formats.md section 3). The slices of a decoded Message alias the block.
+// (docs/internals/formats.md section 3). The slices of a decoded Message alias the block.
 type Message struct {
 	ID       [16]byte
 	TxID     []byte // empty if the producer sent no transaction ID

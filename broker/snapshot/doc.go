@@ -1,6 +1,6 @@
 // Package snapshot manages snapshots in the broker's data directory. A snapshot holds the state and
 // the segments as of one raft index, and replaces the raft log up to that index. It consists mostly
-// of hard links (docs/reference/formats.md section 6).
+// of hard links (docs/internals/formats.md section 6).
 //
 // The package takes a snapshot (take.go), lists and validates snapshots (find.go), converts a
 // snapshot back to a state and segments (restore.go), downloads the snapshot of another node

@@ -39,7 +39,7 @@ func parseDirName(name string) (index uint64, ok bool) {
 }
 
 // Find returns the snapshots in a directory, newest first, and checks each one
-// (docs/reference/formats.md section 6.2). The check reads only the small files, and compares the
+// (docs/internals/formats.md section 6.2). The check reads only the small files, and compares the
 // lengths of all other files. A missing directory has no snapshots. A node that does not know its
 // cluster ID yet passes zeros, which match any snapshot.
 func Find(disk vfs.FS, root string, clusterID [16]byte) ([]Info, error) {

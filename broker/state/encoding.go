@@ -17,7 +17,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// The first byte of a pebble key names the key's table (docs/reference/formats.md section 5). These
+// The first byte of a pebble key names the key's table (docs/internals/formats.md section 5). These
 // are the tables of this package. `K` and `X` belong to broker/kv. `I` belongs to
 // broker/dedup. `G`, `C`, `E`, `B`, `O` and `r` belong to broker/consume. `J` and `Y` belong to
 // broker/timer.

@@ -13,7 +13,7 @@ import (
 )
 
 // TestEncodingMatchesSpec compares encoded entries with bytes that were written by hand from
-// docs/reference/formats.md section 5.
+// docs/internals/formats.md section 5.
 func TestEncodingMatchesSpec(t *testing.T) {
 	m := meta{applied: 1, now: 2, ttlNow: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, clusterID: [16]byte{7}}
 	m.clusterVersion = 8
@@ -220,7 +220,7 @@ func TestOptionCheck(t *testing.T) {
 	}
 }
 
-// TestUUID compares UUIDs with docs/reference/formats.md 5.3.
+// TestUUID compares UUIDs with docs/internals/formats.md 5.3.
 func TestUUID(t *testing.T) {
 	clusterID := [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
 	seen := make(map[string]bool)

@@ -2,7 +2,7 @@
 // machine, so it is deterministic. broker/state pushes the timers that are due.
 //
 // A timer belongs to a queue and has a key that is unique in that queue. A timer is stored as two
-// entries: the timer itself, and an entry in an index by due time (docs/reference/formats.md
+// entries: the timer itself, and an entry in an index by due time (docs/internals/formats.md
 // section 5).
 package timer
 

@@ -3,7 +3,7 @@
 // front (str).
 //
 // The package knows only single fields. broker/command and broker/state combine the fields, as
-// docs/reference/formats.md defines. The reader is strict, because what it accepts is replicated: a
+// docs/internals/formats.md defines. The reader is strict, because what it accepts is replicated: a
 // uvarint that is longer than necessary is an error, and so are bytes left over.
 package wire
 
