@@ -223,6 +223,12 @@ func confirm(ctx context.Context, cmd *cobra.Command, change string) error {
 	return errors.New("nothing was changed")
 }
 
+const adminHelp = `Connect to the client port (6632 by default), not to the proxy. If authentication is on, you need
+the admin role.`
+
+const adminTenantHelp = `Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
+authentication is on, you need the admin role.`
+
 const timeHelp = `A time can be a timestamp with a zone (2026-10-02T10:00:00Z, 2026-10-02T12:00:00+02:00), a date
 (2026-10-02, meaning midnight UTC), an age (90s, 15m, 6h, 7d), or the word "start".`
 

@@ -23,8 +23,7 @@ Consumers and fetches then pass over the records, and the lake lists them as los
 stuck first waits about two and a half minutes for requests that are still on their way. See
 docs/recovery.md.
 
-Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
-authentication is on, you need the admin role.`
+` + adminTenantHelp
 
 func newGiveUpCommand(environ []string) *cobra.Command {
 	var req sinkapi.GiveUpRequest

@@ -134,8 +134,7 @@ QUEEN_S3_ICEBERG_SNAPSHOT_HOURS between the drop and the deletion.
 If a table is compacted, its copies of the dropped days stay in the bucket until you run
 "queen lake gc --delete". A lifecycle rule for the data objects does not cover the copies.
 
-Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
-authentication is on, you need the admin role.`
+` + adminTenantHelp
 
 func newDropCommand(environ []string) *cobra.Command {
 	var req sinkapi.DropRequest

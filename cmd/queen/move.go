@@ -24,8 +24,7 @@ clients but mirror nothing, until you say what the new lake gets:
 Window numbers continue in both cases, and the old lake stays as it is. A tenant's sink needs no
 command: it continues in the lake of its new settings. See docs/operate.md.
 
-Connect to the client port (6632 by default), not to the proxy. If authentication is on, you need
-the admin role.`
+` + adminHelp
 
 const remirrorHelp = `Mirror a queue again, for example in another format.
 
@@ -38,8 +37,7 @@ directories are empty, it mirrors what the log still has, from the sink's start 
 the current settings. That includes a change of QUEEN_S3_START to earliest. Window numbers continue.
 Retention goes on in the meantime. See docs/operate.md.
 
-Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
-authentication is on, you need the admin role.`
+` + adminTenantHelp
 
 func newMoveCommand(environ []string) *cobra.Command {
 	var req sinkapi.MoveRequest

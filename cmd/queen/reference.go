@@ -26,11 +26,23 @@ func newReferenceCommand() *cobra.Command {
 	}
 }
 
+// withoutSharedHelp returns the help of a command without the paragraphs that many commands repeat.
+// The reference has each of those paragraphs once.
+func withoutSharedHelp(help string) string {
+	const adminNote = "This is an [admin command](#admin-commands)."
+	return strings.NewReplacer(
+		"\n\n"+timeHelp, "",
+		"\n\n"+targetHelp, "",
+		adminHelp, adminNote,
+		adminTenantHelp, adminNote,
+	).Replace(help)
+}
+
 func printReference(w io.Writer, root *cobra.Command) {
 	commands := documentedCommands(root)
 	fmt.Fprint(w, referenceIntro, "\n| command | |\n|---|---|\n")
 	for _, cmd := range commands {
-		if !cmd.HasSubCommands() {
+		if cmd.Parent() == root {
 			path := cmd.CommandPath()
 			fmt.Fprintf(w, "| [`%s`](#%s) | %s |\n", path, strings.ReplaceAll(path, " ", "-"), cmd.Short)
 		}
@@ -40,28 +52,43 @@ func printReference(w io.Writer, root *cobra.Command) {
 
 	var shared cobra.Command
 	new(clientFlags).register(&shared)
-	fmt.Fprintf(w, "\n## Connecting to a broker\n\n```text\n%s```\n", shared.Flags().FlagUsages())
+	fmt.Fprintf(w, "\n## Connecting to a broker\n\nA command with `[CONNECTION]` takes these flags:\n\n```text\n%s```\n",
+		shared.Flags().FlagUsages())
+	fmt.Fprintf(w, "\n## Admin commands\n\n%s\n", adminTenantHelp)
+	fmt.Fprintf(w, "\n## Times and targets\n\n%s\n\n%s\n", timeHelp, targetHelp)
+	withJSON(&shared)
+
 	for _, cmd := range commands {
 		heading := "##"
 		if cmd.Parent() != root {
 			heading = "###"
 		}
-		fmt.Fprintf(w, "\n%s %s\n\n%s\n", heading, cmd.CommandPath(), cmp.Or(cmd.Long, cmd.Short+"."))
-		if cmd.HasSubCommands() {
-			continue
-		}
-		var own cobra.Command
-		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			if same := shared.Flag(f.Name); same == nil || same.Usage != f.Usage {
-				own.Flags().AddFlag(f)
-			}
-		})
-		fmt.Fprintf(w, "\n```text\n%s %s\n%s\nExamples:\n%s\n```\n",
-			cmd.Parent().CommandPath(), cmd.Use, own.Flags().FlagUsages(), cmd.Example)
-		if cmd.Flag("token") != nil {
-			fmt.Fprint(w, "\nIt also takes the [flags for connecting](#connecting-to-a-broker).\n")
+		help := withoutSharedHelp(cmp.Or(cmd.Long, cmd.Short+"."))
+		fmt.Fprintf(w, "\n%s %s\n\n%s\n", heading, cmd.CommandPath(), help)
+		if !cmd.HasSubCommands() {
+			printUsage(w, cmd, shared.Flags())
 		}
 	}
+}
+
+// printUsage prints the arguments, flags and examples of a command. The first line mentions the
+// shared flags, and only the other flags are described.
+func printUsage(w io.Writer, cmd *cobra.Command, shared *pflag.FlagSet) {
+	var own cobra.Command
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		same := shared.Lookup(f.Name)
+		if same == nil || same.Usage != f.Usage {
+			own.Flags().AddFlag(f)
+		}
+	})
+	usage := cmd.Parent().CommandPath() + " " + cmd.Use
+	if cmd.Flag("json") != nil && own.Flag("json") == nil {
+		usage += " [--json]"
+	}
+	if cmd.Flag("token") != nil {
+		usage += " [CONNECTION]"
+	}
+	fmt.Fprintf(w, "\n```text\n%s\n%s\nExamples:\n%s\n```\n", usage, own.Flags().FlagUsages(), cmd.Example)
 }
 
 // documentedCommands returns the commands below parent, depth first, without cobra's built-in

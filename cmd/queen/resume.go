@@ -27,8 +27,7 @@ that the lake lacks or may lack. Save those records, and then repeat the command
 Make sure that no other broker writes to the same prefix. The command can be repeated, because it
 changes a queue only if the lake is ahead of the broker. See docs/recovery.md.
 
-Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
-authentication is on, you need the admin role.`
+` + adminTenantHelp
 
 func newResumeCommand(environ []string) *cobra.Command {
 	var req sinkapi.ResumeRequest

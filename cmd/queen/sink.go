@@ -39,8 +39,7 @@ expects the Iceberg tables to keep up with the lake.
 
 To unregister a tenant's sink, use "queen tenant sink delete" instead.
 
-Connect to the client port (6632 by default), not to the proxy. If authentication is on, you need
-the admin role.`
+` + adminHelp
 
 const acknowledgeHelp = `Confirm that you know of records that were removed before the sink had mirrored them.
 
@@ -52,8 +51,7 @@ leave out, for example because they were written as JSONL.
 Without --through, the command only lists the losses, and prints the command that acknowledges them.
 A queue that loses more records after the time in --through keeps all of its losses unacknowledged.
 
-Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
-authentication is on, you need the admin role.`
+` + adminTenantHelp
 
 const concurrencyHelp = `Override QUEEN_S3_FETCH_CONCURRENCY on all nodes, without a restart.
 
@@ -63,8 +61,7 @@ queue, finish with the old value. The override stays until you clear it, even ac
 A node's cores and memory budget limit the override, just as they limit the setting. One core stays
 free while pushes arrive. "queen status" shows the value in force, and the throughput in MB/s.
 
-Connect to the client port (6632 by default), not to the proxy. If authentication is on, you need
-the admin role.`
+` + adminHelp
 
 func newSinkCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
