@@ -32,9 +32,9 @@ import (
 )
 
 const (
-	scrubInterval = time.Minute
-	inHeader      = 50  // a byte in the header of a segment's first frame
-	inBody        = 500 // a byte in the body of that frame
+	scrubInterval = 10 * time.Second // short, because every simulated second costs raft heartbeats
+	inHeader      = 50               // a byte in the header of a segment's first frame
+	inBody        = 500              // a byte in the body of that frame
 )
 
 // startFilledCluster returns three nodes with 40 appends in seven segments, of which the last is open.

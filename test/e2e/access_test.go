@@ -90,6 +90,7 @@ func expectAdvice(t *testing.T, env harness.Env, advice string) {
 }
 
 func TestProxyAndCABundle(t *testing.T) {
+	t.Parallel()
 	store := harness.StartStore(t, t.TempDir(), "lake")
 	secure := httptest.NewTLSServer(forwardTo(store.URL))
 	t.Cleanup(secure.Close)
@@ -144,6 +145,7 @@ func TestProxyAndCABundle(t *testing.T) {
 }
 
 func TestAWSVariablesAreTrimmed(t *testing.T) {
+	t.Parallel()
 	env := quickSinkEnv(harness.StartStore(t, t.TempDir(), "lake").URL).
 		With("QUEEN_S3_ACCESS_KEY", "", "QUEEN_S3_SECRET_KEY", "", "AWS_EC2_METADATA_DISABLED", "true")
 	t.Run("keys", func(t *testing.T) {
@@ -164,6 +166,7 @@ func TestAWSVariablesAreTrimmed(t *testing.T) {
 }
 
 func TestAdviceForProxyBodyLimit(t *testing.T) {
+	t.Parallel()
 	proxy := harness.StartProxy(t, harness.StartGateway(t, t.TempDir(), "lake").URL)
 	proxy.SetFault(harness.OnlyUploads(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 		http.Error(w, "<html>413 Request Entity Too Large</html>", http.StatusRequestEntityTooLarge)
@@ -172,6 +175,7 @@ func TestAdviceForProxyBodyLimit(t *testing.T) {
 }
 
 func TestMinIOAdvice(t *testing.T) {
+	t.Parallel()
 	store := harness.StartMinIO(t, t.TempDir(), "lake")
 	proxy := "user:hunter2@" + startForwardProxy(t, store.URL, "") // reaches lake.minio.test without DNS
 	for advice, settings := range map[string][]string{

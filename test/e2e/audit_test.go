@@ -15,6 +15,7 @@ import (
 // test/lakecheck/corrupt.py knows. Both audits (`queen lake verify` and check.py) must accept the
 // good lake and reject each corrupt lake.
 func TestBothAuditsDetectCorruption(t *testing.T) {
+	t.Parallel()
 	t.Run("merged", func(t *testing.T) { testAuditsDetectCorruption(t, "merged", 12) })
 	t.Run("per-partition", func(t *testing.T) { testAuditsDetectCorruption(t, "per-partition", 8, "per-partition") })
 }

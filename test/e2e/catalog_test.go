@@ -38,6 +38,7 @@ func servedRecords(t *testing.T, b *harness.Broker) (records int) {
 // publishes 20 versions of a table, which keeps only 3 snapshots. No node may serve a version that
 // gc has removed, or a version older than one that any node has already served.
 func TestCatalogAndGCWhilePublishing(t *testing.T) {
+	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	lake := g.Lake("lake")
 	c := harness.StartCluster(t, icebergEnv(g.URL).With("QUEEN_S3_ICEBERG_SNAPSHOT_HOURS", "0"))

@@ -23,6 +23,7 @@ var (
 // until the operator confirms the date. The test writes the log with a special build whose clock is
 // set back, so the regular build then sees a jump of a year.
 func TestClockJumpNeedsConfirmation(t *testing.T) {
+	t.Parallel()
 	const day = 24 * time.Hour
 	adjustable, err := harness.BuildInto(t.TempDir(), "-tags", "chaosclock")
 	if err != nil {

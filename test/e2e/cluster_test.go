@@ -158,9 +158,7 @@ func (c *testCluster) waitShares(limit time.Duration, want ...int) time.Duration
 // no queue moves without a reason. When a node is killed, stopped or paused, the other nodes take
 // over its queues in time. In the end the lake equals the log.
 func TestCluster(t *testing.T) {
-	if testing.Short() {
-		t.Parallel() // the test mostly waits, and -short turns off its time limits
-	}
+	t.Parallel()
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
 	c := &testCluster{t: t, proxy: harness.StartProxy(t, g.URL), work: work}

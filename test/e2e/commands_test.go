@@ -159,6 +159,7 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 // Replay sends each record in a transaction, whose body is longer than the original push. So a
 // record near the body limit can be replayed only to a broker with a higher limit.
 func TestReplayOfARecordAtTheBodyLimit(t *testing.T) {
+	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	source := harness.StartBroker(t, t.TempDir(), quickSinkEnv(g.URL))
 	large := `"` + strings.Repeat("x", 32<<20-100) + `"`
@@ -184,6 +185,7 @@ func TestReplayOfARecordAtTheBodyLimit(t *testing.T) {
 }
 
 func TestCheckNamesTheCause(t *testing.T) {
+	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	for _, c := range []struct{ name, value, want string }{
 		{"QUEEN_S3_BUCKET", "lake", "can be read and written"},
@@ -201,6 +203,7 @@ func TestCheckNamesTheCause(t *testing.T) {
 }
 
 func TestCommandsChangeTheMembers(t *testing.T) {
+	t.Parallel()
 	c := harness.StartCluster(t, nil)
 	queen := func(want string, args ...string) {
 		t.Helper()

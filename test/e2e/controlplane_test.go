@@ -15,6 +15,7 @@ import (
 )
 
 func TestConcurrentControlPlaneCallsOnThreeNodes(t *testing.T) {
+	t.Parallel()
 	const token = "token-of-the-control-plane"
 	c := harness.NewCluster(t, harness.Env{}.With("QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_CP_TOKEN", token,
 		"QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1"))

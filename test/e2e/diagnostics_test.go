@@ -55,6 +55,7 @@ func expectCleanExit(t *testing.T, b *harness.Broker) {
 }
 
 func TestBrokenStderrDoesNotAffectBroker(t *testing.T) {
+	t.Parallel()
 	for _, reader := range []string{"exits", "stalls", "recovers"} {
 		t.Run(reader, func(t *testing.T) {
 			t.Parallel()
@@ -91,6 +92,7 @@ func TestBrokenStderrDoesNotAffectBroker(t *testing.T) {
 }
 
 func TestSIGHUPIsIgnored(t *testing.T) {
+	t.Parallel()
 	b := harness.StartBroker(t, t.TempDir(), nil)
 	b.Signal(syscall.SIGHUP)
 	expectLine(t, b.Process, "ignoring SIGHUP")
@@ -99,6 +101,7 @@ func TestSIGHUPIsIgnored(t *testing.T) {
 }
 
 func TestLivenessNeedsNoQuorum(t *testing.T) {
+	t.Parallel()
 	peers := fmt.Sprintf("1=127.0.0.1:%d/127.0.0.1:1,2=127.0.0.1:2/127.0.0.1:2,3=127.0.0.1:3/127.0.0.1:3",
 		harness.FreePort(t))
 	b := harness.LaunchBroker(t, t.TempDir(), harness.Env{"QUEEN_RAFT_PEERS": peers, "QUEEN_RAFT_TOKEN": "token"})
@@ -110,6 +113,7 @@ func TestLivenessNeedsNoQuorum(t *testing.T) {
 }
 
 func TestLogLevelHidesLowerLevels(t *testing.T) {
+	t.Parallel()
 	b := harness.StartBroker(t, t.TempDir(), harness.Env{"QUEEN_LOG_LEVEL": "warn", "QUEEN_TYPO": "1"})
 	expectCleanExit(t, b)
 	if b.Count(" INFO ") != 0 || b.Count("QUEEN_TYPO") != 1 {
@@ -118,6 +122,7 @@ func TestLogLevelHidesLowerLevels(t *testing.T) {
 }
 
 func TestPprofHasItsOwnPort(t *testing.T) {
+	t.Parallel()
 	address := fmt.Sprint("127.0.0.1:", harness.FreePort(t))
 	b := harness.StartBroker(t, t.TempDir(), harness.Env{"QUEEN_PPROF_ADDR": address})
 	requestOK(t, &harness.Broker{URL: "http://" + address}, "GET", "/debug/pprof/heap", "")
@@ -127,6 +132,7 @@ func TestPprofHasItsOwnPort(t *testing.T) {
 }
 
 func TestAdministrativeChangesAreLogged(t *testing.T) {
+	t.Parallel()
 	b := harness.StartBroker(t, t.TempDir(), nil)
 	requestOK(t, b, "POST", "/api/v1/configure", `{"queue":"orders","options":{"retentionSeconds":60}}`)
 	expectLine(t, b.Process, "queue configured", "client=127.0.0.1:", "queue=orders", `"retentionSeconds":60`)

@@ -224,6 +224,7 @@ func TestRaftLogCannotFillTheDisk(t *testing.T) {
 }
 
 func TestStoringRequestsEndIn507(t *testing.T) {
+	t.Parallel()
 	value := randomString(60_000)
 	large := randomString(900_000)
 	kvBatch := func(i int64, format string) (method, path string, body []byte) {

@@ -20,6 +20,7 @@ const encryptionKey = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c
 // plain text. The key must not appear in any file or log line. Without the key, the broker returns
 // the payloads still encrypted, and does not mirror the queue.
 func TestEncryptedQueueIsPlainOnlyInTheLake(t *testing.T) {
+	t.Parallel()
 	for _, format := range []string{"jsonl", "parquet"} {
 		t.Run(format, func(t *testing.T) {
 			g := harness.StartGateway(t, t.TempDir(), "lake")

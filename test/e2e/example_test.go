@@ -16,6 +16,7 @@ import (
 // This test builds examples/csv as a separate module, where Go forbids imports of queen/internal.
 // It fails if a user of the pipeline stages would need such an import.
 func TestExampleRunsInAnotherModule(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("builds a program")
 	}

@@ -15,6 +15,7 @@ import (
 // acknowledged. Pushes sent one after another need at least one sync each. Syncs of other files do
 // not count.
 func TestFsyncBeforeResponse(t *testing.T) {
+	t.Parallel()
 	trace := filepath.Join(t.TempDir(), "trace")
 	b := harness.StartBroker(t, t.TempDir(), nil, "strace", "-f", "-qq", "-y", "-e", "trace=fsync,fdatasync",
 		"-o", trace)
@@ -49,6 +50,7 @@ func countSyncs(t *testing.T, trace string) int {
 
 // TestSlowFsyncDelaysResponse delays every fsync by a second: no push may be acknowledged earlier.
 func TestSlowFsyncDelaysResponse(t *testing.T) {
+	t.Parallel()
 	const delay = time.Second
 	b := harness.StartBroker(t, t.TempDir(), nil)
 	if err := b.Push(harness.Item{Queue: "q", Partition: "p", TxID: "before", Payload: "1"}); err != nil {

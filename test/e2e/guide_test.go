@@ -22,6 +22,7 @@ const tenantPath = "tenant=00000000-0000-0000-0000-000000000001/queue=orders"
 // go to two partitions of a new queue. The lake must get one data object and one manifest, with the
 // payloads as the producer wrote them. DuckDB must be able to read the result.
 func TestGuide(t *testing.T) {
+	t.Parallel()
 	g := harness.StartStore(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake"))
 	harness.Eventually(t, 30*time.Second, func() (bool, string) {

@@ -34,6 +34,7 @@ func tableOfOrders(t *testing.T, lake string) tabletest.Head {
 // version. Each crash is tried in version 1, and again in version 2, which merges its Iceberg
 // manifest file with that of version 1.
 func TestCrashPointsOfTables(t *testing.T) {
+	t.Parallel()
 	for _, point := range []string{"manifest", "list", "metadata", "hint"} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
@@ -81,6 +82,7 @@ func TestCrashPointsOfTables(t *testing.T) {
 // TestCompactionSurvivesACrash crashes a broker at the two points that only a compaction has. A
 // special build, whose clock is set back, first stores the records of a day that is over.
 func TestCompactionSurvivesACrash(t *testing.T) {
+	t.Parallel()
 	adjustable, err := harness.BuildInto(t.TempDir(), "-tags", "chaosclock")
 	if err != nil {
 		t.Fatal(err)
@@ -133,6 +135,7 @@ func TestCompactionSurvivesACrash(t *testing.T) {
 }
 
 func TestDropRoute(t *testing.T) {
+	t.Parallel()
 	g := harness.StartStore(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, filepath.Join(t.TempDir(), "data"), icebergEnv(g.URL))
 	if err := b.Push(harness.Item{Queue: "orders", Partition: "a", TxID: "1", Payload: "1"}); err != nil {

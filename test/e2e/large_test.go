@@ -46,9 +46,7 @@ func TestMemoryOfLargeRecords(t *testing.T) {
 					"QUEEN_S3_MEMORY_MB", fmt.Sprint(c.memory), "QUEEN_S3_TARGET_MB", "5120",
 					"QUEEN_S3_ALIGN", "none", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100")
 				b := harness.StartBroker(t, dir, env)
-				var peak int64
-				harness.Eventually(t, 8*time.Minute, func() (bool, string) {
-					peak = max(peak, rssAnon(t, b))
+				peak := peakRSSAnon(t, b, func() (bool, string) {
 					queue, err := b.QueueStatus("orders")
 					return err == nil && queue.K == 1, strings.TrimSpace(fmt.Sprintf("%+v %v", queue, err))
 				})

@@ -189,6 +189,7 @@ func readBack(t *testing.T, lake string, s outputFormat, b *harness.Broker, part
 // TestUnusualPartitionNamesAreMirrored mirrors one partition of each difficult name into a real
 // store. Each gets an object of its own.
 func TestUnusualPartitionNamesAreMirrored(t *testing.T) {
+	t.Parallel()
 	s := outputFormat{"jsonl", "zstd", "per-partition", "hour"}
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(),

@@ -280,6 +280,7 @@ func TestRejectedClientReceivesRetryAfter(t *testing.T) {
 }
 
 func TestCompressedPushes(t *testing.T) {
+	t.Parallel()
 	b := harness.StartBroker(t, t.TempDir(), nil)
 	post := func(encoding string, body []byte, status int) {
 		t.Helper()
@@ -327,6 +328,7 @@ func mountDisk(t *testing.T, size int64) (dir string, enter []string) {
 }
 
 func TestDeleteReclaimsFullDisk(t *testing.T) {
+	t.Parallel()
 	for _, restart := range []bool{true, false} {
 		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
 			t.Parallel()

@@ -68,6 +68,7 @@ var oneWindow = regexp.MustCompile(`^queen_s3_windows_committed_total\{queue="([
 // into a real store. Each queue gets its own key prefix. If a name is too long for an object key,
 // that queue reports an error in its status, and the other queues are not affected.
 func TestUnusualQueueNamesAreMirrored(t *testing.T) {
+	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake").
 		With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
@@ -158,6 +159,7 @@ func checkQueueKeys(t *testing.T, lake string) {
 
 // TestS3ClientAgainstRealServer runs the tests of package upload that need a running store.
 func TestS3ClientAgainstRealServer(t *testing.T) {
+	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	bins, err := harness.Build()
 	if err != nil {

@@ -44,9 +44,7 @@ func TestManyPartitions(t *testing.T) {
 	start := time.Now()
 	b = harness.StartBroker(t, dir, harness.SinkEnv(g.URL, "lake").
 		With("QUEEN_S3_LAYOUT", "per-partition", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_MAX_WINDOW_MS", "1000"))
-	var peak int64
-	harness.Eventually(t, 8*time.Minute, func() (bool, string) {
-		peak = max(peak, rssAnon(t, b))
+	peak := peakRSSAnon(t, b, func() (bool, string) {
 		queue, err := b.QueueStatus("orders")
 		return err == nil && queue.K >= 1, fmt.Sprintf("%+v %v", queue, err)
 	})
@@ -119,10 +117,8 @@ func TestDistinctPartitions(t *testing.T) {
 	b = harness.StartBroker(t, dir, harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_ALIGN", "hour", "QUEEN_S3_MEMORY_MB",
 		fmt.Sprint(memory), "QUEEN_S3_TARGET_MB", "1024", "QUEEN_S3_MAX_WINDOW_MS", "1000",
 		"QUEEN_S3_SAFE_GUARD_MS", "0"))
-	var peak int64
 	var queue harness.QueueStatus
-	harness.Eventually(t, 8*time.Minute, func() (ok bool, what string) {
-		peak = max(peak, rssAnon(t, b))
+	peak := peakRSSAnon(t, b, func() (ok bool, what string) {
 		var err error
 		queue, err = b.QueueStatus("orders")
 		return err == nil && queue.Records >= int64(partitions), fmt.Sprintf("%+v %v", queue, err)
@@ -139,6 +135,23 @@ func TestDistinctPartitions(t *testing.T) {
 	phaseStart = time.Now()
 	harness.MustBeClean(t, g.Lake("lake"), "")
 	t.Logf("audited in %v", time.Since(phaseStart))
+}
+
+// peakRSSAnon samples rssAnon every 20 ms until done returns true, and returns the largest sample.
+func peakRSSAnon(t *testing.T, b *harness.Broker, done func() (bool, string)) (peak int64) {
+	t.Helper()
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(8 * time.Minute); ; <-tick.C {
+		peak = max(peak, rssAnon(t, b))
+		ok, state := done()
+		if ok {
+			return peak
+		}
+		if time.Now().After(deadline) {
+			t.Fatal("timed out: ", state)
+		}
+	}
 }
 
 var anon = regexp.MustCompile(`RssAnon:\s+(\d+) kB`)

@@ -77,6 +77,7 @@ func payloads() []payload {
 // from the log and from the lake. A rejected push must store nothing. A fetch must return an
 // accepted payload byte for byte. So must the lake, except that each raw CR or LF becomes a space.
 func TestPayloadsSurviveByteForByte(t *testing.T) {
+	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")

@@ -10,6 +10,7 @@ import (
 )
 
 func TestDataIsPrivate(t *testing.T) {
+	t.Parallel()
 	work := t.TempDir()
 	dir := filepath.Join(work, "data")
 	backup := filepath.Join(work, "backup")

@@ -92,6 +92,7 @@ func growToThree(t *testing.T, c *harness.Cluster, pairs ...string) {
 // The test backs up a follower and restores the backup twice: first to start a new cluster of three
 // nodes, and then to start a standalone broker.
 func TestRunbookRestoreBackup(t *testing.T) {
+	t.Parallel()
 	lake := newLakeFixture(t)
 	c := harness.StartCluster(t, lake.env)
 	pushIDs(t, c.Nodes[1], "a", "b")
@@ -128,6 +129,7 @@ func TestRunbookRestoreBackup(t *testing.T) {
 }
 
 func TestFailedBackupOrRestoreLeavesNothing(t *testing.T) {
+	t.Parallel()
 	b := harness.StartBroker(t, t.TempDir(), nil)
 	pushIDs(t, b, "a record")
 	work := t.TempDir()
@@ -168,6 +170,7 @@ func TestFailedBackupOrRestoreLeavesNothing(t *testing.T) {
 // Nodes 2 and 3 are lost, and node 1 lacks their last record. After the recovery,
 // QUEEN_RAFT_FORCE_RECOVER stays set on all nodes, which must do no harm.
 func TestRunbookLostQuorum(t *testing.T) {
+	t.Parallel()
 	force := []string{"QUEEN_RAFT_FORCE_RECOVER", "1"}
 	lake := newLakeFixture(t)
 	c := harness.StartCluster(t, lake.env)

@@ -116,6 +116,7 @@ func (f *repairFixture) checkRepaired() {
 
 // No node has an intact copy of everything, so each must repair its file from a peer that is damaged too.
 func TestNodesRepairEachOther(t *testing.T) {
+	t.Parallel()
 	for _, stopped := range []bool{false, true} {
 		t.Run(fmt.Sprint("stopped=", stopped), func(t *testing.T) {
 			f := newRepairFixture(t, "QUEEN_SCRUB_INTERVAL_SECONDS", "10")
@@ -141,6 +142,7 @@ func TestNodesRepairEachOther(t *testing.T) {
 // The leader has damage that nobody has read, and sends its files to two new disks in turn. The scrub
 // keeps its slow default, so only the transfer can find the damage.
 func TestReplacingDisksDoesNotSpreadDamage(t *testing.T) {
+	t.Parallel()
 	// A short deadline truncates the raft log, from which a new disk would get intact records.
 	f := newRepairFixture(t, "QUEEN_ERASE_DEADLINE_SECONDS", "120")
 	for id := range f.Nodes {

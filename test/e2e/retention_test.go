@@ -294,6 +294,7 @@ func TestRetentionShorterThanWindowLosesNothing(t *testing.T) {
 // under the same name, with kill -9 at each step. Unread records are listed as lost, the open
 // window is complete, and the offsets of the new queue start at 0.
 func TestRecreatedQueueReportsUnreadRecordsAsLost(t *testing.T) {
+	t.Parallel()
 	o := newRetentionFixture(t, "earliest")
 	o.withBroker(func(b *harness.Broker) { o.push(b, 10) })
 	o.runUntilWindow(1)

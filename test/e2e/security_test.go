@@ -22,6 +22,7 @@ import (
 // TestSecuredNodeAndItsCommands runs a node with JWT, TLS on both ports and all secrets in files.
 // Two tenants mirror a queue of the same name to the same prefix.
 func TestSecuredNodeAndItsCommands(t *testing.T) {
+	t.Parallel()
 	const jwtSecret, controlToken = "the-secret-that-signs-all-the-tokens", "the-token-of-the-control-plane"
 	must := func(err error) {
 		t.Helper()

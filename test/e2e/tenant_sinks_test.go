@@ -144,6 +144,7 @@ func (n *testTenant) waitUntilGone(metricPrefix string) {
 
 // This test follows the walk-through of docs/tenants.md on three nodes, under load.
 func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
+	t.Parallel()
 	c := &tenantCell{t: t, Cluster: harness.NewCluster(t, harness.Env{
 		"QUEEN_PROXY_EMBEDDED": "true", "QUEEN_S3_EMBEDDED": "true", "QUEEN_PROXY_SHARED_HOSTS": "127.0.0.1",
 		"QUEEN_PROXY_CP_TOKEN": walkthroughToken, "QUEEN_ENCRYPTION_KEY": strings.Repeat("ab", 32),

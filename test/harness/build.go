@@ -49,11 +49,13 @@ func binaries(dir string) Binaries {
 // broker only.
 func BuildInto(dir string, flags ...string) (Binaries, error) {
 	b := binaries(dir)
-	queen := append(append([]string{"build"}, flags...), "-o", b.Queen, "./cmd/queen")
+	const noDWARF = "-ldflags=-w" // halves the time to link
+	queen := append(append([]string{"build", noDWARF}, flags...), "-o", b.Queen, "./cmd/queen")
+	gateway := []string{"build", noDWARF, "-o", b.Gateway, "./gateway"}
 	for _, c := range []struct {
 		in   string
 		args []string
-	}{{b.Root, queen}, {filepath.Join(b.Root, "test"), []string{"build", "-o", b.Gateway, "./gateway"}}} {
+	}{{b.Root, queen}, {filepath.Join(b.Root, "test"), gateway}} {
 		cmd := exec.Command("go", c.args...)
 		cmd.Dir = c.in
 		if out, err := cmd.CombinedOutput(); err != nil {

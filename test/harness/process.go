@@ -176,14 +176,21 @@ const (
 
 var portsUsed atomic.Int64
 
-// FreePort returns a loopback port that nobody listens on. A caller may take a while to start
-// listening, so FreePort never returns the same port twice.
+// FreePort returns a loopback TCP port that nobody listens on. A caller may take a while to start
+// listening, or may restart its server. So FreePort holds the UDP port of the same number until the
+// test ends, which reserves the number against suites that run at the same time.
 func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 100 {
 		// The PID makes test processes that run in parallel start at different ports.
 		port := lowestPort + (os.Getpid()*101+int(portsUsed.Add(1)))%portCount
-		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
+		address := fmt.Sprint("127.0.0.1:", port)
+		reservation, err := net.ListenPacket("udp", address)
+		if err != nil {
+			continue
+		}
+		t.Cleanup(func() { reservation.Close() })
+		if l, err := net.Listen("tcp", address); err == nil {
 			l.Close()
 			return port
 		}
@@ -193,19 +200,19 @@ func FreePort(t testing.TB) int {
 }
 
 // Eventually calls ok until it returns true. After limit, the test fails with the text of the last
-// call.
+// call. The pause between calls grows from 20 to 100 ms, so that waiting tests leave the CPU to others.
 func Eventually(t testing.TB, limit time.Duration, ok func() (bool, string)) {
 	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
+	start := time.Now()
 	timeout := time.After(limit)
 	for {
 		yes, state := ok()
 		if yes {
 			return
 		}
+		pause := min(max(20*time.Millisecond, time.Since(start)/20), 100*time.Millisecond)
 		select {
-		case <-tick.C:
+		case <-time.After(pause):
 		case <-timeout:
 			t.Fatalf("timed out after %s: %s", limit, state)
 		}
