@@ -1,15 +1,18 @@
 package api
 
 import (
-	"context"
-	"net/http"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/google/uuid"
+	"github.com/rs/zerolog"
+
 	"queen/broker/quota"
+	"queen/stages/record"
 )
 
-// Access is the access level of a route. Nobody may use a route whose Access is the zero value.
+// Access is the access level that a request needs. Nobody has the level that is the zero value.
 type Access string
 
 // Access levels.
@@ -22,18 +25,6 @@ const (
 	AccessAdmin     Access = "admin"      // includes all levels
 )
 
-// Scope says what a route is about.
-type Scope uint8
-
-// Scopes.
-const (
-	// ScopeNode routes expose or change the node or the cluster. No tenant may use them, whatever
-	// the tenant's access level.
-	ScopeNode Scope = iota
-	// ScopeTenant routes expose or change only the data of the caller's own tenant.
-	ScopeTenant
-)
-
 // Principal is the authenticated caller of a request. The zero value may only use public routes.
 type Principal struct {
 	// Tenant is the UUID of the tenant whose queues and KV entries the request sees.
@@ -43,15 +34,12 @@ type Principal struct {
 	Subject string
 	// Expires is when the caller's token stops being valid. Zero means never.
 	Expires time.Time
-	// Recheck, if not nil, authorizes a request again after the request has waited. Recheck returns
-	// nil if the request may continue, and otherwise a handler that sends the rejection.
-	Recheck func() http.Handler
 	// Levels are the access levels that the caller was granted.
 	Levels []Access
 	// PushBlocked denies every request that would store data: messages, timers, KV values, dead
 	// letters, and new queues and groups.
 	PushBlocked bool
-	// Quotas are the tenant's quotas, if the principal comes from WithPrincipal.
+	// Quotas are the tenant's quotas, unless the client is on the main port (Client.MainPort).
 	Quotas quota.Limits
 }
 
@@ -70,11 +58,58 @@ func (p Principal) Allows(level Access) bool {
 	return false
 }
 
-type principalKey struct{}
+// Client is the authenticated sender of requests. Its listener must end the requests when the
+// credentials lapse, either by closing the connection or through Wait.Recheck.
+type Client struct {
+	Principal
+	// Operator is false if the client acts for a tenant, even the default tenant: it holds an API
+	// key, or a proxy has named its tenant. Quotas and a tenant's share of each limit apply only
+	// then.
+	Operator bool
+	// MainPort says that the client is on the broker's own HTTP port, not on the proxy port or the
+	// Kafka port. Options.QuotasOf and Options.MaxLongPolls apply only then.
+	MainPort bool
+	Address  string     // host:port, for the log
+	Conn     ClientConn // nil for a client that never lags
+}
 
-// WithPrincipal returns the context for a request that was already authenticated in this process.
-// The handler then ignores the Authorization, Host and tenancy headers. The handler still enforces
-// the route's access level, and denies reserved tenants and all routes with ScopeNode.
-func WithPrincipal(ctx context.Context, p Principal) context.Context {
-	return context.WithValue(ctx, principalKey{}, p)
+// ClientConn is the connection of a client. A memory budget uses Conn to take memory back from a client
+// that is too slow.
+type ClientConn interface {
+	// Lag returns how far the client has fallen behind in sending the current request or in reading
+	// its response. The baseline is a client that never stalls. The lag is 0 unless the server is
+	// waiting for the client.
+	Lag() time.Duration
+	Close() error
+}
+
+// ResolveTenant validates c.Tenant, converts it to lower case and returns it as 16 bytes. It fails
+// with bad_request or reserved_tenant. Begin makes the same check.
+func (c *Client) ResolveTenant() ([16]byte, error) {
+	id, err := uuid.Parse(c.Tenant)
+	if err != nil || len(c.Tenant) != 36 { // uuid.Parse also accepts braces, a URN prefix and no hyphens
+		return id, NewError(CodeBadRequest, "invalid x-queen-tenant header (must be a UUID)")
+	}
+	c.Tenant = strings.ToLower(c.Tenant)
+	if c.Tenant == record.ProxyTenant || c.Tenant == record.InternalTenant {
+		return id, NewError(CodeReservedTenant, "")
+	}
+	return id, nil
+}
+
+// Logger returns log with fields that name the client.
+func (c *Client) Logger(log zerolog.Logger) *zerolog.Logger {
+	fields := withTenant(log.With().Str("client", c.Address), c.Tenant)
+	if c.Subject != "" {
+		fields = fields.Str("subject", c.Subject)
+	}
+	return new(fields.Logger())
+}
+
+// withTenant adds a tenant to the fields of a logger, except for the default tenant.
+func withTenant(fields zerolog.Context, tenant string) zerolog.Context {
+	if tenant == "" || tenant == record.DefaultTenant {
+		return fields
+	}
+	return fields.Str("tenant", tenant)
 }

@@ -102,7 +102,7 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 }
 
 // handleAck serves POST /api/v1/ack.
-func (s *server) handleAck(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleAck(w http.ResponseWriter, r *request, _ []string) error {
 	var f ackFields
 	if _, err := s.decodeBody(w, r, f.members()...); err != nil {
 		return err
@@ -115,7 +115,7 @@ func (s *server) handleAck(w http.ResponseWriter, r *http.Request, _ []string) e
 }
 
 // handleAckBatch serves POST /api/v1/ack/batch.
-func (s *server) handleAckBatch(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleAckBatch(w http.ResponseWriter, r *request, _ []string) error {
 	var list jsontext.Value
 	var group string
 	c, err := s.decodeBody(w, r, member{name: "acknowledgments", to: &list}, member{name: "consumerGroup", to: &group})
@@ -146,18 +146,18 @@ func (s *server) handleAckBatch(w http.ResponseWriter, r *http.Request, _ []stri
 // serveAcks applies acks and writes one result for each. The status is 200 even if acks are
 // rejected. The exception is a request in which no ack succeeded and a dead letter could not be
 // stored.
-func (s *server) serveAcks(w http.ResponseWriter, r *http.Request, items []ackItem) error {
+func (s *server) serveAcks(w http.ResponseWriter, r *request, items []ackItem) error {
 	cursors, err := s.resolveAcks(r, items)
 	if err != nil {
 		return err
 	}
 	var results state.AckResults
 	if len(cursors) > 0 {
-		cmd := command.Ack{Tenant: callerOf(r.Context()).tenantID, Cursors: cursors}
-		refusal, err := s.proposeAcks(r.Context(), cursors, func(ctx context.Context) (err error) {
+		cmd := command.Ack{Tenant: r.call.Tenant(), Cursors: cursors}
+		refusal, err := s.proposeAcks(r.Context(), r.call, cursors, func(ctx context.Context) (err error) {
 			ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 			defer cancel()
-			results, err = propose[state.AckResults](ctx, s, command.KindAck, cmd.Append(nil))
+			results, err = Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
 			return err
 		})
 		if err != nil {
@@ -221,7 +221,7 @@ func (it *ackItem) outcome(results state.AckResults) (result consume.AckResult, 
 
 // handleExtend serves POST /api/v1/lease/:leaseId/extend. The status is 200 even if the lease has
 // ended.
-func (s *server) handleExtend(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleExtend(w http.ResponseWriter, r *request, params []string) error {
 	seconds := int64(defaultExtensionSeconds)
 	if _, err := s.decodeBody(w, r, member{name: "seconds", to: &seconds}); err != nil {
 		return err
@@ -231,8 +231,8 @@ func (s *server) handleExtend(w http.ResponseWriter, r *http.Request, params []s
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
-	extension, err := propose[consume.Extension](ctx, s, command.KindLease, command.Lease{
-		Tenant:   callerOf(ctx).tenantID,
+	extension, err := Propose[consume.Extension](ctx, r.call, command.KindLease, command.Lease{
+		Tenant:   r.call.Tenant(),
 		ID:       parseLeaseID([]byte(params[0])),
 		Duration: record.Micros(seconds) * 1_000_000,
 	}.Append(nil))

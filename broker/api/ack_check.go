@@ -23,6 +23,7 @@ const maxCheckedBytes = 256 << 20
 // letterCheck reads the messages of one request's acks.
 type letterCheck struct {
 	server *server
+	call   *Call
 	bytes  int64
 
 	// These fields describe the partition of the current acks.
@@ -35,9 +36,11 @@ type letterCheck struct {
 
 // forbidUnreadableLetters sets NoDeadLetter in each ack whose message this node cannot read. It
 // returns the first reason, or nil if it has changed no ack.
-func (s *server) forbidUnreadableLetters(ctx context.Context, cursors []command.CursorAcks) (reason error) {
-	defer s.responses.release(ctx)
-	check := letterCheck{server: s}
+func (s *server) forbidUnreadableLetters(
+	ctx context.Context, call *Call, cursors []command.CursorAcks,
+) (reason error) {
+	defer call.ShrinkResponse(0)
+	check := letterCheck{server: s, call: call}
 	for _, c := range cursors {
 		for i := range c.Acks {
 			a := &c.Acks[i]
@@ -57,7 +60,7 @@ func (s *server) forbidUnreadableLetters(ctx context.Context, cursors []command.
 // read returns nil if the record at an offset is readable, or if apply would not read the record.
 func (c *letterCheck) read(ctx context.Context, id record.PartitionID, offset int64) error {
 	if c.partition.ID != id {
-		if exists, err := c.locate(ctx, id); !exists || err != nil {
+		if exists, err := c.locate(id); !exists || err != nil {
 			return err
 		}
 	}
@@ -67,7 +70,8 @@ func (c *letterCheck) read(ctx context.Context, id record.PartitionID, offset in
 	case c.last.Partition == id && c.last.Base <= offset && offset < c.last.End:
 		return c.lastErr
 	case c.bytes >= maxCheckedBytes:
-		return newError(codeTooLarge, "the failed messages of the request are too large together: send fewer per call")
+		return NewError(CodeTooLarge,
+			"the failed messages of the request are too large together: send fewer per call")
 	}
 	h, found, err := c.view.Find(id, offset)
 	if err != nil || !found {
@@ -76,17 +80,17 @@ func (c *letterCheck) read(ctx context.Context, id record.PartitionID, offset in
 	c.bytes += int64(h.Ref.Len)
 	c.last = retention.AppendOf(h)
 	appends := []record.Header{h}
-	c.lastErr = c.server.reserveResponse(ctx, appendsMemory(appends, 0))
+	c.lastErr = c.call.ReserveRead(ctx, appends)
 	if c.lastErr == nil {
 		c.lastErr = c.view.Read(ctx, appends, func(*record.Header, int64, segment.Message) error { return nil })
 	}
 	return c.lastErr
 }
 
-func (c *letterCheck) locate(ctx context.Context, id record.PartitionID) (exists bool, err error) {
+func (c *letterCheck) locate(id record.PartitionID) (exists bool, err error) {
 	err = c.server.opts.Broker.State().Read(func(rd *state.Reader) error {
 		var at state.Location
-		at, exists = rd.Locate(callerOf(ctx).tenantID, id)
+		at, exists = rd.Locate(c.call.Tenant(), id)
 		if exists {
 			c.partition = at.Partition
 			c.view = rd.Segments(at.Queue.ID)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
-	"net/http"
 	"sync"
 
 	"queen/broker/command"
@@ -23,7 +22,7 @@ import (
 
 // resolveAcks finds the offsets of acks and groups them for a command. If the offset of an ack is
 // not found, the ack is left out and its failure field says why.
-func (s *server) resolveAcks(r *http.Request, items []ackItem) ([]command.CursorAcks, error) {
+func (s *server) resolveAcks(r *request, items []ackItem) ([]command.CursorAcks, error) {
 	type cursorKey struct {
 		group     string
 		partition record.PartitionID
@@ -41,7 +40,7 @@ func (s *server) resolveAcks(r *http.Request, items []ackItem) ([]command.Cursor
 		byCursor[index] = append(byCursor[index], &items[i])
 	}
 	if len(byCursor) > maxAckCursors {
-		return nil, newError(codeTooLarge,
+		return nil, NewError(CodeTooLarge,
 			fmt.Sprintf("a request may acknowledge at most %d partitions: split it", maxAckCursors))
 	}
 	var cursors []command.CursorAcks
@@ -78,8 +77,8 @@ const unresolvable = "unresolvable transaction: no such message is leased or was
 
 // resolveCursor resolves acks for one group and partition. inLease reports whether all the acks are
 // for the group's last delivery from that partition, as far as this node knows.
-func (s *server) resolveCursor(r *http.Request, items []*ackItem) (inLease bool, err error) {
-	tenant := callerOf(r.Context()).tenantID
+func (s *server) resolveCursor(r *request, items []*ackItem) (inLease bool, err error) {
+	tenant := r.call.Tenant()
 	var at state.Location
 	var exists bool
 	var progress consume.Progress
@@ -122,7 +121,7 @@ func (s *server) resolveCursor(r *http.Request, items []*ackItem) (inLease bool,
 			outside = append(outside, it)
 		}
 	}
-	return inLease, s.lookUpAll(r.Context(), len(outside), func(i int) error {
+	return inLease, r.call.InPages(len(outside), func(i int) error {
 		return s.resolveOutsideLease(tenant, outside[i])
 	})
 }
@@ -178,7 +177,7 @@ func (s *server) resolveOutsideLease(tenant [16]byte, it *ackItem) error {
 // belongs to the record at offset from. If some of the records are removed or given up, only the
 // node that delivered them still has their hashes. On other nodes, a given-up record has the hash 0.
 func (s *server) leasedIDs(
-	r *http.Request, view segment.View, givenUp retention.GivenUp, p state.Partition, progress consume.Progress,
+	r *request, view segment.View, givenUp retention.GivenUp, p state.Partition, progress consume.Progress,
 ) (hashes []uint64, from int64, err error) {
 	rng := recordRange{partition: p.ID, from: progress.LeaseFrom, end: progress.LeaseEnd}
 	hashes = s.leased.get(rng)
@@ -205,7 +204,7 @@ func (s *server) leasedIDs(
 		err = s.readRange(r, view, part, ts, visit)
 		next = givenUp.Skip(p.ID, part.end)
 	}
-	s.responses.release(r.Context())
+	r.call.ShrinkResponse(0)
 	if errors.Is(err, record.ErrStaleRef) {
 		return nil, 0, nil
 	}

@@ -29,19 +29,19 @@ const refusalDelay = time.Second
 // limit. So the acks are then proposed with a flag that forbids dead letters, and refusal is the
 // reason for the flag. An ack also gets the flag if its message cannot be read (ack_check.go).
 func (s *server) proposeAcks(
-	ctx context.Context, cursors []command.CursorAcks, propose func(context.Context) error,
+	ctx context.Context, call *Call, cursors []command.CursorAcks, propose func(context.Context) error,
 ) (refusal, err error) {
 	if !command.MayStoreDeadLetters(cursors) {
 		return nil, propose(ctx)
 	}
-	endTurn, err := s.awaitDeadLetterTurn(ctx)
+	endTurn, err := call.AwaitDeadLetterTurn(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer endTurn()
-	refusal = s.checkStorage(ctx)
+	refusal = call.CheckStorage(ctx)
 	if refusal == nil {
-		unreadable := s.forbidUnreadableLetters(ctx, cursors)
+		unreadable := s.forbidUnreadableLetters(ctx, call, cursors)
 		// The broker checks for disk space on this node and on the leader. It reserves space for
 		// the dead letters until the proposal ends. A client that disconnects must therefore not
 		// end the proposal early.
@@ -59,19 +59,6 @@ func (s *server) proposeAcks(
 		}
 	}
 	return refusal, propose(ctx)
-}
-
-// awaitDeadLetterTurn limits how many requests of a tenant may store dead letters at once. An ack
-// of 100 bytes can copy 64 MiB. A thousand such acks would overrun the tenant's storage quota, and
-// reserve all free disk space. The pushes of other tenants would have to wait meanwhile.
-func (s *server) awaitDeadLetterTurn(ctx context.Context) (endTurn func(), err error) {
-	if s.opts.Quotas == nil {
-		return func() {}, nil
-	}
-	tenant := s.opts.Quotas.Tenant(callerOf(ctx).tenantID)
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
-	defer cancel()
-	return tenant.EndCopy, tenant.BeginCopy(ctx)
 }
 
 // refusedDeadLetter reports whether an ack was rejected because it could not store its dead letter.

@@ -35,29 +35,26 @@ type Security struct {
 	OnlyAllowedHosts bool
 }
 
-// caller is the Principal of a request, with its tenant resolved.
-type caller struct {
-	Principal
-	tenantID [16]byte
-	// operator is false if a proxy sent the request on behalf of a tenant, even the default tenant.
-	operator bool
-	// firstWait numbers the requests in the order in which they first waited for a memoryBudget.
-	// The number is 0 if the request has not waited.
-	firstWait uint64
-	// idle is how long the request has waited for new records in a long poll.
-	idle time.Duration
+// Scope says what a route is about.
+type Scope uint8
 
-	checked   time.Time    // when the credentials were last found valid; zero if they cannot lapse
-	rejection http.Handler // the response, if the credentials have lapsed
+// Scopes.
+const (
+	// ScopeNode routes expose or change the node or the cluster. No tenant may use them, whatever
+	// the tenant's access level.
+	ScopeNode Scope = iota
+	// ScopeTenant routes expose or change only the data of the caller's own tenant.
+	ScopeTenant
+)
 
-	// quota is nil if no quotas apply.
-	quota *quotaUse
+type principalKey struct{}
+
+// WithPrincipal returns the context for a request that was already authenticated in this process.
+// The handler then ignores the Authorization, Host and tenancy headers. The handler still enforces
+// the route's access level, and denies reserved tenants and all routes with ScopeNode.
+func WithPrincipal(ctx context.Context, p Principal) context.Context {
+	return context.WithValue(ctx, principalKey{}, p)
 }
-
-type callerKey struct{}
-
-// callerOf returns the caller of an authorized request, given its context.
-func callerOf(ctx context.Context) *caller { return ctx.Value(callerKey{}).(*caller) }
 
 // denial is the response to a request that is not authorized. Its format depends on the reason, not
 // on the route.
@@ -67,74 +64,85 @@ type denial struct {
 }
 
 func deny(format errorFormat, code Code, text string) *denial {
-	return &denial{format: format, err: newError(code, text)}
+	return &denial{format: format, err: NewError(code, text)}
 }
 
 // authorize identifies the caller of a request and decides whether it may use the route. The caller
 // of a public route has no tenant.
-func (s *server) authorize(r *http.Request, route *Route) (*caller, *denial) {
+func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 	principal, inProcess := r.Context().Value(principalKey{}).(Principal)
 	if !inProcess && !s.opts.Security.acceptsHost(r) {
-		return nil, deny(formatStandard, codeForbidden, fmt.Sprintf(
+		return nil, deny(formatStandard, CodeForbidden, fmt.Sprintf(
 			"host %.255q is not accepted without authentication: use localhost, or add it to QUEEN_ALLOWED_HOSTS",
 			r.Host))
 	}
+	req := &request{Request: r}
+	c := &req.client
+	c.Address = r.RemoteAddr
 	if route.Access == AccessPublic {
-		return &caller{}, nil
+		return req, nil
 	}
 	if route.Access != AccessReadOnly && isCrossOrigin(r) {
-		return nil, deny(formatStandard, codeForbidden, "this route does not accept cross-origin requests")
+		return nil, deny(formatStandard, CodeForbidden, "this route does not accept cross-origin requests")
 	}
-	c := &caller{Principal: principal}
+	c.Conn = ConnOf(r.Context())
+	c.MainPort = !inProcess
 	format := formatStandard
-	if !inProcess {
+	if inProcess {
+		c.Principal = principal
+		req.recheck, _ = r.Context().Value(recheckKey{}).(func() http.Handler)
+	} else {
 		var d *denial
-		c, d = s.opts.Security.authenticate(r)
+		c.Principal, c.Operator, d = s.opts.Security.authenticate(r)
 		if d != nil {
 			return nil, d
 		}
 		format = formatPlain
 	}
 	if !c.Allows(route.Access) {
-		return nil, deny(format, codeForbidden, "")
+		return nil, deny(format, CodeForbidden, "")
 	}
-	if d := c.resolveTenant(); d != nil {
+	if _, err := c.ResolveTenant(); err != nil {
+		d := &denial{format: formatPlain, err: AsError(err)}
+		if d.err.Code == CodeReservedTenant {
+			d.format = formatStandard
+		}
 		return nil, d
 	}
 	// A tenant header that is not trusted selects no tenant, but it still shows that the request
 	// was made for a tenant.
-	if route.Scope == ScopeNode && (!c.operator || r.Header.Get(record.TenantHeader) != "") {
-		return nil, deny(formatSystem, codeForbidden,
+	if route.Scope == ScopeNode && (!c.Operator || r.Header.Get(record.TenantHeader) != "") {
+		return nil, deny(formatSystem, CodeForbidden,
 			"tenants cannot access system routes: use the broker's own port, without the x-queen-tenant header")
 	}
-	if c.Recheck != nil || !c.Expires.IsZero() {
-		c.checked = s.opts.Now()
+	if req.recheck != nil || !c.Expires.IsZero() {
+		req.checked = s.shared.Now()
 	}
-	return c, nil
+	return req, nil
 }
 
-// authenticate returns the caller that the headers of a request identify.
-func (sec *Security) authenticate(r *http.Request) (*caller, *denial) {
-	c := &caller{operator: true}
+// authenticate returns the caller that the headers of a request identify. operator is as in
+// Client.
+func (sec *Security) authenticate(r *http.Request) (p Principal, operator bool, _ *denial) {
 	if sec.Verify == nil || slices.Contains(sec.SkipPaths, rawPath(r.URL)) {
-		c.Principal = Principal{Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}}
+		p = Principal{Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}}
 	} else {
 		token := BearerToken(r)
 		if token == "" {
-			return nil, deny(formatPlain, codeUnauthorized, "")
+			return p, false, deny(formatPlain, CodeUnauthorized, "")
 		}
 		var err error
-		if c.Principal, err = sec.Verify(token); err != nil {
-			return nil, deny(formatPlain, codeUnauthorized, err.Error())
+		if p, err = sec.Verify(token); err != nil {
+			return p, false, deny(formatPlain, CodeUnauthorized, err.Error())
 		}
 	}
 	if values := r.Header.Values(record.TenantHeader); sec.TrustTenantHeader && len(values) > 0 {
 		// A proxy may have appended its header to a header that the client forged. The joined
 		// values are not a valid tenant, so such a request is rejected.
-		c.Tenant = strings.Join(values, ",")
-		c.operator = false
+		p.Tenant = strings.Join(values, ",")
+		return p, false, nil
 	}
-	return c, nil
+	return p, true, nil
 }
 
 // BearerToken returns the token in the Authorization header, or "". The scheme is optional.
@@ -144,20 +152,6 @@ func BearerToken(r *http.Request) string {
 		return strings.TrimSpace(token)
 	}
 	return header
-}
-
-// resolveTenant validates c.Tenant, converts it to lower case and sets c.tenantID.
-func (c *caller) resolveTenant() *denial {
-	var ok bool
-	c.tenantID, ok = parseUUID([]byte(c.Tenant))
-	if !ok {
-		return deny(formatPlain, codeBadRequest, "invalid x-queen-tenant header (must be a UUID)")
-	}
-	c.Tenant = strings.ToLower(c.Tenant)
-	if c.Tenant == record.ProxyTenant || c.Tenant == record.InternalTenant {
-		return deny(formatStandard, codeReservedTenant, "")
-	}
-	return nil
 }
 
 // acceptsHost checks the Host header to prevent DNS rebinding. In that attack, a web page points
@@ -195,9 +189,9 @@ const deniedDrainTimeout = 10 * time.Second
 // writeDenial counts, logs and sends a denial.
 func (s *server) writeDenial(w http.ResponseWriter, r *http.Request, route *Route, d *denial) {
 	s.denied.Add(1)
-	s.opts.Log.Debug().Str("client", r.RemoteAddr).Str("route", route.Method+" "+route.Pattern).
+	s.shared.Log.Debug().Str("client", r.RemoteAddr).Str("route", route.Method+" "+route.Pattern).
 		Str("reason", d.err.Text).Msg("request denied")
-	if d.err.Code == codeUnauthorized {
+	if d.err.Code == CodeUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 		if s.opts.Security.Failures.Fail(r.Context(), r.RemoteAddr, d.err.Text) {
 			w.Header().Set("Connection", "close")

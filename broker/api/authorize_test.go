@@ -21,7 +21,9 @@ const tenantA = "aaaaaaaa-0000-0000-0000-00000000000a"
 
 // send sends a request with the given header lines. If p is not nil, the request is already
 // authenticated as p.
-func (f *fixture) send(p *Principal, method, target, body string, headers ...string) *httptest.ResponseRecorder {
+func (f *fixture) send(
+	p *Principal, method, target, body string, headers ...string,
+) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, target, strings.NewReader(body))
 	for _, line := range headers {
 		name, value, _ := strings.Cut(line, ": ")
@@ -69,7 +71,7 @@ func TestCrossOriginRequestsCannotChangeState(t *testing.T) {
 }
 
 func TestForeignHostIsRejectedWithoutAuthentication(t *testing.T) {
-	with := func(sec Security) *fixture { return newFixture(t, func(o *Options) { o.Security = sec }) }
+	with := func(sec Security) *fixture { return newFixture(t, func(o *options) { o.Security = sec }) }
 	loopback := with(Security{Loopback: true, AllowedHosts: []string{"Queen.example"}})
 	public := with(Security{AllowedHosts: []string{"Queen.example"}})
 	authenticated := with(Security{Loopback: true, Verify: func(string) (Principal, error) {
@@ -95,13 +97,15 @@ func TestForeignHostIsRejectedWithoutAuthentication(t *testing.T) {
 
 func TestTenantSelection(t *testing.T) {
 	with := func(trust bool) *fixture {
-		return newFixture(t, func(o *Options) {
+		return newFixture(t, func(o *options) {
 			o.Security.TrustTenantHeader = trust
 			o.Status = func(tenant string) any { return tenant }
 		})
 	}
 	trusting, ignoring := with(true), with(false)
-	admin := func(tenant string) *Principal { return &Principal{Tenant: tenant, Levels: []Access{AccessAdmin}} }
+	admin := func(tenant string) *Principal {
+		return &Principal{Tenant: tenant, Levels: []Access{AccessAdmin}}
+	}
 	const invalid = `{"error":"invalid x-queen-tenant header (must be a UUID)"}`
 	for _, c := range []struct {
 		f         *fixture
@@ -142,7 +146,7 @@ func TestSubjectIsStoredAndLogged(t *testing.T) {
 		t.Fatal(err)
 	}
 	var logs bytes.Buffer
-	f := newFixture(t, func(o *Options) {
+	f := newFixture(t, func(o *options) {
 		o.Key = key
 		o.Log = zerolog.New(&logs)
 	})
@@ -164,23 +168,24 @@ func TestSubjectIsStoredAndLogged(t *testing.T) {
 // producerAt returns the stored producerSub of a record of tenantA.
 func (f *fixture) producerAt(t *testing.T, queue string, offset int64) (producer string) {
 	t.Helper()
-	var cur fetchCursor
+	var view segment.View
+	var partition state.Partition
 	err := f.st.Read(func(rd *state.Reader) error {
-		cur.seek(rd, uuid.MustParse(tenantA), &fetchEntry{queue: queue, partition: defaultPartition, offset: offset})
-		_, err := cur.listAppends(1, 1)
-		return err
+		if q, ok := rd.Queue(uuid.MustParse(tenantA), queue); ok {
+			view = rd.Segments(q.ID)
+			partition, _ = rd.Partition(q.ID, DefaultPartition)
+		}
+		return nil
 	})
-	if err != nil || len(cur.appends) != 1 {
+	if err != nil {
+		t.Fatal(err)
+	}
+	h, found, err := view.Find(partition.ID, offset)
+	if err != nil || !found {
 		t.Fatalf("%s has no offset %d: %v", queue, offset, err)
 	}
-	list := segment.NewListing(cur.queue, cur.appends)
-	err = f.segments.Bodies(t.Context(), &list, list.Appends, func(_ int, body record.Body) error {
-		for m, err := range segment.MessagesOf(body) {
-			if err != nil {
-				return err
-			}
-			producer = string(m.Producer)
-		}
+	err = view.Read(t.Context(), []record.Header{h}, func(_ *record.Header, _ int64, m segment.Message) error {
+		producer = string(m.Producer)
 		return nil
 	})
 	if err != nil {

@@ -19,7 +19,7 @@ const backupChunkBytes = 256 << 10
 // handleBackup serves GET /api/v1/system/backup. The backup has every write that was acknowledged
 // before the request. With ?stale=true the backup has only what this node has applied, and needs no
 // quorum.
-func (s *server) handleBackup(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleBackup(w http.ResponseWriter, r *request, _ []string) error {
 	switch stale := r.URL.Query().Get("stale"); stale {
 	case "true":
 	case "", "false":
@@ -29,14 +29,14 @@ func (s *server) handleBackup(w http.ResponseWriter, r *http.Request, _ []string
 			return err
 		}
 	default:
-		return newError(codeBadRequest, "stale must be true or false, not "+strconv.Quote(stale))
+		return NewError(CodeBadRequest, "stale must be true or false, not "+strconv.Quote(stale))
 	}
 	stream, size, err := s.opts.Backup()
 	switch {
 	case errors.Is(err, snapshot.ErrBackupRunning):
-		return newError(codeBackupRunning, "")
+		return NewError(CodeBackupRunning, "")
 	case err != nil:
-		return newError(codeInternal, err.Error())
+		return NewError(CodeInternal, err.Error())
 	}
 	defer stream.Close()
 	w.Header().Set("Content-Type", "application/octet-stream")

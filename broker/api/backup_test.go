@@ -12,7 +12,7 @@ import (
 func TestBackupRoute(t *testing.T) {
 	content := strings.Repeat("x", 2*backupChunkBytes+1)
 	var backupErr error
-	f := newFixture(t, func(o *Options) {
+	f := newFixture(t, func(o *options) {
 		o.Backup = func() (io.ReadCloser, int64, error) {
 			return io.NopCloser(strings.NewReader(content)), int64(len(content)), backupErr
 		}

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"queen/broker/segment"
+	"queen/stages/record"
 )
 
 // By default, request bodies may take 1/32 of the process's memory, but at least 64 MiB and at most
@@ -36,23 +38,14 @@ const (
 	smallResponse = 64 << 10
 )
 
-// Approximate memory in bytes of the elements that handlers hold while they write a response.
-const (
-	entryMemory     = 256 // an entry of a request, with its cursor
-	appendMemory    = 128 // the header of an append that is about to be read
-	partitionMemory = 64
-	queueMemory     = 32
-	documentMemory  = 128 // a KV entry or result, without its key and value
-)
-
 // bodyMemory returns the budget for request bodies in bytes.
-func (o Options) bodyMemory() int64 {
+func (o ServiceOptions) bodyMemory() int64 {
 	return cmp.Or(o.BodyMemory, int64(min(max(o.Memory/bodyMemoryDivisor, minDefaultBodyMemory), maxDefaultBodyMemory)))
 }
 
 // memoryBudget limits the memory that all requests together hold for one purpose. The memory that
 // one request holds is its share. A request keeps its share until its response is sent. The methods
-// identify a request by the caller in its context.
+// identify a request by the address of its holder.
 //
 //   - A request may use half of what the other requests leave: 50 of 100 MiB, or 30 MiB if the
 //     others hold 40. So large requests cannot lock out smaller requests. The same limit applies to
@@ -68,20 +61,29 @@ func (o Options) bodyMemory() int64 {
 //     waited for body memory would count as the newest when it next waits for response memory.
 type memoryBudget struct {
 	capacity int64
-	waits    *atomic.Uint64 // the last caller.firstWait; shared by all budgets of a server
+	waits    *atomic.Uint64 // the last holder.firstWait; shared by all budgets of a Service
 
 	mu       sync.Mutex
 	used     int64
-	shares   map[*caller]*share
+	shares   map[*holder]*share
 	byTenant map[[16]byte]int64
-	waiters  []*waiter // oldest first, by caller.firstWait
+	waiters  []*waiter // oldest first, by holder.firstWait
 	polling  bool      // a call of poll is scheduled
+}
+
+// holder is a request as the budgets see it.
+type holder struct {
+	tenantID [16]byte
+	operator bool       // as in Client
+	conn     ClientConn // as in Client
+	// firstWait numbers the requests in the order in which they first waited for a memoryBudget.
+	// The number is 0 if the request has not waited.
+	firstWait uint64
 }
 
 // share is what one request holds of a budget.
 type share struct {
-	caller *caller
-	conn   Conn
+	holder *holder
 	bytes  int64
 }
 
@@ -96,46 +98,46 @@ func newMemoryBudget(capacity int64, waits *atomic.Uint64) *memoryBudget {
 	return &memoryBudget{
 		capacity: capacity,
 		waits:    waits,
-		shares:   map[*caller]*share{},
+		shares:   map[*holder]*share{},
 		byTenant: map[[16]byte]int64{},
 	}
 }
 
 // tryGrow raises the share of a request to size if that much is free, and reports whether that
 // succeeded.
-func (b *memoryBudget) tryGrow(ctx context.Context, size int64) bool {
+func (b *memoryBudget) tryGrow(h *holder, size int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.admit(b.shareOf(ctx), size, nil)
+	return b.admit(b.shareOf(h), size, nil)
 }
 
 // grow is like tryGrow, but evicts lagging requests if necessary. If newer requests are waiting,
 // they get the freed memory first.
-func (b *memoryBudget) grow(ctx context.Context, size int64) bool {
+func (b *memoryBudget) grow(h *holder, size int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := b.shareOf(ctx)
+	s := b.shareOf(h)
 	if b.admit(s, size, nil) {
 		return true
 	}
 	evictable := b.lagging()
-	b.admitWaitersFrom(b.placeOf(s.caller), evictable)
+	b.admitWaitersFrom(b.placeOf(s.holder), evictable)
 	return b.admit(s, size, evictable)
 }
 
 // acquire is like grow. But if grow fails, acquire gives up the current share and waits for up to
 // maxBudgetWait.
-func (b *memoryBudget) acquire(ctx context.Context, size int64) bool {
-	if b.grow(ctx, size) {
+func (b *memoryBudget) acquire(ctx context.Context, h *holder, size int64) bool {
+	if b.grow(h, size) {
 		return true
 	}
 	b.mu.Lock()
-	w := &waiter{share: b.shareOf(ctx), bytes: size, admitted: make(chan struct{})}
+	w := &waiter{share: b.shareOf(h), bytes: size, admitted: make(chan struct{})}
 	b.resize(w.share, 0)
-	if w.share.caller.firstWait == 0 {
-		w.share.caller.firstWait = b.waits.Add(1)
+	if w.share.holder.firstWait == 0 {
+		w.share.holder.firstWait = b.waits.Add(1)
 	}
-	b.waiters = slices.Insert(b.waiters, b.placeOf(w.share.caller), w)
+	b.waiters = slices.Insert(b.waiters, b.placeOf(w.share.holder), w)
 	b.admitWaiters(nil)
 	b.mu.Unlock()
 
@@ -153,23 +155,23 @@ func (b *memoryBudget) acquire(ctx context.Context, size int64) bool {
 }
 
 // shrink lowers the share of a request to size, if it is larger.
-func (b *memoryBudget) shrink(ctx context.Context, size int64) {
+func (b *memoryBudget) shrink(h *holder, size int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if s := b.shares[callerOf(ctx)]; s != nil && s.bytes > size {
+	if s := b.shares[h]; s != nil && s.bytes > size {
 		b.resize(s, size)
 		b.admitWaiters(nil)
 	}
 }
 
 // release frees any share that a request holds.
-func (b *memoryBudget) release(ctx context.Context) { b.shrink(ctx, 0) }
+func (b *memoryBudget) release(h *holder) { b.shrink(h, 0) }
 
 // heldBy returns the share of a request in bytes.
-func (b *memoryBudget) heldBy(ctx context.Context) int64 {
+func (b *memoryBudget) heldBy(h *holder) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if s := b.shares[callerOf(ctx)]; s != nil {
+	if s := b.shares[h]; s != nil {
 		return s.bytes
 	}
 	return 0
@@ -182,8 +184,8 @@ func (b *memoryBudget) usedBytes() int64 {
 	return b.used
 }
 
-// poll evicts lagging requests to make room for the waiters. Polling is needed because nothing
-// signals that a client has begun to lag.
+// poll evicts lagging requests, so that the waiters can have their memory. Polling is needed
+// because nothing signals that a client has begun to lag.
 func (b *memoryBudget) poll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -192,21 +194,21 @@ func (b *memoryBudget) poll() {
 }
 
 // shareOf returns the share of a request, which may be empty. The caller holds mu.
-func (b *memoryBudget) shareOf(ctx context.Context) *share {
-	if s := b.shares[callerOf(ctx)]; s != nil {
+func (b *memoryBudget) shareOf(h *holder) *share {
+	if s := b.shares[h]; s != nil {
 		return s
 	}
-	return &share{caller: callerOf(ctx), conn: ConnOf(ctx)}
+	return &share{holder: h}
 }
 
-// placeOf returns the index of the first waiter that is newer than the request of c. A request that
+// placeOf returns the index of the first waiter that is newer than the request of h. A request that
 // has never waited is the newest. The caller holds mu.
-func (b *memoryBudget) placeOf(c *caller) int {
-	if c.firstWait == 0 {
+func (b *memoryBudget) placeOf(h *holder) int {
+	if h.firstWait == 0 {
 		return len(b.waiters)
 	}
 	return sort.Search(len(b.waiters), func(i int) bool {
-		return b.waiters[i].share.caller.firstWait > c.firstWait
+		return b.waiters[i].share.holder.firstWait > h.firstWait
 	})
 }
 
@@ -239,9 +241,9 @@ func (b *memoryBudget) admit(s *share, size int64, evictable []*share) bool {
 		if b.fits(s, size) {
 			break
 		}
-		holdsLess := b.byTenant[victim.caller.tenantID] < b.byTenant[s.caller.tenantID]
-		if victim.bytes > 0 && (s.caller.operator || !holdsLess) {
-			_ = victim.conn.Close() // the connection is unusable even if this fails
+		holdsLess := b.byTenant[victim.holder.tenantID] < b.byTenant[s.holder.tenantID]
+		if victim.bytes > 0 && (s.holder.operator || !holdsLess) {
+			_ = victim.holder.conn.Close() // the connection is unusable even if this fails
 			b.resize(victim, 0)
 		}
 	}
@@ -255,8 +257,8 @@ func (b *memoryBudget) admit(s *share, size int64, evictable []*share) bool {
 // fits reports whether a share may grow to size. The caller holds mu.
 func (b *memoryBudget) fits(s *share, size int64) bool {
 	claimed := size
-	if !s.caller.operator {
-		claimed += b.byTenant[s.caller.tenantID] - s.bytes
+	if !s.holder.operator {
+		claimed += b.byTenant[s.holder.tenantID] - s.bytes
 	}
 	others := b.used - s.bytes
 	return others == 0 || claimed <= b.capacity-others-size
@@ -264,7 +266,7 @@ func (b *memoryBudget) fits(s *share, size int64) bool {
 
 // resize sets the size of a share. The caller holds mu.
 func (b *memoryBudget) resize(s *share, size int64) {
-	tenant := s.caller.tenantID
+	tenant := s.holder.tenantID
 	b.byTenant[tenant] += size - s.bytes
 	if b.byTenant[tenant] == 0 {
 		delete(b.byTenant, tenant)
@@ -272,16 +274,16 @@ func (b *memoryBudget) resize(s *share, size int64) {
 	b.used += size - s.bytes
 	s.bytes = size
 	if size == 0 {
-		delete(b.shares, s.caller)
+		delete(b.shares, s.holder)
 	} else {
-		b.shares[s.caller] = s
+		b.shares[s.holder] = s
 	}
 }
 
 // lagging returns the shares that may be evicted, the largest first. The caller holds mu.
 func (b *memoryBudget) lagging() (shares []*share) {
 	for _, s := range b.shares {
-		if s.conn.Lag() > maxLag {
+		if s.holder.conn != nil && s.holder.conn.Lag() > maxLag {
 			shares = append(shares, s)
 		}
 	}
@@ -291,40 +293,103 @@ func (b *memoryBudget) lagging() (shares []*share) {
 
 // exhausted returns the error for a request that does not fit.
 func (b *memoryBudget) exhausted(purpose string) error {
-	return newError(codeOverloaded,
+	return NewError(CodeOverloaded,
 		fmt.Sprintf("the %d MiB for %s are in use (QUEEN_BODY_MEMORY_MB): try again", b.capacity>>20, purpose))
 }
 
 // responseShare returns how much of the budget a response with size bytes of memory takes. The
 // share is at most a quarter of the budget, because a steady load of smaller responses would
 // otherwise starve a large response.
-func (s *server) responseShare(size int) int64 {
+func (s *Service) responseShare(size int) int64 {
 	if size <= smallResponse {
 		return 0
 	}
 	return min(int64(size), s.responses.capacity/4)
 }
 
-// reserveResponse makes sure that size bytes are reserved for the response to a request. A handler
-// calls reserveResponse before loading data that stays in memory while the response is written. The
-// buffer of a stream needs no reservation.
-func (s *server) reserveResponse(ctx context.Context, size int) error {
-	if share := s.responseShare(size); share > 0 && !s.responses.acquire(ctx, share) {
+// ReserveResponse makes sure that size bytes are reserved for the response. Call it before loading
+// data that stays in memory while the response is written, because a call that waits has no share
+// of that budget. It fails with overloaded after 3 s. Up to 64 KiB are always granted.
+func (c *Call) ReserveResponse(size int) error { return c.reserveResponse(c.ctx, size) }
+
+func (c *Call) reserveResponse(ctx context.Context, size int) error {
+	s := c.service
+	if share := s.responseShare(size); share > 0 && !s.responses.acquire(ctx, &c.holder, share) {
 		return s.responses.exhausted("responses")
 	}
 	return nil
 }
 
-// loadReserved is like reserveResponse, for data whose size is only known after loading. Data that
-// does not fit is dropped, and loaded again after the wait.
-func loadReserved[T any](s *server, r *http.Request, load func() (data T, size int, err error)) (none T, _ error) {
-	data, size, err := load()
-	if err != nil || s.responses.grow(r.Context(), s.responseShare(size)) {
-		return data, err
+// ReserveRead is like ReserveResponse, for the memory that reading these appends takes. ctx limits
+// the wait.
+func (c *Call) ReserveRead(ctx context.Context, appends []record.Header) error {
+	return c.reserveResponse(ctx, appendsMemory(appends, 0))
+}
+
+// appendMemory is the approximate memory in bytes of the header of an append that is about to be
+// read.
+const appendMemory = 128
+
+// appendsMemory returns the memory in bytes that reading some appends takes. If the appends have
+// fewer than total bytes, the estimate is for total bytes. It includes room to decrypt the largest
+// encrypted append.
+func appendsMemory(appends []record.Header, total int) int {
+	var sum, largest, encrypted int
+	for _, h := range appends {
+		sum += int(h.Ref.Len)
+		largest = max(largest, int(h.Ref.Len))
+		if h.Flags&record.FlagEncrypted != 0 {
+			encrypted = max(encrypted, int(h.Ref.Len))
+		}
 	}
-	if err := s.reserveResponse(r.Context(), size); err != nil {
-		return none, err
+	return segment.ReadBufferSize(max(sum, total), largest) + encrypted + len(appends)*appendMemory
+}
+
+// TryReserveResponse is like ReserveResponse, but does not wait. It reports whether the memory is
+// reserved.
+func (c *Call) TryReserveResponse(size int) bool {
+	return c.service.responses.grow(&c.holder, c.service.responseShare(size))
+}
+
+// ShrinkResponse lowers the memory that is reserved for the response to size bytes, if it is more.
+func (c *Call) ShrinkResponse(size int) {
+	c.service.responses.shrink(&c.holder, c.service.responseShare(size))
+}
+
+// HoldResponse sets the memory in bytes that the call holds while it writes a finished response. It
+// fails at once if that memory is not free.
+func (c *Call) HoldResponse(size int) error {
+	c.ShrinkResponse(size)
+	if !c.TryReserveResponse(size) {
+		return c.service.responses.exhausted("responses")
 	}
-	data, _, err = load()
-	return data, err
+	return nil
+}
+
+// TryReserveWriteBuffer reserves size bytes for the buffer of a streamed response, if that much is
+// free. A stream that gets nothing must make do with a small buffer.
+func (c *Call) TryReserveWriteBuffer(size int) bool {
+	return c.service.writeBuffers.tryGrow(&c.holder, int64(size))
+}
+
+// GroupMemory is the memory of one Kafka group's members, which outlive their requests.
+type GroupMemory struct {
+	budget *memoryBudget
+	owner  *holder
+}
+
+// NewGroupMemory returns an empty share for a group of the caller's tenant. A share can last for
+// days, so even an operator's groups may take only a tenant's part of the budget.
+func (c *Call) NewGroupMemory() GroupMemory {
+	return GroupMemory{budget: c.service.kafkaGroups, owner: &holder{tenantID: c.tenantID}}
+}
+
+// Resize sets the share to size bytes. It fails at once if the share must grow and does not fit.
+func (m GroupMemory) Resize(size int) error {
+	m.budget.shrink(m.owner, int64(size))
+	if !m.budget.tryGrow(m.owner, int64(size)) {
+		return NewError(CodeOverloaded, "the members of this tenant's Kafka groups have used up their memory: "+
+			"stop some consumers, or raise QUEEN_BODY_MEMORY_MB")
+	}
+	return nil
 }

@@ -10,12 +10,12 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"queen/broker/encryption"
+	"queen/stages/record"
 )
 
 // stalledClient is a connection whose client sends nothing more and reads nothing. It also serves
@@ -91,9 +91,9 @@ func (f *fixture) stall(t *testing.T, method, target, body string, missing int) 
 // expectEmptyBudgets checks that no memory is still reserved once the clients of the test are gone.
 func (f *fixture) expectEmptyBudgets(t *testing.T) {
 	t.Cleanup(func() {
-		s := f.handler
-		for _, b := range []*memoryBudget{s.bodies, s.responses, s.writeBuffers} {
-			if used := b.usedBytes(); used != 0 {
+		stats := f.handler.opts.Service.Stats()
+		for _, used := range []int64{stats.BodyBytes, stats.ResponseBytes, stats.WriteBufferBytes} {
+			if used != 0 {
 				t.Errorf("%d bytes are still reserved", used)
 			}
 		}
@@ -125,7 +125,7 @@ func TestUnreadResponsesAreBoundedAndEvicted(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFixture(t, func(o *Options) {
+				f := newFixture(t, func(o *options) {
 					o.BodyMemory = budget
 					o.Key = key
 					o.Status = func(string) any { return large + large }
@@ -161,7 +161,7 @@ func TestUnreadResponsesAreBoundedAndEvicted(t *testing.T) {
 
 func TestUnreadPushResponsesUseSmallBuffers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, func(o *Options) { o.BodyMemory = 2 << 20 })
+		f := newFixture(t, func(o *options) { o.BodyMemory = 2 << 20 })
 		f.expectEmptyBudgets(t)
 		const item = `{"queue":"q","payload":1}`
 		body := `{"items":[` + strings.Repeat(item+",", 599) + item + `]}`
@@ -179,9 +179,18 @@ func TestUnreadPushResponsesUseSmallBuffers(t *testing.T) {
 
 func TestRequestThatGetsNoResponseMemoryStoresNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, func(o *Options) { o.BodyMemory = 1 << 20 })
-		other := context.WithValue(t.Context(), callerKey{}, &caller{})
-		f.handler.responses.tryGrow(other, 1<<20)
+		f := newFixture(t, func(o *options) { o.BodyMemory = 1 << 20 })
+		operator := Client{Principal: Principal{Tenant: record.DefaultTenant}, Operator: true}
+		for size := 1 << 20; size > smallResponse; size /= 2 { // other requests take all they can
+			for reserved := true; reserved; {
+				other, err := f.handler.opts.Service.Begin(t.Context(), operator, Request{})
+				if err != nil {
+					t.Fatal(err)
+				}
+				t.Cleanup(other.End)
+				reserved = other.TryReserveResponse(size)
+			}
+		}
 		f.expect(t, 429, "POST", "/api/v1/kv",
 			`[{"op":"put","ns":"n","key":"k","value":1,"forever":true},{"op":"getPrefix","ns":"n","prefix":"k"}]`)
 		f.checkNoProposals(t, "no memory for the response")
@@ -202,7 +211,7 @@ func TestSlowSendersDoNotDenyPromptRequests(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFixture(t, func(o *Options) { o.BodyMemory = 8 << 20 })
+				f := newFixture(t, func(o *options) { o.BodyMemory = 8 << 20 })
 				f.expectEmptyBudgets(t)
 				for size := 1 << 20; size > smallBody; size /= 2 {
 					for range 8 {
@@ -213,65 +222,6 @@ func TestSlowSendersDoNotDenyPromptRequests(t *testing.T) {
 				if w := f.pushEncoded("", bytes.NewReader(pushOfSize(c.promptSize))); w.Code != 201 {
 					t.Errorf("%d %s", w.Code, w.Body)
 				}
-			})
-		})
-	}
-}
-
-func TestTenantDoesNotEvictOneThatHoldsLess(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		budget := newMemoryBudget(100, new(atomic.Uint64))
-		request := func(tenant byte, conn Conn) context.Context {
-			ctx := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{tenant}})
-			return WithConn(ctx, conn)
-		}
-		budget.grow(request(1, &stalledClient{closed: make(chan struct{}), waitingSince: time.Now()}), 20)
-		budget.grow(request(2, untrackedConn{}), 40)
-		time.Sleep(2 * maxLag)
-		if budget.grow(request(2, untrackedConn{}), 10) || !budget.grow(request(3, untrackedConn{}), 30) {
-			t.Errorf("%d bytes are in use", budget.usedBytes())
-		}
-	})
-}
-
-// A request with a large body and a large response waits for two budgets in turn. Here the older
-// request reaches the second budget after the newer request. It must still count as older, so the
-// newer request gets the memory.
-func TestOlderRequestDoesNotOvertakeInTheNextBudget(t *testing.T) {
-	for name, olderArrives := range map[string]time.Duration{
-		"before the holder lags":            maxLag / 2,
-		"between the lag and the next poll": maxLag + evictionInterval/2,
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				request := func(conn Conn) context.Context {
-					ctx := context.WithValue(t.Context(), callerKey{}, &caller{})
-					return WithConn(ctx, conn)
-				}
-				bodies := newMemoryBudget(100, new(atomic.Uint64))
-				responses := newMemoryBudget(100, bodies.waits)
-				holder := request(&stalledClient{closed: make(chan struct{}), waitingSince: time.Now()})
-				otherHolder := request(untrackedConn{})
-				bodies.grow(otherHolder, 50)
-				responses.grow(holder, 50)
-
-				var requests sync.WaitGroup
-				requests.Go(func() {
-					older := request(untrackedConn{})
-					if bodies.acquire(older, 50) && responses.acquire(older, 50) {
-						t.Error("the older request got the memory")
-					}
-				})
-				time.Sleep(evictionInterval)
-				requests.Go(func() {
-					if !responses.acquire(request(untrackedConn{}), 50) {
-						t.Error("the newer request got no memory")
-					}
-				})
-				time.Sleep(olderArrives - evictionInterval)
-				bodies.release(otherHolder)
-				requests.Wait()
-				time.Sleep(evictionInterval)
 			})
 		})
 	}

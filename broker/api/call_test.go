@@ -14,12 +14,12 @@ import (
 // client leave. The wait must end by itself.
 func TestCallWaitsForAQuotaOnlyAsLongAsItsClientWould(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, func(o *Options) { o.Quotas = quota.NewLimiter(o.Broker.State(), time.Now) })
+		s := newService(t, func(o *ServiceOptions) { o.Quotas = quota.NewLimiter(o.Broker.State(), time.Now) })
 		client := Client{Principal: Principal{Tenant: record.DefaultTenant, Quotas: quota.Limits{BytesPerSecond: 1000}}}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		for i, c := range []struct {
-			size    int
+			size    int64
 			wait    time.Duration
 			refused bool
 		}{
@@ -28,9 +28,9 @@ func TestCallWaitsForAQuotaOnlyAsLongAsItsClientWould(t *testing.T) {
 			{size: 1, wait: time.Second, refused: true},
 		} {
 			start := time.Now()
-			call, err := f.handler.Begin(ctx, client, c.size, true)
+			call, err := s.Begin(ctx, client, Request{Size: c.size, Stores: true, Throttle: true})
 			waited := time.Since(start).Round(time.Second)
-			if waited != c.wait || (err != nil && AsError(err).Code == codeRateLimited) != c.refused {
+			if waited != c.wait || (err != nil && AsError(err).Code == CodeRateLimited) != c.refused {
 				t.Fatalf("request %d: %v after %v", i, err, waited)
 			}
 			if err == nil {

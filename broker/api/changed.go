@@ -44,7 +44,7 @@ type changedPage struct {
 // creation order, from this node's applied state. With `since`, only partitions written since that
 // time are listed. safeTime is read before the first page, so the pages reflect every write with a
 // timestamp up to safeTime.
-func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleChanged(w http.ResponseWriter, r *request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 	if err != nil {
 		return err
 	}
-	tenant := callerOf(r.Context()).tenantID
+	tenant := r.call.Tenant()
 	st := s.opts.Broker.State()
 	var safe record.Micros
 	err = st.Read(func(rd *state.Reader) error {
@@ -71,7 +71,7 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		p, err := loadReserved(s, r, func() (p changedPage, size int, err error) {
+		p, err := loadReserved(r, func() (p changedPage, size int, err error) {
 			p, err = readChangedPage(r.Context(), st, tenant, &entries[i])
 			return p, len(entries)*entryMemory + cap(p.parts)*partitionMemory, err
 		})
@@ -98,7 +98,7 @@ func checkChangedScan(rd *state.Reader, tenant [16]byte, entries []changedEntry)
 		}
 	}
 	if partitions > maxChangedScan && len(entries) > 1 {
-		return newError(codeTooLarge, fmt.Sprintf(
+		return NewError(CodeTooLarge, fmt.Sprintf(
 			"the entries with since cover %d partitions, and the limit is %d: split the request",
 			partitions, maxChangedScan))
 	}
@@ -215,14 +215,14 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 			t, ok := parseTime(v)
 			e.since = record.MicrosOf(t)
 			if !ok {
-				return newError(codeBadBody,
+				return NewError(CodeBadBody,
 					fmt.Sprintf("bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i))
 			}
 		}
 		return nil
 	})
 	if err == nil && e.queue == "" {
-		err = newError(codeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+		err = NewError(CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 	}
 	return e, err
 }

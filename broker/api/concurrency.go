@@ -23,7 +23,7 @@ type FetchConcurrencyResponse struct {
 }
 
 // handleSetFetchConcurrency serves PUT /api/v1/system/s3/fetch-concurrency.
-func (s *server) handleSetFetchConcurrency(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleSetFetchConcurrency(w http.ResponseWriter, r *request, _ []string) error {
 	var req FetchConcurrencyRequest
 	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
 		return err
@@ -36,7 +36,7 @@ func (s *server) handleSetFetchConcurrency(w http.ResponseWriter, r *http.Reques
 }
 
 // handleClearFetchConcurrency serves DELETE /api/v1/system/s3/fetch-concurrency.
-func (s *server) handleClearFetchConcurrency(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleClearFetchConcurrency(w http.ResponseWriter, r *request, _ []string) error {
 	if err := s.overrideFetchConcurrency(r, nil); err != nil {
 		return err
 	}
@@ -44,9 +44,9 @@ func (s *server) handleClearFetchConcurrency(w http.ResponseWriter, r *http.Requ
 	return writeJSON(w, http.StatusOK, FetchConcurrencyResponse{})
 }
 
-func (s *server) overrideFetchConcurrency(r *http.Request, value *int) error {
+func (s *server) overrideFetchConcurrency(r *request, value *int) error {
 	if s.opts.OverrideFetchConcurrency == nil {
-		return newError(codeBadRequest, "this node cannot override the fetch concurrency")
+		return NewError(CodeBadRequest, "this node cannot override the fetch concurrency")
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()

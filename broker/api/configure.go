@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"slices"
@@ -34,7 +33,7 @@ type parsedConfigure struct {
 
 // handleConfigure serves POST /api/v1/configure. It creates a queue or changes its options, and
 // returns all options of the queue.
-func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -43,18 +42,18 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	if err != nil {
 		return err
 	}
-	req.Tenant = callerOf(r.Context()).tenantID
+	req.Tenant = r.call.Tenant()
 	if req.strict {
 		if err := s.checkStrictly(r, req); err != nil {
 			return err
 		}
 	}
-	meta, err := s.proposeConfigure(r.Context(), &req.Configure)
+	meta, err := r.call.Configure(&req.Configure)
 	if err != nil {
 		s.logIfOutcomeUnknown(r, err, req.Queue, "queue may have been configured")
 		return err
 	}
-	s.logChange(r).Str("queue", meta.Name).Dict("options", nonDefaultOptions(meta)).Msg("queue configured")
+	s.logChange(r).Str("queue", meta.Name).Dict("options", NonDefaultOptions(meta)).Msg("queue configured")
 	warnings := s.optionWarnings(meta)
 	for _, name := range req.unknown {
 		warnings = append(warnings, Text(fmt.Sprintf("%q is not an option, and is ignored", name)))
@@ -101,7 +100,7 @@ func (s *server) defaultRetentionWarning(req *parsedConfigure) Text {
 // checkStrictly returns an error if an option in the request is unknown or would not do what it
 // says, or if the request would break another option of the queue. The exception is a request that
 // switches retention off, which always works although it leaves retentionSeconds without effect.
-func (s *server) checkStrictly(r *http.Request, req *parsedConfigure) error {
+func (s *server) checkStrictly(r *request, req *parsedConfigure) error {
 	if len(req.unknown) > 0 {
 		return badRequestf("%q is not an option", req.unknown[0])
 	}
@@ -149,7 +148,7 @@ func (s *server) optionProblems(meta *state.QueueConfig) []state.OptionProblem {
 		sinks, err = rd.Registrations(meta.Tenant)
 		return err
 	})
-	return meta.OptionProblems(s.opts.Key.Fingerprint(), sinks)
+	return meta.OptionProblems(s.shared.Key.Fingerprint(), sinks)
 }
 
 // optionWarnings returns the texts of optionProblems.
@@ -158,56 +157,6 @@ func (s *server) optionWarnings(meta *state.QueueConfig) (warnings []Text) {
 		warnings = append(warnings, Text(p.Text))
 	}
 	return warnings
-}
-
-// proposeConfigure proposes cmd, unless the command would create a queue beyond the limit.
-func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (meta *state.QueueConfig, err error) {
-	missing := func(rd *state.Reader) state.Counts {
-		if _, ok := rd.Queue(cmd.Tenant, cmd.Queue); ok {
-			return state.Counts{}
-		}
-		return state.Counts{Queues: rd.NewNames(cmd.Tenant, cmd.Queue)}
-	}
-	if err := s.checkGrowth(ctx, cmd); err != nil {
-		return nil, err
-	}
-	if err := s.checkTopicOptions(ctx, cmd); err != nil {
-		return nil, err
-	}
-	err = s.creations.admit(ctx, missing, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, configureTimeout)
-		defer cancel()
-		result, err := propose[any](ctx, s, command.KindConfigure, cmd.Append(nil))
-		if err != nil {
-			return err
-		}
-		switch result := result.(type) {
-		case *state.QueueConfig:
-			meta = result
-			return nil
-		case *state.ColumnConflict:
-			return badRequestf("%s. Nothing was changed", result.Message())
-		}
-		return fmt.Errorf("configure: unexpected result type %T", result)
-	})
-	return meta, err
-}
-
-// checkGrowth calls checkStorage if cmd creates a queue or adds columns. The other options of an
-// existing queue can always be changed, because a shorter retention frees space.
-func (s *server) checkGrowth(ctx context.Context, cmd *command.Configure) error {
-	grows := false
-	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		meta, exists := rd.Queue(cmd.Tenant, cmd.Queue)
-		grows = !exists || slices.ContainsFunc(cmd.Options, func(o command.Option) bool {
-			return o.Number == command.OptColumns && len(o.Str) > len(meta.Option(o.Number).Str)
-		})
-		return nil
-	})
-	if !grows || err != nil {
-		return err
-	}
-	return s.checkStorage(ctx)
 }
 
 // queueUUID returns the id of a queue as users see it.
@@ -242,11 +191,11 @@ func parseConfigure(body []byte) (*parsedConfigure, error) {
 	case "replace":
 		cmd.Mode = command.Replace
 	default:
-		return nil, newError(codeBadRequest, `mode must be "merge" or "replace"`)
+		return nil, NewError(CodeBadRequest, `mode must be "merge" or "replace"`)
 	}
 	if strict := top["strict"]; !strict.Absent() {
 		if strict.Kind() != jsontext.Bool {
-			return nil, newError(codeBadRequest, "strict must be true or false")
+			return nil, NewError(CodeBadRequest, "strict must be true or false")
 		}
 		cmd.strict = strict.Text[0] == 't'
 	}
@@ -308,7 +257,7 @@ func optionMembers(top map[string]jsontext.Value) (members map[string]jsontext.V
 	case v.Absent():
 		return top, nil, nil
 	case v.Kind() != jsontext.Object:
-		return nil, nil, newError(codeBadRequest, "options must be an object")
+		return nil, nil, NewError(CodeBadRequest, "options must be an object")
 	}
 	return configureMembers(v)
 }
@@ -331,7 +280,7 @@ func parseOptions(members map[string]jsontext.Value) ([]command.Option, error) {
 			}
 		}
 		if err := spec.Check(o); err != nil {
-			return nil, newError(codeBadRequest, err.Error())
+			return nil, NewError(CodeBadRequest, err.Error())
 		}
 		out = append(out, o)
 	}
@@ -342,7 +291,7 @@ func parseOptions(members map[string]jsontext.Value) ([]command.Option, error) {
 func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) (err error) {
 	if spec.Number == command.OptColumns {
 		if *o, err = state.ColumnsOption(v.Text); err != nil {
-			return newError(codeBadRequest, err.Error())
+			return NewError(CodeBadRequest, err.Error())
 		}
 		return nil
 	}
@@ -350,19 +299,19 @@ func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) (er
 	switch spec.Type {
 	case command.TypeBool:
 		if v.Kind() != jsontext.Bool {
-			return newError(codeBadRequest, spec.Name+" must be true or false")
+			return NewError(CodeBadRequest, spec.Name+" must be true or false")
 		}
 		o.Bool = v.Text[0] == 't'
 	case command.TypeString:
 		b, err := parseString(v, spec.Name)
 		if err != nil {
-			return newError(codeBadRequest, spec.Name+" must be a string")
+			return NewError(CodeBadRequest, spec.Name+" must be a string")
 		}
 		o.Str = string(b)
 	default:
 		n, err := strconv.ParseInt(string(v.Text), 10, 64)
 		if err != nil {
-			return newError(codeBadRequest, spec.Name+" must be an integer")
+			return NewError(CodeBadRequest, spec.Name+" must be an integer")
 		}
 		o.Int = n
 	}
@@ -395,11 +344,11 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 		}
 		b, err := parseString(v, l.name)
 		if err != nil {
-			return newError(codeBadRequest, l.name+" must be a string")
+			return NewError(CodeBadRequest, l.name+" must be a string")
 		}
-		if len(b) > maxNameBytes {
-			return newError(codeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d",
-				l.name, len(b), maxNameBytes))
+		if len(b) > command.MaxNameBytes {
+			return NewError(CodeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d",
+				l.name, len(b), command.MaxNameBytes))
 		}
 		label := string(b)
 		*l.to = &label

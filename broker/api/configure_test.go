@@ -15,7 +15,7 @@ import (
 // option. A warning then appears in the response, in the log and in the queue's details.
 func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 	var lines bytes.Buffer
-	f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&lines).Level(zerolog.WarnLevel) })
+	f := newFixture(t, func(o *options) { o.Log = zerolog.New(&lines).Level(zerolog.WarnLevel) })
 	const day = `"retentionEnabled":true,"retentionSeconds":86400,`
 	for i, c := range []struct{ options, want string }{
 		{options: `"leaseTime":null,"retentionEnabled":false,"retentionSinkHold":"","priority":0,"ttl":3600`},
@@ -117,7 +117,7 @@ func TestColumnsOnlyGrow(t *testing.T) {
 func TestQueueChangesAreLogged(t *testing.T) {
 	var lines bytes.Buffer
 	var broker *fakeBroker
-	f := newFixture(t, func(o *Options) {
+	f := newFixture(t, func(o *options) {
 		o.Log = zerolog.New(&lines).Level(zerolog.InfoLevel)
 		broker = o.Broker.(*fakeBroker)
 	})

@@ -8,15 +8,11 @@ import (
 // Conn is the connection of a request. The handler uses Conn to take resources back from clients
 // that misuse them.
 type Conn interface {
-	// Lag returns how far the client has fallen behind in sending the current request or in reading
-	// its response. The baseline is a client that never stalls. The lag is 0 unless the server is
-	// waiting for the client.
-	Lag() time.Duration
+	ClientConn
 	// Drain tells the connection that the handler will discard the rest of the request body.
 	// Reading the body fails after timeout, and the connection may be closed earlier if another
 	// client needs its slot.
 	Drain(timeout time.Duration)
-	Close() error
 }
 
 type connKey struct{}

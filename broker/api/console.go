@@ -55,26 +55,26 @@ const (
 )
 
 // BadRequestError returns the error for a 400.
-func BadRequestError(text string) error { return newError(codeBadRequest, text) }
+func BadRequestError(text string) error { return NewError(CodeBadRequest, text) }
 
 // NotFoundError returns the error for a 404.
-func NotFoundError(text string) error { return newError(codeNotFound, text) }
+func NotFoundError(text string) error { return NewError(CodeNotFound, text) }
 
 // ForbiddenError returns the error for a 403.
-func ForbiddenError(text string) error { return newError(codeForbidden, text) }
+func ForbiddenError(text string) error { return NewError(CodeForbidden, text) }
 
 // BucketError returns the error for a 502, which means that a bucket could not be read.
-func BucketError(err error) error { return newError(codeBucket, err.Error()) }
+func BucketError(err error) error { return NewError(CodeBucket, err.Error()) }
 
 // OverloadedError returns the error for a 429.
-func OverloadedError(text string) error { return newError(codeOverloaded, text) }
+func OverloadedError(text string) error { return NewError(CodeOverloaded, text) }
 
-func parseConsoleRequest(r *http.Request) (ConsoleRequest, error) {
-	c, q := callerOf(r.Context()), parseQuery(r)
+func parseConsoleRequest(r *request) (ConsoleRequest, error) {
+	q := parseQuery(r.Request)
 	req := ConsoleRequest{
-		Operator: c.operator,
-		Admin:    c.Allows(AccessAdmin),
-		Tenant:   c.tenantID,
+		Operator: r.client.Operator,
+		Admin:    r.client.Allows(AccessAdmin),
+		Tenant:   r.call.Tenant(),
 		Queue:    q.text("queue"),
 		Group:    q.text("group"),
 		Kafka:    q.flag("kafka", false),
@@ -92,7 +92,7 @@ func parseConsoleRequest(r *http.Request) (ConsoleRequest, error) {
 			q.fail("tenant", "a UUID")
 		}
 	}
-	req.OwnTenant = req.Tenant == c.tenantID
+	req.OwnTenant = req.Tenant == r.call.Tenant()
 	if q.err == nil && !req.OwnTenant && !req.Operator {
 		return req, ForbiddenError("only an operator can see another tenant")
 	}
@@ -102,13 +102,13 @@ func parseConsoleRequest(r *http.Request) (ConsoleRequest, error) {
 // consoleView returns the handler of a view.
 func consoleView(
 	view func(Console, context.Context, ConsoleRequest) (any, error),
-) func(*server, http.ResponseWriter, *http.Request, []string) error {
-	return func(s *server, w http.ResponseWriter, r *http.Request, _ []string) error {
+) func(*server, http.ResponseWriter, *request, []string) error {
+	return func(s *server, w http.ResponseWriter, r *request, _ []string) error {
 		req, err := parseConsoleRequest(r)
 		if err != nil {
 			return err
 		}
-		body, err := loadReserved(s, r, func() (body []byte, size int, err error) {
+		body, err := loadReserved(r, func() (body []byte, size int, err error) {
 			resp, err := view(s.opts.Console, r.Context(), req)
 			if err == nil {
 				body, err = appendJSON(nil, resp)
@@ -126,12 +126,12 @@ func consoleView(
 }
 
 // handleConsoleFile serves GET / and GET /console/:file.
-func (s *server) handleConsoleFile(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleConsoleFile(w http.ResponseWriter, r *request, params []string) error {
 	name := "index.html"
 	if len(params) > 0 {
 		name = params[0]
 	}
-	if !s.opts.Console.ServeFile(w, r, name) {
+	if !s.opts.Console.ServeFile(w, r.Request, name) {
 		return NotFoundError("the console has no such file")
 	}
 	return nil

@@ -611,7 +611,9 @@ func TestTenantCannotTouchAnotherTenantsMessages(t *testing.T) {
 	leased := f.pop(t, "", "leased")[0]
 	f.contains(t, 200, "POST timers", operations(scheduleOp("timer", 9000, "1")))
 	id := decodeAs[struct{ Messages []struct{ ID string } }](t, f.contains(t, 200, "GET dlq", "")).Messages[0].ID
-	stranger := &Principal{Tenant: "11111111-1111-4111-8111-111111111111", Levels: []Access{AccessAdmin}}
+	stranger := &Principal{
+		Tenant: "11111111-1111-4111-8111-111111111111", Levels: []Access{AccessAdmin},
+	}
 	for request, want := range map[string]string{
 		"POST ack " + toJSON(leased):               "no partition 1",
 		"POST lease/" + leased.LeaseID + "/extend": `"renewed":0`,
@@ -642,7 +644,9 @@ func TestBlockedTenantCanConsumeButNotStore(t *testing.T) {
 	f.pushIDs(t, "a", "1")
 	ack := f.pop(t, "", "1")[0]
 	ack.Type = "ack"
-	blocked := &Principal{Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}, PushBlocked: true}
+	blocked := &Principal{
+		Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}, PushBlocked: true,
+	}
 	for body, want := range map[string]int{
 		operations(`{"type":"push","queue":"q","payload":1}`): 403,
 		`{"timers":[` + scheduleOp("t", 0, "1") + `]}`:        403,
@@ -781,7 +785,7 @@ func (b *unreliableBroker) Propose(ctx context.Context, kind command.Kind, body 
 func TestLostPopDoesNotBlockItsPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &unreliableBroker{}
-		f := newFixture(t, func(o *Options) { b.Broker, o.Broker = o.Broker, b })
+		f := newFixture(t, func(o *options) { b.Broker, o.Broker = o.Broker, b })
 		f.pushIDs(t, "a", "1")
 		unknown := func() error { return raftnode.ErrOutcomeUnknown }
 

@@ -24,7 +24,7 @@ const maxPushQueues = 1024
 // A tenant may use half of what the other tenants leave, so a single tenant cannot use up a limit:
 // 50 of 100 queues, or 30 if the others have 40.
 type creationLimiter struct {
-	broker Broker
+	broker ServiceBroker
 	limit  state.Counts
 
 	mu       sync.Mutex
@@ -82,7 +82,7 @@ func (c creation) finish(request creation) creation {
 	return c
 }
 
-func newCreationLimiter(opts Options) *creationLimiter {
+func newCreationLimiter(opts ServiceOptions) *creationLimiter {
 	return &creationLimiter{
 		broker: opts.Broker,
 		limit: state.Counts{
@@ -101,9 +101,9 @@ func newCreationLimiter(opts Options) *creationLimiter {
 // Commands in flight may use up the room, or may create the same names. If the decision depends on
 // these commands, admit waits for them. A request that creates nothing neither waits nor fails.
 func (l *creationLimiter) admit(
-	ctx context.Context, missing func(*state.Reader) state.Counts, propose func(context.Context) error,
+	ctx context.Context, c *holder, missing func(*state.Reader) state.Counts, propose func(context.Context) error,
 ) error {
-	return l.admitCreation(ctx, func(rd *state.Reader) creation {
+	return l.admitCreation(ctx, c, func(rd *state.Reader) creation {
 		counts := missing(rd)
 		return creation{Counts: counts, partitions: counts.Partitions}
 	}, propose)
@@ -111,7 +111,7 @@ func (l *creationLimiter) admit(
 
 // admitCreation is like admit, for a request that may create a consumer group.
 func (l *creationLimiter) admitCreation(
-	ctx context.Context, missing func(*state.Reader) creation, propose func(context.Context) error,
+	ctx context.Context, c *holder, missing func(*state.Reader) creation, propose func(context.Context) error,
 ) error {
 	var need creation
 	err := l.broker.State().Read(func(rd *state.Reader) error {
@@ -124,10 +124,10 @@ func (l *creationLimiter) admitCreation(
 	if need == (creation{}) {
 		return propose(ctx)
 	}
-	if need, err = l.reserve(ctx, missing); err != nil {
+	if need, err = l.reserve(ctx, c, missing); err != nil {
 		return err
 	}
-	defer l.release(callerOf(ctx), need)
+	defer l.release(c, need)
 	// The command is applied even if its client disconnects, so the reservation must not end with
 	// the request.
 	return propose(context.WithoutCancel(ctx))
@@ -154,7 +154,7 @@ func (u usage) queuesNoun() string {
 
 // count returns what a request would create and what exists, from one view of the state.
 func (l *creationLimiter) count(
-	c *caller, missing func(*state.Reader) creation,
+	c *holder, missing func(*state.Reader) creation,
 ) (need creation, have usage, err error) {
 	err = l.broker.State().Read(func(rd *state.Reader) error {
 		need = missing(rd)
@@ -180,11 +180,13 @@ func (l *creationLimiter) count(
 }
 
 // reserve adds what a request would create to pending, and returns that amount.
-func (l *creationLimiter) reserve(ctx context.Context, missing func(*state.Reader) creation) (creation, error) {
+func (l *creationLimiter) reserve(
+	ctx context.Context, c *holder, missing func(*state.Reader) creation,
+) (creation, error) {
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
 	for {
-		need, retry, err := l.tryReserve(callerOf(ctx), missing)
+		need, retry, err := l.tryReserve(c, missing)
 		if retry == nil {
 			return need, err
 		}
@@ -199,7 +201,7 @@ func (l *creationLimiter) reserve(ctx context.Context, missing func(*state.Reade
 // tryReserve is one attempt of reserve. If retry is not nil, the caller waits on that channel and
 // tries again.
 func (l *creationLimiter) tryReserve(
-	c *caller, missing func(*state.Reader) creation,
+	c *holder, missing func(*state.Reader) creation,
 ) (need creation, retry <-chan struct{}, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -227,7 +229,7 @@ func (l *creationLimiter) tryReserve(
 	return need, nil, nil
 }
 
-func (l *creationLimiter) release(c *caller, reserved creation) {
+func (l *creationLimiter) release(c *holder, reserved creation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.pending[c.tenantID] = l.pending[c.tenantID].finish(reserved)
@@ -257,7 +259,7 @@ func checkLimit(noun, advice string, have, need, limit int) error {
 	if need == 0 || have+need <= limit {
 		return nil
 	}
-	return newError(codeLimit, fmt.Sprintf(
+	return NewError(CodeLimit, fmt.Sprintf(
 		"too many %s: %d exist, the request would create %d, and the limit is %d: %s",
 		noun, have, need, limit, advice))
 }

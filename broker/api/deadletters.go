@@ -2,7 +2,6 @@ package api
 
 import (
 	"cmp"
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -133,7 +132,7 @@ func parseLetterFilter(q *query) letterFilter {
 // first, until fn returns an error. errStopReading ends the scan without an error. The letters'
 // Error field is cleared, because the texts could take 2 MiB for a page.
 func (s *server) scanLetters(
-	ctx context.Context, queue record.QueueID, f letterFilter, fn func([]consume.Letter) error,
+	r *request, queue record.QueueID, f letterFilter, fn func([]consume.Letter) error,
 ) error {
 	from := consume.LetterID{Queue: queue, Sequence: math.MaxUint64}
 	if f.upTo != nil {
@@ -153,7 +152,7 @@ func (s *server) scanLetters(
 	})
 	for more := true; more && err == nil; {
 		var page []consume.Letter
-		err = st.ReadEntries(ctx, callerOf(ctx).tenantID, func(entries kv.Reader) (err error) {
+		err = st.ReadEntries(r.Context(), r.call.Tenant(), func(entries kv.Reader) (err error) {
 			page, err = consume.ListLetters(entries, from, letterPageSize)
 			for i := range page {
 				page[i].Error = ""
@@ -186,12 +185,12 @@ type deadLetter struct {
 }
 
 // loadLetter returns a dead letter of the caller, or nil.
-func (s *server) loadLetter(r *http.Request, id consume.LetterID) (*deadLetter, error) {
-	return loadReserved(s, r, func() (found *deadLetter, size int, err error) {
+func (s *server) loadLetter(r *request, id consume.LetterID) (*deadLetter, error) {
+	return loadReserved(r, func() (found *deadLetter, size int, err error) {
 		var d deadLetter
 		var ok bool
 		st := s.opts.Broker.State()
-		tenant := callerOf(r.Context()).tenantID
+		tenant := r.call.Tenant()
 		err = st.Read(func(rd *state.Reader) (err error) {
 			if d.Letter, ok, err = consume.FindLetter(rd.Entries(), id); ok {
 				d.at, ok = rd.Locate(tenant, d.Partition)
@@ -215,10 +214,10 @@ func (s *server) loadLetter(r *http.Request, id consume.LetterID) (*deadLetter, 
 
 // selectQueues returns the caller's queue with this name, if it exists, or all the caller's queues
 // if name is empty.
-func (s *server) selectQueues(r *http.Request, name string) (queues []*state.QueueConfig, err error) {
-	tenant := callerOf(r.Context()).tenantID
+func (s *server) selectQueues(r *request, name string) (queues []*state.QueueConfig, err error) {
+	tenant := r.call.Tenant()
 	if name == "" {
-		if err := s.reserveResponse(r.Context(), s.queueCount(r.Context())*queueMemory); err != nil {
+		if err := r.call.ReserveResponse(s.queueCount(r) * queueMemory); err != nil {
 			return nil, err
 		}
 	}
@@ -234,8 +233,8 @@ func (s *server) selectQueues(r *http.Request, name string) (queues []*state.Que
 }
 
 // handleListLetters serves GET /api/v1/dlq, newest first.
-func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []string) error {
-	q := parseQuery(r)
+func (s *server) handleListLetters(w http.ResponseWriter, r *request, _ []string) error {
+	q := parseQuery(r.Request)
 	name, filter := q.text("queue"), parseLetterFilter(q)
 	resp := MessageListResponse{Pagination: parsePagination(q, 100)}
 	withPayloads := q.flag("payloads", true)
@@ -244,7 +243,7 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 	}
 	end := resp.Pagination.Offset + resp.Pagination.Limit
 	wanted := end + 1 // one more for resp.Next
-	if err := s.reserveResponse(r.Context(), 4*wanted*letterIDMemory); err != nil {
+	if err := r.call.ReserveResponse(4 * wanted * letterIDMemory); err != nil {
 		return err
 	}
 	queues, err := s.selectQueues(r, name)
@@ -257,7 +256,7 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 		ids = ids[:min(len(ids), wanted)]
 	}
 	for _, queue := range queues {
-		newest, total, err := s.newestLetters(r.Context(), queue.ID, filter, wanted)
+		newest, total, err := s.newestLetters(r, queue.ID, filter, wanted)
 		if err != nil {
 			return err
 		}
@@ -287,7 +286,7 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 // matches. If f.upTo is set, counting stops once limit is reached. Otherwise a client that reads a
 // million dead letters in 1,000 pages would cause 1,000 scans of all remaining dead letters.
 func (s *server) newestLetters(
-	ctx context.Context, queue record.QueueID, f letterFilter, limit int,
+	r *request, queue record.QueueID, f letterFilter, limit int,
 ) (ids []consume.LetterID, total int64, err error) {
 	var all int64
 	if err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
@@ -298,7 +297,7 @@ func (s *server) newestLetters(
 	}); err != nil || all == 0 {
 		return nil, 0, err
 	}
-	err = s.scanLetters(ctx, queue, f, func(page []consume.Letter) error {
+	err = s.scanLetters(r, queue, f, func(page []consume.Letter) error {
 		total += int64(len(page))
 		for _, l := range page[:min(len(page), limit-len(ids))] {
 			ids = append(ids, l.ID)
@@ -316,7 +315,7 @@ func (s *server) newestLetters(
 	return ids, total, err
 }
 
-func (s *server) writeLetter(r *http.Request, list *listStream, id consume.LetterID, withPayload bool) error {
+func (s *server) writeLetter(r *request, list *listStream, id consume.LetterID, withPayload bool) error {
 	d, err := s.loadLetter(r, id)
 	if d == nil || err != nil { // the dead letter may have been removed meanwhile
 		return err
@@ -355,8 +354,8 @@ type DeleteLettersResponse struct {
 
 // handleDeleteLetters serves DELETE /api/v1/dlq. The delete takes several commands, so some dead
 // letters may already be gone after an error.
-func (s *server) handleDeleteLetters(w http.ResponseWriter, r *http.Request, _ []string) error {
-	q := parseQuery(r)
+func (s *server) handleDeleteLetters(w http.ResponseWriter, r *request, _ []string) error {
+	q := parseQuery(r.Request)
 	name, filter := q.text("queue"), parseLetterFilter(q)
 	if q.err != nil || name == "" {
 		return cmp.Or(q.err, badRequestf("queue is required"))
@@ -364,7 +363,7 @@ func (s *server) handleDeleteLetters(w http.ResponseWriter, r *http.Request, _ [
 	queues, err := s.selectQueues(r, name)
 	resp := DeleteLettersResponse{Success: true, Queue: Text(name), ConsumerGroup: optionalText([]byte(filter.group))}
 	if len(queues) > 0 {
-		err = s.scanLetters(r.Context(), queues[0].ID, filter, func(page []consume.Letter) error {
+		err = s.scanLetters(r, queues[0].ID, filter, func(page []consume.Letter) error {
 			return s.deleteLetters(r, page, &resp)
 		})
 	}
@@ -377,11 +376,11 @@ func (s *server) handleDeleteLetters(w http.ResponseWriter, r *http.Request, _ [
 	return writeJSON(w, http.StatusOK, resp)
 }
 
-func (s *server) deleteLetters(r *http.Request, letters []consume.Letter, resp *DeleteLettersResponse) error {
+func (s *server) deleteLetters(r *request, letters []consume.Letter, resp *DeleteLettersResponse) error {
 	if len(letters) == 0 {
 		return nil
 	}
-	t := newTransaction(r)
+	t := new(transaction)
 	for _, l := range letters {
 		t.deadLetters = append(t.deadLetters, l.ID)
 	}
@@ -419,7 +418,7 @@ type ReplayResponse struct {
 }
 
 // handleReplay serves POST /api/v1/dlq/:id/replay.
-func (s *server) handleReplay(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleReplay(w http.ResponseWriter, r *request, params []string) error {
 	if err := s.catchUp(r.Context()); err != nil {
 		return err
 	}
@@ -427,7 +426,7 @@ func (s *server) handleReplay(w http.ResponseWriter, r *http.Request, params []s
 }
 
 // replay pushes a dead letter as a new message and removes the dead letter, in one transaction.
-func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.LetterID) error {
+func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -457,7 +456,7 @@ func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.Lette
 	if err != nil {
 		return err
 	}
-	t := newTransaction(r)
+	t := new(transaction)
 	t.deadLetters = []consume.LetterID{id}
 	if req.GroupOnly {
 		t.addressee = d.Group
@@ -473,13 +472,15 @@ func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.Lette
 		return err
 	}
 	if result.Rollback == state.RollbackAddressee {
-		return newError(codeNoGroup, fmt.Sprintf("queue %q has no consumer group %q, so nobody would get the message: "+
-			"start a consumer of that group first, or replay to all groups", queue, d.Group))
+		return NewError(CodeNoGroup, fmt.Sprintf(
+			"queue %q has no consumer group %q, so nobody would get the message: "+
+				"start a consumer of that group first, or replay to all groups", queue, d.Group))
 	}
 	if result.Rollback != 0 {
 		return writeJSON(w, http.StatusNotFound, gone)
 	}
-	it, messageID, offset, duplicate := newPushOutcomes(t.push, t.ids, result.Push).next()
+	outcomes := t.push.Outcomes(result.Push)
+	it, messageID, offset, duplicate := outcomes.Next()
 	replayed := t.push.appendItemResult(nil, 0, messageID, it, jsontext.AppendQuoted(nil, queue), duplicate, offset)
 	resp := ReplayResponse{
 		Success:               true,

@@ -126,7 +126,7 @@ func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int,
 	c.Seek(list.Offset)
 	return c.Array(func(i int) error {
 		if i == limit {
-			return newError(codeTooLarge,
+			return NewError(CodeTooLarge,
 				fmt.Sprintf("%s may have at most %d elements: split the request", name, limit))
 		}
 		return element()
@@ -135,7 +135,7 @@ func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int,
 
 // decodeBody reads a body that is one object, and returns a cursor for decodeList. An empty body
 // has no members.
-func (s *server) decodeBody(w http.ResponseWriter, r *http.Request, members ...member) (*jsontext.Cursor, error) {
+func (s *server) decodeBody(w http.ResponseWriter, r *request, members ...member) (*jsontext.Cursor, error) {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return nil, err
@@ -160,7 +160,7 @@ func asBadBody(err error) error {
 }
 
 func badRequestf(format string, args ...any) error {
-	return newError(codeBadRequest, fmt.Sprintf(format, args...))
+	return NewError(CodeBadRequest, fmt.Sprintf(format, args...))
 }
 
 // query reads the query parameters of a request. An empty parameter counts as absent. The first

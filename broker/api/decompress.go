@@ -2,13 +2,10 @@ package api
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"strings"
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/snappy"
@@ -27,21 +24,6 @@ const (
 	// window of the size that the compressed data asks for.
 	maxZstdWindow = 8 << 20
 )
-
-// contentEncoding returns "gzip", "zstd", or "" for a body that is not compressed.
-func contentEncoding(r *http.Request) (string, error) {
-	switch name := strings.ToLower(strings.Join(r.Header.Values("Content-Encoding"), ", ")); name {
-	case "", "identity":
-		return "", nil
-	case "gzip", "x-gzip":
-		return "gzip", nil
-	case "zstd":
-		return name, nil
-	default:
-		return "", newError(codeEncoding,
-			fmt.Sprintf("Content-Encoding %.40q is not supported: use gzip, zstd or none", name))
-	}
-}
 
 // decoder holds decompression state that is reused between requests. It starts no goroutines and
 // need not be closed.
@@ -79,26 +61,26 @@ func (d *decoder) open(encoding string, compressed []byte) (_ io.Reader, err err
 }
 
 // decode is decompress with a decoder.
-func (s *server) decode(ctx context.Context, d *decoder, encoding string, in []byte, held int64) ([]byte, error) {
+func (c *Call) decode(d *decoder, encoding string, in []byte, held int64) ([]byte, error) {
 	if encoding == "snappy" {
-		return s.decodeSnappy(ctx, in, held)
+		return c.decodeSnappy(in, held)
 	}
 	plain, err := d.open(encoding, in)
 	if err != nil {
 		return nil, err
 	}
-	return s.readAll(ctx, plain, -1, held)
+	return c.readAll(plain, -1, held)
 }
 
 // decodeSnappy decodes a single snappy block, or a stream of blocks as the library snappy-java
 // writes it: a header of 16 bytes, and then each block after its length.
-func (s *server) decodeSnappy(ctx context.Context, in []byte, held int64) (out []byte, _ error) {
+func (c *Call) decodeSnappy(in []byte, held int64) (out []byte, _ error) {
 	const magic, headerBytes, lengthBytes = "\x82SNAPPY\x00", 16, 4
 	isStream := len(in) >= headerBytes && bytes.HasPrefix(in, []byte(magic))
 	if isStream {
 		in = in[headerBytes:]
 	}
-	defer func() { quotaOf(ctx).noteBody(len(out)) }()
+	defer func() { c.quota.noteBody(len(out)) }()
 	for len(in) > 0 {
 		length := len(in)
 		if isStream {
@@ -112,10 +94,10 @@ func (s *server) decodeSnappy(ctx context.Context, in []byte, held int64) (out [
 		if err != nil {
 			return out, err
 		}
-		if int64(len(out)+n) > s.opts.MaxBody {
-			return out, s.bodyTooLarge()
+		if int64(len(out)+n) > c.service.opts.MaxBody {
+			return out, c.service.bodyTooLarge()
 		}
-		if out, err = s.growBuffer(ctx, out, n, held); err != nil {
+		if out, err = c.growBuffer(out, n, held); err != nil {
 			return out, err
 		}
 		if _, err := snappy.DecodeStrict(out[len(out):len(out)+n], in[:length]); err != nil {
@@ -128,17 +110,18 @@ func (s *server) decodeSnappy(ctx context.Context, in []byte, held int64) (out [
 }
 
 // decodeInTurn is decode with a decoder from the pool, for which the tenants take turns.
-func (s *server) decodeInTurn(ctx context.Context, encoding string, in []byte, held int64) (out []byte, err error) {
-	err = s.decoding.Run(ctx, callerOf(ctx).tenantID, func() error {
+func (c *Call) decodeInTurn(encoding string, in []byte, held int64) (out []byte, err error) {
+	s := c.service
+	err = s.decoding.Run(c.ctx, c.tenantID, func() error {
 		d := <-s.decoders // there is one for each turn
 		defer func() {
 			d.input.Reset(nil)
 			s.decoders <- d
 		}()
-		if err := quotaOf(ctx).checkDebt(); err != nil {
+		if err := c.quota.checkDebt(); err != nil {
 			return err
 		}
-		out, err = s.decode(ctx, d, encoding, in, held)
+		out, err = c.decode(d, encoding, in, held)
 		return err
 	})
 	return out, err
@@ -146,15 +129,55 @@ func (s *server) decodeInTurn(ctx context.Context, encoding string, in []byte, h
 
 // decompress decodes a body, within the body limit and the budget. It takes the complete body and
 // not a stream, so that a slow client cannot occupy a decoder. held is as for readAll.
-func (s *server) decompress(ctx context.Context, encoding string, compressed []byte, held int64) ([]byte, error) {
-	body, err := s.decodeInTurn(ctx, encoding, compressed, held)
+func (c *Call) decompress(encoding string, compressed []byte, held int64) ([]byte, error) {
+	body, err := c.decodeInTurn(encoding, compressed, held)
 	switch {
-	case err == nil, errors.As(err, new(*Error)), errors.Is(err, ctx.Err()):
+	case err == nil, errors.As(err, new(*Error)), errors.Is(err, c.ctx.Err()):
 		return body, err
 	case errors.Is(err, zstd.ErrWindowSizeExceeded), errors.Is(err, zstd.ErrDecoderSizeExceeded):
-		return nil, newError(codeBadBody,
+		return nil, NewError(CodeBadBody,
 			"bad body: the zstd window is larger than 8 MiB: compress without --long and --ultra")
 	default:
-		return nil, newError(codeBadBody, fmt.Sprintf("bad body: cannot decode Content-Encoding %s: %v", encoding, err))
+		return nil, NewError(CodeBadBody, fmt.Sprintf("bad body: cannot decode Content-Encoding %s: %v", encoding, err))
 	}
+}
+
+// DecompressBody decodes a result of ReadBody. encoding is "gzip", "snappy", "lz4" or "zstd". The
+// result counts against the budget for bodies, in addition to what the call already holds. The
+// method fails with bad_body, body_too_large or overloaded.
+func (c *Call) DecompressBody(encoding string, compressed []byte) ([]byte, error) {
+	return c.decompress(encoding, compressed, c.service.bodies.heldBy(&c.holder))
+}
+
+// DecompressField is like DecompressBody, for one of many values in a body. Only the length of the
+// result stays reserved, not the room in which it grew.
+func (c *Call) DecompressField(encoding string, compressed []byte) ([]byte, error) {
+	held := c.service.bodies.heldBy(&c.holder)
+	plain, err := c.decompress(encoding, compressed, held)
+	if err == nil {
+		c.service.bodies.shrink(&c.holder, held+int64(len(plain)))
+	}
+	return plain, err
+}
+
+// DecompressBatch decodes a part of a result of ReadFrame, and passes the bytes to use, which must
+// not keep them. encoding is as for DecompressBody. Once a call has decompressed as much as the
+// body limit, DecompressBatch fails. It also fails if the tenant is far over its bytes per second.
+// It must not be called again after an error.
+func (c *Call) DecompressBatch(encoding string, compressed []byte, use func([]byte) error) error {
+	s := c.service
+	if c.decompressed >= s.opts.MaxBody {
+		return s.bodyTooLarge()
+	}
+	plain, err := c.decompress(encoding, compressed, c.used)
+	if err != nil {
+		return err
+	}
+	c.decompressed += int64(len(plain))
+	c.quota.chargeUpTo(c.decompressed)
+	c.used += int64(len(plain))
+	err = use(plain)
+	c.used -= int64(len(plain))
+	s.buffers.put(plain)
+	return err
 }

@@ -92,6 +92,6 @@ func TestOptionsOfANewQueueWinOverTheDefaultRetention(t *testing.T) {
 
 // A new cluster with a default retention has a leader while it waits for its last member.
 func TestNodeThatIsStartingDoesNotBlameTheLeader(t *testing.T) {
-	f := newFixture(t, func(o *Options) { o.Ready = make(chan struct{}) })
+	f := newFixture(t, func(o *options) { o.Ready = make(chan struct{}) })
 	f.contains(t, 503, "POST push", `{"items":[{"queue":"q","payload":1}]}`, `"no_leader"`, "still starting")
 }

@@ -2,20 +2,17 @@
 // applied state. Its responses have the format of the product that Queen is compatible with (R1 and
 // R6 in docs/reference/contract.md).
 //
-// There is one route table (routes.go) and one error table (errors.go). Related routes share a
-// file, such as push.go, pop.go, kv.go or queues.go. A handler either returns an error and writes
-// nothing, or writes its whole response. The route determines the error format. Responses are typed
-// structs except on the data path: push, pop, ack, fetch, partitions/changed and KV.
+// There is one route table (routes.go), and errors.go gives each error code its status. Related
+// routes share a file, such as pop.go, kv.go or queues.go. A handler either returns an error and
+// writes nothing, or writes its whole response. The route determines the error format. Responses
+// are typed structs except on the data path: push, pop, ack, fetch, partitions/changed and KV.
 //
 // Every request is authorized before its handler runs (authorize.go). The access level and the
-// scope of the route decide who may use it. Handlers take the tenant from callerOf, and from
-// nowhere else.
+// scope of the route decide who may use it. Handlers take the tenant from request.call or
+// request.client, and from nowhere else.
 //
-// Request bodies and the data of responses count against memory budgets (budget.go), because a slow
-// client keeps them in memory.
-//
-// The Kafka listener has no limits of its own. Each of its requests is a Call (call.go), which uses
-// the same access levels, quotas and budgets, and the same code to push and to fetch.
+// Unless its route is public, a request then becomes a Call, as a Kafka request does.
+// The Call has the quotas, the memory budgets, and the code to push and to fetch.
 //
 // Two rules hold everywhere. First, a payload is never decoded: internal/jsontext slices the
 // payload from the request, and the bytes are copied into responses unchanged. Second, a path is

@@ -50,8 +50,8 @@ func TestDocAPI(t *testing.T) {
 	}
 
 	table := "| code | status | |\n|---|---|---|\n"
-	for _, r := range errorTable() {
-		table += fmt.Sprintf("| `%s` | %d | %s |\n", r.code, r.status, r.text)
+	for _, code := range Codes() {
+		table += fmt.Sprintf("| `%s` | %d | %s |\n", code, statusOf(code), NewError(code, "").Text)
 	}
 	if !strings.Contains(page, "\n"+table+"\n") {
 		t.Errorf("the page's table of codes has to be\n%s", table)

@@ -16,7 +16,7 @@ import (
 // node has the key. The zero value encrypts nothing, so other pushes cost nothing extra.
 type pushEncryptor struct {
 	enabled   bool
-	encrypted []bool // encrypted[i] says whether pushRequest.queues[i] is encrypted
+	encrypted []bool // encrypted[i] says whether Push.Queues[i] is encrypted
 	queues    []*state.QueueConfig
 	key       *encryption.Key
 	ivs       []byte // one initialization vector for each item
@@ -36,7 +36,7 @@ func (e *pushEncryptor) addQueue(i, queues int, meta *state.QueueConfig) {
 // prepareEncryption decides whether payloads are encrypted. A queue that already has encrypted
 // payloads is bound to their key. If this node has no key or another key, the push is rejected. For
 // a queue without encrypted payloads, a node without a key stores plaintext and logs a warning.
-func (s *server) prepareEncryption(e *pushEncryptor, p *pushRequest) error {
+func (s *Service) prepareEncryption(e *pushEncryptor, p *Push, tenant [16]byte) error {
 	for _, meta := range e.queues {
 		if meta.Key == 0 || meta.Key == s.opts.Key.Fingerprint() {
 			continue
@@ -45,7 +45,7 @@ func (s *server) prepareEncryption(e *pushEncryptor, p *pushRequest) error {
 		if s.opts.Key != nil {
 			has = "has key " + s.opts.Key.String()
 		}
-		return newError(codeEncryption, fmt.Sprintf(
+		return NewError(CodeEncryption, fmt.Sprintf(
 			"queue %q is encrypted with key %s, but this node %s: set QUEEN_ENCRYPTION_KEY to the queue's key, "+
 				"or configure encryptionEnabled=false to store payloads unencrypted",
 			meta.Name, meta.Key, has))
@@ -54,13 +54,13 @@ func (s *server) prepareEncryption(e *pushEncryptor, p *pushRequest) error {
 		return nil
 	}
 	if s.opts.Key == nil {
-		s.warnPlaintext(uuid.UUID(p.tenant).String(), e.queues[0].Name)
+		s.warnPlaintext(uuid.UUID(tenant).String(), e.queues[0].Name)
 		e.encrypted = nil
 		return nil
 	}
 	e.enabled = true
 	e.key = s.opts.Key
-	e.ivs = make([]byte, len(p.items)*encryption.IVBytes)
+	e.ivs = make([]byte, len(p.Items)*encryption.IVBytes)
 	return s.ids.readRandom(e.ivs)
 }
 
@@ -69,7 +69,7 @@ const plaintextWarningInterval = time.Minute
 
 // warnPlaintext warns that payloads are stored unencrypted although the queue has
 // encryptionEnabled.
-func (s *server) warnPlaintext(tenant, queue string) {
+func (s *Service) warnPlaintext(tenant, queue string) {
 	now := s.opts.Now().UnixNano()
 	last := s.lastPlaintextWarning.Load()
 	if (last != 0 && now-last < int64(plaintextWarningInterval)) || !s.lastPlaintextWarning.CompareAndSwap(last, now) {
@@ -93,19 +93,20 @@ func (e *pushEncryptor) flag(queue int) uint32 {
 	return record.FlagEncrypted
 }
 
-// blockSizes returns, for each of p.groups, the size in bytes of its records as they are stored.
-func (e *pushEncryptor) blockSizes(p *pushRequest) []int {
-	sizes := make([]int, len(p.groups))
-	for i, group := range p.groups {
-		if e.flag(group.queue) == 0 {
-			sizes[i] = group.size
+// blockSizes returns, for each of p.Groups, the size in bytes of its records as they are stored,
+// without their producer.
+func (e *pushEncryptor) blockSizes(p *Push) []int {
+	sizes := make([]int, len(p.Groups))
+	for i, group := range p.Groups {
+		if e.flag(group.Queue) == 0 {
+			sizes[i] = group.Size
 		}
 	}
 	if e.enabled {
-		for i := range p.items {
-			it := &p.items[i]
-			if e.flag(p.groups[it.group].queue) != 0 && !p.isOmitted(i) {
-				sizes[it.group] += p.recordSize(it, encryption.EnvelopeLen(int(it.payload.size)))
+		for i := range p.Items {
+			it := &p.Items[i]
+			if e.flag(p.Groups[it.Group].Queue) != 0 && !p.isOmitted(i) {
+				sizes[it.Group] += recordSize(it, encryption.EnvelopeLen(int(it.Payload.Size)))
 			}
 		}
 	}

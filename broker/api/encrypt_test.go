@@ -19,18 +19,18 @@ import (
 	"queen/stages/record"
 )
 
-func withKey(t testing.TB, text string) func(*Options) {
-	return func(o *Options) { o.Key = encryptiontest.Key(t, text) }
+func withKey(t testing.TB, text string) func(*options) {
+	return func(o *options) { o.Key = encryptiontest.Key(t, text) }
 }
 
 // nodeWithKey returns another handler for the same broker, with a different key or none.
 func (f *fixture) nodeWithKey(t testing.TB, key *encryption.Key, logs *bytes.Buffer) *fixture {
 	t.Helper()
-	o := Options{
-		Broker: f.fakeBroker, MaxBody: 32 << 20, Rand: &counterReader{n: 1 << 32}, Log: zerolog.New(logs),
+	o := options{Broker: f.fakeBroker, serviceOptions: ServiceOptions{
+		MaxBody: 32 << 20, Rand: &counterReader{n: 1 << 32}, Log: zerolog.New(logs),
 		Now: func() time.Time { return time.Unix(1e9, 0) }, Key: key,
-	}
-	h, err := New(o)
+	}}
+	h, err := newHandler(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -224,13 +224,14 @@ func TestWrongAndMissingKey(t *testing.T) {
 // added, new payloads are encrypted.
 func TestKeyAddedLaterEncryptsNewPayloads(t *testing.T) {
 	var logs bytes.Buffer
-	f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&logs) })
+	f := newFixture(t, func(o *options) { o.Log = zerolog.New(&logs) })
 	f.setEncryption(t, "q", true)
 	logs.Reset()
 	for range 3 {
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"plain"`))))
 	}
-	if want := `{"level":"warn","queue":"q","message":"` + plaintextWarning + `"}` + "\n"; logs.String() != want {
+	const warning = "encryptionEnabled is on and this node has no QUEEN_ENCRYPTION_KEY: payloads are stored unencrypted"
+	if want := `{"level":"warn","queue":"q","message":"` + warning + `"}` + "\n"; logs.String() != want {
 		t.Errorf("log %q, want %q", logs.String(), want)
 	}
 	g := f.nodeWithKey(t, encryptiontest.Key(t, encryptiontest.KeyHex), &logs)
@@ -267,9 +268,9 @@ func TestEnablingEncryptionDuringPushStoresNoPlaintext(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	f.setEncryption(t, "q", false)
 	race := &racingBroker{fakeBroker: f.fakeBroker, beforePropose: func() { f.setEncryption(t, "q", true) }}
-	h, err := New(Options{
-		Broker: race, MaxBody: 1 << 20, Rand: &counterReader{}, Log: zerolog.Nop(), Now: time.Now, Key: f.key,
-	})
+	h, err := newHandler(options{Broker: race, serviceOptions: ServiceOptions{
+		MaxBody: 1 << 20, Rand: &counterReader{}, Log: zerolog.Nop(), Now: time.Now, Key: f.key,
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -289,7 +290,7 @@ func TestPushTooLargeAfterEncryption(t *testing.T) {
 	f.setEncryption(t, "q", true)
 	var body strings.Builder
 	body.WriteString(`{"items":[{"queue":"q","payload":1}`)
-	for range maxPushRecords - 1 {
+	for range MaxPushRecords - 1 {
 		body.WriteString(`,{"queue":"q","payload":"` + strings.Repeat("x", 300) + `"}`)
 	}
 	body.WriteString(`]}`)
@@ -300,27 +301,5 @@ func TestPushTooLargeAfterEncryption(t *testing.T) {
 	}
 	if f.proposed != before {
 		t.Error("the push was proposed")
-	}
-}
-
-// For queues without encryption, a push allocates as much with a key as without.
-func TestKeyAddsNoAllocationsToPlaintextPush(t *testing.T) {
-	push := func(change func(*Options)) float64 {
-		f := newFixture(t, change)
-		p, err := parsePush(pushBody([]byte(`{"a":1}`)))
-		if err != nil {
-			t.Fatal(err)
-		}
-		s := &server{opts: Options{Broker: f.fakeBroker, Key: f.key}, ids: &idGenerator{rand: &counterReader{}}}
-		return testing.AllocsPerRun(100, func() {
-			cmd, err := s.pushCommand(p, idBatch{entropy: make([]byte, 8)})
-			if err != nil {
-				t.Fatal(err)
-			}
-			s.buffers.put(cmd)
-		})
-	}
-	if with, without := push(withKey(t, encryptiontest.KeyHex)), push(nil); with != without {
-		t.Errorf("%v allocations with a key, %v without", with, without)
 	}
 }

@@ -229,15 +229,16 @@ func TestBrokerErrors(t *testing.T) {
 }
 
 // TestErrorTable checks that the table has every code once, and that each code has a status and a
-// text.
+// text. The status must agree with what the Kafka listener learns about the error.
 func TestErrorTable(t *testing.T) {
 	seen := map[Code]bool{}
-	for _, r := range errorTable() {
-		if seen[r.code] || r.status < 400 || r.text == "" ||
-			(r.status == 503 || r.status == 429) != (r.retryAfter == 1) {
-			t.Errorf("invalid entry %+v", r)
+	for _, code := range Codes() {
+		e, status := NewError(code, ""), statusOf(code)
+		if seen[code] || status < 400 || e.Text == "" || (status == 503 || status == 429) != (e.RetryAfter == 1) ||
+			e.TooLarge() != (status == 413) || e.Retriable() != (status == 429 || status >= 500) {
+			t.Errorf("invalid entry %+v with status %d", *e, status)
 		}
-		seen[r.code] = true
+		seen[code] = true
 	}
 }
 
@@ -260,8 +261,8 @@ func TestFailedStateReturns503(t *testing.T) {
 }
 
 func TestStorageFullNamesTheNode(t *testing.T) {
-	e := asError(fmt.Errorf("push: %w", &raftnode.DiskFullError{Node: "3"}))
-	if e.Status != 507 || !strings.Contains(e.Text, "node 3") {
-		t.Errorf("%d %s", e.Status, e.Text)
+	e := AsError(fmt.Errorf("push: %w", &raftnode.DiskFullError{Node: "3"}))
+	if statusOf(e.Code) != 507 || !strings.Contains(e.Text, "node 3") {
+		t.Errorf("%d %s", statusOf(e.Code), e.Text)
 	}
 }

@@ -1,11 +1,9 @@
 package api
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -13,14 +11,57 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/broker/watch"
-	"queen/internal/jsontext"
 	"queen/stages/record"
 )
 
-// Errors of a single entry.
+// Limits of a fetch.
 const (
-	unknownPartition = "UNKNOWN_TOPIC_OR_PARTITION"
-	outOfRange       = "OFFSET_OUT_OF_RANGE"
+	// MaxFetchBytes is the highest limit that a fetch may set on the payloads of one partition.
+	MaxFetchBytes = 8 << 20
+	// MaxFetchWait is the longest time that a fetch may wait for records.
+	MaxFetchWait = 30 * time.Second
+
+	maxFetchRecords = 10_000 // per entry
+)
+
+// Approximate memory in bytes of one entry of a fetch, which is an element of Fetch.Partitions.
+const (
+	waitingEntryMemory = 64 // without its cursor and its names
+)
+
+// Fetch asks for the records of several partitions, from this node's applied state. The first
+// record is returned however large it is.
+type Fetch struct {
+	Partitions []FetchPartition
+	// The fetch waits until about MinBytes are available, or a partition has an error.
+	Wait     Wait
+	MinBytes int64
+	MaxBytes int64 // for the payloads of all partitions
+}
+
+// FetchPartition asks for the records of one partition, starting at an offset.
+type FetchPartition struct {
+	Queue, Partition string
+	Offset           int64
+	MaxBytes         int // for the payloads of this partition
+}
+
+// Bounds has the lowest readable offset of a partition, and the offset of its next record.
+type Bounds struct{ Low, High int64 }
+
+// FetchResult describes one partition of a fetch. Records may have been visited before Err.
+type FetchResult struct {
+	Bounds
+	// SkippedTo is 0, unless the requested offset was given up. Then it is the next offset that was
+	// not.
+	SkippedTo int64
+	Err       error
+}
+
+// Errors of one partition.
+var (
+	ErrNoQueue    = errors.New("the queue does not exist")
+	ErrOutOfRange = errors.New("the offset does not exist")
 )
 
 // fetchCursor is the read position for one entry of a fetch: the partition's bounds and the next
@@ -35,79 +76,75 @@ type fetchCursor struct {
 	appends   []record.Header // listed but not read yet
 	next      int64           // offset after the listed appends
 	ts        record.Micros   // timestamp of the last append that was listed; 0 if there was none
-	errCode   string          // error code of the entry
+	err       error           // nil, ErrNoQueue or ErrOutOfRange
 
 	givenUp   retention.GivenUp
 	skippedTo int64 // if the entry's offset is given up, the next offset that is not; otherwise 0
 }
 
-// handleFetch serves POST /api/v1/fetch. It reads records by offset from this node's applied state,
-// without a lease or a cursor.
-func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string) error {
-	body, err := s.readBody(w, r)
-	if err != nil {
-		return err
-	}
-	f, err := parseFetch(body)
-	if err != nil {
-		return err
-	}
-	cursors, err := s.waitForRecords(s.newLongPoll(r, f.wait()), f)
-	if err != nil {
-		return err
-	}
-	held := len(cursors) * entryMemory
-	out := s.newStream(w, r, http.StatusOK)
-	out.buf = append(make([]byte, 0, 4096), `{"entries":[`...)
-	call := &fetchBudget{left: f.maxBytes}
-	for i := range cursors {
-		if i > 0 {
-			out.buf = append(out.buf, ',')
-		}
-		if err := s.appendEntry(r.Context(), out, &f.entries[i], cursors[i], held, call); err != nil {
-			return s.abort(r, out, err)
-		}
-		if !out.flushIfFull() {
-			return nil
-		}
-	}
-	out.buf = append(out.buf, "]}"...)
-	out.finish()
-	return nil
+func (cur *fetchCursor) result() FetchResult {
+	return FetchResult{Bounds: Bounds{Low: cur.low, High: cur.high}, SkippedTo: cur.skippedTo, Err: cur.err}
 }
 
-// waitForRecords waits until at least minBytes are available, an entry has an error, or the time is
-// up. The memory of the cursors is reserved for each attempt, and released during the wait. The
-// function closes poll.
-func (s *server) waitForRecords(poll *longPoll, f *fetchRequest) ([]fetchCursor, error) {
-	ctx := poll.request
-	tenant := callerOf(ctx).tenantID
-	defer poll.close()
+// FetchStream reads the records of a fetch while the response is written, so that its memory does
+// not grow with the number of records.
+type FetchStream struct {
+	call       *Call
+	partitions []FetchPartition
+	cursors    []fetchCursor
+	budget     fetchBudget
+}
+
+// OpenFetch waits for records, and returns a stream of them. The caller needs read-only access, and
+// must have kept f within MaxFetchBytes and MaxFetchWait. ErrOutOfRange is according to this node,
+// which may be behind; compare Call.Fetch.
+func (c *Call) OpenFetch(f *Fetch) (FetchStream, error) {
+	if err := c.Require(AccessReadOnly); err != nil {
+		return FetchStream{}, err
+	}
+	cursors, err := c.waitForRecords(f)
+	return FetchStream{call: c, partitions: f.Partitions, cursors: cursors, budget: fetchBudget{left: f.MaxBytes}}, err
+}
+
+// Read passes the records of Fetch.Partitions[i] to visit, with the time when each was stored. Call
+// it once for each partition, in order. visit must not keep the bytes of a record. A record that
+// this node cannot decrypt is passed as it is stored.
+func (s *FetchStream) Read(i int, visit func(rec record.Record, ts record.Micros) error) (FetchResult, error) {
+	err := s.call.readEntry(&s.partitions[i], s.cursors[i], len(s.cursors)*entryMemory, &s.budget, visit)
+	return s.cursors[i].result(), err
+}
+
+// waitForRecords waits until at least MinBytes are available, an entry has an error, or the time is
+// up. The memory of the cursors is reserved for each attempt, and released during the wait.
+func (c *Call) waitForRecords(f *Fetch) ([]fetchCursor, error) {
+	s := c.service
+	poll := c.NewLongPoll(f.Wait)
+	defer poll.Close()
 	held := 0
 	for {
-		if err := s.reserveResponse(ctx, len(f.entries)*entryMemory); err != nil {
+		if err := c.ReserveResponse(len(f.Partitions) * entryMemory); err != nil {
 			return nil, err
 		}
-		cursors, ready, err := s.openCursors(ctx, f)
-		if err != nil || ready || poll.isOver() {
+		cursors, ready, err := c.openCursors(f)
+		if err != nil || ready || poll.IsOver() {
 			return cursors, err
 		}
-		if poll.waiter != nil {
-			s.responses.release(ctx)
-			if _, err := poll.wait(held); err != nil {
+		if poll.Waiter != nil {
+			s.responses.release(&c.holder)
+			if _, err := poll.Wait(held); err != nil {
 				return nil, err
 			}
 			continue
 		}
-		keys := f.watchKeys(tenant)
+		keys := f.watchKeys(c.tenantID)
 		held = f.memory() + len(keys)*watchKeyMemory
 		if err := poll.reserve(held); err != nil {
 			return nil, err
 		}
-		s.bodies.release(ctx) // only the parsed entries are still needed, not the body
-		poll.waiter = s.opts.Broker.State().Watches().Watch(keys...)
+		s.bodies.release(&c.holder) // only the parsed entries are still needed, not the body
+		poll.Waiter = s.opts.Broker.State().Watches().Watch(keys...)
 		// The loop now reads the state again, so that it misses no push from before Watch.
-		defer poll.waiter.Stop()
+		defer poll.Waiter.Stop()
 	}
 }
 
@@ -116,21 +153,19 @@ const watchKeyMemory = 320
 
 // watchKeys returns what a fetch waits for: appends to its partitions, and deletes of their queues.
 // Duplicate keys are removed, because each duplicate would add work to a push.
-func (f *fetchRequest) watchKeys(tenant [16]byte) []watch.Key {
+func (f *Fetch) watchKeys(tenant [16]byte) []watch.Key {
 	keys := make(map[watch.Key]bool)
-	for _, e := range f.entries {
-		keys[watch.Key{Tenant: tenant, Queue: e.queue, Partition: e.partition}] = true
-		keys[watch.Key{Tenant: tenant, Queue: e.queue}] = true
+	for _, e := range f.Partitions {
+		keys[watch.Key{Tenant: tenant, Queue: e.Queue, Partition: e.Partition}] = true
+		keys[watch.Key{Tenant: tenant, Queue: e.Queue}] = true
 	}
 	return slices.AppendSeq(make([]watch.Key, 0, len(keys)), maps.Keys(keys))
 }
 
-func (f *fetchRequest) wait() time.Duration { return time.Duration(f.waitMs) * time.Millisecond }
-
 // memory returns the memory of the entries in bytes.
-func (f *fetchRequest) memory() (size int) {
-	for _, e := range f.entries {
-		size += partitionMemory + len(e.queue) + len(e.partition)
+func (f *Fetch) memory() (size int) {
+	for _, e := range f.Partitions {
+		size += waitingEntryMemory + len(e.Queue) + len(e.Partition)
 	}
 	return size
 }
@@ -141,16 +176,15 @@ func (f *fetchRequest) memory() (size int) {
 const maxCachedAppends = 100
 
 // openCursors returns a cursor for each entry. ready means that the fetch need not wait. That is
-// the case if an entry has an error, if about minBytes are available, or if maxFetchRecords appends
+// the case if an entry has an error, if about MinBytes are available, or if maxFetchRecords appends
 // are available. The limit on appends exists because a waiting fetch lists its appends again after
 // each push.
-func (s *server) openCursors(ctx context.Context, f *fetchRequest) (cursors []fetchCursor, ready bool, err error) {
-	tenant := callerOf(ctx).tenantID
-	err = s.inTurnIf(ctx, len(f.entries) > freeLookups, func() error {
-		cursors = make([]fetchCursor, len(f.entries))
-		return s.opts.Broker.State().Read(func(rd *state.Reader) error {
+func (c *Call) openCursors(f *Fetch) (cursors []fetchCursor, ready bool, err error) {
+	err = c.InTurnIf(len(f.Partitions) > freeLookups, func() error {
+		cursors = make([]fetchCursor, len(f.Partitions))
+		return c.service.opts.Broker.State().Read(func(rd *state.Reader) error {
 			for i := range cursors {
-				cursors[i].seek(rd, tenant, &f.entries[i])
+				cursors[i].seek(rd, c.tenantID, &f.Partitions[i])
 			}
 			return nil
 		})
@@ -160,7 +194,7 @@ func (s *server) openCursors(ctx context.Context, f *fetchRequest) (cursors []fe
 	}
 	var unread []int // the entries that have records
 	for i := range cursors {
-		if cursors[i].errCode != "" {
+		if cursors[i].err != nil {
 			ready = true
 		} else if cursors[i].next < cursors[i].high {
 			unread = append(unread, i)
@@ -169,18 +203,18 @@ func (s *server) openCursors(ctx context.Context, f *fetchRequest) (cursors []fe
 	var size int64
 	listed := 0
 	cached := max(maxCachedAppends/max(len(cursors), 1), 1)
-	err = s.lookUpAll(ctx, len(unread), func(i int) error {
-		e := &f.entries[unread[i]]
+	err = c.InPages(len(unread), func(i int) error {
+		e := &f.Partitions[unread[i]]
 		cur := &cursors[unread[i]]
 		// Only list what the decision to wait needs. The rest is listed while the response is
 		// written, one entry at a time.
-		wanted := min(max(f.minBytes-size, 1), int64(e.maxBytes))
+		wanted := min(max(f.MinBytes-size, 1), int64(e.MaxBytes))
 		if listed >= maxFetchRecords {
 			wanted = 1
 		}
 		n, err := cur.listAppends(wanted, maxFetchRecords)
 		if err != nil {
-			return fmt.Errorf("fetch %s/%s: %w", e.queue, e.partition, err)
+			return fmt.Errorf("fetch %s/%s: %w", e.Queue, e.Partition, err)
 		}
 		size += n
 		listed += len(cur.appends)
@@ -192,23 +226,23 @@ func (s *server) openCursors(ctx context.Context, f *fetchRequest) (cursors []fe
 		}
 		return nil
 	})
-	return cursors, ready || size >= f.minBytes || listed >= maxFetchRecords, err
+	return cursors, ready || size >= f.MinBytes || listed >= maxFetchRecords, err
 }
 
 // seek fills in the bounds of the partition. If there is a record at the entry's offset, seek also
 // sets the view to read from.
-func (cur *fetchCursor) seek(rd *state.Reader, tenant [16]byte, e *fetchEntry) {
-	cur.loadBounds(rd, tenant, e.queue, e.partition)
-	if cur.errCode != "" {
+func (cur *fetchCursor) seek(rd *state.Reader, tenant [16]byte, e *FetchPartition) {
+	cur.loadBounds(rd, tenant, e.Queue, e.Partition)
+	if cur.err != nil {
 		return
 	}
-	if e.offset < cur.low || e.offset > cur.high {
-		cur.errCode = outOfRange
+	if e.Offset < cur.low || e.Offset > cur.high {
+		cur.err = ErrOutOfRange
 		return
 	}
 	cur.givenUp = rd.Removed(cur.queue).GivenUp
-	cur.next = cur.givenUp.Skip(cur.part, e.offset)
-	if cur.next > e.offset {
+	cur.next = cur.givenUp.Skip(cur.part, e.Offset)
+	if cur.next > e.Offset {
 		cur.skippedTo = cur.next
 	}
 	if cur.next < cur.high {
@@ -223,7 +257,7 @@ func (cur *fetchCursor) loadBounds(
 ) (p state.Partition, ok bool) {
 	q, ok := rd.Queue(tenant, queue)
 	if !ok {
-		cur.errCode = unknownPartition
+		cur.err = ErrNoQueue
 		return p, false
 	}
 	p, ok = rd.Partition(q.ID, partition)
@@ -234,19 +268,6 @@ func (cur *fetchCursor) loadBounds(
 		cur.high = p.Next
 	}
 	return p, ok
-}
-
-// appendBounds writes the end of an entry: its bounds and its error.
-func (cur *fetchCursor) appendBounds(b []byte) []byte {
-	b = appendInt(append(b, `,"highWatermark":`...), cur.high)
-	b = appendInt(append(b, `,"logStartOffset":`...), cur.low)
-	if cur.skippedTo != 0 {
-		b = appendInt(append(b, `,"skippedTo":`...), cur.skippedTo)
-	}
-	if cur.errCode != "" {
-		b = appendMember(append(b, ','), "error", cur.errCode)
-	}
-	return b
 }
 
 // listAppends finds the next appends, enough for this many bytes and records. It returns the
@@ -308,7 +329,7 @@ func (cur *fetchCursor) readMemory(maxBytes int) int {
 	return appendsMemory(cur.appends, min(batches*total, maxBytes))
 }
 
-// fetchBudget is what remains of the maxBytes of a whole fetch. The first record of a fetch is
+// fetchBudget is what remains of the MaxBytes of a whole fetch. The first record of a fetch is
 // returned however large it is.
 type fetchBudget struct {
 	left    int64
@@ -336,55 +357,25 @@ func (b *fetchBudget) take(size int) bool {
 	return fits
 }
 
-// appendEntry writes one entry. Payloads are copied as they are stored. held is as for readEntry.
-func (s *server) appendEntry(
-	ctx context.Context, out *stream, e *fetchEntry, cur fetchCursor, held int, call *fetchBudget,
-) error {
-	out.buf = appendMember(append(out.buf, '{'), "queue", e.queue)
-	out.buf = appendMember(append(out.buf, ','), "partition", e.partition)
-	out.buf = append(out.buf, `,"records":[`...)
-	var lastTS record.Micros // of the previous record; 0 if there is none
-	var tsText []byte
-	err := s.readEntry(ctx, e, cur, held, call, func(rec record.Record, ts record.Micros) error {
-		if lastTS != 0 {
-			out.buf = append(out.buf, ',')
-		}
-		if ts != lastTS {
-			lastTS = ts
-			tsText = appendTimestamp(tsText[:0], ts)
-		}
-		out.writeRecord(rec, tsText)
-		if !out.flushIfFull() {
-			return out.err
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	out.buf = append(cur.appendBounds(append(out.buf, ']')), '}')
-	return nil
-}
-
 // readEntry passes the records of one entry to visit, up to the limits of the entry and of the
 // whole fetch. held is the memory in bytes that the fetch holds for all entries. cur is a copy, so
 // that the listed appends are freed once the entry is read.
-func (s *server) readEntry(
-	ctx context.Context, e *fetchEntry, cur fetchCursor, held int, call *fetchBudget,
+func (c *Call) readEntry(
+	e *FetchPartition, cur fetchCursor, held int, budget *fetchBudget,
 	visit func(rec record.Record, ts record.Micros) error,
 ) error {
 	count, size := 0, 0 // records and payload bytes so far
 	readAppend := func(_ int, body record.Body) error {
 		h := body.Header()
-		call.read += int64(h.Ref.Len)
+		budget.read += int64(h.Ref.Len)
 		for rec, err := range body.Records() {
 			switch {
 			case err != nil:
 				return err
-			case rec.Offset < e.offset:
+			case rec.Offset < e.Offset:
 				continue
-			case count == maxFetchRecords || (count > 0 && size+len(rec.Payload) > e.maxBytes),
-				!call.take(len(rec.Payload)):
+			case count == maxFetchRecords || (count > 0 && size+len(rec.Payload) > e.MaxBytes),
+				!budget.take(len(rec.Payload)):
 				return errEntryFull
 			}
 			count++
@@ -395,48 +386,72 @@ func (s *server) readEntry(
 		}
 		return nil
 	}
-	for len(cur.appends) > 0 && call.left > 0 && call.read < maxFetchRead {
-		memory := held + cur.readMemory(e.maxBytes)
-		if call.keepsRecords && call.started && !s.responses.grow(ctx, s.responseShare(memory)) {
-			call.left = 0
+	for len(cur.appends) > 0 && budget.left > 0 && budget.read < maxFetchRead {
+		memory := held + cur.readMemory(e.MaxBytes)
+		if budget.keepsRecords && budget.started && !c.TryReserveResponse(memory) {
+			budget.left = 0
 			break
 		}
-		if err := s.reserveResponse(ctx, memory); err != nil {
+		if err := c.ReserveResponse(memory); err != nil {
 			return err
 		}
 		list := segment.NewListing(cur.queue, cur.appends)
-		err := s.opts.Broker.Log(callerOf(ctx).Tenant).Bodies(ctx, &list, list.Appends, readAppend)
+		err := c.service.opts.Broker.Log(c.client.Tenant).Bodies(c.ctx, &list, list.Appends, readAppend)
 		if errors.Is(err, errEntryFull) {
 			break
 		}
 		if err == nil {
-			_, err = cur.listAppends(min(int64(e.maxBytes-size), call.left), int64(maxFetchRecords-count))
+			_, err = cur.listAppends(min(int64(e.MaxBytes-size), budget.left), int64(maxFetchRecords-count))
 		}
 		if err != nil {
-			return fmt.Errorf("fetch %s/%s at %d: %w", e.queue, e.partition, e.offset, err)
+			return fmt.Errorf("fetch %s/%s at %d: %w", e.Queue, e.Partition, e.Offset, err)
 		}
 	}
 	return nil
 }
 
-func (s *stream) writeRecord(rec record.Record, ts []byte) {
-	b := appendInt(append(s.buf, `{"offset":`...), rec.Offset)
-	b = jsontext.AppendQuoted(append(b, `,"transactionId":`...), rec.TxID)
-	s.buf = append(b, `,"payload":`...)
-	switch {
-	case len(rec.Payload) == 0:
-		s.buf = append(s.buf, "null"...)
-	// A payload that this node cannot decrypt is shown as it is stored, which is normally valid
-	// JSON. If it is not, it is sent as a string.
-	case rec.Encrypted && !wellFormed(rec.Payload):
-		s.buf = jsontext.AppendLossy(s.buf, rec.Payload)
-	default:
-		s.writeChunked(rec.Payload)
-	}
-	s.buf = append(append(append(s.buf, `,"ts":`...), ts...), '}')
+// OffsetSearch finds the first record of a partition that was stored at or after From.
+type OffsetSearch struct {
+	Queue, Partition string
+	From             record.Micros
+
+	// FindOffsets sets the following fields. TS is 0 if there is no such record.
+	FetchResult
+	Offset int64
+	TS     record.Micros
 }
 
-func wellFormed(b []byte) bool {
-	_, err := jsontext.Scan(b)
-	return err == nil
+// FindOffsets completes the searches, from this node's applied state. The caller needs read-only
+// access.
+func (c *Call) FindOffsets(searches []OffsetSearch) error {
+	if err := c.Require(AccessReadOnly); err != nil {
+		return err
+	}
+	return c.InPages(len(searches), func(i int) error {
+		return searches[i].lookUp(c.service.opts.Broker.State(), c.tenantID)
+	})
+}
+
+// lookUp finds the record of a search, and the bounds of its partition.
+func (e *OffsetSearch) lookUp(st *state.State, tenant [16]byte) error {
+	var cur fetchCursor
+	var view segment.View // an empty view has no records
+	err := st.Read(func(rd *state.Reader) error {
+		p, ok := cur.loadBounds(rd, tenant, e.Queue, e.Partition)
+		if ok && p.Last >= e.From {
+			view = rd.Segments(cur.queue)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	e.FetchResult = cur.result()
+	h, _, err := view.First(cur.part, e.From, cur.low)
+	if err != nil {
+		return fmt.Errorf("offset of %s/%s at %s: %w", e.Queue, e.Partition, e.From.ISO(), err)
+	}
+	e.Offset = max(h.Base, cur.low)
+	e.TS = h.TS
+	return nil
 }

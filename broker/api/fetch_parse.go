@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"time"
 
 	"queen/internal/jsontext"
 )
@@ -12,37 +13,21 @@ import (
 // Limits of a fetch.
 const (
 	maxFetchEntries = 1024
-	maxFetchRecords = 10_000  // per entry
 	defaultMaxBytes = 1 << 20 // per entry, in payload bytes
-	maxFetchBytes   = 8 << 20
-	maxWaitMillis   = 30_000
 )
 
-// fetchEntry asks for the records of one partition, starting at an offset.
-type fetchEntry struct {
-	queue, partition string
-	offset           int64
-	maxBytes         int
-}
-
-// fetchRequest is a validated fetch.
-type fetchRequest struct {
-	entries  []fetchEntry
-	waitMs   int64
-	minBytes int64
-	maxBytes int64 // for the payloads of all entries
-}
-
 // parseFetch parses the body of a fetch. Every error is an *Error.
-func parseFetch(body []byte) (*fetchRequest, error) {
-	f := &fetchRequest{minBytes: 1, maxBytes: math.MaxInt64}
-	fields := map[string]*int64{"maxWaitMs": &f.waitMs, "minBytes": &f.minBytes, "maxBytes": &f.maxBytes}
-	if err := parseEntries(body, fields, f.parseEntry); err != nil {
+func parseFetch(body []byte) (*Fetch, error) {
+	f := &Fetch{MinBytes: 1, MaxBytes: math.MaxInt64}
+	var waitMs int64
+	fields := map[string]*int64{"maxWaitMs": &waitMs, "minBytes": &f.MinBytes, "maxBytes": &f.MaxBytes}
+	entry := func(c *jsontext.Cursor, i int) error { return parseFetchEntry(f, c, i) }
+	if err := parseEntries(body, fields, entry); err != nil {
 		return nil, err
 	}
-	f.waitMs = min(max(f.waitMs, 0), maxWaitMillis)
-	f.maxBytes = max(f.maxBytes, 1)
-	f.minBytes = min(f.minBytes, maxFetchBytes, f.maxBytes)
+	f.Wait.Timeout = time.Duration(min(max(waitMs, 0), MaxFetchWait.Milliseconds())) * time.Millisecond
+	f.MaxBytes = max(f.MaxBytes, 1)
+	f.MinBytes = min(f.MinBytes, MaxFetchBytes, f.MaxBytes)
 	return f, nil
 }
 
@@ -57,7 +42,8 @@ func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.
 			seen = true
 			return c.Array(func(i int) error {
 				if i == maxFetchEntries {
-					return newError(codeBadRequest, fmt.Sprintf("too many entries: at most %d are allowed",
+					return NewError(CodeBadRequest, fmt.Sprintf(
+						"too many entries: at most %d are allowed",
 						maxFetchEntries))
 				}
 				return entry(c, i)
@@ -80,30 +66,30 @@ func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.
 	return asBadBody(err)
 }
 
-func (f *fetchRequest) parseEntry(c *jsontext.Cursor, i int) error {
-	e := fetchEntry{partition: defaultPartition}
+func parseFetchEntry(f *Fetch, c *jsontext.Cursor, i int) error {
+	e := FetchPartition{Partition: DefaultPartition}
 	maxBytes := int64(defaultMaxBytes)
 	err := c.Object(func(name jsontext.Name) error {
 		switch {
 		case name.Is("offset"):
-			return parseInteger(c, "offset", &e.offset)
+			return parseInteger(c, "offset", &e.Offset)
 		case name.Is("maxBytes"):
 			return parseInteger(c, "maxBytes", &maxBytes)
 		}
 		v, err := c.Value()
-		return parseQueueOrPartition(name, v, err, &e.queue, &e.partition)
+		return parseQueueOrPartition(name, v, err, &e.Queue, &e.Partition)
 	})
 	if err != nil {
 		return err
 	}
-	if e.queue == "" {
-		return newError(codeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+	if e.Queue == "" {
+		return NewError(CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 	}
-	if e.offset < 0 {
-		return newError(codeBadBody, fmt.Sprintf("bad body: entry %d: offset is negative", i))
+	if e.Offset < 0 {
+		return NewError(CodeBadBody, fmt.Sprintf("bad body: entry %d: offset is negative", i))
 	}
-	e.maxBytes = int(min(max(maxBytes, 1), maxFetchBytes))
-	f.entries = append(f.entries, e)
+	e.MaxBytes = int(min(max(maxBytes, 1), MaxFetchBytes))
+	f.Partitions = append(f.Partitions, e)
 	return nil
 }
 

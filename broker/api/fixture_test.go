@@ -134,13 +134,32 @@ func (c *counterReader) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
+type serviceOptions = ServiceOptions
+
+// options configures a handler and its service.
+type options struct {
+	Broker Broker // of both
+	Options
+	serviceOptions
+}
+
+// newHandler returns a handler with a service of its own.
+func newHandler(o options) (_ *Handler, err error) {
+	o.serviceOptions.Broker = o.Broker
+	o.Options.Broker = o.Broker
+	if o.Service, err = NewService(o.serviceOptions); err != nil {
+		return nil, err
+	}
+	return New(o.Options)
+}
+
 // fixture is a handler with a new state.
 type fixture struct {
 	*fakeBroker
 	handler *Handler
 }
 
-func newFixture(t testing.TB, change func(*Options)) *fixture {
+func newFixture(t testing.TB, change func(*options)) *fixture {
 	t.Helper()
 	fs := vfs.NewMem()
 	start := time.Date(2026, 10, 2, 10, 0, 0, 0, time.UTC)
@@ -171,15 +190,14 @@ func newFixture(t testing.TB, change func(*Options)) *fixture {
 	if _, err := d.apply(command.KindBootstrap, bootstrap.Append(nil)); err != nil {
 		t.Fatal(err)
 	}
-	o := Options{
-		Broker: d, MaxBody: 32 << 20, Rand: &counterReader{}, Log: zerolog.Nop(), Version: "2.0.0",
-		Now: func() time.Time { return start },
-	}
+	o := options{Broker: d, Options: Options{Version: "2.0.0"}, serviceOptions: ServiceOptions{
+		MaxBody: 32 << 20, Rand: &counterReader{}, Log: zerolog.Nop(), Now: func() time.Time { return start },
+	}}
 	if change != nil {
 		change(&o)
 	}
 	d.key = o.Key
-	h, err := New(o)
+	h, err := newHandler(o)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,8 @@ import (
 func checkRejection(t *testing.T, body []byte, err error) {
 	t.Helper()
 	var e *Error
-	if !errors.As(err, &e) || e.Status < 400 || e.Status > 499 || e.Text == "" || !utf8.ValidString(e.Text) {
+	if !errors.As(err, &e) || statusOf(e.Code) < 400 || statusOf(e.Code) > 499 ||
+		e.Text == "" || !utf8.ValidString(e.Text) {
 		t.Fatalf("%q: %v", body, err)
 	}
 	if m := regexp.MustCompile(` at byte (\d+)$`).FindStringSubmatch(e.Text); m != nil {
@@ -102,12 +103,12 @@ func parseRead(kind byte, body []byte) (queues []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, e := range f.entries {
-			if e.offset < 0 || e.maxBytes < 1 || e.maxBytes > maxFetchBytes || e.partition == "" || f.waitMs < 0 ||
-				f.waitMs > maxWaitMillis {
+		for _, e := range f.Partitions {
+			if e.Offset < 0 || e.MaxBytes < 1 || e.MaxBytes > MaxFetchBytes || e.Partition == "" ||
+				f.Wait.Timeout < 0 || f.Wait.Timeout > MaxFetchWait {
 				return nil, fmt.Errorf("accepted with %+v of %+v", e, f)
 			}
-			queues = append(queues, e.queue)
+			queues = append(queues, e.Queue)
 		}
 	case 1:
 		entries, err := parseOffsets(body)
@@ -115,7 +116,7 @@ func parseRead(kind byte, body []byte) (queues []string, err error) {
 			return nil, err
 		}
 		for _, e := range entries {
-			queues = append(queues, e.queue)
+			queues = append(queues, e.Queue)
 		}
 	case 2:
 		entries, err := parseChanged(body)

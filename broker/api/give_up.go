@@ -7,7 +7,7 @@ import (
 )
 
 // handleGiveUp serves POST /api/v1/system/give-up.
-func (s *server) handleGiveUp(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleGiveUp(w http.ResponseWriter, r *request, _ []string) error {
 	var req sinkapi.GiveUpRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {

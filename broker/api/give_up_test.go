@@ -148,7 +148,9 @@ func TestLeasedMessagesCanBeAckedAfterAGiveUp(t *testing.T) {
 	m := f.pop(t, "?batch=9", "a b c")
 	f.damage(t, "b")()
 	// A new handler is like another node, which has to read the lease's records.
-	other, err := New(Options{Broker: f.fakeBroker, MaxBody: 1 << 20, Rand: &counterReader{}, Now: time.Now})
+	other, err := newHandler(options{Broker: f.fakeBroker, serviceOptions: ServiceOptions{
+		MaxBody: 1 << 20, Rand: &counterReader{}, Now: time.Now,
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -49,7 +48,7 @@ func TestConcurrentPopsCannotExceedTheLimit(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				broker := &heldBroker{}
-				f := newFixture(t, func(o *Options) {
+				f := newFixture(t, func(o *options) {
 					o.MaxPartitions = 100
 					broker.Broker = o.Broker
 					o.Broker = broker
@@ -82,14 +81,5 @@ func TestConcurrentPopsCannotExceedTheLimit(t *testing.T) {
 				})
 			})
 		})
-	}
-}
-
-func TestLimitOfATenantIsNeverNegative(t *testing.T) {
-	l := &creationLimiter{limit: state.Counts{Queues: 10, Partitions: 10}}
-	have := usage{total: state.Counts{Queues: 1, Partitions: 50}, own: &state.Counts{}}
-	err := l.check(have, state.Counts{Partitions: 1})
-	if err == nil || !strings.Contains(err.Error(), "the limit is 0:") {
-		t.Errorf("got %v, want a limit of 0", err)
 	}
 }

@@ -32,10 +32,10 @@ func newSubscription(queue *state.QueueConfig, g *consume.Group) subscription {
 }
 
 // subscriptions returns the caller's consumer groups that have this name, one for each queue.
-func (s *server) subscriptions(r *http.Request, name string) ([]subscription, error) {
-	return loadReserved(s, r, func() (list []subscription, size int, err error) {
+func (s *server) subscriptions(r *request, name string) ([]subscription, error) {
+	return loadReserved(r, func() (list []subscription, size int, err error) {
 		err = s.scanCurrent(r, func(rd *state.Reader) error {
-			for _, queue := range rd.Queues(callerOf(r.Context()).tenantID) {
+			for _, queue := range rd.Queues(r.call.Tenant()) {
 				if g := rd.Consumers(queue.ID).Group(name); g != nil {
 					list = append(list, newSubscription(queue, g))
 				}
@@ -61,7 +61,7 @@ func (s *server) queueSubscriptions(queue *state.QueueConfig) (list []subscripti
 
 // forEachSubscription calls fn for all groups of the caller. There can be millions of groups, so
 // they are listed one queue at a time.
-func (s *server) forEachSubscription(r *http.Request, fn func(subscription) error) error {
+func (s *server) forEachSubscription(r *request, fn func(subscription) error) error {
 	queues, err := s.selectQueues(r, "")
 	if err != nil {
 		return err
@@ -106,13 +106,13 @@ func (l *lag) add(p state.Partition, progress consume.Progress) {
 
 // scanProgress calls state.State.ScanProgress for the caller's tenant.
 func (s *server) scanProgress(
-	ctx context.Context, queue record.QueueID, group string, fn func(state.Partition, consume.Progress) error,
+	r *request, queue record.QueueID, group string, fn func(state.Partition, consume.Progress) error,
 ) error {
-	return s.opts.Broker.State().ScanProgress(ctx, callerOf(ctx).tenantID, queue, group, fn)
+	return s.opts.Broker.State().ScanProgress(r.Context(), r.call.Tenant(), queue, group, fn)
 }
 
-func (s *server) measureLag(ctx context.Context, queue record.QueueID, group string) (l lag, err error) {
-	err = s.scanProgress(ctx, queue, group, func(p state.Partition, progress consume.Progress) error {
+func (s *server) measureLag(r *request, queue record.QueueID, group string) (l lag, err error) {
+	err = s.scanProgress(r, queue, group, func(p state.Partition, progress consume.Progress) error {
 		l.add(p, progress)
 		return nil
 	})
@@ -151,12 +151,12 @@ type GroupInfo struct {
 const maxMembers = 2000
 
 // handleListGroups serves GET /api/v1/consumer-groups.
-func (s *server) handleListGroups(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleListGroups(w http.ResponseWriter, r *request, _ []string) error {
 	list := newArrayStream(s.newStream(w, r, http.StatusOK))
 	err := s.forEachSubscription(r, func(sub subscription) error {
 		var l lag
 		leases := make(map[consume.LeaseID]bool)
-		err := s.scanProgress(r.Context(), sub.queue.ID, sub.Name,
+		err := s.scanProgress(r, sub.queue.ID, sub.Name,
 			func(p state.Partition, progress consume.Progress) error {
 				l.add(p, progress)
 				if progress.Leased() > 0 && len(leases) < maxMembers {
@@ -222,11 +222,12 @@ type GroupPartition struct {
 }
 
 func groupNotFound(group string) error {
-	return newError(codeNotFound, fmt.Sprintf("consumer group %.256q not found: its first pop creates it", group))
+	return NewError(CodeNotFound,
+		fmt.Sprintf("consumer group %.256q not found: its first pop creates it", group))
 }
 
 // handleGetGroup serves GET /api/v1/consumer-groups/:group: an object with a GroupDetail per queue.
-func (s *server) handleGetGroup(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []string) error {
 	subscriptions, err := s.subscriptions(r, params[0])
 	if err != nil || len(subscriptions) == 0 {
 		return cmp.Or(err, groupNotFound(params[0]))
@@ -245,7 +246,7 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *http.Request, params [
 		if err != nil {
 			return s.abort(r, out, err)
 		}
-		err = s.scanProgress(r.Context(), sub.queue.ID, sub.Name,
+		err = s.scanProgress(r, sub.queue.ID, sub.Name,
 			func(p state.Partition, progress consume.Progress) error {
 				return list.add(GroupPartition{
 					Partition:      Text(p.Name),
@@ -277,15 +278,15 @@ type LaggingPartition struct {
 }
 
 // handleLagging serves GET /api/v1/consumer-groups/lagging.
-func (s *server) handleLagging(w http.ResponseWriter, r *http.Request, _ []string) error {
-	q := parseQuery(r)
+func (s *server) handleLagging(w http.ResponseWriter, r *request, _ []string) error {
+	q := parseQuery(r.Request)
 	minLag := float64(q.number("minLagSeconds", 3600, 0, math.MaxInt))
 	if q.err != nil {
 		return q.err
 	}
 	list := newArrayStream(s.newStream(w, r, http.StatusOK))
 	err := s.forEachSubscription(r, func(sub subscription) error {
-		return s.scanProgress(r.Context(), sub.queue.ID, sub.Name,
+		return s.scanProgress(r, sub.queue.ID, sub.Name,
 			func(p state.Partition, progress consume.Progress) error {
 				if progress.Head == 0 || s.age(progress.Head) < minLag {
 					return nil
@@ -361,15 +362,15 @@ func slowestGroup(rd *state.Reader, queue record.QueueID) (string, *Backlog) {
 
 // handleDepth serves GET /api/v1/resources/queues/:queue/depth, by default for the group that is
 // furthest behind. For a group that does not exist yet, everything is pending.
-func (s *server) handleDepth(w http.ResponseWriter, r *http.Request, params []string) error {
-	q := parseQuery(r)
+func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string) error {
+	q := parseQuery(r.Request)
 	group := q.text("group")
 	resp := &DepthResponse{Queue: Text(params[0])}
 	var id record.QueueID
 	err := s.readCurrent(r, func(rd *state.Reader) error {
-		queue, ok := rd.Queue(callerOf(r.Context()).tenantID, params[0])
+		queue, ok := rd.Queue(r.call.Tenant(), params[0])
 		if !ok {
-			return newError(codeNotFound, "Queue not found")
+			return NewError(CodeNotFound, "Queue not found")
 		}
 		id = queue.ID
 		var slowest string
@@ -388,7 +389,7 @@ func (s *server) handleDepth(w http.ResponseWriter, r *http.Request, params []st
 		return err
 	}
 	var sum lag
-	err = s.scanProgress(r.Context(), id, group, func(p state.Partition, progress consume.Progress) error {
+	err = s.scanProgress(r, id, group, func(p state.Partition, progress consume.Progress) error {
 		before := sum
 		sum.add(p, progress)
 		return list.add(PartitionDepth{
@@ -410,7 +411,7 @@ func (s *server) handleDepth(w http.ResponseWriter, r *http.Request, params []st
 // groupCommands returns a command for each subscription that the path parameters select. The
 // parameters are a group, and optionally a queue and a partition. Each command moves its group back
 // to the group's start.
-func (s *server) groupCommands(r *http.Request, params []string) ([]command.Group, error) {
+func (s *server) groupCommands(r *request, params []string) ([]command.Group, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
 	if err := s.catchUp(ctx); err != nil {
@@ -435,13 +436,13 @@ func (s *server) groupCommands(r *http.Request, params []string) ([]command.Grou
 // changeGroups proposes the commands one after the other, and logs each with message. It returns
 // the queues in which the group was changed, and the total number of affected partitions.
 func (s *server) changeGroups(
-	r *http.Request, commands []command.Group, message string,
+	r *request, commands []command.Group, message string,
 ) (queues []Text, partitions int, err error) {
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
 	queues = []Text{}
 	for _, cmd := range commands {
-		result, err := propose[state.GroupResult](ctx, s, command.KindGroup, cmd.Append(nil))
+		result, err := Propose[state.GroupResult](ctx, r.call, command.KindGroup, cmd.Append(nil))
 		if err != nil {
 			return nil, 0, afterChanges(len(queues), err)
 		}
@@ -467,8 +468,8 @@ type DeleteGroupResponse struct {
 // handleDeleteGroup serves DELETE /api/v1/consumer-groups/:group, for all queues or a single queue.
 // With deleteMetadata=false the group is kept, and is moved back to its start: the position of its
 // last seek, or else where it first began.
-func (s *server) handleDeleteGroup(w http.ResponseWriter, r *http.Request, params []string) error {
-	q := parseQuery(r)
+func (s *server) handleDeleteGroup(w http.ResponseWriter, r *request, params []string) error {
+	q := parseQuery(r.Request)
 	resp := DeleteGroupResponse{Success: true, ConsumerGroup: Text(params[0])}
 	resp.MetadataDeleted = q.flag("deleteMetadata", true)
 	if q.err != nil {

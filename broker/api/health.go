@@ -12,7 +12,7 @@ import (
 // stopping reports whether the node is shutting down.
 func (s *server) stopping() bool {
 	select {
-	case <-s.opts.Stop:
+	case <-s.shared.Stop:
 		return true
 	default:
 		return false
@@ -20,19 +20,19 @@ func (s *server) stopping() bool {
 }
 
 // handleHealth serves GET /health. It returns 200 if clients may send requests to this node.
-func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request, _ []string) error {
+func (s *server) handleHealth(w http.ResponseWriter, _ *request, _ []string) error {
 	st := s.opts.Broker.Status()
 	health := "healthy"
 	status := http.StatusOK
 	if st.Stalled {
 		health = "stalled"
 		status = http.StatusServiceUnavailable
-	} else if !st.CaughtUp || !s.ready() || st.Failure != "" || s.stopping() {
+	} else if !st.CaughtUp || !s.opts.Service.Ready() || st.Failure != "" || s.stopping() {
 		health = "settling"
 		status = http.StatusServiceUnavailable
 	} else if st.DiskFull {
 		// Still 200: a load balancer must keep sending reads, and the deletes that free space.
-		health = string(codeStorageFull)
+		health = string(CodeStorageFull)
 	}
 	return writeJSON(w, status, HealthResponse{
 		Status:  health,
@@ -44,7 +44,7 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request, _ []string
 
 // handleLiveness serves GET /livez. It depends on neither a quorum, disk space nor the bucket,
 // because a restart would fix none of them. After an error that needs a restart, the process exits.
-func (s *server) handleLiveness(w http.ResponseWriter, _ *http.Request, _ []string) error {
+func (s *server) handleLiveness(w http.ResponseWriter, _ *request, _ []string) error {
 	return writeJSON(w, http.StatusOK, LivenessResponse{Status: "alive"})
 }
 
@@ -69,15 +69,15 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 
 // handleStatus serves GET /status. The sink provides the member "s3", which contains no payloads.
 // That member names tenants and queues, so anonymous callers get a response without it.
-func (s *server) handleStatus(w http.ResponseWriter, r *http.Request, _ []string) error {
-	if s.opts.Security.isAnonymous(w, r) || s.opts.Status == nil {
+func (s *server) handleStatus(w http.ResponseWriter, r *request, _ []string) error {
+	if s.opts.Security.isAnonymous(w, r.Request) || s.opts.Status == nil {
 		return writeJSON(w, http.StatusOK, StatusResponse{Status: "ok", Engine: "raft"})
 	}
 	tenant := "" // the operator sees all sinks
-	if c := callerOf(r.Context()); !c.operator {
-		tenant = c.Tenant
+	if !r.client.Operator {
+		tenant = r.client.Tenant
 	}
-	body, err := loadReserved(s, r, func() ([]byte, int, error) {
+	body, err := loadReserved(r, func() ([]byte, int, error) {
 		body, err := s.statuses.get(tenant, func() ([]byte, error) { return s.encodeStatus(tenant) })
 		return body, cap(body), err
 	})

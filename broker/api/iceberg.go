@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -103,12 +102,12 @@ func NewIcebergError(status int, message string) IcebergErrorResponse {
 // rejectIceberg responds to a request under IcebergPath that matches no route.
 func rejectIceberg(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
-		formatIceberg.write(w, r, newError(codeNoRoute,
+		formatIceberg.write(w, r, NewError(CodeNoRoute,
 			"no such route: the URI of the catalog ends in "+IcebergPath+", without /v1"))
 		return
 	}
 	w.Header().Set("Allow", "GET, HEAD")
-	formatIceberg.write(w, r, newError(codeMethod,
+	formatIceberg.write(w, r, NewError(CodeMethod,
 		"this catalog is read-only: only Queen writes its tables; push records to the queue instead"))
 }
 
@@ -116,9 +115,9 @@ func rejectIceberg(w http.ResponseWriter, r *http.Request) {
 // contains no secret, and /status shows the same text to the same callers.
 func catalogError(err error) error {
 	if errors.Is(err, sinkapi.ErrNoIceberg) {
-		return newError(codeNotFound, err.Error())
+		return NewError(CodeNotFound, err.Error())
 	}
-	return newError(codeTimeout, fmt.Sprintf("the catalog is unavailable: %.1024s", err.Error()))
+	return NewError(CodeTimeout, fmt.Sprintf("the catalog is unavailable: %.1024s", err.Error()))
 }
 
 // checkNamespace fails unless namespace is sinkapi.TableNamespace, the only namespace. That
@@ -127,7 +126,7 @@ func checkNamespace(namespace string) error {
 	if namespace == sinkapi.TableNamespace {
 		return nil
 	}
-	e := newError(codeNotFound,
+	e := NewError(CodeNotFound,
 		fmt.Sprintf("namespace %.128q does not exist: all tables are in %q", namespace, sinkapi.TableNamespace))
 	e.Reason = "NoSuchNamespaceException"
 	return e
@@ -137,7 +136,7 @@ func checkNamespace(namespace string) error {
 // depends on this: for queen.orders.snapshots, it first asks for the table "snapshots" in the
 // namespace "queen.orders". Only after this error does Spark ask for the snapshots of "orders".
 func noSuchTable(namespace, table string) error {
-	e := newError(codeNotFound, fmt.Sprintf("table %.128q does not exist in namespace %.128q: "+
+	e := NewError(CodeNotFound, fmt.Sprintf("table %.128q does not exist in namespace %.128q: "+
 		"a queue is %s.%s once its first window is published", table, namespace,
 		sinkapi.TableNamespace, sinkapi.TableName(table)))
 	e.Reason = "NoSuchTableException"
@@ -145,7 +144,7 @@ func noSuchTable(namespace, table string) error {
 }
 
 // handleIcebergConfig serves GET /iceberg/v1/config.
-func (s *server) handleIcebergConfig(w http.ResponseWriter, _ *http.Request, _ []string) error {
+func (s *server) handleIcebergConfig(w http.ResponseWriter, _ *request, _ []string) error {
 	return writeJSON(w, http.StatusOK, IcebergConfigResponse{Endpoints: []string{
 		"GET /v1/{prefix}/namespaces",
 		"GET /v1/{prefix}/namespaces/{namespace}",
@@ -155,7 +154,7 @@ func (s *server) handleIcebergConfig(w http.ResponseWriter, _ *http.Request, _ [
 }
 
 // handleListNamespaces serves GET /iceberg/v1/namespaces.
-func (s *server) handleListNamespaces(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleListNamespaces(w http.ResponseWriter, r *request, _ []string) error {
 	namespaces := [][]string{{sinkapi.TableNamespace}}
 	if parent := r.URL.Query().Get("parent"); parent != "" {
 		if err := checkNamespace(parent); err != nil {
@@ -167,7 +166,7 @@ func (s *server) handleListNamespaces(w http.ResponseWriter, r *http.Request, _ 
 }
 
 // handleGetNamespace serves GET /iceberg/v1/namespaces/:namespace.
-func (s *server) handleGetNamespace(w http.ResponseWriter, _ *http.Request, params []string) error {
+func (s *server) handleGetNamespace(w http.ResponseWriter, _ *request, params []string) error {
 	if err := checkNamespace(params[0]); err != nil {
 		return err
 	}
@@ -175,7 +174,7 @@ func (s *server) handleGetNamespace(w http.ResponseWriter, _ *http.Request, para
 }
 
 // handleListTables serves GET /iceberg/v1/namespaces/:namespace/tables.
-func (s *server) handleListTables(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleListTables(w http.ResponseWriter, r *request, params []string) error {
 	if err := checkNamespace(params[0]); err != nil {
 		return err
 	}
@@ -183,11 +182,11 @@ func (s *server) handleListTables(w http.ResponseWriter, r *http.Request, params
 		return catalogError(sinkapi.ErrNoIceberg)
 	}
 	// Reserve memory before reading the list. That limits how many lists are being read at once.
-	if err := s.reserveResponse(r.Context(), s.queueCount(r.Context())*listedTableBytes); err != nil {
+	if err := r.call.ReserveResponse(s.queueCount(r) * listedTableBytes); err != nil {
 		return err
 	}
-	resp, err := loadReserved(s, r, func() (IcebergTablesResponse, int, error) {
-		tables, err := s.opts.Tables.Tables(r.Context(), callerOf(r.Context()).Tenant)
+	resp, err := loadReserved(r, func() (IcebergTablesResponse, int, error) {
+		tables, err := s.opts.Tables.Tables(r.Context(), r.client.Tenant)
 		resp := IcebergTablesResponse{Identifiers: make([]IcebergIdentifier, len(tables))}
 		if err != nil {
 			return resp, 0, catalogError(err)
@@ -204,7 +203,7 @@ func (s *server) handleListTables(w http.ResponseWriter, r *http.Request, params
 }
 
 // handleLoadTable serves GET /iceberg/v1/namespaces/:namespace/tables/:table.
-func (s *server) handleLoadTable(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleLoadTable(w http.ResponseWriter, r *request, params []string) error {
 	namespace, name := params[0], params[1]
 	if namespace != sinkapi.TableNamespace {
 		return noSuchTable(namespace, name)
@@ -212,17 +211,17 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *http.Request, params 
 	if s.opts.Tables == nil {
 		return catalogError(sinkapi.ErrNoIceberg)
 	}
-	poll := s.newLongPoll(r, loadTableTimeout)
-	defer poll.close()
-	if err := cmp.Or(poll.count(), poll.reserve(0)); err != nil {
+	poll := r.call.NewLongPoll(s.waitOf(r, loadTableTimeout))
+	defer poll.Close()
+	if err := poll.Admit(0); err != nil {
 		return err
 	}
-	resp, err := loadReserved(s, r, func() (resp IcebergTableResponse, size int, _ error) {
-		table, metadata, err := s.opts.Tables.LoadTable(poll.ctx, callerOf(r.Context()).Tenant, name)
+	resp, err := loadReserved(r, func() (resp IcebergTableResponse, size int, _ error) {
+		table, metadata, err := s.opts.Tables.LoadTable(poll.Context(), r.client.Tenant, name)
 		switch {
 		case errors.Is(err, sinkapi.ErrNoTable):
 			return resp, 0, noSuchTable(namespace, name)
-		case err != nil && errors.Is(poll.ctx.Err(), context.DeadlineExceeded):
+		case err != nil && errors.Is(poll.Context().Err(), context.DeadlineExceeded):
 			return resp, 0, catalogError(fmt.Errorf("no result within %v, see /status: %w", loadTableTimeout, err))
 		case err != nil:
 			return resp, 0, catalogError(err)

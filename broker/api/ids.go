@@ -6,8 +6,6 @@ import (
 	"io"
 	"sync"
 	"time"
-
-	"github.com/google/uuid"
 )
 
 // idGenerator creates message ids: UUIDv7, strictly increasing on this node. An id has 48 bits of
@@ -65,30 +63,4 @@ func (g *idGenerator) reserve(entropy []byte) (first uint64, err error) {
 	first = max(uint64(g.now().UnixMilli())<<12, g.tick+1)
 	g.tick = first + uint64(len(entropy)/8) - 1
 	return first, nil
-}
-
-// appendUUID appends an id in its text form.
-func appendUUID(b []byte, id [16]byte) []byte {
-	const digits = "0123456789abcdef"
-	n := len(b)
-	b = append(b, "00000000-0000-0000-0000-000000000000"...)
-	text := (*[36]byte)(b[n:])
-	for i, c := range id {
-		at := uuidTextOffsets[i]
-		text[at] = digits[c>>4]
-		text[at+1] = digits[c&15]
-	}
-	return b
-}
-
-// uuidTextOffsets is the position of each byte of an id in its text form.
-var uuidTextOffsets = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
-
-// parseUUID parses the text form with hyphens, in upper or lower case.
-func parseUUID(s []byte) (id [16]byte, ok bool) {
-	if len(s) != 36 { // uuid.ParseBytes also accepts braces, a URN prefix and no hyphens
-		return id, false
-	}
-	id, err := uuid.ParseBytes(s)
-	return id, err == nil
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"crypto/rand"
 	"errors"
 	"testing"
 	"testing/iotest"
@@ -14,7 +15,7 @@ import (
 // milliseconds of the clock.
 func TestIDsAreIncreasingUUIDv7(t *testing.T) {
 	at := time.UnixMilli(1_790_000_000_123)
-	m := &idGenerator{now: func() time.Time { return at }, rand: &counterReader{}}
+	m := &idGenerator{now: func() time.Time { return at }, rand: rand.Reader}
 	var last [16]byte
 	for round, step := range []time.Duration{0, 0, time.Millisecond, -time.Hour, 2 * time.Second} {
 		at = at.Add(step)
@@ -33,10 +34,6 @@ func TestIDsAreIncreasingUUIDv7(t *testing.T) {
 		if u.Version() != 7 || u.Variant() != uuid.RFC4122 {
 			t.Fatalf("%v is version %d variant %v", u, u.Version(), u.Variant())
 		}
-		text := string(appendUUID(nil, ids.at(0)))
-		if back, ok := parseUUID([]byte(text)); text != u.String() || !ok || back != ids.at(0) {
-			t.Errorf("%s is written %s, read %v", u, text, ok)
-		}
 	}
 	if sec, nsec := uuid.UUID(last).Time().UnixTime(); sec*1000+nsec/1e6 < at.UnixMilli() {
 		t.Errorf("the last id has timestamp %d.%d", sec, nsec)
@@ -44,16 +41,5 @@ func TestIDsAreIncreasingUUIDv7(t *testing.T) {
 	m.rand = iotest.ErrReader(errors.New("no entropy"))
 	if _, err := m.generate(1); err == nil {
 		t.Error("no error without random bytes")
-	}
-}
-
-func TestParseUUID(t *testing.T) {
-	for _, bad := range []string{
-		"", "0190a0b0-0000-7000-8000-0000000000f", "0190a0b00-000-7000-8000-0000000000ff",
-		"0190a0b0-0000-7000-8000-0000000000fg", "{190a0b0-0000-7000-8000-0000000000f}",
-	} {
-		if _, ok := parseUUID([]byte(bad)); ok {
-			t.Errorf("parseUUID(%q) succeeded", bad)
-		}
 	}
 }

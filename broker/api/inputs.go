@@ -15,7 +15,7 @@ import (
 
 // checkInputs rejects the query parameters that a route does not take, and the members of a body
 // that its handler does not read: that of every DELETE, except for a KV entry.
-func (s *server) checkInputs(w http.ResponseWriter, r *http.Request, route *Route) error {
+func (s *server) checkInputs(w http.ResponseWriter, r *request, route *Route) error {
 	isKV := route.errorFormat == formatKV
 	if isKV && (r.URL.RawQuery != "" || r.URL.ForceQuery) { // clients know this error, also from GET
 		return fromKVError(&kv.Error{
@@ -25,7 +25,7 @@ func (s *server) checkInputs(w http.ResponseWriter, r *http.Request, route *Rout
 			Detail: "a query string is not allowed here",
 		})
 	}
-	err := CheckQuery(r, route.Query)
+	err := CheckQuery(r.Request, route.Query)
 	if err != nil || route.Method != http.MethodDelete || isKV || r.ContentLength == 0 {
 		return err
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 func TestChangesRejectUnknownParametersAndMembers(t *testing.T) {
-	f := newFixture(t, func(o *Options) { o.Members = struct{ Members }{} }) // any use of Members panics
+	f := newFixture(t, func(o *options) { o.Members = struct{ Members }{} }) // any use of Members panics
 	for _, route := range Routes() {
 		if route.Method == "GET" {
 			continue

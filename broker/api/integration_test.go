@@ -30,7 +30,9 @@ func TestRealBroker(t *testing.T) {
 		if err := b.Open(ctx); err != nil {
 			t.Fatal(err)
 		}
-		h, err := New(Options{Broker: b, MaxBody: 32 << 20, Now: time.Now, Rand: rand.Reader, Log: zerolog.Nop()})
+		h, err := newHandler(options{Broker: b, serviceOptions: ServiceOptions{
+			MaxBody: 32 << 20, Now: time.Now, Rand: rand.Reader, Log: zerolog.Nop(),
+		}})
 		if err != nil {
 			t.Fatal(err)
 		}

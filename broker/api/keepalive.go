@@ -34,7 +34,7 @@ func (p *popRequest) noteGroup(rd *state.Reader, queue record.QueueID, g *consum
 
 // proposeKeepAlive stores the use of the group in the queues that noteGroup has collected. If that
 // fails, the pop must fail: an empty response would tell the consumer that its group is safe.
-func (s *server) proposeKeepAlive(ctx context.Context, poll *longPoll, p *popRequest) error {
+func (s *server) proposeKeepAlive(ctx context.Context, poll *LongPoll, p *popRequest) error {
 	queues := p.keepAlive
 	p.keepAlive = nil
 	for chunk := range slices.Chunk(queues, command.MaxKeepAliveQueues) {
@@ -51,23 +51,23 @@ func (s *server) proposeKeepAlive(ctx context.Context, poll *longPoll, p *popReq
 }
 
 // catchUpPop is catchUp for a pop. It ends at the deadline of ctx, or when the client leaves.
-func (s *server) catchUpPop(ctx context.Context, poll *longPoll, p *popRequest) error {
+func (s *server) catchUpPop(ctx context.Context, r *request, poll *LongPoll, p *popRequest) error {
 	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithDeadline(poll.request, deadline)
+	ctx, cancel := context.WithDeadline(r.Context(), deadline)
 	defer cancel()
 	return p.retryDuringElection(poll, func() error { return s.catchUp(ctx) })
 }
 
 // retryDuringElection calls try. For a waiting pop, it repeats the call after a transient error,
 // until the wait is over.
-func (p *popRequest) retryDuringElection(poll *longPoll, try func() error) error {
+func (p *popRequest) retryDuringElection(poll *LongPoll, try func() error) error {
 	for {
 		err := try()
-		if err == nil || !p.wait || !isTransient(err) || poll.isOver() {
+		if err == nil || !p.wait || !isTransient(err) || poll.IsOver() {
 			return err
 		}
 		time.Sleep(popRetryDelay)
-		if err := poll.check(); err != nil {
+		if err := poll.Check(); err != nil {
 			return err
 		}
 	}

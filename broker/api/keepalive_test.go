@@ -113,7 +113,7 @@ func (b *laggingBroker) CatchUp(ctx context.Context) error { return b.catchUp(ct
 // newLaggingFixture returns a fixture whose queue q has the group g, which can expire.
 func newLaggingFixture(t *testing.T) (*fixture, *laggingBroker) {
 	follower := &laggingBroker{catchUp: func(context.Context) error { return nil }}
-	f := newFixture(t, func(o *Options) {
+	f := newFixture(t, func(o *options) {
 		follower.Broker = o.Broker
 		o.Broker = follower
 	})

@@ -22,7 +22,7 @@ const kvTimeout = 30 * time.Second
 
 // handleKVBatch serves POST /api/v1/kv. A failed precondition is a 200, because the status
 // describes the call and not its operations.
-func (s *server) handleKVBatch(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleKVBatch(w http.ResponseWriter, r *request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -95,19 +95,19 @@ func outcomeMemory(outcome *kv.Outcome) (size int) {
 
 // runKV proposes a batch and waits until it is applied. Reads go through the log too, which makes
 // them linearizable.
-func (s *server) runKV(r *http.Request, ops []kv.Op) (*kv.Outcome, error) {
+func (s *server) runKV(r *request, ops []kv.Op) (*kv.Outcome, error) {
 	if err := s.admitKV(r, ops); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), kvTimeout)
 	defer cancel()
-	cmd := command.KV{Tenant: callerOf(ctx).tenantID, Ops: ops}
+	cmd := command.KV{Tenant: r.call.Tenant(), Ops: ops}
 	scan := s.opts.Broker.State().StartLocalScan(&cmd, rand.Uint64())
 	defer scan.Close()
-	out, err := propose[*kv.Outcome](ctx, s, command.KindKV, cmd.Append(nil))
+	out, err := Propose[*kv.Outcome](ctx, r.call, command.KindKV, cmd.Append(nil))
 	if err == nil {
 		scan.Complete(out)
-		s.responses.shrink(r.Context(), s.responseShare(outcomeMemory(out)))
+		r.call.ShrinkResponse(outcomeMemory(out))
 	}
 	return out, err
 }
@@ -117,9 +117,9 @@ func (s *server) runKV(r *http.Request, ops []kv.Op) (*kv.Outcome, error) {
 // The sink keeps its leases, intents and commit pointers in KV entries. Clients can read these
 // entries but never write them, even while the sink is off. The next sink trusts these entries, and
 // a moved pointer would leave a hole in the lake.
-func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
+func (s *server) admitKV(r *request, ops []kv.Op) error {
 	if slices.ContainsFunc(ops, func(op kv.Op) bool { return op.Kind.Stores() }) {
-		if err := s.checkStorage(r.Context()); err != nil {
+		if err := r.call.CheckStorage(r.Context()); err != nil {
 			return err
 		}
 	}
@@ -127,24 +127,26 @@ func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
 		switch {
 		case !ops[i].Kind.Writes():
 		case ops[i].NS == state.SinkNamespace:
-			e := newError(codeReadOnly, "this namespace is written by the S3 sink and is read-only over HTTP")
+			e := NewError(CodeReadOnly,
+				"this namespace is written by the S3 sink and is read-only over HTTP")
 			e.Reason = "kv_sink_namespace"
 			return e
 		case ops[i].NS == kafkastore.Namespace:
-			e := newError(codeReadOnly, "this namespace is written by the Kafka listener and is read-only over HTTP")
+			e := NewError(CodeReadOnly,
+				"this namespace is written by the Kafka listener and is read-only over HTTP")
 			e.Reason = "kv_kafka_namespace"
 			return e
 		}
 	}
 	// Reserve the memory now, because a batch cannot be rejected once it is applied.
-	return s.reserveResponse(r.Context(), maxOutcomeMemory(ops))
+	return r.call.ReserveResponse(maxOutcomeMemory(ops))
 }
 
-func (s *server) handleKVGet(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleKVGet(w http.ResponseWriter, r *request, params []string) error {
 	return s.serveSingleKV(w, r, "get", params, nil)
 }
 
-func (s *server) handleKVPut(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleKVPut(w http.ResponseWriter, r *request, params []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -152,7 +154,7 @@ func (s *server) handleKVPut(w http.ResponseWriter, r *http.Request, params []st
 	return s.serveSingleKV(w, r, "put", params, body)
 }
 
-func (s *server) handleKVDelete(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleKVDelete(w http.ResponseWriter, r *request, params []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -166,7 +168,7 @@ func (s *server) handleKVDelete(w http.ResponseWriter, r *http.Request, params [
 // serveSingleKV handles the routes that have the key in the path. Such a request is one operation,
 // whose other members are in the body. The response is the result of that operation. A read returns
 // the version as ETag.
-func (s *server) serveSingleKV(w http.ResponseWriter, r *http.Request, op string, params []string, body []byte) error {
+func (s *server) serveSingleKV(w http.ResponseWriter, r *request, op string, params []string, body []byte) error {
 	rest, err := pathMembers(body)
 	if err != nil {
 		return err
@@ -248,7 +250,7 @@ func fromKVError(err error) error {
 	if !errors.As(err, &e) {
 		return err
 	}
-	return &Error{Code: Code(e.Code), Status: e.Status, Text: e.Detail, Reason: e.Reason}
+	return &Error{Code: Code(e.Code), Text: e.Detail, Reason: e.Reason}
 }
 
 // withKVCode maps a general error to the codes of the KV routes. An unknown outcome is reported as
@@ -256,18 +258,18 @@ func fromKVError(err error) error {
 func withKVCode(e *Error) *Error {
 	reason := "kv_retry"
 	switch e.Code {
-	case codeNoLeader:
+	case CodeNoLeader:
 		reason = "kv_no_leader"
-	case codeTimeout, codeOutcomeUnknown:
+	case CodeTimeout, CodeOutcomeUnknown:
 		reason = "kv_timeout"
-	case codeInternal:
-		return &Error{Code: codeKVError, Status: e.Status, Text: e.Text, Reason: "kv_error"}
-	case codeBadRequest, codeMethod, codeNoRoute:
-		return &Error{Code: codeKVBadRequest, Status: e.Status, Text: e.Text, Reason: kv.BadKey}
-	case codeStorageFull, codeOverloaded, codeEncoding, codeBodyTimeout:
-		return &Error{Code: e.Code, Status: e.Status, Text: e.Text, Reason: string(e.Code)}
-	case codeBadBody:
-		return asError(kvBadBody(e.Text))
+	case CodeInternal:
+		return &Error{Code: CodeKVError, Text: e.Text, Reason: "kv_error"}
+	case CodeBadRequest, CodeMethod, CodeNoRoute:
+		return &Error{Code: CodeKVBadRequest, Text: e.Text, Reason: kv.BadKey}
+	case CodeStorageFull, CodeOverloaded, CodeEncoding, CodeBodyTimeout:
+		return &Error{Code: e.Code, Text: e.Text, Reason: string(e.Code)}
+	case CodeBadBody:
+		return AsError(kvBadBody(e.Text))
 	}
-	return &Error{Code: codeKVUnavailable, Status: e.Status, Text: e.Text, Reason: reason}
+	return &Error{Code: CodeKVUnavailable, Text: e.Text, Reason: reason}
 }

@@ -3,7 +3,6 @@ package api
 import (
 	"bytes"
 	"compress/gzip"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -51,7 +50,7 @@ func compress(t *testing.T, encoding string, body []byte) []byte {
 func TestBodyBudget(t *testing.T) { synctest.Test(t, testBodyBudget) }
 
 func testBodyBudget(t *testing.T) {
-	f := newFixture(t, func(o *Options) { o.BodyMemory = 1 << 20 })
+	f := newFixture(t, func(o *options) { o.BodyMemory = 1 << 20 })
 	stalled, client := io.Pipe()
 	done := make(chan int)
 	go func() { done <- f.pushEncoded("", stalled).Code }()
@@ -77,14 +76,14 @@ func testBodyBudget(t *testing.T) {
 	expect(smallBody, 201)
 	expect(2*smallBody, 429)
 	client.Close()
-	if status, used := <-done, f.handler.bodies.usedBytes(); status != 201 || used != 0 {
+	if status, used := <-done, f.handler.opts.Service.Stats().BodyBytes; status != 201 || used != 0 {
 		t.Errorf("status %d, %d bytes are still reserved", status, used)
 	}
 }
 
 func TestContentEncoding(t *testing.T) {
 	const limit = 100_000
-	f := newFixture(t, func(o *Options) { o.MaxBody = limit })
+	f := newFixture(t, func(o *options) { o.MaxBody = limit })
 	expect := func(encoding string, body []byte, status int, text string) {
 		t.Helper()
 		before := f.proposed
@@ -135,7 +134,7 @@ func TestQueuesPerPushAreLimited(t *testing.T) {
 }
 
 func TestTotalQueuesAndPartitionsAreLimited(t *testing.T) {
-	f := newFixture(t, func(o *Options) { o.MaxQueues, o.MaxPartitions = 2, 3 })
+	f := newFixture(t, func(o *options) { o.MaxQueues, o.MaxPartitions = 2, 3 })
 	f.expect(t, 409, "POST", "/api/v1/push", pushTo("a/1", "b/1", "c/1"))
 	f.expect(t, 409, "POST", "/api/v1/push", pushTo("a/1", "a/2", "a/3", "a/4"))
 	f.checkNoProposals(t, "over the limit")
@@ -150,7 +149,7 @@ func TestTotalQueuesAndPartitionsAreLimited(t *testing.T) {
 }
 
 func TestEachGroupCountsThePartitionsAgain(t *testing.T) {
-	f := newFixture(t, func(o *Options) { o.MaxQueues, o.MaxPartitions = 1, 5 })
+	f := newFixture(t, func(o *options) { o.MaxQueues, o.MaxPartitions = 1, 5 })
 	f.expect(t, 201, "POST", "/api/v1/push", pushTo("a/1", "a/2"))
 	f.expect(t, 204, "GET", "/api/v1/pop/queue/a?consumerGroup=g", "")
 	f.expect(t, 204, "GET", "/api/v1/pop/queue/a?consumerGroup=h", "")
@@ -178,7 +177,7 @@ func TestPushToManyPartitionsWithManyGroupsIsLimited(t *testing.T) {
 // Fifty pushes go to ten queues, five to each. Whichever three queues are created first, their 15
 // pushes succeed and all other pushes fail.
 func TestQueueLimitIsExactForConcurrentPushes(t *testing.T) {
-	f := newFixture(t, func(o *Options) { o.MaxQueues = 3 })
+	f := newFixture(t, func(o *options) { o.MaxQueues = 3 })
 	var stored atomic.Int64
 	var clients sync.WaitGroup
 	for i := range 50 {
@@ -212,27 +211,5 @@ func TestCraftedBodyTakesLimitedMemory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			hostile.Bounded(t, len(c.body), 8, func() { f.contains(t, c.status, "POST "+c.path, c.body) })
 		})
-	}
-}
-
-func TestTenantCannotUseUpTheBodyBudget(t *testing.T) {
-	budget := newMemoryBudget(100, new(atomic.Uint64))
-	var held []context.Context
-	acquireAll := func(tenant byte) (n int) {
-		for ; ; n++ {
-			request := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{tenant}})
-			held = append(held, request)
-			if !budget.tryGrow(request, 5) {
-				return n
-			}
-		}
-	}
-	for range 2 {
-		if first, second := acquireAll(1), acquireAll(2); first != 10 || second != 5 {
-			t.Errorf("the tenants got %d and %d bodies", first, second)
-		}
-		for _, request := range held {
-			budget.release(request)
-		}
 	}
 }

@@ -82,7 +82,7 @@ type permitValue struct {
 }
 
 // handleLocks serves POST /api/v1/locks. The operations are independent of each other.
-func (s *server) handleLocks(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleLocks(w http.ResponseWriter, r *request, _ []string) error {
 	ops, err := s.parseLockOps(w, r)
 	if err != nil {
 		return asBadBody(err)
@@ -111,7 +111,7 @@ func (s *server) handleLocks(w http.ResponseWriter, r *http.Request, _ []string)
 	return writeJSON(w, http.StatusOK, map[string]any{"results": results})
 }
 
-func (s *server) parseLockOps(w http.ResponseWriter, r *http.Request) (ops []lockOp, err error) {
+func (s *server) parseLockOps(w http.ResponseWriter, r *request) (ops []lockOp, err error) {
 	var list jsontext.Value
 	c, err := s.decodeBody(w, r, member{name: "operations", to: &list})
 	if err != nil {
@@ -179,7 +179,7 @@ func (op lockOp) permit(h LockHolder) *Permit {
 // putPermit writes a permit if the slot's KV entry has the given version. It returns the holder of
 // the slot after the attempt.
 func (s *server) putPermit(
-	r *http.Request, op lockOp, slot int64, version uint64, value permitValue,
+	r *request, op lockOp, slot int64, version uint64, value permitValue,
 ) (applied bool, holders []LockHolder, err error) {
 	put := op.kvOp(kv.Put, slot)
 	put.Expect = &version
@@ -215,7 +215,7 @@ func appendHolder(holders []LockHolder, entry kv.Entry) []LockHolder {
 }
 
 // lockHolders returns the holders of all slots of a lock, in slot order.
-func (s *server) lockHolders(r *http.Request, name string) ([]LockHolder, error) {
+func (s *server) lockHolders(r *request, name string) ([]LockHolder, error) {
 	holders := []LockHolder{}
 	op := kv.Op{Kind: kv.GetPrefix, NS: lockNamespace, Key: name + "#", Limit: kv.DefaultLimit}
 	for more := true; more && len(holders) < maxLockSlots; op.Limit = kv.MaxLimit {
@@ -235,7 +235,7 @@ func (s *server) lockHolders(r *http.Request, name string) ([]LockHolder, error)
 
 // acquireLock takes the lowest free slot. An owner that already holds a slot gets the same permit
 // again, so a call can be repeated.
-func (s *server) acquireLock(r *http.Request, op lockOp, result *LockResult) (err error) {
+func (s *server) acquireLock(r *request, op lockOp, result *LockResult) (err error) {
 	var holders []LockHolder
 	for range maxLockAttempts {
 		// A lock with one slot needs no read first, because a failed putPermit returns the holder.
@@ -277,7 +277,7 @@ func (s *server) acquireLock(r *http.Request, op lockOp, result *LockResult) (er
 
 // renewLock gives a permit a new TTL and a new token. The permit's owner may send an outdated
 // token, so a call can be repeated.
-func (s *server) renewLock(r *http.Request, op lockOp, result *LockResult) error {
+func (s *server) renewLock(r *request, op lockOp, result *LockResult) error {
 	out, err := s.runKV(r, []kv.Op{op.kvOp(kv.Get, op.slot)})
 	if err != nil {
 		return err
@@ -303,7 +303,7 @@ func (s *server) renewLock(r *http.Request, op lockOp, result *LockResult) error
 	return nil
 }
 
-func (s *server) releaseLock(r *http.Request, op lockOp, result *LockResult) error {
+func (s *server) releaseLock(r *request, op lockOp, result *LockResult) error {
 	remove := op.kvOp(kv.Delete, op.slot)
 	remove.Expect = new(uint64(op.token))
 	out, err := s.runKV(r, []kv.Op{remove})

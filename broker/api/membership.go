@@ -42,7 +42,7 @@ func changeStatus(code string) int {
 }
 
 // handleMembership serves GET /api/v1/system/raft/membership: the members as this node knows them.
-func (s *server) handleMembership(w http.ResponseWriter, _ *http.Request, _ []string) error {
+func (s *server) handleMembership(w http.ResponseWriter, _ *request, _ []string) error {
 	return writeMembership(w, s.opts.Members.Membership())
 }
 
@@ -67,7 +67,7 @@ type SetVotersRequest struct {
 }
 
 // handleAddLearner serves POST …/learners.
-func (s *server) handleAddLearner(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleAddLearner(w http.ResponseWriter, r *request, _ []string) error {
 	var req AddLearnerRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		id := req.ID
@@ -83,7 +83,7 @@ func (s *server) handleAddLearner(w http.ResponseWriter, r *http.Request, _ []st
 }
 
 // handlePromote serves POST …/promote.
-func (s *server) handlePromote(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handlePromote(w http.ResponseWriter, r *request, _ []string) error {
 	var req PromoteRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		if len(req.IDs) == 0 {
@@ -94,7 +94,7 @@ func (s *server) handlePromote(w http.ResponseWriter, r *http.Request, _ []strin
 }
 
 // handleSetVoters serves PUT …/voters.
-func (s *server) handleSetVoters(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleSetVoters(w http.ResponseWriter, r *request, _ []string) error {
 	var req SetVotersRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		if req.Voters == nil {
@@ -105,7 +105,7 @@ func (s *server) handleSetVoters(w http.ResponseWriter, r *http.Request, _ []str
 }
 
 // handleRemoveMember serves DELETE …/members/:id.
-func (s *server) handleRemoveMember(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleRemoveMember(w http.ResponseWriter, r *request, params []string) error {
 	return s.changeMembership(w, r, nil, func() (raftnode.Change, error) {
 		n, err := strconv.Atoi(params[0])
 		if err != nil {
@@ -118,7 +118,7 @@ func (s *server) handleRemoveMember(w http.ResponseWriter, r *http.Request, para
 // changeMembership decodes the body into req, unless req is nil, and applies the change that build
 // returns.
 func (s *server) changeMembership(
-	w http.ResponseWriter, r *http.Request, req any, build func() (raftnode.Change, error),
+	w http.ResponseWriter, r *request, req any, build func() (raftnode.Change, error),
 ) error {
 	timeoutMs := int64(defaultChangeTimeoutMs)
 	if text := r.URL.Query().Get("timeoutMs"); text != "" {

@@ -124,9 +124,9 @@ type partitionSnapshot struct {
 }
 
 // snapshotPartition returns nil if the caller has no such partition.
-func (s *server) snapshotPartition(r *http.Request, id record.PartitionID) (p *partitionSnapshot, err error) {
+func (s *server) snapshotPartition(r *request, id record.PartitionID) (p *partitionSnapshot, err error) {
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		at, ok := rd.Locate(callerOf(r.Context()).tenantID, id)
+		at, ok := rd.Locate(r.call.Tenant(), id)
 		if !ok {
 			return nil
 		}
@@ -220,30 +220,30 @@ func (s *server) writeMessage(out *stream, p *partitionSnapshot, info MessageInf
 	return out.writeWithPayload(info, payload, "data", "payload")
 }
 
-func messageNotFound() error { return newError(codeNotFound, "Message not found") }
+func messageNotFound() error { return NewError(CodeNotFound, "Message not found") }
 
 // findPartition finds the caller's partition by its decimal ID, or by the UUID that the queue
 // routes show.
-func (s *server) findPartition(r *http.Request, text string) (*partitionSnapshot, error) {
-	s.tryCatchUp(r.Context())
+func (s *server) findPartition(r *request, text string) (*partitionSnapshot, error) {
+	_ = r.call.CatchUp()
 	id, err := s.parsePartitionID(r, text)
 	if err != nil {
 		return nil, err
 	}
 	var p *partitionSnapshot
-	err = s.inTurn(r.Context(), func() (err error) {
+	err = r.call.InTurnIf(true, func() (err error) {
 		p, err = s.snapshotPartition(r, id)
 		return err
 	})
 	if p == nil || err != nil {
 		return nil, cmp.Or(err, messageNotFound())
 	}
-	return p, s.reserveResponse(r.Context(), len(p.groups)*groupMemory)
+	return p, r.call.ReserveResponse(len(p.groups) * groupMemory)
 }
 
 // parsePartitionID returns the ID for a decimal number or a UUID, or 0. A UUID is a hash of the ID,
 // and cannot be reversed, so the text is compared with the UUID of each of the caller's partitions.
-func (s *server) parsePartitionID(r *http.Request, text string) (id record.PartitionID, _ error) {
+func (s *server) parsePartitionID(r *request, text string) (id record.PartitionID, _ error) {
 	wanted, ok := parseUUID([]byte(text))
 	if !ok {
 		number, _ := strconv.ParseUint(text, 10, 64)
@@ -266,13 +266,13 @@ func (s *server) parsePartitionID(r *http.Request, text string) (id record.Parti
 // findLetters returns the partition of a message and its dead letters, newest first. There is at
 // most one dead letter per group, unless a group was moved back.
 func (s *server) findLetters(
-	r *http.Request, partitionID, txID string,
+	r *request, partitionID, txID string,
 ) (p *partitionSnapshot, found []consume.Letter, err error) {
 	if p, err = s.findPartition(r, partitionID); err != nil {
 		return nil, nil, err
 	}
 	filter := letterFilter{partition: p.Partition.Name, before: math.MaxInt64}
-	err = s.scanLetters(r.Context(), p.Queue.ID, filter, func(page []consume.Letter) error {
+	err = s.scanLetters(r, p.Queue.ID, filter, func(page []consume.Letter) error {
 		hash := consume.HashTxID([]byte(txID))
 		found = append(found, slices.DeleteFunc(page, func(l consume.Letter) bool { return l.TxHash != hash })...)
 		if len(found) >= letterPageSize {
@@ -285,7 +285,7 @@ func (s *server) findLetters(
 
 // handleGetMessage serves GET /api/v1/messages/:partitionId/:transactionId. A message can be found
 // while its transaction ID is in the deduplication index, or while it has a dead letter.
-func (s *server) handleGetMessage(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleGetMessage(w http.ResponseWriter, r *request, params []string) error {
 	p, letters, err := s.findLetters(r, params[0], params[1])
 	if err != nil {
 		return err
@@ -303,7 +303,7 @@ func (s *server) handleGetMessage(w http.ResponseWriter, r *http.Request, params
 	return nil
 }
 
-func (s *server) writeDeadMessage(r *http.Request, out *stream, p *partitionSnapshot, id consume.LetterID) error {
+func (s *server) writeDeadMessage(r *request, out *stream, p *partitionSnapshot, id consume.LetterID) error {
 	d, err := s.loadLetter(r, id)
 	if d == nil || err != nil {
 		return cmp.Or(err, messageNotFound())
@@ -316,7 +316,7 @@ func (s *server) writeDeadMessage(r *http.Request, out *stream, p *partitionSnap
 	return s.writeMessage(out, p, info, d.record.Flags, d.message.Payload)
 }
 
-func (s *server) writeIndexedMessage(r *http.Request, out *stream, p *partitionSnapshot, txID string) error {
+func (s *server) writeIndexedMessage(r *request, out *stream, p *partitionSnapshot, txID string) error {
 	rng := recordRange{partition: p.Partition.ID}
 	var ts record.Micros
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
@@ -345,13 +345,13 @@ func (s *server) writeIndexedMessage(r *http.Request, out *stream, p *partitionS
 
 // handleDeleteMessage serves DELETE /api/v1/messages/:partitionId/:transactionId. It deletes only
 // the dead letters of the message: the log is never edited.
-func (s *server) handleDeleteMessage(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleDeleteMessage(w http.ResponseWriter, r *request, params []string) error {
 	p, letters, err := s.findLetters(r, params[0], params[1])
 	if err != nil {
 		return err
 	}
 	if len(letters) == 0 {
-		return newError(codeNotFound, "the message has no dead letter, and only those can be deleted")
+		return NewError(CodeNotFound, "the message has no dead letter, and only those can be deleted")
 	}
 	resp := DeleteLettersResponse{Success: true, Queue: Text(p.Queue.Name), TransactionID: Text(params[1])}
 	if err := s.deleteLetters(r, letters, &resp); err != nil {
@@ -362,7 +362,7 @@ func (s *server) handleDeleteMessage(w http.ResponseWriter, r *http.Request, par
 
 // handleRetryMessage serves POST /api/v1/messages/:partitionId/:transactionId/retry. It replays the
 // newest dead letter of the message.
-func (s *server) handleRetryMessage(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleRetryMessage(w http.ResponseWriter, r *request, params []string) error {
 	_, letters, err := s.findLetters(r, params[0], params[1])
 	if err != nil {
 		return err
@@ -385,8 +385,8 @@ type messageQuery struct {
 const maxMessageSteps = 1_000_000
 
 // handleListMessages serves GET /api/v1/messages: oldest first, one queue after the other.
-func (s *server) handleListMessages(w http.ResponseWriter, r *http.Request, _ []string) error {
-	q := parseQuery(r)
+func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []string) error {
+	q := parseQuery(r.Request)
 	name, namespace, task := q.text("queue"), q.text("namespace"), q.text("task")
 	resp := &MessageListResponse{Pagination: parsePagination(q, 200)}
 	mq := &messageQuery{
@@ -438,7 +438,7 @@ func inNamespace(queue *state.QueueConfig, namespace, task string) bool {
 
 // listMessages writes the matching messages of a queue. It returns errStopReading once the page is
 // full or the steps are used up.
-func (s *server) listMessages(r *http.Request, list *listStream, queue record.QueueID, mq *messageQuery) error {
+func (s *server) listMessages(r *request, list *listStream, queue record.QueueID, mq *messageQuery) error {
 	var view segment.View
 	var only state.Partition
 	var removed retention.Removed
@@ -468,7 +468,7 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 		}
 		var p *partitionSnapshot
 		var offsets []int64
-		err := s.inTurn(r.Context(), func() (err error) {
+		err := r.call.InTurnIf(true, func() (err error) {
 			if p, err = s.snapshotPartition(r, h.Partition); p != nil {
 				offsets = mq.selectOffsets(p, h)
 			}
@@ -483,7 +483,7 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 		if len(offsets) == 0 {
 			continue
 		}
-		if err := s.reserveResponse(r.Context(), len(p.groups)*groupMemory); err != nil {
+		if err := r.call.ReserveResponse(len(p.groups) * groupMemory); err != nil {
 			return err
 		}
 		mq.limit -= len(offsets)

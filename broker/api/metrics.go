@@ -90,10 +90,10 @@ func (s *server) brokerMetrics() collector {
 			func(raftnode.Status) float64 { return float64(s.denied.Load()) }),
 		newMetric(gauge, "queen_http_body_bytes",
 			"Bytes of memory that are reserved for the bodies of requests in progress.",
-			func(raftnode.Status) float64 { return float64(s.bodies.usedBytes()) }),
+			func(raftnode.Status) float64 { return float64(s.opts.Service.Stats().BodyBytes) }),
 		newMetric(counter, "queen_messages_pushed_total",
 			"Records that were pushed to this node and stored. Duplicates are not counted.",
-			func(raftnode.Status) float64 { return float64(s.messages.Load()) }),
+			func(raftnode.Status) float64 { return float64(s.opts.Service.Stats().Pushed) }),
 		newMetric(counter, "queen_messages_popped_total",
 			"Messages that this node has delivered to consumers, including redeliveries.",
 			func(raftnode.Status) float64 { return float64(s.delivered.Load()) }),
@@ -113,9 +113,13 @@ func newLatencyHistogram() *prometheus.HistogramVec {
 
 // observeLatency records a request that has been answered. A long poll on an idle queue lasts as
 // long as its client asks, which says nothing about the node, so the idle time is subtracted.
-func (s *server) observeLatency(route *compiledRoute, c *caller, start time.Time) {
+func (s *server) observeLatency(route *compiledRoute, r *request, start time.Time) {
 	route.latencyOnce.Do(func() { route.latency = s.latency.WithLabelValues(route.Method, route.Pattern) })
-	route.latency.Observe((s.opts.Now().Sub(start) - c.idle).Seconds())
+	latency := s.shared.Now().Sub(start)
+	if r.call != nil {
+		latency -= r.call.Idle()
+	}
+	route.latency.Observe(latency.Seconds())
 }
 
 // safeLag returns the age in seconds of this node's safeTime, the time up to which the node has
@@ -125,11 +129,11 @@ func (s *server) safeLag() float64 {
 	if safe == 0 {
 		return math.NaN()
 	}
-	return record.MicrosOf(s.opts.Now()).Sub(safe).Seconds()
+	return record.MicrosOf(s.shared.Now()).Sub(safe).Seconds()
 }
 
 func (s *server) clockAhead() float64 {
-	return max(0, s.opts.Broker.State().Now().Sub(record.MicrosOf(s.opts.Now())).Seconds())
+	return max(0, s.opts.Broker.State().Now().Sub(record.MicrosOf(s.shared.Now())).Seconds())
 }
 
 func boolToFloat(b bool) float64 {
@@ -166,9 +170,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 
 // handlePrometheus serves GET /metrics/prometheus. It always uses text format 0.0.4, whatever the
 // scraper prefers.
-func (s *server) handlePrometheus(w http.ResponseWriter, r *http.Request, _ []string) error {
-	anonymous := s.opts.Security.isAnonymous(w, r)
-	text, err := loadReserved(s, r, func() ([]byte, int, error) {
+func (s *server) handlePrometheus(w http.ResponseWriter, r *request, _ []string) error {
+	anonymous := s.opts.Security.isAnonymous(w, r.Request)
+	text, err := loadReserved(r, func() ([]byte, int, error) {
 		text, err := s.scraper.scrape(anonymous)
 		return text, cap(text), err
 	})
@@ -181,8 +185,8 @@ func (s *server) handlePrometheus(w http.ResponseWriter, r *http.Request, _ []st
 }
 
 // handleMetrics serves GET /metrics: basic process statistics as JSON.
-func (s *server) handleMetrics(w http.ResponseWriter, _ *http.Request, _ []string) error {
-	uptime := s.opts.Now().Sub(s.started).Seconds()
+func (s *server) handleMetrics(w http.ResponseWriter, _ *request, _ []string) error {
+	uptime := s.shared.Now().Sub(s.started).Seconds()
 	var usage syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
 		return fmt.Errorf("metrics: %w", err)
@@ -190,7 +194,7 @@ func (s *server) handleMetrics(w http.ResponseWriter, _ *http.Request, _ []strin
 	return writeJSON(w, http.StatusOK, MetricsResponse{
 		Uptime:   Decimal(uptime),
 		Requests: newCounter(s.requests.Load(), uptime),
-		Messages: newCounter(s.messages.Load(), uptime),
+		Messages: newCounter(s.opts.Service.Stats().Pushed, uptime),
 		Memory:   MemoryUsage{RSS: residentBytes()},
 		CPU:      CPUUsage{User: usage.Utime.Nano() / 1000, System: usage.Stime.Nano() / 1000},
 		Engine:   "raft",

@@ -15,7 +15,7 @@ import (
 
 func TestMetricsReportProcessStats(t *testing.T) {
 	now := time.Unix(1_000_000_000, 0)
-	f := newFixture(t, func(o *Options) { o.Now = func() time.Time { return now } })
+	f := newFixture(t, func(o *options) { o.Now = func() time.Time { return now } })
 	two := `{"items":[{"queue":"q","payload":1,"transactionId":"a"},{"queue":"q","payload":2,"transactionId":"b"}]}`
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", two)
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", two) // duplicates do not count as messages

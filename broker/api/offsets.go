@@ -7,25 +7,13 @@ import (
 	"net/http"
 	"strconv"
 
-	"queen/broker/segment"
-	"queen/broker/state"
 	"queen/internal/jsontext"
 	"queen/stages/record"
 )
 
-// offsetsEntry asks for the first record of a partition at or after a timestamp.
-type offsetsEntry struct {
-	queue, partition string
-	from             record.Micros
-	hasTimestamp     bool // the request has a timestamp
-
-	offset int64         // offset of the record that was found
-	ts     record.Micros // timestamp of that record; 0 if none was found
-}
-
 // handleOffsets serves POST /api/v1/fetch/offsets. It converts times to offsets, from this node's
 // applied state. For a time after the last record, offset and ts are null.
-func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleOffsets(w http.ResponseWriter, r *request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -34,15 +22,10 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []strin
 	if err != nil {
 		return err
 	}
-	if err := s.reserveResponse(r.Context(), len(entries)*entryMemory); err != nil {
+	if err := r.call.ReserveResponse(len(entries) * entryMemory); err != nil {
 		return err
 	}
-	tenant := callerOf(r.Context()).tenantID
-	cursors := make([]fetchCursor, len(entries))
-	err = s.lookUpAll(r.Context(), len(entries), func(i int) error {
-		return entries[i].lookUp(s.opts.Broker.State(), tenant, &cursors[i])
-	})
-	if err != nil {
+	if err := r.call.FindOffsets(entries); err != nil {
 		return err
 	}
 	out := s.newStream(w, r, http.StatusOK)
@@ -51,7 +34,7 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []strin
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		out.buf = entries[i].append(out.buf, &cursors[i])
+		out.buf = appendFoundOffset(out.buf, &entries[i])
 		if !out.flushIfFull() {
 			return nil
 		}
@@ -61,54 +44,33 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []strin
 	return nil
 }
 
-// lookUp finds the record of an entry, and the bounds of its partition.
-func (e *offsetsEntry) lookUp(st *state.State, tenant [16]byte, cur *fetchCursor) error {
-	var view segment.View // an empty view has no records
-	err := st.Read(func(rd *state.Reader) error {
-		p, ok := cur.loadBounds(rd, tenant, e.queue, e.partition)
-		if ok && p.Last >= e.from {
-			view = rd.Segments(cur.queue)
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	h, _, err := view.First(cur.part, e.from, cur.low)
-	if err != nil {
-		return fmt.Errorf("offset of %s/%s at %s: %w", e.queue, e.partition, e.from.ISO(), err)
-	}
-	e.offset = max(h.Base, cur.low)
-	e.ts = h.TS
-	return nil
-}
-
-// append writes the response to one entry.
-func (e *offsetsEntry) append(b []byte, cur *fetchCursor) []byte {
-	b = appendMember(append(b, '{'), "queue", e.queue)
-	b = appendMember(append(b, ','), "partition", e.partition)
-	if e.ts != 0 {
-		b = appendInt(append(b, `,"offset":`...), e.offset)
-		b = appendTimestamp(append(b, `,"ts":`...), e.ts)
+// appendFoundOffset writes the response to one entry.
+func appendFoundOffset(b []byte, e *OffsetSearch) []byte {
+	b = appendMember(append(b, '{'), "queue", e.Queue)
+	b = appendMember(append(b, ','), "partition", e.Partition)
+	if e.TS != 0 {
+		b = appendInt(append(b, `,"offset":`...), e.Offset)
+		b = appendTimestamp(append(b, `,"ts":`...), e.TS)
 	} else {
 		b = append(b, `,"offset":null,"ts":null`...)
 	}
-	return append(cur.appendBounds(b), '}')
+	return append(appendBounds(b, e.FetchResult), '}')
 }
 
 // parseOffsets parses the body. Every error is an *Error.
-func parseOffsets(body []byte) ([]offsetsEntry, error) {
-	var entries []offsetsEntry
+func parseOffsets(body []byte) ([]OffsetSearch, error) {
+	var entries []OffsetSearch
 	err := parseEntries(body, nil, func(c *jsontext.Cursor, i int) error {
-		e := offsetsEntry{partition: defaultPartition}
+		e := OffsetSearch{Partition: DefaultPartition}
+		hasTimestamp := false
 		err := c.Object(func(name jsontext.Name) error {
 			v, err := c.Value()
 			if err != nil || !name.Is("timestamp") || v.Kind() == jsontext.Null {
-				return parseQueueOrPartition(name, v, err, &e.queue, &e.partition)
+				return parseQueueOrPartition(name, v, err, &e.Queue, &e.Partition)
 			}
-			e.from, e.hasTimestamp = parseTimestamp(v)
-			if !e.hasTimestamp {
-				return newError(codeBadBody,
+			e.From, hasTimestamp = parseTimestamp(v)
+			if !hasTimestamp {
+				return NewError(CodeBadBody,
 					fmt.Sprintf("bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a "+
 						"time such as 2026-10-03T06:00:00Z", i))
 			}
@@ -117,10 +79,10 @@ func parseOffsets(body []byte) ([]offsetsEntry, error) {
 		switch {
 		case err != nil:
 			return err
-		case e.queue == "":
-			return newError(codeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
-		case !e.hasTimestamp:
-			return newError(codeBadBody, fmt.Sprintf("bad body: entry %d: timestamp is missing", i))
+		case e.Queue == "":
+			return NewError(CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+		case !hasTimestamp:
+			return NewError(CodeBadBody, fmt.Sprintf("bad body: entry %d: timestamp is missing", i))
 		}
 		entries = append(entries, e)
 		return nil

@@ -158,7 +158,7 @@ func checkLineBreakFlag(t *testing.T, f *fixture, want bool) {
 
 // A body over the limit is rejected before it is parsed, whether its length is known or not.
 func TestBodyLimit(t *testing.T) {
-	f := newFixture(t, func(o *Options) { o.MaxBody = 1000 })
+	f := newFixture(t, func(o *options) { o.MaxBody = 1000 })
 	big := pushBody([]byte(`"` + strings.Repeat("x", 1000) + `"`))
 	if w := f.do("POST", "/api/v1/push", big); w.Code != http.StatusRequestEntityTooLarge ||
 		strings.HasPrefix(w.Body.String(), "{") {

@@ -34,6 +34,8 @@ const (
 	// most twice: for its own command, and for the release of its lease. Clients give up 5 s after
 	// the timeout.
 	popGrace = 2 * time.Second
+	// popBufferSize is the size in bytes with which the buffer of a response starts.
+	popBufferSize = 64 << 10
 	// popRetryDelay is the pause of a waiting pop while there is no leader.
 	popRetryDelay = 100 * time.Millisecond
 	// rejectionMemory is the memory in bytes of an element of popRequest.rejected.
@@ -77,10 +79,10 @@ type popRequest struct {
 }
 
 // handlePop serves the pop routes: by queue and partition, by queue, and by namespace or task.
-func (s *server) handlePop(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handlePop(w http.ResponseWriter, r *request, params []string) error {
 	if r.Method == http.MethodHead { // HEAD would claim messages and not return them
 		w.Header().Set("Allow", http.MethodGet)
-		return newError(codeMethod, "")
+		return NewError(CodeMethod, "")
 	}
 	p, err := s.parsePop(r, params)
 	if err != nil {
@@ -119,8 +121,8 @@ func (s *server) handlePop(w http.ResponseWriter, r *http.Request, params []stri
 	return nil
 }
 
-func (s *server) parsePop(r *http.Request, params []string) (*popRequest, error) {
-	q := parseQuery(r)
+func (s *server) parsePop(r *request, params []string) (*popRequest, error) {
+	q := parseQuery(r.Request)
 	p := &popRequest{
 		namespace:       q.text("namespace"),
 		task:            q.text("task"),
@@ -132,8 +134,8 @@ func (s *server) parsePop(r *http.Request, params []string) (*popRequest, error)
 		rejected:        make(map[string]error),
 	}
 	cmd := &p.template
-	cmd.Tenant = callerOf(r.Context()).tenantID
-	cmd.Key = uint64(s.opts.Key.Fingerprint())
+	cmd.Tenant = r.call.Tenant()
+	cmd.Key = uint64(s.shared.Key.Fingerprint())
 	cmd.Pop = consume.Pop{
 		Group:      cmp.Or(q.text("consumerGroup"), consume.DefaultGroup),
 		Start:      parseSubscription(q),
@@ -189,9 +191,9 @@ func parseSubscription(q *query) record.Micros {
 }
 
 func checkGroupName(queue, group string) error {
-	limit := maxNameBytes - len(record.DefaultTenant)
+	limit := command.MaxNameBytes - len(record.DefaultTenant)
 	if len(queue)+len(group) > limit && group != consume.DefaultGroup {
-		return newError(codeNameTooLong, fmt.Sprintf(
+		return NewError(CodeNameTooLong, fmt.Sprintf(
 			"consumerGroup is too long: %d bytes; queue and group may have %d together", len(group), limit))
 	}
 	return nil
@@ -200,13 +202,13 @@ func checkGroupName(queue, group string) error {
 // awaitMessages returns a result with claims, or nil if nothing can be claimed before the timeout.
 // A claim is a range of messages from one partition. It proposes a command only if this node's
 // state shows something to claim, or the group has to be created.
-func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult, error) {
+func (s *server) awaitMessages(r *request, p *popRequest) (*state.PopResult, error) {
 	// Commands continue after the client has left, because the lease of such a client must be
 	// released.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), p.timeout+popGrace)
 	defer cancel()
-	poll := s.newLongPoll(r, p.timeout)
-	defer poll.close()
+	poll := r.call.NewLongPoll(s.waitOf(r, p.timeout))
+	defer poll.Close()
 	if p.wait {
 		watches := s.opts.Broker.State().Watches()
 		ready := watch.Key{
@@ -218,11 +220,11 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 		// A push wakes only one waiting pop. This pop may leave messages behind, so it wakes the
 		// next pop when it ends.
 		defer watches.NotifyOne(ready)
-		poll.waiter = watches.Watch(ready, watch.Key{Tenant: ready.Tenant, Queue: ready.Queue})
-		defer poll.waiter.Stop()
+		poll.Waiter = watches.Watch(ready, watch.Key{Tenant: ready.Tenant, Queue: ready.Queue})
+		defer poll.Waiter.Stop()
 	}
 	for caughtUp := false; ; {
-		found, err := s.preparePop(r.Context(), p)
+		found, err := s.preparePop(r, p)
 		if err == nil {
 			err = s.proposeKeepAlive(ctx, poll, p)
 		}
@@ -248,22 +250,22 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 			if err != nil { // a waiting pop keeps trying during an election
 				time.Sleep(popRetryDelay)
 			}
-			if err := poll.check(); err != nil {
+			if err := poll.Check(); err != nil {
 				return nil, err
 			}
-			if poll.isOver() {
+			if poll.IsOver() {
 				return nil, nil
 			}
 		// A group that can expire must catch up before it waits. A node that is behind may not see
 		// that the group needs a keepalive command.
 		case p.wait && (caughtUp || !p.canExpire):
-			if woken, err := poll.wait(len(p.rejected) * rejectionMemory); !woken {
+			if woken, err := poll.Wait(len(p.rejected) * rejectionMemory); !woken {
 				return nil, err
 			}
 		case caughtUp:
 			return nil, nil
 		default:
-			if err := s.catchUpPop(ctx, poll, p); err != nil {
+			if err := s.catchUpPop(ctx, r, poll, p); err != nil {
 				return nil, err
 			}
 			caughtUp = true
@@ -275,7 +277,7 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 // of the namespace or task. A full disk, for example, rejects only the queues that the group has
 // not joined.
 func (p *popRequest) isQueueRejection(err error) bool {
-	return asError(err).Status == http.StatusConflict || (p.creates && !isTransient(err))
+	return statusOf(AsError(err).Code) == http.StatusConflict || (p.creates && !isTransient(err))
 }
 
 func isTransient(err error) bool {
@@ -288,7 +290,7 @@ var errGroupDeleted = errors.New("the group was deleted")
 
 // preparePop sets p.cmd to a command that is worth proposing, and reports whether there is such a
 // command.
-func (s *server) preparePop(ctx context.Context, p *popRequest) (found bool, err error) {
+func (s *server) preparePop(r *request, p *popRequest) (found bool, err error) {
 	if p.unknown && !p.autoAck { // a retry with the same lease ID gets the same messages
 		return true, nil
 	}
@@ -299,7 +301,7 @@ func (s *server) preparePop(ctx context.Context, p *popRequest) (found bool, err
 	p.cmd = p.template
 	p.creates = false
 	ready := 0
-	err = s.inTurnIf(ctx, p.template.Queue == "" && s.queueCount(ctx) >= manyQueues, func() error {
+	err = r.call.InTurnIf(p.template.Queue == "" && s.queueCount(r) >= manyQueues, func() error {
 		return s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 			if p.template.Queue == "" {
 				found, ready, err = p.discover(rd)
@@ -316,11 +318,9 @@ func (s *server) preparePop(ctx context.Context, p *popRequest) (found bool, err
 		p.cmd.Partitions = min(1+ready/autopilotShare, consume.MaxPartitions)
 	}
 	if !p.autoAck {
-		ids, err := s.ids.generate(1)
-		if err != nil {
+		if p.cmd.Lease, err = r.call.NewID(); err != nil {
 			return false, err
 		}
-		p.cmd.Lease = ids.at(0)
 	}
 	return true, nil
 }
@@ -412,28 +412,25 @@ func (p *popRequest) discover(rd *state.Reader) (found bool, ready int, err erro
 }
 
 // proposePop proposes p.cmd, and returns the result if it has messages to deliver.
-func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest) (result *state.PopResult, err error) {
+func (s *server) proposePop(ctx context.Context, r *request, p *popRequest) (result *state.PopResult, err error) {
 	if p.creates && !p.unknown {
-		if err := s.checkStorage(ctx); err != nil {
+		if err := r.call.CheckStorage(ctx); err != nil {
 			return nil, err
 		}
 	}
 	// With autoAck, the command completes the messages, and the request can no longer be rejected
 	// afterwards. So the memory for the response is reserved first.
 	if p.autoAck {
-		if err := s.reserveResponse(r.Context(), maxReadBytes); err != nil {
+		if err := r.call.ReserveResponse(maxReadBytes); err != nil {
 			return nil, err
 		}
 		defer func() {
 			if result == nil {
-				s.responses.release(r.Context())
+				r.call.ShrinkResponse(0)
 			}
 		}()
 	}
-	err = s.creations.admitCreation(ctx, p.countMissing, func(context.Context) (err error) {
-		result, err = propose[*state.PopResult](ctx, s, command.KindPop, p.cmd.Append(nil))
-		return err
-	})
+	result, err = r.call.Pop(ctx, &p.cmd)
 	p.unknown = err != nil && (p.unknown || errors.Is(err, sinkapi.ErrOutcomeUnknown))
 	switch {
 	case err != nil:
@@ -441,7 +438,8 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 	case result.WrongKey:
 		return nil, wrongKey(result.Queue)
 	case result.TooManyGroups:
-		return nil, newError(codeLimit, fmt.Sprintf("queue %q already has %d consumer groups: delete unused ones",
+		return nil, NewError(CodeLimit, fmt.Sprintf(
+			"queue %q already has %d consumer groups: delete unused ones",
 			p.cmd.Queue, consume.MaxGroups))
 	}
 	p.conflates = result.Conflation
@@ -454,30 +452,9 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 	return result, nil
 }
 
-// countMissing returns what p.cmd would create.
-func (p *popRequest) countMissing(rd *state.Reader) creation {
-	queue, ok := rd.Queue(p.cmd.Tenant, p.cmd.Queue)
-	if !ok {
-		queues := rd.NewNames(p.cmd.Tenant, p.cmd.Queue)
-		return creation{Counts: state.Counts{Queues: queues, Partitions: state.CountPartitions(0, 1)}, groups: 1}
-	}
-	consumers := rd.Consumers(queue.ID)
-	if consumers.Group(p.cmd.Group) != nil {
-		return creation{}
-	}
-	partitions := rd.PartitionCount(queue.ID)
-	groups := len(consumers.Groups())
-	added := state.CountPartitions(partitions, groups+1) - state.CountPartitions(partitions, groups)
-	return creation{
-		Counts:  state.Counts{Partitions: added},
-		groups:  1,
-		surplus: state.CountPartitions(partitions, 1) - added,
-	}
-}
-
 // release gives up the lease of a pop whose messages the client has not received. If that fails,
 // the lease expires.
-func (s *server) release(r *http.Request, p *popRequest) {
+func (s *server) release(r *request, p *popRequest) {
 	if p.autoAck {
 		return
 	}
@@ -488,8 +465,8 @@ func (s *server) release(r *http.Request, p *popRequest) {
 }
 
 // readAndAck completes the leased messages of a pop, unless one of them cannot be read.
-func (s *server) readAndAck(r *http.Request, p *popRequest, result *state.PopResult) error {
-	if err := s.reserveResponse(r.Context(), maxReadBytes); err != nil {
+func (s *server) readAndAck(r *request, p *popRequest, result *state.PopResult) error {
+	if err := r.call.ReserveResponse(maxReadBytes); err != nil {
 		return err
 	}
 	cmd := command.Ack{Tenant: p.cmd.Tenant}
@@ -505,7 +482,7 @@ func (s *server) readAndAck(r *http.Request, p *popRequest, result *state.PopRes
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
-	results, err := propose[state.AckResults](ctx, s, command.KindAck, cmd.Append(nil))
+	results, err := Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
 	if err != nil {
 		return err
 	}
@@ -524,11 +501,11 @@ func (s *server) readAndAck(r *http.Request, p *popRequest, result *state.PopRes
 }
 
 // deliver writes the messages of a pop.
-func (s *server) deliver(w http.ResponseWriter, r *http.Request, p *popRequest, result *state.PopResult) error {
+func (s *server) deliver(w http.ResponseWriter, r *request, p *popRequest, result *state.PopResult) error {
 	out := s.newStream(w, r, http.StatusOK)
 	out.tryEnlarge()
-	out.buf = p.appendHead(s.buffers.getBounded(minBufferSize), p.cmd.Queue, &result.Claims[0].Partition)
-	defer func() { s.buffers.put(out.buf) }()
+	out.buf = p.appendHead(r.call.Buffer(popBufferSize), p.cmd.Queue, &result.Claims[0].Partition)
+	defer func() { r.call.Recycle(out.buf) }()
 	err := r.Context().Err()
 	var messages int64
 	for i := 0; i < len(result.Claims) && err == nil; i++ {
@@ -551,7 +528,7 @@ func (s *server) deliver(w http.ResponseWriter, r *http.Request, p *popRequest, 
 
 // writeClaim writes the messages of one partition. Payloads are copied as they were pushed.
 func (s *server) writeClaim(
-	r *http.Request, out *stream, p *popRequest, result *state.PopResult, claim *consume.Claim, first bool,
+	r *request, out *stream, p *popRequest, result *state.PopResult, claim *consume.Claim, first bool,
 ) error {
 	common := appendMember([]byte(","), "queue", p.cmd.Queue)
 	common = p.appendLease(append(common, ','), &claim.Partition)

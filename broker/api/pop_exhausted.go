@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 
 	"queen/broker/command"
 	"queen/broker/consume"
@@ -15,7 +14,7 @@ import (
 //
 // If there is no room for the dead letter, the message stays leased. Pops then serve the other
 // partitions, and come back to the message only once per lease time.
-func (s *server) giveUp(ctx context.Context, r *http.Request, p *popRequest, result *state.PopResult) error {
+func (s *server) giveUp(ctx context.Context, r *request, p *popRequest, result *state.PopResult) error {
 	claim := &result.Claims[0]
 	ack := consume.Ack{Offset: claim.From, Lease: p.cmd.Lease, Status: consume.Completed}
 	if result.Queue.KeepsDeadLetters() {
@@ -27,12 +26,12 @@ func (s *server) giveUp(ctx context.Context, r *http.Request, p *popRequest, res
 		{Group: p.cmd.Group, Partition: claim.Partition.ID, Acks: []consume.Ack{ack}},
 	}}
 	// One pop may give up many messages. Each dead letter has to pass the storage quota.
-	quotaOf(ctx).endReservation()
+	r.call.ReleaseStorage()
 	var results state.AckResults
 	// The proposal keeps the deadline of the pop. A client that disconnects does not cancel ctx.
-	refusal, err := s.proposeAcks(ctx, cmd.Cursors, func(context.Context) (err error) {
+	refusal, err := s.proposeAcks(ctx, r.call, cmd.Cursors, func(context.Context) (err error) {
 		if !command.ForbidsDeadLetters(cmd.Cursors) { // a rejected ack would end the lease
-			results, err = propose[state.AckResults](ctx, s, command.KindAck, cmd.Append(nil))
+			results, err = Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
 		}
 		return err
 	})

@@ -18,7 +18,7 @@ import (
 
 // parsePush parses one body.
 func parsePush(body []byte) (*pushRequest, error) {
-	p := newPushRequest()
+	p := new(pushRequest)
 	if err := p.parse(body); err != nil {
 		return nil, err
 	}
@@ -38,10 +38,10 @@ func TestParsePushGroups(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got []string
-	for _, it := range p.items {
-		g := p.groups[it.group]
+	for _, it := range p.Items {
+		g := p.Groups[it.Group]
 		got = append(got, fmt.Sprintf("%s/%s tx=%q trace=%v %s",
-			p.queues[g.queue], g.partition, p.bytes(it.tx), it.trace.size == 16, p.bytes(it.payload)))
+			p.Queues[g.Queue], g.Partition, p.Bytes(it.TxID), it.Trace.Size == 16, p.Bytes(it.Payload)))
 	}
 	want := []string{
 		`a/Default tx="" trace=false 1`, "a/Default tx=\"t1\" trace=false [1,\n\t\t\t2]", `b/p tx="" trace=true null`,
@@ -50,28 +50,13 @@ func TestParsePushGroups(t *testing.T) {
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("got\n%s", strings.Join(got, "\n"))
 	}
-	if p.groups[0].flags != record.FlagLineBreaks || p.groups[1].flags != 0 || p.groups[2].flags != 0 {
-		t.Errorf("flags of %+v", p.groups)
-	}
-}
-
-// TestRecordSizeMatchesEncoding checks that the computed size of a record is its actual size.
-func TestRecordSizeMatchesEncoding(t *testing.T) {
-	for _, n := range []int{0, 1, 127, 128, 16383, 16384, 65535} {
-		for _, trace := range [][]byte{nil, make([]byte, 16)} {
-			it := pushItem{tx: span{size: uint32(n)}, trace: span{size: uint32(len(trace))}}
-			m := segment.Message{
-				TxID: bytes.Repeat([]byte("t"), n), Payload: bytes.Repeat([]byte("1"), n), Trace: trace,
-			}
-			if got := len(segment.AppendMessage(nil, m)); got != new(pushRequest).recordSize(&it, n) {
-				t.Errorf("record of %d bytes, computed %d", got, new(pushRequest).recordSize(&it, n))
-			}
-		}
+	if p.Groups[0].Flags != record.FlagLineBreaks || p.Groups[1].Flags != 0 || p.Groups[2].Flags != 0 {
+		t.Errorf("flags of %+v", p.Groups)
 	}
 }
 
 // FuzzPushParse checks that the standard library agrees that an accepted body is JSON and UTF-8.
-// The payloads must be valid slices of the body, and the totals of each pushGroup must match its
+// The payloads must be valid slices of the body, and the totals of each PushGroup must match its
 // items. A rejected body gets a 4xx, and any position in the error lies within the body.
 func FuzzPushParse(f *testing.F) {
 	for _, s := range []string{
@@ -90,14 +75,14 @@ func FuzzPushParse(f *testing.F) {
 		p, err := parsePush(body)
 		if err != nil {
 			var e *Error
-			if !errors.As(err, &e) || e.Status < 400 || e.Status > 499 {
+			if !errors.As(err, &e) || statusOf(e.Code) < 400 || statusOf(e.Code) > 499 {
 				t.Fatalf("%q: %v", body, err)
 			}
 			if m := at.FindStringSubmatch(e.Text); m != nil {
 				if n, _ := strconv.Atoi(m[1]); n > len(body) {
 					t.Fatalf("%q: %s", body, e.Text)
 				}
-			} else if e.Code == codeBadBody {
+			} else if e.Code == CodeBadBody {
 				t.Fatalf("%q: no offset in %q", body, e.Text)
 			}
 			return
@@ -113,15 +98,15 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 	var ref struct {
 		Items []struct{ Payload json.RawMessage }
 	}
-	if err := json.Unmarshal(body, &ref); err != nil || len(ref.Items) != len(p.items) {
+	if err := json.Unmarshal(body, &ref); err != nil || len(ref.Items) != len(p.Items) {
 		// encoding/json does not distinguish members that differ only in case. Then there is
 		// nothing to compare.
 		ref.Items = nil
 	}
-	counts, sizes := make([]int, len(p.groups)), make([]int, len(p.groups))
+	counts, sizes := make([]int, len(p.Groups)), make([]int, len(p.Groups))
 	rest := body
-	for _, it := range p.items {
-		payload := p.bytes(it.payload)
+	for _, it := range p.Items {
+		payload := p.Bytes(it.Payload)
 		if !json.Valid(payload) || !utf8.Valid(payload) {
 			t.Fatalf("payload %q", payload)
 		}
@@ -130,19 +115,20 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 			t.Fatalf("payload %q is not in what is left of the body", payload)
 		}
 		rest = rest[i+len(payload):]
-		counts[it.group]++
-		sizes[it.group] += new(pushRequest).recordSize(&it, len(payload))
+		counts[it.Group]++
+		m := segment.Message{TxID: p.Bytes(it.TxID), Trace: p.Bytes(it.Trace), Payload: payload}
+		sizes[it.Group] += len(segment.AppendMessage(nil, m))
 	}
 	if ref.Items != nil && !bytes.Contains(bytes.ToLower(body), []byte(`\u`)) &&
-		bytes.Count(bytes.ToLower(body), []byte(`"payload"`)) == len(p.items) {
-		for i, it := range p.items {
-			if ref.Items[i].Payload != nil && !bytes.Equal(ref.Items[i].Payload, p.bytes(it.payload)) {
-				t.Fatalf("payload %d is %q, encoding/json says %q", i, p.bytes(it.payload), ref.Items[i].Payload)
+		bytes.Count(bytes.ToLower(body), []byte(`"payload"`)) == len(p.Items) {
+		for i, it := range p.Items {
+			if ref.Items[i].Payload != nil && !bytes.Equal(ref.Items[i].Payload, p.Bytes(it.Payload)) {
+				t.Fatalf("payload %d is %q, encoding/json says %q", i, p.Bytes(it.Payload), ref.Items[i].Payload)
 			}
 		}
 	}
-	for i, g := range p.groups {
-		if g.count != counts[i] || g.size != sizes[i] || p.queues[g.queue] == "" || g.partition == "" {
+	for i, g := range p.Groups {
+		if g.Count != counts[i] || g.Size != sizes[i] || p.Queues[g.Queue] == "" || g.Partition == "" {
 			t.Fatalf("group %d is %+v, counted %d records of %d bytes", i, g, counts[i], sizes[i])
 		}
 	}
@@ -152,7 +138,7 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 // memory than its body. The limit allows twice as much, because slices.Grow allocates twice with
 // the race detector. Parsing once took 18 times the size of the body.
 func TestParsePushMemoryIsBounded(t *testing.T) {
-	items := strings.Repeat(`{"queue":"q","payload":1},`, maxPushRecords)
+	items := strings.Repeat(`{"queue":"q","payload":1},`, MaxPushRecords)
 	body := []byte(`{"items":[` + strings.TrimSuffix(items, ",") + `]}`)
 	hostile.Bounded(t, 5*len(body)/2, 1, func() {
 		if _, err := parsePush(body); err != nil {

@@ -38,7 +38,7 @@ func TestReusedPushRequestIsClean(t *testing.T) {
 	for i, first := range bodies {
 		for j, second := range bodies {
 			want, werr := parsePush([]byte(second))
-			got := &pushRequest{byQueue: make(map[string]int), byGroup: make(map[groupKey]int)}
+			got := new(pushRequest)
 			_ = got.parse([]byte(first)) // some bodies are invalid on purpose
 			if !got.reset() {
 				t.Fatalf("body %d is not kept", i)
@@ -50,9 +50,9 @@ func TestReusedPushRequestIsClean(t *testing.T) {
 			if err != nil {
 				continue
 			}
-			if fmt.Sprint(got.queues) != fmt.Sprint(want.queues) ||
-				fmt.Sprintf("%+v", got.groups) != fmt.Sprintf("%+v", want.groups) ||
-				len(got.items) != len(want.items) || (len(got.items) > 0 && !reflect.DeepEqual(got.items, want.items)) {
+			if fmt.Sprint(got.Queues) != fmt.Sprint(want.Queues) ||
+				fmt.Sprintf("%+v", got.Groups) != fmt.Sprintf("%+v", want.Groups) ||
+				len(got.Items) != len(want.Items) || (len(got.Items) > 0 && !reflect.DeepEqual(got.Items, want.Items)) {
 				t.Fatalf("%d after %d: %+v, want %+v", j, i, got, want)
 			}
 		}
@@ -60,7 +60,7 @@ func TestReusedPushRequestIsClean(t *testing.T) {
 }
 
 // TestRepeatedNamesShareGroup checks the shortcut for items that name their queue and partition in
-// the same bytes as the previous item. Items must share a pushGroup if and only if they go to the
+// the same bytes as the previous item. Items must share a PushGroup if and only if they go to the
 // same partition.
 func TestRepeatedNamesShareGroup(t *testing.T) {
 	names := []string{
@@ -80,8 +80,8 @@ func TestRepeatedNamesShareGroup(t *testing.T) {
 				t.Fatal(err)
 			}
 			for n, want := range []string{groups[i], groups[j], groups[j], groups[i]} {
-				if g := p.groups[p.items[n].group]; p.queues[g.queue]+"/"+g.partition != want {
-					t.Errorf("%s, then %s: item %d is in %s/%s", names[i], names[j], n, p.queues[g.queue], g.partition)
+				if g := p.Groups[p.Items[n].Group]; p.Queues[g.Queue]+"/"+g.Partition != want {
+					t.Errorf("%s, then %s: item %d is in %s/%s", names[i], names[j], n, p.Queues[g.Queue], g.Partition)
 				}
 			}
 		}
@@ -99,7 +99,7 @@ func TestLargePushRequestIsNotPooled(t *testing.T) {
 			t.Fatal(err)
 		}
 		if p.reset() {
-			t.Errorf("%d items in %d groups are kept", cap(p.items), cap(p.groups))
+			t.Errorf("%d items in %d groups are kept", cap(p.Items), cap(p.Groups))
 		}
 	}
 }
@@ -189,7 +189,7 @@ func (f *copyingBroker) Propose(ctx context.Context, kind command.Kind, body []b
 // is stored and applied.
 func TestLargeCommandIsReleasedEarly(t *testing.T) {
 	broker := &copyingBroker{}
-	f := newFixture(t, func(o *Options) { broker.fakeBroker = o.Broker.(*fakeBroker); o.Broker = broker })
+	f := newFixture(t, func(o *options) { broker.fakeBroker = o.Broker.(*fakeBroker); o.Broker = broker })
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 		string(pushBody([]byte(`"`+strings.Repeat("x", 2*maxPooledBuffer)+`"`))))
 	if broker.held {

@@ -28,7 +28,7 @@ type pushResult struct {
 
 // A push that exceeds the size limit of a raft entry is rejected as a whole.
 func TestPushEncodedLimit(t *testing.T) {
-	f := newFixture(t, func(o *Options) { o.MaxBody = command.MaxEntry })
+	f := newFixture(t, func(o *options) { o.MaxBody = command.MaxEntry })
 	wrapper := len(pushBody([]byte(`""`)))
 	w := f.do("POST", "/api/v1/push", pushBody([]byte(`"`+strings.Repeat("x", command.MaxEntry-wrapper)+`"`)))
 	if w.Code != http.StatusRequestEntityTooLarge || !strings.Contains(w.Body.String(), `"code":"payload_too_large"`) {
@@ -42,7 +42,7 @@ func TestPushEncodedLimit(t *testing.T) {
 // A push may have the maximum number of partitions, even though its response then takes several
 // writes.
 func TestPushLarge(t *testing.T) {
-	f, n := newFixture(t, nil), rounds.Of(maxPushRecords, 10_000)
+	f, n := newFixture(t, nil), rounds.Of(MaxPushRecords, 10_000)
 	resp := f.expect(t, http.StatusCreated, "POST", "/api/v1/push", manyPartitions(n))
 	var all []pushResult
 	if err := json.Unmarshal([]byte(resp), &all); err != nil || len(all) != n {

@@ -16,15 +16,15 @@ import (
 
 // handleListQueues serves GET /api/v1/resources/queues: all queues in creation order. With
 // ?stats=lanes, the response counts only partitions, not messages.
-func (s *server) handleListQueues(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleListQueues(w http.ResponseWriter, r *request, _ []string) error {
 	summaryOnly := r.URL.Query().Get("stats") == "lanes"
 	type listedQueue struct {
 		meta       *state.QueueConfig
 		partitions int
 	}
-	queues, err := loadReserved(s, r, func() (queues []listedQueue, size int, err error) {
+	queues, err := loadReserved(r, func() (queues []listedQueue, size int, err error) {
 		err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-			for _, meta := range rd.Queues(callerOf(r.Context()).tenantID) {
+			for _, meta := range rd.Queues(r.call.Tenant()) {
 				queues = append(queues, listedQueue{meta: meta, partitions: rd.PartitionCount(meta.ID)})
 			}
 			return nil
@@ -46,7 +46,7 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *http.Request, _ []st
 		var element any
 		if summaryOnly {
 			element = s.queueSummary(q.meta, q.partitions)
-		} else if element, err = s.queueInfo(r.Context(), q.meta, q.partitions); err != nil {
+		} else if element, err = s.queueInfo(r, q.meta, q.partitions); err != nil {
 			return s.abort(r, list.out, err)
 		}
 		if err := list.add(element); err != nil {
@@ -65,7 +65,7 @@ type queueSnapshot struct {
 	diskBytes   int64
 }
 
-func (s *server) snapshotQueue(ctx context.Context, id record.QueueID) (q queueSnapshot, err error) {
+func (s *server) snapshotQueue(r *request, id record.QueueID) (q queueSnapshot, err error) {
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		if _, ok := rd.QueueByID(id); ok {
 			q.view = rd.Segments(id)
@@ -77,7 +77,7 @@ func (s *server) snapshotQueue(ctx context.Context, id record.QueueID) (q queueS
 	if err != nil {
 		return q, err
 	}
-	q.diskBytes, err = s.opts.Broker.State().QueueDiskBytes(ctx, callerOf(ctx).tenantID, id)
+	q.diskBytes, err = s.opts.Broker.State().QueueDiskBytes(r.Context(), r.call.Tenant(), id)
 	return q, err
 }
 
@@ -95,12 +95,12 @@ func (s *server) queueSummary(meta *state.QueueConfig, partitions int) QueueSumm
 	}
 }
 
-func (s *server) queueInfo(ctx context.Context, meta *state.QueueConfig, partitions int) (QueueInfo, error) {
-	q, err := s.snapshotQueue(ctx, meta.ID)
+func (s *server) queueInfo(r *request, meta *state.QueueConfig, partitions int) (QueueInfo, error) {
+	q, err := s.snapshotQueue(r, meta.ID)
 	if err != nil {
 		return QueueInfo{}, err
 	}
-	l, err := s.measureLag(ctx, meta.ID, q.slowest)
+	l, err := s.measureLag(r, meta.ID, q.slowest)
 	if err != nil {
 		return QueueInfo{}, err
 	}
@@ -129,20 +129,20 @@ func (s *server) queueInfo(ctx context.Context, meta *state.QueueConfig, partiti
 
 // handleQueueDetail serves GET /api/v1/resources/queues/:queue: one queue with all its partitions,
 // in creation order.
-func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []string) error {
 	var meta *state.QueueConfig
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		var ok bool
-		meta, ok = rd.Queue(callerOf(r.Context()).tenantID, params[0])
+		meta, ok = rd.Queue(r.call.Tenant(), params[0])
 		if !ok {
-			return newError(codeNotFound, "Queue not found")
+			return NewError(CodeNotFound, "Queue not found")
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	q, err := s.snapshotQueue(r.Context(), meta.ID)
+	q, err := s.snapshotQueue(r, meta.ID)
 	if err != nil {
 		return err
 	}
@@ -169,7 +169,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 	// pages.
 	writePage := func() error {
 		infos := make([]PartitionInfo, len(page))
-		err := s.lookUpAll(r.Context(), len(page), func(i int) (err error) {
+		err := r.call.InPages(len(page), func(i int) (err error) {
 			if infos[i], err = newPartitionInfo(clusterID, page[i].partition, page[i].progress, q.view); err != nil {
 				return fmt.Errorf("partition %q of queue %q: %w", page[i].partition.Name, meta.Name, err)
 			}
@@ -181,10 +181,10 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 		page = page[:0]
 		return err
 	}
-	err = s.scanProgress(r.Context(), meta.ID, q.slowest, func(p state.Partition, progress consume.Progress) error {
+	err = s.scanProgress(r, meta.ID, q.slowest, func(p state.Partition, progress consume.Progress) error {
 		sum.add(p, progress)
 		page = append(page, partitionProgress{partition: p, progress: progress})
-		if len(page) < lookupsPerTurn {
+		if len(page) < LookupsPerTurn {
 			return nil
 		}
 		return writePage()
@@ -248,10 +248,10 @@ const lossWait = 5 * time.Second
 
 // handleDeleteQueue serves DELETE /api/v1/resources/queues/:queue. Deleting a missing queue is not
 // an error, so that a delete can be repeated.
-func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []string) error {
 	name := params[0]
-	tenant := callerOf(r.Context()).tenantID
-	query := parseQuery(r)
+	tenant := r.call.Tenant()
+	query := parseQuery(r.Request)
 	wait := deleteWait
 	if !query.flag("wait", true) {
 		wait = 0
@@ -262,7 +262,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
 	respondBy := time.After(deleteWait + lossWait)
-	topic, err := s.findTopic(ctx, name)
+	topic, err := r.call.FindTopic(name)
 	if err != nil {
 		return err
 	}
@@ -273,14 +273,14 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	out := &state.DeleteResult{}
 	if !gone {
 		body := command.Delete{Tenant: tenant, Queue: name}.Append(nil)
-		if out, err = propose[*state.DeleteResult](ctx, s, command.KindDelete, body); err != nil {
+		if out, err = Propose[*state.DeleteResult](ctx, r.call, command.KindDelete, body); err != nil {
 			s.logIfOutcomeUnknown(r, err, name, "queue may have been deleted")
 			return err
 		}
 	}
 	if topic != nil {
 		// An error leaves unused entries behind. A new queue with this name has other keys.
-		_ = s.deleteTopicEntries(ctx, topic.ID)
+		_ = r.call.DeleteTopicEntries(ctx, topic.ID)
 	}
 	resp := DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: Text(name)}
 	if out.Existed {
@@ -304,7 +304,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 		case <-respondBy:
 		case <-s.opts.Broker.Outage():
 		case <-ctx.Done():
-		case <-s.opts.Stop:
+		case <-s.shared.Stop:
 		}
 		if removed == nil {
 			resp.Message = "Records that were not mirrored are still being counted: the lake will list them as lost"
@@ -330,7 +330,7 @@ func (s *server) prepareDelete(
 	defer cancel()
 	watcher.Go(func() {
 		select {
-		case <-s.opts.Stop:
+		case <-s.shared.Stop:
 			cancel()
 		case <-ctx.Done():
 		}

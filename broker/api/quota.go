@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"net/http"
 	"time"
 
 	"queen/broker/quota"
@@ -23,47 +22,104 @@ type quotaUse struct {
 	// throttled after a large push.
 	freeBytes int64
 
-	declaredBytes int64 // Content-Length, or -1
+	declaredBytes int64 // Request.Size
 	bodyBytes     int64 // bytes read so far, before or after decompression, whichever is more
 	bodyRead      bool  // the body was read completely
-	chargedBytes  int64 // bytes of a Call that have been counted
+	chargedBytes  int64 // bytes of a throttled call that have been counted
 
 	reserved int64 // bytes reserved in the storage quota
 }
 
-// quotaOf returns what a request uses of its tenant's quotas, or nil.
-func quotaOf(ctx context.Context) *quotaUse {
-	c, ok := ctx.Value(callerKey{}).(*caller)
-	if !ok {
-		return nil
-	}
-	return c.quota
-}
-
-// admitRequest counts a tenant's request against the tenant's rate limits. On success, the caller
-// must call quotaUse.finish when the request ends.
-func (s *server) admitRequest(r *http.Request, route *Route) (err error) {
-	c := callerOf(r.Context())
-	if s.opts.Quotas == nil || c.operator || route.Access == AccessPublic || !s.ready() {
-		return nil
-	}
-	use := &quotaUse{tenant: s.opts.Quotas.Tenant(c.tenantID), limits: c.Quotas, declaredBytes: r.ContentLength}
-	_, inProcess := r.Context().Value(principalKey{}).(Principal)
-	if !inProcess && s.opts.QuotasOf != nil {
-		if use.limits, err = s.opts.QuotasOf(c.tenantID); err != nil {
+// admitRequest counts a tenant's request against the tenant's rate limits. With req.Throttle, it
+// waits until the limits allow the request, or fails when the node stops.
+//
+// Nothing is read from the connection during the wait, so nobody notices if the client leaves, and
+// abandoned connections could use up the tenant's share. So admitRequest also fails if the wait
+// would exceed maxDebt. It still waits for a second, which slows down a client that reconnects at
+// once.
+func (c *Call) admitRequest(req Request) (err error) {
+	opts := &c.service.opts
+	use := &quotaUse{limits: c.client.Quotas, declaredBytes: req.Size}
+	if c.client.MainPort && opts.QuotasOf != nil {
+		if use.limits, err = opts.QuotasOf(c.tenantID); err != nil {
 			return err
 		}
 	}
-	if route.Access == AccessReadOnly || route.Access == AccessConsume {
+	if !req.Stores {
 		use.freeBytes = smallBody
 	}
 	c.quota = use
-	unknownSize := r.ContentLength < 0 || r.Header.Get("Content-Encoding") != ""
-	return quotaError(use.tenant.AdmitRequest(use.limits, unknownSize || r.ContentLength > use.freeBytes))
+	unknownSize := req.Size < 0 || req.Compressed
+	for waited := time.Duration(0); ; {
+		use.tenant = opts.Quotas.Tenant(c.tenantID)
+		err := use.tenant.AdmitRequest(use.limits, unknownSize || req.Size > use.freeBytes)
+		if !req.Throttle {
+			return quotaError(err)
+		}
+		overRate, ok := errors.AsType[*quota.RateError](err)
+		if !ok {
+			use.chargeUpTo(use.declaredBytes)
+			return err
+		}
+		if waited >= time.Second && waited+overRate.RetryAfter > maxDebt {
+			return quotaError(err)
+		}
+		pause := min(overRate.RetryAfter, time.Second)
+		waited += pause
+		select {
+		case <-time.After(pause):
+		case <-c.ctx.Done():
+			return c.ctx.Err()
+		case <-opts.Stop:
+			return quotaError(err)
+		}
+	}
 }
 
-// chargeUpTo counts the body of a Call as soon as it is known to have n bytes. A Call waits only at
-// its start, so any number of calls could otherwise start before the first body is counted.
+// AdmitBody counts the body against the tenant's quotas, once ReadBody and DecompressBody have
+// shown its size. It fails with rate_limited or storage_quota_exceeded.
+func (c *Call) AdmitBody() error { return c.quota.admitBody(c.ctx) }
+
+// CheckStorage fails with push_blocked, storage_quota_exceeded or rate_limited if the caller may
+// not store more data at the moment. Otherwise it reserves the size of the body in the storage
+// quota, until the call ends. It may be called repeatedly, and before the body is read. ctx limits
+// the wait for the tenant's other reservations.
+func (c *Call) CheckStorage(ctx context.Context) error {
+	if c.client.PushBlocked {
+		return NewError(CodePushBlocked, "")
+	}
+	return c.quota.reserveStorage(ctx)
+}
+
+// ReserveStorage is like CheckStorage, but reserves size bytes.
+func (c *Call) ReserveStorage(size int) error {
+	if err := c.CheckStorage(c.ctx); err != nil {
+		return err
+	}
+	return c.quota.reserve(c.ctx, int64(size))
+}
+
+// ReleaseStorage ends the reservation in the storage quota, so that CheckStorage checks the quota
+// again.
+func (c *Call) ReleaseStorage() { c.quota.endReservation() }
+
+// AwaitDeadLetterTurn limits how many requests of a tenant may store dead letters at once. An ack
+// of 100 bytes can copy 64 MiB. A thousand such acks would overrun the tenant's storage quota, and
+// reserve all free disk space. The pushes of other tenants would have to wait meanwhile. After
+// success, the caller must call endTurn.
+func (c *Call) AwaitDeadLetterTurn(ctx context.Context) (endTurn func(), err error) {
+	if c.service.opts.Quotas == nil {
+		return func() {}, nil
+	}
+	tenant := c.service.opts.Quotas.Tenant(c.tenantID)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	return tenant.EndCopy, tenant.BeginCopy(ctx)
+}
+
+// chargeUpTo counts the body of a throttled call as soon as it is known to have n bytes. Such a
+// call waits only at its start, so any number of calls could otherwise start before the first body
+// is counted.
 func (u *quotaUse) chargeUpTo(n int64) {
 	if u != nil && n > max(u.freeBytes, u.chargedBytes) {
 		u.tenant.ChargeBytes(u.limits, n-u.chargedBytes)
@@ -76,8 +132,8 @@ func (u *quotaUse) chargeUpTo(n int64) {
 const maxDebt = 30 * time.Second
 
 // checkDebt fails if other requests have put the tenant far over its bytes per second. Without the
-// check, 1,000 calls of 1 KB could begin together, and each decompress to 32 MiB. An HTTP request
-// has no chargedBytes, and is checked by admitBody instead.
+// check, 1,000 calls of 1 KB could begin together, and each decompress to 32 MiB. A call that is
+// not throttled has no chargedBytes, and is checked by admitBody instead.
 func (u *quotaUse) checkDebt() error {
 	if u == nil || u.chargedBytes == 0 {
 		return nil
@@ -129,6 +185,9 @@ func (u *quotaUse) reserveStorage(ctx context.Context) error {
 	return u.reserve(ctx, max(u.declaredBytes, u.bodyBytes, 1))
 }
 
+// isReserved reports whether the request has a reservation in the storage quota.
+func (u *quotaUse) isReserved() bool { return u != nil && u.reserved > 0 }
+
 // reserve sets the request's reservation in the storage quota to n bytes.
 func (u *quotaUse) reserve(ctx context.Context, n int64) error {
 	if u == nil || u.limits.StoredBytes == 0 || n == u.reserved {
@@ -170,13 +229,6 @@ func (u *quotaUse) finish(ctx context.Context) {
 
 func (u *quotaUse) release() { u.tenant.Release(u.reserved) }
 
-// rejectsLargeBody reports whether e comes from a quota, and the request's body may be too large
-// for net/http to discard.
-func rejectsLargeBody(r *http.Request, e *Error) bool {
-	large := r.ContentLength < 0 || r.ContentLength > maxWaitingBody
-	return large && (e.Code == codeRateLimited || e.Code == codeStorageQuota)
-}
-
 // quotaError converts an error of package quota.
 func quotaError(err error) error {
 	if err == nil {
@@ -185,13 +237,13 @@ func quotaError(err error) error {
 	rateErr, overRate := errors.AsType[*quota.RateError](err)
 	switch {
 	case overRate:
-		e := newError(codeRateLimited, err.Error())
+		e := NewError(CodeRateLimited, err.Error())
 		e.RetryAfter = int((rateErr.RetryAfter + time.Second - 1) / time.Second)
 		return e
 	case errors.Is(err, quota.ErrStorageReserved):
-		return newError(codeRateLimited, err.Error())
+		return NewError(CodeRateLimited, err.Error())
 	case errors.As(err, new(*quota.StorageError)):
-		return newError(codeStorageQuota, err.Error())
+		return NewError(CodeStorageQuota, err.Error())
 	}
 	return err
 }

@@ -1,50 +1,74 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"time"
 )
 
-// recheckInterval is how often a waiting request is authorized again.
-const recheckInterval = time.Second
+type recheckKey struct{}
 
-// errLapsed ends a request whose credentials have lapsed. The client gets caller.rejection.
+// WithRecheck adds to a result of WithPrincipal a function that authorizes the request again after
+// the request has waited. recheck returns nil if the request may continue, and otherwise a handler
+// that sends the rejection.
+func WithRecheck(ctx context.Context, recheck func() http.Handler) context.Context {
+	return context.WithValue(ctx, recheckKey{}, recheck)
+}
+
+// errLapsed ends a request whose credentials have lapsed. The client gets request.rejection.
 var errLapsed = errors.New("the credentials are no longer valid")
 
 // recheck authorizes a request again. A long poll can wait for a minute, and a body can take longer
 // to arrive. Meanwhile a token may expire, a key may be revoked, or a tenant may be suspended.
 // recheck then fails, and ServeHTTP sends the response that a new request would get.
-func (s *server) recheck(r *http.Request) error {
-	c := callerOf(r.Context())
-	if c.checked.IsZero() {
+func (s *server) recheck(r *request) error {
+	if r.checked.IsZero() {
 		return nil
 	}
-	c.checked = s.opts.Now()
+	r.checked = s.shared.Now()
 	switch {
-	case c.Recheck != nil:
-		c.rejection = c.Recheck()
-	case c.checked.Before(c.Expires):
+	case r.recheck != nil:
+		r.rejection = r.recheck()
+	case r.checked.Before(r.client.Expires):
 	default:
-		if _, denied := s.opts.Security.authenticate(r); denied != nil {
+		if _, _, denied := s.opts.Security.authenticate(r.Request); denied != nil {
 			route, _, _ := findRoute(s.routes, r.Method, rawPath(r.URL))
-			c.rejection = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			r.rejection = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				s.writeDenial(w, r, &route.Route, denied)
 			})
 		}
 	}
-	if c.rejection != nil {
+	if r.rejection != nil {
 		return errLapsed
 	}
 	return nil
 }
 
 // recheckIfDue is like recheck, for a step that is usually quick. It does nothing within
-// recheckInterval of the last check.
-func (s *server) recheckIfDue(r *http.Request) error {
-	checked := callerOf(r.Context()).checked
-	if checked.IsZero() || s.opts.Now().Sub(checked) < recheckInterval {
+// RecheckInterval of the last check.
+func (s *server) recheckIfDue(r *request) error {
+	if r.checked.IsZero() || s.shared.Now().Sub(r.checked) < RecheckInterval {
 		return nil
 	}
 	return s.recheck(r)
+}
+
+// headerMemory is the memory in bytes of a parsed header line, without its text.
+const headerMemory = 96
+
+// waitOf returns how a request may wait: it holds its URL and its headers meanwhile, and ends when
+// its credentials lapse.
+func (s *server) waitOf(r *request, timeout time.Duration) Wait {
+	wait := Wait{Timeout: timeout}
+	if !r.checked.IsZero() {
+		wait.Recheck = func() error { return s.recheck(r) }
+	}
+	wait.Memory = 2 * len(r.RequestURI) // the URL is kept twice: as it was sent, and decoded
+	for name, values := range r.Header {
+		for _, value := range values {
+			wait.Memory += headerMemory + len(name) + len(value)
+		}
+	}
+	return wait
 }

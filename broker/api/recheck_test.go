@@ -24,7 +24,7 @@ const (
 // tokenLifetime. Any other token never expires.
 func newExpiringFixture(t *testing.T) *fixture {
 	expires := time.Now().Add(tokenLifetime)
-	f := newFixture(t, func(o *Options) {
+	f := newFixture(t, func(o *options) {
 		o.Now = time.Now
 		o.Security.Verify = func(token string) (Principal, error) {
 			p := Principal{Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}}
@@ -63,7 +63,8 @@ func TestLongPollEndsWhenItsTokenExpires(t *testing.T) {
 				})
 				start := time.Now()
 				expectExpired(t, f.send(nil, request[0], request[1], request[2], "Authorization: short"))
-				if waited := time.Since(start); waited < tokenLifetime || waited > tokenLifetime+recheckInterval {
+				waited := time.Since(start)
+				if waited < tokenLifetime || waited > tokenLifetime+RecheckInterval {
 					t.Errorf("%s ended after %v", request[1], waited)
 				}
 				<-pushed

@@ -14,13 +14,13 @@ import (
 
 func TestRecordsPerPushAreLimited(t *testing.T) {
 	f := newFixture(t, nil)
-	items := `{"items":[` + strings.Repeat(`{"queue":"q","payload":1},`, maxPushRecords)
+	items := `{"items":[` + strings.Repeat(`{"queue":"q","payload":1},`, MaxPushRecords)
 	resp := f.expect(t, 413, "POST", "/api/v1/push", items+"what follows is not parsed")
 	if !strings.Contains(resp, "at most 100000 records") {
 		t.Error(resp)
 	}
 	f.checkNoProposals(t, "too many records")
-	if err := newPushRequest().parse([]byte(strings.TrimSuffix(items, ",") + "]}")); err != nil {
+	if err := new(pushRequest).parse([]byte(strings.TrimSuffix(items, ",") + "]}")); err != nil {
 		t.Error(err)
 	}
 }

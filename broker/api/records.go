@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"queen/broker/encryption"
@@ -33,7 +32,7 @@ var errStopReading = errors.New("stop reading")
 // readRange visits the records of a range, all of which must be in the view. ts is at or before the
 // timestamp of the first record; 0 means unknown.
 func (s *server) readRange(
-	r *http.Request, view segment.View, rng recordRange, ts record.Micros, visit visitFunc,
+	r *request, view segment.View, rng recordRange, ts record.Micros, visit visitFunc,
 ) error {
 	if ts == 0 {
 		h, _, err := view.Find(rng.partition, rng.from)
@@ -78,26 +77,11 @@ func (s *server) readRange(
 }
 
 // readAppends reserves the memory for some appends and reads them.
-func (s *server) readAppends(r *http.Request, view segment.View, appends []record.Header, visit visitFunc) error {
-	if err := s.reserveResponse(r.Context(), appendsMemory(appends, 0)); err != nil {
+func (s *server) readAppends(r *request, view segment.View, appends []record.Header, visit visitFunc) error {
+	if err := r.call.ReserveRead(r.Context(), appends); err != nil {
 		return err
 	}
 	return view.Read(r.Context(), appends, visit)
-}
-
-// appendsMemory returns the memory in bytes that reading some appends takes. If the appends have
-// fewer than total bytes, the estimate is for total bytes. It includes room to decrypt the largest
-// encrypted append.
-func appendsMemory(appends []record.Header, total int) int {
-	var sum, largest, encrypted int
-	for _, h := range appends {
-		sum += int(h.Ref.Len)
-		largest = max(largest, int(h.Ref.Len))
-		if h.Flags&record.FlagEncrypted != 0 {
-			encrypted = max(encrypted, int(h.Ref.Len))
-		}
-	}
-	return segment.ReadBufferSize(max(sum, total), largest) + encrypted + len(appends)*appendMemory
 }
 
 // plainPayload returns a stored payload as its producer sent it, given the flags of its append. The
@@ -111,7 +95,7 @@ func (s *server) plainPayload(
 	case flags&record.FlagEncrypted == 0:
 		return stored, nil
 	}
-	plain, ok := s.opts.Key.Decrypt(stored, scratch)
+	plain, ok := s.shared.Key.Decrypt(stored, scratch)
 	if !ok {
 		return nil, wrongKey(queue)
 	}
@@ -119,7 +103,7 @@ func (s *server) plainPayload(
 }
 
 func wrongKey(queue *state.QueueConfig) error {
-	return newError(codeEncryption, fmt.Sprintf(
+	return NewError(CodeEncryption, fmt.Sprintf(
 		"queue %q is encrypted with key %s, which this node does not have: set QUEEN_ENCRYPTION_KEY to that key",
 		queue.Name, queue.Key))
 }
@@ -158,16 +142,9 @@ func (s *server) catchUp(ctx context.Context) error {
 	return s.opts.Broker.CatchUp(ctx)
 }
 
-// tryCatchUp is like catchUp, but gives up after one second. Without a leader, a read then shows
-// what this node has applied.
-func (s *server) tryCatchUp(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	_ = s.catchUp(ctx)
-}
-
-// readCurrent reads the state after tryCatchUp.
-func (s *server) readCurrent(r *http.Request, fn func(*state.Reader) error) error {
-	s.tryCatchUp(r.Context())
+// readCurrent reads the state after Call.CatchUp. Without a leader, the read shows what this node
+// has applied.
+func (s *server) readCurrent(r *request, fn func(*state.Reader) error) error {
+	_ = r.call.CatchUp()
 	return s.opts.Broker.State().Read(fn)
 }

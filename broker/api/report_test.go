@@ -23,7 +23,7 @@ func TestClientsInALoopBuildReportsForAFifthOfTheTime(t *testing.T) {
 				builds.Add(1)
 				time.Sleep(100 * time.Millisecond)
 			}
-			f := newFixture(t, func(o *Options) {
+			f := newFixture(t, func(o *options) {
 				o.Now = time.Now
 				o.Status = func(string) any { build(); return nil }
 				o.Gatherers = []prometheus.Gatherer{prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
@@ -50,7 +50,7 @@ func TestClientsInALoopBuildReportsForAFifthOfTheTime(t *testing.T) {
 
 func TestSlowStatusesDelayNoOtherTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, func(o *Options) {
+		f := newFixture(t, func(o *options) {
 			o.Status = func(tenant string) any {
 				if tenant != record.DefaultTenant {
 					time.Sleep(time.Second)
@@ -62,7 +62,9 @@ func TestSlowStatusesDelayNoOtherTenant(t *testing.T) {
 		defer clients.Wait()
 		// Start more slow requests than the number of long reads that the node runs at once.
 		for i := range 2 * runtime.GOMAXPROCS(0) {
-			slow := &Principal{Tenant: uuid.UUID{0: 1, 15: byte(i)}.String(), Levels: []Access{AccessReadOnly}}
+			slow := &Principal{
+				Tenant: uuid.UUID{0: 1, 15: byte(i)}.String(), Levels: []Access{AccessReadOnly},
+			}
 			clients.Go(func() { f.send(slow, "GET", "/status", "") })
 		}
 		synctest.Wait()

@@ -17,9 +17,10 @@ import (
 )
 
 // handleResume serves POST /api/v1/system/s3/resume.
-func (s *server) handleResume(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleResume(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Resume == nil {
-		return newError(codeBadRequest, "this node runs no S3 sink: use a node with QUEEN_S3_EMBEDDED=true")
+		return NewError(CodeBadRequest,
+			"this node runs no S3 sink: use a node with QUEEN_S3_EMBEDDED=true")
 	}
 	var req sinkapi.ResumeRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
@@ -30,15 +31,15 @@ func (s *server) handleResume(w http.ResponseWriter, r *http.Request, _ []string
 		Bool("accept_loss", req.AcceptLoss).Msg("resume requested")
 	resp, err := s.opts.Resume(r.Context(), tenant, req)
 	if err != nil {
-		return newError(codeBadRequest, err.Error())
+		return NewError(CodeBadRequest, err.Error())
 	}
 	return writeJSON(w, http.StatusOK, resp)
 }
 
 // handleDropDays serves POST /api/v1/system/s3/iceberg/drop.
-func (s *server) handleDropDays(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Tables == nil {
-		return newError(codeBadRequest, sinkapi.ErrNoIceberg.Error())
+		return NewError(CodeBadRequest, sinkapi.ErrNoIceberg.Error())
 	}
 	var req sinkapi.DropRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
@@ -46,16 +47,17 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *http.Request, _ []stri
 		return err
 	}
 	if before, err := time.Parse(time.DateOnly, req.Before); err != nil {
-		return newError(codeBadRequest, fmt.Sprintf("before is %.64q, which is not a date like 2026-01-31", req.Before))
-	} else if before.After(s.opts.Now()) {
-		return newError(codeBadRequest, fmt.Sprintf("before is %s, which is after today in UTC: "+
+		return NewError(CodeBadRequest,
+			fmt.Sprintf("before is %.64q, which is not a date like 2026-01-31", req.Before))
+	} else if before.After(s.shared.Now()) {
+		return NewError(CodeBadRequest, fmt.Sprintf("before is %s, which is after today in UTC: "+
 			"the table would stay empty until then", req.Before))
 	}
 	s.logChange(r).Str("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
 		Str("before", req.Before).Msg("drop of Iceberg days requested")
 	resp, err := s.opts.Tables.DropDays(r.Context(), tenant, req)
 	if errors.Is(err, sinkapi.ErrNoIceberg) || errors.Is(err, sinkapi.ErrNoTable) {
-		return newError(codeBadRequest, err.Error())
+		return NewError(CodeBadRequest, err.Error())
 	}
 	if err != nil {
 		return err
@@ -66,7 +68,7 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *http.Request, _ []stri
 // readSinkRequest decodes the body into req, and returns the UUID of the tenant that the request
 // names. tenant points to the field of req that names the tenant. An empty name means the default
 // tenant.
-func (s *server) readSinkRequest(w http.ResponseWriter, r *http.Request, req any, tenant *string) (string, error) {
+func (s *server) readSinkRequest(w http.ResponseWriter, r *request, req any, tenant *string) (string, error) {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return "", err
@@ -78,7 +80,7 @@ func (s *server) readSinkRequest(w http.ResponseWriter, r *http.Request, req any
 	}
 	id, ok := parseUUID([]byte(cmp.Or(*tenant, record.DefaultTenant)))
 	if !ok {
-		return "", newError(codeBadRequest, fmt.Sprintf("tenant %q is not a UUID", *tenant))
+		return "", NewError(CodeBadRequest, fmt.Sprintf("tenant %q is not a UUID", *tenant))
 	}
 	return uuid.UUID(id).String(), nil
 }

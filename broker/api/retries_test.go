@@ -22,7 +22,7 @@ import (
 
 // newRetryFixture returns a fixture whose queue q has the given options, and leases of 5 s. Each
 // command advances the fixture's clock by one second.
-func newRetryFixture(t *testing.T, options string, change func(*Options)) *fixture {
+func newRetryFixture(t *testing.T, options string, change func(*options)) *fixture {
 	f := newFixture(t, change)
 	f.setOptions(t, `"leaseTime":5,`+options)
 	return f
@@ -87,7 +87,7 @@ func TestRetryDelayHoldsOnePartitionOfOneGroup(t *testing.T) {
 
 func TestRetryDelayAppliesOnlyIfSet(t *testing.T) {
 	var lines bytes.Buffer
-	f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&lines) })
+	f := newFixture(t, func(o *options) { o.Log = zerolog.New(&lines) })
 	f.setOptions(t, `"retryLimit":9,"retryDelay":1000`)
 	f.pushIDs(t, "a", "1")
 	f.ack(t, "ok", f.pop(t, "", "1")[0].as("failed"))
@@ -281,7 +281,7 @@ func TestDeliveryLimitCountsEachConflatedMessageSeparately(t *testing.T) {
 func TestDeliveryLimitIgnoresLostAndRepeatedPops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &unreliableBroker{}
-		f := newRetryFixture(t, `"deliveryLimit":1`, func(o *Options) { b.Broker, o.Broker = o.Broker, b })
+		f := newRetryFixture(t, `"deliveryLimit":1`, func(o *options) { b.Broker, o.Broker = o.Broker, b })
 		loseNextResult := func() { b.afterPop = func() error { return raftnode.ErrOutcomeUnknown } }
 		f.pushIDs(t, "a", "poison", "2")
 		f.crash(t, "", "poison 2")
@@ -302,7 +302,7 @@ func TestExhaustedMessageWaitsForRoomForItsDeadLetter(t *testing.T) {
 	for _, blocked := range []bool{true, false} {
 		t.Run(fmt.Sprint("blocked tenant ", blocked), func(t *testing.T) {
 			disk := &switchableBroker{}
-			f := newRetryFixture(t, `"deliveryLimit":1`, func(o *Options) { disk.Broker, o.Broker = o.Broker, disk })
+			f := newRetryFixture(t, `"deliveryLimit":1`, func(o *options) { disk.Broker, o.Broker = o.Broker, disk })
 			f.pushIDs(t, "a", "poison", "2")
 			f.crash(t, "?batch=1", "poison")
 			f.pushIDs(t, "b", "3")
@@ -324,7 +324,7 @@ func TestExhaustedMessageWaitsForRoomForItsDeadLetter(t *testing.T) {
 }
 
 func TestEachDeadLetterOfAPopMustFitTheQuota(t *testing.T) {
-	f := newRetryFixture(t, `"deliveryLimit":1`, func(o *Options) {
+	f := newRetryFixture(t, `"deliveryLimit":1`, func(o *options) {
 		o.Quotas = quota.NewLimiter(o.Broker.State(), o.Now)
 	})
 	for _, partition := range []string{"a", "b"} {

@@ -166,7 +166,7 @@ func liveHeap() int64 {
 func TestWaitingRequestsStayWithinTheirBudget(t *testing.T) {
 	const budget = 4 << 20
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, func(o *Options) { o.BodyMemory = budget })
+		f := newFixture(t, func(o *options) { o.BodyMemory = budget })
 		f.pushIDs(t, "other", "1")
 		ctx, leave := context.WithCancel(t.Context())
 		before := liveHeap()
@@ -198,7 +198,7 @@ func TestWaitingRequestsStayWithinTheirBudget(t *testing.T) {
 
 		leave()
 		synctest.Wait()
-		if used := f.handler.waiting.usedBytes(); used != 0 {
+		if used := f.handler.opts.Service.Stats().WaitingBytes; used != 0 {
 			t.Errorf("%d bytes are still reserved", used)
 		}
 	})

@@ -27,7 +27,7 @@ func newScraper(s *server) (*scraper, error) {
 	if err := errors.Join(registry.Register(s.brokerMetrics()), registry.Register(s.latency)); err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
-	return &scraper{server: s, registry: registry, reports: reportBuilder{now: s.opts.Now}}, nil
+	return &scraper{server: s, registry: registry, reports: reportBuilder{now: s.shared.Now}}, nil
 }
 
 // scrape returns the current metrics. Concurrent scrapes share one text, so the caller must not
@@ -66,7 +66,7 @@ func (sc *scraper) gather(anonymous bool) []*dto.MetricFamily {
 	wasFailing := sc.failing.Swap(err != nil)
 	if err != nil && !wasFailing {
 		// The error has a line for each rejected series, and there may be thousands.
-		sc.server.opts.Log.Warn().Str("error", fmt.Sprintf("%.1000s", err)).Msg("some metrics could not be collected")
+		sc.server.shared.Log.Warn().Str("error", fmt.Sprintf("%.1000s", err)).Msg("some metrics could not be collected")
 	}
 	incomplete := newGauge("queen_metrics_incomplete",
 		"1 if this scrape lacks series, otherwise 0. The scrape had no token, "+

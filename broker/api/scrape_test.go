@@ -24,7 +24,7 @@ func TestConcurrentScrapesGatherOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var gathers atomic.Int64
 		finish := make(chan struct{})
-		f := newFixture(t, func(o *Options) {
+		f := newFixture(t, func(o *options) {
 			o.Gatherers = []prometheus.Gatherer{prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 				gathers.Add(1)
 				<-finish
@@ -58,7 +58,7 @@ func TestAnonymousCallersSeeNoNames(t *testing.T) {
 		}))
 	}
 	failures := authfail.New(authfail.Options{Now: time.Now})
-	f := newFixture(t, func(o *Options) {
+	f := newFixture(t, func(o *options) {
 		o.Security.Failures = failures
 		o.Gatherers = []prometheus.Gatherer{sink}
 		o.Status = func(string) any { return "secret" }
@@ -120,7 +120,7 @@ func TestTenantsShareTheLimitOnSeries(t *testing.T) {
 
 func TestFailingCollectorLeavesTheOtherMetrics(t *testing.T) {
 	var log strings.Builder
-	f := newFixture(t, func(o *Options) {
+	f := newFixture(t, func(o *options) {
 		o.Log = zerolog.New(&log)
 		o.Gatherers = []prometheus.Gatherer{prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 			return nil, errors.New("broken collector")
@@ -140,7 +140,7 @@ func TestFailingCollectorLeavesTheOtherMetrics(t *testing.T) {
 
 func TestLatencyIsByRouteAndWithoutTheWaitForRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, func(o *Options) {
+		f := newFixture(t, func(o *options) {
 			o.Now = time.Now
 			o.Status = func(string) any { time.Sleep(2 * time.Second); return nil }
 		})

@@ -39,7 +39,7 @@ type SeekResponse struct {
 
 // handleSeek serves the routes that move a group to a time or to the end. The group moves in all
 // its queues (the route /subscription), in one queue, or in one partition.
-func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
@@ -147,8 +147,9 @@ func seekNotFound(params []string, hasGroup bool) error {
 	case len(params) == 1:
 		return groupNotFound(params[0])
 	case len(params) == 3 && hasGroup:
-		return newError(codeNotFound, fmt.Sprintf("queue %.256q has no partition %.256q", params[1], params[2]))
+		return NewError(CodeNotFound,
+			fmt.Sprintf("queue %.256q has no partition %.256q", params[1], params[2]))
 	}
-	return newError(codeNotFound, fmt.Sprintf("consumer group %.256q not found in queue %.256q: "+
+	return NewError(CodeNotFound, fmt.Sprintf("consumer group %.256q not found in queue %.256q: "+
 		"its first pop from the queue creates it", params[0], params[1]))
 }

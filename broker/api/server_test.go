@@ -2,7 +2,6 @@ package api
 
 import (
 	"bufio"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -46,7 +45,7 @@ func rawRequest(t *testing.T, addr, request string) (*http.Response, string) {
 // Over a real connection, too, paths are neither redirected nor cleaned, and a body that is too
 // large ends the connection.
 func TestRealServer(t *testing.T) {
-	f := newFixture(t, func(o *Options) { o.MaxBody = 1000 })
+	f := newFixture(t, func(o *options) { o.MaxBody = 1000 })
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent()) // pebble's own goroutines end later, in the cleanup
 	server := httptest.NewServer(f.handler)
 	defer server.Close()
@@ -83,7 +82,7 @@ func TestMetrics(t *testing.T) {
 	other.MustRegister(lag)
 	lag.WithLabelValues("a\"b\nc").Set(3)
 	now := time.Date(2026, 10, 2, 10, 0, 4, 500_000_000, time.UTC)
-	f := newFixture(t, func(o *Options) {
+	f := newFixture(t, func(o *options) {
 		o.Gatherers = []prometheus.Gatherer{other}
 		o.Now = func() time.Time { return now }
 	})
@@ -124,7 +123,7 @@ func TestFollowerMetrics(t *testing.T) {
 
 func TestStatusBlock(t *testing.T) {
 	var block any
-	f := newFixture(t, func(o *Options) { o.Status = func(string) any { return block } })
+	f := newFixture(t, func(o *options) { o.Status = func(string) any { return block } })
 	for _, c := range []struct {
 		block any
 		want  string
@@ -166,14 +165,11 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-func TestOptions(t *testing.T) {
-	_, err := New(Options{MaxBody: 1 << 40})
-	for _, want := range []string{"broker", "body limit", "clock", "random"} {
+func TestHandlerOptions(t *testing.T) {
+	_, err := New(Options{})
+	for _, want := range []string{"service", "broker"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s is not in %v", want, err)
 		}
-	}
-	if s := fmt.Sprint(newError(codeNoLeader, "")); s != "no_leader: no leader is known: try again" {
-		t.Errorf("error text %q", s)
 	}
 }

@@ -21,14 +21,14 @@ import (
 const maxSinkName = 64
 
 // RequestError returns an error that is sent to the client as a 400 with this text.
-func RequestError(text string) error { return newError(codeBadRequest, text) }
+func RequestError(text string) error { return NewError(CodeBadRequest, text) }
 
 // handleListSinks serves GET /api/v1/sinks.
-func (s *server) handleListSinks(w http.ResponseWriter, r *http.Request, _ []string) error {
-	return s.writeSinks(w, r, callerOf(r.Context()).tenantID)
+func (s *server) handleListSinks(w http.ResponseWriter, r *request, _ []string) error {
+	return s.writeSinks(w, r, r.call.Tenant())
 }
 
-func (s *server) writeSinks(w http.ResponseWriter, r *http.Request, tenant [16]byte) error {
+func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant [16]byte) error {
 	resp := sinkapi.SinksResponse{Sinks: []sinkapi.Registration{}}
 	err := s.scanCurrent(r, func(rd *state.Reader) error {
 		registered, err := rd.Registrations(tenant)
@@ -57,7 +57,7 @@ func (s *server) writeSinks(w http.ResponseWriter, r *http.Request, tenant [16]b
 		}
 	}
 	entries := len(resp.Deleted) + len(resp.RecentlyMirrored)
-	if err := s.reserveResponse(r.Context(), entries*entryMemory); err != nil {
+	if err := r.call.ReserveResponse(entries * entryMemory); err != nil {
 		return err
 	}
 	slices.SortStableFunc(resp.Deleted, func(a, b sinkapi.DeletedQueue) int {
@@ -87,7 +87,8 @@ func (s *server) keptRecords(
 	for _, sink := range registered {
 		for _, name := range names {
 			k := sinkapi.DeletedQueue{Sink: sink.Name, Queue: name, Kept: true}
-			if err := s.inTurn(ctx, func() error { return s.countKept(ctx, tenant, &k) }); err != nil {
+			err := s.opts.Broker.State().InTurn(ctx, tenant, func() error { return s.countKept(ctx, tenant, &k) })
+			if err != nil {
 				return nil, err
 			}
 			if k.Records > 0 {
@@ -130,9 +131,9 @@ func (s *server) countKept(ctx context.Context, tenant [16]byte, kept *sinkapi.D
 }
 
 // handleUnregisterSink serves POST /api/v1/system/s3/unregister.
-func (s *server) handleUnregisterSink(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Unregister == nil {
-		return newError(codeBadRequest, "this node cannot unregister sinks")
+		return NewError(CodeBadRequest, "this node cannot unregister sinks")
 	}
 	var req sinkapi.UnregisterRequest
 	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
@@ -155,7 +156,7 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *http.Request, _ 
 }
 
 // handleAcknowledgeLosses serves POST /api/v1/system/s3/acknowledge.
-func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *request, _ []string) error {
 	var req sinkapi.AcknowledgeRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
@@ -191,7 +192,7 @@ func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *http.Request,
 }
 
 // handleMoveSink serves POST /api/v1/system/s3/move.
-func (s *server) handleMoveSink(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleMoveSink(w http.ResponseWriter, r *request, _ []string) error {
 	var req sinkapi.MoveRequest
 	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
 		return err
@@ -207,7 +208,7 @@ func (s *server) handleMoveSink(w http.ResponseWriter, r *http.Request, _ []stri
 }
 
 // handleRemirror serves POST /api/v1/system/s3/remirror.
-func (s *server) handleRemirror(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleRemirror(w http.ResponseWriter, r *request, _ []string) error {
 	var req sinkapi.RemirrorRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {

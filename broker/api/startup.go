@@ -76,7 +76,8 @@ func (s *Startup) serveWhileStarting(w http.ResponseWriter, r *http.Request) {
 		s.handler.ServeHTTP(w, r)
 		return
 	}
-	formatStandard.write(w, r, newError(codeNoLeader, "the node is still opening its data directory: try again"))
+	formatStandard.write(w, r,
+		NewError(CodeNoLeader, "the node is still opening its data directory: try again"))
 }
 
 // wait waits for Finish, and reports whether Finish was called in time.

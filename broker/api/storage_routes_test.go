@@ -27,7 +27,9 @@ func (b fullDiskBroker) Propose(ctx context.Context, kind command.Kind, body []b
 }
 
 func adminPrincipal(blocked bool) *Principal {
-	return &Principal{Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}, PushBlocked: blocked}
+	return &Principal{
+		Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}, PushBlocked: blocked,
+	}
 }
 
 // expectAs sends a request for a principal, and checks the status and a part of the response.
@@ -49,7 +51,7 @@ func TestRefusedDeadLetterKeepsItsMessage(t *testing.T) {
 
 func testRefusedDeadLetter(t *testing.T, status int, code string) {
 	caller := adminPrincipal(status == 403)
-	f := newFixture(t, func(o *Options) {
+	f := newFixture(t, func(o *options) {
 		if status == 507 {
 			o.Broker = fullDiskBroker{Broker: o.Broker}
 		}

@@ -20,8 +20,7 @@ const (
 // flushIfFull between elements.
 type stream struct {
 	w          http.ResponseWriter
-	request    *http.Request
-	budget     *memoryBudget
+	call       *Call
 	status     int
 	buf        []byte
 	threshold  int
@@ -29,14 +28,14 @@ type stream struct {
 	err        error
 }
 
-func (s *server) newStream(w http.ResponseWriter, r *http.Request, status int) *stream {
-	return &stream{w: w, request: r, budget: s.writeBuffers, status: status, threshold: minFlushThreshold}
+func (s *server) newStream(w http.ResponseWriter, r *request, status int) *stream {
+	return &stream{w: w, call: r.call, status: status, threshold: minFlushThreshold}
 }
 
 // tryEnlarge raises the threshold if the budget allows it. The buffer's capacity can exceed the
 // threshold, so twice as much is reserved.
 func (s *stream) tryEnlarge() {
-	if s.threshold < flushThreshold && s.budget.tryGrow(s.request.Context(), 2*flushThreshold) {
+	if s.threshold < flushThreshold && s.call.TryReserveWriteBuffer(2*flushThreshold) {
 		s.threshold = flushThreshold
 	}
 }
@@ -88,7 +87,7 @@ func (s *stream) finish() {
 // abort ends the response after an error. If nothing was sent yet, it returns the error. Otherwise
 // it closes the connection, so that the client cannot mistake a partial response for a complete
 // one.
-func (s *server) abort(r *http.Request, out *stream, err error) error {
+func (s *server) abort(r *request, out *stream, err error) error {
 	if !out.headerSent {
 		return err
 	}
@@ -169,7 +168,7 @@ func (l *listStream) close() error {
 
 // finishList completes a response, or aborts it if err is not nil. list is nil if it could not be
 // created.
-func (s *server) finishList(r *http.Request, list *listStream, err error) error {
+func (s *server) finishList(r *request, list *listStream, err error) error {
 	if list == nil {
 		return err
 	}
@@ -178,4 +177,26 @@ func (s *server) finishList(r *http.Request, list *listStream, err error) error 
 	}
 	list.out.finish()
 	return nil
+}
+
+// Approximate memory in bytes of the elements that handlers hold while they write a response.
+const (
+	entryMemory     = 256 // an entry of a request, with its cursor
+	partitionMemory = 64
+	queueMemory     = 32
+	documentMemory  = 128 // a KV entry or result, without its key and value
+)
+
+// loadReserved is like Call.ReserveResponse, for data whose size is only known after loading. Data
+// that does not fit is dropped, and loaded again after the wait.
+func loadReserved[T any](r *request, load func() (data T, size int, err error)) (none T, _ error) {
+	data, size, err := load()
+	if err != nil || r.call.TryReserveResponse(size) {
+		return data, err
+	}
+	if err := r.call.ReserveResponse(size); err != nil {
+		return none, err
+	}
+	data, _, err = load()
+	return data, err
 }

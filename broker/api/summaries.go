@@ -2,7 +2,6 @@ package api
 
 import (
 	"cmp"
-	"context"
 	"iter"
 	"net/http"
 	"slices"
@@ -24,14 +23,14 @@ type queueTotals struct {
 }
 
 // sumQueues measures queues, one page of partitions at a time.
-func (s *server) sumQueues(ctx context.Context, queues []*state.QueueConfig) (sum queueTotals, err error) {
+func (s *server) sumQueues(r *request, queues []*state.QueueConfig) (sum queueTotals, err error) {
 	for _, queue := range queues {
-		q, err := s.snapshotQueue(ctx, queue.ID)
+		q, err := s.snapshotQueue(r, queue.ID)
 		if err != nil {
 			return sum, err
 		}
 		var l lag
-		err = s.scanProgress(ctx, queue.ID, q.slowest, func(p state.Partition, progress consume.Progress) error {
+		err = s.scanProgress(r, queue.ID, q.slowest, func(p state.Partition, progress consume.Progress) error {
 			sum.partitions++
 			l.add(p, progress)
 			return nil
@@ -84,12 +83,12 @@ func (l *LagStats) add(value float64) {
 }
 
 // handleOverview serves GET /api/v1/resources/overview.
-func (s *server) handleOverview(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleOverview(w http.ResponseWriter, r *request, _ []string) error {
 	queues, err := s.selectQueues(r, "")
 	if err != nil {
 		return err
 	}
-	sum, err := s.sumQueues(r.Context(), queues)
+	sum, err := s.sumQueues(r, queues)
 	if err != nil {
 		return err
 	}
@@ -147,13 +146,13 @@ type QueueSetInfo struct {
 }
 
 // handleQueueNamespaces serves GET /api/v1/resources/namespaces.
-func (s *server) handleQueueNamespaces(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleQueueNamespaces(w http.ResponseWriter, r *request, _ []string) error {
 	return s.listQueueSets(w, r, NamespaceListResponse{}, "namespaces", namespaceOf,
 		func(name Text) QueueSetInfo { return QueueSetInfo{Namespace: name} })
 }
 
 // handleQueueTasks serves GET /api/v1/resources/tasks.
-func (s *server) handleQueueTasks(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleQueueTasks(w http.ResponseWriter, r *request, _ []string) error {
 	return s.listQueueSets(w, r, TaskListResponse{}, "tasks", taskOf,
 		func(name Text) QueueSetInfo { return QueueSetInfo{Task: name} })
 }
@@ -161,7 +160,7 @@ func (s *server) handleQueueTasks(w http.ResponseWriter, r *http.Request, _ []st
 // listQueueSets writes resp, and fills its list listName with one element for each namespace or
 // task.
 func (s *server) listQueueSets(
-	w http.ResponseWriter, r *http.Request, resp any, listName string,
+	w http.ResponseWriter, r *request, resp any, listName string,
 	labelOf func(*state.QueueConfig) string, newInfo func(label Text) QueueSetInfo,
 ) error {
 	queues, err := s.selectQueues(r, "")
@@ -173,7 +172,7 @@ func (s *server) listQueueSets(
 		return err
 	}
 	for label, members := range groupQueues(queues, labelOf) {
-		sum, err := s.sumQueues(r.Context(), members)
+		sum, err := s.sumQueues(r, members)
 		if err != nil {
 			return s.abort(r, list.out, err)
 		}
@@ -207,8 +206,8 @@ type PartitionBacklog struct {
 
 // handleListPartitions serves GET /api/v1/resources/partitions: the partitions with the most
 // pending messages. The search keeps at most twice the limit in memory.
-func (s *server) handleListPartitions(w http.ResponseWriter, r *http.Request, _ []string) error {
-	q := parseQuery(r)
+func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []string) error {
+	q := parseQuery(r.Request)
 	name := q.text("queue")
 	limit := q.number("limit", 100, 1, maxPageSize)
 	if q.err != nil {
@@ -218,7 +217,7 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *http.Request, _ 
 	if err != nil {
 		return err
 	}
-	if err := s.reserveResponse(r.Context(), len(queues)*queueMemory+4*limit*partitionMemory); err != nil {
+	if err := r.call.ReserveResponse(len(queues)*queueMemory + 4*limit*partitionMemory); err != nil {
 		return err
 	}
 	var top []PartitionBacklog
@@ -231,11 +230,11 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *http.Request, _ 
 		}
 	}
 	for _, queue := range queues {
-		snapshot, err := s.snapshotQueue(r.Context(), queue.ID)
+		snapshot, err := s.snapshotQueue(r, queue.ID)
 		if err != nil {
 			return err
 		}
-		err = s.scanProgress(r.Context(), queue.ID, snapshot.slowest,
+		err = s.scanProgress(r, queue.ID, snapshot.slowest,
 			func(p state.Partition, progress consume.Progress) error {
 				var l lag
 				l.add(p, progress)
@@ -298,12 +297,12 @@ type MessageSubtotal struct {
 }
 
 // handleTenantStatus serves GET /api/v1/status.
-func (s *server) handleTenantStatus(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleTenantStatus(w http.ResponseWriter, r *request, _ []string) error {
 	queues, err := s.selectQueues(r, "")
 	if err != nil {
 		return err
 	}
-	sum, err := s.sumQueues(r.Context(), queues)
+	sum, err := s.sumQueues(r, queues)
 	if err != nil {
 		return err
 	}
@@ -334,12 +333,12 @@ type QueueDefinition struct {
 }
 
 // handleQueueStatus serves GET /api/v1/status/queues/:queue.
-func (s *server) handleQueueStatus(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleQueueStatus(w http.ResponseWriter, r *request, params []string) error {
 	queues, err := s.selectQueues(r, params[0])
 	if err != nil || len(queues) == 0 {
-		return cmp.Or[error](err, newError(codeNotFound, "Queue not found"))
+		return cmp.Or[error](err, NewError(CodeNotFound, "Queue not found"))
 	}
-	sum, err := s.sumQueues(r.Context(), queues)
+	sum, err := s.sumQueues(r, queues)
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 // newSummaryFixture returns a fixture with three queues. The queue q has a dead letter, a leased
 // message and a pending message in the partition "a". The other two queues have no consumer group.
 func newSummaryFixture(t *testing.T) *fixture {
-	f := newFixture(t, func(o *Options) { o.Security.TrustTenantHeader = true })
+	f := newFixture(t, func(o *options) { o.Security.TrustTenantHeader = true })
 	f.pushIDs(t, "a", "1", "2", "3")
 	f.ack(t, "dlq", f.pop(t, "?batch=1", "1")[0].as("dlq"))
 	f.pop(t, "?batch=1", "2")

@@ -13,7 +13,7 @@ const maxReplacedTimerBytes = 32 * maxTimerPayload
 
 // checkReplacedTimers rejects a transaction that exceeds maxReplacedTimerBytes. The state's lock is
 // released between lookups, so that commands can be applied.
-func (s *server) checkReplacedTimers(t *transaction) error {
+func (s *server) checkReplacedTimers(r *request, t *transaction) error {
 	if len(t.timers) <= maxReplacedTimerBytes/maxTimerPayload {
 		return nil
 	}
@@ -21,7 +21,7 @@ func (s *server) checkReplacedTimers(t *transaction) error {
 	for _, op := range t.timers {
 		var old *timer.Timer
 		err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
-			queue, ok := rd.Queue(t.push.tenant, op.Queue)
+			queue, ok := rd.Queue(r.call.Tenant(), op.Queue)
 			if ok {
 				old, err = timer.Find(rd.Entries(), queue.ID, op.Key)
 			}
@@ -34,7 +34,7 @@ func (s *server) checkReplacedTimers(t *transaction) error {
 			size += len(old.Block)
 		}
 		if size > maxReplacedTimerBytes {
-			return newError(codeTooLarge, fmt.Sprintf(
+			return NewError(CodeTooLarge, fmt.Sprintf(
 				"the timers that this call replaces or cancels have more than %d bytes: split it into calls of %d",
 				maxReplacedTimerBytes, maxReplacedTimerBytes/maxTimerPayload))
 		}

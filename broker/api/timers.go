@@ -69,9 +69,9 @@ type TimerListResponse struct {
 }
 
 // handleTimers serves POST /api/v1/timers. The operations are applied together or not at all.
-func (s *server) handleTimers(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleTimers(w http.ResponseWriter, r *request, _ []string) error {
 	var list jsontext.Value
-	t := newTransaction(r)
+	t := new(transaction)
 	c, err := s.decodeBody(w, r, member{name: "operations", to: &list})
 	if err == nil && list.Absent() {
 		err = badBodyAt(0, "operations is missing")
@@ -87,8 +87,9 @@ func (s *server) handleTimers(w http.ResponseWriter, r *http.Request, _ []string
 		return err
 	}
 	if result.Rollback == state.RollbackTimerOwner {
-		return newError(codeForbidden, "a timerKey is in use by a timer that this subject did not schedule: "+
-			"replacing it needs read-write access")
+		return NewError(CodeForbidden,
+			"a timerKey is in use by a timer that this subject did not schedule: "+
+				"replacing it needs read-write access")
 	}
 	results := make([]TimerResult, len(t.timers))
 	for i, op := range t.timers {
@@ -98,13 +99,13 @@ func (s *server) handleTimers(w http.ResponseWriter, r *http.Request, _ []string
 }
 
 // handleCancelTimer serves DELETE /api/v1/timers/:queue/*key.
-func (s *server) handleCancelTimer(w http.ResponseWriter, r *http.Request, params []string) error {
-	q := parseQuery(r)
+func (s *server) handleCancelTimer(w http.ResponseWriter, r *request, params []string) error {
+	q := parseQuery(r.Request)
 	op := timerOp{TimerOp: command.TimerOp{Queue: params[0], Key: params[1], Cancel: true}, txn: q.text("txn")}
 	if err := cmp.Or(q.err, op.CheckNames()); err != nil {
 		return err
 	}
-	t := newTransaction(r)
+	t := new(transaction)
 	t.timers = []timerOp{op}
 	result, err := s.runTransaction(r, t)
 	if err != nil {
@@ -147,7 +148,7 @@ func (op *timerOp) response(index int, result state.TimerResult) TimerResult {
 }
 
 // parseTimerOp adds the next operation to a transaction.
-func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Cursor) error {
+func (s *server) parseTimerOp(r *request, t *transaction, c *jsontext.Cursor) error {
 	if err := rejectServerOwned(c); err != nil {
 		return err
 	}
@@ -170,11 +171,12 @@ func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Curso
 	}
 	op.Cancel = kind == "cancel"
 	// Replacing a timer discards its record, as cancelling does, so both need the same access.
-	writeOnly := !callerOf(r.Context()).Allows(AccessReadWrite)
+	writeOnly := !r.client.Allows(AccessReadWrite)
 	op.OwnOnly = writeOnly
 	switch {
 	case op.Cancel && writeOnly:
-		return newError(codeForbidden, fmt.Sprintf("cancelling timer %q needs read-write access", op.Key))
+		return NewError(CodeForbidden,
+			fmt.Sprintf("cancelling timer %q needs read-write access", op.Key))
 	case slices.ContainsFunc(t.timers, func(o timerOp) bool { return o.Key == op.Key && o.Queue == op.Queue }):
 		return badRequestf("timer %q of queue %q is named twice in one call", op.Key, op.Queue)
 	case op.Cancel:
@@ -235,7 +237,8 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 		}
 		if field := string(text); strings.HasPrefix(field, "_") ||
 			slices.Contains(owned, strings.ToLower(strings.ReplaceAll(field, "_", ""))) {
-			e := newError(codeBadRequest, fmt.Sprintf("%.64q is set by the server: remove it from the timer", field))
+			e := NewError(CodeBadRequest,
+				fmt.Sprintf("%.64q is set by the server: remove it from the timer", field))
 			e.Reason = "timers_server_owned_field"
 			return e
 		}
@@ -247,7 +250,7 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 // decodeTimerPayload returns the payload of a timer's record. The payload must pass the same check
 // as a pushed payload, because both end up in the lake.
 func (s *server) decodeTimerPayload(
-	r *http.Request, t *transaction, key string, encoded jsontext.Value, compressed bool,
+	r *request, t *transaction, key string, encoded jsontext.Value, compressed bool,
 ) (payload jsontext.Value, err error) {
 	text, err := parseString(encoded, "payload")
 	if err != nil {
@@ -258,19 +261,17 @@ func (s *server) decodeTimerPayload(
 		return payload, badRequestf("the payload of timer %q is not base64", key)
 	}
 	if compressed {
-		held := s.bodies.heldBy(r.Context())
-		if raw, err = s.decompress(r.Context(), "zstd", raw, held); err != nil {
+		if raw, err = r.call.DecompressField("zstd", raw); err != nil {
 			return payload, err
 		}
-		s.bodies.shrink(r.Context(), held+int64(len(raw)))
 	}
 	if len(raw) > maxTimerPayload {
-		return payload, newError(codeTooLarge,
+		return payload, NewError(CodeTooLarge,
 			fmt.Sprintf("the payload of timer %q has %d bytes, at most %d are allowed", key, len(raw), maxTimerPayload))
 	}
 	t.timerBytes += int64(len(raw))
-	if t.timerBytes > s.opts.MaxBody {
-		return payload, s.bodyTooLarge()
+	if err := r.call.CheckBodySize(t.timerBytes); err != nil {
+		return payload, err
 	}
 	if payload, err = jsontext.Scan(raw); err != nil {
 		return payload, badRequestf("the payload of timer %q must be base64 of JSON: %v", key, err)
@@ -280,15 +281,15 @@ func (s *server) decodeTimerPayload(
 
 // handleGetTimer serves GET /api/v1/timers/:queue/*key. The status is 200 even if there is no such
 // timer.
-func (s *server) handleGetTimer(w http.ResponseWriter, r *http.Request, params []string) error {
-	if err := s.reserveResponse(r.Context(), 4*maxTimerPayload); err != nil {
+func (s *server) handleGetTimer(w http.ResponseWriter, r *request, params []string) error {
+	if err := r.call.ReserveResponse(4 * maxTimerPayload); err != nil {
 		return err
 	}
 	var queue *state.QueueConfig
 	var t *timer.Timer
 	err := s.readCurrent(r, func(rd *state.Reader) (err error) {
 		var ok bool
-		queue, ok = rd.Queue(callerOf(r.Context()).tenantID, params[0])
+		queue, ok = rd.Queue(r.call.Tenant(), params[0])
 		if ok {
 			t, err = timer.Find(rd.Entries(), queue.ID, params[1])
 		}
@@ -328,15 +329,15 @@ func describeTimer(queue *state.QueueConfig, t *timer.Timer) (info TimerInfo, pa
 }
 
 // handleListTimers serves GET /api/v1/timers/:queue. A page may be shorter than its limit.
-func (s *server) handleListTimers(w http.ResponseWriter, r *http.Request, params []string) error {
+func (s *server) handleListTimers(w http.ResponseWriter, r *request, params []string) error {
 	const maxScanBytes = 8 << 20 // limits a page, because other reads wait during the scan
-	q := parseQuery(r)
+	q := parseQuery(r.Request)
 	after := q.text("after")
 	limit := max(q.number("limit", 100, math.MinInt, maxTimerPage), 1)
 	if q.err != nil {
 		return q.err
 	}
-	if err := s.reserveResponse(r.Context(), limit*2*maxTimerKey); err != nil {
+	if err := r.call.ReserveResponse(limit * 2 * maxTimerKey); err != nil {
 		return err
 	}
 	resp := TimerListResponse{Rows: []TimerInfo{}}

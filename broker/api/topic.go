@@ -34,7 +34,7 @@ func (c *Call) AutoCreateTopic(name string) (created bool, err error) {
 	if err := c.Require(AccessWriteOnly); err != nil {
 		return false, err
 	}
-	meta, err := c.server.proposeConfigure(c.ctx, &command.Configure{Tenant: c.Tenant(), Queue: name})
+	meta, err := c.Configure(&command.Configure{Queue: name})
 	if err != nil {
 		return false, err
 	}
@@ -48,11 +48,10 @@ func (c *Call) AutoCreateTopic(name string) (created bool, err error) {
 // The steps are separate commands. The entry comes last, so that a client can repeat a request that
 // has failed. A producer may mark the queue in between, so value replaces a mark.
 func (c *Call) CreateTopic(name string, value []byte, options []command.Option) (created bool, err error) {
-	s := c.server
-	if err := cmp.Or(c.Require(AccessReadWrite), s.checkStorage(c.ctx)); err != nil {
+	if err := cmp.Or(c.Require(AccessReadWrite), c.CheckStorage(c.ctx)); err != nil {
 		return false, err
 	}
-	meta, err := s.proposeConfigure(c.ctx, &command.Configure{Tenant: c.Tenant(), Queue: name, Options: options})
+	meta, err := c.Configure(&command.Configure{Queue: name, Options: options})
 	if err != nil {
 		return false, err
 	}
@@ -64,21 +63,20 @@ func (c *Call) CreateTopic(name string, value []byte, options []command.Option) 
 		result, err = c.changeEntry(op)
 	}
 	if result.Applied {
-		c.Log().Info().Str("queue", name).RawJSON("topic", value).Dict("options", nonDefaultOptions(meta)).
+		c.Log().Info().Str("queue", name).RawJSON("topic", value).Dict("options", NonDefaultOptions(meta)).
 			Msg("topic created")
 	}
 	return result.Applied, err
 }
 
-// findTopic returns the caller's queue with this name, or nil unless the queue is a topic.
-func (s *server) findTopic(ctx context.Context, name string) (topic *state.QueueConfig, err error) {
-	tenant := callerOf(ctx).tenantID
-	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		q, ok := rd.Queue(tenant, name)
+// FindTopic returns the caller's queue with this name, or nil unless the queue is a topic.
+func (c *Call) FindTopic(name string) (topic *state.QueueConfig, err error) {
+	err = c.service.opts.Broker.State().Read(func(rd *state.Reader) error {
+		q, ok := rd.Queue(c.tenantID, name)
 		if !ok {
 			return nil
 		}
-		_, isTopic, err := rd.Document(tenant, kafkastore.Namespace, kafkastore.TopicKey(q.ID))
+		_, isTopic, err := rd.Document(c.tenantID, kafkastore.Namespace, kafkastore.TopicKey(q.ID))
 		if isTopic {
 			topic = q
 		}
@@ -90,7 +88,7 @@ func (s *server) findTopic(ctx context.Context, name string) (topic *state.Queue
 // checkTopicOptions rejects two options that would make Kafka consumers skip records. A partition
 // that removeEmptyPartitions has removed starts again at offset 0. And completedRetentionSeconds
 // waits only for Queen's own groups, because the state machine does not know Kafka's groups.
-func (s *server) checkTopicOptions(ctx context.Context, cmd *command.Configure) error {
+func (c *Call) checkTopicOptions(cmd *command.Configure) error {
 	removesPartitions := slices.ContainsFunc(cmd.Options, func(o command.Option) bool {
 		return o.Number == command.OptRemoveEmptyPartitions && o.Bool
 	})
@@ -100,8 +98,8 @@ func (s *server) checkTopicOptions(ctx context.Context, cmd *command.Configure) 
 	if !removesPartitions && !removesCompleted {
 		return nil
 	}
-	s.tryCatchUp(ctx)
-	topic, err := s.findTopic(ctx, cmd.Queue)
+	_ = c.CatchUp() // without a leader, the check uses what this node has applied
+	topic, err := c.FindTopic(cmd.Queue)
 	if topic == nil {
 		return err
 	}
@@ -109,7 +107,7 @@ func (s *server) checkTopicOptions(ctx context.Context, cmd *command.Configure) 
 		return badRequestf("removeEmptyPartitions cannot be set, because queue %q is a Kafka topic, "+
 			"whose consumers keep offsets. Nothing was changed", cmd.Queue)
 	}
-	groups, _, err := s.kafkaOffsets(ctx).Groups(ctx, topic.ID, 1)
+	groups, _, err := c.Offsets().Groups(c.ctx, topic.ID, 1)
 	if len(groups) > 0 {
 		return badRequestf("completedRetentionSeconds cannot be set, because it would not wait for the Kafka "+
 			"group %q of queue %q: use retentionSeconds. Nothing was changed", groups[0], cmd.Queue)
@@ -120,32 +118,29 @@ func (s *server) checkTopicOptions(ctx context.Context, cmd *command.Configure) 
 // topicCleanupTimeout limits the time that deleting a topic spends on its entries.
 const topicCleanupTimeout = 5 * time.Second
 
-// deleteTopicEntries deletes the entries of a topic whose queue has been deleted. It also deletes
+// DeleteTopicEntries deletes the entries of a topic whose queue has been deleted. It also deletes
 // the offsets that earlier calls have left behind.
-func (s *server) deleteTopicEntries(ctx context.Context, queue record.QueueID) error {
+func (c *Call) DeleteTopicEntries(ctx context.Context, queue record.QueueID) error {
 	ctx, cancel := context.WithTimeout(ctx, topicCleanupTimeout)
 	defer cancel()
-	if _, err := s.changeKafkaEntries(ctx, kv.Op{Kind: kv.Delete, Key: kafkastore.TopicKey(queue)}); err != nil {
+	if _, err := c.changeKafkaEntries(ctx, kv.Op{Kind: kv.Delete, Key: kafkastore.TopicKey(queue)}); err != nil {
 		return err
 	}
-	offsets := s.kafkaOffsets(ctx)
+	offsets := c.Offsets()
 	return offsets.Subscriptions(ctx, func(sub kafkastore.Subscription, topic string) error {
 		if topic != "" {
 			return nil
 		}
 		return offsets.Scan(ctx, kafkastore.QueuePrefix(sub.Queue), func(page []kafkastore.Offset) error {
-			_, err := s.changeKafkaEntries(ctx, kafkastore.Deletions(page)...)
+			_, err := c.changeKafkaEntries(ctx, kafkastore.Deletions(page)...)
 			return err
 		})
 	})
 }
 
 // Offsets returns a reader of the offsets that the caller's Kafka groups have committed.
-func (c *Call) Offsets() kafkastore.Reader { return c.server.kafkaOffsets(c.ctx) }
-
-func (s *server) kafkaOffsets(ctx context.Context) kafkastore.Reader {
-	tenant := callerOf(ctx).tenantID
-	return kafkastore.Reader{State: s.opts.Broker.State(), Tenant: tenant, Turns: tenant}
+func (c *Call) Offsets() kafkastore.Reader {
+	return kafkastore.Reader{State: c.service.opts.Broker.State(), Tenant: c.tenantID, Turns: c.tenantID}
 }
 
 // Barrier passes a command through the log. Afterwards, this node has applied every earlier write.
@@ -158,7 +153,7 @@ func (c *Call) Barrier() error {
 // LocalEntry reads an entry of the caller's kafkastore.Namespace from this node's applied state. A
 // missing entry is the zero value.
 func (c *Call) LocalEntry(key string) (entry kv.Entry, err error) {
-	err = c.server.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+	err = c.service.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 		entry, _, err = rd.Document(c.Tenant(), kafkastore.Namespace, key)
 		return err
 	})
@@ -177,18 +172,18 @@ func (c *Call) changeEntry(op kv.Op) (kv.Result, error) {
 // ChangeEntries runs a batch of single-key operations in the caller's kafkastore.Namespace. It
 // checks neither an access level nor a quota.
 func (c *Call) ChangeEntries(ops ...kv.Op) (*kv.Outcome, error) {
-	return c.server.changeKafkaEntries(c.ctx, ops...)
+	return c.changeKafkaEntries(c.ctx, ops...)
 }
 
-func (s *server) changeKafkaEntries(ctx context.Context, ops ...kv.Op) (*kv.Outcome, error) {
+func (c *Call) changeKafkaEntries(ctx context.Context, ops ...kv.Op) (*kv.Outcome, error) {
 	for i := range ops {
 		ops[i].NS = kafkastore.Namespace
 	}
 	if err := kv.Validate(ops); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, kvTimeout)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	cmd := command.KV{Tenant: callerOf(ctx).tenantID, Ops: ops}
-	return propose[*kv.Outcome](ctx, s, command.KindKV, cmd.Append(nil))
+	cmd := command.KV{Tenant: c.tenantID, Ops: ops}
+	return Propose[*kv.Outcome](ctx, c, command.KindKV, cmd.Append(nil))
 }

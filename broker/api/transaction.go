@@ -23,7 +23,7 @@ const (
 
 // transaction is a validated transaction. The timer and dead letter routes use it too.
 type transaction struct {
-	push, scheduled *pushRequest
+	push, scheduled pushRequest
 	acks            []ackItem
 	isAck           []bool // one element for each ack or pushed item, in the order of the request
 	leases          []consume.LeaseID
@@ -34,30 +34,19 @@ type transaction struct {
 	addressee       string // see command.Transaction.Addressee
 
 	cursors []command.CursorAcks // the resolved acks
-	ids     idBatch              // message ids of the pushed records
-}
-
-func newTransaction(r *http.Request) *transaction {
-	caller := callerOf(r.Context())
-	t := &transaction{push: newPushRequest(), scheduled: newPushRequest()}
-	for _, p := range []*pushRequest{t.push, t.scheduled} {
-		p.tenant = caller.tenantID
-		p.producer = []byte(caller.Subject)
-	}
-	return t
 }
 
 // handleTransaction serves POST /api/v1/transaction. The status is 200 even after a rollback.
-func (s *server) handleTransaction(w http.ResponseWriter, r *http.Request, _ []string) error {
+func (s *server) handleTransaction(w http.ResponseWriter, r *request, _ []string) error {
 	t, err := s.parseTransaction(w, r)
 	if err != nil {
 		return asBadBody(err)
 	}
-	ids, err := s.ids.generate(1)
+	rawID, err := r.call.NewID()
 	if err != nil {
 		return err
 	}
-	id := string(appendUUID(nil, ids.at(0)))
+	id := string(appendUUID(nil, rawID))
 	if t.cursors, err = s.resolveAcks(r, t.acks); err != nil {
 		return err
 	}
@@ -80,7 +69,7 @@ func (s *server) handleTransaction(w http.ResponseWriter, r *http.Request, _ []s
 	return nil
 }
 
-func (s *server) parseTransaction(w http.ResponseWriter, r *http.Request) (*transaction, error) {
+func (s *server) parseTransaction(w http.ResponseWriter, r *request) (*transaction, error) {
 	var operations, leases, kvOps, timers, positions jsontext.Value
 	body, err := s.decodeBody(w, r,
 		member{name: "operations", to: envelope{to: &operations, levels: 4}},
@@ -91,8 +80,8 @@ func (s *server) parseTransaction(w http.ResponseWriter, r *http.Request) (*tran
 	if err != nil {
 		return nil, err
 	}
-	t := newTransaction(r)
-	t.push.body = body.Text()
+	t := new(transaction)
+	t.push.Body = body.Text()
 	t.push.cursor = *body
 	c := &t.push.cursor
 	if err := cmp.Or(
@@ -126,7 +115,8 @@ func (t *transaction) parseOperation(c *jsontext.Cursor) error {
 	pushItem := func() error {
 		t.isAck = append(t.isAck, false)
 		if len(t.isAck) > maxTransactionOps {
-			return newError(codeTooLarge, fmt.Sprintf("a transaction may have at most %d acks and messages",
+			return NewError(CodeTooLarge, fmt.Sprintf(
+				"a transaction may have at most %d acks and messages",
 				maxTransactionOps))
 		}
 		return t.push.parseItem(c)
@@ -187,7 +177,7 @@ func (t *transaction) parseKV(list jsontext.Value) (err error) {
 	keys := 0
 	for _, op := range t.kv {
 		if op.Kind == kv.GetPrefix {
-			e := newError(codeKVBadRequest, "getPrefix is not allowed in a transaction")
+			e := NewError(CodeKVBadRequest, "getPrefix is not allowed in a transaction")
 			e.Reason = "kv_get_prefix_not_allowed_in_transaction"
 			return e
 		}
@@ -202,68 +192,34 @@ func (t *transaction) parseKV(list jsontext.Value) (err error) {
 
 // runTransaction applies a transaction, with the same checks that each part would get on its own
 // route.
-func (s *server) runTransaction(r *http.Request, t *transaction) (result *state.TransactionResult, err error) {
-	if len(t.push.items)+len(t.scheduled.items) > 0 {
-		if err := s.checkStorage(r.Context()); err != nil {
+func (s *server) runTransaction(r *request, t *transaction) (result *state.TransactionResult, err error) {
+	if len(t.push.Items)+len(t.scheduled.Items) > 0 {
+		if err := r.call.CheckStorage(r.Context()); err != nil {
 			return nil, err
 		}
 	}
 	if err := s.admitKV(r, t.kv); err != nil {
 		return nil, err
 	}
-	if err := s.checkReplacedTimers(t); err != nil {
+	if err := s.checkReplacedTimers(r, t); err != nil {
 		return nil, err
 	}
-	if t.ids, err = s.ids.generate(len(t.push.items)); err != nil {
-		return nil, err
-	}
-	timerIDs, err := s.ids.generate(len(t.scheduled.items))
-	if err != nil {
-		return nil, err
-	}
-	missing := func(rd *state.Reader) state.Counts {
-		a, b := t.push.countMissing(rd), t.scheduled.countMissing(rd)
-		return state.Counts{Queues: a.Queues + b.Queues, Partitions: a.Partitions + b.Partitions}
-	}
-	run := func(ctx context.Context) error {
-		return s.retryStale(ctx, r.Context(), func(ctx context.Context) (stale bool, err error) {
-			body, err := s.transactionCommand(t, timerIDs)
-			if err == nil {
-				result, err = propose[*state.TransactionResult](ctx, s, command.KindTransaction, body)
-			}
-			return err == nil && result.Rollback == state.RollbackStale, err
-		})
-	}
-	refusal, err := s.proposeAcks(r.Context(), t.cursors, func(ctx context.Context) error {
-		return s.creations.admit(ctx, missing, run)
+	cmd := t.command(r.call.Tenant())
+	refusal, err := s.proposeAcks(r.Context(), r.call, t.cursors, func(ctx context.Context) (err error) {
+		result, err = r.call.Transact(ctx, cmd, &t.push.Push, &t.scheduled.Push)
+		return err
 	})
 	if err == nil && refusedDeadLetter(result.Acks) {
 		return nil, refusal
 	}
-	if err == nil && result.Rollback == state.RollbackUnfinished {
-		return nil, errTooManyRepeats()
-	}
-	if err == nil && result.Push != nil {
-		s.countPushed(t.push, result.Push)
-	}
 	return result, err
 }
 
-func (s *server) transactionCommand(t *transaction, timerIDs idBatch) (body []byte, err error) {
-	cmd := command.Transaction{Tenant: t.push.tenant, Acks: t.cursors, Leases: t.leases, DeadLetters: t.deadLetters}
+// command returns the command without its records, which Call.Transact adds. The command shares its
+// acks with t.cursors.
+func (t *transaction) command(tenant [16]byte) command.Transaction {
+	cmd := command.Transaction{Tenant: tenant, Acks: t.cursors, Leases: t.leases, DeadLetters: t.deadLetters}
 	cmd.Addressee = t.addressee
-	if len(t.push.items) > 0 {
-		if cmd.Push, err = s.pushCommand(t.push, t.ids); err != nil {
-			return nil, err
-		}
-		defer s.buffers.put(cmd.Push)
-	}
-	if len(t.scheduled.items) > 0 {
-		if cmd.Scheduled, err = s.pushCommand(t.scheduled, timerIDs); err != nil {
-			return nil, err
-		}
-		defer s.buffers.put(cmd.Scheduled)
-	}
 	if len(t.kv) > 0 {
 		cmd.KV = command.KV{Tenant: cmd.Tenant, Ops: t.kv}.Append(nil)
 	}
@@ -271,7 +227,7 @@ func (s *server) transactionCommand(t *transaction, timerIDs idBatch) (body []by
 		cmd.Timers = append(cmd.Timers, op.TimerOp)
 	}
 	keepCallOrder(cmd.Timers)
-	return cmd.Append(nil), nil
+	return cmd
 }
 
 // writeResults writes the results of a committed transaction: acks and pushed items, then KV
@@ -287,9 +243,9 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 		index++
 	}
 	acks := t.acks
-	var pushed *pushOutcomes
+	var pushed Outcomes
 	if result.Push != nil {
-		pushed = newPushOutcomes(t.push, t.ids, result.Push)
+		pushed = t.push.Outcomes(result.Push)
 	}
 	for _, isAck := range t.isAck {
 		if isAck {
@@ -301,10 +257,10 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 			continue
 		}
 		begin("push")
-		it, id, _, duplicate := pushed.next()
+		it, id, _, duplicate := pushed.Next()
 		b := t.push.appendTransactionID(append(out.buf, `,"success":true,"transactionId":`...), it, id)
 		b = appendUUID(append(b, `,"messageId":"`...), id)
-		b = appendMember(append(b, `",`...), "queueName", t.push.queues[t.push.groups[it.group].queue])
+		b = appendMember(append(b, `",`...), "queueName", t.push.Queues[t.push.Groups[it.Group].Queue])
 		if duplicate {
 			b = append(b, `,"duplicate":true`...)
 		}
@@ -356,12 +312,12 @@ func (t *transaction) rollbackResponse(id string, result *state.TransactionResul
 		text += "a required lease is invalid or expired"
 	case state.RollbackDuplicate:
 		resp.Reason = "duplicate"
-		g := t.push.groups[result.DuplicateAppend]
-		items := slices.DeleteFunc(slices.Clone(t.push.items), func(it pushItem) bool {
-			return int(it.group) != result.DuplicateAppend
+		g := t.push.Groups[result.DuplicateAppend]
+		items := slices.DeleteFunc(slices.Clone(t.push.Items), func(it PushItem) bool {
+			return int(it.Group) != result.DuplicateAppend
 		})
 		text = fmt.Sprintf("QDUP %stransactionId %.256q was already pushed to partition %q of queue %q",
-			text, t.push.bytes(items[result.DuplicateRecord].tx), g.partition, t.push.queues[g.queue])
+			text, t.push.Bytes(items[result.DuplicateRecord].TxID), g.Partition, t.push.Queues[g.Queue])
 	case state.RollbackKV:
 		conflict := result.KV.Conflict
 		resp.Reason = "kv_precondition"

@@ -128,7 +128,9 @@ func TestClaims(t *testing.T) {
 	opts.Audience = "queen"
 	opts.ClockSkew = 30 * time.Second
 	opts.RoleClaims = []string{"role", "groups"}
-	opts.Roles = map[api.Access]string{api.AccessAdmin: "root", api.AccessReadOnly: "r", api.AccessWriteOnly: "w"}
+	opts.Roles = map[api.Access]string{
+		api.AccessAdmin: "root", api.AccessReadOnly: "r", api.AccessWriteOnly: "w",
+	}
 	v := New(opts)
 	for _, c := range []struct {
 		claim string
@@ -145,7 +147,8 @@ func TestClaims(t *testing.T) {
 		claims := fields{"iss": "idp", "aud": "queen", "sub": "7", "role": "r", "groups": []any{"admin", fields{}, "w"}}
 		claims[c.claim] = c.value
 		p, err := v.Verify(sign(t, "HS256", []byte(sharedSecret), nil, claims))
-		granted := p.Subject == "7" && slices.Equal(p.Levels, []api.Access{api.AccessReadOnly, api.AccessWriteOnly})
+		granted := p.Subject == "7" &&
+			slices.Equal(p.Levels, []api.Access{api.AccessReadOnly, api.AccessWriteOnly})
 		if err != c.want || granted != (c.want == nil) {
 			t.Errorf("%s=%v: got %+v, %v, want %v", c.claim, c.value, p, err, c.want)
 		}

@@ -226,11 +226,12 @@ func (c *conn) readRequest() (*request, error) {
 	c.idle.Stop()
 	c.tracker.Handling() // the client is not to blame while its request waits for a quota
 	c.mu.Unlock()
-	if r.call, err = c.server.opts.API.Begin(ctx, *c.client.Load(), size, isProduce); err != nil {
+	declared := api.Request{Size: int64(size), Stores: isProduce, Throttle: true}
+	if r.call, err = c.server.opts.Service.Begin(ctx, *c.client.Load(), declared); err != nil {
 		return nil, err
 	}
 	c.tracker.Receiving()
-	r.body, err = r.call.ReadBody(c.in, size, memory)
+	r.body, err = r.call.ReadFrame(c.in, size, memory)
 	c.tracker.Handling()
 	if err == nil {
 		r.header, r.rest, err = parseHeader(key, r.body)

@@ -1,7 +1,7 @@
 // Package kafka lets Kafka clients produce to queues and fetch from them (docs/kafka.md). It is a
-// translation only. Each request becomes an api.Call, so access levels, tenants, quotas and memory
-// budgets are those of HTTP, and the state machine knows nothing about Kafka. The protocol is
-// specified at https://kafka.apache.org/protocol.
+// translation only. Each request becomes a api.Call, so access levels, tenants, quotas and
+// memory budgets are those of HTTP, and the state machine knows nothing about Kafka. The protocol
+// is specified at https://kafka.apache.org/protocol.
 //
 // Partition n of topic T is partition "n" of queue T, with the same offsets. A record is stored as
 // a JSON envelope (envelope.go).

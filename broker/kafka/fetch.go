@@ -77,13 +77,13 @@ func (c *conn) fetch(call *api.Call, req *kmsg.FetchRequest) (kmsg.Response, err
 		return nil, err
 	}
 	f := api.Fetch{
-		MaxWait:  time.Duration(req.MaxWaitMillis) * time.Millisecond,
-		MinBytes: int(req.MinBytes),
-		MaxBytes: int(req.MaxBytes),
+		Wait:     api.Wait{Timeout: time.Duration(req.MaxWaitMillis) * time.Millisecond},
+		MinBytes: int64(req.MinBytes),
+		MaxBytes: int64(req.MaxBytes),
 	}
 	for _, w := range partitions {
 		if w.failed() {
-			f.MaxWait = 0
+			f.Wait.Timeout = 0
 			continue
 		}
 		f.Partitions = append(f.Partitions, api.FetchPartition{

@@ -92,7 +92,9 @@ func (c *conn) findGroups(call *api.Call) (map[string]kmsg.ListGroupsResponseGro
 }
 
 // findSubscriptions checks an access level, and returns the subscriptions of some groups.
-func findSubscriptions(call *api.Call, level api.Access, names []string) (map[string][]kafkastore.Subscription, error) {
+func findSubscriptions(
+	call *api.Call, level api.Access, names []string,
+) (map[string][]kafkastore.Subscription, error) {
 	if err := call.Require(level); err != nil {
 		return nil, err
 	}

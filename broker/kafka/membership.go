@@ -51,8 +51,8 @@ func (c *conn) openAsMember(call *api.Call, name string) (groupHandle, error) {
 }
 
 // groupCode returns the error code of a group request. err is nil, a *kerr.Error, an error of an
-// api.Call, or a *kerr.Error wrapped in an explanation. These responses have no room for a text, so
-// the last two kinds are logged.
+// api.Call, or a *kerr.Error wrapped in an explanation. These responses have no room for a
+// text, so the last two kinds are logged.
 func (c *conn) groupCode(call *api.Call, err error) int16 {
 	if err == nil {
 		return 0

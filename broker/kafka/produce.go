@@ -193,7 +193,7 @@ func (p *produceRequest) convertBatch(b *batch) error {
 	if codec == "" {
 		return convert(b.header.Records)
 	}
-	return p.call.Decompress(codec, b.header.Records, convert)
+	return p.call.DecompressBatch(codec, b.header.Records, convert)
 }
 
 func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
@@ -240,7 +240,7 @@ func (c *conn) store(call *api.Call, batches []*batch, pushesLeft *int) error {
 	for i, b := range admitted {
 		push[i] = b.records
 	}
-	results, err := call.Push(push)
+	results, err := call.PushBatches(push)
 	if err == nil {
 		return c.acknowledge(call, admitted, results)
 	}

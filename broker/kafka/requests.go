@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"math/rand/v2"
-	"net/http"
 	"reflect"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -240,8 +239,8 @@ func (f failure) number() int16 {
 	return f.code.Code
 }
 
-// translate converts an error of an api.Call, and logs it, because many clients show only the code.
-// retriable is the code that makes the client repeat this kind of request.
+// translate converts an error of a api.Call, and logs it, because many clients show only the
+// code. retriable is the code that makes the client repeat this kind of request.
 func (c *conn) translate(call *api.Call, err error, retriable *kerr.Error) failure {
 	e := api.AsError(err)
 	f := failure{code: retriable, text: e.Text}
@@ -251,9 +250,9 @@ func (c *conn) translate(call *api.Call, err error, retriable *kerr.Error) failu
 	case e.NoLeader():
 		// This code makes the client ask for the leader again. The node reports the outage itself.
 		return failure{code: kerr.NotLeaderForPartition, text: e.Text}
-	case e.Status == http.StatusRequestEntityTooLarge:
+	case e.TooLarge():
 		f.code = kerr.MessageTooLarge
-	case e.Status != http.StatusTooManyRequests && e.Status < http.StatusInternalServerError:
+	case !e.Retriable():
 		f.code = kerr.PolicyViolation
 	}
 	c.server.warn(call.Log(), string(e.Code)).Err(err).Msg("Kafka request rejected")

@@ -18,8 +18,8 @@ import (
 
 // Options configures a Server. Only Login and Failures may be nil.
 type Options struct {
-	API *api.Handler
-	// Ready is closed once API serves requests. Until then, connections wait to be accepted. They must
+	Service *api.Service
+	// Ready is closed once Service is ready. Until then, connections wait to be accepted. They must
 	// not be closed, because franz-go takes that for a wrong setting and gives up its records.
 	Ready <-chan struct{}
 	// MaxBody is the size limit of a Produce request in bytes.
@@ -78,7 +78,7 @@ type Node struct {
 // Tracker follows the requests on a connection, so that the listener can time out slow clients, and
 // close idle connections when it needs their slots. Close does not block.
 type Tracker interface {
-	api.Conn
+	api.ClientConn
 	Receiving() // a request has begun to arrive
 	Handling()  // the request has arrived
 	Waiting()   // the request may wait as long as its client wants, so it must not keep a needed slot

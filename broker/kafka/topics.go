@@ -176,7 +176,9 @@ func (c *conn) createTopics(call *api.Call, req *kmsg.CreateTopicsRequest) (kmsg
 
 // createRequestedTopic creates one topic of a CreateTopics request. A queue that was configured
 // over HTTP, but never written, may still get its number of partitions.
-func (c *conn) createRequestedTopic(call *api.Call, want kmsg.CreateTopicsRequestTopic, members int, dry bool) failure {
+func (c *conn) createRequestedTopic(
+	call *api.Call, want kmsg.CreateTopicsRequestTopic, members int, dry bool,
+) failure {
 	if err := call.Require(api.AccessReadWrite); err != nil {
 		return c.translate(call, err, kerr.RequestTimedOut)
 	}

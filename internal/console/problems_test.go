@@ -75,7 +75,10 @@ func startNode(t *testing.T) *testNode {
 	n.must(b.Open(t.Context()))
 	n.broker = b
 	n.console = New(Options{Broker: b, Now: n.now})
-	n.handler, err = api.New(api.Options{Broker: b, MaxBody: 1 << 20, Now: n.now, Rand: rand.Reader})
+	svc, err := api.NewService(api.ServiceOptions{Broker: b, MaxBody: 1 << 20, Now: n.now, Rand: rand.Reader})
+	if err == nil {
+		n.handler, err = api.New(api.Options{Service: svc, Broker: b})
+	}
 	n.must(err)
 	var running sync.WaitGroup
 	running.Go(func() { n.console.Run(t.Context().Done()) })

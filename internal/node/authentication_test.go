@@ -96,7 +96,11 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 
 func TestLongPollEndsWhenItsKeyIsRevoked(t *testing.T) {
 	f, _ := openAllPorts(t)
-	broker, err := api.New(api.Options{Broker: f.node.broker, MaxBody: 1 << 20, Now: time.Now, Rand: rand.Reader})
+	svc, err := api.NewService(api.ServiceOptions{Broker: f.node.broker, MaxBody: 1 << 20, Now: time.Now, Rand: rand.Reader})
+	if err != nil {
+		t.Fatal(err)
+	}
+	broker, err := api.New(api.Options{Service: svc, Broker: f.node.broker})
 	if err != nil {
 		t.Fatal(err)
 	}

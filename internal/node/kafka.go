@@ -23,10 +23,10 @@ import (
 )
 
 // serveKafka starts to serve the Kafka port. verify is nil unless JWT authentication is on.
-func (n *Node) serveKafka(handler *api.Handler, verify func(token string) (api.Principal, error)) {
+func (n *Node) serveKafka(svc *api.Service, verify func(token string) (api.Principal, error)) {
 	p := n.kafka
 	server := kafka.NewServer(kafka.Options{
-		API:        handler,
+		Service:    svc,
 		Ready:      n.ready,
 		MaxBody:    int(n.opts.Config.MaxBody),
 		Login:      n.newKafkaLogin(verify),

@@ -199,7 +199,11 @@ func (n *Node) open(ctx context.Context) (err error) {
 	}
 	n.console = n.newConsole()
 	security := n.apiSecurity()
-	handler, err := n.newHandler(security)
+	svc, err := n.newService()
+	if err != nil {
+		return err
+	}
+	handler, err := n.newHandler(svc, security)
 	if err != nil {
 		return err
 	}
@@ -213,7 +217,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		n.serveProxy(handler)
 	}
 	if n.kafka != nil {
-		n.serveKafka(handler, security.Verify)
+		n.serveKafka(svc, security.Verify)
 	}
 	n.serving.Go(n.startSink)
 	n.serving.Go(func() { n.console.Run(n.stopping) })
@@ -251,32 +255,41 @@ func (n *Node) startSink() {
 	}
 }
 
-func (n *Node) newHandler(security api.Security) (*api.Handler, error) {
-	o := api.Options{
+// newService returns the service that all listeners share.
+func (n *Node) newService() (*api.Service, error) {
+	return api.NewService(api.ServiceOptions{
 		Broker:  n.broker,
-		Members: n.broker.Node(),
-		Backup:  n.broker.Backup,
-		Console: n.console,
 		MaxBody: n.opts.Config.MaxBody,
 		Memory:  n.opts.Memory,
 		Now:     n.opts.Now,
 		Rand:    n.opts.Rand,
 		Key:     n.key,
-		Version: Version,
 		Log:     logline.Named(n.opts.Log, "api"),
 		Stop:    n.stopping,
 		Ready:   n.ready,
 
-		OverrideFetchConcurrency: n.overrideFetchConcurrency,
-
-		Unregister: n.unregisterSink,
-		Quotas:     n.quotas,
-		QuotasOf:   n.quotasOf,
+		Quotas:   n.quotas,
+		QuotasOf: n.quotasOf,
 
 		BodyMemory:    n.opts.Config.Limits.BodyMemory,
 		MaxQueues:     n.opts.Config.Limits.Queues,
 		MaxPartitions: n.opts.Config.Limits.Partitions,
 		MaxLongPolls:  n.client.listener.limit * 3 / 4,
+	})
+}
+
+func (n *Node) newHandler(svc *api.Service, security api.Security) (*api.Handler, error) {
+	o := api.Options{
+		Service: svc,
+		Broker:  n.broker,
+		Members: n.broker.Node(),
+		Backup:  n.broker.Backup,
+		Console: n.console,
+		Version: Version,
+
+		OverrideFetchConcurrency: n.overrideFetchConcurrency,
+
+		Unregister: n.unregisterSink,
 	}
 	if n.sink != nil {
 		o.Status = func(tenant string) any { return n.sink.Status(tenant) }

@@ -84,7 +84,8 @@ func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
 	route := p.router.Find(r)
 	if route != nil && route.Access == api.AccessPublic { // health checks have no key and no host name
 		w.Header().Set("Connection", "close") // the port's connections are for clients with a key
-		p.forward(w, r, api.Principal{Tenant: record.DefaultTenant})
+		ctx := api.WithPrincipal(r.Context(), api.Principal{Tenant: record.DefaultTenant})
+		p.opts.Broker.ServeHTTP(w, r.WithContext(ctx))
 		return nil
 	}
 	caller, err := p.authenticate(r)
@@ -102,13 +103,9 @@ func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
 			caller.Cluster)
 	}
 	defer p.requests.release(caller.Cluster)
-	caller.Recheck = p.newRecheck(r, route)
-	p.forward(w, r, caller.Principal)
+	ctx := api.WithRecheck(api.WithPrincipal(r.Context(), caller.Principal), p.newRecheck(r, route))
+	p.opts.Broker.ServeHTTP(w, r.WithContext(ctx))
 	return nil
-}
-
-func (p *proxy) forward(w http.ResponseWriter, r *http.Request, principal api.Principal) {
-	p.opts.Broker.ServeHTTP(w, r.WithContext(api.WithPrincipal(r.Context(), principal)))
 }
 
 // authenticate returns the holder of the request's API key, or nil if the request has no valid key.

@@ -6,7 +6,7 @@ import (
 	"queen/broker/api"
 )
 
-// newRecheck returns a function that authorizes a waiting request again (api.Principal.Recheck).
+// newRecheck returns a function that authorizes a waiting request again (api.WithRecheck).
 // Thousands of long polls may call the function every second, so the key is looked up again only if
 // the control plane has changed.
 func (p *proxy) newRecheck(r *http.Request, route *api.Route) func() http.Handler {

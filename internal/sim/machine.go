@@ -93,15 +93,17 @@ func (m *machine) start() {
 		return
 	}
 	proc.broker = b
-	proc.handler, err = api.New(api.Options{
+	svc, err := api.NewService(api.ServiceOptions{
 		Broker:  b,
-		Members: b.Node(),
 		MaxBody: 1 << 20,
 		Now:     m.now,
 		Rand:    randomReader{},
 		Log:     proc.logger(),
 		Ready:   b.Ready(),
 	})
+	if err == nil {
+		proc.handler, err = api.New(api.Options{Service: svc, Broker: b, Members: b.Node()})
+	}
 	if err != nil {
 		m.sim.fail("node %d: %v", m.id, err)
 	}

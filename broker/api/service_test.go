@@ -1,0 +1,116 @@
+package api
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"queen/broker/command"
+	"queen/broker/segment"
+	"queen/broker/state"
+	"queen/internal/testutil/statetest"
+	"queen/stages/record"
+)
+
+// fakeBroker is a broker without raft. It applies proposals at once to a real in-memory state
+// machine.
+type stateBroker struct {
+	ServiceBroker // nil: no test of this package reads records
+
+	mu    sync.Mutex
+	st    *state.State
+	index uint64
+}
+
+func (b *stateBroker) State() *state.State { return b.st }
+
+func (b *stateBroker) Propose(_ context.Context, kind command.Kind, body []byte) (any, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.index++
+	cmd := command.Command{Kind: kind, Time: record.Micros(b.index) * 1_000_000, Body: body}
+	results, err := b.st.Apply(b.index, command.AppendCommand(command.AppendEntry(nil), cmd))
+	if err != nil {
+		return nil, err
+	}
+	return results[0], nil
+}
+
+// newService returns a Service with a new state. change may be nil.
+func newService(t *testing.T, change func(*ServiceOptions)) *Service {
+	t.Helper()
+	fs := vfs.NewMem()
+	segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", Generation: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	st, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
+		t.Error(err)
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := errors.Join(st.Close(), segments.Close()); err != nil {
+			t.Error(err)
+		}
+	})
+	broker := &stateBroker{st: st}
+	bootstrap := command.Bootstrap{ClusterID: [16]byte{1}, Version: command.MaxClusterVersion}
+	if _, err := broker.Propose(t.Context(), command.KindBootstrap, bootstrap.Append(nil)); err != nil {
+		t.Fatal(err)
+	}
+	o := ServiceOptions{Broker: broker, MaxBody: 32 << 20, Now: time.Now, Rand: rand.Reader}
+	if change != nil {
+		change(&o)
+	}
+	s, err := NewService(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func admin(tenant string) Client {
+	return Client{Principal: Principal{Tenant: tenant, Levels: []Access{AccessAdmin}}}
+}
+
+// begin starts a call that lasts until the end of the test.
+func begin(t *testing.T, s *Service, client Client) *Call {
+	t.Helper()
+	call, err := s.Begin(t.Context(), client, Request{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(call.End)
+	return call
+}
+
+// oneRecord returns a push of one record to the queue q.
+func oneRecord(t *testing.T) *Push {
+	t.Helper()
+	p := new(Push)
+	if err := p.addBatch(Batch{Queue: "q", Data: []byte("1"), Records: []RecordSize{{Payload: 1}}}); err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+func TestOptions(t *testing.T) {
+	_, err := NewService(ServiceOptions{MaxBody: 1 << 40})
+	for _, want := range []string{"broker", "body limit", "clock", "random"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s is not in %v", want, err)
+		}
+	}
+	if s := fmt.Sprint(NewError(CodeNoLeader, "")); s != "no_leader: no leader is known: try again" {
+		t.Errorf("error text %q", s)
+	}
+}
