@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/jsontext"
 	"queen/internal/retry"
@@ -157,7 +158,7 @@ func (s *server) serveAcks(w http.ResponseWriter, r *request, items []ackItem) e
 		refusal, err := s.proposeAcks(r.Context(), r.call, cursors, func(ctx context.Context) (err error) {
 			ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 			defer cancel()
-			results, err = Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
+			results, err = service.Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
 			return err
 		})
 		if err != nil {
@@ -231,7 +232,7 @@ func (s *server) handleExtend(w http.ResponseWriter, r *request, params []string
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
-	extension, err := Propose[consume.Extension](ctx, r.call, command.KindLease, command.Lease{
+	extension, err := service.Propose[consume.Extension](ctx, r.call, command.KindLease, command.Lease{
 		Tenant:   r.call.Tenant(),
 		ID:       parseLeaseID([]byte(params[0])),
 		Duration: record.Micros(seconds) * 1_000_000,

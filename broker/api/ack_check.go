@@ -8,6 +8,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -23,7 +24,7 @@ const maxCheckedBytes = 256 << 20
 // letterCheck reads the messages of one request's acks.
 type letterCheck struct {
 	server *server
-	call   *Call
+	call   *service.Call
 	bytes  int64
 
 	// These fields describe the partition of the current acks.
@@ -37,7 +38,7 @@ type letterCheck struct {
 // forbidUnreadableLetters sets NoDeadLetter in each ack whose message this node cannot read. It
 // returns the first reason, or nil if it has changed no ack.
 func (s *server) forbidUnreadableLetters(
-	ctx context.Context, call *Call, cursors []command.CursorAcks,
+	ctx context.Context, call *service.Call, cursors []command.CursorAcks,
 ) (reason error) {
 	defer call.ShrinkResponse(0)
 	check := letterCheck{server: s, call: call}
@@ -70,7 +71,7 @@ func (c *letterCheck) read(ctx context.Context, id record.PartitionID, offset in
 	case c.last.Partition == id && c.last.Base <= offset && offset < c.last.End:
 		return c.lastErr
 	case c.bytes >= maxCheckedBytes:
-		return NewError(CodeTooLarge,
+		return service.NewError(service.CodeTooLarge,
 			"the failed messages of the request are too large together: send fewer per call")
 	}
 	h, found, err := c.view.Find(id, offset)

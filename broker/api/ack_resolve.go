@@ -11,6 +11,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -40,7 +41,7 @@ func (s *server) resolveAcks(r *request, items []ackItem) ([]command.CursorAcks,
 		byCursor[index] = append(byCursor[index], &items[i])
 	}
 	if len(byCursor) > maxAckCursors {
-		return nil, NewError(CodeTooLarge,
+		return nil, service.NewError(service.CodeTooLarge,
 			fmt.Sprintf("a request may acknowledge at most %d partitions: split it", maxAckCursors))
 	}
 	var cursors []command.CursorAcks

@@ -9,6 +9,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/raftlog"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/sinkapi"
 )
@@ -29,7 +30,7 @@ const refusalDelay = time.Second
 // limit. So the acks are then proposed with a flag that forbids dead letters, and refusal is the
 // reason for the flag. An ack also gets the flag if its message cannot be read (ack_check.go).
 func (s *server) proposeAcks(
-	ctx context.Context, call *Call, cursors []command.CursorAcks, propose func(context.Context) error,
+	ctx context.Context, call *service.Call, cursors []command.CursorAcks, propose func(context.Context) error,
 ) (refusal, err error) {
 	if !command.MayStoreDeadLetters(cursors) {
 		return nil, propose(ctx)

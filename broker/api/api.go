@@ -12,13 +12,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"queen/broker/raftnode"
+	"queen/broker/service"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
 // Broker is what the routes need from a broker.
 type Broker interface {
-	ServiceBroker
+	service.Broker
 	// PrepareDelete waits until the sinks have mirrored a queue, for at most wait. gone is true if
 	// another request has deleted the queue meanwhile.
 	PrepareDelete(ctx context.Context, tenant [16]byte, queue string, wait time.Duration) (gone bool, err error)
@@ -43,7 +44,7 @@ type Broker interface {
 type Options struct {
 	// Service serves the requests. The handler also uses its clock, logger, key and body limit, and
 	// /health returns 503 while it is not ready, or stops.
-	Service *Service
+	Service *service.Service
 	// Broker must be the broker of Service.
 	Broker   Broker
 	Security Security
@@ -76,7 +77,7 @@ type Options struct {
 // server handles HTTP requests. Its only mutable state is counters, pools and caches.
 type server struct {
 	opts     Options
-	shared   ServiceOptions // those of opts.Service
+	shared   service.Options // those of opts.Service
 	routes   []compiledRoute
 	pushes   sync.Pool // holds *pushRequest values that have been reset
 	scraper  *scraper
@@ -122,8 +123,8 @@ func New(opts Options) (*Handler, error) {
 // request is an authorized HTTP request.
 type request struct {
 	*http.Request
-	client Client // has no tenant if the route is public
-	call   *Call  // nil if the route is public
+	client service.Client // has no tenant if the route is public
+	call   *service.Call  // nil if the route is public
 
 	recheck   func() http.Handler // see WithRecheck; may be nil
 	checked   time.Time           // when the credentials were last found valid; zero if they cannot lapse
@@ -136,13 +137,13 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	start := s.shared.Now()
 	s.requests.Add(1)
 	route, params, allow := findRoute(s.routes, r.Method, rawPath(r.URL))
-	policy := &Route{Access: AccessReadWrite, Scope: ScopeTenant} // for requests without a route
+	policy := &Route{Access: service.AccessReadWrite, Scope: ScopeTenant} // for requests without a route
 	if route != nil {
 		policy = &route.Route
 	} else if IsIceberg(r) {
 		// A read-only client that tries to write must learn that the catalog is read-only, instead
 		// of being denied.
-		policy.Access = AccessReadOnly
+		policy.Access = service.AccessReadOnly
 	}
 	req, denied := s.authorize(r, policy)
 	if denied != nil {
@@ -158,22 +159,22 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if route == nil {
 		if len(allow) == 0 {
-			formatNoRoute.write(w, r, NewError(CodeNoRoute, ""))
+			formatNoRoute.write(w, r, service.NewError(service.CodeNoRoute, ""))
 			return
 		}
 		for _, m := range allow {
 			w.Header().Add("Allow", m)
 		}
-		formatStandard.write(w, r, NewError(CodeMethod, ""))
+		formatStandard.write(w, r, service.NewError(service.CodeMethod, ""))
 		return
 	}
 	defer s.observeLatency(route, req, start)
 	params, err := decodeParams(params)
-	if err == nil && route.Access != AccessPublic {
-		req.call, err = s.opts.Service.Begin(r.Context(), req.client, Request{
+	if err == nil && route.Access != service.AccessPublic {
+		req.call, err = s.opts.Service.Begin(r.Context(), req.client, service.Request{
 			Size:       r.ContentLength,
 			Compressed: r.Header.Get("Content-Encoding") != "",
-			Stores:     route.Access != AccessReadOnly && route.Access != AccessConsume,
+			Stores:     route.Access != service.AccessReadOnly && route.Access != service.AccessConsume,
 			Stateless:  !route.needsState(),
 		})
 	}
@@ -197,19 +198,19 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		req.rejection.ServeHTTP(w, r)
 		return
 	}
-	e := AsError(err)
+	e := service.AsError(err)
 	// Only internal errors are logged as errors. Any other error comes from the client, or from a
 	// condition of the node that is reported elsewhere, such as a full disk.
-	if e.Code == CodeInternal {
+	if e.Code == service.CodeInternal {
 		s.logFor(req).Error().Err(err).Str("route", route.Method+" "+route.Pattern).Msg("request failed")
 	} else {
 		s.logFor(req).Debug().Str("route", route.Method+" "+route.Pattern).
 			Str("code", string(e.Code)).Msg("request rejected")
 	}
-	if e.Code == CodeOverloaded {
+	if e.Code == service.CodeOverloaded {
 		s.overloaded.Add(1)
 	}
-	if e.Code == CodeOverloaded || e.Code == CodeEncoding || rejectsLargeBody(r, e) {
+	if e.Code == service.CodeOverloaded || e.Code == service.CodeEncoding || rejectsLargeBody(r, e) {
 		s.rejectAndDrain(w, r, route.errorFormat, e)
 		return
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/broker/service"
 	"queen/internal/authfail"
 	"queen/stages/record"
 )
@@ -19,7 +20,7 @@ import (
 type Security struct {
 	// Verify returns the caller that a bearer token identifies. The text of an error is sent to the
 	// client. Nil disables authentication.
-	Verify func(token string) (Principal, error)
+	Verify func(token string) (service.Principal, error)
 	// Failures is told of each missing or invalid token. It may be nil.
 	Failures *authfail.Guard
 	// SkipPaths are the paths that need no token. Each must equal the whole path, as it was sent.
@@ -52,7 +53,7 @@ type principalKey struct{}
 // WithPrincipal returns the context for a request that was already authenticated in this process.
 // The handler then ignores the Authorization, Host and tenancy headers. The handler still enforces
 // the route's access level, and denies reserved tenants and all routes with ScopeNode.
-func WithPrincipal(ctx context.Context, p Principal) context.Context {
+func WithPrincipal(ctx context.Context, p service.Principal) context.Context {
 	return context.WithValue(ctx, principalKey{}, p)
 }
 
@@ -60,30 +61,30 @@ func WithPrincipal(ctx context.Context, p Principal) context.Context {
 // on the route.
 type denial struct {
 	format errorFormat
-	err    *Error
+	err    *service.Error
 }
 
-func deny(format errorFormat, code Code, text string) *denial {
-	return &denial{format: format, err: NewError(code, text)}
+func deny(format errorFormat, code service.Code, text string) *denial {
+	return &denial{format: format, err: service.NewError(code, text)}
 }
 
 // authorize identifies the caller of a request and decides whether it may use the route. The caller
 // of a public route has no tenant.
 func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
-	principal, inProcess := r.Context().Value(principalKey{}).(Principal)
+	principal, inProcess := r.Context().Value(principalKey{}).(service.Principal)
 	if !inProcess && !s.opts.Security.acceptsHost(r) {
-		return nil, deny(formatStandard, CodeForbidden, fmt.Sprintf(
+		return nil, deny(formatStandard, service.CodeForbidden, fmt.Sprintf(
 			"host %.255q is not accepted without authentication: use localhost, or add it to QUEEN_ALLOWED_HOSTS",
 			r.Host))
 	}
 	req := &request{Request: r}
 	c := &req.client
 	c.Address = r.RemoteAddr
-	if route.Access == AccessPublic {
+	if route.Access == service.AccessPublic {
 		return req, nil
 	}
-	if route.Access != AccessReadOnly && isCrossOrigin(r) {
-		return nil, deny(formatStandard, CodeForbidden, "this route does not accept cross-origin requests")
+	if route.Access != service.AccessReadOnly && isCrossOrigin(r) {
+		return nil, deny(formatStandard, service.CodeForbidden, "this route does not accept cross-origin requests")
 	}
 	c.Conn = ConnOf(r.Context())
 	c.MainPort = !inProcess
@@ -100,11 +101,11 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 		format = formatPlain
 	}
 	if !c.Allows(route.Access) {
-		return nil, deny(format, CodeForbidden, "")
+		return nil, deny(format, service.CodeForbidden, "")
 	}
 	if _, err := c.ResolveTenant(); err != nil {
-		d := &denial{format: formatPlain, err: AsError(err)}
-		if d.err.Code == CodeReservedTenant {
+		d := &denial{format: formatPlain, err: service.AsError(err)}
+		if d.err.Code == service.CodeReservedTenant {
 			d.format = formatStandard
 		}
 		return nil, d
@@ -112,7 +113,7 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 	// A tenant header that is not trusted selects no tenant, but it still shows that the request
 	// was made for a tenant.
 	if route.Scope == ScopeNode && (!c.Operator || r.Header.Get(record.TenantHeader) != "") {
-		return nil, deny(formatSystem, CodeForbidden,
+		return nil, deny(formatSystem, service.CodeForbidden,
 			"tenants cannot access system routes: use the broker's own port, without the x-queen-tenant header")
 	}
 	if req.recheck != nil || !c.Expires.IsZero() {
@@ -122,18 +123,18 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 }
 
 // authenticate returns the caller that the headers of a request identify. operator is as in
-// Client.
-func (sec *Security) authenticate(r *http.Request) (p Principal, operator bool, _ *denial) {
+// service.Client.
+func (sec *Security) authenticate(r *http.Request) (p service.Principal, operator bool, _ *denial) {
 	if sec.Verify == nil || slices.Contains(sec.SkipPaths, rawPath(r.URL)) {
-		p = Principal{Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}}
+		p = service.Principal{Tenant: record.DefaultTenant, Levels: []service.Access{service.AccessAdmin}}
 	} else {
 		token := BearerToken(r)
 		if token == "" {
-			return p, false, deny(formatPlain, CodeUnauthorized, "")
+			return p, false, deny(formatPlain, service.CodeUnauthorized, "")
 		}
 		var err error
 		if p, err = sec.Verify(token); err != nil {
-			return p, false, deny(formatPlain, CodeUnauthorized, err.Error())
+			return p, false, deny(formatPlain, service.CodeUnauthorized, err.Error())
 		}
 	}
 	if values := r.Header.Values(record.TenantHeader); sec.TrustTenantHeader && len(values) > 0 {
@@ -191,7 +192,7 @@ func (s *server) writeDenial(w http.ResponseWriter, r *http.Request, route *Rout
 	s.denied.Add(1)
 	s.shared.Log.Debug().Str("client", r.RemoteAddr).Str("route", route.Method+" "+route.Pattern).
 		Str("reason", d.err.Text).Msg("request denied")
-	if d.err.Code == CodeUnauthorized {
+	if d.err.Code == service.CodeUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 		if s.opts.Security.Failures.Fail(r.Context(), r.RemoteAddr, d.err.Text) {
 			w.Header().Set("Connection", "close")

@@ -13,6 +13,7 @@ import (
 
 	"queen/broker/encryption"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -22,7 +23,7 @@ const tenantA = "aaaaaaaa-0000-0000-0000-00000000000a"
 // send sends a request with the given header lines. If p is not nil, the request is already
 // authenticated as p.
 func (f *fixture) send(
-	p *Principal, method, target, body string, headers ...string,
+	p *service.Principal, method, target, body string, headers ...string,
 ) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, target, strings.NewReader(body))
 	for _, line := range headers {
@@ -47,7 +48,7 @@ func TestRouteWithoutAccessLevelIsDenied(t *testing.T) {
 
 func TestCrossOriginRequestsCannotChangeState(t *testing.T) {
 	f := newFixture(t, nil)
-	pop := Route{Method: "GET", Pattern: "/pop", Access: AccessReadWrite, handle: (*server).handleLiveness}
+	pop := Route{Method: "GET", Pattern: "/pop", Access: service.AccessReadWrite, handle: (*server).handleLiveness}
 	routes := append(Routes(), pop)
 	for i, route := range routes {
 		if route.isConsole() { // the fixture has no console
@@ -56,7 +57,7 @@ func TestCrossOriginRequestsCannotChangeState(t *testing.T) {
 	}
 	f.handler.routes = compileRoutes(routes)
 	for _, route := range routes {
-		want := route.Access != AccessPublic && route.Access != AccessReadOnly
+		want := route.Access != service.AccessPublic && route.Access != service.AccessReadOnly
 		for _, header := range []string{
 			"Origin: http://evil.example", "Origin: null", "Origin: http://localhost:3000",
 			"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site",
@@ -74,8 +75,8 @@ func TestForeignHostIsRejectedWithoutAuthentication(t *testing.T) {
 	with := func(sec Security) *fixture { return newFixture(t, func(o *options) { o.Security = sec }) }
 	loopback := with(Security{Loopback: true, AllowedHosts: []string{"Queen.example"}})
 	public := with(Security{AllowedHosts: []string{"Queen.example"}})
-	authenticated := with(Security{Loopback: true, Verify: func(string) (Principal, error) {
-		return Principal{Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}}, nil
+	authenticated := with(Security{Loopback: true, Verify: func(string) (service.Principal, error) {
+		return service.Principal{Tenant: record.DefaultTenant, Levels: []service.Access{service.AccessAdmin}}, nil
 	}})
 	for host, want := range map[string]int{
 		"localhost": 200, "LOCALHOST.:1": 200, "a.localhost": 200, "127.0.0.2:1": 200, "[::1]:1": 200,
@@ -103,13 +104,13 @@ func TestTenantSelection(t *testing.T) {
 		})
 	}
 	trusting, ignoring := with(true), with(false)
-	admin := func(tenant string) *Principal {
-		return &Principal{Tenant: tenant, Levels: []Access{AccessAdmin}}
+	admin := func(tenant string) *service.Principal {
+		return &service.Principal{Tenant: tenant, Levels: []service.Access{service.AccessAdmin}}
 	}
 	const invalid = `{"error":"invalid x-queen-tenant header (must be a UUID)"}`
 	for _, c := range []struct {
 		f         *fixture
-		principal *Principal
+		principal *service.Principal
 		values    []string
 		status    int
 		body      string
@@ -127,7 +128,7 @@ func TestTenantSelection(t *testing.T) {
 		{trusting, admin(tenantA), []string{record.DefaultTenant}, 200, tenantA},
 		{trusting, admin(record.ProxyTenant), nil, 403, "reserved_tenant"},
 		{trusting, admin(""), nil, 400, invalid},
-		{trusting, &Principal{}, nil, 403, "forbidden"},
+		{trusting, &service.Principal{}, nil, 403, "forbidden"},
 	} {
 		var headers []string
 		for _, value := range c.values {
@@ -151,7 +152,7 @@ func TestSubjectIsStoredAndLogged(t *testing.T) {
 		o.Log = zerolog.New(&logs)
 	})
 	for i, subject := range []string{"alice", "", strings.Repeat("s", 255)} {
-		p := &Principal{Tenant: tenantA, Subject: subject, Levels: []Access{AccessReadWrite}}
+		p := &service.Principal{Tenant: tenantA, Subject: subject, Levels: []service.Access{service.AccessReadWrite}}
 		f.send(p, "POST", "/api/v1/configure", `{"queue":"encrypted","options":{"encryptionEnabled":true}}`)
 		for _, queue := range []string{"plain", "encrypted"} {
 			f.send(p, "POST", "/api/v1/push", `{"items":[{"queue":"`+queue+`","payload":1,"producerSub":"forged"}]}`)
@@ -173,7 +174,7 @@ func (f *fixture) producerAt(t *testing.T, queue string, offset int64) (producer
 	err := f.st.Read(func(rd *state.Reader) error {
 		if q, ok := rd.Queue(uuid.MustParse(tenantA), queue); ok {
 			view = rd.Segments(q.ID)
-			partition, _ = rd.Partition(q.ID, DefaultPartition)
+			partition, _ = rd.Partition(q.ID, service.DefaultPartition)
 		}
 		return nil
 	})

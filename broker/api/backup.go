@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"queen/broker/command"
+	"queen/broker/service"
 	"queen/broker/snapshot"
 )
 
@@ -29,14 +30,14 @@ func (s *server) handleBackup(w http.ResponseWriter, r *request, _ []string) err
 			return err
 		}
 	default:
-		return NewError(CodeBadRequest, "stale must be true or false, not "+strconv.Quote(stale))
+		return service.NewError(service.CodeBadRequest, "stale must be true or false, not "+strconv.Quote(stale))
 	}
 	stream, size, err := s.opts.Backup()
 	switch {
 	case errors.Is(err, snapshot.ErrBackupRunning):
-		return NewError(CodeBackupRunning, "")
+		return service.NewError(service.CodeBackupRunning, "")
 	case err != nil:
-		return NewError(CodeInternal, err.Error())
+		return service.NewError(service.CodeInternal, err.Error())
 	}
 	defer stream.Close()
 	w.Header().Set("Content-Type", "application/octet-stream")

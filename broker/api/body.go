@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"os"
 	"strings"
+
+	"queen/broker/service"
 )
 
 // readBody reads the whole request body and decompresses it. A body over the limit is rejected
@@ -17,7 +19,7 @@ func (s *server) readBody(w http.ResponseWriter, r *request) ([]byte, error) {
 		return nil, err
 	}
 	if strings.HasPrefix(strings.ToLower(r.Header.Get("Content-Type")), "application/x-queen-push") {
-		return nil, NewError(CodeEncoding, "binary pushes and transactions are not supported: "+
+		return nil, service.NewError(service.CodeEncoding, "binary pushes and transactions are not supported: "+
 			"turn off the client options binary_push and push_compression")
 	}
 	encoding, err := contentEncoding(r.Request)
@@ -27,12 +29,12 @@ func (s *server) readBody(w http.ResponseWriter, r *request) ([]byte, error) {
 	}
 	body, err := r.call.ReadBody(r.Body, r.ContentLength)
 	switch {
-	case errors.As(err, new(*Error)):
+	case errors.As(err, new(*service.Error)):
 		return nil, err
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil, NewError(CodeBodyTimeout, "")
+		return nil, service.NewError(service.CodeBodyTimeout, "")
 	case err != nil:
-		return nil, NewError(CodeBadBody, "bad body: unexpected end of the request")
+		return nil, service.NewError(service.CodeBadBody, "bad body: unexpected end of the request")
 	case s.recheckIfDue(r) != nil:
 		return nil, errLapsed
 	case encoding != "" && len(body) > 0:
@@ -50,7 +52,7 @@ func (s *server) readBody(w http.ResponseWriter, r *request) ([]byte, error) {
 
 // rejectAndDrain sends an error at once, and then discards the rest of the body. Many clients read
 // the response only when they have sent everything, and would otherwise see a connection reset.
-func (s *server) rejectAndDrain(w http.ResponseWriter, r *http.Request, format errorFormat, e *Error) {
+func (s *server) rejectAndDrain(w http.ResponseWriter, r *http.Request, format errorFormat, e *service.Error) {
 	w.Header().Set("Connection", "close")
 	conn := http.NewResponseController(w)
 	duplex := conn.EnableFullDuplex() == nil
@@ -65,9 +67,9 @@ const maxDiscardedBody = 256 << 10
 
 // rejectsLargeBody reports whether e comes from a quota, and the request's body may be too large
 // for net/http to discard.
-func rejectsLargeBody(r *http.Request, e *Error) bool {
+func rejectsLargeBody(r *http.Request, e *service.Error) bool {
 	large := r.ContentLength < 0 || r.ContentLength > maxDiscardedBody
-	return large && (e.Code == CodeRateLimited || e.Code == CodeStorageQuota)
+	return large && (e.Code == service.CodeRateLimited || e.Code == service.CodeStorageQuota)
 }
 
 // contentEncoding returns "gzip", "zstd", or "" for a body that is not compressed.
@@ -80,7 +82,7 @@ func contentEncoding(r *http.Request) (string, error) {
 	case "zstd":
 		return name, nil
 	default:
-		return "", NewError(CodeEncoding,
+		return "", service.NewError(service.CodeEncoding,
 			fmt.Sprintf("Content-Encoding %.40q is not supported: use gzip, zstd or none", name))
 	}
 }

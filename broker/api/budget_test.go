@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"queen/broker/encryption"
+	"queen/broker/service"
 	"queen/stages/record"
 )
 
@@ -180,10 +181,10 @@ func TestUnreadPushResponsesUseSmallBuffers(t *testing.T) {
 func TestRequestThatGetsNoResponseMemoryStoresNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, func(o *options) { o.BodyMemory = 1 << 20 })
-		operator := Client{Principal: Principal{Tenant: record.DefaultTenant}, Operator: true}
+		operator := service.Client{Principal: service.Principal{Tenant: record.DefaultTenant}, Operator: true}
 		for size := 1 << 20; size > smallResponse; size /= 2 { // other requests take all they can
 			for reserved := true; reserved; {
-				other, err := f.handler.opts.Service.Begin(t.Context(), operator, Request{})
+				other, err := f.handler.opts.Service.Begin(t.Context(), operator, service.Request{})
 				if err != nil {
 					t.Fatal(err)
 				}

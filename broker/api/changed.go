@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/jsontext"
 	"queen/stages/record"
@@ -98,7 +99,7 @@ func checkChangedScan(rd *state.Reader, tenant [16]byte, entries []changedEntry)
 		}
 	}
 	if partitions > maxChangedScan && len(entries) > 1 {
-		return NewError(CodeTooLarge, fmt.Sprintf(
+		return service.NewError(service.CodeTooLarge, fmt.Sprintf(
 			"the entries with since cover %d partitions, and the limit is %d: split the request",
 			partitions, maxChangedScan))
 	}
@@ -215,14 +216,14 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 			t, ok := parseTime(v)
 			e.since = record.MicrosOf(t)
 			if !ok {
-				return NewError(CodeBadBody,
+				return service.NewError(service.CodeBadBody,
 					fmt.Sprintf("bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i))
 			}
 		}
 		return nil
 	})
 	if err == nil && e.queue == "" {
-		err = NewError(CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+		err = service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 	}
 	return e, err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 
+	"queen/broker/service"
 	"queen/stages/sinkapi"
 )
 
@@ -46,7 +47,7 @@ func (s *server) handleClearFetchConcurrency(w http.ResponseWriter, r *request, 
 
 func (s *server) overrideFetchConcurrency(r *request, value *int) error {
 	if s.opts.OverrideFetchConcurrency == nil {
-		return NewError(CodeBadRequest, "this node cannot override the fetch concurrency")
+		return service.NewError(service.CodeBadRequest, "this node cannot override the fetch concurrency")
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()

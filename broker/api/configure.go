@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/jsontext"
 	"queen/stages/sinkapi"
@@ -53,7 +54,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 		s.logIfOutcomeUnknown(r, err, req.Queue, "queue may have been configured")
 		return err
 	}
-	s.logChange(r).Str("queue", meta.Name).Dict("options", NonDefaultOptions(meta)).Msg("queue configured")
+	s.logChange(r).Str("queue", meta.Name).Dict("options", service.NonDefaultOptions(meta)).Msg("queue configured")
 	warnings := s.optionWarnings(meta)
 	for _, name := range req.unknown {
 		warnings = append(warnings, Text(fmt.Sprintf("%q is not an option, and is ignored", name)))
@@ -179,7 +180,7 @@ func parseConfigure(body []byte) (*parsedConfigure, error) {
 		return nil, badBodyAt(0, "queue is missing")
 	}
 	cmd := &parsedConfigure{Configure: command.Configure{Queue: string(queue)}}
-	if err := CheckNames(cmd.Queue, ""); err != nil {
+	if err := service.CheckNames(cmd.Queue, ""); err != nil {
 		return nil, err
 	}
 	mode, err := parseString(top["mode"], "mode")
@@ -191,11 +192,11 @@ func parseConfigure(body []byte) (*parsedConfigure, error) {
 	case "replace":
 		cmd.Mode = command.Replace
 	default:
-		return nil, NewError(CodeBadRequest, `mode must be "merge" or "replace"`)
+		return nil, service.NewError(service.CodeBadRequest, `mode must be "merge" or "replace"`)
 	}
 	if strict := top["strict"]; !strict.Absent() {
 		if strict.Kind() != jsontext.Bool {
-			return nil, NewError(CodeBadRequest, "strict must be true or false")
+			return nil, service.NewError(service.CodeBadRequest, "strict must be true or false")
 		}
 		cmd.strict = strict.Text[0] == 't'
 	}
@@ -257,7 +258,7 @@ func optionMembers(top map[string]jsontext.Value) (members map[string]jsontext.V
 	case v.Absent():
 		return top, nil, nil
 	case v.Kind() != jsontext.Object:
-		return nil, nil, NewError(CodeBadRequest, "options must be an object")
+		return nil, nil, service.NewError(service.CodeBadRequest, "options must be an object")
 	}
 	return configureMembers(v)
 }
@@ -280,7 +281,7 @@ func parseOptions(members map[string]jsontext.Value) ([]command.Option, error) {
 			}
 		}
 		if err := spec.Check(o); err != nil {
-			return nil, NewError(CodeBadRequest, err.Error())
+			return nil, service.NewError(service.CodeBadRequest, err.Error())
 		}
 		out = append(out, o)
 	}
@@ -291,7 +292,7 @@ func parseOptions(members map[string]jsontext.Value) ([]command.Option, error) {
 func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) (err error) {
 	if spec.Number == command.OptColumns {
 		if *o, err = state.ColumnsOption(v.Text); err != nil {
-			return NewError(CodeBadRequest, err.Error())
+			return service.NewError(service.CodeBadRequest, err.Error())
 		}
 		return nil
 	}
@@ -299,19 +300,19 @@ func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) (er
 	switch spec.Type {
 	case command.TypeBool:
 		if v.Kind() != jsontext.Bool {
-			return NewError(CodeBadRequest, spec.Name+" must be true or false")
+			return service.NewError(service.CodeBadRequest, spec.Name+" must be true or false")
 		}
 		o.Bool = v.Text[0] == 't'
 	case command.TypeString:
 		b, err := parseString(v, spec.Name)
 		if err != nil {
-			return NewError(CodeBadRequest, spec.Name+" must be a string")
+			return service.NewError(service.CodeBadRequest, spec.Name+" must be a string")
 		}
 		o.Str = string(b)
 	default:
 		n, err := strconv.ParseInt(string(v.Text), 10, 64)
 		if err != nil {
-			return NewError(CodeBadRequest, spec.Name+" must be an integer")
+			return service.NewError(service.CodeBadRequest, spec.Name+" must be an integer")
 		}
 		o.Int = n
 	}
@@ -344,10 +345,10 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 		}
 		b, err := parseString(v, l.name)
 		if err != nil {
-			return NewError(CodeBadRequest, l.name+" must be a string")
+			return service.NewError(service.CodeBadRequest, l.name+" must be a string")
 		}
 		if len(b) > command.MaxNameBytes {
-			return NewError(CodeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d",
+			return service.NewError(service.CodeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d",
 				l.name, len(b), command.MaxNameBytes))
 		}
 		label := string(b)

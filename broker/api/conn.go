@@ -3,12 +3,14 @@ package api
 import (
 	"context"
 	"time"
+
+	"queen/broker/service"
 )
 
 // Conn is the connection of a request. The handler uses Conn to take resources back from clients
 // that misuse them.
 type Conn interface {
-	ClientConn
+	service.Conn
 	// Drain tells the connection that the handler will discard the rest of the request body.
 	// Reading the body fails after timeout, and the connection may be closed earlier if another
 	// client needs its slot.

@@ -6,6 +6,8 @@ import (
 	"net/http"
 
 	"github.com/google/uuid"
+
+	"queen/broker/service"
 )
 
 // ConsolePath is the prefix of the routes that the web console and `queen status` read.
@@ -55,25 +57,25 @@ const (
 )
 
 // BadRequestError returns the error for a 400.
-func BadRequestError(text string) error { return NewError(CodeBadRequest, text) }
+func BadRequestError(text string) error { return service.NewError(service.CodeBadRequest, text) }
 
 // NotFoundError returns the error for a 404.
-func NotFoundError(text string) error { return NewError(CodeNotFound, text) }
+func NotFoundError(text string) error { return service.NewError(service.CodeNotFound, text) }
 
 // ForbiddenError returns the error for a 403.
-func ForbiddenError(text string) error { return NewError(CodeForbidden, text) }
+func ForbiddenError(text string) error { return service.NewError(service.CodeForbidden, text) }
 
 // BucketError returns the error for a 502, which means that a bucket could not be read.
-func BucketError(err error) error { return NewError(CodeBucket, err.Error()) }
+func BucketError(err error) error { return service.NewError(service.CodeBucket, err.Error()) }
 
 // OverloadedError returns the error for a 429.
-func OverloadedError(text string) error { return NewError(CodeOverloaded, text) }
+func OverloadedError(text string) error { return service.NewError(service.CodeOverloaded, text) }
 
 func parseConsoleRequest(r *request) (ConsoleRequest, error) {
 	q := parseQuery(r.Request)
 	req := ConsoleRequest{
 		Operator: r.client.Operator,
-		Admin:    r.client.Allows(AccessAdmin),
+		Admin:    r.client.Allows(service.AccessAdmin),
 		Tenant:   r.call.Tenant(),
 		Queue:    q.text("queue"),
 		Group:    q.text("group"),

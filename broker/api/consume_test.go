@@ -16,6 +16,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/raftnode"
+	"queen/broker/service"
 	"queen/stages/record"
 )
 
@@ -611,8 +612,8 @@ func TestTenantCannotTouchAnotherTenantsMessages(t *testing.T) {
 	leased := f.pop(t, "", "leased")[0]
 	f.contains(t, 200, "POST timers", operations(scheduleOp("timer", 9000, "1")))
 	id := decodeAs[struct{ Messages []struct{ ID string } }](t, f.contains(t, 200, "GET dlq", "")).Messages[0].ID
-	stranger := &Principal{
-		Tenant: "11111111-1111-4111-8111-111111111111", Levels: []Access{AccessAdmin},
+	stranger := &service.Principal{
+		Tenant: "11111111-1111-4111-8111-111111111111", Levels: []service.Access{service.AccessAdmin},
 	}
 	for request, want := range map[string]string{
 		"POST ack " + toJSON(leased):               "no partition 1",
@@ -644,8 +645,8 @@ func TestBlockedTenantCanConsumeButNotStore(t *testing.T) {
 	f.pushIDs(t, "a", "1")
 	ack := f.pop(t, "", "1")[0]
 	ack.Type = "ack"
-	blocked := &Principal{
-		Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}, PushBlocked: true,
+	blocked := &service.Principal{
+		Tenant: record.DefaultTenant, Levels: []service.Access{service.AccessAdmin}, PushBlocked: true,
 	}
 	for body, want := range map[string]int{
 		operations(`{"type":"push","queue":"q","payload":1}`): 403,

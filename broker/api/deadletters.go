@@ -14,6 +14,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/kv"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/jsontext"
 	"queen/stages/record"
@@ -472,7 +473,7 @@ func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) 
 		return err
 	}
 	if result.Rollback == state.RollbackAddressee {
-		return NewError(CodeNoGroup, fmt.Sprintf(
+		return service.NewError(service.CodeNoGroup, fmt.Sprintf(
 			"queue %q has no consumer group %q, so nobody would get the message: "+
 				"start a consumer of that group first, or replay to all groups", queue, d.Group))
 	}

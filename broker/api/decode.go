@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"queen/broker/service"
 	"queen/internal/jsontext"
 	"queen/stages/record"
 )
@@ -126,7 +127,7 @@ func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int,
 	c.Seek(list.Offset)
 	return c.Array(func(i int) error {
 		if i == limit {
-			return NewError(CodeTooLarge,
+			return service.NewError(service.CodeTooLarge,
 				fmt.Sprintf("%s may have at most %d elements: split the request", name, limit))
 		}
 		return element()
@@ -153,14 +154,14 @@ func (s *server) decodeBody(w http.ResponseWriter, r *request, members ...member
 // asBadBody converts an error from parsing a body to an *Error. If err is nil or already an *Error,
 // it is returned unchanged.
 func asBadBody(err error) error {
-	if err == nil || errors.As(err, new(*Error)) {
+	if err == nil || errors.As(err, new(*service.Error)) {
 		return err
 	}
 	return badBody(err)
 }
 
 func badRequestf(format string, args ...any) error {
-	return NewError(CodeBadRequest, fmt.Sprintf(format, args...))
+	return service.NewError(service.CodeBadRequest, fmt.Sprintf(format, args...))
 }
 
 // query reads the query parameters of a request. An empty parameter counts as absent. The first

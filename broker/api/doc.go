@@ -11,8 +11,8 @@
 // scope of the route decide who may use it. Handlers take the tenant from request.call or
 // request.client, and from nowhere else.
 //
-// Unless its route is public, a request then becomes a Call, as a Kafka request does.
-// The Call has the quotas, the memory budgets, and the code to push and to fetch.
+// Unless its route is public, a request then becomes a service.Call, as a Kafka request does.
+// broker/service has the quotas, the memory budgets, and the code to push and to fetch.
 //
 // Two rules hold everywhere. First, a payload is never decoded: internal/jsontext slices the
 // payload from the request, and the bytes are copied into responses unchanged. Second, a path is

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"queen/broker/service"
 )
 
 // TestDocAPI checks docs/reference/api.md against a broker: each request on the page must get the
@@ -50,8 +52,8 @@ func TestDocAPI(t *testing.T) {
 	}
 
 	table := "| code | status | |\n|---|---|---|\n"
-	for _, code := range Codes() {
-		table += fmt.Sprintf("| `%s` | %d | %s |\n", code, statusOf(code), NewError(code, "").Text)
+	for _, code := range service.Codes() {
+		table += fmt.Sprintf("| `%s` | %d | %s |\n", code, statusOf(code), service.NewError(code, "").Text)
 	}
 	if !strings.Contains(page, "\n"+table+"\n") {
 		t.Errorf("the page's table of codes has to be\n%s", table)

@@ -14,6 +14,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/encryption"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/testutil/encryptiontest"
 	"queen/stages/record"
@@ -26,7 +27,7 @@ func withKey(t testing.TB, text string) func(*options) {
 // nodeWithKey returns another handler for the same broker, with a different key or none.
 func (f *fixture) nodeWithKey(t testing.TB, key *encryption.Key, logs *bytes.Buffer) *fixture {
 	t.Helper()
-	o := options{Broker: f.fakeBroker, serviceOptions: ServiceOptions{
+	o := options{Broker: f.fakeBroker, serviceOptions: service.Options{
 		MaxBody: 32 << 20, Rand: &counterReader{n: 1 << 32}, Log: zerolog.New(logs),
 		Now: func() time.Time { return time.Unix(1e9, 0) }, Key: key,
 	}}
@@ -268,7 +269,7 @@ func TestEnablingEncryptionDuringPushStoresNoPlaintext(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	f.setEncryption(t, "q", false)
 	race := &racingBroker{fakeBroker: f.fakeBroker, beforePropose: func() { f.setEncryption(t, "q", true) }}
-	h, err := newHandler(options{Broker: race, serviceOptions: ServiceOptions{
+	h, err := newHandler(options{Broker: race, serviceOptions: service.Options{
 		MaxBody: 1 << 20, Rand: &counterReader{}, Log: zerolog.Nop(), Now: time.Now, Key: f.key,
 	}})
 	if err != nil {
@@ -290,7 +291,7 @@ func TestPushTooLargeAfterEncryption(t *testing.T) {
 	f.setEncryption(t, "q", true)
 	var body strings.Builder
 	body.WriteString(`{"items":[{"queue":"q","payload":1}`)
-	for range MaxPushRecords - 1 {
+	for range service.MaxPushRecords - 1 {
 		body.WriteString(`,{"queue":"q","payload":"` + strings.Repeat("x", 300) + `"}`)
 	}
 	body.WriteString(`]}`)

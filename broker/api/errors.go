@@ -7,58 +7,59 @@ import (
 	"strconv"
 
 	"queen/broker/raftnode"
+	"queen/broker/service"
 	"queen/internal/jsontext"
 	"queen/stages/sinkapi"
 )
 
 // statusOf returns the HTTP status of an error code.
-func statusOf(code Code) int {
+func statusOf(code service.Code) int {
 	switch code {
-	case CodeBadBody, CodeBadRequest, CodeKVBadRequest:
+	case service.CodeBadBody, service.CodeBadRequest, service.CodeKVBadRequest:
 		return http.StatusBadRequest
-	case CodeUnauthorized:
+	case service.CodeUnauthorized:
 		return http.StatusUnauthorized
-	case CodeForbidden, CodeReservedTenant, CodePushBlocked, CodeStorageQuota,
-		CodeReadOnly:
+	case service.CodeForbidden, service.CodeReservedTenant, service.CodePushBlocked, service.CodeStorageQuota,
+		service.CodeReadOnly:
 		return http.StatusForbidden
-	case CodeNoRoute, CodeNotFound:
+	case service.CodeNoRoute, service.CodeNotFound:
 		return http.StatusNotFound
-	case CodeMethod:
+	case service.CodeMethod:
 		return http.StatusMethodNotAllowed
-	case CodeBodyTimeout:
+	case service.CodeBodyTimeout:
 		return http.StatusRequestTimeout
-	case CodeLimit, CodeEncryption, CodeBackupRunning, CodeNoGroup:
+	case service.CodeLimit, service.CodeEncryption, service.CodeBackupRunning, service.CodeNoGroup:
 		return http.StatusConflict
-	case CodeNameTooLong, CodeTooLarge, CodeBodyTooLarge:
+	case service.CodeNameTooLong, service.CodeTooLarge, service.CodeBodyTooLarge:
 		return http.StatusRequestEntityTooLarge
-	case CodeEncoding:
+	case service.CodeEncoding:
 		return http.StatusUnsupportedMediaType
-	case CodeOverloaded, CodeRateLimited:
+	case service.CodeOverloaded, service.CodeRateLimited:
 		return http.StatusTooManyRequests
-	case CodeKVError, CodeInternal:
+	case service.CodeKVError, service.CodeInternal:
 		return http.StatusInternalServerError
-	case CodeBucket:
+	case service.CodeBucket:
 		return http.StatusBadGateway
-	case CodeKVUnavailable, CodeNoLeader, CodeTimeout, CodeOutcomeUnknown,
-		CodeClusterVersion:
+	case service.CodeKVUnavailable, service.CodeNoLeader, service.CodeTimeout, service.CodeOutcomeUnknown,
+		service.CodeClusterVersion:
 		return http.StatusServiceUnavailable
-	case CodeStorageFull:
+	case service.CodeStorageFull:
 		return http.StatusInsufficientStorage
 	}
 	panic("api: code " + string(code) + " has no status")
 }
 
 // badBody reports an invalid body with the byte offset of the problem.
-func badBody(err error) *Error {
+func badBody(err error) *service.Error {
 	var syntaxErr *jsontext.Error
 	if errors.As(err, &syntaxErr) {
 		return badBodyAt(syntaxErr.Offset, syntaxErr.Reason)
 	}
-	return NewError(CodeBadBody, "bad body: "+err.Error())
+	return service.NewError(service.CodeBadBody, "bad body: "+err.Error())
 }
 
-func badBodyAt(offset int, reason string) *Error {
-	return NewError(CodeBadBody, "bad body: "+reason+" at byte "+strconv.Itoa(offset))
+func badBodyAt(offset int, reason string) *service.Error {
+	return service.NewError(service.CodeBadBody, "bad body: "+reason+" at byte "+strconv.Itoa(offset))
 }
 
 // errorFormat is the format of a route's errors.
@@ -78,23 +79,23 @@ const (
 )
 
 // write sends e in this format.
-func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
+func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *service.Error) {
 	status := statusOf(e.Code) // before withKVCode replaces the code
 	if e.RetryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(e.RetryAfter))
 	}
-	if e.Code == CodeBodyTooLarge { // rejected before the body is parsed; clients expect plain text here
+	if e.Code == service.CodeBodyTooLarge { // rejected before the body is parsed; clients expect plain text here
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		w.Header().Set("Connection", "close")
 		w.WriteHeader(status)
 		w.Write([]byte(e.Text + "\n"))
 		return
 	}
-	if e.Code == CodePushBlocked || e.Code == CodeStorageQuota || e.Code == CodeRateLimited {
+	if e.Code == service.CodePushBlocked || e.Code == service.CodeStorageQuota || e.Code == service.CodeRateLimited {
 		f = formatStandard // clients expect these errors in the format that the proxy uses
 	}
 	// The plain format has no code, but a client needs the code no_leader to try another node.
-	if f == formatPlain && e.Code == CodeNoLeader {
+	if f == formatPlain && e.Code == service.CodeNoLeader {
 		f = formatStandard
 	}
 	// All errors of the Iceberg catalog have its format, even those of authorization.
@@ -104,8 +105,8 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 	var resp any = ErrorResponse{Error: Text(e.Text), Code: e.Code}
 	switch f {
 	case formatKV:
-		if e.Code != CodeKVBadRequest && e.Code != CodeKVError &&
-			e.Code != CodeReadOnly && e.Code != CodeTooLarge {
+		if e.Code != service.CodeKVBadRequest && e.Code != service.CodeKVError &&
+			e.Code != service.CodeReadOnly && e.Code != service.CodeTooLarge {
 			e = withKVCode(e)
 		}
 		resp = KVErrorResponse{Error: e.Code, Reason: e.Reason, Detail: Text(e.Text)}
@@ -128,7 +129,7 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 	case formatTimers, formatLocks:
 		code := e.Code
 		if status == http.StatusBadRequest {
-			code = map[errorFormat]Code{formatTimers: "timers_bad_request", formatLocks: "locks_bad_request"}[f]
+			code = map[errorFormat]service.Code{formatTimers: "timers_bad_request", formatLocks: "locks_bad_request"}[f]
 		}
 		resp = KVErrorResponse{Error: code, Reason: cmp.Or(e.Reason, string(e.Code)), Detail: Text(e.Text)}
 	}

@@ -11,6 +11,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
+	"queen/broker/service"
 	"queen/stages/sinkapi"
 )
 
@@ -231,9 +232,9 @@ func TestBrokerErrors(t *testing.T) {
 // TestErrorTable checks that the table has every code once, and that each code has a status and a
 // text. The status must agree with what the Kafka listener learns about the error.
 func TestErrorTable(t *testing.T) {
-	seen := map[Code]bool{}
-	for _, code := range Codes() {
-		e, status := NewError(code, ""), statusOf(code)
+	seen := map[service.Code]bool{}
+	for _, code := range service.Codes() {
+		e, status := service.NewError(code, ""), statusOf(code)
 		if seen[code] || status < 400 || e.Text == "" || (status == 503 || status == 429) != (e.RetryAfter == 1) ||
 			e.TooLarge() != (status == 413) || e.Retriable() != (status == 429 || status >= 500) {
 			t.Errorf("invalid entry %+v with status %d", *e, status)
@@ -261,7 +262,7 @@ func TestFailedStateReturns503(t *testing.T) {
 }
 
 func TestStorageFullNamesTheNode(t *testing.T) {
-	e := AsError(fmt.Errorf("push: %w", &raftnode.DiskFullError{Node: "3"}))
+	e := service.AsError(fmt.Errorf("push: %w", &raftnode.DiskFullError{Node: "3"}))
 	if statusOf(e.Code) != 507 || !strings.Contains(e.Text, "node 3") {
 		t.Errorf("%d %s", statusOf(e.Code), e.Text)
 	}

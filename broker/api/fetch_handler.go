@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 
+	"queen/broker/service"
 	"queen/internal/jsontext"
 	"queen/stages/record"
 )
@@ -49,7 +50,7 @@ func (s *server) handleFetch(w http.ResponseWriter, r *request, _ []string) erro
 }
 
 // writeEntry writes entry i of a fetch. Payloads are copied as they are stored.
-func (s *stream) writeEntry(e *FetchPartition, records *FetchStream, i int) error {
+func (s *stream) writeEntry(e *service.FetchPartition, records *service.FetchStream, i int) error {
 	s.buf = appendMember(append(s.buf, '{'), "queue", e.Queue)
 	s.buf = appendMember(append(s.buf, ','), "partition", e.Partition)
 	s.buf = append(s.buf, `,"records":[`...)
@@ -77,16 +78,16 @@ func (s *stream) writeEntry(e *FetchPartition, records *FetchStream, i int) erro
 }
 
 // appendBounds writes the end of an entry: its bounds and its error.
-func appendBounds(b []byte, result FetchResult) []byte {
+func appendBounds(b []byte, result service.FetchResult) []byte {
 	b = appendInt(append(b, `,"highWatermark":`...), result.High)
 	b = appendInt(append(b, `,"logStartOffset":`...), result.Low)
 	if result.SkippedTo != 0 {
 		b = appendInt(append(b, `,"skippedTo":`...), result.SkippedTo)
 	}
 	switch {
-	case errors.Is(result.Err, ErrNoQueue):
+	case errors.Is(result.Err, service.ErrNoQueue):
 		b = appendMember(append(b, ','), "error", unknownPartition)
-	case errors.Is(result.Err, ErrOutOfRange):
+	case errors.Is(result.Err, service.ErrOutOfRange):
 		b = appendMember(append(b, ','), "error", outOfRange)
 	}
 	return b

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"queen/broker/service"
 	"queen/internal/jsontext"
 )
 
@@ -17,17 +18,17 @@ const (
 )
 
 // parseFetch parses the body of a fetch. Every error is an *Error.
-func parseFetch(body []byte) (*Fetch, error) {
-	f := &Fetch{MinBytes: 1, MaxBytes: math.MaxInt64}
+func parseFetch(body []byte) (*service.Fetch, error) {
+	f := &service.Fetch{MinBytes: 1, MaxBytes: math.MaxInt64}
 	var waitMs int64
 	fields := map[string]*int64{"maxWaitMs": &waitMs, "minBytes": &f.MinBytes, "maxBytes": &f.MaxBytes}
 	entry := func(c *jsontext.Cursor, i int) error { return parseFetchEntry(f, c, i) }
 	if err := parseEntries(body, fields, entry); err != nil {
 		return nil, err
 	}
-	f.Wait.Timeout = time.Duration(min(max(waitMs, 0), MaxFetchWait.Milliseconds())) * time.Millisecond
+	f.Wait.Timeout = time.Duration(min(max(waitMs, 0), service.MaxFetchWait.Milliseconds())) * time.Millisecond
 	f.MaxBytes = max(f.MaxBytes, 1)
-	f.MinBytes = min(f.MinBytes, MaxFetchBytes, f.MaxBytes)
+	f.MinBytes = min(f.MinBytes, service.MaxFetchBytes, f.MaxBytes)
 	return f, nil
 }
 
@@ -42,7 +43,7 @@ func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.
 			seen = true
 			return c.Array(func(i int) error {
 				if i == maxFetchEntries {
-					return NewError(CodeBadRequest, fmt.Sprintf(
+					return service.NewError(service.CodeBadRequest, fmt.Sprintf(
 						"too many entries: at most %d are allowed",
 						maxFetchEntries))
 				}
@@ -66,8 +67,8 @@ func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.
 	return asBadBody(err)
 }
 
-func parseFetchEntry(f *Fetch, c *jsontext.Cursor, i int) error {
-	e := FetchPartition{Partition: DefaultPartition}
+func parseFetchEntry(f *service.Fetch, c *jsontext.Cursor, i int) error {
+	e := service.FetchPartition{Partition: service.DefaultPartition}
 	maxBytes := int64(defaultMaxBytes)
 	err := c.Object(func(name jsontext.Name) error {
 		switch {
@@ -83,12 +84,12 @@ func parseFetchEntry(f *Fetch, c *jsontext.Cursor, i int) error {
 		return err
 	}
 	if e.Queue == "" {
-		return NewError(CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+		return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 	}
 	if e.Offset < 0 {
-		return NewError(CodeBadBody, fmt.Sprintf("bad body: entry %d: offset is negative", i))
+		return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: offset is negative", i))
 	}
-	e.MaxBytes = int(min(max(maxBytes, 1), MaxFetchBytes))
+	e.MaxBytes = int(min(max(maxBytes, 1), service.MaxFetchBytes))
 	f.Partitions = append(f.Partitions, e)
 	return nil
 }

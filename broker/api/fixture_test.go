@@ -17,6 +17,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"
@@ -134,7 +135,25 @@ func (c *counterReader) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-type serviceOptions = ServiceOptions
+// These constants repeat limits of package service, which the tests check from the outside.
+const (
+	smallBody        = 16 << 10
+	smallResponse    = 64 << 10
+	maxLag           = time.Second
+	evictionInterval = 100 * time.Millisecond
+	maxDecoders      = 4
+	maxPushQueues    = 1024
+	maxPushCursors   = 100_000
+	maxPushLookups   = 2_500_000
+	maxPooledItems   = 4096
+	maxPooledGroups  = 1024
+	maxPooledBuffer  = 4<<20 + 8<<10
+	maxCachedAppends = 100
+	maxFetchRecords  = 10_000
+	maxFetchRead     = 256 << 20
+)
+
+type serviceOptions = service.Options
 
 // options configures a handler and its service.
 type options struct {
@@ -147,7 +166,7 @@ type options struct {
 func newHandler(o options) (_ *Handler, err error) {
 	o.serviceOptions.Broker = o.Broker
 	o.Options.Broker = o.Broker
-	if o.Service, err = NewService(o.serviceOptions); err != nil {
+	if o.Service, err = service.New(o.serviceOptions); err != nil {
 		return nil, err
 	}
 	return New(o.Options)
@@ -190,7 +209,7 @@ func newFixture(t testing.TB, change func(*options)) *fixture {
 	if _, err := d.apply(command.KindBootstrap, bootstrap.Append(nil)); err != nil {
 		t.Fatal(err)
 	}
-	o := options{Broker: d, Options: Options{Version: "2.0.0"}, serviceOptions: ServiceOptions{
+	o := options{Broker: d, Options: Options{Version: "2.0.0"}, serviceOptions: service.Options{
 		MaxBody: 32 << 20, Rand: &counterReader{}, Log: zerolog.Nop(), Now: func() time.Time { return start },
 	}}
 	if change != nil {

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"queen/broker/command"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/testutil/hostile"
 	"queen/stages/record"
@@ -22,7 +23,7 @@ import (
 // body.
 func checkRejection(t *testing.T, body []byte, err error) {
 	t.Helper()
-	var e *Error
+	var e *service.Error
 	if !errors.As(err, &e) || statusOf(e.Code) < 400 || statusOf(e.Code) > 499 ||
 		e.Text == "" || !utf8.ValidString(e.Text) {
 		t.Fatalf("%q: %v", body, err)
@@ -104,8 +105,8 @@ func parseRead(kind byte, body []byte) (queues []string, err error) {
 			return nil, err
 		}
 		for _, e := range f.Partitions {
-			if e.Offset < 0 || e.MaxBytes < 1 || e.MaxBytes > MaxFetchBytes || e.Partition == "" ||
-				f.Wait.Timeout < 0 || f.Wait.Timeout > MaxFetchWait {
+			if e.Offset < 0 || e.MaxBytes < 1 || e.MaxBytes > service.MaxFetchBytes || e.Partition == "" ||
+				f.Wait.Timeout < 0 || f.Wait.Timeout > service.MaxFetchWait {
 				return nil, fmt.Errorf("accepted with %+v of %+v", e, f)
 			}
 			queues = append(queues, e.Queue)

@@ -13,6 +13,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -148,7 +149,7 @@ func TestLeasedMessagesCanBeAckedAfterAGiveUp(t *testing.T) {
 	m := f.pop(t, "?batch=9", "a b c")
 	f.damage(t, "b")()
 	// A new handler is like another node, which has to read the lease's records.
-	other, err := newHandler(options{Broker: f.fakeBroker, serviceOptions: ServiceOptions{
+	other, err := newHandler(options{Broker: f.fakeBroker, serviceOptions: service.Options{
 		MaxBody: 1 << 20, Rand: &counterReader{}, Now: time.Now,
 	}})
 	if err != nil {

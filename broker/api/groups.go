@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/jsontext"
 	"queen/stages/record"
@@ -222,7 +223,7 @@ type GroupPartition struct {
 }
 
 func groupNotFound(group string) error {
-	return NewError(CodeNotFound,
+	return service.NewError(service.CodeNotFound,
 		fmt.Sprintf("consumer group %.256q not found: its first pop creates it", group))
 }
 
@@ -370,7 +371,7 @@ func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string)
 	err := s.readCurrent(r, func(rd *state.Reader) error {
 		queue, ok := rd.Queue(r.call.Tenant(), params[0])
 		if !ok {
-			return NewError(CodeNotFound, "Queue not found")
+			return service.NewError(service.CodeNotFound, "Queue not found")
 		}
 		id = queue.ID
 		var slowest string
@@ -442,7 +443,7 @@ func (s *server) changeGroups(
 	defer cancel()
 	queues = []Text{}
 	for _, cmd := range commands {
-		result, err := Propose[state.GroupResult](ctx, r.call, command.KindGroup, cmd.Append(nil))
+		result, err := service.Propose[state.GroupResult](ctx, r.call, command.KindGroup, cmd.Append(nil))
 		if err != nil {
 			return nil, 0, afterChanges(len(queues), err)
 		}

@@ -7,6 +7,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/raftnode"
+	"queen/broker/service"
 )
 
 // stopping reports whether the node is shutting down.
@@ -32,7 +33,7 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *request, _ []string) err
 		status = http.StatusServiceUnavailable
 	} else if st.DiskFull {
 		// Still 200: a load balancer must keep sending reads, and the deletes that free space.
-		health = string(CodeStorageFull)
+		health = string(service.CodeStorageFull)
 	}
 	return writeJSON(w, status, HealthResponse{
 		Status:  health,

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/broker/service"
 	"queen/stages/sinkapi"
 )
 
@@ -102,12 +103,12 @@ func NewIcebergError(status int, message string) IcebergErrorResponse {
 // rejectIceberg responds to a request under IcebergPath that matches no route.
 func rejectIceberg(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
-		formatIceberg.write(w, r, NewError(CodeNoRoute,
+		formatIceberg.write(w, r, service.NewError(service.CodeNoRoute,
 			"no such route: the URI of the catalog ends in "+IcebergPath+", without /v1"))
 		return
 	}
 	w.Header().Set("Allow", "GET, HEAD")
-	formatIceberg.write(w, r, NewError(CodeMethod,
+	formatIceberg.write(w, r, service.NewError(service.CodeMethod,
 		"this catalog is read-only: only Queen writes its tables; push records to the queue instead"))
 }
 
@@ -115,9 +116,9 @@ func rejectIceberg(w http.ResponseWriter, r *http.Request) {
 // contains no secret, and /status shows the same text to the same callers.
 func catalogError(err error) error {
 	if errors.Is(err, sinkapi.ErrNoIceberg) {
-		return NewError(CodeNotFound, err.Error())
+		return service.NewError(service.CodeNotFound, err.Error())
 	}
-	return NewError(CodeTimeout, fmt.Sprintf("the catalog is unavailable: %.1024s", err.Error()))
+	return service.NewError(service.CodeTimeout, fmt.Sprintf("the catalog is unavailable: %.1024s", err.Error()))
 }
 
 // checkNamespace fails unless namespace is sinkapi.TableNamespace, the only namespace. That
@@ -126,7 +127,7 @@ func checkNamespace(namespace string) error {
 	if namespace == sinkapi.TableNamespace {
 		return nil
 	}
-	e := NewError(CodeNotFound,
+	e := service.NewError(service.CodeNotFound,
 		fmt.Sprintf("namespace %.128q does not exist: all tables are in %q", namespace, sinkapi.TableNamespace))
 	e.Reason = "NoSuchNamespaceException"
 	return e
@@ -136,7 +137,7 @@ func checkNamespace(namespace string) error {
 // depends on this: for queen.orders.snapshots, it first asks for the table "snapshots" in the
 // namespace "queen.orders". Only after this error does Spark ask for the snapshots of "orders".
 func noSuchTable(namespace, table string) error {
-	e := NewError(CodeNotFound, fmt.Sprintf("table %.128q does not exist in namespace %.128q: "+
+	e := service.NewError(service.CodeNotFound, fmt.Sprintf("table %.128q does not exist in namespace %.128q: "+
 		"a queue is %s.%s once its first window is published", table, namespace,
 		sinkapi.TableNamespace, sinkapi.TableName(table)))
 	e.Reason = "NoSuchTableException"

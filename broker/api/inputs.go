@@ -37,7 +37,7 @@ func (s *server) checkInputs(w http.ResponseWriter, r *request, route *Route) er
 }
 
 // CheckQuery fails if a request other than GET or HEAD has a query parameter that is not among the
-// known names, or has a parameter twice. Pass the error to AsError.
+// known names, or has a parameter twice. Pass the error to service.AsError.
 func CheckQuery(r *http.Request, known []string) error {
 	if r.URL.RawQuery == "" || r.Method == http.MethodGet || r.Method == http.MethodHead {
 		return nil
@@ -59,7 +59,7 @@ func CheckQuery(r *http.Request, known []string) error {
 }
 
 // CheckNoMembers fails unless a body is empty, or an object whose members are all null. Pass the
-// error to AsError.
+// error to service.AsError.
 func CheckNoMembers(body []byte) error {
 	_, err := decodeStrictly(body, "this route takes no body")
 	return err

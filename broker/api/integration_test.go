@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker"
+	"queen/broker/service"
 )
 
 var _ Broker = (*broker.Broker)(nil)
@@ -30,7 +31,7 @@ func TestRealBroker(t *testing.T) {
 		if err := b.Open(ctx); err != nil {
 			t.Fatal(err)
 		}
-		h, err := newHandler(options{Broker: b, serviceOptions: ServiceOptions{
+		h, err := newHandler(options{Broker: b, serviceOptions: service.Options{
 			MaxBody: 32 << 20, Now: time.Now, Rand: rand.Reader, Log: zerolog.Nop(),
 		}})
 		if err != nil {

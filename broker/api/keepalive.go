@@ -7,6 +7,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -34,7 +35,7 @@ func (p *popRequest) noteGroup(rd *state.Reader, queue record.QueueID, g *consum
 
 // proposeKeepAlive stores the use of the group in the queues that noteGroup has collected. If that
 // fails, the pop must fail: an empty response would tell the consumer that its group is safe.
-func (s *server) proposeKeepAlive(ctx context.Context, poll *LongPoll, p *popRequest) error {
+func (s *server) proposeKeepAlive(ctx context.Context, poll *service.LongPoll, p *popRequest) error {
 	queues := p.keepAlive
 	p.keepAlive = nil
 	for chunk := range slices.Chunk(queues, command.MaxKeepAliveQueues) {
@@ -51,7 +52,7 @@ func (s *server) proposeKeepAlive(ctx context.Context, poll *LongPoll, p *popReq
 }
 
 // catchUpPop is catchUp for a pop. It ends at the deadline of ctx, or when the client leaves.
-func (s *server) catchUpPop(ctx context.Context, r *request, poll *LongPoll, p *popRequest) error {
+func (s *server) catchUpPop(ctx context.Context, r *request, poll *service.LongPoll, p *popRequest) error {
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithDeadline(r.Context(), deadline)
 	defer cancel()
@@ -60,7 +61,7 @@ func (s *server) catchUpPop(ctx context.Context, r *request, poll *LongPoll, p *
 
 // retryDuringElection calls try. For a waiting pop, it repeats the call after a transient error,
 // until the wait is over.
-func (p *popRequest) retryDuringElection(poll *LongPoll, try func() error) error {
+func (p *popRequest) retryDuringElection(poll *service.LongPoll, try func() error) error {
 	for {
 		err := try()
 		if err == nil || !p.wait || !isTransient(err) || poll.IsOver() {

@@ -13,6 +13,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kafkastore"
 	"queen/broker/kv"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/jsontext"
 )
@@ -104,7 +105,7 @@ func (s *server) runKV(r *request, ops []kv.Op) (*kv.Outcome, error) {
 	cmd := command.KV{Tenant: r.call.Tenant(), Ops: ops}
 	scan := s.opts.Broker.State().StartLocalScan(&cmd, rand.Uint64())
 	defer scan.Close()
-	out, err := Propose[*kv.Outcome](ctx, r.call, command.KindKV, cmd.Append(nil))
+	out, err := service.Propose[*kv.Outcome](ctx, r.call, command.KindKV, cmd.Append(nil))
 	if err == nil {
 		scan.Complete(out)
 		r.call.ShrinkResponse(outcomeMemory(out))
@@ -127,12 +128,12 @@ func (s *server) admitKV(r *request, ops []kv.Op) error {
 		switch {
 		case !ops[i].Kind.Writes():
 		case ops[i].NS == state.SinkNamespace:
-			e := NewError(CodeReadOnly,
+			e := service.NewError(service.CodeReadOnly,
 				"this namespace is written by the S3 sink and is read-only over HTTP")
 			e.Reason = "kv_sink_namespace"
 			return e
 		case ops[i].NS == kafkastore.Namespace:
-			e := NewError(CodeReadOnly,
+			e := service.NewError(service.CodeReadOnly,
 				"this namespace is written by the Kafka listener and is read-only over HTTP")
 			e.Reason = "kv_kafka_namespace"
 			return e
@@ -250,26 +251,26 @@ func fromKVError(err error) error {
 	if !errors.As(err, &e) {
 		return err
 	}
-	return &Error{Code: Code(e.Code), Text: e.Detail, Reason: e.Reason}
+	return &service.Error{Code: service.Code(e.Code), Text: e.Detail, Reason: e.Reason}
 }
 
 // withKVCode maps a general error to the codes of the KV routes. An unknown outcome is reported as
 // a timeout.
-func withKVCode(e *Error) *Error {
+func withKVCode(e *service.Error) *service.Error {
 	reason := "kv_retry"
 	switch e.Code {
-	case CodeNoLeader:
+	case service.CodeNoLeader:
 		reason = "kv_no_leader"
-	case CodeTimeout, CodeOutcomeUnknown:
+	case service.CodeTimeout, service.CodeOutcomeUnknown:
 		reason = "kv_timeout"
-	case CodeInternal:
-		return &Error{Code: CodeKVError, Text: e.Text, Reason: "kv_error"}
-	case CodeBadRequest, CodeMethod, CodeNoRoute:
-		return &Error{Code: CodeKVBadRequest, Text: e.Text, Reason: kv.BadKey}
-	case CodeStorageFull, CodeOverloaded, CodeEncoding, CodeBodyTimeout:
-		return &Error{Code: e.Code, Text: e.Text, Reason: string(e.Code)}
-	case CodeBadBody:
-		return AsError(kvBadBody(e.Text))
+	case service.CodeInternal:
+		return &service.Error{Code: service.CodeKVError, Text: e.Text, Reason: "kv_error"}
+	case service.CodeBadRequest, service.CodeMethod, service.CodeNoRoute:
+		return &service.Error{Code: service.CodeKVBadRequest, Text: e.Text, Reason: kv.BadKey}
+	case service.CodeStorageFull, service.CodeOverloaded, service.CodeEncoding, service.CodeBodyTimeout:
+		return &service.Error{Code: e.Code, Text: e.Text, Reason: string(e.Code)}
+	case service.CodeBadBody:
+		return service.AsError(kvBadBody(e.Text))
 	}
-	return &Error{Code: CodeKVUnavailable, Text: e.Text, Reason: reason}
+	return &service.Error{Code: service.CodeKVUnavailable, Text: e.Text, Reason: reason}
 }

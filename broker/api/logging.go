@@ -7,6 +7,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/broker/service"
 	"queen/stages/sinkapi"
 )
 
@@ -18,7 +19,7 @@ func (s *server) logFor(r *request) *zerolog.Logger {
 // logIfAdministrative logs who calls an admin route, if the route changes something or takes a
 // backup. It runs before the handler, because a request that fails may still have had an effect.
 func (s *server) logIfAdministrative(r *request, route *Route) {
-	if route.Access == AccessAdmin && (route.Method != http.MethodGet || route.Pattern == BackupPath) {
+	if route.Access == service.AccessAdmin && (route.Method != http.MethodGet || route.Pattern == BackupPath) {
 		s.logChange(r).Str("request", fmt.Sprintf("%s %.1024s", r.Method, rawPath(r.URL))).
 			Msg("administrative request")
 	}

@@ -15,6 +15,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -220,7 +221,7 @@ func (s *server) writeMessage(out *stream, p *partitionSnapshot, info MessageInf
 	return out.writeWithPayload(info, payload, "data", "payload")
 }
 
-func messageNotFound() error { return NewError(CodeNotFound, "Message not found") }
+func messageNotFound() error { return service.NewError(service.CodeNotFound, "Message not found") }
 
 // findPartition finds the caller's partition by its decimal ID, or by the UUID that the queue
 // routes show.
@@ -351,7 +352,7 @@ func (s *server) handleDeleteMessage(w http.ResponseWriter, r *request, params [
 		return err
 	}
 	if len(letters) == 0 {
-		return NewError(CodeNotFound, "the message has no dead letter, and only those can be deleted")
+		return service.NewError(service.CodeNotFound, "the message has no dead letter, and only those can be deleted")
 	}
 	resp := DeleteLettersResponse{Success: true, Queue: Text(p.Queue.Name), TransactionID: Text(params[1])}
 	if err := s.deleteLetters(r, letters, &resp); err != nil {

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"queen/broker/service"
 	"queen/internal/jsontext"
 	"queen/stages/record"
 )
@@ -45,7 +46,7 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *request, _ []string) er
 }
 
 // appendFoundOffset writes the response to one entry.
-func appendFoundOffset(b []byte, e *OffsetSearch) []byte {
+func appendFoundOffset(b []byte, e *service.OffsetSearch) []byte {
 	b = appendMember(append(b, '{'), "queue", e.Queue)
 	b = appendMember(append(b, ','), "partition", e.Partition)
 	if e.TS != 0 {
@@ -58,10 +59,10 @@ func appendFoundOffset(b []byte, e *OffsetSearch) []byte {
 }
 
 // parseOffsets parses the body. Every error is an *Error.
-func parseOffsets(body []byte) ([]OffsetSearch, error) {
-	var entries []OffsetSearch
+func parseOffsets(body []byte) ([]service.OffsetSearch, error) {
+	var entries []service.OffsetSearch
 	err := parseEntries(body, nil, func(c *jsontext.Cursor, i int) error {
-		e := OffsetSearch{Partition: DefaultPartition}
+		e := service.OffsetSearch{Partition: service.DefaultPartition}
 		hasTimestamp := false
 		err := c.Object(func(name jsontext.Name) error {
 			v, err := c.Value()
@@ -70,7 +71,7 @@ func parseOffsets(body []byte) ([]OffsetSearch, error) {
 			}
 			e.From, hasTimestamp = parseTimestamp(v)
 			if !hasTimestamp {
-				return NewError(CodeBadBody,
+				return service.NewError(service.CodeBadBody,
 					fmt.Sprintf("bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a "+
 						"time such as 2026-10-03T06:00:00Z", i))
 			}
@@ -80,9 +81,9 @@ func parseOffsets(body []byte) ([]OffsetSearch, error) {
 		case err != nil:
 			return err
 		case e.Queue == "":
-			return NewError(CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+			return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 		case !hasTimestamp:
-			return NewError(CodeBadBody, fmt.Sprintf("bad body: entry %d: timestamp is missing", i))
+			return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: timestamp is missing", i))
 		}
 		entries = append(entries, e)
 		return nil

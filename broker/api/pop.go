@@ -14,6 +14,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/watch"
 	"queen/internal/jsontext"
@@ -82,7 +83,7 @@ type popRequest struct {
 func (s *server) handlePop(w http.ResponseWriter, r *request, params []string) error {
 	if r.Method == http.MethodHead { // HEAD would claim messages and not return them
 		w.Header().Set("Allow", http.MethodGet)
-		return NewError(CodeMethod, "")
+		return service.NewError(service.CodeMethod, "")
 	}
 	p, err := s.parsePop(r, params)
 	if err != nil {
@@ -171,7 +172,7 @@ func (s *server) parsePop(r *request, params []string) (*popRequest, error) {
 	case cmd.Conflation && p.autoAck:
 		return nil, badRequestf("conflation cannot be combined with autoAck")
 	}
-	return p, cmp.Or(CheckNames(cmd.Queue, cmd.Partition), checkGroupName(cmd.Queue, cmd.Group))
+	return p, cmp.Or(service.CheckNames(cmd.Queue, cmd.Partition), checkGroupName(cmd.Queue, cmd.Group))
 }
 
 // parseSubscription returns where a new group starts.
@@ -193,7 +194,7 @@ func parseSubscription(q *query) record.Micros {
 func checkGroupName(queue, group string) error {
 	limit := command.MaxNameBytes - len(record.DefaultTenant)
 	if len(queue)+len(group) > limit && group != consume.DefaultGroup {
-		return NewError(CodeNameTooLong, fmt.Sprintf(
+		return service.NewError(service.CodeNameTooLong, fmt.Sprintf(
 			"consumerGroup is too long: %d bytes; queue and group may have %d together", len(group), limit))
 	}
 	return nil
@@ -277,7 +278,7 @@ func (s *server) awaitMessages(r *request, p *popRequest) (*state.PopResult, err
 // of the namespace or task. A full disk, for example, rejects only the queues that the group has
 // not joined.
 func (p *popRequest) isQueueRejection(err error) bool {
-	return statusOf(AsError(err).Code) == http.StatusConflict || (p.creates && !isTransient(err))
+	return statusOf(service.AsError(err).Code) == http.StatusConflict || (p.creates && !isTransient(err))
 }
 
 func isTransient(err error) bool {
@@ -438,7 +439,7 @@ func (s *server) proposePop(ctx context.Context, r *request, p *popRequest) (res
 	case result.WrongKey:
 		return nil, wrongKey(result.Queue)
 	case result.TooManyGroups:
-		return nil, NewError(CodeLimit, fmt.Sprintf(
+		return nil, service.NewError(service.CodeLimit, fmt.Sprintf(
 			"queue %q already has %d consumer groups: delete unused ones",
 			p.cmd.Queue, consume.MaxGroups))
 	}
@@ -482,7 +483,7 @@ func (s *server) readAndAck(r *request, p *popRequest, result *state.PopResult) 
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
-	results, err := Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
+	results, err := service.Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/service"
 	"queen/broker/state"
 )
 
@@ -31,7 +32,7 @@ func (s *server) giveUp(ctx context.Context, r *request, p *popRequest, result *
 	// The proposal keeps the deadline of the pop. A client that disconnects does not cancel ctx.
 	refusal, err := s.proposeAcks(ctx, r.call, cmd.Cursors, func(context.Context) (err error) {
 		if !command.ForbidsDeadLetters(cmd.Cursors) { // a rejected ack would end the lease
-			results, err = Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
+			results, err = service.Propose[state.AckResults](ctx, r.call, command.KindAck, cmd.Append(nil))
 		}
 		return err
 	})

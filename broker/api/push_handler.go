@@ -3,6 +3,7 @@ package api
 import (
 	"net/http"
 
+	"queen/broker/service"
 	"queen/internal/jsontext"
 )
 
@@ -46,7 +47,7 @@ func (s *server) releasePush(p *pushRequest) {
 }
 
 // render writes one element per item, in input order.
-func (p *pushRequest) render(out *stream, outcomes Outcomes) error {
+func (p *pushRequest) render(out *stream, outcomes service.Outcomes) error {
 	names := make([][]byte, len(p.Queues))
 	for i, q := range p.Queues {
 		names[i] = jsontext.AppendQuoted(nil, q)
@@ -73,7 +74,7 @@ func (p *pushRequest) render(out *stream, outcomes Outcomes) error {
 }
 
 func (p *pushRequest) appendItemResult(
-	b []byte, index int, id [16]byte, it *PushItem, queue []byte, duplicate bool, offset int64,
+	b []byte, index int, id [16]byte, it *service.PushItem, queue []byte, duplicate bool, offset int64,
 ) []byte {
 	b = appendInt(append(b, `{"index":`...), int64(index))
 	b = appendUUID(append(b, `,"message_id":"`...), id)
@@ -89,7 +90,7 @@ func (p *pushRequest) appendItemResult(
 
 // appendTransactionID appends the transaction id of an item as a JSON string. An item without a
 // transaction id gets its message id instead.
-func (p *pushRequest) appendTransactionID(b []byte, it *PushItem, id [16]byte) []byte {
+func (p *pushRequest) appendTransactionID(b []byte, it *service.PushItem, id [16]byte) []byte {
 	switch {
 	case it.TxID.Size == 0:
 		return append(appendUUID(append(b, '"'), id), '"')

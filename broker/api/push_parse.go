@@ -7,12 +7,13 @@ import (
 	"strconv"
 
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/internal/jsontext"
 )
 
 // pushRequest parses the JSON of a push. The zero value is ready for use.
 type pushRequest struct {
-	Push
+	service.Push
 
 	// queueText and partitionText are the raw names of the previous item. Consecutive items usually
 	// go to the same partition.
@@ -21,8 +22,8 @@ type pushRequest struct {
 	cursor jsontext.Cursor
 }
 
-func spanOf(v jsontext.Value) Span {
-	return Span{Offset: uint32(v.Offset), Size: uint32(len(v.Text))}
+func spanOf(v jsontext.Value) service.Span {
+	return service.Span{Offset: uint32(v.Offset), Size: uint32(len(v.Text))}
 }
 
 // estimatedItemSize is a lower estimate of the size of an item in a push, in bytes.
@@ -32,7 +33,7 @@ const estimatedItemSize = 256
 // an *Error.
 func (p *pushRequest) parse(body []byte) error {
 	p.Body = body
-	p.Items = slices.Grow(p.Items, min(len(body)/estimatedItemSize+1, MaxPushRecords))
+	p.Items = slices.Grow(p.Items, min(len(body)/estimatedItemSize+1, service.MaxPushRecords))
 	c := &p.cursor
 	c.Reset(body)
 	seen := false
@@ -91,8 +92,8 @@ func (f *itemFields) lookup(name jsontext.Name) *jsontext.Value {
 }
 
 func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
-	if len(p.Items) == MaxPushRecords {
-		return TooManyRecordsError()
+	if len(p.Items) == service.MaxPushRecords {
+		return service.TooManyRecordsError()
 	}
 	var f itemFields
 	_, start := c.Peek()
@@ -119,18 +120,18 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	if err != nil {
 		return err
 	}
-	it := PushItem{Payload: spanOf(f.payload)}
+	it := service.PushItem{Payload: spanOf(f.payload)}
 	tx, err := parseString(f.tx, "transactionId")
 	if err != nil {
 		return err
 	}
-	if len(tx) > MaxTransactionID {
-		return NewError(CodeBadRequest, fmt.Sprintf(
+	if len(tx) > service.MaxTransactionID {
+		return service.NewError(service.CodeBadRequest, fmt.Sprintf(
 			"transactionId of item %d has %d bytes, at most %d are allowed",
-			len(p.Items), len(tx), MaxTransactionID))
+			len(p.Items), len(tx), service.MaxTransactionID))
 	}
 	if len(tx)+2 == len(f.tx.Text) { // the ID has no escapes
-		it.TxID = Span{Offset: uint32(f.tx.Offset) + 1, Size: uint32(len(tx))}
+		it.TxID = service.Span{Offset: uint32(f.tx.Offset) + 1, Size: uint32(len(tx))}
 	} else if len(tx) > 0 {
 		it.TxID = p.Keep(tx)
 	}
@@ -146,7 +147,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	p.partitionText = f.partition.Text
 	// Grow to the estimated total: repeated doubling would allocate several times as much.
 	if done := c.Offset(); len(p.Items) == cap(p.Items) {
-		p.Items = slices.Grow(p.Items, min(len(p.Items)*(len(p.Body)-done)/done+1, MaxPushRecords-len(p.Items)))
+		p.Items = slices.Grow(p.Items, min(len(p.Items)*(len(p.Body)-done)/done+1, service.MaxPushRecords-len(p.Items)))
 	}
 	p.Add(&it, f.payload.HasLineBreaks)
 	return nil
@@ -172,13 +173,13 @@ func (p *pushRequest) parseNames(f *itemFields, start int) (queue, partition []b
 }
 
 // addMessage adds a record that is not in a request body, with the transaction id and trace of m.
-// It returns the index of the record's PushGroup.
+// It returns the index of the record's service.PushGroup.
 func (p *pushRequest) addMessage(queue, partition string, m segment.Message, payload jsontext.Value) (int, error) {
 	group, err := p.GroupOf([]byte(queue), []byte(partition))
 	if err != nil {
 		return 0, err
 	}
-	it := PushItem{
+	it := service.PushItem{
 		Payload: p.Keep(payload.Text),
 		TxID:    p.Keep(m.TxID),
 		Trace:   p.Keep(m.Trace),

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/internal/testutil/hostile"
 	"queen/stages/record"
 )
@@ -74,7 +75,7 @@ func FuzzPushParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		p, err := parsePush(body)
 		if err != nil {
-			var e *Error
+			var e *service.Error
 			if !errors.As(err, &e) || statusOf(e.Code) < 400 || statusOf(e.Code) > 499 {
 				t.Fatalf("%q: %v", body, err)
 			}
@@ -82,7 +83,7 @@ func FuzzPushParse(f *testing.F) {
 				if n, _ := strconv.Atoi(m[1]); n > len(body) {
 					t.Fatalf("%q: %s", body, e.Text)
 				}
-			} else if e.Code == CodeBadBody {
+			} else if e.Code == service.CodeBadBody {
 				t.Fatalf("%q: no offset in %q", body, e.Text)
 			}
 			return
@@ -138,7 +139,7 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 // memory than its body. The limit allows twice as much, because slices.Grow allocates twice with
 // the race detector. Parsing once took 18 times the size of the body.
 func TestParsePushMemoryIsBounded(t *testing.T) {
-	items := strings.Repeat(`{"queue":"q","payload":1},`, MaxPushRecords)
+	items := strings.Repeat(`{"queue":"q","payload":1},`, service.MaxPushRecords)
 	body := []byte(`{"items":[` + strings.TrimSuffix(items, ",") + `]}`)
 	hostile.Bounded(t, 5*len(body)/2, 1, func() {
 		if _, err := parsePush(body); err != nil {

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
+	"queen/broker/service"
 	"queen/internal/testutil/rounds"
 )
 
@@ -42,7 +43,7 @@ func TestPushEncodedLimit(t *testing.T) {
 // A push may have the maximum number of partitions, even though its response then takes several
 // writes.
 func TestPushLarge(t *testing.T) {
-	f, n := newFixture(t, nil), rounds.Of(MaxPushRecords, 10_000)
+	f, n := newFixture(t, nil), rounds.Of(service.MaxPushRecords, 10_000)
 	resp := f.expect(t, http.StatusCreated, "POST", "/api/v1/push", manyPartitions(n))
 	var all []pushResult
 	if err := json.Unmarshal([]byte(resp), &all); err != nil || len(all) != n {

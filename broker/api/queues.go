@@ -10,6 +10,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -135,7 +136,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 		var ok bool
 		meta, ok = rd.Queue(r.call.Tenant(), params[0])
 		if !ok {
-			return NewError(CodeNotFound, "Queue not found")
+			return service.NewError(service.CodeNotFound, "Queue not found")
 		}
 		return nil
 	})
@@ -184,7 +185,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 	err = s.scanProgress(r, meta.ID, q.slowest, func(p state.Partition, progress consume.Progress) error {
 		sum.add(p, progress)
 		page = append(page, partitionProgress{partition: p, progress: progress})
-		if len(page) < LookupsPerTurn {
+		if len(page) < service.LookupsPerTurn {
 			return nil
 		}
 		return writePage()
@@ -273,7 +274,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 	out := &state.DeleteResult{}
 	if !gone {
 		body := command.Delete{Tenant: tenant, Queue: name}.Append(nil)
-		if out, err = Propose[*state.DeleteResult](ctx, r.call, command.KindDelete, body); err != nil {
+		if out, err = service.Propose[*state.DeleteResult](ctx, r.call, command.KindDelete, body); err != nil {
 			s.logIfOutcomeUnknown(r, err, name, "queue may have been deleted")
 			return err
 		}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net/http"
 	"time"
+
+	"queen/broker/service"
 )
 
 type recheckKey struct{}
@@ -46,9 +48,9 @@ func (s *server) recheck(r *request) error {
 }
 
 // recheckIfDue is like recheck, for a step that is usually quick. It does nothing within
-// RecheckInterval of the last check.
+// service.RecheckInterval of the last check.
 func (s *server) recheckIfDue(r *request) error {
-	if r.checked.IsZero() || s.shared.Now().Sub(r.checked) < RecheckInterval {
+	if r.checked.IsZero() || s.shared.Now().Sub(r.checked) < service.RecheckInterval {
 		return nil
 	}
 	return s.recheck(r)
@@ -59,8 +61,8 @@ const headerMemory = 96
 
 // waitOf returns how a request may wait: it holds its URL and its headers meanwhile, and ends when
 // its credentials lapse.
-func (s *server) waitOf(r *request, timeout time.Duration) Wait {
-	wait := Wait{Timeout: timeout}
+func (s *server) waitOf(r *request, timeout time.Duration) service.Wait {
+	wait := service.Wait{Timeout: timeout}
 	if !r.checked.IsZero() {
 		wait.Recheck = func() error { return s.recheck(r) }
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"queen/broker/raftnode"
+	"queen/broker/service"
 	"queen/stages/record"
 )
 
@@ -26,13 +27,13 @@ func newExpiringFixture(t *testing.T) *fixture {
 	expires := time.Now().Add(tokenLifetime)
 	f := newFixture(t, func(o *options) {
 		o.Now = time.Now
-		o.Security.Verify = func(token string) (Principal, error) {
-			p := Principal{Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}}
+		o.Security.Verify = func(token string) (service.Principal, error) {
+			p := service.Principal{Tenant: record.DefaultTenant, Levels: []service.Access{service.AccessAdmin}}
 			if token != "short" {
 				return p, nil
 			}
 			if !time.Now().Before(expires) {
-				return Principal{}, errors.New("expired")
+				return service.Principal{}, errors.New("expired")
 			}
 			p.Expires = expires
 			return p, nil
@@ -64,7 +65,7 @@ func TestLongPollEndsWhenItsTokenExpires(t *testing.T) {
 				start := time.Now()
 				expectExpired(t, f.send(nil, request[0], request[1], request[2], "Authorization: short"))
 				waited := time.Since(start)
-				if waited < tokenLifetime || waited > tokenLifetime+RecheckInterval {
+				if waited < tokenLifetime || waited > tokenLifetime+service.RecheckInterval {
 					t.Errorf("%s ended after %v", request[1], waited)
 				}
 				<-pushed

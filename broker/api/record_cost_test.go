@@ -9,12 +9,13 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 )
 
 func TestRecordsPerPushAreLimited(t *testing.T) {
 	f := newFixture(t, nil)
-	items := `{"items":[` + strings.Repeat(`{"queue":"q","payload":1},`, MaxPushRecords)
+	items := `{"items":[` + strings.Repeat(`{"queue":"q","payload":1},`, service.MaxPushRecords)
 	resp := f.expect(t, 413, "POST", "/api/v1/push", items+"what follows is not parsed")
 	if !strings.Contains(resp, "at most 100000 records") {
 		t.Error(resp)

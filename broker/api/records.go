@@ -8,6 +8,7 @@ import (
 
 	"queen/broker/encryption"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -103,7 +104,7 @@ func (s *server) plainPayload(
 }
 
 func wrongKey(queue *state.QueueConfig) error {
-	return NewError(CodeEncryption, fmt.Sprintf(
+	return service.NewError(service.CodeEncryption, fmt.Sprintf(
 		"queue %q is encrypted with key %s, which this node does not have: set QUEEN_ENCRYPTION_KEY to that key",
 		queue.Name, queue.Key))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
+	"queen/broker/service"
 	"queen/stages/record"
 )
 
@@ -62,8 +63,8 @@ func TestSlowStatusesDelayNoOtherTenant(t *testing.T) {
 		defer clients.Wait()
 		// Start more slow requests than the number of long reads that the node runs at once.
 		for i := range 2 * runtime.GOMAXPROCS(0) {
-			slow := &Principal{
-				Tenant: uuid.UUID{0: 1, 15: byte(i)}.String(), Levels: []Access{AccessReadOnly},
+			slow := &service.Principal{
+				Tenant: uuid.UUID{0: 1, 15: byte(i)}.String(), Levels: []service.Access{service.AccessReadOnly},
 			}
 			clients.Go(func() { f.send(slow, "GET", "/status", "") })
 		}

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"queen/broker/raftnode"
+	"queen/broker/service"
 	"queen/internal/jsontext"
 )
 
@@ -264,28 +265,28 @@ type MembershipErrorResponse struct {
 
 // ErrorResponse is the error body of most routes. Some routes omit the code.
 type ErrorResponse struct {
-	Error Text `json:"error"`
-	Code  Code `json:"code,omitempty"`
+	Error Text         `json:"error"`
+	Code  service.Code `json:"code,omitempty"`
 }
 
 // PopErrorResponse is the body of a pop with invalid parameters.
 type PopErrorResponse struct {
-	Success  bool  `json:"success"` // always false
-	Error    Text  `json:"error"`
-	Code     Code  `json:"code"`
-	Messages []any `json:"messages"` // always empty
+	Success  bool         `json:"success"` // always false
+	Error    Text         `json:"error"`
+	Code     service.Code `json:"code"`
+	Messages []any        `json:"messages"` // always empty
 }
 
 // KVErrorResponse is the error body of the routes of KV, timers and locks.
 type KVErrorResponse struct {
-	Error  Code   `json:"error"`
-	Reason string `json:"reason"` // a more specific code
-	Detail Text   `json:"detail"`
+	Error  service.Code `json:"error"`
+	Reason string       `json:"reason"` // a more specific code
+	Detail Text         `json:"detail"`
 }
 
 // NoRouteResponse is the error body for an unknown path.
 type NoRouteResponse struct {
-	Code  Code `json:"code"`
-	Error Text `json:"error"`
-	Path  Text `json:"path"`
+	Code  service.Code `json:"code"`
+	Error Text         `json:"error"`
+	Path  Text         `json:"path"`
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/broker/service"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -19,7 +20,7 @@ import (
 // handleResume serves POST /api/v1/system/s3/resume.
 func (s *server) handleResume(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Resume == nil {
-		return NewError(CodeBadRequest,
+		return service.NewError(service.CodeBadRequest,
 			"this node runs no S3 sink: use a node with QUEEN_S3_EMBEDDED=true")
 	}
 	var req sinkapi.ResumeRequest
@@ -31,7 +32,7 @@ func (s *server) handleResume(w http.ResponseWriter, r *request, _ []string) err
 		Bool("accept_loss", req.AcceptLoss).Msg("resume requested")
 	resp, err := s.opts.Resume(r.Context(), tenant, req)
 	if err != nil {
-		return NewError(CodeBadRequest, err.Error())
+		return service.NewError(service.CodeBadRequest, err.Error())
 	}
 	return writeJSON(w, http.StatusOK, resp)
 }
@@ -39,7 +40,7 @@ func (s *server) handleResume(w http.ResponseWriter, r *request, _ []string) err
 // handleDropDays serves POST /api/v1/system/s3/iceberg/drop.
 func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Tables == nil {
-		return NewError(CodeBadRequest, sinkapi.ErrNoIceberg.Error())
+		return service.NewError(service.CodeBadRequest, sinkapi.ErrNoIceberg.Error())
 	}
 	var req sinkapi.DropRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
@@ -47,17 +48,17 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) e
 		return err
 	}
 	if before, err := time.Parse(time.DateOnly, req.Before); err != nil {
-		return NewError(CodeBadRequest,
+		return service.NewError(service.CodeBadRequest,
 			fmt.Sprintf("before is %.64q, which is not a date like 2026-01-31", req.Before))
 	} else if before.After(s.shared.Now()) {
-		return NewError(CodeBadRequest, fmt.Sprintf("before is %s, which is after today in UTC: "+
+		return service.NewError(service.CodeBadRequest, fmt.Sprintf("before is %s, which is after today in UTC: "+
 			"the table would stay empty until then", req.Before))
 	}
 	s.logChange(r).Str("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
 		Str("before", req.Before).Msg("drop of Iceberg days requested")
 	resp, err := s.opts.Tables.DropDays(r.Context(), tenant, req)
 	if errors.Is(err, sinkapi.ErrNoIceberg) || errors.Is(err, sinkapi.ErrNoTable) {
-		return NewError(CodeBadRequest, err.Error())
+		return service.NewError(service.CodeBadRequest, err.Error())
 	}
 	if err != nil {
 		return err
@@ -80,7 +81,7 @@ func (s *server) readSinkRequest(w http.ResponseWriter, r *request, req any, ten
 	}
 	id, ok := parseUUID([]byte(cmp.Or(*tenant, record.DefaultTenant)))
 	if !ok {
-		return "", NewError(CodeBadRequest, fmt.Sprintf("tenant %q is not a UUID", *tenant))
+		return "", service.NewError(service.CodeBadRequest, fmt.Sprintf("tenant %q is not a UUID", *tenant))
 	}
 	return uuid.UUID(id).String(), nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"queen/broker/service"
 	"queen/stages/sinkapi"
 )
 
@@ -18,7 +19,7 @@ import (
 type Route struct {
 	Method  string
 	Pattern string
-	Access  Access
+	Access  service.Access
 	Scope   Scope
 	// Query has the query parameters that a route other than GET takes. All others are rejected.
 	Query []string
@@ -33,7 +34,7 @@ type routeHandler func(*server, http.ResponseWriter, *request, []string) error
 // Route.Query as in "/path?a b".
 type routeRow struct {
 	method, target string
-	access         Access
+	access         service.Access
 	scope          Scope
 	errorFormat    errorFormat
 	handle         routeHandler
@@ -58,12 +59,12 @@ func Routes() (routes []Route) {
 
 func routeTable() []routeRow {
 	const (
-		public    = AccessPublic
-		readOnly  = AccessReadOnly
-		writeOnly = AccessWriteOnly
-		consume   = AccessConsume
-		readWrite = AccessReadWrite
-		admin     = AccessAdmin
+		public    = service.AccessPublic
+		readOnly  = service.AccessReadOnly
+		writeOnly = service.AccessWriteOnly
+		consume   = service.AccessConsume
+		readWrite = service.AccessReadWrite
+		admin     = service.AccessAdmin
 	)
 	return []routeRow{
 		{"POST", "/api/v1/push", writeOnly, ScopeTenant, formatStandard, (*server).handlePush},
@@ -287,7 +288,7 @@ func decodeParams(params []string) ([]string, error) {
 	for i, p := range params {
 		d, err := url.PathUnescape(p)
 		if err != nil || !utf8.ValidString(d) {
-			return nil, NewError(CodeBadRequest, "a path segment is not percent-encoded UTF-8")
+			return nil, service.NewError(service.CodeBadRequest, "a path segment is not percent-encoded UTF-8")
 		}
 		params[i] = d
 	}

@@ -12,6 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
+
+	"queen/broker/service"
 )
 
 // scraper produces the text of /metrics/prometheus.
@@ -120,5 +122,5 @@ func (sec *Security) isAnonymous(w http.ResponseWriter, r *http.Request) bool {
 		}
 		return true
 	}
-	return !principal.Allows(AccessReadOnly)
+	return !principal.Allows(service.AccessReadOnly)
 }

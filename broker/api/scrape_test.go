@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/consume"
+	"queen/broker/service"
 	"queen/internal/authfail"
 	"queen/stages/record"
 )
@@ -63,11 +64,11 @@ func TestAnonymousCallersSeeNoNames(t *testing.T) {
 		o.Gatherers = []prometheus.Gatherer{sink}
 		o.Status = func(string) any { return "secret" }
 		o.Security.SkipPaths = []string{"/metrics", "/metrics/prometheus", "/status"}
-		o.Security.Verify = func(token string) (Principal, error) {
+		o.Security.Verify = func(token string) (service.Principal, error) {
 			if token == "forged" {
-				return Principal{}, errors.New("invalid")
+				return service.Principal{}, errors.New("invalid")
 			}
-			return Principal{Tenant: record.DefaultTenant, Levels: []Access{Access(token)}}, nil
+			return service.Principal{Tenant: record.DefaultTenant, Levels: []service.Access{service.Access(token)}}, nil
 		}
 	})
 	f.addGroups(t, tenant, "secret", 1)

@@ -7,6 +7,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/service"
 	"queen/internal/jsontext"
 	"queen/stages/record"
 )
@@ -147,9 +148,9 @@ func seekNotFound(params []string, hasGroup bool) error {
 	case len(params) == 1:
 		return groupNotFound(params[0])
 	case len(params) == 3 && hasGroup:
-		return NewError(CodeNotFound,
+		return service.NewError(service.CodeNotFound,
 			fmt.Sprintf("queue %.256q has no partition %.256q", params[1], params[2]))
 	}
-	return NewError(CodeNotFound, fmt.Sprintf("consumer group %.256q not found in queue %.256q: "+
+	return service.NewError(service.CodeNotFound, fmt.Sprintf("consumer group %.256q not found in queue %.256q: "+
 		"its first pop from the queue creates it", params[0], params[1]))
 }

@@ -165,7 +165,7 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-func TestHandlerOptions(t *testing.T) {
+func TestOptions(t *testing.T) {
 	_, err := New(Options{})
 	for _, want := range []string{"service", "broker"} {
 		if err == nil || !strings.Contains(err.Error(), want) {

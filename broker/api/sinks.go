@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -21,7 +22,7 @@ import (
 const maxSinkName = 64
 
 // RequestError returns an error that is sent to the client as a 400 with this text.
-func RequestError(text string) error { return NewError(CodeBadRequest, text) }
+func RequestError(text string) error { return service.NewError(service.CodeBadRequest, text) }
 
 // handleListSinks serves GET /api/v1/sinks.
 func (s *server) handleListSinks(w http.ResponseWriter, r *request, _ []string) error {
@@ -133,7 +134,7 @@ func (s *server) countKept(ctx context.Context, tenant [16]byte, kept *sinkapi.D
 // handleUnregisterSink serves POST /api/v1/system/s3/unregister.
 func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Unregister == nil {
-		return NewError(CodeBadRequest, "this node cannot unregister sinks")
+		return service.NewError(service.CodeBadRequest, "this node cannot unregister sinks")
 	}
 	var req sinkapi.UnregisterRequest
 	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"queen/broker/command"
+	"queen/broker/service"
 )
 
 // startupWait is how long a request waits for a node that is starting.
@@ -77,7 +78,7 @@ func (s *Startup) serveWhileStarting(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	formatStandard.write(w, r,
-		NewError(CodeNoLeader, "the node is still opening its data directory: try again"))
+		service.NewError(service.CodeNoLeader, "the node is still opening its data directory: try again"))
 }
 
 // wait waits for Finish, and reports whether Finish was called in time.

@@ -9,6 +9,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/raftlog"
+	"queen/broker/service"
 	"queen/stages/record"
 )
 
@@ -26,14 +27,14 @@ func (b fullDiskBroker) Propose(ctx context.Context, kind command.Kind, body []b
 	return b.Broker.Propose(ctx, kind, body)
 }
 
-func adminPrincipal(blocked bool) *Principal {
-	return &Principal{
-		Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}, PushBlocked: blocked,
+func adminPrincipal(blocked bool) *service.Principal {
+	return &service.Principal{
+		Tenant: record.DefaultTenant, Levels: []service.Access{service.AccessAdmin}, PushBlocked: blocked,
 	}
 }
 
 // expectAs sends a request for a principal, and checks the status and a part of the response.
-func (f *fixture) expectAs(t *testing.T, p *Principal, status int, request, body, part string) {
+func (f *fixture) expectAs(t *testing.T, p *service.Principal, status int, request, body, part string) {
 	t.Helper()
 	method, target, _ := strings.Cut(request, " ")
 	if w := f.send(p, method, "/api/v1/"+target, body); w.Code != status || !strings.Contains(w.Body.String(), part) {

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+
+	"queen/broker/service"
 )
 
 // A stream buffers flushThreshold bytes of a response before it sends them. If the budget for write
@@ -20,7 +22,7 @@ const (
 // flushIfFull between elements.
 type stream struct {
 	w          http.ResponseWriter
-	call       *Call
+	call       *service.Call
 	status     int
 	buf        []byte
 	threshold  int

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"queen/broker/consume"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -336,7 +337,7 @@ type QueueDefinition struct {
 func (s *server) handleQueueStatus(w http.ResponseWriter, r *request, params []string) error {
 	queues, err := s.selectQueues(r, params[0])
 	if err != nil || len(queues) == 0 {
-		return cmp.Or[error](err, NewError(CodeNotFound, "Queue not found"))
+		return cmp.Or[error](err, service.NewError(service.CodeNotFound, "Queue not found"))
 	}
 	sum, err := s.sumQueues(r, queues)
 	if err != nil {

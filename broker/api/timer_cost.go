@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/timer"
 )
@@ -34,7 +35,7 @@ func (s *server) checkReplacedTimers(r *request, t *transaction) error {
 			size += len(old.Block)
 		}
 		if size > maxReplacedTimerBytes {
-			return NewError(CodeTooLarge, fmt.Sprintf(
+			return service.NewError(service.CodeTooLarge, fmt.Sprintf(
 				"the timers that this call replaces or cancels have more than %d bytes: split it into calls of %d",
 				maxReplacedTimerBytes, maxReplacedTimerBytes/maxTimerPayload))
 		}

@@ -15,6 +15,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/kv"
 	"queen/broker/segment"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/timer"
 	"queen/internal/jsontext"
@@ -87,7 +88,7 @@ func (s *server) handleTimers(w http.ResponseWriter, r *request, _ []string) err
 		return err
 	}
 	if result.Rollback == state.RollbackTimerOwner {
-		return NewError(CodeForbidden,
+		return service.NewError(service.CodeForbidden,
 			"a timerKey is in use by a timer that this subject did not schedule: "+
 				"replacing it needs read-write access")
 	}
@@ -123,7 +124,7 @@ func (op *timerOp) CheckNames() error {
 	case len(op.txn) > maxTimerKey:
 		return badRequestf("txn has %d bytes, at most %d are allowed", len(op.txn), maxTimerKey)
 	}
-	return CheckNames(op.Queue, "")
+	return service.CheckNames(op.Queue, "")
 }
 
 func (op *timerOp) response(index int, result state.TimerResult) TimerResult {
@@ -171,11 +172,11 @@ func (s *server) parseTimerOp(r *request, t *transaction, c *jsontext.Cursor) er
 	}
 	op.Cancel = kind == "cancel"
 	// Replacing a timer discards its record, as cancelling does, so both need the same access.
-	writeOnly := !r.client.Allows(AccessReadWrite)
+	writeOnly := !r.client.Allows(service.AccessReadWrite)
 	op.OwnOnly = writeOnly
 	switch {
 	case op.Cancel && writeOnly:
-		return NewError(CodeForbidden,
+		return service.NewError(service.CodeForbidden,
 			fmt.Sprintf("cancelling timer %q needs read-write access", op.Key))
 	case slices.ContainsFunc(t.timers, func(o timerOp) bool { return o.Key == op.Key && o.Queue == op.Queue }):
 		return badRequestf("timer %q of queue %q is named twice in one call", op.Key, op.Queue)
@@ -237,7 +238,7 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 		}
 		if field := string(text); strings.HasPrefix(field, "_") ||
 			slices.Contains(owned, strings.ToLower(strings.ReplaceAll(field, "_", ""))) {
-			e := NewError(CodeBadRequest,
+			e := service.NewError(service.CodeBadRequest,
 				fmt.Sprintf("%.64q is set by the server: remove it from the timer", field))
 			e.Reason = "timers_server_owned_field"
 			return e
@@ -266,7 +267,7 @@ func (s *server) decodeTimerPayload(
 		}
 	}
 	if len(raw) > maxTimerPayload {
-		return payload, NewError(CodeTooLarge,
+		return payload, service.NewError(service.CodeTooLarge,
 			fmt.Sprintf("the payload of timer %q has %d bytes, at most %d are allowed", key, len(raw), maxTimerPayload))
 	}
 	t.timerBytes += int64(len(raw))

@@ -10,6 +10,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/kv"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/jsontext"
 )
@@ -115,7 +116,7 @@ func (t *transaction) parseOperation(c *jsontext.Cursor) error {
 	pushItem := func() error {
 		t.isAck = append(t.isAck, false)
 		if len(t.isAck) > maxTransactionOps {
-			return NewError(CodeTooLarge, fmt.Sprintf(
+			return service.NewError(service.CodeTooLarge, fmt.Sprintf(
 				"a transaction may have at most %d acks and messages",
 				maxTransactionOps))
 		}
@@ -177,7 +178,7 @@ func (t *transaction) parseKV(list jsontext.Value) (err error) {
 	keys := 0
 	for _, op := range t.kv {
 		if op.Kind == kv.GetPrefix {
-			e := NewError(CodeKVBadRequest, "getPrefix is not allowed in a transaction")
+			e := service.NewError(service.CodeKVBadRequest, "getPrefix is not allowed in a transaction")
 			e.Reason = "kv_get_prefix_not_allowed_in_transaction"
 			return e
 		}
@@ -243,7 +244,7 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 		index++
 	}
 	acks := t.acks
-	var pushed Outcomes
+	var pushed service.Outcomes
 	if result.Push != nil {
 		pushed = t.push.Outcomes(result.Push)
 	}
@@ -313,7 +314,7 @@ func (t *transaction) rollbackResponse(id string, result *state.TransactionResul
 	case state.RollbackDuplicate:
 		resp.Reason = "duplicate"
 		g := t.push.Groups[result.DuplicateAppend]
-		items := slices.DeleteFunc(slices.Clone(t.push.Items), func(it PushItem) bool {
+		items := slices.DeleteFunc(slices.Clone(t.push.Items), func(it service.PushItem) bool {
 			return int(it.Group) != result.DuplicateAppend
 		})
 		text = fmt.Sprintf("QDUP %stransactionId %.256q was already pushed to partition %q of queue %q",

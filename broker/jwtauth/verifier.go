@@ -16,7 +16,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 	"github.com/rs/zerolog"
 
-	"queen/broker/api"
+	"queen/broker/service"
 	"queen/internal/secret"
 	"queen/stages/record"
 )
@@ -58,8 +58,8 @@ type Options struct {
 	Issuer, Audience string        // not checked if empty
 	ClockSkew        time.Duration // tolerance for exp, nbf and iat
 
-	RoleClaims []string              // claims that hold a role or a list of roles
-	Roles      map[api.Access]string // the role that grants each level
+	RoleClaims []string                  // claims that hold a role or a list of roles
+	Roles      map[service.Access]string // the role that grants each level
 
 	Now func() time.Time
 	Log zerolog.Logger
@@ -89,7 +89,7 @@ func New(opts Options) *Verifier {
 
 // Verify returns the caller that a token identifies, in the default tenant. A valid token without a
 // known role has no access level. All errors have the type Error.
-func (v *Verifier) Verify(text string) (api.Principal, error) {
+func (v *Verifier) Verify(text string) (service.Principal, error) {
 	token, err := v.parser.Parse(text, v.configuredKey)
 	wrongKey := errors.Is(err, ErrUnknownKey) || errors.Is(err, jwt.ErrTokenSignatureInvalid)
 	if wrongKey && v.jwks != nil && !isHMAC(token) {
@@ -99,10 +99,10 @@ func (v *Verifier) Verify(text string) (api.Principal, error) {
 		err = ErrTimeRange
 	}
 	if err != nil {
-		return api.Principal{}, translateError(err)
+		return service.Principal{}, translateError(err)
 	}
 	claims := token.Claims.(jwt.MapClaims)
-	p := api.Principal{Tenant: record.DefaultTenant}
+	p := service.Principal{Tenant: record.DefaultTenant}
 	if exp, _ := claims.GetExpirationTime(); exp != nil { // the parser has checked its type
 		p.Expires = exp.Add(v.opts.ClockSkew)
 	}
@@ -114,11 +114,11 @@ func (v *Verifier) Verify(text string) (api.Principal, error) {
 	}
 	switch {
 	case v.opts.Issuer != "" && claims["iss"] != v.opts.Issuer:
-		return api.Principal{}, ErrIssuer
+		return service.Principal{}, ErrIssuer
 	case v.opts.Audience != "" && !claimContains(claims["aud"], v.opts.Audience):
-		return api.Principal{}, ErrAudience
+		return service.Principal{}, ErrAudience
 	case len(p.Subject) > maxSubjectBytes:
-		return api.Principal{}, ErrSubject
+		return service.Principal{}, ErrSubject
 	}
 	for level, role := range v.opts.Roles {
 		if slices.ContainsFunc(v.opts.RoleClaims, func(name string) bool { return claimContains(claims[name], role) }) {

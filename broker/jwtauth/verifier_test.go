@@ -21,7 +21,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 	"github.com/rs/zerolog"
 
-	"queen/broker/api"
+	"queen/broker/service"
 )
 
 const (
@@ -128,8 +128,8 @@ func TestClaims(t *testing.T) {
 	opts.Audience = "queen"
 	opts.ClockSkew = 30 * time.Second
 	opts.RoleClaims = []string{"role", "groups"}
-	opts.Roles = map[api.Access]string{
-		api.AccessAdmin: "root", api.AccessReadOnly: "r", api.AccessWriteOnly: "w",
+	opts.Roles = map[service.Access]string{
+		service.AccessAdmin: "root", service.AccessReadOnly: "r", service.AccessWriteOnly: "w",
 	}
 	v := New(opts)
 	for _, c := range []struct {
@@ -148,7 +148,7 @@ func TestClaims(t *testing.T) {
 		claims[c.claim] = c.value
 		p, err := v.Verify(sign(t, "HS256", []byte(sharedSecret), nil, claims))
 		granted := p.Subject == "7" &&
-			slices.Equal(p.Levels, []api.Access{api.AccessReadOnly, api.AccessWriteOnly})
+			slices.Equal(p.Levels, []service.Access{service.AccessReadOnly, service.AccessWriteOnly})
 		if err != c.want || granted != (c.want == nil) {
 			t.Errorf("%s=%v: got %+v, %v, want %v", c.claim, c.value, p, err, c.want)
 		}

@@ -20,7 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/semaphore"
 
-	"queen/broker/api"
+	"queen/broker/service"
 	"queen/stages/record"
 )
 
@@ -51,7 +51,7 @@ type conn struct {
 	tracker Tracker
 	in      *bufio.Reader
 	log     zerolog.Logger
-	client  atomic.Pointer[api.Client] // replaced when the session is renewed
+	client  atomic.Pointer[service.Client] // replaced when the session is renewed
 
 	// open ends when the connection is closed. A Produce request needs only that context, because a
 	// producer with acks=0 may leave as soon as it has sent its last request.
@@ -75,7 +75,7 @@ type conn struct {
 // request is a request that has arrived.
 type request struct {
 	header
-	call *api.Call
+	call *service.Call
 	body []byte // the whole frame after the API key; nil once it is no longer needed
 	rest []byte // the part of body after the header
 	room int64  // what the request holds of conn.room
@@ -117,7 +117,7 @@ func (s *Server) serve(socket net.Conn) {
 		goroutines.Wait()
 	}()
 	session := &Session{Operator: true}
-	session.Principal = api.Principal{Tenant: record.DefaultTenant, Levels: []api.Access{api.AccessAdmin}}
+	session.Principal = service.Principal{Tenant: record.DefaultTenant, Levels: []service.Access{service.AccessAdmin}}
 	if s.opts.Login != nil {
 		login := func() (err error) {
 			session, err = c.login()
@@ -144,8 +144,8 @@ func (s *Server) serve(socket net.Conn) {
 	}
 }
 
-func (c *conn) setClient(p api.Principal, operator bool) {
-	c.client.Store(&api.Client{
+func (c *conn) setClient(p service.Principal, operator bool) {
+	c.client.Store(&service.Client{
 		Principal: p,
 		Operator:  operator,
 		Address:   c.socket.RemoteAddr().String(),
@@ -163,7 +163,7 @@ func (c *conn) run(work func() error) (ok bool) {
 		}
 	}()
 	err := work()
-	refusal, refused := errors.AsType[*api.Error](err)
+	refusal, refused := errors.AsType[*service.Error](err)
 	switch {
 	case errors.As(err, new(tls.RecordHeaderError)):
 		c.server.warn(&c.log, "plaintext").Msg("closing a Kafka connection, because the client does not use TLS")
@@ -226,7 +226,7 @@ func (c *conn) readRequest() (*request, error) {
 	c.idle.Stop()
 	c.tracker.Handling() // the client is not to blame while its request waits for a quota
 	c.mu.Unlock()
-	declared := api.Request{Size: int64(size), Stores: isProduce, Throttle: true}
+	declared := service.Request{Size: int64(size), Stores: isProduce, Throttle: true}
 	if r.call, err = c.server.opts.Service.Begin(ctx, *c.client.Load(), declared); err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"queen/broker/api"
+	"queen/broker/service"
 )
 
 // expiryInterval is how often the coordinator checks the timeouts of all groups.
@@ -32,7 +32,7 @@ type coordinator struct {
 }
 
 // coordinatorOf returns the coordinator of the caller's tenant.
-func (s *Server) coordinatorOf(call *api.Call) *coordinator {
+func (s *Server) coordinatorOf(call *service.Call) *coordinator {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	co := s.coordinators[call.Tenant()]

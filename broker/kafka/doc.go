@@ -1,5 +1,5 @@
 // Package kafka lets Kafka clients produce to queues and fetch from them (docs/kafka.md). It is a
-// translation only. Each request becomes a api.Call, so access levels, tenants, quotas and
+// translation only. Each request becomes a service.Call, so access levels, tenants, quotas and
 // memory budgets are those of HTTP, and the state machine knows nothing about Kafka. The protocol
 // is specified at https://kafka.apache.org/protocol.
 //
@@ -20,7 +20,7 @@
 //  3. A batch of an idempotent producer is stored only after the record before it (sequence.go).
 //  4. A connection has one push in flight, and requests that wait behind that push are merged into
 //     the next push. If the outcome of a push is unknown, the connection is closed.
-//  5. Only an offset that really does not exist gets OFFSET_OUT_OF_RANGE (api.Call.Fetch).
+//  5. Only an offset that really does not exist gets OFFSET_OUT_OF_RANGE (service.Call.Fetch).
 //  6. A commit that arrives late, or at a former coordinator, cannot overwrite the offset that the
 //     next owner of the partition has committed (fence.go).
 //

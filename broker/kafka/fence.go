@@ -40,7 +40,7 @@ func encodeFence(term uint64, roster []byte) []byte {
 	return fmt.Appendf(nil, `{"term":%d,"roster":%s}`, term, roster)
 }
 
-// entryStore is the part of api.Call that reads and writes the listener's KV entries.
+// entryStore is the part of service.Call that reads and writes the listener's KV entries.
 type entryStore interface {
 	LocalEntry(key string) (kv.Entry, error)
 	ChangeEntries(...kv.Op) (*kv.Outcome, error)

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
+	"queen/broker/service"
 	"queen/stages/record"
 )
 
@@ -22,13 +22,13 @@ type wanted struct {
 }
 
 // checkWanted sets the failure of each partition that cannot be read.
-func (c *conn) checkWanted(call *api.Call, partitions []wanted) error {
+func (c *conn) checkWanted(call *service.Call, partitions []wanted) error {
 	names := make([]string, len(partitions))
 	for i, w := range partitions {
 		names[i] = w.topic
 	}
 	topics, err := c.lookUpTopics(call, names)
-	denied := call.Require(api.AccessReadOnly) != nil
+	denied := call.Require(service.AccessReadOnly) != nil
 	if err == nil && !denied { // looking at a queue that shows no records must not make it a topic
 		markTopics(call, topics, func(t topic) bool { return t.numbered > 0 })
 	}
@@ -43,20 +43,20 @@ func (c *conn) checkWanted(call *api.Call, partitions []wanted) error {
 
 // translateRead is like translate, for the error of a read. A consumer either stops or retries, so
 // it never passes a record that it could not read.
-func (c *conn) translateRead(call *api.Call, err error) failure {
+func (c *conn) translateRead(call *service.Call, err error) failure {
 	switch {
 	case err == nil:
 		return failure{}
-	case errors.Is(err, api.ErrNoQueue):
+	case errors.Is(err, service.ErrNoQueue):
 		return failure{code: kerr.UnknownTopicOrPartition}
-	case errors.Is(err, api.ErrOutOfRange):
+	case errors.Is(err, service.ErrOutOfRange):
 		return failure{code: kerr.OffsetOutOfRange}
 	}
 	return c.translate(call, err, kerr.NotLeaderForPartition)
 }
 
 // fetch answers a Fetch. It never opens a fetch session, so each request names all its partitions.
-func (c *conn) fetch(call *api.Call, req *kmsg.FetchRequest) (kmsg.Response, error) {
+func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.FetchResponse)
 	if req.SessionID != 0 && req.SessionEpoch > 0 {
 		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
@@ -76,8 +76,8 @@ func (c *conn) fetch(call *api.Call, req *kmsg.FetchRequest) (kmsg.Response, err
 	if err := c.checkWanted(call, partitions); err != nil {
 		return nil, err
 	}
-	f := api.Fetch{
-		Wait:     api.Wait{Timeout: time.Duration(req.MaxWaitMillis) * time.Millisecond},
+	f := service.Fetch{
+		Wait:     service.Wait{Timeout: time.Duration(req.MaxWaitMillis) * time.Millisecond},
 		MinBytes: int64(req.MinBytes),
 		MaxBytes: int64(req.MaxBytes),
 	}
@@ -86,7 +86,7 @@ func (c *conn) fetch(call *api.Call, req *kmsg.FetchRequest) (kmsg.Response, err
 			f.Wait.Timeout = 0
 			continue
 		}
-		f.Partitions = append(f.Partitions, api.FetchPartition{
+		f.Partitions = append(f.Partitions, service.FetchPartition{
 			Queue:     w.topic,
 			Partition: partitionName(w.partition),
 			Offset:    w.position,
@@ -109,7 +109,7 @@ func (c *conn) fetch(call *api.Call, req *kmsg.FetchRequest) (kmsg.Response, err
 		out.HighWatermark = -1
 		out.RecordBatches = []byte{} // some clients fail on null
 		if !w.failed() {
-			result := api.FetchResult{Err: err}
+			result := service.FetchResult{Err: err}
 			if err == nil {
 				result = results[next]
 				out.HighWatermark = result.High
@@ -144,7 +144,7 @@ const (
 
 // listOffsets answers a ListOffsets. A timestamp is compared with the time at which a record was
 // stored, not with the producer's timestamp, which the log does not index.
-func (c *conn) listOffsets(call *api.Call, req *kmsg.ListOffsetsRequest) (kmsg.Response, error) {
+func (c *conn) listOffsets(call *service.Call, req *kmsg.ListOffsetsRequest) (kmsg.Response, error) {
 	var partitions []wanted
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
@@ -155,9 +155,9 @@ func (c *conn) listOffsets(call *api.Call, req *kmsg.ListOffsetsRequest) (kmsg.R
 	if err := c.checkWanted(call, partitions); err != nil {
 		return nil, err
 	}
-	searches := make([]api.OffsetSearch, len(partitions))
+	searches := make([]service.OffsetSearch, len(partitions))
 	for i, w := range partitions {
-		searches[i] = api.OffsetSearch{Queue: w.topic, Partition: partitionName(w.partition), From: math.MaxInt64}
+		searches[i] = service.OffsetSearch{Queue: w.topic, Partition: partitionName(w.partition), From: math.MaxInt64}
 		if w.position >= 0 && w.position < math.MaxInt64/1000 {
 			searches[i].From = record.Micros(w.position * 1000)
 		}

@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
 	"queen/broker/kafkastore"
 	"queen/broker/kv"
+	"queen/broker/service"
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 
 // listGroups lists the groups that have members or offsets. An admin client asks every node and
 // joins the results, so only the coordinator lists anything.
-func (c *conn) listGroups(call *api.Call, req *kmsg.ListGroupsRequest) (kmsg.Response, error) {
+func (c *conn) listGroups(call *service.Call, req *kmsg.ListGroupsRequest) (kmsg.Response, error) {
 	const maxFilters = 16
 	if len(req.StatesFilter) > maxFilters {
 		return nil, malformed("ListGroups names more than %d states", maxFilters)
@@ -63,8 +63,8 @@ func (c *conn) checkOtherCoordinator() error {
 	return err
 }
 
-func (c *conn) findGroups(call *api.Call) (map[string]kmsg.ListGroupsResponseGroup, error) {
-	if err := call.Require(api.AccessReadOnly); err != nil {
+func (c *conn) findGroups(call *service.Call) (map[string]kmsg.ListGroupsResponseGroup, error) {
+	if err := call.Require(service.AccessReadOnly); err != nil {
 		return nil, err
 	}
 	groups := map[string]kmsg.ListGroupsResponseGroup{}
@@ -93,7 +93,7 @@ func (c *conn) findGroups(call *api.Call) (map[string]kmsg.ListGroupsResponseGro
 
 // findSubscriptions checks an access level, and returns the subscriptions of some groups.
 func findSubscriptions(
-	call *api.Call, level api.Access, names []string,
+	call *service.Call, level service.Access, names []string,
 ) (map[string][]kafkastore.Subscription, error) {
 	if err := call.Require(level); err != nil {
 		return nil, err
@@ -112,9 +112,9 @@ func findSubscriptions(
 	})
 }
 
-func (c *conn) describeGroups(call *api.Call, req *kmsg.DescribeGroupsRequest) (kmsg.Response, error) {
+func (c *conn) describeGroups(call *service.Call, req *kmsg.DescribeGroupsRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.DescribeGroupsResponse)
-	stored, storedErr := findSubscriptions(call, api.AccessReadOnly, req.Groups)
+	stored, storedErr := findSubscriptions(call, service.AccessReadOnly, req.Groups)
 	size := 0
 	seen := map[string]bool{} // a large group could otherwise be described 10,000 times
 	for _, name := range req.Groups {
@@ -135,8 +135,8 @@ func (c *conn) describeGroups(call *api.Call, req *kmsg.DescribeGroupsRequest) (
 }
 
 // describeGroup completes out, which has the name of the group.
-func (c *conn) describeGroup(call *api.Call, out *kmsg.DescribeGroupsResponseGroup, hasOffsets bool) error {
-	h, err := c.openGroup(call, out.Group, api.AccessReadOnly)
+func (c *conn) describeGroup(call *service.Call, out *kmsg.DescribeGroupsResponseGroup, hasOffsets bool) error {
+	h, err := c.openGroup(call, out.Group, service.AccessReadOnly)
 	if err != nil {
 		return err
 	}
@@ -170,9 +170,9 @@ func (c *conn) describeGroup(call *api.Call, out *kmsg.DescribeGroupsResponseGro
 	return nil
 }
 
-func (c *conn) deleteGroups(call *api.Call, req *kmsg.DeleteGroupsRequest) (kmsg.Response, error) {
+func (c *conn) deleteGroups(call *service.Call, req *kmsg.DeleteGroupsRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.DeleteGroupsResponse)
-	stored, storedErr := findSubscriptions(call, api.AccessAdmin, req.Groups)
+	stored, storedErr := findSubscriptions(call, service.AccessAdmin, req.Groups)
 	for _, name := range req.Groups {
 		err := storedErr
 		if err == nil {
@@ -193,8 +193,8 @@ func requireEmpty(g *group, _ time.Time) error {
 }
 
 // openForDeletion is like openGroup, but requires a group that has offsets and no members.
-func (c *conn) openForDeletion(call *api.Call, name string, hasOffsets bool) (groupHandle, error) {
-	h, err := c.openGroup(call, name, api.AccessAdmin)
+func (c *conn) openForDeletion(call *service.Call, name string, hasOffsets bool) (groupHandle, error) {
+	h, err := c.openGroup(call, name, service.AccessAdmin)
 	if err == nil && hasOffsets {
 		err = c.server.restoreGroup(call, h)
 	}
@@ -207,7 +207,7 @@ func (c *conn) openForDeletion(call *api.Call, name string, hasOffsets bool) (gr
 	return h, err
 }
 
-func (c *conn) deleteGroup(call *api.Call, name string, subscriptions []kafkastore.Subscription) error {
+func (c *conn) deleteGroup(call *service.Call, name string, subscriptions []kafkastore.Subscription) error {
 	h, err := c.openForDeletion(call, name, len(subscriptions) > 0)
 	if err != nil {
 		return err
@@ -226,13 +226,13 @@ func (c *conn) deleteGroup(call *api.Call, name string, subscriptions []kafkasto
 
 // offsetDelete deletes single offsets. Without it, a group that no longer reads one of its topics
 // would show a growing lag there forever.
-func (c *conn) offsetDelete(call *api.Call, req *kmsg.OffsetDeleteRequest) (kmsg.Response, error) {
+func (c *conn) offsetDelete(call *service.Call, req *kmsg.OffsetDeleteRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.OffsetDeleteResponse)
 	var names []string
 	for _, t := range req.Topics {
 		names = append(names, t.Topic)
 	}
-	stored, storedErr := findSubscriptions(call, api.AccessAdmin, []string{req.Group})
+	stored, storedErr := findSubscriptions(call, service.AccessAdmin, []string{req.Group})
 	h, err := c.openForDeletion(call, req.Group, len(stored[req.Group]) > 0)
 	if err := cmp.Or(storedErr, err); err != nil {
 		resp.ErrorCode = c.groupCode(call, err)

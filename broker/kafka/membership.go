@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
+	"queen/broker/service"
 )
 
 const (
@@ -28,7 +28,7 @@ const (
 )
 
 // openGroup checks the caller's access level and the name of a group.
-func (c *conn) openGroup(call *api.Call, name string, level api.Access) (groupHandle, error) {
+func (c *conn) openGroup(call *service.Call, name string, level service.Access) (groupHandle, error) {
 	h := groupHandle{coordinator: c.server.coordinatorOf(call), store: call, name: name}
 	if err := call.Require(level); err != nil {
 		return h, err
@@ -42,8 +42,8 @@ func (c *conn) openGroup(call *api.Call, name string, level api.Access) (groupHa
 }
 
 // openAsMember is like openGroup, for a client that consumes. It also restores the group.
-func (c *conn) openAsMember(call *api.Call, name string) (groupHandle, error) {
-	h, err := c.openGroup(call, name, api.AccessConsume)
+func (c *conn) openAsMember(call *service.Call, name string) (groupHandle, error) {
+	h, err := c.openGroup(call, name, service.AccessConsume)
 	if err != nil {
 		return h, err
 	}
@@ -51,9 +51,9 @@ func (c *conn) openAsMember(call *api.Call, name string) (groupHandle, error) {
 }
 
 // groupCode returns the error code of a group request. err is nil, a *kerr.Error, an error of an
-// api.Call, or a *kerr.Error wrapped in an explanation. These responses have no room for a
+// service.Call, or a *kerr.Error wrapped in an explanation. These responses have no room for a
 // text, so the last two kinds are logged.
-func (c *conn) groupCode(call *api.Call, err error) int16 {
+func (c *conn) groupCode(call *service.Call, err error) int16 {
 	if err == nil {
 		return 0
 	}
@@ -80,7 +80,7 @@ func (c *conn) groupCode(call *api.Call, err error) int16 {
 // await passes a request to its group, and waits for the reply on waiting. That can take as long as
 // the longest rebalance timeout of the members. Meanwhile only the group holds memory, so the
 // caller must keep no reference to the request.
-func (c *conn) await(call *api.Call, h groupHandle, waiting chan reply, submit groupFunc) reply {
+func (c *conn) await(call *service.Call, h groupHandle, waiting chan reply, submit groupFunc) reply {
 	if err := h.use(submit); err != nil {
 		return reply{err: err}
 	}
@@ -98,7 +98,7 @@ func (c *conn) await(call *api.Call, h groupHandle, waiting chan reply, submit g
 	}
 }
 
-func (c *conn) joinGroup(call *api.Call, req *kmsg.JoinGroupRequest) (kmsg.Response, error) {
+func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
 	protocolType := req.ProtocolType
 	h, err := c.openAsMember(call, req.Group)
@@ -171,7 +171,7 @@ func (c *conn) newMember(req *kmsg.JoinGroupRequest) (*member, error) {
 	return m, nil
 }
 
-func (c *conn) syncGroup(call *api.Call, req *kmsg.SyncGroupRequest) (kmsg.Response, error) {
+func (c *conn) syncGroup(call *service.Call, req *kmsg.SyncGroupRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
 	who := identity{id: req.MemberID, instanceID: req.InstanceID}
 	generation := req.Generation
@@ -197,7 +197,7 @@ func (c *conn) syncGroup(call *api.Call, req *kmsg.SyncGroupRequest) (kmsg.Respo
 
 // storeAssignments puts a new roster into the group's fence, if the request is from the leader. That
 // also makes the commits fail that earlier generations have in flight (invariant 6).
-func storeAssignments(call *api.Call, h groupHandle, req *kmsg.SyncGroupRequest) error {
+func storeAssignments(call *service.Call, h groupHandle, req *kmsg.SyncGroupRequest) error {
 	who := identity{id: req.MemberID, instanceID: req.InstanceID}
 	assignments := map[string][]byte{}
 	for _, a := range req.GroupAssignment {
@@ -222,7 +222,7 @@ func storeAssignments(call *api.Call, h groupHandle, req *kmsg.SyncGroupRequest)
 	return err
 }
 
-func (c *conn) heartbeat(call *api.Call, req *kmsg.HeartbeatRequest) (kmsg.Response, error) {
+func (c *conn) heartbeat(call *service.Call, req *kmsg.HeartbeatRequest) (kmsg.Response, error) {
 	who := identity{id: req.MemberID, instanceID: req.InstanceID}
 	beat := func(g *group, now time.Time) error { return g.heartbeat(now, who, req.Generation) }
 	renew := false
@@ -245,7 +245,7 @@ func (c *conn) heartbeat(call *api.Call, req *kmsg.HeartbeatRequest) (kmsg.Respo
 	return resp, nil
 }
 
-func (c *conn) leaveGroup(call *api.Call, req *kmsg.LeaveGroupRequest) (kmsg.Response, error) {
+func (c *conn) leaveGroup(call *service.Call, req *kmsg.LeaveGroupRequest) (kmsg.Response, error) {
 	if len(req.Members) > maxMembers {
 		return nil, malformed("more than %d members in one request", maxMembers)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
+	"queen/broker/service"
 	"queen/broker/state"
 )
 
@@ -19,7 +19,7 @@ const (
 )
 
 // metadata describes the nodes and topics, and creates missing topics if the client allows that.
-func (c *conn) metadata(call *api.Call, req *kmsg.MetadataRequest) (kmsg.Response, error) {
+func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Response, error) {
 	_ = call.CatchUp() // without a leader, the response says so
 	listsAll := req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0)
 	names, err := topicNames(call, req, listsAll)
@@ -30,7 +30,7 @@ func (c *conn) metadata(call *api.Call, req *kmsg.MetadataRequest) (kmsg.Respons
 	if err != nil {
 		return nil, err
 	}
-	if !listsAll && (req.Version < 4 || req.AllowAutoTopicCreation) && call.Require(api.AccessWriteOnly) == nil {
+	if !listsAll && (req.Version < 4 || req.AllowAutoTopicCreation) && call.Require(service.AccessWriteOnly) == nil {
 		c.createMissing(call, names, topics)
 	}
 	cluster, err := c.server.opts.Cluster(c.socket)
@@ -45,7 +45,7 @@ func (c *conn) metadata(call *api.Call, req *kmsg.MetadataRequest) (kmsg.Respons
 		return nil, err
 	}
 	resp := describeCluster(req, cluster)
-	denied := call.Require(api.AccessReadOnly) != nil && call.Require(api.AccessWriteOnly) != nil
+	denied := call.Require(service.AccessReadOnly) != nil && call.Require(service.AccessWriteOnly) != nil
 	described := 0
 	for _, name := range names {
 		t := topics[name]
@@ -74,13 +74,13 @@ func (c *conn) metadata(call *api.Call, req *kmsg.MetadataRequest) (kmsg.Respons
 
 // topicNames returns the sorted and distinct names that a request asks for. Listing all topics
 // needs read-only access. Without that access, the list is empty.
-func topicNames(call *api.Call, req *kmsg.MetadataRequest, listsAll bool) (names []string, err error) {
+func topicNames(call *service.Call, req *kmsg.MetadataRequest, listsAll bool) (names []string, err error) {
 	for _, t := range req.Topics {
 		if t.Topic != nil {
 			names = append(names, *t.Topic)
 		}
 	}
-	if listsAll && call.Require(api.AccessReadOnly) == nil {
+	if listsAll && call.Require(service.AccessReadOnly) == nil {
 		err = call.LookUp(1, func(rd *state.Reader, _ int) error {
 			for _, q := range rd.Queues(call.Tenant()) {
 				names = append(names, q.Name)
@@ -94,7 +94,7 @@ func topicNames(call *api.Call, req *kmsg.MetadataRequest, listsAll bool) (names
 
 // createMissing creates the topics that do not exist, and updates topics. The client asks again for
 // a topic that gets LEADER_NOT_AVAILABLE.
-func (c *conn) createMissing(call *api.Call, names []string, topics map[string]topic) {
+func (c *conn) createMissing(call *service.Call, names []string, topics map[string]topic) {
 	later := topic{failure: failure{code: kerr.LeaderNotAvailable}}
 	left := maxCreations
 	for _, name := range names {

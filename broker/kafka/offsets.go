@@ -11,10 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/kafkastore"
 	"queen/broker/kv"
+	"queen/broker/service"
 	"queen/broker/state"
 )
 
@@ -36,7 +36,7 @@ type commit struct {
 	at       kafkastore.Position // set unless the commit is invalid
 }
 
-func (c *conn) offsetCommit(call *api.Call, req *kmsg.OffsetCommitRequest) (kmsg.Response, error) {
+func (c *conn) offsetCommit(call *service.Call, req *kmsg.OffsetCommitRequest) (kmsg.Response, error) {
 	var commits []commit
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
@@ -64,7 +64,7 @@ func (c *conn) offsetCommit(call *api.Call, req *kmsg.OffsetCommitRequest) (kmsg
 }
 
 // commitOffsets gives a failure to each commit that is invalid, and stores the others.
-func (c *conn) commitOffsets(call *api.Call, req *kmsg.OffsetCommitRequest, commits []commit) error {
+func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, commits []commit) error {
 	h, err := c.openAsMember(call, req.Group)
 	if err != nil {
 		return err
@@ -134,7 +134,7 @@ func putOffsets(offsets encodedOffsets) (ops []kv.Op) {
 }
 
 // takeAdditions removes and returns the offsets that add data (kafkastore.AddsData).
-func takeAdditions(call *api.Call, offsets encodedOffsets) (encodedOffsets, error) {
+func takeAdditions(call *service.Call, offsets encodedOffsets) (encodedOffsets, error) {
 	positions := slices.Collect(maps.Keys(offsets))
 	added := encodedOffsets{}
 	return added, call.LookUp(len(positions), func(rd *state.Reader, i int) error {
@@ -150,7 +150,7 @@ func takeAdditions(call *api.Call, offsets encodedOffsets) (encodedOffsets, erro
 
 // warnAboutRetention covers the queues that had completedRetentionSeconds before their first Kafka
 // group. Afterwards, the option is rejected.
-func (c *conn) warnAboutRetention(call *api.Call, topics map[string]topic) {
+func (c *conn) warnAboutRetention(call *service.Call, topics map[string]topic) {
 	for name, t := range topics {
 		if !t.failed() && t.queue.Int(command.OptCompletedRetentionSeconds) > 0 {
 			c.server.warn(call.Log(), "completed retention").Str("topic", name).
@@ -160,7 +160,7 @@ func (c *conn) warnAboutRetention(call *api.Call, topics map[string]topic) {
 }
 
 // checkGrowth checks the storage quota and maxSubscriptions.
-func (h groupHandle) checkGrowth(call *api.Call, added encodedOffsets) error {
+func (h groupHandle) checkGrowth(call *service.Call, added encodedOffsets) error {
 	growing := map[kafkastore.Subscription]bool{}
 	growth := 0
 	for at, value := range added {
@@ -192,7 +192,7 @@ func (h groupHandle) checkGrowth(call *api.Call, added encodedOffsets) error {
 }
 
 // forEachSubscription visits the caller's subscriptions, except those of deleted topics.
-func forEachSubscription(call *api.Call, visit func(s kafkastore.Subscription, topic string) error) error {
+func forEachSubscription(call *service.Call, visit func(s kafkastore.Subscription, topic string) error) error {
 	return call.Offsets().Subscriptions(call.Context(), func(s kafkastore.Subscription, topic string) error {
 		if topic == "" {
 			return nil
@@ -201,10 +201,10 @@ func forEachSubscription(call *api.Call, visit func(s kafkastore.Subscription, t
 	})
 }
 
-func (c *conn) offsetFetch(call *api.Call, req *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
+func (c *conn) offsetFetch(call *service.Call, req *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
 	list := offsetList{call: call}
-	_, err := c.openGroup(call, req.Group, api.AccessReadOnly)
+	_, err := c.openGroup(call, req.Group, service.AccessReadOnly)
 	if err == nil {
 		// A consumer that finds no offset may start at the end of the partition, and skip records.
 		err = call.Barrier()
@@ -243,7 +243,7 @@ func newFetchedOffset(partition int32, commit kafkastore.Commit) kmsg.OffsetFetc
 
 // offsetList collects the offsets of a response, within the budget for responses.
 type offsetList struct {
-	call   *api.Call
+	call   *service.Call
 	topics []kmsg.OffsetFetchResponseTopic
 	bytes  int
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
 	"queen/broker/command"
+	"queen/broker/service"
 )
 
 const (
@@ -42,7 +42,7 @@ type batch struct {
 
 	// The converted records are produceRequest.data[start:end].
 	start, end int
-	records    api.Batch
+	records    service.Batch
 	compared   int // how many records, from the first, are known to be stored already
 
 	failure       // once it is set, the batch is not stored
@@ -148,11 +148,11 @@ func (c *conn) checkBatches(p *produceRequest) error {
 		case p.transactional || b.header.Attributes&transactionalMask != 0:
 			c.logUnsupported("Produce", "transactions")
 			b.failure = noTransactions
-		case b.header.NumRecords > api.MaxPushRecords:
+		case b.header.NumRecords > service.MaxPushRecords:
 			b.failure = failure{code: kerr.MessageTooLarge, text: errTooLarge.Error()}
 		}
 	}
-	if err := p.call.Require(api.AccessWriteOnly); err != nil {
+	if err := p.call.Require(service.AccessWriteOnly); err != nil {
 		c.refuse(p.batches, c.translate(p.call, err, retryLater))
 		return nil
 	}
@@ -174,16 +174,16 @@ func (c *conn) checkBatches(p *produceRequest) error {
 }
 
 var errTooLarge = fmt.Errorf("a batch may have %d records, and %d bytes after its conversion to JSON",
-	api.MaxPushRecords, command.MaxEntry)
+	service.MaxPushRecords, command.MaxEntry)
 
 // convertBatch appends the transaction id and the payload of each record to p.data.
 func (p *produceRequest) convertBatch(b *batch) error {
 	b.start = len(p.data)
-	b.records = api.Batch{Queue: b.topic, Partition: partitionName(b.partition)}
+	b.records = service.Batch{Queue: b.topic, Partition: partitionName(b.partition)}
 	convert := func(records []byte) (err error) {
 		const typicalOverhead, minRecordBytes = 96, 7
 		count := min(int(b.header.NumRecords), len(records)/minRecordBytes)
-		b.records.Records = make([]api.RecordSize, 0, count)
+		b.records.Records = make([]service.RecordSize, 0, count)
 		if p.data, err = p.call.Grow(p.data, min(len(records)+count*typicalOverhead, command.MaxEntry)); err != nil {
 			return err
 		}
@@ -211,7 +211,7 @@ func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
 	payload := len(p.data)
 	p.data = m.appendEnvelope(p.data)
 	b.end = len(p.data)
-	b.records.Records = append(b.records.Records, api.RecordSize{
+	b.records.Records = append(b.records.Records, service.RecordSize{
 		TxID:    uint32(payload - start),
 		Payload: uint32(b.end - payload),
 	})
@@ -220,7 +220,7 @@ func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
 
 // store stores the batches that have not failed, as one push if possible. Each batch gets an offset
 // or a failure. After an error, it is unknown what was stored. store counts pushesLeft down.
-func (c *conn) store(call *api.Call, batches []*batch, pushesLeft *int) error {
+func (c *conn) store(call *service.Call, batches []*batch, pushesLeft *int) error {
 	if *pushesLeft == 0 {
 		c.refuse(batches, failure{code: retryLater, text: "too many other batches were rejected: send it again"})
 		return nil
@@ -236,7 +236,7 @@ func (c *conn) store(call *api.Call, batches []*batch, pushesLeft *int) error {
 	if err != nil || len(admitted) == 0 {
 		return err
 	}
-	push := make([]api.Batch, len(admitted))
+	push := make([]service.Batch, len(admitted))
 	for i, b := range admitted {
 		push[i] = b.records
 	}
@@ -244,8 +244,8 @@ func (c *conn) store(call *api.Call, batches []*batch, pushesLeft *int) error {
 	if err == nil {
 		return c.acknowledge(call, admitted, results)
 	}
-	if api.AsError(err).OutcomeUnknown() {
-		return fmt.Errorf("%w: %w", api.AsError(err), err)
+	if service.AsError(err).OutcomeUnknown() {
+		return fmt.Errorf("%w: %w", service.AsError(err), err)
 	}
 	f := c.translate(call, err, retryLater)
 	if !f.code.Retriable && len(admitted) > 1 {
@@ -263,7 +263,7 @@ func (c *conn) store(call *api.Call, batches []*batch, pushesLeft *int) error {
 
 // acknowledge gives the batches of a push their offsets. A batch may have duplicates that were not
 // compared before the push, for example because another connection has just stored them.
-func (c *conn) acknowledge(call *api.Call, batches []*batch, results []api.BatchResult) error {
+func (c *conn) acknowledge(call *service.Call, batches []*batch, results []service.BatchResult) error {
 	catchUp := sync.OnceValue(call.Barrier)
 	for i, b := range batches {
 		b.offset = results[i].Offset

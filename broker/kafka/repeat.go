@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"queen/broker/api"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -48,7 +48,7 @@ func firstOverlap(batches []*batch) int {
 
 // checkRepeated gives a batch a failure unless it equals the stored records with the same sequence
 // numbers. It stops at the first record that is not stored, and sets b.compared.
-func (c *conn) checkRepeated(call *api.Call, b *batch) error {
+func (c *conn) checkRepeated(call *service.Call, b *batch) error {
 	var code *kerr.Error
 	var reason string
 	switch err := b.compareWithStored(call); {
@@ -70,7 +70,7 @@ func (c *conn) checkRepeated(call *api.Call, b *batch) error {
 	return nil
 }
 
-func (b *batch) compareWithStored(call *api.Call) error {
+func (b *batch) compareWithStored(call *service.Call) error {
 	data, sizes := b.records.Data, b.records.Records // the records that are left to compare
 	b.compared = 0
 	for reads := 0; len(sizes) > 0; {
@@ -85,7 +85,7 @@ func (b *batch) compareWithStored(call *api.Call) error {
 		}
 		reads++
 		different := false
-		from := api.FetchPartition{
+		from := service.FetchPartition{
 			Queue:     b.topic,
 			Partition: b.records.Partition,
 			Offset:    stored.offset,
@@ -106,7 +106,7 @@ func (b *batch) compareWithStored(call *api.Call) error {
 		switch {
 		case different:
 			return errDifferent
-		case err != nil && !errors.Is(err, api.ErrOutOfRange): // retention has just removed the record
+		case err != nil && !errors.Is(err, service.ErrOutOfRange): // retention has just removed the record
 			return err
 		}
 	}
@@ -126,7 +126,7 @@ type storedRecord struct {
 }
 
 // findStored looks up a transaction id in the batch's partition, as far as this node has applied it.
-func findStored(call *api.Call, b *batch, txID []byte) (stored storedRecord, err error) {
+func findStored(call *service.Call, b *batch, txID []byte) (stored storedRecord, err error) {
 	err = call.LookUp(1, func(rd *state.Reader, _ int) error {
 		q, ok := rd.Queue(call.Tenant(), b.topic)
 		if !ok {

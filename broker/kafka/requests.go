@@ -7,11 +7,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
+	"queen/broker/service"
 )
 
 // handler answers one request. An error closes the connection.
-type handler func(*conn, *api.Call, kmsg.Request) (kmsg.Response, error)
+type handler func(*conn, *service.Call, kmsg.Request) (kmsg.Response, error)
 
 // requestType is a kind of request with the versions that the listener accepts.
 type requestType struct {
@@ -58,8 +58,8 @@ const (
 	maxAPIVersionsVersion = 3
 )
 
-func typed[R kmsg.Request](handle func(*conn, *api.Call, R) (kmsg.Response, error)) handler {
-	return func(c *conn, call *api.Call, req kmsg.Request) (kmsg.Response, error) {
+func typed[R kmsg.Request](handle func(*conn, *service.Call, R) (kmsg.Response, error)) handler {
+	return func(c *conn, call *service.Call, req kmsg.Request) (kmsg.Response, error) {
 		return handle(c, call, req.(R))
 	}
 }
@@ -86,7 +86,7 @@ func (c *conn) decode(h header, body []byte) (handler, kmsg.Request, error) {
 	return (*conn).rejectUnsupported, req, nil
 }
 
-func (c *conn) apiVersions(_ *api.Call, req *kmsg.ApiVersionsRequest) (kmsg.Response, error) {
+func (c *conn) apiVersions(_ *service.Call, req *kmsg.ApiVersionsRequest) (kmsg.Response, error) {
 	return apiVersions(req), nil
 }
 
@@ -114,7 +114,7 @@ func (c *conn) logUnsupported(request, feature string) {
 
 // rejectUnsupported answers a request that ApiVersions does not list. If the response has no error
 // code of its own, the connection is closed, as Kafka does.
-func (c *conn) rejectUnsupported(_ *api.Call, req kmsg.Request) (kmsg.Response, error) {
+func (c *conn) rejectUnsupported(_ *service.Call, req kmsg.Request) (kmsg.Response, error) {
 	c.logUnsupported(kmsg.NameForKey(req.Key()), "this request or version")
 	resp := req.ResponseKind()
 	code := reflect.ValueOf(resp).Elem().FieldByName("ErrorCode")
@@ -129,14 +129,14 @@ func (c *conn) rejectUnsupported(_ *api.Call, req kmsg.Request) (kmsg.Response, 
 	return resp, nil
 }
 
-func (c *conn) rejectHandshake(_ *api.Call, req *kmsg.SASLHandshakeRequest) (kmsg.Response, error) {
+func (c *conn) rejectHandshake(_ *service.Call, req *kmsg.SASLHandshakeRequest) (kmsg.Response, error) {
 	c.logUnsupported("SaslHandshake", "SASL while authentication is off, or after the login")
 	resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
 	resp.ErrorCode = kerr.IllegalSaslState.Code
 	return resp, nil
 }
 
-func (c *conn) rejectACLs(_ *api.Call, req kmsg.Request) (kmsg.Response, error) {
+func (c *conn) rejectACLs(_ *service.Call, req kmsg.Request) (kmsg.Response, error) {
 	c.logUnsupported(kmsg.NameForKey(req.Key()), "ACLs")
 	code := kerr.SecurityDisabled.Code
 	text := new("Queen has no ACLs: use the roles of a JWT or the scopes of an API key")
@@ -160,7 +160,7 @@ func (c *conn) rejectACLs(_ *api.Call, req kmsg.Request) (kmsg.Response, error) 
 // rejectNewGroupProtocol answers a consumer with group.protocol=consumer (KIP-848), as a Kafka
 // broker does that has this protocol turned off. If ApiVersions did not list the request, librdkafka
 // would wait forever without an error.
-func (c *conn) rejectNewGroupProtocol(_ *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) (kmsg.Response, error) {
+func (c *conn) rejectNewGroupProtocol(_ *service.Call, req *kmsg.ConsumerGroupHeartbeatRequest) (kmsg.Response, error) {
 	c.logUnsupported("ConsumerGroupHeartbeat", "group.protocol=consumer")
 	resp := req.ResponseKind().(*kmsg.ConsumerGroupHeartbeatResponse)
 	resp.ErrorCode = kerr.UnsupportedVersion.Code
@@ -175,7 +175,7 @@ var noTransactions = failure{
 	text: "Queen does not support Kafka transactions: remove transactional.id",
 }
 
-func (c *conn) findCoordinator(_ *api.Call, req *kmsg.FindCoordinatorRequest) (kmsg.Response, error) {
+func (c *conn) findCoordinator(_ *service.Call, req *kmsg.FindCoordinatorRequest) (kmsg.Response, error) {
 	const groupCoordinator = 0
 	cluster, err := c.server.opts.Cluster(c.socket)
 	if err != nil {
@@ -202,13 +202,13 @@ func (c *conn) findCoordinator(_ *api.Call, req *kmsg.FindCoordinatorRequest) (k
 }
 
 // initProducerID gives an idempotent producer a random ID of 63 bits, so the broker needs no state.
-func (c *conn) initProducerID(call *api.Call, req *kmsg.InitProducerIDRequest) (kmsg.Response, error) {
+func (c *conn) initProducerID(call *service.Call, req *kmsg.InitProducerIDRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.InitProducerIDResponse)
 	switch {
 	case req.TransactionalID != nil:
 		c.logUnsupported("InitProducerId", "transactions")
 		resp.ErrorCode = noTransactions.code.Code
-	case call.Require(api.AccessWriteOnly) != nil:
+	case call.Require(service.AccessWriteOnly) != nil:
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 	default:
 		resp.ProducerID = rand.Int64()
@@ -239,10 +239,10 @@ func (f failure) number() int16 {
 	return f.code.Code
 }
 
-// translate converts an error of a api.Call, and logs it, because many clients show only the
+// translate converts an error of a service.Call, and logs it, because many clients show only the
 // code. retriable is the code that makes the client repeat this kind of request.
-func (c *conn) translate(call *api.Call, err error, retriable *kerr.Error) failure {
-	e := api.AsError(err)
+func (c *conn) translate(call *service.Call, err error, retriable *kerr.Error) failure {
+	e := service.AsError(err)
 	f := failure{code: retriable, text: e.Text}
 	switch {
 	case e.Denied():

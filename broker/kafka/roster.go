@@ -8,9 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
 	"queen/broker/kafkastore"
 	"queen/broker/kv"
+	"queen/broker/service"
 )
 
 // Clients expect a group to survive a restart of its coordinator. If the next coordinator did not
@@ -111,7 +111,7 @@ func (g *group) restore(elected time.Time, r roster, memory reservation) error {
 }
 
 // restoreGroup restores a group that has no members, if its fence has a roster of an earlier term.
-func (s *Server) restoreGroup(call *api.Call, h groupHandle) error {
+func (s *Server) restoreGroup(call *service.Call, h groupHandle) error {
 	co := h.coordinator
 	isEmpty := false
 	term, err := co.withGroup(h.name, func(g *group, _ time.Time) error {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"queen/broker/api"
+	"queen/broker/service"
 )
 
 // An idempotent producer sends batches 1, 2 and 3 without waiting. If batch 1 fails, batch 2 must
@@ -45,7 +45,7 @@ func (b *batch) appendTransactionID(dst []byte, sequence int32) []byte {
 }
 
 // checkIdempotent returns why the transaction ids of a batch would not prevent duplicates.
-func (c *conn) checkIdempotent(call *api.Call, b *batch, dedupSeconds int64) failure {
+func (c *conn) checkIdempotent(call *service.Call, b *batch, dedupSeconds int64) failure {
 	switch {
 	case dedupSeconds < minDedupSeconds:
 		text := fmt.Sprintf("queue %q has dedupWindowSeconds=%d, but an idempotent producer needs at least %d",
@@ -76,7 +76,7 @@ func (b *batch) stream() streamKey {
 }
 
 // admitInOrder returns the batches that may be stored together, and gives the others a failure.
-func (c *conn) admitInOrder(call *api.Call, batches []*batch) (admitted []*batch, err error) {
+func (c *conn) admitInOrder(call *service.Call, batches []*batch) (admitted []*batch, err error) {
 	next := map[streamKey]int32{} // the sequence number after the admitted batches
 	caughtUp := false
 	for _, b := range batches {
@@ -113,7 +113,7 @@ func (c *conn) admitInOrder(call *api.Call, batches []*batch) (admitted []*batch
 }
 
 // followsStored reports whether this node has applied the record before a batch.
-func followsStored(call *api.Call, b *batch) (bool, error) {
+func followsStored(call *service.Call, b *batch) (bool, error) {
 	previous, err := findStored(call, b, b.appendTransactionID(nil, b.header.FirstSequence-1))
 	return previous.found, err
 }

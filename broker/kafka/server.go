@@ -11,14 +11,14 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
+	"queen/broker/service"
 	"queen/internal/authfail"
 	"queen/internal/retry"
 )
 
 // Options configures a Server. Only Login and Failures may be nil.
 type Options struct {
-	Service *api.Service
+	Service *service.Service
 	// Ready is closed once Service is ready. Until then, connections wait to be accepted. They must
 	// not be closed, because franz-go takes that for a wrong setting and gives up its records.
 	Ready <-chan struct{}
@@ -42,11 +42,11 @@ type Options struct {
 
 // Session is a successful login.
 type Session struct {
-	api.Principal
-	Operator bool // as in api.Client
+	service.Principal
+	Operator bool // as in service.Client
 	// Renew is called every second. It returns the current Principal, whose quotas may have
 	// changed. An error means that the credentials have lapsed, and closes the connection.
-	Renew func() (api.Principal, error)
+	Renew func() (service.Principal, error)
 	// End, if not nil, is called once when the connection is closed.
 	End func()
 }
@@ -78,7 +78,7 @@ type Node struct {
 // Tracker follows the requests on a connection, so that the listener can time out slow clients, and
 // close idle connections when it needs their slots. Close does not block.
 type Tracker interface {
-	api.ClientConn
+	service.Conn
 	Receiving() // a request has begun to arrive
 	Handling()  // the request has arrived
 	Waiting()   // the request may wait as long as its client wants, so it must not keep a needed slot

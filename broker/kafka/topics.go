@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/kafkastore"
+	"queen/broker/service"
 	"queen/broker/state"
 )
 
@@ -59,7 +59,7 @@ func (t topic) check(partition int32) failure {
 func partitionName(partition int32) string { return strconv.Itoa(int(partition)) }
 
 // lookUpTopics returns the caller's topics with these names, which may repeat.
-func (c *conn) lookUpTopics(call *api.Call, names []string) (map[string]topic, error) {
+func (c *conn) lookUpTopics(call *service.Call, names []string) (map[string]topic, error) {
 	topics := map[string]topic{}
 	var distinct []string
 	for _, name := range names {
@@ -131,7 +131,7 @@ func numberedPartitions(rd *state.Reader, q *state.QueueConfig) (count int, end 
 
 // markTopics gives a KV entry to the topics that lack one, which protects them from the queue option
 // removeEmptyPartitions. An error does not stop the client, whose next request tries again.
-func markTopics(call *api.Call, topics map[string]topic, needsMark func(topic) bool) {
+func markTopics(call *service.Call, topics map[string]topic, needsMark func(topic) bool) {
 	left := maxCreations
 	for _, t := range topics {
 		if t.failed() || t.hasEntry || !needsMark(t) {
@@ -144,7 +144,7 @@ func markTopics(call *api.Call, topics map[string]topic, needsMark func(topic) b
 	}
 }
 
-func (c *conn) createTopics(call *api.Call, req *kmsg.CreateTopicsRequest) (kmsg.Response, error) {
+func (c *conn) createTopics(call *service.Call, req *kmsg.CreateTopicsRequest) (kmsg.Response, error) {
 	cluster, err := c.server.opts.Cluster(c.socket)
 	if err != nil {
 		return nil, err
@@ -159,7 +159,7 @@ func (c *conn) createTopics(call *api.Call, req *kmsg.CreateTopicsRequest) (kmsg
 		}
 		f := failure{code: kerr.PolicyViolation, text: fmt.Sprintf("a request may create %d topics", maxCreations)}
 		if stale != nil {
-			f = failure{code: kerr.NotController, text: api.AsError(stale).Text}
+			f = failure{code: kerr.NotController, text: service.AsError(stale).Text}
 		} else if i < maxCreations {
 			f = c.createRequestedTopic(call, want, len(cluster.Members), req.ValidateOnly)
 		}
@@ -177,9 +177,9 @@ func (c *conn) createTopics(call *api.Call, req *kmsg.CreateTopicsRequest) (kmsg
 // createRequestedTopic creates one topic of a CreateTopics request. A queue that was configured
 // over HTTP, but never written, may still get its number of partitions.
 func (c *conn) createRequestedTopic(
-	call *api.Call, want kmsg.CreateTopicsRequestTopic, members int, dry bool,
+	call *service.Call, want kmsg.CreateTopicsRequestTopic, members int, dry bool,
 ) failure {
-	if err := call.Require(api.AccessReadWrite); err != nil {
+	if err := call.Require(service.AccessReadWrite); err != nil {
 		return c.translate(call, err, kerr.RequestTimedOut)
 	}
 	topics, err := c.lookUpTopics(call, []string{want.Topic})
@@ -208,8 +208,8 @@ func (c *conn) createRequestedTopic(
 	entry, _ := json.Marshal(topicEntry{Partitions: want.NumPartitions}) // encoding a number cannot fail
 	created, err := call.CreateTopic(want.Topic, entry, options)
 	switch {
-	case err != nil && api.AsError(err).NoLeader():
-		return failure{code: kerr.NotController, text: api.AsError(err).Text}
+	case err != nil && service.AsError(err).NoLeader():
+		return failure{code: kerr.NotController, text: service.AsError(err).Text}
 	case err != nil:
 		return c.translate(call, err, kerr.RequestTimedOut)
 	case !created:

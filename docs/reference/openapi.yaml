@@ -3518,42 +3518,6 @@ components:
       type: object
       required: [user, system]
       properties: {system: {type: integer, format: int64}, user: {type: integer, format: int64}}
-    api.Code:
-      description: Code identifies an error; clients branch on it.
-      type: string
-      enum:
-        - bad_body
-        - bad_request
-        - name_too_long
-        - payload_too_large
-        - body_too_large
-        - body_timeout
-        - unsupported_encoding
-        - overloaded
-        - limit_exceeded
-        - unauthorized
-        - forbidden
-        - reserved_tenant
-        - push_blocked
-        - storage_quota_exceeded
-        - rate_limited
-        - no_such_route
-        - not_found
-        - method_not_allowed
-        - read_only_namespace
-        - kv_bad_request
-        - kv_unavailable
-        - kv_error
-        - no_leader
-        - timeout
-        - outcome_unknown
-        - cluster_version
-        - storage_full
-        - encryption_required
-        - backup_running
-        - no_such_group
-        - bucket_error
-        - internal
     api.ConfigureResponse:
       description: ConfigureResponse is the body of POST /api/v1/configure.
       type: object
@@ -3703,7 +3667,7 @@ components:
       description: ErrorResponse is the error body of most routes. Some routes omit the code.
       type: object
       required: [error]
-      properties: {code: {$ref: '#/components/schemas/api.Code'}, error: {type: string}}
+      properties: {code: {$ref: '#/components/schemas/service.Code'}, error: {type: string}}
     api.ExtendResponse:
       description: ExtendResponse is the body of POST /api/v1/lease/:leaseId/extend. The three times are equal, and are null if the lease was not extended.
       type: object
@@ -4162,7 +4126,7 @@ components:
       type: object
       required: [success, error, code, messages]
       properties:
-        code: {$ref: '#/components/schemas/api.Code'}
+        code: {$ref: '#/components/schemas/service.Code'}
         error: {type: string}
         messages: {description: always empty, type: array, items: {}}
         success: {description: always false, type: boolean}
@@ -5353,6 +5317,42 @@ components:
         term: {type: integer, minimum: 0}
         viewAgeMs: {type: integer, format: int64}
         voters: {type: array, items: {type: integer}}
+    service.Code:
+      description: Code identifies an error; clients branch on it.
+      type: string
+      enum:
+        - bad_body
+        - bad_request
+        - name_too_long
+        - payload_too_large
+        - body_too_large
+        - body_timeout
+        - unsupported_encoding
+        - overloaded
+        - limit_exceeded
+        - unauthorized
+        - forbidden
+        - reserved_tenant
+        - push_blocked
+        - storage_quota_exceeded
+        - rate_limited
+        - no_such_route
+        - not_found
+        - method_not_allowed
+        - read_only_namespace
+        - kv_bad_request
+        - kv_unavailable
+        - kv_error
+        - no_leader
+        - timeout
+        - outcome_unknown
+        - cluster_version
+        - storage_full
+        - encryption_required
+        - backup_running
+        - no_such_group
+        - bucket_error
+        - internal
     sinkapi.AcknowledgeRequest:
       description: AcknowledgeRequest says that an operator knows of a sink's losses, so that the status no longer reports them. The request can be repeated.
       type: object

@@ -20,6 +20,7 @@ import (
 	"queen/broker"
 	"queen/broker/api"
 	"queen/broker/raftlog"
+	"queen/broker/service"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
 	"queen/stages/record"
@@ -75,7 +76,7 @@ func startNode(t *testing.T) *testNode {
 	n.must(b.Open(t.Context()))
 	n.broker = b
 	n.console = New(Options{Broker: b, Now: n.now})
-	svc, err := api.NewService(api.ServiceOptions{Broker: b, MaxBody: 1 << 20, Now: n.now, Rand: rand.Reader})
+	svc, err := service.New(service.Options{Broker: b, MaxBody: 1 << 20, Now: n.now, Rand: rand.Reader})
 	if err == nil {
 		n.handler, err = api.New(api.Options{Service: svc, Broker: b})
 	}

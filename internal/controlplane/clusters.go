@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/api"
+	"queen/broker/service"
 	"queen/stages/record"
 )
 
@@ -245,10 +246,10 @@ func (h *handler) handleConfigure(w http.ResponseWriter, r *request) error {
 
 // forward passes a request to a route of the broker, on behalf of a cluster.
 func (h *handler) forward(w http.ResponseWriter, r *request, c *ClusterInfo, path string) {
-	forwarded := r.WithContext(api.WithPrincipal(r.Context(), api.Principal{
+	forwarded := r.WithContext(api.WithPrincipal(r.Context(), service.Principal{
 		Tenant:  h.store.brokerTenant(&c.Cluster).String(),
 		Subject: subject,
-		Levels:  []api.Access{api.AccessAdmin},
+		Levels:  []service.Access{service.AccessAdmin},
 	}))
 	forwarded.URL = &url.URL{Path: path, RawQuery: r.URL.RawQuery}
 	forwarded.Body = io.NopCloser(bytes.NewReader(r.body))

@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/api"
+	"queen/broker/service"
 	"queen/internal/authfail"
 	"queen/internal/secret"
 	"queen/stages/sinkapi"
@@ -82,7 +83,7 @@ func (route Route) checkInputs(r *http.Request, body []byte) error {
 		err = api.CheckNoMembers(body)
 	}
 	if err != nil {
-		return CodeInvalid.Errorf("%s", api.AsError(err).Text)
+		return CodeInvalid.Errorf("%s", service.AsError(err).Text)
 	}
 	return nil
 }

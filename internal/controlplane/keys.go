@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"slices"
 
-	"queen/broker/api"
+	"queen/broker/service"
 )
 
 // maxKeys limits the API keys of a cluster.
@@ -35,22 +35,22 @@ func AllScopes() []Scope { return []Scope{ScopeProduce, ScopeConsume, ScopeRead,
 
 // accessLevels translates scopes to the access levels of routes. The scope consume alone does not
 // give the level read-write, because that level allows pushing.
-func accessLevels(scopes []Scope) (levels []api.Access) {
+func accessLevels(scopes []Scope) (levels []service.Access) {
 	has := func(scope Scope) bool { return slices.Contains(scopes, scope) }
 	if has(ScopeProduce) {
-		levels = append(levels, api.AccessWriteOnly)
+		levels = append(levels, service.AccessWriteOnly)
 	}
 	if has(ScopeRead) || has(ScopeConsume) {
-		levels = append(levels, api.AccessReadOnly)
+		levels = append(levels, service.AccessReadOnly)
 	}
 	if has(ScopeConsume) {
-		levels = append(levels, api.AccessConsume)
+		levels = append(levels, service.AccessConsume)
 	}
 	if has(ScopeProduce) && has(ScopeConsume) {
-		levels = append(levels, api.AccessReadWrite)
+		levels = append(levels, service.AccessReadWrite)
 	}
 	if has(ScopeAdmin) {
-		levels = append(levels, api.AccessAdmin)
+		levels = append(levels, service.AccessAdmin)
 	}
 	return levels
 }
@@ -102,7 +102,7 @@ type DeleteResponse struct {
 
 // Caller is the holder of a valid API key.
 type Caller struct {
-	api.Principal
+	service.Principal
 	Cluster string // slug
 	Status  Status // the cluster's effective status
 }
@@ -122,7 +122,7 @@ func (s *Store) Authenticate(apiKey string) (caller *Caller, err error) {
 		if err != nil {
 			return err
 		}
-		principal := api.Principal{
+		principal := service.Principal{
 			Tenant:      s.brokerTenant(&c.Cluster).String(),
 			Subject:     key.ID,
 			Levels:      accessLevels(key.Scopes),

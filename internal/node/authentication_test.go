@@ -11,6 +11,7 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/peer"
+	"queen/broker/service"
 	"queen/internal/controlplane"
 	"queen/internal/proxy"
 )
@@ -81,7 +82,7 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 	for _, route := range api.Routes() {
 		path := routePath(route)
 		changesNode := route.Scope == api.ScopeNode && route.Method != "GET"
-		if changesNode || path == api.BackupPath || (route.Access == api.AccessAdmin && route.Method == "DELETE") {
+		if changesNode || path == api.BackupPath || (route.Access == service.AccessAdmin && route.Method == "DELETE") {
 			expectLine("me", route.Method+" "+path, func() { admin.send(t, route.Method, path, "") })
 		}
 	}
@@ -96,7 +97,7 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 
 func TestLongPollEndsWhenItsKeyIsRevoked(t *testing.T) {
 	f, _ := openAllPorts(t)
-	svc, err := api.NewService(api.ServiceOptions{Broker: f.node.broker, MaxBody: 1 << 20, Now: time.Now, Rand: rand.Reader})
+	svc, err := service.New(service.Options{Broker: f.node.broker, MaxBody: 1 << 20, Now: time.Now, Rand: rand.Reader})
 	if err != nil {
 		t.Fatal(err)
 	}

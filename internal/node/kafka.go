@@ -13,17 +13,17 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/kafka"
 	"queen/broker/kv"
+	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/logline"
 	"queen/internal/proxy"
 )
 
 // serveKafka starts to serve the Kafka port. verify is nil unless JWT authentication is on.
-func (n *Node) serveKafka(svc *api.Service, verify func(token string) (api.Principal, error)) {
+func (n *Node) serveKafka(svc *service.Service, verify func(token string) (service.Principal, error)) {
 	p := n.kafka
 	server := kafka.NewServer(kafka.Options{
 		Service:    svc,
@@ -48,7 +48,7 @@ func (n *Node) serveKafka(svc *api.Service, verify func(token string) (api.Princ
 
 // newKafkaLogin returns kafka.Options.Login. With the proxy, tenants can reach the Kafka port, so a
 // password is required even if JWT authentication is off.
-func (n *Node) newKafkaLogin(verify func(string) (api.Principal, error)) func(string) (*kafka.Session, error) {
+func (n *Node) newKafkaLogin(verify func(string) (service.Principal, error)) func(string) (*kafka.Session, error) {
 	if verify == nil && n.controlPlane == nil {
 		return nil
 	}
@@ -65,7 +65,7 @@ func (n *Node) newKafkaLogin(verify func(string) (api.Principal, error)) func(st
 		if err != nil {
 			return nil, err
 		}
-		renew := func() (api.Principal, error) {
+		renew := func() (service.Principal, error) {
 			if principal.Expires.IsZero() || n.opts.Now().Before(principal.Expires) {
 				return principal, nil
 			}

@@ -28,6 +28,7 @@ import (
 	"queen/broker/api"
 	"queen/broker/encryption"
 	"queen/broker/quota"
+	"queen/broker/service"
 	"queen/internal/config"
 	"queen/internal/console"
 	"queen/internal/controlplane"
@@ -256,8 +257,8 @@ func (n *Node) startSink() {
 }
 
 // newService returns the service that all listeners share.
-func (n *Node) newService() (*api.Service, error) {
-	return api.NewService(api.ServiceOptions{
+func (n *Node) newService() (*service.Service, error) {
+	return service.New(service.Options{
 		Broker:  n.broker,
 		MaxBody: n.opts.Config.MaxBody,
 		Memory:  n.opts.Memory,
@@ -278,7 +279,7 @@ func (n *Node) newService() (*api.Service, error) {
 	})
 }
 
-func (n *Node) newHandler(svc *api.Service, security api.Security) (*api.Handler, error) {
+func (n *Node) newHandler(svc *service.Service, security api.Security) (*api.Handler, error) {
 	o := api.Options{
 		Service: svc,
 		Broker:  n.broker,

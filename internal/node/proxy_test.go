@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"queen/broker/api"
+	"queen/broker/service"
 	"queen/internal/config"
 	"queen/internal/controlplane"
 	"queen/stages/record"
@@ -177,7 +178,7 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	f.provision("acme")
 	otherKey, _ := f.provision("globex")
-	check := func(key, denial string, levels ...api.Access) {
+	check := func(key, denial string, levels ...service.Access) {
 		for _, route := range api.Routes() {
 			path, body := exampleRequest(route)
 			// An API key may not replace another key's timer, so each key uses its own timer.
@@ -186,7 +187,7 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 			allowed := route.Scope == api.ScopeTenant && slices.Contains(levels, route.Access)
 			if !allowed && strings.HasPrefix(path, api.IcebergPath) { // Iceberg errors have their own format
 				resp.expect(denial[:3], `"code":`+denial[:3])
-			} else if !allowed && route.Access != api.AccessPublic {
+			} else if !allowed && route.Access != service.AccessPublic {
 				resp.expect(denial)
 			} else if resp.outcome != "201" && resp.outcome != "204" && !isMissingResource(resp) {
 				resp.expect("200")
@@ -199,18 +200,18 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 		f.secrets = append(f.secrets, key.APIKey)
 		return key.APIKey
 	}
-	const read, write, readWrite = api.AccessReadOnly, api.AccessWriteOnly, api.AccessReadWrite
+	const read, write, readWrite = service.AccessReadOnly, service.AccessWriteOnly, service.AccessReadWrite
 	check("", "401 unauthorized")
 	check(controlToken, "401 unauthorized")
 	check("qk_live_"+strings.Repeat("A", 43), "401 unauthorized")
 	check(otherKey, "403 forbidden")
 	check(newKey(`"produce"`), "403 forbidden", write)
 	check(newKey(`"read"`), "403 forbidden", read)
-	check(newKey(`"consume"`), "403 forbidden", read, api.AccessConsume)
+	check(newKey(`"consume"`), "403 forbidden", read, service.AccessConsume)
 	check(newKey(`"produce","read"`), "403 forbidden", read, write)
-	check(newKey(`"produce","consume"`), "403 forbidden", read, write, readWrite, api.AccessConsume)
+	check(newKey(`"produce","consume"`), "403 forbidden", read, write, readWrite, service.AccessConsume)
 	admin := newKey(`"admin"`)
-	check(admin, "403 forbidden", read, write, readWrite, api.AccessConsume, api.AccessAdmin)
+	check(admin, "403 forbidden", read, write, readWrite, service.AccessConsume, service.AccessAdmin)
 	f.setStatus("clusters/acme", "suspended")
 	check(admin, "403 cluster_suspended")
 }

@@ -8,6 +8,7 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/jwtauth"
+	"queen/broker/service"
 	"queen/internal/authfail"
 	"queen/internal/logline"
 )
@@ -36,11 +37,11 @@ func (n *Node) apiSecurity() api.Security {
 			Audience:   c.JWT.Audience,
 			ClockSkew:  c.JWT.ClockSkew,
 			RoleClaims: []string{c.JWT.RolesClaim, c.JWT.RolesArrayClaim},
-			Roles: map[api.Access]string{
-				api.AccessAdmin:     c.JWT.RoleAdmin,
-				api.AccessReadWrite: c.JWT.RoleReadWrite,
-				api.AccessReadOnly:  c.JWT.RoleReadOnly,
-				api.AccessWriteOnly: c.JWT.RoleWriteOnly,
+			Roles: map[service.Access]string{
+				service.AccessAdmin:     c.JWT.RoleAdmin,
+				service.AccessReadWrite: c.JWT.RoleReadWrite,
+				service.AccessReadOnly:  c.JWT.RoleReadOnly,
+				service.AccessWriteOnly: c.JWT.RoleWriteOnly,
 			},
 			Now: n.opts.Now,
 			Log: logline.Named(n.opts.Log, "auth"),

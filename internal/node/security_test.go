@@ -19,6 +19,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"queen/broker/api"
+	"queen/broker/service"
 	"queen/internal/config"
 	"queen/internal/logline"
 	"queen/internal/testutil/certtest"
@@ -199,7 +200,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 	changesOverTime := regexp.MustCompile(`"timeRange":{[^}]*}|"(lagSeconds|diskBytes)":\d+`)
 	// call sends a request to each tenant route with one of the given access levels, and returns
 	// the responses.
-	call := func(id identity, owner string, deletes bool, levels ...api.Access) (responses string) {
+	call := func(id identity, owner string, deletes bool, levels ...service.Access) (responses string) {
 		for _, route := range api.Routes() {
 			if route.Scope != api.ScopeTenant || !slices.Contains(levels, route.Access) ||
 				(route.Method == "DELETE" && !deletes) ||
@@ -222,12 +223,12 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 		}
 		return responses
 	}
-	read := func(id identity) string { return call(id, "", false, api.AccessReadOnly) }
+	read := func(id identity) string { return call(id, "", false, service.AccessReadOnly) }
 
 	empty := read(attacker)
 	stored := map[string]string{}
 	for tenant, victim := range victims {
-		call(victim, "victim", false, api.AccessWriteOnly, api.AccessReadWrite)
+		call(victim, "victim", false, service.AccessWriteOnly, service.AccessReadWrite)
 		stored[tenant] = read(victim)
 		if !strings.Contains(stored[tenant], `"payload":"victim"`) {
 			t.Fatalf("tenant %s cannot read its record:\n%s", tenant, stored[tenant])
@@ -236,8 +237,8 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 	if got := read(attacker); got != empty {
 		t.Errorf("the data of other tenants changed the responses from\n%s\nto\n%s", empty, got)
 	}
-	seen := call(attacker, "attacker", true, api.AccessPublic, api.AccessWriteOnly, api.AccessReadWrite,
-		api.AccessConsume, api.AccessAdmin)
+	seen := call(attacker, "attacker", true, service.AccessPublic, service.AccessWriteOnly, service.AccessReadWrite,
+		service.AccessConsume, service.AccessAdmin)
 	for tenant, victim := range victims {
 		for _, prefix := range []string{"..%2F" + tenant + "%2F", "%2e%2e%252F" + tenant + "%252F", tenant + "%00"} {
 			for _, method := range []string{"GET", "DELETE"} {

@@ -12,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"queen/broker/api"
+	"queen/broker/service"
 	"queen/internal/controlplane"
 )
 
@@ -27,7 +28,7 @@ func TestOperationsMatchRouteTables(t *testing.T) {
 	for _, r := range api.Routes() {
 		name := r.Method + " " + parameter.ReplaceAllString(r.Pattern, "{$1}")
 		switch {
-		case r.Access == api.AccessPublic:
+		case r.Access == service.AccessPublic:
 			want[name] = security{}
 		case r.Scope == api.ScopeNode:
 			want[name] = security{{"operatorToken": {string(r.Access)}}}

@@ -37,6 +37,7 @@ var packageDirs = map[string]string{
 	"controlplane": "internal/controlplane",
 	"lake":         "internal/lake",
 	"raftnode":     "broker/raftnode",
+	"service":      "broker/service",
 	"sinkapi":      "stages/sinkapi",
 	"status":       "internal/sink/status",
 }
@@ -63,7 +64,7 @@ var overrides = map[string]schema{
 
 	"api.DeadLetterInfo.data":                   ref("Payload"),
 	"api.DeadLetterInfo.payload":                ref("Payload"),
-	"api.KVErrorResponse.error":                 {Type: "string"}, // has more codes than api.Code
+	"api.KVErrorResponse.error":                 {Type: "string"}, // has more codes than service.Code
 	"api.MessageInfo.data":                      ref("Payload"),
 	"api.MessageInfo.payload":                   ref("Payload"),
 	"api.ReplayResponse.replayedAs":             ref("PushResult"),

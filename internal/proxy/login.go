@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"queen/broker/api"
 	"queen/broker/kafka"
+	"queen/broker/service"
 	"queen/internal/controlplane"
 )
 
@@ -26,14 +26,14 @@ func NewLogin(store *controlplane.Store, maxConns int) func(apiKey string) (*kaf
 			return nil, fmt.Errorf("%w: cluster %s has too many connections", kafka.ErrBusy, cluster)
 		}
 		var checked uint64 // the revision at the last renewal, as in newRecheck
-		renew := func() (api.Principal, error) {
+		renew := func() (service.Principal, error) {
 			revision, err := store.Revision()
 			if err == nil && revision != checked {
 				checked = revision
 				caller, err = checkKey(store, apiKey)
 			}
 			if err != nil {
-				return api.Principal{}, err
+				return service.Principal{}, err
 			}
 			return caller.Principal, nil
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/api"
+	"queen/broker/service"
 	"queen/internal/authfail"
 	"queen/internal/controlplane"
 	"queen/internal/secret"
@@ -82,9 +83,9 @@ func (p *proxy) reject(w http.ResponseWriter, r *http.Request, reason error) {
 
 func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
 	route := p.router.Find(r)
-	if route != nil && route.Access == api.AccessPublic { // health checks have no key and no host name
+	if route != nil && route.Access == service.AccessPublic { // health checks have no key and no host name
 		w.Header().Set("Connection", "close") // the port's connections are for clients with a key
-		ctx := api.WithPrincipal(r.Context(), api.Principal{Tenant: record.DefaultTenant})
+		ctx := api.WithPrincipal(r.Context(), service.Principal{Tenant: record.DefaultTenant})
 		p.opts.Broker.ServeHTTP(w, r.WithContext(ctx))
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 
 	"queen/broker"
 	"queen/broker/api"
+	"queen/broker/service"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
 )
@@ -93,7 +94,7 @@ func (m *machine) start() {
 		return
 	}
 	proc.broker = b
-	svc, err := api.NewService(api.ServiceOptions{
+	svc, err := service.New(service.Options{
 		Broker:  b,
 		MaxBody: 1 << 20,
 		Now:     m.now,

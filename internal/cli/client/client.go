@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"queen/broker/api"
+	"queen/broker/service"
 	"queen/internal/controlplane"
 	"queen/internal/secret"
 	"queen/stages/record"
@@ -150,7 +151,7 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 // Error is a response with a status other than 2xx.
 type Error struct {
 	Status  int
-	Code    api.Code // empty if the response has no error code
+	Code    service.Code // empty if the response has no error code
 	Message string
 }
 

@@ -19,7 +19,7 @@ import (
 	"strings"
 	"time"
 
-	"queen/broker/api"
+	"queen/broker/service"
 	"queen/internal/cli/client"
 	"queen/internal/config"
 	"queen/internal/jsontext"
@@ -158,11 +158,11 @@ func (o *Options) parse(text []byte, number int64) (client.Item, error) {
 	if o.IDField != "" && err == nil {
 		item.TxID, err = field(value, o.IDField)
 	}
-	if err == nil && len(item.TxID) > api.MaxTransactionID {
+	if err == nil && len(item.TxID) > service.MaxTransactionID {
 		err = fmt.Errorf("the transaction ID has %d bytes, at most %d are allowed",
-			len(item.TxID), api.MaxTransactionID)
+			len(item.TxID), service.MaxTransactionID)
 	}
-	return item, cmp.Or(err, api.CheckNames(o.Queue, item.Partition))
+	return item, cmp.Or(err, service.CheckNames(o.Queue, item.Partition))
 }
 
 // field returns the string or number at a dotted path in value, such as user.id. A number is

@@ -1,4 +1,4 @@
-package api
+package service
 
 import (
 	"context"
@@ -21,17 +21,17 @@ import (
 
 // fakeBroker is a broker without raft. It applies proposals at once to a real in-memory state
 // machine.
-type stateBroker struct {
-	ServiceBroker // nil: no test of this package reads records
+type fakeBroker struct {
+	Broker // nil: no test of this package reads records
 
 	mu    sync.Mutex
 	st    *state.State
 	index uint64
 }
 
-func (b *stateBroker) State() *state.State { return b.st }
+func (b *fakeBroker) State() *state.State { return b.st }
 
-func (b *stateBroker) Propose(_ context.Context, kind command.Kind, body []byte) (any, error) {
+func (b *fakeBroker) Propose(_ context.Context, kind command.Kind, body []byte) (any, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.index++
@@ -44,7 +44,7 @@ func (b *stateBroker) Propose(_ context.Context, kind command.Kind, body []byte)
 }
 
 // newService returns a Service with a new state. change may be nil.
-func newService(t *testing.T, change func(*ServiceOptions)) *Service {
+func newService(t *testing.T, change func(*Options)) *Service {
 	t.Helper()
 	fs := vfs.NewMem()
 	segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", Generation: 1})
@@ -62,16 +62,16 @@ func newService(t *testing.T, change func(*ServiceOptions)) *Service {
 			t.Error(err)
 		}
 	})
-	broker := &stateBroker{st: st}
+	broker := &fakeBroker{st: st}
 	bootstrap := command.Bootstrap{ClusterID: [16]byte{1}, Version: command.MaxClusterVersion}
 	if _, err := broker.Propose(t.Context(), command.KindBootstrap, bootstrap.Append(nil)); err != nil {
 		t.Fatal(err)
 	}
-	o := ServiceOptions{Broker: broker, MaxBody: 32 << 20, Now: time.Now, Rand: rand.Reader}
+	o := Options{Broker: broker, MaxBody: 32 << 20, Now: time.Now, Rand: rand.Reader}
 	if change != nil {
 		change(&o)
 	}
-	s, err := NewService(o)
+	s, err := New(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func oneRecord(t *testing.T) *Push {
 }
 
 func TestOptions(t *testing.T) {
-	_, err := NewService(ServiceOptions{MaxBody: 1 << 40})
+	_, err := New(Options{MaxBody: 1 << 40})
 	for _, want := range []string{"broker", "body limit", "clock", "random"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s is not in %v", want, err)

@@ -1,4 +1,4 @@
-package api
+package service
 
 import (
 	"bytes"
@@ -33,7 +33,7 @@ func TestRecordSizeMatchesEncoding(t *testing.T) {
 // For queues without encryption, a push allocates as much with a key as without.
 func TestKeyAddsNoAllocationsToPlaintextPush(t *testing.T) {
 	push := func(key *encryption.Key) float64 {
-		call := begin(t, newService(t, func(o *ServiceOptions) { o.Key = key }), admin(record.DefaultTenant))
+		call := begin(t, newService(t, func(o *Options) { o.Key = key }), admin(record.DefaultTenant))
 		p := oneRecord(t)
 		p.ids = idBatch{entropy: make([]byte, 8)}
 		return testing.AllocsPerRun(100, func() {

@@ -1,4 +1,4 @@
-package api
+package service
 
 import (
 	"errors"
@@ -26,7 +26,8 @@ const (
 
 // Approximate memory in bytes of one entry of a fetch, which is an element of Fetch.Partitions.
 const (
-	waitingEntryMemory = 64 // without its cursor and its names
+	entryMemory        = 256 // with its cursor
+	waitingEntryMemory = 64  // without its cursor and its names
 )
 
 // Fetch asks for the records of several partitions, from this node's applied state. The first

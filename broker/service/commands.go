@@ -1,16 +1,20 @@
-package api
+package service
 
 import (
 	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
 	"queen/broker/state"
 )
+
+// commandTimeout is how long a command may wait until it is applied.
+const commandTimeout = 30 * time.Second
 
 // Propose proposes a command whose result has the type T. It checks neither access nor a limit, so
 // a command that can store records or create a queue or a group must go through a method of Call.

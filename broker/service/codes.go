@@ -1,9 +1,10 @@
-package api
+package service
 
 import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
@@ -198,4 +199,8 @@ func AsError(err error) *Error {
 		return NewError(CodeInternal, "stored data is damaged on this node: try another node, and see `queen status`")
 	}
 	return NewError(CodeInternal, "")
+}
+
+func badRequestf(format string, args ...any) error {
+	return NewError(CodeBadRequest, fmt.Sprintf(format, args...))
 }

@@ -1,4 +1,4 @@
-package api
+package service
 
 import (
 	"sync"
@@ -17,7 +17,7 @@ func (stalledConn) Close() error         { return nil }
 func TestTenantDoesNotEvictOneThatHoldsLess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		budget := newMemoryBudget(100, new(atomic.Uint64))
-		request := func(tenant byte, conn ClientConn) *holder { return &holder{tenantID: [16]byte{tenant}, conn: conn} }
+		request := func(tenant byte, conn Conn) *holder { return &holder{tenantID: [16]byte{tenant}, conn: conn} }
 		budget.grow(request(1, stalledConn{since: time.Now()}), 20)
 		budget.grow(request(2, nil), 40)
 		time.Sleep(2 * maxLag)
@@ -37,7 +37,7 @@ func TestOlderRequestDoesNotOvertakeInTheNextBudget(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				request := func(conn ClientConn) *holder { return &holder{conn: conn} }
+				request := func(conn Conn) *holder { return &holder{conn: conn} }
 				bodies := newMemoryBudget(100, new(atomic.Uint64))
 				responses := newMemoryBudget(100, bodies.waits)
 				stalled := request(stalledConn{since: time.Now()})

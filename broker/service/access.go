@@ -1,4 +1,4 @@
-package api
+package service
 
 import (
 	"slices"
@@ -69,13 +69,13 @@ type Client struct {
 	// MainPort says that the client is on the broker's own HTTP port, not on the proxy port or the
 	// Kafka port. Options.QuotasOf and Options.MaxLongPolls apply only then.
 	MainPort bool
-	Address  string     // host:port, for the log
-	Conn     ClientConn // nil for a client that never lags
+	Address  string // host:port, for the log
+	Conn     Conn   // nil for a client that never lags
 }
 
-// ClientConn is the connection of a client. A memory budget uses Conn to take memory back from a client
+// Conn is the connection of a client. A memory budget uses Conn to take memory back from a client
 // that is too slow.
-type ClientConn interface {
+type Conn interface {
 	// Lag returns how far the client has fallen behind in sending the current request or in reading
 	// its response. The baseline is a client that never stalls. The lag is 0 unless the server is
 	// waiting for the client.

@@ -1,4 +1,4 @@
-package api
+package service
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 // client leave. The wait must end by itself.
 func TestCallWaitsForAQuotaOnlyAsLongAsItsClientWould(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newService(t, func(o *ServiceOptions) { o.Quotas = quota.NewLimiter(o.Broker.State(), time.Now) })
+		s := newService(t, func(o *Options) { o.Quotas = quota.NewLimiter(o.Broker.State(), time.Now) })
 		client := Client{Principal: Principal{Tenant: record.DefaultTenant, Quotas: quota.Limits{BytesPerSecond: 1000}}}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()

@@ -1,4 +1,4 @@
-package api
+package service
 
 import (
 	"context"
@@ -17,8 +17,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// ServiceBroker is what a Service needs from a broker.
-type ServiceBroker interface {
+// Broker is what a Service needs from a broker.
+type Broker interface {
 	// Propose makes one command durable, applies it, and returns the state's result. An error that
 	// wraps sinkapi.ErrOutcomeUnknown means that the command may have been applied; any other error
 	// means that the command was not applied.
@@ -33,9 +33,9 @@ type ServiceBroker interface {
 	Log(tenant string) sinkapi.Log
 }
 
-// ServiceOptions configures a Service. Broker, MaxBody, Now and Rand are required.
-type ServiceOptions struct {
-	Broker ServiceBroker
+// Options configures a Service. Broker, MaxBody, Now and Rand are required.
+type Options struct {
+	Broker Broker
 	// MaxBody is the size limit of a request body in bytes, both before and after decompression.
 	MaxBody int64
 	// BodyMemory is the budget for all request bodies in bytes; 0 means a fraction of Memory.
@@ -71,7 +71,7 @@ type ServiceOptions struct {
 }
 
 // validate reports all problems at once.
-func (o ServiceOptions) validate() error {
+func (o Options) validate() error {
 	var errs []error
 	if o.Broker == nil {
 		errs = append(errs, errors.New("service: a broker is required"))
@@ -91,7 +91,7 @@ func (o ServiceOptions) validate() error {
 // Service holds what the requests to a node share: budgets, quotas, limits and pools. A node has
 // one Service for all its listeners. It is safe for concurrent use.
 type Service struct {
-	opts    ServiceOptions
+	opts    Options
 	ids     *idGenerator
 	buffers bufferPool
 	pushes  sync.Pool // holds *Push values that have been reset, for PushBatches
@@ -112,8 +112,8 @@ type Service struct {
 	lastPlaintextWarning atomic.Int64 // Unix time in nanoseconds; 0: never
 }
 
-// NewService returns a Service. It starts no goroutine, and need not be closed.
-func NewService(opts ServiceOptions) (*Service, error) {
+// New returns a Service. It starts no goroutine, and need not be closed.
+func New(opts Options) (*Service, error) {
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func NewService(opts ServiceOptions) (*Service, error) {
 
 // Options returns the options that were given to New, so that a listener uses the same clock, key
 // and body limit.
-func (s *Service) Options() ServiceOptions { return s.opts }
+func (s *Service) Options() Options { return s.opts }
 
 // Ready reports whether the node has replayed its log after startup.
 func (s *Service) Ready() bool {

@@ -1,4 +1,4 @@
-package api
+package service
 
 import (
 	"cmp"
@@ -24,7 +24,7 @@ const maxPushQueues = 1024
 // A tenant may use half of what the other tenants leave, so a single tenant cannot use up a limit:
 // 50 of 100 queues, or 30 if the others have 40.
 type creationLimiter struct {
-	broker ServiceBroker
+	broker Broker
 	limit  state.Counts
 
 	mu       sync.Mutex
@@ -82,7 +82,7 @@ func (c creation) finish(request creation) creation {
 	return c
 }
 
-func newCreationLimiter(opts ServiceOptions) *creationLimiter {
+func newCreationLimiter(opts Options) *creationLimiter {
 	return &creationLimiter{
 		broker: opts.Broker,
 		limit: state.Counts{

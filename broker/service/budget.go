@@ -1,4 +1,4 @@
-package api
+package service
 
 import (
 	"cmp"
@@ -39,7 +39,7 @@ const (
 )
 
 // bodyMemory returns the budget for request bodies in bytes.
-func (o ServiceOptions) bodyMemory() int64 {
+func (o Options) bodyMemory() int64 {
 	return cmp.Or(o.BodyMemory, int64(min(max(o.Memory/bodyMemoryDivisor, minDefaultBodyMemory), maxDefaultBodyMemory)))
 }
 
@@ -74,8 +74,8 @@ type memoryBudget struct {
 // holder is a request as the budgets see it.
 type holder struct {
 	tenantID [16]byte
-	operator bool       // as in Client
-	conn     ClientConn // as in Client
+	operator bool // as in Client
+	conn     Conn // as in Client
 	// firstWait numbers the requests in the order in which they first waited for a memoryBudget.
 	// The number is 0 if the request has not waited.
 	firstWait uint64
