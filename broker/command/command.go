@@ -1,9 +1,10 @@
 // Package command is the codec for the content of the raft log: entries, their commands and the
 // bodies of commands, exactly as defined in docs/internals/formats.md section 2.
 //
-// The package is only a codec. broker/state defines what a command does; broker/raftnode and
-// broker/api propose commands. Decoders are strict, because every node must read an entry the same
-// way. They reject an unknown version, kind, flag or option, a wrong checksum and extra bytes.
+// The package is only a codec. broker/state defines what a command does; broker/raftnode,
+// broker/service and broker/api propose commands. Decoders are strict, because every node must read
+// an entry the same way. They reject an unknown version, kind, flag or option, a wrong checksum and
+// extra bytes.
 // Whatever a decoder accepts is encoded to the same bytes again. Read push.go, kv.go and
 // configure.go next.
 package command
