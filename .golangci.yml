@@ -137,6 +137,18 @@ linters:
             - queen/internal/secret
           deny:
             - {pkg: queen/, desc: "the broker knows the sink only through stages/sinkapi"}
+        service:
+          list-mode: lax
+          files: ["${base-path}/broker/service/**"]
+          deny:
+            - {pkg: net/http, desc: "the service knows no protocol"}
+            - {pkg: queen/broker/api, desc: "the service knows no protocol"}
+            - {pkg: queen/broker/kafka$, desc: "the service knows no protocol"}
+        without-http-api:
+          list-mode: lax
+          files: ["${base-path}/broker/kafka/**", "${base-path}/broker/jwtauth/**"]
+          deny:
+            - {pkg: queen/broker/api, desc: "use broker/service"}
         sink:
           list-mode: lax
           files: ["${base-path}/internal/sink/**", "!$test"]
@@ -249,7 +261,7 @@ linters:
           list-mode: lax
           files:
             - "$all"
-            - "!${base-path}/broker/api/decompress.go"
+            - "!${base-path}/broker/service/decompress.go"
             - "!${base-path}/encode/**"
             - "!${base-path}/internal/lake/**"
             - "!${base-path}/internal/pagecodec/**"
