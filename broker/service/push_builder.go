@@ -189,7 +189,7 @@ func CheckNames(queue, partition string) error {
 }
 
 // recordSize returns the size of the item's record if its stored payload has this many bytes
-// (docs/reference/formats.md section 3), without its producer.
+// (docs/internals/formats.md section 3), without its producer.
 func recordSize(it *PushItem, payload int) int {
 	return 17 + lengthPrefixedSize(int(it.TxID.Size)) + int(it.Trace.Size) + lengthPrefixedSize(payload)
 }
