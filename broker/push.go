@@ -18,14 +18,16 @@ import (
 // that embeds the broker, so no access level and no quota applies. A missing queue or partition is created.
 //
 // tenant is a UUID, such as record.DefaultTenant. Each payload is one JSON value in UTF-8. It is stored as it
-// is, without the white space around it. Push refuses a queue with encryptionEnabled. If the error matches
-// sinkapi.ErrOutcomeUnknown, the records may have been stored.
+// is, without the white space around it. Push refuses a reserved tenant, and a queue with encryptionEnabled.
+// If the error matches sinkapi.ErrOutcomeUnknown, the records may have been stored.
 func (b *Broker) Push(ctx context.Context, tenant, queue, partition string, payloads ...[]byte) (int64, error) {
 	tenantID, err := parseTenantID(tenant)
 	limit := command.MaxNameBytes - len(record.DefaultTenant)
 	switch {
 	case err != nil:
 		return 0, err
+	case isReservedTenant(tenantID):
+		return 0, fmt.Errorf("tenant %s is reserved for internal use", tenant)
 	case queue == "" || partition == "" || !utf8.ValidString(queue) || !utf8.ValidString(partition):
 		return 0, fmt.Errorf("queue %.100q, partition %.100q: a name must be UTF-8, and not empty", queue, partition)
 	case len(queue)+len(partition) > limit:
@@ -62,4 +64,11 @@ func (b *Broker) Push(ctx context.Context, tenant, queue, partition string, payl
 		return 0, fmt.Errorf("queue %q has encryptionEnabled, so nothing was stored: push over HTTP", queue)
 	}
 	return result.Appends[0].Base, nil
+}
+
+// isReservedTenant reports whether a tenant holds Queen's own data. No client can read or delete a queue of
+// such a tenant.
+func isReservedTenant(id uuid.UUID) bool {
+	tenant := id.String()
+	return tenant == record.ProxyTenant || tenant == record.InternalTenant
 }

@@ -51,3 +51,19 @@ func TestPushStoresValidPayloadsAndNothingElse(t *testing.T) {
 		return nil
 	}))
 }
+
+func TestPushRefusesReservedTenants(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, diskOptions(t, t.TempDir()))
+	for _, tenant := range []string{
+		record.InternalTenant, record.ProxyTenant, strings.ToUpper(record.ProxyTenant), "{" + record.ProxyTenant + "}",
+	} {
+		_, err := b.Push(t.Context(), tenant, "q", "p", []byte("1"))
+		if err == nil || !strings.Contains(err.Error(), "reserved") {
+			t.Errorf("%s: the push has ended with %v", tenant, err)
+		}
+		if _, found := b.Queues(tenant, "s").Find("q"); found {
+			t.Errorf("%s: the push has created a queue", tenant)
+		}
+	}
+}
