@@ -149,6 +149,11 @@ linters:
           files: ["${base-path}/broker/kafka/**", "${base-path}/broker/jwtauth/**"]
           deny:
             - {pkg: queen/broker/api, desc: "use broker/service"}
+        without-kafka:
+          list-mode: lax
+          files: ["${base-path}/broker/api/**"]
+          deny:
+            - {pkg: queen/broker/kafka$, desc: "use broker/service or broker/kafkastore"}
         sink:
           list-mode: lax
           files: ["${base-path}/internal/sink/**", "!$test"]
