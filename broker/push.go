@@ -16,6 +16,7 @@ import (
 
 // Push stores payloads in a partition, all or none, and returns the offset of the first. It is for a program
 // that embeds the broker, so no access level and no quota applies. A missing queue or partition is created.
+// The broker must be open.
 //
 // tenant is a UUID, such as record.DefaultTenant. Each payload is one JSON value in UTF-8. It is stored as it
 // is, without the white space around it. Push refuses a reserved tenant, and a queue with encryptionEnabled.
