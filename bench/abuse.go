@@ -79,6 +79,9 @@ func (b *suite) abuse(ctx context.Context, bin bench.Build) ([]row, error) {
 		return nil, fmt.Errorf("-match: %w", err)
 	}
 	cases = slices.DeleteFunc(cases, func(c abuseCase) bool { return !match.MatchString(c.name()) })
+	if len(cases) == 0 {
+		return nil, fmt.Errorf("-match %q matches no case", b.match)
+	}
 	s3 := newMemoryStore(metadataKeys)
 	defer s3.Close()
 	dir, err := os.MkdirTemp(b.Work, "abuse-")

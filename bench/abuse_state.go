@@ -55,8 +55,9 @@ func (b *suite) memoryBoundMiB(scale float64) float64 {
 	// an append in its queue's newest segment. Each partition of the queue "wide" has two cursors.
 	partitions := 500_000 + scale*widePartitions
 	cursors := 300_000 + 2*scale*widePartitions
-	machineMiB := parseFloat(strings.TrimSuffix(procValue("/proc/meminfo", "MemTotal"), " kB")) / 1024
-	filters := min(max(machineMiB/8, 64), 4096)
+	// The filters may grow to an eighth of the machine's memory, which would hide a leak of gigabytes.
+	// But they take at most 8 bytes per transaction id, so this is enough for 32 million records.
+	const filters = 256
 	budgets := 373 + 14.5*abuseBodyMiB + filters + float64(b.MemoryMB) + 64
 	return budgets + 0.2*abuseClients + (partitions+cursors)/2000 + partitions/20_000
 }

@@ -61,7 +61,8 @@ func (r row) atMost(factor, reference float64, name string) row {
 	return r.compare(reference, name)
 }
 
-func (r row) hasTarget() bool { return r.Ratio > 0 && (r.Min > 0 || r.Max > 0) }
+// hasTarget reports whether the row has a target and something to compare with. A value of 0 counts.
+func (r row) hasTarget() bool { return (r.Ratio > 0 || r.Reference > 0) && (r.Min > 0 || r.Max > 0) }
 
 func (r row) missed() bool {
 	return r.hasTarget() && (r.Ratio < r.Min || (r.Max > 0 && r.Ratio > r.Max))
