@@ -8,8 +8,9 @@ FUZZ  ?= 20s
 SIM   ?= 3m
 CHAOS ?= 5m
 
-# How often `make stress` runs each test, without load and again with it, and in which packages.
+# How often `make stress` runs each test, without load and again with it.
 STRESS   ?= 10
+# The packages of `make test` and `make stress`.
 PACKAGES ?= ./...
 
 GOLANGCI_VERSION    := v2.15.0
@@ -35,25 +36,31 @@ BUILD_STATIC := CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w'
 # (https://go.dev/issue/78156). It finds races by the order of events, so it needs no second thread.
 RACE       := -race -cpu 1
 
+# Many tests wait for a disk or a timer, so run more packages and tests at once than there are cores.
+# golangci-lint includes go vet.
+UNIT_TEST  := $(GO) test -vet=off -p 4 -parallel 8 -timeout 30m
+
 MODULES    := . cmd/demo test
-# The slowest package comes first, so that the others run beside it.
-CONCURRENT := ./internal/sink ./stages ./source ./upload/... ./commit ./internal/sink/scheduler \
-	./internal/sink/status ./internal/node ./broker ./broker/raftnode ./broker/raftlog
-# These tests repeat sequential work many times, which takes minutes under the race detector.
-# `make test` runs them without it, and `make race` with it.
+# The slowest packages come first, so that the others run beside them.
+CONCURRENT := ./internal/sink ./broker ./internal/node ./upload ./upload/s3client ./stages ./source ./commit \
+	./internal/sink/scheduler ./internal/sink/status ./broker/raftnode ./broker/raftlog
+OTHERS      = $(filter-out $(CONCURRENT),$(patsubst queen/%,./%,$(shell $(GO) list ./...)))
+# These tests repeat sequential work many times, so `make stress` skips them.
 SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|TestRetentionWaitsForASink
-# These tests encode or check much data, which is ten times slower under the race detector. `make
-# race-core` skips them too, to keep .ci/run within its 20 minutes.
+# These tests of the concurrent packages are slow under the race detector. They encode much data, or
+# repeat one outage or repair for many kinds of fault. race-core runs them without the detector, and
+# race-rest with it.
 BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold|TestKafkaLimitsThePairs
-# These tests repeat long outages of the bucket for every kind of fault, and are skipped for the same reason.
 OUTAGES    := TestQueuesLeaveNodeThatCannot|TestQueuesStayWhileNoNode|TestMirroringResumesSoon
-# These tests repeat one repair or download for many kinds of damage, and are skipped for the same reason.
 REPAIRS    := TestDamageOnAllNodes|TestCatchingUpCosts|TestDownloadContinues|TestLargeAppendsAre|TestTrailingLog
+# The race detector would change the memory that this test measures.
+NO_RACE    := TestFirstPartStaysWithinOverhead
+SLOW       := ^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES)|$(REPAIRS)|$(NO_RACE))
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
-.PHONY: help build dev demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core console-core \
-	demo-test sim-fixed static release deploy-test ci-full test-long race e2e console minio corruption compat \
+.PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test race-core e2e-core console-core \
+	demo-test sim-fixed static release deploy-test ci-full test-long race race-rest e2e console minio corruption compat \
 	openapi clients kafka abuse mutation chaos sim fuzz stress release-check
 
 help:
@@ -99,19 +106,23 @@ vulncheck: $(GOVULNCHECK) ## check dependencies for known vulnerabilities (needs
 
 ##@ Required for every change (.ci/run runs them all)
 
-# golangci-lint includes go vet, so the tests of this section turn it off.
+compile: ## build every package of every module, and the files that need a build tag
+	for module in $(MODULES); do $(GO) -C $$module build -o /dev/null ./... || exit; done
+	$(GO) vet -tags chaosclock,store ./cmd/queen ./upload
+
 lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutations still apply
 	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done
 	cd test && $(GO) test -count=1 -short -vet=off ./lint ./mutation
 
 test: ## run the unit and integration tests; needs only Go
-	$(GO) test -short -vet=off ./...
+	$(UNIT_TEST) -short $(PACKAGES)
 
-race-core: ## run the concurrent packages under the race detector
-	$(GO) test $(RACE) -short -vet=off -timeout 20m -skip '^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES)|$(REPAIRS))' $(CONCURRENT)
+race-core: ## test the concurrent packages, with the race detector except for the slowest tests
+	$(UNIT_TEST) -short $(RACE) -skip '$(SLOW)' $(CONCURRENT)
+	$(UNIT_TEST) -short -run '$(SLOW)' $(CONCURRENT)
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
-	cd test && $(GO) test -count=1 -short -vet=off -timeout 20m -run '^($(CORE_E2E))' ./e2e
+	cd test && $(GO) test -count=1 -short -vet=off -parallel 8 -timeout 20m -run '^($(CORE_E2E))' ./e2e
 
 console-core: .venv/ready ## follow a queue through the console in Chromium, and check that it names common causes
 	cd test && $(GO) test -count=1 -vet=off -timeout 20m -run '^(TestOrders|TestCauses)$$' ./console
@@ -125,12 +136,13 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 
 ##@ Slow or randomized
 
-ci-full: ## run the slow suites that release-check leaves out, and print the time of each (needs root on Linux)
-	@test/steps.sh "make e2e" "make console" "make minio" "make chaos" "make compat" "make openapi" "make clients" \
-		"make kafka" "make abuse" "make corruption" "make sim" "make test-long" "make race" "make deploy-test"
+# The suites share their tools, so install those first. The longest suites start first.
+ci-full: .venv/compat .venv/openapi build ## run the slow suites, three at a time, and print the time of each (needs root on Linux)
+	@test/steps.sh -j 3 "make e2e" "make compat" "make clients" "make abuse" "make race-rest" "make test-long" \
+		"make deploy-test" "make kafka" "make console" "make openapi" "make minio" "make sim SIM=3"
 
-release-check: ## run the suites that take hours and belong before a release, after ci-full
-	@test/steps.sh "make mutation" "make fuzz" "make stress" "make release"
+release-check: ## run mutation, stress and the long random suites, which take hours; run it after ci-full
+	@test/steps.sh "make mutation" "make chaos" "make sim" "make corruption" "make fuzz" "make stress" "make release"
 
 release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums, in dist/
 	$(if $(VERSION),,$(error internal/node/node.go does not declare const Version))
@@ -147,10 +159,13 @@ deploy-test: static bin/deploy-tools/ready $(PROMTOOL) ## test the Dockerfile an
 		-exec 'unshare --net --pid --mount-proc --kill-child' ./deploy
 
 test-long: ## run the tests of `make test` with more rounds and larger inputs
-	$(GO) test -timeout 20m ./...
+	$(UNIT_TEST) $(CONCURRENT) $(filter-out ./internal/sim,$(OTHERS))
 
-race: ## run all packages under the race detector
-	$(GO) test $(RACE) -short -timeout 40m ./...
+race: race-core race-rest ## run all packages under the race detector
+
+race-rest: ## use the race detector on the tests that race-core leaves out
+	$(UNIT_TEST) -short $(RACE) -run '$(SLOW)' $(CONCURRENT)
+	$(UNIT_TEST) -short $(RACE) $(OTHERS)
 
 stress: ## look for flaky tests: STRESS=10 shuffled runs, without and with CPU load (PACKAGES=./...)
 	GO="$(GO)" test/stress.sh $(STRESS) -skip '^($(SEQUENTIAL))' $(PACKAGES)
@@ -159,7 +174,7 @@ e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 s
 	cd test && $(GO) test -count=1 -parallel 8 -timeout 60m -v ./e2e
 
 console: .venv/ready ## test the console and `queen status` (needs chromium; SCREENSHOTS=directory saves pictures)
-	cd test && $(GO) test -count=1 -timeout 30m -v ./console
+	cd test && $(GO) test -count=1 -timeout 40m -v ./console
 
 minio: $(MINIO) .venv/ready ## run the guide, crash points and error advice against MinIO (needs micromamba, or MINIO=path)
 	cd test && QUEEN_TEST_MINIO="$(abspath $(MINIO))" $(GO) test -count=1 -timeout 20m -v -run '^($(MINIO_E2E))' ./e2e
@@ -169,7 +184,7 @@ corruption: ## simulate bit flips and power loss in a data directory, with a new
 		$(GO) test -count=1 -timeout 20m -run 'CorruptionIsDetected|PowerLoss' ./broker
 
 compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, PyIceberg and more (needs Java 17)
-	cd test && $(GO) test -count=1 -timeout 30m -v ./compat
+	cd test && $(GO) test -count=1 -timeout 60m -v ./compat
 
 openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)
 	cd test && $(GO) test -count=1 -timeout 40m -v ./openapi
@@ -194,7 +209,7 @@ chaos: .venv/ready ## inject faults into three real nodes for at least CHAOS=5m 
 	cd test && CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 24h -v ./chaos
 
 sim: ## run the simulation with new seeds: SIM=3m, or SIM=200 seeds (SEED=n repeats one)
-	SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v ./internal/sim
+	SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestSeedsThatHaveFailed)$$' ./internal/sim
 
 fuzz: ## run each fuzz target for FUZZ=20s
 	test/fuzz.sh $(FUZZ)
