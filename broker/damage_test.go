@@ -32,9 +32,9 @@ import (
 )
 
 const (
-	scrubInterval = 10 * time.Second // short, because every simulated second costs raft heartbeats
-	inHeader      = 50               // a byte in the header of a segment's first frame
-	inBody        = 500              // a byte in the body of that frame
+	scrubInterval = time.Minute
+	inHeader      = 50  // a byte in the header of a segment's first frame
+	inBody        = 500 // a byte in the body of that frame
 )
 
 // startFilledCluster returns three nodes with 40 appends in seven segments, of which the last is open.
@@ -176,11 +176,12 @@ func damages() map[string]func(c *testCluster, id int) {
 }
 
 func TestDamageOnAllNodesIsRepaired(t *testing.T) {
+	const interval = 10 * time.Second // short, because every simulated second costs raft heartbeats
 	for name, damage := range damages() {
 		for _, stopped := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, stopped=%v", name, stopped), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c := startFilledCluster(t, scrubInterval)
+					c := startFilledCluster(t, interval)
 					want := c.allSegments(1)
 					if stopped {
 						c.stopAll()
@@ -191,7 +192,7 @@ func TestDamageOnAllNodesIsRepaired(t *testing.T) {
 							c.start(id, false)
 						}
 					}
-					c.run(2*scrubInterval + 10*time.Second)
+					c.run(2*interval + 10*time.Second)
 					c.requireIntact(want)
 					c.pushRange(40, 1)
 					c.requireSameState("after the repair", 1, 2, 3)
