@@ -17,9 +17,11 @@ import (
 // broker has a new or a restored data directory. Writing would overwrite them.
 var ErrLakeAhead = errors.New("the bucket already holds windows that this broker has not written")
 
-// History finds the windows of a queue that a bucket holds. upload.History implements it. Each method
-// returns the key of an object, or "" if it finds none.
+// History finds the windows of a queue that a bucket holds. upload.History implements it. Conflict and
+// AnyAfter return the key of an object, or "" if they find none.
 type History interface {
+	// Location returns the key prefix and the name of the queue under which the History looks.
+	Location() (prefix, queue string)
 	// Conflict looks for a manifest of window k that does not describe the intent own, which may be nil.
 	Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (key string, err error)
 	// AnyAfter looks for an object of a window after window k, which ends at end.
@@ -65,6 +67,11 @@ type Writer struct {
 func Open(
 	ctx context.Context, store *Store, queue sinkapi.QueueInfo, output OutputSpec, history History, entropy io.Reader,
 ) (*Writer, error) {
+	prefix, name := history.Location()
+	if prefix != output.Prefix || name != queue.Name {
+		return nil, fmt.Errorf("the history is for queue %q under the prefix %q, but the windows of %q go to %q: "+
+			"use the same values for both, or the lake is not protected", name, prefix, queue.Name, output.Prefix)
+	}
 	incarnation, err := NewIncarnation(entropy)
 	if err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,6 +23,8 @@ type fakeHistory struct {
 	manifests map[uint64]sinkapi.Intent
 	err       error
 }
+
+func (*fakeHistory) Location() (prefix, queue string) { return "queen", "q" }
 
 func (h *fakeHistory) Conflict(_ context.Context, k uint64, own *sinkapi.Intent) (string, error) {
 	written, found := h.manifests[k]
@@ -110,4 +113,15 @@ func TestWriterWithAnExpiredLeaseDoesNotBlameTheLake(t *testing.T) {
 			t.Errorf("got the job %+v and %v", job, err)
 		}
 	})
+}
+
+func TestOpenRefusesTheHistoryOfAnotherLake(t *testing.T) {
+	for _, c := range []struct{ prefix, queue string }{{"other", "q"}, {"queen", "other"}} {
+		queue := sinkapi.QueueInfo{ID: queueID, Name: c.queue}
+		output := commit.OutputSpec{Prefix: c.prefix}
+		_, err := commit.Open(t.Context(), &commit.Store{}, queue, output, &fakeHistory{}, rand.Reader)
+		if err == nil || !strings.Contains(err.Error(), `"other"`) {
+			t.Errorf("%+v: got %v, want an error that names the value", c, err)
+		}
+	}
 }

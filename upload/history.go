@@ -34,6 +34,9 @@ type History struct {
 	Prefix   string
 }
 
+// Location returns the key prefix and the name of the queue.
+func (h History) Location() (prefix, queue string) { return h.Prefix, h.Identity.Queue }
+
 func (h History) manifestKey(k uint64) string {
 	return ManifestKey(h.Prefix, h.Identity.Tenant, h.Identity.Queue, k)
 }
