@@ -36,9 +36,8 @@ BUILD_STATIC := CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w'
 # (https://go.dev/issue/78156). It finds races by the order of events, so it needs no second thread.
 RACE       := -race -cpu 1
 
-# Many tests wait for a disk or a timer, so run more packages and tests at once than there are cores.
 # golangci-lint includes go vet.
-UNIT_TEST  := $(GO) test -vet=off -p 4 -parallel 8 -timeout 30m
+UNIT_TEST  := $(GO) test -vet=off -timeout 30m
 
 MODULES    := . cmd/demo test
 # The slowest packages come first, so that the others run beside them.
@@ -114,11 +113,12 @@ lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutatio
 	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done
 	cd test && $(GO) test -count=1 -short -vet=off ./lint ./mutation
 
+# Many tests wait for a disk or a timer, so run more of them at once than two cores would.
 test: ## run the unit and integration tests; needs only Go
-	$(UNIT_TEST) -short $(PACKAGES)
+	$(UNIT_TEST) -short -p 4 -parallel 8 $(PACKAGES)
 
 race-core: ## test the concurrent packages, with the race detector except for the slowest tests
-	$(UNIT_TEST) -short $(RACE) -skip '$(SLOW)' $(CONCURRENT)
+	$(UNIT_TEST) -short -parallel 4 $(RACE) -skip '$(SLOW)' $(CONCURRENT)
 	$(UNIT_TEST) -short -run '$(SLOW)' $(CONCURRENT)
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
@@ -136,10 +136,14 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 
 ##@ Slow or randomized
 
-# The suites share their tools, so install those first. The longest suites start first.
+# The suites share their tools, so install those first. The longest suites start first. abuse overloads the
+# machine on purpose, which would cause elections in other suites. So it runs beside those without a cluster.
 ci-full: .venv/compat .venv/openapi build ## run the slow suites, three at a time, and print the time of each (needs root on Linux)
-	@test/steps.sh -j 3 "make e2e" "make compat" "make clients" "make abuse" "make race-rest" "make test-long" \
-		"make deploy-test" "make kafka" "make console" "make openapi" "make minio" "make sim SIM=3"
+	@status=0; \
+	test/steps.sh -j 3 "make e2e" "make --keep-going race-rest test-long" "make clients" "make kafka" "make console" \
+		"make deploy-test" "make openapi" "make minio" || status=1; \
+	test/steps.sh -j 3 "make compat" "make abuse" "make sim SIM=3" || status=1; \
+	exit $$status
 
 release-check: ## run mutation, stress and the long random suites, which take hours; run it after ci-full
 	@test/steps.sh "make mutation" "make chaos" "make sim" "make corruption" "make fuzz" "make stress" "make release"

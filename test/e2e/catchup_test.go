@@ -119,7 +119,6 @@ func startMeteredCluster(t *testing.T) (nodes []*meteredNode) {
 // A follower is away twice, while retention holds the disks at 70 %. The disks have no room for a
 // second copy of the records. The test needs 8 GB of memory for them.
 func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
-	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes minutes")
 	}
