@@ -52,6 +52,7 @@ func TestUnitTestsDetectBrokenInvariants(t *testing.T) {
 	for i, m := range table {
 		t.Run(fmt.Sprintf("%02d %s: %s", i+1, m.invariant, strings.ReplaceAll(m.description, "/", " ")),
 			func(t *testing.T) {
+				t.Parallel()
 				checkDetected(t, m)
 			})
 	}

@@ -107,7 +107,10 @@ func TestSimulationDetectsBrokenInvariants(t *testing.T) {
 		}
 	})
 	for _, m := range simulationTable {
-		t.Run(m.invariant+": "+m.description, func(t *testing.T) { checkSimulationDetects(t, m) })
+		t.Run(m.invariant+": "+m.description, func(t *testing.T) {
+			t.Parallel()
+			checkSimulationDetects(t, m)
+		})
 	}
 }
 
