@@ -52,7 +52,8 @@ func printReference(w io.Writer, root *cobra.Command) {
 
 	var shared cobra.Command
 	new(clientFlags).register(&shared)
-	fmt.Fprintf(w, "\n## Connecting to a broker\n\nA command with `[CONNECTION]` takes these flags:\n\n```text\n%s```\n",
+	fmt.Fprintf(w,
+		"\n## Connecting to a broker\n\nA command with `[CONNECTION]` takes these flags:\n\n```text\n%s```\n",
 		shared.Flags().FlagUsages())
 	fmt.Fprintf(w, "\n## Admin commands\n\n%s\n", adminTenantHelp)
 	fmt.Fprintf(w, "\n## Times and targets\n\n%s\n\n%s\n", timeHelp, targetHelp)
