@@ -96,3 +96,12 @@ func TestSetRejectsSecrets(t *testing.T) {
 		}
 	}
 }
+
+func TestValueOfZeroIsNeverOK(t *testing.T) {
+	if got := (row{}).atLeast(1, 100, "before").verdict(); got != "MISSED" {
+		t.Errorf("against a minimum: got %q, want MISSED", got)
+	}
+	if got := (row{}).atMost(1, 100, "before").verdict(); got != "" {
+		t.Errorf("against a maximum: got %q, want no verdict", got)
+	}
+}

@@ -61,8 +61,9 @@ func (r row) atMost(factor, reference float64, name string) row {
 	return r.compare(reference, name)
 }
 
-// hasTarget reports whether the row has a target and something to compare with. A value of 0 counts.
-func (r row) hasTarget() bool { return (r.Ratio > 0 || r.Reference > 0) && (r.Min > 0 || r.Max > 0) }
+// hasTarget reports whether the row can be judged. A value of 0 misses a minimum. Against a maximum it has
+// no verdict, because it may mean that nothing was measured.
+func (r row) hasTarget() bool { return (r.Min > 0 && r.Reference > 0) || (r.Max > 0 && r.Ratio > 0) }
 
 func (r row) missed() bool {
 	return r.hasTarget() && (r.Ratio < r.Min || (r.Max > 0 && r.Ratio > r.Max))
