@@ -63,7 +63,8 @@ type Writer struct {
 // Store.Instance, so it takes over the lease of an earlier run. entropy is for NewIncarnation.
 //
 // Open fails with ErrLakeAhead if history finds a window that the broker does not know. The Writer's
-// Options repeat that check before each window.
+// Options repeat that check before each window. history must have the bucket and the tenant of the upload
+// stage, which Open does not see.
 func Open(
 	ctx context.Context, store *Store, queue sinkapi.QueueInfo, output OutputSpec, history History, entropy io.Reader,
 ) (*Writer, error) {
