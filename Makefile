@@ -60,10 +60,10 @@ MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|Te
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test race-core e2e-core console-core \
 	demo-test sim-fixed static release deploy-test ci-full test-long race race-rest e2e console minio corruption compat \
-	openapi clients kafka abuse mutation chaos sim fuzz stress release-check
+	openapi clients kafka abuse mutation chaos chaos-checks sim fuzz stress release-check
 
 help:
-	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
+	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-13s %s\n", $$1, $$2}' Makefile
 
 ##@ Build and run
 
@@ -141,7 +141,7 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 ci-full: .venv/compat .venv/openapi build ## run the slow suites, three at a time, and print the time of each (needs root on Linux)
 	@status=0; \
 	test/steps.sh -j 3 "make e2e" "make --keep-going race-rest test-long" "make clients" "make kafka" "make console" \
-		"make deploy-test" "make openapi" "make minio" || status=1; \
+		"make deploy-test" "make openapi" "make minio" "make chaos-checks" || status=1; \
 	test/steps.sh -j 3 "make compat" "make abuse" "make sim SIM=3" || status=1; \
 	exit $$status
 
@@ -162,7 +162,7 @@ deploy-test: static bin/deploy-tools/ready $(PROMTOOL) ## test the Dockerfile an
 	cd test && QUEEN_TEST_DEPLOY=1 $(GO) test -count=1 -timeout 20m -v \
 		-exec 'unshare --net --pid --mount-proc --kill-child' ./deploy
 
-test-long: ## run the tests of `make test` with more rounds and larger inputs
+test-long: ## run the tests of `make test` with more rounds and larger inputs, except those of sim-fixed
 	$(UNIT_TEST) $(CONCURRENT) $(filter-out ./internal/sim,$(OTHERS))
 
 race: race-core race-rest ## run all packages under the race detector
@@ -208,9 +208,12 @@ abuse: build ## send the most expensive request of every route, and check the br
 mutation: ## break each exactly-once invariant in the source and check that a test fails
 	cd test && $(GO) test -count=1 -timeout 90m -v ./mutation
 
-chaos: .venv/ready ## inject faults into three real nodes for at least CHAOS=5m (needs root; CHAOS_SEED=n repeats a run)
+chaos-checks: ## test the clock and the audits that chaos relies on
 	$(GO) test -tags chaosclock -count=1 -run 'Clock' ./cmd/queen
-	cd test && CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 24h -v ./chaos
+	cd test && $(GO) test -count=1 -skip '^TestChaos$$' ./chaos
+
+chaos: .venv/ready ## inject faults into three real nodes for at least CHAOS=5m (needs root; CHAOS_SEED=n repeats a run)
+	cd test && CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 24h -v -run '^TestChaos$$' ./chaos
 
 sim: ## run the simulation with new seeds: SIM=3m, or SIM=200 seeds (SEED=n repeats one)
 	SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestSeedsThatHaveFailed)$$' ./internal/sim

@@ -15,7 +15,7 @@ if [[ $1 == --step ]]; then # one command, started by xargs below
 	{ time bash -c "$step" >&3 2>&3 3>&-; } 2>"$out.time" || result=FAIL
 	read -r real user system < <(tail -1 "$out.time")
 	printf '%-4s %5d s %5d s of CPU  %s\n' "$result" "$real" $((user + system)) "$step" >"$out.result"
-	((jobs == 1)) || cat "$out.log"
+	((jobs == 1)) || { cat "$out.log" && rm "$out.log"; }
 	echo "<== $(<"$out.result")"
 	cat "$out.result" >>"$dir/summary"
 	[[ $result == ok ]]
@@ -27,8 +27,9 @@ if [[ $1 == -j ]]; then
 	jobs=$2
 	shift 2
 fi
-dir=$(mktemp -d)
-trap 'rm -r "$dir"' EXIT
+dir=$(mktemp -d) || exit
+# After an interruption, show what the unfinished commands have printed.
+trap 'find "$dir" -name "*.log" -exec cat {} +; rm -r "$dir"' EXIT
 status=0
 printf '%s\0' "$@" | xargs -0 -n 1 -P "$jobs" "$0" --step "$dir" "$jobs" || status=1
 echo

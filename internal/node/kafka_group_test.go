@@ -356,5 +356,6 @@ func TestKafkaLimitsThePairsOfAGroupAndATopic(t *testing.T) {
 	c.expect("an existing pair", c.commit("g0", "t0", 2), "ok")
 	c.setTimeout(kafkaTimeout)
 	c.deleteGroup("g0")
+	c.setTimeout(kafkaTimeout) // each request at the limit counts all 10,000 pairs
 	c.expect("after a delete", c.commit("new", "t0", 1), "ok")
 }

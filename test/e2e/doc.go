@@ -4,5 +4,5 @@
 // Start with guide_test.go, which is the user guide's example; then crash_test.go and kill_test.go,
 // which test exactly-once delivery. Package harness starts the processes.
 //
-// A test calls t.Parallel unless it keeps the cores busy for long, or has a time limit of seconds.
+// A test calls t.Parallel unless it keeps the cores busy for long, or has a tight time limit.
 package e2e

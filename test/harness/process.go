@@ -200,19 +200,19 @@ func FreePort(t testing.TB) int {
 }
 
 // Eventually calls ok until it returns true. After limit, the test fails with the text of the last
-// call. The pause between calls grows from 20 to 100 ms, so that waiting tests leave the CPU to others.
+// call. Calls start every 20 ms at first, and later every 100 ms, so that waiting takes little CPU.
 func Eventually(t testing.TB, limit time.Duration, ok func() (bool, string)) {
 	t.Helper()
 	start := time.Now()
 	timeout := time.After(limit)
 	for {
+		next := time.After(min(max(20*time.Millisecond, time.Since(start)/20), 100*time.Millisecond))
 		yes, state := ok()
 		if yes {
 			return
 		}
-		pause := min(max(20*time.Millisecond, time.Since(start)/20), 100*time.Millisecond)
 		select {
-		case <-time.After(pause):
+		case <-next:
 		case <-timeout:
 			t.Fatalf("timed out after %s: %s", limit, state)
 		}
