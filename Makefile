@@ -52,8 +52,8 @@ SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|Tes
 BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold|TestKafkaLimitsThePairs
 OUTAGES    := TestQueuesLeaveNodeThatCannot|TestQueuesStayWhileNoNode|TestMirroringResumesSoon
 REPAIRS    := TestDamageOnAllNodes|TestCatchingUpCosts|TestDownloadContinues|TestLargeAppendsAre|TestTrailingLog
-# The race detector would change the memory that this test measures.
-NO_RACE    := TestFirstPartStaysWithinOverhead
+# The race detector would change the memory that these tests measure.
+NO_RACE    := TestFirstPartStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
 SLOW       := ^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES)|$(REPAIRS)|$(NO_RACE))
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
@@ -169,7 +169,7 @@ race: race-core race-rest ## run all packages under the race detector
 
 race-rest: ## use the race detector on the tests that race-core leaves out
 	$(UNIT_TEST) -short $(RACE) -run '$(SLOW)' $(CONCURRENT)
-	$(UNIT_TEST) -short $(RACE) $(OTHERS)
+	$(UNIT_TEST) -short $(RACE) -skip '^($(NO_RACE))' $(OTHERS)
 
 stress: ## look for flaky tests: STRESS=10 shuffled runs, without and with CPU load (PACKAGES=./...)
 	GO="$(GO)" test/stress.sh $(STRESS) -skip '^($(SEQUENTIAL))' $(PACKAGES)

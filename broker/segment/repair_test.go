@@ -25,7 +25,8 @@ func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
 	// repair returns the outcome for a file with this content, and the content afterwards.
 	repair := func(content []byte, kept bool, peers ...[]byte) (RepairResult, []byte) {
 		t.Helper()
-		if err := durable.WriteFile(disk, "data", "copy", content); err != nil {
+		// Under the race detector, pebble's in-memory file system scrambles the slice that it is given.
+		if err := durable.WriteFile(disk, "data", "copy", bytes.Clone(content)); err != nil {
 			t.Fatal(err)
 		}
 		var copies []Copy
@@ -64,7 +65,7 @@ func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
 		part, cut = cut[off:], filled
 		return part, nil
 	}}
-	if err := durable.WriteFile(disk, "data", "copy", original[:lost]); err != nil {
+	if err := durable.WriteFile(disk, "data", "copy", bytes.Clone(original[:lost])); err != nil {
 		t.Fatal(err)
 	}
 	_, err := f.Repair(t.Context(), func(record.Header) bool { return false }, changing)
