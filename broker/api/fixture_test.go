@@ -182,24 +182,7 @@ func newFixture(t testing.TB, change func(*options)) *fixture {
 	t.Helper()
 	fs := vfs.NewMem()
 	start := time.Date(2026, 10, 2, 10, 0, 0, 0, time.UTC)
-	segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", Generation: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	st, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
-		t.Error(err)
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := st.Close(); err != nil {
-			t.Error(err)
-		}
-		if err := segments.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	st, segments := statetest.New(t, fs)
 	d := &fakeBroker{fs: fs, st: st, segments: segments, clock: record.Micros(start.UnixMicro()) - 1_000_000}
 	d.status = raftnode.Status{
 		ID: "1", Role: "leader", Leader: "1", Ready: true, CaughtUp: true,

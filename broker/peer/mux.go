@@ -246,7 +246,7 @@ func (m *Mux) handleConn(c net.Conn) {
 		m.opts.MaxVersion)
 	unauthenticated := errors.Is(err, errBadProof) || errors.As(err, new(*tls.CertificateVerificationError))
 	// Fail may delay the reply. Meanwhile the connection still counts as a pending handshake, so
-	// trackConn can evict it to make room for a real peer.
+	// trackConn can evict it in favour of a real peer.
 	if unauthenticated {
 		m.opts.Failures.Fail(context.Background(), c.RemoteAddr().String(), err.Error())
 		rejectProof(c)

@@ -3,7 +3,6 @@ package service
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -13,7 +12,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/command"
-	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"
@@ -46,22 +44,7 @@ func (b *fakeBroker) Propose(_ context.Context, kind command.Kind, body []byte) 
 // newService returns a Service with a new state. change may be nil.
 func newService(t *testing.T, change func(*Options)) *Service {
 	t.Helper()
-	fs := vfs.NewMem()
-	segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", Generation: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	st, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
-		t.Error(err)
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := errors.Join(st.Close(), segments.Close()); err != nil {
-			t.Error(err)
-		}
-	})
+	st, _ := statetest.New(t, vfs.NewMem())
 	broker := &fakeBroker{st: st}
 	bootstrap := command.Bootstrap{ClusterID: [16]byte{1}, Version: command.MaxClusterVersion}
 	if _, err := broker.Propose(t.Context(), command.KindBootstrap, bootstrap.Append(nil)); err != nil {

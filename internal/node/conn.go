@@ -198,9 +198,9 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 	}
 }
 
-// evictableAt returns the time from which the listener may close the connection to make room. ok is
-// false if the server is not waiting for the client. useless is true if the client has neither sent
-// a request nor begun a TLS handshake, or if its request was rejected.
+// evictableAt returns the time from which the listener may close the connection to admit another.
+// ok is false if the server is not waiting for the client. useless is true if the client has neither
+// sent a request nor begun a TLS handshake, or if its request was rejected.
 func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
