@@ -45,7 +45,7 @@ CONCURRENT := ./internal/sink ./broker ./internal/node ./upload ./upload/s3clien
 	./internal/sink/scheduler ./internal/sink/status ./broker/raftnode ./broker/raftlog
 OTHERS      = $(filter-out $(CONCURRENT),$(patsubst queen/%,./%,$(shell $(GO) list ./...)))
 # These tests repeat sequential work many times, so `make stress` skips them.
-SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|TestRetentionWaitsForASink
+SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDir|TestRetentionWaitsForASink
 # These tests of the concurrent packages are slow under the race detector. They encode much data, or
 # repeat one outage or repair for many kinds of fault. race-core runs them without the detector, and
 # race-rest with it.
@@ -198,8 +198,6 @@ clients: bin/clients/ready bin/rust-client/ready ## run the tests of the public 
 	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
 
 kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run six public Kafka clients against the Kafka listener (needs Java 17, mvn, apt-get)
-	$(GO) test -count=1 ./broker/kafka
-	$(GO) test -count=1 -run '^TestKafka' ./internal/node
 	cd test && $(GO) test -count=1 -timeout 20m -v ./kafka
 
 abuse: build ## send the most expensive request of every route, and check the broker's memory

@@ -28,12 +28,13 @@ var table = []mutation{
 		invariant: kafka, description: "the records of an idempotent producer get no transaction id",
 		file: "broker/kafka/produce.go", from: "p.data = b.appendTransactionID(p.data, b.header.FirstSequence+i)",
 		to:  "",
-		pkg: "internal/node", test: "TestKafkaRetryReturnsTheFirstOffsets", wantMessage: "retry on a new connection",
+		pkg: "internal/node", test: "TestKafkaRetryReturnsTheFirstOffsets",
+		wantMessage: `retry on a new connection: got "offset 5"`,
 	},
 	{
 		invariant: kafka, description: "a batch is stored although the record before it is missing",
 		file: "broker/kafka/sequence.go", from: "inOrder := b.failed() ||", to: "inOrder := true ||",
-		pkg: "internal/node", test: "TestKafkaBatchAfterAGapIsRefused", wantMessage: "batch after a gap",
+		pkg: "internal/node", test: "TestKafkaBatchAfterAGapIsRefused", wantMessage: `after a gap: got "offset 2"`,
 	},
 	{
 		invariant: kafka, description: "a commit is applied although its group's fence has changed",
@@ -43,7 +44,8 @@ var table = []mutation{
 	{
 		invariant: kafka, description: "a rebalance leaves the group's fence as it is",
 		file: "broker/kafka/membership.go", from: "_, err = h.updateFence(false, isCurrent)", to: "",
-		pkg: "internal/node", test: "TestKafkaMemberSurvivesRestarts", wantMessage: "the assignment of kept",
+		pkg: "internal/node", test: "TestKafkaMemberSurvivesRestarts",
+		wantMessage: `the assignment of kept: got "UNKNOWN_MEMBER_ID"`,
 	},
 	{
 		invariant: tables, description: "a publisher that is out of date may write the table's entry",
