@@ -82,6 +82,7 @@ func (l *listingBuilder) add(seg uint32, entries []byte) {
 			Seg:       seg,
 			Off:       entryOff(e),
 			Len:       entryFrameLen(e),
+			Weight:    entryWeight(e),
 			Checksum:  l.fingerprint(e),
 		})
 	}

@@ -114,7 +114,8 @@ type Append struct {
 	Partition uint32 // index into Listing.Partitions
 	Seg       uint32 // number of the segment file of the queue
 	Off       uint32 // bytes from the start of the file to the frame
-	Len       uint32 // bytes of the whole frame
+	Len       uint32 // bytes of the whole frame, as it is stored
+	Weight    int32  // sum of the records' weights, bytes (see Weight)
 	// Checksum is the CRC32C of queue, partition, timestamp, base, count, weight, flags and length.
 	// The frame's header must match it.
 	Checksum uint32
@@ -122,7 +123,7 @@ type Append struct {
 
 // AppendBytes is the memory per append of a listing: the Append, plus 4 bytes while the listing is
 // built or sorted.
-const AppendBytes = 20 + 4
+const AppendBytes = 24 + 4
 
 // Partition is a partition of a Listing: one incarnation, and its name.
 type Partition struct {
@@ -165,7 +166,7 @@ func (l *Listing) Digest() [sha256.Size]byte {
 		int64(l.MinTS), int64(l.MaxTS), len(l.Appends), len(l.Partitions))
 	for _, a := range l.Appends {
 		b := w.AvailableBuffer()
-		for _, field := range [...]uint32{a.Partition, a.Seg, a.Off, a.Len, a.Checksum} {
+		for _, field := range [...]uint32{a.Partition, a.Seg, a.Off, a.Len, uint32(a.Weight), a.Checksum} {
 			b = binary.LittleEndian.AppendUint32(b, field)
 		}
 		_, _ = w.Write(b)
