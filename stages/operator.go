@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"runtime/pprof"
 	"sync/atomic"
 
 	"github.com/reugn/go-streams"
@@ -165,6 +166,8 @@ func (op *operator) callWork() error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	// In CPU profiles, the label marks this goroutine and all goroutines that the stage starts.
+	pprof.SetGoroutineLabels(pprof.WithLabels(ctx, pprof.Labels("stage", op.name)))
 	return CatchPanic(func() error { return op.work(ctx) })
 }
 
