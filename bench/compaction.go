@@ -140,7 +140,7 @@ func (l *smallLake) mirrorDay(ctx context.Context, d int) error {
 // only every 500 ms, which would dominate the wait. So waitWindows pushes to an unmirrored queue.
 func waitWindows(ctx context.Context, p *bench.Process, n int) error {
 	return p.Wait(ctx, "the window is committed", func() (bool, error) {
-		if p.Observed().Windows >= n {
+		if len(p.Observed().Commits) >= n {
 			return true, nil
 		}
 		return false, bench.NewProducer(p.URL, "ticks", bench.OneQueue, bench.Events{}).Push(ctx, 0, 1)

@@ -29,7 +29,7 @@ func (b *suite) iceberg(ctx context.Context, bin bench.Build) ([]row, error) {
 	parquet := parquetZstd.With(s.settings())
 	// Wait for the table. Otherwise a backfill whose table has failed would count as a result.
 	published := func(ctx context.Context, p *bench.Process) error {
-		return waitPublished(ctx, p, p.Observed().Windows)
+		return waitPublished(ctx, p, len(p.Observed().Commits))
 	}
 	trials := []bench.Trial{
 		{Name: parquetName + ", no table", Shape: bench.OneQueue, Settings: parquet},

@@ -86,7 +86,6 @@ func (b *suite) kafka(ctx context.Context, bin bench.Build) ([]row, error) {
 
 // warmUp creates the topic, and runs a round that does not count.
 func (c *kafkaComparison) warmUp(ctx context.Context, k *kafkaBroker) error {
-	k.samples = map[string][]float64{}
 	defer clear(k.samples)
 	if err := k.createTopic(ctx); err != nil {
 		return err
@@ -129,11 +128,19 @@ func (c *kafkaComparison) measureLatency(ctx context.Context, k *kafkaBroker) er
 	return k.checkStored(ctx)
 }
 
-// measureFootprint counts allocated blocks, because Kafka's index files are sparse.
 func measureFootprint(_ context.Context, k *kafkaBroker) error {
+	size, err := diskUse(k.dir)
+	k.add(diskName, size/float64(k.records))
+	k.add(peakMemoryName, k.Observed().PeakMiB)
+	return err
+}
+
+// diskUse returns the bytes in a directory. It counts allocated blocks, because Kafka's index files
+// are sparse.
+func diskUse(dir string) (float64, error) {
 	var blocks int64
 	seen := map[uint64]bool{} // inodes, because Queen's snapshots are hard links
-	err := filepath.Walk(k.dir, func(_ string, info fs.FileInfo, err error) error {
+	err := filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
 		if os.IsNotExist(err) { // the broker has just deleted the file
 			return nil
 		}
@@ -147,9 +154,7 @@ func measureFootprint(_ context.Context, k *kafkaBroker) error {
 		seen[stat.Ino] = true
 		return nil
 	})
-	k.add(diskName, float64(512*blocks)/float64(k.records))
-	k.add(peakMemoryName, k.Observed().PeakMiB)
-	return err
+	return float64(512 * blocks), err
 }
 
 type producerResult struct{ perSecond, p50Ms, p99Ms float64 }

@@ -52,6 +52,10 @@ type kafkaBroker struct {
 	samples map[string][]float64 // by the name of a row
 }
 
+func newKafkaBroker(name, address, dir string) *kafkaBroker {
+	return &kafkaBroker{name: name, address: address, dir: dir, samples: map[string][]float64{}}
+}
+
 func (b *suite) javaArgs(args ...string) []string {
 	common := []string{"-cp", filepath.Join(b.jars, "*"), "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"}
 	return slices.Concat(common, args)
@@ -76,7 +80,7 @@ func (b *suite) launchKafka(ctx context.Context, dir string) (*kafkaBroker, erro
 	if err != nil {
 		return nil, err
 	}
-	k := &kafkaBroker{name: "Kafka", address: addresses[0], dir: filepath.Join(dir, "kafka")}
+	k := newKafkaBroker("Kafka", addresses[0], filepath.Join(dir, "kafka"))
 	file := filepath.Join(dir, "server.properties")
 	if err := os.WriteFile(file, fmt.Appendf(nil, kafkaProperties, k.address, addresses[1], k.dir), 0o644); err != nil {
 		return nil, err
@@ -101,7 +105,7 @@ func startKafkaListener(ctx context.Context, bin bench.Build, dir string) (*kafk
 	if err != nil {
 		return nil, err
 	}
-	k := &kafkaBroker{name: "Queen", address: addresses[0], dir: filepath.Join(dir, "queen")}
+	k := newKafkaBroker("Queen", addresses[0], filepath.Join(dir, "queen"))
 	_, port, _ := net.SplitHostPort(k.address) // the address is a listener's
 	k.Process, err = bench.Start(ctx, bin, k.dir, bench.Settings{"QUEEN_KAFKA_PORT": port})
 	return k, err

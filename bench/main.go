@@ -71,11 +71,11 @@ func main() {
 
 func parseOptions(args []string) (options, error) {
 	o := options{Settings: bench.Settings{}}
-	names := slices.Concat([]string{"table"}, tableGroups, []string{"tune", "consume"},
+	names := slices.Concat([]string{"table"}, tableGroups, []string{"tune", "consume", "datapath"},
 		slices.Sorted(maps.Keys(scenarios)))
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := f.String("only", "table", "what to measure, comma-separated: "+strings.Join(names, ", "))
-	f.StringVar(&o.match, "match", "", `a regular expression that selects cases of the "abuse" benchmark by name`)
+	f.StringVar(&o.match, "match", "", `a regular expression that selects rows of "abuse" and "datapath" by name`)
 	f.StringVar(&o.queen, "queen", "bin/queen", "the binary to measure")
 	f.StringVar(&o.baseline, "baseline", "", "an older binary to measure side by side")
 	f.IntVar(&o.SizeMB, "mb", 1000, "the payload of a backfill, in MB")
@@ -249,6 +249,11 @@ func (b *suite) measureAll(ctx context.Context) error {
 	}
 	if slices.Contains(b.only, "tune") {
 		if err := b.tune(ctx); err != nil {
+			return err
+		}
+	}
+	if slices.Contains(b.only, "datapath") {
+		if err := b.datapath(ctx); err != nil {
 			return err
 		}
 	}

@@ -34,6 +34,11 @@ func memoryMiB(pid int) float64 {
 	return parseFloat(strings.TrimSuffix(kib, " kB")) / 1024
 }
 
+// ioCounter returns a counter of /proc/<pid>/io, such as write_bytes.
+func ioCounter(pid int, name string) float64 {
+	return parseFloat(procValue(fmt.Sprintf("/proc/%d/io", pid), name))
+}
+
 // cpuTime returns utime plus stime of a /proc/<pid>/stat file.
 func cpuTime(stat string) time.Duration {
 	const tick = 10 * time.Millisecond

@@ -7,7 +7,10 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 
 	"queen/internal/cli/bench"
@@ -34,27 +37,51 @@ func (b *suite) saveProfiles(ctx context.Context, trials []bench.Trial) error {
 		if t.Run != nil {
 			continue
 		}
-		address, err := freeAddresses(1)
-		if err != nil {
-			return err
-		}
-		t.Settings = t.Settings.With(bench.Settings{"QUEEN_PPROF_ADDR": address[0]})
 		seconds := math.Ceil(b.Samples[measuredBuild].Summary(t.Name).Seconds)
-		url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%.0f", address[0], seconds)
 		file := filepath.Join(b.profile, strings.NewReplacer(", ", "-", " ", "-").Replace(t.Name)+".pprof")
 		b.Logf("writing %s", file)
-		t.Alongside = func(ctx context.Context) error {
-			profile, err := bench.Request(ctx, http.MethodGet, url, nil, nil)
-			if err != nil {
-				return err
-			}
-			return os.WriteFile(file, profile, 0o644)
+		if err := addProfile(&t, seconds, file); err != nil {
+			return err
 		}
 		if _, err := b.Backfill(ctx, t, b.builds[0]); err != nil {
 			return fmt.Errorf("profile of %s: %w", t.Name, err)
 		}
 	}
 	return nil
+}
+
+// addProfile makes a backfill write the CPU profile of its first seconds to a file.
+func addProfile(t *bench.Trial, seconds float64, file string) error {
+	address, err := freeAddresses(1)
+	if err != nil {
+		return err
+	}
+	t.Settings = t.Settings.With(bench.Settings{"QUEEN_PPROF_ADDR": address[0]})
+	url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%.0f", address[0], seconds)
+	t.Alongside = func(ctx context.Context) error {
+		profile, err := bench.Request(ctx, http.MethodGet, url, nil, nil)
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(file, profile, 0o644)
+	}
+	return nil
+}
+
+var pprofSummary = regexp.MustCompile(`accounting for \S+, ([\d.e+]+)% of`)
+
+// profilePercent returns the percentage of a CPU profile that pprof's filters select.
+func profilePercent(ctx context.Context, file string, filters ...string) (float64, error) {
+	args := slices.Concat([]string{"tool", "pprof", "-top", "-nodefraction=0"}, filters, []string{file})
+	out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput()
+	if err != nil {
+		return 0, fmt.Errorf("go tool pprof: %w: %.300s", err, out)
+	}
+	m := pprofSummary.FindSubmatch(out)
+	if m == nil {
+		return 0, fmt.Errorf("go tool pprof printed no summary: %.300s", out)
+	}
+	return parseFloat(string(m[1])), nil
 }
 
 // freeAddresses returns n different loopback addresses that nothing listens on.

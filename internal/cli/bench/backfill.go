@@ -175,9 +175,9 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 		return s, err
 	}
 	seen := p.Observed()
-	s.Seconds = seen.lastCommit.Sub(seen.FirstWork).Seconds()
+	s.Seconds = seen.workTime().Seconds()
 	s.MBPerSecond = Ratio(d.MB, s.Seconds)
-	s.Windows = float64(seen.Windows)
+	s.Windows = float64(len(seen.Commits))
 	s.StoredMB = float64(seen.stored) / 1e6
 	if !t.Pushes { // pushes take memory of their own
 		s.MemoryMiB = seen.PeakMiB - d.idle[bin.Name].PeakMiB

@@ -33,6 +33,8 @@ type Shape struct {
 	Partitions int // per queue
 	PerAppend  int // consecutive records that go to the same partition
 	Records    int // 0 means enough records for a payload of Options.SizeMB
+
+	NoIDs bool // let the broker generate the transaction ids
 }
 
 // OneQueue is the shape of most backfills.
@@ -63,13 +65,16 @@ func (p *Producer) Push(ctx context.Context, first, n int) error {
 	body := append(make([]byte, 0, n*(mean+160)), `{"items":[`...)
 	ids := rand.NewPCG(p.seed, uint64(first))
 	for i := first; i < first+n; i++ {
-		var id uuid.UUID
-		binary.LittleEndian.PutUint64(id[:8], ids.Uint64())
-		binary.LittleEndian.PutUint64(id[8:], ids.Uint64())
 		group := i / p.shape.PerAppend
 		body = append(body, `{"queue":"`+p.name+"-"+strconv.Itoa(group%p.shape.Queues)+
-			`","partition":"customer-`+strconv.Itoa(group/p.shape.Queues%p.shape.Partitions)+
-			`","transactionId":"`+id.String()+`","payload":`...)
+			`","partition":"customer-`+strconv.Itoa(group/p.shape.Queues%p.shape.Partitions)...)
+		if !p.shape.NoIDs {
+			var id uuid.UUID
+			binary.LittleEndian.PutUint64(id[:8], ids.Uint64())
+			binary.LittleEndian.PutUint64(id[8:], ids.Uint64())
+			body = append(body, `","transactionId":"`+id.String()...)
+		}
+		body = append(body, `","payload":`...)
 		before := len(body)
 		body = p.source.AppendPayload(body, i)
 		p.bytes.Add(int64(len(body) - before))

@@ -51,16 +51,24 @@ type Process struct {
 
 // Observed is what a process has shown so far, mostly in its log.
 type Observed struct {
-	url        string
-	ProxyURL   string
-	restored   int       // queues that the sink has started to work on
-	FirstWork  time.Time // when the sink started to work on the first queue
-	lastCommit time.Time
-	Windows    int
-	records    int
-	stored     int     // bytes that the sink has committed
-	PeakMiB    float64 // 0 unless Build.MemoryMiB is set
+	url       string
+	ProxyURL  string
+	restored  int       // queues that the sink has started to work on
+	FirstWork time.Time // when the sink started to work on the first queue
+	Commits   []Commit  // one for each window
+	records   int
+	stored    int     // bytes that the sink has committed
+	PeakMiB   float64 // 0 unless Build.MemoryMiB is set
 }
+
+// Commit is the commit of one window.
+type Commit struct {
+	At    time.Time
+	Bytes int // the size of the window's objects
+}
+
+// workTime returns the time from the sink's first work to its last commit, which must exist.
+func (o *Observed) workTime() time.Duration { return o.Commits[len(o.Commits)-1].At.Sub(o.FirstWork) }
 
 // Launch starts a binary on a data directory and a free loopback port. The caller must call Stop or
 // Kill.
@@ -229,8 +237,7 @@ func (o *Observed) addLogLine(line []byte, now func() time.Time) {
 		}
 		o.restored++
 	case "window committed":
-		o.lastCommit = now()
-		o.Windows++
+		o.Commits = append(o.Commits, Commit{At: now(), Bytes: event.Bytes})
 		o.records += event.Records
 		o.stored += event.Bytes
 	}

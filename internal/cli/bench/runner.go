@@ -83,7 +83,7 @@ func NewRunner(o Options) (*Runner, error) {
 	}
 	r.instant, err = r.serve(&FakeStore{})
 	if err == nil && o.Bucket == nil {
-		r.distant, err = r.serve(&FakeStore{latency: distantLatency, bandwidth: distantBandwidth})
+		r.distant, err = r.serve(NewDistantStore(1))
 	}
 	if err != nil {
 		r.Close()

@@ -23,6 +23,14 @@ type FakeStore struct {
 	bandwidth float64       // bytes per second on each connection; 0 is unlimited
 }
 
+// NewDistantStore returns a store that is slowdown times as slow as a cloud bucket.
+func NewDistantStore(slowdown int) *FakeStore {
+	return &FakeStore{
+		latency:   distantLatency * time.Duration(slowdown),
+		bandwidth: distantBandwidth / float64(slowdown),
+	}
+}
+
 // StoreSettings returns the settings that select the simulated store at url.
 func StoreSettings(url string) Settings {
 	return Settings{

@@ -12,7 +12,7 @@ import (
 
 func TestDistantStoreTakesLatencyPlusTransferTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &FakeStore{latency: distantLatency, bandwidth: distantBandwidth}
+		s := NewDistantStore(1)
 		body := strings.NewReader(strings.Repeat("x", 5e6))
 		begin := time.Now()
 		s.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, "/bench/key", body))
@@ -43,7 +43,7 @@ func TestBackfillCountsFromFirstWorkToLastCommit(t *testing.T) {
 	} {
 		seen.addLogLine([]byte(line), func() time.Time { return time.Unix(int64(second), 0) })
 	}
-	got := seen.lastCommit.Sub(seen.FirstWork)
+	got := seen.workTime()
 	if got != 4*time.Second || seen.records != 7 {
 		t.Errorf("got %d records in %v, want 7 in 4s", seen.records, got)
 	}
