@@ -91,7 +91,7 @@ generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.y
 bench: build ## measure backfills against their targets, about five minutes (BENCH="-help" lists the flags)
 	$(GO) run ./bench $(BENCH)
 
-tune: build ## run `queen bench`, which recommends a QUEEN_S3_FETCH_CONCURRENCY (docs/tuning.md)
+tune: build ## run `queen bench`, which recommends the sink's settings (docs/tuning.md)
 	bin/queen bench --dir bin $(BENCH)
 
 bench-docs: build ## run both, and regenerate the results and plots in bench/results

@@ -77,9 +77,32 @@ func TestTableVerdicts(t *testing.T) {
 	}
 }
 
+func TestGoalVerdicts(t *testing.T) {
+	for _, c := range []struct {
+		goal   goal
+		values []float64 // of the measured build, and of the baseline
+		want   string
+	}{
+		{goal: goal{atLeast: 400}, values: []float64{399, 230}, want: "MISSED"},
+		{goal: goal{atMost: 3}, values: []float64{2, 0}, want: "ok"},
+		{goal: goal{ofBaseline: 0.5}, values: []float64{5, 10}, want: "ok"},
+		{goal: goal{ofBaseline: 0.5}, values: []float64{6, 10}, want: "MISSED"},
+		{goal: goal{ofBaseline: 0.5}, values: []float64{6}, want: "skipped: pass -baseline"},
+		{goal: goal{}, values: []float64{6, 10}, want: ""},
+	} {
+		var samples []map[string][]float64
+		for _, v := range c.values {
+			samples = append(samples, map[string][]float64{c.goal.name: {v}})
+		}
+		if got := c.goal.rows(samples)[0].verdict(); got != c.want {
+			t.Errorf("%+v with %v: got %q, want %q", c.goal, c.values, got, c.want)
+		}
+	}
+}
+
 func TestPlotsAreWellFormed(t *testing.T) {
 	tuning := &bench.Tuning{Steps: []bench.Step{{Setting: 1, Limit: "a < b"}}}
-	r := report{Rows: []row{{Name: "a < b & c", Value: 1, Unit: "MB/s"}}, Tuning: tuning}
+	r := report{Rows: []row{{Name: "a < b & c", Value: 1, Unit: "MB/s"}}, Tuning: &bench.Advice{Busy: tuning}}
 	for _, name := range []string{"backfill.svg", "concurrency.svg"} {
 		if err := xml.NewDecoder(strings.NewReader(r.plots()[name])).Decode(new(struct{})); err != nil {
 			t.Errorf("%s: %v", name, err)

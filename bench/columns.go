@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -164,8 +163,7 @@ func addColumns(ctx context.Context, bin bench.Build, dir, queue, columns string
 		return err
 	}
 	defer p.Kill()
-	body := fmt.Appendf(nil, `{"queue":%q,"options":{"columns":%s}}`, queue, columns)
-	if _, err := bench.Request(ctx, http.MethodPost, p.URL+"/api/v1/configure", nil, body); err != nil {
+	if err := p.SetColumns(ctx, queue, columns); err != nil {
 		return err
 	}
 	return p.Stop()

@@ -63,7 +63,7 @@ func (r *report) plots() map[string]string {
 		files["backfill.svg"] = svg(r.conditions(), backfill)
 	}
 	if r.Tuning != nil {
-		files["concurrency.svg"] = svg(r.conditions(), tuningCharts(r.Tuning)...)
+		files["concurrency.svg"] = svg(r.conditions(), tuningCharts(r.Tuning.Busy)...)
 	}
 	return files
 }

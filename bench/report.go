@@ -22,7 +22,7 @@ type report struct {
 	Options options                  `json:"options"`
 	Notes   []string                 `json:"notes,omitempty"`
 	Rows    []row                    `json:"rows,omitempty"`
-	Tuning  *bench.Tuning            `json:"tuning,omitempty"`
+	Tuning  *bench.Advice            `json:"tuning,omitempty"`
 	Samples map[string]bench.Samples `json:"samples"` // by build
 }
 

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -21,13 +22,16 @@ import (
 	"queen/upload/s3client"
 )
 
-const benchHelp = `Measure how fast this machine backfills a bucket, and recommend a QUEEN_S3_FETCH_CONCURRENCY.
+const benchHelp = `Measure how fast this machine backfills a bucket, and print the settings to use.
 
 The command starts a broker of its own, in a temporary directory and on a free loopback port, and
-pushes a backlog. It then mirrors the backlog several times, while a producer pushes to another
-queue. It tries a concurrency of 1, 2, 4 and so on, up to the number of cores. For each value it
-shows the MB/s of the backfill, the p99 latency of the pushes, and what limits the backfill. Run it
-on an idle machine.
+pushes a backlog. It then mirrors the backlog several times: on a quiet broker, and on a busy one,
+where a producer pushes to another queue. Each gets its own advice. Run it on an idle machine.
+
+In the first half of --time, it tries a QUEEN_S3_FETCH_CONCURRENCY of 1, 2, 4 and so on, up to the
+number of cores. For each value it shows the MB/s of the backfill, the p99 latency of the pushes,
+and what limits the backfill. If the workers are not the limit, it goes on to try a larger
+QUEEN_S3_TARGET_MB (up to 1024) and QUEEN_S3_MEMORY_MB (up to 2048).
 
 The sink uses the QUEEN_S3_* settings of this environment, but publishes no Iceberg table. Without
 QUEEN_S3_BUCKET and QUEEN_S3_ENDPOINT, the bucket is simulated. Your data directory, cluster and
@@ -41,16 +45,17 @@ runs, the command recommends nothing. The backlog and the producer both use --pa
 
 const benchExamples = `  queen bench
   queen bench --payloads orders.jsonl --rate 5000
-  QUEEN_S3_FORMAT=parquet queen bench --rate 0 --json`
+  QUEEN_S3_FORMAT=parquet queen bench --payloads orders.jsonl --columns columns.json
+  queen bench --rate 0 --json`
 
 func newBenchCommand(environ []string) *cobra.Command {
 	var o bench.Options
 	var limit time.Duration
-	var parent string
+	var parent, columnsFile string
 	cmd := withJSON(&cobra.Command{
 		Use:        "bench",
 		SuggestFor: []string{"benchmark", "tune"},
-		Short:      "Measure a backfill, and recommend a fetch concurrency",
+		Short:      "Measure a backfill, and recommend the sink's settings",
 		Long:       benchHelp,
 		Example:    benchExamples,
 		Args:       cobra.NoArgs,
@@ -58,8 +63,10 @@ func newBenchCommand(environ []string) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&o.Payloads, "payloads", "",
 		"a `file` with one JSON payload per line (default: synthetic events of 300 bytes)")
-	flags.IntVar(&o.PushRate, "rate", 20_000, "records per second to push during a backfill; 0 for none")
-	flags.DurationVar(&limit, "time", bench.DefaultTuneTime, "about how long to measure")
+	flags.StringVar(&columnsFile, "columns", "",
+		"a `file` of typed columns, as \"queen queue columns suggest\" prints them; needs Parquet")
+	flags.IntVar(&o.PushRate, "rate", 20_000, "records per second that the busy broker receives; 0 leaves it out")
+	flags.DurationVar(&limit, "time", bench.DefaultTuneTime, "about how long to measure at most")
 	flags.IntVar(&o.SizeMB, "max-mb", 2000, "the largest backlog, in MB of payload")
 	flags.StringVar(&o.Dir, "dir", "", "keep the temporary data in this `directory` (default: $TMPDIR or /tmp)")
 	flags.StringVar(&parent, "prefix", "", "create the new prefix below this `prefix` (default: the bucket's root)")
@@ -69,6 +76,14 @@ func newBenchCommand(environ []string) *cobra.Command {
 			return usagef("--time and --max-mb must be positive")
 		case o.PushRate < 0:
 			return usagef("--rate must not be negative")
+		}
+		if columnsFile != "" {
+			columns, err := readColumns(cmd, "--columns", columnsFile)
+			if err != nil {
+				return err
+			}
+			text, _ := json.Marshal(columns) // strings cannot fail
+			o.Columns = string(text)
 		}
 		if !flags.Changed("rate") {
 			o.MaxPushBytes = o.PushRate * bench.EventBytes
@@ -152,6 +167,9 @@ func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench
 	}
 	if err != nil {
 		return exitError{code: exitConfig, err: err}
+	}
+	if o.Columns != "" && setup.Config.Sink.Format != "parquet" {
+		return usagef("only Parquet objects store typed columns: set QUEEN_S3_FORMAT=parquet, or leave out --columns")
 	}
 	for _, warning := range setup.Config.Warnings {
 		warnf(cmd, "%s", warning)

@@ -104,14 +104,19 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 	if err := c.Run(); err != nil {
 		t.Fatalf("%v:\n%s", err, &stderr)
 	}
-	var result bench.Tuning
-	if err := json.Unmarshal(stdout.Bytes(), &result); err != nil {
+	var advice bench.Advice
+	if err := json.Unmarshal(stdout.Bytes(), &advice); err != nil {
 		t.Fatal(err)
 	}
+	quiet := advice.Quiet
+	if len(quiet.Steps) != 1 || quiet.Steps[0].MBPerSecond.Median <= 0 || quiet.Steps[0].PushP99Ms.Max != 0 {
+		t.Errorf("want a throughput without pushes for concurrency 1:\n%s", &stdout)
+	}
+	result := advice.Busy
 	if len(result.Steps) != 1 || result.Steps[0].MBPerSecond.Median <= 0 || result.AckedRate <= 0 {
 		t.Errorf("want a throughput for concurrency 1, and a push rate:\n%s", &stdout)
 	}
-	if result.NoSinkP99Ms.Median <= 0 || result.Recommended != 0 {
+	if result.NoSinkP99Ms.Median <= 0 || result.Recommended != 0 || result.Settings != nil {
 		t.Errorf("want a push p99 without a sink, and no recommendation from a single run:\n%s", &stdout)
 	}
 	if !slices.ContainsFunc(u.bucket.Requests(), func(r fakes3.Request) bool { return r.Op == "put" }) {
@@ -119,6 +124,34 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 	}
 	u.checkObjectsDeleted(t)
 	u.checkUntouched(t, stdout.String()+stderr.String())
+}
+
+func TestBenchWritesTypedColumnsOnlyWithParquet(t *testing.T) {
+	u := newBenchUser(t)
+	u.bucket.Script(confirmDeletes)
+	file := filepath.Join(t.TempDir(), "columns.json")
+	if err := os.WriteFile(file, []byte(`[{"name":"typed_total","type":"double","path":["amount"]}]`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	args := u.args("--rate=0", "--columns", file)
+	var output bytes.Buffer
+	code := run(args, u.environ, &output, &output)
+	if code != exitUsage || !strings.Contains(output.String(), "QUEEN_S3_FORMAT=parquet") {
+		t.Errorf("with JSONL: exit code %d and %q", code, &output)
+	}
+
+	c := selfCommand(t, "queen", append(u.environ, "GOMAXPROCS=1", "QUEEN_S3_FORMAT=parquet")...)
+	c.Args = append(c.Args, args...)
+	if out, err := c.CombinedOutput(); err != nil {
+		t.Fatalf("%v:\n%s", err, out)
+	}
+	hasColumn := func(key string) bool {
+		object, _ := u.bucket.Object(key)
+		return strings.HasSuffix(key, ".parquet") && bytes.Contains(object, []byte("typed_total"))
+	}
+	if !slices.ContainsFunc(u.bucket.Keys(), hasColumn) {
+		t.Errorf("no Parquet object has the column: %v", u.bucket.Keys())
+	}
 }
 
 // command returns a benchmark that runs until it is interrupted, and writes to output.

@@ -176,7 +176,7 @@ func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, 
 		return nil, usagef("name the columns either as NAME:TYPE[:PATH] or with --file")
 	}
 	if path != "" {
-		return readColumns(cmd, path)
+		return readColumns(cmd, "--file", path)
 	}
 	for _, arg := range args {
 		column, err := columns.Parse(arg)
@@ -191,7 +191,7 @@ func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, 
 	return wanted, nil
 }
 
-func readColumns(cmd *cobra.Command, path string) ([]sinkapi.Column, error) {
+func readColumns(cmd *cobra.Command, flag, path string) ([]sinkapi.Column, error) {
 	in, _, err := openInput(cmd, path)
 	if err != nil {
 		return nil, err
@@ -203,7 +203,7 @@ func readColumns(cmd *cobra.Command, path string) ([]sinkapi.Column, error) {
 	}
 	wanted, err := sinkapi.ParseColumns(text)
 	if err != nil {
-		return nil, exitError{code: exitData, err: fmt.Errorf("--file %s: %w", path, err)}
+		return nil, exitError{code: exitData, err: fmt.Errorf("%s %s: %w", flag, path, err)}
 	}
 	return wanted, nil
 }

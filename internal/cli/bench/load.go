@@ -156,8 +156,9 @@ type Dataset struct {
 	Dirs    map[string]string   // by build
 	idle    map[string]IdleCost // by build
 
-	shape  Shape
-	source Payloads
+	shape       Shape
+	source      Payloads
+	fillSeconds float64 // how long all records take to push, at the speed of the latest pushes
 }
 
 // IdleCost is what a broker needs to start and stop on a dataset with the sink off.
@@ -202,6 +203,7 @@ func (r *Runner) recordsIn(mb int) int {
 // copy of its directory.
 func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 	r.Logf("pushing %d records (queues: %d, partitions: %d)", records-d.Records, d.shape.Queues, d.shape.Partitions)
+	begin := time.Now()
 	builds := r.opts.Builds
 	oldest := builds[len(builds)-1]
 	p, err := Start(ctx, oldest, d.Dirs[oldest.Name], nil)
@@ -213,6 +215,12 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 	if err := producer.pushRange(ctx, d.Records, records); err != nil {
 		return err
 	}
+	if r.opts.Columns != "" {
+		if err := p.SetColumns(ctx, backlogName+"-0", r.opts.Columns); err != nil {
+			return err
+		}
+	}
+	d.fillSeconds = time.Since(begin).Seconds() * float64(records) / float64(records-d.Records)
 	d.Records = records
 	d.MB += float64(producer.bytes.Load()) / 1e6
 	if err := p.Stop(); err != nil {

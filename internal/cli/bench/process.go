@@ -282,6 +282,13 @@ func (p *Process) Sinks(ctx context.Context) ([]SinkStatus, error) {
 	return status.S3.Sinks, err
 }
 
+// SetColumns gives typed columns to a queue. columns is a JSON list.
+func (p *Process) SetColumns(ctx context.Context, queue, columns string) error {
+	body := fmt.Appendf(nil, `{"queue":%q,"options":{"columns":%s}}`, queue, columns)
+	_, err := Request(ctx, http.MethodPost, p.URL+"/api/v1/configure", nil, body)
+	return err
+}
+
 // Get decodes a JSON response into v, unless v is nil.
 func (p *Process) Get(ctx context.Context, path string, v any) error {
 	body, err := Request(ctx, http.MethodGet, p.URL+path, nil, nil)

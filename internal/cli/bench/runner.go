@@ -7,7 +7,8 @@
 // whole backlog again. The Runner sees only the broker's log output, its HTTP interface and the CPU
 // time that it used.
 //
-// Tune repeats such trials with several values of the fetch concurrency, and recommends a value.
+// Tune repeats such trials with several values of the fetch concurrency, the window size and the
+// memory budget, and recommends settings.
 package bench
 
 import (
@@ -28,6 +29,7 @@ type Options struct {
 	Bucket   Settings  // how to reach a real bucket; nil selects the simulated bucket
 	Prefix   string    // the prefix of every object key
 	Payloads string    // a file of JSON lines; "" selects Events
+	Columns  string    // the typed columns of a backlog, as a JSON list; "" is none
 	SizeMB   int       // the payload of a backlog; for Tune, the maximum
 	PushRate int       // records per second, in trials with pushes
 	Progress io.Writer // receives a line for each step

@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// DefaultTuneTime is how long Tune should take, unless the user says otherwise.
-const DefaultTuneTime = 3 * time.Minute
+// DefaultTuneTime is how long Tune may take, unless the user says otherwise.
+const DefaultTuneTime = 10 * time.Minute
 
 const (
-	minRuns = 3 // runs of each concurrency, to see how much the results vary
+	minRuns = 3 // runs of each step, to see how much the results vary
 	maxRuns = 7
 
 	// The first backlog is small enough for a slow link to the bucket, and for tiny payloads.
@@ -31,120 +31,224 @@ const (
 	noSinkTrialName = "no sink"
 )
 
-// Tune runs backfills with a fetch concurrency of 1, 2, 4 and so on up to the number of cores, for
-// about the given time. Each value runs against the bucket, and against a simulated store without
-// latency (the instant store). The difference shows how much the upload costs. The Runner must
-// have exactly one build.
-func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Tuning, error) {
-	o := r.opts
-	cores := runtime.GOMAXPROCS(0) // unlike NumCPU, this respects the CPU limit of a container
-	var values []int
-	for n := 1; n < min(cores, 64); n *= 2 {
-		values = append(values, n)
-	}
-	values = append(values, min(cores, 64))
-
-	deadline := r.started.Add(limit)
-	noSinkTime := limit / 36 // 5 s with DefaultTuneTime
-	d, err := r.growBacklog(ctx, values, noSinkTime, deadline)
+// Tune finds the settings for a quiet broker and, unless Options.PushRate is 0, for a busy one. It
+// spends half of the given time on the fetch concurrency. If a backfill is then limited by something
+// else than its workers, Tune spends the other half on the window size and the memory budget. The
+// Runner must have exactly one build.
+func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error) {
+	setup, err := ReadSetup(r.opts.Builds[0].Settings.List(), r.opts.Prefix)
 	if err != nil {
 		return nil, err
 	}
-	var trials []Trial
-	if o.PushRate > 0 {
-		trials = append(trials, r.NoSinkTrial(noSinkTrialName, noSinkTime))
+	sink := setup.Config.Sink
+	cores := runtime.GOMAXPROCS(0) // unlike NumCPU, this respects the CPU limit of a container
+	step := Step{WindowMB: int(sink.TargetBytes >> 20), MemoryMB: int(sink.MemoryBytes >> 20)}
+	var steps []Step
+	for n := 1; step.Setting < min(cores, 64); n *= 2 {
+		step.Setting = min(n, cores)
+		steps = append(steps, step)
 	}
-	for _, n := range values {
-		trials = append(trials, r.tuneTrial(n, true), r.tuneTrial(n, false))
+	newTuning := func(pushRate int) *Tuning {
+		return &Tuning{Cores: cores, Threads: sink.Threads, PushRate: pushRate, Steps: slices.Clone(steps)}
 	}
-	if err := r.RunRounds(ctx, trials, o.Builds, maxRuns, deadline); err != nil {
+	advice := &Advice{Quiet: newTuning(0)}
+	if r.opts.PushRate > 0 {
+		advice.Busy = newTuning(r.opts.PushRate)
+	}
+
+	d := r.newDataset(OneQueue)
+	if err := r.fill(ctx, d, min(r.recordsIn(min(r.opts.SizeMB, firstBacklogMB)), firstBacklogRecords)); err != nil {
 		return nil, err
 	}
-
-	results := r.Samples[o.Builds[0].Name]
-	throughput := func(s Sample) float64 { return s.MBPerSecond }
-	latency := func(s Sample) float64 { return s.PushP99Ms }
-	first := r.tuneTrial(1, true).Name
-	t := &Tuning{
-		Cores:       cores,
-		BacklogMB:   d.MB,
-		PushRate:    o.PushRate,
-		Runs:        len(results[first]),
-		NoSinkP99Ms: newSpread(results.values(noSinkTrialName, latency)),
-		Notes:       r.Notes(d.MB),
+	if err := r.sweepConcurrency(ctx, d, advice.tunings(), limit/2); err != nil {
+		return nil, err
 	}
-	t.AckedRate = results.Summary(noSinkTrialName).AckedRate
-	for _, n := range values {
-		name := r.tuneTrial(n, true).Name
-		summary := results.Summary(name)
-		t.AckedRate = min(t.AckedRate, summary.AckedRate)
-		t.Steps = append(t.Steps, Step{
-			Setting:            n,
-			Effective:          cmp.Or(summary.Concurrency, n),
-			MBPerSecond:        newSpread(results.values(name, throughput)),
-			InstantMBPerSecond: newSpread(results.values(r.tuneTrial(n, false).Name, throughput)),
-			PushP99Ms:          newSpread(results.values(name, latency)),
-			Cores:              summary.Cores,
-			Reserved:           summary.Reserved,
-		})
+	if err := r.sweepSizes(ctx, d, advice.tunings(), r.started.Add(limit)); err != nil {
+		return nil, err
 	}
-	if results.Summary(first).Windows < steadyWindows {
-		t.Notes = append(t.Notes, fmt.Sprintf(
-			"The backlog filled fewer than %d windows. A longer backfill may be faster.", steadyWindows))
-	}
-	t.Evaluate()
-	return t, nil
+	advice.Notes = r.Notes(d.MB)
+	return advice, nil
 }
 
-func (r *Runner) tuneTrial(n int, distant bool) Trial {
-	name := fmt.Sprintf("concurrency %d", n)
-	if !distant {
-		name += ", instant store"
-	}
-	return Trial{Name: name, Shape: OneQueue, Settings: Concurrency(n), Distant: distant, Pushes: r.opts.PushRate > 0}
-}
-
-// growBacklog returns the largest backlog with which minRuns rounds still end before the deadline.
-// The speed of the machine and the bucket is unknown, so growBacklog starts with a small backlog.
-// It times backfills at the lowest and the highest concurrency, and pushes more records while there
-// is time for them.
-func (r *Runner) growBacklog(
-	ctx context.Context, values []int, noSinkTime time.Duration, deadline time.Time,
-) (*Dataset, error) {
-	d := r.newDataset(OneQueue)
-	most := r.recordsIn(r.opts.SizeMB)
-	records := min(most, r.recordsIn(firstBacklogMB), firstBacklogRecords)
-	for {
-		begin := time.Now()
-		added := records - d.Records
-		if err := r.fill(ctx, d, records); err != nil || records == most {
-			return d, err
+// sweepConcurrency measures the Steps of each tuning, until limit has passed since the Runner was
+// created. Each step runs against the bucket, and against a simulated store without latency (the
+// instant store). The difference shows how much the upload costs.
+func (r *Runner) sweepConcurrency(ctx context.Context, d *Dataset, tunings []*Tuning, limit time.Duration) error {
+	deadline := r.started.Add(limit)
+	noSinkTime := limit / 60 // 5 s with DefaultTuneTime
+	var trials []Trial
+	for _, t := range tunings {
+		if t.PushRate > 0 {
+			trials = append(trials, r.NoSinkTrial(noSinkTrialName, noSinkTime))
 		}
-		fillSeconds := time.Since(begin).Seconds() * float64(records) / float64(added)
+		for _, s := range t.Steps {
+			trials = append(trials, t.trial(s, bucketRun), t.trial(s, instantRun))
+		}
+	}
+	estimateRound := func() (seconds float64, err error) {
+		t := tunings[len(tunings)-1] // the slowest
+		lowest, err := r.timeBackfill(ctx, d, t.trial(t.Steps[0], bucketRun))
+		if err != nil {
+			return 0, err
+		}
+		highest, err := r.timeBackfill(ctx, d, t.trial(t.Steps[len(t.Steps)-1], bucketRun))
+		for _, s := range t.Steps {
+			seconds += 2 * max(lowest/float64(s.Setting), highest) // each step runs against two stores
+		}
+		return seconds * float64(len(tunings)), err
+	}
+	if err := r.growBacklog(ctx, d, deadline.Add(-minRuns*noSinkTime), estimateRound); err != nil {
+		return err
+	}
+	if err := r.RunRounds(ctx, trials, r.opts.Builds, maxRuns, deadline); err != nil {
+		return err
+	}
 
-		var seconds []float64 // includes starting and stopping the broker
-		for _, n := range []int{1, slices.Max(values)} {
-			begin = time.Now()
-			s, err := r.Backfill(ctx, r.tuneTrial(n, true), r.opts.Builds[0])
+	results := r.Samples[r.opts.Builds[0].Name]
+	for _, t := range tunings {
+		first := t.trial(t.Steps[0], bucketRun).Name
+		t.BacklogMB = d.MB
+		t.Runs = len(results[first])
+		if t.PushRate > 0 {
+			t.NoSinkP99Ms = newSpread(results.values(noSinkTrialName, pushP99))
+			t.AckedRate = results.Summary(noSinkTrialName).AckedRate
+		}
+		for i := range t.Steps {
+			s := &t.Steps[i]
+			name := t.trial(*s, bucketRun).Name
+			s.setResults(results, name)
+			s.InstantMBPerSecond = newSpread(results.values(t.trial(*s, instantRun).Name, throughput))
+			t.AckedRate = min(t.AckedRate, results.Summary(name).AckedRate)
+		}
+		if results.Summary(first).Windows < steadyWindows {
+			t.Notes = append(t.Notes, fmt.Sprintf(
+				"The backlog filled fewer than %d windows. A longer backfill may be faster.", steadyWindows))
+		}
+		t.Evaluate()
+	}
+	return nil
+}
+
+// sweepSizes measures the Sizes of the tunings that may gain from them. It has fewer and faster
+// trials than sweepConcurrency, so it can afford the larger backlog that large windows need.
+func (r *Runner) sweepSizes(ctx context.Context, d *Dataset, tunings []*Tuning, deadline time.Time) error {
+	mostMB := float64(r.opts.SizeMB)
+	tunings = slices.DeleteFunc(tunings, func(t *Tuning) bool { return len(t.sizesToTry(mostMB)) == 0 })
+	if len(tunings) == 0 {
+		return nil
+	}
+	estimateRound := func() (seconds float64, err error) {
+		for _, t := range tunings {
+			sizes := t.sizesToTry(mostMB)
+			slowest, err := r.timeBackfill(ctx, d, t.trial(sizes[0], sizesRun))
 			if err != nil {
-				return nil, err
+				return 0, err
 			}
-			seconds = append(seconds, time.Since(begin).Seconds())
-			r.Logf("sizing the backlog: %.0f MB at concurrency %d: %v", d.MB, n, s)
+			seconds += slowest * float64(len(sizes))
 		}
-		var roundSeconds float64
-		for _, n := range values {
-			roundSeconds += 2 * max(seconds[0]/float64(n), seconds[1]) // each value runs against two stores
+		return seconds, nil
+	}
+	if err := r.growBacklog(ctx, d, deadline, estimateRound); err != nil {
+		return err
+	}
+	var trials []Trial
+	for _, t := range tunings {
+		t.Sizes = t.sizesToTry(d.MB)
+		for _, s := range t.Sizes {
+			trials = append(trials, t.trial(s, sizesRun))
 		}
+	}
+	if err := r.RunRounds(ctx, trials, r.opts.Builds, maxRuns, deadline); err != nil {
+		return err
+	}
 
+	results := r.Samples[r.opts.Builds[0].Name]
+	for _, t := range tunings {
+		t.SizesBacklogMB = d.MB
+		for i, s := range t.Sizes {
+			name := t.trial(s, sizesRun).Name
+			t.Sizes[i].setResults(results, name)
+			t.SizesRuns = len(results[name])
+		}
+		t.Evaluate()
+	}
+	return nil
+}
+
+// runKind says why a step is run. The samples of different kinds are kept apart.
+type runKind int
+
+const (
+	bucketRun  runKind = iota // a concurrency, against the bucket
+	instantRun                // a concurrency, against the instant store
+	sizesRun                  // a window size and a memory budget, against the bucket
+)
+
+func (t *Tuning) trial(s Step, kind runKind) Trial {
+	name := fmt.Sprintf("%s, concurrency %d", t.load(), s.Setting)
+	switch kind {
+	case instantRun:
+		name += ", instant store"
+	case sizesRun:
+		name += fmt.Sprintf(", window %d, memory %d", s.WindowMB, s.MemoryMB)
+	}
+	return Trial{
+		Name:     name,
+		Shape:    OneQueue,
+		Settings: s.settings(),
+		Distant:  kind != instantRun,
+		Pushes:   t.PushRate > 0,
+	}
+}
+
+func throughput(s Sample) float64 { return s.MBPerSecond }
+
+func pushP99(s Sample) float64 { return s.PushP99Ms }
+
+// setResults fills in the measurements of a step from the runs of its trial against the bucket.
+func (s *Step) setResults(results Samples, name string) {
+	summary := results.Summary(name)
+	s.Effective = cmp.Or(summary.Concurrency, s.Setting)
+	s.MBPerSecond = newSpread(results.values(name, throughput))
+	s.PushP99Ms = newSpread(results.values(name, pushP99))
+	s.Cores = summary.Cores
+	s.Reserved = summary.Reserved
+}
+
+// timeBackfill returns the seconds that a trial takes, including the start and the stop of the broker.
+func (r *Runner) timeBackfill(ctx context.Context, d *Dataset, t Trial) (float64, error) {
+	begin := time.Now()
+	s, err := r.Backfill(ctx, t, r.opts.Builds[0])
+	if err != nil {
+		return 0, err
+	}
+	r.Logf("sizing the backlog: %.0f MB, %s: %v", d.MB, t.Name, s)
+	return time.Since(begin).Seconds(), nil
+}
+
+// growBacklog grows d to the largest backlog with which minRuns rounds still end before the deadline.
+// The speed of the machine and the bucket is unknown. So growBacklog calls estimateRound, which times
+// a few backfills and returns the seconds of a round, and pushes more records while there is time.
+func (r *Runner) growBacklog(
+	ctx context.Context, d *Dataset, deadline time.Time, estimateRound func() (float64, error),
+) error {
+	for most := r.recordsIn(r.opts.SizeMB); d.Records < most; {
+		begin := time.Now()
+		roundSeconds, err := estimateRound()
+		if err != nil {
+			return err
+		}
 		// growth is the factor by which the backlog can still grow. The remaining time must suffice
 		// to push the new records, time the backfills again, and run minRuns rounds. A tenth of the
 		// time is kept for runs that are slower than predicted.
-		left := 0.9 * (time.Until(deadline) - minRuns*noSinkTime).Seconds()
-		growth := (left + fillSeconds) / (fillSeconds + seconds[0] + seconds[1] + minRuns*roundSeconds)
+		left := 0.9 * time.Until(deadline).Seconds()
+		growth := (left + d.fillSeconds) / (d.fillSeconds + time.Since(begin).Seconds() + minRuns*roundSeconds)
 		if growth < 1.5 {
-			return d, nil
+			return nil
 		}
-		records = min(most, int(float64(records)*min(growth, maxGrowth))+1)
+		if err := r.fill(ctx, d, min(most, int(float64(d.Records)*min(growth, maxGrowth))+1)); err != nil {
+			return err
+		}
 	}
+	return nil
 }

@@ -3,6 +3,7 @@ package bench
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,12 +17,18 @@ const (
 	// LatencyTarget is the factor by which a throttled backfill may raise the p99 of pushes.
 	LatencyTarget = 1.5
 	// nearBest is the share of the best throughput that is good enough. Tuning prefers the lowest
-	// concurrency that reaches this share.
+	// settings that reach this share.
 	nearBest = 0.9
 	// busyShare is the utilization at which the cores, or the memory budget, count as fully used.
 	busyShare = 0.8
 	// reachedShare is the share of the requested push rate below which the result has a warning.
 	reachedShare = 0.9
+)
+
+// The largest window and memory budget that are tried, in MiB.
+const (
+	maxWindowMB = 1024
+	maxMemoryMB = 2048
 )
 
 // What limits a backfill. docs/tuning.md says what to do about each.
@@ -58,9 +65,51 @@ func (s Spread) below(share float64, other Spread) bool {
 	return s.Median < share*other.Median && !s.overlaps(other)
 }
 
-// Tuning is the result of a sweep of the fetch concurrency.
+// Advice is the result of Tune.
+type Advice struct {
+	Quiet *Tuning  `json:"quiet"`          // for a broker that receives no pushes
+	Busy  *Tuning  `json:"busy,omitempty"` // nil if the push rate is 0
+	Notes []string `json:"notes,omitempty"`
+}
+
+func (a *Advice) tunings() []*Tuning {
+	if a.Busy == nil {
+		return []*Tuning{a.Quiet}
+	}
+	return []*Tuning{a.Quiet, a.Busy}
+}
+
+// Text returns the tables, and at the end the settings to use.
+func (a *Advice) Text() string {
+	var out strings.Builder
+	for _, t := range a.tunings() {
+		fmt.Fprintf(&out, "%s BROKER\n%s\n", strings.ToUpper(t.load()), t.Text())
+	}
+	for _, note := range a.Notes {
+		fmt.Fprintln(&out, note)
+	}
+	for _, t := range a.tunings() {
+		if t.Settings != nil {
+			fmt.Fprintf(&out, "Settings for a %s broker: %s\n", t.load(), strings.Join(t.Settings.List(), " "))
+		}
+	}
+	return out.String()
+}
+
+// RateWarning returns a warning if the broker did not keep up with the pushes, and "" otherwise.
+func (a *Advice) RateWarning() string {
+	t := a.Busy
+	if t == nil || t.AckedRate == 0 || t.AckedRate >= reachedShare*float64(t.PushRate) {
+		return ""
+	}
+	return fmt.Sprintf("the broker acknowledged only %s of the requested %d records/s, so push p99 "+
+		"includes the time that pushes waited for their turn: lower --rate", Number(t.AckedRate), t.PushRate)
+}
+
+// Tuning holds the measurements and the verdicts for one rate of pushes.
 type Tuning struct {
 	Cores     int     `json:"cores"`
+	Threads   int     `json:"threads"` // QUEEN_S3_THREADS
 	BacklogMB float64 `json:"backlogMB"`
 	PushRate  int     `json:"pushRate"` // records per second, as requested
 	// AckedRate is the records per second that the broker acknowledged. It is the median of the runs
@@ -68,31 +117,55 @@ type Tuning struct {
 	AckedRate   float64 `json:"ackedRate,omitzero"`
 	Runs        int     `json:"runs"` // runs of each concurrency
 	NoSinkP99Ms Spread  `json:"noSinkP99Ms,omitzero"`
-	Steps       []Step  `json:"steps"` // in ascending order
+	Steps       []Step  `json:"steps"` // by ascending concurrency
 
-	// Fastest, Recommended and Limit are verdicts. With fewer than minRuns runs, they are not set.
+	// Sizes are the steps of sizesToTry. They have a backlog of their own, so their speed cannot be
+	// compared with that of Steps.
+	Sizes          []Step  `json:"sizes,omitempty"`
+	SizesBacklogMB float64 `json:"sizesBacklogMB,omitzero"`
+	SizesRuns      int     `json:"sizesRuns,omitzero"`
+
+	// Fastest, Recommended, Limit and Settings are verdicts. With fewer than minRuns runs, they are
+	// not set.
 
 	Fastest int `json:"fastest,omitzero"` // the lowest value that is not clearly slower than the best
 	// Recommended is chosen like Fastest, but only among the values that do not slow pushes. It is
 	// 1 if all values slow pushes.
 	Recommended int      `json:"recommended,omitzero"`
-	Limit       string   `json:"limit,omitzero"` // what limits the backfill at the recommended value
-	Noise       []string `json:"noise"`          // sentences about what the runs could not tell apart
+	Limit       string   `json:"limit,omitzero"`     // what limits the backfill at the recommended value
+	Settings    Settings `json:"settings,omitempty"` // the concurrency, window size and budget to use
+	Noise       []string `json:"noise"`              // sentences about what the runs could not tell apart
 	Notes       []string `json:"notes,omitempty"`
 }
 
-// Step is the result for one value of the fetch concurrency.
+// Step is the result for one combination of settings.
 type Step struct {
-	Setting            int     `json:"setting"`
+	Setting            int     `json:"setting"` // the fetch concurrency
+	WindowMB           int     `json:"windowMB"`
+	MemoryMB           int     `json:"memoryMB"`
 	Effective          int     `json:"effective"` // Setting, capped by the cores and the memory budget
 	MBPerSecond        Spread  `json:"mbPerSecond"`
-	InstantMBPerSecond Spread  `json:"instantMBPerSecond"`
+	InstantMBPerSecond Spread  `json:"instantMBPerSecond,omitzero"`
 	PushP99Ms          Spread  `json:"pushP99Ms,omitzero"`
 	Cores              float64 `json:"cores"`
 	Reserved           float64 `json:"reserved"` // peak memory, as a share of the memory budget
 
 	SlowsPushes bool   `json:"slowsPushes"`
 	Limit       string `json:"limit,omitzero"`
+}
+
+func (s Step) settings() Settings {
+	return Concurrency(s.Setting).With(Settings{
+		"QUEEN_S3_TARGET_MB": strconv.Itoa(s.WindowMB),
+		"QUEEN_S3_MEMORY_MB": strconv.Itoa(s.MemoryMB),
+	})
+}
+
+func (t *Tuning) load() string {
+	if t.PushRate > 0 {
+		return "busy"
+	}
+	return "quiet"
 }
 
 // Evaluate derives the limits, the recommendation and the remarks on noise from the measurements.
@@ -106,17 +179,66 @@ func (t *Tuning) Evaluate() {
 	for i := range t.Steps {
 		s := &t.Steps[i]
 		s.Limit = t.limit(t.workers(*s))
-		s.SlowsPushes = t.NoSinkP99Ms.below(1/LatencyTarget, s.PushP99Ms)
+	}
+	for _, steps := range [][]Step{t.Steps, t.Sizes} {
+		for i, s := range steps {
+			steps[i].SlowsPushes = t.NoSinkP99Ms.below(1/LatencyTarget, s.PushP99Ms)
+		}
 	}
 	t.Fastest = lowestNearBest(t.Steps).Setting
-	recommended := t.Steps[0]
-	harmless := slices.DeleteFunc(slices.Clone(t.Steps), func(s Step) bool { return s.SlowsPushes })
-	if len(harmless) > 0 {
-		recommended = lowestNearBest(harmless)
-	}
+	recommended := lowestNearBest(harmless(t.Steps))
 	t.Recommended = recommended.Setting
 	t.Limit = recommended.Limit
+	t.Settings = recommended.settings()
+	if t.SizesRuns >= minRuns {
+		// Sizes[0] has the user's own sizes. If they are good enough, so is the lower concurrency.
+		sizes := harmless(t.Sizes)
+		if t.Sizes[0].MBPerSecond.below(nearBest, best(sizes).MBPerSecond) {
+			t.Settings = lowestNearBest(sizes).settings()
+		}
+	}
 	t.Noise = t.noise()
+}
+
+// harmless returns the steps that do not slow pushes, or the first step if all do.
+func harmless(steps []Step) []Step {
+	kept := slices.DeleteFunc(slices.Clone(steps), func(s Step) bool { return s.SlowsPushes })
+	if len(kept) == 0 {
+		return steps[:1]
+	}
+	return kept
+}
+
+// sizesToTry returns the window sizes and memory budgets that may speed up an evaluated backfill. The
+// first step has the user's own sizes, and later steps cost more. sizesToTry returns nothing if the
+// workers are the limit, or if nothing larger can be tried.
+//
+// A larger window spreads the requests that begin and end an upload over more bytes, and a larger
+// budget keeps more parts in flight. Often only both together help. The steps have the highest
+// concurrency that pushes tolerate, because a faster upload needs more workers to feed it. A window
+// must fit into the backlog.
+func (t *Tuning) sizesToTry(backlogMB float64) []Step {
+	steps := harmless(t.Steps)
+	top := steps[len(steps)-1]
+	if !slices.Contains([]string{limitUpload, limitMemory, limitWaiting}, top.Limit) {
+		return nil
+	}
+	var sizes []Step
+	for _, factor := range []struct{ window, memory int }{{1, 1}, {1, 4}, {4, 1}, {4, 4}, {8, 4}} {
+		s := Step{
+			Setting:  top.Setting,
+			WindowMB: max(top.WindowMB, min(factor.window*top.WindowMB, maxWindowMB)),
+			MemoryMB: max(top.MemoryMB, min(factor.memory*top.MemoryMB, maxMemoryMB)),
+		}
+		fits := s.WindowMB == top.WindowMB || float64(s.WindowMB<<20) <= backlogMB*1e6
+		if fits && !slices.Contains(sizes, s) {
+			sizes = append(sizes, s)
+		}
+	}
+	if len(sizes) == 1 {
+		return nil
+	}
+	return sizes
 }
 
 // best returns the step with the highest median throughput.
@@ -130,10 +252,11 @@ func lowestNearBest(steps []Step) Step {
 	return steps[slices.IndexFunc(steps, func(s Step) bool { return !s.MBPerSecond.below(nearBest, top) })]
 }
 
-// usableCores returns the cores that a backfill may use. The sink keeps one core free for pushes.
+// usableCores returns the cores that the backfill of one queue may use. While pushes arrive, the sink
+// keeps one core free, and divides the others among the windows that it may encode at once.
 func (t *Tuning) usableCores() int {
 	if t.PushRate > 0 {
-		return max(1, t.Cores-1)
+		return max(1, (t.Cores-1)/max(1, t.Threads))
 	}
 	return t.Cores
 }
@@ -201,6 +324,10 @@ func (t *Tuning) noise() []string {
 		remarks = append(remarks, fmt.Sprintf(
 			"The effect of concurrency %s on push p99 cannot be told apart from noise.", enumerate(sameLatency)))
 	}
+	if len(t.Sizes) > 0 && t.SizesRuns < minRuns {
+		remarks = append(remarks, fmt.Sprintf("The window size and the budget stay as they are: it takes %d runs "+
+			"to tell a difference from noise, and there was time for %d. Raise --time.", minRuns, t.SizesRuns))
+	}
 	return remarks
 }
 
@@ -227,18 +354,18 @@ func (t *Tuning) Text() string {
 		if t.workers(s) < s.Setting {
 			setting += fmt.Sprintf(" (used %d)", t.workers(s))
 		}
-		latency := "-"
-		if t.PushRate > 0 {
-			latency = s.PushP99Ms.String()
-		}
 		instant := Number(s.InstantMBPerSecond.Median)
 		cores := fmt.Sprintf("%.1f", s.Cores)
 		limit := cmp.Or(s.Limit, "-")
-		table = append(table, []string{setting, s.MBPerSecond.String(), latency, instant, cores, limit})
+		table = append(table, []string{setting, s.MBPerSecond.String(), t.latencyText(s), instant, cores, limit})
 	}
 	fmt.Fprintln(&out, Align(table))
 	if t.Recommended > 0 {
-		fmt.Fprintf(&out, "Recommended: %s=%d, limited by %s.\n", concurrencySetting, t.Recommended, t.Limit)
+		fmt.Fprintf(&out, "Best value: %s=%d, limited by %s.\n", concurrencySetting, t.Recommended, t.Limit)
+	}
+	if t.Limit == limitPushes && t.usableCores() < t.Cores-1 {
+		fmt.Fprintf(&out, "With QUEEN_S3_THREADS=1, one queue could use %d cores instead of %d.\n",
+			t.Cores-1, t.usableCores())
 	}
 	if !slices.ContainsFunc(t.Steps, func(s Step) bool { return !s.SlowsPushes }) {
 		fmt.Fprintf(&out, "No value keeps push p99 within %v times that without a sink.\n", LatencyTarget)
@@ -249,7 +376,33 @@ func (t *Tuning) Text() string {
 	for _, line := range slices.Concat(t.Noise, t.Notes) {
 		fmt.Fprintln(&out, line)
 	}
+	if len(t.Sizes) > 0 {
+		fmt.Fprint(&out, "\n", t.sizesText())
+	}
 	return out.String()
+}
+
+func (t *Tuning) sizesText() string {
+	table := [][]string{{"TARGET_MB", "MEMORY_MB", "MB/S", "PUSH P99 MS", "CORES"}}
+	for _, s := range t.Sizes {
+		table = append(table, []string{
+			strconv.Itoa(s.WindowMB), strconv.Itoa(s.MemoryMB), s.MBPerSecond.String(), t.latencyText(s),
+			fmt.Sprintf("%.1f", s.Cores),
+		})
+	}
+	text := fmt.Sprintf("Window size and memory budget, at concurrency %d. Backlog: %.0f MB. Runs: %d.\n\n%s",
+		t.Sizes[0].Setting, t.SizesBacklogMB, t.SizesRuns, Align(table))
+	if len(t.Sizes) < len(t.sizesToTry(math.Inf(1))) {
+		text += "\nThe backlog was too small for larger windows. To try them, raise --time and --max-mb.\n"
+	}
+	return text
+}
+
+func (t *Tuning) latencyText(s Step) string {
+	if t.PushRate == 0 {
+		return "-"
+	}
+	return s.PushP99Ms.String()
 }
 
 func (t *Tuning) pushesText() string {
@@ -261,13 +414,4 @@ func (t *Tuning) pushesText() string {
 		text += fmt.Sprintf(", %s acknowledged", Number(t.AckedRate))
 	}
 	return text
-}
-
-// RateWarning returns a warning if the broker did not keep up with the pushes, and "" otherwise.
-func (t *Tuning) RateWarning() string {
-	if t.AckedRate == 0 || t.AckedRate >= reachedShare*float64(t.PushRate) {
-		return ""
-	}
-	return fmt.Sprintf("the broker acknowledged only %s of the requested %d records/s, so push p99 "+
-		"includes the time that pushes waited for their turn: lower --rate", Number(t.AckedRate), t.PushRate)
 }

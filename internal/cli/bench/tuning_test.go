@@ -2,8 +2,10 @@ package bench
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -132,13 +134,112 @@ func TestTuningDoesNotMistakeNoiseForADifference(t *testing.T) {
 }
 
 func TestTooFewRunsGiveNoVerdict(t *testing.T) {
-	text := exampleTuning(1, 0, minRuns-1).Text()
+	text := (&Advice{Quiet: exampleTuning(1, 0, minRuns-1)}).Text()
 	if !strings.Contains(text, "there was time for 2") {
 		t.Errorf("the number of runs is not called out:\n%s", text)
 	}
-	for _, verdict := range []string{"Recommended", "No value keeps", "is faster", limitUpload, limitMemory} {
+	for _, verdict := range []string{"Best value", "Settings", "No value", "is faster", limitUpload, limitMemory} {
 		if strings.Contains(text, verdict) {
 			t.Errorf("found %q in:\n%s", verdict, text)
+		}
+	}
+}
+
+func TestPushesLeaveAWindowItsShareOfTheOtherCores(t *testing.T) {
+	speed := around(100, 0.01)
+	got := Tuning{Cores: 8, Threads: 2, Runs: minRuns, PushRate: 1, Steps: []Step{
+		{Setting: 8, Effective: 8, Cores: 3.2, MBPerSecond: speed, InstantMBPerSecond: speed},
+	}}
+	got.Evaluate()
+	for _, want := range []string{"8 (used 3)", "limited by " + limitPushes, "7 cores instead of 3"} {
+		if !strings.Contains(got.Text(), want) {
+			t.Errorf("missing %q in:\n%s", want, got.Text())
+		}
+	}
+}
+
+// uploadBound returns an evaluated sweep in which the bucket allows 230 MB/s, which two workers
+// almost reach. The highest concurrency slows pushes.
+func uploadBound(windowMB, memoryMB int) *Tuning {
+	t := &Tuning{Cores: 16, PushRate: 1, Runs: minRuns, NoSinkP99Ms: around(10, 0.01)}
+	for _, n := range []int{1, 2, 4, 8} {
+		t.Steps = append(t.Steps, Step{
+			Setting:            n,
+			Effective:          n,
+			WindowMB:           windowMB,
+			MemoryMB:           memoryMB,
+			Cores:              float64(min(n, 2)),
+			MBPerSecond:        around(min(110*float64(n), 230), 0.01),
+			InstantMBPerSecond: around(110*float64(n), 0.01),
+			PushP99Ms:          around(10+float64(n), 0.01),
+		})
+	}
+	t.Evaluate()
+	return t
+}
+
+func TestLargerSizesAreTriedOnlyIfTheyMayHelp(t *testing.T) {
+	cpuBound := uploadBound(128, 512)
+	cpuBound.Cores = 3
+	cpuBound.Steps = cpuBound.Steps[:2]
+	cpuBound.Evaluate()
+	for name, c := range map[string]struct {
+		tuning    *Tuning
+		backlogMB float64
+		want      []string // concurrency, window, budget
+	}{
+		"the defaults": {
+			tuning: uploadBound(128, 512), backlogMB: 2000,
+			want: []string{"4 128 512", "4 128 2048", "4 512 512", "4 512 2048", "4 1024 2048"},
+		},
+		"a small backlog": {tuning: uploadBound(128, 512), backlogMB: 100, want: []string{"4 128 512", "4 128 2048"}},
+		"a large budget":  {tuning: uploadBound(512, 4096), backlogMB: 2000, want: []string{"4 512 4096", "4 1024 4096"}},
+		"large sizes":     {tuning: uploadBound(1024, 4096), backlogMB: 9000},
+		"busy cores":      {tuning: cpuBound, backlogMB: 2000},
+		"too few runs":    {tuning: exampleTuning(10, 0.01, minRuns-1), backlogMB: 2000},
+	} {
+		var got []string
+		for _, s := range c.tuning.sizesToTry(c.backlogMB) {
+			got = append(got, fmt.Sprint(s.Setting, s.WindowMB, s.MemoryMB))
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestAdviceHasTheSmallestSizesThatAreClearlyFaster(t *testing.T) {
+	const format = "Settings for a busy broker: QUEEN_S3_FETCH_CONCURRENCY=%d QUEEN_S3_MEMORY_MB=%d QUEEN_S3_TARGET_MB=%d"
+	unchanged := fmt.Sprintf(format, 2, 512, 128)
+	rising := []float64{230, 240, 330, 400, 440}
+	for name, c := range map[string]struct {
+		speeds    []float64
+		noise     float64
+		runs      int
+		slowsFrom float64 // the speed from which pushes are slowed
+		want      string
+	}{
+		"both must grow":   {speeds: []float64{230, 240, 330, 350, 440}, runs: 3, want: fmt.Sprintf(format, 4, 2048, 1024)},
+		"near the best":    {speeds: rising, runs: 3, want: fmt.Sprintf(format, 4, 2048, 512)},
+		"pushes suffer":    {speeds: rising, runs: 3, slowsFrom: 400, want: fmt.Sprintf(format, 4, 512, 512)},
+		"all slow pushes":  {speeds: rising, runs: 3, slowsFrom: 1, want: unchanged},
+		"a saturated link": {speeds: []float64{230, 232, 240, 245, 250}, runs: 3, want: unchanged},
+		"noise":            {speeds: rising, noise: 0.4, runs: 3, want: unchanged},
+		"too few runs":     {speeds: rising, runs: 2, want: unchanged},
+	} {
+		busy := uploadBound(128, 512)
+		busy.Sizes = busy.sizesToTry(2000)
+		busy.SizesRuns = c.runs
+		for i, speed := range c.speeds {
+			busy.Sizes[i].MBPerSecond = around(speed, c.noise)
+			if c.slowsFrom > 0 && speed >= c.slowsFrom {
+				busy.Sizes[i].PushP99Ms = around(20, 0.01)
+			}
+		}
+		busy.Evaluate()
+		text := (&Advice{Quiet: &Tuning{}, Busy: busy}).Text()
+		if !strings.HasSuffix(text, c.want+"\n") {
+			t.Errorf("%s: want %q at the end of:\n%s", name, c.want, text)
 		}
 	}
 }
@@ -146,8 +247,9 @@ func TestTooFewRunsGiveNoVerdict(t *testing.T) {
 func TestTuningWarnsOfARateThatWasNotReached(t *testing.T) {
 	for acked, want := range map[float64]bool{899: true, 900: false} {
 		got := Tuning{PushRate: 1000, AckedRate: acked}
-		if (got.RateWarning() != "") != want || !strings.Contains(got.Text(), Number(acked)+" acknowledged") {
-			t.Errorf("%v of 1000 records/s: the warning is %q, and the text:\n%s", acked, got.RateWarning(), got.Text())
+		warning := (&Advice{Busy: &got}).RateWarning()
+		if (warning != "") != want || !strings.Contains(got.Text(), Number(acked)+" acknowledged") {
+			t.Errorf("%v of 1000 records/s: the warning is %q, and the text:\n%s", acked, warning, got.Text())
 		}
 	}
 }
