@@ -83,7 +83,8 @@ func (b *suite) probes() []probe {
 	}
 }
 
-// datapath measures the limits of a backfill that two cores hide, and what the log costs per record.
+// datapath measures the limits of a backfill that two cores hide, and what the log costs per
+// record.
 func (b *suite) datapath(ctx context.Context) error {
 	match, err := regexp.Compile(b.match)
 	if err != nil {
@@ -143,8 +144,8 @@ func (b *suite) runProbes(ctx context.Context, probes []probe, samples []map[str
 	return nil
 }
 
-// rows returns the row of the measured build, followed by the row of the baseline if it has a value.
-// A baseline whose profiles have no labels has no serial share.
+// rows returns the row of the measured build, followed by the row of the baseline if it has a
+// value. A baseline whose profiles have no labels has no serial share.
 func (g goal) rows(samples []map[string][]float64) []row {
 	if len(samples[0][g.name]) == 0 {
 		return nil
@@ -262,7 +263,7 @@ func (b *suite) formatCosts(ctx context.Context, bin bench.Build) (values []floa
 			return err
 		}
 		cpuPerGB = sample.Cores * sample.Seconds / (d.MB / 1000)
-		// Workers inherit the label, but only the stage's own goroutine has the operator on its stack.
+		// Workers inherit the label, but only the stage's goroutine has the operator on its stack.
 		serial, err := profilePercent(ctx, profile, "-tagfocus=stage=encode", `-focus=stages\.\(\*operator\)\.run`)
 		values = append(values, cpuPerGB, serial)
 		return err
@@ -308,8 +309,8 @@ func (b *suite) withLog(ctx context.Context, bin bench.Build, fn func(*kafkaBrok
 	return segments + state, errors.Join(segmentsErr, stateErr)
 }
 
-// measureWrites is measureCPU for work that stores smallEvents. It returns the bytes that the broker
-// writes to disk for each byte of payload.
+// measureWrites is measureCPU for work that stores smallEvents. It returns the bytes that the
+// broker writes to disk for each byte of payload.
 func measureWrites(ctx context.Context, k *kafkaBroker, name string, records int, work func() error) (float64, error) {
 	before := ioCounter(k.PID(), "write_bytes")
 	err := k.measureCPU(ctx, name, records, work)
@@ -396,8 +397,8 @@ func fetchAll(ctx context.Context, k *kafkaBroker, records int) error {
 	return nil
 }
 
-// coldFetch counts the read calls with which a restarted broker fetches whole partitions. Each record
-// is an append of its own, and the records fill three segments.
+// coldFetch counts the read calls with which a restarted broker fetches whole partitions. Each
+// record is an append of its own, and the records fill three segments.
 func (b *suite) coldFetch(ctx context.Context, bin bench.Build) ([]float64, error) {
 	const partitions, perPartition, fetched = 100_000, 5, 1000
 	runner, err := b.newRunner(bin, smallEvents, partitions*perPartition*smallEvents.Bytes/1e6)

@@ -66,7 +66,7 @@ func newBenchCommand(environ []string) *cobra.Command {
 	flags.StringVar(&columnsFile, "columns", "",
 		"a `file` of typed columns, as \"queen queue columns suggest\" prints them; needs Parquet")
 	flags.IntVar(&o.PushRate, "rate", 20_000, "records per second that the busy broker receives; 0 leaves it out")
-	flags.DurationVar(&limit, "time", bench.DefaultTuneTime, "about how long to measure at most")
+	flags.DurationVar(&limit, "time", bench.DefaultTuneTime, "about the longest time to measure")
 	flags.IntVar(&o.SizeMB, "max-mb", 2000, "the largest backlog, in MB of payload")
 	flags.StringVar(&o.Dir, "dir", "", "keep the temporary data in this `directory` (default: $TMPDIR or /tmp)")
 	flags.StringVar(&parent, "prefix", "", "create the new prefix below this `prefix` (default: the bucket's root)")

@@ -130,7 +130,8 @@ func TestBenchWritesTypedColumnsOnlyWithParquet(t *testing.T) {
 	u := newBenchUser(t)
 	u.bucket.Script(confirmDeletes)
 	file := filepath.Join(t.TempDir(), "columns.json")
-	if err := os.WriteFile(file, []byte(`[{"name":"typed_total","type":"double","path":["amount"]}]`), 0o600); err != nil {
+	columns := `[{"name":"typed_total","type":"double","path":["amount"]}]`
+	if err := os.WriteFile(file, []byte(columns), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	args := u.args("--rate=0", "--columns", file)

@@ -32,9 +32,9 @@ const (
 )
 
 // Tune finds the settings for a quiet broker and, unless Options.PushRate is 0, for a busy one. It
-// spends half of the given time on the fetch concurrency. If a backfill is then limited by something
-// else than its workers, Tune spends the other half on the window size and the memory budget. The
-// Runner must have exactly one build.
+// spends half of the given time on the fetch concurrency. If a backfill is then limited by
+// something other than its workers, Tune spends the other half on the window size and the memory
+// budget. The Runner must have exactly one build.
 func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error) {
 	setup, err := ReadSetup(r.opts.Builds[0].Settings.List(), r.opts.Prefix)
 	if err != nil {
@@ -215,7 +215,8 @@ func (s *Step) setResults(results Samples, name string) {
 	s.Reserved = summary.Reserved
 }
 
-// timeBackfill returns the seconds that a trial takes, including the start and the stop of the broker.
+// timeBackfill returns the seconds that a trial takes, including the start and the stop of the
+// broker.
 func (r *Runner) timeBackfill(ctx context.Context, d *Dataset, t Trial) (float64, error) {
 	begin := time.Now()
 	s, err := r.Backfill(ctx, t, r.opts.Builds[0])
@@ -226,9 +227,10 @@ func (r *Runner) timeBackfill(ctx context.Context, d *Dataset, t Trial) (float64
 	return time.Since(begin).Seconds(), nil
 }
 
-// growBacklog grows d to the largest backlog with which minRuns rounds still end before the deadline.
-// The speed of the machine and the bucket is unknown. So growBacklog calls estimateRound, which times
-// a few backfills and returns the seconds of a round, and pushes more records while there is time.
+// growBacklog grows d to the largest backlog with which minRuns rounds still end before the
+// deadline. The speed of the machine and the bucket is unknown. So growBacklog calls estimateRound,
+// which times a few backfills and returns the seconds of a round, and pushes more records while
+// there is time.
 func (r *Runner) growBacklog(
 	ctx context.Context, d *Dataset, deadline time.Time, estimateRound func() (float64, error),
 ) error {

@@ -112,8 +112,8 @@ type Tuning struct {
 	Threads   int     `json:"threads"` // QUEEN_S3_THREADS
 	BacklogMB float64 `json:"backlogMB"`
 	PushRate  int     `json:"pushRate"` // records per second, as requested
-	// AckedRate is the records per second that the broker acknowledged. It is the median of the runs
-	// of one step, or of the runs without a sink, whichever median is lowest.
+	// AckedRate is the records per second that the broker acknowledged. It is the median of the
+	// runs of one step, or of the runs without a sink, whichever median is lowest.
 	AckedRate   float64 `json:"ackedRate,omitzero"`
 	Runs        int     `json:"runs"` // runs of each concurrency
 	NoSinkP99Ms Spread  `json:"noSinkP99Ms,omitzero"`
@@ -209,9 +209,9 @@ func harmless(steps []Step) []Step {
 	return kept
 }
 
-// sizesToTry returns the window sizes and memory budgets that may speed up an evaluated backfill. The
-// first step has the user's own sizes, and later steps cost more. sizesToTry returns nothing if the
-// workers are the limit, or if nothing larger can be tried.
+// sizesToTry returns the window sizes and memory budgets that may speed up an evaluated backfill.
+// The first step has the user's own sizes, and later steps cost more. sizesToTry returns nothing if
+// the workers are the limit, or if nothing larger can be tried.
 //
 // A larger window spreads the requests that begin and end an upload over more bytes, and a larger
 // budget keeps more parts in flight. Often only both together help. The steps have the highest
@@ -224,7 +224,13 @@ func (t *Tuning) sizesToTry(backlogMB float64) []Step {
 		return nil
 	}
 	var sizes []Step
-	for _, factor := range []struct{ window, memory int }{{1, 1}, {1, 4}, {4, 1}, {4, 4}, {8, 4}} {
+	for _, factor := range []struct{ window, memory int }{
+		{window: 1, memory: 1},
+		{window: 1, memory: 4},
+		{window: 4, memory: 1},
+		{window: 4, memory: 4},
+		{window: 8, memory: 4},
+	} {
 		s := Step{
 			Setting:  top.Setting,
 			WindowMB: max(top.WindowMB, min(factor.window*top.WindowMB, maxWindowMB)),
@@ -252,8 +258,8 @@ func lowestNearBest(steps []Step) Step {
 	return steps[slices.IndexFunc(steps, func(s Step) bool { return !s.MBPerSecond.below(nearBest, top) })]
 }
 
-// usableCores returns the cores that the backfill of one queue may use. While pushes arrive, the sink
-// keeps one core free, and divides the others among the windows that it may encode at once.
+// usableCores returns the cores that the backfill of one queue may use. While pushes arrive, the
+// sink keeps one core free, and divides the others among the windows that it may encode at once.
 func (t *Tuning) usableCores() int {
 	if t.PushRate > 0 {
 		return max(1, (t.Cores-1)/max(1, t.Threads))
@@ -379,6 +385,9 @@ func (t *Tuning) Text() string {
 	if len(t.Sizes) > 0 {
 		fmt.Fprint(&out, "\n", t.sizesText())
 	}
+	if t.Recommended > 0 && len(t.Sizes) < len(t.sizesToTry(math.Inf(1))) {
+		fmt.Fprint(&out, "\nThe backlog was too small for larger windows. To try them, raise --time and --max-mb.\n")
+	}
 	return out.String()
 }
 
@@ -390,12 +399,8 @@ func (t *Tuning) sizesText() string {
 			fmt.Sprintf("%.1f", s.Cores),
 		})
 	}
-	text := fmt.Sprintf("Window size and memory budget, at concurrency %d. Backlog: %.0f MB. Runs: %d.\n\n%s",
+	return fmt.Sprintf("Window size and memory budget, at concurrency %d. Backlog: %.0f MB. Runs: %d.\n\n%s",
 		t.Sizes[0].Setting, t.SizesBacklogMB, t.SizesRuns, Align(table))
-	if len(t.Sizes) < len(t.sizesToTry(math.Inf(1))) {
-		text += "\nThe backlog was too small for larger windows. To try them, raise --time and --max-mb.\n"
-	}
-	return text
 }
 
 func (t *Tuning) latencyText(s Step) string {

@@ -193,10 +193,13 @@ func TestLargerSizesAreTriedOnlyIfTheyMayHelp(t *testing.T) {
 			want: []string{"4 128 512", "4 128 2048", "4 512 512", "4 512 2048", "4 1024 2048"},
 		},
 		"a small backlog": {tuning: uploadBound(128, 512), backlogMB: 100, want: []string{"4 128 512", "4 128 2048"}},
-		"a large budget":  {tuning: uploadBound(512, 4096), backlogMB: 2000, want: []string{"4 512 4096", "4 1024 4096"}},
-		"large sizes":     {tuning: uploadBound(1024, 4096), backlogMB: 9000},
-		"busy cores":      {tuning: cpuBound, backlogMB: 2000},
-		"too few runs":    {tuning: exampleTuning(10, 0.01, minRuns-1), backlogMB: 2000},
+		"a large budget": {
+			tuning: uploadBound(512, 4096), backlogMB: 2000,
+			want: []string{"4 512 4096", "4 1024 4096"},
+		},
+		"large sizes":  {tuning: uploadBound(1024, 4096), backlogMB: 9000},
+		"busy cores":   {tuning: cpuBound, backlogMB: 2000},
+		"too few runs": {tuning: exampleTuning(10, 0.01, minRuns-1), backlogMB: 2000},
 	} {
 		var got []string
 		for _, s := range c.tuning.sizesToTry(c.backlogMB) {
@@ -209,8 +212,9 @@ func TestLargerSizesAreTriedOnlyIfTheyMayHelp(t *testing.T) {
 }
 
 func TestAdviceHasTheSmallestSizesThatAreClearlyFaster(t *testing.T) {
-	const format = "Settings for a busy broker: QUEEN_S3_FETCH_CONCURRENCY=%d QUEEN_S3_MEMORY_MB=%d QUEEN_S3_TARGET_MB=%d"
+	const format = "for a busy broker: QUEEN_S3_FETCH_CONCURRENCY=%d QUEEN_S3_MEMORY_MB=%d QUEEN_S3_TARGET_MB=%d"
 	unchanged := fmt.Sprintf(format, 2, 512, 128)
+	late := []float64{230, 240, 330, 350, 440}
 	rising := []float64{230, 240, 330, 400, 440}
 	for name, c := range map[string]struct {
 		speeds    []float64
@@ -219,7 +223,7 @@ func TestAdviceHasTheSmallestSizesThatAreClearlyFaster(t *testing.T) {
 		slowsFrom float64 // the speed from which pushes are slowed
 		want      string
 	}{
-		"both must grow":   {speeds: []float64{230, 240, 330, 350, 440}, runs: 3, want: fmt.Sprintf(format, 4, 2048, 1024)},
+		"both must grow":   {speeds: late, runs: 3, want: fmt.Sprintf(format, 4, 2048, 1024)},
 		"near the best":    {speeds: rising, runs: 3, want: fmt.Sprintf(format, 4, 2048, 512)},
 		"pushes suffer":    {speeds: rising, runs: 3, slowsFrom: 400, want: fmt.Sprintf(format, 4, 512, 512)},
 		"all slow pushes":  {speeds: rising, runs: 3, slowsFrom: 1, want: unchanged},
