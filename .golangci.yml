@@ -266,6 +266,7 @@ linters:
           list-mode: lax
           files:
             - "$all"
+            - "!${base-path}/broker/segment/block.go"
             - "!${base-path}/broker/service/decompress.go"
             - "!${base-path}/encode/**"
             - "!${base-path}/internal/lake/**"

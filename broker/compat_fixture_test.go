@@ -14,7 +14,9 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
+	"queen/broker/dedup"
 	"queen/broker/kv"
+	"queen/broker/producer"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -79,6 +81,7 @@ func firstRun(t *testing.T, b *Broker, clock *manualClock, serial *int) {
 	t.Helper()
 	configureFixtureQueues(t, b)
 	pushRounds(t, b, clock, 6, serial)
+	pushBatch(t, b, 0)
 	putAppEntries(t, b, "before")
 }
 
@@ -95,6 +98,7 @@ func secondRun(t *testing.T, b *Broker, clock *manualClock, serial *int) {
 	pushRounds(t, b, clock, 10, serial)
 	putSinkEntries(t, b, 2)
 	putAppEntries(t, b, "second")
+	pushBatch(t, b, 1)
 	pushRounds(t, b, clock, 3, serial)
 }
 
@@ -124,6 +128,37 @@ func pushRounds(t *testing.T, b *Broker, clock *manualClock, rounds int, serial 
 			t.Fatal(err)
 		}
 	}
+}
+
+// batchPartition is the partition of the queue "plain" that an idempotent Kafka producer writes to.
+const batchPartition = "0"
+
+// pushBatch pushes batch n of the Kafka producer, as a compressed append of 20 records.
+func pushBatch(t *testing.T, b *Broker, n int32) state.AppendResult {
+	t.Helper()
+	const count = 20
+	batch := producer.Batch{Sequence: n * count, Count: count, Hash: 1}
+	a := command.PushAppend{
+		Partition: batchPartition, Flags: record.FlagCompressed | record.FlagNumbered | record.FlagKafka, Count: count,
+		FirstID:  dedup.AppendProducerID(nil, 7, 0, batch.Sequence),
+		Producer: &producer.Append{ID: producer.ID{Producer: 7}, Batches: []producer.Batch{batch}},
+	}
+	for sequence := batch.Sequence; sequence < batch.End(); sequence++ {
+		m := segment.Message{
+			TxID:    dedup.AppendProducerID(nil, 7, 0, sequence),
+			Payload: fmt.Appendf(nil, `{"kafka":1,"timestamp":1798249336793,"value":%d}`, sequence),
+		}
+		a.Block = segment.AppendMessage(a.Block, m)
+		a.Weight += int32(record.Weight(len(m.TxID), len(a.Partition), len(m.Payload)))
+	}
+	size, _ := segment.Compress(a.Block, nil)
+	a.Block = a.Block[:size]
+	tenant, err := parseTenantID(record.DefaultTenant)
+	must(t, err)
+	p := command.Push{Tenant: tenant, Queues: []command.PushQueue{{Name: "plain"}}, Appends: []command.PushAppend{a}}
+	result, err := b.Propose(t.Context(), command.KindPush, p.Append(nil))
+	must(t, err)
+	return result.(*state.PushResult).Appends[0]
 }
 
 func configureFixtureQueues(t *testing.T, b *Broker) {

@@ -156,7 +156,13 @@ func requireSameDump(t *testing.T, when, got, want string) {
 // expects only duplicates.
 func checkAllDuplicates(t *testing.T, b *Broker, dump *brokerDump) {
 	t.Helper()
+	if a := pushBatch(t, b, 0); a.Refusal == nil || len(a.Refusal.History) != 2 {
+		t.Errorf("the Kafka producer's first batch again: %+v, want a refusal with both batches", a)
+	}
 	for _, p := range dump.partitions {
+		if p.name == batchPartition {
+			continue
+		}
 		var messages []segment.Message
 		var want []state.Duplicate
 		for _, r := range dump.records {

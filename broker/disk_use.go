@@ -7,6 +7,7 @@ import (
 	"queen/broker/kafkastore"
 	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/stages/record"
 )
 
 // diskClass says how much of a nearly full disk a command may use (see diskSpace).
@@ -42,7 +43,7 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 	use.tenant, _ = command.TenantOf(kind, body)
 	switch kind {
 	case command.KindPush:
-		use.class = storesData
+		err = use.addPush(body)
 	case command.KindFire:
 		use = diskUse{class: storesData, bytes: maxCopiedBytes}
 	case command.KindKV:
@@ -113,7 +114,23 @@ func (b *Broker) classifyTransaction(use *diskUse, body []byte) error {
 		use.class = storesData
 	}
 	use.addDeadLetters(t.Acks)
+	if len(t.Push) > 0 {
+		return use.addPush(t.Push)
+	}
 	return nil
+}
+
+// addPush increases use by the appends that may be stored uncompressed, because some of their
+// records are duplicates.
+func (use *diskUse) addPush(body []byte) error {
+	use.class = storesData
+	push, err := command.DecodePush(body)
+	for _, a := range push.Appends {
+		if a.Flags&(record.FlagCompressed|record.FlagNumbered) == record.FlagCompressed {
+			use.bytes += int64(a.Weight)
+		}
+	}
+	return err
 }
 
 // addDeadLetters increases use by the dead letters that the acks may store.

@@ -78,7 +78,7 @@ func (c *letterCheck) read(ctx context.Context, id record.PartitionID, offset in
 	if err != nil || !found {
 		return cmp.Or(err, fmt.Errorf("offset %d of partition %d: %w", offset, id, record.ErrStaleRef))
 	}
-	c.bytes += int64(h.Ref.Len)
+	c.bytes += int64(h.PlainSize())
 	c.last = retention.AppendOf(h)
 	appends := []record.Header{h}
 	c.lastErr = c.call.ReserveRead(ctx, appends)

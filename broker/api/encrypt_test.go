@@ -47,7 +47,7 @@ func (f *fixture) setEncryption(t testing.TB, queue string, on bool) {
 }
 
 // storedPayloads returns the payloads of a queue as they are in its log, and the flags of their
-// appends.
+// appends that concern payloads.
 func (f *fixture) storedPayloads(t testing.TB, queue string) (payloads []string, flags []uint32) {
 	t.Helper()
 	var view segment.View
@@ -59,7 +59,7 @@ func (f *fixture) storedPayloads(t testing.TB, queue string) (payloads []string,
 		if err != nil {
 			t.Fatal(err)
 		}
-		flags = append(flags, h.Flags)
+		flags = append(flags, h.Flags&^record.FlagNumbered)
 		list := segment.NewListing(id, []record.Header{h})
 		err := f.segments.Bodies(t.Context(), &list, list.Appends, func(_ int, b record.Body) error {
 			for r, err := range b.Records() {

@@ -122,14 +122,15 @@ func (b fakeLog) Bodies(
 		}))
 }
 
-// counterReader is a source of "random" bytes that are the same in each run.
+// counterReader is a source of "random" bytes that are the same in each run. Like random
+// numbers, its values are far apart.
 type counterReader struct{ n uint64 }
 
 func (c *counterReader) Read(p []byte) (int, error) {
 	for i := 0; i < len(p); i += 8 {
 		var b [8]byte
 		c.n++
-		binary.BigEndian.PutUint64(b[:], c.n)
+		binary.BigEndian.PutUint64(b[:], c.n<<20)
 		copy(p[i:], b[:])
 	}
 	return len(p), nil

@@ -488,12 +488,13 @@ func (s *server) listMessages(r *request, list *listStream, queue record.QueueID
 			return err
 		}
 		mq.limit -= len(offsets)
-		err = s.readAppends(r, view, []record.Header{h}, func(_ *record.Header, offset int64, m segment.Message) error {
+		write := func(_ *record.Header, offset int64, m segment.Message) error {
 			if _, ok := slices.BinarySearch(offsets, offset); !ok {
 				return nil
 			}
 			return s.writeMessage(list.next(), p, p.describeLogged(&h, offset, m), h.Flags, m.Payload)
-		})
+		}
+		err = s.readAppends(r, view, []record.Header{h}, offsets[0], write)
 		if err != nil || mq.limit == 0 {
 			return cmp.Or(err, errStopReading)
 		}

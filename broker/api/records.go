@@ -57,11 +57,8 @@ func (s *server) readRange(
 		if next < rng.end && size < maxReadBytes {
 			continue
 		}
-		err := s.readAppends(r, view, batch, func(h *record.Header, offset int64, m segment.Message) error {
-			switch {
-			case offset < rng.from:
-				return nil
-			case offset >= rng.end:
+		err := s.readAppends(r, view, batch, rng.from, func(h *record.Header, offset int64, m segment.Message) error {
+			if offset >= rng.end {
 				return errStopReading
 			}
 			return visit(h, offset, m)
@@ -77,12 +74,14 @@ func (s *server) readRange(
 	return fmt.Errorf("offset %d of partition %d: %w", next, rng.partition, record.ErrStaleRef)
 }
 
-// readAppends reserves the memory for some appends and reads them.
-func (s *server) readAppends(r *request, view segment.View, appends []record.Header, visit visitFunc) error {
+// readAppends reserves the memory for some appends and reads their records from an offset on.
+func (s *server) readAppends(
+	r *request, view segment.View, appends []record.Header, from int64, visit visitFunc,
+) error {
 	if err := r.call.ReserveRead(r.Context(), appends); err != nil {
 		return err
 	}
-	return view.Read(r.Context(), appends, visit)
+	return view.ReadFrom(r.Context(), appends, from, visit)
 }
 
 // plainPayload returns a stored payload as its producer sent it, given the flags of its append. The

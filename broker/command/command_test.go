@@ -264,7 +264,7 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 		"push: queue out of range":    {decodePush, push(func(p *command.Push) { p.Appends[0].Queue = 2 })},
 		"push: queue named twice":     {decodePush, push(func(p *command.Push) { p.Queues[1].Name = "orders" })},
 		"push: partition named twice": {decodePush, push(func(p *command.Push) { p.Appends[1] = p.Appends[0] })},
-		"push: flags":                 {decodePush, push(func(p *command.Push) { p.Appends[0].Flags = 4 })},
+		"push: flags":                 {decodePush, push(func(p *command.Push) { p.Appends[0].Flags = 1 << 5 })},
 		"push: no record":             {decodePush, push(func(p *command.Push) { p.Appends[0].Count = 0 })},
 		"push: too many records":      {decodePush, push(func(p *command.Push) { p.Appends[0].Count = 12 })},
 		"push: left over":             {decodePush, append(examplePush().Append(nil), 0)},

@@ -3,9 +3,11 @@ package command
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
 
 	"queen/broker/command/wire"
+	"queen/broker/producer"
 	"queen/stages/record"
 )
 
@@ -17,7 +19,8 @@ const MaxAppends = 100_000
 // tenant, a queue and a group. Whoever builds a command checks it.
 const MaxNameBytes = 447
 
-const knownFrameFlags = record.FlagLineBreaks | record.FlagEncrypted
+// weighedFlags are the flags of the appends whose Weight is part of the command.
+const weighedFlags = record.FlagCompressed | record.FlagNumbered
 
 // Push is the body of a push command. A push is applied completely or not at all, and all its
 // records get the same timestamp.
@@ -42,8 +45,16 @@ type PushQueue struct {
 type PushAppend struct {
 	Queue     int    // index into Push.Queues
 	Partition string // name
-	Flags     uint32 // any of record.FlagLineBreaks and record.FlagEncrypted
+	Flags     uint32 // those of record.Header
 	Count     int    // number of records in Block, at least 1
+	// Weight is the sum of record.Weight. It is only set with record.FlagCompressed or
+	// record.FlagNumbered.
+	Weight int32
+	// FirstID is the transaction ID of the first record, as text. It is only set with
+	// record.FlagNumbered. Apply then stores Block without reading it.
+	FirstID []byte
+	// Producer is set if an idempotent Kafka producer sent the records. It needs record.FlagNumbered.
+	Producer *producer.Append
 	// Block holds the encoded records (docs/internals/formats.md section 3). After decoding, Block
 	// aliases the body.
 	Block []byte
@@ -87,6 +98,7 @@ func (p Push) AppendReserved(dst []byte, sizes []int) (body []byte, blocks [][]b
 		dst = binary.BigEndian.AppendUint32(dst, a.Flags)
 		encrypted = encrypted || a.Flags&record.FlagEncrypted != 0
 		dst = binary.AppendUvarint(dst, uint64(a.Count))
+		dst = a.appendSummary(dst)
 		dst = binary.AppendUvarint(dst, uint64(sizes[i]))
 		start[i] = len(dst)
 		dst = slices.Grow(dst, sizes[i])[:len(dst)+sizes[i]]
@@ -99,6 +111,34 @@ func (p Push) AppendReserved(dst []byte, sizes []int) (body []byte, blocks [][]b
 		blocks[i] = dst[start[i] : start[i] : start[i]+n]
 	}
 	return dst, blocks
+}
+
+// appendSummary appends the fields that depend on the flags.
+func (a *PushAppend) appendSummary(dst []byte) []byte {
+	if a.Flags&weighedFlags != 0 {
+		dst = binary.AppendUvarint(dst, uint64(a.Weight))
+	}
+	if a.Flags&record.FlagNumbered == 0 {
+		return dst
+	}
+	dst = wire.AppendBool(wire.AppendBytes(dst, a.FirstID), a.Producer != nil)
+	if a.Producer != nil {
+		dst = a.Producer.AppendTo(dst)
+	}
+	return dst
+}
+
+func (a *PushAppend) readSummary(r *wire.Reader) {
+	if a.Flags&weighedFlags != 0 {
+		a.Weight = int32(r.Bounded(0, math.MaxInt32))
+	}
+	if a.Flags&record.FlagNumbered == 0 {
+		return
+	}
+	a.FirstID = r.Bytes()
+	if r.Bool() {
+		a.Producer = producer.ReadAppend(r, a.Count)
+	}
 }
 
 // DecodePush decodes the body of a push. It does not verify the content of the blocks.
@@ -147,15 +187,15 @@ func decodeAppend(r *wire.Reader, queues int) PushAppend {
 		r.Failf("queue index %d out of range (%d queues)", queue, queues)
 	}
 	a := PushAppend{Queue: int(queue), Partition: r.String(), Flags: r.U32()}
-	if a.Flags&^knownFrameFlags != 0 {
+	if a.Flags&^record.KnownFlags != 0 {
 		r.Failf("unknown frame flags %#x", a.Flags)
 	}
-	count := r.Uvarint()
+	a.Count = int(r.Bounded(1, MaxEntry))
+	a.readSummary(r)
 	a.Block = r.Bytes()
-	if r.Err() == nil && (count == 0 || count > uint64(len(a.Block))) {
-		r.Failf("%d records in a block of %d bytes", count, len(a.Block))
+	if r.Err() == nil && a.Flags&record.FlagCompressed == 0 && a.Count > len(a.Block) {
+		r.Failf("%d records in a block of %d bytes", a.Count, len(a.Block))
 	}
-	a.Count = int(count)
 	return a
 }
 

@@ -87,20 +87,38 @@ func readRecords(batch *kmsg.RecordBatch, records []byte, visit func(i int32, m 
 	return nil
 }
 
-// batchWriter encodes records with increasing offsets as one uncompressed batch. The zero value is
-// an empty batch.
+// batchWriter encodes uncompressed batches, one after the other, into one buffer.
 type batchWriter struct {
+	// grow, if set, returns a copy of the buffer with room for n more bytes.
+	grow   func(b []byte, n int) []byte
+	buf    []byte
+	start  int // position of the current batch in buf
 	header kmsg.RecordBatch
-	buf    []byte // room for the header, and then the records
 }
 
+// begin ends the current batch, if there is one. It starts a new batch, and returns its position.
+func (w *batchWriter) begin() int {
+	w.finish()
+	w.start = len(w.buf)
+	w.header = kmsg.RecordBatch{}
+	w.reserve(batchHeaderBytes)
+	w.buf = append(w.buf, make([]byte, batchHeaderBytes)...)
+	return w.start
+}
+
+func (w *batchWriter) reserve(n int) {
+	if w.grow != nil && cap(w.buf)-len(w.buf) < n {
+		w.buf = w.grow(w.buf, n)
+	}
+}
+
+// add adds a record to the current batch. The offsets of a batch must increase.
 func (w *batchWriter) add(offset int64, m *message) {
 	h := &w.header
 	if h.NumRecords == 0 {
 		h.FirstOffset = offset
 		h.FirstTimestamp = m.timestamp
 		h.MaxTimestamp = m.timestamp
-		w.buf = make([]byte, batchHeaderBytes, 1<<10)
 	}
 	h.NumRecords++
 	h.LastOffsetDelta = int32(offset - h.FirstOffset)
@@ -109,6 +127,7 @@ func (w *batchWriter) add(offset int64, m *message) {
 	timeDelta := m.timestamp - h.FirstTimestamp
 	size := 1 + kbin.VarlongLen(timeDelta) + kbin.VarintLen(h.LastOffsetDelta) + varintBytesLen(m.key) +
 		varintBytesLen(m.value) + kbin.VarintLen(int32(m.headerCount)) + len(m.headers)
+	w.reserve(binary.MaxVarintLen32 + size)
 	b := append(kbin.AppendVarint(w.buf, int32(size)), 0) // no attributes
 	b = kbin.AppendVarint(kbin.AppendVarlong(b, timeDelta), h.LastOffsetDelta)
 	b = kbin.AppendVarintBytes(kbin.AppendVarintBytes(b, m.key), m.value)
@@ -121,21 +140,26 @@ func varintBytesLen(b []byte) int { return kbin.VarintLen(int32(len(b))) + len(b
 // emptyBatch returns a batch without records, as Kafka's compaction leaves them. It moves a consumer past
 // an offset, so that the consumer can reach the end of a partition whose last records were given up.
 func emptyBatch(offset int64) []byte {
-	w := batchWriter{buf: make([]byte, batchHeaderBytes)}
+	var w batchWriter
+	w.begin()
 	w.header = kmsg.RecordBatch{FirstOffset: offset, FirstTimestamp: -1, MaxTimestamp: -1}
 	return w.finish()
 }
 
-// finish returns the batch. Call add first.
+// finish ends the current batch, if there is one, and returns all batches.
 func (w *batchWriter) finish() []byte {
+	batch := w.buf[w.start:]
+	if len(batch) == 0 {
+		return w.buf
+	}
 	h := &w.header
-	h.Length = int32(len(w.buf) - lengthStart)
+	h.Length = int32(len(batch) - lengthStart)
 	h.Magic = batchMagic
 	h.PartitionLeaderEpoch = -1
 	h.ProducerID = -1
 	h.ProducerEpoch = -1
 	h.FirstSequence = -1
-	h.AppendTo(w.buf[:0])
-	binary.BigEndian.PutUint32(w.buf[crcOffset:], crc32.Checksum(w.buf[crcStart:], castagnoli))
+	h.AppendTo(batch[:0])
+	binary.BigEndian.PutUint32(batch[crcOffset:], crc32.Checksum(batch[crcStart:], castagnoli))
 	return w.buf
 }

@@ -300,7 +300,14 @@ func (c *conn) answer(r *request) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", h.name(), err)
 	}
-	frame := appendResponse(nil, h, resp)
+	var frame []byte
+	if fetched, ok := resp.(*fetchResponse); ok {
+		frame = appendResponse(r.call.Buffer(len(fetched.buffer)), h, resp)
+		r.call.Recycle(fetched.buffer)
+		defer r.call.Recycle(frame)
+	} else {
+		frame = appendResponse(nil, h, resp)
+	}
 	if err := r.call.HoldResponse(cap(frame)); err != nil {
 		return err
 	}

@@ -102,28 +102,66 @@ func isEmbeddable(value []byte) bool {
 	return err == nil
 }
 
+// withoutTimestamp returns the part of an envelope that has the key, the headers and the value.
+func withoutTimestamp(envelope []byte) []byte {
+	rest := envelope[len(envelopePrefix):]
+	for rest[0] != ',' && rest[0] != '}' {
+		rest = rest[1:]
+	}
+	return rest
+}
+
 // errNoEnvelope says that a payload only starts like an envelope.
 var errNoEnvelope = errors.New("not an envelope")
 
 // readPayload returns the record that a consumer gets for a payload. A payload that is no envelope
 // was pushed over HTTP. It becomes the value of a record whose timestamp is storedMillis. The
-// result may refer to payload.
-func readPayload(payload []byte, storedMillis int64) message {
+// result may refer to payload. isOwn says that appendEnvelope has written the payload.
+func readPayload(payload []byte, storedMillis int64, isOwn bool) message {
+	if isOwn {
+		if m, ok := sliceEnvelope(payload); ok {
+			return m
+		}
+	}
 	if bytes.HasPrefix(payload, []byte(envelopePrefix)) {
 		var m message
-		if m.readEnvelope(payload) == nil {
+		if m.readEnvelope(payload, isOwn) == nil {
 			return m
 		}
 	}
 	return message{timestamp: storedMillis, value: payload}
 }
 
-func (m *message) readEnvelope(payload []byte) error {
+// sliceEnvelope reads the usual result of appendEnvelope without a parser: a JSON value, no headers,
+// and no key that needs an escape. ok is false for any other envelope.
+func sliceEnvelope(payload []byte) (m message, ok bool) {
+	rest, _ := bytes.CutPrefix(payload, []byte(envelopePrefix))
+	for ; len(rest) > 0 && '0' <= rest[0] && rest[0] <= '9'; rest = rest[1:] {
+		m.timestamp = 10*m.timestamp + int64(rest[0]-'0')
+	}
+	if key, hasKey := bytes.CutPrefix(rest, []byte(`,"key":"`)); hasKey {
+		m.key, rest, _ = bytes.Cut(key, []byte(`"`))
+	}
+	value, ok := bytes.CutPrefix(rest, []byte(`,"value":`))
+	m.value = bytes.TrimSuffix(value, []byte("}"))
+	return m, ok && bytes.IndexByte(m.key, '\\') < 0
+}
+
+// errValueSliced ends the parsing of an envelope at its value.
+var errValueSliced = errors.New("the rest of the envelope is its value")
+
+// readEnvelope parses an envelope. If appendEnvelope has written it, the value is its last member,
+// and is not parsed.
+func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 	var c jsontext.Cursor
 	c.Reset(payload)
-	return c.Object(func(name jsontext.Name) error {
-		if string(name.Raw) == "headers" {
+	err := c.Object(func(name jsontext.Name) error {
+		switch {
+		case string(name.Raw) == "headers":
 			return c.Array(func(int) error { return m.readHeader(&c) })
+		case string(name.Raw) == "value" && isOwn:
+			m.value = bytes.TrimSuffix(payload[c.Offset():], []byte("}"))
+			return errValueSliced
 		}
 		v, err := c.Value()
 		if err != nil {
@@ -144,6 +182,10 @@ func (m *message) readEnvelope(payload []byte) error {
 		}
 		return err
 	})
+	if errors.Is(err, errValueSliced) {
+		return nil
+	}
+	return err
 }
 
 func (m *message) readHeader(c *jsontext.Cursor) error {

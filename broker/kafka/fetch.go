@@ -55,9 +55,15 @@ func (c *conn) translateRead(call *service.Call, err error) failure {
 	return c.translate(call, err, kerr.NotLeaderForPartition)
 }
 
+// fetchResponse is a response whose records are in a pooled buffer.
+type fetchResponse struct {
+	*kmsg.FetchResponse
+	buffer []byte
+}
+
 // fetch answers a Fetch. It never opens a fetch session, so each request names all its partitions.
 func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response, error) {
-	resp := req.ResponseKind().(*kmsg.FetchResponse)
+	resp := &fetchResponse{FetchResponse: req.ResponseKind().(*kmsg.FetchResponse)}
 	if req.SessionID != 0 && req.SessionEpoch > 0 {
 		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
 		return resp, nil
@@ -94,14 +100,22 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 		})
 	}
 	c.tracker.Waiting()
-	batches := map[int]*batchWriter{}
-	results, err := call.Fetch(f, func(i int, rec record.Record, ts record.Micros) {
-		if batches[i] == nil {
-			batches[i] = &batchWriter{}
+	// The partitions are visited in order, so their batches follow each other in one buffer.
+	writer := batchWriter{grow: func(b []byte, n int) []byte {
+		defer call.Recycle(b)
+		return append(call.Buffer(max(2*cap(b), len(b)+n)), b...)
+	}}
+	batches := make([]struct{ start, end int }, len(f.Partitions))
+	results, err := call.Fetch(f, func(i int, rec record.Record, h *record.Header) {
+		if batches[i].end == 0 {
+			batches[i].start = writer.begin()
 		}
-		m := readPayload(rec.Payload, int64(ts)/1000)
-		batches[i].add(rec.Offset, &m)
+		m := readPayload(rec.Payload, int64(h.TS)/1000, h.Flags&record.FlagKafka != 0)
+		writer.add(rec.Offset, &m)
+		batches[i].end = len(writer.buf)
 	})
+	records := writer.finish()
+	resp.buffer = records
 	next := 0 // index into f.Partitions
 	for i, w := range partitions {
 		out := kmsg.NewFetchResponseTopicPartition()
@@ -117,8 +131,8 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 				out.LogStartOffset = result.Low
 			}
 			switch {
-			case batches[next] != nil: // an error after these records will come again
-				out.RecordBatches = batches[next].finish()
+			case batches[next].end > 0: // an error after these records will come again
+				out.RecordBatches = records[batches[next].start:batches[next].end]
 			case result.SkippedTo != 0:
 				out.RecordBatches = emptyBatch(result.SkippedTo - 1)
 			default:

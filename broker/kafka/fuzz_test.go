@@ -138,6 +138,7 @@ func TestCraftedRequestTakesLimitedMemory(t *testing.T) {
 
 func exampleBatch() []byte {
 	var w batchWriter
+	w.begin()
 	w.add(0, &message{timestamp: 1798249336793, key: []byte("k"), value: []byte(`{"total":42}`)})
 	w.add(1, &message{timestamp: -1, headers: []byte("\x02h\x01"), headerCount: 1})
 	return w.finish()
@@ -179,9 +180,10 @@ func FuzzBatch(f *testing.F) {
 		}
 		var produced, fetched []string
 		var w batchWriter
+		w.begin()
 		_ = decode(raw, func(i int32, m *message) { // has succeeded above
 			produced = append(produced, describe(m))
-			w.add(int64(i), new(readPayload(m.appendEnvelope(nil), 0)))
+			w.add(int64(i), new(readPayload(m.appendEnvelope(nil), 0, true)))
 		})
 		err = decode(w.finish(), func(_ int32, m *message) { fetched = append(fetched, describe(m)) })
 		if err != nil || !slices.Equal(fetched, produced) {
@@ -191,9 +193,15 @@ func FuzzBatch(f *testing.F) {
 }
 
 // FuzzEnvelope checks that an envelope is a valid payload, and gives the record back. Bits 0 to 2
-// of nulls make the key, the value and the header's value null.
+// of nulls make the key, the value and the header's value null, and bit 3 leaves the headers out.
 func FuzzEnvelope(f *testing.F) {
 	f.Add(int64(1798249336793), []byte("k"), []byte(`{"total":42}`), []byte("h"), []byte("1"), uint8(0))
+	for _, key := range []string{"k", "", `a","value":1`, `a\`, "\xff"} {
+		for _, value := range []string{`{"total":{}}`, `"}"`, "text", "\xff"} {
+			f.Add(int64(1798249336793), []byte(key), []byte(value), []byte{}, []byte{}, uint8(8))
+			f.Add(int64(-5), []byte(key), []byte(value), []byte{}, []byte{}, uint8(9))
+		}
+	}
 	f.Add(int64(-1), []byte("\xff"), []byte("{\n}"), []byte(""), []byte("\x00"), uint8(4))
 	f.Add(int64(0), []byte(""), []byte(envelopePrefix+`1,"headers":[{"name":"h"}],"text":""}`),
 		[]byte("\xff"), []byte(""), uint8(1))
@@ -212,6 +220,10 @@ func FuzzEnvelope(f *testing.F) {
 			headers:     bytes.Repeat(header, 2),
 			headerCount: 2,
 		}
+		if nulls&8 != 0 {
+			m.headers = nil
+			m.headerCount = 0
+		}
 		payload := m.appendEnvelope(nil)
 		if !json.Valid(payload) || !utf8.Valid(payload) || bytes.ContainsAny(payload, "\r\n") {
 			t.Fatalf("%q is not JSON on one line", payload)
@@ -219,14 +231,16 @@ func FuzzEnvelope(f *testing.F) {
 		if len(payload) > m.maxEnvelopeSize() {
 			t.Errorf("%q has more than %d bytes", payload, m.maxEnvelopeSize())
 		}
-		got := describe(new(readPayload(payload, 0)))
-		if got != describe(m) {
-			t.Errorf("%s\ngives %s\nwant  %s", payload, got, describe(m))
+		for _, isOwn := range []bool{false, true} {
+			if got := describe(new(readPayload(payload, 0, isOwn))); got != describe(m) {
+				t.Errorf("%s\ngives %s\nwant  %s", payload, got, describe(m))
+			}
 		}
 
 		// Over HTTP, anybody can push a payload that only looks like an envelope.
 		var w batchWriter
-		w.add(0, new(readPayload(value, 0)))
+		w.begin()
+		w.add(0, new(readPayload(value, 0, false)))
 		batch, err := parseBatch(w.finish())
 		if err == nil {
 			err = readRecords(&batch, batch.Records, func(int32, *message) error { return nil })

@@ -3,13 +3,15 @@ package kafka
 import (
 	"errors"
 	"fmt"
+	"math/bits"
 	"slices"
-	"sync"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/command"
+	"queen/broker/dedup"
 	"queen/broker/service"
 )
 
@@ -22,9 +24,6 @@ const (
 	// maxPushes limits the pushes with which store looks for the batches that cause an error. The
 	// first batch is always reached, so each retry of a producer makes progress.
 	maxPushes = 64
-	// minDedupSeconds is the shortest dedupWindowSeconds that an idempotent producer may rely on. By
-	// default, librdkafka retries for 300 s and Java for 120 s.
-	minDedupSeconds = 900
 )
 
 // retryLater makes a producer send a batch again. The code says that this attempt stored nothing.
@@ -43,7 +42,7 @@ type batch struct {
 	// The converted records are produceRequest.data[start:end].
 	start, end int
 	records    service.Batch
-	compared   int // how many records, from the first, are known to be stored already
+	hash       uint64 // see producer.Batch
 
 	failure       // once it is set, the batch is not stored
 	offset  int64 // of the first record, after the push
@@ -75,7 +74,13 @@ func (c *conn) answerProduce(first *request) error {
 	}
 	var batches []*batch
 	for _, p := range merged {
-		batches = append(batches, p.batches...)
+		for _, b := range p.batches {
+			if b.failed() {
+				c.refusals.note(b)
+			} else {
+				batches = append(batches, b)
+			}
+		}
 	}
 	if err := c.store(first.call, batches, new(maxPushes)); err != nil {
 		return err
@@ -166,8 +171,8 @@ func (c *conn) checkBatches(p *produceRequest) error {
 		if !b.failed() {
 			b.failure = t.check(b.partition)
 		}
-		if !b.failed() && b.isIdempotent() {
-			b.failure = c.checkIdempotent(p.call, b, t.queue.Int(command.OptDedupWindowSeconds))
+		if !b.failed() && b.isIdempotent() && b.header.FirstSequence >= maxSequence {
+			b.failure = failure{code: kerr.UnknownProducerID, text: "the sequence numbers are used up: start a new epoch"}
 		}
 	}
 	return nil
@@ -197,7 +202,7 @@ func (p *produceRequest) convertBatch(b *batch) error {
 }
 
 func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
-	size := maxTransactionID + m.maxEnvelopeSize()
+	size := dedup.MaxProducerID + m.maxEnvelopeSize()
 	if len(p.data)+size > command.MaxEntry {
 		return errTooLarge
 	}
@@ -206,11 +211,15 @@ func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
 	}
 	start := len(p.data)
 	if b.isIdempotent() {
-		p.data = b.appendTransactionID(p.data, b.header.FirstSequence+i)
+		p.data = dedup.AppendProducerID(p.data, b.header.ProducerID, b.header.ProducerEpoch, b.header.FirstSequence+i)
 	}
 	payload := len(p.data)
 	p.data = m.appendEnvelope(p.data)
 	b.end = len(p.data)
+	if b.isIdempotent() {
+		const odd = 0x9e3779b97f4a7c15 // makes the hash depend on the order of the records
+		b.hash = bits.RotateLeft64(b.hash, 31)*odd + xxhash.Sum64(withoutTimestamp(p.data[payload:]))
+	}
 	b.records.Records = append(b.records.Records, service.RecordSize{
 		TxID:    uint32(payload - start),
 		Payload: uint32(b.end - payload),
@@ -218,64 +227,61 @@ func (p *produceRequest) addRecord(b *batch, i int32, m *message) (err error) {
 	return nil
 }
 
-// store stores the batches that have not failed, as one push if possible. Each batch gets an offset
-// or a failure. After an error, it is unknown what was stored. store counts pushesLeft down.
+// store stores batches, as one push if possible. Each batch gets an offset or a failure. After an
+// error, it is unknown what was stored. store counts pushesLeft down.
 func (c *conn) store(call *service.Call, batches []*batch, pushesLeft *int) error {
-	if *pushesLeft == 0 {
-		c.refuse(batches, failure{code: retryLater, text: "too many other batches were rejected: send it again"})
-		return nil
-	}
-	if i := firstOverlap(batches); i > 0 {
-		if err := c.store(call, batches[:i], pushesLeft); err != nil {
+	for len(batches) > 0 {
+		if *pushesLeft == 0 {
+			c.refuse(batches, failure{code: retryLater, text: "too many other batches were rejected: send it again"})
+			break
+		}
+		*pushesLeft--
+		push, later := c.takePush(batches)
+		again, err := c.push(call, push, pushesLeft)
+		if err != nil {
 			return err
 		}
-		return c.store(call, batches[i:], pushesLeft)
+		batches = append(again, later...)
 	}
-	*pushesLeft--
-	admitted, err := c.admitInOrder(call, batches)
-	if err != nil || len(admitted) == 0 {
-		return err
+	return nil
+}
+
+// push pushes a result of takePush, and returns the batches that need another push.
+func (c *conn) push(call *service.Call, batches []*batch, pushesLeft *int) (again []*batch, _ error) {
+	records := make([]service.Batch, len(batches))
+	for i, b := range batches {
+		records[i] = b.records
 	}
-	push := make([]service.Batch, len(admitted))
-	for i, b := range admitted {
-		push[i] = b.records
+	results, err := call.PushBatches(records)
+	if err != nil {
+		return nil, c.handlePushError(call, batches, err, pushesLeft)
 	}
-	results, err := call.PushBatches(push)
-	if err == nil {
-		return c.acknowledge(call, admitted, results)
+	for i, b := range batches {
+		b.offset = results[i].Offset
+		if refusal := results[i].Refusal; refusal != nil && !c.settleRefused(call, b, refusal) {
+			again = append(again, b)
+			continue
+		}
+		c.refusals.note(b)
 	}
+	return again, nil
+}
+
+// handlePushError gives an offset or a failure to each batch of a push that has failed.
+func (c *conn) handlePushError(call *service.Call, batches []*batch, err error, pushesLeft *int) error {
 	if service.AsError(err).OutcomeUnknown() {
 		return fmt.Errorf("%w: %w", service.AsError(err), err)
 	}
 	f := c.translate(call, err, retryLater)
-	if !f.code.Retriable && len(admitted) > 1 {
-		// A producer gives up after this error, so only the batches that cause it may get it.
-		for half := range slices.Chunk(admitted, (len(admitted)+1)/2) {
-			if err := c.store(call, half, pushesLeft); err != nil {
-				return err
-			}
-		}
+	if f.code.Retriable || len(batches) == 1 {
+		c.refuse(batches, f)
 		return nil
 	}
-	c.refuse(admitted, f)
-	return nil
-}
-
-// acknowledge gives the batches of a push their offsets. A batch may have duplicates that were not
-// compared before the push, for example because another connection has just stored them.
-func (c *conn) acknowledge(call *service.Call, batches []*batch, results []service.BatchResult) error {
-	catchUp := sync.OnceValue(call.Barrier)
-	for i, b := range batches {
-		b.offset = results[i].Offset
-		if results[i].Duplicates > b.compared {
-			if err := catchUp(); err != nil {
-				return err
-			}
-			if err := c.checkRepeated(call, b); err != nil {
-				return err
-			}
+	// A producer gives up after this error, so only the batches that cause it may get it.
+	for half := range slices.Chunk(batches, (len(batches)+1)/2) {
+		if err := c.store(call, half, pushesLeft); err != nil {
+			return err
 		}
-		c.refusals.note(b)
 	}
 	return nil
 }

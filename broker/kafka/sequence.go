@@ -3,30 +3,29 @@ package kafka
 import (
 	"fmt"
 	"hash/maphash"
-	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"queen/broker/producer"
 	"queen/broker/service"
+	"queen/broker/state"
 )
 
 // An idempotent producer sends batches 1, 2 and 3 without waiting. If batch 1 fails, batch 2 must
-// not be stored before batch 1 has been sent again. So a batch is stored only if the record before
-// it is in the same push, or is in the log (invariant 3). Any other batch is refused with an error
-// that makes the producer retry. OUT_OF_ORDER_SEQUENCE_NUMBER is not sent for a gap, because
-// librdkafka treats that error as fatal.
+// not be stored before batch 1 has been sent again. So the state stores a batch only if it follows
+// the producer's last batch (invariant 3). A batch after a gap is refused with an error that makes
+// the producer retry. OUT_OF_ORDER_SEQUENCE_NUMBER is not sent for a gap, because librdkafka treats
+// that error as fatal.
 //
-// The log may have forgotten the record before a batch: the producer was idle for longer than the
-// deduplication window, or the queue was deleted. So the connection remembers the lowest batch that
-// it has refused. A producer retries in order. If that batch comes again, the producer has nothing
-// older left to send, and the batch is stored.
+// A gap may never close: the producer has expired, or its queue was deleted or restored from a
+// backup. So the connection remembers the lowest batch that it has refused. A producer retries in
+// order. If that batch comes again, the producer has nothing older left to send, and the batch is
+// stored.
 
 const (
-	// maxTransactionID is the longest result of appendTransactionID, in bytes.
-	maxTransactionID = len("k9223372036854775807.32767.2147483647")
 	// maxSequence is the sequence number from which a producer must start a new epoch. The numbers
-	// wrap around at 2^31, and new records would then be dropped as duplicates of old records.
+	// would wrap around at 2^31, and transaction ids would then repeat.
 	maxSequence = 1 << 30
 	// maxRefusals is how many partitions a connection remembers a refusal for.
 	maxRefusals = 4096
@@ -37,25 +36,9 @@ const (
 
 func (b *batch) isIdempotent() bool { return b.header.ProducerID >= 0 }
 
-// appendTransactionID appends the transaction id of a record of the batch's producer (invariant 2).
-func (b *batch) appendTransactionID(dst []byte, sequence int32) []byte {
-	dst = strconv.AppendInt(append(dst, 'k'), b.header.ProducerID, 10)
-	dst = strconv.AppendInt(append(dst, '.'), int64(b.header.ProducerEpoch), 10)
-	return strconv.AppendInt(append(dst, '.'), int64(sequence), 10)
-}
-
-// checkIdempotent returns why the transaction ids of a batch would not prevent duplicates.
-func (c *conn) checkIdempotent(call *service.Call, b *batch, dedupSeconds int64) failure {
-	switch {
-	case dedupSeconds < minDedupSeconds:
-		text := fmt.Sprintf("queue %q has dedupWindowSeconds=%d, but an idempotent producer needs at least %d",
-			b.topic, dedupSeconds, minDedupSeconds)
-		c.server.warn(call.Log(), "dedup window").Str("error", text).Msg("Kafka request rejected")
-		return failure{code: kerr.PolicyViolation, text: text}
-	case b.header.FirstSequence >= maxSequence:
-		return failure{code: kerr.UnknownProducerID, text: "the sequence numbers are used up: start a new epoch"}
-	}
-	return failure{}
+// sequenced describes the batch of an idempotent producer, after its conversion.
+func (b *batch) sequenced() producer.Batch {
+	return producer.Batch{Sequence: b.header.FirstSequence, Count: b.header.NumRecords, Hash: b.hash}
 }
 
 // streamKey identifies the batches that share a series of sequence numbers.
@@ -75,47 +58,84 @@ func (b *batch) stream() streamKey {
 	}
 }
 
-// admitInOrder returns the batches that may be stored together, and gives the others a failure.
-func (c *conn) admitInOrder(call *service.Call, batches []*batch) (admitted []*batch, err error) {
-	next := map[streamKey]int32{} // the sequence number after the admitted batches
-	caughtUp := false
-	for _, b := range batches {
-		sequence := b.header.FirstSequence
-		inOrder := b.failed() || !b.isIdempotent() || sequence == next[b.stream()] || sequence == 0 ||
-			c.refusals.isLowest(b)
-		if !inOrder {
-			inOrder, err = followsStored(call, b)
-		}
-		if err == nil && !inOrder && !caughtUp { // another node may have stored the record
-			_ = call.CatchUp() // after an error, the batch is refused
-			caughtUp = true
-			inOrder, err = followsStored(call, b)
-		}
-		if err != nil {
-			return nil, err
-		}
-		if !inOrder {
-			b.failure = failure{code: retryLater, text: "the producer's previous record is not known: send it again"}
-		}
-		if !b.failed() && b.isIdempotent() {
-			if err := c.checkRepeated(call, b); err != nil {
-				b.failure = c.translate(call, err, retryLater)
-			}
-		}
-		if b.failed() {
-			c.refusals.note(b)
-			continue
-		}
-		next[b.stream()] = sequence + b.header.NumRecords
-		admitted = append(admitted, b)
+// takePush returns the batches that can be stored in one push, and the batches that must wait for a
+// later push. A push has one append for each partition. So the batches of a partition must all be
+// plain, or be consecutive batches of one idempotent producer.
+func (c *conn) takePush(batches []*batch) (push, later []*batch) {
+	type partitionKey struct {
+		topic     string
+		partition int32
 	}
-	return admitted, nil
+	last := map[partitionKey]*batch{} // nil once a batch of the partition has to wait
+	for _, b := range batches {
+		key := partitionKey{topic: b.topic, partition: b.partition}
+		previous, seen := last[key]
+		switch {
+		case seen && (previous == nil || !b.follows(previous)):
+			last[key] = nil
+			later = append(later, b)
+			continue
+		case seen:
+			b.records.Producer = previous.records.Producer
+		case b.isIdempotent():
+			id := producer.ID{Producer: b.header.ProducerID, Epoch: b.header.ProducerEpoch}
+			b.records.Producer = &producer.Append{ID: id, SkipGap: c.refusals.isLowest(b)}
+		}
+		if a := b.records.Producer; a != nil {
+			a.Batches = append(a.Batches, b.sequenced())
+		}
+		last[key] = b
+		push = append(push, b)
+	}
+	return push, later
 }
 
-// followsStored reports whether this node has applied the record before a batch.
-func followsStored(call *service.Call, b *batch) (bool, error) {
-	previous, err := findStored(call, b, b.appendTransactionID(nil, b.header.FirstSequence-1))
-	return previous.found, err
+// follows reports whether b can join the append of the previous batch for its partition.
+func (b *batch) follows(previous *batch) bool {
+	if !b.isIdempotent() {
+		return !previous.isIdempotent()
+	}
+	return b.stream() == previous.stream() && b.header.FirstSequence == previous.sequenced().End()
+}
+
+// settleRefused gives an offset or a failure to a batch whose append the state has refused. It
+// returns false if the batch may be in order, and was only refused together with an earlier batch.
+func (c *conn) settleRefused(call *service.Call, b *batch, refusal *state.Refusal) (settled bool) {
+	reject := func(code *kerr.Error, kind, text string) {
+		c.server.warn(call.Log(), kind).Str("error", text).Msg("Kafka request rejected")
+		b.failure = failure{code: code, text: text}
+	}
+	if refusal.TooManyProducers {
+		reject(kerr.PolicyViolation, "producers", fmt.Sprintf("topic %q cannot take producer %d, because %d pairs of "+
+			"a producer and a partition were used in the last two hours: keep producers open, instead of creating "+
+			"one for each record", b.topic, b.header.ProducerID, state.MaxProducers))
+		return true
+	}
+	reused := func(reason string) string {
+		return fmt.Sprintf("producer %d has reused sequence number %d of partition %d of topic %q %s",
+			b.header.ProducerID, b.header.FirstSequence, b.partition, b.topic, reason)
+	}
+	switch verdict, offset := refusal.History.Judge(b.sequenced()); verdict {
+	case producer.Next:
+		return false
+	case producer.Gap:
+		if first, _ := refusal.History.Judge(b.records.Producer.Batches[0]); first != producer.Gap {
+			return false
+		}
+		b.failure = failure{code: retryLater, text: "the producer's previous record is not known: send it again"}
+	case producer.Duplicate:
+		b.offset = offset
+	case producer.Reused:
+		reject(kerr.OutOfOrderSequenceNumber, "reused sequence", reused("for another record: "+
+			"send the records again with a new producer; with KafkaJS, wait for each send before the next"))
+	case producer.TooOld:
+		// Acknowledging the batch could lose records. OUT_OF_ORDER_SEQUENCE_NUMBER could duplicate
+		// them without notice, because most clients answer it by sending the batch again in a new
+		// epoch. So the batch gets an error that reaches the application.
+		reject(kerr.InvalidRecord, "reused sequence", reused("after later batches, so it is unknown whether the "+
+			"batch was stored before: allow at most five requests in flight"))
+	}
+	return true
 }
 
 // refusals remembers, for each stream, the lowest sequence number that the producer was told to

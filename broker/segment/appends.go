@@ -1,8 +1,8 @@
 package segment
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"iter"
 	"math/bits"
 	"sort"
@@ -124,8 +124,8 @@ func (s *appendScan) scanOpen() {
 }
 
 // scanSealed yields the matching appends of a sealed segment. It searches from the run that may
-// hold the offset s.low to the partition's last run. Finding the first append reads and verifies
-// about ten chunks of the index file.
+// hold the offset s.low to the partition's last run. Finding the first append usually reads and
+// verifies one run.
 func (s *appendScan) scanSealed(sealed *sealedSegment) (more bool, err error) {
 	if !sealed.partitions.mayContain(s.partition) {
 		return true, nil
@@ -198,19 +198,21 @@ func (f partitionFilter) locate(p record.PartitionID) (word *uint64, mask uint64
 func (v View) Read(
 	ctx context.Context, appends []record.Header, visit func(h *record.Header, offset int64, m Message) error,
 ) error {
+	return v.ReadFrom(ctx, appends, 0, visit)
+}
+
+// ReadFrom is like Read, but skips the records below an offset.
+func (v View) ReadFrom(
+	ctx context.Context, appends []record.Header, from int64,
+	visit func(h *record.Header, offset int64, m Message) error,
+) error {
 	list := NewListing(v.queue, appends)
-	return v.store.Bodies(ctx, &list, list.Appends, func(i int, body record.Body) error {
-		h := &appends[i]
-		offset := h.Base
-		for m, err := range MessagesOf(body) {
-			if err != nil {
-				return fmt.Errorf("queue %d, partition %d, offset %d: %w", v.queue, h.Partition, offset, err)
-			}
-			if err := visit(h, offset, m); err != nil {
-				return err
-			}
-			offset++
-		}
-		return nil
+	list.MinOffset = from
+	return v.store.Bodies(ctx, &list, list.Appends, func(i int, body record.Body) (visitErr error) {
+		err := body.(*frameBody).forEach(func(offset int64, m *Message) bool {
+			visitErr = visit(&appends[i], offset, *m)
+			return visitErr == nil
+		})
+		return cmp.Or(visitErr, err)
 	})
 }

@@ -43,7 +43,7 @@ func (p *bufferPool) getBounded(n int) []byte {
 }
 
 // ReadBufferSize returns about how many bytes of memory Bodies holds for frames of this total size,
-// given the size of the largest frame.
+// given the size of the largest frame. A compressed frame needs up to MaxPieceBytes in addition.
 func ReadBufferSize(total, largest int) int {
 	if largest > maxPooledBuffer {
 		return 0 // such frames are memory-mapped, and need no buffer
@@ -85,6 +85,9 @@ func (s *Store) Bodies(
 	}
 	r := &bodyReader{store: s, list: list, visit: visit}
 	r.body.init()
+	if buf, ok := s.pieces.Get().(*[]byte); ok {
+		r.body.reader.buf = *buf
+	}
 	if list.K > 0 || slices.ContainsFunc(appends, func(a record.Append) bool { return a.Len > maxPooledBuffer }) {
 		r.mapSegments(ctx, appends)
 	}
@@ -159,6 +162,9 @@ func (r *bodyReader) closeAll() {
 	r.close(&r.current)
 	if r.buf != nil {
 		r.store.buffers.put(r.buf)
+	}
+	if r.body.reader.buf != nil {
+		r.store.pieces.Put(new(r.body.reader.buf))
 	}
 }
 
@@ -257,11 +263,7 @@ func (r *bodyReader) visitFrame(i int, a record.Append, frame []byte, path strin
 		return err
 	}
 	if !b.countVerified {
-		n, err := countMessages(b.block)
-		if err == nil && n != int(b.header.Count) {
-			err = fmt.Errorf("body has %d records, header declares %d", n, b.header.Count)
-		}
-		if err != nil {
+		if err := b.verifyCount(); err != nil {
 			return corruptionError(path, int64(a.Off), err)
 		}
 	}

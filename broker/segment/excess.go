@@ -7,11 +7,11 @@ import (
 )
 
 // Retention by size has to remove the same appends on every node, but each node drops segments at
-// its own times. So the size of an append is the length of its frame plus its index entry, and file
-// headers do not count.
+// its own times. So the size of an append is the length of its frame as it is stored, plus its index
+// entries. File headers do not count.
 
 // AppendSize returns the size of the append at a position.
-func AppendSize(ref record.Ref) int64 { return int64(ref.Len) + entryLen }
+func AppendSize(ref record.Ref) int64 { return int64(ref.Len) + indexBytesPerFrame }
 
 // AppendsSize returns the total size of the appends with TS >= from. It reads at most one chunk of
 // an index file.
@@ -87,5 +87,5 @@ func (v View) findLast(matches func(ts record.Micros, start int64) bool) (last p
 // sizeBefore returns the size of the first appends of a segment, given the offset at which their
 // frames end, and their number.
 func sizeBefore(offset int64, appends int) int64 {
-	return offset - segmentHeaderLen + int64(appends)*entryLen
+	return offset - segmentHeaderLen + int64(appends)*indexBytesPerFrame
 }

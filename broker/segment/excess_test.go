@@ -32,7 +32,7 @@ func TestExcessBelowDependsOnlyOnTheFrames(t *testing.T) {
 	}
 
 	rng := rand.New(rand.NewPCG(1, 1))
-	size := func(f Frame) int64 { return frameLen(len(f.Body)) + entryLen }
+	size := func(f Frame) int64 { return frameLen(len(f.Body)) + 2*entryLen }
 	for range 1000 {
 		from := live[rng.IntN(len(live)/4)].TS
 		through := live[rng.IntN(len(live))].TS + record.Micros(rng.IntN(2))

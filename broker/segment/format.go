@@ -24,6 +24,8 @@ const (
 	blockLen         = 256 << 10
 	indexHeaderLen   = 32
 	entryLen         = 48
+	// indexBytesPerFrame is what a frame takes in an index file, which has each entry twice.
+	indexBytesPerFrame = 2 * entryLen
 
 	// DefaultSealBytes is the length at which a segment is sealed: the segment gets an index file,
 	// and takes no more appends.
@@ -31,7 +33,6 @@ const (
 
 	maxBodyLen    = 1 << 30        // a greater length indicates corruption
 	maxSegmentLen = math.MaxUint32 // offsets in a segment are 32 bits
-	knownFlags    = record.FlagLineBreaks | record.FlagEncrypted
 )
 
 const (
@@ -185,7 +186,7 @@ func validateFrameFields(base int64, count, weight int32, flags uint32) error {
 		return fmt.Errorf("invalid base offset %d", base)
 	case weight < 0:
 		return fmt.Errorf("negative weight %d", weight)
-	case flags&^knownFlags != 0:
+	case flags&^record.KnownFlags != 0:
 		return fmt.Errorf("unknown flags %#x", flags)
 	}
 	return nil

@@ -55,12 +55,12 @@ func TestIndexEncodingMatchesSpec(t *testing.T) {
 	entries := appendEntry(nil, h, 32, 100)
 	h.partition, h.ts = 4, 101
 	entries = appendEntry(entries, h, 132, 90)
-	got := hex.EncodeToString(encodeIndex(7, 3, entries, sortedPositions(entries)))
-	body := "0000000000000064" + "0000000000000008" + "0000000000000001" + "00000002" + "0000001e" + "00000001" +
-		"00000020" + "00000064" + "00000000" +
-		"0000000000000065" + "0000000000000004" + "0000000000000001" + "00000002" + "0000001e" + "00000001" +
-		"00000084" + "0000005a" + "00000000" +
-		"00000001" + "00000000"
+	got := hex.EncodeToString(encodeIndex(7, 3, entries))
+	first := "0000000000000064" + "0000000000000008" + "0000000000000001" + "00000002" + "0000001e" + "00000001" +
+		"00000020" + "00000064" + "00000000"
+	second := "0000000000000065" + "0000000000000004" + "0000000000000001" + "00000002" + "0000001e" + "00000001" +
+		"00000084" + "0000005a" + "00000000"
+	body := first + second + second + first
 	raw, _ := hex.DecodeString(body)
 	want := "515545454e494458" + "0001" + "0000" + "00000003" + "0000000000000007" + "00000002" +
 		hex.EncodeToString(binary.BigEndian.AppendUint32(nil, referenceCRC(raw))) + body
@@ -133,7 +133,7 @@ func FuzzFrame(f *testing.F) {
 func FuzzIndex(f *testing.F) {
 	entries := appendEntry(nil, frameHeader{partition: 8, ts: 100, base: 1, count: 2}, 32, 100)
 	entries = appendEntry(entries, frameHeader{partition: 4, ts: 101, base: 0, count: 1}, 132, 90)
-	f.Add(encodeIndex(7, 3, entries, sortedPositions(entries)), uint32(100))
+	f.Add(encodeIndex(7, 3, entries), uint32(100))
 	f.Fuzz(func(t *testing.T, b []byte, bit uint32) {
 		b = slices.Clone(b)
 		if len(b) > indexHeaderLen {
@@ -149,7 +149,7 @@ func FuzzIndex(f *testing.F) {
 			t.Errorf("index with bit %d flipped was accepted\n%x", bit, b)
 		}
 		entries := b[indexHeaderLen:][:x.frames*entryLen]
-		if again := encodeIndex(7, 3, entries, sortedPositions(entries)); !bytes.Equal(again, b) {
+		if again := encodeIndex(7, 3, entries); !bytes.Equal(again, b) {
 			t.Errorf("round trip changed the bytes\n%x\n%x", b, again)
 		}
 	})

@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -12,16 +13,15 @@ import (
 // A frame is one append as a segment file stores it: a header and the records. A sealed segment
 // has an index file with two lists:
 //   - The entries describe the frames, in file order. A chunk is chunkEntries consecutive entries.
-//   - The positions are the numbers of the entries, sorted by (partition, offset). A run is
-//     runEntries consecutive positions.
+//   - The sorted entries are the same entries, ordered by (partition, offset). A run is runEntries
+//     consecutive sorted entries. So one read finds an append of a partition, and its next appends.
 
 // Each sealed segment has two sparse tables in memory. The chunk table has 16 bytes per chunk, and
 // finds a chunk by timestamp or file offset. The run table has 24 bytes per run, and finds a run by
 // (partition, offset). Each element includes the CRC of its part of the index file.
 //
 // Together the tables take 1.25 bytes per frame: 200 KB for a segment of 400-byte frames. Larger
-// chunks would slow down View.Appends, which reads and verifies one chunk per step of its binary
-// search.
+// runs would slow down View.Appends, which reads and verifies whole runs.
 const (
 	chunkEntries = 32
 	runEntries   = 32
@@ -55,17 +55,19 @@ type sealedSegment struct {
 
 // encodeIndex returns the content of the index file for these entries (docs/internals/formats.md
 // 4.3).
-func encodeIndex(queue record.QueueID, seg uint32, entries []byte, positions []uint32) []byte {
-	b := make([]byte, 0, indexHeaderLen+len(entries)+4*len(positions))
+func encodeIndex(queue record.QueueID, seg uint32, entries []byte) []byte {
+	b := make([]byte, 0, indexHeaderLen+2*len(entries))
 	b = append(b, indexMagic...)
 	b = binary.BigEndian.AppendUint16(b, formatVersion)
 	b = binary.BigEndian.AppendUint16(b, 0)
 	b = binary.BigEndian.AppendUint32(b, seg)
 	b = binary.BigEndian.AppendUint64(b, uint64(queue))
-	b = binary.BigEndian.AppendUint32(b, uint32(len(positions)))
+	b = binary.BigEndian.AppendUint32(b, uint32(len(entries)/entryLen))
 	b = binary.BigEndian.AppendUint32(b, 0)
 	b = append(b, entries...)
-	b = appendPositions(b, positions)
+	for _, position := range sortedPositions(entries) {
+		b = append(b, entryAt(entries, int(position))...)
+	}
 	binary.BigEndian.PutUint32(b[indexHeaderLen-4:], checksum(b[indexHeaderLen:]))
 	return b
 }
@@ -74,7 +76,7 @@ func encodeIndex(queue record.QueueID, seg uint32, entries []byte, positions []u
 func newSealedSegment(seg uint32, index []byte) *sealedSegment {
 	n := int(binary.BigEndian.Uint32(index[24:]))
 	entries := index[indexHeaderLen : indexHeaderLen+n*entryLen]
-	positions := index[indexHeaderLen+n*entryLen:]
+	sorted := index[indexHeaderLen+n*entryLen:]
 	s := &sealedSegment{
 		seg:     seg,
 		frames:  n,
@@ -90,17 +92,12 @@ func newSealedSegment(seg uint32, index []byte) *sealedSegment {
 		s.chunks = append(s.chunks, indexChunk{firstTS: entryTS(part), off: entryOff(part), crc: checksum(part)})
 	}
 	for i := 0; i < n; i += runEntries {
-		part := positions[i*4 : min(i+runEntries, n)*4]
-		e := entryAt(entries, int(binary.BigEndian.Uint32(part)))
-		s.runs = append(s.runs, sortedRun{partition: entryPartition(e), base: entryBase(e), crc: checksum(part)})
+		part := sorted[i*entryLen : min(i+runEntries, n)*entryLen]
+		s.runs = append(s.runs, sortedRun{partition: entryPartition(part), base: entryBase(part), crc: checksum(part)})
 	}
 	var partitions []record.PartitionID
 	for i := range n {
-		// If this run and the next begin with the same partition, this run has no other partition.
-		if r := i / runEntries; i%runEntries != 0 && r+1 < len(s.runs) && s.runs[r].partition == s.runs[r+1].partition {
-			continue
-		}
-		p := entryPartition(entryAt(entries, int(binary.BigEndian.Uint32(positions[i*4:]))))
+		p := entryPartition(entryAt(sorted, i))
 		if len(partitions) == 0 || p != partitions[len(partitions)-1] {
 			partitions = append(partitions, p)
 		}
@@ -129,7 +126,7 @@ func decodeIndex(b []byte, queue record.QueueID, seg uint32) (*sealedSegment, er
 		return nil, errors.New("unknown version")
 	case binary.BigEndian.Uint32(b[12:]) != seg || binary.BigEndian.Uint64(b[16:]) != uint64(queue):
 		return nil, errors.New("wrong queue or segment number")
-	case n == 0 || len(b) != indexHeaderLen+n*(entryLen+4):
+	case n == 0 || len(b) != indexHeaderLen+n*indexBytesPerFrame:
 		return nil, fmt.Errorf("invalid length %d for %d frames", len(b), n)
 	case checksum(b[indexHeaderLen:]) != binary.BigEndian.Uint32(b[indexHeaderLen-4:]):
 		return nil, errors.New("checksum mismatch")
@@ -138,8 +135,11 @@ func decodeIndex(b []byte, queue record.QueueID, seg uint32) (*sealedSegment, er
 	if err := checkEntries(entries); err != nil {
 		return nil, err
 	}
-	if err := checkPositions(entries, b[indexHeaderLen+n*entryLen:]); err != nil {
-		return nil, err
+	sorted := b[indexHeaderLen+n*entryLen:]
+	for i, position := range sortedPositions(entries) {
+		if !bytes.Equal(entryAt(sorted, i), entryAt(entries, int(position))) {
+			return nil, fmt.Errorf("sorted entry %d is wrong", i)
+		}
 	}
 	return newSealedSegment(seg, b), nil
 }
@@ -160,34 +160,6 @@ func checkEntries(entries []byte) error {
 	return nil
 }
 
-// checkPositions verifies that the positions are sorted and unique. Both hold if the key
-// (partition, base, file offset) strictly increases. Random access to the entries dominates startup
-// time, so the previous key is cached instead of being read again.
-func checkPositions(entries, positions []byte) error {
-	n := len(entries) / entryLen
-	var lastPartition record.PartitionID
-	var lastBase int64
-	var lastOff uint32
-	for i := range n {
-		p := int(binary.BigEndian.Uint32(positions[4*i:]))
-		if p >= n {
-			return fmt.Errorf("position %d is out of range for %d frames", p, n)
-		}
-		e := entryAt(entries, p)
-		partition := entryPartition(e)
-		base := entryBase(e)
-		off := entryOff(e)
-		if i > 0 && (partition < lastPartition ||
-			(partition == lastPartition && (base < lastBase || (base == lastBase && off <= lastOff)))) {
-			return fmt.Errorf("positions are not sorted at %d", i)
-		}
-		lastPartition = partition
-		lastBase = base
-		lastOff = off
-	}
-	return nil
-}
-
 // chunkExtent returns the position of chunk c in the index file.
 func (s *sealedSegment) chunkExtent(c int) (off int64, length int) {
 	n := min(chunkEntries, s.frames-c*chunkEntries)
@@ -197,7 +169,7 @@ func (s *sealedSegment) chunkExtent(c int) (off int64, length int) {
 // runExtent returns the position of run r in the index file.
 func (s *sealedSegment) runExtent(r int) (off int64, length int) {
 	n := min(runEntries, s.frames-r*runEntries)
-	return indexHeaderLen + int64(s.frames)*entryLen + int64(r)*runEntries*4, n * 4
+	return indexHeaderLen + int64(s.frames+r*runEntries)*entryLen, n * entryLen
 }
 
 // chunkRange returns the range of chunks [first, last) that contains all appends with from <= TS <
@@ -213,53 +185,39 @@ func (s *sealedSegment) chunkRange(from, before record.Micros) (first, last int)
 	return max(first-1, 0), last
 }
 
-// sortedReader reads the entries of a sealed segment in the order of (partition, base). It caches
-// the last run and the last chunk.
+// sortedReader reads the sorted entries of a sealed segment. It caches the last run.
 type sortedReader struct {
-	view      View
-	file      *handle
-	sealed    *sealedSegment
-	run       int // number of the run that is cached in positions, or -1
-	positions [runEntries * 4]byte
-	chunk     int // number of the chunk that is cached in entries, or -1
-	entries   [chunkEntries * entryLen]byte
+	view    View
+	file    *handle
+	sealed  *sealedSegment
+	run     int // number of the run that is in entries, or -1
+	entries [runEntries * entryLen]byte
 }
 
 func newSortedReader(view View, f *handle, sealed *sealedSegment) *sortedReader {
-	return &sortedReader{view: view, file: f, sealed: sealed, run: -1, chunk: -1}
+	return &sortedReader{view: view, file: f, sealed: sealed, run: -1}
 }
 
-// entry returns entry i of the sorted order. The result is valid until the next call.
+// entry returns sorted entry i. The result is valid until the next call.
 func (r *sortedReader) entry(i int) ([]byte, error) {
 	if run := i / runEntries; run != r.run {
-		off, n := r.sealed.runExtent(run)
 		r.run = -1
-		if err := r.read(r.positions[:n], off, r.sealed.runs[run].crc); err != nil {
+		if err := r.view.retryWithNewIndex(r.sealed, func() error { return r.read(run) }); err != nil {
 			return nil, err
 		}
 		r.run = run
 	}
-	pos := int(binary.BigEndian.Uint32(r.positions[i%runEntries*4:]))
-	if chunk := pos / chunkEntries; chunk != r.chunk {
-		off, n := r.sealed.chunkExtent(chunk)
-		r.chunk = -1
-		if err := r.read(r.entries[:n], off, r.sealed.chunks[chunk].crc); err != nil {
-			return nil, err
-		}
-		r.chunk = chunk
-	}
-	return entryAt(r.entries[:], pos%chunkEntries), nil
+	return entryAt(r.entries[:], i%runEntries), nil
 }
 
-// read fills b from the index file and verifies it against the checksum in memory.
-func (r *sortedReader) read(b []byte, off int64, sum uint32) error {
-	return r.view.retryWithNewIndex(r.sealed, func() error {
-		if err := readFull(r.file, r.file.path, b, off); err != nil {
-			return err
-		}
-		if checksum(b) != sum {
-			return corruptionError(r.file.path, off, errIndexChanged)
-		}
-		return nil
-	})
+// read reads a run, and verifies it against the checksum in memory.
+func (r *sortedReader) read(run int) error {
+	off, n := r.sealed.runExtent(run)
+	if err := readFull(r.file, r.file.path, r.entries[:n], off); err != nil {
+		return err
+	}
+	if checksum(r.entries[:n]) != r.sealed.runs[run].crc {
+		return corruptionError(r.file.path, off, errIndexChanged)
+	}
+	return nil
 }

@@ -1,9 +1,11 @@
 package segment
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"iter"
 	"math"
 
@@ -53,9 +55,9 @@ func appendString(dst, s []byte) []byte {
 	return append(dst, s...)
 }
 
-// Messages yields the records of a block in offset order. Decoding is strict: a record is accepted
-// only if encoding it again gives the same bytes. Any other input ends the sequence with an error
-// that wraps record.ErrCorrupt.
+// Messages yields the records of an uncompressed block in offset order. Decoding is strict: a record
+// is accepted only if encoding it again gives the same bytes. Any other input ends the sequence with
+// an error that wraps record.ErrCorrupt.
 func Messages(block []byte) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
 		for rest := block; len(rest) > 0; {
@@ -74,8 +76,15 @@ func Messages(block []byte) iter.Seq2[Message, error] {
 }
 
 // MessagesOf yields the records of a Body that Store.Bodies has passed to its callback, including
-// the fields that a record.Record does not have.
-func MessagesOf(b record.Body) iter.Seq2[Message, error] { return Messages(b.(*frameBody).block) }
+// the fields that a record.Record does not have. A Message is valid until the next one is yielded.
+func MessagesOf(b record.Body) iter.Seq2[Message, error] {
+	return func(yield func(Message, error) bool) {
+		err := b.(*frameBody).forEach(func(_ int64, m *Message) bool { return yield(*m, nil) })
+		if err != nil {
+			yield(Message{}, err)
+		}
+	}
+}
 
 var (
 	errTruncatedRecord = errors.New("truncated record")
@@ -143,7 +152,7 @@ func TxText(m Message, scratch []byte) []byte {
 	if len(m.TxID) > 0 {
 		return m.TxID
 	}
-	s := append(scratch[:0], "00000000-0000-0000-0000-000000000000"...)
+	s := append(scratch[:0], zeroUUID...)
 	for i, c := range m.ID {
 		at := s[uuidTextOffsets[i]:][:2]
 		at[0] = hexDigits[c>>4]
@@ -151,6 +160,13 @@ func TxText(m Message, scratch []byte) []byte {
 	}
 	return s
 }
+
+// Weight returns record.Weight for a record whose TxID has txID bytes, which may be 0.
+func Weight(txID, partition, payload int) int {
+	return record.Weight(cmp.Or(txID, len(zeroUUID)), partition, payload)
+}
+
+const zeroUUID = "00000000-0000-0000-0000-000000000000"
 
 const hexDigits = "0123456789abcdef"
 
@@ -161,8 +177,11 @@ var uuidTextOffsets = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 3
 type frameBody struct {
 	header        record.Header
 	block         []byte
+	minOffset     int64 // see record.Listing
 	path          string
 	countVerified bool // all records were read, and their number matches the header
+	reader        BlockReader
+	message       Message
 	scratch       [36]byte
 	records       iter.Seq2[record.Record, error] // b.iterate, bound once to avoid an allocation per append
 }
@@ -176,50 +195,46 @@ func (b *frameBody) Header() record.Header { return b.header }
 func (b *frameBody) Records() iter.Seq2[record.Record, error] { return b.records }
 
 func (b *frameBody) iterate(yield func(record.Record, error) bool) {
-	offset := b.header.Base
-	end := b.header.Base + int64(b.header.Count)
-	for rest := b.block; len(rest) > 0; offset++ {
-		m, after, err := NextMessage(rest)
-		if err == nil && offset == end {
-			err = errTooManyRecords
-		}
-		if err != nil {
-			yield(record.Record{}, b.recordError(offset, err))
-			return
-		}
-		if !yield(record.Record{Offset: offset, TxID: TxText(m, b.scratch[:]), Payload: m.Payload}, nil) {
-			return
-		}
-		rest = after
+	err := b.forEach(func(offset int64, m *Message) bool {
+		return yield(record.Record{Offset: offset, TxID: TxText(*m, b.scratch[:]), Payload: m.Payload}, nil)
+	})
+	if err != nil {
+		yield(record.Record{}, err)
 	}
-	if offset != end {
-		yield(record.Record{}, b.recordError(offset, errTooFewRecords))
-		return
-	}
-	b.countVerified = true
 }
 
-var (
-	errTooManyRecords = errors.New("body has more records than its header declares")
-	errTooFewRecords  = errors.New("body has fewer records than its header declares")
-)
-
-func (b *frameBody) recordError(offset int64, err error) error {
-	return fmt.Errorf("%s at byte %d: record %d: %w: %w", b.path, b.header.Ref.Off, offset, err, record.ErrCorrupt)
+// forEach calls visit for each record from minOffset on, until visit returns false.
+func (b *frameBody) forEach(visit func(offset int64, m *Message) bool) error {
+	h := &b.header
+	offset := min(max(h.Base, b.minOffset), h.Base+int64(h.Count))
+	err := b.reader.Reset(b.block, h.Flags, int(h.Count), int(offset-h.Base))
+	for ; err == nil; offset++ {
+		if err = b.reader.Next(&b.message); err != nil {
+			break
+		}
+		if !visit(offset, &b.message) {
+			return nil
+		}
+	}
+	b.countVerified = errors.Is(err, io.EOF)
+	if b.countVerified {
+		return nil
+	}
+	return fmt.Errorf("%s at byte %d: record %d: %w: %w", b.path, h.Ref.Off, offset, err, record.ErrCorrupt)
 }
 
-// countMessages counts the records of a block without using their content.
-func countMessages(block []byte) (int, error) {
-	n := 0
-	for len(block) > 0 {
-		_, rest, err := NextMessage(block)
-		if err != nil {
-			return n, fmt.Errorf("record %d: %w", n, err)
-		}
-		block = rest
-		n++
+// verifyCount checks the number of records against the header. It decompresses nothing, because
+// each piece of a compressed block declares its number of records.
+func (b *frameBody) verifyCount() error {
+	count := int(b.header.Count)
+	err := b.reader.Reset(b.block, b.header.Flags, count, count)
+	if err == nil {
+		err = b.reader.Next(&b.message)
 	}
-	return n, nil
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
 }
 
 // load verifies that frame, the stored form of an append, matches the append in the listing. It
@@ -238,6 +253,7 @@ func (b *frameBody) load(frame []byte, list *record.Listing, a record.Append) er
 			h.partition, h.ts, h.base, h.count)
 	}
 	b.block = block
+	b.minOffset = list.MinOffset
 	b.header = record.Header{
 		TS:        h.ts,
 		Partition: h.partition,

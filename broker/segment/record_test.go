@@ -87,8 +87,9 @@ func FuzzMessages(f *testing.F) {
 		if last != nil && !bytes.HasPrefix(block, again) {
 			t.Errorf("%x: the records before the corruption encode to %x", block, again)
 		}
-		if count, err := countMessages(block); count != n || (err == nil) != (last == nil) {
-			t.Errorf("%x: counted %d, %v; decoded %d, %v", block, count, err, n, last)
+		body := frameBody{block: block, header: record.Header{Count: int32(n)}}
+		if err := body.verifyCount(); (err == nil) != (last == nil) {
+			t.Errorf("%x: verified with %v; decoded %d, %v", block, err, n, last)
 		}
 	})
 }

@@ -362,7 +362,7 @@ func (r *queueRecovery) scan(seg uint32, end int64) ([]byte, error) {
 }
 
 func (r *queueRecovery) buildIndex(seg uint32, entries []byte) []byte {
-	return encodeIndex(r.log.id, seg, entries, sortedPositions(entries))
+	return encodeIndex(r.log.id, seg, entries)
 }
 
 // rebuildIndex rewrites the index of a sealed segment. It scans the segment a second time, because

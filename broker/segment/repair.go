@@ -350,7 +350,7 @@ func (r *repairer) close() error {
 // rewriteIndex makes the index file of a sealed segment match the entries. It writes in place, so that
 // open handles and the links of snapshots see the change.
 func rewriteIndex(f File, entries []byte) (written int64, _ error) {
-	index := encodeIndex(f.Queue, f.Seg, entries, sortedPositions(entries))
+	index := encodeIndex(f.Queue, f.Seg, entries)
 	if bytes.HasPrefix(readIfPossible(f.FS, f.Index), index) {
 		return 0, nil
 	}

@@ -2,7 +2,6 @@ package segment
 
 import (
 	"cmp"
-	"encoding/binary"
 	"slices"
 
 	"queen/stages/record"
@@ -78,11 +77,4 @@ func compareEntries(a, b []byte) int {
 
 func compareKey(p record.PartitionID, base int64, q record.PartitionID, offset int64) int {
 	return cmp.Or(cmp.Compare(p, q), cmp.Compare(base, offset))
-}
-
-func appendPositions(dst []byte, positions []uint32) []byte {
-	for _, p := range positions {
-		dst = binary.BigEndian.AppendUint32(dst, p)
-	}
-	return dst
 }

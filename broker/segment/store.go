@@ -42,7 +42,8 @@ type Tail struct {
 // IsOpen reports whether the log has a segment that accepts appends.
 func (t Tail) IsOpen() bool { return t.Seg > 0 && !t.Sealed }
 
-// Frame is one append to be stored. Body is a record block (AppendMessage) with Count records.
+// Frame is one append to be stored. Body is a record block (AppendMessage) with Count records. It
+// is a result of Compress if Flags has record.FlagCompressed.
 type Frame struct {
 	Partition record.PartitionID
 	TS        record.Micros
@@ -86,6 +87,7 @@ type Store struct {
 	handles handleCache
 	mmaps   mmapCache
 	buffers bufferPool
+	pieces  sync.Pool // of *[]byte: the buffers of BlockReaders
 
 	// syncMu serializes Sync: a second call must not return before the files taken by the first are
 	// durable.
@@ -273,7 +275,7 @@ func (s *Store) Seal(queue record.QueueID) (Tail, error) {
 	s.mu.Lock()
 	q := s.queues[queue]
 	s.mu.Unlock()
-	index := encodeIndex(q.id, q.tail.Seg, q.entries, sortedPositions(q.entries))
+	index := encodeIndex(q.id, q.tail.Seg, q.entries)
 	sealed := newSealedSegment(q.tail.Seg, index)
 	if err := s.writeIndex(q, q.tail.Seg, index); err != nil {
 		return Tail{}, s.fail(err)

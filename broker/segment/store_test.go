@@ -215,7 +215,7 @@ func TestAppendRejectsInvalidFrames(t *testing.T) {
 		"negative base":   func(f *Frame) { f.Base = -1 },
 		"base overflow":   func(f *Frame) { f.Base = math.MaxInt64 },
 		"negative weight": func(f *Frame) { f.Weight = -1 },
-		"unknown flag":    func(f *Frame) { f.Flags = 4 },
+		"unknown flag":    func(f *Frame) { f.Flags = 1 << 5 },
 		"no body":         func(f *Frame) { f.Body = nil },
 	} {
 		bad := good

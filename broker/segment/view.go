@@ -83,13 +83,13 @@ func (v View) Size() (size int64) {
 	return size
 }
 
-// IndexSize returns about how many bytes the indexes of the segments take, on disk or in memory.
+// IndexSize returns about how many bytes the indexes of the segments take once they are all sealed.
 func (v View) IndexSize() int64 {
-	size := int64(len(v.entries))
+	frames := len(v.entries) / entryLen
 	for _, sealed := range v.sealed {
-		size += int64(sealed.frames) * entryLen
+		frames += sealed.frames
 	}
-	return size
+	return int64(frames) * indexBytesPerFrame
 }
 
 // SizeFrom returns the length in bytes of the appends with TS >= from.

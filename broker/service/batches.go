@@ -4,15 +4,22 @@ import (
 	"cmp"
 
 	"queen/broker/command"
+	"queen/broker/producer"
+	"queen/broker/state"
+	"queen/stages/record"
 )
 
-// Batch is consecutive records for one partition, at least one.
+// Batch is consecutive records of a Kafka producer for one partition, at least one.
 type Batch struct {
 	Queue, Partition string
 	// Data has the transaction id and then the payload of each record, without gaps. A payload must
-	// be valid JSON without line breaks. PushBatches does not check that.
+	// be an envelope of the Kafka listener. PushBatches does not check that.
 	Data    []byte
 	Records []RecordSize
+	// Producer is set if the producer is idempotent. The transaction ids must then be those of
+	// dedup.AppendProducerID, and otherwise be empty. All batches of a push for one partition must
+	// have the same Producer, which lists them.
+	Producer *producer.Append
 }
 
 // RecordSize gives the sizes of one record in Batch.Data, in bytes. TxID is 0 if there is no id.
@@ -20,10 +27,9 @@ type RecordSize struct{ TxID, Payload uint32 }
 
 // BatchResult is the outcome of one Batch.
 type BatchResult struct {
-	// Offset is the offset of the first record. A duplicate has the offset of the record that was
-	// stored first.
-	Offset     int64
-	Duplicates int // records that were not stored, because their transaction ids were known
+	Offset int64 // of the first record
+	// Refusal is set if the batch was not stored. All batches for one partition have the same Refusal.
+	Refusal *state.Refusal
 }
 
 // PushBatches builds a Push from batches, and stores it with Call.Push. It returns one result for
@@ -62,16 +68,12 @@ func (c *Call) PushBatches(batches []Batch) ([]BatchResult, error) {
 		return nil, err
 	}
 	results := make([]BatchResult, len(batches))
+	item := 0
 	for i, b := range batches {
-		for j := range b.Records {
-			_, _, offset, duplicate := outcomes.Next()
-			if j == 0 {
-				results[i].Offset = offset
-			}
-			if duplicate {
-				results[i].Duplicates++
-			}
-		}
+		first := &p.Items[item]
+		a := &outcomes.result.Appends[p.Groups[first.Group].position]
+		results[i] = BatchResult{Offset: a.Base + int64(first.position), Refusal: a.Refusal}
+		item += len(b.Records)
 	}
 	return results, nil
 }
@@ -87,6 +89,8 @@ func (p *Push) addBatch(b Batch) error {
 	if err != nil {
 		return err
 	}
+	p.Groups[group].Flags |= record.FlagKafka
+	p.Groups[group].producer = b.Producer
 	at := uint32(len(p.Body))
 	p.Body = append(p.Body, b.Data...)
 	for _, size := range b.Records {

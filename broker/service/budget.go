@@ -332,17 +332,20 @@ const appendMemory = 128
 
 // appendsMemory returns the memory in bytes that reading some appends takes. If the appends have
 // fewer than total bytes, the estimate is for total bytes. It includes room to decrypt the largest
-// encrypted append.
+// encrypted append, and to decompress one piece of an append.
 func appendsMemory(appends []record.Header, total int) int {
-	var sum, largest, encrypted int
+	var sum, largest, encrypted, piece int
 	for _, h := range appends {
 		sum += int(h.Ref.Len)
 		largest = max(largest, int(h.Ref.Len))
 		if h.Flags&record.FlagEncrypted != 0 {
 			encrypted = max(encrypted, int(h.Ref.Len))
 		}
+		if h.Flags&record.FlagCompressed != 0 {
+			piece = max(piece, min(int(h.Weight), segment.MaxPieceBytes))
+		}
 	}
-	return segment.ReadBufferSize(max(sum, total), largest) + encrypted + len(appends)*appendMemory
+	return segment.ReadBufferSize(max(sum, total), largest) + encrypted + piece + len(appends)*appendMemory
 }
 
 // TryReserveResponse is like ReserveResponse, but does not wait. It reports whether the memory is

@@ -119,5 +119,5 @@ func (c *Call) NewID() ([16]byte, error) {
 	if err != nil {
 		return [16]byte{}, err
 	}
-	return ids.at(0), nil
+	return ids.at(0, 0), nil
 }

@@ -170,13 +170,13 @@ func (c *Call) Transact(
 
 func (c *Call) transactionCommand(cmd command.Transaction, push, scheduled *Push) (body []byte, err error) {
 	if len(push.Items) > 0 {
-		if cmd.Push, err = c.pushCommand(push); err != nil {
+		if cmd.Push, err = c.pushCommand(push, wholeAppends); err != nil {
 			return nil, err
 		}
 		defer c.Recycle(cmd.Push)
 	}
 	if len(scheduled.Items) > 0 {
-		if cmd.Scheduled, err = c.pushCommand(scheduled); err != nil {
+		if cmd.Scheduled, err = c.pushCommand(scheduled, separateRecords); err != nil {
 			return nil, err
 		}
 		defer c.Recycle(cmd.Scheduled)

@@ -111,7 +111,8 @@ func (c *Call) OpenFetch(f *Fetch) (FetchStream, error) {
 // it once for each partition, in order. visit must not keep the bytes of a record. A record that
 // this node cannot decrypt is passed as it is stored.
 func (s *FetchStream) Read(i int, visit func(rec record.Record, ts record.Micros) error) (FetchResult, error) {
-	err := s.call.readEntry(&s.partitions[i], s.cursors[i], len(s.cursors)*entryMemory, &s.budget, visit)
+	err := s.call.readEntry(&s.partitions[i], s.cursors[i], len(s.cursors)*entryMemory, &s.budget,
+		func(rec record.Record, h *record.Header) error { return visit(rec, h.TS) })
 	return s.cursors[i].result(), err
 }
 
@@ -363,25 +364,24 @@ func (b *fetchBudget) take(size int) bool {
 // that the listed appends are freed once the entry is read.
 func (c *Call) readEntry(
 	e *FetchPartition, cur fetchCursor, held int, budget *fetchBudget,
-	visit func(rec record.Record, ts record.Micros) error,
+	visit func(rec record.Record, h *record.Header) error,
 ) error {
 	count, size := 0, 0 // records and payload bytes so far
+	var h record.Header
 	readAppend := func(_ int, body record.Body) error {
-		h := body.Header()
+		h = body.Header()
 		budget.read += int64(h.Ref.Len)
 		for rec, err := range body.Records() {
 			switch {
 			case err != nil:
 				return err
-			case rec.Offset < e.Offset:
-				continue
 			case count == maxFetchRecords || (count > 0 && size+len(rec.Payload) > e.MaxBytes),
 				!budget.take(len(rec.Payload)):
 				return errEntryFull
 			}
 			count++
 			size += len(rec.Payload)
-			if err := visit(rec, h.TS); err != nil {
+			if err := visit(rec, &h); err != nil {
 				return err
 			}
 		}
@@ -397,6 +397,7 @@ func (c *Call) readEntry(
 			return err
 		}
 		list := segment.NewListing(cur.queue, cur.appends)
+		list.MinOffset = e.Offset
 		err := c.service.opts.Broker.Log(c.client.Tenant).Bodies(c.ctx, &list, list.Appends, readAppend)
 		if errors.Is(err, errEntryFull) {
 			break

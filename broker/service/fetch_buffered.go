@@ -17,32 +17,17 @@ const (
 )
 
 // Fetch waits for records, and passes them to visit in the order of the partitions. i is an index
-// into f.Partitions, and ts is when the record was stored. Fetch reserves the memory for a response
+// into f.Partitions, and h describes the record's append. Fetch reserves the memory for a response
 // that holds all the records, and returns fewer records if memory is short. It lowers f.MaxBytes to
 // MaxFetchBytes, and the wait to MaxFetchWait. The caller needs read-only access.
 //
 // A consumer that gets ErrOutOfRange may jump to the end of the partition and skip records. So the
 // error is only returned after a command has passed through the log. Without that command, this
 // node could be behind, or be a leader that has been replaced.
-func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, ts record.Micros)) ([]FetchResult, error) {
+func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Header)) ([]FetchResult, error) {
 	if err := c.Require(AccessReadOnly); err != nil {
 		return nil, err
 	}
-	return c.fetch(f, visit)
-}
-
-// ReadBack is like a Fetch of one partition that does not wait. It serves to compare a push with
-// what is stored, and so needs no read access. The caller must not pass the records to the client.
-func (c *Call) ReadBack(from FetchPartition, visit func(record.Record)) error {
-	f := Fetch{Partitions: []FetchPartition{from}, MaxBytes: int64(from.MaxBytes)}
-	results, err := c.fetch(f, func(_ int, rec record.Record, _ record.Micros) { visit(rec) })
-	if err != nil {
-		return err
-	}
-	return results[0].Err
-}
-
-func (c *Call) fetch(f Fetch, visit func(i int, rec record.Record, ts record.Micros)) ([]FetchResult, error) {
 	f.Wait.Timeout = min(max(f.Wait.Timeout, 0), MaxFetchWait)
 	f.MaxBytes = min(max(f.MaxBytes, 1), MaxFetchBytes)
 	f.MinBytes = min(f.MinBytes, f.MaxBytes)
@@ -70,12 +55,12 @@ func (c *Call) fetch(f Fetch, visit func(i int, rec record.Record, ts record.Mic
 			bytes = max(bytes, int64(cur.appends[0].Weight)/int64(cur.appends[0].Count))
 		}
 		held := len(cursors)*entryMemory + fetchCopies*int(bytes)
-		err := c.readEntry(e, cur, held, budget, func(rec record.Record, ts record.Micros) error {
+		err := c.readEntry(e, cur, held, budget, func(rec record.Record, h *record.Header) error {
 			if rec.Encrypted {
 				return NewError(CodeEncryption, fmt.Sprintf("queue %q has a record that this node cannot decrypt: "+
 					"set QUEEN_ENCRYPTION_KEY to the queue's key", e.Queue))
 			}
-			visit(i, rec, ts)
+			visit(i, rec, h)
 			return nil
 		})
 		if err == nil {

@@ -24,13 +24,13 @@ func TestIDsAreIncreasingUUIDv7(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 5000 {
-			id := ids.at(i)
+			id := ids.at(i, i)
 			if bytes.Compare(id[:], last[:]) <= 0 {
 				t.Fatalf("round %d: id %d is not above the one before", round, i)
 			}
 			last = id
 		}
-		u := uuid.UUID(ids.at(0))
+		u := uuid.UUID(ids.at(0, 0))
 		if u.Version() != 7 || u.Variant() != uuid.RFC4122 {
 			t.Fatalf("%v is version %d variant %v", u, u.Version(), u.Variant())
 		}

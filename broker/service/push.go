@@ -48,14 +48,16 @@ func (c *Call) Push(p *Push) (Outcomes, error) {
 }
 
 // assignIDs gives the items of a push their message ids, unless they have ids.
-func (s *Service) assignIDs(p *Push) error {
-	if p.ids.entropy != nil {
+func (s *Service) assignIDs(p *Push) (err error) {
+	if p.ids.random != 0 {
 		return nil
 	}
-	ids, err := s.ids.generate(len(p.Items))
-	if err == nil {
-		p.ids = ids
+	number := 0
+	for i := range p.Groups {
+		p.Groups[i].firstNumber = number
+		number += p.Groups[i].Count
 	}
+	p.ids, err = s.ids.generate(len(p.Items))
 	return err
 }
 
@@ -63,6 +65,11 @@ func (s *Service) countPushed(p *Push, result *state.PushResult) {
 	stored := len(p.Items) - len(p.omitted)
 	for _, a := range result.Appends {
 		stored -= len(a.Duplicates)
+	}
+	for _, g := range p.Groups {
+		if g.producer != nil && result.Appends[g.position].Refusal != nil {
+			stored -= g.Count
+		}
 	}
 	// Update the counter only once. Subtracting the duplicates afterwards would look like a reset
 	// to Prometheus.
@@ -95,7 +102,7 @@ func (p *Push) countMissing(rd *state.Reader, tenant [16]byte) (missing state.Co
 // Each command finds some of the duplicates, and only the last command stores anything.
 func (c *Call) proposePush(ctx context.Context, p *Push) (result *state.PushResult, err error) {
 	attempt := func(ctx context.Context) (stale bool, err error) {
-		cmd, err := c.pushCommand(p)
+		cmd, err := c.pushCommand(p, wholeAppends)
 		if err == nil {
 			result, err = c.submitPush(ctx, cmd)
 		}
@@ -136,8 +143,7 @@ func (p *Push) omitDuplicates(result *state.PushResult) int {
 		it, id, offset, duplicate := outcomes.Next()
 		if duplicate && !p.isOmitted(i) {
 			p.omitted[i] = state.Duplicate{Offset: offset, ID: id}
-			p.Groups[it.Group].Count--
-			p.Groups[it.Group].Size -= recordSize(it, int(it.Payload.Size))
+			p.Groups[it.Group].count(it, -1)
 		}
 	}
 	return len(p.omitted) - before
@@ -182,13 +188,24 @@ func (c *Call) submitPush(ctx context.Context, cmd []byte) (*state.PushResult, e
 	return Propose[*state.PushResult](ctx, c, command.KindPush, cmd)
 }
 
+// pushForm says how apply will use the blocks of a push.
+type pushForm bool
+
+const (
+	wholeAppends    pushForm = true  // it stores them as they are, so they may be compressed and numbered
+	separateRecords pushForm = false // it splits them into the records of timers
+)
+
 // pushCommand encodes the push into a buffer of the pool.
-func (c *Call) pushCommand(p *Push) ([]byte, error) {
+func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 	s := c.service
 	total := 0
 	overhead := 64
 	for _, g := range p.Groups {
-		overhead += len(g.Partition) + 32
+		overhead += len(g.Partition) + 96
+		if g.producer != nil {
+			overhead += 24 * len(g.producer.Batches)
+		}
 	}
 	cmd := command.Push{Tenant: c.tenantID, Appends: make([]command.PushAppend, 0, len(p.Groups))}
 	var enc pushEncryptor
@@ -226,12 +243,19 @@ func (c *Call) pushCommand(p *Push) ([]byte, error) {
 		groupSizes[i] += g.Count * producerSize(c.client.Subject)
 		total += groupSizes[i]
 		sizes = append(sizes, groupSizes[i])
-		cmd.Appends = append(cmd.Appends, command.PushAppend{
+		a := command.PushAppend{
 			Queue:     g.Queue,
 			Partition: g.Partition,
 			Flags:     g.Flags | enc.flag(g.Queue),
 			Count:     g.Count,
-		})
+			Weight:    int32(g.weight),
+		}
+		if form == wholeAppends && g.isNumbered() {
+			a.Flags |= record.FlagNumbered
+			a.FirstID = segment.TxText(p.message(g.firstItem), nil)
+			a.Producer = g.producer
+		}
+		cmd.Appends = append(cmd.Appends, a)
 	}
 	if total > command.MaxEntry {
 		return nil, pushTooLarge(total)
@@ -245,15 +269,9 @@ func (c *Call) pushCommand(p *Push) ([]byte, error) {
 		if p.isOmitted(i) {
 			continue
 		}
-		it := &p.Items[i]
-		g := &p.Groups[it.Group]
-		m := segment.Message{
-			ID:       p.ids.at(i),
-			TxID:     p.Bytes(it.TxID),
-			Trace:    p.Bytes(it.Trace),
-			Producer: producer,
-			Payload:  p.Bytes(it.Payload),
-		}
+		g := &p.Groups[p.Items[i].Group]
+		m := p.message(i)
+		m.Producer = producer
 		if enc.enabled {
 			enc.encrypt(&m, g.Queue, i)
 		}
@@ -266,8 +284,40 @@ func (c *Call) pushCommand(p *Push) ([]byte, error) {
 			return nil, fmt.Errorf("push: partition %q has %d bytes of records, %d were expected",
 				a.Partition, len(blocks[i]), sizes[i])
 		}
+		cmd.Appends[i].Block = blocks[i]
+	}
+	if form == wholeAppends {
+		out = s.compress(&cmd, out)
 	}
 	return out, nil
+}
+
+// compress compresses the blocks of a push, which are slices of its encoded form plain. It returns
+// the new encoded form, and releases plain unless that is the result. Encrypted payloads would not
+// get smaller.
+func (s *Service) compress(cmd *command.Push, plain []byte) []byte {
+	var scratch []byte
+	saved := 0
+	for i := range cmd.Appends {
+		a := &cmd.Appends[i]
+		if !segment.MayCompress(len(a.Block), a.Count) || a.Flags&record.FlagEncrypted != 0 {
+			continue
+		}
+		if scratch == nil {
+			scratch = s.buffers.get(segment.CompressScratch(len(plain)))
+		}
+		if n, ok := segment.Compress(a.Block, scratch); ok {
+			saved += len(a.Block) - n
+			a.Block = a.Block[:n]
+			a.Flags |= record.FlagCompressed
+		}
+	}
+	if saved == 0 {
+		s.buffers.put(scratch)
+		return plain
+	}
+	defer s.buffers.put(plain)
+	return cmd.Append(scratch)
 }
 
 // Limits on the work of one push, during which all other writes wait.
@@ -297,8 +347,8 @@ func (p *Push) checkCost(costs []queueCost) error {
 	}
 	lookups := 0
 	for _, it := range p.Items {
-		if it.TxID.Size > 0 {
-			lookups += costs[p.Groups[it.Group].Queue].buckets
+		if g := &p.Groups[it.Group]; it.TxID.Size > 0 && g.producer == nil {
+			lookups += costs[g.Queue].buckets
 		}
 	}
 	if lookups > maxPushLookups {
@@ -324,13 +374,14 @@ type appendProgress struct {
 // Outcomes yields what became of each item of a push, in input order.
 type Outcomes struct {
 	push     *Push
+	result   *state.PushResult
 	progress []appendProgress
 	index    int
 }
 
 // Outcomes matches the items of a push with the result of its command.
 func (p *Push) Outcomes(result *state.PushResult) Outcomes {
-	o := Outcomes{push: p, progress: make([]appendProgress, len(p.Groups))}
+	o := Outcomes{push: p, result: result, progress: make([]appendProgress, len(p.Groups))}
 	for i, g := range p.Groups {
 		if g.Count > 0 {
 			a := &result.Appends[g.position]
@@ -356,7 +407,7 @@ func (o *Outcomes) Next() (it *PushItem, id [16]byte, offset int64, duplicate bo
 		offset = t.dups[0].Offset
 		t.dups = t.dups[1:]
 	} else {
-		id = o.push.ids.at(o.index)
+		id = o.push.messageID(o.index)
 		offset = t.next
 		t.next++
 	}

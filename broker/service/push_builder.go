@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"queen/broker/command"
+	"queen/broker/producer"
+	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -25,6 +27,8 @@ type PushItem struct {
 	TxID    Span   // empty: not sent
 	Trace   Span   // 16 bytes; empty: not sent
 	Group   uint32 // index into Push.Groups
+
+	position uint32 // among the items of its group
 }
 
 // Span is a range of bytes in Push.Body, or a result of Push.Keep. 32 bits are enough, because a
@@ -40,6 +44,22 @@ type PushGroup struct {
 	Count     int
 	Size      int // bytes of the encoded records, without producer and encryption
 	position  int // index of its append in the command; set by pushCommand unless Count is 0
+
+	firstItem   int              // index into Push.Items
+	weight      int              // sum of record.Weight
+	hasTxIDs    bool             // some record has a transaction id
+	firstNumber int              // of its message ids (idBatch.at)
+	producer    *producer.Append // set if an idempotent Kafka producer sent the records
+}
+
+// isNumbered reports whether Queen has numbered the transaction ids of the group.
+func (g *PushGroup) isNumbered() bool { return !g.hasTxIDs || g.producer != nil }
+
+// count adds an item to the totals of the group, or with the sign -1 takes it out.
+func (g *PushGroup) count(it *PushItem, sign int) {
+	g.Count += sign
+	g.Size += sign * recordSize(it, int(it.Payload.Size))
+	g.weight += sign * segment.Weight(int(it.TxID.Size), len(g.Partition), int(it.Payload.Size))
 }
 
 // Push is the records of one push, for Call.Push or Call.Transact. The zero value is an empty push.
@@ -87,6 +107,22 @@ func (p *Push) Bytes(s Span) []byte {
 	return from[offset : offset+int(s.Size)]
 }
 
+// message returns item i as a record, without its producer.
+func (p *Push) message(i int) segment.Message {
+	it := &p.Items[i]
+	return segment.Message{
+		ID:      p.messageID(i),
+		TxID:    p.Bytes(it.TxID),
+		Trace:   p.Bytes(it.Trace),
+		Payload: p.Bytes(it.Payload),
+	}
+}
+
+func (p *Push) messageID(i int) [16]byte {
+	it := &p.Items[i]
+	return p.ids.at(i, p.Groups[it.Group].firstNumber+int(it.position))
+}
+
 // Keep stores bytes that are not in the body and returns their span.
 func (p *Push) Keep(b []byte) Span {
 	p.extra = append(p.extra, b...)
@@ -128,8 +164,12 @@ func TooManyRecordsError() error {
 // Add adds an item to its group. hasLineBreaks says that the payload has a raw CR or LF.
 func (p *Push) Add(it *PushItem, hasLineBreaks bool) {
 	g := &p.Groups[it.Group]
-	g.Count++
-	g.Size += recordSize(it, int(it.Payload.Size))
+	if g.Count == 0 {
+		g.firstItem = len(p.Items)
+	}
+	it.position = uint32(g.Count)
+	g.count(it, 1)
+	g.hasTxIDs = g.hasTxIDs || it.TxID.Size > 0
 	if hasLineBreaks {
 		g.Flags |= record.FlagLineBreaks
 	}

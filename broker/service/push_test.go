@@ -35,9 +35,9 @@ func TestKeyAddsNoAllocationsToPlaintextPush(t *testing.T) {
 	push := func(key *encryption.Key) float64 {
 		call := begin(t, newService(t, func(o *Options) { o.Key = key }), admin(record.DefaultTenant))
 		p := oneRecord(t)
-		p.ids = idBatch{entropy: make([]byte, 8)}
+		p.ids = idBatch{random: 1 << 63}
 		return testing.AllocsPerRun(100, func() {
-			cmd, err := call.pushCommand(p)
+			cmd, err := call.pushCommand(p, wholeAppends)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -66,6 +66,9 @@ func decodeTransaction(body []byte) (*transactionEffect, error) {
 		if err == nil && p.Tenant != t.Tenant {
 			err = errors.New("push of another tenant")
 		}
+		if err == nil && slices.ContainsFunc(p.Appends, func(a command.PushAppend) bool { return a.Producer != nil }) {
+			err = errors.New("push of an idempotent Kafka producer")
+		}
 		return p, err
 	}
 	if t.push, err = decodePart(t.Push); err != nil {

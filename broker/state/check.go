@@ -4,6 +4,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/kv"
+	"queen/stages/record"
 )
 
 // Estimates of work, in the unit of command.Load.Cost. The estimates need not be exact: they decide
@@ -28,10 +29,13 @@ func (s *State) Check(kind command.Kind, body []byte) (load command.Load, err er
 	var decoded effect
 	if kind == command.KindPush {
 		push := &pushEffect{}
-		push.Push, err = checkPush(body)
+		push.Push, err = command.DecodePush(body)
 		decoded = push
 	} else {
 		decoded, err = decodeEffect(command.Command{Kind: kind, Body: body})
+	}
+	if err == nil {
+		err = checkRecords(decoded)
 	}
 	if err != nil {
 		return load, err
@@ -49,6 +53,19 @@ func (s *State) Check(kind command.Kind, body []byte) (load command.Load, err er
 		err = s.checkClusterVersion(e.version)
 	}
 	return load, err
+}
+
+// checkRecords checks the blocks that a command pushes.
+func checkRecords(e effect) error {
+	switch e := e.(type) {
+	case *pushEffect:
+		return checkBlocks(&e.Push)
+	case *transactionEffect:
+		if e.push != nil {
+			return checkBlocks(&e.push.Push)
+		}
+	}
+	return nil
 }
 
 func (s *State) costOf(e effect) int {
@@ -90,6 +107,9 @@ func (s *State) pushCost(p *pushEffect) (cost int) {
 	for i := range p.Appends {
 		a := &p.Appends[i]
 		cost += a.Count + costAppend + costGroup*groups[a.Queue]
+		if a.Flags&record.FlagCompressed != 0 {
+			cost += int(a.Weight) / bytesPerCost
+		}
 	}
 	return cost
 }

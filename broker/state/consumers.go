@@ -144,7 +144,7 @@ type copiedFrame struct {
 
 func (f *copiedFrame) read(view segment.View) error {
 	f.records = nil
-	block := make([]byte, 0, f.header.Ref.Len)
+	block := make([]byte, 0, f.header.PlainSize())
 	return view.Read(context.Background(), []record.Header{f.header},
 		func(_ *record.Header, _ int64, m segment.Message) error {
 			start := len(block)
@@ -171,7 +171,7 @@ func (t consumerTx) Record(
 			return consume.Record{}, fmt.Errorf("offset %d of partition %d: %w", offset, p, record.ErrCorrupt)
 		}
 		*f = copiedFrame{header: h}
-		t.readBytes += int(h.Ref.Len)
+		t.readBytes += h.PlainSize()
 		err = f.read(t.s.segments.View(q))
 		if errors.Is(err, record.ErrCorrupt) && t.s.opts.Repair != nil {
 			if repairErr := t.s.opts.Repair(q, h); repairErr != nil {
@@ -186,7 +186,7 @@ func (t consumerTx) Record(
 	data := f.records[offset-f.header.Base]
 	t.readBytes += len(data)
 	t.readBytes = max(t.readBytes, readBefore+minLetterRead)
-	return consume.Record{TS: f.header.TS, Flags: f.header.Flags, Data: data}, nil
+	return consume.Record{TS: f.header.TS, Flags: f.header.Flags &^ record.FlagCompressed, Data: data}, nil
 }
 
 // PopResult is the result of a pop.

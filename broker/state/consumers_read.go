@@ -50,12 +50,12 @@ func (r *Reader) PartitionAt(id record.QueueID, index int) Partition {
 	return r.s.queues[id].partitions[index].Partition
 }
 
-// FindMessage returns the newest message of a partition with this transaction ID, if the
-// deduplication index still has the ID. Retention may have removed the message.
+// FindMessage returns the offset and the timestamp of a partition's newest message with this
+// transaction ID, if the deduplication index still has the ID. Retention may have removed the message.
 func (r *Reader) FindMessage(at Location, txID []byte) (dedup.Record, bool, error) {
 	q := r.s.queues[at.Queue.ID]
-	ids := dedupTx{transaction: &transaction{s: r.s}} // Find needs no batch
-	return q.ids.Find(ids, at.Partition.ID, dedup.HashOf(txID), r.s.meta.now, q.config.dedupHorizon())
+	ids := dedupTx{transaction: &transaction{s: r.s}} // Locate needs no batch
+	return q.ids.Locate(ids, at.Partition.ID, txID, r.s.meta.now, q.config.dedupHorizon())
 }
 
 // DedupBuckets returns the number of one-hour buckets that a push to the queue searches for each

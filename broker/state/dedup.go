@@ -202,9 +202,18 @@ func restoreIDs(q *queue, h record.Header, b record.Body) error {
 		if err != nil {
 			return err
 		}
-		r := dedup.Record{Offset: offset, TS: h.TS, ID: m.ID}
-		if err := q.ids.Restore(h.Partition, dedup.HashOf(segment.TxText(m, scratch[:0])), r); err != nil {
+		text := segment.TxText(m, scratch[:0])
+		hash, r := dedup.HashOf(text), dedup.Record{Offset: offset, TS: h.TS, ID: m.ID}
+		isRun := h.Flags&record.FlagNumbered != 0
+		if isRun {
+			first, _ := dedup.ParseNumberedID(text) // Check has parsed the same text
+			hash, r = first.Run(int(h.Count), h.Base, h.TS)
+		}
+		if err := q.ids.Restore(h.Partition, hash, r); err != nil {
 			return fmt.Errorf("partition %d, offset %d: %w", h.Partition, offset, err)
+		}
+		if isRun {
+			break
 		}
 		offset++
 	}

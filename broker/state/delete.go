@@ -19,8 +19,8 @@ type DeleteResult struct {
 	Rest <-chan RetainResult
 }
 
-// deleteEffect removes a queue with its groups, dead letters and timers. The queue's name is free
-// at once. Records that a sink had not read are lost, and the sink's next window lists them
+// deleteEffect removes a queue with its groups, dead letters, timers and producers. The queue's name
+// is free at once. Records that a sink had not read are lost, and the sink's next window lists them
 // (deletion.go). If a sink has an open window, the queue is only hidden: the window's records stay
 // readable under the queue's ID until the window is committed (design invariant 2).
 type deleteEffect struct{ command.Delete }
@@ -41,7 +41,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err := tx.appendFrames(); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(q.consumers.Drop(tx.consumers()), tx.dropTimers(q)); err != nil {
+	if err := errors.Join(q.consumers.Drop(tx.consumers()), tx.dropTimers(q), tx.dropProducers(q)); err != nil {
 		return nil, err
 	}
 	tx.s.watches.NotifyAll(watch.Key{Tenant: d.Tenant, Queue: d.Queue})

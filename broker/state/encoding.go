@@ -38,6 +38,8 @@ const (
 	tableTimerCount      = 'a'
 	tablePauses          = 'b'
 	tableErasure         = 'e'
+	tableProducerCount   = 'n'
+	tableProducer        = 'p'
 
 	formatVersion = 1
 

@@ -45,6 +45,9 @@ const MaxNamedLosses = maxNamedLosses
 // SetMaxRecent overrides maxRecent and maxRecentBytes.
 func (s *State) SetMaxRecent(ids int, bytes int64) { s.maxRecent, s.maxRecentBytes = ids, bytes }
 
+// SetMaxProducers lowers the limit on the producers of a tenant.
+func (s *State) SetMaxProducers(n int64) { s.maxProducers = n }
+
 // SetMaxOpenAppends lowers the limit on the appends in open segments.
 func (s *State) SetMaxOpenAppends(n int) { s.maxOpenAppends = n }
 

@@ -1,8 +1,10 @@
 package state
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"slices"
 	"strings"
@@ -10,6 +12,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/dedup"
 	"queen/broker/encryption"
+	"queen/broker/producer"
 	"queen/broker/segment"
 	"queen/broker/watch"
 	"queen/stages/record"
@@ -31,8 +34,15 @@ type PushResult struct {
 // AppendResult is the result of one append of a push. Records that are not duplicates get the
 // offsets Base, Base+1, ... in input order.
 type AppendResult struct {
-	Base       int64 // offset of the first stored record, or -1 if all records are duplicates
+	Base       int64 // offset of the first stored record, or -1 if none was stored
 	Duplicates []Duplicate
+	Refusal    *Refusal // nil unless the append of an idempotent Kafka producer was not stored
+}
+
+// Refusal says why the append of an idempotent Kafka producer was not stored.
+type Refusal struct {
+	TooManyProducers bool             // the producer is new, and the tenant has MaxProducers
+	History          producer.History // otherwise the history, which does not accept the append
 }
 
 // Duplicate is a record that was not stored because its transaction ID is known already.
@@ -53,8 +63,9 @@ type pushEffect struct {
 // preparedAppend holds everything about an append that can be computed before the lock is taken.
 type preparedAppend struct {
 	*command.PushAppend
-	records []preparedRecord
-	search  *dedup.Search // set by searchIDs if the queue exists and deduplicates
+	firstID dedup.NumberedID // only with record.FlagNumbered
+	records []preparedRecord // only without record.FlagNumbered
+	search  *dedup.Search    // set by searchIDs if the queue exists and deduplicates
 
 	addressee string // see command.Transaction.Addressee
 }
@@ -66,61 +77,111 @@ type preparedRecord struct {
 	hasTxID bool // the producer sent a transaction ID
 }
 
-// decodePush decodes a push and every record in it.
+// decodePush decodes a push, and the records of each append whose transaction IDs are not numbered.
 func decodePush(body []byte) (*pushEffect, error) {
 	decoded, err := command.DecodePush(body)
 	if err != nil {
 		return nil, err
 	}
 	p := &pushEffect{Push: decoded, appends: make([]preparedAppend, len(decoded.Appends))}
+	var blocks segment.BlockReader
 	for i := range p.Appends {
-		if p.appends[i], err = prepareAppend(&p.Appends[i]); err != nil {
+		if p.appends[i], err = prepareAppend(&p.Appends[i], &blocks); err != nil {
 			return nil, fmt.Errorf("append %d: %w", i, err)
 		}
 	}
 	return p, nil
 }
 
-// checkPush returns an error if decodePush would, without the cost of preparing the records.
-func checkPush(body []byte) (command.Push, error) {
-	p, err := command.DecodePush(body)
-	if err != nil {
-		return p, err
-	}
-	for i, a := range p.Appends {
-		n := 0
-		for _, err := range segment.Messages(a.Block) {
-			if err != nil {
-				return p, fmt.Errorf("append %d: record %d: %w", i, n, err)
-			}
-			n++
-		}
-		if n != a.Count {
-			return p, fmt.Errorf("append %d: %d records, not %d", i, n, a.Count)
+// checkBlocks returns an error if decodePush would, or if a block could not be read later. It also
+// checks what the command says about each block, because apply trusts that.
+func checkBlocks(p *command.Push) error {
+	var blocks segment.BlockReader
+	room := command.MaxEntry // a push is not larger after decompression than an uncompressed push
+	for i := range p.Appends {
+		if err := checkBlock(&p.Appends[i], &blocks, &room); err != nil {
+			return fmt.Errorf("append %d: %w", i, err)
 		}
 	}
-	return p, nil
+	return nil
 }
 
-func prepareAppend(a *command.PushAppend) (preparedAppend, error) {
-	prepared := preparedAppend{PushAppend: a, records: make([]preparedRecord, 0, a.Count)}
-	var scratch [36]byte
-	for m, err := range segment.Messages(a.Block) {
-		if err != nil {
-			return preparedAppend{}, fmt.Errorf("record %d: %w", len(prepared.records), err)
+func checkBlock(a *command.PushAppend, blocks *segment.BlockReader, room *int) error {
+	isNumbered := a.Flags&record.FlagNumbered != 0
+	if isNumbered {
+		if _, err := parseFirstID(a); err != nil {
+			return err
 		}
-		text := segment.TxText(m, scratch[:0])
+	}
+	var scratch [36]byte
+	var weight int64
+	err := forEachRecord(a, blocks, func(i int, m *segment.Message) error {
+		*room -= len(m.ID) + len(m.TxID) + len(m.Producer) + len(m.Payload)
+		weight += int64(weightOf(a, m))
+		switch {
+		case *room < 0:
+			return fmt.Errorf("the push has more than %d bytes after decompression", command.MaxEntry)
+		case i == 0 && isNumbered && !bytes.Equal(segment.TxText(*m, scratch[:]), a.FirstID):
+			return fmt.Errorf("the transaction ID is not %q", a.FirstID)
+		}
+		return nil
+	})
+	if err == nil && (isNumbered || a.Flags&record.FlagCompressed != 0) && weight != int64(a.Weight) {
+		return fmt.Errorf("the records weigh %d bytes, not %d", weight, a.Weight)
+	}
+	return err
+}
+
+// forEachRecord calls visit for each record of an append, until visit returns an error.
+func forEachRecord(a *command.PushAppend, blocks *segment.BlockReader, visit func(int, *segment.Message) error) error {
+	if err := blocks.Reset(a.Block, a.Flags, a.Count, 0); err != nil {
+		return err
+	}
+	var m segment.Message
+	for i := 0; ; i++ {
+		err := blocks.Next(&m)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err == nil {
+			err = visit(i, &m)
+		}
+		if err != nil {
+			return fmt.Errorf("record %d: %w", i, err)
+		}
+	}
+}
+
+func parseFirstID(a *command.PushAppend) (dedup.NumberedID, error) {
+	id, ok := dedup.ParseNumberedID(a.FirstID)
+	if !ok || a.Count > dedup.MaxRun {
+		return id, fmt.Errorf("%d transaction IDs from %.40q cannot be numbered", a.Count, a.FirstID)
+	}
+	return id, nil
+}
+
+func prepareAppend(a *command.PushAppend, blocks *segment.BlockReader) (prepared preparedAppend, err error) {
+	prepared.PushAppend = a
+	if a.Flags&record.FlagNumbered != 0 {
+		prepared.firstID, err = parseFirstID(a)
+		return prepared, err
+	}
+	prepared.records = make([]preparedRecord, 0, min(a.Count, len(a.Block)))
+	var scratch [36]byte
+	err = forEachRecord(a, blocks, func(_ int, m *segment.Message) error {
 		prepared.records = append(prepared.records, preparedRecord{
 			id:      m.ID,
-			hash:    dedup.HashOf(text),
+			hash:    dedup.HashOf(segment.TxText(*m, scratch[:0])),
 			hasTxID: len(m.TxID) > 0,
-			weight:  uint32(record.Weight(len(text), len(a.Partition), payloadLen(a, m.Payload))),
+			weight:  uint32(weightOf(a, m)),
 		})
-	}
-	if len(prepared.records) != a.Count {
-		return preparedAppend{}, fmt.Errorf("%d records, not %d", len(prepared.records), a.Count)
-	}
-	return prepared, nil
+		return nil
+	})
+	return prepared, err
+}
+
+func weightOf(a *command.PushAppend, m *segment.Message) int {
+	return segment.Weight(len(m.TxID), len(a.Partition), payloadLen(a, m.Payload))
 }
 
 // payloadLen returns the length of a payload as its producer sent it, before any encryption.
@@ -299,25 +360,31 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 	if err != nil {
 		return AppendResult{}, err
 	}
+	if a.Producer != nil {
+		if refusal, err := tx.admitBatches(q, p, a.Producer); refusal != nil || err != nil {
+			return AppendResult{Base: -1, Refusal: refusal}, err
+		}
+	}
 	dups, weight, err := tx.deduplicate(q, p, a)
 	if err != nil {
 		return AppendResult{}, err
 	}
-	kept := int64(len(a.records) - len(dups))
+	kept := int64(a.Count - len(dups))
 	if kept == 0 {
 		return AppendResult{Base: -1, Duplicates: dups}, nil
 	}
-	body := a.Block
+	base := p.Next
+	frame := segment.Frame{
+		Partition: p.ID, TS: tx.now(), Base: base, Count: int32(kept),
+		Weight: int32(min(weight, math.MaxInt32)), Flags: a.Flags, Body: a.Block,
+	}
 	if len(dups) > 0 {
-		if body, err = removeDuplicates(a.Block, dups); err != nil {
+		frame.Flags &^= record.FlagCompressed
+		if frame.Body, err = removeDuplicates(a.PushAppend, dups); err != nil {
 			return AppendResult{}, err
 		}
 	}
-	base := p.Next
-	tx.addFrame(q, segment.Frame{
-		Partition: p.ID, TS: tx.now(), Base: base, Count: int32(kept),
-		Weight: int32(min(weight, math.MaxInt32)), Flags: a.Flags, Body: body,
-	})
+	tx.addFrame(q, frame)
 	tx.s.advanceHead(q, p, base+kept, tx.now())
 	tx.s.watches.NotifyAll(watch.Key{Tenant: q.config.Tenant, Queue: q.config.Name, Partition: p.Name})
 	if len(q.consumers.Groups()) > 0 {
@@ -334,6 +401,10 @@ func (tx *transaction) deduplicate(
 	ids := dedupTx{transaction: tx}
 	now := tx.now()
 	times := q.dedupTimes()
+	if a.Flags&record.FlagNumbered != 0 {
+		hash, run := a.firstID.Run(a.Count, p.Next, now)
+		return nil, int64(a.Weight), q.ids.Insert(ids, p.ID, hash, run, times.horizon)
+	}
 	next := p.Next
 	for i, r := range a.records {
 		if r.hasTxID && times.window > 0 {
@@ -360,22 +431,19 @@ func (tx *transaction) deduplicate(
 	return dups, weight, nil
 }
 
-// removeDuplicates returns a record block without the duplicates. dups is in ascending order.
-func removeDuplicates(block []byte, dups []Duplicate) ([]byte, error) {
-	kept := make([]byte, 0, len(block))
-	i := 0
-	for m, err := range segment.Messages(block) {
-		if err != nil {
-			return nil, err
-		}
+// removeDuplicates returns an uncompressed record block without the duplicates. dups is in ascending
+// order.
+func removeDuplicates(a *command.PushAppend, dups []Duplicate) ([]byte, error) {
+	kept := make([]byte, 0, max(len(a.Block), int(a.Weight)))
+	err := forEachRecord(a, new(segment.BlockReader), func(i int, m *segment.Message) error {
 		if len(dups) > 0 && dups[0].Index == i {
 			dups = dups[1:]
 		} else {
-			kept = segment.AppendMessage(kept, m)
+			kept = segment.AppendMessage(kept, *m)
 		}
-		i++
-	}
-	return kept, nil
+		return nil
+	})
+	return kept, err
 }
 
 // ensureQueue returns a queue by name, and creates it with the defaults of a push if it does not

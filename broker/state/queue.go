@@ -23,6 +23,8 @@ type tenant struct {
 	hidden []*queue // deleted, but kept for open windows (delete.go)
 
 	hiddenByName map[string][]*queue // the queues in hidden, by name
+
+	producers int64 // the producer entries of all queues (producers.go)
 }
 
 // queue is the part of a queue that is held in memory.
@@ -48,7 +50,8 @@ type queue struct {
 	inReclaimList bool               // the queue is in State.reclaim
 	times         dedupTimes
 
-	counters queueCounters
+	counters  queueCounters
+	producers producerCounts
 
 	ids         *dedup.Index
 	dedupMarker dedupMarker // how much of the log has its transaction IDs in pebble

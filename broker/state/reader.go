@@ -378,7 +378,7 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 	if q.mayHaveEmptyPartitions() {
 		return true, nil
 	}
-	if q.hidden || len(q.removed.Kept) > 0 || r.s.hasExpiredIDs(q) {
+	if q.hidden || len(q.removed.Kept) > 0 || r.s.hasExpiredIDs(q) || r.s.hasExpiredProducers(q) {
 		return true, nil
 	}
 	rules := q.retentionRules()
@@ -394,7 +394,7 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 }
 
 func (r *Reader) isDue(q *queue) (bool, error) {
-	if q.deletion != nil || r.s.hasExpiredIDs(q) {
+	if q.deletion != nil || r.s.hasExpiredIDs(q) || r.s.hasExpiredProducers(q) {
 		return true, nil
 	}
 	empty, err := q.findEmptyPartitions(r.sinkReader(q.config.Tenant), 1)

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -47,7 +48,7 @@ func (r retainEffect) apply(tx *transaction) (any, error) {
 		if q == nil {
 			continue
 		}
-		if err := tx.dropExpiredIDs(q); err != nil {
+		if err := errors.Join(tx.dropExpiredIDs(q), tx.expireProducers(q)); err != nil {
 			return nil, err
 		}
 		hadBudget := budget > 0

@@ -114,6 +114,7 @@ type State struct {
 
 	// These fields copy the constants of the same names, so that tests can lower the limits.
 	maxRecent      int
+	maxProducers   int64
 	maxRecentBytes int64
 	maxStartupIDs  int
 	maxOpenAppends int

@@ -32,7 +32,7 @@ const maxCountedTenants = 1 << 15
 // Storage is what a tenant stores on this node, in bytes.
 type Storage struct {
 	Records     int64 // live appends with their index entries and addresses, also of deleted queues that are kept
-	Dedup       int64 // transaction IDs that have not expired
+	Dedup       int64 // transaction IDs and Kafka producers that have not expired
 	DeadLetters int64
 	Timers      int64
 	KV          int64
@@ -124,7 +124,7 @@ func (s *State) measure(tenant [16]byte) (storage Storage, status tenantCounters
 			ids := q.ids.Size(s.meta.now, q.config.dedupHorizon())
 			c := &q.counters
 			storage.Records += q.liveBytes + q.consumers.AddressBytes()
-			storage.Dedup += ids.Bytes
+			storage.Dedup += ids.Bytes + q.producers.at(s.producerHour()).total()*producerBytes
 			storage.DeadLetters += c.letters.bytes + c.letterRecords.bytes
 			storage.Timers += c.timers.bytes
 			storage.Columns += int64(len(q.config.Option(command.OptColumns).Str))

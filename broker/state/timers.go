@@ -35,6 +35,9 @@ func decodeTimers(ops []command.TimerOp, scheduled *pushEffect) ([]*timer.Timer,
 			return nil, fmt.Errorf("timer %d: no such append", i)
 		}
 		a := &scheduled.Appends[op.Append]
+		if a.Flags&(record.FlagCompressed|record.FlagNumbered) != 0 {
+			return nil, fmt.Errorf("timer %d: its append cannot be split into records", i)
+		}
 		block, ok := unused[op.Append]
 		if !ok {
 			block = a.Block
@@ -156,7 +159,8 @@ func (tx *transaction) fireTimer(q *queue, key string) (int, error) {
 	if t == nil {
 		return 0, cmp.Or(err, fmt.Errorf("timer %q is only in the index: %w", key, record.ErrCorrupt))
 	}
-	a, err := prepareAppend(&command.PushAppend{Partition: t.Partition, Flags: t.Flags, Count: 1, Block: t.Block})
+	push := &command.PushAppend{Partition: t.Partition, Flags: t.Flags, Count: 1, Block: t.Block}
+	a, err := prepareAppend(push, new(segment.BlockReader))
 	// Each timer is a push of its own, so it gets its own timestamp (design invariant 1).
 	if err := errors.Join(err, tx.s.meta.advanceClocks(tx.now())); err != nil {
 		return 0, err

@@ -456,15 +456,52 @@ func TestKafkaDifferentBatchIsNotADuplicate(t *testing.T) {
 	c.expect("next batch", c.produce("orders", sequencedBatch(10, 11)), "offset 10")
 }
 
-func TestKafkaBatchThatCannotBeComparedIsNotAcknowledged(t *testing.T) {
+func TestKafkaRetryIsRecognizedAfterRetention(t *testing.T) {
 	t.Parallel()
 	n, c := openKafka(t)
 	c.expect("first batch", c.produce("orders", sequencedBatch(0, 9)), "offset 0")
 	configureQueue(t, n, 200, "orders", `{"retentionEnabled":true,"retentionSeconds":1}`)
 	waitUntil(t, "retention removes the batch", func() bool { return c.fetch("orders", 0) == "OFFSET_OUT_OF_RANGE" })
-	c.expect("other values", c.produce("orders", batchAt(0, withValues("a b c")...)), "INVALID_RECORD")
-	c.expect("retry", c.produce("orders", sequencedBatch(0, 9)), "INVALID_RECORD")
+	c.expect("other values", c.produce("orders", batchAt(0, withValues("a b c")...)), outOfOrder)
+	c.expect("retry", c.produce("orders", sequencedBatch(0, 9)), "offset 0")
 	c.expect("next batch", c.produce("orders", sequencedBatch(10, 11)), "offset 10")
+}
+
+func TestKafkaBatchThatCannotBeComparedIsNotAcknowledged(t *testing.T) {
+	t.Parallel()
+	_, c := openKafka(t)
+	for i := range int32(6) {
+		c.expect("a new batch", c.produce("orders", sequencedBatch(i, i)), fmt.Sprint("offset ", i))
+	}
+	c.expect("the sixth last batch", c.produce("orders", sequencedBatch(0, 0)), "INVALID_RECORD")
+	c.expect("the fifth last batch", c.produce("orders", sequencedBatch(1, 1)), "offset 1")
+	c.expect("next batch", c.produce("orders", sequencedBatch(6, 7)), "offset 6")
+}
+
+// After a lost response, a producer sends its batches again, and then new ones. The listener may merge
+// all of them, with those of other producers.
+func TestKafkaRetriesAndNewBatchesShareAPipeline(t *testing.T) {
+	t.Parallel()
+	_, c := openKafka(t)
+	c.expect("first batch", c.produce("orders", sequencedBatch(0, 1)), "offset 0")
+	c.expect("second batch", c.produce("orders", sequencedBatch(2, 2)), "offset 2")
+	other := sequencedBatch(0, 0)
+	other.ProducerID++
+	request := produceRequest("orders", 0, nil)
+	partitions := &request.Topics[0].Partitions
+	*partitions = nil
+	for _, batch := range []kmsg.RecordBatch{
+		sequencedBatch(0, 1), sequencedBatch(2, 2), sequencedBatch(3, 4), sequencedBatch(5, 5), plainBatch("x"), other,
+		sequencedBatch(6, 6), sequencedBatch(5, 5),
+	} {
+		*partitions = append(*partitions, kmsg.ProduceRequestTopicPartition{Records: encodeBatch(batch)})
+	}
+	var got []string
+	for _, result := range c.roundTrip(request).(*kmsg.ProduceResponse).Topics[0].Partitions {
+		got = append(got, outcome(result.ErrorCode, result.BaseOffset))
+	}
+	c.expect("offsets", strings.Join(got, " "), "0 2 3 5 6 7 8 5")
+	c.expect("the log", c.fetch("orders", 0), "0 1 2 3 4 5 x 0 6")
 }
 
 // Requests that arrive together may be merged into one push.
@@ -503,7 +540,7 @@ func TestKafkaBatchAfterAGapIsRefused(t *testing.T) {
 }
 
 // A producer continues at sequence 10, but the broker does not know sequence 9. This happens after
-// the deduplication window has passed, or after the queue was deleted.
+// the producer has expired, or after the queue was deleted.
 func TestKafkaForgottenProducerContinuesWithItsLowestBatch(t *testing.T) {
 	t.Parallel()
 	n, c := openKafka(t)
@@ -554,19 +591,13 @@ func TestKafkaPipelinedRequestsKeepTheirOrder(t *testing.T) {
 	c.expect("the log", fetchOutcome(c.receive(fetch)), strings.Join(values, " "))
 }
 
-func TestKafkaIdempotentProducerNeedsADeduplicationWindow(t *testing.T) {
+func TestKafkaIdempotenceNeedsNoDeduplicationWindow(t *testing.T) {
 	t.Parallel()
-	n, logs := openNode(t, t.TempDir(), kafkaOn)
-	c := dialKafka(t, n)
-	c.mustCreate("orders", 1)
-	configureQueue(t, n, 200, "orders", `{"dedupWindowSeconds":899}`)
-	c.expect("idempotent batch", c.produce("orders", sequencedBatch(0, 0)), "POLICY_VIOLATION")
-	c.expect("plain batch", c.produce("orders", plainBatch("x")), "offset 0")
-	if !strings.Contains(logs.String(), "dedupWindowSeconds") {
-		t.Errorf("the log does not name the option:\n%s", logs)
-	}
-	configureQueue(t, n, 200, "orders", `{"dedupWindowSeconds":900}`)
-	c.expect("with a window of 900 s", c.produce("orders", sequencedBatch(0, 0)), "offset 1")
+	n, c := openKafka(t)
+	configureQueue(t, n, 200, "orders", `{"dedupWindowSeconds":0}`)
+	c.expect("first batch", c.produce("orders", sequencedBatch(0, 1)), "offset 0")
+	c.expect("retry", c.produce("orders", sequencedBatch(0, 1)), "offset 0")
+	c.expect("the log", c.fetch("orders", 0), "0 1")
 }
 
 func TestKafkaStoresUnacknowledgedRecordsAfterTheClientCloses(t *testing.T) {

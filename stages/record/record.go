@@ -51,7 +51,7 @@ type Ref struct {
 	Gen uint32 // generation of the segment store
 	Seg uint32 // number of the segment file of the queue
 	Off uint32 // bytes from the start of the file to the frame
-	Len uint32 // bytes of the whole frame
+	Len uint32 // bytes of the whole frame, as it is stored
 }
 
 // Header describes one append (the records that one push put into one partition) without its body.
@@ -69,7 +69,22 @@ type Header struct {
 const (
 	FlagLineBreaks uint32 = 1 << 0 // at least one payload of the append holds a raw CR or LF between its tokens
 	FlagEncrypted  uint32 = 1 << 1 // payloads are stored as encryption envelopes
+	FlagCompressed uint32 = 1 << 2 // the records are stored compressed
+	// FlagNumbered means that Queen has chosen the transaction ids, and has numbered them consecutively.
+	FlagNumbered uint32 = 1 << 3
+	FlagKafka    uint32 = 1 << 4 // each payload is an envelope that the Kafka listener has written
+
+	// KnownFlags has all the flags.
+	KnownFlags = FlagLineBreaks | FlagEncrypted | FlagCompressed | FlagNumbered | FlagKafka
 )
+
+// PlainSize returns about how many bytes the append would take without compression.
+func (h Header) PlainSize() int {
+	if h.Flags&FlagCompressed != 0 {
+		return int(h.Weight)
+	}
+	return int(h.Ref.Len)
+}
 
 // Record is one record of the log. Its slices are valid only during the call that receives the
 // record.
@@ -95,8 +110,8 @@ func Weight(txID, partition, payload int) int {
 // Body is the body of one append as a reader sees it: its header and its records in offset order.
 type Body interface {
 	Header() Header
-	// Records yields every record of the append. An undecodable body ends the sequence with an
-	// error that wraps ErrCorrupt.
+	// Records yields the records of the append, without those below Listing.MinOffset. An
+	// undecodable body ends the sequence with an error that wraps ErrCorrupt.
 	Records() iter.Seq2[Record, error]
 }
 
@@ -156,6 +171,9 @@ type Listing struct {
 	Weight       int64       // total weight of all appends, in bytes
 	MinTS, MaxTS Micros      // lowest and highest timestamp; meaningless when there is no append
 	Lost         []Range
+	// MinOffset lets a reader of one partition begin within an append, without decompressing the
+	// records before this offset. It is 0 in a window.
+	MinOffset int64
 }
 
 // Digest returns a SHA-256 of everything in the listing. It is not stored anywhere.

@@ -25,16 +25,21 @@ const kafka = "kafka"
 // table lists the mutations that unit tests must detect.
 var table = []mutation{
 	{
-		invariant: kafka, description: "the records of an idempotent producer get no transaction id",
-		file: "broker/kafka/produce.go", from: "p.data = b.appendTransactionID(p.data, b.header.FirstSequence+i)",
-		to:  "",
+		invariant: kafka, description: "a batch is stored whatever its producer has stored before",
+		file: "broker/state/producers.go", from: "case !history.Accepts(a):", to: "case false:",
 		pkg: "internal/node", test: "TestKafkaRetryReturnsTheFirstOffsets",
 		wantMessage: `retry on a new connection: got "offset 5"`,
 	},
 	{
 		invariant: kafka, description: "a batch is stored although the record before it is missing",
-		file: "broker/kafka/sequence.go", from: "inOrder := b.failed() ||", to: "inOrder := true ||",
+		file: "broker/producer/producer.go", from: " && a.SkipGap", to: "",
 		pkg: "internal/node", test: "TestKafkaBatchAfterAGapIsRefused", wantMessage: `after a gap: got "offset 2"`,
+	},
+	{
+		invariant: kafka, description: "other records with the same sequence numbers count as a retry",
+		file: "broker/producer/producer.go", from: " && stored.Hash == b.Hash", to: "",
+		pkg: "internal/node", test: "TestKafkaDifferentBatchIsNotADuplicate",
+		wantMessage: `one other value: got "offset 0"`,
 	},
 	{
 		invariant: kafka, description: "a commit is applied although its group's fence has changed",
