@@ -5,8 +5,8 @@
 // The package is deterministic and reaches storage only through Tx. Its caller,
 // broker/state/push.go, looks up each record and inserts the new IDs. Read this file first, then
 // search.go (lookups), recent.go (in-memory IDs), store.go (writing them to storage), copies.go
-// (repeated IDs), filter.go (Bloom filters), load.go (startup) and rebuild.go (rebuilding filters
-// in the background).
+// (repeated IDs), run.go (IDs that Queen has numbered), filter.go (Bloom filters), load.go
+// (startup) and rebuild.go (rebuilding filters in the background).
 //
 // Writing one storage entry per ID would dominate the cost of storing a record. So the newest few
 // thousand IDs are buffered in memory, and periodically stored together. Startup recovers the
@@ -49,7 +49,7 @@ func HashOf(txID []byte) Hash {
 type Record struct {
 	Offset int64
 	TS     record.Micros
-	ID     [16]byte // message ID
+	ID     [16]byte // message ID; for a run, its first number and its length (run.go)
 }
 
 // Tx is the part of the state that this package needs.

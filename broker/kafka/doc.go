@@ -1,23 +1,21 @@
 // Package kafka lets Kafka clients produce to queues and fetch from them (docs/kafka.md). It is a
 // translation only. Each request becomes a service.Call, so access levels, tenants, quotas and
-// memory budgets are those of HTTP, and the state machine knows nothing about Kafka. The protocol
-// is specified at https://kafka.apache.org/protocol.
+// memory budgets are those of HTTP. The protocol is specified at
+// https://kafka.apache.org/protocol.
 //
 // Partition n of topic T is partition "n" of queue T, with the same offsets. A record is stored as
 // a JSON envelope (envelope.go).
 //
 // The hard part is the idempotent producer. Such a producer numbers its records, sends several
-// batches without waiting, and sends a batch again if it gets no response. Kafka keeps the last
-// sequence number of each producer in replicated state. This package keeps no such state, and
-// relies on the deduplication of transaction ids instead.
+// batches without waiting, and sends a batch again if it gets no response. As in Kafka, the
+// replicated state keeps the last five batches of each producer (broker/producer).
 //
 // Invariants:
 //
 //  1. A batch is acknowledged only after its push is applied, whatever `acks` says.
-//  2. Each record of an idempotent producer has the transaction id k<producer>.<epoch>.<sequence>.
-//     So a batch that is sent again is not stored again, and gets its first offset. A different
-//     batch with the same sequence numbers is refused (repeat.go).
-//  3. A batch of an idempotent producer is stored only after the record before it (sequence.go).
+//  2. A batch of an idempotent producer that is sent again is not stored again, and gets its first
+//     offset. A different batch with the same sequence numbers is refused.
+//  3. A batch of an idempotent producer is stored only after the batch before it (sequence.go).
 //  4. A connection has one push in flight, and requests that wait behind that push are merged into
 //     the next push. If the outcome of a push is unknown, the connection is closed.
 //  5. Only an offset that really does not exist gets OFFSET_OUT_OF_RANGE (service.Call.Fetch).

@@ -24,5 +24,6 @@
 //  6. Readers that have a removed segment open can finish. Later readers get record.ErrStaleRef.
 //     Only the state can tell a removed segment from a missing segment.
 //
-// Start with store.go (writing), then read view.go (reading) and recovery.go (startup).
+// Start with store.go (writing), then read view.go (reading), block.go (compression) and
+// recovery.go (startup).
 package segment
