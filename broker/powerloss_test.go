@@ -18,6 +18,7 @@ import (
 
 	"queen/broker/raftlog"
 	"queen/broker/segment"
+	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
 	"queen/internal/testutil/rounds"
@@ -288,7 +289,8 @@ func readAll(ctx context.Context, b *Broker) (map[uint64]ackedPush, error) {
 			return nil, err
 		}
 	}
-	return stored, nil
+	// List has no error: it is empty if the state has failed, which a background read can cause.
+	return stored, b.State().Read(func(*state.Reader) error { return nil })
 }
 
 func readAppend(body record.Body) (ackedPush, error) {
