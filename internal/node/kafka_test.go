@@ -789,9 +789,11 @@ func TestKafkaRetriesAfterAShutdownAreStoredOnce(t *testing.T) {
 	c.mustCreate("orders", 1)
 	var requests []kmsg.Request
 	var values []string
-	for i := range int32(200) {
-		requests = append(requests, produceRequest("orders", 0, encodeBatch(sequencedBatch(i, i))))
-		values = append(values, fmt.Sprint(i))
+	for i := range int32(200) { // the protocol allows each producer five requests in flight
+		batch := sequencedBatch(i%5, i%5)
+		batch.ProducerID = int64(i / 5)
+		requests = append(requests, produceRequest("orders", 0, encodeBatch(batch)))
+		values = append(values, fmt.Sprint(i%5))
 	}
 	c.send(requests...)
 	c.expect("first request", produceOutcome(c.receive(requests[0])), "offset 0")

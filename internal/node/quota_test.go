@@ -3,7 +3,9 @@ package node
 import (
 	"bytes"
 	"compress/gzip"
+	"encoding/base64"
 	"fmt"
+	"math/rand/v2"
 	"io"
 	"net/http"
 	"strconv"
@@ -139,7 +141,10 @@ func TestStorageQuotaStopsPushesAndDeadLetters(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	key, _ := f.provision("acme")
 	f.control("PUT", "clusters/acme/quotas", `{"stored_bytes":100000}`).expect("200")
-	f.withKey(key, "POST", "/api/v1/push", pushBody(40_000)).expect("201")
+	noise := make([]byte, 30_000) // the quota counts records after compression
+	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
+	f.withKey(key, "POST", "/api/v1/push", `{"items":[{"queue":"orders","transactionId":"t40000","payload":"`+
+		base64.StdEncoding.EncodeToString(noise)+`"}]}`).expect("201")
 	f.withKey(key, "POST", "/api/v1/push", pushBody(1<<20)).expect(overQuota)
 	f.withKey(key, "POST", "/api/v1/push", gzipped(pushBody(70_000)), "Content-Encoding", "gzip").expect(overQuota)
 
