@@ -200,7 +200,7 @@ func TestPartitionedWindowMemoryIsBounded(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.checkStored(t, b, up)
-			if bound := Memory(c.part * mib); held > bound {
+			if bound := Memory(c.part*mib, MinPartsInMemory); held > bound {
 				t.Errorf("%v: %d MiB of objects were held, the bound is %d", c, held/mib, bound/mib)
 			}
 			if text, _ := b.s3.Object(testManifestKey); manifest > ManifestMemory || len(text) < 2*MinPart ||

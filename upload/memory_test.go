@@ -28,12 +28,16 @@ const mib = 1 << 20
 func TestLiveHeapStaysWithinBound(t *testing.T) {
 	for _, c := range []struct {
 		part, size int64 // MiB
+		parts      int
 		backlog    bool
-	}{{part: 5, size: 31}, {part: 16, size: 66}, {part: 16, size: 66, backlog: true}} {
+	}{
+		{part: 5, parts: 3, size: 31}, {part: 16, parts: 3, size: 66}, {part: 16, parts: 3, size: 66, backlog: true},
+		{part: 5, parts: 10, size: 66},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := NewStage(StageOptions{
 				Client: newDiscardingClient(t), Tenant: testTenant, PartSize: c.part * mib, Threshold: 64 * mib,
-				Describe: describe,
+				PartsInMemory: c.parts, Describe: describe,
 			})
 			job := testJob()
 			job.Backlog = c.backlog
@@ -46,7 +50,7 @@ func TestLiveHeapStaysWithinBound(t *testing.T) {
 				}
 				return nil
 			})
-			if bound := Memory(c.part * mib); peak > bound+connectionBytes || peak < bound-MinPart {
+			if bound := Memory(c.part*mib, c.parts); peak > bound+connectionBytes || peak < bound-MinPart {
 				t.Errorf("%+v: %d KiB were live, the bound is %d", c, peak>>10, bound>>10)
 			}
 		})

@@ -22,8 +22,8 @@ const (
 	// object's bytes, only how they are sent.
 	MinPart = 5 << 20
 	MaxPart = 16 << 20
-	// partsInMemory is how many parts of the configured size a stage has memory for.
-	partsInMemory = 3
+	// MinPartsInMemory is the least number of parts that a window needs memory for.
+	MinPartsInMemory = 3
 	// maxParts is the protocol's limit on the parts of one upload.
 	maxParts = 10_000
 )
@@ -77,16 +77,19 @@ func MultipartOverhead(partSize int64) int64 { return partSize * 3 / 2 }
 
 // MaxSinglePut returns the size in bytes of the largest object that is sent in one PUT. That is
 // threshold, up to a cap. An object that grows beyond the result becomes a multipart upload, so the
-// cap leaves room for MultipartOverhead within Memory. With parts of 16 MiB the cap is 24 MiB.
+// cap leaves room for MultipartOverhead within the smallest Memory. With parts of 16 MiB the cap is
+// 24 MiB.
 func MaxSinglePut(partSize, threshold int64) int64 {
-	room := partsInMemory*partSize - MultipartOverhead(partSize)
+	room := MinPartsInMemory*partSize - MultipartOverhead(partSize)
 	return min(threshold, room/stages.ChunkBytes*stages.ChunkBytes)
 }
 
-// Memory returns how many bytes a stage with this part size holds at most: three parts, and the
-// chunk that is being passed to Do. This excludes the memory of the encoder and of the input
-// channel, and the buffers of connections (about 50 KB per request).
-func Memory(partSize int64) int64 { return partsInMemory*partSize + stages.ChunkBytes }
+// Memory returns how many bytes the upload of one window holds at most: its parts, and the chunk
+// that is being passed to Do. This excludes the memory of the encoder and of the input channel, and
+// the buffers of connections (about 50 KB per request).
+func Memory(partSize int64, partsInMemory int) int64 {
+	return int64(partsInMemory)*partSize + stages.ChunkBytes
+}
 
 // newObjectWriter starts an object. If small is set, the object is expected to fit in one PUT.
 func newObjectWriter(

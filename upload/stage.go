@@ -12,8 +12,8 @@
 //     next attempt has nothing to send.
 //
 // An object can be much larger than the memory of the stage. A small object is sent in one PUT,
-// and a large object in parts while the rest is still being encoded. With parts of 16 MiB, the
-// stage holds at most 49 MiB (Memory).
+// and a large object in parts while the rest is still being encoded. With three parts of 16 MiB
+// in memory, a window holds at most 49 MiB (Memory).
 //
 // Requests are sent through package s3client. An uploaded window is not committed until package
 // commit has advanced the commit pointer. This package also defines the object keys and the format
@@ -47,9 +47,12 @@ type StageOptions struct {
 	// would otherwise lower it to MinPart. Set KeepThreshold if the user has chosen Threshold.
 	KeepThreshold bool
 	// PartSize is the size in bytes of every part but the last. It must be a whole number of chunks
-	// between MinPart and MaxPart, and 0 means MaxPart. PartSize determines how much memory the
-	// stage holds (see Memory). During a backlog, the same memory is divided into parts of MinPart.
+	// between MinPart and MaxPart, and 0 means MaxPart.
 	PartSize int64
+	// PartsInMemory is how many parts of PartSize a window may hold (see Memory). One part is being
+	// filled while the others are sent. During a backlog, the same memory is divided into parts of
+	// MinPart. Values below MinPartsInMemory count as MinPartsInMemory.
+	PartsInMemory int
 	// Chunks provides the buffers for manifests. If nil, the stage uses its own pool.
 	Chunks *stages.ChunkPool
 	// Describe returns the file extension and the media type of a format. The caller looks both up
@@ -93,6 +96,7 @@ func (o *StageOptions) setDefaults() {
 	if o.PartSize == 0 {
 		o.PartSize = MaxPart
 	}
+	o.PartsInMemory = max(o.PartsInMemory, MinPartsInMemory)
 	if o.Chunks == nil {
 		o.Chunks = &stages.ChunkPool{}
 	}
@@ -117,7 +121,7 @@ func (o *StageOptions) limits(backlog, singleObject bool) objectLimits {
 	l := objectLimits{
 		partSize: o.PartSize,
 		putLimit: MaxSinglePut(o.PartSize, o.Threshold),
-		memory:   Memory(o.PartSize),
+		memory:   Memory(o.PartSize, o.PartsInMemory),
 	}
 	if backlog {
 		l.partSize = MinPart

@@ -86,6 +86,9 @@ const (
 	// minLimitForQueue is the smallest memory limit at which more than one chunk may wait for the
 	// upload. With this much memory, two windows and their waiting chunks fit at the same time.
 	minLimitForQueue = 256 << 20
+	// maxPartsInMemory limits the part buffers of a window to 160 MiB. During a backlog, the window
+	// then has 31 requests in flight.
+	maxPartsInMemory = 10
 	// smallWindowBytes is the weight below which one worker is as fast as several. The weight of a
 	// window is the approximate size of its records before compression.
 	smallWindowBytes = 1 << 20
@@ -103,6 +106,7 @@ const (
 type memoryPlan struct {
 	limit     int64
 	part      int64 // size of a part of a multipart upload
+	parts     int   // parts in memory
 	threshold int64 // largest object that is sent in one request
 	queued    int   // chunks that may wait between the encoder and the upload
 	workers   int   // goroutines that read and compress: the effective fetch concurrency
@@ -114,11 +118,14 @@ type memoryPlan struct {
 // A part of a multipart upload is about a twelfth of the limit, which leaves room for listings even
 // at 64 MiB. The workers get a quarter of the limit or 32 MiB, whichever is more, but at most half.
 //
+// A window holds three parts, or more if they fit into a tenth of the limit: six parts at 1 GiB.
+//
 // Below about 50 MiB, a single window needs more than the limit, and windows are written one at a
 // time.
 func newMemoryPlan(limit, threshold int64, format encode.Format, maxWorkers int) memoryPlan {
 	p := memoryPlan{limit: limit, queued: 1}
 	p.part = min(max(limit/12, upload.MinPart), upload.MaxPart) &^ (stages.ChunkBytes - 1)
+	p.parts = int(min(max(limit/10/p.part, upload.MinPartsInMemory), maxPartsInMemory))
 	p.threshold = upload.MaxSinglePut(p.part, threshold)
 	if limit >= minLimitForQueue {
 		p.queued = int(min(limit/16/stages.ChunkBytes, maxQueuedChunks))
@@ -152,7 +159,7 @@ func (s *Shared) concurrency(cfg *config.Sink, format encode.Format) status.Conc
 // outputBytes returns the size of all chunks that a window can hold at once: the chunk that the
 // encoder fills, the chunks that wait, and the chunks that are being uploaded.
 func (p memoryPlan) outputBytes() int64 {
-	return int64(1+p.queued)*stages.ChunkBytes + upload.Memory(p.part)
+	return int64(1+p.queued)*stages.ChunkBytes + upload.Memory(p.part, p.parts)
 }
 
 // fixedBytes returns the memory that a window needs apart from its listing. The merged layout

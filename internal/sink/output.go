@@ -244,6 +244,7 @@ func (o *queueOutput) uploadOptions() upload.StageOptions {
 		Threshold: o.plan.threshold,
 		Hook:      o.crashPoint,
 
+		PartsInMemory: o.plan.parts,
 		KeepThreshold: o.cfg.MultipartThresholdSet,
 		Describe:      o.shared.formats.Describe,
 	}
