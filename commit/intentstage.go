@@ -20,7 +20,7 @@ import (
 // An intent has to wait for the commit of the previous window, which would leave the encoder idle
 // during each upload. So if memory is free, the stage emits the job early, with a preview of the
 // listing, and the job is encoded ahead. After the intent, the stage lists the window again. If the
-// two listings are equal, the stage confirms the job and the upload may begin. Otherwise the
+// two listings are equal, the stage confirms the job and its objects may appear. Otherwise the
 // pipeline fails with ErrWindowChanged, and the next run redoes the window.
 type IntentStage struct {
 	opts   Options

@@ -106,7 +106,7 @@ type Options struct {
 	// BeforeIntent, if set, is called just before a new intent is built. It returns the queue's
 	// current metadata. An error ends the pipeline run without a write.
 	BeforeIntent func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error)
-	// AfterIntent, if set, is called when a window may be uploaded.
+	// AfterIntent, if set, is called when a window's objects may appear in the bucket.
 	AfterIntent func()
 	// AfterCommit, if set, is called after a commit while the window lock and memory are still
 	// held.

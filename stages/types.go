@@ -63,14 +63,15 @@ type Job struct {
 	// The encode stage modifies the slice.
 	Sorted   []record.Append
 	Finished *Uploaded // set if an earlier attempt uploaded everything, so only the commit remains
-	// Confirmed is nil unless the job is encoded ahead. Such a job is encoded during the upload of
-	// the previous window, before the job's own intent is written. The channel is closed once this
-	// node has applied that intent and has found that Listing is still correct.
+	// Confirmed is nil unless the job is encoded ahead. Such a job is encoded, and may send its
+	// parts, during the upload of the previous window, before the job's own intent is written. The
+	// channel is closed once this node has applied that intent and has found that Listing is still
+	// correct.
 	Confirmed chan struct{}
 }
 
-// WaitConfirmed returns nil once the job may be sent to the bucket. If the job cannot be confirmed,
-// the pipeline fails, and WaitConfirmed returns context.Cause(ctx).
+// WaitConfirmed returns nil once the job's objects may appear in the bucket. If the job cannot be
+// confirmed, the pipeline fails, and WaitConfirmed returns context.Cause(ctx).
 func (j *Job) WaitConfirmed(ctx context.Context) error {
 	if j.Confirmed == nil {
 		return nil

@@ -231,7 +231,7 @@ func TestMD5IsComputedSpeculatively(t *testing.T) {
 					if err := s.Do(t.Context(), in, nil); err != nil {
 						t.Fatal(err)
 					}
-					if (s.window.obj.md5 != nil) != c.ahead {
+					if (s.send.window.obj.md5 != nil) != c.ahead {
 						t.Errorf("object %d: speculative MD5 = %v", i, !c.ahead)
 					}
 					continue
@@ -270,7 +270,7 @@ func TestLostRangesAreStreamed(t *testing.T) {
 		if err := s.Do(t.Context(), first, nil); err != nil {
 			t.Fatal(err)
 		}
-		writer := s.window.manifestWriter
+		writer := s.send.window.manifestWriter
 		if err := s.Do(t.Context(), second, func(*stages.Uploaded) error { return nil }); err != nil {
 			t.Fatal(err)
 		}

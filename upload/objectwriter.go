@@ -37,7 +37,8 @@ const (
 //   - Bytes are hashed in order as they arrive, so the object's hash does not depend on how the
 //     object is sent. Only a single PUT needs an MD5. So the MD5 is computed on arrival only if the
 //     previous object fit in a single PUT. Otherwise it is computed just before the PUT.
-//   - No request is sent before beforeSend has returned nil.
+//   - No request is sent before beforeSend has returned nil, and the object does not exist before
+//     finish is called.
 //   - Chunks and part buffers together take at most limits.memory bytes, including the chunk that
 //     write is called with.
 //   - The first failing part fails the object. Every goroutine ends before finish or abort returns,
@@ -188,6 +189,13 @@ func (w *objectWriter) summary() objectSummary { return objectSummary{bytes: w.s
 
 // pendingChunks returns how many chunks are kept for a single PUT.
 func (w *objectWriter) pendingChunks() int64 { return int64(len(w.pending)) }
+
+// closeWrite lets a multipart upload send its last part before finish is called.
+func (w *objectWriter) closeWrite() {
+	if w.upload != nil {
+		w.upload.CloseWrite()
+	}
+}
 
 // finish sends what is left. When finish returns nil, the store has the object. parts is the number
 // of requests that carried the object's bytes.

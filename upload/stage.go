@@ -6,7 +6,7 @@
 // A bucket has no transactions, and a process can stop between any two requests. Two rules make an
 // upload safe to repeat:
 //
-//   - Keys depend only on the window and its intent, which is recorded before the first request. A
+//   - Keys depend only on the window and its intent, which is recorded before any object exists. A
 //     second attempt therefore overwrites the objects of the first attempt and adds no duplicates.
 //   - The manifest is written last. If the manifest exists, every data object is complete, and the
 //     next attempt has nothing to send.
@@ -36,7 +36,7 @@ const (
 	PointAfterUpload = "after_upload" // after the manifest
 )
 
-// StageOptions configures a Stage.
+// StageOptions configures a Stage or a SendStage.
 type StageOptions struct {
 	Client       *s3client.Client
 	Sink, Tenant string
@@ -64,10 +64,12 @@ type StageOptions struct {
 
 // Stage uploads one window at a time: first the data objects, while they are still being encoded,
 // and then the manifest. Chunks arrive in order, and the result is emitted after the chunk that is
-// marked EndOfJob.
+// marked EndOfJob. Stage is a SendStage and a FinishStage in one goroutine. Use those two stages
+// instead to overlap the uploads of two windows.
 //
 // Invariants:
-//   - Nothing of a job is sent before its intent is recorded (stages.Job.WaitConfirmed).
+//   - No object of a job is visible before the job's intent is recorded (stages.Job.WaitConfirmed).
+//     Only the parts of a multipart upload are sent earlier.
 //   - A redo (another attempt at a window) looks for the window's manifest right before its first
 //     request, because the previous holder of the sink lease may have finished the upload in the
 //     meantime. If the manifest exists, nothing is sent and that manifest is committed.
@@ -82,9 +84,7 @@ type StageOptions struct {
 // Close must be called when the pipeline has ended: a pipeline that is cancelled calls neither Do
 // nor Drain again.
 type Stage struct {
-	opts             StageOptions
-	window           *windowUpload
-	lastWasMultipart bool // predicts whether the next object will be multipart
+	send *SendStage
 }
 
 var _ stages.Stage[stages.Chunk, *stages.Uploaded] = (*Stage)(nil)
@@ -133,64 +133,18 @@ func (o *StageOptions) limits(backlog, singleObject bool) objectLimits {
 }
 
 // NewStage returns an upload stage. Invalid options fail its first window.
-func NewStage(o StageOptions) *Stage {
-	o.setDefaults()
-	return &Stage{opts: o}
-}
+func NewStage(o StageOptions) *Stage { return &Stage{send: NewSendStage(o)} }
 
 // Do consumes one chunk. ctx must be the pipeline's context for all chunks of a window.
 func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploaded) error) error {
-	if in.Job.Finished != nil {
-		in.Release()
-		up := *in.Job.Finished
-		up.Job = in.Job
-		return emit(&up)
-	}
-	if err := in.Job.WaitConfirmed(ctx); err != nil {
-		in.Release()
-		return err
-	}
-	if s.window == nil {
-		cur, err := s.startWindow(ctx, in.Job)
-		if err != nil {
-			in.Release()
-			return fmt.Errorf("upload queue %q: %w", in.Job.Queue.Name, err)
-		}
-		s.window = cur
-	}
-	if s.window.job != in.Job {
-		in.Release()
-		return fmt.Errorf("upload: got a chunk of window %d while uploading window %d",
-			in.Job.Intent.K, s.window.job.Intent.K)
-	}
-	if err := s.window.handleChunk(ctx, in); err != nil {
-		s.window.abort()
-		s.window = nil
-		return fmt.Errorf("upload window %d of queue %q: %w", in.Job.Intent.K, in.Job.Queue.Name, err)
-	}
-	if !in.EndOfJob {
-		return nil
-	}
-	up := s.window.result
-	s.window = nil
-	return emit(up)
+	return s.send.Do(ctx, in, func(p Pending) error { return FinishStage{}.Do(ctx, p, emit) })
 }
 
 // Drain emits nothing. If a window is unfinished, Drain aborts the window and returns an error.
-func (s *Stage) Drain(_ context.Context, _ func(*stages.Uploaded) error) error {
-	if s.window == nil {
-		return nil
-	}
-	k := s.window.job.Intent.K
-	s.Close()
-	return fmt.Errorf("upload: input ended before the last chunk of window %d", k)
+func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error {
+	return s.send.Drain(ctx, nil)
 }
 
 // Close aborts the window in progress, if any, and waits for the stage's goroutines. The abort may
 // take a few seconds. Close is safe to call twice.
-func (s *Stage) Close() {
-	if s.window != nil {
-		s.window.abort()
-		s.window = nil
-	}
-}
+func (s *Stage) Close() { s.send.Close() }

@@ -16,18 +16,22 @@ import (
 // Outline:
 //
 //	openObject  -> on the first chunk of an object
-//	closeObject -> on its last chunk: send the rest, add it to the manifest
-//	finish      -> on the last chunk of the window: wait for all objects, complete the manifest
+//	closeObject -> after its last chunk: make it visible, add it to the manifest
+//	finish      -> close the last object, wait for all objects, complete the manifest
 //	abort       -> discard everything in progress
+//
+// Only closeObject and finish make anything visible, and both wait until the job is confirmed.
 type windowUpload struct {
-	stage            *Stage
+	stage            *SendStage
 	job              *stages.Job
 	ext, contentType string
 	manifest         *Manifest // Objects stays empty; manifestWriter streams that list
 	multiObject      bool      // the layout has one object per partition
 	limits           objectLimits
-	obj              *objectWriter // the object being written, or nil
-	puts             *requestGroup // whole objects in flight
+	obj              *objectWriter  // the object being written, or nil
+	offsetRange      *stages.Object // of obj
+	stats            stages.Stats   // of obj, set by its last chunk
+	puts             *requestGroup  // whole objects in flight
 	manifestWriter   *manifestWriter
 	started          bool // beforeSend has succeeded
 	result           *stages.Uploaded
@@ -37,7 +41,7 @@ type windowUpload struct {
 var errAlreadyUploaded = errors.New("the window is uploaded already")
 
 // startWindow prepares a window; it sends nothing.
-func (s *Stage) startWindow(ctx context.Context, job *stages.Job) (*windowUpload, error) {
+func (s *SendStage) startWindow(ctx context.Context, job *stages.Job) (*windowUpload, error) {
 	if err := s.opts.Validate(); err != nil {
 		return nil, err
 	}
@@ -80,13 +84,18 @@ func (s *Stage) startWindow(ctx context.Context, job *stages.Job) (*windowUpload
 	return w, nil
 }
 
-// handleChunk takes ownership of a chunk. After the last chunk of the window, result is set.
+// handleChunk takes ownership of a chunk. The window's last object stays open until finish.
 func (w *windowUpload) handleChunk(ctx context.Context, in stages.Chunk) error {
 	if w.result != nil {
 		in.Release()
 		return nil
 	}
-	err := w.writeChunk(ctx, in)
+	return w.ignoreAlreadyUploaded(w.writeChunk(ctx, in))
+}
+
+// ignoreAlreadyUploaded returns err, unless the window needs no upload. In that case it discards
+// what is in progress.
+func (w *windowUpload) ignoreAlreadyUploaded(err error) error {
 	if errors.Is(err, errAlreadyUploaded) {
 		w.abort()
 		return nil
@@ -98,7 +107,7 @@ func (w *windowUpload) writeChunk(ctx context.Context, in stages.Chunk) error {
 	omitted := w.job.Intent.OmitEmpty && w.job.Listing.Records == 0
 	if in.Object == nil && (w.multiObject || omitted) { // the end of a window without objects
 		in.Release()
-		return w.finish(ctx)
+		return nil
 	}
 	if err := w.openObject(in.Object); err != nil {
 		in.Release()
@@ -111,10 +120,13 @@ func (w *windowUpload) writeChunk(ctx context.Context, in stages.Chunk) error {
 	if err := w.obj.write(ctx, in); err != nil || (!in.EndOfObject && !in.EndOfJob) {
 		return err
 	}
-	if err := w.closeObject(ctx, in.Object, in.Stats); err != nil || !in.EndOfJob {
-		return err
+	w.obj.closeWrite()
+	w.stats = in.Stats
+	w.stage.lastWasMultipart = w.obj.multipart()
+	if in.EndOfJob {
+		return nil
 	}
-	return w.finish(ctx)
+	return w.closeObject(ctx)
 }
 
 // openObject starts an object unless an object is open already.
@@ -137,6 +149,7 @@ func (w *windowUpload) openObject(offsetRange *stages.Object) error {
 		return err
 	}
 	w.obj = newObjectWriter(w.stage.opts, w.limits, key, w.contentType, !w.stage.lastWasMultipart, w.beforeSend)
+	w.offsetRange = offsetRange
 	return nil
 }
 
@@ -175,8 +188,11 @@ func (w *windowUpload) beforeSend(ctx context.Context) error {
 
 // closeObject sends the rest of an object and adds it to the manifest. In a multi-object window, an
 // object that fits in one PUT is sent in the background.
-func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Object, st stages.Stats) error {
+func (w *windowUpload) closeObject(ctx context.Context) error {
 	obj := w.obj
+	if err := w.job.WaitConfirmed(ctx); err != nil {
+		return err
+	}
 	s := obj.summary()
 	// Only a window without records, and without compression, may have an object of 0 bytes.
 	if s.bytes == 0 && w.job.Listing.Records > 0 {
@@ -202,14 +218,13 @@ func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Obje
 			w.stage.opts.Hook(PointMidUpload)
 		}
 	}
-	w.stage.lastWasMultipart = obj.multipart()
-	w.addToTotals(s, st)
+	w.addToTotals(s, w.stats)
 	return w.manifestWriter.addObject(ctx, Object{
 		Key:     obj.key,
 		Bytes:   s.bytes,
-		Records: st.Records,
+		Records: w.stats.Records,
 		SHA256:  s.sha256,
-		Range:   offsetRange,
+		Range:   w.offsetRange,
 	})
 }
 
@@ -244,8 +259,20 @@ func (w *windowUpload) addToTotals(s objectSummary, st stages.Stats) {
 	*w.manifest.MaxTS = max(*w.manifest.MaxTS, st.MaxTS)
 }
 
-// finish sends the manifest once the store has confirmed every object.
+// finish closes the last object, and sends the manifest once the store has confirmed every object.
+// When finish returns nil, result is set.
 func (w *windowUpload) finish(ctx context.Context) error {
+	if w.result != nil {
+		return nil
+	}
+	if w.obj != nil {
+		if err := w.closeObject(ctx); err != nil {
+			return err
+		}
+	}
+	if err := w.job.WaitConfirmed(ctx); err != nil { // a window may have no object
+		return err
+	}
 	if err := w.puts.waitIdle(); err != nil {
 		return err
 	}

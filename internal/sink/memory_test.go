@@ -56,6 +56,14 @@ func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 	}
 }
 
+func TestMemoryPlanLimitsThePartsInMemory(t *testing.T) {
+	for memory, want := range map[int64]int{1: 3, 512: 3, 1024: 6, 2048: 10, 65536: 10} { // MiB
+		if p := newMemoryPlan(memory<<20, 64<<20, encode.NewRegistry()[0], 4); p.parts != want {
+			t.Errorf("%d MiB: %d parts, want %d", memory, p.parts, want)
+		}
+	}
+}
+
 // A small window reserves less than outputBytes. If its object may be sent in parts, it must also
 // reserve what the multipart upload needs in addition to the object.
 func TestSmallWindowReservesForMultipartUpload(t *testing.T) {

@@ -8,14 +8,14 @@ import (
 	"queen/source"
 	"queen/stages"
 	"queen/upload"
-	"queen/upload/s3client"
 	"queen/window"
 )
 
 // pipeline is one run of a queue's stages. It reads the log from the cursor up to the watermark
 // (safeTime minus the guard), and writes and commits every window that is due. While one window is
-// uploaded, the next window may already be encoded (see commit.IntentStage). The Iceberg table is
-// published after each commit, outside the pipeline (table.go).
+// uploaded, the next window may already be encoded and send its parts (see commit.IntentStage and
+// upload.SendStage). The Iceberg table is published after each commit, outside the pipeline
+// (table.go).
 type pipeline struct {
 	*queueOutput
 	cursor *cursor
@@ -30,7 +30,7 @@ func (p *pipeline) run(ctx context.Context) error {
 	memory := newReservation(p.queueOutput, p.cursor)
 	defer memory.releaseAll()
 	stalls := &stallWatch{out: p.queueOutput, memory: memory, cancel: p.cancel}
-	ctx = s3client.WithWatch(ctx, stalls.watch)
+	ctx = stalls.watchRequests(ctx, nil)
 	opts := p.commitOptions(p.cursor, memory, stalls)
 
 	headers := source.Headers{
@@ -43,8 +43,8 @@ func (p *pipeline) run(ctx context.Context) error {
 	cutter := observe(p.cursor.cutter, p.cursor.observeBatch)
 	intent := observe(commit.NewIntentStage(opts), p.status.WindowCut)
 	encoder := p.newEncoder(memory)
-	uploader := upload.NewStage(p.uploadOptions())
-	defer uploader.Close()
+	sender := watchedSender{SendStage: upload.NewSendStage(p.uploadOptions()), stalls: stalls}
+	defer sender.Close()
 	committer := func(ctx context.Context, up *stages.Uploaded) error {
 		p.status.Enter(status.Commit)
 		return commit.NewCommitStage(opts).Do(ctx, up)
@@ -56,7 +56,8 @@ func (p *pipeline) run(ctx context.Context) error {
 		Via(stages.Via(run, "intent", intent, 0)).               // fix its bounds and list its appends
 		Via(stages.Via(run, "sort", window.SortStage{}, 0)).     // by partition, timestamp and offset
 		Via(stages.Via(run, "encode", encoder, 0)).              // read the records, emit chunks of bytes
-		Via(stages.Via(run, "upload", uploader, p.plan.queued)). // the objects, then the manifest
+		Via(stages.Via(run, "upload", sender, p.plan.queued)).   // send the bytes
+		Via(stages.Via(run, "upload", upload.FinishStage{}, 0)). // complete the object, then the manifest
 		To(stages.Sink(run, "commit", committer))                // move the commit pointer, fenced by the lease
 	return run.Wait()
 }

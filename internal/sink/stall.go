@@ -5,6 +5,10 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"queen/stages"
+	"queen/upload"
+	"queen/upload/s3client"
 )
 
 // stallTimeout is how long a request may keep a window's memory from other sinks.
@@ -29,6 +33,9 @@ var errStalled = fmt.Errorf("the bucket took more than %v for a request while ot
 // half of the budget. A pipeline whose memory comes from that half is not cancelled, so a bucket
 // that is merely slow still gets its windows.
 //
+// A window that sends its parts before its intent must not cancel the previous window. So a slow
+// request of such a window counts only once the window is confirmed.
+//
 // A cancelled queue recovers when it commits a window without a slow request, or leaves this node.
 // The sink stops being slow when all its queues have recovered.
 type stallWatch struct {
@@ -38,10 +45,23 @@ type stallWatch struct {
 	stalled atomic.Bool             // a request has exceeded stallTimeout since the last commit
 }
 
+// watchRequests returns a context whose requests are watched. If confirmed is not nil, a slow
+// request counts only once that channel is closed.
+func (s *stallWatch) watchRequests(ctx context.Context, confirmed <-chan struct{}) context.Context {
+	return s3client.WithWatch(ctx, func() func() { return s.watch(confirmed) })
+}
+
 // watch is called before each request. The caller calls done when the request has ended.
-func (s *stallWatch) watch() (done func()) {
+func (s *stallWatch) watch(confirmed <-chan struct{}) (done func()) {
 	finished, finish := newLatch()
 	timer := time.AfterFunc(stallTimeout, func() {
+		if confirmed != nil {
+			select {
+			case <-finished:
+				return
+			case <-confirmed:
+			}
+		}
 		s.stalled.Store(true)
 		poll := time.Tick(stallTimeout / 8)
 		for !s.memory.revocable() || !s.out.account.OthersWaiting() {
@@ -67,6 +87,16 @@ func (s *stallWatch) committed() {
 		s.out.stalls.Store(0)
 		s.out.setSlow(false)
 	}
+}
+
+// watchedSender tells a stallWatch which window each request of the upload belongs to.
+type watchedSender struct {
+	*upload.SendStage
+	stalls *stallWatch
+}
+
+func (s watchedSender) Do(ctx context.Context, in stages.Chunk, emit func(upload.Pending) error) error {
+	return s.SendStage.Do(s.stalls.watchRequests(ctx, in.Job.Confirmed), in, emit)
 }
 
 // limitSlowWait limits how long a slow queue waits for memory (see minSlowWait). Buckets that hang

@@ -235,8 +235,15 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "a window that was encoded ahead is sent before its intent",
-		file: "upload/stage.go", from: "in.Job.WaitConfirmed(ctx); err != nil", to: "ctx.Err(); err != nil",
+		file: "upload/window.go", from: "obj := w.obj\n\tif err := w.job.WaitConfirmed(ctx);",
+		to:  "obj := w.obj; if err := ctx.Err();",
 		pkg: "internal/sink", test: "TestWindowEncodedAheadWaitsForItsIntent", wantMessage: "before its intent",
+	},
+	{
+		invariant: set, description: "an upload that began ahead is completed without waiting for the confirmation",
+		file: "upload/window.go", from: "obj := w.obj\n\tif err := w.job.WaitConfirmed(ctx); err != nil {",
+		to:  "obj := w.obj; if obj.upload != nil {} else if err := w.job.WaitConfirmed(ctx); err != nil {",
+		pkg: "internal/sink", test: "TestEarlyPartsAreCompletedOnlyAfterTheIntent", wantMessage: "before its intent",
 	},
 	{
 		invariant: set, description: "a read that comes up short is taken for the whole window",

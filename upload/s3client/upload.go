@@ -40,15 +40,16 @@ type UploadOptions struct {
 //
 // The manager completes the object when the pipe ends, and cannot tell whether the writer was done.
 // It also allocates its own buffers, which the memory budget does not see. Hence the invariants:
-//   - Only Finish ends the pipe with io.EOF. Abort, a failed request and cancellation end the pipe
-//     with an error, so a truncated object is never completed.
+//   - Only CloseWrite and Finish end the pipe with io.EOF. Abort, a failed request and cancellation
+//     end the pipe with an error, so a truncated object is never completed.
+//   - The upload is not completed before Finish is called. Until then, no reader can see it.
 //   - At most Buffers parts are in memory. There is one exception: the manager reads the first part
 //     with io.ReadAll, which briefly takes up to 2.5 times the size of a part.
 //   - The first failure cancels the other requests, and is the error that Write or Finish returns.
 //   - After Finish, Abort or a failed Write, no goroutine runs, and the upload has been completed
 //     or its abort has been attempted.
 //
-// Write, Finish and Abort must be called from one goroutine.
+// The methods must not be called concurrently.
 type Upload struct {
 	requests *uploadRequests
 	pipe     *io.PipeWriter
@@ -58,7 +59,7 @@ type Upload struct {
 }
 
 // StartUpload starts an upload, which the caller must end with Finish or Abort. No request is sent
-// before a whole part has been written or Finish is called.
+// before a whole part has been written or the input has ended.
 func (c *Client) StartUpload(ctx context.Context, o UploadOptions) *Upload {
 	if o.BetweenParts == nil {
 		o.BetweenParts = func() {}
@@ -66,9 +67,15 @@ func (c *Client) StartUpload(ctx context.Context, o UploadOptions) *Upload {
 	ctx, cancel := context.WithCancelCause(ctx)
 	body, pipe := io.Pipe()
 	u := &Upload{
-		requests: &uploadRequests{client: c, opts: o, cancel: cancel, firstPartSent: make(chan struct{})},
-		pipe:     pipe,
-		done:     make(chan struct{}),
+		requests: &uploadRequests{
+			client:        c,
+			opts:          o,
+			cancel:        cancel,
+			firstPartSent: make(chan struct{}),
+			mayComplete:   make(chan struct{}),
+		},
+		pipe: pipe,
+		done: make(chan struct{}),
 	}
 	uploader := manager.NewUploader(u.requests, func(m *manager.Uploader) {
 		m.PartSize = o.PartSize
@@ -125,10 +132,14 @@ func (u *Upload) writeChunk(data []byte) error {
 	return nil
 }
 
+// CloseWrite ends the input, so that the last part is sent too. It does not wait for the store.
+func (u *Upload) CloseWrite() { u.pipe.Close() }
+
 // Finish sends the rest and completes the upload. When it returns nil, the store has the object.
-// parts is the number of parts that were sent.
+// parts is the number of parts that were sent. Finish may be called only once.
 func (u *Upload) Finish() (parts int, err error) {
-	u.pipe.Close()
+	u.CloseWrite()
+	close(u.requests.mayComplete)
 	<-u.done
 	return u.requests.confirmed, u.err
 }
@@ -148,6 +159,7 @@ type uploadRequests struct {
 	opts          UploadOptions
 	cancel        context.CancelCauseFunc
 	firstPartSent chan struct{} // closed when the store has confirmed part 1
+	mayComplete   chan struct{} // closed by Finish
 
 	mu        sync.Mutex
 	started   int   // parts whose request has begun
@@ -230,7 +242,13 @@ func (r *uploadRequests) CompleteMultipartUpload(
 	return &s3.CompleteMultipartUploadOutput{}, r.complete(ctx, *in.UploadId, etags)
 }
 
+// complete waits for the call of Finish, and then makes the object visible.
 func (r *uploadRequests) complete(ctx context.Context, id string, etags []string) error {
+	select {
+	case <-r.mayComplete:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 	return r.cancelOnFailure(func() error { return r.client.CompleteMultipart(ctx, r.opts.Key, id, etags, r.size) })
 }
 
