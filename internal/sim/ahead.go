@@ -38,25 +38,9 @@ func (l previewLog) Preview(
 func aheadFault(name string, strike func(sim *simulation, owner *process, release func())) fault {
 	return fault{name: name, usesBucket: true, inject: func(in injection) {
 		sim := in.sim
-		sim.history.configure(aheadQueue, noRetention)
 		defer sim.resetBucket()
-		hold := func() (release func()) {
-			ctx, release := context.WithCancel(context.Background())
-			sim.s3.Script(fakes3.Rule{Op: "put", Key: "*/*/*/queue=" + aheadQueue + "/*/*/*", Hold: ctx.Done()})
-			return release
-		}
-		// Hold one upload while more records arrive. The sink then has a backlog of several
-		// windows, and can encode a window while the previous window is uploaded.
-		releaseFirst := hold()
-		for range 4 {
-			sim.history.pushAheadWindow()
-			time.Sleep(time.Second)
-		}
-		sim.resetBucket()
-		sim.lastPreview.Store(nil)
-		release := hold()
+		release := sim.holdBacklog("put", strings.Repeat("x", targetBytes))
 		defer release()
-		releaseFirst()
 		for range 20 {
 			time.Sleep(time.Second)
 			if owner := sim.lastPreview.Load(); owner != nil {
@@ -67,6 +51,29 @@ func aheadFault(name string, strike func(sim *simulation, owner *process, releas
 			}
 		}
 	}}
+}
+
+// holdBacklog pushes four windows of aheadQueue, each with one record that has the given text. It
+// lets the first window pass, and holds the requests of type op for all later objects until release
+// is called. The caller must reset the bucket afterwards.
+func (sim *simulation) holdBacklog(op, text string) (release func()) {
+	sim.history.configure(aheadQueue, noRetention)
+	hold := func() (release func()) {
+		ctx, release := context.WithCancel(context.Background())
+		sim.s3.Script(fakes3.Rule{Op: op, Key: "*/*/*/queue=" + aheadQueue + "/*/*/*", Hold: ctx.Done()})
+		return release
+	}
+	// Hold one upload while more records arrive. The sink then has a backlog of several windows,
+	// and can encode a window while the previous window is uploaded.
+	releaseFirst := hold()
+	defer releaseFirst()
+	for range 4 {
+		sim.history.pushAheadWindow(text)
+		time.Sleep(time.Second)
+	}
+	sim.resetBucket()
+	sim.lastPreview.Store(nil)
+	return hold()
 }
 
 func aheadFaults() []fault {
@@ -82,16 +89,18 @@ func aheadFaults() []fault {
 			release()
 			owner.stall(9 * time.Second)
 		}),
+		earlyPartsFault("parts-crash", crashSender),
+		earlyPartsFault("parts-fence", fenceSender),
 	}
 }
 
-// pushAheadWindow pushes one record that is large enough to fill a window of aheadQueue.
-func (h *history) pushAheadWindow() {
+// pushAheadWindow pushes one record to aheadQueue. Its text must be long enough to fill a window.
+func (h *history) pushAheadWindow(text string) {
 	h.aheadPushes++
 	h.pushUntilAcked([]pushedRecord{{
 		Queue:         aheadQueue,
 		Partition:     "c0",
 		TransactionID: fmt.Sprintf("ahead-%d-0", h.aheadPushes),
-		Payload:       json.RawMessage(fmt.Sprintf(`"%d%s"`, h.aheadPushes, strings.Repeat("x", targetBytes))),
+		Payload:       json.RawMessage(fmt.Sprintf(`"%d%s"`, h.aheadPushes, text)),
 	}})
 }

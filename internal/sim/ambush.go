@@ -173,8 +173,7 @@ func (a *ambushes) onRequest(r *http.Request) {
 		}
 		return
 	}
-	id, _ := strconv.Atoi(strings.TrimPrefix(senderOf(r.Header), "node-")) // see sinkConfig
-	sender := a.sim.machines[id-1].running()
+	sender := a.sim.sendingMachine(r.Header).running()
 	if sender == nil {
 		return
 	}
@@ -195,6 +194,12 @@ func senderOf(header http.Header) string {
 	_, credential, _ := strings.Cut(header.Get("Authorization"), "Credential=")
 	accessKey, _, _ := strings.Cut(credential, "/")
 	return accessKey
+}
+
+// sendingMachine returns the machine that has sent a request to the bucket.
+func (sim *simulation) sendingMachine(header http.Header) *machine {
+	id, _ := strconv.Atoi(strings.TrimPrefix(senderOf(header), "node-")) // see sinkConfig
+	return sim.machines[id-1]
 }
 
 // crash cuts the power at once, and starts the node again in the background.

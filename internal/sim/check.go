@@ -252,11 +252,13 @@ func (sim *simulation) checkTimestamps() {
 
 // checkPuts checks that all uploads to one key had the same body, except for checkpoints and
 // version hints. A manifest names its sink, so the first manifest may also change with that name.
+// The request that completes a multipart upload stands for the body, because it lists the MD5 of
+// each part.
 func (sim *simulation) checkPuts() {
 	mayRename := sim.operator.plans(wrongName)
 	sums := map[string]string{}
 	for _, r := range sim.s3.Requests() {
-		if r.Op != "put" || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
+		if (r.Op != "put" && r.Op != "multipart_complete") || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
 			strings.HasSuffix(r.Key, "/version-hint.text") ||
 			(mayRename && strings.HasSuffix(r.Key, "/windows/0000000001.json")) ||
 			r.Header.Get("Content-Length") != fmt.Sprint(r.Bytes) {

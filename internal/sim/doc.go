@@ -28,6 +28,7 @@
 //   - every acknowledged record is either in one of the sink's lakes or listed as lost, exactly
 //     once, or else only in a part of a lake that the operator has chosen to empty (lakes.go);
 //   - every record that was not removed is on every node, exactly once and in order;
+//   - no object appeared before its intent, even if its parts were sent earlier (parts.go);
 //   - no object key had two different bodies;
 //   - no two pushes share a timestamp;
 //   - only the holder of a queue's sink lease wrote the queue's KV entries;

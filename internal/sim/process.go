@@ -275,7 +275,7 @@ func (proc *process) sinkConfig() *config.Sink {
 		DiscoveryInterval:  200 * time.Millisecond,
 		SafeGuard:          safeGuard,
 		LeaseTTL:           sim.setup.leaseTTL,
-		MultipartThreshold: 64 << 20,
+		MultipartThreshold: multipartThreshold,
 		CheckpointEvery:    20,
 		Instance:           fmt.Sprintf("node-%d@sim/node-%d", id, id),
 		CrashAt:            "never",

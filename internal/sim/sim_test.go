@@ -136,9 +136,11 @@ func TestFaultsBetweenEncodingAheadAndTheIntent(t *testing.T) {
 	for _, f := range aheadFaults() {
 		t.Run(f.name, func(t *testing.T) {
 			counts := run(t, 2, []fault{f}, false) // these faults do not affect consumers
-			if counts[f.name] == 0 || (f.name != "ahead-lease" && counts["lost in "+aheadQueue] == 0) {
+			removesRecords := f.name == "ahead-retention" || f.name == "ahead-delete"
+			if counts[f.name] == 0 || (removesRecords && counts["lost in "+aheadQueue] == 0) {
 				t.Errorf("the fault had no effect: %v", counts)
 			}
+			t.Logf("the fault struck %d times; %s: %d", counts[f.name], earlyPartSent, counts[earlyPartSent])
 		})
 	}
 }

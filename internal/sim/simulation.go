@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -36,8 +37,9 @@ type simulation struct {
 
 	hasSink atomic.Bool // nodes that start now run a sink
 
-	owners ownershipChecker
-	states stateChecker
+	owners  ownershipChecker
+	objects objectChecker
+	states  stateChecker
 
 	intents  intentLog
 	ambushes ambushes
@@ -54,13 +56,17 @@ func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
 		owners: ownershipChecker{writes: map[string][]leaseWrite{}},
 		states: stateChecker{digests: map[uint64]stateDigest{}}}
 	sim.intents = intentLog{windows: map[windowID][]sinkapi.LakeColumn{}, versions: map[versionID]versionIntent{}}
+	sim.objects.listed = map[windowEnd]bool{}
 	sim.ambushes = ambushes{sim: sim, interrupted: map[string]time.Time{}}
 	sim.setup = sim.chooseSetup()
 	if sim.hasTables() {
 		time.Sleep(24*time.Hour - sim.setup.firstOutage - sim.setup.untilMidnight)
 	}
 	sim.faultLog = newJournal()
-	sim.s3 = fakes3.New(fakes3.Options{Secret: secretKey, Proxy: sim.ambushes.onRequest})
+	sim.s3 = fakes3.New(fakes3.Options{Secret: secretKey, Proxy: func(r *http.Request) {
+		sim.objects.onRequest(sim, r)
+		sim.ambushes.onRequest(r)
+	}})
 	sim.s3.Script(sim.setup.firstError)
 	sim.history = newHistory(sim)
 	sim.operator = newOperator(sim, mix)

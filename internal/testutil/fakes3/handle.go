@@ -73,7 +73,7 @@ func disconnect() { panic(http.ErrAbortHandler) }
 func (s *Server) record(r *http.Request) (*Request, Rule) {
 	key := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/"+s.opts.Bucket), "/")
 	rec := &Request{
-		Op: opOf(r), Method: r.Method, Host: r.Host, Path: r.URL.EscapedPath(), Key: key,
+		Op: OpOf(r), Method: r.Method, Host: r.Host, Path: r.URL.EscapedPath(), Key: key,
 		Query: r.URL.Query(), Header: r.Header.Clone(), Arrived: time.Now(),
 	}
 	s.mu.Lock()
@@ -83,7 +83,8 @@ func (s *Server) record(r *http.Request) (*Request, Rule) {
 	return rec, s.matchRule(rec)
 }
 
-func opOf(r *http.Request) string {
+// OpOf returns the type of a request, as in Request.Op.
+func OpOf(r *http.Request) string {
 	q := r.URL.Query()
 	switch {
 	case r.Method == http.MethodHead:
