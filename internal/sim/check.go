@@ -258,7 +258,8 @@ func (sim *simulation) checkPuts() {
 	mayRename := sim.operator.plans(wrongName)
 	sums := map[string]string{}
 	for _, r := range sim.s3.Requests() {
-		if (r.Op != "put" && r.Op != "multipart_complete") || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
+		writesObject := r.Op == "put" || r.Op == "multipart_complete"
+		if !writesObject || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
 			strings.HasSuffix(r.Key, "/version-hint.text") ||
 			(mayRename && strings.HasSuffix(r.Key, "/windows/0000000001.json")) ||
 			r.Header.Get("Content-Length") != fmt.Sprint(r.Bytes) {

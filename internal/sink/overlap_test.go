@@ -120,8 +120,8 @@ func TestEarlyPartsAreAbortedIfTheListingChanges(t *testing.T) {
 		w.broker.mu.Unlock()
 		release()
 		w.finishOverlap(l)
-		if completed, aborted := w.sent("multipart_complete", 2), w.sent("multipart_abort", 2); completed != 0 ||
-			aborted != 1 {
+		completed, aborted := w.sent("multipart_complete", 2), w.sent("multipart_abort", 2)
+		if completed != 0 || aborted != 1 {
 			w.t.Errorf("window 2 was completed %d times and aborted %d times", completed, aborted)
 		}
 	})

@@ -246,6 +246,11 @@ var table = []mutation{
 		pkg: "internal/sink", test: "TestEarlyPartsAreCompletedOnlyAfterTheIntent", wantMessage: "before its intent",
 	},
 	{
+		invariant: set, description: "an upload is completed as soon as its last part is sent",
+		file: "upload/s3client/upload.go", from: "case <-r.mayComplete:", to: "default:",
+		pkg: "internal/sink", test: "TestEarlyPartsAreCompletedOnlyAfterTheIntent", wantMessage: "before its intent",
+	},
+	{
 		invariant: set, description: "a read that comes up short is taken for the whole window",
 		file: "encode/rows/worker.go", from: "if err == nil && next != len(t.appends) {", to: "if false {",
 		pkg: "internal/sink", test: "TestShortReadFailsTheWindow", wantMessage: "lost: record",
