@@ -2,6 +2,7 @@ package service
 
 import (
 	"cmp"
+	"slices"
 
 	"queen/broker/command"
 	"queen/broker/producer"
@@ -56,6 +57,7 @@ func (c *Call) PushBatches(batches []Batch) ([]BatchResult, error) {
 		p = new(Push)
 	}
 	defer s.releasePush(p)
+	p.Items = slices.Grow(p.Items, records)
 	p.Body = s.buffers.get(size)
 	defer s.buffers.put(p.Body)
 	for _, b := range batches {

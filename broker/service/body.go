@@ -27,7 +27,7 @@ type bufferPool struct{ classes [bufferClasses]sync.Pool }
 // leaves room for small extras, such as the spare byte of readAll. Buffers larger than
 // maxPooledBuffer are not kept.
 const (
-	bufferClasses   = 7
+	bufferClasses   = 8
 	minBufferSize   = 64 << 10
 	bufferSlack     = 8 << 10
 	maxPooledBuffer = minBufferSize<<(bufferClasses-1) + bufferSlack
