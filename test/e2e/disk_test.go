@@ -180,7 +180,7 @@ func TestRaftLogCannotFillTheDisk(t *testing.T) {
 	t.Parallel()
 	n := startOnSmallDisk(t)
 	n.awaitRecovery()
-	push := harness.PushBody([]harness.Item{itemOfSize(4 << 20)})
+	push := harness.PushBody([]harness.Item{{Queue: "q", Partition: "p", Payload: randomString(4 << 20)}})
 	n.fill(8, func(int64) (string, string, []byte) { return "POST", "/api/v1/push", push })
 	var ops []string
 	for i := range 256 {

@@ -334,11 +334,12 @@ func TestDeleteReclaimsFullDisk(t *testing.T) {
 			t.Parallel()
 			dir, enter := mountSmallDisk(t)
 			b := harness.StartBroker(t, dir, nil, enter...)
+			item := harness.Item{Queue: "q", Partition: "p", Payload: randomString(4 << 20)}
 			var health []byte
 			harness.Eventually(t, time.Minute, func() (bool, string) {
 				var clients sync.WaitGroup
 				for range 4 {
-					clients.Go(func() { _ = b.Push(itemOfSize(4 << 20)) })
+					clients.Go(func() { _ = b.Push(item) })
 				}
 				clients.Wait()
 				_, health, _ = b.Do("GET", "/health", nil)

@@ -30,8 +30,8 @@ func newRepairFixture(t *testing.T, settings ...string) *repairFixture {
 	}
 	lake := newLakeFixture(t)
 	f := &repairFixture{Cluster: harness.StartCluster(t, lake.env.With(settings...)), t: t, lake: lake}
-	for i := range 140 {
-		payload := fmt.Sprintf(`"%d%s"`, i, strings.Repeat("x", 1<<20))
+	for range 140 {
+		payload := randomString(1 << 20)
 		if err := f.Nodes[1].Push(harness.Item{Queue: "orders", Partition: "p", Payload: payload}); err != nil {
 			t.Fatal(err)
 		}
