@@ -148,7 +148,7 @@ const (
 	maxPushLookups   = 2_500_000
 	maxPooledItems   = 4096
 	maxPooledGroups  = 1024
-	maxPooledBuffer  = 4<<20 + 8<<10
+	maxPooledBuffer  = 8<<20 + 8<<10
 	maxCachedAppends = 100
 	maxFetchRecords  = 10_000
 	maxFetchRead     = 256 << 20

@@ -49,7 +49,7 @@ func HashOf(txID []byte) Hash {
 type Record struct {
 	Offset int64
 	TS     record.Micros
-	ID     [16]byte // message ID; for a run, its first number and its length (run.go)
+	ID     [16]byte // message ID; for a run, its bounds (run.go)
 }
 
 // Tx is the part of the state that this package needs.

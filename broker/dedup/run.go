@@ -33,6 +33,7 @@ const MaxRun = 1 << maxRunBits
 type NumberedID struct {
 	series [11]byte // zeros for a message ID; otherwise 'k', the producer ID and its epoch
 	number uint64
+	tick   uint64 // the milliseconds and the counter of a message ID; otherwise 0
 }
 
 // MaxProducerID is the longest result of AppendProducerID, in bytes.
@@ -47,8 +48,7 @@ func AppendProducerID(dst []byte, producer int64, epoch int16, sequence int32) [
 }
 
 // ParseNumberedID parses a result of AppendProducerID, or the text of a message ID. The number of a
-// message ID is its last eight bytes. They begin at a random value in each push, so they identify
-// the record without the timestamp in the first eight bytes.
+// message ID is its last eight bytes. They begin at a random value in each push.
 func ParseNumberedID(txID []byte) (id NumberedID, ok bool) {
 	if len(txID) == 0 || len(txID) > MaxProducerID {
 		return id, false
@@ -56,6 +56,8 @@ func ParseNumberedID(txID []byte) (id NumberedID, ok bool) {
 	if txID[0] != 'k' {
 		u, err := uuid.ParseBytes(txID)
 		id.number = binary.BigEndian.Uint64(u[8:])
+		head := binary.BigEndian.Uint64(u[:8])
+		id.tick = head>>16<<12 | head&0xfff
 		isCanonical := len(txID) == 36 && !bytes.ContainsAny(txID, "ABCDEF")
 		return id, err == nil && isCanonical && u.Version() == 7 && u.Variant() == uuid.RFC4122
 	}
@@ -91,9 +93,19 @@ func (id NumberedID) Run(count int, offset int64, ts record.Micros) (Hash, Recor
 		roundest = last >> zeros << zeros
 	}
 	r := Record{Offset: offset, TS: ts}
-	binary.BigEndian.PutUint64(r.ID[:], id.number)
-	binary.BigEndian.PutUint64(r.ID[8:], uint64(count))
+	binary.BigEndian.PutUint32(r.ID[:], uint32(roundest-id.number))
+	binary.BigEndian.PutUint32(r.ID[4:], uint32(count))
+	binary.BigEndian.PutUint64(r.ID[8:], id.tick)
 	return id.hash(roundest), r
+}
+
+// indexIn returns the position of id in a run, given the run's record and its roundest number. The
+// ticks of a run are not consecutive if its push has several appends, but they are those of one push.
+func (id NumberedID) indexIn(r Record, roundest uint64) (index uint64, ok bool) {
+	// Both differences wrap around if id is below the run.
+	index = id.number - (roundest - uint64(binary.BigEndian.Uint32(r.ID[:])))
+	ticks := id.tick - binary.BigEndian.Uint64(r.ID[8:])
+	return index, index < uint64(binary.BigEndian.Uint32(r.ID[4:])) && ticks < MaxRun
 }
 
 // Locate returns the offset and the timestamp of the newest record with a transaction ID, whether
@@ -103,6 +115,7 @@ func (x *Index) Locate(
 	tx Tx, p record.PartitionID, txID []byte, now, window record.Micros,
 ) (newest Record, found bool, _ error) {
 	keys := []Hash{HashOf(txID)}
+	var rounded []uint64 // the numbers of keys[1:]
 	id, isNumbered := ParseNumberedID(txID)
 	for zeros := 0; isNumbered && zeros <= maxRunBits; zeros++ {
 		down := id.number >> zeros << zeros
@@ -110,6 +123,7 @@ func (x *Index) Locate(
 		for _, n := range [...]uint64{down, up} {
 			if min(bits.TrailingZeros64(n), maxRunBits) == zeros { // otherwise a later round has n too
 				keys = append(keys, id.hash(n))
+				rounded = append(rounded, n)
 			}
 		}
 	}
@@ -123,8 +137,8 @@ func (x *Index) Locate(
 	for i, key := range keys {
 		r, ok := s.Find(p, key)
 		if ok && i > 0 {
-			index := id.number - binary.BigEndian.Uint64(r.ID[:]) // wraps around below the run
-			ok = index < binary.BigEndian.Uint64(r.ID[8:])
+			var index uint64
+			index, ok = id.indexIn(r, rounded[i-1])
 			r.Offset += int64(index)
 		}
 		if ok && (!found || r.Offset > newest.Offset) {

@@ -60,6 +60,7 @@ func (f Fingerprint) String() string {
 type Key struct {
 	aead        cipher.AEAD
 	fingerprint Fingerprint
+	hashKey     []byte // derived from the key, for ConcealHash
 }
 
 // ErrInvalidKey is the error for a key that cannot be parsed. Its text never contains any part of
@@ -80,9 +81,26 @@ func ParseKey(text string) (*Key, error) {
 	if err != nil {
 		return nil, err
 	}
-	mac := hmac.New(sha256.New, raw)
-	mac.Write([]byte("queen key fingerprint 1"))
-	return &Key{aead: aead, fingerprint: Fingerprint(max(1, binary.BigEndian.Uint64(mac.Sum(nil))))}, nil
+	return &Key{
+		aead:        aead,
+		fingerprint: Fingerprint(max(1, binary.BigEndian.Uint64(sign(raw, []byte("queen key fingerprint 1"))))),
+		hashKey:     sign(raw, []byte("queen hash key 1")),
+	}, nil
+}
+
+func sign(key, message []byte) []byte {
+	mac := hmac.New(sha256.New, key)
+	mac.Write(message)
+	return mac.Sum(nil)
+}
+
+// ConcealHash returns what may be stored in place of a hash of plaintext. The hash itself would let
+// anybody who can read the disk test guesses of the plaintext. A nil Key returns the hash.
+func (k *Key) ConcealHash(hash uint64) uint64 {
+	if k == nil {
+		return hash
+	}
+	return binary.BigEndian.Uint64(sign(k.hashKey, binary.BigEndian.AppendUint64(nil, hash)))
 }
 
 // Fingerprint returns the fingerprint of the key, or 0 for a nil Key.

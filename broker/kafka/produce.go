@@ -17,7 +17,7 @@ import (
 
 const (
 	// Requests are merged into one push until their records have maxMergedBytes. The last request
-	// may add over 1 MiB, and the push should still fit the 4 MiB buffers that the broker reuses.
+	// may add several MiB, and the push should still fit the 8 MiB buffers that the broker reuses.
 	maxMergedBytes = 2 << 20
 	// batchMemory is the memory in bytes of a batch without its records, with its response.
 	batchMemory = 768

@@ -115,7 +115,7 @@ func (c *conn) settleRefused(call *service.Call, b *batch, refusal *state.Refusa
 		return fmt.Sprintf("producer %d has reused sequence number %d of partition %d of topic %q %s",
 			b.header.ProducerID, b.header.FirstSequence, b.partition, b.topic, reason)
 	}
-	switch verdict, offset := refusal.History.Judge(b.sequenced()); verdict {
+	switch verdict, offset := call.JudgeBatch(refusal.History, b.sequenced()); verdict {
 	case producer.Next:
 		return false
 	case producer.Gap:
@@ -126,7 +126,7 @@ func (c *conn) settleRefused(call *service.Call, b *batch, refusal *state.Refusa
 	case producer.Duplicate:
 		b.offset = offset
 	case producer.Reused:
-		reject(kerr.OutOfOrderSequenceNumber, "reused sequence", reused("for another record: "+
+		reject(kerr.OutOfOrderSequenceNumber, "reused sequence", reused("in a different batch: "+
 			"send the records again with a new producer; with KafkaJS, wait for each send before the next"))
 	case producer.TooOld:
 		// Acknowledging the batch could lose records. OUT_OF_ORDER_SEQUENCE_NUMBER could duplicate

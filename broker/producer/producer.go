@@ -29,7 +29,8 @@ type Batch struct {
 	Sequence int32 // of the first record
 	Count    int32 // at least 1
 	// Hash covers the keys, values and headers. After a lost response, KafkaJS may reuse sequence
-	// numbers for other records, and those must not be taken for a retry.
+	// numbers for other records, and those must not be taken for a retry. In an encrypted queue,
+	// the stored hash is concealed (encryption.Key.ConcealHash).
 	Hash   uint64
 	Offset int64 // of the first record; only set in a History
 }
@@ -111,7 +112,7 @@ const (
 	Next      Verdict = iota // the batch follows the last stored batch, or is the producer's first
 	Gap                      // records before the batch are missing, or the producer has expired
 	Duplicate                // the batch is stored already
-	Reused                   // other records are stored under some of its sequence numbers
+	Reused                   // a different batch has some of its sequence numbers
 	TooOld                   // the batch is older than the history, so it may or may not be stored
 )
 

@@ -107,13 +107,16 @@ func TestStoreReadsCompressedAppends(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 0)
 	payloads := events(2000)
 	frame := Frame{
-		Partition: 1, TS: 1, Base: 10, Count: 2000, Flags: record.FlagCompressed,
+		Partition: 1, TS: 1, Base: 10, Count: 2000, Weight: 300_000, Flags: record.FlagCompressed,
 		Body: mustCompress(t, blockOf(payloads)),
 	}
 	mustAppend(t, s, 1, []Frame{frame})
 	h, _, err := s.View(1).Find(1, 10)
 	if err != nil {
 		t.Fatal(err)
+	}
+	if size, plain, err := s.View(1).SizeFrom(0); err != nil || size != int64(h.Ref.Len) || (plain+1)/10 != 30_000 {
+		t.Errorf("the log has %d bytes, and %d without compression, %v", size, plain, err)
 	}
 	for _, from := range []int64{0, 10, 1500, 2010, 5000} {
 		next := min(max(from, 10), 2010)

@@ -92,8 +92,9 @@ func (v View) IndexSize() int64 {
 	return int64(frames) * indexBytesPerFrame
 }
 
-// SizeFrom returns the length in bytes of the appends with TS >= from.
-func (v View) SizeFrom(from record.Micros) (size int64, err error) {
+// SizeFrom returns the length in bytes of the appends with TS >= from, as they are stored. plain
+// estimates their length without compression, from the first of them.
+func (v View) SizeFrom(from record.Micros) (size, plain int64, err error) {
 	err = v.scanRange(from, maxTimestamp, func(seg uint32, entries []byte) (bool, error) {
 		if len(entries) == 0 {
 			return true, nil
@@ -104,9 +105,16 @@ func (v View) SizeFrom(from record.Micros) (size int64, err error) {
 				size -= sealed.size
 			}
 		}
+		var sampleSize, samplePlain float64
+		for i := range min(len(entries)/entryLen, chunkEntries) {
+			h := entryHeader(entryAt(entries, i), 0, seg)
+			sampleSize += float64(h.Ref.Len)
+			samplePlain += float64(h.PlainSize())
+		}
+		plain = int64(float64(size) * (samplePlain / sampleSize))
 		return false, nil
 	})
-	return size, err
+	return size, plain, err
 }
 
 // Headers yields the appends with from <= TS < before in timestamp order. An error ends the

@@ -25,11 +25,11 @@ func TestSizeFromCountsTheAppendsFromATimestampOn(t *testing.T) {
 			}
 		}
 		// Later segments count with their file headers.
-		if got, err := v.SizeFrom(from.TS); err != nil || got < want || got > want+int64(64*v.NumSegments()) {
+		if got, _, err := v.SizeFrom(from.TS); err != nil || got < want || got > want+int64(64*v.NumSegments()) {
 			t.Fatalf("from %d: got %d, %v, want %d", from.TS, got, err, want)
 		}
 	}
-	if got, err := v.SizeFrom(headers[len(headers)-1].TS + 1); got != 0 || err != nil {
+	if got, _, err := v.SizeFrom(headers[len(headers)-1].TS + 1); got != 0 || err != nil {
 		t.Errorf("after the last append: %d, %v", got, err)
 	}
 }

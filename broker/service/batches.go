@@ -80,6 +80,16 @@ func (c *Call) PushBatches(batches []Batch) ([]BatchResult, error) {
 	return results, nil
 }
 
+// JudgeBatch calls History.Judge. The history has a concealed hash for each batch that was stored
+// encrypted, and the queue's option may have changed since then. So JudgeBatch tries both hashes.
+func (c *Call) JudgeBatch(h producer.History, b producer.Batch) (_ producer.Verdict, offset int64) {
+	if verdict, offset := h.Judge(b); verdict != producer.Reused {
+		return verdict, offset
+	}
+	b.Hash = c.service.opts.Key.ConcealHash(b.Hash)
+	return h.Judge(b)
+}
+
 func (s *Service) releasePush(p *Push) {
 	if p.Reset() {
 		s.pushes.Put(p)

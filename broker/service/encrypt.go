@@ -2,11 +2,13 @@ package service
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
 
 	"queen/broker/encryption"
+	"queen/broker/producer"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -111,6 +113,19 @@ func (e *pushEncryptor) blockSizes(p *Push) []int {
 		}
 	}
 	return sizes
+}
+
+// concealHashes returns the batches of a Kafka producer as they may be stored in a queue.
+func (e *pushEncryptor) concealHashes(a *producer.Append, queue int) *producer.Append {
+	if a == nil || e.flag(queue) == 0 {
+		return a
+	}
+	concealed := *a
+	concealed.Batches = slices.Clone(a.Batches)
+	for i, b := range a.Batches {
+		concealed.Batches[i].Hash = e.key.ConcealHash(b.Hash)
+	}
+	return &concealed
 }
 
 // encrypt replaces the payload of item i with an envelope, if the item's queue is encrypted. An

@@ -253,7 +253,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 		if form == wholeAppends && g.isNumbered() {
 			a.Flags |= record.FlagNumbered
 			a.FirstID = segment.TxText(p.message(g.firstItem), nil)
-			a.Producer = g.producer
+			a.Producer = enc.concealHashes(g.producer, g.Queue)
 		}
 		cmd.Appends = append(cmd.Appends, a)
 	}

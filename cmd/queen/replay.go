@@ -22,7 +22,7 @@ import (
 const replayHelp = `Push the records of a lake, or of one queue or time range, into a broker.
 
 Records keep their partition, their order within it, their payload and their transaction ID. They
-get new offsets and timestamps. If a partition already has a record's transaction ID, the record
+get new offsets and timestamps. If a record's transaction ID would make it a duplicate, the record
 gets a new ID. In a queue with dedupWindowSeconds=0, all records keep their IDs.
 
 The broker stores the progress atomically with the records. So the command can be killed and run

@@ -106,7 +106,7 @@ func (s *sampler) observe() map[queueKey]observation {
 
 // backlog returns how many bytes of a queue are not mirrored yet. It returns 0 if the lake lag and
 // the number of bytes are both normal for a window that is still filling.
-func (s *sampler) backlog(key queueKey, q status.QueueReport, cfg *config.Sink) (size int64) {
+func (s *sampler) backlog(key queueKey, q status.QueueReport, cfg *config.Sink) int64 {
 	through, err := record.ParseISO(string(q.CompleteThrough))
 	if err != nil || q.LagSeconds == nil {
 		return 0
@@ -118,9 +118,9 @@ func (s *sampler) backlog(key queueKey, q status.QueueReport, cfg *config.Sink) 
 		}
 		return nil
 	})
-	size, _ = log.SizeFrom(through) // the sink reports a log that cannot be read
+	size, plain, _ := log.SizeFrom(through) // the sink reports a log that cannot be read
 	normalLag := cfg.MaxWindow + cfg.SafeGuard + cfg.DiscoveryInterval + backfillSlack
-	if *q.LagSeconds <= normalLag.Seconds() && size <= 2*cfg.TargetBytes {
+	if *q.LagSeconds <= normalLag.Seconds() && plain <= 2*cfg.TargetBytes {
 		return 0
 	}
 	return size

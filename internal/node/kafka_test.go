@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"math"
 	"net"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -179,6 +181,25 @@ func TestKafkaRecordsAreEncryptedAtRest(t *testing.T) {
 	c := dialKafka(t, n)
 	c.expect("produce without the key", c.produce("orders", plainBatch("hunter2")), "POLICY_VIOLATION")
 	c.expect("fetch without the key", c.fetch("orders", 0), "POLICY_VIOLATION")
+}
+
+func TestKafkaRetryIsRecognizedWhileEncryptionChanges(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n, _ := openNode(t, dir, kafkaOn, "QUEEN_ENCRYPTION_KEY="+encryptiontest.KeyHex)
+	c := dialKafka(t, n)
+	c.mustCreate("orders", 1)
+	for i, value := range []string{"1", "4711"} {
+		configureQueue(t, n, 200, "orders", fmt.Sprintf(`{"encryptionEnabled":%t}`, i == 1))
+		c.expect("a new batch", c.produce("orders", batchAt(int32(i), withValues(value)...)), fmt.Sprint("offset ", i))
+		c.expect("retry of the first", c.produce("orders", batchAt(0, withValues("1")...)), "offset 0")
+	}
+	c.expect("retry of the second", c.produce("orders", batchAt(1, withValues("4711")...)), "offset 1")
+	c.expect("another second", c.produce("orders", batchAt(1, withValues("4712")...)), outOfOrder)
+	closeNode(t, n)
+
+	// The hash of a batch would confirm a guess of its records.
+	checkNotOnDisk(t, dir, string(binary.BigEndian.AppendUint64(nil, xxhash.Sum64String(`,"value":4711}`))))
 }
 
 func closeNode(t *testing.T, n *Node) {
