@@ -79,15 +79,15 @@ var golden = map[string]string{
 	jsonlEncoder + "zstd default w512k jobs":  "9b59ad31010882cf1bb4e54c1bd04cf20376df7b7eac135578a6188ca0c77e13",
 	jsonlEncoder + "zstd fastest w512k jobs":  "9cb6fd905fabe1e31cbf85a37e602ff99ffa5a2f05328e531d90d810c44590a5",
 	"jsonl/1 plain":                           "ffc580731c47a6d2f03e4db1e2e88aab2849a786baa8e322ad6e1ce9e4821a38",
-	parquetEncoder + "snappy amd64":           "4903964cdd870b7594d128a8530092898dd7d73075aa22201177f6656c0bcaac",
-	parquetEncoder + "zstd better w1m pages":  "3170c174e5a7cb003d3760ba97284f798556700ef7d5a1e27cc4795f8d491d6a",
-	parquetEncoder + "zstd default w1m pages": "84fccd8bbc09e50a14abb3fcce410ea17de608e6b7f1085b0b122cb6e8d34053",
-	parquetEncoder + "zstd fastest w1m pages": "f97ae99c6149a0b19f2bf092bb4cd864e2a57eb467377aa7e731188f9881cd17",
+	parquetEncoder + "snappy amd64":           "e721d66bd7e5855f7a7c93f58be7e517bac344475294e83633a0164358d6f438",
+	parquetEncoder + "zstd better w1m pages":  "2c5c797ef5fe93c67e78258154835a48d8ec3c2a6ba8813762e7338b2e9d0efc",
+	parquetEncoder + "zstd default w1m pages": "62f9d502e6229f97b3ae2216093dcc5555bc5a8bd355ed86c4c5989a4261a341",
+	parquetEncoder + "zstd fastest w1m pages": "f14adf851f86eaa4c4438598d328094514c835260f28bd4467ac882d9e680a32",
 }
 
 const jsonlEncoder = "jsonl/1 klauspost/compress v1.20.4 "
 
-const parquetEncoder = "parquet/2 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, " +
+const parquetEncoder = "parquet/3 groups 8388608 weight, pages 20000 rows 1048576 bytes, " +
 	"arrow-go v18.8.0, klauspost/compress v1.20.4 "
 
 // The output has the hash in golden, for any number of workers and cores.
@@ -303,7 +303,7 @@ func smallWindow() *testWindow {
 }
 
 // Timestamps and offsets that are out of order fail the window. That also holds if the two appends
-// are in different read-ahead tasks, which the workers may read in any order.
+// are in different tasks or row groups, which the workers may read in any order.
 func TestHeadersOutOfOrder(t *testing.T) {
 	for name, change := range map[string]func(l *testWindow){
 		"timestamps": func(l *testWindow) { l.bodies[1].H.TS = 9 },
@@ -319,13 +319,14 @@ func TestHeadersOutOfOrder(t *testing.T) {
 			r := l.rows(2)
 			if large {
 				for i := range r.Appends {
-					r.Appends[i].Len = 2 << 20
+					r.Appends[i].Weight = 8 << 20
 				}
 			}
-			f, _ := Lookup("jsonl", "none")
-			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, rows.ErrOrder) ||
-				!errors.Is(err, record.ErrCorrupt) {
-				t.Errorf("%s, large tasks %v: %v", name, large, err)
+			for _, f := range formats(t) {
+				if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, rows.ErrOrder) ||
+					!errors.Is(err, record.ErrCorrupt) {
+					t.Errorf("%s, %s, large tasks %v: %v", f.Ext(), name, large, err)
+				}
 			}
 		}
 	}

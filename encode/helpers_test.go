@@ -46,7 +46,7 @@ func (l *testWindow) listing() record.Listing {
 		list.Records += int64(b.H.Count)
 		list.Weight += int64(b.H.Weight)
 		list.Appends = append(list.Appends, record.Append{
-			Partition: uint32(part), Off: uint32(i), Len: uint32(b.H.Weight),
+			Partition: uint32(part), Off: uint32(i), Weight: b.H.Weight,
 		})
 	}
 	return list

@@ -18,9 +18,7 @@ import (
 )
 
 // sizedWindow returns a window with the given number of appends and records per append. Each append
-// has the length that it would have in the broker's log. There, a record without a transaction id
-// has only 19 bytes of overhead. The record's JSONL line is much longer, because the line spells
-// out the message id (36 characters) in place of the missing transaction id.
+// has the stored length that it would have if it compressed a thousand times.
 func sizedWindow(appends, records int, payload string) (*testWindow, []record.Append) {
 	l := &testWindow{}
 	for i := range appends {
@@ -32,7 +30,7 @@ func sizedWindow(appends, records int, payload string) (*testWindow, []record.Ap
 	}
 	listed := l.listing().Appends
 	for i := range listed {
-		listed[i].Len = uint32(68 + records*(19+len(payload)))
+		listed[i].Len = uint32(listed[i].Weight / 1000)
 	}
 	return l, listed
 }

@@ -51,12 +51,13 @@ var (
 	_ Format = parquet.Format{}
 )
 
-// ColumnMemory is how many bytes a window's typed columns add to the Memory of its format.
-func ColumnMemory(f Format, columns []sinkapi.LakeColumn) int64 {
+// ColumnMemory is how many bytes a window's typed columns add to the Memory of its format. weight
+// is the window's weight in bytes.
+func ColumnMemory(f Format, columns []sinkapi.LakeColumn, workers int, weight int64) int64 {
 	if _, writesColumns := f.(parquet.Format); !writesColumns {
 		return 0
 	}
-	return parquet.ColumnMemory(columns)
+	return parquet.ColumnMemory(columns, workers, weight)
 }
 
 // NewRegistry returns a registry of all formats at all levels, the defaults first.

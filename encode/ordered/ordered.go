@@ -23,7 +23,7 @@ type Queue struct {
 
 type task struct {
 	done     chan error // receives the result of work
-	complete []func() error
+	complete func() error
 }
 
 // MaxPending returns how many tasks a queue with this many workers holds at most. Two tasks per
@@ -44,7 +44,7 @@ func (q *Queue) Add(work, complete func() error) error {
 	if q.err != nil {
 		return q.err
 	}
-	t := &task{done: make(chan error, 1), complete: []func() error{complete}}
+	t := &task{done: make(chan error, 1), complete: complete}
 	q.pending = append(q.pending, t)
 	run := func() {
 		q.workers <- struct{}{}
@@ -58,17 +58,6 @@ func (q *Queue) Add(work, complete func() error) error {
 	}
 	for len(q.pending) >= MaxPending(cap(q.workers)) {
 		q.completeOldest()
-	}
-	return q.err
-}
-
-// Then calls fn after all tasks added so far are complete. If no task is pending, it calls fn at
-// once.
-func (q *Queue) Then(fn func() error) error {
-	if n := len(q.pending); n > 0 {
-		q.pending[n-1].complete = append(q.pending[n-1].complete, fn)
-	} else if q.err == nil {
-		q.err = fn()
 	}
 	return q.err
 }
@@ -97,9 +86,7 @@ func (q *Queue) completeOldest() {
 	if err := <-t.done; q.err == nil {
 		q.err = err
 	}
-	for _, complete := range t.complete {
-		if q.err == nil {
-			q.err = complete()
-		}
+	if q.err == nil {
+		q.err = t.complete()
 	}
 }

@@ -28,11 +28,11 @@ func TestTasksRunInParallelAndCompleteInOrder(t *testing.T) {
 					running.Add(-1)
 					return nil
 				}
-				if err := errors.Join(q.Add(work, record(2*i)), q.Then(record(2*i+1))); err != nil {
+				if err := q.Add(work, record(i)); err != nil {
 					t.Fatal(err)
 				}
-				want = append(want, 2*i, 2*i+1)
-				if pending := i + 1 - len(got)/2; pending >= MaxPending(workers) {
+				want = append(want, i)
+				if pending := i + 1 - len(got); pending >= MaxPending(workers) {
 					t.Errorf("%d workers: %d tasks are pending, so there is no capacity for the next", workers, pending)
 				}
 			}
@@ -57,7 +57,6 @@ func TestNothingIsCompletedAfterAFailure(t *testing.T) {
 			fail(q)
 			late := func() error { t.Errorf("%s, %d workers: a later task was completed", name, workers); return nil }
 			_ = q.Add(succeed, late)
-			_ = q.Then(late)
 			err := q.Wait()
 			if _, panicked := errors.AsType[*stages.PanicError](err); !errors.Is(err, failure) ||
 				panicked != (name == "panic") {

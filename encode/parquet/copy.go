@@ -1,8 +1,6 @@
 package parquet
 
 import (
-	"cmp"
-	"encoding/binary"
 	"fmt"
 	"io"
 
@@ -13,15 +11,11 @@ import (
 )
 
 // This file writes a copy: one Parquet file with the records of many objects, for the compaction of
-// an Iceberg table. The records come from the bucket and cannot be read twice like the log, so a
-// whole row group is buffered.
+// an Iceberg table. The records come from the bucket, one at a time, and there is no listing to cut
+// row groups from.
 
-const (
-	// copyGroupWeight takes the place of groupWeight in a copy. It is smaller, to save memory.
-	copyGroupWeight = 8 << 20
-	// maxCopyRowWeight is the weight of the largest record that a copy takes.
-	maxCopyRowWeight = 2 << 20
-)
+// maxCopyRowWeight is the weight of the largest record that a copy takes.
+const maxCopyRowWeight = 2 << 20
 
 // Row is a record of a copy.
 type Row struct {
@@ -54,81 +48,73 @@ type CopyOptions struct {
 }
 
 // CopyMemory is the peak memory of EncodeCopy in bytes, for any list of columns and a file of up to
-// 50 row groups. Besides Memory, it covers the payloads and partition names of a group, the typed
-// columns of the group, and their part of the footer.
+// 50 row groups. Besides the memory of one worker, it covers the largest record in two page
+// buffers, the cells of a row group, and the typed columns' part of the footer.
 func (f Format) CopyMemory() int64 {
-	const rowBytes = 64 // the slices that point to a row's partition name and to its cells
-	const typedFooter = sinkapi.MaxColumns * columnFooterMemory / 3
-	return f.Memory(1) + copyGroupWeight + (copyGroupWeight+groupRows*rowBytes)*5/4 + typedFooter
+	const typedFooter = 50 * sinkapi.MaxColumns * chunkFooterMemory
+	return f.Memory(1) + pageBufferBytes + 2*maxCopyRowWeight + cellMemory(groupWeight, sinkapi.MaxColumns) +
+		typedFooter
 }
 
 // EncodeCopy writes one file to w, on the caller's goroutine. It calls fill, which passes the
 // records to add. The file has the records in that order. After an error, the caller must discard
 // the output.
 func (f Format) EncodeCopy(w io.Writer, o CopyOptions, fill func(add func(Row) error) error) error {
-	out := &stickyErrorWriter{w: w}
-	r := rows.Rows{List: &record.Listing{}, Workers: 1, Tenant: o.Tenant, Queue: o.Queue, Columns: o.Columns}
-	err := stages.CatchPanic(func() error {
-		file, err := newFileWriter(f, out, r)
+	r := rows.Rows{List: &record.Listing{}, Tenant: o.Tenant, Queue: o.Queue, Columns: o.Columns}
+	return stages.CatchPanic(func() error {
+		out, err := newFileWriter(f, w, r)
 		if err != nil {
 			return err
 		}
-		defer file.abort()
-		e := &copyEncoder{
-			encoder:  encoder{rows: r, w: file, typed: newTypedRows(o.Columns)},
-			payloads: make([]byte, 0, copyGroupWeight),
-		}
+		e := &copyEncoder{out: out}
 		if err := fill(e.add); err != nil {
 			return err
 		}
 		if err := e.flush(); err != nil {
 			return err
 		}
-		return file.close()
+		return out.close()
 	})
-	return cmp.Or(out.err, err) // the library may have dropped or replaced the write error
 }
 
-// copyEncoder fills the row group of an encoder from memory instead of from the log. The encoder's
-// listing has only the partitions of the current group, one for each run of records.
+// copyEncoder ends a row group before the record that would take the group above groupWeight. The
+// weight includes the cells, so that they never need more memory than that.
 type copyEncoder struct {
-	encoder
-	payloads []byte // of the current group, in the values encoding (see records.go)
+	out     *fileWriter
+	buffers buffers
+	group   *groupBuilder // nil between two row groups
+	weight  int           // of the group
 }
 
-func (e *copyEncoder) add(row Row) error {
+func (e *copyEncoder) add(row Row) (err error) {
 	if err := row.Check(); err != nil {
 		return err
 	}
-	g, list := &e.group, e.rows.List
-	weight := row.Weight() + cellWeight*len(e.rows.Columns)
-	if g.rows == groupRows || g.weight+weight > copyGroupWeight || len(g.txIDs)+len(row.TxID) > maxBufferedTxIDs {
+	weight := row.Weight() + cellBytes*len(e.out.spec.columns)
+	if e.weight+weight > groupWeight {
 		if err := e.flush(); err != nil {
 			return err
 		}
 	}
-	if g.rows == 0 || list.Partitions[len(list.Partitions)-1].Name != row.Partition {
-		list.Partitions = append(list.Partitions, record.Partition{Name: row.Partition})
-		g.nameBytes += 4 + len(row.Partition)
+	if e.group == nil {
+		if e.group, err = newGroupBuilder(e.out.spec, &e.buffers, 0); err != nil {
+			return err
+		}
 	}
-	g.spans = append(g.spans, span{ts: row.TS, base: row.Offset, part: uint32(len(list.Partitions) - 1), count: 1})
-	g.txIDs = append(binary.AppendUvarint(g.txIDs, uint64(len(row.TxID))), row.TxID...)
-	e.payloads = append(binary.AppendUvarint(e.payloads, uint64(len(row.Payload))), row.Payload...)
-	g.rows++
-	g.weight += weight
-	return nil
+	e.weight += weight
+	return e.group.add(row.Partition, row.TS, row.Offset, []byte(row.TxID), row.Payload)
 }
 
-// flush writes the current row group, unless the group is empty.
+// flush writes the current row group, if there is one.
 func (e *copyEncoder) flush() error {
-	if e.group.rows == 0 {
+	if e.group == nil {
 		return nil
 	}
-	e.payload = &stream{piece: e.payloads}
-	err := e.writeGroup()
-	e.group = rowGroup{spans: e.group.spans[:0], txIDs: e.group.txIDs[:0]}
-	e.payloads = e.payloads[:0]
-	clear(e.rows.List.Partitions)
-	e.rows.List.Partitions = e.rows.List.Partitions[:0]
-	return err
+	group, err := e.group.finish()
+	if err != nil {
+		return err
+	}
+	e.group = nil
+	e.weight = 0
+	return e.out.writeGroup(group)
 }

@@ -16,7 +16,7 @@ func TestCopyHasItsRowsInOrder(t *testing.T) {
 		rows[i] = Row{Partition: fmt.Sprint("p", i/2%3), Offset: int64(100 - i), TS: record.Micros(i)}
 		if i%5 > 0 {
 			rows[i].TxID = fmt.Sprint("tx", i)
-			rows[i].Payload = fmt.Appendf(nil, `{"n":%d,"pad":%s}`, i, jsonString(copyGroupWeight/20))
+			rows[i].Payload = fmt.Appendf(nil, `{"n":%d,"pad":%s}`, i, jsonString(groupWeight/20))
 		}
 	}
 	var object bytes.Buffer

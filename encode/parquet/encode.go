@@ -2,189 +2,213 @@ package parquet
 
 import (
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
+	"iter"
+	"math"
+	"slices"
+	"sync"
 
 	"queen/encode/rows"
+	"queen/stages"
 	"queen/stages/record"
 )
 
-// encoder writes one object. It reads the window's records from the log through two streams, ids
-// and payloads, which supply these columns:
+// groupRange says which records form a row group. A record's position is the weight of the records
+// before it in its append. The group has the records of appends whose positions are in [from, to).
+type groupRange struct {
+	appends  []record.Append
+	from, to int64
+}
+
+// cutGroups divides the appends of an object into row groups. It uses only their weights, which are
+// the same on every node, so the groups are known before any record is read.
 //
-//	ids      --> row group (spans, transaction ids) --> partition, offset, transaction_id, ts
-//	payloads -----------------------------------------> payload, typed columns
+// A group takes whole appends up to groupWeight. A heavier append is divided evenly: 20 MiB become
+// three groups of 6.7 MiB. Each of those groups reads the append from its start, and is empty if a
+// large record of an earlier group covers its whole range.
+func cutGroups(appends []record.Append) iter.Seq[groupRange] {
+	return func(yield func(groupRange) bool) {
+		for rest := appends; len(rest) > 0; {
+			n := rows.CountUpTo(rest, groupWeight)
+			weight := int64(rest[0].Weight)
+			parts := max(1, (weight+groupWeight-1)/groupWeight)
+			for i := range parts {
+				g := groupRange{appends: rest[:n], from: weight * i / parts, to: weight * (i + 1) / parts}
+				if i == parts-1 {
+					g.to = math.MaxInt64
+				}
+				if !yield(g) {
+					return
+				}
+			}
+			rest = rest[n:]
+		}
+	}
+}
+
+// encode writes the object, and returns the number of mismatches in each typed column.
+// Format.Encode has checked the order of the rows.
 //
 // Invariants:
-//   - Each stream makes one pass over the window, and reads ahead while columns are written. The
-//     payloads of a row group are consumed after the group's other columns are written. So the two
-//     streams together read each record exactly twice, no matter where the groups end.
-//   - Where a group ends depends on its records alone. A record that does not fit stays in the
-//     stream for the next group.
-//   - The encoder buffers only the spans and the typed columns of one group, and at most
-//     maxBufferedTxIDs bytes of transaction ids. If a group's ids need more, a third stream starts
-//     at the group's first record, and supplies the transaction ids for the rest of the object.
-type encoder struct {
-	rows    rows.Rows
-	w       *fileWriter
-	ids     idReader
-	payload *stream
-	txIDs   *stream // the third stream; nil while group.txIDs buffers the ids
-	group   rowGroup
-	typed   *typedRows
-	groups  int
-	written int64 // records written so far
-	scratch batchBuffers
-}
-
-// rowGroup is the row group being collected.
-type rowGroup struct {
-	spans       []span
-	txIDs       []byte // length-prefixed ids (see records.go); unused once there is a third stream
-	rows        int
-	weight      int
-	firstAppend int // index of the append that contains the group's first record
-	skip        int // records of that append that belong to earlier groups
-	nameBytes   int // size of a dictionary of the group's partition names
-}
-
-// span describes the records that one append contributes to a row group. An append is what one push
-// added to one partition, so the records share a timestamp and have consecutive offsets.
-type span struct {
-	ts    record.Micros
-	base  int64
-	part  uint32
-	count int32
-}
-
-// encode writes the object; Format.Encode has checked the order of the rows.
-func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows, typed *typedRows) error {
+//   - At most r.Workers row groups are being built or wait to be written.
+//   - Only the caller's goroutine writes to w, in the order of the groups.
+//   - A record larger than a page is added to its group only after all earlier groups are written.
+//     So only one worker at a time holds more than its share of Format.Memory.
+//   - When encode returns, all its goroutines have ended.
+func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) (mismatches []int64, err error) {
 	out, err := newFileWriter(f, w, r)
+	if err != nil {
+		return nil, err
+	}
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	var pending []*task
+	var last rows.Scan // of the group that was written last
+	for g := range cutGroups(r.Appends) {
+		t := &task{groupRange: g, turn: make(chan struct{}), done: make(chan error, 1)}
+		if len(pending) < max(1, r.Workers) {
+			t.buffers = f.buffers.Get().(*buffers)
+		} else {
+			if err := pending[0].write(out, &last); err != nil {
+				return nil, err
+			}
+			t.buffers = pending[0].buffers
+			pending = slices.Delete(pending, 0, 1)
+		}
+		pending = append(pending, t)
+		workers.Go(func() { t.done <- stages.CatchPanic(func() error { return t.build(ctx, out.spec, r) }) })
+	}
+	for ; len(pending) > 0; pending = slices.Delete(pending, 0, 1) {
+		if err := pending[0].write(out, &last); err != nil {
+			return nil, err
+		}
+		f.buffers.Put(pending[0].buffers)
+	}
+	if out.rows != r.List.Records {
+		return nil, fmt.Errorf("read %d records, but the listing has %d: %w",
+			out.rows, r.List.Records, record.ErrCorrupt)
+	}
+	return out.mismatches, out.close()
+}
+
+// task is the work of building one row group.
+type task struct {
+	groupRange
+	buffers *buffers
+	turn    chan struct{} // closed when all earlier groups are written
+	done    chan error    // receives the result of build; scan and group are then valid
+	scan    rows.Scan
+	group   rowGroup
+}
+
+// write waits for the task's row group, and writes it. All earlier groups must be written. last is
+// the scan of the previous task, and is replaced by the scan of t.
+func (t *task) write(out *fileWriter, last *rows.Scan) error {
+	close(t.turn)
+	if err := <-t.done; err != nil {
+		return err
+	}
+	if t.from == 0 { // otherwise the group continues the append of the previous group
+		if err := t.scan.CheckFollows(last); err != nil {
+			return err
+		}
+	}
+	*last = t.scan
+	return out.writeGroup(t.group)
+}
+
+// build reads the records of the task, and sets t.group.
+func (t *task) build(ctx context.Context, spec *fileSpec, r rows.Rows) error {
+	builder, err := newGroupBuilder(spec, t.buffers, len(t.appends))
 	if err != nil {
 		return err
 	}
-	e := &encoder{rows: r, w: out, typed: typed}
-	defer e.close()
-	e.ids = idReader{s: e.startStream(ctx, 0, 1, newIDFormatter), last: idRecord{appendIndex: -1}}
-	e.payload = e.startStream(ctx, 0, r.Workers-1, valueFormatter(payloadField))
-	for {
-		if err := e.collectGroup(ctx); err != nil {
-			return err
-		}
-		if e.group.rows == 0 {
-			return e.finish()
-		}
-		if err := e.writeGroup(); err != nil {
-			return err
+	reader := &appendReader{from: t.from, to: t.to, builder: builder}
+	reader.yield = reader.addRecord
+	reader.waitForTurn = func() error {
+		select {
+		case <-t.turn:
+			return nil
+		case <-ctx.Done():
+			return context.Cause(ctx)
 		}
 	}
-}
-
-// startStream starts reading the window at append index from, with at least one worker.
-func (e *encoder) startStream(ctx context.Context, from, workers int, f func(rows.ReserveFunc) rows.Formatter) *stream {
-	r := e.rows
-	r.Appends = r.Appends[from:]
-	r.Workers = workers
-	return openStream(ctx, r, f)
-}
-
-// close stops all goroutines.
-func (e *encoder) close() {
-	e.w.abort()
-	for _, s := range []*stream{e.ids.s, e.payload, e.txIDs} {
-		if s != nil {
-			s.close()
-		}
+	if err := t.scan.Read(ctx, r, t.appends, reader.read); err != nil {
+		return err
 	}
+	t.group, err = builder.finish()
+	return err
 }
 
-// collectGroup fills e.group with the next row group. The group stays empty if all records have
-// been written.
-func (e *encoder) collectGroup(ctx context.Context) error {
-	g := &e.group
-	*g = rowGroup{spans: g.spans[:0], txIDs: g.txIDs[:0]}
-	for g.rows < groupRows {
-		if err := e.ids.next(); errors.Is(err, io.EOF) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		rec := &e.ids.last
-		part := e.rows.Appends[rec.appendIndex].Partition
-		name := e.rows.List.Partitions[part].Name
-		weight := record.Weight(len(rec.txID), len(name), rec.payloadLen) + cellWeight*len(e.rows.Columns)
-		if g.rows > 0 && g.weight+weight > groupWeight {
-			e.ids.unread = true
-			return nil
-		}
-		if g.rows == 0 {
-			g.firstAppend = rec.appendIndex
-			g.skip = rec.index
-		}
-		if g.rows == 0 || rec.index == 0 {
-			e.startSpan(rec, part, name)
-		}
-		g.spans[len(g.spans)-1].count++
-		g.rows++
-		g.weight += weight
-		if err := e.bufferTxID(ctx, rec.txID); err != nil {
-			return err
-		}
+// appendReader checks the records of each append against its header, and adds those whose positions
+// are in [from, to) to a row group.
+type appendReader struct {
+	from, to    int64
+	builder     *groupBuilder
+	waitForTurn func() error
+	yield       func(record.Record, error) bool // addRecord, stored here to avoid an allocation per append
+	encrypted   []byte                          // scratch space for a payload that could not be decrypted
+
+	// The state of the current append.
+	name      string
+	ts        record.Micros
+	next, end int64 // offsets
+	position  int64
+	err       error
+}
+
+func (a *appendReader) read(name string, h *record.Header, body record.Body) error {
+	a.name = name
+	a.ts = h.TS
+	a.next = h.Base
+	a.end = h.Base + int64(h.Count)
+	a.position = 0
+	body.Records()(a.yield)
+	// If the range ends within the append, a later group checks the remaining records.
+	if a.err == nil && a.next != a.end && a.position < a.to {
+		a.err = fmt.Errorf("got %d records, expected %d: %w", a.next-h.Base, h.Count, record.ErrCorrupt)
+	}
+	if a.err != nil {
+		return fmt.Errorf("partition %q: %w", name, a.err)
 	}
 	return nil
 }
 
-// startSpan starts a span at rec.
-func (e *encoder) startSpan(rec *idRecord, part uint32, name string) {
-	g := &e.group
-	if g.rows == 0 || e.rows.List.Partitions[g.spans[len(g.spans)-1].part].Name != name {
-		g.nameBytes += 4 + len(name)
+// addRecord handles one record, and reports whether to continue.
+func (a *appendReader) addRecord(rec record.Record, err error) bool {
+	if err != nil {
+		a.err = fmt.Errorf("offset %d: %w", a.next, err)
+		return false
 	}
-	g.spans = append(g.spans, span{ts: rec.ts, base: rec.offset, part: part})
+	if rec.Offset != a.next || a.next == a.end {
+		a.err = fmt.Errorf("got offset %d, expected %d (the append ends before %d): %w",
+			rec.Offset, a.next, a.end, record.ErrCorrupt)
+		return false
+	}
+	weight := record.Weight(len(rec.TxID), len(a.name), len(rec.Payload))
+	if a.position >= a.from {
+		a.err = a.store(&rec, weight)
+	}
+	a.next++
+	a.position += int64(weight)
+	return a.err == nil && a.position < a.to
 }
 
-// bufferTxID buffers a transaction id. If the buffer is full, it starts the third stream instead,
-// which reads the group's ids again.
-func (e *encoder) bufferTxID(ctx context.Context, txID []byte) error {
-	g := &e.group
-	if e.txIDs != nil {
-		return nil
-	}
-	if len(g.txIDs)+binary.MaxVarintLen32+len(txID) <= maxBufferedTxIDs {
-		if cap(g.txIDs) == 0 {
-			// Preallocate, because growing the slice would briefly double its memory.
-			g.txIDs = make([]byte, 0, min(maxBufferedTxIDs, max(4<<10, e.rows.List.Weight)))
-		}
-		g.txIDs = append(binary.AppendUvarint(g.txIDs, uint64(len(txID))), txID...)
-		return nil
-	}
-	g.txIDs = nil
-	e.txIDs = e.startStream(ctx, g.firstAppend, 1, valueFormatter(txIDField))
-	for range g.skip {
-		if _, err := e.txIDs.nextValue(); err != nil {
+// store adds a record to the row group.
+func (a *appendReader) store(rec *record.Record, weight int) error {
+	if weight > pageBytes {
+		if err := a.waitForTurn(); err != nil {
 			return err
 		}
 	}
-	return nil
-}
-
-// finish verifies that exactly the listed records were written, and writes the footer.
-func (e *encoder) finish() error {
-	for _, s := range []*stream{e.payload, e.txIDs} {
-		if s == nil {
-			continue
-		}
-		if err := s.fill(); err == nil {
-			return fmt.Errorf("two reads of the window returned different records: %w", record.ErrCorrupt)
-		} else if !errors.Is(err, io.EOF) {
-			return err
-		}
+	payload := rec.Payload
+	if rec.Encrypted {
+		a.encrypted = rows.AppendEncrypted(a.encrypted[:0], rec)
+		payload = a.encrypted
 	}
-	if e.written != e.rows.List.Records {
-		return fmt.Errorf("read %d records, but the listing has %d: %w",
-			e.written, e.rows.List.Records, record.ErrCorrupt)
-	}
-	return e.w.close()
+	return a.builder.add(a.name, a.ts, rec.Offset, rec.TxID, payload)
 }

@@ -4,58 +4,85 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"queen/encode/rows"
 	"queen/internal/testutil/rounds"
-	"queen/internal/testutil/rowstest"
 	"queen/stages"
 	"queen/stages/record"
 )
 
-// If the transaction ids of a row group exceed their buffer, the encoder reads the records a third
-// time to get the ids. Here, that third read starts in the middle of an append, and continues to
-// the end of the window.
-func TestLongTransactionIDs(t *testing.T) {
+// Each append is read once, unless it is divided among several row groups.
+func TestAppendsAreReadOnce(t *testing.T) {
 	w := &window{}
-	base := int64(0)
-	for i, n := range []int{70_000, 50_000, 3} {
-		records := repeatRecord(n, "", "1")
-		for j := range records {
-			records[j].TxID = fmt.Appendf(nil, "%d-%d", i, j)
-			if i == 1 && j > 40_000 {
-				records[j].TxID = append(records[j].TxID, strings.Repeat("t", 800+j%100)...)
-			}
-		}
-		w.add("p", record.Micros(i+1), base, records...)
-		base += int64(n)
+	for i, n := range []int{3, 3, 3, 20, 1} {
+		w.add("p", record.Micros(i+1), int64(100*i), repeatRecord(n, "t", payloadOfWeight(1<<20))...)
 	}
-	reads := map[int]int{}
-	for _, long := range []bool{true, false} {
-		if !long {
-			w.bodies[1].All = w.bodies[1].All[:40_000]
-			w.bodies[1].H.Count = 40_000
-			w.bodies = w.bodies[:2]
+	r := w.rows(3)
+	reads := make([]atomic.Int32, len(r.Appends))
+	read := r.Read
+	r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
+		for _, a := range as {
+			reads[a.Off].Add(1)
 		}
-		r := w.rows(1)
-		var bodies atomic.Int32
+		return read(ctx, as, into)
+	}
+	roundTrip(t, snappy(), w, mustEncode(t, snappy(), r))
+	for i, want := range []int32{1, 1, 1, 3, 1} {
+		if got := reads[i].Load(); got != want {
+			t.Errorf("append %d was read %d times, want %d", i, got, want)
+		}
+	}
+}
+
+// All workers build row groups while the first group cannot be read, and no further group is begun.
+func TestWorkersBuildGroupsAtTheSameTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const workers = 3
+		w := &window{}
+		for i := range 5 {
+			w.add("p", record.Micros(i+1), int64(5*i), repeatRecord(5, "t", payloadOfWeight(1<<20))...)
+		}
+		r := w.rows(workers)
+		release := make(chan struct{})
+		var finished atomic.Int32
 		read := r.Read
 		r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
-			bodies.Add(int32(len(as)))
+			if as[0].Off == 0 {
+				<-release
+			}
+			defer finished.Add(1)
 			return read(ctx, as, into)
 		}
-		object := mustEncode(t, snappy(), r)
-		reads[len(w.bodies)] = int(bodies.Load())
-		roundTrip(t, snappy(), w, object)
-	}
-	if reads[3] != 8 || reads[2] != 4 {
-		t.Errorf("got %d reads of 3 bodies and %d of 2, want 8 and 4", reads[3], reads[2])
-	}
+		go func() {
+			synctest.Wait()
+			if n := finished.Load(); n != workers-1 {
+				t.Errorf("%d groups were read before the first, want %d", n, workers-1)
+			}
+			close(release)
+		}()
+		roundTrip(t, snappy(), w, mustEncode(t, snappy(), r))
+	})
+}
+
+// A failure ends the workers that wait for their turn to add a large record.
+func TestFailureEndsWaitingWorkers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &window{}
+		for i := range 3 {
+			w.add("p", record.Micros(i+1), int64(i), repeatRecord(1, "t", payloadOfWeight(5<<20))...)
+		}
+		w.bodies[0].Err = record.ErrCorrupt
+		if _, err := snappy().Encode(t.Context(), io.Discard, w.rows(3)); !errors.Is(err, record.ErrCorrupt) {
+			t.Error(err)
+		}
+	})
 }
 
 // Random windows are read back unchanged, and their bytes are the same for any number of readers.
@@ -165,14 +192,15 @@ func TestWriterErrors(t *testing.T) {
 	}
 }
 
-// The window fails before its footer is written if the number of records differs from the listing,
-// or differs between the encoder's two reads.
+// The window fails before its footer is written if the records differ from the listing or from
+// their header, also in an append that is divided among row groups.
 func TestRecordsAreCounted(t *testing.T) {
 	newWindow := func() *window {
 		w := &window{}
 		for i := range 3 {
 			w.add("p", record.Micros(i+1), int64(10*i), repeatRecord(10, "tx", "1")...)
 		}
+		w.add("p", 4, 30, repeatRecord(10, "t", payloadOfWeight(1<<20))...)
 		return w
 	}
 	whole := mustEncode(t, zstd(), newWindow().rows(1))
@@ -180,19 +208,10 @@ func TestRecordsAreCounted(t *testing.T) {
 		"one more is listed":  func(_ *window, r *rows.Rows) { r.List.Records++ },
 		"one less is listed":  func(_ *window, r *rows.Rows) { r.List.Records-- },
 		"an append is listed": func(_ *window, r *rows.Rows) { r.Appends = r.Appends[:2] },
-		"one is gone at the second reading": func(w *window, r *rows.Rows) {
-			var n atomic.Int32
-			read := r.Read
-			r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
-				if n.Add(1) == 1 {
-					return read(ctx, as, into)
-				}
-				return read(ctx, as, func(i int, b record.Body) error {
-					h := b.Header()
-					h.Count--
-					return into(i, rowstest.Append{H: h, All: b.(rowstest.Append).All[:h.Count]})
-				})
-			}
+		"the last is gone":    func(w *window, _ *rows.Rows) { w.bodies[3].All = w.bodies[3].All[:9] },
+		"a hole between groups": func(w *window, r *rows.Rows) {
+			w.bodies[3].All = slices.Delete(w.bodies[3].All, 5, 6)
+			r.List.Records--
 		},
 	} {
 		w := newWindow()

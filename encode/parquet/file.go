@@ -1,35 +1,40 @@
 package parquet
 
 import (
-	"bytes"
 	"encoding/binary"
+	"fmt"
 	"io"
 
-	"github.com/apache/arrow-go/v18/arrow/memory"
 	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/compress"
-	"github.com/apache/arrow-go/v18/parquet/file"
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 	"github.com/apache/arrow-go/v18/parquet/schema"
 
-	"queen/encode/ordered"
 	"queen/encode/rows"
+	"queen/stages/sinkapi"
 )
 
 const magic = "PAR1"
 
-// fileWriter replaces the library's file.Writer, which compresses on only one goroutine. Both write
-// the same bytes, and the library still encodes the values, pages and metadata. fileWriter
-// compresses pages in parallel, but must write them in order. So every step that writes to the
-// object, or needs a position in the object, goes through the ordered queue.
+// fileSpec is what all row groups of a file have in common. Workers share it, and never change it.
+type fileSpec struct {
+	format  Format
+	codec   compress.Codec
+	props   *parquet.WriterProperties
+	schema  *schema.Schema
+	columns []sinkapi.LakeColumn // the typed columns
+}
+
+// fileWriter writes finished row groups and the footer. It replaces the library's file.Writer,
+// which can build only one row group at a time.
 type fileWriter struct {
-	format   Format
-	codec    compress.Codec
-	props    *parquet.WriterProperties
-	metadata *metadata.FileMetaDataBuilder
-	out      *positionWriter
-	queue    *ordered.Queue
-	parallel bool
+	spec       *fileSpec
+	metadata   *metadata.FileMetaDataBuilder
+	w          io.Writer
+	position   int64 // offset of the next byte
+	groups     int
+	rows       int64
+	mismatches []int64 // one for each typed column; nil if there is none
 }
 
 func newFileWriter(f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
@@ -45,148 +50,88 @@ func newFileWriter(f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
 	if err != nil {
 		return nil, err
 	}
-	props := f.properties(r)
-	fw := &fileWriter{
-		format:   f,
-		codec:    codec,
-		props:    props,
-		metadata: metadata.NewFileMetadataBuilder(schema.NewSchema(root), props, pairs),
-		out:      &positionWriter{w: w},
-		queue:    ordered.New(r.Workers),
-		parallel: r.Workers > 1,
+	spec := &fileSpec{format: f, codec: codec, props: f.properties(r), schema: schema.NewSchema(root), columns: r.Columns}
+	fw := &fileWriter{spec: spec, metadata: metadata.NewFileMetadataBuilder(spec.schema, spec.props, pairs), w: w}
+	if len(r.Columns) > 0 {
+		fw.mismatches = make([]int64, len(r.Columns))
 	}
-	_, err = io.WriteString(fw.out, magic)
+	_, err = io.WriteString(fw, magic)
 	return fw, err
 }
 
-// newColumn starts the next column chunk of a row group. The caller closes it.
-func (w *fileWriter) newColumn(
-	group *metadata.RowGroupMetaDataBuilder, groupIndex, columnIndex int,
-) (file.ColumnChunkWriter, error) {
-	chunk := group.NextColumnChunk()
-	pages, err := file.NewPageWriter(w.out, w.format.codec, w.format.level, chunk,
-		int16(groupIndex), int16(columnIndex), w.props.Allocator(), false, nil, nil)
-	if err != nil {
-		return nil, err
+func (w *fileWriter) Write(p []byte) (int, error) {
+	n, err := w.w.Write(p)
+	if err == nil && n < len(p) {
+		err = io.ErrShortWrite
 	}
-	if w.parallel {
-		pages = parallelPageWriter{PageWriter: pages, file: w}
-	}
-	return file.NewColumnChunkWriter(chunk, pages, w.props), nil
+	w.position += int64(n)
+	return n, err
 }
 
-// finishGroup ends a row group whose columns are closed.
-func (w *fileWriter) finishGroup(group *metadata.RowGroupMetaDataBuilder, index, rows int) error {
-	group.SetNumRows(rows)
-	return w.queue.Then(func() error { return group.Finish(0, int16(index)) })
-}
-
-// close writes the remaining pages and the footer.
-func (w *fileWriter) close() error {
-	if err := w.queue.Wait(); err != nil {
+// writeGroup writes a row group, unless the group is empty.
+func (w *fileWriter) writeGroup(g rowGroup) error {
+	if g.rows == 0 {
+		return nil
+	}
+	if w.groups == maxGroups {
+		return fmt.Errorf("the window needs more than %d row groups, the limit of a Parquet file", maxGroups)
+	}
+	group := w.metadata.AppendRowGroup()
+	group.SetNumRows(g.rows)
+	for _, c := range g.chunks {
+		if err := w.writeChunk(c, group.NextColumnChunk()); err != nil {
+			return err
+		}
+	}
+	if err := group.Finish(0, int16(w.groups)); err != nil {
 		return err
 	}
+	w.groups++
+	w.rows += int64(g.rows)
+	for i, n := range g.mismatches {
+		w.mismatches[i] += n
+	}
+	return nil
+}
+
+// writeChunk writes a column chunk, and fills in its entry of the footer. The entry is the chunk's
+// own metadata, with offsets that count from the start of the file.
+func (w *fileWriter) writeChunk(c *chunk, entry *metadata.ColumnChunkMetaDataBuilder) error {
+	built := c.metadata.Contents().MetaData
+	info := metadata.ChunkMetaInfo{
+		NumValues:        built.NumValues,
+		IndexPageOffset:  -1,
+		DataPageOffset:   w.position + built.DataPageOffset,
+		CompressedSize:   built.TotalCompressedSize,
+		UncompressedSize: built.TotalUncompressedSize,
+	}
+	hasDictionary := built.DataPageOffset > 0 // nothing else precedes the data pages
+	if hasDictionary {
+		info.DictPageOffset = w.position
+	}
+	if err := entry.Finish(info, hasDictionary, false, metadata.EncodingStats{}); err != nil {
+		return err
+	}
+	entry.Contents().MetaData.EncodingStats = built.EncodingStats
+	entry.Contents().MetaData.Statistics = built.Statistics
+	for _, piece := range c.pieces {
+		if _, err := w.Write(piece); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// close writes the footer.
+func (w *fileWriter) close() error {
 	footer, err := w.metadata.Finish()
 	if err != nil {
 		return err
 	}
-	size, err := footer.WriteTo(w.out, nil)
+	size, err := footer.WriteTo(w, nil)
 	if err != nil {
 		return err
 	}
-	_, err = w.out.Write(append(binary.LittleEndian.AppendUint32(nil, uint32(size)), magic...))
+	_, err = w.Write(append(binary.LittleEndian.AppendUint32(nil, uint32(size)), magic...))
 	return err
 }
-
-// abort waits for the compressors and writes nothing more.
-func (w *fileWriter) abort() { w.queue.Abort(io.ErrClosedPipe) }
-
-// compress returns the compressed form of a page, in dst if that is large enough.
-func (w *fileWriter) compress(dst, page []byte) []byte {
-	if bound := int(w.codec.CompressBound(int64(len(page)))); cap(dst) < bound {
-		dst = make([]byte, 0, bound)
-	}
-	return w.codec.EncodeLevel(dst[:0], page, w.format.level)
-}
-
-// parallelPageWriter gets uncompressed pages from a column writer, and passes them on compressed.
-// Its methods return a size of 0, because the compressed size is not known yet. The file's metadata
-// does not use that size.
-type parallelPageWriter struct {
-	file.PageWriter
-	file *fileWriter
-}
-
-// smallPageBytes is the size up to which a page is compressed on the caller's goroutine, because a
-// background task would not pay off.
-const smallPageBytes = 32 << 10
-
-// pageBuffer holds a page that is compressed in the background.
-type pageBuffer struct{ plain, compressed []byte }
-
-func (parallelPageWriter) HasCompressor() bool { return false }
-
-func (p parallelPageWriter) WriteDataPage(page file.DataPage) (int64, error) {
-	w := p.file
-	header := file.DataPageConfig{
-		Num:              page.NumValues(),
-		Encoding:         parquet.Encoding(page.Encoding()),
-		UncompressedSize: page.UncompressedSize(),
-		Stats:            page.Statistics(),
-	}
-	write := func(data []byte) error {
-		levels := parquet.Encodings.RLE
-		out := file.NewDataPageV1WithConfig(memory.NewBufferBytes(data), levels, levels, header)
-		defer out.Release()
-		_, err := p.PageWriter.WriteDataPage(out)
-		return err
-	}
-	switch data := page.Data(); {
-	case len(data) <= smallPageBytes:
-		data = w.compress(nil, data)
-		return 0, w.queue.Then(func() error { return write(data) })
-	case len(data) > pageBytes+pageSlack: // a large record: write it at once, to hold only one such page
-		if err := w.queue.Wait(); err != nil {
-			return 0, err
-		}
-		return 0, write(w.compress(nil, data))
-	default:
-		b, ok := w.format.pages.Get().(*pageBuffer)
-		if !ok {
-			b = &pageBuffer{}
-		}
-		b.plain = append(b.plain[:0], data...)
-		return 0, w.queue.Add(
-			func() error { b.compressed = w.compress(b.compressed, b.plain); return nil },
-			func() error { defer w.format.pages.Put(b); return write(b.compressed) })
-	}
-}
-
-// WriteDictionaryPage leaves the compression to the library.
-func (p parallelPageWriter) WriteDictionaryPage(page *file.DictionaryPage) (int64, error) {
-	data := memory.NewBufferBytes(bytes.Clone(page.Data()))
-	clone := file.NewDictionaryPage(data, page.NumValues(), parquet.Encoding(page.Encoding()))
-	return 0, p.file.queue.Then(func() error {
-		_, err := p.PageWriter.WriteDictionaryPage(clone)
-		return err
-	})
-}
-
-func (p parallelPageWriter) Close(hasDict, fallback bool) error {
-	return p.file.queue.Then(func() error { return p.PageWriter.Close(hasDict, fallback) })
-}
-
-// positionWriter counts the bytes written, as the library's page writer requires.
-type positionWriter struct {
-	w        io.Writer
-	position int64
-}
-
-func (p *positionWriter) Write(b []byte) (int, error) {
-	n, err := p.w.Write(b)
-	p.position += int64(n)
-	return n, err
-}
-
-// Tell returns the offset of the next byte in the object.
-func (p *positionWriter) Tell() int64 { return p.position }

@@ -1,9 +1,8 @@
 // Package parquet writes data objects as Parquet files (docs/reference/formats.md 7.4).
 //
-// Parquet stores a row group column by column, so a usual writer holds the whole group in memory.
-// The payloads of a group can be too large for that. This package reads the records of a group
-// from the log twice instead: first for the columns that identify a record, then for the payloads,
-// which it streams through arrow-go's low-level column writer.
+// Each worker builds a whole row group: it reads the group's records once, extracts the typed
+// columns, and keeps the compressed pages in memory. The caller's goroutine only writes finished
+// groups in order, so an object is encoded faster with every further core.
 //
 // The matching reader is internal/lake/parquetfile.
 package parquet
@@ -18,7 +17,6 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/compress"
 
 	"queen/encode/codec"
-	"queen/encode/ordered"
 	"queen/encode/rows"
 	"queen/internal/pagecodec"
 	"queen/stages"
@@ -30,31 +28,32 @@ const arrowVersion = "v18.8.0"
 
 // layoutVersion identifies the file layout in encoder ids. Increment it when page or row group
 // boundaries, an encoding, the footer or the rules of package extract change.
-const layoutVersion = "parquet/2"
+const layoutVersion = "parquet/3"
 
 // writerID begins the `writer` field of manifests. It includes the major version of arrow-go.
 const writerID = "queen-s3/2.0.0 parquet/18 "
 
 // Format is Parquet with one codec.
 type Format struct {
-	name  string
-	level int // as an intent records it
-	codec compress.Compression
-	id    string     // library and options of the codec
-	pages *sync.Pool // of *pageBuffer
+	name    string
+	level   int // as an intent records it
+	codec   compress.Compression
+	id      string     // library and options of the codec
+	buffers *sync.Pool // of *buffers
 }
 
 // List returns all Parquet formats at all levels, the defaults first.
 func List() []Format {
 	var all []Format
+	pool := &sync.Pool{New: func() any { return &buffers{} }}
 	for _, level := range codec.ZstdLevels() {
 		id := codec.Library + " " + pagecodec.ID(level)
-		all = append(all, Format{name: "zstd", level: level, codec: compress.Codecs.Zstd, id: id, pages: &sync.Pool{}})
+		all = append(all, Format{name: "zstd", level: level, codec: compress.Codecs.Zstd, id: id, buffers: pool})
 	}
 	// The snappy encoder has separate assembly for each architecture, with no guarantee of
 	// identical output.
 	id := codec.Library + " snappy " + runtime.GOARCH
-	return append(all, Format{name: "snappy", codec: compress.Codecs.Snappy, id: id, pages: &sync.Pool{}})
+	return append(all, Format{name: "snappy", codec: compress.Codecs.Snappy, id: id, buffers: pool})
 }
 
 // Name is the format as settings, intents and manifests spell it.
@@ -79,31 +78,22 @@ func (f Format) Writer() string { return writerID + f.name }
 // Encoder identifies everything that affects the output: two binaries with the same Encoder write
 // the same bytes for the same rows. A node that redoes a window relies on that (contract B1).
 func (f Format) Encoder() string {
-	return fmt.Sprintf("%s groups %d rows %d weight, pages %d rows %d bytes, arrow-go %s, %s",
-		layoutVersion, groupRows, groupWeight, pageRows, pageBytes,
-		arrowVersion, f.id)
+	return fmt.Sprintf("%s groups %d weight, pages %d rows %d bytes, arrow-go %s, %s",
+		layoutVersion, groupWeight, pageRows, pageBytes, arrowVersion, f.id)
 }
 
 // Memory is the peak memory for encoding one object, in bytes, excluding rows.Memory and
-// ColumnMemory. It covers:
-//   - the transaction ids, offsets and timestamps of one row group;
-//   - the page that is being built, or the partition dictionary if that is larger;
-//   - the pages that are being compressed, and their compressors;
-//   - the buffers for reading the records more than once, and the footer.
+// ColumnMemory. Besides the footer, it covers for each worker:
+//   - a row group that does not compress;
+//   - two of the three page buffers (rows.Memory has a buffer for each worker too);
+//   - a compressor, and the library's buffers.
 //
 // A record larger than a page needs up to eight times its size in addition (contract section 4).
-// Such a record is held in the read buffer, in the library's value buffer (which grows to the next
-// power of two), in the page, and in the compressed page.
+// Such a record is held in the read buffer, in the page, in the compressor's output and in the row
+// group, and again for a typed column.
 func (f Format) Memory(workers int) int64 {
-	const page = pageBytes + pageSlack
-	// Transaction ids are either buffered, or read from the log again through extra buffers.
-	ids := max(maxBufferedTxIDs, extraBuffers*rows.BufferBytes)
-	fixed := int64(ids + spansBytes + max(3*page, dictionaryMemory) + footerMemory + extraBuffers*rows.BufferBytes)
-	compressor := pagecodec.Memory + codec.ZstdTables(f.level)
-	if workers <= 1 {
-		return fixed + compressor
-	}
-	return fixed + int64(workers+1)*compressor + int64(ordered.MaxPending(workers))*2*page
+	worker := groupWeight + 2*pageBufferBytes + libraryMemory + pagecodec.Memory + codec.ZstdTables(f.level)
+	return footerMemory + int64(max(1, workers))*worker
 }
 
 // Encode writes the rows to w as one object. If the rows are out of order, Encode fails before
@@ -114,36 +104,13 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 	if err != nil {
 		return stages.Stats{}, err
 	}
-	o := &stickyErrorWriter{w: w}
-	typed := newTypedRows(r.Columns)
 	// The library reports some errors by panicking, which must fail only this window.
-	err = stages.CatchPanic(func() error { return encode(ctx, f, o, r, typed) })
-	if o.err != nil {
-		err = o.err // the library may have dropped or replaced the write error
-	}
+	err = stages.CatchPanic(func() (err error) {
+		stats.Mismatches, err = encode(ctx, f, w, r)
+		return err
+	})
 	if err != nil {
 		return stages.Stats{}, err
 	}
-	if len(r.Columns) > 0 {
-		stats.Mismatches = typed.mismatches
-	}
 	return stats, nil
-}
-
-// stickyErrorWriter remembers the first error of w, because the library ignores some write errors.
-type stickyErrorWriter struct {
-	w   io.Writer
-	err error
-}
-
-func (o *stickyErrorWriter) Write(p []byte) (int, error) {
-	if o.err != nil {
-		return 0, o.err
-	}
-	n, err := o.w.Write(p)
-	if err == nil && n < len(p) {
-		err = io.ErrShortWrite
-	}
-	o.err = err
-	return n, err
 }

@@ -45,7 +45,7 @@ func (w *window) rows(readers int) rows.Rows {
 		list.Records += int64(b.H.Count)
 		list.Weight += int64(b.H.Weight)
 		list.Appends = append(list.Appends, record.Append{
-			Partition: uint32(b.H.Partition - 1), Off: uint32(i), Len: uint32(b.H.Weight),
+			Partition: uint32(b.H.Partition - 1), Off: uint32(i), Weight: b.H.Weight,
 		})
 	}
 	return rows.Rows{
@@ -65,6 +65,10 @@ func repeatRecord(n int, txID, payload string) []record.Record {
 
 // jsonString returns a JSON string of n bytes.
 func jsonString(n int) string { return `"` + strings.Repeat("x", n-2) + `"` }
+
+// payloadOfWeight returns the payload with which a record has the given weight, if its partition
+// name and transaction id have one byte each.
+func payloadOfWeight(weight int) string { return jsonString(weight - 64 - 1 - 1) }
 
 func mustEncode(t testing.TB, f Format, r rows.Rows) []byte {
 	t.Helper()

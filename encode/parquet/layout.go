@@ -14,14 +14,11 @@ import (
 
 // Limits of row groups and pages. They affect the output, so they must not depend on the node.
 const (
-	// A row group ends at groupRows records, or before the record that would take the group's
-	// weight above groupWeight. The weight is roughly the uncompressed size in bytes
-	// (record.Weight). A group has at least one record.
-	groupRows   = 100_000
-	groupWeight = 16 << 20
-	// cellWeight is what each typed column adds to the weight of a record. It is the size of the
-	// largest cell in typedRows, apart from the bytes of a string.
-	cellWeight = 9
+	// groupWeight limits the weight of a row group, which is roughly its uncompressed size in bytes
+	// (record.Weight); see cutGroups. Readers prefer large groups, but each worker holds a group.
+	// With 8 MiB, a group has about 22,000 records of 270 bytes, a window of the default size has
+	// 16 groups to share out, and the default memory budget allows 7 workers.
+	groupWeight = 8 << 20
 	// A page ends at pageRows values, or before the value that would take the page's size in the
 	// PLAIN encoding above pageBytes. A page has at least one value.
 	pageRows  = 20_000
@@ -29,7 +26,7 @@ const (
 	// dictionaryBytes limits the PLAIN size of a group's partition dictionary. A group with a
 	// larger dictionary uses no dictionary at all. The library would otherwise mix two encodings in
 	// one chunk and list them in random order, so two attempts could write different bytes.
-	dictionaryBytes = 1 << 20
+	dictionaryBytes = 512 << 10
 	// A typed string column gets a dictionary only if the group has at least this many rows for
 	// each distinct string.
 	rowsPerDistinctString = 4
@@ -40,19 +37,16 @@ const (
 // These values affect memory use but not the output.
 const (
 	batchRows = 1024 // values handed to the library at a time
-	// maxBufferedTxIDs limits the bytes of transaction ids buffered per group. If a group has more,
-	// its ids are read from the log again.
-	maxBufferedTxIDs = 4 << 20
-	spansBytes       = groupRows * (32 + 8) // one span per append, plus a quarter for slice growth
-	pageSlack        = 64 << 10             // definition levels, and codec overhead for incompressible data
-	extraBuffers     = 2                    // buffers for reading the ids, in addition to rows.Memory
-	// dictionaryMemory is the memory of the library's dictionary in the worst case, when the
-	// dictionary is full of short, distinct names.
-	dictionaryMemory = 8 << 20
-	footerMemory     = 2 << 20 // 4 KiB per row group, until the footer is written
-	// columnFooterMemory is the footer's memory for one typed column, in about 150 row groups.
-	columnFooterMemory = 128 << 10
-	maxGroups          = 1<<15 - 1
+	// pageBufferBytes fits a page with its definition levels, also after a codec has expanded it.
+	pageBufferBytes = rows.BufferBytes
+	// libraryMemory is for the library's dictionary and pages. They need more only in a group of
+	// many small records, whose pages are far smaller than its weight.
+	libraryMemory = 1 << 20
+	// chunkFooterMemory is what a column chunk takes until the footer is written.
+	chunkFooterMemory = 1 << 10
+	// footerMemory is for the five fixed columns of the largest window, which has 5 GiB.
+	footerMemory = 5 << 30 / groupWeight * 5 * chunkFooterMemory
+	maxGroups    = 1<<15 - 1
 )
 
 // Column indexes. The typed columns follow the payload.
@@ -123,7 +117,7 @@ func omitNameStats(r rows.Rows) bool {
 }
 
 // properties sets every option explicitly, so that the output does not depend on library defaults.
-// The page size is effectively unlimited because columns.go ends the pages.
+// The page size is effectively unlimited because we end the pages (see pageSize).
 func (f Format) properties(r rows.Rows) *parquet.WriterProperties {
 	options := []parquet.WriterProperty{
 		parquet.WithCreatedBy("queen-s3"),

@@ -159,38 +159,44 @@ func pagesOf(t *testing.T, f *file.Reader, g, c int) (out []pageInfo) {
 	return out
 }
 
-// Where a row group ends depends only on the records. It does not depend on how they are split into
-// appends, or on the number of readers.
-func TestRowGroupsDependOnlyOnRecords(t *testing.T) {
-	const one = groupWeight - 64 - 1 - 1 // the payload size at which one record fills a group
+// Where a row group ends depends only on the weights of appends and records. It does not depend on
+// the stored length of an append, or on the number of workers.
+func TestRowGroupsDependOnlyOnWeights(t *testing.T) {
+	const mib = 1 << 20
 	for name, c := range map[string]struct {
 		appends []int // number of records in each append
-		payload string
+		weight  int   // of each record
 		groups  []int64
 	}{
-		"by rows":               {[]int{99_999, 1, 1}, "1", []int64{100_000, 1}},
-		"just full":             {[]int{50_000, 50_000}, "1", []int64{100_000}},
-		"one append":            {[]int{250_000}, "1", []int64{100_000, 100_000, 50_000}},
-		"many appends":          {slices.Repeat([]int{7}, 20_000), "1", []int64{100_000, 40_000}},
-		"by weight":             {[]int{3, 10}, strings.Repeat("x", 4<<20-66), []int64{4, 4, 4, 1}},
-		"a record fills it":     {[]int{1, 1}, strings.Repeat("x", one), []int64{1, 1}},
-		"a record is too large": {[]int{2, 1}, strings.Repeat("x", one+1), []int64{1, 1, 1}},
-		"one record":            {[]int{1}, "1", []int64{1}},
+		"one record":            {[]int{1}, 68, []int64{1}},
+		"just full":             {[]int{5, 3}, mib, []int64{8}},
+		"one byte too many":     {[]int{5, 3}, mib + 1, []int64{5, 3}},
+		"whole appends":         {[]int{3, 3, 3, 6, 2}, mib, []int64{6, 3, 8}},
+		"many appends":          {slices.Repeat([]int{7}, 20_000), 68, []int64{123_361, 16_639}},
+		"a divided append":      {[]int{1, 20, 1}, mib, []int64{1, 7, 7, 6, 1}},
+		"many records":          {[]int{250_000}, 68, []int64{83_334, 83_333, 83_333}},
+		"a record fills it":     {[]int{1, 1}, groupWeight, []int64{1, 1}},
+		"a record is too large": {[]int{2, 1}, groupWeight + 1, []int64{1, 1, 1}},
 	} {
 		w := &window{}
 		base := int64(0)
 		for i, n := range c.appends {
-			w.add("p", record.Micros(i+1), base, repeatRecord(n, "t", c.payload)...)
+			w.add("p", record.Micros(i+1), base, repeatRecord(n, "t", payloadOfWeight(c.weight))...)
 			base += int64(n)
 		}
 		var first []byte
 		for _, readers := range []int{1, 4} {
-			object := mustEncode(t, snappy(), w.rows(readers))
+			r := w.rows(readers)
+			for i := range r.Appends {
+				r.Appends[i].Len = uint32(readers << 20)
+			}
+			object := mustEncode(t, snappy(), r)
 			if got := groupsOf(t, object); !slices.Equal(got, c.groups) {
 				t.Errorf("%s: groups of %v rows, want %v", name, got, c.groups)
 			}
 			if first == nil {
 				first = object
+				roundTrip(t, snappy(), w, object)
 			}
 			if !bytes.Equal(first, object) {
 				t.Errorf("%s: %d readers change the output", name, readers)
@@ -299,7 +305,7 @@ func TestOversizedDictionaryFallsBackToPlain(t *testing.T) {
 	for _, c := range []struct {
 		partitions int
 		want       string
-	}{{20_000, "PLAIN_DICTIONARY"}, {30_000, "PLAIN"}} {
+	}{{10_000, "PLAIN_DICTIONARY"}, {15_000, "PLAIN"}} {
 		w := &window{}
 		for p := range c.partitions {
 			w.add(fmt.Sprintf("customer-with-a-name-of-40-bytes-%07d", p), record.Micros(p), 0,

@@ -1,7 +1,9 @@
 package parquet
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"runtime"
 	"strings"
@@ -30,26 +32,39 @@ func (s *blockingWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// incompressibleWindow returns a window of random transaction ids and payloads. txID and payload
-// are their sizes in bytes. If names is set, each append has its own partition.
-func incompressibleWindow(appends, records, txID, payload int, names bool) *window {
-	r := rand.NewChaCha8([32]byte{1})
-	fill := func(n int) []byte {
-		b := make([]byte, n)
-		_, _ = r.Read(b)
+// shape describes a window of appends whose records are all of the same size.
+type shape struct {
+	appends, records int  // records is per append
+	txID, payload    int  // bytes
+	names            bool // each append has its own partition
+	zeros            bool // the bytes compress more than a thousand times; otherwise not at all
+}
+
+// window returns the window. Its records share their bytes, but no page has the same bytes twice.
+func (s shape) window() *window {
+	source := make([]byte, 4*pageBytes+s.payload)
+	if !s.zeros {
+		_, _ = rand.NewChaCha8([32]byte{1}).Read(source)
+	}
+	var rest []byte
+	fill := func(n int) (b []byte) {
+		if len(rest) < n {
+			rest = source
+		}
+		b, rest = rest[:n], rest[n:]
 		return b
 	}
 	w := &window{}
-	for i := range appends {
-		all := make([]record.Record, records)
+	for i := range s.appends {
+		all := make([]record.Record, s.records)
 		for j := range all {
-			all[j] = record.Record{TxID: fill(txID), Payload: fill(payload)}
+			all[j] = record.Record{TxID: fill(s.txID), Payload: fill(s.payload)}
 		}
 		name := "p"
-		if names {
+		if s.names {
 			name = fmt.Sprintf("%06d", i)
 		}
-		w.add(name, record.Micros(i+1), int64(i*records), all...)
+		w.add(name, record.Micros(i+1), int64(i*s.records), all...)
 	}
 	return w
 }
@@ -78,36 +93,71 @@ func peakMemory(t *testing.T, r rows.Rows, passes ...int) (peak int64) {
 	return peak
 }
 
-// Wherever the upload blocks, encoding takes no more memory than Memory plus rows.Memory. The
-// test's own copy of the records is not counted.
+// While the upload blocks, every worker holds a finished row group. That takes no more memory than
+// Memory plus rows.Memory. Neither the test's own records nor the idle compressors are counted.
 func TestMemoryMatchesEstimate(t *testing.T) {
-	const readers = 4
 	for _, c := range []struct {
-		name string
-		w    func() *window
+		name    string
+		workers int
+		shape   shape
 	}{
-		{"payloads", func() *window { return incompressibleWindow(200, 100, 36, 1000, false) }},
-		{"transaction ids", func() *window { return incompressibleWindow(200, 100, 1000, 8, false) }},
-		{"small records", func() *window { return incompressibleWindow(250_000, 1, 8, 1, false) }},
-		{"many partitions", func() *window { return incompressibleWindow(120_000, 1, 36, 60, true) }},
-	}[:rounds.Of(4, 1)] {
-		name, w := c.name, c.w()
-		object := len(mustEncode(t, snappy(), w.rows(readers)))
-		peak := peakMemory(t, w.rows(readers), 1000, object/5, object/2, object*3/4)
-		t.Logf("%s: %d KiB of %d", name, peak>>10, (zstd().Memory(readers)+rows.Memory(readers))>>10)
-		if limit := zstd().Memory(readers) + rows.Memory(readers); peak > limit || peak < limit/5 {
-			t.Errorf("%s: %d bytes are held, the limit is %d", name, peak, limit)
+		{"payloads", 16, shape{appends: 180, records: 80, txID: 36, payload: 10_000}},
+		{"payloads that compress", 16, shape{appends: 180, records: 80, txID: 36, payload: 10_000, zeros: true}},
+		{"one append", 16, shape{appends: 1, records: 144, txID: 36, payload: 1_000_000}},
+		{"one worker", 1, shape{appends: 30, records: 80, txID: 1000, payload: 9000}},
+		{"transaction ids", 4, shape{appends: 400, records: 100, txID: 1000, payload: 8}},
+		{"small records", 2, shape{appends: 250_000, records: 1, txID: 8, payload: 1}},
+		{"many partitions", 2, shape{appends: 120_000, records: 1, txID: 36, payload: 60, names: true}},
+	}[:rounds.Of(7, 2)] {
+		peak := peakMemory(t, c.shape.window().rows(c.workers), 1000)
+		limit := zstd().Memory(c.workers) + rows.Memory(c.workers)
+		t.Logf("%s: %d KiB of %d", c.name, peak>>10, limit>>10)
+		least := limit / 2
+		if c.shape.zeros || c.shape.payload < 100 { // the pages are much smaller than the weight
+			least = limit / 10
+		}
+		if peak > limit || peak < least {
+			t.Errorf("%s: %d bytes are held, want %d to %d", c.name, peak, least, limit)
 		}
 	}
 }
 
-// The cells of a whole row group are held while the typed columns are written, which is in the
-// second half of the group's bytes.
+// A window of a few tiny records allocates no page buffer of full size, even if the pools are empty.
+func TestSmallWindowAllocatesLittle(t *testing.T) {
+	r := shape{appends: 3, records: 2, txID: 36, payload: 100, names: true}.window().rows(4)
+	r.Columns = typedColumns()
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	mustEncode(t, snappy(), r)
+	runtime.ReadMemStats(&after)
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > pageBytes/2 {
+		t.Errorf("%d bytes were allocated", allocated)
+	}
+}
+
+// heapAtEndOfReads encodes r with one worker. It returns the largest growth of the live heap at the
+// moments when a row group has been read.
+func heapAtEndOfReads(t *testing.T, r rows.Rows) (peak int64) {
+	before := heaptest.Live()
+	read := r.Read
+	r.Workers = 1
+	r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
+		err := read(ctx, as, into)
+		peak = max(peak, heaptest.Live()-before)
+		return err
+	}
+	if _, err := zstd().Encode(t.Context(), io.Discard, r); err != nil {
+		t.Error(err)
+	}
+	runtime.KeepAlive(r)
+	return peak
+}
+
+// A worker holds the cells of its row group after reading the group, and then their pages.
 func TestMemoryOfTypedColumns(t *testing.T) {
 	if testing.Short() {
 		t.Skip("encodes several full row groups")
 	}
-	const readers = 2
 	random := rand.New(rand.NewPCG(1, 2))
 	text := func(n int) string {
 		b := make([]byte, n)
@@ -123,10 +173,10 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 		columns, records, size int
 		value                  func(size int) string
 	}{
-		// 4,097 bytes are just above a size class of the allocator.
-		{name: "long strings", columnType: sinkapi.String, columns: 1, records: 4000, size: 4095, value: text},
-		{name: "many rows", columnType: sinkapi.String, columns: 1, records: 100_000, size: 80, value: text},
-		{name: "many strings", columnType: sinkapi.String, columns: 64, records: 2000, size: 120, value: text},
+		// 32,769 bytes are just above a size class of the allocator.
+		{name: "long strings", columnType: sinkapi.String, columns: 1, records: 300, size: 32_766, value: text},
+		{name: "many rows", columnType: sinkapi.String, columns: 1, records: 60_000, size: 80, value: text},
+		{name: "many strings", columnType: sinkapi.String, columns: 64, records: 1100, size: 120, value: text},
 		{name: "many numbers", columnType: sinkapi.Long, columns: 64, records: 15_000, value: number},
 		{name: "few numbers", columnType: sinkapi.Double, columns: 4, records: 100_000, value: number},
 	} {
@@ -138,11 +188,10 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 			}
 			w.add("p", record.Micros(i+1), int64(i), repeatRecord(1, "t", "{"+strings.Join(members, ",")+"}")...)
 		}
-		r := w.rows(readers)
+		r := w.rows(1)
 		r.Columns = numberedColumns(c.columns, c.columnType)
-		object := len(mustEncode(t, zstd(), r))
-		peak := peakMemory(t, r, object*3/5, object*9/10)
-		limit := zstd().Memory(readers) + rows.Memory(readers) + ColumnMemory(r.Columns)
+		peak := max(heapAtEndOfReads(t, r), peakMemory(t, r, 1000))
+		limit := zstd().Memory(1) + rows.Memory(1) + ColumnMemory(r.Columns, 1, r.List.Weight)
 		t.Logf("%s: %d KiB of %d", c.name, peak>>10, limit>>10)
 		if peak > limit || peak < limit/10 {
 			t.Errorf("%s: %d bytes are held, the limit is %d", c.name, peak, limit)
@@ -150,30 +199,24 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 	}
 }
 
-// A very large record needs at most eight times its size, in addition to the usual memory (contract
-// section 4).
+// Only one very large record at a time is held, however many workers there are (contract section
+// 4).
 func TestMemoryOfALargeRecord(t *testing.T) {
 	const size = 32<<20 + 1<<10
-	w := incompressibleWindow(3, 1, 36, size, false)
-	object := len(mustEncode(t, snappy(), w.rows(2)))
-	peak := peakMemory(t, w.rows(2), 1000, object/3, object/2, object*3/4)
+	const workers = 16
+	w := shape{appends: 6, records: 1, txID: 36, payload: size}.window()
+	r := w.rows(workers)
+	for i := range r.Appends { // a worker for each record, instead of for each 8 MiB
+		r.Appends[i].Weight = groupWeight
+	}
+	peak := peakMemory(t, r, 1000)
 	t.Logf("%d MiB, %.1f times the record", peak>>20, float64(peak)/size)
-	if limit := zstd().Memory(2) + rows.Memory(2) + 8*size; peak > limit || peak < 3*size {
+	if limit := zstd().Memory(1) + rows.Memory(1) + 3*size; peak > limit || peak < size {
 		t.Errorf("%d bytes are held, want at most %d", peak, limit)
 	}
 }
 
-// heapWriter discards its input, and measures the live heap at each write of a page.
-type heapWriter struct{ peak int64 }
-
-func (w *heapWriter) Write(p []byte) (int, error) {
-	if len(p) > smallPageBytes {
-		w.peak = max(w.peak, heaptest.Live())
-	}
-	return len(p), nil
-}
-
-// A copy holds the payloads and the cells of one row group, however many groups it has.
+// A copy holds the pages and the cells of one row group, however many groups it has.
 func TestMemoryOfACopy(t *testing.T) {
 	if testing.Short() {
 		t.Skip("encodes several full row groups")
@@ -196,22 +239,25 @@ func TestMemoryOfACopy(t *testing.T) {
 		{name: "many rows", groups: 2, partition: 4, value: 1},
 	} {
 		before := heaptest.Live()
-		to := &heapWriter{}
+		var peak int64
 		options := CopyOptions{Tenant: "t", Queue: "q", Columns: numberedColumns(1, sinkapi.String)}
-		err := zstd().EncodeCopy(to, options, func(add func(Row) error) error {
-			for weight := 0; weight < c.groups*copyGroupWeight; {
+		err := zstd().EncodeCopy(io.Discard, options, func(add func(Row) error) error {
+			for weight := 0; weight < c.groups*groupWeight; {
 				payload := []byte(`{"c0":"` + text(c.value) + `"}`)
 				row := Row{Partition: text(c.partition), Offset: int64(weight), TxID: text(c.txID), Payload: payload}
 				if err := add(row); err != nil {
 					return err
 				}
+				if (weight+row.Weight())/pageBytes > weight/pageBytes {
+					peak = max(peak, heaptest.Live()-before)
+				}
 				weight += row.Weight()
 			}
 			return nil
 		})
-		peak, limit := to.peak-before, zstd().CopyMemory()
+		limit := zstd().CopyMemory()
 		t.Logf("%s: %d KiB of %d", c.name, peak>>10, limit>>10)
-		if err != nil || peak > limit || peak < limit/5 {
+		if err != nil || peak > limit || peak < limit/10 {
 			t.Errorf("%s: %d bytes are held, the limit is %d: %v", c.name, peak, limit, err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"slices"
 
 	"github.com/apache/arrow-go/v18/parquet/file"
 
@@ -14,116 +15,130 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// typedRows holds the typed columns of the current row group. Their values are extracted while the
-// payload column is written, and are written after that column.
+const (
+	// cellBytes is the size of the largest cell, apart from the bytes of a string.
+	cellBytes = 9
+	// blockBytes is the size from which a block of cells is full.
+	blockBytes = 16 << 10
+)
+
+// cells holds the values of one typed column until its row group is complete, because the encoding
+// of a chunk depends on all its values.
 //
-// A row is its cells, one per column. A NULL cell is a zero byte. Any other cell is a uvarint with
-// the length of the value plus 1, and then the value: the bytes of a string, or the 8 bytes of
-// extract.Value.Bits. Writing a column removes the first cell from every row.
-type typedRows struct {
-	extractor  *extract.Extractor
-	columns    []sinkapi.LakeColumn
-	rows       [][]byte
-	scratch    []byte
-	mismatches []int64 // per column, in the whole object
+// A NULL cell is a zero byte. Any other cell is a uvarint with the length of the value plus 1, and
+// then the value: the bytes of a string, or the 8 bytes of extract.Value.Bits. The cells are stored
+// in small blocks, so that their memory is freed while the column's pages are built.
+type cells struct {
+	blocks [][]byte
+	open   []byte // the block that is being filled
 }
 
-func newTypedRows(columns []sinkapi.LakeColumn) *typedRows {
-	return &typedRows{extractor: extract.New(columns), columns: columns, mismatches: make([]int64, len(columns))}
-}
-
-// add appends the row of a payload.
-func (t *typedRows) add(payload []byte) {
-	row := t.scratch[:0]
-	for i, v := range t.extractor.Extract(payload) {
-		switch {
-		case v.State == extract.Mismatch:
-			t.mismatches[i]++
-			row = append(row, 0)
-		case v.State == extract.Missing:
-			row = append(row, 0)
-		case t.columns[i].Type == sinkapi.String:
-			row = append(binary.AppendUvarint(row, uint64(len(v.Text))+1), v.Text...)
-		default:
-			row = binary.LittleEndian.AppendUint64(append(row, 8+1), v.Bits)
-		}
+// add appends the cell of a column with type t.
+func (c *cells) add(v extract.Value, t sinkapi.ColumnType) {
+	switch {
+	case v.State != extract.Present:
+		c.open = append(c.open, 0)
+	case t == sinkapi.String:
+		c.open = append(binary.AppendUvarint(c.open, uint64(len(v.Text))+1), v.Text...)
+	default:
+		c.open = binary.LittleEndian.AppendUint64(append(c.open, 8+1), v.Bits)
 	}
-	if cap(row) <= pageBytes { // do not keep the memory of a very large record
-		t.scratch = row
+	if len(c.open) >= blockBytes {
+		c.closeBlock()
 	}
-	t.rows = append(t.rows, bytes.Clone(row))
 }
 
-// cutCell splits the first cell off a row. The value is nil if the cell is NULL.
-func cutCell(row []byte) (value, rest []byte) {
-	length, n := binary.Uvarint(row)
+func (c *cells) closeBlock() {
+	c.blocks = append(c.blocks, bytes.Clone(c.open))
+	c.open = reuse(c.open, 2*blockBytes)
+}
+
+// cutCell splits the first cell off a block. The value is nil if the cell is NULL.
+func cutCell(block []byte) (value, rest []byte) {
+	length, n := binary.Uvarint(block)
 	if length == 0 {
-		return nil, row[n:]
+		return nil, block[n:]
 	}
 	end := n + int(length) - 1
-	return row[n:end], row[end:]
+	return block[n:end], block[end:]
 }
 
-// takeColumn yields the first cell of each row, and removes that cell.
-func (t *typedRows) takeColumn() iter.Seq[[]byte] {
+// take yields the values of the closed blocks, and frees the blocks.
+func (c *cells) take() iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
-		for i, row := range t.rows {
-			var value []byte
-			value, t.rows[i] = cutCell(row)
-			if !yield(value) {
-				return
+		for i, block := range c.blocks {
+			c.blocks[i] = nil
+			for len(block) > 0 {
+				var value []byte
+				value, block = cutCell(block)
+				if !yield(value) {
+					return
+				}
 			}
 		}
 	}
 }
 
-// suitsDictionary reports whether the strings in the first column repeat enough for a dictionary.
+// suitsDictionary reports whether the strings of the closed blocks repeat enough for a dictionary.
 // The encoding is chosen before the chunk is written, for the reason given at dictionaryBytes.
-func (t *typedRows) suitsDictionary() bool {
+func (c *cells) suitsDictionary(rows int) bool {
 	distinct := map[string]struct{}{}
 	size := 0
-	for _, row := range t.rows {
-		value, _ := cutCell(row)
-		if _, known := distinct[string(value)]; known || value == nil {
-			continue
+	for _, block := range c.blocks {
+		for len(block) > 0 {
+			var value []byte
+			value, block = cutCell(block)
+			if _, known := distinct[string(value)]; known || value == nil {
+				continue
+			}
+			size += 4 + len(value)
+			if size > dictionaryBytes || len(distinct) == rows/rowsPerDistinctString {
+				return false
+			}
+			distinct[string(value)] = struct{}{}
 		}
-		size += 4 + len(value)
-		if size > dictionaryBytes || len(distinct) == len(t.rows)/rowsPerDistinctString {
-			return false
-		}
-		distinct[string(value)] = struct{}{}
 	}
 	return len(distinct) > 0
 }
 
-// reset removes the rows of a group that has been written.
-func (t *typedRows) reset() {
-	clear(t.rows)
-	t.rows = t.rows[:0]
+// writeTyped builds the chunk of the nth typed column. The payload column must be closed, because
+// its buffer is reused.
+func (b *groupBuilder) writeTyped(nth int) error {
+	index := payloadColumn + 1 + nth
+	c := &b.typed[nth]
+	c.closeBlock()
+	if b.spec.columns[nth].Type == sinkapi.String && !c.suitsDictionary(b.rows) {
+		column := b.newPlainColumn(index, &b.buffers.payloads)
+		for value := range c.take() {
+			if err := column.add(value); err != nil {
+				return err
+			}
+		}
+		return column.close()
+	}
+	return b.writeColumn(index, func(to file.ColumnChunkWriter) error { return b.writeCells(to, c) })
 }
 
-// writeTyped writes the next typed column.
-func (e *encoder) writeTyped(c file.ColumnChunkWriter) error {
-	switch to := c.(type) {
+// writeCells passes the values of a typed column to the library.
+func (b *groupBuilder) writeCells(w file.ColumnChunkWriter, c *cells) error {
+	batch := &b.buffers.batch
+	switch to := w.(type) {
 	case *file.ByteArrayColumnChunkWriter:
-		if !e.typed.suitsDictionary() {
-			to.FallbackToPlain()
-		}
-		column := &stringColumn{w: to, scratch: &e.scratch, optional: true}
-		for value := range e.typed.takeColumn() {
+		column := &stringColumn{w: to, scratch: batch, optional: true}
+		for value := range c.take() {
 			if err := column.add(value); err != nil {
 				return err
 			}
 		}
 		return column.flush()
 	case *file.Int64ColumnChunkWriter:
-		return writeFixed(e, to, func(bits uint64) int64 { return int64(bits) })
+		return writeFixed(to, c, batch, func(bits uint64) int64 { return int64(bits) })
 	case *file.Float64ColumnChunkWriter:
-		return writeFixed(e, to, math.Float64frombits)
+		return writeFixed(to, c, batch, math.Float64frombits)
 	case *file.BooleanColumnChunkWriter:
-		return writeFixed(e, to, func(bits uint64) bool { return bits != 0 })
+		return writeFixed(to, c, batch, func(bits uint64) bool { return bits != 0 })
 	}
-	return fmt.Errorf("%T is not a typed column", c)
+	return fmt.Errorf("%T is not a typed column", w)
 }
 
 // fixedWriter is the library's writer for a column whose values have a fixed size.
@@ -132,11 +147,11 @@ type fixedWriter[T any] interface {
 	FlushCurrentPage() error
 }
 
-// writeFixed writes the next typed column, whose values have at most 8 bytes. pageRows such values
-// always fit into a page.
-func writeFixed[T any](e *encoder, to fixedWriter[T], fromBits func(uint64) T) error {
+// writeFixed writes a typed column whose values have at most 8 bytes. pageRows such values always
+// fit into a page.
+func writeFixed[T any](to fixedWriter[T], c *cells, batch *batchBuffers, fromBits func(uint64) T) error {
 	values := make([]T, 0, batchRows)
-	levels := e.scratch.levels[:0]
+	levels := batch.levels[:0]
 	flush := func() error {
 		n, err := to.WriteBatch(values, levels, nil)
 		if err == nil && n != int64(len(values)) {
@@ -147,7 +162,7 @@ func writeFixed[T any](e *encoder, to fixedWriter[T], fromBits func(uint64) T) e
 		return err
 	}
 	rows := 0
-	for cell := range e.typed.takeColumn() {
+	for cell := range c.take() {
 		var err error
 		if rows > 0 && rows%pageRows == 0 {
 			err = errors.Join(flush(), to.FlushCurrentPage())
@@ -168,19 +183,23 @@ func writeFixed[T any](e *encoder, to fixedWriter[T], fromBits func(uint64) T) e
 	return flush()
 }
 
-// ColumnMemory is how many bytes the typed columns add to Format.Memory. The cells of a row group
-// are never larger than the group's weight, and the allocator rounds each row up by at most a
-// quarter. A record larger than a page needs up to twice its size in addition.
-func ColumnMemory(columns []sinkapi.LakeColumn) int64 {
-	if len(columns) == 0 {
-		return 0
+// ColumnMemory is how many bytes the typed columns add to Format.Memory, for a window of the given
+// weight: the cells of each worker's row group, and the columns' part of the footer.
+func ColumnMemory(columns []sinkapi.LakeColumn, workers int, weight int64) int64 {
+	// The number of records is not known, so the bound is relative to their weight. A record weighs
+	// 64 bytes more than its strings, which is enough for 7 cells. No number of cells exceeds three
+	// times the weight: at worst, the 6 bytes "a":1, become both a long and a double.
+	const overhead = 64
+	n := int64(len(columns))
+	share := min(n*cellBytes, 3*overhead) // bytes of cells for 64 bytes of weight
+	if slices.ContainsFunc(columns, func(c sinkapi.LakeColumn) bool { return c.Type == sinkapi.String }) {
+		share = max(share, overhead)
 	}
-	cells := min(groupWeight, groupRows*cellWeight*len(columns))
-	for _, c := range columns {
-		if c.Type == sinkapi.String {
-			cells = groupWeight
-		}
-	}
-	const sliceBytes = 24
-	return int64((cells+groupRows*sliceBytes)*5/4 + len(columns)*columnFooterMemory)
+	held := min(weight, int64(workers)*groupWeight)
+	groups := 2*weight/groupWeight + 1 // any two consecutive groups weigh more than groupWeight
+	return cellMemory(held*share/overhead, n*int64(workers)) + n*groups*chunkFooterMemory
 }
+
+// cellMemory is the memory for size bytes of cells in a number of columns. The allocator rounds a
+// block up by at most a quarter.
+func cellMemory(size, columns int64) int64 { return size*5/4 + columns*2*blockBytes }

@@ -148,7 +148,7 @@ func checkCells(t *testing.T, f Format, object []byte, columns []sinkapi.LakeCol
 // Each case gives the same JSON value to a column of each type. The hash covers the zstd objects of
 // the fast cases. If it changes, layoutVersion must change too (contract B1).
 func TestEdgeCasesOfTypedColumns(t *testing.T) {
-	const golden = "e60816f2ed3a53082269852586545f3a9b09eb8a5dd07cc317b186f1b8879f29"
+	const golden = "5f74ac561a5aceb56717306f99f21bc8158b17d197005d527c5575fca44c5aa6"
 	cycle := func(values ...string) func(int) string {
 		return func(i int) string { return values[i%len(values)] }
 	}
@@ -194,8 +194,8 @@ func TestEdgeCasesOfTypedColumns(t *testing.T) {
 		{name: "one string in several pages", slow: true, records: 2*pageRows + 13, value: cycle(`""`)},
 		{name: "a dictionary that is too large", slow: true, records: 4400, columns: 1,
 			value: func(i int) string { return fmt.Sprintf(`"%01000d"`, i/4) }},
-		{name: "a dictionary only in the second group", slow: true, records: groupRows + 100, columns: 1,
-			value: func(i int) string { return fmt.Sprintf(`"%d"`, min(i, groupRows)) }},
+		{name: "a dictionary only in the second group", slow: true, records: 120_000, columns: 1,
+			value: func(i int) string { return fmt.Sprintf(`"%d"`, min(i, 100_000)) }},
 	}
 	hash := sha256.New()
 	for _, c := range cases {

@@ -75,10 +75,9 @@ func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(ReserveFun
 
 // task is a range of consecutive appends that one worker formats.
 type task struct {
-	appends     []record.Append
-	first, last sortKey    // keys of the first and last append, set by the worker
-	prefetched  byte       // keeps the compiler from removing the loads in prefetchNames
-	pieces      chan piece // the formatted rows, in order
+	appends []record.Append
+	scan    Scan
+	pieces  chan piece // the formatted rows, in order
 }
 
 // piece is one buffer of a task's formatted rows.
@@ -89,7 +88,7 @@ type piece struct {
 
 type pump struct {
 	rows        Rows
-	taskBytes   int64 // size of a task's input, in bytes as stored in the log
+	taskWeight  int64 // size of a task's input (record.Weight)
 	bufferBytes int   // capacity of each buffer
 	tasks       chan *task
 	// written gives a worker a free buffer in exchange for each piece. The free buffer is the one
@@ -101,16 +100,12 @@ type pump struct {
 	fail      context.CancelCauseFunc
 }
 
-// chooseSizes sets the task and buffer sizes. Tasks are cut by the size of their frames (appends as
-// stored in the log), but small records grow severalfold when formatted. So the task size is scaled
-// down by the expected growth.
+// chooseSizes sets the task and buffer sizes. Tasks are cut by the weight of their appends, but a
+// line is larger than its record's weight. So the task size is scaled down by the expected growth.
 func (p *pump) chooseSizes() {
-	var frames int64
-	for i := range p.rows.Appends {
-		frames += int64(p.rows.Appends[i].Len)
-	}
-	lines := max(frames, p.rows.List.Weight+lineOverhead*p.rows.List.Records)
-	p.taskBytes = int64(taskTargetBytes * (float64(frames) / float64(max(lines, 1))))
+	weight := p.rows.List.Weight
+	lines := weight + lineOverhead*p.rows.List.Records
+	p.taskWeight = int64(taskTargetBytes * (float64(weight) / float64(max(lines, 1))))
 	p.bufferBytes = int(min(BufferBytes, lines+lines/4+4<<10)) // small windows get small buffers
 }
 
@@ -128,11 +123,9 @@ func (p *pump) dispatch(ctx context.Context, w io.Writer, maxInFlight int) error
 		for len(rest) > 0 && len(free) > 0 {
 			t := free[len(free)-1]
 			free = free[:len(free)-1]
-			n := p.nextTaskLen(rest)
+			n := CountUpTo(rest, p.taskWeight)
 			t.appends = rest[:n]
 			rest = rest[n:]
-			t.first = sortKey{}
-			t.last = sortKey{}
 			inFlight = append(inFlight, t)
 			p.tasks <- t // never blocks: the channel has capacity for all tasks
 		}
@@ -146,23 +139,11 @@ func (p *pump) dispatch(ctx context.Context, w io.Writer, maxInFlight int) error
 	return nil
 }
 
-// nextTaskLen returns how many of the appends form the next task: at least one.
-func (p *pump) nextTaskLen(appends []record.Append) int {
-	var length int64
-	for i := range appends {
-		length += int64(appends[i].Len)
-		if length > p.taskBytes && i > 0 {
-			return i
-		}
-	}
-	return len(appends)
-}
-
 // taskWriter writes the output of tasks and checks the order between them.
 type taskWriter struct {
 	w     io.Writer
 	p     *pump
-	last  sortKey
+	last  Scan   // of the task written last
 	spare []byte // the buffer written last
 }
 
@@ -185,12 +166,12 @@ func (o *taskWriter) write(ctx context.Context, t *task) error {
 			return context.Cause(ctx)
 		}
 		if !started {
-			if err := o.last.advanceOver(t.first, t.first); err != nil {
+			if err := t.scan.CheckFollows(&o.last); err != nil {
 				return err
 			}
 		}
 		if next.end {
-			o.last = t.last
+			o.last = t.scan
 		}
 		if len(next.out) > 0 {
 			if _, err := o.w.Write(next.out); err != nil {

@@ -40,7 +40,7 @@ var ErrOrder = errors.New("appends out of order")
 
 // Check verifies that the appends are sorted by partition name and log position, and returns the
 // statistics for the manifest. It reads nothing from the log. Timestamps and offsets are checked
-// later, when each append is read (see sortKey).
+// later, when each append is read (see Scan).
 func (r Rows) Check() (stages.Stats, error) {
 	s := stages.Stats{Records: r.List.Records, MinTS: r.List.MinTS, MaxTS: r.List.MaxTS}
 	var prev record.Append
@@ -70,43 +70,15 @@ func (r Rows) Check() (stages.Stats, error) {
 	return s, nil
 }
 
-// sortKey is the position of an append in the order of an object, taken from its header. Comparing
-// consecutive keys detects misordered appends that their log positions do not reveal.
-type sortKey struct {
-	valid     bool
-	name      string
-	partition record.PartitionID
-	ts        record.Micros
-	base, end int64
-}
-
-// advance checks that the append with header h, of the named partition, may follow s. It then sets
-// s to the key of that append.
-func (s *sortKey) advance(name string, h *record.Header) error {
-	key := sortKey{
-		valid:     true,
-		name:      name,
-		partition: h.Partition,
-		ts:        h.TS,
-		base:      h.Base,
-		end:       h.Base + int64(h.Count),
-	}
-	return s.advanceOver(key, key)
-}
-
-// advanceOver checks that first may follow s, and sets s to last.
-func (s *sortKey) advanceOver(first, last sortKey) error {
-	if s.valid && (first.partition == s.partition || first.name == s.name) {
-		ordered := first.ts >= s.ts && first.base >= s.end
-		if first.partition != s.partition {
-			ordered = first.ts > s.ts || (first.ts == s.ts && first.base > s.base)
-		}
-		if !ordered {
-			return fmt.Errorf(
-				"partition %q: append at timestamp %d, offset %d follows timestamp %d, offset %d: %w: %w",
-				first.name, first.ts, first.base, s.ts, s.base, ErrOrder, record.ErrCorrupt)
+// CountUpTo returns how many of the first appends together weigh at most limit bytes. If the first
+// append alone weighs more, it returns 1.
+func CountUpTo(appends []record.Append, limit int64) int {
+	var weight int64
+	for i := range appends {
+		weight += int64(appends[i].Weight)
+		if weight > limit && i > 0 {
+			return i
 		}
 	}
-	*s = last
-	return nil
+	return len(appends)
 }

@@ -2,7 +2,6 @@ package rows
 
 import (
 	"context"
-	"fmt"
 
 	"queen/stages"
 	"queen/stages/record"
@@ -29,59 +28,17 @@ func (w *worker) work(ctx context.Context) {
 	}
 }
 
-// prefetchBatch is the number of partition names prefetched together. With many partitions the
-// names are scattered in memory, and loading them together overlaps the cache misses.
-const prefetchBatch = 32
-
-// prefetchNames loads the first byte of each partition name in the batch that starts at append i,
-// to bring the names into the CPU cache.
-func (t *task) prefetchNames(parts []record.Partition, i int) {
-	for _, a := range t.appends[i:min(i+prefetchBatch, len(t.appends))] {
-		if name := parts[a.Partition].Name; name != "" {
-			t.prefetched ^= name[0]
-		}
-	}
-}
-
 // format reads and formats the current task.
 func (w *worker) format(ctx context.Context) error {
 	t := w.task
-	next := 0
 	out := w.buf[:0]
-	var h record.Header // declared once, because it escapes to the heap
-	var key sortKey
-	err := w.pump.rows.Read(ctx, t.appends, func(i int, body record.Body) error {
-		if i != next || i >= len(t.appends) {
-			return fmt.Errorf("read appends: got append %d of %d, expected %d: %w",
-				i, len(t.appends), next, record.ErrCorrupt)
-		}
-		if i%prefetchBatch == 0 {
-			t.prefetchNames(w.pump.rows.List.Partitions, i)
-		}
-		part := &w.pump.rows.List.Partitions[t.appends[i].Partition]
-		h = body.Header()
-		if h.Partition != part.ID || h.Count < 1 {
-			return fmt.Errorf("read append %d of partition %d (%q): got %d records of partition %d: %w",
-				i, part.ID, part.Name, h.Count, h.Partition, record.ErrCorrupt)
-		}
-		if err := key.advance(part.Name, &h); err != nil {
-			return err
-		}
-		if i == 0 {
-			t.first = key
-		}
-		var err error
-		out, err = w.formatter.Append(out, part.Name, &h, body)
-		next++
+	err := t.scan.Read(ctx, w.pump.rows, t.appends, func(name string, h *record.Header, body record.Body) (err error) {
+		out, err = w.formatter.Append(out, name, h, body)
 		return err
 	})
-	if err == nil && next != len(t.appends) {
-		err = fmt.Errorf("read appends: got %d of %d: %w", next, len(t.appends), record.ErrCorrupt)
-	}
 	if err != nil {
 		return err
 	}
-	t.last = key
 	return w.flush(ctx, out, true)
 }
 

@@ -33,7 +33,7 @@ func packParquet(t testing.TB, codec, queue string, all []Row, columns ...sinkap
 			All: []record.Record{{Offset: row.Offset, TxID: []byte(row.TxID), Payload: row.Payload}},
 		}
 		list.Appends = append(list.Appends, record.Append{
-			Partition: uint32(len(list.Partitions) - 1), Off: uint32(i), Len: 100,
+			Partition: uint32(len(list.Partitions) - 1), Off: uint32(i), Weight: 100,
 		})
 	}
 	var out bytes.Buffer

@@ -356,7 +356,7 @@ func (m *fakeBroker) listLocked(id record.QueueID, k uint64, start, end record.M
 		l.Weight += int64(a.h.Weight)
 		// The fake has no segment files, so Seg and Off hold the two halves of the timestamp.
 		l.Appends = append(l.Appends, record.Append{
-			Partition: part, Seg: uint32(uint64(a.h.TS) >> 32), Off: uint32(a.h.TS), Len: uint32(a.h.Weight),
+			Partition: part, Seg: uint32(uint64(a.h.TS) >> 32), Off: uint32(a.h.TS), Weight: a.h.Weight,
 		})
 	}
 	for _, lost := range q.lost {

@@ -290,15 +290,16 @@ func (r *reservation) estimate(
 	shared := r.out.shared
 	configured := r.out.cfg.FetchConcurrency
 	m := r.estimateWith(cmp.Or(shared.override(), configured), w, format, layout, listings)
-	columnBytes := encode.ColumnMemory(format, columns)
+	weight := cmp.Or(w.Weight, r.out.cfg.TargetBytes) // the window of a deleted queue has no known size
+	columnBytes := func() int64 { return encode.ColumnMemory(format, columns, m.workers, weight) }
 	fewest := configured
-	if columnBytes > 0 {
+	if columnBytes() > 0 {
 		fewest = 1
 	}
-	for m.workers > fewest && m.needed+columnBytes > shared.budget.Limit() {
+	for m.workers > fewest && m.needed+columnBytes() > shared.budget.Limit() {
 		m = r.estimateWith(m.workers-1, w, format, layout, listings)
 	}
-	m.needed += columnBytes
+	m.needed += columnBytes()
 	return m
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,6 +17,7 @@ import (
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 )
 
@@ -60,6 +62,34 @@ func TestMemoryPlanLimitsThePartsInMemory(t *testing.T) {
 	for memory, want := range map[int64]int{1: 3, 512: 3, 1024: 6, 2048: 10, 65536: 10} { // MiB
 		if p := newMemoryPlan(memory<<20, 64<<20, encode.NewRegistry()[0], 4); p.parts != want {
 			t.Errorf("%d MiB: %d parts, want %d", memory, p.parts, want)
+		}
+	}
+}
+
+// With 16 workers configured, a Parquet window gets as many as fit into the budget, together with
+// the cells of their row groups.
+func TestParquetWorkersFitTheBudget(t *testing.T) {
+	for _, c := range []struct {
+		memory           int64 // MiB
+		columns, workers int
+	}{{64, 0, 1}, {64, 5, 1}, {512, 0, 7}, {512, 5, 7}, {512, 64, 7}, {2048, 5, 16}} {
+		w := &fixture{broker: newFakeBroker()}
+		w.overridable(c.memory<<20, 16, nil)
+		cfg := settings("http://fakes3.test")
+		cfg.Format, cfg.ParquetCodec, cfg.FetchConcurrency = "parquet", "zstd", 16
+		s, err := New(w.options(&process{}, cfg))
+		if err != nil {
+			t.Fatal(err)
+		}
+		out := s.queues.get("orders").out
+		window := stages.Window{K: 1, Appends: 1000, Weight: 128 << 20}
+		columns := slices.Repeat([]sinkapi.LakeColumn{{Column: sinkapi.Column{Type: sinkapi.String}}}, c.columns)
+		m := newReservation(out, nil).estimate(window, out.format, "merged", columns, 1)
+		plain := newReservation(out, nil).estimate(window, out.format, "merged", nil, 1)
+		cells := int64(min(c.columns, 1)*m.workers) * 8 << 20 // strings may be as large as the payloads
+		if m.workers != c.workers || m.needed > c.memory<<20 || m.needed < plain.needed+cells {
+			t.Errorf("%+v: %d workers and %d MiB, or %d MiB without columns",
+				c, m.workers, m.needed>>20, plain.needed>>20)
 		}
 	}
 }

@@ -18,51 +18,95 @@ import (
 func TestMemoryOfLargeRecords(t *testing.T) {
 	for _, c := range []struct{ records, mib, memory int }{{64, 4, 64}, {20, 32, 512}} {
 		t.Run(fmt.Sprintf("%d of %d MB in %d", c.records, c.mib, c.memory), func(t *testing.T) {
-			dir := t.TempDir()
-			stop := func(b *harness.Broker) {
-				t.Helper()
-				b.Signal(syscall.SIGTERM)
-				if code, err := b.Wait(30 * time.Second); err != nil || code != 0 {
-					t.Fatalf("stop: exit %d, %v", code, err)
-				}
-			}
-			b := harness.StartBroker(t, dir, nil)
 			random := rand.NewChaCha8([32]byte{})
-			for i := range c.records {
-				if err := b.Push(harness.Item{
-					Queue: "orders", Partition: fmt.Sprint(i % 3), TxID: fmt.Sprint(i),
-					Payload: randomPayload(random, c.mib<<10-1),
-				}); err != nil {
-					t.Fatal(err)
-				}
-			}
-			stop(b)
-			b = harness.StartBroker(t, dir, nil)
-			off := rssAnon(t, b)
-			stop(b)
-			for format, times := range map[string]int64{"parquet": 8, "jsonl": 3} {
-				g := harness.StartGateway(t, t.TempDir(), format) // a second sink needs another lake
-				env := harness.SinkEnv(g.URL, format).With("QUEEN_S3_SINK", format, "QUEEN_S3_FORMAT", format,
-					"QUEEN_S3_MEMORY_MB", fmt.Sprint(c.memory), "QUEEN_S3_TARGET_MB", "5120",
-					"QUEEN_S3_ALIGN", "none", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100")
-				b := harness.StartBroker(t, dir, env)
-				peak := peakRSSAnon(t, b, func() (bool, string) {
-					queue, err := b.QueueStatus("orders")
-					return err == nil && queue.K == 1, strings.TrimSpace(fmt.Sprintf("%+v %v", queue, err))
-				})
-				queue, err := b.QueueStatus("orders")
-				if err != nil || queue.Records != int64(c.records) {
-					t.Errorf("%s: %+v %v: not one window", format, queue, err)
-				}
-				bound := int64(c.memory+64)<<20 + times*int64(c.mib)<<20
-				t.Logf("%s: RssAnon %d MiB, with the sink off %d MiB: the sink %d MiB of %d",
-					format, peak>>20, off>>20, (peak-off)>>20, bound>>20)
-				if peak-off > bound {
-					t.Errorf("%s: the sink took %d MiB, its bound is %d", format, (peak-off)>>20, bound>>20)
-				}
-				stop(b)
-				harness.MustBeClean(t, g.Lake(format), "", "--align", "none")
+			l := newBacklog(t, c.records, 1, func() string { return randomPayload(random, c.mib<<10-1) })
+			l.checkSinkMemory(t, c.memory)
+		})
+	}
+}
+
+// TestMemoryOfSixteenWorkers checks the same limit on a machine with 16 cores, for payloads that
+// hardly compress and for payloads that compress more than a thousand times.
+func TestMemoryOfSixteenWorkers(t *testing.T) {
+	const kib = 64
+	random := rand.NewChaCha8([32]byte{})
+	for name, payload := range map[string]func() string{
+		"random":   func() string { return randomPayload(random, kib) },
+		"repeated": func() string { return `"` + strings.Repeat("x", kib<<10) + `"` },
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newBacklog(t, 80, 32, payload) // 160 MiB
+			for _, memory := range []int{64, 512} {
+				l.checkSinkMemory(t, memory, "GOMAXPROCS", "16", "QUEEN_S3_FETCH_CONCURRENCY", "16")
 			}
 		})
+	}
+}
+
+// backlog is the data directory of a stopped broker that has never mirrored its queue.
+type backlog struct {
+	dir     string
+	records int64
+	largest int64 // bytes of the largest payload
+	rss     int64 // the broker's RssAnon without a sink
+}
+
+// newBacklog makes the given number of pushes, with batch records each.
+func newBacklog(t *testing.T, pushes, batch int, payload func() string) *backlog {
+	l := &backlog{dir: t.TempDir()}
+	b := harness.StartBroker(t, l.dir, nil)
+	for i := range pushes {
+		items := make([]harness.Item, batch)
+		for j := range items {
+			items[j] = harness.Item{
+				Queue: "orders", Partition: fmt.Sprint(i % 3), TxID: fmt.Sprint(l.records), Payload: payload(),
+			}
+			l.records++
+			l.largest = max(l.largest, int64(len(items[j].Payload)))
+		}
+		if err := b.Push(items...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	l.stop(t, b)
+	b = harness.StartBroker(t, l.dir, nil)
+	l.rss = rssAnon(t, b)
+	l.stop(t, b)
+	return l
+}
+
+func (*backlog) stop(t *testing.T, b *harness.Broker) {
+	t.Helper()
+	b.Signal(syscall.SIGTERM)
+	if code, err := b.Wait(30 * time.Second); err != nil || code != 0 {
+		t.Fatalf("stop: exit %d, %v", code, err)
+	}
+}
+
+// checkSinkMemory mirrors the backlog as one window in each format, with a budget of memory MiB.
+func (l *backlog) checkSinkMemory(t *testing.T, memory int, settings ...string) {
+	for format, times := range map[string]int64{"parquet": 8, "jsonl": 3} {
+		name := fmt.Sprintf("%s-%d", format, memory)
+		g := harness.StartGateway(t, t.TempDir(), name) // a second sink needs another lake
+		env := harness.SinkEnv(g.URL, name).With("QUEEN_S3_SINK", name, "QUEEN_S3_FORMAT", format,
+			"QUEEN_S3_MEMORY_MB", fmt.Sprint(memory), "QUEEN_S3_TARGET_MB", "5120",
+			"QUEEN_S3_ALIGN", "none", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100")
+		b := harness.StartBroker(t, l.dir, env.With(settings...))
+		peak := peakRSSAnon(t, b, func() (bool, string) {
+			queue, err := b.QueueStatus("orders")
+			return err == nil && queue.K == 1, strings.TrimSpace(fmt.Sprintf("%+v %v", queue, err))
+		})
+		queue, err := b.QueueStatus("orders")
+		if err != nil || queue.Records != l.records {
+			t.Errorf("%s: %+v %v: not one window", name, queue, err)
+		}
+		bound := int64(memory+64)<<20 + times*l.largest
+		t.Logf("%s: RssAnon %d MiB, with the sink off %d MiB: the sink %d MiB of %d",
+			name, peak>>20, l.rss>>20, (peak-l.rss)>>20, bound>>20)
+		if peak-l.rss > bound {
+			t.Errorf("%s: the sink took %d MiB, its bound is %d", name, (peak-l.rss)>>20, bound>>20)
+		}
+		l.stop(t, b)
+		harness.MustBeClean(t, g.Lake(name), "", "--align", "none")
 	}
 }

@@ -4,10 +4,13 @@ What the format fixes is asked for: footer, schema, encodings, codec, where row 
 Of typed columns it checks the schema and the statistics. `queen lake verify` compares their cells with the payloads.
 """
 
+import bisect
 import io
+import itertools
 import re
 
-GROUP_ROWS, GROUP_WEIGHT = 100_000, 16 << 20
+GROUP_WEIGHT = 8 << 20
+OLD_GROUP_ROWS, OLD_GROUP_WEIGHT = 100_000, 16 << 20  # versions 1 and 2 of the layout
 COLUMNS = ["partition", "offset", "transaction_id", "ts", "payload"]
 STATISTICS = {"partition", "offset", "ts"}
 SCHEMA = """required group field_id=-1 queen_record {
@@ -59,20 +62,24 @@ def checked(f, compression, tenant, queue, typed):
     schema = SCHEMA[:-1] + "".join("  optional %s;\n" % (TYPED[c["type"]] % (c["id"], c["name"])) for c in typed) + "}"
     if schema not in str(f.schema) and (typed or SCHEMA_WITHOUT_IDS not in str(f.schema)):
         raise FormatError("the schema is %s" % f.schema)
-    last, odd, named = None, False, 0
+    odd, named, sizes, appends = False, 0, [], []
     for g in range(m.num_row_groups):
         group = m.row_group(g)
         table = f.read_row_group(g)
         rows = list(rows_of(table))
-        last = fills(g, group, rows, last, len(typed))
+        sizes.append(group.num_rows)
+        add_weights(appends, rows)
         odd = odd or any(not 1 <= len(r[0].encode()) <= 1024 for r in rows)
         for c, name in enumerate(COLUMNS):
             named += chunk(g, group.column(c), name, compression, rows)
         for c, column in enumerate(typed, len(COLUMNS)):
             typed_chunk(g, group.column(c), column, table[column["name"]])
         yield from rows
-    if m.num_rows != sum(m.row_group(g).num_rows for g in range(m.num_row_groups)):
+    if m.num_rows != sum(sizes):
         raise FormatError("the footer counts %d rows" % m.num_rows)
+    weights = [append for _, append in appends]
+    if sizes != group_sizes(weights) and sizes != old_group_sizes(weights, len(typed)):
+        raise FormatError("the row groups have %s rows, not %s" % (sizes, group_sizes(weights)))
     if named != (0 if odd else m.num_row_groups):
         raise FormatError("%d of %d row groups have statistics of the partition" % (named, m.num_row_groups))
 
@@ -83,18 +90,41 @@ def rows_of(table):
     yield from zip(*(c.to_pylist() for c in (table["partition"], table["offset"], table["transaction_id"], ts, table["payload"])))
 
 
-def weight(r, cells):
-    return 64 + 9 * cells + len(r[2].encode()) + len(r[0].encode()) + len((r[4] or "null").encode())
+def add_weights(appends, rows):
+    """Adds the rows' weights to appends, a list of ((partition, timestamp), weights of the append's records)."""
+    for partition, _, tx, ts, payload in rows:
+        if not appends or appends[-1][0] != (partition, ts):
+            appends.append(((partition, ts), []))
+        appends[-1][1].append(64 + len(tx.encode()) + len(partition.encode()) + len((payload or "null").encode()))
 
 
-def fills(g, group, rows, last, cells):
-    """A row group ends where its records say: it is not too large, and the first record of the next one did not fit."""
-    total = sum(weight(r, cells) for r in rows)
-    if not 1 <= len(rows) <= GROUP_ROWS or total > GROUP_WEIGHT and len(rows) > 1 or len(rows) != group.num_rows:
-        raise FormatError("row group %d has %d rows of weight %d" % (g, len(rows), total))
-    if last is not None and last[0] < GROUP_ROWS and last[1] + weight(rows[0], cells) <= GROUP_WEIGHT:
-        raise FormatError("row group %d ends with %d rows of weight %d, and the next record weighs %d" % (g - 1, *last, weight(rows[0], cells)))
-    return len(rows), total
+def group_sizes(appends):
+    """Returns the number of rows of each row group. An append is the list of its records' weights."""
+    sizes, room = [], 0
+    for append in appends:
+        total = sum(append)
+        if total <= room:
+            sizes[-1] += len(append)
+            room -= total
+            continue
+        parts = -(-total // GROUP_WEIGHT)
+        ends = [total * (i + 1) // parts for i in range(parts)]
+        positions = itertools.accumulate(append[:-1], initial=0)
+        sizes += [len(list(rows)) for _, rows in itertools.groupby(bisect.bisect_right(ends, p) for p in positions)]
+        room = GROUP_WEIGHT - total
+    return sizes
+
+
+def old_group_sizes(appends, cells):
+    """Like group_sizes, for versions 1 and 2 of the layout."""
+    sizes, room = [], 0
+    for weight in itertools.chain.from_iterable(appends):
+        if weight + 9 * cells > room or sizes[-1] == OLD_GROUP_ROWS:
+            sizes.append(0)
+            room = OLD_GROUP_WEIGHT
+        sizes[-1] += 1
+        room -= weight + 9 * cells
+    return sizes
 
 
 def typed_chunk(g, c, column, cells):

@@ -252,7 +252,7 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "a read that comes up short is taken for the whole window",
-		file: "encode/rows/worker.go", from: "if err == nil && next != len(t.appends) {", to: "if false {",
+		file: "encode/rows/scan.go", from: "if err == nil && next != len(appends) {", to: "if false {",
 		pkg: "internal/sink", test: "TestShortReadFailsTheWindow", wantMessage: "lost: record",
 	},
 	{

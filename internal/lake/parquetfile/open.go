@@ -25,7 +25,7 @@ import (
 
 // These limits of the format also bound the reader's memory.
 const (
-	maxGroupRows = 100_000
+	maxGroupRows = 1 << 17 // 8 MiB of records, which weigh at least 64 bytes each
 	maxFooter    = 64 << 20
 	maxIDPage    = 2 << 20  // a page of the column partition, offset, transaction_id or ts
 	maxPayload   = 49 << 20 // a page of payloads, which may hold one record of the maximum push size

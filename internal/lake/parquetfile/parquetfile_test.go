@@ -48,7 +48,7 @@ func encodeColumns(t testing.TB, codec string, typed []sinkapi.LakeColumn, names
 			})
 		}
 		bodies = append(bodies, b)
-		list.Appends = append(list.Appends, record.Append{Partition: uint32(i), Off: uint32(i), Len: 100})
+		list.Appends = append(list.Appends, record.Append{Partition: uint32(i), Off: uint32(i), Weight: 100})
 		list.Records += int64(len(payloads))
 	}
 	var out bytes.Buffer

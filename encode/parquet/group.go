@@ -1,0 +1,158 @@
+package parquet
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/apache/arrow-go/v18/parquet/file"
+	"github.com/apache/arrow-go/v18/parquet/metadata"
+
+	"queen/encode/extract"
+	"queen/stages/record"
+)
+
+// rowGroup is a row group in memory.
+type rowGroup struct {
+	rows       int
+	chunks     []*chunk // one for each column
+	mismatches []int64  // one for each typed column
+}
+
+// chunk is a column chunk in memory: its compressed pages and their headers. Its place in the file
+// is not known yet, so the offsets in its metadata count from the start of the chunk.
+type chunk struct {
+	metadata *metadata.ColumnChunkMetaDataBuilder
+	pages    file.PageWriter // writes to the chunk
+	pieces   [][]byte
+	size     int64
+}
+
+// Write keeps a copy of p, so a chunk takes only the memory of its compressed pages.
+func (c *chunk) Write(p []byte) (int, error) {
+	c.pieces = append(c.pieces, bytes.Clone(p))
+	c.size += int64(len(p))
+	return len(p), nil
+}
+
+// Tell returns the offset of the next byte, as the library's page writer requires.
+func (c *chunk) Tell() int64 { return c.size }
+
+// buffers is the scratch space of a worker. The slices grow on demand, so a small window allocates
+// little.
+type buffers struct {
+	txIDs, payloads []byte // the open page of each column
+	compressed      []byte
+	batch           batchBuffers
+}
+
+// groupBuilder builds one row group from records. It copies transaction ids and payloads straight
+// into pages, and compresses each page when it is full. The other columns are small. They are
+// collected as spans and cells, and encoded at the end.
+type groupBuilder struct {
+	rowGroup
+	spec            *fileSpec
+	buffers         *buffers
+	txIDs, payloads plainColumn
+	spans           []span
+	nameBytes       int // size of a dictionary of the group's partition names
+	extractor       *extract.Extractor
+	typed           []cells // one for each typed column
+}
+
+// span describes records of one partition that share a timestamp and have consecutive offsets, as
+// the records of an append do.
+type span struct {
+	name        string
+	ts          record.Micros
+	base, count int64
+}
+
+// newGroupBuilder returns the builder of a row group with about the given number of appends. The
+// builder uses buf until finish has returned.
+func newGroupBuilder(spec *fileSpec, buf *buffers, appends int) (*groupBuilder, error) {
+	b := &groupBuilder{
+		rowGroup:  rowGroup{mismatches: make([]int64, len(spec.columns))},
+		spec:      spec,
+		buffers:   buf,
+		spans:     make([]span, 0, appends),
+		extractor: extract.New(spec.columns),
+		typed:     make([]cells, len(spec.columns)),
+	}
+	for i := range spec.schema.NumColumns() {
+		c := &chunk{metadata: metadata.NewColumnChunkMetaDataBuilder(spec.props, spec.schema.Column(i))}
+		var err error
+		// Only encryption needs the ordinals of the group and the column, so both are 0.
+		c.pages, err = file.NewPageWriter(c, spec.format.codec, spec.format.level, c.metadata,
+			0, 0, spec.props.Allocator(), false, nil, nil)
+		if err != nil {
+			return nil, err
+		}
+		b.chunks = append(b.chunks, c)
+	}
+	b.txIDs = b.newPlainColumn(txIDColumn, &buf.txIDs)
+	b.payloads = b.newPlainColumn(payloadColumn, &buf.payloads)
+	return b, nil
+}
+
+// add appends a record. It keeps neither txID nor payload. An empty payload becomes NULL.
+func (b *groupBuilder) add(name string, ts record.Micros, offset int64, txID, payload []byte) error {
+	b.addToSpan(name, ts, offset)
+	b.rows++
+	if len(b.typed) > 0 {
+		for i, v := range b.extractor.Extract(payload) {
+			b.typed[i].add(v, b.spec.columns[i].Type)
+			if v.State == extract.Mismatch {
+				b.mismatches[i]++
+			}
+		}
+	}
+	if err := b.txIDs.add(txID); err != nil {
+		return err
+	}
+	if len(payload) == 0 {
+		payload = nil
+	}
+	return b.payloads.add(payload)
+}
+
+// addToSpan extends the last span by a record, or starts a span.
+func (b *groupBuilder) addToSpan(name string, ts record.Micros, offset int64) {
+	last := len(b.spans) - 1
+	if last < 0 || b.spans[last].name != name {
+		b.nameBytes += 4 + len(name)
+	} else if s := &b.spans[last]; s.ts == ts && s.base+s.count == offset {
+		s.count++
+		return
+	}
+	b.spans = append(b.spans, span{name: name, ts: ts, base: offset, count: 1})
+}
+
+// finish encodes what is still buffered, and returns the row group.
+func (b *groupBuilder) finish() (rowGroup, error) {
+	if b.rows == 0 {
+		return rowGroup{}, nil
+	}
+	for index, c := range b.chunks {
+		if err := b.finishColumn(index); err != nil {
+			return rowGroup{}, fmt.Errorf("column %s: %w", c.metadata.Descr().Name(), err)
+		}
+	}
+	return b.rowGroup, nil
+}
+
+func (b *groupBuilder) finishColumn(index int) error {
+	switch index {
+	case partitionColumn:
+		return b.writeColumn(index, b.writePartitions)
+	case offsetColumn:
+		return b.writeColumn(index, b.writeInts(func(s *span, nth int64) int64 { return s.base + nth }))
+	case txIDColumn:
+		return b.txIDs.close()
+	case tsColumn:
+		return b.writeColumn(index, b.writeInts(func(s *span, _ int64) int64 { return int64(s.ts) }))
+	case payloadColumn:
+		return b.payloads.close()
+	default:
+		return b.writeTyped(index - payloadColumn - 1)
+	}
+}
