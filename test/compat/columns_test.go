@@ -270,17 +270,21 @@ func (l *typedLake) addColumns(t *testing.T, queue string, columns ...column) {
 
 // send pushes the samples in one request, each to its own partition.
 func (l *typedLake) send(t *testing.T, queue string, samples []sample) {
+	if err := l.broker.Push(l.expect(queue, samples)...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// expect notes that the lake will have the samples, and returns their items.
+func (l *typedLake) expect(queue string, samples []sample) (items []harness.Item) {
 	q := l.queue(queue)
-	var items []harness.Item
 	for i, s := range samples {
 		id := fmt.Sprintf("%s/%02d/%03d", queue, i, q.sent)
 		q.sent++
 		q.records = append(q.records, record{sample: s, id: id, day: l.day, inObject: len(q.columns)})
 		items = append(items, harness.Item{Queue: queue, Partition: fmt.Sprint(i), TxID: id, Payload: s.payload})
 	}
-	if err := l.broker.Push(items...); err != nil {
-		t.Fatal(err)
-	}
+	return items
 }
 
 // push sends the samples, and waits until the table has them.

@@ -6,4 +6,5 @@
 // compares. views_test.go and views.py do the same through the views of `queen lake ddl`.
 // iceberg_test.go and tables.py read Iceberg tables, also with PyIceberg. columns_test.go adds
 // typed columns and compaction, and stream_test.go follows a table with Spark.
+// upgrade_test.go continues a lake that an earlier version of the Parquet layout has written.
 package compat

@@ -1,0 +1,46 @@
+package compat
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"queen/test/harness"
+)
+
+// oldLake is a bucket that a build with the encoder parquet/2 has written. Its queue events has one
+// window of 2026-01-10, with eventSamples and all eventColumns. Never write it again with a later
+// build.
+const oldLake = "testdata/parquet2"
+
+// TestReadersAgreeOnOldAndNewObjects continues oldLake, and compares every cell that each reader
+// returns from the table with both kinds of objects. It then compacts them into one copy.
+func TestReadersAgreeOnOldAndNewObjects(t *testing.T) {
+	l := newTypedLake(t)
+	if err := os.CopyFS(l.lake, os.DirFS(oldLake)); err != nil {
+		t.Fatal(err)
+	}
+	l.restart(t, "2026-01-10 13:00:00")
+	l.addColumns(t, "events", eventColumns()...)
+	l.expect("events", eventSamples())
+	l.queen(t, "lake", "resume", "--broker", l.broker.URL)
+	// With 9 MB of padding, the new object has two row groups.
+	padding := sample{payload: `{"n":7,"pad":"` + strings.Repeat("x", 900_000) + `"}`, stored: cells{"OrderID": "7"}}
+	l.push(t, "events", slices.Concat(eventSamples(), slices.Repeat([]sample{padding}, 10), eventSamples()))
+
+	events := l.queues["events"]
+	for _, r := range typedReaders() {
+		t.Run(r.name, func(t *testing.T) {
+			r.session = startSession(t, l.bins, r.name)
+			r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg", "--broker", l.broker.URL), "")
+			r.checkTables(t, r.inCatalog, events)
+			r.check(t, r.filters(r.inCatalog("events"), events, record.inTable)...)
+		})
+	}
+
+	l.restart(t, "2026-01-11 12:00:00")
+	l.waitForCopies(t, "events", "2026-01-10")
+	l.queen(t, "lake", "verify", "s3://tables")
+	harness.MustBeClean(t, l.lake, "")
+}
