@@ -46,21 +46,13 @@ func (p *pageSize) add(size int) {
 	p.bytes += size
 }
 
-// stringColumn writes a column of strings.
+// stringColumn writes a column of strings that needs a dictionary or statistics.
 type stringColumn struct {
 	w        *file.ByteArrayColumnChunkWriter
 	scratch  *batchBuffers
 	optional bool // a nil value is NULL
 	page     pageSize
 	rows, n  int // rows and non-NULL values in the current batch
-}
-
-func (b *groupBuilder) newStringColumn(c file.ColumnChunkWriter, optional bool) (*stringColumn, error) {
-	to, ok := c.(*file.ByteArrayColumnChunkWriter)
-	if !ok {
-		return nil, fmt.Errorf("%T is not a string column", c)
-	}
-	return &stringColumn{w: to, scratch: &b.buffers.batch, optional: optional}, nil
 }
 
 // add appends v to the batch. v must not change until the batch is flushed.
@@ -113,12 +105,13 @@ func (t *stringColumn) flush() error {
 }
 
 func (b *groupBuilder) writePartitions(c file.ColumnChunkWriter) error {
-	t, err := b.newStringColumn(c, false)
-	if err != nil {
-		return err
+	to, ok := c.(*file.ByteArrayColumnChunkWriter)
+	if !ok {
+		return fmt.Errorf("%T is not a string column", c)
 	}
+	t := &stringColumn{w: to, scratch: &b.buffers.batch}
 	if b.nameBytes > dictionaryBytes {
-		t.w.FallbackToPlain()
+		to.FallbackToPlain()
 	}
 	name := []byte{} // the library treats a nil name as NULL
 	for _, s := range b.spans {

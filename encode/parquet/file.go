@@ -50,7 +50,13 @@ func newFileWriter(f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
 	if err != nil {
 		return nil, err
 	}
-	spec := &fileSpec{format: f, codec: codec, props: f.properties(r), schema: schema.NewSchema(root), columns: r.Columns}
+	spec := &fileSpec{
+		format:  f,
+		codec:   codec,
+		props:   f.properties(r),
+		schema:  schema.NewSchema(root),
+		columns: r.Columns,
+	}
 	fw := &fileWriter{spec: spec, metadata: metadata.NewFileMetadataBuilder(spec.schema, spec.props, pairs), w: w}
 	if len(r.Columns) > 0 {
 		fw.mismatches = make([]int64, len(r.Columns))

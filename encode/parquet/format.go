@@ -2,7 +2,7 @@
 //
 // Each worker builds a whole row group: it reads the group's records once, extracts the typed
 // columns, and keeps the compressed pages in memory. The caller's goroutine only writes finished
-// groups in order, so an object is encoded faster with every further core.
+// groups in order, so it does not limit how many cores an object can use.
 //
 // The matching reader is internal/lake/parquetfile.
 package parquet
@@ -85,7 +85,7 @@ func (f Format) Encoder() string {
 // Memory is the peak memory for encoding one object, in bytes, excluding rows.Memory and
 // ColumnMemory. Besides the footer, it covers for each worker:
 //   - a row group that does not compress;
-//   - two of the three page buffers (rows.Memory has a buffer for each worker too);
+//   - two of the three page buffers (rows.Memory counts the third);
 //   - a compressor, and the library's buffers.
 //
 // A record larger than a page needs up to eight times its size in addition (contract section 4).

@@ -44,8 +44,8 @@ const (
 	libraryMemory = 1 << 20
 	// chunkFooterMemory is what a column chunk takes until the footer is written.
 	chunkFooterMemory = 1 << 10
-	// footerMemory is for the five fixed columns of the largest window, which has 5 GiB.
-	footerMemory = 5 << 30 / groupWeight * 5 * chunkFooterMemory
+	// footerMemory is for the five fixed columns of the largest window: 5 GiB, in 640 full groups.
+	footerMemory = 640 * 5 * chunkFooterMemory
 	maxGroups    = 1<<15 - 1
 )
 

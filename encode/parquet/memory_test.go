@@ -122,7 +122,7 @@ func TestMemoryMatchesEstimate(t *testing.T) {
 	}
 }
 
-// A window of a few tiny records allocates no page buffer of full size, even if the pools are empty.
+// A window of a few tiny records allocates no page buffer of full size, even with empty pools.
 func TestSmallWindowAllocatesLittle(t *testing.T) {
 	r := shape{appends: 3, records: 2, txID: 36, payload: 100, names: true}.window().rows(4)
 	r.Columns = typedColumns()
@@ -132,6 +132,34 @@ func TestSmallWindowAllocatesLittle(t *testing.T) {
 	runtime.ReadMemStats(&after)
 	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > pageBytes/2 {
 		t.Errorf("%d bytes were allocated", allocated)
+	}
+}
+
+// The footer of the largest window fits into its estimate. Each append claims the weight of a whole
+// row group, so only the footer is large.
+func TestMemoryOfTheFooter(t *testing.T) {
+	const groups = 5 << 30 / groupWeight
+	r := shape{appends: groups, records: 1, txID: 1, payload: 1, names: true}.window().rows(1)
+	r.Columns = numberedColumns(5, sinkapi.Long)
+	for i := range r.Appends {
+		r.Appends[i].Weight = groupWeight
+	}
+	before := heaptest.Live()
+	var peak int64
+	read := r.Read
+	r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
+		if as[0].Off == groups-1 {
+			peak = heaptest.Live() - before
+		}
+		return read(ctx, as, into)
+	}
+	if _, err := snappy().Encode(t.Context(), io.Discard, r); err != nil {
+		t.Fatal(err)
+	}
+	limit := int64(footerMemory+groups*len(r.Columns)*chunkFooterMemory)
+	t.Logf("%d KiB of %d", peak>>10, limit>>10)
+	if peak > limit || peak < limit/4 {
+		t.Errorf("%d bytes are held, the limit is %d", peak, limit)
 	}
 }
 
