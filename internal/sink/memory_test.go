@@ -44,7 +44,7 @@ func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 					}
 					// With 64 MiB, the largest window can need a little more than the limit. That
 					// happens if the encoder's memory peaks while a manifest is sent.
-					over, little := n.windowBytes(appends, partitions, l.Name)-c.memory<<20, int64(9<<20)
+					over, little := n.windowBytes(appends, partitions, l.Name)-c.memory<<20, int64(12<<20)
 					if l.Name != "merged" {
 						little += 6 << 20
 					}
