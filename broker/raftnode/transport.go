@@ -177,6 +177,10 @@ type pipeline struct {
 	out  chan raft.AppendFuture
 	stop chan struct{}
 	once sync.Once
+
+	// Only raft's sender uses these fields.
+	prevEntry, commit uint64 // of the last request that was sent
+	skipsLeft         int    // how many more repeats of that request may be skipped
 }
 
 func newPipeline(inner raft.AppendPipeline, log raft.LogStore, observe func(raft.AppendFuture)) *pipeline {
@@ -209,10 +213,27 @@ func (p *pipeline) relay(observe func(raft.AppendFuture)) {
 	}
 }
 
-// AppendEntries sends a size-limited request.
+// maxSkippedRepeats is how many requests in a row a pipeline may skip because they say nothing new.
+//
+// After each commitTimeout, raft makes an empty request, in case the commit index has moved. That
+// timeout is short, because a write through a follower waits for it. But sending all these requests
+// would nearly double an idle node's CPU time. Every fifth is still sent, as often as with raft's
+// default timeout, because the responses renew the leader's lease between heartbeats.
+const maxSkippedRepeats = 4
+
+// AppendEntries sends a size-limited request. For a skipped request the future is nil; raft takes
+// futures only from Consumer.
 func (p *pipeline) AppendEntries(
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
+	isRepeat := len(args.Entries) == 0 && args.PrevLogEntry == p.prevEntry && args.LeaderCommitIndex == p.commit
+	if isRepeat && p.skipsLeft > 0 {
+		p.skipsLeft--
+		return nil, nil
+	}
+	p.prevEntry = args.PrevLogEntry
+	p.commit = args.LeaderCommitIndex
+	p.skipsLeft = maxSkippedRepeats
 	resizeEntries(p.log, args)
 	return p.AppendPipeline.AppendEntries(args, resp)
 }

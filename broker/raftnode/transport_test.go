@@ -100,6 +100,54 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 	})
 }
 
+// countingPipeline counts requests, and never responds.
+type countingPipeline struct {
+	raft.AppendPipeline
+	sent int
+}
+
+func (p *countingPipeline) AppendEntries(
+	*raft.AppendEntriesRequest, *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
+	p.sent++
+	return nil, nil
+}
+
+func (p *countingPipeline) Consumer() <-chan raft.AppendFuture { return nil }
+func (p *countingPipeline) Close() error                       { return nil }
+
+func TestPipelineSendsNewsAtOnceAndEveryFifthRepeat(t *testing.T) {
+	inner := &countingPipeline{}
+	p := newPipeline(inner, nil, nil)
+	defer p.Close()
+	for _, step := range []struct {
+		name         string
+		prev, commit uint64
+		entries      []*raft.Log
+		calls, want  int
+	}{
+		{name: "the first request", prev: 7, commit: 6, calls: 1, want: 1},
+		{name: "four repeats", prev: 7, commit: 6, calls: 4, want: 0},
+		{name: "the fifth repeat", prev: 7, commit: 6, calls: 1, want: 1},
+		{name: "ten more repeats", prev: 7, commit: 6, calls: 10, want: 2},
+		{name: "a new commit index", prev: 7, commit: 7, calls: 1, want: 1},
+		{name: "a new entry", prev: 7, commit: 7, entries: []*raft.Log{{Index: 8}}, calls: 1, want: 1},
+	} {
+		inner.sent = 0
+		for range step.calls {
+			req := &raft.AppendEntriesRequest{
+				PrevLogEntry: step.prev, LeaderCommitIndex: step.commit, Entries: step.entries,
+			}
+			if _, err := p.AppendEntries(req, &raft.AppendEntriesResponse{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if inner.sent != step.want {
+			t.Errorf("%s: %d requests were sent, want %d", step.name, inner.sent, step.want)
+		}
+	}
+}
+
 // TestAppendEntriesSizeIsBounded checks that one RPC carries at most 8 MiB of entries, or a single
 // larger entry, and that the follower gets all entries.
 func TestAppendEntriesSizeIsBounded(t *testing.T) {
