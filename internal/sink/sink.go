@@ -32,11 +32,11 @@ const Version = "2.0.0"
 
 // maxWorkers is how many queues may run at once. A small window spends most of its time waiting for
 // the bucket, and holds about 2 MiB meanwhile.
-const maxWorkers = 128
+const maxWorkers = 176
 
 // queueLimits returns the size of the worker pool that runs the queues. New queues (see
-// queueOutput.established) may use three quarters of the workers, which is 96 of 128. If maxConns
-// is below 128, they get three quarters of maxConns. This also limits how much work of new queues
+// queueOutput.established) may use three quarters of the workers, which is 132 of 176. If maxConns
+// is below 176, they get three quarters of maxConns. This also limits how much work of new queues
 // an established queue has to wait for, in the KV store, the bucket and the encoders.
 func queueLimits(maxConns int) scheduler.Limits {
 	usable := min(maxWorkers, cmp.Or(maxConns, maxWorkers))
