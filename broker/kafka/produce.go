@@ -172,7 +172,8 @@ func (c *conn) checkBatches(p *produceRequest) error {
 			b.failure = t.check(b.partition)
 		}
 		if !b.failed() && b.isIdempotent() && b.header.FirstSequence >= maxSequence {
-			b.failure = failure{code: kerr.UnknownProducerID, text: "the sequence numbers are used up: start a new epoch"}
+			const text = "the sequence numbers are used up: start a new epoch"
+			b.failure = failure{code: kerr.UnknownProducerID, text: text}
 		}
 	}
 	return nil

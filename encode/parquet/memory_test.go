@@ -156,7 +156,7 @@ func TestMemoryOfTheFooter(t *testing.T) {
 	if _, err := snappy().Encode(t.Context(), io.Discard, r); err != nil {
 		t.Fatal(err)
 	}
-	limit := int64(footerMemory+groups*len(r.Columns)*chunkFooterMemory)
+	limit := int64(footerMemory + groups*len(r.Columns)*chunkFooterMemory)
 	t.Logf("%d KiB of %d", peak>>10, limit>>10)
 	if peak > limit || peak < limit/4 {
 		t.Errorf("%d bytes are held, the limit is %d", peak, limit)
