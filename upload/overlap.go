@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"queen/stages"
+	"queen/upload/s3client"
 )
 
 // SendStage is the first half of Stage. It consumes a window's chunks, and emits the window as
@@ -40,7 +41,7 @@ func (s *SendStage) Do(ctx context.Context, in stages.Chunk, emit func(Pending) 
 		in.Release()
 		return emit(Pending{job: in.Job})
 	}
-	if err := s.consume(ctx, in); err != nil {
+	if err := s.consume(s3client.WithEarly(ctx, in.Job.Confirmed), in); err != nil {
 		return cmp.Or(in.Job.WaitConfirmed(ctx), err)
 	}
 	if !in.EndOfJob {

@@ -54,7 +54,8 @@ func cutGroups(appends []record.Append) iter.Seq[groupRange] {
 //   - At most r.Workers row groups are being built or wait to be written.
 //   - Only the caller's goroutine writes to w, in the order of the groups.
 //   - A record larger than a page is added to its group only after all earlier groups are written.
-//     So only one worker at a time holds more than its share of Format.Memory.
+//     So only one worker at a time holds pages of such a record. In an encrypted queue, the other
+//     workers may each hold one decrypted record meanwhile.
 //   - When encode returns, all its goroutines have ended.
 func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) (mismatches []int64, err error) {
 	out, err := newFileWriter(f, w, r)

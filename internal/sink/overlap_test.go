@@ -195,6 +195,28 @@ func TestHungEarlyPartsStallOnlyTheirOwnWindow(t *testing.T) {
 	})
 }
 
+// Window 2 has more parts than the sink has connections, and all of them hang. The store also throttles
+// window 1, which leaves that window a single request at a time.
+func TestHungEarlyPartsLeaveConnectionsToThePreviousWindow(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.maxConns = 4
+		w.broker.pad = 500_000
+		for range 3 {
+			w.broker.push("orders", "p", 5*recordsInTwoParts)
+		}
+		elapse(time.Minute)
+		w.s3.Script(fakes3.Rule{Op: "multipart_part", Key: secondWindowKeys, Hold: make(chan struct{})})
+		w.s3.Script(fakes3.Rule{Op: "multipart_complete", Times: 1, Delay: time.Second, Status: 503})
+		l := w.start(func(c *config.Sink) {
+			overlapSettings(c)
+			c.TargetBytes *= 5
+		})
+		w.waitFor(time.Minute, "the parts of window 2", func() bool { return w.sent("multipart_part", 2) >= 2 })
+		w.waitFor(10*time.Second, "window 1", func() bool { return l.k("orders") == 1 })
+		l.killAndWait()
+	})
+}
+
 func TestDrainFinishesTheWindowWithEarlyParts(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l, release := w.startOverlap()

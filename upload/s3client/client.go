@@ -43,7 +43,8 @@ type Client struct {
 	transport *http.Transport
 	creds     *credentialSource
 	limiter   *adaptiveLimiter
-	permit    func() error // see WithPermit; may be nil
+	early     chan struct{} // semaphore; see WithEarly
+	permit    func() error  // see WithPermit; may be nil
 
 	partsNeedMD5 *atomic.Bool // see UploadPart
 	wakeups      *broadcast   // see RetryNow
@@ -182,6 +183,7 @@ func (c *Client) connect(transport *http.Transport) {
 	o := c.opts
 	c.transport = transport
 	c.limiter = &adaptiveLimiter{}
+	c.early = make(chan struct{}, transport.MaxConnsPerHost/2)
 	c.wakeups = &broadcast{}
 	var roundTripper http.RoundTripper = &observingTransport{next: transport, observe: o.Observe}
 	if o.Policy != nil {

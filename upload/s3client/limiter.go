@@ -86,6 +86,21 @@ func (l *adaptiveLimiter) release(e *Error) {
 	}
 }
 
+// observe adjusts the limit after a request that had no slot.
+func (l *adaptiveLimiter) observe(e *Error) {
+	l.mu.Lock()
+	l.inFlight++
+	l.mu.Unlock()
+	l.release(e)
+}
+
+// isActive reports whether requests are limited.
+func (l *adaptiveLimiter) isActive() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.limit > 0
+}
+
 // isThrottled reports whether e is a throttling response.
 func isThrottled(e *Error) bool {
 	return e.Status == 429 || e.Status == 503 || e.Code == "SlowDown"

@@ -49,7 +49,7 @@ func (o *Options) newTransport() (*http.Transport, error) {
 		ResponseHeaderTimeout: o.ResponseTimeout,
 		IdleConnTimeout:       idleTimeout,
 		MaxConnsPerHost:       cmp.Or(o.MaxConns, fdlimit.Current().BucketConns),
-		MaxIdleConnsPerHost:   128,  // a connection for each running queue
+		MaxIdleConnsPerHost:   176,  // a connection for each running queue
 		DisableCompression:    true, // objects must be read exactly as stored
 
 		MaxResponseHeaderBytes: maxHeaders,

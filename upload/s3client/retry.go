@@ -137,10 +137,11 @@ func (c *Client) attemptOnce(
 		defer func() { done(e) }()
 	}
 	if op != OpMultipartAbort { // aborts free the store's resources, so they are not limited
-		if err := c.limiter.acquire(ctx, c.opts.ResponseTimeout); err != nil {
+		done, err := c.admit(ctx)
+		if err != nil {
 			return c.notSentError(op, key, err), true
 		}
-		defer func() { c.limiter.release(e) }()
+		defer func() { done(e) }()
 	}
 	attemptCtx, cancel := context.WithTimeoutCause(ctx, c.opts.RequestTimeout, errAttemptTimeout)
 	defer cancel()

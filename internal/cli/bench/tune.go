@@ -64,9 +64,16 @@ func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error)
 		return nil, err
 	}
 	if err := r.sweepSizes(ctx, d, advice.tunings(), r.started.Add(limit)); err != nil {
-		return nil, err
+		if ctx.Err() != nil {
+			return nil, err
+		}
+		// The machine may lack the memory or the disk for the larger sizes.
+		advice.Notes = append(advice.Notes, fmt.Sprintf("Larger windows and budgets could not be measured: %v.", err))
+		for _, t := range advice.tunings() {
+			t.Sizes = nil
+		}
 	}
-	advice.Notes = r.Notes(d.MB)
+	advice.Notes = append(advice.Notes, r.Notes(d.MB)...)
 	return advice, nil
 }
 
