@@ -31,7 +31,7 @@ where a producer pushes to another queue. Each gets its own advice. Run it on an
 In the first half of --time, it tries a QUEEN_S3_FETCH_CONCURRENCY of 1, 2, 4 and so on, up to the
 number of cores. For each value it shows the MB/s of the backfill, the p99 latency of the pushes,
 and what limits the backfill. If the workers are not the limit, it goes on to try a larger
-QUEEN_S3_TARGET_MB (up to 1024) and QUEEN_S3_MEMORY_MB (up to 2048).
+QUEEN_S3_TARGET_MB (up to 1024) and QUEEN_S3_MEMORY_MB (up to 2048, or a quarter of the memory).
 
 The sink uses the QUEEN_S3_* settings of this environment, but publishes no Iceberg table. Without
 QUEEN_S3_BUCKET and QUEEN_S3_ENDPOINT, the bucket is simulated. Your data directory, cluster and
@@ -88,6 +88,7 @@ func newBenchCommand(environ []string) *cobra.Command {
 		if !flags.Changed("rate") {
 			o.MaxPushBytes = o.PushRate * bench.EventBytes
 		}
+		o.MachineMB = int(node.MemoryLimit() >> 20)
 		o.Prefix = bench.ScratchPrefix(parent)
 		o.Dir = cmp.Or(o.Dir, os.TempDir())
 		ctx, progress, stop := watchTerminal(ctx, cmd.ErrOrStderr())

@@ -37,6 +37,8 @@ type Options struct {
 	// MaxPushBytes, if not 0, lowers PushRate to this many bytes of payload per second. The pushed
 	// records stay on disk until Close, so large payloads at a high rate would fill the disk.
 	MaxPushBytes int
+	// MachineMB is the memory of the machine or its container in MiB, or 0 if that is unknown.
+	MachineMB int
 }
 
 // Runner runs trials, one at a time.

@@ -49,7 +49,13 @@ func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error)
 		steps = append(steps, step)
 	}
 	newTuning := func(pushRate int) *Tuning {
-		return &Tuning{Cores: cores, Threads: sink.Threads, PushRate: pushRate, Steps: slices.Clone(steps)}
+		return &Tuning{
+			Cores:     cores,
+			Threads:   sink.Threads,
+			MachineMB: r.opts.MachineMB,
+			PushRate:  pushRate,
+			Steps:     slices.Clone(steps),
+		}
 	}
 	advice := &Advice{Quiet: newTuning(0)}
 	if r.opts.PushRate > 0 {

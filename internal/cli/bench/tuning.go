@@ -109,7 +109,8 @@ func (a *Advice) RateWarning() string {
 // Tuning holds the measurements and the verdicts for one rate of pushes.
 type Tuning struct {
 	Cores     int     `json:"cores"`
-	Threads   int     `json:"threads"` // QUEEN_S3_THREADS
+	Threads   int     `json:"threads"`            // QUEEN_S3_THREADS
+	MachineMB int     `json:"machineMB,omitzero"` // see Options.MachineMB
 	BacklogMB float64 `json:"backlogMB"`
 	PushRate  int     `json:"pushRate"` // records per second, as requested
 	// AckedRate is the records per second that the broker acknowledged. It is the median of the
@@ -216,13 +217,14 @@ func harmless(steps []Step) []Step {
 // A larger window spreads the requests that begin and end an upload over more bytes, and a larger
 // budget keeps more parts in flight. Often only both together help. The steps have the highest
 // concurrency that pushes tolerate, because a faster upload needs more workers to feed it. A window
-// must fit into the backlog.
+// must fit into the backlog, and a larger budget into a quarter of the machine's memory.
 func (t *Tuning) sizesToTry(backlogMB float64) []Step {
 	steps := harmless(t.Steps)
 	top := steps[len(steps)-1]
 	if !slices.Contains([]string{limitUpload, limitMemory, limitWaiting}, top.Limit) {
 		return nil
 	}
+	mostMemoryMB := min(maxMemoryMB, cmp.Or(t.MachineMB/4, maxMemoryMB))
 	var sizes []Step
 	for _, factor := range []struct{ window, memory int }{
 		{window: 1, memory: 1},
@@ -234,7 +236,7 @@ func (t *Tuning) sizesToTry(backlogMB float64) []Step {
 		s := Step{
 			Setting:  top.Setting,
 			WindowMB: max(top.WindowMB, min(factor.window*top.WindowMB, maxWindowMB)),
-			MemoryMB: max(top.MemoryMB, min(factor.memory*top.MemoryMB, maxMemoryMB)),
+			MemoryMB: max(top.MemoryMB, min(factor.memory*top.MemoryMB, mostMemoryMB)),
 		}
 		fits := s.WindowMB == top.WindowMB || float64(s.WindowMB<<20) <= backlogMB*1e6
 		if fits && !slices.Contains(sizes, s) {

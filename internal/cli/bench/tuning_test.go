@@ -183,6 +183,8 @@ func TestLargerSizesAreTriedOnlyIfTheyMayHelp(t *testing.T) {
 	cpuBound.Cores = 3
 	cpuBound.Steps = cpuBound.Steps[:2]
 	cpuBound.Evaluate()
+	small := uploadBound(128, 512)
+	small.MachineMB = 4096
 	for name, c := range map[string]struct {
 		tuning    *Tuning
 		backlogMB float64
@@ -193,6 +195,7 @@ func TestLargerSizesAreTriedOnlyIfTheyMayHelp(t *testing.T) {
 			want: []string{"4 128 512", "4 128 2048", "4 512 512", "4 512 2048", "4 1024 2048"},
 		},
 		"a small backlog": {tuning: uploadBound(128, 512), backlogMB: 100, want: []string{"4 128 512", "4 128 2048"}},
+		"a small machine": {tuning: small, backlogMB: 100, want: []string{"4 128 512", "4 128 1024"}},
 		"a large budget": {
 			tuning: uploadBound(512, 4096), backlogMB: 2000,
 			want: []string{"4 512 4096", "4 1024 4096"},
@@ -207,6 +210,16 @@ func TestLargerSizesAreTriedOnlyIfTheyMayHelp(t *testing.T) {
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestTuningSaysIfTheBacklogWasTooSmall(t *testing.T) {
+	for backlogMB, want := range map[float64]bool{100: true, 2000: false} {
+		tuning := uploadBound(128, 4096) // only larger windows are left to try
+		tuning.Sizes = tuning.sizesToTry(backlogMB)
+		if strings.Contains(tuning.Text(), "too small") != want {
+			t.Errorf("with a backlog of %v MB:\n%s", backlogMB, tuning.Text())
 		}
 	}
 }
