@@ -114,7 +114,8 @@ func newOutput(
 //
 // A drain leaves the last tenth of the grace period for cleaning up: 3 s of 30 s. Half of that time
 // is for releasing the sink leases. The other half must cover two aborts: one for an object and one
-// for the manifest. So each abort gets a fortieth of the grace period.
+// for the manifest. An abort may first wait a quarter of its timeout for the id of the upload. So
+// the timeout is a fiftieth of the grace period.
 func (o *output) abortTimeout() time.Duration {
 	timeout := s3client.MaxAbortTimeout
 	// Others may be waiting for the window's memory, or another node for the queue.
@@ -122,7 +123,7 @@ func (o *output) abortTimeout() time.Duration {
 		timeout = stallTimeout / 4
 	}
 	if o.lifecycle.isStopping() {
-		return min(timeout, o.cfg.ShutdownGrace/40)
+		return min(timeout, o.cfg.ShutdownGrace/50)
 	}
 	return timeout
 }

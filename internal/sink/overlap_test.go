@@ -63,7 +63,8 @@ func (w *fixture) checkNothingHeld(l *process) {
 	w.t.Helper()
 	uploads, used, chunks := w.s3.OpenUploads(), l.s.shared.budget.Used(), l.s.shared.chunks.InUse()
 	if uploads != 0 || used != 0 || chunks != 0 {
-		w.t.Errorf("%d uploads are open, %d bytes are charged, and %d are in chunks", uploads, used, chunks)
+		w.t.Errorf("%d uploads are open, %d bytes are charged, and %d are in chunks:\n%s",
+			uploads, used, chunks, fakes3.Transcript(w.s3.Requests()))
 	}
 }
 

@@ -15,6 +15,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"queen/internal/retry"
 )
 
 // MaxAbortTimeout is the default timeout for aborting a failed upload. The abort must outlive the
@@ -25,8 +27,13 @@ const MaxAbortTimeout = 10 * time.Second
 var errNoETag = errors.New("the response has no ETag")
 
 // CreateMultipart starts a multipart upload. Server-side encryption is set here, not on the parts.
+//
+// An upload can be aborted only by its id. So a request that is in flight when ctx ends gets a
+// quarter of the abort timeout, and at most a second, to return that id.
 func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (id string, err error) {
 	err = c.retry(ctx, OpMultipartCreate, key, func(ctx context.Context) error {
+		ctx, cancel := delayCancel(ctx, func() time.Duration { return min(c.opts.AbortTimeout()/4, time.Second) })
+		defer cancel()
 		out, err := c.api.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
 			Bucket:               aws.String(c.opts.Bucket),
 			Key:                  aws.String(key),
@@ -44,6 +51,23 @@ func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (
 		return nil
 	})
 	return id, err
+}
+
+// delayCancel returns a context that ends delay() after parent ends. If parent has already ended,
+// there is no delay.
+func delayCancel(parent context.Context, delay func() time.Duration) (context.Context, context.CancelFunc) {
+	if parent.Err() != nil {
+		return parent, func() {}
+	}
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
+	stop := context.AfterFunc(parent, func() {
+		_ = retry.Sleep(ctx, delay())
+		cancel(context.Cause(parent))
+	})
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
 }
 
 // UploadPart sends part n, counted from 1, and returns its opaque ETag. The chunks are not read

@@ -48,6 +48,39 @@ func TestStoppedUploadIsNeverCompleted(t *testing.T) {
 	}
 }
 
+// The store has created the upload, but its response is still on the way.
+func TestUploadCancelledDuringItsCreationIsAborted(t *testing.T) {
+	const partSize = 5 << 20
+	for _, size := range []int{1, partSize} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, nil)
+			b.s3.Script(fakes3.Rule{Op: "multipart_create", Trickle: time.Millisecond})
+			u := b.StartUpload(t.Context(), UploadOptions{Key: "k", PartSize: partSize, Buffers: 2})
+			if err := u.Write(make([]byte, size)); err != nil {
+				t.Fatal(err)
+			}
+			u.CloseWrite()
+			synctest.Wait()
+			created := b.s3.OpenUploads()
+			u.Abort()
+			if created != 1 || b.s3.OpenUploads() != 0 {
+				t.Errorf("%d bytes:\n%s", size, fakes3.Transcript(b.s3.Requests()))
+			}
+		})
+	}
+}
+
+func TestHungCreationDelaysAnAbortByASecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Script(fakes3.Rule{Op: "multipart_create", Delay: time.Hour})
+		u := b.StartUpload(t.Context(), UploadOptions{Key: "k", PartSize: 5 << 20, Buffers: 2})
+		u.CloseWrite()
+		synctest.Wait()
+		checkDuration(t, time.Second, time.Second, u.Abort)
+	})
+}
+
 // The size of a write does not matter, even if the write is larger than all buffers together.
 func TestUploadInOneWrite(t *testing.T) {
 	const partSize = 5 << 20
