@@ -3,7 +3,9 @@ package e2e
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -20,13 +22,14 @@ func TestMemoryOfLargeRecords(t *testing.T) {
 		t.Run(fmt.Sprintf("%d of %d MB in %d", c.records, c.mib, c.memory), func(t *testing.T) {
 			random := rand.NewChaCha8([32]byte{})
 			l := newBacklog(t, c.records, 1, func() string { return randomPayload(random, c.mib<<10-1) })
-			l.checkSinkMemory(t, c.memory)
+			l.checkSinkMemory(t, c.memory, 1)
 		})
 	}
 }
 
 // TestMemoryOfSixteenWorkers checks the same limit on a machine with 16 cores, for payloads that
-// hardly compress and for payloads that compress more than a thousand times.
+// hardly compress and for payloads that compress more than a thousand times. The backlog has
+// three windows of the default size, which overlap if the budget allows it.
 func TestMemoryOfSixteenWorkers(t *testing.T) {
 	const kib = 64
 	random := rand.NewChaCha8([32]byte{})
@@ -35,9 +38,13 @@ func TestMemoryOfSixteenWorkers(t *testing.T) {
 		"repeated": func() string { return `"` + strings.Repeat("x", kib<<10) + `"` },
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newBacklog(t, 80, 32, payload) // 160 MiB
+			l := newBacklog(t, 180, 32, payload) // 360 MiB
 			for _, memory := range []int{64, 512} {
-				l.checkSinkMemory(t, memory, "GOMAXPROCS", "16", "QUEEN_S3_FETCH_CONCURRENCY", "16")
+				overlapped := l.checkSinkMemory(t, memory, 3,
+					"GOMAXPROCS", "16", "QUEEN_S3_FETCH_CONCURRENCY", "16", "QUEEN_S3_TARGET_MB", "128")
+				if name == "random" && memory == 512 && !overlapped { // the other objects have no parts
+					t.Error("window 2 sent no part while window 1 was uploaded")
+				}
 			}
 		})
 	}
@@ -83,22 +90,45 @@ func (*backlog) stop(t *testing.T, b *harness.Broker) {
 	}
 }
 
-// checkSinkMemory mirrors the backlog as one window in each format, with a budget of memory MiB.
-func (l *backlog) checkSinkMemory(t *testing.T, memory int, settings ...string) {
+// slowDown delays the completion of each multipart upload, each manifest, and each first part, behind
+// which the window's buffers fill up. early is set if window 2 sends a part before window 1 has its
+// manifest.
+func slowDown(p *harness.Proxy) (early *atomic.Bool) {
+	early = new(atomic.Bool)
+	p.SetFault(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		query := r.URL.Query()
+		manifest := r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/windows/")
+		if manifest || query.Get("partNumber") == "1" || (r.Method == http.MethodPost && query.Has("uploadId")) {
+			<-time.After(time.Second)
+		}
+		if manifest && strings.HasSuffix(r.URL.Path, "/0000000001.json") && p.Uploads("/w-0000000002-") > 0 {
+			early.Store(true)
+		}
+		next.ServeHTTP(w, r)
+	})
+	return early
+}
+
+// checkSinkMemory mirrors the backlog to a slow store in each format, with a budget of memory MiB. It
+// expects the given number of windows, and reports whether their uploads overlapped in both formats.
+func (l *backlog) checkSinkMemory(t *testing.T, memory, windows int, settings ...string) (overlapped bool) {
+	overlapped = true
 	for format, times := range map[string]int64{"parquet": 8, "jsonl": 3} {
 		name := fmt.Sprintf("%s-%d", format, memory)
 		g := harness.StartGateway(t, t.TempDir(), name) // a second sink needs another lake
-		env := harness.SinkEnv(g.URL, name).With("QUEEN_S3_SINK", name, "QUEEN_S3_FORMAT", format,
+		proxy := harness.StartProxy(t, g.URL)
+		early := slowDown(proxy)
+		env := harness.SinkEnv(proxy.URL, name).With("QUEEN_S3_SINK", name, "QUEEN_S3_FORMAT", format,
 			"QUEEN_S3_MEMORY_MB", fmt.Sprint(memory), "QUEEN_S3_TARGET_MB", "5120",
 			"QUEEN_S3_ALIGN", "none", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100")
 		b := harness.StartBroker(t, l.dir, env.With(settings...))
 		peak := peakRSSAnon(t, b, func() (bool, string) {
 			queue, err := b.QueueStatus("orders")
-			return err == nil && queue.K == 1, strings.TrimSpace(fmt.Sprintf("%+v %v", queue, err))
+			return err == nil && queue.Records == l.records, strings.TrimSpace(fmt.Sprintf("%+v %v", queue, err))
 		})
 		queue, err := b.QueueStatus("orders")
-		if err != nil || queue.Records != l.records {
-			t.Errorf("%s: %+v %v: not one window", name, queue, err)
+		if err != nil || int(queue.K) != windows {
+			t.Errorf("%s: %+v %v: want %d windows", name, queue, err, windows)
 		}
 		bound := int64(memory+64)<<20 + times*l.largest
 		t.Logf("%s: RssAnon %d MiB, with the sink off %d MiB: the sink %d MiB of %d",
@@ -108,5 +138,7 @@ func (l *backlog) checkSinkMemory(t *testing.T, memory int, settings ...string) 
 		}
 		l.stop(t, b)
 		harness.MustBeClean(t, g.Lake(name), "", "--align", "none")
+		overlapped = overlapped && early.Load()
 	}
+	return overlapped
 }
