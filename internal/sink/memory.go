@@ -283,23 +283,33 @@ func (r *reservation) add(w stages.Window, m *windowMemory) {
 // An administrator can override QUEEN_S3_FETCH_CONCURRENCY, but that must not change where a window
 // ends. So maxAppends leaves room only for the configured number of workers. A window gets
 // additional workers only if they fit into the budget together with its listing. Typed columns do
-// not move the end of a window either, so they may take the memory of all workers but one.
+// not move the end of a window either, so they may take the memory of all workers but one. A
+// window with typed columns also gives up to a third of its workers to let two windows overlap.
 func (r *reservation) estimate(
 	w stages.Window, format encode.Format, layout string, columns []sinkapi.LakeColumn, listings int64,
 ) *windowMemory {
 	shared := r.out.shared
 	configured := r.out.cfg.FetchConcurrency
-	m := r.estimateWith(cmp.Or(shared.override(), configured), w, format, layout, listings)
 	weight := cmp.Or(w.Weight, r.out.cfg.TargetBytes) // the window of a deleted queue has no known size
-	columnBytes := func() int64 { return encode.ColumnMemory(format, columns, m.workers, weight) }
+	withColumns := func(workers int) *windowMemory {
+		m := r.estimateWith(workers, w, format, layout, listings)
+		m.needed += encode.ColumnMemory(format, columns, m.workers, weight)
+		return m
+	}
+	m := withColumns(cmp.Or(shared.override(), configured))
 	fewest := configured
-	if columnBytes() > 0 {
+	if encode.ColumnMemory(format, columns, m.workers, weight) > 0 {
 		fewest = 1
+		for workers := m.workers; 3*workers >= 2*m.workers; workers-- {
+			fewer := withColumns(workers)
+			if 2*fewer.needed <= shared.budget.Limit() {
+				return fewer
+			}
+		}
 	}
-	for m.workers > fewest && m.needed+columnBytes() > shared.budget.Limit() {
-		m = r.estimateWith(m.workers-1, w, format, layout, listings)
+	for m.workers > fewest && m.needed > shared.budget.Limit() {
+		m = withColumns(m.workers - 1)
 	}
-	m.needed += columnBytes()
 	return m
 }
 

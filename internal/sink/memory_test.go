@@ -67,12 +67,12 @@ func TestMemoryPlanLimitsThePartsInMemory(t *testing.T) {
 }
 
 // With 16 workers configured, a Parquet window gets as many as fit into the budget, together with
-// the cells of their row groups.
+// the cells of their row groups. With five columns, two windows fit only with six workers each.
 func TestParquetWorkersFitTheBudget(t *testing.T) {
 	for _, c := range []struct {
 		memory           int64 // MiB
 		columns, workers int
-	}{{64, 0, 1}, {64, 5, 1}, {512, 0, 7}, {512, 5, 7}, {512, 64, 7}, {2048, 5, 16}} {
+	}{{64, 0, 1}, {64, 5, 1}, {512, 0, 7}, {512, 5, 6}, {512, 64, 7}, {2048, 5, 16}} {
 		w := &fixture{broker: newFakeBroker()}
 		w.overridable(c.memory<<20, 16, nil)
 		cfg := settings("http://fakes3.test")
@@ -85,7 +85,7 @@ func TestParquetWorkersFitTheBudget(t *testing.T) {
 		window := stages.Window{K: 1, Appends: 1000, Weight: 128 << 20}
 		columns := slices.Repeat([]sinkapi.LakeColumn{{Column: sinkapi.Column{Type: sinkapi.String}}}, c.columns)
 		m := newReservation(out, nil).estimate(window, out.format, "merged", columns, 1)
-		plain := newReservation(out, nil).estimate(window, out.format, "merged", nil, 1)
+		plain := newReservation(out, nil).estimateWith(m.workers, window, out.format, "merged", 1)
 		cells := int64(min(c.columns, 1)*m.workers) * 8 << 20 // strings may be as large as the payloads
 		if m.workers != c.workers || m.needed > c.memory<<20 || m.needed < plain.needed+cells {
 			t.Errorf("%+v: %d workers and %d MiB, or %d MiB without columns",
