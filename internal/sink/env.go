@@ -64,9 +64,11 @@ func newLifecycle() *lifecycle {
 	return l
 }
 
-func (l *lifecycle) isStopping() bool {
+func (l *lifecycle) isStopping() bool { return isClosed(l.stopping) }
+
+func isClosed(ch <-chan struct{}) bool {
 	select {
-	case <-l.stopping:
+	case <-ch:
 		return true
 	default:
 		return false

@@ -20,6 +20,7 @@ import (
 
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
+	"golang.org/x/time/rate"
 
 	"queen/encode"
 	"queen/internal/config"
@@ -96,6 +97,7 @@ type link struct {
 	refuses bool           // connections are refused
 	hangs   bool           // requests are dropped, and never get a response
 	server  *fakes3.Server // responds instead of the bucket
+	uplink  *rate.Limiter  // the bytes per second that all connections share
 }
 
 var (
@@ -258,6 +260,10 @@ func (c processConn) Write(p []byte) (int, error) {
 		return len(p), nil
 	case link != c.link:
 		return 0, errRefused
+	case link != nil && link.uplink != nil:
+		for packet := range slices.Chunk(p, link.uplink.Burst()) {
+			_ = link.uplink.WaitN(context.Background(), len(packet))
+		}
 	}
 	return c.Conn.Write(p)
 }

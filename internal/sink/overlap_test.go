@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"queen/internal/config"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
@@ -215,6 +217,42 @@ func TestHungEarlyPartsLeaveConnectionsToThePreviousWindow(t *testing.T) {
 		w.waitFor(time.Minute, "the parts of window 2", func() bool { return w.sent("multipart_part", 2) >= 2 })
 		w.waitFor(10*time.Second, "window 1", func() bool { return l.k("orders") == 1 })
 		l.killAndWait()
+	})
+}
+
+// A part takes 35 s alone, and would time out beside three others. The backlog needs 7 minutes.
+func TestSlowNetworkGetsFewerPartsAtOnce(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(overlapSettings)
+		l.link.Store(&link{uplink: rate.NewLimiter(150_000, 32<<10)})
+		w.broker.pad = 520_000
+		for range 3 {
+			w.broker.push("orders", "p", 40)
+		}
+		w.waitFor(15*time.Minute, "the backlog", func() bool { return l.k("orders") == 3 })
+		l.stop()
+		w.checkExactlyOnce("orders")
+		if n := w.sent("multipart_create", 1); n != 1 {
+			w.t.Errorf("window 1 was uploaded %d times", n)
+		}
+	})
+}
+
+// After a 503, the requests of window 2 wait for its intent. That wait is not the bucket's fault.
+func TestEarlyRequestThatIsHeldBackIsNoStall(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.pushMultipartBacklog()
+		w.s3.Script(fakes3.Rule{Op: "multipart_create", Key: "w-0000000001-*", Times: 1, Status: 503})
+		w.s3.Script(fakes3.Rule{Delay: 600 * time.Millisecond})
+		l := w.start(overlapSettings)
+		w.waitFor(time.Minute, "window 1", func() bool { return w.sent("multipart_complete", 1) > 0 })
+		other := l.s.shared.budget.NewAccount()
+		granted, err := other.Acquire(w.t.Context(), l.s.shared.budget.Limit())
+		if err != nil || l.s.output.Slow() {
+			w.t.Errorf("the sink counts as slow, or the other sink has failed: %v", err)
+		}
+		other.Release(granted)
+		w.finishOverlap(l)
 	})
 }
 

@@ -33,8 +33,8 @@ var errStalled = fmt.Errorf("the bucket took more than %v for a request while ot
 // half of the budget. A pipeline whose memory comes from that half is not cancelled, so a bucket
 // that is merely slow still gets its windows.
 //
-// A window that sends its parts before its intent must not cancel the previous window. So a slow
-// request of such a window counts only once the window is confirmed.
+// A window that sends its parts before its intent must not cancel the previous window. So the time
+// of such a request counts only from the window's confirmation.
 //
 // A cancelled queue recovers when it commits a window without a slow request, or leaves this node.
 // The sink stops being slow when all its queues have recovered.
@@ -54,12 +54,18 @@ func (s *stallWatch) watchRequests(ctx context.Context, confirmed <-chan struct{
 // watch is called before each request. The caller calls done when the request has ended.
 func (s *stallWatch) watch(confirmed <-chan struct{}) (done func()) {
 	finished, finish := newLatch()
+	early := confirmed != nil && !isClosed(confirmed)
 	timer := time.AfterFunc(stallTimeout, func() {
-		if confirmed != nil {
+		if early {
 			select {
 			case <-finished:
 				return
 			case <-confirmed:
+			}
+			select { // the client may have held the request back until now
+			case <-finished:
+				return
+			case <-time.After(stallTimeout):
 			}
 		}
 		s.stalled.Store(true)

@@ -5,13 +5,12 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"time"
 )
 
-// adaptiveLimiter limits concurrent requests to one bucket once the store starts throttling.
-// Backoff slows down a single request; the limiter slows down all requests to the bucket.
+// adaptiveLimiter limits concurrent requests to one bucket once they overload the store or the
+// network. Backoff slows down a single request; the limiter slows down all requests to the bucket.
 //
-// Each 503 or 429 halves the limit, to no less than 1, and each success adds 1 (AIMD). Once the
+// Each overload halves the limit, to no less than 1, and each success adds 1 (AIMD). Once the
 // limit exceeds maxLimit, requests are unlimited again. Waiters are served in FIFO order.
 type adaptiveLimiter struct {
 	mu       sync.Mutex
@@ -20,14 +19,14 @@ type adaptiveLimiter struct {
 	waiters  []chan struct{} // closed when granted a slot, which is then counted in inFlight
 }
 
-// maxLimit exceeds the number of requests that a node has in flight to one bucket.
+// maxLimit is the highest limit. It allows for all parts of two windows.
 const maxLimit = 64
 
-// errThrottled is returned when acquire times out.
+// errThrottled is returned for a request that has waited too long while the store throttles.
 var errThrottled = errors.New("timed out waiting for a request slot: the store is throttling requests")
 
-// acquire waits up to timeout for a slot.
-func (l *adaptiveLimiter) acquire(ctx context.Context, timeout time.Duration) error {
+// acquire waits for a slot, until ctx ends.
+func (l *adaptiveLimiter) acquire(ctx context.Context) error {
 	l.mu.Lock()
 	if l.limit == 0 || l.inFlight < l.limit {
 		l.inFlight++
@@ -37,13 +36,9 @@ func (l *adaptiveLimiter) acquire(ctx context.Context, timeout time.Duration) er
 	ready := make(chan struct{})
 	l.waiters = append(l.waiters, ready)
 	l.mu.Unlock()
-	timer := time.NewTimer(timeout)
-	defer timer.Stop()
 	select {
 	case <-ready:
 		return nil
-	case <-timer.C:
-		return l.cancelWait(ready, errThrottled)
 	case <-ctx.Done():
 		return l.cancelWait(ready, context.Cause(ctx))
 	}
@@ -62,17 +57,17 @@ func (l *adaptiveLimiter) cancelWait(ready chan struct{}, cause error) error {
 	return cause
 }
 
-// release frees a slot and adjusts the limit. e is the request's error, or nil on success.
-func (l *adaptiveLimiter) release(e *Error) {
+// release frees a slot and adjusts the limit.
+func (l *adaptiveLimiter) release(succeeded, overloaded bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case e != nil && isThrottled(e):
+	case overloaded:
 		if l.limit == 0 {
 			l.limit = l.inFlight
 		}
 		l.limit = max(1, l.limit/2)
-	case e == nil && l.limit > 0:
+	case succeeded && l.limit > 0:
 		l.limit++
 		if l.limit > maxLimit {
 			l.limit = 0
@@ -87,11 +82,11 @@ func (l *adaptiveLimiter) release(e *Error) {
 }
 
 // observe adjusts the limit after a request that had no slot.
-func (l *adaptiveLimiter) observe(e *Error) {
+func (l *adaptiveLimiter) observe(succeeded, overloaded bool) {
 	l.mu.Lock()
 	l.inFlight++
 	l.mu.Unlock()
-	l.release(e)
+	l.release(succeeded, overloaded)
 }
 
 // isActive reports whether requests are limited.
@@ -103,5 +98,5 @@ func (l *adaptiveLimiter) isActive() bool {
 
 // isThrottled reports whether e is a throttling response.
 func isThrottled(e *Error) bool {
-	return e.Status == 429 || e.Status == 503 || e.Code == "SlowDown"
+	return e != nil && (e.Status == 429 || e.Status == 503 || e.Code == "SlowDown")
 }

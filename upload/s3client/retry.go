@@ -132,15 +132,19 @@ func WithWatch(ctx context.Context, watch func() (done func())) context.Context 
 func (c *Client) attemptOnce(
 	ctx context.Context, op Op, key string, attempt func(ctx context.Context) error,
 ) (e *Error, timedOut bool) {
-	if c.opts.OnAttempt != nil {
-		done := c.opts.OnAttempt(op)
-		defer func() { done(e) }()
-	}
 	if op != OpMultipartAbort { // aborts free the store's resources, so they are not limited
-		done, err := c.admit(ctx)
+		done, err := c.admit(ctx, op)
 		if err != nil {
 			return c.notSentError(op, key, err), true
 		}
+		defer func() { done(e) }()
+	}
+	// The lease may have expired during the wait.
+	if err := c.checkPermit(op); err != nil {
+		return c.notSentError(op, key, err), false
+	}
+	if c.opts.OnAttempt != nil {
+		done := c.opts.OnAttempt(op)
 		defer func() { done(e) }()
 	}
 	attemptCtx, cancel := context.WithTimeoutCause(ctx, c.opts.RequestTimeout, errAttemptTimeout)

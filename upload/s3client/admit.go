@@ -1,0 +1,94 @@
+package s3client
+
+import (
+	"context"
+	"time"
+)
+
+// A window may send its parts early, while the previous window is still being finished. Those parts
+// may hang, and must not keep the previous window from a connection or from a slot of a limiter.
+// So early requests get at most half of the connections, and take no slots. While the store is
+// throttling or the network is slow, none is sent.
+
+type confirmedKey struct{}
+
+// WithEarly returns a context whose requests are early until confirmed is closed. Early requests
+// never make other requests of the Client wait. If confirmed is nil, no request is early.
+func WithEarly(ctx context.Context, confirmed <-chan struct{}) context.Context {
+	if confirmed == nil {
+		return ctx
+	}
+	return context.WithValue(ctx, confirmedKey{}, confirmed)
+}
+
+// admit waits until an attempt may be sent. The caller passes the attempt's error to done.
+//
+// The parts in flight share the network. At 1 MB/s, 31 parts of 5 MiB would all time out together,
+// and so would their retries. So a part that takes over half of RequestTimeout lowers the number of
+// parts in flight. The wait for a part's slot has no timeout, because it is long on such a network.
+func (c *Client) admit(ctx context.Context, op Op) (done func(*Error), _ error) {
+	early, err := c.admitEarly(ctx)
+	report := (*adaptiveLimiter).observe
+	if err == nil && !early {
+		err = c.acquireSlots(ctx, op)
+		report = (*adaptiveLimiter).release
+	}
+	if err != nil {
+		return nil, err
+	}
+	sent := time.Now()
+	return func(e *Error) {
+		report(c.limiter, e == nil, isThrottled(e))
+		if op == OpMultipartPart {
+			report(c.partLimiter, e == nil, time.Since(sent) > c.opts.RequestTimeout/2)
+		}
+		if early {
+			<-c.early
+		}
+	}, nil
+}
+
+// admitEarly waits until a request may be sent as an early request, or is no longer early.
+func (c *Client) admitEarly(ctx context.Context) (early bool, _ error) {
+	confirmed, ok := ctx.Value(confirmedKey{}).(<-chan struct{})
+	if !ok || isClosed(confirmed) {
+		return false, nil
+	}
+	connections := c.early
+	if c.limiter.isActive() || c.partLimiter.isActive() {
+		connections = nil
+	}
+	select {
+	case connections <- struct{}{}:
+		return true, nil
+	case <-confirmed:
+		return false, nil
+	case <-ctx.Done():
+		return false, context.Cause(ctx)
+	}
+}
+
+// acquireSlots takes a slot of each limiter that applies to op, or of none if it fails.
+func (c *Client) acquireSlots(ctx context.Context, op Op) error {
+	if op == OpMultipartPart {
+		if err := c.partLimiter.acquire(ctx); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, c.opts.ResponseTimeout, errThrottled)
+	defer cancel()
+	err := c.limiter.acquire(ctx)
+	if err != nil && op == OpMultipartPart {
+		c.partLimiter.release(false, false)
+	}
+	return err
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
