@@ -49,11 +49,12 @@ SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDir|Test
 # These tests of the concurrent packages are slow under the race detector. They encode much data, or
 # repeat one outage or repair for many kinds of fault. race-core runs them without the detector, and
 # race-rest with it.
-BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold|TestKafkaLimitsThePairs
+BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold
 OUTAGES    := TestQueuesLeaveNodeThatCannot|TestQueuesStayWhileNoNode|TestMirroringResumesSoon|TestSlowNetwork
 REPAIRS    := TestDamageOnAllNodes|TestCatchingUpCosts|TestDownloadContinues|TestLargeAppendsAre|TestTrailingLog
-# The race detector would change the memory that these tests measure.
-NO_RACE    := TestFirstPartStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
+# The race detector would change the memory that the first two tests measure. With the detector, pebble
+# also records a stack trace for each search, so that one request of the third test takes 5 s of CPU.
+NO_RACE    := TestFirstPartStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory|TestKafkaLimitsThePairs
 SLOW       := ^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES)|$(REPAIRS)|$(NO_RACE))
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
@@ -168,7 +169,7 @@ test-long: ## run the tests of `make test` with more rounds and larger inputs, e
 race: race-core race-rest ## run all packages under the race detector
 
 race-rest: ## use the race detector on the tests that race-core leaves out
-	$(UNIT_TEST) -short $(RACE) -run '$(SLOW)' $(CONCURRENT)
+	$(UNIT_TEST) -short $(RACE) -run '$(SLOW)' -skip '^($(NO_RACE))' $(CONCURRENT)
 	$(UNIT_TEST) -short $(RACE) -skip '^($(NO_RACE))' $(OTHERS)
 
 stress: ## look for flaky tests: STRESS=10 shuffled runs, without and with CPU load (PACKAGES=./...)
