@@ -38,9 +38,11 @@ type goal struct {
 // probe is a measurement that returns one value for each of its goals. Every call of measure writes
 // a new data directory, because builds may store records differently.
 type probe struct {
-	goals    []goal
-	measure  func(context.Context, bench.Build) ([]float64, error)
-	together bool // the probe hardly depends on CPU time, so all builds can run at once
+	goals   []goal
+	measure func(context.Context, bench.Build) ([]float64, error)
+	// together runs all builds at once. That saves time, and exposes builds that take about equally long
+	// to the same changes in the speed of a virtual machine.
+	together bool
 }
 
 func (b *suite) probes() []probe {
@@ -52,7 +54,7 @@ func (b *suite) probes() []probe {
 		{measure: b.uploadCeiling(1024, 2048, 2), together: true, goals: []goal{
 			{name: "upload ceiling, windows of 1024 MiB, budget of 2048 (computed)", unit: "MB/s", atLeast: 700},
 		}},
-		{measure: b.formatCosts, goals: []goal{
+		{measure: b.formatCosts, together: true, goals: []goal{
 			{name: "JSONL+zstd, CPU", unit: perGB, ofBaseline: 1.1},
 			{name: "JSONL+zstd, serial share", unit: "%"},
 			{name: "JSONL+gzip, CPU", unit: perGB},
