@@ -122,7 +122,7 @@ func (o *queueOutput) checkEmptied(ctx context.Context, p commit.Position) error
 		return err
 	}
 	for _, dir := range sinkapi.QueueDirectories(o.cfg.Prefix, o.cfg.Tenant, o.name) {
-		for object, err := range o.leasedClient().ListPaged(ctx, dir, "", tablePageSize) {
+		for object, err := range o.leased.ListPaged(ctx, dir, "", tablePageSize) {
 			if err != nil {
 				return err
 			}
@@ -150,7 +150,7 @@ func (o *queueOutput) checkContinuity(ctx context.Context, p sinkapi.Pointer) er
 // checkSameStore stops a queue whose last window is not at this node's endpoint. An endpoint that
 // once served the newest manifest may be a copy of the bucket, to which other nodes do not write.
 func (o *queueOutput) checkSameStore(ctx context.Context, p sinkapi.Pointer) error {
-	history := o.history(o.leasedClient(), o.name)
+	history := o.history(o.leased, o.name)
 	if found, err := history.Has(ctx, p); found || err != nil {
 		return err
 	}
@@ -169,7 +169,7 @@ func (o *queueOutput) checkSameStore(ctx context.Context, p sinkapi.Pointer) err
 // commit pointer. That happens if the sink returns to a lake that it had left in order to mirror
 // everything again elsewhere. checkHistory does not notice, because the window numbers are lower.
 func (o *queueOutput) checkNoOverlap(ctx context.Context, p sinkapi.Pointer) error {
-	last, err := o.history(o.leasedClient(), o.name).LastAfter(ctx, 0)
+	last, err := o.history(o.leased, o.name).LastAfter(ctx, 0)
 	if last == nil || last.K > p.K || last.End <= p.End {
 		return err
 	}

@@ -65,7 +65,7 @@ func (t *tableRunner) compact(ctx context.Context) (started bool) {
 	if !out.cfg.IcebergCompact || !isParquet || t.givingUp() || out.now().Before(state.next) {
 		return false
 	}
-	publisher := out.publisher(out.leasedClient(), out.name)
+	publisher := out.publisher(out.leased, out.name)
 	publisher.WithMemory = func(ctx context.Context, bytes int64, fn func(context.Context) error) error {
 		return t.withFreeMemory(ctx, bytes+mergeMemory(format), func(ctx context.Context) error {
 			started = true

@@ -31,7 +31,7 @@ func (o *output) history(client *s3client.Client, queue string) upload.History {
 // checkHistory blocks the queue if the bucket has a window that is neither committed nor covered by
 // the open intent.
 func (o *queueOutput) checkHistory(ctx context.Context, p commit.Position) error {
-	key, err := p.FindUnexplained(ctx, o.history(o.leasedClient(), o.name))
+	key, err := p.FindUnexplained(ctx, o.history(o.leased, o.name))
 	return cmp.Or(err, o.blockOn(key, p.K))
 }
 
@@ -39,7 +39,7 @@ func (o *queueOutput) checkHistory(ctx context.Context, p commit.Position) error
 // checkHistory misses: another broker has begun to write to the same prefix, or the bucket has an
 // old window that checkHistory did not probe.
 func (o *queueOutput) checkUnwritten(ctx context.Context, k uint64) error {
-	key, err := o.history(o.leasedClient(), o.name).Conflict(ctx, k, nil)
+	key, err := o.history(o.leased, o.name).Conflict(ctx, k, nil)
 	return cmp.Or(err, o.blockOn(key, k-1))
 }
 

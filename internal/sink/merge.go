@@ -56,7 +56,7 @@ func (m merger) Merge(
 	ctx context.Context, key string, objects []iceberg.Original, columns []sinkapi.LakeColumn,
 ) (iceberg.Copy, error) {
 	uploadOptions := m.out.uploadOptions()
-	uploadOptions.Client = m.out.leasedClient().WithAbortTimeout(compactionAbortTimeout)
+	uploadOptions.Client = m.out.leased.WithAbortTimeout(compactionAbortTimeout)
 	w := &copyWriter{
 		ctx:    ctx,
 		upload: upload.NewSidecar(uploadOptions, key, m.format.ContentType()),
@@ -153,7 +153,7 @@ func (m merger) prefetch(ctx context.Context, objects []iceberg.Original) ([]dow
 }
 
 func (m merger) download(ctx context.Context, o iceberg.Original) (download, error) {
-	client := m.out.leasedClient()
+	client := m.out.leased
 	if !m.out.history(client, m.out.name).OwnsObject(o.Key) {
 		return download{problem: errors.New("it belongs to another queue")}, nil
 	}

@@ -191,6 +191,7 @@ type queueOutput struct {
 	*output
 	name       string
 	lease      *commit.Lease
+	leased     *s3client.Client // sends requests only while the lease is valid
 	status     *status.Queue
 	partitions atomic.Int64 // the number of partitions when they were last counted
 	slow       atomic.Bool  // see stallWatch
@@ -202,9 +203,6 @@ type queueOutput struct {
 	// and memory before new queues do.
 	established atomic.Bool
 }
-
-// leasedClient returns an S3 client that sends requests only while the lease is valid.
-func (o *queueOutput) leasedClient() *s3client.Client { return o.client.WithPermit(o.lease.Check) }
 
 func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, stages.Chunk] {
 	// The encoder works on one window at a time, and a failure ends its pipeline.
@@ -237,7 +235,7 @@ func (o *queueOutput) readBodies(
 
 func (o *queueOutput) uploadOptions() upload.StageOptions {
 	return upload.StageOptions{
-		Client:    o.leasedClient(),
+		Client:    o.leased,
 		Chunks:    &o.shared.chunks,
 		Sink:      o.cfg.Name,
 		Tenant:    o.cfg.Tenant,
@@ -280,7 +278,7 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *st
 // FindUpload implements commit.UploadFinder.
 func (o *queueOutput) FindUpload(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
 	in := job.Intent
-	up, ok, err := upload.FindUploaded(ctx, o.leasedClient(), o.identity(o.name), in)
+	up, ok, err := upload.FindUploaded(ctx, o.leased, o.identity(o.name), in)
 	if ok {
 		o.status.UploadFound(in.K)
 	}

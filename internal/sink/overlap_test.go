@@ -238,6 +238,23 @@ func TestSlowNetworkGetsFewerPartsAtOnce(t *testing.T) {
 	})
 }
 
+func TestHungPartsDoNotLimitThePartsOfAnotherQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.pad = 500_000
+		w.broker.push("orders", "p", 2*recordsInTwoParts)
+		w.broker.push("clicks", "p", 1)
+		w.s3.Script(fakes3.Rule{Op: "multipart_part", Key: "w-0000000001-*", Stall: make(chan struct{})})
+		l := w.start(func(c *config.Sink) {
+			overlapSettings(c)
+			c.Queues = []string{"orders", "clicks"}
+		})
+		defer l.killAndWait()
+		elapse(150 * time.Second) // the parts of orders have timed out once
+		w.broker.push("clicks", "p", recordsInTwoParts)
+		w.waitFor(20*time.Second, "window 2 of clicks", func() bool { return l.k("clicks") == 2 })
+	})
+}
+
 // After a 503, the requests of window 2 wait for its intent. That wait is not the bucket's fault.
 func TestEarlyRequestThatIsHeldBackIsNoStall(t *testing.T) {
 	withFixture(t, func(w *fixture) {

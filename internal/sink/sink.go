@@ -327,6 +327,7 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 	}
 	q.status = s.reporter.NewQueue(name, q)
 	q.out = &queueOutput{output: s.output, name: name, lease: lease, status: q.status}
+	q.out.leased = s.output.client.WithPermit(lease.Check).WithOwnPartLimit()
 	q.task = s.pool.NewTask(name, q, &q.mu)
 	if s.cfg.Iceberg {
 		q.table = &tableRunner{out: q.out}

@@ -164,7 +164,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 			// The lease is checked before each attempt at a request. Otherwise a former owner could
 			// retry the PUT of an old hint for many minutes, and overwrite the hint after the new
 			// owner has checked it.
-			publisher := out.publisher(out.leasedClient(), out.name)
+			publisher := out.publisher(out.leased, out.name)
 			publisher.Notice = func(message string) {
 				startedOver = true
 				out.reporter.TableNotice(out.name, message)

@@ -21,6 +21,14 @@ func WithEarly(ctx context.Context, confirmed <-chan struct{}) context.Context {
 	return context.WithValue(ctx, confirmedKey{}, confirmed)
 }
 
+// WithOwnPartLimit returns a copy of the client that limits its parts separately (see admit). Parts
+// that hang in one such copy then take no slots from another.
+func (c *Client) WithOwnPartLimit() *Client {
+	clone := *c
+	clone.partLimiter = &adaptiveLimiter{}
+	return &clone
+}
+
 // admit waits until an attempt may be sent. The caller passes the attempt's error to done.
 //
 // The parts in flight share the network. At 1 MB/s, 31 parts of 5 MiB would all time out together,

@@ -46,11 +46,11 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 	woken, stop := c.wakeups.subscribe(ctx)
 	defer stop()
 	for n := 1; ; n++ {
-		if err := c.checkPermit(op); err != nil {
-			return c.WrapError(op, key, err)
-		}
 		gen := c.creds.generation()
-		e, timedOut := c.attemptOnce(woken, op, key, attempt)
+		e, timedOut, denied := c.attemptOnce(woken, op, key, attempt)
+		if denied != nil {
+			return c.WrapError(op, key, denied)
+		}
 		if e == nil {
 			return nil
 		}
@@ -128,20 +128,20 @@ func WithWatch(ctx context.Context, watch func() (done func())) context.Context 
 	return context.WithValue(ctx, watchKey{}, watch)
 }
 
-// attemptOnce makes one attempt, subject to the limiter.
+// attemptOnce makes one attempt, subject to the limiters. denied is the error of the permit check.
 func (c *Client) attemptOnce(
 	ctx context.Context, op Op, key string, attempt func(ctx context.Context) error,
-) (e *Error, timedOut bool) {
+) (e *Error, timedOut bool, denied error) {
 	if op != OpMultipartAbort { // aborts free the store's resources, so they are not limited
 		done, err := c.admit(ctx, op)
 		if err != nil {
-			return c.notSentError(op, key, err), true
+			return c.notSentError(op, key, err), true, nil
 		}
 		defer func() { done(e) }()
 	}
 	// The lease may have expired during the wait.
 	if err := c.checkPermit(op); err != nil {
-		return c.notSentError(op, key, err), false
+		return c.notSentError(op, key, err), false, err
 	}
 	if c.opts.OnAttempt != nil {
 		done := c.opts.OnAttempt(op)
@@ -151,7 +151,7 @@ func (c *Client) attemptOnce(
 	defer cancel()
 	err := attempt(attemptCtx)
 	if err == nil {
-		return nil, false
+		return nil, false, nil
 	}
 	e = c.newError(op, key, err)
 	expired := errors.Is(context.Cause(attemptCtx), errAttemptTimeout)
@@ -161,7 +161,7 @@ func (c *Client) attemptOnce(
 		e.Hint = c.hint(e, nil)
 	}
 	var netErr net.Error
-	return e, expired || (errors.As(err, &netErr) && netErr.Timeout())
+	return e, expired || (errors.As(err, &netErr) && netErr.Timeout()), nil
 }
 
 // notSentError is the error of a request that was not sent.
