@@ -44,11 +44,12 @@ func (c *Client) admit(ctx context.Context, op Op) (done func(*Error), _ error) 
 	if err != nil {
 		return nil, err
 	}
-	sent := time.Now()
+	halfTimeout := time.AfterFunc(c.opts.RequestTimeout/2, func() {})
 	return func(e *Error) {
+		wasSlow := !halfTimeout.Stop()
 		report(c.limiter, e == nil, isThrottled(e))
 		if op == OpMultipartPart {
-			report(c.partLimiter, e == nil, time.Since(sent) > c.opts.RequestTimeout/2)
+			report(c.partLimiter, e == nil, wasSlow)
 		}
 		if early {
 			<-c.early
