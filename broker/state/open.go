@@ -185,10 +185,6 @@ func (s *State) pebbleOptions() *pebble.Options {
 			DataCorruption: func(pebble.DataCorruptionInfo) {},
 		},
 	}
-	// Transaction IDs are stored by their hash, so each compaction of level 0 rewrites the whole level
-	// below it. With four times pebble's default thresholds, 12 million IDs write a quarter less.
-	o.L0CompactionThreshold = 16
-	o.L0StopWritesThreshold = 48
 	// Do not compress level 0. It is soon rewritten to a lower level, and most of its data is
 	// hashes, which do not compress.
 	o.Levels[0].Compression = func() *sstable.CompressionProfile { return sstable.NoCompression }
