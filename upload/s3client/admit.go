@@ -22,10 +22,11 @@ func WithEarly(ctx context.Context, confirmed <-chan struct{}) context.Context {
 }
 
 // WithOwnPartLimit returns a copy of the client that limits its parts separately (see admit). Parts
-// that hang in one such copy then take no slots from another.
+// that hang in one such copy then take no slots from another. Its parts get at most a quarter of the
+// connections, so a quarter stays free even if early requests hang too.
 func (c *Client) WithOwnPartLimit() *Client {
 	clone := *c
-	clone.partLimiter = &adaptiveLimiter{}
+	clone.partLimiter = &adaptiveLimiter{ceiling: max(1, c.transport.MaxConnsPerHost/4)}
 	return &clone
 }
 
