@@ -238,6 +238,48 @@ func TestSlowNetworkGetsFewerPartsAtOnce(t *testing.T) {
 	})
 }
 
+// The first parts of all queues time out together, so their windows are redone. The backlog needs 11
+// minutes.
+func TestRedoGetsThroughASlowNetwork(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		queues := names(4)
+		l := w.start(func(c *config.Sink) { overlapSettings(c); c.Queues = queues })
+		l.link.Store(&link{uplink: rate.NewLimiter(250_000, 32<<10)})
+		w.broker.pad = 520_000
+		for _, q := range queues {
+			w.broker.push(q, "p", 40)
+			w.broker.push(q, "p", 40)
+		}
+		for _, q := range queues {
+			w.waitFor(time.Hour, "the backlog", func() bool { return l.k(q) == 2 })
+		}
+		l.stop()
+	})
+}
+
+// The budget allows more parts in flight than there are connections.
+func TestHungPartsLeaveConnectionsToAnotherQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.maxConns = 8
+		w.broker.pad = 1 << 20
+		w.broker.push("orders", "p", 30)
+		w.broker.push("orders", "p", 30)
+		w.s3.Script(fakes3.Rule{Op: "multipart_part", Stall: make(chan struct{})})
+		elapse(time.Minute)
+		l := w.start(func(c *config.Sink) {
+			overlapSettings(c)
+			c.MemoryBytes = 2 << 30
+			c.TargetBytes = 30 << 20
+			c.Queues = []string{"orders", "clicks"}
+		})
+		defer l.killAndWait()
+		elapse(10 * time.Second)
+		w.broker.pad = 0
+		w.broker.push("clicks", "p", 1)
+		w.waitFor(30*time.Second, "the window of clicks", func() bool { return l.k("clicks") == 1 })
+	})
+}
+
 func TestHungPartsDoNotLimitThePartsOfAnotherQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.pad = 500_000
