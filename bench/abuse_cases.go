@@ -206,6 +206,7 @@ func (a *abuser) deleteCases() []abuseCase {
 		{request: "DELETE /api/v1/consumer-groups/new", note: "all queues"},
 		{request: "DELETE /api/v1/resources/queues/wide?wait=false"},
 		{request: "GET /api/v1/sinks", note: "many lost ranges"},
+		{request: "GET /api/v1/sinks/completeness", note: "all queues"},
 	}
 }
 

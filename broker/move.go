@@ -71,16 +71,17 @@ func (b *Broker) planMove(
 		return queues, nil, err
 	}
 	for i, q := range queues {
-		var exists bool
-		err := b.state.Read(func(rd *state.Reader) error {
+		var exists, covered bool
+		err := b.state.Read(func(rd *state.Reader) (err error) {
 			_, exists = rd.Queue(tenant, q.Queue)
-			return nil
+			_, covered, err = rd.Coverage(tenant, r.Name, q.Queue)
+			return err
 		})
 		if err != nil {
 			return nil, nil, err
 		}
 		// A deleted queue only continues: its open window and its losses go to the new lake.
-		if _, covered := r.Coverage(q.Queue); !covered || !exists {
+		if !covered || !exists {
 			continue
 		}
 		if queues[i], err = b.countRewind(ctx, tenant, r, q.Queue); err != nil {

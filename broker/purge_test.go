@@ -59,7 +59,7 @@ func TestPurgeTenantLeavesNothing(t *testing.T) {
 	if _, err := b.PurgeTenant(t.Context(), tenant); !errors.Is(err, ErrSinkActive) {
 		t.Errorf("with a lease: %v", err)
 	}
-	expect("32 queues, 1 hidden, 3 entries, 2 lost")
+	expect("32 queues, 1 hidden, 4 entries, 2 lost")
 	write(record.DefaultTenant, sinkapi.Op{Kind: sinkapi.OpDelete, Key: base + "lease"})
 	for _, want := range []bool{false, true, true} {
 		if done, err := b.PurgeTenant(t.Context(), tenant); done != want || err != nil {

@@ -132,9 +132,7 @@ func (q *tenantQueues) Urgent() (urgent []sinkapi.UrgentQueue) {
 func (q *tenantQueues) Start(name string) (start record.Micros, err error) {
 	start = record.Beginning
 	err = q.state.Read(func(r *state.Reader) error {
-		registered, err := r.Registrations(q.tenant)
-		registration, _ := registered.Find(q.sink)
-		coverage, covered := registration.Coverage(name)
+		coverage, covered, err := r.Coverage(q.tenant, q.sink, name)
 		queue, exists := r.Queue(q.tenant, name)
 		if covered && exists && queue.Created < coverage.Start {
 			start = coverage.Start
@@ -153,4 +151,41 @@ func (q *tenantQueues) UnreportedLosses(name string) (losses sinkapi.Losses) {
 		return nil
 	})
 	return losses
+}
+
+// Options implements sinkapi.Queues. It returns no options if the state has failed.
+func (q *tenantQueues) Options(name string) (options sinkapi.QueueOptions) {
+	_ = q.state.Read(func(r *state.Reader) (err error) {
+		options, err = r.SinkOptions(q.tenant, name)
+		return err
+	})
+	return options
+}
+
+// HasOpenIntent implements sinkapi.Queues. It returns false if the state has failed.
+func (q *tenantQueues) HasOpenIntent(name string) (open bool) {
+	_ = q.state.Read(func(r *state.Reader) error {
+		window, err := r.OpenWindow(q.tenant, q.sink, name)
+		open = !window.Empty()
+		return err
+	})
+	return open
+}
+
+// Completeness implements sinkapi.Queues.
+func (q *tenantQueues) Completeness(name string) (sinkapi.Completeness, error) {
+	var registered sinkapi.Registrations
+	err := q.state.Read(func(r *state.Reader) (err error) {
+		registered, err = r.Registrations(q.tenant)
+		return err
+	})
+	registration, found := registered.Find(q.sink)
+	if !found {
+		return sinkapi.Completeness{}, cmp.Or(q.tenantErr, err)
+	}
+	c, found, err := q.state.Completeness(q.tenant, registration, name)
+	if !found {
+		return sinkapi.Completeness{}, err
+	}
+	return c, err
 }

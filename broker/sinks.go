@@ -63,11 +63,13 @@ func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string)
 	return found, err
 }
 
-// UnregisterTables ends the registration of a sink's Iceberg tables. found is false if the sink has
-// none.
-func (b *Broker) UnregisterTables(ctx context.Context, tenant, sink string) (found bool, err error) {
+// UnregisterOutputs ends the registration of a sink's Iceberg tables, its hour markers, or both
+// (sinkapi.Registrations.RemoveOutputs).
+func (b *Broker) UnregisterOutputs(
+	ctx context.Context, tenant, sink string, tables, markers bool,
+) (found bool, err error) {
 	err = b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
-		rs, found = rs.RemoveTables(sink)
+		rs, found = rs.RemoveOutputs(sink, tables, markers)
 		return rs
 	})
 	return found, err

@@ -363,11 +363,12 @@ const unsetRetryDelay = 1000
 
 // encodeOptions returns all options of a queue with their current values. A queue without
 // columns has no member `columns`, so a client can send its options back to a cluster of any
-// version.
+// version. An option without a default is left out unless it is set.
 func encodeOptions(meta *state.QueueConfig) QueueOptions {
 	b := []byte{'{'}
 	for _, spec := range state.OptionSpecs() {
-		if spec.Number == command.OptColumns && len(meta.Columns) == 0 {
+		noColumns := spec.Number == command.OptColumns && len(meta.Columns) == 0
+		if noColumns || meta.Option(spec.Number).Type == command.TypeDefault {
 			continue
 		}
 		b = append(jsontext.AppendQuoted(b, spec.Name), ':')

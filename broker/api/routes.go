@@ -119,6 +119,7 @@ func routeTable() []routeRow {
 		{"GET", "/api/v1/status/queues", readOnly, ScopeTenant, formatStandard, (*server).handleListQueues},
 		{"GET", "/api/v1/status/queues/:queue", readOnly, ScopeTenant, formatStandard, (*server).handleQueueStatus},
 		{"GET", sinkapi.SinksPath, readOnly, ScopeTenant, formatStandard, (*server).handleListSinks},
+		{"GET", sinkapi.CompletenessPath, readOnly, ScopeTenant, formatStandard, (*server).handleCompleteness},
 		{"GET", IcebergPath + "/v1/config", readOnly, ScopeTenant, formatIceberg, (*server).handleIcebergConfig},
 		{"GET", namespacesPath, readOnly, ScopeTenant, formatIceberg, (*server).handleListNamespaces},
 		{"GET", namespacesPath + "/:namespace", readOnly, ScopeTenant, formatIceberg, (*server).handleGetNamespace},

@@ -37,7 +37,11 @@ func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant [16]byte) 
 		for _, sink := range registered {
 			for _, l := range rd.DeletedWithLosses(tenant, sink.Name) {
 				deleted := sinkapi.DeletedQueue{Sink: sink.Name, Queue: l.Queue, Records: l.Records, Oldest: l.First}
-				if _, covered := sink.Coverage(l.Queue); covered {
+				_, covered, err := rd.Coverage(tenant, sink.Name, l.Queue)
+				if err != nil {
+					return err
+				}
+				if covered {
 					resp.Deleted = append(resp.Deleted, deleted)
 				}
 			}
@@ -57,13 +61,62 @@ func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant [16]byte) 
 			return err
 		}
 	}
-	entries := len(resp.Deleted) + len(resp.RecentlyMirrored)
+	resp.Options = map[string]sinkapi.QueueOptions{}
+	err = s.opts.Broker.State().ScanSinkOptions(tenant, func(queue string, o sinkapi.QueueOptions) {
+		resp.Options[queue] = o
+	})
+	if err != nil {
+		return err
+	}
+	entries := len(resp.Deleted) + len(resp.RecentlyMirrored) + len(resp.Options)
 	if err := r.call.ReserveResponse(entries * entryMemory); err != nil {
 		return err
 	}
 	slices.SortStableFunc(resp.Deleted, func(a, b sinkapi.DeletedQueue) int {
 		return cmp.Or(cmp.Compare(a.Sink, b.Sink), cmp.Compare(a.Queue, b.Queue))
 	})
+	return writeJSON(w, http.StatusOK, resp)
+}
+
+// handleCompleteness serves GET /api/v1/sinks/completeness.
+func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []string) error {
+	// An old state would be true, but could miss a new queue or a pause.
+	if err := r.call.CatchUp(); err != nil {
+		return err
+	}
+	st := s.opts.Broker.State()
+	tenant := r.call.Tenant()
+	var registered sinkapi.Registrations
+	err := st.Read(func(rd *state.Reader) (err error) {
+		registered, err = rd.Registrations(tenant)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	resp := sinkapi.CompletenessResponse{Queues: []sinkapi.Completeness{}}
+	entries := 0
+	for _, sink := range registered {
+		names := []string{r.URL.Query().Get("queue")}
+		if !r.URL.Query().Has("queue") {
+			if names, err = st.CompletenessNames(r.Context(), tenant, sink); err != nil {
+				return err
+			}
+		}
+		for _, name := range names {
+			err := st.InTurn(r.Context(), tenant, func() error {
+				c, found, err := st.Completeness(tenant, sink, name)
+				if found {
+					resp.Queues = append(resp.Queues, c)
+					entries += 1 + len(c.Losses)/4
+				}
+				return err
+			})
+			if err := cmp.Or(err, r.call.ReserveResponse(entries*entryMemory)); err != nil {
+				return err
+			}
+		}
+	}
 	return writeJSON(w, http.StatusOK, resp)
 }
 
@@ -143,8 +196,8 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []str
 	if req.Sink == "" {
 		return badRequestf("sink is required")
 	}
-	if req.Tables && req.Queue != "" {
-		return badRequestf("give either queue or tables: a sink publishes a table for all of its queues, or for none")
+	if (req.Tables || req.Markers) && req.Queue != "" {
+		return badRequestf("give either queue, or tables or markers: a sink has those for all its queues, or for none")
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
@@ -152,7 +205,7 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []str
 		return err
 	}
 	s.logChange(r).Str("sink", req.Sink).Str("queue", req.Queue).Bool("tables", req.Tables).
-		Bool("abandon", req.Abandon).Msg("sink unregistered")
+		Bool("markers", req.Markers).Bool("abandon", req.Abandon).Msg("sink unregistered")
 	return s.writeSinks(w, r, uuid.MustParse(record.DefaultTenant))
 }
 

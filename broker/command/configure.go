@@ -38,6 +38,9 @@ const (
 	OptGroupIdleSeconds
 	OptDeadLetterRetentionSeconds
 	OptColumns // its string is a JSON list of sinkapi.Column
+	OptSinkEnabled
+	OptSinkFormat
+	OptSinkMaxWindowMs
 )
 
 // OptionType is the type of an option's value.
@@ -65,12 +68,12 @@ type Option struct {
 func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	switch number {
 	case OptDeadLetterQueue, OptDLQAfterMaxRetries, OptRetentionEnabled, OptEncryptionEnabled,
-		OptRemoveEmptyPartitions:
+		OptRemoveEmptyPartitions, OptSinkEnabled:
 		return TypeBool, true
-	case OptRetentionSinkHold, OptColumns:
+	case OptRetentionSinkHold, OptColumns, OptSinkFormat:
 		return TypeString, true
 	}
-	return TypeInt, number >= OptLeaseTime && number <= OptDeadLetterRetentionSeconds
+	return TypeInt, number >= OptLeaseTime && number <= OptSinkMaxWindowMs
 }
 
 // AppendOptions appends a list of options, sorted by number. If an option occurs several times, the
@@ -134,7 +137,7 @@ type Mode uint8
 // The modes of a configure command.
 const (
 	Merge   Mode = 0 // unnamed options keep their values
-	Replace Mode = 1 // unnamed options go back to their defaults, except for OptColumns
+	Replace Mode = 1 // unnamed options go back to their defaults, except for OptColumns and OptSink*
 )
 
 // Configure is the body of a configure command. The command creates the queue if necessary.

@@ -11,6 +11,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/stages/sinkapi"
 )
 
 // commandTimeout is how long a command may wait until it is applied.
@@ -44,6 +45,9 @@ func (c *Call) Configure(cmd *command.Configure) (meta *state.QueueConfig, err e
 	if err := c.checkTopicOptions(cmd); err != nil {
 		return nil, err
 	}
+	if err := c.checkSinkOptions(cmd); err != nil {
+		return nil, err
+	}
 	err = c.service.creations.admit(c.ctx, &c.holder, missing, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 		defer cancel()
@@ -61,6 +65,45 @@ func (c *Call) Configure(cmd *command.Configure) (meta *state.QueueConfig, err e
 		return fmt.Errorf("configure: unexpected result type %T", result)
 	})
 	return meta, err
+}
+
+// checkSinkOptions rejects a change of the options for the sinks, unless the caller is an
+// administrator. Other clients may send back the values that they have read. Those are removed from
+// cmd, so that they cannot undo an administrator's change in the meantime.
+func (c *Call) checkSinkOptions(cmd *command.Configure) error {
+	if !slices.ContainsFunc(cmd.Options, state.IsSinkOption) {
+		return nil
+	}
+	_ = c.CatchUp() // an older state can only cause a wrong rejection, or a problem in the status
+	meta := &state.QueueConfig{}
+	var sinks sinkapi.Registrations
+	err := c.service.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		if current, exists := rd.Queue(cmd.Tenant, cmd.Queue); exists {
+			meta = current
+		}
+		sinks, err = rd.Registrations(cmd.Tenant)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	isAdmin := c.client.Allows(AccessAdmin)
+	for _, o := range cmd.Options {
+		if !state.IsSinkOption(o) || o == meta.Option(o.Number) {
+			continue
+		}
+		name := state.OptionSpecs()[o.Number-1].Name
+		if !isAdmin {
+			return NewError(CodeForbidden, fmt.Sprintf("changing %s needs admin access. Nothing was changed", name))
+		}
+		if reason := state.CheckSinkFormat(o, sinks); reason != "" {
+			return badRequestf("%s=%s %s. Nothing was changed", name, o.Str, reason)
+		}
+	}
+	if !isAdmin {
+		cmd.Options = slices.DeleteFunc(cmd.Options, state.IsSinkOption)
+	}
+	return nil
 }
 
 // checkGrowth calls CheckStorage if cmd creates a queue or adds columns. The other options of an

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/url"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -22,15 +23,22 @@ type Backlog struct {
 	Queue   string
 	Deleted bool // no queue has the name now
 	Paused  bool // see sinkapi.Pointer.Paused
+	// Disabled means that the sink has begun to mirror the queue, which now has sinkEnabled=false.
+	Disabled bool
+	// Options are those of the queue.
+	Options sinkapi.QueueOptions
 	// Lake is the timestamp of the oldest record that no committed window has, or retention.Forever.
 	Lake record.Micros
 	// Table is at or below the timestamp of the oldest committed record that the Iceberg table
 	// lacks. It is retention.Forever if the table lacks none, or if no tables are registered.
 	Table record.Micros
+	// Marker is the end of the oldest hour that lacks its marker, which may be in the future. It is
+	// retention.Forever for a deleted queue, and if no markers are registered.
+	Marker record.Micros
 }
 
-// Backlogs returns the backlog of each queue that a sink covers, sorted by name. A deleted queue is
-// included while the lake or the table lacks some of its records.
+// Backlogs returns the backlog of each queue that a sink covers or has paused, sorted by name.
+// A deleted queue is included while the lake or the table lacks some of its records.
 //
 // The state is locked for one queue at a time, for a few lookups. Commands are applied in between,
 // so each Backlog is from some moment during the call.
@@ -57,8 +65,8 @@ func (s *State) Backlogs(tenant [16]byte, sink sinkapi.Registration) (backlogs [
 func (s *State) Unmirrored(tenant [16]byte, before, after sinkapi.Registration) (*sinkapi.Unmirrored, error) {
 	backlogs, err := s.Backlogs(tenant, before)
 	backlogs = slices.DeleteFunc(backlogs, func(b Backlog) bool {
-		_, covered := after.Coverage(b.Queue)
-		return covered || b.Lake == retention.Forever
+		_, covered := after.Coverage(b.Queue, b.Options)
+		return covered || b.Disabled || b.Lake == retention.Forever
 	})
 	if err != nil || len(backlogs) == 0 {
 		return nil, err
@@ -93,20 +101,25 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkapi.Registration) ([]stri
 	return slices.Sorted(maps.Keys(names)), err
 }
 
-// backlog returns the backlog of one queue name. covered is false if the sink has not selected the
-// name, or could never mirror a queue with such a long name.
+// backlog returns the backlog of one queue name. covered is false if the sink neither covers the name
+// nor has paused it, or could never mirror a queue with such a long name.
 func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string) (b Backlog, covered bool, _ error) {
-	if _, covered = sink.Coverage(name); !covered {
-		return b, false, nil
-	}
 	type unreadSpan struct {
 		retention.Span
 		log segment.View
 	}
 	var unread []unreadSpan
-	b = Backlog{Queue: name, Lake: retention.Forever, Table: retention.Forever}
-	err := s.Read(func(r *Reader) error {
+	b = Backlog{Queue: name, Lake: retention.Forever, Table: retention.Forever, Marker: retention.Forever}
+	err := s.Read(func(r *Reader) (err error) {
 		reader := r.sinkReader(tenant)
+		if b.Options, err = reader.readOptions(name); err != nil {
+			return err
+		}
+		b.Disabled = b.Options.IsDisabled()
+		if _, covered = sink.Coverage(name, b.Options); !covered && !b.Disabled {
+			return nil
+		}
+		covered = true
 		value, err := reader.get(sinkKeyPrefix(sink.Name, name) + "committed")
 		if err != nil {
 			return err
@@ -138,6 +151,12 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 		}
 		if sink.Iceberg && pointer.K > 0 {
 			b.Table, err = reader.oldestUnpublished(sink, name, pointer)
+		}
+		if err == nil && sink.Markers != 0 && live != nil {
+			// Without an entry, no node has begun the markers. That is due when the next hour begins.
+			markers := sinkapi.Markers{Hour: max(sink.Markers, live.config.Created, b.Options.Since).Floor(time.Hour)}
+			err = reader.getJSON(sinkapi.MarkersKey(sink.Name, name), &markers)
+			b.Marker = markers.End()
 		}
 		return err
 	})

@@ -56,6 +56,9 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 			return nil, err
 		}
 	}
+	if err := tx.storeSinkOptions(&config); err != nil {
+		return nil, err
+	}
 	return &config, tx.set(queueKey(tableQueue, config.ID), config.append(nil))
 }
 
@@ -67,6 +70,9 @@ func (c configureEffect) create(tx *transaction) (*queue, error) {
 	}
 	config := tx.s.newQueueConfig(c.Tenant, c.Queue)
 	c.applyTo(config, inherited)
+	if err := tx.storeSinkOptions(config); err != nil {
+		return nil, err
+	}
 	return tx.createQueue(config)
 }
 
@@ -90,7 +96,7 @@ func (r *Reader) PreviewConfigure(c command.Configure) (*QueueConfig, error) {
 func (c configureEffect) applyTo(config *QueueConfig, inherited DefaultRetention) {
 	options := slices.Clone(config.Options)
 	if c.Mode == command.Replace {
-		options = slices.DeleteFunc(options, func(o command.Option) bool { return !isColumns(o) })
+		options = slices.DeleteFunc(options, func(o command.Option) bool { return !isColumns(o) && !IsSinkOption(o) })
 		config.Namespace, config.Task = nameParts(config.Name)
 	}
 	if c.Namespace != nil {

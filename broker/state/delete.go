@@ -50,7 +50,8 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := tx.batch.Delete(queueNameKey(d.Tenant, d.Queue), nil); err != nil {
+	err = errors.Join(tx.batch.Delete(queueNameKey(d.Tenant, d.Queue), nil), tx.dropSinkOptions(q.config))
+	if err != nil {
 		return nil, err
 	}
 	for _, sink := range sinks {

@@ -155,7 +155,7 @@ func TestOptionTable(t *testing.T) {
 	for i, spec := range OptionSpecs() {
 		want, known := command.OptionTypeOf(spec.Number)
 		if spec.Number != uint64(i+1) || !known || spec.Type != want || spec.Default.Number != spec.Number ||
-			spec.Default.Type != want {
+			(spec.Default.Type != want && !IsSinkOption(spec.Default)) {
 			t.Errorf("%s: %+v", spec.Name, spec)
 		}
 		if names[spec.Name] || names[spec.Alias] {
@@ -166,7 +166,7 @@ func TestOptionTable(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 26 {
+	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 29 {
 		t.Errorf("%d options", len(names))
 	}
 	empty := &QueueConfig{}

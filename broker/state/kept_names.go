@@ -1,6 +1,6 @@
 package state
 
-import "slices"
+import "queen/stages/sinkapi"
 
 // A deleted queue takes memory, here and in a sink, until the sink has committed its open window
 // and listed the lost records. If the sink's bucket stays down, that never happens. To bound this
@@ -83,7 +83,7 @@ func (r *Reader) NewNames(tenant [16]byte, names ...string) int {
 // nameKeeper returns a function that reports whether a sink keeps the name of a deleted queue. Call
 // the function only for a name for which the sink has losses or an open window.
 func (r *Reader) nameKeeper() func(sink sinkID, queue string) bool {
-	coverage := map[[16]byte]func(sink, queue string) bool{}
+	coverage := map[[16]byte]coverageFunc{}
 	return func(sink sinkID, queue string) bool {
 		if r.s.findQueue(sink.tenant, queue) != nil {
 			return false
@@ -91,33 +91,37 @@ func (r *Reader) nameKeeper() func(sink sinkID, queue string) bool {
 		if coverage[sink.tenant] == nil {
 			coverage[sink.tenant] = r.coverageOf(sink.tenant)
 		}
-		return coverage[sink.tenant](sink.name, queue)
+		return coverage[sink.tenant](r, sink.name, queue)
 	}
 }
 
-// coverageOf returns a function that reports whether a sink of the tenant covers a queue, that is,
-// whether the sink is registered to mirror the queue. The function takes constant time, unlike
-// Registration.Coverage. If the registrations cannot be read, every sink counts as covering every
-// queue.
-func (r *Reader) coverageOf(tenant [16]byte) func(sink, queue string) bool {
+// coverageFunc reports whether a sink covers a queue, that is, whether the sink is registered to mirror
+// the queue.
+type coverageFunc func(r *Reader, sink, queue string) bool
+
+// coverageOf returns the coverageFunc for the sinks of a tenant. Unlike Registration.Coverage, the
+// function does not search the queues that are selected by name. If the state cannot be read, every
+// sink counts as covering every queue.
+func (r *Reader) coverageOf(tenant [16]byte) coverageFunc {
 	registered, err := r.Registrations(tenant)
-	if err != nil {
-		return func(_, _ string) bool { return true }
-	}
 	type selection struct{ sink, queue string }
-	var coverAll []string
-	selected := map[selection]bool{}
+	named := map[selection]bool{}
+	patterns := map[string][]string{}
 	for _, sink := range registered {
 		for _, s := range sink.Selections {
-			if s.All {
-				coverAll = append(coverAll, sink.Name)
-			}
-			for _, queue := range s.Queues {
-				selected[selection{sink: sink.Name, queue: queue}] = true
+			for _, selector := range s.Names() {
+				if sinkapi.IsPattern(selector) {
+					patterns[sink.Name] = append(patterns[sink.Name], selector)
+				} else {
+					named[selection{sink: sink.Name, queue: selector}] = true
+				}
 			}
 		}
 	}
-	return func(sink, queue string) bool {
-		return slices.Contains(coverAll, sink) || selected[selection{sink: sink, queue: queue}]
+	return func(r *Reader, sink, queue string) bool {
+		options, optionsErr := r.SinkOptions(tenant, queue)
+		_, isRegistered := registered.Find(sink)
+		selected := named[selection{sink: sink, queue: queue}] || sinkapi.AnySelects(patterns[sink], queue)
+		return err != nil || optionsErr != nil || (isRegistered && options.Mirrored(selected))
 	}
 }

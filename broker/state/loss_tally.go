@@ -75,7 +75,8 @@ type exclusion struct {
 	op      int // index in the KV batch
 	sink    sinkID
 	queue   string
-	records int64 // negative if the table starts over
+	records int64        // negative if the table starts over
+	added   sinkapi.Span // the windows that the write publishes
 }
 
 // findExclusions returns the exclusions of a KV batch that has not been applied yet.
@@ -96,7 +97,13 @@ func (tx *transaction) findExclusions(batch command.KV) (found []exclusion, _ er
 		if records := next.Published.ExcludedRecords - old.Published.ExcludedRecords; records != 0 {
 			sink, _, _ := strings.Cut(name, ":")
 			id := sinkID{tenant: batch.Tenant, name: sink}
-			found = append(found, exclusion{op: i, sink: id, queue: cmp.Or(next.Queue, old.Queue), records: records})
+			found = append(found, exclusion{
+				op:      i,
+				sink:    id,
+				queue:   cmp.Or(next.Queue, old.Queue),
+				records: records,
+				added:   sinkapi.Span{From: old.Published.End, To: next.Published.End},
+			})
 		}
 	}
 	return found, nil
@@ -105,8 +112,12 @@ func (tx *transaction) findExclusions(batch command.KV) (found []exclusion, _ er
 // tallyExclusions tallies the exclusions that a KV batch has applied.
 func (tx *transaction) tallyExclusions(exclusions []exclusion, results []kv.Result) (err error) {
 	for _, e := range exclusions {
-		if err == nil && results[e.op].Applied {
-			err = tx.tallyLoss(e.sink, e.queue, lossExcluded, e.records)
+		if err != nil || !results[e.op].Applied {
+			continue
+		}
+		err = tx.tallyLoss(e.sink, e.queue, lossExcluded, e.records)
+		if err == nil && e.records > 0 {
+			err = tx.addGaps(e.sink, e.queue, e.added)
 		}
 	}
 	return err
@@ -143,7 +154,7 @@ func (s *State) SinkLossTallies(tenant [16]byte, sink string) ([]LossTally, erro
 }
 
 func (s *State) lossTallies(prefix string) (tallies []LossTally, _ error) {
-	coverage := map[[16]byte]func(sink, queue string) bool{}
+	coverage := map[[16]byte]coverageFunc{}
 	err := s.ScanDocuments(RegistrationTenant, tallyNamespace, prefix, func(r *Reader, entry kv.Entry) error {
 		var t tallyEntry
 		if err := json.Unmarshal(entry.Value, &t); err != nil {
@@ -153,7 +164,7 @@ func (s *State) lossTallies(prefix string) (tallies []LossTally, _ error) {
 			if coverage[t.Tenant] == nil {
 				coverage[t.Tenant] = r.coverageOf(t.Tenant)
 			}
-			if !coverage[t.Tenant](t.Sink, t.Queue) {
+			if !coverage[t.Tenant](r, t.Sink, t.Queue) {
 				return nil
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/retention"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Retention or a delete may remove records before a sink has read them. Such a loss must never be
@@ -133,6 +134,7 @@ type lossRecorder struct {
 	iter        *pebble.Iterator // sees storage as of the first lookup; the ranges field has later changes
 	count       int64
 	oldest      record.Micros // timestamp of the oldest record in count
+	last        record.Micros // at or after the timestamp of the newest record in count
 	newestRange record.Micros // timestamp at which the newest added range begins, or 0
 
 	givenUp retention.GivenUp
@@ -150,6 +152,7 @@ func (l *lossRecorder) add(p *partition, at record.Micros, from, to int64) error
 	l.count += to - from + 1
 	l.tallied += l.givenUp.Count(p.ID, from, to+1)
 	l.oldest = min(l.oldest, at)
+	l.last = max(l.last, at)
 	lost, err := l.newest(p.ID)
 	if err != nil {
 		return err
@@ -219,6 +222,11 @@ func (l *lossRecorder) put(lost *lostRange) error {
 func (l *lossRecorder) store() error {
 	if l.count > 0 {
 		l.tx.s.losses.add(l.sink, l.queue, l.count, l.oldest, l.newestRange)
+		// All losses that no manifest lists yet form one span, or an outage would add one every second.
+		span := sinkapi.Span{From: l.tx.s.losses.bySink[l.sink][l.queue].First, To: l.last + 1}
+		if err := l.tx.addGaps(l.sink, l.queue, span); err != nil {
+			return err
+		}
 	}
 	if l.count > l.tallied {
 		if err := l.tx.tallyLoss(l.sink, l.queue, l.kind, l.count-l.tallied); err != nil {

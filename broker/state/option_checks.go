@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"slices"
 
 	"queen/broker/command"
 	"queen/broker/encryption"
@@ -106,6 +107,38 @@ func (q *QueueConfig) checkOption(
 		}
 	case command.OptRetryLimit, command.OptRetryDelay, command.OptRetryDelayMax:
 		return q.checkRetryOption(o)
+	case command.OptSinkEnabled, command.OptSinkFormat, command.OptSinkMaxWindowMs:
+		return q.checkSinkOption(o, sinks)
+	}
+	return ""
+}
+
+// checkSinkOption is checkOption for sinkEnabled, sinkFormat and sinkMaxWindowMs.
+func (q *QueueConfig) checkSinkOption(o command.Option, sinks sinkapi.Registrations) string {
+	options := q.SinkOptions()
+	isMirroring := func(sink sinkapi.Registration) bool {
+		_, covered := sink.Coverage(q.Name, options)
+		return covered
+	}
+	switch {
+	case options.IsDisabled():
+		return ""
+	case !canMirrorName(q.Name):
+		return "has no effect, because the queue's name is too long for a bucket: use a shorter name"
+	case len(sinks) == 0:
+		return "has no effect without a sink: set up a sink first"
+	case !slices.ContainsFunc(sinks, isMirroring):
+		return "has no effect, because no sink mirrors the queue: set sinkEnabled=true too"
+	}
+	return CheckSinkFormat(o, sinks)
+}
+
+// CheckSinkFormat returns why o is a sinkFormat that does not suit the sinks, as the rest of a
+// sentence that begins with "sinkFormat=jsonl". It returns "" for any other option.
+func CheckSinkFormat(o command.Option, sinks sinkapi.Registrations) string {
+	hasTables := slices.ContainsFunc(sinks, func(sink sinkapi.Registration) bool { return sink.Iceberg })
+	if o.Number == command.OptSinkFormat && o.Str == "jsonl" && hasTables {
+		return "keeps the queue's records out of its Iceberg table, which needs Parquet: remove the option"
 	}
 	return ""
 }
@@ -159,7 +192,11 @@ func (q *QueueConfig) CheckEncryptionKey(key encryption.Fingerprint) string {
 func (q *QueueConfig) checkSinkHold(sinks sinkapi.Registrations) string {
 	rules := q.retentionRules()
 	sink, _ := sinks.Find(rules.Hold)
-	if _, mirrored := sink.Coverage(q.Name); !mirrored {
+	options := q.SinkOptions()
+	if options.IsDisabled() { // a hold makes a pause lose nothing
+		options.Enabled = new(true)
+	}
+	if _, mirrored := sink.Coverage(q.Name, options); !mirrored {
 		return "names no sink that mirrors the queue: `queen sink list` shows the sinks and their queues"
 	}
 	if rules.Bytes > 0 { // a record of any age may exceed the size

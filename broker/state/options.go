@@ -15,10 +15,11 @@ import (
 // OptionSpec describes one option of a queue. It is the only place that defines the option's name,
 // type, default and range.
 type OptionSpec struct {
-	Number   uint64 // as used in commands and entries
-	Name     string // as users write it
-	Alias    string // another accepted name, or ""
-	Type     command.OptionType
+	Number uint64 // as used in commands and entries
+	Name   string // as users write it
+	Alias  string // another accepted name, or ""
+	Type   command.OptionType
+	// Default has the type TypeDefault if the settings of the sink apply while the option is not set.
 	Default  command.Option
 	Min, Max int64 // range of an integer
 	Clamp    bool  // an integer out of range is set to the nearest limit; otherwise it is rejected
@@ -66,6 +67,9 @@ func allSpecs() []OptionSpec {
 		intOption(command.OptGroupIdleSeconds, "groupIdleSeconds", 0, 0, math.MaxInt64),
 		intOption(command.OptDeadLetterRetentionSeconds, "deadLetterRetentionSeconds", 0, 0, math.MaxInt64),
 		stringOption(command.OptColumns, "columns"), // users see the JSON list that the string holds
+		withoutDefault(boolOption(command.OptSinkEnabled, "sinkEnabled", false)),
+		withoutDefault(stringOption(command.OptSinkFormat, "sinkFormat")),
+		withoutDefault(intOption(command.OptSinkMaxWindowMs, "sinkMaxWindowMs", 0, 100, 86_400_000)),
 	}
 	ignored := []uint64{command.OptPriority, command.OptMaxSize, command.OptTTL, command.OptMinPopWaitTime}
 	for _, number := range ignored {
@@ -95,6 +99,11 @@ func stringOption(number uint64, name string) OptionSpec {
 		Default: command.Option{Number: number, Type: command.TypeString}}
 }
 
+func withoutDefault(spec OptionSpec) OptionSpec {
+	spec.Default = command.Option{Number: spec.Number, Type: command.TypeDefault}
+	return spec
+}
+
 // sinkName matches the values of retentionSinkHold.
 var sinkName = regexp.MustCompile(`^[A-Za-z0-9._-]{0,64}$`)
 
@@ -113,6 +122,8 @@ func (s OptionSpec) Check(o command.Option) error {
 		return fmt.Errorf("%s: %d is not between %d and %d", s.Name, o.Int, s.Min, s.Max)
 	case s.Number == command.OptRetentionSinkHold && !sinkName.MatchString(o.Str):
 		return fmt.Errorf("%s: %.80q must match [A-Za-z0-9._-]{0,64}", s.Name, o.Str)
+	case s.Number == command.OptSinkFormat && o.Str != "jsonl" && o.Str != "parquet":
+		return fmt.Errorf("%s: %.80q must be jsonl or parquet, or null for the format of the sink", s.Name, o.Str)
 	}
 	return nil
 }

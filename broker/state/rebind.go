@@ -122,6 +122,8 @@ func (tx *transaction) renameSink(old sinkID, name string) error {
 			err = cmp.Or(err, tx.documents().Set(l.key(lostPrefix(renamed, queue)), l.append()))
 			tx.s.losses.add(renamed, queue, l.records(), l.first, l.first)
 		}
+		gaps, gapsErr := reader.readGaps(old.name, queue)
+		err = cmp.Or(err, gapsErr, tx.putJSON(old.tenant, gapsKey(name, queue), gaps))
 		err = cmp.Or(err, tx.deleteLostRanges(old, queue, tx.now()+1))
 	}
 	for _, q := range hidden {

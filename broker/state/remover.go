@@ -213,6 +213,7 @@ func (r *remover) recordSuffixes(s *sinkDeletion, l *lossRecorder) error {
 	firsts, err := r.firstAppends(parts, from)
 	for i := 0; i < len(parts) && err == nil; i++ {
 		err = l.add(parts[i], firsts[i].TS, firsts[i].Base, parts[i].Next-1)
+		l.last = r.q.last
 	}
 	return err
 }

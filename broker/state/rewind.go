@@ -85,7 +85,10 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 	}
 	registration, _ := registered.sinks.Find(sink)
 	q := r.s.findQueue(r.tenant, queue)
-	coverage, covered := registration.Coverage(queue)
+	options, coverage, covered, err := r.readCoverage(sink, queue)
+	if err != nil {
+		return before, after, err
+	}
 	if !covered || q == nil {
 		return before, after, sinkapi.Refusef("queue %q does not exist, or sink %q does not mirror it: "+
 			"`queen sink list` shows the queues of the sink", queue, sink)
@@ -109,7 +112,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 				"let the sink finish that window first, if necessary after a move that continues", queue, before.K+1)
 		}
 	}
-	start, _, err := r.readStart(sink, queue)
+	start, _, err := r.readStart(sink, queue, options)
 	if err != nil {
 		return before, after, err
 	}

@@ -2,6 +2,7 @@ package state
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net/url"
 	"slices"
@@ -24,8 +25,11 @@ const sinkPrefix = "s3:"
 // losses of such a queue.
 const maxEscapedName = 255 - len("queue=")
 
+func canMirrorName(queue string) bool { return len(record.EscapeName(queue)) <= maxEscapedName }
+
 // sinkReader reads the current KV entries and registrations of a tenant's sinks. A registration
-// says which queues a sink mirrors. A sink covers a queue if its registration includes that queue.
+// says which queues a sink mirrors. A sink covers a queue if its registration includes that queue,
+// unless the queue's option sinkEnabled says otherwise.
 type sinkReader struct {
 	s      *State
 	tx     kv.Reader
@@ -46,6 +50,43 @@ func (r sinkReader) get(key string) ([]byte, error) {
 		return nil, err
 	}
 	return doc.Value, nil
+}
+
+// getJSON decodes an entry into value. A missing or invalid entry is no error, because an error in
+// apply would stop every node.
+func (r sinkReader) getJSON(key string, value any) error {
+	text, err := r.get(key)
+	if text != nil {
+		_ = json.Unmarshal(text, value)
+	}
+	return err
+}
+
+// putJSON writes an entry of SinkNamespace that only apply maintains.
+func (tx *transaction) putJSON(tenant [16]byte, key string, value any) error {
+	text, err := sinkapi.MarshalEntry(value)
+	if err != nil {
+		return err
+	}
+	_, err = kv.Apply(tx.documents(), tenant, tx.s.meta.now, tx.s.meta.ttlNow, []kv.Op{putSinkEntry(key, text)})
+	return err
+}
+
+// readCoverage returns the options of a queue, and whether and since when a sink covers the queue.
+func (r sinkReader) readCoverage(
+	sink, queue string,
+) (options sinkapi.QueueOptions, coverage sinkapi.Coverage, covered bool, _ error) {
+	registered, err := r.readRegistrations()
+	options, optionsErr := r.readOptions(queue)
+	registration, _ := registered.sinks.Find(sink)
+	coverage, covered = registration.Coverage(queue, options)
+	return options, coverage, covered, errors.Join(err, optionsErr)
+}
+
+// Coverage returns whether and since when a sink covers a queue.
+func (r *Reader) Coverage(tenant [16]byte, sink, queue string) (_ sinkapi.Coverage, covered bool, _ error) {
+	_, coverage, covered, err := r.sinkReader(tenant).readCoverage(sink, queue)
+	return coverage, covered, err
 }
 
 // sinkNames returns the sinks that are registered or have KV entries. Sink names contain no colon,
@@ -94,7 +135,7 @@ func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
 // readStart returns the state of a sink before its first window. The state comes from the sink's
 // start entry, which says where mirroring of the queue began. If the sink has not written that
 // entry yet, the state comes from the registration.
-func (r sinkReader) readStart(name, queue string) (s retention.Sink, found bool, err error) {
+func (r sinkReader) readStart(name, queue string, o sinkapi.QueueOptions) (s retention.Sink, found bool, err error) {
 	value, err := r.get(sinkKeyPrefix(name, queue) + "start")
 	if err != nil {
 		return s, false, err
@@ -109,8 +150,11 @@ func (r sinkReader) readStart(name, queue string) (s retention.Sink, found bool,
 	}
 	registered, err := r.readRegistrations()
 	registration, _ := registered.sinks.Find(name)
-	coverage, covered := registration.Coverage(queue)
-	covered = covered && (started || len(record.EscapeName(queue)) <= maxEscapedName)
+	coverage, covered := registration.Coverage(queue, o)
+	covered = covered && (started || canMirrorName(queue))
+	// After a loss, the lake has to account for every later offset, even if the sink was paused before
+	// it could start.
+	pausedAfterLoss := o.IsDisabled() && r.s.losses.bySink[sinkID{tenant: r.tenant, name: name}][queue] != nil
 	switch {
 	case !covered:
 		s.Retired = true
@@ -119,14 +163,18 @@ func (r sinkReader) readStart(name, queue string) (s retention.Sink, found bool,
 		s.Position = coverage.Start
 		s.Wait = registration.Wait
 	}
-	return s, started || covered, err
+	return s, started || covered || pausedAfterLoss, err
 }
 
 // readSink returns the progress of a sink. A sink whose entries are unreadable stops until an
 // operator repairs them. In that case, all records since the sink's start count as unread. The
 // records up to the end of the sink's intent count as its open window, so they are not removed.
 func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, err error) {
-	if s, found, err = r.readStart(name, queue); !found || err != nil {
+	options, err := r.readOptions(queue)
+	if err != nil {
+		return s, false, err
+	}
+	if s, found, err = r.readStart(name, queue, options); !found || err != nil {
 		return retention.Sink{}, false, err
 	}
 	base := sinkKeyPrefix(name, queue)
@@ -136,6 +184,7 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 	if err != nil {
 		return s, false, err
 	}
+	var extraWait record.Micros
 	if value != nil {
 		pointer, err := sinkapi.ParsePointerWithoutColumns(value)
 		known = err == nil
@@ -143,9 +192,12 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 			k = pointer.K
 			s.Position = pointer.End
 		}
-		if pointer.Series.Origin == sinkapi.OriginRemirror && !s.Retired {
-			s.Wait += remirrorWait
+		if pointer.Series.Origin == sinkapi.OriginRemirror {
+			extraWait = remirrorWait
 		}
+	}
+	if !s.Retired {
+		s.Wait = max(s.Wait, options.MinWait(s.Position)) + extraWait
 	}
 	if value, err = r.get(base + "intent"); err != nil {
 		return s, false, err
@@ -189,10 +241,15 @@ func sinkEntryPrefix(sink string) string { return sinkPrefix + sink + ":" }
 
 // parsePointerKey returns the sink and the queue of a commit pointer. ok is false for any other key.
 func parsePointerKey(key string) (sink, queue string, ok bool) {
-	base, isPointer := strings.CutSuffix(key, ":committed")
+	return parseEntryKey(key, ":committed")
+}
+
+// parseEntryKey is parsePointerKey for the entry whose key ends in suffix.
+func parseEntryKey(key, suffix string) (sink, queue string, ok bool) {
+	base, hasSuffix := strings.CutSuffix(key, suffix)
 	sink, escaped, hasQueue := strings.Cut(strings.TrimPrefix(base, sinkPrefix), ":")
 	queue, err := url.PathUnescape(escaped)
-	return sink, queue, isPointer && hasQueue && strings.HasPrefix(key, sinkPrefix) && err == nil
+	return sink, queue, hasSuffix && hasQueue && strings.HasPrefix(key, sinkPrefix) && err == nil
 }
 
 // ScanPointers calls fn with each commit pointer of a sink, without its columns, and with the
@@ -238,17 +295,25 @@ func (s *State) RecentlyMirrored(ctx context.Context, tenant [16]byte) (names []
 }
 
 // handleCommits runs after a KV batch. For each commit pointer in the batch, it updates the lost
-// ranges and purges any deleted queue that was kept only for the window.
+// ranges and purges any deleted queue that was kept only for the window. It also handles a new start
+// entry.
 func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 	for i := range ops {
 		if ops[i].NS != SinkNamespace {
 			continue
 		}
+		isPut := ops[i].Kind == kv.Put
+		sink, queue, isStart := parseEntryKey(ops[i].Key, ":start")
+		if isStart && isPut && ops[i].Expect != nil && *ops[i].Expect == 0 {
+			if err := tx.handleStart(sinkID{tenant: tenant, name: sink}, queue); err != nil {
+				return err
+			}
+		}
 		sink, queue, ok := parsePointerKey(ops[i].Key)
 		if !ok {
 			continue
 		}
-		if err := tx.handlePointer(sinkID{tenant: tenant, name: sink}, queue); err != nil {
+		if err := tx.handlePointer(sinkID{tenant: tenant, name: sink}, queue, isPut); err != nil {
 			return err
 		}
 		if err := tx.releaseHidden(tenant, queue); err != nil {
@@ -261,8 +326,9 @@ func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 // handlePointer updates a sink's lost ranges (lost.go) after an operation on its commit pointer. If
 // the pointer commits a window, the ranges that the window has listed are deleted. A pointer that
 // was written without an intent comes from a resume or a rewind. These delete no range, because no
-// manifest has listed the ranges yet.
-func (tx *transaction) handlePointer(sink sinkID, queue string) error {
+// manifest has listed the ranges yet. If the operation has written the pointer, handlePointer also
+// notes the losses that have no lost range (completeness.go).
+func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) error {
 	reader := tx.sinkReader(sink.tenant)
 	base := sinkKeyPrefix(sink.name, queue)
 	pointerValue, err := reader.get(base + "committed")
@@ -276,7 +342,18 @@ func (tx *transaction) handlePointer(sink sinkID, queue string) error {
 	pointer, pointerErr := sinkapi.ParsePointerWithoutColumns(pointerValue)
 	intent, intentErr := sinkapi.ParseIntentWithoutColumns(intentValue)
 	if pointerErr != nil || intentErr != nil || intent.K != pointer.K {
+		if written && pointer.Series.Origin == sinkapi.OriginResume {
+			// The broker has lost its state, and with it whatever was pushed after the lake's last window.
+			return tx.addGaps(sink, queue, sinkapi.Span{From: pointer.End, To: tx.now()})
+		}
 		return nil
+	}
+	if written {
+		window := retention.Span{From: intent.Start, To: intent.End}
+		givenUp := tx.s.givenUpSpans(queueName{tenant: sink.tenant, name: queue}, window)
+		if err := tx.addGaps(sink, queue, givenUp...); err != nil {
+			return err
+		}
 	}
 	return tx.deleteLostRanges(sink, queue, pointer.End)
 }

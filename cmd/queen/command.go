@@ -27,16 +27,20 @@ import (
 
 // Exit codes. They follow sysexits.h where it has a suitable code.
 const (
-	exitOK     = 0
-	exitFailed = 1
-	exitUsage  = 64 // EX_USAGE
-	exitData   = 65 // EX_DATAERR
-	exitConfig = config.ExitCode
+	exitOK      = 0
+	exitFailed  = 1
+	exitTimeout = 2  // only "lake wait"
+	exitLoss    = 3  // only "lake wait"
+	exitUsage   = 64 // EX_USAGE
+	exitData    = 65 // EX_DATAERR
+	exitConfig  = config.ExitCode
 )
 
 const exitCodesHelp = `Exit codes:
     0  success
     1  the command failed or was interrupted, or it found a problem
+    2  queen lake wait has timed out
+    3  queen lake wait has found that records may be lost
    64  invalid arguments
    65  invalid input: a bad line in queen push, or a bad file of columns
    78  missing or invalid setting

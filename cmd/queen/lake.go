@@ -31,8 +31,9 @@ const verifyHelp = `Audit a lake, and exit with code 1 if it has errors.
 
 With --broker or QUEEN_BROKER, the command also compares each record with the broker's log. It
 reports how many records are not mirrored yet, and how old the oldest of them is. Such records are
-normally not an error. With --wait, the command waits until the lake has the records that the broker
-has now, and fails if they do not arrive in time.`
+normally not an error. With --wait, the command waits until the lake and its Iceberg tables have the
+records that the broker has now, and fails if they do not arrive in time. To wait without an audit,
+use "queen lake wait".`
 
 const ddlHelp = `Print SQL statements that define a view or table for each queue.
 
@@ -127,7 +128,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 	verify.Flags().Duration("wait", 0, "wait this `long` for the broker's records to be mirrored, and fail otherwise")
 	verify.Flags().String("align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	completeFlag(verify, "align", []string{"hour", "day", "none"})
-	parent.AddCommand(newReplayCommand(environ), newResumeCommand(environ))
+	parent.AddCommand(newWaitCommand(environ), newReplayCommand(environ), newResumeCommand(environ))
 	parent.AddCommand(newGCCommand(environ), newDropCommand(environ))
 	return parent
 }

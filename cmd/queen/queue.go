@@ -138,7 +138,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		fmt.Fprintln(w)
 		t = terminal.NewTable(w, "OPTION", "VALUE")
 		for _, name := range optionNames() {
-			t.Row(name, string(options[name]))
+			t.Row(name, cmp.Or(string(options[name]), "as the sink's settings"))
 		}
 		t.Flush()
 		if len(q.Partitions) == 0 {

@@ -41,6 +41,9 @@ prints the time to continue from.
 A lake holds unencrypted payloads and no queue options. To encrypt the target queue, or to set other
 options, run "queen queue create" first.
 
+The queue that --into creates has sinkEnabled=false, so that the lake does not get the records a
+second time under the new name.
+
 A replay is refused if the broker mirrors the target queue into the same lake, because the lake
 would then have every record twice. This also applies to a queue that was deleted. Replay such a
 queue under another name with --into, or first move the sink to another prefix.

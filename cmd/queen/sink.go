@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -27,15 +29,16 @@ lake lists those records as lost.`
 const unregisterHelp = `End the registration of a sink that is gone for good.
 
 Retention and deletes then no longer wait for the sink. With --queue, the command unregisters only
-one entry that you have removed from QUEEN_S3_QUEUES: a queue's name, or '*'. First restart every
-node with the new settings, because a node with the old settings would register the sink again. The
-lake stays as it is.
+one entry that you have removed from QUEEN_S3_QUEUES: a name or a pattern, as "queen sink list" shows
+it. First restart every node with the new settings, because a node with the old settings would
+register the sink again. The lake stays as it is.
 
 If the queues have records that are not in the lake, the command names the oldest and changes
 nothing. Add --abandon to leave those records out of the lake.
 
 After you have turned QUEEN_S3_ICEBERG off on every node, use --tables. The status then no longer
-expects the Iceberg tables to keep up with the lake.
+expects the Iceberg tables to keep up with the lake. --markers does the same for
+QUEEN_S3_HOUR_MARKERS.
 
 To unregister a tenant's sink, use "queen tenant sink delete" instead.
 
@@ -85,8 +88,9 @@ func newSinkCommand(environ []string) *cobra.Command {
 		Example: "  queen sink unregister default\n  queen sink unregister default --queue clicks",
 		Args:    exactArgs(0, "SINK"),
 	})
-	unregister.Flags().String("queue", "", "end only the registration for the queue with this `NAME`, or for *")
+	unregister.Flags().String("queue", "", "end only the registration of this `NAME` or pattern")
 	unregister.Flags().Bool("tables", false, "end only the registration of the sink's Iceberg tables")
+	unregister.Flags().Bool("markers", false, "end only the registration of the sink's hour markers")
 	unregister.Flags().Bool("abandon", false, "unregister even though the lake lacks records of the queues")
 	concurrency := withJSON(&cobra.Command{
 		Use:     "concurrency [N]",
@@ -188,12 +192,13 @@ func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []st
 	if err := c.Get(ctx, sinkapi.SinksPath, &resp); err != nil {
 		return err
 	}
-	return report(cmd, resp.Sinks, func(w io.Writer) { printSinks(w, resp.Sinks) })
+	return report(cmd, resp.Sinks, func(w io.Writer) { printSinks(w, resp) })
 }
 
 func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	req := sinkapi.UnregisterRequest{Sink: args[0], Queue: cmd.Flag("queue").Value.String()}
 	req.Tables, _ = cmd.Flags().GetBool("tables")
+	req.Markers, _ = cmd.Flags().GetBool("markers")
 	req.Abandon, _ = cmd.Flags().GetBool("abandon")
 	var resp sinkapi.SinksResponse
 	if err := c.Call(ctx, http.MethodPost, sinkapi.UnregisterPath, req, &resp); err != nil {
@@ -201,20 +206,33 @@ func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	}
 	return report(cmd, resp.Sinks, func(w io.Writer) {
 		fmt.Fprintln(w, "unregistered")
-		printSinks(w, resp.Sinks)
+		printSinks(w, resp)
 	})
 }
 
-func printSinks(w io.Writer, sinks []sinkapi.Registration) {
-	if len(sinks) == 0 {
+func printSinks(w io.Writer, resp sinkapi.SinksResponse) {
+	if len(resp.Sinks) == 0 {
 		fmt.Fprintln(w, "no sink is registered")
 		return
 	}
 	t := terminal.NewTable(w, "SINK", "LAKE", "START", "SINCE", "QUEUES")
-	for _, r := range sinks {
+	for _, r := range resp.Sinks {
 		for _, s := range r.Selections {
-			t.Row(r.Name, r.Lake, s.Start, s.Since.ISO(), strings.Join(s.Names(), ","))
+			// A pattern has a row of its own, because its exclusions follow it after a comma.
+			names := slices.DeleteFunc(slices.Clone(s.Names()), sinkapi.IsPattern)
+			rows := slices.DeleteFunc(slices.Clone(s.Names()), func(n string) bool { return !sinkapi.IsPattern(n) })
+			if len(names) > 0 {
+				rows = append(rows, strings.Join(names, ","))
+			}
+			for _, queues := range rows {
+				t.Row(r.Name, r.Lake, s.Start, s.Since.ISO(), queues)
+			}
 		}
 	}
 	t.Flush()
+	for _, queue := range slices.Sorted(maps.Keys(resp.Options)) {
+		if o := resp.Options[queue]; o.Enabled != nil {
+			fmt.Fprintf(w, "queue %q has sinkEnabled=%t since %s\n", queue, *o.Enabled, o.Since.ISO())
+		}
+	}
 }

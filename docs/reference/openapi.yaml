@@ -407,6 +407,25 @@ paths:
               schema: {$ref: '#/components/schemas/sinkapi.SinksResponse'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/sinks/completeness:
+    get:
+      operationId: getCompleteness
+      tags: [Queues]
+      summary: Say for which timestamps the lakes have all records of a queue
+      security: [{token: [read-only]}]
+      parameters:
+        - name: queue
+          in: query
+          description: Answer only for this queue. By default, all mirrored and paused queues are listed.
+          schema: {type: string}
+      responses:
+        '200':
+          description: One element for each sink and queue. The list is empty if no sink mirrors the queue.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.CompletenessResponse'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/pop:
     get:
       operationId: popAny
@@ -3318,6 +3337,18 @@ components:
           default: 0
         retryDelayMax: {type: integer, format: int64, minimum: 0, default: 0}
         retryLimit: {type: integer, format: int64, default: 3}
+        sinkEnabled:
+          description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
+          type: boolean
+        sinkFormat:
+          description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
+          type: string
+        sinkMaxWindowMs:
+          description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
+          type: integer
+          format: int64
+          minimum: 100
+          maximum: 86400000
         task: {type: string}
         ttl:
           description: Stored, but has no effect.
@@ -3391,6 +3422,18 @@ components:
           default: 0
         retryDelayMax: {type: [integer, "null"], format: int64, minimum: 0, default: 0}
         retryLimit: {type: [integer, "null"], format: int64, default: 3}
+        sinkEnabled:
+          description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
+          type: [boolean, "null"]
+        sinkFormat:
+          description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
+          type: [string, "null"]
+        sinkMaxWindowMs:
+          description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
+          type: [integer, "null"]
+          format: int64
+          minimum: 100
+          maximum: 86400000
         task: {type: [string, "null"]}
         ttl:
           description: Stored, but has no effect.
@@ -3414,6 +3457,9 @@ components:
         enabled: {type: boolean, default: true}
         endpoint: {description: As QUEEN_S3_ENDPOINT., type: [string, "null"]}
         format: {description: As QUEEN_S3_FORMAT. The default is "jsonl"., type: [string, "null"]}
+        hourMarkers:
+          description: As QUEEN_S3_HOUR_MARKERS. The default is "false".
+          type: [boolean, string, "null"]
         iceberg:
           description: As QUEEN_S3_ICEBERG. The default is "false".
           type: [boolean, string, "null"]
@@ -3459,6 +3505,9 @@ components:
           type: [integer, string, "null"]
         endpoint: {description: As QUEEN_S3_ENDPOINT., type: [string, "null"]}
         format: {description: As QUEEN_S3_FORMAT. The default is "jsonl"., type: [string, "null"]}
+        hourMarkers:
+          description: As QUEEN_S3_HOUR_MARKERS. The default is "false".
+          type: [boolean, string, "null"]
         iceberg:
           description: As QUEEN_S3_ICEBERG. The default is "false".
           type: [boolean, string, "null"]
@@ -4513,6 +4562,7 @@ components:
         - backfill
         - table_behind
         - table_incomplete
+        - markers_behind
         - iceberg
         - remirror
         - records_lost
@@ -5381,6 +5431,33 @@ components:
       description: ColumnType is the type of a typed column, spelled as in Iceberg. docs/reference/formats.md 7.4 says which JSON values each type accepts.
       type: string
       enum: [string, long, double, boolean, timestamptz]
+    sinkapi.Completeness:
+      description: Completeness says for which timestamps a lake has all records of a queue (contract B19). Each record with Since <= timestamp < Through is in the lake and in its table, unless the timestamp is in one of Losses. No record is added to that range later, unless an operator mirrors the queue again. All times are on the log clock, in microseconds since the epoch.
+      type: object
+      required: [sink, queue, since, through]
+      properties:
+        losses:
+          description: Losses has every timestamp of a record that the lake or the table will never get. A span may also cover records that are not lost. An acknowledgement does not remove a span.
+          type: array
+          items: {$ref: '#/components/schemas/sinkapi.Span'}
+        paused:
+          description: Paused means that the queue has sinkEnabled=false, or waits to be mirrored again.
+          type: boolean
+        queue: {type: string}
+        since:
+          description: Since is 0 if the lake begins with the queue's first record. It is later if the sink has started at latest or after retention had removed records, and after a move, a resume or a remirror.
+          type: integer
+          format: int64
+        sink: {type: string}
+        tableBehind:
+          description: TableBehind means that Through is held back by the Iceberg table, and not by the lake.
+          type: boolean
+        through: {type: integer, format: int64}
+    sinkapi.CompletenessResponse:
+      description: CompletenessResponse has an element for each sink and each queue that the sink mirrors or has paused, sorted by both. A deleted queue is listed while it has a backlog, if it has lost records, or if the request names it.
+      type: object
+      required: [queues]
+      properties: {queues: {type: array, items: {$ref: '#/components/schemas/sinkapi.Completeness'}}}
     sinkapi.DeletedQueue:
       description: DeletedQueue counts the records of a deleted queue that are not in the lake, and that no manifest lists as lost yet. If Kept is set, the broker keeps the records for a window that is being uploaded. Otherwise the records are lost, and the count includes any losses of a new queue with the same name.
       type: object
@@ -5517,6 +5594,23 @@ components:
           description: UncountedWindows is the number of earlier windows that the lake may have too. They are from before a move, a resume or the current pause, and OnlyInLake leaves out their records.
           type: integer
           minimum: 0
+    sinkapi.QueueOptions:
+      description: QueueOptions holds the options with which one queue name overrides the settings of its tenant's sinks. The zero value overrides nothing. The JSON form is the stored entry (docs/reference/formats.md section 8).
+      type: object
+      required: [changed]
+      properties:
+        changed: {type: integer, format: int64}
+        enabled: {description: the option sinkEnabled, type: boolean}
+        format: {description: the option sinkFormat, type: string}
+        longestWindowMs:
+          description: LongestWindowMs is the highest MaxWindowMs before Changed.
+          type: integer
+          format: int64
+        maxWindowMs: {description: the option sinkMaxWindowMs, type: integer, format: int64}
+        since:
+          description: Since is when Enabled last changed, and Changed is when any of the three did. Both are on the log clock, in microseconds since the epoch.
+          type: integer
+          format: int64
     sinkapi.Registration:
       description: 'Registration is what the log knows about a configured sink (docs/reference/formats.md section 8). It binds the sink''s name to one lake: see Binder.'
       type: object
@@ -5531,6 +5625,10 @@ components:
           description: Iceberg means that the covered queues must be published as tables. Like a selected queue, it stays registered when a node starts without it.
           type: boolean
         lake: {description: 's3://bucket/prefix', type: string}
+        markers:
+          description: Markers is when hour markers were registered for the covered queues, or 0. Like Iceberg, they stay registered when a node starts without them.
+          type: integer
+          format: int64
         name: {type: string}
         selections:
           description: oldest first
@@ -5623,7 +5721,7 @@ components:
       required: [start, since]
       properties:
         all: {description: every queue of the tenant, type: boolean}
-        queues: {type: array, items: {type: string}}
+        queues: {description: selectors (see Selects), type: array, items: {type: string}}
         since:
           description: on the log clock, in microseconds since the epoch
           type: integer
@@ -5638,6 +5736,10 @@ components:
           description: Deleted has the deleted queues with records that the lake neither contains nor lists as lost. It is sorted by sink and queue.
           type: array
           items: {$ref: '#/components/schemas/sinkapi.DeletedQueue'}
+        options:
+          description: Options has the queues that have or had options for their sinks, by name.
+          type: object
+          additionalProperties: {$ref: '#/components/schemas/sinkapi.QueueOptions'}
         recentlyMirrored:
           description: RecentlyMirrored has the sorted names of the deleted queues of which a sink has committed a window within the last day. It is set only if the request has recentlyMirrored=true.
           type: array
@@ -5652,6 +5754,11 @@ components:
         inLake: {$ref: '#/components/schemas/sinkapi.Presence'}
         partition: {type: string}
         to: {type: integer, format: int64}
+    sinkapi.Span:
+      description: Span is the timestamps with From <= timestamp < To.
+      type: object
+      required: [from, to]
+      properties: {from: {type: integer, format: int64}, to: {type: integer, format: int64}}
     sinkapi.Unmirrored:
       description: Unmirrored describes the records that a lake lacks when a registration ends.
       type: object
@@ -5671,9 +5778,10 @@ components:
         abandon:
           description: Abandon allows the request although the lake lacks records of the queues that it unregisters.
           type: boolean
-        queue:
-          description: if set, unregister only this queue, or only the selection *
-          type: string
+        markers:
+          description: Markers unregisters only the sink's hour markers. Queue must then be empty.
+          type: boolean
+        queue: {description: 'if set, unregister only this name or pattern', type: string}
         sink: {type: string}
         tables:
           description: Tables unregisters only the sink's Iceberg tables. Queue must then be empty.

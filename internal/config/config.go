@@ -7,6 +7,7 @@
 package config
 
 import (
+	"slices"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -99,6 +100,8 @@ type Sink struct {
 
 	All    bool     // QUEEN_S3_QUEUES=*
 	Queues []string // names in the order given
+	// Patterns are the other entries of QUEEN_S3_QUEUES, each with its exclusions (sinkapi.Selects).
+	Patterns []string
 
 	Endpoint, Region, Bucket, Prefix string
 	AccessKey                        string
@@ -109,7 +112,7 @@ type Sink struct {
 
 	Format, Compression, ParquetCodec, Layout, Align, Start string
 	CompressionLevel                                        int // 0 = the codec's default
-	Iceberg                                                 bool
+	Iceberg, HourMarkers                                    bool
 	IcebergSnapshotAge                                      time.Duration
 	IcebergCompact                                          bool // never set for a tenant's sink
 
@@ -131,14 +134,20 @@ type Sink struct {
 }
 
 // HasQueues reports whether s describes a sink. Otherwise s has only the node-wide settings.
-func (s Sink) HasQueues() bool { return s.All || len(s.Queues) > 0 }
+func (s Sink) HasQueues() bool { return s.All || len(s.Queues)+len(s.Patterns) > 0 }
+
+// MatchesPattern reports whether QUEEN_S3_QUEUES selects a queue other than by its name.
+func (s Sink) MatchesPattern(queue string) bool {
+	return s.All || sinkapi.AnySelects(s.Patterns, queue)
+}
+
+// Selects reports whether QUEEN_S3_QUEUES selects a queue.
+func (s Sink) Selects(queue string) bool {
+	return s.MatchesPattern(queue) || slices.Contains(s.Queues, queue)
+}
 
 // RetentionWait is how long retention keeps an expired record that the sink has not mirrored yet.
-// The wait is two windows, plus SafeGuard, plus a minute, which is enough for a sink that keeps up
-// (contract S10).
-func (s Sink) RetentionWait() record.Micros {
-	return record.Micros(0).Add(2*s.MaxWindow + s.SafeGuard + time.Minute)
-}
+func (s Sink) RetentionWait() record.Micros { return sinkapi.RetentionWait(s.MaxWindow, s.SafeGuard) }
 
 // Spec returns the settings that are registered in the log.
 func (s Sink) Spec() sinkapi.SinkSpec {
@@ -148,16 +157,20 @@ func (s Sink) Spec() sinkapi.SinkSpec {
 		Lake:     "s3://" + s.Bucket + "/" + s.Prefix,
 		Wait:     s.RetentionWait(),
 		All:      s.All,
-		Queues:   s.Queues,
+		Queues:   slices.Concat(s.Queues, s.Patterns),
 		Start:    s.Start,
 		Iceberg:  s.Iceberg,
+		Markers:  s.HourMarkers,
 	}
 }
 
 // Codec is the compression of the objects that are written: QUEEN_S3_PARQUET_CODEC for Parquet, and
 // QUEEN_S3_COMPRESSION for JSONL.
-func (s Sink) Codec() string {
-	if s.Format == "parquet" {
+func (s Sink) Codec() string { return s.CodecOf(s.Format) }
+
+// CodecOf is Codec for a queue with a format of its own.
+func (s Sink) CodecOf(format string) string {
+	if format == "parquet" {
 		return s.ParquetCodec
 	}
 	return s.Compression

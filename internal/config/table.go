@@ -317,8 +317,9 @@ func targetSettings() []Setting {
 	return []Setting{
 		{
 			Env: "QUEEN_S3_QUEUES", Scope: PerSink, Required: true,
-			Purpose: "the queues to mirror: comma-separated names, or `*` for every queue of the tenant",
-			parse:   parseQueues,
+			Purpose: "the queues to mirror: comma-separated names, patterns such as `events.*` and exclusions such " +
+				"as `!events.debug`, or `*` for every queue of the tenant",
+			parse: parseQueues,
 		},
 		{
 			Env: "QUEEN_S3_ENDPOINT", Scope: PerSink, Required: true,
@@ -452,6 +453,12 @@ func outputSettings() []Setting {
 			},
 			Purpose: "the boundary that no window crosses",
 			field:   func(c *Config) any { return &c.Sink.Align },
+		},
+		{
+			Env: "QUEEN_S3_HOUR_MARKERS", Scope: PerSink, Kind: Boolean, Default: "false",
+			Purpose: "whether to write a marker object when an hour of a queue is complete; " +
+				"this needs the alignment hour",
+			parse: parseHourMarkers,
 		},
 		{
 			Env: "QUEEN_S3_ICEBERG", Scope: PerSink, Kind: Boolean, Default: "false",

@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/internal/secret"
+	"queen/stages/sinkapi"
 )
 
 func parseNodeID(s *Setting, c *Config, env environment, v string) error {
@@ -80,16 +81,20 @@ func parseQueues(s *Setting, c *Config, _ environment, v string) error {
 			names = append(names, name)
 		}
 	}
+	selectsMore := func(name string) bool { return name != "*" && !strings.HasPrefix(name, "!") }
 	switch {
 	case len(names) == 0:
 		return fmt.Errorf("%s=%s names no queue. It is %s", s.Env, oneLine(v), s.Purpose)
 	case len(names) == 1 && names[0] == "*":
 		c.Sink.All = true
 		return nil
-	case slices.Contains(names, "*"):
+	case slices.Contains(names, "*") && slices.ContainsFunc(names, selectsMore):
 		return fmt.Errorf("%s=%s has `*` inside a list: use `*` by itself to select every queue", s.Env, oneLine(v))
 	}
-	c.Sink.Queues = names
+	var err error
+	if c.Sink.Queues, c.Sink.Patterns, err = sinkapi.ParseSelectors(names); err != nil {
+		return fmt.Errorf("%s=%s %w", s.Env, oneLine(v), err)
+	}
 	return nil
 }
 
@@ -207,6 +212,15 @@ func parseIceberg(s *Setting, c *Config, _ environment, v string) (err error) {
 			"set QUEEN_S3_ALIGN to hour or day", s.Env, oneLine(v))
 	}
 	return nil
+}
+
+func parseHourMarkers(s *Setting, c *Config, _ environment, v string) (err error) {
+	c.Sink.HourMarkers, err = s.parseBool(v)
+	if c.Sink.HourMarkers && c.Sink.Align != "hour" {
+		return fmt.Errorf("%s=%s needs windows that stay within an hour, but the alignment is %s: "+
+			"set QUEEN_S3_ALIGN=hour", s.Env, oneLine(v), c.Sink.Align)
+	}
+	return err
 }
 
 // minCompactionMemory is the smallest memory budget that has room for a compaction, which takes

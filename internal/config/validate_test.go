@@ -84,6 +84,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 		{"QUEEN_S3_SINK=ü", sink + "QUEEN_S3_SINK=ü is not a sink name: *"},
 		{"QUEEN_S3_SSE_KMS_KEY_ID=k",
 			sink + "QUEEN_S3_SSE_KMS_KEY_ID is set but QUEEN_S3_SSE is not aws:kms: the key id would be ignored"},
+		{"QUEEN_S3_QUEUES=a.*,!b", sink + `QUEEN_S3_QUEUES=a.*,!b has the exclusion "!b", but no pattern *`},
 		{"QUEEN_S3_QUEUES=,,", sink + "QUEEN_S3_QUEUES=,, names no queue. It is *"},
 		{"QUEEN_S3_QUEUES=a,*", sink + "QUEEN_S3_QUEUES=a,* has `*` inside a list: *"},
 		{"QUEEN_S3_QUEUES=",
@@ -389,5 +390,12 @@ func TestBrokerAndLakeCommandsCheckInputAlike(t *testing.T) {
 				t.Errorf("%q: got %s, want %s", entry, got, want)
 			}
 		}
+	}
+}
+
+func TestHourMarkersNeedHourlyAlignment(t *testing.T) {
+	_, err := FromEnv(sinkEnv("QUEEN_S3_HOUR_MARKERS=true", "QUEEN_S3_ALIGN=day"))
+	if err == nil || !matchGlob("*QUEEN_S3_HOUR_MARKERS=true needs *set QUEEN_S3_ALIGN=hour", err.Error()) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -147,10 +147,23 @@ func (s *sinkCheck) allowedTableLag() time.Duration { return s.allowedLag() + ta
 // overdue reports whether, at the time now, the lake and the table lack records of a queue that are
 // older than the allowed lag.
 func (s *sinkCheck) overdue(b state.Backlog, now record.Micros) (lake, table bool) {
-	if s.paused || b.Paused {
+	if s.exempts(b) {
 		return false, false
 	}
-	return age(b.Lake, now) > s.allowedLag(), age(b.Table, now) > s.allowedTableLag()
+	return age(b.Lake, now) > s.allowedLagOf(b), age(b.Table, now) > s.allowedLagOf(b)+tableAllowance
+}
+
+// markerOverdue reports whether an hour lacks its marker, although it ended longer ago than the lake
+// and the table may lag.
+func (s *sinkCheck) markerOverdue(b state.Backlog, now record.Micros) bool {
+	return s.registration.Markers != 0 && !s.exempts(b) && age(b.Marker, now) > s.allowedLagOf(b)+2*tableAllowance
+}
+
+func (s *sinkCheck) exempts(b state.Backlog) bool { return s.paused || b.Paused || b.Disabled }
+
+// allowedLagOf is allowedLag for a queue, which may have longer windows than its sink.
+func (s *sinkCheck) allowedLagOf(b state.Backlog) time.Duration {
+	return max(s.allowedLag(), b.Options.MinWait(min(b.Lake, b.Table)).Sub(0))
 }
 
 // age returns the age of a timestamp of a state.Backlog, which is 0 if there is no backlog.
@@ -269,7 +282,7 @@ func (s *sinkCheck) describe(sink *Sink, run *runningSink, now record.Micros) {
 	}
 	sink.RecordsLost = countRecords(s.losses)
 	for _, b := range s.backlogs {
-		if b.Deleted || run.mirror(b.Queue) != nil {
+		if b.Deleted || b.Disabled || run.mirror(b.Queue) != nil {
 			continue
 		}
 		sink.Queues++
@@ -295,7 +308,7 @@ func (s *snapshot) addBacklogs(c *sinkCheck, run *runningSink, now record.Micros
 			m = &Mirror{State: StateOff, LagSeconds: lagSeconds(b, now), Problem: stale}
 			s.mirrors[c.tenant][b.Queue] = m
 		}
-		if c.paused || b.Paused {
+		if c.exempts(b) {
 			m.State = StatePaused
 		}
 		// On a node that is behind, the pause may be long over, and the advice would delete new windows.
@@ -358,20 +371,28 @@ func (s *snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally
 // runs the sink.
 func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Micros) *Problem {
 	lake, table := s.overdue(b, now)
-	if !lake && !table {
+	marker := !lake && !table
+	if marker && !s.markerOverdue(b, now) {
 		return nil
 	}
 	detail := fmt.Sprintf("Sink %q has not mirrored a record of queue %.256q that is %v old. The allowed lag is %v.",
-		s.name, b.Queue, age(b.Lake, now).Round(time.Second), s.allowedLag())
-	if !lake {
+		s.name, b.Queue, age(b.Lake, now).Round(time.Second), s.allowedLagOf(b))
+	switch {
+	case marker:
+		detail = fmt.Sprintf("Sink %q has written no marker of queue %.256q for the hour that ended at %s.",
+			s.name, b.Queue, b.Marker.ISO())
+	case !lake:
 		detail = fmt.Sprintf("Sink %q has not published records of queue %.256q within the allowed %v.",
-			s.name, b.Queue, s.allowedTableLag())
+			s.name, b.Queue, s.allowedLagOf(b)+tableAllowance)
 	}
 	unregister := "queen sink unregister " + argument(s.name, "SINK")
 	var cause Cause
 	switch m := run.mirror(b.Queue); {
 	case run == nil:
 		cause = CauseSinkOff
+	case marker && m != nil:
+		cause = CauseMarkersBehind
+		unregister += " --markers"
 	case !lake && (m != nil || b.Deleted):
 		cause = CauseTableBehind
 		unregister += " --tables"
@@ -387,6 +408,9 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 	p.Sink = s.name
 	switch {
 	case cause == CauseLag || cause == CauseBackfill:
+	case cause == CauseUnclaimed && b.Options.Enabled != nil:
+		p.Advice = "The queue has sinkEnabled=true, and the sink takes it up within ten discovery intervals. " +
+			"If this lasts, look for errors in the logs."
 	case s.tenant == record.DefaultTenant:
 		p.Advice = fmt.Sprintf(p.Advice, unregister)
 	default: // the settings of a tenant's sink are in the log, so only a node can be at fault
@@ -398,8 +422,12 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 
 // selection returns the entry of QUEEN_S3_QUEUES that has registered a queue, quoted for a shell.
 func (s *sinkCheck) selection(queue string) string {
-	if slices.ContainsFunc(s.registration.Selections, func(s sinkapi.Selection) bool { return s.All }) {
-		return "'*'"
+	for _, selection := range s.registration.Selections {
+		for _, selector := range selection.Names() {
+			if sinkapi.IsPattern(selector) && sinkapi.Selects(selector, queue) {
+				return "'" + strings.ReplaceAll(selector, "'", `'\''`) + "'"
+			}
+		}
 	}
 	return argument(queue, "QUEUE")
 }

@@ -48,7 +48,9 @@ func (c *Console) Gather() ([]*dto.MetricFamily, error) {
 		var oldest time.Duration
 		var queues, tables float64
 		for _, b := range sink.backlogs {
-			oldest = max(oldest, age(b.Lake, check.at))
+			if !b.Disabled {
+				oldest = max(oldest, age(b.Lake, check.at))
+			}
 			lake, table := sink.overdue(b, check.at)
 			if lake {
 				queues++

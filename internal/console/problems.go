@@ -54,6 +54,7 @@ const (
 	CauseBackfill          Cause = "backfill"
 	CauseTableBehind       Cause = "table_behind"
 	CauseTableIncomplete   Cause = "table_incomplete"
+	CauseMarkersBehind     Cause = "markers_behind"
 	CauseIceberg           Cause = "iceberg"
 	CauseRemirror          Cause = "remirror"
 	CauseRecordsLost       Cause = "records_lost"
@@ -204,6 +205,10 @@ var causes = append([]causeSpec{
 	{CauseTableBehind, SeverityWarning, "Table behind", "The Iceberg table lacks records that are in the lake",
 		"Start every node with QUEEN_S3_ICEBERG=true. The table then catches up by itself. If the tables are no " +
 			"longer wanted, run `%s`.", "#registered-but-not-mirrored"},
+	{CauseMarkersBehind, SeverityWarning, "Markers behind", "An hour is in the lake, but has no marker",
+		"Start every node with QUEEN_S3_HOUR_MARKERS=true, and check that the key may read the manifests. The " +
+			"markers then catch up by themselves. If they are no longer wanted, run `%s`.",
+		"#registered-but-not-mirrored"},
 	{CauseTableIncomplete, SeverityWarning, "Table incomplete", "The Iceberg table leaves out records of the lake",
 		"A table cannot have a window that is JSONL or spans two days, so read those windows from the lake " +
 			"(docs/iceberg.md). An operator clears this problem with `%s`.", "#records-missing-from-the-lake"},

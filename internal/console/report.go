@@ -2,6 +2,7 @@ package console
 
 import (
 	"encoding/json"
+	"slices"
 	"strconv"
 	"time"
 
@@ -110,7 +111,7 @@ func (c *Console) report(all bool) nodeReport {
 			Problems: sinkProblems(&s),
 		}
 		for _, q := range s.Queues {
-			deleted := q.State == status.Missing && cfg != nil && cfg.All
+			deleted := q.State == status.Missing && cfg != nil && !slices.Contains(cfg.Queues, q.Name)
 			if !deleted && (all || q.State != status.Held) {
 				sink.Queues = append(sink.Queues, queueReport{Name: q.Name, Mirror: c.mirror(&s, cfg, &q, r.Node.ID)})
 			}

@@ -112,14 +112,16 @@ func (s *sampler) backlog(key queueKey, q status.QueueReport, cfg *config.Sink) 
 		return 0
 	}
 	var log segment.View
+	var maxWindow time.Duration
 	_ = s.state.Read(func(rd *state.Reader) error {
 		if queue, ok := rd.Queue(key.Tenant, key.Queue); ok {
 			log = rd.Segments(queue.ID)
+			maxWindow = queue.SinkOptions().MaxWindow()
 		}
 		return nil
 	})
 	size, plain, _ := log.SizeFrom(through) // the sink reports a log that cannot be read
-	normalLag := cfg.MaxWindow + cfg.SafeGuard + cfg.DiscoveryInterval + backfillSlack
+	normalLag := max(maxWindow, cfg.MaxWindow) + cfg.SafeGuard + cfg.DiscoveryInterval + backfillSlack
 	if *q.LagSeconds <= normalLag.Seconds() && plain <= 2*cfg.TargetBytes {
 		return 0
 	}

@@ -381,7 +381,9 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		out.Groups = append(out.Groups, g)
 	}
 	if cfg, _ := c.opts.Sinks.Bucket(tenant); cfg != nil && q.Mirror != nil {
-		out.SQL = sampleQuery(cfg, req.Queue)
+		queueCfg := *cfg
+		queueCfg.Format = cmp.Or(config.SinkOptions().Format, cfg.Format)
+		out.SQL = sampleQuery(&queueCfg, req.Queue)
 		key := commit.NewKeys(cfg.Name, record.EscapeName(req.Queue)).Start()
 		// Ignore the error: the reads above have just shown that the state works.
 		entries, _ := c.opts.Broker.LocalKV(tenant).Entries(ctx, []string{key})
@@ -409,6 +411,8 @@ func listOptions(config *state.QueueConfig) []Option {
 
 func optionText(o command.Option) string {
 	switch o.Type {
+	case command.TypeDefault:
+		return "as the sink's settings"
 	case command.TypeBool:
 		return strconv.FormatBool(o.Bool)
 	case command.TypeString:

@@ -47,6 +47,10 @@ func (l *memLog) Queues(context.Context) ([]string, error) {
 	return slices.Sorted(maps.Keys(l.queues)), nil
 }
 
+func (l *memLog) Completeness(context.Context, string) ([]sinkapi.Completeness, error) {
+	return nil, nil
+}
+
 func (l *memLog) RecentlyMirrored(context.Context) ([]string, error) { return nil, nil }
 
 func (l *memLog) SafeTime(context.Context) (record.Micros, error) { return second(100), nil }

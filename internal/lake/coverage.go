@@ -101,6 +101,7 @@ func (a *audit) openLog(ctx context.Context) error {
 		return err
 	}
 	a.allSinks = registered.Sinks
+	a.queueOptions = registered.Options
 	for _, r := range registered.Sinks {
 		if a.hasPrefixOf(r.Location()) {
 			a.sinks = append(a.sinks, r)
@@ -162,7 +163,7 @@ func (a *audit) readCoverage(ctx context.Context, sink, queue string) (c coverag
 	c = coverage{sink: sink, start: never, since: never}
 	for _, r := range a.sinks {
 		// A renamed sink is registered under its new name, while its manifests have the old name.
-		if covered, ok := r.Coverage(queue); ok && (r.Name == sink || !registered) {
+		if covered, ok := r.Coverage(queue, a.queueOptions[queue]); ok && (r.Name == sink || !registered) {
 			c.start = covered.Start
 			c.since = covered.Since
 			registered = true
@@ -237,8 +238,8 @@ func (a *audit) checkUnlistedQueue(ctx context.Context, q *queueKeys) error {
 	return a.checkLog(ctx, q, newHistory(record.Beginning), c)
 }
 
-// waitForSinks waits until the sinks have committed every record up to a.deadline. It ignores an
-// error that concerns a single queue, because the audit will hit the same error and report it.
+// waitForSinks waits until the sinks have committed and published every record up to a.deadline. It
+// ignores an error that concerns a single queue, because the audit will hit the same error and report it.
 func (a *audit) waitForSinks(ctx context.Context) error {
 	if len(a.sinks) == 0 { // no sink is registered, so take the names from the manifests
 		preview := &audit{store: a.store, options: a.options, report: func(Problem) {}}
@@ -261,8 +262,9 @@ func (a *audit) waitForSinks(ctx context.Context) error {
 	for {
 		deleted, err := a.deletedQueues(ctx)
 		isAwaited := func(q sinkapi.DeletedQueue) bool { return q.Oldest <= a.deadline }
-		if !slices.ContainsFunc(deleted, isAwaited) {
-			return err
+		tables, tablesErr := a.lateTables(ctx)
+		if !slices.ContainsFunc(deleted, isAwaited) && len(tables) == 0 {
+			return cmp.Or(err, tablesErr)
 		}
 		select {
 		case <-ctx.Done():
@@ -270,6 +272,29 @@ func (a *audit) waitForSinks(ctx context.Context) error {
 		case <-time.After(pollInterval):
 		}
 	}
+}
+
+// lateTables returns the selected queues whose Iceberg table may lack committed records up to
+// a.deadline.
+func (a *audit) lateTables(ctx context.Context) ([]sinkapi.Completeness, error) {
+	if a.options.Wait <= 0 || !slices.ContainsFunc(a.sinks, func(r sinkapi.Registration) bool { return r.Iceberg }) {
+		return nil, nil
+	}
+	queues, err := a.options.Log.Completeness(ctx, a.options.Queue)
+	return slices.DeleteFunc(queues, func(c sinkapi.Completeness) bool {
+		_, writesHere := sinkapi.Registrations(a.sinks).Find(c.Sink)
+		return !writesHere || !c.TableBehind || c.Through > a.deadline
+	}), err
+}
+
+// checkLateTables reports the tables that have not caught up during Options.Wait.
+func (a *audit) checkLateTables(ctx context.Context) error {
+	tables, err := a.lateTables(ctx)
+	for _, c := range tables {
+		a.reportf(queuePath(a.options.Tenant, c.Queue),
+			"has records that its Iceberg table lacks after a wait of %v: queen status says why", a.options.Wait)
+	}
+	return err
 }
 
 // deletedQueues returns the deleted queues whose records a sink of this lake still has to list as
@@ -337,11 +362,17 @@ func (q Queue) MirroredBy(ctx context.Context, log Log, at Location) (string, er
 		candidates = append(candidates, q.keys.sink)
 	}
 	for _, r := range registered.Sinks {
-		_, covered := r.Coverage(q.Name)
+		// A paused queue counts too, because it would be mirrored when it is enabled again.
+		options := registered.Options[q.Name]
+		if options.IsDisabled() {
+			options.Enabled = nil
+		}
+		_, covered := r.Coverage(q.Name, options)
 		bucket, prefix := r.Location().Split()
 		switch {
-		case !covered || prefix != q.audit.options.Prefix || bucket != cmp.Or(at.Bucket, bucket):
-		case at.Bucket != "" && at.Endpoint == r.Endpoint:
+		case !covered && options.Changed == 0:
+		case prefix != q.audit.options.Prefix || bucket != cmp.Or(at.Bucket, bucket):
+		case covered && at.Bucket != "" && at.Endpoint == r.Endpoint:
 			return r.Name, nil
 		default:
 			candidates = append(candidates, r.Name)

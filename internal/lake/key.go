@@ -22,6 +22,7 @@ const (
 	manifestKey
 	checkpointKey
 	resumeKey
+	markerKey
 )
 
 // parsedKey is a key split into its parts.
@@ -29,7 +30,7 @@ type parsedKey struct {
 	kind          keyKind
 	tenant, queue string // as in the key, percent-encoded
 	k             uint64
-	start, end    record.Micros // data keys only
+	start, end    record.Micros // data keys only; a marker has the start of its hour
 	part          string        // data keys only: the text between -p- and .ext; "" in a merged window
 	ext           string        // data keys only
 	hour          bool          // data keys only: the path has hour=
@@ -46,6 +47,8 @@ var (
 		`\.([a-z0-9]+(?:\.[a-z0-9]+)*)$`)
 	metadataPattern = regexp.MustCompile(`^_queen/tenant=` + namePattern + `/queue=` + namePattern +
 		`/([a-z]+)/(\d{10,20})(\..*)$`)
+	markerPattern = regexp.MustCompile(`^_queen/tenant=` + namePattern + `/queue=` + namePattern +
+		`/hours/(\d{4}-\d\d-\d\dT\d\d)\.json$`)
 	// metadataKinds is keyed by directory and extension.
 	metadataKinds = map[[2]string]keyKind{
 		{"windows", ".json"}:        manifestKey,
@@ -83,6 +86,11 @@ func splitKey(rest string) parsedKey {
 		kind, known := metadataKinds[[2]string{m[3], m[5]}]
 		if k, err := strconv.ParseUint(m[4], 10, 64); known && err == nil {
 			return parsedKey{kind: kind, tenant: m[1], queue: m[2], k: k}
+		}
+	}
+	if m := markerPattern.FindStringSubmatch(rest); m != nil {
+		if hour, err := time.Parse(markerHourLayout, m[3]); err == nil {
+			return parsedKey{kind: markerKey, tenant: m[1], queue: m[2], start: record.MicrosOf(hour)}
 		}
 	}
 	return parsedKey{}

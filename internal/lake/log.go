@@ -20,6 +20,8 @@ type Log interface {
 	Pointer(ctx context.Context, sink, queue string) (*Pointer, error)
 	// Sinks returns the registered sinks. An older broker has none.
 	Sinks(ctx context.Context) (sinkapi.SinksResponse, error)
+	// Completeness says how complete the lakes are for a queue, or for all queues if queue is "".
+	Completeness(ctx context.Context, queue string) ([]sinkapi.Completeness, error)
 	// Start returns the time from which a sink mirrors a queue. The result found is false until the
 	// sink has chosen that time.
 	Start(ctx context.Context, sink, queue string) (at record.Micros, found bool, err error)

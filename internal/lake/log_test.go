@@ -32,6 +32,10 @@ func (b broker) log() *lineLog {
 
 func (*lineLog) Queues(context.Context) ([]string, error) { return []string{"orders"}, nil }
 
+func (*lineLog) Completeness(context.Context, string) ([]sinkapi.Completeness, error) {
+	return nil, nil
+}
+
 func (*lineLog) RecentlyMirrored(context.Context) ([]string, error) { return nil, nil }
 
 func (*lineLog) Pointer(context.Context, string, string) (*Pointer, error) { return nil, nil }

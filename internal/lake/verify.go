@@ -69,6 +69,7 @@ const maxManifest = 512 << 20
 //   - Typed columns continue the previous window's list, and hold the values of the payloads.
 //   - Offsets continue from the previous window, except across lost ranges and after a resume.
 //   - Checkpoints can be read and belong to their windows.
+//   - Each hour marker has the number of records in the hour's manifests.
 //   - Every data object is named by a manifest.
 //
 // With Options.Log, Verify also checks that the lake is the sink's, that the windows reach up to the
@@ -102,7 +103,7 @@ func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (
 		a.isolate(ctx, t.root, func() error { return a.checkTable(ctx, t) })
 	}
 	if o.Log != nil {
-		err = cmp.Or(a.checkUnlistedQueues(ctx, queues), a.checkDeletedQueues(ctx))
+		err = cmp.Or(a.checkUnlistedQueues(ctx, queues), a.checkDeletedQueues(ctx), a.checkLateTables(ctx))
 	}
 	return a.summary, cmp.Or(ctx.Err(), err)
 }
@@ -114,10 +115,11 @@ type audit struct {
 	summary Summary
 	tables  tableSet // set by listKeys
 
-	allSinks  sinkapi.Registrations
-	sinks     []sinkapi.Registration // the sinks that write under the prefix
-	sinkNames []string               // names of those sinks, and of the sinks in the manifests read so far
-	deadline  record.Micros          // records up to this time must be mirrored; see Options.Wait
+	allSinks     sinkapi.Registrations
+	sinks        []sinkapi.Registration // the sinks that write under the prefix
+	queueOptions map[string]sinkapi.QueueOptions
+	sinkNames    []string      // names of those sinks, and of the sinks in the manifests read so far
+	deadline     record.Micros // records up to this time must be mirrored; see Options.Wait
 }
 
 // queueKeys holds the keys that listing the store found for one queue.
@@ -133,6 +135,7 @@ type queueKeys struct {
 	sink          string         // the sink that the most recently read valid manifest names
 	unread        map[string]int // for each unknown format, how many windows Verify could not read
 	columns       columnHistory
+	markers       *hourMarkers // nil if the queue has none
 }
 
 func (q *queueKeys) String() string { return "tenant=" + q.tenant + "/queue=" + q.queue }
@@ -177,6 +180,7 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 	prefix := a.options.Prefix + "/"
 	found := map[string]*queueKeys{}
+	markers := map[string]*hourMarkers{}
 	otherTenants := map[string]bool{}
 	a.tables = tableSet{}
 	for object, err := range a.store.List(ctx, prefix) {
@@ -202,7 +206,15 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 			otherTenants[p.tenant] = true
 			continue
 		}
-		q := found[p.tenant+"/"+p.queue]
+		name := p.tenant + "/" + p.queue
+		if p.kind == markerKey { // an empty queue has markers too, but does not count as a queue of the lake
+			if markers[name] == nil {
+				markers[name] = &hourMarkers{keys: map[record.Micros]string{}, records: map[record.Micros]int64{}}
+			}
+			markers[name].keys[p.start] = object.Key
+			continue
+		}
+		q := found[name]
 		if q == nil {
 			q = &queueKeys{
 				tenant:      p.tenant,
@@ -212,7 +224,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 				checkpoints: map[uint64]Object{},
 				unread:      map[string]int{},
 			}
-			found[p.tenant+"/"+p.queue] = q
+			found[name] = q
 		}
 		switch p.kind {
 		case dataKey:
@@ -237,6 +249,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 	out := make([]*queueKeys, len(names))
 	for i, name := range names {
 		q := found[name]
+		q.markers = markers[name]
 		out[i] = q
 		if t := a.tables[sinkapi.TableRoot(a.options.Prefix, unescapeName(q.tenant), unescapeName(q.queue))]; t != nil {
 			t.manifests = maps.Clone(q.manifests)
@@ -340,7 +353,7 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	if err != nil {
 		return err
 	}
-	if err := a.checkEnd(ctx, q, c); err != nil {
+	if err := cmp.Or(a.checkEnd(ctx, q, c), a.checkMarkers(ctx, q)); err != nil {
 		return err
 	}
 	for _, key := range slices.Sorted(maps.Keys(q.data)) {
@@ -403,6 +416,7 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 	h.end = max(h.end, m.End)
 	a.summary.Lost += m.lostRecords()
 	h.addLost(m.Lost)
+	q.markers.count(&m)
 	if err := h.compare.checkCaughtUp(ctx, &m); err != nil {
 		return err
 	}

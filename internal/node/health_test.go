@@ -11,6 +11,7 @@ import (
 
 	"queen/broker/api"
 	"queen/internal/console"
+	"queen/internal/testutil/fakes3"
 	"queen/stages/sinkapi"
 )
 
@@ -21,14 +22,15 @@ const pastAllowedLag = 2 * time.Minute
 type healthFixture struct {
 	t        *testing.T
 	dir      string
+	store    *fakes3.Server
 	endpoint string
 	skipped  atomic.Int64 // nanoseconds
 	node     *Node
 }
 
 func newHealthFixture(t *testing.T) *healthFixture {
-	_, endpoint := openBucket(t, s3Secret)
-	return &healthFixture{t: t, dir: t.TempDir(), endpoint: endpoint}
+	store, endpoint := openBucket(t, s3Secret)
+	return &healthFixture{t: t, dir: t.TempDir(), store: store, endpoint: endpoint}
 }
 
 // sink returns the settings of a sink that mirrors the queues orders and clicks.
@@ -124,6 +126,14 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 			advice:     "`queen sink unregister default --queue '*'`",
 			metric:     `queen_sink_overdue_queues{sink="default"} 1`,
 			unregister: `{"sink":"default","queue":"*"}`,
+		},
+		"new exclusion": {
+			first:      []string{"QUEEN_S3_QUEUES=*s"},
+			second:     []string{"QUEEN_S3_QUEUES=*s,!clicks"},
+			problem:    "unclaimed default[clicks]",
+			advice:     "`queen sink unregister default --queue '*s'`",
+			metric:     `queen_sink_overdue_queues{sink="default"} 1`,
+			unregister: `{"sink":"default","queue":"*s"}`,
 		},
 		"second sink": {
 			second:     []string{"QUEEN_S3_SINK=other", "QUEEN_S3_PREFIX=other"},

@@ -357,7 +357,7 @@ func (n *Node) logStartup() {
 	if s.All {
 		event = event.Str("queues", "*")
 	} else {
-		event = event.Strs("queues", s.Queues)
+		event = event.Strs("queues", s.Spec().Queues)
 	}
 	event.Str("to", "s3://"+s.Bucket+"/"+s.Prefix).Str("endpoint", s.Endpoint).Msg("the S3 sink is on")
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -103,14 +104,15 @@ func (n *Node) untilStopping() (context.Context, context.CancelFunc) {
 	return ctx, cancel
 }
 
-// selects reports whether this node is configured to mirror queue with the named sink. The queue
-// "*" asks whether the sink mirrors all queues, and "" asks only whether this node runs the sink.
+// selects reports whether this node is configured to mirror a name or a pattern with the named
+// sink. The queue "" asks only whether this node runs the sink.
 func (n *Node) selects(sink, queue string) bool {
 	cfg := n.opts.Config.Sink
 	if cfg == nil || !cfg.HasQueues() || cfg.Name != sink {
 		return false
 	}
-	return queue == "" || cfg.All || slices.Contains(cfg.Queues, queue)
+	return queue == "" || slices.Contains(cfg.Queues, queue) ||
+		cfg.All || sinkapi.AnyIncludes(cfg.Patterns, queue)
 }
 
 // warnAboutUnusedRegistrations warns about the default tenant's sinks and queues that are
@@ -135,8 +137,8 @@ func (n *Node) warnAboutUnusedRegistrations() {
 
 // unregisterSink implements api.Options.Unregister.
 func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest) error {
-	if req.Tables {
-		return n.unregisterTables(ctx, req.Sink)
+	if req.Tables || req.Markers {
+		return n.unregisterOutputs(ctx, req)
 	}
 	if n.selects(req.Sink, req.Queue) {
 		return api.RequestError(fmt.Sprintf("sink %q is in the settings of this node: remove the sink from the "+
@@ -175,14 +177,27 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest
 	return err
 }
 
-func (n *Node) unregisterTables(ctx context.Context, sink string) error {
-	if n.selects(sink, "") && n.opts.Config.Sink.Iceberg {
+func (n *Node) unregisterOutputs(ctx context.Context, req sinkapi.UnregisterRequest) error {
+	switch {
+	case !n.selects(req.Sink, ""):
+	case req.Tables && n.opts.Config.Sink.Iceberg:
 		return api.RequestError(fmt.Sprintf("this node publishes the tables of sink %q: unset QUEEN_S3_ICEBERG, "+
-			"restart every node, and try again", sink))
+			"restart every node, and try again", req.Sink))
+	case req.Markers && n.opts.Config.Sink.HourMarkers:
+		return api.RequestError(fmt.Sprintf("this node writes the markers of sink %q: unset QUEEN_S3_HOUR_MARKERS, "+
+			"restart every node, and try again", req.Sink))
 	}
-	found, err := n.broker.UnregisterTables(ctx, record.DefaultTenant, sink)
-	if err == nil && !found {
-		return api.RequestError(fmt.Sprintf("no sink %.64q is registered with Iceberg tables", sink))
+	found, err := n.broker.UnregisterOutputs(ctx, record.DefaultTenant, req.Sink, req.Tables, req.Markers)
+	if err != nil || found {
+		return err
 	}
-	return err
+	var outputs []string
+	if req.Tables {
+		outputs = append(outputs, "Iceberg tables")
+	}
+	if req.Markers {
+		outputs = append(outputs, "hour markers")
+	}
+	return api.RequestError(fmt.Sprintf("no sink %.64q is registered with %s",
+		req.Sink, strings.Join(outputs, " and ")))
 }

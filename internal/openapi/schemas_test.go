@@ -301,6 +301,7 @@ func oneLine(text string) string { return strings.Join(strings.Fields(text), " "
 // updates.
 func (d *deriver) addQueueOptions() {
 	all := map[string]schema{"namespace": {Type: "string"}, "task": {Type: "string"}}
+	optional := []string{"columns"}
 	for _, spec := range state.OptionSpecs() {
 		s := schema{Type: "integer", Format: "int64", Default: spec.Default.Int}
 		switch {
@@ -327,13 +328,20 @@ func (d *deriver) addQueueOptions() {
 		if spec.Number == command.OptRetryDelay {
 			s.Description = "Responses show 1000 if the option is not set, although no delay applies then."
 		}
+		if spec.Default.Type == command.TypeDefault {
+			s.Default = nil
+			s.Description = "Overrides the settings of the sink. Only an administrator may change it. " +
+				"Absent if not set."
+			optional = append(optional, spec.Name)
+		}
 		all[spec.Name] = s
 	}
 	nullable := map[string]schema{}
 	for name, s := range all {
 		nullable[name] = s.orNull()
 	}
-	required := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return name == "columns" })
+	isOptional := func(name string) bool { return slices.Contains(optional, name) }
+	required := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), isOptional)
 	d.schemas["QueueOptions"] = schema{Type: "object", Required: required, Properties: all}
 	d.schemas["QueueOptionsUpdate"] = schema{
 		Description: "Null resets an option to its default.", Type: "object", Properties: nullable,

@@ -212,7 +212,7 @@ func (m *fakeBroker) Start(name string) (record.Micros, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, sink := range m.sinks {
-		coverage, covered := sink.Coverage(name)
+		coverage, covered := sink.Coverage(name, sinkapi.QueueOptions{})
 		if q := m.queue(name); covered && q != nil && q.info.CreatedAt <= coverage.Start {
 			return coverage.Start, nil
 		}
@@ -221,6 +221,26 @@ func (m *fakeBroker) Start(name string) (record.Micros, error) {
 }
 
 func (m *fakeBroker) Urgent() []sinkapi.UrgentQueue { return nil }
+
+// The tests of queue options are in package node, which has the real broker.
+func (m *fakeBroker) Options(string) sinkapi.QueueOptions { return sinkapi.QueueOptions{} }
+func (m *fakeBroker) HasOpenIntent(string) bool           { return false }
+
+func (m *fakeBroker) Completeness(name string) (sinkapi.Completeness, error) {
+	pointer, _ := sinkapi.ParsePointer(m.kv.Get(commit.NewKeys("default", name).Committed()).Value)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := cmp.Or(m.queue(name), &memQueue{})
+	c := sinkapi.Completeness{
+		Sink: "default", Queue: name, Through: m.safe(), Pointer: pointer, Created: q.info.CreatedAt,
+	}
+	for _, a := range q.appends {
+		if a.h.TS >= pointer.End {
+			c.Through = min(c.Through, a.h.TS)
+		}
+	}
+	return c, nil
+}
 
 func (m *fakeBroker) UnreportedLosses(name string) (losses sinkapi.Losses) {
 	m.mu.Lock()

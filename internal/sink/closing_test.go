@@ -97,7 +97,7 @@ func (s *scenario) run() {
 	elapse(time.Millisecond)
 	s.backlogEnd = s.broker.SafeTime().Add(-s.cfg.SafeGuard)
 	l := s.start(s.change)
-	s.maxAppends = l.s.output.rules(3).MaxAppends
+	s.maxAppends = l.s.output.rules(l.s.output.format, 0, 3).MaxAppends
 	for range 10 + s.rng.IntN(10) {
 		switch s.rng.IntN(6) {
 		case 0:

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"queen/commit"
+	"queen/encode"
 	"queen/internal/sink/status"
 	"queen/source"
 	"queen/stages"
@@ -15,13 +16,16 @@ import (
 
 // cursor is a queue's committed position and the open window that follows that position. The runner
 // recovers the cursor from the KV store. The cursor is valid until an attempt fails, the sink lease
-// is lost or the queue is deleted.
+// is lost, the queue is deleted or its options change.
 //
 // A nil cursor is invalid and has no open intent.
 type cursor struct {
 	out    *queueOutput
 	queue  sinkapi.QueueInfo
 	ledger *commit.Ledger
+	// settings are those of new windows, and format is what the settings name.
+	settings queueSettings
+	format   encode.Format
 	// cutter holds the open window and decides where it ends. While a pipeline runs, the pipeline
 	// passes new appends to the cutter. At other times, feed does.
 	cutter *window.Cutter
@@ -40,7 +44,14 @@ var _ source.OpenWindow = (*cursor)(nil)
 func newCursor(
 	out *queueOutput, queue sinkapi.QueueInfo, ledger *commit.Ledger, position commit.Position,
 ) (*cursor, error) {
-	cutter, err := window.New(out.rules(queue.Partitions), position.At, position.K+1, position.Redo)
+	settings := out.settings()
+	codec := out.cfg.CodecOf(settings.format)
+	format, err := out.shared.formats.Lookup(settings.format, codec, out.cfg.CompressionLevel)
+	if err != nil {
+		return nil, err
+	}
+	rules := out.rules(format, settings.maxWindow, queue.Partitions)
+	cutter, err := window.New(rules, position.At, position.K+1, position.Redo)
 	if err != nil {
 		return nil, err
 	}
@@ -48,6 +59,8 @@ func newCursor(
 		out:           out,
 		queue:         queue,
 		ledger:        ledger,
+		settings:      settings,
+		format:        format,
 		cutter:        cutter,
 		awaitingFirst: position.K == 0 && position.Redo == nil,
 	}
@@ -123,6 +136,7 @@ func (c *cursor) progress() status.Progress {
 	through, quiet := c.feed.CompleteThrough()
 	open := c.cutter.Status()
 	progress.Buffered = open.Weight
+	progress.MaxWindow = c.settings.maxWindow
 	// Between cutting a window and committing it, the cutter is ahead of the position.
 	if position.Redo != nil || open.Appends != 0 || open.K != position.K+1 {
 		return progress
@@ -137,6 +151,9 @@ func (c *cursor) progress() status.Progress {
 	}
 	return progress
 }
+
+// outdated reports whether the queue's options have changed, or its last intent is finished.
+func (c *cursor) outdated() bool { return !c.settings.active || c.settings != c.out.settings() }
 
 // isCurrent reports whether the cursor's queue was neither deleted nor created again.
 func (c *cursor) isCurrent() bool {

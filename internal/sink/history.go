@@ -74,16 +74,20 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error) {
 	names := slices.Clone(s.cfg.Queues)
 	switch {
-	case req.Queue != "" && !s.cfg.All && !slices.Contains(names, req.Queue):
-		return sinkapi.ResumeResponse{}, fmt.Errorf("queue %q is not in QUEEN_S3_QUEUES", req.Queue)
+	case req.Queue != "" && !slices.Contains(names, req.Queue) && !s.needsRunner(req.Queue):
+		return sinkapi.ResumeResponse{}, fmt.Errorf(
+			"queue %q is not in QUEEN_S3_QUEUES, or has sinkEnabled=false", req.Queue)
 	case req.Queue != "":
 		names = []string{req.Queue}
-	case s.cfg.All:
+	default:
 		for _, info := range s.catalog.List() {
-			names = append(names, info.Name)
+			if s.needsRunner(info.Name) {
+				names = append(names, info.Name)
+			}
 		}
 	}
 	slices.Sort(names)
+	names = slices.Compact(names)
 	results := make([]sinkapi.ResumedQueue, len(names))
 	limits, cancel := newReadbackLimits(ctx)
 	defer cancel()

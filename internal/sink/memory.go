@@ -239,7 +239,7 @@ func newReservation(out *queueOutput, cursor *cursor) *reservation {
 
 // Acquire waits for the memory of a window.
 func (r *reservation) Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error {
-	format := r.out.format
+	format := r.cursor.format
 	layout := r.out.spec.Layout
 	if w.Reason == stages.Redo { // an earlier attempt cut the window, possibly with other settings
 		var err error
@@ -262,7 +262,7 @@ func (r *reservation) AcquireAhead(w stages.Window, columns []sinkapi.LakeColumn
 	r.mu.Lock()
 	exclusive := r.exclusive
 	r.mu.Unlock()
-	m := r.estimate(w, r.out.format, r.out.spec.Layout, columns, 2)
+	m := r.estimate(w, r.cursor.format, r.out.spec.Layout, columns, 2)
 	if exclusive || !r.out.account.TryAcquire(m.needed) {
 		return false
 	}

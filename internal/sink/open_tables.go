@@ -35,13 +35,13 @@ func (q *queueRunner) openTable(ctx context.Context) error {
 	return nil
 }
 
-// closeTable takes the next step towards closing the table of a deleted queue, and claims the queue
-// if necessary. closed is true if the queue has no open table any more.
+// closeTable takes the next step towards closing the table of a deleted or disabled queue, and claims
+// the queue if necessary. closed is true if the queue has no open table any more.
 func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
 	if q.table == nil {
 		return true, nil
 	}
-	q.historyChecked = false // so that a new queue of this name opens the table again
+	q.historyChecked.Store(false) // so that a new queue of this name opens the table again
 	entries, err := q.out.applied.Entries(ctx, []string{q.openTableKey()})
 	if err != nil || len(entries) == 0 {
 		return err == nil, err
@@ -57,10 +57,10 @@ func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
 	return conflict == nil, nil
 }
 
-// addOpenTables starts the missing runners of the queues with an open table if QUEEN_S3_QUEUES is
-// *, and returns the names of all such queues.
+// addOpenTables starts the missing runners of the queues that have an open table, and that match a
+// pattern or have options for the sink. It returns the names of all such queues.
 func (s *Sink) addOpenTables(ctx context.Context) map[string]bool {
-	if !s.cfg.All || !s.cfg.Iceberg {
+	if !s.cfg.Iceberg {
 		return nil
 	}
 	prefix := sinkapi.OpenTablePrefix(s.cfg.Name)
@@ -71,7 +71,7 @@ func (s *Sink) addOpenTables(ctx context.Context) map[string]bool {
 	names := make(map[string]bool, len(entries))
 	for _, entry := range entries {
 		name, err := url.PathUnescape(strings.TrimPrefix(entry.Key, prefix))
-		if err != nil {
+		if err != nil || (!s.cfg.MatchesPattern(name) && s.catalog.Options(name).Changed == 0) {
 			continue
 		}
 		names[name] = true

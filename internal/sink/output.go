@@ -129,14 +129,15 @@ func (o *output) abortTimeout() time.Duration {
 }
 
 // rules returns the rules that close the windows of a queue with the given number of partitions.
-func (o *output) rules(partitions int) window.Rules {
+func (o *output) rules(format encode.Format, maxWindow time.Duration, partitions int) window.Rules {
+	plan := o.shared.planFor(o.cfg, format, o.cfg.FetchConcurrency)
 	return window.Rules{
 		Target: max(1, o.cfg.TargetBytes),
 		// A window's age is measured on the log's clock (contract S5). But the code that cuts
 		// windows sees a time that trails the log's clock by SafeGuard, so subtract SafeGuard.
-		MaxAge:     o.cfg.MaxWindow - o.cfg.SafeGuard,
+		MaxAge:     maxWindow - o.cfg.SafeGuard,
 		Align:      window.Align(o.cfg.Align),
-		MaxAppends: o.plan.maxAppends(int64(partitions), o.cfg.Layout),
+		MaxAppends: plan.maxAppends(int64(partitions), o.cfg.Layout),
 	}
 }
 
@@ -190,6 +191,8 @@ func (o *output) crashPoint(point string) {
 type queueOutput struct {
 	*output
 	name       string
+	named      bool // QUEEN_S3_QUEUES has the name itself
+	selected   bool // QUEEN_S3_QUEUES has the name, or a pattern that matches it
 	lease      *commit.Lease
 	leased     *s3client.Client // sends requests only while the lease is valid
 	status     *status.Queue
@@ -253,7 +256,7 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *st
 	return commit.Options{
 		Ledger:             cur.ledger,
 		WindowLock:         commit.NewWindowLock(),
-		Output:             o.spec,
+		Output:             o.spec.WithFormat(cur.format),
 		MaxRequestDuration: sinkapi.RequestDeadline,
 		Columns:            func() []sinkapi.Column { return o.currentInfo(cur).Columns },
 		Uploads:            o,
@@ -316,8 +319,9 @@ func (o *queueOutput) checkEncryptionKey(info sinkapi.QueueInfo) error {
 }
 
 // beforeWindow checks that the bucket does not have the window yet, unless the window repeats an
-// earlier attempt. If the bucket is not responding, beforeWindow first waits for a response. It
-// does not wait if the window already holds memory, because that would delay other sinks.
+// earlier attempt. It also checks that the queue is still mirrored. If the bucket is not responding,
+// beforeWindow first waits for a response. It does not wait if the window already holds memory,
+// because that would delay other sinks.
 func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMemory bool) error {
 	o.status.Enter(status.Intent)
 	if !holdsMemory {
@@ -325,7 +329,7 @@ func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMe
 			return err
 		}
 	}
-	return o.checkUnwritten(ctx, w.K)
+	return cmp.Or(o.checkUnwritten(ctx, w.K), o.checkEnabled())
 }
 
 // checkBeforeIntent checks the encryption key again, because the window may have waited a long time

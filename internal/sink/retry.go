@@ -86,6 +86,9 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 	case errors.Is(err, errQueueMissing):
 		q.status.Missing()
 		return suspend(missingDelay)
+	case errors.Is(err, errQueueDisabled):
+		q.status.Disabled()
+		return suspend(missingDelay)
 	case errors.As(err, &held):
 		q.status.HeldBy(held.holder)
 		return suspend(scheduler.Forever)

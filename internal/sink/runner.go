@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"queen/commit"
@@ -37,9 +38,13 @@ type queueRunner struct {
 	table     *tableRunner // nil without Iceberg
 
 	// Used only by Run.
-	claimedBefore  bool // an earlier attempt to acquire the lease got a response
-	historyChecked bool // checkHistory has passed; reset by a claim or a non-transient error
-	recoveries     int  // of the bucket, before the current attempt
+	claimedBefore bool // an earlier attempt to acquire the lease got a response
+	recoveries    int  // of the bucket, before the current attempt
+
+	// historyChecked means that checkHistory has passed. Only Run changes it: a claim or an error that
+	// is not transient resets it.
+	historyChecked atomic.Bool
+	markers        markerSchedule
 
 	mu        sync.Mutex
 	task      *scheduler.Task
@@ -90,7 +95,7 @@ func (q *queueRunner) Run(ctx context.Context) {
 		}
 		decision := q.handleError(ctx, err)
 		if decision.startOver {
-			q.historyChecked = false // a bucket that denied access may have hidden objects from the check
+			q.historyChecked.Store(false) // a bucket that denied access may have hidden objects from the check
 		}
 		decision = q.capHandoffDelay(decision)
 		if q.sleep(decision) {
@@ -136,12 +141,12 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		} else if due, err = cur.feed.Fill(ctx); err != nil {
 			return err
 		}
-		if !q.historyChecked {
+		if !q.historyChecked.Load() {
 			if err = q.checkHistory(ctx, cur); err == nil {
-				err = q.openTable(ctx)
+				err = cmp.Or(q.openTable(ctx), q.openMarkers(ctx))
 			}
-			q.historyChecked = err == nil
-			if q.historyChecked {
+			q.historyChecked.Store(err == nil)
+			if err == nil {
 				q.table.wake() // an earlier owner may have left windows unpublished
 			}
 		}
@@ -188,7 +193,7 @@ func (q *queueRunner) checkHistory(ctx context.Context, cur *cursor) error {
 func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool, err error) {
 	q.mu.Lock()
 	previous := q.cursor
-	if previous.valid() && q.lease.Check() != nil {
+	if previous.valid() && (q.lease.Check() != nil || previous.outdated()) {
 		q.invalidateLocked()
 	}
 	q.mu.Unlock()
@@ -196,11 +201,14 @@ func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool,
 		return previous, false, nil
 	}
 	info, ok := q.catalog.Find(q.name)
-	if !ok {
-		// The commit pointer stays, so window numbers continue if the queue is created again.
+	if !ok || !q.out.settings().active {
+		// The commit pointer stays, so window numbers continue if the queue is created or enabled again.
 		closed, err := q.closeTable(ctx)
 		if closed && q.lease.Held() {
 			q.releaseLease(ctx)
+		}
+		if ok {
+			return nil, false, cmp.Or(err, errQueueDisabled)
 		}
 		return nil, false, cmp.Or(err, errQueueMissing)
 	}
@@ -238,7 +246,7 @@ func (q *queueRunner) claim(ctx context.Context) error {
 		return fmt.Errorf("claim queue %q: %w", q.name, err)
 	}
 	q.claimedBefore = true
-	q.historyChecked = false
+	q.historyChecked.Store(false)
 	if result.Held {
 		q.table.onClaimed()
 		q.transition(leaseAcquired)
@@ -567,8 +575,8 @@ func (q *queueRunner) onResumed() {
 	}
 }
 
-// onQueueInfo updates the partition count. If the queue was deleted or recreated, the runner starts
-// over.
+// onQueueInfo updates the partition count. If the queue was deleted or recreated, or its options have
+// changed, the runner starts over.
 func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -578,8 +586,9 @@ func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
 	if !q.cursor.valid() {
 		return
 	}
-	if exists && info.ID == q.cursor.queue.ID {
-		q.cursor.cutter.SetMaxAppends(q.out.rules(info.Partitions).MaxAppends) // partitions take memory too
+	if cur := q.cursor; exists && info.ID == cur.queue.ID && !cur.outdated() {
+		rules := q.out.rules(cur.format, cur.settings.maxWindow, info.Partitions)
+		cur.cutter.SetMaxAppends(rules.MaxAppends) // partitions take memory too
 		return
 	}
 	q.invalidateLocked()
@@ -614,7 +623,7 @@ func (q *queueRunner) onShutdown() {
 	}
 }
 
-// tryRemove retires the runner of a deleted queue, unless it still runs or holds the lease.
+// tryRemove retires the runner of a deleted or disabled queue, unless it still runs or holds the lease.
 func (q *queueRunner) tryRemove() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -346,10 +346,18 @@ func nodeCases() map[string][]settingCase {
 		elapse(time.Minute + time.Second)
 		return fmt.Sprint(count() - before)
 	}
+	markers := func(r *settingsFixture) string {
+		r.broker.push("orders", "p", 1)
+		defer r.first().stop()
+		r.broker.advanceClock(time.Hour)
+		elapse(time.Minute)
+		return fmt.Sprint(strings.Count(strings.Join(r.s3.Keys(), " "), "/hours/"), " markers")
+	}
 	withTables := []string{"QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true"}
 	return map[string][]settingCase{
 		"QUEEN_S3_QUEUES": {{nil, "", "orders", names}, {nil, "b,a", "a b", names},
-			{nil, "*", "a b orders", names}},
+			{nil, "*", "a b orders", names}, {nil, "*r*,a", "a orders", names}, {nil, "*,!a", "b orders", names}},
+		"QUEEN_S3_HOUR_MARKERS":          {{nil, "", "0 markers", markers}, {nil, "true", "1 markers", markers}},
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {{nil, "", "30", polls}, {nil, "10000", "6", polls}},
 		"QUEEN_S3_LEASE_TTL_MS": {{nil, "", "30s every 10s", leaseTTL},
 			{nil, "60000", "1m0s every 20s", leaseTTL}},

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -272,6 +273,9 @@ func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
 	start(serving, &loops, "discovery", s.discovery.Run)
 	start(serving, &loops, "list", s.listLoop)
 	start(serving, &loops, "placement", s.placer.run)
+	if s.cfg.HourMarkers {
+		start(serving, &loops, "markers", s.markerLoop)
+	}
 
 	// These loops continue during the drain, which needs the sink leases and may wait for the
 	// bucket.
@@ -327,6 +331,8 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 	}
 	q.status = s.reporter.NewQueue(name, q)
 	q.out = &queueOutput{output: s.output, name: name, lease: lease, status: q.status}
+	q.out.named = slices.Contains(s.cfg.Queues, name)
+	q.out.selected = s.cfg.Selects(name)
 	q.out.leased = s.output.client.WithPermit(lease.Check).WithOwnPartLimit()
 	q.task = s.pool.NewTask(name, q, &q.mu)
 	if s.cfg.Iceberg {
@@ -356,8 +362,8 @@ func (s *Sink) listLoop(ctx context.Context) {
 	}
 }
 
-// syncQueues tells each runner the current state of its queue. With QUEEN_S3_QUEUES=*, it also adds
-// runners for new queues and for open tables, and removes the runners of the other deleted queues.
+// syncQueues tells each runner the current state of its queue. It also adds runners for new queues
+// and for open tables, and removes the runners of the other queues that were deleted or disabled.
 func (s *Sink) syncQueues(ctx context.Context) {
 	// Allocate all runners before any starts, so that the long-lived runners are not scattered
 	// among short-lived garbage on the heap.
@@ -368,7 +374,8 @@ func (s *Sink) syncQueues(ctx context.Context) {
 	for _, q := range s.queues.all() {
 		info, exists := s.catalog.Find(q.name)
 		q.onQueueInfo(info, exists)
-		if !exists && s.cfg.All && !openTables[q.name] && !q.status.LostRecently() && q.tryRemove() {
+		isNeeded := q.out.named || openTables[q.name] || q.status.LostRecently() || (exists && s.needsRunner(q.name))
+		if !isNeeded && q.tryRemove() {
 			s.queues.remove(q.name)
 		}
 	}
@@ -379,7 +386,7 @@ func (s *Sink) syncQueues(ctx context.Context) {
 func (s *Sink) syncUrgentQueues() {
 	for _, urgent := range s.catalog.Urgent() {
 		info, exists := s.catalog.Find(urgent.Name)
-		if exists && s.cfg.All {
+		if exists && s.needsRunner(urgent.Name) {
 			if q := s.tryAddQueue(urgent.Name); q != nil {
 				q.wake()
 			}
@@ -401,12 +408,12 @@ func (s *Sink) tryAddQueue(name string) *queueRunner {
 	return q
 }
 
-// addNewQueues creates the missing runners if QUEEN_S3_QUEUES is *. It does not start them.
+// addNewQueues creates the missing runners. It does not start them.
 func (s *Sink) addNewQueues() (added []*queueRunner) {
-	if !s.cfg.All {
-		return nil
-	}
 	for _, info := range s.catalog.List() {
+		if s.queues.get(info.Name) != nil || !s.needsRunner(info.Name) {
+			continue
+		}
 		if q := s.tryAddQueue(info.Name); q != nil {
 			added = append(added, q)
 		}

@@ -16,6 +16,7 @@ import (
 	"queen/internal/retry"
 	"queen/internal/secret"
 	"queen/internal/sink/status"
+	"queen/stages/sinkapi"
 )
 
 // Before new settings replace working settings, they must pass a trial: writing a probe object to
@@ -202,8 +203,9 @@ func (t *tenantSink) reportProblem(err error, wanted *config.Sink) {
 
 // coversQueues reports whether running selects every queue that wanted does.
 func coversQueues(running, wanted *config.Sink) bool {
-	isNew := func(queue string) bool { return !slices.Contains(running.Queues, queue) }
-	return running.All || (!wanted.All && !slices.ContainsFunc(wanted.Queues, isNew))
+	selectors := running.Spec().Selectors()
+	isNew := func(selector string) bool { return !sinkapi.AnyIncludes(selectors, selector) }
+	return !slices.ContainsFunc(wanted.Spec().Selectors(), isNew)
 }
 
 // current returns the sink, or nil.

@@ -3,7 +3,9 @@ package sinkapi
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"maps"
+	"math"
 	"slices"
 
 	"queen/stages/record"
@@ -29,6 +31,9 @@ type Registration struct {
 	// Iceberg means that the covered queues must be published as tables. Like a selected queue, it
 	// stays registered when a node starts without it.
 	Iceberg bool `json:"iceberg,omitempty"`
+	// Markers is when hour markers were registered for the covered queues, or 0. Like Iceberg, they
+	// stay registered when a node starts without them.
+	Markers record.Micros `json:"markers,omitempty"`
 	// Endpoints, unless it is empty, replaces Endpoint as the list of endpoints that a node may use
 	// without a check. Each has served the lake's newest manifest, and has been in use since.
 	Endpoints []string `json:"endpoints,omitempty"`
@@ -36,23 +41,23 @@ type Registration struct {
 
 // Selection is a set of queues that were added to a sink at the same time.
 type Selection struct {
-	All    bool          `json:"all,omitempty"` // every queue of the tenant
-	Queues []string      `json:"queues,omitempty"`
-	Start  string        `json:"start"` // earliest or latest
-	Since  record.Micros `json:"since"` // on the log clock, in microseconds since the epoch
+	All    bool          `json:"all,omitempty"`    // every queue of the tenant
+	Queues []string      `json:"queues,omitempty"` // selectors (see Selects)
+	Start  string        `json:"start"`            // earliest or latest
+	Since  record.Micros `json:"since"`            // on the log clock, in microseconds since the epoch
 }
 
 // Names returns the selected queues as QUEEN_S3_QUEUES spells them.
 func (s Selection) Names() []string {
 	if s.All {
-		return append([]string{"*"}, s.Queues...)
+		return append([]string{AllQueues}, s.Queues...)
 	}
 	return s.Queues
 }
 
 // Coverage says when a sink began to cover one queue, and where mirroring of the queue starts.
 type Coverage struct {
-	Since record.Micros // when the queue was first selected, by name or by *
+	Since record.Micros // when the queue was first selected, or its sinkEnabled last changed
 	Start record.Micros // where mirroring starts: Since, or record.Beginning for earliest
 }
 
@@ -67,19 +72,24 @@ func (s Selection) coverage() Coverage {
 	return Coverage{Since: s.Since, Start: s.Since}
 }
 
-// Coverage returns the sink's Coverage of a queue. ok is false if the queue is not covered.
-func (r Registration) Coverage(queue string) (c Coverage, ok bool) {
+// Coverage returns the sink's Coverage of a queue with the given options. ok is false if the queue
+// is not covered. With sinkEnabled=true, every registered sink covers the queue from its first record.
+func (r Registration) Coverage(queue string, o QueueOptions) (c Coverage, ok bool) {
+	c = Coverage{Since: math.MaxInt64, Start: math.MaxInt64}
 	for _, s := range r.Selections {
-		if !s.All && !slices.Contains(s.Queues, queue) {
-			continue
-		}
-		if !ok {
-			c = s.coverage()
+		if o.Mirrored(s.All || AnySelects(s.Queues, queue)) {
+			c = c.union(s.coverage())
 			ok = true
 		}
-		c = c.union(s.coverage())
 	}
-	return c, ok
+	if !ok {
+		return Coverage{}, false
+	}
+	if o.Enabled != nil {
+		c.Start = record.Beginning
+	}
+	c.Since = max(c.Since, o.Since)
+	return c, true
 }
 
 // Location returns the lake that the sink is bound to.
@@ -108,13 +118,16 @@ type SinkSpec struct {
 	Name, Endpoint, Lake string // as in Registration
 	Wait                 record.Micros
 	All                  bool
-	Queues               []string
-	Start                string // earliest or latest
-	Iceberg              bool
+	Queues               []string // selectors (see Selects)
+	Start                string   // earliest or latest
+	Iceberg, Markers     bool
 }
 
 // Location returns the lake in the settings.
 func (s SinkSpec) Location() Location { return Location{Endpoint: s.Endpoint, Lake: s.Lake} }
+
+// Selectors returns the selected queues, as Selection.Names does.
+func (s SinkSpec) Selectors() []string { return Selection{All: s.All, Queues: s.Queues}.Names() }
 
 // Registrations are the sinks of one tenant, sorted by name. No two have the same name or the same
 // Lake. The methods never modify the receiver.
@@ -154,7 +167,7 @@ func (rs Registrations) Match(spec SinkSpec) (Registration, bool) {
 // If spec matches a registration, that registration gets the queues, but keeps its name and its
 // lake. So no record is skipped while the two differ, whichever of them turns out to be right.
 func (rs Registrations) Add(spec SinkSpec, now record.Micros) Registrations {
-	r, covered := rs.configure(spec)
+	r, covered := rs.configure(spec, now)
 	maps.Copy(covered, covered.selectedBy(spec, now))
 	r.Selections = covered.selections()
 	return rs.without(r.Name).with(r)
@@ -163,15 +176,18 @@ func (rs Registrations) Add(spec SinkSpec, now record.Micros) Registrations {
 // Replace is like Add, but the result has only this sink, and covers only the queues that spec
 // selects. Use Replace for settings that supersede all earlier settings.
 func (rs Registrations) Replace(spec SinkSpec, now record.Micros) Registrations {
-	r, covered := rs.configure(spec)
+	r, covered := rs.configure(spec, now)
 	r.Selections = covered.selectedBy(spec, now).selections()
 	r.Iceberg = spec.Iceberg
+	if !spec.Markers {
+		r.Markers = 0
+	}
 	return Registrations{r}
 }
 
 // configure returns the registration that matches spec, or a new one, with the settings of spec
 // other than the queues. covered is what the registration has covered so far.
-func (rs Registrations) configure(spec SinkSpec) (r Registration, covered coverageByQueue) {
+func (rs Registrations) configure(spec SinkSpec, now record.Micros) (r Registration, covered coverageByQueue) {
 	r, found := rs.Match(spec)
 	if !found {
 		r = Registration{Name: spec.Name, Endpoint: spec.Endpoint, Lake: spec.Lake}
@@ -180,6 +196,9 @@ func (rs Registrations) configure(spec SinkSpec) (r Registration, covered covera
 		r.Wait = spec.Wait
 	}
 	r.Iceberg = r.Iceberg || spec.Iceberg
+	if spec.Markers {
+		r.Markers = cmp.Or(r.Markers, now)
+	}
 	covered = coverageByQueue{}
 	covered.addAll(r)
 	return r, covered
@@ -211,9 +230,8 @@ func (rs Registrations) SetEndpoints(seen Registration, endpoints []string) Regi
 	return rs.without(r.Name).with(r)
 }
 
-// Remove unregisters a sink. If queue is not empty, Remove takes only that queue out of the sink's
-// selections. The queue "*" stands for the selection of all queues. found is false if there is
-// nothing to remove.
+// Remove unregisters a sink. If queue is not empty, Remove takes only that selector out of the sink's
+// selections. found is false if there is nothing to remove.
 func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bool) {
 	r, found := rs.Find(sink)
 	if !found {
@@ -225,9 +243,6 @@ func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bo
 	}
 	covered := coverageByQueue{}
 	covered.addAll(r)
-	if queue == "*" {
-		queue = allQueues
-	}
 	_, found = covered[queue]
 	delete(covered, queue)
 	r.Selections = covered.selections()
@@ -237,29 +252,36 @@ func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bo
 	return rest.with(r), found
 }
 
-// RemoveTables ends the registration of a sink's Iceberg tables. found is false if the sink has
-// none.
-func (rs Registrations) RemoveTables(sink string) (rest Registrations, found bool) {
-	r, _ := rs.Find(sink)
-	if !r.Iceberg {
+// RemoveOutputs ends the registration of a sink's Iceberg tables, its hour markers, or both. found is
+// false if the sink lacks one of those that are to be removed.
+func (rs Registrations) RemoveOutputs(sink string, tables, markers bool) (rest Registrations, found bool) {
+	r, found := rs.Find(sink)
+	if !found || (tables && !r.Iceberg) || (markers && r.Markers == 0) {
 		return rs, false
 	}
-	r.Iceberg = false
+	if tables {
+		r.Iceberg = false
+	}
+	if markers {
+		r.Markers = 0
+	}
 	return rs.without(sink).with(r), true
 }
 
-// Covers reports whether the registration that matches spec covers the queues and tables of spec.
+// Covers reports whether the registration that matches spec covers the queues, tables and markers of
+// spec.
 func (rs Registrations) Covers(spec SinkSpec) bool {
-	if r, _ := rs.Match(spec); spec.Iceberg && !r.Iceberg {
+	r, _ := rs.Match(spec)
+	if (spec.Iceberg && !r.Iceberg) || (spec.Markers && r.Markers == 0) {
 		return false
 	}
-	_, covered := rs.configure(spec)
-	_, all := covered[allQueues]
-	isMissing := func(key string) bool {
-		_, ok := covered[key]
-		return !ok
-	}
-	return all || !slices.ContainsFunc(selectedKeys(spec.All, spec.Queues), isMissing)
+	covered := coverageByQueue{}
+	covered.addAll(r)
+	patterns := patternsOf(maps.Keys(covered))
+	return !slices.ContainsFunc(spec.Selectors(), func(key string) bool {
+		_, known := covered[key]
+		return !known && !AnyIncludes(patterns, key)
+	})
 }
 
 func (rs Registrations) without(sink string) Registrations {
@@ -271,22 +293,17 @@ func (rs Registrations) with(r Registration) Registrations {
 	return slices.SortedFunc(slices.Values(append(slices.Clip(rs), r)), byName)
 }
 
-// coverageByQueue is a list of selections in a form that is easy to change.
+// coverageByQueue is a list of selections in a form that is easy to change. Its keys are selectors.
 type coverageByQueue map[string]Coverage
 
-// allQueues is the key for *. No queue has an empty name.
-const allQueues = ""
-
-func selectedKeys(all bool, queues []string) []string {
-	if all {
-		return append(slices.Clip(queues), allQueues)
-	}
-	return queues
+// patternsOf leaves out the names, of which a sink may have thousands.
+func patternsOf(selectors iter.Seq[string]) []string {
+	return slices.DeleteFunc(slices.Collect(selectors), func(s string) bool { return !IsPattern(s) })
 }
 
 func (m coverageByQueue) addAll(r Registration) {
 	for _, s := range r.Selections {
-		for _, key := range selectedKeys(s.All, s.Queues) {
+		for _, key := range s.Names() {
 			m[key] = m.widen(key, s.coverage())
 		}
 	}
@@ -300,17 +317,26 @@ func (m coverageByQueue) widen(key string, c Coverage) Coverage {
 	return c
 }
 
-// selectedBy returns the coverage of the queues that spec selects. If spec selects *, the result
-// also has every queue that is already in m.
+// selectedBy returns the coverage of the queues that spec selects. The result also has every key of m
+// that a pattern of spec includes, so that those queues keep their earlier start.
 func (m coverageByQueue) selectedBy(spec SinkSpec, now record.Micros) coverageByQueue {
-	keys := selectedKeys(spec.All, spec.Queues)
-	if spec.All {
-		keys = slices.AppendSeq(keys, maps.Keys(m))
+	keys := slices.Clone(spec.Selectors())
+	wanted := patternsOf(slices.Values(keys))
+	for key := range m {
+		if AnyIncludes(wanted, key) {
+			keys = append(keys, key)
+		}
 	}
-	fresh := m.widen(allQueues, Selection{Start: spec.Start, Since: now}.coverage())
+	known := patternsOf(maps.Keys(m))
 	selected := coverageByQueue{}
 	for _, key := range keys {
-		selected[key] = m.widen(key, fresh)
+		c := m.widen(key, Selection{Start: spec.Start, Since: now}.coverage())
+		for _, pattern := range known {
+			if Includes(pattern, key) {
+				c = m.widen(pattern, c)
+			}
+		}
+		selected[key] = c
 	}
 	return selected
 }
@@ -325,7 +351,7 @@ func (m coverageByQueue) selections() (list []Selection) {
 			list = append(list, Selection{Start: StartAt(m[key].Start, 0).Start, Since: m[key].Since})
 		}
 		last := &list[len(list)-1]
-		if key == allQueues {
+		if key == AllQueues {
 			last.All = true
 		} else {
 			last.Queues = append(last.Queues, key)
@@ -343,6 +369,8 @@ type SinksResponse struct {
 	// Deleted has the deleted queues with records that the lake neither contains nor lists as lost.
 	// It is sorted by sink and queue.
 	Deleted []DeletedQueue `json:"deleted,omitempty"`
+	// Options has the queues that have or had options for their sinks, by name.
+	Options map[string]QueueOptions `json:"options,omitempty"`
 	// RecentlyMirrored has the sorted names of the deleted queues of which a sink has committed a
 	// window within the last day. It is set only if the request has recentlyMirrored=true.
 	RecentlyMirrored []string `json:"recentlyMirrored,omitempty"`
@@ -367,9 +395,11 @@ const UnregisterPath = "/api/v1/system/s3/unregister"
 // UnregisterRequest ends the registration of a sink of the default tenant.
 type UnregisterRequest struct {
 	Sink  string `json:"sink"`
-	Queue string `json:"queue,omitempty"` // if set, unregister only this queue, or only the selection *
+	Queue string `json:"queue,omitempty"` // if set, unregister only this name or pattern
 	// Tables unregisters only the sink's Iceberg tables. Queue must then be empty.
 	Tables bool `json:"tables,omitempty"`
+	// Markers unregisters only the sink's hour markers. Queue must then be empty.
+	Markers bool `json:"markers,omitempty"`
 	// Abandon allows the request although the lake lacks records of the queues that it unregisters.
 	Abandon bool `json:"abandon,omitempty"`
 }

@@ -59,12 +59,12 @@ func TestRegistrationsKeepTheTimeAtWhichAQueueWasFirstSelected(t *testing.T) {
 
 func TestCoverageIsTheEarlierOfNameAndStar(t *testing.T) {
 	sinks := Registrations{}.Add(SinkSpec{Name: "s", Start: "latest", Queues: []string{"a"}}, 10)
-	if c, ok := sinks[0].Coverage("b"); ok {
+	if c, ok := sinks[0].Coverage("b", QueueOptions{}); ok {
 		t.Errorf("b is covered: %+v", c)
 	}
 	sinks = sinks.Add(SinkSpec{Name: "s", Start: "latest", All: true}, 20)
 	for queue, want := range map[string]Coverage{"a": {Since: 10, Start: 10}, "b": {Since: 20, Start: 20}} {
-		if got, _ := sinks[0].Coverage(queue); got != want {
+		if got, _ := sinks[0].Coverage(queue, QueueOptions{}); got != want {
 			t.Errorf("%s: got %+v, want %+v", queue, got, want)
 		}
 	}

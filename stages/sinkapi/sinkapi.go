@@ -125,6 +125,12 @@ type Queues interface {
 	// UnreportedLosses returns the records of a queue that were removed before the sink read them,
 	// and that no committed window lists yet.
 	UnreportedLosses(name string) Losses
+	// Options returns the options with which a queue overrides the sink's settings.
+	Options(name string) QueueOptions
+	// HasOpenIntent reports whether a window of the queue has an intent and is not committed.
+	HasOpenIntent(name string) bool
+	// Completeness returns the zero value if the sink neither mirrors the queue nor has paused it.
+	Completeness(name string) (Completeness, error)
 }
 
 // UrgentQueue is a queue that the sink has to look at now.

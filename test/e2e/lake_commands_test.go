@@ -141,6 +141,8 @@ func TestReplayDoesNotMirrorRecordsIntoTheirOwnLakeAgain(t *testing.T) {
 	}
 
 	l.runAgainst(b, 0, "replay s3://lake --queue orders --into orders-restored")
+	l.runAgainst(b, 1, "wait --queue orders-restored --through 0s", "sinkEnabled")
+	expectCommand(t, b, 0, "queue configure orders-restored sinkEnabled=true")
 	l.runAgainst(b, 0, "verify s3://lake --wait 1m --queue orders-restored", " 100 records")
 
 	b.Kill()

@@ -65,7 +65,7 @@ var simulationTable = []mutation{
 		pkg: "internal/sim", test: "TestSim", wantMessage: "while the lease was held by node-",
 		faults: "stall,stall,bucket,partition"},
 	{invariant: health, description: "the status hides the lag of a queue that no node mirrors",
-		file: "internal/console/lake.go", from: "return age(b.Lake, now) > s.allowedLag(),", to: "return false,",
+		file: "internal/console/lake.go", from: "return age(b.Lake, now) > s.allowedLagOf(b),", to: "return false,",
 		pkg: "internal/sim", test: "TestSim", wantMessage: "says Healthy", faults: "stall", actions: "off"},
 	{invariant: health, description: "the status hides lost records",
 		file: "internal/console/lake.go",

@@ -79,6 +79,16 @@ func (l brokerLog) Sinks(ctx context.Context) (resp sinkapi.SinksResponse, err e
 	return resp, err
 }
 
+func (l brokerLog) Completeness(ctx context.Context, queue string) ([]sinkapi.Completeness, error) {
+	path := sinkapi.CompletenessPath
+	if queue != "" {
+		path += "?queue=" + url.QueryEscape(queue)
+	}
+	var resp sinkapi.CompletenessResponse
+	err := l.client.Get(ctx, path, &resp)
+	return resp.Queues, err
+}
+
 func (l brokerLog) Partitions(ctx context.Context, queue string) (partitions []lake.Partition, _ error) {
 	for page, err := range l.client.Partitions(ctx, queue, "") {
 		if errors.Is(err, errNoQueue) {

@@ -3,11 +3,13 @@ package replay
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 
 	"queen/internal/cli/client"
 	"queen/internal/lake"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // pushLeaseTime is the leaseTime, in seconds, that a queue gets if a push creates it. A replay
@@ -43,13 +45,38 @@ func (r *Replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*
 		return nil, err
 	}
 	if t.id == "" {
-		created, err := r.Broker.Configure(ctx, name, map[string]any{"leaseTime": pushLeaseTime})
-		if err != nil {
+		if t.id, err = r.createTarget(ctx, name); err != nil {
 			return nil, err
 		}
-		t.id = created.QueueID
 	}
 	return t, nil
+}
+
+// createTarget creates the target queue and returns its ID. A copy under another name is not mirrored,
+// because the lake has its records already.
+func (r *Replayer) createTarget(ctx context.Context, name string) (id string, _ error) {
+	options := map[string]any{"leaseTime": pushLeaseTime}
+	if r.Into != "" {
+		options["sinkEnabled"] = false
+	}
+	created, err := r.Broker.Configure(ctx, name, options)
+	if r.Into == "" || !client.HasStatus(err, http.StatusForbidden) {
+		return created.QueueID, err
+	}
+	// Only an administrator may set the option, but it is not needed unless a sink selects the name.
+	registered, sinksErr := r.Broker.Log().Sinks(ctx)
+	if sinksErr != nil {
+		return "", sinksErr
+	}
+	for _, sink := range registered.Sinks {
+		if _, covered := sink.Coverage(name, sinkapi.QueueOptions{}); covered {
+			return "", fmt.Errorf("sink %q would mirror the copy %q: have an administrator create the queue with "+
+				"sinkEnabled=false, and replay again: %w", sink.Name, name, err)
+		}
+	}
+	delete(options, "sinkEnabled")
+	created, err = r.Broker.Configure(ctx, name, options)
+	return created.QueueID, err
 }
 
 // checkTarget checks that this replay continues where the last replay into the target queue ended,

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"slices"
 	"time"
 )
 
@@ -45,7 +46,7 @@ type healthCheck struct {
 	sinkReason Reason        // "" unless something affects every queue
 	sincePoll  time.Duration // time since discovery last polled the log successfully
 	pollSlack  time.Duration // the part of sincePoll that is normal, and does not count as lag
-	allQueues  bool          // the sink mirrors all queues, so a missing queue has simply been deleted
+	named      []string      // the names in QUEEN_S3_QUEUES; any other missing queue has simply been deleted
 	verdict    Health        // on the queues added so far
 }
 
@@ -58,7 +59,7 @@ func (r *Reporter) newHealthCheck() *healthCheck {
 		limit:     max(3*r.opts.Config.MaxWindow, minLagLimit),
 		sincePoll: now.Sub(r.polledAt),
 		pollSlack: 2 * r.opts.Config.DiscoveryInterval,
-		allQueues: r.opts.Config.All,
+		named:     r.opts.Config.Queues,
 		verdict:   Health{OK: true, Queues: new(0)},
 	}
 	r.observeSafeTimeLocked()
@@ -100,7 +101,7 @@ func (c *healthCheck) add(q queueSnapshot) (healthy bool) {
 	switch {
 	case reason != "" && (c.verdict.OK || c.verdict.Queue == ""):
 		c.verdict = Health{
-			LimitMs: c.limit.Milliseconds(),
+			LimitMs: c.limitOf(q).Milliseconds(),
 			Queue:   q.Name,
 			Reason:  reason,
 			StaleMs: new(c.staleness(q).Milliseconds()),
@@ -114,7 +115,12 @@ func (c *healthCheck) add(q queueSnapshot) (healthy bool) {
 	return reason == ""
 }
 
-func (c *healthCheck) isMissing(q queueSnapshot) bool { return q.State == Missing && !c.allQueues }
+func (c *healthCheck) isMissing(q queueSnapshot) bool {
+	return q.State == Missing && slices.Contains(c.named, q.Name)
+}
+
+// limitOf returns the limit for the lake lag of a queue, which may have longer windows than its sink.
+func (c *healthCheck) limitOf(q queueSnapshot) time.Duration { return max(c.limit, 3*q.maxWindow) }
 
 func (c *healthCheck) reason(q queueSnapshot) Reason {
 	switch {
@@ -122,7 +128,7 @@ func (c *healthCheck) reason(q queueSnapshot) Reason {
 		return c.sinkReason
 	case q.stopped:
 		return ReasonFailed
-	case q.State.exempt() || c.staleness(q) <= c.limit:
+	case q.State.exempt() || c.staleness(q) <= c.limitOf(q):
 		return ""
 	case q.owned:
 		return ReasonLag

@@ -57,7 +57,8 @@ type Source interface {
 type Progress struct {
 	LeaseValid bool
 	Partitions int
-	Buffered   int64 // bytes in the open window
+	Buffered   int64         // bytes in the open window
+	MaxWindow  time.Duration // the age at which the open window closes, or 0 if there is none
 	// CompleteThrough is the time up to which the lake has all records of the queue. It is
 	// record.Beginning unless the queue has caught up with the log.
 	CompleteThrough record.Micros
@@ -371,6 +372,21 @@ func (q *Queue) Paused(why error) {
 	}
 }
 
+// Disabled reports that the queue's options have ended its mirroring.
+func (q *Queue) Disabled() {
+	first := q.State() != Paused
+	q.update(func() { q.disownLocked(Paused, "") })
+	if first {
+		q.logInfo().Msg("queue not mirrored, because of its option sinkEnabled")
+	}
+}
+
+// MarkersSkipped logs that the hours in [from, to) get no marker.
+func (q *Queue) MarkersSkipped(from, to record.Micros, why string) {
+	q.logWarn().Str("from", from.ISO()).Str("to", to.ISO()).Str("why", why).
+		Msg("these hours get no marker, because their records cannot be counted")
+}
+
 // Missing reports that the queue does not exist.
 func (q *Queue) Missing() { q.update(func() { q.disownLocked(Missing, "") }) }
 
@@ -485,6 +501,7 @@ type queueSnapshot struct {
 	stopped     bool
 	since       time.Time
 	lag         time.Duration // valid if LagSeconds is set
+	maxWindow   time.Duration
 	stats       queueStats
 	checkpointK uint64
 }
@@ -532,6 +549,7 @@ func (q *Queue) snapshot() queueSnapshot {
 		stopped:     q.stopped,
 		since:       q.since,
 		lag:         lag,
+		maxWindow:   progress.MaxWindow,
 		stats:       stats,
 		checkpointK: q.checkpoint.k,
 	}

@@ -144,10 +144,6 @@ func (r *Reporter) Starting() {
 	r.mu.Unlock()
 
 	c := r.opts.Config
-	queues := c.Queues
-	if c.All {
-		queues = []string{"*"}
-	}
 	addressing := "virtual-host"
 	if c.PathStyle {
 		addressing = "path-style"
@@ -162,7 +158,7 @@ func (r *Reporter) Starting() {
 	}
 	r.opts.Logger.Info().
 		Str("version", r.opts.Version).Str("tenant", c.Tenant).Str("sink", c.Name).Str("instance", c.Instance).
-		Strs("queues", queues).Str("partitions", "discovery").
+		Strs("queues", c.Spec().Selectors()).Str("partitions", "discovery").
 		Str("s3", c.Endpoint).Str("bucket", c.Bucket).Str("prefix", c.Prefix).Str("region", c.Region).
 		Str("addressing", addressing).Str("credentials", credentials).Str("sse", sse).
 		Str("format", c.Format).Str("compression", c.Codec()).Str("layout", c.Layout).Str("align", c.Align).

@@ -1,0 +1,167 @@
+package state
+
+import (
+	"cmp"
+	"context"
+	"net/url"
+	"slices"
+
+	"queen/broker/kv"
+	"queen/broker/retention"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// A job may ask at any time whether an hour is complete, and has to hear of a loss in that hour. Lost
+// ranges have offsets, and are deleted when a manifest lists them. Tallies end with an
+// acknowledgement. So a third KV entry, for each sink and queue name, keeps the timestamps of what the
+// lake lacks for good.
+
+// maxGaps limits gapsEntry.Losses. Beyond it, the two oldest spans become one.
+const maxGaps = 32
+
+// gapsEntry is the value of that entry (docs/reference/formats.md section 8).
+type gapsEntry struct {
+	// Since is set if retention had removed records before the sink covered the queue. Those records
+	// are before Since, and are no loss.
+	Since  record.Micros  `json:"since,omitempty"`
+	Losses []sinkapi.Span `json:"losses,omitempty"` // sorted, and not adjacent
+}
+
+func gapsPrefix(sink string) string { return "gaps:" + sink + ":" }
+
+func gapsKey(sink, queue string) string { return gapsPrefix(sink) + record.EscapeName(queue) }
+
+func (r sinkReader) readGaps(sink, queue string) (gaps gapsEntry, err error) {
+	err = r.getJSON(gapsKey(sink, queue), &gaps)
+	return gaps, err
+}
+
+// addGaps notes that records with timestamps in the given spans may be lost.
+func (tx *transaction) addGaps(sink sinkID, queue string, spans ...sinkapi.Span) error {
+	if len(spans) == 0 {
+		return nil
+	}
+	gaps, err := tx.sinkReader(sink.tenant).readGaps(sink.name, queue)
+	if err != nil {
+		return err
+	}
+	spans = append(gaps.Losses, spans...)
+	slices.SortFunc(spans, func(a, b sinkapi.Span) int { return cmp.Compare(a.From, b.From) })
+	gaps.Losses = nil
+	for _, s := range spans {
+		last := len(gaps.Losses) - 1
+		if last < 0 || gaps.Losses[last].To < s.From {
+			gaps.Losses = append(gaps.Losses, s)
+		} else {
+			gaps.Losses[last].To = max(gaps.Losses[last].To, s.To)
+		}
+	}
+	if extra := len(gaps.Losses) - maxGaps; extra > 0 {
+		gaps.Losses[extra].From = gaps.Losses[0].From
+		gaps.Losses = gaps.Losses[extra:]
+	}
+	return tx.putJSON(sink.tenant, gapsKey(sink.name, queue), gaps)
+}
+
+// handleStart sets gapsEntry.Since when a sink has written the start entry of a queue for the first time.
+func (tx *transaction) handleStart(sink sinkID, queue string) error {
+	reader := tx.sinkReader(sink.tenant)
+	_, coverage, _, err := reader.readCoverage(sink.name, queue)
+	q := tx.s.findQueue(sink.tenant, queue)
+	if err != nil || q == nil || q.config.Created >= min(coverage.Since, q.removed.Below) {
+		return err
+	}
+	gaps, err := reader.readGaps(sink.name, queue)
+	if err != nil {
+		return err
+	}
+	gaps.Since = q.removed.Below
+	if len(gaps.Losses) > 0 { // these were removed after the sink had been registered
+		gaps.Since = min(gaps.Since, gaps.Losses[0].From)
+	}
+	return tx.putJSON(sink.tenant, gapsKey(sink.name, queue), gaps)
+}
+
+// givenUpSpans returns the timestamps of the given-up appends of a window, as one span for each queue
+// with this name.
+func (s *State) givenUpSpans(name queueName, window retention.Span) (spans []sinkapi.Span) {
+	for _, q := range append(s.hiddenQueues(name), s.findQueue(name.tenant, name.name)) {
+		if q == nil {
+			continue
+		}
+		span := sinkapi.Span{From: retention.Forever}
+		for _, a := range q.removed.GivenUp.Within(window) {
+			span = sinkapi.Span{From: min(span.From, a.TS), To: max(span.To, a.TS+1)}
+		}
+		if span.From < span.To {
+			spans = append(spans, span)
+		}
+	}
+	return spans
+}
+
+// CompletenessNames returns the sorted names of a tenant's queues, and of the deleted queues for which a
+// sink has work left or has lost records.
+func (s *State) CompletenessNames(ctx context.Context, tenant [16]byte, sink sinkapi.Registration) ([]string, error) {
+	names, err := s.backlogNames(tenant, sink)
+	if err != nil {
+		return nil, err
+	}
+	prefix := gapsPrefix(sink.Name)
+	err = s.ScanDocuments(tenant, SinkNamespace, prefix, func(_ *Reader, entry kv.Entry) error {
+		if name, err := url.PathUnescape(entry.Key[len(prefix):]); err == nil {
+			names = append(names, name)
+		}
+		return ctx.Err()
+	})
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
+
+// Completeness says for which timestamps a sink's lake has all records of a queue name. found is false
+// if the sink neither mirrors the name nor has paused it, or if it has never seen such a queue. On a
+// node that is behind, the result is older but still true.
+func (s *State) Completeness(
+	tenant [16]byte, sink sinkapi.Registration, name string,
+) (c sinkapi.Completeness, found bool, _ error) {
+	// The order of the three steps matters. The backlog has every record up to a time that was read
+	// before it. Retention turns a backlog into a loss, so the losses are read last.
+	now := s.Now()
+	b, found, err := s.backlog(tenant, sink, name)
+	if !found || err != nil {
+		return c, false, err
+	}
+	c = sinkapi.Completeness{Sink: sink.Name, Queue: name, Through: min(now+1, b.Lake), Created: now}
+	err = s.Read(func(r *Reader) error {
+		reader := r.sinkReader(tenant)
+		base := sinkKeyPrefix(sink.Name, name)
+		start, startErr := reader.get(base + "start")
+		pointer, pointerErr := reader.get(base + "committed")
+		gaps, gapsErr := reader.readGaps(sink.Name, name)
+		c.Pointer, _ = sinkapi.ParsePointerWithoutColumns(pointer) // an invalid pointer commits nothing
+		c.Paused = b.Disabled || b.Paused || c.Pointer.Paused
+		c.Losses = gaps.Losses
+		q := s.findQueue(tenant, name)
+		found = q != nil || start != nil || len(c.Losses) > 0
+		if q != nil {
+			c.Created = q.config.Created
+		}
+		if start == nil { // the sink may still decide to start at the first record
+			c.Through = min(c.Through, c.Created)
+		}
+		// Until a manifest lists a loss, the next loss extends its span (lossRecorder.store).
+		if unlisted := r.Losses(tenant, sink.Name, name); unlisted.Records > 0 {
+			c.Through = min(c.Through, unlisted.First)
+		}
+		startedAt, _ := sinkapi.ParseStart(start)
+		c.Since = max(startedAt, gaps.Since)
+		if series := c.Pointer.SeriesIn(sink.Location()); series.Origin != "" {
+			c.Since = series.From
+		}
+		return cmp.Or(startErr, pointerErr, gapsErr)
+	})
+	c.TableBehind = b.Table < c.Through
+	c.Through = min(c.Through, b.Table)
+	return c, found, err
+}

@@ -1,0 +1,85 @@
+package state
+
+import (
+	"encoding/json"
+	"net/url"
+	"reflect"
+
+	"queen/broker/command"
+	"queen/broker/kv"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// The options sinkEnabled, sinkFormat and sinkMaxWindowMs override the settings of a tenant's sinks.
+// A sink works by queue name, and still has to list the losses of a queue that is gone. So apply
+// copies these options to a KV entry for the name, which can outlive the queue.
+const sinkOptionsPrefix = "options:"
+
+func sinkOptionsKey(queue string) string { return sinkOptionsPrefix + record.EscapeName(queue) }
+
+// IsSinkOption reports whether o is one of the options that override the settings of a sink.
+func IsSinkOption(o command.Option) bool {
+	return o.Number == command.OptSinkEnabled || o.Number == command.OptSinkFormat ||
+		o.Number == command.OptSinkMaxWindowMs
+}
+
+// SinkOptions returns the queue's options for its sinks, without the history of their changes.
+func (q *QueueConfig) SinkOptions() (o sinkapi.QueueOptions) {
+	if q.IsSet(command.OptSinkEnabled) {
+		o.Enabled = new(q.Bool(command.OptSinkEnabled))
+	}
+	o.Format = q.Option(command.OptSinkFormat).Str
+	o.MaxWindowMs = q.Int(command.OptSinkMaxWindowMs)
+	return o
+}
+
+// SinkOptions returns the options for the sinks of the named queue, which may be deleted.
+func (r *Reader) SinkOptions(tenant [16]byte, queue string) (sinkapi.QueueOptions, error) {
+	return r.sinkReader(tenant).readOptions(queue)
+}
+
+func (r sinkReader) readOptions(queue string) (o sinkapi.QueueOptions, err error) {
+	err = r.getJSON(sinkOptionsKey(queue), &o)
+	return o, err
+}
+
+// ScanSinkOptions calls fn for each queue name of a tenant that has or had options for its sinks.
+func (s *State) ScanSinkOptions(tenant [16]byte, fn func(queue string, o sinkapi.QueueOptions)) error {
+	return s.ScanDocuments(tenant, SinkNamespace, sinkOptionsPrefix, func(_ *Reader, entry kv.Entry) error {
+		var o sinkapi.QueueOptions
+		queue, err := url.PathUnescape(entry.Key[len(sinkOptionsPrefix):])
+		if err == nil && json.Unmarshal(entry.Value, &o) == nil {
+			fn(queue, o)
+		}
+		return nil
+	})
+}
+
+// storeSinkOptions updates the entry of a queue that was just created or configured.
+func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
+	old, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
+	next := config.SinkOptions()
+	sameEnabled := reflect.DeepEqual(old.Enabled, next.Enabled)
+	unchanged := sameEnabled && old.Format == next.Format && old.MaxWindowMs == next.MaxWindowMs
+	if err != nil || unchanged || !canMirrorName(config.Name) {
+		return err
+	}
+	next.Changed = tx.now()
+	next.Since = next.Changed
+	if sameEnabled {
+		next.Since = old.Since
+	}
+	next.LongestWindowMs = max(old.LongestWindowMs, old.MaxWindowMs)
+	return tx.putJSON(config.Tenant, sinkOptionsKey(config.Name), next)
+}
+
+// dropSinkOptions removes the entry of a queue that is being deleted. With sinkEnabled=true the entry
+// stays, because nothing else may tell the sinks to list the queue's losses.
+func (tx *transaction) dropSinkOptions(config *QueueConfig) error {
+	o, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
+	if err != nil || o.Changed == 0 || config.Bool(command.OptSinkEnabled) {
+		return err
+	}
+	return tx.writeEntries(config.Tenant, kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: sinkOptionsKey(config.Name)})
+}

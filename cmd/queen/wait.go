@@ -1,0 +1,189 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
+	"queen/internal/retry"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+const waitHelp = `Wait until every record before a time is in the lake, and in its Iceberg table.
+
+Run the command before a job that reads an hour or a day. Once the command has succeeded, the lake gets
+no more records from before --through, unless an operator mirrors the queue again. Times are those at
+which the broker has stored the records, not those in the payloads.
+
+Without --queue, the command waits for all mirrored queues. Without --from, the range begins where
+mirroring began, so a single loss in the past fails every later run. Give --from in a scheduled job.
+
+The exit code is:
+    0  the range is complete
+    1  a queue is paused or not mirrored, or the broker cannot be asked
+    2  the range is not complete after --timeout
+    3  the lake has all that it will get, but may lack records of the range
+
+` + timeHelp
+
+// waitInterval is the least time between two questions to the broker.
+const waitInterval = 250 * time.Millisecond
+
+// waitFlags are the flags of "lake wait".
+type waitFlags struct {
+	queues        []string
+	from, through timeFlag
+	timeout       time.Duration
+}
+
+// waitResult is the outcome for one sink and queue.
+type waitResult struct {
+	Sink  string `json:"sink"`
+	Queue string `json:"queue"`
+	// Outcome is complete, paused, waiting or loss.
+	Outcome string `json:"outcome"`
+	Detail  string `json:"detail"`
+}
+
+const (
+	outcomeComplete = "complete"
+	outcomePaused   = "paused"
+	outcomeWaiting  = "waiting"
+	outcomeLoss     = "loss"
+)
+
+func newWaitCommand(environ []string) *cobra.Command {
+	var f waitFlags
+	cmd := withJSON(&cobra.Command{
+		Use:   "wait --through TIME",
+		Short: "Wait until every record before a time is in the lake",
+		Long:  waitHelp,
+		Example: "  queen lake wait --queue orders --from 2026-10-02T10:00:00Z --through 2026-10-02T11:00:00Z\n" +
+			"  queen lake wait --through 0s --timeout 10m",
+		Args: cobra.NoArgs,
+	})
+	cmd.Flags().StringArrayVar(&f.queues, "queue", nil, "wait only for the queue with this `name`; repeatable")
+	cmd.Flags().Var(&f.through, "through", "wait for the records before this time (required)")
+	cmd.Flags().Var(&f.from, "from", "ignore losses before this time")
+	cmd.Flags().DurationVar(&f.timeout, "timeout", time.Hour, "give up after this `long`; 0 asks only once")
+	return withBroker(environ, cmd, f.wait)
+}
+
+func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	switch {
+	case f.through.at == nil:
+		return usagef("--through is required")
+	case f.from.or(record.Beginning) >= *f.through.at:
+		return usagef("--from must be before --through")
+	case f.timeout < 0:
+		return usagef("--timeout must not be negative")
+	case slices.Contains(f.queues, ""):
+		return usagef("--queue must not be empty")
+	}
+	results, err := f.poll(ctx, c)
+	if err != nil {
+		return err
+	}
+	var failure error
+	switch {
+	case hasOutcome(results, outcomePaused):
+		failure = errors.New("a queue is paused, so its records do not arrive")
+	case hasOutcome(results, outcomeWaiting):
+		err := fmt.Errorf("the lake is not complete after %v: `queen status` says why", f.timeout)
+		failure = exitError{code: exitTimeout, err: err}
+	case hasOutcome(results, outcomeLoss):
+		failure = exitError{code: exitLoss, err: errors.New("the lake may lack records of the range for good")}
+	}
+	err = report(cmd, map[string]any{"ok": failure == nil, "queues": results}, func(w io.Writer) {
+		for _, r := range results {
+			if r.Outcome != outcomeComplete {
+				fmt.Fprintf(w, "queue %q of sink %q: %s\n", r.Queue, r.Sink, r.Detail)
+			}
+		}
+		if failure == nil {
+			fmt.Fprintf(w, "%s complete through %s\n", terminal.Count(len(results), "queue"), f.through.at.ISO())
+		}
+	})
+	if failure != nil {
+		return failure
+	}
+	return err
+}
+
+func hasOutcome(results []waitResult, outcome string) bool {
+	return slices.ContainsFunc(results, func(r waitResult) bool { return r.Outcome == outcome })
+}
+
+// poll asks the broker until there is no reason to wait any longer, or the timeout has passed.
+func (f *waitFlags) poll(ctx context.Context, c *client.Client) (results []waitResult, err error) {
+	deadline := time.Now().Add(f.timeout)
+	for {
+		asked := time.Now()
+		results, err = f.ask(ctx, c)
+		// A restart of the broker may take longer than client.RetryTime.
+		goOn := c.IsTemporary(ctx, err) || (hasOutcome(results, outcomeWaiting) && !hasOutcome(results, outcomePaused))
+		if !goOn || time.Now().After(deadline) {
+			return results, err
+		}
+		// With thousands of queues, an answer is expensive for the broker.
+		delay := max(waitInterval, 4*time.Since(asked))
+		if err := retry.Sleep(ctx, min(delay, time.Until(deadline))); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (f *waitFlags) ask(ctx context.Context, c *client.Client) (results []waitResult, _ error) {
+	names := f.queues
+	if len(names) == 0 {
+		names = []string{""}
+	}
+	for _, name := range names {
+		queues, err := c.Log().Completeness(ctx, name)
+		switch {
+		case err != nil:
+			return nil, err
+		case len(queues) > 0:
+		case name == "":
+			return nil, errors.New("no sink mirrors any queue: `queen sink list` shows the sinks")
+		default:
+			return nil, fmt.Errorf("queue %q does not exist, or no sink mirrors it: "+
+				"`queen sink list` shows the sinks and their queues", name)
+		}
+		for _, q := range queues {
+			r := waitResult{Sink: q.Sink, Queue: q.Queue}
+			r.Outcome, r.Detail = f.judge(q)
+			results = append(results, r)
+		}
+	}
+	return results, nil
+}
+
+func (f *waitFlags) judge(q sinkapi.Completeness) (outcome, detail string) {
+	through := *f.through.at
+	from := f.from.or(q.Since)
+	loss, hasLoss := q.FindLoss(from, through)
+	switch {
+	case q.Paused:
+		return outcomePaused, "paused by sinkEnabled=false, or until it can be mirrored again"
+	case q.Through < through && q.TableBehind:
+		return outcomeWaiting, "the Iceberg table lacks windows that are in the lake"
+	case q.Through < through:
+		return outcomeWaiting, "complete only through " + q.Through.ISO()
+	case q.Since > 0 && (from < q.Since || through <= q.Since):
+		return outcomeLoss, fmt.Sprintf("records from before %s may not be in this lake, because the sink "+
+			"began there, or was moved or resumed", q.Since.ISO())
+	case hasLoss:
+		return outcomeLoss, fmt.Sprintf("records between %s and %s were lost, or are left out of the Iceberg table",
+			loss.From.ISO(), loss.To.ISO())
+	}
+	return outcomeComplete, "complete through " + q.Through.ISO()
+}

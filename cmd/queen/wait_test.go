@@ -1,0 +1,62 @@
+package main
+
+import (
+	"testing"
+
+	"queen/internal/testutil/fakes3"
+)
+
+func TestLakeWaitHasAnExitCodeForEachOutcome(t *testing.T) {
+	t.Parallel()
+	l := startLake(t)
+	l.expect(exitUsage, "lake wait", "--through is required")
+	l.expect(exitUsage, "lake wait --from 1h --through 2h", "--from must be before --through")
+	l.expect(exitFailed, "lake wait --through 0s", "no sink mirrors any queue")
+	l.run(exitOK, numbers(0, 3), "push orders -")
+	l.expect(exitOK, "lake wait --through 0s", "1 queue complete through")
+	l.expect(exitOK, "lake stats s3://lake", "3 records")
+	l.expect(exitFailed, "lake wait --through 0s --queue orders --queue order", `queue "order" does not exist`)
+	l.expect(exitTimeout, "lake wait --through 2999-01-01 --timeout 10ms", "complete only through")
+
+	l.expect(exitOK, "queue configure orders sinkEnabled=false")
+	l.expect(exitOK, "sink list", `queue "orders" has sinkEnabled=false since`)
+	l.run(exitOK, numbers(3, 4), "push orders -")
+	lost := l.lastTime("orders")
+	l.expect(exitFailed, "lake wait --through 0s", "paused by sinkEnabled=false")
+	l.expect(exitOK, "queue delete orders --yes")
+	l.expect(exitLoss, "lake wait --through 0s --json", `"outcome": "loss"`, "records between "+lost)
+
+	l.run(exitOK, numbers(4, 5), "push orders -")
+	l.expect(exitOK, "lake wait --through "+lost)
+	l.expect(exitOK, "lake wait --through 0s --from "+l.lastTime("orders"))
+}
+
+func TestWaitsIncludeTheTable(t *testing.T) {
+	t.Parallel()
+	l := startLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")
+	l.run(exitOK, numbers(0, 1), "push orders -")
+	l.expect(exitOK, "lake verify s3://lake --wait 1m", "1 Iceberg table")
+	l.store.Script(fakes3.Rule{Op: "put", Key: "*.avro", Status: 403, Code: "AccessDenied"})
+	l.run(exitOK, numbers(1, 100), "push orders -")
+	l.wait(100)
+	l.expect(exitFailed, "lake verify s3://lake --wait 2s", "has records that its Iceberg table lacks")
+	l.expect(exitTimeout, "lake wait --through 0s --timeout 0", "the Iceberg table lacks windows")
+	l.store.ClearRules()
+	l.expect(exitOK, "lake wait --through 0s")
+}
+
+func TestCopyOfAReplayIsNotMirrored(t *testing.T) {
+	t.Parallel()
+	l := startLake(t)
+	l.run(exitOK, numbers(0, 3), "push orders -")
+	l.expect(exitOK, "lake wait --through 0s")
+	l.expect(exitOK, "lake replay s3://lake --queue orders --into copy")
+	l.expect(exitOK, "queue describe copy", "sinkEnabled false", "sinkFormat as the sink's settings")
+	l.expect(exitOK, "lake verify s3://lake --wait 1m", "3 records")
+	l.expect(exitFailed, "lake wait --through 0s --queue copy", "no sink mirrors it")
+
+	l.expect(exitOK, "queue configure copy sinkEnabled=true")
+	l.expect(exitOK, "lake verify s3://lake --wait 1m", "6 records")
+	l.expect(exitOK, "queue configure orders sinkEnabled=false")
+	l.expect(exitFailed, "lake replay s3://lake --queue orders --append", "would get every record again")
+}

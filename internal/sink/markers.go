@@ -1,0 +1,236 @@
+package sink
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+	"queen/upload"
+)
+
+// A marker tells a job that an hour of a queue is complete (contract B19). Like the Iceberg table, the
+// markers are written outside the pipeline, so they never delay a window.
+//
+// The broker says which hours are complete (sinkapi.Completeness), and the manifests say how many
+// records those hours have. Neither changes once an hour is complete. So the queue's owner writes a
+// marker first and notes its progress afterwards, and a repeated marker has the same bytes.
+
+const (
+	markerInterval   = time.Second
+	markerRetryDelay = 10 * time.Second
+	// markerBatch is how many windows may be committed before their manifests are counted. With windows
+	// of a second, counting all of them at the end of the hour would delay the marker by minutes.
+	markerBatch = 16
+	// maxMarkerWork limits a step to 128 markers or 64 manifests, so that a queue with a backlog does not
+	// delay the others.
+	maxMarkerWork = 128
+)
+
+// markerSchedule says when a queue's markers need the next step. Only markerLoop uses it. The zero value
+// is due at once.
+type markerSchedule struct {
+	through record.Micros // the step is due when the queue is complete up to this time,
+	k       uint64        // or when this window is committed
+	retryAt time.Time
+}
+
+// markerLoop writes the markers of the queues that this node owns, until ctx ends.
+func (s *Sink) markerLoop(ctx context.Context) {
+	tick := time.NewTicker(markerInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if down, _ := s.output.bucket.state(); down {
+			continue
+		}
+		var steps errgroup.Group
+		steps.SetLimit(s.tableWorkers)
+		for _, q := range s.queues.all() {
+			if !q.markersMayBeDue() {
+				continue
+			}
+			steps.Go(func() error {
+				s.lifecycle.abortOnPanic("markers of "+q.name, func() { q.runMarkerStep(ctx) })
+				return nil
+			})
+		}
+		_ = steps.Wait() // each step reports its own error
+	}
+}
+
+// markersMayBeDue is cheap enough to be called for every queue every second.
+func (q *queueRunner) markersMayBeDue() bool {
+	// After a restore, the lake may have windows that the broker does not know. Their hours would look
+	// empty, so the check of the history comes first.
+	if !q.historyChecked.Load() || q.lease.Check() != nil {
+		q.markers = markerSchedule{}
+		return false
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	manyWindows := q.cursor != nil && q.cursor.committed().K >= q.markers.k
+	return (manyWindows || q.log.SafeTime() >= q.markers.through) && !q.now().Before(q.markers.retryAt)
+}
+
+func (q *queueRunner) runMarkerStep(ctx context.Context) {
+	c, err := q.catalog.Completeness(q.name)
+	isDue := c.Through >= q.markers.through || c.Pointer.K >= q.markers.k
+	if err == nil && c.Sink != "" && !c.Paused && isDue {
+		err = q.writeMarkers(ctx, c)
+	}
+	if err == nil || ctx.Err() != nil || q.lease.Check() != nil {
+		return
+	}
+	q.markers = markerSchedule{retryAt: q.now().Add(markerRetryDelay)}
+	if !errors.Is(err, errMarkersChanged) {
+		q.status.Retrying("marker", fmt.Errorf("write the hour markers: %w", err))
+	}
+}
+
+// writeMarkers counts the records of new windows, and writes the markers of the hours that are complete.
+func (q *queueRunner) writeMarkers(ctx context.Context, c sinkapi.Completeness) error {
+	entry, err := q.loadMarkers(ctx, c)
+	if err != nil {
+		return err
+	}
+	before := entry.Markers
+	next, err := q.advanceMarkers(ctx, c, &entry.Markers)
+	if entry.Markers != before { // also after an error, so that a bucket that often fails sees progress
+		err = errors.Join(err, q.storeMarkers(ctx, &entry))
+	}
+	q.markers = next
+	return err
+}
+
+// advanceMarkers updates m after each request, and returns when to call it again.
+func (q *queueRunner) advanceMarkers(
+	ctx context.Context, c sinkapi.Completeness, m *sinkapi.Markers,
+) (next markerSchedule, err error) {
+	history := q.out.history(q.out.leased, q.name)
+	var window *upload.Manifest // of window m.K+1, once it has been read
+	for range maxMarkerWork {
+		switch {
+		case window == nil && m.K < c.Pointer.K:
+			if window, err = history.Manifest(ctx, m.K+1); err != nil {
+				return next, err
+			}
+			if window == nil {
+				q.skipMarkers(m, c.Pointer.K, c.Pointer.End, "a manifest is missing or invalid")
+			}
+		case window != nil && window.Start < m.End():
+			q.countWindow(m, window)
+			window = nil
+		case m.End() <= c.Through:
+			_, possibleLoss := c.FindLoss(m.Hour, m.End())
+			if err := history.MarkHour(ctx, m.Hour, m.Records, possibleLoss); err != nil {
+				return next, err
+			}
+			m.Hour = m.End()
+			m.Records = 0
+		case window != nil: // it belongs to a later hour, so more windows would change nothing
+			return markerSchedule{through: m.End(), k: math.MaxUint64}, nil
+		default:
+			return markerSchedule{through: m.End(), k: m.K + markerBatch}, nil
+		}
+	}
+	return markerSchedule{}, nil
+}
+
+// countWindow adds window m.K+1, which begins before the end of the hour m.Hour.
+func (q *queueRunner) countWindow(m *sinkapi.Markers, window *upload.Manifest) {
+	m.K++
+	switch {
+	case window.Records == 0 || window.End <= m.Hour:
+	case window.Start < m.Hour || window.End > m.End():
+		q.skipMarkers(m, m.K, window.End, "a node with another QUEEN_S3_ALIGN has written a window")
+	default:
+		m.Records += window.Records
+	}
+}
+
+// skipMarkers continues after window k, which ends at end. The hours up to there get no marker, because
+// the number of their records is unknown.
+func (q *queueRunner) skipMarkers(m *sinkapi.Markers, k uint64, end record.Micros, why string) {
+	hour := max(m.Hour, sinkapi.CeilHour(end))
+	q.status.MarkersSkipped(m.Hour, hour, why)
+	m.Hour = hour
+	m.K = k
+	m.Records = 0
+}
+
+// markersEntry is a queue's Markers entry with its version, which is 0 if the entry does not exist.
+type markersEntry struct {
+	sinkapi.Markers
+	version uint64
+}
+
+var errMarkersChanged = errors.New("another node has changed the progress of the markers")
+
+// openMarkers fixes the first hour that gets a marker. Call it before the queue's next window.
+func (q *queueRunner) openMarkers(ctx context.Context) error {
+	if !q.cfg.HourMarkers {
+		return nil
+	}
+	c, err := q.catalog.Completeness(q.name)
+	if err == nil && c.Sink != "" {
+		_, err = q.loadMarkers(ctx, c)
+	}
+	return err
+}
+
+// loadMarkers reads the queue's entry. If the queue's current series of windows has none, loadMarkers
+// writes an entry for the first hour of which the lake gets every record.
+func (q *queueRunner) loadMarkers(ctx context.Context, c sinkapi.Completeness) (entry markersEntry, _ error) {
+	key := sinkapi.MarkersKey(q.cfg.Name, q.name)
+	results, _, err := q.kv.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: key}})
+	if err != nil {
+		return entry, fmt.Errorf("read KV entry %s: %w", key, err)
+	}
+	entry.version = results[0].Entry.Version
+	series := c.Pointer.SeriesIn(q.out.spec.Location())
+	isValid := json.Unmarshal(results[0].Entry.Value, &entry.Markers) == nil
+	if isValid && entry.Lake == series.Lake && entry.First == series.First {
+		return entry, nil
+	}
+	entry.Markers = sinkapi.Markers{Lake: series.Lake, First: series.First, K: c.Pointer.K}
+	switch {
+	case c.Pointer.K >= series.First: // the markers were turned on later
+		entry.Hour = sinkapi.CeilHour(c.Pointer.End)
+	case c.Since > 0:
+		entry.Hour = sinkapi.CeilHour(c.Since)
+	case len(c.Losses) > 0: // perhaps of an earlier queue with this name
+		entry.Hour = min(c.Created, c.Losses[0].From).Floor(time.Hour)
+	default:
+		entry.Hour = c.Created.Floor(time.Hour)
+	}
+	return entry, q.storeMarkers(ctx, &entry)
+}
+
+func (q *queueRunner) storeMarkers(ctx context.Context, entry *markersEntry) error {
+	key := sinkapi.MarkersKey(q.cfg.Name, q.name)
+	value, err := sinkapi.MarshalEntry(entry.Markers)
+	if err != nil {
+		return err
+	}
+	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: value, Forever: true, Expect: &entry.version, Required: true}
+	results, conflict, err := q.kv.Batch(ctx, []sinkapi.Op{op})
+	switch {
+	case err != nil:
+		return fmt.Errorf("write KV entry %s: %w", key, err)
+	case conflict != nil:
+		return errMarkersChanged
+	}
+	entry.version = results[0].Entry.Version
+	return nil
+}

@@ -1,0 +1,79 @@
+package sinkapi
+
+import (
+	"slices"
+	"time"
+
+	"queen/stages/record"
+)
+
+// CompletenessPath is the route that returns a CompletenessResponse. The query parameter `queue`
+// limits the response to one queue.
+const CompletenessPath = SinksPath + "/completeness"
+
+// CompletenessResponse has an element for each sink and each queue that the sink mirrors or has
+// paused, sorted by both. A deleted queue is listed while it has a backlog, if it has lost records,
+// or if the request names it.
+type CompletenessResponse struct {
+	Queues []Completeness `json:"queues"`
+}
+
+// Completeness says for which timestamps a lake has all records of a queue (contract B19). Each
+// record with Since <= timestamp < Through is in the lake and in its table, unless the timestamp is
+// in one of Losses. No record is added to that range later, unless an operator mirrors the queue
+// again. All times are on the log clock, in microseconds since the epoch.
+type Completeness struct {
+	Sink  string `json:"sink"`
+	Queue string `json:"queue"`
+	// Since is 0 if the lake begins with the queue's first record. It is later if the sink has started
+	// at latest or after retention had removed records, and after a move, a resume or a remirror.
+	Since   record.Micros `json:"since"`
+	Through record.Micros `json:"through"`
+	// Losses has every timestamp of a record that the lake or the table will never get. A span may
+	// also cover records that are not lost. An acknowledgement does not remove a span.
+	Losses []Span `json:"losses,omitempty"`
+	// Paused means that the queue has sinkEnabled=false, or waits to be mirrored again.
+	Paused bool `json:"paused,omitempty"`
+	// TableBehind means that Through is held back by the Iceberg table, and not by the lake.
+	TableBehind bool `json:"tableBehind,omitempty"`
+
+	Pointer Pointer       `json:"-"` // without its columns; it has every window before Through
+	Created record.Micros `json:"-"` // of the queue, or the present if the queue is deleted
+}
+
+// Span is the timestamps with From <= timestamp < To.
+type Span struct {
+	From record.Micros `json:"from"`
+	To   record.Micros `json:"to"`
+}
+
+// FindLoss returns the first loss that may overlap the timestamps in [from, to).
+func (c Completeness) FindLoss(from, to record.Micros) (loss Span, found bool) {
+	i := slices.IndexFunc(c.Losses, func(s Span) bool { return s.From < to && from < s.To })
+	if i < 0 {
+		return Span{}, false
+	}
+	return c.Losses[i], true
+}
+
+// MarkersKey returns the KV key of the Markers entry of a sink and a queue.
+func MarkersKey(sink, queue string) string { return "markers:" + sink + ":" + record.EscapeName(queue) }
+
+// Markers is the KV entry that says how far the hour markers of a queue are written. It changes only
+// by compare-and-set (docs/reference/formats.md section 8).
+type Markers struct {
+	// Lake and First are those of the Series that the entry belongs to.
+	Lake  string `json:"lake"`
+	First uint64 `json:"first"`
+	// Hour is the start of the next hour that gets a marker.
+	Hour record.Micros `json:"hour"`
+	// Records counts the records of that hour in the windows up to K.
+	K       uint64 `json:"k"`
+	Records int64  `json:"records"`
+}
+
+// End returns the end of the next hour that gets a marker.
+func (m Markers) End() record.Micros { return m.Hour.Add(time.Hour) }
+
+// CeilHour returns the first full hour at or after t.
+func CeilHour(t record.Micros) record.Micros { return (t - 1).Floor(time.Hour).Add(time.Hour) }
