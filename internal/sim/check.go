@@ -45,6 +45,7 @@ func (sim *simulation) check() {
 	}
 	heads := sim.checkTables()
 	sim.checkFinalStates()
+	sim.completeness.check()
 	sim.checkHistory()
 	sim.checkTimestamps()
 	sim.checkPuts()
@@ -252,16 +253,19 @@ func (sim *simulation) checkTimestamps() {
 
 // checkPuts checks that all uploads to one key had the same body, except for checkpoints and
 // version hints. A manifest names its sink, so the first manifest may also change with that name.
+// A queue that is mirrored again gets new hour markers.
 // The request that completes a multipart upload stands for the body, because it lists the MD5 of
 // each part.
 func (sim *simulation) checkPuts() {
 	mayRename := sim.operator.plans(wrongName)
+	mayRewind := sim.operator.plans(mirrorAgain, moveAgain)
 	sums := map[string]string{}
 	for _, r := range sim.s3.Requests() {
 		writesObject := r.Op == "put" || r.Op == "multipart_complete"
 		if !writesObject || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
 			strings.HasSuffix(r.Key, "/version-hint.text") ||
 			(mayRename && strings.HasSuffix(r.Key, "/windows/0000000001.json")) ||
+			(mayRewind && strings.Contains(r.Key, "/hours/")) ||
 			r.Header.Get("Content-Length") != fmt.Sprint(r.Bytes) {
 			continue
 		}

@@ -24,6 +24,10 @@
 // loss or has left it behind. In the end, following the advice of the status must make it Healthy
 // (operator.go).
 //
+// An administrator pauses two queues, and changes their format and window age (completeness.go). Every
+// two seconds, a node is asked how complete the lake is. No record may be missing from what the node
+// or an hour marker calls complete, and none may be added later.
+//
 // Each run audits the lake against the log, and checks that:
 //   - every acknowledged record is either in one of the sink's lakes or listed as lost, exactly
 //     once, or else only in a part of a lake that the operator has chosen to empty (lakes.go);

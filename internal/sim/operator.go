@@ -120,7 +120,8 @@ func (o *operator) followAdvice() {
 			o.correct(p.Nodes, func(s settings) bool { return s.absent })
 		case console.CauseWrongCredentials:
 			o.correct(p.Nodes, func(s settings) bool { return s.secret != o.intended.secret })
-		case console.CauseSinkOff, console.CauseUnclaimed, console.CauseTableBehind, console.CauseMissingQueue:
+		case console.CauseSinkOff, console.CauseUnclaimed, console.CauseTableBehind, console.CauseMissingQueue,
+			console.CauseMarkersBehind:
 			o.correctAll()
 			if p.Sink == secondSink {
 				o.unregister(secondSink)

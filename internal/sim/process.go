@@ -267,6 +267,7 @@ func (proc *process) sinkConfig() *config.Sink {
 		IcebergSnapshotAge: sim.setup.snapshotAges[id-1],
 		Layout:             "merged",
 		Align:              "hour",
+		HourMarkers:        true,
 		Start:              sim.setup.start,
 		TargetBytes:        targetBytes,
 		MaxWindow:          maxWindow,

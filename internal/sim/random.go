@@ -22,6 +22,7 @@ const (
 	columnStream
 	ambushStream
 	operatorStream
+	optionStream
 )
 
 // newGenerator returns the generator of the nth fault or client. Its numbers depend only on the

@@ -41,6 +41,8 @@ type simulation struct {
 	objects objectChecker
 	states  stateChecker
 
+	completeness completenessChecker
+
 	intents  intentLog
 	ambushes ambushes
 
@@ -58,6 +60,7 @@ func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
 	sim.intents = intentLog{windows: map[windowID][]sinkapi.LakeColumn{}, versions: map[versionID]versionIntent{}}
 	sim.objects.listed = map[windowEnd]bool{}
 	sim.ambushes = ambushes{sim: sim, interrupted: map[string]time.Time{}}
+	sim.completeness = completenessChecker{sim: sim, promises: map[string]promise{}}
 	sim.setup = sim.chooseSetup()
 	if sim.hasTables() {
 		time.Sleep(24*time.Hour - sim.setup.firstOutage - sim.setup.untilMidnight)

@@ -18,8 +18,8 @@ import (
 
 const (
 	// allowedLag is two windows, the guard and a minute. A table may lag 10 s more.
-	allowedLag      = 2*maxWindow + safeGuard + time.Minute
-	allowedTableLag = allowedLag + 10*time.Second
+	allowedLag     = 2*maxWindow + safeGuard + time.Minute
+	tableAllowance = 10 * time.Second
 
 	statusInterval = 2 * time.Second
 	// statusAge is how old a status may be: a node waits 2 s for the other nodes, and reuses the
@@ -59,6 +59,7 @@ func (sim *simulation) watchStatus(ctx context.Context) {
 			sim.noteConsumerRecords(queue)
 		}
 		sim.checkStatus(instant{time: time.Now().Add(-statusAge), log: logTime})
+		sim.completeness.check()
 		if proc := sim.newestNode(); proc != nil {
 			logTime = max(logTime, proc.now().log)
 		}
@@ -87,10 +88,13 @@ func (sim *simulation) checkStatus(at instant) {
 	}
 	checked := 0
 	for _, queue := range sim.history.mirroredQueues() {
-		if sim.lakes.isPaused(queue) && !slices.Contains(hidesPause[:], true) {
+		isPaused := sim.lakes.isPaused(queue) && !slices.Contains(hidesPause[:], true)
+		if isPaused || sim.mayHaveBeenDisabled(queue, at) {
 			continue
 		}
-		o := sim.findOverdue(queue, at)
+		o := sim.findMissing(queue, func(acked instant, extra time.Duration) bool {
+			return at.since(acked) > allowedLagOf(queue)+extra
+		})
 		checked += o.records
 		if acknowledged := sim.operator.acknowledgedLosses(queue); o.notInLake > acknowledged {
 			sim.fail("node %d says Healthy at %s, but the lake lacks %d overdue records of %s, "+
@@ -116,12 +120,13 @@ func (sim *simulation) checkStatusWasChecked() {
 	}
 }
 
-// overdue counts the acknowledged records of a queue that are older than the allowed lag.
+// overdue counts the acknowledged records of a queue that are due.
 type overdue struct{ records, notInLake, notInTable int }
 
-// findOverdue looks for the overdue records of a queue. A record counts as in the lake and the
-// table if the operator has left it behind, by a move or by mirroring the queue again.
-func (sim *simulation) findOverdue(queue string, at instant) (o overdue) {
+// findMissing looks for the records of a queue that are due. isDue gets the time of a record's
+// acknowledgement, and how much longer than the lake the table may take. A record counts as in the lake
+// and the table if the operator has left it behind, by a move or by mirroring the queue again.
+func (sim *simulation) findMissing(queue string, isDue func(acked instant, extra time.Duration) bool) (o overdue) {
 	type recordID struct {
 		partition string
 		storedRecord
@@ -137,13 +142,13 @@ func (sim *simulation) findOverdue(queue string, at instant) (o overdue) {
 			}
 		}
 		for name, p := range q.partitions {
-			for i := p.skipped; i < len(p.acked) && at.since(p.ackedAt[i]) > allowedLag; i++ {
+			for i := p.skipped; i < len(p.acked) && isDue(p.ackedAt[i], 0); i++ {
 				o.records++
 				isPublished, inLake := inTable[recordID{partition: name, storedRecord: p.acked[i]}]
 				switch {
 				case !inLake:
 					o.notInLake++
-				case !isPublished && at.since(p.ackedAt[i]) > allowedTableLag:
+				case !isPublished && isDue(p.ackedAt[i], tableAllowance):
 					o.notInTable++
 				}
 			}
