@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -36,8 +37,10 @@ func startBroker(t *testing.T, env ...string) (shell, *process) {
 	t.Helper()
 	p := startQueen(t, env...)
 	t.Cleanup(func() {
-		_ = p.Process.Kill()
-		p.wait(t)
+		if p.ProcessState == nil { // the test has not stopped the broker
+			_ = p.Process.Kill()
+			p.wait(t)
+		}
 	})
 	return shell{t: t, env: []string{"QUEEN_BROKER=" + strings.TrimPrefix(p.url, "http://")}}, p
 }
@@ -68,6 +71,21 @@ func (s shell) expect(code int, line string, texts ...string) {
 	for _, text := range texts {
 		if !strings.Contains(got, text) {
 			s.t.Errorf("queen %s: no %q in\n%s%s", line, text, stdout, stderr)
+		}
+	}
+}
+
+// waitFor repeats a command line until its output contains text.
+func (s shell) waitFor(line, text string) {
+	s.t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+		var out strings.Builder
+		run(strings.Fields(line), s.env, &out, &out)
+		if strings.Contains(out.String(), text) {
+			return
+		}
+		if time.Now().After(deadline) {
+			s.t.Fatalf("queen %s: no %q in\n%s", line, text, &out)
 		}
 	}
 }

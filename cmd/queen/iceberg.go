@@ -40,10 +40,12 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		catalog = broker.JoinPath(api.IcebergPath).String()
 	}
 	var text strings.Builder
+	warnings := l.collectWarnings(cmd)
 	if err := lake.Attach(ctx, l.store, l.options, reader, l.location, catalog, &text); err != nil {
 		return err
 	}
-	return report(cmd, map[string]any{"ok": true, "sql": text.String()}, func(w io.Writer) { fmt.Fprint(w, &text) })
+	document := map[string]any{"ok": true, "sql": text.String(), "warnings": warnings}
+	return report(cmd, document, func(w io.Writer) { fmt.Fprint(w, &text) })
 }
 
 const gcHelp = `Remove the metadata files of Iceberg tables that newer versions have superseded. In a compacted

@@ -41,7 +41,11 @@ The views have the typed columns of each queue's newest window. With --broker or
 also have the columns that were added since, and compute those from the payload. If the broker does
 not answer, the command prints a warning and leaves those columns out.
 
-With --iceberg and --broker, the statements use the broker's catalog.`
+With --iceberg and --broker, the statements use the broker's catalog.
+
+The command warns of each queue that gets no table, and of each Iceberg table that lacks records of
+the lake. It exits with code 1 if the engine cannot read a queue. Run the command again after a
+change of the sink's format, compression or alignment, or the views miss the new objects.`
 
 const catHelp = `Print the records of a lake as uncompressed JSON lines.
 
@@ -195,6 +199,7 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		return usagef("--for must be one of %s", strings.Join(lake.Engines(), ", "))
 	}
 	var sql strings.Builder
+	warnings := l.collectWarnings(cmd)
 	bar := l.showProgress(cmd)
 	summary, err := lake.DDL(ctx, l.store, l.options, engine, l.location, &sql)
 	bar.Close()
@@ -204,7 +209,7 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if !wantsJSON(cmd) {
 		fmt.Fprint(payloadOutput(cmd), sql.String())
 	}
-	return l.finish(ctx, cmd, summary, map[string]any{"sql": sql.String()}, cmd.ErrOrStderr())
+	return l.finish(ctx, cmd, summary, map[string]any{"sql": sql.String(), "warnings": warnings}, cmd.ErrOrStderr())
 }
 
 func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
@@ -229,12 +234,9 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 			return usagef("--%s needs --broker or QUEEN_BROKER", name)
 		}
 	}
-	problems, warnings := []lake.Problem{}, []lake.Problem{}
+	problems := []lake.Problem{}
+	warnings := l.collectWarnings(cmd)
 	bar := l.showProgress(cmd)
-	l.options.Warn = func(p lake.Problem) {
-		warnings = append(warnings, p)
-		warnf(cmd, "%s", p)
-	}
 	summary, err := lake.Verify(ctx, l.store, l.options, func(p lake.Problem) {
 		if wantsJSON(cmd) {
 			problems = append(problems, p)
@@ -393,6 +395,17 @@ func (l *openLake) takeColumnsFrom(
 	return nil
 }
 
+// collectWarnings prints the warnings about the lake from now on, and adds them to the list that it
+// returns.
+func (l *openLake) collectWarnings(cmd *cobra.Command) *[]lake.Problem {
+	warnings := []lake.Problem{}
+	l.options.Warn = func(p lake.Problem) {
+		warnings = append(warnings, p)
+		warnf(cmd, "%s", p)
+	}
+	return &warnings
+}
+
 // showProgress starts a bar that counts the bytes that are read from the lake.
 func (l *openLake) showProgress(cmd *cobra.Command) terminal.Progress {
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "reading", 0, terminal.Bytes)
@@ -443,6 +456,8 @@ func (l *openLake) finish(
 		if cmd.Name() == "verify" {
 			failure = exitWith(exitFailed)
 		}
+	case summary.WithoutTable > 0:
+		failure = fmt.Errorf("no table for %s", terminal.Count(summary.WithoutTable, "queue"))
 	// Only "lake verify" checks enough to call a lake ok.
 	case cmd.Name() == "verify":
 		text = "ok: " + text

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -93,7 +94,8 @@ func IcebergReaders() []string { return slices.Sorted(maps.Keys(icebergReaders()
 // Attach prints the statements with which a reader opens the Iceberg tables of a bucket. catalog is
 // the URI of the REST catalog. If catalog is "", the statements open the tables directly from the
 // bucket. Credentials appear as placeholders. A table with typed columns also gets a view, which
-// fills the columns for the records from before they were added.
+// fills the columns for the records from before they were added. Options.Warn receives each queue
+// that has no table, or whose table lacks records of the lake.
 func Attach(
 	ctx context.Context, store Store, o Options, reader string, at Location, catalog string, to io.Writer,
 ) error {
@@ -102,6 +104,11 @@ func Attach(
 		return fmt.Errorf("%s reads Iceberg tables only through the catalog: add --broker", reader)
 	}
 	tables, err := listTables(ctx, store, o)
+	if err != nil {
+		return err
+	}
+	a := &audit{store: store, options: o}
+	lastWindows, err := a.lastWindows(ctx)
 	if err != nil {
 		return err
 	}
@@ -145,6 +152,16 @@ func Attach(
 			table = `"` + opened + `"`
 			fmt.Fprintf(&b, "%s tenant=%s/queue=%s\n%s", r.comment, t.tenant, queue, r.open(at, opened, t.root))
 		}
+		path := queuePath(t.tenant, m.Properties["queen.queue"])
+		for _, text := range m.current().omissions(lastWindows[path]) {
+			fmt.Fprintf(&b, "%s The table %s.\n", r.comment, text)
+			a.warnf(path, "the table %s. Without --iceberg, the views read every object", text)
+		}
+		delete(lastWindows, path)
+		if day, err := time.Parse(time.DateOnly, m.Properties["queen.dropped-before"]); err == nil {
+			fmt.Fprintf(&b, "%s The days before %s were dropped from the table.\n",
+				r.comment, day.Format(time.DateOnly))
+		}
 		for _, c := range typed.columns {
 			if c.Since == never {
 				fmt.Fprintf(&b, "%s The table does not have the column %s yet.\n", r.comment, c.Name)
@@ -160,8 +177,33 @@ func Attach(
 			b.WriteString(r.typedView(name, table, typed))
 		}
 	}
+	if len(names) == 0 {
+		return fmt.Errorf(`no Iceberg table under %s/ has been published yet: "queen status" shows why`, o.Prefix)
+	}
+	for _, path := range slices.Sorted(maps.Keys(lastWindows)) {
+		a.warnf(path, "has no Iceberg table. Without --iceberg, the views read every object")
+	}
 	_, err = io.WriteString(to, b.String())
 	return err
+}
+
+// lastWindows returns the number of the last manifest of each selected queue, by queuePath. It
+// lists no data objects.
+func (a *audit) lastWindows(ctx context.Context) (map[string]uint64, error) {
+	o := a.options
+	last := map[string]uint64{}
+	for object, err := range a.store.List(ctx, o.Prefix+"/_queen/tenant=") {
+		if err != nil {
+			return nil, err
+		}
+		p := parseKey(o.Prefix+"/", object.Key)
+		tenant, queue := unescapeName(p.tenant), unescapeName(p.queue)
+		if p.kind == manifestKey && cmp.Or(o.Tenant, tenant) == tenant && cmp.Or(o.Queue, queue) == queue {
+			path := queuePath(tenant, queue)
+			last[path] = max(last[path], p.k)
+		}
+	}
+	return last, nil
 }
 
 // readTableColumns returns the typed columns of a table, given the table's properties.

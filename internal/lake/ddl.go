@@ -39,7 +39,7 @@ func dialects() map[string]func(t *table) string {
 // format or alignment (by hour or by day) has changed. The columns are listed in
 // docs/reference/formats.md section 7. The columns dt and hour come from the object's path. The
 // views of DuckDB, ClickHouse and Spark also have the typed columns of the queue's newest window,
-// and those of Options.QueueColumns.
+// and those of Options.QueueColumns. Options.Warn receives each queue that gets no statement.
 func DDL(ctx context.Context, store Store, o Options, engine string, at Location, to io.Writer) (Summary, error) {
 	write := dialects()[engine]
 	if write == nil {
@@ -59,7 +59,8 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 		if s.unreadable != nil {
 			return a.summary, fmt.Errorf("%s: %w", q, s.unreadable)
 		}
-		if len(s.shapes) == 0 { // the queue has no data objects to read
+		if len(s.shapes) == 0 {
+			a.warnf(q.String(), "gets no table, because it has no data objects")
 			continue
 		}
 		t := &table{
@@ -78,7 +79,14 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 			t.name = fmt.Sprintf("%s_%d", base, n)
 		}
 		names[t.name] = true
-		if _, err := fmt.Fprintf(to, "-- %s\n%s\n", q, write(t)); err != nil {
+		statements := write(t)
+		if statements == "" {
+			a.summary.WithoutTable++
+			a.warnf(q.String(), "gets no table, because its objects differ in format or alignment, and %s needs "+
+				"them to be alike: use --for duckdb, clickhouse or spark", engine)
+			continue
+		}
+		if _, err := fmt.Fprintf(to, "-- %s\n%s\n", q, statements); err != nil {
 			return a.summary, err
 		}
 	}
@@ -165,11 +173,10 @@ func (t *table) eachShape(write func(s shape) string) []string {
 
 // singleTable returns the statements for an engine that treats every object below a location as
 // part of one table. Such an engine cannot read a queue whose objects have several shapes, so for
-// such a queue the result is only an SQL comment.
-func (t *table) singleTable(engine string, write func(s shape) string) string {
+// such a queue the result is "".
+func (t *table) singleTable(write func(s shape) string) string {
 	if len(t.shapes) > 1 {
-		return "-- no table: its objects differ in format or alignment, and " + engine +
-			" needs all objects under one location to be alike\n"
+		return ""
 	}
 	return strings.Join(t.eachShape(write), "")
 }
@@ -320,7 +327,7 @@ func spark(t *table) string {
 }
 
 func athena(t *table) string {
-	return t.singleTable("Athena", func(s shape) string {
+	return t.singleTable(func(s shape) string {
 		name := t.name
 		columns := "`partition` string, `offset` bigint, `transaction_id` string, `ts` timestamp, `payload` string"
 		format := "PARQUET"
@@ -345,7 +352,7 @@ func athena(t *table) string {
 }
 
 func trino(t *table) string {
-	return t.singleTable("Trino", func(s shape) string {
+	return t.singleTable(func(s shape) string {
 		name := t.name
 		columns := `"partition" varchar, "offset" bigint, transaction_id varchar, ts timestamp(6), payload varchar`
 		format := "PARQUET"

@@ -509,6 +509,37 @@ func TestIcebergPageShowsWhatAttachPrints(t *testing.T) {
 	}
 }
 
+func TestAttachSaysWhatTheTablesLack(t *testing.T) {
+	l := newTableLake(t)
+	attach := func(queue string) (string, error) {
+		var out strings.Builder
+		o := Options{Prefix: "queen", Queue: queue, Warn: func(p Problem) { fmt.Fprintln(&out, "warning:", p) }}
+		err := Attach(t.Context(), l, o, "duckdb", Location{Bucket: "lake"}, "", &out)
+		return out.String(), err
+	}
+	l.memStore[tableDir+hintName] = []byte("1")
+	if out, err := attach(""); err == nil {
+		t.Errorf("no error without a published table:\n%s", out)
+	}
+	delete(l.memStore, tableDir+hintName)
+	l.publish(3)
+	l.memStore[asQueue(l.manifestKey(1), "a%2Fb")] = nil
+	if out, err := attach("orders"); err != nil || strings.Contains(out, "warning") {
+		t.Errorf("a complete table: %v\n%s", err, out)
+	}
+	l.drop("2026-10-04")
+	l.commit()
+	out, err := attach("")
+	for _, want := range []string{
+		"queue=orders: the table has windows up to 3 of 4", "-- The table has windows up to 3 of 4",
+		"-- The days before 2026-10-04 were dropped", "queue=a%2Fb: has no Iceberg table",
+	} {
+		if err != nil || !strings.Contains(out, want) {
+			t.Errorf("%v; want %q in\n%s", err, want, out)
+		}
+	}
+}
+
 func TestClickHouseIgnoresStatisticsOnlyAfterAColumnWasReplaced(t *testing.T) {
 	for id, want := range map[int]bool{6: false, 7: true} { // the id 7 leaves a gap
 		l := newTableLake(t)

@@ -184,16 +184,29 @@ func (t *tableAudit) readWindows(ctx context.Context) error {
 
 // warnIfIncomplete warns of records that are in the lake but not in the table.
 func (t *tableAudit) warnIfIncomplete(s snapshot) {
-	if n := len(t.windows); n > 0 && int64(t.windows[n-1].K) > s.number("queen.k") {
-		t.audit.warnf(t.root, "has windows up to %d of %d; the sink has not published the rest yet",
-			s.number("queen.k"), t.windows[n-1].K)
+	var last uint64
+	if n := len(t.windows); n > 0 {
+		last = t.windows[n-1].K
+	}
+	for _, text := range s.omissions(last) {
+		t.audit.warnf(t.root, "%s", text)
+	}
+}
+
+// omissions describes the records that are in the lake but not in the snapshot, apart from dropped
+// days. last is the queue's last window in the lake.
+func (s snapshot) omissions(last uint64) (texts []string) {
+	if k := s.number("queen.k"); int64(last) > k {
+		texts = append(texts,
+			fmt.Sprintf("has windows up to %d of %d; the sink has not published the rest yet", k, last))
 	}
 	if n := s.number("queen.excluded-records"); n > 0 {
-		t.audit.warnf(t.root, "leaves out %s of windows that are not Parquet or span days", count64(n, "record"))
+		texts = append(texts, "leaves out "+count64(n, "record")+" of windows that are not Parquet or span days")
 	}
 	if n := s.number("queen.missing-windows"); n > 0 {
-		t.audit.warnf(t.root, "leaves out %s whose manifests were not in this lake", count64(n, "window"))
+		texts = append(texts, "leaves out "+count64(n, "window")+" whose manifests were not in this lake")
 	}
+	return texts
 }
 
 // number returns a numeric property of the snapshot's summary. It returns 0 if the property is

@@ -65,6 +65,7 @@ type Summary struct {
 	OtherTenants int   `json:"otherTenants"` // skipped because of Options.Tenant
 	OtherQueues  bool  `json:"-"`            // Options.Queue excluded some queues
 	Problems     int   `json:"problems"`
+	WithoutTable int   `json:"-"` // queues that the engine of DDL cannot read
 	// Broker is nil unless the lake was compared with a log.
 	Broker *BrokerSummary `json:"broker,omitempty"`
 }

@@ -92,12 +92,13 @@ func TestDDLWithoutObjects(t *testing.T) {
 		}
 		for _, engine := range Engines() {
 			var out strings.Builder
-			if _, err := DDL(t.Context(), m, Options{Prefix: "queen"}, engine, Location{Bucket: "lake"},
-				&out); err != nil {
+			warned := false
+			o := Options{Prefix: "queen", Warn: func(p Problem) { warned = strings.Contains(p.What, "gets no table") }}
+			if _, err := DDL(t.Context(), m, o, engine, Location{Bucket: "lake"}, &out); err != nil {
 				t.Fatal(err)
 			}
-			if (out.Len() > 0) != read {
-				t.Errorf("%s, objects: %v: %q", engine, read, out.String())
+			if (out.Len() > 0) != read || warned == read {
+				t.Errorf("%s, objects: %v, warned: %v: %q", engine, read, warned, out.String())
 			}
 		}
 	}

@@ -186,7 +186,8 @@ function Windows({ queue, last }) {
   return html`<${Card} id="windows" title="Recent windows">${body}<//>`;
 }
 
-const QUERY_NOTE = "DuckDB may round long numbers here, and rejects a few payloads. `queen lake ddl` writes a view " +
+const QUERY_NOTE = "This query misses objects of an earlier format, compression or alignment. " +
+  "DuckDB may round long numbers here, and rejects a few payloads. `queen lake ddl` writes a view " +
   "that reads every payload, also for ClickHouse, Spark, Trino and Athena. See docs/read-the-lake.md#query-with-sql.";
 
 const Query = ({ sql }) => html`

@@ -16,9 +16,6 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM "_a_b_c_jsonl");
 
--- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
--- no table: its objects differ in format or alignment, and Athena needs all objects under one location to be alike
-
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE EXTERNAL TABLE `_a_b_c_2_2_jsonl` (`line` string)
 PARTITIONED BY (dt string, hour string)
@@ -46,9 +43,6 @@ TBLPROPERTIES (
   'projection.enabled' = 'true', 'projection.dt.type' = 'date', 'projection.dt.format' = 'yyyy-MM-dd', 'projection.dt.range' = '2026-10-03,NOW',
   'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', 'projection.hour.digits' = '2',
   'storage.location.template' = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=${dt}/hour=${hour}/');
-
--- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
--- no table: its objects differ in format or alignment, and Athena needs all objects under one location to be alike
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE EXTERNAL TABLE `_order_jsonl` (`line` string)

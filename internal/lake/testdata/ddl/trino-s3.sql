@@ -11,9 +11,6 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM hive.default."_a_b_c_jsonl");
 
--- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
--- no table: its objects differ in format or alignment, and Trino needs all objects under one location to be alike
-
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE TABLE hive.default."_a_b_c_2_2_jsonl" (line varchar, dt varchar, hour varchar)
 WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2', format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour']);
@@ -31,9 +28,6 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
 CREATE TABLE hive.default."events" ("partition" varchar, "offset" bigint, transaction_id varchar, ts timestamp(6), payload varchar, dt varchar, hour varchar)
 WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events', format = 'PARQUET', partitioned_by = ARRAY['dt', 'hour']);
 CALL hive.system.sync_partition_metadata('default', 'events', 'ADD');
-
--- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
--- no table: its objects differ in format or alignment, and Trino needs all objects under one location to be alike
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE TABLE hive.default."_order_jsonl" (line varchar, dt varchar, hour varchar)
