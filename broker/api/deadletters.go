@@ -61,6 +61,9 @@ type MessageListResponse struct {
 	// Truncated means that the search for messages reached its limit on work. Narrow the search, or
 	// begin at a later time.
 	Truncated bool `json:"truncated,omitempty"`
+	// RemovedBefore is set if a list of one queue's messages begins at a time that retention has
+	// removed. The queue has no messages before RemovedBefore.
+	RemovedBefore string `json:"removedBefore,omitempty"`
 
 	Mode *ConsumerMode `json:"mode,omitempty"` // only in a list of messages
 }

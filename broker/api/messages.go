@@ -419,6 +419,17 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []strin
 	if resp.Mode, err = s.consumerMode(queues); err != nil {
 		return err
 	}
+	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		if len(queues) == 1 {
+			if before := rd.RemovedSince(queues[0].ID, mq.from); before != 0 {
+				resp.RemovedBefore = before.ISO()
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "messages")
 	for i := 0; i < len(queues) && err == nil; i++ {
 		err = s.listMessages(r, list, queues[i].ID, mq)

@@ -3,13 +3,19 @@ package api
 import (
 	"fmt"
 	"net/http"
+	"regexp"
+	"slices"
+	"strings"
 	"time"
 
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/retention"
 	"queen/broker/service"
+	"queen/broker/state"
 	"queen/internal/jsontext"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // MaxClockSkew is how far a client's clock may be ahead of the log clock. A seek to a time that is
@@ -36,6 +42,19 @@ type SeekResponse struct {
 	Updated           bool    `json:"updated"`  // false for a dry run
 	Skipped           int64   `json:"skipped"`  // messages that the group moves forward over, and never gets
 	Repeated          int64   `json:"repeated"` // messages that the group moves back over, and gets again
+	// Removed has the queues in which retention has removed the time of the seek. In these queues,
+	// the group continues at the oldest record.
+	Removed []RemovedRecords `json:"removed,omitempty"`
+}
+
+// RemovedRecords describes the records that a seek asks for, but that a queue no longer has.
+type RemovedRecords struct {
+	Queue  Text    `json:"queue"`
+	Before string  `json:"before"` // retention has removed all records before this time
+	Oldest *string `json:"oldest"` // time of the oldest record; null if the queue is empty
+	// ReplayCommand copies what the lake has of the removed records into a new queue. It is left
+	// out if no sink mirrors the queue.
+	ReplayCommand Text `json:"replayCommand,omitempty"`
 }
 
 // handleSeek serves the routes that move a group to a time or to the end. The group moves in all
@@ -81,6 +100,13 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 			resp.Skipped += preview.Skipped
 			resp.Repeated += preview.Repeated
 		}
+		if preview.RemovedBefore != 0 {
+			removed, err := s.describeRemoved(seek, preview)
+			if err != nil {
+				return err
+			}
+			resp.Removed = append(resp.Removed, removed)
+		}
 	}
 	if !req.DryRun {
 		resp.Queues, resp.PartitionsUpdated, err = s.changeGroups(r, found, "consumer group moved")
@@ -93,6 +119,42 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 		return seekNotFound(params, len(seeks) > 0)
 	}
 	return writeJSON(w, http.StatusOK, resp)
+}
+
+// describeRemoved describes the records between the target of a seek and the retention cutoff.
+func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) (RemovedRecords, error) {
+	removed := RemovedRecords{Queue: Text(seek.Queue), Before: preview.RemovedBefore.ISO()}
+	if preview.Oldest != 0 {
+		removed.Oldest = new(preview.Oldest.ISO())
+	}
+	var sinks sinkapi.Registrations
+	var progress []retention.Sink // includes the sinks that have paused the queue
+	err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		if sinks, err = rd.Registrations(seek.Tenant); err == nil {
+			progress, err = rd.Sinks(seek.Tenant, seek.Queue)
+		}
+		return err
+	})
+	for _, sink := range sinks {
+		if slices.ContainsFunc(progress, func(p retention.Sink) bool { return p.Name == sink.Name }) {
+			removed.ReplayCommand = Text(fmt.Sprintf("queen lake replay %s --queue %s --from %s --to %s --into %s",
+				shellWord(sink.Lake), shellWord(seek.Queue), seek.To.ISO(), removed.Before,
+				shellWord(seek.Queue+"-restored")))
+			break
+		}
+	}
+	return removed, err
+}
+
+var plainWord = regexp.MustCompile(`^[\w./:@-]+$`)
+
+// shellWord quotes a name for a POSIX shell, if necessary. Clients choose the names, and an
+// operator pastes the command.
+func shellWord(name string) string {
+	if plainWord.MatchString(name) {
+		return name
+	}
+	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 }
 
 // parseSeek parses the body of a seek, and reports whether the body has no members. The body may

@@ -71,3 +71,29 @@ func TestSeekNeverSkipsMessagesThatAreNotPushedYet(t *testing.T) {
 	f.pushIDs(t, "a", "2")
 	f.pop(t, query, "2")
 }
+
+func TestSeekAndMessageListReportARemovedTime(t *testing.T) {
+	f := newFixture(t, nil)
+	f.setOptions(t, `"retentionEnabled":true,"retentionSeconds":1`)
+	f.pushIDs(t, "a", "removed")
+	f.retain(t)
+	f.pop(t, "?consumerGroup=g", "")
+	const path, old = "POST consumer-groups/g/queues/q/seek", `{"timestamp":"2026-10-01T00:00:00Z"}`
+	f.contains(t, 200, path, old, `"success":true`, `"removed":[{"queue":"q","before":"2026-10-02T10:`, `"oldest":null}]`)
+	f.pushIDs(t, "a", "kept")
+	f.contains(t, 200, path, old, `"oldest":"2026-10-02T10:`)
+	f.contains(t, 200, "GET messages?queue=q&from=2026-10-01T00:00:00Z", "", `"removedBefore":"2026-10-02T10:`)
+
+	// These responses end where "removed" would follow.
+	for _, body := range []string{`{"timestamp":0}`, `{"toEnd":true}`} {
+		f.contains(t, 200, path, body, `"repeated":0}`)
+	}
+}
+
+func TestReplayCommandQuotesNames(t *testing.T) {
+	for name, want := range map[string]string{"a/b.c": "a/b.c", "a b": "'a b'", "'$(x)\n": `''\''$(x)` + "\n'"} {
+		if got := shellWord(name); got != want {
+			t.Errorf("%q: got %s, want %s", name, got, want)
+		}
+	}
+}

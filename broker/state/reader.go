@@ -331,6 +331,16 @@ func (r *Reader) Removed(id record.QueueID) retention.Removed {
 	return retention.Removed{}
 }
 
+// RemovedSince returns the timestamp below which retention has removed the records of a queue, if a
+// reader that starts at from may miss records because of that. Otherwise it returns 0. It also
+// returns 0 if from is 0, which asks for whatever the queue has.
+func (r *Reader) RemovedSince(id record.QueueID, from record.Micros) record.Micros {
+	if q := r.s.queues[id]; q != nil && from > 0 && max(from, q.config.Created) < q.removed.Below {
+		return q.removed.Below
+	}
+	return 0
+}
+
 // maxDueChecks limits the queues that one DueForRetention call checks in full. Each check reads the
 // KV entries of sinks while blocking Apply.
 const maxDueChecks = 64

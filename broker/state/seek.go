@@ -14,6 +14,10 @@ type SeekPreview struct {
 	GroupResult       // what applying the seek would return
 	Skipped     int64 // messages that the group would move forward over
 	Repeated    int64 // messages that the group would move back over
+
+	// RemovedBefore is not 0 if retention has removed the target of the seek (Reader.RemovedSince).
+	// Oldest is then the timestamp of the queue's oldest record, or 0 if the queue is empty.
+	RemovedBefore, Oldest record.Micros
 }
 
 // PreviewSeek counts the messages between a group's position and the target of a seek.
@@ -25,7 +29,8 @@ func (s *State) PreviewSeek(ctx context.Context, seek command.Group) (out SeekPr
 	var id record.QueueID
 	var page progressPage
 	var end record.PartitionID
-	err = s.Read(func(*Reader) error {
+	var view segment.View
+	err = s.Read(func(rd *Reader) error {
 		q := s.findQueue(seek.Tenant, seek.Queue)
 		if q == nil || q.consumers.Group(seek.Group) == nil {
 			return nil
@@ -40,8 +45,18 @@ func (s *State) PreviewSeek(ctx context.Context, seek command.Group) (out SeekPr
 			return nil
 		}
 		out.GroupResult = GroupResult{Found: true, Partitions: q.searchPartition(end) - q.searchPartition(page.next)}
+		if seek.To != consume.FromNow {
+			out.RemovedBefore = rd.RemovedSince(id, seek.To)
+			view = rd.Segments(id)
+		}
 		return nil
 	})
+	if err == nil && out.RemovedBefore != 0 {
+		err = s.InTurn(ctx, seek.Tenant, func() (err error) {
+			out.Oldest, _, err = view.OldestTimestamp(out.RemovedBefore)
+			return err
+		})
+	}
 	for more := out.Found; more && err == nil; more = len(page.positions) == progressPageSize {
 		err = s.InTurn(ctx, seek.Tenant, func() error {
 			if err := page.readNext(s, id, seek.Group, end); err != nil {

@@ -32,6 +32,10 @@ not be in the future.
 The command says how many messages the group skips and how many it repeats, and asks before it
 moves the group. The numbers are exact if nothing is pushed or consumed meanwhile.
 
+If retention has removed the time, the command fails and does not move the group. It names the
+oldest record, and prints the command that replays the removed records from the lake. To move the
+group to the oldest record, use --to start.
+
 ` + timeHelp
 
 func newGroupCommand(environ []string) *cobra.Command {
@@ -192,24 +196,53 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 		}
 		return err
 	}
-	if !f.dryRun && !isConfirmed(cmd) {
-		if err := send(true); err != nil {
-			return err
-		}
+	if err := send(true); err != nil {
+		return err
+	}
+	if !f.dryRun && len(resp.Removed) == 0 {
 		if err := confirm(ctx, cmd, "move "+f.describeSeek(resp)); err != nil {
 			return err
 		}
+		if err := send(false); err != nil {
+			return err
+		}
 	}
-	if err := send(f.dryRun); err != nil {
-		return err
-	}
-	return report(cmd, resp, func(w io.Writer) {
-		if f.dryRun {
-			fmt.Fprintf(w, "would move %s\ndry run: nothing was changed\n", f.describeSeek(resp))
-		} else {
+	err := report(cmd, resp, func(w io.Writer) {
+		printRemoved(cmd, w, resp.Removed)
+		if resp.Updated {
 			fmt.Fprintln(w, "moved", f.describeSeek(resp))
+		} else if len(resp.Removed) == 0 {
+			fmt.Fprintf(w, "would move %s\ndry run: nothing was changed\n", f.describeSeek(resp))
 		}
 	})
+	switch {
+	case len(resp.Removed) == 0:
+		return err
+	case resp.Updated:
+		return errors.New("retention has removed that time meanwhile, so the group continues at the oldest record")
+	}
+	return errors.New("retention has removed that time, so the group was not moved: " +
+		"to move it to the oldest record of a queue, use --queue with --to start")
+}
+
+func printRemoved(cmd *cobra.Command, w io.Writer, removed []api.RemovedRecords) {
+	broker := ""
+	if flag := cmd.Flag("broker"); flag.Changed {
+		broker = " --broker " + flag.Value.String()
+	}
+	for _, r := range removed {
+		oldest := "the queue is empty"
+		if r.Oldest != nil {
+			oldest = "the oldest record is from " + *r.Oldest
+		}
+		fmt.Fprintf(w, "queue %q: retention has removed the records before %s, and %s\n", r.Queue, r.Before, oldest)
+		if r.ReplayCommand == "" {
+			fmt.Fprintln(w, "no sink mirrors this queue")
+			continue
+		}
+		fmt.Fprintf(w, "to copy what the lake has of them into a new queue, run this with the bucket's QUEEN_S3_* "+
+			"settings:\n  %s%s\n", terminal.Escape(string(r.ReplayCommand)), broker)
+	}
 }
 
 // describeSeek returns a text like `group "g" to the end in queue "q", which skips 2 messages and

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -9,10 +10,12 @@ import (
 	"queen/internal/cli/client"
 	"queen/internal/cli/tail"
 	"queen/internal/cli/terminal"
+	"queen/stages/record"
 )
 
 const tailHelp = `Print the last records of a queue. With --from, print all records from that time on. With --to but
-no --from, print the last records before that time. With --follow, keep printing new records.
+no --from, print the last records before that time. With --follow, keep printing new records. The
+command warns if retention has removed that time.
 
 The command reads by offset, so it creates no consumer group and consumes nothing. Each line has the
 time, the partition, the offset and the payload. The records of each partition are in order.
@@ -60,6 +63,9 @@ func newTailCommand(environ []string) *cobra.Command {
 		opts.Queue = args[0]
 		opts.From = times.from.at
 		opts.To = times.to.at
+		if err := warnIfRemoved(ctx, cmd, c, opts.Queue, cmp.Or(times.from.or(0), times.to.or(0))); err != nil {
+			return err
+		}
 		out := payloadOutput(cmd)
 		asJSON := wantsJSON(cmd)
 		printed := 0
@@ -91,4 +97,22 @@ func newTailCommand(environ []string) *cobra.Command {
 		return err
 	}
 	return withBroker(environ, cmd, do)
+}
+
+// warnIfRemoved warns if retention has removed the time at from a queue. The time 0 stands for
+// whatever the queue has.
+func warnIfRemoved(ctx context.Context, cmd *cobra.Command, c *client.Client, queue string, at record.Micros) error {
+	if at == 0 {
+		return nil
+	}
+	before, err := c.Log().RemovedBefore(ctx, queue)
+	if err != nil || before <= max(at, 0) {
+		return err
+	}
+	created, err := c.Log().CreatedAt(ctx, queue)
+	if err == nil && created < before {
+		warnf(cmd, `retention has removed the records before %s: `+
+			`if the queue is mirrored, "queen lake cat" prints them`, before.ISO())
+	}
+	return err
 }

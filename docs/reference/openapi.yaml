@@ -4337,6 +4337,19 @@ components:
           description: 'StorageReady means that a push can be stored: there was no fatal error, and free disk space is above the reserve.'
           type: boolean
         term: {type: integer, minimum: 0}
+    api.RemovedRecords:
+      description: RemovedRecords describes the records that a seek asks for, but that a queue no longer has.
+      type: object
+      required: [queue, before, oldest]
+      properties:
+        before: {description: retention has removed all records before this time, type: string}
+        oldest:
+          description: time of the oldest record; null if the queue is empty
+          type: [string, "null"]
+        queue: {type: string}
+        replayCommand:
+          description: ReplayCommand copies what the lake has of the removed records into a new queue. It is left out if no sink mirrors the queue.
+          type: string
     api.ReplayResponse:
       description: ReplayResponse is the body of the routes that replay a dead letter. With 404, it has only Result and Error.
       type: object
@@ -4390,6 +4403,10 @@ components:
         partitionsUpdated: {type: integer}
         queueName: {description: null if the seek is for all queues, type: [string, "null"]}
         queues: {type: array, items: {type: string}}
+        removed:
+          description: Removed has the queues in which retention has removed the time of the seek. In these queues, the group continues at the oldest record.
+          type: array
+          items: {$ref: '#/components/schemas/api.RemovedRecords'}
         repeated:
           description: messages that the group moves back over, and gets again
           type: integer

@@ -178,6 +178,30 @@ func TestBrowseAndSeek(t *testing.T) {
 	p.expect(".tiles", "^Consumer lag 45 ")
 }
 
+func TestRemovedTime(t *testing.T) {
+	_, env := newLake(t, "orders")
+	b := harness.StartBroker(t, t.TempDir(), env)
+	pushOrders(t, b)
+	pop(t, b, "?batch=1&autoAck=true")
+	harness.RunCommand(t, "queue", "configure", "orders", "retentionEnabled=true", "retentionSeconds=1",
+		"--broker", b.URL)
+	harness.Eventually(t, patience, func() (bool, string) {
+		_, body, err := b.Do("POST", "/api/v1/partitions/changed", []byte(`{"entries":[{"queue":"orders"}]}`))
+		return strings.Contains(string(body), "removedBefore"), fmt.Sprint(string(body), err)
+	})
+	p := openPage(t, b.URL+"/#/messages?queue=orders&from=30d")
+	p.expect("#messages", "Retention has removed the messages before 20")
+
+	p.activate("orders")
+	p.activate("billing")
+	p.fill("to", "30d"+kb.Enter)
+	const warning = "Retention has removed the records before 20.* queen lake replay s3://.* --into orders-restored"
+	p.expect("dialog", warning)
+	p.screenshot("seek-removed")
+	p.activate("Move the group")
+	p.expect(".notice + .card", warning)
+}
+
 func TestActionsNeedTheRoleOfTheirRoute(t *testing.T) {
 	const secret = "a-secret-of-at-least-thirty-two-bytes"
 	dir := t.TempDir()

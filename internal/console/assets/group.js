@@ -1,7 +1,7 @@
 import { link, post, useView } from "./api.js";
 import {
-  Alert, Card, Confirm, Empty, Facts, Field, Heading, KafkaBadge, MissedBadge, Name, Notice, Pending, StuckBadge, Tiles,
-  groupName, html,
+  Alert, Card, Code, Confirm, Empty, Facts, Field, Heading, KafkaBadge, MissedBadge, Name, Notice, Pending, StuckBadge,
+  Tiles, groupName, html,
 } from "./components.js";
 import * as format from "./format.js";
 import { OffsetPager, Table, serverList } from "./table.js";
@@ -46,6 +46,7 @@ export function GroupPage({ params }) {
   return html`
     ${heading}
     ${moved && html`<${Notice} key=${moved}>The group was moved: ${seekEffect(moved)}.<//>`}
+    ${moved?.removed && html`<div class="card"><div class="body"><${Removed} ...${moved.removed[0]} /></div></div>`}
     <${Tiles}
       items=${[
         ["Consumer lag", format.count(g.lag)],
@@ -66,6 +67,18 @@ export function GroupPage({ params }) {
 
 const seekEffect = ({ skipped, repeated }) =>
   `it skips ${format.plural(skipped, "message")}, and gets ${format.plural(repeated, "message")} again`;
+
+// Removed says that the queue no longer has the time of a seek.
+const Removed = ({ before, oldest, replayCommand }) => html`
+  <p class="attention">
+    Retention has removed the records before ${format.time(before)} UTC, so the group does not get them.
+    ${oldest ? ` The oldest record is from ${format.time(oldest)} UTC.` : " The queue is empty."}
+  </p>
+  ${replayCommand
+    ? html`<p>This command copies what the lake has of them into a new queue:</p>
+        <${Code} text=${replayCommand} shown=${format.visible(replayCommand)} />`
+    : html`<p>No sink mirrors this queue.</p>`}
+`;
 
 // Seek moves a group. It first shows the result of a dry run, and asks for confirmation.
 function Seek({ queue, group, onDone }) {
@@ -110,6 +123,7 @@ function Seek({ queue, group, onDone }) {
           ["Repeated", html`<b>${format.plural(plan.effect.repeated, "message")}</b>`],
         ]}
       />
+      ${plan.effect.removed && html`<${Removed} ...${plan.effect.removed[0]} />`}
       <p>The numbers change while producers and consumers run. A seek also ends the group's consumer leases.</p>
     <//>`}
   `;

@@ -73,6 +73,10 @@ export function MessagesPage({ params }) {
     <${Heading} queue=${queue} title="Messages" />
     <${Card} id="messages" title="Stored messages">
       <${Filters} page="messages" params=${params} fields=${fields} onSubmit=${browsing.restart} />
+      ${result.data?.removedBefore &&
+      html`<p class="body attention">
+        Retention has removed the messages before ${format.time(result.data.removedBefore)} UTC.
+      </p>`}
       <${RecordPage} result=${empty ? { data: { messages: [] } } : result} ...${{ browsing, after, columns, facts }}
         rowKey=${(m) => `${m.offset} ${m.partition}`} summary=${(rows) => format.plural(rows.length, "message")}
         empty=${empty ?? "The broker stores no such message. Retention may have removed it."} />
