@@ -30,9 +30,13 @@ const addColumnsHelp = `Add typed columns to a queue. The queue is created if it
 already has is skipped, so the command can be repeated.
 
 TYPE is string, long, double, boolean or timestamptz. PATH has the names of nested members with
-dots between them, and is NAME by default. For a member with a dot in its name, use --file.
+dots between them, and is NAME by default. For a member with a dot in its name, use --file. A
+path cannot select an element of an array.
 
-A column cannot be removed or changed. To correct a type, add the same path under a new name.`
+A column cannot be removed or changed. So the command first tries the new columns on up to 2,000
+recent records, warns of a path that matches nothing and of values of another type, and asks. With
+--yes, it adds the columns despite any warning. To correct a type, add the same path under a new
+name.`
 
 const listColumnsHelp = `List the typed columns of a queue.
 
@@ -54,18 +58,18 @@ func newColumnsCommand(environ []string) *cobra.Command {
 		Short: "Propose typed columns from recent records",
 		Long:  suggestColumnsHelp,
 		Example: "  queen queue columns suggest orders > columns.json\n" +
-			"  queen queue columns suggest orders | queen queue columns add orders --file -",
+			"  queen queue columns suggest orders | queen queue columns add orders --file - --yes",
 		Args: exactArgs(0, "QUEUE"),
 	})
 	suggest.Flags().Uint("limit", 20, "let the queue have at most this `number` of columns, up to 64")
-	add := withJSON(&cobra.Command{
+	add := withConfirmation(withJSON(&cobra.Command{
 		Use:   "add QUEUE [NAME:TYPE[:PATH]...]",
 		Short: "Add typed columns",
 		Long:  addColumnsHelp,
 		Example: "  queen queue columns add orders status:string total:double:order.total\n" +
 			"  queen queue columns add orders --file columns.json",
 		Args: exactArgs(anyNumber, "QUEUE"),
-	})
+	}))
 	add.Flags().String("file", "", "read a JSON list of columns from this `file`, or from standard input for -")
 	list := withJSON(&cobra.Command{
 		Use:     "list QUEUE",
@@ -145,7 +149,18 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	if err != nil {
 		return err
 	}
-	result, err := columns.Add(ctx, c, args[0], wanted)
+	result, err := columns.Add(ctx, c, args[0], wanted, func(added []sinkapi.Column, queueExists bool) (err error) {
+		var payloads [][]byte
+		change := fmt.Sprintf("add %s that cannot be removed to queue %q",
+			terminal.Count(len(added), "column"), args[0])
+		if !queueExists {
+			change += ", which does not exist yet"
+		} else if payloads, err = columns.Sample(ctx, c, args[0]); err != nil {
+			return err
+		}
+		explainTrial(cmd, payloads, added)
+		return confirm(ctx, cmd, change)
+	})
 	if err != nil {
 		return err
 	}
@@ -167,6 +182,26 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 			terminal.Count(len(names), "column"), queue, strings.Join(names, ", "))
 		fmt.Fprintln(w, `to query the new columns, run "queen lake ddl" with --broker`)
 	})
+}
+
+// explainTrial says what new columns would hold for a sample of payloads.
+func explainTrial(cmd *cobra.Command, payloads [][]byte, added []sinkapi.Column) {
+	if len(payloads) == 0 {
+		warnf(cmd, "the queue has no records, so the paths and types cannot be checked")
+		return
+	}
+	trials := columns.Try(payloads, added)
+	fmt.Fprintf(cmd.ErrOrStderr(), "sampled %s\n", terminal.Count(len(payloads), "record"))
+	t := terminal.NewTable(cmd.ErrOrStderr(), "COLUMN", "TYPE", "PATH", "VALUES", "MISMATCHES")
+	for _, trial := range trials {
+		t.Row(trial.Name, trial.Type, columns.FormatPath(trial.Path), trial.Filled, trial.Mismatches)
+	}
+	t.Flush()
+	for _, trial := range trials {
+		if trial.Warning != "" {
+			warnf(cmd, "column %s: %s", trial.Name, trial.Warning)
+		}
+	}
 }
 
 // wantedColumns returns the columns that the arguments or --file name.

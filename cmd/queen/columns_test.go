@@ -18,11 +18,36 @@ func TestColumnsAreSuggestedAddedAndListed(t *testing.T) {
 	if !strings.Contains(explanation, "an array") {
 		t.Errorf("the explanation does not mention tags:\n%s", explanation)
 	}
-	sh.run(exitOK, list, "queue columns add orders --file -")
-	sh.expect(exitOK, "queue columns add orders id:long id2:string:id", "added 1 column to queue orders: id2")
+	sh.run(exitOK, list, "queue columns add orders --file - --yes")
+	sh.expect(exitOK, "queue columns add orders id:long id2:string:id --yes", "added 1 column to queue orders: id2")
 	sh.expect(exitFailed, "queue columns add orders id:double", "has the column id:long:id", "Nothing was changed")
 	sh.expect(exitOK, "queue columns list orders", "order_total double order.total - no sink mirrors", "id2 string id")
-	sh.expect(exitOK, "queue columns add ordrs id:long", "created queue ordrs")
+	sh.expect(exitOK, "queue columns add ordrs id:long --yes", "created queue ordrs")
+}
+
+func TestColumnsAreTriedAndConfirmedBeforeTheyAreAdded(t *testing.T) {
+	t.Parallel()
+	sh, _ := startBroker(t)
+	sh.run(exitOK, `{"id":1,"resources":[{"ARN":"a"}]}`+"\n"+`{"id":"2"}`, "push q")
+	const arrays = "cannot select an element of an array"
+	sh.expect(exitUsage, "queue columns add q arn:string:resources[0].ARN --yes", arrays)
+	sh.expect(exitUsage, "queue columns add q arn:string:resources.0.ARN", "value at resources.0.ARN; a path", arrays)
+	_, stderr := sh.run(exitUsage, `[{"name":"arn","type":"string","path":["resources[0]","ARN"]}]`,
+		"queue columns add q --file -")
+	if !strings.Contains(stderr, arrays) {
+		t.Errorf("no word about arrays in\n%s", stderr)
+	}
+	sh.expect(exitUsage, "queue columns add q id:long typo:long", "id long id 1 1 typo long typo 0 0",
+		"column id: 1 of 2 values are not a long", "column typo: no sampled record has a value at typo queen:",
+		"add --yes to add 2 columns")
+	sh.expect(exitUsage, `queue configure q columns=[{"name":"typo","type":"long"}]`, "queen queue columns add")
+	sh.expect(exitOK, "queue columns list q", "no typed columns")
+
+	sh.expect(exitUsage, "queue columns add other id:long", "cannot be checked", "which does not exist yet")
+	sh.expect(exitFailed, "queue describe other", "does not exist")
+
+	sh.expect(exitOK, "queue columns add q typo:long --yes", "warning: column typo", "added 1 column")
+	sh.expect(exitOK, "queue columns add q typo:long", "nothing was changed")
 }
 
 func TestDDLTakesNewColumnsFromTheBroker(t *testing.T) {
@@ -30,7 +55,7 @@ func TestDDLTakesNewColumnsFromTheBroker(t *testing.T) {
 	l := startLake(t)
 	l.run(exitOK, "{}", "push q")
 	l.wait(1)
-	l.expect(exitOK, "queue columns add q total:double")
+	l.expect(exitOK, "queue columns add q total:double --yes")
 	dir := l.copy(func(_ string, data []byte) []byte { return data })
 	check := func(s shell, flags string, wantColumn bool, wantNote string) {
 		t.Helper()

@@ -161,6 +161,9 @@ func configureQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 		return err
 	}
 	create := cmd.Name() == "create"
+	if _, hasColumns := options["columns"]; hasColumns && !create {
+		return usagef(`a column cannot be removed: use "queen queue columns add", which checks the columns first`)
+	}
 	switch existing, err := c.Queue(ctx, name); {
 	case err != nil:
 		return err

@@ -259,7 +259,7 @@ func (l *typedLake) restart(t *testing.T, dateTime string, settings ...string) {
 }
 
 func (l *typedLake) addColumns(t *testing.T, queue string, columns ...column) {
-	args := []string{"queue", "columns", "add", queue, "--broker", l.broker.URL}
+	args := []string{"queue", "columns", "add", queue, "--yes", "--broker", l.broker.URL}
 	for _, c := range columns {
 		args = append(args, c.name+":"+c.kind+":"+c.path)
 	}

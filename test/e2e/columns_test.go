@@ -49,7 +49,7 @@ func TestTypedColumnsContinueAcrossDeleteAndResume(t *testing.T) {
 
 	push()
 	expectWindow(1, "[]")
-	queue("columns", "add", "orders", "id:long", "total:long")
+	queue("columns", "add", "orders", "id:long", "total:long", "--yes")
 	waitForListing("total long total - the next window")
 	push()
 	expectWindow(2, "[{6 id long 0} {7 total long 1}]")
@@ -58,7 +58,7 @@ func TestTypedColumnsContinueAcrossDeleteAndResume(t *testing.T) {
 	waitForListing("total long total 1 20") // the year of "filled from"
 
 	queue("delete", "orders", "--yes")
-	queue("columns", "add", "orders", "total:double")
+	queue("columns", "add", "orders", "total:double", "--yes")
 	push()
 	expectWindow(3, "[{6 id long 0} {8 total double 0}]")
 	waitForListing("total double total 0 20")
@@ -67,7 +67,7 @@ func TestTypedColumnsContinueAcrossDeleteAndResume(t *testing.T) {
 	b.Kill()
 	before := harness.Keys(t, l.dir)
 	b = harness.StartBroker(t, t.TempDir(), env)
-	queue("columns", "add", "orders", "id:string")
+	queue("columns", "add", "orders", "id:string", "--yes")
 	push()
 	l.resume(b, before, "")
 	expectWindow(4, "[{8 total double 0} {9 id string 1}]")

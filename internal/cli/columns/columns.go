@@ -16,6 +16,9 @@ import (
 	"queen/stages/sinkapi"
 )
 
+const noArrays = "a path names members of objects, and cannot select an element of an array: " +
+	"read arrays from the payload with your engine's JSON functions"
+
 // Parse parses an argument of the form NAME:TYPE or NAME:TYPE:dotted.path.
 func Parse(arg string) (sinkapi.Column, error) {
 	name, rest, hasType := strings.Cut(arg, ":")
@@ -26,6 +29,9 @@ func Parse(arg string) (sinkapi.Column, error) {
 	c := sinkapi.Column{Name: name, Type: sinkapi.ColumnType(columnType), Path: strings.Split(path, ".")}
 	if !hasType {
 		return c, errors.New("use NAME:TYPE or NAME:TYPE:PATH, as in total:double:order.total")
+	}
+	if strings.Contains(path, "[") {
+		return c, errors.New(noArrays + ". If the member has [ in its name, use --file")
 	}
 	if err := c.Check(); err != nil {
 		return c, err
@@ -71,7 +77,11 @@ type AddResult struct {
 const addAttempts = sinkapi.MaxColumns + 1
 
 // Add adds the columns that a queue lacks. If there are any, it creates the queue if necessary.
-func Add(ctx context.Context, broker *client.Client, queue string, wanted []sinkapi.Column) (AddResult, error) {
+// Before the change, it calls approve once with the new columns, and stops if that fails.
+func Add(
+	ctx context.Context, broker *client.Client, queue string, wanted []sinkapi.Column,
+	approve func(added []sinkapi.Column, queueExists bool) error,
+) (AddResult, error) {
 	var rejection error
 	var previous []sinkapi.Column
 	for range addAttempts {
@@ -89,6 +99,11 @@ func Add(ctx context.Context, broker *client.Client, queue string, wanted []sink
 		result := AddResult{Queue: queue, Added: all[len(existing):], Columns: all}
 		if len(result.Added) == 0 {
 			return result, nil
+		}
+		if rejection == nil {
+			if err := approve(result.Added, exists); err != nil {
+				return AddResult{}, err
+			}
 		}
 		resp, err := broker.Configure(ctx, queue, map[string]any{"columns": all})
 		if !client.HasStatus(err, http.StatusBadRequest) {

@@ -51,8 +51,8 @@ func TestSuggestProposesTheNarrowestTypeAndExplainsTheRest(t *testing.T) {
 	payloads := [][]byte{[]byte(`{"total":1.5,"day":"today","mixed":"x","rare":1}`), []byte(`[]`)}
 	for i := range 30 {
 		payloads = append(payloads, fmt.Appendf(nil, `{"id":%d,"total":2,"day":"2026-01-12T10:00:00Z","mixed":1,
-			"ts":"2026-01-12T10:00:00Z","order":{"isPaid":true,"isPaid":7,"is.paid":false},"tags":[],"note":null,
-			"stock":{"sku%[1]d":1},"byYear":{"2026":1},"big":12345678901234567890,"名":"x"}`, i))
+			"ts":"2026-01-12T10:00:00Z","order":{"isPaid":%[2]t,"isPaid":7,"is.paid":%[2]t,"v":1},"tags":[],"note":null,
+			"stock":{"sku%[1]d":1},"byYear":{"2026":1},"big":12345678901234567890,"名":"x"}`, i, i == 0))
 	}
 	want := []string{
 		"total_2:double:total 31",
@@ -65,6 +65,7 @@ func TestSuggestProposesTheNarrowestTypeAndExplainsTheRest(t *testing.T) {
 		"mixed: no single type fits all values",
 		"rare: rare: 1 of 32 records have a value",
 		"id: already the column key",
+		"order.v: the same value in all 30 records that have it",
 		"tags: an array",
 		"note: always null",
 		"stock.*: names that look like the keys of a map: 30",
@@ -94,6 +95,48 @@ func TestSuggestStaysWithinTheLimits(t *testing.T) {
 	}
 }
 
+// The events are those of Debezium for a table with 12 fields: inserts, updates and deletes.
+func TestSuggestFindsTheFieldsOfAChangedRow(t *testing.T) {
+	const fields = 12
+	row := func(n int) string {
+		var members []string
+		for i := range fields {
+			members = append(members, fmt.Sprintf(`"f%d":%d`, i, n))
+		}
+		return "{" + strings.Join(members, ",") + "}"
+	}
+	event := func(n int) string {
+		before, after, op := row(n), row(n+1), "u"
+		switch n % 10 {
+		case 0, 1:
+			before, op = "null", "c"
+		case 3:
+			after, op = "null", "d"
+		}
+		return fmt.Sprintf(`{"schema":{"type":"struct","fields":[],"optional":false,"name":"db.Envelope","version":2},
+			"payload":{"before":%s,"after":%s,"source":{"version":"3.0","connector":"postgresql","name":"db",
+			"ts_ms":%[3]d,"snapshot":"false","db":"shop","sequence":"%[3]d","ts_us":%[3]d,"ts_ns":%[3]d,
+			"schema":"public","table":"orders","txId":%[3]d,"lsn":%[3]d,"xmin":null},
+			"transaction":null,"op":%[4]q,"ts_ms":%[3]d,"ts_us":%[3]d,"ts_ns":%[3]d}}`, before, after, n, op)
+	}
+	for _, envelope := range []string{`%[2]s`, `{"kafka":1,"timestamp":%[1]d,"key":"%[1]d","value":%[2]s}`} {
+		for _, events := range []int{4, 100} {
+			var payloads [][]byte
+			for n := range events {
+				payloads = append(payloads, fmt.Appendf(nil, envelope, n, event(n)))
+			}
+			var paths string
+			for _, p := range Suggest(payloads, nil, 20).Proposed {
+				paths += FormatPath(p.Path) + " "
+			}
+			if strings.Count(paths, "payload.after.") != fields || !strings.Contains(paths, "payload.op ") ||
+				strings.Contains(paths, "schema") {
+				t.Errorf("%d events in %s: %s", events, envelope, paths)
+			}
+		}
+	}
+}
+
 // Another client adds a column between the read and the write of the first attempt.
 func TestAddKeepsAConcurrentColumn(t *testing.T) {
 	var stored []sinkapi.Column
@@ -120,9 +163,13 @@ func TestAddKeepsAConcurrentColumn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	result, err := Add(t.Context(), broker, "q", mustParse(t, "ours:long"))
+	approvals := 0
+	result, err := Add(t.Context(), broker, "q", mustParse(t, "ours:long"), func([]sinkapi.Column, bool) error {
+		approvals++
+		return nil
+	})
 	want := mustParse(t, "theirs:long", "ours:long")
-	if err != nil || !cmp.Equal(result.Columns, want) || !cmp.Equal(result.Added, want[1:]) {
-		t.Errorf("%+v, %v", result, err)
+	if err != nil || !cmp.Equal(result.Columns, want) || !cmp.Equal(result.Added, want[1:]) || approvals != 1 {
+		t.Errorf("%+v, %v, %d approvals", result, err, approvals)
 	}
 }

@@ -17,6 +17,8 @@ const (
 	// minFillPercent is the share of the payloads that must have a value for a member to be
 	// proposed.
 	minFillPercent = 10
+	// minConstantValues is how many equal values make a member look like a constant.
+	minConstantValues = 3
 	// minMapKeys is how many rare members make an object look like a map.
 	minMapKeys = 20
 	// maxChildren and maxMembers limit the names that are tracked in one object, and in all
@@ -35,6 +37,8 @@ type Suggestion struct {
 type Proposal struct {
 	sinkapi.Column
 	Filled int // how many payloads have a value for the column
+
+	objectValues int // the sum of Filled over the proposals for the members of the same object
 }
 
 // Omission is a member for which no column is proposed.
@@ -51,6 +55,8 @@ type member struct {
 	objects      int
 	arrays       int
 	fits         []sinkapi.ColumnType // the types that accept all values, the narrowest first
+	first        []byte               // the text of the first value that is not an object
+	varies       bool                 // a later value differs from first
 	hasFractions bool
 	isTruncated  bool // some children are not tracked
 }
@@ -63,22 +69,15 @@ type survey struct {
 }
 
 // Suggest proposes new columns for a sample of payloads, so that the queue has at most limit
-// columns in all. If there are more candidates, it prefers those that most payloads have, and then
-// those that are nested least.
+// columns in all. If there are more candidates, keepBest chooses among them.
 func Suggest(payloads [][]byte, existing []sinkapi.Column, limit int) Suggestion {
-	var s survey
-	root := &member{}
-	for _, payload := range payloads {
-		s.payloads++
-		s.cursor.Reset(payload)
-		_ = s.read(root) // the broker stores only valid JSON
-	}
+	root := surveyAll(payloads)
 	var out Suggestion
 	if root.objects < len(payloads) {
 		out.omit("(payload)", fmt.Sprintf("%d of %d are not objects", len(payloads)-root.objects, len(payloads)))
 	}
 	out.addChildren(root, len(payloads), existing)
-	out.keepBest(max(0, limit-len(existing)))
+	out.keepBest(max(0, limit-len(existing)), len(payloads))
 	taken := slices.Clone(existing)
 	for i := range out.Proposed {
 		c := &out.Proposed[i].Column
@@ -86,6 +85,18 @@ func Suggest(payloads [][]byte, existing []sinkapi.Column, limit int) Suggestion
 		taken = append(taken, *c)
 	}
 	return out
+}
+
+// surveyAll returns the member that stands for the whole payload.
+func surveyAll(payloads [][]byte) *member {
+	var s survey
+	root := &member{}
+	for _, payload := range payloads {
+		s.payloads++
+		s.cursor.Reset(payload)
+		_ = s.read(root) // the broker stores only valid JSON
+	}
+	return root
 }
 
 // read consumes the next value, which belongs to m.
@@ -113,6 +124,10 @@ func (s *survey) read(m *member) error {
 	if kind == jsontext.Array {
 		m.arrays++
 	}
+	if m.first == nil {
+		m.first = v.Text
+	}
+	m.varies = m.varies || !bytes.Equal(v.Text, m.first)
 	m.hasFractions = m.hasFractions || (kind == jsontext.Number && bytes.ContainsAny(v.Text, ".eE"))
 	m.fits = slices.DeleteFunc(m.fits, func(t sinkapi.ColumnType) bool {
 		return extract.Convert(v, t).State == extract.Mismatch
@@ -161,6 +176,8 @@ func (s *Suggestion) addChildren(parent *member, payloads int, existing []sinkap
 		}
 	}
 	keys := 0
+	objectValues := 0
+	var proposed []int // indexes into s.Proposed
 	for _, m := range parent.children {
 		path := FormatPath(m.path)
 		switch {
@@ -173,9 +190,15 @@ func (s *Suggestion) addChildren(parent *member, payloads int, existing []sinkap
 		case m.objects == m.values:
 			s.addChildren(m, payloads, existing)
 		default:
-			s.add(m, existing)
+			if s.add(m, parent, existing) {
+				objectValues += m.values
+				proposed = append(proposed, len(s.Proposed)-1)
+			}
 			s.addChildren(m, payloads, existing)
 		}
+	}
+	for _, i := range proposed {
+		s.Proposed[i].objectValues = objectValues
 	}
 	others := FormatPath(append(slices.Clone(parent.path), "*"))
 	if parent.isTruncated {
@@ -186,7 +209,7 @@ func (s *Suggestion) addChildren(parent *member, payloads int, existing []sinkap
 }
 
 // add proposes a column for a member that is not always an object, or says why there is none.
-func (s *Suggestion) add(m *member, existing []sinkapi.Column) {
+func (s *Suggestion) add(m, parent *member, existing []sinkapi.Column) (isProposed bool) {
 	path := FormatPath(m.path)
 	covering := slices.IndexFunc(existing, func(c sinkapi.Column) bool {
 		return slices.Equal(c.Path, m.path) && slices.Contains(m.fits, c.Type)
@@ -203,21 +226,32 @@ func (s *Suggestion) add(m *member, existing []sinkapi.Column) {
 		s.omit(path, "no single type fits all values")
 	case m.fits[0] == sinkapi.Double && !m.hasFractions:
 		s.omit(path, "integers that are too large for long; double would round them")
+	case !m.varies && m.values == parent.objects && m.values >= minConstantValues:
+		s.omit(path, fmt.Sprintf("the same value in all %d records that have it", m.values))
 	default:
 		column := sinkapi.Column{Type: m.fits[0], Path: m.path}
 		s.Proposed = append(s.Proposed, Proposal{Column: column, Filled: m.values})
+		return true
 	}
+	return false
 }
 
 func (s *Suggestion) omit(path, reason string) {
 	s.Omitted = append(s.Omitted, Omission{Path: path, Reason: reason})
 }
 
-// keepBest omits all but the best n proposals, and keeps the order of the rest.
-func (s *Suggestion) keepBest(n int) {
+// keepBest omits all but the best n proposals, and keeps the order of the rest. It prefers:
+//
+//  1. Members that more payloads have, up to a majority. A higher share does not count, because the
+//     metadata of an event is always there, while its subject may be missing, as in a deletion.
+//  2. Members that are nested less.
+//  3. Members of the object that has the most values, which is likely the subject of the event.
+func (s *Suggestion) keepBest(n, payloads int) {
+	majority := payloads/2 + 1
 	ranked := slices.Clone(s.Proposed)
 	slices.SortStableFunc(ranked, func(a, b Proposal) int {
-		return cmp.Or(b.Filled-a.Filled, len(a.Path)-len(b.Path))
+		return cmp.Or(min(b.Filled, majority)-min(a.Filled, majority), len(a.Path)-len(b.Path),
+			b.objectValues-a.objectValues)
 	})
 	best := ranked[:min(n, len(ranked))]
 	for _, p := range ranked[len(best):] {

@@ -1,0 +1,60 @@
+package columns
+
+import (
+	"fmt"
+	"strings"
+
+	"queen/encode/extract"
+	"queen/stages/sinkapi"
+)
+
+// Trial is what a column would hold for a sample of payloads.
+type Trial struct {
+	sinkapi.Column
+	Filled, Mismatches int
+	Warning            string // empty if the column seems right
+}
+
+// Try extracts columns from payloads, as the sink would. The columns must be valid.
+func Try(payloads [][]byte, columns []sinkapi.Column) []Trial {
+	trials := make([]Trial, len(columns))
+	lakeColumns := make([]sinkapi.LakeColumn, len(columns))
+	for i, c := range columns {
+		trials[i].Column = c
+		lakeColumns[i].Column = c
+	}
+	extractor := extract.New(lakeColumns)
+	for _, payload := range payloads {
+		for i, v := range extractor.Extract(payload) {
+			switch v.State {
+			case extract.Present:
+				trials[i].Filled++
+			case extract.Mismatch:
+				trials[i].Mismatches++
+			}
+		}
+	}
+	root := surveyAll(payloads)
+	for i, t := range trials {
+		if t.Mismatches > 0 {
+			trials[i].Warning = fmt.Sprintf("%d of %d values are not a %s, and would be NULL",
+				t.Mismatches, t.Mismatches+t.Filled, t.Type)
+		} else if t.Filled == 0 {
+			trials[i].Warning = "no sampled record has a value at " + FormatPath(t.Path) + root.arrayHint(t.Path)
+		}
+	}
+	return trials
+}
+
+// arrayHint returns an explanation if a path below m seems to lead into an array, and otherwise "".
+func (m *member) arrayHint(path []string) string {
+	for _, name := range path {
+		if m.arrays > 0 || strings.Contains(name, "[") {
+			return "; " + noArrays
+		}
+		if m = m.byName[name]; m == nil {
+			break
+		}
+	}
+	return ""
+}
