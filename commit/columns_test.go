@@ -3,6 +3,7 @@ package commit_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -73,7 +74,11 @@ func (r *columnsRun) begin(k uint64, reason stages.Reason, name string, columnTy
 // finish checks the columns of a job, and commits the job.
 func (r *columnsRun) finish(job *stages.Job, want string) {
 	r.t.Helper()
-	if got := fmt.Sprint(job.Intent.Columns); got != want {
+	var got []string
+	for _, c := range job.Intent.Columns {
+		got = append(got, fmt.Sprintf("{%d {%s %s %s} %d}", c.ID, c.Name, c.Type, c.Path, c.Since))
+	}
+	if fmt.Sprint(got) != want {
 		r.t.Errorf("window %d has the columns %s, want %s", job.Intent.K, got, want)
 	}
 	if err := r.commit.Do(context.Background(), &stages.Uploaded{Job: job, Manifest: "m"}); err != nil {
@@ -97,6 +102,24 @@ func TestRedoKeepsTheColumnsOfItsIntent(t *testing.T) {
 		r = startColumnsRun(t, p) // continues the list in the commit pointer
 		r.finish(r.begin(3, stages.Size, "a", sinkapi.Double),
 			"[{7 {b string [b]} 2000000} {8 {a double [a]} 3000000}]")
+	})
+}
+
+func TestColumnOfAnEarlierBuildDoesNotBecomeLenient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newColumnsProcess(t)
+		startColumnsRun(t, p).begin(1, stages.Size, "a", sinkapi.Timestamp)
+		const key = "s3:default:q:intent"
+		p.fixture.kv.Put(key, strings.Replace(string(p.fixture.kv.Get(key).Value), `,"lenient":true`, "", 1), 0)
+
+		r := startColumnsRun(t, p)
+		for i, reason := range []stages.Reason{stages.Redo, stages.Size} {
+			job := r.begin(uint64(i+1), reason, "a", sinkapi.Timestamp)
+			if job.Intent.Columns[0].Lenient {
+				t.Errorf("the column is lenient in window %d", job.Intent.K)
+			}
+			r.finish(job, "[{6 {a timestamptz [a]} 1000000}]")
+		}
 	})
 }
 

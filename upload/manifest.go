@@ -176,12 +176,18 @@ func (c Column) append(dst []byte, first bool) []byte {
 	dst = appendIntField(dst, `{"id":`, int64(c.ID))
 	dst = appendStringField(dst, `,"name":`, c.Name)
 	dst = appendStringField(dst, `,"type":`, string(c.Type))
+	if c.Unit != "" {
+		dst = appendStringField(dst, `,"unit":`, string(c.Unit))
+	}
 	separator := `,"path":[`
 	for _, name := range c.Path {
 		dst = appendStringField(dst, separator, name)
 		separator = ","
 	}
 	dst = appendIntField(dst, `],"since":`, int64(c.Since))
+	if c.Lenient {
+		dst = append(dst, `,"lenient":true`...)
+	}
 	if c.Mismatches > 0 {
 		dst = appendIntField(dst, `,"mismatches":`, c.Mismatches)
 	}

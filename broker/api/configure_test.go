@@ -99,6 +99,7 @@ func TestColumnsOnlyGrow(t *testing.T) {
 	const id = `{"name":"id","type":"long","path":["id"]}`
 	const total = `{"name":"total","type":"double","path":["order","total"]}`
 	configure(400, `"columns":[`+id+`,{"name":"n","type":"int"}]`, `columns[1] (\"n\"): the type`)
+	configure(400, `"columns":[{"name":"at","type":"timestamptz","unit":"min"}]`, `the unit \"min\"`)
 	configure(400, `"columns":"[]"`, "expected a list")
 	f.contains(t, 404, "GET resources/queues/q", "")
 

@@ -33,6 +33,9 @@ TYPE is string, long, double, boolean or timestamptz. PATH has the names of nest
 dots between them, and is NAME by default. For a member with a dot in its name, use --file. A
 path cannot select an element of an array.
 
+A timestamptz column accepts text with an offset. To accept numbers too, state the unit in which
+they count from 1970: timestamptz/s, timestamptz/ms, timestamptz/us or timestamptz/ns.
+
 A column cannot be removed or changed. So the command first tries the new columns on up to 2,000
 recent records, warns of a path that matches nothing and of values of another type, and asks. With
 --yes, it adds the columns despite any warning. To correct a type, add the same path under a new
@@ -194,7 +197,8 @@ func explainTrial(cmd *cobra.Command, payloads [][]byte, added []sinkapi.Column)
 	fmt.Fprintf(cmd.ErrOrStderr(), "sampled %s\n", terminal.Count(len(payloads), "record"))
 	t := terminal.NewTable(cmd.ErrOrStderr(), "COLUMN", "TYPE", "PATH", "VALUES", "MISMATCHES")
 	for _, trial := range trials {
-		t.Row(trial.Name, trial.Type, columns.FormatPath(trial.Path), trial.Filled, trial.Mismatches)
+		t.Row(trial.Name, columns.FormatType(trial.Type, trial.Unit), columns.FormatPath(trial.Path),
+			trial.Filled, trial.Mismatches)
 	}
 	t.Flush()
 	for _, trial := range trials {
@@ -258,8 +262,8 @@ func listColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args
 		}
 		t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "MISMATCHES", "FILLED FROM")
 		for _, column := range detail.Columns {
-			t.Row(column.Name, column.Type, columns.FormatPath(column.Path), cell(column.Mismatches),
-				filledFrom(column))
+			t.Row(column.Name, columns.FormatType(column.Type, column.Unit), columns.FormatPath(column.Path),
+				cell(column.Mismatches), filledFrom(column))
 		}
 		t.Flush()
 	})

@@ -22,6 +22,12 @@ func TestColumnsAreSuggestedAddedAndListed(t *testing.T) {
 	sh.expect(exitOK, "queue columns add orders id:long id2:string:id --yes", "added 1 column to queue orders: id2")
 	sh.expect(exitFailed, "queue columns add orders id:double", "has the column id:long:id", "Nothing was changed")
 	sh.expect(exitOK, "queue columns list orders", "order_total double order.total - no sink mirrors", "id2 string id")
+	sh.expect(exitUsage, "queue columns add orders at:timestamptz/sec:id", `the unit "sec" is not one of`)
+	sh.expect(exitUsage, "queue columns add orders at:timestamptz/:id", "the unit is empty")
+	sh.expect(exitOK, "queue columns add orders at:timestamptz/s:id --yes", "added 1 column")
+	sh.expect(exitFailed, "queue columns add orders at:timestamptz/ms:id", "has the column at:timestamptz/s:id")
+	sh.expect(exitOK, "queue columns add orders at2:timestamptz/ms:id --yes", "added 1 column")
+	sh.expect(exitOK, "queue columns list orders", "at timestamptz/s id", "at2 timestamptz/ms id")
 	sh.expect(exitOK, "queue columns add ordrs id:long --yes", "created queue ordrs")
 }
 

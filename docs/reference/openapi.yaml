@@ -3295,6 +3295,7 @@ components:
               name: {type: string}
               path: {description: 'By default, only the name.', type: array, items: {type: string}}
               type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
+              unit: {$ref: '#/components/schemas/sinkapi.TimeUnit'}
         completedRetentionSeconds: {type: integer, format: int64, default: 0}
         deadLetterQueue: {type: boolean, default: true}
         deadLetterRetentionSeconds: {type: integer, format: int64, minimum: 0, default: 0}
@@ -3370,6 +3371,7 @@ components:
               name: {type: string}
               path: {description: 'By default, only the name.', type: array, items: {type: string}}
               type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
+              unit: {$ref: '#/components/schemas/sinkapi.TimeUnit'}
         completedRetentionSeconds: {type: [integer, "null"], format: int64, default: 0}
         deadLetterQueue: {type: [boolean, "null"], default: true}
         deadLetterRetentionSeconds: {type: [integer, "null"], format: int64, minimum: 0, default: 0}
@@ -4603,6 +4605,7 @@ components:
           type: string
         state: {$ref: '#/components/schemas/console.ColumnState'}
         type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
+        unit: {$ref: '#/components/schemas/sinkapi.TimeUnit'}
     console.ColumnState:
       description: ColumnState says whether the lake's objects have a typed column.
       type: string
@@ -5776,6 +5779,10 @@ components:
       type: object
       required: [from, to]
       properties: {from: {type: integer, format: int64}, to: {type: integer, format: int64}}
+    sinkapi.TimeUnit:
+      description: TimeUnit is the unit in which a number counts the time since 1970-01-01T00:00:00Z.
+      type: string
+      enum: [s, ms, us, ns]
     sinkapi.Unmirrored:
       description: Unmirrored describes the records that a lake lacks when a registration ends.
       type: object

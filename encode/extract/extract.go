@@ -10,6 +10,7 @@
 package extract
 
 import (
+	"bytes"
 	"errors"
 	"math"
 	"strconv"
@@ -135,13 +136,18 @@ func (e *Extractor) readMember(member *node) error {
 	}
 	v, err := e.cursor.Value()
 	for _, i := range member.ends {
-		e.values[i] = Convert(v, e.columns[i].Type)
+		e.values[i] = convert(v, &e.columns[i])
 	}
 	return err
 }
 
-// Convert returns what a column of type t holds for the JSON value v.
+// Convert returns what a new column of type t, without a unit, holds for the JSON value v.
 func Convert(v jsontext.Value, t sinkapi.ColumnType) Value {
+	return convert(v, &sinkapi.LakeColumn{Column: sinkapi.Column{Type: t}, Lenient: true})
+}
+
+func convert(v jsontext.Value, c *sinkapi.LakeColumn) Value {
+	t := c.Type
 	var out Value
 	ok := false
 	switch kind := v.Kind(); {
@@ -167,7 +173,11 @@ func Convert(v jsontext.Value, t sinkapi.ColumnType) Value {
 	case t == sinkapi.Timestamp && kind == jsontext.String:
 		text, _ := v.Unquote() // an empty text is no timestamp either
 		var micros int64
-		micros, ok = parseTimestamp(text)
+		micros, ok = parseTimestamp(text, c.Lenient)
+		out.Bits = uint64(micros)
+	case t == sinkapi.Timestamp && kind == jsontext.Number:
+		var micros int64
+		micros, ok = parseEpoch(v.Text, c.Unit)
 		out.Bits = uint64(micros)
 	}
 	if !ok {
@@ -177,13 +187,44 @@ func Convert(v jsontext.Value, t sinkapi.ColumnType) Value {
 	return out
 }
 
+// parseEpoch converts a JSON number in the given unit to microseconds. An integer is converted
+// exactly. Any other number is read as a double, because the views of `queen lake ddl` must compute
+// the same value, and query engines keep only that double. The result is then rounded, because the
+// double of a number such as 1768212000.000001 may be slightly below that number.
+func parseEpoch(text []byte, unit sinkapi.TimeUnit) (micros int64, ok bool) {
+	s, valid := unit.Scale()
+	if !valid {
+		return 0, false
+	}
+	if n, err := strconv.ParseInt(string(text), 10, 64); err == nil {
+		return n * s.Multiplier / s.Divisor, s.First <= n && n <= s.Last
+	}
+	f, _ := strconv.ParseFloat(string(text), 64) // an overflow gives an infinity
+	rounded := math.RoundToEven(f * float64(s.Multiplier) / float64(s.Divisor))
+	return int64(rounded), float64(s.First) < f && f < float64(s.Last)
+}
+
 // parseTimestamp parses a date-time of RFC 3339, section 5.6, and returns its microseconds since
 // the epoch. Further digits are cut off. It rejects a leap second and a UTC year outside 1 to 9999,
 // which readers cannot represent. time.Parse is not used because it accepts more than the RFC, and
 // what it accepts could change with the version of Go.
-func parseTimestamp(text []byte) (micros int64, ok bool) {
+//
+// If lenient is set, a space may replace the T, the seconds may be missing, and the offset may be
+// as for parseLenientOffset.
+func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
+	const dateBytes, minuteBytes = len("2026-01-12"), len("2026-01-12T10:00")
+	if len(text) <= minuteBytes {
+		return 0, false
+	}
+	shape := "dddd-dd-ddTdd:dd:dd"
+	if lenient && text[dateBytes] == ' ' {
+		shape = "dddd-dd-dd dd:dd:dd"
+	}
+	if lenient && text[minuteBytes] != ':' && text[minuteBytes] != '.' {
+		shape = shape[:minuteBytes]
+	}
 	var f [6]int // year, month, day, hour, minute, second
-	rest, ok := cutNumbers(text, "dddd-dd-ddTdd:dd:dd", f[:])
+	rest, ok := cutNumbers(text, shape, f[:])
 	if !ok || len(rest) == 0 {
 		return 0, false
 	}
@@ -199,6 +240,9 @@ func parseTimestamp(text []byte) (micros int64, ok bool) {
 		rest = rest[1+digits:]
 	}
 	offset, ok := parseOffset(rest)
+	if !ok && lenient {
+		offset, ok = parseLenientOffset(rest)
+	}
 	t := time.Date(f[0], time.Month(f[1]), f[2], f[3], f[4], f[5], 0, time.UTC)
 	// time.Date turns February 30 into a day in March, and hour 24 into the next day.
 	exists := int(t.Month()) == f[1] && t.Day() == f[2] && f[4] < 60 && f[5] < 60
@@ -218,6 +262,31 @@ func parseOffset(text []byte) (offset time.Duration, ok bool) {
 		offset = -offset
 	}
 	return offset, ok && len(rest) == 0 && f[0] < 24 && f[1] < 60
+}
+
+// parseLenientOffset is like parseOffset, but also accepts UTC, +hh and +hhmm, and a space before the
+// offset. It ignores the name of a zone after the offset, in the forms of Java and Go:
+// "+01:00[Europe/Paris]" and " +0100 CET m=+0.5".
+func parseLenientOffset(text []byte) (offset time.Duration, ok bool) {
+	text, afterSpace := bytes.CutPrefix(text, []byte(" "))
+	if end := bytes.IndexAny(text, " ["); end >= 0 {
+		zone := text[end:]
+		isJava := zone[0] == '[' && zone[len(zone)-1] == ']'
+		isGo := zone[0] == ' ' && afterSpace && end == len("+hhmm")
+		if (!isJava && !isGo) || bytes.ContainsFunc(zone, func(r rune) bool { return r < ' ' || r > '~' }) {
+			return 0, false
+		}
+		text = text[:end]
+	}
+	switch {
+	case string(text) == "UTC":
+		return 0, true
+	case len(text) == len("+hh"):
+		return parseOffset([]byte{text[0], text[1], text[2], ':', '0', '0'})
+	case len(text) == len("+hhmm"):
+		return parseOffset([]byte{text[0], text[1], text[2], ':', text[3], text[4]})
+	}
+	return parseOffset(text)
 }
 
 // cutNumbers matches the start of text against a shape, in which d stands for a digit. It stores

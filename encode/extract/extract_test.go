@@ -74,6 +74,90 @@ func TestOnlyValuesOfTheColumnsTypeAreKept(t *testing.T) {
 	}
 }
 
+func TestOnlyALenientColumnAcceptsTheTimesOfCommonLanguages(t *testing.T) {
+	strict := column(sinkapi.Timestamp, "v")
+	lenient := strict
+	lenient.Lenient = true
+	e := New([]sinkapi.LakeColumn{strict, lenient})
+	const nine, andAHalf = "2026-01-12T09:00:00.000000Z", "2026-01-12T09:00:00.500000Z"
+	for text, want := range map[string]string{
+		"2026-01-12 10:00:00.500000+01:00":               andAHalf, // Python
+		"2026-01-12 04:00:00.5-05":                       andAHalf, // Postgres
+		"2026-01-12T09:00:00.500+0000":                   andAHalf, // Java's SimpleDateFormat
+		"2026-01-12T03:30:00-0530":                       nine,     // strftime
+		"2026-01-12T10:00+01:00":                         nine,     // Java's OffsetDateTime omits zero seconds
+		"2026-01-12T10:00:00.500+01:00[Europe/Paris]":    andAHalf, // Java's ZonedDateTime
+		"2026-01-12T09:00Z[UTC]":                         nine,
+		"2026-01-12 10:00:00.5 +0100 CET m=+0.000012345": andAHalf, // Go
+		"2026-01-12 14:45:00 +0545 +0545":                nine,
+		"2026-01-12 10:00:00 +0100":                      nine, // Ruby
+		"2026-01-12 09:00:00 UTC":                        nine,
+		"2026-01-12 10:00:00 +01:00":                     nine, // Rust's chrono
+
+		"2026-01-12 10:00:00":               "!",
+		"2026-01-12T10:00":                  "!",
+		"2026-01-12 10:00:00 ":              "!",
+		"2026-01-12 10:00:00 CET":           "!",
+		"2026-01-12T10:00:00[Europe/Paris]": "!",
+		"2026-01-12 10:00:00 UTC+1":         "!",
+		"2026-01-12 10:00:00 UTC +0100":     "!",
+		"0044-03-15 10:00:00+00 BC":         "!",
+		"1900-01-12 10:00:00+00:09:21":      "!",
+		"2026-01-12T10:00.5Z":               "!",
+		"2026-01-12T10:00:00+24":            "!",
+		"2026-01-12T10:00:00+0160":          "!",
+		"2026-01-12T10:00:00Z[UTC":          "!",
+		"1768208400":                        "!",
+	} {
+		if got := show(e, `{"v":"`+text+`"}`); got != "! "+want {
+			t.Errorf("%s: got %s, want ! %s", text, got, want)
+		}
+	}
+}
+
+func TestNumbersCountInTheUnitOfTheColumn(t *testing.T) {
+	for unit, cases := range map[sinkapi.TimeUnit]map[string]string{
+		"": {`1768208400`: "!"},
+		sinkapi.Seconds: {
+			`1768208400`:             "2026-01-12T09:00:00.000000Z",
+			`1768208400.000001`:      "2026-01-12T09:00:00.000001Z",
+			`1768208400.9999996`:     "2026-01-12T09:00:01.000000Z",
+			`-1.5`:                   "1969-12-31T23:59:58.500000Z",
+			`-62135596800`:           "0001-01-01T00:00:00.000000Z",
+			`"2026-01-12T09:00:00Z"`: "2026-01-12T09:00:00.000000Z",
+			`-62135596801`:           "!",
+			`1768208400000`:          "!",
+			`18446744073710`:         "!", // its microseconds overflow into 1970
+			`1e400`:                  "!",
+			`"1768208400"`:           "!",
+		},
+		sinkapi.Milliseconds: {
+			`1.768208400123e12`: "2026-01-12T09:00:00.123000Z",
+			`253402300799999`:   "9999-12-31T23:59:59.999000Z",
+			`253402300800000`:   "!",
+		},
+		sinkapi.Microseconds: {
+			`253402300799999999`: "9999-12-31T23:59:59.999999Z",
+			`2.5`:                "1970-01-01T00:00:00.000002Z",
+			`2.534023008e17`:     "!",
+		},
+		sinkapi.Nanoseconds: {
+			`1768208400123456999`: "2026-01-12T09:00:00.123456Z",
+			`-1999`:               "1969-12-31T23:59:59.999999Z",
+			`1.7682084e18`:        "2026-01-12T09:00:00.000000Z",
+			`9223372036854775808`: "!",
+		},
+	} {
+		c := column(sinkapi.Timestamp, "v")
+		c.Unit = unit
+		for value, want := range cases {
+			if got := show(New([]sinkapi.LakeColumn{c}), `{"v":`+value+`}`); got != want {
+				t.Errorf("%s in %q: got %s, want %s", value, unit, got, want)
+			}
+		}
+	}
+}
+
 func TestPathsSelectTheFirstMemberOfTheirName(t *testing.T) {
 	e := New([]sinkapi.LakeColumn{
 		column(sinkapi.Long, "a", "b"), column(sinkapi.Long, "a"), column(sinkapi.Long, "a.b"),
@@ -116,7 +200,7 @@ func TestColumnsOfDifferentTypesShareAPath(t *testing.T) {
 func FuzzTimestamp(f *testing.F) {
 	f.Add("2024-02-29T00:30:00.5+05:45")
 	f.Fuzz(func(t *testing.T, text string) {
-		micros, ok := parseTimestamp([]byte(text))
+		micros, ok := parseTimestamp([]byte(text), false)
 		want, err := time.Parse(time.RFC3339, strings.ToUpper(text))
 		if ok && (err != nil || micros != want.UnixMicro()) {
 			t.Errorf("%q: got %d, want %d, %v", text, micros, want.UnixMicro(), err)

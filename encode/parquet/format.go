@@ -28,7 +28,7 @@ const arrowVersion = "v18.8.0"
 
 // layoutVersion identifies the file layout in encoder ids. Increment it when page or row group
 // boundaries, an encoding, the footer or the rules of package extract change.
-const layoutVersion = "parquet/3"
+const layoutVersion = "parquet/4"
 
 // writerID begins the `writer` field of manifests. It includes the major version of arrow-go.
 const writerID = "queen-s3/2.0.0 parquet/18 "

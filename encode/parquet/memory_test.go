@@ -1,6 +1,7 @@
 package parquet
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -224,6 +225,28 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 		if peak > limit || peak < limit/10 {
 			t.Errorf("%s: %d bytes are held, the limit is %d", c.name, peak, limit)
 		}
+	}
+}
+
+// The smallest payload that fills 60 columns has ten numbers, each of which becomes six cells.
+func TestMemoryCoversANumberInEveryUnit(t *testing.T) {
+	var columns []sinkapi.Column
+	var members []string
+	for _, name := range strings.Split("abcdefghij", "") {
+		members = append(members, `"`+name+`":1`)
+		for i, c := range []sinkapi.Column{
+			{Type: sinkapi.Long}, {Type: sinkapi.Double}, {Unit: "s"}, {Unit: "ms"}, {Unit: "us"}, {Unit: "ns"},
+		} {
+			c.Name = fmt.Sprint(name, i)
+			c.Type = cmp.Or(c.Type, sinkapi.Timestamp)
+			c.Path = []string{name}
+			columns = append(columns, c)
+		}
+	}
+	records := groupWeight / record.Weight(1, 1, len("{"+strings.Join(members, ",")+"}"))
+	needed := cellMemory(int64(records*len(columns)*cellBytes), int64(len(columns)))
+	if got := ColumnMemory(sinkapi.NextColumns(nil, columns, 0), 1, groupWeight); got < needed {
+		t.Errorf("%d bytes are reserved for cells that take %d", got, needed)
 	}
 }
 

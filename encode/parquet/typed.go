@@ -188,10 +188,15 @@ func writeFixed[T any](to fixedWriter[T], c *cells, batch *batchBuffers, fromBit
 func ColumnMemory(columns []sinkapi.LakeColumn, workers int, weight int64) int64 {
 	// The number of records is not known, so the bound is relative to their weight. A record weighs
 	// 64 bytes more than its strings, which is enough for 7 cells. No number of cells exceeds three
-	// times the weight: at worst, the 6 bytes "a":1, become both a long and a double.
+	// times the weight: at worst, the 6 bytes "a":1, become both a long and a double. They can also
+	// become a time in each of the four units, and 64 such cells have less than five times the weight.
 	const overhead = 64
 	n := int64(len(columns))
-	share := min(n*cellBytes, 3*overhead) // bytes of cells for 64 bytes of weight
+	factor := int64(3)
+	if slices.ContainsFunc(columns, func(c sinkapi.LakeColumn) bool { return c.Unit != "" }) {
+		factor = 5
+	}
+	share := min(n*cellBytes, factor*overhead) // bytes of cells for 64 bytes of weight
 	if slices.ContainsFunc(columns, func(c sinkapi.LakeColumn) bool { return c.Type == sinkapi.String }) {
 		share = max(share, overhead)
 	}

@@ -38,10 +38,14 @@ func (c *Console) listColumns(ctx context.Context, s *snapshot, config *state.Qu
 
 	var columns []Column
 	for _, wanted := range config.Columns {
-		columns = append(columns, Column{Name: wanted.Name, Type: wanted.Type, Path: wanted.Path, State: unwritten})
+		columns = append(columns, Column{
+			Name: wanted.Name, Type: wanted.Type, Unit: wanted.Unit, Path: wanted.Path, State: unwritten,
+		})
 	}
 	for _, w := range written {
-		column := Column{Name: w.Name, Type: w.Type, Path: w.Path, State: ColumnFilled, Since: max(w.Since, 0).ISO()}
+		column := Column{
+			Name: w.Name, Type: w.Type, Unit: w.Unit, Path: w.Path, State: ColumnFilled, Since: max(w.Since, 0).ISO(),
+		}
 		if mirror.Mismatches != nil {
 			column.Mismatches = new(mirror.Mismatches[w.Name])
 		}

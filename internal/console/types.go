@@ -259,6 +259,7 @@ type QueueDetail struct {
 type Column struct {
 	Name  string             `json:"name"`
 	Type  sinkapi.ColumnType `json:"type"`
+	Unit  sinkapi.TimeUnit   `json:"unit,omitempty"`
 	Path  []string           `json:"path"`
 	State ColumnState        `json:"state"`
 	// Since is the start of the first window that has the column. It is set if State is filled or

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -39,7 +40,7 @@ func (h *columnHistory) advance(m *Manifest) (bad []string) {
 	for _, c := range h.columns {
 		i := slices.IndexFunc(previous.columns, func(old sinkapi.LakeColumn) bool { return old.ID == c.ID })
 		switch {
-		case i >= 0 && previous.columns[i].Equal(c.Column) && previous.columns[i].Since == c.Since:
+		case i >= 0 && reflect.DeepEqual(previous.columns[i], c):
 		case c.ID <= highest:
 			bad = append(bad, fmt.Sprintf("column %.70q has the id %d, which had another definition up to window %d",
 				c.Name, c.ID, previous.k))
@@ -95,7 +96,7 @@ func (c *cellChecker) rows(f *parquetfile.File) iter.Seq2[parquetfile.Row, error
 func (c *cellChecker) checkRow(n int64, row parquetfile.Row) {
 	for i, member := range findMembers(row.Payload, c.columns) {
 		column := c.columns[i]
-		want, mismatch := cellOf(member, column.Type)
+		want, mismatch := cellOf(member, column)
 		if mismatch {
 			c.mismatches[i]++
 		}
@@ -175,14 +176,13 @@ func members(value []byte) iter.Seq2[string, json.RawMessage] {
 	}
 }
 
-// cellOf returns the cell that a column of type t has for a member, and whether the member is a
-// mismatch.
-func cellOf(member json.RawMessage, t sinkapi.ColumnType) (cell parquetfile.Cell, mismatch bool) {
+// cellOf returns the cell that a column has for a member, and whether the member is a mismatch.
+func cellOf(member json.RawMessage, c sinkapi.LakeColumn) (cell parquetfile.Cell, mismatch bool) {
 	text := string(member)
 	if text == "" || text == "null" {
 		return cell, false
 	}
-	switch t {
+	switch c.Type {
 	case sinkapi.String:
 		var s string
 		cell.Present = json.Unmarshal(member, &s) == nil && !hasUnpairedSurrogate(text)
@@ -199,7 +199,7 @@ func cellOf(member json.RawMessage, t sinkapi.ColumnType) (cell parquetfile.Cell
 			cell.Bits = 1
 		}
 	case sinkapi.Timestamp:
-		cell = timestampCell(member)
+		cell = timestampCell(member, c)
 	}
 	if !cell.Present {
 		return parquetfile.Cell{}, true
@@ -228,14 +228,49 @@ const afterYearPattern = `-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])` +
 
 var dateTime = regexp.MustCompile(`^[0-9]{4}` + afterYearPattern)
 
-func timestampCell(member json.RawMessage) parquetfile.Cell {
+// lenientRewrites turn the text that a lenient column accepts into RFC 3339, if they are applied in
+// order. Any other text is still not RFC 3339 afterwards. The views apply the same rewrites.
+var lenientRewrites = []struct {
+	from *regexp.Regexp
+	to   string
+}{
+	{ // leaves the date, T, the time and the offset
+		from: regexp.MustCompile(`^(.{10})[Tt ]([0-9:.]+)` +
+			`(?: ?([Zz]|UTC|[+-][0-9:]+)(?:\[[ -~]*\])?| ([+-][0-9]{4}) [ -~]*)\z`),
+		to: "${1}T${2}${3}${4}",
+	},
+	{from: regexp.MustCompile(`^(.{16})([^:.])`), to: "${1}:00${2}"}, // adds the seconds
+	{from: regexp.MustCompile(`UTC\z`), to: "Z"},
+	{from: regexp.MustCompile(`([+-][0-9]{2})\z`), to: "${1}:00"},
+	{from: regexp.MustCompile(`([+-][0-9]{2})([0-9]{2})\z`), to: "${1}:${2}"},
+}
+
+func timestampCell(member json.RawMessage, c sinkapi.LakeColumn) parquetfile.Cell {
 	var text string
 	if json.Unmarshal(member, &text) != nil {
-		return parquetfile.Cell{}
+		return epochCell(string(member), c.Unit)
+	}
+	if c.Lenient {
+		for _, r := range lenientRewrites {
+			text = r.from.ReplaceAllString(text, r.to)
+		}
 	}
 	text = strings.ToUpper(text)
 	at, err := time.Parse(time.RFC3339, text)
 	year := at.UTC().Year()
 	valid := err == nil && dateTime.MatchString(text) && year >= 1 && year <= 9999
 	return parquetfile.Cell{Present: valid, Bits: uint64(at.UnixMicro())}
+}
+
+func epochCell(text string, unit sinkapi.TimeUnit) parquetfile.Cell {
+	s, hasUnit := unit.Scale()
+	f, err := strconv.ParseFloat(text, 64)
+	if !hasUnit || err != nil {
+		return parquetfile.Cell{}
+	}
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return parquetfile.Cell{Present: n >= s.First && n <= s.Last, Bits: uint64(n / s.Divisor * s.Multiplier)}
+	}
+	micros := int64(math.RoundToEven(f / float64(s.Divisor) * float64(s.Multiplier)))
+	return parquetfile.Cell{Present: f > float64(s.First) && f < float64(s.Last), Bits: uint64(micros)}
 }

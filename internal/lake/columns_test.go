@@ -121,6 +121,7 @@ func TestVerifyReportsWrongTypedColumns(t *testing.T) {
 		`has 2 mismatches in column "n", its manifest says 1`: func(m *Manifest) { m.Columns[0].Mismatches = 1 },
 		`column "n" has -1 mismatches`:                        func(m *Manifest) { m.Columns[0].Mismatches = -1 },
 		"the id 6, which had another definition":              func(m *Manifest) { m.Columns[0].Since++ },
+		"which had another definition up to window 2":         func(m *Manifest) { m.Columns[0].Lenient = true },
 		`the new column "select" has since`:                   func(m *Manifest) { m.Columns[1].Since-- },
 		"expected [{6 n long} {8 select string}]":             func(m *Manifest) { m.Columns[1].ID++ },
 		"expected [{6 n long} {7 select long}]":               func(m *Manifest) { m.Columns[1].Type = sinkapi.Long },
@@ -142,6 +143,7 @@ func TestVerifyReportsWrongTypedColumns(t *testing.T) {
 func difficultValues() []string {
 	values := strings.Fields(`null true false 0 -0 -0.0 5 5.0 5e0 -7 0.1 1e400 -1e400 1e-400 9007199254740993
 		9223372036854775807 9223372036854775808 -9223372036854775808 -9223372036854775809 99999999999999999999
+		1768208400.000001 -1999 2.5 -62135596800 -62135596800.0 -62135596801 253402300799 253402300800000 1e308
 		"" "5" "true" "null" "NaN" "Infinity" "é\u00e9\n\u0000" "\ud83d\ude00" "\ud83d" "\uDE00\ud83d"
 		"\\ud83d" "\ufffd" [] [5] {} {"a":5} "2026-01-12"`)
 	for _, at := range []string{
@@ -151,6 +153,9 @@ func difficultValues() []string {
 		"2026-01-12T1:00:00Z", "2016-12-31T23:59:60Z", "2026-01-12T10:00:00,5Z", "2026-01-12T10:00:00+24:00",
 		`2026-01-12T10:00:00Z\n`, "0001-01-01T00:00:00Z", "0001-01-01T00:00:00+01:00", "0000-12-31T23:30:00-01:00",
 		"9999-12-31T23:59:59.999999Z", "9999-12-31T23:59:59-01:00",
+		"2026-01-12 10:00:00.5-05", "2026-01-12T10:00+0530", "2026-01-12T10:00Z[UTC]", "2026-01-12T10:00.5Z",
+		"2026-01-12 10:00:00 +0100 CET m=+0.5", "2026-01-12 10:00:00 UTC", "2026-01-12 10:00:00 UTC +0100",
+		"2026-01-12 10:00:00+0100 CET", "2026-01-12 10:00:00 CET", "2026-01-12T10:00:00+01:00[é]",
 	} {
 		values = append(values, `"`+at+`"`)
 	}
@@ -168,23 +173,32 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 	} {
 		f.Add([]byte(payload))
 	}
+	var kinds []sinkapi.LakeColumn
+	for _, t := range []sinkapi.ColumnType{
+		sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp,
+	} {
+		kinds = append(kinds, sinkapi.LakeColumn{Column: sinkapi.Column{Type: t}})
+	}
+	for _, unit := range []sinkapi.TimeUnit{"", "s", "ms", "us", "ns"} {
+		c := sinkapi.Column{Type: sinkapi.Timestamp, Unit: unit}
+		kinds = append(kinds, sinkapi.LakeColumn{Column: c, Lenient: true})
+	}
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		if !json.Valid(payload) || !utf8.Valid(payload) {
 			return
 		}
-		for _, columnType := range []sinkapi.ColumnType{
-			sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp,
-		} {
+		for _, kind := range kinds {
 			var columns []sinkapi.LakeColumn
 			for _, path := range [][]string{{"a"}, {"b"}, {"b", "a"}, {"b", ""}} {
-				columns = append(columns, sinkapi.LakeColumn{Column: sinkapi.Column{Type: columnType, Path: path}})
+				kind.Path = path
+				columns = append(columns, kind)
 			}
 			found := findMembers(payload, columns)
 			for i, want := range extract.New(columns).Extract(payload) {
-				got, mismatch := cellOf(found[i], columnType)
+				got, mismatch := cellOf(found[i], kind)
 				if got.Present != (want.State == extract.Present) || mismatch != (want.State == extract.Mismatch) ||
 					got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) {
-					t.Errorf("%s at %q: the audit has %+v, the writer %+v", columnType, columns[i].Path, got, want)
+					t.Errorf("%+v: the audit has %+v, the writer %+v", columns[i], got, want)
 				}
 			}
 		}
@@ -219,6 +233,22 @@ func TestDDLWithTypedColumns(t *testing.T) {
 		delete(store, manifestDir+"0000000001.json")
 		if sql := typedDDL(t, store, engine); !strings.Contains(sql, fallback) {
 			t.Errorf("no fallback for an object whose manifest has expired:\n%s", sql)
+		}
+	}
+}
+
+func TestViewsKeepTheRulesOfAColumnThatIsNotLenient(t *testing.T) {
+	const option = `{"name":"at","type":"timestamptz"}`
+	window := typedWindow{payloads: []string{"{}"}, option: option, format: "jsonl"}
+	o := Options{Prefix: "queen", QueueColumns: func(_, _ string) []sinkapi.Column { return parseColumns(t, option) }}
+	for _, engine := range []string{"duckdb", "clickhouse", "spark"} {
+		for _, lenient := range []bool{false, true} {
+			store := typedLake(t, func(m *Manifest) { m.Columns[0].Lenient = lenient }, window)
+			var sql strings.Builder
+			_, err := DDL(t.Context(), store, o, engine, Location{Dir: "/lake"}, &sql)
+			if err != nil || strings.Contains(sql.String(), "[Zz]|UTC") != lenient {
+				t.Errorf("lenient is %t: %v\n%s", lenient, err, &sql)
+			}
 		}
 	}
 }

@@ -126,7 +126,10 @@ type columnDialect struct {
 	types map[sinkapi.ColumnType]string
 	// fallback returns the expression that computes a column from the JSON in the column named
 	// json. The path comes from a bucket, and may contain any printable character.
-	fallback func(json string, c sinkapi.Column) string
+	fallback func(json string, c sinkapi.LakeColumn) string
+	// The formats for a column with a unit: the quotient of two integers, the integer
+	// nearest to a double (the even one in a tie), and the time of a number of microseconds.
+	divide, round, fromMicros string
 	// timestamp is the format of a literal, given a time such as 2026-01-12 10:00:00.000000 in UTC.
 	timestamp string
 }
@@ -161,11 +164,36 @@ func (d columnDialect) selectTyped(t typedColumns, p period, source, json, pathC
 	for _, c := range t.columns {
 		b.WriteString(",\n    ")
 		if !slices.ContainsFunc(p.stored, func(stored sinkapi.LakeColumn) bool { return stored.ID == c.ID }) {
-			b.WriteString(d.fallback(json, c.Column) + " AS ")
+			b.WriteString(d.compute(json, c) + " AS ")
 		}
 		b.WriteString(d.name(c))
 	}
 	return b.String() + "\n  FROM (" + strings.ReplaceAll(source, "\n", "\n  ") + ")"
+}
+
+// compute returns the expression that computes a column from the JSON in the column named json. It
+// adds the numbers that a column with a unit accepts to the engine's fallback, which reads text.
+func (d columnDialect) compute(json string, c sinkapi.LakeColumn) string {
+	s, hasUnit := c.Unit.Scale()
+	if !hasUnit {
+		return d.fallback(json, c)
+	}
+	as := func(t sinkapi.ColumnType) string {
+		return d.fallback(json, sinkapi.LakeColumn{Column: sinkapi.Column{Type: t, Path: c.Path}})
+	}
+	long, double := as(sinkapi.Long), as(sinkapi.Double)
+	exact, scaled := fmt.Sprintf("%s * %d", long, s.Multiplier), fmt.Sprintf("%s * %d", double, s.Multiplier)
+	if s.Divisor > 1 {
+		exact = fmt.Sprintf(d.divide, long, s.Divisor)
+		scaled = fmt.Sprintf("%s / %d", double, s.Divisor)
+	}
+	micros := fmt.Sprintf(`CASE
+      WHEN %[1]s BETWEEN %[3]d AND %[4]d
+      THEN %[5]s
+      WHEN %[2]s > %[3]d
+      AND %[2]s < %[4]d
+      THEN %[6]s END`, long, double, s.First, s.Last, exact, fmt.Sprintf(d.round, scaled))
+	return "coalesce(" + d.fallback(json, c) + ",\n      " + fmt.Sprintf(d.fromMicros, micros) + ")"
 }
 
 // selects returns the queries of a view over a queue's objects. source returns the query for the
@@ -219,6 +247,20 @@ func compareKey(start string) func(string, record.Micros) string {
 // much more than RFC 3339. It excludes the year 0000, which ClickHouse reads as the current year.
 const dateTimePattern = `^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})` + afterYearPattern
 
+// toRFC3339 returns the expression text, with lenientRewrites applied if the column is lenient. In the
+// engine's SQL, replace is the function that replaces a match, groupSign precedes the number of a
+// group, and literal quotes a string.
+func toRFC3339(c sinkapi.LakeColumn, text, replace, groupSign string, literal func(string) string) string {
+	if !c.Lenient {
+		return text
+	}
+	for _, r := range lenientRewrites {
+		to := strings.NewReplacer("${", groupSign, "}", "").Replace(r.to)
+		text = fmt.Sprintf("%s(%s,\n        %s, %s)", replace, text, literal(r.from.String()), literal(to))
+	}
+	return text
+}
+
 // escapeWith returns text as an SQL string for an engine whose strings have backslash escapes.
 // format is the escape of one ASCII character. Besides quotes and backslashes, it is applied to
 // what a client may interpret before the engine sees it, such as ${name} in Spark, or a semicolon.
@@ -241,13 +283,16 @@ func duckDBColumns() columnDialect {
 			sinkapi.String: "VARCHAR", sinkapi.Long: "BIGINT", sinkapi.Double: "DOUBLE",
 			sinkapi.Boolean: "BOOLEAN", sinkapi.Timestamp: "TIMESTAMPTZ",
 		},
-		fallback:  duckDBFallback,
-		timestamp: "TIMESTAMPTZ '%s+00'",
+		fallback:   duckDBFallback,
+		divide:     "%s // %d",
+		round:      "try_cast(%s AS BIGINT)",
+		fromMicros: "make_timestamptz(%s)",
+		timestamp:  "TIMESTAMPTZ '%s+00'",
 	}
 }
 
 // duckDBFallback uses a JSON pointer (RFC 6901), because JSONPath cannot express every name.
-func duckDBFallback(json string, c sinkapi.Column) string {
+func duckDBFallback(json string, c sinkapi.LakeColumn) string {
 	pointer := ""
 	guards := ""
 	for _, name := range c.Path {
@@ -271,6 +316,7 @@ func duckDBFallback(json string, c sinkapi.Column) string {
 		accepted = "= 'BOOLEAN'"
 		value = text + " = 'true'"
 	case sinkapi.Timestamp:
+		text = toRFC3339(c, text, "regexp_replace", `\`, quoted)
 		value = "try_cast(regexp_extract(upper(" + text + "),\n        " + quoted(dateTimePattern) + ") AS TIMESTAMPTZ)"
 	}
 	return fmt.Sprintf("CASE WHEN json_type(%s, %s) %s%s\n      THEN %s END",
@@ -317,12 +363,15 @@ func clickHouseColumns() columnDialect {
 			sinkapi.String: "Nullable(String)", sinkapi.Long: "Nullable(Int64)", sinkapi.Double: "Nullable(Float64)",
 			sinkapi.Boolean: "Nullable(Bool)", sinkapi.Timestamp: "Nullable(DateTime64(6, ''UTC''))", // within a string
 		},
-		fallback:  clickHouseFallback,
-		timestamp: "toDateTime64('%s', 6, 'UTC')",
+		fallback:   clickHouseFallback,
+		divide:     "intDiv(%s, %d)",
+		round:      "accurateCastOrNull(round(%s), 'Int64')",
+		fromMicros: "fromUnixTimestamp64Micro(%s, 'UTC')",
+		timestamp:  "toDateTime64('%s', 6, 'UTC')",
 	}
 }
 
-func clickHouseFallback(json string, c sinkapi.Column) string {
+func clickHouseFallback(json string, c sinkapi.LakeColumn) string {
 	const escape = `\x%02x`
 	member := json
 	for _, name := range c.Path {
@@ -342,6 +391,7 @@ func clickHouseFallback(json string, c sinkapi.Column) string {
 		accepted = "= 'Bool'"
 		value = "toBool(JSONExtractBool(" + member + "))"
 	case sinkapi.Timestamp: // the parser rejects a long fraction
+		value = toRFC3339(c, value, "replaceRegexpOne", `\`, func(s string) string { return escapeWith(escape, s) })
 		value = "parseDateTime64BestEffortOrNull(replaceRegexpOne(extract(upper(" + value + "),\n        " +
 			escapeWith(escape, dateTimePattern) + `), '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC')`
 	}
@@ -355,14 +405,17 @@ func sparkColumns() columnDialect {
 			sinkapi.String: "STRING", sinkapi.Long: "BIGINT", sinkapi.Double: "DOUBLE",
 			sinkapi.Boolean: "BOOLEAN", sinkapi.Timestamp: "TIMESTAMP",
 		},
-		fallback:  sparkFallback,
-		timestamp: "TIMESTAMP '%sZ'",
+		fallback:   sparkFallback,
+		divide:     "%s div %d",
+		round:      "try_cast(rint(%s) AS BIGINT)",
+		fromMicros: "timestamp_micros(%s)",
+		timestamp:  "TIMESTAMP '%sZ'",
 	}
 }
 
 // sparkFallback uses from_json, which gives NULL for a value of another type. There are two
 // exceptions: DOUBLE accepts strings such as "NaN", and STRING accepts every value.
-func sparkFallback(json string, c sinkapi.Column) string {
+func sparkFallback(json string, c sinkapi.LakeColumn) string {
 	const escape = `\u%04x`
 	parse := func(sqlType string) string {
 		schema := sqlType
@@ -382,7 +435,9 @@ func sparkFallback(json string, c sinkapi.Column) string {
 	case sinkapi.Double: // Spark sorts NaN above infinity
 		return "CASE WHEN abs(" + parse("DOUBLE") + ") < double('inf')\n      THEN " + parse("DOUBLE") + " END"
 	case sinkapi.Timestamp:
-		return "try_cast(regexp_extract(upper(" + parse("STRING") + "),\n        " +
+		literal := func(s string) string { return escapeWith(escape, s) }
+		text := toRFC3339(c, parse("STRING"), "regexp_replace", "$", literal)
+		return "try_cast(regexp_extract(upper(" + text + "),\n        " +
 			escapeWith(escape, dateTimePattern) + ", 0) AS TIMESTAMP)"
 	default:
 		return parse(sparkColumns().types[c.Type])

@@ -182,6 +182,9 @@ func (m *Manifest) bytes() []byte {
 func (c Column) append(b []byte) []byte {
 	b = quote(fmt.Appendf(b, `{"id":%d,"name":`, c.ID), c.Name)
 	b = quote(append(b, `,"type":`...), string(c.Type))
+	if c.Unit != "" {
+		b = quote(append(b, `,"unit":`...), string(c.Unit))
+	}
 	b = append(b, `,"path":[`...)
 	for i, name := range c.Path {
 		if i > 0 {
@@ -190,6 +193,9 @@ func (c Column) append(b []byte) []byte {
 		b = quote(b, name)
 	}
 	b = fmt.Appendf(b, `],"since":%d`, c.Since)
+	if c.Lenient {
+		b = append(b, `,"lenient":true`...)
+	}
 	if c.Mismatches != 0 {
 		b = fmt.Appendf(b, `,"mismatches":%d`, c.Mismatches)
 	}

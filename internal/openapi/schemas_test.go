@@ -309,6 +309,7 @@ func (d *deriver) addQueueOptions() {
 			column := schema{Type: "object", Required: []string{"name", "type"}, Properties: map[string]schema{
 				"name": {Type: "string"},
 				"type": ref("sinkapi.ColumnType"),
+				"unit": ref("sinkapi.TimeUnit"),
 				"path": {Description: "By default, only the name.", Type: "array", Items: &schema{Type: "string"}},
 			}}
 			s = schema{Description: "The list only grows. Absent if empty.", Type: "array", Items: &column}

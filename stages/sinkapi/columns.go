@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strings"
@@ -27,6 +28,42 @@ const (
 	Timestamp ColumnType = "timestamptz"
 )
 
+// TimeUnit is the unit in which a number counts the time since 1970-01-01T00:00:00Z.
+type TimeUnit string
+
+// The units of a timestamptz column.
+const (
+	Seconds      TimeUnit = "s"
+	Milliseconds TimeUnit = "ms"
+	Microseconds TimeUnit = "us"
+	Nanoseconds  TimeUnit = "ns"
+)
+
+// TimeScale says how the numbers of a unit become microseconds.
+type TimeScale struct {
+	Multiplier, Divisor int64 // at most one of the two is above 1
+	First, Last         int64 // the integers that have 64 bits and are within the years 1 to 9999
+}
+
+// Scale returns the scale of a unit, and whether the unit is valid.
+func (u TimeUnit) Scale() (_ TimeScale, valid bool) {
+	const year1, year10000 = -62_135_596_800_000_000, 253_402_300_800_000_000 // in microseconds
+	var micros int64
+	switch u {
+	case Seconds:
+		micros = 1e6
+	case Milliseconds:
+		micros = 1e3
+	case Microseconds:
+		micros = 1
+	case Nanoseconds:
+		return TimeScale{Multiplier: 1, Divisor: 1e3, First: math.MinInt64, Last: math.MaxInt64}, true
+	default:
+		return TimeScale{}, false
+	}
+	return TimeScale{Multiplier: micros, Divisor: 1, First: year1 / micros, Last: year10000/micros - 1}, true
+}
+
 // The limits of a list of columns. Every intent, manifest and commit pointer repeats the list.
 const (
 	MaxColumns   = 64
@@ -43,22 +80,27 @@ const FirstColumnID = 6
 type Column struct {
 	Name string     `json:"name"`
 	Type ColumnType `json:"type"`
+	// Unit lets a timestamptz column accept numbers. Without a unit, a number is a mismatch.
+	Unit TimeUnit `json:"unit,omitempty"`
 	// Path has the names of the members that lead to the value: ["order","total"] selects the 5 in
 	// {"order":{"total":5}}.
 	Path []string `json:"path"`
 }
 
-// Equal reports whether two columns have the same name, type and path.
-func (c Column) Equal(other Column) bool {
-	return c.Name == other.Name && c.Type == other.Type && slices.Equal(c.Path, other.Path)
+// Equal reports whether two columns have the same name, type, unit and path.
+func (c Column) Equal(other Column) bool { return c.Name == other.Name && c.Duplicates(other) }
+
+// Duplicates reports whether two columns have the same type, unit and path.
+func (c Column) Duplicates(other Column) bool {
+	return c.Type == other.Type && c.Unit == other.Unit && slices.Equal(c.Path, other.Path)
 }
 
 // conflictsWith reports whether two columns cannot be in one list. Most query engines ignore the
-// case of a name. A path may have one column of each type, so that a double can be added beside a
-// long that was the wrong choice. With only one string column per path, the strings that are copied
-// from a payload cannot be larger than the payload.
+// case of a name. A path may have one column of each type and unit, so that a double can be added
+// beside a long that was the wrong choice. With only one string column per path, the strings that
+// are copied from a payload cannot be larger than the payload.
 func (c Column) conflictsWith(other Column) bool {
-	return strings.EqualFold(c.Name, other.Name) || (c.Type == other.Type && slices.Equal(c.Path, other.Path))
+	return strings.EqualFold(c.Name, other.Name) || c.Duplicates(other)
 }
 
 var columnName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_]{0,63}$`)
@@ -74,6 +116,7 @@ var reservedNames = []string{
 func (c Column) Check() error {
 	unsupported := func(r rune) bool { return unicode.IsControl(r) || r == utf8.RuneError }
 	path := strings.Join(c.Path, "")
+	_, validUnit := c.Unit.Scale()
 	switch {
 	case !columnName.MatchString(c.Name):
 		return errors.New("the name must start with a letter, and have at most 64 letters, digits and underscores")
@@ -81,6 +124,10 @@ func (c Column) Check() error {
 		return errors.New("the lake already has a column with this name: choose another name")
 	case !slices.Contains([]ColumnType{String, Long, Double, Boolean, Timestamp}, c.Type):
 		return fmt.Errorf("the type %.30q is not one of string, long, double, boolean and timestamptz", c.Type)
+	case c.Unit != "" && c.Type != Timestamp:
+		return fmt.Errorf("only a timestamptz column can have a unit: remove the unit %.30q", c.Unit)
+	case c.Unit != "" && !validUnit:
+		return fmt.Errorf("the unit %.30q is not one of s, ms, us and ns", c.Unit)
 	case len(c.Path) == 0 || len(c.Path) > MaxPathNames || len(path) > MaxPathBytes:
 		return fmt.Errorf("the path must have 1 to %d names, with at most %d bytes in all", MaxPathNames, MaxPathBytes)
 	case strings.ContainsFunc(path, unsupported):
@@ -131,7 +178,7 @@ func ParseColumns(text []byte) ([]Column, error) {
 			Path []*string `json:"path"` // a []string would turn null into the name ""
 		}
 		if decoder.Decode(&entry) != nil || slices.Contains(entry.Path, nil) {
-			return nil, fmt.Errorf("columns[%d] (%.70q): expected only a name, a type and a path, as in %s",
+			return nil, fmt.Errorf("columns[%d] (%.70q): expected only a name, a type, a unit and a path, as in %s",
 				len(columns), entry.Name, example)
 		}
 		c := entry.Column
@@ -153,6 +200,10 @@ type LakeColumn struct {
 	// Since is the start of the first window that has the column. The objects of earlier windows
 	// lack the column, so readers see NULL there.
 	Since record.Micros `json:"since"`
+	// Lenient makes a timestamptz column accept more forms of text than RFC 3339. Every new
+	// timestamptz column is lenient. A column that an earlier build has added to a lake is not, because
+	// a payload must give the same value in all objects, copies and views.
+	Lenient bool `json:"lenient,omitempty"`
 }
 
 // CheckLakeColumns returns an error unless the columns are valid and their ids ascend. Call it for
@@ -196,7 +247,7 @@ func NextColumns(previous []LakeColumn, wanted []Column, start record.Micros) []
 			i := slices.IndexFunc(next, func(old LakeColumn) bool { return !slices.ContainsFunc(wanted, old.Equal) })
 			next = slices.Delete(next, i, i+1)
 		}
-		next = append(next, LakeColumn{ID: id, Column: c, Since: start})
+		next = append(next, LakeColumn{ID: id, Column: c, Since: start, Lenient: c.Type == Timestamp})
 		id++
 	}
 	return next

@@ -14,6 +14,9 @@ func TestInvalidColumnsAreNamed(t *testing.T) {
 		`{"name":"Offset","type":"long"}`:                       `columns[1] ("Offset"): the lake already has`,
 		`{"name":"_file","type":"long"}`:                        `columns[1] ("_file"): the name must start`,
 		`{"name":"b","type":"int"}`:                             `columns[1] ("b"): the type "int"`,
+		`{"name":"b","type":"timestamptz","unit":"MS"}`:         `columns[1] ("b"): the unit "MS" is not one of`,
+		`{"name":"b","type":"long","unit":"ms"}`:                `columns[1] ("b"): only a timestamptz column can have`,
+		`{"name":"b","type":"long","lenient":true}`:             `columns[1] ("b"): expected only`,
 		`{"name":"b","type":"long","path":[]}`:                  `columns[1] ("b"): the path must have`,
 		`{"name":"b","type":"long","path":"order.total"}`:       `columns[1] ("b"): expected only`,
 		`{"name":"b","type":"long","path":["\ud800"]}`:          `columns[1] ("b"): the path`,
@@ -53,7 +56,11 @@ func TestLakeColumnsNeverReuseAnID(t *testing.T) {
 			"[{8 {B string [x]} 0} {9 {c long [a]} 0} {10 {d double [a]} 0}]"},
 	} {
 		columns = NextColumns(columns, step.wanted, 0)
-		if got := fmt.Sprint(columns); got != step.want {
+		var got []string
+		for _, c := range columns {
+			got = append(got, fmt.Sprintf("{%d {%s %s %s} %d}", c.ID, c.Name, c.Type, c.Path, c.Since))
+		}
+		if fmt.Sprint(got) != step.want {
 			t.Fatalf("%s: got %s, want %s", step.why, got, step.want)
 		}
 	}
@@ -66,5 +73,24 @@ func TestLakeColumnsNeverReuseAnID(t *testing.T) {
 	if err := CheckLakeColumns(columns); err != nil || columns[0].ID != 9 || columns[0].Since != 0 ||
 		columns[MaxColumns-1].ID != 10+MaxColumns-1 || columns[1].Since != 5 {
 		t.Errorf("a full list must displace only the columns that the queue lacks: %v, %v", columns, err)
+	}
+}
+
+func TestOnlyNewTimestampColumnsAreLenient(t *testing.T) {
+	old, err := ParsePointer([]byte(`{"k":1,"tEnd":1,"manifest":"m","columns":` +
+		`[{"id":6,"name":"a","type":"timestamptz","path":["a"],"since":0}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	wanted, err := ParseColumns([]byte(`[{"name":"a","type":"timestamptz"},{"name":"b","type":"timestamptz"},
+		{"name":"c","type":"timestamptz","unit":"ms","path":["a"]}]`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const want = `[{"id":6,"name":"a","type":"timestamptz","path":["a"],"since":0},` +
+		`{"id":7,"name":"b","type":"timestamptz","path":["b"],"since":1,"lenient":true},` +
+		`{"id":8,"name":"c","type":"timestamptz","unit":"ms","path":["a"],"since":1,"lenient":true}]`
+	if got, _ := MarshalEntry(NextColumns(old.Columns, wanted, 1)); string(got) != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -441,7 +441,7 @@ func (r *typedReader) all(table string, q *typedQueue, snapshot int64, want expe
 	list := fmt.Sprintf(r.quote, "transaction_id")
 	for _, c := range q.columns {
 		value := fmt.Sprintf(r.quote, c.name)
-		if c.kind == "timestamptz" {
+		if strings.HasPrefix(c.kind, "timestamptz") {
 			value = fmt.Sprintf(r.timeValue, value)
 		}
 		list += ", " + value

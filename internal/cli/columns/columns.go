@@ -19,19 +19,26 @@ import (
 const noArrays = "a path names members of objects, and cannot select an element of an array: " +
 	"read arrays from the payload with your engine's JSON functions"
 
-// Parse parses an argument of the form NAME:TYPE or NAME:TYPE:dotted.path.
+// Parse parses an argument of the form NAME:TYPE or NAME:TYPE:dotted.path. TYPE is as FormatType
+// returns it.
 func Parse(arg string) (sinkapi.Column, error) {
 	name, rest, hasType := strings.Cut(arg, ":")
 	columnType, path, hasPath := strings.Cut(rest, ":")
 	if !hasPath {
 		path = name
 	}
-	c := sinkapi.Column{Name: name, Type: sinkapi.ColumnType(columnType), Path: strings.Split(path, ".")}
+	columnType, unit, hasUnit := strings.Cut(columnType, "/")
+	c := sinkapi.Column{
+		Name: name, Type: sinkapi.ColumnType(columnType), Unit: sinkapi.TimeUnit(unit), Path: strings.Split(path, "."),
+	}
 	if !hasType {
 		return c, errors.New("use NAME:TYPE or NAME:TYPE:PATH, as in total:double:order.total")
 	}
 	if strings.Contains(path, "[") {
 		return c, errors.New(noArrays + ". If the member has [ in its name, use --file")
+	}
+	if hasUnit && unit == "" {
+		return c, errors.New("the unit is empty: use s, ms, us or ns, as in timestamptz/ms")
 	}
 	if err := c.Check(); err != nil {
 		return c, err
@@ -40,6 +47,14 @@ func Parse(arg string) (sinkapi.Column, error) {
 		return c, errors.New("the path has an empty name: if that is intended, use --file")
 	}
 	return c, nil
+}
+
+// FormatType returns a type with its unit, if there is one: timestamptz/ms.
+func FormatType(t sinkapi.ColumnType, unit sinkapi.TimeUnit) string {
+	if unit == "" {
+		return string(t)
+	}
+	return string(t) + "/" + string(unit)
 }
 
 // FormatPath returns a path with dots between its names, or as a JSON list if that would be
@@ -127,9 +142,10 @@ func merge(existing, wanted []sinkapi.Column) ([]sinkapi.Column, error) {
 		for _, old := range existing {
 			if strings.EqualFold(old.Name, c.Name) {
 				return nil, fmt.Errorf("the queue has the column %s:%s:%s, and a column cannot be changed: "+
-					"choose another name for the new column", old.Name, old.Type, FormatPath(old.Path))
+					"choose another name for the new column", old.Name, FormatType(old.Type, old.Unit),
+					FormatPath(old.Path))
 			}
-			if old.Type == c.Type && slices.Equal(old.Path, c.Path) {
+			if old.Duplicates(c) {
 				return nil, fmt.Errorf("the queue's column %s already has the path and type of %s: leave %[2]s out",
 					old.Name, c.Name)
 			}

@@ -18,12 +18,10 @@ type Trial struct {
 // Try extracts columns from payloads, as the sink would. The columns must be valid.
 func Try(payloads [][]byte, columns []sinkapi.Column) []Trial {
 	trials := make([]Trial, len(columns))
-	lakeColumns := make([]sinkapi.LakeColumn, len(columns))
 	for i, c := range columns {
 		trials[i].Column = c
-		lakeColumns[i].Column = c
 	}
-	extractor := extract.New(lakeColumns)
+	extractor := extract.New(sinkapi.NextColumns(nil, columns, 0))
 	for _, payload := range payloads {
 		for i, v := range extractor.Extract(payload) {
 			switch v.State {
@@ -38,7 +36,7 @@ func Try(payloads [][]byte, columns []sinkapi.Column) []Trial {
 	for i, t := range trials {
 		if t.Mismatches > 0 {
 			trials[i].Warning = fmt.Sprintf("%d of %d values are not a %s, and would be NULL",
-				t.Mismatches, t.Mismatches+t.Filled, t.Type)
+				t.Mismatches, t.Mismatches+t.Filled, FormatType(t.Type, t.Unit))
 		} else if t.Filled == 0 {
 			trials[i].Warning = "no sampled record has a value at " + FormatPath(t.Path) + root.arrayHint(t.Path)
 		}

@@ -110,7 +110,7 @@ function TypedColumns({ rows }) {
       value: (c) => c.name,
       cell: (c) => html`${c.name}${c.state === "kept" && html` <span class="muted">(of an earlier queue)</span>`}`,
     },
-    { label: "Type", value: (c) => c.type },
+    { label: "Type", value: (c) => (c.unit ? `${c.type}/${c.unit}` : c.type) },
     { label: "Path", value: (c) => format.visible(c.path.join(".")) },
     { label: "Filled from (UTC)", value: (c) => NOT_FILLED[c.state] ?? format.time(c.since) },
     numberColumn("Mismatches", (c) => c.mismatches),

@@ -10,7 +10,12 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     CASE WHEN json_type(payload, '/b') = 'BOOLEAN'
       THEN json_extract_string(payload, '/b') = 'true' END AS "b",
     CASE WHEN json_type(payload, '/at') = 'VARCHAR'
-      THEN try_cast(regexp_extract(upper(json_extract_string(payload, '/at')),
+      THEN try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(json_extract_string(payload, '/at'),
+        '^(.{10})[Tt ]([0-9:.]+)(?: ?([Zz]|UTC|[+-][0-9:]+)(?:\[[ -~]*\])?| ([+-][0-9]{4}) [ -~]*)\z', '\1T\2\3\4'),
+        '^(.{16})([^:.])', '\1:00\2'),
+        'UTC\z', 'Z'),
+        '([+-][0-9]{2})\z', '\1:00'),
+        '([+-][0-9]{2})([0-9]{2})\z', '\1:\2')),
         '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z') AS TIMESTAMPTZ) END AS "at"
   FROM (SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
       head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
@@ -30,7 +35,12 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "x",
     "b",
     CASE WHEN json_type(payload, '/at') = 'VARCHAR'
-      THEN try_cast(regexp_extract(upper(json_extract_string(payload, '/at')),
+      THEN try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(json_extract_string(payload, '/at'),
+        '^(.{10})[Tt ]([0-9:.]+)(?: ?([Zz]|UTC|[+-][0-9:]+)(?:\[[ -~]*\])?| ([+-][0-9]{4}) [ -~]*)\z', '\1T\2\3\4'),
+        '^(.{16})([^:.])', '\1:00\2'),
+        'UTC\z', 'Z'),
+        '([+-][0-9]{2})\z', '\1:00'),
+        '([+-][0-9]{2})([0-9]{2})\z', '\1:\2')),
         '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z') AS TIMESTAMPTZ) END AS "at"
   FROM (SELECT partition, "offset", transaction_id, ts, _6 AS "select", _7 AS "n", _8 AS "x", _9 AS "b",
       coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:

@@ -15,7 +15,12 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     CASE WHEN abs(from_json(payload, 'STRUCT<`x`: DOUBLE>')['x']) < double('inf')
       THEN from_json(payload, 'STRUCT<`x`: DOUBLE>')['x'] END AS `x`,
     from_json(payload, 'STRUCT<`b`: BOOLEAN>')['b'] AS `b`,
-    try_cast(regexp_extract(upper(from_json(payload, 'STRUCT<`at`: STRING>')['at']),
+    try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(from_json(payload, 'STRUCT<`at`: STRING>')['at'],
+        '^(.{10})[Tt ]([0-9:.]+)(?: ?([Zz]|UTC|[+-][0-9:]+)(?:\u005c[[ -~]*\u005c])?| ([+-][0-9]{4}) [ -~]*)\u005cz', '\u00241T\u00242\u00243\u00244'),
+        '^(.{16})([^:.])', '\u00241:00\u00242'),
+        'UTC\u005cz', 'Z'),
+        '([+-][0-9]{2})\u005cz', '\u00241:00'),
+        '([+-][0-9]{2})([0-9]{2})\u005cz', '\u00241:\u00242')),
         '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\u005cz', 0) AS TIMESTAMP) AS `at`
   FROM (SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
     FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
@@ -28,7 +33,12 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     `n`,
     `x`,
     `b`,
-    try_cast(regexp_extract(upper(from_json(payload, 'STRUCT<`at`: STRING>')['at']),
+    try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(from_json(payload, 'STRUCT<`at`: STRING>')['at'],
+        '^(.{10})[Tt ]([0-9:.]+)(?: ?([Zz]|UTC|[+-][0-9:]+)(?:\u005c[[ -~]*\u005c])?| ([+-][0-9]{4}) [ -~]*)\u005cz', '\u00241T\u00242\u00243\u00244'),
+        '^(.{16})([^:.])', '\u00241:00\u00242'),
+        'UTC\u005cz', 'Z'),
+        '([+-][0-9]{2})\u005cz', '\u00241:00'),
+        '([+-][0-9]{2})([0-9]{2})\u005cz', '\u00241:\u00242')),
         '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\u005cz', 0) AS TIMESTAMP) AS `at`
   FROM (SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`
     FROM `_orders_parquet`

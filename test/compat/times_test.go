@@ -1,0 +1,121 @@
+package compat
+
+import (
+	"os"
+	"testing"
+
+	"queen/test/harness"
+)
+
+// timeSamples returns the payloads for the columns of TestViewsComputeEventTimesAsTheSinkDoes.
+func timeSamples() (samples []sample) {
+	const nine, andAHalf = "2026-01-12T09:00:00.000000Z", "2026-01-12T09:00:00.500000Z"
+	for text, want := range map[string]string{
+		"2026-01-12t09:00:00.5z":                         andAHalf,
+		"2026-01-12 10:00:00.500000+01:00":               andAHalf,
+		"2026-01-12 04:00:00.5-05":                       andAHalf,
+		"2026-01-12T03:30:00-0530":                       nine,
+		"2026-01-12T10:00+01:00":                         nine,
+		"2026-01-12T09:00Z[UTC]":                         nine,
+		"2026-01-12T10:00:00.500+01:00[Europe/Paris]":    andAHalf,
+		"2026-01-12 10:00:00.500000999 +0100 CET m=+0.5": andAHalf,
+		"2026-01-12 14:45:00 +0545 +0545":                nine,
+		"2026-01-12 10:00:00 +0100":                      nine,
+		"2026-01-12 09:00:00 UTC":                        nine,
+		"0001-01-01 00:00:00 +0000 UTC":                  "0001-01-01T00:00:00.000000Z",
+		"2026-01-12 10:00:00":                            null,
+		"2026-01-12T10:00":                               null,
+		"2026-01-12 10:00:00 CET":                        null,
+		"2026-01-12 10:00:00 UTC +0100":                  null,
+		"2026-01-12T10:00:00[Europe/Paris]":              null,
+		"2026-02-30 10:00:00+00":                         null,
+		`2026-01-12 10:00:00+00\n`:                       null,
+		"1768208400":                                     null,
+	} {
+		samples = append(samples, sample{
+			payload: `{"t":"` + text + `","s":"` + text + `"}`, stored: cells{"t": want, "s": want},
+		})
+	}
+	for _, n := range [][3]string{ // the member and its column, the number, the time
+		{"t", "1768208400", null},
+		{"s", "1768208400", nine},
+		{"s", "1768208400.000001", "2026-01-12T09:00:00.000001Z"},
+		{"s", "1768208400.123456789", "2026-01-12T09:00:00.123457Z"},
+		{"s", "-1.5", "1969-12-31T23:59:58.500000Z"},
+		{"s", "-62135596800", "0001-01-01T00:00:00.000000Z"},
+		{"s", "-62135596801", null},
+		{"s", "1768208400000", null},
+		{"s", "9223372036854775807", null},
+		{"s", "1e308", null},
+		{"s", "true", null},
+		{"ms", "1768208400500", andAHalf},
+		{"ms", "1.7682084005e12", andAHalf},
+		{"ms", "253402300799999", "9999-12-31T23:59:59.999000Z"},
+		{"ms", "253402300800000", null},
+		{"us", "253402300799999999", "9999-12-31T23:59:59.999999Z"},
+		{"us", "253402300800000000", null},
+		{"us", "-62135596800000001", null},
+		{"us", "2.5", "1970-01-01T00:00:00.000002Z"},
+		{"us", "3.5", "1970-01-01T00:00:00.000004Z"},
+		{"ns", "1768208400500000999", andAHalf},
+		{"ns", "1.7682084e18", nine},
+		{"ns", "-1999", "1969-12-31T23:59:59.999999Z"},
+		{"ns", "9223372036854775807", "2262-04-11T23:47:16.854775Z"},
+		{"ns", "-9223372036854775808", "1677-09-21T00:12:43.145225Z"},
+		{"ns", "9223372036854775808", null},
+		{"ns", "99999999999999999999", null},
+	} {
+		samples = append(samples, sample{payload: `{"` + n[0] + `":` + n[1] + `}`, stored: cells{n[0]: n[2]}})
+	}
+	return samples
+}
+
+// The samples are pushed before and after the columns are added, so each view computes every value
+// once, and reads it once from a column.
+func TestViewsComputeEventTimesAsTheSinkDoes(t *testing.T) {
+	l := newTypedLake(t)
+	l.restart(t, "2026-01-10 12:00:00")
+	l.push(t, "times", timeSamples())
+	l.addColumns(t, "times", column{name: "t", kind: "timestamptz", path: "t"})
+	for _, unit := range []string{"s", "ms", "us", "ns"} {
+		l.addColumns(t, "times", column{name: unit, kind: "timestamptz/" + unit, path: unit})
+	}
+	l.push(t, "times", timeSamples())
+	l.queen(t, "lake", "verify", "s3://tables")
+	harness.MustBeClean(t, l.lake, "")
+
+	q := l.queues["times"]
+	for _, r := range typedReaders() {
+		t.Run(r.name, func(t *testing.T) {
+			r.session = startSession(t, l.bins, r.name)
+			r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg", "--broker", l.broker.URL), "")
+			r.checkTables(t, r.inCatalog, q)
+		})
+	}
+}
+
+// The column From of oldLake accepts only RFC 3339. That must not change in a new object or a copy.
+func TestColumnOfAnOlderLakeKeepsItsRules(t *testing.T) {
+	l := newTypedLake(t)
+	if err := os.CopyFS(l.lake, os.DirFS(oldLake)); err != nil {
+		t.Fatal(err)
+	}
+	l.restart(t, "2026-01-10 13:00:00")
+	l.addColumns(t, "events", append(eventColumns(), column{name: "again", kind: "timestamptz/s", path: "t"})...)
+	l.expect("events", eventSamples())
+	l.queen(t, "lake", "resume", "--broker", l.broker.URL)
+	l.push(t, "events", []sample{{payload: `{"t":"2026-01-12 10:00:00+01"}`}})
+
+	r := typedReaders()[0]
+	r.session = startSession(t, l.bins, r.name)
+	r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg", "--broker", l.broker.URL), "")
+	newest := l.queues["events"].records[len(eventSamples())]
+	want := wantCells(
+		r.inCatalog("events")+`.scan("transaction_id = '`+newest.id+`'", selected_fields=("From", "again"))`,
+		[][]string{{null, "2026-01-12T09:00:00.000000Z"}})
+	r.check(t, want)
+	l.restart(t, "2026-01-11 12:00:00")
+	l.waitForCopies(t, "events", "2026-01-10")
+	r.check(t, want)
+	l.queen(t, "lake", "verify", "s3://tables")
+}
