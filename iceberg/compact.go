@@ -71,6 +71,7 @@ type Copy struct {
 	Bytes       int64
 	SHA256      string // hex
 	Compression string
+	Stats       []sinkapi.ColumnStats // one for each typed column
 }
 
 // copyManifest is the JSON file beside a copy. Only an audit reads it.
@@ -341,6 +342,7 @@ func (w *versionWriter) replace(
 	}
 	file.Partition.Day = dayOf(minTS)
 	file.addBounds(tsColumn, longBound(int64(minTS)), longBound(int64(maxTS)))
+	file.addTypedBounds(w.schema, c.Stats, file.Records)
 	w.next.Files++
 	w.next.Bytes += c.Bytes
 	w.copy = &file

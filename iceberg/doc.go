@@ -49,6 +49,8 @@ type Window struct {
 	Records      int64
 	MinTS, MaxTS record.Micros        // valid if there are records
 	Columns      []sinkapi.LakeColumn // the typed columns, sorted by id
+	// Stats describes each of Columns in all objects together. It is nil if the manifest has no stats.
+	Stats []sinkapi.ColumnStats
 	// Objects yields the data objects in the order of the manifest. It may read from the bucket.
 	Objects iter.Seq2[Object, error]
 	// Memory is the size of this Window in memory, in bytes. It is at most MaxWindowMemory.

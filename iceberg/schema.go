@@ -10,8 +10,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// The ids of the columns whose minimum and maximum (bounds) are recorded in manifest files. Parquet
-// files carry the same ids.
+// The ids of the fixed columns whose minimum and maximum (bounds) are recorded in manifest files.
+// Parquet files carry the same ids.
 const (
 	partitionColumn = 1
 	offsetColumn    = 2

@@ -18,7 +18,7 @@ import (
 // writer whenever the encoded bytes change (TestVersionsMatchGoldenBytes then fails). If an open
 // intent has another value, the publisher abandons the intent and does not reuse its version
 // number.
-const writer = 2
+const writer = 3
 
 // These limits affect the output.
 const (
@@ -26,7 +26,8 @@ const (
 	// the file would exceed either limit. A larger file is not read.
 	maxSnapshots     = 1000
 	MaxMetadataBytes = 1 << 20
-	// maxManifestBytes is the size at which a manifest file is full: about 3,000 entries.
+	// maxManifestBytes is the size at which a manifest file is full: about 3,000 entries, or 1,000
+	// with 20 typed columns.
 	maxManifestBytes = 1 << 20
 )
 
@@ -178,6 +179,7 @@ func (w *versionWriter) addObject(ctx context.Context, added *manifestBuffer, wi
 		file.addBounds(offsetColumn, longBound(o.FirstOffset), longBound(o.LastOffset))
 	}
 	file.addBounds(tsColumn, longBound(int64(window.MinTS)), longBound(int64(window.MaxTS)))
+	file.addTypedBounds(window.Columns, window.Stats, window.Records)
 	w.next.Records += o.Records
 	w.next.Files++
 	w.next.Bytes += o.Bytes

@@ -25,6 +25,7 @@ func TestVersionsMatchGoldenBytes(t *testing.T) {
 	f.publish()
 	f.addColumn("total", sinkapi.Double, "order", "total")
 	f.commit("parquet", time.Hour, 2)
+	f.windows[f.k].Stats = []sinkapi.ColumnStats{{Min: doubleBound(0), Max: doubleBound(2.5)}}
 	f.publish()
 	f.drop("2026-01-03", false)
 	f.check(20)

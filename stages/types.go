@@ -115,6 +115,8 @@ type Stats struct {
 	// Mismatches counts, for each typed column, the values that became NULL because they had another
 	// type. It is nil if the format has written no typed columns.
 	Mismatches []int64
+	// Columns describes the values of each typed column. It is nil if Mismatches is.
+	Columns []sinkapi.ColumnStats
 }
 
 // Uploaded is a window whose objects and manifest are in the bucket.

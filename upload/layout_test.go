@@ -15,6 +15,7 @@ import (
 	"queen/internal/testutil/rounds"
 	"queen/stages"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // partitionedWindow is a window with one object per partition.
@@ -26,10 +27,12 @@ type partitionedWindow struct {
 type partitionObject struct {
 	offsets stages.Object
 	data    []byte
+	columns []sinkapi.ColumnStats
 }
 
 func (s *partitionedWindow) add(partition string, first, last int64, data []byte) {
-	s.objects = append(s.objects, partitionObject{stages.Object{Partition: partition, First: first, Last: last}, data})
+	offsets := stages.Object{Partition: partition, First: first, Last: last}
+	s.objects = append(s.objects, partitionObject{offsets: offsets, data: data})
 }
 
 func newPartitionedWindow() *partitionedWindow {
@@ -66,8 +69,9 @@ func (s *partitionedWindow) upload(
 				in.EndOfObject, in.EndOfJob = i < len(s.objects)-1, i == len(s.objects)-1
 				in.Stats = stages.Stats{
 					Records: o.offsets.Last - o.offsets.First + 1, Partitions: 1,
-					MinTS: record.Micros(1791009457000000 + i),
-					MaxTS: record.Micros(1791009457500000 - i),
+					MinTS:   record.Micros(1791009457000000 + i),
+					MaxTS:   record.Micros(1791009457500000 - i),
+					Columns: o.columns,
 				}
 			}
 			if beforeChunk != nil {
@@ -120,6 +124,26 @@ func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.
 	if n := len(b.s3.Keys()); n != len(s.objects)+1 || b.s3.OpenUploads() != 0 {
 		t.Errorf("%d keys, %d open uploads", n, b.s3.OpenUploads())
 	}
+}
+
+func TestManifestHasTheStatsOfAllObjects(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		s := windowWithPartitions(3)
+		s.job.Intent.Columns = sinkapi.NextColumns(nil,
+			[]sinkapi.Column{{Name: "s", Type: sinkapi.String, Path: []string{"s"}}}, 0)
+		s.objects[0].columns = []sinkapi.ColumnStats{{Nulls: 1, Min: []byte("b"), Max: []byte("z")}}
+		s.objects[1].columns = []sinkapi.ColumnStats{{Min: []byte("a"), Max: []byte("c")}}
+		s.objects[2].columns = []sinkapi.ColumnStats{{Nulls: 3}}
+		st := newTestStage(b, 5<<20, nil)
+		if _, err := s.upload(t.Context(), st, &stages.ChunkPool{}, nil); err != nil {
+			t.Fatal(err)
+		}
+		text, _ := b.s3.Object(testManifestKey)
+		if want := `"stats":{"nulls":4,"min":"YQ==","max":"eg=="}`; !bytes.Contains(text, []byte(want)) {
+			t.Errorf("no %s in %s", want, text)
+		}
+	})
 }
 
 // Small objects are uploaded concurrently. Large objects are uploaded in parts, one object at a

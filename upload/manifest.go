@@ -1,6 +1,7 @@
 package upload
 
 import (
+	"encoding/base64"
 	"strconv"
 
 	"queen/internal/jsontext"
@@ -51,6 +52,10 @@ type Column struct {
 	// Mismatches counts the values that became NULL because they had another type. It is omitted if
 	// it is 0. A format without typed columns, such as JSONL, counts no mismatches.
 	Mismatches int64 `json:"mismatches,omitempty"`
+	// Stats describes the values in all objects of the window. With stats for each object, 64 columns
+	// would make the manifest of a per-partition window ten times longer. Stats is nil if no object
+	// has the column, and in the manifests of earlier builds.
+	Stats *sinkapi.ColumnStats `json:"stats,omitempty"`
 }
 
 // LakeColumns returns the columns without their counts.
@@ -59,6 +64,17 @@ func (m *Manifest) LakeColumns() (columns []sinkapi.LakeColumn) {
 		columns = append(columns, c.LakeColumn)
 	}
 	return columns
+}
+
+// ColumnStats returns the stats of each column, or nil if a column has none.
+func (m *Manifest) ColumnStats() (stats []sinkapi.ColumnStats) {
+	for _, c := range m.Columns {
+		if c.Stats == nil {
+			return nil
+		}
+		stats = append(stats, *c.Stats)
+	}
+	return stats
 }
 
 // mismatches returns the count of each column, or nil if the format has no typed columns.
@@ -190,6 +206,14 @@ func (c Column) append(dst []byte, first bool) []byte {
 	}
 	if c.Mismatches > 0 {
 		dst = appendIntField(dst, `,"mismatches":`, c.Mismatches)
+	}
+	if s := c.Stats; s != nil {
+		dst = appendIntField(dst, `,"stats":{"nulls":`, s.Nulls)
+		if s.Min != nil {
+			dst = appendStringField(dst, `,"min":`, base64.StdEncoding.EncodeToString(s.Min))
+			dst = appendStringField(dst, `,"max":`, base64.StdEncoding.EncodeToString(s.Max))
+		}
+		dst = append(dst, '}')
 	}
 	return append(dst, '}')
 }

@@ -57,9 +57,14 @@ func TestManifestWithColumnsGolden(t *testing.T) {
 	m := goldenManifest()
 	total := sinkapi.Column{Name: "total", Type: sinkapi.Double, Path: []string{"order", `"é" <\>`}}
 	paid := sinkapi.Column{Name: "Paid", Type: sinkapi.Boolean, Path: []string{""}}
+	at := sinkapi.Column{Name: "at", Type: sinkapi.Timestamp, Unit: sinkapi.Seconds, Path: []string{"at"}}
+	text := sinkapi.Column{Name: "text", Type: sinkapi.String, Path: []string{"text"}}
+	textStats := sinkapi.ColumnStats{Min: []byte{}, Max: []byte("z")}
 	m.Columns = []Column{
 		{LakeColumn: sinkapi.LakeColumn{ID: 6, Column: total, Since: m.Start - 1}, Mismatches: 2},
 		{LakeColumn: sinkapi.LakeColumn{ID: 9, Column: paid, Since: m.Start}},
+		{LakeColumn: sinkapi.LakeColumn{ID: 10, Column: at, Lenient: true}, Stats: &sinkapi.ColumnStats{Nulls: 3}},
+		{LakeColumn: sinkapi.LakeColumn{ID: 11, Column: text}, Stats: &textStats},
 	}
 	if got := m.Append(nil); string(got) != string(want) {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
@@ -124,17 +129,27 @@ func TestUnknownManifestFieldsAreIgnored(t *testing.T) {
 func TestMalformedManifestIsRejected(t *testing.T) {
 	good := string(goldenManifest().Append(nil))
 	with := func(from, to string) string { return strings.Replace(good, from, to, 1) }
+	withStats := func(columnType, stats string) string {
+		return with(`"lost":[]`, `"lost":[],"columns":[{"id":6,"name":"a","type":"`+columnType+`","path":["a"],`+
+			`"since":0,"stats":`+stats+`}]`)
+	}
+	if _, err := ParseManifest([]byte(withStats("string", `{"nulls":0,"min":"","max":""}`))); err != nil {
+		t.Error(err)
+	}
 	bad := map[string]string{
-		"an array":              "[" + good + "]",
-		"text after the end":    good + "{}",
-		"a repeated field":      with(`"k":1`, `"k":2,"k":1`),
-		"a fraction":            with(`"k":1`, `"k":1.5`),
-		"null for a list":       with(`"lost":[]`, `"lost":null`),
-		"no lost ranges":        with(`"lost":[],`, ``),
-		"an empty lost range":   with(`"lost":[]`, `"lost":[{}]`),
-		"an object without key": with(`"key"`, `"name"`),
-		"only one timestamp":    with(`"maxTs"`, `"other"`),
-		"endless nesting":       with(`"k":1`, `"k":1,"x":`+strings.Repeat("[", 40)+strings.Repeat("]", 40)),
+		"a short number in stats": withStats("double", `{"nulls":0,"min":"","max":""}`),
+		"a long string in stats":  withStats("string", `{"nulls":0,"min":"","max":"`+strings.Repeat("A", 24)+`"}`),
+		"stats without max":       withStats("string", `{"nulls":0,"min":""}`),
+		"an array":                "[" + good + "]",
+		"text after the end":      good + "{}",
+		"a repeated field":        with(`"k":1`, `"k":2,"k":1`),
+		"a fraction":              with(`"k":1`, `"k":1.5`),
+		"null for a list":         with(`"lost":[]`, `"lost":null`),
+		"no lost ranges":          with(`"lost":[],`, ``),
+		"an empty lost range":     with(`"lost":[]`, `"lost":[{}]`),
+		"an object without key":   with(`"key"`, `"name"`),
+		"only one timestamp":      with(`"maxTs"`, `"other"`),
+		"endless nesting":         with(`"k":1`, `"k":1,"x":`+strings.Repeat("[", 40)+strings.Repeat("]", 40)),
 	}
 	for n := range len(good) {
 		bad[fmt.Sprint("cut after byte ", n)] = good[:n]

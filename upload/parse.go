@@ -186,6 +186,9 @@ func (p *manifestParser) columns(m *Manifest) error {
 			return c, errors.New("too many columns")
 		}
 		err = p.decode(&c)
+		if err == nil && c.Stats != nil {
+			err = c.Stats.Check(c.Type)
+		}
 		return c, cmp.Or(err, c.Check())
 	}
 	err := readList(p, column, func(c Column) { m.Columns = append(m.Columns, c) })

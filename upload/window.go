@@ -7,6 +7,7 @@ import (
 
 	"queen/stages"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 
@@ -247,6 +248,13 @@ func (w *windowUpload) addToTotals(s objectSummary, st stages.Stats) {
 	w.manifest.Partitions += st.Partitions
 	for i, n := range st.Mismatches {
 		w.manifest.Columns[i].Mismatches += n
+	}
+	for i, stats := range st.Columns {
+		c := &w.manifest.Columns[i]
+		if c.Stats == nil {
+			c.Stats = &sinkapi.ColumnStats{}
+		}
+		c.Stats.Merge(c.Type, stats)
 	}
 	if st.Records == 0 {
 		return

@@ -57,11 +57,13 @@ func (f Format) CopyMemory() int64 {
 }
 
 // EncodeCopy writes one file to w, on the caller's goroutine. It calls fill, which passes the
-// records to add. The file has the records in that order. After an error, the caller must discard
-// the output.
-func (f Format) EncodeCopy(w io.Writer, o CopyOptions, fill func(add func(Row) error) error) error {
+// records to add. The file has the records in that order. The result describes each typed column.
+// After an error, the caller must discard the output.
+func (f Format) EncodeCopy(
+	w io.Writer, o CopyOptions, fill func(add func(Row) error) error,
+) (stats []sinkapi.ColumnStats, err error) {
 	r := rows.Rows{List: &record.Listing{}, Tenant: o.Tenant, Queue: o.Queue, Columns: o.Columns}
-	return stages.CatchPanic(func() error {
+	err = stages.CatchPanic(func() error {
 		out, err := newFileWriter(f, w, r)
 		if err != nil {
 			return err
@@ -73,8 +75,10 @@ func (f Format) EncodeCopy(w io.Writer, o CopyOptions, fill func(add func(Row) e
 		if err := e.flush(); err != nil {
 			return err
 		}
+		stats = out.stats
 		return out.close()
 	})
+	return stats, err
 }
 
 // copyEncoder ends a row group before the record that would take the group above groupWeight. The

@@ -21,7 +21,7 @@ func TestCopyHasItsRowsInOrder(t *testing.T) {
 	}
 	var object bytes.Buffer
 	options := CopyOptions{Tenant: "t", Queue: "q", Columns: typedColumns()}
-	err := snappy().EncodeCopy(&object, options, func(add func(Row) error) error {
+	stats, err := snappy().EncodeCopy(&object, options, func(add func(Row) error) error {
 		for _, row := range rows {
 			if err := add(row); err != nil {
 				return err
@@ -53,5 +53,8 @@ func TestCopyHasItsRowsInOrder(t *testing.T) {
 	n := readColumn(t, openObject(t, object.Bytes()), payloadColumn+3)
 	if n[0] != "NULL" || n[1] != "1" || n[29] != "29" {
 		t.Errorf("the column n has %v", n)
+	}
+	if got := fmt.Sprint(stats[2]); got != "{6 [1 0 0 0 0 0 0 0] [29 0 0 0 0 0 0 0]}" {
+		t.Errorf("the column n has the stats %s", got)
 	}
 }

@@ -47,7 +47,7 @@ func cutGroups(appends []record.Append) iter.Seq[groupRange] {
 	}
 }
 
-// encode writes the object, and returns the number of mismatches in each typed column.
+// encode writes the object, and returns the closed writer, which describes the typed columns.
 // Format.Encode has checked the order of the rows.
 //
 // Invariants:
@@ -57,7 +57,7 @@ func cutGroups(appends []record.Append) iter.Seq[groupRange] {
 //     So only one worker at a time holds pages of such a record. In an encrypted queue, the other
 //     workers may each hold one decrypted record meanwhile.
 //   - When encode returns, all its goroutines have ended.
-func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) (mismatches []int64, err error) {
+func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
 	out, err := newFileWriter(f, w, r)
 	if err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) (mismatches
 		return nil, fmt.Errorf("read %d records, but the listing has %d: %w",
 			out.rows, r.List.Records, record.ErrCorrupt)
 	}
-	return out.mismatches, out.close()
+	return out, out.close()
 }
 
 // task is the work of building one row group.

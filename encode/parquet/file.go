@@ -34,7 +34,8 @@ type fileWriter struct {
 	position   int64 // offset of the next byte
 	groups     int
 	rows       int64
-	mismatches []int64 // one for each typed column; nil if there is none
+	mismatches []int64               // one for each typed column; nil if there is none
+	stats      []sinkapi.ColumnStats // as mismatches
 }
 
 func newFileWriter(f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
@@ -60,6 +61,7 @@ func newFileWriter(f Format, w io.Writer, r rows.Rows) (*fileWriter, error) {
 	fw := &fileWriter{spec: spec, metadata: metadata.NewFileMetadataBuilder(spec.schema, spec.props, pairs), w: w}
 	if len(r.Columns) > 0 {
 		fw.mismatches = make([]int64, len(r.Columns))
+		fw.stats = make([]sinkapi.ColumnStats, len(r.Columns))
 	}
 	_, err = io.WriteString(fw, magic)
 	return fw, err
@@ -96,6 +98,7 @@ func (w *fileWriter) writeGroup(g rowGroup) error {
 	w.rows += int64(g.rows)
 	for i, n := range g.mismatches {
 		w.mismatches[i] += n
+		w.stats[i].Merge(w.spec.columns[i].Type, g.stats[i])
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ import (
 const arrowVersion = "v18.8.0"
 
 // layoutVersion identifies the file layout in encoder ids. Increment it when page or row group
-// boundaries, an encoding, the footer or the rules of package extract change.
+// boundaries, an encoding, the footer, the rules of package extract or the Stats change.
 const layoutVersion = "parquet/4"
 
 // writerID begins the `writer` field of manifests. It includes the major version of arrow-go.
@@ -105,9 +105,14 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 		return stages.Stats{}, err
 	}
 	// The library reports some errors by panicking, which must fail only this window.
-	err = stages.CatchPanic(func() (err error) {
-		stats.Mismatches, err = encode(ctx, f, w, r)
-		return err
+	err = stages.CatchPanic(func() error {
+		out, err := encode(ctx, f, w, r)
+		if err != nil {
+			return err
+		}
+		stats.Mismatches = out.mismatches
+		stats.Columns = out.stats
+		return nil
 	})
 	if err != nil {
 		return stages.Stats{}, err

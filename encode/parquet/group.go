@@ -9,13 +9,15 @@ import (
 
 	"queen/encode/extract"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // rowGroup is a row group in memory.
 type rowGroup struct {
 	rows       int
-	chunks     []*chunk // one for each column
-	mismatches []int64  // one for each typed column
+	chunks     []*chunk              // one for each column
+	mismatches []int64               // one for each typed column
+	stats      []sinkapi.ColumnStats // one for each typed column
 }
 
 // chunk is a column chunk in memory: its compressed pages and their headers. Its place in the file
@@ -71,7 +73,10 @@ type span struct {
 // builder uses buf until finish has returned.
 func newGroupBuilder(spec *fileSpec, buf *buffers, appends int) (*groupBuilder, error) {
 	b := &groupBuilder{
-		rowGroup:  rowGroup{mismatches: make([]int64, len(spec.columns))},
+		rowGroup: rowGroup{
+			mismatches: make([]int64, len(spec.columns)),
+			stats:      make([]sinkapi.ColumnStats, len(spec.columns)),
+		},
 		spec:      spec,
 		buffers:   buf,
 		spans:     make([]span, 0, appends),
@@ -100,7 +105,7 @@ func (b *groupBuilder) add(name string, ts record.Micros, offset int64, txID, pa
 	b.rows++
 	if len(b.typed) > 0 {
 		for i, v := range b.extractor.Extract(payload) {
-			b.typed[i].add(v, b.spec.columns[i].Type)
+			b.typed[i].add(v, b.spec.columns[i].Type, &b.stats[i])
 			if v.State == extract.Mismatch {
 				b.mismatches[i]++
 			}

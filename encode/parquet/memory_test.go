@@ -292,7 +292,7 @@ func TestMemoryOfACopy(t *testing.T) {
 		before := heaptest.Live()
 		var peak int64
 		options := CopyOptions{Tenant: "t", Queue: "q", Columns: numberedColumns(1, sinkapi.String)}
-		err := zstd().EncodeCopy(io.Discard, options, func(add func(Row) error) error {
+		_, err := zstd().EncodeCopy(io.Discard, options, func(add func(Row) error) error {
 			for weight := 0; weight < c.groups*groupWeight; {
 				payload := []byte(`{"c0":"` + text(c.value) + `"}`)
 				row := Row{Partition: text(c.partition), Offset: int64(weight), TxID: text(c.txID), Payload: payload}

@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
+	"math"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -89,6 +92,22 @@ func TestTypedColumnsHaveTheValuesOfThePayloads(t *testing.T) {
 	stats, err := zstd().Encode(t.Context(), &object, r)
 	if err != nil || !slices.Equal(stats.Mismatches, []int64{records / 7, 0, records / 7, 0, 0, 0, 0, 0}) {
 		t.Fatalf("mismatches %d, error %v", stats.Mismatches, err)
+	}
+	const nulls, last = 2 * records / 7, records - 3
+	bits := func(n int64) []byte { return binary.LittleEndian.AppendUint64(nil, uint64(n)) }
+	double := func(f float64) []byte { return bits(int64(math.Float64bits(f))) }
+	wantStats := []sinkapi.ColumnStats{
+		{Nulls: nulls, Min: []byte{}, Max: []byte("b")},
+		{Nulls: nulls, Min: []byte("0"), Max: []byte("9999")},
+		{Nulls: nulls, Min: bits(-last), Max: bits(0)},
+		{Nulls: nulls, Min: double(0.5), Max: double(last + 0.5)},
+		{Nulls: nulls, Min: bits(0), Max: bits(1)},
+		{Nulls: nulls, Min: bits(0), Max: bits(last)},
+		{Nulls: records},
+		{Nulls: records},
+	}
+	if !reflect.DeepEqual(stats.Columns, wantStats) {
+		t.Errorf("got the stats %v, want %v", stats.Columns, wantStats)
 	}
 
 	f := openObject(t, object.Bytes())

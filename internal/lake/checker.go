@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // objectChecker checks the records of one data object, which are lines or rows.
@@ -22,8 +23,9 @@ type objectChecker struct {
 	partitions int
 	minTS      record.Micros
 	maxTS      record.Micros
-	low, high  int64   // the lowest and highest offset
-	mismatches []int64 // for each typed column; nil for JSONL
+	low, high  int64                 // the lowest and highest offset
+	mismatches []int64               // for each typed column; nil for JSONL
+	stats      []sinkapi.ColumnStats // as mismatches
 }
 
 // add counts the records of another object of the same window.
@@ -31,6 +33,7 @@ func (r *objectChecker) add(o *objectChecker) {
 	r.partitions += o.partitions
 	for i, n := range o.mismatches {
 		r.mismatches[i] += n
+		addStats(&r.stats[i], r.manifest.Columns[i].Type, o.stats[i])
 	}
 	if !o.hasRecords {
 		return
@@ -62,6 +65,7 @@ func (r *objectChecker) read(ctx context.Context) (objectStats, error) {
 	if r.manifest.Format == "parquet" {
 		cells := newCellChecker(r.manifest.LakeColumns(), r.reportf)
 		r.mismatches = cells.mismatches
+		r.stats = cells.stats
 		return readParquet(ctx, r.audit.store, r.key, r.manifest, cells, func(n int64, row Row) error {
 			return r.checkRow(ctx, n, row)
 		})

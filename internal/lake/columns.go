@@ -61,11 +61,17 @@ func (h *columnHistory) advance(m *Manifest) (bad []string) {
 type cellChecker struct {
 	columns    []sinkapi.LakeColumn
 	reportf    func(row int64, format string, args ...any)
-	mismatches []int64 // for each column, in the rows that were checked
+	mismatches []int64               // for each column, in the rows that were checked
+	stats      []sinkapi.ColumnStats // as mismatches
 }
 
 func newCellChecker(columns []sinkapi.LakeColumn, reportf func(row int64, format string, args ...any)) *cellChecker {
-	return &cellChecker{columns: columns, reportf: reportf, mismatches: make([]int64, len(columns))}
+	return &cellChecker{
+		columns:    columns,
+		reportf:    reportf,
+		mismatches: make([]int64, len(columns)),
+		stats:      make([]sinkapi.ColumnStats, len(columns)),
+	}
 }
 
 // rows is like f.Rows, but reports each cell that differs from its payload. It yields an error if
@@ -101,6 +107,7 @@ func (c *cellChecker) checkRow(n int64, row parquetfile.Row) {
 			c.mismatches[i]++
 		}
 		got := row.Cells[i]
+		addStats(&c.stats[i], column.Type, statsOfCell(got, column.Type))
 		if got.Present != want.Present || got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) {
 			c.reportf(n, "has %s in column %s, but its payload gives %s",
 				formatCell(got, column.Type), column.Name, formatCell(want, column.Type))

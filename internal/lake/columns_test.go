@@ -55,10 +55,14 @@ func typedLake(t testing.TB, change func(m *Manifest), windows ...typedWindow) m
 				}
 			}
 		}
-		object := packParquet(t, "zstd", "orders", rows, columns...)
+		object, stats := packParquetWithStats(t, "zstd", "orders", rows, columns)
 		if w.format != "" {
 			m.Format = w.format
 			object = packZstd(t, string(lines))
+			stats = nil
+		}
+		for i := range stats {
+			m.Columns[i].Stats = &stats[i]
 		}
 		o := DataObject{Bytes: int64(len(object)), Records: m.Records, SHA256: fmt.Sprintf("%x", sha256.Sum256(object))}
 		o.Key = m.key("queen", o, parsedKey{hour: true})
@@ -119,6 +123,8 @@ func TestVerifyReportsWrongTypedColumns(t *testing.T) {
 		"row 1 has 1 in column n, but its payload gives 2":    func(m *Manifest) { m.Columns[0].Path = []string{"m"} },
 		"row 1 has 1 in column n, but its payload gives NULL": func(m *Manifest) { m.Columns[0].Path = []string{"x"} },
 		`has 2 mismatches in column "n", its manifest says 1`: func(m *Manifest) { m.Columns[0].Mismatches = 1 },
+		`other values in column "n" than`:                     func(m *Manifest) { m.Columns[0].Stats.Nulls-- },
+		`other values in column "select" than`:                func(m *Manifest) { m.Columns[1].Stats.Max[0]-- },
 		`column "n" has -1 mismatches`:                        func(m *Manifest) { m.Columns[0].Mismatches = -1 },
 		"the id 6, which had another definition":              func(m *Manifest) { m.Columns[0].Since++ },
 		"which had another definition up to window 2":         func(m *Manifest) { m.Columns[0].Lenient = true },

@@ -206,11 +206,18 @@ type fileEntry struct {
 		Partition struct {
 			Day int32 `avro:"ts_day"`
 		} `avro:"partition"`
-		Records int64   `avro:"record_count"`
-		Bytes   int64   `avro:"file_size_in_bytes"`
-		Lower   []bound `avro:"lower_bounds"`
-		Upper   []bound `avro:"upper_bounds"`
+		Records int64        `avro:"record_count"`
+		Bytes   int64        `avro:"file_size_in_bytes"`
+		Values  []valueCount `avro:"value_counts"`
+		Nulls   []valueCount `avro:"null_value_counts"`
+		Lower   []bound      `avro:"lower_bounds"`
+		Upper   []bound      `avro:"upper_bounds"`
 	} `avro:"data_file"`
+}
+
+type valueCount struct {
+	Column int32 `avro:"key"`
+	Value  int64 `avro:"value"`
 }
 
 type bound struct {

@@ -130,6 +130,10 @@ func (t *tableAudit) readCopy(ctx context.Context, key string, e fileEntry, m co
 		maxTS = max(maxTS, row.TS)
 		return nil
 	})
+	var columns []Column
+	for i, c := range m.Columns {
+		columns = append(columns, Column{LakeColumn: c, Stats: &cells.stats[i]})
+	}
 	day := record.Micros(e.File.Partition.Day)
 	switch {
 	case isNotFound(err):
@@ -146,14 +150,16 @@ func (t *tableAudit) readCopy(ctx context.Context, key string, e fileEntry, m co
 	case minTS/microsPerDay != day || maxTS/microsPerDay != day:
 		t.reportf(key, "is listed under the wrong day, so filters miss its records")
 	case !isTSBound(e.File.Lower, func(ts record.Micros) bool { return ts <= minTS }),
-		!isTSBound(e.File.Upper, func(ts record.Micros) bool { return ts >= maxTS }):
+		!isTSBound(e.File.Upper, func(ts record.Micros) bool { return ts >= maxTS }),
+		!e.agreesWith(columns, stats.records):
 		t.reportf(key, "is listed with bounds that exclude some of its records, so filters may miss them")
 	}
 	return digests, nil
 }
 
-// isTSBound reports whether bounds has only the column ts, with a value that satisfies holds.
+// isTSBound reports whether ts is the only fixed column in bounds, with a value that satisfies holds.
 func isTSBound(bounds []bound, holds func(record.Micros) bool) bool {
+	bounds = fixedBounds(bounds)
 	return len(bounds) == 1 && bounds[0].Column == tsColumn && len(bounds[0].Value) == 8 &&
 		holds(record.Micros(binary.LittleEndian.Uint64(bounds[0].Value)))
 }

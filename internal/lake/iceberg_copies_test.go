@@ -21,8 +21,9 @@ import (
 // copier merges the objects of a tableLake.
 type copier struct {
 	*tableLake
-	change func(rows []parquet.Row) // if set, distorts the records
-	err    error                    // returned after the copy is written
+	change      func(rows []parquet.Row)    // if set, distorts the records
+	changeStats func([]sinkapi.ColumnStats) // if set, distorts the stats
+	err         error                       // returned after the copy is written
 }
 
 func (c copier) Merge(
@@ -31,18 +32,22 @@ func (c copier) Merge(
 	var rows []parquet.Row
 	for _, o := range objects {
 		k := int64(parseKey("queen/", o.Key).k)
-		rows = append(rows, parquet.Row{Partition: "p", Offset: k - 1, TxID: "tx", TS: o.MinTS, Payload: []byte("1")})
+		row := parquet.Row{Partition: "p", Offset: k - 1, TxID: "tx", TS: o.MinTS, Payload: []byte(c.payload)}
+		rows = append(rows, row)
 	}
 	if c.change != nil {
 		c.change(rows)
 	}
 	var data bytes.Buffer
 	options := parquet.CopyOptions{Tenant: tenant, Queue: "orders", Columns: columns}
-	err := parquet.List()[0].EncodeCopy(&data, options, func(add func(parquet.Row) error) error {
+	stats, err := parquet.List()[0].EncodeCopy(&data, options, func(add func(parquet.Row) error) error {
 		return errors.Join(add(rows[0]), add(rows[1]))
 	})
+	if c.changeStats != nil {
+		c.changeStats(stats)
+	}
 	result := iceberg.Copy{
-		Originals: objects, Bytes: int64(data.Len()), Compression: "zstd",
+		Originals: objects, Bytes: int64(data.Len()), Compression: "zstd", Stats: stats,
 		SHA256: fmt.Sprintf("%x", sha256.Sum256(data.Bytes())),
 	}
 	return result, errors.Join(err, c.Put(ctx, key, "", data.Bytes()), c.err)

@@ -37,12 +37,14 @@ type tableLake struct {
 	windows   []Manifest
 	now       time.Time
 	modified  map[string]time.Time
+	columns   []sinkapi.LakeColumn // of every window
+	payload   string               // of every record
 	// distort changes what the publisher is told about window k.
 	distort func(k uint64, w *iceberg.Window, objects []iceberg.Object) []iceberg.Object
 }
 
 func newTableLake(t *testing.T) *tableLake {
-	l := &tableLake{memStore: memStore{}, t: t, now: time.Unix(1e9, 0), modified: map[string]time.Time{}}
+	l := &tableLake{memStore: memStore{}, t: t, now: time.Unix(1e9, 0), modified: map[string]time.Time{}, payload: "1"}
 	l.kv = committest.New(func() time.Time { return l.now })
 	l.publisher = &iceberg.Publisher{
 		Table:       iceberg.Table{Bucket: "lake", Prefix: "queen", Tenant: tenant, Queue: "orders"},
@@ -63,13 +65,16 @@ func newTableLake(t *testing.T) *tableLake {
 func (l *tableLake) commit() {
 	k := len(l.windows) + 1
 	start := firstDay + record.Micros(k-1)*12*hour
-	row := Row{Partition: "p", Offset: int64(k - 1), TxID: "tx", TS: start + 1, Payload: []byte("1")}
-	data := packParquet(l.t, "snappy", "orders", []Row{row})
+	row := Row{Partition: "p", Offset: int64(k - 1), TxID: "tx", TS: start + 1, Payload: []byte(l.payload)}
+	data, stats := packParquetWithStats(l.t, "snappy", "orders", []Row{row}, l.columns)
 	format, _ := encode.NewRegistry().Lookup("parquet", "snappy", 0)
 	m := Manifest{
 		Sink: "default", Tenant: tenant, Queue: "orders", K: uint64(k), Start: start, End: start + hour,
 		Format: "parquet", Compression: "snappy", Layout: "merged", Records: 1, Bytes: int64(len(data)),
 		Partitions: 1, MinTS: &row.TS, MaxTS: &row.TS, Writer: format.Writer(), CommittedAt: iso(start),
+	}
+	for i, c := range l.columns {
+		m.Columns = append(m.Columns, Column{LakeColumn: c, Stats: &stats[i]})
 	}
 	o := DataObject{Bytes: m.Bytes, Records: 1, SHA256: fmt.Sprintf("%x", sha256.Sum256(data))}
 	if k%2 == 0 {
@@ -170,6 +175,11 @@ func (l *tableLake) Window(_ context.Context, k uint64) (*iceberg.Window, error)
 	w := &iceberg.Window{
 		Start: m.Start, End: m.End, Format: m.Format, Records: m.Records, MinTS: *m.MinTS, MaxTS: *m.MaxTS,
 		Columns: m.LakeColumns(),
+	}
+	for _, c := range m.Columns {
+		if c.Stats != nil {
+			w.Stats = append(w.Stats, *c.Stats)
+		}
 	}
 	if l.distort != nil {
 		objects = l.distort(k, w, objects)

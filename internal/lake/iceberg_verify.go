@@ -19,7 +19,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// The ids of the columns whose minimum and maximum (bounds) may be recorded in manifest files.
+// The ids of the fixed columns whose minimum and maximum (bounds) may be in manifest files.
 const (
 	partitionColumn = 1
 	offsetColumn    = 2
@@ -462,7 +462,8 @@ func (t *tableAudit) checkEntry(key string, e fileEntry) string {
 		return fmt.Sprintf("with %s, its manifest says %d", count64(e.File.Records, "record"), o.Records)
 	case record.Micros(e.File.Partition.Day) != *w.MinTS/microsPerDay:
 		return "under the wrong day, so filters miss its records"
-	case !equalBounds(e.File.Lower, lower) || !equalBounds(e.File.Upper, upper):
+	case !equalBounds(e.File.Lower, lower) || !equalBounds(e.File.Upper, upper),
+		!e.agreesWith(w.Columns, w.Records):
 		return "with other bounds than its manifest, so filters may miss its records"
 	}
 	return ""
@@ -470,9 +471,14 @@ func (t *tableAudit) checkEntry(key string, e fileEntry) string {
 
 func longBound(v int64) []byte { return binary.LittleEndian.AppendUint64(nil, uint64(v)) }
 
+// fixedBounds returns the bounds without those of typed columns.
+func fixedBounds(bounds []bound) []bound {
+	return slices.DeleteFunc(slices.Clone(bounds), func(b bound) bool { return b.Column >= sinkapi.FirstColumnID })
+}
+
 func equalBounds(got []bound, want map[int32][]byte) bool {
 	byColumn := map[int32][]byte{}
-	for _, b := range got {
+	for _, b := range fixedBounds(got) {
 		byColumn[b.Column] = b.Value
 	}
 	return maps.EqualFunc(byColumn, want, bytes.Equal)

@@ -2,6 +2,7 @@ package lake
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -61,6 +62,8 @@ type Column struct {
 	sinkapi.LakeColumn
 	// Mismatches counts the window's values that became NULL because they had another type.
 	Mismatches int64 `json:"mismatches,omitempty"`
+	// Stats is nil if no object has the column, and in the manifests of earlier builds.
+	Stats *sinkapi.ColumnStats `json:"stats,omitempty"`
 }
 
 // LakeColumns returns the window's typed columns without their counts.
@@ -198,6 +201,14 @@ func (c Column) append(b []byte) []byte {
 	}
 	if c.Mismatches != 0 {
 		b = fmt.Appendf(b, `,"mismatches":%d`, c.Mismatches)
+	}
+	if s := c.Stats; s != nil {
+		b = fmt.Appendf(b, `,"stats":{"nulls":%d`, s.Nulls)
+		if s.Min != nil {
+			encode := base64.StdEncoding.EncodeToString
+			b = fmt.Appendf(b, `,"min":%q,"max":%q`, encode(s.Min), encode(s.Max))
+		}
+		b = append(b, '}')
 	}
 	return append(b, '}')
 }

@@ -16,6 +16,14 @@ import (
 // packParquet writes sorted rows as the sink does.
 func packParquet(t testing.TB, codec, queue string, all []Row, columns ...sinkapi.LakeColumn) []byte {
 	t.Helper()
+	object, _ := packParquetWithStats(t, codec, queue, all, columns)
+	return object
+}
+
+func packParquetWithStats(
+	t testing.TB, codec, queue string, all []Row, columns []sinkapi.LakeColumn,
+) ([]byte, []sinkapi.ColumnStats) {
+	t.Helper()
 	f, err := encode.NewRegistry().Lookup("parquet", codec, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -37,14 +45,14 @@ func packParquet(t testing.TB, codec, queue string, all []Row, columns ...sinkap
 		})
 	}
 	var out bytes.Buffer
-	_, err = f.Encode(t.Context(), &out, encode.Rows{
+	stats, err := f.Encode(t.Context(), &out, encode.Rows{
 		Appends: list.Appends, List: &list, Workers: 1, Queue: queue, Tenant: tenant, Columns: columns,
 		Read: rowstest.Read(bodies),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return out.Bytes()
+	return out.Bytes(), stats.Columns
 }
 
 var parquetKey = strings.Replace(key1, "jsonl.zst", "parquet", 1)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -437,7 +438,11 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 
 // checkObjects checks every object of a window, and compares their totals with the manifest.
 func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *Manifest, h *history) error {
-	sum := objectChecker{manifest: m, mismatches: make([]int64, len(m.Columns))}
+	sum := objectChecker{
+		manifest:   m,
+		mismatches: make([]int64, len(m.Columns)),
+		stats:      make([]sinkapi.ColumnStats, len(m.Columns)),
+	}
 	complete := true
 	for _, o := range m.Objects {
 		r, err := a.checkObject(ctx, q, m, o, h)
@@ -460,6 +465,10 @@ func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *M
 		if sum.mismatches[i] != c.Mismatches {
 			a.reportf(key, "has %d mismatches in column %.70q, its manifest says %d",
 				sum.mismatches[i], c.Name, c.Mismatches)
+		}
+		if c.Stats != nil && !reflect.DeepEqual(sum.stats[i], *c.Stats) {
+			a.reportf(key, "has other values in column %.70q than its stats say, so filters may miss records",
+				c.Name)
 		}
 	}
 	if sum.hasRecords && (m.MinTS == nil || m.MaxTS == nil || *m.MinTS != sum.minTS || *m.MaxTS != sum.maxTS) {

@@ -65,7 +65,7 @@ func (m merger) Merge(
 	defer w.upload.Abort()
 	result := iceberg.Copy{Compression: m.format.Compression()}
 	options := parquet.CopyOptions{Tenant: m.out.cfg.Tenant, Queue: m.out.name, Columns: columns}
-	err := m.format.EncodeCopy(w, options, func(add func(parquet.Row) error) error {
+	stats, err := m.format.EncodeCopy(w, options, func(add func(parquet.Row) error) error {
 		return m.addObjects(ctx, objects, &result, add)
 	})
 	switch {
@@ -74,6 +74,7 @@ func (m merger) Merge(
 	case err != nil:
 		return result, err
 	}
+	result.Stats = stats
 	result.Bytes = w.bytes
 	result.SHA256 = hex.EncodeToString(w.sum.Sum(nil))
 	return result, w.upload.Finish(ctx)

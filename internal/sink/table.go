@@ -427,7 +427,8 @@ func (l tableLake) Window(ctx context.Context, k uint64) (*iceberg.Window, error
 		Format:  m.Format,
 		Records: m.Records,
 		Columns: m.LakeColumns(),
-		Memory:  2*m.PageBytes + int64(len(m.Columns))<<9, // the strings, and the structs that hold them
+		Stats:   m.ColumnStats(),
+		Memory:  2*m.PageBytes + int64(len(m.Columns))<<10, // the strings, and the structs that hold them
 	}
 	if m.MinTS != nil {
 		w.MinTS = *m.MinTS

@@ -197,7 +197,7 @@ def parse_manifest(data):
     m["objects"] = [dict(o) for o in m["objects"]]
     m["lost"] = [dict(r) for r in m["lost"]]
     if "columns" in m:
-        m["columns"] = [dict(c) for c in m["columns"]]
+        m["columns"] = [{k: dict(v) if k == "stats" else v for k, v in c} for c in m["columns"]]
     if compact(m) != data.decode("utf-8"):
         raise Violation("manifest is not the compact text of its values")
     return m

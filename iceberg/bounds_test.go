@@ -1,0 +1,90 @@
+package iceberg
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/stages/sinkapi"
+)
+
+func doubleBound(f float64) []byte { return longBound(int64(math.Float64bits(f))) }
+
+// typedEntry publishes a window with a typed column and ten records in each object. It returns the
+// counts and bounds of that column in the entry of the last object.
+func typedEntry(
+	t *testing.T, kind sinkapi.ColumnType, objects int, stats ...sinkapi.ColumnStats,
+) (counts, bounds string) {
+	t.Helper()
+	f := newFixture(t)
+	f.addColumn("c", kind, "c")
+	f.commit("parquet", time.Hour, objects)
+	f.windows[1].Stats = stats
+	f.publish()
+	var file dataFile
+	err := decodeFile(manifestContainer(), f.objects[f.findFile("m-1-")], int64(objects), func(e manifestEntry) error {
+		file = e.File
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if i := len(file.NullCounts) - 1; file.NullCounts[i].Column == sinkapi.FirstColumnID {
+		counts = fmt.Sprint(file.NullCounts[i].Value, " of ", file.ValueCounts[i].Value)
+	}
+	if i := len(file.Lower) - 1; file.Lower[i].Column == sinkapi.FirstColumnID {
+		bounds = string(file.Lower[i].Value) + ".." + string(file.Upper[i].Value)
+	}
+	return counts, bounds
+}
+
+func TestBoundsIncludeEveryValue(t *testing.T) {
+	long := func(n int64) string { return string(longBound(n)) }
+	double := func(f float64) string { return string(doubleBound(f)) }
+	minusZero := double(math.Copysign(0, -1))
+	x := func(n int) string { return strings.Repeat("x", n) }
+	for _, c := range []struct {
+		kind   sinkapi.ColumnType
+		values []string
+		want   string
+	}{
+		{sinkapi.Long, []string{long(1), long(-1), long(256)}, long(-1) + ".." + long(256)},
+		{sinkapi.Boolean, []string{long(1), long(0)}, "\x00..\x01"},
+		{sinkapi.Double, []string{double(-1), double(-2)}, double(-2) + ".." + double(-1)},
+		{sinkapi.Double, []string{double(0)}, minusZero + ".." + double(0)},
+		{sinkapi.Double, []string{minusZero}, minusZero + ".." + double(0)},
+		{sinkapi.String, []string{""}, ".."},
+		{sinkapi.String, []string{"é", "", "z"}, "..é"},
+		{sinkapi.String, []string{x(15)}, x(15) + ".." + x(15)},
+		{sinkapi.String, []string{x(99)}, x(16) + ".." + x(15) + "y"},
+		{sinkapi.String, []string{x(15) + "é"}, x(15) + ".." + x(14) + "y"},
+		{sinkapi.String, []string{x(15) + "\x7fx"}, x(15) + "\x7f.." + x(15) + "\u0080"},
+		{sinkapi.String, []string{x(13) + "\ud7ffx"}, x(13) + "\ud7ff.." + x(12) + "y"},
+		{sinkapi.String, []string{strings.Repeat("\U0010ffff", 5)}, ""},
+	} {
+		var stats sinkapi.ColumnStats
+		for _, v := range c.values {
+			stats.Add(c.kind, []byte(v))
+		}
+		if _, got := typedEntry(t, c.kind, 1, stats); got != c.want {
+			t.Errorf("%s %q: got %q, want %q", c.kind, c.values, got, c.want)
+		}
+	}
+}
+
+func TestCountsAreExactOrMissing(t *testing.T) {
+	for _, c := range []struct {
+		objects int
+		nulls   int64
+		want    string
+	}{{1, 3, "3 of 10"}, {2, 0, "0 of 10"}, {2, 20, "10 of 10"}, {2, 10, ""}} {
+		if got, _ := typedEntry(t, sinkapi.Long, c.objects, sinkapi.ColumnStats{Nulls: c.nulls}); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+	if counts, bounds := typedEntry(t, sinkapi.Long, 1); counts+bounds != "" {
+		t.Errorf("a window without stats has %q and %q", counts, bounds)
+	}
+}
