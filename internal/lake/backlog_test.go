@@ -274,6 +274,27 @@ func TestWaitFailsOnlyIfRecordsDoNotArriveInTime(t *testing.T) {
 	}
 }
 
+// pausedLog is a log whose queue "orders" has sinkEnabled=false.
+type pausedLog struct{ *memLog }
+
+func (l pausedLog) Sinks(ctx context.Context) (sinkapi.SinksResponse, error) {
+	resp, err := l.memLog.Sinks(ctx)
+	resp.Options = map[string]sinkapi.QueueOptions{"orders": {Enabled: new(false)}}
+	return resp, err
+}
+
+func TestWaitDoesNotExpectRecordsOfAPausedQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := memStore{}.addWindows(t, "orders", "jsonl", "merged", testWindow{offsets: []int64{0}})
+		log := pausedLog{newMemLog("latest", &memQueue{times: []int{10, 20}}, 1)}
+		began := time.Now()
+		summary, findings := verifyWith(t, m, Options{Log: log, Wait: time.Minute})
+		if findings != "" || time.Since(began) != 0 || !strings.Contains(summary, "1 record not mirrored") {
+			t.Errorf("after %v, with %q: %s", time.Since(began), summary, findings)
+		}
+	})
+}
+
 func TestLakeKnowsTheSinkThatWritesToIt(t *testing.T) {
 	m := memStore{}.addWindows(t, "orders", "jsonl", "merged", testWindow{offsets: []int64{0}})
 	queues, _, err := Windows(t.Context(), m, Options{Prefix: "queen"}, record.Beginning, never)

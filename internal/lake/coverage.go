@@ -322,7 +322,7 @@ func (a *audit) waitForQueue(ctx context.Context, q *queueKeys) error {
 	log := a.options.Log
 	queue := unescapeName(q.queue)
 	c, err := a.findCoverage(ctx, q)
-	if err != nil || c.sink == "" || c.movedAway || c.otherLake != "" {
+	if err != nil || c.sink == "" || c.movedAway || c.otherLake != "" || a.queueOptions[queue].IsDisabled() {
 		return err
 	}
 	partitions, err := log.Partitions(ctx, queue)
