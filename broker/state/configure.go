@@ -69,6 +69,9 @@ func (c configureEffect) create(tx *transaction) (*queue, error) {
 		return nil, err
 	}
 	config := tx.s.newQueueConfig(c.Tenant, c.Queue)
+	if config.Options, err = tx.sinkReader(c.Tenant).inheritedOptions(c.Queue); err != nil {
+		return nil, err
+	}
 	c.applyTo(config, inherited)
 	if err := tx.storeSinkOptions(config); err != nil {
 		return nil, err
@@ -86,6 +89,8 @@ func (r *Reader) PreviewConfigure(c command.Configure) (*QueueConfig, error) {
 	q := r.s.findQueue(c.Tenant, c.Queue)
 	if q != nil {
 		config = *q.config
+	} else if config.Options, err = r.sinkReader(c.Tenant).inheritedOptions(c.Queue); err != nil {
+		return nil, err
 	}
 	inherited, err := r.s.inheritedRetention(dbReader{s: r.s}, q, c.Mode)
 	effect.applyTo(&config, inherited)

@@ -50,8 +50,10 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = errors.Join(tx.batch.Delete(queueNameKey(d.Tenant, d.Queue), nil), tx.dropSinkOptions(q.config))
-	if err != nil {
+	if err := tx.batch.Delete(queueNameKey(d.Tenant, d.Queue), nil); err != nil {
+		return nil, err
+	}
+	if err := tx.dropSinkOptions(q.config, len(sinks) > 0); err != nil {
 		return nil, err
 	}
 	for _, sink := range sinks {

@@ -74,12 +74,28 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
 	return tx.putJSON(config.Tenant, sinkOptionsKey(config.Name), next)
 }
 
-// dropSinkOptions removes the entry of a queue that is being deleted. With sinkEnabled=true the entry
-// stays, because nothing else may tell the sinks to list the queue's losses.
-func (tx *transaction) dropSinkOptions(config *QueueConfig) error {
+// dropSinkOptions ends the options of a queue that is being deleted. sinkEnabled=true stays, because
+// nothing else may tell the sinks to list the queue's losses. Otherwise an empty entry stays if a sink
+// knows the queue, so that the sink still finishes its open window.
+func (tx *transaction) dropSinkOptions(config *QueueConfig, hasSinks bool) error {
 	o, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
-	if err != nil || o.Changed == 0 || config.Bool(command.OptSinkEnabled) {
+	key := sinkOptionsKey(config.Name)
+	switch {
+	case err != nil || o.Changed == 0 || config.Bool(command.OptSinkEnabled):
 		return err
+	case hasSinks:
+		return tx.putJSON(config.Tenant, key, sinkapi.QueueOptions{Changed: tx.now()})
 	}
-	return tx.writeEntries(config.Tenant, kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: sinkOptionsKey(config.Name)})
+	return tx.writeEntries(config.Tenant, kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: key})
+}
+
+// inheritedOptions returns the options that a new queue takes from a deleted queue with its name. That
+// is only sinkEnabled=true. A producer may create the queue again at once, and the sinks would otherwise
+// never list the losses of the deleted queue.
+func (r sinkReader) inheritedOptions(queue string) ([]command.Option, error) {
+	o, err := r.readOptions(queue)
+	if !o.Mirrored(false) {
+		return nil, err
+	}
+	return []command.Option{{Number: command.OptSinkEnabled, Type: command.TypeBool, Bool: true}}, err
 }

@@ -330,10 +330,37 @@ func TestDeletedQueueThatOnlyItsOptionSelectedListsItsLosses(t *testing.T) {
 	f.awaitComplete("orders")
 	f.expectWindows("orders", "parquet 0 lost 1")
 
+	// This time, a producer creates the queue again before the sink has seen the loss.
+	f.restart()
 	f.push()
-	if _, found := f.completeness("orders"); found {
-		t.Error("a new queue has the option of the deleted queue")
+	f.call(200, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
+	f.push()
+	f.restart(settings...)
+	if c := f.awaitComplete("orders"); len(c.Losses) != 2 {
+		t.Errorf("%+v", c)
 	}
+	if windows := f.windows("orders"); strings.Count(windows, "lost 1") != 2 {
+		t.Error(windows)
+	}
+}
+
+func TestQueueThatIsDisabledAndDeletedFinishesItsIntent(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	settings := f.sink("QUEEN_S3_QUEUES=clicks", "QUEEN_S3_SHUTDOWN_GRACE_MS=1000")
+	f.restart(settings...)
+	f.configure(200, "orders", `"sinkEnabled":true`)
+	f.store.Script(fakes3.Rule{Op: "put", Key: "0000000001.json", Status: 403, Code: "AccessDenied"})
+	f.push()
+	hasIntent := func() bool { return f.node.broker.Queues(record.DefaultTenant, "default").HasOpenIntent("orders") }
+	waitUntil(t, "window 1 has an intent", hasIntent)
+	f.restart()
+	f.configure(200, "orders", `"sinkEnabled":false`)
+	f.call(200, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
+	f.store.ClearRules()
+	f.restart(settings...)
+	waitUntil(t, "window 1 is committed", func() bool { return !hasIntent() })
+	f.expectWindows("orders", "parquet 1")
 }
 
 func TestOnlyAnAdministratorChangesTheOptionsForTheSink(t *testing.T) {
