@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"queen/broker/command"
+	"queen/stages/sinkapi"
 )
 
 // ClusterVersion returns the cluster version. Until the bootstrap command is applied, that is
@@ -55,10 +56,10 @@ func (f upgradeEffect) apply(tx *transaction) (any, error) {
 	return nil, nil
 }
 
-// recoverEffect sets the recovery ID.
+// recoverEffect sets the recovery ID, and notes that later records of the old cluster are lost.
 type recoverEffect struct{ id [16]byte }
 
 func (f recoverEffect) apply(tx *transaction) (any, error) {
 	tx.s.meta.recoveryID = f.id
-	return nil, nil
+	return nil, tx.addGaps(recoveries, "", sinkapi.Span{From: tx.now(), To: tx.now() + maxTTLStep})
 }

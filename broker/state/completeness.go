@@ -64,6 +64,20 @@ func (tx *transaction) addGaps(sink sinkID, queue string, spans ...sinkapi.Span)
 	return tx.putJSON(sink.tenant, gapsKey(sink.name, queue), gaps)
 }
 
+// recoveries has the gaps that restores and forced recoveries leave. Such a gap begins at the last
+// entry that has survived, and ends at the first entry of the new cluster. The old cluster may have
+// accepted records of any queue in between, even of a queue that no longer exists.
+var recoveries = sinkID{tenant: RegistrationTenant}
+
+// extendRecoveryGap extends the last gap of recoveries to the present, if the previous command is in it.
+func (tx *transaction) extendRecoveryGap(previous record.Micros) error {
+	gaps, err := tx.sinkReader(recoveries.tenant).readGaps(recoveries.name, "")
+	if last := len(gaps.Losses) - 1; err != nil || last < 0 || gaps.Losses[last].To <= previous {
+		return err
+	}
+	return tx.addGaps(recoveries, "", sinkapi.Span{From: previous, To: tx.now()})
+}
+
 // handleStart sets gapsEntry.Since when a sink has written the start entry of a queue for the first time.
 func (tx *transaction) handleStart(sink sinkID, queue string) error {
 	reader := tx.sinkReader(sink.tenant)
@@ -141,14 +155,18 @@ func (s *State) Completeness(
 		gaps, gapsErr := reader.readGaps(sink.Name, name)
 		c.Pointer, _ = sinkapi.ParsePointerWithoutColumns(pointer) // an invalid pointer commits nothing
 		c.Paused = b.Disabled || b.Paused || c.Pointer.Paused
-		c.Losses = gaps.Losses
+		recovered, recoveredErr := r.sinkReader(recoveries.tenant).readGaps(recoveries.name, "")
+		c.Losses = slices.Concat(gaps.Losses, recovered.Losses)
 		q := s.findQueue(tenant, name)
-		found = q != nil || start != nil || len(c.Losses) > 0
+		found = q != nil || start != nil || len(gaps.Losses) > 0
 		if q != nil {
 			c.Created = q.config.Created
 		}
 		if start == nil { // the sink may still decide to start at the first record
 			c.Through = min(c.Through, c.Created)
+		}
+		if len(gaps.Losses) > 0 && gaps.Losses[0].From > 0 { // perhaps of an earlier queue with this name
+			c.Created = min(c.Created, gaps.Losses[0].From)
 		}
 		// Until a manifest lists a loss, the next loss extends its span (lossRecorder.store).
 		if unlisted := r.Losses(tenant, sink.Name, name); unlisted.Records > 0 {
@@ -159,7 +177,7 @@ func (s *State) Completeness(
 		if series := c.Pointer.SeriesIn(sink.Location()); series.Origin != "" {
 			c.Since = series.From
 		}
-		return cmp.Or(startErr, pointerErr, gapsErr)
+		return cmp.Or(startErr, pointerErr, gapsErr, recoveredErr)
 	})
 	c.TableBehind = b.Table < c.Through
 	c.Through = min(c.Through, b.Table)

@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"bytes"
 	"reflect"
 	"testing"
 
@@ -69,6 +70,16 @@ func TestCompletenessEndsAtTheOldestRecordThatNoManifestAccountsFor(t *testing.T
 	n = n.restarted()
 	n.expectCompleteness("after a delete", atSecond(80)+1,
 		first, sinkapi.Span{From: atSecond(50), To: atSecond(60) + 1})
+}
+
+func TestRecoveryLeavesAGapUntilTheFirstEntryOfTheNewCluster(t *testing.T) {
+	n := newNode(t)
+	n.apply(1, mirroredQueueCmds()...)
+	n.apply(atSecond(5), tickCmd())
+	n.apply(atSecond(5), command.Command{Kind: command.KindRecover, Body: bytes.Repeat([]byte{1}, 16)})
+	n.apply(atSecond(100), tickCmd())
+	n.apply(atSecond(200), tickCmd()) // an ordinary outage loses nothing
+	n.expectCompleteness("after a recovery", atSecond(200)+1, sinkapi.Span{From: atSecond(5) + 1, To: atSecond(100)})
 }
 
 func TestOldestLossesAreMergedAndNeverForgotten(t *testing.T) {

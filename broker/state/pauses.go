@@ -2,6 +2,7 @@ package state
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"queen/broker/retention"
@@ -26,7 +27,7 @@ func (tx *transaction) notePause(previous record.Micros) error {
 		value = binary.BigEndian.AppendUint64(value, uint64(pause.From))
 		value = binary.BigEndian.AppendUint64(value, uint64(pause.To))
 	}
-	return tx.set([]byte{tablePauses}, value)
+	return errors.Join(tx.set([]byte{tablePauses}, value), tx.extendRecoveryGap(previous))
 }
 
 func (s *State) loadPauses() error {

@@ -24,7 +24,7 @@ no more records from before --through, unless an operator mirrors the queue agai
 which the broker has stored the records, not those in the payloads.
 
 Without --queue, the command waits for all mirrored queues. Without --from, the range begins where
-mirroring began, so a single loss in the past fails every later run. Give --from in a scheduled job.
+this lake begins, so a single loss since then fails every later run. Give --from in a scheduled job.
 
 The exit code is:
     0  the range is complete
@@ -51,6 +51,8 @@ type waitResult struct {
 	// Outcome is complete, paused, waiting or loss.
 	Outcome string `json:"outcome"`
 	Detail  string `json:"detail"`
+	// Since is set if --from is not given, and the lake begins later than the queue.
+	Since string `json:"since,omitempty"`
 }
 
 const (
@@ -104,7 +106,7 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	}
 	err = report(cmd, map[string]any{"ok": failure == nil, "queues": results}, func(w io.Writer) {
 		for _, r := range results {
-			if r.Outcome != outcomeComplete {
+			if r.Outcome != outcomeComplete || r.Since != "" {
 				fmt.Fprintf(w, "queue %q of sink %q: %s\n", r.Queue, r.Sink, r.Detail)
 			}
 		}
@@ -161,6 +163,10 @@ func (f *waitFlags) ask(ctx context.Context, c *client.Client) (results []waitRe
 		for _, q := range queues {
 			r := waitResult{Sink: q.Sink, Queue: q.Queue}
 			r.Outcome, r.Detail = f.judge(q)
+			if f.from.at == nil && q.Since > 0 {
+				r.Since = q.Since.ISO()
+				r.Detail += "; records from before " + r.Since + " were not checked"
+			}
 			results = append(results, r)
 		}
 	}
@@ -182,7 +188,7 @@ func (f *waitFlags) judge(q sinkapi.Completeness) (outcome, detail string) {
 		return outcomeLoss, fmt.Sprintf("records from before %s may not be in this lake, because the sink "+
 			"began there, or was moved or resumed", q.Since.ISO())
 	case hasLoss:
-		return outcomeLoss, fmt.Sprintf("records between %s and %s were lost, or are left out of the Iceberg table",
+		return outcomeLoss, fmt.Sprintf("records between %s and %s may be lost, or are left out of the Iceberg table",
 			loss.From.ISO(), loss.To.ISO())
 	}
 	return outcomeComplete, "complete through " + q.Through.ISO()

@@ -209,8 +209,6 @@ func (q *queueRunner) loadMarkers(ctx context.Context, c sinkapi.Completeness) (
 		entry.Hour = sinkapi.CeilHour(c.Pointer.End)
 	case c.Since > 0:
 		entry.Hour = sinkapi.CeilHour(c.Since)
-	case len(c.Losses) > 0: // perhaps of an earlier queue with this name
-		entry.Hour = min(c.Created, c.Losses[0].From).Floor(time.Hour)
 	default:
 		entry.Hour = c.Created.Floor(time.Hour)
 	}

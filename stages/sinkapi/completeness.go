@@ -37,8 +37,10 @@ type Completeness struct {
 	// TableBehind means that Through is held back by the Iceberg table, and not by the lake.
 	TableBehind bool `json:"tableBehind,omitempty"`
 
-	Pointer Pointer       `json:"-"` // without its columns; it has every window before Through
-	Created record.Micros `json:"-"` // of the queue, or the present if the queue is deleted
+	Pointer Pointer `json:"-"` // without its columns; it has every window before Through
+	// Created is when the queue was created, or the first loss of an earlier queue with its name. For a
+	// deleted queue without a loss, it is the present.
+	Created record.Micros `json:"-"`
 }
 
 // Span is the timestamps with From <= timestamp < To.
@@ -47,7 +49,7 @@ type Span struct {
 	To   record.Micros `json:"to"`
 }
 
-// FindLoss returns the first loss that may overlap the timestamps in [from, to).
+// FindLoss returns a loss that may overlap the timestamps in [from, to).
 func (c Completeness) FindLoss(from, to record.Micros) (loss Span, found bool) {
 	i := slices.IndexFunc(c.Losses, func(s Span) bool { return s.From < to && from < s.To })
 	if i < 0 {

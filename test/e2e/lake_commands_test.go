@@ -141,7 +141,7 @@ func TestReplayDoesNotMirrorRecordsIntoTheirOwnLakeAgain(t *testing.T) {
 	}
 
 	l.runAgainst(b, 0, "replay s3://lake --queue orders --into orders-restored")
-	l.runAgainst(b, 1, "wait --queue orders-restored --through 0s", "sinkEnabled")
+	l.runAgainst(b, 1, "wait --queue orders-restored --through 0s", "no sink mirrors it")
 	expectCommand(t, b, 0, "queue configure orders-restored sinkEnabled=true")
 	l.runAgainst(b, 0, "verify s3://lake --wait 1m --queue orders-restored", " 100 records")
 
@@ -151,6 +151,27 @@ func TestReplayDoesNotMirrorRecordsIntoTheirOwnLakeAgain(t *testing.T) {
 	l.runAgainst(b, 0, "replay s3://lake/queen --queue orders")
 	l.runAgainst(b, 0, "verify s3://lake/new --wait 1m --queue orders", " 100 records")
 	l.runAgainst(b, 0, "stats s3://lake/queen --queue orders", " 100 records")
+}
+
+// The lake is not ahead of the backup, so nothing but the restore itself shows the loss.
+func TestWaitReportsTheTimeBetweenABackupAndItsRestore(t *testing.T) {
+	t.Parallel()
+	l := newLakeFixture(t)
+	b := harness.StartBroker(t, t.TempDir(), l.env)
+	l.commit(b, 1)
+	b.Kill()
+	b = harness.StartBroker(t, b.Dir, nil)
+	backup := filepath.Join(t.TempDir(), "queen.backup")
+	mustRunCommand(t, "backup", backup, "--broker", b.URL)
+	l.push(b)
+	b.Kill()
+
+	restored := t.TempDir()
+	mustRunCommand(t, "restore", backup, "--dir", restored)
+	b = harness.StartBroker(t, restored, l.env)
+	l.runAgainst(b, 3, "wait --through 0s --timeout 1m", "may be lost")
+	l.runAgainst(b, 0, "wait --from "+time.Now().Add(2*time.Second).Format(time.RFC3339)+
+		" --through "+time.Now().Add(3*time.Second).Format(time.RFC3339)+" --timeout 1m")
 }
 
 func TestOrdinaryRestoreResumesWithoutAcceptingLoss(t *testing.T) {
