@@ -14,7 +14,13 @@ import (
 func (w *fixture) addSink(rules ...fakes3.Rule) (*fixture, *process) {
 	other := &fixture{t: w.t, broker: newFakeBroker(), shared: w.shared, rand: w.rand}
 	other.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret})
-	other.s3.Script(rules...)
+	for _, rule := range rules {
+		other.s3.Script(rule)
+		if rule.Op == "put" { // the redo of such a window is sent in parts
+			rule.Op = "multipart_part"
+			other.s3.Script(rule)
+		}
+	}
 	other.broker.push("orders", "p", 1)
 	other.broker.pad = 1_000_000
 	l := other.start(func(c *config.Sink) {
