@@ -267,7 +267,11 @@ func (a *audit) addBacklog(ctx context.Context, q *queueKeys, records int64, old
 	age := max(0, now.Time().Sub(oldest.Time())).Round(time.Millisecond)
 	backlog := Backlog{Queue: unescapeName(q.queue), Records: records, OldestSeconds: age.Seconds()}
 	a.summary.Broker.NotMirrored = append(a.summary.Broker.NotMirrored, backlog)
-	if oldest <= a.deadline && !a.queueOptions[backlog.Queue].IsDisabled() {
+	switch {
+	case oldest > a.deadline:
+	case a.queueOptions[backlog.Queue].IsDisabled():
+		a.reportf(q.String(), "has %s, and is paused: set sinkEnabled=true, or verify without --wait", backlog)
+	default:
 		a.reportf(q.String(), "has %s after a wait of %v: queen status says why", backlog, a.options.Wait)
 	}
 	return nil

@@ -283,14 +283,14 @@ func (l pausedLog) Sinks(ctx context.Context) (sinkapi.SinksResponse, error) {
 	return resp, err
 }
 
-func TestWaitDoesNotExpectRecordsOfAPausedQueue(t *testing.T) {
+func TestWaitFailsAtOnceForAPausedQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memStore{}.addWindows(t, "orders", "jsonl", "merged", testWindow{offsets: []int64{0}})
 		log := pausedLog{newMemLog("latest", &memQueue{times: []int{10, 20}}, 1)}
 		began := time.Now()
-		summary, findings := verifyWith(t, m, Options{Log: log, Wait: time.Minute})
-		if findings != "" || time.Since(began) != 0 || !strings.Contains(summary, "1 record not mirrored") {
-			t.Errorf("after %v, with %q: %s", time.Since(began), summary, findings)
+		_, findings := verifyWith(t, m, Options{Log: log, Wait: time.Minute})
+		if !strings.Contains(findings, "is paused") || time.Since(began) != 0 {
+			t.Errorf("after %v: %s", time.Since(began), findings)
 		}
 	})
 }
