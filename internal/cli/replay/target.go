@@ -9,7 +9,6 @@ import (
 	"queen/internal/cli/client"
 	"queen/internal/lake"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // pushLeaseTime is the leaseTime, in seconds, that a queue gets if a push creates it. A replay
@@ -69,7 +68,7 @@ func (r *Replayer) createTarget(ctx context.Context, name string) (id string, _ 
 		return "", sinksErr
 	}
 	for _, sink := range registered.Sinks {
-		if _, covered := sink.Coverage(name, sinkapi.QueueOptions{}); covered {
+		if _, covered := sink.Coverage(name, registered.Options[name]); covered {
 			return "", fmt.Errorf("sink %q would mirror the copy %q: have an administrator create the queue with "+
 				"sinkEnabled=false, and replay again: %w", sink.Name, name, err)
 		}
