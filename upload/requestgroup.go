@@ -38,10 +38,10 @@ type requestGroup struct {
 	held int64 // chunks in flight
 }
 
-func newRequestGroup(ctx context.Context, memory int64) *requestGroup {
+func newRequestGroup(ctx context.Context, memory int64, requests int) *requestGroup {
 	g := &requestGroup{
 		maxChunks: memory / stages.ChunkBytes,
-		slots:     semaphore.NewWeighted(maxRequests),
+		slots:     semaphore.NewWeighted(int64(min(requests, maxRequests))),
 		finished:  make(chan struct{}, 1),
 	}
 	g.ctx, g.cancel = context.WithCancelCause(ctx)

@@ -28,7 +28,7 @@ func TestFailureDuringWaitIsReported(t *testing.T) {
 		"idle":     (*requestGroup).waitIdle,
 		"capacity": func(p *requestGroup) error { return p.waitForCapacity(1) },
 	} {
-		p := newRequestGroup(t.Context(), mib)
+		p := newRequestGroup(t.Context(), mib, maxRequests)
 		errDenied := errors.New("rejected")
 		p.addHeld(1)
 		fail := func() { // the same steps as in requestGroup.start

@@ -116,8 +116,8 @@ func (o *StageOptions) Validate() error {
 // One connection to a distant store is slower than the encoder. So a backlog is sent in the
 // smallest parts, which puts the most requests in flight, and the limit for a single PUT is lowered
 // to one part. A window with several objects keeps its limit, because single PUTs run in parallel,
-// whereas multipart uploads run one after the other.
-func (o *StageOptions) limits(backlog, singleObject bool) objectLimits {
+// whereas multipart uploads run one after the other. Its redo prefers parts too.
+func (o *StageOptions) limits(backlog, preferParts bool) objectLimits {
 	l := objectLimits{
 		partSize: o.PartSize,
 		putLimit: MaxSinglePut(o.PartSize, o.Threshold),
@@ -125,7 +125,7 @@ func (o *StageOptions) limits(backlog, singleObject bool) objectLimits {
 	}
 	if backlog {
 		l.partSize = MinPart
-		if singleObject && !o.KeepThreshold {
+		if preferParts && !o.KeepThreshold {
 			l.putLimit = min(l.putLimit, MinPart)
 		}
 	}

@@ -214,7 +214,7 @@ func TestHungEarlyPartsLeaveConnectionsToThePreviousWindow(t *testing.T) {
 			overlapSettings(c)
 			c.TargetBytes *= 5
 		})
-		w.waitFor(time.Minute, "the parts of window 2", func() bool { return w.sent("multipart_part", 2) >= 2 })
+		w.waitFor(time.Minute, "the parts of window 2", func() bool { return w.sent("multipart_part", 2) >= 1 })
 		w.waitFor(10*time.Second, "window 1", func() bool { return l.k("orders") == 1 })
 		l.killAndWait()
 	})
@@ -277,6 +277,28 @@ func TestHungPartsLeaveConnectionsToAnotherQueue(t *testing.T) {
 		w.broker.pad = 0
 		w.broker.push("clicks", "p", 1)
 		w.waitFor(30*time.Second, "the window of clicks", func() bool { return l.k("clicks") == 1 })
+	})
+}
+
+func TestHungObjectsOfManyPartitionsLeaveConnectionsToAnotherQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.maxConns = 8
+		for _, partition := range names(16) {
+			w.broker.push("orders", partition, 1)
+		}
+		w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/*/queue=orders/*/*/*", Stall: make(chan struct{})})
+		l := w.start(func(c *config.Sink) {
+			overlapSettings(c)
+			c.Layout = "per-partition"
+			c.Queues = []string{"orders", "clicks"}
+		})
+		defer l.killAndWait()
+		elapse(20 * time.Second)
+		w.broker.push("clicks", "p", 1)
+		w.waitFor(30*time.Second, "the window of clicks", func() bool { return l.k("clicks") == 1 })
+		if l.k("orders") != 0 {
+			w.t.Error("the objects of orders do not hang")
+		}
 	})
 }
 

@@ -22,13 +22,16 @@ func WithEarly(ctx context.Context, confirmed <-chan struct{}) context.Context {
 }
 
 // WithOwnPartLimit returns a copy of the client that limits its parts separately (see admit). Parts
-// that hang in one such copy then take no slots from another. Its parts get at most a quarter of the
-// connections, so a quarter stays free even if early requests hang too.
+// that hang in one such copy then take no slots from another.
 func (c *Client) WithOwnPartLimit() *Client {
 	clone := *c
-	clone.partLimiter = &adaptiveLimiter{ceiling: max(1, c.transport.MaxConnsPerHost/4)}
+	clone.partLimiter = &adaptiveLimiter{}
 	return &clone
 }
+
+// MaxConcurrency returns how many requests one window should have in flight: a quarter of the
+// connections. Requests that hang then leave connections to other queues.
+func (c *Client) MaxConcurrency() int { return max(1, c.transport.MaxConnsPerHost/4) }
 
 // admit waits until an attempt may be sent. The caller passes the attempt's error to done.
 //

@@ -13,8 +13,6 @@ import (
 // Each overload halves the limit, to no less than 1, and each success adds 1 (AIMD). Once the
 // limit exceeds maxLimit, requests are unlimited again. Waiters are served in FIFO order.
 type adaptiveLimiter struct {
-	ceiling int // if set, a fixed limit that also applies without any overload
-
 	mu       sync.Mutex
 	limit    int // 0 = unlimited
 	inFlight int
@@ -30,7 +28,7 @@ var errThrottled = errors.New("timed out waiting for a request slot: the store i
 // acquire waits for a slot, until ctx ends.
 func (l *adaptiveLimiter) acquire(ctx context.Context) error {
 	l.mu.Lock()
-	if l.hasRoom() {
+	if l.limit == 0 || l.inFlight < l.limit {
 		l.inFlight++
 		l.mu.Unlock()
 		return nil
@@ -44,10 +42,6 @@ func (l *adaptiveLimiter) acquire(ctx context.Context) error {
 	case <-ctx.Done():
 		return l.cancelWait(ready, context.Cause(ctx))
 	}
-}
-
-func (l *adaptiveLimiter) hasRoom() bool {
-	return (l.limit == 0 || l.inFlight < l.limit) && (l.ceiling == 0 || l.inFlight < l.ceiling)
 }
 
 // cancelWait removes a waiter and returns cause. If the waiter has just been granted a slot,
@@ -80,7 +74,7 @@ func (l *adaptiveLimiter) release(succeeded, overloaded bool) {
 		}
 	}
 	l.inFlight--
-	for len(l.waiters) > 0 && l.hasRoom() {
+	for len(l.waiters) > 0 && (l.limit == 0 || l.inFlight < l.limit) {
 		close(l.waiters[0])
 		l.waiters = l.waiters[1:]
 		l.inFlight++

@@ -28,7 +28,7 @@ type UploadOptions struct {
 	// PartSize is the size in bytes of every part but the last, at least 5 MiB.
 	PartSize int64
 	// Buffers is how many parts the upload may hold in memory, at least 2. One buffer is being
-	// filled while the others are sent.
+	// filled while the others are sent. Client.MaxConcurrency may lower the number.
 	Buffers int
 	// BetweenParts is called when the store has confirmed at least one part and another part is in
 	// flight. It is called from several goroutines, and may be nil.
@@ -64,6 +64,7 @@ func (c *Client) StartUpload(ctx context.Context, o UploadOptions) *Upload {
 	if o.BetweenParts == nil {
 		o.BetweenParts = func() {}
 	}
+	o.Buffers = min(o.Buffers, c.MaxConcurrency()+1)
 	ctx, cancel := context.WithCancelCause(ctx)
 	body, pipe := io.Pipe()
 	u := &Upload{
