@@ -2,6 +2,9 @@ module queen
 
 go 1.26.8
 
+// The suites unpack and remove their tools here, while other suites expand ./... beside them.
+ignore ./bin
+
 require (
 	github.com/KimMachineGun/automemlimit v1.0.1
 	github.com/MicahParks/jwkset v0.12.0
