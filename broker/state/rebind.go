@@ -57,7 +57,7 @@ func (c rebindEffect) run(tx *transaction) error {
 	case c.To.Name != c.From.Name:
 		err = tx.renameSink(sinkID{tenant: c.Tenant, name: c.From.Name}, c.To.Name)
 	case !c.Move:
-		err = reader.scanEntries(r.Name, func(e kv.Entry) error { return refuseCommitted(r.Name, e) })
+		err = reader.scanEntries(sinkEntryPrefix(r.Name), func(e kv.Entry) error { return refuseCommitted(r.Name, e) })
 	}
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func (tx *transaction) renameSink(old sinkID, name string) error {
 	if len(tx.s.losses.bySink[renamed]) > 0 {
 		return used
 	}
-	if err := reader.scanEntries(name, func(kv.Entry) error { return used }); err != nil {
+	if err := reader.scanEntries(sinkEntryPrefix(name), func(kv.Entry) error { return used }); err != nil {
 		return err
 	}
 	hidden := tx.s.hiddenOf(old.tenant)
@@ -94,12 +94,15 @@ func (tx *transaction) renameSink(old sinkID, name string) error {
 	tooLarge := sinkapi.Refusef("sink %q has too many queues or losses to be renamed: keep that name", old.name)
 
 	var entries []kv.Entry
-	err := reader.scanEntries(old.name, func(e kv.Entry) error {
+	collect := func(e kv.Entry) error {
 		if entries = append(entries, e); len(entries) > maxSweep {
 			return tooLarge
 		}
 		return refuseCommitted(old.name, e)
-	})
+	}
+	err := cmp.Or(
+		reader.scanEntries(sinkEntryPrefix(old.name), collect),
+		reader.scanEntries(gapsPrefix(old.name), collect))
 	if err != nil {
 		return err
 	}
@@ -122,8 +125,6 @@ func (tx *transaction) renameSink(old sinkID, name string) error {
 			err = cmp.Or(err, tx.documents().Set(l.key(lostPrefix(renamed, queue)), l.append()))
 			tx.s.losses.add(renamed, queue, l.records(), l.first, l.first)
 		}
-		gaps, gapsErr := reader.readGaps(old.name, queue)
-		err = cmp.Or(err, gapsErr, tx.putJSON(old.tenant, gapsKey(name, queue), gaps))
 		err = cmp.Or(err, tx.deleteLostRanges(old, queue, tx.now()+1))
 	}
 	for _, q := range hidden {
@@ -143,7 +144,7 @@ func (tx *transaction) moveEntries(old sinkID, name string, entries []kv.Entry) 
 		if e.Expires != kv.Never {
 			continue
 		}
-		key := sinkPrefix + name + strings.TrimPrefix(e.Key, sinkPrefix+old.name)
+		key := strings.Replace(e.Key, ":"+old.name+":", ":"+name+":", 1)
 		ops = append(ops, putSinkEntry(key, e.Value))
 		// A manifest has the name of its sink, so the window's manifest must not be written again
 		// while an attempt under the old name may be on its way.
@@ -174,11 +175,11 @@ func (r sinkReader) blockLease(key, reason string) (kv.Op, error) {
 
 func blockedLease(reason string) []byte { return fmt.Appendf(nil, `{"instance":%q}`, reason) }
 
-// scanEntries calls fn for each KV entry of a sink, until fn fails.
-func (r sinkReader) scanEntries(sink string, fn func(kv.Entry) error) error {
+// scanEntries calls fn for each KV entry whose key has the prefix, until fn fails.
+func (r sinkReader) scanEntries(prefix string, fn func(kv.Entry) error) error {
 	after := ""
 	for more := true; more; {
-		op := kv.Op{NS: SinkNamespace, Key: sinkEntryPrefix(sink), After: &after, Limit: scanPageSize}
+		op := kv.Op{NS: SinkNamespace, Key: prefix, After: &after, Limit: scanPageSize}
 		page, err := kv.Page(r.tx, r.tenant, r.s.meta.now, r.s.meta.ttlNow, op)
 		if err != nil {
 			return err

@@ -270,7 +270,8 @@ func (s *State) ScanPointers(
 // HasCommitted reports whether a sink has the commit pointer of any queue. If so, the search usually
 // ends at the first queue. Otherwise it reads up to three entries per queue.
 func (r *Reader) HasCommitted(tenant [16]byte, sink string) (bool, error) {
-	err := r.sinkReader(tenant).scanEntries(sink, func(e kv.Entry) error { return refuseCommitted(sink, e) })
+	refuse := func(e kv.Entry) error { return refuseCommitted(sink, e) }
+	err := r.sinkReader(tenant).scanEntries(sinkEntryPrefix(sink), refuse)
 	if _, committed := errors.AsType[sinkapi.Refusal](err); committed {
 		return true, nil
 	}
