@@ -168,6 +168,12 @@ func (s *State) Completeness(
 		if len(gaps.Losses) > 0 && gaps.Losses[0].From > 0 { // perhaps of an earlier queue with this name
 			c.Created = min(c.Created, gaps.Losses[0].From)
 		}
+		if c.Pointer.K == 0 { // the sink checks the history of the lake before it commits
+			c.UnknownBefore = c.Created
+			for _, selection := range sink.Selections {
+				c.UnknownBefore = min(c.UnknownBefore, selection.Since)
+			}
+		}
 		// Until a manifest lists a loss, the next loss extends its span (lossRecorder.store).
 		if unlisted := r.Losses(tenant, sink.Name, name); unlisted.Records > 0 {
 			c.Through = min(c.Through, unlisted.First)

@@ -187,6 +187,9 @@ func (f *waitFlags) judge(q sinkapi.Completeness) (outcome, detail string) {
 	case q.Since > 0 && (from < q.Since || through <= q.Since):
 		return outcomeLoss, fmt.Sprintf("records from before %s may not be in this lake, because the sink "+
 			"began there, or was moved or resumed", q.Since.ISO())
+	case f.from.or(through-1) < q.UnknownBefore:
+		return outcomeLoss, fmt.Sprintf("this broker knows nothing about records from before %s, and has "+
+			"written nothing of this queue to the lake yet", q.UnknownBefore.ISO())
 	case hasLoss:
 		return outcomeLoss, fmt.Sprintf("records between %s and %s may be lost, or are left out of the Iceberg table",
 			loss.From.ISO(), loss.To.ISO())

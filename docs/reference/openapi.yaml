@@ -5473,6 +5473,10 @@ components:
           description: TableBehind means that Through is held back by the Iceberg table, and not by the lake.
           type: boolean
         through: {type: integer, format: int64}
+        unknownBefore:
+          description: UnknownBefore is set until the queue's first window is committed. It is when this broker got the sink or the queue, whichever was earlier. The lake may be from a broker that has lost its data directory, so nothing is known about earlier records.
+          type: integer
+          format: int64
     sinkapi.CompletenessResponse:
       description: CompletenessResponse has an element for each sink and each queue that the sink mirrors or has paused, sorted by both. A deleted queue is listed while it has a backlog, if it has lost records, or if the request names it.
       type: object

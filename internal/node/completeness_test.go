@@ -221,6 +221,25 @@ func TestHourThatTheLakeHasOnlyInPartGetsNoMarker(t *testing.T) {
 	}
 }
 
+func TestRenamedSinkKnowsWhatWasRemovedBeforeIt(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	f.restart()
+	f.configure(200, "orders", `"maxWaitTimeSeconds":1`)
+	f.push()
+	f.awaitRemoval("orders")
+	f.restart(f.sink("QUEEN_S3_QUEUES=orders", "QUEEN_S3_START=earliest")...)
+	before := f.awaitComplete("orders")
+	f.restart(f.sink("QUEEN_S3_QUEUES=orders", "QUEEN_S3_START=earliest", "QUEEN_S3_SINK=renamed")...)
+	waitUntil(t, "the sink has its new name", func() bool {
+		c, _ := f.completeness("orders")
+		return c.Sink == "renamed"
+	})
+	if after := f.awaitComplete("orders"); after.Since == 0 || after.Since != before.Since {
+		t.Errorf("%+v has become %+v", before, after)
+	}
+}
+
 // A broker that has lost its state sees an empty queue, and must not declare its hours empty.
 func TestBrokerThatIsBehindItsLakeWritesNoMarker(t *testing.T) {
 	t.Parallel()
@@ -228,6 +247,7 @@ func TestBrokerThatIsBehindItsLakeWritesNoMarker(t *testing.T) {
 	settings := f.sink(hourMarkers, "QUEEN_S3_QUEUES=orders,other")
 	f.restart(settings...)
 	f.push()
+	pushed := f.node.broker.State().Now()
 	f.awaitComplete("orders")
 	f.dir = t.TempDir()
 	f.restart(settings...)
@@ -236,6 +256,9 @@ func TestBrokerThatIsBehindItsLakeWritesNoMarker(t *testing.T) {
 	f.skipHours(2, settings...)
 	f.expectMarkers("other", hour, "0 0 -")
 	f.expectMarkers("orders", hour, "- - -")
+	if c, _ := f.completeness("orders"); c.UnknownBefore <= pushed {
+		t.Errorf("the broker vouches for the time of an earlier broker: %+v", c)
+	}
 
 	f.call(200, "POST", sinkapi.ResumePath, `{}`)
 	f.expectMarkers("orders", hour, "- 0? -")

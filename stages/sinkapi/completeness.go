@@ -29,6 +29,10 @@ type Completeness struct {
 	// at latest or after retention had removed records, and after a move, a resume or a remirror.
 	Since   record.Micros `json:"since"`
 	Through record.Micros `json:"through"`
+	// UnknownBefore is set until the queue's first window is committed. It is when this broker got the
+	// sink or the queue, whichever was earlier. The lake may be from a broker that has lost its data
+	// directory, so nothing is known about earlier records.
+	UnknownBefore record.Micros `json:"unknownBefore,omitempty"`
 	// Losses has every timestamp of a record that the lake or the table will never get. A span may
 	// also cover records that are not lost. An acknowledgement does not remove a span.
 	Losses []Span `json:"losses,omitempty"`
