@@ -73,20 +73,36 @@ func (t *Turns) leave(tenant [16]byte) {
 
 // Run waits for the tenant's turn and then runs work, unless ctx ends first.
 func (t *Turns) Run(ctx context.Context, tenant [16]byte, work func() error) error {
-	own := t.join(tenant)
-	defer t.leave(tenant)
-	for _, limit := range []chan struct{}{own, t.node} {
+	end, err := t.begin(ctx, tenant)
+	if err != nil {
+		return err
+	}
+	defer end()
+	return work()
+}
+
+// begin waits for the tenant's turn, unless ctx ends first. The turn lasts until end is called.
+func (t *Turns) begin(ctx context.Context, tenant [16]byte) (end func(), err error) {
+	limits := []chan struct{}{t.join(tenant), t.node}
+	held := 0
+	end = func() {
+		for _, limit := range slices.Backward(limits[:held]) {
+			<-limit
+		}
+		t.leave(tenant)
+	}
+	for held < len(limits) && ctx.Err() == nil {
 		select {
-		case limit <- struct{}{}:
-			defer func() { <-limit }()
+		case limits[held] <- struct{}{}:
+			held++
 		case <-ctx.Done():
-			return ctx.Err()
 		}
 	}
 	if err := ctx.Err(); err != nil {
-		return err
+		end()
+		return nil, err
 	}
-	return work()
+	return end, nil
 }
 
 // InTurn waits for the tenant's turn and then runs one page of a long read, unless ctx ends first.
@@ -94,6 +110,12 @@ func (t *Turns) Run(ctx context.Context, tenant [16]byte, work func() error) err
 // for memory or take another turn.
 func (s *State) InTurn(ctx context.Context, tenant [16]byte, page func() error) error {
 	return s.turns.Run(ctx, tenant, page)
+}
+
+// BeginTurn is like InTurn, for a read whose pages end inside a callback. The caller must call end
+// once.
+func (s *State) BeginTurn(ctx context.Context, tenant [16]byte) (end func(), err error) {
+	return s.turns.begin(ctx, tenant)
 }
 
 // ReadInTurn is like Read, but first waits for the tenant's turn (InTurn).
