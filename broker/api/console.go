@@ -8,6 +8,8 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/service"
+	"queen/broker/state"
+	"queen/stages/sinkapi"
 )
 
 // ConsolePath is the prefix of the routes that the web console and `queen status` read.
@@ -26,6 +28,10 @@ type Console interface {
 	History(context.Context, ConsoleRequest) (any, error)
 	Windows(context.Context, ConsoleRequest) (any, error)
 	Window(context.Context, ConsoleRequest) (any, error)
+
+	// TypedColumns returns the columns that the sink would write for a queue now, and a function that
+	// returns their values for a payload. The function is not safe for concurrent use.
+	TypedColumns(context.Context, *state.QueueConfig) ([]sinkapi.Column, func(payload []byte) []ColumnValue, error)
 }
 
 // ConsoleRequest is an authorized request for a view, with its query parameters.
@@ -120,11 +126,15 @@ func consoleView(
 		if err != nil {
 			return err
 		}
-		w.Header().Set("Cache-Control", "no-store")
-		w.Header().Set("X-Content-Type-Options", "nosniff")
-		writeRawJSON(w, http.StatusOK, body)
+		writeConsoleJSON(w, body)
 		return nil
 	}
+}
+
+func writeConsoleJSON(w http.ResponseWriter, body []byte) {
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	writeRawJSON(w, http.StatusOK, body)
 }
 
 // handleConsoleFile serves GET / and GET /console/:file.

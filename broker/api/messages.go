@@ -395,16 +395,13 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []strin
 		status:     q.text("status"),
 		from:       q.timestamp("from", s.opts.Broker.State().Now().Add(-time.Hour)),
 		before:     q.timestamp("to", math.MaxInt64),
-		fromOffset: int64(q.number("fromOffset", 0, 0, math.MaxInt)),
+		fromOffset: parseFromOffset(q, 0),
 		skip:       resp.Pagination.Offset,
 		limit:      resp.Pagination.Limit,
 		steps:      maxMessageSteps,
 	}
 	if !slices.Contains([]string{"", "pending", "processing", "completed"}, mq.status) {
 		q.fail("status", "pending, processing or completed; GET /api/v1/dlq lists dead letters")
-	}
-	if q.has("fromOffset") && mq.partition == "" {
-		q.fail("fromOffset", "sent together with partition, because each partition has its own offsets")
 	}
 	if q.err != nil {
 		return q.err
@@ -440,6 +437,13 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *request, _ []strin
 	resp.Total = int64(resp.Pagination.Limit - mq.limit)
 	resp.Truncated = mq.steps <= 0 && mq.limit > 0
 	return s.finishList(r, list, err)
+}
+
+func parseFromOffset(q *query, fallback int) int64 {
+	if q.has("fromOffset") && !q.has("partition") {
+		q.fail("fromOffset", "sent together with partition, because each partition has its own offsets")
+	}
+	return int64(q.number("fromOffset", fallback, 0, math.MaxInt))
 }
 
 // inNamespace reports whether a queue has this namespace and task. An empty namespace or task

@@ -155,6 +155,7 @@ func routeTable() []routeRow {
 		{"GET", ConsolePath + "history", readOnly, ScopeTenant, formatStandard, consoleView(Console.History)},
 		{"GET", ConsolePath + "windows", readOnly, ScopeTenant, formatStandard, consoleView(Console.Windows)},
 		{"GET", ConsolePath + "window", readOnly, ScopeTenant, formatStandard, consoleView(Console.Window)},
+		{"GET", ConsolePath + "messages", readOnly, ScopeTenant, formatStandard, (*server).handleBrowse},
 		{"GET", "/console/:file", public, ScopeTenant, formatStandard, (*server).handleConsoleFile},
 		{"GET", "/", public, ScopeTenant, formatStandard, (*server).handleConsoleFile},
 	}

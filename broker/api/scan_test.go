@@ -44,7 +44,7 @@ func (f *fixture) addGroups(t testing.TB, tenant, queue string, n int) {
 // its client leaves.
 func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, nil)
+		f := newFixture(t, withConsole)
 		f.pushPartitions(t, 100)
 		messages, _ := poppedMessages(t, f.do("GET", "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all", nil))
 		f.ack(t, "dlq", messages[0].as("dlq"))
@@ -75,6 +75,7 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 			"GET /api/v1/messages":                               "",
 			"GET /api/v1/messages/1/id":                          "",
 			"GET /api/v1/messages/" + record.ProxyTenant + "/id": "",
+			"GET /api/v1/console/messages?queue=q":               "",
 			"GET /api/v1/consumer-groups":                        "",
 			"GET /api/v1/consumer-groups/lagging":                "",
 			"GET /api/v1/consumer-groups/g":                      "",

@@ -860,6 +860,7 @@ paths:
                   total: {type: integer, format: int64}
                   pagination: {$ref: '#/components/schemas/api.Pagination'}
                   truncated: {type: boolean, description: 'The search gave up before the page was full: narrow it.'}
+                  removedBefore: {$ref: '#/components/schemas/Timestamp'}
                   mode: {$ref: '#/components/schemas/api.ConsumerMode'}
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
@@ -1440,6 +1441,50 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         '404': {$ref: '#/components/responses/NotFound'}
         '502': {$ref: '#/components/responses/BucketError'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/console/messages:
+    get:
+      operationId: getConsoleMessages
+      tags: [Console]
+      summary: Browse or search the messages of a queue
+      description: >-
+        Returns up to 25 messages with their typed columns. Only for the tenant of the caller. The work of a request
+        is limited, so a page may be short or empty although more messages match. Only a response without `next` is
+        the end.
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/tenant'}
+        - {$ref: '#/components/parameters/requiredQueue'}
+        - {$ref: '#/components/parameters/partitionFilter'}
+        - name: fromOffset
+          in: query
+          description: The lowest offset to list. It needs `partition`.
+          schema: {type: integer, minimum: 0}
+        - {$ref: '#/components/parameters/from'}
+        - {$ref: '#/components/parameters/to'}
+        - name: order
+          in: query
+          description: Which messages come first.
+          schema: {type: string, enum: [newest, oldest], default: newest}
+        - name: search
+          in: query
+          description: >-
+            Only messages whose payload contains this text, of at most 256 bytes. The search ignores case and white
+            space after a colon or a comma, and decodes the escapes `\uXXXX` and `\/`.
+          schema: {type: string, maxLength: 256}
+        - name: cursor
+          in: query
+          description: The value of `next` in the previous response. Keep the other parameters as they were.
+          schema: {type: string}
+      responses:
+        '200':
+          description: A page.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.BrowseResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
         default: {$ref: '#/components/responses/Error'}
 
   /:
@@ -3564,11 +3609,83 @@ components:
       type: object
       required: [group, partition, since]
       properties: {group: {type: string}, partition: {type: string}, since: {type: string}}
+    api.BrowseResponse:
+      description: BrowseResponse is the body of GET /api/v1/console/messages.
+      type: object
+      required: [columns, messages, examined, unreadable]
+      properties:
+        columns:
+          description: the typed columns that the sink would write now
+          type: array
+          items: {$ref: '#/components/schemas/sinkapi.Column'}
+        examined:
+          description: Examined is the number of messages that this request has listed, or has read and found not to match.
+          type: integer
+        examinedTo:
+          description: ExaminedTo is the timestamp of the last of the examined messages.
+          type: string
+        messages: {type: array, items: {$ref: '#/components/schemas/api.BrowsedMessage'}}
+        next:
+          description: Next is the cursor that continues the list. It is left out only at the end of the range.
+          type: string
+        removedBefore:
+          description: RemovedBefore is set if retention has removed a part of the rest of the range. The queue has no messages before RemovedBefore.
+          type: string
+        removedBelow:
+          description: RemovedBelow is set if retention has removed fromOffset. The partition has no lower offset than RemovedBelow.
+          type: integer
+          format: int64
+        unreadable:
+          description: Unreadable is the number of messages that this request has passed over, because an operator has given them up.
+          type: integer
+    api.BrowsedMessage:
+      description: BrowsedMessage is a message in the console's browser.
+      type: object
+      required:
+        - partition
+        - offset
+        - createdAt
+        - transactionId
+        - status
+        - waitingFor
+        - passedBy
+        - payload
+        - truncated
+        - values
+      properties:
+        createdAt: {type: string}
+        offset: {type: integer, format: int64}
+        partition: {type: string}
+        passedBy: {$ref: '#/components/schemas/api.GroupNames'}
+        payload:
+          description: Payload is the JSON text of the payload as a string, so that no parser rounds its numbers.
+          type: string
+        producerSub: {description: shortened like TransactionID, type: string}
+        status: {description: as in MessageInfo, type: string}
+        traceId: {type: string}
+        transactionId: {description: 'after 256 bytes, an ellipsis replaces the rest', type: string}
+        truncated: {description: Payload has only the first 8 KiB, type: boolean}
+        values:
+          description: one for each column
+          type: array
+          items: {$ref: '#/components/schemas/api.ColumnValue'}
+        waitingFor: {$ref: '#/components/schemas/api.GroupNames'}
     api.CPUUsage:
       description: CPUUsage is the CPU time of the process, in microseconds.
       type: object
       required: [user, system]
       properties: {system: {type: integer, format: int64}, user: {type: integer, format: int64}}
+    api.ColumnValue:
+      description: ColumnValue is what a typed column holds for one message.
+      type: object
+      required: [text]
+      properties:
+        mismatch:
+          description: the column is NULL because the value has another type
+          type: boolean
+        text:
+          description: Text is null for NULL. After 256 bytes of a string, an ellipsis replaces the rest.
+          type: [string, "null"]
     api.ConfigureResponse:
       description: ConfigureResponse is the body of POST /api/v1/configure.
       type: object
@@ -3796,6 +3913,11 @@ components:
           type: array
           items: {type: string}
         totalLag: {description: messages that are not completed, type: integer, format: int64}
+    api.GroupNames:
+      description: GroupNames counts some consumer groups, and names the first 5.
+      type: object
+      required: [count]
+      properties: {count: {type: integer}, names: {type: array, items: {type: string}}}
     api.GroupPartition:
       description: GroupPartition is the position of a group in a partition.
       type: object
@@ -5447,6 +5569,20 @@ components:
         through:
           description: Through acknowledges the losses that are left, if it is sent in the next request.
           type: string
+    sinkapi.Column:
+      description: Column is an entry of the queue option `columns`. It copies one member of each payload into a Parquet column of its own.
+      type: object
+      required: [name, type, path]
+      properties:
+        name: {type: string}
+        path:
+          description: 'Path has the names of the members that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
+          type: array
+          items: {type: string}
+        type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
+        unit:
+          $ref: '#/components/schemas/sinkapi.TimeUnit'
+          description: Unit lets a timestamptz column accept numbers. Without a unit, a number is a mismatch.
     sinkapi.ColumnType:
       description: ColumnType is the type of a typed column, spelled as in Iceberg. docs/reference/formats.md 7.4 says which JSON values each type accepts.
       type: string

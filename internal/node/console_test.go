@@ -128,9 +128,10 @@ func testConsoleOfTenant(t *testing.T, format string) {
 	await("window?queue=orders", "classified-payload")
 	await("overview", `"queues":["classified-typo"]`)
 	await("overview", `"nodes":[]`)
+	await("messages?queue=orders&search=payload", "classified-payload")
 
 	operator := identity{url: f.node.URL()}
-	for _, view := range []string{"overview", "queues", "queue", "group", "history", "windows", "window"} {
+	for _, view := range strings.Fields("overview queues queue group history windows window messages") {
 		path := api.ConsolePath + view + "?queue=orders&group=billing"
 		if body := f.withKey(otherKey, "GET", path, "").body; strings.Contains(body, "classified") ||
 			strings.Contains(body, tenant) {
@@ -140,7 +141,7 @@ func testConsoleOfTenant(t *testing.T, format string) {
 		f.withKey(otherKey, "GET", path+"&tenant="+record.DefaultTenant, "").expect("403 forbidden")
 		// The operator sees the state of a tenant, but not its records.
 		status := 200
-		if strings.HasPrefix(view, "window") {
+		if strings.HasPrefix(view, "window") || view == "messages" {
 			status = 403
 		}
 		operator.expect(t, status, "GET", path+"&tenant="+tenant, "")

@@ -1,0 +1,107 @@
+package node
+
+import (
+	"bytes"
+	"encoding/json"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"queen/broker/api"
+	"queen/internal/lake/parquetfile"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// cellOf converts a value in the browser back to the cell of a Parquet file.
+func cellOf(t *testing.T, v api.ColumnValue, columnType sinkapi.ColumnType) parquetfile.Cell {
+	t.Helper()
+	if v.Text == nil {
+		return parquetfile.Cell{}
+	}
+	text := string(*v.Text)
+	cell := parquetfile.Cell{Present: true}
+	var err error
+	switch columnType {
+	case sinkapi.String:
+		cell.Text = []byte(text)
+	case sinkapi.Long:
+		var n int64
+		n, err = strconv.ParseInt(text, 10, 64)
+		cell.Bits = uint64(n)
+	case sinkapi.Double:
+		var f float64
+		f, err = strconv.ParseFloat(text, 64)
+		cell.Bits = math.Float64bits(f)
+	case sinkapi.Boolean:
+		cell.Bits = map[string]uint64{"true": 1}[text]
+	case sinkapi.Timestamp:
+		var ts record.Micros
+		ts, err = record.ParseISO(text)
+		cell.Bits = uint64(ts)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return cell
+}
+
+func TestBrowserShowsTheValuesOfTheParquetFile(t *testing.T) {
+	f := newHealthFixture(t)
+	f.restart(f.sink("QUEEN_ENCRYPTION_KEY=" + strings.Repeat("ab", 32))...)
+	f.call(200, "POST", "/api/v1/configure", `{"queue":"orders","options":{"encryptionEnabled":true,"columns":[
+		{"name":"l","type":"long"},{"name":"d","type":"double"},{"name":"s","type":"string","path":["o","s"]},
+		{"name":"b","type":"boolean"},{"name":"t","type":"timestamptz","unit":"ms"}]}}`)
+	payloads := []string{
+		`{"l":9223372036854775807,"d":0.30000000000000004,"o":{"s":"K\u00f6ln\n"},"b":true,"t":1768208400123}`,
+		`{"l":-9007199254740993,"l":1,"d":-0,"o":{"s":""},"b":false,"t":"2026-01-12 10:00:00.5+01"}`,
+		`{"pad":"` + strings.Repeat("x", 20_000) + `","l":null,"d":9007199254740993,"t":-1}`,
+		`{"l":5.0,"d":1e999,"o":{"s":"cut \ud83d"},"b":1,"t":"2026-01-12"}`,
+		`[1]`,
+	}
+	const item = `{"queue":"orders","payload":`
+	f.call(201, "POST", "/api/v1/push", `{"items":[`+item+strings.Join(payloads, "},"+item)+`}]}`)
+	browse := func() (page api.BrowseResponse) {
+		t.Helper()
+		text := f.call(200, "GET", api.ConsolePath+"messages?queue=orders&order=oldest", "")
+		if err := json.Unmarshal([]byte(text), &page); err != nil {
+			t.Fatal(err)
+		}
+		return page
+	}
+	page := browse()
+
+	waitUntil(t, "the window is committed", func() bool {
+		return strings.Contains(f.call(200, "GET", api.ConsolePath+"queue?queue=orders", ""), `"state":"filled"`)
+	})
+	keys := f.store.Keys()
+	i := slices.IndexFunc(keys, func(key string) bool { return strings.HasSuffix(key, ".parquet") })
+	object, _ := f.store.Object(keys[i])
+	file, err := parquetfile.Open(bytes.NewReader(object), int64(len(object)), "zstd")
+	if err != nil || int(file.Records) != len(payloads) || len(file.Columns) != 5 {
+		t.Fatalf("%+v, %v", file, err)
+	}
+	for row, err := range file.RowsWithCells() {
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, want := range row.Cells {
+			value := page.Messages[row.Offset].Values[i]
+			got := cellOf(t, value, page.Columns[i].Type)
+			if got.Present != want.Present || got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) ||
+				value.Mismatch != (row.Offset == 3) {
+				t.Errorf("offset %d, column %s: got %+v (%+v), want %+v", row.Offset, page.Columns[i].Name, got, value, want)
+			}
+		}
+	}
+
+	// The sink keeps filling the columns of a deleted queue, so the browser keeps showing them.
+	f.call(200, "DELETE", "/api/v1/resources/queues/orders", "")
+	f.call(201, "POST", "/api/v1/push", `{"items":[`+item+`{"o":{"s":"`+strings.Repeat("é", 1000)+`"}}}]}`)
+	page = browse()
+	if len(page.Columns) != 5 || string(*page.Messages[0].Values[2].Text) != strings.Repeat("é", 128)+"…" {
+		t.Errorf("%+v", page)
+	}
+}
