@@ -469,6 +469,14 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 				p.expect("#records", "Only the first 8 KiB")
 				p.waitFor(`!window.attacked && !document.querySelector("main img, main script")`)
 				p.screenshot("hostile-payloads")
+
+				p.eval("history.back()")
+				p.activate("Browse messages")
+				p.waitFor(`JSON.stringify([...document.querySelectorAll("#messages .payload")].map((e) => e.textContent))
+					== JSON.stringify(%s.reverse().map((payload) => payload.slice(0, 500)))`, want)
+				p.activate(payloads[6][:500])
+				p.expect(".record", "50,000 of 300,002 characters")
+				p.waitFor(`!window.attacked && !document.querySelector("main img, main script")`)
 				p.activate("Overview")
 			}
 		})

@@ -18,6 +18,7 @@ export const token = {
   clear: () => sessionStorage.removeItem("token"),
 };
 
+// queryString leaves out the values that are empty, false or 0. To keep a 0, pass it as a string.
 function queryString(params) {
   const text = new URLSearchParams(Object.entries(params).filter(([, value]) => value)).toString();
   return text && `?${text}`;
@@ -123,6 +124,9 @@ function useResource(path, { once = false, version, read }) {
 
 // useView loads one of the console's own routes.
 export const useView = (view, params, options = {}) => useResource(`console/${view}${queryString(params)}`, options);
+
+// getView loads one of the console's own routes once.
+export const getView = (view, params) => request(`console/${view}${queryString(params)}`);
 
 // useMessages loads a page of the route `messages` or `dlq`. It does not poll, because payloads are
 // large.

@@ -12,7 +12,7 @@ const FIELDS = [
   { name: "to", label: "Failed before (UTC)", placeholder: format.TIME_EXAMPLE },
 ];
 
-const messageLink = (queue, partition, offset) => link("messages", { queue, partition, offset });
+const messageLink = (queue, partition, offset) => link("messages", { queue, partition, offset: String(offset) });
 
 const facts = (d) => [
   ["Error", format.visible(d.errorMessage) || "–"],

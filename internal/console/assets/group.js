@@ -31,7 +31,7 @@ export function GroupPage({ params }) {
   // The link leads to the message that the group is waiting at, or else to the last message.
   function partitionCell(p) {
     const name = html`<${Name} text=${p.name} />`;
-    const offset = Math.max(0, Math.min(p.next, p.end - 1));
+    const offset = String(Math.max(0, Math.min(p.next, p.end - 1)));
     return tenant ? name : html`<a href=${link("messages", { queue, partition: p.name, offset })}>${name}</a>`;
   }
   const columns = [

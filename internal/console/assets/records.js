@@ -19,7 +19,7 @@ const DETAILS_LENGTH = 50000;
 // number.
 const breakAtCommas = (text) => text.split(/(?<=,)/).map((part) => html`${part}<wbr />`);
 
-function Payload({ text, truncated }) {
+export function Payload({ text, truncated }) {
   const [length, setLength] = useState(DETAILS_LENGTH);
   const formatted = useMemo(() => indent(text.slice(0, length)), [text, length]);
   return html`
@@ -33,13 +33,15 @@ function Payload({ text, truncated }) {
   `;
 }
 
+const rowPayload = (row) => html`<${Payload} text=${row.payload} truncated=${row.truncated} />`;
+
 // RecordTable is a Table whose last column is the payload. Choosing a payload opens a panel with
-// the formatted payload, `facts(row)` and `actions(row)`.
-export function RecordTable({ columns, rowKey, facts, actions, ...table }) {
+// `payload(row)`, `facts(row)` and `actions(row)`.
+export function RecordTable({ columns, rowKey, payload = rowPayload, facts, actions, ...table }) {
   const [open, setOpen] = useState();
   const isOpen = (row) => rowKey(row) === open;
   const preview = (row) => row.payload.slice(0, PREVIEW_LENGTH);
-  const payload = {
+  const opener = {
     label: "Payload",
     wide: true,
     value: preview,
@@ -51,11 +53,11 @@ export function RecordTable({ columns, rowKey, facts, actions, ...table }) {
   };
   const details = (row) => isOpen(row) && html`
     <div class="record">
-      <div><${Payload} text=${row.payload} truncated=${row.truncated} /></div>
+      <div>${payload(row)}</div>
       <div><${Facts} items=${facts(row)} />${actions && html`<p class="actions">${actions(row)}</p>`}</div>
     </div>
   `;
-  return html`<${Table} columns=${[...columns, payload]} rowKey=${rowKey} details=${details} ...${table} />`;
+  return html`<${Table} columns=${[...columns, opener]} rowKey=${rowKey} details=${details} ...${table} />`;
 }
 
 // useBrowsing remembers which page of a list is shown. Each page has a cursor, which holds the
@@ -101,9 +103,9 @@ export function Filters({ page, params, fields, onSubmit }) {
 // the next page.
 export function RecordPage({ result, browsing, after, summary, empty, ...table }) {
   if (!result.data || result.error) return html`<${Pending} result=${result} />`;
-  const { messages, cut, truncated } = result.data;
+  const { messages, cut } = result.data;
   const rows = messages.slice(0, PAGE_SIZE);
-  const more = rows.length > 0 && (cut || truncated || messages.length > PAGE_SIZE);
+  const more = rows.length > 0 && (cut || messages.length > PAGE_SIZE);
   const paged = more || browsing.cursor;
   return html`
     ${rows.length > 0 ? html`<${RecordTable} rows=${rows} ...${table} />` : html`<${Empty}>${empty}<//>`}

@@ -8,7 +8,10 @@ const { useLayoutEffect, useRef, useState } = preactHooks;
 
 // compareValues puts text in alphabetical order, and the largest number first.
 function compareValues(column, a, b) {
-  if (column.numeric) return (b ?? -1) - (a ?? -1);
+  if (column.numeric) {
+    const [x, y] = [a ?? -Infinity, b ?? -Infinity]; // may be of the type BigInt
+    return Number(y > x) - Number(y < x);
+  }
   return String(a ?? "").localeCompare(String(b ?? ""), "en", { numeric: true });
 }
 
@@ -44,7 +47,9 @@ function useStacking(container) {
 //   value(row)  what the table sorts by
 //   cell(row)   what the table shows; by default, the value
 //   numeric     aligns right, and sorts the largest value first
-//   key         the name of the sort order, if the server sorts; `value` is then not needed
+//   key         the name of the sort order; by default, the label. If the server sorts, `value` is
+//               not needed
+//   typed       marks the heading as the name of a typed column
 //   bare, wide  hide the label if rows are stacked (useStacking); `wide` also takes a whole line
 //
 // If the server sorts, `order` is { sort, reverse } and `onOrder` changes it. Otherwise the table
@@ -69,7 +74,7 @@ export function Table({ columns: all, rows, rowKey, details, order, onOrder, pag
     (onOrder ?? setOwnOrder)(next);
     setOffset(0);
   }
-  const classes = (column) => ["numeric", "bare", "wide"].filter((name) => column[name]).join(" ");
+  const classes = (column) => ["numeric", "typed", "bare", "wide"].filter((name) => column[name]).join(" ");
   function heading(column) {
     const direction = Boolean(column.numeric) === Boolean(reverse) ? "ascending" : "descending";
     return html`

@@ -1,0 +1,73 @@
+package console
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"queen/test/harness"
+)
+
+func TestMessagesHaveTypedColumns(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), nil)
+	call(t, "POST", b.URL+"/api/v1/configure", "", `{"queue":"orders","options":{"columns":[
+		{"name":"order","type":"long"},{"name":"total","type":"double"},{"name":"currency","type":"string"}]}}`, nil)
+	pushOrders(t, b)
+	const markup = `<img src=x onerror=attacked=1>`
+	push(t, b, "orders", `{"order":9007199254740992}`, poison,
+		`{"order":-2,"total":"12.50","currency":"`+markup+`\u202e"}`)
+
+	p := openPage(t, b.URL+"/#/messages?queue=orders")
+	p.expect("#messages thead", "^Time .UTC. Partition Offset Status order total currency Payload$")
+	p.expect("#messages tbody", `^\S+ \S+ cust-1 17 Pending -2 Mismatch `+markup+`\\u\{202e\} .*`+
+		` 16 Pending 9007199254740993 42 NULL .* 15 Pending 9007199254740992 NULL NULL .* 1044 44.5 EUR `)
+	p.screenshot("typed-columns")
+	p.do(chromedp.EmulateViewport(400, 800))
+	p.screenshot("typed-columns-400")
+	if p.eval(`window.attacked ?? document.querySelector("#messages img")`) != "null" {
+		t.Error("a value has become an element")
+	}
+
+	// As doubles, the two largest orders would be equal, and would keep their places.
+	p.activate("order")
+	p.press(kb.Enter)
+	p.expect("#messages tbody", `^\S+ \S+ cust-1 17 .* 15 Pending 9007199254740992 .* 16 Pending 9007199254740993 `)
+
+	p.fill("search", `"order": 9007199254740993`+kb.Enter)
+	p.expect("#messages footer", "^2 found in 48 messages. The search has reached the end.")
+	p.fill("search", markup+kb.Enter)
+	p.expect("#messages footer", "^1 found in 48 messages")
+	p.waitFor(`window.attacked === undefined`)
+}
+
+func TestSearchSaysHowFarItHasLooked(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), nil)
+	push(t, b, "orders", `{"note":"the oldest needle"}`)
+	// Five requests examine only five of these pushes.
+	for range 6 {
+		push(t, b, "orders", slices.Repeat([]string{"0"}, 100_000)...)
+	}
+	push(t, b, "orders", `{"note":"the newest needle"}`)
+
+	p := openPage(t, b.URL+"/#/messages?queue=orders")
+	const stopped = ` in [\d,]+ messages, back to 20\S+ \S+ UTC. Older messages have not been searched. Search further$`
+	p.fill("search", "oldest"+kb.Enter)
+	p.expect("#messages footer", "^No match"+stopped)
+	p.screenshot("search-no-match-yet")
+	p.fill("search", "Needle"+kb.Enter)
+	p.expect("#messages footer", "^1 found"+stopped)
+	p.do(chromedp.EmulateViewport(400, 800))
+	p.screenshot("search-400")
+
+	// A request that fails loses nothing, and can be repeated.
+	p.eval(`(window.realFetch = fetch, window.fetch = (url, options) =>
+		url.includes("cursor") ? Promise.reject() : realFetch(url, options))`)
+	p.activate("Search further")
+	p.expect("[role=alert], #messages footer", "^This node does not respond. 1 found"+stopped)
+	p.eval(`window.fetch = realFetch`)
+	p.press(kb.Enter)
+	p.expect("#messages footer", "^2 found in 600,002 messages. The search has reached the end.")
+	p.expect("#messages tbody", `cust-1 600001 .*newest needle.* cust-1 0 .*oldest needle`)
+}
