@@ -92,7 +92,8 @@ func TestBrowserShowsTheValuesOfTheParquetFile(t *testing.T) {
 			got := cellOf(t, value, page.Columns[i].Type)
 			if got.Present != want.Present || got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) ||
 				value.Mismatch != (row.Offset == 3) {
-				t.Errorf("offset %d, column %s: got %+v (%+v), want %+v", row.Offset, page.Columns[i].Name, got, value, want)
+				t.Errorf("offset %d, column %s: got %+v (%+v), want %+v",
+					row.Offset, page.Columns[i].Name, got, value, want)
 			}
 		}
 	}

@@ -290,6 +290,19 @@ func TestLargeQueue(t *testing.T) {
 	if got := p.clipboard(); got != large {
 		t.Errorf("the clipboard has %d bytes: %.50s", len(got), got)
 	}
+
+	// The console stops reading a page after a few large dead letters, and continues on the next page.
+	for range 10 {
+		m := pop(t, b, "/partition/cust-1?batch=1")[0]
+		call(t, "POST", b.URL+"/api/v1/ack", "", fmt.Sprintf(
+			`{"consumerGroup":"billing","partitionId":%q,"transactionId":%q,"status":"dlq"}`,
+			m.PartitionID, m.TransactionID), nil)
+	}
+	p.activate("Dead letters")
+	p.expect("#dead-letters footer", `^1–[3-5]\.`)
+	next := p.eval(`document.querySelectorAll(".payload").length + 1`)
+	p.activate("Next")
+	p.expect("#dead-letters footer", "^"+next+"–")
 }
 
 func TestTimeAxisHasSeveralLabels(t *testing.T) {

@@ -149,7 +149,7 @@ function List({ query }) {
   const lacks = order === "oldest" || query.from || query.fromOffset || ((search || query.to) && !list.next);
   const removed = list.removedBefore && removedText(list);
   const label = search ? "Search further" : `Show ${order === "oldest" ? "newer" : "older"}`;
-  const canContinue = list.next && !busy;
+  const onMore = list.next && !busy ? more : undefined;
   return html`
     ${removed && lacks && html`<p class="body attention" id="removed">${removed}</p>`}
     ${list.messages.length > 0
@@ -159,7 +159,7 @@ function List({ query }) {
     ${error && html`<div class="body"><${Alert} error=${error} /></div>`}
     <footer>
       <span role="status">${summary(list, query)} ${!lacks && !list.next && removed}</span>
-      <button aria-disabled=${!canContinue} onClick=${() => canContinue && more()}>${busy ? "Reading…" : label}</button>
+      <button aria-disabled=${!onMore} onClick=${onMore}>${busy ? "Reading…" : label}</button>
     </footer>
   `;
 }
