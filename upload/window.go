@@ -77,7 +77,7 @@ func (s *SendStage) startWindow(ctx context.Context, job *stages.Job) (*windowUp
 	for _, c := range in.Columns {
 		w.manifest.Columns = append(w.manifest.Columns, Column{LakeColumn: c})
 	}
-	w.limits = s.opts.limits(job.Backlog, job.Redo || !w.multiObject || len(job.Listing.Partitions) == 1)
+	w.limits = s.opts.limits(job, !w.multiObject || len(job.Listing.Partitions) == 1)
 	// Subtract the chunk that the stage already holds while it waits in waitForCapacity.
 	w.puts = newRequestGroup(ctx, w.limits.memory-stages.ChunkBytes, s.opts.Client.MaxConcurrency())
 	w.manifestWriter = newManifestWriter(s.opts, ManifestKey(in.Prefix, s.opts.Tenant, job.Queue.Name, in.K),

@@ -544,7 +544,7 @@ func nodeSettings() []Setting {
 			Max: 5120, Unit: mib,
 			Purpose: "the size in MiB above which an object is uploaded in parts; " +
 				"it is capped at one and a half parts (a part is a twelfth of the memory, 5 to 16 MiB). " +
-				"Unless this is set, a backlog or a redo is uploaded in parts above 5 MiB",
+				"A redo is uploaded in parts above 5 MiB, and so is a backlog unless this is set",
 			parse: func(s *Setting, c *Config, env environment, v string) error {
 				_, c.Sink.MultipartThresholdSet = env[s.Env]
 				return s.store(&c.Sink.MultipartThreshold, v)
