@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -125,5 +126,30 @@ func TestSlowBucketGetsSmallerCopies(t *testing.T) {
 		if err != nil || entry.Published.Files != 3 {
 			w.t.Errorf("want a copy, the last object of its day, and one of the next day: %+v, %v", entry, err)
 		}
+	})
+}
+
+// The last manifest before the compaction is slow, which leaves the queue one upload at a time.
+func TestHungCompactionTakesNoSlotFromItsQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.s3.Script(fakes3.Rule{Op: "put", Key: "*.pq", Hold: make(chan struct{})})
+		w.s3.Script(fakes3.Rule{ // succeeds after 70 s
+			Op: "put", Key: "0000000003.json", Apply: true, Status: 200, Header: http.Header{"Etag": {`"x"`}},
+			Body: strings.Repeat(" ", 7), Trickle: 10 * time.Second,
+		})
+		l := w.start(withCompaction)
+		defer l.killAndWait()
+		l.mirror(1)
+		l.mirror(1)
+		w.broker.advanceClock(24 * time.Hour)
+		w.broker.push("orders", "p", 1)
+		w.broker.advanceClock(time.Minute)
+		w.waitFor(5*time.Minute, "the upload of a copy", func() bool {
+			isCopy := func(r fakes3.Request) bool { return r.Op == "put" && strings.HasSuffix(r.Key, ".pq") }
+			return slices.ContainsFunc(w.s3.Requests(), isCopy)
+		})
+		w.broker.push("orders", "p", 1)
+		w.broker.advanceClock(time.Minute)
+		w.waitFor(compactionTimeout/2, "window 4", func() bool { return l.k("orders") == 4 })
 	})
 }

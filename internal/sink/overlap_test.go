@@ -238,6 +238,21 @@ func TestSlowNetworkGetsFewerPartsAtOnce(t *testing.T) {
 	})
 }
 
+// An object takes 10 s alone, and would time out beside 15 others. The window needs 160 s.
+func TestSlowNetworkGetsFewerObjectsAtOnce(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(func(c *config.Sink) { overlapSettings(c); c.Layout = "per-partition" })
+		defer l.killAndWait()
+		l.link.Store(&link{uplink: rate.NewLimiter(20_000, 4<<10)})
+		w.broker.pad = 200_000
+		for _, partition := range names(16) {
+			w.broker.push("orders", partition, 1)
+		}
+		w.waitFor(15*time.Minute, "the window", func() bool { return l.k("orders") == 1 })
+		w.checkExactlyOnce("orders")
+	})
+}
+
 // The first parts of all queues time out together, so their windows are redone. The backlog needs 11
 // minutes.
 func TestRedoGetsThroughASlowNetwork(t *testing.T) {

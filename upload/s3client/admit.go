@@ -21,11 +21,11 @@ func WithEarly(ctx context.Context, confirmed <-chan struct{}) context.Context {
 	return context.WithValue(ctx, confirmedKey{}, confirmed)
 }
 
-// WithOwnPartLimit returns a copy of the client that limits its parts separately (see admit). Parts
-// that hang in one such copy then take no slots from another.
-func (c *Client) WithOwnPartLimit() *Client {
+// WithOwnUploadLimit returns a copy of the client that limits its parts and PUTs separately (see
+// admit). Requests that hang in one such copy then take no slots from another.
+func (c *Client) WithOwnUploadLimit() *Client {
 	clone := *c
-	clone.partLimiter = &adaptiveLimiter{}
+	clone.uploadLimiter = &adaptiveLimiter{}
 	return &clone
 }
 
@@ -38,6 +38,7 @@ func (c *Client) MaxConcurrency() int { return max(1, c.transport.MaxConnsPerHos
 // The parts in flight share the network. At 1 MB/s, 31 parts of 5 MiB would all time out together,
 // and so would their retries. So a part that takes over half of RequestTimeout lowers the number of
 // parts in flight. The wait for a part's slot has no timeout, because it is long on such a network.
+// A PUT counts as a part, because a window may have many PUTs in flight instead.
 func (c *Client) admit(ctx context.Context, op Op) (done func(*Error), _ error) {
 	early, err := c.admitEarly(ctx)
 	report := (*adaptiveLimiter).observe
@@ -52,8 +53,8 @@ func (c *Client) admit(ctx context.Context, op Op) (done func(*Error), _ error) 
 	return func(e *Error) {
 		wasSlow := !halfTimeout.Stop()
 		report(c.limiter, e == nil, isThrottled(e))
-		if op == OpMultipartPart {
-			report(c.partLimiter, e == nil, wasSlow)
+		if op.isUpload() {
+			report(c.uploadLimiter, e == nil, wasSlow)
 		}
 		if early {
 			<-c.early
@@ -68,7 +69,7 @@ func (c *Client) admitEarly(ctx context.Context) (early bool, _ error) {
 		return false, nil
 	}
 	connections := c.early
-	if c.limiter.isActive() || c.partLimiter.isActive() {
+	if c.limiter.isActive() || c.uploadLimiter.isActive() {
 		connections = nil
 	}
 	select {
@@ -83,19 +84,22 @@ func (c *Client) admitEarly(ctx context.Context) (early bool, _ error) {
 
 // acquireSlots takes a slot of each limiter that applies to op, or of none if it fails.
 func (c *Client) acquireSlots(ctx context.Context, op Op) error {
-	if op == OpMultipartPart {
-		if err := c.partLimiter.acquire(ctx); err != nil {
+	if op.isUpload() {
+		if err := c.uploadLimiter.acquire(ctx); err != nil {
 			return err
 		}
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, c.opts.ResponseTimeout, errThrottled)
 	defer cancel()
 	err := c.limiter.acquire(ctx)
-	if err != nil && op == OpMultipartPart {
-		c.partLimiter.release(false, false)
+	if err != nil && op.isUpload() {
+		c.uploadLimiter.release(false, false)
 	}
 	return err
 }
+
+// isUpload reports whether the request carries the bytes of an object.
+func (op Op) isUpload() bool { return op == OpPut || op == OpMultipartPart }
 
 func isClosed(c <-chan struct{}) bool {
 	select {

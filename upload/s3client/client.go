@@ -38,14 +38,14 @@ import (
 // Options.Attempts attempts with backoff and then returns an *Error. Cancelling ctx ends it
 // immediately.
 type Client struct {
-	opts        Options
-	api         *s3.Client
-	transport   *http.Transport
-	creds       *credentialSource
-	limiter     *adaptiveLimiter
-	partLimiter *adaptiveLimiter // limits the parts on a slow network (see admit)
-	early       chan struct{}    // semaphore; see WithEarly
-	permit      func() error     // see WithPermit; may be nil
+	opts          Options
+	api           *s3.Client
+	transport     *http.Transport
+	creds         *credentialSource
+	limiter       *adaptiveLimiter
+	uploadLimiter *adaptiveLimiter // limits parts and PUTs on a slow network (see admit)
+	early         chan struct{}    // semaphore; see WithEarly
+	permit        func() error     // see WithPermit; may be nil
 
 	partsNeedMD5 *atomic.Bool // see UploadPart
 	wakeups      *broadcast   // see RetryNow
@@ -184,7 +184,7 @@ func (c *Client) connect(transport *http.Transport) {
 	o := c.opts
 	c.transport = transport
 	c.limiter = &adaptiveLimiter{}
-	c.partLimiter = &adaptiveLimiter{}
+	c.uploadLimiter = &adaptiveLimiter{}
 	c.early = make(chan struct{}, transport.MaxConnsPerHost/2)
 	c.wakeups = &broadcast{}
 	var roundTripper http.RoundTripper = &observingTransport{next: transport, observe: o.Observe}

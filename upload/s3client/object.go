@@ -19,11 +19,12 @@ import (
 )
 
 // Put writes one object in one request. Content-MD5 lets the store reject a body that was corrupted
-// in transit.
+// in transit. Put is for small objects, such as the metadata of a table. So it takes no slot from
+// the uploads of a window, and does not lower their limit.
 func (c *Client) Put(ctx context.Context, key, contentType string, data []byte) error {
 	sha := sha256.Sum256(data)
 	sum := md5.Sum(data)
-	return c.PutChunks(ctx, key, contentType, [][]byte{data}, Digests{
+	return c.WithOwnUploadLimit().PutChunks(ctx, key, contentType, [][]byte{data}, Digests{
 		SHA256: hex.EncodeToString(sha[:]),
 		MD5:    base64.StdEncoding.EncodeToString(sum[:]),
 	})

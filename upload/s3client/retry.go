@@ -29,6 +29,10 @@ var errAttemptTimeout = errors.New("request timed out")
 // giving up after one 503 could mean resending every part of a multipart upload. The delays between
 // those retries total at most 23 s, unless Retry-After asks for more.
 //
+// A timeout is not retried either once the time for all attempts has passed, 12 minutes by default.
+// Uploads that hang take turns in a single slot (see admit), so 16 of them would otherwise need an
+// hour or more to report their first error.
+//
 // A permanent error gets one immediate retry if the credentials have changed or the clock skew has
 // been corrected.
 //
@@ -40,6 +44,8 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 	}
 	backoff := retry.Backoff{First: firstRetryDelay, Max: maxRetryDelay, Jitter: retry.Scale(0.1, 1, c.opts.Random)}
 	waits := 0
+	allAttempts, cancel := context.WithTimeout(ctx, time.Duration(c.opts.Attempts)*c.opts.RequestTimeout)
+	defer cancel()
 	var rejection *Error // the error that used up the one immediate retry
 	// woken also ends at the next call of RetryNow. A request follows only one such call, so that a
 	// large upload is not restarted again and again while the store is overloaded.
@@ -68,7 +74,7 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 		if rejection != nil && e.Code == "RequestTimeTooSkewed" && rejection.Code == e.Code {
 			return rejection // the correction failed; only the first error has the real skew
 		}
-		if !e.Retryable || n >= c.opts.Attempts || (timedOut && c.opts.Contended()) {
+		if !e.Retryable || n >= c.opts.Attempts || (timedOut && (c.opts.Contended() || allAttempts.Err() != nil)) {
 			return e
 		}
 		if err := retry.Sleep(woken, max(backoff.Delay(waits), e.RetryAfter)); err != nil {
