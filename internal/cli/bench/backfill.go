@@ -179,6 +179,7 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	s.MBPerSecond = Ratio(d.MB, s.Seconds)
 	s.Windows = float64(len(seen.Commits))
 	s.StoredMB = float64(seen.stored) / 1e6
+	s.Concurrency = seen.workers
 	if !t.Pushes { // pushes take memory of their own
 		s.MemoryMiB = seen.PeakMiB - d.idle[bin.Name].PeakMiB
 	}
@@ -227,7 +228,6 @@ func watchStatus(ctx context.Context, done <-chan struct{}, p *Process, s *Sampl
 			if sink.Bucket.Error != "" {
 				return errors.New(sink.Bucket.Error)
 			}
-			s.Concurrency = sink.FetchConcurrency
 			s.Reserved = max(s.Reserved, Ratio(sink.Memory.BufferedBytes, sink.Memory.LimitBytes))
 		}
 	}

@@ -58,6 +58,7 @@ type Observed struct {
 	Commits   []Commit  // one for each window
 	records   int
 	stored    int     // bytes that the sink has committed
+	workers   int     // the most workers that have encoded a window; 0 in builds that do not log it
 	PeakMiB   float64 // 0 unless Build.MemoryMiB is set
 }
 
@@ -222,6 +223,7 @@ func (o *Observed) addLogLine(line []byte, now func() time.Time) {
 		URL     string
 		Records int
 		Bytes   int
+		Workers int `json:"fetch_concurrency"`
 	}
 	if json.Unmarshal(line, &event) != nil {
 		return
@@ -240,6 +242,7 @@ func (o *Observed) addLogLine(line []byte, now func() time.Time) {
 		o.Commits = append(o.Commits, Commit{At: now(), Bytes: event.Bytes})
 		o.records += event.Records
 		o.stored += event.Bytes
+		o.workers = max(o.workers, event.Workers)
 	}
 }
 
@@ -259,10 +262,9 @@ func (p *Process) sampleMemory(memoryMiB func(pid int) float64) {
 
 // SinkStatus is the part of a sink's entry in /status that the benchmarks read.
 type SinkStatus struct {
-	FetchConcurrency int // the effective value; 0 in builds that do not show it
-	Bucket           struct{ Name, Error string }
-	Memory           struct{ BufferedBytes, LimitBytes float64 }
-	Queues           []struct {
+	Bucket struct{ Name, Error string }
+	Memory struct{ BufferedBytes, LimitBytes float64 }
+	Queues []struct {
 		Name       string
 		OwnedHere  bool
 		K          int

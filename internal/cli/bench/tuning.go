@@ -144,7 +144,7 @@ type Step struct {
 	Setting            int     `json:"setting"` // the fetch concurrency
 	WindowMB           int     `json:"windowMB"`
 	MemoryMB           int     `json:"memoryMB"`
-	Effective          int     `json:"effective"` // Setting, capped by the cores and the memory budget
+	Effective          int     `json:"effective"` // the most workers that a window had
 	MBPerSecond        Spread  `json:"mbPerSecond"`
 	InstantMBPerSecond Spread  `json:"instantMBPerSecond,omitzero"`
 	PushP99Ms          Spread  `json:"pushP99Ms,omitzero"`

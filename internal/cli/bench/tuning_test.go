@@ -51,6 +51,22 @@ func TestBackfillCountsFromFirstWorkToLastCommit(t *testing.T) {
 	}
 }
 
+// Typed columns may cost a window some of the workers that the sink has announced. The last window
+// is often small, and then has one worker.
+func TestWorkersAreThoseOfTheCommittedWindows(t *testing.T) {
+	var seen Observed
+	for _, line := range []string{
+		`{"message":"starting the S3 sink in-process","fetch_concurrency":16,"effective_fetch_concurrency":7}`,
+		`{"message":"window committed","fetch_concurrency":6}`,
+		`{"message":"window committed","fetch_concurrency":1}`,
+	} {
+		seen.addLogLine([]byte(line), time.Now)
+	}
+	if seen.workers != 6 {
+		t.Errorf("got %d workers, want 6", seen.workers)
+	}
+}
+
 // around returns the spread of three runs: the median, and one run on either side that differs from
 // the median by share.
 func around(median, share float64) Spread {
