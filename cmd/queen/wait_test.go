@@ -3,6 +3,8 @@ package main
 import (
 	"testing"
 
+	"github.com/golang-jwt/jwt/v5"
+
 	"queen/internal/testutil/fakes3"
 )
 
@@ -63,4 +65,31 @@ func TestCopyOfAReplayIsNotMirrored(t *testing.T) {
 	l.expect(exitOK, "lake verify s3://lake --wait 1m", "6 records")
 	l.expect(exitOK, "queue configure orders sinkEnabled=false")
 	l.expect(exitFailed, "lake replay s3://lake --queue orders --append", "would get every record again")
+}
+
+// Only an administrator may set sinkEnabled=false, so other users need a name that no sink mirrors.
+func TestReplayWithoutAdminRoleRefusesAMirroredName(t *testing.T) {
+	t.Parallel()
+	const secret = "hunter2-hunter2-hunter2-hunter2-jwt"
+	l := startLake(t, "QUEEN_S3_QUEUES=orders,selected", "JWT_ENABLED=true", "JWT_SECRET="+secret)
+	withRole := func(role string) shell {
+		claims := jwt.MapClaims{"role": role, "sub": "me"}
+		token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString([]byte(secret))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return l.with("QUEEN_TOKEN=" + token)
+	}
+	admin, user := withRole("admin"), withRole("read-write")
+	admin.run(exitOK, numbers(0, 3), "push orders -")
+	admin.expect(exitOK, "lake wait --through 0s")
+	admin.expect(exitOK, "queue create inherits sinkEnabled=true")
+	admin.expect(exitOK, "queue delete inherits --yes")
+
+	const into = "lake replay s3://lake --queue orders --into "
+	for _, name := range []string{"selected", "inherits"} {
+		user.expect(exitFailed, into+name, "would mirror the copy")
+		user.expect(exitFailed, "queue describe "+name, "does not exist")
+	}
+	user.expect(exitOK, into+"copy", "orders copy 3 0")
 }
