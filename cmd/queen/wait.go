@@ -51,7 +51,7 @@ type waitResult struct {
 	// Outcome is complete, paused, waiting or loss.
 	Outcome string `json:"outcome"`
 	Detail  string `json:"detail"`
-	// Since is set if --from is not given, and the lake begins later than the queue.
+	// Since is set if --from is not given, and the broker cannot vouch for earlier records.
 	Since string `json:"since,omitempty"`
 }
 
@@ -163,8 +163,9 @@ func (f *waitFlags) ask(ctx context.Context, c *client.Client) (results []waitRe
 		for _, q := range queues {
 			r := waitResult{Sink: q.Sink, Queue: q.Queue}
 			r.Outcome, r.Detail = f.judge(q)
-			if f.from.at == nil && q.Since > 0 {
-				r.Since = q.Since.ISO()
+			since := max(q.Since, q.UnknownBefore)
+			if f.from.at == nil && since > 0 {
+				r.Since = since.ISO()
 				r.Detail += "; records from before " + r.Since + " were not checked"
 			}
 			results = append(results, r)

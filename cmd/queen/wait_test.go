@@ -15,7 +15,7 @@ func TestLakeWaitHasAnExitCodeForEachOutcome(t *testing.T) {
 	l.expect(exitUsage, "lake wait --from 1h --through 2h", "--from must be before --through")
 	l.expect(exitFailed, "lake wait --through 0s", "no sink mirrors any queue")
 	l.expect(exitOK, "queue create orders")
-	l.expect(exitOK, "lake wait --through 0s")
+	l.expect(exitOK, "lake wait --through 0s", "were not checked")
 	l.expect(exitLoss, "lake wait --through 1h", "knows nothing about records from before")
 	l.expect(exitLoss, "lake wait --from 1h --through 0s", "knows nothing about records from before")
 	l.run(exitOK, numbers(0, 3), "push orders -")
