@@ -154,6 +154,7 @@ func (s *State) Completeness(
 		pointer, pointerErr := reader.get(base + "committed")
 		gaps, gapsErr := reader.readGaps(sink.Name, name)
 		c.Pointer, _ = sinkapi.ParsePointerWithoutColumns(pointer) // an invalid pointer commits nothing
+		c.Disabled = b.Disabled
 		c.Paused = b.Disabled || b.Paused || c.Pointer.Paused
 		recovered, recoveredErr := r.sinkReader(recoveries.tenant).readGaps(recoveries.name, "")
 		c.Losses = slices.Concat(gaps.Losses, recovered.Losses)

@@ -179,8 +179,10 @@ func (f *waitFlags) judge(q sinkapi.Completeness) (outcome, detail string) {
 	from := f.from.or(q.Since)
 	loss, hasLoss := q.FindLoss(from, through)
 	switch {
+	case q.Disabled:
+		return outcomePaused, "paused by sinkEnabled=false"
 	case q.Paused:
-		return outcomePaused, "paused by sinkEnabled=false, or until it can be mirrored again"
+		return outcomeWaiting, "waits to be mirrored again"
 	case q.Through < through && q.TableBehind:
 		return outcomeWaiting, "the Iceberg table lacks windows that are in the lake"
 	case q.Through < through:

@@ -37,6 +37,16 @@ func TestLakeWaitHasAnExitCodeForEachOutcome(t *testing.T) {
 	l.expect(exitOK, "lake wait --through 0s --from "+l.lastTime("orders"))
 }
 
+func TestLakeWaitWaitsForAQueueThatIsMirroredAgain(t *testing.T) {
+	t.Parallel()
+	l := startLake(t)
+	l.run(exitOK, numbers(0, 3), "push orders -")
+	l.expect(exitOK, "lake wait --through 0s")
+	mirrored := l.lastTime("orders")
+	l.expect(exitOK, "sink remirror orders --yes")
+	l.expect(exitTimeout, "lake wait --timeout 0 --through "+mirrored, "waits to be mirrored again")
+}
+
 func TestWaitsIncludeTheTable(t *testing.T) {
 	t.Parallel()
 	l := startLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")

@@ -5592,6 +5592,9 @@ components:
       type: object
       required: [sink, queue, since, through]
       properties:
+        disabled:
+          description: Disabled means that the queue has sinkEnabled=false. Any other pause ends when the sink has found the queue's part of the lake empty.
+          type: boolean
         losses:
           description: Losses has every timestamp of a record that the lake or the table will never get. A span may also cover records that are not lost. An acknowledgement does not remove a span.
           type: array

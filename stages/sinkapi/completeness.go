@@ -38,6 +38,9 @@ type Completeness struct {
 	Losses []Span `json:"losses,omitempty"`
 	// Paused means that the queue has sinkEnabled=false, or waits to be mirrored again.
 	Paused bool `json:"paused,omitempty"`
+	// Disabled means that the queue has sinkEnabled=false. Any other pause ends when the sink has found
+	// the queue's part of the lake empty.
+	Disabled bool `json:"disabled,omitempty"`
 	// TableBehind means that Through is held back by the Iceberg table, and not by the lake.
 	TableBehind bool `json:"tableBehind,omitempty"`
 
