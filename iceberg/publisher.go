@@ -230,6 +230,7 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 	}
 	isDrop := s.Intent.DropBefore != ""
 	s.Published = next
+	s.Excluded = sinkapi.AddSpans(s.Excluded, w.excluded...)
 	s.Intent = nil
 	if isDrop {
 		return p.storeThenWriteHint(ctx, s)
@@ -410,6 +411,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 	if err != nil {
 		return err
 	}
+	known := s.Table
 	s.Reset()
 	if found {
 		h, v, err := parseMetadata(file, version)
@@ -419,6 +421,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 		s.DropBefore = max(s.Published.DroppedBefore, v.DroppedBefore)
 		if h.location == s.Location {
 			s.Published = v
+			s.Excluded = excludedUpTo(v, known)
 		} else { // the lake is a copy, and its metadata still points at the original
 			s.Reset()
 		}
@@ -434,6 +437,18 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 	}
 	p.Notice(fmt.Sprintf("the bucket has version %d, which this broker did not know; continuing after it", version))
 	return errChanged // the next step checks the adopted version's windows and the hint
+}
+
+// excludedUpTo returns sinkapi.Table.Excluded for an adopted version. The metadata has only the number
+// of the excluded records, so those that the entry did not know may be in any of the later windows.
+func excludedUpTo(adopted sinkapi.TableVersion, known sinkapi.Table) []sinkapi.Span {
+	switch {
+	case adopted.ExcludedRecords == 0:
+		return nil
+	case adopted.ExcludedRecords == known.Published.ExcludedRecords || adopted.End <= known.Published.End:
+		return known.Excluded
+	}
+	return sinkapi.AddSpans(known.Excluded, sinkapi.Span{From: known.Published.End, To: adopted.End})
 }
 
 // readHint returns the version that the hint names, or 0 if the hint is missing or is not a number.

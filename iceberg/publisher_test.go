@@ -368,3 +368,17 @@ func TestCraftedListIsRejectedBeforeItTakesMemory(t *testing.T) {
 		t.Error("a huge record was decoded")
 	}
 }
+
+func TestRestoredBrokerKnowsWhereRecordsMayBeLeftOut(t *testing.T) {
+	f := newFixture(t)
+	f.addDays(1)
+	backup := f.kv.Get(f.table.EntryKey())
+	want := []sinkapi.Span{{From: f.clock, To: f.clock.Add(time.Hour)}}
+	f.commit("jsonl", time.Hour, 1)
+	f.publish()
+	f.kv.Put(backup.Key, string(backup.Value), 0)
+	f.publish()
+	if got := f.entry().Excluded; !slices.Equal(got, want) {
+		t.Errorf("the excluded spans are %v, want %v", got, want)
+	}
+}

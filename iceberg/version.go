@@ -70,6 +70,7 @@ type versionWriter struct {
 	list       []manifestFile // oldest first
 	written    int            // number of manifest files written for this version
 	copy       *dataFile      // the copy that a compaction adds
+	excluded   []sinkapi.Span // the records that this version leaves out
 }
 
 // write writes the version that the intent in describes, and returns that version. windows must be
@@ -154,6 +155,7 @@ func (w *versionWriter) addWindows(ctx context.Context, windows []*Window) error
 			continue
 		case window.Format != "parquet" || day != dayOf(window.MaxTS):
 			w.next.ExcludedRecords += window.Records
+			w.excluded = append(w.excluded, sinkapi.Span{From: window.MinTS, To: window.MaxTS + 1})
 			continue
 		case day < firstDay:
 			w.next.DroppedRecords += window.Records

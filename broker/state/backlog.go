@@ -150,7 +150,9 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 			}
 		}
 		if sink.Iceberg && pointer.K > 0 {
-			b.Table, err = reader.oldestUnpublished(sink, name, pointer)
+			var table sinkapi.Table
+			table, err = reader.readTable(sink, name)
+			b.Table = oldestUnpublished(sink, table.Published, pointer)
 		}
 		if err == nil && sink.Markers != 0 && live != nil {
 			// Without an entry, no node has begun the markers. That is due when the next hour begins.
@@ -176,21 +178,22 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 	return b, covered, nil
 }
 
+// readTable returns the entry of a queue's table. It is zero unless the table is in the sink's lake.
+func (r sinkReader) readTable(sink sinkapi.Registration, queue string) (sinkapi.Table, error) {
+	value, err := r.get(sinkapi.TableKey(sink.Name, queue))
+	table, invalid := sinkapi.ParseTable(value)
+	if invalid != nil || table.Location != sinkapi.TableRoot(sink.Lake, uuid.UUID(r.tenant).String(), queue) {
+		return sinkapi.Table{}, err
+	}
+	return table, err
+}
+
 // oldestUnpublished returns Backlog.Table. The log may no longer have the records of a committed
 // window, so the result comes from the commit pointer and the table's entry alone. It is exact if
 // the table lacks one window. Otherwise it is the end of the table's last window.
-func (r sinkReader) oldestUnpublished(
-	sink sinkapi.Registration, queue string, pointer sinkapi.Pointer,
-) (record.Micros, error) {
-	value, err := r.get(sinkapi.TableKey(sink.Name, queue))
-	if err != nil {
-		return 0, err
-	}
-	var published sinkapi.TableVersion
-	table, invalid := sinkapi.ParseTable(value)
-	if invalid == nil && table.Location == sinkapi.TableRoot(sink.Lake, uuid.UUID(r.tenant).String(), queue) {
-		published = table.Published
-	}
+func oldestUnpublished(
+	sink sinkapi.Registration, published sinkapi.TableVersion, pointer sinkapi.Pointer,
+) record.Micros {
 	// After a move or a remirror, the earlier windows are not in this lake. A resume leaves them.
 	series := pointer.SeriesIn(sink.Location())
 	if series.Origin != sinkapi.OriginResume && published.K+1 < series.First {
@@ -199,9 +202,9 @@ func (r sinkReader) oldestUnpublished(
 	lacksOne := published.K+1 == pointer.K
 	switch {
 	case published.K >= pointer.K, lacksOne && pointer.Records == 0:
-		return retention.Forever, nil
+		return retention.Forever
 	case lacksOne:
-		return max(published.End, pointer.MinTS), nil
+		return max(published.End, pointer.MinTS)
 	}
-	return published.End, nil
+	return published.End
 }

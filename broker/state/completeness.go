@@ -17,9 +17,6 @@ import (
 // acknowledgement. So a third KV entry, for each sink and queue name, keeps the timestamps of what the
 // lake lacks for good.
 
-// maxGaps limits gapsEntry.Losses. Beyond it, the two oldest spans become one.
-const maxGaps = 32
-
 // gapsEntry is the value of that entry (docs/reference/formats.md section 8).
 type gapsEntry struct {
 	// Since is set if retention had removed records before the sink covered the queue. Those records
@@ -46,21 +43,7 @@ func (tx *transaction) addGaps(sink sinkID, queue string, spans ...sinkapi.Span)
 	if err != nil {
 		return err
 	}
-	spans = append(gaps.Losses, spans...)
-	slices.SortFunc(spans, func(a, b sinkapi.Span) int { return cmp.Compare(a.From, b.From) })
-	gaps.Losses = nil
-	for _, s := range spans {
-		last := len(gaps.Losses) - 1
-		if last < 0 || gaps.Losses[last].To < s.From {
-			gaps.Losses = append(gaps.Losses, s)
-		} else {
-			gaps.Losses[last].To = max(gaps.Losses[last].To, s.To)
-		}
-	}
-	if extra := len(gaps.Losses) - maxGaps; extra > 0 {
-		gaps.Losses[extra].From = gaps.Losses[0].From
-		gaps.Losses = gaps.Losses[extra:]
-	}
+	gaps.Losses = sinkapi.AddSpans(gaps.Losses, spans...)
 	return tx.putJSON(sink.tenant, gapsKey(sink.name, queue), gaps)
 }
 
@@ -157,7 +140,14 @@ func (s *State) Completeness(
 		c.Disabled = b.Disabled
 		c.Paused = b.Disabled || b.Paused || c.Pointer.Paused
 		recovered, recoveredErr := r.sinkReader(recoveries.tenant).readGaps(recoveries.name, "")
-		c.Losses = slices.Concat(gaps.Losses, recovered.Losses)
+		var table sinkapi.Table
+		var tableErr error
+		if sink.Iceberg && c.Pointer.K > 0 {
+			table, tableErr = reader.readTable(sink, name)
+			// A table that has started over since the first step has forgotten what it leaves out.
+			b.Table = min(b.Table, oldestUnpublished(sink, table.Published, c.Pointer))
+		}
+		c.Losses = slices.Concat(gaps.Losses, table.Excluded, recovered.Losses)
 		q := s.findQueue(tenant, name)
 		found = q != nil || start != nil || len(gaps.Losses) > 0
 		if q != nil {
@@ -184,7 +174,7 @@ func (s *State) Completeness(
 		if series := c.Pointer.SeriesIn(sink.Location()); series.Origin != "" {
 			c.Since = series.From
 		}
-		return cmp.Or(startErr, pointerErr, gapsErr, recoveredErr)
+		return cmp.Or(startErr, pointerErr, gapsErr, recoveredErr, tableErr)
 	})
 	c.TableBehind = b.Table < c.Through
 	c.Through = min(c.Through, b.Table)

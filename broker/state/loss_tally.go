@@ -75,8 +75,7 @@ type exclusion struct {
 	op      int // index in the KV batch
 	sink    sinkID
 	queue   string
-	records int64        // negative if the table starts over
-	added   sinkapi.Span // the windows that the write publishes
+	records int64 // negative if the table starts over
 }
 
 // findExclusions returns the exclusions of a KV batch that has not been applied yet.
@@ -97,13 +96,7 @@ func (tx *transaction) findExclusions(batch command.KV) (found []exclusion, _ er
 		if records := next.Published.ExcludedRecords - old.Published.ExcludedRecords; records != 0 {
 			sink, _, _ := strings.Cut(name, ":")
 			id := sinkID{tenant: batch.Tenant, name: sink}
-			found = append(found, exclusion{
-				op:      i,
-				sink:    id,
-				queue:   cmp.Or(next.Queue, old.Queue),
-				records: records,
-				added:   sinkapi.Span{From: old.Published.End, To: next.Published.End},
-			})
+			found = append(found, exclusion{op: i, sink: id, queue: cmp.Or(next.Queue, old.Queue), records: records})
 		}
 	}
 	return found, nil
@@ -112,12 +105,8 @@ func (tx *transaction) findExclusions(batch command.KV) (found []exclusion, _ er
 // tallyExclusions tallies the exclusions that a KV batch has applied.
 func (tx *transaction) tallyExclusions(exclusions []exclusion, results []kv.Result) (err error) {
 	for _, e := range exclusions {
-		if err != nil || !results[e.op].Applied {
-			continue
-		}
-		err = tx.tallyLoss(e.sink, e.queue, lossExcluded, e.records)
-		if err == nil && e.records > 0 {
-			err = tx.addGaps(e.sink, e.queue, e.added)
+		if err == nil && results[e.op].Applied {
+			err = tx.tallyLoss(e.sink, e.queue, lossExcluded, e.records)
 		}
 	}
 	return err

@@ -1,6 +1,7 @@
 package sinkapi
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -54,6 +55,29 @@ type Completeness struct {
 type Span struct {
 	From record.Micros `json:"from"`
 	To   record.Micros `json:"to"`
+}
+
+// maxSpans limits the result of AddSpans.
+const maxSpans = 32
+
+// AddSpans returns the union of list and spans, as sorted spans that are not adjacent. Beyond
+// maxSpans, the oldest spans become one.
+func AddSpans(list []Span, spans ...Span) (union []Span) {
+	spans = slices.Concat(list, spans)
+	slices.SortFunc(spans, func(a, b Span) int { return cmp.Compare(a.From, b.From) })
+	for _, s := range spans {
+		last := len(union) - 1
+		if last < 0 || union[last].To < s.From {
+			union = append(union, s)
+		} else {
+			union[last].To = max(union[last].To, s.To)
+		}
+	}
+	if extra := len(union) - maxSpans; extra > 0 {
+		union[extra].From = union[0].From
+		union = union[extra:]
+	}
+	return union
 }
 
 // FindLoss returns a loss that may overlap the timestamps in [from, to).

@@ -80,6 +80,8 @@ type Table struct {
 	// DropBefore is a UTC date, formatted as 2006-01-02. An operator has asked to drop all earlier
 	// days from the table.
 	DropBefore string `json:"dropBefore,omitempty"`
+	// Excluded has the timestamps of Published.ExcludedRecords (see AddSpans).
+	Excluded []Span `json:"excluded,omitempty"`
 	// Compaction starts from zero whenever the table is built again, except for its count of
 	// copies.
 	Compaction TableCompaction `json:"compaction,omitzero"`
@@ -150,6 +152,7 @@ func ParseTable(value []byte) (Table, error) {
 func (t *Table) Reset() {
 	t.Published = TableVersion{DroppedBefore: max(t.DropBefore, t.Published.DroppedBefore)}
 	t.Intent = nil
+	t.Excluded = nil
 	t.Compaction = TableCompaction{Copies: t.Compaction.Copies} // the old copies are still in the bucket
 }
 
