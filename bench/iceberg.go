@@ -19,7 +19,8 @@ import (
 	"queen/internal/cli/bench"
 )
 
-var withTables = bench.Settings{"QUEEN_S3_ICEBERG": "true"}
+// withTables has the shortest interval, so that each measured window gets a version of its own.
+var withTables = bench.Settings{"QUEEN_S3_ICEBERG": "true", "QUEEN_S3_ICEBERG_INTERVAL_MS": "1000"}
 
 // iceberg measures what publishing Iceberg tables costs a backfill, and whether the cost of a window
 // grows with its table.

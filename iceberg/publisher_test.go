@@ -3,11 +3,13 @@ package iceberg
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"queen/internal/testutil/tabletest"
+	"queen/stages/sinkapi"
 )
 
 // atEachRequest publishes two windows again and again, and injects a fault at another request each

@@ -113,7 +113,7 @@ type Sink struct {
 	Format, Compression, ParquetCodec, Layout, Align, Start string
 	CompressionLevel                                        int // 0 = the codec's default
 	Iceberg, HourMarkers                                    bool
-	IcebergSnapshotAge                                      time.Duration
+	IcebergSnapshotAge, IcebergInterval                     time.Duration
 	IcebergCompact                                          bool // never set for a tenant's sink
 
 	TargetBytes        int64 // QUEEN_S3_TARGET_MB in bytes
@@ -161,6 +161,8 @@ func (s Sink) Spec() sinkapi.SinkSpec {
 		Start:    s.Start,
 		Iceberg:  s.Iceberg,
 		Markers:  s.HourMarkers,
+
+		TableInterval: record.Micros(s.IcebergInterval.Microseconds()),
 	}
 }
 

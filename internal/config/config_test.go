@@ -44,7 +44,7 @@ func defaults() Config {
 			AccessKey: "queen", SecretKey: "hunter2hunter2",
 			Format: "jsonl", Compression: "zstd", ParquetCodec: "zstd", Layout: "merged", Align: "hour",
 			Start:              "latest",
-			IcebergSnapshotAge: 24 * time.Hour,
+			IcebergSnapshotAge: 24 * time.Hour, IcebergInterval: time.Minute,
 
 			TargetBytes: 128 << 20, MaxWindow: 5 * time.Minute, MemoryBytes: 512 << 20, FetchConcurrency: 4,
 			DiscoveryInterval: 2 * time.Second, SafeGuard: 5 * time.Second, LeaseTTL: 30 * time.Second,
@@ -180,6 +180,7 @@ func TestEverySetting(t *testing.T) {
 		},
 		"QUEEN_S3_HOUR_MARKERS": {"true": func(c *Config) { c.Sink.HourMarkers = true }},
 		"QUEEN_S3_ICEBERG":      {"off": func(*Config) {}}, // true needs the Parquet format; see tenant_test.go
+		"QUEEN_S3_ICEBERG_INTERVAL_MS": {"1000": func(c *Config) { c.Sink.IcebergInterval = time.Second }},
 		"QUEEN_S3_ICEBERG_SNAPSHOT_HOURS": {
 			"72": func(c *Config) { c.Sink.IcebergSnapshotAge = 72 * time.Hour }},
 		"QUEEN_S3_ICEBERG_COMPACT": {"off": func(*Config) {}}, // true needs Iceberg

@@ -467,6 +467,13 @@ func outputSettings() []Setting {
 			parse: parseIceberg,
 		},
 		{
+			Env: "QUEEN_S3_ICEBERG_INTERVAL_MS", Scope: PerSink, Kind: Number, Default: "60000", Min: 1000,
+			Max: 600_000, Unit: ms,
+			Purpose: "the time between two versions of a busy Iceberg table; the table trails the lake by up to " +
+				"this long, and a shorter time writes more metadata",
+			field: func(c *Config) any { return &c.Sink.IcebergInterval },
+		},
+		{
 			Env: "QUEEN_S3_ICEBERG_SNAPSHOT_HOURS", Scope: PerSink, Kind: Number, Default: "24", Max: 8760,
 			Unit: 3_600_000 * ms,
 			Purpose: "how many hours an Iceberg table keeps a snapshot after a newer snapshot has replaced it; " +

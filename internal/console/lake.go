@@ -26,9 +26,8 @@ import (
 // acknowledged loss. Paused sinks and queues are exempt from the lag, but not from losses.
 
 const (
-	// tableAllowance is how much a table may lag in addition to its lake. It covers the second
-	// between two versions of a table, and the time that it takes to write a version.
-	tableAllowance = 10 * time.Second
+	// writeAllowance covers the time that it takes to write a table's version, or a marker.
+	writeAllowance = 10 * time.Second
 	// maxStateAge is how old a node's state may be before the node cannot vouch for the lakes. It
 	// is less than any allowed lag. The alert QueenNodeBehind has the same threshold.
 	maxStateAge = 30 * time.Second
@@ -142,7 +141,14 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 
 func (s *sinkCheck) allowedLag() time.Duration { return s.registration.Wait.Sub(0) }
 
-func (s *sinkCheck) allowedTableLag() time.Duration { return s.allowedLag() + tableAllowance }
+// tableAllowance is how much a table may lag in addition to its lake. A window waits for at most one
+// interval. But state.Backlog.Table may be the end of the last published window, which has waited too.
+func (s *sinkCheck) tableAllowance() time.Duration {
+	if !s.registration.Iceberg {
+		return writeAllowance
+	}
+	return 2*s.registration.TableInterval.Sub(0) + writeAllowance
+}
 
 // overdue reports whether, at the time now, the lake and the table lack records of a queue that are
 // older than the allowed lag.
@@ -150,13 +156,14 @@ func (s *sinkCheck) overdue(b state.Backlog, now record.Micros) (lake, table boo
 	if s.exempts(b) {
 		return false, false
 	}
-	return age(b.Lake, now) > s.allowedLagOf(b), age(b.Table, now) > s.allowedLagOf(b)+tableAllowance
+	return age(b.Lake, now) > s.allowedLagOf(b), age(b.Table, now) > s.allowedLagOf(b)+s.tableAllowance()
 }
 
 // markerOverdue reports whether an hour lacks its marker, although it ended longer ago than the lake
 // and the table may lag.
 func (s *sinkCheck) markerOverdue(b state.Backlog, now record.Micros) bool {
-	return s.registration.Markers != 0 && !s.exempts(b) && age(b.Marker, now) > s.allowedLagOf(b)+2*tableAllowance
+	allowed := s.allowedLagOf(b) + s.tableAllowance() + writeAllowance
+	return s.registration.Markers != 0 && !s.exempts(b) && age(b.Marker, now) > allowed
 }
 
 func (s *sinkCheck) exempts(b state.Backlog) bool { return s.paused || b.Paused || b.Disabled }
@@ -278,7 +285,7 @@ func (s *sinkCheck) describe(sink *Sink, run *runningSink, now record.Micros) {
 	sink.Off = run == nil && !s.paused
 	sink.AllowedLagSeconds = s.allowedLag().Seconds()
 	if s.registration.Iceberg {
-		sink.AllowedTableLagSeconds = s.allowedTableLag().Seconds()
+		sink.AllowedTableLagSeconds = (s.allowedLag() + s.tableAllowance()).Seconds()
 	}
 	sink.RecordsLost = countRecords(s.losses)
 	for _, b := range s.backlogs {
@@ -383,7 +390,7 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 			s.name, b.Queue, b.Marker.ISO())
 	case !lake:
 		detail = fmt.Sprintf("Sink %q has not published records of queue %.256q within the allowed %v.",
-			s.name, b.Queue, s.allowedLagOf(b)+tableAllowance)
+			s.name, b.Queue, s.allowedLagOf(b)+s.tableAllowance())
 	}
 	unregister := "queen sink unregister " + argument(s.name, "SINK")
 	var cause Cause

@@ -146,6 +146,7 @@ func TestTableOfAnIdleQueueIsNotOverdueWhenAWindowIsCommitted(t *testing.T) {
 		n := startNode(t)
 		spec := testRegistration()
 		spec.Iceberg = true
+		spec.TableInterval = record.Micros(0).Add(time.Minute)
 		n.register(spec)
 		n.push("q", 1)
 		now := n.broker.State().Now()
@@ -154,7 +155,7 @@ func TestTableOfAnIdleQueueIsNotOverdueWhenAWindowIsCommitted(t *testing.T) {
 			K: 1, End: now + 1, Records: 1, MinTS: now, Series: sinkapi.Series{Location: lake, First: 1},
 		}.Encode()
 		n.putSinkEntry("s3:s:q:committed", pointer, err)
-		n.expectProblems(testAllowedLag+tableAllowance-time.Second, "")
+		n.expectProblems(testAllowedLag+2*time.Minute+writeAllowance-time.Second, "")
 		n.expectProblems(6*time.Second, "sink_off[q]", "has not published")
 	})
 }

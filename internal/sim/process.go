@@ -265,6 +265,7 @@ func (proc *process) sinkConfig() *config.Sink {
 		Iceberg:            tables,
 		IcebergCompact:     tables,
 		IcebergSnapshotAge: sim.setup.snapshotAges[id-1],
+		IcebergInterval:    tableInterval,
 		Layout:             "merged",
 		Align:              "hour",
 		HourMarkers:        true,

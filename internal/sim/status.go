@@ -17,9 +17,11 @@ import (
 // This file checks the verdict of `queen status` against the clients' history and the bucket.
 
 const (
-	// allowedLag is two windows, the guard and a minute. A table may lag 10 s more.
+	// allowedLag is two windows, the guard and a minute. A table may lag two intervals and 10 s more.
 	allowedLag     = 2*maxWindow + safeGuard + time.Minute
-	tableAllowance = 10 * time.Second
+	tableAllowance = 2*tableInterval + 10*time.Second
+	// tableInterval is longer than the windows, so that tables are paced, and shorter than settleTime.
+	tableInterval = 12 * time.Second
 
 	statusInterval = 2 * time.Second
 	// statusAge is how old a status may be: a node waits 2 s for the other nodes, and reuses the

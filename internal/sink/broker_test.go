@@ -20,7 +20,8 @@ import (
 // fakeBroker is an in-memory broker. Its log clock is the clock of the test, and it applies every
 // push at once.
 type fakeBroker struct {
-	kv *committest.KV
+	options sync.Map // sinkapi.QueueOptions by queue
+	kv      *committest.KV
 
 	mu     sync.Mutex
 	clock  record.Micros
@@ -222,9 +223,18 @@ func (m *fakeBroker) Start(name string) (record.Micros, error) {
 
 func (m *fakeBroker) Urgent() []sinkapi.UrgentQueue { return nil }
 
-// The tests of queue options are in package node, which has the real broker.
-func (m *fakeBroker) Options(string) sinkapi.QueueOptions { return sinkapi.QueueOptions{} }
-func (m *fakeBroker) HasOpenIntent(string) bool           { return false }
+func (m *fakeBroker) HasOpenIntent(string) bool { return false }
+
+// configure sets the options of a queue. Most tests of options are in package node, which has the real broker.
+func (m *fakeBroker) configure(queue string, o sinkapi.QueueOptions) {
+	o.Changed = m.SafeTime()
+	m.options.Store(queue, o)
+}
+
+func (m *fakeBroker) Options(queue string) sinkapi.QueueOptions {
+	o, _ := m.options.LoadOrStore(queue, sinkapi.QueueOptions{})
+	return o.(sinkapi.QueueOptions)
+}
 
 func (m *fakeBroker) Completeness(name string) (sinkapi.Completeness, error) {
 	pointer, _ := sinkapi.ParsePointer(m.kv.Get(commit.NewKeys("default", name).Committed()).Value)

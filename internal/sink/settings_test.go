@@ -362,6 +362,8 @@ func nodeCases() map[string][]settingCase {
 		"QUEEN_S3_LEASE_TTL_MS": {{nil, "", "30s every 10s", leaseTTL},
 			{nil, "60000", "1m0s every 20s", leaseTTL}},
 		"QUEEN_S3_ICEBERG": {{nil, "", "no table", hint}, {[]string{"QUEEN_S3_FORMAT=parquet"}, "true", "1", hint}},
+		"QUEEN_S3_ICEBERG_INTERVAL_MS": {{withTables, "", "14 versions", versions},
+			{withTables, "30000", "19 versions", versions}},
 		"QUEEN_S3_ICEBERG_SNAPSHOT_HOURS": {{withTables, "", "4 snapshots", snapshots},
 			{withTables, "0", "3 snapshots", snapshots}},
 		"QUEEN_S3_ICEBERG_COMPACT": {{withTables, "", "0 copies", copies}, {withTables, "true", "1 copies", copies}},
@@ -409,6 +411,15 @@ func hint(r *settingsFixture) string {
 		return string(version)
 	}
 	return "no table"
+}
+
+// versions returns how many versions the table has after five minutes with a window every 5 s.
+func versions(r *settingsFixture) string {
+	r.cfg.MaxWindow = time.Second
+	l := r.run()
+	defer l.stop()
+	r.pushEvery5s(5 * time.Minute)
+	return fmt.Sprint(l.table().Version, " versions")
 }
 
 // snapshots returns how many snapshots the table has after four windows.

@@ -336,8 +336,7 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 	q.out.leased = s.output.client.WithPermit(lease.Check).WithOwnUploadLimit()
 	q.task = s.pool.NewTask(name, q, &q.mu)
 	if s.cfg.Iceberg {
-		q.table = &tableRunner{out: q.out}
-		q.table.task = s.tablePool.NewTask(name, q.table, &q.table.mu)
+		q.table = newTableRunner(q.out, s.tablePool)
 	}
 	s.queues.add(q)
 	return q, nil

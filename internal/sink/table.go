@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"queen/iceberg"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
@@ -24,6 +26,8 @@ const (
 	// publishInterval is the least time between two versions of a table that keeps up. Windows that
 	// are committed faster share a version.
 	publishInterval = time.Second
+	// versionBurst is how many versions a table that was quiet may publish before it is paced.
+	versionBurst = 10
 	// idleCheckInterval is how often an idle table's version hint is checked. The hint is the
 	// object that names the latest version, and a delayed PUT can set it back to an older version.
 	// The first check comes sooner, after sinkapi.RequestDeadline, when any delayed PUT has normally
@@ -59,6 +63,10 @@ func tableWorkers(memory int64, maxConns int) int {
 // accept a nil receiver, which stands for a sink without tables.
 type tableRunner struct {
 	out *queueOutput
+	// pace spaces the versions by QUEEN_S3_ICEBERG_INTERVAL_MS, because each version repeats up to 1,000
+	// snapshots. A step that has not caught up, a retry and a shutdown do not wait for it, and leave no
+	// debt. So a committed window waits for at most one interval.
+	pace *rate.Limiter
 
 	mu       sync.Mutex
 	task     *scheduler.Task
@@ -76,6 +84,12 @@ type tableRunner struct {
 	// settled means that the hint was checked sinkapi.RequestDeadline after quietSince, so that no delayed
 	// PUT can set it back any more.
 	settled bool
+}
+
+func newTableRunner(out *queueOutput, pool *scheduler.Pool) *tableRunner {
+	t := &tableRunner{out: out, pace: rate.NewLimiter(rate.Every(out.cfg.IcebergInterval), versionBurst)}
+	t.task = pool.NewTask(out.name, t, &t.mu)
+	return t
 }
 
 // onClaimed forgets what the runner knew before this node acquired the lease, because another node
@@ -118,8 +132,16 @@ func (t *tableRunner) wake() {
 	t.pending = t.out.now()
 	if !t.task.Active() {
 		t.task.StopTimer()
-		t.sleepLocked(t.lastRun.Add(publishInterval).Sub(t.pending))
+		t.sleepLocked(t.untilNextVersion())
 	}
+}
+
+// untilNextVersion returns how long new windows wait. They go along with a compaction that is due
+// earlier, or a table with a year to compact would take hours instead of minutes.
+func (t *tableRunner) untilNextVersion() time.Duration {
+	now := t.out.now()
+	paced := time.Duration((1 - t.pace.TokensAt(now)) * float64(t.out.cfg.IcebergInterval))
+	return max(t.lastRun.Add(publishInterval).Sub(now), t.untilCompaction(paced))
 }
 
 // sleepLocked schedules the next step. A sink that is stopping has no timers.
@@ -155,7 +177,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	queueEstablished := out.established.Load()
 	t.mu.Unlock()
 
-	var caughtUp, startedOver bool
+	var caughtUp, startedOver, wrote bool
 	held := out.lease.Held()
 	err := out.lease.Check()
 	responsible := held || err == nil
@@ -168,6 +190,10 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 			publisher.Notice = func(message string) {
 				startedOver = true
 				out.reporter.TableNotice(out.name, message)
+			}
+			publisher.Hook = func(point string) {
+				wrote = true
+				out.crashPoint(point)
 			}
 			caughtUp, err = publisher.Step(ctx)
 			return err
@@ -185,6 +211,10 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lastRun = started
+	if wrote {
+		// The timer may fire a rounding error early. The step must still use up its turn.
+		t.pace.AllowN(started.Add(time.Millisecond), 1)
+	}
 	t.established = queueEstablished && (t.established || caughtUp)
 	if t.err = err; err == nil {
 		t.failures = 0
@@ -210,7 +240,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	case t.task.Notified() && out.lifecycle.isStopping():
 		return true
 	case t.task.Notified():
-		t.sleepLocked(started.Add(publishInterval).Sub(out.now()))
+		t.sleepLocked(t.untilNextVersion())
 	default:
 		t.pending = time.Time{}
 		switch {

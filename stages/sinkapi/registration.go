@@ -31,6 +31,9 @@ type Registration struct {
 	// Iceberg means that the covered queues must be published as tables. Like a selected queue, it
 	// stays registered when a node starts without it.
 	Iceberg bool `json:"iceberg,omitempty"`
+	// TableInterval is how long a committed window may wait for its table's next version, in
+	// microseconds.
+	TableInterval record.Micros `json:"tableInterval,omitempty"`
 	// Markers is when hour markers were registered for the covered queues, or 0. Like Iceberg, they
 	// stay registered when a node starts without them.
 	Markers record.Micros `json:"markers,omitempty"`
@@ -116,7 +119,7 @@ func (r Registration) RefuseName() Refusal {
 // SinkSpec is the part of a sink's settings that is registered.
 type SinkSpec struct {
 	Name, Endpoint, Lake string // as in Registration
-	Wait                 record.Micros
+	Wait, TableInterval  record.Micros
 	All                  bool
 	Queues               []string // selectors (see Selects)
 	Start                string   // earliest or latest
@@ -194,6 +197,9 @@ func (rs Registrations) configure(spec SinkSpec, now record.Micros) (r Registrat
 	}
 	if r.Accepts(spec.Name, spec.Location()) { // other settings mirror nothing
 		r.Wait = spec.Wait
+		if spec.Iceberg {
+			r.TableInterval = spec.TableInterval
+		}
 	}
 	r.Iceberg = r.Iceberg || spec.Iceberg
 	if spec.Markers {

@@ -16,6 +16,7 @@ import (
 
 func icebergEnv(s3 string) harness.Env {
 	return harness.SinkEnv(s3, "lake").With("QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true",
+		"QUEEN_S3_ICEBERG_INTERVAL_MS", "1000", // these tests need many versions
 		"QUEEN_S3_MAX_WINDOW_MS", "100", "QUEEN_S3_SAFE_GUARD_MS", "20", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "20")
 }
 
