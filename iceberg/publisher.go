@@ -46,6 +46,8 @@ type Publisher struct {
 	Now func() record.Micros
 	// SnapshotAge is how long a snapshot stays in the table after it has ceased to be current.
 	SnapshotAge time.Duration
+	// DropBefore, unless it is "", is the first UTC date that the table keeps. Step drops earlier days.
+	DropBefore string
 	// WithMemory reserves the given number of bytes, calls fn, and releases the reservation.
 	WithMemory func(ctx context.Context, bytes int64, fn func(context.Context) error) error
 	// Hook is called after each PUT of a version. point names the step, so that a test can simulate
@@ -88,6 +90,7 @@ func (p *Publisher) Step(ctx context.Context) (caughtUp bool, err error) {
 	if series := s.pointer.Series; series.Origin == sinkapi.OriginRemirror && s.Published.K == 0 && s.Intent == nil {
 		s.Published.K = series.First - 1 // the earlier windows were replaced, so they are not missing
 	}
+	s.DropBefore = max(s.DropBefore, p.DropBefore)
 	if err = p.step(ctx, s); errors.Is(err, errChanged) {
 		return false, nil
 	}
@@ -129,6 +132,24 @@ func (p *Publisher) DropDays(ctx context.Context, date string, dryRun bool) (rec
 		}
 		if err != nil && !errors.Is(err, errChanged) {
 			return 0, err
+		}
+	}
+}
+
+// Remove takes the table out of the catalog until it gets another window. It sends no request to the
+// bucket. check is called after the entry was read, and may refuse.
+func (p *Publisher) Remove(ctx context.Context, check func() error) error {
+	for {
+		s, err := p.load(ctx)
+		if err != nil {
+			return err
+		}
+		if err := check(); err != nil {
+			return err
+		}
+		s.RemovedThrough = max(s.pointer.K, s.Published.K)
+		if err := p.store(ctx, s); !errors.Is(err, errChanged) {
+			return err
 		}
 	}
 }

@@ -49,6 +49,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 			return err
 		}
 	}
+	oldDays := s.tableDays(req)
 	meta, err := r.call.Configure(&req.Configure)
 	if err != nil {
 		s.logIfOutcomeUnknown(r, err, req.Queue, "queue may have been configured")
@@ -65,6 +66,11 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 	for _, warning := range warnings {
 		s.logFor(r).Warn().Str("queue", meta.Name).Str("problem", string(warning)).Msg("ineffective queue option")
 	}
+	if days := meta.SinkOptions().TableDays; oldDays > 0 && (days == 0 || days > oldDays) {
+		warnings = append(warnings, Text(fmt.Sprintf("sinkTableDays was %d, and the days that were dropped do not "+
+			"return. A lifecycle rule for that value would now delete objects that the table lists: "+
+			"replace the rule today, with `queen lake lifecycle`", oldDays)))
+	}
 	return writeJSON(w, http.StatusOK, ConfigureResponse{
 		Configured: true,
 		QueueID:    s.queueUUID(meta),
@@ -75,6 +81,17 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 		Options:    encodeOptions(meta),
 		Warnings:   warnings,
 	})
+}
+
+// tableDays returns the sinkTableDays that a queue has before a request, or 0.
+func (s *server) tableDays(req *parsedConfigure) int64 {
+	var options sinkapi.QueueOptions
+	// Read fails only if the state is closed or has failed, which is reported elsewhere.
+	_ = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		options, err = rd.SinkOptions(req.Tenant, req.Queue)
+		return err
+	})
+	return options.TableDays
 }
 
 // defaultRetentionWarning returns a warning if a request has left a queue without the default age

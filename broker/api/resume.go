@@ -47,15 +47,19 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) e
 	if err != nil {
 		return err
 	}
-	if before, err := time.Parse(time.DateOnly, req.Before); err != nil {
+	switch before, err := time.Parse(time.DateOnly, req.Before); {
+	case req.Remove && (req.Queue == "" || req.Before != ""):
+		return service.NewError(service.CodeBadRequest, "remove needs queue, and excludes before")
+	case req.Remove:
+	case err != nil:
 		return service.NewError(service.CodeBadRequest,
 			fmt.Sprintf("before is %.64q, which is not a date like 2026-01-31", req.Before))
-	} else if before.After(s.shared.Now()) {
+	case before.After(s.shared.Now()):
 		return service.NewError(service.CodeBadRequest, fmt.Sprintf("before is %s, which is after today in UTC: "+
 			"the table would stay empty until then", req.Before))
 	}
 	s.logChange(r).Str("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
-		Str("before", req.Before).Msg("drop of Iceberg days requested")
+		Str("before", req.Before).Bool("remove", req.Remove).Msg("drop of Iceberg days requested")
 	resp, err := s.opts.Tables.DropDays(r.Context(), tenant, req)
 	if errors.Is(err, sinkapi.ErrNoIceberg) || errors.Is(err, sinkapi.ErrNoTable) {
 		return service.NewError(service.CodeBadRequest, err.Error())

@@ -41,6 +41,7 @@ const (
 	OptSinkEnabled
 	OptSinkFormat
 	OptSinkMaxWindowMs
+	OptSinkTableDays
 )
 
 // OptionType is the type of an option's value.
@@ -73,7 +74,7 @@ func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	case OptRetentionSinkHold, OptColumns, OptSinkFormat:
 		return TypeString, true
 	}
-	return TypeInt, number >= OptLeaseTime && number <= OptSinkMaxWindowMs
+	return TypeInt, number >= OptLeaseTime && number <= OptSinkTableDays
 }
 
 // AppendOptions appends a list of options, sorted by number. If an option occurs several times, the

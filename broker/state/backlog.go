@@ -32,13 +32,16 @@ type Backlog struct {
 	// Table is at or below the timestamp of the oldest committed record that the Iceberg table
 	// lacks. It is retention.Forever if the table lacks none, or if no tables are registered.
 	Table record.Micros
+	// Drop is since when the table has had to drop days for Options.TableDays, or 0.
+	Drop record.Micros
 	// Marker is the end of the oldest hour that lacks its marker, which may be in the future. It is
 	// retention.Forever for a deleted queue, and if no markers are registered.
 	Marker record.Micros
 }
 
 // Backlogs returns the backlog of each queue that a sink covers or has paused, sorted by name.
-// A deleted queue is included while the lake or the table lacks some of its records.
+// A deleted queue is included while the lake or the table lacks some of its records, or while the
+// table has days to drop.
 //
 // The state is locked for one queue at a time, for a few lookups. Commands are applied in between,
 // so each Backlog is from some moment during the call.
@@ -52,7 +55,7 @@ func (s *State) Backlogs(tenant [16]byte, sink sinkapi.Registration) (backlogs [
 		if err != nil {
 			return nil, err
 		}
-		done := b.Deleted && !b.Paused && min(b.Lake, b.Table) == retention.Forever
+		done := b.Deleted && !b.Paused && b.Drop == 0 && min(b.Lake, b.Table) == retention.Forever
 		if covered && !done {
 			backlogs = append(backlogs, b)
 		}
@@ -97,6 +100,11 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkapi.Registration) ([]stri
 			}
 			return nil
 		})
+		err = cmp.Or(err, s.ScanSinkOptions(tenant, func(name string, o sinkapi.QueueOptions) {
+			if o.TableDays > 0 {
+				names[name] = true
+			}
+		}))
 	}
 	return slices.Sorted(maps.Keys(names)), err
 }
@@ -153,6 +161,7 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 			var table sinkapi.Table
 			table, err = reader.readTable(sink, name)
 			b.Table = oldestUnpublished(sink, table.Published, pointer)
+			b.Drop, _ = b.Options.DropDue(table, s.meta.now)
 		}
 		if err == nil && sink.Markers != 0 && live != nil {
 			// Without an entry, no node has begun the markers. That is due when the next hour begins.

@@ -174,8 +174,12 @@ func (s *State) Completeness(
 		if series := c.Pointer.SeriesIn(sink.Location()); series.Origin != "" {
 			c.Since = series.From
 		}
+		if table.Published.DroppedRecords > 0 {
+			c.Since = max(c.Since, table.Published.FirstDay())
+		}
 		return cmp.Or(startErr, pointerErr, gapsErr, recoveredErr, tableErr)
 	})
+	c.DropDue = b.Drop != 0
 	c.TableBehind = b.Table < c.Through
 	c.Through = min(c.Through, b.Table)
 	return c, found, err

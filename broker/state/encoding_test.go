@@ -166,7 +166,7 @@ func TestOptionTable(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 29 {
+	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 30 {
 		t.Errorf("%d options", len(names))
 	}
 	empty := &QueueConfig{}

@@ -109,11 +109,16 @@ func (q *QueueConfig) checkOption(
 		return q.checkRetryOption(o)
 	case command.OptSinkEnabled, command.OptSinkFormat, command.OptSinkMaxWindowMs:
 		return q.checkSinkOption(o, sinks)
+	case command.OptSinkTableDays:
+		if !hasTables(sinks) {
+			return "has no effect without Iceberg tables: set QUEEN_S3_ICEBERG=true, or iceberg in the tenant's sink"
+		}
+		return q.checkSinkOption(o, sinks)
 	}
 	return ""
 }
 
-// checkSinkOption is checkOption for sinkEnabled, sinkFormat and sinkMaxWindowMs.
+// checkSinkOption is checkOption for the options of the sinks (IsSinkOption).
 func (q *QueueConfig) checkSinkOption(o command.Option, sinks sinkapi.Registrations) string {
 	options := q.SinkOptions()
 	isMirroring := func(sink sinkapi.Registration) bool {
@@ -136,11 +141,14 @@ func (q *QueueConfig) checkSinkOption(o command.Option, sinks sinkapi.Registrati
 // CheckSinkFormat returns why o is a sinkFormat that does not suit the sinks, as the rest of a
 // sentence that begins with "sinkFormat=jsonl". It returns "" for any other option.
 func CheckSinkFormat(o command.Option, sinks sinkapi.Registrations) string {
-	hasTables := slices.ContainsFunc(sinks, func(sink sinkapi.Registration) bool { return sink.Iceberg })
-	if o.Number == command.OptSinkFormat && o.Str == "jsonl" && hasTables {
+	if o.Number == command.OptSinkFormat && o.Str == "jsonl" && hasTables(sinks) {
 		return "keeps the queue's records out of its Iceberg table, which needs Parquet: remove the option"
 	}
 	return ""
+}
+
+func hasTables(sinks sinkapi.Registrations) bool {
+	return slices.ContainsFunc(sinks, func(sink sinkapi.Registration) bool { return sink.Iceberg })
 }
 
 // checkRetryOption is checkOption for retryLimit, retryDelay and retryDelayMax.

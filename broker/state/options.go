@@ -70,6 +70,7 @@ func allSpecs() []OptionSpec {
 		withoutDefault(boolOption(command.OptSinkEnabled, "sinkEnabled", false)),
 		withoutDefault(stringOption(command.OptSinkFormat, "sinkFormat")),
 		withoutDefault(intOption(command.OptSinkMaxWindowMs, "sinkMaxWindowMs", 0, 100, 86_400_000)),
+		withoutDefault(intOption(command.OptSinkTableDays, "sinkTableDays", 0, 1, 10_000)),
 	}
 	ignored := []uint64{command.OptPriority, command.OptMaxSize, command.OptTTL, command.OptMinPopWaitTime}
 	for _, number := range ignored {

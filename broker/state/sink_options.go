@@ -11,7 +11,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// The options sinkEnabled, sinkFormat and sinkMaxWindowMs override the settings of a tenant's sinks.
+// The options sinkEnabled, sinkFormat, sinkMaxWindowMs and sinkTableDays are for a tenant's sinks.
 // A sink works by queue name, and still has to list the losses of a queue that is gone. So apply
 // copies these options to a KV entry for the name, which can outlive the queue.
 const sinkOptionsPrefix = "options:"
@@ -21,7 +21,7 @@ func sinkOptionsKey(queue string) string { return sinkOptionsPrefix + record.Esc
 // IsSinkOption reports whether o is one of the options that override the settings of a sink.
 func IsSinkOption(o command.Option) bool {
 	return o.Number == command.OptSinkEnabled || o.Number == command.OptSinkFormat ||
-		o.Number == command.OptSinkMaxWindowMs
+		o.Number == command.OptSinkMaxWindowMs || o.Number == command.OptSinkTableDays
 }
 
 // SinkOptions returns the queue's options for its sinks, without the history of their changes.
@@ -31,6 +31,7 @@ func (q *QueueConfig) SinkOptions() (o sinkapi.QueueOptions) {
 	}
 	o.Format = q.Option(command.OptSinkFormat).Str
 	o.MaxWindowMs = q.Int(command.OptSinkMaxWindowMs)
+	o.TableDays = q.Int(command.OptSinkTableDays)
 	return o
 }
 
@@ -61,7 +62,8 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
 	old, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
 	next := config.SinkOptions()
 	sameEnabled := reflect.DeepEqual(old.Enabled, next.Enabled)
-	unchanged := sameEnabled && old.Format == next.Format && old.MaxWindowMs == next.MaxWindowMs
+	unchanged := sameEnabled && old.Format == next.Format && old.MaxWindowMs == next.MaxWindowMs &&
+		old.TableDays == next.TableDays
 	if err != nil || unchanged || !canMirrorName(config.Name) {
 		return err
 	}
@@ -75,27 +77,32 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
 }
 
 // dropSinkOptions ends the options of a queue that is being deleted. sinkEnabled=true stays, because
-// nothing else may tell the sinks to list the queue's losses. Otherwise an empty entry stays if a sink
-// knows the queue, so that the sink still finishes its open window.
+// nothing else may tell the sinks to list the queue's losses. Otherwise an entry stays if a sink
+// knows the queue, so that the sink still finishes its open window. It keeps sinkTableDays, because the
+// table and the bucket's lifecycle rule outlive the queue.
 func (tx *transaction) dropSinkOptions(config *QueueConfig, hasSinks bool) error {
 	o, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
 	key := sinkOptionsKey(config.Name)
 	switch {
 	case err != nil || o.Changed == 0 || config.Bool(command.OptSinkEnabled):
 		return err
-	case hasSinks:
-		return tx.putJSON(config.Tenant, key, sinkapi.QueueOptions{Changed: tx.now()})
+	case hasSinks || o.TableDays > 0:
+		return tx.putJSON(config.Tenant, key, sinkapi.QueueOptions{TableDays: o.TableDays, Changed: tx.now()})
 	}
 	return tx.writeEntries(config.Tenant, kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: key})
 }
 
-// inheritedOptions returns the options that a new queue takes from a deleted queue with its name. That
-// is only sinkEnabled=true. A producer may create the queue again at once, and the sinks would otherwise
-// never list the losses of the deleted queue.
-func (r sinkReader) inheritedOptions(queue string) ([]command.Option, error) {
+// inheritedOptions returns the options that a new queue takes from a deleted queue with its name. A
+// producer may create the queue again at once. Without sinkEnabled=true, the sinks would then never list
+// the losses of the deleted queue. Without sinkTableDays, the table would list expired objects.
+func (r sinkReader) inheritedOptions(queue string) (options []command.Option, _ error) {
 	o, err := r.readOptions(queue)
-	if !o.Mirrored(false) {
-		return nil, err
+	if o.Mirrored(false) {
+		options = append(options, command.Option{Number: command.OptSinkEnabled, Type: command.TypeBool, Bool: true})
 	}
-	return []command.Option{{Number: command.OptSinkEnabled, Type: command.TypeBool, Bool: true}}, err
+	if o.TableDays > 0 {
+		days := command.Option{Number: command.OptSinkTableDays, Type: command.TypeInt, Int: o.TableDays}
+		options = append(options, days)
+	}
+	return options, err
 }

@@ -132,27 +132,36 @@ Queries fail if a table lists an object that is gone. So run this command before
 deletes the objects of those days. The command deletes no object, and can be repeated. But a drop
 cannot be undone. Earlier snapshots list the dropped days until they expire, so leave more time than
 QUEEN_S3_ICEBERG_SNAPSHOT_HOURS between the drop and the deletion.
+The queue option sinkTableDays drops days without this command: see "queen lake lifecycle".
 
 If a table is compacted, its copies of the dropped days stay in the bucket until you run
 "queen lake gc --delete". A lifecycle rule for the data objects does not cover the copies.
+
+With --remove-table, the command takes the whole table of a deleted queue out of the catalog, even if
+the table's files are gone. The table returns if a new queue with that name gets a window.
 
 ` + adminTenantHelp
 
 func newDropCommand(environ []string) *cobra.Command {
 	var req sinkapi.DropRequest
 	cmd := withConfirmation(withJSON(&cobra.Command{
-		Use:   "drop --before DATE",
-		Short: "Drop old days from Iceberg tables",
+		Use:   "drop (--before DATE | --remove-table --queue NAME)",
+		Short: "Drop old days from Iceberg tables, or the table of a deleted queue",
 		Long:  dropHelp,
 		Example: "  queen lake drop --before 2026-01-31 --dry-run\n" +
-			"  queen lake drop --before 2026-01-31 --queue orders --yes",
+			"  queen lake drop --before 2026-01-31 --queue orders --yes\n" +
+			"  queen lake drop --remove-table --queue orders",
 		Args: cobra.NoArgs,
 	}))
 	addTenantFlag(cmd, &req.Tenant, "change the tables of the tenant with this `UUID`, not the default tenant's")
-	cmd.Flags().StringVar(&req.Before, "before", "", "first UTC `date` that stays, such as 2026-01-31 (required)")
+	cmd.Flags().StringVar(&req.Before, "before", "", "first UTC `date` that stays, such as 2026-01-31")
+	cmd.Flags().BoolVar(&req.Remove, "remove-table", false, "remove the table of a deleted queue from the catalog")
 	cmd.Flags().StringVar(&req.Queue, "queue", "", "change only the table of this queue")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show how many records would be dropped, and change nothing")
 	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+		if req.Remove {
+			return removeTable(ctx, cmd, c, req)
+		}
 		if _, err := time.Parse(time.DateOnly, req.Before); err != nil {
 			return usagef("--before is %q: it must be a date such as 2026-01-31", req.Before)
 		}
@@ -174,6 +183,29 @@ func newDropCommand(environ []string) *cobra.Command {
 			return errors.New("some tables may still list those days: run the command again")
 		}
 		return err
+	})
+}
+
+func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req sinkapi.DropRequest) error {
+	if req.Queue == "" || req.Before != "" {
+		return usagef("--remove-table needs --queue, and excludes --before")
+	}
+	verb := "would remove"
+	if !req.DryRun {
+		verb = "removed"
+		if err := confirm(ctx, cmd, fmt.Sprintf("remove the table of queue %q from the catalog", req.Queue)); err != nil {
+			return err
+		}
+	}
+	var result sinkapi.DropResponse
+	if err := postAndWait(ctx, c, sinkapi.DropPath, req, &result); err != nil {
+		return err
+	}
+	if len(result.Tables) == 1 && result.Tables[0].Error != "" {
+		return fmt.Errorf("cannot remove the table of queue %q: %s", req.Queue, result.Tables[0].Error)
+	}
+	return report(cmd, result, func(w io.Writer) {
+		fmt.Fprintf(w, "%s the table of queue %q from the catalog; its files stay in the bucket\n", verb, req.Queue)
 	})
 }
 

@@ -1,9 +1,13 @@
 package main
 
 import (
+	"encoding/json"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
+
+	"queen/internal/testutil/fakes3"
 )
 
 func TestChangeFromJSONLToIcebergHidesNoRecords(t *testing.T) {
@@ -28,4 +32,72 @@ func TestChangeFromJSONLToIcebergHidesNoRecords(t *testing.T) {
 	l.expect(exitFailed, "lake ddl s3://lake --for athena",
 		"CREATE EXTERNAL TABLE `other`", "queue=orders: gets no table", "no table for 1 queue")
 	l.expect(exitFailed, "lake ddl s3://lake --for athena --json", `"ok": false`, `"what": "gets no table`)
+}
+
+func TestLifecycleRulesMatchTheOption(t *testing.T) {
+	t.Parallel()
+	l := startLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")
+	l.expect(exitFailed, "lake lifecycle s3://lake", "no queue has the option sinkTableDays")
+	l.expect(exitFailed, "queue create a/b sinkTableDays=0", "sinkTableDays")
+	l.expect(exitOK, "queue create a/b sinkTableDays=30")
+	l.run(exitOK, "1", "push a/b")
+	l.run(exitOK, "1", "push a/b2")
+	l.expect(exitOK, "lake wait --through 0s")
+	l.expect(exitOK, "queue describe a/b2", "sinkTableDays all days")
+	l.expect(exitFailed, "lake lifecycle s3://other", `no sink publishes Iceberg tables in bucket "other"`)
+	l.expect(exitUsage, "lake lifecycle s3://lake/queen", "is not s3://BUCKET")
+	l.expect(exitUsage, "lake lifecycle s3://lake --margin-days 0", "--margin-days is 0")
+	l.expect(exitUsage, "lake lifecycle s3://lake --merge "+writeFile(t, ""), "leave out --merge")
+
+	text, warning := l.run(exitOK, "", "lake lifecycle s3://lake")
+	var printed struct{ Rules []lifecycleRule }
+	if err := json.Unmarshal([]byte(text), &printed); err != nil || !strings.Contains(warning, "removes all other") {
+		t.Fatal(err, text, warning)
+	}
+	var expiring []string
+	for _, rule := range printed.Rules {
+		if rule.Expiration.Days != 36 || rule.Status != "Enabled" {
+			t.Errorf("%+v", rule)
+		}
+		expiring = append(expiring, slices.DeleteFunc(l.store.Keys(), func(key string) bool {
+			return !strings.HasPrefix(key, rule.Filter.Prefix)
+		})...)
+	}
+	if len(expiring) != 1 || !strings.Contains(expiring[0], "/queue=a%2Fb/dt=") {
+		t.Errorf("the rules expire %q", expiring)
+	}
+
+	const uploads = `{"ID":"uploads","AbortIncompleteMultipartUpload":{"DaysAfterInitiation":7}},`
+	merge := "lake lifecycle s3://lake --merge " + writeFile(t, strings.Replace(text, "[", "["+uploads, 1))
+	l.expect(exitOK, "queue configure a/b sinkTableDays=90", "sinkTableDays was 30", "replace the rule")
+	text, _ = l.run(exitOK, "", merge)
+	if strings.Count(text, `"Days"`) != 2 || strings.Count(text, `"Days": 96`) != 2 ||
+		!strings.Contains(text, `"DaysAfterInitiation": 7`) {
+		t.Errorf("after raising the option: %s", text)
+	}
+	l.expect(exitOK, "queue configure a/b sinkTableDays=", "sinkTableDays was 90")
+	if text, _ = l.run(exitOK, "", merge); strings.Count(text, `"ID"`) != 1 {
+		t.Errorf("after removing the option: %s", text)
+	}
+
+	// A table cannot drop days while it cannot read its files.
+	l.store.Script(fakes3.Rule{Op: "get", Key: "version-hint.text", Status: 403, Code: "AccessDenied"})
+	l.expect(exitOK, "queue configure a/b2 sinkTableDays=1")
+	l.expect(exitFailed, merge, `the table of queue "a/b2" has not dropped its old days yet`)
+}
+
+func TestTableOfADeletedQueueIsRemoved(t *testing.T) {
+	t.Parallel()
+	l := startLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")
+	l.run(exitOK, "1", "push orders")
+	l.expect(exitOK, "lake wait --through 0s")
+	const remove = "lake drop --remove-table --queue orders"
+	l.expect(exitUsage, "lake drop --remove-table --yes", "needs --queue")
+	l.expect(exitUsage, remove, "add --yes")
+	l.expect(exitFailed, remove+" --yes", "delete the queue first")
+	l.expect(exitOK, "queue delete orders --yes")
+	l.expect(exitOK, remove+" --dry-run", "would remove")
+	l.expect(exitOK, remove+" --yes", `removed the table of queue "orders"`)
+	l.expect(exitFailed, remove+" --yes", "no such table")
+	l.expect(exitOK, "lake wait --through 0s --queue orders")
 }

@@ -133,7 +133,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 	verify.Flags().String("align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	completeFlag(verify, "align", []string{"hour", "day", "none"})
 	parent.AddCommand(newWaitCommand(environ), newReplayCommand(environ), newResumeCommand(environ))
-	parent.AddCommand(newGCCommand(environ), newDropCommand(environ))
+	parent.AddCommand(newGCCommand(environ), newDropCommand(environ), newLifecycleCommand(environ))
 	return parent
 }
 

@@ -138,7 +138,11 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		fmt.Fprintln(w)
 		t = terminal.NewTable(w, "OPTION", "VALUE")
 		for _, name := range optionNames() {
-			t.Row(name, cmp.Or(string(options[name]), "as the sink's settings"))
+			unset := "as the sink's settings"
+			if name == "sinkTableDays" {
+				unset = "all days"
+			}
+			t.Row(name, cmp.Or(string(options[name]), unset))
 		}
 		t.Flush()
 		if len(q.Partitions) == 0 {

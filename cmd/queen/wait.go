@@ -189,7 +189,7 @@ func (f *waitFlags) judge(q sinkapi.Completeness) (outcome, detail string) {
 		return outcomeWaiting, "complete only through " + q.Through.ISO()
 	case q.Since > 0 && (from < q.Since || through <= q.Since):
 		return outcomeLoss, fmt.Sprintf("records from before %s may not be in this lake, because the sink "+
-			"began there, or was moved or resumed", q.Since.ISO())
+			"began there, was moved or resumed, or has dropped those days from the table", q.Since.ISO())
 	case f.from.or(through-1) < q.UnknownBefore:
 		return outcomeLoss, fmt.Sprintf("this broker knows nothing about records from before %s, and has "+
 			"written nothing of this queue to the lake yet", q.UnknownBefore.ISO())

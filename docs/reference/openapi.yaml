@@ -1891,7 +1891,7 @@ paths:
     post:
       operationId: dropIcebergDays
       tags: [Iceberg]
-      summary: Drop old days from Iceberg tables
+      summary: Drop old days from Iceberg tables, or the table of a deleted queue
       description: It deletes no object, and cannot be undone. Unknown members are rejected.
       security: [{operatorToken: [admin]}]
       requestBody:
@@ -3395,6 +3395,12 @@ components:
           format: int64
           minimum: 100
           maximum: 86400000
+        sinkTableDays:
+          description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
+          type: integer
+          format: int64
+          minimum: 1
+          maximum: 10000
         task: {type: string}
         ttl:
           description: Stored, but has no effect.
@@ -3481,6 +3487,12 @@ components:
           format: int64
           minimum: 100
           maximum: 86400000
+        sinkTableDays:
+          description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
+          type: [integer, "null"]
+          format: int64
+          minimum: 1
+          maximum: 10000
         task: {type: [string, "null"]}
         ttl:
           description: Stored, but has no effect.
@@ -3510,6 +3522,9 @@ components:
         iceberg:
           description: As QUEEN_S3_ICEBERG. The default is "false".
           type: [boolean, string, "null"]
+        icebergIntervalMs:
+          description: As QUEEN_S3_ICEBERG_INTERVAL_MS. The default is "60000".
+          type: [integer, string, "null"]
         icebergSnapshotHours:
           description: As QUEEN_S3_ICEBERG_SNAPSHOT_HOURS. The default is "24".
           type: [integer, string, "null"]
@@ -3558,6 +3573,9 @@ components:
         iceberg:
           description: As QUEEN_S3_ICEBERG. The default is "false".
           type: [boolean, string, "null"]
+        icebergIntervalMs:
+          description: As QUEEN_S3_ICEBERG_INTERVAL_MS. The default is "60000".
+          type: [integer, string, "null"]
         icebergSnapshotHours:
           description: As QUEEN_S3_ICEBERG_SNAPSHOT_HOURS. The default is "24".
           type: [integer, string, "null"]
@@ -4703,6 +4721,7 @@ components:
         - backfill
         - table_behind
         - table_incomplete
+        - drop_behind
         - markers_behind
         - iceberg
         - remirror
@@ -5595,6 +5614,9 @@ components:
         disabled:
           description: Disabled means that the queue has sinkEnabled=false. Any other pause ends when the sink has found the queue's part of the lake empty.
           type: boolean
+        dropDue:
+          description: DropDue means that the table has not dropped all days that the option sinkTableDays excludes.
+          type: boolean
         losses:
           description: Losses has every timestamp of a record that the lake or the table will never get. A span may also cover records that are not lost. An acknowledgement does not remove a span.
           type: array
@@ -5604,7 +5626,7 @@ components:
           type: boolean
         queue: {type: string}
         since:
-          description: Since is 0 if the lake begins with the queue's first record. It is later if the sink has started at latest or after retention had removed records, and after a move, a resume or a remirror.
+          description: Since is 0 if the lake begins with the queue's first record. It is later if the sink has started at latest or after retention had removed records, and after a move, a resume or a remirror. If the table has dropped records, Since is at least the first day that it keeps.
           type: integer
           format: int64
         sink: {type: string}
@@ -5639,13 +5661,15 @@ components:
     sinkapi.DropRequest:
       description: DropRequest removes old days from Iceberg tables. It deletes no object, and can be repeated.
       type: object
-      required: [before]
       properties:
         before:
           description: the first UTC day that stays, as 2006-01-02; at most today
           type: string
         dryRun: {type: boolean}
         queue: {description: empty means every table, type: string}
+        remove:
+          description: Remove takes the whole table out of the catalog instead. It needs a Queue that is deleted, and no Before.
+          type: boolean
         tenant: {description: a UUID; empty means the default tenant, type: string}
     sinkapi.DropResponse:
       description: DropResponse has the result for each table, sorted by table name.
@@ -5771,9 +5795,10 @@ components:
           format: int64
         maxWindowMs: {description: the option sinkMaxWindowMs, type: integer, format: int64}
         since:
-          description: Since is when Enabled last changed, and Changed is when any of the three did. Both are on the log clock, in microseconds since the epoch.
+          description: Since is when Enabled last changed, and Changed is when any of the four did. Both are on the log clock, in microseconds since the epoch.
           type: integer
           format: int64
+        tableDays: {description: the option sinkTableDays, type: integer, format: int64}
     sinkapi.Registration:
       description: 'Registration is what the log knows about a configured sink (docs/reference/formats.md section 8). It binds the sink''s name to one lake: see Binder.'
       type: object
@@ -5797,6 +5822,10 @@ components:
           description: oldest first
           type: array
           items: {$ref: '#/components/schemas/sinkapi.Selection'}
+        tableInterval:
+          description: TableInterval is how long a committed window may wait for its table's next version, in microseconds.
+          type: integer
+          format: int64
         wait:
           description: 'Wait is how long retention keeps an expired record that the sink has not mirrored yet, in microseconds. It is also the allowed lag: the status reports an older record that the lake lacks.'
           type: integer

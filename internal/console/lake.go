@@ -28,6 +28,9 @@ import (
 const (
 	// writeAllowance covers the time that it takes to write a table's version, or a marker.
 	writeAllowance = 10 * time.Second
+	// dropAllowance is how long a table may take to drop a day. A sink looks for such days every minute,
+	// but all its tables have one at midnight.
+	dropAllowance = time.Hour
 	// maxStateAge is how old a node's state may be before the node cannot vouch for the lakes. It
 	// is less than any allowed lag. The alert QueenNodeBehind has the same threshold.
 	maxStateAge = 30 * time.Second
@@ -322,6 +325,14 @@ func (s *snapshot) addBacklogs(c *sinkCheck, run *runningSink, now record.Micros
 		if b.Paused && stale == nil {
 			dirs := sinkapi.QueueDirectories(c.registration.Lake, c.tenant, b.Queue)
 			p := newProblem(CauseRemirror, "The directories of queue %.256q are %s.", b.Queue, strings.Join(dirs, ", "))
+			p.Sink = c.name
+			problems.add(p, c.tenant, 0, b.Queue)
+			m.Problem = cmp.Or(m.Problem, p)
+		}
+		// The lifecycle rule does not pause, so no queue is exempt.
+		if b.Drop != 0 && age(b.Drop, now) > dropAllowance && stale == nil {
+			p := newProblem(CauseDropBehind, "Sink %q should have dropped days from the table of queue %.256q at %s.",
+				c.name, b.Queue, b.Drop.ISO())
 			p.Sink = c.name
 			problems.add(p, c.tenant, 0, b.Queue)
 			m.Problem = cmp.Or(m.Problem, p)

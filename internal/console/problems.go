@@ -54,6 +54,7 @@ const (
 	CauseBackfill          Cause = "backfill"
 	CauseTableBehind       Cause = "table_behind"
 	CauseTableIncomplete   Cause = "table_incomplete"
+	CauseDropBehind        Cause = "drop_behind"
 	CauseMarkersBehind     Cause = "markers_behind"
 	CauseIceberg           Cause = "iceberg"
 	CauseRemirror          Cause = "remirror"
@@ -205,6 +206,10 @@ var causes = append([]causeSpec{
 	{CauseTableBehind, SeverityWarning, "Table behind", "The Iceberg table lacks records that are in the lake",
 		"Start every node with QUEEN_S3_ICEBERG=true. The table then catches up by itself. If the tables are no " +
 			"longer wanted, run `%s`.", "#registered-but-not-mirrored"},
+	{CauseDropBehind, SeverityWarning, "Old days not dropped", "The Iceberg table keeps days beyond sinkTableDays",
+		"Queries fail once the bucket's lifecycle rule deletes the objects of those days. Run the sink with " +
+			"Iceberg tables, and look for errors in the logs. Until then, disable the rule.",
+		"#old-days-not-dropped"},
 	{CauseMarkersBehind, SeverityWarning, "Markers behind", "An hour is in the lake, but has no marker",
 		"Start every node with QUEEN_S3_HOUR_MARKERS=true, and check that the key may read the manifests. The " +
 			"markers then catch up by themselves. If they are no longer wanted, run `%s`.",

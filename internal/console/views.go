@@ -412,6 +412,9 @@ func listOptions(config *state.QueueConfig) []Option {
 func optionText(o command.Option) string {
 	switch o.Type {
 	case command.TypeDefault:
+		if o.Number == command.OptSinkTableDays {
+			return "all days"
+		}
 		return "as the sink's settings"
 	case command.TypeBool:
 		return strconv.FormatBool(o.Bool)

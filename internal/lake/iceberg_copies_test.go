@@ -130,6 +130,27 @@ func TestGCRemovesAbandonedAndDroppedCopies(t *testing.T) {
 	expect(0, 1) // although the table is idle, and older snapshots list the copy
 }
 
+func TestCompactedTableSurvivesTheRulesForObjectsAndCopies(t *testing.T) {
+	l := newTableLake(t)
+	l.publish(5)
+	copier{tableLake: l}.compact()
+	l.drop("2026-10-04")
+	before := len(l.memStore)
+	maps.DeleteFunc(l.memStore, func(key string, _ []byte) bool {
+		return strings.Contains(key, "/dt=2026-10-03/") || strings.Contains(key, "/data/2026-10-03-")
+	})
+	if expired := before - len(l.memStore); expired != 4 {
+		t.Fatalf("%d files have expired, want two objects, their copy and its JSON file", expired)
+	}
+	l.mustBeClean()
+	l.publish(3)
+	copier{tableLake: l}.compact()
+	if g := l.gc(0); g.Error != "" || g.Files == 0 {
+		t.Errorf("gc says %+v", g)
+	}
+	l.mustBeClean()
+}
+
 func TestGCKeepsTheCopiesOfADropUntilAllReadersHaveSeenIt(t *testing.T) {
 	l := newTableLake(t)
 	l.publish(3)

@@ -385,6 +385,18 @@ func TestTableSurvivesLifecycleRuleAfterDrop(t *testing.T) {
 	}
 }
 
+func TestObjectsOfDroppedDaysMayExpireInAnyOrder(t *testing.T) {
+	l := newTableLake(t)
+	l.publish(5)
+	l.drop("2026-10-04")
+	delete(l.memStore, l.dataKey(2))
+	l.mustBeClean()
+	delete(l.memStore, l.dataKey(4))
+	if problems, _ := l.audit(); !strings.Contains(problems, "the manifest of window 4 but does not exist") {
+		t.Errorf("an object of a day that the table keeps is missing, but the problems are:\n%s", problems)
+	}
+}
+
 func TestTableThatLagsIsOnlyAWarning(t *testing.T) {
 	l := newTableLake(t)
 	l.publish(3)

@@ -119,26 +119,35 @@ func (a *audit) reportMissingEnd(q *queueKeys, first, last uint64) {
 // table, after which the operator may delete them. end is when window k ended, or 0 if its manifest
 // is gone.
 func (a *audit) wasDropped(ctx context.Context, q *queueKeys, k uint64, end record.Micros) bool {
-	table := a.tables[sinkapi.TableRoot(a.options.Prefix, unescapeName(q.tenant), unescapeName(q.queue))]
-	if table == nil {
-		return false
-	}
-	m, err := newTableReader(table, a.store).readMetadata(ctx, table.newestVersion(anyFile))
-	if err != nil {
-		return false // the audit of the table reports the error
-	}
-	s := m.current()
-	before, err := time.Parse(time.DateOnly, s.Summary["queen.dropped-before"])
+	s, before := a.newestSnapshot(ctx, q)
 	switch {
-	case err != nil:
+	case before == 0:
 		return false
 	case end != 0:
-		return end <= record.MicrosOf(before)
+		return end <= before
 	}
 	// The table lists each of these windows unless it was dropped, and the audit of the table
 	// reports a listed object that is missing.
 	return s.number("queen.k") >= int64(k) && s.number("queen.excluded-records") == 0 &&
 		s.number("queen.missing-windows") == 0
+}
+
+// newestSnapshot returns the current snapshot of a queue's table, and the time before which the table has
+// dropped all days. That time is 0 if there is no table, or no drop.
+func (a *audit) newestSnapshot(ctx context.Context, q *queueKeys) (_ snapshot, droppedBefore record.Micros) {
+	table := a.tables[sinkapi.TableRoot(a.options.Prefix, unescapeName(q.tenant), unescapeName(q.queue))]
+	if table == nil {
+		return snapshot{}, 0
+	}
+	m, err := newTableReader(table, a.store).readMetadata(ctx, table.newestVersion(anyFile))
+	if err != nil {
+		return snapshot{}, 0 // the audit of the table reports the error
+	}
+	before, err := time.Parse(time.DateOnly, m.current().Summary["queen.dropped-before"])
+	if err != nil {
+		return m.current(), 0
+	}
+	return m.current(), record.MicrosOf(before)
 }
 
 // warnIfAllExpired warns of a queue that has no complete window left. k is the last expired window,

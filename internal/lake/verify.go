@@ -132,6 +132,7 @@ type queueKeys struct {
 	resumes       []uint64       // windows after which the lake was resumed
 	expired       uint64         // the last expired window, or 0; the maps hold only later windows
 	expiredEnd    record.Micros  // end of that window, if it has a manifest
+	dropped       record.Micros  // the table has dropped the days before this time; set only by Verify
 	last          uint64         // the last window that has a manifest, expired or not
 	sink          string         // the sink that the most recently read valid manifest names
 	unread        map[string]int // for each unknown format, how many windows Verify could not read
@@ -263,7 +264,8 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 // dropExpired removes the keys of expired windows from q. A bucket's lifecycle rule deletes objects
 // by age, and may apply to data, to manifests or to both. So all windows before the first window
 // that still has data count as expired. If that first window lacks some objects, it counts as
-// expired too. Anything missing after that point is damage.
+// expired too. Anything missing after that point is damage, except in the days before q.dropped: a
+// store deletes the objects that expire on one day in any order.
 func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 	for i, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		if i == 0 {
@@ -283,7 +285,7 @@ func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 			q.expired = k
 			q.expiredEnd = m.End
 		}
-		if missing < len(m.Objects) {
+		if missing < len(m.Objects) && m.End > q.dropped {
 			break
 		}
 	}
@@ -310,6 +312,7 @@ func (q *queueKeys) missingObjects(m *Manifest) (n int) {
 
 func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	a.summary.Queues++
+	_, q.dropped = a.newestSnapshot(ctx, q)
 	if err := a.dropExpired(ctx, q); err != nil {
 		return err
 	}

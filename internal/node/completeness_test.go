@@ -394,7 +394,7 @@ func TestOnlyAnAdministratorChangesTheOptionsForTheSink(t *testing.T) {
 		body := `{"queue":"orders","options":{` + options + `}}`
 		return withRole(t, n, role).expect(t, status, "POST", "/api/v1/configure", body)
 	}
-	before := configure("admin", 200, `"sinkEnabled":true`)
+	before := configure("admin", 200, `"sinkEnabled":true,"sinkTableDays":30`)
 	for _, c := range []struct {
 		role, option string
 		status       int
@@ -403,6 +403,11 @@ func TestOnlyAnAdministratorChangesTheOptionsForTheSink(t *testing.T) {
 		{"read-write", `"sinkEnabled":null`, 403},
 		{"read-write", `"sinkFormat":"parquet"`, 403},
 		{"read-write", `"sinkMaxWindowMs":100`, 403},
+		{"read-write", `"sinkTableDays":1`, 403},
+		{"read-write", `"sinkTableDays":null`, 403},
+		{"admin", `"sinkTableDays":0`, 400},
+		{"admin", `"sinkTableDays":10001`, 400},
+		{"admin", `"sinkTableDays":"30d"`, 400},
 		{"admin", `"sinkEnabled":"no"`, 400},
 		{"admin", `"sinkFormat":"csv"`, 400},
 		{"admin", `"sinkFormat":"jsonl"`, 400}, // the sink has tables
@@ -415,5 +420,10 @@ func TestOnlyAnAdministratorChangesTheOptionsForTheSink(t *testing.T) {
 	}
 	if after := configure("read-write", 200, `"sinkEnabled":true,"sinkFormat":null`); after != before {
 		t.Errorf("the options have changed from %s to %s", before, after)
+	}
+	replace := `{"queue":"orders","mode":"replace","options":{}}`
+	after := withRole(t, n, "read-write").expect(t, 200, "POST", "/api/v1/configure", replace)
+	if !strings.Contains(after, `"sinkEnabled":true,"sinkTableDays":30`) {
+		t.Errorf("after a replace, the options are %s", after)
 	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // pastAllowedLag is more than the allowed lag of a lake or a table with windows of 100 ms.
-const pastAllowedLag = 2 * time.Minute
+const pastAllowedLag = 4 * time.Minute
 
 // healthFixture is a node that restarts with other settings, and whose clock can jump ahead.
 type healthFixture struct {

@@ -1,7 +1,9 @@
 package node
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"queen/stages/sinkapi"
 )
@@ -24,5 +26,41 @@ func TestTableReportsOnlyTheTimesThatItLeavesOut(t *testing.T) {
 	f.call(200, "POST", sinkapi.RemirrorPath, `{"queue":"orders"}`)
 	if c, _ := f.completeness("orders"); !c.Paused || len(c.Losses) > 0 {
 		t.Errorf("a queue that is mirrored again has %+v", c)
+	}
+}
+
+func TestDaysThatAreNotDroppedAreAProblem(t *testing.T) {
+	t.Parallel()
+	f, _ := newHourFixture(t)
+	settings := f.sink("QUEEN_S3_QUEUES=*", "QUEEN_S3_ICEBERG=true")
+	f.restart(settings...)
+	for _, queue := range []string{"orders", "clicks"} {
+		f.configure(200, queue, `"sinkTableDays":1`)
+	}
+	f.push()
+	f.awaitComplete("orders")
+	if c := f.awaitComplete("clicks"); c.Since != 0 || c.DropDue {
+		t.Errorf("before a drop: %+v", c)
+	}
+	f.call(200, "DELETE", "/api/v1/resources/queues/clicks", "")
+
+	f.skipHours(50, f.sink("QUEEN_S3_QUEUES=*")...)
+	f.await(0, "drop_behind default[clicks orders]")
+	if c, _ := f.completeness("orders"); !c.DropDue {
+		t.Errorf("while a drop is due: %+v", c)
+	}
+	f.restart(settings...)
+	f.await(0, "")
+	firstDay := f.node.broker.State().Now().Floor(24 * time.Hour).Add(-24 * time.Hour)
+	for _, queue := range []string{"orders", "clicks"} {
+		if c, _ := f.completeness(queue); c.Since != firstDay || c.DropDue {
+			t.Errorf("the table begins at %d, but the answer is %+v", firstDay, c)
+		}
+	}
+
+	// The lifecycle rule for the name is still in the bucket.
+	f.push()
+	if text := f.configure(200, "clicks", ""); !strings.Contains(text, `"sinkTableDays":1`) {
+		t.Errorf("a new queue with that name has %s", text)
 	}
 }

@@ -3,6 +3,7 @@ package sink
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -74,7 +75,7 @@ func (s *Sink) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkapi.
 		}
 		for _, entry := range results[0].Entries {
 			table, err := sinkapi.ParseTable(entry.Value)
-			if err == nil && table.Published.Version > 0 && table.Location == s.output.table(table.Queue).Location() {
+			if err == nil && table.InCatalog() && table.Location == s.output.table(table.Queue).Location() {
 				tables = append(tables, table)
 			}
 			op.After = entry.Key
@@ -119,7 +120,8 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byt
 	if err == nil && !found {
 		err = fmt.Errorf("the table's metadata file %s is not in the bucket; "+
 			"the sink rebuilds the table when it commits the queue's next window; "+
-			"if you restored the broker from a backup, run `queen lake resume` so that the sink continues", key)
+			"if you restored the broker from a backup, run `queen lake resume` so that the sink continues; "+
+			"if the queue is deleted, run `queen lake drop --remove-table --queue QUEUE`", key)
 	}
 	if err == nil {
 		err = s.output.table(table.Queue).CheckMetadata(metadata, table.Published.Version)
@@ -130,8 +132,9 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byt
 	return table, metadata, nil
 }
 
-// DropDays removes old days from one table or from all tables. It fails with sinkapi.ErrNoTable if
-// req names a queue without a table. If a single table fails, its error is in the response.
+// DropDays removes old days from one table or from all tables, or removes one table. It fails with
+// sinkapi.ErrNoTable if req names a queue without a table. If a single table fails, its error is in the
+// response.
 func (s *Sink) DropDays(ctx context.Context, req sinkapi.DropRequest) (sinkapi.DropResponse, error) {
 	tables, err := s.Tables(ctx)
 	if req.Queue != "" {
@@ -151,20 +154,49 @@ func (s *Sink) DropDays(ctx context.Context, req sinkapi.DropRequest) (sinkapi.D
 		*result = sinkapi.DroppedTable{Queue: table.Queue, Table: sinkapi.TableName(table.Queue)}
 		// The count leaves out abandoned copies, and a restored broker may have an older count.
 		result.Compacted = s.cfg.IcebergCompact || table.Compaction.Copies > 0
-		group.Go(func() error {
-			err := stages.CatchPanic(func() (err error) {
-				publisher := s.output.publisher(s.output.client, table.Queue)
-				result.Records, err = publisher.DropDays(ctx, req.Before, req.DryRun)
-				return err
-			})
+		group.Go(func() (err error) {
+			if req.Remove {
+				result.Records = table.Published.Records
+				err = s.removeTable(ctx, table.Queue, req.DryRun)
+			} else {
+				result.Records, err = s.dropDays(ctx, table.Queue, req.Before, req.DryRun)
+			}
 			if err != nil {
 				result.Error = err.Error()
-			} else if !req.DryRun {
-				s.reporter.DaysDropped(*result, req.Before)
 			}
 			return nil
 		})
 	}
 	_ = group.Wait() // errors are in the results
 	return sinkapi.DropResponse{DryRun: req.DryRun, Tables: results}, nil
+}
+
+// dropDays removes the days before a date from a table. It works on any node.
+func (s *Sink) dropDays(ctx context.Context, queue, before string, dryRun bool) (records int64, _ error) {
+	err := stages.CatchPanic(func() (err error) {
+		records, err = s.output.publisher(s.output.client, queue).DropDays(ctx, before, dryRun)
+		return err
+	})
+	if err == nil && !dryRun {
+		s.reporter.DaysDropped(queue, before, records)
+	}
+	return records, err
+}
+
+// removeTable takes the table of a deleted queue out of the catalog.
+func (s *Sink) removeTable(ctx context.Context, queue string, dryRun bool) error {
+	check := func() error {
+		if _, exists := s.catalog.Find(queue); exists {
+			return errors.New("the queue exists, so its next window would bring the table back: delete the queue first")
+		}
+		hasWork := s.catalog.HasOpenIntent(queue) || s.catalog.UnreportedLosses(queue).Records > 0
+		if hasWork && s.catalog.Options(queue).Mirrored(s.cfg.Selects(queue)) {
+			return errors.New("the sink has not written the queue's last window yet: try again later")
+		}
+		return nil
+	}
+	if dryRun {
+		return check()
+	}
+	return s.output.publisher(s.output.client, queue).Remove(ctx, check)
 }

@@ -276,6 +276,9 @@ func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
 	if s.cfg.HourMarkers {
 		start(serving, &loops, "markers", s.markerLoop)
 	}
+	if s.cfg.Iceberg {
+		start(serving, &loops, "drop", s.dropLoop)
+	}
 
 	// These loops continue during the drain, which needs the sink leases and may wait for the
 	// bucket.

@@ -118,7 +118,7 @@ func (t *tableRunner) settle() bool {
 	return idle && settled
 }
 
-// wake tells the runner that the queue was claimed or has committed a window.
+// wake tells the runner that the queue was claimed, has committed a window, or has days to drop.
 func (t *tableRunner) wake() {
 	if t == nil {
 		return
@@ -187,6 +187,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 			// retry the PUT of an old hint for many minutes, and overwrite the hint after the new
 			// owner has checked it.
 			publisher := out.publisher(out.leased, out.name)
+			publisher.DropBefore = out.catalog.Options(out.name).DropBefore(out.log.SafeTime())
 			publisher.Notice = func(message string) {
 				startedOver = true
 				out.reporter.TableNotice(out.name, message)

@@ -27,7 +27,8 @@ type Completeness struct {
 	Sink  string `json:"sink"`
 	Queue string `json:"queue"`
 	// Since is 0 if the lake begins with the queue's first record. It is later if the sink has started
-	// at latest or after retention had removed records, and after a move, a resume or a remirror.
+	// at latest or after retention had removed records, and after a move, a resume or a remirror. If
+	// the table has dropped records, Since is at least the first day that it keeps.
 	Since   record.Micros `json:"since"`
 	Through record.Micros `json:"through"`
 	// UnknownBefore is set until the queue's first window is committed. It is when this broker got the
@@ -44,6 +45,8 @@ type Completeness struct {
 	Disabled bool `json:"disabled,omitempty"`
 	// TableBehind means that Through is held back by the Iceberg table, and not by the lake.
 	TableBehind bool `json:"tableBehind,omitempty"`
+	// DropDue means that the table has not dropped all days that the option sinkTableDays excludes.
+	DropDue bool `json:"dropDue,omitempty"`
 
 	Pointer Pointer `json:"-"` // without its columns; it has every window before Through
 	// Created is when the queue was created, or the first loss of an earlier queue with its name. For a

@@ -13,7 +13,8 @@ type QueueOptions struct {
 	Enabled     *bool  `json:"enabled,omitempty"`     // the option sinkEnabled
 	Format      string `json:"format,omitempty"`      // the option sinkFormat
 	MaxWindowMs int64  `json:"maxWindowMs,omitempty"` // the option sinkMaxWindowMs
-	// Since is when Enabled last changed, and Changed is when any of the three did. Both are on the log
+	TableDays   int64  `json:"tableDays,omitempty"`   // the option sinkTableDays
+	// Since is when Enabled last changed, and Changed is when any of the four did. Both are on the log
 	// clock, in microseconds since the epoch.
 	Since   record.Micros `json:"since,omitempty"`
 	Changed record.Micros `json:"changed"`
@@ -35,6 +36,24 @@ func (o QueueOptions) Mirrored(selected bool) bool {
 // MaxWindow returns the option sinkMaxWindowMs, or 0.
 func (o QueueOptions) MaxWindow() time.Duration {
 	return time.Duration(o.MaxWindowMs) * time.Millisecond
+}
+
+// DropBefore returns the first UTC date that the queue's table keeps at the time now, or "" if it keeps
+// all days. The table has the current day and TableDays whole days before it.
+func (o QueueOptions) DropBefore(now record.Micros) string {
+	if o.TableDays == 0 {
+		return ""
+	}
+	return now.Time().UTC().AddDate(0, 0, -int(o.TableDays)).Format(time.DateOnly)
+}
+
+// DropDue returns since when a table has to drop days. due is false if it has nothing to drop at the time
+// now.
+func (o QueueOptions) DropDue(t Table, now record.Micros) (since record.Micros, due bool) {
+	if !t.InCatalog() || t.Published.DroppedBefore >= o.DropBefore(now) {
+		return 0, false
+	}
+	return max(o.Changed, t.Published.FirstDay().Add(time.Duration(o.TableDays+1)*24*time.Hour)), true
 }
 
 // MinWait returns the lowest Registration.Wait that suits the queue's windows, or 0 if the queue has

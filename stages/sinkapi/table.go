@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"queen/stages/record"
 )
@@ -82,6 +83,9 @@ type Table struct {
 	DropBefore string `json:"dropBefore,omitempty"`
 	// Excluded has the timestamps of Published.ExcludedRecords (see AddSpans).
 	Excluded []Span `json:"excluded,omitempty"`
+	// RemovedThrough is the last window of a deleted queue whose table an operator has removed from the
+	// catalog. The rest of the entry stays, because a new queue with that name continues the table.
+	RemovedThrough uint64 `json:"removedThrough,omitempty"`
 	// Compaction starts from zero whenever the table is built again, except for its count of
 	// copies.
 	Compaction TableCompaction `json:"compaction,omitzero"`
@@ -156,6 +160,20 @@ func (t *Table) Reset() {
 	t.Compaction = TableCompaction{Copies: t.Compaction.Copies} // the old copies are still in the bucket
 }
 
+// InCatalog reports whether readers of the catalog see the table.
+func (t Table) InCatalog() bool {
+	return t.Published.Version > 0 && (t.RemovedThrough == 0 || t.Published.K > t.RemovedThrough)
+}
+
+// FirstDay returns the start of the day DroppedBefore, or 0.
+func (v TableVersion) FirstDay() record.Micros {
+	day, err := time.Parse(time.DateOnly, v.DroppedBefore)
+	if err != nil {
+		return 0
+	}
+	return record.MicrosOf(day)
+}
+
 // MetadataLocation returns the URL of the published version's metadata file.
 func (t Table) MetadataLocation() string {
 	return fmt.Sprintf("%s/metadata/v%d.metadata.json", t.Location, t.Published.Version)
@@ -177,8 +195,10 @@ const DropPath = "/api/v1/system/s3/iceberg/drop"
 type DropRequest struct {
 	Tenant string `json:"tenant,omitempty"` // a UUID; empty means the default tenant
 	Queue  string `json:"queue,omitempty"`  // empty means every table
-	Before string `json:"before"`           // the first UTC day that stays, as 2006-01-02; at most today
-	DryRun bool   `json:"dryRun"`
+	Before string `json:"before,omitempty"` // the first UTC day that stays, as 2006-01-02; at most today
+	// Remove takes the whole table out of the catalog instead. It needs a Queue that is deleted, and no Before.
+	Remove bool `json:"remove,omitempty"`
+	DryRun bool `json:"dryRun"`
 }
 
 // DropResponse has the result for each table, sorted by table name.
@@ -205,7 +225,7 @@ type Tables interface {
 	Tables(ctx context.Context, tenant string) ([]Table, error)
 	// LoadTable returns a table and the JSON of its published metadata, or ErrNoTable.
 	LoadTable(ctx context.Context, tenant, table string) (Table, []byte, error)
-	// DropDays carries out a request whose date is valid. It fails with ErrNoTable if the request
+	// DropDays carries out a request that is valid. It fails with ErrNoTable if the request
 	// names a queue without a table; other failures are in the response.
 	DropDays(ctx context.Context, tenant string, req DropRequest) (DropResponse, error)
 }

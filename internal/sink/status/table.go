@@ -119,8 +119,8 @@ func (r *Reporter) TableNotice(queue, what string) {
 	r.log.Warn().Str("queue", queue).Str("what", what).Msg("the Iceberg table did not match the broker's state")
 }
 
-// DaysDropped logs that an operator has removed old days from a table.
-func (r *Reporter) DaysDropped(result sinkapi.DroppedTable, before string) {
-	r.log.Info().Str("queue", result.Queue).Str("before", before).Int64("records", result.Records).
+// DaysDropped logs that old days were removed from a table.
+func (r *Reporter) DaysDropped(queue, before string, records int64) {
+	r.log.Info().Str("queue", queue).Str("before", before).Int64("records", records).
 		Msg("days dropped from the Iceberg table")
 }

@@ -1,0 +1,170 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"queen/internal/cli/client"
+	"queen/stages/sinkapi"
+)
+
+const lifecycleHelp = `Print the S3 lifecycle rules that delete the days which Iceberg tables have dropped.
+
+Each queue with the option sinkTableDays gets a rule for its data objects, and a rule for the copies of
+its compacted days. Both delete an object some days after the table has dropped it. Manifests and the
+table's metadata are never deleted. The command changes nothing.
+
+"aws s3api put-bucket-lifecycle-configuration" replaces all rules of a bucket. So give --merge the output
+of "aws s3api get-bucket-lifecycle-configuration". The result then keeps the bucket's rules, except for
+those that this command has printed for the same lake and tenant.
+
+Apply the rules again whenever you raise or remove sinkTableDays.`
+
+// maxLifecycleRules is how many rules S3 accepts for a bucket.
+const maxLifecycleRules = 1000
+
+// lifecycleRule is a rule as the AWS CLI takes it.
+type lifecycleRule struct {
+	ID         string
+	Status     string
+	Filter     struct{ Prefix string }
+	Expiration struct{ Days int64 }
+}
+
+// lifecycleFlags are the flags of "lake lifecycle".
+type lifecycleFlags struct {
+	margin int64
+	merge  string
+}
+
+func newLifecycleCommand(environ []string) *cobra.Command {
+	var f lifecycleFlags
+	cmd := &cobra.Command{
+		Use:   "lifecycle s3://BUCKET",
+		Short: "Print the lifecycle rules that match the queue option sinkTableDays",
+		Long:  lifecycleHelp,
+		Example: "  aws s3api get-bucket-lifecycle-configuration --bucket lake > old.json\n" +
+			"  queen lake lifecycle s3://lake --merge old.json > new.json\n" +
+			"  aws s3api put-bucket-lifecycle-configuration --bucket lake --lifecycle-configuration file://new.json",
+		Args: cobra.ExactArgs(1),
+	}
+	cmd.Flags().Int64Var(&f.margin, "margin-days", 5,
+		"`days` between a drop and the deletion; must exceed QUEEN_S3_ICEBERG_SNAPSHOT_HOURS and any outage")
+	cmd.Flags().StringVar(&f.merge, "merge", "", "`file` with the bucket's current rules, to keep them")
+	return withBroker(environ, cmd, f.print)
+}
+
+func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	bucket, isURL := strings.CutPrefix(strings.TrimSuffix(args[0], "/"), "s3://")
+	switch {
+	case !isURL || bucket == "" || strings.Contains(bucket, "/"):
+		return usagef("%q is not s3://BUCKET: lifecycle rules belong to a whole bucket", args[0])
+	case f.margin < 1 || f.margin > 1000:
+		return usagef("--margin-days is %d: it must be between 1 and 1000", f.margin)
+	}
+	rules, err := readLifecycleRules(f.merge)
+	if err != nil {
+		return usagef("--merge: %v", err)
+	}
+	tenant, err := c.ResolveTenant(ctx)
+	if err != nil {
+		return err
+	}
+	registered, err := c.Log().Sinks(ctx)
+	if err != nil {
+		return err
+	}
+	// Read this after the options, so that a table has dropped at least what those options exclude.
+	queues, err := c.Log().Completeness(ctx, "")
+	if err != nil {
+		return err
+	}
+	found := false
+	for _, sink := range registered.Sinks {
+		sinkBucket, prefix := sink.Location().Split()
+		if sinkBucket != bucket || !sink.Iceberg {
+			continue
+		}
+		found = true
+		i := slices.IndexFunc(queues, func(q sinkapi.Completeness) bool { return q.Sink == sink.Name && q.DropDue })
+		if i >= 0 {
+			return fmt.Errorf("the table of queue %q has not dropped its old days yet, so a rule could delete objects "+
+				"that it lists: try again in a minute, or see `queen status`", queues[i].Queue)
+		}
+		rules = f.replaceRules(rules, prefix, tenant, registered.Options)
+	}
+	switch {
+	case !found:
+		return fmt.Errorf("no sink publishes Iceberg tables in bucket %q: `queen sink list` shows the sinks", bucket)
+	case len(rules) == 0:
+		return errors.New("no queue has the option sinkTableDays: set it with `queen queue configure`, " +
+			"or remove the bucket's rules with `aws s3api delete-bucket-lifecycle`")
+	case len(rules) > maxLifecycleRules:
+		return fmt.Errorf("%d rules are needed, and S3 accepts %d: write one rule for all queues instead "+
+			"(docs/iceberg.md)", len(rules), maxLifecycleRules)
+	case f.merge == "":
+		warnf(cmd, "applying these rules removes all other rules of the bucket: use --merge to keep them")
+	}
+	out := json.NewEncoder(payloadOutput(cmd))
+	out.SetEscapeHTML(false)
+	out.SetIndent("", "  ")
+	return out.Encode(map[string]any{"Rules": rules})
+}
+
+// replaceRules returns rules with the current rules of one lake and tenant in place of their earlier rules.
+//
+// A rule counts an object's age from its upload, which is never before the day of its records. That holds
+// for a backfill and for a copy too. The table drops a day once sinkTableDays more days have ended, which
+// is sinkTableDays+1 days after the day began.
+func (f *lifecycleFlags) replaceRules(
+	rules []any, prefix, tenant string, options map[string]sinkapi.QueueOptions,
+) []any {
+	lake := sha256.Sum256([]byte(prefix + "/" + tenant))
+	idPrefix := fmt.Sprintf("queen-%x-", lake[:6])
+	rules = slices.DeleteFunc(rules, func(rule any) bool {
+		members, _ := rule.(map[string]any)
+		id, _ := members["ID"].(string)
+		return strings.HasPrefix(id, idPrefix)
+	})
+	for _, queue := range slices.Sorted(maps.Keys(options)) {
+		days := options[queue].TableDays
+		if days == 0 {
+			continue
+		}
+		add := func(kind, keyPrefix string) {
+			rule := lifecycleRule{ID: idPrefix + sinkapi.TableName(queue) + "-" + kind, Status: "Enabled"}
+			rule.Filter.Prefix = keyPrefix
+			rule.Expiration.Days = days + 1 + f.margin
+			rules = append(rules, rule)
+		}
+		add("objects", sinkapi.DataRoot(prefix, tenant, queue))
+		add("copies", sinkapi.TableRoot(prefix, tenant, queue)+"/data/")
+	}
+	return rules
+}
+
+// readLifecycleRules returns the rules in a file, or none if path is "".
+func readLifecycleRules(path string) ([]any, error) {
+	if path == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	// An empty file is refused too. It is what a failed request for the rules leaves behind.
+	var current struct{ Rules []any }
+	if json.Unmarshal(text, &current) != nil || current.Rules == nil {
+		return nil, fmt.Errorf("%s is not a JSON object with Rules: if the bucket has none, leave out --merge", path)
+	}
+	return current.Rules, nil
+}

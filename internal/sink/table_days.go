@@ -1,0 +1,70 @@
+package sink
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"queen/stages/sinkapi"
+)
+
+// The option sinkTableDays drops old days from a queue's table, so that a lifecycle rule of the bucket
+// may delete their objects. The rule goes on while the queue is idle, paused or deleted, so the drops
+// have to go on too.
+//
+// The owner of a queue drops days in each step of the table (iceberg.Publisher.DropBefore), so an idle
+// table only has to be woken. A paused or deleted queue has no owner. Any node drops its days, as for
+// `queen lake drop`. If several nodes do so at once, they write the same version.
+
+// dropInterval is how often a node looks for tables with days to drop.
+const dropInterval = time.Minute
+
+// dropLoop applies sinkTableDays until ctx ends.
+func (s *Sink) dropLoop(ctx context.Context) {
+	tick := time.NewTicker(dropInterval)
+	defer tick.Stop()
+	for {
+		s.dropOldDays(ctx)
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+func (s *Sink) dropOldDays(ctx context.Context) {
+	entries, err := s.output.applied.Prefix(ctx, sinkapi.SinkTablesPrefix(s.cfg.Name))
+	if err != nil && ctx.Err() == nil {
+		s.reporter.Retrying("drop", err)
+	}
+	now := s.log.SafeTime()
+	var drops errgroup.Group
+	drops.SetLimit(s.tableWorkers)
+	for _, entry := range entries {
+		table, err := sinkapi.ParseTable(entry.Value)
+		if err != nil || table.Location != s.output.table(table.Queue).Location() {
+			continue
+		}
+		options := s.catalog.Options(table.Queue)
+		if _, due := options.DropDue(table, now); !due {
+			continue
+		}
+		if _, exists := s.catalog.Find(table.Queue); exists && options.Mirrored(s.cfg.Selects(table.Queue)) {
+			// After a restore, nothing is written before the check of the history has passed.
+			if q := s.queues.get(table.Queue); q != nil && q.lease.Held() && q.historyChecked.Load() {
+				q.table.wake()
+			}
+			continue
+		}
+		drops.Go(func() error {
+			if _, err := s.dropDays(ctx, table.Queue, options.DropBefore(now), false); err != nil && ctx.Err() == nil {
+				s.reporter.Retrying("drop", fmt.Errorf("drop old days of queue %q: %w", table.Queue, err))
+			}
+			return nil
+		})
+	}
+	_ = drops.Wait() // each drop reports its own error
+}
