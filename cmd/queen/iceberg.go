@@ -193,7 +193,8 @@ func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req 
 	verb := "would remove"
 	if !req.DryRun {
 		verb = "removed"
-		if err := confirm(ctx, cmd, fmt.Sprintf("remove the table of queue %q from the catalog", req.Queue)); err != nil {
+		change := fmt.Sprintf("remove the table of queue %q from the catalog", req.Queue)
+		if err := confirm(ctx, cmd, change); err != nil {
 			return err
 		}
 	}

@@ -196,6 +196,8 @@ func (proc *process) sinkOptions(cfg *config.Sink) sink.Options {
 		Now:     stages.Now(time.Now),
 		Logger:  proc.logger(),
 		Dial:    proc.dialBucket,
+
+		VersionBurst: 1,
 	}
 }
 

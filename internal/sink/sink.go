@@ -71,6 +71,9 @@ type Options struct {
 	TenantPolicy s3client.EndpointPolicy
 	// Abort, if set, ends the process at the crash point QUEEN_S3_CRASH_AT.
 	Abort func()
+	// VersionBurst is how many versions a table that was quiet may publish before it is paced. The
+	// default is 10. The tables of the simulation have too few versions for that.
+	VersionBurst int
 	// Shared holds the limits of the process. If it is nil, the sink gets its own.
 	Shared *Shared
 }
@@ -88,6 +91,7 @@ type Sink struct {
 	placer    *placer
 
 	tableWorkers int
+	versionBurst int
 	catalogReads *semaphore.Weighted // limits Iceberg catalog reads, which leaves connections for uploads
 	tablePool    *scheduler.Pool
 
@@ -150,6 +154,7 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		stuck:  make(chan struct{}),
 	}
 	s.tableWorkers = tableWorkers(s.shared.budget.Limit(), opts.MaxConns)
+	s.versionBurst = cmp.Or(opts.VersionBurst, 10)
 	s.catalogReads = semaphore.NewWeighted(catalogReadLimit(s.tableWorkers, opts.MaxConns))
 	tableLimits := scheduler.Limits{Workers: s.tableWorkers, NewWorkers: s.tableWorkers}
 	s.tablePool = scheduler.NewPool(tableLimits, lifecycle.abortOnPanic)
@@ -339,7 +344,7 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 	q.out.leased = s.output.client.WithPermit(lease.Check).WithOwnUploadLimit()
 	q.task = s.pool.NewTask(name, q, &q.mu)
 	if s.cfg.Iceberg {
-		q.table = newTableRunner(q.out, s.tablePool)
+		q.table = newTableRunner(q.out, s.tablePool, s.versionBurst)
 	}
 	s.queues.add(q)
 	return q, nil

@@ -26,8 +26,6 @@ const (
 	// publishInterval is the least time between two versions of a table that keeps up. Windows that
 	// are committed faster share a version.
 	publishInterval = time.Second
-	// versionBurst is how many versions a table that was quiet may publish before it is paced.
-	versionBurst = 10
 	// idleCheckInterval is how often an idle table's version hint is checked. The hint is the
 	// object that names the latest version, and a delayed PUT can set it back to an older version.
 	// The first check comes sooner, after sinkapi.RequestDeadline, when any delayed PUT has normally
@@ -86,8 +84,8 @@ type tableRunner struct {
 	settled bool
 }
 
-func newTableRunner(out *queueOutput, pool *scheduler.Pool) *tableRunner {
-	t := &tableRunner{out: out, pace: rate.NewLimiter(rate.Every(out.cfg.IcebergInterval), versionBurst)}
+func newTableRunner(out *queueOutput, pool *scheduler.Pool, burst int) *tableRunner {
+	t := &tableRunner{out: out, pace: rate.NewLimiter(rate.Every(out.cfg.IcebergInterval), burst)}
 	t.task = pool.NewTask(out.name, t, &t.mu)
 	return t
 }
