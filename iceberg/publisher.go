@@ -250,6 +250,13 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 		return err
 	}
 	isDrop := s.Intent.DropBefore != ""
+	if next.MissingWindows > s.Published.MissingWindows {
+		missing := sinkapi.Span{From: s.Published.End, To: s.pointer.End}
+		if len(windows) > 0 {
+			missing.To = windows[0].Start
+		}
+		w.excluded = append(w.excluded, missing)
+	}
 	s.Published = next
 	s.Excluded = sinkapi.AddSpans(s.Excluded, w.excluded...)
 	s.Intent = nil
@@ -463,10 +470,12 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 // excludedUpTo returns sinkapi.Table.Excluded for an adopted version. The metadata has only the number
 // of the excluded records, so those that the entry did not know may be in any of the later windows.
 func excludedUpTo(adopted sinkapi.TableVersion, known sinkapi.Table) []sinkapi.Span {
+	isKnown := adopted.ExcludedRecords == known.Published.ExcludedRecords &&
+		adopted.MissingWindows == known.Published.MissingWindows
 	switch {
-	case adopted.ExcludedRecords == 0:
+	case adopted.ExcludedRecords == 0 && adopted.MissingWindows == 0:
 		return nil
-	case adopted.ExcludedRecords == known.Published.ExcludedRecords || adopted.End <= known.Published.End:
+	case isKnown || adopted.End <= known.Published.End:
 		return known.Excluded
 	}
 	return sinkapi.AddSpans(known.Excluded, sinkapi.Span{From: known.Published.End, To: adopted.End})

@@ -102,11 +102,23 @@ func TestCatchUpCountsWhatCannotBeInTheTable(t *testing.T) {
 	f.commit("parquet", 24*time.Hour, 3) // spans two days
 	f.commit("parquet", time.Minute, 0)
 	f.commit("parquet", time.Minute, 1)
+	var missing []*Window
 	for _, k := range []uint64{1, 2, 3, 400, f.k} {
+		window, _ := f.publisher().Lake.Window(t.Context(), k)
+		missing = append(missing, window)
 		f.removeWindow(k)
 	}
 	f.publish()
 	f.check(5960)
+	table := sinkapi.Completeness{Losses: f.entry().Excluded}
+	for _, window := range missing {
+		if _, found := table.FindLoss(window.MinTS, window.MinTS+1); !found {
+			t.Errorf("%v lacks the missing window at %d", table.Losses, window.MinTS)
+		}
+	}
+	if loss, found := table.FindLoss(missing[2].End, missing[3].Start); found {
+		t.Errorf("the table has the windows in %v", loss)
+	}
 	if v := f.entry().Published; v.ExcludedRecords != 50 || v.MissingWindows != 5 || v.Version != 12 {
 		t.Errorf("%+v", v)
 	}

@@ -81,7 +81,7 @@ type Table struct {
 	// DropBefore is a UTC date, formatted as 2006-01-02. An operator has asked to drop all earlier
 	// days from the table.
 	DropBefore string `json:"dropBefore,omitempty"`
-	// Excluded has the timestamps of Published.ExcludedRecords (see AddSpans).
+	// Excluded has the timestamps of Published.ExcludedRecords and MissingWindows (see AddSpans).
 	Excluded []Span `json:"excluded,omitempty"`
 	// RemovedThrough is the last window of a deleted queue whose table an operator has removed from the
 	// catalog. The rest of the entry stays, because a new queue with that name continues the table.
