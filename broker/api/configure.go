@@ -49,7 +49,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 			return err
 		}
 	}
-	oldDays := s.tableDays(req)
+	old, existed := s.sinkOptions(req)
 	meta, err := r.call.Configure(&req.Configure)
 	if err != nil {
 		s.logIfOutcomeUnknown(r, err, req.Queue, "queue may have been configured")
@@ -66,10 +66,14 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 	for _, warning := range warnings {
 		s.logFor(r).Warn().Str("queue", meta.Name).Str("problem", string(warning)).Msg("ineffective queue option")
 	}
-	if days := meta.SinkOptions().TableDays; oldDays > 0 && (days == 0 || days > oldDays) {
+	if days := meta.SinkOptions().TableDays; old.TableDays > 0 && (days == 0 || days > old.TableDays) {
 		warnings = append(warnings, Text(fmt.Sprintf("sinkTableDays was %d, and the days that were dropped do not "+
 			"return. A lifecycle rule for that value would now delete objects that the table lists: "+
-			"replace the rule today, with `queen lake lifecycle`", oldDays)))
+			"replace the rule today, with `queen lake lifecycle`", old.TableDays)))
+	}
+	if existed && meta.SinkOptions().Format != old.Format {
+		warnings = append(warnings, "if the queue gets both JSONL and Parquet objects, the views of `queen lake ddl` "+
+			"for Trino and Athena fail: use its Iceberg table or another engine")
 	}
 	return writeJSON(w, http.StatusOK, ConfigureResponse{
 		Configured: true,
@@ -83,15 +87,15 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 	})
 }
 
-// tableDays returns the sinkTableDays that a queue has before a request, or 0.
-func (s *server) tableDays(req *parsedConfigure) int64 {
-	var options sinkapi.QueueOptions
+// sinkOptions returns the sink options that a queue has before a request, and whether the queue exists.
+func (s *server) sinkOptions(req *parsedConfigure) (options sinkapi.QueueOptions, exists bool) {
 	// Read fails only if the state is closed or has failed, which is reported elsewhere.
 	_ = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		_, exists = rd.Queue(req.Tenant, req.Queue)
 		options, err = rd.SinkOptions(req.Tenant, req.Queue)
 		return err
 	})
-	return options.TableDays
+	return options, exists
 }
 
 // defaultRetentionWarning returns a warning if a request has left a queue without the default age

@@ -30,7 +30,7 @@ func TestChangeFromJSONLToIcebergHidesNoRecords(t *testing.T) {
 	l.expect(exitOK, "lake ddl s3://lake --iceberg --for duckdb --json", `"what": "the table leaves out 2 records`)
 	l.expect(exitOK, "lake ddl s3://lake --for duckdb --queue orders", "read_csv", "read_parquet")
 	l.expect(exitFailed, "lake ddl s3://lake --for athena",
-		"CREATE EXTERNAL TABLE `other`", "queue=orders: gets no table", "no table for 1 queue")
+		"CREATE EXTERNAL TABLE `_other_parquet`", "queue=orders: gets no table", "no table for 1 queue")
 	l.expect(exitFailed, "lake ddl s3://lake --for athena --json", `"ok": false`, `"what": "gets no table`)
 }
 

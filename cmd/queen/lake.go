@@ -44,8 +44,9 @@ not answer, the command prints a warning and leaves those columns out.
 With --iceberg and --broker, the statements use the broker's catalog.
 
 The command warns of each queue that gets no table, and of each Iceberg table that lacks records of
-the lake. It exits with code 1 if the engine cannot read a queue. Run the command again after a
-change of the sink's format, compression or alignment, or the views miss the new objects.`
+the lake. It exits with code 1 if the engine cannot read a queue: Athena and Trino cannot read one
+that has both JSONL and Parquet. Run the command again after a change of the sink's alignment, or the
+views miss the new objects.`
 
 const catHelp = `Print the records of a lake as uncompressed JSON lines.
 

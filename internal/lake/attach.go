@@ -77,6 +77,12 @@ func icebergReaders() map[string]icebergReader {
 			},
 			afterReplacement: clickHouseAfterReplacement,
 		},
+		"trino": {
+			comment:   "--",
+			catalog:   trinoCatalog,
+			reference: "lake." + namespace + `."%s"`,
+			typedView: trinoTableView,
+		},
 		"spark": {
 			comment:   "--",
 			catalog:   sparkCatalog,

@@ -23,14 +23,25 @@ type Location struct {
 // Engines returns the engines that DDL supports, by the names that --for takes.
 func Engines() []string { return slices.Sorted(maps.Keys(dialects())) }
 
-// dialects returns, for each engine, the function that writes the statements for one queue.
-func dialects() map[string]func(t *table) string {
-	return map[string]func(*table) string{
-		"duckdb":     duckDB,
-		"clickhouse": clickHouse,
-		"spark":      spark,
-		"athena":     athena,
-		"trino":      trino,
+// dialect has the statements of one engine.
+type dialect struct {
+	header string // precedes the statements of the first queue
+	write  func(t *table) string
+	// bothFormats is set if a view can include a format of which the queue has no object yet. The view then
+	// stays complete when the queue's format changes.
+	bothFormats bool
+}
+
+func dialects() map[string]dialect {
+	const again = "-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.\n"
+	const oneFormat = again + "-- Each view reads one format. Its queries fail if the queue's format changes.\n"
+	const projection = "-- The catalog hive needs hive.partition-projection-enabled=true.\n"
+	return map[string]dialect{
+		"duckdb":     {header: again, write: duckDB, bothFormats: true},
+		"clickhouse": {header: again, write: clickHouse, bothFormats: true},
+		"spark":      {header: again, write: spark, bothFormats: true},
+		"athena":     {header: oneFormat, write: athena},
+		"trino":      {header: oneFormat + projection + trinoSetUp, write: trino},
 	}
 }
 
@@ -38,11 +49,11 @@ func dialects() map[string]func(t *table) string {
 // statements are derived from the manifests, so they cover all objects of a queue, even if its
 // format or alignment (by hour or by day) has changed. The columns are listed in
 // docs/reference/formats.md section 7. The columns dt and hour come from the object's path. The
-// views of DuckDB, ClickHouse and Spark also have the typed columns of the queue's newest window,
-// and those of Options.QueueColumns. Options.Warn receives each queue that gets no statement.
+// views also have the typed columns of the queue's newest window, and those of
+// Options.QueueColumns. Options.Warn receives each queue that gets no statement.
 func DDL(ctx context.Context, store Store, o Options, engine string, at Location, to io.Writer) (Summary, error) {
-	write := dialects()[engine]
-	if write == nil {
+	d, known := dialects()[engine]
+	if !known {
 		return Summary{}, fmt.Errorf("unknown engine %q: use one of %s", engine, strings.Join(Engines(), ", "))
 	}
 	a := &audit{store: store, options: o, report: func(Problem) {}}
@@ -67,39 +78,62 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 			location: at,
 			path:     o.Prefix + "/" + q.String(),
 			name:     identifier(unescapeName(q.queue)),
-			first:    dayOf(s.first, false),
+			first:    q.firstDay(o.Prefix, s.last),
 			shapes:   s.shapes,
 			typed:    s.typed.withQueueColumns(o, unescapeName(q.tenant), unescapeName(q.queue)),
 		}
-		if s.first == record.Beginning {
-			t.first = "2000-01-01"
+		if d.bothFormats {
+			t.shapes = withBothFormats(s.shapes)
 		}
 		base := t.name
 		for n := 2; names[t.name]; n++ {
 			t.name = fmt.Sprintf("%s_%d", base, n)
 		}
 		names[t.name] = true
-		statements := write(t)
+		statements := d.write(t)
 		if statements == "" {
 			a.summary.WithoutTable++
 			a.warnf(q.String(), "gets no table, because its objects differ in format or alignment, and %s needs "+
 				"them to be alike: use --for duckdb, clickhouse or spark", engine)
 			continue
 		}
-		if _, err := fmt.Fprintf(to, "-- %s\n%s\n", q, statements); err != nil {
+		if _, err := fmt.Fprintf(to, "%s-- %s\n%s\n", d.header, q, statements); err != nil {
 			return a.summary, err
 		}
+		d.header = ""
 	}
 	return a.summary, nil
+}
+
+// firstDay returns the earliest day in the keys of the queue's data objects, or the day of last if there is
+// none. A window's start would not do, because the first window may start at the beginning of time.
+func (q *queueKeys) firstDay(prefix string, last record.Micros) string {
+	first := dayOf(last, false)
+	for key := range q.data {
+		day, _, _ := strings.Cut(parseKey(prefix+"/", key).day, "/")
+		first = min(first, day)
+	}
+	return first
+}
+
+// withBothFormats adds the other format of each shape, with the value false.
+func withBothFormats(shapes map[shape]bool) map[shape]bool {
+	both := map[shape]bool{}
+	for s := range shapes {
+		for _, s.format = range []string{"jsonl", "parquet"} {
+			both[s] = shapes[s]
+		}
+	}
+	return both
 }
 
 // table describes a queue for which DDL writes statements.
 type table struct {
 	location Location
-	path     string             // key prefix, without a slash at its end
-	name     string             // a plain identifier
-	first    string             // day of the first window
-	shapes   map[shape][]string // the sorted file extensions for each format and path layout
+	path     string         // key prefix, without a slash at its end
+	name     string         // a plain identifier
+	first    string         // day of the first object
+	shapes   map[shape]bool // what the statements read; false if the queue has no such object yet
 	typed    typedColumns
 }
 
@@ -133,22 +167,22 @@ func (t *table) url(scheme string) string {
 	return scheme + "://" + t.location.Bucket + "/" + t.path
 }
 
-// glob returns a pattern that matches the data objects with this shape and extension, and nothing
-// under _queen. ext must be the whole extension, because a key may contain a partition name such as
-// "a.jsonl".
-func (s shape) glob(ext string) string {
+// glob returns a pattern that matches the data objects with this path layout, in any format, and nothing
+// under _queen.
+func (s shape) glob() string {
 	if s.hour {
-		return "/dt=*/hour=*/w-*." + ext
+		return "/dt=*/hour=*/w-*"
 	}
-	return "/dt=*/w-*." + ext
+	return "/dt=*/w-*"
 }
 
-// globAll is like glob, but matches all extensions of a shape, as in {jsonl.gz,jsonl.zst}.
-func (t *table) globAll(s shape) string {
-	if exts := t.shapes[s]; len(exts) > 1 {
-		return s.glob("{" + strings.Join(exts, ",") + "}")
+// extensions returns a pattern for the end of a key with this format, and any compression. It has whole
+// extensions, because a key may contain a partition name such as "a.jsonl".
+func (s shape) extensions() string {
+	if s.format == "parquet" {
+		return ".parquet"
 	}
-	return s.glob(t.shapes[s][0])
+	return ".{jsonl,jsonl.gz,jsonl.zst}"
 }
 
 // sourceName names the helper table over the objects of one shape, which some engines need
@@ -232,16 +266,19 @@ const duckDBPayload = `coalesce(try_cast(payload AS JSON), -- or else with U+FFF
 // duckDBMaxLine exceeds the longest possible line, because a push request has at most 48 MiB.
 const duckDBMaxLine = 64 << 20
 
+// duckDB selects the objects of a format with a filter on their keys, because DuckDB rejects a pattern that
+// matches nothing. It does not open the objects that the filter excludes. But unless read_parquet is given
+// a schema, it takes the schema from the first object, so its pattern must then have the extension.
 func duckDB(t *table) string {
 	return view(`VIEW "`+t.name+`"`, t.selects(duckDBColumns(), func(s shape, p period) string {
-		var globs []string
-		for _, ext := range t.shapes[s] {
-			globs = append(globs, quoted(t.url("s3")+s.glob(ext)))
+		glob := t.url("s3") + s.glob()
+		if s.format == "parquet" {
+			if len(p.stored) > 0 || !t.shapes[s] {
+				return duckDBStored(p, glob)
+			}
+			glob += s.extensions()
 		}
-		files := "[" + strings.Join(globs, ", ") + "],\n      "
-		if len(p.stored) > 0 {
-			return duckDBStored(p, files)
-		}
+		files := quoted(glob) + ",\n      "
 		files += "hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE'"
 		if s.hour {
 			files += ", hour: 'VARCHAR'"
@@ -259,17 +296,19 @@ func duckDB(t *table) string {
   FROM (SELECT *, %s
     FROM read_csv(%s,
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
-      max_line_size = %[4]d, buffer_size = %[4]d))`, rest, cutLine("strpos"), files, duckDBMaxLine)
+      max_line_size = %[4]d, buffer_size = %[4]d, filename = true)
+    WHERE NOT ends_with(filename, '.parquet'))`, rest, cutLine("strpos"), files, duckDBMaxLine)
 	}))
 }
 
 func clickHouse(t *table) string {
 	d := clickHouseColumns()
 	return view(`VIEW "`+t.name+`"`, t.selects(d, func(s shape, p period) string {
-		source := "file(" + quoted(t.url("")+t.globAll(s))
+		glob := s.glob() + s.extensions()
+		source := "file(" + quoted(t.url("")+glob)
 		if t.location.Bucket != "" {
 			// s3() takes a URL, so the percent signs in a key must be escaped.
-			source = "s3(" + quoted(t.location.address()+"/"+strings.ReplaceAll(t.path, "%", "%25")+t.globAll(s))
+			source = "s3(" + quoted(t.location.address()+"/"+strings.ReplaceAll(t.path, "%", "%25")+glob)
 		}
 		const path = "extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour"
 		if s.format == "parquet" {
@@ -311,8 +350,10 @@ func spark(t *table) string {
 		if s.hour {
 			columns += ", hour STRING"
 		}
-		return fmt.Sprintf("CREATE OR REPLACE TEMPORARY VIEW `%s` (%s)\nUSING %s\nOPTIONS (path %s,\n  basePath %s);\n",
-			t.sourceName(s), columns, using, quoted(t.url("s3a")+t.globAll(s)), quoted(t.url("s3a")))
+		// Spark rejects a path that matches nothing, but not such a filter.
+		return fmt.Sprintf("CREATE OR REPLACE TEMPORARY VIEW `%s` (%s)\nUSING %s\n"+
+			"OPTIONS (path %s,\n  pathGlobFilter %s,\n  basePath %s);\n", t.sourceName(s), columns, using,
+			quoted(t.url("s3a")+s.glob()), quoted("*"+s.extensions()), quoted(t.url("s3a")))
 	})
 	return strings.Join(sources, "") + view("TEMPORARY VIEW `"+t.name+"`", t.selects(d, func(s shape, p period) string {
 		rest := "payload, dt, " + s.hourOr("CAST(NULL AS STRING)") + p.eachStored(d.listed)
@@ -324,62 +365,4 @@ func spark(t *table) string {
 			"  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, "+
 			"ts TIMESTAMP') AS r\n    FROM (SELECT *, %s\n      FROM `%s`))", rest, cutLine("instr"), t.sourceName(s))
 	}))
-}
-
-func athena(t *table) string {
-	return t.singleTable(func(s shape) string {
-		name := t.name
-		columns := "`partition` string, `offset` bigint, `transaction_id` string, `ts` timestamp, `payload` string"
-		format := "PARQUET"
-		if s.format == "jsonl" {
-			name = t.sourceName(s)
-			columns = "`line` string"
-			format = "TEXTFILE"
-		}
-		template := t.url("s3") + "/dt=${dt}"
-		projected := "\n  'projection.enabled' = 'true', 'projection.dt.type' = 'date', " +
-			"'projection.dt.format' = 'yyyy-MM-dd', 'projection.dt.range' = '" + t.first + ",NOW',"
-		if s.hour {
-			template += "/hour=${hour}"
-			projected += "\n  'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', " +
-				"'projection.hour.digits' = '2',"
-		}
-		return fmt.Sprintf("CREATE EXTERNAL TABLE `%s` (%s)\nPARTITIONED BY (%s string)\nSTORED AS %s\nLOCATION "+
-			"%s\nTBLPROPERTIES (%s\n  'storage.location.template' = %s);\n",
-			name, columns, strings.Join(s.partitions(), " string, "), format, quoted(t.url("s3")+"/"), projected,
-			quoted(template+"/")) + trinoView(t, s, "")
-	})
-}
-
-func trino(t *table) string {
-	return t.singleTable(func(s shape) string {
-		name := t.name
-		columns := `"partition" varchar, "offset" bigint, transaction_id varchar, ts timestamp(6), payload varchar`
-		format := "PARQUET"
-		if s.format == "jsonl" {
-			name = t.sourceName(s)
-			columns = "line varchar"
-			format = "TEXTFILE"
-		}
-		return fmt.Sprintf("CREATE TABLE hive.default.\"%s\" (%s, %s varchar)\nWITH (external_location = %s, "+
-			"format = '%s', partitioned_by = ARRAY['%s']);\n"+
-			"CALL hive.system.sync_partition_metadata('default', '%s', 'ADD');\n",
-			name, columns, strings.Join(s.partitions(), " varchar, "), quoted(t.url("s3")), format,
-			strings.Join(s.partitions(), "', '"), name) + trinoView(t, s, "hive.default.")
-	})
-}
-
-// trinoView returns the view over a table of JSONL lines, for Trino and Athena. It returns "" for
-// Parquet, which needs no view.
-func trinoView(t *table, s shape, schema string) string {
-	if s.format == "parquet" {
-		return ""
-	}
-	return view(`VIEW `+schema+`"`+t.name+`"`, []string{fmt.Sprintf(
-		`SELECT json_extract_scalar(head, '$.partition') AS "partition",
-    CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
-    json_extract_scalar(head, '$.transactionId') AS transaction_id, json_extract_scalar(head, '$.ts') AS ts,
-    payload, %s
-  FROM (SELECT *, %s
-    FROM %s"%s")`, strings.Join(s.partitions(), ", "), cutLine("strpos"), schema, t.sourceName(s))})
 }

@@ -132,6 +132,8 @@ type columnDialect struct {
 	divide, round, fromMicros string
 	// timestamp is the format of a literal, given a time such as 2026-01-12 10:00:00.000000 in UTC.
 	timestamp string
+	// parseTime converts text in RFC 3339 to a time. Only Trino and Athena have it.
+	parseTime func(text string) string
 }
 
 func (d columnDialect) name(c sinkapi.LakeColumn) string { return d.quote + c.Name + d.quote }
@@ -323,8 +325,8 @@ func duckDBFallback(json string, c sinkapi.LakeColumn) string {
 		json, quoted(pointer), accepted, guards, value)
 }
 
-// duckDBStored returns the query for the objects of a period that has stored columns. files is the
-// first argument of read_parquet, followed by a comma.
+// duckDBStored returns the query for the Parquet objects of a period, among those that glob matches. The
+// objects must have field ids, as do all new objects and all objects with typed columns.
 //
 // The query selects the columns by field id. Otherwise DuckDB would take the schema of the oldest
 // object. union_by_name is no alternative: it opens every object, and merges two columns that had
@@ -333,7 +335,7 @@ func duckDBFallback(json string, c sinkapi.LakeColumn) string {
 //
 // DuckDB 1.5 skips objects by their key only if the key's column is named filename. A typed column
 // may have that name too, so the typed columns are read under their ids and then renamed.
-func duckDBStored(p period, files string) string {
+func duckDBStored(p period, glob string) string {
 	field := func(id int, name string, t sinkapi.ColumnType) string {
 		return fmt.Sprintf("\n        %d: {name: '%s', type: '%s', default_value: NULL}",
 			id, name, duckDBColumns().types[t])
@@ -348,12 +350,14 @@ func duckDBStored(p period, files string) string {
 	}
 	renamed := p.eachStored(func(c sinkapi.LakeColumn) string { return fmt.Sprintf(`, _%d AS "%s"`, c.ID, c.Name) })
 	where := p.where(compareKey("regexp_extract(filename, " + startInKey + ", 1)"))
+	where = "\n  WHERE ends_with(filename, '.parquet')" + strings.Replace(where, "WHERE", "  AND", 1)
 	return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts%s,
     %s AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
     nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
-  FROM read_parquet(%shive_partitioning = false, filename = true, schema = MAP {%s})%s`,
-		renamed, duckDBPayload, files, strings.Join(fields, ","), where)
+  FROM read_parquet(%s,
+      hive_partitioning = false, filename = true, schema = MAP {%s})%s`,
+		renamed, duckDBPayload, quoted(glob), strings.Join(fields, ","), where)
 }
 
 func clickHouseColumns() columnDialect {

@@ -116,5 +116,5 @@ func QueueGlob(l QueueLayout) string {
 	q := queueKeys{tenant: record.EscapeName(l.Tenant), queue: record.EscapeName(l.Queue)}
 	m := Manifest{Format: l.Format, Compression: l.Compression}
 	s := shape{format: l.Format, hour: l.Align != "day"}
-	return "s3://" + l.Bucket + "/" + l.Prefix + "/" + q.String() + s.glob(m.ext())
+	return "s3://" + l.Bucket + "/" + l.Prefix + "/" + q.String() + s.glob() + "." + m.ext()
 }

@@ -17,10 +17,10 @@ import (
 type queueStats struct {
 	windows, gaps, objects int   // gaps: windows that lack a valid manifest or an object
 	records, bytes, lost   int64 // bytes: stored, after compression
-	first, last            record.Micros
-	shapes                 map[shape][]string // the sorted file extensions of each shape
-	unreadable             error              // set if a window has an unknown format
-	typed                  typedColumns       // of the newest window
+	last                   record.Micros
+	shapes                 map[shape]bool
+	unreadable             error        // set if a window has an unknown format
+	typed                  typedColumns // of the newest window
 }
 
 // shape is the format and path layout of data objects. Objects of one shape can be read by the same
@@ -98,7 +98,7 @@ func Stats(ctx context.Context, store Store, o Options, now time.Time) (StatsTab
 // manifest counts as a problem.
 func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 	a.summary.Queues++
-	s := queueStats{shapes: map[shape][]string{}, typed: typedColumns{first: record.Beginning}}
+	s := queueStats{shapes: map[shape]bool{}, typed: typedColumns{first: record.Beginning}}
 	next := q.expired + 1
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		s.gaps += int(k - next)
@@ -129,9 +129,6 @@ func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 }
 
 func (s *queueStats) add(m *Manifest, prefix string) {
-	if s.windows == 0 {
-		s.first = m.Start
-	}
 	if m.K == 1 {
 		s.typed.first = m.Start
 	}
@@ -143,10 +140,6 @@ func (s *queueStats) add(m *Manifest, prefix string) {
 	s.last = max(s.last, m.End)
 	s.lost += m.lostRecords()
 	for _, o := range m.Objects {
-		p := parseKey(prefix+"/", o.Key)
-		at := shape{format: m.Format, hour: p.hour}
-		if i, found := slices.BinarySearch(s.shapes[at], p.ext); !found {
-			s.shapes[at] = slices.Insert(s.shapes[at], i, p.ext)
-		}
+		s.shapes[shape{format: m.Format, hour: parseKey(prefix+"/", o.Key).hour}] = true
 	}
 }

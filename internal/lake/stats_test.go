@@ -46,7 +46,7 @@ func TestStats(t *testing.T) {
 }
 
 // TestDDL checks the statements for every engine, for a lake with several queues, formats and
-// alignments. test/compat runs the statements for DuckDB, ClickHouse and Spark.
+// alignments. test/compat runs the statements for all engines except Athena.
 func TestDDL(t *testing.T) {
 	m := validLake(t)
 	// Add more queues. The names "a/b.c" and "a_b_c" give the same SQL identifier, and the paths of
@@ -104,7 +104,7 @@ func TestManifestCannotInjectSQL(t *testing.T) {
 	for _, engine := range Engines() {
 		var out strings.Builder
 		s, err := DDL(t.Context(), m, Options{Prefix: "queen"}, engine, Location{Bucket: "lake", Region: "r"}, &out)
-		if err != nil || s.Problems != 1 || strings.Contains(out.String(), "DROP") {
+		if err != nil || s.Problems != 1 || strings.Contains(out.String(), "DROP TABLE orders") {
 			t.Errorf("%v, %s\n%s", err, s, out.String())
 		}
 	}

@@ -282,7 +282,11 @@ func TestQueueOptionsOverrideTheSettings(t *testing.T) {
 	if !strings.Contains(text, `"sinkEnabled":true,"sinkFormat":"jsonl","sinkMaxWindowMs":100`) {
 		t.Error(text)
 	}
-	f.configure(200, "clicks", `"sinkFormat":null`)
+	const notice = "for Trino and Athena fail"
+	changed := f.configure(200, "clicks", `"sinkFormat":null`)
+	if strings.Contains(text, notice) || !strings.Contains(changed, notice) {
+		t.Errorf("only a change of the format must give the notice:\n%s\n%s", text, changed)
+	}
 	f.push()
 	f.awaitComplete("clicks")
 	f.awaitComplete("orders")

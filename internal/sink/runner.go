@@ -290,6 +290,7 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 		return nil, &commit.Error{Kind: commit.Fatal, Err: err}
 	}
 	q.status.Restored(position)
+	q.out.warnIfShapeChanges(ctx, cur.settings.format)
 	if previous == nil {
 		q.status.WarnAboutName(inferredType(q.name), q.names.findSimilar(q.name))
 	}

@@ -2,8 +2,11 @@ package sink
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"time"
+
+	"queen/stages/sinkapi"
 )
 
 // The options sinkEnabled, sinkFormat and sinkMaxWindowMs of a queue override the sink's settings, and
@@ -48,4 +51,20 @@ func (o *queueOutput) checkEnabled() error {
 		return errQueueDisabled
 	}
 	return nil
+}
+
+// warnIfShapeChanges logs a warning if the queue's next window will have another format or path layout
+// than its last one, because some views of `queen lake ddl` cannot read such a window.
+func (o *queueOutput) warnIfShapeChanges(ctx context.Context, format string) {
+	entries, err := o.applied.Entries(ctx, []string{kvKeys(o.cfg, o.name).Intent()})
+	if err != nil || len(entries) == 0 {
+		return
+	}
+	last, err := sinkapi.ParseIntent(entries[0].Value)
+	if err == nil && last.Format != format {
+		o.status.FormatChanged(last.Format, format)
+	}
+	if err == nil && (last.Align == "day") != (o.cfg.Align == "day") {
+		o.status.AlignmentChanged(last.Align, o.cfg.Align)
+	}
 }

@@ -32,32 +32,40 @@ func difficultPayloads() []string {
 }
 
 // TestGeneratedViewsShowEveryRecord runs the statements of `queen lake ddl` in each engine, on
-// queues that have both JSONL and Parquet objects. The views must show every record with the text
-// of its payload, and no payload may break a search. To prove that the comparison works, the test
-// also runs it with a wrong expected row.
+// queues whose format has changed since the statements were printed. The views must show every record
+// with the text of its payload, and no payload may break a search. To prove that the comparison works,
+// the test also runs it with a wrong expected row.
 func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 	bins, err := harness.Build()
 	if err != nil {
 		t.Fatal(err)
 	}
 	g := harness.StartGateway(t, t.TempDir(), "views")
-	want, err := json.Marshal(fillBothFormats(t, bins, g, "views"))
+	cases := []struct {
+		name, engine, target string
+		printed              []byte
+	}{
+		{name: "duckdb", engine: "duckdb", target: g.Lake("views")},
+		{name: "clickhouse", engine: "clickhouse", target: g.Lake("views")},
+		{name: "clickhouse-s3", engine: "clickhouse", target: "s3://views"},
+		{name: "spark", engine: "spark", target: g.Lake("views")},
+	}
+	want, err := json.Marshal(fillBothFormats(t, bins, g, "views", func() {
+		for i, c := range cases {
+			ddl := exec.Command(bins.Queen, "lake", "ddl", "--for", c.engine, c.target)
+			ddl.Env = harness.SinkEnv(g.URL, "views").List()
+			cases[i].printed = output(t, ddl)
+		}
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}
 	right := writeFile(t, want)
 	wrong := writeFile(t, bytes.Replace(want, []byte("42.00"), []byte("42.0"), 1))
-	for _, c := range []struct{ name, engine, target string }{
-		{name: "duckdb", engine: "duckdb", target: g.Lake("views")},
-		{name: "clickhouse", engine: "clickhouse", target: g.Lake("views")},
-		{name: "clickhouse-s3", engine: "clickhouse", target: "s3://views"},
-		{name: "spark", engine: "spark", target: g.Lake("views")},
-	} {
+	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			ddl := exec.Command(bins.Queen, "lake", "ddl", "--for", c.engine, c.target)
-			ddl.Env = harness.SinkEnv(g.URL, "views").List()
 			// ClickHouse takes the credentials as arguments after the URL.
-			statements := regexp.MustCompile(`FROM s3\('[^']*'`).ReplaceAll(output(t, ddl),
+			statements := regexp.MustCompile(`FROM s3\('[^']*'`).ReplaceAll(c.printed,
 				[]byte("$0, '"+harness.AccessKey+"', '"+harness.SecretKey+"'"))
 			views := exec.Command(bins.Python, "-B", filepath.Join(bins.Root, "test", "compat", "views.py"), c.engine,
 				writeFile(t, statements), right, wrong)
@@ -71,9 +79,12 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 	}
 }
 
-// fillBothFormats mirrors the same payloads as JSONL and then as Parquet, and returns the expected
-// content of the lake, by queue.
-func fillBothFormats(t *testing.T, bins harness.Binaries, g *harness.Gateway, bucket string) map[string][]row {
+// fillBothFormats mirrors the same payloads twice, and calls between after the first time. One queue goes
+// from JSONL to Parquet, and the other from Parquet to JSONL with another compression. It returns the
+// expected content of the lake, by queue.
+func fillBothFormats(
+	t *testing.T, bins harness.Binaries, g *harness.Gateway, bucket string, between func(),
+) map[string][]row {
 	t.Helper()
 	env := harness.SinkEnv(g.URL, bucket).With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "300",
 		"QUEEN_S3_SAFE_GUARD_MS", "50", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "100", "QUEEN_MAX_BODY_BYTES", "50331648")
@@ -83,9 +94,17 @@ func fillBothFormats(t *testing.T, bins harness.Binaries, g *harness.Gateway, bu
 	partitions := []string{"Default", "клиент/1", "a \"quoted\\ name\t", `,"payload":`, "007"}
 	payloads := map[string]string{}
 	dir := t.TempDir()
-	for round, format := range []string{"jsonl", "parquet"} {
-		b := harness.StartBroker(t, dir, env.With("QUEEN_S3_FORMAT", format))
+	for round, compression := range []string{"zstd", "gzip"} {
+		b := harness.StartBroker(t, dir, env.With("QUEEN_S3_COMPRESSION", compression))
 		for queue, texts := range queues {
+			format := "parquet"
+			if (queue == oddQueue) == (round == 0) {
+				format = "jsonl"
+			}
+			request := fmt.Appendf(nil, `{"queue":%q,"options":{"sinkFormat":%q}}`, queue, format)
+			if status, text, err := b.Do("POST", "/api/v1/configure", request); status != 200 {
+				t.Fatalf("configure: %d %s %v", status, text, err)
+			}
 			for i, text := range texts {
 				id := fmt.Sprintf(`%s %d/%d é,"payload":`, queue, round, i)
 				item := harness.Item{Queue: queue, Partition: partitions[i%len(partitions)], TxID: id, Payload: text}
@@ -103,6 +122,9 @@ func fillBothFormats(t *testing.T, bins harness.Binaries, g *harness.Gateway, bu
 			})
 		}
 		b.Kill()
+		if round == 0 {
+			between()
+		}
 	}
 	out := map[string][]row{}
 	for queue, texts := range queues {

@@ -228,6 +228,18 @@ func (q *Queue) BucketChanged(k uint64, oldBucket, keys string) {
 		Msg("the window being redone was begun in another bucket; its objects there are orphaned")
 }
 
+// FormatChanged logs that the queue's next window will have another format than its last one.
+func (q *Queue) FormatChanged(from, to string) {
+	q.logWarn().Str("from", from).Str("to", to).
+		Msg("the queue's format has changed; the views of `queen lake ddl` for Trino and Athena will fail")
+}
+
+// AlignmentChanged logs that the keys of the queue's next window will have other directories.
+func (q *Queue) AlignmentChanged(from, to string) {
+	q.logWarn().Str("from", from).Str("to", to).
+		Msg("the alignment has changed; run `queen lake ddl` after the next window, or views miss the new objects")
+}
+
 // UploadFound reports that window k needs no new upload.
 func (q *Queue) UploadFound(k uint64) {
 	q.logInfo().Uint64("k", k).

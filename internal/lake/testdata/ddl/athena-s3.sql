@@ -1,5 +1,8 @@
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
+-- Each view reads one format. Its queries fail if the queue's format changes.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
-CREATE EXTERNAL TABLE `_a_b_c_jsonl` (`line` string)
+DROP TABLE IF EXISTS `_a_b_c_jsonl`;
+CREATE EXTERNAL TABLE `_a_b_c_jsonl` (line string)
 PARTITIONED BY (dt string, hour string)
 STORED AS TEXTFILE
 LOCATION 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/'
@@ -10,14 +13,17 @@ TBLPROPERTIES (
 CREATE OR REPLACE VIEW "a_b_c" AS
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
-    json_extract_scalar(head, '$.transactionId') AS transaction_id, json_extract_scalar(head, '$.ts') AS ts,
+    json_extract_scalar(head, '$.transactionId') AS transaction_id,
+    CAST(at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS timestamp) AS ts,
     payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM "_a_b_c_jsonl");
+    FROM "_a_b_c_jsonl"
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
-CREATE EXTERNAL TABLE `_a_b_c_2_2_jsonl` (`line` string)
+DROP TABLE IF EXISTS `_a_b_c_2_2_jsonl`;
+CREATE EXTERNAL TABLE `_a_b_c_2_2_jsonl` (line string)
 PARTITIONED BY (dt string, hour string)
 STORED AS TEXTFILE
 LOCATION 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/'
@@ -28,14 +34,17 @@ TBLPROPERTIES (
 CREATE OR REPLACE VIEW "a_b_c_2_2" AS
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
-    json_extract_scalar(head, '$.transactionId') AS transaction_id, json_extract_scalar(head, '$.ts') AS ts,
+    json_extract_scalar(head, '$.transactionId') AS transaction_id,
+    CAST(at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS timestamp) AS ts,
     payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM "_a_b_c_2_2_jsonl");
+    FROM "_a_b_c_2_2_jsonl"
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
-CREATE EXTERNAL TABLE `events` (`partition` string, `offset` bigint, `transaction_id` string, `ts` timestamp, `payload` string)
+DROP TABLE IF EXISTS `_events_parquet`;
+CREATE EXTERNAL TABLE `_events_parquet` (`partition` string, `offset` bigint, transaction_id string, ts timestamp, payload string)
 PARTITIONED BY (dt string, hour string)
 STORED AS PARQUET
 LOCATION 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/'
@@ -43,9 +52,15 @@ TBLPROPERTIES (
   'projection.enabled' = 'true', 'projection.dt.type' = 'date', 'projection.dt.format' = 'yyyy-MM-dd', 'projection.dt.range' = '2026-10-03,NOW',
   'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', 'projection.hour.digits' = '2',
   'storage.location.template' = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=${dt}/hour=${hour}/');
+CREATE OR REPLACE VIEW "events" AS
+SELECT "partition", "offset", transaction_id,
+    ts AS ts,
+    payload, dt, hour
+  FROM "_events_parquet";
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
-CREATE EXTERNAL TABLE `_order_jsonl` (`line` string)
+DROP TABLE IF EXISTS `_order_jsonl`;
+CREATE EXTERNAL TABLE `_order_jsonl` (line string)
 PARTITIONED BY (dt string, hour string)
 STORED AS TEXTFILE
 LOCATION 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/'
@@ -56,14 +71,17 @@ TBLPROPERTIES (
 CREATE OR REPLACE VIEW "order" AS
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
-    json_extract_scalar(head, '$.transactionId') AS transaction_id, json_extract_scalar(head, '$.ts') AS ts,
+    json_extract_scalar(head, '$.transactionId') AS transaction_id,
+    CAST(at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS timestamp) AS ts,
     payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM "_order_jsonl");
+    FROM "_order_jsonl"
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
-CREATE EXTERNAL TABLE `_orders_jsonl` (`line` string)
+DROP TABLE IF EXISTS `_orders_jsonl`;
+CREATE EXTERNAL TABLE `_orders_jsonl` (line string)
 PARTITIONED BY (dt string, hour string)
 STORED AS TEXTFILE
 LOCATION 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/'
@@ -74,9 +92,11 @@ TBLPROPERTIES (
 CREATE OR REPLACE VIEW "orders" AS
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
-    json_extract_scalar(head, '$.transactionId') AS transaction_id, json_extract_scalar(head, '$.ts') AS ts,
+    json_extract_scalar(head, '$.transactionId') AS transaction_id,
+    CAST(at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS timestamp) AS ts,
     payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM "_orders_jsonl");
+    FROM "_orders_jsonl"
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
 

@@ -1,3 +1,4 @@
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
@@ -23,7 +24,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
         substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
         extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-      FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.zst', 'LineAsString', 'line String')))
+      FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String')))
 UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "select",

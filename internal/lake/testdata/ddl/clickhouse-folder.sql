@@ -1,3 +1,4 @@
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
 CREATE OR REPLACE VIEW "a_b_c" AS
 SELECT JSONExtractString(head, 'partition') AS partition,
@@ -6,7 +7,12 @@ SELECT JSONExtractString(head, 'partition') AS partition,
   FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
       substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
       extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'));
+    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
+UNION ALL
+SELECT partition, offset, transaction_id, ts, payload,
+    extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+  FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.parquet', 'Parquet',
+    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
 CREATE OR REPLACE VIEW "a_b_c_2" AS
@@ -16,7 +22,7 @@ SELECT JSONExtractString(head, 'partition') AS partition,
   FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
       substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
       extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.{jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
+    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
 UNION ALL
 SELECT JSONExtractString(head, 'partition') AS partition,
     JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
@@ -24,7 +30,17 @@ SELECT JSONExtractString(head, 'partition') AS partition,
   FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
       substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
       extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*.jsonl', 'LineAsString', 'line String'));
+    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
+UNION ALL
+SELECT partition, offset, transaction_id, ts, payload,
+    extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+  FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.parquet', 'Parquet',
+    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)')
+UNION ALL
+SELECT partition, offset, transaction_id, ts, payload,
+    extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+  FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*.parquet', 'Parquet',
+    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE OR REPLACE VIEW "a_b_c_2_2" AS
@@ -34,10 +50,23 @@ SELECT JSONExtractString(head, 'partition') AS partition,
   FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
       substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
       extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'));
+    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
+UNION ALL
+SELECT partition, offset, transaction_id, ts, payload,
+    extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+  FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.parquet', 'Parquet',
+    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 CREATE OR REPLACE VIEW "events" AS
+SELECT JSONExtractString(head, 'partition') AS partition,
+    JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
+    parseDateTime64BestEffort(JSONExtractString(head, 'ts'), 6, 'UTC') AS ts, payload, dt, hour
+  FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
+      substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
+      extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
+UNION ALL
 SELECT partition, offset, transaction_id, ts, payload,
     extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
   FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.parquet', 'Parquet',
@@ -51,7 +80,7 @@ SELECT JSONExtractString(head, 'partition') AS partition,
   FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
       substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
       extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.jsonl.gz', 'LineAsString', 'line String'))
+    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
 UNION ALL
 SELECT partition, offset, transaction_id, ts, payload,
     extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
@@ -66,7 +95,12 @@ SELECT JSONExtractString(head, 'partition') AS partition,
   FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
       substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
       extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'));
+    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
+UNION ALL
+SELECT partition, offset, transaction_id, ts, payload,
+    extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+  FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.parquet', 'Parquet',
+    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
@@ -76,5 +110,10 @@ SELECT JSONExtractString(head, 'partition') AS partition,
   FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
       substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
       extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'));
+    FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
+UNION ALL
+SELECT partition, offset, transaction_id, ts, payload,
+    extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+  FROM file('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet', 'Parquet',
+    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)');
 

@@ -1,3 +1,4 @@
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
@@ -24,10 +25,11 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
     FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
         substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-      FROM read_csv(['/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.zst'],
+      FROM read_csv('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
         hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
         columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
-        max_line_size = 67108864, buffer_size = 67108864)))
+        max_line_size = 67108864, buffer_size = 67108864, filename = true)
+      WHERE NOT ends_with(filename, '.parquet')))
 UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "select",
@@ -48,7 +50,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
       regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
       nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
-    FROM read_parquet(['/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet'],
+    FROM read_parquet('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
         hive_partitioning = false, filename = true, schema = MAP {
           1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
           2: {name: 'offset', type: 'BIGINT', default_value: NULL},
@@ -59,7 +61,8 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
           7: {name: '_7', type: 'BIGINT', default_value: NULL},
           8: {name: '_8', type: 'DOUBLE', default_value: NULL},
           9: {name: '_9', type: 'BOOLEAN', default_value: NULL}})
-    WHERE regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000')
+    WHERE ends_with(filename, '.parquet')
+      AND regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000')
 UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "select",
@@ -73,7 +76,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
       regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
       nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
-    FROM read_parquet(['/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet'],
+    FROM read_parquet('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
         hive_partitioning = false, filename = true, schema = MAP {
           1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
           2: {name: 'offset', type: 'BIGINT', default_value: NULL},
@@ -85,5 +88,6 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
           8: {name: '_8', type: 'DOUBLE', default_value: NULL},
           9: {name: '_9', type: 'BOOLEAN', default_value: NULL},
           10: {name: '_10', type: 'TIMESTAMPTZ', default_value: NULL}})
-    WHERE regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000');
+    WHERE ends_with(filename, '.parquet')
+      AND regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000');
 

@@ -1,3 +1,4 @@
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
 CREATE OR REPLACE VIEW "a_b_c" AS
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
@@ -7,10 +8,26 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl.zst'],
+    FROM read_csv('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*',
       hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
-      max_line_size = 67108864, buffer_size = 67108864));
+      max_line_size = 67108864, buffer_size = 67108864, filename = true)
+    WHERE NOT ends_with(filename, '.parquet'))
+UNION ALL
+SELECT partition, "offset", transaction_id, ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
+  FROM read_parquet('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*',
+      hive_partitioning = false, filename = true, schema = MAP {
+        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
+        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+  WHERE ends_with(filename, '.parquet');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
 CREATE OR REPLACE VIEW "a_b_c_2" AS
@@ -21,10 +38,11 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, NULL::VARCHAR AS hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.jsonl.zst'],
+    FROM read_csv('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*',
       hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
-      max_line_size = 67108864, buffer_size = 67108864))
+      max_line_size = 67108864, buffer_size = 67108864, filename = true)
+    WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
@@ -33,10 +51,41 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*.jsonl'],
+    FROM read_csv('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*',
       hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
-      max_line_size = 67108864, buffer_size = 67108864));
+      max_line_size = 67108864, buffer_size = 67108864, filename = true)
+    WHERE NOT ends_with(filename, '.parquet'))
+UNION ALL
+SELECT partition, "offset", transaction_id, ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
+  FROM read_parquet('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*',
+      hive_partitioning = false, filename = true, schema = MAP {
+        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
+        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+  WHERE ends_with(filename, '.parquet')
+UNION ALL
+SELECT partition, "offset", transaction_id, ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
+  FROM read_parquet('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*',
+      hive_partitioning = false, filename = true, schema = MAP {
+        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
+        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+  WHERE ends_with(filename, '.parquet');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE OR REPLACE VIEW "a_b_c_2_2" AS
@@ -47,18 +96,47 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl.zst'],
+    FROM read_csv('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*',
       hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
-      max_line_size = 67108864, buffer_size = 67108864));
+      max_line_size = 67108864, buffer_size = 67108864, filename = true)
+    WHERE NOT ends_with(filename, '.parquet'))
+UNION ALL
+SELECT partition, "offset", transaction_id, ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
+  FROM read_parquet('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*',
+      hive_partitioning = false, filename = true, schema = MAP {
+        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
+        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+  WHERE ends_with(filename, '.parquet');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 CREATE OR REPLACE VIEW "events" AS
+SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+    head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+  FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
+      substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
+    FROM read_csv('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*',
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
+      columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
+      max_line_size = 67108864, buffer_size = 67108864, filename = true)
+    WHERE NOT ends_with(filename, '.parquet'))
+UNION ALL
 SELECT partition, "offset", transaction_id, ts,
     coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
-  FROM read_parquet(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.parquet'],
+  FROM read_parquet('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.parquet',
       hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'});
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
@@ -70,16 +148,17 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.jsonl.gz'],
+    FROM read_csv('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*',
       hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
-      max_line_size = 67108864, buffer_size = 67108864))
+      max_line_size = 67108864, buffer_size = 67108864, filename = true)
+    WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
     coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
-  FROM read_parquet(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.parquet'],
+  FROM read_parquet('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.parquet',
       hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'});
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
@@ -91,10 +170,26 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl.zst'],
+    FROM read_csv('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*',
       hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
-      max_line_size = 67108864, buffer_size = 67108864));
+      max_line_size = 67108864, buffer_size = 67108864, filename = true)
+    WHERE NOT ends_with(filename, '.parquet'))
+UNION ALL
+SELECT partition, "offset", transaction_id, ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
+  FROM read_parquet('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*',
+      hive_partitioning = false, filename = true, schema = MAP {
+        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
+        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+  WHERE ends_with(filename, '.parquet');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
@@ -105,8 +200,24 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.zst'],
+    FROM read_csv('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
       hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
-      max_line_size = 67108864, buffer_size = 67108864));
+      max_line_size = 67108864, buffer_size = 67108864, filename = true)
+    WHERE NOT ends_with(filename, '.parquet'))
+UNION ALL
+SELECT partition, "offset", transaction_id, ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
+  FROM read_parquet('/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
+      hive_partitioning = false, filename = true, schema = MAP {
+        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
+        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+  WHERE ends_with(filename, '.parquet');
 

@@ -1,11 +1,14 @@
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE TEMPORARY VIEW `_orders_jsonl` (line STRING, dt DATE, hour STRING)
 USING text
-OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.zst',
+OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
+  pathGlobFilter '*.{jsonl,jsonl.gz,jsonl.zst}',
   basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `_orders_parquet` (`partition` STRING, `offset` BIGINT, transaction_id STRING, ts TIMESTAMP, payload STRING, `select` STRING, `n` BIGINT, `x` DOUBLE, `b` BOOLEAN, `at` TIMESTAMP, dt DATE, hour STRING)
 USING parquet
-OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet',
+OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
+  pathGlobFilter '*.parquet',
   basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,

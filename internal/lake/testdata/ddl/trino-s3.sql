@@ -1,57 +1,99 @@
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
+-- Each view reads one format. Its queries fail if the queue's format changes.
+-- The catalog hive needs hive.partition-projection-enabled=true.
+CREATE SCHEMA IF NOT EXISTS hive.default;
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
-CREATE TABLE hive.default."_a_b_c_jsonl" (line varchar, dt varchar, hour varchar)
-WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c', format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour']);
-CALL hive.system.sync_partition_metadata('default', '_a_b_c_jsonl', 'ADD');
+DROP TABLE IF EXISTS hive.default."_a_b_c_jsonl";
+CREATE TABLE hive.default."_a_b_c_jsonl" (line varchar,
+  dt varchar WITH (partition_projection_type = 'date', partition_projection_format = 'yyyy-MM-dd',
+    partition_projection_range = ARRAY['2026-10-03', 'NOW']),
+  hour varchar WITH (partition_projection_type = 'integer', partition_projection_digits = 2,
+    partition_projection_range = ARRAY['0', '23']))
+WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c',
+  format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."a_b_c" AS
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
-    json_extract_scalar(head, '$.transactionId') AS transaction_id, json_extract_scalar(head, '$.ts') AS ts,
+    json_extract_scalar(head, '$.transactionId') AS transaction_id,
+    at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS ts,
     payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM hive.default."_a_b_c_jsonl");
+    FROM hive.default."_a_b_c_jsonl"
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
-CREATE TABLE hive.default."_a_b_c_2_2_jsonl" (line varchar, dt varchar, hour varchar)
-WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2', format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour']);
-CALL hive.system.sync_partition_metadata('default', '_a_b_c_2_2_jsonl', 'ADD');
+DROP TABLE IF EXISTS hive.default."_a_b_c_2_2_jsonl";
+CREATE TABLE hive.default."_a_b_c_2_2_jsonl" (line varchar,
+  dt varchar WITH (partition_projection_type = 'date', partition_projection_format = 'yyyy-MM-dd',
+    partition_projection_range = ARRAY['2026-10-03', 'NOW']),
+  hour varchar WITH (partition_projection_type = 'integer', partition_projection_digits = 2,
+    partition_projection_range = ARRAY['0', '23']))
+WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2',
+  format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."a_b_c_2_2" AS
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
-    json_extract_scalar(head, '$.transactionId') AS transaction_id, json_extract_scalar(head, '$.ts') AS ts,
+    json_extract_scalar(head, '$.transactionId') AS transaction_id,
+    at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS ts,
     payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM hive.default."_a_b_c_2_2_jsonl");
+    FROM hive.default."_a_b_c_2_2_jsonl"
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
-CREATE TABLE hive.default."events" ("partition" varchar, "offset" bigint, transaction_id varchar, ts timestamp(6), payload varchar, dt varchar, hour varchar)
-WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events', format = 'PARQUET', partitioned_by = ARRAY['dt', 'hour']);
-CALL hive.system.sync_partition_metadata('default', 'events', 'ADD');
+DROP TABLE IF EXISTS hive.default."_events_parquet";
+CREATE TABLE hive.default."_events_parquet" ("partition" varchar, "offset" bigint, transaction_id varchar, ts bigint, payload varchar,
+  dt varchar WITH (partition_projection_type = 'date', partition_projection_format = 'yyyy-MM-dd',
+    partition_projection_range = ARRAY['2026-10-03', 'NOW']),
+  hour varchar WITH (partition_projection_type = 'integer', partition_projection_digits = 2,
+    partition_projection_range = ARRAY['0', '23']))
+WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events',
+  format = 'PARQUET', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
+CREATE OR REPLACE VIEW hive.default."events" AS
+SELECT "partition", "offset", transaction_id,
+    CAST(at_timezone(from_unixtime_nanos(CAST(ts AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS ts,
+    payload, dt, hour
+  FROM hive.default."_events_parquet";
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
-CREATE TABLE hive.default."_order_jsonl" (line varchar, dt varchar, hour varchar)
-WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order', format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour']);
-CALL hive.system.sync_partition_metadata('default', '_order_jsonl', 'ADD');
+DROP TABLE IF EXISTS hive.default."_order_jsonl";
+CREATE TABLE hive.default."_order_jsonl" (line varchar,
+  dt varchar WITH (partition_projection_type = 'date', partition_projection_format = 'yyyy-MM-dd',
+    partition_projection_range = ARRAY['2026-10-03', 'NOW']),
+  hour varchar WITH (partition_projection_type = 'integer', partition_projection_digits = 2,
+    partition_projection_range = ARRAY['0', '23']))
+WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order',
+  format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."order" AS
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
-    json_extract_scalar(head, '$.transactionId') AS transaction_id, json_extract_scalar(head, '$.ts') AS ts,
+    json_extract_scalar(head, '$.transactionId') AS transaction_id,
+    at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS ts,
     payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM hive.default."_order_jsonl");
+    FROM hive.default."_order_jsonl"
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
-CREATE TABLE hive.default."_orders_jsonl" (line varchar, dt varchar, hour varchar)
-WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders', format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour']);
-CALL hive.system.sync_partition_metadata('default', '_orders_jsonl', 'ADD');
+DROP TABLE IF EXISTS hive.default."_orders_jsonl";
+CREATE TABLE hive.default."_orders_jsonl" (line varchar,
+  dt varchar WITH (partition_projection_type = 'date', partition_projection_format = 'yyyy-MM-dd',
+    partition_projection_range = ARRAY['2026-10-03', 'NOW']),
+  hour varchar WITH (partition_projection_type = 'integer', partition_projection_digits = 2,
+    partition_projection_range = ARRAY['0', '23']))
+WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders',
+  format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."orders" AS
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
-    json_extract_scalar(head, '$.transactionId') AS transaction_id, json_extract_scalar(head, '$.ts') AS ts,
+    json_extract_scalar(head, '$.transactionId') AS transaction_id,
+    at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS ts,
     payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM hive.default."_orders_jsonl");
+    FROM hive.default."_orders_jsonl"
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
 

@@ -1,5 +1,26 @@
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN json_type(payload, '/kept') IN ('BIGINT', 'UBIGINT')
+      THEN try_cast(json_extract_string(payload, '/kept') AS BIGINT) END AS "kept",
+    CASE WHEN json_type(payload, '/n') = 'BOOLEAN'
+      THEN json_extract_string(payload, '/n') = 'true' END AS "n",
+    CASE WHEN json_type(payload, '/added') IN ('BIGINT', 'UBIGINT', 'DOUBLE')
+      THEN nullif(nullif(try_cast(json_extract_string(payload, '/added') AS DOUBLE), 'inf'), '-inf') END AS "added"
+  FROM (SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+      head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
+      coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+      replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+    FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
+        substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
+      FROM read_csv('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
+        hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
+        columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
+        max_line_size = 67108864, buffer_size = 67108864, filename = true)
+      WHERE NOT ends_with(filename, '.parquet')))
+UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "kept",
     CASE WHEN json_type(payload, '/n') = 'BOOLEAN'
@@ -12,17 +33,34 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
       regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
       nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
-    FROM read_parquet(['/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet'],
+    FROM read_parquet('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
         hive_partitioning = false, filename = true, schema = MAP {
           1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
           2: {name: 'offset', type: 'BIGINT', default_value: NULL},
           3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
           4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
           5: {name: 'payload', type: 'VARCHAR', default_value: NULL},
-          6: {name: '_6', type: 'BIGINT', default_value: NULL}}));
+          6: {name: '_6', type: 'BIGINT', default_value: NULL}})
+    WHERE ends_with(filename, '.parquet'));
 
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    if(JSONType(payload, 'kept') = 'Int64',
+      JSONExtractInt(payload, 'kept'), NULL) AS "kept",
+    if(JSONType(payload, 'n') = 'Bool',
+      toBool(JSONExtractBool(payload, 'n')), NULL) AS "n",
+    if(JSONType(payload, 'added') IN ('Int64', 'UInt64', 'Double'),
+      JSONExtractFloat(payload, 'added'), NULL) AS "added"
+  FROM (SELECT JSONExtractString(head, 'partition') AS partition,
+      JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
+      parseDateTime64BestEffort(JSONExtractString(head, 'ts'), 6, 'UTC') AS ts, payload, dt, hour
+    FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
+        substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
+        extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+      FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String')))
+UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "kept",
     if(JSONType(payload, 'n') = 'Bool',
@@ -34,12 +72,30 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet', 'Parquet',
       'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String), "kept" Nullable(Int64)'));
 
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
+CREATE OR REPLACE TEMPORARY VIEW `_orders_jsonl` (line STRING, dt DATE, hour STRING)
+USING text
+OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
+  pathGlobFilter '*.{jsonl,jsonl.gz,jsonl.zst}',
+  basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `_orders_parquet` (`partition` STRING, `offset` BIGINT, transaction_id STRING, ts TIMESTAMP, payload STRING, `kept` BIGINT, dt DATE, hour STRING)
 USING parquet
-OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet',
+OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*',
+  pathGlobFilter '*.parquet',
   basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
+    from_json(payload, 'STRUCT<`kept`: BIGINT>')['kept'] AS `kept`,
+    from_json(payload, 'STRUCT<`n`: BOOLEAN>')['n'] AS `n`,
+    CASE WHEN abs(from_json(payload, 'STRUCT<`added`: DOUBLE>')['added']) < double('inf')
+      THEN from_json(payload, 'STRUCT<`added`: DOUBLE>')['added'] END AS `added`
+  FROM (SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
+    FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
+      FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
+        substr(line, instr(line, ',"payload":') + 11, length(line) - instr(line, ',"payload":') - 11) AS payload
+        FROM `_orders_jsonl`)))
+UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     `kept`,
     from_json(payload, 'STRUCT<`n`: BOOLEAN>')['n'] AS `n`,

@@ -1,0 +1,45 @@
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
+-- Each view reads one format. Its queries fail if the queue's format changes.
+-- tenant=00000000-0000-0000-0000-000000000001/queue=orders
+DROP TABLE IF EXISTS `_orders_parquet`;
+CREATE EXTERNAL TABLE `_orders_parquet` (`partition` string, `offset` bigint, transaction_id string, ts timestamp, payload string, `select` string, `n` bigint, `x` double, `b` boolean, `at` timestamp)
+PARTITIONED BY (dt string, hour string)
+STORED AS PARQUET
+LOCATION '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/'
+TBLPROPERTIES (
+  'projection.enabled' = 'true', 'projection.dt.type' = 'date', 'projection.dt.format' = 'yyyy-MM-dd', 'projection.dt.range' = '2026-10-03,NOW',
+  'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', 'projection.hour.digits' = '2',
+  'storage.location.template' = '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=${dt}/hour=${hour}/');
+CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    "select",
+    "n",
+    "x",
+    "b",
+    CASE WHEN starts_with(json_format(json_extract(payload, '$["at"]')), '"')
+      THEN CAST(at_timezone(try_cast(replace(regexp_replace(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(json_extract_scalar(payload, '$["at"]'),
+        '^(.{10})[Tt ]([0-9:.]+)(?: ?([Zz]|UTC|[+-][0-9:]+)(?:\[[ -~]*\])?| ([+-][0-9]{4}) [ -~]*)\z', '$1T$2$3$4'),
+        '^(.{16})([^:.])', '$1:00$2'),
+        'UTC\z', 'Z'),
+        '([+-][0-9]{2})\z', '$1:00'),
+        '([+-][0-9]{2})([0-9]{2})\z', '$1:$2')),
+        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z'), '([.][0-9]{6})[0-9]+', '$1'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS timestamp) END AS "at"
+  FROM (SELECT "partition", "offset", transaction_id,
+      ts AS ts,
+      payload, dt, hour, "select", "n", "x", "b"
+    FROM "_orders_parquet"
+    WHERE regexp_extract("$path", '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000' AND dt <= '2026-10-03')
+UNION ALL
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    "select",
+    "n",
+    "x",
+    "b",
+    "at"
+  FROM (SELECT "partition", "offset", transaction_id,
+      ts AS ts,
+      payload, dt, hour, "select", "n", "x", "b",
+      "at" AS "at"
+    FROM "_orders_parquet"
+    WHERE regexp_extract("$path", '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000' AND dt >= '2026-10-03');
+

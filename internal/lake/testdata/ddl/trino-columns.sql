@@ -1,0 +1,46 @@
+-- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
+-- Each view reads one format. Its queries fail if the queue's format changes.
+-- The catalog hive needs hive.partition-projection-enabled=true.
+CREATE SCHEMA IF NOT EXISTS hive.default;
+-- tenant=00000000-0000-0000-0000-000000000001/queue=orders
+DROP TABLE IF EXISTS hive.default."_orders_parquet";
+CREATE TABLE hive.default."_orders_parquet" ("partition" varchar, "offset" bigint, transaction_id varchar, ts bigint, payload varchar, "select" varchar, "n" bigint, "x" double, "b" boolean, "at" bigint,
+  dt varchar WITH (partition_projection_type = 'date', partition_projection_format = 'yyyy-MM-dd',
+    partition_projection_range = ARRAY['2026-10-03', 'NOW']),
+  hour varchar WITH (partition_projection_type = 'integer', partition_projection_digits = 2,
+    partition_projection_range = ARRAY['0', '23']))
+WITH (external_location = '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders',
+  format = 'PARQUET', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
+CREATE OR REPLACE VIEW hive.default."orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    "select",
+    "n",
+    "x",
+    "b",
+    CASE WHEN starts_with(json_format(json_extract(payload, '$["at"]')), '"')
+      THEN at_timezone(try_cast(replace(regexp_replace(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(json_extract_scalar(payload, '$["at"]'),
+        '^(.{10})[Tt ]([0-9:.]+)(?: ?([Zz]|UTC|[+-][0-9:]+)(?:\[[ -~]*\])?| ([+-][0-9]{4}) [ -~]*)\z', '$1T$2$3$4'),
+        '^(.{16})([^:.])', '$1:00$2'),
+        'UTC\z', 'Z'),
+        '([+-][0-9]{2})\z', '$1:00'),
+        '([+-][0-9]{2})([0-9]{2})\z', '$1:$2')),
+        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z'), '([.][0-9]{6})[0-9]+', '$1'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') END AS "at"
+  FROM (SELECT "partition", "offset", transaction_id,
+      CAST(at_timezone(from_unixtime_nanos(CAST(ts AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS ts,
+      payload, dt, hour, "select", "n", "x", "b"
+    FROM hive.default."_orders_parquet"
+    WHERE ts < 1791007201000000 AND dt <= '2026-10-03')
+UNION ALL
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    "select",
+    "n",
+    "x",
+    "b",
+    "at"
+  FROM (SELECT "partition", "offset", transaction_id,
+      CAST(at_timezone(from_unixtime_nanos(CAST(ts AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS ts,
+      payload, dt, hour, "select", "n", "x", "b",
+      CAST(at_timezone(from_unixtime_nanos(CAST("at" AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS "at"
+    FROM hive.default."_orders_parquet"
+    WHERE ts >= 1791007201000000 AND dt >= '2026-10-03');
+
