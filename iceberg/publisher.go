@@ -34,8 +34,8 @@ const (
 //  4. The entry marks a version as published only after the version's files are written. The hint
 //     is written before that too, except in a drop or a compaction (see storeThenWriteHint).
 //
-// The hint (version-hint.text) names the current version, and is the only file that is ever
-// overwritten with different bytes. A late PUT can set the hint back to an older version. That
+// The hint (version-hint.text) names the current version, and is the only file that a Publisher
+// overwrites with different bytes. A late PUT can set the hint back to an older version. That
 // version is complete too, and the next step corrects the hint.
 type Publisher struct {
 	Table      Table

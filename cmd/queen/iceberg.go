@@ -26,7 +26,8 @@ import (
 func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	reader := cmd.Flag("for").Value.String()
 	if !slices.Contains(lake.IcebergReaders(), reader) {
-		return usagef("with --iceberg, --for must be one of %s", strings.Join(lake.IcebergReaders(), ", "))
+		return usagef("with --iceberg, --for must be one of %s; Athena finds the tables in Glue, "+
+			"if the sink has QUEEN_S3_GLUE_DATABASE", strings.Join(lake.IcebergReaders(), ", "))
 	}
 	if l.location.Bucket == "" {
 		return usagef("with --iceberg, TARGET must be s3://BUCKET, because a table names its objects by their URLs")
@@ -55,6 +56,7 @@ Without --delete, the command only shows what it would remove. It never removes 
 the manifest of a window. It can run while the sink publishes, and can be interrupted and repeated.
 Every version that was current within --min-age stays readable, with all its snapshots. The only
 exception: an older snapshot loses the copies of days that were dropped more than --min-age ago.
+With QUEEN_S3_GLUE_DATABASE in the sink, the version that Glue names stays too, however old it is.
 
 `
 
@@ -117,6 +119,10 @@ func printGarbage(w io.Writer, tables []lake.Garbage, removed bool) {
 	for _, g := range tables {
 		if g.Error != "" {
 			fmt.Fprintln(w, terminal.Escape(g.Error))
+		}
+		if g.GlueVersion > 0 {
+			fmt.Fprintf(w, "table %s: kept version %d and all later ones, because Glue is behind. "+
+				"If you no longer use Glue, delete %s\n", g.Table, g.GlueVersion, terminal.Escape(g.GlueKey))
 		}
 	}
 	format := "dry run: --delete would remove %s, %s\n"

@@ -213,6 +213,11 @@ func writeSinks(w io.Writer, sinks []console.Sink) {
 			formatRate(s.PayloadMBPerSecond), formatSeconds(s.LagSeconds), state)
 	}
 	table.Flush()
+	for _, s := range sinks {
+		if g := s.Glue; g != nil {
+			fmt.Fprintf(w, "Glue database %s: lag %s\n", terminal.Escape(g.Database), formatSeconds(&g.LagSeconds))
+		}
+	}
 }
 
 func writeQueues(w io.Writer, page console.QueuePage) {

@@ -201,6 +201,15 @@ groups:
           summary: The Iceberg table of {{ $labels.queue }} has been behind its lake for over 15 minutes.
           description: Read iceberg.lastError of the queue in /status. Mirroring is not affected.
 
+      - alert: QueenGlueBehind
+        expr: max by (job) (queen_s3_glue_lag_seconds) > 900
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: AWS Glue has been behind an Iceberg table for over 15 minutes.
+          description: Read glue.lastError of the sink in /status. Mirroring is not affected.
+
       - alert: QueenIcebergCompactionFailing
         expr: max by (job, tenant, queue) (queen_s3_iceberg_compaction_failing) == 1
         for: 2h

@@ -407,6 +407,23 @@ tests:
               summary: The Iceberg table of orders has been behind its lake for over 15 minutes.
               description: Read iceberg.lastError of the queue in /status. Mirroring is not affected.
 
+  - name: one node cannot update Glue
+    interval: 1m
+    input_series:
+      - series: queen_s3_glue_lag_seconds{job="queen", instance="n1"}
+        values: 0+60x30
+      - series: queen_s3_glue_lag_seconds{job="queen", instance="n2"}
+        values: 0x30
+    alert_rule_test:
+      - {alertname: QueenGlueBehind, eval_time: 15m, exp_alerts: []}
+      - alertname: QueenGlueBehind
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen}
+            exp_annotations:
+              summary: AWS Glue has been behind an Iceberg table for over 15 minutes.
+              description: Read glue.lastError of the sink in /status. Mirroring is not affected.
+
   - name: one compaction keeps failing, and another recovers
     interval: 1m
     input_series:

@@ -4724,6 +4724,7 @@ components:
         - drop_behind
         - markers_behind
         - iceberg
+        - glue
         - remirror
         - records_lost
         - missing_queue
@@ -5111,6 +5112,9 @@ components:
         endpoint: {type: string}
         fetchConcurrency: {$ref: '#/components/schemas/console.FetchConcurrency'}
         format: {type: string}
+        glue:
+          $ref: '#/components/schemas/status.GlueReport'
+          description: of the node that is furthest behind
         lagSeconds: {description: the largest lake lag of any queue, type: [number, "null"]}
         layout: {type: string}
         name: {type: string}
@@ -5999,6 +6003,19 @@ components:
       type: object
       required: [error]
       properties: {error: {type: [string, "null"]}}
+    status.GlueReport:
+      description: GlueReport describes the Iceberg tables that this node keeps current in AWS Glue.
+      type: object
+      required: [database, lagSeconds, lastError, tablesBehind]
+      properties:
+        database: {type: string}
+        lagSeconds: {description: at least how long the slowest table has been behind, type: number}
+        lastError:
+          description: of one table whose last update failed; null if there is none
+          type: [string, "null"]
+        tablesBehind:
+          description: tables whose published version Glue has not confirmed
+          type: integer
     status.Health:
       description: Health is the verdict on a sink. A healthy verdict has the number of owned queues. An unhealthy verdict has the reason and the first affected queue, if the sink has any queue. ReasonMissing is the only reason that comes with a healthy verdict, because the missing queue may be created at any time (contract S1).
       type: object
@@ -6149,6 +6166,9 @@ components:
           description: FetchUnderPushes is the lower fetch concurrency that applies while pushes arrive.
           type: integer
         format: {type: string}
+        glue:
+          $ref: '#/components/schemas/status.GlueReport'
+          description: set with QUEEN_S3_GLUE_DATABASE
         health: {$ref: '#/components/schemas/status.Health'}
         instance: {type: string}
         lastExit: {description: 'the last panic, at most 512 characters', type: [string, "null"]}

@@ -116,6 +116,8 @@ type Sink struct {
 	IcebergSnapshotAge, IcebergInterval                     time.Duration
 	IcebergCompact                                          bool // never set for a tenant's sink
 
+	GlueDatabase, GlueEndpoint string // never set for a tenant's sink
+
 	TargetBytes        int64 // QUEEN_S3_TARGET_MB in bytes
 	MaxWindow          time.Duration
 	MemoryBytes        int64

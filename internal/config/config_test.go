@@ -184,6 +184,8 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_S3_ICEBERG_SNAPSHOT_HOURS": {
 			"72": func(c *Config) { c.Sink.IcebergSnapshotAge = 72 * time.Hour }},
 		"QUEEN_S3_ICEBERG_COMPACT": {"off": func(*Config) {}}, // true needs Iceberg
+		"QUEEN_S3_GLUE_DATABASE":   {},                        // needs Iceberg; see tenant_test.go
+		"QUEEN_S3_GLUE_ENDPOINT":   {},
 		"QUEEN_S3_ALIGN": {
 			"daily": withAlign("day"), "off": withAlign("none"), "hourly": withAlign("hour"), "none": withAlign("none"),
 		},
@@ -297,6 +299,7 @@ func TestEveryFieldIsFilled(t *testing.T) {
 		"QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t", "QUEEN_PPROF_ADDR=:6060",
 		"QUEEN_S3_COMPRESSION_LEVEL=3", "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true",
 		"QUEEN_S3_ICEBERG_COMPACT=true", "QUEEN_S3_HOUR_MARKERS=true", "QUEEN_S3_QUEUES=a,b.*",
+		"QUEEN_S3_GLUE_DATABASE=db", "QUEEN_S3_GLUE_ENDPOINT=http://glue",
 		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true",
 		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1", "QUEEN_PROXY_EMBEDDED=true",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca",

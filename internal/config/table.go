@@ -525,6 +525,17 @@ func nodeSettings() []Setting {
 			parse: parseIcebergCompact,
 		},
 		{
+			Env: "QUEEN_S3_GLUE_DATABASE", Scope: Node, Kind: Text,
+			Purpose: "the database of AWS Glue in which the sink keeps its Iceberg tables current; " +
+				"this does not apply to the sinks of tenants",
+			parse: parseGlueDatabase,
+		},
+		{
+			Env: "QUEEN_S3_GLUE_ENDPOINT", Scope: Node, Kind: Text,
+			Purpose: "the URL of AWS Glue, if it is not the public one of QUEEN_S3_REGION",
+			parse:   parseGlueEndpoint,
+		},
+		{
 			Env: "QUEEN_S3_FETCH_CONCURRENCY", Scope: Node, Kind: Number, Default: "4", Min: 1, Max: 256, Unit: 1,
 			Purpose: "how many cores may read and compress one window; lower it to slow down a backfill",
 			field:   func(c *Config) any { return &c.Sink.FetchConcurrency },

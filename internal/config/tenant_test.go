@@ -84,3 +84,19 @@ func TestCompactionNeedsMemoryAndIsNotForTenants(t *testing.T) {
 		t.Error("a tenant can turn compaction on")
 	}
 }
+
+// The Glue database is the operator's, so the tables of a tenant must not appear in it.
+func TestGlueIsNotForTenants(t *testing.T) {
+	node, err := FromEnv(sinkEnv("QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true", "QUEEN_S3_GLUE_DATABASE=db"))
+	if err != nil || node.Sink.GlueDatabase != "db" {
+		t.Fatalf("%+v: %v", node.Sink, err)
+	}
+	const document = `{"queues":"*","endpoint":"https://s3.example.com","region":"r","bucket":"lake",` +
+		`"accessKey":"a","format":"parquet","iceberg":true`
+	if sink, err := node.Sink.ForTenant("t", []byte(document+`}`), "hunter2"); err != nil || sink.GlueDatabase != "" {
+		t.Errorf("the tenant's sink is %+v: %v", sink, err)
+	}
+	if _, err := node.Sink.ForTenant("t", []byte(document+`,"glueDatabase":"db"}`), "hunter2"); err == nil {
+		t.Error("a tenant can turn Glue on")
+	}
+}

@@ -242,6 +242,36 @@ func parseIcebergCompact(s *Setting, c *Config, _ environment, v string) (err er
 	return nil
 }
 
+// parseGlueDatabase relies on the order of the table: Iceberg is already set.
+func parseGlueDatabase(s *Setting, c *Config, _ environment, v string) error {
+	switch {
+	case v == "":
+	case len(v) > 255 || strings.Trim(v, "abcdefghijklmnopqrstuvwxyz0123456789_-") != "":
+		return fmt.Errorf("%s=%s is not the name of a database: use at most 255 of a-z, 0-9, _ and -",
+			s.Env, oneLine(v))
+	case !c.Sink.Iceberg:
+		return fmt.Errorf("%s=%s needs Iceberg tables: set QUEEN_S3_ICEBERG=true", s.Env, v)
+	}
+	c.Sink.GlueDatabase = v
+	return nil
+}
+
+// parseGlueEndpoint relies on the order of the table: the database is already set.
+func parseGlueEndpoint(s *Setting, c *Config, _ environment, v string) (err error) {
+	if v == "" {
+		return nil
+	}
+	shown := oneLine(hidePassword(v))
+	if c.Sink.GlueEndpoint, err = checkEndpoint(v); err != nil {
+		return fmt.Errorf("%s=%s is not a URL with only a host and an optional port, such as "+
+			"https://glue.eu-west-1.amazonaws.com", s.Env, shown)
+	}
+	if c.Sink.GlueDatabase == "" {
+		return fmt.Errorf("%s=%s has no effect: set QUEEN_S3_GLUE_DATABASE too", s.Env, shown)
+	}
+	return nil
+}
+
 func parseSinkName(s *Setting, c *Config, _ environment, v string) error {
 	bad := strings.ContainsFunc(v, func(r rune) bool { return r > 0x7f || !strings.ContainsRune(nameChars, r) })
 	if bad || len(v) > 64 {

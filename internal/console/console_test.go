@@ -186,3 +186,21 @@ func TestHistoryIsBoundedWithManyQueues(t *testing.T) {
 		t.Errorf("%d deleted queues are kept", len(s.timelines))
 	}
 }
+
+func TestGlueIsAWarningThatHidesNoOtherProblem(t *testing.T) {
+	node := func(id int, glue status.GlueReport) nodeReport {
+		lagging := Mirror{State: status.Upload, OwnerNode: id, Problem: newProblem(CauseLag, "")}
+		sink := sinkReport{Sink: Sink{Tenant: "t", Glue: &glue}, Queues: []queueReport{{fmt.Sprint(id), lagging}}}
+		return nodeReport{Node: Node{ID: id, Voter: true, Role: "follower", CaughtUp: true}, Sinks: []sinkReport{sink}}
+	}
+	failing := status.GlueReport{LagSeconds: 60, LastError: "403"}
+	s := merge([]nodeReport{node(1, status.GlueReport{}), node(2, failing), node(3, status.GlueReport{})}, true)
+	var got []string
+	for _, p := range s.problems {
+		got = append(got, fmt.Sprint(p.Severity, " ", p.Cause, " ", p.Nodes))
+	}
+	diff := cmp.Diff([]string{"warning lag [1 2 3]", "warning glue [2]"}, got)
+	if diff != "" || *s.sinks[0].Glue != failing {
+		t.Errorf("%+v\n%s", s.sinks[0].Glue, diff)
+	}
+}

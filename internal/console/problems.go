@@ -57,6 +57,7 @@ const (
 	CauseDropBehind        Cause = "drop_behind"
 	CauseMarkersBehind     Cause = "markers_behind"
 	CauseIceberg           Cause = "iceberg"
+	CauseGlue              Cause = "glue"
 	CauseRemirror          Cause = "remirror"
 	CauseRecordsLost       Cause = "records_lost"
 	CauseMissingQueue      Cause = "missing_queue"
@@ -210,6 +211,9 @@ var causes = append([]causeSpec{
 		"Queries fail once the bucket's lifecycle rule deletes the objects of those days. Run the sink with " +
 			"Iceberg tables, and look for errors in the logs. Until then, disable the rule.",
 		"#old-days-not-dropped"},
+	{CauseGlue, SeverityWarning, "Glue behind", "An Iceberg table cannot be updated in AWS Glue",
+		"Fix what the message names. Mirroring goes on, queries through Glue see an older version, and Glue " +
+			"catches up by itself (docs/iceberg.md).", ""},
 	{CauseMarkersBehind, SeverityWarning, "Markers behind", "An hour is in the lake, but has no marker",
 		"Start every node with QUEEN_S3_HOUR_MARKERS=true, and check that the key may read the manifests. The " +
 			"markers then catch up by themselves. If they are no longer wanted, run `%s`.",

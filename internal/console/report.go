@@ -102,6 +102,7 @@ func (c *Console) report(all bool) nodeReport {
 				Format:      s.Format,
 				Compression: s.Compression,
 				Layout:      s.Layout,
+				Glue:        s.Glue,
 				FetchConcurrency: FetchConcurrency{
 					Effective:   s.FetchConcurrency,
 					UnderPushes: s.FetchUnderPushes,

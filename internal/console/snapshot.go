@@ -174,6 +174,7 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 	}
 
 	sinks := map[string]*Sink{}
+	glue := map[string]*status.GlueReport{}
 	for _, r := range reports {
 		for _, sink := range r.Sinks {
 			tenant := sink.Sink.Tenant
@@ -182,6 +183,14 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 			}
 			if sinks[tenant] == nil || r.Node.Self {
 				sinks[tenant] = &sink.Sink
+			}
+			if g := sink.Sink.Glue; g != nil {
+				if glue[tenant] == nil || g.LagSeconds > glue[tenant].LagSeconds {
+					glue[tenant] = g
+				}
+				if g.LastError != "" {
+					problems.add(newProblem(CauseGlue, "%s", g.LastError), tenant, r.Node.ID, "")
+				}
 			}
 			// A problem of the whole sink is the likely cause of the problems of its queues, and
 			// replaces them.
@@ -211,6 +220,7 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 		}
 	}
 	for _, tenant := range slices.Sorted(maps.Keys(sinks)) {
+		sinks[tenant].Glue = glue[tenant]
 		s.sinks = append(s.sinks, sinks[tenant])
 		summarize(sinks[tenant], s.mirrors[tenant], problems, noLeader)
 	}

@@ -126,6 +126,8 @@ type Sink struct {
 	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
 
 	FetchConcurrency FetchConcurrency `json:"fetchConcurrency"`
+
+	Glue *status.GlueReport `json:"glue,omitempty"` // of the node that is furthest behind
 }
 
 // FetchConcurrency is how many workers of a sink may read the log at once. The values come from the

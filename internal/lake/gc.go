@@ -37,6 +37,10 @@ type Garbage struct {
 	Bytes     int64  `json:"bytes"`
 	KeptFiles int    `json:"keptFiles"`
 	KeptBytes int64  `json:"keptBytes"`
+	// GlueVersion is set if GC keeps this version and all later ones only because AWS Glue may name them.
+	// GlueKey is the file that says so.
+	GlueVersion int64  `json:"glueVersion,omitempty"`
+	GlueKey     string `json:"glueKey,omitempty"`
 	// Error describes damage to the table. GC removes nothing from a damaged table.
 	Error string `json:"error,omitempty"`
 }
@@ -53,7 +57,7 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 	var results []Garbage
 	for _, t := range tables {
 		result := Garbage{Tenant: t.tenant, Table: t.name}
-		garbage, err := newTableReader(t, store).garbage(ctx, gc.Cutoff)
+		garbage, err := newTableReader(t, store).garbage(ctx, gc.Cutoff, &result)
 		if d, ok := errors.AsType[damage](err); ok {
 			result.Error = d.Error()
 			err = nil
@@ -73,13 +77,29 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 	return results, nil
 }
 
-// garbage returns the files that may be removed.
-func (r tableReader) garbage(ctx context.Context, cutoff time.Time) ([]tableFile, error) {
-	metadata, err := r.superseded(ctx, cutoff)
+// garbage returns the files that may be removed. If Glue is behind, garbage moves the cutoff back to the
+// oldest version that Glue may name, and notes that in result.
+func (r tableReader) garbage(ctx context.Context, cutoff time.Time, result *Garbage) ([]tableFile, error) {
+	atCutoff := r.newestVersion(func(f tableFile) bool { return !f.Modified.After(cutoff) })
+	pin, err := r.readVersion(ctx, pinName)
+	if err != nil && !isMissing(err) {
+		return nil, err
+	}
+	for _, f := range r.files { // the pinned version itself is gone if the table was repaired
+		if pin > 0 && f.kind == metadataFile && pin <= f.version && f.version < atCutoff {
+			atCutoff = f.version
+			result.GlueVersion = f.version
+			result.GlueKey = r.key(pinName)
+		}
+	}
+	if atCutoff == 0 {
+		return nil, nil
+	}
+	metadata, err := r.superseded(ctx, atCutoff)
 	if err != nil {
 		return nil, err
 	}
-	copies, err := r.unusedCopies(ctx, cutoff)
+	copies, err := r.unusedCopies(ctx, cutoff, atCutoff)
 	if err != nil {
 		return nil, err
 	}
@@ -96,11 +116,7 @@ func (r tableReader) garbage(ctx context.Context, cutoff time.Time) ([]tableFile
 //   - the version in version-hint.text, which may be older than the base, refers to the file; or
 //   - the file is newer than the hinted version. A broker that was restored from a backup finds out
 //     from these versions that its state is out of date.
-func (r tableReader) superseded(ctx context.Context, cutoff time.Time) ([]tableFile, error) {
-	atCutoff := r.newestVersion(func(f tableFile) bool { return !f.Modified.After(cutoff) })
-	if atCutoff == 0 {
-		return nil, nil
-	}
+func (r tableReader) superseded(ctx context.Context, atCutoff int64) ([]tableFile, error) {
 	m, err := r.readMetadata(ctx, atCutoff)
 	if err != nil {
 		return nil, err
@@ -113,7 +129,7 @@ func (r tableReader) superseded(ctx context.Context, cutoff time.Time) ([]tableF
 	if err != nil {
 		return nil, err
 	}
-	needed := map[string]bool{hintName: true} // by file name
+	needed := map[string]bool{hintName: true, pinName: true} // by file name
 	// If another program wrote the newest version, this read fails, and nothing is removed.
 	if _, err := r.readMetadata(ctx, r.newestVersion(anyFile)); err != nil {
 		return nil, err

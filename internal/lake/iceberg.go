@@ -29,20 +29,23 @@ import (
 type tableFileKind uint8
 
 const (
-	hintFile     tableFileKind = iota // version-hint.text
+	hintFile     tableFileKind = iota // version-hint.text, glue-version.text
 	metadataFile                      // v<version>.metadata.json
 	listFile                          // snap-<version>-<table id>.avro
 	manifestFile                      // m-<version>-<n>-<table id>.avro
 	copyFile                          // <day>-<version>-<table id>.pq, and the .json beside it
 )
 
-const hintName = "version-hint.text"
+const (
+	hintName = "version-hint.text"
+	pinName  = "glue-version.text" // AWS Glue names this version or a later one
+)
 
 // tableFilePattern captures the tenant, the table's name and the version. The version is in one of
 // four groups, which are in the order of tableFileKind, from metadataFile to copyFile. The Avro
 // files of earlier builds have no table id in their names.
 var tableFilePattern = regexp.MustCompile(`^_queen/iceberg/([0-9a-f_]{36})/([a-z0-9_]+)/(?:metadata/(?:` +
-	`version-hint\.text|v([1-9]\d{0,17})\.metadata\.json|` +
+	`(?:version-hint|glue-version)\.text|v([1-9]\d{0,17})\.metadata\.json|` +
 	`(?:snap-([1-9]\d{0,17})|m-([1-9]\d{0,17})-\d+)(?:-[0-9a-f]{8})?\.avro)|` +
 	`data/\d{4}-\d\d-\d\d-([1-9]\d{0,17})-[0-9a-f]{8}\.(?:pq|json))$`)
 
@@ -278,13 +281,18 @@ func (r tableReader) read(ctx context.Context, key string) ([]byte, error) {
 // readHint returns the version in version-hint.text, which query engines use if they have no
 // catalog.
 func (r tableReader) readHint(ctx context.Context) (int64, error) {
-	text, err := r.read(ctx, r.key(hintName))
+	return r.readVersion(ctx, hintName)
+}
+
+// readVersion returns the version number in the file with this name.
+func (r tableReader) readVersion(ctx context.Context, name string) (int64, error) {
+	text, err := r.read(ctx, r.key(name))
 	if err != nil {
 		return 0, err
 	}
 	version, err := strconv.ParseInt(string(text), 10, 64)
 	if err != nil || version < 1 {
-		return 0, damagef(r.key(hintName), "is %.30q, not a version number", text)
+		return 0, damagef(r.key(name), "is %.30q, not a version number", text)
 	}
 	return version, nil
 }

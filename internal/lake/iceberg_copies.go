@@ -221,10 +221,9 @@ func (d rowDigest) equal(other rowDigest) bool {
 // versions: the newest at the cutoff, the newest now, their parents (see superseded), and the
 // hint's. The sink writes the hint of a drop last, so the catalog has served a drop that the hint
 // names.
-func (r tableReader) unusedCopies(ctx context.Context, cutoff time.Time) ([]tableFile, error) {
+func (r tableReader) unusedCopies(ctx context.Context, cutoff time.Time, atCutoff int64) ([]tableFile, error) {
 	copies := slices.DeleteFunc(slices.Clone(r.files), func(f tableFile) bool { return f.kind != copyFile })
-	atCutoff := r.newestVersion(func(f tableFile) bool { return !f.Modified.After(cutoff) })
-	if len(copies) == 0 || atCutoff == 0 {
+	if len(copies) == 0 {
 		return nil, nil
 	}
 	hint, err := r.readHint(ctx)

@@ -23,6 +23,7 @@
 //	output.go, memory.go how windows are written, with how many workers and how much memory
 //	table.go             publishes committed windows as an Iceberg table
 //	table_days.go        drops the days that a table no longer keeps
+//	glue.go              keeps the tables current in AWS Glue
 //	markers.go           writes a marker for each hour that is complete
 //	settings.go          the options with which a queue overrides the sink's settings
 //	scheduler/           runs many queues on few goroutines

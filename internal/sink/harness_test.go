@@ -43,6 +43,7 @@ type fixture struct {
 	t      *testing.T
 	broker *fakeBroker
 	s3     *fakes3.Server
+	glue   *fakeGlue // see startGlue
 	logs   lockedBuffer
 	now    stages.Now // clock of the sinks; nil means the test's clock
 	rand   io.Reader  // randomness of the sinks
@@ -224,6 +225,10 @@ func (l *process) dial(ctx context.Context, network, addr string) (net.Conn, err
 	l.stall.wait(ctx)
 	if l.dead.Load() {
 		return nil, errDead
+	}
+	if strings.HasPrefix(addr, "glue.") {
+		l.w.glue.dialed.Store(addr)
+		return l.w.glue.net.Dialer("sink")(ctx, "glue")
 	}
 	server := l.w.s3
 	link := l.link.Load()

@@ -354,6 +354,7 @@ func nodeCases() map[string][]settingCase {
 		return fmt.Sprint(strings.Count(strings.Join(r.s3.Keys(), " "), "/hours/"), " markers")
 	}
 	withTables := []string{"QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true"}
+	withDatabase := append([]string{"QUEEN_S3_GLUE_DATABASE=db"}, withTables...)
 	return map[string][]settingCase{
 		"QUEEN_S3_QUEUES": {{nil, "", "orders", names}, {nil, "b,a", "a b", names},
 			{nil, "*", "a b orders", names}, {nil, "*r*,a", "a orders", names}, {nil, "*,!a", "b orders", names}},
@@ -367,7 +368,11 @@ func nodeCases() map[string][]settingCase {
 		"QUEEN_S3_ICEBERG_SNAPSHOT_HOURS": {{withTables, "", "4 snapshots", snapshots},
 			{withTables, "0", "3 snapshots", snapshots}},
 		"QUEEN_S3_ICEBERG_COMPACT": {{withTables, "", "0 copies", copies}, {withTables, "true", "1 copies", copies}},
-		"QUEEN_S3_INSTANCE":        {{nil, "", "node-1@h", owner}, {nil, "blue", "blue/node-1", owner}},
+		"QUEEN_S3_GLUE_DATABASE": {{withTables, "", "", glueHost},
+			{withTables, "db", "glue.us-east-1.amazonaws.com:443", glueHost}},
+		"QUEEN_S3_GLUE_ENDPOINT": {{withDatabase, "", "glue.us-east-1.amazonaws.com:443", glueHost},
+			{withDatabase, "http://glue.test", "glue.test:80", glueHost}},
+		"QUEEN_S3_INSTANCE": {{nil, "", "node-1@h", owner}, {nil, "blue", "blue/node-1", owner}},
 		"QUEEN_S3_CRASH_AT": {{nil, "", "1", crashOutcome},
 			{nil, "after_intent", "dead with an intent and 0 objects", crashOutcome},
 			{nil, "after_upload", "dead with an intent and 2 objects", crashOutcome}},
@@ -548,4 +553,21 @@ func checkpoints(r *settingsFixture) string {
 		}
 	}
 	return fmt.Sprintf("%d checkpoints", n)
+}
+
+func TestChangeOfFormatOrAlignmentIsLogged(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		for i, change := range []func(*config.Sink){
+			nil, func(c *config.Sink) { c.Compression, c.Align = "gzip", "hour" },
+			func(c *config.Sink) { c.Format, c.ParquetCodec, c.Align = "parquet", "snappy", "day" },
+		} {
+			l := w.start(change)
+			l.mirror(1)
+			l.stop()
+			format, align := w.logged("the queue's format has changed"), w.logged("the alignment has changed")
+			if format != i/2 || align != i/2 {
+				t.Errorf("after start %d: %d and %d warnings", i, format, align)
+			}
+		}
+	})
 }

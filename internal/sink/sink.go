@@ -94,6 +94,7 @@ type Sink struct {
 	versionBurst int
 	catalogReads *semaphore.Weighted // limits Iceberg catalog reads, which leaves connections for uploads
 	tablePool    *scheduler.Pool
+	glue         *glueUpdater // nil without QUEEN_S3_GLUE_DATABASE
 
 	cancelWork    context.CancelCauseFunc // cancels the queues but keeps their leases; set before running is true
 	running       atomic.Bool
@@ -174,9 +175,13 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		Level:    format.Level(),
 
 		Concurrency: func() status.Concurrency { return s.shared.concurrency(cfg, format) },
+		Glue:        func() *status.GlueReport { return s.glue.report() },
 	})
 	if s.output, err = newOutput(s.env, opts, format, s.reporter, s.contended); err != nil {
 		return nil, err
+	}
+	if cfg.GlueDatabase != "" {
+		s.glue = &glueUpdater{Sink: s, client: s.output.client.Glue(cfg.GlueEndpoint, cfg.GlueDatabase, s.now)}
 	}
 	store := &commit.Store{
 		KV:       s.kv,
@@ -283,6 +288,9 @@ func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
 	}
 	if s.cfg.Iceberg {
 		start(serving, &loops, "drop", s.dropLoop)
+	}
+	if s.glue != nil {
+		start(serving, &loops, "glue", s.glue.run)
 	}
 
 	// These loops continue during the drain, which needs the sink leases and may wait for the

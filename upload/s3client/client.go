@@ -14,6 +14,8 @@
 //
 // Exactly-once delivery needs only PUT, GET, HEAD and multipart uploads, because those operations
 // behave alike in all stores. List, Open and Delete serve checks and the `queen lake` commands.
+//
+// The package also has a small client for AWS Glue, which shares the credentials (see Glue).
 package s3client
 
 import (

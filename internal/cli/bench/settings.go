@@ -114,5 +114,5 @@ func ReadSetup(environ []string, prefix string) (Setup, error) {
 // no objects to build a table from.
 var ignoredSettings = []string{
 	"QUEEN_S3_EMBEDDED", "QUEEN_S3_QUEUES", "QUEEN_S3_PREFIX", "QUEEN_S3_ICEBERG", "QUEEN_S3_CRASH_AT",
-	"QUEEN_S3_ICEBERG_COMPACT",
+	"QUEEN_S3_ICEBERG_COMPACT", "QUEEN_S3_GLUE_DATABASE", "QUEEN_S3_GLUE_ENDPOINT",
 }

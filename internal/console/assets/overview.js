@@ -123,6 +123,7 @@ function Sink({ sink }) {
           sink.allowedLagSeconds > 0 && ["Allowed lag", format.duration(sink.allowedLagSeconds)],
           sink.format && ["Format", `${FORMATS[sink.format]}, ${sink.compression}, ${sink.layout}`],
           sink.fetchConcurrency.effective > 0 && ["Fetch concurrency", concurrencyText(sink.fetchConcurrency)],
+          sink.glue && ["Glue", `Database ${sink.glue.database}, lag ${format.duration(sink.glue.lagSeconds)}`],
         ]}
       />
     <//>

@@ -147,6 +147,14 @@ func Families() []Family {
 			Name: "queen_s3_iceberg_compaction_failing", Type: gauge, Labels: queue,
 			Help: "1 if the last attempt to compact the Iceberg table failed, otherwise 0.",
 		},
+		{
+			Name: "queen_s3_glue_lag_seconds", Type: gauge,
+			Help: "Seconds for which AWS Glue has been behind an Iceberg table, for the slowest table of this node.",
+		},
+		{
+			Name: "queen_s3_glue_failing", Type: gauge,
+			Help: "1 if the last attempt to update one of this node's tables in AWS Glue failed, otherwise 0.",
+		},
 	}
 }
 

@@ -52,6 +52,7 @@ type queueMetrics struct {
 	tableLag, tableWindows, tableFailing    *prometheus.Desc
 	tableExcluded, tableMissing             *prometheus.Desc
 	compactions, compactionFailing          *prometheus.Desc
+	glueLag, glueFailing                    *prometheus.Desc
 }
 
 var _ prometheus.Collector = (*queueMetrics)(nil)
@@ -80,6 +81,9 @@ func newQueueMetrics(r *Reporter) *queueMetrics {
 
 		compactions:       desc("queen_s3_iceberg_compactions"),
 		compactionFailing: desc("queen_s3_iceberg_compaction_failing"),
+
+		glueLag:     desc("queen_s3_glue_lag_seconds"),
+		glueFailing: desc("queen_s3_glue_failing"),
 	}
 }
 
@@ -89,7 +93,7 @@ func (g *queueMetrics) Describe(ch chan<- *prometheus.Desc) {
 		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint,
 		g.healthy, g.queueHealthy, g.missing, g.mismatches,
 		g.tableLag, g.tableWindows, g.tableFailing, g.tableExcluded, g.tableMissing,
-		g.compactions, g.compactionFailing,
+		g.compactions, g.compactionFailing, g.glueLag, g.glueFailing,
 	} {
 		ch <- d
 	}
@@ -138,6 +142,10 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	gauge(g.healthy, oneIf(health.verdict.OK))
+	if glue := g.reporter.opts.Glue(); glue != nil {
+		gauge(g.glueLag, glue.LagSeconds)
+		gauge(g.glueFailing, oneIf(glue.LastError != ""))
+	}
 }
 
 func oneIf(b bool) float64 {

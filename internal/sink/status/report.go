@@ -41,6 +41,7 @@ type SinkReport struct {
 	// FetchUnderPushes is the lower fetch concurrency that applies while pushes arrive.
 	FetchUnderPushes int           `json:"fetchConcurrencyUnderPushes"`
 	Format           string        `json:"format"`
+	Glue             *GlueReport   `json:"glue,omitempty"` // set with QUEEN_S3_GLUE_DATABASE
 	Health           Health        `json:"health"`
 	Instance         string        `json:"instance"`
 	LastExit         NullString    `json:"lastExit"` // the last panic, at most 512 characters
@@ -193,6 +194,7 @@ func (r *Reporter) Report(placement Placement) Report {
 	}
 	r.mu.Unlock()
 
+	sink.Glue = r.opts.Glue()
 	sink.Memory = Memory{BufferedBytes: r.opts.Budget.Used(), LimitBytes: cfg.MemoryBytes}
 	health := r.newHealthCheck()
 	var mismatches mismatchLimit

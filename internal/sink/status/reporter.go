@@ -49,6 +49,7 @@ type Options struct {
 	Level    int              // the effective compression level
 
 	Concurrency func() Concurrency // called with no lock held
+	Glue        func() *GlueReport // likewise; returns nil if the sink does not update Glue
 }
 
 // Concurrency is the fetch concurrency of a sink on this node: how many workers read and encode one

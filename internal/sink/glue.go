@@ -1,0 +1,282 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"queen/iceberg"
+	"queen/internal/sink/status"
+	"queen/stages/sinkapi"
+	"queen/upload/s3client"
+)
+
+// This file keeps the Iceberg tables current in AWS Glue. Each version describes the whole table, so Glue
+// needs only the URL of the newest metadata file. One loop watches the tables' KV entries and sends that
+// URL. Neither the windows nor the tables wait for the loop.
+//
+// Any node may update any table at any time, because of these rules:
+//
+//  1. An update fails unless Glue's table is still as it was read. It replaces only an older version of
+//     the same table, or a version whose metadata file is gone. So Glue only moves forwards.
+//  2. Before an update, the table's pin is at most the version that Glue names, and at most the version
+//     that is sent. `queen lake gc` keeps every version from the pin on. The pin is raised only after Glue
+//     has confirmed a version, so a lost response or a late PUT only makes gc keep more.
+//
+// To save requests, a node leaves a table to the node that holds the queue's lease. A deleted or paused
+// queue has no owner, but its table still changes when days are dropped. All nodes update such a table.
+
+const (
+	glueWorkers = 8
+	// glueUpdateTimeout limits the update of one table, including its requests to the bucket.
+	glueUpdateTimeout = time.Minute
+	// glueCheckInterval is how often an idle table is read from Glue, where somebody may have deleted it.
+	glueCheckInterval = time.Hour
+)
+
+// glueUpdater updates the tables of one sink.
+type glueUpdater struct {
+	*Sink
+	client *s3client.Glue
+
+	mu     sync.Mutex
+	tables map[string]*glueProgress // by KV key
+}
+
+// glueProgress is what this node knows about one table in Glue.
+type glueProgress struct {
+	entry     uint64 // the version of the KV entry that the next two fields are from
+	queue     string
+	published sinkapi.TableVersion
+
+	sent     sinkapi.TableVersion // what published was before the last successful update
+	next     time.Time            // of the next attempt after a failure, or of the next check
+	since    time.Time            // since when Glue may be behind, or zero
+	failures int
+	err      error
+}
+
+func (g *glueUpdater) run(ctx context.Context) {
+	defer g.client.Close()
+	tick := time.NewTicker(g.cfg.DiscoveryInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		due, err := g.findDue(ctx)
+		if err != nil && ctx.Err() == nil {
+			g.reporter.Retrying("glue", err)
+		}
+		var updates errgroup.Group
+		updates.SetLimit(glueWorkers)
+		for _, p := range due {
+			updates.Go(func() error {
+				g.lifecycle.abortOnPanic("glue table of "+p.queue, func() { g.attempt(ctx, p) })
+				return nil
+			})
+		}
+		_ = updates.Wait() // each attempt reports its own error
+	}
+}
+
+// findDue reads this node's copy of the KV store, and returns the tables to update now.
+func (g *glueUpdater) findDue(ctx context.Context) (due []*glueProgress, err error) {
+	entries, err := g.output.applied.Prefix(ctx, sinkapi.SinkTablesPrefix(g.cfg.Name))
+	if err != nil {
+		return nil, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := g.now()
+	tables := make(map[string]*glueProgress, len(entries))
+	for _, entry := range entries {
+		p := g.tables[entry.Key]
+		if p == nil {
+			p = &glueProgress{}
+		}
+		if p.entry != entry.Version {
+			table, err := sinkapi.ParseTable(entry.Value)
+			if err != nil || !table.InCatalog() || table.Location != g.output.table(table.Queue).Location() {
+				continue // the catalog does not serve this table either
+			}
+			p.entry = entry.Version
+			p.queue = table.Queue
+			p.published = table.Published
+		}
+		tables[entry.Key] = p
+		isBehind := p.published != p.sent
+		if !isBehind && now.Before(p.next) {
+			continue
+		}
+		if g.hasOtherOwner(ctx, p.queue) {
+			*p = glueProgress{entry: p.entry, queue: p.queue, published: p.published}
+			continue
+		}
+		if isBehind && p.since.IsZero() {
+			p.since = now
+		}
+		if p.err == nil || !now.Before(p.next) {
+			due = append(due, p)
+		}
+	}
+	g.tables = tables
+	return due, nil
+}
+
+func (g *glueUpdater) hasOtherOwner(ctx context.Context, queue string) bool {
+	if q := g.queues.get(queue); q != nil && q.lease.Held() {
+		return false
+	}
+	leases, _ := g.output.applied.Entries(ctx, []string{kvKeys(g.cfg, queue).Lease()}) // if in doubt, update
+	return len(leases) > 0
+}
+
+// attempt updates one table, and notes the outcome.
+func (g *glueUpdater) attempt(ctx context.Context, p *glueProgress) {
+	limited, cancel := context.WithTimeout(ctx, glueUpdateTimeout)
+	defer cancel()
+	err := g.update(limited, p.queue)
+	if errors.Is(err, s3client.ErrGlueConflict) { // usually, another node has sent the same version
+		err = g.update(limited, p.queue)
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		err = fmt.Errorf("table %s.%s: %w", g.cfg.GlueDatabase, sinkapi.TableName(p.queue), err)
+		g.reporter.GlueFailed(err)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	p.err = err
+	if err == nil {
+		p.sent = p.published
+		p.since = time.Time{}
+		p.failures = 0
+		p.next = g.now().Add(time.Duration((1 - g.random()/2) * float64(glueCheckInterval)))
+		return
+	}
+	if p.since.IsZero() {
+		p.since = g.now()
+	}
+	p.next = g.now().Add(g.backoff.Delay(p.failures))
+	p.failures++
+}
+
+// update makes Glue name the published version of a queue's table.
+func (g *glueUpdater) update(ctx context.Context, queue string) error {
+	name, table := sinkapi.TableName(queue), g.output.table(queue)
+	// Read Glue first. A version that another node has sent is then no newer than the published one.
+	old, err := g.client.GetTable(ctx, name)
+	if err != nil {
+		return err
+	}
+	entry, metadata, err := g.LoadTable(ctx, name)
+	if errors.Is(err, sinkapi.ErrNoTable) {
+		return nil // the table has just left the catalog
+	} else if err != nil {
+		return err
+	}
+	version := entry.Published.Version
+	columns, err := table.Columns(metadata, version)
+	if err != nil {
+		return err
+	}
+	named := version
+	if old != nil {
+		if named, err = g.checkReplaceable(ctx, table, old.Parameters["metadata_location"], version); err != nil {
+			return err
+		}
+	}
+	lake := tableLake{g.output.history(g.output.client, queue)}
+	next := glueTable(old, entry, columns)
+	if old == nil || named != version || !slices.Equal(old.StorageDescriptor.Columns, next.StorageDescriptor.Columns) {
+		if err := table.Pin(ctx, lake, min(named, version)); err != nil {
+			return err
+		}
+		if err := g.client.PutTable(ctx, next); err != nil {
+			return err
+		}
+	}
+	return table.Pin(ctx, lake, version)
+}
+
+// checkReplaceable returns the version at url, which Glue names. It fails if Glue must not name the
+// published version instead.
+func (g *glueUpdater) checkReplaceable(
+	ctx context.Context, table iceberg.Table, url string, published int64,
+) (named int64, err error) {
+	named, ok := table.VersionAt(url)
+	if !ok {
+		return 0, fmt.Errorf("it has the metadata_location %.200q, which is not a version of %s, so it is left alone: "+
+			"delete the table in Glue, or set another QUEEN_S3_GLUE_DATABASE", url, table.Location())
+	}
+	if named <= published {
+		return named, nil
+	}
+	// After a remirror, the versions may start again at 1.
+	_, exists, err := g.output.client.Get(ctx, table.MetadataKey(named), iceberg.MaxMetadataBytes)
+	if exists {
+		err = fmt.Errorf("it has version %d, but this broker knows only version %d: "+
+			"if you restored the broker from a backup, run `queen lake resume`", named, published)
+	}
+	return named, err
+}
+
+// glueTable returns what Glue is to have for the published version. It keeps the description, the owner
+// and the other parameters of old, which is nil for a new table.
+func glueTable(old *s3client.GlueTable, entry sinkapi.Table, columns []iceberg.Column) (t s3client.GlueTable) {
+	parameters := map[string]string{}
+	if old != nil {
+		t = *old
+		maps.Copy(parameters, old.Parameters)
+	}
+	parameters["table_type"] = "ICEBERG"
+	parameters["metadata_location"] = entry.MetadataLocation()
+	t.Name = sinkapi.TableName(entry.Queue)
+	t.TableType = "EXTERNAL_TABLE"
+	t.Parameters = parameters
+	t.StorageDescriptor = s3client.GlueStorage{Location: entry.Location}
+	hiveTypes := map[sinkapi.ColumnType]string{
+		sinkapi.String: "string", sinkapi.Long: "bigint", sinkapi.Double: "double",
+		sinkapi.Boolean: "boolean", sinkapi.Timestamp: "timestamp",
+	}
+	for _, c := range columns { // Glue stores names in lower case
+		column := s3client.GlueColumn{Name: strings.ToLower(c.Name), Type: hiveTypes[c.Type]}
+		t.StorageDescriptor.Columns = append(t.StorageDescriptor.Columns, column)
+	}
+	return t
+}
+
+// report returns nil for a nil receiver, which stands for a sink without Glue.
+func (g *glueUpdater) report() *status.GlueReport {
+	if g == nil {
+		return nil
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	report := &status.GlueReport{Database: g.cfg.GlueDatabase}
+	now := g.now()
+	var firstFailed string // the same table in each report
+	for key, p := range g.tables {
+		if !p.since.IsZero() {
+			report.TablesBehind++
+			report.LagSeconds = max(report.LagSeconds, float64(now.Sub(p.since).Milliseconds())/1e3)
+		}
+		if p.err != nil && (firstFailed == "" || key < firstFailed) {
+			firstFailed = key
+			report.LastError = status.NullString(p.err.Error())
+		}
+	}
+	return report
+}
