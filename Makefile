@@ -189,7 +189,7 @@ corruption: ## simulate bit flips and power loss in a data directory, with a new
 	QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
 		$(GO) test -count=1 -timeout 20m -run 'CorruptionIsDetected|PowerLoss' ./broker
 
-compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, PyIceberg and more (needs Java 17)
+compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, Trino, PyIceberg and more (needs Java 17, micromamba)
 	cd test && $(GO) test -count=1 -timeout 60m -v ./compat
 
 openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)
@@ -233,6 +233,8 @@ bin/minio-$(MINIO_VERSION)/bin/minio:
 		--override-channels --channel conda-forge minio-server=$(MINIO_VERSION)
 
 bin/deploy-tools/ready: test/deploy/tools.txt
+bin/trino/ready: test/compat/trino.txt
+bin/deploy-tools/ready bin/trino/ready:
 	rm -rf $(@D)
 	micromamba create --yes --quiet --prefix "$(CURDIR)/$(@D)" --override-channels --channel conda-forge --file $<
 	touch $@

@@ -69,7 +69,7 @@ func eventSamples() []sample {
 			stored:  cells{"OrderID": "3"},
 			fallback: map[string]cells{
 				"duckdb": {"name": "cut \ufffd", "OrderID": "3"}, "spark": {"name": "cut ?", "OrderID": "3"},
-				"clickhouse": {},
+				"clickhouse": {}, "trino": {"name": "cut ?", "OrderID": "3"},
 			},
 		},
 		{

@@ -3,9 +3,9 @@
 
     tables.py READER
 
-READER is pyiceberg, duckdb, clickhouse (chdb) or spark. Each line of the standard input is a JSON list of a method of
-the reader and its argument, such as ["query", "SELECT 1"]. Each gets one line of output: {"rows": [[text, ...], ...]}
-or {"error": text}.
+READER is pyiceberg, duckdb, clickhouse (chdb), spark or trino. Each line of the standard input is a JSON list of a
+method of the reader and its argument, such as ["query", "SELECT 1"]. Each gets one line of output:
+{"rows": [[text, ...], ...]} or {"error": text}.
 """
 
 import datetime
@@ -14,6 +14,7 @@ import json
 import os
 import pathlib
 import sys
+import urllib.request
 
 import views
 
@@ -99,6 +100,35 @@ class Spark:
         exec(code, self.scope)
 
 
+class Trino:
+    """A client of the server at TRINO_URL."""
+
+    def execute(self, statements):
+        for statement in split(statements):
+            self.query(statement)
+
+    def query(self, query):
+        headers = {"X-Trino-User": "test", "X-Trino-Catalog": "hive", "X-Trino-Schema": "default",
+                   "X-Trino-Client-Capabilities": "PARAMETRIC_DATETIME"}
+        url, body, rows = os.environ["TRINO_URL"] + "/v1/statement", query.encode(), []
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        while url:
+            with opener.open(urllib.request.Request(url, body, headers)) as response:
+                page = json.load(response)
+            if "error" in page:
+                raise RuntimeError(page["error"]["message"])
+            for row in page.get("data", []):
+                rows.append([self.value(value, column["type"]) for value, column in zip(row, page["columns"])])
+            url, body = page.get("nextUri"), None
+        return rows
+
+    @staticmethod
+    def value(value, kind):
+        if value is not None and kind == "timestamp(6) with time zone":
+            return value.replace(" UTC", "Z").replace(" ", "T")
+        return value
+
+
 def text(value):
     if isinstance(value, datetime.datetime):
         return value.replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
@@ -108,7 +138,8 @@ def text(value):
 def main():
     output = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # whatever a reader prints is not a response
-    reader = {"pyiceberg": PyIceberg, "duckdb": DuckDB, "clickhouse": ClickHouse, "spark": Spark}[sys.argv[1]]()
+    readers = {"pyiceberg": PyIceberg, "duckdb": DuckDB, "clickhouse": ClickHouse, "spark": Spark, "trino": Trino}
+    reader = readers[sys.argv[1]]()
     for line in sys.stdin:
         method, argument = json.loads(line)
         try:
