@@ -63,13 +63,13 @@ func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string)
 	return found, err
 }
 
-// UnregisterOutputs ends the registration of a sink's Iceberg tables, its hour markers, or both
+// UnregisterOutputs ends the registration of a sink's tables, markers or Glue database
 // (sinkapi.Registrations.RemoveOutputs).
 func (b *Broker) UnregisterOutputs(
-	ctx context.Context, tenant, sink string, tables, markers bool,
+	ctx context.Context, tenant string, req sinkapi.UnregisterRequest,
 ) (found bool, err error) {
 	err = b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
-		rs, found = rs.RemoveOutputs(sink, tables, markers)
+		rs, found = rs.RemoveOutputs(req)
 		return rs
 	})
 	return found, err

@@ -196,8 +196,9 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []str
 	if req.Sink == "" {
 		return badRequestf("sink is required")
 	}
-	if (req.Tables || req.Markers) && req.Queue != "" {
-		return badRequestf("give either queue, or tables or markers: a sink has those for all its queues, or for none")
+	if len(req.Outputs()) > 0 && req.Queue != "" {
+		return badRequestf("give either queue, or tables, markers or glue: " +
+			"a sink has those for all its queues, or for none")
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
@@ -205,7 +206,7 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []str
 		return err
 	}
 	s.logChange(r).Str("sink", req.Sink).Str("queue", req.Queue).Bool("tables", req.Tables).
-		Bool("markers", req.Markers).Bool("abandon", req.Abandon).Msg("sink unregistered")
+		Bool("markers", req.Markers).Bool("glue", req.Glue).Bool("abandon", req.Abandon).Msg("sink unregistered")
 	return s.writeSinks(w, r, uuid.MustParse(record.DefaultTenant))
 }
 

@@ -32,6 +32,8 @@ type Backlog struct {
 	// Table is at or below the timestamp of the oldest committed record that the Iceberg table
 	// lacks. It is retention.Forever if the table lacks none, or if no tables are registered.
 	Table record.Micros
+	// Glue is like Table, for the version that AWS Glue has confirmed.
+	Glue record.Micros
 	// Drop is since when the table has had to drop days for Options.TableDays, or 0.
 	Drop record.Micros
 	// Marker is the end of the oldest hour that lacks its marker, which may be in the future. It is
@@ -55,7 +57,7 @@ func (s *State) Backlogs(tenant [16]byte, sink sinkapi.Registration) (backlogs [
 		if err != nil {
 			return nil, err
 		}
-		done := b.Deleted && !b.Paused && b.Drop == 0 && min(b.Lake, b.Table) == retention.Forever
+		done := b.Deleted && !b.Paused && b.Drop == 0 && min(b.Lake, b.Table, b.Glue) == retention.Forever
 		if covered && !done {
 			backlogs = append(backlogs, b)
 		}
@@ -117,7 +119,8 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 		log segment.View
 	}
 	var unread []unreadSpan
-	b = Backlog{Queue: name, Lake: retention.Forever, Table: retention.Forever, Marker: retention.Forever}
+	const none = retention.Forever
+	b = Backlog{Queue: name, Lake: none, Table: none, Glue: none, Marker: none}
 	err := s.Read(func(r *Reader) (err error) {
 		reader := r.sinkReader(tenant)
 		if b.Options, err = reader.readOptions(name); err != nil {
@@ -162,6 +165,11 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 			table, err = reader.readTable(sink, name)
 			b.Table = oldestUnpublished(sink, table.Published, pointer)
 			b.Drop, _ = b.Options.DropDue(table, s.meta.now)
+			if err == nil && sink.Glue != "" && table.InCatalog() {
+				var confirmed sinkapi.TableVersion
+				confirmed, err = reader.readGlue(sink, table)
+				b.Glue = oldestUnpublished(sink, confirmed, pointer)
+			}
 		}
 		if err == nil && sink.Markers != 0 && live != nil {
 			// Without an entry, no node has begun the markers. That is due when the next hour begins.
@@ -195,6 +203,16 @@ func (r sinkReader) readTable(sink sinkapi.Registration, queue string) (sinkapi.
 		return sinkapi.Table{}, err
 	}
 	return table, err
+}
+
+// readGlue returns K and End of the version of a table that the sink's Glue database has confirmed.
+func (r sinkReader) readGlue(sink sinkapi.Registration, table sinkapi.Table) (sinkapi.TableVersion, error) {
+	var glue sinkapi.GlueEntry
+	err := r.getJSON(sinkapi.GlueKey(sink.Name, table.Queue), &glue)
+	if glue.Database != sink.Glue || glue.Location != table.Location {
+		return sinkapi.TableVersion{}, err
+	}
+	return sinkapi.TableVersion{K: glue.K, End: glue.End}, err
 }
 
 // oldestUnpublished returns Backlog.Table. The log may no longer have the records of a committed

@@ -182,5 +182,7 @@ func (s *State) Completeness(
 	c.DropDue = b.Drop != 0
 	c.TableBehind = b.Table < c.Through
 	c.Through = min(c.Through, b.Table)
+	c.GlueBehind = b.Glue < c.Through
+	c.Through = min(c.Through, b.Glue)
 	return c, found, err
 }

@@ -38,7 +38,7 @@ nothing. Add --abandon to leave those records out of the lake.
 
 After you have turned QUEEN_S3_ICEBERG off on every node, use --tables. The status then no longer
 expects the Iceberg tables to keep up with the lake. --markers does the same for
-QUEEN_S3_HOUR_MARKERS.
+QUEEN_S3_HOUR_MARKERS, and --glue for QUEEN_S3_GLUE_DATABASE.
 
 To unregister a tenant's sink, use "queen tenant sink delete" instead.
 
@@ -91,6 +91,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 	unregister.Flags().String("queue", "", "end only the registration of this `NAME` or pattern")
 	unregister.Flags().Bool("tables", false, "end only the registration of the sink's Iceberg tables")
 	unregister.Flags().Bool("markers", false, "end only the registration of the sink's hour markers")
+	unregister.Flags().Bool("glue", false, "end only the registration of the sink's Glue database")
 	unregister.Flags().Bool("abandon", false, "unregister even though the lake lacks records of the queues")
 	concurrency := withJSON(&cobra.Command{
 		Use:     "concurrency [N]",
@@ -199,6 +200,7 @@ func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	req := sinkapi.UnregisterRequest{Sink: args[0], Queue: cmd.Flag("queue").Value.String()}
 	req.Tables, _ = cmd.Flags().GetBool("tables")
 	req.Markers, _ = cmd.Flags().GetBool("markers")
+	req.Glue, _ = cmd.Flags().GetBool("glue")
 	req.Abandon, _ = cmd.Flags().GetBool("abandon")
 	var resp sinkapi.SinksResponse
 	if err := c.Call(ctx, http.MethodPost, sinkapi.UnregisterPath, req, &resp); err != nil {

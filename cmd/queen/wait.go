@@ -18,6 +18,7 @@ import (
 )
 
 const waitHelp = `Wait until every record before a time is in the lake, and in its Iceberg table.
+If the sink updates AWS Glue, Glue then has that version of the table too.
 
 Run the command before a job that reads an hour or a day. Once the command has succeeded, the lake gets
 no more records from before --through, unless an operator mirrors the queue again. Times are those at
@@ -183,6 +184,8 @@ func (f *waitFlags) judge(q sinkapi.Completeness) (outcome, detail string) {
 		return outcomePaused, "paused by sinkEnabled=false"
 	case q.Paused:
 		return outcomeWaiting, "waits to be mirrored again"
+	case q.Through < through && q.GlueBehind:
+		return outcomeWaiting, "AWS Glue names an older version of the Iceberg table"
 	case q.Through < through && q.TableBehind:
 		return outcomeWaiting, "the Iceberg table lacks windows that are in the lake"
 	case q.Through < through:

@@ -4721,6 +4721,7 @@ components:
         - backfill
         - table_behind
         - table_incomplete
+        - glue_behind
         - drop_behind
         - markers_behind
         - iceberg
@@ -5621,6 +5622,9 @@ components:
         dropDue:
           description: DropDue means that the table has not dropped all days that the option sinkTableDays excludes.
           type: boolean
+        glueBehind:
+          description: GlueBehind means that Through is held back by AWS Glue, which names an older version of the table.
+          type: boolean
         losses:
           description: Losses has every timestamp of a record that the lake or the table will never get. A span may also cover records that are not lost. An acknowledgement does not remove a span.
           type: array
@@ -5813,6 +5817,9 @@ components:
           description: Endpoints, unless it is empty, replaces Endpoint as the list of endpoints that a node may use without a check. Each has served the lake's newest manifest, and has been in use since.
           type: array
           items: {type: string}
+        glue:
+          description: Glue is the database of AWS Glue that must have the tables, or "". It stays registered like Iceberg.
+          type: string
         iceberg:
           description: Iceberg means that the covered queues must be published as tables. Like a selected queue, it stays registered when a node starts without it.
           type: boolean
@@ -5977,6 +5984,9 @@ components:
       properties:
         abandon:
           description: Abandon allows the request although the lake lacks records of the queues that it unregisters.
+          type: boolean
+        glue:
+          description: Glue unregisters only the sink's database in AWS Glue. Queue must then be empty.
           type: boolean
         markers:
           description: Markers unregisters only the sink's hour markers. Queue must then be empty.

@@ -163,6 +163,7 @@ func (s Sink) Spec() sinkapi.SinkSpec {
 		Start:    s.Start,
 		Iceberg:  s.Iceberg,
 		Markers:  s.HourMarkers,
+		Glue:     s.GlueDatabase,
 
 		TableInterval: record.Micros(s.IcebergInterval.Microseconds()),
 	}

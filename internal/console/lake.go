@@ -162,6 +162,12 @@ func (s *sinkCheck) overdue(b state.Backlog, now record.Micros) (lake, table boo
 	return age(b.Lake, now) > s.allowedLagOf(b), age(b.Table, now) > s.allowedLagOf(b)+s.tableAllowance()
 }
 
+// glueOverdue reports whether Glue lacks records that are older than the table may lag.
+func (s *sinkCheck) glueOverdue(b state.Backlog, now record.Micros) bool {
+	allowed := s.allowedLagOf(b) + s.tableAllowance() + writeAllowance
+	return s.registration.Glue != "" && !s.exempts(b) && age(b.Glue, now) > allowed
+}
+
 // markerOverdue reports whether an hour lacks its marker, although it ended longer ago than the lake
 // and the table may lag.
 func (s *sinkCheck) markerOverdue(b state.Backlog, now record.Micros) bool {
@@ -389,7 +395,8 @@ func (s *snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally
 // runs the sink.
 func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Micros) *Problem {
 	lake, table := s.overdue(b, now)
-	marker := !lake && !table
+	glue := !lake && !table && s.glueOverdue(b, now)
+	marker := !lake && !table && !glue
 	if marker && !s.markerOverdue(b, now) {
 		return nil
 	}
@@ -399,6 +406,9 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 	case marker:
 		detail = fmt.Sprintf("Sink %q has written no marker of queue %.256q for the hour that ended at %s.",
 			s.name, b.Queue, b.Marker.ISO())
+	case glue:
+		detail = fmt.Sprintf("Sink %q has not updated the table of queue %.256q in the Glue database %q.",
+			s.name, b.Queue, s.registration.Glue)
 	case !lake:
 		detail = fmt.Sprintf("Sink %q has not published records of queue %.256q within the allowed %v.",
 			s.name, b.Queue, s.allowedLagOf(b)+s.tableAllowance())
@@ -411,6 +421,9 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 	case marker && m != nil:
 		cause = CauseMarkersBehind
 		unregister += " --markers"
+	case glue && (m != nil || b.Deleted):
+		cause = CauseGlueBehind
+		unregister += " --glue"
 	case !lake && (m != nil || b.Deleted):
 		cause = CauseTableBehind
 		unregister += " --tables"

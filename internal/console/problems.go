@@ -54,6 +54,7 @@ const (
 	CauseBackfill          Cause = "backfill"
 	CauseTableBehind       Cause = "table_behind"
 	CauseTableIncomplete   Cause = "table_incomplete"
+	CauseGlueBehind        Cause = "glue_behind"
 	CauseDropBehind        Cause = "drop_behind"
 	CauseMarkersBehind     Cause = "markers_behind"
 	CauseIceberg           Cause = "iceberg"
@@ -211,9 +212,12 @@ var causes = append([]causeSpec{
 		"Queries fail once the bucket's lifecycle rule deletes the objects of those days. Run the sink with " +
 			"Iceberg tables, and look for errors in the logs. Until then, disable the rule.",
 		"#old-days-not-dropped"},
-	{CauseGlue, SeverityWarning, "Glue behind", "An Iceberg table cannot be updated in AWS Glue",
+	{CauseGlue, SeverityWarning, "Glue error", "An Iceberg table cannot be updated in AWS Glue",
 		"Fix what the message names. Mirroring goes on, queries through Glue see an older version, and Glue " +
 			"catches up by itself (docs/iceberg.md).", ""},
+	{CauseGlueBehind, SeverityWarning, "Glue behind", "AWS Glue lacks records that are in the Iceberg table",
+		"Start every node with the same QUEEN_S3_GLUE_DATABASE, and fix any error of Glue. Glue then catches up by " +
+			"itself. If it is no longer wanted, run `%s`.", "#registered-but-not-mirrored"},
 	{CauseMarkersBehind, SeverityWarning, "Markers behind", "An hour is in the lake, but has no marker",
 		"Start every node with QUEEN_S3_HOUR_MARKERS=true, and check that the key may read the manifests. The " +
 			"markers then catch up by themselves. If they are no longer wanted, run `%s`.",

@@ -3,6 +3,8 @@ package node
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
@@ -168,6 +170,53 @@ func TestMarkerWaitsForTheTable(t *testing.T) {
 	f.store.ClearRules()
 	f.restart(settings...)
 	f.expectMarkers("orders", hour, "1")
+}
+
+// An Athena job can read only through Glue, so an hour is not complete before Glue has it.
+func TestCompletenessWaitsForGlue(t *testing.T) {
+	t.Parallel()
+	glue := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("X-Amz-Target") == "AWSGlue.GetTable" {
+			http.Error(w, `{"__type":"EntityNotFoundException"}`, http.StatusBadRequest)
+		}
+	}))
+	t.Cleanup(glue.Close)
+	f, hour := newHourFixture(t)
+	withoutGlue := f.sink(hourMarkers, "QUEEN_S3_ICEBERG=true")
+	withGlue := append([]string{"QUEEN_S3_GLUE_DATABASE=db", "QUEEN_S3_GLUE_ENDPOINT=" + glue.URL}, withoutGlue...)
+	awaitOnlyGlueBehind := func() {
+		t.Helper()
+		now := f.node.broker.State().Now()
+		for _, queue := range []string{"orders", "clicks"} {
+			waitUntil(t, "only Glue is behind", func() bool {
+				c, _ := f.completeness(queue)
+				return c.GlueBehind && !c.TableBehind && c.Through <= now
+			})
+		}
+	}
+	f.restart(withGlue...)
+	f.push()
+	f.awaitComplete("orders")
+	f.call(400, "POST", sinkapi.UnregisterPath, `{"sink":"default","glue":true}`)
+
+	f.restart(withoutGlue...)
+	f.push()
+	awaitOnlyGlueBehind()
+	f.skipHours(1, withoutGlue...)
+	problems := f.await(0, "glue_behind default[clicks orders]").Problems
+	if !strings.Contains(problems[0].Advice, "`queen sink unregister default --glue`") {
+		t.Error(problems[0].Advice)
+	}
+	f.expectMarkers("orders", hour, "-")
+	f.restart(withGlue...)
+	f.expectMarkers("orders", hour, "2")
+	f.await(0, "")
+
+	f.restart(withoutGlue...)
+	f.push()
+	awaitOnlyGlueBehind()
+	f.call(200, "POST", sinkapi.UnregisterPath, `{"sink":"default","glue":true}`)
+	f.awaitComplete("orders")
 }
 
 func TestMissingMarkersAreAProblemAndAreWrittenLater(t *testing.T) {

@@ -137,7 +137,7 @@ func (n *Node) warnAboutUnusedRegistrations() {
 
 // unregisterSink implements api.Options.Unregister.
 func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest) error {
-	if req.Tables || req.Markers {
+	if len(req.Outputs()) > 0 {
 		return n.unregisterOutputs(ctx, req)
 	}
 	if n.selects(req.Sink, req.Queue) {
@@ -186,18 +186,14 @@ func (n *Node) unregisterOutputs(ctx context.Context, req sinkapi.UnregisterRequ
 	case req.Markers && n.opts.Config.Sink.HourMarkers:
 		return api.RequestError(fmt.Sprintf("this node writes the markers of sink %q: unset QUEEN_S3_HOUR_MARKERS, "+
 			"restart every node, and try again", req.Sink))
+	case req.Glue && n.opts.Config.Sink.GlueDatabase != "":
+		return api.RequestError(fmt.Sprintf("this node updates Glue for sink %q: unset QUEEN_S3_GLUE_DATABASE, "+
+			"restart every node, and try again", req.Sink))
 	}
-	found, err := n.broker.UnregisterOutputs(ctx, record.DefaultTenant, req.Sink, req.Tables, req.Markers)
+	found, err := n.broker.UnregisterOutputs(ctx, record.DefaultTenant, req)
 	if err != nil || found {
 		return err
 	}
-	var outputs []string
-	if req.Tables {
-		outputs = append(outputs, "Iceberg tables")
-	}
-	if req.Markers {
-		outputs = append(outputs, "hour markers")
-	}
 	return api.RequestError(fmt.Sprintf("no sink %.64q is registered with %s",
-		req.Sink, strings.Join(outputs, " and ")))
+		req.Sink, strings.Join(req.Outputs(), " and ")))
 }

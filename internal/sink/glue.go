@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,8 @@ import (
 //  2. Before an update, the table's pin is at most the version that Glue names, and at most the version
 //     that is sent. `queen lake gc` keeps every version from the pin on. The pin is raised only after Glue
 //     has confirmed a version, so a lost response or a late PUT only makes gc keep more.
+//  3. The KV entry sinkapi.GlueEntry names only windows that Glue has confirmed. `queen lake wait`, the
+//     hour markers and the status rely on that entry.
 //
 // To save requests, a node leaves a table to the node that holds the queue's lease. A deleted or paused
 // queue has no owner, but its table still changes when days are dropped. All nodes update such a table.
@@ -176,7 +179,12 @@ func (g *glueUpdater) attempt(ctx context.Context, p *glueProgress) {
 // update makes Glue name the published version of a queue's table.
 func (g *glueUpdater) update(ctx context.Context, queue string) error {
 	name, table := sinkapi.TableName(queue), g.output.table(queue)
-	// Read Glue first. A version that another node has sent is then no newer than the published one.
+	key := sinkapi.GlueKey(g.cfg.Name, queue)
+	results, _, err := g.kv.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: key}})
+	if err != nil {
+		return fmt.Errorf("read KV entry %s: %w", key, err)
+	}
+	// Read Glue before the table. A version that another node has sent is then no newer than the table's.
 	old, err := g.client.GetTable(ctx, name)
 	if err != nil {
 		return err
@@ -208,7 +216,30 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 			return err
 		}
 	}
+	if err := g.confirm(ctx, entry, results[0].Entry); err != nil {
+		return err
+	}
 	return table.Pin(ctx, lake, version)
+}
+
+// confirm records that Glue names the published version of a table. old is the table's GlueEntry from
+// before that version was read, so a late write cannot undo a later confirmation or a remirror.
+func (g *glueUpdater) confirm(ctx context.Context, table sinkapi.Table, old sinkapi.Entry) error {
+	value, err := sinkapi.MarshalEntry(sinkapi.GlueEntry{
+		Database: g.cfg.GlueDatabase, Location: table.Location, K: table.Published.K, End: table.Published.End,
+	})
+	if err != nil || bytes.Equal(value, old.Value) {
+		return err
+	}
+	key := sinkapi.GlueKey(g.cfg.Name, table.Queue)
+	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: value, Forever: true, Expect: &old.Version, Required: true}
+	switch _, conflict, err := g.kv.Batch(ctx, []sinkapi.Op{op}); {
+	case err != nil:
+		return fmt.Errorf("write KV entry %s: %w", key, err)
+	case conflict != nil:
+		return s3client.ErrGlueConflict
+	}
+	return nil
 }
 
 // checkReplaceable returns the version at url, which Glue names. It fails if Glue must not name the

@@ -45,6 +45,8 @@ type Completeness struct {
 	Disabled bool `json:"disabled,omitempty"`
 	// TableBehind means that Through is held back by the Iceberg table, and not by the lake.
 	TableBehind bool `json:"tableBehind,omitempty"`
+	// GlueBehind means that Through is held back by AWS Glue, which names an older version of the table.
+	GlueBehind bool `json:"glueBehind,omitempty"`
 	// DropDue means that the table has not dropped all days that the option sinkTableDays excludes.
 	DropDue bool `json:"dropDue,omitempty"`
 

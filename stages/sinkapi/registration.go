@@ -34,6 +34,8 @@ type Registration struct {
 	// TableInterval is how long a committed window may wait for its table's next version, in
 	// microseconds.
 	TableInterval record.Micros `json:"tableInterval,omitempty"`
+	// Glue is the database of AWS Glue that must have the tables, or "". It stays registered like Iceberg.
+	Glue string `json:"glue,omitempty"`
 	// Markers is when hour markers were registered for the covered queues, or 0. Like Iceberg, they
 	// stay registered when a node starts without them.
 	Markers record.Micros `json:"markers,omitempty"`
@@ -124,6 +126,7 @@ type SinkSpec struct {
 	Queues               []string // selectors (see Selects)
 	Start                string   // earliest or latest
 	Iceberg, Markers     bool
+	Glue                 string
 }
 
 // Location returns the lake in the settings.
@@ -202,6 +205,7 @@ func (rs Registrations) configure(spec SinkSpec, now record.Micros) (r Registrat
 		}
 	}
 	r.Iceberg = r.Iceberg || spec.Iceberg
+	r.Glue = cmp.Or(spec.Glue, r.Glue)
 	if spec.Markers {
 		r.Markers = cmp.Or(r.Markers, now)
 	}
@@ -258,27 +262,30 @@ func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bo
 	return rest.with(r), found
 }
 
-// RemoveOutputs ends the registration of a sink's Iceberg tables, its hour markers, or both. found is
-// false if the sink lacks one of those that are to be removed.
-func (rs Registrations) RemoveOutputs(sink string, tables, markers bool) (rest Registrations, found bool) {
-	r, found := rs.Find(sink)
-	if !found || (tables && !r.Iceberg) || (markers && r.Markers == 0) {
+// RemoveOutputs ends the registration of req.Outputs. Glue ends with the tables. found is false if the
+// sink lacks one of those outputs.
+func (rs Registrations) RemoveOutputs(req UnregisterRequest) (rest Registrations, found bool) {
+	r, found := rs.Find(req.Sink)
+	if !found || (req.Tables && !r.Iceberg) || (req.Markers && r.Markers == 0) || (req.Glue && r.Glue == "") {
 		return rs, false
 	}
-	if tables {
+	if req.Tables {
 		r.Iceberg = false
 	}
-	if markers {
+	if req.Markers {
 		r.Markers = 0
 	}
-	return rs.without(sink).with(r), true
+	if req.Tables || req.Glue {
+		r.Glue = ""
+	}
+	return rs.without(req.Sink).with(r), true
 }
 
 // Covers reports whether the registration that matches spec covers the queues, tables and markers of
 // spec.
 func (rs Registrations) Covers(spec SinkSpec) bool {
 	r, _ := rs.Match(spec)
-	if (spec.Iceberg && !r.Iceberg) || (spec.Markers && r.Markers == 0) {
+	if (spec.Iceberg && !r.Iceberg) || (spec.Markers && r.Markers == 0) || (spec.Glue != "" && r.Glue == "") {
 		return false
 	}
 	covered := coverageByQueue{}
@@ -406,8 +413,24 @@ type UnregisterRequest struct {
 	Tables bool `json:"tables,omitempty"`
 	// Markers unregisters only the sink's hour markers. Queue must then be empty.
 	Markers bool `json:"markers,omitempty"`
+	// Glue unregisters only the sink's database in AWS Glue. Queue must then be empty.
+	Glue bool `json:"glue,omitempty"`
 	// Abandon allows the request although the lake lacks records of the queues that it unregisters.
 	Abandon bool `json:"abandon,omitempty"`
+}
+
+// Outputs names the outputs that the request unregisters. It is empty for a request about queues.
+func (req UnregisterRequest) Outputs() (names []string) {
+	if req.Tables {
+		names = append(names, "Iceberg tables")
+	}
+	if req.Markers {
+		names = append(names, "hour markers")
+	}
+	if req.Glue {
+		names = append(names, "a Glue database")
+	}
+	return names
 }
 
 // Unmirrored describes the records that a lake lacks when a registration ends.

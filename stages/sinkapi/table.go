@@ -28,6 +28,19 @@ func TableKey(sink, queue string) string { return SinkTablesPrefix(sink) + Table
 // that the queue's table is open. A deleted queue without such an entry has a complete table.
 func OpenTablePrefix(sink string) string { return "open-table:" + sink + ":" }
 
+// GlueKey returns the KV key of the GlueEntry of a sink and a queue.
+func GlueKey(sink, queue string) string { return "glue:" + sink + ":" + TableName(queue) }
+
+// GlueEntry is the KV entry that says which windows of a table AWS Glue has confirmed. It changes only by
+// compare-and-set, or when the queue is mirrored again (docs/reference/formats.md section 8).
+type GlueEntry struct {
+	Database string `json:"database"`
+	Location string `json:"location"` // as in Table
+	// K and End are those of the confirmed TableVersion.
+	K   uint64        `json:"k"`
+	End record.Micros `json:"tEnd"`
+}
+
 // maxTableStem is how many bytes of a queue's name appear in the name of its table.
 const maxTableStem = 100
 
