@@ -178,8 +178,8 @@ func TestEverySetting(t *testing.T) {
 			"Merged": func(*Config) {}, "per_partition": withLayout("per-partition"),
 			"PerPartition": withLayout("per-partition"),
 		},
-		"QUEEN_S3_HOUR_MARKERS": {"true": func(c *Config) { c.Sink.HourMarkers = true }},
-		"QUEEN_S3_ICEBERG":      {"off": func(*Config) {}}, // true needs the Parquet format; see tenant_test.go
+		"QUEEN_S3_HOUR_MARKERS":        {"true": func(c *Config) { c.Sink.HourMarkers = true }},
+		"QUEEN_S3_ICEBERG":             {"off": func(*Config) {}}, // true needs the Parquet format; see tenant_test.go
 		"QUEEN_S3_ICEBERG_INTERVAL_MS": {"1000": func(c *Config) { c.Sink.IcebergInterval = time.Second }},
 		"QUEEN_S3_ICEBERG_SNAPSHOT_HOURS": {
 			"72": func(c *Config) { c.Sink.IcebergSnapshotAge = 72 * time.Hour }},
