@@ -34,7 +34,7 @@ type Backlog struct {
 	Table record.Micros
 	// Glue is like Table, for the version that AWS Glue has confirmed.
 	Glue record.Micros
-	// Drop is since when the table has had to drop days for Options.TableDays, or 0.
+	// Drop is since when the table, or its version in Glue, has had to drop days for Options.TableDays, or 0.
 	Drop record.Micros
 	// Marker is the end of the oldest hour that lacks its marker, which may be in the future. It is
 	// retention.Forever for a deleted queue, and if no markers are registered.
@@ -164,12 +164,15 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 			var table sinkapi.Table
 			table, err = reader.readTable(sink, name)
 			b.Table = oldestUnpublished(sink, table.Published, pointer)
-			b.Drop, _ = b.Options.DropDue(table, s.meta.now)
 			if err == nil && sink.Glue != "" && table.InCatalog() {
 				var confirmed sinkapi.TableVersion
 				confirmed, err = reader.readGlue(sink, table)
 				b.Glue = oldestUnpublished(sink, confirmed, pointer)
+				if confirmed.K > 0 { // readers of Glue need the objects of a day until Glue has the drop too
+					table.Published.DroppedBefore = min(table.Published.DroppedBefore, confirmed.DroppedBefore)
+				}
 			}
+			b.Drop, _ = b.Options.DropDue(table, s.meta.now)
 		}
 		if err == nil && sink.Markers != 0 && live != nil {
 			// Without an entry, no node has begun the markers. That is due when the next hour begins.
@@ -205,14 +208,14 @@ func (r sinkReader) readTable(sink sinkapi.Registration, queue string) (sinkapi.
 	return table, err
 }
 
-// readGlue returns K and End of the version of a table that the sink's Glue database has confirmed.
+// readGlue returns what is known of the version of a table that the sink's Glue database has confirmed.
 func (r sinkReader) readGlue(sink sinkapi.Registration, table sinkapi.Table) (sinkapi.TableVersion, error) {
 	var glue sinkapi.GlueEntry
 	err := r.getJSON(sinkapi.GlueKey(sink.Name, table.Queue), &glue)
 	if glue.Database != sink.Glue || glue.Location != table.Location {
 		return sinkapi.TableVersion{}, err
 	}
-	return sinkapi.TableVersion{K: glue.K, End: glue.End}, err
+	return sinkapi.TableVersion{K: glue.K, End: glue.End, DroppedBefore: glue.DroppedBefore}, err
 }
 
 // oldestUnpublished returns Backlog.Table. The log may no longer have the records of a committed

@@ -97,8 +97,9 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 		found = true
 		i := slices.IndexFunc(queues, func(q sinkapi.Completeness) bool { return q.Sink == sink.Name && q.DropDue })
 		if i >= 0 {
-			return fmt.Errorf("the table of queue %q has not dropped its old days yet, so a rule could delete objects "+
-				"that it lists: try again in a minute, or see `queen status`", queues[i].Queue)
+			return fmt.Errorf("the table of queue %q has not dropped its old days yet, or Glue names an older "+
+				"version, so a rule could delete objects that it lists: try again in a minute, or see `queen status`",
+				queues[i].Queue)
 		}
 		rules = f.replaceRules(rules, prefix, tenant, registered.Options)
 	}

@@ -210,7 +210,8 @@ var causes = append([]causeSpec{
 			"longer wanted, run `%s`.", "#registered-but-not-mirrored"},
 	{CauseDropBehind, SeverityWarning, "Old days not dropped", "The Iceberg table keeps days beyond sinkTableDays",
 		"Queries fail once the bucket's lifecycle rule deletes the objects of those days. Run the sink with " +
-			"Iceberg tables, and look for errors in the logs. Until then, disable the rule.",
+			"Iceberg tables, and with Glue if it is registered. Look for errors in the logs. Until then, " +
+			"disable the rule.",
 		"#old-days-not-dropped"},
 	{CauseGlue, SeverityWarning, "Glue error", "An Iceberg table cannot be updated in AWS Glue",
 		"Fix what the message names. Mirroring goes on, queries through Glue see an older version, and Glue " +

@@ -172,18 +172,23 @@ func TestMarkerWaitsForTheTable(t *testing.T) {
 	f.expectMarkers("orders", hour, "1")
 }
 
-// An Athena job can read only through Glue, so an hour is not complete before Glue has it.
-func TestCompletenessWaitsForGlue(t *testing.T) {
-	t.Parallel()
+// startGlue starts a Glue that accepts every table, and returns the settings for it.
+func startGlue(t *testing.T) []string {
 	glue := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("X-Amz-Target") == "AWSGlue.GetTable" {
 			http.Error(w, `{"__type":"EntityNotFoundException"}`, http.StatusBadRequest)
 		}
 	}))
 	t.Cleanup(glue.Close)
+	return []string{"QUEEN_S3_GLUE_DATABASE=db", "QUEEN_S3_GLUE_ENDPOINT=" + glue.URL}
+}
+
+// An Athena job can read only through Glue, so an hour is not complete before Glue has it.
+func TestCompletenessWaitsForGlue(t *testing.T) {
+	t.Parallel()
 	f, hour := newHourFixture(t)
 	withoutGlue := f.sink(hourMarkers, "QUEEN_S3_ICEBERG=true")
-	withGlue := append([]string{"QUEEN_S3_GLUE_DATABASE=db", "QUEEN_S3_GLUE_ENDPOINT=" + glue.URL}, withoutGlue...)
+	withGlue := append(startGlue(t), withoutGlue...)
 	awaitOnlyGlueBehind := func() {
 		t.Helper()
 		now := f.node.broker.State().Now()

@@ -64,3 +64,29 @@ func TestDaysThatAreNotDroppedAreAProblem(t *testing.T) {
 		t.Errorf("a new queue with that name has %s", text)
 	}
 }
+
+// A lifecycle rule would delete objects that the version in Glue still lists.
+func TestDropIsDueUntilGlueHasIt(t *testing.T) {
+	t.Parallel()
+	f, _ := newHourFixture(t)
+	withoutGlue := f.sink("QUEEN_S3_ICEBERG=true")
+	withGlue := append(startGlue(t), withoutGlue...)
+	f.restart(withGlue...)
+	f.configure(200, "orders", `"sinkTableDays":1`)
+	f.push()
+	f.awaitComplete("orders")
+	f.awaitComplete("clicks")
+
+	f.skipHours(50, withoutGlue...)
+	var c sinkapi.Completeness
+	waitUntil(t, "the table has dropped the day", func() bool {
+		c, _ = f.completeness("orders")
+		return c.Since > 0
+	})
+	if !c.DropDue {
+		t.Fatalf("while Glue lacks the drop: %+v", c)
+	}
+	f.await(0, "drop_behind default[orders]")
+	f.restart(withGlue...)
+	f.await(0, "")
+}

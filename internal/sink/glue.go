@@ -227,6 +227,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 func (g *glueUpdater) confirm(ctx context.Context, table sinkapi.Table, old sinkapi.Entry) error {
 	value, err := sinkapi.MarshalEntry(sinkapi.GlueEntry{
 		Database: g.cfg.GlueDatabase, Location: table.Location, K: table.Published.K, End: table.Published.End,
+		DroppedBefore: table.Published.DroppedBefore,
 	})
 	if err != nil || bytes.Equal(value, old.Value) {
 		return err

@@ -36,9 +36,10 @@ func GlueKey(sink, queue string) string { return "glue:" + sink + ":" + TableNam
 type GlueEntry struct {
 	Database string `json:"database"`
 	Location string `json:"location"` // as in Table
-	// K and End are those of the confirmed TableVersion.
-	K   uint64        `json:"k"`
-	End record.Micros `json:"tEnd"`
+	// The other fields are those of the confirmed TableVersion.
+	K             uint64        `json:"k"`
+	End           record.Micros `json:"tEnd"`
+	DroppedBefore string        `json:"droppedBefore,omitempty"`
 }
 
 // maxTableStem is how many bytes of a queue's name appear in the name of its table.
