@@ -2,6 +2,7 @@ package sink
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,8 @@ import (
 //     that is sent. `queen lake gc` keeps every version from the pin on. The pin is raised only after Glue
 //     has confirmed a version, so a lost response or a late PUT only makes gc keep more.
 //  3. The KV entry sinkapi.GlueEntry names only windows that Glue has confirmed. `queen lake wait`, the
-//     hour markers and the status rely on that entry.
+//     hour markers and the status rely on that entry. A node that finds no such table in Glue empties
+//     the entry before it does anything else.
 //
 // To save requests, a node leaves a table to the node that holds the queue's lease. A deleted or paused
 // queue has no owner, but its table still changes when days are dropped. All nodes update such a table.
@@ -184,6 +186,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 	if err != nil {
 		return fmt.Errorf("read KV entry %s: %w", key, err)
 	}
+	stored := results[0].Entry
 	// Read Glue before the table. A version that another node has sent is then no newer than the table's.
 	old, err := g.client.GetTable(ctx, name)
 	if err != nil {
@@ -202,7 +205,10 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 	}
 	named := version
 	if old != nil {
-		if named, err = g.checkReplaceable(ctx, table, old.Parameters["metadata_location"], version); err != nil {
+		named, err = g.checkReplaceable(ctx, table, old.Parameters["metadata_location"], version)
+	}
+	if old == nil || err != nil {
+		if err := cmp.Or(g.store(ctx, key, &stored, sinkapi.GlueEntry{}), err); err != nil {
 			return err
 		}
 	}
@@ -216,30 +222,34 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 			return err
 		}
 	}
-	if err := g.confirm(ctx, entry, results[0].Entry); err != nil {
+	confirmed := sinkapi.GlueEntry{
+		Database: g.cfg.GlueDatabase, Location: entry.Location,
+		K: entry.Published.K, End: entry.Published.End, DroppedBefore: entry.Published.DroppedBefore,
+	}
+	if err := g.store(ctx, key, &stored, confirmed); err != nil {
 		return err
 	}
 	return table.Pin(ctx, lake, version)
 }
 
-// confirm records that Glue names the published version of a table. old is the table's GlueEntry from
-// before that version was read, so a late write cannot undo a later confirmation or a remirror.
-func (g *glueUpdater) confirm(ctx context.Context, table sinkapi.Table, old sinkapi.Entry) error {
-	value, err := sinkapi.MarshalEntry(sinkapi.GlueEntry{
-		Database: g.cfg.GlueDatabase, Location: table.Location, K: table.Published.K, End: table.Published.End,
-		DroppedBefore: table.Published.DroppedBefore,
-	})
-	if err != nil || bytes.Equal(value, old.Value) {
+// store replaces a table's GlueEntry, and updates stored. stored is from before Glue and the table were
+// read, so a late write cannot undo a later confirmation or a remirror.
+func (g *glueUpdater) store(ctx context.Context, key string, stored *sinkapi.Entry, next sinkapi.GlueEntry) error {
+	value, err := sinkapi.MarshalEntry(next)
+	if err != nil || bytes.Equal(value, stored.Value) {
 		return err
 	}
-	key := sinkapi.GlueKey(g.cfg.Name, table.Queue)
-	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: value, Forever: true, Expect: &old.Version, Required: true}
-	switch _, conflict, err := g.kv.Batch(ctx, []sinkapi.Op{op}); {
+	op := sinkapi.Op{
+		Kind: sinkapi.OpPut, Key: key, Value: value, Forever: true, Expect: new(stored.Version), Required: true,
+	}
+	results, conflict, err := g.kv.Batch(ctx, []sinkapi.Op{op})
+	switch {
 	case err != nil:
 		return fmt.Errorf("write KV entry %s: %w", key, err)
 	case conflict != nil:
 		return s3client.ErrGlueConflict
 	}
+	*stored = sinkapi.Entry{Value: value, Version: results[0].Entry.Version}
 	return nil
 }
 

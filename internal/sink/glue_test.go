@@ -321,6 +321,44 @@ func TestGlueReplacesOnlyOlderVersionsOfTheTable(t *testing.T) {
 	}
 }
 
+// `queen lake wait` relies on the entry, so the entry must not vouch for a table that Glue has lost.
+func TestConfirmationEndsWhenGlueLacksTheTable(t *testing.T) {
+	for want, lose := range map[string]func(*fakeGlue){
+		"left alone": func(g *fakeGlue) { g.set(nil) },
+		"database does not exist": func(g *fakeGlue) {
+			g.setIntercept(func(_ string, w http.ResponseWriter, _ *http.Request) bool {
+				glueError(w, "EntityNotFoundException", "")
+				return true
+			})
+		},
+	} {
+		withFixture(t, func(w *fixture) {
+			glue := w.startGlue()
+			confirmed := func() uint64 {
+				var entry sinkapi.GlueEntry
+				_ = json.Unmarshal(w.broker.kv.Get(sinkapi.GlueKey("default", "orders")).Value, &entry)
+				return entry.K
+			}
+			l := w.start(withGlue)
+			defer l.stop()
+			l.publish()
+			l.waitForGlue(1)
+			lose(glue)
+			elapse(glueCheckInterval)
+			l.waitForGlueError(want)
+			if k := confirmed(); k != 0 {
+				t.Errorf("%s: window %d is still confirmed", want, k)
+			}
+			glue.setIntercept(nil)
+			glue.set(map[string]string{"metadata_location": metadataURL(1)})
+			l.waitForGlue(1)
+			if k := confirmed(); k != 1 {
+				t.Errorf("%s: window %d is confirmed after the repair", want, k)
+			}
+		})
+	}
+}
+
 func TestGlueIsNotUpdatedWithoutAPin(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		glue := w.startGlue()
