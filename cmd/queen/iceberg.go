@@ -17,6 +17,7 @@ import (
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/lake"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -196,6 +197,11 @@ func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req 
 	if req.Queue == "" || req.Before != "" {
 		return usagef("--remove-table needs --queue, and excludes --before")
 	}
+	if req.Tenant == "" || req.Tenant == record.DefaultTenant { // only the default tenant has Glue
+		if err := warnAboutGlue(ctx, cmd, c, req.Queue); err != nil {
+			return err
+		}
+	}
 	verb := "would remove"
 	if !req.DryRun {
 		verb = "removed"
@@ -214,6 +220,19 @@ func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req 
 	return report(cmd, result, func(w io.Writer) {
 		fmt.Fprintf(w, "%s the table of queue %q from the catalog; its files stay in the bucket\n", verb, req.Queue)
 	})
+}
+
+// warnAboutGlue says that a table which leaves the catalog stays in Glue.
+func warnAboutGlue(ctx context.Context, cmd *cobra.Command, c *client.Client, queue string) error {
+	registered, err := c.Log().Sinks(ctx)
+	for _, sink := range registered.Sinks {
+		if sink.Glue != "" {
+			warnf(cmd, "a removed table stays in AWS Glue, where its queries fail once its files are deleted or "+
+				"expire: afterwards run `aws glue delete-table --database-name %s --name %s`",
+				sink.Glue, sinkapi.TableName(queue))
+		}
+	}
+	return err
 }
 
 // postAndWait sends a POST like Client.Call, but waits for the response without a time limit.

@@ -86,6 +86,13 @@ func TestLifecycleRulesMatchTheOption(t *testing.T) {
 	l.expect(exitFailed, merge, `the table of queue "a/b2" has not dropped its old days yet`)
 }
 
+func TestRemovingATableSaysThatItStaysInGlue(t *testing.T) {
+	t.Parallel()
+	l := startLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true",
+		"QUEEN_S3_GLUE_DATABASE=db", "QUEEN_S3_GLUE_ENDPOINT=http://127.0.0.1:1")
+	l.expect(exitUsage, "lake drop --remove-table --queue orders", "delete-table --database-name db --name orders")
+}
+
 func TestTableOfADeletedQueueIsRemoved(t *testing.T) {
 	t.Parallel()
 	l := startLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")
