@@ -87,7 +87,7 @@ func TestArguments(t *testing.T) {
 		{"--port 1", exitUsage, "", "queen: unknown flag: --port"},
 		{"lake verify --help", exitOK, "queen lake verify", ""},
 		{"settings -h", exitOK, "queen settings", ""},
-		{"lake", exitUsage, "", "lake requires a command: cat, ddl, drop, gc, ls, replay, resume, stats, verify"},
+		{"lake", exitUsage, "", "lake requires a command: cat, ddl, drop, gc, lifecycle, ls, replay, resume"},
 		{"lake rm a", exitUsage, "", `unknown command "rm"`},
 		{"lake ls", exitUsage, "", "needs a TARGET"},
 		{"lake ls a b", exitUsage, "", "accepts at most 1 arg(s), received 2"},
