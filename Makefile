@@ -52,10 +52,10 @@ SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDir|Test
 BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold
 OUTAGES    := TestQueuesLeaveNodeThatCannot|TestQueuesStayWhileNoNode|TestMirroringResumesSoon|TestSlowNetwork
 REPAIRS    := TestDamageOnAllNodes|TestCatchingUpCosts|TestDownloadContinues|TestLargeAppendsAre|TestTrailingLog
-# The race detector would change the memory that the first three tests measure. With the detector, pebble
+# The race detector would change the memory that the first four tests measure. With the detector, pebble
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
-NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestKafkaLimitsThePairs
+NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
 SLOW       := ^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES)|$(REPAIRS)|$(NO_RACE))
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO

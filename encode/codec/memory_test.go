@@ -100,8 +100,7 @@ func TestEncodersArePooled(t *testing.T) {
 		before := heaptest.Live()
 		first := allocated(one)
 		least := first
-		// Try several times, because under the race detector a pool drops a quarter of the items
-		// that are put into it.
+		// Try several times, because a pool may keep an item for another processor.
 		for i := 0; i < 50 && least > first/10; i++ {
 			least = min(least, allocated(one))
 		}
