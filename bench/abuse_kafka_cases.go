@@ -213,6 +213,19 @@ func kafkaGroupCases() []abuseCase {
 	}
 }
 
+type topicConfig = kmsg.IncrementalAlterConfigsRequestResourceConfig
+
+// alteredTopics applies the configs n times, to the attacker's topics in turn.
+func alteredTopics(n int, configs ...topicConfig) []kmsg.IncrementalAlterConfigsRequestResource {
+	return generate(n, func(i int) kmsg.IncrementalAlterConfigsRequestResource {
+		return kmsg.IncrementalAlterConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic,
+			ResourceName: fmt.Sprint("topic.", i%maxNewTopics),
+			Configs:      configs,
+		}
+	})
+}
+
 func kafkaWriteCases() []abuseCase {
 	produce := func(note string, partitions int, b kafkaBatch) abuseCase {
 		return kafkaCase(note, 1, func(int) *kmsg.ProduceRequest { return produceRequest(partitions, b) })
@@ -222,9 +235,30 @@ func kafkaWriteCases() []abuseCase {
 			failsWith(kerr.MessageTooLarge)
 	}
 	zstd := kgo.ZstdCompression()
+	described := generate(maxKafkaEntries, func(i int) kmsg.DescribeConfigsRequestResource {
+		name := fmt.Sprint("topic.", i%maxNewTopics)
+		return kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name}
+	})
+	shortest := topicConfig{Op: kmsg.IncrementalAlterConfigOpDelete}
+	unchanged := alteredTopics(maxKafkaEntries, slices.Repeat([]topicConfig{shortest}, 20)...)
 	return []abuseCase{
 		kafkaCase("", abuseClients, func(i int) *kmsg.CreateTopicsRequest {
 			return createRequest(fmt.Sprint("created", i, "."), maxNewTopics)
+		}),
+		sameRequest("10,000 topics", &kmsg.DescribeConfigsRequest{Version: 4, Resources: described}),
+		sameRequest("200,000 configs", &kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: unchanged}),
+		kafkaCase("the same topics", abuseClients, func(i int) *kmsg.IncrementalAlterConfigsRequest {
+			config := topicConfig{Name: "flush.ms", Value: new(fmt.Sprint(i))}
+			return &kmsg.IncrementalAlterConfigsRequest{Resources: alteredTopics(maxKafkaEntries, config)}
+		}),
+		kafkaCase("", abuseClients, func(i int) *kmsg.CreatePartitionsRequest {
+			grow := func(j int) kmsg.CreatePartitionsRequestTopic {
+				return kmsg.CreatePartitionsRequestTopic{Topic: fmt.Sprint("created", i, ".", j), Count: 1024}
+			}
+			return &kmsg.CreatePartitionsRequest{Topics: generate(maxKafkaEntries, grow)}
+		}),
+		kafkaCase("", abuseClients, func(i int) *kmsg.DeleteTopicsRequest {
+			return &kmsg.DeleteTopicsRequest{TopicNames: numbered(fmt.Sprint("created", i, "."), 0, maxKafkaEntries)}
 		}),
 		kafkaCase("new topics", 4, func(i int) *kmsg.MetadataRequest {
 			return metadataRequest(fmt.Sprint("auto", i, "."), true)

@@ -102,7 +102,8 @@ func TestDeleteStopsWaitingForTheSinkWithoutALeader(t *testing.T) {
 		c.push(1, "p", 0, 1, 10)
 		done := make(chan error, 1)
 		go func() {
-			_, err := b.PrepareDelete(t.Context(), uuid.MustParse(record.DefaultTenant), "orders", time.Minute)
+			tenant := uuid.MustParse(record.DefaultTenant)
+			_, err := b.PrepareDelete(t.Context(), tenant, []string{"orders"}, time.Minute)
 			done <- err
 		}()
 		time.Sleep(time.Second) // the delete now waits for the sink, which does not run

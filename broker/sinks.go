@@ -127,84 +127,131 @@ type flushRequest struct {
 // flushPollInterval is how often PrepareDelete reads the sinks' positions.
 const flushPollInterval = 50 * time.Millisecond
 
-// PrepareDelete asks the sinks of a queue to close their open windows, and waits until they have
-// committed every record that the queue has now. It waits for at most wait, which is a whole number
-// of seconds and may be 0. A timeout is no error: the delete then lists the uncommitted records as
-// lost.
+// PrepareDelete asks the sinks of some queues to close their open windows, and waits until they have
+// committed every record that the queues have now. It waits for at most wait in all, which is a whole
+// number of seconds and may be 0. A timeout is no error: the delete then lists the uncommitted records
+// as lost. There may be as many names as a KV batch has operations.
 //
-// gone is true if another request has deleted the queue in the meantime. The name may then belong
-// to a new queue, which must not be deleted.
+// gone has the names of the queues that another request has deleted in the meantime. Such a name may
+// belong to a new queue, which must not be deleted.
 func (b *Broker) PrepareDelete(
-	ctx context.Context, tenant [16]byte, name string, wait time.Duration,
-) (gone bool, err error) {
+	ctx context.Context, tenant [16]byte, names []string, wait time.Duration,
+) (gone []string, err error) {
 	if wait == 0 {
-		return false, nil
+		return nil, nil
 	}
 	if err := b.barrier(ctx); err != nil {
-		return false, err
+		return nil, err
 	}
-	var id record.QueueID
-	request := flushRequest{Queue: name}
+	var all []pendingFlush
 	err = b.state.Read(func(r *state.Reader) error {
-		if queue, exists := r.Queue(tenant, name); exists {
-			id = queue.ID
-			request.Through, _ = r.LastTimestamp(id)
+		for _, name := range names {
+			queue, exists := r.Queue(tenant, name)
+			if exists {
+				through, _ := r.LastTimestamp(queue.ID)
+				all = append(all, pendingFlush{flushRequest: flushRequest{Queue: name, Through: through}, id: queue.ID})
+			}
 		}
 		return nil
 	})
-	if err != nil || request.Through == 0 {
-		return false, err
+	if err == nil {
+		err = b.awaitFlushes(ctx, tenant, all, wait)
 	}
+	if err != nil {
+		return nil, err
+	}
+	err = b.state.Read(func(r *state.Reader) error {
+		for _, f := range all {
+			if f.isGone(r, tenant) {
+				gone = append(gone, f.Queue)
+			}
+		}
+		return nil
+	})
+	return gone, err
+}
+
+// pendingFlush is a flushRequest for the queue that had the name when the request was made.
+type pendingFlush struct {
+	flushRequest
+	id record.QueueID
+}
+
+func (f pendingFlush) isGone(r *state.Reader, tenant [16]byte) bool {
+	queue, exists := r.Queue(tenant, f.Queue)
+	return !exists || queue.ID != f.id
+}
+
+// awaitFlushes requests the flushes that are needed, and waits for one after the other.
+func (b *Broker) awaitFlushes(ctx context.Context, tenant [16]byte, all []pendingFlush, wait time.Duration) error {
 	timeout := time.NewTimer(wait)
 	defer timeout.Stop()
-	for requested := false; ; requested = true {
-		flushed, gone, err := b.checkFlush(tenant, id, request)
-		if flushed || gone || err != nil {
-			return gone, err
+	var pending []pendingFlush
+	for _, f := range all {
+		done, err := b.checkFlush(tenant, f)
+		if err != nil {
+			return err
 		}
-		if !requested {
-			if err := b.requestFlush(ctx, tenant, request, wait); err != nil {
-				return false, err
-			}
+		if !done {
+			pending = append(pending, f)
+		}
+	}
+	if err := b.requestFlushes(ctx, tenant, pending, wait); err != nil {
+		return err
+	}
+	for len(pending) > 0 {
+		done, err := b.checkFlush(tenant, pending[0])
+		if err != nil {
+			return err
+		}
+		if done {
+			pending = pending[1:]
+			continue
 		}
 		select {
 		case <-time.After(flushPollInterval):
 		case <-timeout.C:
-			return false, nil
+			return nil
 		case <-b.Outage():
-			return false, raftnode.ErrNoLeader
+			return raftnode.ErrNoLeader
 		case <-ctx.Done():
-			return false, context.Cause(ctx)
+			return context.Cause(ctx)
 		}
 	}
+	return nil
 }
 
-// checkFlush reports whether every sink is done with the records of a flush request, and whether
-// the queue was deleted.
-func (b *Broker) checkFlush(tenant [16]byte, id record.QueueID, request flushRequest) (flushed, gone bool, err error) {
+// checkFlush reports whether every sink is done with the records of a flush, or the queue was deleted.
+func (b *Broker) checkFlush(tenant [16]byte, f pendingFlush) (done bool, err error) {
 	err = b.state.Read(func(r *state.Reader) error {
-		queue, exists := r.Queue(tenant, request.Queue)
-		gone = !exists || queue.ID != id
-		sinks, err := r.Sinks(tenant, request.Queue)
-		isBehind := func(s retention.Sink) bool { return !s.Retired && s.Position <= request.Through }
-		flushed = !r.Removed(id).IsLive(request.Through) || !slices.ContainsFunc(sinks, isBehind)
+		sinks, err := r.Sinks(tenant, f.Queue)
+		isBehind := func(s retention.Sink) bool { return !s.Retired && s.Position <= f.Through }
+		done = f.Through == 0 || f.isGone(r, tenant) || !r.Removed(f.id).IsLive(f.Through) ||
+			!slices.ContainsFunc(sinks, isBehind)
 		return err
 	})
-	return flushed, gone, err
+	return done, err
 }
 
-// requestFlush writes a flushRequest that expires after ttl.
-func (b *Broker) requestFlush(ctx context.Context, tenant [16]byte, request flushRequest, ttl time.Duration) error {
-	key := flushPrefix + record.EscapeName(request.Queue)
-	if len(key) > kv.MaxKey {
-		// The name is too long for a KV key, so no sink can mirror the queue either (contract B9).
+// requestFlushes writes a flushRequest for each flush, which expires after ttl.
+func (b *Broker) requestFlushes(ctx context.Context, tenant [16]byte, all []pendingFlush, ttl time.Duration) error {
+	var ops []sinkapi.Op
+	for _, f := range all {
+		key := flushPrefix + record.EscapeName(f.Queue)
+		if len(key) > kv.MaxKey {
+			// The name is too long for a KV key, so no sink can mirror the queue either (contract B9).
+			continue
+		}
+		value, err := sinkapi.MarshalEntry(f.flushRequest)
+		if err != nil {
+			return err
+		}
+		ops = append(ops, sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: value, TTL: ttl})
+	}
+	if len(ops) == 0 {
 		return nil
 	}
-	value, err := sinkapi.MarshalEntry(request)
-	if err != nil {
-		return err
-	}
 	store := replicatedKV{propose: b.Propose, tenant: tenant}
-	_, _, err = store.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpPut, Key: key, Value: value, TTL: ttl}})
+	_, _, err := store.Batch(ctx, ops)
 	return err
 }

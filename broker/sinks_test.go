@@ -214,14 +214,14 @@ func TestPrepareDeleteReportsThatAnotherRequestWasFaster(t *testing.T) {
 	f.push(1)
 	done := make(chan string)
 	go func() {
-		gone, err := f.b.PrepareDelete(t.Context(), uuid.MustParse(record.DefaultTenant), "q", time.Hour)
+		gone, err := f.b.PrepareDelete(t.Context(), uuid.MustParse(record.DefaultTenant), []string{"q"}, time.Hour)
 		done <- fmt.Sprint(gone, err)
 	}()
 	queues := f.b.Queues(record.DefaultTenant, "s")
 	must(t, f.b.awaitState(t.Context(), func() bool { return len(queues.Urgent()) > 0 }))
 	f.delete()
 	f.push(1)
-	if got := <-done; got != "true <nil>" {
+	if got := <-done; got != "[q] <nil>" {
 		t.Errorf("got %s", got)
 	}
 }

@@ -20,9 +20,6 @@ import (
 // Broker is what the routes need from a broker.
 type Broker interface {
 	service.Broker
-	// PrepareDelete waits until the sinks have mirrored a queue, for at most wait. gone is true if
-	// another request has deleted the queue meanwhile.
-	PrepareDelete(ctx context.Context, tenant [16]byte, queue string, wait time.Duration) (gone bool, err error)
 	// AcknowledgeLosses acknowledges a sink's losses up to a time on the log clock, and returns the
 	// losses that are left.
 	AcknowledgeLosses(

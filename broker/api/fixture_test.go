@@ -88,8 +88,8 @@ func (d *fakeBroker) apply(kind command.Kind, body []byte) (any, error) {
 
 func (d *fakeBroker) CatchUp(context.Context) error { return nil }
 
-func (d *fakeBroker) PrepareDelete(context.Context, [16]byte, string, time.Duration) (bool, error) {
-	return false, nil
+func (d *fakeBroker) PrepareDelete(context.Context, [16]byte, []string, time.Duration) ([]string, error) {
+	return nil, nil
 }
 
 func (d *fakeBroker) Outage() <-chan struct{} { return d.outage }

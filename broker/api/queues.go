@@ -1,10 +1,8 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"net/http"
-	"sync"
 	"time"
 
 	"queen/broker/command"
@@ -239,12 +237,8 @@ func newPartitionInfo(
 	return info, nil
 }
 
-// deleteWait is how long a delete waits for the sinks. With default settings they need up to 10 s,
-// and the public clients give up after 30 s.
-const deleteWait = 20 * time.Second
-
-// lossWait is the extra time, beyond deleteWait, that a delete may wait for the count of the
-// records that were not mirrored.
+// lossWait is the extra time, beyond service.DeleteWait, that a delete may wait for the count of
+// the records that were not mirrored.
 const lossWait = 5 * time.Second
 
 // handleDeleteQueue serves DELETE /api/v1/resources/queues/:queue. Deleting a missing queue is not
@@ -253,40 +247,20 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 	name := params[0]
 	tenant := r.call.Tenant()
 	query := parseQuery(r.Request)
-	wait := deleteWait
+	wait := service.DeleteWait
 	if !query.flag("wait", true) {
 		wait = 0
 	}
 	if query.err != nil {
 		return query.err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
-	defer cancel()
-	respondBy := time.After(deleteWait + lossWait)
-	topic, err := r.call.FindTopic(name)
-	if err != nil {
-		return err
-	}
-	gone, err := s.prepareDelete(ctx, tenant, name, wait)
-	if err != nil {
-		return err
-	}
-	out := &state.DeleteResult{}
-	if !gone {
-		body := command.Delete{Tenant: tenant, Queue: name}.Append(nil)
-		if out, err = service.Propose[*state.DeleteResult](ctx, r.call, command.KindDelete, body); err != nil {
-			s.logIfOutcomeUnknown(r, err, name, "queue may have been deleted")
-			return err
-		}
-	}
-	if topic != nil {
-		// An error leaves unused entries behind. A new queue with this name has other keys.
-		_ = r.call.DeleteTopicEntries(ctx, topic.ID)
+	respondBy := time.After(service.DeleteWait + lossWait)
+	out := r.call.DeleteQueues([]string{name}, wait)[0]
+	if out.Err != nil {
+		return out.Err
 	}
 	resp := DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: Text(name)}
-	if out.Existed {
-		s.logChange(r).Str("queue", name).Msg("queue deleted")
-	} else {
+	if !out.Existed {
 		resp.Message = "Queue not found"
 	}
 	// The error is ignored: the delete has succeeded, and the sink itself reports a window that
@@ -304,7 +278,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 		case removed = <-out.Rest:
 		case <-respondBy:
 		case <-s.opts.Broker.Outage():
-		case <-ctx.Done():
+		case <-r.Context().Done():
 		case <-s.shared.Stop:
 		}
 		if removed == nil {
@@ -318,23 +292,4 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 		}
 	}
 	return writeJSON(w, http.StatusOK, resp)
-}
-
-// prepareDelete calls Broker.PrepareDelete, but gives up when the node stops, because the node's
-// sink stops too.
-func (s *server) prepareDelete(
-	ctx context.Context, tenant [16]byte, name string, wait time.Duration,
-) (gone bool, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	defer cancel()
-	watcher.Go(func() {
-		select {
-		case <-s.shared.Stop:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
-	return s.opts.Broker.PrepareDelete(ctx, tenant, name, wait)
 }

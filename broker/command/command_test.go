@@ -70,6 +70,11 @@ func exampleConfigure() command.Configure {
 		Queue:     "orders",
 		Mode:      command.Replace,
 		Namespace: ptr("shop"),
+		Topic: &command.TopicChange{
+			Topic:     command.Topic{Partitions: 12, MaxBatchBytes: 1000, KeepsAll: true, Configs: `{"flush.ms":"1"}`},
+			IfVersion: 7,
+			Compacted: true,
+		},
 		Options: []command.Option{
 			{Number: command.OptLeaseTime, Type: command.TypeInt, Int: -1},
 			{Number: command.OptRetryLimit, Type: command.TypeDefault},

@@ -149,6 +149,7 @@ type Configure struct {
 	Namespace *string // nil: not set by this command
 	Task      *string // nil: not set by this command
 	Options   []Option
+	Topic     *TopicChange // nil: the queue keeps its Topic
 }
 
 // Append appends the encoded body.
@@ -162,7 +163,11 @@ func (c Configure) Append(dst []byte) []byte {
 			dst = wire.AppendString(dst, *s)
 		}
 	}
-	return AppendOptions(dst, c.Options)
+	dst = wire.AppendBool(AppendOptions(dst, c.Options), c.Topic != nil)
+	if c.Topic != nil {
+		dst = c.Topic.append(dst)
+	}
+	return dst
 }
 
 // DecodeConfigure decodes the body of a configure command.
@@ -179,6 +184,9 @@ func DecodeConfigure(body []byte) (Configure, error) {
 		}
 	}
 	c.Options = ReadOptions(r)
+	if r.Bool() {
+		c.Topic = readTopicChange(r)
+	}
 	if err := r.End(); err != nil {
 		return Configure{}, fmt.Errorf("configure body: %w", err)
 	}

@@ -22,5 +22,6 @@
 //  6. A commit that arrives late, or at a former coordinator, cannot overwrite the offset that the
 //     next owner of the partition has committed (fence.go).
 //
-// Start reading at conn.go, then requests.go and produce.go. Consumer groups start at group.go.
+// Start reading at conn.go, then requests.go and produce.go. Consumer groups start at group.go, and
+// the administration of topics at topic_admin.go.
 package kafka

@@ -47,6 +47,10 @@ func layouts() map[kmsg.Key]field {
 		kmsg.OffsetDelete:     object(text, topics(i32)),
 		kmsg.CreateTopics: object(
 			list(object(text, i32, i16, list(object(i32, list(i32))), list(object(text, text)))), i32, since(1, i8)),
+		kmsg.DeleteTopics:            object(list(text), i32),
+		kmsg.CreatePartitions:        object(list(object(text, i32, list(object(list(i32))))), i32, i8),
+		kmsg.DescribeConfigs:         object(list(object(i8, text, list(text))), since(1, i8), since(3, i8)),
+		kmsg.IncrementalAlterConfigs: object(list(object(i8, text, asOne(list(object(text, i8, text))))), i8),
 		kmsg.ConsumerGroupHeartbeat: object(text, text, i32, text, text, i32, list(text), since(1, text), text,
 			list(object(fixed(16), list(i32)))),
 	}
@@ -112,6 +116,19 @@ func list(element field) field {
 			entries += max(element(s), 1)
 		}
 		return entries
+	}
+}
+
+// asOne is a list that counts as one entry, unless it is too long by itself. MirrorMaker names about 35
+// configs for each topic, and all topics in one request. Decoded, a config takes less than decodeFactor
+// times its size.
+func asOne(list field) field {
+	return func(s *screener) int {
+		entries := list(s)
+		if entries > maxEntries {
+			return entries
+		}
+		return 1
 	}
 }
 

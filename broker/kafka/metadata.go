@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -96,7 +97,7 @@ func topicNames(call *service.Call, req *kmsg.MetadataRequest, listsAll bool) (n
 // a topic that gets LEADER_NOT_AVAILABLE.
 func (c *conn) createMissing(call *service.Call, names []string, topics map[string]topic) {
 	later := topic{failure: failure{code: kerr.LeaderNotAvailable}}
-	left := maxCreations
+	left := maxTopicChanges
 	for _, name := range names {
 		if topics[name].code != kerr.UnknownTopicOrPartition {
 			continue
@@ -106,11 +107,11 @@ func (c *conn) createMissing(call *service.Call, names []string, topics map[stri
 			continue
 		}
 		left--
-		created, err := call.AutoCreateTopic(name)
-		if created {
+		_, err := call.Configure(asTopic(name, 0))
+		if err == nil {
 			topics[name] = topic{partitions: defaultPartitions}
 		}
-		if err == nil {
+		if err == nil || errors.Is(err, service.ErrTopicChanged) {
 			continue
 		}
 		left = 0

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -11,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/command"
 	"queen/broker/kafkastore"
 	"queen/broker/kv"
 	"queen/broker/service"
@@ -84,11 +84,10 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 		return err
 	}
 	markTopics(call, topics, func(topic) bool { return true })
-	c.warnAboutRetention(call, topics)
 	offsets := encodedOffsets{} // a partition may be named twice
 	for i, commit := range commits {
 		t := topics[commit.topic]
-		f := t.check(commit.partition)
+		f := cmp.Or(t.check(commit.partition), c.checkGroups(call, t))
 		switch {
 		case f.failed():
 			commits[i].failure = f
@@ -148,17 +147,6 @@ func takeAdditions(call *service.Call, offsets encodedOffsets) (encodedOffsets, 
 	})
 }
 
-// warnAboutRetention covers the queues that had completedRetentionSeconds before their first Kafka
-// group. Afterwards, the option is rejected.
-func (c *conn) warnAboutRetention(call *service.Call, topics map[string]topic) {
-	for name, t := range topics {
-		if !t.failed() && t.queue.Int(command.OptCompletedRetentionSeconds) > 0 {
-			c.server.warn(call.Log(), "completed retention").Str("topic", name).
-				Msg("completedRetentionSeconds does not wait for Kafka groups: set it to 0, and use retentionSeconds")
-		}
-	}
-}
-
 // checkGrowth checks the storage quota and maxSubscriptions.
 func (h groupHandle) checkGrowth(call *service.Call, added encodedOffsets) error {
 	growing := map[kafkastore.Subscription]bool{}
@@ -212,7 +200,7 @@ func (c *conn) offsetFetch(call *service.Call, req *kmsg.OffsetFetchRequest) (km
 	if err == nil && req.Topics == nil && req.Version >= 2 {
 		err = list.addAll(req.Group)
 	} else if err == nil {
-		err = list.addNamed(req)
+		err = c.addNamed(&list, req)
 	}
 	resp.ErrorCode = c.groupCode(call, err)
 	if err == nil {
@@ -248,14 +236,14 @@ type offsetList struct {
 	bytes  int
 }
 
-func (l *offsetList) add(topic string, partition int32, commit kafkastore.Commit) error {
+func (l *offsetList) add(topic string, p kmsg.OffsetFetchResponseTopicPartition) error {
 	if len(l.topics) == 0 || l.topics[len(l.topics)-1].Topic != topic {
 		l.topics = append(l.topics, kmsg.OffsetFetchResponseTopic{Topic: topic})
 		l.bytes += offsetMemory + len(topic)
 	}
 	t := &l.topics[len(l.topics)-1]
-	t.Partitions = append(t.Partitions, newFetchedOffset(partition, commit))
-	l.bytes += offsetMemory + len(commit.Metadata)
+	t.Partitions = append(t.Partitions, p)
+	l.bytes += offsetMemory + len(*p.Metadata)
 	if l.bytes > maxOffsetsBytes {
 		return fmt.Errorf("%w The offsets take more than %d MiB: ask for fewer partitions",
 			kerr.PolicyViolation, maxOffsetsBytes>>20)
@@ -263,20 +251,27 @@ func (l *offsetList) add(topic string, partition int32, commit kafkastore.Commit
 	return l.call.HoldResponse(l.bytes)
 }
 
-// addNamed adds the partitions that a request names, also those without an offset.
-func (l *offsetList) addNamed(req *kmsg.OffsetFetchRequest) error {
+// addNamed adds the partitions that a request names, also those without an offset. A consumer asks for
+// them before it reads, so this is where it learns that its group may not use a topic.
+func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 	var partitions []wanted
+	var names []string
 	for _, t := range req.Topics {
+		names = append(names, t.Topic)
 		for _, partition := range t.Partitions {
 			partitions = append(partitions, wanted{topic: t.Topic, partition: partition})
 		}
+	}
+	topics, err := c.lookUpTopics(l.call, names)
+	if err != nil {
+		return err
 	}
 	const pageSize = 64 // a page is read before its memory is reserved
 	for page := range slices.Chunk(partitions, pageSize) {
 		commits := slices.Repeat([]kafkastore.Commit{{Offset: noOffset}}, len(page))
 		err := l.call.LookUp(len(page), func(rd *state.Reader, i int) error {
-			q, exists := rd.Queue(l.call.Tenant(), page[i].topic)
-			if !exists {
+			q := topics[page[i].topic].queue
+			if q == nil {
 				return nil
 			}
 			at := kafkastore.Subscription{Queue: q.ID, Group: req.Group}.At(page[i].partition)
@@ -287,7 +282,9 @@ func (l *offsetList) addNamed(req *kmsg.OffsetFetchRequest) error {
 			return err
 		})
 		for i := 0; i < len(page) && err == nil; i++ {
-			err = l.add(page[i].topic, page[i].partition, commits[i])
+			p := newFetchedOffset(page[i].partition, commits[i])
+			p.ErrorCode = c.checkGroups(l.call, topics[page[i].topic]).number()
+			err = l.add(page[i].topic, p)
 		}
 		if err != nil {
 			return err
@@ -304,7 +301,7 @@ func (l *offsetList) addAll(group string) error {
 		}
 		return l.call.Offsets().Scan(l.call.Context(), s.Prefix(), func(page []kafkastore.Offset) (err error) {
 			for i := 0; i < len(page) && err == nil; i++ {
-				err = l.add(topic, page[i].Partition, page[i].Commit)
+				err = l.add(topic, newFetchedOffset(page[i].Partition, page[i].Commit))
 			}
 			return err
 		})

@@ -171,6 +171,10 @@ func (c *conn) checkBatches(p *produceRequest) error {
 		if !b.failed() {
 			b.failure = t.check(b.partition)
 		}
+		if !b.failed() && t.queue.Topic.MaxBatchBytes > 0 && len(b.raw) > int(t.queue.Topic.MaxBatchBytes) {
+			b.failure = failuref(kerr.MessageTooLarge, "the batch has %d bytes, and the topic has %s=%d",
+				len(b.raw), maxMessageBytes, t.queue.Topic.MaxBatchBytes)
+		}
 		if !b.failed() && b.isIdempotent() && b.header.FirstSequence >= maxSequence {
 			const text = "the sequence numbers are used up: start a new epoch"
 			b.failure = failure{code: kerr.UnknownProducerID, text: text}

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"reflect"
 
@@ -42,12 +43,16 @@ func requestTypes() []requestType {
 		{kmsg.SASLHandshake, 0, 1, typed((*conn).rejectHandshake)},
 		{kmsg.ApiVersions, 0, maxAPIVersionsVersion, typed((*conn).apiVersions)},
 		{kmsg.CreateTopics, 0, 6, typed((*conn).createTopics)},
+		{kmsg.DeleteTopics, 0, 5, typed((*conn).deleteTopics)},
 		{kmsg.InitProducerID, 0, 4, typed((*conn).initProducerID)},
 		{kmsg.DescribeACLs, 0, 3, (*conn).rejectACLs},
 		{kmsg.CreateACLs, 0, 3, (*conn).rejectACLs},
 		{kmsg.DeleteACLs, 0, 3, (*conn).rejectACLs},
+		{kmsg.DescribeConfigs, 0, 4, typed((*conn).describeConfigs)},
 		{kmsg.SASLAuthenticate, 0, 2, (*conn).rejectUnsupported}, // see login
+		{kmsg.CreatePartitions, 0, 3, typed((*conn).createPartitions)},
 		{kmsg.DeleteGroups, 0, 2, typed((*conn).deleteGroups)},
+		{kmsg.IncrementalAlterConfigs, 0, 1, typed((*conn).alterConfigs)},
 		{kmsg.OffsetDelete, 0, 0, typed((*conn).offsetDelete)},
 		{kmsg.ConsumerGroupHeartbeat, 0, 1, typed((*conn).rejectNewGroupProtocol)},
 	}
@@ -220,6 +225,10 @@ func (c *conn) initProducerID(call *service.Call, req *kmsg.InitProducerIDReques
 type failure struct {
 	code *kerr.Error
 	text string // for the client, if its version of the response has room for a text
+}
+
+func failuref(code *kerr.Error, format string, args ...any) failure {
+	return failure{code: code, text: fmt.Sprintf(format, args...)}
 }
 
 func (f failure) failed() bool { return f.code != nil }

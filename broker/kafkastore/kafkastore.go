@@ -21,9 +21,6 @@ import (
 // Namespace is the KV namespace of the entries. Clients can read it over HTTP, but not write it.
 const Namespace = "queen-kafka"
 
-// TopicKey returns the key of the entry that says that a queue is used as a topic.
-func TopicKey(queue record.QueueID) string { return fmt.Sprintf("topic/%d", queue) }
-
 // FenceKey returns the key of the entry whose version every change of a group's offsets checks.
 func FenceKey(group string) string { return "fence/" + group }
 

@@ -30,7 +30,8 @@ func Propose[T any](ctx context.Context, c *Call, kind command.Kind, body []byte
 
 // Configure creates a queue of the caller's tenant or changes its options, and returns the queue.
 // It fails if the queue would exceed the limit on queues, if the tenant may not store more, or if
-// an option does not suit the queue. It checks no access level.
+// an option does not suit the queue. A change of the topic may fail with ErrTopicChanged. It checks
+// no access level.
 func (c *Call) Configure(cmd *command.Configure) (meta *state.QueueConfig, err error) {
 	cmd.Tenant = c.tenantID
 	missing := func(rd *state.Reader) state.Counts {
@@ -42,7 +43,7 @@ func (c *Call) Configure(cmd *command.Configure) (meta *state.QueueConfig, err e
 	if err := c.checkGrowth(cmd); err != nil {
 		return nil, err
 	}
-	if err := c.checkTopicOptions(cmd); err != nil {
+	if err := c.checkKafkaGroups(cmd); err != nil {
 		return nil, err
 	}
 	if err := c.checkSinkOptions(cmd); err != nil {
@@ -61,6 +62,10 @@ func (c *Call) Configure(cmd *command.Configure) (meta *state.QueueConfig, err e
 			return nil
 		case *state.ColumnConflict:
 			return badRequestf("%s. Nothing was changed", result.Message())
+		case *state.TopicConflict:
+			return badRequestf("%s. Nothing was changed", result.Message)
+		case state.TopicChanged:
+			return ErrTopicChanged
 		}
 		return fmt.Errorf("configure: unexpected result type %T", result)
 	})

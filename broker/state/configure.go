@@ -20,29 +20,32 @@ func newConfigureEffect(c command.Configure) (configureEffect, error) {
 	return configureEffect{Configure: c, columns: columns}, err
 }
 
-// apply returns the new *QueueConfig, or a *ColumnConflict.
+// apply returns the new *QueueConfig. A command that changes nothing returns a *ColumnConflict, a
+// *TopicConflict or TopicChanged.
 func (c configureEffect) apply(tx *transaction) (any, error) {
 	q := tx.s.findQueue(c.Tenant, c.Queue)
-	if q == nil {
-		created, err := c.create(tx)
-		if err != nil {
-			return nil, err
-		}
-		return created.config, nil
+	if !c.expects(q) {
+		return TopicChanged{}, nil
 	}
-	inherited, err := tx.s.inheritedRetention(tx.documents(), q, c.Mode)
+	config, err := c.nextConfig(tx.sinkReader(c.Tenant), q)
 	if err != nil {
 		return nil, err
 	}
-	config := *q.config
-	c.applyTo(&config, inherited)
+	topicConflict := config.findTopicConflict()
+	if topicConflict != nil {
+		return topicConflict, nil
+	}
+	if q == nil {
+		_, err := tx.createQueue(config)
+		return config, err
+	}
 	conflict := findColumnConflict(q.config.Columns, config.Columns)
 	if conflict != nil {
 		return conflict, nil
 	}
 	config.Version++
 	old := q.config
-	q.config = &config
+	q.config = config
 	tx.s.watches.NotifyAll(watch.Key{Tenant: c.Tenant})
 	changed := func(option uint64) bool { return old.Int(option) != config.Int(option) }
 	changedRetryDelay := changed(command.OptRetryDelay) || changed(command.OptRetryDelayMax)
@@ -56,27 +59,23 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 			return nil, err
 		}
 	}
-	if err := tx.storeSinkOptions(&config); err != nil {
-		return nil, err
-	}
-	return &config, tx.set(queueKey(tableQueue, config.ID), config.append(nil))
-}
-
-// create creates the queue, which must not exist. Every queue is created here.
-func (c configureEffect) create(tx *transaction) (*queue, error) {
-	inherited, err := tx.s.inheritedRetention(tx.documents(), nil, c.Mode)
-	if err != nil {
-		return nil, err
-	}
-	config := tx.s.newQueueConfig(c.Tenant, c.Queue)
-	if config.Options, err = tx.sinkReader(c.Tenant).inheritedOptions(c.Queue); err != nil {
-		return nil, err
-	}
-	c.applyTo(config, inherited)
 	if err := tx.storeSinkOptions(config); err != nil {
 		return nil, err
 	}
-	return tx.createQueue(config)
+	return config, tx.set(queueKey(tableQueue, config.ID), config.append(nil))
+}
+
+// nextConfig returns the configuration that the command gives to q, which is nil for a new queue.
+func (c configureEffect) nextConfig(r sinkReader, q *queue) (config *QueueConfig, err error) {
+	if q != nil {
+		config = new(*q.config)
+	} else {
+		config = r.s.newQueueConfig(c.Tenant, c.Queue)
+		err = r.inheritOptions(config)
+	}
+	inherited, retentionErr := r.s.inheritedRetention(r.tx, q, c.Mode)
+	c.applyTo(config, inherited)
+	return config, cmp.Or(err, retentionErr)
 }
 
 // PreviewConfigure returns the configuration that a queue would have after a command.
@@ -85,16 +84,7 @@ func (r *Reader) PreviewConfigure(c command.Configure) (*QueueConfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	config := QueueConfig{Tenant: c.Tenant, Name: c.Queue}
-	q := r.s.findQueue(c.Tenant, c.Queue)
-	if q != nil {
-		config = *q.config
-	} else if config.Options, err = r.sinkReader(c.Tenant).inheritedOptions(c.Queue); err != nil {
-		return nil, err
-	}
-	inherited, err := r.s.inheritedRetention(dbReader{s: r.s}, q, c.Mode)
-	effect.applyTo(&config, inherited)
-	return &config, err
+	return effect.nextConfig(r.sinkReader(c.Tenant), r.s.findQueue(c.Tenant, c.Queue))
 }
 
 // applyTo applies the command's settings to config, and inherited where the command names nothing.
@@ -112,6 +102,12 @@ func (c configureEffect) applyTo(config *QueueConfig, inherited DefaultRetention
 	}
 	if slices.ContainsFunc(c.Options, isColumns) {
 		config.Columns = c.columns
+	}
+	if c.Topic != nil {
+		config.Topic = c.Topic.Topic
+		if c.Topic.Creates {
+			config.ByNameOnly = c.Topic.Compacted
+		}
 	}
 	for _, o := range inherited.addTo(c.Options) {
 		options = slices.DeleteFunc(options, func(old command.Option) bool { return old.Number == o.Number })

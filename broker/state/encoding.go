@@ -106,6 +106,9 @@ type QueueConfig struct {
 	Version uint64
 	Options []command.Option // only the options that were set, sorted by number; Option adds the defaults
 	Columns []sinkapi.Column // decoded from Options
+	Topic   command.Topic
+	// ByNameOnly means that no pattern of a sink selects the queue (sinkapi.QueueOptions.ByNameOnly).
+	ByNameOnly bool
 	// Key is the fingerprint of the queue's encryption key. It is 0 until the first encrypted
 	// payload is stored.
 	Key encryption.Fingerprint
@@ -123,7 +126,8 @@ func (q *QueueConfig) append(dst []byte) []byte {
 	dst = wire.AppendString(dst, q.Task)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(q.Created))
 	dst = binary.BigEndian.AppendUint64(dst, q.Version)
-	return command.AppendOptions(dst, q.Options)
+	dst = command.AppendOptions(dst, q.Options)
+	return wire.AppendBool(q.Topic.Append(dst), q.ByNameOnly)
 }
 
 func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
@@ -137,15 +141,17 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 		return nil, err
 	}
 	q := &QueueConfig{
-		ID:        id,
-		Key:       key,
-		Tenant:    r.ID(),
-		Name:      r.String(),
-		Namespace: r.String(),
-		Task:      r.String(),
-		Created:   record.Micros(r.I64()),
-		Version:   r.U64(),
-		Options:   command.ReadOptions(r),
+		ID:         id,
+		Key:        key,
+		Tenant:     r.ID(),
+		Name:       r.String(),
+		Namespace:  r.String(),
+		Task:       r.String(),
+		Created:    record.Micros(r.I64()),
+		Version:    r.U64(),
+		Options:    command.ReadOptions(r),
+		Topic:      command.ReadTopic(r),
+		ByNameOnly: r.Bool(),
 	}
 	if err := r.End(); err != nil {
 		return nil, err

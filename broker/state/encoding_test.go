@@ -25,6 +25,8 @@ func TestEncodingMatchesSpec(t *testing.T) {
 	p := Partition{ID: 8, Name: "p", Created: 1, Next: 2, Start: 0, Last: 3}
 	open, sealed := segment.Tail{Seg: 1, Len: 2}, segment.Tail{Seg: 1, Len: 2, Sealed: true}
 	u64 := func(b byte) string { return strings.Repeat("00", 7) + hex.EncodeToString([]byte{b}) }
+	q.Topic = command.Topic{Partitions: 12, MaxBatchBytes: 127, KeepsAll: true, Configs: "{}"}
+	q.ByNameOnly = true
 	for name, tc := range map[string]struct {
 		got  []byte
 		want string
@@ -33,7 +35,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 			"01" + u64(1) + u64(2) + u64(3) + u64(4) + u64(5) + u64(6) + "07" + strings.Repeat("00", 15) +
 				"00000008" + "09" + strings.Repeat("00", 15)},
 		"queue": {q.append(nil), "01" + "01" + strings.Repeat("00", 15) + "03612e62" + "0161" + "0162" + u64(2) +
-			u64(3) + "010101" + u64(60)},
+			u64(3) + "010101" + u64(60) + "0c" + "7f" + "01" + "027b7d" + "01"},
 		"partition": {p.append(nil), "01" + "0170" + u64(1) + u64(2) + u64(0) + u64(3)},
 		"tail":      {appendTail(sealed, 3), "01" + "00000001" + u64(2) + "01" + u64(3)},
 		"heads":     {headsMarker{open, 3}.append(), "01" + "00000001" + u64(2) + "00" + u64(3)},

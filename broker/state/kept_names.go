@@ -121,7 +121,10 @@ func (r *Reader) coverageOf(tenant [16]byte) coverageFunc {
 	return func(r *Reader, sink, queue string) bool {
 		options, optionsErr := r.SinkOptions(tenant, queue)
 		_, isRegistered := registered.Find(sink)
-		selected := named[selection{sink: sink, queue: queue}] || sinkapi.AnySelects(patterns[sink], queue)
+		selected := sinkapi.HowSelected(patterns[sink], queue)
+		if named[selection{sink: sink, queue: queue}] {
+			selected = sinkapi.ByName
+		}
 		return err != nil || optionsErr != nil || (isRegistered && options.Mirrored(selected))
 	}
 }

@@ -453,7 +453,11 @@ func (tx *transaction) ensureQueue(tenant [16]byte, name string) (*queue, error)
 		return q, nil
 	}
 	c := command.Configure{Tenant: tenant, Queue: name, Options: PushDefaults()}
-	return configureEffect{Configure: c}.create(tx)
+	config, err := configureEffect{Configure: c}.nextConfig(tx.sinkReader(tenant), nil)
+	if err != nil {
+		return nil, err
+	}
+	return tx.createQueue(config)
 }
 
 // nameParts returns the namespace and the task in a queue's name: the first two dot-separated

@@ -156,6 +156,9 @@ func (s *State) newQueueConfig(tenant [16]byte, name string) *QueueConfig {
 
 // createQueue creates a queue from a configuration returned by newQueueConfig.
 func (tx *transaction) createQueue(config *QueueConfig) (*queue, error) {
+	if err := tx.storeSinkOptions(config); err != nil {
+		return nil, err
+	}
 	tx.s.meta.nextQueue++
 	q := tx.s.addQueue(config)
 	tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant})

@@ -32,6 +32,7 @@ func (q *QueueConfig) SinkOptions() (o sinkapi.QueueOptions) {
 	o.Format = q.Option(command.OptSinkFormat).Str
 	o.MaxWindowMs = q.Int(command.OptSinkMaxWindowMs)
 	o.TableDays = q.Int(command.OptSinkTableDays)
+	o.ByNameOnly = q.ByNameOnly
 	return o
 }
 
@@ -61,15 +62,15 @@ func (s *State) ScanSinkOptions(tenant [16]byte, fn func(queue string, o sinkapi
 func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
 	old, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
 	next := config.SinkOptions()
-	sameEnabled := reflect.DeepEqual(old.Enabled, next.Enabled)
-	unchanged := sameEnabled && old.Format == next.Format && old.MaxWindowMs == next.MaxWindowMs &&
+	sameChoice := reflect.DeepEqual(old.Enabled, next.Enabled) && old.ByNameOnly == next.ByNameOnly
+	unchanged := sameChoice && old.Format == next.Format && old.MaxWindowMs == next.MaxWindowMs &&
 		old.TableDays == next.TableDays
 	if err != nil || unchanged || !canMirrorName(config.Name) {
 		return err
 	}
 	next.Changed = tx.now()
 	next.Since = next.Changed
-	if sameEnabled {
+	if sameChoice {
 		next.Since = old.Since
 	}
 	next.LongestWindowMs = max(old.LongestWindowMs, old.MaxWindowMs)
@@ -79,30 +80,34 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
 // dropSinkOptions ends the options of a queue that is being deleted. sinkEnabled=true stays, because
 // nothing else may tell the sinks to list the queue's losses. Otherwise an entry stays if a sink
 // knows the queue, so that the sink still finishes its open window. It keeps sinkTableDays, because the
-// table and the bucket's lifecycle rule outlive the queue.
+// table and the bucket's lifecycle rule outlive the queue, and it keeps ByNameOnly (see inheritOptions).
 func (tx *transaction) dropSinkOptions(config *QueueConfig, hasSinks bool) error {
 	o, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
 	key := sinkOptionsKey(config.Name)
 	switch {
 	case err != nil || o.Changed == 0 || config.Bool(command.OptSinkEnabled):
 		return err
-	case hasSinks || o.TableDays > 0:
-		return tx.putJSON(config.Tenant, key, sinkapi.QueueOptions{TableDays: o.TableDays, Changed: tx.now()})
+	case hasSinks || o.TableDays > 0 || o.ByNameOnly:
+		kept := sinkapi.QueueOptions{TableDays: o.TableDays, ByNameOnly: o.ByNameOnly, Changed: tx.now()}
+		return tx.putJSON(config.Tenant, key, kept)
 	}
 	return tx.writeEntries(config.Tenant, kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: key})
 }
 
-// inheritedOptions returns the options that a new queue takes from a deleted queue with its name. A
+// inheritOptions gives a new queue the options that it takes from a deleted queue with its name. A
 // producer may create the queue again at once. Without sinkEnabled=true, the sinks would then never list
-// the losses of the deleted queue. Without sinkTableDays, the table would list expired objects.
-func (r sinkReader) inheritedOptions(queue string) (options []command.Option, _ error) {
-	o, err := r.readOptions(queue)
-	if o.Mirrored(false) {
-		options = append(options, command.Option{Number: command.OptSinkEnabled, Type: command.TypeBool, Bool: true})
+// the losses of the deleted queue. Without sinkTableDays, the table would list expired objects. Without
+// ByNameOnly, a worker of Kafka Connect whose topics were deleted would write its passwords to the lake.
+func (r sinkReader) inheritOptions(config *QueueConfig) error {
+	o, err := r.readOptions(config.Name)
+	if o.Mirrored(sinkapi.NotSelected) {
+		enabled := command.Option{Number: command.OptSinkEnabled, Type: command.TypeBool, Bool: true}
+		config.Options = append(config.Options, enabled)
 	}
 	if o.TableDays > 0 {
 		days := command.Option{Number: command.OptSinkTableDays, Type: command.TypeInt, Int: o.TableDays}
-		options = append(options, days)
+		config.Options = append(config.Options, days)
 	}
-	return options, err
+	config.ByNameOnly = o.ByNameOnly
+	return err
 }

@@ -233,8 +233,11 @@ func printSinks(w io.Writer, resp sinkapi.SinksResponse) {
 	}
 	t.Flush()
 	for _, queue := range slices.Sorted(maps.Keys(resp.Options)) {
-		if o := resp.Options[queue]; o.Enabled != nil {
+		o := resp.Options[queue]
+		if o.Enabled != nil {
 			fmt.Fprintf(w, "queue %q has sinkEnabled=%t since %s\n", queue, *o.Enabled, o.Since.ISO())
+		} else if o.ByNameOnly {
+			fmt.Fprintf(w, "queue %q was created as a compacted Kafka topic, so no pattern selects it\n", queue)
 		}
 	}
 }

@@ -4732,6 +4732,8 @@ components:
         - encryption_key
         - queue_option
         - future_start
+        - compacted_topic_not_mirrored
+        - compacted_topic_large
     console.Column:
       description: Column is a typed column of a queue.
       type: object
@@ -5794,6 +5796,9 @@ components:
       type: object
       required: [changed]
       properties:
+        byNameOnly:
+          description: ByNameOnly means that no pattern selects the queue, because it was created as a compacted Kafka topic. Programs keep their own state in such topics, and Kafka Connect keeps passwords there.
+          type: boolean
         changed: {type: integer, format: int64}
         enabled: {description: the option sinkEnabled, type: boolean}
         format: {description: the option sinkFormat, type: string}
@@ -5803,7 +5808,7 @@ components:
           format: int64
         maxWindowMs: {description: the option sinkMaxWindowMs, type: integer, format: int64}
         since:
-          description: Since is when Enabled last changed, and Changed is when any of the four did. Both are on the log clock, in microseconds since the epoch.
+          description: Since is when Enabled or ByNameOnly last changed, and Changed is when any field above did. Both are on the log clock, in microseconds since the epoch.
           type: integer
           format: int64
         tableDays: {description: the option sinkTableDays, type: integer, format: int64}

@@ -138,14 +138,20 @@ type Sink struct {
 // HasQueues reports whether s describes a sink. Otherwise s has only the node-wide settings.
 func (s Sink) HasQueues() bool { return s.All || len(s.Queues)+len(s.Patterns) > 0 }
 
-// MatchesPattern reports whether QUEEN_S3_QUEUES selects a queue other than by its name.
-func (s Sink) MatchesPattern(queue string) bool {
-	return s.All || sinkapi.AnySelects(s.Patterns, queue)
+// MatchesPattern returns sinkapi.ByPattern if QUEEN_S3_QUEUES selects a queue other than by its name.
+func (s Sink) MatchesPattern(queue string) sinkapi.Selected {
+	if s.All {
+		return sinkapi.ByPattern
+	}
+	return sinkapi.HowSelected(s.Patterns, queue)
 }
 
-// Selects reports whether QUEEN_S3_QUEUES selects a queue.
-func (s Sink) Selects(queue string) bool {
-	return s.MatchesPattern(queue) || slices.Contains(s.Queues, queue)
+// Selects returns how QUEEN_S3_QUEUES selects a queue.
+func (s Sink) Selects(queue string) sinkapi.Selected {
+	if slices.Contains(s.Queues, queue) {
+		return sinkapi.ByName
+	}
+	return s.MatchesPattern(queue)
 }
 
 // RetentionWait is how long retention keeps an expired record that the sink has not mirrored yet.

@@ -318,7 +318,7 @@ func targetSettings() []Setting {
 		{
 			Env: "QUEEN_S3_QUEUES", Scope: PerSink, Required: true,
 			Purpose: "the queues to mirror: comma-separated names, patterns such as `events.*` and exclusions such " +
-				"as `!events.debug`, or `*` for every queue of the tenant",
+				"as `!events.debug`, or `*` for every queue of the tenant; no pattern selects a compacted topic",
 			parse: parseQueues,
 		},
 		{

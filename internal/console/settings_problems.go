@@ -1,6 +1,8 @@
 package console
 
 import (
+	"slices"
+
 	"github.com/google/uuid"
 
 	"queen/broker/api"
@@ -16,9 +18,11 @@ import (
 
 // The causes that lie in the settings of a queue or a group.
 const (
-	CauseEncryptionKey Cause = "encryption_key"
-	CauseQueueOption   Cause = "queue_option"
-	CauseFutureStart   Cause = "future_start"
+	CauseEncryptionKey  Cause = "encryption_key"
+	CauseQueueOption    Cause = "queue_option"
+	CauseFutureStart    Cause = "future_start"
+	CauseTopicNotChosen Cause = "compacted_topic_not_mirrored"
+	CauseTopicLarge     Cause = "compacted_topic_large"
 )
 
 var settingsCauses = []causeSpec{
@@ -47,7 +51,30 @@ var settingsCauses = []causeSpec{
 			"group with `queen group seek`, and check the time zone of the consumer's subscriptionFrom.",
 		docs: "#group-starts-in-the-future",
 	},
+	{
+		cause:    CauseTopicNotChosen,
+		severity: SeverityWarning,
+		label:    "Not mirrored",
+		title:    "A compacted Kafka topic is left out of the lake",
+		advice: "No pattern selects such a topic, because Kafka Connect keeps passwords in one. An administrator " +
+			"decides for each with `queen queue configure QUEUE sinkEnabled=true`, or sinkEnabled=false. " +
+			"`queen sink list` shows them all.",
+		docs: "#compacted-topic-not-mirrored",
+	},
+	{
+		cause:    CauseTopicLarge,
+		severity: SeverityWarning,
+		label:    "Large topic",
+		title:    "A compacted Kafka topic has grown large",
+		advice: "Queen keeps every record of such a topic, and a program that reads it from the start gets slower. " +
+			"If old records may go, set cleanup.policy=compact,delete and a retention.ms with kafka-configs.sh. " +
+			"The same policy with retention.ms=-1 and retention.bytes=-1 keeps them all, and ends this warning.",
+		docs: "#compacted-topic-is-large",
+	},
 }
+
+// largeTopicBytes is the size in the log at which a topic that keeps all records is reported.
+const largeTopicBytes = 1 << 30
 
 // settingsProblems checks the queues of all tenants. The reports say which encryption key each node
 // has. The state is locked for one queue at a time.
@@ -64,6 +91,7 @@ func (c *Console) settingsProblems(reports []nodeReport) problemSet {
 	future := st.Now() + record.Micros(api.MaxClockSkew.Microseconds())
 	for _, id := range ids {
 		var q *state.QueueConfig
+		var size int64
 		var futureStart *Problem
 		_ = st.Read(func(rd *state.Reader) (err error) {
 			config, exists := rd.QueueByID(id)
@@ -71,6 +99,9 @@ func (c *Console) settingsProblems(reports []nodeReport) problemSet {
 				return nil
 			}
 			q = config
+			if q.Topic.KeepsAll {
+				size = rd.Segments(id).Size()
+			}
 			for _, g := range rd.Consumers(id).Groups() {
 				if g.Start > future {
 					futureStart = newProblem(CauseFutureStart, "Group %.256q of queue %.256q starts at %s.",
@@ -89,6 +120,7 @@ func (c *Console) settingsProblems(reports []nodeReport) problemSet {
 		if q != nil {
 			addOptionProblem(problems, q, sinks[q.Tenant])
 			addKeyProblem(problems, q, reports)
+			addTopicProblems(problems, q, sinks[q.Tenant], size)
 		}
 	}
 	return problems
@@ -103,6 +135,22 @@ func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkapi.R
 			problems.add(problem, uuid.UUID(q.Tenant).String(), 0, q.Name)
 			return
 		}
+	}
+}
+
+// addTopicProblems checks a compacted Kafka topic. size is that of its log if it keeps all records.
+func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkapi.Registrations, size int64) {
+	tenant := uuid.UUID(q.Tenant).String()
+	awaitsChoice := func(sink sinkapi.Registration) bool { return sink.AwaitsChoice(q.Name, q.SinkOptions()) }
+	if q.ByNameOnly && slices.ContainsFunc(sinks, awaitsChoice) {
+		problem := newProblem(CauseTopicNotChosen,
+			"Topic %q was created with cleanup.policy=compact, or has the name of a deleted topic that was.", q.Name)
+		problems.add(problem, tenant, 0, q.Name)
+	}
+	if size >= largeTopicBytes {
+		problem := newProblem(CauseTopicLarge,
+			"Topic %q takes %d MiB, and has cleanup.policy=compact.", q.Name, size>>20)
+		problems.add(problem, tenant, 0, q.Name)
 	}
 }
 

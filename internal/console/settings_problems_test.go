@@ -40,3 +40,19 @@ func TestKeyProblemNamesOnlyTheNodesThatLackTheKey(t *testing.T) {
 		}
 	}
 }
+
+func TestCompactedTopicIsReportedFromOneGiB(t *testing.T) {
+	topic := &state.QueueConfig{Name: "connect-offsets", Topic: command.Topic{Partitions: 1, KeepsAll: true}}
+	problems := problemSet{}
+	addTopicProblems(problems, topic, nil, 1<<30-1)
+	if len(problems) != 0 {
+		t.Errorf("a smaller topic has the problems %v", problems)
+	}
+	addTopicProblems(problems, topic, nil, 1<<30)
+	for _, p := range problems {
+		if p.Cause == CauseTopicLarge && strings.Contains(p.Detail, `"connect-offsets" takes 1024 MiB`) {
+			return
+		}
+	}
+	t.Errorf("the problems are %v", problems)
+}

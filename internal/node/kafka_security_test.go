@@ -143,18 +143,23 @@ func TestKafkaEnforcesAccessLevels(t *testing.T) {
 		check("CreateTopics", c.create(newTopic(name, 1)), caller.read && caller.write)
 		check("fetch", c.fetch("orders", 0), caller.read)
 		check("ListOffsets", c.listOffset("orders", 0, latestOffset), caller.read)
+		check("DescribeConfigs", c.configs("orders"), caller.read)
+		check("IncrementalAlterConfigs", c.alter(name, "flush.ms=1"), caller.read && caller.write)
+		check("CreatePartitions", c.grow(name, 2), caller.read && caller.write)
+		check("DeleteTopics", c.deleteTopics("orders"), false)
 		topics := c.topics()
 		if strings.Contains(topics, "orders") != caller.read {
 			t.Errorf("the topics of %s are %q", name, topics)
 		}
 	}
 	for password, want := range map[string]string{
-		roleToken(t, "admin"): "auto-read-write:1 auto-write-only:1 orders:1 read-write:1",
-		tenantAdmin:           "auto-both-key:1 auto-produce-key:1 both-key:1 orders:1",
+		roleToken(t, "admin"): "auto-read-write:1 auto-write-only:1 orders:1 read-write:2",
+		tenantAdmin:           "auto-both-key:1 auto-produce-key:1 both-key:2 orders:1",
 	} {
 		c := loginKafka(t, f.node, password)
 		c.expect("topics", c.topics(), want)
 		c.expect("the records of the two writers", c.fetch("orders", 0), "a a")
+		c.expect("DeleteTopics", c.deleteTopics("orders"), "ok")
 	}
 }
 
@@ -174,12 +179,20 @@ func TestKafkaIsolatesTenants(t *testing.T) {
 	globex.expect("fetch", globex.fetch("orders", 0), unknown)
 	globex.expect("ListOffsets", globex.listOffset("orders", 0, latestOffset), unknown)
 	globex.expect("produce", globex.produce("orders", plainBatch("x")), unknown)
+	globex.expect("DescribeConfigs", globex.configs("orders"), unknown)
+	globex.expect("IncrementalAlterConfigs", globex.alter("orders", "retention.ms=1"), unknown)
+	globex.expect("CreatePartitions", globex.grow("orders", 4), unknown)
+	globex.expect("DeleteTopics", globex.deleteTopics("orders"), unknown)
 
 	// The topic name and the producer id are the same, but nothing is shared.
 	globex.mustCreate("orders", 2)
 	globex.expect("the next sequence of acme", globex.produce("orders", sequencedBatch(2, 2)), retryLater)
 	globex.expect("the first sequence of acme", globex.produce("orders", sequencedBatch(0, 0)), "offset 0")
 	globex.expect("the log of globex", globex.topics()+" "+globex.fetch("orders", 0), "orders:2 0")
+	globex.expect("IncrementalAlterConfigs", globex.alter("orders", "flush.ms=1"), "ok")
+	globex.expect("CreatePartitions", globex.grow("orders", 4), "ok")
+	globex.expect("DeleteTopics", globex.deleteTopics("orders"), "ok")
+	acme.expect("the configs of acme", acme.configs("orders"), "")
 	acme.expect("the log of acme", acme.topics()+" "+acme.fetch("orders", 0), "orders:3 0 1")
 	f.withKey(acmeKey, "POST", "/api/v1/fetch", `{"entries":[{"queue":"orders","partition":"0","offset":0}]}`).
 		expect("200", `"highWatermark":2`)

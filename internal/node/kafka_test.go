@@ -306,9 +306,7 @@ func TestKafkaCreateTopics(t *testing.T) {
 		{topic: newTopic("..", 1), want: "INVALID_TOPIC_EXCEPTION"},
 		{topic: newTopic("a/b", 1), want: "INVALID_TOPIC_EXCEPTION"},
 		{topic: newTopic(strings.Repeat("x", 250), 1), want: "INVALID_TOPIC_EXCEPTION"},
-		{topic: newTopic("bad", 1, "cleanup.policy=compact"), want: "INVALID_CONFIG"},
 		{topic: newTopic("bad", 1, "retention.ms=soon"), want: "INVALID_CONFIG"},
-		{topic: newTopic("bad", 1, "segment.bytes=1000"), want: "INVALID_CONFIG"},
 		{topic: newTopic("default", -1), want: "ok"},
 		{topic: newTopic("widest", 1024), want: "ok"},
 		{topic: newTopic("pushed", 4), want: "TOPIC_ALREADY_EXISTS"},
@@ -316,7 +314,7 @@ func TestKafkaCreateTopics(t *testing.T) {
 		{topic: newTopic("empty", 5), want: "TOPIC_ALREADY_EXISTS"},
 		{
 			topic: newTopic("configured", 3,
-				"retention.ms=600000", "cleanup.policy=delete", "min.insync.replicas=2", "flush.messages=1"),
+				"retention.ms=600000", "cleanup.policy=delete", "min.insync.replicas=1", "flush.messages=1"),
 			want: "ok",
 		},
 		{topic: newTopic("seventh", 1), want: "POLICY_VIOLATION"},
@@ -742,9 +740,6 @@ func TestKafkaUnsupportedRequestGetsAnErrorAndOneLogLine(t *testing.T) {
 			response := c.roundTrip(&kmsg.ConsumerGroupHeartbeatRequest{Version: 1})
 			return outcome(response.(*kmsg.ConsumerGroupHeartbeatResponse).ErrorCode, "ok")
 		}},
-		{name: "compaction", want: "INVALID_CONFIG", send: func() string {
-			return c.create(newTopic("table", 1, "cleanup.policy=compact"))
-		}},
 	} {
 		before := len(logs.String())
 		for range 3 {
@@ -765,8 +760,8 @@ func TestKafkaUnsupportedRequestGetsAnErrorAndOneLogLine(t *testing.T) {
 	c.expect("the log", c.fetch("orders", 0), "")
 
 	// This response has no error code, so the client would take any response for a success.
-	c.send(&kmsg.DeleteTopicsRequest{TopicNames: []string{"orders"}})
-	c.expect("DeleteTopics", string(c.expectClosed("DeleteTopics")), "")
+	c.send(&kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{{Topic: "orders"}}})
+	c.expect("DeleteRecords", string(c.expectClosed("DeleteRecords")), "")
 
 	err := newKafkaClient(t, n, kgo.TransactionalID("t")).BeginTransaction()
 	if !strings.Contains(fmt.Sprint(err), noTransactions) {

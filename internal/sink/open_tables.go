@@ -71,7 +71,8 @@ func (s *Sink) addOpenTables(ctx context.Context) map[string]bool {
 	names := make(map[string]bool, len(entries))
 	for _, entry := range entries {
 		name, err := url.PathUnescape(strings.TrimPrefix(entry.Key, prefix))
-		if err != nil || (!s.cfg.MatchesPattern(name) && s.catalog.Options(name).Changed == 0) {
+		matches := s.cfg.MatchesPattern(name) != sinkapi.NotSelected
+		if err != nil || (!matches && s.catalog.Options(name).Changed == 0) {
 			continue
 		}
 		names[name] = true

@@ -191,8 +191,8 @@ func (o *output) crashPoint(point string) {
 type queueOutput struct {
 	*output
 	name       string
-	named      bool // QUEEN_S3_QUEUES has the name itself
-	selected   bool // QUEEN_S3_QUEUES has the name, or a pattern that matches it
+	named      bool             // QUEEN_S3_QUEUES has the name itself
+	selected   sinkapi.Selected // by QUEEN_S3_QUEUES
 	lease      *commit.Lease
 	leased     *s3client.Client // sends requests only while the lease is valid
 	status     *status.Queue

@@ -25,8 +25,8 @@ type queueSettings struct {
 	maxWindow time.Duration
 }
 
-// settingsOf returns the current settings of a queue. selected says whether QUEEN_S3_QUEUES selects it.
-func (e *env) settingsOf(queue string, selected bool) queueSettings {
+// settingsOf returns the current settings of a queue. selected says how QUEEN_S3_QUEUES selects it.
+func (e *env) settingsOf(queue string, selected sinkapi.Selected) queueSettings {
 	o := e.catalog.Options(queue)
 	return queueSettings{
 		active:    o.Mirrored(selected) || (o.Changed != 0 && e.catalog.HasOpenIntent(queue)),

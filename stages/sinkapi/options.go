@@ -14,8 +14,11 @@ type QueueOptions struct {
 	Format      string `json:"format,omitempty"`      // the option sinkFormat
 	MaxWindowMs int64  `json:"maxWindowMs,omitempty"` // the option sinkMaxWindowMs
 	TableDays   int64  `json:"tableDays,omitempty"`   // the option sinkTableDays
-	// Since is when Enabled last changed, and Changed is when any of the four did. Both are on the log
-	// clock, in microseconds since the epoch.
+	// ByNameOnly means that no pattern selects the queue, because it was created as a compacted Kafka topic.
+	// Programs keep their own state in such topics, and Kafka Connect keeps passwords there.
+	ByNameOnly bool `json:"byNameOnly,omitempty"`
+	// Since is when Enabled or ByNameOnly last changed, and Changed is when any field above did. Both are
+	// on the log clock, in microseconds since the epoch.
 	Since   record.Micros `json:"since,omitempty"`
 	Changed record.Micros `json:"changed"`
 	// LongestWindowMs is the highest MaxWindowMs before Changed.
@@ -25,12 +28,12 @@ type QueueOptions struct {
 // IsDisabled reports whether the queue has sinkEnabled=false.
 func (o QueueOptions) IsDisabled() bool { return o.Enabled != nil && !*o.Enabled }
 
-// Mirrored reports whether a sink mirrors the queue. selected says whether the sink's settings do.
-func (o QueueOptions) Mirrored(selected bool) bool {
+// Mirrored reports whether a sink mirrors the queue. selected says how the sink's settings choose it.
+func (o QueueOptions) Mirrored(selected Selected) bool {
 	if o.Enabled != nil {
 		return *o.Enabled
 	}
-	return selected
+	return selected == ByName || (selected == ByPattern && !o.ByNameOnly)
 }
 
 // MaxWindow returns the option sinkMaxWindowMs, or 0.

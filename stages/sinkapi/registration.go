@@ -60,6 +60,14 @@ func (s Selection) Names() []string {
 	return s.Queues
 }
 
+func (s Selection) selects(queue string) Selected {
+	how := HowSelected(s.Queues, queue)
+	if s.All {
+		return max(how, ByPattern)
+	}
+	return how
+}
+
 // Coverage says when a sink began to cover one queue, and where mirroring of the queue starts.
 type Coverage struct {
 	Since record.Micros // when the queue was first selected, or its sinkEnabled last changed
@@ -82,7 +90,7 @@ func (s Selection) coverage() Coverage {
 func (r Registration) Coverage(queue string, o QueueOptions) (c Coverage, ok bool) {
 	c = Coverage{Since: math.MaxInt64, Start: math.MaxInt64}
 	for _, s := range r.Selections {
-		if o.Mirrored(s.All || AnySelects(s.Queues, queue)) {
+		if o.Mirrored(s.selects(queue)) {
 			c = c.union(s.coverage())
 			ok = true
 		}
@@ -95,6 +103,17 @@ func (r Registration) Coverage(queue string, o QueueOptions) (c Coverage, ok boo
 	}
 	c.Since = max(c.Since, o.Since)
 	return c, true
+}
+
+// AwaitsChoice reports whether a pattern of the sink would cover a queue but for its ByNameOnly, and
+// no administrator has set sinkEnabled yet.
+func (r Registration) AwaitsChoice(queue string, o QueueOptions) bool {
+	if !o.ByNameOnly || o.Enabled != nil {
+		return false
+	}
+	_, covered := r.Coverage(queue, o)
+	_, matches := r.Coverage(queue, QueueOptions{})
+	return matches && !covered
 }
 
 // Location returns the lake that the sink is bound to.

@@ -86,9 +86,29 @@ func Selects(selector, queue string) bool {
 	return true
 }
 
-// AnySelects reports whether one of the selectors chooses a queue.
-func AnySelects(selectors []string, queue string) bool {
-	return slices.ContainsFunc(selectors, func(selector string) bool { return Selects(selector, queue) })
+// Selected says how a list of selectors chooses a queue.
+type Selected uint8
+
+// The ways to be selected. A name outranks a pattern.
+const (
+	NotSelected Selected = iota
+	ByPattern
+	ByName
+)
+
+// HowSelected returns how the selectors choose a queue.
+func HowSelected(selectors []string, queue string) Selected {
+	how := NotSelected
+	for _, selector := range selectors {
+		switch {
+		case !Selects(selector, queue):
+		case IsPattern(selector):
+			how = ByPattern
+		default:
+			return ByName
+		}
+	}
+	return how
 }
 
 // Includes reports whether a selector is certain to choose every queue that other chooses.

@@ -21,7 +21,8 @@ func TestSelectorsChooseQueues(t *testing.T) {
 	} {
 		names, patterns, err := ParseSelectors(strings.Split(list, ","))
 		selectors := slices.Concat(names, patterns)
-		got := slices.DeleteFunc(slices.Clone(queues), func(queue string) bool { return !AnySelects(selectors, queue) })
+		isLeftOut := func(queue string) bool { return HowSelected(selectors, queue) == NotSelected }
+		got := slices.DeleteFunc(slices.Clone(queues), isLeftOut)
 		if err != nil || strings.Join(got, " ") != want {
 			t.Errorf("%s selects %q, want %q (%v)", list, got, want, err)
 		}

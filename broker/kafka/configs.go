@@ -1,0 +1,305 @@
+package kafka
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/command"
+	"queen/broker/state"
+)
+
+// A topic's configs (https://kafka.apache.org/documentation/#topicconfigs) are of three kinds. Queen
+// applies some. It only stores those that tune Kafka's internals, because tools expect to read back what
+// they have written. And it refuses each value whose promise it could not keep.
+
+// The configs that Queen applies.
+const (
+	cleanupPolicy   = "cleanup.policy"
+	retentionMs     = "retention.ms"
+	retentionBytes  = "retention.bytes"
+	maxMessageBytes = "max.message.bytes"
+)
+
+const (
+	minInSyncReplicas = "min.insync.replicas"
+	timestampType     = "message.timestamp.type"
+
+	policyCompact = "compact"
+	policyDelete  = "delete"
+	unlimited     = -1 // as the value of retention.ms or retention.bytes
+	// maxConfigValue limits a value in bytes. No valid value is longer.
+	maxConfigValue = 32
+)
+
+// configSpec describes the values that a config accepts.
+type configSpec struct {
+	kind     kmsg.ConfigType
+	min, max int64    // of a number
+	values   []string // of a string, a boolean or the elements of a list
+	reason   string   // why values that Kafka accepts are refused, if any are
+}
+
+// configSpecs returns all configs that a topic may have, in a cluster of this many members, on a node
+// that accepts requests of maxBody bytes.
+func configSpecs(members, maxBody int) map[string]configSpec {
+	long := func(lowest int64) configSpec {
+		return configSpec{kind: kmsg.ConfigTypeLong, min: lowest, max: math.MaxInt64}
+	}
+	integer := func(lowest, highest int, reason string) configSpec {
+		return configSpec{kind: kmsg.ConfigTypeInt, min: int64(lowest), max: int64(highest), reason: reason}
+	}
+	never := func(reason string) configSpec {
+		return configSpec{kind: kmsg.ConfigTypeLong, min: math.MaxInt64, max: math.MaxInt64, reason: reason}
+	}
+	oneOf := func(kind kmsg.ConfigType, reason string, values ...string) configSpec {
+		return configSpec{kind: kind, values: values, reason: reason}
+	}
+	boolean := oneOf(kmsg.ConfigTypeBoolean, "", "true", "false")
+	size := integer(0, math.MaxInt32, "")
+	level := integer(math.MinInt32, math.MaxInt32, "")
+	anyTimestamp := never("Queen accepts records with any timestamp")
+	createTime := oneOf(kmsg.ConfigTypeString, "Queen keeps the producer's time", "CreateTime")
+	return map[string]configSpec{
+		cleanupPolicy:   oneOf(kmsg.ConfigTypeList, "", policyCompact, policyDelete),
+		retentionMs:     long(unlimited),
+		retentionBytes:  long(unlimited),
+		maxMessageBytes: integer(1, maxBody, "QUEEN_MAX_BODY_BYTES limits each request"),
+
+		minInSyncReplicas:                     integer(1, majority(members), "Queen waits for a majority of the nodes"),
+		timestampType:                         createTime,
+		"message.timestamp.after.max.ms":      anyTimestamp,
+		"message.timestamp.before.max.ms":     anyTimestamp,
+		"message.timestamp.difference.max.ms": anyTimestamp,
+		"max.compaction.lag.ms":               never("Queen never removes a record because its key has a newer one"),
+		"remote.storage.enable":               oneOf(kmsg.ConfigTypeBoolean, "consumers cannot read the lake", "false"),
+
+		"compression.gzip.level":         level,
+		"compression.lz4.level":          level,
+		"compression.zstd.level":         level,
+		"delete.retention.ms":            long(0),
+		"file.delete.delay.ms":           long(0),
+		"flush.messages":                 long(1),
+		"flush.ms":                       long(0),
+		"index.interval.bytes":           size,
+		"local.retention.bytes":          long(-2),
+		"local.retention.ms":             long(-2),
+		"message.downconversion.enable":  boolean,
+		"min.cleanable.dirty.ratio":      {kind: kmsg.ConfigTypeDouble},
+		"min.compaction.lag.ms":          long(0),
+		"preallocate":                    boolean,
+		"remote.log.copy.disable":        boolean,
+		"remote.log.delete.on.disable":   boolean,
+		"segment.bytes":                  size,
+		"segment.index.bytes":            size,
+		"segment.jitter.ms":              long(0),
+		"segment.ms":                     long(1),
+		"unclean.leader.election.enable": boolean,
+		"compression.type": oneOf(kmsg.ConfigTypeString, "",
+			"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
+	}
+}
+
+func majority(members int) int { return members/2 + 1 }
+
+// check returns what the value should be, or "" if it is valid.
+func (s configSpec) check(value string) (want string) {
+	switch s.kind {
+	case kmsg.ConfigTypeInt, kmsg.ConfigTypeLong:
+		n, err := strconv.ParseInt(value, 10, 64)
+		switch {
+		case err == nil && s.min <= n && n <= s.max:
+			return ""
+		case s.min == s.max:
+			return strconv.FormatInt(s.min, 10)
+		case s.max == math.MaxInt64:
+			return fmt.Sprintf("a whole number of at least %d", s.min)
+		}
+		return fmt.Sprintf("a whole number from %d to %d", s.min, s.max)
+	case kmsg.ConfigTypeDouble:
+		ratio, err := strconv.ParseFloat(value, 64)
+		if err == nil && 0 <= ratio && ratio <= 1 {
+			return ""
+		}
+		return "a number from 0 to 1"
+	case kmsg.ConfigTypeList:
+		isUnknown := func(element string) bool { return !slices.Contains(s.values, element) }
+		if slices.ContainsFunc(splitList(value), isUnknown) {
+			return strings.Join(s.values, ", ") + " or both"
+		}
+		return ""
+	case kmsg.ConfigTypeBoolean:
+		value = strings.ToLower(value)
+	}
+	if !slices.Contains(s.values, value) {
+		return strings.Join(s.values, " or ")
+	}
+	return ""
+}
+
+// splitList returns the elements of a list, of which an empty list has one.
+func splitList(value string) []string {
+	elements := strings.Split(value, ",")
+	for i, element := range elements {
+		elements[i] = strings.TrimSpace(element)
+	}
+	return elements
+}
+
+// topicSpec is what clients can change about a topic.
+type topicSpec struct {
+	partitions int32
+	configs    map[string]string // only those that override a default; each value has passed its check
+}
+
+// spec returns the current topicSpec. defaults is the retention of new queues.
+//
+// The retention is in the queue's options, which HTTP can change too. So a stored retention.ms or
+// retention.bytes counts only while it agrees with the options, or while the topic keeps all records.
+func (t topic) spec(defaults state.Limits) topicSpec {
+	s := topicSpec{partitions: t.partitions, configs: map[string]string{}}
+	if t.queue == nil {
+		return s
+	}
+	_ = json.Unmarshal([]byte(t.queue.Topic.Configs), &s.configs) // the text is empty without configs
+	if t.queue.Topic.KeepsAll {
+		return s
+	}
+	stored := s.limits(defaults)
+	actual := t.queue.Limits()
+	values := s.describeLimits(actual)
+	if stored.Seconds != actual.Seconds {
+		s.configs[retentionMs] = values[retentionMs]
+	}
+	if stored.Bytes != actual.Bytes {
+		s.configs[retentionBytes] = values[retentionBytes]
+	}
+	return s
+}
+
+// set checks a value, and makes it the topic's.
+func (s topicSpec) set(specs map[string]configSpec, name string, value *string) failure {
+	spec, known := specs[name]
+	if !known {
+		return failuref(kerr.InvalidConfig, "Queen does not support the config %.100q: leave it out", name)
+	}
+	if value == nil || len(*value) > maxConfigValue {
+		return failuref(kerr.InvalidConfig, "%s needs a value of at most %d bytes", name, maxConfigValue)
+	}
+	trimmed := strings.TrimSpace(*value)
+	want := spec.check(trimmed)
+	if want == "" {
+		s.configs[name] = trimmed
+		return failure{}
+	}
+	if spec.reason != "" {
+		want += ", because " + spec.reason
+	}
+	return failuref(kerr.InvalidConfig, "%s=%q: the value must be %s", name, trimmed, want)
+}
+
+// alter performs one operation of IncrementalAlterConfigs. Deleting a config that the topic lacks is no
+// error, whatever its name: MirrorMaker deletes every config that has its default in the source.
+func (s topicSpec) alter(specs map[string]configSpec, op kmsg.IncrementalAlterConfigsRequestResourceConfig) failure {
+	switch {
+	case op.Op == kmsg.IncrementalAlterConfigOpSet:
+		return s.set(specs, op.Name, op.Value)
+	case op.Op == kmsg.IncrementalAlterConfigOpDelete:
+		delete(s.configs, op.Name)
+		return failure{}
+	case op.Op != kmsg.IncrementalAlterConfigOpAppend && op.Op != kmsg.IncrementalAlterConfigOpSubtract:
+		return failuref(kerr.InvalidRequest, "the operation %d on %.100q is unknown", op.Op, op.Name)
+	case op.Name != cleanupPolicy:
+		return failuref(kerr.InvalidConfig, "%.100q is not a list: set it instead", op.Name)
+	}
+	operand := topicSpec{configs: map[string]string{}}
+	f := operand.set(specs, cleanupPolicy, op.Value)
+	if f.failed() {
+		return f
+	}
+	var result []string
+	for _, policy := range specs[cleanupPolicy].values {
+		has := s.hasPolicy(policy)
+		if operand.hasPolicy(policy) {
+			has = op.Op == kmsg.IncrementalAlterConfigOpAppend
+		}
+		if has {
+			result = append(result, policy)
+		}
+	}
+	return s.set(specs, cleanupPolicy, new(strings.Join(result, ",")))
+}
+
+func (s topicSpec) hasPolicy(policy string) bool {
+	value, isSet := s.configs[cleanupPolicy]
+	if !isSet {
+		value = policyDelete
+	}
+	return slices.Contains(splitList(value), policy)
+}
+
+func (s topicSpec) number(name string) (n int64, isSet bool) {
+	n, err := strconv.ParseInt(s.configs[name], 10, 64)
+	return n, err == nil
+}
+
+// limits converts the retention to that of a queue. Both limits are rounded up to at least 1, because 0
+// would mean no limit. Kafka's retention.bytes is for each partition, and a queue's is for all together.
+func (s topicSpec) limits(defaults state.Limits) state.Limits {
+	if !s.hasPolicy(policyDelete) {
+		return state.Limits{}
+	}
+	limits := defaults
+	switch millis, isSet := s.number(retentionMs); {
+	case millis == unlimited:
+		limits.Seconds = 0
+	case isSet:
+		limits.Seconds = (millis-1)/1000 + 1
+	}
+	switch size, isSet := s.number(retentionBytes); {
+	case size == unlimited:
+		limits.Bytes = 0
+	case isSet:
+		limits.Bytes = saturatingProduct(max(size, 1), int64(s.partitions))
+	}
+	return limits
+}
+
+// describeLimits reverses limits.
+func (s topicSpec) describeLimits(limits state.Limits) map[string]string {
+	millis, size := int64(unlimited), int64(unlimited)
+	if limits.Seconds > 0 {
+		millis = saturatingProduct(limits.Seconds, 1000)
+	}
+	if limits.Bytes > 0 {
+		size = (limits.Bytes-1)/int64(s.partitions) + 1
+	}
+	return map[string]string{retentionMs: strconv.FormatInt(millis, 10), retentionBytes: strconv.FormatInt(size, 10)}
+}
+
+// saturatingProduct multiplies two positive numbers.
+func saturatingProduct(a, b int64) int64 { return min(a, math.MaxInt64/b) * b }
+
+// clone returns a copy that shares nothing with s.
+func (s topicSpec) clone() topicSpec {
+	return topicSpec{partitions: s.partitions, configs: maps.Clone(s.configs)}
+}
+
+// stored returns the form that the queue keeps.
+func (s topicSpec) stored() command.Topic {
+	t := command.Topic{Partitions: s.partitions, KeepsAll: !s.hasPolicy(policyDelete)}
+	batchBytes, _ := s.number(maxMessageBytes)
+	t.MaxBatchBytes = int32(batchBytes)
+	if len(s.configs) > 0 {
+		text, _ := json.Marshal(s.configs) // encoding strings cannot fail
+		t.Configs = string(text)
+	}
+	return t
+}

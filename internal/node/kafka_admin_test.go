@@ -1,0 +1,384 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/state"
+	"queen/stages/record"
+)
+
+const unknownTopic = "UNKNOWN_TOPIC_OR_PARTITION"
+
+// configs describes a topic. Its result has the configs that override a default, as in "a=1 b=2". Given
+// names, it has those configs instead.
+func (c *rawClient) configs(topic string, names ...string) string {
+	c.t.Helper()
+	resource := c.roundTrip(&kmsg.DescribeConfigsRequest{Version: 4, Resources: []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: names},
+	}}).(*kmsg.DescribeConfigsResponse).Resources[0]
+	var list []string
+	for _, config := range resource.Configs {
+		if len(names) > 0 || config.Source == kmsg.ConfigSourceDynamicTopicConfig {
+			list = append(list, config.Name+"="+*config.Value)
+		}
+	}
+	return outcome(resource.ErrorCode, strings.Join(list, " "))
+}
+
+// alterRequest has operations of the forms "name=value", "name+=value", "name-=value", and "name" to delete.
+func alterRequest(topic string, operations ...string) *kmsg.IncrementalAlterConfigsRequest {
+	resource := kmsg.IncrementalAlterConfigsRequestResource{
+		ResourceType: kmsg.ConfigResourceTypeTopic,
+		ResourceName: topic,
+	}
+	for _, operation := range operations {
+		name, value, hasValue := strings.Cut(operation, "=")
+		config := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: strings.TrimRight(name, "+-"), Value: &value}
+		switch {
+		case !hasValue:
+			config.Op = kmsg.IncrementalAlterConfigOpDelete
+		case strings.HasSuffix(name, "+"):
+			config.Op = kmsg.IncrementalAlterConfigOpAppend
+		case strings.HasSuffix(name, "-"):
+			config.Op = kmsg.IncrementalAlterConfigOpSubtract
+		}
+		resource.Configs = append(resource.Configs, config)
+	}
+	return &kmsg.IncrementalAlterConfigsRequest{
+		Version:   1,
+		Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource},
+	}
+}
+
+func alterOutcome(response kmsg.Response) string {
+	return outcome(response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode, "ok")
+}
+
+func (c *rawClient) alter(topic string, operations ...string) string {
+	c.t.Helper()
+	return alterOutcome(c.roundTrip(alterRequest(topic, operations...)))
+}
+
+func (c *rawClient) grow(topic string, partitions int32) string {
+	c.t.Helper()
+	response := c.roundTrip(&kmsg.CreatePartitionsRequest{Version: 3, Topics: []kmsg.CreatePartitionsRequestTopic{
+		{Topic: topic, Count: partitions},
+	}})
+	return outcome(response.(*kmsg.CreatePartitionsResponse).Topics[0].ErrorCode, "ok")
+}
+
+// deleteTopics returns the outcomes with spaces between them.
+func (c *rawClient) deleteTopics(topics ...string) string {
+	c.t.Helper()
+	var list []string
+	response := c.roundTrip(&kmsg.DeleteTopicsRequest{Version: 5, TopicNames: topics})
+	for _, topic := range response.(*kmsg.DeleteTopicsResponse).Topics {
+		list = append(list, outcome(topic.ErrorCode, "ok"))
+	}
+	return strings.Join(list, " ")
+}
+
+// limitsOf returns the retention that is in force for a queue, as in "600 s 0 B".
+func limitsOf(t *testing.T, n *Node, queue string) (text string) {
+	t.Helper()
+	err := n.broker.State().Read(func(rd *state.Reader) error {
+		q, _ := rd.Queue(uuid.MustParse(record.DefaultTenant), queue)
+		text = fmt.Sprintf("%d s %d B", q.Limits().Seconds, q.Limits().Bytes)
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
+
+func TestKafkaConfigsAreStoredAndSurviveARestart(t *testing.T) {
+	t.Parallel()
+	const want = "compression.type=lz4 min.cleanable.dirty.ratio=0.01 retention.ms=1500 segment.bytes=1048576"
+	dir := t.TempDir()
+	n, _ := openNode(t, dir, kafkaOn)
+	c := dialKafka(t, n)
+	c.expect("create", c.create(newTopic("orders", 1, "segment.bytes=1048576", "flush.ms=1", "retention.ms=1500")), "ok")
+	c.expect("alter", c.alter("orders", "compression.type=lz4", "min.cleanable.dirty.ratio=0.01", "flush.ms",
+		"a.config.of.kafka.9"), "ok")
+	validation := alterRequest("orders", "segment.bytes")
+	validation.ValidateOnly = true
+	c.expect("validate", alterOutcome(c.roundTrip(validation)), "ok")
+	identity{url: n.URL()}.expect(t, 200, "POST", "/api/v1/configure",
+		`{"queue":"orders","mode":"replace","options":{"retentionEnabled":true,"retentionSeconds":2}}`)
+	closeNode(t, n)
+
+	n, _ = openNode(t, dir, kafkaOn)
+	c = dialKafka(t, n)
+	c.expect("configs", c.configs("orders"), want)
+	c.expect("defaults", c.configs("orders", "cleanup.policy", "retention.bytes", "min.insync.replicas"),
+		"cleanup.policy=delete min.insync.replicas=1 retention.bytes=-1")
+	c.expect("describe no topic", c.configs("none"), unknownTopic)
+	c.expect("alter no topic", c.alter("none", "flush.ms=1"), unknownTopic)
+}
+
+func TestKafkaRefusesAConfigThatItCannotKeep(t *testing.T) {
+	t.Parallel()
+	_, c := openKafka(t)
+	for _, config := range []string{
+		"cleanup.policy=", "cleanup.policy=compact,archive", "retention.ms=-2", "retention.bytes=1e9",
+		"max.message.bytes=100000000", "min.insync.replicas=2", "message.timestamp.type=LogAppendTime",
+		"message.timestamp.after.max.ms=3600000", "max.compaction.lag.ms=60000", "remote.storage.enable=true",
+		"segment.bytes=big", "min.cleanable.dirty.ratio=NaN", "preallocate=yes", "retention.hours=1",
+		"segment.bytes=" + strings.Repeat("0", 40),
+	} {
+		c.expect("create with "+config, c.create(newTopic("new", 1, "flush.ms=1", config)), "INVALID_CONFIG")
+		response := c.roundTrip(alterRequest("orders", "flush.ms=1", config))
+		c.expect("alter "+config, alterOutcome(response), "INVALID_CONFIG")
+		name, _, _ := strings.Cut(config, "=")
+		text := response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorMessage
+		if !strings.Contains(*text, name) {
+			t.Errorf("the error for %s is %q", config, *text)
+		}
+	}
+	c.expect("remove the last policy", c.alter("orders", "cleanup.policy-=delete"), "INVALID_CONFIG")
+	c.expect("append to a number", c.alter("orders", "retention.ms+=1"), "INVALID_CONFIG")
+	c.expect("nothing has changed", c.topics()+c.configs("orders"), "orders:1")
+}
+
+func TestKafkaRetentionIsThatOfTheQueue(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t, "QUEEN_DEFAULT_RETENTION_SECONDS=86400")
+	check := func(what, result, limits, configs string) {
+		t.Helper()
+		c.expect(what, result, "ok")
+		c.expect("the limits after "+what, limitsOf(t, n, "orders"), limits)
+		c.expect("the configs after "+what, c.configs("orders", "retention.ms", "retention.bytes"), configs)
+	}
+	check("create", "ok", "86400 s 0 B", "retention.bytes=-1 retention.ms=86400000")
+	check("a size", c.alter("orders", "retention.bytes=1000"), "86400 s 1000 B",
+		"retention.bytes=1000 retention.ms=86400000")
+	check("more partitions", c.grow("orders", 3), "86400 s 3000 B", "retention.bytes=1000 retention.ms=86400000")
+	check("an age", c.alter("orders", "retention.ms=600001"), "601 s 3000 B", "retention.bytes=1000 retention.ms=600001")
+	check("compact", c.alter("orders", "cleanup.policy=compact"), "0 s 0 B", "retention.bytes=1000 retention.ms=600001")
+	check("compact,delete", c.alter("orders", "cleanup.policy+=delete"), "601 s 3000 B",
+		"retention.bytes=1000 retention.ms=600001")
+	check("no limit", c.alter("orders", "retention.ms=-1", "retention.bytes=-1"), "0 s 0 B",
+		"retention.bytes=-1 retention.ms=-1")
+	check("the defaults", c.alter("orders", "retention.ms", "retention.bytes"), "86400 s 0 B",
+		"retention.bytes=-1 retention.ms=86400000")
+	check("the largest", c.alter("orders", "retention.bytes=9223372036854775807", "retention.ms=9223372036854775807"),
+		"9223372036854776 s 9223372036854775806 B", "retention.bytes=9223372036854775807 retention.ms=9223372036854775807")
+
+	configureQueue(t, n, 200, "orders", `{"retentionSeconds":60,"retentionBytes":100}`)
+	check("HTTP", c.alter("orders", "flush.ms=1"), "60 s 100 B", "retention.bytes=34 retention.ms=60000")
+	configureQueue(t, n, 200, "orders", `{"retentionEnabled":false}`)
+	check("a size beside an age that is off", c.alter("orders", "retention.bytes=1000"), "0 s 3000 B",
+		"retention.bytes=1000 retention.ms=-1")
+	configureQueue(t, n, 200, "orders", `{"maxWaitTimeSeconds":5}`)
+	check("maxWaitTimeSeconds", "ok", "5 s 3000 B", "retention.bytes=1000 retention.ms=5000")
+	check("a longer age", c.alter("orders", "retention.ms=9000"), "9 s 3000 B", "retention.bytes=1000 retention.ms=9000")
+}
+
+func TestKafkaCompactedTopicKeepsEverything(t *testing.T) {
+	t.Parallel()
+	settings := []string{kafkaOn, "QUEEN_DEFAULT_RETENTION_SECONDS=60"}
+	f := newHealthFixture(t)
+	f.restart(settings...)
+	c := dialKafka(t, f.node)
+	for topic, configs := range map[string][]string{
+		"kept":    {"cleanup.policy=compact", "retention.ms=1", "retention.bytes=1"},
+		"default": {"cleanup.policy=compact"},
+		"both":    {"cleanup.policy=compact, delete"},
+	} {
+		c.expect("create "+topic, c.create(newTopic(topic, 1, configs...)), "ok")
+		c.expect("produce", c.produce(topic, plainBatch("a")), "offset 0")
+		c.expect("produce", c.produce(topic, plainBatch("b")), "offset 1")
+	}
+	for _, options := range []string{`"retentionEnabled":true,"retentionSeconds":1`, `"maxWaitTimeSeconds":1`} {
+		if rejection := f.configure(400, "kept", options); !strings.Contains(rejection, "cleanup.policy=compact") {
+			t.Errorf("the rejection does not give the reason: %s", rejection)
+		}
+	}
+	f.call(200, "POST", "/api/v1/configure", `{"queue":"default","mode":"replace"}`)
+
+	f.skipHours(1, settings...)
+	c = dialKafka(t, f.node)
+	waitUntil(t, "retention has run", func() bool { return c.fetch("both", 0) == "OFFSET_OUT_OF_RANGE" })
+	c.expect("the other topics", c.fetch("kept", 0)+" "+c.fetch("default", 0), "a b a b")
+	f.await(0, "")
+}
+
+func TestKafkaMaxMessageBytesLimitsABatch(t *testing.T) {
+	t.Parallel()
+	_, c := openKafka(t)
+	batch := plainBatch(jsonString(1000))
+	size := len(encodeBatch(batch))
+	c.expect("alter", c.alter("orders", fmt.Sprint("max.message.bytes=", size-1)), "ok")
+	c.expect("too large", c.produce("orders", batch), "MESSAGE_TOO_LARGE")
+	c.expect("alter", c.alter("orders", fmt.Sprint("max.message.bytes=", size)), "ok")
+	c.expect("at the limit", c.produce("orders", batch), "offset 0")
+}
+
+func TestKafkaTopicOnlyGrows(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t)
+	pushOverHTTP(t, n, "orders", "3", "1")
+	for _, count := range []int32{-1, 1, 4, 1025} {
+		c.expect(fmt.Sprint(count, " partitions"), c.grow("orders", count), "INVALID_PARTITIONS")
+	}
+	c.expect("no topic", c.grow("none", 2), unknownTopic)
+	c.expect("grow", c.grow("orders", 6), "ok")
+	c.expect("topics", c.topics(), "orders:6")
+	request := produceRequest("orders", 5, encodeBatch(plainBatch("a")))
+	c.expect("produce", produceOutcome(c.roundTrip(request)), "offset 0")
+}
+
+func TestKafkaChangesAtTheSameTimeAreEachWhole(t *testing.T) {
+	t.Parallel()
+	n, first := openKafka(t)
+	names := []string{"delete.retention.ms", "flush.ms", "segment.bytes", "segment.ms"}
+	var clients []*rawClient
+	for range names {
+		clients = append(clients, dialKafka(t, n))
+	}
+	for i, c := range clients {
+		c.send(createRequest(newTopic("raced", int32(i+1), fmt.Sprint("retention.ms=", 1000*(i+1)))),
+			alterRequest("orders", names[i]+"=7"))
+	}
+	var winners []int
+	for i, c := range clients {
+		code := c.receive(createRequest()).(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode
+		if code == 0 {
+			winners = append(winners, i+1)
+		} else {
+			c.expect("create", outcome(code, "ok"), "TOPIC_ALREADY_EXISTS")
+		}
+		c.expect("alter", alterOutcome(c.receive(alterRequest("orders"))), "ok")
+	}
+	if len(winners) != 1 {
+		t.Fatalf("the clients %v have created the topic", winners)
+	}
+	first.expect("the topic", first.partitions("raced", false)+" "+limitsOf(t, n, "raced"),
+		fmt.Sprintf("%d %[1]d s 0 B", winners[0]))
+	first.expect("the configs", first.configs("orders"), strings.Join(names, "=7 ")+"=7")
+}
+
+// MirrorMaker sends every config of every topic in one request, although few of them change.
+func TestKafkaLimitsOnlyTheTopicsThatARequestChanges(t *testing.T) {
+	t.Parallel()
+	const throttled = "THROTTLING_QUOTA_EXCEEDED"
+	_, c := openKafka(t)
+	var topics []kmsg.CreateTopicsRequestTopic
+	var names []string
+	for i := range 101 {
+		names = append(names, fmt.Sprint("t", i))
+		topics = append(topics, newTopic(names[i], 1))
+	}
+	for _, want := range []string{"ok " + throttled, "TOPIC_ALREADY_EXISTS ok"} {
+		created := c.roundTrip(createRequest(topics...)).(*kmsg.CreateTopicsResponse).Topics
+		c.expect("create", outcome(created[99].ErrorCode, "ok")+" "+outcome(created[100].ErrorCode, "ok"), want)
+	}
+	request := alterRequest("orders", "flush.ms=1")
+	for _, name := range names {
+		unchanged := alterRequest(name, slices.Repeat([]string{"segment.ms"}, 200)...)
+		request.Resources = append(unchanged.Resources, request.Resources...)
+	}
+	for _, resource := range c.roundTrip(request).(*kmsg.IncrementalAlterConfigsResponse).Resources {
+		c.expect("alter "+resource.ResourceName, outcome(resource.ErrorCode, "ok"), "ok")
+	}
+	c.expect("delete", c.deleteTopics(names...), strings.Repeat("ok ", 100)+throttled)
+	c.expect("what is left", c.topics()+" "+c.configs("orders"), "orders:1 t100:1 flush.ms=1")
+}
+
+func TestKafkaDeleteWaitsForTheSink(t *testing.T) {
+	t.Parallel()
+	f, _ := newHourFixture(t)
+	f.restart(f.sink(kafkaOn, "QUEEN_S3_MAX_WINDOW_MS=3600000")...)
+	c := dialKafka(t, f.node)
+	for _, topic := range []string{"orders", "clicks"} {
+		c.mustCreate(topic, 1)
+		c.expect("produce", c.produce(topic, plainBatch("a", "b")), "offset 0")
+	}
+	c.expect("commit", c.commit("billing", "orders", 1), "ok")
+	c.expect("delete", c.deleteTopics("orders", "none", "clicks", "a/b", "orders"),
+		"ok "+unknownTopic+" ok INVALID_TOPIC_EXCEPTION ok")
+	f.expectWindows("orders", "parquet 2")
+	f.expectWindows("clicks", "parquet 2")
+	c.expect("what is left", c.topics()+c.groups(), "")
+}
+
+func TestPatternDoesNotSelectATopicThatWasCreatedAsCompacted(t *testing.T) {
+	t.Parallel()
+	const listed = "compacted_topic_not_mirrored "
+	f, _ := newHourFixture(t)
+	f.restart(f.sink(kafkaOn, "QUEEN_S3_QUEUES=t*,t.named")...)
+	c := dialKafka(t, f.node)
+	f.configure(200, "t.adopted", "")
+	for _, topic := range []string{"t.adopted", "t.altered", "t.deleted", "t.replaced", "t.named", "other"} {
+		c.expect("create", c.create(newTopic(topic, 1, "cleanup.policy=compact")), "ok")
+	}
+	c.expect("create", c.create(newTopic("t.both", 1, "cleanup.policy=compact,delete")), "ok")
+	c.expect("alter", c.alter("t.altered", "cleanup.policy=delete"), "ok")
+	f.call(200, "POST", "/api/v1/configure", `{"queue":"t.altered","mode":"replace"}`)
+	c.expect("delete", c.deleteTopics("t.deleted", "t.replaced"), "ok ok")
+	c.expect("a producer creates it again", c.partitions("t.deleted", true), "1")
+	c.mustCreate("t.replaced", 1)
+	c.mustCreate("t.later", 1)
+	c.expect("alter", c.alter("t.later", "cleanup.policy=compact"), "ok")
+
+	leftOut := []string{"t.adopted", "t.altered", "t.both", "t.deleted"}
+	mirrored := []string{"t.named", "t.replaced", "t.later"}
+	for _, topic := range slices.Concat(leftOut, mirrored) {
+		c.expect("produce", c.produce(topic, plainBatch("password")), "offset 0")
+	}
+	for _, topic := range mirrored {
+		f.awaitComplete(topic)
+		f.expectWindows(topic, "parquet 1")
+	}
+	f.await(0, listed+"[t.adopted t.altered t.both t.deleted]")
+	for _, topic := range leftOut {
+		f.expectWindows(topic, "")
+		if _, found := f.completeness(topic); found {
+			t.Errorf("a sink covers %s", topic)
+		}
+	}
+
+	f.configure(200, "t.adopted", `"sinkEnabled":true`)
+	f.configure(200, "t.altered", `"sinkEnabled":false`)
+	c.expect("delete", c.deleteTopics("t.both", "t.deleted"), "ok ok")
+	f.awaitComplete("t.adopted")
+	f.await(0, "")
+	f.expectWindows("t.adopted", "parquet 1")
+	for _, topic := range leftOut[1:] {
+		f.expectWindows(topic, "")
+	}
+}
+
+func TestKafkaGroupAndCompletedRetentionAreRefusedInEitherOrder(t *testing.T) {
+	t.Parallel()
+	const refused = "POLICY_VIOLATION"
+	const options = `{"retentionEnabled":true,"completedRetentionSeconds":60}`
+	n, logs := openNode(t, t.TempDir(), kafkaOn)
+	c := dialKafka(t, n)
+	start := func() string { // as a consumer asks before it reads
+		response := c.roundTrip(&kmsg.OffsetFetchRequest{Version: 7, Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{
+			{Topic: "orders", Partitions: []int32{0}},
+		}})
+		return outcome(response.(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].ErrorCode, "ok")
+	}
+	configureQueue(t, n, 200, "orders", options)
+	c.expect("produce", c.produce("orders", plainBatch("a")), "offset 0")
+	c.expect("start", start(), refused)
+	c.expect("commit", c.commit("g", "orders", 1), refused)
+	c.expect("groups", c.groups(), "")
+	if !strings.Contains(logs.String(), "completedRetentionSeconds would not wait") {
+		t.Errorf("the log does not give the reason:\n%s", logs)
+	}
+
+	configureQueue(t, n, 200, "orders", `{"completedRetentionSeconds":0}`)
+	c.expect("start", start(), "ok")
+	c.expect("commit", c.commit("g", "orders", 1), "ok")
+	configureQueue(t, n, 400, "orders", options)
+}
