@@ -205,6 +205,8 @@ func kafkaGroupCases() []abuseCase {
 		{request: "GET /api/v1/console/queue?queue=topic.0", note: "many Kafka groups"},
 		{request: "GET /api/v1/console/queues?sort=consumerLag&search=topic", note: "many Kafka groups"},
 		{request: "GET /api/v1/console/group?queue=topic.0&group=wide&kafka=true", note: "a Kafka group"},
+		{request: "GET /api/v1/consumer-groups", note: "many Kafka groups"},
+		{request: "GET /api/v1/consumer-groups/wide", note: "a Kafka group"},
 		sameRequest("", &kmsg.OffsetDeleteRequest{Group: "wide", Topics: deleted}),
 		sameRequest("many offsets", &kmsg.DeleteGroupsRequest{Groups: []string{"wide"}}),
 		kafkaCase("many groups", abuseClients, func(i int) *kmsg.DeleteGroupsRequest {

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -11,16 +12,18 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"queen/broker/consume"
-	"queen/broker/kafkastore"
+	"queen/broker/groups"
 	"queen/broker/state"
 	"queen/stages/record"
 )
 
 const (
-	// maxMetricGroups limits the consumer groups of a scrape. Each has five series.
+	// maxMetricGroups limits the consumer groups of a scrape. Each has up to five series.
 	maxMetricGroups = 10_000
 	// groupMetricsTimeout limits the time for measuring the groups. Prometheus gives up after 10 s.
 	groupMetricsTimeout = 5 * time.Second
+	// maxKafkaOffsets is how many offsets a Kafka group can have in one queue.
+	maxKafkaOffsets = 1024
 )
 
 // meteredQueue is what a scrape knows about a queue before it measures the queue.
@@ -30,6 +33,16 @@ type meteredQueue struct {
 	kafkaGroups        int
 	deadLetters        int64
 }
+
+// cost returns the most positions that measuring the queue's groups can read. A Kafka group can have
+// offsets in partitions that were never written.
+func (q meteredQueue) cost() int { return q.partitions*q.groups + maxKafkaOffsets*q.kafkaGroups }
+
+func sortByCost(queues []meteredQueue) {
+	slices.SortStableFunc(queues, func(a, b meteredQueue) int { return cmp.Compare(a.cost(), b.cost()) })
+}
+
+var errShareUsedUp = errors.New("the tenant has used up its share of the groups")
 
 // groupMetrics reports consumer groups, dead letters and the sizes of queues, from this node's
 // applied state. complete is false if some series were left out. If the state has failed, there are
@@ -67,92 +80,59 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 		}
 		addSeries(diskBytes, queueLabels(q.config), float64(size))
 	}
-	complete = s.countKafkaGroups(ctx, owner, queues) && complete
+	reader := groups.Reader{State: s.opts.Broker.State(), Turns: owner}
+	complete = countKafkaGroups(ctx, reader, queues) && complete
+	sortByCost(queues)
 	allowed := shareGroups(queues, maxMetricGroups)
 	for _, q := range queues {
-		if q.groups == 0 && q.deadLetters == 0 {
+		hasGroups := q.groups+q.kafkaGroups > 0
+		if hasGroups || q.deadLetters > 0 {
+			addSeries(deadLetters, queueLabels(q.config), float64(q.deadLetters))
+		}
+		if !hasGroups {
 			continue
 		}
-		labels := queueLabels(q.config)
-		addSeries(deadLetters, labels, float64(q.deadLetters))
-		n := min(q.groups, allowed[q.config.Tenant])
-		allowed[q.config.Tenant] -= n
-		complete = complete && n == q.groups
-		if n == 0 {
-			continue
-		}
-		subscriptions, _ := s.queueSubscriptions(q.config)
-		for _, sub := range subscriptions[:min(n, len(subscriptions))] {
-			var l lag
-			err := s.opts.Broker.State().ScanProgress(ctx, owner, q.config.ID, sub.Name,
-				func(p state.Partition, progress consume.Progress) error {
-					l.add(p, progress)
-					return nil
-				})
-			if err != nil {
-				complete = false
-				break
+		err := reader.Each(ctx, q.config, func(id groups.ID) error {
+			if allowed[q.config.Tenant] == 0 {
+				return errShareUsedUp
 			}
-			labels := append([]*dto.LabelPair{{Name: new("group"), Value: new(sub.Name)}}, labels...)
+			allowed[q.config.Tenant]--
+			var l lag
+			status, err := reader.Scan(ctx, q.config, id, func(p state.Partition, progress consume.Progress) error {
+				l.add(p, progress)
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+			labels := groupLabels(q.config, id)
 			addSeries(messages, labels, float64(l.open))
 			addSeries(seconds, labels, s.age(l.oldest))
-			addSeries(leased, labels, float64(l.leased))
-			addSeries(stalled, labels, s.age(l.stalledSince))
-			addSeries(missed, labels, float64(sub.missed.Messages))
-		}
-	}
-	// As above, the cheapest queues come first.
-	slices.SortStableFunc(queues, func(a, b meteredQueue) int { return cmp.Compare(a.kafkaGroups, b.kafkaGroups) })
-	for _, q := range queues {
-		n := min(q.kafkaGroups, allowed[q.config.Tenant])
-		allowed[q.config.Tenant] -= n
-		err := s.measureKafkaGroups(ctx, owner, q.config, n, func(labels []*dto.LabelPair, l lag) {
-			addSeries(messages, labels, float64(l.open))
-			addSeries(seconds, labels, s.age(l.oldest))
+			addSeries(stalled, labels, s.age(status.StalledSince))
+			addSeries(missed, labels, float64(status.Missed.Messages))
+			if !id.Kafka {
+				addSeries(leased, labels, float64(l.leased))
+			}
+			return nil
 		})
-		complete = complete && n == q.kafkaGroups && err == nil
+		complete = complete && err == nil
 	}
 	return []*dto.MetricFamily{messages, seconds, leased, stalled, missed, deadLetters, diskBytes}, complete
 }
 
 // countKafkaGroups sets kafkaGroups of each queue, and reports whether it has found all groups.
-func (s *server) countKafkaGroups(ctx context.Context, owner [16]byte, queues []meteredQueue) (complete bool) {
+func countKafkaGroups(ctx context.Context, reader groups.Reader, queues []meteredQueue) (complete bool) {
 	// A tenant's groups take up to 10,000 searches. Many such tenants must leave time for measuring.
 	ctx, cancel := context.WithTimeout(ctx, groupMetricsTimeout/2)
 	defer cancel()
 	for i, q := range queues {
-		offsets := kafkastore.Reader{State: s.opts.Broker.State(), Tenant: q.config.Tenant, Turns: owner}
-		_, total, err := offsets.Groups(ctx, q.config.ID, 0)
+		_, total, err := reader.Offsets(q.config.Tenant).Groups(ctx, q.config.ID, 0)
 		if err != nil {
 			return false
 		}
 		queues[i].kafkaGroups = total
 	}
 	return true
-}
-
-// measureKafkaGroups reports the lag of the first n Kafka groups of a queue.
-func (s *server) measureKafkaGroups(
-	ctx context.Context, owner [16]byte, queue *state.QueueConfig, n int, report func([]*dto.LabelPair, lag),
-) error {
-	if n == 0 {
-		return nil
-	}
-	offsets := kafkastore.Reader{State: s.opts.Broker.State(), Tenant: queue.Tenant, Turns: owner}
-	groups, _, err := offsets.Groups(ctx, queue.ID, n)
-	for _, group := range groups {
-		var l lag
-		err := offsets.ScanProgress(ctx, queue.ID, group, func(p state.Partition, progress consume.Progress) error {
-			l.add(p, progress)
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-		labels := []*dto.LabelPair{{Name: new("group"), Value: &group}, {Name: new("protocol"), Value: new("kafka")}}
-		report(append(labels, queueLabels(queue)...), l)
-	}
-	return err
 }
 
 // meteredQueues returns the queues of all tenants. The cheapest to measure come first, so if a huge
@@ -175,9 +155,7 @@ func (s *server) meteredQueues() (queues []meteredQueue) {
 		}
 		return nil
 	})
-	slices.SortStableFunc(queues, func(a, b meteredQueue) int {
-		return cmp.Compare(a.partitions*a.groups, b.partitions*b.groups)
-	})
+	sortByCost(queues)
 	return queues
 }
 
@@ -185,18 +163,27 @@ func (s *server) meteredQueues() (queues []meteredQueue) {
 // it does not need goes to the others. If three tenants have 5, 50 and 500 groups, a limit of 65
 // gives them 5, 30 and 30.
 func shareGroups(queues []meteredQueue, limit int) map[[16]byte]int {
-	groups := make(map[[16]byte]int)
+	shares := make(map[[16]byte]int)
 	for _, q := range queues {
-		groups[q.config.Tenant] += q.groups + q.kafkaGroups
+		shares[q.config.Tenant] += q.groups + q.kafkaGroups
 	}
-	tenants := slices.SortedFunc(maps.Keys(groups), func(a, b [16]byte) int {
-		return cmp.Or(cmp.Compare(groups[a], groups[b]), slices.Compare(a[:], b[:]))
+	tenants := slices.SortedFunc(maps.Keys(shares), func(a, b [16]byte) int {
+		return cmp.Or(cmp.Compare(shares[a], shares[b]), slices.Compare(a[:], b[:]))
 	})
 	for i, tenant := range tenants {
-		groups[tenant] = min(groups[tenant], limit/(len(tenants)-i))
-		limit -= groups[tenant]
+		shares[tenant] = min(shares[tenant], limit/(len(tenants)-i))
+		limit -= shares[tenant]
 	}
-	return groups
+	return shares
+}
+
+// groupLabels returns the labels of a group. Only a Kafka group has the label "protocol".
+func groupLabels(queue *state.QueueConfig, id groups.ID) []*dto.LabelPair {
+	labels := []*dto.LabelPair{{Name: new("group"), Value: &id.Name}}
+	if id.Kafka {
+		labels = append(labels, &dto.LabelPair{Name: new("protocol"), Value: new(ProtocolKafka)})
+	}
+	return append(labels, queueLabels(queue)...)
 }
 
 // queueLabels returns the labels of a queue. The label "tenant" is left out for the default tenant.

@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
+	"queen/broker/groups"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/jsontext"
@@ -20,63 +21,82 @@ import (
 // the age of the oldest message that the group has not completed.
 const laggingAfter = 300
 
-// subscription is a consumer group of one queue.
-type subscription struct {
-	queue *state.QueueConfig
-	consume.Subscription
-	cursors int
-	missed  consume.Missed
+// The protocols of consumer groups.
+const (
+	ProtocolQueen = "queen"
+	ProtocolKafka = "kafka"
+)
+
+func protocolOf(id groups.ID) string {
+	if id.Kafka {
+		return ProtocolKafka
+	}
+	return ProtocolQueen
 }
 
-func newSubscription(queue *state.QueueConfig, g *consume.Group) subscription {
-	return subscription{queue: queue, Subscription: g.Subscription, cursors: g.NumCursors(), missed: g.Missed()}
+// protocol returns the parameter that chooses between two groups with the same name, or "".
+func (q *query) protocol() string {
+	protocol := q.text("protocol")
+	if protocol != "" && protocol != ProtocolQueen && protocol != ProtocolKafka {
+		q.fail("protocol", ProtocolQueen+" or "+ProtocolKafka)
+	}
+	return protocol
 }
 
-// subscriptions returns the caller's consumer groups that have this name, one for each queue.
-func (s *server) subscriptions(r *request, name string) ([]subscription, error) {
-	return loadReserved(r, func() (list []subscription, size int, err error) {
-		err = s.scanCurrent(r, func(rd *state.Reader) error {
-			for _, queue := range rd.Queues(r.call.Tenant()) {
-				if g := rd.Consumers(queue.ID).Group(name); g != nil {
-					list = append(list, newSubscription(queue, g))
-				}
-			}
-			return nil
-		})
-		return list, len(list) * partitionMemory, err
-	})
+func (s *server) groupReader(r *request) groups.Reader {
+	return groups.Reader{State: s.opts.Broker.State(), Turns: r.call.Tenant()}
 }
 
-// queueSubscriptions returns the groups of one queue, or nothing if the queue has been deleted.
-func (s *server) queueSubscriptions(queue *state.QueueConfig) (list []subscription, err error) {
-	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		if _, ok := rd.QueueByID(queue.ID); ok {
-			for _, g := range rd.Consumers(queue.ID).Groups() {
-				list = append(list, newSubscription(queue, g))
-			}
-		}
-		return nil
-	})
-	return list, err
+// namedGroups has the queues in which a name is that of a Queen group, and of a Kafka group.
+type namedGroups struct {
+	name         string
+	queen, kafka []*state.QueueConfig
 }
 
-// forEachSubscription calls fn for all groups of the caller. There can be millions of groups, so
-// they are listed one queue at a time.
-func (s *server) forEachSubscription(r *request, fn func(subscription) error) error {
-	queues, err := s.selectQueues(r, "")
+// findGroups looks for a name in one of the caller's queues, or in all if queue is "".
+func (s *server) findGroups(r *request, name, queue string) (namedGroups, error) {
+	found := namedGroups{name: name}
+	queues, err := s.selectQueues(r, queue)
 	if err != nil {
-		return err
+		return found, err
 	}
-	for _, queue := range queues {
-		list, err := s.queueSubscriptions(queue)
-		for i := 0; i < len(list) && err == nil; i++ {
-			err = fn(list[i])
+	reader := s.groupReader(r)
+	for _, config := range queues {
+		isQueen, queenErr := reader.Has(r.Context(), config, groups.ID{Name: name})
+		isKafka, kafkaErr := reader.Has(r.Context(), config, groups.ID{Name: name, Kafka: true})
+		if err := cmp.Or(queenErr, kafkaErr); err != nil {
+			return found, err
 		}
-		if err != nil {
-			return err
+		if isQueen {
+			found.queen = append(found.queen, config)
+		}
+		if isKafka {
+			found.kafka = append(found.kafka, config)
 		}
 	}
-	return nil
+	return found, nil
+}
+
+// onlyKafka reports whether the name is that of a Kafka group, and of no Queen group.
+func (n namedGroups) onlyKafka() bool { return len(n.kafka) > 0 && len(n.queen) == 0 }
+
+// choose returns the group with a protocol, and its queues. Without a protocol, the name means the
+// Queen group, unless there is only a Kafka group.
+func (n namedGroups) choose(protocol string) (groups.ID, []*state.QueueConfig) {
+	if protocol == ProtocolKafka || (protocol == "" && n.onlyKafka()) {
+		return groups.ID{Name: n.name, Kafka: true}, n.kafka
+	}
+	return groups.ID{Name: n.name}, n.queen
+}
+
+// forEachGroup calls fn for all groups of the caller. There can be millions of groups, so they are
+// listed one queue at a time.
+func (s *server) forEachGroup(r *request, fn func(*state.QueueConfig, groups.ID) error) error {
+	queues, err := s.selectQueues(r, "")
+	for i := 0; i < len(queues) && err == nil; i++ {
+		err = s.groupReader(r).Each(r.Context(), queues[i], func(id groups.ID) error { return fn(queues[i], id) })
+	}
+	return err
 }
 
 // lag is the consumer lag of a group, summed over partitions.
@@ -86,7 +106,6 @@ type lag struct {
 	total, open, leased, ready      int64
 	openPartitions, readyPartitions int
 	oldest                          record.Micros // timestamp of the oldest open message, or 0
-	stalledSince                    record.Micros // the earliest consume.Progress.StalledSince, or 0
 }
 
 func (l *lag) add(p state.Partition, progress consume.Progress) {
@@ -97,7 +116,6 @@ func (l *lag) add(p state.Partition, progress consume.Progress) {
 	l.open += p.Next - progress.Next
 	l.openPartitions++
 	l.oldest = min(cmp.Or(l.oldest, progress.Head), progress.Head)
-	l.stalledSince = progress.EarlierStall(l.stalledSince)
 	if progress.Ready {
 		l.ready += p.Next - progress.Next
 		l.readyPartitions++
@@ -131,17 +149,18 @@ func (s *server) age(ts record.Micros) float64 {
 // GroupInfo is one element of GET /api/v1/consumer-groups: one group of one queue.
 type GroupInfo struct {
 	Name                  Text    `json:"name"`
-	Topics                []Text  `json:"topics"` // has one element, which equals QueueName
+	Protocol              string  `json:"protocol"` // queen or kafka
+	Topics                []Text  `json:"topics"`   // has one element, which equals QueueName
 	QueueName             Text    `json:"queueName"`
 	Members               int     `json:"members"` // number of active leases, counted up to 2,000
 	PartitionCursors      int     `json:"partitionCursors"`
 	PartitionsWithLag     int     `json:"partitionsWithLag"`
-	TotalLag              int64   `json:"totalLag"`   // messages that are not completed
-	MaxTimeLag            int64   `json:"maxTimeLag"` // age of the oldest such message, in seconds
-	State                 string  `json:"state"`      // Lagging, Missed (within the last hour) or Stable
-	SubscriptionMode      string  `json:"subscriptionMode"`
+	TotalLag              int64   `json:"totalLag"`         // messages that are not completed
+	MaxTimeLag            int64   `json:"maxTimeLag"`       // age of the oldest such message, in seconds
+	State                 string  `json:"state"`            // Lagging, Missed (within the last hour) or Stable
+	SubscriptionMode      string  `json:"subscriptionMode"` // empty for a Kafka group
 	SubscriptionTimestamp *string `json:"subscriptionTimestamp"`
-	SubscriptionCreatedAt string  `json:"subscriptionCreatedAt"`
+	SubscriptionCreatedAt string  `json:"subscriptionCreatedAt"` // empty for a Kafka group
 	Conflation            bool    `json:"conflation"`
 	// MissedMessages counts the messages that retention removed before the group completed them.
 	MissedMessages int64   `json:"missedMessages"`
@@ -154,61 +173,90 @@ const maxMembers = 2000
 // handleListGroups serves GET /api/v1/consumer-groups.
 func (s *server) handleListGroups(w http.ResponseWriter, r *request, _ []string) error {
 	list := newArrayStream(s.newStream(w, r, http.StatusOK))
-	err := s.forEachSubscription(r, func(sub subscription) error {
-		var l lag
-		leases := make(map[consume.LeaseID]bool)
-		err := s.scanProgress(r, sub.queue.ID, sub.Name,
-			func(p state.Partition, progress consume.Progress) error {
-				l.add(p, progress)
-				if progress.Leased() > 0 && len(leases) < maxMembers {
-					leases[progress.Lease] = true
-				}
-				return nil
-			})
+	err := s.forEachGroup(r, func(queue *state.QueueConfig, id groups.ID) error {
+		info, err := s.groupInfo(r, queue, id)
 		if err != nil {
 			return err
-		}
-		info := GroupInfo{
-			Name:                  Text(sub.Name),
-			Topics:                []Text{Text(sub.queue.Name)},
-			QueueName:             Text(sub.queue.Name),
-			Members:               len(leases),
-			PartitionCursors:      sub.cursors,
-			PartitionsWithLag:     l.openPartitions,
-			TotalLag:              l.open,
-			MaxTimeLag:            int64(s.age(l.oldest)),
-			State:                 "Stable",
-			SubscriptionMode:      "timestamp",
-			SubscriptionTimestamp: optionalTime(sub.Start),
-			SubscriptionCreatedAt: sub.Created.ISO(),
-			Conflation:            sub.Conflation,
-			MissedMessages:        sub.missed.Messages,
-			LastMissedAt:          optionalTime(sub.missed.Last),
-		}
-		if sub.missed.IsRecent(s.opts.Broker.State().Now()) {
-			info.State = "Missed"
-		}
-		if info.MaxTimeLag >= laggingAfter {
-			info.State = "Lagging"
-		}
-		switch sub.Start {
-		case 0:
-			info.SubscriptionMode = "all"
-		case sub.Created:
-			info.SubscriptionMode = "new"
 		}
 		return list.add(info)
 	})
 	return s.finishList(r, list, err)
 }
 
+func (s *server) groupInfo(r *request, queue *state.QueueConfig, id groups.ID) (GroupInfo, error) {
+	var l lag
+	partitions := 0
+	leases := make(map[consume.LeaseID]bool)
+	reader := s.groupReader(r)
+	status, err := reader.Scan(r.Context(), queue, id, func(p state.Partition, progress consume.Progress) error {
+		l.add(p, progress)
+		partitions++
+		if progress.Leased() > 0 && len(leases) < maxMembers {
+			leases[progress.Lease] = true
+		}
+		return nil
+	})
+	if err != nil {
+		return GroupInfo{}, err
+	}
+	info := GroupInfo{
+		Name:              Text(id.Name),
+		Protocol:          protocolOf(id),
+		Topics:            []Text{Text(queue.Name)},
+		QueueName:         Text(queue.Name),
+		Members:           len(leases),
+		PartitionsWithLag: l.openPartitions,
+		TotalLag:          l.open,
+		MaxTimeLag:        int64(s.age(l.oldest)),
+		State:             "Stable",
+		MissedMessages:    status.Missed.Messages,
+		LastMissedAt:      optionalTime(status.Missed.Last),
+	}
+	if status.Missed.IsRecent(s.opts.Broker.State().Now()) {
+		info.State = "Missed"
+	}
+	if info.MaxTimeLag >= laggingAfter {
+		info.State = "Lagging"
+	}
+	if id.Kafka {
+		info.PartitionCursors = partitions
+		return info, nil
+	}
+	err = reader.ReadOwn(queue.ID, id.Name, func(g *consume.Group) {
+		info.PartitionCursors = g.NumCursors()
+		info.SubscriptionTimestamp = optionalTime(g.Start)
+		info.SubscriptionCreatedAt = g.Created.ISO()
+		info.Conflation = g.Conflation
+		switch g.Start {
+		case 0:
+			info.SubscriptionMode = "all"
+		case g.Created:
+			info.SubscriptionMode = "new"
+		default:
+			info.SubscriptionMode = "timestamp"
+		}
+	})
+	return info, err
+}
+
+// hasConflation reports whether a group gets only the newest message of each partition.
+func (s *server) hasConflation(r *request, queue record.QueueID, id groups.ID) (has bool, err error) {
+	if !id.Kafka {
+		err = s.groupReader(r).ReadOwn(queue, id.Name, func(g *consume.Group) { has = g.Conflation })
+	}
+	return has, err
+}
+
 // GroupDetail is the value for one queue in GET /api/v1/consumer-groups/:group.
 type GroupDetail struct {
-	Conflation bool `json:"conflation"`
-	// MissedMessages counts the messages that retention removed before the group completed them.
-	MissedMessages int64            `json:"missedMessages"`
-	LastMissedAt   *string          `json:"lastMissedAt"`
+	Protocol string `json:"protocol"` // queen or kafka
+	// AlsoKafkaGroup says that this is a Queen group, and that a Kafka group has the same name.
+	AlsoKafkaGroup bool             `json:"alsoKafkaGroup,omitempty"`
+	Conflation     bool             `json:"conflation"`
 	Partitions     []GroupPartition `json:"partitions"`
+	// MissedMessages counts the messages that retention removed before the group completed them.
+	MissedMessages int64   `json:"missedMessages"`
+	LastMissedAt   *string `json:"lastMissedAt"`
 }
 
 // GroupPartition is the position of a group in a partition.
@@ -222,32 +270,52 @@ type GroupPartition struct {
 	LeaseActive    bool    `json:"leaseActive"`
 }
 
+// howGroupsBegin ends the error for a group that was not found.
+const howGroupsBegin = "a group begins with its first pop, and a Kafka group with its first committed offset"
+
 func groupNotFound(group string) error {
 	return service.NewError(service.CodeNotFound,
-		fmt.Sprintf("consumer group %.256q not found: its first pop creates it", group))
+		fmt.Sprintf("consumer group %.256q not found: %s", group, howGroupsBegin))
+}
+
+func groupNotInQueue(group, queue string) error {
+	return service.NewError(service.CodeNotFound,
+		fmt.Sprintf("consumer group %.256q not found in queue %.256q: %s", group, queue, howGroupsBegin))
 }
 
 // handleGetGroup serves GET /api/v1/consumer-groups/:group: an object with a GroupDetail per queue.
 func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []string) error {
-	subscriptions, err := s.subscriptions(r, params[0])
-	if err != nil || len(subscriptions) == 0 {
-		return cmp.Or(err, groupNotFound(params[0]))
+	q := parseQuery(r.Request)
+	protocol := q.protocol()
+	if q.err != nil {
+		return q.err
+	}
+	found, err := s.findGroups(r, params[0], "")
+	id, queues := found.choose(protocol)
+	switch {
+	case err != nil:
+		return err
+	case len(found.queen)+len(found.kafka) == 0:
+		return groupNotFound(id.Name)
+	case len(queues) == 0:
+		other, _ := found.choose("")
+		return service.NewError(service.CodeNotFound,
+			fmt.Sprintf("consumer group %.256q has the protocol %s, not %s", id.Name, protocolOf(other), protocol))
 	}
 	out := s.newStream(w, r, http.StatusOK)
 	separator := byte('{')
-	for _, sub := range subscriptions {
-		out.buf = append(jsontext.AppendQuoted(append(out.buf, separator), sub.queue.Name), ':')
+	for _, queue := range queues {
+		out.buf = append(jsontext.AppendQuoted(append(out.buf, separator), queue.Name), ':')
 		separator = ','
-		detail := GroupDetail{
-			Conflation:     sub.Conflation,
-			MissedMessages: sub.missed.Messages,
-			LastMissedAt:   optionalTime(sub.missed.Last),
+		detail := &GroupDetail{Protocol: protocolOf(id), AlsoKafkaGroup: !id.Kafka && len(found.kafka) > 0}
+		if detail.Conflation, err = s.hasConflation(r, queue.ID, id); err != nil {
+			return s.abort(r, out, err)
 		}
 		list, err := newListStream(out, detail, "partitions")
 		if err != nil {
 			return s.abort(r, out, err)
 		}
-		err = s.scanProgress(r, sub.queue.ID, sub.Name,
+		status, err := s.groupReader(r).Scan(r.Context(), queue, id,
 			func(p state.Partition, progress consume.Progress) error {
 				return list.add(GroupPartition{
 					Partition:      Text(p.Name),
@@ -257,6 +325,8 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 					LeaseActive:    progress.Leased() > 0,
 				})
 			})
+		detail.MissedMessages = status.Missed.Messages
+		detail.LastMissedAt = optionalTime(status.Missed.Last)
 		if err := cmp.Or(err, list.close()); err != nil {
 			return s.abort(r, out, err)
 		}
@@ -269,6 +339,7 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *request, params []stri
 // LaggingPartition is one element of GET /api/v1/consumer-groups/lagging.
 type LaggingPartition struct {
 	ConsumerGroup      Text    `json:"consumer_group"`
+	Protocol           string  `json:"protocol"` // queen or kafka
 	QueueName          Text    `json:"queue_name"`
 	PartitionName      Text    `json:"partition_name"`
 	PartitionID        string  `json:"partition_id"`
@@ -286,15 +357,16 @@ func (s *server) handleLagging(w http.ResponseWriter, r *request, _ []string) er
 		return q.err
 	}
 	list := newArrayStream(s.newStream(w, r, http.StatusOK))
-	err := s.forEachSubscription(r, func(sub subscription) error {
-		return s.scanProgress(r, sub.queue.ID, sub.Name,
+	err := s.forEachGroup(r, func(queue *state.QueueConfig, id groups.ID) error {
+		_, err := s.groupReader(r).Scan(r.Context(), queue, id,
 			func(p state.Partition, progress consume.Progress) error {
 				if progress.Head == 0 || s.age(progress.Head) < minLag {
 					return nil
 				}
 				return list.add(LaggingPartition{
-					ConsumerGroup:      Text(sub.Name),
-					QueueName:          Text(sub.queue.Name),
+					ConsumerGroup:      Text(id.Name),
+					Protocol:           protocolOf(id),
+					QueueName:          Text(queue.Name),
 					PartitionName:      Text(p.Name),
 					PartitionID:        formatPartitionID(p.ID),
 					OffsetLag:          p.Next - progress.Next,
@@ -303,6 +375,7 @@ func (s *server) handleLagging(w http.ResponseWriter, r *request, _ []string) er
 					OldestUnconsumedAt: progress.Head.ISO(),
 				})
 			})
+		return err
 	})
 	return s.finishList(r, list, err)
 }
@@ -312,7 +385,8 @@ func (s *server) handleLagging(w http.ResponseWriter, r *request, _ []string) er
 // Ready counts those that can be popped now.
 type DepthResponse struct {
 	Queue             Text             `json:"queue"`
-	Group             *Text            `json:"group"` // null if the queue has no group
+	Group             *Text            `json:"group"`              // null if the queue has no group
+	Protocol          string           `json:"protocol,omitempty"` // kafka for a Kafka group, and otherwise absent
 	Partitions        []PartitionDepth `json:"partitions"`
 	Pending           int64            `json:"pending"`
 	Processing        int64            `json:"processing"`
@@ -361,36 +435,48 @@ func slowestGroup(rd *state.Reader, queue record.QueueID) (string, *Backlog) {
 	return "", nil
 }
 
-// handleDepth serves GET /api/v1/resources/queues/:queue/depth, by default for the group that is
-// furthest behind. For a group that does not exist yet, everything is pending.
+// handleDepth serves GET /api/v1/resources/queues/:queue/depth, by default for the Queen group that
+// is furthest behind. For a Queen group that does not exist yet, everything is pending.
 func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string) error {
 	q := parseQuery(r.Request)
-	group := q.text("group")
+	group, protocol := q.text("group"), q.protocol()
 	resp := &DepthResponse{Queue: Text(params[0])}
-	var id record.QueueID
+	var queue *state.QueueConfig
+	var id groups.ID
 	err := s.readCurrent(r, func(rd *state.Reader) error {
-		queue, ok := rd.Queue(r.call.Tenant(), params[0])
-		if !ok {
+		queue, _ = rd.Queue(r.call.Tenant(), params[0])
+		if queue == nil {
 			return service.NewError(service.CodeNotFound, "Queue not found")
 		}
-		id = queue.ID
-		var slowest string
-		slowest, resp.OldestUncompleted = slowestGroup(rd, id)
-		group = cmp.Or(group, slowest)
-		g := rd.Consumers(id).Group(group)
-		resp.Conflation = g != nil && g.Conflation
+		id.Name, resp.OldestUncompleted = slowestGroup(rd, queue.ID)
 		return nil
 	})
 	if err := cmp.Or(q.err, err); err != nil {
 		return err
 	}
-	resp.Group = optionalText([]byte(group))
+	if group != "" || protocol == ProtocolKafka {
+		found, err := s.findGroups(r, group, queue.Name)
+		if err != nil {
+			return err
+		}
+		id, _ = found.choose(protocol)
+		if id.Kafka && len(found.kafka) == 0 {
+			return groupNotInQueue(group, queue.Name)
+		}
+	}
+	if id.Kafka {
+		resp.Protocol = ProtocolKafka
+	}
+	resp.Group = optionalText([]byte(id.Name))
+	if resp.Conflation, err = s.hasConflation(r, queue.ID, id); err != nil {
+		return err
+	}
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "partitions")
 	if err != nil {
 		return err
 	}
 	var sum lag
-	err = s.scanProgress(r, id, group, func(p state.Partition, progress consume.Progress) error {
+	_, err = s.groupReader(r).Scan(r.Context(), queue, id, func(p state.Partition, progress consume.Progress) error {
 		before := sum
 		sum.add(p, progress)
 		return list.add(PartitionDepth{
@@ -409,29 +495,66 @@ func (s *server) handleDepth(w http.ResponseWriter, r *request, params []string)
 	return s.finishList(r, list, err)
 }
 
-// groupCommands returns a command for each subscription that the path parameters select. The
+// groupCommands returns a command for each Queen group that the path parameters select. The
 // parameters are a group, and optionally a queue and a partition. Each command moves its group back
-// to the group's start.
-func (s *server) groupCommands(r *request, params []string) ([]command.Group, error) {
+// to the group's start. alsoKafka says that the parameters select a Kafka group too.
+//
+// Only the coordinator knows whether a Kafka group has members, whose next commit would undo a change.
+// So if the parameters select only a Kafka group, the error names the command that kafkaCommand returns.
+func (s *server) groupCommands(
+	r *request, params []string, kafkaCommand func(group, queue string) string,
+) (commands []command.Group, alsoKafka bool, _ error) {
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
 	if err := s.catchUp(ctx); err != nil {
-		return nil, err
-	}
-	subscriptions, err := s.subscriptions(r, params[0])
-	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	params = append(slices.Clone(params), "", "")
-	var commands []command.Group
-	for _, sub := range subscriptions {
-		if cmp.Or(params[1], sub.queue.Name) == sub.queue.Name {
+	group, queue, partition := params[0], params[1], params[2]
+	found, err := s.findGroups(r, group, queue)
+	if err != nil {
+		return nil, false, err
+	}
+	if found.onlyKafka() {
+		if partition != "" {
+			queue += ":" + partition // as Kafka's tools name a partition
+		}
+		return nil, false, badRequestf("%q is a Kafka group, which only Kafka's tools can change. "+
+			"Nothing was changed. Stop its consumers, and run: %s", group, kafkaCommand(group, queue))
+	}
+	for _, config := range found.queen {
+		err := s.groupReader(r).ReadOwn(config.ID, group, func(g *consume.Group) {
 			commands = append(commands, command.Group{
-				Tenant: sub.queue.Tenant, Queue: sub.queue.Name, Group: sub.Name, Partition: params[2], To: sub.Start,
+				Tenant: config.Tenant, Queue: config.Name, Group: group, Partition: partition, To: g.Start,
 			})
+		})
+		if err != nil {
+			return nil, false, err
 		}
 	}
-	return commands, nil
+	return commands, len(found.kafka) > 0, nil
+}
+
+// KafkaGroupTool begins a command that changes a Kafka group.
+const KafkaGroupTool = "kafka-consumer-groups.sh --bootstrap-server HOST:PORT"
+
+// kafkaDelete returns the command that deletes a Kafka group from a queue, or from all if queue is "".
+func kafkaDelete(group, queue string) string {
+	if queue == "" {
+		return fmt.Sprintf("%s --group %s --delete", KafkaGroupTool, shellWord(group))
+	}
+	return fmt.Sprintf("%s --group %s --topic %s --delete-offsets", KafkaGroupTool, shellWord(group), shellWord(queue))
+}
+
+// kafkaReset returns the command that moves a Kafka group. It leaves the target to the operator, so
+// that a pasted command skips no records.
+func kafkaReset(group, queue string) string {
+	topics := "--all-topics"
+	if queue != "" {
+		topics = "--topic " + shellWord(queue)
+	}
+	return fmt.Sprintf("%s --group %s %s --reset-offsets --execute, with --to-earliest, --to-latest or --to-datetime",
+		KafkaGroupTool, shellWord(group), topics)
 }
 
 // changeGroups proposes the commands one after the other, and logs each with message. It returns
@@ -464,6 +587,8 @@ type DeleteGroupResponse struct {
 	DeletedPartitions int    `json:"deletedPartitions"`
 	MetadataDeleted   bool   `json:"metadataDeleted"`
 	Queues            []Text `json:"queues"` // empty if there was no such group
+	// AlsoKafkaGroup says that a Kafka group has the same name. That group was not changed.
+	AlsoKafkaGroup bool `json:"alsoKafkaGroup,omitempty"`
 }
 
 // handleDeleteGroup serves DELETE /api/v1/consumer-groups/:group, for all queues or a single queue.
@@ -479,10 +604,15 @@ func (s *server) handleDeleteGroup(w http.ResponseWriter, r *request, params []s
 	if len(params) > 1 {
 		resp.QueueName = new(Text(params[1]))
 	}
-	commands, err := s.groupCommands(r, params)
+	kafkaCommand := kafkaReset
+	if resp.MetadataDeleted {
+		kafkaCommand = kafkaDelete
+	}
+	commands, alsoKafka, err := s.groupCommands(r, params, kafkaCommand)
 	if err != nil {
 		return err
 	}
+	resp.AlsoKafkaGroup = alsoKafka
 	for i := range commands {
 		commands[i].Delete = resp.MetadataDeleted
 	}

@@ -45,6 +45,8 @@ type SeekResponse struct {
 	// Removed has the queues in which retention has removed the time of the seek. In these queues,
 	// the group continues at the oldest record.
 	Removed []RemovedRecords `json:"removed,omitempty"`
+	// AlsoKafkaGroup says that a Kafka group has the same name. That group was not moved.
+	AlsoKafkaGroup bool `json:"alsoKafkaGroup,omitempty"`
 }
 
 // RemovedRecords describes the records that a seek asks for, but that a queue no longer has.
@@ -69,7 +71,7 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 		return err
 	}
 	req.ToEnd = req.ToEnd || (isEmpty && len(params) > 1)
-	seeks, err := s.groupCommands(r, params)
+	seeks, alsoKafka, err := s.groupCommands(r, params, kafkaReset)
 	if err != nil {
 		return err
 	}
@@ -77,7 +79,7 @@ func (s *server) handleSeek(w http.ResponseWriter, r *request, params []string) 
 	if err != nil {
 		return err
 	}
-	resp := SeekResponse{Success: true, ConsumerGroup: Text(params[0]), Updated: !req.DryRun}
+	resp := SeekResponse{Success: true, ConsumerGroup: Text(params[0]), Updated: !req.DryRun, AlsoKafkaGroup: alsoKafka}
 	if to != consume.FromNow {
 		resp.NewTimestamp = new(to.ISO())
 	}
@@ -213,6 +215,5 @@ func seekNotFound(params []string, hasGroup bool) error {
 		return service.NewError(service.CodeNotFound,
 			fmt.Sprintf("queue %.256q has no partition %.256q", params[1], params[2]))
 	}
-	return service.NewError(service.CodeNotFound, fmt.Sprintf("consumer group %.256q not found in queue %.256q: "+
-		"its first pop from the queue creates it", params[0], params[1]))
+	return groupNotInQueue(params[0], params[1])
 }

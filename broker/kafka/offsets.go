@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -84,7 +83,7 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 		return err
 	}
 	markTopics(call, topics, func(topic) bool { return true })
-	offsets := encodedOffsets{} // a partition may be named twice
+	valid := map[kafkastore.Position]kafkastore.Commit{} // a partition may be named twice
 	for i, commit := range commits {
 		t := topics[commit.topic]
 		f := cmp.Or(t.check(commit.partition), c.checkGroups(call, t))
@@ -98,12 +97,11 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 		default:
 			at := kafkastore.Subscription{Queue: t.queue.ID, Group: req.Group}.At(commit.partition)
 			commits[i].at = at
-			// Encoding a number and a string cannot fail.
-			offsets[at], _ = json.Marshal(kafkastore.Commit{Offset: commit.position, Metadata: commit.metadata})
+			valid[at] = kafkastore.Commit{Offset: commit.position, Metadata: commit.metadata}
 		}
 	}
 	// A quota or a full disk may refuse the offsets that add data. The others must still advance.
-	added, err := takeAdditions(call, offsets)
+	offsets, added, err := encodeOffsets(call, valid)
 	if err == nil {
 		err = h.write(putOffsets(offsets), allowed)
 	}
@@ -132,16 +130,22 @@ func putOffsets(offsets encodedOffsets) (ops []kv.Op) {
 	return ops
 }
 
-// takeAdditions removes and returns the offsets that add data (kafkastore.AddsData).
-func takeAdditions(call *service.Call, offsets encodedOffsets) (encodedOffsets, error) {
-	positions := slices.Collect(maps.Keys(offsets))
-	added := encodedOffsets{}
-	return added, call.LookUp(len(positions), func(rd *state.Reader, i int) error {
+// encodeOffsets returns the values of commits: those that add data (kafkastore.AddsData), and the
+// others.
+func encodeOffsets(
+	call *service.Call, commits map[kafkastore.Position]kafkastore.Commit,
+) (others, added encodedOffsets, _ error) {
+	positions := slices.Collect(maps.Keys(commits))
+	others = encodedOffsets{}
+	added = encodedOffsets{}
+	now := call.Offsets().State.Now()
+	return others, added, call.LookUp(len(positions), func(rd *state.Reader, i int) error {
 		at := positions[i]
-		old, _, err := rd.Document(call.Tenant(), kafkastore.Namespace, at.Key())
-		if kafkastore.AddsData(old.Value, offsets[at]) {
-			added[at] = offsets[at]
-			delete(offsets, at)
+		value, addsData, err := kafkastore.Encode(rd, call.Tenant(), at, commits[at], now)
+		if addsData {
+			added[at] = value
+		} else {
+			others[at] = value
 		}
 		return err
 	})

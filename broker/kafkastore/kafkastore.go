@@ -7,6 +7,7 @@
 package kafkastore
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -63,7 +64,7 @@ func parseKey(key string) (p Position, ok bool) {
 	return p, errors.Join(queueErr, partitionErr) == nil && p.Key() == key
 }
 
-// Commit is the value of an offset's entry.
+// Commit is what a client commits for a partition.
 type Commit struct {
 	Offset   int64  `json:"offset"`             // of the next record that the group will read
 	Metadata string `json:"metadata,omitempty"` // the client's own text
@@ -73,12 +74,18 @@ type Commit struct {
 type Offset struct {
 	Position
 	Commit
+	history
 }
 
 // parseEntry decodes an entry. ok is false if the entry is not an offset.
 func parseEntry(entry kv.Entry) (o Offset, ok bool) {
 	o.Position, ok = parseKey(entry.Key)
-	return o, ok && json.Unmarshal(entry.Value, &o.Commit) == nil
+	var stored storedOffset
+	ok = ok && json.Unmarshal(entry.Value, &stored) == nil
+	o.Commit = stored.Commit
+	o.history = stored.history
+	o.Since = cmp.Or(o.Since, entry.Updated)
+	return o, ok
 }
 
 // Find returns one committed offset.

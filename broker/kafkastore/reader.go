@@ -2,7 +2,6 @@ package kafkastore
 
 import (
 	"context"
-	"strconv"
 	"strings"
 
 	"queen/broker/consume"
@@ -54,8 +53,17 @@ func (r Reader) Scan(ctx context.Context, prefix string, visit func(page []Offse
 
 // scanSubscriptions visits the subscriptions whose keys have a prefix. It takes one search for each
 // subscription, however many offsets the subscription has.
-func (r Reader) scanSubscriptions(ctx context.Context, prefix string, visit func(Subscription) error) (err error) {
-	from := prefix
+func (r Reader) scanSubscriptions(ctx context.Context, prefix string, visit func(Subscription) error) error {
+	return r.scanSubscriptionsFrom(ctx, prefix, prefix, visit)
+}
+
+// end returns a key that sorts right after the keys of the subscription's offsets.
+func (s Subscription) end() string { return s.Prefix() + ":" } // sorts after every digit
+
+// scanSubscriptionsFrom is like scanSubscriptions, but begins at the key from.
+func (r Reader) scanSubscriptionsFrom(
+	ctx context.Context, prefix, from string, visit func(Subscription) error,
+) (err error) {
 	for more := true; more && err == nil; {
 		var page []Subscription
 		err = r.State.ReadEntries(ctx, r.Turns, func(entries kv.Reader) error {
@@ -69,7 +77,7 @@ func (r Reader) scanSubscriptions(ctx context.Context, prefix string, visit func
 				p, ok := parseKey(key)
 				if ok {
 					page = append(page, p.Subscription)
-					from = p.Prefix() + ":" // sorts after every digit
+					from = p.end()
 				}
 			}
 			return nil
@@ -100,6 +108,17 @@ func (r Reader) Subscriptions(ctx context.Context, visit func(s Subscription, to
 	})
 }
 
+// SubscriptionsAfter visits the subscriptions that follow last, queue by queue, until visit returns
+// an error. It includes those of deleted queues. All subscriptions follow the zero Subscription.
+func (r Reader) SubscriptionsAfter(ctx context.Context, last Subscription, visit func(Subscription) error) error {
+	return r.scanSubscriptionsFrom(ctx, offsetPrefix, last.end(), visit)
+}
+
+// EachGroup visits the groups of a queue by name, until visit returns an error.
+func (r Reader) EachGroup(ctx context.Context, queue record.QueueID, visit func(group string) error) error {
+	return r.scanSubscriptions(ctx, QueuePrefix(queue), func(s Subscription) error { return visit(s.Group) })
+}
+
 // Groups returns the first limit groups of a queue by name, and the number of all its groups.
 func (r Reader) Groups(ctx context.Context, queue record.QueueID, limit int) (first []string, total int, err error) {
 	err = r.scanSubscriptions(ctx, QueuePrefix(queue), func(s Subscription) error {
@@ -121,13 +140,27 @@ func (r Reader) Has(ctx context.Context, s Subscription) (has bool, err error) {
 	return has, err
 }
 
-// ScanProgress is like state.State.ScanProgress, for a Kafka group. It sets only Next and Head of
-// each Progress. As in Kafka's tools, a partition without a committed offset is left out, because
+// Summarize sums up the offsets of a subscription, without reading the log.
+func (r Reader) Summarize(ctx context.Context, s Subscription) (summary Summary, err error) {
+	err = r.Scan(ctx, s.Prefix(), func(page []Offset) error {
+		return r.State.Read(func(rd *state.Reader) error {
+			for _, o := range page {
+				summary.add(o, o.find(rd), r.State.Now())
+			}
+			return nil
+		})
+	})
+	return summary, err
+}
+
+// ScanProgress is like state.State.ScanProgress, for a Kafka group, and also returns what Summarize
+// would. A Progress has no lease, and its StalledSince ignores Summary.LastProgress, which is known
+// only at the end. As in Kafka's tools, a partition without a committed offset is left out, because
 // the group may not want to read that partition.
 func (r Reader) ScanProgress(
-	ctx context.Context, queue record.QueueID, group string, visit func(state.Partition, consume.Progress) error,
-) error {
-	return r.Scan(ctx, Subscription{Queue: queue, Group: group}.Prefix(), func(page []Offset) error {
+	ctx context.Context, s Subscription, visit func(state.Partition, consume.Progress) error,
+) (summary Summary, err error) {
+	err = r.Scan(ctx, s.Prefix(), func(page []Offset) error {
 		for i := range page {
 			page[i].Metadata = "" // may be large, and no budget covers the wait for a turn
 		}
@@ -140,27 +173,29 @@ func (r Reader) ScanProgress(
 			return err
 		})
 		for i := 0; i < len(page) && err == nil; i++ {
+			summary.add(page[i], partitions[i], r.State.Now())
 			err = visit(partitions[i], progress[i])
 		}
 		return err
 	})
+	return summary, err
 }
 
-// measure compares an offset with its partition, which may never have been written.
+// measure compares an offset with its partition.
 func (r Reader) measure(o Offset) (p state.Partition, progress consume.Progress, err error) {
-	name := strconv.Itoa(int(o.Partition))
 	var log segment.View
 	err = r.State.Read(func(rd *state.Reader) error {
-		p, _ = rd.Partition(o.Queue, name)
+		p = o.find(rd)
 		log = rd.Segments(o.Queue)
 		return nil
 	})
-	p.Name = name
-	progress.Next = min(max(o.Offset, p.Start), p.Next) // a client may commit any number
+	progress.Next = o.next(p)
 	if err != nil || progress.Next == p.Next {
 		return p, progress, err
 	}
 	header, _, err := log.Find(p.ID, progress.Next)
 	progress.Head = header.TS
+	progress.StalledSince = header.TS
+	progress.Ready = header.TS != 0
 	return p, progress, err
 }

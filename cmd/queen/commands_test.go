@@ -289,7 +289,7 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitOK, "status", "DISK USED DISK FREE", "DEPTH DISK", "iB ")
 
 	request(t, broker, "GET", "/api/v1/pop/queue/a%2Fb?consumerGroup=g&subscriptionMode=all&batch=1&autoAck=true", "")
-	sh.expect(exitOK, "group list", "g a/b Stable 0 2")
+	sh.expect(exitOK, "group list", "g queen a/b Stable 0 2")
 	sh.expect(exitFailed, "group seek g --to 2999-01-01 --yes", "is in the future")
 	sh.expect(exitOK, "group seek g --to start --dry-run", "skips 0 messages and repeats 1", "nothing was changed")
 	sh.expect(exitUsage, "group seek g --to end", `add --yes to move group "g" to the end in 1 queue, which skips 2`)

@@ -52,19 +52,25 @@ func newGroupCommand(environ []string) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the consumer groups with their lag",
 		Long: "List the consumer groups of each queue. LAG counts the messages that a group has not completed.\n" +
-			"MISSED counts the messages that retention removed before the group had completed them.",
+			"MISSED counts the messages that retention removed before the group had completed them.\n" +
+			"A Kafka group is listed once it has committed an offset. Only Kafka's tools can move or delete it.",
 		Example: "  queen group list",
 		Args:    cobra.NoArgs,
 	}, listGroups)
-	add(&cobra.Command{
+
+	var f groupFlags
+	describe := &cobra.Command{
 		Use:        "describe GROUP",
 		SuggestFor: []string{"info", "show"},
 		Short:      "Show the position of a group in each partition",
 		Example:    "  queen group describe billing",
 		Args:       exactArgs(0, "GROUP"),
-	}, describeGroup)
+	}
+	describe.Flags().StringVar(&f.protocol, "protocol", "",
+		"show the group with this `protocol`, queen or kafka, if two groups have the name")
+	completeFlag(describe, "protocol", []string{api.ProtocolQueen, api.ProtocolKafka})
+	add(describe, f.describe)
 
-	var f groupFlags
 	seek := withConfirmation(&cobra.Command{
 		Use:   "seek GROUP --to TIME",
 		Short: "Move a group to a time, the start or the end",
@@ -98,17 +104,19 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		return err
 	}
 	slices.SortFunc(groups, func(a, b api.GroupInfo) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.QueueName, b.QueueName))
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Protocol, b.Protocol),
+			cmp.Compare(a.QueueName, b.QueueName))
 	})
 	return report(cmd, groups, func(w io.Writer) {
 		if len(groups) == 0 {
-			fmt.Fprintln(w, "no consumer groups: the first pop of a consumer creates its group")
+			fmt.Fprintln(w, "no consumer groups: a group begins with its first pop, or its first Kafka commit")
 			return
 		}
-		t := terminal.NewTable(w, "GROUP", "QUEUE", "STATE", "LEASES", "LAG", "OLDEST", "MISSED")
+		t := terminal.NewTable(w, "GROUP", "PROTOCOL", "QUEUE", "STATE", "LEASES", "LAG", "OLDEST", "MISSED")
 		for _, g := range groups {
 			age := time.Duration(g.MaxTimeLag) * time.Second
-			t.Row(g.Name, g.QueueName, g.State, g.Members, g.TotalLag, age, g.MissedMessages)
+			t.Row(g.Name, g.Protocol, g.QueueName, g.State, leaseCell(g.Protocol, g.Members),
+				g.TotalLag, age, g.MissedMessages)
 		}
 		t.Flush()
 		if slices.ContainsFunc(groups, func(g api.GroupInfo) bool { return g.Name == consume.DefaultGroup }) {
@@ -119,9 +127,24 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 
 func groupPath(group string) string { return groupsPath + "/" + url.PathEscape(group) }
 
-func describeGroup(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+// leaseCell returns the value for a column about leases, which a Kafka group does not have.
+func leaseCell(protocol string, value any) any {
+	if protocol == api.ProtocolKafka {
+		return "-"
+	}
+	return value
+}
+
+// alsoKafkaGroup ends the output of a command that has changed a Queen group.
+const alsoKafkaGroup = "a Kafka group has the same name, and was not changed: use kafka-consumer-groups.sh for it"
+
+func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	var queues map[string]api.GroupDetail
-	if err := c.Get(ctx, groupPath(args[0]), &queues); err != nil {
+	path := groupPath(args[0])
+	if f.protocol != "" {
+		path += "?protocol=" + url.QueryEscape(f.protocol)
+	}
+	if err := c.Get(ctx, path, &queues); err != nil {
 		return err
 	}
 	return report(cmd, queues, func(w io.Writer) {
@@ -129,24 +152,36 @@ func describeGroup(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		for _, queue := range slices.Sorted(maps.Keys(queues)) {
 			for _, p := range queues[queue].Partitions {
 				age := time.Duration(p.TimeLagSeconds) * time.Second
-				t.Row(queue, p.Partition, p.TotalConsumed, p.OffsetLag, age, p.LeaseActive)
+				t.Row(queue, p.Partition, p.TotalConsumed, p.OffsetLag, age,
+					leaseCell(queues[queue].Protocol, p.LeaseActive))
 			}
 		}
 		t.Flush()
+		var g api.GroupDetail
 		for _, queue := range slices.Sorted(maps.Keys(queues)) {
-			g := queues[queue]
-			if g.LastMissedAt != nil {
-				fmt.Fprintf(w, "\nmessages of queue %q that retention removed before completion: %d, last at %s\n",
-					queue, g.MissedMessages, *g.LastMissedAt)
+			g = queues[queue]
+			if g.LastMissedAt == nil {
+				continue
 			}
+			fmt.Fprintf(w, "\nmessages of queue %q that retention removed before completion: %d",
+				queue, g.MissedMessages)
+			if g.Protocol != api.ProtocolKafka { // the time of a removal is not known for a Kafka group
+				fmt.Fprintf(w, ", last at %s", *g.LastMissedAt)
+			}
+			fmt.Fprintln(w)
+		}
+		if g.Protocol == api.ProtocolKafka {
+			fmt.Fprintln(w, "\nthis is a Kafka group: kafka-consumer-groups.sh shows its members, and changes it")
+		} else if g.AlsoKafkaGroup {
+			fmt.Fprintln(w, "\na Kafka group has the same name: add --protocol kafka to see it")
 		}
 	})
 }
 
-// groupFlags are the flags of the commands that change a group.
+// groupFlags are the flags of the commands for one group.
 type groupFlags struct {
-	queue, partition, to string
-	dryRun               bool
+	queue, partition, to, protocol string
+	dryRun                         bool
 }
 
 // scope returns a text such as `queue "q"`, which says where the command changes the group.
@@ -214,6 +249,9 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 		} else if len(resp.Removed) == 0 {
 			fmt.Fprintf(w, "would move %s\ndry run: nothing was changed\n", f.describeSeek(resp))
 		}
+		if resp.AlsoKafkaGroup {
+			fmt.Fprintln(w, alsoKafkaGroup)
+		}
 	})
 	switch {
 	case len(resp.Removed) == 0:
@@ -261,7 +299,7 @@ func (f *groupFlags) describeSeek(resp api.SeekResponse) string {
 }
 
 func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	change := fmt.Sprintf("delete group %q and its positions in %s", args[0], f.scope())
+	change := fmt.Sprintf("delete the Queen group %q and its positions in %s", args[0], f.scope())
 	if err := confirm(ctx, cmd, change); err != nil {
 		return err
 	}
@@ -270,10 +308,14 @@ func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.C
 		return err
 	}
 	if len(resp.Queues) == 0 {
-		return fmt.Errorf(`found no group %q: "queen group list" shows the groups of each queue`, args[0])
+		return fmt.Errorf(`found no group %q: "queen group list" shows the groups of each queue, `+
+			"except Kafka groups that have committed no offset", args[0])
 	}
 	return report(cmd, resp, func(w io.Writer) {
 		fmt.Fprintf(w, "deleted group %s from %s\n",
 			terminal.Escape(args[0]), terminal.Count(len(resp.Queues), "queue"))
+		if resp.AlsoKafkaGroup {
+			fmt.Fprintln(w, alsoKafkaGroup)
+		}
 	})
 }

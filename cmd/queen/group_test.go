@@ -3,6 +3,9 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestRemovedTimeIsNoPlainSuccess(t *testing.T) {
@@ -39,4 +42,34 @@ func TestRemovedTimeIsNoPlainSuccess(t *testing.T) {
 			t.Errorf("tail %s: want a warning: %t, got %q", flags, want, stderr)
 		}
 	}
+}
+
+func TestGroupCommandsShowAKafkaGroupAndNameTheToolThatChangesIt(t *testing.T) {
+	t.Parallel()
+	port := freePort(t)
+	sh, broker := startBroker(t, "QUEEN_KAFKA_PORT="+port)
+	sh.run(exitOK, "1\n2\n3\n", "push q -p 0")
+	kafka, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:" + port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer kafka.Close()
+	// Like MirrorMaker, commit an offset for a group that has no members.
+	commit := kmsg.OffsetCommitRequest{Group: "g", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+		{Topic: "q", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}}},
+	}}
+	if _, err := commit.RequestWith(t.Context(), kafka); err != nil {
+		t.Fatal(err)
+	}
+	sh.expect(exitOK, "group list", "g kafka q Stable - 2")
+	sh.expect(exitOK, "group describe g", "q 0 1 2", "this is a Kafka group")
+	sh.expect(exitFailed, "group seek g --to end --dry-run", "is a Kafka group", "--reset-offsets")
+	sh.expect(exitFailed, "group delete g --yes", "is a Kafka group", "kafka-consumer-groups.sh")
+
+	request(t, broker, "GET", "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&batch=3&autoAck=true", "")
+	sh.expect(exitOK, "group list", "g kafka q Stable - 2", "g queen q Stable 0 0")
+	sh.expect(exitOK, "group describe g", "q 0 3 0", "add --protocol kafka")
+	sh.expect(exitOK, "group describe g --protocol kafka", "q 0 1 2")
+	sh.expect(exitOK, "group seek g --to start --yes", "a Kafka group has the same name, and was not changed")
+	sh.expect(exitOK, "group delete g --yes", "a Kafka group has the same name, and was not changed")
 }

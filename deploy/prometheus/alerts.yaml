@@ -121,7 +121,7 @@ groups:
   - name: queen-consumers
     rules:
       - alert: QueenConsumerGroupStuck
-        expr: max by (job, tenant, queue, group) (queen_consumer_stalled_seconds) >= 300
+        expr: max by (job, tenant, queue, group, protocol) (queen_consumer_stalled_seconds) >= 300
         for: 1m
         labels:
           severity: warning
@@ -134,7 +134,7 @@ groups:
       # The counter is part of the replicated state, so a restart does not reset it.
       - alert: QueenConsumerMissedMessages
         expr: |
-          max by (job, tenant, queue, group) (
+          max by (job, tenant, queue, group, protocol) (
             queen_consumer_missed_messages_total - min_over_time(queen_consumer_missed_messages_total[1h])
           ) > 0
         labels:

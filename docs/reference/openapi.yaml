@@ -264,8 +264,9 @@ paths:
       parameters:
         - name: group
           in: query
-          description: By default, the group that is furthest behind.
+          description: By default, the Queen group that is furthest behind.
           schema: {type: string}
+        - {$ref: '#/components/parameters/protocol'}
       responses:
         '200':
           description: The counts.
@@ -652,6 +653,7 @@ paths:
       operationId: listGroups
       tags: [Groups]
       summary: List the groups of all queues with their lag
+      description: Includes the Kafka groups that have committed an offset.
       security: [{token: [read-only]}]
       responses:
         '200':
@@ -693,6 +695,8 @@ paths:
       tags: [Groups]
       summary: Get the positions of a group
       security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/protocol'}
       responses:
         '200':
           description: The positions, by the name of the queue.
@@ -708,6 +712,7 @@ paths:
       operationId: deleteGroup
       tags: [Groups]
       summary: Delete a group from all queues
+      description: A Kafka group is refused with 400.
       security: [{token: [admin]}]
       parameters:
         - {$ref: '#/components/parameters/deleteMetadata'}
@@ -729,6 +734,7 @@ paths:
       operationId: deleteGroupOfQueue
       tags: [Groups]
       summary: Delete a group from one queue
+      description: A Kafka group is refused with 400.
       security: [{token: [admin]}]
       parameters:
         - {$ref: '#/components/parameters/deleteMetadata'}
@@ -749,6 +755,7 @@ paths:
       operationId: seekGroup
       tags: [Groups]
       summary: Move a group in all its queues
+      description: A Kafka group is refused with 400.
       security: [{token: [read-write]}]
       requestBody:
         required: true
@@ -780,6 +787,7 @@ paths:
       operationId: seekQueue
       tags: [Groups]
       summary: Move a group in one queue
+      description: A Kafka group is refused with 400.
       security: [{token: [read-write]}]
       requestBody:
         content:
@@ -805,6 +813,7 @@ paths:
       operationId: seekPartition
       tags: [Groups]
       summary: Move a group in one partition
+      description: A Kafka group is refused with 400.
       security: [{token: [read-write]}]
       requestBody:
         content:
@@ -2559,6 +2568,11 @@ components:
       required: true
       schema: {$ref: '#/components/schemas/Name'}
       example: billing
+    protocol:
+      name: protocol
+      in: query
+      description: Which group the name means. By default the Queen group, unless there is only a Kafka group.
+      schema: {type: string, enum: [queen, kafka]}
     key:
       name: key
       in: path

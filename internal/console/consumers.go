@@ -3,12 +3,16 @@ package console
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"queen/broker/consume"
+	"queen/broker/groups"
 	"queen/broker/state"
 	"queen/internal/rolling"
 	"queen/stages/record"
@@ -37,9 +41,13 @@ const (
 // removed by retention. To find out, the checker must look at every partition of the queue. A queue
 // can have 1,024 suspects, so each check measures only one suspect per queue. If that suspect is
 // stuck, the next check measures it again. Otherwise the next check takes the next suspect.
+//
+// For a Kafka group, even the test for a suspect reads all offsets. A kafkaSweep spreads that work
+// over several checks.
 type consumerChecker struct {
 	state  *state.State
 	queues map[record.QueueID]*checkedQueue // used only by check
+	sweeps map[[16]byte]*kafkaSweep         // by tenant; used only by check
 	found  atomic.Pointer[[]queueProblems]  // sorted by queue name; replaced, never modified
 }
 
@@ -47,6 +55,12 @@ type consumerChecker struct {
 type checkedQueue struct {
 	deadLetters rolling.Min
 	nextGroup   string // the search for a suspect begins at this name
+}
+
+// groupFindings is what is wrong with the groups of a queue.
+type groupFindings struct {
+	stuck  *Problem // names one stuck group
+	missed missedTally
 }
 
 // queueProblems has the problems of one queue.
@@ -79,14 +93,19 @@ func (s *snapshot) addQueueProblems(queues []queueProblems) {
 
 // check examines all queues, and returns how many groups and partitions it has visited.
 func (c *consumerChecker) check(now time.Time) (visited int) {
-	var ids []record.QueueID
+	configs := map[record.QueueID]*state.QueueConfig{}
 	_ = c.state.Read(func(rd *state.Reader) error { // a state that has failed has no queues
-		ids = rd.QueueIDs()
+		for _, id := range rd.QueueIDs() {
+			if !rd.IsHidden(id) {
+				configs[id], _ = rd.QueueByID(id)
+			}
+		}
 		return nil
 	})
-	queues := make(map[record.QueueID]*checkedQueue, len(ids))
+	visited = c.advanceSweeps(configs)
+	queues := make(map[record.QueueID]*checkedQueue, len(configs))
 	var found []queueProblems
-	for _, id := range ids {
+	for _, id := range slices.Sorted(maps.Keys(configs)) {
 		q := c.queues[id]
 		if q == nil {
 			q = &checkedQueue{deadLetters: rolling.Min{Step: deadLetterStep, Span: deadLetterPeriod}}
@@ -95,7 +114,7 @@ func (c *consumerChecker) check(now time.Time) (visited int) {
 			}
 		}
 		queues[id] = q
-		result, n := c.checkQueue(now, id, q)
+		result, n := c.checkQueue(now, id, q, c.sweeps[configs[id].Tenant].findings(id))
 		visited += n
 		if len(result.problems) > 0 {
 			found = append(found, result)
@@ -107,8 +126,24 @@ func (c *consumerChecker) check(now time.Time) (visited int) {
 	return visited
 }
 
+// advanceSweeps advances the sweep of each tenant that has a queue, and returns the number of visits.
+func (c *consumerChecker) advanceSweeps(queues map[record.QueueID]*state.QueueConfig) (visited int) {
+	// With the turns of the internal tenant, the check does not wait behind the reads of a real tenant.
+	reader := groups.Reader{State: c.state, Turns: uuid.MustParse(record.InternalTenant)}
+	sweeps := map[[16]byte]*kafkaSweep{}
+	for _, q := range queues {
+		if sweeps[q.Tenant] == nil {
+			sweeps[q.Tenant] = cmp.Or(c.sweeps[q.Tenant], &kafkaSweep{})
+			visited += sweeps[q.Tenant].advance(reader, q.Tenant, queues)
+		}
+	}
+	c.sweeps = sweeps
+	return visited
+}
+
+// checkQueue returns the problems of a queue. found has the findings for its Kafka groups.
 func (c *consumerChecker) checkQueue(
-	now time.Time, id record.QueueID, q *checkedQueue,
+	now time.Time, id record.QueueID, q *checkedQueue, found groupFindings,
 ) (out queueProblems, visited int) {
 	var suspect string
 	var deadLetters int64
@@ -116,13 +151,16 @@ func (c *consumerChecker) checkQueue(
 	_ = c.state.Read(func(rd *state.Reader) error {
 		config, exists := rd.QueueByID(id)
 		if !exists || rd.IsHidden(id) {
+			found = groupFindings{}
 			return nil
 		}
 		consumers := rd.Consumers(id)
 		out.key = queueKey{Tenant: config.Tenant, Queue: config.Name}
 		deadLetters = consumers.NumDeadLetters()
 		suspect = nextSuspect(consumers.Groups(), q.nextGroup, logNow)
-		out.problems = missedProblems(config.Name, consumers.Groups(), logNow)
+		for _, g := range consumers.Groups() {
+			found.missed.add(groups.ID{Name: g.Name}, g.Missed(), logNow)
+		}
 		visited = len(consumers.Groups())
 		return nil
 	})
@@ -130,9 +168,15 @@ func (c *consumerChecker) checkQueue(
 		s := c.measureStall(id, suspect)
 		visited += s.partitions
 		q.nextGroup = suspect + "\x00" // the lowest name that sorts after the suspect's name
-		if stalledFor(s.since, logNow) >= stuckAfter {
+		stuck := stuckGroupProblem(out.key.Queue, groups.ID{Name: suspect}, s, logNow)
+		if stuck != nil {
 			q.nextGroup = suspect
-			out.problems = append(out.problems, stuckGroupProblem(out.key.Queue, suspect, s, logNow))
+			found.stuck = stuck
+		}
+	}
+	for _, p := range []*Problem{found.missed.problem(out.key.Queue), found.stuck} {
+		if p != nil {
+			out.problems = append(out.problems, *p)
 		}
 	}
 	q.deadLetters.Add(now, deadLetters)
@@ -143,11 +187,15 @@ func (c *consumerChecker) checkQueue(
 	return out, visited
 }
 
+func isSuspect(hasBacklog bool, lastProgress, now record.Micros) bool {
+	return hasBacklog && stalledFor(lastProgress, now) >= stuckAfter
+}
+
 // nextSuspect returns the name of a group that may be stuck, or "" if there is no such group.
 // groups must be sorted by name. The search begins at the name from, and wraps around.
 func nextSuspect(groups []*consume.Group, from string, now record.Micros) (first string) {
 	for _, g := range groups {
-		if !g.HasBacklog() || stalledFor(g.LastProgress(), now) < stuckAfter {
+		if !isSuspect(g.HasBacklog(), g.LastProgress(), now) {
 			continue
 		}
 		if g.Name >= from {
@@ -208,18 +256,37 @@ func (c *consumerChecker) measureStall(id record.QueueID, group string) (s stall
 	return s
 }
 
-func stuckGroupProblem(queue, group string, s stall, now record.Micros) Problem {
+// stuckGroupProblem returns nil unless the stall is long enough for the group to be stuck.
+func stuckGroupProblem(queue string, id groups.ID, s stall, now record.Micros) *Problem {
+	stalled := stalledFor(s.since, now)
+	if stalled < stuckAfter {
+		return nil
+	}
 	lag := fmt.Sprint(s.lag)
 	if s.inexact {
 		lag = "at most " + lag
 	}
+	kind := "Kafka group"
+	if !id.Kafka {
+		kind = "Group"
+		lag += fmt.Sprintf(", with %d leased", s.leased)
+	}
 	p := newProblem(CauseStuckGroup,
-		"Group %q of queue %q has had messages waiting for %v, and has completed none in that time. "+
-			"Its consumer lag is %s, with %d leased.",
-		group, queue, stalledFor(s.since, now).Round(time.Second), lag, s.leased)
-	p.Group = group
-	p.Advice = fmt.Sprintf(p.Advice, argument(queue, "QUEUE"), argument(group, "GROUP"))
-	return *p
+		"%s %q of queue %q has had messages waiting for %v, and has completed none in that time. "+
+			"Its consumer lag is %s.",
+		kind, id.Name, queue, stalled.Round(time.Second), lag)
+	p.setGroup(queue, id)
+	return p
+}
+
+// setGroup names the affected group, also in the advice.
+func (p *Problem) setGroup(queue string, id groups.ID) {
+	p.Group = id.Name
+	p.Kafka = id.Kafka
+	if id.Kafka {
+		p.Advice = kafkaAdvice[p.Cause]
+	}
+	p.Advice = fmt.Sprintf(p.Advice, argument(queue, "QUEUE"), argument(id.Name, "GROUP"))
 }
 
 func deadLettersProblem(queue string, lowest, current int64) Problem {

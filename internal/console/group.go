@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"queen/broker/api"
-	"queen/broker/kafkastore"
+	"queen/broker/groups"
 	"queen/broker/state"
 )
 
@@ -71,11 +71,10 @@ func (c *Console) findGroup(ctx context.Context, req api.ConsoleRequest) (config
 	exists := false
 	err = c.opts.Broker.State().Read(func(rd *state.Reader) error {
 		config, _ = rd.Queue(req.Tenant, req.Queue)
-		exists = config != nil && rd.Consumers(config.ID).Group(req.Group) != nil
 		return nil
 	})
-	if config != nil && req.Kafka {
-		exists, err = c.kafkaOffsets(config).Has(ctx, kafkastore.Subscription{Queue: config.ID, Group: req.Group})
+	if config != nil {
+		exists, err = c.groupReader(config).Has(ctx, config, groups.ID{Name: req.Group, Kafka: req.Kafka})
 	}
 	if err == nil && !exists {
 		err = api.NotFoundError(fmt.Sprintf("there is no group %.256q of queue %.256q", req.Group, req.Queue))

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"queen/broker/api"
 	"queen/stages/record"
 	"queen/upload/s3client"
 )
@@ -231,6 +232,18 @@ var causes = append([]causeSpec{
 			"spelling of its name in the settings.",
 		""},
 }, settingsCauses...)
+
+// kafkaAdvice replaces the advice of a cause if the affected group is a Kafka group.
+var kafkaAdvice = map[Cause]string{
+	CauseStuckGroup: "Check that its consumers run and commit, and read their logs. " +
+		"`queen group describe %[2]s --protocol kafka` shows where they stopped. " + unusedKafkaGroupAdvice,
+	CauseMissedMessages: "Start or add consumers, or raise the retention that `queen queue describe %[1]s` shows. " +
+		unusedKafkaGroupAdvice,
+}
+
+const unusedKafkaGroupAdvice = "If MirrorMaker copies the group's offsets, keep them until its consumers have moved " +
+	"here. If the group is no longer used, run `" + api.KafkaGroupTool + " --group %[2]s --topic %[1]s " +
+	"--delete-offsets`."
 
 func (c Cause) rank() int {
 	return slices.IndexFunc(causes, func(spec causeSpec) bool { return spec.cause == c })

@@ -47,6 +47,7 @@ type testNode struct {
 	disk    *testDisk
 	broker  *broker.Broker
 	console *Console
+	service *service.Service
 	handler http.Handler
 	skipped atomic.Int64 // nanoseconds by which the node's clock is ahead of the bubble's clock
 }
@@ -81,6 +82,7 @@ func startNode(t *testing.T) *testNode {
 		n.handler, err = api.New(api.Options{Service: svc, Broker: b})
 	}
 	n.must(err)
+	n.service = svc
 	var running sync.WaitGroup
 	running.Go(func() { n.console.Run(t.Context().Done()) })
 	t.Cleanup(func() {

@@ -49,6 +49,7 @@ type Problem struct {
 	Queues     []string `json:"queues,omitempty"` // the first 5 affected queues
 	QueueCount int      `json:"queueCount,omitempty"`
 	Group      string   `json:"group,omitempty"` // the affected consumer group of the first queue
+	Kafka      bool     `json:"kafka,omitempty"` // Group is a Kafka group
 	// Through is the value for sinkapi.AcknowledgeRequest that acknowledges a problem's losses.
 	Through string `json:"through,omitempty"`
 }
@@ -214,7 +215,7 @@ type Queue struct {
 // Group is a consumer group of a queue.
 type Group struct {
 	Name       string  `json:"name"`
-	Kafka      bool    `json:"kafka,omitempty"` // a Kafka group has only a name and a lag
+	Kafka      bool    `json:"kafka,omitempty"` // a Kafka group has no leases
 	Lag        int64   `json:"lag"`             // messages that the group has not completed
 	LagSeconds float64 `json:"lagSeconds"`      // age of the oldest such message
 	Leased     int64   `json:"leased"`

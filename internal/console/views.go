@@ -14,7 +14,7 @@ import (
 	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/consume"
-	"queen/broker/kafkastore"
+	"queen/broker/groups"
 	"queen/broker/state"
 	"queen/commit"
 	"queen/stages/record"
@@ -288,7 +288,7 @@ func (c *Console) describeQueue(
 	if q.GroupCount > 0 {
 		q.Slowest = &group
 	}
-	names, total, err := c.kafkaOffsets(config).Groups(ctx, config.ID, maxGroups)
+	names, total, err := c.groupReader(config).Offsets(config.Tenant).Groups(ctx, config.ID, maxGroups)
 	q.GroupCount += total
 	for _, name := range names {
 		g, _, err := c.measureGroup(ctx, config, Group{Name: name, Kafka: true}, nil)
@@ -303,8 +303,8 @@ func (c *Console) describeQueue(
 	return q, groups, err
 }
 
-func (c *Console) kafkaOffsets(q *state.QueueConfig) kafkastore.Reader {
-	return kafkastore.Reader{State: c.opts.Broker.State(), Tenant: q.Tenant, Turns: q.Tenant}
+func (c *Console) groupReader(q *state.QueueConfig) groups.Reader {
+	return groups.Reader{State: c.opts.Broker.State(), Turns: q.Tenant}
 }
 
 // measureGroup completes g, which has only Name and Kafka. It also returns the number of messages
@@ -312,10 +312,8 @@ func (c *Console) kafkaOffsets(q *state.QueueConfig) kafkastore.Reader {
 func (c *Console) measureGroup(
 	ctx context.Context, q *state.QueueConfig, g Group, visit func(GroupPartition),
 ) (Group, int64, error) {
-	st := c.opts.Broker.State()
 	var messages int64
-	var stalledSince record.Micros
-	now := st.Now()
+	now := c.opts.Broker.State().Now()
 	add := func(p state.Partition, progress consume.Progress) error {
 		messages += p.Next - p.Start
 		partition := GroupPartition{Name: p.Name, Next: progress.Next, End: p.Next}
@@ -323,7 +321,6 @@ func (c *Console) measureGroup(
 			partition.Lag = p.Next - progress.Next
 			partition.LagSeconds = max(0, float64(now.Sub(progress.Head).Milliseconds())/1000)
 			partition.Leased = progress.Leased()
-			stalledSince = progress.EarlierStall(stalledSince)
 		}
 		g.Lag += partition.Lag
 		g.LagSeconds = max(g.LagSeconds, partition.LagSeconds)
@@ -333,17 +330,12 @@ func (c *Console) measureGroup(
 		}
 		return nil
 	}
-	if g.Kafka {
-		err := c.kafkaOffsets(q).ScanProgress(ctx, q.ID, g.Name, add)
-		return g, messages, err
-	}
-	err := st.ScanProgress(ctx, q.Tenant, q.ID, g.Name, add)
-	stalled := stalledFor(stalledSince, now)
+	status, err := c.groupReader(q).Scan(ctx, q, groups.ID{Name: g.Name, Kafka: g.Kafka}, add)
+	stalled := stalledFor(status.StalledSince, now)
 	g.StalledSeconds = stalled.Round(time.Millisecond).Seconds()
 	g.Stuck = stalled >= stuckAfter
-	missed := missedBy(st, q.ID, g.Name)
-	g.Missed = missed.Messages
-	g.MissedRecently = missed.IsRecent(now)
+	g.Missed = status.Missed.Messages
+	g.MissedRecently = status.Missed.IsRecent(now)
 	return g, messages, err
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"queen/broker/api"
 	"queen/internal/console"
 )
 
@@ -284,6 +285,67 @@ func TestKafkaGroupLagShowsInTheConsoleAndTheMetrics(t *testing.T) {
 	}
 }
 
+func TestGroupRoutesShowAKafkaGroupAndRefuseToChangeIt(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t)
+	c.mustCreate("events", 1)
+	c.produce("events", plainBatch("a", "b", "c"))
+	c.commit("billing", "events", 1)
+	expect := func(status int, method, path, body, want string) {
+		t.Helper()
+		got := identity{url: n.URL()}.expect(t, status, method, "/api/v1/"+path, body)
+		if !strings.Contains(got, want) {
+			t.Errorf("%s %s: no %s in %s", method, path, want, got)
+		}
+	}
+	const group, depth = "consumer-groups/billing", "resources/queues/events/depth?group=billing"
+	const toEnd = `{"toEnd":true}`
+	expect(200, "GET", group, "", `"totalConsumed":1,"offsetLag":2`)
+	expect(404, "GET", group+"?protocol=queen", "", "has the protocol kafka")
+	expect(400, "GET", group+"?protocol=amqp", "", "queen or kafka")
+	expect(200, "GET", "consumer-groups/lagging?minLagSeconds=0", "", `"billing","protocol":"kafka"`)
+	expect(200, "GET", depth, "", `"pending":2,"processing":0,"ready":2`)
+	expect(404, "GET", depth+"2&protocol=kafka", "", "first committed offset")
+	expect(400, "DELETE", group, "", "--group billing --delete")
+	expect(400, "DELETE", group+"?deleteMetadata=false", "", "--all-topics --reset-offsets")
+	expect(400, "DELETE", group+"/queues/events", "", "--topic events --delete-offsets")
+	expect(400, "POST", group+"/subscription", toEnd, "--all-topics --reset-offsets")
+	expect(400, "POST", group+"/queues/events/seek", toEnd, "--topic events --reset-offsets")
+	expect(400, "POST", group+"/queues/events/partitions/0/seek", toEnd, "--topic events:0 --reset-offsets")
+
+	// A Queen group with the same name is another group.
+	expect(200, "GET", "pop/queue/events?consumerGroup=billing&subscriptionMode=all", "", "messages")
+	var listed []string
+	for _, g := range getJSON[[]api.GroupInfo](t, n, "/api/v1/consumer-groups") {
+		listed = append(listed, fmt.Sprint(g.Protocol, " ", g.TotalLag))
+	}
+	c.expect("the list", strings.Join(listed, ", "), "queen 3, kafka 2")
+	expect(200, "GET", group, "", `"protocol":"queen","alsoKafkaGroup":true`)
+	expect(200, "GET", group+"?protocol=kafka", "", `"offsetLag":2`)
+	expect(200, "GET", depth, "", `"pending":3`)
+	expect(200, "GET", depth+"&protocol=kafka", "", `"pending":2`)
+	expect(200, "POST", group+"/subscription", toEnd, `"alsoKafkaGroup":true`)
+	expect(200, "DELETE", group, "", `"queues":["events"],"alsoKafkaGroup":true`)
+	c.expect("the offsets", c.committed("billing"), "events/0:1")
+}
+
+func TestKafkaCommitIsProgressOnlyIfItMovesTheOffset(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t)
+	c.mustCreate("events", 1)
+	for _, step := range []struct {
+		offset   int64
+		repeated bool
+	}{{offset: 1}, {offset: 1, repeated: true}, {offset: 2}} {
+		c.expect("commit", c.commit("billing", "events", step.offset), "ok")
+		entry := identity{url: n.URL()}.expect(t, 200, "POST", "/api/v1/kv",
+			`[{"op":"getPrefix","ns":"queen-kafka","prefix":"offset/"}]`)
+		if strings.Contains(entry, `"since":`) != step.repeated {
+			t.Errorf("%+v: %s", step, entry)
+		}
+	}
+}
+
 func TestKafkaGroupsKeepToAccessLevelsAndQuotas(t *testing.T) {
 	t.Parallel()
 	f := openProxy(t, t.TempDir(), kafkaOn)
@@ -330,6 +392,10 @@ func TestKafkaTenantsShareNeitherGroupsNorTheirMemory(t *testing.T) {
 	globex := loginKafka(t, f.node, globexKey)
 	globex.mustCreate("orders", 1)
 	globex.expect("what globex sees", globex.groups()+globex.committed("g")+globex.describeGroup("g"), "Dead 0")
+	f.withKey(acmeKey, "GET", "/api/v1/consumer-groups/g", "").expect("200", `"protocol":"kafka"`)
+	f.withKey(globexKey, "GET", "/api/v1/consumer-groups/g", "").expect("404 not_found")
+	listed := f.withKey(globexKey, "GET", "/api/v1/consumer-groups", "").body
+	globex.expect("its list over HTTP", strings.TrimSpace(listed), "[]")
 	globex.expect("delete", globex.deleteGroup("g"), "GROUP_ID_NOT_FOUND")
 	globex.expect("commit", globex.commit("g", "orders", 1), "ok")
 	globex.join(large("g"))

@@ -189,7 +189,8 @@ export function ProblemBox({ problem: p, tenant, tone = p.severity, note }) {
         (queue, i) =>
           html`${i > 0 && ", "}<a href=${link("queue", { queue, tenant: other })}><${Name} text=${queue} /></a>`,
       )}${more > 0 && ` and ${format.count(more)} more`}`,
-    p.group && p.queues && html`Group <${GroupLink} queue=${p.queues[0]} group=${p.group} tenant=${other} />`,
+    p.group && p.queues &&
+      html`Group <${GroupLink} queue=${p.queues[0]} group=${p.group} kafka=${p.kafka} tenant=${other} />`,
     p.cause === "dead_letters" && p.queues && !other &&
       html`<a href=${link("dead-letters", { queue: p.queues[0] })}>Show the dead letters</a>`,
   ].filter(Boolean);

@@ -52,7 +52,7 @@ export function GroupPage({ params }) {
         ["Consumer lag", format.count(g.lag)],
         ["Oldest", format.duration(g.lag ? g.lagSeconds : null)],
         !kafka && ["Leased", format.count(g.leased)],
-        !kafka && ["Missed", format.count(g.missed)],
+        ["Missed", format.count(g.missed)],
       ]}
     />
     <${Card} id="partitions" title="Partitions" actions=${list.searchField("Search partitions")}>
