@@ -3795,6 +3795,9 @@ components:
       type: object
       required: [success, consumerGroup, queueName, deletedPartitions, metadataDeleted, queues]
       properties:
+        alsoKafkaGroup:
+          description: AlsoKafkaGroup says that a Kafka group has the same name. That group was not changed.
+          type: boolean
         consumerGroup: {type: string}
         deletedPartitions: {type: integer}
         metadataDeleted: {type: boolean}
@@ -3861,6 +3864,7 @@ components:
         partitionsReady: {type: integer}
         pending: {type: integer, format: int64}
         processing: {type: integer, format: int64}
+        protocol: {description: 'kafka for a Kafka group, and otherwise absent', type: string}
         queue: {type: string}
         ready: {type: integer, format: int64}
     api.ErrorResponse:
@@ -3892,8 +3896,11 @@ components:
     api.GroupDetail:
       description: GroupDetail is the value for one queue in GET /api/v1/consumer-groups/:group.
       type: object
-      required: [conflation, missedMessages, lastMissedAt, partitions]
+      required: [protocol, conflation, partitions, missedMessages, lastMissedAt]
       properties:
+        alsoKafkaGroup:
+          description: AlsoKafkaGroup says that this is a Queen group, and that a Kafka group has the same name.
+          type: boolean
         conflation: {type: boolean}
         lastMissedAt: {type: [string, "null"]}
         missedMessages:
@@ -3901,11 +3908,13 @@ components:
           type: integer
           format: int64
         partitions: {type: array, items: {$ref: '#/components/schemas/api.GroupPartition'}}
+        protocol: {description: queen or kafka, type: string}
     api.GroupInfo:
       description: 'GroupInfo is one element of GET /api/v1/consumer-groups: one group of one queue.'
       type: object
       required:
         - name
+        - protocol
         - topics
         - queueName
         - members
@@ -3935,10 +3944,11 @@ components:
         name: {type: string}
         partitionCursors: {type: integer}
         partitionsWithLag: {type: integer}
+        protocol: {description: queen or kafka, type: string}
         queueName: {type: string}
         state: {description: 'Lagging, Missed (within the last hour) or Stable', type: string}
-        subscriptionCreatedAt: {type: string}
-        subscriptionMode: {type: string}
+        subscriptionCreatedAt: {description: empty for a Kafka group, type: string}
+        subscriptionMode: {description: empty for a Kafka group, type: string}
         subscriptionTimestamp: {type: [string, "null"]}
         topics:
           description: has one element, which equals QueueName
@@ -4049,6 +4059,7 @@ components:
       type: object
       required:
         - consumer_group
+        - protocol
         - queue_name
         - partition_name
         - partition_id
@@ -4063,6 +4074,7 @@ components:
         oldest_unconsumed_at: {type: string}
         partition_id: {type: string}
         partition_name: {type: string}
+        protocol: {description: queen or kafka, type: string}
         queue_name: {type: string}
         time_lag_seconds: {type: integer, format: int64}
     api.LivenessResponse:
@@ -4554,6 +4566,9 @@ components:
         - skipped
         - repeated
       properties:
+        alsoKafkaGroup:
+          description: AlsoKafkaGroup says that a Kafka group has the same name. That group was not moved.
+          type: boolean
         consumerGroup: {type: string}
         newTimestamp: {description: null for a seek to the end, type: [string, "null"]}
         partitionsUpdated: {type: integer}
@@ -4782,7 +4797,7 @@ components:
       type: object
       required: [name, lag, lagSeconds, leased, stalledSeconds, stuck, missed, missedRecently]
       properties:
-        kafka: {description: a Kafka group has only a name and a lag, type: boolean}
+        kafka: {description: a Kafka group has no leases, type: boolean}
         lag:
           description: messages that the group has not completed
           type: integer
@@ -4989,6 +5004,7 @@ components:
         detail: {description: 'what was observed, such as an error message', type: string}
         docs: {description: a page of the documentation, type: string}
         group: {description: the affected consumer group of the first queue, type: string}
+        kafka: {description: Group is a Kafka group, type: boolean}
         label: {description: a few words that fit in a table cell, type: string}
         nodes: {description: the affected nodes, type: array, items: {type: integer}}
         queueCount: {type: integer}
