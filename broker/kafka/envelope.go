@@ -19,9 +19,13 @@ import (
 //
 //	{"kafka":1,"timestamp":1798249336793,"key":"c1","headers":[{"name":"h","value":"1"}],"value":{"total":42}}
 //
-// The member "value" holds the producer's bytes if they are JSON that the lake keeps unchanged.
-// Any other value is a string in the member "text". Bytes that are not UTF-8 go to a member whose
-// name ends in Base64. A null key or value has no member.
+// A value that is JSON goes to the member "value". Other text is a string in the member "text", and
+// binary data goes to a member whose name ends in Base64. A null key or value has no member.
+//
+// "value" cannot keep all white space: a parser skips the space around a value, and a JSONL lake
+// has no line breaks. So white space after the JSON, such as a final newline, is in the member
+// "suffix". If the JSON follows white space or has several lines, "text" has the producer's bytes,
+// and "value" is a copy for queries. "value" is always the last member.
 const envelopePrefix = `{"kafka":1,"timestamp":`
 
 // message is a Kafka record without its offset. A nil key or value is null.
@@ -38,11 +42,21 @@ type message struct {
 func (m *message) maxEnvelopeSize() int {
 	const fixed, perHeader, maxEscape = 128, 48, 6
 	size := fixed + perHeader*m.headerCount + maxEscape*len(m.headers)
+	const small = 4 << 10 // measuring is slower, but does not reserve six times as much
 	for _, b := range [][]byte{m.key, m.value} {
-		if len(b) <= 4<<10 {
-			size += maxEscape * len(b)
-		} else { // measuring is slower, but does not reserve six times as much
-			size += max(jsontext.LossyLen(b), base64.StdEncoding.EncodedLen(len(b)))
+		switch {
+		case len(b) <= small:
+			size += maxEscape * len(b) // JSON has only escapes of two bytes, so its copy fits too
+		case isText(b):
+			size += jsontext.LossyLen(b)
+		default:
+			size += base64.StdEncoding.EncodedLen(len(b))
+		}
+	}
+	if len(m.value) > small {
+		v, isJSON := scanJSON(m.value)
+		if isJSON && needsText(v) {
+			size += len(v.Text)
 		}
 	}
 	return size
@@ -61,15 +75,31 @@ func (m *message) appendEnvelope(dst []byte) []byte {
 		}
 		dst[len(dst)-1] = ']'
 	}
+	return append(appendValue(dst, m.value), '}')
+}
+
+// appendValue appends the members that store the value of a record.
+func appendValue(dst, value []byte) []byte {
+	v, isJSON := scanJSON(value)
 	switch {
-	case isEmbeddable(m.value):
-		dst = append(append(dst, `,"value":`...), m.value...)
-	case utf8.Valid(m.value):
-		dst = appendBytes(dst, `,"text`, m.value)
-	default:
-		dst = appendBytes(dst, `,"value`, m.value)
+	case !isJSON && isText(value):
+		return appendBytes(dst, `,"text`, value)
+	case !isJSON:
+		return appendBytes(dst, `,"value`, value)
+	case needsText(v):
+		dst = appendBytes(dst, `,"text`, value)
+	case len(v.Text) < len(value):
+		dst = appendBytes(dst, `,"suffix`, value[len(v.Text):])
 	}
-	return append(dst, '}')
+	dst = append(append(dst, `,"value":`...), v.Text...)
+	if v.HasLineBreaks {
+		for i := len(dst) - len(v.Text); i < len(dst); i++ {
+			if dst[i] == '\n' || dst[i] == '\r' {
+				dst[i] = ' '
+			}
+		}
+	}
+	return dst
 }
 
 // appendBytes appends a member whose value is b as a string, unless b is nil. start is the text up
@@ -79,28 +109,41 @@ func appendBytes(dst []byte, start string, b []byte) []byte {
 		return dst
 	}
 	dst = append(dst, start...)
-	if utf8.Valid(b) {
+	if isText(b) {
 		return jsontext.AppendQuoted(append(dst, `":`...), b)
 	}
 	return append(base64.StdEncoding.AppendEncode(append(dst, `Base64":"`...), b), '"')
 }
 
-// isEmbeddable reports whether a value is JSON that comes back unchanged from inside an envelope.
-// White space around the value would be lost, and so would line breaks in a JSONL lake.
-func isEmbeddable(value []byte) bool {
+// isText reports whether b is UTF-8 without control bytes. Valid UTF-8 alone would not do: an Avro
+// record is valid UTF-8 as long as its numbers are below 64. Tabs and line breaks are text, and so
+// is the escape byte, with which logs are colored.
+func isText(b []byte) bool {
+	const escape = 0x1b
+	for _, c := range b {
+		if c < ' ' && c != '\t' && c != '\n' && c != '\r' && c != escape {
+			return false
+		}
+	}
+	return utf8.Valid(b)
+}
+
+// scanJSON returns the JSON in value, if value is JSON that fits into an envelope.
+func scanJSON(value []byte) (v jsontext.Value, ok bool) {
 	if len(value) == 0 {
-		return false
+		return v, false
 	}
 	v, err := jsontext.Scan(value)
-	if err != nil || len(v.Text) != len(value) || v.HasLineBreaks {
-		return false
-	}
-	if len(value) >= 2*jsontext.MaxDepth { // the envelope adds a level
+	if err == nil && len(value) >= 2*jsontext.MaxDepth { // the envelope adds a level
 		c := jsontext.NewCursor(slices.Concat([]byte("["), value, []byte("]")))
 		_, err = c.Value()
 	}
-	return err == nil
+	return v, err == nil
 }
+
+// needsText reports whether the members "value" and "suffix" would lose some of the white space
+// that the producer has sent with v.
+func needsText(v jsontext.Value) bool { return v.Offset > 0 || v.HasLineBreaks }
 
 // withoutTimestamp returns the part of an envelope that has the key, the headers and the value.
 func withoutTimestamp(envelope []byte) []byte {
@@ -132,8 +175,8 @@ func readPayload(payload []byte, storedMillis int64, isOwn bool) message {
 	return message{timestamp: storedMillis, value: payload}
 }
 
-// sliceEnvelope reads the usual result of appendEnvelope without a parser: a JSON value, no headers,
-// and no key that needs an escape. ok is false for any other envelope.
+// sliceEnvelope reads the usual result of appendEnvelope without a parser: only a JSON value, no
+// headers, and no key that needs an escape. ok is false for any other envelope.
 func sliceEnvelope(payload []byte) (m message, ok bool) {
 	rest, _ := bytes.CutPrefix(payload, []byte(envelopePrefix))
 	for ; len(rest) > 0 && '0' <= rest[0] && rest[0] <= '9'; rest = rest[1:] {
@@ -155,12 +198,13 @@ var errValueSliced = errors.New("the rest of the envelope is its value")
 func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 	var c jsontext.Cursor
 	c.Reset(payload)
+	var value, suffix []byte
 	err := c.Object(func(name jsontext.Name) error {
 		switch {
 		case string(name.Raw) == "headers":
 			return c.Array(func(int) error { return m.readHeader(&c) })
 		case string(name.Raw) == "value" && isOwn:
-			m.value = bytes.TrimSuffix(payload[c.Offset():], []byte("}"))
+			value = bytes.TrimSuffix(payload[c.Offset():], []byte("}"))
 			return errValueSliced
 		}
 		v, err := c.Value()
@@ -174,7 +218,9 @@ func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 		case "key", "keyBase64":
 			m.key, err = readBytes(name, v)
 		case "value":
-			m.value = v.Text
+			value = v.Text
+		case "suffix":
+			suffix, err = readBytes(name, v)
 		case "text", "valueBase64":
 			m.value, err = readBytes(name, v)
 		default:
@@ -182,10 +228,19 @@ func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 		}
 		return err
 	})
-	if errors.Is(err, errValueSliced) {
-		return nil
+	if err != nil && !errors.Is(err, errValueSliced) {
+		return err
 	}
-	return err
+	if suffix != nil {
+		if value == nil || len(bytes.Trim(suffix, " \t\r\n")) > 0 {
+			return errNoEnvelope
+		}
+		value = slices.Concat(value, suffix)
+	}
+	if m.value == nil { // beside "text", "value" is only a copy
+		m.value = value
+	}
+	return nil
 }
 
 func (m *message) readHeader(c *jsontext.Cursor) error {

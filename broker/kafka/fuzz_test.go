@@ -192,16 +192,38 @@ func FuzzBatch(f *testing.F) {
 	})
 }
 
+// checkValueMember checks that a query finds JSON in the member "value" if the record's value is JSON,
+// and that the two differ only in white space.
+func checkValueMember(t *testing.T, payload, value []byte) {
+	var envelope struct{ Value json.RawMessage }
+	_ = json.Unmarshal(payload, &envelope) // the caller has validated the payload
+	var got, want bytes.Buffer
+	_ = json.Compact(&got, envelope.Value) // writes nothing if there is no such member
+	if utf8.Valid(value) && json.Valid(fmt.Appendf(nil, "[%s]", value)) {
+		_ = json.Compact(&want, value)
+	}
+	if got.String() != want.String() {
+		t.Errorf("%q has the value %q, want %q", payload, &got, &want)
+	}
+}
+
 // FuzzEnvelope checks that an envelope is a valid payload, and gives the record back. Bits 0 to 2
 // of nulls make the key, the value and the header's value null, and bit 3 leaves the headers out.
 func FuzzEnvelope(f *testing.F) {
 	f.Add(int64(1798249336793), []byte("k"), []byte(`{"total":42}`), []byte("h"), []byte("1"), uint8(0))
 	for _, key := range []string{"k", "", `a","value":1`, `a\`, "\xff"} {
-		for _, value := range []string{`{"total":{}}`, `"}"`, "text", "\xff"} {
+		for _, value := range []string{`{"total":{}}`, `"}"`, "text", "\xff", "{}\r\n", " 1\n", "[\n1]", "\x00~"} {
 			f.Add(int64(1798249336793), []byte(key), []byte(value), []byte{}, []byte{}, uint8(8))
 			f.Add(int64(-5), []byte(key), []byte(value), []byte{}, []byte{}, uint8(9))
 		}
 	}
+	for _, unit := range []string{"\n", "\x00", "\x1b", `"\\",`} { // maxEnvelopeSize measures large values
+		large := bytes.Repeat([]byte(unit), 5000)
+		f.Add(int64(1), large, fmt.Appendf(nil, "[%s1]", large), []byte{}, large, uint8(0))
+		f.Add(int64(1), []byte{}, fmt.Appendf(nil, " [%s1]", large), []byte{}, []byte{}, uint8(9))
+		f.Add(int64(1), []byte{}, fmt.Appendf(nil, "1%s", large), []byte{}, []byte{}, uint8(9))
+	}
+	f.Add(int64(0), []byte(""), []byte(envelopePrefix+`1,"suffix":"\n","value":1}`), []byte{}, []byte{}, uint8(9))
 	f.Add(int64(-1), []byte("\xff"), []byte("{\n}"), []byte(""), []byte("\x00"), uint8(4))
 	f.Add(int64(0), []byte(""), []byte(envelopePrefix+`1,"headers":[{"name":"h"}],"text":""}`),
 		[]byte("\xff"), []byte(""), uint8(1))
@@ -236,6 +258,7 @@ func FuzzEnvelope(f *testing.F) {
 				t.Errorf("%s\ngives %s\nwant  %s", payload, got, describe(m))
 			}
 		}
+		checkValueMember(t, payload, m.value)
 
 		// Over HTTP, anybody can push a payload that only looks like an envelope.
 		var w batchWriter

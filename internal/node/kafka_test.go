@@ -85,6 +85,7 @@ func TestKafkaRecordsComeBackByteForByte(t *testing.T) {
 		"", "null", `""`, "plain", `"quoted"`, "42.00", "1e400", `{"a": 1,  "a":"\u00e9\/"}`, `"\ud800"`,
 		" 1", "1 ", "{\n}", "{\r}", "1\n", "\t1", `{"cut":`, `1,"key":"forged"`, `1}`, `{"kafka":1,"value":2}`,
 		"\x00\x1f\x7f\"\\<&>", "é\u2028\ufffd😀", "\xff\xfe", "\"\xff\"", "\xed\xa0\x80", "\xef\xbb\xbf1",
+		"{}\r\n", "\n[\r\n\t1 ]\n\n", "\n", "1\n2\n", "1\v", "\x1b[0m",
 	} {
 		fields = append(fields, []byte(text))
 	}
@@ -96,7 +97,7 @@ func TestKafkaRecordsComeBackByteForByte(t *testing.T) {
 			&kgo.Record{Key: field, Value: field, Headers: []kgo.RecordHeader{header, {Key: "h"}, header}})
 	}
 	for _, depth := range []int{jsontext.MaxDepth - 1, jsontext.MaxDepth, jsontext.MaxDepth + 1} {
-		records = append(records, kgo.StringRecord(nested(depth)))
+		records = append(records, kgo.StringRecord(nested(depth)), kgo.StringRecord(nested(depth)+"\n"))
 	}
 	for i, r := range records { // timestamps need not increase
 		r.Timestamp = time.UnixMilli(1_700_000_000_000 + int64(i%3-1)*int64(i))
@@ -125,7 +126,19 @@ func TestKafkaRecordIsStoredAsAnEnvelope(t *testing.T) {
 		},
 		{record: kgo.Record{}, members: ``},
 		{record: kgo.Record{Key: []byte{}, Value: []byte{}}, members: `,"key":"","text":""`},
-		{record: kgo.Record{Value: []byte("{\n}")}, members: `,"text":"{\n}"`},
+		{record: kgo.Record{Value: []byte("{\"n\":2}\n")}, members: `,"suffix":"\n","value":{"n":2}`},
+		{record: kgo.Record{Value: []byte("2 \t\r\n")}, members: `,"suffix":" \t\r\n","value":2`},
+		{record: kgo.Record{Value: []byte(" 2\n")}, members: `,"text":" 2\n","value":2`},
+		{record: kgo.Record{Value: []byte("{\r\n}\n")}, members: `,"text":"{\r\n}\n","value":{  }`},
+		{record: kgo.Record{Value: []byte("{}\n{}\n")}, members: `,"text":"{}\n{}\n"`},
+		{record: kgo.Record{Value: []byte("\x1b[31ma\tb\r\n")}, members: `,"text":"\u001b[31ma\tb\r\n"`},
+		// The numbers 63 and 64 in Avro, after the id of a schema.
+		{record: kgo.Record{Value: []byte("\x00\x00\x00\x00\x01\x7e")}, members: `,"valueBase64":"AAAAAAF+"`},
+		{record: kgo.Record{Value: []byte("\x00\x00\x00\x00\x01\x80\x01")}, members: `,"valueBase64":"AAAAAAGAAQ=="`},
+		{
+			record:  kgo.Record{Key: []byte{0, 0, 0, 63}, Headers: []kgo.RecordHeader{{Key: "h", Value: []byte{1}}}},
+			members: `,"keyBase64":"AAAAPw==","headers":[{"name":"h","valueBase64":"AQ=="}]`,
+		},
 		{
 			record: kgo.Record{
 				Key:     notUTF8,
@@ -153,6 +166,7 @@ func TestKafkaConsumerReadsRecordsPushedOverHTTP(t *testing.T) {
 		`{"total": 42.00}`, `"text"`, `{"value":1,"key":"k"}`,
 		// These begin like an envelope, but are none.
 		`{"kafka":1,"timestamp":"noon","value":1}`, `{"kafka":1,"timestamp":1,"valueBase64":"?"}`,
+		`{"kafka":1,"timestamp":1,"suffix":"\n"}`, `{"kafka":1,"timestamp":1,"suffix":"Jr.","value":1}`,
 	}
 	for _, payload := range payloads {
 		pushOverHTTP(t, n, "orders", "0", payload)
@@ -163,6 +177,43 @@ func TestKafkaConsumerReadsRecordsPushedOverHTTP(t *testing.T) {
 		want = append(want, &kgo.Record{Value: []byte(payloads[i]), Timestamp: stored.TS})
 	}
 	checkSameRecords(t, consumeRecords(t, n, "orders", len(payloads)), want)
+}
+
+// `queen lake replay` pushes envelopes over HTTP. Earlier builds have written the last two.
+func TestKafkaConsumerReadsReplayedEnvelopes(t *testing.T) {
+	t.Parallel()
+	n, _ := openNode(t, t.TempDir(), kafkaOn)
+	var want []*kgo.Record
+	for _, c := range [][2]string{
+		{`"suffix":"\r\n","value":{"n":2}`, "{\"n\":2}\r\n"},
+		{`"text":"[\n2]","value":[ 2]`, "[\n2]"},
+		{`"text":"{\"n\":2}\n"`, "{\"n\":2}\n"},
+		{`"text":"\u0000~"`, "\x00~"},
+	} {
+		pushOverHTTP(t, n, "orders", "0", `{"kafka":1,"timestamp":5,`+c[0]+`}`)
+		want = append(want, &kgo.Record{Value: []byte(c[1]), Timestamp: time.UnixMilli(5)})
+	}
+	checkSameRecords(t, consumeRecords(t, n, "orders", len(want)), want)
+}
+
+func TestKafkaRetryMustHaveTheSameWhiteSpace(t *testing.T) {
+	t.Parallel()
+	n, _ := openKafka(t)
+	c := dialKafka(t, n)
+	batch := func(value string) kmsg.RecordBatch { return batchAt(0, kmsg.Record{Value: []byte(value)}) }
+	values := []string{"[ 1]\n", "[ 1]\r\n", "[ 1]", "[\n1]", "[\r1]", " [ 1]"}
+	for i, first := range values {
+		topic := fmt.Sprint("topic", i)
+		c.mustCreate(topic, 1)
+		c.expect("a new batch", c.produce(topic, batch(first)), "offset 0")
+		for _, again := range values {
+			want := outOfOrder
+			if again == first {
+				want = "offset 0"
+			}
+			c.expect(fmt.Sprintf("%q after %q", again, first), c.produce(topic, batch(again)), want)
+		}
+	}
 }
 
 func TestKafkaRecordsAreEncryptedAtRest(t *testing.T) {

@@ -168,7 +168,7 @@ func oddRecords() []string {
 	for _, s := range []string{
 		"two\nlines\r\n", "\x00", "\xff", "\xed\xa0\x80", "é\u2028😀", `"\<&>`, "\ufeff{}", "null", `""`, `"\ud83d"`,
 		"1.50", "1e999", " 1", "1 ", "{\n}", `{"a": 1, "a":2}`, "{", "\"\xff\"", `1,"key":"k"`, `{"kafka":1,"value":2}`,
-		strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000),
+		strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000), "{\"n\":2}\n",
 	} {
 		odd = append(odd, []byte(s))
 	}
