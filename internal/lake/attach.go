@@ -57,10 +57,10 @@ func icebergReaders() map[string]icebergReader {
 			reference: "lake." + namespace + `."%s"`,
 			setUp:     duckDBStore,
 			open: func(at Location, name, root string) string {
-				return view(`VIEW "`+name+`"`, []string{"FROM iceberg_scan(" + quoted(at.s3URL(root)) + ")"})
+				return view(`VIEW "`+name+`"`, "FROM iceberg_scan("+quoted(at.s3URL(root))+")")
 			},
 			typedView: func(name, table string, t typedColumns) string {
-				return view(`VIEW "`+name+`"`, duckDBColumns().tableSelects(t, table, duckDBPayload))
+				return duckDBColumns().tableView(`VIEW "`+name+`"`, t, table, duckDBPayload)
 			},
 		},
 		"clickhouse": {
@@ -73,7 +73,7 @@ func icebergReaders() map[string]icebergReader {
 					"  '<ACCESS_KEY>', '<SECRET_KEY>');\n", name, quoted(at.address()+"/"+root))
 			},
 			typedView: func(name, table string, t typedColumns) string {
-				return view(`VIEW "`+name+`"`, clickHouseColumns().tableSelects(t, table, "payload"))
+				return clickHouseColumns().tableView(`VIEW "`+name+`"`, t, table, "payload")
 			},
 			afterReplacement: clickHouseAfterReplacement,
 		},
@@ -88,7 +88,7 @@ func icebergReaders() map[string]icebergReader {
 			catalog:   sparkCatalog,
 			reference: "lake." + namespace + ".`%s`",
 			typedView: func(name, table string, t typedColumns) string {
-				return view("TEMPORARY VIEW `"+name+"`", sparkColumns().tableSelects(t, table, "payload"))
+				return sparkColumns().tableView("TEMPORARY VIEW `"+name+"`", t, table, "payload")
 			},
 		},
 	}

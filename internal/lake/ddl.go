@@ -50,7 +50,8 @@ func dialects() map[string]dialect {
 // format or alignment (by hour or by day) has changed. The columns are listed in
 // docs/reference/formats.md section 7. The columns dt and hour come from the object's path. The
 // views also have the typed columns of the queue's newest window, and those of
-// Options.QueueColumns. Options.Warn receives each queue that gets no statement.
+// Options.QueueColumns, and the column kafkaValue. Options.Warn receives each queue that gets no
+// statement.
 func DDL(ctx context.Context, store Store, o Options, engine string, at Location, to io.Writer) (Summary, error) {
 	d, known := dialects()[engine]
 	if !known {
@@ -251,9 +252,7 @@ func cutLine(find string) string {
 
 const unionAll = "\nUNION ALL\n"
 
-func view(name string, selects []string) string {
-	return "CREATE OR REPLACE " + name + " AS\n" + strings.Join(selects, unionAll) + ";\n"
-}
+func view(name, query string) string { return "CREATE OR REPLACE " + name + " AS\n" + query + ";\n" }
 
 // duckDBPayload casts the text in the column payload to JSON. DuckDB rejects unpaired surrogates,
 // so the expression replaces them with U+FFFD. DuckDB's regular expressions have no lookaround. The
@@ -270,7 +269,7 @@ const duckDBMaxLine = 64 << 20
 // matches nothing. It does not open the objects that the filter excludes. But unless read_parquet is given
 // a schema, it takes the schema from the first object, so its pattern must then have the extension.
 func duckDB(t *table) string {
-	return view(`VIEW "`+t.name+`"`, t.selects(duckDBColumns(), func(s shape, p period) string {
+	return t.view(`VIEW "`+t.name+`"`, duckDBColumns(), func(s shape, p period) string {
 		glob := t.url("s3") + s.glob()
 		if s.format == "parquet" {
 			if len(p.stored) > 0 || !t.shapes[s] {
@@ -284,7 +283,7 @@ func duckDB(t *table) string {
 			files += ", hour: 'VARCHAR'"
 		}
 		files += "}"
-		rest := duckDBPayload + " AS payload, dt, " + s.hourOr("NULL::VARCHAR")
+		rest := "payload AS _text, " + duckDBPayload + " AS payload, dt, " + s.hourOr("NULL::VARCHAR")
 		if s.format == "parquet" {
 			return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts,
     %s
@@ -298,12 +297,12 @@ func duckDB(t *table) string {
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = %[4]d, buffer_size = %[4]d, filename = true)
     WHERE NOT ends_with(filename, '.parquet'))`, rest, cutLine("strpos"), files, duckDBMaxLine)
-	}))
+	})
 }
 
 func clickHouse(t *table) string {
 	d := clickHouseColumns()
-	return view(`VIEW "`+t.name+`"`, t.selects(d, func(s shape, p period) string {
+	return t.view(`VIEW "`+t.name+`"`, d, func(s shape, p period) string {
 		glob := s.glob() + s.extensions()
 		source := "file(" + quoted(t.url("")+glob)
 		if t.location.Bucket != "" {
@@ -325,7 +324,7 @@ func clickHouse(t *table) string {
   FROM (SELECT %s,
       %s
     FROM %s, 'LineAsString', 'line String'))`, cutLine("position"), path, source)
-	}))
+	})
 }
 
 // address returns where ClickHouse finds the bucket.
@@ -355,7 +354,7 @@ func spark(t *table) string {
 			"OPTIONS (path %s,\n  pathGlobFilter %s,\n  basePath %s);\n", t.sourceName(s), columns, using,
 			quoted(t.url("s3a")+s.glob()), quoted("*"+s.extensions()), quoted(t.url("s3a")))
 	})
-	return strings.Join(sources, "") + view("TEMPORARY VIEW `"+t.name+"`", t.selects(d, func(s shape, p period) string {
+	return strings.Join(sources, "") + t.view("TEMPORARY VIEW `"+t.name+"`", d, func(s shape, p period) string {
 		rest := "payload, dt, " + s.hourOr("CAST(NULL AS STRING)") + p.eachStored(d.listed)
 		if s.format == "parquet" {
 			return fmt.Sprintf("SELECT `partition`, `offset`, transaction_id, ts, %s\n  FROM `%s`%s",
@@ -364,5 +363,5 @@ func spark(t *table) string {
 		return fmt.Sprintf("SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, %s\n"+
 			"  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, "+
 			"ts TIMESTAMP') AS r\n    FROM (SELECT *, %s\n      FROM `%s`))", rest, cutLine("instr"), t.sourceName(s))
-	}))
+	})
 }

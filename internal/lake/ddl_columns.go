@@ -134,6 +134,15 @@ type columnDialect struct {
 	timestamp string
 	// parseTime converts text in RFC 3339 to a time. Only Trino and Athena have it.
 	parseTime func(text string) string
+	envelopes envelopeDialect
+	// storedPayload is the column with the stored text of the payload, in the queries over objects.
+	// It is "" if that column is payload itself.
+	storedPayload string
+}
+
+// fixedColumns returns the list of the columns that every object has.
+func (d columnDialect) fixedColumns() string {
+	return fmt.Sprintf("%[1]spartition%[1]s, %[1]soffset%[1]s, transaction_id, ts, payload", d.quote)
 }
 
 func (d columnDialect) name(c sinkapi.LakeColumn) string { return d.quote + c.Name + d.quote }
@@ -158,11 +167,11 @@ func (d columnDialect) compareTSAndDay(operator string, bound record.Micros) str
 }
 
 // selectTyped returns the query for one period of a view. source is a query for the records of the
-// period, with the period's stored columns and the column named json. pathColumns is "" or a list
+// period, with the period's stored columns and the column named json. further is "" or a list
 // of further columns to select, which begins with a comma.
-func (d columnDialect) selectTyped(t typedColumns, p period, source, json, pathColumns string) string {
+func (d columnDialect) selectTyped(t typedColumns, p period, source, json, further string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "SELECT %[1]spartition%[1]s, %[1]soffset%[1]s, transaction_id, ts, payload%s", d.quote, pathColumns)
+	b.WriteString("SELECT " + d.fixedColumns() + further)
 	for _, c := range t.columns {
 		b.WriteString(",\n    ")
 		if !slices.ContainsFunc(p.stored, func(stored sinkapi.LakeColumn) bool { return stored.ID == c.ID }) {
@@ -198,10 +207,16 @@ func (d columnDialect) compute(json string, c sinkapi.LakeColumn) string {
 	return "coalesce(" + d.fallback(json, c) + ",\n      " + fmt.Sprintf(d.fromMicros, micros) + ")"
 }
 
-// selects returns the queries of a view over a queue's objects. source returns the query for the
+// view returns the statement for a view over a queue's objects. source returns the query for the
 // objects of one shape and period.
-func (t *table) selects(d columnDialect, source func(s shape, p period) string) []string {
-	return t.eachShape(func(s shape) string {
+func (t *table) view(name string, d columnDialect, source func(s shape, p period) string) string {
+	const pathColumns = ", dt, hour"
+	text, further := "payload", pathColumns
+	if d.storedPayload != "" {
+		text = d.storedPayload
+		further += ", " + text
+	}
+	return d.view(name, t.typed, pathColumns, text, t.eachShape(func(s shape) string {
 		if len(t.typed.columns) == 0 {
 			return source(s, wholeLake())
 		}
@@ -211,26 +226,26 @@ func (t *table) selects(d columnDialect, source func(s shape, p period) string) 
 		}
 		var selects []string
 		for _, p := range periods {
-			selects = append(selects, d.selectTyped(t.typed, p, source(s, p), "payload", ", dt, hour"))
+			selects = append(selects, d.selectTyped(t.typed, p, source(s, p), "payload", further))
 		}
 		return strings.Join(selects, unionAll)
-	})
+	}))
 }
 
-// tableSelects returns the queries of a view over an Iceberg table. json is the expression that
+// tableView returns the statement for a view over an Iceberg table. json is the expression that
 // prepares the payload for the fallback.
-func (d columnDialect) tableSelects(t typedColumns, table, json string) (selects []string) {
+func (d columnDialect) tableView(name string, t typedColumns, table, json string) string {
+	var selects []string
 	for _, p := range t.periods() {
 		source := "SELECT *"
 		if len(p.stored) < len(t.columns) {
 			// The stored columns are listed because ClickHouse confuses a column with an alias of
 			// that name.
-			source = fmt.Sprintf("SELECT %[1]spartition%[1]s, %[1]soffset%[1]s, transaction_id, ts, payload%s,\n"+
-				"    %s AS _json", d.quote, p.eachStored(d.listed), json)
+			source = fmt.Sprintf("SELECT %s%s,\n    %s AS _json", d.fixedColumns(), p.eachStored(d.listed), json)
 		}
 		selects = append(selects, d.selectTyped(t, p, source+"\n  FROM "+table+p.where(d.compareTS), "_json", ""))
 	}
-	return selects
+	return d.view(name, t, "", "payload", selects)
 }
 
 // startInKey is a regular expression that captures the start of the window in an object's key.
@@ -290,6 +305,9 @@ func duckDBColumns() columnDialect {
 		round:      "try_cast(%s AS BIGINT)",
 		fromMicros: "make_timestamptz(%s)",
 		timestamp:  "TIMESTAMPTZ '%s+00'",
+		envelopes:  duckDBEnvelopes(),
+
+		storedPayload: "_text", // see duckDBPayload
 	}
 }
 
@@ -352,7 +370,7 @@ func duckDBStored(p period, glob string) string {
 	where := p.where(compareKey("regexp_extract(filename, " + startInKey + ", 1)"))
 	where = "\n  WHERE ends_with(filename, '.parquet')" + strings.Replace(where, "WHERE", "  AND", 1)
 	return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts%s,
-    %s AS payload,
+    payload AS _text, %s AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
     nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM read_parquet(%s,
@@ -372,6 +390,7 @@ func clickHouseColumns() columnDialect {
 		round:      "accurateCastOrNull(round(%s), 'Int64')",
 		fromMicros: "fromUnixTimestamp64Micro(%s, 'UTC')",
 		timestamp:  "toDateTime64('%s', 6, 'UTC')",
+		envelopes:  clickHouseEnvelopes(),
 	}
 }
 
@@ -414,6 +433,7 @@ func sparkColumns() columnDialect {
 		round:      "try_cast(rint(%s) AS BIGINT)",
 		fromMicros: "timestamp_micros(%s)",
 		timestamp:  "TIMESTAMP '%sZ'",
+		envelopes:  sparkEnvelopes(),
 	}
 }
 

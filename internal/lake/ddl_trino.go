@@ -87,7 +87,7 @@ func (t *table) hiveColumns(s shape, quote, text, time string) (columns, format 
 func (t *table) trinoView(
 	d columnDialect, schema, storedTime string, compare func(string, record.Micros) string,
 ) string {
-	return view(`VIEW `+schema+`"`+t.name+`"`, t.selects(d, func(s shape, p period) string {
+	return t.view(`VIEW `+schema+`"`+t.name+`"`, d, func(s shape, p period) string {
 		source := schema + `"` + t.sourceName(s) + `"`
 		rest := "payload, dt, " + s.hourOr("CAST(NULL AS varchar)")
 		if s.format == "jsonl" {
@@ -113,7 +113,7 @@ func (t *table) trinoView(
 		})
 		return fmt.Sprintf("SELECT \"partition\", \"offset\", transaction_id,\n    %s AS ts,\n    %s\n  FROM %s%s",
 			fmt.Sprintf(storedTime, "ts"), rest, source, where)
-	}))
+	})
 }
 
 // trinoColumns returns the dialect of Trino. viewTime is the format that converts a trinoTime in UTC to the type
@@ -132,6 +132,7 @@ func trinoColumns(viewTime string) columnDialect {
 		fromMicros: fmt.Sprintf(viewTime,
 			"CAST(at_timezone(from_unixtime_nanos(CAST(%s AS decimal(19)) * 1000), 'UTC') AS "+trinoTime+")"),
 		timestamp: "TIMESTAMP '%s UTC'",
+		envelopes: trinoEnvelopes(),
 	}
 }
 
@@ -193,5 +194,5 @@ func trinoCatalog(at Location, uri string) string {
 
 // trinoTableView puts the view into the catalog hive, because the catalog lake is read-only.
 func trinoTableView(name, table string, t typedColumns) string {
-	return trinoSetUp + view(`VIEW `+trinoSchema+`"`+name+`"`, trinoColumns("%s").tableSelects(t, table, "payload"))
+	return trinoSetUp + trinoColumns("%s").tableView(`VIEW `+trinoSchema+`"`+name+`"`, t, table, "payload")
 }

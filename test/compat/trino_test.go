@@ -87,6 +87,12 @@ func (r *typedReader) createCatalog(t *testing.T, l *typedLake, name, connector 
 	r.must(t, "execute", fmt.Sprintf("CREATE CATALOG %s USING %s WITH (%s);\n", name, connector, with))
 }
 
+// createHiveCatalog creates the catalog that the views of `queen lake ddl` need.
+func (r *typedReader) createHiveCatalog(t *testing.T, l *typedLake) {
+	r.createCatalog(t, l, "hive", "hive", "hive.metastore", "file", "hive.metastore.catalog.dir", t.TempDir(),
+		"hive.security", "allow-all", "hive.partition-projection-enabled", "true")
+}
+
 // daysAgo returns a time for typedLake.restart. The dates follow the calendar, because Trino looks for
 // objects in every hour from a queue's first day until today.
 func daysAgo(today time.Time, days int, clock string) string {
@@ -98,8 +104,7 @@ func daysAgo(today time.Time, days int, clock string) string {
 func (r *typedReader) testObjectsAndTables(t *testing.T) {
 	l, today := newTypedLake(t), time.Now()
 	l.env = l.env.With("QUEEN_S3_ICEBERG_COMPACT", "false")
-	r.createCatalog(t, l, "hive", "hive", "hive.metastore", "file", "hive.metastore.catalog.dir", t.TempDir(),
-		"hive.security", "allow-all", "hive.partition-projection-enabled", "true")
+	r.createHiveCatalog(t, l)
 	const odd = "a/b 100%"
 	jsonl := []string{"QUEEN_S3_FORMAT", "jsonl", "QUEEN_S3_ICEBERG", "false"}
 	writeLines := func(clock, compression string) {

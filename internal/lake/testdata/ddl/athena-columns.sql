@@ -11,6 +11,14 @@ TBLPROPERTIES (
   'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', 'projection.hour.digits' = '2',
   'storage.location.template' = '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=${dt}/hour=${hour}/');
 CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "n", "x", "b", "at",
+    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
+      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "select",
     "n",
@@ -41,5 +49,5 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
       payload, dt, hour, "select", "n", "x", "b",
       "at" AS "at"
     FROM "_orders_parquet"
-    WHERE regexp_extract("$path", '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000' AND dt >= '2026-10-03');
+    WHERE regexp_extract("$path", '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000' AND dt >= '2026-10-03')));
 

@@ -11,6 +11,14 @@ TBLPROPERTIES (
   'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', 'projection.hour.digits' = '2',
   'storage.location.template' = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=${dt}/hour=${hour}/');
 CREATE OR REPLACE VIEW "a_b_c" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
+      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
     json_extract_scalar(head, '$.transactionId') AS transaction_id,
@@ -19,7 +27,7 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM "_a_b_c_jsonl"
-    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 DROP TABLE IF EXISTS `_a_b_c_2_2_jsonl`;
@@ -32,6 +40,14 @@ TBLPROPERTIES (
   'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', 'projection.hour.digits' = '2',
   'storage.location.template' = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=${dt}/hour=${hour}/');
 CREATE OR REPLACE VIEW "a_b_c_2_2" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
+      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
     json_extract_scalar(head, '$.transactionId') AS transaction_id,
@@ -40,7 +56,7 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM "_a_b_c_2_2_jsonl"
-    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 DROP TABLE IF EXISTS `_events_parquet`;
@@ -53,10 +69,18 @@ TBLPROPERTIES (
   'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', 'projection.hour.digits' = '2',
   'storage.location.template' = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=${dt}/hour=${hour}/');
 CREATE OR REPLACE VIEW "events" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
+      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT "partition", "offset", transaction_id,
     ts AS ts,
     payload, dt, hour
-  FROM "_events_parquet";
+  FROM "_events_parquet"));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 DROP TABLE IF EXISTS `_order_jsonl`;
@@ -69,6 +93,14 @@ TBLPROPERTIES (
   'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', 'projection.hour.digits' = '2',
   'storage.location.template' = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=${dt}/hour=${hour}/');
 CREATE OR REPLACE VIEW "order" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
+      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
     json_extract_scalar(head, '$.transactionId') AS transaction_id,
@@ -77,7 +109,7 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM "_order_jsonl"
-    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 DROP TABLE IF EXISTS `_orders_jsonl`;
@@ -90,6 +122,14 @@ TBLPROPERTIES (
   'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', 'projection.hour.digits' = '2',
   'storage.location.template' = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=${dt}/hour=${hour}/');
 CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
+      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
     json_extract_scalar(head, '$.transactionId') AS transaction_id,
@@ -98,5 +138,5 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM "_orders_jsonl"
-    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))));
 

@@ -1,6 +1,14 @@
 -- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "n", "x", "b", "at",
+    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
+      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
+  FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     if(JSONType(payload, 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0') = 'String',
       JSONExtractString(payload, 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0'), NULL) AS "select",
@@ -55,5 +63,5 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
       extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
     FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet', 'Parquet',
       'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String), "select" Nullable(String), "n" Nullable(Int64), "x" Nullable(Float64), "b" Nullable(Bool), "at" Nullable(DateTime64(6, ''UTC''))')
-    WHERE extract(_path, '/w-[0-9]+-([0-9]+)-[^/]*$') >= '1791007201000000');
+    WHERE extract(_path, '/w-[0-9]+-([0-9]+)-[^/]*$') >= '1791007201000000')));
 

@@ -1,7 +1,15 @@
 -- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
-SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "n", "x", "b", "at",
+    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+      WHEN substr(_text, length(_head), 9) = ',"value":'
+      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
+      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
     CASE WHEN json_type(payload, '/it''s "a.b"; \ ${x} ~0~1`/0') = 'VARCHAR' AND json_type(payload, '/it''s "a.b"; \ ${x} ~0~1`') = 'OBJECT'
       THEN json_extract_string(payload, '/it''s "a.b"; \ ${x} ~0~1`/0') END AS "select",
     CASE WHEN json_type(payload, '/n') IN ('BIGINT', 'UBIGINT')
@@ -20,7 +28,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z') AS TIMESTAMPTZ) END AS "at"
   FROM (SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
       head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-      coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+      payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
     FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -31,7 +39,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         max_line_size = 67108864, buffer_size = 67108864, filename = true)
       WHERE NOT ends_with(filename, '.parquet')))
 UNION ALL
-SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
     "select",
     "n",
     "x",
@@ -45,7 +53,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         '([+-][0-9]{2})([0-9]{2})\z', '\1:\2')),
         '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z') AS TIMESTAMPTZ) END AS "at"
   FROM (SELECT partition, "offset", transaction_id, ts, _6 AS "select", _7 AS "n", _8 AS "x", _9 AS "b",
-      coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+      payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
       regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -64,14 +72,14 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     WHERE ends_with(filename, '.parquet')
       AND regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000')
 UNION ALL
-SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
     "select",
     "n",
     "x",
     "b",
     "at"
   FROM (SELECT partition, "offset", transaction_id, ts, _6 AS "select", _7 AS "n", _8 AS "x", _9 AS "b", _10 AS "at",
-      coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+      payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
       regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -89,5 +97,5 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
           9: {name: '_9', type: 'BOOLEAN', default_value: NULL},
           10: {name: '_10', type: 'TIMESTAMPTZ', default_value: NULL}})
     WHERE ends_with(filename, '.parquet')
-      AND regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000');
+      AND regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000')));
 

@@ -1,9 +1,17 @@
 -- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
 CREATE OR REPLACE VIEW "a_b_c" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+      WHEN substr(_text, length(_head), 9) = ',"value":'
+      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
+      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -15,7 +23,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -27,13 +35,21 @@ SELECT partition, "offset", transaction_id, ts,
         3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
         4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
         5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
-  WHERE ends_with(filename, '.parquet');
+  WHERE ends_with(filename, '.parquet')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
 CREATE OR REPLACE VIEW "a_b_c_2" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+      WHEN substr(_text, length(_head), 9) = ',"value":'
+      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
+      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, NULL::VARCHAR AS hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -46,7 +62,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
 UNION ALL
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -58,7 +74,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -73,7 +89,7 @@ SELECT partition, "offset", transaction_id, ts,
   WHERE ends_with(filename, '.parquet')
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -85,13 +101,21 @@ SELECT partition, "offset", transaction_id, ts,
         3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
         4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
         5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
-  WHERE ends_with(filename, '.parquet');
+  WHERE ends_with(filename, '.parquet')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE OR REPLACE VIEW "a_b_c_2_2" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+      WHEN substr(_text, length(_head), 9) = ',"value":'
+      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
+      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -103,7 +127,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -115,13 +139,21 @@ SELECT partition, "offset", transaction_id, ts,
         3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
         4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
         5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
-  WHERE ends_with(filename, '.parquet');
+  WHERE ends_with(filename, '.parquet')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 CREATE OR REPLACE VIEW "events" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+      WHEN substr(_text, length(_head), 9) = ',"value":'
+      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
+      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -133,17 +165,25 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.parquet',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'});
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'})));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
 CREATE OR REPLACE VIEW "mixed" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+      WHEN substr(_text, length(_head), 9) = ',"value":'
+      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
+      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -155,17 +195,25 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.parquet',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'});
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'})));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE OR REPLACE VIEW "order" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+      WHEN substr(_text, length(_head), 9) = ',"value":'
+      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
+      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -177,7 +225,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -189,13 +237,21 @@ SELECT partition, "offset", transaction_id, ts,
         3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
         4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
         5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
-  WHERE ends_with(filename, '.parquet');
+  WHERE ends_with(filename, '.parquet')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+      WHEN substr(_text, length(_head), 9) = ',"value":'
+      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
+      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -207,7 +263,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -219,5 +275,5 @@ SELECT partition, "offset", transaction_id, ts,
         3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
         4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
         5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
-  WHERE ends_with(filename, '.parquet');
+  WHERE ends_with(filename, '.parquet')));
 

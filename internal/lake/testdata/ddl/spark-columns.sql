@@ -11,6 +11,14 @@ OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=ord
   pathGlobFilter '*.parquet',
   basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`, `at`,
+    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
+      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+  FROM (
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     CASE WHEN schema_of_variant(from_json(payload, 'STRUCT<`it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/```: STRUCT<`0`: VARIANT>>')['it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/`']['0']) = 'STRING'
       THEN from_json(payload, 'STRUCT<`it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/```: STRUCT<`0`: STRING>>')['it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/`']['0'] END AS `select`,
@@ -55,5 +63,5 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     `at`
   FROM (SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`, `at`
     FROM `_orders_parquet`
-    WHERE ts >= TIMESTAMP '2026-10-03 06:00:01.000000Z' AND dt >= DATE '2026-10-03');
+    WHERE ts >= TIMESTAMP '2026-10-03 06:00:01.000000Z' AND dt >= DATE '2026-10-03')));
 

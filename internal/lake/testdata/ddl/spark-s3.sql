@@ -11,6 +11,14 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   pathGlobFilter '*.parquet',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c');
 CREATE OR REPLACE TEMPORARY VIEW `a_b_c` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
+      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+  FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
   FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
     FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
@@ -18,7 +26,7 @@ SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, paylo
       FROM `_a_b_c_jsonl`))
 UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
-  FROM `_a_b_c_parquet`;
+  FROM `_a_b_c_parquet`));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
 CREATE OR REPLACE TEMPORARY VIEW `_a_b_c_2_jsonl_by_day` (line STRING, dt DATE)
@@ -42,6 +50,14 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   pathGlobFilter '*.parquet',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c');
 CREATE OR REPLACE TEMPORARY VIEW `a_b_c_2` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
+      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+  FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, CAST(NULL AS STRING) AS hour
   FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
     FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
@@ -58,7 +74,7 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, CAST(NULL AS STRI
   FROM `_a_b_c_2_parquet_by_day`
 UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
-  FROM `_a_b_c_2_parquet`;
+  FROM `_a_b_c_2_parquet`));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE OR REPLACE TEMPORARY VIEW `_a_b_c_2_2_jsonl` (line STRING, dt DATE, hour STRING)
@@ -72,6 +88,14 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   pathGlobFilter '*.parquet',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2');
 CREATE OR REPLACE TEMPORARY VIEW `a_b_c_2_2` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
+      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+  FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
   FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
     FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
@@ -79,7 +103,7 @@ SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, paylo
       FROM `_a_b_c_2_2_jsonl`))
 UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
-  FROM `_a_b_c_2_2_parquet`;
+  FROM `_a_b_c_2_2_parquet`));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 CREATE OR REPLACE TEMPORARY VIEW `_events_jsonl` (line STRING, dt DATE, hour STRING)
@@ -93,6 +117,14 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   pathGlobFilter '*.parquet',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events');
 CREATE OR REPLACE TEMPORARY VIEW `events` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
+      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+  FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
   FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
     FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
@@ -100,7 +132,7 @@ SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, paylo
       FROM `_events_jsonl`))
 UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
-  FROM `_events_parquet`;
+  FROM `_events_parquet`));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
 CREATE OR REPLACE TEMPORARY VIEW `_mixed_jsonl` (line STRING, dt DATE, hour STRING)
@@ -114,6 +146,14 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   pathGlobFilter '*.parquet',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed');
 CREATE OR REPLACE TEMPORARY VIEW `mixed` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
+      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+  FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
   FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
     FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
@@ -121,7 +161,7 @@ SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, paylo
       FROM `_mixed_jsonl`))
 UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
-  FROM `_mixed_parquet`;
+  FROM `_mixed_parquet`));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE OR REPLACE TEMPORARY VIEW `_order_jsonl` (line STRING, dt DATE, hour STRING)
@@ -135,6 +175,14 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   pathGlobFilter '*.parquet',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order');
 CREATE OR REPLACE TEMPORARY VIEW `order` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
+      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+  FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
   FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
     FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
@@ -142,7 +190,7 @@ SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, paylo
       FROM `_order_jsonl`))
 UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
-  FROM `_order_parquet`;
+  FROM `_order_parquet`));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE TEMPORARY VIEW `_orders_jsonl` (line STRING, dt DATE, hour STRING)
@@ -156,6 +204,14 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   pathGlobFilter '*.parquet',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
+      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+  FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
   FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
     FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
@@ -163,5 +219,5 @@ SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, paylo
       FROM `_orders_jsonl`))
 UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
-  FROM `_orders_parquet`;
+  FROM `_orders_parquet`));
 

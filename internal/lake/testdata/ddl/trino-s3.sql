@@ -12,6 +12,14 @@ CREATE TABLE hive.default."_a_b_c_jsonl" (line varchar,
 WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c',
   format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."a_b_c" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
+      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
     json_extract_scalar(head, '$.transactionId') AS transaction_id,
@@ -20,7 +28,7 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM hive.default."_a_b_c_jsonl"
-    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 DROP TABLE IF EXISTS hive.default."_a_b_c_2_2_jsonl";
@@ -32,6 +40,14 @@ CREATE TABLE hive.default."_a_b_c_2_2_jsonl" (line varchar,
 WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2',
   format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."a_b_c_2_2" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
+      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
     json_extract_scalar(head, '$.transactionId') AS transaction_id,
@@ -40,7 +56,7 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM hive.default."_a_b_c_2_2_jsonl"
-    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 DROP TABLE IF EXISTS hive.default."_events_parquet";
@@ -52,10 +68,18 @@ CREATE TABLE hive.default."_events_parquet" ("partition" varchar, "offset" bigin
 WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events',
   format = 'PARQUET', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."events" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
+      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT "partition", "offset", transaction_id,
     CAST(at_timezone(from_unixtime_nanos(CAST(ts AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS ts,
     payload, dt, hour
-  FROM hive.default."_events_parquet";
+  FROM hive.default."_events_parquet"));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 DROP TABLE IF EXISTS hive.default."_order_jsonl";
@@ -67,6 +91,14 @@ CREATE TABLE hive.default."_order_jsonl" (line varchar,
 WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order',
   format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."order" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
+      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
     json_extract_scalar(head, '$.transactionId') AS transaction_id,
@@ -75,7 +107,7 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM hive.default."_order_jsonl"
-    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 DROP TABLE IF EXISTS hive.default."_orders_jsonl";
@@ -87,6 +119,14 @@ CREATE TABLE hive.default."_orders_jsonl" (line varchar,
 WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders',
   format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
+      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
     json_extract_scalar(head, '$.transactionId') AS transaction_id,
@@ -95,5 +135,5 @@ SELECT json_extract_scalar(head, '$.partition') AS "partition",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM hive.default."_orders_jsonl"
-    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean));
+    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))));
 

@@ -1,7 +1,15 @@
 -- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
-SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "kept", "n", "added",
+    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+      WHEN substr(_text, length(_head), 9) = ',"value":'
+      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
+      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
     CASE WHEN json_type(payload, '/kept') IN ('BIGINT', 'UBIGINT')
       THEN try_cast(json_extract_string(payload, '/kept') AS BIGINT) END AS "kept",
     CASE WHEN json_type(payload, '/n') = 'BOOLEAN'
@@ -10,7 +18,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
       THEN nullif(nullif(try_cast(json_extract_string(payload, '/added') AS DOUBLE), 'inf'), '-inf') END AS "added"
   FROM (SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
       head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-      coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+      payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
     FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -21,14 +29,14 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         max_line_size = 67108864, buffer_size = 67108864, filename = true)
       WHERE NOT ends_with(filename, '.parquet')))
 UNION ALL
-SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
     "kept",
     CASE WHEN json_type(payload, '/n') = 'BOOLEAN'
       THEN json_extract_string(payload, '/n') = 'true' END AS "n",
     CASE WHEN json_type(payload, '/added') IN ('BIGINT', 'UBIGINT', 'DOUBLE')
       THEN nullif(nullif(try_cast(json_extract_string(payload, '/added') AS DOUBLE), 'inf'), '-inf') END AS "added"
   FROM (SELECT partition, "offset", transaction_id, ts, _6 AS "kept",
-      coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+      payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
       regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -41,11 +49,19 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
           4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
           5: {name: 'payload', type: 'VARCHAR', default_value: NULL},
           6: {name: '_6', type: 'BIGINT', default_value: NULL}})
-    WHERE ends_with(filename, '.parquet'));
+    WHERE ends_with(filename, '.parquet'))));
 
 -- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "kept", "n", "added",
+    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
+      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
+  FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     if(JSONType(payload, 'kept') = 'Int64',
       JSONExtractInt(payload, 'kept'), NULL) AS "kept",
@@ -70,7 +86,7 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
   FROM (SELECT partition, offset, transaction_id, ts, payload, "kept",
       extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
     FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet', 'Parquet',
-      'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String), "kept" Nullable(Int64)'));
+      'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String), "kept" Nullable(Int64)'))));
 
 -- Run queen lake ddl again after a change of QUEEN_S3_ALIGN, or the views miss the new objects.
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
@@ -85,6 +101,14 @@ OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=ord
   pathGlobFilter '*.parquet',
   basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `kept`, `n`, `added`,
+    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
+      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+  FROM (
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     from_json(payload, 'STRUCT<`kept`: BIGINT>')['kept'] AS `kept`,
     from_json(payload, 'STRUCT<`n`: BOOLEAN>')['n'] AS `n`,
@@ -102,5 +126,5 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     CASE WHEN abs(from_json(payload, 'STRUCT<`added`: DOUBLE>')['added']) < double('inf')
       THEN from_json(payload, 'STRUCT<`added`: DOUBLE>')['added'] END AS `added`
   FROM (SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `kept`
-    FROM `_orders_parquet`);
+    FROM `_orders_parquet`)));
 
