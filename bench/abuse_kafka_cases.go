@@ -272,7 +272,7 @@ func kafkaWriteCases() []abuseCase {
 		produce("10,000 gzip batches", maxKafkaEntries, kafkaBatch{records: 10, codec: kgo.GzipCompression()}),
 		produce("too many records", 100, kafkaBatch{records: maxPushRecords, codec: zstd}),
 		produce("750,000 headers", 1, kafkaBatch{records: 1, headers: 750_000, codec: zstd}),
-		produce("escaped text", 1, kafkaBatch{records: 7, valueBytes: 1 << 20, fill: 1, codec: zstd}),
+		produce("escaped text", 1, kafkaBatch{records: 7, valueBytes: 1 << 20, fill: 0x1b, codec: zstd}),
 		produce("32 MiB of zstd", 1, kafkaBatch{records: 32, valueBytes: maxKafkaValue / 32, fill: 'x', codec: zstd}),
 		bomb("gzip", kgo.GzipCompression()),
 		bomb("snappy", kgo.SnappyCompression()),
