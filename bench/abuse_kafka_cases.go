@@ -66,6 +66,9 @@ const (
 	spreadKafkaGroups = 88   // with one offset in each topic
 )
 
+// searchedPartitions have one append of 30 MB each, which together is more than a ListOffsets may read.
+const searchedPartitions = 20
+
 // fillKafka creates topics with a record in 10,000 partitions, many groups, the group "wide" with
 // 100,000 offsets, and the group "verbose" with 27 MiB of metadata.
 func (a *abuser) fillKafka(ctx context.Context) error {
@@ -74,6 +77,11 @@ func (a *abuser) fillKafka(ctx context.Context) error {
 		produceRequest(maxKafkaEntries, kafkaBatch{records: 1}),
 		produceRequest(1, kafkaBatch{records: maxPushRecords}),
 		produceRequest(1, kafkaBatch{records: 10, valueBytes: 2 << 20, fill: 0xff}),
+	}
+	large := kafkaBatch{records: 30_000, valueBytes: 900, fill: 'x', lastMillis: 1, codec: kgo.ZstdCompression()}
+	raw := large.encode()
+	for p := range searchedPartitions {
+		requests = append(requests, produceEncoded(maxKafkaEntries+p, 1, raw))
 	}
 	for _, group := range numbered("g", 0, smallKafkaGroups) {
 		requests = append(requests, commitRequest(group, 0, 1, ""))
@@ -131,11 +139,6 @@ func kafkaReadCases() []abuseCase {
 	repeated := fetchRequest(0, 1, maxPushRecords)
 	repeated.Topics[0].Partitions[0].PartitionMaxBytes = 1
 	repeated.Topics = slices.Repeat(repeated.Topics, maxKafkaEntries)
-	search := byTopic(0, maxKafkaEntries, func(p int32) kmsg.ListOffsetsRequestTopicPartition {
-		return kmsg.ListOffsetsRequestTopicPartition{Partition: p, Timestamp: 1}
-	}, func(name string, partitions []kmsg.ListOffsetsRequestTopicPartition) kmsg.ListOffsetsRequestTopic {
-		return kmsg.ListOffsetsRequestTopic{Topic: name, Partitions: partitions}
-	})
 	return []abuseCase{
 		sameRequest("tagged fields", tagged),
 		sameRequest("all topics", &kmsg.MetadataRequest{Version: 9}),
@@ -145,7 +148,8 @@ func kafkaReadCases() []abuseCase {
 		sameRequest("the end of a large append", repeated),
 		sameRequest("waiting", fetchRequest(1, maxKafkaEntries-1, 1)),
 		sameRequest("out of range", fetchRequest(0, maxKafkaEntries, 1<<40)).failsWith(kerr.OffsetOutOfRange),
-		sameRequest("", &kmsg.ListOffsetsRequest{Version: 6, Topics: search}),
+		sameRequest("10,000 partitions", searchRequest(0, maxKafkaEntries, 0)),
+		sameRequest("the ends of large appends", searchRequest(maxKafkaEntries, searchedPartitions, 1)),
 		sameRequest("", &kmsg.FindCoordinatorRequest{CoordinatorKey: "wide"}),
 		sameRequest("", &kmsg.InitProducerIDRequest{}),
 		sameRequest("", &kmsg.SASLHandshakeRequest{}).failsWith(kerr.IllegalSaslState),
@@ -281,24 +285,27 @@ func kafkaWriteCases() []abuseCase {
 	}
 }
 
-// kafkaBatch describes a batch of equal records.
+// kafkaBatch describes a batch of records that are equal, except for lastMillis.
 type kafkaBatch struct {
 	records, valueBytes, headers int
 	fill                         byte // every byte of a value
 	codec                        kgo.CompressionCodec
 	producer                     int64 // 0 if the producer is not idempotent
 	sequence                     int32
+	lastMillis                   int64 // the timestamp of the last record; the others have 0
 }
 
 func (b kafkaBatch) encode() []byte {
 	record := kmsg.Record{Value: bytes.Repeat([]byte{b.fill}, b.valueBytes), Headers: make([]kmsg.Header, b.headers)}
 	content := record.AppendTo(nil)[1:] // without the length, which is not set
+	record.TimestampDelta64 = b.lastMillis
+	others := bytes.Repeat(kbin.AppendVarintBytes(nil, content), b.records-1)
 	batch := kmsg.RecordBatch{
 		Magic:         2,
 		ProducerID:    cmp.Or(b.producer, -1),
 		FirstSequence: b.sequence,
 		NumRecords:    int32(b.records),
-		Records:       bytes.Repeat(kbin.AppendVarintBytes(nil, content), b.records),
+		Records:       kbin.AppendVarintBytes(others, record.AppendTo(nil)[1:]),
 	}
 	compressor, _ := kgo.DefaultCompressor(b.codec) // fails only for an unknown codec
 	if compressor != nil {
@@ -316,8 +323,11 @@ func (b kafkaBatch) encode() []byte {
 
 // produceRequest sends a batch to each of the first n partitions.
 func produceRequest(n int, b kafkaBatch) *kmsg.ProduceRequest {
-	raw := b.encode()
-	topics := byTopic(0, n, func(p int32) kmsg.ProduceRequestTopicPartition {
+	return produceEncoded(0, n, b.encode())
+}
+
+func produceEncoded(first, n int, raw []byte) *kmsg.ProduceRequest {
+	topics := byTopic(first, n, func(p int32) kmsg.ProduceRequestTopicPartition {
 		return kmsg.ProduceRequestTopicPartition{Partition: p, Records: raw}
 	}, func(name string, partitions []kmsg.ProduceRequestTopicPartition) kmsg.ProduceRequestTopic {
 		return kmsg.ProduceRequestTopic{Topic: name, Partitions: partitions}
@@ -332,6 +342,15 @@ func fetchRequest(first, n int, offset int64) *kmsg.FetchRequest {
 		return kmsg.FetchRequestTopic{Topic: name, Partitions: partitions}
 	})
 	return &kmsg.FetchRequest{Version: 4, MaxWaitMillis: 1000, MinBytes: 1, MaxBytes: math.MaxInt32, Topics: topics}
+}
+
+func searchRequest(first, n int, millis int64) *kmsg.ListOffsetsRequest {
+	topics := byTopic(first, n, func(p int32) kmsg.ListOffsetsRequestTopicPartition {
+		return kmsg.ListOffsetsRequestTopicPartition{Partition: p, Timestamp: millis}
+	}, func(name string, partitions []kmsg.ListOffsetsRequestTopicPartition) kmsg.ListOffsetsRequestTopic {
+		return kmsg.ListOffsetsRequestTopic{Topic: name, Partitions: partitions}
+	})
+	return &kmsg.ListOffsetsRequest{Version: 6, Topics: topics}
 }
 
 func commitRequest(group string, first, n int, metadata string) *kmsg.OffsetCommitRequest {

@@ -133,6 +133,9 @@ func pushRounds(t *testing.T, b *Broker, clock *manualClock, rounds int, serial 
 // batchPartition is the partition of the queue "plain" that an idempotent Kafka producer writes to.
 const batchPartition = "0"
 
+// batchMillis is the timestamp of that producer's records.
+const batchMillis = 1798249336793
+
 // pushBatch pushes batch n of the Kafka producer, as a compressed append of 20 records.
 func pushBatch(t *testing.T, b *Broker, n int32) state.AppendResult {
 	t.Helper()
@@ -146,8 +149,9 @@ func pushBatch(t *testing.T, b *Broker, n int32) state.AppendResult {
 	for sequence := batch.Sequence; sequence < batch.End(); sequence++ {
 		m := segment.Message{
 			TxID:    dedup.AppendProducerID(nil, 7, 0, sequence),
-			Payload: fmt.Appendf(nil, `{"kafka":1,"timestamp":1798249336793,"value":%d}`, sequence),
+			Payload: fmt.Appendf(nil, `{"kafka":1,"timestamp":%d,"value":%d}`, batchMillis, sequence),
 		}
+		a.Times.Add(m.Payload)
 		a.Block = segment.AppendMessage(a.Block, m)
 		a.Weight += int32(record.Weight(len(m.TxID), len(a.Partition), len(m.Payload)))
 	}

@@ -91,6 +91,22 @@ func TestOpensDataDirFixtures(t *testing.T) {
 	}
 }
 
+// checkEventTimes checks that the segments have kept the timestamp of the Kafka producer's records.
+func checkEventTimes(t *testing.T, b *Broker) {
+	t.Helper()
+	queue, _ := b.Queues(record.DefaultTenant, fixtureSink).Find("plain")
+	must(t, b.State().Read(func(r *state.Reader) error {
+		p, _ := r.Partition(queue.ID, batchPartition)
+		for millis, want := range map[int64]bool{batchMillis: true, batchMillis + 1: false} {
+			h, found, err := r.Segments(queue.ID).FirstReaching(p.ID, 0, 0, millis, new(100))
+			if err != nil || found != want || h.Base != 0 {
+				t.Errorf("the search for %d gives %+v, %v", millis, h, err)
+			}
+		}
+		return nil
+	}))
+}
+
 // verifyFixture opens a directory whose log clock is at now, and compares its dump with want.
 func verifyFixture(t *testing.T, dir string, now record.Micros, want string) {
 	clock := &manualClock{start: now.Time()}
@@ -99,6 +115,7 @@ func verifyFixture(t *testing.T, dir string, now record.Micros, want string) {
 	requireSameDump(t, "after opening", first.text, want)
 	checkAllDuplicates(t, b, first)
 	checkOpenWindow(t, b, first)
+	checkEventTimes(t, b)
 	requireSameDump(t, "after the duplicates", dumpBroker(t, b).text, want)
 
 	checkWritable(t, b, first)

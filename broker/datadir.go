@@ -40,7 +40,7 @@ const (
 
 // Lines of FORMAT. On disk, the cluster ID is called "seed".
 const (
-	formatLine  = "queen data 7"
+	formatLine  = "queen data 8"
 	noClusterID = "seed -" // the node does not know its cluster ID yet
 )
 
@@ -156,7 +156,8 @@ func parseFormat(dir, text string) (clusterID [16]byte, err error) {
 	first, rest, _ := strings.Cut(text, "\n")
 	switch first {
 	case formatLine:
-	case "queen data 1", "queen data 2", "queen data 3", "queen data 4", "queen data 5", "queen data 6":
+	case "queen data 1", "queen data 2", "queen data 3", "queen data 4", "queen data 5", "queen data 6",
+		"queen data 7":
 		return clusterID, fmt.Errorf("data directory %s was written by a development build (its %s says %q), "+
 			"which this build cannot read; nothing was changed: set QUEEN_RAFT_DIR to an empty directory, "+
 			"after the build that wrote this one has mirrored the records that you need", dir, formatFile, first)

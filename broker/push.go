@@ -50,6 +50,7 @@ func (b *Broker) Push(ctx context.Context, tenant, queue, partition string, payl
 		if err != nil {
 			return 0, fmt.Errorf("message id: %w", err)
 		}
+		records.Times.Add(value.Text)
 		records.Block = segment.AppendMessage(records.Block, segment.Message{ID: id, Payload: value.Text})
 	}
 	// Without the version of the queue's configuration, the push is stale if the queue is encrypted.

@@ -11,9 +11,11 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"queen/broker/command"
 	"queen/broker/command/wire"
+	"queen/broker/eventtime"
 	"queen/broker/kv"
 	"queen/stages/record"
 )
@@ -30,12 +32,14 @@ func id(b byte) (out [16]byte) {
 }
 
 func examplePush() command.Push {
+	var times eventtime.Summary
+	times.Add([]byte(eventtime.Prefix + "258}"))
 	return command.Push{
 		Tenant: id(1),
 		Queues: []command.PushQueue{{Name: "orders", Config: 3}, {Name: "новые"}},
 		Appends: []command.PushAppend{
 			{Queue: 0, Partition: "c1", Flags: record.FlagLineBreaks, Count: 2, Block: []byte("two records")},
-			{Queue: 1, Partition: "Default", Count: 1, Block: []byte("x")},
+			{Queue: 1, Partition: "Default", Count: 1, Times: times, Block: []byte("x")},
 		},
 	}
 }
@@ -168,7 +172,8 @@ func TestRoundTrip(t *testing.T) {
 		t.Errorf("bootstrap: %+v, %v", bootstrap, err)
 	}
 	push, err := command.DecodePush(commands[2].Body)
-	if diff := cmp.Diff(examplePush(), push); diff != "" || err != nil {
+	sameTimes := cmpopts.EquateComparable(eventtime.Summary{})
+	if diff := cmp.Diff(examplePush(), push, sameTimes); diff != "" || err != nil {
 		t.Errorf("push: %v\n%s", err, diff)
 	}
 	documents, err := command.DecodeKV(commands[3].Body)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"queen/broker/command/wire"
+	"queen/broker/eventtime"
 	"queen/broker/producer"
 	"queen/stages/record"
 )
@@ -47,6 +48,8 @@ type PushAppend struct {
 	Partition string // name
 	Flags     uint32 // those of record.Header
 	Count     int    // number of records in Block, at least 1
+	// Times covers the payloads in Block, as they were before any encryption.
+	Times eventtime.Summary
 	// Weight is the sum of record.Weight. It is only set with record.FlagCompressed or
 	// record.FlagNumbered.
 	Weight int32
@@ -98,7 +101,7 @@ func (p Push) AppendReserved(dst []byte, sizes []int) (body []byte, blocks [][]b
 		dst = binary.BigEndian.AppendUint32(dst, a.Flags)
 		encrypted = encrypted || a.Flags&record.FlagEncrypted != 0
 		dst = binary.AppendUvarint(dst, uint64(a.Count))
-		dst = a.appendSummary(dst)
+		dst = a.appendSummary(a.Times.AppendTo(dst))
 		dst = binary.AppendUvarint(dst, uint64(sizes[i]))
 		start[i] = len(dst)
 		dst = slices.Grow(dst, sizes[i])[:len(dst)+sizes[i]]
@@ -191,6 +194,7 @@ func decodeAppend(r *wire.Reader, queues int) PushAppend {
 		r.Failf("unknown frame flags %#x", a.Flags)
 	}
 	a.Count = int(r.Bounded(1, MaxEntry))
+	a.Times = eventtime.ReadSummary(r)
 	a.readSummary(r)
 	a.Block = r.Bytes()
 	if r.Err() == nil && a.Flags&record.FlagCompressed == 0 && a.Count > len(a.Block) {

@@ -10,7 +10,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"queen/broker/eventtime"
 	"queen/internal/jsontext"
+	"queen/stages/record"
 )
 
 // A Kafka record has a key, a value and headers, which may be any bytes. A payload is JSON. So a
@@ -26,7 +28,7 @@ import (
 // has no line breaks. So white space after the JSON, such as a final newline, is in the member
 // "suffix". If the JSON follows white space or has several lines, "text" has the producer's bytes,
 // and "value" is a copy for queries. "value" is always the last member.
-const envelopePrefix = `{"kafka":1,"timestamp":`
+const envelopePrefix = eventtime.Prefix
 
 // message is a Kafka record without its offset. A nil key or value is null.
 type message struct {
@@ -158,21 +160,21 @@ func withoutTimestamp(envelope []byte) []byte {
 var errNoEnvelope = errors.New("not an envelope")
 
 // readPayload returns the record that a consumer gets for a payload. A payload that is no envelope
-// was pushed over HTTP. It becomes the value of a record whose timestamp is storedMillis. The
-// result may refer to payload. isOwn says that appendEnvelope has written the payload.
-func readPayload(payload []byte, storedMillis int64, isOwn bool) message {
+// was pushed over HTTP. It becomes the value of a record. The record was stored at ts. The result
+// may refer to payload. isOwn says that appendEnvelope has written the payload.
+func readPayload(payload []byte, ts record.Micros, isOwn bool) message {
 	if isOwn {
 		if m, ok := sliceEnvelope(payload); ok {
 			return m
 		}
 	}
 	if bytes.HasPrefix(payload, []byte(envelopePrefix)) {
-		var m message
+		m := message{timestamp: eventtime.Of(payload, ts)}
 		if m.readEnvelope(payload, isOwn) == nil {
 			return m
 		}
 	}
-	return message{timestamp: storedMillis, value: payload}
+	return message{timestamp: eventtime.Of(payload, ts), value: payload}
 }
 
 // sliceEnvelope reads the usual result of appendEnvelope without a parser: only a JSON value, no
@@ -193,8 +195,8 @@ func sliceEnvelope(payload []byte) (m message, ok bool) {
 // errValueSliced ends the parsing of an envelope at its value.
 var errValueSliced = errors.New("the rest of the envelope is its value")
 
-// readEnvelope parses an envelope. If appendEnvelope has written it, the value is its last member,
-// and is not parsed.
+// readEnvelope parses an envelope, but does not set the timestamp. If appendEnvelope has written it,
+// the value is its last member, and is not parsed.
 func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 	var c jsontext.Cursor
 	c.Reset(payload)
@@ -214,7 +216,7 @@ func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 		switch string(name.Raw) {
 		case "kafka":
 		case "timestamp":
-			m.timestamp, err = strconv.ParseInt(string(v.Text), 10, 64)
+			_, err = strconv.ParseInt(string(v.Text), 10, 64)
 		case "key", "keyBase64":
 			m.key, err = readBytes(name, v)
 		case "value":

@@ -1,8 +1,8 @@
 package kafka
 
 import (
+	"cmp"
 	"errors"
-	"math"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -110,7 +110,7 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 		if batches[i].end == 0 {
 			batches[i].start = writer.begin()
 		}
-		m := readPayload(rec.Payload, int64(h.TS)/1000, h.Flags&record.FlagKafka != 0)
+		m := readPayload(rec.Payload, h.TS, h.Flags&record.FlagKafka != 0)
 		writer.add(rec.Offset, &m)
 		batches[i].end = len(writer.buf)
 	})
@@ -156,8 +156,20 @@ const (
 	earliestOffset = -2
 )
 
-// listOffsets answers a ListOffsets. A timestamp is compared with the time at which a record was
-// stored, not with the producer's timestamp, which the log does not index.
+// failRepeated fails the partitions that a request names more than once, as Kafka's ListOffsets does.
+func failRepeated(partitions []wanted) {
+	first := make(map[wanted]int, len(partitions))
+	for i, w := range partitions {
+		key := wanted{topic: w.topic, partition: w.partition}
+		if j, repeated := first[key]; repeated && !w.failed() {
+			partitions[i].failure = failure{code: kerr.InvalidRequest}
+			partitions[j].failure = partitions[i].failure
+		}
+		first[key] = i
+	}
+}
+
+// listOffsets answers a ListOffsets. It searches the timestamps that a Fetch returns.
 func (c *conn) listOffsets(call *service.Call, req *kmsg.ListOffsetsRequest) (kmsg.Response, error) {
 	var partitions []wanted
 	for _, t := range req.Topics {
@@ -165,23 +177,26 @@ func (c *conn) listOffsets(call *service.Call, req *kmsg.ListOffsetsRequest) (km
 			partitions = append(partitions, wanted{topic: t.Topic, partition: p.Partition, position: p.Timestamp})
 		}
 	}
-	stale := call.CatchUp() // an old end offset could make a consumer stop early, or skip records
+	err := call.CatchUp() // an old end offset could make a consumer stop early, or skip records
 	if err := c.checkWanted(call, partitions); err != nil {
 		return nil, err
 	}
-	searches := make([]service.OffsetSearch, len(partitions))
+	failRepeated(partitions)
+	searches := make([]service.EventTimeSearch, len(partitions))
 	for i, w := range partitions {
-		searches[i] = service.OffsetSearch{Queue: w.topic, Partition: partitionName(w.partition), From: math.MaxInt64}
-		if w.position >= 0 && w.position < math.MaxInt64/1000 {
-			searches[i].From = record.Micros(w.position * 1000)
+		searches[i] = service.EventTimeSearch{Queue: w.topic, Partition: partitionName(w.partition), From: -1}
+		if !w.failed() {
+			searches[i].From = w.position
 		}
 	}
-	err := call.FindOffsets(searches)
+	if err == nil {
+		err = call.FindEventTimes(searches)
+	}
 	resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
 	for i, w := range partitions {
 		found := searches[i]
 		if !w.failed() {
-			w.failure = c.translateRead(call, errors.Join(stale, err, found.Err))
+			w.failure = c.translateRead(call, cmp.Or(err, found.Err))
 		}
 		out := kmsg.NewListOffsetsResponseTopicPartition()
 		out.Partition = w.partition
@@ -192,9 +207,9 @@ func (c *conn) listOffsets(call *service.Call, req *kmsg.ListOffsetsRequest) (km
 			out.Offset = found.High
 		case w.position == earliestOffset:
 			out.Offset = found.Low
-		case found.TS != 0:
+		case found.Found:
 			out.Offset = found.Offset
-			out.Timestamp = int64(found.TS) / 1000
+			out.Timestamp = found.Time
 		}
 		if i == 0 || w.topic != partitions[i-1].topic {
 			resp.Topics = append(resp.Topics, kmsg.ListOffsetsResponseTopic{Topic: w.topic})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"math"
 	"math/bits"
 	"sort"
 
@@ -24,7 +25,7 @@ import (
 // the log.
 func (v View) Appends(p record.PartitionID, from record.Micros, low int64) iter.Seq2[record.Header, error] {
 	return func(yield func(record.Header, error) bool) {
-		s := &appendScan{view: v, partition: p, from: from, low: low, yield: yield}
+		s := &appendScan{view: v, partition: p, from: from, low: low, minTime: math.MinInt64, yield: yield}
 		i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].lastTS >= from })
 		for _, sealed := range v.sealed[i:] {
 			more, err := s.scanSealed(sealed)
@@ -87,6 +88,7 @@ type appendScan struct {
 	partition record.PartitionID
 	from      record.Micros
 	low       int64
+	minTime   int64 // emit skips the appends whose event times are all below it
 	yield     func(record.Header, error) bool
 }
 
@@ -98,7 +100,7 @@ func (s *appendScan) reached(e []byte) bool {
 }
 
 func (s *appendScan) emit(e []byte, seg uint32) bool {
-	return s.yield(entryHeader(e, s.view.store.opts.Generation, seg), nil)
+	return entryMaxTime(e) < s.minTime || s.yield(entryHeader(e, s.view.store.opts.Generation, seg), nil)
 }
 
 // scanOpen searches each sorted block of the open segment, oldest first, then scans the newest
@@ -130,17 +132,14 @@ func (s *appendScan) scanSealed(sealed *sealedSegment) (more bool, err error) {
 	if !sealed.partitions.mayContain(s.partition) {
 		return true, nil
 	}
-	firstRun := sort.Search(len(sealed.runs), func(i int) bool {
-		return compareKey(sealed.runs[i].partition, sealed.runs[i].base, s.partition, s.low) > 0
-	}) - 1
-	endRun := sort.Search(len(sealed.runs), func(i int) bool { return sealed.runs[i].partition > s.partition })
+	firstRun, endRun := sealed.runRange(s.partition, s.low)
 	f, err := s.view.openIndex(sealed)
 	if err != nil {
 		return false, err
 	}
 	defer s.view.store.handles.release(f)
 	r := newSortedReader(s.view, f, sealed)
-	begin := max(firstRun, 0) * runEntries
+	begin := firstRun * runEntries
 	end := min(endRun*runEntries, sealed.frames)
 	// The first probe is the end of the first run, not the middle of the range. The match is
 	// usually in that run, because the offset is usually a stricter bound than the timestamp.
@@ -172,10 +171,10 @@ func (s *appendScan) scanSealed(sealed *sealedSegment) (more bool, err error) {
 // reading them.
 type partitionFilter []uint64
 
-func newPartitionFilter(partitions []record.PartitionID) partitionFilter {
+func newPartitionFilter(partitions []partitionTime) partitionFilter {
 	f := make(partitionFilter, len(partitions)/4+1)
 	for _, p := range partitions {
-		word, mask := f.locate(p)
+		word, mask := f.locate(p.partition)
 		*word |= mask
 	}
 	return f

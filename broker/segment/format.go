@@ -86,6 +86,7 @@ type frameHeader struct {
 	weight      int32
 	flags       uint32
 	bodyLen     uint32
+	maxTime     int64
 	fingerprint uint32 // set by decodeFrameHeader
 }
 
@@ -106,7 +107,7 @@ func appendFrame(dst []byte, queue record.QueueID, f Frame) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(f.Weight))
 	dst = binary.BigEndian.AppendUint32(dst, f.Flags)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(f.Body)))
-	dst = binary.BigEndian.AppendUint64(dst, 0)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(f.MaxTime))
 	for b := f.Body; len(b) > 0; {
 		n := min(len(b), blockLen)
 		dst = binary.BigEndian.AppendUint32(dst, checksum(b[:n]))
@@ -118,10 +119,11 @@ func appendFrame(dst []byte, queue record.QueueID, f Frame) []byte {
 
 // newFiller returns a frame that takes the place of an append whose header is lost. The checksums of its
 // blocks are zero, so it is never taken for a good copy of the append, or for another append.
-func newFiller(queue record.QueueID, h record.Header) []byte {
+func newFiller(queue record.QueueID, h record.Header, maxTime int64) []byte {
 	body := make([]byte, bodyLen(h.Ref.Len))
 	frame := appendFrame(nil, queue, Frame{
 		Partition: h.Partition, TS: h.TS, Base: h.Base, Count: h.Count, Weight: h.Weight, Flags: h.Flags, Body: body,
+		MaxTime: maxTime,
 	})
 	clear(frame[frameHeaderLen:])
 	binary.BigEndian.PutUint32(frame, checksum(frame[4:len(frame)-len(body)]))
@@ -144,7 +146,7 @@ func fullHeaderLen(b []byte) (int, error) {
 	return frameHeaderLen + 4*blockCount(int(body)), nil
 }
 
-// fingerprintEnd is the end of the header fields that an index entry repeats. A frame's fingerprint
+// fingerprintEnd is the end of the header fields that a record.Header repeats. A frame's fingerprint
 // is the checksum of these fields, and shows whether the frame matches its index entry. The
 // header's own checksum begins with the same bytes, so verifying a header yields the fingerprint as
 // well.
@@ -167,12 +169,10 @@ func decodeFrameHeader(b []byte) (frameHeader, error) {
 		weight:      int32(binary.BigEndian.Uint32(b[44:])),
 		flags:       binary.BigEndian.Uint32(b[48:]),
 		bodyLen:     binary.BigEndian.Uint32(b[52:]),
+		maxTime:     int64(binary.BigEndian.Uint64(b[56:])),
 	}
 	if err := validateFrameFields(h.base, h.count, h.weight, h.flags); err != nil {
 		return frameHeader{}, fmt.Errorf("frame header: %w", err)
-	}
-	if binary.BigEndian.Uint64(b[56:]) != 0 {
-		return frameHeader{}, errors.New("frame header: reserved bytes are set")
 	}
 	return h, nil
 }
@@ -231,11 +231,17 @@ func appendEntry(dst []byte, h frameHeader, off, length uint32) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.base))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(h.count))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(h.weight))
-	dst = binary.BigEndian.AppendUint32(dst, h.flags)
 	dst = binary.BigEndian.AppendUint32(dst, off)
 	dst = binary.BigEndian.AppendUint32(dst, length)
-	return binary.BigEndian.AppendUint32(dst, 0)
+	return binary.BigEndian.AppendUint64(dst, uint64(clampTime(h.maxTime))<<16|uint64(h.flags))
 }
+
+// An entry has 16 bits for the flags.
+const _ = uint16(record.KnownFlags)
+
+// clampTime limits an event time to the 48 bits that an entry has for it, which reach the year 6429.
+// A search clamps its time too, so it misses no append with a later time.
+func clampTime(millis int64) int64 { return min(max(millis, -1<<47), 1<<47-1) }
 
 func entryAt(entries []byte, i int) []byte { return entries[i*entryLen : (i+1)*entryLen] }
 
@@ -243,8 +249,10 @@ func entryTS(e []byte) record.Micros { return record.Micros(binary.BigEndian.Uin
 func entryBase(e []byte) int64       { return int64(binary.BigEndian.Uint64(e[16:])) }
 func entryCount(e []byte) int32      { return int32(binary.BigEndian.Uint32(e[24:])) }
 func entryWeight(e []byte) int32     { return int32(binary.BigEndian.Uint32(e[28:])) }
-func entryOff(e []byte) uint32       { return binary.BigEndian.Uint32(e[36:]) }
-func entryFrameLen(e []byte) uint32  { return binary.BigEndian.Uint32(e[40:]) }
+func entryOff(e []byte) uint32       { return binary.BigEndian.Uint32(e[32:]) }
+func entryFrameLen(e []byte) uint32  { return binary.BigEndian.Uint32(e[36:]) }
+func entryMaxTime(e []byte) int64    { return int64(binary.BigEndian.Uint64(e[40:])) >> 16 }
+func entryFlags(e []byte) uint32     { return uint32(binary.BigEndian.Uint16(e[46:])) }
 func entryEnd(e []byte) int64        { return int64(entryOff(e)) + int64(entryFrameLen(e)) }
 func entryPartition(e []byte) record.PartitionID {
 	return record.PartitionID(binary.BigEndian.Uint64(e[8:]))
@@ -257,7 +265,7 @@ func entryHeader(e []byte, gen, seg uint32) record.Header {
 		Base:      entryBase(e),
 		Count:     entryCount(e),
 		Weight:    entryWeight(e),
-		Flags:     binary.BigEndian.Uint32(e[32:]),
+		Flags:     entryFlags(e),
 		Ref:       record.Ref{Gen: gen, Seg: seg, Off: entryOff(e), Len: entryFrameLen(e)},
 	}
 }

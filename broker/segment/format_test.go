@@ -23,10 +23,10 @@ func TestFrameEncodingMatchesSpec(t *testing.T) {
 	}
 	body := bytes.Repeat([]byte("0123456789abcdef"), blockLen/16+1)
 	got = appendFrame(nil, 7, Frame{
-		Partition: 5, TS: 0x0102030405, Base: 9, Count: 2, Weight: 300, Flags: 3, Body: body,
+		Partition: 5, TS: 0x0102030405, Base: 9, Count: 2, Weight: 300, Flags: 3, MaxTime: -2, Body: body,
 	})
 	rest, _ := hex.DecodeString("51465231" + "0000000000000007" + "0000000000000005" + "0000000102030405" +
-		"0000000000000009" + "00000002" + "0000012c" + "00000003" + "00040010" + "0000000000000000")
+		"0000000000000009" + "00000002" + "0000012c" + "00000003" + "00040010" + "fffffffffffffffe")
 	rest = binary.BigEndian.AppendUint32(rest, referenceCRC(body[:blockLen]))
 	rest = binary.BigEndian.AppendUint32(rest, referenceCRC(body[blockLen:]))
 	want = append(binary.BigEndian.AppendUint32(nil, referenceCRC(rest)), rest...)
@@ -51,15 +51,15 @@ func referenceCRC(b []byte) uint32 {
 }
 
 func TestIndexEncodingMatchesSpec(t *testing.T) {
-	h := frameHeader{partition: 8, ts: 100, base: 1, count: 2, weight: 30, flags: 1}
+	h := frameHeader{partition: 8, ts: 100, base: 1, count: 2, weight: 30, flags: 1, maxTime: 0x0a0b}
 	entries := appendEntry(nil, h, 32, 100)
-	h.partition, h.ts = 4, 101
+	h.partition, h.ts, h.maxTime = 4, 101, 1<<60
 	entries = appendEntry(entries, h, 132, 90)
 	got := hex.EncodeToString(encodeIndex(7, 3, entries))
-	first := "0000000000000064" + "0000000000000008" + "0000000000000001" + "00000002" + "0000001e" + "00000001" +
-		"00000020" + "00000064" + "00000000"
-	second := "0000000000000065" + "0000000000000004" + "0000000000000001" + "00000002" + "0000001e" + "00000001" +
-		"00000084" + "0000005a" + "00000000"
+	first := "0000000000000064" + "0000000000000008" + "0000000000000001" + "00000002" + "0000001e" +
+		"00000020" + "00000064" + "000000000a0b" + "0001"
+	second := "0000000000000065" + "0000000000000004" + "0000000000000001" + "00000002" + "0000001e" +
+		"00000084" + "0000005a" + "7fffffffffff" + "0001"
 	body := first + second + second + first
 	raw, _ := hex.DecodeString(body)
 	want := "515545454e494458" + "0001" + "0000" + "00000003" + "0000000000000007" + "00000002" +
@@ -120,7 +120,7 @@ func FuzzFrame(f *testing.F) {
 			t.Errorf("frame with bit %d flipped was accepted\n%x", bit, b)
 		}
 		again := appendFrame(nil, h.queue, Frame{Partition: h.partition, TS: h.ts, Base: h.base, Count: h.count,
-			Weight: h.weight, Flags: h.flags, Body: body})
+			Weight: h.weight, Flags: h.flags, MaxTime: h.maxTime, Body: body})
 		if !bytes.Equal(again, b) {
 			t.Errorf("round trip changed the bytes\n%x\n%x", b, again)
 		}

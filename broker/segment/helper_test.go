@@ -44,6 +44,7 @@ func (gen *frameGenerator) frame(payload int) Frame {
 	}
 	for range f.Count {
 		gen.serial++
+		f.MaxTime = int64(gen.serial)
 		msg := Message{Payload: bytes.Repeat([]byte{byte('a' + gen.serial%26)}, gen.rng.IntN(payload+1))}
 		binary.BigEndian.PutUint64(msg.ID[8:], gen.serial)
 		if gen.rng.IntN(2) == 0 {

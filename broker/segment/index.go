@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sort"
 
 	"queen/stages/record"
@@ -17,10 +18,10 @@ import (
 //     consecutive sorted entries. So one read finds an append of a partition, and its next appends.
 
 // Each sealed segment has two sparse tables in memory. The chunk table has 16 bytes per chunk, and
-// finds a chunk by timestamp or file offset. The run table has 24 bytes per run, and finds a run by
+// finds a chunk by timestamp or file offset. The run table has 32 bytes per run, and finds a run by
 // (partition, offset). Each element includes the CRC of its part of the index file.
 //
-// Together the tables take 1.25 bytes per frame: 200 KB for a segment of 400-byte frames. Larger
+// Together the tables take 1.5 bytes per frame: 240 KB for a segment of 400-byte frames. Larger
 // runs would slow down View.Appends, which reads and verifies whole runs.
 const (
 	chunkEntries = 32
@@ -38,6 +39,7 @@ type indexChunk struct {
 type sortedRun struct {
 	partition record.PartitionID
 	base      int64
+	maxTime   int64 // latest event time of all its entries
 	crc       uint32
 }
 
@@ -51,6 +53,8 @@ type sealedSegment struct {
 	chunks          []indexChunk
 	runs            []sortedRun
 	partitions      partitionFilter
+	maxTime         int64           // latest event time in the segment
+	times           []partitionTime // by partition; nil if there are more than maxTimedPartitions
 }
 
 // encodeIndex returns the content of the index file for these entries (docs/internals/formats.md
@@ -93,16 +97,16 @@ func newSealedSegment(seg uint32, index []byte) *sealedSegment {
 	}
 	for i := 0; i < n; i += runEntries {
 		part := sorted[i*entryLen : min(i+runEntries, n)*entryLen]
-		s.runs = append(s.runs, sortedRun{partition: entryPartition(part), base: entryBase(part), crc: checksum(part)})
+		s.runs = append(s.runs, sortedRun{
+			partition: entryPartition(part), base: entryBase(part), maxTime: maxEventTime(part), crc: checksum(part),
+		})
 	}
-	var partitions []record.PartitionID
-	for i := range n {
-		p := entryPartition(entryAt(sorted, i))
-		if len(partitions) == 0 || p != partitions[len(partitions)-1] {
-			partitions = append(partitions, p)
-		}
-	}
+	s.maxTime = maxEventTime(entries)
+	partitions := partitionTimes(sorted)
 	s.partitions = newPartitionFilter(partitions)
+	if len(partitions) <= maxTimedPartitions {
+		s.times = slices.Clone(partitions) // without spare capacity
+	}
 	return s
 }
 
@@ -170,6 +174,15 @@ func (s *sealedSegment) chunkExtent(c int) (off int64, length int) {
 func (s *sealedSegment) runExtent(r int) (off int64, length int) {
 	n := min(runEntries, s.frames-r*runEntries)
 	return indexHeaderLen + int64(s.frames+r*runEntries)*entryLen, n * entryLen
+}
+
+// runRange returns the range of runs [first, end) that contains all appends of partition p with an
+// offset >= low.
+func (s *sealedSegment) runRange(p record.PartitionID, low int64) (first, end int) {
+	first = sort.Search(len(s.runs), func(i int) bool {
+		return compareKey(s.runs[i].partition, s.runs[i].base, p, low) > 0
+	})
+	return max(first-1, 0), sort.Search(len(s.runs), func(i int) bool { return s.runs[i].partition > p })
 }
 
 // chunkRange returns the range of chunks [first, last) that contains all appends with from <= TS <

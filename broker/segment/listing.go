@@ -103,7 +103,8 @@ func (l *listingBuilder) fingerprint(e []byte) uint32 {
 	b := &l.fields
 	copy(b[:8], e[8:16])
 	copy(b[8:16], e[:8])
-	copy(b[16:36], e[16:36])
+	copy(b[16:32], e[16:32])
+	binary.BigEndian.PutUint32(b[32:], entryFlags(e))
 	binary.BigEndian.PutUint32(b[36:], bodyLen(entryFrameLen(e)))
 	return extendChecksum(l.prefixCRC, b[:])
 }

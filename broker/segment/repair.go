@@ -293,7 +293,7 @@ func (r *repairer) replaceLostHeader(off int64) (frameHeader, error) {
 		return frameHeader{}, corruptionError(r.Path, off, errors.New("no available copy has this frame header"))
 	}
 	h := entryHeader(e, 0, r.Seg)
-	filler := newFiller(r.Queue, h)
+	filler := newFiller(r.Queue, h, entryMaxTime(e))
 	fields, err := decodeFrameHeader(filler[:len(filler)-int(bodyLen(h.Ref.Len))])
 	if err != nil || r.keeps(h) || errors.Join(r.result.Unavailable...) != nil {
 		r.result.Damaged = append(r.result.Damaged, h)

@@ -47,8 +47,8 @@ func TestFillerIsNeitherAGoodCopyNorAnotherAppend(t *testing.T) {
 	}
 
 	_, filled := repair(flipped(lost+20), false)
-	if _, err := scanSegment(disk, f.Path, f.Length, 1, 1); err != nil {
-		t.Fatal(err)
+	if entries, err := scanSegment(disk, f.Path, f.Length, 1, 1); err != nil || !bytes.Equal(entries, f.entries) {
+		t.Fatalf("the filler gives another index (%v)", err)
 	}
 	if end, _, err := f.Digest(t.Context()); end != lost || err != nil {
 		t.Errorf("the digest ends at %d (%v), want %d", end, err, lost)

@@ -51,6 +51,7 @@ type Frame struct {
 	Count     int32 // number of records, at least 1
 	Weight    int32 // size of the records in bytes, as record.Weight counts it
 	Flags     uint32
+	MaxTime   int64 // no record has a later event time (package eventtime)
 	Body      []byte
 }
 
@@ -201,6 +202,7 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 			count:     f.Count,
 			weight:    f.Weight,
 			flags:     f.Flags,
+			maxTime:   f.MaxTime,
 		}
 		entries = appendEntry(entries, h, refs[i].Off, refs[i].Len)
 	}

@@ -57,8 +57,7 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Hea
 		held := len(cursors)*entryMemory + fetchCopies*int(bytes)
 		err := c.readEntry(e, cur, held, budget, func(rec record.Record, h *record.Header) error {
 			if rec.Encrypted {
-				return NewError(CodeEncryption, fmt.Sprintf("queue %q has a record that this node cannot decrypt: "+
-					"set QUEEN_ENCRYPTION_KEY to the queue's key", e.Queue))
+				return errCannotDecrypt(e.Queue)
 			}
 			visit(i, rec, h)
 			return nil
@@ -72,6 +71,11 @@ func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Hea
 		}
 	}
 	return results, nil
+}
+
+func errCannotDecrypt(queue string) error {
+	return NewError(CodeEncryption, fmt.Sprintf("queue %q has a record that this node cannot decrypt: "+
+		"set QUEEN_ENCRYPTION_KEY to the queue's key", queue))
 }
 
 func anyOutOfRange(cursors []fetchCursor) bool {

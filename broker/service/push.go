@@ -202,7 +202,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 	total := 0
 	overhead := 64
 	for _, g := range p.Groups {
-		overhead += len(g.Partition) + 96
+		overhead += len(g.Partition) + 112
 		if g.producer != nil {
 			overhead += 24 * len(g.producer.Batches)
 		}
@@ -248,6 +248,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 			Partition: g.Partition,
 			Flags:     g.Flags | enc.flag(g.Queue),
 			Count:     g.Count,
+			Times:     g.times,
 			Weight:    int32(g.weight),
 		}
 		if form == wholeAppends && g.isNumbered() {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"queen/broker/command"
+	"queen/broker/eventtime"
 	"queen/broker/producer"
 	"queen/broker/segment"
 	"queen/broker/state"
@@ -45,11 +46,12 @@ type PushGroup struct {
 	Size      int // bytes of the encoded records, without producer and encryption
 	position  int // index of its append in the command; set by pushCommand unless Count is 0
 
-	firstItem   int              // index into Push.Items
-	weight      int              // sum of record.Weight
-	hasTxIDs    bool             // some record has a transaction id
-	firstNumber int              // of its message ids (idBatch.at)
-	producer    *producer.Append // set if an idempotent Kafka producer sent the records
+	firstItem   int               // index into Push.Items
+	weight      int               // sum of record.Weight
+	hasTxIDs    bool              // some record has a transaction id
+	firstNumber int               // of its message ids (idBatch.at)
+	times       eventtime.Summary // also covers the omitted items
+	producer    *producer.Append  // set if an idempotent Kafka producer sent the records
 }
 
 // isNumbered reports whether Queen has numbered the transaction ids of the group.
@@ -169,6 +171,7 @@ func (p *Push) Add(it *PushItem, hasLineBreaks bool) {
 	}
 	it.position = uint32(g.Count)
 	g.count(it, 1)
+	g.times.Add(p.Bytes(it.Payload))
 	g.hasTxIDs = g.hasTxIDs || it.TxID.Size > 0
 	if hasLineBreaks {
 		g.Flags |= record.FlagLineBreaks

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/command"
+	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"
@@ -20,11 +21,12 @@ import (
 // fakeBroker is a broker without raft. It applies proposals at once to a real in-memory state
 // machine.
 type fakeBroker struct {
-	Broker // nil: no test of this package reads records
+	Broker // nil: no test of this package needs the other methods
 
-	mu    sync.Mutex
-	st    *state.State
-	index uint64
+	mu       sync.Mutex
+	st       *state.State
+	segments *segment.Store
+	index    uint64
 }
 
 func (b *fakeBroker) State() *state.State { return b.st }
@@ -44,8 +46,8 @@ func (b *fakeBroker) Propose(_ context.Context, kind command.Kind, body []byte) 
 // newService returns a Service with a new state. change may be nil.
 func newService(t *testing.T, change func(*Options)) *Service {
 	t.Helper()
-	st, _ := statetest.New(t, vfs.NewMem())
-	broker := &fakeBroker{st: st}
+	st, segments := statetest.New(t, vfs.NewMem())
+	broker := &fakeBroker{st: st, segments: segments}
 	bootstrap := command.Bootstrap{ClusterID: [16]byte{1}, Version: command.MaxClusterVersion}
 	if _, err := broker.Propose(t.Context(), command.KindBootstrap, bootstrap.Append(nil)); err != nil {
 		t.Fatal(err)

@@ -158,6 +158,7 @@ func TestCheckRejectsAppendsThatMisdescribeTheirBlock(t *testing.T) {
 		"count":           func(a *command.PushAppend) { a.Count, a.Producer = 1, nil },
 		"weight":          func(a *command.PushAppend) { a.Weight-- },
 		"first ID":        func(a *command.PushAppend) { a.FirstID = []byte("k7.0.1") },
+		"event times":     func(a *command.PushAppend) { a.Times.Add([]byte(`{"kafka":1,"timestamp":5}`)) },
 		"batches":         func(a *command.PushAppend) { a.Producer.Batches[0].Count = 3 },
 		"too large after decompression": func(a *command.PushAppend) {
 			m := segment.Message{TxID: []byte("t"), Payload: make([]byte, 200_000)}

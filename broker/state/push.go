@@ -123,6 +123,8 @@ func checkBlock(a *command.PushAppend, blocks *segment.BlockReader, room *int) e
 			return fmt.Errorf("the push has more than %d bytes after decompression", command.MaxEntry)
 		case i == 0 && isNumbered && !bytes.Equal(segment.TxText(*m, scratch[:]), a.FirstID):
 			return fmt.Errorf("the transaction ID is not %q", a.FirstID)
+		case a.Flags&record.FlagEncrypted == 0 && !a.Times.Covers(m.Payload):
+			return errors.New("the summary of event times leaves the record out")
 		}
 		return nil
 	})
@@ -376,7 +378,7 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 	base := p.Next
 	frame := segment.Frame{
 		Partition: p.ID, TS: tx.now(), Base: base, Count: int32(kept),
-		Weight: int32(min(weight, math.MaxInt32)), Flags: a.Flags, Body: a.Block,
+		Weight: int32(min(weight, math.MaxInt32)), Flags: a.Flags, MaxTime: a.Times.Max(tx.now()), Body: a.Block,
 	}
 	if len(dups) > 0 {
 		frame.Flags &^= record.FlagCompressed

@@ -48,7 +48,7 @@ func decodeTimers(ops []command.TimerOp, scheduled *pushEffect) ([]*timer.Timer,
 		}
 		unused[op.Append] = rest
 		block = block[:len(block)-len(rest)]
-		timers[i] = &timer.Timer{Key: op.Key, Partition: a.Partition, Flags: a.Flags, Block: block}
+		timers[i] = &timer.Timer{Key: op.Key, Partition: a.Partition, Flags: a.Flags, Times: a.Times, Block: block}
 	}
 	return timers, nil
 }
@@ -159,7 +159,7 @@ func (tx *transaction) fireTimer(q *queue, key string) (int, error) {
 	if t == nil {
 		return 0, cmp.Or(err, fmt.Errorf("timer %q is only in the index: %w", key, record.ErrCorrupt))
 	}
-	push := &command.PushAppend{Partition: t.Partition, Flags: t.Flags, Count: 1, Block: t.Block}
+	push := &command.PushAppend{Partition: t.Partition, Flags: t.Flags, Count: 1, Times: t.Times, Block: t.Block}
 	a, err := prepareAppend(push, new(segment.BlockReader))
 	// Each timer is a push of its own, so it gets its own timestamp (design invariant 1).
 	if err := errors.Join(err, tx.s.meta.advanceClocks(tx.now())); err != nil {

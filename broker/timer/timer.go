@@ -12,6 +12,7 @@ import (
 	"fmt"
 
 	"queen/broker/command/wire"
+	"queen/broker/eventtime"
 	"queen/broker/kv"
 	"queen/stages/record"
 )
@@ -33,8 +34,9 @@ type Timer struct {
 	Key       string
 	Due       record.Micros // on the log clock, so downtime of the cluster counts toward the delay
 	Partition string
-	Flags     uint32 // the record.Header flags that the record gets when it is pushed
-	Block     []byte // the one record, encoded as it will be stored
+	Flags     uint32            // the record.Header flags that the record gets when it is pushed
+	Times     eventtime.Summary // covers the record
+	Block     []byte            // the one record, encoded as it will be stored
 }
 
 func prefix(table byte, q record.QueueID) []byte {
@@ -52,7 +54,9 @@ func decode(key string, value []byte) (*Timer, error) {
 	if version := r.U8(); version != formatVersion {
 		r.Failf("unknown entry version %d", version)
 	}
-	t := &Timer{Key: key, Due: record.Micros(r.I64()), Partition: r.String(), Flags: r.U32(), Block: r.Bytes()}
+	t := &Timer{Key: key, Due: record.Micros(r.I64()), Partition: r.String(), Flags: r.U32()}
+	t.Times = eventtime.ReadSummary(r)
+	t.Block = r.Bytes()
 	if err := r.End(); err != nil {
 		return nil, fmt.Errorf("timer %q: %w", key, err)
 	}
@@ -84,6 +88,7 @@ func List(store kv.Reader, q record.QueueID, after string, fn func(*Timer) bool)
 func Put(tx kv.Tx, q record.QueueID, t *Timer) error {
 	value := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(t.Due))
 	value = binary.BigEndian.AppendUint32(wire.AppendString(value, t.Partition), t.Flags)
+	value = t.Times.AppendTo(value)
 	return errors.Join(
 		tx.Set(timerKey(q, t.Key), wire.AppendBytes(value, t.Block)),
 		tx.Set(dueKey(q, t.Due, t.Key), []byte{formatVersion}))

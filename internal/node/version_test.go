@@ -46,7 +46,7 @@ func TestNewNodeDelaysRetriesFromItsFirstRequest(t *testing.T) {
 }
 
 func TestDirectoryOfADevelopmentBuildIsRefusedUntouched(t *testing.T) {
-	for format := 1; format <= 5; format++ {
+	for format := 1; format <= 7; format++ {
 		dir := t.TempDir()
 		// A normal start would add a lock file, close the directory to other users, and remove the
 		// remains of the interrupted backup.
