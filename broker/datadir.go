@@ -40,8 +40,8 @@ const (
 
 // Lines of FORMAT. On disk, the cluster ID is called "seed".
 const (
-	formatLine  = "queen data 8"
-	noClusterID = "seed -" // the node does not know its cluster ID yet
+	formatLine  = "queen data 8" // raise the version of a snapshot with it, which is all that a restore checks
+	noClusterID = "seed -"       // the node does not know its cluster ID yet
 )
 
 const formatRemedy = "restore the file from one of its copies: the data directory, raft and segments each have one"

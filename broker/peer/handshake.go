@@ -23,7 +23,7 @@ import (
 // therefore valid for one stream in one direction. The token itself is never sent.
 const (
 	handshakeMagic   = "QPEER"
-	handshakeVersion = 3
+	handshakeVersion = 4
 	nonceLen         = 32
 	clusterIDLen     = 16
 	maxNodeIDLen     = 255

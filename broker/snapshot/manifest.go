@@ -16,7 +16,7 @@ const (
 	stateName    = "state"
 	segmentsName = "segments"
 
-	firstLine = "queen snapshot 3"
+	firstLine = "queen snapshot 4"
 )
 
 // Manifest is the content of the file SNAPSHOT.
@@ -61,7 +61,7 @@ func trailer(text []byte) string { return fmt.Sprintf("end %08x\n", checksum(tex
 func Decode(text []byte) (*Manifest, error) {
 	switch line, _, found := bytes.Cut(text, []byte("\n")); {
 	case !found || string(line) == firstLine:
-	case string(line) == "queen snapshot 1", string(line) == "queen snapshot 2":
+	case string(line) == "queen snapshot 1", string(line) == "queen snapshot 2", string(line) == "queen snapshot 3":
 		return nil, fmt.Errorf("it was written by a development build (format %q), which this build cannot read: "+
 			"use the build that wrote it", line)
 	case bytes.HasPrefix(line, []byte("queen snapshot ")):

@@ -29,7 +29,7 @@ func exampleManifest() *Manifest {
 }
 
 // exampleText is the example of docs/internals/formats.md section 6.2.
-const exampleText = `queen snapshot 3
+const exampleText = `queen snapshot 4
 seed 30313233343536373839616263646566
 applied 4711
 term 3
@@ -39,7 +39,7 @@ file 136 - segments/0000000000000001-00000001.idx
 file 67108990 - segments/0000000000000001-00000001.seg
 file 12345 - state/000008.sst
 file 0 00000000 state/MANIFEST-000009
-end 8c27ae6c
+end 5f8ac704
 `
 
 func TestManifestMatchesDocumentedFormat(t *testing.T) {
@@ -68,8 +68,8 @@ func TestCorruptManifestIsRejected(t *testing.T) {
 			}
 		}
 	}
-	_, err := Decode([]byte(strings.Replace(exampleText, "snapshot 3", "snapshot 4", 1)))
-	if err == nil || !strings.Contains(err.Error(), `unsupported version "queen snapshot 4"`) {
+	_, err := Decode([]byte(strings.Replace(exampleText, "snapshot 4", "snapshot 5", 1)))
+	if err == nil || !strings.Contains(err.Error(), `unsupported version "queen snapshot 5"`) {
 		t.Errorf("another version: %v", err)
 	}
 }
@@ -78,7 +78,7 @@ func TestCorruptManifestIsRejected(t *testing.T) {
 // decodes must encode back to the same bytes.
 func FuzzManifest(f *testing.F) {
 	f.Add([]byte(exampleText))
-	f.Add([]byte("queen snapshot 3\nseed \napplied -1\nterm 1\nmembers 1 \nfile 1 - ../x\n"))
+	f.Add([]byte("queen snapshot 4\nseed \napplied -1\nterm 1\nmembers 1 \nfile 1 - ../x\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if i := bytes.LastIndex(text, []byte("end ")); i >= 0 {
 			text = append(bytes.Clone(text[:i]), trailer(text[:i])...)
