@@ -174,6 +174,9 @@ func convert(v jsontext.Value, c *sinkapi.LakeColumn) Value {
 		text, _ := v.Unquote() // an empty text is no timestamp either
 		var micros int64
 		micros, ok = parseTimestamp(text, c.Lenient)
+		if !ok && c.Lenient {
+			micros, ok = parseWithMonthName(text)
+		}
 		out.Bits = uint64(micros)
 	case t == sinkapi.Timestamp && kind == jsontext.Number:
 		var micros int64
@@ -243,11 +246,94 @@ func parseTimestamp(text []byte, lenient bool) (micros int64, ok bool) {
 	if !ok && lenient {
 		offset, ok = parseLenientOffset(rest)
 	}
+	whole, exists := toMicros(f, offset)
+	return whole + micros, ok && exists
+}
+
+// toMicros converts a year, month, day, hour, minute and second at an offset from UTC.
+func toMicros(f [6]int, offset time.Duration) (micros int64, ok bool) {
 	t := time.Date(f[0], time.Month(f[1]), f[2], f[3], f[4], f[5], 0, time.UTC)
 	// time.Date turns February 30 into a day in March, and hour 24 into the next day.
 	exists := int(t.Month()) == f[1] && t.Day() == f[2] && f[4] < 60 && f[5] < 60
 	t = t.Add(-offset)
-	return t.UnixMicro() + micros, ok && exists && t.Year() >= 1 && t.Year() <= 9999
+	return t.UnixMicro(), exists && t.Year() >= 1 && t.Year() <= 9999
+}
+
+const (
+	weekdayNames = "MonTueWedThuFriSatSun"
+	monthNames   = "JanFebMarAprMayJunJulAugSepOctNovDec"
+)
+
+// parseWithMonthName is like parseTimestamp, for the forms of RFC 2822 and of JavaScript's Date.toString:
+//
+//	Mon, 12 Jan 2026 10:00:00 +0100 (CET)
+//	Mon Jan 12 2026 10:00:00 GMT+0100 (Central European Standard Time)
+//
+// It ignores the weekday and the comment.
+func parseWithMonthName(text []byte) (micros int64, ok bool) {
+	text, comment, hasComment := bytes.Cut(text, []byte(" ("))
+	if hasComment && !bytes.HasSuffix(comment, []byte(")")) {
+		return 0, false
+	}
+	weekday, rest := cutWord(text)
+	weekday, hasComma := bytes.CutSuffix(weekday, []byte(","))
+	hasWeekday := numberOf(weekday, weekdayNames) > 0
+	if !hasWeekday {
+		rest = text
+	}
+	day, rest := cutWord(rest)
+	month, rest := cutWord(rest)
+	isJavaScript := hasWeekday && !hasComma
+	if isJavaScript {
+		day, month = month, day
+	}
+	year, rest := cutWord(rest)
+	clock, zone := cutWord(rest)
+
+	f := [6]int{1: numberOf(month, monthNames)}
+	if !hasShape(year, f[0:], "dddd") || !hasShape(day, f[2:], "d", "dd") ||
+		!hasShape(clock, f[3:], "dd:dd", "dd:dd:dd") {
+		return 0, false
+	}
+	var offset time.Duration
+	zone, hasGMT := bytes.CutPrefix(zone, []byte("GMT"))
+	switch {
+	case len(zone) == len("+hhmm"):
+		offset, ok = parseOffset([]byte{zone[0], zone[1], zone[2], ':', zone[3], zone[4]})
+	case hasGMT:
+		ok = len(zone) == 0
+	default:
+		ok = string(zone) == "UT" || string(zone) == "UTC"
+	}
+	micros, exists := toMicros(f, offset)
+	return micros, ok && exists
+}
+
+// cutWord splits text at its first space.
+func cutWord(text []byte) (word, rest []byte) {
+	word, rest, _ = bytes.Cut(text, []byte(" "))
+	return word, rest
+}
+
+// numberOf returns the position of word in a list of names with three letters, from 1, or else 0.
+func numberOf(word []byte, names string) int {
+	for i := 0; i < len(names); i += 3 {
+		if names[i:i+3] == string(word) {
+			return i/3 + 1
+		}
+	}
+	return 0
+}
+
+// hasShape is like cutNumbers, but all of text must match one of the shapes, whose lengths differ.
+func hasShape(text []byte, numbers []int, shapes ...string) bool {
+	for _, shape := range shapes {
+		if len(shape) == len(text) {
+			_, ok := cutNumbers(text, shape, numbers)
+			return ok
+		}
+	}
+	return false
 }
 
 // parseOffset parses Z, +hh:mm or -hh:mm.

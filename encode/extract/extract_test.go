@@ -94,6 +94,24 @@ func TestOnlyALenientColumnAcceptsTheTimesOfCommonLanguages(t *testing.T) {
 		"2026-01-12 09:00:00 UTC":                        nine,
 		"2026-01-12 10:00:00 +01:00":                     nine, // Rust's chrono
 
+		"Mon, 12 Jan 2026 10:00:00 +0100":       nine, // RFC 2822
+		"Mon, 12 Jan 2026 04:00:00 -0500 (EST)": nine,
+		"Mon, 12 Jan 2026 09:00:00 GMT":         nine, // HTTP, and JavaScript's toUTCString
+		"Mon, 12 Jan 2026 09:00:00 UTC":         nine, // Go's RFC1123
+		"2 Dec 2026 09:00 UT":                   "2026-12-02T09:00:00.000000Z",
+
+		"Mon Jan 12 2026 10:00:00 GMT+0100 (Mitteleuropäische Normalzeit)":   nine, // JavaScript
+		"Mon Jan 12 2026 01:00:00 GMT-0800 (Pacific Standard Time (Mexico))": nine,
+		"Mon Jan 12 2026 14:30:00 GMT+0530":                                  nine,
+
+		"Mon, 12 Jan 2026 10:00:00":        "!",
+		"Mon, 12 Jan 2026 10:00:00 CST":    "!",
+		"Mon, 12 Jan 2026 10:00:00 GMT+1":  "!",
+		"Mon, 12 Jan 26 10:00:00 +0100":    "!",
+		"Mon, 30 Feb 2026 10:00:00 +0100":  "!",
+		"Mon, 12 anF 2026 10:00:00 +0100":  "!",
+		"Mon Jan 12 2026 10:00:00 (+0100)": "!",
+
 		"2026-01-12 10:00:00":               "!",
 		"2026-01-12T10:00":                  "!",
 		"2026-01-12 10:00:00 ":              "!",

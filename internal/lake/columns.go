@@ -235,12 +235,32 @@ const afterYearPattern = `-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])` +
 
 var dateTime = regexp.MustCompile(`^[0-9]{4}` + afterYearPattern)
 
+const weekdayPattern = `(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)`
+
 // lenientRewrites turn the text that a lenient column accepts into RFC 3339, if they are applied in
 // order. Any other text is still not RFC 3339 afterwards. The views apply the same rewrites.
 var lenientRewrites = []struct {
 	from *regexp.Regexp
 	to   string
 }{
+	{from: regexp.MustCompile(`^[0-9]{4}-[A-Z]`), to: "?"}, // would pass for the result of the fourth rewrite
+	{ // JavaScript becomes RFC 2822
+		from: regexp.MustCompile(`^` + weekdayPattern + ` ([A-Z][a-z]{2}) ([0-9]{1,2}) `),
+		to:   "${2} ${1} ",
+	},
+	{from: regexp.MustCompile(`^(?:` + weekdayPattern + `, )?([0-9] )`), to: "0${1}"},
+	// A rewrite cannot look up a month. So the next one puts all twelve numbers after the month's name,
+	// and the one after it skips the numbers of the earlier months.
+	{
+		from: regexp.MustCompile(`^(?:` + weekdayPattern + `, )?([0-9]{2}) ([A-Z][a-z]{2}) ([0-9]{4}) ([0-9:]+) ` +
+			`(?:(?:GMT)?([+-][0-9]{4})|GMT|UTC?)(?: \([\s\S]*\))?\z`),
+		to: "${3}-${2}:010203040506070809101112-${1}T${4}Z${5}",
+	},
+	{
+		from: regexp.MustCompile(`^([0-9]{4}-)(?:Jan:|Feb.{3}|Mar.{5}|Apr.{7}|May.{9}|Jun.{11}|Jul.{13}|Aug.{15}|` +
+			`Sep.{17}|Oct.{19}|Nov.{21}|Dec.{23})(..)[0-9]*(-[0-9T:]+)(?:Z([+-].+)|(Z))\z`),
+		to: "${1}${2}${3}${4}${5}",
+	},
 	{ // leaves the date, T, the time and the offset
 		from: regexp.MustCompile(`^(.{10})[Tt ]([0-9:.]+)` +
 			`(?: ?([Zz]|UTC|[+-][0-9:]+)(?:\[[ -~]*\])?| ([+-][0-9]{4}) [ -~]*)\z`),
@@ -265,7 +285,8 @@ func timestampCell(member json.RawMessage, c sinkapi.LakeColumn) parquetfile.Cel
 	text = strings.ToUpper(text)
 	at, err := time.Parse(time.RFC3339, text)
 	year := at.UTC().Year()
-	valid := err == nil && dateTime.MatchString(text) && year >= 1 && year <= 9999
+	valid := err == nil && dateTime.MatchString(text) && year >= 1 && year <= 9999 &&
+		!hasUnpairedSurrogate(string(member))
 	return parquetfile.Cell{Present: valid, Bits: uint64(at.UnixMicro())}
 }
 

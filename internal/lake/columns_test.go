@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf8"
 
 	"queen/encode/extract"
@@ -162,8 +163,16 @@ func difficultValues() []string {
 		"2026-01-12 10:00:00.5-05", "2026-01-12T10:00+0530", "2026-01-12T10:00Z[UTC]", "2026-01-12T10:00.5Z",
 		"2026-01-12 10:00:00 +0100 CET m=+0.5", "2026-01-12 10:00:00 UTC", "2026-01-12 10:00:00 UTC +0100",
 		"2026-01-12 10:00:00+0100 CET", "2026-01-12 10:00:00 CET", "2026-01-12T10:00:00+01:00[é]",
+		"Mon, 12 Jan 2026 10:00:00 +0100 (CET)", "2 Jan 2026 10:00 UT", "Fri, 2 Jan 2026 10:00:00 GMT",
+		"Mon Jan 12 2026 10:00:00 GMT+0100 (é (a)\\n)", `Mon Jan 12 2026 10:00:00 GMT+0100 (\ud83d)`,
+		"Mon Jan 2 2026 10:00 UTC", "Mon 12 Jan 2026 10:00:00 GMT", "Mon, Jan 12 2026 10:00:00 GMT",
+		"12 Jan 2026 10:00:00 GMTUT", "12 Jan 2026 10:00:00 GMT ", "12 Jan 2026 10:00:00 GMT (", "12 Foo 2026 10:00 UT",
+		"2026-Jan:010203040506070809101112-12T10:00:00Z", "2026-01-12T10:00:00Z+0100",
 	} {
 		values = append(values, `"`+at+`"`)
+	}
+	for month := time.January; month <= time.December; month++ {
+		values = append(values, `"31 `+month.String()[:3]+` 2026 10:00:00 -0130"`)
 	}
 	return values
 }

@@ -31,6 +31,15 @@ func timeSamples() (samples []sample) {
 		"2026-02-30 10:00:00+00":                         null,
 		`2026-01-12 10:00:00+00\n`:                       null,
 		"1768208400":                                     null,
+
+		"Mon, 12 Jan 2026 10:00:00 +0100 (CET)":          nine,
+		"Mon, 12 Jan 2026 09:00:00 GMT":                  nine,
+		"2 Dec 2026 09:00 UT":                            "2026-12-02T09:00:00.000000Z",
+		"Thu, 2 Jul 2026 05:00:00 -0400":                 "2026-07-02T09:00:00.000000Z",
+		"Mon Jan 12 2026 01:00:00 GMT-0800 (été (a))":    nine,
+		"Mon, 12 Jan 2026 10:00:00 CET":                  null,
+		"Mon, 30 Feb 2026 10:00:00 +0100":                null,
+		"2026-Jan:010203040506070809101112-12T09:00:00Z": null,
 	} {
 		samples = append(samples, sample{
 			payload: `{"t":"` + text + `","s":"` + text + `"}`, stored: cells{"t": want, "s": want},
