@@ -36,3 +36,21 @@ func TestSnapshotsAreReadSeveralAtOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestManifestsOfExpiredWindowsAreNotRead(t *testing.T) {
+	const windows = 30
+	l := newTableLake(t)
+	for k := 1; k <= windows; k++ {
+		l.commit()
+		if k < windows {
+			delete(l.memStore, l.dataKey(k))
+		}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		s, err := Cat(t.Context(), slowStore{l}, Options{Prefix: "queen"}, Filter{}, io.Discard)
+		if reads := time.Since(began).Seconds(); err != nil || s.Expired != windows-1 || reads > 10 {
+			t.Errorf("%v reads for %v: %v", reads, s, err)
+		}
+	})
+}

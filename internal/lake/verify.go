@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"reflect"
 	"slices"
 	"strings"
@@ -267,10 +268,15 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 // expired too. Anything missing after that point is damage, except in the days before q.dropped: a
 // store deletes the objects that expire on one day in any order.
 func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
-	for i, k := range slices.Sorted(maps.Keys(q.manifests)) {
-		if i == 0 {
-			q.expired = max(k, 1) - 1
-		}
+	ks := slices.Sorted(maps.Keys(q.manifests))
+	if len(ks) > 0 {
+		q.expired = max(ks[0], 1) - 1
+	}
+	first, err := a.findLastWithoutData(ctx, q, ks)
+	if err != nil {
+		return err
+	}
+	for _, k := range ks[first:] {
 		text, err := a.read(ctx, q.manifests[k])
 		if err != nil {
 			return err
@@ -298,6 +304,27 @@ func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 		})
 	}
 	return nil
+}
+
+// findLastWithoutData returns the index in ks of the last window that had objects and comes before all
+// data that is left, or 0. The earlier manifests need not be read. They never expire under the rules of
+// `queen lake lifecycle`, so a queue may have millions of them.
+func (a *audit) findLastWithoutData(ctx context.Context, q *queueKeys, ks []uint64) (int, error) {
+	firstData := uint64(math.MaxUint64)
+	for key := range q.data {
+		firstData = min(firstData, parseKey(a.options.Prefix+"/", key).k)
+	}
+	end, _ := slices.BinarySearch(ks, firstData)
+	for i := end - 1; i > 0; i-- {
+		text, err := a.read(ctx, q.manifests[ks[i]])
+		if err != nil {
+			return 0, err
+		}
+		if m, err := parseManifest(text); err == nil && len(m.Objects) > 0 {
+			return i, nil
+		}
+	}
+	return 0, nil
 }
 
 // missingObjects returns how many of the objects that a manifest names do not exist.
