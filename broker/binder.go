@@ -113,8 +113,9 @@ func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Bin
 // update keeps the registration of a node's sink current.
 func (b *binder) update(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) error {
 	// The node registered its settings when it started, but they may have taken effect only now.
-	otherLag := r.Wait != req.Spec.Wait || (req.Spec.Iceberg && r.TableInterval != req.Spec.TableInterval)
-	if req.Starting && b.isDefault() && otherLag {
+	otherTables := r.TableInterval != req.Spec.TableInterval || r.SnapshotAge != req.Spec.SnapshotAge
+	otherTimes := r.Wait != req.Spec.Wait || (req.Spec.Iceberg && otherTables)
+	if req.Starting && b.isDefault() && otherTimes {
 		return b.broker.RegisterSink(ctx, record.DefaultTenant, req.Spec)
 	}
 	if len(r.Endpoints) < 2 {

@@ -47,6 +47,7 @@ func TestLifecycleRulesMatchTheOption(t *testing.T) {
 	l.expect(exitFailed, "lake lifecycle s3://other", `no sink publishes Iceberg tables in bucket "other"`)
 	l.expect(exitUsage, "lake lifecycle s3://lake/queen", "is not s3://BUCKET")
 	l.expect(exitUsage, "lake lifecycle s3://lake --margin-days 0", "--margin-days is 0")
+	l.expect(exitUsage, "lake lifecycle s3://lake --margin-days 1", "snapshots for 24 hours", "at least 2")
 	l.expect(exitUsage, "lake lifecycle s3://lake --merge "+writeFile(t, ""), "leave out --merge")
 
 	text, warning := l.run(exitOK, "", "lake lifecycle s3://lake")

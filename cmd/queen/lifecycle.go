@@ -95,6 +95,11 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 			continue
 		}
 		found = true
+		if hours := int64(sink.SnapshotAge.Sub(0).Hours()); f.margin*24 <= hours {
+			return usagef("--margin-days is %d, but the tables of sink %q keep snapshots for %d hours, "+
+				"so a rule would delete objects that they list: pass at least %d",
+				f.margin, sink.Name, hours, hours/24+1)
+		}
 		i := slices.IndexFunc(queues, func(q sinkapi.Completeness) bool { return q.Sink == sink.Name && q.DropDue })
 		if i >= 0 {
 			return fmt.Errorf("the table of queue %q has not dropped its old days yet, or Glue names an older "+

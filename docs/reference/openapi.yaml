@@ -5868,6 +5868,10 @@ components:
           description: oldest first
           type: array
           items: {$ref: '#/components/schemas/sinkapi.Selection'}
+        snapshotAge:
+          description: SnapshotAge is how long a table keeps a snapshot that is no longer current, in microseconds.
+          type: integer
+          format: int64
         tableInterval:
           description: TableInterval is how long a committed window may wait for its table's next version, in microseconds.
           type: integer

@@ -172,6 +172,7 @@ func (s Sink) Spec() sinkapi.SinkSpec {
 		Glue:     s.GlueDatabase,
 
 		TableInterval: record.Micros(s.IcebergInterval.Microseconds()),
+		SnapshotAge:   record.Micros(s.IcebergSnapshotAge.Microseconds()),
 	}
 }
 

@@ -34,6 +34,8 @@ type Registration struct {
 	// TableInterval is how long a committed window may wait for its table's next version, in
 	// microseconds.
 	TableInterval record.Micros `json:"tableInterval,omitempty"`
+	// SnapshotAge is how long a table keeps a snapshot that is no longer current, in microseconds.
+	SnapshotAge record.Micros `json:"snapshotAge,omitempty"`
 	// Glue is the database of AWS Glue that must have the tables, or "". It stays registered like Iceberg.
 	Glue string `json:"glue,omitempty"`
 	// Markers is when hour markers were registered for the covered queues, or 0. Like Iceberg, they
@@ -141,6 +143,7 @@ func (r Registration) RefuseName() Refusal {
 type SinkSpec struct {
 	Name, Endpoint, Lake string // as in Registration
 	Wait, TableInterval  record.Micros
+	SnapshotAge          record.Micros
 	All                  bool
 	Queues               []string // selectors (see Selects)
 	Start                string   // earliest or latest
@@ -221,6 +224,7 @@ func (rs Registrations) configure(spec SinkSpec, now record.Micros) (r Registrat
 		r.Wait = spec.Wait
 		if spec.Iceberg {
 			r.TableInterval = spec.TableInterval
+			r.SnapshotAge = spec.SnapshotAge
 		}
 	}
 	r.Iceberg = r.Iceberg || spec.Iceberg
