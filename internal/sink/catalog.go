@@ -160,6 +160,9 @@ func (s *Sink) DropDays(ctx context.Context, req sinkapi.DropRequest) (sinkapi.D
 				err = s.removeTable(ctx, table.Queue, req.DryRun)
 			} else {
 				result.Records, err = s.dropDays(ctx, table.Queue, req.Before, req.DryRun)
+				if err == nil && !req.DryRun {
+					err = s.sendDropToGlue(ctx, table.Queue)
+				}
 			}
 			if err != nil {
 				result.Error = err.Error()
@@ -181,6 +184,18 @@ func (s *Sink) dropDays(ctx context.Context, queue, before string, dryRun bool) 
 		s.reporter.DaysDropped(queue, before, records)
 	}
 	return records, err
+}
+
+// sendDropToGlue returns once readers of Glue no longer need the dropped objects, which the operator is
+// about to delete.
+func (s *Sink) sendDropToGlue(ctx context.Context, queue string) error {
+	if s.glue == nil {
+		return nil
+	}
+	if err := stages.CatchPanic(func() error { return s.glue.send(ctx, queue) }); err != nil {
+		return fmt.Errorf("the table has dropped them, but AWS Glue may name an older version: %w", err)
+	}
+	return nil
 }
 
 // removeTable takes the table of a deleted queue out of the catalog.

@@ -148,17 +148,11 @@ func (g *glueUpdater) hasOtherOwner(ctx context.Context, queue string) bool {
 
 // attempt updates one table, and notes the outcome.
 func (g *glueUpdater) attempt(ctx context.Context, p *glueProgress) {
-	limited, cancel := context.WithTimeout(ctx, glueUpdateTimeout)
-	defer cancel()
-	err := g.update(limited, p.queue)
-	if errors.Is(err, s3client.ErrGlueConflict) { // usually, another node has sent the same version
-		err = g.update(limited, p.queue)
-	}
+	err := g.send(ctx, p.queue)
 	if ctx.Err() != nil {
 		return
 	}
 	if err != nil {
-		err = fmt.Errorf("table %s.%s: %w", g.cfg.GlueDatabase, sinkapi.TableName(p.queue), err)
 		g.reporter.GlueFailed(err)
 	}
 	g.mu.Lock()
@@ -176,6 +170,20 @@ func (g *glueUpdater) attempt(ctx context.Context, p *glueProgress) {
 	}
 	p.next = g.now().Add(g.backoff.Delay(p.failures))
 	p.failures++
+}
+
+// send is update with a time limit, and with a second try after a conflict.
+func (g *glueUpdater) send(ctx context.Context, queue string) error {
+	ctx, cancel := context.WithTimeout(ctx, glueUpdateTimeout)
+	defer cancel()
+	err := g.update(ctx, queue)
+	if errors.Is(err, s3client.ErrGlueConflict) { // usually, another node has sent the same version
+		err = g.update(ctx, queue)
+	}
+	if err != nil {
+		return fmt.Errorf("table %s.%s: %w", g.cfg.GlueDatabase, sinkapi.TableName(queue), err)
+	}
+	return nil
 }
 
 // update makes Glue name the published version of a queue's table.

@@ -394,6 +394,34 @@ func TestGlueFollowsTheTableOfADeletedQueue(t *testing.T) {
 	})
 }
 
+func TestDropSucceedsOnlyWhenGlueHasIt(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		glue := w.startGlue()
+		l := w.start(withGlue)
+		defer l.stop()
+		l.publish()
+		l.waitForGlue(1)
+		drop := func() (failure string) {
+			resp, err := l.s.DropDays(w.t.Context(), sinkapi.DropRequest{Before: "2100-01-01"})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return resp.Tables[0].Error
+		}
+		glue.setIntercept(func(_ string, w http.ResponseWriter, _ *http.Request) bool {
+			glueError(w, "AccessDeniedException", "")
+			return true
+		})
+		if failure := drop(); !strings.Contains(failure, "Glue may name an older version") {
+			t.Errorf("while Glue refuses, the error is %q", failure)
+		}
+		glue.setIntercept(nil)
+		if failure, version := drop(), versionIn(glue.get("orders")); failure != "" || version != 2 {
+			t.Errorf("Glue names version %d, and the error is %q", version, failure)
+		}
+	})
+}
+
 func TestOnlyTheOwnerUpdatesGlue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		glue := w.startGlue()
