@@ -42,7 +42,7 @@ type Backlog struct {
 }
 
 // Backlogs returns the backlog of each queue that a sink covers or has paused, sorted by name.
-// A deleted queue is included while the lake or the table lacks some of its records, or while the
+// A deleted queue is included while the lake, the table or Glue lacks some of its records, or while the
 // table has days to drop.
 //
 // The state is locked for one queue at a time, for a few lookups. Commands are applied in between,
@@ -108,7 +108,31 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkapi.Registration) ([]stri
 			}
 		}))
 	}
+	if err == nil && sink.Glue != "" {
+		err = s.addGlueBacklogs(tenant, sink, names)
+	}
 	return slices.Sorted(maps.Keys(names)), err
+}
+
+// addGlueBacklogs adds to names the queues whose tables have windows that Glue lacks. The table of a deleted
+// queue is closed without waiting for Glue.
+func (s *State) addGlueBacklogs(tenant [16]byte, sink sinkapi.Registration, names map[string]bool) error {
+	known := make(map[string]bool, len(names))
+	for name := range names {
+		known[sinkapi.TableKey(sink.Name, name)] = true
+	}
+	prefix := sinkapi.SinkTablesPrefix(sink.Name)
+	return s.ScanDocuments(tenant, SinkNamespace, prefix, func(r *Reader, entry kv.Entry) error {
+		if known[entry.Key] {
+			return nil
+		}
+		table, _ := sinkapi.ParseTable(entry.Value) // an invalid entry is not in the catalog
+		confirmed, err := r.sinkReader(tenant).readGlue(sink, table)
+		if table.InCatalog() && confirmed.K < table.Published.K {
+			names[table.Queue] = true
+		}
+		return err
+	})
 }
 
 // backlog returns the backlog of one queue name. covered is false if the sink neither covers the name
@@ -212,7 +236,7 @@ func (r sinkReader) readTable(sink sinkapi.Registration, queue string) (sinkapi.
 func (r sinkReader) readGlue(sink sinkapi.Registration, table sinkapi.Table) (sinkapi.TableVersion, error) {
 	var glue sinkapi.GlueEntry
 	err := r.getJSON(sinkapi.GlueKey(sink.Name, table.Queue), &glue)
-	if glue.Database != sink.Glue || glue.Location != table.Location {
+	if glue.Database != sink.Glue || glue.Location != table.Location || glue.Version <= table.ResetAfter {
 		return sinkapi.TableVersion{}, err
 	}
 	return sinkapi.TableVersion{K: glue.K, End: glue.End, DroppedBefore: glue.DroppedBefore}, err

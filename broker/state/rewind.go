@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/google/uuid"
@@ -51,9 +50,9 @@ func (c rewindEffect) run(tx *transaction) error {
 	return tx.writeEntries(c.Tenant, append(ops, resetTable...)...)
 }
 
-// resetTableOps returns the operations that empty the entries of a queue's table, if the queue has a
-// table or is about to get one. The writes also fence the table's publishers, because they change the
-// entries only by compare-and-set.
+// resetTableOps returns the operation that empties the entry of a queue's table, if the queue has a
+// table or is about to get one. The write also fences the table's publishers, because they change the
+// entry only by compare-and-set.
 func (r sinkReader) resetTableOps(sink, queue string) ([]kv.Op, error) {
 	registered, err := r.readRegistrations()
 	if err != nil {
@@ -70,13 +69,7 @@ func (r sinkReader) resetTableOps(sink, queue string) ([]kv.Op, error) {
 	table.Location = sinkapi.TableRoot(registration.Lake, uuid.UUID(r.tenant).String(), queue)
 	table.Reset()
 	value, err = sinkapi.MarshalEntry(table)
-	ops := []kv.Op{putSinkEntry(key, value)}
-	glueKey := sinkapi.GlueKey(sink, queue)
-	glue, glueErr := r.get(glueKey)
-	if glue != nil || registration.Glue != "" {
-		ops = append(ops, putSinkEntry(glueKey, []byte("{}")))
-	}
-	return ops, cmp.Or(err, glueErr)
+	return []kv.Op{putSinkEntry(key, value)}, err
 }
 
 // PlanRewind returns the commit pointer of a sink's queue as it is, and as a rewind command would

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -87,6 +88,64 @@ func TestDropIsDueUntilGlueHasIt(t *testing.T) {
 		t.Fatalf("while Glue lacks the drop: %+v", c)
 	}
 	f.await(0, "drop_behind default[orders]")
+	f.restart(withGlue...)
+	f.await(0, "")
+}
+
+// After a repair, Glue names a deleted file, or a version that has only the first windows.
+func TestGlueMustConfirmATableThatHasStartedAgain(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	withoutGlue := f.sink("QUEEN_S3_ICEBERG=true")
+	withGlue := append(startGlue(t), withoutGlue...)
+	f.restart(withGlue...)
+	f.push()
+	pushed := f.node.broker.State().Now()
+	f.awaitComplete("orders")
+
+	f.restart(withoutGlue...)
+	for _, key := range f.store.Keys() {
+		if strings.HasSuffix(key, ".metadata.json") {
+			f.store.Delete(key)
+		}
+	}
+	f.push()
+	var c sinkapi.Completeness
+	waitUntil(t, "only Glue is behind", func() bool {
+		c, _ = f.completeness("orders")
+		return c.GlueBehind && !c.TableBehind
+	})
+	if c.Through > pushed {
+		t.Errorf("the first record is before %d, and the answer is %+v", pushed, c)
+	}
+	f.restart(withGlue...)
+	f.awaitComplete("orders")
+}
+
+func TestDeletedQueueIsBehindUntilGlueHasItsTable(t *testing.T) {
+	t.Parallel()
+	f, _ := newHourFixture(t)
+	withoutGlue := f.sink("QUEEN_S3_QUEUES=*", "QUEEN_S3_ICEBERG=true")
+	withGlue := append(startGlue(t), withoutGlue...)
+	f.restart(withGlue...)
+	f.restart(withoutGlue...)
+	f.call(201, "POST", "/api/v1/push", `{"items":[{"queue":"clicks","payload":1}]}`)
+	waitUntil(t, "only Glue is behind", func() bool {
+		c, _ := f.completeness("clicks")
+		return c.GlueBehind && !c.TableBehind
+	})
+	f.call(200, "DELETE", "/api/v1/resources/queues/clicks", "")
+
+	// The owner closes the table like this, but only after sinkapi.RequestDeadline.
+	closeTable := sinkapi.Op{Kind: sinkapi.OpDelete, Key: sinkapi.OpenTablePrefix("default") + "clicks"}
+	if _, _, err := f.node.broker.KV(record.DefaultTenant).Batch(t.Context(), []sinkapi.Op{closeTable}); err != nil {
+		t.Fatal(err)
+	}
+	if text := f.call(200, "GET", sinkapi.CompletenessPath, ""); !strings.Contains(text, `"glueBehind":true`) {
+		t.Errorf("the answer for all queues is %s", text)
+	}
+	f.skipHours(1, withoutGlue...)
+	f.await(0, "glue_behind default[clicks]")
 	f.restart(withGlue...)
 	f.await(0, "")
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -32,8 +33,8 @@ import (
 //     that is sent. `queen lake gc` keeps every version from the pin on. The pin is raised only after Glue
 //     has confirmed a version, so a lost response or a late PUT only makes gc keep more.
 //  3. The KV entry sinkapi.GlueEntry names only windows that Glue has confirmed. `queen lake wait`, the
-//     hour markers and the status rely on that entry. A node that finds no such table in Glue empties
-//     the entry before it does anything else.
+//     hour markers and the status rely on that entry. A node that finds in Glue neither that version
+//     nor a later one of the table empties the entry before it does anything else.
 //
 // To save requests, a node leaves a table to the node that holds the queue's lease. A deleted or paused
 // queue has no owner, but its table still changes when days are dropped. All nodes update such a table.
@@ -215,7 +216,9 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 	if old != nil {
 		named, err = g.checkReplaceable(ctx, table, old.Parameters["metadata_location"], version)
 	}
-	if old == nil || err != nil {
+	var known sinkapi.GlueEntry
+	_ = json.Unmarshal(stored.Value, &known) // a missing entry confirms nothing
+	if old == nil || err != nil || named < known.Version || named > version {
 		if err := cmp.Or(g.store(ctx, key, &stored, sinkapi.GlueEntry{}), err); err != nil {
 			return err
 		}
@@ -231,7 +234,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 		}
 	}
 	confirmed := sinkapi.GlueEntry{
-		Database: g.cfg.GlueDatabase, Location: entry.Location,
+		Database: g.cfg.GlueDatabase, Location: entry.Location, Version: version,
 		K: entry.Published.K, End: entry.Published.End, DroppedBefore: entry.Published.DroppedBefore,
 	}
 	if err := g.store(ctx, key, &stored, confirmed); err != nil {
@@ -241,7 +244,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 }
 
 // store replaces a table's GlueEntry, and updates stored. stored is from before Glue and the table were
-// read, so a late write cannot undo a later confirmation or a remirror.
+// read, so a late write cannot undo a later confirmation.
 func (g *glueUpdater) store(ctx context.Context, key string, stored *sinkapi.Entry, next sinkapi.GlueEntry) error {
 	value, err := sinkapi.MarshalEntry(next)
 	if err != nil || bytes.Equal(value, stored.Value) {

@@ -323,8 +323,21 @@ func TestGlueReplacesOnlyOlderVersionsOfTheTable(t *testing.T) {
 
 // `queen lake wait` relies on the entry, so the entry must not vouch for a table that Glue has lost.
 func TestConfirmationEndsWhenGlueLacksTheTable(t *testing.T) {
+	freezeAt := func(version int, code string) func(*fakeGlue) {
+		return func(g *fakeGlue) {
+			g.set(map[string]string{"metadata_location": metadataURL(version)})
+			g.setIntercept(func(action string, w http.ResponseWriter, _ *http.Request) bool {
+				if action == "UpdateTable" {
+					glueError(w, code, "")
+				}
+				return action == "UpdateTable"
+			})
+		}
+	}
 	for want, lose := range map[string]func(*fakeGlue){
-		"left alone": func(g *fakeGlue) { g.set(nil) },
+		"left alone":               func(g *fakeGlue) { g.set(nil) },
+		"allow glue:":              freezeAt(1, "AccessDeniedException"),     // an older version
+		"InternalServiceException": freezeAt(50, "InternalServiceException"), // a version that is gone
 		"database does not exist": func(g *fakeGlue) {
 			g.setIntercept(func(_ string, w http.ResponseWriter, _ *http.Request) bool {
 				glueError(w, "EntityNotFoundException", "")
@@ -342,7 +355,8 @@ func TestConfirmationEndsWhenGlueLacksTheTable(t *testing.T) {
 			l := w.start(withGlue)
 			defer l.stop()
 			l.publish()
-			l.waitForGlue(1)
+			l.publish()
+			l.waitForGlue(2)
 			lose(glue)
 			elapse(glueCheckInterval)
 			l.waitForGlueError(want)
@@ -350,9 +364,9 @@ func TestConfirmationEndsWhenGlueLacksTheTable(t *testing.T) {
 				t.Errorf("%s: window %d is still confirmed", want, k)
 			}
 			glue.setIntercept(nil)
-			glue.set(map[string]string{"metadata_location": metadataURL(1)})
-			l.waitForGlue(1)
-			if k := confirmed(); k != 1 {
+			glue.set(map[string]string{"metadata_location": metadataURL(2)})
+			l.waitForGlue(2)
+			if k := confirmed(); k != 2 {
 				t.Errorf("%s: window %d is confirmed after the repair", want, k)
 			}
 		})

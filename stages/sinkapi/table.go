@@ -32,11 +32,12 @@ func OpenTablePrefix(sink string) string { return "open-table:" + sink + ":" }
 func GlueKey(sink, queue string) string { return "glue:" + sink + ":" + TableName(queue) }
 
 // GlueEntry is the KV entry that says which windows of a table AWS Glue has confirmed. It changes only by
-// compare-and-set, or when the queue is mirrored again (docs/reference/formats.md section 8).
+// compare-and-set (docs/reference/formats.md section 8).
 type GlueEntry struct {
 	Database string `json:"database"`
 	Location string `json:"location"` // as in Table
 	// The other fields are those of the confirmed TableVersion.
+	Version       int64         `json:"version"`
 	K             uint64        `json:"k"`
 	End           record.Micros `json:"tEnd"`
 	DroppedBefore string        `json:"droppedBefore,omitempty"`
@@ -90,6 +91,9 @@ type Table struct {
 	Published TableVersion `json:"published"`
 	// LastVersion is the highest version number that was assigned. No number is assigned twice.
 	LastVersion int64 `json:"lastVersion"`
+	// ResetAfter is the last version that was published before the table started again. The files of the
+	// versions up to it may be gone, and a later version may have fewer windows.
+	ResetAfter int64 `json:"resetAfter,omitempty"`
 	// Intent fixes the content of version LastVersion while that version is being written.
 	Intent *TableIntent `json:"intent,omitempty"`
 	// DropBefore is a UTC date, formatted as 2006-01-02. An operator has asked to drop all earlier
@@ -168,6 +172,7 @@ func ParseTable(value []byte) (Table, error) {
 
 // Reset starts the table again from its first window. Days that were dropped stay out.
 func (t *Table) Reset() {
+	t.ResetAfter = max(t.ResetAfter, t.Published.Version)
 	t.Published = TableVersion{DroppedBefore: max(t.DropBefore, t.Published.DroppedBefore)}
 	t.Intent = nil
 	t.Excluded = nil
