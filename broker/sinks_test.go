@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +16,22 @@ import (
 )
 
 const testWait = time.Minute
+
+// manualClock is a fake wall clock.
+type manualClock struct {
+	start   time.Time
+	elapsed atomic.Int64 // nanoseconds
+}
+
+func (c *manualClock) now() time.Time { return c.start.Add(time.Duration(c.elapsed.Load())) }
+
+func (c *manualClock) options(t testing.TB, dir string) Options {
+	startTime := c.now()
+	opts := diskOptions(t, dir)
+	opts.Now = c.now
+	opts.Elapsed = func() time.Duration { return c.now().Sub(startTime) }
+	return opts
+}
 
 // sinkFixture is a broker whose clock and retention the test drives. No sink runs.
 type sinkFixture struct {

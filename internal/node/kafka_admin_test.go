@@ -104,7 +104,8 @@ func TestKafkaConfigsAreStoredAndSurviveARestart(t *testing.T) {
 	dir := t.TempDir()
 	n, _ := openNode(t, dir, kafkaOn)
 	c := dialKafka(t, n)
-	c.expect("create", c.create(newTopic("orders", 1, "segment.bytes=1048576", "flush.ms=1", "retention.ms=1500")), "ok")
+	topic := newTopic("orders", 1, "segment.bytes=1048576", "flush.ms=1", "retention.ms=1500")
+	c.expect("create", c.create(topic), "ok")
 	c.expect("alter", c.alter("orders", "compression.type=lz4", "min.cleanable.dirty.ratio=0.01", "flush.ms",
 		"a.config.of.kafka.9"), "ok")
 	validation := alterRequest("orders", "segment.bytes")
@@ -160,16 +161,19 @@ func TestKafkaRetentionIsThatOfTheQueue(t *testing.T) {
 	check("a size", c.alter("orders", "retention.bytes=1000"), "86400 s 1000 B",
 		"retention.bytes=1000 retention.ms=86400000")
 	check("more partitions", c.grow("orders", 3), "86400 s 3000 B", "retention.bytes=1000 retention.ms=86400000")
-	check("an age", c.alter("orders", "retention.ms=600001"), "601 s 3000 B", "retention.bytes=1000 retention.ms=600001")
-	check("compact", c.alter("orders", "cleanup.policy=compact"), "0 s 0 B", "retention.bytes=1000 retention.ms=600001")
+	check("an age", c.alter("orders", "retention.ms=600001"), "601 s 3000 B",
+		"retention.bytes=1000 retention.ms=600001")
+	check("compact", c.alter("orders", "cleanup.policy=compact"), "0 s 0 B",
+		"retention.bytes=1000 retention.ms=600001")
 	check("compact,delete", c.alter("orders", "cleanup.policy+=delete"), "601 s 3000 B",
 		"retention.bytes=1000 retention.ms=600001")
 	check("no limit", c.alter("orders", "retention.ms=-1", "retention.bytes=-1"), "0 s 0 B",
 		"retention.bytes=-1 retention.ms=-1")
 	check("the defaults", c.alter("orders", "retention.ms", "retention.bytes"), "86400 s 0 B",
 		"retention.bytes=-1 retention.ms=86400000")
-	check("the largest", c.alter("orders", "retention.bytes=9223372036854775807", "retention.ms=9223372036854775807"),
-		"9223372036854776 s 9223372036854775806 B", "retention.bytes=9223372036854775807 retention.ms=9223372036854775807")
+	largest := []string{"retention.bytes=9223372036854775807", "retention.ms=9223372036854775807"}
+	check("the largest", c.alter("orders", largest...), "9223372036854776 s 9223372036854775806 B",
+		strings.Join(largest, " "))
 
 	configureQueue(t, n, 200, "orders", `{"retentionSeconds":60,"retentionBytes":100}`)
 	check("HTTP", c.alter("orders", "flush.ms=1"), "60 s 100 B", "retention.bytes=34 retention.ms=60000")
@@ -178,7 +182,8 @@ func TestKafkaRetentionIsThatOfTheQueue(t *testing.T) {
 		"retention.bytes=1000 retention.ms=-1")
 	configureQueue(t, n, 200, "orders", `{"maxWaitTimeSeconds":5}`)
 	check("maxWaitTimeSeconds", "ok", "5 s 3000 B", "retention.bytes=1000 retention.ms=5000")
-	check("a longer age", c.alter("orders", "retention.ms=9000"), "9 s 3000 B", "retention.bytes=1000 retention.ms=9000")
+	check("a longer age", c.alter("orders", "retention.ms=9000"), "9 s 3000 B",
+		"retention.bytes=1000 retention.ms=9000")
 }
 
 func TestKafkaCompactedTopicKeepsEverything(t *testing.T) {
