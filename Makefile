@@ -199,8 +199,9 @@ clients: bin/clients/ready bin/rust-client/ready ## run the tests of the public 
 	cp test/clients/conftest.py bin/clients/source/tests/
 	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
 
-kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run six public Kafka clients against the Kafka listener (needs Java 17, mvn, apt-get)
-	cd test && $(GO) test -count=1 -timeout 20m -v ./kafka
+kafka: bin/kafka/plugins/debezium/ready bin/kafka/postgres/ready
+kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run public Kafka clients, MirrorMaker and Debezium against the Kafka listener (needs Java 17, mvn, apt-get, micromamba)
+	cd test && $(GO) test -count=1 -timeout 30m -v ./kafka
 
 abuse: build ## send the most expensive request of every route, and check the broker's memory
 	$(GO) run ./bench -only abuse -mb 20 -check-speed=false $(BENCH)
@@ -233,8 +234,9 @@ bin/minio-$(MINIO_VERSION)/bin/minio:
 		--override-channels --channel conda-forge minio-server=$(MINIO_VERSION)
 
 bin/deploy-tools/ready: test/deploy/tools.txt
+bin/kafka/postgres/ready: test/kafka/postgres.txt
 bin/trino/ready: test/compat/trino.txt
-bin/deploy-tools/ready bin/trino/ready:
+bin/deploy-tools/ready bin/kafka/postgres/ready bin/trino/ready:
 	rm -rf $(@D)
 	micromamba create --yes --quiet --prefix "$(CURDIR)/$(@D)" --override-channels --channel conda-forge --file $<
 	touch $@
@@ -261,6 +263,8 @@ bin/rust-client/ready: test/clients/crate.sha256
 	touch $@
 
 bin/kafka/jars/ready: test/kafka/pom.xml
+bin/kafka/plugins/debezium/ready: test/kafka/debezium.xml
+bin/kafka/jars/ready bin/kafka/plugins/debezium/ready:
 	rm -rf $(@D)
 	mvn --batch-mode --quiet --strict-checksums --file $< \
 		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory="$(CURDIR)/$(@D)"

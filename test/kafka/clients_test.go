@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -29,8 +30,8 @@ type client struct {
 }
 
 var (
-	jvm = []string{"java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-		"-cp", bin + ":" + bin + "jars/*"}
+	jvm = []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m",
+		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", bin + ":" + bin + "jars/*"}
 	python = []string{bin + "venv/bin/python", "client.py"}
 
 	java        = client{name: "java", command: with(jvm, "Client")}
@@ -42,6 +43,16 @@ var (
 	consumerGroups = client{
 		name:    "kafka-consumer-groups",
 		command: with(jvm, "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"),
+	}
+	kafkaTopics  = client{name: "kafka-topics", command: with(jvm, "org.apache.kafka.tools.TopicCommand")}
+	kafkaConfigs = client{name: "kafka-configs", command: with(jvm, "kafka.admin.ConfigCommand")}
+	mirrorMaker  = client{
+		name:    "connect-mirror-maker",
+		command: with(jvm, "org.apache.kafka.connect.mirror.MirrorMaker"),
+	}
+	distributed = client{
+		name:    "connect-distributed",
+		command: with(jvm, "org.apache.kafka.connect.cli.ConnectDistributed"),
 	}
 )
 
@@ -68,6 +79,16 @@ func (c client) mustFail(t *testing.T, want string, args ...string) {
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() != 1 || !bytes.Contains(out, []byte(want)) {
 		t.Errorf("%s: %v, want exit code 1 and %q:\n%s", c.name, err, want, out)
+	}
+}
+
+// mustPrint runs a tool, and checks how many lines match a pattern. Columns are separated by one space.
+func (c client) mustPrint(t *testing.T, addr string, want int, pattern string, args ...string) {
+	t.Helper()
+	out, err := c.cmd(t, with(args, "--bootstrap-server", addr)...).CombinedOutput()
+	out = regexp.MustCompile(`[ \t]+`).ReplaceAll(out, []byte(" "))
+	if err != nil || len(regexp.MustCompile(`(?m)^`+pattern+` ?$`).FindAll(out, -1)) != want {
+		t.Errorf("%s %v: %v, want %d lines like %q:\n%s", c.name, args, err, want, pattern, out)
 	}
 }
 

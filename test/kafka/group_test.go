@@ -189,15 +189,9 @@ func TestGroupSkipsNothingWhileMembersAndLeadersFail(t *testing.T) {
 	g.mustPrint(t, 0, `.*billing.*`, "--list")
 }
 
-// mustPrint runs kafka-consumer-groups, and checks how many lines match a pattern. Columns are
-// separated by one space.
 func (g *billing) mustPrint(t *testing.T, want int, pattern string, args ...string) {
 	t.Helper()
-	out, err := consumerGroups.cmd(t, with(args, "--bootstrap-server", g.addr)...).CombinedOutput()
-	out = regexp.MustCompile(` +`).ReplaceAll(out, []byte(" "))
-	if err != nil || len(regexp.MustCompile(`(?m)^`+pattern+` ?$`).FindAll(out, -1)) != want {
-		t.Errorf("kafka-consumer-groups %v: %v, want %d lines like %q:\n%s", args, err, want, pattern, out)
-	}
+	consumerGroups.mustPrint(t, g.addr, want, pattern, args...)
 }
 
 // checkLag checks that the group, which has no members, is shown lag records behind in each partition.

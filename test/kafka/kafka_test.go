@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -50,23 +49,39 @@ func waitForLake(t *testing.T, lake, queue string, records int) {
 // checkLake checks that each queue has the totals 0 to count-1 in the lake, and audits the lake.
 func checkLake(t *testing.T, lake string, b *harness.Broker, queues []string, count int) {
 	t.Helper()
-	var want string
+	var want []string
 	for _, queue := range slices.Sorted(slices.Values(queues)) {
 		waitForLake(t, lake, queue, count)
-		want += fmt.Sprintln(queue, count, count*(count-1)/2)
-	}
-	bins, err := harness.Build()
-	if err != nil {
-		t.Fatal(err)
+		want = append(want, fmt.Sprint(queue, " ", count, count*(count-1)/2))
 	}
 	query := `SELECT queue, count(*), sum((payload->>'$.value.total')::BIGINT)
 		FROM read_parquet('` + lake + `/queen/**/*.parquet') GROUP BY queue ORDER BY queue`
-	const program = "import duckdb, sys\nfor row in duckdb.sql(sys.argv[1]).fetchall(): print(*row)"
-	got, err := exec.Command(bins.Python, "-c", program, query).CombinedOutput()
-	if err != nil || string(got) != want {
-		t.Errorf("DuckDB: %v\n%swant\n%s", err, got, want)
+	if got := duckDB(t).run(t, nil, "-c", query); !slices.Equal(got, want) {
+		t.Errorf("DuckDB found %q, want %q", got, want)
 	}
 	harness.MustBeClean(t, lake, b.URL)
+}
+
+func binaries(t *testing.T) harness.Binaries {
+	t.Helper()
+	bins, err := harness.Build()
+	check(t, err)
+	return bins
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// duckDB takes the arguments of `duckdb -c SQL`, and prints one line for each row.
+func duckDB(t *testing.T) client {
+	const program = `import duckdb, sys
+duckdb.sql("SET TimeZone = UTC")
+for row in duckdb.sql(sys.argv[2]).fetchall(): print(*row)`
+	return client{name: "duckdb", command: []string{binaries(t).Python, "-c", program}}
 }
 
 func writeFile(t *testing.T, lines ...string) string {

@@ -16,6 +16,9 @@
       <groupId>org.apache.kafka</groupId><artifactId>connect-file</artifactId><version>${kafka}</version>
     </dependency>
     <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>connect-mirror</artifactId><version>${kafka}</version>
+    </dependency>
+    <dependency>
       <groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId><version>${kafka}</version>
     </dependency>
     <dependency>

@@ -1,0 +1,147 @@
+package kafka
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/klauspost/compress/zstd"
+
+	"queen/test/harness"
+)
+
+// startPostgres starts a server that requires the password, and returns psql for it.
+func startPostgres(t *testing.T, port, password string) client {
+	const programs = bin + "postgres/bin/"
+	owner := client{name: "postgres", command: []string{"env", "LC_ALL=C"}}
+	if os.Geteuid() == 0 {
+		// Postgres refuses to run as root. Unlike another user, a user namespace can read the test's files.
+		owner.command = with(owner.command, "unshare", "--map-user=nobody")
+	}
+	dir := t.TempDir()
+	owner.run(t, nil, programs+"initdb", "--pgdata", dir, "--no-sync", "--encoding=UTF8", "--username=postgres",
+		"--auth=scram-sha-256", "--pwfile", writeFile(t, password))
+	server := owner.serve(t, programs+"postgres", "-D", dir, "-h", "127.0.0.1", "-p", port, "-k", "",
+		"--wal_level=logical", "--fsync=off")
+	t.Cleanup(func() {
+		server.Signal(syscall.SIGQUIT) // SIGKILL would leave its shared memory behind
+		<-server.Done()
+	})
+	_, err := server.WaitLine("ready to accept connections", timeLimit)
+	check(t, err)
+	return client{name: "psql", command: []string{
+		"env", "PGPASSWORD=" + password, programs + "psql",
+		"-X", "-h", "127.0.0.1", "-p", port, "-U", "postgres", "-Atc",
+	}}
+}
+
+// findInLake returns the queues whose records contain text, and the other objects that contain it.
+func (g *guide) findInLake(t *testing.T, text string) []string {
+	found := g.query(t, "SELECT DISTINCT queue FROM lake WHERE contains(lake::VARCHAR, '"+text+"')")
+	decoder, err := zstd.NewReader(nil)
+	check(t, err)
+	defer decoder.Close()
+	check(t, filepath.WalkDir(filepath.Join(g.lake, "queen"), func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() || filepath.Ext(path) == ".parquet" {
+			return err
+		}
+		data, err := os.ReadFile(path)
+		if err == nil && filepath.Ext(path) == ".zst" {
+			data, err = decoder.DecodeAll(data, nil)
+		}
+		if !json.Valid(data) {
+			t.Errorf("%s is neither Parquet nor JSON, so it cannot be searched", path)
+		}
+		if bytes.Contains(data, []byte(text)) {
+			found = append(found, path)
+		}
+		return err
+	}))
+	return found
+}
+
+func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
+	const topic = "shop.public.invoices"
+	var connector struct{ Config map[string]string }
+	check(t, json.Unmarshal([]byte(readFile(t, "../../examples/kafka/debezium.json")), &connector))
+	password := connector.Config["database.password"]
+	port, rest := fmt.Sprint(harness.FreePort(t)), freeAddress(t)
+	psql := startPostgres(t, port, password)
+	insert := func(from, to int) {
+		psql.run(t, nil, fmt.Sprintf("INSERT INTO invoices SELECT n, n FROM generate_series(%d, %d) n", from, to))
+	}
+	psql.run(t, nil, "CREATE TABLE invoices (id int PRIMARY KEY, total int)")
+	insert(1, 1000)
+
+	plugins, err := filepath.Abs(bin + "plugins")
+	check(t, err)
+	g := startGuide(t, "5432", port, "127.0.0.1:8083", rest, "/opt/connectors", plugins)
+	worker := g.serve(t, "connect-distributed.sh")
+	harness.Eventually(t, timeLimit, func() (bool, string) {
+		resp, err := http.Get("http://" + rest + "/health")
+		if err != nil {
+			return false, err.Error()
+		}
+		resp.Body.Close()
+		return resp.StatusCode == http.StatusOK, resp.Status
+	})
+	g.run(t, "curl")
+	g.waitForQueue(t, topic, 1000)
+
+	g.broker.Kill()
+	insert(1001, 1200)
+	g.broker = harness.StartBroker(t, g.broker.Dir, g.env)
+	g.waitForInvoices(t, psql)
+
+	// The new worker has only what Queen has stored: the connector, and its position in Postgres.
+	stop(t, worker)
+	insert(1201, 1300)
+	psql.run(t, nil, "UPDATE invoices SET total = -total WHERE id % 10 = 0; DELETE FROM invoices WHERE id <= 50")
+	worker = g.serve(t, "connect-distributed.sh")
+	g.waitForInvoices(t, psql)
+	stop(t, worker)
+
+	mustEqual(t, "the guide's query", g.run(t, "shop_public_invoices"), "c 300", "d 50", "r 1000", "u 130")
+	mustEqual(t, "rows that a snapshot read",
+		g.query(t, "SELECT count(*) FROM lake WHERE (payload->>'$.value.op') = 'r'"), "1000")
+	harness.MustBeClean(t, g.lake, g.broker.URL)
+
+	mustEqual(t, "the lake's queues", g.query(t, "SELECT DISTINCT queue FROM lake"), topic)
+	mustEqual(t, "the password is in", g.findInLake(t, password))
+	g.waitForUndecided(t, "connect-configs", "connect-offsets", "connect-status")
+	g.run(t, "connect-configs")
+	g.waitForUndecided(t)
+
+	// The search does find the password once an administrator asks for its topic.
+	queen(t, "queue", "configure", "connect-configs", "sinkEnabled=true", "--broker", g.broker.URL)
+	g.waitForQueue(t, "connect-configs", 1)
+	harness.Eventually(t, timeLimit, func() (bool, string) {
+		found := strings.Join(g.findInLake(t, password), " ")
+		return found == "connect-configs", "the password is in: " + found
+	})
+}
+
+// waitForInvoices waits until the last change of each row in the lake adds up to the table.
+func (g *guide) waitForInvoices(t *testing.T, psql client) {
+	t.Helper()
+	want := strings.Join(psql.run(t, nil, "SELECT id || ' ' || total FROM invoices ORDER BY id"), "\n")
+	var searched int64 // starting DuckDB is expensive, so it runs only after a new window
+	var got []string
+	harness.Eventually(t, timeLimit, func() (bool, string) {
+		status, err := g.broker.QueueStatus("shop.public.invoices")
+		if status.K > searched {
+			searched = status.K
+			got = g.query(t, `SELECT (row->>'id')::INT AS id, row->>'total' FROM (
+					SELECT arg_max_null(payload->'$.value.after', "offset") AS row FROM lake GROUP BY payload->>'key'
+				) WHERE id IS NOT NULL ORDER BY id`)
+		}
+		return strings.Join(got, "\n") == want, fmt.Sprintf("the lake has %d rows: %+v, %v", len(got), status, err)
+	})
+}
