@@ -63,13 +63,18 @@ func (c *cluster) readPartition(n *node, at partitionKey) (all []fetchedRecord, 
 		}
 		var response struct {
 			Entries []struct {
-				Records       []fetchedRecord
-				HighWatermark int64
-				Error         string
+				Records        []fetchedRecord
+				LogStartOffset int64
+				HighWatermark  int64
+				Error          string
 			}
 		}
-		if err := json.Unmarshal(out, &response); err != nil || len(response.Entries) != 1 ||
-			response.Entries[0].Error != "" {
+		valid := json.Unmarshal(out, &response) == nil && len(response.Entries) == 1
+		if valid && c.profile.retention && next == 0 && response.Entries[0].LogStartOffset > 0 {
+			next = response.Entries[0].LogStartOffset
+			continue
+		}
+		if !valid || response.Entries[0].Error != "" {
 			return nil, fmt.Errorf("fetch %v at %d: unexpected response %.300s", at, next, out)
 		}
 		for _, r := range response.Entries[0].Records {

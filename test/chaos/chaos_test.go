@@ -41,13 +41,7 @@ const (
 // TestChaos injects faults for a while, and then checks that the guarantees of the broker and the
 // sink held.
 func TestChaos(t *testing.T) {
-	duration := defaultDuration
-	if text := os.Getenv(durationVar); text != "" {
-		var err error
-		if duration, err = time.ParseDuration(text); err != nil {
-			t.Fatalf("%s: %v", durationVar, err)
-		}
-	}
+	duration := durationOf(t, durationVar, defaultDuration)
 	if len(nodeFaults()) == 0 {
 		t.Fatalf("%s matches no fault", onlyVar)
 	}
@@ -60,9 +54,11 @@ func TestChaos(t *testing.T) {
 	}
 	seed := seedOf(t)
 	run := withFailureSummary(t, fmt.Sprintf("%s=%d %s=%s", seedVar, seed, durationVar, duration))
-	c := newCluster(run, setUpMounts(t))
+	c := newCluster(run, setUpMounts(t), chaosProfile())
 	defer c.saveLogs(run)
-	if err := c.configure(); err != nil {
+	// The dedup window is a week, so that a repeated push is still recognized after a clock has
+	// jumped by an hour.
+	if err := c.createQueues(`{"dedupWindowSeconds":604800}`); err != nil {
 		run.Fatal(err)
 	}
 	load := startLoad(c, seed)
@@ -81,6 +77,32 @@ func TestChaos(t *testing.T) {
 		run.Fatal(err)
 	}
 	c.audit(run, load)
+}
+
+func chaosProfile() profile {
+	return profile{
+		pushers:       5,
+		kvClients:     kvClients,
+		pushEvery:     25 * time.Millisecond,
+		consumerPause: 200 * time.Millisecond,
+		watchEvery:    100 * time.Millisecond,
+		nodeGap:       span{500 * time.Millisecond, 3 * time.Second},
+		bucketFault:   span{3 * time.Second, 9 * time.Second},
+		bucketGap:     span{2 * time.Second, 12 * time.Second},
+	}
+}
+
+func durationOf(t *testing.T, variable string, unset time.Duration) time.Duration {
+	t.Helper()
+	text := os.Getenv(variable)
+	if text == "" {
+		return unset
+	}
+	duration, err := time.ParseDuration(text)
+	if err != nil {
+		t.Fatalf("%s: %v", variable, err)
+	}
+	return duration
 }
 
 func seedOf(t *testing.T) uint64 {
@@ -113,7 +135,7 @@ func (c *cluster) injectFaults(duration time.Duration, seed uint64) {
 	})
 	group.Go(func() { c.runBucketFaults(ctx, rand.New(rand.NewPCG(seed, 2))) })
 	group.Go(func() { c.runClockFaults(ctx, rand.New(rand.NewPCG(seed, 3))) })
-	c.runNodeFaults(ctx, rand.New(rand.NewPCG(seed, 1)))
+	c.runNodeFaults(ctx, rand.New(rand.NewPCG(seed, 1)), nodeFaults())
 	cancel()
 	group.Wait()
 }
@@ -151,15 +173,15 @@ func startLoad(c *cluster, seed uint64) *load {
 	l := &load{stats: &loadStats{}, kv: &kvHistory{start: time.Now()}}
 	ctx, cancel := context.WithCancel(context.Background())
 	var group sync.WaitGroup
-	for id := range pushers {
+	for id := range c.profile.pushers {
 		p := &pusher{
 			id: id, nodes: c.nodes, http: client(requestTimeout), r: rand.New(rand.NewPCG(seed, 100+uint64(id))),
 			stats: l.stats,
 		}
 		l.pushers = append(l.pushers, p)
-		group.Go(func() { p.run(ctx) })
+		group.Go(func() { p.run(ctx, c.profile.pushEvery) })
 	}
-	for id := range kvClients {
+	for id := range c.profile.kvClients {
 		k := &kvClient{
 			id: id, nodes: c.nodes, http: client(requestTimeout), r: rand.New(rand.NewPCG(seed, 200+uint64(id))),
 			h:     l.kv,

@@ -29,6 +29,7 @@ const (
 // cluster is everything that runs: the nodes, their network, and the store behind its proxy.
 type cluster struct {
 	t       testing.TB
+	profile profile
 	nodes   []*node
 	net     *network
 	bucket  *bucket
@@ -40,13 +41,33 @@ type cluster struct {
 	injected map[string]int // how often each kind of fault was injected and healed
 }
 
+// profile has what differs between TestChaos and TestSoak: the settings, and the pace of the clients
+// and the faults.
+type profile struct {
+	settings  []string // names and values that replace the usual settings of a node
+	retention bool     // the logs may have lost their oldest records
+
+	pushers, kvClients int
+	pushEvery          time.Duration // for each pusher, and for the Kafka clients
+	consumerPause      time.Duration // see consumetest.Options.Pause
+	watchEvery         time.Duration // how often the monitor asks each node
+
+	nodeGap                span // between two faults of nodes
+	bucketFault, bucketGap span // how long a fault of the bucket lasts, and the time until the next
+}
+
+// span is a range from which a duration is picked at random.
+type span struct{ low, high time.Duration }
+
+func (s span) pick(r *rand.Rand) time.Duration { return between(r, s.low, s.high) }
+
 // httpClients are HTTP clients with different timeouts.
 type httpClients struct{ quick, slow *http.Client }
 
-func newCluster(t testing.TB, work string) *cluster {
+func newCluster(t testing.TB, work string, p profile) *cluster {
 	t.Helper()
 	c := &cluster{
-		t: t, net: newNetwork(t, nodes), injected: map[string]int{}, clients: &httpClients{
+		t: t, profile: p, net: newNetwork(t, nodes), injected: map[string]int{}, clients: &httpClients{
 			client(500 * time.Millisecond), client(20 * time.Second),
 		},
 	}
@@ -65,7 +86,8 @@ func newCluster(t testing.TB, work string) *cluster {
 		"QUEEN_S3_ICEBERG_INTERVAL_MS", "3000", // paced, but with enough versions for the faults to meet
 		"QUEEN_S3_SAFE_GUARD_MS", "200", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "200", "QUEEN_S3_LEASE_TTL_MS",
 		fmt.Sprint(leaseTTL.Milliseconds()),
-		"QUEEN_S3_TARGET_MB", "1", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_SHUTDOWN_GRACE_MS", "5000")
+		"QUEEN_S3_TARGET_MB", "1", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_SHUTDOWN_GRACE_MS", "5000",
+		"QUEEN_SCRUB_INTERVAL_SECONDS", "10").With(p.settings...)
 	for id := 1; id <= nodes; id++ {
 		n := newNode(t, id, nodes, work, env)
 		if id == smallDiskNode {
@@ -81,14 +103,17 @@ func newCluster(t testing.TB, work string) *cluster {
 	return c
 }
 
-// configure creates the queues. Their dedup window is a week, so that a repeated push is still
-// recognized after a clock has jumped by an hour.
-func (c *cluster) configure() error {
-	if err := createKafkaTopic(c.t.Context()); err != nil {
-		return fmt.Errorf("create the topic: %w", err)
+// createQueues creates the queues of the pushers and the Kafka topic, with options in JSON.
+func (c *cluster) createQueues(options string) error {
+	if err := createKafkaTopic(c.t.Context(), kafkaTopic); err != nil {
+		return err
 	}
-	for _, q := range append(queues(), kafkaTopic) {
-		body := fmt.Sprintf(`{"queue":%q,"options":{"dedupWindowSeconds":604800}}`, q)
+	return c.configure(options, append(queues(), kafkaTopic)...)
+}
+
+func (c *cluster) configure(options string, queues ...string) error {
+	for _, q := range queues {
+		body := fmt.Sprintf(`{"queue":%q,"options":%s}`, q, options)
 		status, out, err := post(c.clients.slow, c.nodes[0].url+"/api/v1/configure", []byte(body))
 		if err != nil {
 			return fmt.Errorf("configure %s: %w", q, err)

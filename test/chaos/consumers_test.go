@@ -43,7 +43,7 @@ func startConsumers(c *cluster, seed uint64, stats *loadStats) *consumetest.Work
 		Do:       do,
 		Now:      time.Now,
 		Seed:     seed,
-		Pause:    200 * time.Millisecond,
+		Pause:    c.profile.consumerPause,
 		Patience: drainLimit,
 	})
 }

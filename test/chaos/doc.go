@@ -1,5 +1,6 @@
 // Package chaos injects faults into a cluster of real processes while clients push and consume, and
 // then audits the logs, the deliveries, the KV history and the lake. Run it with `make chaos`.
+// `make soak` runs the same cluster for an hour with a light load, and looks for leaks.
 //
 //	isolate_test.go    private network, mount and PID namespaces, removed when the test exits
 //	net_test.go        a router between the three nodes that can drop packets
@@ -15,6 +16,9 @@
 //	schedule_test.go   the seeded order of faults
 //	monitor_test.go    tracks the leader and the queue owners
 //	audit_test.go      the final checks
+//	soak_test.go       the soak: its faults, what it measures, and its audit
+//	visitors_test.go   clients of the soak that use new connections, queues, topics and groups
+//	growth_test.go     decides whether a measurement keeps growing
 //
 // It uses only its own network and signals only processes that it started.
 package chaos

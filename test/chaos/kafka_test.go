@@ -48,16 +48,20 @@ func kafkaClient(opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-func createKafkaTopic(ctx context.Context) error {
+// createKafkaTopic creates a topic unless it exists.
+func createKafkaTopic(ctx context.Context, topic string) error {
 	cl := kafkaClient()
 	defer cl.Close()
 	req := kmsg.NewCreateTopicsRequest()
-	req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: kafkaTopic, NumPartitions: partitions, ReplicationFactor: -1}}
+	req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: partitions, ReplicationFactor: -1}}
 	resp, err := req.RequestWith(ctx, cl)
-	if err != nil {
-		return err
+	if err == nil {
+		err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
 	}
-	return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+	if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
+		return fmt.Errorf("create the topic %s: %w", topic, err)
+	}
+	return nil
 }
 
 // kafkaLoad is an idempotent producer and a consumer group. The producer sends the records of pusher
@@ -107,7 +111,7 @@ func (k *kafkaLoad) produce(ctx context.Context, r *rand.Rand) {
 	cl := kafkaClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.StopProducerOnDataLossDetected(),
 		kgo.ProducerBatchMaxBytes(16<<10)) // a backlog then takes several requests, which are in flight together
 	var pending sync.WaitGroup
-	for ; ctx.Err() == nil; wait(ctx, pushEvery) {
+	for ; ctx.Err() == nil; wait(ctx, k.c.profile.pushEvery) {
 		if cl.BufferedProduceRecords() > 5000 { // a full buffer would block Produce
 			continue
 		}
@@ -152,7 +156,7 @@ func (k *kafkaLoad) consume(ctx context.Context, lifetime time.Duration) {
 		kgo.HeartbeatInterval(300*time.Millisecond), kgo.SessionTimeout(requestTimeout),
 		kgo.RebalanceTimeout(requestTimeout), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()))
 	defer cl.CloseAllowingRebalance()
-	for ; ctx.Err() == nil; wait(ctx, pushEvery) {
+	for ; ctx.Err() == nil; wait(ctx, k.c.profile.pushEvery) {
 		fetches := cl.PollFetches(ctx)
 		records := fetches.Records()
 		committed := len(records) > 0 && cl.CommitRecords(ctx, records...) == nil

@@ -21,9 +21,7 @@ import (
 
 // Load of the clients.
 const (
-	pushers        = 5
-	partitions     = 4 // of each queue
-	pushEvery      = 25 * time.Millisecond
+	partitions     = 4                // of each queue
 	requestTimeout = 4 * time.Second  // a node that takes longer is paused or cut off
 	pushTimeout    = 12 * time.Second // for all attempts of one push; a client may give up earlier
 )
@@ -77,8 +75,8 @@ func payload(client, seq int) string {
 }
 
 // run sends pushes until ctx ends.
-func (p *pusher) run(ctx context.Context) {
-	tick := time.NewTicker(pushEvery)
+func (p *pusher) run(ctx context.Context, every time.Duration) {
+	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for {
 		select {

@@ -51,7 +51,7 @@ func (w *monitor) follow(ctx context.Context, n *node) {
 				w.observeQueues(n.id, statuses)
 			}
 		}
-		wait(ctx, 100*time.Millisecond)
+		wait(ctx, w.c.profile.watchEvery)
 	}
 }
 

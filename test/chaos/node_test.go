@@ -59,7 +59,6 @@ func newNode(t testing.TB, id, nodes int, work string, env harness.Env) *node {
 		"QUEEN_RAFT_TOKEN", "chaos",
 		"QUEEN_RAFT_DIR", n.dir, "PORT", fmt.Sprint(httpPort), "CHAOS_CLOCK_FILE", n.clock,
 		"QUEEN_BIND_ADDR", "0.0.0.0", "QUEEN_KAFKA_PORT", fmt.Sprint(kafkaPort),
-		"QUEEN_SCRUB_INTERVAL_SECONDS", "10",
 		"QUEEN_DISK_RESERVE_MB", "512") // the default depends on the disk's size, which fullDisk changes
 	n.env = append(n.env, own.List()...)
 	return n

@@ -50,8 +50,7 @@ func shuffledCycle(r *rand.Rand, n int) func() int {
 
 // runNodeFaults injects faults of nodes one after another until ctx ends. It ends early if the
 // cluster does not recover.
-func (c *cluster) runNodeFaults(ctx context.Context, r *rand.Rand) {
-	all := nodeFaults()
+func (c *cluster) runNodeFaults(ctx context.Context, r *rand.Rand, all []fault) {
 	for next := shuffledCycle(r, len(all)); ctx.Err() == nil; {
 		f := all[next()]
 		start := time.Now()
@@ -71,7 +70,7 @@ func (c *cluster) runNodeFaults(ctx context.Context, r *rand.Rand) {
 		for _, n := range c.nodes {
 			n.expectedExit = ""
 		}
-		if err := c.pause(ctx, between(r, 500*time.Millisecond, 3*time.Second)); err != nil {
+		if err := c.pause(ctx, c.profile.nodeGap.pick(r)); err != nil {
 			c.t.Error(err)
 			return
 		}
@@ -91,12 +90,12 @@ func (c *cluster) runBucketFaults(ctx context.Context, r *rand.Rand) {
 	for next := shuffledCycle(r, len(names)); ctx.Err() == nil; {
 		kind := names[next()]
 		c.bucket.set(bucketFaults()[kind])
-		wait(ctx, between(r, 3*time.Second, 9*time.Second))
+		wait(ctx, c.profile.bucketFault.pick(r))
 		if c.bucket.hits() > 0 {
 			c.count(kind)
 		}
 		c.bucket.set(bucketHealthy)
-		wait(ctx, between(r, 2*time.Second, 12*time.Second))
+		wait(ctx, c.profile.bucketGap.pick(r))
 	}
 }
 
