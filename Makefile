@@ -8,6 +8,9 @@ FUZZ  ?= 20s
 SIM   ?= 3m
 CHAOS ?= 5m
 
+# The length of `make soak`.
+SOAK ?= 1h
+
 # How often `make stress` runs each test, without load and again with it.
 STRESS   ?= 10
 # The packages of `make test` and `make stress`.
@@ -19,8 +22,10 @@ ICEBERG_VERSION     := 1.12.0
 KCAT_VERSION        := 1.7.1
 MINIO_VERSION       := 2025.01.20.14.49.07
 RUST_CLIENT_VERSION := 2.7.0
+VERSITYGW_VERSION   := $(shell sed -n 's|.*/versitygw \(v[^ ]*\).*|\1|p' test/go.mod)
 GOLANGCI    := bin/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
 GOVULNCHECK := bin/govulncheck-$(GOVULNCHECK_VERSION)/govulncheck
+VERSITYGW   := bin/versitygw-$(VERSITYGW_VERSION)/versitygw
 MINIO       ?= bin/minio-$(MINIO_VERSION)/bin/minio
 MAVEN_URL   ?= https://repo.maven.apache.org/maven2
 PROMTOOL    ?= $(or $(shell command -v promtool),bin/promtool)
@@ -62,7 +67,7 @@ MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|Te
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test race-core e2e-core console-core \
 	demo-test sim-fixed static release deploy-test ci-full test-long race race-rest e2e console minio corruption compat \
-	openapi clients kafka abuse mutation chaos chaos-checks sim fuzz stress release-check
+	openapi clients kafka abuse mutation chaos chaos-checks soak sim fuzz stress release-check
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-13s %s\n", $$1, $$2}' Makefile
@@ -147,7 +152,7 @@ ci-full: .venv/compat .venv/openapi build ## run the slow suites, three at a tim
 	test/steps.sh -j 3 "make compat" "make abuse" "make sim SIM=3" || status=1; \
 	exit $$status
 
-release-check: ## run mutation, stress and the long random suites, which take hours; run it after ci-full
+release-check: ## run mutation, stress and the long random suites, which take hours; run it after ci-full and soak
 	@test/steps.sh "make mutation" "make chaos" "make sim" "make corruption" "make fuzz" "make stress" "make release"
 
 release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums, in dist/
@@ -158,7 +163,7 @@ release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums,
 	done
 	cd dist && $$(command -v sha256sum || echo shasum -a 256) queen-* > SHA256SUMS
 
-deploy-test: static bin/deploy-tools/ready $(PROMTOOL) ## test the Dockerfile and deploy/ without a container engine (needs root, micromamba)
+deploy-test: static bin/deploy-tools/ready bin/busybox $(VERSITYGW) $(PROMTOOL) ## test the Dockerfile and deploy/ without a container engine (needs root, micromamba, apt-get)
 	$(PROMTOOL) check config --syntax-only deploy/prometheus/prometheus.yaml
 	$(PROMTOOL) test rules deploy/prometheus/alerts_test.yaml
 	cd test && QUEEN_TEST_DEPLOY=1 $(GO) test -count=1 -timeout 20m -v \
@@ -209,12 +214,15 @@ abuse: build ## send the most expensive request of every route, and check the br
 mutation: ## break each exactly-once invariant in the source and check that a test fails
 	cd test && $(GO) test -count=1 -timeout 90m -v ./mutation
 
-chaos-checks: ## test the clock and the audits that chaos relies on
+chaos-checks: ## test the clock, the audits and the growth check that chaos and soak rely on
 	$(GO) test -tags chaosclock -count=1 -run 'Clock' ./cmd/queen
-	cd test && $(GO) test -count=1 -skip '^TestChaos$$' ./chaos
+	cd test && $(GO) test -count=1 -skip '^(TestChaos|TestSoak)$$' ./chaos
 
 chaos: .venv/ready ## inject faults into three real nodes for at least CHAOS=5m (needs root; CHAOS_SEED=n repeats a run)
 	cd test && CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 24h -v -run '^TestChaos$$' ./chaos
+
+soak: .venv/ready ## look for leaks in three real nodes under kills and bucket outages, for SOAK=1h, at least 18m (needs root)
+	cd test && SOAK=$(SOAK) $(GO) test -count=1 -timeout 0 -v -run '^TestSoak$$' ./chaos
 
 sim: ## run the simulation with new seeds: SIM=3m, or SIM=200 seeds (SEED=n repeats one)
 	SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestSeedsThatHaveFailed)$$' ./internal/sim
@@ -232,6 +240,16 @@ bin/minio-$(MINIO_VERSION)/bin/minio:
 	@command -v micromamba >/dev/null || { echo "install micromamba, or set MINIO to the path of a MinIO server"; exit 1; }
 	micromamba create --yes --quiet --prefix "$(CURDIR)/bin/minio-$(MINIO_VERSION)" \
 		--override-channels --channel conda-forge minio-server=$(MINIO_VERSION)
+
+# The program and the entry point of versitygw's image, which conda-forge does not have.
+$(VERSITYGW):
+	install -D "$$($(GO) -C test mod download -json github.com/versity/versitygw | \
+		sed -n 's/.*"Dir": "\(.*\)",/\1/p')/docker-entrypoint.sh" $(@D)/docker-entrypoint.sh
+	GOBIN="$(CURDIR)/$(@D)" CGO_ENABLED=0 $(GO) install github.com/versity/versitygw/cmd/versitygw@$(VERSITYGW_VERSION)
+
+bin/busybox:
+	dir=$$(mktemp -d) && cd "$$dir" && apt-get download busybox-static && dpkg -x *.deb . && \
+		install -D "$$(find . -type f -path '*bin/busybox')" "$(CURDIR)/$@" && rm -r "$$dir"
 
 bin/deploy-tools/ready: test/deploy/tools.txt
 bin/kafka/postgres/ready: test/kafka/postgres.txt

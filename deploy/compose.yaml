@@ -1,37 +1,30 @@
-# One broker that mirrors the queue "orders" to MinIO. It is for trying Queen out: there is no
-# authentication, and the password of MinIO is public. See docs/deploy.md.
+# One broker that mirrors the queue "orders" to versitygw, an S3 server. It is for trying Queen out:
+# there is no authentication, and the secret key of the bucket is public. See docs/deploy.md.
 name: queen-s3
 
 services:
-  minio:
-    image: minio/minio:RELEASE.2025-01-20T14-49-07Z
-    command: [server, /data]
+  s3:
+    image: versity/versitygw:v1.8.0
+    command: [posix, /data]
     environment:
-      MINIO_ROOT_USER: queen
-      MINIO_ROOT_PASSWORD: queen-secret-key
+      ROOT_ACCESS_KEY: queen
+      ROOT_SECRET_KEY: queen-secret-key
+      VGW_HEALTH: /health
+      VGW_QUIET: "true"
     volumes:
-      - minio-data:/data
+      # Each directory in /data is a bucket, so this mount creates the bucket "lake".
+      - lake:/data/lake
     healthcheck:
-      test: [CMD, mc, ready, local]
+      test: [CMD, wget, -q, -O, "-", "http://127.0.0.1:7070/health"]
       interval: 2s
       retries: 30
-
-  # Creates the bucket and exits.
-  mc:
-    image: minio/mc:RELEASE.2025-08-13T08-35-41Z
-    command: [mb, --ignore-existing, m/lake]
-    environment:
-      MC_HOST_m: http://queen:queen-secret-key@minio:9000
-    depends_on:
-      minio:
-        condition: service_healthy
 
   queen:
     build: ..
     environment:
       QUEEN_S3_EMBEDDED: "true"
       QUEEN_S3_QUEUES: orders
-      QUEEN_S3_ENDPOINT: http://minio:9000
+      QUEEN_S3_ENDPOINT: http://s3:7070
       QUEEN_S3_REGION: us-east-1
       QUEEN_S3_PATH_STYLE: "true"
       QUEEN_S3_BUCKET: lake
@@ -51,9 +44,9 @@ services:
     # Longer than QUEEN_S3_SHUTDOWN_GRACE_MS (30 s).
     stop_grace_period: 60s
     depends_on:
-      mc:
-        condition: service_completed_successfully
+      s3:
+        condition: service_healthy
 
 volumes:
-  minio-data:
+  lake:
   queen-data:

@@ -27,3 +27,10 @@ configMapGenerator:
       - QUEEN_S3_REGION=us-east-1
       - QUEEN_S3_PATH_STYLE=true
       - QUEEN_S3_BUCKET=lake
+      # New queues keep their records for seven days. The volumes in statefulset.yaml fit that.
+      - QUEEN_DEFAULT_RETENTION_SECONDS=604800
+      # These limits keep a node within the memory in statefulset.yaml. Raise both together.
+      - QUEEN_BODY_MEMORY_MB=64
+      - QUEEN_MAX_CONNECTIONS=2000
+      - QUEEN_MAX_PARTITIONS=500000
+      - GOMEMLIMIT=4800MiB

@@ -109,13 +109,13 @@ spec:
             preStop:
               sleep:
                 seconds: 5
-          # For the broker and QUEEN_S3_MEMORY_MB (512): see docs/tuning.md#memory.
+          # Above the worst case for the limits in kustomization.yaml: see docs/deploy.md#sizes.
           resources:
             requests:
               cpu: "1"
-              memory: 3Gi
+              memory: 6Gi
             limits:
-              memory: 3Gi
+              memory: 6Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -144,4 +144,5 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            storage: 50Gi
+            # For the default retention at 1 GiB of records per hour: see docs/deploy.md#sizes.
+            storage: 250Gi

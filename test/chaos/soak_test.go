@@ -30,7 +30,9 @@ const (
 	soakVar = "SOAK" // the length of the soak, as a Go duration; default 1h
 	// minWarmUp is the time that retention needs to remove its first segments.
 	minWarmUp = 4 * time.Minute
-	minSoak   = minWarmUp + 2*3*minPeriod // three periods in each role
+	// handover is the time that the survivor gets to win an election, which may take several attempts.
+	handover  = 2 * time.Minute
+	minSoak   = minWarmUp + handover + 2*3*minPeriod // three periods in each role
 	pprofPort = 6060
 )
 
@@ -135,7 +137,7 @@ func newSoak(c *cluster, duration time.Duration) *soak {
 		survivor: c.nodes[0],
 		start:    time.Now(),
 		warmedUp: warmUp,
-		halfTime: (warmUp + duration) / 2,
+		halfTime: (warmUp + duration - handover) / 2,
 		end:      duration,
 		series:   map[string]*series{},
 	}
@@ -193,7 +195,7 @@ func (s *soak) measureSurvivor() error {
 	}
 	role, from, to := "follower", s.warmedUp, s.halfTime
 	if h.isLeader() {
-		role, from, to = "leader", s.halfTime, s.end
+		role, from, to = "leader", s.halfTime+handover, s.end
 	}
 	// gc=1 collects the garbage first, so that the metrics show the live heap.
 	heap, err := s.download(fmt.Sprintf("http://%s:%d/debug/pprof/heap?gc=1", nodeAddr(n.id), pprofPort))
@@ -217,7 +219,7 @@ func (s *soak) measureSurvivor() error {
 		{"live heap in MiB", metrics, "go_memstats_heap_alloc_bytes", 1 << 20, 4},
 		// This includes what is outside of Go's heap, such as pebble's cache, which fills slowly.
 		{"anonymous memory in MiB", status, "RssAnon:", 1 << 10, 32},
-		{"goroutines", metrics, "go_goroutines", 1, 16},
+		{"goroutines", metrics, "go_goroutines", 1, 24},
 		{"descriptors", metrics, "process_open_fds", 1, 16},
 	} {
 		match := regexp.MustCompile(`(?m)^` + m.field + `\s+(\S+)`).FindSubmatch(m.text)

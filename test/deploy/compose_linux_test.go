@@ -19,6 +19,7 @@ import (
 
 // service is a service in the output of `docker compose config`.
 type service struct {
+	Image           string
 	Command         []string
 	Environment     harness.Env
 	Healthcheck     struct{ Test []string }
@@ -67,12 +68,15 @@ func (n *network) startService(t *testing.T, name string, img image, s service) 
 	return c
 }
 
-// startBucket runs the services that provide the bucket "lake" at http://minio:9000.
+// bucketURL is the endpoint of the service "s3".
+const bucketURL = "http://s3:7070"
+
+// startBucket runs the service that provides the bucket "lake", and waits until it is healthy.
 func (n *network) startBucket(t *testing.T, services map[string]service) {
 	t.Helper()
-	minio := n.startService(t, "minio", minioImage("minio"), services["minio"])
-	output(t, minio.command(services["minio"].Healthcheck.Test[1:]...)) // waits until MinIO is ready
-	n.startService(t, "mc", minioImage("mc"), services["mc"]).wait(t, timeout)
+	s := services["s3"]
+	gateway := n.startService(t, "s3", gatewayImage(t, s.Image), s)
+	waitSuccess(t, gateway.command, s.Healthcheck.Test[1:]...)
 }
 
 func TestComposeMirrorsRecordsAcrossARestart(t *testing.T) {
@@ -81,7 +85,7 @@ func TestComposeMirrorsRecordsAcrossARestart(t *testing.T) {
 	s := services["queen"]
 	got := maps.Clone(s.Environment)
 	maps.DeleteFunc(got, func(name, _ string) bool { return strings.HasPrefix(name, "QUEEN_KAFKA_") })
-	want := harness.SinkEnv("http://minio:9000", "lake")
+	want := harness.SinkEnv(bucketURL, "lake")
 	if !maps.Equal(got, want) {
 		t.Errorf("the sink's settings are %v, but the guide has %v", got, want)
 	}

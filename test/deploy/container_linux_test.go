@@ -56,13 +56,25 @@ func queenImage(t *testing.T) image {
 	return img
 }
 
-// minioImage stands in for the images minio/minio and minio/mc.
-func minioImage(entrypoint string) image {
-	const loader = "/lib64/ld-linux-x86-64.so.2" // mc needs the loader, because it is position-independent
+// gatewayImage stands in for an image of versitygw. It has the program and the entry point of that
+// release, and BusyBox, as the image's base, Alpine, does.
+func gatewayImage(t *testing.T, name string) image {
+	t.Helper()
+	version, ok := strings.CutPrefix(name, "versity/versitygw:")
+	dir := repoPath("bin/versitygw-" + version)
+	if _, err := os.Stat(dir); !ok || err != nil {
+		t.Fatalf("the image %s is not the release of versitygw in test/go.mod", name)
+	}
+	const entrypoint = "/usr/local/bin/docker-entrypoint.sh"
 	return image{
-		programs:   map[string]string{"/bin/minio": tool("minio"), "/bin/mc": tool("mc"), loader: loader},
+		programs: map[string]string{
+			entrypoint:                 filepath.Join(dir, "docker-entrypoint.sh"),
+			"/usr/local/bin/versitygw": filepath.Join(dir, "versitygw"),
+			"/bin/sh":                  repoPath("bin/busybox"),
+			"/usr/bin/wget":            repoPath("bin/busybox"),
+		},
 		entrypoint: []string{entrypoint},
-		env:        harness.Env{"PATH": "/bin", "HOME": "/root"},
+		env:        harness.Env{"PATH": "/usr/local/bin:/usr/bin:/bin"},
 	}
 }
 

@@ -106,6 +106,11 @@ type containerSpec struct {
 		ContainerPort int
 	}
 	LivenessProbe, ReadinessProbe probe
+	Resources                     resources
+}
+
+type resources struct {
+	Requests, Limits struct{ Memory, Storage string }
 }
 
 type envVar struct {

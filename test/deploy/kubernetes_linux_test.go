@@ -33,6 +33,8 @@ func TestStatefulSetSurvivesRestartsAndIsMonitored(t *testing.T) {
 	}
 	output(t, k.kubectl("wait", "poddisruptionbudget/queen", "--for=jsonpath={.status.desiredHealthy}=2",
 		"--timeout="+timeout.String()))
+	t.Run("memory", func(t *testing.T) { testMemoryFitsTheWorstCase(t, pods[0]) })
+	t.Run("disk", func(t *testing.T) { testVolumeFitsTheRetention(t, k, pods[0]) })
 	k.stop()
 	n.startBucket(t, composeServices(t))
 	token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{"role": "admin"}).SignedString([]byte(hexKey))
@@ -104,7 +106,7 @@ func install(t *testing.T, k *controlPlane) {
 
 	manifests := string(output(t, k.kubectl("kustomize", repoPath("deploy/kubernetes"))))
 	output(t, k.apply(strings.Replace(manifests,
-		"https://s3.example.com", "http://minio:9000\n  QUEEN_S3_MAX_WINDOW_MS: '1000'", 1)))
+		"https://s3.example.com", bucketURL+"\n  QUEEN_S3_MAX_WINDOW_MS: '1000'", 1)))
 
 	misspelled := strings.Replace(readFile(t, "deploy/kubernetes/statefulset.yaml"), "livenessProbe", "liveProbe", 1)
 	if out, err := k.apply(misspelled).CombinedOutput(); err == nil || !strings.Contains(string(out), "unknown field") {
