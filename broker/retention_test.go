@@ -43,7 +43,19 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 	spec := sinkapi.SinkSpec{Name: "lake", Lake: "s3://lake/queen", All: true, Start: "earliest"}
 	must(t, b.RegisterSink(t.Context(), record.DefaultTenant, spec))
 	const numQueues = 150 // more than two batches
+	// The entries come before the records, because the broker's own retention may run at any time.
 	var starts []sinkapi.Op
+	for i := range numQueues - 1 {
+		starts = append(starts, sinkapi.Op{
+			Kind: sinkapi.OpPut, Key: fmt.Sprintf("s3:lake:q%03d:start", i),
+			Value: []byte(`{"start":"earliest","wait":3600000000}`), Forever: true,
+		})
+	}
+	for chunk := range slices.Chunk(starts, 50) {
+		if _, _, err := b.KV(record.DefaultTenant).Batch(t.Context(), chunk); err != nil {
+			t.Fatal(err)
+		}
+	}
 	for i := range numQueues {
 		name := fmt.Sprintf("q%03d", i)
 		c := command.Configure{
@@ -55,17 +67,6 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 		mustPush(t, b, name, "p", uint64(i), 1)
-		if i < numQueues-1 {
-			starts = append(starts, sinkapi.Op{
-				Kind: sinkapi.OpPut, Key: "s3:lake:" + name + ":start",
-				Value: []byte(`{"start":"earliest","wait":3600000000}`), Forever: true,
-			})
-		}
-	}
-	for chunk := range slices.Chunk(starts, 50) {
-		if _, _, err := b.KV(record.DefaultTenant).Batch(t.Context(), chunk); err != nil {
-			t.Fatal(err)
-		}
 	}
 	clockOffset.Store(int64(9 * time.Second))
 	if _, err := b.Propose(t.Context(), command.KindTick, nil); err != nil {
