@@ -156,6 +156,17 @@ const (
 	earliestOffset = -2
 )
 
+// failUnknownTimestamps fails the partitions that ask for a special timestamp of a later version of
+// ListOffsets, as Kafka does. librdkafka asks for the highest timestamp (-3) in any version, and would take
+// "not found" for an empty partition.
+func failUnknownTimestamps(partitions []wanted) {
+	for i, w := range partitions {
+		if w.position < earliestOffset && !w.failed() {
+			partitions[i].failure = failure{code: kerr.UnsupportedVersion}
+		}
+	}
+}
+
 // failRepeated fails the partitions that a request names more than once, as Kafka's ListOffsets does.
 func failRepeated(partitions []wanted) {
 	first := make(map[wanted]int, len(partitions))
@@ -182,6 +193,7 @@ func (c *conn) listOffsets(call *service.Call, req *kmsg.ListOffsetsRequest) (km
 		return nil, err
 	}
 	failRepeated(partitions)
+	failUnknownTimestamps(partitions)
 	searches := make([]service.EventTimeSearch, len(partitions))
 	for i, w := range partitions {
 		searches[i] = service.EventTimeSearch{Queue: w.topic, Partition: partitionName(w.partition), From: -1}

@@ -97,5 +97,6 @@ func TestKafkaSearchesTheTimestampsOfEveryKindOfRecord(t *testing.T) {
 	} {
 		c.expect(fmt.Sprint("timestamp ", millis), c.search(millis), want)
 	}
+	c.expect("the highest timestamp", c.search(-3), "UNSUPPORTED_VERSION")
 	c.expect("a partition twice", c.search(0, 1), "INVALID_REQUEST INVALID_REQUEST")
 }
