@@ -442,6 +442,10 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 	case cause == CauseUnclaimed && b.Options.Enabled != nil:
 		p.Advice = "The queue has sinkEnabled=true, and the sink takes it up within ten discovery intervals. " +
 			"If this lasts, look for errors in the logs."
+	case cause == CauseUnclaimed && b.Options.ByNameOnly: // the registration has the name from earlier settings
+		p.Advice = fmt.Sprintf("No pattern selects a compacted Kafka topic, because it may have passwords. An "+
+			"administrator decides with `queen queue configure %s sinkEnabled=true`, or sinkEnabled=false.",
+			argument(b.Queue, "QUEUE"))
 	case s.tenant == record.DefaultTenant:
 		p.Advice = fmt.Sprintf(p.Advice, unregister)
 	default: // the settings of a tenant's sink are in the log, so only a node can be at fault

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -359,6 +360,25 @@ func TestPatternDoesNotSelectATopicThatWasCreatedAsCompacted(t *testing.T) {
 	for _, topic := range leftOut[1:] {
 		f.expectWindows(topic, "")
 	}
+}
+
+// A sink's registration keeps a name after a pattern has taken its place in the settings.
+func TestCompactedTopicThatIsNoLongerNamedAwaitsAChoice(t *testing.T) {
+	t.Parallel()
+	f, _ := newHourFixture(t)
+	f.restart(f.sink(kafkaOn, "QUEEN_S3_QUEUES=customers")...)
+	f.restart(f.sink(kafkaOn, "QUEEN_S3_QUEUES=*")...)
+	c := dialKafka(t, f.node)
+	c.expect("create", c.create(newTopic("customers", 1, "cleanup.policy=compact")), "ok")
+	c.expect("produce", c.produce("customers", plainBatch("password")), "offset 0")
+
+	advice := f.await(15*time.Minute, "unclaimed default[customers]").Problems[0].Advice
+	if !strings.Contains(advice, "queen queue configure customers sinkEnabled=true") {
+		t.Errorf("the advice is %q", advice)
+	}
+	f.expectWindows("customers", "")
+	f.configure(200, "customers", `"sinkEnabled":false`)
+	f.await(0, "")
 }
 
 func TestKafkaGroupAndCompletedRetentionAreRefusedInEitherOrder(t *testing.T) {
