@@ -66,6 +66,8 @@ const (
 
 var errNoClusterID = errors.New("node belongs to a cluster but has not learned the cluster ID from a leader yet")
 
+var errOtherRelease = errors.New("run the same release on both")
+
 var errBadProof = errors.New(
 	"peer failed authentication: QUEEN_RAFT_TOKEN must be the same on every node")
 
@@ -126,8 +128,8 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 		return clusterID, errors.New("peer is not a queen node")
 	}
 	if v := challenge[len(handshakeMagic)]; v != handshakeVersion {
-		return clusterID, fmt.Errorf("peer uses handshake version %d, this node uses %d: "+
-			"run the same release on both", v, handshakeVersion)
+		return clusterID, fmt.Errorf("peer uses handshake version %d, this node uses %d: %w",
+			v, handshakeVersion, errOtherRelease)
 	}
 	var serverNonce [nonceLen]byte
 	copy(serverNonce[:], challenge[len(handshakeMagic)+1:])

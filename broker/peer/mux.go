@@ -206,6 +206,10 @@ func (m *Mux) dial(
 	if !stop() { // ctx closed the connection; report why
 		err = context.Cause(ctx)
 	}
+	if errors.Is(err, errOtherRelease) {
+		// The peer sees only a closed connection, and a node that waits for its cluster ignores failed probes.
+		m.logRejected(c, hello{from: to}, err)
+	}
 	if err != nil {
 		return nil, clusterID, errors.Join(fmt.Errorf("node %s at %s: %w", to, member.Raft, err),
 			ignoreClosed(c.Close()))

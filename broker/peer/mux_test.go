@@ -355,3 +355,28 @@ func TestClosingAForwardStreamResetsIt(t *testing.T) {
 		t.Errorf("the stream has ended with %v", err)
 	}
 }
+
+func TestPeerOfAnotherReleaseIsLoggedOnce(t *testing.T) {
+	a, _ := openMux(t, "1", "secret", 0)
+	var logs strings.Builder
+	a.opts.Log = zerolog.New(&logs)
+	a.opts.Dial = func(context.Context, string) (net.Conn, error) {
+		client, server := net.Pipe()
+		challenge := append(append([]byte(handshakeMagic), handshakeVersion-1), make([]byte, nonceLen)...)
+		go func() {
+			_, _ = server.Write(challenge) // the probe's error shows whether it has arrived
+			closeConn(server)
+		}()
+		return client, nil
+	}
+	other := Member{ID: "2", Raft: "127.0.0.1:1", HTTP: "127.0.0.1:1"}
+	for range 3 {
+		_, err := a.ProbeClusterID(t.Context(), other.ID, other.Address())
+		if !errors.Is(err, errOtherRelease) {
+			t.Fatalf("the probe returned %v", err)
+		}
+	}
+	if strings.Count(logs.String(), "run the same release") != 1 || !strings.Contains(logs.String(), `"node":"2"`) {
+		t.Errorf("the log has %q", logs.String())
+	}
+}
