@@ -374,7 +374,8 @@ func describeDefaults(values map[string]string) []kmsg.DescribeConfigsResponseRe
 }
 
 // deleteTopics waits for the sinks like a delete over HTTP, whatever timeout the request has. A client
-// that gives up earlier closes its connection, and then nothing is deleted.
+// that closes its connection stops the delete, unless it has sent another request meanwhile: the end of
+// the connection is then not read until this request is answered.
 func (c *conn) deleteTopics(call *service.Call, req *kmsg.DeleteTopicsRequest) (kmsg.Response, error) {
 	a, err := c.newAdmin(call, service.AccessAdmin, false)
 	if err != nil {
