@@ -176,7 +176,9 @@ func TestKafkaConsumerReadsRecordsPushedOverHTTP(t *testing.T) {
 	for i, stored := range fetchOverHTTP(t, n, "orders") {
 		want = append(want, &kgo.Record{Value: []byte(payloads[i]), Timestamp: stored.TS})
 	}
-	want[len(want)-1].Timestamp = time.UnixMilli(1) // only the beginning of a payload decides its time
+	for _, r := range want[len(want)-3:] {
+		r.Timestamp = time.UnixMilli(1) // only the beginning of a payload decides its time
+	}
 	checkSameRecords(t, consumeRecords(t, n, "orders", len(payloads)), want)
 }
 

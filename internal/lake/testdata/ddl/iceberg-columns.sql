@@ -1,5 +1,13 @@
 -- duckdb
 CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, "a", "order",
+    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN encode(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
+      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+  FROM (
 SELECT "partition", "offset", transaction_id, ts, payload,
     "a",
     CASE WHEN json_type(_json, '/b') = 'VARCHAR'
@@ -16,9 +24,17 @@ SELECT "partition", "offset", transaction_id, ts, payload,
     "order"
   FROM (SELECT *
     FROM source
-    WHERE ts >= TIMESTAMPTZ '2026-10-03 06:00:01.000000+00');
+    WHERE ts >= TIMESTAMPTZ '2026-10-03 06:00:01.000000+00')));
 -- clickhouse
 CREATE OR REPLACE VIEW "orders" AS
+SELECT "partition", "offset", transaction_id, ts, payload, "a", "order",
+    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
+      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
+  FROM (
 SELECT "partition", "offset", transaction_id, ts, payload,
     "a",
     if(JSONType(_json, 'b') = 'String',
@@ -33,9 +49,17 @@ SELECT "partition", "offset", transaction_id, ts, payload,
     "order"
   FROM (SELECT *
     FROM source
-    WHERE ts >= toDateTime64('2026-10-03 06:00:01.000000', 6, 'UTC'));
+    WHERE ts >= toDateTime64('2026-10-03 06:00:01.000000', 6, 'UTC'))));
 -- spark
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, `a`, `order`,
+    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(_head), 9) = ',"value":'
+      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
+      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+  FROM (
 SELECT `partition`, `offset`, transaction_id, ts, payload,
     `a`,
     CASE WHEN schema_of_variant(from_json(_json, 'STRUCT<`b`: VARIANT>')['b']) = 'STRING'
@@ -50,4 +74,4 @@ SELECT `partition`, `offset`, transaction_id, ts, payload,
     `order`
   FROM (SELECT *
     FROM source
-    WHERE ts >= TIMESTAMP '2026-10-03 06:00:01.000000Z');
+    WHERE ts >= TIMESTAMP '2026-10-03 06:00:01.000000Z')));
