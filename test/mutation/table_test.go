@@ -28,7 +28,7 @@ var table = []mutation{
 		invariant: kafka, description: "a batch is stored whatever its producer has stored before",
 		file: "broker/state/producers.go", from: "case !history.Accepts(a):", to: "case false:",
 		pkg: "internal/node", test: "TestKafkaRetryReturnsTheFirstOffsets",
-		wantMessage: `retry on a new connection: got "offset 5"`,
+		wantMessage: `retry: got "offset 5"`,
 	},
 	{
 		invariant: kafka, description: "a batch is stored although the record before it is missing",
