@@ -21,8 +21,8 @@ type wanted struct {
 	failure
 }
 
-// checkWanted sets the failure of each partition that cannot be read.
-func (c *conn) checkWanted(call *service.Call, partitions []wanted) error {
+// checkWanted sets the failure of each partition that cannot be read, and returns the topics.
+func (c *conn) checkWanted(call *service.Call, partitions []wanted) (map[string]topic, error) {
 	names := make([]string, len(partitions))
 	for i, w := range partitions {
 		names[i] = w.topic
@@ -38,7 +38,7 @@ func (c *conn) checkWanted(call *service.Call, partitions []wanted) error {
 			partitions[i].failure = failure{code: kerr.TopicAuthorizationFailed}
 		}
 	}
-	return err
+	return topics, err
 }
 
 // translateRead is like translate, for the error of a read. A consumer either stops or retries, so
@@ -79,7 +79,8 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 			})
 		}
 	}
-	if err := c.checkWanted(call, partitions); err != nil {
+	topics, err := c.checkWanted(call, partitions)
+	if err != nil {
 		return nil, err
 	}
 	f := service.Fetch{
@@ -87,7 +88,12 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 		MinBytes: int64(req.MinBytes),
 		MaxBytes: int64(req.MaxBytes),
 	}
-	for _, w := range partitions {
+	for i := range partitions {
+		w := &partitions[i]
+		if !w.failed() {
+			// Refusing only the commits would not do: a client that commits by itself reports no error.
+			w.failure = c.checkConsumers(call, topics[w.topic])
+		}
 		if w.failed() {
 			f.Wait.Timeout = 0
 			continue
@@ -189,7 +195,7 @@ func (c *conn) listOffsets(call *service.Call, req *kmsg.ListOffsetsRequest) (km
 		}
 	}
 	err := call.CatchUp() // an old end offset could make a consumer stop early, or skip records
-	if err := c.checkWanted(call, partitions); err != nil {
+	if _, err := c.checkWanted(call, partitions); err != nil {
 		return nil, err
 	}
 	failRepeated(partitions)

@@ -86,7 +86,7 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 	valid := map[kafkastore.Position]kafkastore.Commit{} // a partition may be named twice
 	for i, commit := range commits {
 		t := topics[commit.topic]
-		f := cmp.Or(t.check(commit.partition), c.checkGroups(call, t))
+		f := cmp.Or(t.check(commit.partition), c.checkConsumers(call, t))
 		switch {
 		case f.failed():
 			commits[i].failure = f
@@ -287,7 +287,7 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 		})
 		for i := 0; i < len(page) && err == nil; i++ {
 			p := newFetchedOffset(page[i].partition, commits[i])
-			p.ErrorCode = c.checkGroups(l.call, topics[page[i].topic]).number()
+			p.ErrorCode = c.checkConsumers(l.call, topics[page[i].topic]).number()
 			err = l.add(page[i].topic, p)
 		}
 		if err != nil {

@@ -47,14 +47,14 @@ func (t topic) check(partition int32) failure {
 	return t.failure
 }
 
-// checkGroups returns why no group may use a topic. completedRetentionSeconds waits only for Queen's own
-// groups, so it would remove records that a Kafka group has not read.
-func (c *conn) checkGroups(call *service.Call, t topic) failure {
+// checkConsumers returns why no consumer may use a topic. completedRetentionSeconds waits only for Queen's
+// own groups, so it would remove records that a Kafka consumer has not read.
+func (c *conn) checkConsumers(call *service.Call, t topic) failure {
 	if t.failed() || t.queue.Int(command.OptCompletedRetentionSeconds) <= 0 {
 		return failure{}
 	}
 	c.server.warn(call.Log(), "completed retention").Str("topic", t.queue.Name).
-		Msg("Kafka group rejected, because completedRetentionSeconds would not wait for it: " +
+		Msg("Kafka consumer rejected, because completedRetentionSeconds would not wait for it: " +
 			"set that option to 0, and use retentionSeconds")
 	return failure{code: kerr.PolicyViolation}
 }

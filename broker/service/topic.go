@@ -29,7 +29,7 @@ func (c *Call) findTopic(name string) (topic *state.QueueConfig, err error) {
 
 // checkKafkaGroups rejects completedRetentionSeconds for a queue that has a Kafka group. That retention
 // waits only for Queen's own groups, because the state machine does not know Kafka's. If the option comes
-// first, or at the same time as a first commit, the Kafka listener refuses the group's requests instead.
+// before a group's first commit, or at the same time, the Kafka listener refuses the consumers instead.
 func (c *Call) checkKafkaGroups(cmd *command.Configure) error {
 	removesCompleted := slices.ContainsFunc(cmd.Options, func(o command.Option) bool {
 		return o.Number == command.OptCompletedRetentionSeconds && o.Int > 0
