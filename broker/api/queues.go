@@ -255,7 +255,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *request, params []s
 		return query.err
 	}
 	respondBy := time.After(service.DeleteWait + lossWait)
-	out := r.call.DeleteQueues([]string{name}, wait)[0]
+	out := r.call.DeleteQueues([]string{name}, service.DeleteOptions{Wait: wait})[0]
 	if out.Err != nil {
 		return out.Err
 	}

@@ -191,6 +191,11 @@ func TestRoundTrip(t *testing.T) {
 	if got, err := command.DecodeDelete(commands[6].Body); got != exampleDelete() || err != nil {
 		t.Errorf("delete: %+v, %v", got, err)
 	}
+	lossless := exampleDelete()
+	lossless.IfLossless = true
+	if got, err := command.DecodeDelete(lossless.Append(nil)); got != lossless || err != nil {
+		t.Errorf("lossless delete: %+v, %v", got, err)
+	}
 }
 
 // TestCorruptEntryIsRejected checks that Decode rejects an entry with a flipped bit. Decode must

@@ -65,18 +65,27 @@ type Delete struct {
 	// MaxAppends limits how many appends the delete examines to list the records that sinks will
 	// lose. Later retain commands examine the rest. Append encodes 0 as DefaultMaxAppends.
 	MaxAppends uint64
+	// IfLossless means that the queue stays if a sink would lose any of its records.
+	IfLossless bool
 }
 
 // Append appends the encoded body.
 func (d Delete) Append(dst []byte) []byte {
 	dst = wire.AppendString(append(dst, d.Tenant[:]...), d.Queue)
-	return binary.AppendUvarint(dst, cmp.Or(d.MaxAppends, DefaultMaxAppends))
+	dst = binary.AppendUvarint(dst, cmp.Or(d.MaxAppends, DefaultMaxAppends))
+	if d.IfLossless {
+		dst = append(dst, 1)
+	}
+	return dst
 }
 
 // DecodeDelete decodes a body.
 func DecodeDelete(body []byte) (Delete, error) {
 	in := wire.NewReader(body)
 	d := Delete{Tenant: in.ID(), Queue: in.String(), MaxAppends: uint64(in.Bounded(1, math.MaxInt64))}
+	if in.Len() > 0 {
+		d.IfLossless = in.Bounded(1, 1) == 1
+	}
 	if err := in.End(); err != nil {
 		return d, fmt.Errorf("delete: %w", err)
 	}

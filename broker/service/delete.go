@@ -26,21 +26,27 @@ type Deletion struct {
 	Err error
 }
 
+// DeleteOptions say how DeleteQueues treats the records that are not in the lake yet.
+type DeleteOptions struct {
+	Wait       time.Duration // for the sinks to mirror them; a whole number of seconds
+	IfLossless bool          // as in command.Delete
+}
+
 // DeleteQueues deletes up to 100 queues of the caller's tenant, with the offsets of their Kafka groups. It
-// first waits until the sinks have mirrored the queues, for at most wait, which is a whole number of
-// seconds. If the call or the node ends during the wait, nothing is deleted. DeleteQueues checks no
-// access level.
-func (c *Call) DeleteQueues(names []string, wait time.Duration) []Deletion {
+// first waits until the sinks have mirrored the queues. If the call or the node ends during the wait, nothing
+// is deleted. DeleteQueues checks no access level.
+func (c *Call) DeleteQueues(names []string, opts DeleteOptions) []Deletion {
 	ctx, cancel := context.WithTimeout(c.ctx, commandTimeout)
 	defer cancel()
-	gone, err := c.prepareDelete(ctx, names, wait)
+	gone, err := c.prepareDelete(ctx, names, opts.Wait)
 	deletions := make([]Deletion, len(names))
 	hadTopics := false
 	for i, name := range names {
 		if err == nil && !slices.Contains(gone, name) {
 			topic, _ := c.findTopic(name) // if the state has failed, so does the delete
 			hadTopics = hadTopics || topic != nil
-			deletions[i].DeleteResult, err = c.deleteQueue(ctx, name)
+			cmd := command.Delete{Tenant: c.tenantID, Queue: name, IfLossless: opts.IfLossless}
+			deletions[i].DeleteResult, err = c.deleteQueue(ctx, cmd)
 		}
 		deletions[i].Err = err
 	}
@@ -68,17 +74,16 @@ func (c *Call) prepareDelete(ctx context.Context, names []string, wait time.Dura
 	return c.service.opts.Broker.PrepareDelete(ctx, c.tenantID, names, wait)
 }
 
-func (c *Call) deleteQueue(ctx context.Context, name string) (state.DeleteResult, error) {
-	body := command.Delete{Tenant: c.tenantID, Queue: name}.Append(nil)
-	result, err := Propose[*state.DeleteResult](ctx, c, command.KindDelete, body)
+func (c *Call) deleteQueue(ctx context.Context, cmd command.Delete) (state.DeleteResult, error) {
+	result, err := Propose[*state.DeleteResult](ctx, c, command.KindDelete, cmd.Append(nil))
 	if errors.Is(err, sinkapi.ErrOutcomeUnknown) {
-		c.Log().Warn().Str("queue", name).Err(err).Msg("queue may have been deleted")
+		c.Log().Warn().Str("queue", cmd.Queue).Err(err).Msg("queue may have been deleted")
 	}
 	if err != nil {
 		return state.DeleteResult{}, err
 	}
 	if result.Existed {
-		c.Log().Info().Str("queue", name).Msg("queue deleted")
+		c.Log().Info().Str("queue", cmd.Queue).Msg("queue deleted")
 	}
 	return *result, nil
 }

@@ -12,6 +12,9 @@ import (
 // DeleteResult is the result of a delete command.
 type DeleteResult struct {
 	Existed bool
+	// KeptFor names the sink that would have lost records, if command.Delete.IfLossless has kept the queue.
+	// The other fields are then empty.
+	KeptFor string
 	RetainResult
 	// Rest is nil if this command has recorded all the records that sinks lose. Otherwise later
 	// commands record the remaining losses, and RetainResult is empty. The result then arrives on
@@ -41,15 +44,18 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err := tx.appendFrames(); err != nil {
 		return nil, err
 	}
+	sinks, err := tx.sinkReader(d.Tenant).sinksOf(d.Queue)
+	if err != nil {
+		return nil, err
+	}
+	if losing := slices.IndexFunc(sinks, q.hasUnread); d.IfLossless && losing >= 0 {
+		return &DeleteResult{KeptFor: sinks[losing].Name}, nil
+	}
 	if err := errors.Join(q.consumers.Drop(tx.consumers()), tx.dropTimers(q), tx.dropProducers(q)); err != nil {
 		return nil, err
 	}
 	tx.s.watches.NotifyAll(watch.Key{Tenant: d.Tenant, Queue: d.Queue})
 	out := &DeleteResult{Existed: true}
-	sinks, err := tx.sinkReader(d.Tenant).sinksOf(d.Queue)
-	if err != nil {
-		return nil, err
-	}
 	if err := tx.batch.Delete(queueNameKey(d.Tenant, d.Queue), nil); err != nil {
 		return nil, err
 	}
@@ -76,6 +82,12 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		out.RetainResult = RetainResult{result}
 	}
 	return out, err
+}
+
+// hasUnread reports whether the queue has records that a sink must mirror, and that are neither in the
+// sink's lake nor in its open window.
+func (q *queue) hasUnread(s retention.Sink) bool {
+	return !s.Retired && q.last != 0 && q.last >= firstUnread(s) && q.removed.IsLive(q.last)
 }
 
 // isHeldByOlderQueue reports whether an earlier deleted queue with the same name as q is already

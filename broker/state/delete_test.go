@@ -168,3 +168,36 @@ func TestCommitReleasesTheWindowOfADeletedQueueWithoutReadingIt(t *testing.T) {
 		}
 	})
 }
+
+func TestLosslessDeleteKeepsAQueueThatASinkHasNotRead(t *testing.T) {
+	n, next := newNode(t), uint32(0)
+	lossless := command.Command{
+		Kind: command.KindDelete, Body: command.Delete{Tenant: tenantOne, Queue: "q", IfLossless: true}.Append(nil),
+	}
+	push := func() command.Command { return pushToEach(&next, 0, 1) }
+	check := func(what string, want state.DeleteResult, commands ...command.Command) {
+		t.Helper()
+		got := n.apply(1, append(commands, lossless)...)[len(commands)].(*state.DeleteResult)
+		if diff := cmp.Diff(want, *got); diff != "" {
+			t.Errorf("%s:\n%s", what, diff)
+		}
+		n.read(func(r *state.Reader) {
+			_, exists := r.Queue(tenantOne, "q")
+			if lost := r.Losses(tenantOne, "s", "q").Records; exists == want.Existed || lost > 0 {
+				t.Errorf("%s: the queue exists: %v, and %d records are lost", what, exists, lost)
+			}
+		})
+	}
+	kept, deleted := state.DeleteResult{KeptFor: "s"}, state.DeleteResult{Existed: true}
+	n.apply(1, bootstrapCmd([16]byte{1}))
+	check("without a sink", deleted, push())
+	check("before the sink has started", kept, registerCmd("s"), push())
+	end := n.Now() + 1
+	n.apply(1, startCmd("s"), intentCmd(1, end), pointerCmd(1, end))
+	check("a push in the same entry", kept, push())
+	end = n.Now() + 1
+	check("an open window has all records", deleted, intentCmd(2, end))
+	check("a new queue with the name", kept, pointerCmd(2, end), push())
+	end = n.Now() + 1
+	check("the lake has all records", deleted, intentCmd(3, end), pointerCmd(3, end))
+}
