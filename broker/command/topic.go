@@ -43,7 +43,8 @@ type TopicChange struct {
 	// IfVersion is the version that the queue's configuration must still have. With 0, the queue must not
 	// exist.
 	IfVersion uint64
-	// Creates means that a client has asked to create the topic. The queue must have no partitions.
+	// Creates means that a client creates the topic, or makes it compacted before its first record. The queue
+	// must have no partitions.
 	Creates bool
 	// Compacted means that the topic is created with the cleanup.policy compact, with or without delete.
 	Compacted bool

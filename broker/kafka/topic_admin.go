@@ -72,7 +72,7 @@ var errTooManyChanges = failuref(kerr.ThrottlingQuotaExceeded,
 // change is one topic's part of a request.
 type change struct {
 	topic   string
-	creates bool // as in command.TopicChange; otherwise the topic must exist
+	creates bool // otherwise the topic must exist
 	edit    func(topic, *topicSpec) failure
 	failure
 }
@@ -117,11 +117,15 @@ func (a *admin) prepare(rd *state.Reader, ch *change) (*command.Configure, failu
 		return nil, f
 	}
 	queue := cmp.Or(t.queue, &state.QueueConfig{})
+	// Kafka Connect does not start on a topic that lacks compact, and the usual remedy is to add that
+	// policy. The passwords that follow must stay out of the lake too.
+	compacted := after.hasPolicy(policyCompact)
+	countsAsNew := ch.creates || (t.isEmpty && compacted && !before.hasPolicy(policyCompact))
 	cmd := &command.Configure{Queue: ch.topic, Topic: &command.TopicChange{
 		Topic:     after.stored(),
 		IfVersion: queue.Version,
-		Creates:   ch.creates,
-		Compacted: ch.creates && after.hasPolicy(policyCompact),
+		Creates:   countsAsNew,
+		Compacted: countsAsNew && compacted,
 	}}
 	if limits := after.limits(a.defaults); limits != before.limits(a.defaults) || cmd.Topic.KeepsAll {
 		cmd.Options = queue.LimitOptions(limits, cmd.Topic.KeepsAll)
@@ -376,6 +380,8 @@ func describeDefaults(values map[string]string) []kmsg.DescribeConfigsResponseRe
 // deleteTopics waits for the sinks like a delete over HTTP, whatever timeout the request has. A client
 // that closes its connection stops the delete, unless it has sent another request meanwhile: the end of
 // the connection is then not read until this request is answered.
+//
+// Unlike over HTTP, a successful response cannot say that records were lost. So such a delete is refused.
 func (c *conn) deleteTopics(call *service.Call, req *kmsg.DeleteTopicsRequest) (kmsg.Response, error) {
 	a, err := c.newAdmin(call, service.AccessAdmin, false)
 	if err != nil {
@@ -406,10 +412,9 @@ func (c *conn) deleteTopics(call *service.Call, req *kmsg.DeleteTopicsRequest) (
 		return nil, err
 	}
 	if len(names) > 0 {
-		for i, deletion := range call.DeleteQueues(names, service.DeleteWait) {
-			if deletion.Err != nil {
-				failures[names[i]] = a.translate(deletion.Err)
-			}
+		opts := service.DeleteOptions{Wait: service.DeleteWait, IfLossless: true}
+		for i, deletion := range call.DeleteQueues(names, opts) {
+			failures[names[i]] = a.explainDeletion(names[i], deletion)
 		}
 	}
 	for _, name := range req.TopicNames {
@@ -418,4 +423,19 @@ func (c *conn) deleteTopics(call *service.Call, req *kmsg.DeleteTopicsRequest) (
 		resp.Topics = append(resp.Topics, out)
 	}
 	return resp, nil
+}
+
+// explainDeletion returns why a topic was not deleted, if it was not.
+func (a *admin) explainDeletion(topic string, d service.Deletion) failure {
+	if d.Err != nil {
+		return a.translate(d.Err)
+	}
+	if d.KeptFor == "" {
+		return failure{}
+	}
+	a.conn.server.warn(a.call.Log(), "lossy delete").Str("topic", topic).Str("sink", d.KeptFor).
+		Msg("Kafka topic not deleted, because the sink has not mirrored its newest records")
+	return failuref(kerr.PolicyViolation, "topic %q was not deleted, because sink %q has not mirrored its newest "+
+		"records: stop the producers, check `queen status` and try again, or give up those records with "+
+		"`queen queue delete`", topic, d.KeptFor)
 }

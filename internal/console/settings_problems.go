@@ -144,7 +144,7 @@ func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkapi.R
 	awaitsChoice := func(sink sinkapi.Registration) bool { return sink.AwaitsChoice(q.Name, q.SinkOptions()) }
 	if q.ByNameOnly && slices.ContainsFunc(sinks, awaitsChoice) {
 		problem := newProblem(CauseTopicNotChosen,
-			"Topic %q was created with cleanup.policy=compact, or has the name of a deleted topic that was.", q.Name)
+			"Topic %q began with cleanup.policy=compact, or has the name of a deleted topic that did.", q.Name)
 		problems.add(problem, tenant, 0, q.Name)
 	}
 	if size >= largeTopicBytes {

@@ -332,10 +332,16 @@ func TestPatternDoesNotSelectATopicThatWasCreatedAsCompacted(t *testing.T) {
 	c.expect("a producer creates it again", c.partitions("t.deleted", true), "1")
 	c.mustCreate("t.replaced", 1)
 	c.mustCreate("t.later", 1)
+	c.expect("produce", c.produce("t.later", plainBatch("a")), "offset 0")
+	f.awaitComplete("t.later")
 	c.expect("alter", c.alter("t.later", "cleanup.policy=compact"), "ok")
+	c.expect("produce", c.produce("t.later", plainBatch("b")), "offset 1")
+	c.mustCreate("t.empty", 1)
+	f.awaitComplete("t.empty") // the sink is at work on it
+	c.expect("alter", c.alter("t.empty", "cleanup.policy=compact"), "ok")
 
-	leftOut := []string{"t.adopted", "t.altered", "t.both", "t.deleted"}
-	mirrored := []string{"t.named", "t.replaced", "t.later"}
+	leftOut := []string{"t.adopted", "t.altered", "t.both", "t.deleted", "t.empty"}
+	mirrored := []string{"t.named", "t.replaced"}
 	for _, topic := range slices.Concat(leftOut, mirrored) {
 		c.expect("produce", c.produce(topic, plainBatch("password")), "offset 0")
 	}
@@ -343,7 +349,9 @@ func TestPatternDoesNotSelectATopicThatWasCreatedAsCompacted(t *testing.T) {
 		f.awaitComplete(topic)
 		f.expectWindows(topic, "parquet 1")
 	}
-	f.await(0, listed+"[t.adopted t.altered t.both t.deleted]")
+	f.awaitComplete("t.later")
+	f.expectWindows("t.later", "parquet 1, parquet 1")
+	f.await(0, listed+"[t.adopted t.altered t.both t.deleted t.empty]")
 	for _, topic := range leftOut {
 		f.expectWindows(topic, "")
 		if _, found := f.completeness(topic); found {
@@ -353,7 +361,7 @@ func TestPatternDoesNotSelectATopicThatWasCreatedAsCompacted(t *testing.T) {
 
 	f.configure(200, "t.adopted", `"sinkEnabled":true`)
 	f.configure(200, "t.altered", `"sinkEnabled":false`)
-	c.expect("delete", c.deleteTopics("t.both", "t.deleted"), "ok ok")
+	c.expect("delete", c.deleteTopics("t.both", "t.deleted", "t.empty"), "ok ok ok")
 	f.awaitComplete("t.adopted")
 	f.await(0, "")
 	f.expectWindows("t.adopted", "parquet 1")
@@ -396,6 +404,7 @@ func TestKafkaGroupAndCompletedRetentionAreRefusedInEitherOrder(t *testing.T) {
 	configureQueue(t, n, 200, "orders", options)
 	c.expect("produce", c.produce("orders", plainBatch("a")), "offset 0")
 	c.expect("start", start(), refused)
+	c.expect("fetch", c.fetch("orders", 0), refused)
 	c.expect("commit", c.commit("g", "orders", 1), refused)
 	c.expect("groups", c.groups(), "")
 	if !strings.Contains(logs.String(), "completedRetentionSeconds would not wait") {
@@ -404,6 +413,7 @@ func TestKafkaGroupAndCompletedRetentionAreRefusedInEitherOrder(t *testing.T) {
 
 	configureQueue(t, n, 200, "orders", `{"completedRetentionSeconds":0}`)
 	c.expect("start", start(), "ok")
+	c.expect("fetch", c.fetch("orders", 0), "a")
 	c.expect("commit", c.commit("g", "orders", 1), "ok")
 	configureQueue(t, n, 400, "orders", options)
 }
