@@ -47,3 +47,45 @@ func TestKafkaToolsManageATopic(t *testing.T) {
 	kafkaTopics.mustPrint(t, addr, 0, `orders`, "--list")
 	librdkafka.produce(t, addr, "orders", orders(1, 1)) // a new topic starts at offset 0
 }
+
+func TestDeleteThatWouldLoseRecordsIsRefused(t *testing.T) {
+	lake, env := startLake(t)
+	addr, env := listener(t, env)
+	dir := t.TempDir()
+	harness.StartBroker(t, dir, env).Kill() // the sink stays registered
+	b := harness.StartBroker(t, dir, env.With("QUEEN_S3_EMBEDDED", "false"))
+	records := orders(10, 1)
+	librdkafka.produce(t, addr, "orders", records)
+	remove := []string{"--delete", "--topic", "orders"}
+	kafkaTopics.mustFail(t, `topic "orders" was not deleted`, with(remove, "--bootstrap-server", addr)...)
+	librdkafka.consume(t, addr, "orders", 1, records)
+
+	b.Kill()
+	harness.StartBroker(t, dir, env)
+	waitForLake(t, lake, "orders", len(records))
+	kafkaTopics.mustPrint(t, addr, 0, `Error.*`, remove...)
+	kafkaTopics.mustPrint(t, addr, 0, `orders`, "--list")
+}
+
+// The option is accepted until a group's first commit. A member that commits by itself would not report
+// that its commits fail.
+func TestConsumersReportCompletedRetention(t *testing.T) {
+	addr, env := listener(t, nil)
+	b := harness.StartBroker(t, t.TempDir(), env)
+	librdkafka.produce(t, addr, "orders", orders(1, 1))
+	member := kcat.start(t, "-b", addr, "-G", "billing", "-u", "-X", "auto.offset.reset=earliest",
+		"-X", "auto.commit.interval.ms=3600000", "orders")
+	harness.Eventually(t, timeLimit, func() (bool, string) { return member.printed.Load() == 1, "kcat has read nothing" })
+	queen(t, "queue", "configure", "orders", "retentionEnabled=true", "completedRetentionSeconds=3600", "--broker", b.URL)
+
+	<-member.done
+	if log := member.log.String(); !strings.Contains(log, "Policy violation") {
+		t.Errorf("kcat has ended with %v:\n%s", member.cmd.ProcessState, log)
+	}
+	for _, c := range []struct {
+		client
+		want string
+	}{{java, "error code 44"}, {librdkafka, "POLICY_VIOLATION"}, {kafkaPython, "PolicyViolation"}} {
+		c.mustFail(t, c.want, "consume", "orders", "1", "1", bootstrap(addr))
+	}
+}

@@ -123,7 +123,7 @@ func TestMirrorMakerMovesTopicsAndGroups(t *testing.T) {
 	}
 	configs := map[string]map[string]*string{
 		"orders":    {"retention.ms": new("2592000000")},
-		"clicks":    {"retention.bytes": new("1073741824")},
+		"clicks":    {},
 		"customers": {"cleanup.policy": new("compact")},
 	}
 	kafka := newAdmin(t, source)
@@ -131,6 +131,7 @@ func TestMirrorMakerMovesTopicsAndGroups(t *testing.T) {
 		detail := &sarama.TopicDetail{NumPartitions: movedPartitions, ReplicationFactor: 1}
 		detail.ConfigEntries = maps.Clone(config)
 		detail.ConfigEntries["max.compaction.lag.ms"] = new("86400000") // Queen would refuse it
+		detail.ConfigEntries["retention.bytes"] = new("1")              // Kafka keeps a segment, and Queen would not
 		check(t, kafka.CreateTopic(topic, detail, false))
 		abortTransaction(t, source, topic)
 		produce(source, topic, records[:old])
