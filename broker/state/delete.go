@@ -7,6 +7,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/retention"
 	"queen/broker/watch"
+	"queen/stages/sinkapi"
 )
 
 // DeleteResult is the result of a delete command.
@@ -44,7 +45,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err := tx.appendFrames(); err != nil {
 		return nil, err
 	}
-	sinks, err := tx.sinkReader(d.Tenant).sinksOf(d.Queue)
+	sinks, err := tx.sinkReader(d.Tenant).sinksAtDelete(q.config)
 	if err != nil {
 		return nil, err
 	}
@@ -82,6 +83,22 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		out.RetainResult = RetainResult{result}
 	}
 	return out, err
+}
+
+// sinksAtDelete is like sinksOf, for a queue that is being deleted. The delete ends sinkEnabled=false, so a
+// sink that was only paused covers the name again, and loses what it has not read.
+func (r sinkReader) sinksAtDelete(config *QueueConfig) ([]retention.Sink, error) {
+	sinks, err := r.sinksOf(config.Name)
+	if err != nil || !config.SinkOptions().IsDisabled() {
+		return sinks, err
+	}
+	registered, err := r.readRegistrations()
+	for i, s := range sinks {
+		registration, _ := registered.sinks.Find(s.Name)
+		_, covered := registration.Coverage(config.Name, sinkapi.QueueOptions{ByNameOnly: config.leavesByNameOnly()})
+		sinks[i].Retired = !covered
+	}
+	return sinks, err
 }
 
 // hasUnread reports whether the queue has records that a sink must mirror, and that are neither in the

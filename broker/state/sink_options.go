@@ -87,11 +87,17 @@ func (tx *transaction) dropSinkOptions(config *QueueConfig, hasSinks bool) error
 	switch {
 	case err != nil || o.Changed == 0 || config.Bool(command.OptSinkEnabled):
 		return err
-	case hasSinks || o.TableDays > 0 || o.ByNameOnly:
-		kept := sinkapi.QueueOptions{TableDays: o.TableDays, ByNameOnly: o.ByNameOnly, Changed: tx.now()}
+	case hasSinks || o.TableDays > 0 || config.leavesByNameOnly():
+		kept := sinkapi.QueueOptions{TableDays: o.TableDays, ByNameOnly: config.leavesByNameOnly(), Changed: tx.now()}
 		return tx.putJSON(config.Tenant, key, kept)
 	}
 	return tx.writeEntries(config.Tenant, kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: key})
+}
+
+// leavesByNameOnly reports whether the queue's name has ByNameOnly once the queue is deleted. That includes a
+// topic that became compacted too late for ByNameOnly, and that an administrator has kept out of the lake.
+func (q *QueueConfig) leavesByNameOnly() bool {
+	return q.ByNameOnly || (q.Topic.KeepsAll && q.SinkOptions().IsDisabled())
 }
 
 // inheritOptions gives a new queue the options that it takes from a deleted queue with its name. A

@@ -370,6 +370,34 @@ func TestPatternDoesNotSelectATopicThatWasCreatedAsCompacted(t *testing.T) {
 	}
 }
 
+func TestDeleteOfAPausedTopicHidesNoLoss(t *testing.T) {
+	t.Parallel()
+	f, _ := newHourFixture(t)
+	f.restart(f.sink(kafkaOn, "QUEEN_S3_QUEUES=*")...)
+	c := dialKafka(t, f.node)
+	for _, topic := range []string{"configs", "orders"} {
+		c.mustCreate(topic, 1)
+		c.expect("produce", c.produce(topic, plainBatch("a")), "offset 0")
+		f.awaitComplete(topic)
+		f.configure(200, topic, `"sinkEnabled":false`)
+		c.expect("produce", c.produce(topic, plainBatch("b")), "offset 1")
+	}
+	c.expect("alter", c.alter("configs", "cleanup.policy=compact"), "ok")
+	c.expect("delete", c.deleteTopics("orders", "configs"), "POLICY_VIOLATION ok")
+	c.expect("what is kept", c.fetch("orders", 0), "a b")
+
+	c.expect("a worker creates the topic again", c.partitions("configs", true), "1")
+	c.expect("produce", c.produce("configs", plainBatch("password")), "offset 0")
+	response := f.call(200, "DELETE", "/api/v1/resources/queues/orders", "")
+	if !strings.Contains(response, `"lost":[{"sink":"default","records":1}]`) {
+		t.Errorf("the delete over HTTP does not report the loss: %s", response)
+	}
+	f.awaitComplete("orders")
+	f.await(0, "records_lost default[orders], compacted_topic_not_mirrored [configs]")
+	f.expectWindows("orders", "parquet 1, parquet 0 lost 1")
+	f.expectWindows("configs", "parquet 1")
+}
+
 // A sink's registration keeps a name after a pattern has taken its place in the settings.
 func TestCompactedTopicThatIsNoLongerNamedAwaitsAChoice(t *testing.T) {
 	t.Parallel()
