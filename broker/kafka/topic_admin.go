@@ -436,6 +436,6 @@ func (a *admin) explainDeletion(topic string, d service.Deletion) failure {
 	a.conn.server.warn(a.call.Log(), "lossy delete").Str("topic", topic).Str("sink", d.KeptFor).
 		Msg("Kafka topic not deleted, because the sink has not mirrored its newest records")
 	return failuref(kerr.PolicyViolation, "topic %q was not deleted, because sink %q has not mirrored its newest "+
-		"records: stop the producers, check `queen status` and try again, or give up those records with "+
-		"`queen queue delete`", topic, d.KeptFor)
+		"records: stop the producers and let the sink catch up (see `queen sink list`), or give up those records "+
+		"with `queen queue delete`", topic, d.KeptFor)
 }

@@ -55,7 +55,7 @@ func (c *conn) checkConsumers(call *service.Call, t topic) failure {
 	}
 	c.server.warn(call.Log(), "completed retention").Str("topic", t.queue.Name).
 		Msg("Kafka consumer rejected, because completedRetentionSeconds would not wait for it: " +
-			"set that option to 0, and use retentionSeconds")
+			"configure completedRetentionSeconds=0 together with a retentionSeconds, or with retentionEnabled=false")
 	return failure{code: kerr.PolicyViolation}
 }
 
