@@ -75,8 +75,8 @@ func TestConsumersReportCompletedRetention(t *testing.T) {
 	librdkafka.produce(t, addr, "orders", orders(1, 1))
 	member := kcat.start(t, "-b", addr, "-G", "billing", "-u", "-X", "auto.offset.reset=earliest",
 		"-X", "auto.commit.interval.ms=3600000", "orders")
-	harness.Eventually(t, timeLimit, func() (bool, string) { return member.printed.Load() == 1, "kcat has read nothing" })
-	queen(t, "queue", "configure", "orders", "retentionEnabled=true", "completedRetentionSeconds=3600", "--broker", b.URL)
+	harness.Eventually(t, timeLimit, func() (bool, string) { return member.printed.Load() == 1, "kcat read nothing" })
+	queen(t, "queue", "configure", "orders", "retentionEnabled=true", "completedRetentionSeconds=60", "--broker", b.URL)
 
 	<-member.done
 	if log := member.log.String(); !strings.Contains(log, "Policy violation") {
