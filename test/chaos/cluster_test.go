@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/consumetest"
 	"queen/test/harness"
 )
 
@@ -103,8 +104,12 @@ func newCluster(t testing.TB, work string, p profile) *cluster {
 	return c
 }
 
-// createQueues creates the queues of the pushers and the Kafka topic, with options in JSON.
+// createQueues creates the queues of the pushers and the Kafka topic, with options in JSON. It first creates
+// the consumers' queue that has retention, so that damageSegment knows that queue's ID, which is 1.
 func (c *cluster) createQueues(options string) error {
+	if err := c.configure("{}", consumetest.TrimmedQueue); err != nil {
+		return err
+	}
 	if err := createKafkaTopic(c.t.Context(), kafkaTopic); err != nil {
 		return err
 	}

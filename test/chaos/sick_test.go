@@ -142,19 +142,23 @@ func (n *node) startOnNewDisk() error {
 	return err
 }
 
-// damageSegment flips a bit in any segment. The node must repair the file by itself. That is usually
-// too quick for the status to show.
+// damageSegment flips a bit in a queue without retention. The node must repair the file by itself. That is
+// usually too quick for the status to show.
+//
+// It also flips a bit in the queue that has retention (see createQueues). That bit may stay, because no node
+// checks the payloads of removed records, which may have been erased. The audits show that it does no harm.
 func damageSegment(s *sickNode, r *rand.Rand) error {
-	path, offset, was, err := flipAnyBit(filepath.Join(s.dir, "segments", "*", "*.seg"), r)
+	segments := filepath.Join(s.dir, "segments")
+	if _, _, _, err := flipAnyBit(filepath.Join(segments, "0000000000000001", "*.seg"), r); err != nil {
+		return err
+	}
+	path, offset, was, err := flipAnyBit(filepath.Join(segments, "000000000000000[^1]", "*.seg"), r)
 	if err != nil {
 		return err
 	}
 	err = poll(goalLimit, func() error {
 		data, err := os.ReadFile(path)
-		switch {
-		case errors.Is(err, fs.ErrNotExist): // retention has removed the segment
-			return nil
-		case err == nil && (offset >= int64(len(data)) || data[offset] != was):
+		if err == nil && (offset >= int64(len(data)) || data[offset] != was) {
 			return fmt.Errorf("byte %d of %s is not repaired", offset, path)
 		}
 		return err
