@@ -58,6 +58,9 @@ func TestChaos(t *testing.T) {
 	defer c.saveLogs(run)
 	// The dedup window is a week, so that a repeated push is still recognized after a clock has
 	// jumped by an hour.
+	if err := c.configure("{}", consumetest.TrimmedQueue); err != nil { // first, see trimmedDir
+		run.Fatal(err)
+	}
 	if err := c.createQueues(`{"dedupWindowSeconds":604800}`); err != nil {
 		run.Fatal(err)
 	}

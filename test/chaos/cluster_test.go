@@ -16,7 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/testutil/consumetest"
 	"queen/test/harness"
 )
 
@@ -104,12 +103,8 @@ func newCluster(t testing.TB, work string, p profile) *cluster {
 	return c
 }
 
-// createQueues creates the queues of the pushers and the Kafka topic, with options in JSON. It first creates
-// the consumers' queue that has retention, so that damageSegment knows that queue's ID, which is 1.
+// createQueues creates the queues of the pushers and the Kafka topic, with options in JSON.
 func (c *cluster) createQueues(options string) error {
-	if err := c.configure("{}", consumetest.TrimmedQueue); err != nil {
-		return err
-	}
 	if err := createKafkaTopic(c.t.Context(), kafkaTopic); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -142,28 +143,52 @@ func (n *node) startOnNewDisk() error {
 	return err
 }
 
-// damageSegment flips a bit in a queue without retention. The node must repair the file by itself. That is
-// usually too quick for the status to show.
-//
-// It also flips a bit in the queue that has retention (see createQueues). That bit may stay, because no node
-// checks the payloads of removed records, which may have been erased. The audits show that it does no harm.
+// trimmedDir has the segments of the only queue with retention. TestChaos creates that queue first, so its ID is 1.
+const trimmedDir = "0000000000000001"
+
+// damageSegment flips a bit in the queue with retention, and one in another queue. The node must repair the files
+// by itself. That is usually too quick for the status to show.
 func damageSegment(s *sickNode, r *rand.Rand) error {
-	segments := filepath.Join(s.dir, "segments")
-	if _, _, _, err := flipAnyBit(filepath.Join(segments, "0000000000000001", "*.seg"), r); err != nil {
-		return err
-	}
-	path, offset, was, err := flipAnyBit(filepath.Join(segments, "000000000000000[^1]", "*.seg"), r)
-	if err != nil {
-		return err
-	}
-	err = poll(goalLimit, func() error {
-		data, err := os.ReadFile(path)
-		if err == nil && (offset >= int64(len(data)) || data[offset] != was) {
-			return fmt.Errorf("byte %d of %s is not repaired", offset, path)
+	for _, dir := range []string{trimmedDir, "000000000000000[^1]"} {
+		path, offset, was, err := flipAnyBit(filepath.Join(s.dir, "segments", dir, "*.seg"), r)
+		if err != nil {
+			return err
 		}
+		if err := poll(goalLimit, func() error { return checkRepaired(path, offset, was) }); err != nil {
+			return err
+		}
+	}
+	return s.checkProgress()
+}
+
+// checkRepaired checks that a byte of a segment has its old value. The queue with retention removes its records
+// within seconds. No node checks the bodies of removed records, so there only the headers must be repaired.
+func checkRepaired(path string, offset int64, was byte) error {
+	trimmed := filepath.Base(filepath.Dir(path)) == trimmedDir
+	data, err := os.ReadFile(path)
+	switch {
+	case trimmed && errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
 		return err
-	})
-	return errors.Join(err, s.checkProgress())
+	case offset < int64(len(data)) && (data[offset] == was || (trimmed && isInBody(data[:offset]))):
+		return nil
+	}
+	return fmt.Errorf("byte %d of %s is not repaired", offset, path)
+}
+
+// isInBody reports whether the byte that follows the given beginning of a segment is in the body of a frame.
+// See docs/internals/formats.md, section 4.
+func isInBody(before []byte) bool {
+	const segmentHeaderLen, frameHeaderLen, bodyLenOffset, blockLen = 32, 64, 52, 256 << 10
+	for frame := segmentHeaderLen; frame+frameHeaderLen <= len(before); {
+		bodyLen := int(binary.BigEndian.Uint32(before[frame+bodyLenOffset:]))
+		body := frame + frameHeaderLen + 4*((bodyLen+blockLen-1)/blockLen) // each block has a checksum
+		if frame = body + bodyLen; len(before) < frame {
+			return len(before) >= body
+		}
+	}
+	return false
 }
 
 // damageState flips a bit in a table of pebble. The node cannot repair that, so the status must ask
