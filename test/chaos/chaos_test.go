@@ -56,11 +56,11 @@ func TestChaos(t *testing.T) {
 	run := withFailureSummary(t, fmt.Sprintf("%s=%d %s=%s", seedVar, seed, durationVar, duration))
 	c := newCluster(run, setUpMounts(t), chaosProfile())
 	defer c.saveLogs(run)
-	// The dedup window is a week, so that a repeated push is still recognized after a clock has
-	// jumped by an hour.
 	if err := c.configure("{}", consumetest.TrimmedQueue); err != nil { // first, see trimmedDir
 		run.Fatal(err)
 	}
+	// The dedup window is a week, so that a repeated push is still recognized after a clock has
+	// jumped by an hour.
 	if err := c.createQueues(`{"dedupWindowSeconds":604800}`); err != nil {
 		run.Fatal(err)
 	}

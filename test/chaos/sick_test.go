@@ -150,7 +150,13 @@ const trimmedDir = "0000000000000001"
 // by itself. That is usually too quick for the status to show.
 func damageSegment(s *sickNode, r *rand.Rand) error {
 	for _, dir := range []string{trimmedDir, "000000000000000[^1]"} {
-		path, offset, was, err := flipAnyBit(filepath.Join(s.dir, "segments", dir, "*.seg"), r)
+		var path string
+		var offset int64
+		var was byte
+		err := poll(goalLimit, func() (err error) { // the first fault of a run may come before the first push
+			path, offset, was, err = flipAnyBit(filepath.Join(s.dir, "segments", dir, "*.seg"), r)
+			return err
+		})
 		if err != nil {
 			return err
 		}
