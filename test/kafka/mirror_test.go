@@ -111,7 +111,8 @@ func TestMirrorMakerMovesTopicsAndGroups(t *testing.T) {
 		all    = copied + 60
 	)
 	began := time.Now()
-	firstDay := began.UTC().Truncate(24*time.Hour).AddDate(0, 0, -historyDays)
+	// The records after the history fall on yesterday, because Kafka rejects a timestamp over an hour ahead.
+	firstDay := began.UTC().Truncate(24*time.Hour).AddDate(0, 0, -historyDays-1)
 	records := history(firstDay, all)
 	source := startKafka(t)
 	produce := func(addr, topic string, records []string) {
