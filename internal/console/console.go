@@ -58,6 +58,9 @@ type Options struct {
 	// PausedTenants returns the UUIDs of the tenants whose sinks are paused on purpose. It may be
 	// nil.
 	PausedTenants func() (map[string]bool, error)
+	// LakeDir, if not "", is the absolute path of a directory that has the objects of the default
+	// tenant's bucket as files.
+	LakeDir string
 }
 
 // Console implements api.Console. It is safe for concurrent use.

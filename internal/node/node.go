@@ -64,6 +64,9 @@ type Options struct {
 	// AuthFailureDelay is how long a rejection is delayed if the client has failed to authenticate
 	// too often. The default is one second.
 	AuthFailureDelay time.Duration
+	// LakeDir, if not "", is the absolute path of a directory that has the objects of the default
+	// tenant's bucket as files. The console's query then reads those files instead of the bucket.
+	LakeDir string
 }
 
 // Validate reports every problem.
@@ -304,7 +307,14 @@ func (n *Node) newHandler(svc *service.Service, security api.Security) (*api.Han
 }
 
 func (n *Node) newConsole() *console.Console {
-	o := console.Options{Broker: n.broker, Version: Version, Now: n.opts.Now, Ready: n.ready, Key: n.key.Fingerprint()}
+	o := console.Options{
+		Broker:  n.broker,
+		Version: Version,
+		Now:     n.opts.Now,
+		Ready:   n.ready,
+		Key:     n.key.Fingerprint(),
+		LakeDir: n.opts.LakeDir,
+	}
 	if n.sink != nil {
 		o.Sinks = n.sink
 	}
