@@ -66,7 +66,7 @@ func newGCCommand(environ []string) *cobra.Command {
 	var minAge time.Duration
 	var remove bool
 	cmd := withJSON(&cobra.Command{
-		Use:     "gc TARGET",
+		Use:     "gc [TARGET]",
 		Short:   "Remove superseded metadata and unused copies of Iceberg tables",
 		Long:    gcHelp + targetHelp,
 		Example: "  queen lake gc s3://lake\n  queen lake gc s3://lake --delete",
@@ -78,7 +78,7 @@ func newGCCommand(environ []string) *cobra.Command {
 		if minAge < 0 {
 			return usagef("--min-age is %v: it must not be negative", minAge)
 		}
-		l, err := flags.open(cmd, environ, args[0])
+		l, err := flags.open(cmd, environ, args)
 		if err != nil {
 			return err
 		}

@@ -23,11 +23,12 @@ import (
 	"queen/upload/s3client"
 )
 
-const targetHelp = `TARGET is s3://BUCKET[/PREFIX], or a local directory with the contents of a bucket.
-A bucket is accessed with QUEEN_S3_ENDPOINT, QUEEN_S3_REGION, QUEEN_S3_ACCESS_KEY,
-QUEEN_S3_SECRET_KEY and QUEEN_S3_PATH_STYLE.`
+const targetHelp = `TARGET is s3://BUCKET[/PREFIX], or a local directory with the contents of a bucket, such as the
+queen-dev/lake of "queen dev". The default is the bucket in QUEEN_S3_BUCKET. A bucket is accessed
+with QUEEN_S3_ENDPOINT, QUEEN_S3_REGION, QUEEN_S3_ACCESS_KEY, QUEEN_S3_SECRET_KEY and
+QUEEN_S3_PATH_STYLE.`
 
-const verifyHelp = `Audit a lake, and exit with code 1 if it has errors.
+const verifyHelp = `Audit a lake, and exit with code 1 if it has errors or is empty.
 
 With --broker or QUEEN_BROKER, the command also compares each record with the broker's log. It
 reports how many records are not mirrored yet, and how old the oldest of them is. Such records are
@@ -44,9 +45,9 @@ not answer, the command prints a warning and leaves those columns out.
 With --iceberg and --broker, the statements use the broker's catalog.
 
 The command warns of each queue that gets no table, and of each Iceberg table that lacks records of
-the lake. It exits with code 1 if the engine cannot read a queue: Athena and Trino cannot read one
-that has both JSONL and Parquet. Run the command again after a change of the sink's alignment, or the
-views miss the new objects.`
+the lake. It exits with code 1 if the lake is empty, or if the engine cannot read a queue: Athena and
+Trino cannot read one that has both JSONL and Parquet. Run the command again after a change of the
+sink's alignment, or the views miss the new objects.`
 
 const catHelp = `Print the records of a lake as uncompressed JSON lines.
 
@@ -60,13 +61,13 @@ func newLakeCommand(environ []string) *cobra.Command {
 		Use:     "lake",
 		Short:   "Inspect, verify, replay and maintain a lake",
 		Long:    "Inspect, verify, replay and maintain a lake.\n\n" + targetHelp,
-		Example: "  queen lake stats s3://lake\n  queen lake verify s3://lake --broker 127.0.0.1:6632",
+		Example: "  queen lake stats\n  queen lake ls queen-dev/lake\n  queen lake verify s3://lake --broker 127.0.0.1:6632",
 	}
 	var flags lakeFlags
 	add := func(cmd *cobra.Command, do func(context.Context, *cobra.Command, *openLake) error) *cobra.Command {
 		cmd.Long = cmp.Or(cmd.Long, cmd.Short+".") + "\n\n" + targetHelp
 		cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
-			l, err := flags.open(cmd, environ, args[0])
+			l, err := flags.open(cmd, environ, args)
 			if err != nil {
 				return err
 			}
@@ -77,14 +78,14 @@ func newLakeCommand(environ []string) *cobra.Command {
 		return cmd
 	}
 	add(withJSON(&cobra.Command{
-		Use:     "ls TARGET",
+		Use:     "ls [TARGET]",
 		Aliases: []string{"list"},
 		Short:   "List the windows of a lake",
-		Example: "  queen lake ls s3://lake --queue orders",
+		Example: "  queen lake ls\n  queen lake ls s3://lake --queue orders",
 	}), listLake)
 	var catOptions catFlags
 	cat := add(&cobra.Command{
-		Use:   "cat TARGET",
+		Use:   "cat [TARGET]",
 		Short: "Print the records of a lake as uncompressed JSON lines",
 		Long:  catHelp,
 		Example: "  queen lake cat s3://lake --queue orders | jq .payload\n" +
@@ -93,14 +94,14 @@ func newLakeCommand(environ []string) *cobra.Command {
 	cat.Flags().StringVarP(&catOptions.partition, "partition", "p", "", "print only the partition with this `name`")
 	catOptions.times.register(cat, "print the records")
 	add(withJSON(&cobra.Command{
-		Use:     "stats TARGET",
+		Use:     "stats [TARGET]",
 		Short:   "Print the windows, records, bytes, gaps, losses and lag of each queue",
 		Example: "  queen lake stats s3://lake\n  queen lake stats ./copy-of-the-bucket --json",
 	}), lakeStats)
 
 	var broker clientFlags
 	ddl := add(withJSON(&cobra.Command{
-		Use:   "ddl TARGET",
+		Use:   "ddl [TARGET]",
 		Short: "Print SQL statements that define a view or table for each queue",
 		Long:  ddlHelp,
 		Example: "  queen lake ddl s3://lake --for duckdb --broker 127.0.0.1:6632 > views.sql\n" +
@@ -118,7 +119,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 	ddl.Flags().Bool("iceberg", false, "open the Iceberg tables instead, in "+strings.Join(lake.IcebergReaders(), ", "))
 
 	verify := add(withJSON(&cobra.Command{
-		Use:     "verify TARGET",
+		Use:     "verify [TARGET]",
 		Short:   "Audit a lake, and exit with code 1 if it has errors",
 		Long:    verifyHelp,
 		Example: "  queen lake verify s3://lake\n  queen lake verify s3://lake --broker 127.0.0.1:6632 --wait 10m",
@@ -207,6 +208,10 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if err != nil {
 		return err
 	}
+	l.ifEmpty = errors.New("printed no SQL, because a view needs at least one window of its queue")
+	if sql.Len() == 0 {
+		summary.WithoutTable = summary.Queues
+	}
 	if !wantsJSON(cmd) {
 		fmt.Fprint(payloadOutput(cmd), sql.String())
 	}
@@ -234,6 +239,10 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		if l.options.Log == nil && cmd.Flags().Changed(name) {
 			return usagef("--%s needs --broker or QUEEN_BROKER", name)
 		}
+	}
+	l.ifEmpty = errors.New("nothing was verified")
+	if l.options.Log != nil {
+		l.ifEmpty = errors.New("nothing was compared with the broker")
 	}
 	problems := []lake.Problem{}
 	warnings := l.collectWarnings(cmd)
@@ -267,16 +276,9 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 // lakeFlags select a lake, and a part of it.
 type lakeFlags struct{ prefix, tenant, queue string }
 
-// register adds the flags to cmd, which takes TARGET as its argument.
+// register adds the flags to cmd, which takes TARGET as its optional argument.
 func (f *lakeFlags) register(cmd *cobra.Command) {
-	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if len(args) == 0 ||
-			(slices.Contains([]string{"", "s3:"}, strings.Trim(args[0], "/ \t\r\n")) && args[0] != "/") {
-			return fmt.Errorf("lake %s needs a TARGET: s3://BUCKET, or a directory with the contents of a bucket",
-				cmd.Name())
-		}
-		return cobra.MaximumNArgs(1)(cmd, args)
-	}
+	cmd.Args = cobra.MaximumNArgs(1)
 	flags := cmd.Flags()
 	flags.StringVar(&f.prefix, "prefix", "", "root of the object keys (default: QUEEN_S3_PREFIX, or queen)")
 	flags.StringVar(&f.queue, "queue", "", "read only this queue")
@@ -296,12 +298,36 @@ type openLake struct {
 	store    lake.Store
 	options  lake.Options
 	location lake.Location
+	// ifEmpty is set by a command that cannot do its job on an empty lake. The command then fails
+	// with this error.
+	ifEmpty error
 }
 
-// open returns the lake at target. A directory needs no settings; a bucket's settings come from the
-// environment.
-func (f *lakeFlags) open(cmd *cobra.Command, environ []string, target string) (*openLake, error) {
-	l := &openLake{target: strings.TrimSpace(target), options: lake.Options{Tenant: f.tenant, Queue: f.queue}}
+// lakeTarget returns the TARGET in args, or else the bucket that the environment names. An empty
+// TARGET is an error, because a script with an unset variable must not get the default.
+func lakeTarget(cmd *cobra.Command, environ, args []string) (string, error) {
+	if len(args) > 0 {
+		target := strings.TrimSpace(args[0])
+		if target == "" || strings.Trim(target, "/") == "s3:" {
+			return "", usagef("TARGET is %q: name s3://BUCKET, or a directory with the contents of a bucket", target)
+		}
+		return target, nil
+	}
+	if bucket := config.ClientBucket(environ); bucket != "" {
+		return "s3://" + bucket, nil
+	}
+	return "", usagef("QUEEN_S3_BUCKET is not set, so name the lake: `%[1]s s3://BUCKET`, "+
+		"or `%[1]s queen-dev/lake` for the lake of `queen dev`", cmd.CommandPath())
+}
+
+// open returns the lake that args or the environment name. A directory needs no settings; a bucket's
+// settings come from the environment.
+func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake, error) {
+	target, err := lakeTarget(cmd, environ, args)
+	if err != nil {
+		return nil, err
+	}
+	l := &openLake{target: target, options: lake.Options{Tenant: f.tenant, Queue: f.queue}}
 	path, remote := strings.CutPrefix(l.target, "s3://")
 	bucket, inTarget, _ := strings.Cut(path, "/")
 	prefix := strings.TrimSpace(f.prefix)
@@ -443,13 +469,13 @@ func (l *openLake) finish(
 		if err := l.checkEmpty(ctx, summary); err != nil {
 			return err
 		}
+		failure = l.ifEmpty
 		text = fmt.Sprintf("the lake is empty: no window has been written under %s/ in %s", l.options.Prefix, l.target)
 		if summary.OtherQueues {
 			text = fmt.Sprintf("queue %q has no window yet", l.options.Queue)
 		}
 		if summary.Broker != nil {
 			text += "; " + summary.Broker.String()
-			failure = errors.New("nothing was compared with the broker")
 		}
 	case summary.Problems > 0:
 		text = fmt.Sprintf("FAULTS: %d in %s", summary.Problems, summary)

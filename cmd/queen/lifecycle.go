@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/internal/cli/client"
+	"queen/internal/config"
 	"queen/stages/sinkapi"
 )
 
@@ -21,7 +22,7 @@ const lifecycleHelp = `Print the S3 lifecycle rules that delete the days which I
 
 Each queue with the option sinkTableDays gets a rule for its data objects, and a rule for the copies of
 its compacted days. Both delete an object some days after the table has dropped it. Manifests and the
-table's metadata are never deleted. The command changes nothing.
+table's metadata are never deleted. The command changes nothing. The default bucket is QUEEN_S3_BUCKET.
 
 "aws s3api put-bucket-lifecycle-configuration" replaces all rules of a bucket. So give --merge the output
 of "aws s3api get-bucket-lifecycle-configuration". The result then keeps the bucket's rules, except for
@@ -44,18 +45,19 @@ type lifecycleRule struct {
 type lifecycleFlags struct {
 	margin int64
 	merge  string
+	bucket string // the default
 }
 
 func newLifecycleCommand(environ []string) *cobra.Command {
-	var f lifecycleFlags
+	f := lifecycleFlags{bucket: config.ClientBucket(environ)}
 	cmd := &cobra.Command{
-		Use:   "lifecycle s3://BUCKET",
+		Use:   "lifecycle [s3://BUCKET]",
 		Short: "Print the lifecycle rules that match the queue option sinkTableDays",
 		Long:  lifecycleHelp,
 		Example: "  aws s3api get-bucket-lifecycle-configuration --bucket lake > old.json\n" +
 			"  queen lake lifecycle s3://lake --merge old.json > new.json\n" +
 			"  aws s3api put-bucket-lifecycle-configuration --bucket lake --lifecycle-configuration file://new.json",
-		Args: cobra.ExactArgs(1),
+		Args: cobra.MaximumNArgs(1),
 	}
 	cmd.Flags().Int64Var(&f.margin, "margin-days", 5,
 		"`days` between a drop and the deletion; must exceed QUEEN_S3_ICEBERG_SNAPSHOT_HOURS and any outage")
@@ -64,10 +66,13 @@ func newLifecycleCommand(environ []string) *cobra.Command {
 }
 
 func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	bucket, isURL := strings.CutPrefix(strings.TrimSuffix(args[0], "/"), "s3://")
+	target := append(args, "s3://"+f.bucket)[0]
+	bucket, isURL := strings.CutPrefix(strings.TrimSuffix(target, "/"), "s3://")
 	switch {
+	case len(args) == 0 && f.bucket == "":
+		return usagef("QUEEN_S3_BUCKET is not set, so name the bucket: `queen lake lifecycle s3://BUCKET`")
 	case !isURL || bucket == "" || strings.Contains(bucket, "/"):
-		return usagef("%q is not s3://BUCKET: lifecycle rules belong to a whole bucket", args[0])
+		return usagef("%q is not s3://BUCKET: lifecycle rules belong to a whole bucket", target)
 	case f.margin < 1 || f.margin > 1000:
 		return usagef("--margin-days is %d: it must be between 1 and 1000", f.margin)
 	}

@@ -23,15 +23,14 @@ import (
 
 const rootHelp = `Queen is a message broker with an exactly-once S3 sink.
 
-Without a command, queen runs the broker. The broker is configured by environment variables; see
-"queen settings".
+To try it, start a broker with a local lake, and use it from a second terminal:
 
-` + exitCodesHelp
+  queen dev
+  queen push orders '{"total": 42}'
+  queen lake cat queen-dev/lake
 
-const rootExamples = `  queen
-  queen push orders orders.jsonl
-  queen tail orders --follow
-  queen lake verify s3://lake --broker 127.0.0.1:6632`
+To use your own bucket, set the variables that "queen settings" lists, test them with "queen check",
+and run "queen serve". Without a command, queen also serves.`
 
 func main() {
 	// Every file that Queen creates holds user data, so files get mode 0600 and directories 0700.
@@ -71,7 +70,6 @@ func newRootCommand(environ []string) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "queen",
 		Long:          rootHelp,
-		Example:       rootExamples,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -82,27 +80,49 @@ func newRootCommand(environ []string) *cobra.Command {
 		},
 	}
 	root.Flags().BoolVarP(&showVersion, "version", "v", false, "print the version")
-	root.AddCommand(
+	addGroup(root, "Run a broker",
 		newServeCommand(environ),
 		newStatusCommand(environ),
-		newBackupCommand(environ),
-		newRestoreCommand(),
-		newLakeCommand(environ),
-		newSinkCommand(environ),
-		newSettingsCommand(environ),
-		newCheckCommand(environ),
-		newBenchCommand(environ),
+	)
+	addGroup(root, "Push and read records",
 		newPushCommand(environ),
 		newTailCommand(environ),
+	)
+	addGroup(root, "Work with the lake",
+		newLakeCommand(environ),
+		newSinkCommand(environ),
+	)
+	addGroup(root, "Manage queues and consumers",
 		newQueueCommand(environ),
 		newGroupCommand(environ),
 		newDLQCommand(environ),
-		newTenantCommand(environ),
+	)
+	addGroup(root, "Configure and tune",
+		newSettingsCommand(environ),
+		newCheckCommand(environ),
+		newBenchCommand(environ),
+	)
+	addGroup(root, "Operate a cluster",
+		newBackupCommand(environ),
+		newRestoreCommand(),
 		newClusterCommand(environ),
+		newTenantCommand(environ),
+	)
+	root.AddCommand(
+		&cobra.Command{Use: "exit-codes", Short: "What each exit code means", Long: exitCodesHelp},
 		newReferenceCommand(),
 		newVersionCommand(),
 	)
 	return root
+}
+
+// addGroup adds commands to parent, whose help lists them in alphabetical order under a title.
+func addGroup(parent *cobra.Command, title string, commands ...*cobra.Command) {
+	parent.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+	for _, cmd := range commands {
+		cmd.GroupID = title
+	}
+	parent.AddCommand(commands...)
 }
 
 // addBuiltinCommands adds cobra's help and completion commands, and makes all commands reject

@@ -53,7 +53,8 @@ func TestArguments(t *testing.T) {
 		{"version", exitOK, "queen 0.", ""},
 		{"--version", exitOK, "queen 0.", ""},
 		{"-v", exitOK, "queen 0.", ""},
-		{"help", exitOK, "queen lake verify", ""},
+		{"help", exitOK, "Run a broker:\n", ""},
+		{"help exit-codes", exitOK, "64  invalid arguments", ""},
 		{"help lake ddl", exitOK, "--for engine", ""},
 		{"completion bash", exitOK, "bash completion", ""},
 		{"completion x", exitUsage, "", `unknown command "x"`},
@@ -89,12 +90,13 @@ func TestArguments(t *testing.T) {
 		{"settings -h", exitOK, "queen settings", ""},
 		{"lake", exitUsage, "", "lake requires a command: cat, ddl, drop, gc, lifecycle, ls, replay, resume"},
 		{"lake rm a", exitUsage, "", `unknown command "rm"`},
-		{"lake ls", exitUsage, "", "needs a TARGET"},
+		{"lake ls", exitUsage, "", "or `queen lake ls queen-dev/lake` for the lake of `queen dev`"},
+		{"lake lifecycle", exitUsage, "", "QUEEN_S3_BUCKET is not set"},
 		{"lake ls a b", exitUsage, "", "accepts at most 1 arg(s), received 2"},
 		{"lake verify --broker ftp://h a", exitUsage, "", "--broker is invalid: use HOST:PORT or a URL"},
 		{"lake verify --broker= a", exitUsage, "", "--broker is invalid"},
 		{"backup - --broker 127.0.0.1:1", exitFailed, "", "cannot reach the broker: dial tcp 127.0.0.1:1"},
-		{"lake ls s3://", exitUsage, "", "needs a TARGET"},
+		{"lake ls s3://", exitUsage, "", `TARGET is "s3://"`},
 		{"lake ls --broker x a", exitUsage, "", "unknown flag: --broker"},
 		{"lake ddl a", exitUsage, "", "--for must be one of athena, clickhouse, duckdb, spark, trino"},
 		{"lake ddl --for oracle a", exitUsage, "", "--for must be one of athena"},
@@ -115,6 +117,9 @@ func TestArguments(t *testing.T) {
 		{"lake verify --align hour /nonexistent", exitFailed, "", "no such file"},
 		{"lake verify /nonexistent", exitFailed, "", "no such file"},
 		{"lake ls ../../docs", exitOK, "the lake is empty: no window has been written under queen/ in ../../docs", ""},
+		{"lake ddl --for duckdb ../../docs", exitFailed, "", "printed no SQL"},
+		{"lake verify ../../docs", exitFailed, "the lake is empty", "nothing was verified"},
+		{"lake replay ../../docs", exitFailed, "the lake is empty", "nothing was replayed"},
 		{"lake ls ../../docs --prefix reference", exitFailed, "", "no lake under reference/ in ../../docs, only other"},
 		{"lake verify s3://lake", exitConfig, "", "queen: QUEEN_S3_ENDPOINT is not set: it is"},
 		{"lake verify --prefix us s3://lake/eu", exitUsage, "", "conflicting prefixes: eu in TARGET, us in --prefix"},
@@ -137,10 +142,17 @@ func TestTargetSelectsPrefix(t *testing.T) {
 	for target, want := range map[string]string{
 		"s3://lake": "root", "s3://lake/": "root", "s3://lake/a/b/": "a/b", "dir": "root",
 	} {
-		l, err := new(lakeFlags).open(&cobra.Command{}, env, target)
+		l, err := new(lakeFlags).open(&cobra.Command{}, env, []string{target})
 		if err != nil || l.options.Prefix != want {
 			t.Errorf("%s: %+v %v", target, l, err)
 		}
+	}
+	l, err := new(lakeFlags).open(&cobra.Command{}, env, nil)
+	if err != nil || l.location.Bucket != "other" || l.options.Prefix != "root" {
+		t.Errorf("without a target: %+v %v", l, err)
+	}
+	if l, err := new(lakeFlags).open(&cobra.Command{}, env, []string{""}); err == nil {
+		t.Errorf("an empty target opens %s", l.target)
 	}
 }
 

@@ -60,7 +60,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 	var times timeRange
 	var dryRun bool
 	cmd := withJSON(&cobra.Command{
-		Use:     "replay TARGET",
+		Use:     "replay [TARGET]",
 		Short:   "Push the records of a lake into a broker, exactly once",
 		Long:    replayHelp,
 		Example: replayExamples,
@@ -80,7 +80,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 		}
 		r.From = times.from.or(record.Beginning)
 		r.To = times.to.or(math.MaxInt64)
-		l, err := source.open(cmd, environ, args[0])
+		l, err := source.open(cmd, environ, args)
 		if err != nil {
 			return err
 		}
@@ -89,6 +89,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 		case err != nil:
 			return err
 		case len(queues) == 0:
+			l.ifEmpty = errors.New("nothing was replayed")
 			return l.finish(ctx, cmd, summary, map[string]any{"queues": []any{}}, cmd.OutOrStdout())
 		case slices.ContainsFunc(queues, func(q lake.Queue) bool { return q.Tenant != queues[0].Tenant }):
 			return usagef("the lake has several tenants, such as %s: select one with --tenant", queues[0].Tenant)

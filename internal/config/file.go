@@ -95,6 +95,9 @@ const (
 // ClientBroker returns QUEEN_BROKER, or "" if it is not set.
 func ClientBroker(environ []string) string { return parseEnviron(environ)[brokerVar] }
 
+// ClientBucket returns QUEEN_S3_BUCKET, or "" if it is not set.
+func ClientBucket(environ []string) string { return parseEnviron(environ)["QUEEN_S3_BUCKET"] }
+
 // ClientToken returns QUEEN_TOKEN or the content of QUEEN_TOKEN_FILE, or "" if neither is set.
 func ClientToken(environ []string) (secret.String, error) { return clientSecret(environ, tokenVar) }
 
