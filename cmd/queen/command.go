@@ -42,7 +42,7 @@ const exitCodesHelp = `Exit codes:
     2  queen lake wait has timed out
     3  queen lake wait has found that records may be lost
    64  invalid arguments
-   65  invalid input: a bad line in queen push, or a bad file of columns
+   65  invalid input: a bad record or file in queen push, or a bad file of columns
    78  missing or invalid setting
   130  a second SIGINT ended the command at once (143 for SIGTERM)`
 

@@ -16,7 +16,10 @@ import (
 	"queen/internal/cli/terminal"
 )
 
-const pushHelp = `Push each line of FILE, or of standard input, to a queue, which is created if necessary.
+const pushHelp = `Push one RECORD, or each line of FILE or of standard input, to a queue, which is created if necessary.
+
+An argument that begins with {, [ or " is a RECORD in JSON. Any other argument is a FILE, so write a
+file with such a name as ./NAME. A FILE whose name ends in .gz is decompressed.
 
 Each line must be one JSON value, which is stored unchanged as the payload of a record. Blank lines
 are skipped. Records keep their order within each partition.
@@ -32,16 +35,17 @@ it again. With --id or --id-field, you can safely repeat the command, even after
 queue then drops the records that it has already received within its dedupWindowSeconds (one hour by
 default).`
 
-const pushExamples = `  queen push orders orders.jsonl
-  echo '{"order": 1}' | queen push orders --partition cust-1
+const pushExamples = `  queen push orders '{"order": 1}' --partition cust-1
+  queen push orders orders.jsonl
+  queen push orders orders.jsonl.gz
   zstd -dc events.jsonl.zst | queen push events --partition-field user.id --id import-1`
 
 func newPushCommand(environ []string) *cobra.Command {
 	var opts ingest.Options
 	cmd := withJSON(&cobra.Command{
-		Use:        "push QUEUE [FILE]",
+		Use:        "push QUEUE [RECORD | FILE]",
 		SuggestFor: []string{"produce", "publish", "send"},
-		Short:      "Push JSON lines from a file or standard input",
+		Short:      "Push a JSON record, or JSON lines from a file or standard input",
 		Long:       pushHelp,
 		Example:    pushExamples,
 		Args:       exactArgs(1, "QUEUE"),
@@ -55,24 +59,27 @@ func newPushCommand(environ []string) *cobra.Command {
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
 	cmd.MarkFlagsMutuallyExclusive("id", "id-field")
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-		if opts.Skip < 0 {
-			return usagef("--skip must not be negative")
-		}
 		opts.Queue = args[0]
-		if len(args) == 1 && looksLikeFile(opts.Queue) {
+		source := append(args, "-")[1]
+		opts.OneRecord = isRecord(source)
+		opts.Gzip = !opts.OneRecord && strings.HasSuffix(source, ".gz")
+		switch {
+		case opts.Skip < 0:
+			return usagef("--skip must not be negative")
+		case opts.Skip > 0 && opts.OneRecord:
+			return usagef("--skip needs a FILE or standard input")
+		case len(args) == 1 && looksLikeFile(opts.Queue):
 			return usagef("%q is a file: name a queue first; if the queue has this name, add - as FILE", opts.Queue)
+		case len(args) == 1 && isRecord(opts.Queue):
+			return usagef("%.40q is a record: name a queue first; if the queue has this name, add - as FILE",
+				opts.Queue)
 		}
 		if opts.ID == "" && opts.IDField == "" {
 			opts.ID = strings.ToLower(rand.Text()[:16])
 		} else if window, known, _ := ingest.DedupWindow(ctx, c, opts.Queue); known && window == 0 {
 			warnf(cmd, "queue %q has dedupWindowSeconds=0, so it stores records with the same ID again", opts.Queue)
 		}
-		in, size, err := openInput(cmd, append(args, "-")[1])
-		if err != nil {
-			return err
-		}
-		defer in.Close()
-		result, err := push(ctx, cmd, c, in, size, opts)
+		result, err := push(ctx, cmd, c, source, opts)
 		return errors.Join(reportPush(cmd, opts, result, err), explainPush(ctx, opts, result, err))
 	}
 	return withBroker(environ, cmd, do)
@@ -85,10 +92,23 @@ func looksLikeFile(name string) bool {
 	return err == nil && !info.IsDir() && strings.ContainsAny(name, "./")
 }
 
-// push pushes a file of the given size, or a stream if size is 0.
+// isRecord reports whether an argument is a record instead of the name of a file. The files that exist
+// play no part, so a command means the same in every directory.
+func isRecord(arg string) bool { return strings.IndexAny(strings.TrimSpace(arg), `{["`) == 0 }
+
+// push pushes source, which is a record, the name of a file, or - for standard input.
 func push(
-	ctx context.Context, cmd *cobra.Command, to *client.Client, in io.Reader, size int64, opts ingest.Options,
+	ctx context.Context, cmd *cobra.Command, to *client.Client, source string, opts ingest.Options,
 ) (ingest.Result, error) {
+	if opts.OneRecord {
+		return ingest.Push(ctx, to, strings.NewReader(source), opts)
+	}
+	input, size, err := openInput(cmd, source)
+	if err != nil {
+		return ingest.Result{LastLine: opts.Skip}, err
+	}
+	defer input.Close()
+	var in io.Reader = input
 	if file, ok := in.(io.ReaderAt); ok && size > 0 {
 		in = io.NewSectionReader(file, 0, size)
 		bar := terminal.NewProgress(cmd.ErrOrStderr(), "checking", size, terminal.Bytes)
@@ -97,7 +117,7 @@ func push(
 		if err != nil {
 			return ingest.Result{LastLine: opts.Skip}, err
 		}
-	} else if terminal.Is(cmd.InOrStdin()) {
+	} else if source == "-" && terminal.Is(cmd.InOrStdin()) {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Type one JSON value per line, and Ctrl-D to end.")
 		return ingest.Push(ctx, to, in, opts)
 	}
@@ -135,9 +155,14 @@ func explainPush(ctx context.Context, opts ingest.Options, result ingest.Result,
 		return nil
 	}
 	code := exitFailed
-	if errors.As(err, new(*ingest.LineError)) {
+	bad, isBadLine := errors.AsType[*ingest.LineError](err)
+	switch {
+	case isBadLine && opts.OneRecord:
 		code = exitData
-	} else if ctx.Err() != nil {
+		err = fmt.Errorf("the record is invalid: %w", bad.Err)
+	case isBadLine || errors.Is(err, ingest.ErrGzip):
+		code = exitData
+	case ctx.Err() != nil:
 		err = errInterrupted
 	}
 	if result.LastLine == opts.Skip && result.UnknownUntil == 0 {

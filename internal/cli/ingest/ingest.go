@@ -35,6 +35,8 @@ type Options struct {
 	ID             string // each record gets the transaction ID "ID:LINE"
 	IDField        string // if set, the field that holds the transaction ID instead
 	Skip           int64  // lines to leave out at the start
+	Gzip           bool   // the input is compressed
+	OneRecord      bool   // the input counts as one line, even if it has line breaks
 }
 
 // Result says how far a push got. It is valid even after an error.
@@ -68,6 +70,7 @@ const smallRequest = 4 << 10
 // Check validates the whole input without storing anything. It returns a *LineError for the first
 // bad line, or for the largest line if that line exceeds the broker's request limit.
 func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Options) error {
+	in = opts.decompress(in)
 	var largest int64
 	var request []byte
 	size := smallRequest
@@ -79,6 +82,11 @@ func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Option
 		}
 		return context.Cause(ctx)
 	})
+	// Damaged data can look like a bad line. Only the checksum at the end tells them apart.
+	if opts.Gzip && errors.As(err, new(*LineError)) {
+		_, damage := io.Copy(io.Discard, in)
+		err = cmp.Or(damage, err)
+	}
 	if err != nil || largest == 0 {
 		return err
 	}
@@ -99,6 +107,7 @@ func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Option
 func Push(ctx context.Context, broker *client.Client, in io.Reader, opts Options) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	in = opts.decompress(in)
 	p := &pusher{broker: broker, queue: opts.Queue, result: Result{LastLine: opts.Skip}}
 	err := opts.scan(newReadAhead(ctx, in, func() error { return p.flush(ctx) }), func(l line) error {
 		l.Payload = bytes.Clone(l.Payload)
@@ -117,11 +126,29 @@ func Push(ctx context.Context, broker *client.Client, in io.Reader, opts Options
 	return p.result, err
 }
 
+func (o *Options) decompress(in io.Reader) io.Reader {
+	if o.Gzip {
+		return &gzipReader{in: in}
+	}
+	return in
+}
+
+// scanAll is a bufio.SplitFunc that returns the whole input.
+func scanAll(data []byte, atEOF bool) (int, []byte, error) {
+	if !atEOF || len(data) == 0 {
+		return 0, nil, nil
+	}
+	return len(data), data, nil
+}
+
 // scan passes every line that is neither skipped nor blank to the function each. The payload is
 // only valid during the call.
 func (o *Options) scan(in io.Reader, each func(line) error) error {
 	lines := bufio.NewScanner(in)
 	lines.Buffer(make([]byte, chunkSize), config.MaxBodyLimit)
+	if o.OneRecord {
+		lines.Split(scanAll)
+	}
 	number := int64(1)
 	// After a read error, Scan still returns the incomplete last line, which must not be pushed.
 	for ; lines.Scan() && lines.Err() == nil; number++ {
@@ -149,7 +176,7 @@ func (o *Options) scan(in io.Reader, each func(line) error) error {
 func (o *Options) parse(text []byte, number int64) (client.Item, error) {
 	value, err := jsontext.Scan(text)
 	if err != nil {
-		return client.Item{}, fmt.Errorf("not one JSON value: %w%s", err, multilineHint(text))
+		return client.Item{}, fmt.Errorf("not one JSON value: %w%s", err, formatHint(text))
 	}
 	item := client.Item{Partition: o.Partition, TxID: o.ID + ":" + strconv.FormatInt(number, 10), Payload: value.Text}
 	if o.PartitionField != "" {
@@ -303,8 +330,11 @@ func DedupWindow(ctx context.Context, broker *client.Client, name string) (secon
 	return options.DedupWindowSeconds, err == nil, err
 }
 
-// multilineHint returns advice if a line looks like the start of an indented JSON file, or else "".
-func multilineHint(line []byte) string {
+// formatHint returns advice if a line looks like the start of a compressed or an indented file, or else "".
+func formatHint(line []byte) string {
+	if bytes.HasPrefix(line, []byte("\x1f\x8b")) {
+		return ". To push gzip, name a file that ends in .gz, or pipe the data through gzip -dc"
+	}
 	switch string(bytes.TrimSpace(line)) {
 	case "[":
 		return `. To push each element of an array, pipe the file through jq -c '.[]'`
