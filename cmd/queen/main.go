@@ -27,10 +27,11 @@ To try it, start a broker with a local lake, and use it from a second terminal:
 
   queen dev
   queen push orders '{"total": 42}'
+  queen sink flush
   queen lake cat queen-dev/lake
 
-To use your own bucket, set the variables that "queen settings" lists, test them with "queen check",
-and run "queen serve". Without a command, queen also serves.`
+To use your own bucket, set the variables that "queen docs deploy connect-a-bucket" explains, test
+them with "queen check", and run "queen serve". Without a command, queen also serves.`
 
 func main() {
 	// Every file that Queen creates holds user data, so files get mode 0600 and directories 0700.
@@ -87,6 +88,7 @@ func newRootCommand(environ []string) *cobra.Command {
 	addGroup(root, "Push and read records",
 		newPushCommand(environ),
 		newTailCommand(environ),
+		newConsumeCommand(environ),
 	)
 	addGroup(root, "Work with the lake",
 		newLakeCommand(environ),

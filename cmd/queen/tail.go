@@ -34,10 +34,9 @@ const tailExamples = `  queen tail orders
 func newTailCommand(environ []string) *cobra.Command {
 	var opts tail.Options
 	var times timeRange
-	var raw bool
 	cmd := &cobra.Command{
 		Use:        "tail QUEUE",
-		SuggestFor: []string{"consume", "subscribe"},
+		SuggestFor: []string{"peek", "read"},
 		Short:      "Print the records of a queue without consuming them",
 		Long:       tailHelp,
 		Example:    tailExamples,
@@ -48,11 +47,9 @@ func newTailCommand(environ []string) *cobra.Command {
 	times.register(cmd, "print the records")
 	flags.BoolVarP(&opts.Follow, "follow", "f", false, "print new records until interrupted")
 	flags.StringVarP(&opts.Partition, "partition", "p", "", "read only the partition with this `name`")
-	flags.BoolVar(&raw, "raw", false, "print only the payloads")
-	flags.Bool("json", false, "print JSON lines, as in a lake")
+	addRecordFormatFlags(cmd)
 	cmd.MarkFlagsMutuallyExclusive("lines", "from")
 	cmd.MarkFlagsMutuallyExclusive("follow", "to")
-	cmd.MarkFlagsMutuallyExclusive("raw", "json")
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if opts.Last < 0 {
 			return usagef("--lines must not be negative")
@@ -66,25 +63,10 @@ func newTailCommand(environ []string) *cobra.Command {
 		if err := warnIfRemoved(ctx, cmd, c, opts.Queue, cmp.Or(times.from.or(0), times.to.or(0))); err != nil {
 			return err
 		}
-		out := payloadOutput(cmd)
-		asJSON := wantsJSON(cmd)
 		printed := 0
 		err := tail.Read(ctx, c, opts, func(records []tail.Record) error {
-			var text []byte
-			for _, r := range records {
-				switch {
-				case asJSON:
-					text = r.AppendJSON(text)
-				case raw:
-					text = append(text, r.Payload...)
-				default:
-					text = fmt.Appendf(text, "%s  %s  %d  %s", r.TS, terminal.Escape(r.Partition), r.Offset, r.Payload)
-				}
-				text = append(text, '\n')
-			}
 			printed += len(records)
-			_, err := out.Write(text)
-			return err
+			return printRecords(cmd, records)
 		})
 		switch {
 		case opts.Follow && ctx.Err() != nil:
@@ -97,6 +79,33 @@ func newTailCommand(environ []string) *cobra.Command {
 		return err
 	}
 	return withBroker(environ, cmd, do)
+}
+
+// addRecordFormatFlags adds --raw and --json to a command that calls printRecords.
+func addRecordFormatFlags(cmd *cobra.Command) {
+	cmd.Flags().Bool("raw", false, "print only the payloads")
+	cmd.Flags().Bool("json", false, "print JSON lines, as in a lake")
+	cmd.MarkFlagsMutuallyExclusive("raw", "json")
+}
+
+// printRecords prints a line for each record, in one unbuffered write.
+func printRecords(cmd *cobra.Command, records []tail.Record) error {
+	raw, _ := cmd.Flags().GetBool("raw")
+	asJSON := wantsJSON(cmd)
+	var text []byte
+	for _, r := range records {
+		switch {
+		case asJSON:
+			text = r.AppendJSON(text)
+		case raw:
+			text = append(text, r.Payload...)
+		default:
+			text = fmt.Appendf(text, "%s  %s  %d  %s", r.TS, terminal.Escape(r.Partition), r.Offset, r.Payload)
+		}
+		text = append(text, '\n')
+	}
+	_, err := payloadOutput(cmd).Write(text)
+	return err
 }
 
 // warnIfRemoved warns if retention has removed the time at from a queue. The time 0 stands for

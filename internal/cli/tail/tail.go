@@ -142,7 +142,7 @@ func (r *reader) readLast(ctx context.Context, cursors []cursor, emit func([]Rec
 	var last []Record
 	err := r.read(ctx, cursors, func(records []Record) error {
 		last = append(last, records...)
-		slices.SortFunc(last, byTime)
+		Sort(last)
 		last = slices.Delete(last, 0, max(0, len(last)-n))
 		return nil
 	})
@@ -152,8 +152,11 @@ func (r *reader) readLast(ctx context.Context, cursors []cursor, emit func([]Rec
 	return emit(last)
 }
 
-func byTime(a, b Record) int {
-	return cmp.Or(cmp.Compare(a.TS, b.TS), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
+// Sort orders records by time. The records of each partition stay in order.
+func Sort(records []Record) {
+	slices.SortFunc(records, func(a, b Record) int {
+		return cmp.Or(cmp.Compare(a.TS, b.TS), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
+	})
 }
 
 // narrow limits cursors to the records between Options.From and Options.To.
@@ -201,7 +204,7 @@ func (r *reader) read(ctx context.Context, cursors []cursor, emit func([]Record)
 			if err != nil {
 				return err
 			}
-			slices.SortFunc(records, byTime)
+			Sort(records)
 			if err := emit(records); err != nil {
 				return err
 			}
@@ -233,7 +236,7 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 			tooEarly := r.opts.From != nil && row.TS < *r.opts.From // with Follow, From may be in the future
 			// Records from c.end on are out of range. With Follow, the next poll returns them.
 			if row.Offset < c.end && !tooEarly {
-				records = append(records, newRecord(row))
+				records = append(records, NewRecord(row))
 			}
 			c.Offset = row.Offset + 1
 		}
@@ -273,7 +276,8 @@ func (r *reader) endRemoved(ctx context.Context, cursors []*cursor) error {
 	return nil
 }
 
-func newRecord(row lake.Row) Record {
+// NewRecord returns the record in a row.
+func NewRecord(row lake.Row) Record {
 	payload := bytes.ReplaceAll(row.Payload, []byte("\n"), []byte(" "))
 	payload = bytes.ReplaceAll(payload, []byte("\r"), []byte(" "))
 	return Record{Partition: row.Partition, Offset: row.Offset, TxID: row.TxID, TS: row.TS.ISO(), Payload: payload}

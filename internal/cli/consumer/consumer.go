@@ -1,0 +1,120 @@
+// Package consumer reads a queue as a member of a consumer group, for queen consume.
+//
+// Delivery is at least once: a batch is acked only after its handler has succeeded. If the process
+// dies in between, the group gets the batch again when the lease has expired.
+package consumer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"queen/internal/cli/client"
+	"queen/internal/cli/tail"
+	"queen/internal/retry"
+)
+
+const (
+	batchSize       = 500
+	batchPartitions = 16
+	// leaseTime is how long the partitions of a killed consumer stay blocked.
+	leaseTime = 30 * time.Second
+	// pollTime is how long a pop waits with Options.Follow, and so how long it takes to stop.
+	pollTime = time.Second
+)
+
+// Options select the records.
+type Options struct {
+	Queue     string
+	Group     string // a new group starts at the oldest record
+	Partition string // empty means all
+	Limit     int    // the most records; 0 means no limit
+	Follow    bool   // wait for new records, instead of ending when none is available
+}
+
+// Run passes batches of records to handle, with the records of each partition in order. It acks a
+// batch if handle returns nil. Otherwise it gives the batch back to the group, and returns the error.
+// The lease is extended for as long as handle runs.
+//
+// When ctx ends, Run finishes the current batch, and returns ctx.Err(). Run fails if the queue does
+// not exist.
+func Run(ctx context.Context, broker *client.Client, opts Options, handle func([]tail.Record) error) error {
+	// A pop would create a mistyped queue. A token that may only consume cannot make this check.
+	switch queue, err := broker.Queue(ctx, opts.Queue); {
+	case client.HasStatus(err, http.StatusForbidden):
+	case err != nil:
+		return err
+	case queue == nil:
+		return client.QueueNotFound(opts.Queue)
+	}
+	request := client.PopRequest{
+		Queue:      opts.Queue,
+		Group:      opts.Group,
+		Partition:  opts.Partition,
+		Batch:      batchSize,
+		Partitions: batchPartitions,
+		LeaseTime:  leaseTime,
+	}
+	if opts.Follow {
+		request.Wait = pollTime
+	}
+	// A cancelled pop could leave a lease behind, and a cancelled ack would repeat a batch.
+	uncancelled := context.WithoutCancel(ctx)
+	for count := 0; opts.Limit == 0 || count < opts.Limit; {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if opts.Limit > 0 {
+			request.Batch = min(batchSize, opts.Limit-count)
+		}
+		var lease client.Lease
+		err := broker.Retry(ctx, func() (err error) {
+			lease, err = broker.Pop(uncancelled, request)
+			return err
+		})
+		switch {
+		case err != nil:
+			return cmp.Or(ctx.Err(), err)
+		case len(lease.Messages) > 0:
+			if err := process(uncancelled, broker, lease, handle); err != nil {
+				return err
+			}
+			count += len(lease.Messages)
+		case !opts.Follow:
+			return nil
+		}
+	}
+	return nil
+}
+
+// process passes the messages of a lease to handle, and ends the lease.
+func process(ctx context.Context, broker *client.Client, lease client.Lease, handle func([]tail.Record) error) error {
+	records := make([]tail.Record, len(lease.Messages))
+	for i, m := range lease.Messages {
+		records[i] = tail.NewRecord(m.Row)
+	}
+	tail.Sort(records)
+
+	handling, handled := context.WithCancel(ctx)
+	var heartbeat sync.WaitGroup
+	heartbeat.Go(func() {
+		for retry.Sleep(handling, leaseTime/3) == nil {
+			_ = broker.Extend(handling, lease, leaseTime) // if the lease expires, Complete reports that
+		}
+	})
+	err := handle(records)
+	handled()
+	heartbeat.Wait()
+
+	if err != nil {
+		return errors.Join(err, broker.Release(ctx, lease))
+	}
+	if err := broker.Complete(ctx, lease); err != nil {
+		return fmt.Errorf("the group may get the last %d record(s) again: %w", len(records), err)
+	}
+	return nil
+}
