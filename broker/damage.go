@@ -56,7 +56,7 @@ var (
 	errUnlisted = errors.New("the records cannot be given up, because the list of them is lost too")
 	// errRebuild is the advice for damage in appends that are newer than a node's snapshot (Broker.logHas).
 	errRebuild = errors.New("still has the records in its raft log, so rebuild that node " +
-		"(docs/recovery.md#rebuild-a-node-from-its-raft-log)")
+		"(see `queen docs recovery rebuild-a-node-from-its-raft-log`)")
 	errNotKept = errors.New("the file is still unreadable after a repair")
 )
 

@@ -231,7 +231,7 @@ func (b *Broker) serveSegment(req fileRequest) ([]byte, error) {
 	wrote := b.suspension == nil && end >= req.Off+req.Length // so missing bytes are damage
 	if err == nil && int64(len(part)) < req.Length && applied < req.Applied && !wrote {
 		return nil, errors.New("the node has not caught up yet; if it never does, see " +
-			"docs/recovery.md#records-that-no-node-can-read")
+			"`queen docs recovery records-that-no-node-can-read`")
 	}
 	return part, err
 }

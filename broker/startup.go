@@ -67,12 +67,12 @@ func (b *Broker) withRemedy(err error) error {
 		return err
 	case b.maySuspend():
 		return fmt.Errorf("%w; if the other nodes are healthy, no backup is needed: replace this node's disk "+
-			"(docs/operate.md#replace-a-lost-disk)", err)
+			"(see `queen docs operate replace-a-lost-disk`)", err)
 	case isDamage && b.segments != nil:
 		if id, ok := b.segments.IDOf(file); ok && b.logHas(id, off) {
 			return fmt.Errorf("%w; node %d %w", err, b.opts.NodeID, errRebuild)
 		}
-		return fmt.Errorf("%w; restore a backup (docs/recovery.md#restore-a-backup)", err)
+		return fmt.Errorf("%w; restore a backup (see `queen docs recovery restore-a-backup`)", err)
 	}
 	return err
 }

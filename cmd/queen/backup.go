@@ -33,8 +33,8 @@ the proxy. If authentication is on, you need the admin role.`
 const restoreHelp = `Verify the backup in FILE, or on standard input if FILE is -, and make a data directory from it.
 
 The directory must be empty or missing, and is left as it was if the backup is truncated or corrupt.
-Afterwards, start a single node on the directory, or the first node of a new cluster
-(docs/recovery.md).
+Afterwards, start a single node on the directory, or the first node of a new cluster. See
+"queen docs recovery restore-a-backup".
 
 ` + restoreWarning
 

@@ -112,6 +112,7 @@ func newRootCommand(environ []string) *cobra.Command {
 	)
 	root.AddCommand(
 		&cobra.Command{Use: "exit-codes", Short: "What each exit code means", Long: exitCodesHelp},
+		newDocsCommand(),
 		newReferenceCommand(),
 		newVersionCommand(),
 	)

@@ -25,7 +25,8 @@ data objects. It resumes a queue only if the lake has all of them. Otherwise it 
 that the lake lacks or may lack. Save those records, and then repeat the command with --accept-loss.
 
 Make sure that no other broker writes to the same prefix. The command can be repeated, because it
-changes a queue only if the lake is ahead of the broker. See docs/recovery.md.
+changes a queue only if the lake is ahead of the broker. See
+"queen docs recovery resume-the-lake".
 
 ` + adminTenantHelp
 

@@ -28,7 +28,7 @@ groups:
           severity: critical
         annotations:
           summary: The cluster has no leader and rejects pushes.
-          description: A majority of the nodes must run and reach each other. See docs/troubleshoot.md.
+          description: A majority of the nodes must run and reach each other. See queen docs troubleshoot.
 
       # Each change of leader changes the gauge of up to two nodes. A rolling restart causes up to
       # three of them.
@@ -56,7 +56,7 @@ groups:
           severity: warning
         annotations:
           summary: "The log clock is {{ $value | humanizeDuration }} ahead of {{ $labels.instance }}."
-          description: Check the clocks of all nodes. See docs/troubleshoot.md.
+          description: Check the clocks of all nodes. See queen docs troubleshoot.
 
       - alert: QueenStorageFull
         expr: queen_raft_storage_full == 1
@@ -86,7 +86,7 @@ groups:
           severity: warning
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}."
-          description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See docs/troubleshoot.md.
+          description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See queen docs troubleshoot.
 
       # Above the reserve, less than a tenth of the disk is free, and less than 10 GiB.
       - alert: QueenDiskLow
@@ -98,7 +98,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} can store only {{ $value | humanize1024 }}B more."
-          description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See docs/troubleshoot.md.
+          description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See queen docs troubleshoot.
 
       - alert: QueenMetricsIncomplete
         expr: max by (job) (queen_metrics_incomplete) == 1
@@ -107,7 +107,7 @@ groups:
           severity: warning
         annotations:
           summary: "The metrics of {{ $labels.job }} lack series, so other alerts may not fire."
-          description: Check the token of the job. See docs/reference/metrics.md.
+          description: Check the token of the job. See queen docs reference/metrics.
 
       - alert: QueenLogLinesDropped
         expr: increase(queen_log_lines_dropped_total[15m]) > 0
@@ -172,7 +172,7 @@ groups:
           severity: critical
         annotations:
           summary: The sink of tenant {{ or $labels.tenant "default" }} is unhealthy.
-          description: Run queen status to find the cause. See docs/troubleshoot.md.
+          description: Run queen status to find the cause. See queen docs troubleshoot.
 
       - alert: QueenQueueMissing
         expr: max by (job, tenant, queue) (queen_s3_queue_missing) == 1

@@ -61,7 +61,7 @@ tests:
           - exp_labels: {severity: critical, job: queen}
             exp_annotations:
               summary: The cluster has no leader and rejects pushes.
-              description: A majority of the nodes must run and reach each other. See docs/troubleshoot.md.
+              description: A majority of the nodes must run and reach each other. See queen docs troubleshoot.
 
   - name: the fifth change of leader alerts
     interval: 1m
@@ -114,7 +114,7 @@ tests:
           - exp_labels: {severity: warning, job: queen, instance: n1}
             exp_annotations:
               summary: The log clock is 1h 0m 0s ahead of n1.
-              description: Check the clocks of all nodes. See docs/troubleshoot.md.
+              description: Check the clocks of all nodes. See queen docs troubleshoot.
 
   - name: a disk fills up
     interval: 1m
@@ -182,7 +182,7 @@ tests:
           - exp_labels: {severity: warning, job: queen, instance: fast}
             exp_annotations:
               summary: The disk of fast will be full in 2h 0m 0s.
-              description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See docs/troubleshoot.md.
+              description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See queen docs troubleshoot.
 
   - name: a disk is low if it stays low, both for its size and in bytes
     interval: 1m
@@ -219,7 +219,7 @@ tests:
           - exp_labels: {severity: warning, job: queen, instance: low}
             exp_annotations:
               summary: low can store only 2GiB more.
-              description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See docs/troubleshoot.md.
+              description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See queen docs troubleshoot.
 
   - name: a stuck group alerts once although a node restarts, and a slow group does not alert
     interval: 1m
@@ -292,7 +292,7 @@ tests:
           - exp_labels: {severity: warning, job: queen}
             exp_annotations:
               summary: The metrics of queen lack series, so other alerts may not fire.
-              description: Check the token of the job. See docs/reference/metrics.md.
+              description: Check the token of the job. See queen docs reference/metrics.
 
   - name: log lines are dropped once
     interval: 1m
@@ -348,11 +348,11 @@ tests:
           - exp_labels: {severity: critical, job: queen}
             exp_annotations:
               summary: The sink of tenant default is unhealthy.
-              description: Run queen status to find the cause. See docs/troubleshoot.md.
+              description: Run queen status to find the cause. See queen docs troubleshoot.
           - exp_labels: {severity: critical, job: queen, tenant: t1}
             exp_annotations:
               summary: The sink of tenant t1 is unhealthy.
-              description: Run queen status to find the cause. See docs/troubleshoot.md.
+              description: Run queen status to find the cause. See queen docs troubleshoot.
 
   - name: a misspelled queue alerts, and one that is created soon does not
     interval: 1m

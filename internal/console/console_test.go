@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"queen/docs"
 	"queen/internal/sink/status"
 	"queen/stages/record"
 	"queen/upload/s3client"
@@ -98,12 +99,18 @@ func TestEveryLinkToTheDocumentationHasATarget(t *testing.T) {
 	}
 	checkReferences := func(source, text string) {
 		for _, match := range regexp.MustCompile(`docs/([\w/-]+\.md)(#[\w-]+)?`).FindAllStringSubmatch(text, -1) {
-			check(source, docFileName(match[1])+match[2])
+			check(source, docs.FileName(match[1])+match[2])
 		}
 	}
 	for _, spec := range causes {
 		p := newProblem(spec.cause, "")
 		checkReferences(string(p.Cause), p.Advice+" "+p.Docs)
+	}
+	// `queen docs` must know a section by the same name as a link does.
+	for _, path := range docs.Paths() {
+		for _, section := range docs.Sections(path) {
+			check(path, docs.FileName(path)+"#"+section.Anchor)
+		}
 	}
 	href := regexp.MustCompile(`<a href="([^":]+)"`) // skips links to other sites
 	for name, load := range files {

@@ -38,19 +38,6 @@ const docTemplate = `<!doctype html>
 </html>
 `
 
-// docPaths returns the paths of all pages in docs.Pages.
-func docPaths() []string {
-	guides, _ := fs.Glob(docs.Pages, "*.md") // the patterns are valid
-	reference, _ := fs.Glob(docs.Pages, "*/*.md")
-	return append(guides, reference...)
-}
-
-// docFileName returns the name under which a page is served: "reference/api.md" becomes
-// "reference-api.html". docLink in assets/api.js follows the same rule.
-func docFileName(docPath string) string {
-	return strings.ReplaceAll(strings.TrimSuffix(docPath, ".md"), "/", "-") + ".html"
-}
-
 // renderDoc converts a page of docs.Pages to HTML. Goldmark leaves out any raw HTML in the page.
 func renderDoc(docPath string) []byte {
 	source, _ := docs.Pages.ReadFile(docPath) // embedded files cannot fail
@@ -102,5 +89,5 @@ func resolveLink(dir string, destination []byte) ([]byte, bool) {
 		return nil, false
 	}
 	anchor := destination[len(target):]
-	return append([]byte(docFileName(docPath)), anchor...), true
+	return append([]byte(docs.FileName(docPath)), anchor...), true
 }

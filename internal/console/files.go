@@ -8,6 +8,8 @@ import (
 	"path"
 	"strconv"
 	"sync"
+
+	"queen/docs"
 )
 
 //go:embed assets
@@ -37,8 +39,8 @@ func loadFiles() map[string]func() file {
 			return newFile(entry.Name(), content)
 		})
 	}
-	for _, docPath := range docPaths() {
-		name := docFileName(docPath)
+	for _, docPath := range docs.Paths() {
+		name := docs.FileName(docPath)
 		files[name] = sync.OnceValue(func() file { return newFile(name, renderDoc(docPath)) })
 	}
 	return files

@@ -47,7 +47,8 @@ type skippedSpan struct {
 }
 
 // errNotInLake means that a resume would skip records that the lake lacks or may lack.
-var errNotInLake = errors.New("save those that the lake lacks (docs/recovery.md), then resume with --accept-loss")
+var errNotInLake = errors.New("save those that the lake lacks, then resume with --accept-loss " +
+	"(see `queen docs recovery resume-the-lake`)")
 
 // listSkipped adds the records between p and the end of the lake's last window to result. If the
 // lake may lack any of these records, listSkipped still fills in all of result, and returns an

@@ -150,7 +150,7 @@ func (c *Client) transportHint(e *Error) string {
 		// credentials is configured.
 		if strings.Contains(text, "no EC2 IMDS role found") {
 			return "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, or give this process AWS credentials: " +
-				"see docs/deploy.md"
+				"see `queen docs deploy credentials`"
 		}
 	case errors.Is(e.Err, errThrottled):
 		return "retrying; no data is lost"
