@@ -47,7 +47,7 @@ func newGroupCommand(environ []string) *cobra.Command {
 		Example:    "  queen group list\n  queen group describe billing",
 	}
 	add := func(cmd *cobra.Command, do brokerAction) { parent.AddCommand(withBroker(environ, withJSON(cmd), do)) }
-	add(&cobra.Command{
+	add(withAll(&cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List the consumer groups with their lag",
@@ -56,7 +56,7 @@ func newGroupCommand(environ []string) *cobra.Command {
 			"A Kafka group is listed once it has committed an offset. Only Kafka's tools can move or delete it.",
 		Example: "  queen group list",
 		Args:    cobra.NoArgs,
-	}, listGroups)
+	}), listGroups)
 
 	var f groupFlags
 	describe := &cobra.Command{
@@ -69,7 +69,7 @@ func newGroupCommand(environ []string) *cobra.Command {
 	describe.Flags().StringVar(&f.protocol, "protocol", "",
 		"show the group with this `protocol`, queen or kafka, if two groups have the name")
 	completeFlag(describe, "protocol", []string{api.ProtocolQueen, api.ProtocolKafka})
-	add(describe, f.describe)
+	add(withAll(describe), f.describe)
 
 	seek := withConfirmation(&cobra.Command{
 		Use:   "seek GROUP --to TIME",
@@ -113,13 +113,17 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 			return
 		}
 		t := terminal.NewTable(w, "GROUP", "PROTOCOL", "QUEUE", "STATE", "LEASES", "LAG", "OLDEST", "MISSED")
-		for _, g := range groups {
+		shown, omitted := shorten(cmd, groups, func(g api.GroupInfo) bool {
+			return g.TotalLag > 0 || g.MissedMessages > 0
+		})
+		for _, g := range shown {
 			age := time.Duration(g.MaxTimeLag) * time.Second
 			t.Row(g.Name, g.Protocol, g.QueueName, g.State, leaseCell(g.Protocol, g.Members),
 				g.TotalLag, age, g.MissedMessages)
 		}
 		t.Flush()
-		if slices.ContainsFunc(groups, func(g api.GroupInfo) bool { return g.Name == consume.DefaultGroup }) {
+		printOmitted(w, omitted, "groups", "with lag or missed messages")
+		if slices.ContainsFunc(shown, func(g api.GroupInfo) bool { return g.Name == consume.DefaultGroup }) {
 			fmt.Fprintf(w, "\n%s is the group of the consumers that do not name a group\n", consume.DefaultGroup)
 		}
 	})
@@ -148,15 +152,7 @@ func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *client
 		return err
 	}
 	return report(cmd, queues, func(w io.Writer) {
-		t := terminal.NewTable(w, "QUEUE", "PARTITION", "NEXT OFFSET", "LAG", "OLDEST", "LEASED")
-		for _, queue := range slices.Sorted(maps.Keys(queues)) {
-			for _, p := range queues[queue].Partitions {
-				age := time.Duration(p.TimeLagSeconds) * time.Second
-				t.Row(queue, p.Partition, p.TotalConsumed, p.OffsetLag, age,
-					leaseCell(queues[queue].Protocol, p.LeaseActive))
-			}
-		}
-		t.Flush()
+		printPositions(cmd, w, queues)
 		var g api.GroupDetail
 		for _, queue := range slices.Sorted(maps.Keys(queues)) {
 			g = queues[queue]
@@ -176,6 +172,30 @@ func (f *groupFlags) describe(ctx context.Context, cmd *cobra.Command, c *client
 			fmt.Fprintln(w, "\na Kafka group has the same name: add --protocol kafka to see it")
 		}
 	})
+}
+
+// printPositions prints the position of a group in each partition of its queues.
+func printPositions(cmd *cobra.Command, w io.Writer, queues map[string]api.GroupDetail) {
+	type row struct {
+		cells []any
+		lags  bool
+	}
+	var rows []row
+	for _, queue := range slices.Sorted(maps.Keys(queues)) {
+		for _, p := range queues[queue].Partitions {
+			age := time.Duration(p.TimeLagSeconds) * time.Second
+			leased := leaseCell(queues[queue].Protocol, p.LeaseActive)
+			cells := []any{queue, p.Partition, p.TotalConsumed, p.OffsetLag, age, leased}
+			rows = append(rows, row{cells: cells, lags: p.OffsetLag > 0})
+		}
+	}
+	rows, omitted := shorten(cmd, rows, func(r row) bool { return r.lags })
+	t := terminal.NewTable(w, "QUEUE", "PARTITION", "NEXT OFFSET", "LAG", "OLDEST", "LEASED")
+	for _, r := range rows {
+		t.Row(r.cells...)
+	}
+	t.Flush()
+	printOmitted(w, omitted, "partitions", "with lag")
 }
 
 // groupFlags are the flags of the commands for one group.

@@ -71,7 +71,7 @@ func newGCCommand(environ []string) *cobra.Command {
 		Long:    gcHelp + targetHelp,
 		Example: "  queen lake gc s3://lake\n  queen lake gc s3://lake --delete",
 	})
-	flags.register(cmd)
+	flags.register(withAll(cmd))
 	cmd.Flags().DurationVar(&minAge, "min-age", 24*time.Hour, "keep the table versions that were current this recently")
 	cmd.Flags().BoolVar(&remove, "delete", false, "remove the files; the default is a dry run")
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
@@ -97,7 +97,7 @@ func newGCCommand(environ []string) *cobra.Command {
 			return err
 		}
 		err = report(cmd, map[string]any{"dryRun": !remove, "tables": tables}, func(w io.Writer) {
-			printGarbage(w, tables, remove)
+			printGarbage(cmd, w, tables, remove)
 		})
 		if slices.ContainsFunc(tables, func(g lake.Garbage) bool { return g.Error != "" }) {
 			return errors.New("damaged tables were left alone: run queen lake verify for details")
@@ -107,17 +107,19 @@ func newGCCommand(environ []string) *cobra.Command {
 	return cmd
 }
 
-func printGarbage(w io.Writer, tables []lake.Garbage, removed bool) {
+func printGarbage(cmd *cobra.Command, w io.Writer, tables []lake.Garbage, removed bool) {
 	var files int
 	var bytes int64
 	t := terminal.NewTable(w, "TENANT", "TABLE", "SUPERSEDED", "BYTES", "KEPT", "BYTES")
-	for _, g := range tables {
+	shown, omitted := shorten(cmd, tables, nil)
+	for _, g := range shown {
 		t.Row(g.Tenant, g.Table, g.Files, g.Bytes, g.KeptFiles, g.KeptBytes)
-		files += g.Files
-		bytes += g.Bytes
 	}
 	t.Flush()
+	printOmitted(w, omitted, "tables", "")
 	for _, g := range tables {
+		files += g.Files
+		bytes += g.Bytes
 		if g.Error != "" {
 			fmt.Fprintln(w, terminal.Escape(g.Error))
 		}

@@ -58,10 +58,11 @@ the per-partition layout, --partition also limits the download to the objects of
 
 func newLakeCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
-		Use:     "lake",
-		Short:   "Inspect, verify, replay and maintain a lake",
-		Long:    "Inspect, verify, replay and maintain a lake.\n\n" + targetHelp,
-		Example: "  queen lake stats\n  queen lake ls queen-dev/lake\n  queen lake verify s3://lake --broker 127.0.0.1:6632",
+		Use:   "lake",
+		Short: "Inspect, verify, replay and maintain a lake",
+		Long:  "Inspect, verify, replay and maintain a lake.\n\n" + targetHelp,
+		Example: "  queen lake stats\n  queen lake ls queen-dev/lake\n" +
+			"  queen lake verify s3://lake --broker 127.0.0.1:6632",
 	}
 	var flags lakeFlags
 	add := func(cmd *cobra.Command, do func(context.Context, *cobra.Command, *openLake) error) *cobra.Command {
@@ -77,12 +78,13 @@ func newLakeCommand(environ []string) *cobra.Command {
 		parent.AddCommand(cmd)
 		return cmd
 	}
-	add(withJSON(&cobra.Command{
+	ls := add(withJSON(&cobra.Command{
 		Use:     "ls [TARGET]",
 		Aliases: []string{"list"},
 		Short:   "List the windows of a lake",
 		Example: "  queen lake ls\n  queen lake ls s3://lake --queue orders",
 	}), listLake)
+	withAll(ls)
 	var catOptions catFlags
 	cat := add(&cobra.Command{
 		Use:   "cat [TARGET]",
@@ -93,11 +95,12 @@ func newLakeCommand(environ []string) *cobra.Command {
 	}, catOptions.cat)
 	cat.Flags().StringVarP(&catOptions.partition, "partition", "p", "", "print only the partition with this `name`")
 	catOptions.times.register(cat, "print the records")
-	add(withJSON(&cobra.Command{
+	stats := add(withJSON(&cobra.Command{
 		Use:     "stats [TARGET]",
 		Short:   "Print the windows, records, bytes, gaps, losses and lag of each queue",
 		Example: "  queen lake stats s3://lake\n  queen lake stats ./copy-of-the-bucket --json",
 	}), lakeStats)
+	withAll(stats)
 
 	var broker clientFlags
 	ddl := add(withJSON(&cobra.Command{
@@ -129,7 +132,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 		}
 		return verifyLake(ctx, cmd, l)
 	})
-	broker.register(verify)
+	broker.register(withAll(verify))
 	verify.Flag("broker").Usage = "compare with the broker or proxy at this `address` (default: QUEEN_BROKER)"
 	verify.Flags().Duration("wait", 0, "wait this `long` for the broker's records to be mirrored, and fail otherwise")
 	verify.Flags().String("align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
@@ -142,8 +145,9 @@ func newLakeCommand(environ []string) *cobra.Command {
 func listLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	entries := []lake.Entry{}
 	out := terminal.NewWriter(cmd.OutOrStdout())
+	short := shortens(cmd)
 	summary, err := lake.List(ctx, l.store, l.options, func(e lake.Entry) {
-		if wantsJSON(cmd) {
+		if wantsJSON(cmd) || short {
 			entries = append(entries, e)
 		} else {
 			fmt.Fprintln(out, e)
@@ -152,7 +156,44 @@ func listLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if err != nil {
 		return err
 	}
+	if short {
+		printNewestEntries(cmd, out, entries)
+	}
 	return l.finish(ctx, cmd, summary, map[string]any{"entries": entries}, out)
+}
+
+// printNewestEntries prints the result of lake.List. A long list is shortened to the newest entries of
+// some queues.
+func printNewestEntries(cmd *cobra.Command, w io.Writer, entries []lake.Entry) {
+	hasProblem := func(e lake.Entry) bool { return e.Kind == "gap" || e.Problem != "" || e.Lost > 0 }
+	var queues [][]lake.Entry // each begins with the queue's heading
+	for _, e := range entries {
+		if e.Kind == "queue" {
+			queues = append(queues, nil)
+		}
+		queues[len(queues)-1] = append(queues[len(queues)-1], e)
+	}
+	var omittedQueues terminal.Omitted
+	perQueue := len(entries)
+	if len(entries) > longList {
+		queues, omittedQueues = terminal.Shorten(queues, shortList/2, func(q []lake.Entry) bool {
+			return slices.ContainsFunc(q, hasProblem)
+		})
+		perQueue = shortList / len(queues)
+	}
+	for _, q := range queues {
+		fmt.Fprintln(w, q[0])
+		slices.Reverse(q[1:])
+		newest, omitted := terminal.Shorten(q[1:], perQueue, hasProblem)
+		for _, e := range slices.Backward(newest) {
+			fmt.Fprintln(w, e)
+		}
+		if omitted.Items > 0 {
+			fmt.Fprint(w, "  ")
+		}
+		printOmitted(w, omitted, "of this queue", "with gaps, losses or errors")
+	}
+	printOmitted(w, omittedQueues, "queue(s)", "with gaps, losses or errors")
 }
 
 // catFlags select the records that lake cat prints.
@@ -187,7 +228,9 @@ func lakeStats(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		return err
 	}
 	if !wantsJSON(cmd) && len(queues) > 0 {
-		fmt.Fprint(cmd.OutOrStdout(), queues)
+		shown, omitted := shorten(cmd, queues, func(q lake.QueueStats) bool { return q.Gaps > 0 || q.Lost > 0 })
+		fmt.Fprint(cmd.OutOrStdout(), lake.StatsTable(shown))
+		printOmitted(cmd.OutOrStdout(), omitted, "queues", "with gaps or losses")
 	}
 	return l.finish(ctx, cmd, summary, map[string]any{"queues": queues}, cmd.OutOrStdout())
 }
@@ -247,28 +290,39 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	problems := []lake.Problem{}
 	warnings := l.collectWarnings(cmd)
 	bar := l.showProgress(cmd)
+	found := 0
+	var omitted terminal.Omitted
 	summary, err := lake.Verify(ctx, l.store, l.options, func(p lake.Problem) {
-		if wantsJSON(cmd) {
+		found++
+		switch {
+		case wantsJSON(cmd):
 			problems = append(problems, p)
-		} else {
+		case found > longList && shortens(cmd):
+			omitted.Items++
+		default:
 			terminal.ClearLine(cmd.ErrOrStderr())
 			fmt.Fprintln(cmd.OutOrStdout(), terminal.Escape(p.String()))
 		}
 	})
 	bar.Close()
+	printOmitted(cmd.OutOrStdout(), omitted, "fault(s)", "")
 	if err != nil {
 		return err
 	}
 	if summary.Broker != nil && !wantsJSON(cmd) {
+		var lines []string
 		for _, earlier := range summary.Broker.EarlierWindows {
-			fmt.Fprintf(cmd.OutOrStdout(), "queue %q: %s\n", earlier.Queue, terminal.Escape(earlier.String()))
+			lines = append(lines, fmt.Sprintf("queue %q: %s", earlier.Queue, earlier))
 		}
+		printLines(cmd, cmd.OutOrStdout(), lines, "queues with earlier windows that are not in this lake")
 	}
 	// Print the queues that are behind. With --wait, they have already been printed as problems.
 	if summary.Broker != nil && l.options.Wait == 0 && !wantsJSON(cmd) {
+		var lines []string
 		for _, backlog := range summary.Broker.NotMirrored {
-			fmt.Fprintf(cmd.ErrOrStderr(), "queue %q: %s\n", backlog.Queue, backlog)
+			lines = append(lines, fmt.Sprintf("queue %q: %s", backlog.Queue, backlog))
 		}
+		printLines(cmd, cmd.ErrOrStderr(), lines, "queues with records that are not mirrored yet")
 	}
 	return l.finish(ctx, cmd, summary, map[string]any{"problems": problems, "warnings": warnings}, cmd.OutOrStdout())
 }

@@ -37,7 +37,7 @@ func newQueueCommand(environ []string) *cobra.Command {
 		Example:    "  queen queue list\n  queen queue describe orders",
 	}
 	add := func(cmd *cobra.Command, do brokerAction) { parent.AddCommand(withBroker(environ, withJSON(cmd), do)) }
-	add(&cobra.Command{
+	add(withAll(&cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List the queues",
@@ -46,14 +46,14 @@ func newQueueCommand(environ []string) *cobra.Command {
 			"DISK is the approximate size of the queue on the node that responds.",
 		Example: "  queen queue list\n  queen queue list --json | jq -r '.[].name'",
 		Args:    cobra.NoArgs,
-	}, listQueues)
-	add(&cobra.Command{
+	}), listQueues)
+	add(withAll(&cobra.Command{
 		Use:        "describe QUEUE",
 		SuggestFor: []string{"info", "show"},
 		Short:      "Show the options and partitions of a queue",
 		Example:    "  queen queue describe orders",
 		Args:       exactArgs(0, "QUEUE"),
-	}, describeQueue)
+	}), describeQueue)
 	add(&cobra.Command{
 		Use:     "create QUEUE [OPTION=VALUE...]",
 		Short:   "Create a queue",
@@ -95,12 +95,14 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 			return
 		}
 		t := terminal.NewTable(w, "QUEUE", "PARTITIONS", "DEPTH", "PENDING", "LEASED", "DEAD LETTERS", "DISK")
-		for _, q := range resp.Queues {
+		queues, omitted := shorten(cmd, resp.Queues, func(q api.QueueInfo) bool { return q.Messages.DeadLetter > 0 })
+		for _, q := range queues {
 			m := q.Messages
 			t.Row(q.Name, q.Partitions, m.Total, m.Pending, m.Processing, m.DeadLetter,
 				console.FormatBytes(q.DiskBytes))
 		}
 		t.Flush()
+		printOmitted(w, omitted, "queues", "with dead letters")
 	})
 }
 
@@ -150,10 +152,12 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		}
 		fmt.Fprintln(w)
 		t = terminal.NewTable(w, "PARTITION", "DEPTH", "PENDING", "LEASED", "OLDEST", "NEWEST")
-		for _, p := range q.Partitions {
+		partitions, omitted := shorten(cmd, q.Partitions, nil)
+		for _, p := range partitions {
 			t.Row(p.Name, p.Messages, p.Stats.Pending, p.Stats.Processing, cell(p.OldestMessage), cell(p.NewestMessage))
 		}
 		t.Flush()
+		printOmitted(w, omitted, "partitions", "")
 	})
 }
 

@@ -14,7 +14,9 @@ const referenceIntro = "# Command line\n\n" +
 	"Generated from the commands in cmd/queen by `make generate`; `queen help COMMAND` prints the same text.\n\n" +
 	"Results go to standard output; errors, warnings and progress bars go to standard error. With `--json`, a\n" +
 	"report is one JSON document, and an error is still text. Control characters in names and payloads never\n" +
-	"reach a terminal unescaped. `queen completion --help` explains how to set up completion for your shell.\n"
+	"reach a terminal unescaped. `queen completion --help` explains how to set up completion for your shell.\n\n" +
+	"On a terminal, a command with `[--all]` shortens a list of more than 40 items to 20, preferring those\n" +
+	"with a problem, and counts the rest. With `--all` or `--json`, or in a pipe or a file, lists are complete.\n"
 
 // newReferenceCommand returns the hidden command that prints docs/reference/cli.md.
 func newReferenceCommand() *cobra.Command {
@@ -57,7 +59,7 @@ func printReference(w io.Writer, root *cobra.Command) {
 		shared.Flags().FlagUsages())
 	fmt.Fprintf(w, "\n## Admin commands\n\n%s\n", adminTenantHelp)
 	fmt.Fprintf(w, "\n## Times and targets\n\n%s\n\n%s\n", timeHelp, targetHelp)
-	withJSON(&shared)
+	withAll(withJSON(&shared))
 
 	for _, cmd := range commands {
 		heading := "##"
@@ -85,6 +87,9 @@ func printUsage(w io.Writer, cmd *cobra.Command, shared *pflag.FlagSet) {
 	usage := cmd.Parent().CommandPath() + " " + cmd.Use
 	if cmd.Flag("json") != nil && own.Flag("json") == nil {
 		usage += " [--json]"
+	}
+	if cmd.Flag("all") != nil && own.Flag("all") == nil {
+		usage += " [--all]"
 	}
 	if cmd.Flag("token") != nil {
 		usage += " [CONNECTION]"

@@ -19,8 +19,9 @@ import (
 
 const settingsHelp = `Show the value that each setting has in this environment, and where it comes from.
 
-Secrets are masked. With TEXT, only settings whose name contains TEXT are shown. A default is shown
-in parentheses if it depends on the machine. If a setting is invalid, the exit code is 78.`
+Secrets are masked. With TEXT, only settings whose name contains TEXT are shown. Without TEXT or
+--all, a terminal shows only the settings that are set. A default is shown in parentheses if it
+depends on the machine. If a setting is invalid, the exit code is 78.`
 
 func newSettingsCommand(environ []string) *cobra.Command {
 	var describe, markdown bool
@@ -32,6 +33,7 @@ func newSettingsCommand(environ []string) *cobra.Command {
 		Example:    "  queen settings\n  queen settings s3_\n  queen settings --describe | less",
 		Args:       cobra.MaximumNArgs(1),
 	})
+	withAll(cmd)
 	cmd.Flags().BoolVar(&describe, "describe", false, "explain all settings, with their defaults and valid values")
 	cmd.Flags().BoolVar(&markdown, "markdown", false, "like --describe, in Markdown")
 	cmd.MarkFlagsMutuallyExclusive("describe", "markdown", "json")
@@ -50,7 +52,9 @@ func newSettingsCommand(environ []string) *cobra.Command {
 		if len(values) == 0 {
 			return usagef("no setting has %q in its name", text)
 		}
-		if err := report(cmd, values, func(w io.Writer) { printSettings(w, values) }); err != nil || invalid == nil {
+		short := len(args) == 0 && shortens(cmd)
+		err := report(cmd, values, func(w io.Writer) { printSettings(w, values, short) })
+		if err != nil || invalid == nil {
 			return err
 		}
 		return exitError{code: exitConfig, err: invalid}
@@ -58,7 +62,18 @@ func newSettingsCommand(environ []string) *cobra.Command {
 	return cmd
 }
 
-func printSettings(w io.Writer, values []config.Value) {
+// printSettings prints a table of values. If short is set, it only counts those that are not set.
+func printSettings(w io.Writer, values []config.Value, short bool) {
+	total := len(values)
+	if short {
+		values = slices.DeleteFunc(slices.Clone(values), func(v config.Value) bool {
+			return v.Source != "environment" && v.Source != "file"
+		})
+	}
+	if len(values) == 0 {
+		fmt.Fprintf(w, "none of the %d settings is set: add --all to see their defaults, or --describe\n", total)
+		return
+	}
 	t := terminal.NewTable(w, "SETTING", "SOURCE", "VALUE")
 	for _, v := range values {
 		if v.Value == "" {
@@ -67,6 +82,7 @@ func printSettings(w io.Writer, values []config.Value) {
 		t.Row(v.Name, v.Source, v.Value)
 	}
 	t.Flush()
+	printOmitted(w, terminal.Omitted{Items: total - len(values)}, "settings that are not set", "")
 }
 
 const checkHelp = `Check the settings in this environment without starting a broker.

@@ -102,7 +102,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 	})
 	concurrency.Flags().Bool("clear", false, "remove the override, so that each node uses its own setting again")
 	parent.AddCommand(
-		withBroker(environ, list, listSinks),
+		withBroker(environ, withAll(list), listSinks),
 		withBroker(environ, concurrency, overrideConcurrency),
 		newMoveCommand(environ),
 		newRemirrorCommand(environ),
@@ -193,7 +193,7 @@ func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []st
 	if err := c.Get(ctx, sinkapi.SinksPath, &resp); err != nil {
 		return err
 	}
-	return report(cmd, resp.Sinks, func(w io.Writer) { printSinks(w, resp) })
+	return report(cmd, resp.Sinks, func(w io.Writer) { printSinks(cmd, w, resp) })
 }
 
 func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
@@ -208,11 +208,11 @@ func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	}
 	return report(cmd, resp.Sinks, func(w io.Writer) {
 		fmt.Fprintln(w, "unregistered")
-		printSinks(w, resp)
+		printSinks(cmd, w, resp)
 	})
 }
 
-func printSinks(w io.Writer, resp sinkapi.SinksResponse) {
+func printSinks(cmd *cobra.Command, w io.Writer, resp sinkapi.SinksResponse) {
 	if len(resp.Sinks) == 0 {
 		fmt.Fprintln(w, "no sink is registered")
 		return
@@ -223,8 +223,10 @@ func printSinks(w io.Writer, resp sinkapi.SinksResponse) {
 			// A pattern has a row of its own, because its exclusions follow it after a comma.
 			names := slices.DeleteFunc(slices.Clone(s.Names()), sinkapi.IsPattern)
 			rows := slices.DeleteFunc(slices.Clone(s.Names()), func(n string) bool { return !sinkapi.IsPattern(n) })
-			if len(names) > 0 {
-				rows = append(rows, strings.Join(names, ","))
+			if names, omitted := shorten(cmd, names, nil); len(names) > 0 {
+				var text strings.Builder
+				printOmitted(&text, omitted, "queues", "")
+				rows = append(rows, strings.TrimSpace(strings.Join(names, ",")+" "+text.String()))
 			}
 			for _, queues := range rows {
 				t.Row(r.Name, r.Lake, s.Start, s.Since.ISO(), queues)
@@ -232,12 +234,19 @@ func printSinks(w io.Writer, resp sinkapi.SinksResponse) {
 		}
 	}
 	t.Flush()
+	var on, off []string
 	for _, queue := range slices.Sorted(maps.Keys(resp.Options)) {
 		o := resp.Options[queue]
-		if o.Enabled != nil {
-			fmt.Fprintf(w, "queue %q has sinkEnabled=%t since %s\n", queue, *o.Enabled, o.Since.ISO())
-		} else if o.ByNameOnly {
-			fmt.Fprintf(w, "queue %q was created as a compacted Kafka topic, so no pattern selects it\n", queue)
+		switch {
+		case o.Enabled != nil && *o.Enabled:
+			on = append(on, fmt.Sprintf("queue %q has sinkEnabled=true since %s", queue, o.Since.ISO()))
+		case o.Enabled != nil:
+			off = append(off, fmt.Sprintf("queue %q has sinkEnabled=false since %s", queue, o.Since.ISO()))
+		case o.ByNameOnly:
+			off = append(off, fmt.Sprintf("queue %q was created as a compacted Kafka topic, so no pattern selects it",
+				queue))
 		}
 	}
+	printLines(cmd, w, on, "queues with sinkEnabled=true")
+	printLines(cmd, w, off, "queues that are paused, or that no pattern selects")
 }

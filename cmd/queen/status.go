@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/api"
+	"queen/docs"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
@@ -25,6 +26,8 @@ const (
 	watchInterval = 2 * time.Second
 	statusTimeout = 10 * time.Second
 	clearScreen   = "\x1b[H\x1b[2J"
+	// maxProblemsShown is lower than shortList, because a problem takes several lines.
+	maxProblemsShown = 10
 )
 
 // clusterStatus is the report of `queen status`.
@@ -55,6 +58,7 @@ func newStatusCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "repeat every two seconds; with --json, print one line each time")
 	cmd.Flags().StringVar(&search, "search", "", "show only queues whose names contain this `text`")
 	cmd.Flags().UintVar(&limit, "limit", 20, "show at most this `number` of queues, up to 200")
+	cmd.Flags().Bool("all", false, "show all problems and sinks, also on a terminal")
 	addTenantFlag(cmd, &tenant, "as an operator, show the queues of the tenant with this `UUID`")
 	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
 		if limit == 0 {
@@ -66,7 +70,7 @@ func newStatusCommand(environ []string) *cobra.Command {
 		}
 		s, err := readStatus(ctx, c, query)
 		if err == nil {
-			err = report(cmd, s, s.write)
+			err = report(cmd, s, func(w io.Writer) { s.write(cmd, w) })
 		}
 		if err == nil && s.hasError() {
 			return exitWith(exitFailed)
@@ -82,6 +86,13 @@ func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clus
 		return s, err
 	}
 	s.Healthy = len(s.Problems) == 0
+	node := *c.URL()
+	node.User = nil
+	for i := range s.Problems {
+		p := &s.Problems[i]
+		p.Advice = docs.Link(p.Advice, node.String())
+		p.Docs = docs.Link(p.Docs, node.String())
+	}
 	return s, c.Get(ctx, api.ConsolePath+"queues?"+query.Encode(), &s.Queues)
 }
 
@@ -108,7 +119,7 @@ func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, quer
 		default:
 			err = report(cmd, s, func(w io.Writer) {
 				fmt.Fprint(w, time.Now().UTC().Format(time.TimeOnly+" UTC  "))
-				s.write(w)
+				s.write(cmd, w)
 				fmt.Fprintln(w)
 			})
 		}
@@ -121,7 +132,7 @@ func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, quer
 	}
 }
 
-func (s clusterStatus) write(w io.Writer) {
+func (s clusterStatus) write(cmd *cobra.Command, w io.Writer) {
 	switch {
 	case s.hasError():
 		fmt.Fprintf(w, "Unhealthy: %s\n", terminal.Count(len(s.Problems), "problem"))
@@ -130,13 +141,24 @@ func (s clusterStatus) write(w io.Writer) {
 	default:
 		fmt.Fprintln(w, "Healthy")
 	}
-	for _, p := range s.Problems {
+	shown := len(s.Problems)
+	if shortens(cmd) {
+		shown = maxProblemsShown
+	}
+	problems, omitted := terminal.Shorten(s.Problems, shown, func(p console.Problem) bool {
+		return p.Severity == console.SeverityError
+	})
+	for _, p := range problems {
 		s.writeProblem(w, p)
 	}
+	if omitted.Items > 0 {
+		fmt.Fprintln(w)
+	}
+	printOmitted(w, omitted, "problem(s)", "with the severity ERROR")
 	if len(s.Nodes) > 0 {
 		writeNodes(w, s.Nodes)
 	}
-	writeSinks(w, s.Sinks)
+	writeSinks(cmd, w, s.Sinks)
 	writeQueues(w, s.Queues)
 	writeTables(w, s.Queues.Queues)
 }
@@ -189,7 +211,7 @@ func writeNodes(w io.Writer, nodes []console.Node) {
 	table.Flush()
 }
 
-func writeSinks(w io.Writer, sinks []console.Sink) {
+func writeSinks(cmd *cobra.Command, w io.Writer, sinks []console.Sink) {
 	fmt.Fprintln(w)
 	if len(sinks) == 0 {
 		fmt.Fprintln(w, "No sink is set up, so nothing is mirrored.")
@@ -197,7 +219,8 @@ func writeSinks(w io.Writer, sinks []console.Sink) {
 	}
 	table := terminal.NewTable(w,
 		"SINK", "LAKE", "FORMAT", "QUEUES", "FETCH CONCURRENCY", "PAYLOAD MB/S", "LAKE LAG", "STATE")
-	for _, s := range sinks {
+	shown, omitted := shorten(cmd, sinks, func(s console.Sink) bool { return s.Severity != "" })
+	for _, s := range shown {
 		state := cmp.Or(string(s.Severity), formatBackfill(s.Backfill), "ok")
 		switch {
 		case s.Paused:
@@ -213,6 +236,7 @@ func writeSinks(w io.Writer, sinks []console.Sink) {
 			formatRate(s.PayloadMBPerSecond), formatSeconds(s.LagSeconds), state)
 	}
 	table.Flush()
+	printOmitted(w, omitted, "sinks", "with problems")
 	for _, s := range sinks {
 		if g := s.Glue; g != nil {
 			fmt.Fprintf(w, "Glue database %s: lag %s\n", terminal.Escape(g.Database), formatSeconds(&g.LagSeconds))

@@ -74,14 +74,14 @@ func newTenantCommand(environ []string) *cobra.Command {
 	}
 	flags := &controlFlags{environ: environ}
 	flags.register(parent)
-	list := &cobra.Command{
+	list := withAll(&cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List the tenants",
 		Long:    "List the tenants. Metrics and object keys identify a tenant by its UUID.",
 		Example: "  queen tenant list",
 		Args:    cobra.NoArgs,
-	}
+	})
 	describe := &cobra.Command{
 		Use:        "describe TENANT",
 		SuggestFor: []string{"info", "show", "usage"},
@@ -277,10 +277,14 @@ func listTenants(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []
 			return
 		}
 		t := terminal.NewTable(w, "TENANT", "ACCOUNT", "STATUS", "UUID", "CREATED")
-		for _, tenant := range tenants {
+		shown, omitted := shorten(cmd, tenants, func(c *controlplane.ClusterInfo) bool {
+			return c.EffectiveStatus != controlplane.StatusActive
+		})
+		for _, tenant := range shown {
 			t.Row(tenant.Slug, tenant.TenantSlug, tenant.EffectiveStatus, tenant.BrokerTenant, tenant.CreatedAt)
 		}
 		t.Flush()
+		printOmitted(w, omitted, "tenants", "not active")
 	})
 }
 

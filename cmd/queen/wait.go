@@ -77,6 +77,7 @@ func newWaitCommand(environ []string) *cobra.Command {
 	cmd.Flags().Var(&f.through, "through", "wait for the records before this time (required)")
 	cmd.Flags().Var(&f.from, "from", "ignore losses before this time")
 	cmd.Flags().DurationVar(&f.timeout, "timeout", time.Hour, "give up after this `long`; 0 asks only once")
+	withAll(cmd)
 	return withBroker(environ, cmd, f.wait)
 }
 
@@ -106,11 +107,14 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 		failure = exitError{code: exitLoss, err: errors.New("the lake may lack records of the range for good")}
 	}
 	err = report(cmd, map[string]any{"ok": failure == nil, "queues": results}, func(w io.Writer) {
-		for _, r := range results {
-			if r.Outcome != outcomeComplete || r.Since != "" {
-				fmt.Fprintf(w, "queue %q of sink %q: %s\n", r.Queue, r.Sink, r.Detail)
-			}
+		notable := slices.DeleteFunc(slices.Clone(results), func(r waitResult) bool {
+			return r.Outcome == outcomeComplete && r.Since == ""
+		})
+		notable, omitted := shorten(cmd, notable, func(r waitResult) bool { return r.Outcome != outcomeComplete })
+		for _, r := range notable {
+			fmt.Fprintf(w, "queue %q of sink %q: %s\n", r.Queue, r.Sink, r.Detail)
 		}
+		printOmitted(w, omitted, "queues", "not complete")
 		if failure == nil {
 			fmt.Fprintf(w, "%s complete through %s\n", terminal.Count(len(results), "queue"), f.through.at.ISO())
 		}

@@ -96,3 +96,26 @@ func Count[N int | int64](n N, noun string) string {
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
 }
+
+// Omitted counts the items that Shorten has left out, and how many of them have a problem.
+type Omitted struct{ Items, Problems int }
+
+// Shorten returns at most n items of list, in their order. It keeps the first items that have a
+// problem, and fills up with the first of the others. hasProblem may be nil.
+func Shorten[T any](list []T, n int, hasProblem func(T) bool) (kept []T, omitted Omitted) {
+	problems := 0
+	for _, item := range list {
+		if hasProblem != nil && hasProblem(item) {
+			problems++
+		}
+	}
+	room := map[bool]int{true: n, false: n - problems} // by whether an item has a problem
+	for _, item := range list {
+		isProblem := hasProblem != nil && hasProblem(item)
+		if room[isProblem] > 0 {
+			room[isProblem]--
+			kept = append(kept, item)
+		}
+	}
+	return kept, Omitted{Items: len(list) - len(kept), Problems: max(0, problems-n)}
+}

@@ -39,3 +39,20 @@ func TestProgressMeasuresItsRateFromTheStart(t *testing.T) {
 		t.Error("the clock starts only with the first records")
 	}
 }
+
+func TestShortenKeepsOrCountsEveryProblem(t *testing.T) {
+	isProblem := func(c byte) bool { return c < 'a' }
+	for _, c := range []struct {
+		list, kept string
+		omitted    Omitted
+	}{
+		{"ab", "ab", Omitted{}},
+		{"abcde", "abc", Omitted{Items: 2}},
+		{"abcdE", "abE", Omitted{Items: 2}},
+		{"aBCDEF", "BCD", Omitted{Items: 3, Problems: 2}},
+	} {
+		if kept, omitted := Shorten([]byte(c.list), 3, isProblem); string(kept) != c.kept || omitted != c.omitted {
+			t.Errorf("%s: kept %s, omitted %+v", c.list, kept, omitted)
+		}
+	}
+}
