@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"queen/internal/s3server"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
 )
@@ -65,7 +66,7 @@ func (c *objectChecker) onRequest(sim *simulation, r *http.Request) {
 	k, _ := strconv.ParseUint(match[1], 10, 64) // the pattern has only digits
 	end, _ := strconv.ParseInt(match[2], 10, 64)
 	window := windowEnd{k: k, end: record.Micros(end)}
-	switch op := fakes3.OpOf(r); {
+	switch op := s3server.Operation(r); {
 	case c.hasIntent(window):
 	case op == "put" || op == "multipart_complete":
 		sim.fail("%s appears without its intent", r.URL.Path)

@@ -13,6 +13,9 @@ import (
 	"go.uber.org/goleak"
 )
 
+// minPart is the minimum size in S3 for every part but the last.
+const minPart = 5 << 20
+
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // client returns a plain HTTP client for the server, without an SDK.

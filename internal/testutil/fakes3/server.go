@@ -4,10 +4,8 @@
 // The server listens on TCP and on net.Pipe (Dial fits http.Transport.DialContext). Over a pipe,
 // the real AWS SDK can run inside testing/synctest, where ten minutes of backoff take no time.
 //
-// The server has one bucket, addressed in path style, and supports PUT, GET, HEAD, LIST v2 and
-// multipart uploads. If it is given a secret, it checks signatures (sigv4.go). It keeps nothing on
-// disk, and has no versions or permissions. script.go has the rules, and handle.go has the
-// operations.
+// Package s3server implements the operations, on the objects of bucket.go. If the server is given a
+// secret, it checks signatures (credentials.go). script.go has the rules, and handle.go applies them.
 package fakes3
 
 import (
