@@ -135,6 +135,7 @@ linters:
             - queen/internal/retry
             - queen/internal/rolling
             - queen/internal/secret
+            - queen/internal/shell
           deny:
             - {pkg: queen/, desc: "the broker knows the sink only through stages/sinkapi"}
         service:
@@ -228,7 +229,7 @@ linters:
           files:
             - "$all"
             - "!${base-path}/upload/s3client/**"
-            - "!${base-path}/internal/testutil/fakes3/**"
+            - "!${base-path}/internal/s3server/*_test.go"
             - "!${base-path}/test/harness/**"
           deny:
             - {pkg: github.com/aws, desc: "use upload/s3client"}
@@ -272,7 +273,6 @@ linters:
             - "!${base-path}/internal/lake/**"
             - "!${base-path}/internal/pagecodec/**"
             - "!${base-path}/internal/testutil/**"
-            - "!${base-path}/cmd/demo/**"
             - "!${base-path}/test/**"
             - "!${base-path}/internal/sim/**"
             - "!$test"

@@ -14,6 +14,7 @@ import (
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/jsontext"
+	"queen/internal/shell"
 	"queen/stages/record"
 )
 
@@ -541,9 +542,9 @@ const KafkaGroupTool = "kafka-consumer-groups.sh --bootstrap-server HOST:PORT"
 // kafkaDelete returns the command that deletes a Kafka group from a queue, or from all if queue is "".
 func kafkaDelete(group, queue string) string {
 	if queue == "" {
-		return fmt.Sprintf("%s --group %s --delete", KafkaGroupTool, shellWord(group))
+		return fmt.Sprintf("%s --group %s --delete", KafkaGroupTool, shell.Quote(group))
 	}
-	return fmt.Sprintf("%s --group %s --topic %s --delete-offsets", KafkaGroupTool, shellWord(group), shellWord(queue))
+	return fmt.Sprintf("%s --group %s --topic %s --delete-offsets", KafkaGroupTool, shell.Quote(group), shell.Quote(queue))
 }
 
 // kafkaReset returns the command that moves a Kafka group. It leaves the target to the operator, so
@@ -551,10 +552,10 @@ func kafkaDelete(group, queue string) string {
 func kafkaReset(group, queue string) string {
 	topics := "--all-topics"
 	if queue != "" {
-		topics = "--topic " + shellWord(queue)
+		topics = "--topic " + shell.Quote(queue)
 	}
 	return fmt.Sprintf("%s --group %s %s --reset-offsets --execute, with --to-earliest, --to-latest or --to-datetime",
-		KafkaGroupTool, shellWord(group), topics)
+		KafkaGroupTool, shell.Quote(group), topics)
 }
 
 // changeGroups proposes the commands one after the other, and logs each with message. It returns

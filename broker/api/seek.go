@@ -3,9 +3,7 @@ package api
 import (
 	"fmt"
 	"net/http"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"queen/broker/command"
@@ -14,6 +12,7 @@ import (
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/jsontext"
+	"queen/internal/shell"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -140,23 +139,12 @@ func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) 
 	for _, sink := range sinks {
 		if slices.ContainsFunc(progress, func(p retention.Sink) bool { return p.Name == sink.Name }) {
 			removed.ReplayCommand = Text(fmt.Sprintf("queen lake replay %s --queue %s --from %s --to %s --into %s",
-				shellWord(sink.Lake), shellWord(seek.Queue), seek.To.ISO(), removed.Before,
-				shellWord(seek.Queue+"-restored")))
+				shell.Quote(sink.Lake), shell.Quote(seek.Queue), seek.To.ISO(), removed.Before,
+				shell.Quote(seek.Queue+"-restored")))
 			break
 		}
 	}
 	return removed, err
-}
-
-var plainWord = regexp.MustCompile(`^[\w./:@-]+$`)
-
-// shellWord quotes a name for a POSIX shell, if necessary. Clients choose the names, and an
-// operator pastes the command.
-func shellWord(name string) string {
-	if plainWord.MatchString(name) {
-		return name
-	}
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 }
 
 // parseSeek parses the body of a seek, and reports whether the body has no members. The body may

@@ -89,11 +89,3 @@ func TestSeekAndMessageListReportARemovedTime(t *testing.T) {
 		f.contains(t, 200, path, body, `"repeated":0}`)
 	}
 }
-
-func TestReplayCommandQuotesNames(t *testing.T) {
-	for name, want := range map[string]string{"a/b.c": "a/b.c", "a b": "'a b'", "'$(x)\n": `''\''$(x)` + "\n'"} {
-		if got := shellWord(name); got != want {
-			t.Errorf("%q: got %s, want %s", name, got, want)
-		}
-	}
-}
