@@ -44,7 +44,7 @@ RACE       := -race -cpu 1
 # golangci-lint includes go vet.
 UNIT_TEST  := $(GO) test -vet=off -timeout 30m
 
-MODULES    := . cmd/demo test
+MODULES    := . test
 # The slowest packages come first, so that the others run beside them.
 CONCURRENT := ./internal/sink ./broker ./internal/node ./upload ./upload/s3client ./stages ./source ./commit \
 	./internal/sink/scheduler ./internal/sink/status ./broker/raftnode ./broker/raftlog
@@ -62,11 +62,11 @@ REPAIRS    := TestDamageOnAllNodes|TestCatchingUpCosts|TestDownloadContinues|Tes
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
 NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
 SLOW       := ^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES)|$(REPAIRS)|$(NO_RACE))
-CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing
+CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test race-core e2e-core console-core \
-	demo-test sim-fixed static release deploy-test ci-full test-long race race-rest e2e console minio corruption compat \
+	sim-fixed static release deploy-test ci-full test-long race race-rest e2e console minio corruption compat \
 	openapi clients kafka abuse mutation chaos chaos-checks soak sim fuzz stress release-check
 
 help:
@@ -80,13 +80,11 @@ build: ## build bin/queen
 static: ## build bin/queen-static, the binary of the image
 	$(BUILD_STATIC) -o bin/queen-static ./cmd/queen
 
-dev: build ## run a broker, its sink and a local S3 store, with the data in queen-dev/ (PORT=n, KAFKA_PORT=n, S3_PORT=n)
-	$(GO) -C cmd/demo build -o ../../bin/queen-demo .
-	@bin/queen-demo --dev $(if $(PORT),--port $(PORT)) $(if $(KAFKA_PORT),--kafka-port $(KAFKA_PORT)) \
-		$(if $(S3_PORT),--s3-port $(S3_PORT))
+dev: build ## run `queen dev`: a broker, its sink and a local S3 store, with the data in queen-dev/ (DEV=--demo adds traffic)
+	bin/queen dev $(DEV)
 
-demo: ## push three records, show them in a local S3 bucket, and exit
-	cd cmd/demo && $(GO) run .
+demo: build ## push three records, show them in a local S3 bucket, and exit
+	@examples/demo.sh bin/queen
 
 generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.yaml in docs/reference
 	$(GO) run ./cmd/queen settings --markdown > docs/reference/settings.md.new
@@ -133,10 +131,6 @@ e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points,
 
 console-core: .venv/ready ## follow a queue through the console in Chromium, and check that it names common causes
 	cd test && $(GO) test -count=1 -vet=off -timeout 20m -run '^(TestOrders|TestCauses)$$' ./console
-
-demo-test: ## test make dev, and run the demo to the end
-	cd cmd/demo && $(GO) test -vet=off ./...
-	dir=$$(mktemp -d) && $(GO) -C cmd/demo run . --dir "$$dir" && rm -r "$$dir"
 
 sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 	$(GO) test -count=1 -vet=off -timeout 20m ./internal/sim
@@ -327,10 +321,10 @@ bin/promtool:
 	dir=$$(mktemp -d) && cd "$$dir" && { apt-get download promtool 2>/dev/null || apt-get download prometheus; } && \
 		dpkg -x *.deb . && install -D usr/bin/promtool "$(CURDIR)/$@" && rm -r "$$dir"
 
-# The independent lake audit (test/lakecheck) is written in Python.
-.venv/ready:
+# The independent lake audit (test/lakecheck) is written in Python, and the guides' tests run DuckDB's shell.
+.venv/ready: test/requirements.txt
 	$(PYTHON) -m venv .venv
-	.venv/bin/pip install --quiet --retries 10 duckdb zstandard pyarrow
+	.venv/bin/pip install --quiet --retries 10 -r $<
 	touch $@
 
 # The readers take over a gigabyte, so only `make compat` installs them.

@@ -77,11 +77,12 @@ func newRootCommand(environ []string) *cobra.Command {
 			if showVersion {
 				return printVersion(cmd, args)
 			}
-			return exitWith(serve(environ, cmd.ErrOrStderr()))
+			return exitWith(serve(environ, cmd.ErrOrStderr(), serveOptions{}))
 		},
 	}
 	root.Flags().BoolVarP(&showVersion, "version", "v", false, "print the version")
 	addGroup(root, "Run a broker",
+		newDevCommand(environ),
 		newServeCommand(environ),
 		newStatusCommand(environ),
 	)

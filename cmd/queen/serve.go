@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
+	"sync"
 	"syscall"
 	"time"
 
@@ -46,15 +47,41 @@ func newServeCommand(environ []string) *cobra.Command {
 		Example:    "  queen serve\n  PORT=7000 QUEEN_RAFT_DIR=/var/lib/queen queen serve",
 		Args:       cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return exitWith(serve(environ, cmd.ErrOrStderr()))
+			return exitWith(serve(environ, cmd.ErrOrStderr(), serveOptions{}))
 		},
 	}
 }
 
+// serveOptions has what "queen dev" adds to a node.
+type serveOptions struct {
+	lakeDir     string      // see node.Options.LakeDir
+	stopSignals []os.Signal // besides SIGTERM and SIGINT
+	// whileOpen, if set, runs once the node is open. Its context ends before the node closes.
+	whileOpen func(context.Context, *node.Node)
+}
+
+// lifecycle returns the functions that open and close n, and run whileOpen in between.
+func (o serveOptions) lifecycle(n *node.Node) (open, closeNode func(context.Context) error) {
+	running, stop := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	open = func(ctx context.Context) error {
+		err := n.Open(ctx)
+		if err == nil && o.whileOpen != nil {
+			wg.Go(func() { o.whileOpen(running, n) })
+		}
+		return err
+	}
+	return open, func(ctx context.Context) error {
+		stop()
+		wg.Wait()
+		return n.Close(ctx)
+	}
+}
+
 // serve runs a node until a signal or an error ends it.
-func serve(environ []string, stderr io.Writer) int {
+func serve(environ []string, stderr io.Writer, o serveOptions) int {
 	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
+	signal.Notify(signals, append(o.stopSignals, syscall.SIGTERM, syscall.SIGINT)...)
 	defer signal.Stop(signals)
 
 	now, err := clock(environ)
@@ -93,6 +120,7 @@ func serve(environ []string, stderr io.Writer) int {
 			Tune:            node.Tune(environ),
 			Abort:           abort,
 			DroppedLogLines: logOutput.Dropped,
+			LakeDir:         o.lakeDir,
 			Fatal: func(err error) {
 				select {
 				case fatal <- err:
@@ -109,9 +137,10 @@ func serve(environ []string, stderr io.Writer) int {
 		if err != nil {
 			return failStartup(log, err, exitFailed)
 		}
+		open, closeNode := o.lifecycle(n)
 		code := service{
-			open:    n.Open,
-			close:   n.Close,
+			open:    open,
+			close:   closeNode,
 			log:     log,
 			signals: signals,
 			fatal:   fatal,

@@ -15,7 +15,7 @@ import (
 )
 
 // A guide runs the commands of the section "Move from Kafka" in docs/kafka.md. Its Queen mirrors
-// every queue, like that of `make dev`.
+// every queue, like that of `queen dev`.
 type guide struct {
 	broker *harness.Broker
 	env    harness.Env // of the broker
@@ -35,8 +35,8 @@ func startGuide(t *testing.T, addresses ...string) *guide {
 	g.broker = harness.StartBroker(t, t.TempDir(), g.env)
 
 	bins := binaries(t)
-	g.addresses = strings.NewReplacer(with(addresses, "127.0.0.1:9092", g.addr, "queen-dev/s3/lake", g.lake,
-		"bin/queen lake", bins.Queen+" lake", "bin/queen", "QUEEN_BROKER="+g.broker.URL+" "+bins.Queen,
+	g.addresses = strings.NewReplacer(with(addresses, "127.0.0.1:9092", g.addr, "queen-dev/lake", g.lake,
+		"queen lake ", bins.Queen+" lake ", "queen queue ", "QUEEN_BROKER="+g.broker.URL+" "+bins.Queen+" queue ",
 		"examples/kafka", g.dir)...)
 	_, g.section, _ = strings.Cut(readFile(t, "../../docs/kafka.md"), "\n## Move from Kafka\n")
 	g.section, _, _ = strings.Cut(g.section, "\n## ")

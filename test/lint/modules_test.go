@@ -4,8 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
-	"strings"
 	"testing"
 )
 
@@ -28,24 +26,11 @@ func moduleVersions(t *testing.T, path string) map[string]string {
 	return versions
 }
 
-// TestVersionsAgree checks the libraries that affect object bytes, bucket requests or the log. The
-// other modules must use the same versions as the main module. Otherwise the demo and the test
-// suites would run different code from the product.
+// TestVersionsAgree checks that the test module has the broker's version of the compression library,
+// which determines object bytes. Its other libraries may differ: it does not import the broker.
 func TestVersionsAgree(t *testing.T) {
-	broker := moduleVersions(t, "go.mod")
-	for other, prefixes := range map[string][]string{
-		"cmd/demo/go.mod": {"github.com/klauspost/compress", "github.com/hashicorp/raft", "github.com/aws/",
-			"github.com/cockroachdb/pebble"},
-		// Only the compression library must match here. The test module does not import the broker,
-		// and its S3 server (test/gateway) may use a different version of the AWS SDK.
-		"test/go.mod": {"github.com/klauspost/compress"},
-	} {
-		versions := moduleVersions(t, other)
-		for name, version := range versions {
-			same := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
-			if want := broker[name]; want != "" && want != version && slices.ContainsFunc(prefixes, same) {
-				t.Errorf("%s has %s %s, the broker has %s", other, name, version, want)
-			}
-		}
+	const name = "github.com/klauspost/compress"
+	if got, want := moduleVersions(t, "test/go.mod")[name], moduleVersions(t, "go.mod")[name]; got != want {
+		t.Errorf("test/go.mod has %s %s, the broker has %s", name, got, want)
 	}
 }

@@ -1,0 +1,228 @@
+package dev
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"queen/internal/cli/client"
+	"queen/internal/cli/consumer"
+	"queen/internal/cli/tail"
+	"queen/internal/retry"
+)
+
+const (
+	// demoTime ends a demo that somebody has forgotten. Short windows make many small files.
+	demoTime = time.Hour
+	// demoTick is the time between two pushes.
+	demoTick = 250 * time.Millisecond
+)
+
+// The queues of the demo, and the group that consumes the orders.
+const (
+	ordersQueue = exampleQueue
+	viewsQueue  = "page_views"
+	emailsQueue = "emails"
+	demoGroup   = "mailer"
+)
+
+// RunDemo simulates a shop on the broker at url, for demoTime or until ctx ends. Customers view pages
+// and place orders. A consumer group reads the orders, and pushes an email for each shipped order.
+func RunDemo(ctx context.Context, url string) error {
+	address, err := client.ParseAddress(url)
+	if err != nil {
+		return err
+	}
+	c, err := client.New(client.Options{URL: address})
+	if err != nil {
+		return err
+	}
+	demo, cancel := context.WithTimeout(ctx, demoTime)
+	defer cancel()
+	if err := createQueues(demo, c); err != nil {
+		return err
+	}
+	group, groupCtx := errgroup.WithContext(demo)
+	group.Go(func() error { return produce(groupCtx, c) })
+	group.Go(func() error { return sendEmails(groupCtx, c) })
+	if err := group.Wait(); demo.Err() == nil {
+		return err
+	}
+	return nil
+}
+
+// createQueues creates the queues with typed columns. A queue that exists is left as it is, because
+// the user may have changed its columns.
+func createQueues(ctx context.Context, c *client.Client) error {
+	for _, q := range []struct{ name, columns string }{
+		{name: ordersQueue, columns: "order:long customer:string status:string total:double"},
+		{name: viewsQueue, columns: "customer:string path:string device:string load_ms:long"},
+		{name: emailsQueue, columns: "recipient:string subject:string"},
+	} {
+		err := c.Get(ctx, client.QueuePath(q.name), nil)
+		if client.HasStatus(err, http.StatusNotFound) {
+			var columns []map[string]string
+			for column := range strings.FieldsSeq(q.columns) {
+				name, kind, _ := strings.Cut(column, ":")
+				columns = append(columns, map[string]string{"name": name, "type": kind})
+			}
+			_, err = c.Configure(ctx, q.name, map[string]any{"columns": columns})
+		}
+		if err != nil {
+			return fmt.Errorf("create queue %q: %w", q.name, err)
+		}
+	}
+	return nil
+}
+
+// item is one record of a push.
+type item struct {
+	Queue     string `json:"queue"`
+	Partition string `json:"partition"`
+	Payload   any    `json:"payload"`
+}
+
+func push(ctx context.Context, c *client.Client, items []item) error {
+	if len(items) == 0 {
+		return nil
+	}
+	return c.Call(ctx, http.MethodPost, "/api/v1/push", map[string]any{"items": items}, nil)
+}
+
+type order struct {
+	Order    int         `json:"order"`
+	Customer string      `json:"customer"`
+	Status   string      `json:"status"` // new, then paid and shipped, or cancelled
+	Total    json.Number `json:"total"`
+	Products []string    `json:"products"`
+}
+
+type pageView struct {
+	Customer string `json:"customer"`
+	Path     string `json:"path"`
+	Device   string `json:"device"`
+	LoadMs   int    `json:"load_ms"`
+}
+
+type email struct {
+	Recipient string `json:"recipient"`
+	Subject   string `json:"subject"`
+}
+
+type product struct {
+	name  string
+	cents int
+}
+
+// shop makes up what the customers do.
+type shop struct {
+	customers []string
+	products  []product
+	lastOrder int
+	open      []order // neither shipped nor cancelled
+}
+
+func newShop() *shop {
+	return &shop{
+		customers: strings.Fields("ada ben chen dana emre farah gus hana ivan jo kofi lena"),
+		products: []product{
+			{name: "coffee", cents: 1250}, {name: "filters", cents: 425}, {name: "grinder", cents: 8900},
+			{name: "kettle", cents: 4200}, {name: "mug", cents: 1750}, {name: "scale", cents: 2999},
+		},
+		// Start anywhere, so that the numbers are unlikely to repeat those of an earlier demo.
+		lastOrder: 1_000_000 + rand.N(8_000_000),
+	}
+}
+
+func produce(ctx context.Context, c *client.Client) error {
+	s := newShop()
+	for {
+		if err := errors.Join(push(ctx, c, s.step()), retry.Sleep(ctx, demoTick)); err != nil {
+			return err
+		}
+	}
+}
+
+// step returns the events of one tick.
+func (s *shop) step() (items []item) {
+	for range 1 + rand.N(8) {
+		view := pageView{
+			Customer: pick(s.customers),
+			Path:     pick([]string{"/", "/cart", "/products/" + pick(s.products).name, "/products"}),
+			Device:   pick([]string{"phone", "phone", "laptop", "tablet"}),
+			LoadMs:   40 + int(rand.ExpFloat64()*120),
+		}
+		items = append(items, item{Queue: viewsQueue, Partition: view.Customer, Payload: view})
+	}
+	record := func(o order) {
+		items = append(items, item{Queue: ordersQueue, Partition: o.Customer, Payload: o})
+	}
+	for i := range s.open {
+		if rand.N(12) == 0 {
+			s.open[i].advance()
+			record(s.open[i])
+		}
+	}
+	s.open = slices.DeleteFunc(s.open, func(o order) bool { return o.Status == "shipped" || o.Status == "cancelled" })
+	if rand.N(2) == 0 {
+		o := s.newOrder()
+		s.open = append(s.open, o)
+		record(o)
+	}
+	return items
+}
+
+func (s *shop) newOrder() order {
+	s.lastOrder++
+	o := order{Order: s.lastOrder, Customer: pick(s.customers), Status: "new"}
+	cents := 0
+	for range 1 + rand.N(3) {
+		p := pick(s.products)
+		o.Products = append(o.Products, p.name)
+		cents += p.cents
+	}
+	o.Total = json.Number(fmt.Sprintf("%d.%02d", cents/100, cents%100))
+	return o
+}
+
+func (o *order) advance() {
+	switch {
+	case o.Status == "paid":
+		o.Status = "shipped"
+	case rand.N(10) == 0:
+		o.Status = "cancelled"
+	default:
+		o.Status = "paid"
+	}
+}
+
+// sendEmails consumes the orders, and pushes an email for each one that has been shipped.
+func sendEmails(ctx context.Context, c *client.Client) error {
+	options := consumer.Options{Queue: ordersQueue, Group: demoGroup, Follow: true}
+	return consumer.Run(ctx, c, options, func(records []tail.Record) error {
+		var items []item
+		for _, r := range records {
+			// The user may push anything to this queue.
+			var o order
+			if json.Unmarshal(r.Payload, &o) != nil || o.Status != "shipped" {
+				continue
+			}
+			message := email{
+				Recipient: o.Customer + "@example.com",
+				Subject:   fmt.Sprintf("Your order %d is on its way", o.Order),
+			}
+			items = append(items, item{Queue: emailsQueue, Partition: r.Partition, Payload: message})
+		}
+		return push(ctx, c, items)
+	})
+}
+
+func pick[T any](choices []T) T { return choices[rand.N(len(choices))] }
