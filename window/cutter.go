@@ -28,6 +28,16 @@ type Rules struct {
 	MaxAppends int64
 }
 
+// Deadline returns the watermark at which a window closes at the latest, if its first record has
+// the timestamp first. It uses only MaxAge and Align.
+func (r Rules) Deadline(first record.Micros) record.Micros {
+	deadline := first.Add(r.MaxAge)
+	if u := r.Align.unit(); u > 0 {
+		return min(deadline, first.Floor(u).Add(u))
+	}
+	return deadline
+}
+
 // Align is the calendar unit that no window crosses, spelled as in QUEEN_S3_ALIGN and in an intent.
 type Align string
 
@@ -105,7 +115,8 @@ type Cutter struct {
 	skipBefore record.Micros // earlier appends belong to windows that were already cut
 	redo       *sinkapi.Intent
 	force      stages.Reason // "" = none
-	flush      record.Micros // see FlushThrough; Beginning = none
+	firstFlush record.Micros // the earliest request of FlushThrough that was waiting; Beginning = none
+	lastFlush  record.Micros // the latest request of FlushThrough; Beginning = none
 	loss       record.Micros // see ReportLoss; 0 = none
 	paused     bool          // Do closes nothing
 	watermark  record.Micros
@@ -153,7 +164,8 @@ func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent
 		position:   position,
 		watermark:  record.Beginning,
 		skipBefore: position,
-		flush:      record.Beginning,
+		firstFlush: record.Beginning,
+		lastFlush:  record.Beginning,
 	}
 	c.startAt(position)
 	if redo != nil {
@@ -251,11 +263,27 @@ func (c *Cutter) Force(reason stages.Reason) {
 
 // FlushThrough requests that the records up to and including the timestamp t be mirrored soon.
 // Their window closes as soon as the watermark has passed t, even if the window is not full.
+//
+// The watermark trails the log by the guard, so on a busy queue the next request may arrive before
+// the watermark has passed t. A later request must not postpone an earlier one, or flushes in quick
+// succession would never close a window. So the cutter keeps the earliest request that is still
+// waiting, and the latest request.
 func (c *Cutter) FlushThrough(t record.Micros) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.flush = max(c.flush, t)
+	c.lastFlush = max(c.lastFlush, t)
+	if c.isFlushWaiting(t) && (t < c.firstFlush || !c.isFlushWaiting(c.firstFlush)) {
+		c.firstFlush = t
+	}
 }
+
+// isFlushWaiting reports whether a record up to the timestamp t may still need a window.
+func (c *Cutter) isFlushWaiting(t record.Micros) bool {
+	return t >= c.watermark || (c.open.appends > 0 && c.open.first <= t) || (len(c.pending) > 0 && c.pending[0].ts <= t)
+}
+
+// isFlushDue reports whether the open window, which is not empty, has to close for a request.
+func (c *Cutter) isFlushDue(t record.Micros) bool { return c.open.first <= t && t < c.watermark }
 
 // ReportLoss tells the cutter that a record with the timestamp t was lost. A manifest has to list
 // the loss, so the cutter emits a window that ends after t, even an empty one. The request is
@@ -404,7 +432,7 @@ func (c *Cutter) cutAtWatermark(reading bool) (cut, bool) {
 		return cut{end: c.watermark, reason: stages.Pressure}, true
 	case c.force != "":
 		return cut{end: c.watermark, reason: c.force}, true
-	case !reading && c.open.first <= c.flush && c.flush < c.watermark:
+	case !reading && (c.isFlushDue(c.firstFlush) || c.isFlushDue(c.lastFlush)):
 		return cut{end: c.watermark, reason: stages.Flush}, true
 	default:
 		return cut{}, false
