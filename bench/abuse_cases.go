@@ -211,6 +211,7 @@ func (a *abuser) deleteCases() []abuseCase {
 		{request: "DELETE /api/v1/resources/queues/wide?wait=false"},
 		{request: "GET /api/v1/sinks", note: "many lost ranges"},
 		{request: "GET /api/v1/sinks/completeness", note: "all queues"},
+		{request: "POST /api/v1/sinks/flush", note: "all queues", body: text(`{}`)},
 	}
 }
 

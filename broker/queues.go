@@ -116,10 +116,21 @@ func (q *tenantQueues) Urgent() (urgent []sinkapi.UrgentQueue) {
 		}
 		return nil
 	})
-	_ = q.state.ScanDocuments(q.tenant, sinkNamespace, flushPrefix, func(_ *state.Reader, entry kv.Entry) error {
+	_ = q.state.ScanDocuments(q.tenant, sinkNamespace, flushPrefix, func(r *state.Reader, entry kv.Entry) error {
 		var request flushRequest
-		if json.Unmarshal(entry.Value, &request) == nil {
-			urgent = append(urgent, sinkapi.UrgentQueue{Name: request.Queue, FlushThrough: request.Through})
+		if json.Unmarshal(entry.Value, &request) != nil {
+			return nil
+		}
+		var queues []*state.QueueConfig
+		if request.Queue == "" {
+			queues = r.Queues(q.tenant)
+		} else if queue, exists := r.Queue(q.tenant, request.Queue); exists {
+			queues = append(queues, queue)
+		}
+		for _, queue := range queues {
+			// If the guard has already passed the queue's last record, the window can close at once.
+			last, _ := r.LastTimestamp(queue.ID)
+			urgent = append(urgent, sinkapi.UrgentQueue{Name: queue.Name, FlushThrough: min(last, request.Through)})
 		}
 		return nil
 	})

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 	"time"
 
@@ -114,14 +115,72 @@ func (b *Broker) barrier(ctx context.Context) error {
 	return err
 }
 
-// flushPrefix begins the KV key of a flushRequest. The escaped name of the queue follows.
-const flushPrefix = "flush:"
+// These prefixes begin the KV key of a flushRequest. The escaped name of the queue follows. FlushSinks
+// has keys of its own, so that it never replaces the request of a delete.
+const (
+	flushPrefix       = "flush:"
+	clientFlushPrefix = flushPrefix + ":"
+)
 
 // flushRequest asks the sinks of a queue to close their open window. The request is a KV entry,
 // because any node may own the queue.
 type flushRequest struct {
-	Queue   string        `json:"queue"`
+	Queue   string        `json:"queue"`   // empty for all queues of the tenant
 	Through record.Micros `json:"through"` // timestamp of the last record that has to be committed
+}
+
+// FlushSinks asks the sinks of a tenant to close their open windows, and does not wait for them. It
+// writes one KV entry, however many queues the tenant has.
+func (b *Broker) FlushSinks(
+	ctx context.Context, tenant [16]byte, req sinkapi.FlushRequest,
+) (resp sinkapi.FlushResponse, _ error) {
+	if err := b.barrier(ctx); err != nil {
+		return resp, err
+	}
+	resp.Through = b.state.Now() + 1
+	if req.Through > 0 {
+		resp.Through = min(resp.Through, req.Through)
+	}
+	store := replicatedKV{propose: b.Propose, tenant: tenant}
+	for {
+		var ops []sinkapi.Op
+		err := b.state.Read(func(r *state.Reader) (err error) {
+			ops, err = clientFlushOps(r, tenant, flushRequest{Queue: req.Queue, Through: resp.Through - 1})
+			return err
+		})
+		if err != nil || len(ops) == 0 {
+			return resp, err
+		}
+		if _, conflict, err := store.Batch(ctx, ops); conflict == nil {
+			return resp, err
+		}
+	}
+}
+
+// clientFlushOps returns the operations that store a request, or none if nothing is to be stored.
+// Concurrent flushes share an entry, so a compare-and-set keeps its timestamp from going back.
+func clientFlushOps(r *state.Reader, tenant [16]byte, request flushRequest) ([]sinkapi.Op, error) {
+	key := clientFlushPrefix + record.EscapeName(request.Queue)
+	_, exists := r.Queue(tenant, request.Queue)
+	registered, err := r.Registrations(tenant)
+	if err != nil || len(registered) == 0 || (!exists && request.Queue != "") || len(key) > kv.MaxKey {
+		return nil, err
+	}
+	entry, found, err := r.Document(tenant, sinkNamespace, key)
+	if err != nil {
+		return nil, err
+	}
+	var stored flushRequest
+	if found && json.Unmarshal(entry.Value, &stored) == nil && stored.Through >= request.Through {
+		if r.SafeTime().Sub(entry.Updated) < time.Second {
+			return nil, nil
+		}
+		request = stored
+	}
+	value, err := sinkapi.MarshalEntry(request)
+	return []sinkapi.Op{{
+		Kind: sinkapi.OpPut, Key: key, Value: value, TTL: sinkapi.FlushLifetime, Expect: &entry.Version, Required: true,
+	}}, err
 }
 
 // flushPollInterval is how often PrepareDelete reads the sinks' positions.

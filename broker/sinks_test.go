@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -222,6 +223,41 @@ func TestDeletingAQueueThatNoSinkCanMirrorLeavesNothing(t *testing.T) {
 	}
 	if list := f.b.Queues(record.DefaultTenant, "s").List(); len(list) != 1 || list[0].Name != longest {
 		t.Errorf("the sink finds %+v", list)
+	}
+}
+
+func TestFlushRequestsNeverGoBackAndExpire(t *testing.T) {
+	f := newSinkFixture(t)
+	queues := f.b.Queues(record.DefaultTenant, "s")
+	flush := func(req sinkapi.FlushRequest) record.Micros {
+		resp, err := f.b.FlushSinks(t.Context(), uuid.MustParse(record.DefaultTenant), req)
+		must(t, err)
+		return resp.Through
+	}
+	tick := func(seconds int) {
+		for range seconds {
+			f.clock.elapsed.Add(int64(time.Second))
+			f.propose(command.KindTick, nil)
+		}
+	}
+	f.register("s", "latest")
+	f.push(1)
+	first := flush(sinkapi.FlushRequest{})
+	f.push(1)
+	second := flush(sinkapi.FlushRequest{Through: math.MaxInt64})
+	f.push(1)
+	tick(15)
+	if got := flush(sinkapi.FlushRequest{Through: first}); got != first {
+		t.Errorf("a repeated flush covers up to %d, want %d", got, first)
+	}
+	flush(sinkapi.FlushRequest{Queue: "unknown"})
+	tick(15)
+	if got := queues.Urgent(); len(got) != 1 || got[0] != (sinkapi.UrgentQueue{Name: "q", FlushThrough: second - 1}) {
+		t.Errorf("the sink finds %+v, want q through %d", got, second-1)
+	}
+	tick(6)
+	if got := queues.Urgent(); len(got) != 0 {
+		t.Errorf("the sink still finds %+v", got)
 	}
 }
 

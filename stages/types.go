@@ -25,7 +25,7 @@ const (
 	Age      Reason = "age"
 	Pressure Reason = "pressure"
 	Drain    Reason = "drain"
-	Flush    Reason = "flush" // a delete of the queue is waiting for the window
+	Flush    Reason = "flush" // `queen sink flush` or a delete is waiting for the window
 	Loss     Reason = "loss"  // the window is empty, and only lists lost records
 	Redo     Reason = "redo"  // the window is repeated after a failure, and its stored intent fixes the end
 )

@@ -25,6 +25,8 @@ type Broker interface {
 	AcknowledgeLosses(
 		ctx context.Context, tenant [16]byte, sink string, through record.Micros,
 	) (sinkapi.AcknowledgeResponse, error)
+	// FlushSinks asks a tenant's sinks to close their open windows, and does not wait for them.
+	FlushSinks(ctx context.Context, tenant [16]byte, req sinkapi.FlushRequest) (sinkapi.FlushResponse, error)
 	// MoveSink binds a sink to another lake, and Remirror mirrors a queue again. Both may fail with a
 	// sinkapi.Refusal.
 	MoveSink(ctx context.Context, req sinkapi.MoveRequest) (sinkapi.MoveResponse, error)

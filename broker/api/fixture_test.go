@@ -104,6 +104,10 @@ func (d *fakeBroker) AcknowledgeLosses(
 	return sinkapi.AcknowledgeResponse{Remaining: []sinkapi.Loss{}}, nil
 }
 
+func (d *fakeBroker) FlushSinks(context.Context, [16]byte, sinkapi.FlushRequest) (sinkapi.FlushResponse, error) {
+	return sinkapi.FlushResponse{Through: d.st.Now() + 1}, nil
+}
+
 // fakeLog is a Log of which only Bodies is used.
 type fakeLog struct {
 	sinkapi.Log

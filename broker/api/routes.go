@@ -120,6 +120,7 @@ func routeTable() []routeRow {
 		{"GET", "/api/v1/status/queues/:queue", readOnly, ScopeTenant, formatStandard, (*server).handleQueueStatus},
 		{"GET", sinkapi.SinksPath, readOnly, ScopeTenant, formatStandard, (*server).handleListSinks},
 		{"GET", sinkapi.CompletenessPath, readOnly, ScopeTenant, formatStandard, (*server).handleCompleteness},
+		{"POST", sinkapi.FlushPath, readWrite, ScopeTenant, formatStandard, (*server).handleFlush},
 		{"GET", IcebergPath + "/v1/config", readOnly, ScopeTenant, formatIceberg, (*server).handleIcebergConfig},
 		{"GET", namespacesPath, readOnly, ScopeTenant, formatIceberg, (*server).handleListNamespaces},
 		{"GET", namespacesPath + "/:namespace", readOnly, ScopeTenant, formatIceberg, (*server).handleGetNamespace},

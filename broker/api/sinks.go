@@ -120,6 +120,24 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 	return writeJSON(w, http.StatusOK, resp)
 }
 
+// handleFlush serves POST /api/v1/sinks/flush.
+func (s *server) handleFlush(w http.ResponseWriter, r *request, _ []string) error {
+	var req sinkapi.FlushRequest
+	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
+		return err
+	}
+	if req.Through < 0 {
+		return badRequestf("through is %d: leave it out, or copy it from the response to an earlier flush", req.Through)
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
+	defer cancel()
+	resp, err := s.opts.Broker.FlushSinks(ctx, r.call.Tenant(), req)
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}
+
 // keptRecords counts the records of deleted queues that are still kept. A record is kept while a
 // registered sink is writing the window that contains it. If name is not empty, only queues of that
 // name count.

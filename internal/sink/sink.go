@@ -44,7 +44,7 @@ func queueLimits(maxConns int) scheduler.Limits {
 	return scheduler.Limits{Workers: maxWorkers, NewWorkers: max(usable*3/4, maxConcurrentClaims)}
 }
 
-// urgentInterval is how often a sink checks for queues that are being deleted.
+// urgentInterval is how often a sink checks for queues that are being flushed or deleted.
 const urgentInterval = 500 * time.Millisecond
 
 // Options configure a sink.
@@ -396,12 +396,12 @@ func (s *Sink) syncQueues(ctx context.Context) {
 	}
 }
 
-// syncUrgentQueues does the work of syncQueues for the queues that are being deleted, and closes
-// the windows that a delete is waiting for.
+// syncUrgentQueues does the work of syncQueues for the queues that are being flushed or deleted,
+// and closes the windows that those requests are waiting for.
 func (s *Sink) syncUrgentQueues() {
 	for _, urgent := range s.catalog.Urgent() {
 		info, exists := s.catalog.Find(urgent.Name)
-		if exists && s.needsRunner(urgent.Name) {
+		if exists && s.queues.get(urgent.Name) == nil && s.needsRunner(urgent.Name) {
 			if q := s.tryAddQueue(urgent.Name); q != nil {
 				q.wake()
 			}

@@ -136,7 +136,7 @@ type Queues interface {
 // UrgentQueue is a queue that the sink has to look at now.
 type UrgentQueue struct {
 	Name string
-	// FlushThrough is the timestamp of the last record that a delete is waiting for, or 0.
+	// FlushThrough is the timestamp of the last record that a flush or a delete is waiting for, or 0.
 	FlushThrough record.Micros
 }
 
