@@ -39,8 +39,8 @@ const (
 const exitCodesHelp = `Exit codes:
     0  success
     1  the command failed or was interrupted, or it found a problem
-    2  queen lake wait has timed out
-    3  queen lake wait has found that records may be lost
+    2  queen lake wait or queen sink flush has timed out
+    3  queen lake wait or queen sink flush has found that records may be lost
    64  invalid arguments
    65  invalid input: a bad record or file in queen push, or a bad file of columns
    78  missing or invalid setting

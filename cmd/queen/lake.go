@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -48,6 +47,11 @@ The command warns of each queue that gets no table, and of each Iceberg table th
 the lake. It exits with code 1 if the lake is empty, or if the engine cannot read a queue: Athena and
 Trino cannot read one that has both JSONL and Parquet. Run the command again after a change of the
 sink's alignment, or the views miss the new objects.`
+
+const statsHelp = `Print the windows, records, bytes, gaps and losses of each queue.
+
+A queue gets no windows while it is idle, so an old last window does not mean that records are
+missing. Only the broker knows how far the lake lags: see "queen status".`
 
 const catHelp = `Print the records of a lake as uncompressed JSON lines.
 
@@ -97,7 +101,8 @@ func newLakeCommand(environ []string) *cobra.Command {
 	catOptions.times.register(cat, "print the records")
 	stats := add(withJSON(&cobra.Command{
 		Use:     "stats [TARGET]",
-		Short:   "Print the windows, records, bytes, gaps, losses and lag of each queue",
+		Short:   "Print the windows, records, bytes, gaps and losses of each queue",
+		Long:    statsHelp,
 		Example: "  queen lake stats s3://lake\n  queen lake stats ./copy-of-the-bucket --json",
 	}), lakeStats)
 	withAll(stats)
@@ -222,7 +227,7 @@ func (f *catFlags) cat(ctx context.Context, cmd *cobra.Command, l *openLake) err
 
 func lakeStats(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	bar := l.showProgress(cmd)
-	queues, summary, err := lake.Stats(ctx, l.store, l.options, time.Now())
+	queues, summary, err := lake.Stats(ctx, l.store, l.options)
 	bar.Close()
 	if err != nil {
 		return err
@@ -355,6 +360,9 @@ type openLake struct {
 	// ifEmpty is set by a command that cannot do its job on an empty lake. The command then fails
 	// with this error.
 	ifEmpty error
+	// broker and environ name the broker that may know why the lake is empty.
+	broker  clientFlags
+	environ []string
 }
 
 // lakeTarget returns the TARGET in args, or else the bucket that the environment names. An empty
@@ -381,7 +389,7 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 	if err != nil {
 		return nil, err
 	}
-	l := &openLake{target: target, options: lake.Options{Tenant: f.tenant, Queue: f.queue}}
+	l := &openLake{target: target, environ: environ, options: lake.Options{Tenant: f.tenant, Queue: f.queue}}
 	path, remote := strings.CutPrefix(l.target, "s3://")
 	bucket, inTarget, _ := strings.Cut(path, "/")
 	prefix := strings.TrimSpace(f.prefix)
@@ -430,6 +438,7 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 // compareWith sets l.options.Log and l.options.Tenant, so that the audit compares the lake with the
 // broker's log. It does nothing unless --broker or QUEEN_BROKER is set.
 func (l *openLake) compareWith(ctx context.Context, environ []string, broker clientFlags) error {
+	l.broker = broker
 	if !broker.isSet(environ) {
 		return nil
 	}
@@ -449,6 +458,7 @@ func (l *openLake) compareWith(ctx context.Context, environ []string, broker cli
 func (l *openLake) takeColumnsFrom(
 	ctx context.Context, cmd *cobra.Command, environ []string, broker clientFlags,
 ) error {
+	l.broker = broker
 	if !broker.isSet(environ) {
 		return nil
 	}
@@ -530,6 +540,9 @@ func (l *openLake) finish(
 		}
 		if summary.Broker != nil {
 			text += "; " + summary.Broker.String()
+		}
+		if !wantsJSON(cmd) {
+			text += ". " + l.explainEmpty(ctx, cmd)
 		}
 	case summary.Problems > 0:
 		text = fmt.Sprintf("FAULTS: %d in %s", summary.Problems, summary)

@@ -70,7 +70,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:     "sink",
 		Aliases: []string{"sinks"},
-		Short:   "List, tune, move and unregister sinks, and acknowledge their losses",
+		Short:   "List, flush, tune, move and unregister sinks, and acknowledge their losses",
 		Example: "  queen sink list",
 	}
 	list := withJSON(&cobra.Command{
@@ -103,6 +103,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 	concurrency.Flags().Bool("clear", false, "remove the override, so that each node uses its own setting again")
 	parent.AddCommand(
 		withBroker(environ, withAll(list), listSinks),
+		newFlushCommand(environ),
 		withBroker(environ, concurrency, overrideConcurrency),
 		newMoveCommand(environ),
 		newRemirrorCommand(environ),

@@ -48,6 +48,8 @@ func newStatusCommand(environ []string) *cobra.Command {
 			"can report, even without a quorum. Queues with problems come first.\n\n" +
 			"Healthy means that every record of a registered queue that is older than the sink's allowed\n" +
 			"lag is in the lake, unless the sink is paused or you have acknowledged the record's loss.\n\n" +
+			"LAKE LAG is how far the lake trails the log. It grows while records wait in an open window, and\n" +
+			"STATE says when that window is due. \"queen sink flush\" closes it sooner.\n\n" +
 			"PAYLOAD MB/S is how fast records reach the lake, in millions of bytes of payload before\n" +
 			"compression. FETCH CONCURRENCY is the value in force on the node that reports.\n\n" +
 			"The exit code is 1 if any problem is reported as ERROR, and 0 if there are only warnings.",
@@ -160,6 +162,7 @@ func (s clusterStatus) write(cmd *cobra.Command, w io.Writer) {
 	}
 	writeSinks(cmd, w, s.Sinks)
 	writeQueues(w, s.Queues)
+	s.writeWindowDue(cmd, w)
 	writeTables(w, s.Queues.Queues)
 }
 
@@ -262,6 +265,9 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 			lag = formatSeconds(m.LagSeconds)
 			owner = m.Owner
 			state = cmp.Or(formatBackfill(m.Backfill), string(m.State))
+			if m.WindowDueSeconds != nil {
+				state += ", due " + formatDue(*m.WindowDueSeconds)
+			}
 			if m.OwnerNode != 0 {
 				owner = fmt.Sprint("node ", m.OwnerNode)
 				window = fmt.Sprint(m.K)
@@ -280,6 +286,20 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 	table.Flush()
 	if more := page.Total - len(page.Queues); more > 0 {
 		fmt.Fprintf(w, "and %d more: use --search or --limit\n", more)
+	}
+}
+
+// writeWindowDue explains why records are not in the lake yet, if they wait in an open window.
+func (s clusterStatus) writeWindowDue(cmd *cobra.Command, w io.Writer) {
+	for _, sink := range s.Sinks {
+		if sink.Tenant != s.Tenant || sink.WindowDueSeconds == nil || *sink.WindowDueSeconds == 0 {
+			continue
+		}
+		fmt.Fprintf(w, "\nRecords reach the lake when their window closes. The next window is due %s.\n",
+			formatDue(*sink.WindowDueSeconds))
+		if !cmd.Flags().Changed("tenant") { // a flush is for the tenant of its token
+			fmt.Fprintf(w, "To close the open windows now, run: %s\n", flushCommand(cmd))
+		}
 	}
 }
 

@@ -27,22 +27,30 @@ which the broker has stored the records, not those in the payloads.
 Without --queue, the command waits for all mirrored queues. Without --from, the range begins where
 this lake begins, so a single loss since then fails every later run. Give --from in a scheduled job.
 
-The exit code is:
+The command closes no window. To get the newest records into the lake now, use "queen sink flush".
+
+` + waitExitHelp + "\n\n" + timeHelp
+
+const waitExitHelp = `The exit code is:
     0  the range is complete
     1  a queue is paused or not mirrored, or the broker cannot be asked
     2  the range is not complete after --timeout
-    3  the lake has all that it will get, but may lack records of the range
-
-` + timeHelp
+    3  the lake has all that it will get, but may lack records of the range`
 
 // waitInterval is the least time between two questions to the broker.
 const waitInterval = 250 * time.Millisecond
 
-// waitFlags are the flags of "lake wait".
+// firstNotice is how long a command waits before it says why. It repeats that at doubling intervals.
+const firstNotice = 10 * time.Second
+
+// waitFlags are the flags of "lake wait" and "sink flush".
 type waitFlags struct {
 	queues        []string
 	from, through timeFlag
 	timeout       time.Duration
+
+	flush   bool      // ask the broker to close the windows, and take through from its response
+	flushed time.Time // when the broker was last asked for that
 }
 
 // waitResult is the outcome for one sink and queue.
@@ -54,6 +62,8 @@ type waitResult struct {
 	Detail  string `json:"detail"`
 	// Since is set if --from is not given, and the broker cannot vouch for earlier records.
 	Since string `json:"since,omitempty"`
+
+	tableBehind bool
 }
 
 const (
@@ -75,24 +85,29 @@ func newWaitCommand(environ []string) *cobra.Command {
 	})
 	cmd.Flags().StringArrayVar(&f.queues, "queue", nil, "wait only for the queue with this `name`; repeatable")
 	cmd.Flags().Var(&f.through, "through", "wait for the records before this time (required)")
+	f.register(cmd)
+	return withBroker(environ, cmd, f.wait)
+}
+
+// register adds the flags that both commands have.
+func (f *waitFlags) register(cmd *cobra.Command) {
 	cmd.Flags().Var(&f.from, "from", "ignore losses before this time")
 	cmd.Flags().DurationVar(&f.timeout, "timeout", time.Hour, "give up after this `long`; 0 asks only once")
 	withAll(cmd)
-	return withBroker(environ, cmd, f.wait)
 }
 
 func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
 	switch {
-	case f.through.at == nil:
+	case f.through.at == nil && !f.flush:
 		return usagef("--through is required")
-	case f.from.or(record.Beginning) >= *f.through.at:
+	case !f.flush && f.from.or(record.Beginning) >= *f.through.at:
 		return usagef("--from must be before --through")
 	case f.timeout < 0:
 		return usagef("--timeout must not be negative")
 	case slices.Contains(f.queues, ""):
 		return usagef("--queue must not be empty")
 	}
-	results, err := f.poll(ctx, c)
+	results, err := f.poll(ctx, cmd, c)
 	if err != nil {
 		return err
 	}
@@ -101,7 +116,7 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	case hasOutcome(results, outcomePaused):
 		failure = errors.New("a queue is paused, so its records do not arrive")
 	case hasOutcome(results, outcomeWaiting):
-		err := fmt.Errorf("the lake is not complete after %v: `queen status` says why", f.timeout)
+		err := fmt.Errorf("the lake is not complete after %v: %s", f.timeout, f.explainWait(ctx, cmd, c, results))
 		failure = exitError{code: exitTimeout, err: err}
 	case hasOutcome(results, outcomeLoss):
 		failure = exitError{code: exitLoss, err: errors.New("the lake may lack records of the range for good")}
@@ -130,8 +145,10 @@ func hasOutcome(results []waitResult, outcome string) bool {
 }
 
 // poll asks the broker until there is no reason to wait any longer, or the timeout has passed.
-func (f *waitFlags) poll(ctx context.Context, c *client.Client) (results []waitResult, err error) {
-	deadline := time.Now().Add(f.timeout)
+func (f *waitFlags) poll(ctx context.Context, cmd *cobra.Command, c *client.Client) (results []waitResult, err error) {
+	start := time.Now()
+	deadline := start.Add(f.timeout)
+	nextNotice := firstNotice
 	for {
 		asked := time.Now()
 		results, err = f.ask(ctx, c)
@@ -142,6 +159,14 @@ func (f *waitFlags) poll(ctx context.Context, c *client.Client) (results []waitR
 		}
 		// With thousands of queues, an answer is expensive for the broker.
 		delay := max(waitInterval, 4*time.Since(asked))
+		if waited := time.Since(start); waited >= nextNotice {
+			why := fmt.Sprint(err)
+			if err == nil {
+				why = f.explainWait(ctx, cmd, c, results)
+			}
+			fmt.Fprintf(cmd.ErrOrStderr(), "still waiting after %v: %s\n", waited.Round(time.Second), terminal.Escape(why))
+			nextNotice = 2 * waited
+		}
 		if err := retry.Sleep(ctx, min(delay, time.Until(deadline))); err != nil {
 			return nil, err
 		}
@@ -152,6 +177,11 @@ func (f *waitFlags) ask(ctx context.Context, c *client.Client) (results []waitRe
 	names := f.queues
 	if len(names) == 0 {
 		names = []string{""}
+	}
+	if f.flush && time.Since(f.flushed) >= sinkapi.FlushLifetime/2 {
+		if err := f.requestFlush(ctx, c, names[0]); err != nil {
+			return nil, err
+		}
 	}
 	for _, name := range names {
 		queues, err := c.Log().Completeness(ctx, name)
@@ -166,7 +196,7 @@ func (f *waitFlags) ask(ctx context.Context, c *client.Client) (results []waitRe
 				"`queen sink list` shows the sinks and their queues", name)
 		}
 		for _, q := range queues {
-			r := waitResult{Sink: q.Sink, Queue: q.Queue}
+			r := waitResult{Sink: q.Sink, Queue: q.Queue, tableBehind: q.TableBehind}
 			r.Outcome, r.Detail = f.judge(q)
 			since := max(q.Since, q.UnknownBefore)
 			if f.from.at == nil && since > 0 {

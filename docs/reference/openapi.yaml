@@ -427,6 +427,30 @@ paths:
               schema: {$ref: '#/components/schemas/sinkapi.CompletenessResponse'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/sinks/flush:
+    post:
+      operationId: flushSinks
+      tags: [Queues]
+      summary: Ask the sinks to close their open windows
+      description: >-
+        The request does not wait. The records are in the lake when `getCompleteness` has reached the `through`
+        of the response. Unknown members are rejected.
+      security: [{token: [read-write]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.FlushRequest'}
+            example: {queue: orders}
+      responses:
+        '200':
+          description: The flush covers every record before `through`.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.FlushResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/pop:
     get:
       operationId: popAny
@@ -4905,6 +4929,9 @@ components:
           anyOf: [{$ref: '#/components/schemas/console.Problem'}, {type: "null"}]
         recordsLost: {description: not acknowledged yet, type: integer, format: int64}
         state: {$ref: '#/components/schemas/status.State'}
+        windowDueSeconds:
+          description: WindowDueSeconds is the time until the open window closes, guard included, or 0 if that time has passed. A full window, or a flush, closes it sooner. It is absent if no record waits in an open window.
+          type: number
     console.Node:
       description: Node is a member of the cluster. If the node did not respond, Error is set and the node's state is unknown.
       type: object
@@ -5167,6 +5194,9 @@ components:
           $ref: '#/components/schemas/console.Severity'
           description: the severity of the sink's worst problem
         tenant: {type: string}
+        windowDueSeconds:
+          description: WindowDueSeconds is the lowest Mirror.WindowDueSeconds of any queue.
+          type: number
     console.Totals:
       description: Totals sums up the queues of one tenant.
       type: object
@@ -5730,6 +5760,26 @@ components:
         queue: {type: string}
         records: {description: dropped by this request, type: integer, format: int64}
         table: {type: string}
+    sinkapi.FlushRequest:
+      description: FlushRequest asks the sinks of a tenant to close their open windows as soon as the guard allows.
+      type: object
+      properties:
+        queue:
+          description: Queue is the queue to flush, or empty for all queues. A queue that does not exist or is not mirrored is no error.
+          type: string
+        through:
+          description: Through repeats the request that returned this value. Windows that have only later records stay open. A value that is 0 or in the future stands for the present.
+          type: integer
+          format: int64
+    sinkapi.FlushResponse:
+      description: FlushResponse says which records a flush covers. It does not mean that they are in the lake yet.
+      type: object
+      required: [through]
+      properties:
+        through:
+          description: Through is later than the timestamp of every record that was acknowledged before the request. The flush is done when Completeness.Through has reached it. It is on the log clock, in microseconds since the epoch.
+          type: integer
+          format: int64
     sinkapi.GiveUpRequest:
       description: GiveUpRequest gives up the records of a queue that no node can read.
       type: object

@@ -20,7 +20,7 @@ import (
 // listColumns compares the columns of a queue with those of its last committed window.
 func (c *Console) listColumns(ctx context.Context, s *snapshot, config *state.QueueConfig) ([]Column, error) {
 	tenant := uuid.UUID(config.Tenant).String()
-	mirror := s.mirrors[tenant][config.Name]
+	mirror := s.mirror(config)
 	sink := slices.IndexFunc(s.sinks, func(sink *Sink) bool { return sink.Tenant == tenant })
 	unwritten := ColumnPending
 	var written []sinkapi.LakeColumn

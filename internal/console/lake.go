@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 
 	"queen/broker/retention"
 	"queen/broker/state"
+	"queen/internal/sink/status"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -218,6 +220,7 @@ func (l *lakeCheck) staleProblem(now record.Micros, catchUpErr error) *Problem {
 func (s *snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.Micros, stale *Problem) {
 	s.checkedAt = check.at
 	now = max(now, check.at)
+	s.running = map[string]*runningSink{}
 	running := runningSinks(reports)
 	shown := map[sinkKey]*Sink{}
 	for _, sink := range s.sinks {
@@ -231,7 +234,10 @@ func (s *snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 				s.sinks = append(s.sinks, shown[c.sinkKey])
 			}
 			c.describe(shown[c.sinkKey], running[c.sinkKey], now)
-			s.addBacklogs(c, running[c.sinkKey], now, stale, problems)
+			s.addBacklogs(c, shown[c.sinkKey], running[c.sinkKey], now, stale, problems)
+			if running[c.sinkKey] != nil && !c.paused {
+				s.running[c.tenant] = running[c.sinkKey]
+			}
 		}
 		s.addLosses(c.sinkKey, CauseRecordsLost, c.losses, problems)
 		s.addLosses(c.sinkKey, CauseTableIncomplete, c.exclusions, problems)
@@ -252,8 +258,9 @@ func (s *snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 
 // runningSink is what the nodes that respond do for one sink.
 type runningSink struct {
-	failing bool               // a node reports a problem of the whole sink
-	queues  map[string]*Mirror // the queues that a node has selected
+	failing  bool                  // a node reports a problem of the whole sink
+	queues   map[string]*Mirror    // the queues that a node has selected
+	settings map[int]*sinkSettings // by node
 }
 
 func runningSinks(reports []nodeReport) map[sinkKey]*runningSink {
@@ -262,10 +269,13 @@ func runningSinks(reports []nodeReport) map[sinkKey]*runningSink {
 		for _, sink := range r.Sinks {
 			key := sinkKey{tenant: sink.Sink.Tenant, name: sink.Sink.Name}
 			if running[key] == nil {
-				running[key] = &runningSink{queues: map[string]*Mirror{}}
+				running[key] = &runningSink{queues: map[string]*Mirror{}, settings: map[int]*sinkSettings{}}
 			}
 			run := running[key]
 			run.failing = run.failing || len(sink.Problems) > 0
+			if sink.Settings != nil {
+				run.settings[r.Node.ID] = sink.Settings
+			}
 			for _, q := range sink.Queues {
 				if known := run.queues[q.Name]; known == nil || authority(&q.Mirror) > authority(known) {
 					run.queues[q.Name] = &q.Mirror
@@ -282,6 +292,32 @@ func (r *runningSink) mirror(queue string) *Mirror {
 		return nil
 	}
 	return r.queues[queue]
+}
+
+// selects reports whether a node will take up a queue that no node reports yet. A sink looks for new
+// queues only every ten discovery intervals. The receiver may be nil.
+func (r *runningSink) selects(queue string, o sinkapi.QueueOptions) bool {
+	if r == nil {
+		return false
+	}
+	for _, settings := range r.settings {
+		if settings.selects(queue, o) {
+			return true
+		}
+	}
+	return false
+}
+
+// windowDueSeconds returns Mirror.WindowDueSeconds. The sink itself cannot tell, because it does not
+// read a record before the guard has passed. The receiver may be nil.
+func (r *runningSink) windowDueSeconds(m *Mirror, b state.Backlog, now record.Micros) *float64 {
+	isFilling := m.State == status.Filling || m.State == status.Claiming || m.State == status.Restoring
+	if r == nil || len(r.settings) == 0 || !isFilling || m.Backfill != nil || b.Deleted || b.Lake == retention.Forever {
+		return nil
+	}
+	anyNode := slices.Min(slices.Collect(maps.Keys(r.settings)))
+	due := cmp.Or(r.settings[m.OwnerNode], r.settings[anyNode]).windowDue(b)
+	return new(max(due.Sub(now), 0).Round(time.Millisecond).Seconds())
 }
 
 // describe completes the description of a registered sink. run is nil if no node runs the sink.
@@ -313,8 +349,10 @@ func lagSeconds(b state.Backlog, now record.Micros) *float64 {
 }
 
 // addBacklogs adds the queues of a registered sink that no node reports, and adds the queues that
-// lag too far to problems. run is nil if no node runs the sink.
-func (s *snapshot) addBacklogs(c *sinkCheck, run *runningSink, now record.Micros, stale *Problem, problems problemSet) {
+// lag too far to problems. It also notes when the open windows are due. run is nil if no node runs the sink.
+func (s *snapshot) addBacklogs(
+	c *sinkCheck, sink *Sink, run *runningSink, now record.Micros, stale *Problem, problems problemSet,
+) {
 	if s.mirrors[c.tenant] == nil {
 		s.mirrors[c.tenant] = map[string]*Mirror{}
 	}
@@ -324,8 +362,17 @@ func (s *snapshot) addBacklogs(c *sinkCheck, run *runningSink, now record.Micros
 			m = &Mirror{State: StateOff, LagSeconds: lagSeconds(b, now), Problem: stale}
 			s.mirrors[c.tenant][b.Queue] = m
 		}
-		if c.exempts(b) {
+		switch {
+		case c.exempts(b):
 			m.State = StatePaused
+		case m.State == StateOff && run.selects(b.Queue, b.Options), m.State == StatePaused && stale == nil:
+			m.State = status.Claiming // the sink has not noticed yet that the queue is new, or no longer paused
+		}
+		if due := run.windowDueSeconds(m, b, now); due != nil && stale == nil {
+			m.WindowDueSeconds = due
+			if sink.WindowDueSeconds == nil || *due < *sink.WindowDueSeconds {
+				sink.WindowDueSeconds = due
+			}
 		}
 		// On a node that is behind, the pause may be long over, and the advice would delete new windows.
 		if b.Paused && stale == nil {

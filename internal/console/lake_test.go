@@ -211,6 +211,52 @@ func TestOverdueQueueIsAProblemWhateverItsOwnerReports(t *testing.T) {
 	}
 }
 
+func TestQueueThatTheSinkHasNotFoundYetHasAStateAndADueTime(t *testing.T) {
+	now := record.Micros(0).Add(58 * time.Minute)
+	backlog := func(queue string, age time.Duration, o sinkapi.QueueOptions) state.Backlog {
+		return state.Backlog{Queue: queue, Options: o, Lake: now.Add(-age), Table: retention.Forever}
+	}
+	check := &lakeCheck{at: now, sinks: []*sinkCheck{{
+		sinkKey:      sinkKey{tenant: record.DefaultTenant, name: "s"},
+		registration: &sinkapi.Registration{Wait: now},
+		backlogs: []state.Backlog{
+			backlog("by age", 4*time.Minute, sinkapi.QueueOptions{}),
+			backlog("by the hour", 0, sinkapi.QueueOptions{}),
+			backlog("by option", 0, sinkapi.QueueOptions{MaxWindowMs: 1000}),
+			backlog("by now", 6*time.Minute, sinkapi.QueueOptions{}),
+			backlog("deselected", 0, sinkapi.QueueOptions{}),
+			{Queue: "by nothing", Lake: retention.Forever, Table: retention.Forever},
+		},
+	}}}
+	reports := []nodeReport{{Node: Node{ID: 1, Voter: true, CaughtUp: true}, Sinks: []sinkReport{{
+		Sink:     Sink{Tenant: record.DefaultTenant, Name: "s"},
+		Settings: &sinkSettings{Patterns: []string{"by*"}, MaxWindow: 5 * time.Minute, Guard: 5 * time.Second, Align: "hour"},
+	}}}}
+	s := merge(reports, true)
+	s.addLakes(check, reports, now, nil)
+	for queue, want := range map[string]string{
+		"by age":              "claiming 65",
+		"by the hour":         "claiming 125",
+		"by option":           "claiming 6",
+		"by now":              "claiming 0",
+		"by nothing":          "claiming",
+		"by a newer queue":    "claiming",
+		"deselected":          "off",
+		"newer, not selected": "",
+	} {
+		got := ""
+		if m := s.mirror(&state.QueueConfig{Tenant: uuid.MustParse(record.DefaultTenant), Name: queue}); m != nil {
+			got = string(m.State)
+			if m.WindowDueSeconds != nil {
+				got += fmt.Sprint(" ", *m.WindowDueSeconds)
+			}
+		}
+		if got != want {
+			t.Errorf("%s: got %q, want %q", queue, got, want)
+		}
+	}
+}
+
 func TestCheckOfManyQueuesIsReused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const queues = 200

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strconv"
@@ -10,9 +11,12 @@ import (
 
 	"queen/broker/encryption"
 	"queen/broker/raftnode"
+	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
+	"queen/window"
 )
 
 // recentError is how long an error counts as a problem while the sink retries.
@@ -39,6 +43,27 @@ type sinkReport struct {
 	Sink     Sink
 	Problems []*Problem // problems that affect all of the sink's queues on this node
 	Queues   []queueReport
+	Settings *sinkSettings // nil if the sink has no valid settings, or the node runs an older version
+}
+
+// sinkSettings say what a node will do with a queue, even before its sink has found that queue.
+type sinkSettings struct {
+	// All and Patterns are as in config.Sink. A queue that the settings name is always in the report.
+	All      bool
+	Patterns []string
+
+	MaxWindow, Guard time.Duration
+	Align            window.Align
+}
+
+func (s *sinkSettings) selects(queue string, o sinkapi.QueueOptions) bool {
+	return o.Mirrored(config.Sink{All: s.All, Patterns: s.Patterns}.MatchesPattern(queue))
+}
+
+// windowDue returns when the window that begins with a backlog's oldest record closes at the latest.
+func (s *sinkSettings) windowDue(b state.Backlog) record.Micros {
+	rules := window.Rules{MaxAge: cmp.Or(b.Options.MaxWindow(), s.MaxWindow), Align: s.Align}
+	return rules.Deadline(b.Lake).Add(s.Guard)
 }
 
 type queueReport struct {
@@ -111,7 +136,19 @@ func (c *Console) report(all bool) nodeReport {
 			},
 			Problems: sinkProblems(&s),
 		}
+		if cfg != nil {
+			sink.Settings = &sinkSettings{
+				All:       cfg.All,
+				Patterns:  cfg.Patterns,
+				MaxWindow: cfg.MaxWindow,
+				Guard:     cfg.SafeGuard,
+				Align:     window.Align(cfg.Align),
+			}
+		}
 		for _, q := range s.Queues {
+			if q.State == status.Missing && c.hasQueue(s.Tenant, q.Name) {
+				q.State = status.Claiming // the sink looks for a missing queue only every few seconds
+			}
 			deleted := q.State == status.Missing && cfg != nil && !slices.Contains(cfg.Queues, q.Name)
 			if !deleted && (all || q.State != status.Held) {
 				sink.Queues = append(sink.Queues, queueReport{Name: q.Name, Mirror: c.mirror(&s, cfg, &q, r.Node.ID)})
@@ -121,6 +158,16 @@ func (c *Console) report(all bool) nodeReport {
 		r.Sinks = append(r.Sinks, sink)
 	}
 	return r
+}
+
+func (c *Console) hasQueue(tenant, name string) (exists bool) {
+	id, _ := uuid.Parse(tenant)
+	// Ignore the error: if the state has failed, the report says so.
+	_ = c.opts.Broker.State().Read(func(rd *state.Reader) error {
+		_, exists = rd.Queue(id, name)
+		return nil
+	})
+	return exists
 }
 
 // sinkProblems returns the problems that affect all queues of a sink.

@@ -13,7 +13,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+
 	"queen/broker/raftnode"
+	"queen/broker/state"
 	"queen/internal/sink/status"
 	"queen/stages/record"
 )
@@ -40,6 +43,7 @@ type snapshot struct {
 	nodes    []Node
 	sinks    []*Sink                       // sorted by tenant
 	mirrors  map[string]map[string]*Mirror // by tenant and queue
+	running  map[string]*runningSink       // by tenant; the registered sinks that a node runs
 	problems []Problem                     // the most urgent first
 
 	noLeader  *Problem      // the problem that stops the whole cluster, or nil
@@ -76,6 +80,17 @@ func (c *Console) snapshot() *snapshot {
 		c.latest.taken = c.opts.Now()
 	}
 	return c.latest
+}
+
+// mirror returns the state of a queue in its sink, or nil if no sink mirrors the queue. The queue may
+// be newer than the snapshot.
+func (s *snapshot) mirror(queue *state.QueueConfig) *Mirror {
+	tenant := uuid.UUID(queue.Tenant).String()
+	m := s.mirrors[tenant][queue.Name]
+	if m == nil && s.running[tenant].selects(queue.Name, queue.SinkOptions()) {
+		return &Mirror{State: status.Claiming}
+	}
+	return m
 }
 
 // catchUp waits until this node has applied what the leader has. Otherwise the node might miss a

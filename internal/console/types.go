@@ -123,6 +123,8 @@ type Sink struct {
 	Queues     int       `json:"queues"`
 	LagSeconds *float64  `json:"lagSeconds"` // the largest lake lag of any queue
 	Backfill   *Backfill `json:"backfill"`   // the sum over all queues that are behind
+	// WindowDueSeconds is the lowest Mirror.WindowDueSeconds of any queue.
+	WindowDueSeconds *float64 `json:"windowDueSeconds,omitempty"`
 	// PayloadMBPerSecond is the sum over all queues; see Mirror.
 	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
 
@@ -167,6 +169,10 @@ type Mirror struct {
 	// compression.
 	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
 
+	// WindowDueSeconds is the time until the open window closes, guard included, or 0 if that time has
+	// passed. A full window, or a flush, closes it sooner. It is absent if no record waits in an open window.
+	WindowDueSeconds *float64 `json:"windowDueSeconds,omitempty"`
+
 	Iceberg *status.TableReport `json:"iceberg,omitempty"` // set if the owner publishes a table
 	// Mismatches has the owner's counts by typed column, as in the status of the sink.
 	Mismatches map[string]int64 `json:"mismatches,omitzero"`
@@ -175,7 +181,7 @@ type Mirror struct {
 // Values of Mirror.State in addition to the states that a sink reports.
 const (
 	StatePaused = status.Paused // the queue is not mirrored, on purpose
-	StateOff    = status.Off    // the queue is registered, but no node that responds has selected it
+	StateOff    = status.Off    // the queue is registered, but the settings of no node that responds select it
 )
 
 // LastError is the most recent error of a queue.

@@ -106,7 +106,7 @@ func (c *Console) listQueue(s *snapshot, config *state.QueueConfig) listedQueue 
 	key := queueKey{Tenant: config.Tenant, Queue: config.Name}
 	q := Queue{
 		Name:     config.Name,
-		Mirror:   s.mirrors[key.Tenant.String()][key.Queue],
+		Mirror:   s.mirror(config),
 		Problems: append([]Problem{}, s.queueProblems[key]...),
 	}
 	q.PushRate, q.ConsumeRate = c.sampler.rates(key)

@@ -5,7 +5,6 @@ import (
 	"io"
 	"strings"
 	"testing"
-	"time"
 
 	"queen/stages/record"
 )
@@ -99,7 +98,7 @@ func TestReadersRejectAnUnknownFormat(t *testing.T) {
 func TestStatsCountsWindowsOfAnUnknownFormat(t *testing.T) {
 	m := validLake(t)
 	convertToCSV(m, 2, key2)
-	_, s, err := Stats(t.Context(), m, Options{Prefix: "queen"}, time.Time{})
+	_, s, err := Stats(t.Context(), m, Options{Prefix: "queen"})
 	if err != nil || s.Problems > 0 || s.Windows != 3 {
 		t.Errorf("%s, %d problems, %v", s, s.Problems, err)
 	}

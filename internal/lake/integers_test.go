@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 )
 
 // aboveFloat53 is an integer that float64 cannot represent.
@@ -64,8 +63,8 @@ func TestNoIntegerIsRounded(t *testing.T) {
 		t.Errorf("ls: %v %s", err, ls.String())
 	}
 	want := fmt.Sprintf(" 1 0 %d %d 1 ", aboveFloat53, aboveFloat53+2)
-	if _, err := printStats(t.Context(), large, Options{Prefix: "queen"}, time.UnixMicro(1791010801000000),
-		&stats); err != nil || !strings.Contains(strings.Join(strings.Fields(stats.String()), " "), want) {
+	if _, err := printStats(t.Context(), large, Options{Prefix: "queen"}, &stats); err != nil ||
+		!strings.Contains(strings.Join(strings.Fields(stats.String()), " "), want) {
 		t.Errorf("stats: want %s: %v %s", want, err, stats.String())
 	}
 }

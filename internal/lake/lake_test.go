@@ -16,7 +16,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/klauspost/compress/zstd"
 )
@@ -267,7 +266,7 @@ func requireRecords(t *testing.T, store Store, what string, want int64) {
 		"verify": func(s Store) (Summary, error) { return Verify(ctx, s, opts, func(Problem) {}) },
 		"ls":     func(s Store) (Summary, error) { return printList(ctx, s, opts, io.Discard) },
 		"cat":    func(s Store) (Summary, error) { return Cat(ctx, s, opts, Filter{}, io.Discard) },
-		"stats":  func(s Store) (Summary, error) { return printStats(ctx, s, opts, time.Time{}, io.Discard) },
+		"stats":  func(s Store) (Summary, error) { return printStats(ctx, s, opts, io.Discard) },
 		"ddl": func(s Store) (Summary, error) {
 			return DDL(ctx, s, opts, "duckdb", Location{Dir: "/lake"}, io.Discard)
 		},

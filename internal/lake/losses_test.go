@@ -100,7 +100,7 @@ func TestEveryCommandReadsWindowsWithOnlyLosses(t *testing.T) {
 			o := Options{Prefix: "queen", Warn: func(p Problem) { t.Errorf("%s: warning %s", what, p) }}
 			verified, _ := verify(t, m, o)
 			printed, _ := Cat(t.Context(), m, o, Filter{}, io.Discard)
-			_, summed, _ := Stats(t.Context(), m, o, time.Time{})
+			_, summed, _ := Stats(t.Context(), m, o)
 			if verified.Lost != c.lost || printed.Lost != c.lost || summed.Lost != c.lost {
 				t.Errorf("%s: verify, cat and stats count %d, %d and %d lost",
 					what, verified.Lost, printed.Lost, summed.Lost)

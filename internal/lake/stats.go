@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
-	"time"
 
 	"queen/stages/record"
 )
@@ -32,15 +31,14 @@ type shape struct {
 
 // QueueStats holds the totals over the manifests of one queue.
 type QueueStats struct {
-	Tenant     string  `json:"tenant"`
-	Queue      string  `json:"queue"`
-	Windows    int     `json:"windows"`
-	Gaps       int     `json:"gaps"` // windows that lack a valid manifest or an object
-	Records    int64   `json:"records"`
-	Bytes      int64   `json:"bytes"` // stored, after compression
-	Lost       int64   `json:"lost"`
-	LastEnd    string  `json:"lastWindowEnd,omitempty"` // empty if the queue has no window
-	LagSeconds float64 `json:"lagSeconds"`              // time since LastEnd
+	Tenant  string `json:"tenant"`
+	Queue   string `json:"queue"`
+	Windows int    `json:"windows"`
+	Gaps    int    `json:"gaps"` // windows that lack a valid manifest or an object
+	Records int64  `json:"records"`
+	Bytes   int64  `json:"bytes"` // stored, after compression
+	Lost    int64  `json:"lost"`
+	LastEnd string `json:"lastWindowEnd,omitempty"` // empty if the queue has no window
 }
 
 // StatsTable has a row for each queue.
@@ -49,22 +47,18 @@ type StatsTable []QueueStats
 func (rows StatsTable) String() string {
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(table, "windows\tgaps\trecords\tbytes\tlost\tlast window ended\tlag\t  queue\n")
+	fmt.Fprint(table, "windows\tgaps\trecords\tbytes\tlost\tlast window ended\t  queue\n")
 	for _, s := range rows {
-		lag := "-"
-		if s.Windows > 0 {
-			lag = time.Duration(s.LagSeconds * float64(time.Second)).Round(100 * time.Millisecond).String()
-		}
-		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%d\t%s\t%s\t  %s\n",
-			s.Windows, s.Gaps, s.Records, s.Bytes, s.Lost, cmp.Or(s.LastEnd, "-"), lag, queuePath(s.Tenant, s.Queue))
+		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%d\t%s\t  %s\n",
+			s.Windows, s.Gaps, s.Records, s.Bytes, s.Lost, cmp.Or(s.LastEnd, "-"), queuePath(s.Tenant, s.Queue))
 	}
 	table.Flush()
 	return text.String()
 }
 
-// Stats returns the totals of each queue. A queue's lag is the time from the end of its last window
-// to now. Only manifests are read.
-func Stats(ctx context.Context, store Store, o Options, now time.Time) (StatsTable, Summary, error) {
+// Stats returns the totals of each queue. Only manifests are read, so Stats cannot tell a queue's lag:
+// an idle queue and a stuck one both have an old last window.
+func Stats(ctx context.Context, store Store, o Options) (StatsTable, Summary, error) {
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)
 	if err != nil {
@@ -87,7 +81,6 @@ func Stats(ctx context.Context, store Store, o Options, now time.Time) (StatsTab
 		}
 		if s.windows > 0 {
 			row.LastEnd = iso(s.last)
-			row.LagSeconds = max(0, now.Sub(s.last.Time())).Round(time.Millisecond).Seconds()
 		}
 		table = append(table, row)
 	}

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 var update = flag.Bool("update", false, "write the statements of testdata/ddl again")
@@ -17,7 +16,6 @@ var update = flag.Bool("update", false, "write the statements of testdata/ddl ag
 // TestStats checks the totals over the manifests, for a valid lake and for lakes with invalid or
 // missing manifests.
 func TestStats(t *testing.T) {
-	now := time.UnixMicro(1791010801000000).Add(90 * time.Second)
 	m := validLake(t)
 	size := len(m[key1]) + len(m[key2]) + len(m[key3])
 	for _, c := range []struct {
@@ -25,16 +23,16 @@ func TestStats(t *testing.T) {
 		row   string
 		ok    bool
 	}{
-		{func() {}, fmt.Sprintf("3 0 7 %d 3 2026-10-03T07:00:01.000000Z 1m30s tenant=%s/queue=orders",
+		{func() {}, fmt.Sprintf("3 0 7 %d 3 2026-10-03T07:00:01.000000Z tenant=%s/queue=orders",
 			size, tenant), true},
 		{func() { m[manifestDir+"0000000003.json"] = []byte("{}") }, "2 1 6 ", false},
 		{func() { delete(m, manifestDir+"0000000001.json") }, "1 1 3 ", false},
 		{func() { delete(m, manifestDir+"0000000002.json"); delete(m, manifestDir+"0000000003.json") },
-			"0 0 0 0 0 - - tenant=", true},
+			"0 0 0 0 0 - tenant=", true},
 	} {
 		c.spoil()
 		var out strings.Builder
-		s, err := printStats(t.Context(), m, Options{Prefix: "queen"}, now, &out)
+		s, err := printStats(t.Context(), m, Options{Prefix: "queen"}, &out)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -154,8 +152,8 @@ func printList(ctx context.Context, store Store, o Options, to io.Writer) (Summa
 	return List(ctx, store, o, func(e Entry) { fmt.Fprintln(to, e) })
 }
 
-func printStats(ctx context.Context, store Store, o Options, now time.Time, to io.Writer) (Summary, error) {
-	table, summary, err := Stats(ctx, store, o, now)
+func printStats(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
+	table, summary, err := Stats(ctx, store, o)
 	fmt.Fprint(to, table)
 	return summary, err
 }

@@ -252,4 +252,18 @@ export function MirrorBadge({ mirror: m }) {
   return html`<${Badge} tone=${tone}>${text}<//>`;
 }
 
+// WindowDue says why records are not in the lake yet. A command flushes only the tenant of its token, so
+// the pages of other tenants show no command. The line stays when no window is open, so that the page
+// does not jump each time that a window closes.
+export function WindowDue({ of: { windowDueSeconds: seconds }, subject, tenant }) {
+  const when = seconds > 0 ? `in ${format.duration(Math.ceil(seconds))}` : "now";
+  const due = seconds == null ? "" : `${subject} is due ${when}.`;
+  const command = html` To close it now, run <code>queen sink flush --broker ${location.origin}</code>`;
+  return html`
+    <p id="window-due" class="muted">
+      Records reach the lake when their window closes. ${due}${seconds != null && !tenant && command}
+    </p>
+  `;
+}
+
 export const ownerOf = (mirror) => (mirror?.ownerNode ? `Node ${mirror.ownerNode}` : mirror?.owner || "–");

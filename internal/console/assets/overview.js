@@ -1,7 +1,7 @@
 import { link } from "./api.js";
 import { Charts } from "./charts.js";
 import {
-  BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, Facts, Name, ProblemBox, Prose, Tiles, html,
+  BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, Facts, Name, ProblemBox, Prose, Tiles, WindowDue, html,
 } from "./components.js";
 import * as format from "./format.js";
 import { QueueList } from "./queues.js";
@@ -33,6 +33,7 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
               ["Lake lag", format.duration(sink?.lagSeconds), totals.queues > 1 && sink?.lagSeconds && "at most"],
             ]}
           />
+          ${sink && !sink.severity && html`<${WindowDue} of=${sink} subject="The next window" tenant=${params.tenant} />`}
           <${Charts} tenant=${params.tenant} theme=${theme} />
           <${QueueList} page="" params=${params} limit=${8} />
         `}

@@ -2,7 +2,7 @@ import { link, useView } from "./api.js";
 import { Charts } from "./charts.js";
 import {
   BackfillBar, Card, Code, DeadLetterCount, Empty, Facts, GroupLag, GroupLink, Heading, KafkaBadge, MirrorBadge,
-  MissedBadge, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, groupName, html, ownerOf,
+  MissedBadge, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName, html, ownerOf,
 } from "./components.js";
 import * as format from "./format.js";
 import { Table, numberColumn } from "./table.js";
@@ -42,6 +42,7 @@ export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) 
         ["Lake lag", format.duration(m?.lagSeconds)],
       ]}
     />
+    ${m && !m.problem && html`<${WindowDue} of=${m} subject="The open window" tenant=${tenant} />`}
     <${Charts} queue=${queue} tenant=${tenant} theme=${theme} />
     <div class="columns">
       <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} />
@@ -70,7 +71,7 @@ const Mirror = ({ mirror: m, skippedBefore }) => html`
             m.recordsLost > 0 && ["Records lost", format.count(m.recordsLost)],
           ]}
         />`
-      : html`<${Empty}>No sink mirrors this queue. A sink may take 20 seconds to find a new queue.<//>`}
+      : html`<${Empty}>No sink mirrors this queue.<//>`}
   <//>
 `;
 

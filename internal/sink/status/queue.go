@@ -32,10 +32,11 @@ const (
 	Crashed   State = "crashed"
 	Released  State = "released"
 	Paused    State = "paused"
-	Off       State = "off" // only in the console: no node has selected the queue
+	Off       State = "off" // only in the console: no node's settings select the queue
 )
 
-func (s State) writing() bool { return s == Intent || s == Upload || s == Commit }
+// Writing reports whether a window has closed and is on its way to the lake.
+func (s State) Writing() bool { return s == Intent || s == Upload || s == Commit }
 
 // exempt reports whether the state is exempt from the limit on the lake lag. This node is not
 // expected to mirror a queue in such a state.
@@ -311,7 +312,7 @@ func (q *Queue) CheckpointFailed(k uint64, err error) {
 // PipelineEnded reports that no window is being written any more.
 func (q *Queue) PipelineEnded() {
 	q.update(func() {
-		if q.state.writing() {
+		if q.state.Writing() {
 			q.state = Filling
 		}
 	})
@@ -543,7 +544,7 @@ func (q *Queue) snapshot() queueSnapshot {
 	for _, b := range stats.bytes {
 		report.Bytes += b.n
 	}
-	if !progress.LeaseValid && (q.state == Restoring || q.state == Filling || q.state.writing()) {
+	if !progress.LeaseValid && (q.state == Restoring || q.state == Filling || q.state.Writing()) {
 		report.State = Claiming // this node reclaims the queue as soon as the cluster responds
 	}
 	if q.owned {

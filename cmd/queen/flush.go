@@ -1,0 +1,180 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/internal/cli/client"
+	"queen/internal/console"
+	"queen/stages/sinkapi"
+)
+
+// This file has `queen sink flush`, and the texts that tell a user why records are not in the lake yet.
+
+const flushHelp = `Close the open windows now, and wait until their records are in the lake.
+
+A sink writes records to the lake when their window closes, after five minutes by default. Once the
+command has succeeded, every record that was acknowledged before it is in the lake, and in its Iceberg
+table. Without QUEUE, the command flushes all mirrored queues. It needs read-write access.
+
+A flush shortens neither the guard (QUEEN_S3_SAFE_GUARD_MS, 5 s by default) nor the interval between
+two versions of a table (QUEEN_S3_ICEBERG_INTERVAL_MS). Each flush writes small objects. If you always
+need records sooner, lower QUEEN_S3_MAX_WINDOW_MS or the queue's option sinkMaxWindowMs instead.
+
+The command waits like "queen lake wait --through 0s". The range begins at --from, or else where the
+lake begins.
+
+` + waitExitHelp
+
+// Limits for the requests that only explain a wait. A lake must stay readable while its broker hangs.
+const (
+	explainWaitTimeout  = 5 * time.Second
+	explainEmptyTimeout = 3 * time.Second
+)
+
+func newFlushCommand(environ []string) *cobra.Command {
+	f := waitFlags{flush: true}
+	cmd := withJSON(&cobra.Command{
+		Use:     "flush [QUEUE]",
+		Short:   "Close the open windows now, and wait until their records are in the lake",
+		Long:    flushHelp,
+		Example: "  queen sink flush\n  queen sink flush orders --timeout 2m",
+		Args:    exactArgs(1),
+	})
+	f.register(cmd)
+	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+		if slices.Contains(args, "") {
+			return usagef("QUEUE must not be empty: leave it out to flush all queues")
+		}
+		f.queues = args
+		return f.wait(ctx, cmd, c, nil)
+	})
+}
+
+// requestFlush asks the broker to flush a queue, or all queues if the name is empty. The first response
+// sets f.through, because this machine's clock may be behind the log clock.
+func (f *waitFlags) requestFlush(ctx context.Context, c *client.Client, queue string) error {
+	var resp sinkapi.FlushResponse
+	req := sinkapi.FlushRequest{Queue: queue, Through: f.through.or(0)}
+	if err := c.Call(ctx, http.MethodPost, sinkapi.FlushPath, req, &resp); err != nil {
+		return err
+	}
+	f.flushed = time.Now()
+	if f.through.at == nil {
+		f.through.at = &resp.Through
+	}
+	if f.from.or(0) >= *f.through.at {
+		return usagef("--from must be before the broker's time, which is %s", f.through.at.ISO())
+	}
+	return nil
+}
+
+// flushCommand returns the command line that flushes the broker of cmd.
+func flushCommand(cmd *cobra.Command) string {
+	if flag := cmd.Flag("broker"); flag != nil && flag.Changed {
+		if broker, err := client.ParseAddress(flag.Value.String()); err == nil {
+			broker.User = nil
+			return "queen sink flush --broker " + broker.String()
+		}
+	}
+	return "queen sink flush"
+}
+
+// formatDue returns a text like "in 4m12s", or "now" for 0.
+func formatDue(seconds float64) string {
+	if seconds == 0 {
+		return "now"
+	}
+	return "in " + formatSeconds(new(math.Ceil(seconds)))
+}
+
+// explainWait says what the first waiting queue in results is waiting for. There must be such a queue.
+func (f *waitFlags) explainWait(ctx context.Context, cmd *cobra.Command, c *client.Client, results []waitResult) string {
+	ctx, cancel := context.WithTimeout(ctx, explainWaitTimeout)
+	defer cancel()
+	r := results[slices.IndexFunc(results, func(r waitResult) bool { return r.Outcome == outcomeWaiting })]
+	why := r.Detail
+	switch m := readMirror(ctx, c, r.Queue); {
+	case m == nil:
+	case m.Problem != nil && m.Problem.Through == "": // an earlier loss delays nothing
+		why = describeProblem(*m.Problem)
+	case m.State == console.StateOff:
+		why = "no node runs a sink that selects the queue"
+	case m.State.Writing():
+		why = fmt.Sprintf("window %d has closed, and is still being written to the bucket", m.K+1)
+	case r.tableBehind:
+		why += ", and gets at most one version per QUEEN_S3_ICEBERG_INTERVAL_MS"
+	case m.OwnerNode == 0:
+		why = "no node that responds has taken the queue yet"
+	case m.WindowDueSeconds != nil && f.flush:
+		why = "its window closes once the guard (QUEEN_S3_SAFE_GUARD_MS) has passed"
+	case m.WindowDueSeconds != nil:
+		return fmt.Sprintf("queue %q: its open window is due %s; `%s` closes it now",
+			r.Queue, formatDue(*m.WindowDueSeconds), flushCommand(cmd))
+	}
+	return fmt.Sprintf("queue %q: %s; `queen status` says more", r.Queue, why)
+}
+
+// readMirror returns the state of a queue in its sink, or nil if that is unknown.
+func readMirror(ctx context.Context, c *client.Client, queue string) *console.Mirror {
+	var detail console.QueueDetail
+	if c.Get(ctx, api.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail) != nil {
+		return nil
+	}
+	return detail.Queue.Mirror
+}
+
+func describeProblem(p console.Problem) string {
+	if p.Detail == "" {
+		return p.Title
+	}
+	return fmt.Sprintf("%s (%s)", p.Title, p.Detail)
+}
+
+// explainEmpty returns sentences that say when an empty lake gets its first window. It asks the broker
+// that other commands would use, and gives a general answer unless that broker writes to this lake.
+func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) string {
+	ctx, cancel := context.WithTimeout(ctx, explainEmptyTimeout)
+	defer cancel()
+	flush := fmt.Sprintf("To close it now, run `%s`.", flushCommand(cmd))
+	general := "A sink writes records when their window closes, after at most five minutes by default. " + flush
+	c, err := l.broker.newClient(l.environ)
+	var overview console.Overview
+	if err != nil || c.Get(ctx, api.ConsolePath+"overview", &overview) != nil {
+		return general
+	}
+	i := slices.IndexFunc(overview.Sinks, func(s console.Sink) bool {
+		isTenant := s.Tenant == overview.Tenant && (l.options.Tenant == "" || l.options.Tenant == s.Tenant)
+		isBucket := s.Bucket == l.location.Bucket || s.Bucket == filepath.Base(l.location.Dir)
+		return isTenant && isBucket && s.Prefix == l.options.Prefix
+	})
+	if i < 0 {
+		return general
+	}
+	sink := overview.Sinks[i]
+	due := sink.WindowDueSeconds
+	if l.options.Queue != "" {
+		due = nil
+		if m := readMirror(ctx, c, l.options.Queue); m != nil {
+			due = m.WindowDueSeconds
+		}
+	}
+	switch {
+	case sink.Off || sink.Paused || sink.Severity != "":
+		return "The sink is not running normally: `queen status` says why."
+	case due == nil:
+		return general
+	case *due == 0:
+		return fmt.Sprintf("The first window is due now. `%s` waits for it.", flushCommand(cmd))
+	}
+	return fmt.Sprintf("The first window is due %s. %s", formatDue(*due), flush)
+}

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"queen/internal/testutil/fakes3"
+)
+
+// startSlowLake returns a lake whose windows close only on request.
+func startSlowLake(t *testing.T, env ...string) testLake {
+	return startLake(t, append(env, "QUEEN_S3_MAX_WINDOW_MS=3600000", "QUEEN_S3_ALIGN=none")...)
+}
+
+func TestFlushClosesTheOpenWindows(t *testing.T) {
+	t.Parallel()
+	l := startSlowLake(t, "QUEEN_S3_QUEUES=*,!private")
+	l.expect(exitFailed, "sink flush", "no sink mirrors any queue")
+	l.expect(exitOK, "lake ls s3://lake", "the lake is empty", "five minutes by default", "`queen sink flush`")
+	for _, queue := range []string{"orders", "clicks", "private"} {
+		l.run(exitOK, numbers(0, 3), "push "+queue+" -")
+	}
+	l.expect(exitTimeout, "lake wait --through 0s --timeout 0", `queue "clicks"`)
+	l.expect(exitOK, "sink flush orders --timeout 1m", "1 queue complete through")
+	l.expect(exitOK, "lake stats s3://lake", "1 window", "3 records")
+
+	// The request for orders has not expired yet, and must not close the next window.
+	l.run(exitOK, numbers(3, 5), "push orders -")
+	l.expect(exitTimeout, "lake wait --through 0s --queue orders --timeout 1500ms",
+		"its open window is due in", "`queen sink flush` closes it now")
+	l.expect(exitOK, "status", "filling, due in", "The next window is due in", "run: queen sink flush")
+	l.expect(exitOK, "sink flush --timeout 1m", "2 queues complete through")
+	l.expect(exitOK, "sink flush --timeout 0")
+	l.expect(exitOK, "lake stats s3://lake", "3 windows", "8 records")
+
+	l.expect(exitFailed, "sink flush private", "no sink mirrors it")
+	l.expect(exitFailed, "sink flush order", `queue "order" does not exist`)
+	l.expect(exitUsage, "sink flush --from 2999-01-01", "--from must be before")
+	l.expect(exitOK, "queue configure orders sinkEnabled=false")
+	l.expect(exitFailed, "sink flush orders", "paused by sinkEnabled=false")
+}
+
+func TestFlushDuringAnOutageTimesOutAndNamesTheCause(t *testing.T) {
+	t.Parallel()
+	l := startSlowLake(t)
+	l.run(exitOK, numbers(0, 3), "push orders -")
+	l.expect(exitOK, "sink flush --timeout 1m")
+	l.store.Script(fakes3.Rule{Status: 403, Code: "AccessDenied"})
+	l.run(exitOK, numbers(3, 4), "push orders -")
+	// How soon the sink meets the error depends on the machine, and a flush cannot name it earlier.
+	for range 60 {
+		if _, stderr := l.run(exitTimeout, "", "sink flush --timeout 1s"); strings.Contains(stderr, "AccessDenied") {
+			return
+		}
+	}
+	t.Error("no flush has named the bucket's error")
+}
+
+func TestEmptyLakeSaysWhenItsFirstWindowIsDue(t *testing.T) {
+	t.Parallel()
+	// The time must be known even before the sink has found the queue.
+	l := startSlowLake(t, "QUEEN_S3_DISCOVERY_INTERVAL_MS=60000")
+	l.run(exitOK, numbers(0, 3), "push orders -")
+	for _, command := range []string{"ls", "cat", "stats", "stats --queue orders"} {
+		l.expect(exitOK, "lake "+command+" s3://lake", "the lake is empty", "The first window is due in", "queen sink flush")
+	}
+	l.expect(exitFailed, "lake verify s3://lake", "The first window is due in")
+	l.expect(exitOK, "lake ls s3://lake/other", "five minutes by default")
+	l.expect(exitOK, "status", ", due in")
+}
