@@ -84,10 +84,31 @@ func consumeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, opt
 	case err != nil || (opts.Limit > 0 && printed == opts.Limit):
 		return err
 	}
-	if leased := countLeased(ctx, c, opts); leased > 0 {
+	return explainEnd(ctx, cmd, c, opts, printed)
+}
+
+// explainEnd says why the group has no record available, unless the reason is obvious.
+func explainEnd(ctx context.Context, cmd *cobra.Command, c *client.Client, opts consumer.Options, printed int) error {
+	var queues map[string]api.GroupDetail
+	isKnown := c.Get(ctx, groupPath(opts.Group)+"?protocol="+api.ProtocolQueen, &queues) == nil // needs a role
+	var selected, leased int
+	for _, p := range queues[opts.Queue].Partitions {
+		if opts.Partition != "" && opts.Partition != string(p.Partition) {
+			continue
+		}
+		selected++
+		if p.LeaseActive {
+			leased++
+		}
+	}
+	switch {
+	case leased > 0:
 		warnf(cmd, "skipped %s that another consumer of group %q has leased: add --follow to wait",
 			terminal.Count(leased, "partition"), opts.Group)
-	} else if printed == 0 {
+	case printed > 0:
+	case isKnown && opts.Partition != "" && selected == 0:
+		return client.PartitionNotFound(opts.Queue, opts.Partition)
+	default:
 		fmt.Fprintf(cmd.ErrOrStderr(), "no new records for group %q: add --follow to wait for some\n", opts.Group)
 	}
 	return nil
@@ -102,17 +123,4 @@ func syncIfFile(w io.Writer) error {
 		}
 	}
 	return nil
-}
-
-// countLeased returns how many of the selected partitions the group has leased, or 0 if the broker
-// does not say.
-func countLeased(ctx context.Context, c *client.Client, opts consumer.Options) (n int) {
-	var queues map[string]api.GroupDetail
-	_ = c.Get(ctx, groupPath(opts.Group), &queues) // the token may only be allowed to consume
-	for _, p := range queues[opts.Queue].Partitions {
-		if p.LeaseActive && (opts.Partition == "" || opts.Partition == string(p.Partition)) {
-			n++
-		}
-	}
-	return n
 }

@@ -34,6 +34,8 @@ func TestConsume(t *testing.T) {
 	expectRecords(sh, "orders -n 1", odd)
 	expectRecords(sh, "orders", many.String())
 	sh.expect(exitOK, "consume orders", `no new records for group "queen-cli"`)
+	sh.expect(exitOK, "consume orders -p Default", "no new records")
+	sh.expect(exitFailed, "consume orders -p mistyped", "has no partition")
 	want, _ := sh.run(exitOK, "", "tail orders --from start --json")
 	if got, _ := sh.run(exitOK, "", "consume orders -g json --json"); got != want {
 		t.Errorf("the output differs from that of tail: %.200q", got)

@@ -162,6 +162,7 @@ func newDropCommand(environ []string) *cobra.Command {
 			"  queen lake drop --remove-table --queue orders",
 		Args: cobra.NoArgs,
 	}))
+	withAll(cmd)
 	addTenantFlag(cmd, &req.Tenant, "change the tables of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().StringVar(&req.Before, "before", "", "first UTC `date` that stays, such as 2026-01-31")
 	cmd.Flags().BoolVar(&req.Remove, "remove-table", false, "remove the table of a deleted queue from the catalog")
@@ -187,7 +188,7 @@ func newDropCommand(environ []string) *cobra.Command {
 		if err := postAndWait(ctx, c, sinkapi.DropPath, req, &result); err != nil {
 			return err
 		}
-		err := report(cmd, result, func(w io.Writer) { printDropped(w, result, req.Before) })
+		err := report(cmd, result, func(w io.Writer) { printDropped(cmd, w, result, req.Before) })
 		if slices.ContainsFunc(result.Tables, func(t sinkapi.DroppedTable) bool { return t.Error != "" }) {
 			return errors.New("some tables may still list those days: run the command again")
 		}
@@ -251,12 +252,20 @@ func postAndWait(ctx context.Context, c *client.Client, path string, request, re
 	return json.NewDecoder(resp.Body).Decode(response)
 }
 
-func printDropped(w io.Writer, resp sinkapi.DropResponse, before string) {
+func printDropped(cmd *cobra.Command, w io.Writer, resp sinkapi.DropResponse, before string) {
 	dropped := "dropped"
 	if resp.DryRun {
 		dropped = "would drop"
 	}
-	for _, t := range resp.Tables {
+	// The result of a real drop cannot be asked for again, so it is never shortened.
+	tables := resp.Tables
+	var omitted terminal.Omitted
+	if resp.DryRun {
+		tables, omitted = shorten(cmd, tables, func(t sinkapi.DroppedTable) bool {
+			return t.Error != "" || t.Records > 0
+		})
+	}
+	for _, t := range tables {
 		if t.Error != "" {
 			fmt.Fprintf(w, "queue %q: cannot drop days: %s\n", t.Queue, terminal.Escape(t.Error))
 		} else {
@@ -264,6 +273,7 @@ func printDropped(w io.Writer, resp sinkapi.DropResponse, before string) {
 			fmt.Fprintf(w, "queue %q: %s %s from before %s\n", t.Queue, dropped, records, before)
 		}
 	}
+	printOmitted(w, omitted, "tables", "with records to drop or an error")
 	switch {
 	case len(resp.Tables) == 0:
 		fmt.Fprintln(w, "nothing to drop: no table has been published")

@@ -34,10 +34,18 @@ func shortens(cmd *cobra.Command) bool {
 // shorten returns the items of list that cmd prints, and what it leaves out. Items with a problem are
 // left out last. hasProblem may be nil.
 func shorten[T any](cmd *cobra.Command, list []T, hasProblem func(T) bool) ([]T, terminal.Omitted) {
-	if len(list) <= longList || !shortens(cmd) {
+	if len(list) <= longList {
 		return list, terminal.Omitted{}
 	}
-	return terminal.Shorten(list, shortList, hasProblem)
+	return shortenTo(cmd, list, shortList, hasProblem)
+}
+
+// shortenTo is like shorten, but shortens every list of more than n items to n.
+func shortenTo[T any](cmd *cobra.Command, list []T, n int, hasProblem func(T) bool) ([]T, terminal.Omitted) {
+	if !shortens(cmd) {
+		return list, terminal.Omitted{}
+	}
+	return terminal.Shorten(list, n, hasProblem)
 }
 
 // printOmitted prints a line such as "and 280 more queues, 3 of them with dead letters", unless

@@ -15,8 +15,8 @@ const referenceIntro = "# Command line\n\n" +
 	"Results go to standard output; errors, warnings and progress bars go to standard error. With `--json`, a\n" +
 	"report is one JSON document, and an error is still text. Control characters in names and payloads never\n" +
 	"reach a terminal unescaped. `queen completion --help` explains how to set up completion for your shell.\n\n" +
-	"On a terminal, a command with `[--all]` shortens a list of more than 40 items to 20, preferring those\n" +
-	"with a problem, and counts the rest. With `--all` or `--json`, or in a pipe or a file, lists are complete.\n"
+	"On a terminal, a command with `[--all]` shortens long lists. It shows the items\n" +
+	"with a problem first, and counts the rest. With `--all` or `--json`, or in a pipe or a file, lists are complete.\n"
 
 // newReferenceCommand returns the hidden command that prints docs/reference/cli.md.
 func newReferenceCommand() *cobra.Command {

@@ -65,7 +65,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 		Long:    replayHelp,
 		Example: replayExamples,
 	})
-	source.register(cmd)
+	source.register(withAll(cmd))
 	times.register(cmd, "replay the records")
 	flags := cmd.Flags()
 	flags.StringVar(&r.Into, "into", "", "push to the queue with this `name`; needs --queue")
@@ -168,10 +168,12 @@ func reportRange(cmd *cobra.Command, queues []lake.Queue) error {
 	}
 	return report(cmd, map[string]any{"queues": rows}, func(w io.Writer) {
 		t := terminal.NewTable(w, "QUEUE", "WINDOWS", "RECORDS AT MOST")
-		for _, q := range queues {
+		shown, omitted := shorten(cmd, queues, nil)
+		for _, q := range shown {
 			t.Row(q.Name, len(q.Windows), countRecords(q))
 		}
 		t.Flush()
+		printOmitted(w, omitted, "queues", "")
 		fmt.Fprintln(w, "dry run: nothing was pushed")
 	})
 }

@@ -131,6 +131,17 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 		if err := c.Call(ctx, http.MethodPost, sinkapi.AcknowledgePath, req, &resp); err != nil {
 			return err
 		}
+		// A mistyped name has no losses either. The route of the sinks lists only the caller's own.
+		if resp.AcknowledgedRecords+resp.RemainingRecords == 0 && req.Tenant == "" {
+			registered, err := c.Log().Sinks(ctx)
+			if err != nil {
+				return err
+			}
+			if !slices.ContainsFunc(registered.Sinks, func(r sinkapi.Registration) bool { return r.Name == req.Sink }) {
+				return fmt.Errorf("sink %q is not registered, and has no losses: `queen sink list` shows the sinks",
+					req.Sink)
+			}
+		}
 		err := report(cmd, resp, func(w io.Writer) { printLosses(w, req, resp) })
 		if err == nil && req.Through != "" && resp.RemainingRecords > 0 {
 			return errors.New("more records have been lost since that time")

@@ -13,6 +13,7 @@ func TestAcknowledgeListsLossesAndPrintsTheCommandThatClearsThem(t *testing.T) {
 	request(t, broker, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":1},{"queue":"orders","payload":2}]}`)
 	request(t, broker, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
 
+	sh.expect(exitFailed, "sink acknowledge mistyped", "is not registered")
 	listing, _ := sh.run(exitOK, "", "sink acknowledge default")
 	_, command, _ := strings.Cut(listing, "run:\n  queen ")
 	command = strings.TrimSpace(command)

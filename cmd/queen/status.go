@@ -26,8 +26,9 @@ const (
 	watchInterval = 2 * time.Second
 	statusTimeout = 10 * time.Second
 	clearScreen   = "\x1b[H\x1b[2J"
-	// maxProblemsShown is lower than shortList, because a problem takes several lines.
+	// On a terminal, these lists are shorter than others, so that the queues stay on the screen.
 	maxProblemsShown = 10
+	maxTablesShown   = 5
 )
 
 // clusterStatus is the report of `queen status`.
@@ -60,7 +61,7 @@ func newStatusCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "repeat every two seconds; with --json, print one line each time")
 	cmd.Flags().StringVar(&search, "search", "", "show only queues whose names contain this `text`")
 	cmd.Flags().UintVar(&limit, "limit", 20, "show at most this `number` of queues, up to 200")
-	cmd.Flags().Bool("all", false, "show all problems and sinks, also on a terminal")
+	cmd.Flags().Bool("all", false, "show all problems, sinks and tables, also on a terminal")
 	addTenantFlag(cmd, &tenant, "as an operator, show the queues of the tenant with this `UUID`")
 	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
 		if limit == 0 {
@@ -143,11 +144,7 @@ func (s clusterStatus) write(cmd *cobra.Command, w io.Writer) {
 	default:
 		fmt.Fprintln(w, "Healthy")
 	}
-	shown := len(s.Problems)
-	if shortens(cmd) {
-		shown = maxProblemsShown
-	}
-	problems, omitted := terminal.Shorten(s.Problems, shown, func(p console.Problem) bool {
+	problems, omitted := shortenTo(cmd, s.Problems, maxProblemsShown, func(p console.Problem) bool {
 		return p.Severity == console.SeverityError
 	})
 	for _, p := range problems {
@@ -163,7 +160,7 @@ func (s clusterStatus) write(cmd *cobra.Command, w io.Writer) {
 	writeSinks(cmd, w, s.Sinks)
 	writeQueues(w, s.Queues)
 	s.writeWindowDue(cmd, w)
-	writeTables(w, s.Queues.Queues)
+	writeTables(cmd, w, s.Queues.Queues)
 }
 
 func (s clusterStatus) writeProblem(w io.Writer, p console.Problem) {
@@ -304,7 +301,7 @@ func (s clusterStatus) writeWindowDue(cmd *cobra.Command, w io.Writer) {
 }
 
 // writeTables lists the Iceberg tables of the queues. It prints nothing if no queue has a table.
-func writeTables(w io.Writer, queues []console.Queue) {
+func writeTables(cmd *cobra.Command, w io.Writer, queues []console.Queue) {
 	queues = slices.DeleteFunc(slices.Clone(queues), func(q console.Queue) bool {
 		return q.Mirror == nil || q.Mirror.Iceberg == nil
 	})
@@ -313,11 +310,15 @@ func writeTables(w io.Writer, queues []console.Queue) {
 	}
 	fmt.Fprintln(w)
 	table := terminal.NewTable(w, "ICEBERG TABLE", "SNAPSHOT", "RECORDS", "WINDOWS BEHIND", "EXCLUDED RECORDS")
-	for _, q := range queues {
+	shown, omitted := shortenTo(cmd, queues, maxTablesShown, func(q console.Queue) bool {
+		return q.Mirror.Iceberg.LagWindows > 0 || q.Mirror.Iceberg.ExcludedRecords > 0
+	})
+	for _, q := range shown {
 		t := q.Mirror.Iceberg
 		table.Row(t.Table, t.Version, t.Records, t.LagWindows, t.ExcludedRecords)
 	}
 	table.Flush()
+	printOmitted(w, omitted, "table(s) of these queues", "behind or incomplete")
 	for _, q := range queues {
 		t := q.Mirror.Iceberg
 		if t.CompactionError != "" {

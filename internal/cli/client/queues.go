@@ -23,6 +23,11 @@ var errNoQueue = errors.New("does not exist")
 // QueuePath returns the route of one queue.
 func QueuePath(queue string) string { return QueuesPath + "/" + url.PathEscape(queue) }
 
+// PartitionNotFound returns the error for a partition that a queue does not have.
+func PartitionNotFound(queue, partition string) error {
+	return fmt.Errorf(`queue %q has no partition %q: "queen queue describe" lists its partitions`, queue, partition)
+}
+
 // QueueNotFound returns the error for a queue that does not exist.
 func QueueNotFound(queue string) error {
 	return fmt.Errorf(`queue %q %w: "queen queue list" shows the queues`, queue, errNoQueue)

@@ -117,8 +117,7 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 		}
 	}
 	if !hasPartition && !r.opts.Follow { // with Follow, a later push may create the partition
-		return nil, fmt.Errorf(`queue %q has no partition %q: "queen queue describe" lists its partitions`,
-			r.opts.Queue, r.opts.Partition)
+		return nil, client.PartitionNotFound(r.opts.Queue, r.opts.Partition)
 	}
 	r.since = safeTime
 	return cursors, nil
