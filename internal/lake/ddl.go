@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -30,6 +31,8 @@ type dialect struct {
 	// bothFormats is set if a view can include a format of which the queue has no object yet. The view then
 	// stays complete when the queue's format changes.
 	bothFormats bool
+	// wildcards are the characters that the engine would take for a pattern, and that write does not escape.
+	wildcards string
 }
 
 func dialects() map[string]dialect {
@@ -38,8 +41,8 @@ func dialects() map[string]dialect {
 	const projection = "-- The catalog hive needs hive.partition-projection-enabled=true.\n"
 	return map[string]dialect{
 		"duckdb":     {header: again, write: duckDB, bothFormats: true},
-		"clickhouse": {header: again, write: clickHouse, bothFormats: true},
-		"spark":      {header: again, write: spark, bothFormats: true},
+		"clickhouse": {header: again, write: clickHouse, bothFormats: true, wildcards: "*?{}"},
+		"spark":      {header: again, write: spark, bothFormats: true, wildcards: `*?{}[]\`},
 		"athena":     {header: oneFormat, write: athena},
 		"trino":      {header: oneFormat + projection + trinoSetUp, write: trino},
 	}
@@ -56,6 +59,10 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 	d, known := dialects()[engine]
 	if !known {
 		return Summary{}, fmt.Errorf("unknown engine %q: use one of %s", engine, strings.Join(Engines(), ", "))
+	}
+	if root := path.Join(at.Dir, o.Prefix); strings.ContainsAny(root, d.wildcards) {
+		return Summary{}, fmt.Errorf("%s would take %q for a pattern: use a path without the characters %s",
+			engine, root, d.wildcards)
 	}
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)

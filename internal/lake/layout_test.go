@@ -80,6 +80,16 @@ func TestPartitionedLake(t *testing.T) {
 
 // If the windows of a queue only list lost records, there is no object to read, so DDL prints no
 // statement for the queue.
+func TestDDLRejectsAPathThatTheEngineTakesForAPattern(t *testing.T) {
+	for _, engine := range []string{"clickhouse", "spark"} {
+		var out strings.Builder
+		_, err := DDL(t.Context(), partitioned(t), Options{Prefix: "queen"}, engine, Location{Dir: "/{a,b}"}, &out)
+		if err == nil || out.Len() > 0 {
+			t.Errorf("%s: %v, and the statements %q", engine, err, &out)
+		}
+	}
+}
+
 func TestDDLWithoutObjects(t *testing.T) {
 	for _, read := range []bool{false, true} {
 		m := partitioned(t)
