@@ -24,7 +24,10 @@ const tenantPath = "tenant=00000000-0000-0000-0000-000000000001/queue=orders"
 func TestGuide(t *testing.T) {
 	t.Parallel()
 	g := harness.StartStore(t, t.TempDir(), "lake")
-	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake"))
+	checkGuide(t, harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake")), g.Lake("lake"))
+}
+
+func checkGuide(t *testing.T, b *harness.Broker, lake string) {
 	harness.Eventually(t, 30*time.Second, func() (bool, string) {
 		queue, err := b.QueueStatus("orders")
 		return err == nil && queue.State == "missing", fmt.Sprintf("%+v %v", queue, err)
@@ -35,9 +38,9 @@ func TestGuide(t *testing.T) {
 		return queue.State == "filling" && queue.K == 1 && queue.WindowsCommitted == 1 && queue.Records == 3,
 			fmt.Sprintf("status is %+v (%v), want filling, k 1, 1 window, 3 records", queue, err)
 	})
-	checkLake(t, g.Lake("lake"))
-	harness.MustBeClean(t, g.Lake("lake"), b.URL)
-	duckdb(t, g.Lake("lake"))
+	checkLake(t, lake)
+	harness.MustBeClean(t, lake, b.URL)
+	duckdb(t, lake)
 	b.Signal(syscall.SIGTERM)
 	if code, err := b.Wait(30 * time.Second); err != nil || code != 0 {
 		t.Errorf("after SIGTERM: exit %d, %v", code, err)

@@ -1,0 +1,197 @@
+package e2e
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"queen/test/harness"
+)
+
+func mustStop(t *testing.T, b *harness.Broker, signal syscall.Signal) {
+	t.Helper()
+	b.Signal(signal)
+	if code, err := b.Wait(time.Minute); err != nil || code != 0 {
+		t.Fatalf("after %v: exit %d, %v", signal, code, err)
+	}
+}
+
+// The banner's commands are pasted together into another directory, in a shell that has neither the
+// variables nor queen in its PATH. The name of the directory needs quotes in the shell and in SQL.
+func TestDevBannerWorksWhenPastedAnywhere(t *testing.T) {
+	t.Parallel()
+	term := harness.NewTerminal(t)
+	other := harness.NewTerminal(t)
+	other.Env = harness.Env{"PATH": other.Env["PATH"]}
+	other.Run(`rm "$(command -v queen)"`)
+	for run, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGHUP} {
+		b := term.StartDev(`queen dev --dir "Ada's \$files [1]"`)
+		banner := strings.Join(b.Lines(), "\n")
+		commands := regexp.MustCompile(`(?m)^  (/|duckdb ).*`).FindAllString(banner, -1)
+		if len(commands) != 4 {
+			t.Fatalf("want push, flush, cat and duckdb in the banner:\n%s", banner)
+		}
+		out := other.Run(strings.Join(commands, "\n"))
+		// Both `lake cat` and DuckDB print the records of all runs so far.
+		if got := strings.Count(out, `"total":42.00}`); got != 2*(run+1) {
+			t.Errorf("run %d printed the record %d times:\n%s", run+1, got, out)
+		}
+		if status, err := b.QueueStatus("orders"); status.Iceberg.Records != int64(run+1) {
+			t.Errorf("run %d: the Iceberg table lacks records: %+v, %v", run+1, status, err)
+		}
+		mustStop(t, b, signal)
+		if b.Count("WARN")+b.Count("ERROR") > 0 {
+			t.Errorf("run %d has logged problems:\n%s", run+1, strings.Join(b.Lines(), "\n"))
+		}
+	}
+}
+
+func TestDevStorePassesTheGuide(t *testing.T) {
+	t.Parallel()
+	term := harness.NewTerminal(t)
+	b := term.StartDev("QUEEN_S3_FORMAT=jsonl QUEEN_S3_QUEUES=orders queen dev")
+	checkGuide(t, b, term.Lake())
+}
+
+// The broker and the store die together, in the middle of a multipart upload and then under load.
+func TestDevSurvivesKills(t *testing.T) {
+	t.Parallel()
+	term := harness.NewTerminal(t)
+	const start = "QUEEN_S3_MULTIPART_THRESHOLD_MB=5 QUEEN_S3_MEMORY_MB=64 QUEEN_S3_SAFE_GUARD_MS=50 " +
+		"QUEEN_S3_DISCOVERY_INTERVAL_MS=50 QUEEN_S3_MAX_WINDOW_MS=300 queen dev"
+	b := term.StartDev("QUEEN_S3_CRASH_AT=mid_upload " + start)
+	random := rand.NewChaCha8([32]byte{})
+	var items []harness.Item
+	for range 20 {
+		items = append(items, harness.Item{Queue: "large", Partition: "p", Payload: randomPayload(random, 1024)})
+	}
+	if err := b.Push(items...); err != nil {
+		t.Fatal(err)
+	}
+	if code, err := b.Wait(time.Minute); code != 128+int(syscall.SIGABRT) {
+		t.Fatalf("at the crash point: exit %d, %v", code, err)
+	}
+	uploads := filepath.Join(term.Dir, "queen-dev", "uploads")
+	if parts, _ := filepath.Glob(filepath.Join(uploads, "*", "*")); len(parts) == 0 || len(harness.Keys(t, term.Lake())) > 0 {
+		t.Fatalf("after the crash: parts %v, objects %v; want only parts", parts, harness.Keys(t, term.Lake()))
+	}
+
+	rounds := 10
+	if testing.Short() {
+		rounds = 2
+	}
+	load := &load{acked: map[string]string{}}
+	for round := range rounds {
+		b := term.StartDev(start)
+		stop := load.run(b, round)
+		b.WaitWindows(t, "orders", b.WaitWindows(t, "orders", 1, time.Minute).K+1, time.Minute)
+		b.Kill()
+		stop()
+	}
+	b = term.StartDev(start)
+	term.Run("queen sink flush --timeout 1m")
+	harness.MustBeClean(t, term.Lake(), b.URL)
+	load.compare(t, b)
+	// The same audit, through the store.
+	endpoint := regexp.MustCompile(`S3 store +(\S+)`).FindStringSubmatch(strings.Join(b.Lines(), "\n"))[1]
+	term.Env = term.Env.With("QUEEN_S3_ENDPOINT", endpoint, "QUEEN_S3_REGION", "us-east-1",
+		"QUEEN_S3_ACCESS_KEY", "queen", "QUEEN_S3_SECRET_KEY", "queen-secret-key")
+	term.Run("queen lake verify s3://lake")
+	mustStop(t, b, syscall.SIGTERM)
+	if left, err := os.ReadDir(uploads); len(left) > 0 || err != nil {
+		t.Errorf("unfinished uploads are left: %v, %v", left, err)
+	}
+}
+
+func TestDevDemoProducesAndConsumes(t *testing.T) {
+	t.Parallel()
+	term := harness.NewTerminal(t)
+	b := term.StartDev("queen dev --demo")
+	// Only the consumer pushes emails.
+	b.WaitWindows(t, "emails", 1, 2*time.Minute)
+	term.Run("queen sink flush --timeout 1m; queen status")
+	out := term.Run(`duckdb -csv -c "$(queen lake ddl --for duckdb queen-dev/lake)
+		SELECT 'shipped ' || (sum(total) > 0) FROM orders WHERE status = 'shipped'"`)
+	if !strings.Contains(out, "shipped true") {
+		t.Errorf("the typed columns have no shipped order:\n%s", out)
+	}
+	mustStop(t, b, syscall.SIGINT)
+	if b.Count("warning") > 0 {
+		t.Errorf("the demo has failed:\n%s", strings.Join(b.Lines(), "\n"))
+	}
+}
+
+func TestDevMirrorsToTheBucketInTheEnvironment(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "mine")
+	term := harness.NewTerminal(t)
+	term.Env = term.Env.With("QUEEN_S3_ENDPOINT", g.URL, "QUEEN_S3_REGION", "us-east-1", "QUEEN_S3_BUCKET", "mine",
+		"QUEEN_S3_PATH_STYLE", "true", "QUEEN_S3_ACCESS_KEY", harness.AccessKey, "QUEEN_S3_SECRET_KEY", harness.SecretKey)
+	b := term.StartDev("queen dev")
+	push(t, b)
+	term.Run("queen sink flush --timeout 1m")
+	harness.MustBeClean(t, g.Lake("mine"), b.URL)
+	if _, err := os.Stat(term.Lake()); err == nil || b.Count(harness.SecretKey) > 0 {
+		t.Errorf("there is a local lake, or the banner shows the secret:\n%s", strings.Join(b.Lines(), "\n"))
+	}
+}
+
+func TestDevSaysWhatIsInTheWay(t *testing.T) {
+	t.Parallel()
+	bins, err := harness.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	taken := fmt.Sprint(l.Addr().(*net.TCPAddr).Port)
+	term := harness.NewTerminal(t)
+	term.StartDev("queen dev --dir running")
+	term.Env["PORT"] = "0"
+	for line, want := range map[string]string{
+		"PORT=" + taken + " queen dev":                          "set PORT to another port",
+		"QUEEN_KAFKA_PORT=" + taken + " queen dev":              "set QUEEN_KAFKA_PORT to another port",
+		"queen dev --s3-port " + taken:                          "choose another port with --s3-port",
+		"queen dev --dir running":                               "another queen dev is running",
+		"QUEEN_S3_EMBEDDED=false queen dev":                     "unset QUEEN_S3_EMBEDDED",
+		"QUEEN_S3_SSE=AES256 queen dev":                         "unset QUEEN_S3_SSE",
+		"QUEEN_S3_FORMAT=csv queen dev":                         "QUEEN_S3_FORMAT=csv",
+		"QUEEN_S3_FORMAT=jsonl QUEEN_S3_ICEBERG=true queen dev": "needs Parquet",
+	} {
+		p := harness.Start(t, term.Command(strings.Replace(line, "queen dev", bins.Queen+" dev --s3-port 0", 1)))
+		if code, err := p.Wait(time.Minute); code == 0 || p.Count(want) == 0 {
+			t.Errorf("%s: exit %d, %v, want %q in %q", line, code, err, want, p.Lines())
+		}
+	}
+}
+
+// This is what `make demo` runs.
+func TestDevScriptShowsTheGuidesExample(t *testing.T) {
+	t.Parallel()
+	bins, err := harness.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command(filepath.Join(bins.Root, "examples", "demo.sh"), bins.Queen, t.TempDir())
+	cmd.Env = append(os.Environ(), "QUEEN_S3_ENDPOINT=http://production.invalid")
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	for _, want := range []string{".jsonl.zst", `"payload":{"order":1,"status":"paid","total":42.00}`, "ok: ", " 3 records"} {
+		if !strings.Contains(string(out), want) {
+			t.Errorf("the output lacks %q:\n%s", want, out)
+		}
+	}
+}
