@@ -93,14 +93,14 @@ generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.y
 	mv docs/reference/cli.md.new docs/reference/cli.md
 	$(GO) test -count=1 ./internal/openapi -run Schemas -update
 
-bench: build ## measure backfills against their targets, about five minutes (BENCH="-help" lists the flags)
+bench: build ## report the backfill speed of each format, in about five minutes (BENCH=-check-speed judges the targets)
 	$(GO) run ./bench $(BENCH)
 
 tune: build ## run `queen bench`, which recommends the sink's settings (docs/tuning.md)
 	bin/queen bench --dir bin $(BENCH)
 
-bench-docs: build ## run both, and regenerate the results and plots in bench/results
-	$(GO) run ./bench -only table,tune -runs 5 -time 30m -out bench/results $(BENCH)
+bench-docs: build .venv/ready ## regenerate bench/results; fails at the end if a target is missed (needs zstd)
+	$(GO) run ./bench -only table,tune -runs 5 -check-speed -out bench/results $(BENCH)
 
 deps: $(GOLANGCI) .venv/ready ## download the Go modules, the linter and the Python packages that CI needs
 	for module in $(MODULES); do $(GO) -C $$module mod download || exit; done
@@ -203,7 +203,7 @@ kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ##
 	cd test && $(GO) test -count=1 -timeout 30m -v ./kafka
 
 abuse: build ## send the most expensive request of every route, and check the broker's memory
-	$(GO) run ./bench -only abuse -mb 20 -check-speed=false $(BENCH)
+	$(GO) run ./bench -only abuse -mb 20 $(BENCH)
 
 mutation: ## break each exactly-once invariant in the source and check that a test fails
 	cd test && $(GO) test -count=1 -timeout 90m -v ./mutation

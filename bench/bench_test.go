@@ -1,11 +1,17 @@
 package main
 
 import (
+	"context"
 	"encoding/xml"
+	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,45 +41,177 @@ func TestCPUTimeAllowsAnyProcessName(t *testing.T) {
 	}
 }
 
+// TestOnlyWrongOutputAndMemoryFailTheReport runs the report on a real binary, with one fault each.
+func TestOnlyWrongOutputAndMemoryFailTheReport(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("the benchmarks need Linux")
+	}
+	queen := filepath.Join(t.TempDir(), "queen")
+	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", queen,
+		"../cmd/queen")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	start := func(t *testing.T, queen string) *suite {
+		t.Parallel()
+		o, err := parseOptions([]string{"-only", "parquet", "-mb", "1", "-runs", "1", "-python", "/missing",
+			"-queen", queen, "-dir", t.TempDir(), "-out", t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		b, err := newSuite(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(b.close)
+		return b
+	}
+
+	// This binary damages the data objects before it audits them.
+	damaging := filepath.Join(t.TempDir(), "queen")
+	script := `#!/bin/sh
+[ "$1" = lake ] && find "$3" -name '*.parquet' -exec truncate -s -1 {} +
+exec '` + queen + `' "$@"`
+	if err := os.WriteFile(damaging, []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Run("wrong output", func(t *testing.T) {
+		err := start(t, damaging).run(t.Context(), new(strings.Builder))
+		if err == nil || !strings.Contains(err.Error(), "WRONG OUTPUT") || !strings.Contains(err.Error(), ".parquet") {
+			t.Errorf("got %v, want an error that names the object", err)
+		}
+	})
+
+	t.Run("exceeded memory", func(t *testing.T) {
+		b := start(t, queen)
+		b.builds[0].MemoryMiB = func(pid int) float64 {
+			environ, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // empty if the process has exited
+			if strings.Contains(string(environ), "QUEEN_S3_EMBEDDED=true") {
+				return memoryMiB(pid) + 1000
+			}
+			return memoryMiB(pid)
+		}
+		err := b.run(t.Context(), new(strings.Builder))
+		if err == nil || !strings.Contains(err.Error(), parquetName+": OVER MEMORY") {
+			t.Errorf("got %v, want OVER MEMORY", err)
+		}
+	})
+
+	t.Run("slow, and without DuckDB", func(t *testing.T) {
+		b := start(t, queen)
+		// These runs decide the medians, which miss the target for the distant store.
+		b.Samples[measuredBuild][parquetName] = slices.Repeat([]bench.Sample{{MBPerSecond: 2}}, minRuns)
+		b.Samples[measuredBuild][parquetName+distantSuffix] = slices.Repeat([]bench.Sample{{MBPerSecond: 1}}, minRuns)
+		var out strings.Builder
+		if err := b.run(t.Context(), &out); err != nil {
+			t.Fatal(err)
+		}
+		chart := filepath.Join(b.out, "backfill.svg")
+		text := out.String()
+		if !strings.Contains(text, "Parquet+zstd  2 MB/s  (1 MB/s to") || !strings.HasSuffix(text, chart+"\n") {
+			t.Errorf("the report does not end with the throughput and the chart:\n%s", text)
+		}
+		if strings.Contains(text, "MISSED") {
+			t.Errorf("the report judges speed:\n%s", text)
+		}
+		if _, err := os.Stat(chart); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestTableVerdicts(t *testing.T) {
+	thrice := func(s bench.Sample) []bench.Sample { return slices.Repeat([]bench.Sample{s}, 3) }
 	b := &suite{options: options{MemoryMB: 64}, Runner: &bench.Runner{Source: bench.Events{}}}
 	b.Samples = map[string]bench.Samples{measuredBuild: {
-		zstdName:                  {{MBPerSecond: 100}},
+		zstdName:                  thrice(bench.Sample{MBPerSecond: 100}),
 		jsonlName:                 {{MBPerSecond: 10}, {MBPerSecond: 95}, {MBPerSecond: 99}},
-		jsonlName + distantSuffix: {{MBPerSecond: 50}},
-		parquetName:               {{MBPerSecond: 50}},
+		jsonlName + distantSuffix: thrice(bench.Sample{MBPerSecond: 50}),
+		duckdbName:                {{MBPerSecond: 100}, {MBPerSecond: 100}},
+		parquetName:               {{MBPerSecond: 1}, {MBPerSecond: 1}},
+		queuesName:                thrice(bench.Sample{Windows: 1, Seconds: 1}),
 		concurrencyName(1):        {{MBPerSecond: 50, Cores: 1, MemoryMiB: 129}, {MBPerSecond: 50, Cores: 1}},
-		concurrencyName(2):        {{MBPerSecond: 50}},
-		concurrencyName(4):        {{MBPerSecond: 50}},
-		noSinkName:                {{PushP99Ms: 10}},
-		throttledName:             {{PushP99Ms: 16}},
-		fullSpeedName:             {{MBPerSecond: 40}},
+		concurrencyName(2):        thrice(bench.Sample{MBPerSecond: 50}),
+		concurrencyName(4):        thrice(bench.Sample{MBPerSecond: 50}),
+		noSinkName:                thrice(bench.Sample{PushP99Ms: 10}),
+		throttledName:             thrice(bench.Sample{PushP99Ms: 16}),
+		fullSpeedName:             thrice(bench.Sample{MBPerSecond: 40}),
 	}}
-	want := map[string]string{
-		jsonlName:                 "ok",
-		jsonlName + distantSuffix: "MISSED",
-		parquetName:               "skipped: install DuckDB (make .venv/ready)",
-		concurrencyName(1):        "OVER MEMORY",
-		concurrencyName(2):        "MISSED",
-		concurrencyName(4):        "ok",
-		throttledName:             "MISSED",
-		fullSpeedName:             "",
-		producersName:             "",
+	want := map[string]struct{ byDefault, withCheckSpeed string }{
+		jsonlName:                 {byDefault: "ok", withCheckSpeed: "ok"},
+		jsonlName + distantSuffix: {byDefault: "ok", withCheckSpeed: "MISSED"},
+		parquetName:               {byDefault: "ok", withCheckSpeed: "ok"}, // two runs are too few for a miss
+		queuesName:                {byDefault: "ok", withCheckSpeed: "skipped: pass -baseline"},
+		concurrencyName(1):        {byDefault: "OVER MEMORY", withCheckSpeed: "OVER MEMORY"},
+		concurrencyName(2):        {byDefault: "ok", withCheckSpeed: "MISSED"},
+		concurrencyName(4):        {byDefault: "ok", withCheckSpeed: "ok"},
+		throttledName:             {withCheckSpeed: "MISSED"},
+		fullSpeedName:             {},
+		producersName:             {},
 	}
-	b.report.add(b.tableRows(measuredBuild, 2))
-	if len(b.report.Rows) != len(want) {
-		t.Errorf("got %d rows, want %d", len(b.report.Rows), len(want))
+	rows := b.tableRows(measuredBuild, 2)
+	if len(rows) != len(want) {
+		t.Errorf("got %d rows, want %d", len(rows), len(want))
 	}
-	for _, r := range b.report.Rows {
-		if got := r.verdict(); got != want[r.Name] {
-			t.Errorf("%s: got %q, want %q", r.Name, got, want[r.Name])
-		}
-		overMemory := want[r.Name] == "OVER MEMORY"
-		for speed, fails := range map[bool]bool{true: overMemory || want[r.Name] == "MISSED", false: overMemory} {
-			if err := (&report{Rows: []row{r}}).check(speed); (err != nil) != fails {
-				t.Errorf("%s: with -check-speed=%v, the run ends with %v", r.Name, speed, err)
+	for _, r := range rows {
+		verdicts := map[bool]string{false: want[r.Name].byDefault, true: want[r.Name].withCheckSpeed}
+		for checkSpeed, verdict := range verdicts {
+			one := report{Rows: []row{r}}
+			one.dropTargets(checkSpeed)
+			if got := one.Rows[0].verdict(); got != verdict {
+				t.Errorf("%s, -check-speed=%v: got %q, want %q", r.Name, checkSpeed, got, verdict)
+			}
+			if err := one.check(); (err != nil) != (verdict == "MISSED" || verdict == "OVER MEMORY") {
+				t.Errorf("%s, -check-speed=%v: the run ends with %v", r.Name, checkSpeed, err)
 			}
 		}
+	}
+}
+
+func TestScenarioIsJudgedByItsMedianRun(t *testing.T) {
+	for _, c := range []struct {
+		checkSpeed bool
+		seconds    []float64 // of each run that is expected; the limit is 5
+		memoryMiB  float64   // of the second run; the bound is 100
+		want       string
+	}{
+		{checkSpeed: false, seconds: []float64{9}, want: "ok"},
+		{checkSpeed: true, seconds: []float64{90, 1, 2}, want: "ok"},
+		{checkSpeed: true, seconds: []float64{1, 6, 7}, want: "MISSED"},
+		{checkSpeed: true, seconds: []float64{2, 1, 3}, memoryMiB: 101, want: "OVER MEMORY"},
+	} {
+		runner, err := bench.NewRunner(bench.Options{Dir: t.TempDir(), Progress: t.Output()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(runner.Close)
+		b := &suite{options: options{runs: 3, checkSpeed: c.checkSpeed}, Runner: runner}
+		runs := 0
+		rows, err := b.runScenario(t.Context(), func(*suite, context.Context, bench.Build) ([]row, error) {
+			if runs == len(c.seconds) {
+				return nil, errors.New("too many runs")
+			}
+			r := row{Value: c.seconds[runs], BoundMiB: 100}
+			runs++
+			if runs == 2 {
+				r.MemoryMiB = c.memoryMiB
+			}
+			return []row{r.atMost(1, 5, "the limit")}, nil
+		}, bench.Build{})
+		if err != nil {
+			t.Fatalf("%+v: %v", c, err)
+		}
+		b.report.add(rows)
+		b.report.dropTargets(c.checkSpeed)
+		if got := b.report.Rows[0].verdict(); got != c.want || runs != len(c.seconds) {
+			t.Errorf("%+v: got %q after %d runs", c, got, runs)
+		}
+	}
+}
+
+func TestCheckSpeedNeedsRepeatedRuns(t *testing.T) {
+	if _, err := parseOptions([]string{"-check-speed", "-runs", "2"}); err == nil {
+		t.Error("two runs were accepted")
 	}
 }
 
@@ -83,11 +221,12 @@ func TestGoalVerdicts(t *testing.T) {
 		values []float64 // of the measured build, and of the baseline
 		want   string
 	}{
-		{goal: goal{atLeast: 400}, values: []float64{399, 230}, want: "MISSED"},
+		{goal: goal{minOfBaseline: 1.6}, values: []float64{15, 10}, want: "MISSED"},
+		{goal: goal{minOfBaseline: 1.6}, values: []float64{17, 10}, want: "ok"},
 		{goal: goal{atMost: 3}, values: []float64{2, 0}, want: "ok"},
-		{goal: goal{ofBaseline: 0.5}, values: []float64{5, 10}, want: "ok"},
-		{goal: goal{ofBaseline: 0.5}, values: []float64{6, 10}, want: "MISSED"},
-		{goal: goal{ofBaseline: 0.5}, values: []float64{6}, want: "skipped: pass -baseline"},
+		{goal: goal{maxOfBaseline: 0.5}, values: []float64{5, 10}, want: "ok"},
+		{goal: goal{maxOfBaseline: 0.5}, values: []float64{6, 10}, want: "MISSED"},
+		{goal: goal{maxOfBaseline: 0.5}, values: []float64{6}, want: "skipped: pass -baseline"},
 		{goal: goal{}, values: []float64{6, 10}, want: ""},
 	} {
 		var samples []map[string][]float64

@@ -30,9 +30,10 @@ const smallEventColumns = `[{"name":"order","type":"string"},{"name":"customer",
 
 // goal describes a row of the data path. At most one of the targets is set.
 type goal struct {
-	name, unit      string
-	atLeast, atMost float64 // in the row's unit
-	ofBaseline      float64 // the highest ratio to the baseline's value
+	name, unit string
+	atMost     float64 // in the row's unit; only for counts and shares, which no machine's speed changes
+
+	minOfBaseline, maxOfBaseline float64 // ratios to the baseline's value
 }
 
 // probe is a measurement that returns one value for each of its goals. Every call of measure writes
@@ -49,27 +50,27 @@ func (b *suite) probes() []probe {
 	const micros, perGB = "µs CPU", "CPU-s/GB"
 	return []probe{
 		{measure: b.uploadCeiling(128, b.MemoryMB, 4), together: true, goals: []goal{
-			{name: "upload ceiling, default windows (computed)", unit: "MB/s", atLeast: 400},
+			{name: "upload ceiling, default windows (computed)", unit: "MB/s", minOfBaseline: 1.6},
 		}},
 		{measure: b.uploadCeiling(1024, 2048, 2), together: true, goals: []goal{
-			{name: "upload ceiling, windows of 1024 MiB, budget of 2048 (computed)", unit: "MB/s", atLeast: 700},
+			{name: "upload ceiling, windows of 1024 MiB, budget of 2048 (computed)", unit: "MB/s", minOfBaseline: 0.97},
 		}},
 		{measure: b.formatCosts, together: true, goals: []goal{
-			{name: "JSONL+zstd, CPU", unit: perGB, ofBaseline: 1.1},
+			{name: "JSONL+zstd, CPU", unit: perGB, maxOfBaseline: 1.1},
 			{name: "JSONL+zstd, serial share", unit: "%"},
 			{name: "JSONL+gzip, CPU", unit: perGB},
 			{name: "JSONL+gzip, serial share", unit: "%"},
 			{name: "Parquet, CPU", unit: perGB},
 			{name: "Parquet, serial share", unit: "%", atMost: 3},
-			{name: "Parquet, CPU without decompressing the log (computed)", unit: perGB, ofBaseline: 0.88},
+			{name: "Parquet, CPU without decompressing the log (computed)", unit: perGB, maxOfBaseline: 0.88},
 			{name: "Parquet with five columns, CPU", unit: perGB},
 			{name: "Parquet with five columns, serial share", unit: "%", atMost: 3},
 		}},
 		{measure: b.kafkaCosts, goals: []goal{
 			{name: "Kafka, kept per record", unit: "bytes", atMost: 135},
 			{name: "Kafka, written per payload byte", unit: "bytes", atMost: 1.1},
-			{name: "Kafka produce, batches of 256 KiB, per record", unit: micros, ofBaseline: 0.45},
-			{name: "Kafka fetch, per record", unit: micros, ofBaseline: 0.3},
+			{name: "Kafka produce, batches of 256 KiB, per record", unit: micros, maxOfBaseline: 0.45},
+			{name: "Kafka fetch, per record", unit: micros, maxOfBaseline: 0.3},
 		}},
 		{measure: b.batchCosts, goals: []goal{
 			{name: "HTTP batches without ids, kept per record", unit: "bytes", atMost: 135},
@@ -79,8 +80,8 @@ func (b *suite) probes() []probe {
 			{name: "cold fetch over 100000 partitions, per record", unit: "read calls", atMost: 3},
 		}},
 		{measure: b.singleRecordCosts, goals: []goal{
-			{name: "push of a single record", unit: micros, ofBaseline: 1.1},
-			{name: "pop of a single record from a large append", unit: micros, ofBaseline: 1.1},
+			{name: "push of a single record", unit: micros, maxOfBaseline: 1.1},
+			{name: "pop of a single record from a large append", unit: micros, maxOfBaseline: 1.1},
 		}},
 	}
 }
@@ -139,7 +140,7 @@ func (b *suite) runProbes(ctx context.Context, probes []probe, samples []map[str
 				return err
 			}
 		}
-		if time.Since(begin) > time.Until(b.started.Add(b.time)) {
+		if time.Since(begin) > time.Until(b.deadline()) {
 			break
 		}
 	}
@@ -152,20 +153,21 @@ func (g goal) rows(samples []map[string][]float64) []row {
 	if len(samples[0][g.name]) == 0 {
 		return nil
 	}
-	r := row{Name: g.name, Value: bench.Percentile(samples[0][g.name], 50), Unit: g.unit}
+	values := samples[0][g.name]
+	r := row{Name: g.name, Runs: len(values), Value: bench.Percentile(values, 50), Unit: g.unit}
 	baseline := row{Name: g.name, Baseline: true, Unit: g.unit}
 	if len(samples) > 1 {
 		baseline.Value = bench.Percentile(samples[1][g.name], 50)
 	}
 	switch {
-	case g.atLeast > 0:
-		r = r.atLeast(1, g.atLeast, "the target")
 	case g.atMost > 0:
 		r = r.atMost(1, g.atMost, "the target")
 	case baseline.Value > 0:
-		r = r.atMost(g.ofBaseline, baseline.Value, baselineBuild)
-	case g.ofBaseline > 0:
-		r.Skipped = "pass -baseline"
+		r = r.compare(baseline.Value, baselineBuild)
+		r.Min = g.minOfBaseline
+		r.Max = g.maxOfBaseline
+	case g.minOfBaseline > 0 || g.maxOfBaseline > 0:
+		r.Skipped = needsBaseline
 	}
 	if baseline.Value == 0 {
 		return []row{r}

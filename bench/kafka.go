@@ -212,7 +212,7 @@ func (c *kafkaComparison) noteRounds() {
 
 func (c *kafkaComparison) rows() []row {
 	perCPU := func(name, kafkaName string, target float64) row {
-		r := row{Name: name, Value: bench.Ratio(1, c.queen.mean(name)), Unit: "msg/CPU-s"}
+		r := row{Name: name, Runs: c.runs, Value: bench.Ratio(1, c.queen.mean(name)), Unit: "msg/CPU-s"}
 		against := c.kafka.name
 		if kafkaName != name {
 			against += ": " + kafkaName

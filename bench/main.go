@@ -1,5 +1,8 @@
 // Command bench measures a queen binary from the outside: through its environment, its log, HTTP
 // and /proc. README.md says what each row means, and docs/tuning.md how to use the results.
+//
+// Wrong output and exceeded memory fail a run. Speed depends on the machine and its load, so the
+// speed targets are judged only with -check-speed.
 package main
 
 import (
@@ -7,6 +10,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"os/exec"
@@ -41,13 +45,17 @@ type options struct {
 	dir      string
 	out      string
 	profile  string
-	speed    bool
+
+	checkSpeed bool
 }
 
 const (
 	measuredBuild = "queen"
 	baselineBuild = "baseline"
 )
+
+// minRuns is how many runs a verdict on speed needs. The median of three ignores one outlier.
+const minRuns = 3
 
 // suite is one run of the program.
 type suite struct {
@@ -81,9 +89,9 @@ func parseOptions(args []string) (options, error) {
 	f.IntVar(&o.SizeMB, "mb", 1000, "the payload of a backfill, in MB")
 	f.IntVar(&o.MemoryMB, "memory-mb", 512, "QUEEN_S3_MEMORY_MB")
 	f.IntVar(&o.PushRate, "rate", 20_000, "records per second while push latency is measured")
-	f.IntVar(&o.runs, "runs", 3, "how often to repeat each backfill, if -time allows")
+	f.IntVar(&o.runs, "runs", 3, "how often to repeat each backfill")
 	f.DurationVar(&o.time, "time", 5*time.Minute,
-		"time budget: skip the remaining -runs if they would exceed it (the first run always completes)")
+		"skip the remaining -runs if they would end after this time; ignored with -check-speed")
 	// Collect the arguments of -set here and check them later. Package flag prints any value that
 	// it rejects, and the value may be a secret.
 	var pairs []string
@@ -97,9 +105,10 @@ func parseOptions(args []string) (options, error) {
 	f.StringVar(&o.python, "python", ".venv/bin/python", "a Python that can import duckdb")
 	f.StringVar(&o.jars, "jars", "bin/kafka/jars", "a directory with the jars of Kafka's broker and tools")
 	f.StringVar(&o.dir, "dir", "bin", "a directory on a disk, for scratch data")
-	f.StringVar(&o.out, "out", "", "a directory for the results as JSON, text and SVG")
+	f.StringVar(&o.out, "out", "bin/bench-results", "a directory for the results as JSON, text and SVG")
 	f.StringVar(&o.profile, "profile", "", "a directory for a CPU profile of each backfill, taken in an extra run")
-	f.BoolVar(&o.speed, "check-speed", true, "fail if a speed target is missed; turn it off on a busy machine")
+	f.BoolVar(&o.checkSpeed, "check-speed", false,
+		"also judge the speed targets by the median of -runs, and fail if one is missed; needs an idle machine")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -108,6 +117,9 @@ func parseOptions(args []string) (options, error) {
 	}
 	if min(o.SizeMB, o.MemoryMB, o.PushRate, o.runs) < 1 {
 		return o, errors.New("-mb, -memory-mb, -rate and -runs must be at least 1")
+	}
+	if o.checkSpeed && o.runs < minRuns {
+		return o, fmt.Errorf("-runs %d is too few to tell a miss from noise: -check-speed needs %d", o.runs, minRuns)
 	}
 	for _, pair := range pairs {
 		if err := addSetting(o.Settings, pair); err != nil {
@@ -154,21 +166,35 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 	defer b.close()
+	return b.run(ctx, os.Stdout)
+}
+
+// run measures, prints the report to out, and saves it.
+func (b *suite) run(ctx context.Context, out io.Writer) error {
 	// What was measured before a failure is still reported.
-	err = b.measureAll(ctx)
+	err := b.measureAll(ctx)
 	if len(b.report.Rows) == 0 && b.report.Tuning == nil {
 		return err
 	}
-	fmt.Print("\n", b.report.text())
-	if o.out != "" {
-		err = errors.Join(err, b.report.save(o.out))
+	b.report.dropTargets(b.checkSpeed)
+	fmt.Fprint(out, "\n", b.report.text())
+	paths, saveErr := b.report.save(b.out)
+	fmt.Fprint(out, "\n", paths)
+	return errors.Join(err, saveErr, b.report.check())
+}
+
+// deadline returns the time by which the last of the runs should end. A verdict needs all runs.
+func (b *suite) deadline() time.Time {
+	if b.checkSpeed {
+		return b.started.AddDate(1, 0, 0)
 	}
-	return errors.Join(err, b.report.check(o.speed))
+	return b.started.Add(b.time)
 }
 
 func newSuite(o options) (*suite, error) {
 	if runtime.GOOS != "linux" {
-		return nil, fmt.Errorf("the benchmarks read /proc, which %s does not have: run them on Linux", runtime.GOOS)
+		return nil, fmt.Errorf("these benchmarks read /proc, which %s does not have: use Linux, or `make tune`",
+			runtime.GOOS)
 	}
 	if _, err := exec.LookPath(o.queen); err != nil {
 		return nil, fmt.Errorf("%w (`make build` builds bin/queen)", err)
@@ -265,7 +291,7 @@ func (b *suite) measureAll(ctx context.Context) error {
 		var rows [][]row
 		for _, bin := range b.builds {
 			b.Logf("%s (%s)", name, bin.Name)
-			r, err := scenario(b, ctx, bin)
+			r, err := b.runScenario(ctx, scenario, bin)
 			rows = append(rows, r)
 			if err != nil {
 				b.report.add(rows...)

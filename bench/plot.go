@@ -40,7 +40,7 @@ type bar struct {
 // plots returns SVG documents by file name.
 func (r *report) plots() map[string]string {
 	files := map[string]string{}
-	backfill := chart{title: "Backfill throughput, MB/s of payload (line: target)"}
+	backfill := chart{title: "Backfill throughput, MB/s of payload"}
 	for _, row := range r.Rows {
 		if row.Unit != "MB/s" {
 			continue
@@ -51,11 +51,7 @@ func (r *report) plots() map[string]string {
 			b.label = baselineBuild
 			b.color = colorMuted
 		case row.Reference > 0:
-			b.mark = row.Min * row.Reference
 			b.text += fmt.Sprintf(" = %.2f of %s", row.Ratio, row.Against)
-			if row.missed() {
-				b.color = colorMissed
-			}
 		}
 		backfill.bars = append(backfill.bars, b)
 	}

@@ -18,7 +18,7 @@ import (
 
 // repeat runs the trials as often as -runs and -time allow, and then takes the profiles.
 func (b *suite) repeat(ctx context.Context, trials []bench.Trial, builds []bench.Build) error {
-	if err := b.RunRounds(ctx, trials, builds, b.runs, b.started.Add(b.time)); err != nil {
+	if err := b.RunRounds(ctx, trials, builds, b.runs, b.deadline()); err != nil {
 		return err
 	}
 	if b.profile == "" || builds[0].Name != measuredBuild {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	_ "embed" // for duckdbScript
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -126,47 +127,53 @@ func (b *suite) referenceTrial(name string, work func(context.Context) error) be
 	return bench.Trial{Name: name, Shape: bench.OneQueue, Reference: true, Run: run}
 }
 
-// zstdTrials returns the trial of the zstd command, or no trial if zstd is not installed.
-func (b *suite) zstdTrials(ctx context.Context) ([]bench.Trial, error) {
-	if exec.CommandContext(ctx, "zstd", "--version").Run() != nil {
-		return nil, nil
+// checkReferences fails if a program that the selected targets are compared with is missing.
+func (b *suite) checkReferences(ctx context.Context) error {
+	if b.selected("jsonl") && exec.CommandContext(ctx, "zstd", "--version").Run() != nil {
+		return errors.New("-check-speed compares JSONL with the zstd command: install zstd")
 	}
-	lines, err := b.finishedLines(ctx)
-	return []bench.Trial{b.referenceTrial(zstdName, func(ctx context.Context) error {
-		return exec.CommandContext(ctx, "zstd", "-3", "-T2", "--stdout", lines).Run()
-	})}, err
+	if b.selected("parquet") && exec.CommandContext(ctx, b.python, "-c", "import duckdb").Run() != nil {
+		return fmt.Errorf("-check-speed compares Parquet with DuckDB, which %s cannot import: "+
+			"run `make .venv/ready`, or pass -python", b.python)
+	}
+	return nil
 }
 
-// duckdbTrials returns the trial of DuckDB, or no trial if DuckDB is not installed. DuckDB keeps
-// the records in memory until stop is called. The caller must call stop even after an error.
-func (b *suite) duckdbTrials(ctx context.Context) (trials []bench.Trial, stop func(), err error) {
+// zstdTrial returns the trial of the zstd command.
+func (b *suite) zstdTrial(ctx context.Context) (bench.Trial, error) {
+	lines, err := b.finishedLines(ctx)
+	return b.referenceTrial(zstdName, func(ctx context.Context) error {
+		return exec.CommandContext(ctx, "zstd", "-3", "-T2", "--stdout", lines).Run()
+	}), err
+}
+
+// duckdbTrial returns the trial of DuckDB, which keeps the records in memory until stop is called.
+// The caller must call stop even after an error.
+func (b *suite) duckdbTrial(ctx context.Context) (trial bench.Trial, stop func(), err error) {
 	stop = func() {}
-	if exec.CommandContext(ctx, b.python, "-c", "import duckdb").Run() != nil {
-		return nil, stop, nil
-	}
 	lines, err := b.finishedLines(ctx)
 	if err != nil {
-		return nil, stop, err
+		return trial, stop, err
 	}
 	// DuckDB may replace or remove its output file, so give it a link to /dev/null instead of
 	// /dev/null itself.
 	output := filepath.Join(b.Work, "null.parquet")
 	if err := os.Symlink(os.DevNull, output); err != nil {
-		return nil, stop, err
+		return trial, stop, err
 	}
 	b.Logf("loading the lines into DuckDB")
 	cmd := exec.CommandContext(ctx, b.python, "-c", duckdbScript, lines, output)
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
-		return nil, stop, err
+		return trial, stop, err
 	}
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {
-		return nil, stop, err
+		return trial, stop, err
 	}
 	if err := cmd.Start(); err != nil {
-		return nil, stop, err
+		return trial, stop, err
 	}
 	stop = func() {
 		stdin.Close()
@@ -184,5 +191,5 @@ func (b *suite) duckdbTrials(ctx context.Context) (trials []bench.Trial, stop fu
 		return nil
 	}
 	// Run the first copy here, untimed, because it also waits for DuckDB to load the table.
-	return []bench.Trial{b.referenceTrial(duckdbName, copyTable)}, stop, copyTable(ctx)
+	return b.referenceTrial(duckdbName, copyTable), stop, copyTable(ctx)
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -44,6 +45,9 @@ type row struct {
 	Skipped   string  `json:"skipped,omitzero"` // advice for the user if the comparison was skipped
 }
 
+// needsBaseline is the value of row.Skipped for a target that is a ratio to an older build.
+const needsBaseline = "pass -baseline"
+
 func (r row) compare(reference float64, name string) row {
 	r.Against = name
 	r.Reference = reference
@@ -71,12 +75,24 @@ func (r row) missed() bool {
 
 func (r row) overMemory() bool { return r.BoundMiB > 0 && r.MemoryMiB > r.BoundMiB }
 
-// check fails if a row of the measured build is over its memory bound, or has missed its target while
-// speed counts.
-func (r *report) check(speed bool) error {
+// dropTargets removes the targets that are not to be judged: all of them unless checkSpeed is set,
+// and otherwise those of rows with too few runs, as after an interrupt.
+func (r *report) dropTargets(checkSpeed bool) {
+	for i := range r.Rows {
+		row := &r.Rows[i]
+		if !checkSpeed || row.Runs < minRuns {
+			row.Min = 0
+			row.Max = 0
+			row.Skipped = ""
+		}
+	}
+}
+
+// check fails if a row of the measured build is over its memory bound, or has missed its target.
+func (r *report) check() error {
 	var errs []error
 	for _, row := range r.Rows {
-		if !row.Baseline && (row.overMemory() || (speed && row.missed())) {
+		if !row.Baseline && (row.overMemory() || row.missed()) {
 			errs = append(errs, fmt.Errorf("%s: %s", row.Name, row.verdict()))
 		}
 	}
@@ -102,7 +118,7 @@ func (r row) verdict() string {
 
 // cells returns the columns of the table.
 func (r row) cells() []string {
-	var cores, memory, ratio, target string
+	var cores, memory, ratio, target, against string
 	if r.Cores > 0 {
 		cores = fmt.Sprintf("%.2f", r.Cores)
 	}
@@ -111,10 +127,10 @@ func (r row) cells() []string {
 	}
 	if r.Ratio > 0 {
 		ratio = fmt.Sprintf("%.2f", r.Ratio)
+		against = r.Against
 	}
-	against := r.Against
 	if r.Reference > 0 {
-		against += " (" + bench.Number(r.Reference) + ")"
+		against = r.Against + " (" + bench.Number(r.Reference) + ")"
 	}
 	result := bench.Number(r.Value) + " " + r.Unit
 	switch {
@@ -135,8 +151,11 @@ func newReport(o options) report {
 		Cores:   runtime.NumCPU(),
 		Options: o,
 	}
+	if !o.checkSpeed {
+		r.notef(`Speed is reported, not judged: "ok" means that the memory stayed within its bound.`)
+	}
 	if o.SizeMB < 1000 {
-		r.notef("The targets are stated for 1000 MB or more; a smaller backfill has too few windows.")
+		r.notef("A backfill of less than 1000 MB has few windows, and is slower than a long one.")
 	}
 	loadavg, _ := os.ReadFile("/proc/loadavg") // an unreadable file only omits the warning
 	if load, _, _ := strings.Cut(string(loadavg), " "); parseFloat(load) > float64(r.Cores)/2 {
@@ -178,34 +197,73 @@ func (r *report) text() string {
 		for _, row := range r.Rows {
 			table = append(table, row.cells())
 		}
-		fmt.Fprint(&out, "\n", bench.Align(table))
+		fmt.Fprint(&out, "\n", bench.Align(withoutEmptyColumns(table)))
 		if runs := r.Rows[0].Runs; runs > 0 {
-			fmt.Fprintf(&out, "\nRuns per backfill: %d. Memory is their maximum, all else their median.\n", runs)
+			fmt.Fprintf(&out, "\nRuns of each case: %d. Memory is their maximum, all else their median.\n", runs)
 		}
 	}
 	if r.Tuning != nil {
 		fmt.Fprint(&out, "\n", r.Tuning.Text())
 	}
 	fmt.Fprint(&out, "\n", strings.Join(r.Notes, "\n"), "\n")
+	fmt.Fprint(&out, r.throughputText())
 	return out.String()
 }
 
-// save writes the results and their plots into a directory.
-func (r *report) save(dir string) error {
+// withoutEmptyColumns removes the columns that have nothing below their heading.
+func withoutEmptyColumns(table [][]string) [][]string {
+	kept := make([][]string, len(table))
+	for column := range table[0] {
+		if slices.ContainsFunc(table[1:], func(cells []string) bool { return cells[column] != "" }) {
+			for i, cells := range table {
+				kept[i] = append(kept[i], cells[column])
+			}
+		}
+	}
+	return kept
+}
+
+// throughputText returns the throughput of each format that was measured, or "" if none was.
+func (r *report) throughputText() string {
+	samples := r.Samples[measuredBuild]
+	speed := func(name string) string { return bench.Number(samples.Summary(name).MBPerSecond) + " MB/s" }
+	var table [][]string
+	for _, f := range formats {
+		if len(samples[f.name]) == 0 {
+			continue
+		}
+		cells := []string{"  " + f.name, speed(f.name), ""}
+		if len(samples[f.name+distantSuffix]) > 0 {
+			cells[2] = "(" + speed(f.name+distantSuffix) + " to the distant store)"
+		}
+		table = append(table, cells)
+	}
+	if len(table) == 0 {
+		return ""
+	}
+	return "\nBackfill throughput, in MB of payload per second:\n" + bench.Align(table)
+}
+
+// save writes the results and their charts into a directory, and returns lines that name the files.
+func (r *report) save(dir string) (string, error) {
 	results, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
-		return err
+		return "", err
 	}
-	files := r.plots()
-	files["results.json"] = string(results) + "\n"
-	files["results.txt"] = r.text()
+	charts := r.plots()
+	files := map[string]string{"results.json": string(results) + "\n", "results.txt": r.text()}
+	maps.Copy(files, charts)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
+		return "", err
 	}
 	for name, content := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644); err != nil {
-			return err
+			return "", err
 		}
 	}
-	return nil
+	paths := [][]string{{"Results:", filepath.Join(dir, "results.txt")}}
+	for _, name := range slices.Sorted(maps.Keys(charts)) {
+		paths = append(paths, []string{"Chart:", filepath.Join(dir, name)})
+	}
+	return bench.Align(paths), nil
 }

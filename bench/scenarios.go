@@ -1,16 +1,21 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"queen/internal/cli/bench"
 )
 
+// scenario measures one build. Every successful call returns the same rows in the same order.
+type scenario func(*suite, context.Context, bench.Build) ([]row, error)
+
 // scenarios are the measurements outside the default run, by the names that -only takes.
-var scenarios = map[string]func(*suite, context.Context, bench.Build) ([]row, error){
+var scenarios = map[string]scenario{
 	"abuse":      (*suite).abuse,
 	"backlog":    (*suite).popBacklog,
 	"churn":      (*suite).churn,
@@ -25,6 +30,48 @@ var scenarios = map[string]func(*suite, context.Context, bench.Build) ([]row, er
 	"scale":      (*suite).scale,
 	"takeover":   (*suite).takeover,
 	"tenants":    (*suite).tenants,
+}
+
+// runScenario runs a scenario once. If -check-speed would then judge a single measurement, it runs
+// the scenario -runs times instead, and returns the medians.
+func (b *suite) runScenario(ctx context.Context, measure scenario, bin bench.Build) ([]row, error) {
+	rows, err := measure(b, ctx, bin)
+	needsRuns := func(r row) bool { return (r.Min > 0 || r.Max > 0) && r.Runs < b.runs }
+	if err != nil || !b.checkSpeed || !slices.ContainsFunc(rows, needsRuns) {
+		return rows, err
+	}
+	runs := [][]row{rows}
+	for len(runs) < b.runs {
+		b.Logf("run %d of %d", len(runs)+1, b.runs)
+		rows, err = measure(b, ctx, bin)
+		if err != nil {
+			return rows, err
+		}
+		runs = append(runs, rows)
+	}
+	return medianRows(runs), nil
+}
+
+// medianRows returns each row from the run in which it had the median ratio, so that a value stays
+// with the reference that was measured beside it. The memory is the maximum of all runs.
+func medianRows(runs [][]row) []row {
+	var medians []row
+	for i := range runs[0] {
+		var rows []row
+		var memoryMiB float64
+		for _, run := range runs {
+			rows = append(rows, run[i])
+			memoryMiB = max(memoryMiB, run[i].MemoryMiB)
+		}
+		slices.SortFunc(rows, func(a, b row) int {
+			return cmp.Or(cmp.Compare(a.Ratio, b.Ratio), cmp.Compare(a.Value, b.Value))
+		})
+		median := rows[len(rows)/2]
+		median.Runs = len(runs)
+		median.MemoryMiB = memoryMiB
+		medians = append(medians, median)
+	}
+	return medians
 }
 
 // defaultGuard is the default of QUEEN_S3_SAFE_GUARD_MS.
@@ -74,6 +121,7 @@ func (b *suite) scale(ctx context.Context, bin bench.Build) ([]row, error) {
 	many := b.Samples[bin.Name].Summary(trials[1].Name)
 	r := row{
 		Name:      "backfill, " + trials[1].Name,
+		Runs:      len(b.Samples[bin.Name][trials[1].Name]),
 		Value:     many.Seconds,
 		Unit:      "s",
 		Cores:     many.Cores,

@@ -27,16 +27,10 @@ const (
 	producersName = "JSONL+zstd, with producers"
 )
 
-const (
-	// noSinkMBPerSecond sets the duration of the latency trial without a sink. That trial lasts as
-	// long as a backfill at this speed, which is about the speed of one core. A shorter trial would
-	// miss the broker's periodic flushes.
-	noSinkMBPerSecond = 80
-	// firstWindowRate is the number of windows per second that Queen reached at git commit 5cb5f37.
-	// The target is a multiple of this rate. The rate depends on the store's latency, not on the
-	// machine.
-	firstWindowRate = 52
-)
+// noSinkMBPerSecond sets the duration of the latency trial without a sink. That trial lasts as long
+// as a backfill at this speed, which is about the speed of one core. A shorter trial would miss the
+// broker's periodic flushes.
+const noSinkMBPerSecond = 80
 
 var (
 	manyQueues       = bench.Shape{Queues: 1000, Partitions: 1, PerAppend: 1, Records: 1000}
@@ -47,12 +41,42 @@ var (
 	parquetZstd = bench.Settings{"QUEEN_S3_FORMAT": "parquet", "QUEEN_S3_PARQUET_CODEC": "zstd"}
 )
 
+// format is a format of the lake that the table measures.
+type format struct {
+	group    string // the name that -only takes
+	name     string // of its trial against the instant store
+	settings bench.Settings
+}
+
+var formats = []format{
+	{group: "jsonl", name: jsonlName, settings: jsonlZstd},
+	{group: "parquet", name: parquetName, settings: parquetZstd},
+	{group: "gzip", name: gzipName, settings: jsonlGzip},
+}
+
+func (b *suite) selected(group string) bool { return slices.Contains(b.only, group) }
+
 func concurrencyName(n int) string { return fmt.Sprintf("%s, concurrency %d", jsonlName, n) }
 
 // table measures the selected groups of the default run.
 func (b *suite) table(ctx context.Context) error {
+	if !slices.ContainsFunc(tableGroups, b.selected) {
+		return nil
+	}
+	if b.checkSpeed {
+		if err := b.checkReferences(ctx); err != nil {
+			return err
+		}
+		b.Logf("measuring backfills of %d MB: %d runs of each case", b.SizeMB, b.runs)
+	} else {
+		b.Logf("measuring backfills of %d MB: %d runs of each case, or fewer to end within %v",
+			b.SizeMB, b.runs, b.time)
+	}
+	if err := b.verifyOutput(ctx); err != nil {
+		return err
+	}
+
 	var trials []bench.Trial
-	selected := func(group string) bool { return slices.Contains(b.only, group) }
 	add := func(name string, s bench.Settings) {
 		trials = append(trials, bench.Trial{Name: name, Shape: bench.OneQueue, Settings: s})
 	}
@@ -61,38 +85,42 @@ func (b *suite) table(ctx context.Context) error {
 		trials = append(trials,
 			bench.Trial{Name: name + distantSuffix, Shape: bench.OneQueue, Settings: s, Distant: true})
 	}
-	if selected("jsonl") {
-		reference, err := b.zstdTrials(ctx)
-		if err != nil {
-			return err
+	if b.selected("jsonl") {
+		if b.checkSpeed {
+			reference, err := b.zstdTrial(ctx)
+			if err != nil {
+				return err
+			}
+			trials = append(trials, reference)
 		}
-		trials = append(trials, reference...)
 		addBothStores(jsonlName, jsonlZstd)
 	}
-	if selected("parquet") {
-		reference, stop, err := b.duckdbTrials(ctx)
-		defer stop()
-		if err != nil {
-			return err
+	if b.selected("parquet") {
+		if b.checkSpeed {
+			reference, stop, err := b.duckdbTrial(ctx)
+			defer stop()
+			if err != nil {
+				return err
+			}
+			trials = append(trials, reference)
 		}
-		trials = append(trials, reference...)
 		addBothStores(parquetName, parquetZstd)
 	}
-	if selected("gzip") {
+	if b.selected("gzip") {
 		add(gzipName, jsonlGzip)
-		if b.baseline == "" {
+		if b.checkSpeed {
 			add(gzipOneName, jsonlGzip.With(bench.Concurrency(1)))
 		}
 	}
-	if selected("queues") {
+	if b.selected("queues") {
 		trials = append(trials, bench.Trial{Name: queuesName, Shape: manyQueues, Settings: jsonlZstd, Distant: true})
 	}
-	if selected("concurrency") {
+	if b.selected("concurrency") {
 		for _, n := range concurrencySteps {
 			add(concurrencyName(n), jsonlZstd.With(bench.Concurrency(n)))
 		}
 	}
-	if selected("latency") {
+	if b.selected("latency") {
 		throttled := jsonlZstd.With(bench.Concurrency(1))
 		trials = append(trials,
 			b.NoSinkTrial(noSinkName, time.Duration(max(b.SizeMB/noSinkMBPerSecond, 5))*time.Second),
@@ -140,26 +168,23 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 		}
 	}
 
-	for _, format := range []struct {
+	for _, f := range []struct {
 		name      string
 		copies    int
 		reference string
 		target    float64
-		install   string
 	}{
-		{name: jsonlName, copies: 3, reference: zstdName, target: 0.9, install: "zstd"},
-		{name: parquetName, copies: 8, reference: duckdbName, target: 0.7, install: "DuckDB (make .venv/ready)"},
+		{name: jsonlName, copies: 3, reference: zstdName, target: 0.9},
+		{name: parquetName, copies: 8, reference: duckdbName, target: 0.7},
 	} {
-		r := throughput(format.name, format.copies)
+		r := throughput(f.name, f.copies)
 		instant := r.Value
-		if len(measured[format.reference]) == 0 {
-			r.Skipped = "install " + format.install
-		}
-		add(r.atLeast(format.target, measured.Summary(format.reference).MBPerSecond, format.reference))
-		add(throughput(format.name+distantSuffix, format.copies).atLeast(bench.DistantTarget, instant, "instant store"))
+		add(r.atLeast(f.target, measured.Summary(f.reference).MBPerSecond, f.reference))
+		add(throughput(f.name+distantSuffix, f.copies).atLeast(bench.DistantTarget, instant, "instant store"))
 	}
 
-	gzip := throughput(gzipName, 3)
+	add(throughput(gzipName, 3).atLeast(1.6, own.Summary(gzipOneName).MBPerSecond, "concurrency 1"))
+
 	queues := throughput(queuesName, 3)
 	windowRate := func(s bench.Samples) float64 {
 		return bench.Ratio(s.Summary(queuesName).Windows, s.Summary(queuesName).Seconds)
@@ -167,12 +192,11 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 	queues.Value = windowRate(own)
 	queues.Unit = "windows/s"
 	if b.baseline == "" {
-		add(gzip.atLeast(1.6, own.Summary(gzipOneName).MBPerSecond, "concurrency 1"))
-		add(queues.atLeast(8, firstWindowRate, "5cb5f37"))
+		queues.Skipped = needsBaseline
 	} else {
-		add(gzip.atLeast(1.6, baseline.Summary(gzipName).MBPerSecond, baselineBuild))
-		add(queues.atLeast(8, windowRate(baseline), baselineBuild))
+		queues = queues.atLeast(8, windowRate(baseline), baselineBuild)
 	}
+	add(queues)
 
 	for i, n := range concurrencySteps {
 		r := throughput(concurrencyName(n), 3)
