@@ -2250,13 +2250,14 @@ paths:
       operationId: createCluster
       tags: [Control plane]
       summary: Create a cluster
+      description: With `tenant_slug`, a missing tenant is created together with the cluster.
       security: [{controlPlaneToken: []}]
       requestBody:
         required: true
         content:
           application/json:
             schema: {$ref: '#/components/schemas/controlplane.ClusterRequest'}
-            example: {tenant_id: acme, slug: acme-staging}
+            example: {tenant_slug: acme, slug: acme-staging}
       responses:
         '201':
           description: The cluster.
@@ -5291,15 +5292,18 @@ components:
           description: Next is set if there are more clusters. Pass it as the query parameter "after" to get the next page.
           type: string
     controlplane.ClusterRequest:
-      description: ClusterRequest is the body of POST clusters.
+      description: ClusterRequest is the body of POST clusters. It has either tenant_id or tenant_slug.
       type: object
-      required: [tenant_id, slug]
+      required: [slug]
       properties:
         broker_tenant_uuid:
           description: 'BrokerTenant gives the cluster the queues of an existing broker tenant. Default: a new UUID.'
           type: string
         slug: {$ref: '#/components/schemas/Slug'}
-        tenant_id: {description: the tenant's ID or slug, type: string}
+        tenant_id: {description: the ID or slug of a tenant that exists, type: string}
+        tenant_slug:
+          description: the slug of a tenant, which is created if it is missing
+          type: string
     controlplane.CreatedKey:
       description: CreatedKey is the response to POST keys.
       type: object

@@ -56,10 +56,11 @@ func (c *ClusterInfo) checkNotDeleting() error {
 	return nil
 }
 
-// ClusterRequest is the body of POST clusters.
+// ClusterRequest is the body of POST clusters. It has either tenant_id or tenant_slug.
 type ClusterRequest struct {
-	TenantID string `json:"tenant_id"` // the tenant's ID or slug
-	Slug     string `json:"slug"`
+	TenantID   string `json:"tenant_id,omitempty"`   // the ID or slug of a tenant that exists
+	TenantSlug string `json:"tenant_slug,omitempty"` // the slug of a tenant, which is created if it is missing
+	Slug       string `json:"slug"`
 	// BrokerTenant gives the cluster the queues of an existing broker tenant. Default: a new UUID.
 	BrokerTenant string `json:"broker_tenant_uuid,omitempty"`
 }
@@ -154,18 +155,37 @@ func (tx *transaction) unusedBrokerTenant(text string) (uuid.UUID, error) {
 	return id, nil
 }
 
+// ownerOf returns the tenant that req names. It creates a tenant that tenant_slug names and that is
+// missing, in the same transaction as the cluster, so a rejected cluster leaves no tenant behind.
+func (tx *transaction) ownerOf(req ClusterRequest) (t *Tenant, created bool, err error) {
+	if req.TenantID != "" {
+		t, err = tx.tenant(req.TenantID)
+		return t, false, err
+	}
+	if err := checkSlug("tenant", req.TenantSlug); err != nil {
+		return nil, false, err
+	}
+	if t, err = tenants.lookup(tx, bySlug+req.TenantSlug); err != nil || t != nil {
+		return t, false, err
+	}
+	t, err = tx.createTenant(TenantRequest{Slug: req.TenantSlug})
+	return t, true, err
+}
+
 func (h *handler) handleCreateCluster(w http.ResponseWriter, r *request) error {
 	var req ClusterRequest
 	if err := r.decode(&req); err != nil {
 		return err
 	}
-	if req.TenantID == "" {
-		return CodeInvalid.Errorf("tenant_id is required")
+	if (req.TenantID == "") == (req.TenantSlug == "") {
+		return CodeInvalid.Errorf("send either tenant_id, for a tenant that exists, " +
+			"or tenant_slug, to create the tenant if it is missing")
 	}
 	var c *ClusterInfo
-	err := h.store.create(r.Context(), func(tx *transaction) error {
-		t, err := tx.tenant(req.TenantID)
-		if err != nil {
+	var tenantIsNew bool
+	err := h.store.create(r.Context(), func(tx *transaction) (err error) {
+		var t *Tenant
+		if t, tenantIsNew, err = tx.ownerOf(req); err != nil {
 			return err
 		}
 		c, err = tx.createCluster(t, req)
@@ -173,6 +193,9 @@ func (h *handler) handleCreateCluster(w http.ResponseWriter, r *request) error {
 	})
 	if err != nil {
 		return err
+	}
+	if tenantIsNew {
+		h.logChange(r).Str("tenant", c.TenantSlug).Msg("tenant created")
 	}
 	h.logChange(r).Str("tenant", c.TenantSlug).Str("cluster", c.Slug).Stringer("broker_tenant", c.BrokerTenant).
 		Msg("cluster created")

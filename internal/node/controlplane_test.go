@@ -104,6 +104,11 @@ func TestTenantsAndClusters(t *testing.T) {
 		{"POST", "tenants", `{"slug":"x","plan":"pro"}`, "400 invalid"},
 		{"POST", "tenants", strings.Repeat(" ", 1<<20+1), "413 body_too_large"},
 		{"POST", "clusters", `{"tenant_id":"x","slug":"x"}`, "404 tenant_unknown"},
+		{"POST", "clusters", `{"slug":"x"}`, "400 invalid"},
+		{"POST", "clusters", `{"tenant_id":"acme","tenant_slug":"x","slug":"x"}`, "400 invalid"},
+		{"POST", "clusters", `{"tenant_slug":"` + acme.TenantID + `","slug":"x"}`, "400 invalid"},
+		{"POST", "clusters", `{"tenant_slug":"x","slug":"a/b"}`, "400 invalid"},
+		{"POST", "clusters", `{"tenant_slug":"x","slug":"acme"}`, "409 conflict"},
 		{"POST", "clusters", adopt(strings.ToUpper(acme.BrokerTenant.String())), "409 conflict"},
 		{"POST", "clusters", adopt(record.ProxyTenant), "409 system_tenant"},
 		{"POST", "clusters", adopt(record.InternalTenant), "409 system_tenant"},
@@ -127,6 +132,17 @@ func TestTenantsAndClusters(t *testing.T) {
 		t.Error("the usage has no bytes")
 	}
 	f.control("GET", "clusters/globex/usage", "").expect("200", `"queues":0`)
+}
+
+func TestClusterCreatesItsMissingTenantOnce(t *testing.T) {
+	f := openProxy(t, t.TempDir())
+	var first, second controlplane.ClusterInfo
+	f.control("POST", "clusters", `{"tenant_slug":"acme","slug":"acme-main"}`).expect("201").decode(&first)
+	f.control("POST", "clusters", `{"tenant_slug":"acme","slug":"acme-test"}`).expect("201").decode(&second)
+	f.control("GET", "tenants/acme", "").expect("200", first.TenantID, `"status":"active"`)
+	if second.TenantID != first.TenantID {
+		t.Errorf("the clusters belong to the tenants %s and %s", first.TenantID, second.TenantID)
+	}
 }
 
 // The test checks each documented error of the control plane's S3 settings. It also checks which
