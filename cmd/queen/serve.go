@@ -118,9 +118,12 @@ func serve(environ []string, stderr io.Writer, o serveOptions) int {
 			Log:             log,
 			Memory:          node.MemoryLimit(),
 			Tune:            node.Tune(environ),
-			Abort:           abort,
 			DroppedLogLines: logOutput.Dropped,
 			LakeDir:         o.lakeDir,
+			Abort: func() {
+				logOutput.Close(logFlushTimeout) // the last line says why the process ends
+				abort()
+			},
 			Fatal: func(err error) {
 				select {
 				case fatal <- err:
@@ -320,7 +323,7 @@ func reportClose(log zerolog.Logger, err error) int {
 }
 
 // abort ends the process with SIGABRT, so that tests can check recovery from a crash
-// (docs/reference/contract.md, S15). As in a real crash, nothing is flushed and no deferred call
+// (docs/reference/contract.md, S15). As in a real crash, no data is flushed and no deferred call
 // runs.
 func abort() {
 	// Without this, the runtime would turn the signal into exit code 2.

@@ -183,6 +183,7 @@ func (o *output) identity(queue string) upload.Identity {
 
 func (o *output) crashPoint(point string) {
 	if point == o.cfg.CrashAt && o.abort != nil {
+		o.reporter.Crashing(point)
 		o.abort()
 	}
 }

@@ -133,6 +133,9 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 		if code, err := b.Wait(60 * time.Second); err != nil || code != 128+6 {
 			t.Fatalf("crash at %s: exit %d (want SIGABRT), %v", point, code, err)
 		}
+		if b.Count("QUEEN_S3_CRASH_AT fired point="+point) == 0 {
+			t.Errorf("crash at %s: the broker did not log why it aborted", point)
+		}
 	}
 	before := proxy.Uploads("/w-0000000001-")
 	b := harness.StartBroker(t, dir, env)

@@ -284,6 +284,11 @@ func (r *Reporter) Resumed(q sinkapi.ResumedQueue) {
 		Int64("maybe_not_in_lake", q.UnknownRecords).Msg("queue resumed after the lake's last window")
 }
 
+// Crashing logs that the process is about to abort at a crash point.
+func (r *Reporter) Crashing(point string) {
+	r.log.Error().Str("point", point).Msg("QUEEN_S3_CRASH_AT fired")
+}
+
 // ReleaseFailed logs that some leases could not be released.
 func (r *Reporter) ReleaseFailed(leases int, err error) {
 	r.log.Warn().Err(err).Int("leases", leases).Msg("failed to release leases; they will expire")
