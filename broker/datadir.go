@@ -57,6 +57,16 @@ func CheckFormat(disk vfs.FS, dir string) error {
 	return err
 }
 
+// IsNewDir reports whether Open would begin a new log in dir, which need not exist. Like Open, it
+// rejects a directory that has data but no FORMAT.
+func IsNewDir(disk vfs.FS, dir string) (bool, error) {
+	if _, err := disk.Stat(filepath.Join(dir, formatFile)); !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	err := checkNoData(disk, dir)
+	return err == nil, err
+}
+
 // loadOrCreateClusterID reads the cluster ID from FORMAT, and creates that file if the directory is
 // new. A single node then generates a random ID. A cluster member learns the ID from the log, and
 // has the zero ID until then.

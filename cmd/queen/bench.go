@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -182,7 +181,7 @@ func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench
 	o.Builds = []bench.Build{{Name: "queen", Path: self, Environ: environ, Settings: setup.Settings}}
 	o.Bucket = setup.Bucket
 	if o.Bucket != nil {
-		if err := checkBenchBucket(ctx, setup.Config); err != nil {
+		if err := node.CheckBucket(ctx, setup.Config.Sink); err != nil {
 			return err
 		}
 	}
@@ -214,17 +213,6 @@ func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench
 
 func scratchLocation(sink *config.Sink) string {
 	return fmt.Sprintf("s3://%s/%s/", sink.Bucket, sink.Prefix)
-}
-
-// checkBenchBucket runs the bucket check of "queen check". It fails if the sink that c configures
-// cannot write to its bucket.
-func checkBenchBucket(ctx context.Context, c config.Config) error {
-	for _, check := range node.Check(ctx, c, time.Now) {
-		if check.Name == "bucket" && check.Failed() {
-			return errors.New(check.Detail)
-		}
-	}
-	return nil
 }
 
 // deleteScratch deletes the objects of a benchmark, even if ctx has ended. A failure is only a

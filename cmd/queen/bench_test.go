@@ -312,8 +312,8 @@ func TestBenchRejectsASettingAsABrokerDoes(t *testing.T) {
 		code := run(u.args(), environ, &stdout, &stderr)
 		// "queen check" prints the error with which a broker would fail to start.
 		run([]string{"check"}, environ, &check, &check)
-		message := strings.TrimPrefix(stderr.String(), "queen: ")
-		if code != exitConfig || message == "" || !strings.HasSuffix(check.String(), "  "+message) {
+		message := strings.TrimPrefix(stderr.String(), "queen: QUEEN_S3_EMBEDDED=true: ")
+		if code != exitConfig || message == "" || !strings.Contains(check.String(), "  "+message) {
 			t.Errorf("%s: exit code %d and %q, want %d and %q", wrong, code, message, exitConfig, &check)
 		}
 	}

@@ -423,12 +423,36 @@ func TestCheck(t *testing.T) {
 	sh.with("QUEEN_TLS_CERT=/no/cert", "QUEEN_TLS_KEY=/no/key").expect(exitFailed, "check", "FAILED TLS")
 	shell{t: t, env: []string{"PORT=8080"}}.expect(exitConfig, "check", "none of the broker's settings")
 	shell{t: t}.expect(exitConfig, "check", "FAILED settings this environment has none of the broker's settings")
-	// Without QUEEN_S3_EMBEDDED, the broker ignores the bucket's settings: only lake commands use
-	// them.
-	shell{t: t, env: env[2:]}.expect(exitConfig, "check", "none of the broker's settings")
+	sh.with("QUEEN_S3_EMBEDDED=", "QUEEN_S3_FORMAT=csv").expect(exitConfig, "check",
+		"FAILED settings QUEEN_S3_EMBEDDED is not set", "FAILED settings QUEEN_S3_FORMAT=csv", "ok bucket")
+	sh.with("QUEEN_S3_EMBEDDED=false").expect(exitOK, "check", "warning settings ignoring QUEEN_S3_QUEUES and")
+	sh.with("QUEEN_S3_BUCKET=", "QUEEN_S3_BUKET=lake", "QUEEN_TLS_CERT=/no/cert", "QUEEN_TLS_KEY=/no/key").
+		expect(exitConfig, "check", "did you mean QUEEN_S3_BUCKET", "ok data directory", "FAILED TLS", "skipped bucket")
 	shell{t: t, env: []string{"QUEEN_RAFT_DIR=" + dir}}.expect(exitOK, "check", "skipped bucket the sink is off")
 	sh.expect(exitOK, "lake stats s3://lake", "the lake is empty")
 	sh.expect(exitOK, "lake ls s3://lake --json", `"empty": true`)
+}
+
+func TestCheckFindsALakeThatTheSinkWouldRefuse(t *testing.T) {
+	t.Parallel()
+	_, env := startBucket(t)
+	sh := shell{t: t, env: append(env, "QUEEN_RAFT_DIR="+t.TempDir())}
+	sh.expect(exitOK, "check", "ok lake")
+
+	broker := startQueen(t, env...)
+	client := shell{t: t, env: []string{"QUEEN_BROKER=" + broker.url}}
+	request(t, broker, "POST", "/api/v1/push", `{"items":[{"queue":"a","payload":1},{"queue":"b/ü","payload":1}]}`)
+	client.expect(exitOK, "lake wait --through 0s")
+
+	for queues, found := range map[string]string{"*": "a", "b*": "b/ü", "c,b/ü": "b/ü", "*,!a": "b/ü"} {
+		sh.with("QUEEN_S3_QUEUES="+queues).expect(exitFailed, "check", "FAILED lake", `holds queue "`+found+`"`)
+	}
+	sh.with("QUEEN_S3_QUEUES=c,d*").expect(exitOK, "check", "ok lake")
+	sh.with("QUEEN_S3_PREFIX=other").expect(exitOK, "check", "ok lake")
+	sh.with("QUEEN_RAFT_DIR="+dataDir(broker)).expect(exitOK, "check", "skipped lake")
+	member := sh.with("QUEEN_RAFT_PEERS=1=127.0.0.1:1/127.0.0.1:2", "QUEEN_RAFT_TOKEN=t")
+	member.expect(exitOK, "check", "warning lake")
+	member.with("QUEEN_RAFT_JOIN=true").expect(exitOK, "check", "skipped lake")
 }
 
 func TestSettingsAreEffectiveAndMasked(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -164,19 +165,23 @@ func TestTargetSelectsPrefix(t *testing.T) {
 	}
 }
 
-func TestInvalidSettingFailsStartup(t *testing.T) {
+func TestInvalidSettingsFailStartup(t *testing.T) {
 	c := selfCommand(t, "queen", "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://h",
 		"QUEEN_S3_REGION=r",
-		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=k", "QUEEN_S3_SECRET_KEY=s", "QUEEN_S3_MAX_WINDOW_MS=50")
+		"QUEEN_S3_BUKET=lake", "QUEEN_S3_ACCESS_KEY=k", "QUEEN_S3_SECRET_KEY=s", "QUEEN_S3_MAX_WINDOW_MS=50")
 	text, err := c.CombinedOutput()
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || exit.ExitCode() != config.ExitCode {
 		t.Errorf("%v", err)
 	}
-	want := " ERROR boot: FATAL: QUEEN_S3_EMBEDDED=true: QUEEN_S3_MAX_WINDOW_MS=50 is outside 100..=86400000. " +
-		"It is how long a window may stay open; " +
-		"the lake trails the log by about this long\n"
-	if !strings.HasSuffix(string(text), want) || strings.Count(string(text), "\n") != 1 {
+	const fatal = "ERROR boot: FATAL: QUEEN_S3_EMBEDDED=true: "
+	want := []string{
+		"WARN boot: QUEEN_S3_BUKET is not a setting, and is ignored; did you mean QUEEN_S3_BUCKET?\n",
+		fatal + "QUEEN_S3_BUCKET is not set: it is the name of the bucket that holds the lake\n",
+		fatal + "QUEEN_S3_MAX_WINDOW_MS=50 is outside 100..=86400000. " +
+			"It is the number of milliseconds that a window may stay open\n",
+	}
+	if !slices.EqualFunc(slices.Collect(strings.Lines(string(text))), want, strings.HasSuffix) {
 		t.Errorf("%s", text)
 	}
 }
@@ -186,10 +191,12 @@ func TestInvalidSettingFailsStartup(t *testing.T) {
 func TestStartupErrorIsLoggedAsJSON(t *testing.T) {
 	for _, bad := range []string{"PORT=x", "QUEEN_S3_QUEUES=a,*"} {
 		text, _ := selfCommand(t, "queen", "QUEEN_LOG_FORMAT=JSON", "QUEEN_S3_EMBEDDED=true", bad).CombinedOutput()
-		var line struct{ Level, Component, Message string }
-		if err := json.Unmarshal(text, &line); err != nil || line.Level != "error" ||
-			!strings.HasPrefix(line.Message, "FATAL: ") {
-			t.Errorf("%s: %v\n%s", bad, err, text)
+		for _, event := range strings.Split(strings.TrimSpace(string(text)), "\n") {
+			var line struct{ Level, Component, Message string }
+			if err := json.Unmarshal([]byte(event), &line); err != nil || line.Level != "error" ||
+				!strings.HasPrefix(line.Message, "FATAL: ") {
+				t.Errorf("%s: %v\n%s", bad, err, text)
+			}
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -92,10 +93,14 @@ func serve(environ []string, stderr io.Writer, o serveOptions) int {
 	log, logOutput := openLog(stderr, c, now)
 	defer logOutput.Close(logFlushTimeout)
 	defer ignoreHangups(logline.Named(log, "queen"))()
-	if err == nil && c.Sink != nil {
-		err = s3client.CheckCABundle()
+	if c.Sink != nil {
+		err = errors.Join(err, s3client.CheckCABundle())
 	}
 	if err != nil {
+		boot := logline.Named(log, "boot")
+		for _, warning := range c.Warnings { // a misspelled variable may be why a setting is missing
+			boot.Warn().Msg(warning)
+		}
 		return failStartup(log, err, exitConfig)
 	}
 	if c.PprofAddr != "" {
@@ -305,10 +310,12 @@ func (s service) awaitClose(closeNode func() error, limit time.Duration, code in
 	}
 }
 
-// failStartup logs why startup failed and returns code.
+// failStartup logs why startup failed, with one line for each line of err, and returns code.
 func failStartup(log zerolog.Logger, err error, code int) int {
 	boot := logline.Named(log, "boot")
-	boot.Error().Msg("FATAL: " + err.Error())
+	for line := range strings.SplitSeq(err.Error(), "\n") {
+		boot.Error().Msg("FATAL: " + line)
+	}
 	return code
 }
 

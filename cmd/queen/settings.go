@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -87,16 +86,18 @@ func printSettings(w io.Writer, values []config.Value, short bool) {
 
 const checkHelp = `Check the settings in this environment without starting a broker.
 
-The command validates every setting, loads the TLS certificates, and tests the data directory, its
-free space and the bucket. To test the bucket, it starts an upload and aborts it. You can run the
-command while a broker is running. It does not ask that broker for its settings, so run it in the
-broker's environment.
+The command reports every missing or invalid setting, loads the TLS certificates, and tests the data
+directory, its free space and the bucket. To test the bucket, it starts an upload and aborts it. If
+the data directory is new, it also looks for an existing lake, which the sink would refuse to continue.
 
-The exit code is 78 if the environment has none of the broker's settings, or if a setting is missing
-or invalid. It is 1 if another check fails.`
+You can run the command while a broker is running. It does not ask that broker for its settings, so
+run it in the broker's environment.
 
-var errNoSettings = errors.New("this environment has none of the broker's settings, so nothing was checked: " +
-	`run the command with the broker's environment, or ask a running broker with "queen status"`)
+The exit code is 78 if a setting is missing or invalid, if the sink has settings but
+QUEEN_S3_EMBEDDED is not set, or if nothing is set at all. It is 1 if another check fails.`
+
+const noSettings = "this environment has none of the broker's settings, so nothing was checked: " +
+	`run the command with the broker's environment, or ask a running broker with "queen status"`
 
 // hasSettings reports whether the environment has any setting that a broker would use. Two settings
 // do not count, because other shells have them too: PORT, and the token that `queen tenant` needs.
@@ -117,23 +118,18 @@ func newCheckCommand(environ []string) *cobra.Command {
 		Example:    "  queen check\n  queen check && queen serve",
 		Args:       cobra.NoArgs,
 		RunE: action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
-			c, err := config.FromEnv(environ)
-			if err == nil && c.Sink != nil {
-				err = s3client.CheckCABundle()
-			}
-			if err == nil && !hasSettings(environ) {
-				err = errNoSettings
-			}
-			code := exitOK
-			checks := []node.CheckResult{{Name: "settings", OK: err == nil, Detail: "all are valid"}}
-			if err != nil {
-				code = exitConfig
-				checks[0].Detail = err.Error()
-			} else {
-				checks = append(checks, node.Check(ctx, c, time.Now)...)
-				if slices.ContainsFunc(checks, node.CheckResult.Failed) {
-					code = exitFailed
+			c, invalid := config.Review(environ)
+			if c.Sink != nil {
+				if err := s3client.CheckCABundle(); err != nil {
+					invalid = append(invalid, &config.Error{Message: err.Error(), Settings: []string{"AWS_CA_BUNDLE"}})
 				}
+			}
+			checks := runChecks(ctx, c, invalid, hasSettings(environ))
+			code := exitOK
+			if !checks[0].OK {
+				code = exitConfig
+			} else if slices.ContainsFunc(checks, node.CheckResult.Failed) {
+				code = exitFailed
 			}
 			result := map[string]any{"ok": code == exitOK, "checks": checks, "warnings": orEmpty(c.Warnings)}
 			if err := report(cmd, result, func(w io.Writer) { printChecks(w, checks, c.Warnings) }); err != nil {
@@ -144,6 +140,20 @@ func newCheckCommand(environ []string) *cobra.Command {
 	})
 }
 
+// runChecks returns one or more results about the settings, followed by those of the other checks.
+func runChecks(ctx context.Context, c config.Config, invalid config.Errors, anySet bool) (checks []node.CheckResult) {
+	for _, err := range invalid {
+		checks = append(checks, node.CheckResult{Name: "settings", Detail: err.Message})
+	}
+	if len(invalid) == 0 {
+		if !anySet {
+			return []node.CheckResult{{Name: "settings", Detail: noSettings}}
+		}
+		checks = append(checks, node.CheckResult{Name: "settings", OK: true, Detail: "all are valid"})
+	}
+	return append(checks, node.Check(ctx, c, invalid, time.Now)...)
+}
+
 func printChecks(w io.Writer, checks []node.CheckResult, warnings []string) {
 	t := terminal.NewTable(w)
 	for _, warning := range warnings {
@@ -151,10 +161,13 @@ func printChecks(w io.Writer, checks []node.CheckResult, warnings []string) {
 	}
 	for _, r := range checks {
 		outcome := "ok"
-		if r.Failed() {
+		switch {
+		case r.Failed():
 			outcome = "FAILED"
-		} else if r.Skipped {
+		case r.Skipped:
 			outcome = "skipped"
+		case r.Warning:
+			outcome = "warning"
 		}
 		t.Row(outcome, r.Name, r.Detail)
 	}

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"strconv"
@@ -100,8 +99,8 @@ func parseJoin(s *Setting, c *Config, _ environment, v string) error {
 // of them share their settings.
 func parseForceRecover(_ *Setting, c *Config, _ environment, v string) (err error) {
 	if c.ForceRecover, err = strconv.Atoi(v); err != nil || c.ForceRecover < 1 {
-		return fmt.Errorf("QUEEN_RAFT_FORCE_RECOVER=%s is not a node ID: set it to the ID of the surviving node "+
-			"(this is node %d), or unset it", oneLine(v), c.NodeID)
+		return fmt.Errorf("QUEEN_RAFT_FORCE_RECOVER=%s is not a node ID: set it to the QUEEN_RAFT_NODE_ID of the "+
+			"surviving node, or unset it", oneLine(v))
 	}
 	return nil
 }
@@ -116,24 +115,18 @@ func parseConfirmedDate(_ *Setting, c *Config, _ environment, v string) (err err
 	return nil
 }
 
-func parseListen(_ *Setting, c *Config, _ environment, v string) error {
+func parseListen(s *Setting, c *Config, _ environment, v string) error {
+	cluster := c.ensureCluster()
 	if !isListenAddress(v) {
-		return fmt.Errorf("QUEEN_RAFT_LISTEN=%q is not host:port", v)
+		return fmt.Errorf("%s=%s is not host:port, such as 0.0.0.0:7400. %s", s.Env, oneLine(v), s.explain())
 	}
-	c.ensureCluster().Listen = v
+	cluster.Listen = v
 	return nil
 }
 
 func parseToken(_ *Setting, c *Config, _ environment, v string) error {
 	c.ensureCluster().Token = secret.String(v)
 	return nil
-}
-
-func parseTLS(file func(*TLS) *string) func(*Setting, *Config, environment, string) error {
-	return func(_ *Setting, c *Config, _ environment, v string) error {
-		*file(&c.ensureCluster().TLS) = v
-		return nil
-	}
 }
 
 // validate returns an error if some of the three files are set and others are not.
@@ -156,24 +149,23 @@ func (t TLS) validate() error {
 }
 
 // checkCluster validates the cluster settings together and fills in derived defaults.
-func (c *Config) checkCluster() error {
-	cluster := c.Cluster
+func (l *loader) checkCluster() {
+	cluster := l.c.Cluster
 	if cluster == nil {
-		return nil
+		return
 	}
-	if err := cluster.TLS.validate(); err != nil {
-		return err
-	}
+	l.rule(cluster.TLS.validate(), "QUEEN_RAFT_TLS_CERT", "QUEEN_RAFT_TLS_KEY", "QUEEN_RAFT_TLS_CA")
 	// A token or a certificate by itself does not enable cluster mode.
-	if len(cluster.Peers) == 0 && !cluster.Join && cluster.Listen == "" {
-		c.Cluster = nil
-		return nil
+	if l.env["QUEEN_RAFT_PEERS"] == "" && l.env["QUEEN_RAFT_LISTEN"] == "" && !cluster.Join {
+		l.c.Cluster = nil
+		return
 	}
 	if len(cluster.Peers) > 0 && cluster.Self.ID == 0 && !cluster.Join {
-		return fmt.Errorf("QUEEN_RAFT_PEERS does not name this node, which is node %d (QUEEN_RAFT_NODE_ID)", c.NodeID)
+		l.rule(fmt.Errorf("QUEEN_RAFT_PEERS does not name this node, which is node %d (QUEEN_RAFT_NODE_ID)",
+			l.c.NodeID), "QUEEN_RAFT_PEERS", "QUEEN_RAFT_NODE_ID", "QUEEN_RAFT_JOIN")
 	}
 	if cluster.Token == "" {
-		return errors.New("QUEEN_RAFT_TOKEN is not set: it is the shared secret that authenticates cluster nodes")
+		l.reject("QUEEN_RAFT_TOKEN", settingNamed("QUEEN_RAFT_TOKEN").missing())
 	}
 	if cluster.Listen == "" {
 		port := defaultRaftPort
@@ -182,5 +174,4 @@ func (c *Config) checkCluster() error {
 		}
 		cluster.Listen = net.JoinHostPort("0.0.0.0", port)
 	}
-	return nil
 }

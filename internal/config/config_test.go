@@ -2,7 +2,6 @@ package config
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"reflect"
@@ -63,7 +62,7 @@ func TestDefaults(t *testing.T) {
 		t.Error(d)
 	}
 	none, err := FromEnv([]string{"QUEEN_S3_TARGET_MB=nonsense", "PATH=/bin", "QUEEN_RAFT_DIR= "})
-	if err != nil || none.Sink != nil || none.Dir != DefaultDir || len(none.Warnings) != 0 {
+	if err != nil || none.Sink != nil || none.Dir != DefaultDir || len(none.Warnings) != 1 {
 		t.Errorf("without a sink: %+v %v", none, err)
 	}
 }
@@ -263,7 +262,10 @@ func withLayout(to string) func(*Config) { return func(c *Config) { c.Sink.Layou
 func withStart(at string) func(*Config)  { return func(c *Config) { c.Sink.Start = at } }
 func noSink(c *Config) {
 	c.Sink = nil
-	c.Warnings = []string{"QUEEN_S3_QUEUES is set, but QUEEN_S3_EMBEDDED is not true: the sink does not run"}
+	c.Warnings = []string{
+		"ignoring QUEEN_S3_THREADS and 6 more settings, because the sink is off: " +
+			"set QUEEN_S3_EMBEDDED=true to turn it on",
+	}
 }
 
 func TestSecretsAreNeverPrinted(t *testing.T) {
@@ -331,17 +333,5 @@ func TestDocsAreGenerated(t *testing.T) {
 		if !strings.Contains(table, s.Env+"\n") {
 			t.Errorf("queen settings does not show %s", s.Env)
 		}
-	}
-}
-
-func TestErrorIsTyped(t *testing.T) {
-	_, err := FromEnv([]string{"PORT=x"})
-	var bad *Error
-	if !errors.As(err, &bad) || bad.Sink {
-		t.Errorf("%v is not an *Error of the broker", err)
-	}
-	_, err = FromEnv([]string{"QUEEN_S3_EMBEDDED=true"})
-	if !errors.As(err, &bad) || !bad.Sink {
-		t.Errorf("%v is not an *Error of the sink", err)
 	}
 }

@@ -6,6 +6,10 @@ import (
 	"unicode"
 )
 
+func (l *loader) checkCredentials() {
+	l.rule(l.c.Sink.resolveCredentials(l.env), "QUEEN_S3_ACCESS_KEY", "QUEEN_S3_SECRET_KEY", "QUEEN_S3_SESSION_TOKEN")
+}
+
 // resolveCredentials selects the credentials that sign requests: the configured keys, or else the
 // default AWS credential chain (contract B11). It rejects an incomplete key pair, because falling
 // back to another source might pick the wrong identity.
@@ -14,7 +18,7 @@ func (s *Sink) resolveCredentials(env environment) error {
 		{"QUEEN_S3_SECRET_KEY", "QUEEN_S3_ACCESS_KEY"}, {"QUEEN_S3_ACCESS_KEY", "QUEEN_S3_SECRET_KEY"},
 	} {
 		if _, given := env[pair[0]]; given && env[pair[1]] == "" {
-			return fmt.Errorf("%s is not set: it is %s", pair[1], purposeOf(pair[1]))
+			return settingNamed(pair[1]).missing()
 		}
 	}
 	if s.AccessKey != "" {
@@ -70,13 +74,4 @@ func checkAWSPairs(env environment) error {
 		}
 	}
 	return nil
-}
-
-func purposeOf(name string) string {
-	for _, s := range Settings() {
-		if s.Env == name {
-			return s.Purpose
-		}
-	}
-	return ""
 }

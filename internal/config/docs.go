@@ -14,8 +14,8 @@ Generated from the table in internal/config by ` + "`make generate`" + `; edit t
 ` + "`queen settings --describe`" + ` prints the same information, and ` + "`queen settings`" + ` the effective values.
 
 Every setting is an environment variable that is read once, at startup. Values are trimmed, a blank
-value counts as unset, and enumerated values are case-insensitive. If a setting is missing or invalid,
-Queen logs one line that names it and exits with code 78. An unknown ` + "`QUEEN_*`" + ` variable causes a
+value counts as unset, and enumerated values are case-insensitive. If settings are missing or invalid,
+Queen logs one line for each and exits with code 78. An unknown ` + "`QUEEN_*`" + ` variable causes a
 warning that suggests the closest name.
 `)
 	scope := Scope("")
@@ -122,12 +122,8 @@ func (s *Setting) purposeText() string {
 }
 
 func (o Option) describe() string {
-	text := o.Description
 	if len(o.Aliases) > 0 {
-		text += " (also " + strings.Join(o.Aliases, ", ") + ")"
+		return "(" + o.Description + "; also " + strings.Join(o.Aliases, ", ") + ")"
 	}
-	if o.Unavailable != "" {
-		text += " (not available: " + o.Unavailable + ")"
-	}
-	return text
+	return "(" + o.Description + ")"
 }

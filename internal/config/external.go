@@ -19,9 +19,9 @@ func IsExternal(name string) bool {
 
 // checkProxies rejects an invalid proxy URL. Given such a URL, net/http would silently bypass the
 // proxy.
-func checkProxies(env environment) error {
+func (l *loader) checkProxies() {
 	for _, name := range proxyVars() {
-		v, ok := env[name]
+		v, ok := l.env[name]
 		if !ok {
 			continue
 		}
@@ -31,9 +31,8 @@ func checkProxies(env environment) error {
 		u, err := url.Parse(v)
 		if err != nil || u.Hostname() == "" || (strings.Contains(v, "@") && u.User == nil) ||
 			!slices.Contains([]string{"http", "https", "socks5", "socks5h"}, u.Scheme) {
-			return fmt.Errorf("%s=%s is not a proxy URL: use http://[user:password@]host:port, "+
-				"and percent-encode special characters in the password", name, oneLine(hidePassword(env[name])))
+			l.reject(name, fmt.Errorf("%s=%s is not a proxy URL: use http://[user:password@]host:port, "+
+				"and percent-encode special characters in the password", name, oneLine(hidePassword(l.env[name]))))
 		}
 	}
-	return nil
 }

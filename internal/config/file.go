@@ -6,7 +6,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"slices"
 	"strings"
 
 	"queen/internal/secret"
@@ -52,18 +51,15 @@ func ReadSecret(file io.Reader) (secret.String, error) {
 	return secret.String(text), nil
 }
 
-// readFiles resolves the _FILE variables of the settings in these scopes. Call it only on the
+// readFiles resolves the _FILE variables of the settings in a scope. Call it only on the
 // environment of the process, never on a tenant's document: a tenant must not be able to read this
 // node's files.
-func (env environment) readFiles(scopes ...Scope) error {
+func (l *loader) readFiles(scope Scope) {
 	for _, s := range Settings() {
-		if s.FromFile && slices.Contains(scopes, s.Scope) {
-			if err := env.readFile(s.Env); err != nil {
-				return err
-			}
+		if s.FromFile && s.Scope == scope {
+			l.reject(s.Env, l.env.readFile(s.Env))
 		}
 	}
-	return nil
 }
 
 // readFile sets the variable NAME to the content of the file in NAME_FILE. It does nothing if

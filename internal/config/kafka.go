@@ -18,8 +18,9 @@ func kafkaSettings() []Setting {
 	return []Setting{
 		{
 			Env: "QUEEN_KAFKA_PORT", Scope: Broker, Kind: Number, DefaultDoc: "off", Max: 65535, Unit: 1,
-			Purpose: "the port for Kafka clients, usually 9092 (docs/kafka.md); 0 lets the system pick a free one",
-			parse:   parseKafkaPort,
+			Purpose: "the port for Kafka clients; 9092 is usual, and 0 lets the system pick a free one " +
+				"(docs/kafka.md)",
+			parse: parseKafkaPort,
 		},
 		{
 			Env: "QUEEN_KAFKA_BIND_ADDR", Scope: Broker, DefaultDoc: "the address of the HTTP API",
@@ -43,11 +44,11 @@ func parseKafkaPort(s *Setting, c *Config, _ environment, v string) error {
 	return s.store(&c.Kafka.Port, v)
 }
 
-func parseKafkaBind(_ *Setting, c *Config, _ environment, v string) error {
-	if c.Kafka != nil {
-		c.Kafka.Bind = v
+func parseKafkaBind(s *Setting, c *Config, _ environment, v string) error {
+	if c.Kafka == nil {
+		return nil
 	}
-	return nil
+	return s.storeBind(&c.Kafka.Bind, v)
 }
 
 func parseKafkaAdvertised(s *Setting, c *Config, _ environment, v string) error {
@@ -59,8 +60,8 @@ func parseKafkaAdvertised(s *Setting, c *Config, _ environment, v string) error 
 	ip := net.ParseIP(host)
 	isHost := host != "" && !ip.IsUnspecified() && (ip != nil || strings.Trim(host, nameChars) == "")
 	if err != nil || portErr != nil || number == 0 || !isHost {
-		return fmt.Errorf("%s=%s is not an address that a client can connect to, such as queen-1:9092. It is %s",
-			s.Env, hidePassword(v), s.Purpose)
+		return fmt.Errorf("%s=%s is not an address that a client can connect to, such as queen-1:9092. %s",
+			s.Env, oneLine(hidePassword(v)), s.explain())
 	}
 	c.Kafka.Advertised = v
 	return nil

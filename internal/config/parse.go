@@ -1,12 +1,12 @@
 package config
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
 	"math"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -14,25 +14,6 @@ import (
 	"queen/internal/secret"
 	"queen/stages/record"
 )
-
-// ExitCode is the exit code for a missing or invalid setting (EX_CONFIG).
-const ExitCode = 78
-
-// Error reports a missing or invalid setting, in one line that names the variable. Sink settings
-// are only read when the sink is enabled, so their errors have the prefix QUEEN_S3_EMBEDDED=true.
-type Error struct {
-	Sink    bool   // the setting belongs to the sink
-	Message string // without the prefix
-}
-
-var _ error = (*Error)(nil)
-
-func (e *Error) Error() string {
-	if e.Sink {
-		return "QUEEN_S3_EMBEDDED=true: " + e.Message
-	}
-	return e.Message
-}
 
 // environment is the environment of a process: trimmed values, blank values left out.
 type environment map[string]string
@@ -49,118 +30,110 @@ func parseEnviron(environ []string) environment {
 	return env
 }
 
-// FromEnv reads the settings from an environment in the form of os.Environ. It returns an *Error
-// for the first missing or invalid setting in table order. In that case only Config.LogJSON is set,
-// so that the error can be logged in the right format.
+// sinkSwitch is the variable that turns the sink on.
+const sinkSwitch = "QUEEN_S3_EMBEDDED"
+
+// FromEnv reads the settings from an environment in the form of os.Environ. If settings are missing
+// or invalid, the error is an Errors that lists all of them. The Config then has the warnings and
+// the valid settings, such as the log format, but a node must not run with it.
 func FromEnv(environ []string) (Config, error) {
-	env := parseEnviron(environ)
-	c, err := fromEnv(env)
-	if err != nil {
-		return Config{LogJSON: strings.EqualFold(env["QUEEN_LOG_FORMAT"], "json")}, err
+	l := loader{env: parseEnviron(environ)}
+	l.loadAll()
+	return l.c, l.err()
+}
+
+// Review is FromEnv for `queen check`, and finds one more error: the sink has settings, but
+// QUEEN_S3_EMBEDDED is not set. A broker only warns about that, and runs without a sink. Review
+// reads the sink's settings anyway, so that their errors do not take another run.
+func Review(environ []string) (Config, Errors) {
+	l := loader{env: parseEnviron(environ)}
+	ignored := l.env.settingsBehind(sinkSwitch, sinkVarPrefix)
+	if len(ignored) > 0 && l.env[sinkSwitch] == "" {
+		l.reject(sinkSwitch, fmt.Errorf("%s is not set, so the broker would run no sink and ignore %s: "+
+			"set it to true, or to false if you want no sink", sinkSwitch, summarize(ignored)))
 	}
-	return c, nil
+	l.loadAll()
+	return l.c, l.errs
 }
 
 // BucketFromEnv reads only the settings that locate a lake and give access to the lake, by the
 // rules of FromEnv. A command that only reads a lake then does not fail on a setting of the broker.
 func BucketFromEnv(environ []string) (Config, error) {
 	env := parseEnviron(environ)
-	c := Config{Sink: &Sink{}, Warnings: quoteWarnings(env)}
-	if err := env.readFiles(PerSink); err != nil {
-		return Config{}, err
-	}
-	var invalid error
+	l := loader{c: Config{Sink: &Sink{}, Warnings: quoteWarnings(env)}, env: env}
+	l.readFiles(PerSink)
 	for _, s := range targetSettings() {
 		switch s.Env {
 		case "QUEEN_S3_QUEUES", "QUEEN_S3_SINK", "QUEEN_S3_SSE", "QUEEN_S3_SSE_KMS_KEY_ID":
 			continue // only for writing
 		}
-		invalid = errors.Join(invalid, s.load(&c, env))
+		l.loadSetting(&s)
 	}
-	if err := errors.Join(invalid, c.Sink.resolveCredentials(env), checkProxies(env)); err != nil {
-		return Config{}, err
-	}
-	return c, nil
+	l.checkCredentials()
+	l.checkProxies()
+	return l.c, l.err()
 }
 
-func fromEnv(env environment) (Config, error) {
-	c := Config{}
-	if err := env.readFiles(Broker); err != nil {
-		return Config{}, &Error{Message: err.Error()}
+// AffectsBucket reports whether a variable decides where the sink's requests go, or whether the
+// store accepts them.
+func AffectsBucket(name string) bool {
+	if name == "QUEEN_S3_QUEUES" || name == "QUEEN_S3_SINK" {
+		return false
 	}
-	if err := c.load(env, Broker); err != nil {
-		return Config{}, &Error{Message: err.Error()}
-	}
-	if err := cmp.Or(c.checkCluster(), c.checkSecurity()); err != nil {
-		return Config{}, &Error{Message: err.Error()}
-	}
-	c.Warnings = append(warnings(env, c.Sink != nil), c.securityWarnings()...)
-	if c.Sink == nil {
-		return c, nil
-	}
-	if err := c.loadSink(env); err != nil {
-		return Config{}, &Error{Sink: true, Message: err.Error()}
-	}
-	return c, nil
+	return IsExternal(name) || slices.ContainsFunc(targetSettings(), func(s Setting) bool { return s.Env == name })
 }
 
-func (c *Config) loadSink(env environment) error {
-	if err := cmp.Or(rejectPartitions(env), env.readFiles(Process, PerSink, Node)); err != nil {
-		return err
+func (l *loader) loadAll() {
+	l.readFiles(Broker)
+	l.load(Broker)
+	l.checkCluster()
+	l.checkSecurity()
+	if !l.usable(sinkSwitch) && len(l.env.settingsBehind(sinkSwitch, sinkVarPrefix)) > 0 {
+		l.c.Sink = &Sink{} // the other settings show that the sink is meant to run
 	}
-	if err := requireQueues(env); err != nil {
-		return err
+	l.c.Warnings = slices.Concat(warnings(l.env), l.ineffectiveWarnings(), l.securityWarnings())
+	if l.c.Sink != nil {
+		l.inSink = l.usable(sinkSwitch)
+		l.loadSink()
 	}
-	c.Sink.Tenant = record.DefaultTenant
-	var sinkErr error
-	if env["QUEEN_S3_QUEUES"] != "" || c.Proxy == nil { // with the proxy, a node may run only tenants' sinks
-		sinkErr = c.loadPerSink(env)
+}
+
+func (l *loader) loadSink() {
+	sink := l.c.Sink
+	sink.Tenant = record.DefaultTenant
+	l.reject("QUEEN_S3_PARTITIONS", rejectPartitions(l.env))
+	l.readFiles(PerSink)
+	l.load(Process)
+	given := l.env.firstPerSink()
+	if given != "" && l.env["QUEEN_S3_QUEUES"] == "" {
+		l.reject("QUEEN_S3_QUEUES", fmt.Errorf("%s is set but QUEEN_S3_QUEUES is not. QUEEN_S3_QUEUES is what turns "+
+			"the environment's sink on: set it to the queues to mirror, such as orders,events, or to `*`", given))
 	}
-	if err := cmp.Or(c.load(env, Process), sinkErr, c.load(env, Node), checkProxies(env)); err != nil {
-		return err
+	if given != "" || l.c.Proxy == nil { // with the proxy, a node may run only tenants' sinks
+		l.loadPerSink()
 	}
-	c.Sink.Instance = instanceName(c.Sink.Instance, c.NodeID, hostname(env))
-	return nil
+	l.load(Node)
+	l.checkTableUpkeep()
+	l.checkProxies()
+	sink.Instance = instanceName(sink.Instance, l.c.NodeID, hostname(l.env))
 }
 
 // loadPerSink reads the settings of one sink. They come from the environment, or from the JSON
 // settings of a tenant.
-func (c *Config) loadPerSink(env environment) error {
-	if err := c.load(env, PerSink); err != nil {
-		return err
-	}
-	if c.Sink.SSEKMSKeyID != "" && c.Sink.SSE != "aws:kms" {
-		return fmt.Errorf("QUEEN_S3_SSE_KMS_KEY_ID is set but QUEEN_S3_SSE is not aws:kms: the key id would be ignored")
-	}
-	return c.Sink.resolveCredentials(env)
+func (l *loader) loadPerSink() {
+	l.load(PerSink)
+	l.checkCredentials()
+	l.checkOutput()
 }
 
-// requireQueues fails if a per-sink variable is set while QUEEN_S3_QUEUES is not. The error names
-// the first such variable.
-func requireQueues(env environment) error {
-	if _, ok := env["QUEEN_S3_QUEUES"]; ok {
-		return nil
-	}
+// firstPerSink returns the first per-sink variable that is set, or "" if there is none.
+func (env environment) firstPerSink() string {
 	for _, s := range Settings() {
-		if _, set := env[s.Env]; set && s.Scope == PerSink {
-			return fmt.Errorf(
-				"%s is set but QUEEN_S3_QUEUES is not. QUEEN_S3_QUEUES is what turns the environment's sink on", s.Env)
+		if s.Scope == PerSink && env[s.Env] != "" {
+			return s.Env
 		}
 	}
-	return nil
-}
-
-func (c *Config) load(env environment, scopes ...Scope) error {
-	for _, s := range Settings() {
-		for _, scope := range scopes {
-			if s.Scope == scope {
-				if err := s.load(c, env); err != nil {
-					return err
-				}
-			}
-		}
-	}
-	return nil
+	return ""
 }
 
 func (s *Setting) load(c *Config, env environment) error {
@@ -170,7 +143,7 @@ func (s *Setting) load(c *Config, env environment) error {
 	}
 	if v == "" {
 		if s.Required {
-			return fmt.Errorf("%s is not set: it is %s", s.Env, s.Purpose)
+			return s.missing()
 		}
 		return nil
 	}
@@ -178,6 +151,22 @@ func (s *Setting) load(c *Config, env environment) error {
 		return s.parse(s, c, env, v)
 	}
 	return s.store(s.field(c), v)
+}
+
+func (s *Setting) missing() error { return fmt.Errorf("%s is not set: it is %s", s.Env, s.phrase()) }
+
+// phrase returns the part of Purpose that errors quote.
+func (s *Setting) phrase() string {
+	phrase, _, _ := strings.Cut(s.Purpose, "; ")
+	return phrase
+}
+
+// explain returns a sentence, without the full stop, that says what the setting is for.
+func (s *Setting) explain() string {
+	if s.Kind == Boolean {
+		return "It says " + s.phrase()
+	}
+	return "It is " + s.phrase()
 }
 
 // store parses v according to the type of field, and assigns it.
@@ -215,8 +204,8 @@ func (s *Setting) store(field any, v string) error {
 
 // CheckFetchConcurrency returns the error that QUEEN_S3_FETCH_CONCURRENCY=n would cause at startup.
 func CheckFetchConcurrency(n int) error {
-	c := Config{Sink: &Sink{}}
-	return c.load(environment{"QUEEN_S3_FETCH_CONCURRENCY": strconv.Itoa(n)}, Node)
+	_, err := settingNamed("QUEEN_S3_FETCH_CONCURRENCY").parseNumber(strconv.Itoa(n))
+	return err
 }
 
 func (s *Setting) parseNumber(v string) (int64, error) {
@@ -233,10 +222,10 @@ func (s *Setting) parseNumber(v string) (int64, error) {
 	case s.Integer && (bad || n < s.Min || n > s.Max):
 		return 0, fmt.Errorf("%s=%s is not an integer in %d..=%d", s.Env, oneLine(v), s.Min, s.Max)
 	case bad:
-		return 0, fmt.Errorf("%s=%s is not a whole number. It is %s, in %d..=%d",
-			s.Env, oneLine(v), s.Purpose, s.Min, s.Max)
+		return 0, fmt.Errorf("%s=%s is not a whole number. %s, in %d..=%d",
+			s.Env, oneLine(v), s.explain(), s.Min, s.Max)
 	case n < s.Min || n > s.Max:
-		return 0, fmt.Errorf("%s=%s is outside %d..=%d. It is %s", s.Env, oneLine(v), s.Min, s.Max, s.Purpose)
+		return 0, fmt.Errorf("%s=%s is outside %d..=%d. %s", s.Env, oneLine(v), s.Min, s.Max, s.explain())
 	}
 	return n, nil
 }
@@ -248,29 +237,28 @@ func (s *Setting) parseBool(v string) (bool, error) {
 	case "false", "0", "no", "off":
 		return false, nil
 	}
-	return false, fmt.Errorf("%s=%s is not a boolean: use true or false. It is %s", s.Env, oneLine(v), s.Purpose)
+	return false, fmt.Errorf("%s=%s is not a boolean: use true or false. %s", s.Env, oneLine(v), s.explain())
 }
 
 func (s *Setting) parseChoice(v string) (string, error) {
+	var choices []string
 	for _, o := range s.Options {
-		if !o.matches(v) {
-			continue
+		if o.matches(v) {
+			return o.Value, nil
 		}
-		if o.Unavailable != "" {
-			return "", fmt.Errorf("%s=%s is not available: %s", s.Env, o.Value, o.Unavailable)
-		}
-		return o.Value, nil
+		choices = append(choices, o.Value+" ("+o.Description+")")
 	}
-	var clauses []string
-	for _, o := range s.Options {
-		clause := o.Value + " " + o.Description
-		if o.Unavailable != "" {
-			clause += " (not available: " + o.Unavailable + ")"
-		}
-		clauses = append(clauses, clause)
+	return "", fmt.Errorf("%s=%s is not %s %s: use %s",
+		s.Env, oneLine(v), article(s.Noun), s.Noun, enumerate(choices, "or"))
+}
+
+// enumerate returns "a", "a or b", "a, b or c" and so on, with the given conjunction.
+func enumerate(items []string, conjunction string) string {
+	last := len(items) - 1
+	if last == 0 {
+		return items[0]
 	}
-	return "", fmt.Errorf("%s=%s is not %s %s: %s",
-		s.Env, oneLine(v), article(s.Noun), s.Noun, strings.Join(clauses, ", "))
+	return strings.Join(items[:last], ", ") + " " + conjunction + " " + items[last]
 }
 
 func (o Option) matches(v string) bool {

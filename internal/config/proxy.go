@@ -26,8 +26,8 @@ func proxySettings() []Setting {
 	return []Setting{
 		{
 			Env: "QUEEN_PROXY_EMBEDDED", Scope: Broker, Kind: Boolean, Default: "false",
-			Purpose: "whether this node serves tenants with API keys on a second port (docs/tenants.md); " +
-				"if false, all other proxy settings are ignored",
+			Purpose: "whether this node serves tenants with API keys on a second port; if false, all other proxy " +
+				"settings are ignored (docs/tenants.md)",
 			parse: parseProxyEmbedded,
 		},
 		{
@@ -38,7 +38,7 @@ func proxySettings() []Setting {
 		{
 			Env: "QUEEN_PROXY_BIND_ADDR", Scope: Broker, DefaultDoc: "the address of the HTTP API",
 			Purpose: "the address that the proxy listens on",
-			parse:   parseProxyField(func(p *Proxy) any { return &p.Bind }),
+			parse:   parseProxyBind,
 		},
 		{
 			Env: "QUEEN_PROXY_CP_TOKEN", Scope: Broker, FromFile: true,
@@ -67,10 +67,17 @@ func proxySettings() []Setting {
 
 func parseProxyEmbedded(s *Setting, c *Config, _ environment, v string) error {
 	on, err := s.parseBool(v)
-	if on {
+	if on || err != nil { // after a typo, still look for errors in the proxy's other settings
 		c.Proxy = &Proxy{}
 	}
 	return err
+}
+
+func parseProxyBind(s *Setting, c *Config, _ environment, v string) error {
+	if c.Proxy == nil {
+		return nil
+	}
+	return s.storeBind(&c.Proxy.Bind, v)
 }
 
 // parseProxyField returns a parser that sets a field if the proxy is on.
@@ -96,8 +103,8 @@ func parseSharedHosts(s *Setting, c *Config, _ environment, v string) error {
 			continue
 		}
 		if strings.Trim(host, nameChars) != "" && net.ParseIP(host) == nil {
-			return fmt.Errorf("%s has %q, which is not a host without scheme, port or wildcard. It is %s",
-				s.Env, hidePassword(host), s.Purpose)
+			return fmt.Errorf("%s has %q, which is not a host name: leave out the scheme, the port and wildcards",
+				s.Env, hidePassword(host))
 		}
 		c.Proxy.SharedHosts = append(c.Proxy.SharedHosts, strings.ToLower(strings.TrimSuffix(host, ".")))
 	}
@@ -122,8 +129,8 @@ func parseS3Allow(s *Setting, c *Config, _ environment, v string) error {
 		// An empty item is an error too. Otherwise a list of only commas would be empty, and would
 		// allow every endpoint.
 		default:
-			return fmt.Errorf("%s has %q, which is not a network, or a host without scheme, port or wildcard. It is %s",
-				s.Env, hidePassword(item), s.Purpose)
+			return fmt.Errorf("%s has %q, which is not a network such as 10.1.0.0/16, an IP address or a host name: "+
+				"leave out the scheme, the port and wildcards", s.Env, hidePassword(item))
 		}
 	}
 	return nil

@@ -68,12 +68,12 @@ func securitySettings() []Setting {
 			Env: "QUEEN_TLS_CERT", Scope: Broker,
 			Purpose: "the path of a PEM certificate and its chain; it enables HTTPS on the client and proxy ports, " +
 				"and is reloaded when it changes",
-			field: func(c *Config) any { return &c.Security.TLSCert },
+			parse: parsePEMPath(func(c *Config) *string { return &c.Security.TLSCert }),
 		},
 		{
 			Env: "QUEEN_TLS_KEY", Scope: Broker,
 			Purpose: "the path of the private key for QUEEN_TLS_CERT",
-			field:   func(c *Config) any { return &c.Security.TLSKey },
+			parse:   parsePEMPath(func(c *Config) *string { return &c.Security.TLSKey }),
 		},
 		{
 			Env: "QUEEN_ALLOWED_HOSTS", Scope: Broker,
@@ -90,8 +90,8 @@ func securitySettings() []Setting {
 		},
 		{
 			Env: "QUEEN_KV_TRUSTED_PROXY", Scope: Broker, Kind: Boolean, Default: "false",
-			Purpose: "the confirmation, which QUEEN_TENANCY_HEADER requires, that tenants reach the client port " +
-				"only through a proxy that sets the header",
+			Purpose: "whether tenants reach the client port only through a proxy that sets x-queen-tenant; " +
+				"QUEEN_TENANCY_HEADER requires this confirmation",
 			field: func(c *Config) any { return &c.Security.TrustedProxy },
 		},
 		{
@@ -102,14 +102,14 @@ func securitySettings() []Setting {
 		{
 			Env: "JWT_ALGORITHM", Scope: Broker, Kind: Choice, Default: "HS256", Noun: "supported algorithm",
 			Options: []Option{
-				{Value: "HS256", Description: "is HMAC with SHA-256"},
-				{Value: "HS384", Description: "is HMAC with SHA-384"},
-				{Value: "HS512", Description: "is HMAC with SHA-512"},
-				{Value: "RS256", Description: "is RSA with any of these hashes"},
-				{Value: "RS384", Description: "is RSA with SHA-384"},
-				{Value: "RS512", Description: "is RSA with SHA-512"},
-				{Value: "EdDSA", Description: "is Ed25519"},
-				{Value: "auto", Description: "accepts each of them for which there is a key"},
+				{Value: "HS256", Description: "HMAC with SHA-256"},
+				{Value: "HS384", Description: "HMAC with SHA-384"},
+				{Value: "HS512", Description: "HMAC with SHA-512"},
+				{Value: "RS256", Description: "RSA with SHA-256, SHA-384 or SHA-512"},
+				{Value: "RS384", Description: "RSA with SHA-384"},
+				{Value: "RS512", Description: "RSA with SHA-512"},
+				{Value: "EdDSA", Description: "Ed25519"},
+				{Value: "auto", Description: "any of these for which there is a key"},
 			},
 			Purpose: "the signature algorithm of tokens",
 			field:   func(c *Config) any { return &c.Security.JWT.Algorithm },
@@ -141,8 +141,9 @@ func securitySettings() []Setting {
 		},
 		{
 			Env: "JWT_CLOCK_SKEW", Scope: Broker, Kind: Number, Default: "30", Max: 3600, Unit: int64(time.Second),
-			Purpose: "the tolerance for the `exp`, `nbf` and `iat` claims, in seconds",
-			field:   func(c *Config) any { return &c.Security.JWT.ClockSkew },
+			Purpose: "the number of seconds by which the times in a token may be off; it applies to the `exp`, `nbf` " +
+				"and `iat` claims",
+			field: func(c *Config) any { return &c.Security.JWT.ClockSkew },
 		},
 		{
 			Env: "JWT_SKIP_PATHS", Scope: Broker, Default: "/health,/metrics/prometheus,/metrics,/",
@@ -193,6 +194,18 @@ func splitList(v string) (items []string) {
 	return items
 }
 
+// parsePEMPath returns a parser for the path of a certificate or a key. The parser rejects PEM text,
+// because the error from opening that text as a path would print the key.
+func parsePEMPath(field func(*Config) *string) func(*Setting, *Config, environment, string) error {
+	return func(s *Setting, c *Config, _ environment, v string) error {
+		if strings.Contains(v, "-----BEGIN") {
+			return fmt.Errorf("%s is PEM text: put the text into a file, and set the variable to its path", s.Env)
+		}
+		*field(c) = v
+		return nil
+	}
+}
+
 func parseAllowedHosts(s *Setting, c *Config, _ environment, v string) error {
 	c.Security.AllowedHosts = splitList(v)
 	for _, host := range c.Security.AllowedHosts {
@@ -216,7 +229,7 @@ func parseSkipPaths(s *Setting, c *Config, _ environment, v string) error {
 func parseJWKSURL(s *Setting, c *Config, _ environment, v string) error {
 	u, err := url.ParseRequestURI(v)
 	if err != nil || u.Hostname() == "" || (u.Scheme != "http" && u.Scheme != "https") {
-		return fmt.Errorf("%s is not an https:// or http:// URL. It is %s", s.Env, s.Purpose)
+		return fmt.Errorf("%s is not an https:// or http:// URL. %s", s.Env, s.explain())
 	}
 	c.Security.JWT.JWKSURL = v
 	return nil
@@ -246,23 +259,22 @@ func parsePublicKey(s *Setting, c *Config, _ environment, v string) error {
 }
 
 // checkSecurity validates the security settings together, and sets the default bind address.
-func (c *Config) checkSecurity() error {
-	sec := c.Security
-	switch {
-	case (sec.TLSCert == "") != (sec.TLSKey == ""):
-		return errors.New("QUEEN_TLS_CERT and QUEEN_TLS_KEY must be set together")
-	// Catch PEM text here, because the error from opening it as a path would print the key.
-	case strings.Contains(sec.TLSCert+sec.TLSKey, "-----BEGIN"):
-		return errors.New("QUEEN_TLS_CERT and QUEEN_TLS_KEY must be paths of files, not PEM text")
-	case sec.TenancyHeader && !sec.TrustedProxy:
-		return errors.New("QUEEN_TENANCY_HEADER=true lets every client of the port choose its tenant: " +
-			"set QUEEN_KV_TRUSTED_PROXY=1 if tenants reach it only through a proxy that sets the header")
-	case !sec.JWT.Enabled:
-		c.Bind = cmp.Or(c.Bind, "127.0.0.1")
-		return nil
+func (l *loader) checkSecurity() {
+	sec := l.c.Security
+	if (sec.TLSCert == "") != (sec.TLSKey == "") {
+		l.rule(errors.New("QUEEN_TLS_CERT and QUEEN_TLS_KEY must be set together"), "QUEEN_TLS_CERT", "QUEEN_TLS_KEY")
 	}
-	c.Bind = cmp.Or(c.Bind, "0.0.0.0")
-	return sec.JWT.checkKeys()
+	if sec.TenancyHeader && !sec.TrustedProxy {
+		l.rule(errors.New("QUEEN_TENANCY_HEADER=true lets every client of the port choose its tenant: "+
+			"set QUEEN_KV_TRUSTED_PROXY=1 if tenants reach it only through a proxy that sets the header"),
+			"QUEEN_TENANCY_HEADER", "QUEEN_KV_TRUSTED_PROXY")
+	}
+	bind := "127.0.0.1"
+	if sec.JWT.Enabled {
+		bind = "0.0.0.0"
+		l.rule(sec.JWT.checkKeys(), "JWT_ALGORITHM", "JWT_SECRET", "JWT_PUBLIC_KEY", "JWT_JWKS_URL")
+	}
+	l.c.Bind = cmp.Or(l.c.Bind, bind)
 }
 
 // checkKeys returns an error unless there is a suitable key for the algorithm.
@@ -293,11 +305,16 @@ func (j JWT) checkKeys() error {
 }
 
 // securityWarnings describes settings that protect less than they appear to.
-func (c *Config) securityWarnings() []string {
-	out := c.Security.JWT.warnings()
+func (l *loader) securityWarnings() (out []string) {
+	c := &l.c
+	if l.usable("JWT_ENABLED") {
+		out = c.Security.JWT.warnings()
+	}
 	if c.Cluster != nil {
 		out = append(out, shortSecretWarning("QUEEN_RAFT_TOKEN", c.Cluster.Token, minTokenBytes)...)
-		out = append(out, c.Cluster.plaintextWarning()...)
+		if l.usable("QUEEN_RAFT_LISTEN", "QUEEN_RAFT_TLS_CERT") {
+			out = append(out, c.Cluster.plaintextWarning()...)
+		}
 	}
 	if c.Proxy != nil {
 		out = append(out, shortSecretWarning("QUEEN_PROXY_CP_TOKEN", c.Proxy.Token, minTokenBytes)...)

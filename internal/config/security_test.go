@@ -69,7 +69,7 @@ func TestUnsafeSecuritySettingsAreRejected(t *testing.T) {
 		"is not a host name":           {"QUEEN_ALLOWED_HOSTS=a:80"},
 		"QUEEN_KV_TRUSTED_PROXY=1":     {"QUEEN_TENANCY_HEADER=true"},
 		"must be set together":         {"QUEEN_TLS_KEY=k"},
-		"must be paths":                {"QUEEN_TLS_CERT=c", "QUEEN_TLS_KEY=-----BEGIN hunter2"},
+		"KEY is PEM text":              {"QUEEN_TLS_CERT=c", "QUEEN_TLS_KEY=-----BEGIN hunter2"},
 		"are both set":                 {"JWT_SECRET=hunter2", "JWT_SECRET_FILE=f"},
 		"no such file":                 {"JWT_SECRET_FILE=hunter2"},
 		"the file is empty":            {"QUEEN_ENCRYPTION_KEY_FILE=/dev/null"},

@@ -3,6 +3,7 @@ package config
 import (
 	"math"
 	"runtime"
+	"slices"
 	"strconv"
 )
 
@@ -32,8 +33,7 @@ const (
 type Option struct {
 	Value       string
 	Aliases     []string
-	Description string // a clause that follows Value in errors and docs
-	Unavailable string // why this build rejects the value; empty if it is supported
+	Description string // follows Value in parentheses, in errors and docs
 }
 
 // Setting defines one environment variable.
@@ -50,7 +50,9 @@ type Setting struct {
 	Noun       string   // Choice: completes the error "is not a <noun>"
 	Options    []Option // Choice
 	Integer    bool     // Number: errors use the form "is not an integer in a..=b"
-	Purpose    string   // follows "It is" in errors, so it has no initial capital and no full stop
+	// Purpose begins with a phrase that errors quote: a singular noun phrase that completes "It is",
+	// or for a Boolean a clause that begins with "whether". Remarks for the docs may follow after "; ".
+	Purpose string
 
 	field func(*Config) any // returns a pointer to the target field
 	// parse, if set, is used instead of field, for a value that needs custom parsing.
@@ -81,6 +83,12 @@ func Settings() []Setting {
 	return append(all, nodeSettings()...)
 }
 
+// settingNamed returns the setting of a variable, which must be in the table.
+func settingNamed(name string) *Setting {
+	all := Settings()
+	return &all[slices.IndexFunc(all, func(s Setting) bool { return s.Env == name })]
+}
+
 func brokerSettings() []Setting {
 	return []Setting{
 		{
@@ -91,7 +99,7 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_BIND_ADDR", Scope: Broker, DefaultDoc: "127.0.0.1, or 0.0.0.0 with JWT_ENABLED",
 			Purpose: "the address that the HTTP API listens on",
-			field:   func(c *Config) any { return &c.Bind },
+			parse:   parseBind,
 		},
 		{
 			Env: "QUEEN_RAFT_DIR", Scope: Broker, Default: DefaultDir,
@@ -105,9 +113,9 @@ func brokerSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_RAFT_PEERS", Scope: Broker,
-			Purpose: "the initial cluster members, including this node, as `id=host:raftport/host:httpport,…`, " +
-				"identical on each of them; it bootstraps the cluster when the data directory is empty, " +
-				"and afterwards only sets this node's advertised addresses",
+			Purpose: "the list of initial cluster members, including this node, as " +
+				"`id=host:raftport/host:httpport,…`; it is identical on each of them, bootstraps the cluster when " +
+				"the data directory is empty, and afterwards only sets this node's advertised addresses",
 			parse: parsePeers,
 		},
 		{
@@ -124,21 +132,23 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_RAFT_WRITE_TIMEOUT_MS", Scope: Broker, Kind: Number, Default: "15000",
 			Min: 2000, Max: 3_600_000, Unit: ms,
-			Purpose: "how long the disk may hang before the node exits, if the other nodes can go on without it",
-			field:   func(c *Config) any { return &c.WriteTimeout },
+			Purpose: "the number of milliseconds that the disk may hang before the node exits; a node exits only if " +
+				"the other nodes can go on without it",
+			field: func(c *Config) any { return &c.WriteTimeout },
 		},
 		{
 			Env: "QUEEN_RAFT_CLUSTER_VERSION_MS", Scope: Broker, Kind: Number, Default: "1000", Min: 0,
 			Max: 3_600_000, Unit: ms,
-			Purpose: "how often the leader checks whether all members support the next cluster version; " +
-				"0 keeps the current version, so that an upgrade can be rolled back",
+			Purpose: "the number of milliseconds between the leader's attempts to raise the cluster version; 0 keeps " +
+				"the current version, so that an upgrade can be rolled back",
 			field: func(c *Config) any { return &c.UpgradeInterval },
 		},
 		{
 			Env: "QUEEN_RAFT_LISTEN", Scope: Broker,
 			DefaultDoc: "0.0.0.0 with this node's port in QUEEN_RAFT_PEERS, or else 7400",
-			Purpose:    "the host:port to listen on for other cluster nodes; no port is opened in single-node mode",
-			parse:      parseListen,
+			Purpose: "the address on which this node listens for other cluster nodes; write it as host:port. No port " +
+				"is opened in single-node mode",
+			parse: parseListen,
 		},
 		{
 			Env: "QUEEN_RAFT_TOKEN", Scope: Broker, FromFile: true,
@@ -149,23 +159,23 @@ func brokerSettings() []Setting {
 			Env: "QUEEN_RAFT_TLS_CERT", Scope: Broker,
 			Purpose: "the path of this node's PEM certificate, valid as server and client for the host of its raft " +
 				"address; it enables mutual TLS 1.3 between nodes",
-			parse: parseTLS(func(t *TLS) *string { return &t.Cert }),
+			parse: parsePEMPath(func(c *Config) *string { return &c.ensureCluster().TLS.Cert }),
 		},
 		{
 			Env: "QUEEN_RAFT_TLS_KEY", Scope: Broker,
 			Purpose: "the path of the private key for QUEEN_RAFT_TLS_CERT",
-			parse:   parseTLS(func(t *TLS) *string { return &t.Key }),
+			parse:   parsePEMPath(func(c *Config) *string { return &c.ensureCluster().TLS.Key }),
 		},
 		{
 			Env: "QUEEN_RAFT_TLS_CA", Scope: Broker,
 			Purpose: "the path of the CA certificate that signs all node certificates",
-			parse:   parseTLS(func(t *TLS) *string { return &t.CA }),
+			parse:   parsePEMPath(func(c *Config) *string { return &c.ensureCluster().TLS.CA }),
 		},
 		{
 			Env: "QUEEN_MAX_CLOCK_JUMP_DAYS", Scope: Broker, Kind: Number, Default: "30", Min: 1, Max: 36_500,
 			Unit: day,
-			Purpose: "how many days the log clock may jump ahead, also after downtime; " +
-				"a larger jump needs QUEEN_CONFIRM_CLOCK_DATE",
+			Purpose: "the number of days that the log clock may jump ahead; this includes downtime, and a larger " +
+				"jump needs QUEEN_CONFIRM_CLOCK_DATE",
 			field: func(c *Config) any { return &c.MaxClockJump },
 		},
 		{
@@ -177,15 +187,15 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_MAX_BODY_BYTES", Scope: Broker, Kind: Number, Default: "33554432", Min: 1,
 			Max: MaxBodyLimit, Unit: 1,
-			Purpose: "the maximum size of a request body, also after decompression; " +
-				"larger requests are rejected with 413",
+			Purpose: "the maximum number of bytes in a request body; it also applies after decompression, and larger " +
+				"requests are rejected with 413",
 			field: func(c *Config) any { return &c.MaxBody },
 		},
 		{
 			Env: "QUEEN_BODY_MEMORY_MB", Scope: Broker, Kind: Number, Min: 1, Max: 1 << 20, Unit: mib,
 			DefaultDoc: "1/32 of the memory, from 64 to 128",
-			Purpose: "the memory for all request bodies together, and separately for all responses and for all " +
-				"waiting requests; requests that do not fit are rejected with 429",
+			Purpose: "the number of MiB of memory for all request bodies together; all responses get the same " +
+				"amount, and so do all waiting requests. Requests that do not fit are rejected with 429",
 			field: func(c *Config) any { return &c.Limits.BodyMemory },
 		},
 		{
@@ -202,70 +212,73 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_MAX_PARTITIONS", Scope: Broker, Kind: Number, Default: "5000000", Min: 1,
 			Max: math.MaxInt32, Unit: 1,
-			Purpose: "the maximum number of partitions of all queues together, each counted once per " +
-				"consumer group; requests that would create more are rejected with 409",
+			Purpose: "the maximum number of partitions of all queues together; each counts once per consumer group, " +
+				"and requests that would create more are rejected with 409",
 			field: func(c *Config) any { return &c.Limits.Partitions },
 		},
 		{
 			Env: "QUEEN_DISK_RESERVE_MB", Scope: Broker, Kind: Number, Min: 128, Max: math.MaxInt32, Unit: mib,
 			DefaultDoc: "512, or half of the disk if that is less",
-			Purpose:    "the free disk space below which requests that store data are rejected with 507",
-			field:      func(c *Config) any { return &c.Limits.DiskReserve },
+			Purpose: "the number of MiB that must stay free on the disk; below that, requests that store data are " +
+				"rejected with 507",
+			field: func(c *Config) any { return &c.Limits.DiskReserve },
 		},
 		{
 			Env: "QUEEN_ERASE_DEADLINE_SECONDS", Scope: Broker, Kind: Number, Default: "86400",
 			Min: 120, Max: math.MaxInt32, Unit: 1000 * ms,
-			Purpose: "how long a payload may stay on this node's disk after retention or a delete has removed it",
-			field:   func(c *Config) any { return &c.EraseDeadline },
+			Purpose: "the number of seconds that a removed payload may stay on this node's disk; this applies to " +
+				"retention and to deletes",
+			field: func(c *Config) any { return &c.EraseDeadline },
 		},
 		{
 			Env: "QUEEN_SCRUB_INTERVAL_SECONDS", Scope: Broker, Kind: Number, Default: "86400",
 			Min: 1, Max: math.MaxInt32, Unit: 1000 * ms,
-			Purpose: "the time in which this node reads all its files once, to find and repair damage",
+			Purpose: "the number of seconds in which this node reads all its files once to find and repair damage",
 			field:   func(c *Config) any { return &c.ScrubInterval },
 		},
 		{
 			Env: "QUEEN_DEFAULT_RETENTION_SECONDS", Scope: Broker, Kind: Number, Default: "0",
 			Max: math.MaxInt32, Unit: 1,
-			Purpose: "the retentionSeconds of each queue that is created from now on, the same on every node; " +
-				"0 means no limit",
+			Purpose: "the number of seconds that a new queue keeps its records; it sets retentionSeconds, must be " +
+				"the same on every node, and 0 means no limit",
 			field: func(c *Config) any { return &c.DefaultRetention.Seconds },
 		},
 		{
 			Env: "QUEEN_DEFAULT_RETENTION_BYTES", Scope: Broker, Kind: Number, Default: "0", Max: 1 << 50, Unit: 1,
-			Purpose: "the retentionBytes of each queue that is created from now on, the same on every node; " +
-				"0 means no limit",
+			Purpose: "the number of bytes that a new queue keeps; it sets retentionBytes, must be the same on every " +
+				"node, and 0 means no limit",
 			field: func(c *Config) any { return &c.DefaultRetention.Bytes },
 		},
 		{
 			Env: "QUEEN_QUOTA_STORED_MB", Scope: Broker, Kind: Number, Default: "0", Max: math.MaxInt32, Unit: mib,
-			Purpose: "the default for how much a tenant may store (docs/tenants.md); 0 means no limit",
+			Purpose: "the number of MiB that a tenant may store by default; 0 means no limit (docs/tenants.md)",
 			field:   func(c *Config) any { return &c.Quotas.StoredBytes },
 		},
 		{
 			Env: "QUEEN_QUOTA_REQUESTS_PER_SECOND", Scope: Broker, Kind: Number, Default: "0",
 			Max: math.MaxInt32, Unit: 1,
-			Purpose: "the default for how many requests a tenant may send to each node per second; 0 means no limit",
-			field:   func(c *Config) any { return &c.Quotas.RequestsPerSecond },
+			Purpose: "the number of requests per second that a tenant may send to each node by default; 0 means no " +
+				"limit",
+			field: func(c *Config) any { return &c.Quotas.RequestsPerSecond },
 		},
 		{
 			Env: "QUEEN_QUOTA_BYTES_PER_SECOND", Scope: Broker, Kind: Number, Default: "0",
 			Max: math.MaxInt32, Unit: 1,
-			Purpose: "the default for how many bytes of request bodies a tenant may send to each node per second, " +
-				"counted after decompression; 0 means no limit",
+			Purpose: "the number of bytes per second that a tenant may send to each node by default; request bodies " +
+				"count after decompression, and 0 means no limit",
 			field: func(c *Config) any { return &c.Quotas.BytesPerSecond },
 		},
 		{
 			Env: "QUEEN_ENCRYPTION_KEY", Scope: Broker, FromFile: true,
-			Purpose: "the key that encrypts payloads at rest for queues with encryptionEnabled: " +
-				"64 hex digits (32 bytes), the same on every node; it is never logged or returned",
+			Purpose: "the key that encrypts payloads at rest; it applies to queues with encryptionEnabled, has 64 " +
+				"hex digits (32 bytes), is the same on every node, and is never logged or returned",
 			parse: parseEncryptionKey,
 		},
 		{
 			Env: "QUEEN_LOG_FORMAT", Scope: Broker, Kind: Choice, Default: "text", Noun: "log format",
 			Options: []Option{
-				{Value: "text", Aliases: []string{"pretty", "console"}, Description: "is one readable line per event"},
-				{Value: "json", Description: "is one JSON object per event"},
+				{Value: "text", Aliases: []string{"pretty", "console"}, Description: "one readable line per event"},
+				{Value: "json", Description: "one JSON object per event"},
 			},
 			Purpose: "the format of log lines on stderr",
 			parse:   parseLogFormat,
@@ -273,7 +286,7 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_LOG_LEVEL", Scope: Broker, Kind: Choice, Default: "info", Noun: "log level",
 			Options: []Option{
-				{Value: "error", Description: "logs only failures"},
+				{Value: "error", Description: "only failures"},
 				{Value: "warn", Aliases: []string{"warning"}, Description: "adds retries and ineffective settings"},
 				{Value: "info", Description: "adds startup, commits and configuration changes"},
 				{Value: "debug", Description: "adds rejected requests and raft's routine messages"},
@@ -283,8 +296,8 @@ func brokerSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_PPROF_ADDR", Scope: Broker,
-			Purpose: "the host:port that serves Go's profiles at /debug/pprof/ without authentication, " +
-				"such as 127.0.0.1:6060; unset opens no port",
+			Purpose: "the address that serves Go's profiles; write it as host:port, such as 127.0.0.1:6060. The " +
+				"profiles are at /debug/pprof/, without authentication. Unset opens no port",
 			parse: parsePprofAddr,
 		},
 	}
@@ -301,13 +314,13 @@ func processSettings() []Setting {
 			Env: "QUEEN_S3_THREADS", Scope: Process, Kind: Number,
 			Default:    strconv.Itoa(defaultThreads(runtime.NumCPU())),
 			DefaultDoc: "a quarter of the cores, 1 or 2", Min: 1, Max: 64, Unit: 1, Integer: true,
-			Purpose: "how many windows are encoded concurrently, across all sinks",
+			Purpose: "the number of windows that are encoded concurrently, across all sinks",
 			field:   func(c *Config) any { return &c.Sink.Threads },
 		},
 		{
 			Env: "QUEEN_S3_SHUTDOWN_GRACE_MS", Scope: Process, Kind: Number, Default: "30000", Min: 100, Max: 3_600_000,
 			Unit: ms, Integer: true,
-			Purpose: "how long the drain may take, counted from SIGTERM",
+			Purpose: "the number of milliseconds that the drain may take, counted from SIGTERM",
 			field:   func(c *Config) any { return &c.Sink.ShutdownGrace },
 		},
 	}
@@ -317,35 +330,38 @@ func targetSettings() []Setting {
 	return []Setting{
 		{
 			Env: "QUEEN_S3_QUEUES", Scope: PerSink, Required: true,
-			Purpose: "the queues to mirror: comma-separated names, patterns such as `events.*` and exclusions such " +
-				"as `!events.debug`, or `*` for every queue of the tenant; no pattern selects a compacted topic",
+			Purpose: "the list of queues to mirror, such as `orders,events`, or `*` for all queues; the list may " +
+				"have patterns such as `events.*` and exclusions such as `!events.debug`. No pattern selects a " +
+				"compacted topic",
 			parse: parseQueues,
 		},
 		{
 			Env: "QUEEN_S3_ENDPOINT", Scope: PerSink, Required: true,
-			Purpose: "the address of the object store: http:// or https://, a host and an optional port",
-			parse:   parseEndpoint,
+			Purpose: "the URL of the object store, such as https://s3.eu-west-1.amazonaws.com; it has http:// or " +
+				"https://, a host and an optional port",
+			parse: parseEndpoint,
 		},
 		{
 			Env: "QUEEN_S3_REGION", Scope: PerSink, Required: true,
-			Purpose: "the region that requests are signed for; gateways commonly accept us-east-1",
-			parse:   parseRegion,
+			Purpose: "the region of the bucket, such as us-east-1; requests are signed for it, and gateways commonly " +
+				"accept us-east-1",
+			parse: parseRegion,
 		},
 		{
 			Env: "QUEEN_S3_BUCKET", Scope: PerSink, Required: true,
-			Purpose: "the bucket that holds the lake: one name, no slash or space",
+			Purpose: "the name of the bucket that holds the lake; it has no slash or space",
 			parse:   parseBucket,
 		},
 		{
 			Env: "QUEEN_S3_ACCESS_KEY", Scope: PerSink, FromFile: true,
 			DefaultDoc: "the AWS credentials of this process",
-			Purpose:    "the id of the key that requests are signed with",
+			Purpose:    "the access key ID that belongs to QUEEN_S3_SECRET_KEY",
 			field:      func(c *Config) any { return &c.Sink.AccessKey },
 		},
 		{
 			Env: "QUEEN_S3_SECRET_KEY", Scope: PerSink, FromFile: true,
 			DefaultDoc: "the AWS credentials of this process",
-			Purpose:    "the secret of the key that requests are signed with; it is never logged or returned",
+			Purpose:    "the secret access key that belongs to QUEEN_S3_ACCESS_KEY; it is never logged or returned",
 			field:      func(c *Config) any { return &c.Sink.SecretKey },
 		},
 		{
@@ -356,7 +372,7 @@ func targetSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_S3_PREFIX", Scope: PerSink, Default: "queen",
-			Purpose: "the root of every object key; outer slashes are dropped",
+			Purpose: "the path of the lake inside the bucket, such as queen or data/raw; outer slashes are dropped",
 			parse:   parsePrefix,
 		},
 		{
@@ -365,7 +381,7 @@ func targetSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.PathStyle },
 		},
 		{
-			Env: "QUEEN_S3_SSE", Scope: PerSink, Kind: Choice, Noun: "mode",
+			Env: "QUEEN_S3_SSE", Scope: PerSink, Kind: Choice, Noun: "mode of encryption",
 			Options: []Option{
 				{Value: "AES256", Description: "encrypts with the store's own keys"},
 				{Value: "aws:kms", Aliases: []string{"kms"}, Description: "encrypts with a KMS key"},
@@ -392,8 +408,8 @@ func outputSettings() []Setting {
 		{
 			Env: "QUEEN_S3_FORMAT", Scope: PerSink, Kind: Choice, Default: "jsonl", Noun: "format",
 			Options: []Option{
-				{Value: "jsonl", Aliases: []string{"json", "ndjson"}, Description: "is one JSON line per record"},
-				{Value: "parquet", Description: "is a columnar format"},
+				{Value: "jsonl", Aliases: []string{"json", "ndjson"}, Description: "one JSON line per record"},
+				{Value: "parquet", Description: "a columnar format"},
 			},
 			Purpose: "the format of data objects",
 			field:   func(c *Config) any { return &c.Sink.Format },
@@ -401,11 +417,11 @@ func outputSettings() []Setting {
 		{
 			Env: "QUEEN_S3_COMPRESSION", Scope: PerSink, Kind: Choice, Default: "zstd", Noun: "codec",
 			Options: []Option{
-				{Value: "zstd", Aliases: []string{"zst"}, Description: "is the smallest and fastest"},
-				{Value: "gzip", Aliases: []string{"gz"}, Description: "is the most widely supported"},
+				{Value: "zstd", Aliases: []string{"zst"}, Description: "smallest and fastest"},
+				{Value: "gzip", Aliases: []string{"gz"}, Description: "most widely supported"},
 				{
 					Value: "none", Aliases: []string{"off"},
-					Description: "writes plain text; for Parquet see QUEEN_S3_PARQUET_CODEC",
+					Description: "plain JSONL; Parquet has its own setting, QUEEN_S3_PARQUET_CODEC",
 				},
 			},
 			Purpose: "the compression of JSONL objects",
@@ -414,25 +430,25 @@ func outputSettings() []Setting {
 		{
 			Env: "QUEEN_S3_PARQUET_CODEC", Scope: PerSink, Kind: Choice, Default: "zstd", Noun: "codec",
 			Options: []Option{
-				{Value: "zstd", Aliases: []string{"zst"}, Description: "is the smallest"},
-				{Value: "snappy", Aliases: []string{"snap"}, Description: "is the quickest to read"},
+				{Value: "zstd", Aliases: []string{"zst"}, Description: "smallest"},
+				{Value: "snappy", Aliases: []string{"snap"}, Description: "quickest to read"},
 			},
 			Purpose: "the codec of Parquet objects",
 			field:   func(c *Config) any { return &c.Sink.ParquetCodec },
 		},
 		{
 			Env: "QUEEN_S3_COMPRESSION_LEVEL", Scope: PerSink, Kind: Number, Default: "0", Max: 9, Unit: 1,
-			Purpose: "the level of zstd or gzip: a higher one is slower, and usually smaller; " +
-				"0 selects 1 for zstd and 6 for gzip, and zstd rounds down to 1, 3 or 6",
+			Purpose: "the compression level of zstd or gzip; a higher one is slower, and usually smaller; 0 selects " +
+				"1 for zstd and 6 for gzip, and zstd rounds down to 1, 3 or 6",
 			field: func(c *Config) any { return &c.Sink.CompressionLevel },
 		},
 		{
 			Env: "QUEEN_S3_LAYOUT", Scope: PerSink, Kind: Choice, Default: "merged", Noun: "layout",
 			Options: []Option{
-				{Value: "merged", Description: "is one object per window"},
+				{Value: "merged", Description: "one object per window"},
 				{
 					Value: "per-partition", Aliases: []string{"per_partition", "perpartition"},
-					Description: "is one object per partition and window",
+					Description: "one object per partition and window",
 				},
 			},
 			Purpose: "how a window is spread over objects",
@@ -443,13 +459,13 @@ func outputSettings() []Setting {
 			Options: []Option{
 				{
 					Value: "hour", Aliases: []string{"hourly"},
-					Description: "keeps every object inside the hour of its path",
+					Description: "no window crosses a full hour",
 				},
 				{
 					Value: "day", Aliases: []string{"daily"},
-					Description: "keeps it inside the day and drops hour= from the path",
+					Description: "no window crosses midnight, and keys have no hour=",
 				},
-				{Value: "none", Aliases: []string{"off"}, Description: "lets a window cross both"},
+				{Value: "none", Aliases: []string{"off"}, Description: "a window may cross both"},
 			},
 			Purpose: "the boundary that no window crosses",
 			field:   func(c *Config) any { return &c.Sink.Align },
@@ -458,38 +474,38 @@ func outputSettings() []Setting {
 			Env: "QUEEN_S3_HOUR_MARKERS", Scope: PerSink, Kind: Boolean, Default: "false",
 			Purpose: "whether to write a marker object when an hour of a queue is complete; " +
 				"this needs the alignment hour",
-			parse: parseHourMarkers,
+			field: func(c *Config) any { return &c.Sink.HourMarkers },
 		},
 		{
 			Env: "QUEEN_S3_ICEBERG", Scope: PerSink, Kind: Boolean, Default: "false",
 			Purpose: "whether to publish each queue as an Apache Iceberg table; " +
 				"this needs the format parquet, and the alignment hour or day",
-			parse: parseIceberg,
+			field: func(c *Config) any { return &c.Sink.Iceberg },
 		},
 		{
 			Env: "QUEEN_S3_ICEBERG_INTERVAL_MS", Scope: PerSink, Kind: Number, Default: "60000", Min: 1000,
 			Max: 600_000, Unit: ms,
-			Purpose: "the time between two versions of a busy Iceberg table; the table trails the lake by up to " +
-				"this long, and a shorter time writes more metadata",
+			Purpose: "the number of milliseconds between two versions of a busy Iceberg table; the table trails the " +
+				"lake by up to this long, and a shorter time writes more metadata",
 			field: func(c *Config) any { return &c.Sink.IcebergInterval },
 		},
 		{
 			Env: "QUEEN_S3_ICEBERG_SNAPSHOT_HOURS", Scope: PerSink, Kind: Number, Default: "24", Max: 8760,
 			Unit: 3_600_000 * ms,
-			Purpose: "how many hours an Iceberg table keeps a snapshot after a newer snapshot has replaced it; " +
+			Purpose: "the number of hours that an Iceberg table keeps a snapshot after a newer one has replaced it; " +
 				"a table keeps at most 1,000 snapshots",
 			field: func(c *Config) any { return &c.Sink.IcebergSnapshotAge },
 		},
 		{
-			Env: "QUEEN_S3_START", Scope: PerSink, Kind: Choice, Default: "latest", Noun: "start",
+			Env: "QUEEN_S3_START", Scope: PerSink, Kind: Choice, Default: "latest", Noun: "start position",
 			Options: []Option{
 				{
 					Value: "latest", Aliases: []string{"now", "end"},
-					Description: "begins at the time when the sink was first configured for the queue",
+					Description: "from when the sink was first configured for the queue",
 				},
 				{
 					Value: "earliest", Aliases: []string{"beginning"},
-					Description: "begins at the oldest retained record",
+					Description: "from the oldest retained record",
 				},
 			},
 			Purpose: "where the sink starts in a queue that it has not mirrored before; it is decided once per queue",
@@ -497,14 +513,15 @@ func outputSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_S3_TARGET_MB", Scope: PerSink, Kind: Number, Default: "128", Min: 1, Max: 5120, Unit: mib,
-			Purpose: "how many MiB of uncompressed records close a window",
+			Purpose: "the number of MiB of uncompressed records at which a window closes",
 			field:   func(c *Config) any { return &c.Sink.TargetBytes },
 		},
 		{
 			Env: "QUEEN_S3_MAX_WINDOW_MS", Scope: PerSink, Kind: Number, Default: "300000", Min: 100,
 			Max: 86_400_000, Unit: ms,
-			Purpose: "how long a window may stay open; the lake trails the log by about this long",
-			field:   func(c *Config) any { return &c.Sink.MaxWindow },
+			Purpose: "the number of milliseconds that a window may stay open; the lake trails the log by about this " +
+				"long",
+			field: func(c *Config) any { return &c.Sink.MaxWindow },
 		},
 	}
 }
@@ -513,16 +530,16 @@ func nodeSettings() []Setting {
 	return []Setting{
 		{
 			Env: "QUEEN_S3_MEMORY_MB", Scope: Node, Kind: Number, Default: "512", Min: 1, Max: 1_048_576, Unit: mib,
-			Purpose: "the total memory budget of all sinks on this node, in MiB",
+			Purpose: "the number of MiB of memory that all sinks of this node may use together",
 			field:   func(c *Config) any { return &c.Sink.MemoryBytes },
 		},
 		{
 			// A tenant cannot set this, because compaction parses the Parquet objects in the
 			// bucket. The Parquet library can allocate gigabytes for a crafted file.
 			Env: "QUEEN_S3_ICEBERG_COMPACT", Scope: Node, Kind: Boolean, Default: "false",
-			Purpose: "whether to merge the small objects of finished days into copies that the Iceberg tables " +
-				"list instead; this does not apply to the sinks of tenants",
-			parse: parseIcebergCompact,
+			Purpose: "whether to compact the small objects of finished days; the Iceberg tables then list merged " +
+				"copies instead. This does not apply to the sinks of tenants",
+			field: func(c *Config) any { return &c.Sink.IcebergCompact },
 		},
 		{
 			Env: "QUEEN_S3_GLUE_DATABASE", Scope: Node, Kind: Text,
@@ -537,32 +554,34 @@ func nodeSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_S3_FETCH_CONCURRENCY", Scope: Node, Kind: Number, Default: "4", Min: 1, Max: 256, Unit: 1,
-			Purpose: "how many cores may read and compress one window; lower it to slow down a backfill",
+			Purpose: "the number of cores that may read and compress one window; lower it to slow down a backfill",
 			field:   func(c *Config) any { return &c.Sink.FetchConcurrency },
 		},
 		{
 			Env: "QUEEN_S3_DISCOVERY_INTERVAL_MS", Scope: Node, Kind: Number, Default: "2000", Min: 10,
 			Max: 3_600_000, Unit: ms,
-			Purpose: "how often the sink polls for queues with new records",
+			Purpose: "the number of milliseconds between the sink's polls for new records",
 			field:   func(c *Config) any { return &c.Sink.DiscoveryInterval },
 		},
 		{
 			Env: "QUEEN_S3_SAFE_GUARD_MS", Scope: Node, Kind: Number, Default: "5000", Min: 0, Max: 3_600_000, Unit: ms,
-			Purpose: "how far behind safeTime a window must end",
-			field:   func(c *Config) any { return &c.Sink.SafeGuard },
+			Purpose: "the number of milliseconds that the sink stays behind the end of the log; a window ends at " +
+				"least this long before safeTime",
+			field: func(c *Config) any { return &c.Sink.SafeGuard },
 		},
 		{
 			Env: "QUEEN_S3_LEASE_TTL_MS", Scope: Node, Kind: Number, Default: "30000", Min: 1000,
 			Max: 3_600_000, Unit: ms,
-			Purpose: "how long an unresponsive node keeps its queues; leases are renewed every third of this",
-			field:   func(c *Config) any { return &c.Sink.LeaseTTL },
+			Purpose: "the number of milliseconds that an unresponsive node keeps its queues; leases are renewed " +
+				"every third of this",
+			field: func(c *Config) any { return &c.Sink.LeaseTTL },
 		},
 		{
 			Env: "QUEEN_S3_MULTIPART_THRESHOLD_MB", Scope: Node, Kind: Number, Default: "64", Min: 5,
 			Max: 5120, Unit: mib,
-			Purpose: "the size in MiB above which an object is uploaded in parts; " +
-				"it is capped at one and a half parts (a part is a twelfth of the memory, 5 to 16 MiB). " +
-				"A redo is uploaded in parts above 5 MiB, and so is a backlog unless this is set",
+			Purpose: "the number of MiB above which an object is uploaded in parts; it is capped at one and a half " +
+				"parts (a part is a twelfth of the memory, 5 to 16 MiB). A redo is uploaded in parts above 5 MiB, " +
+				"and so is a backlog unless this is set",
 			parse: func(s *Setting, c *Config, env environment, v string) error {
 				_, c.Sink.MultipartThresholdSet = env[s.Env]
 				return s.store(&c.Sink.MultipartThreshold, v)
@@ -570,8 +589,8 @@ func nodeSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_S3_CHECKPOINT_EVERY", Scope: Node, Kind: Number, Default: "20", Min: 1, Max: 100_000, Unit: 1,
-			Purpose: "the number of windows between checkpoint objects, which record each partition's next offset; " +
-				"the sink never reads them",
+			Purpose: "the number of windows between two checkpoint objects; a checkpoint records each partition's " +
+				"next offset, and the sink never reads it",
 			field: func(c *Config) any { return &c.Sink.CheckpointEvery },
 		},
 		{
@@ -582,18 +601,18 @@ func nodeSettings() []Setting {
 		{
 			Env: "QUEEN_S3_CRASH_AT", Scope: Node, Kind: Choice, Default: "never", Noun: "fault point",
 			Options: []Option{
-				{Value: "never", Aliases: []string{"off", "none"}, Description: "is off"},
-				{Value: "after_intent", Description: "is right after the intent"},
-				{Value: "mid_upload", Description: "is between two parts, or after the data object"},
-				{Value: "after_upload", Description: "is after the manifest"},
-				{Value: "before_commit", Description: "is before the pointer moves"},
-				{Value: "after_commit", Description: "is right after it moved"},
-				{Value: "after_iceberg_copy", Description: "is after the copy of a compaction"},
-				{Value: "after_iceberg_copy_manifest", Description: "is after the JSON file beside the copy"},
-				{Value: "after_iceberg_manifest", Description: "is after an Iceberg manifest file"},
-				{Value: "after_iceberg_list", Description: "is after the manifest list"},
-				{Value: "after_iceberg_metadata", Description: "is after the metadata file"},
-				{Value: "after_iceberg_hint", Description: "is after the version hint"},
+				{Value: "never", Aliases: []string{"off", "none"}, Description: "no crash"},
+				{Value: "after_intent", Description: "right after the intent"},
+				{Value: "mid_upload", Description: "between two parts, or after the data object"},
+				{Value: "after_upload", Description: "after the manifest"},
+				{Value: "before_commit", Description: "before the pointer moves"},
+				{Value: "after_commit", Description: "right after the pointer has moved"},
+				{Value: "after_iceberg_copy", Description: "after the copy of a compaction"},
+				{Value: "after_iceberg_copy_manifest", Description: "after the JSON file beside the copy"},
+				{Value: "after_iceberg_manifest", Description: "after an Iceberg manifest file"},
+				{Value: "after_iceberg_list", Description: "after the manifest list"},
+				{Value: "after_iceberg_metadata", Description: "after the metadata file"},
+				{Value: "after_iceberg_hint", Description: "after the version hint"},
 			},
 			Purpose: "where the broker aborts itself; for crash tests only",
 			field:   func(c *Config) any { return &c.Sink.CrashAt },

@@ -47,7 +47,7 @@ func (s *Setting) Field() string {
 // per-sink settings by their field names. The result inherits only the node-wide settings from s. A
 // tenant's sink never uses the AWS credentials of the process.
 //
-// The error is one sentence that names the field. The error never contains secretKey.
+// The error is one line that names each missing or invalid field. It never contains secretKey.
 func (s Sink) ForTenant(tenant string, document []byte, secretKey secret.String) (*Sink, error) {
 	key := strings.TrimSpace(secretKey.Reveal())
 	switch {
@@ -56,15 +56,17 @@ func (s Sink) ForTenant(tenant string, document []byte, secretKey secret.String)
 	case key == "":
 		return nil, errors.New("the secret key is not set")
 	}
-	c := Config{Sink: s.nodeWide()}
-	c.Sink.Tenant = tenant
 	env, err := parseDocument(document)
 	if err == nil {
 		env["QUEEN_S3_SECRET_KEY"] = key
-		if err = c.loadPerSink(env); err == nil {
-			return c.Sink, nil
+		l := loader{c: Config{Sink: s.nodeWide()}, env: env}
+		l.c.Sink.Tenant = tenant
+		l.loadPerSink()
+		if len(l.errs) == 0 {
+			return l.c.Sink, nil
 		}
-		err = errors.New(sinkVar.ReplaceAllStringFunc(err.Error(), fieldName))
+		text := strings.ReplaceAll(l.errs.Error(), "\n", "; ")
+		err = errors.New(sinkVar.ReplaceAllStringFunc(text, fieldName))
 	}
 	if bytes.Contains(document, []byte(key)) { // the secret was pasted into another field too
 		err = errors.New(strings.ReplaceAll(err.Error(), key, secret.Mask))
@@ -107,8 +109,7 @@ func parseDocument(document []byte) (environment, error) {
 		}
 		text, err := setting.fieldText(fields[name])
 		if err != nil {
-			return nil, fmt.Errorf("%s %w. It is %s",
-				name, err, sinkVar.ReplaceAllStringFunc(setting.Purpose, fieldName))
+			return nil, fmt.Errorf("%s %w. %s", name, err, sinkVar.ReplaceAllStringFunc(setting.explain(), fieldName))
 		}
 		text = strings.TrimSpace(text)
 		if text != "" {

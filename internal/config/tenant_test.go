@@ -54,6 +54,7 @@ func TestInvalidTenantDocumentNamesTheField(t *testing.T) {
 		`"format":"hidden"`:   "format=***",
 		`"iceberg":true`:      "iceberg=true needs Parquet objects, but the format is jsonl: set format=parquet",
 
+		`"region":null,"bucket":null`:                      "such as us-east-1; bucket is not set",
 		`"iceberg":true,"format":"parquet","align":"none"`: "the alignment is none: set align to hour or day",
 	} {
 		_, err := Sink{}.ForTenant("t", []byte(`{`+tenantFields+`,`+field+`}`), "hidden")

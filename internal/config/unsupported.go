@@ -53,7 +53,7 @@ func isKubernetesVar(name, value string) bool {
 }
 
 // warnings returns one message for each variable that has no effect.
-func warnings(env environment, sinkEnabled bool) []string {
+func warnings(env environment) []string {
 	known := map[string]bool{
 		"QUEEN_S3_PARTITIONS": true,
 		brokerVar:             true, proxyVar: true, tokenVar: true, tokenVar + fileSuffix: true, caFileVar: true,
@@ -83,7 +83,7 @@ func warnings(env environment, sinkEnabled bool) []string {
 	if len(obsolete) > 0 {
 		out = append(out, strings.Join(obsolete, " and ")+" belonged to the standalone sink: ignored")
 	}
-	return slices.Concat(out, quoteWarnings(env), ineffectiveWarnings(env, sinkEnabled))
+	return append(out, quoteWarnings(env)...)
 }
 
 // quoteWarnings warns about values in quotes, which `docker run --env-file` does not remove. The
@@ -100,12 +100,44 @@ func quoteWarnings(env environment) []string {
 	return out
 }
 
-// ineffectiveWarnings warns about valid settings that other settings make ineffective.
-func ineffectiveWarnings(env environment, sinkEnabled bool) []string {
-	if _, ok := env["QUEEN_S3_QUEUES"]; ok && !sinkEnabled {
-		return []string{"QUEEN_S3_QUEUES is set, but QUEEN_S3_EMBEDDED is not true: the sink does not run"}
+// ineffectiveWarnings warns about the settings of a part of the broker that is off.
+func (l *loader) ineffectiveWarnings() (out []string) {
+	warn := func(part, prefix, enabler, value string) {
+		ignored := l.env.settingsBehind(enabler, prefix)
+		if len(ignored) > 0 {
+			out = append(out, fmt.Sprintf("ignoring %s, because %s is off: set %s=%s to turn it on",
+				summarize(ignored), part, enabler, value))
+		}
 	}
-	return nil
+	if l.c.Sink == nil {
+		warn("the sink", sinkVarPrefix, sinkSwitch, "true")
+	}
+	if l.c.Proxy == nil {
+		warn("the proxy", "QUEEN_PROXY_", "QUEEN_PROXY_EMBEDDED", "true")
+	}
+	if l.c.Kafka == nil {
+		warn("the Kafka listener", "QUEEN_KAFKA_", "QUEEN_KAFKA_PORT", "9092")
+	}
+	return out
+}
+
+// settingsBehind returns the settings that are set and have a prefix, other than enabler.
+func (env environment) settingsBehind(enabler, prefix string) (names []string) {
+	for _, s := range Settings() {
+		isSet := env[s.Env] != "" || (s.FromFile && env[s.Env+fileSuffix] != "")
+		if isSet && strings.HasPrefix(s.Env, prefix) && s.Env != enabler && !isKubernetesVar(s.Env, env[s.Env]) {
+			names = append(names, s.Env)
+		}
+	}
+	return names
+}
+
+// summarize names one or two settings, or else the first one and the number of the others.
+func summarize(names []string) string {
+	if len(names) > 2 {
+		return fmt.Sprintf("%s and %d more settings", names[0], len(names)-1)
+	}
+	return enumerate(names, "and")
 }
 
 // hasOwnPrefix reports whether a variable is meant for this program.

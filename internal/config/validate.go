@@ -2,7 +2,9 @@ package config
 
 import (
 	"encoding/hex"
+	"errors"
 	"fmt"
+	"net/netip"
 	"net/url"
 	"regexp"
 	"slices"
@@ -25,8 +27,8 @@ func parseNodeID(s *Setting, c *Config, env environment, v string) error {
 	digits := host[len(strings.TrimRight(host, "0123456789")):]
 	n, err := strconv.ParseInt(digits, 10, 32)
 	if err != nil || n >= s.Max {
-		return fmt.Errorf("%s=ordinal needs a host name that ends in a number, and %s does not. It is %s",
-			s.Env, oneLine(host), s.Purpose)
+		return fmt.Errorf("%s=ordinal needs a host name that ends in a number, and %s does not: "+
+			"set the node's ID as a number", s.Env, oneLine(host))
 	}
 	c.NodeID = int(n) + 1
 	return nil
@@ -36,7 +38,8 @@ func parseNodeID(s *Setting, c *Config, env environment, v string) error {
 // real key.
 func parseEncryptionKey(s *Setting, c *Config, _ environment, v string) error {
 	if raw, err := hex.DecodeString(v); err != nil || len(raw) != 32 {
-		return fmt.Errorf("%s is not 64 hex digits. It is %s", s.Env, s.Purpose)
+		return fmt.Errorf("%s is not 64 hex digits. %s: copy it again, "+
+			"or generate your first key with `openssl rand -hex 32`", s.Env, s.explain())
 	}
 	c.EncryptionKey = secret.String(v)
 	return nil
@@ -59,9 +62,23 @@ func parseLogLevel(s *Setting, c *Config, _ environment, v string) error {
 
 func parsePprofAddr(s *Setting, c *Config, _ environment, v string) error {
 	if !isListenAddress(v) {
-		return fmt.Errorf("%s=%s is not host:port. It is %s", s.Env, oneLine(v), s.Purpose)
+		return fmt.Errorf("%s=%s is not host:port, such as 127.0.0.1:6060. %s", s.Env, oneLine(v), s.explain())
 	}
 	c.PprofAddr = v
+	return nil
+}
+
+func parseBind(s *Setting, c *Config, _ environment, v string) error {
+	return s.storeBind(&c.Bind, v)
+}
+
+// storeBind assigns the host that a listener binds.
+func (s *Setting) storeBind(field *string, v string) error {
+	if _, err := netip.ParseAddr(v); err != nil && strings.Trim(v, nameChars) != "" {
+		return fmt.Errorf("%s=%s is not an IP address or a host name, such as 0.0.0.0: "+
+			"leave out the scheme, the port and brackets", s.Env, oneLine(hidePassword(v)))
+	}
+	*field = v
 	return nil
 }
 
@@ -84,7 +101,7 @@ func parseQueues(s *Setting, c *Config, _ environment, v string) error {
 	selectsMore := func(name string) bool { return name != "*" && !strings.HasPrefix(name, "!") }
 	switch {
 	case len(names) == 0:
-		return fmt.Errorf("%s=%s names no queue. It is %s", s.Env, oneLine(v), s.Purpose)
+		return fmt.Errorf("%s=%s names no queue. %s", s.Env, oneLine(v), s.explain())
 	case len(names) == 1 && names[0] == "*":
 		c.Sink.All = true
 		return nil
@@ -101,7 +118,7 @@ func parseQueues(s *Setting, c *Config, _ environment, v string) error {
 func parseEndpoint(s *Setting, c *Config, _ environment, v string) error {
 	endpoint, err := checkEndpoint(v)
 	if err != nil {
-		return fmt.Errorf("%s=%s %w. It is %s", s.Env, oneLine(hidePassword(v)), err, s.Purpose)
+		return fmt.Errorf("%s=%s %w. %s", s.Env, oneLine(hidePassword(v)), err, s.explain())
 	}
 	c.Sink.Endpoint = endpoint
 	return nil
@@ -153,7 +170,7 @@ func hidePassword(v string) string {
 
 func parseRegion(s *Setting, c *Config, _ environment, v string) error {
 	if strings.Trim(v, nameChars) != "" {
-		return fmt.Errorf("%s=%s is not a region name. It is %s", s.Env, oneLine(v), s.Purpose)
+		return fmt.Errorf("%s=%s is not a region name. %s", s.Env, oneLine(v), s.explain())
 	}
 	c.Sink.Region = v
 	return nil
@@ -181,93 +198,85 @@ func parseBucket(s *Setting, c *Config, _ environment, v string) error {
 func parsePrefix(s *Setting, c *Config, _ environment, v string) error {
 	prefix := strings.Trim(v, "/")
 	if prefix == "" {
-		return fmt.Errorf("%s=%s is empty without its slashes. It is %s", s.Env, oneLine(v), s.Purpose)
+		return fmt.Errorf("%s=%s has nothing but slashes. %s", s.Env, oneLine(v), s.explain())
 	}
 	for segment := range strings.SplitSeq(prefix, "/") {
 		switch segment {
 		case "":
-			return fmt.Errorf("%s=%s has an empty segment between two slashes. It is %s", s.Env, oneLine(v), s.Purpose)
+			return fmt.Errorf("%s=%s has an empty segment between two slashes. %s", s.Env, oneLine(v), s.explain())
 		case ".", "..":
-			return fmt.Errorf("%s=%s has a segment `%s`, which some stores resolve. It is %s",
-				s.Env, oneLine(v), segment, s.Purpose)
+			return fmt.Errorf("%s=%s has the segment `%s`, which some stores treat as a relative path. %s",
+				s.Env, oneLine(v), segment, s.explain())
 		}
 		if strings.ContainsFunc(segment, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-			return fmt.Errorf("%s=%s has a control character in it. It is %s", s.Env, oneLine(v), s.Purpose)
+			return fmt.Errorf("%s=%s has a control character in it. %s", s.Env, oneLine(v), s.explain())
 		}
 	}
 	c.Sink.Prefix = prefix
 	return nil
 }
 
-// parseIceberg relies on the order of the table: the format and the alignment are already set.
-func parseIceberg(s *Setting, c *Config, _ environment, v string) (err error) {
-	switch c.Sink.Iceberg, err = s.parseBool(v); {
-	case err != nil || !c.Sink.Iceberg:
-		return err
-	case c.Sink.Format != "parquet":
-		return fmt.Errorf("%s=%s needs Parquet objects, but the format is %s: set QUEEN_S3_FORMAT=parquet",
-			s.Env, oneLine(v), c.Sink.Format)
-	case c.Sink.Align == "none":
-		return fmt.Errorf("%s=%s needs windows that stay within a day, but the alignment is none: "+
-			"set QUEEN_S3_ALIGN to hour or day", s.Env, oneLine(v))
+// checkOutput validates the settings of one sink together.
+func (l *loader) checkOutput() {
+	s := l.c.Sink
+	if s.SSEKMSKeyID != "" && s.SSE != "aws:kms" {
+		l.rule(errors.New("QUEEN_S3_SSE_KMS_KEY_ID is set but QUEEN_S3_SSE is not aws:kms: "+
+			"the key id would be ignored"),
+			"QUEEN_S3_SSE_KMS_KEY_ID", "QUEEN_S3_SSE")
 	}
-	return nil
-}
-
-func parseHourMarkers(s *Setting, c *Config, _ environment, v string) (err error) {
-	c.Sink.HourMarkers, err = s.parseBool(v)
-	if c.Sink.HourMarkers && c.Sink.Align != "hour" {
-		return fmt.Errorf("%s=%s needs windows that stay within an hour, but the alignment is %s: "+
-			"set QUEEN_S3_ALIGN=hour", s.Env, oneLine(v), c.Sink.Align)
+	if s.HourMarkers && s.Align != "hour" {
+		l.rule(fmt.Errorf("QUEEN_S3_HOUR_MARKERS=true needs windows that stay within an hour, but the alignment is "+
+			"%s: set QUEEN_S3_ALIGN=hour", s.Align), "QUEEN_S3_HOUR_MARKERS", "QUEEN_S3_ALIGN")
 	}
-	return err
+	if s.Iceberg && s.Format != "parquet" {
+		l.rule(fmt.Errorf("QUEEN_S3_ICEBERG=true needs Parquet objects, but the format is %s: "+
+			"set QUEEN_S3_FORMAT=parquet", s.Format), "QUEEN_S3_ICEBERG", "QUEEN_S3_FORMAT")
+	}
+	if s.Iceberg && s.Align == "none" {
+		l.rule(errors.New("QUEEN_S3_ICEBERG=true needs windows that stay within a day, but the alignment is none: "+
+			"set QUEEN_S3_ALIGN to hour or day"), "QUEEN_S3_ICEBERG", "QUEEN_S3_ALIGN")
+	}
 }
 
 // minCompactionMemory is the smallest memory budget that has room for a compaction, which takes
 // about 100 MiB, beside two large windows.
 const minCompactionMemory = 256 << 20
 
-// parseIcebergCompact relies on the order of the table: Iceberg and the memory budget are already
-// set.
-func parseIcebergCompact(s *Setting, c *Config, _ environment, v string) (err error) {
-	switch c.Sink.IcebergCompact, err = s.parseBool(v); {
-	case err != nil || !c.Sink.IcebergCompact:
-		return err
-	case !c.Sink.Iceberg:
-		return fmt.Errorf("%s=%s needs Iceberg tables: set QUEEN_S3_ICEBERG=true", s.Env, oneLine(v))
-	case c.Sink.MemoryBytes < minCompactionMemory:
-		return fmt.Errorf("%s=%s needs a larger memory budget than %d MiB: set QUEEN_S3_MEMORY_MB to at least %d",
-			s.Env, oneLine(v), c.Sink.MemoryBytes>>20, minCompactionMemory>>20)
+// checkTableUpkeep validates the node-wide settings for Iceberg tables: compaction and AWS Glue.
+func (l *loader) checkTableUpkeep() {
+	s := l.c.Sink
+	if s.IcebergCompact && !s.Iceberg {
+		l.rule(errors.New("QUEEN_S3_ICEBERG_COMPACT=true needs Iceberg tables: set QUEEN_S3_ICEBERG=true"),
+			"QUEEN_S3_ICEBERG_COMPACT", "QUEEN_S3_ICEBERG")
 	}
-	return nil
+	if s.IcebergCompact && s.MemoryBytes < minCompactionMemory {
+		l.rule(fmt.Errorf("QUEEN_S3_ICEBERG_COMPACT=true needs a larger memory budget than %d MiB: "+
+			"set QUEEN_S3_MEMORY_MB to at least %d", s.MemoryBytes>>20, minCompactionMemory>>20),
+			"QUEEN_S3_ICEBERG_COMPACT", "QUEEN_S3_MEMORY_MB")
+	}
+	if s.GlueDatabase != "" && !s.Iceberg {
+		l.rule(fmt.Errorf("QUEEN_S3_GLUE_DATABASE=%s needs Iceberg tables: set QUEEN_S3_ICEBERG=true", s.GlueDatabase),
+			"QUEEN_S3_GLUE_DATABASE", "QUEEN_S3_ICEBERG")
+	}
+	if s.GlueEndpoint != "" && s.GlueDatabase == "" {
+		l.rule(fmt.Errorf("QUEEN_S3_GLUE_ENDPOINT=%s has no effect: set QUEEN_S3_GLUE_DATABASE too", s.GlueEndpoint),
+			"QUEEN_S3_GLUE_ENDPOINT", "QUEEN_S3_GLUE_DATABASE")
+	}
 }
 
-// parseGlueDatabase relies on the order of the table: Iceberg is already set.
 func parseGlueDatabase(s *Setting, c *Config, _ environment, v string) error {
-	switch {
-	case v == "":
-	case len(v) > 255 || strings.Trim(v, "abcdefghijklmnopqrstuvwxyz0123456789_-") != "":
-		return fmt.Errorf("%s=%s is not the name of a database: use at most 255 of a-z, 0-9, _ and -",
-			s.Env, oneLine(v))
-	case !c.Sink.Iceberg:
-		return fmt.Errorf("%s=%s needs Iceberg tables: set QUEEN_S3_ICEBERG=true", s.Env, v)
+	if len(v) > 255 || strings.Trim(v, "abcdefghijklmnopqrstuvwxyz0123456789_-") != "" {
+		return fmt.Errorf("%s=%s is not the name of a database: use up to 255 lowercase letters, digits, "+
+			"underscores and hyphens", s.Env, oneLine(v))
 	}
 	c.Sink.GlueDatabase = v
 	return nil
 }
 
-// parseGlueEndpoint relies on the order of the table: the database is already set.
 func parseGlueEndpoint(s *Setting, c *Config, _ environment, v string) (err error) {
-	if v == "" {
-		return nil
-	}
-	shown := oneLine(hidePassword(v))
 	if c.Sink.GlueEndpoint, err = checkEndpoint(v); err != nil {
 		return fmt.Errorf("%s=%s is not a URL with only a host and an optional port, such as "+
-			"https://glue.eu-west-1.amazonaws.com", s.Env, shown)
-	}
-	if c.Sink.GlueDatabase == "" {
-		return fmt.Errorf("%s=%s has no effect: set QUEEN_S3_GLUE_DATABASE too", s.Env, shown)
+			"https://glue.eu-west-1.amazonaws.com", s.Env, oneLine(hidePassword(v)))
 	}
 	return nil
 }
@@ -276,8 +285,9 @@ func parseSinkName(s *Setting, c *Config, _ environment, v string) error {
 	bad := strings.ContainsFunc(v, func(r rune) bool { return r > 0x7f || !strings.ContainsRune(nameChars, r) })
 	if bad || len(v) > 64 {
 		return fmt.Errorf(
-			"%s=%s is not a sink name: 1..=64 of [A-Za-z0-9._-]. It scopes the KV documents and is in no object key, "+
-				"so two sinks that mirror one queue into one bucket need different QUEEN_S3_PREFIX", s.Env, oneLine(v))
+			"%s=%s is not a sink name: use 1..=64 of [A-Za-z0-9._-]. The name scopes the sink's KV documents, "+
+				"but is not part of object keys, so two sinks in one bucket each need their own QUEEN_S3_PREFIX",
+			s.Env, oneLine(v))
 	}
 	c.Sink.Name = v
 	return nil

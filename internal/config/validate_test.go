@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,13 +18,13 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 	long := strings.Repeat("s", 65)
 	for _, c := range []struct{ env, want string }{
 		{"QUEEN_S3_MAX_WINDOW_MS=50",
-			sink + "QUEEN_S3_MAX_WINDOW_MS=50 is outside 100..=86400000. It is how long a window may stay open; " +
-				"the lake trails the log by about this long"},
+			sink + "QUEEN_S3_MAX_WINDOW_MS=50 is outside 100..=86400000. " +
+				"It is the number of milliseconds that a window may stay open"},
 		{"QUEEN_S3_MAX_WINDOW_MS=86400001",
 			sink + "QUEEN_S3_MAX_WINDOW_MS=86400001 is outside 100..=86400000. It is *"},
 		{"QUEEN_S3_TARGET_MB=1e3",
-			sink + "QUEEN_S3_TARGET_MB=1e3 is not a whole number. It is how many MiB of uncompressed records close " +
-				"a window, in 1..=5120"},
+			sink + "QUEEN_S3_TARGET_MB=1e3 is not a whole number. It is the number of MiB of uncompressed " +
+				"records at which a window closes, in 1..=5120"},
 		{"QUEEN_S3_TARGET_MB=+5", sink + "QUEEN_S3_TARGET_MB=+5 is not a whole number. *"},
 		{"QUEEN_S3_TARGET_MB=0", sink + "QUEEN_S3_TARGET_MB=0 is outside 1..=5120. *"},
 		{"QUEEN_S3_TARGET_MB=99999999999999999999",
@@ -40,25 +41,25 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 		{"QUEEN_S3_THREADS=65", sink + "QUEEN_S3_THREADS=65 is not an integer in 1..=64"},
 		{"QUEEN_S3_THREADS=two", sink + "QUEEN_S3_THREADS=two is not an integer in 1..=64"},
 		{"QUEEN_S3_SHUTDOWN_GRACE_MS=99", sink + "QUEEN_S3_SHUTDOWN_GRACE_MS=99 is not an integer in 100..=3600000"},
-		{"QUEEN_S3_PATH_STYLE=maybe", sink + "QUEEN_S3_PATH_STYLE=maybe is not a boolean: use true or false. It is *"},
-		{"QUEEN_S3_EMBEDDED=ja", "QUEEN_S3_EMBEDDED=ja is not a boolean: use true or false. It is *"},
+		{"QUEEN_S3_PATH_STYLE=maybe", sink + "QUEEN_S3_PATH_STYLE=maybe is not a boolean: use true or false. *"},
+		{"QUEEN_S3_EMBEDDED=ja", "QUEEN_S3_EMBEDDED=ja is not a boolean: use true or false. It says whether *"},
 		{"QUEEN_S3_FORMAT=csv",
-			sink + "QUEEN_S3_FORMAT=csv is not a format: jsonl is one JSON line per record, " +
-				"parquet is a columnar format"},
+			sink + "QUEEN_S3_FORMAT=csv is not a format: use jsonl (one JSON line per record) " +
+				"or parquet (a columnar format)"},
 		{"QUEEN_S3_COMPRESSION=snappy",
-			sink + "QUEEN_S3_COMPRESSION=snappy is not a codec: zstd *QUEEN_S3_PARQUET_CODEC"},
-		{"QUEEN_S3_PARQUET_CODEC=gzip", sink + "QUEEN_S3_PARQUET_CODEC=gzip is not a codec: zstd *"},
-		{"QUEEN_S3_LAYOUT=split", sink + "QUEEN_S3_LAYOUT=split is not a layout: merged *"},
-		{"QUEEN_S3_ALIGN=week", sink + "QUEEN_S3_ALIGN=week is not an alignment: hour *"},
+			sink + "QUEEN_S3_COMPRESSION=snappy is not a codec: use zstd *QUEEN_S3_PARQUET_CODEC)"},
+		{"QUEEN_S3_PARQUET_CODEC=gzip", sink + "QUEEN_S3_PARQUET_CODEC=gzip is not a codec: use zstd *"},
+		{"QUEEN_S3_LAYOUT=split", sink + "QUEEN_S3_LAYOUT=split is not a layout: use merged *"},
+		{"QUEEN_S3_ALIGN=week", sink + "QUEEN_S3_ALIGN=week is not an alignment: use hour *"},
 		{"QUEEN_S3_ICEBERG=true", sink + "QUEEN_S3_ICEBERG=true needs Parquet objects, but the format is jsonl: *"},
 		{"QUEEN_S3_GLUE_DATABASE=db", sink + "QUEEN_S3_GLUE_DATABASE=db needs Iceberg tables: *"},
 		{"QUEEN_S3_GLUE_DATABASE=Db", sink + "QUEEN_S3_GLUE_DATABASE=Db is not the name of a database: *"},
 		{"QUEEN_S3_GLUE_ENDPOINT=http://glue", sink + "QUEEN_S3_GLUE_ENDPOINT=http://glue has no effect: *"},
 		{"QUEEN_S3_GLUE_ENDPOINT=http://glue/x", sink + "QUEEN_S3_GLUE_ENDPOINT=http://glue/x is not a URL *"},
 		{"QUEEN_S3_ICEBERG_COMPACT=true", sink + "QUEEN_S3_ICEBERG_COMPACT=true needs Iceberg tables: *"},
-		{"QUEEN_S3_START=yesterday", sink + "QUEEN_S3_START=yesterday is not a start: latest *"},
-		{"QUEEN_S3_SSE=rot13", sink + "QUEEN_S3_SSE=rot13 is not a mode: AES256 *"},
-		{"QUEEN_S3_CRASH_AT=always", sink + "QUEEN_S3_CRASH_AT=always is not a fault point: never *"},
+		{"QUEEN_S3_START=yesterday", sink + "QUEEN_S3_START=yesterday is not a start position: use latest *"},
+		{"QUEEN_S3_SSE=rot13", sink + "QUEEN_S3_SSE=rot13 is not a mode of encryption: use AES256 *"},
+		{"QUEEN_S3_CRASH_AT=always", sink + "QUEEN_S3_CRASH_AT=always is not a fault point: use never *"},
 		{"QUEEN_S3_ENDPOINT=minio:9000",
 			sink + "QUEEN_S3_ENDPOINT=minio:9000 has no scheme: it must start with http:// or https://. It is *"},
 		{"QUEEN_S3_ENDPOINT=ftp://minio", sink + "QUEEN_S3_ENDPOINT=ftp://minio has no scheme: *"},
@@ -76,14 +77,14 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 			sink + "QUEEN_S3_BUCKET=lake/raw is not a bucket name: remove the slash or space. " +
 				"A path inside the bucket goes into QUEEN_S3_PREFIX"},
 		{"QUEEN_S3_BUCKET=my lake", sink + "QUEEN_S3_BUCKET=my lake is not a bucket name: *"},
-		{"QUEEN_S3_PREFIX=//", sink + "QUEEN_S3_PREFIX=// is empty without its slashes. *"},
+		{"QUEEN_S3_PREFIX=//", sink + "QUEEN_S3_PREFIX=// has nothing but slashes. *"},
 		{"QUEEN_S3_PREFIX=a//b", sink + "QUEEN_S3_PREFIX=a//b has an empty segment between two slashes. *"},
-		{"QUEEN_S3_PREFIX=a/../b", sink + "QUEEN_S3_PREFIX=a/../b has a segment `..`, *"},
-		{"QUEEN_S3_PREFIX=.", sink + "QUEEN_S3_PREFIX=. has a segment `.`, *"},
+		{"QUEEN_S3_PREFIX=a/../b", sink + "QUEEN_S3_PREFIX=a/../b has the segment `..`, *"},
+		{"QUEEN_S3_PREFIX=.", sink + "QUEEN_S3_PREFIX=. has the segment `.`, *"},
 		{"QUEEN_S3_PREFIX=a\nb", sink + `QUEEN_S3_PREFIX="a\nb" has a control character in it. *`},
 		{"QUEEN_S3_SINK=a/b",
-			sink + "QUEEN_S3_SINK=a/b is not a sink name: 1..=64 of [A-Za-z0-9._-]. " +
-				"It scopes the KV documents and is in no object key, so two sinks *QUEEN_S3_PREFIX"},
+			sink + "QUEEN_S3_SINK=a/b is not a sink name: use 1..=64 of [A-Za-z0-9._-]. " +
+				"The name scopes the sink's KV documents, * two sinks *QUEEN_S3_PREFIX"},
 		{"QUEEN_S3_SINK=" + long, sink + "QUEEN_S3_SINK=" + long + " is not a sink name: *"},
 		{"QUEEN_S3_SINK=ü", sink + "QUEEN_S3_SINK=ü is not a sink name: *"},
 		{"QUEEN_S3_SSE_KMS_KEY_ID=k",
@@ -93,16 +94,15 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 		{"QUEEN_S3_QUEUES=a,*", sink + "QUEEN_S3_QUEUES=a,* has `*` inside a list: *"},
 		{"QUEEN_S3_QUEUES=",
 			sink + "QUEEN_S3_ENDPOINT is set but QUEEN_S3_QUEUES is not. " +
-				"QUEEN_S3_QUEUES is what turns the environment's sink on"},
+				"QUEEN_S3_QUEUES is what turns the environment's sink on: *"},
 		{"QUEEN_S3_ENDPOINT= ",
-			sink + "QUEEN_S3_ENDPOINT is not set: it is the address of the object store: http:// or https://, " +
-				"a host and an optional port"},
+			sink + "QUEEN_S3_ENDPOINT is not set: it is the URL of the object store, " +
+				"such as https://s3.eu-west-1.amazonaws.com"},
 		{"QUEEN_S3_REGION=", sink + "QUEEN_S3_REGION is not set: it is *"},
 		{"QUEEN_S3_BUCKET=", sink + "QUEEN_S3_BUCKET is not set: it is *"},
 		{"QUEEN_S3_ACCESS_KEY=", sink + "QUEEN_S3_ACCESS_KEY is not set: it is *"},
 		{"QUEEN_S3_SECRET_KEY=",
-			sink + "QUEEN_S3_SECRET_KEY is not set: it is the secret of the key that requests are signed with; " +
-				"it is never logged or returned"},
+			sink + "QUEEN_S3_SECRET_KEY is not set: it is the secret access key that belongs to QUEEN_S3_ACCESS_KEY"},
 		{"QUEEN_S3_PARTITIONS=orders:0..1023,b:x,y",
 			sink + "QUEEN_S3_PARTITIONS names 1026 partitions of orders, b, " +
 				"but a window can only close against what discovery reports: unset it"},
@@ -118,8 +118,8 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 		{"QUEEN_RAFT_NODE_ID=0", "QUEEN_RAFT_NODE_ID=0 is outside 1..=2147483647. It is *"},
 		{"QUEEN_RAFT_NODE_ID=one", "QUEEN_RAFT_NODE_ID=one is not a whole number. It is *"},
 		{"QUEEN_LOG_FORMAT=xml",
-			"QUEEN_LOG_FORMAT=xml is not a log format: text is one readable line per event, " +
-				"json is one JSON object per event"},
+			"QUEEN_LOG_FORMAT=xml is not a log format: use text (one readable line per event) " +
+				"or json (one JSON object per event)"},
 		{"QUEEN_RAFT_TLS_KEY=k",
 			"QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_KEY and QUEEN_RAFT_TLS_CA must be set together; missing: " +
 				"QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_CA"},
@@ -138,14 +138,20 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 		{"QUEEN_RAFT_JOIN=true",
 			"QUEEN_RAFT_TOKEN is not set: it is the shared secret that authenticates cluster nodes"},
 		{"QUEEN_CONFIRM_CLOCK_DATE=true", "QUEEN_CONFIRM_CLOCK_DATE=true is not a date: *"},
-		{"QUEEN_RAFT_LISTEN=nowhere", `QUEEN_RAFT_LISTEN="nowhere" is not host:port`},
+		{"QUEEN_RAFT_LISTEN=nowhere", "QUEEN_RAFT_LISTEN=nowhere is not host:port, *"},
+		{"QUEEN_RAFT_TLS_KEY=-----BEGIN hunter2", "QUEEN_RAFT_TLS_KEY is PEM text: *"},
+		{"QUEEN_BIND_ADDR=0.0.0.0:6632", "QUEEN_BIND_ADDR=0.0.0.0:6632 is not an IP address or a host name, *"},
 		{"QUEEN_ENCRYPTION_KEY=00hunter2", "QUEEN_ENCRYPTION_KEY is not 64 hex digits. It is *"},
 		{"QUEEN_ENCRYPTION_KEY=" + encryptionKey + "0hunter2", "QUEEN_ENCRYPTION_KEY is not 64 hex digits. It is *"},
 		{"QUEEN_ENCRYPTION_KEY=" + encryptionKey[2:], "QUEEN_ENCRYPTION_KEY is not 64 hex digits. It is *"},
 		{"JWT_ENABLED=true", "JWT_ENABLED=true with JWT_ALGORITHM=HS256 needs JWT_SECRET"},
 	} {
 		t.Run(c.env, func(t *testing.T) {
-			_, err := FromEnv(sinkEnv(c.env))
+			env := sinkEnv(c.env)
+			if !strings.HasPrefix(c.want, "QUEEN_RAFT_TOKEN") {
+				env = append(env, "QUEEN_RAFT_TOKEN=hunter2")
+			}
+			_, err := FromEnv(env)
 			if err == nil {
 				t.Fatal("got no error")
 			}
@@ -155,13 +161,59 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 			}
 		})
 	}
-	_, err := FromEnv([]string{"QUEEN_S3_EMBEDDED=true"})
-	if err == nil || !strings.HasPrefix(err.Error(), sink+"QUEEN_S3_QUEUES is not set: it is the queues to mirror") {
-		t.Errorf("nothing but EMBEDDED: %v", err)
-	}
-	_, err = FromEnv([]string{"QUEEN_RAFT_NODE_ID=ordinal", "HOSTNAME=pod"})
+	_, err := FromEnv([]string{"QUEEN_RAFT_NODE_ID=ordinal", "HOSTNAME=pod"})
 	if err == nil || !strings.Contains(err.Error(), "needs a host name that ends in a number, and pod does not") {
 		t.Errorf("ordinal without a number: %v", err)
+	}
+}
+
+// One run reports every mistake, but no error that would go away with the correction of another.
+func TestEveryErrorIsReportedOnce(t *testing.T) {
+	for _, c := range []struct {
+		env  []string
+		want string // the first variable of each error
+	}{
+		{[]string{"QUEEN_S3_EMBEDDED=true"}, "QUEEN_S3_QUEUES QUEEN_S3_ENDPOINT QUEEN_S3_REGION QUEEN_S3_BUCKET"},
+		{[]string{"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_BUCKET=b"}, "QUEEN_S3_QUEUES QUEEN_S3_ENDPOINT QUEEN_S3_REGION"},
+		{[]string{"QUEEN_S3_EMBEDDED=flase"}, "QUEEN_S3_EMBEDDED"},
+		{[]string{"QUEEN_S3_EMBEDDED=true", "QUEEN_PROXY_EMBEDDED=ture"}, "QUEEN_PROXY_EMBEDDED"},
+		{sinkEnv("QUEEN_S3_EMBEDDED=ture", "QUEEN_S3_REGION="), "QUEEN_S3_EMBEDDED QUEEN_S3_REGION"},
+		{sinkEnv("PORT=x", "JWT_ENABLED=1", "QUEEN_S3_SECRET_KEY=", "QUEEN_S3_ICEBERG=1", "QUEEN_S3_MEMORY_MB=1G"),
+			"PORT JWT_ALGORITHM QUEEN_S3_ACCESS_KEY QUEEN_S3_ICEBERG QUEEN_S3_MEMORY_MB"},
+		{sinkEnv("QUEEN_S3_FORMAT=parqet", "QUEEN_S3_ICEBERG=1"), "QUEEN_S3_FORMAT"},
+		{sinkEnv("QUEEN_S3_ALIGN=hours", "QUEEN_S3_HOUR_MARKERS=1"), "QUEEN_S3_ALIGN"},
+		{sinkEnv("QUEEN_S3_SSE=kmss", "QUEEN_S3_SSE_KMS_KEY_ID=k"), "QUEEN_S3_SSE"},
+		{sinkEnv("QUEEN_S3_ICEBERG=ture", "QUEEN_S3_ICEBERG_COMPACT=1", "QUEEN_S3_MEMORY_MB=1G",
+			"QUEEN_S3_GLUE_DATABASE=db"), "QUEEN_S3_ICEBERG QUEEN_S3_MEMORY_MB"},
+		{sinkEnv("QUEEN_S3_GLUE_DATABASE=Db", "QUEEN_S3_GLUE_ENDPOINT=http://glue"), "QUEEN_S3_GLUE_DATABASE"},
+		{sinkEnv("QUEEN_S3_SECRET_KEY=", "QUEEN_S3_SECRET_KEY_FILE=/dev/null"), "QUEEN_S3_SECRET_KEY"},
+		{[]string{"QUEEN_RAFT_PEERS=a"}, "QUEEN_RAFT_PEERS QUEEN_RAFT_TOKEN"},
+		{[]string{"QUEEN_RAFT_PEERS=2=a:1/a:2", "QUEEN_RAFT_NODE_ID=two", "QUEEN_RAFT_TOKEN_FILE=/dev/null"},
+			"QUEEN_RAFT_TOKEN QUEEN_RAFT_NODE_ID"},
+		{[]string{"JWT_ENABLED=1", "JWT_ALGORITHM=RS256", "JWT_JWKS_URL=idp"}, "JWT_JWKS_URL"},
+		{[]string{"QUEEN_TENANCY_HEADER=1", "QUEEN_KV_TRUSTED_PROXY=y"}, "QUEEN_KV_TRUSTED_PROXY"},
+	} {
+		_, err := FromEnv(c.env)
+		errs, _ := errors.AsType[Errors](err)
+		var got []string
+		for _, e := range errs {
+			got = append(got, e.Settings[0])
+		}
+		if strings.Join(got, " ") != c.want {
+			t.Errorf("%q: want errors about %s, got\n%v", c.env, c.want, err)
+		}
+	}
+}
+
+func TestSettingsOfAPartThatIsOffGetAWarning(t *testing.T) {
+	c, err := FromEnv([]string{"QUEEN_S3_SECRET_KEY_FILE=f", "QUEEN_PROXY_PORT=1", "QUEEN_KAFKA_BIND_ADDR=::"})
+	want := []string{
+		"ignoring QUEEN_S3_SECRET_KEY, because the sink is off: set QUEEN_S3_EMBEDDED=true to turn it on",
+		"ignoring QUEEN_PROXY_PORT, because the proxy is off: set QUEEN_PROXY_EMBEDDED=true to turn it on",
+		"ignoring QUEEN_KAFKA_BIND_ADDR, because the Kafka listener is off: set QUEEN_KAFKA_PORT=9092 to turn it on",
+	}
+	if d := cmp.Diff(want, c.Warnings); err != nil || d != "" {
+		t.Error(err, d)
 	}
 }
 
@@ -331,8 +383,9 @@ func FuzzFromEnv(f *testing.F) {
 		}
 		c, err := FromEnv(sinkEnv(name + "=" + value))
 		messages := c.Warnings
-		if err != nil {
-			messages = append(messages, err.Error())
+		errs, _ := errors.AsType[Errors](err)
+		for _, e := range errs {
+			messages = append(messages, e.Error())
 		}
 		for _, line := range messages {
 			if strings.Contains(line, "hunter2") || strings.ContainsAny(line, "\n\r") {

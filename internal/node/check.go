@@ -1,12 +1,15 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -15,62 +18,152 @@ import (
 
 	"queen/broker"
 	"queen/internal/config"
+	"queen/internal/sink"
 	"queen/upload/s3client"
 )
 
-// bucketCheckTimeout limits each request of a check. The limit is short because a person is waiting
-// for the result.
-const bucketCheckTimeout = 10 * time.Second
+// Time limits of the checks. They are short because a person is waiting for the result.
+const (
+	bucketCheckTimeout = 10 * time.Second // for each request
+	lakeCheckTimeout   = 20 * time.Second // for all requests of the lake's check
+)
 
-// CheckResult is the outcome of one check.
+// CheckResult is the outcome of one check. At most one of OK, Skipped and Warning is set. If none is
+// set, the check has failed.
 type CheckResult struct {
 	Name    string `json:"name"`
 	OK      bool   `json:"ok"`
-	Skipped bool   `json:"skipped,omitempty"` // the settings leave nothing to check; OK is false
-	Detail  string `json:"detail"`            // what was checked, or why it failed or was skipped
+	Skipped bool   `json:"skipped,omitempty"` // there is nothing to check, or no way to check it
+	Warning bool   `json:"warning,omitempty"` // only the operator can tell if the finding is a problem
+	Detail  string `json:"detail"`            // what was checked, or why the check was not OK
 }
 
 // Failed reports whether the check ran and found a problem.
-func (r CheckResult) Failed() bool { return !r.OK && !r.Skipped }
+func (r CheckResult) Failed() bool { return !r.OK && !r.Skipped && !r.Warning }
 
-// Check tests what a node needs besides valid settings: its data directory, TLS files and bucket.
-// Check binds no port and does not open the data directory, so it is safe while a node is running.
-func Check(ctx context.Context, c config.Config, now func() time.Time) (results []CheckResult) {
-	add := func(name, detail string, err error) {
-		if err != nil {
-			detail = err.Error()
+// resultOf returns a result with detail if err is nil, and otherwise a failure.
+func resultOf(name, detail string, err error) CheckResult {
+	if err != nil {
+		detail = err.Error()
+	}
+	return CheckResult{Name: name, OK: err == nil, Detail: detail}
+}
+
+func skipCheck(name, reason string) CheckResult {
+	return CheckResult{Name: name, Skipped: true, Detail: reason}
+}
+
+// needsSettings is the reason to skip a check that depends on a setting with an error.
+const needsSettings = "this check needs a setting that is missing or invalid"
+
+// Check tests what a node needs besides valid settings: its data directory, TLS files, bucket and
+// lake. c and invalid are the results of config.Review; a check that depends on an invalid setting
+// is skipped. Check binds no port and does not open the data directory, so it is safe while a node
+// is running.
+func Check(ctx context.Context, c config.Config, invalid config.Errors, now func() time.Time) (results []CheckResult) {
+	// add runs a check, unless a setting whose name has this prefix is invalid.
+	add := func(name, settings, detail string, check func() error) {
+		if invalid.Concern(func(setting string) bool { return strings.HasPrefix(setting, settings) }) {
+			results = append(results, skipCheck(name, needsSettings))
+		} else {
+			results = append(results, resultOf(name, detail, check()))
 		}
-		results = append(results, CheckResult{Name: name, OK: err == nil, Detail: detail})
 	}
-	skip := func(name, reason string) {
-		results = append(results, CheckResult{Name: name, Skipped: true, Detail: reason})
-	}
-	add("data directory", c.Dir+" is writable and has free space", checkDir(c.Dir, c.Limits.DiskReserve))
+	add("data directory", "QUEEN_DISK_RESERVE_MB", c.Dir+" is writable and has free space", func() error {
+		_, err := broker.IsNewDir(vfs.Default, c.Dir)
+		return cmp.Or(checkDir(c.Dir, c.Limits.DiskReserve), err)
+	})
 	if c.Security.TLSCert != "" {
-		_, err := newTLSConfig(Options{Config: c, Now: now, Log: zerolog.Nop()})
-		add("TLS", c.Security.TLSCert+" matches its key", err)
+		add("TLS", "QUEEN_TLS_", c.Security.TLSCert+" matches its key", func() error {
+			_, err := newTLSConfig(Options{Config: c, Now: now, Log: zerolog.Nop()})
+			return err
+		})
 	}
 	if c.Cluster != nil && c.Cluster.TLS.Cert != "" {
-		_, err := clusterOptions(c, nil)
-		add("TLS between nodes", c.Cluster.TLS.Cert+" matches its key", err)
+		add("TLS between nodes", "QUEEN_RAFT_TLS_", c.Cluster.TLS.Cert+" matches its key", func() error {
+			_, err := clusterOptions(c, nil)
+			return err
+		})
 	}
-	switch s := c.Sink; {
+	return append(results, checkSink(ctx, c, invalid)...)
+}
+
+// checkSink checks the bucket, and then the lake in that bucket.
+func checkSink(ctx context.Context, c config.Config, invalid config.Errors) []CheckResult {
+	s := c.Sink
+	switch {
 	case s == nil:
-		skip("bucket", "the sink is off, because QUEEN_S3_EMBEDDED is not true")
-	case !s.HasQueues():
-		skip("bucket", "only tenants have sinks, because QUEEN_S3_QUEUES is not set")
-	default:
-		opts := BucketOptions(s)
-		opts.Attempts = 1
-		opts.ResponseTimeout = bucketCheckTimeout
-		client, err := s3client.New(opts)
-		if err == nil {
-			defer client.Close()
-			err = client.ProbeWrite(ctx, s.Prefix)
-		}
-		add("bucket", fmt.Sprintf("s3://%s/%s/ can be read and written", s.Bucket, s.Prefix), err)
+		return []CheckResult{skipCheck("bucket", "the sink is off, because QUEEN_S3_EMBEDDED is not true")}
+	case invalid.Concern(config.AffectsBucket):
+		return []CheckResult{skipCheck("bucket", needsSettings)}
+	case s.Bucket == "":
+		return []CheckResult{skipCheck("bucket", "only tenants have sinks, because QUEEN_S3_QUEUES is not set")}
 	}
-	return results
+	lake := fmt.Sprintf("s3://%s/%s/", s.Bucket, s.Prefix)
+	bucket := resultOf("bucket", lake+" can be read and written", CheckBucket(ctx, s))
+	if !bucket.OK {
+		return []CheckResult{bucket}
+	}
+	decidesLake := []string{"QUEEN_S3_QUEUES", "QUEEN_RAFT_PEERS", "QUEEN_RAFT_JOIN"}
+	if invalid.Concern(func(setting string) bool { return slices.Contains(decidesLake, setting) }) {
+		return []CheckResult{bucket, skipCheck("lake", needsSettings)}
+	}
+	return []CheckResult{bucket, checkLake(ctx, c, lake)}
+}
+
+// CheckBucket fails if a sink cannot read and write its bucket. It starts an upload and aborts it.
+func CheckBucket(ctx context.Context, s *config.Sink) error {
+	client, err := newCheckClient(s)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	return client.ProbeWrite(ctx, s.Prefix)
+}
+
+func newCheckClient(s *config.Sink) (*s3client.Client, error) {
+	opts := BucketOptions(s)
+	opts.Attempts = 1
+	opts.ResponseTimeout = bucketCheckTimeout
+	return s3client.New(opts)
+}
+
+// checkLake tells whether the sink would refuse to mirror a queue, because the lake has windows that
+// the broker does not know. Without the broker's state, that is certain only for a new log, which
+// knows no window.
+func checkLake(ctx context.Context, c config.Config, lake string) CheckResult {
+	const name = "lake"
+	switch isNew, err := broker.IsNewDir(vfs.Default, c.Dir); {
+	case err != nil:
+		return skipCheck(name, "this check needs a data directory that can be read")
+	case !isNew:
+		return skipCheck(name, c.Dir+` is not new, so only its broker can compare it with the lake: run "queen status"`)
+	case c.Cluster != nil && c.Cluster.Join:
+		return skipCheck(name, `this node joins a cluster, which knows what is in the lake: run "queen status"`)
+	}
+	client, err := newCheckClient(c.Sink)
+	if err != nil {
+		return resultOf(name, "", err)
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, lakeCheckTimeout)
+	defer cancel()
+	queue, err := sink.FindBlockedQueue(ctx, client, c.Sink)
+	switch {
+	case err != nil: // the sink itself needs no permission to list the bucket
+		return CheckResult{Name: name, Warning: true, Detail: fmt.Sprintf("cannot tell if %s is in use: %v", lake, err)}
+	case queue == "":
+		return resultOf(name, lake+" holds none of the selected queues yet", nil)
+	}
+	found := fmt.Sprintf("%s already holds queue %q, but the data directory %s is new", lake, queue, c.Dir)
+	if c.Cluster != nil { // a node that has lost its disk has the same settings as one of a new cluster
+		return CheckResult{Name: name, Warning: true, Detail: found + ". That is fine if this node returns to the " +
+			"cluster that wrote the lake. A new cluster would refuse to mirror the queue, " +
+			"and needs another QUEEN_S3_PREFIX"}
+	}
+	return CheckResult{Name: name, Detail: found + ", so the sink would refuse to mirror that queue: " +
+		"use another QUEEN_S3_PREFIX, or set QUEEN_RAFT_DIR to the directory that wrote the lake. " +
+		`If that directory is lost, start the broker and run "queen lake resume"`}
 }
 
 // checkDir checks that dir is writable and has the free space that pushes need. If dir does not

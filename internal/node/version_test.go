@@ -85,7 +85,7 @@ func TestDirectoryOfADevelopmentBuildIsRefusedUntouched(t *testing.T) {
 				t.Errorf("the error lacks %q: %s", want, refusal)
 			}
 		}
-		if result := Check(t.Context(), c, time.Now)[0]; result.OK {
+		if result := Check(t.Context(), c, nil, time.Now)[0]; result.OK {
 			t.Errorf("the check passes: %+v", result)
 		}
 		if diff := cmp.Diff(before, describeFiles(t, dir)); diff != "" {

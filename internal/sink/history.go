@@ -5,11 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"net/url"
 	"slices"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
 	"queen/commit"
+	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -64,6 +68,71 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 			"run `%s` to continue after the lake's last window; "+
 			"if the lake belongs to another broker or sink, use another QUEEN_S3_PREFIX",
 		o.name, key, position, resume)}
+}
+
+// FindBlockedQueue runs checkHistory's test for a broker that has committed nothing, without a
+// broker. It returns the first queue that cfg selects and that the sink would block, or "" if there
+// is none. The number of requests grows with the number of queues, so ctx should have a deadline.
+func FindBlockedQueue(ctx context.Context, client *s3client.Client, cfg *config.Sink) (string, error) {
+	for queue, err := range selectedQueues(ctx, client, cfg) {
+		if err != nil {
+			return "", err
+		}
+		identity := upload.Identity{Sink: cfg.Name, Tenant: cfg.Tenant, Queue: queue}
+		history := upload.History{Client: client, Identity: identity, Prefix: cfg.Prefix}
+		key, err := commit.Position{}.FindUnexplained(ctx, history)
+		if err != nil {
+			return "", err
+		}
+		if key != "" {
+			return queue, nil
+		}
+	}
+	return "", nil
+}
+
+// selectedQueues yields the queues that cfg names, and then those with objects in the lake that its
+// patterns match. It may yield a queue more than once.
+func selectedQueues(ctx context.Context, client *s3client.Client, cfg *config.Sink) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		for _, queue := range cfg.Queues {
+			if !yield(queue, nil) {
+				return
+			}
+		}
+		if !cfg.All && len(cfg.Patterns) == 0 {
+			return
+		}
+		for _, root := range []string{
+			sinkapi.MetadataRoot(cfg.Prefix, cfg.Tenant, ""), sinkapi.DataRoot(cfg.Prefix, cfg.Tenant, ""),
+		} {
+			root = strings.TrimSuffix(root, "/") // now it ends in queue=
+			for after := ""; ; {
+				key, err := firstKey(ctx, client, root, after)
+				if err != nil {
+					yield("", err)
+					return
+				}
+				if key == "" {
+					break
+				}
+				escaped, _, _ := strings.Cut(strings.TrimPrefix(key, root), "/")
+				after = max(key, root+escaped+"0") // skips the rest of the directory: 0 follows / in ASCII
+				queue, err := url.PathUnescape(escaped)
+				if err == nil && cfg.MatchesPattern(queue) != sinkapi.NotSelected && !yield(queue, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// firstKey returns the first key with a prefix that sorts after the given key, or "".
+func firstKey(ctx context.Context, client *s3client.Client, prefix, after string) (string, error) {
+	for object, err := range client.ListPaged(ctx, prefix, after, 1) {
+		return object.Key, err
+	}
+	return "", nil
 }
 
 // Resume finds the queues whose lake is ahead of the broker, and moves their commit pointers to the
