@@ -180,6 +180,18 @@ func TestMissingCredentialsAreReportedAndReloaded(t *testing.T) {
 	}
 }
 
+func TestRefusalOfTheMetadataServiceIsNotTakenForTheStores(t *testing.T) {
+	fakes3.IsolateCredentials(t)
+	metadata := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
+	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", metadata.URL)
+	b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A", Secret: "S"})
+	err := b.Probe(t.Context(), "queen")
+	if IsRejected(err) || !strings.Contains(fmt.Sprint(err), "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY") {
+		t.Errorf("got %v", err)
+	}
+}
+
 // Temporary credentials are renewed before they expire, so that no request is rejected.
 func TestCredentialsAreRefreshedBeforeExpiry(t *testing.T) {
 	dir := fakes3.IsolateCredentials(t)

@@ -131,6 +131,14 @@ const maxRetryAfter = 60 * time.Second
 // newError converts the SDK's error for one attempt.
 func (c *Client) newError(op Op, key string, err error) *Error {
 	e := &Error{Op: op, Bucket: c.opts.Bucket, Key: key, Err: err}
+	if credsErr, ok := errors.AsType[*credentialsError](err); ok {
+		// The request was not sent. A response inside err is from a provider of credentials, such as
+		// STS, and must not be taken for the store's. The provider may be temporarily unavailable.
+		e.Err = credsErr
+		e.Retryable = true
+		e.Hint = c.hint(e, nil)
+		return e
+	}
 	var resp *smithyhttp.ResponseError
 	if errors.As(err, &resp) && resp.Response != nil {
 		h := resp.Response.Header
@@ -180,9 +188,6 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 // transportError returns the reason why there was no response, without the request description that
 // the SDK and net/http add.
 func (c *Client) transportError(err error) error {
-	if credsErr, ok := errors.AsType[*credentialsError](err); ok {
-		return credsErr
-	}
 	sendErr, ok := errors.AsType[*url.Error](err)
 	if op, isOp := errors.AsType[*smithy.OperationError](err); !ok && isOp {
 		return op.Err
@@ -228,9 +233,6 @@ func isRetryable(e *Error, err error) bool {
 		return false
 	case e.Status >= 200:
 		return true // 2xx with an invalid body
-	}
-	if _, ok := errors.AsType[*credentialsError](err); ok {
-		return true // the provider may be temporarily unavailable
 	}
 	if errors.As(err, new(*deniedError)) {
 		return false
