@@ -144,11 +144,10 @@ func (b *Broker) findSink(
 
 // contentsOf returns what a lake has of a queue, if none of the records is mirrored again.
 func contentsOf(queue string, p sinkapi.Pointer, lake sinkapi.Location) sinkapi.QueueContents {
-	series := p.SeriesIn(lake)
-	contents := sinkapi.QueueContents{Queue: queue, OnlyInLake: series.Records}
-	// Only the end of a pause proves that the lake has no earlier window.
-	if series.Origin != sinkapi.OriginRemirror || p.Paused {
-		contents.UncountedWindows = series.First - 1
+	totals := p.TotalsIn(lake)
+	contents := sinkapi.QueueContents{Queue: queue, OnlyInLake: totals.Records}
+	if totals.RecordsSince > 0 {
+		contents.UncountedWindows = totals.RecordsSince - 1
 	}
 	return contents
 }

@@ -39,8 +39,10 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	series := s.ledger.pointer.SeriesIn(up.Job.Intent.Location())
 	if series.First == up.Job.Intent.K {
 		series.From = up.Job.Intent.Start
+		series.BytesFirst = series.First
 	}
 	series.Records += up.Records
+	series.Bytes += up.Bytes
 	p := sinkapi.Pointer{
 		K:             up.Job.Intent.K,
 		End:           up.Job.Intent.End,

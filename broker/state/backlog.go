@@ -27,6 +27,8 @@ type Backlog struct {
 	Disabled bool
 	// Options are those of the queue.
 	Options sinkapi.QueueOptions
+	// Committed is what the lake already has.
+	Committed sinkapi.Totals
 	// Lake is the timestamp of the oldest record that no committed window has, or retention.Forever.
 	Lake record.Micros
 	// Table is at or below the timestamp of the oldest committed record that the Iceberg table
@@ -161,6 +163,7 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 		}
 		pointer, _ := sinkapi.ParsePointerWithoutColumns(value) // an invalid pointer commits nothing
 		b.Paused = pointer.Paused
+		b.Committed = pointer.TotalsIn(sink.Location())
 		progress := retention.Sink{Position: pointer.End}
 		queues := s.hiddenQueues(queueName{tenant: tenant, name: name})
 		// Usually the pointer is enough, and the sink's other entries would triple the cost.

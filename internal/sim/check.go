@@ -78,6 +78,7 @@ func (sim *simulation) checkLakes(queue string, table tabletest.Head) {
 	if sim.hasTables() && table.Records != sum.Records {
 		sim.fail("the table of %s is %+v, but the lake has %s", queue, table, sum)
 	}
+	sim.checkTotals(queue, o.Location)
 	records, lost := sim.checkBalances(queue)
 	if records+lost < q.total || records+lost > q.total+q.unknown {
 		sim.fail("the lake of %s: %d records, %d lost; %d records were acknowledged, and %d have an unknown outcome",

@@ -368,4 +368,27 @@ func (sim *simulation) lakeRecords(queue string) (records int64) {
 	return records
 }
 
+// checkTotals compares the totals that each node shows for a queue with the manifests of the current lake.
+func (sim *simulation) checkTotals(queue string, lake sinkapi.Location) {
+	key := "s3:" + sim.lakes.sink + ":" + record.EscapeName(queue) + ":committed"
+	for _, m := range sim.machines {
+		entries, _ := m.running().broker.LocalKV(record.DefaultTenant).Entries(sim.t.Context(), []string{key})
+		var pointer sinkapi.Pointer
+		for _, entry := range entries {
+			pointer, _ = sinkapi.ParsePointer(entry.Value) // readPointers reports an invalid pointer
+		}
+		got := pointer.TotalsIn(lake)
+		want := sinkapi.Totals{RecordsSince: got.RecordsSince, BytesSince: got.RecordsSince}
+		for _, w := range sim.lakes.windowsOf(queue) {
+			if w.current && w.K >= got.RecordsSince {
+				want.Records += w.Records
+				want.Bytes += w.Bytes
+			}
+		}
+		if got != want {
+			sim.fail("node %d has the totals %+v for %s, but the manifests give %+v", m.id, got, queue, want)
+		}
+	}
+}
+
 func (l lakeStore) String() string { return fmt.Sprintf("s3://%s/%s", l.bucket, l.prefix) }

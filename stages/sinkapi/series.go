@@ -34,7 +34,12 @@ type Series struct {
 	First   uint64        `json:"first"`
 	From    record.Micros `json:"from"`    // where window First starts
 	Records int64         `json:"records"` // in all windows of the series
-	Origin  Origin        `json:"origin,omitempty"`
+	// Bytes is the size of the data objects of the windows from BytesFirst on. BytesFirst is above
+	// First if a build that did not count bytes has committed a window. Both are omitted while they
+	// are 0, because apply encodes the series of a remirror, and every build must get the same entry.
+	Bytes      int64  `json:"bytes,omitempty"`
+	BytesFirst uint64 `json:"bytesFirst,omitempty"`
+	Origin     Origin `json:"origin,omitempty"`
 	// Earlier is the lake that has the windows before First, if the sink has moved here from there.
 	Earlier Location `json:"earlier,omitzero"`
 }
@@ -58,6 +63,10 @@ func (p Pointer) SeriesIn(lake Location) Series {
 	case p.K == 0:
 		return Series{Location: lake, First: 1}
 	case s.Location == lake:
+		if s.BytesFirst == 0 && s.First <= p.K { // only the size of the pointer's own window is known
+			s.Bytes = p.Bytes
+			s.BytesFirst = p.K
+		}
 		return s
 	case s.Location == (Location{}): // the pointer has no series, so nothing is known about its windows
 		return p.NextSeries(lake, OriginResume)
@@ -71,6 +80,34 @@ func (p Pointer) SeriesIn(lake Location) Series {
 		next.Earlier = s.Earlier
 	}
 	return next
+}
+
+// Totals is how much a sink has committed to a lake. Objects that were removed from the bucket later,
+// for example by a lifecycle rule, still count.
+type Totals struct {
+	Records int64 `json:"records"`
+	Bytes   int64 `json:"bytes"` // the size of the data objects, after compression
+	// RecordsSince is the first window that Records counts, if the lake may have earlier windows. That is
+	// the case after a move or a resume. It is omitted if Records counts the whole lake.
+	RecordsSince uint64 `json:"recordsSince,omitempty"`
+	// BytesSince is like RecordsSince, for Bytes. It is never less than RecordsSince.
+	BytesSince uint64 `json:"bytesSince,omitempty"`
+}
+
+// TotalsIn returns what a lake has of the pointer's queue.
+func (p Pointer) TotalsIn(lake Location) Totals {
+	s := p.SeriesIn(lake)
+	t := Totals{Records: s.Records, Bytes: s.Bytes}
+	// Only the end of a pause proves that the lake has no earlier window.
+	emptied := s.Origin == OriginRemirror && !p.Paused
+	if s.First > 1 && !emptied {
+		t.RecordsSince = s.First
+		t.BytesSince = s.First
+	}
+	if s.BytesFirst > s.First {
+		t.BytesSince = s.BytesFirst
+	}
+	return t
 }
 
 // NextSeries returns a series without windows that begins after the pointer.
