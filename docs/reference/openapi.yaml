@@ -1322,7 +1322,7 @@ paths:
         - name: sort
           in: query
           description: Amounts sort largest first; `lag` is the lake lag. By default, queues with problems come first.
-          schema: {type: string, enum: [name, rate, consumeRate, depth, disk, consumerLag, deadLetters, lag, sink, owner]}
+          schema: {type: string, enum: [name, rate, consumeRate, depth, disk, consumerLag, deadLetters, lakeRecords, lakeBytes, lag, sink, owner]}
         - name: reverse
           in: query
           description: Reverses the order.
@@ -4879,6 +4879,17 @@ components:
           type: array
           items: {$ref: '#/components/schemas/console.Series'}
         pushed: {$ref: '#/components/schemas/console.Series'}
+    console.LakeSum:
+      description: LakeSum is the sum of Mirror.Lake over several queues.
+      type: object
+      required: [records, bytes, recordsPartial, bytesPartial]
+      properties:
+        bytes: {type: integer, format: int64}
+        bytesPartial: {description: 'like RecordsPartial, for Bytes', type: boolean}
+        records: {type: integer, format: int64}
+        recordsPartial:
+          description: RecordsPartial means that the records of a queue are counted only from some window on.
+          type: boolean
     console.LastError:
       description: LastError is the most recent error of a queue.
       type: object
@@ -4911,6 +4922,9 @@ components:
         lagSeconds:
           description: LagSeconds is the time by which the lake trails the log.
           type: [number, "null"]
+        lake:
+          $ref: '#/components/schemas/sinkapi.Totals'
+          description: Lake is what the lake has of the queue. It comes from the commit pointer, so it is known even if no node runs the sink. It is omitted if the queue is not registered.
         lastError:
           description: stays after the queue has recovered
           anyOf: [{$ref: '#/components/schemas/console.LastError'}, {type: "null"}]
@@ -5107,7 +5121,7 @@ components:
           description: SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the sink started at "latest". Records from before that time are not mirrored.
           type: string
         sql:
-          description: a DuckDB script that queries the lake; empty if no sink mirrors the queue
+          description: SQL is a DuckDB script that queries the lake. Its keys are placeholders. It is empty unless the node that responded runs a sink for the queue.
           type: string
     console.QueuePage:
       description: QueuePage is the body of GET queues.
@@ -5177,6 +5191,9 @@ components:
           $ref: '#/components/schemas/status.GlueReport'
           description: of the node that is furthest behind
         lagSeconds: {description: the largest lake lag of any queue, type: [number, "null"]}
+        lake:
+          $ref: '#/components/schemas/console.LakeSum'
+          description: Lake is the sum over the queues that exist. It is omitted if the sink is not registered.
         layout: {type: string}
         name: {type: string}
         "off":
@@ -6059,6 +6076,24 @@ components:
       description: TimeUnit is the unit in which a number counts the time since 1970-01-01T00:00:00Z.
       type: string
       enum: [s, ms, us, ns]
+    sinkapi.Totals:
+      description: Totals is how much a sink has committed to a lake. Objects that were removed from the bucket later, for example by a lifecycle rule, still count.
+      type: object
+      required: [records, bytes]
+      properties:
+        bytes:
+          description: the size of the data objects, after compression
+          type: integer
+          format: int64
+        bytesSince:
+          description: BytesSince is like RecordsSince, for Bytes. It is never less than RecordsSince.
+          type: integer
+          minimum: 0
+        records: {type: integer, format: int64}
+        recordsSince:
+          description: RecordsSince is the first window that Records counts, if the lake may have earlier windows. That is the case after a move or a resume. It is omitted if Records counts the whole lake.
+          type: integer
+          minimum: 0
     sinkapi.Unmirrored:
       description: Unmirrored describes the records that a lake lacks when a registration ends.
       type: object

@@ -333,7 +333,11 @@ func (s *sinkCheck) describe(sink *Sink, run *runningSink, now record.Micros) {
 		sink.AllowedTableLagSeconds = (s.allowedLag() + s.tableAllowance()).Seconds()
 	}
 	sink.RecordsLost = countRecords(s.losses)
+	sink.Lake = &LakeSum{}
 	for _, b := range s.backlogs {
+		if !b.Deleted {
+			sink.Lake.add(b.Committed)
+		}
 		if b.Deleted || b.Disabled || run.mirror(b.Queue) != nil {
 			continue
 		}
@@ -361,6 +365,9 @@ func (s *snapshot) addBacklogs(
 		if m == nil {
 			m = &Mirror{State: StateOff, LagSeconds: lagSeconds(b, now), Problem: stale}
 			s.mirrors[c.tenant][b.Queue] = m
+		}
+		if m.Lake == nil || run != nil { // of several registered sinks, show the sink that runs
+			m.Lake = new(b.Committed)
 		}
 		switch {
 		case c.exempts(b):

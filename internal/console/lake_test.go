@@ -160,6 +160,44 @@ func TestTableOfAnIdleQueueIsNotOverdueWhenAWindowIsCommitted(t *testing.T) {
 	})
 }
 
+func TestLakeTotalsNeedNoRunningSink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t)
+		n.register(testRegistration())
+		lake := sinkapi.Location{Lake: testRegistration().Lake}
+		for queue, series := range map[string]sinkapi.Series{
+			"many":  {Location: lake, First: 1, Records: 50, Bytes: 200, BytesFirst: 2},
+			"large": {Location: lake, First: 1, Records: 7, Bytes: 900, BytesFirst: 1},
+		} {
+			n.push(queue, 1)
+			pointer, err := sinkapi.Pointer{K: 3, End: n.broker.State().Now() + 1, Series: series}.Encode()
+			n.putSinkEntry("s3:s:"+queue+":committed", pointer, err)
+		}
+		n.push("empty", 1)
+		n.expectProblems(6*time.Second, "")
+		req := operatorRequest()
+		if got := *n.overview(req).Sinks[0].Lake; got != (LakeSum{Records: 57, Bytes: 1100, BytesPartial: true}) {
+			t.Errorf("the sum is %+v", got)
+		}
+		for order, want := range map[string]string{
+			"lakeRecords": "many{50 200 0 2} large{7 900 0 0} empty{0 0 0 0}",
+			"lakeBytes":   "large{7 900 0 0} many{50 200 0 2} empty{0 0 0 0}",
+		} {
+			req.Sort = order
+			req.Limit = 10
+			page, err := n.console.Queues(t.Context(), req)
+			n.must(err)
+			var got []string
+			for _, q := range page.(QueuePage).Queues {
+				got = append(got, fmt.Sprintf("%s%v", q.Name, *q.Mirror.Lake))
+			}
+			if strings.Join(got, " ") != want {
+				t.Errorf("by %s: %v", order, got)
+			}
+		}
+	})
+}
+
 // laggard is a broker that cannot catch up with its leader.
 type laggard struct{ Broker }
 

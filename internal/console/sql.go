@@ -1,45 +1,27 @@
 package console
 
 import (
-	"fmt"
-	"strings"
+	"cmp"
 
+	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/lake"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
-// sampleQuery returns a short DuckDB script that shows ten records of a queue. Unlike the views of
-// `queen lake ddl`, the script lets DuckDB parse JSONL payloads, and assumes that the sink's format
-// has never changed.
-func sampleQuery(cfg *config.Sink, queue string) string {
-	objects := quoteSQL(lake.QueueGlob(lake.QueueLayout{
-		Bucket:      cfg.Bucket,
-		Prefix:      cfg.Prefix,
-		Tenant:      cfg.Tenant,
-		Queue:       queue,
-		Format:      cfg.Format,
-		Compression: cfg.Codec(),
-		Align:       cfg.Align,
-	}))
-	source := "read_parquet(" + objects + ")"
-	if cfg.Format != "parquet" {
-		source = "read_json(" + objects + ",\n" +
-			`  columns = {partition: 'VARCHAR', "offset": 'BIGINT', ts: 'TIMESTAMPTZ', payload: 'JSON'})`
+// sampleQuery returns a DuckDB script that shows ten records of a queue. The script reads objects like
+// those of the newest window, because settings that have changed since then match no object yet.
+func (c *Console) sampleQuery(cfg *config.Sink, queue *state.QueueConfig, newest sinkapi.Intent) string {
+	at := lake.Location{Bucket: cfg.Bucket, Endpoint: cfg.Endpoint, Region: cfg.Region, PathStyle: cfg.PathStyle}
+	if c.opts.LakeDir != "" && cfg.Tenant == record.DefaultTenant {
+		at = lake.Location{Dir: c.opts.LakeDir}
 	}
-	return duckDBSecret(cfg) + `SELECT partition, "offset", ts, payload` + "\nFROM " + source + "\nLIMIT 10;"
+	return lake.SampleQuery(at, lake.QueueLayout{
+		Prefix: cfg.Prefix,
+		Tenant: cfg.Tenant,
+		Queue:  queue.Name,
+		Format: cmp.Or(newest.Format, queue.SinkOptions().Format, cfg.Format),
+		Align:  cmp.Or(newest.Align, cfg.Align),
+	})
 }
-
-// duckDBSecret returns the statement that tells DuckDB where the bucket is. The credentials in the
-// statement are placeholders.
-func duckDBSecret(cfg *config.Sink) string {
-	scheme, host, _ := strings.Cut(strings.TrimSuffix(cfg.Endpoint, "/"), "://")
-	style := "vhost"
-	if cfg.PathStyle {
-		style = "path"
-	}
-	return fmt.Sprintf("CREATE OR REPLACE SECRET queen (TYPE s3, KEY_ID 'your-access-key', SECRET 'your-secret-key',\n"+
-		"  ENDPOINT %s, REGION %s, URL_STYLE '%s', USE_SSL %t);\n\n",
-		quoteSQL(host), quoteSQL(cfg.Region), style, scheme == "https")
-}
-
-func quoteSQL(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }

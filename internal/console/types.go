@@ -127,10 +127,28 @@ type Sink struct {
 	WindowDueSeconds *float64 `json:"windowDueSeconds,omitempty"`
 	// PayloadMBPerSecond is the sum over all queues; see Mirror.
 	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
+	// Lake is the sum over the queues that exist. It is omitted if the sink is not registered.
+	Lake *LakeSum `json:"lake,omitempty"`
 
 	FetchConcurrency FetchConcurrency `json:"fetchConcurrency"`
 
 	Glue *status.GlueReport `json:"glue,omitempty"` // of the node that is furthest behind
+}
+
+// LakeSum is the sum of Mirror.Lake over several queues.
+type LakeSum struct {
+	Records int64 `json:"records"`
+	Bytes   int64 `json:"bytes"`
+	// RecordsPartial means that the records of a queue are counted only from some window on.
+	RecordsPartial bool `json:"recordsPartial"`
+	BytesPartial   bool `json:"bytesPartial"` // like RecordsPartial, for Bytes
+}
+
+func (s *LakeSum) add(t sinkapi.Totals) {
+	s.Records += t.Records
+	s.Bytes += t.Bytes
+	s.RecordsPartial = s.RecordsPartial || t.RecordsSince > 0
+	s.BytesPartial = s.BytesPartial || t.BytesSince > 0
 }
 
 // FetchConcurrency is how many workers of a sink may read the log at once. The values come from the
@@ -168,6 +186,9 @@ type Mirror struct {
 	// PayloadMBPerSecond is how fast the owner commits payload to the lake, in 10^6 bytes before
 	// compression.
 	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
+	// Lake is what the lake has of the queue. It comes from the commit pointer, so it is known even if no
+	// node runs the sink. It is omitted if the queue is not registered.
+	Lake *sinkapi.Totals `json:"lake,omitempty"`
 
 	// WindowDueSeconds is the time until the open window closes, guard included, or 0 if that time has
 	// passed. A full window, or a flush, closes it sooner. It is absent if no record waits in an open window.
@@ -256,7 +277,9 @@ type QueueDetail struct {
 	Queue   Queue    `json:"queue"`
 	Groups  []Group  `json:"groups"` // the first 50 by name, and then the first 50 Kafka groups
 	Options []Option `json:"options"`
-	SQL     string   `json:"sql"` // a DuckDB script that queries the lake; empty if no sink mirrors the queue
+	// SQL is a DuckDB script that queries the lake. Its keys are placeholders. It is empty unless the
+	// node that responded runs a sink for the queue.
+	SQL string `json:"sql"`
 	// SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the
 	// sink started at "latest". Records from before that time are not mirrored.
 	SkippedBefore string `json:"skippedBefore,omitempty"`

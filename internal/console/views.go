@@ -141,6 +141,14 @@ func (q listedQueue) lakeLag() float64 {
 	return *q.Mirror.LagSeconds
 }
 
+// inLake returns what the lake has of the queue. Both totals are -1 if the queue is not mirrored.
+func (q listedQueue) inLake() sinkapi.Totals {
+	if q.Mirror == nil || q.Mirror.Lake == nil {
+		return sinkapi.Totals{Records: -1, Bytes: -1}
+	}
+	return *q.Mirror.Lake
+}
+
 func (q listedQueue) consumerLag() int64 {
 	if q.Slowest == nil {
 		return -1
@@ -165,6 +173,8 @@ func quickQueueOrders() orders[listedQueue] {
 		"rate":        largestFirst(func(q listedQueue) float64 { return q.PushRate }),
 		"consumeRate": largestFirst(func(q listedQueue) float64 { return q.ConsumeRate }),
 		"lag":         largestFirst(listedQueue.lakeLag),
+		"lakeRecords": largestFirst(func(q listedQueue) int64 { return q.inLake().Records }),
+		"lakeBytes":   largestFirst(func(q listedQueue) int64 { return q.inLake().Bytes }),
 		"sink":        largestFirst(listedQueue.sinkRank),
 		"owner":       func(a, b listedQueue) int { return cmp.Compare(a.owner(), b.owner()) },
 	}
@@ -373,17 +383,18 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		out.Groups = append(out.Groups, g)
 	}
 	if cfg, _ := c.opts.Sinks.Bucket(tenant); cfg != nil && q.Mirror != nil {
-		queueCfg := *cfg
-		queueCfg.Format = cmp.Or(config.SinkOptions().Format, cfg.Format)
-		out.SQL = sampleQuery(&queueCfg, req.Queue)
-		key := commit.NewKeys(cfg.Name, record.EscapeName(req.Queue)).Start()
+		keys := commit.NewKeys(cfg.Name, record.EscapeName(req.Queue))
 		// Ignore the error: the reads above have just shown that the state works.
-		entries, _ := c.opts.Broker.LocalKV(tenant).Entries(ctx, []string{key})
+		entries, _ := c.opts.Broker.LocalKV(tenant).Entries(ctx, []string{keys.Start(), keys.Intent()})
+		values := map[string][]byte{}
 		for _, entry := range entries {
-			if start, err := sinkapi.ParseStart(entry.Value); err == nil && start > config.Created {
-				out.SkippedBefore = start.ISO()
-			}
+			values[entry.Key] = entry.Value
 		}
+		if start, err := sinkapi.ParseStart(values[keys.Start()]); err == nil && start > config.Created {
+			out.SkippedBefore = start.ISO()
+		}
+		newest, _ := sinkapi.ParseIntentWithoutColumns(values[keys.Intent()]) // empty before the first window
+		out.SQL = c.sampleQuery(cfg, config, newest)
 	}
 	return out, nil
 }

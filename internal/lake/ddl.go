@@ -277,7 +277,7 @@ const duckDBMaxLine = 64 << 20
 // a schema, it takes the schema from the first object, so its pattern must then have the extension.
 func duckDB(t *table) string {
 	return t.view(`VIEW "`+t.name+`"`, duckDBColumns(), func(s shape, p period) string {
-		glob := t.url("s3") + s.glob()
+		glob := t.duckDBGlob(s)
 		if s.format == "parquet" {
 			if len(p.stored) > 0 || !t.shapes[s] {
 				return duckDBStored(p, glob)
@@ -296,7 +296,20 @@ func duckDB(t *table) string {
     %s
   FROM read_parquet(%s)%s`, rest, files, p.where(duckDBColumns().compareTSAndDay))
 		}
-		return fmt.Sprintf(`SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+		return duckDBLines(files, rest)
+	})
+}
+
+// duckDBGlob returns the pattern for the table's objects with the path layout of s. A directory or a
+// prefix may contain wildcards, which must match only themselves.
+func (t *table) duckDBGlob(s shape) string {
+	return strings.NewReplacer("*", "[*]", "?", "[?]", "[", "[[]").Replace(t.url("s3")) + s.glob()
+}
+
+// duckDBLines returns the query for JSONL objects. files is the first arguments of read_csv, and rest is
+// the columns to select after ts.
+func duckDBLines(files, rest string) string {
+	return fmt.Sprintf(`SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
     %s
   FROM (SELECT *, %s
@@ -304,7 +317,6 @@ func duckDB(t *table) string {
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = %[4]d, buffer_size = %[4]d, filename = true)
     WHERE NOT ends_with(filename, '.parquet'))`, rest, cutLine("strpos"), files, duckDBMaxLine)
-	})
 }
 
 func clickHouse(t *table) string {

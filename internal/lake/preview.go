@@ -13,7 +13,6 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"queen/internal/lake/parquetfile"
-	"queen/stages/record"
 )
 
 // This file reads the beginning of an object for the web console. Unlike an audit, a preview runs
@@ -103,18 +102,4 @@ func PreviewParquet(object io.ReaderAt, size int64, compression string, n int) (
 		}
 	}
 	return records, nil
-}
-
-// QueueLayout says where and how a sink writes one queue.
-type QueueLayout struct {
-	Bucket, Prefix, Tenant, Queue string
-	Format, Compression, Align    string
-}
-
-// QueueGlob returns an s3:// pattern that matches the data objects with this layout.
-func QueueGlob(l QueueLayout) string {
-	q := queueKeys{tenant: record.EscapeName(l.Tenant), queue: record.EscapeName(l.Queue)}
-	m := Manifest{Format: l.Format, Compression: l.Compression}
-	s := shape{format: l.Format, hour: l.Align != "day"}
-	return "s3://" + l.Bucket + "/" + l.Prefix + "/" + q.String() + s.glob() + "." + m.ext()
 }
