@@ -161,12 +161,26 @@ func (p *page) clipboard() string {
 	return p.eval("pasted")
 }
 
-// screenshot checks that neither the page nor any table scrolls sideways. It saves a picture if
-// SCREENSHOTS is set.
+// layoutFaults is a JavaScript expression that lists what is wrong with the layout: something that
+// scrolls sideways or spills out of its box, a title or a row's name that is cut off, or a table that
+// has collapsed on a desktop screen.
+const layoutFaults = `[
+	...[document.documentElement, ...document.querySelectorAll(
+		".table, .card, .tiles > div, .problem, dialog, td, :is(h1, dialog, td.wide) .name")]
+		.filter((e) => !e.closest(".doc table") && e.scrollWidth > e.clientWidth)
+		.map((e) => "overflows: " + e.innerText.slice(0, 200)),
+	...[...document.querySelectorAll(".table td")]
+		.filter((e) => innerWidth >= 1280 && getComputedStyle(e).display != "table-cell")
+		.map((e) => "is not in a column: " + e.innerText.slice(0, 200)),
+].slice(0, 3).join("; ")`
+
+// screenshot checks the layout. It saves a picture if SCREENSHOTS is set.
 func (p *page) screenshot(name string) {
 	p.t.Helper()
-	p.waitFor(`/* %s */ [document.documentElement, ...document.querySelectorAll(".table")]
-		.every((e) => e.scrollWidth <= e.clientWidth)`, name)
+	harness.Eventually(p.t, patience, func() (bool, string) {
+		faults := p.eval("%s", layoutFaults)
+		return faults == "", name + ": " + faults
+	})
 	if bad := regexp.MustCompile(`NaN|undefined|\[object|Infinity`).FindString(p.text("body")); bad != "" {
 		p.t.Errorf("%s: the page shows %s", name, bad)
 	}

@@ -94,6 +94,21 @@ func expectProblem(p *page, b *harness.Broker, title, advice string) {
 	expectStatus(p.t, b, 1, "(?s)^Unhealthy: 1 problem\n\nERROR: "+title+".*What to do:.*"+advice)
 }
 
+// expectQuery runs the SQL of a queue's page in DuckDB, which must return these payloads.
+func expectQuery(p *page, gateway *harness.Gateway, payloads ...string) {
+	p.t.Helper()
+	p.expect("#sql pre", "<SECRET_KEY>.*SELECT")
+	// The machine may lack DuckDB's extension for S3, so the query reads the S3 server's directory.
+	_, sql, _ := strings.Cut(p.eval(`document.querySelector("#sql pre").textContent`), ";")
+	bins, _ := harness.Build()
+	out, err := exec.Command(bins.Python, "-c",
+		"import duckdb, sys; [print(row[0]) for row in duckdb.sql(sys.argv[1]).select('payload').fetchall()]",
+		strings.ReplaceAll(sql, "s3://lake", gateway.Lake("lake"))).CombinedOutput()
+	if err != nil || string(out) != strings.Join(payloads, "\n")+"\n" {
+		p.t.Errorf("%s\n%v: %.1000s", sql, err, out)
+	}
+}
+
 func TestEmptyBroker(t *testing.T) {
 	b := harness.StartBroker(t, dataDir(t), nil)
 	p := openPage(t, b.URL)
@@ -127,23 +142,16 @@ func TestOrders(t *testing.T) {
 
 	p := openPage(t, b.URL)
 	p.expect("#health", "Healthy")
-	// The row has the depth, the disk bytes, the consumer lag and the dead letters.
-	p.expect("#queues tbody", `^orders \S+/s \S+/s 3 \S+ \S*B 2 1 [\d.]+ s Mirroring Node 1$`)
+	// The row has the depth, the disk bytes, the consumer lag, the dead letters, and what the lake has.
+	p.expect("#queues tbody", `^orders \S+/s \S+/s 3 \S+ \S*B 2 1 3 \d+ B [\d.]+ s Mirroring Node 1$`)
 	p.expectLine("#lag")
 	p.activate("orders")
 	p.expect("#groups tbody", "^billing 2 ")
 	p.expect("#windows tbody", `^Window 1 [\d: -]+ 3 \d+ B 1 0$`)
+	p.expect("#mirror", "In the lake 3 records, "+p.text(`#windows [data-label="Size"]`)+"$")
 	expectStatus(t, b, 0, `(?s)^Healthy.*\norders +\S+ +3 +\S+ \S*B +2 +1 +1 +[\d.]+ +\S+ +node 1 +filling`)
 
-	// The machine may lack DuckDB's extension for S3, so the query reads the S3 server's directory.
-	_, sql, _ := strings.Cut(p.eval(`document.querySelector("#sql pre").textContent`), ";")
-	bins, _ := harness.Build()
-	out, err := exec.Command(bins.Python, "-c",
-		"import duckdb, sys; print(duckdb.sql(sys.argv[1]).select('payload').fetchall())",
-		strings.ReplaceAll(sql, "s3://lake", gateway.Lake("lake"))).CombinedOutput()
-	if err != nil || !strings.Contains(string(out), `{"id":9007199254740993,`) {
-		t.Errorf("%s\n%v: %s", sql, err, out)
-	}
+	expectQuery(p, gateway, `{"id":9007199254740993,"total":42.00}`, `{"id":2}`, `{"id":3}`)
 
 	p.activate("Window 1")
 	p.expect("#records tbody", `^cust-1 0 .* \{"id":9007199254740993,"total":42.00\} cust-1 1 .*\{"id":3\}$`)
@@ -437,7 +445,7 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 	}
 	for _, format := range []string{"jsonl", "parquet"} {
 		t.Run(format, func(t *testing.T) {
-			_, env := newLake(t, "*")
+			gateway, env := newLake(t, "*")
 			dir := dataDir(t)
 			b := harness.StartBroker(t, dir, nil)
 			for _, name := range names {
@@ -462,6 +470,8 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 			for _, name := range names {
 				p.activate(strings.ReplaceAll(name, "\u202e", `\u{202e}`))
 				p.expect("#groups", map[bool]string{true: markup, false: "No group"}[name == "__proto__"])
+				p.expect("#windows tbody", "Window 1")
+				expectQuery(p, gateway, payloads...)
 				p.activate("Window 1")
 				p.waitFor(`JSON.stringify([...document.querySelectorAll(".payload")].map((e) => e.textContent))
 					== JSON.stringify(%s.map((payload) => payload.slice(0, 500)))`, want)

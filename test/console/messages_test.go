@@ -1,12 +1,15 @@
 package console
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
+	"queen/stages/sinkapi"
 	"queen/test/harness"
 )
 
@@ -40,6 +43,54 @@ func TestMessagesHaveTypedColumns(t *testing.T) {
 	p.fill("search", markup+kb.Enter)
 	p.expect("#messages footer", "^1 found in 48 messages")
 	p.waitFor(`window.attacked === undefined`)
+}
+
+func TestEveryTypedColumnIsReadable(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), nil)
+	p := openPage(t, "about:blank")
+	kinds := []struct{ name, kind, value string }{
+		{"order_id", "long", "9007199254740993"},
+		{"customer_email", "string", `"a.customer.with.a.long.address@example.com"`},
+		{"total", "double", "1234.56"},
+		{"placed_at", "timestamptz", `"2026-10-03T06:37:37.501942Z"`},
+		{"paid", "boolean", "true"},
+	}
+	for _, count := range []int{7, sinkapi.MaxColumns} {
+		queue := fmt.Sprint("orders-", count)
+		var names, columns, members []string
+		for i := range count {
+			k := kinds[i%len(kinds)]
+			name := fmt.Sprint(k.name, i)
+			if i == 20 {
+				name += strings.Repeat("w", 64-len(name))
+			}
+			names = append(names, name)
+			columns = append(columns, fmt.Sprintf(`{"name":%q,"type":%q}`, name, k.kind))
+			members = append(members, fmt.Sprintf("%q:%s", name, k.value))
+		}
+		call(t, "POST", b.URL+"/api/v1/configure", "",
+			fmt.Sprintf(`{"queue":%q,"options":{"columns":[%s]}}`, queue, strings.Join(columns, ",")), nil)
+		push(t, b, queue, slices.Repeat([]string{"{" + strings.Join(members, ",") + "}"}, 3)...)
+
+		for _, width := range []int64{1280, 400} {
+			p.do(chromedp.Navigate("about:blank"), chromedp.EmulateViewport(width, 800),
+				chromedp.Navigate(b.URL+"/#/messages?queue="+queue))
+			p.expect("#messages .payload", `^\{"order_id0"`)
+			var seen []string
+			for {
+				p.screenshot(fmt.Sprintf("typed-%d-%d-from-%d", count, width, len(seen)))
+				seen = append(seen, strings.Fields(p.text("th.typed"))...)
+				if len(seen) >= count {
+					break
+				}
+				p.activate("Next columns")
+				p.expect(".typed-pager", fmt.Sprintf("^Typed columns %d–", len(seen)+1))
+			}
+			if !slices.Equal(seen, names) {
+				t.Errorf("at %d px, the pages have the columns %q", width, seen)
+			}
+		}
+	}
 }
 
 func TestSearchSaysHowFarItHasLooked(t *testing.T) {

@@ -10,6 +10,11 @@ export const html = htm.bind(preact.h);
 
 export const Name = ({ text }) => html`<bdi class="name" title=${text}>${format.visible(text)}</bdi>`;
 
+// breakAfter lets a line end after a separator, so that it need not end in the middle of a word or
+// a number.
+export const breakAfter = (separator, text) =>
+  text.split(separator).map((part, i) => html`${i > 0 && html`${separator}<wbr />`}${part}`);
+
 // Badge has the tone ok, warning, error, busy or none. Its text carries the meaning without colour.
 export const Badge = ({ tone = "none", children }) => html`<span class="badge ${tone}">${children}</span>`;
 

@@ -15,10 +15,13 @@ const FIELDS = [
 const messageLink = (queue, partition, offset) => link("messages", { queue, partition, offset: String(offset) });
 
 const facts = (d) => [
-  ["Error", format.visible(d.errorMessage) || "–"],
+  ["Error", html`<span class="lines">${format.visibleLines(d.errorMessage) || "–"}</span>`],
   ["Retries", format.count(d.retryCount)],
   ["Transaction ID", format.visible(d.transactionId)],
   ["ID", d.id],
+  ["Queue", format.visible(d.queue)],
+  ["Group", format.visible(groupName(d.consumerGroup))],
+  ["Partition", format.visible(d.partition)],
 ];
 
 const Replayed = ({ response: { queue, partition, consumerGroup, groupOnly, replayedAs } }) => html`
@@ -65,7 +68,7 @@ export function DeadLettersPage({ params }) {
   const summary = (rows) =>
     `${format.count(offset + 1)}–${format.count(offset + rows.length)}${total ? ` of ${format.count(total)}` : ""}`;
   const columns = [
-    { label: "Failed (UTC)", bare: true, value: (d) => d.failedAt, cell: (d) => format.time(d.failedAt) },
+    { label: "Failed (UTC)", value: (d) => d.failedAt, cell: (d) => format.time(d.failedAt) },
     !queue && {
       label: "Queue",
       value: (d) => d.queue,
@@ -86,7 +89,7 @@ export function DeadLettersPage({ params }) {
     {
       label: "Error",
       value: (d) => d.errorMessage,
-      cell: (d) => html`<span class="reason"><${Name} text=${d.errorMessage || "–"} /></span>`,
+      cell: (d) => html`<span class="reason"><${Name} text=${d.errorMessage.trim().split(/\r?\n/)[0] || "–"} /></span>`,
     },
   ];
   return html`

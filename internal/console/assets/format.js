@@ -21,6 +21,12 @@ export const bytes = orDash((n) => {
   return `${value.toFixed(i > 0 && value < 100 ? 1 : 0)} ${units[i]}`;
 });
 
+// lakeRecords and lakeBytes show what a lake has. A total that is counted only from some window on is
+// a lower bound.
+export const lakeRecords = orDash((t) => (t.recordsSince || t.recordsPartial ? "≥ " : "") + count(t.records));
+
+export const lakeBytes = orDash((t) => (t.bytesSince || t.bytesPartial ? "≥ " : "") + bytes(t.bytes));
+
 export const duration = orDash((seconds) => {
   if (seconds < 10) return `${Number(seconds.toFixed(seconds < 1 ? 2 : 1))} s`;
   const s = Math.round(seconds);
@@ -51,6 +57,9 @@ export function parseTime(input) {
 // visible escapes the characters that would hide or reorder the text of a name.
 export const visible = (text) =>
   text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (c) => `\\u{${c.codePointAt(0).toString(16)}}`);
+
+// visibleLines is like visible, but keeps the line breaks and tabs of a text such as a stack trace.
+export const visibleLines = (text) => text.replaceAll("\r\n", "\n").replace(/[^\n\t]+/g, visible);
 
 // sentence capitalizes an error message, and ends it with a full stop.
 export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1) + (/[.?]$/.test(text) ? "" : ".");

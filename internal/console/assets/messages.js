@@ -60,6 +60,7 @@ function groupsText({ count, names = [] }) {
 }
 
 const facts = (m) => [
+  ["Partition", format.visible(m.partition)],
   ["Timestamp", m.createdAt],
   ["Transaction ID", format.visible(m.transactionId)],
   m.producerSub && ["Producer", format.visible(m.producerSub)],
@@ -123,7 +124,7 @@ function List({ query }) {
   const { list, busy, error, more } = useList(query);
   if (!list) return html`<${Pending} result=${{ error }} />`;
   const columns = [
-    { label: "Time (UTC)", bare: true, value: (m) => m.createdAt, cell: (m) => format.time(m.createdAt) },
+    { label: "Time (UTC)", value: (m) => m.createdAt, cell: (m) => format.time(m.createdAt) },
     {
       label: "Partition",
       value: (m) => m.partition,
@@ -136,7 +137,6 @@ function List({ query }) {
     { label: "Offset", numeric: true, value: (m) => m.offset },
     {
       label: "Status",
-      bare: true,
       value: (m) => STATUSES[m.status][1],
       cell: (m) => html`<${Badge} tone=${STATUSES[m.status][0]}>${STATUSES[m.status][1]}<//>`,
     },

@@ -30,6 +30,7 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
               ["Consumed", format.rate(totals.consumeRate)],
               ["Dead letters", html`<${DeadLetterCount} count=${totals.deadLetters} tenant=${params.tenant} />`],
               ["Mirrored", format.megabytesPerSecond(sink?.payloadMBPerSecond), sink && "of payload"],
+              sink?.lake && ["In the lake", format.lakeRecords(sink.lake), `records, ${format.lakeBytes(sink.lake)}`],
               ["Lake lag", format.duration(sink?.lagSeconds), totals.queues > 1 && sink?.lagSeconds && "at most"],
             ]}
           />
@@ -72,7 +73,7 @@ function Nodes({ nodes }) {
       value: (n) => n.id,
       cell: (n) => html`${n.id}${n.self && html`<span class="muted"> (this one)</span>`}`,
     },
-    { label: "Role", bare: true, value: (n) => n.role, cell: (n) => html`<${NodeBadge} node=${n} />` },
+    { label: "Role", value: (n) => n.role, cell: (n) => html`<${NodeBadge} node=${n} />` },
     nodes.some((n) => n.address) && { label: "Raft address", value: (n) => n.address },
     { label: "Version", value: (n) => (n.error ? "–" : n.version) },
     number("Queues", "ownedQueues", format.count),
@@ -144,7 +145,7 @@ function OtherSinks({ sinks, ownTenant }) {
         </a>
       `,
     },
-    { label: "State", bare: true, value: urgency, cell: (s) => html`<${SinkBadge} sink=${s} />` },
+    { label: "State", value: urgency, cell: (s) => html`<${SinkBadge} sink=${s} />` },
     { label: "Lake", value: lakeURL, cell: (s) => html`<${Name} text=${lakeURL(s)} />` },
     numberColumn("Queues", (s) => s.queues),
     numberColumn("Mirrored payload", (s) => s.payloadMBPerSecond, format.megabytesPerSecond),

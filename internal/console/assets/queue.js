@@ -2,7 +2,7 @@ import { link, useView } from "./api.js";
 import { Charts } from "./charts.js";
 import {
   BackfillBar, Card, Code, DeadLetterCount, Empty, Facts, GroupLag, GroupLink, Heading, KafkaBadge, MirrorBadge,
-  MissedBadge, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName, html, ownerOf,
+  MissedBadge, Name, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName, html, ownerOf,
 } from "./components.js";
 import * as format from "./format.js";
 import { Table, numberColumn } from "./table.js";
@@ -39,6 +39,7 @@ export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) 
         ],
         ["Dead letters", html`<${DeadLetterCount} count=${q.deadLetters} queue=${queue} tenant=${tenant} />`],
         ["Mirrored", format.megabytesPerSecond(m?.payloadMBPerSecond), m && "of payload"],
+        m?.lake && ["In the lake", format.lakeRecords(m.lake), `records, ${format.lakeBytes(m.lake)}`],
         ["Lake lag", format.duration(m?.lagSeconds)],
       ]}
     />
@@ -48,15 +49,23 @@ export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) 
       <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} />
       <${Groups} queue=${queue} tenant=${tenant} groups=${data.groups} total=${q.groupCount} />
     </div>
+    ${data.sql && html`<${Query} sql=${data.sql} lake=${m.lake} />`}
     ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
     ${data.columns && html`<${TypedColumns} rows=${data.columns} />`}
     ${lastError &&
     html`<${ProblemBox} problem=${{ ...lastError.problem, title: `Last error: ${lastError.problem.label}` }}
       tone="past" note="${format.time(lastError.at)} UTC" />`}
     ${m && !tenant && html`<${Windows} queue=${queue} last=${m.k} />`}
-    ${data.sql && html`<${Query} sql=${data.sql} />`}
     <${Options} options=${data.options} />
   `;
+}
+
+function lakeText({ records, bytes, recordsSince, bytesSince }) {
+  const since = (k) => (k ? ` from window ${k} on` : "");
+  const counted = format.plural(records, "record") + (recordsSince === bytesSince ? "" : since(recordsSince));
+  const uncounted = recordsSince ? "Earlier windows are" : "The size of earlier windows is";
+  const advice = bytesSince ? `. ${uncounted} not counted here: use \`queen lake stats\`.` : "";
+  return html`<${Prose} text="${counted}, ${format.bytes(bytes)}${since(bytesSince)}${advice}" />`;
 }
 
 const Mirror = ({ mirror: m, skippedBefore }) => html`
@@ -67,6 +76,7 @@ const Mirror = ({ mirror: m, skippedBefore }) => html`
             ["Owner", m.ownerNode ? `${ownerOf(m)} (${m.owner})` : ownerOf(m)],
             ["State", m.state],
             ["Complete through", m.completeThrough ? `${format.time(m.completeThrough)} UTC` : "–"],
+            m.lake && ["In the lake", lakeText(m.lake)],
             skippedBefore && ["Not mirrored", `Records before ${format.time(skippedBefore)} UTC (start: latest)`],
             m.recordsLost > 0 && ["Records lost", format.count(m.recordsLost)],
           ]}
@@ -109,17 +119,19 @@ function TypedColumns({ rows }) {
       label: "Column",
       wide: true,
       value: (c) => c.name,
-      cell: (c) => html`${c.name}${c.state === "kept" && html` <span class="muted">(of an earlier queue)</span>`}`,
+      cell: (c) => html`
+        <${Name} text=${c.name} />${c.state === "kept" && html` <span class="muted">(of an earlier queue)</span>`}
+      `,
     },
     { label: "Type", value: (c) => (c.unit ? `${c.type}/${c.unit}` : c.type) },
-    { label: "Path", value: (c) => format.visible(c.path.join(".")) },
+    { label: "Path", value: (c) => c.path.join("."), cell: (c) => html`<${Name} text=${c.path.join(".")} />` },
     { label: "Filled from (UTC)", value: (c) => NOT_FILLED[c.state] ?? format.time(c.since) },
     numberColumn("Mismatches", (c) => c.mismatches),
   ];
   return html`
     <${Card} id="typed-columns" title="Typed columns">
-      <${Table} columns=${columns} rows=${rows} rowKey=${(c) => `${c.name} ${c.state}`} />
-      <div class="body"><p class="muted"><${Prose} text=${COLUMNS_NOTE} /></p></div>
+      <${Table} columns=${columns} rows=${rows} rowKey=${(c) => `${c.name} ${c.state}`} pageSize=${16} />
+      <footer><span><${Prose} text=${COLUMNS_NOTE} /></span></footer>
     <//>
   `;
 }
@@ -187,13 +199,20 @@ function Windows({ queue, last }) {
   return html`<${Card} id="windows" title="Recent windows">${body}<//>`;
 }
 
-const QUERY_NOTE = "This query misses objects of an earlier format, compression or alignment. " +
-  "DuckDB may round long numbers here, and rejects a few payloads. `queen lake ddl` writes a view " +
-  "that reads every payload, also for ClickHouse, Spark, Trino and Athena. See docs/read-the-lake.md#query-with-sql.";
+const KEYS_NOTE = "Replace `<ACCESS_KEY>` and `<SECRET_KEY>` with keys that can read the bucket.";
+const QUERY_NOTE = "The query reads the objects that have the format and alignment of the newest window. " +
+  "`queen lake ddl` writes views of all objects, also for ClickHouse, Spark, Trino and Athena. " +
+  "See docs/read-the-lake.md#query-with-sql.";
 
-const Query = ({ sql }) => html`
+const Query = ({ sql, lake }) => html`
   <${Card} id="sql" title="Query the lake with DuckDB">
-    <div class="body"><${Code} text=${sql} /><p class="muted"><${Prose} text=${QUERY_NOTE} /></p></div>
+    <div class="body">
+      ${lake?.records === 0 && !lake.recordsSince &&
+      html`<p>The lake has no record of this queue yet. Until it has one, DuckDB reports that it finds no files.</p>`}
+      ${sql.startsWith("CREATE") && html`<p><${Prose} text=${KEYS_NOTE} /></p>`}
+      <${Code} text=${sql} />
+      <p class="muted"><${Prose} text=${QUERY_NOTE} /></p>
+    </div>
   <//>
 `;
 

@@ -2,7 +2,7 @@
 // letters use them.
 
 import { link } from "./api.js";
-import { Code, Empty, Facts, Field, Pager, Pending, html } from "./components.js";
+import { Code, Empty, Facts, Field, Pager, Pending, breakAfter, html } from "./components.js";
 import * as format from "./format.js";
 import { indent } from "./payload.js";
 import { Table } from "./table.js";
@@ -14,10 +14,6 @@ export const PAGE_SIZE = 25;
 // PREVIEW_LENGTH characters, and an opened payload at first shows only DETAILS_LENGTH.
 const PREVIEW_LENGTH = 500;
 const DETAILS_LENGTH = 50000;
-
-// breakAtCommas lets a line end after a comma, so that the line need not end in the middle of a
-// number.
-const breakAtCommas = (text) => text.split(/(?<=,)/).map((part) => html`${part}<wbr />`);
 
 export function Payload({ text, truncated }) {
   const [length, setLength] = useState(DETAILS_LENGTH);
@@ -43,11 +39,12 @@ export function RecordTable({ columns, rowKey, payload = rowPayload, facts, acti
   const preview = (row) => row.payload.slice(0, PREVIEW_LENGTH);
   const opener = {
     label: "Payload",
+    fills: true,
     wide: true,
     value: preview,
     cell: (row) => html`
       <button class="opener" aria-expanded=${isOpen(row)} onClick=${() => setOpen(isOpen(row) ? null : rowKey(row))}>
-        <code class="payload">${breakAtCommas(preview(row))}</code>
+        <code class="payload">${breakAfter(",", preview(row))}</code>
       </button>
     `,
   };

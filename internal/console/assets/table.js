@@ -1,7 +1,7 @@
-// The table that all pages use. Every column sorts, and no column is ever cut off.
+// The table that all pages use. Every heading sorts, and no column is ever cut off.
 
 import { link } from "./api.js";
-import { Pager, html } from "./components.js";
+import { Pager, breakAfter, html } from "./components.js";
 import * as format from "./format.js";
 
 const { useLayoutEffect, useRef, useState } = preactHooks;
@@ -20,25 +20,38 @@ function sortRows(rows, column, reverse) {
   return rows.toSorted((a, b) => (reverse ? -1 : 1) * compareValues(column, column.value(a), column.value(b)));
 }
 
-// useStacking reports whether a table is too wide for its container. The page then shows each row
-// as a block of labelled values, because a table that scrolls sideways could cut 12,345 off at
-// 12,3.
-function useStacking(container) {
-  const [available, setAvailable] = useState(Infinity); // pixels
-  const [needed, setNeeded] = useState(0);
+// A stacked table shows this many typed columns at a time.
+const STACKED_TYPED_COLUMNS = 8;
+
+// useFit returns how a table must change to fit its container, because a table that scrolls
+// sideways could cut 12,345 off at 12,3. It takes these steps, in order, until the table fits:
+//
+//   dense    the text gets smaller, headings wrap, and the column with `fills` gets a line of its own
+//   typed    only this many typed columns are shown at a time
+//   stacked  each row becomes a block of labelled values
+//
+// It starts again when the container's width or `key` changes.
+function useFit(container, key) {
+  const [width, setWidth] = useState(); // pixels
+  const [state, setState] = useState({});
   useLayoutEffect(() => {
-    const resize = new ResizeObserver(([entry]) => setAvailable(entry.target.clientWidth));
+    const resize = new ResizeObserver(([entry]) => setWidth(entry.target.clientWidth));
     resize.observe(container.current);
     return () => resize.disconnect();
   }, []);
-  const stacked = needed > available;
+  const attempt = `${width} ${key}`;
+  const fit = state.attempt === attempt ? state : { attempt, typed: Infinity };
   useLayoutEffect(() => {
-    const { clientWidth, scrollWidth } = container.current;
-    if (stacked || scrollWidth <= clientWidth) return;
-    setAvailable(clientWidth);
-    setNeeded(scrollWidth);
+    const element = container.current;
+    if (fit.stacked || element.scrollWidth <= element.clientWidth) return;
+    const edge = element.getBoundingClientRect().right;
+    const headings = [...element.querySelectorAll("th.typed")];
+    const typed = headings.slice(0, -1).filter((th) => th.getBoundingClientRect().right <= edge).length;
+    if (!fit.dense) setState({ ...fit, dense: true });
+    else if (typed > 0) setState({ ...fit, typed });
+    else setState({ attempt, typed: STACKED_TYPED_COLUMNS, stacked: true });
   });
-  return stacked;
+  return fit;
 }
 
 // Table shows rows. A column has these fields:
@@ -49,21 +62,28 @@ function useStacking(container) {
 //   numeric     aligns right, and sorts the largest value first
 //   key         the name of the sort order; by default, the label. If the server sorts, `value` is
 //               not needed
-//   typed       marks the heading as the name of a typed column
-//   bare, wide  hide the label if rows are stacked (useStacking); `wide` also takes a whole line
+//   typed       marks a typed column. If they do not all fit (useFit), buttons move through them
+//   fills       marks the last column, which takes the width that the other columns leave
+//   wide        takes a whole line, without its label, if rows are stacked
 //
 // If the server sorts, `order` is { sort, reverse } and `onOrder` changes it. Otherwise the table
 // sorts its rows itself, and shows `pageSize` rows at a time. `details(row)` may return content to
 // show below a row.
 export function Table({ columns: all, rows, rowKey, details, order, onOrder, pageSize = Infinity }) {
-  const columns = all.filter(Boolean);
   const container = useRef();
-  const stacked = useStacking(container);
+  const [starts, setStarts] = useState([0]); // the first typed column of this page and of earlier pages
+  const first = starts.at(-1);
+  const fit = useFit(container, `${all.length} ${first}`);
+  const typed = all.filter((c) => c?.typed);
+  const shownTyped = typed.slice(first, first + fit.typed);
+  const columns = all.filter((c) => c && (!c.typed || shownTyped.includes(c)));
+  const below = fit.dense && columns.find((c) => c.fills);
+  const inline = columns.filter((c) => c !== below);
   const [ownOrder, setOwnOrder] = useState({});
   const [wantedOffset, setOffset] = useState(0);
   const { sort, reverse } = order ?? ownOrder;
   const keyOf = (column) => column.key ?? column.label;
-  const sorted = order ? rows : sortRows(rows, columns.find((c) => keyOf(c) === sort), reverse);
+  const sorted = order ? rows : sortRows(rows, all.find((c) => c && keyOf(c) === sort), reverse);
   const offset = wantedOffset < rows.length ? wantedOffset : 0;
   const shown = sorted.slice(offset, offset + pageSize);
 
@@ -74,29 +94,44 @@ export function Table({ columns: all, rows, rowKey, details, order, onOrder, pag
     (onOrder ?? setOwnOrder)(next);
     setOffset(0);
   }
-  const classes = (column) => ["numeric", "typed", "bare", "wide"].filter((name) => column[name]).join(" ");
+  const classes = (column) => ["numeric", "typed", "fills", "wide"].filter((name) => column[name]).join(" ");
   function heading(column) {
     const direction = Boolean(column.numeric) === Boolean(reverse) ? "ascending" : "descending";
     return html`
       <th class=${classes(column)} aria-sort=${keyOf(column) === sort ? direction : undefined}>
-        <button onClick=${() => toggle(column)}>${column.label}</button>
+        <button onClick=${() => toggle(column)}>${breakAfter("_", column.label)}</button>
       </th>
     `;
   }
   function body(row) {
-    const cell = (c) => html`<td class=${classes(c)} data-label=${c.label}>${(c.cell ?? c.value)(row)}</td>`;
+    const content = (c) => (c.cell ?? c.value)(row);
+    const cell = (c) => html`<td class=${classes(c)} data-label=${c.label}>${content(c)}</td>`;
+    const line = (name, children) =>
+      html`<tr class=${name}><td class="wide" colspan=${inline.length}>${children}</td></tr>`;
     const more = details?.(row);
     return html`
       <${preact.Fragment} key=${rowKey(row)}>
-        <tr>${columns.map(cell)}</tr>
-        ${more && html`<tr class="details"><td class="wide" colspan=${columns.length}>${more}</td></tr>`}
+        <tr>${inline.map(cell)}</tr>
+        ${below && line("below", content(below))}
+        ${more && line("details", more)}
       <//>
     `;
   }
+  const end = first + shownTyped.length;
   return html`
-    <div class=${stacked ? "table stacked" : "table"} ref=${container}>
+    ${shownTyped.length < typed.length &&
+    html`<p class="actions typed-pager">
+      <span class="muted">Typed columns ${first + 1}–${end} of ${typed.length}</span>
+      <button aria-disabled=${first === 0} onClick=${() => first > 0 && setStarts(starts.slice(0, -1))}>
+        Previous columns
+      </button>
+      <button aria-disabled=${end === typed.length} onClick=${() => end < typed.length && setStarts([...starts, end])}>
+        Next columns
+      </button>
+    </p>`}
+    <div class=${["table", fit.dense && "dense", fit.stacked && "stacked"].filter(Boolean).join(" ")} ref=${container}>
       <table>
-        <thead><tr>${columns.map(heading)}</tr></thead>
+        <thead><tr>${inline.map(heading)}</tr></thead>
         <tbody>${shown.map(body)}</tbody>
       </table>
     </div>

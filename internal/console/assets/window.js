@@ -14,11 +14,15 @@ export function WindowPage({ params: { queue = "", k } }) {
   if (!data) return html`${heading}<div class="card"><${Pending} result=${result} /></div>`;
   if (w.error) return html`${heading}<div class="card"><${Empty}>${format.sentence(w.error)}<//></div>`;
   const columns = [
-    { label: "Partition", bare: true, value: (r) => r.partition, cell: (r) => html`<${Name} text=${r.partition} />` },
+    { label: "Partition", value: (r) => r.partition, cell: (r) => html`<${Name} text=${r.partition} />` },
     { label: "Offset", numeric: true, value: (r) => r.offset },
-    { label: "Time (UTC)", bare: true, value: (r) => r.ts, cell: (r) => format.time(r.ts) },
+    { label: "Time (UTC)", value: (r) => r.ts, cell: (r) => format.time(r.ts) },
   ];
-  const facts = (r) => [["Timestamp", r.ts], ["Transaction ID", format.visible(r.transactionId)]];
+  const facts = (r) => [
+    ["Partition", format.visible(r.partition)],
+    ["Timestamp", r.ts],
+    ["Transaction ID", format.visible(r.transactionId)],
+  ];
   return html`
     ${heading}
     <${Tiles}
