@@ -12,7 +12,9 @@ export const compact = orDash((n) =>
 
 export const rate = orDash((n) => `${compact(n)}/s`);
 
-export const megabytesPerSecond = orDash((n) => `${compact(n)} MB/s`);
+export const megabytesPerSecond = orDash((n) =>
+  n > 0 && n < 0.1 ? `${compact(n * 1000)} kB/s` : `${compact(n)} MB/s`,
+);
 
 export const bytes = orDash((n) => {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
