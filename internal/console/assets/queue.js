@@ -49,7 +49,7 @@ export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) 
       <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} />
       <${Groups} queue=${queue} tenant=${tenant} groups=${data.groups} total=${q.groupCount} />
     </div>
-    ${data.sql && html`<${Query} sql=${data.sql} lake=${m.lake} />`}
+    ${data.sql && html`<${Query} sql=${data.sql} mirror=${m} />`}
     ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
     ${data.columns && html`<${TypedColumns} rows=${data.columns} />`}
     ${lastError &&
@@ -204,10 +204,10 @@ const QUERY_NOTE = "The query reads the objects that have the format and alignme
   "`queen lake ddl` writes views of all objects, also for ClickHouse, Spark, Trino and Athena. " +
   "See docs/read-the-lake.md#query-with-sql.";
 
-const Query = ({ sql, lake }) => html`
+const Query = ({ sql, mirror: { lake, problem } }) => html`
   <${Card} id="sql" title="Query the lake with DuckDB">
     <div class="body">
-      ${lake?.records === 0 && !lake.recordsSince &&
+      ${lake?.records === 0 && !lake.recordsSince && !problem &&
       html`<p>The lake has no record of this queue yet. Until it has one, DuckDB reports that it finds no files.</p>`}
       ${sql.startsWith("CREATE") && html`<p><${Prose} text=${KEYS_NOTE} /></p>`}
       <${Code} text=${sql} />
