@@ -33,6 +33,9 @@ export const Tiles = ({ items }) => html`
   </dl>
 `;
 
+export const lakeTile = (lake) =>
+  ["In the lake", format.lakeRecords(lake), `${lake.records === 1 ? "record" : "records"}, ${format.lakeBytes(lake)}`];
+
 export const Facts = ({ items }) => html`
   <dl class="facts">${items.filter(Boolean).map(([label, value]) => html`<dt>${label}</dt><dd>${value}</dd>`)}</dl>
 `;

@@ -2,6 +2,7 @@ import { link } from "./api.js";
 import { Charts } from "./charts.js";
 import {
   BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, Facts, Name, ProblemBox, Prose, Tiles, WindowDue, html,
+  lakeTile,
 } from "./components.js";
 import * as format from "./format.js";
 import { QueueList } from "./queues.js";
@@ -30,7 +31,7 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
               ["Consumed", format.rate(totals.consumeRate)],
               ["Dead letters", html`<${DeadLetterCount} count=${totals.deadLetters} tenant=${params.tenant} />`],
               ["Mirrored", format.megabytesPerSecond(sink?.payloadMBPerSecond), sink && "of payload"],
-              sink?.lake && ["In the lake", format.lakeRecords(sink.lake), `records, ${format.lakeBytes(sink.lake)}`],
+              sink?.lake && lakeTile(sink.lake),
               ["Lake lag", format.duration(sink?.lagSeconds), totals.queues > 1 && sink?.lagSeconds && "at most"],
             ]}
           />
@@ -47,10 +48,10 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
 const Welcome = () => html`
   <${Card} id="welcome" title="No queues yet">
     <div class="body">
-      <p>The first push creates a queue. Push a file that has one JSON value per line:</p>
+      <p>The first push creates a queue. Push a record:</p>
+      <${Code} text=${`queen push orders '{"order": 1, "total": 42.00}' --broker ${location.origin}`} />
+      <p>Or a file that has one JSON value per line:</p>
       <${Code} text="queen push orders orders.jsonl --broker ${location.origin}" />
-      <p>Or a single record:</p>
-      <${Code} text=${`echo '{"order": 1, "total": 42.00}' | queen push orders --broker ${location.origin}`} />
     </div>
   <//>
 `;

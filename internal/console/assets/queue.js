@@ -2,7 +2,8 @@ import { link, useView } from "./api.js";
 import { Charts } from "./charts.js";
 import {
   BackfillBar, Card, Code, DeadLetterCount, Empty, Facts, GroupLag, GroupLink, Heading, KafkaBadge, MirrorBadge,
-  MissedBadge, Name, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName, html, ownerOf,
+  MissedBadge, Name, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName, html, lakeTile,
+  ownerOf,
 } from "./components.js";
 import * as format from "./format.js";
 import { Table, numberColumn } from "./table.js";
@@ -39,7 +40,7 @@ export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) 
         ],
         ["Dead letters", html`<${DeadLetterCount} count=${q.deadLetters} queue=${queue} tenant=${tenant} />`],
         ["Mirrored", format.megabytesPerSecond(m?.payloadMBPerSecond), m && "of payload"],
-        m?.lake && ["In the lake", format.lakeRecords(m.lake), `records, ${format.lakeBytes(m.lake)}`],
+        m?.lake && lakeTile(m.lake),
         ["Lake lag", format.duration(m?.lagSeconds)],
       ]}
     />
