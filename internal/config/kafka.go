@@ -19,7 +19,7 @@ func kafkaSettings() []Setting {
 		{
 			Env: "QUEEN_KAFKA_PORT", Scope: Broker, Kind: Number, DefaultDoc: "off", Max: 65535, Unit: 1,
 			Purpose: "the port for Kafka clients; 9092 is usual, and 0 lets the system pick a free one " +
-				"(docs/kafka.md)",
+				"(see `queen docs kafka`)",
 			parse: parseKafkaPort,
 		},
 		{

@@ -27,7 +27,7 @@ func proxySettings() []Setting {
 		{
 			Env: "QUEEN_PROXY_EMBEDDED", Scope: Broker, Kind: Boolean, Default: "false",
 			Purpose: "whether this node serves tenants with API keys on a second port; if false, all other proxy " +
-				"settings are ignored (docs/tenants.md)",
+				"settings are ignored (see `queen docs tenants`)",
 			parse: parseProxyEmbedded,
 		},
 		{

@@ -126,7 +126,8 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_RAFT_FORCE_RECOVER", Scope: Broker,
 			Purpose: "after a majority of the nodes is lost for good: the ID of the surviving node, which becomes " +
-				"the only member; it acts once, and is safe to leave set (docs/recovery.md)",
+				"the only member; it acts once, and is safe to leave set " +
+				"(see `queen docs recovery recover-from-a-lost-quorum`)",
 			parse: parseForceRecover,
 		},
 		{
@@ -181,7 +182,8 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_CONFIRM_CLOCK_DATE", Scope: Broker,
 			Purpose: "today's date in UTC, as YYYY-MM-DD, to confirm a jump of more than QUEEN_MAX_CLOCK_JUMP_DAYS; " +
-				"it counts only on that day and the next, and is safe to leave set (docs/operate.md)",
+				"it counts only on that day and the next, and is safe to leave set " +
+				"(see `queen docs operate start-after-more-than-30-days`)",
 			parse: parseConfirmedDate,
 		},
 		{
@@ -251,7 +253,8 @@ func brokerSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_QUOTA_STORED_MB", Scope: Broker, Kind: Number, Default: "0", Max: math.MaxInt32, Unit: mib,
-			Purpose: "the number of MiB that a tenant may store by default; 0 means no limit (docs/tenants.md)",
+			Purpose: "the number of MiB that a tenant may store by default; 0 means no limit " +
+				"(see `queen docs tenants quotas`)",
 			field:   func(c *Config) any { return &c.Quotas.StoredBytes },
 		},
 		{
