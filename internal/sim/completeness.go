@@ -89,6 +89,9 @@ func (sim *simulation) setOption(queue, name string, value any) {
 
 // allowedLagOf returns how far the lake of a queue may lag.
 func allowedLagOf(queue string) time.Duration {
+	if queue == slowQueue {
+		return 2*slowWindow + time.Minute
+	}
 	if slices.Contains(switchedQueues, queue) {
 		return 2*longestWindow + time.Minute
 	}

@@ -28,6 +28,9 @@
 // two seconds, a node is asked how complete the lake is. No record may be missing from what the node
 // or an hour marker calls complete, and none may be added later.
 //
+// Two clients flush a queue, or all queues, at random times (flush.go). When a flush has succeeded, every
+// record that was acknowledged before it must be in the lake and the table.
+//
 // Each run audits the lake against the log, and checks that:
 //   - every acknowledged record is either in one of the sink's lakes or listed as lost, exactly
 //     once, or else only in a part of a lake that the operator has chosen to empty (lakes.go);

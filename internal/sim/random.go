@@ -23,6 +23,7 @@ const (
 	ambushStream
 	operatorStream
 	optionStream
+	flushStream
 )
 
 // newGenerator returns the generator of the nth fault or client. Its numbers depend only on the

@@ -104,7 +104,7 @@ func checkSituations(t *testing.T, total map[string]int) {
 		columnBeforeRedo, columnRetyped, mismatchCounted, compactionPublished, compactionAbandoned, copyWithColumns,
 		latePut, lostResponse, takeover, concurrentDrop, snapshotExpired, snapshotKept,
 		mistakeOn(1, "before"), mistakeOn(1, "after"), mistakeOn(nodes, "before"), mistakeOn(nodes, "after"),
-		lakeMoved, queueRewound, queueDisabled, markerChecked, lossExplained,
+		lakeMoved, queueRewound, queueDisabled, markerChecked, lossExplained, flushChecked, slowQueueFlushed,
 	}
 	for _, s := range compactionSteps {
 		situations = append(situations, crashAt(s))
@@ -203,6 +203,7 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			work.Go(func() { sim.history.runChurnClients(ctx) })
 			work.Go(func() { sim.history.runColumnClient(ctx) })
 			work.Go(func() { sim.history.runOptionClients(ctx) })
+			work.Go(func() { sim.runFlushes(ctx) })
 			stopWatching := background(t.Context(), func(ctx context.Context) { sim.states.watch(ctx, sim) })
 			sim.runFaults(ctx, chosen)
 			stopWatching()
