@@ -116,7 +116,7 @@ func (f *waitFlags) explainWait(ctx context.Context, cmd *cobra.Command, c *clie
 	case m.OwnerNode == 0:
 		why = "no node that responds has taken the queue yet"
 	case m.WindowDueSeconds != nil && f.flush:
-		why = "its window closes once the guard (QUEEN_S3_SAFE_GUARD_MS) has passed"
+		why = "its window waits for the guard (QUEEN_S3_SAFE_GUARD_MS), or for its turn among the other queues"
 	case m.WindowDueSeconds != nil:
 		return fmt.Sprintf("queue %q: its open window is due %s; `%s` closes it now",
 			r.Queue, formatDue(*m.WindowDueSeconds), flushCommand(cmd))
@@ -145,7 +145,7 @@ func describeProblem(p console.Problem) string {
 func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) string {
 	ctx, cancel := context.WithTimeout(ctx, explainEmptyTimeout)
 	defer cancel()
-	flush := fmt.Sprintf("To close it now, run `%s`.", flushCommand(cmd))
+	flush := fmt.Sprintf("To close the window now, run `%s`.", flushCommand(cmd))
 	general := "A sink writes records when their window closes, after at most five minutes by default. " + flush
 	c, err := l.broker.newClient(l.environ)
 	var overview console.Overview
@@ -171,8 +171,9 @@ func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) string 
 	switch {
 	case sink.Off || sink.Paused || sink.Severity != "":
 		return "The sink is not running normally: `queen status` says why."
-	case due == nil:
-		return general
+	case due == nil: // no record waits, or the status is a second old
+		return fmt.Sprintf("The sink writes records when their window closes, after at most %s. %s",
+			formatSeconds(&sink.MaxWindowSeconds), flush)
 	case *due == 0:
 		return fmt.Sprintf("The first window is due now. `%s` waits for it.", flushCommand(cmd))
 	}

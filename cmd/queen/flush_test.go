@@ -16,7 +16,7 @@ func TestFlushClosesTheOpenWindows(t *testing.T) {
 	t.Parallel()
 	l := startSlowLake(t, "QUEEN_S3_QUEUES=*,!private")
 	l.expect(exitFailed, "sink flush", "no sink mirrors any queue")
-	l.expect(exitOK, "lake ls s3://lake", "the lake is empty", "five minutes by default", "`queen sink flush`")
+	l.expect(exitOK, "lake ls s3://lake", "the lake is empty", "after at most 1h0m0s", "`queen sink flush`")
 	for _, queue := range []string{"orders", "clicks", "private"} {
 		l.run(exitOK, numbers(0, 3), "push "+queue+" -")
 	}
@@ -65,6 +65,8 @@ func TestEmptyLakeSaysWhenItsFirstWindowIsDue(t *testing.T) {
 		l.expect(exitOK, "lake "+command+" s3://lake", "the lake is empty", "The first window is due in", "queen sink flush")
 	}
 	l.expect(exitFailed, "lake verify s3://lake", "The first window is due in")
+	l.expect(exitFailed, "lake ddl s3://lake --for duckdb", "The first window is due in")
+	l.expect(exitFailed, "lake ddl s3://lake --for duckdb --iceberg", "The first window is due in")
 	l.expect(exitOK, "lake ls s3://lake/other", "five minutes by default")
 	l.expect(exitOK, "status", ", due in")
 }

@@ -43,7 +43,11 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	}
 	var text strings.Builder
 	warnings := l.collectWarnings(cmd)
-	if err := lake.Attach(ctx, l.store, l.options, reader, l.location, catalog, &text); err != nil {
+	err := lake.Attach(ctx, l.store, l.options, reader, l.location, catalog, &text)
+	if errors.Is(err, lake.ErrNoWindow) {
+		return fmt.Errorf("%w. %s", err, l.explainEmpty(ctx, cmd))
+	}
+	if err != nil {
 		return err
 	}
 	document := map[string]any{"ok": true, "sql": text.String(), "warnings": warnings}

@@ -530,7 +530,7 @@ func (l *openLake) finish(
 	var failure error
 	switch {
 	case summary.Queues == 0 && summary.Tables == 0:
-		if err := l.checkEmpty(ctx, summary); err != nil {
+		if err := l.checkEmpty(ctx, cmd, summary); err != nil {
 			return err
 		}
 		failure = l.ifEmpty
@@ -567,7 +567,7 @@ func (l *openLake) finish(
 
 // checkEmpty is called when a command has found no queue. It returns nil if the lake is simply
 // empty, and an error if the arguments seem to be wrong, such as a mistyped prefix or queue.
-func (l *openLake) checkEmpty(ctx context.Context, summary lake.Summary) error {
+func (l *openLake) checkEmpty(ctx context.Context, cmd *cobra.Command, summary lake.Summary) error {
 	where := fmt.Sprintf("under %s/ in %s", l.options.Prefix, l.target)
 	// If the broker has records that are not mirrored yet, the first window may still be on its
 	// way.
@@ -584,7 +584,8 @@ func (l *openLake) checkEmpty(ctx context.Context, summary lake.Summary) error {
 	case found && other == "":
 		return fmt.Errorf("no lake %s: TARGET is itself a prefix, so name the directory above it", where)
 	case found && other != l.options.Prefix:
-		return fmt.Errorf("the lake %s is empty, but there is one under %s/: select it with --prefix", where, other)
+		return fmt.Errorf("the lake %s is empty, but there is one under %s/: select it with --prefix. %s",
+			where, other, l.explainEmpty(ctx, cmd))
 	}
 	return nil
 }

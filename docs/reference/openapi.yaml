@@ -4945,7 +4945,7 @@ components:
         recordsLost: {description: not acknowledged yet, type: integer, format: int64}
         state: {$ref: '#/components/schemas/status.State'}
         windowDueSeconds:
-          description: WindowDueSeconds is the time until the open window closes, guard included, or 0 if that time has passed. A full window, or a flush, closes it sooner. It is absent if no record waits in an open window.
+          description: WindowDueSeconds is the time until the open window closes, guard included, or 0 if that time has passed. A full window, or a flush, closes it sooner. It is absent if no record waits in an open window, during a backfill, and if the sink reports a problem with the queue.
           type: number
     console.Node:
       description: Node is a member of the cluster. If the node did not respond, Error is set and the node's state is unknown.
@@ -5169,6 +5169,7 @@ components:
         - queues
         - lagSeconds
         - backfill
+        - maxWindowSeconds
         - payloadMBPerSecond
         - fetchConcurrency
       properties:
@@ -5195,6 +5196,9 @@ components:
           $ref: '#/components/schemas/console.LakeSum'
           description: Lake is the sum over the queues that exist. It is omitted if the sink is not registered.
         layout: {type: string}
+        maxWindowSeconds:
+          description: MaxWindowSeconds is the age at which a window closes, unless its queue overrides that. It is 0 if no node runs the sink.
+          type: number
         name: {type: string}
         "off":
           description: the sink is registered and not paused, but no node that responds runs it

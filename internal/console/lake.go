@@ -312,8 +312,11 @@ func (r *runningSink) selects(queue string, o sinkapi.QueueOptions) bool {
 // read a record before the guard has passed. The receiver may be nil.
 func (r *runningSink) windowDueSeconds(m *Mirror, b state.Backlog, now record.Micros) *float64 {
 	isFilling := m.State == status.Filling || m.State == status.Claiming || m.State == status.Restoring
-	if r == nil || len(r.settings) == 0 || !isFilling || m.Backfill != nil || b.Deleted || b.Lake == retention.Forever {
+	if !isFilling || b.Deleted || b.Lake == retention.Forever {
 		return nil
+	}
+	if r == nil || len(r.settings) == 0 || m.Problem != nil || m.Backfill != nil {
+		return nil // the records wait for something other than their window
 	}
 	anyNode := slices.Min(slices.Collect(maps.Keys(r.settings)))
 	due := cmp.Or(r.settings[m.OwnerNode], r.settings[anyNode]).windowDue(b)

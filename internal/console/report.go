@@ -137,6 +137,7 @@ func (c *Console) report(all bool) nodeReport {
 			Problems: sinkProblems(&s),
 		}
 		if cfg != nil {
+			sink.Sink.MaxWindowSeconds = cfg.MaxWindow.Seconds()
 			sink.Settings = &sinkSettings{
 				All:       cfg.All,
 				Patterns:  cfg.Patterns,

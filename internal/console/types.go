@@ -123,6 +123,9 @@ type Sink struct {
 	Queues     int       `json:"queues"`
 	LagSeconds *float64  `json:"lagSeconds"` // the largest lake lag of any queue
 	Backfill   *Backfill `json:"backfill"`   // the sum over all queues that are behind
+	// MaxWindowSeconds is the age at which a window closes, unless its queue overrides that. It is 0 if no
+	// node runs the sink.
+	MaxWindowSeconds float64 `json:"maxWindowSeconds"`
 	// WindowDueSeconds is the lowest Mirror.WindowDueSeconds of any queue.
 	WindowDueSeconds *float64 `json:"windowDueSeconds,omitempty"`
 	// PayloadMBPerSecond is the sum over all queues; see Mirror.
@@ -191,7 +194,8 @@ type Mirror struct {
 	Lake *sinkapi.Totals `json:"lake,omitempty"`
 
 	// WindowDueSeconds is the time until the open window closes, guard included, or 0 if that time has
-	// passed. A full window, or a flush, closes it sooner. It is absent if no record waits in an open window.
+	// passed. A full window, or a flush, closes it sooner. It is absent if no record waits in an open
+	// window, during a backfill, and if the sink reports a problem with the queue.
 	WindowDueSeconds *float64 `json:"windowDueSeconds,omitempty"`
 
 	Iceberg *status.TableReport `json:"iceberg,omitempty"` // set if the owner publishes a table

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -97,6 +98,9 @@ func icebergReaders() map[string]icebergReader {
 // IcebergReaders returns the readers that Attach supports, by the names that --for takes.
 func IcebergReaders() []string { return slices.Sorted(maps.Keys(icebergReaders())) }
 
+// ErrNoWindow is what Attach wraps if the selected queues have neither a table nor a window.
+var ErrNoWindow = errors.New("found no window")
+
 // Attach prints the statements with which a reader opens the Iceberg tables of a bucket. catalog is
 // the URI of the REST catalog. If catalog is "", the statements open the tables directly from the
 // bucket. Credentials appear as placeholders. A table with typed columns also gets a view, which
@@ -109,12 +113,15 @@ func Attach(
 	if !ok || (catalog == "" && r.open == nil) {
 		return fmt.Errorf("%s reads Iceberg tables only through the catalog: add --broker", reader)
 	}
-	tables, err := listTables(ctx, store, o)
+	a := &audit{store: store, options: o}
+	lastWindows, err := a.lastWindows(ctx)
 	if err != nil {
 		return err
 	}
-	a := &audit{store: store, options: o}
-	lastWindows, err := a.lastWindows(ctx)
+	tables, err := listTables(ctx, store, o)
+	if err != nil && len(lastWindows) == 0 {
+		return fmt.Errorf("%w, and %w", ErrNoWindow, err)
+	}
 	if err != nil {
 		return err
 	}
