@@ -51,13 +51,14 @@ func newFlushCommand(environ []string) *cobra.Command {
 		Args:    exactArgs(1),
 	})
 	f.register(cmd)
-	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	flush := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if slices.Contains(args, "") {
 			return usagef("QUEUE must not be empty: leave it out to flush all queues")
 		}
 		f.queues = args
 		return f.wait(ctx, cmd, c, nil)
-	})
+	}
+	return withBroker(environ, cmd, flush)
 }
 
 // requestFlush asks the broker to flush a queue, or all queues if the name is empty. The first response
@@ -98,7 +99,9 @@ func formatDue(seconds float64) string {
 }
 
 // explainWait says what the first waiting queue in results is waiting for. There must be such a queue.
-func (f *waitFlags) explainWait(ctx context.Context, cmd *cobra.Command, c *client.Client, results []waitResult) string {
+func (f *waitFlags) explainWait(
+	ctx context.Context, cmd *cobra.Command, c *client.Client, results []waitResult,
+) string {
 	ctx, cancel := context.WithTimeout(ctx, explainWaitTimeout)
 	defer cancel()
 	r := results[slices.IndexFunc(results, func(r waitResult) bool { return r.Outcome == outcomeWaiting })]

@@ -62,7 +62,8 @@ func TestEmptyLakeSaysWhenItsFirstWindowIsDue(t *testing.T) {
 	l := startSlowLake(t, "QUEEN_S3_DISCOVERY_INTERVAL_MS=60000")
 	l.run(exitOK, numbers(0, 3), "push orders -")
 	for _, command := range []string{"ls", "cat", "stats", "stats --queue orders"} {
-		l.expect(exitOK, "lake "+command+" s3://lake", "the lake is empty", "The first window is due in", "queen sink flush")
+		l.expect(exitOK, "lake "+command+" s3://lake",
+			"the lake is empty", "The first window is due in", "queen sink flush")
 	}
 	l.expect(exitFailed, "lake verify s3://lake", "The first window is due in")
 	l.expect(exitFailed, "lake ddl s3://lake --for duckdb", "The first window is due in")

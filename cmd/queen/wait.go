@@ -164,7 +164,8 @@ func (f *waitFlags) poll(ctx context.Context, cmd *cobra.Command, c *client.Clie
 			if err == nil {
 				why = f.explainWait(ctx, cmd, c, results)
 			}
-			fmt.Fprintf(cmd.ErrOrStderr(), "still waiting after %v: %s\n", waited.Round(time.Second), terminal.Escape(why))
+			fmt.Fprintf(cmd.ErrOrStderr(), "still waiting after %v: %s\n",
+				waited.Round(time.Second), terminal.Escape(why))
 			nextNotice = 2 * waited
 		}
 		if err := retry.Sleep(ctx, min(delay, time.Until(deadline))); err != nil {

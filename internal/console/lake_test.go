@@ -267,8 +267,10 @@ func TestQueueThatTheSinkHasNotFoundYetHasAStateAndADueTime(t *testing.T) {
 		},
 	}}}
 	reports := []nodeReport{{Node: Node{ID: 1, Voter: true, CaughtUp: true}, Sinks: []sinkReport{{
-		Sink:     Sink{Tenant: record.DefaultTenant, Name: "s"},
-		Settings: &sinkSettings{Patterns: []string{"by*"}, MaxWindow: 5 * time.Minute, Guard: 5 * time.Second, Align: "hour"},
+		Sink: Sink{Tenant: record.DefaultTenant, Name: "s"},
+		Settings: &sinkSettings{
+			Patterns: []string{"by*"}, MaxWindow: 5 * time.Minute, Guard: 5 * time.Second, Align: "hour",
+		},
 	}}}}
 	s := merge(reports, true)
 	s.addLakes(check, reports, now, nil)

@@ -71,7 +71,9 @@ func (sim *simulation) flush(ctx context.Context, queue string) {
 			requested = time.Now()
 			req.Through = resp.Through
 		}
-		waiting = slices.DeleteFunc(waiting, func(queue string) bool { return sim.checkFlush(queue, start, req.Through) })
+		waiting = slices.DeleteFunc(waiting, func(queue string) bool {
+			return sim.checkFlush(queue, start, req.Through)
+		})
 	}
 }
 
