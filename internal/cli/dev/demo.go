@@ -3,7 +3,6 @@ package dev
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -24,18 +23,22 @@ const (
 	demoTime = time.Hour
 	// demoTick is the time between two pushes.
 	demoTick = 250 * time.Millisecond
+	// ticksPerStatus is how long an order keeps its status, on average.
+	ticksPerStatus = 40
+	// analyticsInterval is the pause of the batch job, during which its lag grows.
+	analyticsInterval = 20 * time.Second
 )
 
-// The queues of the demo, and the group that consumes the orders.
+// The queues of the demo.
 const (
 	ordersQueue = exampleQueue
 	viewsQueue  = "page_views"
 	emailsQueue = "emails"
-	demoGroup   = "mailer"
 )
 
 // RunDemo simulates a shop on the broker at url, for demoTime or until ctx ends. Customers view pages
-// and place orders. A consumer group reads the orders, and pushes an email for each shipped order.
+// and place orders. One consumer group reads the orders, and pushes an email for each shipped order.
+// Another group reads the page views in batches.
 func RunDemo(ctx context.Context, url string) error {
 	address, err := client.ParseAddress(url)
 	if err != nil {
@@ -53,6 +56,7 @@ func RunDemo(ctx context.Context, url string) error {
 	group, groupCtx := errgroup.WithContext(demo)
 	group.Go(func() error { return produce(groupCtx, c) })
 	group.Go(func() error { return sendEmails(groupCtx, c) })
+	group.Go(func() error { return readViews(groupCtx, c) })
 	if err := group.Wait(); demo.Err() == nil {
 		return err
 	}
@@ -124,6 +128,7 @@ type product struct {
 
 // shop makes up what the customers do.
 type shop struct {
+	random    *rand.Rand
 	customers []string
 	products  []product
 	lastOrder int
@@ -132,6 +137,7 @@ type shop struct {
 
 func newShop() *shop {
 	return &shop{
+		random:    rand.New(rand.NewPCG(1, 1)),
 		customers: strings.Fields("ada ben chen dana emre farah gus hana ivan jo kofi lena"),
 		products: []product{
 			{name: "coffee", cents: 1250}, {name: "filters", cents: 425}, {name: "grinder", cents: 8900},
@@ -145,7 +151,10 @@ func newShop() *shop {
 func produce(ctx context.Context, c *client.Client) error {
 	s := newShop()
 	for {
-		if err := errors.Join(push(ctx, c, s.step()), retry.Sleep(ctx, demoTick)); err != nil {
+		if err := push(ctx, c, s.step()); err != nil {
+			return err
+		}
+		if err := retry.Sleep(ctx, demoTick); err != nil {
 			return err
 		}
 	}
@@ -153,12 +162,13 @@ func produce(ctx context.Context, c *client.Client) error {
 
 // step returns the events of one tick.
 func (s *shop) step() (items []item) {
-	for range 1 + rand.N(8) {
+	for range 1 + s.random.IntN(8) {
+		productPage := "/products/" + pick(s.random, s.products).name
 		view := pageView{
-			Customer: pick(s.customers),
-			Path:     pick([]string{"/", "/cart", "/products/" + pick(s.products).name, "/products"}),
-			Device:   pick([]string{"phone", "phone", "laptop", "tablet"}),
-			LoadMs:   40 + int(rand.ExpFloat64()*120),
+			Customer: pick(s.random, s.customers),
+			Path:     pick(s.random, []string{"/", "/cart", "/products", productPage}),
+			Device:   pick(s.random, []string{"phone", "phone", "laptop", "tablet"}),
+			LoadMs:   40 + int(s.random.ExpFloat64()*120),
 		}
 		items = append(items, item{Queue: viewsQueue, Partition: view.Customer, Payload: view})
 	}
@@ -166,13 +176,13 @@ func (s *shop) step() (items []item) {
 		items = append(items, item{Queue: ordersQueue, Partition: o.Customer, Payload: o})
 	}
 	for i := range s.open {
-		if rand.N(12) == 0 {
-			s.open[i].advance()
+		if s.random.IntN(ticksPerStatus) == 0 {
+			s.advance(&s.open[i])
 			record(s.open[i])
 		}
 	}
 	s.open = slices.DeleteFunc(s.open, func(o order) bool { return o.Status == "shipped" || o.Status == "cancelled" })
-	if rand.N(2) == 0 {
+	if s.random.IntN(2) == 0 {
 		o := s.newOrder()
 		s.open = append(s.open, o)
 		record(o)
@@ -182,10 +192,10 @@ func (s *shop) step() (items []item) {
 
 func (s *shop) newOrder() order {
 	s.lastOrder++
-	o := order{Order: s.lastOrder, Customer: pick(s.customers), Status: "new"}
+	o := order{Order: s.lastOrder, Customer: pick(s.random, s.customers), Status: "new"}
 	cents := 0
-	for range 1 + rand.N(3) {
-		p := pick(s.products)
+	for range 1 + s.random.IntN(3) {
+		p := pick(s.random, s.products)
 		o.Products = append(o.Products, p.name)
 		cents += p.cents
 	}
@@ -193,11 +203,11 @@ func (s *shop) newOrder() order {
 	return o
 }
 
-func (o *order) advance() {
+func (s *shop) advance(o *order) {
 	switch {
 	case o.Status == "paid":
 		o.Status = "shipped"
-	case rand.N(10) == 0:
+	case s.random.IntN(10) == 0:
 		o.Status = "cancelled"
 	default:
 		o.Status = "paid"
@@ -206,7 +216,7 @@ func (o *order) advance() {
 
 // sendEmails consumes the orders, and pushes an email for each one that has been shipped.
 func sendEmails(ctx context.Context, c *client.Client) error {
-	options := consumer.Options{Queue: ordersQueue, Group: demoGroup, Follow: true}
+	options := consumer.Options{Queue: ordersQueue, Group: "mailer", Follow: true}
 	return consumer.Run(ctx, c, options, func(records []tail.Record) error {
 		var items []item
 		for _, r := range records {
@@ -225,4 +235,18 @@ func sendEmails(ctx context.Context, c *client.Client) error {
 	})
 }
 
-func pick[T any](choices []T) T { return choices[rand.N(len(choices))] }
+// readViews consumes the page views as a batch job would, so that the console has a lag to show.
+func readViews(ctx context.Context, c *client.Client) error {
+	options := consumer.Options{Queue: viewsQueue, Group: "analytics"}
+	discard := func([]tail.Record) error { return nil }
+	for {
+		if err := consumer.Run(ctx, c, options, discard); err != nil {
+			return err
+		}
+		if err := retry.Sleep(ctx, analyticsInterval); err != nil {
+			return err
+		}
+	}
+}
+
+func pick[T any](random *rand.Rand, choices []T) T { return choices[random.IntN(len(choices))] }
