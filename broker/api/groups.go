@@ -544,7 +544,8 @@ func kafkaDelete(group, queue string) string {
 	if queue == "" {
 		return fmt.Sprintf("%s --group %s --delete", KafkaGroupTool, shell.Quote(group))
 	}
-	return fmt.Sprintf("%s --group %s --topic %s --delete-offsets", KafkaGroupTool, shell.Quote(group), shell.Quote(queue))
+	return fmt.Sprintf("%s --group %s --topic %s --delete-offsets",
+		KafkaGroupTool, shell.Quote(group), shell.Quote(queue))
 }
 
 // kafkaReset returns the command that moves a Kafka group. It leaves the target to the operator, so

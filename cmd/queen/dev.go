@@ -80,7 +80,7 @@ func runDev(cmd *cobra.Command, options dev.Options, demo bool) error {
 			}
 		}
 		<-ctx.Done()
-		fmt.Fprintln(cmd.OutOrStdout(), "\nStopping. Records that are not in the lake yet get there after the next start.")
+		fmt.Fprintln(cmd.OutOrStdout(), "\nStopping. Records that the lake lacks get there after the next start.")
 	}
 	return exitWith(serve(env.Environ, cmd.ErrOrStderr(), o))
 }

@@ -132,7 +132,8 @@ func TestObjectsAreFiles(t *testing.T) {
 	s.wantFiles("lake/" + key + "=0123456789")
 
 	for byteRange, want := range map[string]string{"bytes=2-4": "234", "bytes=-3": "789", "bytes=8-99": "89"} {
-		out, err := s.sdk().GetObject(t.Context(), &s3.GetObjectInput{Bucket: new("lake"), Key: new(key), Range: &byteRange})
+		out, err := s.sdk().GetObject(t.Context(),
+			&s3.GetObjectInput{Bucket: new("lake"), Key: new(key), Range: &byteRange})
 		check(t, err)
 		if got, err := io.ReadAll(out.Body); string(got) != want {
 			t.Errorf("%s: %q, %v, want %q", byteRange, got, err, want)
@@ -169,7 +170,8 @@ func TestObjectAppearsWholeOrNotAtAll(t *testing.T) {
 	writer.Close()
 	check(t, <-done)
 
-	if _, err := s.dir.Put("a", "", io.MultiReader(strings.NewReader("cut"), iotest.ErrReader(io.ErrUnexpectedEOF))); err == nil {
+	truncated := io.MultiReader(strings.NewReader("cut"), iotest.ErrReader(io.ErrUnexpectedEOF))
+	if _, err := s.dir.Put("a", "", truncated); err == nil {
 		t.Error("a truncated body was accepted")
 	}
 	r := s.request("PUT", "/lake/a", "bad")
@@ -244,7 +246,8 @@ func TestListingsInPages(t *testing.T) {
 		{prefix: "a/", delimiter: "/", want: "a/1,a/b/,a/c/,a/d"},
 	} {
 		pages := s3.NewListObjectsV2Paginator(s.sdk(), &s3.ListObjectsV2Input{
-			Bucket: new("lake"), Prefix: &c.prefix, Delimiter: &c.delimiter, StartAfter: &c.after, MaxKeys: new(int32(1)),
+			Bucket: new("lake"), Prefix: &c.prefix, Delimiter: &c.delimiter, StartAfter: &c.after,
+			MaxKeys: new(int32(1)),
 		})
 		var got []string
 		for pages.HasMorePages() && len(got) <= len(keys) {

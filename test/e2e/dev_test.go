@@ -80,8 +80,9 @@ func TestDevSurvivesKills(t *testing.T) {
 		t.Fatalf("at the crash point: exit %d, %v", code, err)
 	}
 	uploads := filepath.Join(term.Dir, "queen-dev", "uploads")
-	if parts, _ := filepath.Glob(filepath.Join(uploads, "*", "*")); len(parts) == 0 || len(harness.Keys(t, term.Lake())) > 0 {
-		t.Fatalf("after the crash: parts %v, objects %v; want only parts", parts, harness.Keys(t, term.Lake()))
+	parts, _ := filepath.Glob(filepath.Join(uploads, "*", "*"))
+	if objects := harness.Keys(t, term.Lake()); len(parts) == 0 || len(objects) > 0 {
+		t.Fatalf("after the crash: parts %v, objects %v; want only parts", parts, objects)
 	}
 
 	rounds := 10
@@ -134,7 +135,8 @@ func TestDevMirrorsToTheBucketInTheEnvironment(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "mine")
 	term := harness.NewTerminal(t)
 	term.Env = term.Env.With("QUEEN_S3_ENDPOINT", g.URL, "QUEEN_S3_REGION", "us-east-1", "QUEEN_S3_BUCKET", "mine",
-		"QUEEN_S3_PATH_STYLE", "true", "QUEEN_S3_ACCESS_KEY", harness.AccessKey, "QUEEN_S3_SECRET_KEY", harness.SecretKey)
+		"QUEEN_S3_PATH_STYLE", "true",
+		"QUEEN_S3_ACCESS_KEY", harness.AccessKey, "QUEEN_S3_SECRET_KEY", harness.SecretKey)
 	b := term.StartDev("queen dev")
 	push(t, b)
 	term.Run("queen sink flush --timeout 1m")

@@ -86,7 +86,7 @@ func (e *Environment) printCommands(w io.Writer, n Node) {
 	}
 	fmt.Fprintf(w, "\nPrint the records in the lake:\n\n  %s lake cat %s\n", queen, lake)
 	if _, err := exec.LookPath("duckdb"); err != nil {
-		fmt.Fprintln(w, "\nTo query them with SQL, install DuckDB (https://duckdb.org). The console has a query to copy.")
+		fmt.Fprintln(w, "\nFor SQL, install DuckDB (https://duckdb.org). The console has a query to copy.")
 		return
 	}
 	fmt.Fprintf(w, "\nOr query them with SQL:\n\n"+
