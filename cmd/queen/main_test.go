@@ -132,7 +132,7 @@ func TestArguments(t *testing.T) {
 		{"lake ls ../../docs --prefix reference", exitFailed, "", "no lake under reference/ in ../../docs, only other"},
 		{"lake verify s3://lake", exitConfig, "", "queen: QUEEN_S3_ENDPOINT is not set: it is"},
 		{"lake verify --prefix us s3://lake/eu", exitUsage, "", "conflicting prefixes: eu in TARGET, us in --prefix"},
-		{"lake ls --prefix a/../b /tmp", exitConfig, "", "QUEEN_S3_PREFIX=a/../b has a segment"},
+		{"lake ls --prefix a/../b /tmp", exitConfig, "", "QUEEN_S3_PREFIX=a/../b has the segment"},
 	} {
 		var stdout, stderr bytes.Buffer
 		code := run(strings.Fields(c.args), nil, &stdout, &stderr)
