@@ -41,7 +41,7 @@ const waitExitHelp = `The exit code is:
 const waitInterval = 250 * time.Millisecond
 
 // firstNotice is how long a command waits before it says why. It repeats that at doubling intervals.
-const firstNotice = 10 * time.Second
+const firstNotice = 3 * time.Second
 
 // waitFlags are the flags of "lake wait" and "sink flush".
 type waitFlags struct {
@@ -119,7 +119,8 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 		err := fmt.Errorf("the lake is not complete after %v: %s", f.timeout, f.explainWait(ctx, cmd, c, results))
 		failure = exitError{code: exitTimeout, err: err}
 	case hasOutcome(results, outcomeLoss):
-		failure = exitError{code: exitLoss, err: errors.New("the lake may lack records of the range for good")}
+		failure = exitError{code: exitLoss, err: errors.New("the lake may lack records that waiting will not bring: " +
+			"to ignore earlier losses, add --from with a later time")}
 	}
 	err = report(cmd, map[string]any{"ok": failure == nil, "queues": results}, func(w io.Writer) {
 		notable := slices.DeleteFunc(slices.Clone(results), func(r waitResult) bool {
@@ -202,7 +203,8 @@ func (f *waitFlags) ask(ctx context.Context, c *client.Client) (results []waitRe
 			since := max(q.Since, q.UnknownBefore)
 			if f.from.at == nil && since > 0 {
 				r.Since = since.ISO()
-				r.Detail += "; records from before " + r.Since + " were not checked"
+				r.Detail += "; records from before " + r.Since + " were not checked, because the sink began " +
+					"there (QUEEN_S3_START), was moved or resumed, or has dropped those days"
 			}
 			results = append(results, r)
 		}
@@ -232,8 +234,11 @@ func (f *waitFlags) judge(q sinkapi.Completeness) (outcome, detail string) {
 		return outcomeLoss, fmt.Sprintf("this broker knows nothing about records from before %s, and has "+
 			"written nothing of this queue to the lake yet", q.UnknownBefore.ISO())
 	case hasLoss:
-		return outcomeLoss, fmt.Sprintf("records between %s and %s may be lost, or are left out of the Iceberg table",
-			loss.From.ISO(), loss.To.ISO())
+		span := "up to " + loss.To.ISO()
+		if loss.From > 0 {
+			span = "between " + loss.From.ISO() + " and " + loss.To.ISO()
+		}
+		return outcomeLoss, "records " + span + " may be missing from the lake, or from its Iceberg table if it has one"
 	}
 	return outcomeComplete, "complete through " + q.Through.ISO()
 }
