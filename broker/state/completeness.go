@@ -117,7 +117,7 @@ func (s *State) CompletenessNames(ctx context.Context, tenant [16]byte, sink sin
 }
 
 // Completeness says for which timestamps a sink's lake has all records of a queue name. found is false
-// if the sink neither mirrors the name nor has paused it, or if it has never seen such a queue. On a
+// if the sink neither selects the name nor has paused it, or if it has never seen such a queue. On a
 // node that is behind, the result is older but still true.
 func (s *State) Completeness(
 	tenant [16]byte, sink sinkapi.Registration, name string,
@@ -126,6 +126,15 @@ func (s *State) Completeness(
 	// before it. Retention turns a backlog into a loss, so the losses are read last.
 	now := s.Now()
 	b, found, err := s.backlog(tenant, sink, name)
+	if !found && err == nil && !canMirrorName(name) {
+		err = s.Read(func(r *Reader) error {
+			if q, exists := r.Queue(tenant, name); exists {
+				_, found = sink.Coverage(name, q.SinkOptions())
+			}
+			return nil
+		})
+		return sinkapi.Completeness{Sink: sink.Name, Queue: name, NameTooLong: true}, found, err
+	}
 	if !found || err != nil {
 		return c, false, err
 	}

@@ -119,7 +119,7 @@ func (r *Reader) coverageOf(tenant [16]byte) coverageFunc {
 		}
 	}
 	return func(r *Reader, sink, queue string) bool {
-		options, optionsErr := r.SinkOptions(tenant, queue)
+		options, optionsErr := r.sinkReader(tenant).readOptions(queue)
 		_, isRegistered := registered.Find(sink)
 		selected := sinkapi.HowSelected(patterns[sink], queue)
 		if named[selection{sink: sink, queue: queue}] {

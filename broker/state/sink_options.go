@@ -38,6 +38,9 @@ func (q *QueueConfig) SinkOptions() (o sinkapi.QueueOptions) {
 
 // SinkOptions returns the options for the sinks of the named queue, which may be deleted.
 func (r *Reader) SinkOptions(tenant [16]byte, queue string) (sinkapi.QueueOptions, error) {
+	if q, exists := r.Queue(tenant, queue); exists && !canMirrorName(queue) { // such a name has no entry
+		return q.SinkOptions(), nil
+	}
 	return r.sinkReader(tenant).readOptions(queue)
 }
 

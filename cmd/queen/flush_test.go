@@ -1,8 +1,10 @@
 package main
 
 import (
+	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"queen/internal/testutil/fakes3"
 )
@@ -38,6 +40,42 @@ func TestFlushClosesTheOpenWindows(t *testing.T) {
 	l.expect(exitUsage, "sink flush --from 2999-01-01", "--from must be before")
 	l.expect(exitOK, "queue configure orders sinkEnabled=false")
 	l.expect(exitFailed, "sink flush orders", "paused by sinkEnabled=false")
+	l.run(exitOK, numbers(3, 5), "push clicks -")
+	l.expect(exitFailed, "sink flush --timeout 1m", "paused by sinkEnabled=false", "1 other queue complete through")
+	l.expect(exitOK, "lake stats s3://lake", "4 windows", "10 records")
+}
+
+func TestFlushFailsOnASelectedQueueWhoseNameIsTooLong(t *testing.T) {
+	t.Parallel()
+	l := startSlowLake(t, "QUEEN_S3_QUEUES=*,!private*")
+	long := strings.Repeat("é", 60)
+	for _, queue := range []string{"orders", long, "private" + long} {
+		l.run(exitOK, numbers(0, 3), "push "+queue+" -")
+	}
+	const reason = "its name is too long for a bucket"
+	l.expect(exitFailed, "sink flush --timeout 1m", reason, "1 other queue complete through")
+	l.expect(exitFailed, "sink flush "+long, reason)
+	l.expect(exitFailed, "lake wait --through 0s", reason)
+	l.awaitStatus("a problem", func(text string) bool { return strings.Contains(text, `"name_too_long"`) })
+
+	l.expect(exitOK, "queue configure "+long+" sinkEnabled=false")
+	l.expect(exitOK, "sink flush --timeout 1m", "1 queue complete through")
+	l.awaitStatus("no problem", func(text string) bool { return !strings.Contains(text, "too long") })
+}
+
+// awaitStatus waits until ok accepts the output of `queen status --json`.
+func (l testLake) awaitStatus(what string, ok func(text string) bool) {
+	l.t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+		var out strings.Builder
+		run([]string{"status", "--json"}, l.env, &out, io.Discard)
+		if out.Len() > 0 && ok(out.String()) {
+			return
+		}
+		if time.Now().After(deadline) {
+			l.t.Fatalf("want %s: %s", what, &out)
+		}
+	}
 }
 
 func TestFlushDuringAnOutageTimesOutAndNamesTheCause(t *testing.T) {

@@ -57,7 +57,7 @@ type waitFlags struct {
 type waitResult struct {
 	Sink  string `json:"sink"`
 	Queue string `json:"queue"`
-	// Outcome is complete, paused, waiting or loss.
+	// Outcome is complete, paused, failed, waiting or loss.
 	Outcome string `json:"outcome"`
 	Detail  string `json:"detail"`
 	// Since is set if --from is not given, and the broker cannot vouch for earlier records.
@@ -69,6 +69,7 @@ type waitResult struct {
 const (
 	outcomeComplete = "complete"
 	outcomePaused   = "paused"
+	outcomeFailed   = "failed"
 	outcomeWaiting  = "waiting"
 	outcomeLoss     = "loss"
 )
@@ -113,6 +114,9 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	}
 	var failure error
 	switch {
+	case hasOutcome(results, outcomeFailed):
+		failure = errors.New("a queue cannot be mirrored: use a shorter name, " +
+			"or exclude the queue with `queen queue configure QUEUE sinkEnabled=false`")
 	case hasOutcome(results, outcomePaused):
 		failure = errors.New("a queue is paused, so its records do not arrive")
 	case hasOutcome(results, outcomeWaiting):
@@ -133,6 +137,8 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 		printOmitted(w, omitted, "queues", "not complete")
 		if failure == nil {
 			fmt.Fprintf(w, "%s complete through %s\n", terminal.Count(len(results), "queue"), f.through.at.ISO())
+		} else if n := countOutcome(results, outcomeComplete); n > 0 {
+			fmt.Fprintf(w, "%s complete through %s\n", terminal.Count(n, "other queue"), f.through.at.ISO())
 		}
 	})
 	if failure != nil {
@@ -141,8 +147,15 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	return err
 }
 
-func hasOutcome(results []waitResult, outcome string) bool {
-	return slices.ContainsFunc(results, func(r waitResult) bool { return r.Outcome == outcome })
+func hasOutcome(results []waitResult, outcome string) bool { return countOutcome(results, outcome) > 0 }
+
+func countOutcome(results []waitResult, outcome string) (n int) {
+	for _, r := range results {
+		if r.Outcome == outcome {
+			n++
+		}
+	}
+	return n
 }
 
 // poll asks the broker until there is no reason to wait any longer, or the timeout has passed.
@@ -153,8 +166,10 @@ func (f *waitFlags) poll(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	for {
 		asked := time.Now()
 		results, err = f.ask(ctx, c)
+		// A paused or failed queue decides the exit code, but a flush still has to get the others into the lake.
+		giveUp := !f.flush && (hasOutcome(results, outcomePaused) || hasOutcome(results, outcomeFailed))
 		// A restart of the broker may take longer than client.RetryTime.
-		goOn := c.IsTemporary(ctx, err) || (hasOutcome(results, outcomeWaiting) && !hasOutcome(results, outcomePaused))
+		goOn := c.IsTemporary(ctx, err) || (hasOutcome(results, outcomeWaiting) && !giveUp)
 		if !goOn || time.Now().After(deadline) {
 			return results, err
 		}
@@ -217,6 +232,8 @@ func (f *waitFlags) judge(q sinkapi.Completeness) (outcome, detail string) {
 	from := f.from.or(q.Since)
 	loss, hasLoss := q.FindLoss(from, through)
 	switch {
+	case q.NameTooLong:
+		return outcomeFailed, "its name is too long for a bucket"
 	case q.Disabled:
 		return outcomePaused, "paused by sinkEnabled=false"
 	case q.Paused:

@@ -8,6 +8,7 @@ import (
 
 	"queen/broker/api"
 	"queen/stages/record"
+	"queen/upload"
 	"queen/upload/s3client"
 )
 
@@ -48,6 +49,7 @@ const (
 	CauseSinkSettings      Cause = "sink_settings"
 	CauseSinkCrashed       Cause = "sink_crashed"
 	CauseSinkStalled       Cause = "sink_stalled"
+	CauseNameTooLong       Cause = "name_too_long"
 	CauseQueueError        Cause = "queue_error"
 	CauseSinkOff           Cause = "sink_off"
 	CauseUnclaimed         Cause = "unclaimed"
@@ -149,6 +151,9 @@ var causes = append([]causeSpec{
 	{CauseSinkCrashed, SeverityError, "Sink crashed", "The sink has crashed",
 		"It restarts by itself and loses nothing. Please report this bug, with the stack from the log.",
 		"#sink-crashed"},
+	{CauseNameTooLong, SeverityError, "Name too long", "A queue's name is too long for a bucket",
+		"No record of the queue reaches the lake. Push to a queue with a shorter name. To keep this queue without " +
+			"mirroring it, run `queen queue configure QUEUE sinkEnabled=false`.", "#name-too-long"},
 	{CauseQueueError, SeverityError, "Error", "Mirroring has stopped on an error",
 		"Fix what the message names. The queue is tried again every minute.", ""},
 	{CauseSinkStalled, SeverityError, "Stalled", "A node receives nothing from the leader",
@@ -264,6 +269,9 @@ func newProblem(cause Cause, detailFormat string, args ...any) *Problem {
 
 // diagnose explains an error of a tenant's sink.
 func diagnose(tenant string, err error) *Problem {
+	if _, ok := errors.AsType[*upload.KeyError](err); ok {
+		return newProblem(CauseNameTooLong, "%v", err)
+	}
 	s3Err, ok := errors.AsType[*s3client.Error](err)
 	if !ok {
 		return newProblem(CauseQueueError, "%v", err)

@@ -298,12 +298,11 @@ func (o *queueOutput) reportMoved(begun sinkapi.Intent) {
 // checkName rejects a queue name that is too long for object keys or KV keys (contract B9).
 func (o *queueOutput) checkName() error {
 	if err := upload.ValidateKeyLengths(o.cfg.Prefix, o.cfg.Tenant, o.name, o.cfg.Layout); err != nil {
-		return &blockedError{err: err}
+		return err
 	}
 	if n := kvKeys(o.cfg, o.name).MaxLen(); n > maxKVKey {
-		err := fmt.Errorf("queue %q: its name is too long: its KV keys would have %d bytes, the limit is %d",
-			o.name, n, maxKVKey)
-		return &blockedError{err: err}
+		reason := fmt.Sprintf("its name is too long: its KV keys would have %d bytes, the limit is %d", n, maxKVKey)
+		return &upload.KeyError{Queue: o.name, Reason: reason}
 	}
 	return nil
 }

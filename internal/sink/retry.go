@@ -12,6 +12,7 @@ import (
 	"queen/internal/sink/scheduler"
 	"queen/stages"
 	"queen/stages/record"
+	"queen/upload"
 	"queen/upload/s3client"
 )
 
@@ -33,8 +34,8 @@ type heldError struct{ holder string }
 
 func (e *heldError) Error() string { return "held by " + e.holder }
 
-// blockedError means that no node may mirror the queue until an operator acts: the queue's name is
-// too long, or mirroring would overwrite existing windows.
+// blockedError means that no node may mirror the queue until an operator acts, because
+// mirroring would overwrite existing windows.
 type blockedError struct{ err error }
 
 func (e *blockedError) Error() string { return e.err.Error() }
@@ -74,6 +75,7 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 	var (
 		held      *heldError
 		blocked   *blockedError
+		tooLong   *upload.KeyError
 		paused    *pausedError
 		panicked  *stages.PanicError
 		unknown   *encode.UnknownError
@@ -97,6 +99,9 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 		return suspend(pausedDelay)
 	case errors.As(err, &blocked):
 		q.status.Blocked(blocked)
+		return suspend(failedDelay)
+	case errors.As(err, &tooLong):
+		q.status.Failed(err)
 		return suspend(failedDelay)
 	case errors.As(err, &panicked):
 		err = fmt.Errorf("%w: please report this bug with the stack from the log; retrying in %v", err, failedDelay)

@@ -12,7 +12,7 @@ import (
 // limits the response to one queue.
 const CompletenessPath = SinksPath + "/completeness"
 
-// CompletenessResponse has an element for each sink and each queue that the sink mirrors or has
+// CompletenessResponse has an element for each sink and each queue that the sink selects or has
 // paused, sorted by both. A deleted queue is listed while it has a backlog, if it has lost records,
 // or if the request names it.
 type CompletenessResponse struct {
@@ -43,6 +43,9 @@ type Completeness struct {
 	// Disabled means that the queue has sinkEnabled=false. Any other pause ends when the sink has found
 	// the queue's part of the lake empty.
 	Disabled bool `json:"disabled,omitempty"`
+	// NameTooLong means that the sink selects the queue, but can never mirror it, because its name has more
+	// than 249 bytes after percent-encoding. Through is then 0.
+	NameTooLong bool `json:"nameTooLong,omitempty"`
 	// TableBehind means that Through is held back by the Iceberg table, and not by the lake.
 	TableBehind bool `json:"tableBehind,omitempty"`
 	// GlueBehind means that Through is held back by AWS Glue, which names an older version of the table.
