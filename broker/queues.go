@@ -108,6 +108,20 @@ func (q *tenantQueues) List() []sinkapi.QueueInfo {
 	return list
 }
 
+// CreatedAfter implements sinkapi.Queues. It returns nil if the state has failed.
+func (q *tenantQueues) CreatedAfter(id record.QueueID) (created []sinkapi.QueueInfo) {
+	if q.tenantErr != nil {
+		return nil
+	}
+	_ = q.state.Read(func(r *state.Reader) error {
+		for _, meta := range r.QueuesAfter(q.tenant, id) {
+			created = append(created, toQueueInfo(r, meta))
+		}
+		return nil
+	})
+	return created
+}
+
 // Urgent implements sinkapi.Queues. It returns nil if the state has failed.
 func (q *tenantQueues) Urgent() (urgent []sinkapi.UrgentQueue) {
 	_ = q.state.Read(func(r *state.Reader) error {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 
 	"queen/broker/kv"
 	"queen/broker/retention"
@@ -78,13 +79,17 @@ func (r *Reader) QueueByID(id record.QueueID) (*QueueConfig, bool) {
 }
 
 // Queues returns the queues of a tenant in creation order.
-func (r *Reader) Queues(tenant [16]byte) []*QueueConfig {
+func (r *Reader) Queues(tenant [16]byte) []*QueueConfig { return r.QueuesAfter(tenant, 0) }
+
+// QueuesAfter is like Queues, but returns only the queues with a higher ID than id. These were created later.
+func (r *Reader) QueuesAfter(tenant [16]byte, id record.QueueID) []*QueueConfig {
 	t := r.s.tenants[tenant]
 	if t == nil {
 		return nil
 	}
-	configs := make([]*QueueConfig, len(t.queues))
-	for i, q := range t.queues {
+	first := sort.Search(len(t.queues), func(i int) bool { return t.queues[i].config.ID > id })
+	configs := make([]*QueueConfig, len(t.queues)-first)
+	for i, q := range t.queues[first:] {
 		configs[i] = q.config
 	}
 	return configs

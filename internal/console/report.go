@@ -148,7 +148,7 @@ func (c *Console) report(all bool) nodeReport {
 		}
 		for _, q := range s.Queues {
 			if q.State == status.Missing && c.hasQueue(s.Tenant, q.Name) {
-				q.State = status.Claiming // the sink looks for a missing queue only every few seconds
+				q.State = status.Claiming // the sink has not noticed the queue yet
 			}
 			deleted := q.State == status.Missing && cfg != nil && !slices.Contains(cfg.Queues, q.Name)
 			if !deleted && (all || q.State != status.Held) {

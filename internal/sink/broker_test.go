@@ -195,6 +195,17 @@ func (m *fakeBroker) List() (all []sinkapi.QueueInfo) {
 	return all
 }
 
+func (m *fakeBroker) CreatedAfter(id record.QueueID) (created []sinkapi.QueueInfo) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, q := range m.queues {
+		if q.info.ID > id {
+			created = append(created, q.currentInfo())
+		}
+	}
+	return created
+}
+
 // register registers a sink with the broker, as a node does at startup.
 func (m *fakeBroker) register(cfg *config.Sink) {
 	m.mu.Lock()

@@ -576,7 +576,7 @@ func (q *queueRunner) onResumed() {
 	}
 }
 
-// onQueueInfo updates the partition count. If the queue was deleted or recreated, or its options have
+// onQueueInfo updates the partition count. If the queue was created or deleted, or its options have
 // changed, the runner starts over.
 func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
 	q.mu.Lock()
@@ -585,6 +585,9 @@ func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
 		q.out.partitions.Store(int64(info.Partitions))
 	}
 	if !q.cursor.valid() {
+		if exists && q.status.State() == status.Missing {
+			q.task.Start()
+		}
 		return
 	}
 	if cur := q.cursor; exists && info.ID == cur.queue.ID && !cur.outdated() {

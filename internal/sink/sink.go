@@ -24,6 +24,7 @@ import (
 	"queen/internal/sink/status"
 	"queen/source"
 	"queen/stages"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
@@ -44,7 +45,7 @@ func queueLimits(maxConns int) scheduler.Limits {
 	return scheduler.Limits{Workers: maxWorkers, NewWorkers: max(usable*3/4, maxConcurrentClaims)}
 }
 
-// urgentInterval is how often a sink checks for queues that are being flushed or deleted.
+// urgentInterval is how often a sink checks for queues that are new, or are being flushed or deleted.
 const urgentInterval = 500 * time.Millisecond
 
 // Options configure a sink.
@@ -257,7 +258,7 @@ func (s *Sink) Run(ctx context.Context) error {
 		watcher.Go(func() { s.lifecycle.abortOnPanic("binding", func() { s.watchBinding(watching) }) })
 		// While the bucket is unreachable, keep adding queues, so that the status and the metrics
 		// show them as waiting.
-		reachable = s.output.bucket.waitForBucket(serving, func() { s.addNewQueues() })
+		reachable = s.output.bucket.waitForBucket(serving, func() { s.addNewQueues(s.catalog.List()) })
 	})
 	var result status.DrainResult
 	if reachable {
@@ -365,6 +366,7 @@ func (s *Sink) listLoop(ctx context.Context) {
 	urgent := time.NewTicker(urgentInterval)
 	defer urgent.Stop()
 	s.syncQueues(ctx)
+	var newest record.QueueID
 	for {
 		select {
 		case <-ctx.Done():
@@ -372,6 +374,7 @@ func (s *Sink) listLoop(ctx context.Context) {
 		case <-all.C:
 			s.syncQueues(ctx)
 		case <-urgent.C:
+			newest = s.startCreatedQueues(newest)
 			s.syncUrgentQueues()
 		}
 	}
@@ -382,7 +385,7 @@ func (s *Sink) listLoop(ctx context.Context) {
 func (s *Sink) syncQueues(ctx context.Context) {
 	// Allocate all runners before any starts, so that the long-lived runners are not scattered
 	// among short-lived garbage on the heap.
-	for _, q := range s.addNewQueues() {
+	for _, q := range s.addNewQueues(s.catalog.List()) {
 		q.wake()
 	}
 	openTables := s.addOpenTables(ctx)
@@ -394,6 +397,22 @@ func (s *Sink) syncQueues(ctx context.Context) {
 			s.queues.remove(q.name)
 		}
 	}
+}
+
+// startCreatedQueues starts the queues that were created after the queue with the ID newest, so that
+// they do not wait for syncQueues. It returns the argument for its next call.
+func (s *Sink) startCreatedQueues(newest record.QueueID) record.QueueID {
+	created := s.catalog.CreatedAfter(newest)
+	for _, info := range created {
+		if q := s.queues.get(info.Name); q != nil {
+			q.onQueueInfo(s.catalog.Find(info.Name)) // the sink may still need a deleted queue with this name
+		}
+		newest = info.ID
+	}
+	for _, q := range s.addNewQueues(created) {
+		q.wake()
+	}
+	return newest
 }
 
 // syncUrgentQueues does the work of syncQueues for the queues that are being flushed or deleted,
@@ -423,9 +442,9 @@ func (s *Sink) tryAddQueue(name string) *queueRunner {
 	return q
 }
 
-// addNewQueues creates the missing runners. It does not start them.
-func (s *Sink) addNewQueues() (added []*queueRunner) {
-	for _, info := range s.catalog.List() {
+// addNewQueues creates the missing runners of the given queues. It does not start them.
+func (s *Sink) addNewQueues(queues []sinkapi.QueueInfo) (added []*queueRunner) {
+	for _, info := range queues {
 		if s.queues.get(info.Name) != nil || !s.needsRunner(info.Name) {
 			continue
 		}

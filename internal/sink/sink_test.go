@@ -208,6 +208,23 @@ func TestCrashPoints(t *testing.T) {
 	}
 }
 
+func TestNewQueueIsClaimedWithinASecond(t *testing.T) {
+	for name, change := range map[string]func(*config.Sink){
+		"named":   func(*config.Sink) {},
+		"pattern": func(c *config.Sink) { c.Queues, c.All = nil, true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(w *fixture) {
+				l := w.start(change)
+				elapse(11 * time.Second) // just after a listing, and after a look for the missing queue
+				w.broker.push("orders", "p", 1)
+				w.waitFor(time.Second, "filling", hasState(l, "orders", "filling"))
+				l.stop()
+			})
+		})
+	}
+}
+
 func TestMissingQueueAppearsLater(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l := w.start(nil)

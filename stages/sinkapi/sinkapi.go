@@ -116,6 +116,9 @@ type Queues interface {
 	Find(name string) (QueueInfo, bool)
 	// List returns all queues in creation order, and then the deleted queues.
 	List() []QueueInfo
+	// CreatedAfter returns the queues that were created after the queue with this ID, in creation
+	// order. It is cheap enough to be polled.
+	CreatedAfter(id record.QueueID) []QueueInfo
 	// Urgent returns the queues that are about to be deleted, and the deleted queues with lost
 	// records. It is cheap enough to be polled.
 	Urgent() []UrgentQueue
