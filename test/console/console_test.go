@@ -181,6 +181,16 @@ func produce(t *testing.T, b *harness.Broker, queues ...string) {
 	}()
 }
 
+func TestFlushHintNamesItsQueue(t *testing.T) {
+	_, env := newLake(t, "*")
+	b := harness.StartBroker(t, dataDir(t), env.With("QUEEN_S3_MAX_WINDOW_MS", "3600000").With("QUEEN_S3_ALIGN", "none"))
+	push(t, b, "-it's $HOME", "1")
+	p := openPage(t, b.URL)
+	p.expect("#window-due code", `^queen sink flush --broker \S+$`)
+	p.activate("-it's $HOME")
+	p.expect("#window-due code", `^queen sink flush --broker \S+ -- `+regexp.QuoteMeta(`'-it'\''s $HOME'`)+"$")
+}
+
 func TestCluster(t *testing.T) {
 	// A node's share is rounded up, so with four queues one node could be left without any.
 	queues := []string{"orders", "page-views", "payments", "refunds", "shipments"}

@@ -260,13 +260,21 @@ export function MirrorBadge({ mirror: m }) {
   return html`<${Badge} tone=${tone}>${text}<//>`;
 }
 
+// operand returns a queue's name as the end of a shell command. It returns "", which stands for all queues,
+// for a name that is unsafe to paste even in quotes: one with hidden characters, or with a backslash (fish).
+function operand(name) {
+  if (!name || name.includes("\\") || format.visible(name) !== name) return "";
+  const word = /^[\w./:@-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`;
+  return name.startsWith("-") ? ` -- ${word}` : ` ${word}`;
+}
+
 // WindowDue says why records are not in the lake yet. A command flushes only the tenant of its token, so
 // the pages of other tenants show no command. The line stays when no window is open, so that the page
 // does not jump each time that a window closes.
-export function WindowDue({ of: { windowDueSeconds: seconds }, subject, tenant }) {
+export function WindowDue({ of: { windowDueSeconds: seconds }, subject, tenant, queue }) {
   const when = seconds > 0 ? `in ${format.duration(Math.ceil(seconds))}` : "now";
   const due = seconds == null ? "" : `${subject} is due ${when}.`;
-  const command = html` To close it now, run <code>queen sink flush --broker ${location.origin}</code>`;
+  const command = html` To close it now, run <code>queen sink flush --broker ${location.origin}${operand(queue)}</code>`;
   return html`
     <p id="window-due" class="muted">
       Records reach the lake when their window closes. ${due}${seconds != null && !tenant && command}

@@ -44,7 +44,7 @@ export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) 
         ["Lake lag", format.duration(m?.lagSeconds)],
       ]}
     />
-    ${m && !m.problem && html`<${WindowDue} of=${m} subject="The open window" tenant=${tenant} />`}
+    ${m && !m.problem && html`<${WindowDue} of=${m} subject="The open window" tenant=${tenant} queue=${queue} />`}
     <${Charts} queue=${queue} tenant=${tenant} theme=${theme} />
     <div class="columns">
       <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} />
