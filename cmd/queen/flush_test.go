@@ -2,7 +2,9 @@ package main
 
 import (
 	"io"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -94,9 +96,25 @@ func TestFlushDuringAnOutageTimesOutAndNamesTheCause(t *testing.T) {
 	t.Error("no flush has named the bucket's error")
 }
 
+func TestFlushNamesSettingsThatDifferFromTheLake(t *testing.T) {
+	t.Parallel()
+	l := startSlowLake(t)
+	l.run(exitOK, numbers(0, 3), "push orders -")
+	l.expect(exitOK, "sink flush --timeout 1m")
+	for _, setting := range []string{"QUEEN_S3_PREFIX=other", "QUEEN_S3_SINK=other"} {
+		_ = l.broker.Process.Signal(syscall.SIGTERM)
+		l.broker.wait(t)
+		env := []string{"QUEEN_RAFT_DIR=" + dataDir(l.broker), setting}
+		l.shell, l.broker = startBroker(t, slices.Concat(l.bucket, env)...)
+		l.run(exitOK, numbers(3, 4), "push orders -")
+		l.awaitStatus("a problem", func(text string) bool { return strings.Contains(text, `"lake_mismatch"`) })
+		l.expect(exitTimeout, "sink flush --timeout 0", "this node mirrors nothing")
+	}
+}
+
 func TestEmptyLakeSaysWhenItsFirstWindowIsDue(t *testing.T) {
 	t.Parallel()
-	// The time must be known even before the sink has found the queue.
+	// The time must be known even before the sink has polled for records.
 	l := startSlowLake(t, "QUEEN_S3_DISCOVERY_INTERVAL_MS=60000")
 	l.run(exitOK, numbers(0, 3), "push orders -")
 	for _, command := range []string{"ls", "cat", "stats", "stats --queue orders"} {

@@ -294,8 +294,8 @@ func (r *runningSink) mirror(queue string) *Mirror {
 	return r.queues[queue]
 }
 
-// selects reports whether a node will take up a queue that no node reports yet. A sink looks for new
-// queues only every ten discovery intervals. The receiver may be nil.
+// selects reports whether a node will take up a queue that no node reports yet. A sink notices
+// sinkEnabled=true only every ten discovery intervals. The receiver may be nil.
 func (r *runningSink) selects(queue string, o sinkapi.QueueOptions) bool {
 	if r == nil {
 		return false
@@ -367,6 +367,10 @@ func (s *snapshot) addBacklogs(
 		m := s.mirrors[c.tenant][b.Queue]
 		if m == nil {
 			m = &Mirror{State: StateOff, LagSeconds: lagSeconds(b, now), Problem: stale}
+			// With another sink name in their settings, the nodes do not run the registered sink at all.
+			if p := s.stopped[c.tenant]; p != nil && !c.exempts(b) && (run != nil || p.Cause == CauseLakeMismatch) {
+				m.Problem = cmp.Or(stale, p)
+			}
 			s.mirrors[c.tenant][b.Queue] = m
 		}
 		if m.Lake == nil || run != nil { // of several registered sinks, show the sink that runs

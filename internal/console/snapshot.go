@@ -44,6 +44,7 @@ type snapshot struct {
 	sinks    []*Sink                       // sorted by tenant
 	mirrors  map[string]map[string]*Mirror // by tenant and queue
 	running  map[string]*runningSink       // by tenant; the registered sinks that a node runs
+	stopped  map[string]*Problem           // by tenant; set if a problem stops the tenant's sink on every node
 	problems []Problem                     // the most urgent first
 
 	noLeader  *Problem      // the problem that stops the whole cluster, or nil
@@ -88,7 +89,7 @@ func (s *snapshot) mirror(queue *state.QueueConfig) *Mirror {
 	tenant := uuid.UUID(queue.Tenant).String()
 	m := s.mirrors[tenant][queue.Name]
 	if m == nil && s.running[tenant].selects(queue.Name, queue.SinkOptions()) {
-		return &Mirror{State: status.Claiming}
+		return &Mirror{State: status.Claiming, Problem: s.stopped[tenant]}
 	}
 	return m
 }
@@ -177,7 +178,7 @@ func (c *Console) ask(ctx context.Context, node int, q query, response any) erro
 
 // merge combines the reports of the nodes. hasLeader says whether this node knows a leader.
 func merge(reports []nodeReport, hasLeader bool) *snapshot {
-	s := &snapshot{mirrors: map[string]map[string]*Mirror{}}
+	s := &snapshot{mirrors: map[string]map[string]*Mirror{}, stopped: map[string]*Problem{}}
 	for _, r := range reports {
 		s.nodes = append(s.nodes, r.Node)
 	}
@@ -218,6 +219,9 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 				if p.Cause != CauseSinkSettings {
 					explanation = cmp.Or(explanation, p)
 				}
+			}
+			if _, seen := s.stopped[tenant]; !seen || explanation == nil {
+				s.stopped[tenant] = explanation
 			}
 			for _, q := range sink.Queues {
 				m := &q.Mirror
