@@ -24,6 +24,7 @@ The command ends when no record is available, or after --limit records. With --f
 new records. The next run continues where this one ended. Commands with the same --group share the
 records. A new group starts at the oldest record; "queen group seek" moves a group, and "queen group
 delete" removes it. The output is that of "queen tail", which prints records without consuming them.
+The command fails if the queue does not exist, or is deleted meanwhile.
 
 A record is acked only after it has been written. Ctrl-C finishes the current batch first. If a write
 fails or the command is killed, the group gets that batch again.

@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"compress/gzip"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -94,6 +96,36 @@ func TestConsume(t *testing.T) {
 		t.Fatal(err)
 	}
 	sh.expect(exitOK, "consume orders -g busy", "skipped 1 partition")
+}
+
+func TestConsumeEndsWhenItsQueueIsDeleted(t *testing.T) {
+	t.Parallel()
+	sh, broker := startBroker(t)
+	// The first request of the command looks for the queue. A pop, an ack and an empty pop follow.
+	for _, c := range []struct {
+		deleteBefore int64
+		message      string
+		queues       string
+	}{
+		{deleteBefore: 3, message: "was deleted while it was being consumed", queues: "no queues"},
+		{deleteBefore: 5, message: "was deleted while it was being consumed", queues: "no queues"},
+		{deleteBefore: 4, message: "and exists again", queues: "orders"},
+	} {
+		sh.run(exitOK, "1", "push orders")
+		var requests atomic.Int64
+		deleting := sh.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
+			switch n := requests.Add(1); {
+			case n == c.deleteBefore:
+				run([]string{"queue", "delete", "orders", "--yes"}, sh.env, io.Discard, io.Discard)
+			case n > 5:
+				http.Error(w, "the command goes on", http.StatusBadRequest)
+				return
+			}
+			forward(w, r)
+		})
+		deleting.expect(exitFailed, "consume orders --follow", c.message)
+		sh.expect(exitOK, "queue list", c.queues)
+	}
 }
 
 func TestPushRecordAndGzip(t *testing.T) {

@@ -41,15 +41,11 @@ type Options struct {
 // The lease is extended for as long as handle runs.
 //
 // When ctx ends, Run finishes the current batch, and returns ctx.Err(). Run fails if the queue does
-// not exist.
+// not exist, or is deleted meanwhile.
 func Run(ctx context.Context, broker *client.Client, opts Options, handle func([]tail.Record) error) error {
-	// A pop would create a mistyped queue. A token that may only consume cannot make this check.
-	switch queue, err := broker.Queue(ctx, opts.Queue); {
-	case client.HasStatus(err, http.StatusForbidden):
-	case err != nil:
+	queue := queueCheck{broker: broker, name: opts.Queue}
+	if err := queue.check(ctx); err != nil {
 		return err
-	case queue == nil:
-		return client.QueueNotFound(opts.Queue)
 	}
 	request := client.PopRequest{
 		Queue:      opts.Queue,
@@ -81,12 +77,52 @@ func Run(ctx context.Context, broker *client.Client, opts Options, handle func([
 			return cmp.Or(ctx.Err(), err)
 		case len(lease.Messages) > 0:
 			if err := process(uncancelled, broker, lease, handle); err != nil {
+				if deleted := queue.check(ctx); errors.Is(deleted, errDeleted) { // a delete makes the ack fail
+					return deleted
+				}
 				return err
 			}
 			count += len(lease.Messages)
-		case !opts.Follow:
-			return nil
+		default: // a delete ends a waiting pop without messages
+			err := broker.Retry(ctx, func() error { return queue.check(ctx) })
+			if err != nil || !opts.Follow {
+				return cmp.Or(ctx.Err(), err)
+			}
 		}
+	}
+	return nil
+}
+
+var errDeleted = errors.New("was deleted while it was being consumed")
+
+// queueCheck keeps pops from creating a queue that is mistyped or deleted. A pop cannot be made
+// conditional, so a delete just before a pop is noticed only afterwards.
+type queueCheck struct {
+	broker    *client.Client
+	name      string
+	id        string // of the queue at the first check
+	forbidden bool   // the token may only consume, so it cannot look for the queue
+}
+
+// check returns an error if the queue does not exist, or is not the one of the first check.
+func (c *queueCheck) check(ctx context.Context) error {
+	if c.forbidden {
+		return nil
+	}
+	switch queue, err := c.broker.Queue(ctx, c.name); {
+	case client.HasStatus(err, http.StatusForbidden):
+		c.forbidden = true
+	case err != nil:
+		return err
+	case queue == nil && c.id == "":
+		return client.QueueNotFound(c.name)
+	case queue == nil:
+		return fmt.Errorf("queue %q %w", c.name, errDeleted)
+	case c.id == "":
+		c.id = queue.ID
+	case c.id != queue.ID:
+		return fmt.Errorf("queue %q %w, and exists again: a push or a pop has created it, "+
+			"perhaps the last pop of this command", c.name, errDeleted)
 	}
 	return nil
 }
