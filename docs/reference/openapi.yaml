@@ -4768,6 +4768,7 @@ components:
         - sink_settings
         - sink_crashed
         - sink_stalled
+        - name_too_long
         - queue_error
         - sink_off
         - unclaimed
@@ -5716,6 +5717,9 @@ components:
           description: Losses has every timestamp of a record that the lake or the table will never get. A span may also cover records that are not lost. An acknowledgement does not remove a span.
           type: array
           items: {$ref: '#/components/schemas/sinkapi.Span'}
+        nameTooLong:
+          description: NameTooLong means that the sink selects the queue, but can never mirror it, because its name has more than 249 bytes after percent-encoding. Through is then 0.
+          type: boolean
         paused:
           description: Paused means that the queue has sinkEnabled=false, or waits to be mirrored again.
           type: boolean
@@ -5734,7 +5738,7 @@ components:
           type: integer
           format: int64
     sinkapi.CompletenessResponse:
-      description: CompletenessResponse has an element for each sink and each queue that the sink mirrors or has paused, sorted by both. A deleted queue is listed while it has a backlog, if it has lost records, or if the request names it.
+      description: CompletenessResponse has an element for each sink and each queue that the sink selects or has paused, sorted by both. A deleted queue is listed while it has a backlog, if it has lost records, or if the request names it.
       type: object
       required: [queues]
       properties: {queues: {type: array, items: {$ref: '#/components/schemas/sinkapi.Completeness'}}}
