@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"iter"
+	"net/http"
 	"os"
 	"path"
 	"slices"
@@ -41,8 +42,14 @@ var _ Bucket = (*Dir)(nil)
 // ErrLocked means that another process has the directory open.
 var ErrLocked = errors.New("another process uses the directory")
 
-// OpenDir opens the bucket in the directory objects, and empties the directory staging. Both are
-// created if missing, and must be on one file system.
+// stagedPrefix begins the name of each entry that a Dir creates in its staging directory. A Dir removes
+// no other entry, in case it is given a directory that has somebody's files.
+const stagedPrefix = "s3-upload-"
+
+func newStagedName() string { return stagedPrefix + rand.Text() }
+
+// OpenDir opens the bucket in the directory objects, and removes unfinished uploads from the directory
+// staging. Both are created if missing, and must be on one file system.
 func OpenDir(objects, staging string) (_ *Dir, err error) {
 	d := &Dir{uploads: map[string]string{}}
 	if d.objects, err = createRoot(objects); err != nil {
@@ -79,7 +86,9 @@ func (d *Dir) takeStaging() (err error) {
 	}
 	names, err := d.stagingDir.Readdirnames(0)
 	for _, name := range names {
-		err = errors.Join(err, d.staging.RemoveAll(name))
+		if strings.HasPrefix(name, stagedPrefix) {
+			err = errors.Join(err, d.staging.RemoveAll(name))
+		}
 	}
 	return err
 }
@@ -136,9 +145,12 @@ func (d *Dir) write(key string, fill func(io.Writer) error) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
-	defer d.staging.Remove(staged)
+	defer d.discard(staged)
 	err = d.publish(staged, key)
-	if isMissing(err) || errors.Is(err, unix.EISDIR) || errors.Is(err, unix.EEXIST) {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		err = Errorf(http.StatusNotFound, "NoSuchBucket", "The directory %s has been removed.", d.objects.Name())
+	case isMissing(err) || errors.Is(err, unix.EISDIR) || errors.Is(err, unix.EEXIST):
 		err = badRequest("InvalidArgument", fmt.Sprintf("This store cannot keep the key %q as a file: %v.", key, err))
 	}
 	return describe(key, file), err
@@ -146,7 +158,7 @@ func (d *Dir) write(key string, fill func(io.Writer) error) (Info, error) {
 
 // stage writes and syncs a new file in the staging directory.
 func (d *Dir) stage(fill func(io.Writer) error) (name string, _ fs.FileInfo, _ error) {
-	name = rand.Text()
+	name = newStagedName()
 	f, err := d.staging.Create(name)
 	if err != nil {
 		return "", nil, err
@@ -160,6 +172,9 @@ func (d *Dir) stage(fill func(io.Writer) error) (name string, _ fs.FileInfo, _ e
 	}
 	return name, file, nil
 }
+
+// discard removes a staged file, unless it has been renamed. If that fails, the next OpenDir removes it.
+func (d *Dir) discard(staged string) { _ = d.staging.Remove(staged) }
 
 // publish moves a staged file to its key.
 func (d *Dir) publish(staged, key string) error {
@@ -298,7 +313,7 @@ func (d *Dir) CreateUpload(key, _ string) (string, error) {
 	if err := checkKey(key); err != nil {
 		return "", err
 	}
-	id := rand.Text()
+	id := newStagedName()
 	if err := d.staging.Mkdir(id, 0o777); err != nil {
 		return "", err
 	}
@@ -331,7 +346,7 @@ func (u dirUpload) PutPart(n int, body io.Reader) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
-	defer u.dir.staging.Remove(staged)
+	defer u.dir.discard(staged)
 	return describe(u.key, file), uploadError(u.dir.staging.Rename(staged, u.partFile(n)))
 }
 

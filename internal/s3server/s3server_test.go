@@ -116,7 +116,9 @@ func (s *store) wantFiles(want ...string) {
 		got = append(got, fmt.Sprintf("%s=%.20s", name, data))
 		return err
 	}))
-	if want = append(want, "secret=private"); !slices.Equal(got, want) {
+	want = append(want, "secret=private")
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
 		s.t.Errorf("the files are %q, want %q", got, want)
 	}
 }
@@ -209,7 +211,7 @@ func TestMultipartUpload(t *testing.T) {
 	s.wantFiles("lake/d/big=" + strings.Repeat("a", 20))
 }
 
-func TestOpenLocksTheDirectoryAndRemovesOldUploads(t *testing.T) {
+func TestOpenLocksTheDirectoryAndRemovesOnlyItsOldUploads(t *testing.T) {
 	s := newStore(t)
 	id, err := s.dir.CreateUpload("a", "")
 	check(t, err)
@@ -223,10 +225,11 @@ func TestOpenLocksTheDirectoryAndRemovesOldUploads(t *testing.T) {
 		t.Errorf("while the directory is open: %v", err)
 	}
 	s.dir.Close()
+	check(t, os.WriteFile(filepath.Join(s.root, "uploads", "photo.jpg"), []byte("precious"), 0o600))
 	dir, err := open()
 	check(t, err)
 	dir.Close()
-	s.wantFiles()
+	s.wantFiles("uploads/photo.jpg=precious")
 }
 
 func TestListingsInPages(t *testing.T) {
