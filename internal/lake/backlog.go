@@ -44,8 +44,10 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 	if l.createdAt, err = l.log.CreatedAt(ctx, l.queue); err != nil {
 		return err
 	}
-	if l.createdAt == never && c.pointer == nil && q.sink != "" {
-		a.reportf(q.String(), "the broker has neither such a queue nor a commit pointer for it: "+
+	// A sink has no commit pointer while it commits window 1, but that window ends after the queue's creation.
+	isForeign := l.createdAt == never || (len(a.sinks) > 0 && h.end <= l.createdAt)
+	if isForeign && c.pointer == nil && q.sink != "" {
+		a.reportf(q.String(), "the broker has neither the records of these windows nor a commit pointer for them: "+
 			"the lake belongs to another broker, or this one has lost its data")
 		return nil
 	}

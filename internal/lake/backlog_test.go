@@ -221,6 +221,10 @@ func TestNoQueueHidesTheProblemOfAnother(t *testing.T) {
 			delete(l.queues, "a")
 			delete(l.windows, "a")
 		}, "the lake belongs to another broker"},
+		"of another broker with a queue of that name": {func(l *memLog, _ memStore) {
+			l.queues["a"] = &memQueue{created: 90, times: []int{90}}
+			delete(l.windows, "a")
+		}, "the lake belongs to another broker"},
 		"unreadable log": {func(l *memLog, _ memStore) {
 			l.queues["a"].err = fmt.Errorf("%w: %w", errLog, errors.ErrUnsupported)
 		}, "queue=a: could not be verified"},
