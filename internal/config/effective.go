@@ -64,9 +64,6 @@ func (s *Setting) display(v string) string {
 		choice, _ := s.parseChoice(v)
 		return cmp.Or(choice, v)
 	case s.Env == "QUEEN_S3_ENDPOINT", strings.Contains(v, "://"):
-		if base, _, hasQuery := strings.Cut(hidePassword(v), "?"); hasQuery {
-			return base + "?" + secret.Mask
-		}
 		return hidePassword(v)
 	}
 	return v

@@ -255,7 +255,7 @@ func brokerSettings() []Setting {
 			Env: "QUEEN_QUOTA_STORED_MB", Scope: Broker, Kind: Number, Default: "0", Max: math.MaxInt32, Unit: mib,
 			Purpose: "the number of MiB that a tenant may store by default; 0 means no limit " +
 				"(see `queen docs tenants quotas`)",
-			field:   func(c *Config) any { return &c.Quotas.StoredBytes },
+			field: func(c *Config) any { return &c.Quotas.StoredBytes },
 		},
 		{
 			Env: "QUEEN_QUOTA_REQUESTS_PER_SECOND", Scope: Broker, Kind: Number, Default: "0",

@@ -152,8 +152,11 @@ func isUnsupported(name string) bool {
 
 // closestSetting returns the setting with the smallest edit distance to name; table order breaks
 // ties. It returns "" if more than a third of the name would change. The common prefix QUEEN_ is
-// ignored.
+// ignored. A name that only lacks _KEY, such as QUEEN_S3_SECRET, means that key.
 func closestSetting(name string) string {
+	if slices.ContainsFunc(Settings(), func(s Setting) bool { return s.Env == name+"_KEY" }) {
+		return name + "_KEY"
+	}
 	name = strings.TrimPrefix(name, "QUEEN_")
 	best := ""
 	minDistance := len(name)/3 + 1

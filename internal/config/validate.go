@@ -135,7 +135,7 @@ func checkEndpoint(v string) (string, error) {
 		return "", fmt.Errorf("carries a query: only a host and an optional port belong here")
 	}
 	if path != "" {
-		return "", fmt.Errorf("carries a path: put it into QUEEN_S3_PREFIX")
+		return "", fmt.Errorf("carries a path: a bucket goes into QUEEN_S3_BUCKET, a prefix into QUEEN_S3_PREFIX")
 	}
 	u, err := url.Parse(scheme + "://" + host)
 	switch {
@@ -156,16 +156,19 @@ func checkEndpoint(v string) (string, error) {
 	return scheme + "://" + host, nil
 }
 
-// hidePassword masks the user info of an address, which may contain a password.
+// hidePassword masks the user info and the query of an address, which may contain a password.
 func hidePassword(v string) string {
-	at := strings.LastIndexByte(v, '@')
-	if at < 0 {
-		return v
+	if at := strings.LastIndexByte(v, '@'); at >= 0 {
+		scheme, _, ok := strings.Cut(v[:at], "://")
+		v = secret.Mask + v[at:]
+		if ok {
+			v = scheme + "://" + v
+		}
 	}
-	if scheme, _, ok := strings.Cut(v[:at], "://"); ok {
-		return scheme + "://" + secret.Mask + v[at:]
+	if base, _, hasQuery := strings.Cut(v, "?"); hasQuery {
+		return base + "?" + secret.Mask
 	}
-	return secret.Mask + v[at:]
+	return v
 }
 
 func parseRegion(s *Setting, c *Config, _ environment, v string) error {

@@ -66,8 +66,9 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 		{"QUEEN_S3_ENDPOINT=http://", sink + "QUEEN_S3_ENDPOINT=http:// has no host. *"},
 		{"QUEEN_S3_ENDPOINT=http://:9000", sink + "QUEEN_S3_ENDPOINT=http://:9000 has no host. *"},
 		{"QUEEN_S3_ENDPOINT=http://minio:9000/lake",
-			sink + "QUEEN_S3_ENDPOINT=http://minio:9000/lake carries a path: put it into QUEEN_S3_PREFIX. *"},
-		{"QUEEN_S3_ENDPOINT=http://minio?x=1", sink + "QUEEN_S3_ENDPOINT=http://minio?x=1 carries a query: *"},
+			sink + "QUEEN_S3_ENDPOINT=http://minio:9000/lake carries a path: " +
+				"a bucket goes into QUEEN_S3_BUCKET, a prefix into QUEEN_S3_PREFIX. *"},
+		{"QUEEN_S3_ENDPOINT=http://minio?x=1", sink + "QUEEN_S3_ENDPOINT=http://minio?*** carries a query: *"},
 		{"QUEEN_S3_ENDPOINT=http://me:pass@minio", sink + "QUEEN_S3_ENDPOINT=http://***@minio carries credentials: *"},
 		{"QUEEN_S3_ENDPOINT=me:hunter2@minio:9000", sink + "QUEEN_S3_ENDPOINT=***@minio:9000 has no scheme: *"},
 		{"QUEEN_S3_ENDPOINT=https:/me:hunter2@minio", sink + "QUEEN_S3_ENDPOINT=***@minio has no scheme: *"},
@@ -343,7 +344,7 @@ func TestClosestSetting(t *testing.T) {
 		"QUEEN_S3_BUKET": "QUEEN_S3_BUCKET", "QUEEN_RAFT_DIRR": "QUEEN_RAFT_DIR",
 		"QUEEN_S3_TARGET_SIZE": "QUEEN_S3_TARGET_MB", "QUEEN_BINDADDR": "QUEEN_BIND_ADDR",
 		"QUEEN_PORT": "PORT", "QUEEN_": "", "QUEEN_URL": "", "QUEEN_HOME": "", "QUEEN_S3_FOO": "",
-		"QUEEN_DASHBOARD_TITLE": "",
+		"QUEEN_DASHBOARD_TITLE": "", "QUEEN_S3_SECRET": "QUEEN_S3_SECRET_KEY",
 	} {
 		if got := closestSetting(name); got != want {
 			t.Errorf("%s: %q, want %q", name, got, want)
@@ -454,5 +455,12 @@ func TestHourMarkersNeedHourlyAlignment(t *testing.T) {
 	_, err := FromEnv(sinkEnv("QUEEN_S3_HOUR_MARKERS=true", "QUEEN_S3_ALIGN=day"))
 	if err == nil || !matchGlob("*QUEEN_S3_HOUR_MARKERS=true needs *set QUEEN_S3_ALIGN=hour", err.Error()) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestErrorsHideTheCredentialsOfAnAddress(t *testing.T) {
+	_, err := FromEnv([]string{"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_ENDPOINT=http://user:hunter2@host/?key=hunter3"})
+	if err == nil || !strings.Contains(err.Error(), "@host") || strings.Contains(err.Error(), "hunter") {
+		t.Error(err)
 	}
 }
