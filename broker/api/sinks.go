@@ -123,8 +123,10 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 // handleFlush serves POST /api/v1/sinks/flush.
 func (s *server) handleFlush(w http.ResponseWriter, r *request, _ []string) error {
 	var req sinkapi.FlushRequest
-	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
-		return err
+	if r.ContentLength != 0 { // a request without a body flushes all queues
+		if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
+			return err
+		}
 	}
 	if req.Through < 0 {
 		return badRequestf("through is %d: leave it out, or copy it from the response to an earlier flush", req.Through)

@@ -434,10 +434,10 @@ paths:
       summary: Ask the sinks to close their open windows
       description: >-
         The request does not wait. The records are in the lake when `getCompleteness` has reached the `through`
-        of the response. Unknown members are rejected.
+        of the response. Without a body, all queues are flushed. Unknown members are rejected.
       security: [{token: [read-write]}]
       requestBody:
-        required: true
+        required: false
         content:
           application/json:
             schema: {$ref: '#/components/schemas/sinkapi.FlushRequest'}
