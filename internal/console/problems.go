@@ -144,8 +144,9 @@ var causes = append([]causeSpec{
 		"The node serves clients, but mirrors nothing. Give every node the same sink name, endpoint, bucket and " +
 			"prefix. To change the lake after the first commit, then run `queen sink move`.", "#another-lake-or-name"},
 	{CauseLakeAhead, SeverityError, "Lake ahead", "The lake is ahead of the broker",
-		"The queue is stopped so that it overwrites nothing. After a restore, run `queen lake resume`. " +
-			"If another broker writes to this prefix, give each broker its own prefix.", "#lake-ahead-of-the-broker"},
+		"The queue is stopped so that it overwrites nothing. Check that QUEEN_RAFT_DIR is the directory that " +
+			"wrote the lake. If another broker writes to this prefix, give each broker its own prefix. " +
+			"Only after a restore or a loss of data, run `queen lake resume`.", "#lake-ahead-of-the-broker"},
 	{CauseSinkSettings, SeverityError, "Invalid settings", "The settings of the sink cannot be used",
 		"Send corrected settings to the control plane (docs/tenants.md).", "#tenant-settings-not-applied"},
 	{CauseSinkCrashed, SeverityError, "Sink crashed", "The sink has crashed",

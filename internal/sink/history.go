@@ -64,9 +64,10 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 		resume += " --tenant " + o.cfg.Tenant
 	}
 	return &blockedError{err: fmt.Errorf(
-		"the bucket already holds windows of queue %q (%s), but this broker %s: after a restore or a loss of data, "+
-			"run `%s` to continue after the lake's last window; "+
-			"if the lake belongs to another broker or sink, use another QUEEN_S3_PREFIX",
+		"the bucket already holds windows of queue %q (%s), but this broker %s: "+
+			"if the broker runs on the wrong data directory, correct QUEEN_RAFT_DIR; "+
+			"if the lake belongs to another broker or sink, use another QUEEN_S3_PREFIX; "+
+			"only after a restore or a loss of data, run `%s` to continue after the lake's last window",
 		o.name, key, position, resume)}
 }
 
