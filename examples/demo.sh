@@ -21,7 +21,7 @@ run() {
 
 echo "Starting a broker and a local S3 store in $dir"
 PORT=0 QUEEN_KAFKA_PORT=0 QUEEN_S3_QUEUES=orders QUEEN_S3_FORMAT=jsonl QUEEN_S3_MAX_WINDOW_MS=300000 \
-	queen dev --dir . --s3-port 0 >banner.txt &
+	queen dev --s3-port 0 >banner.txt &
 queen=$!
 trap 'kill "$queen" 2>/dev/null && wait "$queen"' EXIT
 trap 'exit 130' INT TERM
@@ -37,9 +37,9 @@ push cust-1 '{"order":1,"status":"new","total":42.00}'
 push cust-2 '{"order":2,"status":"new","total":17.50}'
 push cust-1 '{"order":1,"status":"paid","total":42.00}'
 run 'queen sink flush orders --timeout 1m'
-run 'find lake -type f | sort'
-run 'cat lake/queen/_queen/*/*/windows/*.json; echo'
-run 'queen lake cat lake'
-run "queen lake verify lake --broker $QUEEN_BROKER"
+run 'find queen-dev/lake -type f | sort'
+run 'cat queen-dev/lake/queen/_queen/*/*/windows/*.json; echo'
+run 'queen lake cat queen-dev/lake'
+run "queen lake verify queen-dev/lake --broker $QUEEN_BROKER"
 
-printf '\nThe lake stays in %s/lake. To keep a broker running, use `make dev`.\n' "$dir"
+printf '\nThe lake stays in %s/queen-dev/lake. To keep a broker running, use `make dev`.\n' "$dir"

@@ -22,9 +22,8 @@ lake are kept in one directory; delete that directory to start over. Each object
 ordinary file below DIR/lake, which DuckDB can read while Queen runs.
 
 The variables of "queen settings" override these defaults. PORT and QUEEN_KAFKA_PORT choose other
-ports. With QUEEN_S3_ENDPOINT and the other settings of a bucket, the lake goes to that bucket instead.
-
-For production, use "queen serve".`
+ports. The command refuses to start if the variables name another bucket or data directory. For your
+own bucket, and for production, use "queen serve".`
 
 const devExamples = `  queen dev
   queen dev --demo

@@ -79,7 +79,7 @@ func TestDevSurvivesKills(t *testing.T) {
 	if code, err := b.Wait(time.Minute); code != 128+int(syscall.SIGABRT) {
 		t.Fatalf("at the crash point: exit %d, %v", code, err)
 	}
-	uploads := filepath.Join(term.Dir, "queen-dev", "uploads")
+	uploads := filepath.Join(term.Dir, "queen-dev", ".queen-staging")
 	parts, _ := filepath.Glob(filepath.Join(uploads, "*", "*"))
 	if objects := harness.Keys(t, term.Lake()); len(parts) == 0 || len(objects) > 0 {
 		t.Fatalf("after the crash: parts %v, objects %v; want only parts", parts, objects)
@@ -130,22 +130,6 @@ func TestDevDemoProducesAndConsumes(t *testing.T) {
 	}
 }
 
-func TestDevMirrorsToTheBucketInTheEnvironment(t *testing.T) {
-	t.Parallel()
-	g := harness.StartGateway(t, t.TempDir(), "mine")
-	term := harness.NewTerminal(t)
-	term.Env = term.Env.With("QUEEN_S3_ENDPOINT", g.URL, "QUEEN_S3_REGION", "us-east-1", "QUEEN_S3_BUCKET", "mine",
-		"QUEEN_S3_PATH_STYLE", "true",
-		"QUEEN_S3_ACCESS_KEY", harness.AccessKey, "QUEEN_S3_SECRET_KEY", harness.SecretKey)
-	b := term.StartDev("queen dev")
-	push(t, b)
-	term.Run("queen sink flush --timeout 1m")
-	harness.MustBeClean(t, g.Lake("mine"), b.URL)
-	if _, err := os.Stat(term.Lake()); err == nil || b.Count(harness.SecretKey) > 0 {
-		t.Errorf("there is a local lake, or the banner shows the secret:\n%s", strings.Join(b.Lines(), "\n"))
-	}
-}
-
 func TestDevSaysWhatIsInTheWay(t *testing.T) {
 	t.Parallel()
 	bins, err := harness.Build()
@@ -161,13 +145,20 @@ func TestDevSaysWhatIsInTheWay(t *testing.T) {
 	term := harness.NewTerminal(t)
 	term.StartDev("queen dev --dir running")
 	term.Env["PORT"] = "0"
+	term.Run(`mkdir -p project/uploads no-lake/.queen-staging no-lake/data/raft no-log/.queen-staging no-log/lake/queen`)
 	for line, want := range map[string]string{
 		"PORT=" + taken + " queen dev":                          "set PORT to another port",
 		"QUEEN_KAFKA_PORT=" + taken + " queen dev":              "set QUEEN_KAFKA_PORT to another port",
-		"queen dev --s3-port " + taken:                          "choose another port with --s3-port",
+		"queen dev --s3-port " + taken:                          "perhaps by another queen dev",
+		"queen dev --dir project":                               "has files that queen dev did not write",
+		"queen dev --dir no-lake":                               "its lake is gone",
+		"queen dev --dir no-log":                                "its log is gone",
+		"QUEEN_RAFT_DIR=real QUEEN_S3_BUCKET=real queen dev":    "unset QUEEN_RAFT_DIR QUEEN_S3_BUCKET",
+		"QUEEN_S3_ENDPOINT=https://s3.invalid queen dev":        "unset QUEEN_S3_ENDPOINT",
 		"queen dev --dir running":                               "another queen dev is running",
 		"QUEEN_S3_EMBEDDED=false queen dev":                     "unset QUEEN_S3_EMBEDDED",
 		"QUEEN_S3_SSE=AES256 queen dev":                         "unset QUEEN_S3_SSE",
+		"QUEEN_S3_FROMAT=jsonl PORT=x queen dev":                "QUEEN_S3_FORMAT",
 		"QUEEN_S3_FORMAT=csv queen dev":                         "QUEEN_S3_FORMAT=csv",
 		"QUEEN_S3_FORMAT=jsonl QUEEN_S3_ICEBERG=true queen dev": "needs Parquet",
 	} {

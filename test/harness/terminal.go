@@ -75,12 +75,15 @@ func (term *Terminal) Command(script string) *exec.Cmd {
 	return cmd
 }
 
-// Run runs a script, and returns its output. The script must succeed.
+// Run runs a script, and returns its standard output. The script must succeed.
 func (term *Terminal) Run(script string) string {
 	term.t.Helper()
-	out, err := term.Command(script).CombinedOutput()
+	var stderr strings.Builder
+	cmd := term.Command(script)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
 	if err != nil {
-		term.t.Fatalf("%s: %v\n%s", script, err, out)
+		term.t.Fatalf("%s: %v\n%s%s", script, err, out, &stderr)
 	}
 	return string(out)
 }

@@ -40,12 +40,8 @@ func (e *Environment) PrintBanner(w io.Writer, n Node, demo bool) {
 	}
 	row("Console", "%s/", n.URL)
 	row("Kafka", "%s", n.Kafka)
-	if e.LakeDir == "" {
-		row("Lake", "s3://%s/%s at %s", sink.Bucket, sink.Prefix, sink.Endpoint)
-	} else {
-		row("S3 store", "%s (bucket %s, %s)", sink.Endpoint, sink.Bucket, e.describeKeys())
-		row("Lake", "%s", e.LakeDir)
-	}
+	row("S3 store", "%s (bucket %s, access key %s, secret key %s)", sink.Endpoint, bucketName, accessKey, secretKey)
+	row("Lake", "%s", e.LakeDir)
 	row("Log", "%s", e.config.Dir)
 	if len(e.overridden) > 0 {
 		row("Settings", "%s from your environment", strings.Join(e.overridden, ", "))
@@ -59,14 +55,6 @@ func (e *Environment) PrintBanner(w io.Writer, n Node, demo bool) {
 	fmt.Fprintln(w, "\nPress Ctrl-C to stop. The next start continues with the same data.")
 }
 
-// describeKeys shows the keys of the local store, unless the user has chosen them.
-func (e *Environment) describeKeys() string {
-	if sink := e.config.Sink; sink.AccessKey != accessKey || sink.SecretKey.Reveal() != secretKey {
-		return "with your keys"
-	}
-	return "access key " + accessKey + ", secret key " + secretKey
-}
-
 func (e *Environment) printCommands(w io.Writer, n Node) {
 	queen := commandName()
 	broker := ""
@@ -77,9 +65,6 @@ func (e *Environment) printCommands(w io.Writer, n Node) {
 	fmt.Fprintf(w, `  %s push %s '{"order":1,"customer":"ada","status":"new","total":42.00}'%s`+"\n",
 		queen, exampleQueue, broker)
 	fmt.Fprintf(w, "  %s sink flush %s%s\n", queen, exampleQueue, broker)
-	if e.LakeDir == "" {
-		return // the other terminal may lack the bucket's settings
-	}
 	lake := shell.Quote(e.LakeDir) + " --queue " + exampleQueue
 	if prefix := e.config.Sink.Prefix; prefix != "queen" {
 		lake += " --prefix " + shell.Quote(prefix)

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -28,11 +29,15 @@ const (
 	DefaultStorePort = 6639
 )
 
-// The keys of the local store. They are no secret: the banner and the guides show them.
+// The bucket and the keys of the local store. They are no secret: the banner and the guides show them.
 const (
-	accessKey = "queen"
-	secretKey = "queen-secret-key"
+	bucketName = "lake"
+	accessKey  = "queen"
+	secretKey  = "queen-secret-key"
 )
+
+// stagingDir holds the store's unfinished uploads. It also marks a directory as one of `queen dev`.
+const stagingDir = ".queen-staging"
 
 // Options configures an Environment.
 type Options struct {
@@ -43,64 +48,88 @@ type Options struct {
 
 // Environment is what a node of `queen dev` runs in.
 type Environment struct {
-	// Environ has the node's settings, in the form of os.Environ.
-	Environ []string
-	// LakeDir is the absolute path of the local store's bucket. It is empty if QUEEN_S3_ENDPOINT
-	// names another store.
-	LakeDir string
+	Environ []string // the node's settings, in the form of os.Environ
+	LakeDir string   // the absolute path of the directory that has the bucket's objects
 
-	dir        string
 	config     config.Config
 	overridden []string // the names of the settings that the user has set
 
-	listener net.Listener // of the local store
-	bucket   *s3server.Dir
-	server   *http.Server
-	serving  sync.WaitGroup
+	bucket  *s3server.Dir
+	server  *http.Server
+	serving sync.WaitGroup
 }
 
-// Open works out the settings, and starts the local store unless they name another store. A problem
-// with the settings is a *config.Error. The caller must close the Environment after the node.
+// Open works out the settings, and starts the local store. A setting that `queen dev` does not support
+// is a *config.Error. The caller must close the Environment after the node.
 func Open(o Options) (_ *Environment, err error) {
-	e := &Environment{}
-	if e.dir, err = filepath.Abs(o.Dir); err != nil {
+	dir, err := filepath.Abs(o.Dir)
+	if err != nil {
+		return nil, err
+	}
+	listener, err := listen(o.StorePort)
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
 		if err != nil {
-			e.Close()
+			listener.Close()
 		}
 	}()
-	defaults := nodeDefaults(e.dir)
-	if usesLocalStore(o) {
-		if err := e.openStore(o.StorePort); err != nil {
-			return nil, err
-		}
-		defaults = append(defaults, storeDefaults(e.listener.Addr())...)
-	}
-	if err := e.configure(o.Environ, defaults); err != nil {
+	e := &Environment{LakeDir: filepath.Join(dir, "lake")}
+	own := locations(dir, listener.Addr())
+	e.configure(o.Environ, append(own, defaults()...))
+	if err := e.rejectUnsupported(own); err != nil {
 		return nil, err
 	}
-	if e.listener != nil {
-		e.serveStore()
+	if err := e.openBucket(dir); err != nil {
+		return nil, err
 	}
+	e.server = &http.Server{
+		Handler:           s3server.Handler{Name: bucketName, Bucket: e.bucket, AccessKey: accessKey, SecretKey: secretKey},
+		ReadHeaderTimeout: 10 * time.Second,
+		IdleTimeout:       5 * time.Minute,
+	}
+	// If Serve fails, the sink reports that it cannot reach its bucket.
+	e.serving.Go(func() { _ = e.server.Serve(listener) })
 	return e, nil
 }
 
-// usesLocalStore reports whether QUEEN_S3_ENDPOINT is unset or names the local store. It does so in a
-// shell that was set up for `queen lake ls s3://lake`.
-func usesLocalStore(o Options) bool {
-	port := strconv.Itoa(o.StorePort)
-	endpoint := strings.TrimSuffix(lookup(o.Environ, "QUEEN_S3_ENDPOINT"), "/")
-	return slices.Contains([]string{"", "http://127.0.0.1:" + port, "http://localhost:" + port}, endpoint)
+// Close stops the local store.
+func (e *Environment) Close() {
+	e.server.Close()
+	e.serving.Wait()
+	e.bucket.Close()
 }
 
-func nodeDefaults(dir string) []string {
+func listen(port int) (net.Listener, error) {
+	listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil, fmt.Errorf("port %d of the S3 store is in use, perhaps by another queen dev: stop that process, "+
+			"or choose other ports, as in PORT=6732 QUEEN_KAFKA_PORT=9192 queen dev --s3-port 6739", port)
+	}
+	return listener, err
+}
+
+// locations returns the settings that say where the data goes. The user cannot override them: a shell
+// that is set up for a real broker must not let an experiment write to that broker's log or bucket.
+func locations(dir string, store net.Addr) []string {
 	return []string{
 		"QUEEN_RAFT_DIR=" + filepath.Join(dir, "data"),
+		"QUEEN_S3_ENDPOINT=http://" + store.String(),
+		"QUEEN_S3_BUCKET=" + bucketName,
+		"QUEEN_S3_ACCESS_KEY=" + accessKey,
+		"QUEEN_S3_SECRET_KEY=" + secretKey,
+	}
+}
+
+// defaults returns the settings that the user may override.
+func defaults() []string {
+	return []string{
 		"QUEEN_KAFKA_PORT=9092",
 		"QUEEN_LOG_LEVEL=warn",
 		"QUEEN_S3_EMBEDDED=true",
+		"QUEEN_S3_REGION=us-east-1",
+		"QUEEN_S3_PATH_STYLE=true",
 		"QUEEN_S3_QUEUES=*",
 		"QUEEN_S3_START=earliest",
 		"QUEEN_S3_FORMAT=parquet",
@@ -114,19 +143,9 @@ func nodeDefaults(dir string) []string {
 	}
 }
 
-func storeDefaults(address net.Addr) []string {
-	return []string{
-		"QUEEN_S3_ENDPOINT=http://" + address.String(),
-		"QUEEN_S3_REGION=us-east-1",
-		"QUEEN_S3_PATH_STYLE=true",
-		"QUEEN_S3_BUCKET=lake",
-		"QUEEN_S3_ACCESS_KEY=" + accessKey,
-		"QUEEN_S3_SECRET_KEY=" + secretKey,
-	}
-}
-
-// configure merges the user's variables with the defaults, and checks the result.
-func (e *Environment) configure(environ, defaults []string) (err error) {
+// configure merges the user's variables with the defaults. It ignores invalid settings, because the
+// node reports them when it starts.
+func (e *Environment) configure(environ, defaults []string) {
 	for _, s := range config.Settings() {
 		if isSet(environ, s.Env) {
 			e.overridden = append(e.overridden, s.Env)
@@ -134,37 +153,41 @@ func (e *Environment) configure(environ, defaults []string) (err error) {
 	}
 	e.Environ = withDefaults(environ, defaults...)
 	// Iceberg is on by default only where it can be, so that QUEEN_S3_FORMAT=jsonl works by itself.
-	withIceberg := withDefaults(e.Environ, "QUEEN_S3_ICEBERG=true")
-	if e.config, err = config.FromEnv(withIceberg); err == nil {
-		e.Environ = withIceberg
-	} else if e.config, err = config.FromEnv(e.Environ); err != nil {
-		return err
+	c, _ := config.FromEnv(e.Environ)
+	if c.Sink != nil && c.Sink.Format == "parquet" && c.Sink.Align != "none" {
+		e.Environ = withDefaults(e.Environ, "QUEEN_S3_ICEBERG=true")
 	}
-	return e.rejectUnsupported()
+	e.config, _ = config.FromEnv(e.Environ)
 }
 
-// rejectUnsupported fails for the settings with which the banner's commands or the store would not work.
-func (e *Environment) rejectUnsupported() error {
-	c := e.config
+// rejectUnsupported fails if the user has changed one of the locations, or has made a setting with which
+// the banner's commands or the store would not work.
+func (e *Environment) rejectUnsupported(locations []string) error {
 	var names []string
-	for name, isUsed := range map[string]bool{
-		"QUEEN_S3_EMBEDDED": c.Sink == nil,
-		"QUEEN_RAFT_PEERS":  c.Cluster != nil && !c.Cluster.Join,
-		"QUEEN_RAFT_JOIN":   c.Cluster != nil && c.Cluster.Join,
-		"JWT_ENABLED":       c.Security.JWT.Enabled,
-		"QUEEN_TLS_CERT":    c.Security.TLSCert != "",
-		"QUEEN_S3_SSE":      e.LakeDir != "" && c.Sink != nil && c.Sink.SSE != "",
-	} {
-		if isUsed {
+	reject := func(name string, isUsed bool) {
+		if isUsed && lookup(e.Environ, name) != "" {
 			names = append(names, name)
 		}
 	}
+	for _, entry := range locations {
+		name, value, _ := strings.Cut(entry, "=")
+		reject(name, lookup(e.Environ, name) != value)
+		reject(name+"_FILE", true)
+	}
+	c := e.config
+	reject("QUEEN_S3_EMBEDDED", c.Sink == nil)
+	reject("QUEEN_S3_SSE", true)
+	reject("QUEEN_S3_GLUE_DATABASE", true)
+	reject("QUEEN_RAFT_PEERS", true)
+	reject("QUEEN_RAFT_JOIN", c.Cluster != nil)
+	reject("QUEEN_TLS_CERT", true)
+	reject("JWT_ENABLED", c.Security.JWT.Enabled)
 	if len(names) == 0 {
 		return nil
 	}
-	slices.Sort(names)
-	return &config.Error{Message: fmt.Sprintf("queen dev runs one node with its sink, without authentication, TLS "+
-		`or an encrypting store: unset %s, or run "queen serve"`, strings.Join(names, " and "))}
+	return &config.Error{Message: fmt.Sprintf("queen dev runs one local node with a directory and a store of its "+
+		"own, but this shell is set up for another broker: open a new terminal, or run `unset %s`. "+
+		"To use these settings, run `queen serve`", strings.Join(names, " "))}
 }
 
 // lookup returns the value of a variable as package config reads it: the first occurrence, trimmed.
@@ -190,49 +213,28 @@ func withDefaults(environ []string, defaults ...string) []string {
 	return append(missing, environ...)
 }
 
-func (e *Environment) openStore(port int) (err error) {
-	e.LakeDir = filepath.Join(e.dir, "lake")
-	e.bucket, err = s3server.OpenDir(e.LakeDir, filepath.Join(e.dir, "uploads"))
+func (e *Environment) openBucket(dir string) (err error) {
+	// In a project's directory, data and lake could be the user's own.
+	entries, _ := os.ReadDir(dir)
+	isOurs := slices.ContainsFunc(entries, func(entry os.DirEntry) bool { return entry.Name() == stagingDir })
+	if len(entries) > 0 && !isOurs {
+		return fmt.Errorf("%s has files that queen dev did not write: choose a new or empty directory with --dir", dir)
+	}
+	// Half of the data would make the sink stop, or leave a lake that lacks its first windows.
+	log, _ := os.ReadDir(e.config.Dir)
+	lake, lakeErr := os.ReadDir(e.LakeDir)
+	switch {
+	case len(log) > 0 && errors.Is(lakeErr, os.ErrNotExist):
+		return fmt.Errorf("%s has a log, but its lake is gone: to start over, delete the whole directory", dir)
+	case len(log) == 0 && len(lake) > 0:
+		return fmt.Errorf("%s has a lake, but its log is gone: to start over, delete the whole directory", dir)
+	}
+	e.bucket, err = s3server.OpenDir(e.LakeDir, filepath.Join(dir, stagingDir))
 	if errors.Is(err, s3server.ErrLocked) {
-		return fmt.Errorf("another queen dev is running in %s: stop it, or choose another directory with --dir", e.dir)
+		return fmt.Errorf("another queen dev is running in %s: stop it, or choose another directory with --dir", dir)
 	}
 	if err != nil {
 		return fmt.Errorf("open the S3 store: %w: choose a writable directory with --dir", err)
 	}
-	e.listener, err = net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
-	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("port %d of the S3 store is in use: stop the other process, "+
-			"or choose another port with --s3-port", port)
-	}
-	return err
-}
-
-func (e *Environment) serveStore() {
-	sink := e.config.Sink
-	e.server = &http.Server{
-		Handler: s3server.Handler{
-			Name:      sink.Bucket,
-			Bucket:    e.bucket,
-			AccessKey: sink.AccessKey,
-			SecretKey: sink.SecretKey.Reveal(),
-		},
-		ReadHeaderTimeout: 10 * time.Second,
-		IdleTimeout:       5 * time.Minute,
-	}
-	// If Serve fails, the sink reports that it cannot reach its bucket.
-	e.serving.Go(func() { _ = e.server.Serve(e.listener) })
-}
-
-// Close stops the local store.
-func (e *Environment) Close() {
-	if e.server != nil {
-		e.server.Close()
-		e.serving.Wait()
-	}
-	if e.listener != nil {
-		e.listener.Close()
-	}
-	if e.bucket != nil {
-		e.bucket.Close()
-	}
+	return nil
 }
