@@ -14,9 +14,9 @@ import (
 	"strings"
 )
 
-// Pages has the guides and the reference, as Markdown.
+// Pages has the guides, the reference and the internals, as Markdown.
 //
-//go:embed *.md reference/*.md
+//go:embed *.md reference/*.md internals/*.md
 var Pages embed.FS
 
 // Paths returns the paths of all pages in Pages, such as "reference/api.md". The guides come first.

@@ -50,7 +50,12 @@ func newDocsCommand() *cobra.Command {
 func printPage(cmd *cobra.Command, args []string) error {
 	page, anchor, _ := strings.Cut(strings.Join(args, "#"), "#")
 	page = strings.TrimSuffix(strings.TrimPrefix(page, "docs/"), ".md")
-	sections := docs.Sections(page + ".md")
+	var sections []docs.Section
+	for _, dir := range []string{"", "reference/", "internals/"} {
+		if len(sections) == 0 {
+			sections = docs.Sections(dir + page + ".md")
+		}
+	}
 	if len(sections) == 0 {
 		return usagef("there is no page %q: `queen docs` lists the pages", page)
 	}

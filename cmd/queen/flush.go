@@ -144,8 +144,9 @@ func describeProblem(p console.Problem) string {
 }
 
 // explainEmpty returns sentences that say when an empty lake gets its first window. It asks the broker
-// that other commands would use, and gives a general answer unless that broker writes to this lake.
-func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) string {
+// that other commands would use, and gives a general answer unless that broker writes to this lake, and
+// mirrors the selected queue. expected reports whether it does.
+func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) (_ string, expected bool) {
 	ctx, cancel := context.WithTimeout(ctx, explainEmptyTimeout)
 	defer cancel()
 	flush := fmt.Sprintf("To close the window now, run `%s`.", flushCommand(cmd))
@@ -153,7 +154,7 @@ func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) string 
 	c, err := l.broker.newClient(l.environ)
 	var overview console.Overview
 	if err != nil || c.Get(ctx, api.ConsolePath+"overview", &overview) != nil {
-		return general
+		return general, false
 	}
 	i := slices.IndexFunc(overview.Sinks, func(s console.Sink) bool {
 		isTenant := s.Tenant == overview.Tenant && (l.options.Tenant == "" || l.options.Tenant == s.Tenant)
@@ -161,24 +162,25 @@ func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) string 
 		return isTenant && isBucket && s.Prefix == l.options.Prefix
 	})
 	if i < 0 {
-		return general
+		return general, false
 	}
 	sink := overview.Sinks[i]
 	due := sink.WindowDueSeconds
 	if l.options.Queue != "" {
-		due = nil
-		if m := readMirror(ctx, c, l.options.Queue); m != nil {
-			due = m.WindowDueSeconds
+		m := readMirror(ctx, c, l.options.Queue)
+		if m == nil {
+			return general, false
 		}
+		due = m.WindowDueSeconds
 	}
 	switch {
 	case sink.Off || sink.Paused || sink.Severity != "":
-		return "The sink is not running normally: `queen status` says why."
+		return "The sink is not running normally: `queen status` says why.", true
 	case due == nil: // no record waits, or the status is a second old
 		return fmt.Sprintf("The sink writes records when their window closes, after at most %s. %s",
-			formatSeconds(&sink.MaxWindowSeconds), flush)
+			formatSeconds(&sink.MaxWindowSeconds), flush), true
 	case *due == 0:
-		return fmt.Sprintf("The first window is due now. `%s` waits for it.", flushCommand(cmd))
+		return fmt.Sprintf("The first window is due now. `%s` waits for it.", flushCommand(cmd)), true
 	}
-	return fmt.Sprintf("The first window is due %s. %s", formatDue(*due), flush)
+	return fmt.Sprintf("The first window is due %s. %s", formatDue(*due), flush), true
 }

@@ -27,6 +27,8 @@ func TestFlushClosesTheOpenWindows(t *testing.T) {
 	l.expect(exitTimeout, "lake wait --through 0s --timeout 0", `queue "clicks"`)
 	l.expect(exitOK, "sink flush orders --timeout 1m", "1 queue complete through")
 	l.expect(exitOK, "lake stats s3://lake", "1 window", "3 records")
+	l.expect(exitOK, "lake ls s3://lake --queue clicks", `queue "clicks" has no window yet`, "`queen sink flush`")
+	l.expect(exitFailed, "lake ls s3://lake --queue click", `no queue "click"`)
 
 	// The request for orders has not expired yet, and must not close the next window.
 	l.run(exitOK, numbers(3, 5), "push orders -")

@@ -45,7 +45,8 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	warnings := l.collectWarnings(cmd)
 	err := lake.Attach(ctx, l.store, l.options, reader, l.location, catalog, &text)
 	if errors.Is(err, lake.ErrNoWindow) {
-		return fmt.Errorf("%w. %s", err, l.explainEmpty(ctx, cmd))
+		when, _ := l.explainEmpty(ctx, cmd)
+		return fmt.Errorf("%w. %s", err, when)
 	}
 	if err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -76,7 +77,12 @@ func newLakeCommand(environ []string) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return do(ctx, cmd, l)
+			err = do(ctx, cmd, l)
+			if e, ok := errors.AsType[*fs.PathError](err); ok && e.Path == l.target {
+				return fmt.Errorf("%s: %w: name the lake's directory, which `queen dev` prints when it starts, "+
+					"or a bucket as s3://BUCKET", l.location.Dir, e.Err)
+			}
+			return err
 		})
 		flags.register(cmd)
 		parent.AddCommand(cmd)
@@ -263,7 +269,12 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if !wantsJSON(cmd) {
 		fmt.Fprint(payloadOutput(cmd), sql.String())
 	}
-	return l.finish(ctx, cmd, summary, map[string]any{"sql": sql.String(), "warnings": warnings}, cmd.ErrOrStderr())
+	// The command usually runs inside a query's command line, where a summary would only confuse.
+	out := cmd.ErrOrStderr()
+	if sql.Len() > 0 && summary.Problems == 0 {
+		out = io.Discard
+	}
+	return l.finish(ctx, cmd, summary, map[string]any{"sql": sql.String(), "warnings": warnings}, out)
 }
 
 func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
@@ -530,7 +541,8 @@ func (l *openLake) finish(
 	var failure error
 	switch {
 	case summary.Queues == 0 && summary.Tables == 0:
-		if err := l.checkEmpty(ctx, cmd, summary); err != nil {
+		when, expected := l.explainEmpty(ctx, cmd)
+		if err := l.checkEmpty(ctx, summary, when, expected); err != nil {
 			return err
 		}
 		failure = l.ifEmpty
@@ -541,9 +553,7 @@ func (l *openLake) finish(
 		if summary.Broker != nil {
 			text += "; " + summary.Broker.String()
 		}
-		if !wantsJSON(cmd) {
-			text += ". " + l.explainEmpty(ctx, cmd)
-		}
+		text += ". " + when
 	case summary.Problems > 0:
 		text = fmt.Sprintf("FAULTS: %d in %s", summary.Problems, summary)
 		failure = errors.New("the lake has errors: run queen lake verify for details")
@@ -566,8 +576,9 @@ func (l *openLake) finish(
 }
 
 // checkEmpty is called when a command has found no queue. It returns nil if the lake is simply
-// empty, and an error if the arguments seem to be wrong, such as a mistyped prefix or queue.
-func (l *openLake) checkEmpty(ctx context.Context, cmd *cobra.Command, summary lake.Summary) error {
+// empty, and an error if the arguments seem to be wrong, such as a mistyped prefix or queue. when
+// and expected are the results of explainEmpty.
+func (l *openLake) checkEmpty(ctx context.Context, summary lake.Summary, when string, expected bool) error {
 	where := fmt.Sprintf("under %s/ in %s", l.options.Prefix, l.target)
 	// If the broker has records that are not mirrored yet, the first window may still be on its
 	// way.
@@ -577,15 +588,17 @@ func (l *openLake) checkEmpty(ctx context.Context, cmd *cobra.Command, summary l
 		return nil
 	case summary.OtherTenants > 0:
 		return fmt.Errorf("found only tenants other than %s %s: check --tenant and the token", l.options.Tenant, where)
+	case expected && summary.Problems == 0:
+		return nil
 	case l.options.Queue != "" && summary.OtherQueues:
-		return fmt.Errorf("no queue %q %s", l.options.Queue, where)
+		return fmt.Errorf("no queue %q %s. %s", l.options.Queue, where, when)
 	case summary.Problems > 0:
 		return fmt.Errorf("no lake %s, only other objects: use --prefix to select another key prefix", where)
 	case found && other == "":
 		return fmt.Errorf("no lake %s: TARGET is itself a prefix, so name the directory above it", where)
 	case found && other != l.options.Prefix:
 		return fmt.Errorf("the lake %s is empty, but there is one under %s/: select it with --prefix. %s",
-			where, other, l.explainEmpty(ctx, cmd))
+			where, other, when)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"strings"
 
@@ -104,6 +105,9 @@ func push(
 		return ingest.Push(ctx, to, strings.NewReader(source), opts)
 	}
 	input, size, err := openInput(cmd, source)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w: name a file, or write a record as JSON, such as '{\"total\": 42}'", err)
+	}
 	if err != nil {
 		return ingest.Result{LastLine: opts.Skip}, err
 	}

@@ -68,10 +68,11 @@ free while pushes arrive. "queen status" shows the value in force, and the throu
 
 func newSinkCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
-		Use:     "sink",
-		Aliases: []string{"sinks"},
-		Short:   "List, flush, tune, move and unregister sinks, and acknowledge their losses",
-		Example: "  queen sink list",
+		Use:        "sink",
+		Aliases:    []string{"sinks"},
+		SuggestFor: []string{"flush"},
+		Short:      "List, flush, tune, move and unregister sinks, and acknowledge their losses",
+		Example:    "  queen sink list",
 	}
 	list := withJSON(&cobra.Command{
 		Use:     "list",
