@@ -95,9 +95,9 @@ func TestLatestOnANodeThatBegins(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		latest := func(c *config.Sink) { c.Start, c.All = "latest", true }
 		a := w.node(1, nil, latest)
-		elapse(time.Minute + time.Second)
+		elapse(time.Minute + time.Millisecond) // the first node has just looked for new queues
 		w.broker.push("orders", "p1", 5)
-		elapse(time.Second)
+		elapse(10 * time.Millisecond)
 		b := w.node(2, nil, latest)
 		w.waitFor(5*time.Minute, "window 1", func() bool { return b.k("orders") == 1 })
 		if n := w.audit("orders"); n != 5 {
