@@ -156,19 +156,25 @@ func checkEndpoint(v string) (string, error) {
 	return scheme + "://" + host, nil
 }
 
-// hidePassword masks the user info and the query of an address, which may contain a password.
+// hidePassword masks the parts of an address that may contain a password: the user info, the query and
+// the fragment.
 func hidePassword(v string) string {
-	if at := strings.LastIndexByte(v, '@'); at >= 0 {
-		scheme, _, ok := strings.Cut(v[:at], "://")
+	scheme := ""
+	if before, after, ok := strings.Cut(v, "://"); ok && !strings.ContainsAny(before, "@?#") {
+		scheme = before + "://"
+		v = after
+	}
+	at := strings.LastIndexByte(v, '@')
+	switch query := strings.IndexAny(v, "?#"); {
+	case query >= 0 && query < at: // either of the two could be part of a password
+		return scheme + secret.Mask
+	case query >= 0:
+		v = v[:query+1] + secret.Mask
+	}
+	if at >= 0 {
 		v = secret.Mask + v[at:]
-		if ok {
-			v = scheme + "://" + v
-		}
 	}
-	if base, _, hasQuery := strings.Cut(v, "?"); hasQuery {
-		return base + "?" + secret.Mask
-	}
-	return v
+	return scheme + v
 }
 
 func parseRegion(s *Setting, c *Config, _ environment, v string) error {

@@ -459,8 +459,13 @@ func TestHourMarkersNeedHourlyAlignment(t *testing.T) {
 }
 
 func TestErrorsHideTheCredentialsOfAnAddress(t *testing.T) {
-	_, err := FromEnv([]string{"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_ENDPOINT=http://user:hunter2@host/?key=hunter3"})
-	if err == nil || !strings.Contains(err.Error(), "@host") || strings.Contains(err.Error(), "hunter") {
-		t.Error(err)
+	for _, address := range []string{
+		"http://user:hunter2@host/?key=hunter3", "https://host?a=b@hunter2", "https://host#hunter2",
+		"user:hunter2?x@host", "https://user:hunter2@hunter3@host",
+	} {
+		_, err := FromEnv([]string{"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_ENDPOINT=" + address})
+		if err == nil || !strings.Contains(err.Error(), "***") || strings.Contains(err.Error(), "hunter") {
+			t.Errorf("%s: %v", address, err)
+		}
 	}
 }
