@@ -28,7 +28,7 @@ func TestFlushClosesTheOpenWindows(t *testing.T) {
 	l.expect(exitOK, "sink flush orders --timeout 1m", "1 queue complete through")
 	l.expect(exitOK, "lake stats s3://lake", "1 window", "3 records")
 	l.expect(exitOK, "lake ls s3://lake --queue clicks", `queue "clicks" has no window yet`, "`queen sink flush`")
-	l.expect(exitFailed, "lake ls s3://lake --queue click", `no queue "click"`)
+	l.expect(exitFailed, "lake ls s3://lake --queue click", `no queue "click"`, "does not mirror a queue of that name")
 
 	// The request for orders has not expired yet, and must not close the next window.
 	l.run(exitOK, numbers(3, 5), "push orders -")
@@ -60,10 +60,12 @@ func TestFlushFailsOnASelectedQueueWhoseNameIsTooLong(t *testing.T) {
 	l.expect(exitFailed, "sink flush --timeout 1m", reason, "1 other queue complete through")
 	l.expect(exitFailed, "sink flush "+long, reason)
 	l.expect(exitFailed, "lake wait --through 0s", reason)
+	l.expect(exitFailed, "lake verify s3://lake", reason, "FAULTS: 1 ")
 	l.awaitStatus("a problem", func(text string) bool { return strings.Contains(text, `"name_too_long"`) })
 
 	l.expect(exitOK, "queue configure "+long+" sinkEnabled=false")
 	l.expect(exitOK, "sink flush --timeout 1m", "1 queue complete through")
+	l.expect(exitOK, "lake verify s3://lake")
 	l.awaitStatus("no problem", func(text string) bool { return !strings.Contains(text, "too long") })
 }
 

@@ -134,13 +134,17 @@ func (a *audit) addSinkName(name string) {
 	}
 }
 
+// isNameTooLong reports whether no sink can mirror the queue, because stores reject a path segment of
+// more than 255 bytes. The broker keeps no entries of sinks for such a queue.
+func (q *queueKeys) isNameTooLong() bool { return len("queue="+q.queue) > 255 }
+
 // findCoverage finds the sink that mirrors a queue into the lake. If the queue has manifests, it
 // asks the broker about the sink that they name. Otherwise it asks about each of the lake's sinks.
 // An older broker has no registered sinks, and knows a queue's sink only after that sink has begun
 // to mirror the queue.
 func (a *audit) findCoverage(ctx context.Context, q *queueKeys) (coverage, error) {
 	none := coverage{start: never, since: never}
-	if a.options.Log == nil {
+	if a.options.Log == nil || q.isNameTooLong() {
 		return none, nil
 	}
 	names := a.sinkNames
@@ -220,6 +224,17 @@ func (a *audit) checkUnlistedQueues(ctx context.Context, listed []*queueKeys) er
 }
 
 func (a *audit) checkUnlistedQueue(ctx context.Context, q *queueKeys) error {
+	if q.isNameTooLong() {
+		selected, err := a.options.Log.Completeness(ctx, unescapeName(q.queue))
+		if err != nil {
+			return err
+		}
+		if len(selected) > 0 {
+			a.reportf(q.String(), "is selected, but its name is too long for a bucket: "+
+				"use a shorter name, or set the queue's option sinkEnabled=false")
+			return nil
+		}
+	}
 	c, err := a.findCoverage(ctx, q)
 	if err != nil {
 		return err
