@@ -169,7 +169,7 @@ func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) (_ stri
 	if l.options.Queue != "" {
 		m := readMirror(ctx, c, l.options.Queue)
 		if m == nil {
-			return general, false
+			return "The broker does not mirror a queue of that name: `queen queue list` shows its queues.", false
 		}
 		due = m.WindowDueSeconds
 	}

@@ -217,9 +217,12 @@ func (f *waitFlags) ask(ctx context.Context, c *client.Client) (results []waitRe
 			r.Outcome, r.Detail = f.judge(q)
 			since := max(q.Since, q.UnknownBefore)
 			if f.from.at == nil && since > 0 {
+				why := "the queue has no window yet"
+				if since == q.Since {
+					why = "the sink began there (QUEEN_S3_START), was moved or resumed, or has dropped those days"
+				}
 				r.Since = since.ISO()
-				r.Detail += "; records from before " + r.Since + " were not checked, because the sink began " +
-					"there (QUEEN_S3_START), was moved or resumed, or has dropped those days"
+				r.Detail += "; records from before " + r.Since + " were not checked, because " + why
 			}
 			results = append(results, r)
 		}
