@@ -269,12 +269,7 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if !wantsJSON(cmd) {
 		fmt.Fprint(payloadOutput(cmd), sql.String())
 	}
-	// The command usually runs inside a query's command line, where a summary would only confuse.
-	out := cmd.ErrOrStderr()
-	if sql.Len() > 0 && summary.Problems == 0 {
-		out = io.Discard
-	}
-	return l.finish(ctx, cmd, summary, map[string]any{"sql": sql.String(), "warnings": warnings}, out)
+	return l.finish(ctx, cmd, summary, map[string]any{"sql": sql.String(), "warnings": warnings}, cmd.ErrOrStderr())
 }
 
 func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {

@@ -258,7 +258,7 @@ func (f *waitFlags) judge(q sinkapi.Completeness) (outcome, detail string) {
 		if loss.From > 0 {
 			span = "between " + loss.From.ISO() + " and " + loss.To.ISO()
 		}
-		return outcomeLoss, "records " + span + " may be missing from the lake, or from its Iceberg table if it has one"
+		return outcomeLoss, "records " + span + " may be lost, or are left out of the Iceberg table if there is one"
 	}
 	return outcomeComplete, "complete through " + q.Through.ISO()
 }
