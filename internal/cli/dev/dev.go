@@ -84,11 +84,8 @@ func Open(o Options) (_ *Environment, err error) {
 	if err := e.openBucket(dir); err != nil {
 		return nil, err
 	}
-	e.server = &http.Server{
-		Handler:           s3server.Handler{Name: bucketName, Bucket: e.bucket, AccessKey: accessKey, SecretKey: secretKey},
-		ReadHeaderTimeout: 10 * time.Second,
-		IdleTimeout:       5 * time.Minute,
-	}
+	store := s3server.Handler{Name: bucketName, Bucket: e.bucket, AccessKey: accessKey, SecretKey: secretKey}
+	e.server = &http.Server{Handler: store, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 5 * time.Minute}
 	// If Serve fails, the sink reports that it cannot reach its bucket.
 	e.serving.Go(func() { _ = e.server.Serve(listener) })
 	return e, nil
