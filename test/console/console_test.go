@@ -183,7 +183,8 @@ func produce(t *testing.T, b *harness.Broker, queues ...string) {
 
 func TestFlushHintNamesItsQueue(t *testing.T) {
 	_, env := newLake(t, "*")
-	b := harness.StartBroker(t, dataDir(t), env.With("QUEEN_S3_MAX_WINDOW_MS", "3600000").With("QUEEN_S3_ALIGN", "none"))
+	env = env.With("QUEEN_S3_MAX_WINDOW_MS", "3600000", "QUEEN_S3_ALIGN", "none")
+	b := harness.StartBroker(t, dataDir(t), env)
 	push(t, b, "-it's $HOME", "1")
 	p := openPage(t, b.URL)
 	p.expect("#window-due code", `^queen sink flush --broker \S+$`)
