@@ -24,10 +24,12 @@ const tenantPath = "tenant=00000000-0000-0000-0000-000000000001/queue=orders"
 func TestGuide(t *testing.T) {
 	t.Parallel()
 	g := harness.StartStore(t, t.TempDir(), "lake")
-	checkGuide(t, harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake")), g.Lake("lake"))
+	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake"))
+	checkGuide(t, b, func() string { return g.Lake("lake") })
 }
 
-func checkGuide(t *testing.T, b *harness.Broker, lake string) {
+// checkGuide calls currentLake after the commit, because the directory that it returns may be a copy.
+func checkGuide(t *testing.T, b *harness.Broker, currentLake func() string) {
 	harness.Eventually(t, 30*time.Second, func() (bool, string) {
 		queue, err := b.QueueStatus("orders")
 		return err == nil && queue.State == "missing", fmt.Sprintf("%+v %v", queue, err)
@@ -38,6 +40,7 @@ func checkGuide(t *testing.T, b *harness.Broker, lake string) {
 		return queue.State == "filling" && queue.K == 1 && queue.WindowsCommitted == 1 && queue.Records == 3,
 			fmt.Sprintf("status is %+v (%v), want filling, k 1, 1 window, 3 records", queue, err)
 	})
+	lake := currentLake()
 	checkLake(t, lake)
 	harness.MustBeClean(t, lake, b.URL)
 	duckdb(t, lake)
