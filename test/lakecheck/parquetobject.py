@@ -46,7 +46,8 @@ def records(data, compression, tenant, queue, typed=()):
     import pyarrow as pa
     import pyarrow.parquet as pq
     try:
-        f = pq.ParquetFile(io.BytesIO(data))
+        # No threads: one that releases a Python buffer during the exit aborts the process (apache/arrow#34314).
+        f = pq.ParquetFile(io.BytesIO(data), pre_buffer=False)
         yield from checked(f, compression, tenant, queue, typed)
     except (pa.ArrowException, OSError, UnicodeDecodeError) as e:
         raise FormatError("not a Parquet file: %s" % " ".join(str(e).split())[:300])
@@ -65,7 +66,7 @@ def checked(f, compression, tenant, queue, typed):
     odd, named, sizes, appends = False, 0, [], []
     for g in range(m.num_row_groups):
         group = m.row_group(g)
-        table = f.read_row_group(g)
+        table = f.read_row_group(g, use_threads=False)
         rows = list(rows_of(table))
         sizes.append(group.num_rows)
         add_weights(appends, rows)
