@@ -183,6 +183,9 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 	if err := createSubdirs(b.disk, b.opts.Dir, clusterID); err != nil {
 		return err
 	}
+	if err := upgradeFormat(b.disk, b.opts.Dir); err != nil {
+		return err
+	}
 	if b.logStore == nil {
 		if err := b.openLog(); err != nil {
 			return err

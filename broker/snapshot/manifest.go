@@ -16,7 +16,10 @@ const (
 	stateName    = "state"
 	segmentsName = "segments"
 
-	firstLine = "queen snapshot 4"
+	firstLine = "queen snapshot 5"
+	// previousFirstLine has the same layout. The higher number only keeps an older build from
+	// restoring a state whose entries it would ignore.
+	previousFirstLine = "queen snapshot 4"
 )
 
 // Manifest is the content of the file SNAPSHOT.
@@ -40,10 +43,12 @@ type File struct {
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
 // Encode returns the manifest as text.
-func (m *Manifest) Encode() []byte {
+func (m *Manifest) Encode() []byte { return m.encode(firstLine) }
+
+func (m *Manifest) encode(version string) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s\nseed %x\napplied %d\nterm %d\nmembers %d %x\n",
-		firstLine, m.ClusterID, m.Applied, m.Term, m.MembersIndex, m.Members)
+		version, m.ClusterID, m.Applied, m.Term, m.MembersIndex, m.Members)
 	for _, f := range m.Files {
 		sumField := "-"
 		if f.HasChecksum {
@@ -57,10 +62,10 @@ func (m *Manifest) Encode() []byte {
 // trailer returns the last line of a manifest, which holds the checksum of the text before it.
 func trailer(text []byte) string { return fmt.Sprintf("end %08x\n", checksum(text)) }
 
-// Decode parses exactly what Encode writes, and rejects everything else.
+// Decode parses exactly what Encode writes, also with the previous version, and rejects everything else.
 func Decode(text []byte) (*Manifest, error) {
 	switch line, _, found := bytes.Cut(text, []byte("\n")); {
-	case !found || string(line) == firstLine:
+	case !found || string(line) == firstLine || string(line) == previousFirstLine:
 	case string(line) == "queen snapshot 1", string(line) == "queen snapshot 2", string(line) == "queen snapshot 3":
 		return nil, fmt.Errorf("it was written by a development build (format %q), which this build cannot read: "+
 			"use the build that wrote it", line)
@@ -107,7 +112,7 @@ func Decode(text []byte) (*Manifest, error) {
 		}
 		m.Files = append(m.Files, f)
 	}
-	if !bytes.Equal(m.Encode(), text) {
+	if !bytes.Equal(m.Encode(), text) && !bytes.Equal(m.encode(previousFirstLine), text) {
 		return nil, errors.New("manifest is not in canonical form")
 	}
 	return m, nil

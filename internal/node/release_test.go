@@ -88,6 +88,7 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 				f.load(archive)
 
 				f.startAt(f.facts.Killed, "QUEEN_S3_EMBEDDED=true") // no sink changes what is compared
+				f.checkFormatIsRaised()
 				f.checkAnswers()
 				f.checkProducers()
 				f.checkKafka()
@@ -125,6 +126,16 @@ func (f *releaseFixture) load(archive *zip.ReadCloser) {
 			data, err := fs.ReadFile(archive, file.Name)
 			must(f.t, err)
 			f.store.Put(key, data)
+		}
+	}
+}
+
+// checkFormatIsRaised checks that older builds now refuse the directory.
+func (f *releaseFixture) checkFormatIsRaised() {
+	for _, subdir := range []string{"", "raft", "segments"} {
+		text, err := os.ReadFile(filepath.Join(f.dir, subdir, "FORMAT"))
+		if !bytes.HasPrefix(text, []byte("queen data 9\n")) {
+			f.t.Errorf("FORMAT in %q is %q, %v", subdir, text, err)
 		}
 	}
 }
