@@ -90,32 +90,6 @@ func TestVoterWithUnflushedStateDoesNotBootstrapAgain(t *testing.T) {
 	})
 }
 
-// One of three initial voters cannot bootstrap a cluster, but two can. The third voter starts after
-// the other two have acknowledged pushes. It must join the cluster and vote.
-func TestLateInitialVoterJoins(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3)
-		defer c.stopAll()
-		c.start(1, false)
-		time.Sleep(30 * time.Second)
-		if at := c.nodes[1].Status(); at.LastLog > 0 || at.Ready {
-			t.Errorf("one node of three bootstrapped without a quorum: %+v", at)
-		}
-		c.start(2, false)
-		c.waitReady(1, 2)
-		for n := range 10 {
-			c.push(1+n%2, "p", uint64(n), 1, 10)
-		}
-		c.start(3, false)
-		c.waitReady(3)
-		c.waitSameAppends(10, 1, 2, 3)
-		time.Sleep(2 * time.Second)
-		c.stop(1)
-		c.push(3, "p", 100, 1, 10)
-		c.waitSameAppends(11, 2, 3)
-	})
-}
-
 // The leader rejects a forwarded command that it cannot decode, for example from a newer version.
 // If the command reached the log, it would stop every node.
 func TestUndecodableForwardedCommandIsRejected(t *testing.T) {

@@ -286,8 +286,7 @@ func (b *Broker) bootstrapSingleNode(ctx context.Context, clusterID [16]byte) er
 }
 
 // proposeBootstrap proposes the first command of a new cluster, which starts at the highest cluster
-// version of this node. Unlike an upgrade, a bootstrap does not wait for all members: a member may
-// never start, and the others have to work without it.
+// version of this node. Unlike an upgrade, a bootstrap does not ask the members for their versions.
 func (b *Broker) proposeBootstrap(ctx context.Context, clusterID [16]byte) error {
 	bootstrap := command.Bootstrap{ClusterID: clusterID, Version: b.opts.maxClusterVersion}
 	_, err := b.node.Propose(ctx, command.KindBootstrap, bootstrap.Append(nil))

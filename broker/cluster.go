@@ -18,9 +18,9 @@ import (
 // Cluster configures a node as a member of a cluster.
 type Cluster struct {
 	Self peer.Member // the node's ID, and the addresses at which others reach it
-	// InitialVoters is used only when the log is empty, and must include this node. Without
-	// InitialVoters, the node waits to be added to a cluster.
+	// InitialVoters and Join are as in raftnode.Cluster.
 	InitialVoters []peer.Member
+	Join          bool
 	Token         string       // shared by all nodes of the cluster
 	Listener      net.Listener // accepts connections on the raft port
 	TLS           *tls.Config  // for the streams between nodes; nil: not encrypted
@@ -83,16 +83,11 @@ func (b *Broker) openPeerPort(storedID [16]byte) (*raftnode.Cluster, error) {
 	if c == nil {
 		return nil, nil
 	}
-	last, err := b.logStore.LastIndex()
-	if err != nil {
-		return nil, fmt.Errorf("raft log: %w", err)
-	}
-	opts := b.peerOptions(storedID)
-	opts.Bootstrapped = storedID == [16]byte{} && last > raftnode.BootstrapEntries
-	if b.mux, err = peer.New(opts); err != nil {
+	var err error
+	if b.mux, err = peer.New(b.peerOptions(storedID)); err != nil {
 		return nil, err
 	}
-	return &raftnode.Cluster{Mux: b.mux, Self: c.Self, InitialVoters: c.InitialVoters}, nil
+	return &raftnode.Cluster{Mux: b.mux, Self: c.Self, InitialVoters: c.InitialVoters, Join: c.Join}, nil
 }
 
 // closePeerPort closes the raft port. If the raft node was started, it has closed the port already.

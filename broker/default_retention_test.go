@@ -21,7 +21,8 @@ func TestDefaultRetentionInANewCluster(t *testing.T) {
 		}
 		c.start(1, false)
 		c.start(2, false)
-		c.waitReady(1, 2)
+		c.start(3, false)
+		c.waitReady(1, 2, 3)
 
 		synctest.Wait()
 		applied := c.nodes[1].State().Applied()
@@ -33,8 +34,6 @@ func TestDefaultRetentionInANewCluster(t *testing.T) {
 		day := state.DefaultRetention{Seconds: 86400}
 		must(t, c.nodes[1].SetDefaultRetention(t.Context(), day))
 		mustPush(t, c.nodes[1], "first", "p", 0, 1)
-		c.start(3, false)
-		c.waitReady(3)
 		must(t, c.nodes[3].SetDefaultRetention(t.Context(), day))
 		must(t, c.nodes[2].SetDefaultRetention(t.Context(), state.DefaultRetention{}))
 		mustPush(t, c.nodes[1], "second", "p", 0, 1)

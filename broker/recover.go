@@ -59,11 +59,11 @@ func (b *Broker) recoverIfRequested(ctx context.Context, storedID [16]byte) erro
 		err = b.forceRecover(ctx, storedID)
 	case err != nil:
 		return fmt.Errorf("data directory: %w", err)
-	case stage == recoveryFromBackup && b.opts.Cluster != nil && len(b.opts.Cluster.InitialVoters) != 1:
-		return fmt.Errorf("data directory %s was restored from a backup, so it starts a new cluster: list only this "+
-			"node in QUEEN_RAFT_PEERS, unset QUEEN_RAFT_JOIN, and add the other nodes afterwards; "+
-			"to replace a member of a running cluster, use an empty directory", b.opts.Dir)
-	case stage == recoveryFromBackup, stage == recoveryStarted:
+	case stage == recoveryFromBackup:
+		if err = raftnode.MarkRestored(b.logStore); err == nil {
+			err = b.recoverCluster()
+		}
+	case stage == recoveryStarted:
 		err = b.recoverCluster()
 	case stage != recoveryDone:
 		return fmt.Errorf("%s is corrupt (%q): restore the directory from a backup", path, stage)

@@ -51,14 +51,24 @@ func (c *versionCluster) requireVersion(when string, want int) {
 	}
 }
 
-func TestNewClusterStartsAtTheNewestVersionWithoutAllMembers(t *testing.T) {
+// startNextRelease returns a new cluster whose nodes all run the next release.
+func startNextRelease(t *testing.T) *versionCluster {
+	c := newVersionCluster(t, map[int]int{1: nextVersion, 2: nextVersion, 3: nextVersion})
+	for id := 1; id <= 3; id++ {
+		c.start(id, false)
+	}
+	c.waitReady(1, 2, 3)
+	return c
+}
+
+func TestNewClusterStartsAtTheNewestVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newVersionCluster(t, map[int]int{1: nextVersion, 2: nextVersion})
+		c := startNextRelease(t)
 		defer c.stopAll()
-		c.start(1, false)
-		c.start(2, false)
-		c.waitReady(1, 2)
-		c.requireVersion("two of three nodes are ready", nextVersion)
+		c.requireVersion("the nodes are ready", nextVersion)
+		if strings.Contains(c.logs.String(), "cluster version raised") {
+			t.Error("the cluster has started at an earlier version")
+		}
 	})
 }
 
@@ -110,11 +120,11 @@ func TestClusterVersionWaitsForEveryMember(t *testing.T) {
 // The node would stop at the first command that it cannot apply, so it must get none.
 func TestMemberBelowTheClusterVersionGetsNoEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newVersionCluster(t, map[int]int{1: nextVersion, 2: nextVersion})
+		c := startNextRelease(t)
 		defer c.stopAll()
-		c.start(1, false)
-		c.start(2, false)
-		c.waitReady(1, 2)
+		waitForVoters()
+		c.wipe(3)
+		delete(c.supported, 3)
 		c.start(3, false)
 		c.push(1, "p", 0, 1, 10)
 		time.Sleep(settleTime)

@@ -37,6 +37,7 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *request, _ []string) err
 	}
 	return writeJSON(w, status, HealthResponse{
 		Status:  health,
+		Waiting: st.Waiting,
 		Engine:  "raft",
 		Version: s.opts.Version,
 		Raft:    s.raftStatus(st),

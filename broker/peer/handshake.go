@@ -23,7 +23,7 @@ import (
 // therefore valid for one stream in one direction. The token itself is never sent.
 const (
 	handshakeMagic   = "QPEER"
-	handshakeVersion = 4
+	handshakeVersion = 5
 	nonceLen         = 32
 	clusterIDLen     = 16
 	maxNodeIDLen     = 255
@@ -61,10 +61,7 @@ const (
 	resultWrongNode    = 2
 	resultWrongCluster = 3
 	resultBadKind      = 4
-	resultNoClusterID  = 5
 )
-
-var errNoClusterID = errors.New("node belongs to a cluster but has not learned the cluster ID from a leader yet")
 
 var errOtherRelease = errors.New("run the same release on both")
 
@@ -82,8 +79,6 @@ func resultError(result byte) error {
 		return errors.New("a different node is listening at this address")
 	case resultWrongCluster:
 		return ErrWrongCluster
-	case resultNoClusterID:
-		return errNoClusterID
 	case resultBadKind:
 		return ErrTooOld
 	}
@@ -162,15 +157,11 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 }
 
 // serverHandshake performs the server side of the handshake. It sends the reason for a rejection,
-// so that the client can log it. If this node belongs to a cluster (bootstrapped) but does not know
-// the cluster ID yet, it rejects a Probe. Otherwise the client would conclude that no cluster
-// exists.
+// so that the client can log it.
 //
 // If the error is errBadProof, no result has been sent yet. The caller sends it with rejectProof,
 // and may delay that call.
-func serverHandshake(
-	c io.ReadWriter, token, self string, clusterID [clusterIDLen]byte, bootstrapped bool, supported int,
-) (hello, error) {
+func serverHandshake(c io.ReadWriter, token, self string, clusterID [clusterIDLen]byte, supported int) (hello, error) {
 	var nonce [nonceLen]byte
 	if _, err := rand.Read(nonce[:]); err != nil {
 		return hello{}, err
@@ -199,9 +190,6 @@ func serverHandshake(
 	case !clusterIDsMatch(clusterID, h.clusterID):
 		result = resultWrongCluster
 		err = ErrWrongCluster
-	case bootstrapped && h.kind == Probe && clusterID == [clusterIDLen]byte{}:
-		result = resultNoClusterID
-		err = errNoClusterID
 	}
 	out := append([]byte{result}, clusterID[:]...)
 	out = append(out, h.proof(token, "acceptor", nonce, clusterID)...)

@@ -9,7 +9,6 @@ import (
 	"net"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -49,11 +48,8 @@ type Options struct {
 	ClusterVersion func() int
 	// MaxVersion is the highest cluster version that this node supports, at most 32; 0 means 1.
 	MaxVersion int
-	// Bootstrapped says that the node's log belongs to a cluster, even if its cluster ID is not
-	// known.
-	Bootstrapped bool
-	Now          func() time.Time
-	Log          zerolog.Logger
+	Now        func() time.Time
+	Log        zerolog.Logger
 }
 
 func (o *Options) setDefaults() {
@@ -72,18 +68,17 @@ func (o *Options) setDefaults() {
 
 // Mux accepts streams from the other nodes of a cluster and opens streams to them.
 type Mux struct {
-	opts         Options
-	raft         *kindListener
-	forward      *kindListener
-	sawClusterID atomic.Bool // a peer has reported a cluster ID
-	bootstrapped atomic.Bool // there is a cluster, even if its cluster ID is not known
-	stop         chan struct{}
-	once         sync.Once
-	wg           sync.WaitGroup
+	opts    Options
+	raft    *kindListener
+	forward *kindListener
+	stop    chan struct{}
+	once    sync.Once
+	wg      sync.WaitGroup
 
 	mu          sync.Mutex
 	accepted    map[net.Conn]bool // accepted connections
 	handshaking []net.Conn        // connections still in the handshake, oldest first
+	callers     []Caller          // see TakeCallers
 	lastLogged  time.Time
 	suppressed  int
 }
@@ -98,7 +93,6 @@ func New(o Options) (*Mux, error) {
 	}
 	o.setDefaults()
 	m := &Mux{opts: o, stop: make(chan struct{}), accepted: map[net.Conn]bool{}}
-	m.bootstrapped.Store(o.Bootstrapped)
 	address := raftAddr(o.Self.Address())
 	if o.Self.Raft == "" { // the address is unknown until a cluster adds this node
 		address = raftAddr(o.Self.ID)
@@ -117,8 +111,7 @@ func (m *Mux) Listener(k Kind) net.Listener {
 	return m.forward
 }
 
-// ProbeClusterID returns a member's cluster ID, or zeros if it knows of no cluster. It fails if the
-// member belongs to a cluster whose ID it has not learned yet.
+// ProbeClusterID returns a member's cluster ID, or zeros if the member does not know it.
 func (m *Mux) ProbeClusterID(ctx context.Context, to, address string) ([16]byte, error) {
 	c, clusterID, err := m.dial(ctx, to, address, Probe, m.opts.ClusterVersion())
 	if err != nil {
@@ -145,17 +138,40 @@ func InSameCluster(ctx context.Context, o Options, member Member) bool {
 	return err == nil && clusterID == o.ClusterID()
 }
 
-// MarkBootstrapped records that a leader has contacted this node.
-func (m *Mux) MarkBootstrapped() { m.bootstrapped.Store(true) }
+// HasClusterID reports whether this node knows the ID of its cluster.
+func (m *Mux) HasClusterID() bool { return m.opts.ClusterID() != [clusterIDLen]byte{} }
 
-// ClusterExists reports whether this node knows of a cluster: it is bootstrapped, or another node
-// reported a cluster ID in a handshake.
-func (m *Mux) ClusterExists() bool { return m.sawClusterID.Load() || m.bootstrapped.Load() }
+// Caller is a node that has connected to this node with the right token and with a cluster ID.
+type Caller struct {
+	ID           string
+	Host         string // where the connection came from
+	OtherCluster bool   // the node was rejected with ErrWrongCluster
+}
 
-// observeClusterID records the cluster ID of another node, after its proof was verified.
-func (m *Mux) observeClusterID(clusterID [16]byte) {
-	if clusterID != [16]byte{} {
-		m.sawClusterID.Store(true)
+// maxCallers limits the result of TakeCallers.
+const maxCallers = 64
+
+// TakeCallers returns the nodes that have connected since the previous call. A node is in the result
+// before its stream reaches a listener.
+func (m *Mux) TakeCallers() []Caller {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	callers := m.callers
+	m.callers = nil
+	return callers
+}
+
+// recordCaller records the client of a handshake that has ended with err.
+func (m *Mux) recordCaller(c net.Conn, h hello, err error) {
+	caller := Caller{ID: h.from, OtherCluster: errors.Is(err, ErrWrongCluster)}
+	if h.clusterID == [clusterIDLen]byte{} || (err != nil && !caller.OtherCluster) {
+		return
+	}
+	caller.Host, _, _ = net.SplitHostPort(c.RemoteAddr().String()) // only for messages
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.callers) < maxCallers && !slices.Contains(m.callers, caller) {
+		m.callers = append(m.callers, caller)
 	}
 }
 
@@ -207,14 +223,13 @@ func (m *Mux) dial(
 		err = context.Cause(ctx)
 	}
 	if errors.Is(err, errOtherRelease) {
-		// The peer sees only a closed connection, and a node that waits for its cluster ignores failed probes.
+		// The peer sees only a closed connection, so this node has to log the reason.
 		m.logRejected(c, hello{from: to}, err)
 	}
 	if err != nil {
 		return nil, clusterID, errors.Join(fmt.Errorf("node %s at %s: %w", to, member.Raft, err),
 			ignoreClosed(c.Close()))
 	}
-	m.observeClusterID(clusterID)
 	return c, clusterID, nil
 }
 
@@ -246,8 +261,7 @@ func (m *Mux) acceptLoop() {
 
 func (m *Mux) handleConn(c net.Conn) {
 	timeout := time.AfterFunc(handshakeTimeout, func() { closeConn(c) })
-	h, err := serverHandshake(c, m.opts.Token, m.opts.Self.ID, m.opts.ClusterID(), m.bootstrapped.Load(),
-		m.opts.MaxVersion)
+	h, err := serverHandshake(c, m.opts.Token, m.opts.Self.ID, m.opts.ClusterID(), m.opts.MaxVersion)
 	unauthenticated := errors.Is(err, errBadProof) || errors.As(err, new(*tls.CertificateVerificationError))
 	// Fail may delay the reply. Meanwhile the connection still counts as a pending handshake, so
 	// trackConn can evict it in favour of a real peer.
@@ -259,9 +273,7 @@ func (m *Mux) handleConn(c net.Conn) {
 		err = errors.New("handshake timed out")
 	}
 	m.finishHandshake(c)
-	if err == nil {
-		m.observeClusterID(h.clusterID)
-	}
+	m.recordCaller(c, h, err)
 	if err == nil && h.kind != Probe {
 		l := m.Listener(h.kind).(*kindListener)
 		select {

@@ -180,7 +180,7 @@ func TestReplayedHandshakeIsRejected(t *testing.T) {
 			_, _ = io.Copy(io.Discard, local)
 		}
 	}()
-	if _, err := serverHandshake(remote, "secret", "2", [16]byte{}, false, 1); err == nil {
+	if _, err := serverHandshake(remote, "secret", "2", [16]byte{}, 1); err == nil {
 		t.Error("replayed handshake was accepted")
 	}
 	closeConn(remote)

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -15,17 +15,40 @@ import (
 
 // A node with an empty log is either new or has lost its disk, and cannot tell which. After a disk
 // loss it has forgotten its votes and acknowledged entries, so its vote could elect a leader that
-// lacks these entries. Such a node therefore neither votes nor campaigns until it has every entry
-// that was committed at the time of its start. The node stores this restriction under voteGateKey,
-// before it stores any vote or entry.
+// lacks these entries. Several such nodes could also form a second cluster beside a node that has the
+// data. So an empty node neither votes nor campaigns: its vote gate is closed, durably, before it
+// stores any vote or entry. The gate opens in one of two ways:
 //
-// A node bootstraps a cluster when it reaches a majority of the initial voters, itself included,
-// and none of them knows of an existing cluster. Members that were added later are not among the
-// initial voters, so the node does not probe them. But those members dial this node at least once
-// per dial timeout, and any contact from them prevents a bootstrap. A sole initial voter has no
-// peer to probe, so it first waits soleVoterDelay to be contacted.
+//   - The node has every entry that was committed at the time of its start.
+//   - Every listed peer has answered that it is empty and has the same list (survey.go). The node then
+//     writes the list as entry 1. A majority of such nodes elects the first leader, and the remaining
+//     nodes catch up.
+//
+// The second way is safe, and does not deadlock, for these reasons:
+//
+//   - A node counts as empty until it has heard from a leader, even if it has entry 1. So a node that
+//     is ahead of the others does not block them. Once any node has heard from a leader, a majority has
+//     voted. Their gates stay open across restarts, so they can elect again without the others.
+//   - All answers come from one round. A node that has kept its disk since it first heard from a leader
+//     fails every later round, so a cluster is replaced only if no listed node has any of it left.
+//   - raft takes all entries 1 for equal, because they have the same index and term. A node can write a
+//     list that is then corrected: if its own address has a typo, it reaches the others but they do not
+//     reach it. So a node that restarts before its first election drops entry 1 and closes its gate. An
+//     election needs a majority that has reached every address, and after that a node answers with the
+//     list in its entry 1, whatever its settings say.
+//   - A node that was told to join does not count as empty. Its operator expects a cluster to exist, and
+//     its gate would never open for the first election.
+//   - Members that were added later may be missing from the list. But they dial this node at least once
+//     per dial timeout, and such a call prevents a new cluster until this node restarts. A node that
+//     lists only itself has nobody to ask, so it first waits soleVoterDelay for a call.
+//
+// A node that was restored from a backup is the only voter of a new cluster, and could elect itself
+// while the cluster of the backup still runs at the listed addresses. So its gate is closed too, until
+// every listed peer has answered that it is empty and has a closed gate, and no other cluster calls it
+// any more. These peers then stay out of any other cluster, because the restored node has data.
 const (
 	voteGateKey    = "Fresh"
+	restoredKey    = "Restored"
 	soleVoterDelay = 6 * time.Second // longer than the peers' dial timeout of 5 s
 	probeInterval  = 200 * time.Millisecond
 	probeTimeout   = 2 * time.Second
@@ -40,19 +63,26 @@ const BootstrapEntries = 1
 // protocol.
 var errCannotVote = errors.New("this node came with an empty log and does not vote before it has what the cluster has")
 
-// voteGate blocks voting on a node that started with an empty log, and tracks the commit index that
-// the node must reach.
+// voteGate blocks voting on a node that started with an empty log or from a backup, and tracks the
+// commit index that an empty node must reach.
 type voteGate struct {
-	mu     sync.Mutex
-	closed bool
-	commit uint64 // the latest commit index that a leader sent
-	term   uint64 // the term of that leader
+	mu       sync.Mutex
+	closed   bool
+	restored bool   // the gate is closed because the node was restored
+	commit   uint64 // the latest commit index that a leader sent
+	term     uint64 // the term of that leader
 }
 
 func (g *voteGate) isClosed() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.closed
+}
+
+func (g *voteGate) isRestored() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.restored
 }
 
 func (g *voteGate) observeCommit(commit, term uint64) {
@@ -71,73 +101,80 @@ func (g *voteGate) leaderCommit() (commit, term uint64) {
 	return g.commit, g.term
 }
 
-// loadVoteGate restores the gate from the stable store. If the log is empty, it durably closes the
-// gate.
+// MarkRestored makes the node that owns s wait until every listed peer has answered that it is empty.
+func MarkRestored(s raftlog.Store) error { return s.SetUint64([]byte(restoredKey), 1) }
+
+// storedNumber returns a value of the stable store, or 0 if the key is missing.
+func (n *Node) storedNumber(key string) (uint64, error) {
+	value, err := n.store.GetUint64([]byte(key))
+	if err != nil && err.Error() == notFound {
+		return 0, nil
+	}
+	return value, err
+}
+
+// loadVoteGate restores the gate from the stable store. If the log is empty, or was bootstrapped but
+// has seen no election, it durably closes the gate.
 func (n *Node) loadVoteGate(applied uint64) error {
-	if n.opts.Cluster == nil {
+	fresh, err1 := n.storedNumber(voteGateKey)
+	restored, err2 := n.storedNumber(restoredKey)
+	term, err3 := n.storedNumber(raftlog.CurrentTermKey)
+	last, err4 := n.store.LastIndex()
+	switch err := errors.Join(err1, err2, err3, err4); {
+	case err != nil:
+		return err
+	case n.opts.Cluster == nil && restored == 1: // there is no peer to wait for
+		return n.store.SetUint64([]byte(restoredKey), 0)
+	case n.opts.Cluster == nil:
+		return nil
+	case restored == 1 && n.opts.Cluster.joins():
+		return errors.New("this node was restored from a backup, so it starts a new cluster: set QUEEN_RAFT_PEERS " +
+			"and unset QUEEN_RAFT_JOIN; to replace a member of a running cluster, use an empty directory")
+	}
+	n.voteGate.restored = restored == 1
+	n.voteGate.closed = fresh == 1 || restored == 1
+	// The first election is for term 2. In single-node mode, a node has a cluster ID before that.
+	beforeElection := term <= 1 && last <= BootstrapEntries && !n.opts.Cluster.Mux.HasClusterID()
+	if applied > 0 || (last > 0 && !beforeElection) {
 		return nil
 	}
-	value, err := n.store.GetUint64([]byte(voteGateKey))
-	if err != nil && err.Error() != notFound {
-		return err
-	}
-	last, err := n.store.LastIndex()
-	if err != nil {
-		return err
-	}
-	n.voteGate.closed = value == 1
-	if last > 0 || applied > 0 {
-		return nil
-	}
-	if !n.voteGate.closed {
-		n.voteGate.closed = true
+	n.voteGate.closed = true
+	if fresh == 0 {
 		if err := n.store.SetUint64([]byte(voteGateKey), 1); err != nil {
 			return err
 		}
 	}
-	return n.undoPartialBootstrap()
-}
-
-// undoPartialBootstrap repairs the log after a power loss between the two writes of
-// raft.BootstrapCluster. In that case term 1 is stored, but entry 1 is not. raft would mistake such
-// a log for an existing cluster, and no node would ever lead. Resetting the term is safe because no
-// vote is given in term 1: the first election is for term 2.
-func (n *Node) undoPartialBootstrap() error {
-	switch term, err := n.store.GetUint64([]byte(raftlog.CurrentTermKey)); {
-	case err != nil && err.Error() != notFound:
-		return err
-	case term == 1:
-		return n.store.SetUint64([]byte(raftlog.CurrentTermKey), 0)
+	if term != 1 {
+		return nil
 	}
-	return nil
+	return n.undoBootstrap(last)
 }
 
-// waitUntilCanVote waits until this node may vote: the node has either bootstrapped a cluster with
-// other nodes, or caught up with an existing cluster.
+// undoBootstrap reverts the two writes of raft.BootstrapCluster: term 1, and entry 1. A power loss may
+// have left only the term, which raft would mistake for an existing cluster. Resetting the term is safe
+// because no vote is given in term 1.
+func (n *Node) undoBootstrap(last uint64) error {
+	if last > 0 {
+		if err := n.raftLog.DeleteRange(1, last); err != nil {
+			return err
+		}
+	}
+	return n.store.SetUint64([]byte(raftlog.CurrentTermKey), 0)
+}
+
+// waitUntilCanVote opens the gate once this node has caught up with an existing cluster. It also
+// returns if startIfPeersAreEmpty opens the gate.
 func (n *Node) waitUntilCanVote(ctx context.Context) {
 	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
-	logged := false
-	start := n.opts.Elapsed()
-	for n.voteGate.isClosed() {
+	for n.voteGate.isClosed() && !n.voteGate.isRestored() {
 		done, err := n.reachedLeaderCommit()
-		inGracePeriod := len(n.opts.Cluster.InitialVoters) == 1 && n.opts.Elapsed()-start < soleVoterDelay
-		if err == nil && !done && !inGracePeriod && len(n.opts.Cluster.InitialVoters) > 0 &&
-			n.raft.LastIndex() <= BootstrapEntries {
-			done, err = n.tryBootstrap(ctx)
-		}
-		if err == nil && done {
+		if done {
 			err = n.enableVoting()
 		}
 		if err != nil {
-			n.fail(fmt.Errorf("bootstrap or join cluster: %w", err))
+			n.fail(fmt.Errorf("join cluster: %w", err))
 			return
-		}
-		if !logged && !done {
-			logged = true
-			n.opts.Log.Info().
-				Msg("raft log is empty: not voting until a majority of the initial voters is reachable or this node " +
-					"has caught up with the cluster")
 		}
 		select {
 		case <-tick.C:
@@ -149,7 +186,11 @@ func (n *Node) waitUntilCanVote(ctx context.Context) {
 
 // enableVoting lets this node vote and stand for election from now on.
 func (n *Node) enableVoting() error {
-	if err := n.store.SetUint64([]byte(voteGateKey), 0); err != nil {
+	key := voteGateKey
+	if n.voteGate.isRestored() {
+		key = restoredKey
+	}
+	if err := n.store.SetUint64([]byte(key), 0); err != nil {
 		return err
 	}
 	r := n.raft.ReloadableConfig()
@@ -161,6 +202,7 @@ func (n *Node) enableVoting() error {
 	n.voteGate.mu.Lock()
 	defer n.voteGate.mu.Unlock()
 	n.voteGate.closed = false
+	n.voteGate.restored = false
 	return nil
 }
 
@@ -182,41 +224,38 @@ func (n *Node) reachedLeaderCommit() (bool, error) {
 	return e.Term == term, nil
 }
 
-// tryBootstrap bootstraps a cluster if a majority of the initial voters responds and none of them
-// knows of an existing cluster.
-func (n *Node) tryBootstrap(ctx context.Context) (bool, error) {
-	voters := n.opts.Cluster.InitialVoters
-	var wg sync.WaitGroup
-	var known atomic.Bool // a member knows of an existing cluster
-	var live atomic.Int64 // members that responded, including this one
-	live.Store(1)
-	for _, m := range voters {
-		if m.ID == n.opts.NodeID {
-			continue
-		}
-		wg.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-			defer cancel()
-			clusterID, err := n.opts.Cluster.Mux.ProbeClusterID(ctx, m.ID, m.Address())
-			if err != nil { // not up yet; the next round retries
-				return
-			}
-			live.Add(1)
-			if clusterID != [16]byte{} {
-				known.Store(true)
-			}
-		})
+// startIfPeersAreEmpty opens the gate of an empty or a restored node, if the answers of a survey allow
+// that. It adds the node's callers to the survey. uptime is the time since the node's start.
+func (n *Node) startIfPeersAreEmpty(s *survey, uptime time.Duration) error {
+	agreed := s.self.mayBootstrap() && !slices.ContainsFunc(s.listed(), s.preventsBootstrap)
+	// A peer may have been restored since its answer, and may be asking this node right now. Either the
+	// peer is among the callers, or it learns that this node is about to vote.
+	n.bootstrapping.Store(agreed)
+	defer n.bootstrapping.Store(false)
+	s.addCallers(n.opts.Cluster.Mux.TakeCallers(), n.opts.Elapsed())
+	switch {
+	case len(s.callers) > 0, len(s.listed()) == 0 && uptime < soleVoterDelay:
+		return nil
+	case s.self.Restored && !slices.ContainsFunc(s.listed(), answer.holdsRestoredNode):
+		return n.enableVoting()
+	case !agreed:
+		return nil
 	}
-	wg.Wait()
-	if known.Load() || n.opts.Cluster.Mux.ClusterExists() || ctx.Err() != nil || int(live.Load()) < len(voters)/2+1 {
-		return false, nil
+	// ErrCantBootstrap means that the node has entry 1 already, or that a leader was quicker.
+	err := n.raft.BootstrapCluster(n.opts.initialConfiguration()).Error()
+	if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
+		return err
 	}
-	if n.raft.LastIndex() > 0 { // an earlier attempt was interrupted halfway, or a leader was quicker
-		return true, nil
-	}
-	if err := n.raft.BootstrapCluster(n.opts.initialConfiguration()).Error(); err != nil &&
-		!errors.Is(err, raft.ErrCantBootstrap) {
-		return false, err
-	}
-	return true, nil
+	return n.enableVoting()
 }
+
+// mayBootstrap reports whether a node waits to form a new cluster.
+func (s standing) mayBootstrap() bool { return !s.HasData && !s.Voting && !s.Join }
+
+// preventsBootstrap reports whether the answer of a listed peer rules out a new cluster.
+func (s *survey) preventsBootstrap(a answer) bool {
+	return a.err != nil || a.HasData || a.Join || !slices.Equal(a.Peers, s.self.Peers)
+}
+
+// holdsRestoredNode reports whether the answer of a listed peer keeps a restored node waiting.
+func (a answer) holdsRestoredNode() bool { return a.err != nil || a.HasData || a.Voting }

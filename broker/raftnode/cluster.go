@@ -26,10 +26,15 @@ const (
 type Cluster struct {
 	Mux  *peer.Mux
 	Self peer.Member
-	// InitialVoters is used only when the log is empty, and must include this node. Without
-	// InitialVoters, the node waits to be added to a cluster.
+	// InitialVoters are the listed peers, including this node. They form a new cluster if they are all
+	// empty (bootstrap.go). Afterwards the node only watches them (survey.go).
 	InitialVoters []peer.Member
+	// Join makes an empty node wait to be added to a cluster, as does an empty InitialVoters. With Join,
+	// InitialVoters need not include this node.
+	Join bool
 }
+
+func (c *Cluster) joins() bool { return c.Join || len(c.InitialVoters) == 0 }
 
 func (o Options) validateCluster() error {
 	c := o.Cluster
@@ -47,7 +52,7 @@ func (o Options) validateCluster() error {
 	if c.Self.ID != id {
 		errs = append(errs, fmt.Errorf("raft node: NodeID %s differs from Cluster.Self.ID %s", id, c.Self.ID))
 	}
-	if len(c.InitialVoters) > 0 && !slices.ContainsFunc(c.InitialVoters, func(m peer.Member) bool {
+	if !c.joins() && !slices.ContainsFunc(c.InitialVoters, func(m peer.Member) bool {
 		return m.ID == id
 	}) {
 		errs = append(errs, fmt.Errorf("raft node: node %s is not among the initial voters", id))
@@ -56,7 +61,7 @@ func (o Options) validateCluster() error {
 }
 
 // initialConfiguration returns the configuration for entry 1, which is identical on all initial
-// voters. It is empty for a node that waits to be added.
+// voters.
 func (o Options) initialConfiguration() raft.Configuration {
 	var config raft.Configuration
 	if o.Cluster == nil {

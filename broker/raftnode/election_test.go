@@ -2,7 +2,6 @@ package raftnode
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -17,7 +16,6 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/peer"
-	"queen/broker/raftlog"
 )
 
 // withoutAddress configures a node without an address of its own, like a node that waits to be
@@ -233,41 +231,6 @@ func TestSuspendedNodeOnlyVotes(t *testing.T) {
 			t.Errorf("the suspended node has applied %q, or counts as caught up", got)
 		}
 	})
-}
-
-// TestBootstrapSurvivesPowerLoss checks that a cluster starts even if some or all initial voters
-// lost power after they wrote the first term, and before the first entry.
-func TestBootstrapSurvivesPowerLoss(t *testing.T) {
-	for half := 1; half <= 3; half++ {
-		t.Run(fmt.Sprint(half), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := &testCluster{
-					t:             t,
-					stores:        map[string]*memStore{},
-					states:        map[string]*fakeState{},
-					nodes:         map[string]*Node{},
-					initialVoters: []peer.Member{testMember("1"), testMember("2"), testMember("3")},
-				}
-				defer c.stopAll()
-				for i, m := range c.initialVoters {
-					c.stores[m.ID], c.states[m.ID] = newMemStore(), &fakeState{}
-					if i < half {
-						if err := errors.Join(c.stores[m.ID].SetUint64([]byte(voteGateKey), 1),
-							c.stores[m.ID].SetUint64([]byte(raftlog.CurrentTermKey), 1)); err != nil {
-							t.Fatal(err)
-						}
-					}
-					c.start(m.ID, false)
-				}
-				c.waitForLeader(c.ids()...)
-				if err := c.push("1", "first"); err != nil {
-					t.Error(err)
-				}
-				time.Sleep(time.Second)
-				c.checkConverged(map[string]bool{"first": true})
-			})
-		})
-	}
 }
 
 // TestMemberRejectsLogOfAnotherNode checks that a node does not start on the log of another node.

@@ -92,6 +92,7 @@ func newForwarder(n *Node) *forwarder {
 	mux.HandleFunc("POST "+changePath, f.handleChange)
 	mux.HandleFunc("GET "+appliedPath, f.handleApplied)
 	mux.HandleFunc("POST "+queryPath, f.handleQuery)
+	mux.HandleFunc("GET "+standingPath, f.handleStanding)
 	mux.HandleFunc("GET "+diskPath, f.handleDiskProbe)
 	mux.HandleFunc("GET "+spacePath, f.handleSpace)
 	mux.HandleFunc("GET "+filesPath+"{kind}", f.handleFile)

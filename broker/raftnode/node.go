@@ -122,7 +122,8 @@ func (o Options) withDefaults() Options {
 
 // Node is one member of a cluster. In addition to raft's goroutines, it runs leadershipLoop,
 // watchDisk, watchClock and the proposer's two loops. In a multi-node cluster it also runs the
-// forwarder, watchLeader, watchCatchUp and waitUntilCanVote. Close waits for all these goroutines.
+// forwarder, watchLeader, watchCatchUp, watchPeers and waitUntilCanVote. Close waits for all these
+// goroutines.
 type Node struct {
 	opts      Options
 	store     raftlog.Store
@@ -136,6 +137,9 @@ type Node struct {
 	transport *peerTransport   // nil in single-node mode
 	voteGate  voteGate
 	forwards  pendingForwards
+
+	survey        atomic.Pointer[survey] // the latest one; nil in single-node mode
+	bootstrapping atomic.Bool            // see startIfPeersAreEmpty
 
 	membershipLock *semaphore.Weighted // serializes membership changes
 	membersMu      sync.Mutex
@@ -264,6 +268,8 @@ func (n *Node) start(applied uint64) error {
 		n.forwarder.start(n.opts.Cluster.Mux.Listener(peer.Forward))
 		n.wg.Go(func() { n.watchLeader(ctx) })
 		n.wg.Go(func() { n.waitUntilCanVote(ctx) })
+		n.survey.Store(n.newSurvey())
+		n.wg.Go(func() { n.watchPeers(ctx) })
 		n.wg.Go(func() { n.watchCatchUp(ctx) })
 	}
 	n.wg.Go(func() { n.watchDisk(ctx) })
@@ -463,6 +469,7 @@ type Status struct {
 	Stalled  bool   // a log write, or applying an entry, is taking too long
 	DiskSlow bool   // several log writes of the last minute took a second or more, or one has stalled
 	Failure  string // the fatal error, if there was one
+	Waiting  string // the Summary of the Finding that keeps this node from serving, if there is one
 
 	// The owner of the state sets the remaining fields.
 	Disk DiskStatus
@@ -518,6 +525,7 @@ func (n *Node) Status() Status {
 		CaughtUp: n.hasCaughtUp(),
 		Stalled:  n.isStalled(),
 		DiskSlow: n.disk.slow.Load(),
+		Waiting:  n.waitingFor().Summary,
 	}
 	if n.hasFailed() {
 		s.Failure = n.cause.Error()

@@ -4,8 +4,6 @@ import (
 	"sync"
 
 	"github.com/hashicorp/raft"
-
-	"queen/broker/peer"
 )
 
 // rpcFilter filters inbound RPCs. It rejects vote requests while this node may not vote (see
@@ -16,13 +14,12 @@ type rpcFilter struct {
 	out  chan raft.RPC
 	stop chan struct{}
 	node *Node // whose raft may not have started yet
-	mux  *peer.Mux
 	once sync.Once
 	wg   sync.WaitGroup
 }
 
 func newRPCFilter(in <-chan raft.RPC, n *Node) *rpcFilter {
-	r := &rpcFilter{in: in, out: make(chan raft.RPC), stop: make(chan struct{}), node: n, mux: n.opts.Cluster.Mux}
+	r := &rpcFilter{in: in, out: make(chan raft.RPC), stop: make(chan struct{}), node: n}
 	r.wg.Go(r.run)
 	return r
 }
@@ -55,7 +52,6 @@ func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 			return false
 		}
 	case *raft.AppendEntriesRequest:
-		r.mux.MarkBootstrapped()
 		r.node.voteGate.observeCommit(c.LeaderCommitIndex, c.Term)
 		if err := r.node.checkHistory(c); err != nil {
 			rpc.Respond(nil, err)
@@ -63,7 +59,6 @@ func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 		}
 		r.skipTruncated(c)
 	case *raft.InstallSnapshotRequest:
-		r.mux.MarkBootstrapped()
 		r.node.handleSnapshotNotice(c)
 		rpc.Respond(&raft.InstallSnapshotResponse{}, nil)
 		return false

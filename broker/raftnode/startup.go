@@ -15,7 +15,7 @@ import (
 const notFound = "not found"
 
 // bootstrapSingleNode writes the initial configuration to an empty log, as entry 1 of term 1. For
-// multi-node clusters see tryBootstrap.
+// multi-node clusters see bootstrap.go.
 //
 // Bootstrapping takes two writes: the term, and then the entry. A power loss between them leaves a
 // term without members, and the node would never become leader. Unlike raft.BootstrapCluster, this

@@ -114,8 +114,8 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_RAFT_PEERS", Scope: Broker,
 			Purpose: "the list of initial cluster members, including this node, as " +
-				"`id=host:raftport/host:httpport,…`; it is identical on each of them, bootstraps the cluster when " +
-				"the data directory is empty, and afterwards only sets this node's advertised addresses",
+				"`id=host:raftport/host:httpport,…`; a new cluster forms when all of them are empty and have the " +
+				"same list; afterwards the list sets this node's advertised addresses, and changes no membership",
 			parse: parsePeers,
 		},
 		{

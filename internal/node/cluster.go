@@ -72,12 +72,11 @@ func clusterOptions(c config.Config, l net.Listener) (*broker.Cluster, error) {
 		Self:     peerMember(c.Cluster.Self),
 		Token:    c.Cluster.Token.Reveal(),
 		Listener: l,
+		Join:     c.Cluster.Join,
 	}
 	out.Self.ID = strconv.Itoa(c.NodeID)
-	if !c.Cluster.Join {
-		for _, p := range c.Cluster.Peers {
-			out.InitialVoters = append(out.InitialVoters, peerMember(p))
-		}
+	for _, p := range c.Cluster.Peers {
+		out.InitialVoters = append(out.InitialVoters, peerMember(p))
 	}
 	if t := c.Cluster.TLS; t != (config.TLS{}) {
 		tlsConfig, err := peer.TLSFiles{Cert: t.Cert, Key: t.Key, CA: t.CA}.Load()

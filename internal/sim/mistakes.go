@@ -99,7 +99,8 @@ func (sim *simulation) planActions(mix []action) (plan []plannedAction, atFirstS
 		a := plannedAction{action: pick(g, mix...), rand: g, machines: g.Perm(nodes)}
 		// Records become overdue only during a long mistake.
 		a.duration = pick(g, g.duration(time.Second, 20*time.Second), g.duration(80*time.Second, 100*time.Second))
-		atFirstStart = atFirstStart || (n == 0 && a.mistake != nil && !g.oneIn(3))
+		// A cluster does not form while one of its nodes is absent.
+		atFirstStart = atFirstStart || (n == 0 && a.mistake != nil && !g.oneIn(3) && a.name != absentNode)
 		// The clients expect that some node registers the sink before their first push.
 		if g.oneIn(2) || a.name == absentNode || (n == 0 && atFirstStart && a.unregistered) {
 			a.machines = a.machines[:1]

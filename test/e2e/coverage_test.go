@@ -211,16 +211,14 @@ func TestDeleteWaitsForTheLakeOrListsTheLoss(t *testing.T) {
 	harness.MustBeClean(t, lake, b.URL)
 }
 
-func TestClusterWorksBeforeItsThirdNodeHasStarted(t *testing.T) {
+func TestDeleteCountsALossWhileANodeAndTheBucketAreDown(t *testing.T) {
 	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	proxy := harness.StartProxy(t, g.URL)
 	proxy.SetFault(harness.Down)
-	c := harness.NewCluster(t, coverEnv(proxy.URL))
-	c.Launch(1)
-	c.Launch(2).WaitHealthy(t)
+	c := harness.StartCluster(t, coverEnv(proxy.URL))
+	c.Stop(3)
 	b := c.Nodes[1]
-	b.WaitHealthy(t)
 	pushRecords(t, b, "orders", 100)
 	if status, out, err := b.Do("GET", "/api/v1/pop/queue/orders", nil); status != http.StatusOK {
 		t.Errorf("pop: %d %s %v", status, out, err)

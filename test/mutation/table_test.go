@@ -19,6 +19,9 @@ const tables = "tables"
 // health stands for the rule that the status is Healthy only while the lakes are complete.
 const health = "health"
 
+// formation stands for the rule that empty or restored nodes never start a second cluster.
+const formation = "formation"
+
 // kafka stands for the invariants of the Kafka listener (broker/kafka/doc.go).
 const kafka = "kafka"
 
@@ -40,6 +43,42 @@ var table = []mutation{
 		file: "broker/producer/producer.go", from: " && stored.Hash == b.Hash", to: "",
 		pkg: "internal/node", test: "TestKafkaDifferentBatchIsNotADuplicate",
 		wantMessage: `one other value: got "offset 0"`,
+	},
+	{
+		invariant: formation, description: "a cluster forms although a listed peer has not answered",
+		file: "broker/raftnode/bootstrap.go", from: "return a.err != nil || a.HasData || a.Join || !slices",
+		to:  "if a.err != nil { return false }; return a.HasData || a.Join || !slices",
+		pkg: "broker", test: "TestWipedMajorityWaitsForTheSurvivor", wantMessage: "does not wait",
+	},
+	{
+		invariant: formation, description: "a cluster forms although a listed peer has data",
+		file: "broker/raftnode/bootstrap.go", from: "a.HasData || a.Join", to: "a.Join",
+		pkg: "broker", test: "TestWipedMajorityWaitsForTheSurvivor", wantMessage: "does not wait",
+	},
+	{
+		invariant: formation, description: "a cluster forms although a peer has another list",
+		file: "broker/raftnode/bootstrap.go", from: " || !slices.Equal(a.Peers, s.self.Peers)", to: "",
+		pkg: "broker", test: "TestMistakeOfOneNodeIsRepairedByCorrectingIt", wantMessage: "does not wait",
+	},
+	{
+		invariant: formation, description: "a node keeps an entry 1 that has seen no election",
+		file: "broker/raftnode/bootstrap.go", from: "beforeElection := term <= 1", to: "beforeElection := term < 1",
+		pkg: "broker/raftnode", test: "TestCorrectedListReplacesEntryOne", wantMessage: "no leader",
+	},
+	{
+		invariant: formation, description: "a restored node does not wait for its peers",
+		file: "broker/raftnode/bootstrap.go", from: "fresh == 1 || restored == 1", to: "fresh == 1",
+		pkg: "broker", test: "TestRestoredNodeDoesNotSplitALiveCluster", wantMessage: "does not wait",
+	},
+	{
+		invariant: formation, description: "a node starts although a cluster that it does not list calls it",
+		file: "broker/raftnode/bootstrap.go", from: "case len(s.callers) > 0, ", to: "case ",
+		pkg: "broker", test: "TestRestoredNodeDoesNotSplitALiveCluster", wantMessage: "does not wait",
+	},
+	{
+		invariant: formation, description: "a restored node starts beside a peer that may vote already",
+		file: "broker/raftnode/bootstrap.go", from: " || a.HasData || a.Voting", to: " || a.HasData",
+		pkg: "broker/raftnode", test: "TestRestoredNodeWaitsForAPeerThatHasBootstrapped", wantMessage: "waits for",
 	},
 	{
 		invariant: kafka, description: "a commit is applied although its group's fence has changed",

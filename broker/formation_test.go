@@ -1,0 +1,321 @@
+package broker
+
+import (
+	"bytes"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"queen/broker/peer"
+	"queen/broker/raftnode"
+	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/crashwal"
+)
+
+// surveyTime is longer than a node needs to notice a change of its peers, and to form a cluster.
+const surveyTime = 20 * time.Second
+
+// wipe stops a node, and gives it an empty disk.
+func (c *testCluster) wipe(id int) {
+	c.t.Helper()
+	if c.nodes[id] != nil {
+		c.stop(id)
+	}
+	c.disks[id], c.wals[id] = crashdisk.New(), crashwal.New(nil)
+}
+
+// restoreTo stops a node, and replaces its disk with a backup.
+func (c *testCluster) restoreTo(id int, backup []byte) {
+	c.t.Helper()
+	c.wipe(id)
+	must(c.t, createDataDir(c.disks[id], "/data"))
+	b := &Broker{disk: c.disks[id], opts: Options{Dir: "/data", Rand: rand.Reader, Fatal: func(error) {}}}
+	_, err := b.unpackBackup(c.t.Context(), bytes.NewReader(backup))
+	must(c.t, err)
+}
+
+// requireWaiting checks that the nodes are not ready, and have not elected a leader.
+func (c *testCluster) requireWaiting(ids ...int) {
+	c.t.Helper()
+	time.Sleep(surveyTime)
+	for _, id := range ids {
+		if s := c.nodes[id].Status(); s.CaughtUp || s.Ready || s.Waiting == "" {
+			c.t.Fatalf("node %d does not wait: %+v", id, s)
+		}
+	}
+}
+
+// requireFinding returns a node's finding of one kind, which must contain a text.
+func (c *testCluster) requireFinding(id int, kind raftnode.FindingKind, text string) raftnode.Finding {
+	c.t.Helper()
+	all := c.nodes[id].Node().Findings()
+	i := slices.IndexFunc(all, func(f raftnode.Finding) bool {
+		return f.Kind == kind && strings.Contains(f.Detail, text)
+	})
+	if i < 0 {
+		c.t.Fatalf("node %d has no finding %s with %q: %+v", id, kind, text, all)
+	}
+	return all[i]
+}
+
+func (c *testCluster) requireNoFindings() {
+	c.t.Helper()
+	time.Sleep(surveyTime)
+	for id, b := range c.nodes {
+		if all := b.Node().Findings(); len(all) > 0 {
+			c.t.Fatalf("node %d: %+v", id, all)
+		}
+	}
+}
+
+// addWaitingNodes adds and promotes the nodes that node via reports, and checks that all have its appends.
+func (c *testCluster) addWaitingNodes(via, appends int) {
+	c.t.Helper()
+	time.Sleep(surveyTime)
+	c.requireVoters(via, via)
+	f := c.requireFinding(via, raftnode.FindingNotAdded, "")
+	for _, m := range f.Add {
+		id, _ := strconv.Atoi(m.ID)
+		if got := c.requireFinding(id, raftnode.FindingNotMember, "").Via; got != via {
+			c.t.Errorf("node %d names node %d as a member", id, got)
+		}
+		c.changeMembers(via, raftnode.Change{Op: raftnode.OpAdd, IDs: []int{id}, Raft: m.Raft, HTTP: m.HTTP})
+		if _, recovered := c.nodes[via].State().RecoveryID(); recovered {
+			c.installSnapshot(id, false)
+		}
+		c.waitReady(id)
+	}
+	c.changeMembers(via, raftnode.Change{Op: raftnode.OpPromote, IDs: f.Nodes})
+	c.requireVoters(via, 1, 2, 3)
+	c.waitSameAppends(appends, 1, 2, 3)
+	c.requireNoFindings()
+}
+
+// backupOfOneAppend returns the backup of a single node.
+func backupOfOneAppend(t *testing.T) []byte {
+	b := startBroker(t, memoryOptions(crashdisk.New(), crashwal.New(nil), func(err error) { t.Error("fatal:", err) }))
+	mustPush(t, b, "orders", "p", 0, 1)
+	backup := readBackup(t, b)
+	must(t, b.Close())
+	return backup
+}
+
+func TestClusterFormsOnlyWhenEveryPeerHasAnswered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.stopAll()
+		c.configure = func(id int, opts *Options) { // the order of the list does not matter
+			opts.Cluster.InitialVoters = slices.Concat(c.initialVoters[id:], c.initialVoters[:id])
+		}
+		c.start(1, false)
+		c.start(2, false)
+		c.requireWaiting(1, 2)
+		c.requireFinding(1, raftnode.FindingForming, "node 3 does not answer")
+		c.start(3, false)
+		c.push(3, "p", 0, 1, 10)
+		c.waitSameAppends(1, 3, 1, 2)
+		c.requireNoFindings()
+	})
+}
+
+func TestMistakeOfOneNodeIsRepairedByCorrectingIt(t *testing.T) {
+	for _, test := range []struct {
+		mistake func(c *Cluster)
+		want    string
+	}{
+		{func(c *Cluster) { c.InitialVoters[0].Raft = "typo:1" },
+			"node 3 has another QUEEN_RAFT_PEERS (it has 1=typo:1/http-1:2, and it lacks 1=raft-1:1/http-1:2)"},
+		{func(c *Cluster) { c.InitialVoters[2].Raft, c.Self.Raft = "typo:1", "typo:1" }, "it has 3=typo:1/http-3:2"},
+		{func(c *Cluster) { c.InitialVoters = c.InitialVoters[1:] }, "(it lacks 1=raft-1:1/http-1:2)"},
+		{func(c *Cluster) { c.Join = true }, "node 3 has QUEEN_RAFT_JOIN set"},
+		{func(c *Cluster) { c.Token = "typo" }, "QUEEN_RAFT_TOKEN must be the same"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3)
+			defer c.stopAll()
+			c.start(1, false)
+			c.start(2, false)
+			c.configure = func(_ int, opts *Options) {
+				opts.Cluster.InitialVoters = slices.Clone(c.initialVoters)
+				test.mistake(opts.Cluster)
+			}
+			c.start(3, false)
+			c.requireWaiting(1, 2)
+			c.requireFinding(1, raftnode.FindingForming, test.want)
+			c.configure = nil
+			c.stop(3)
+			c.start(3, false)
+			c.waitReady(1, 2, 3)
+			for id, b := range c.nodes {
+				for i, m := range b.Node().Membership().Members {
+					if m.Raft != testMember(i+1).Raft {
+						t.Errorf("node %d has the member %+v", id, m)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestWipedMajorityWaitsForTheSurvivor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.pushRange(0, 3)
+		c.waitSameAppends(3, 1, 2, 3)
+		waitForVoters()
+		c.stopAll()
+		for _, id := range []int{1, 2} {
+			c.wipe(id)
+			c.start(id, false)
+		}
+		c.requireWaiting(1, 2)
+		c.start(3, false)
+		c.requireWaiting(1, 2, 3)
+		for id := 1; id <= 3; id++ {
+			f := c.requireFinding(id, raftnode.FindingDisksLost, "")
+			if f.Via != 3 || !slices.Equal(f.Nodes, []int{1, 2}) {
+				t.Errorf("node %d: %+v", id, f)
+			}
+		}
+		c.stop(3)
+		c.configure = func(id int, opts *Options) { opts.ForceRecover = id == 3 }
+		c.start(3, false)
+		c.addWaitingNodes(3, 3)
+	})
+}
+
+// One lost disk and one stopped node need no recovery, which would lose the writes of the stopped node.
+func TestRecoveryIsNotAdvisedWhileAVoterIsOnlyDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.waitReady(1, 2, 3)
+		waitForVoters()
+		c.stopAll()
+		c.wipe(2)
+		c.start(2, false)
+		c.start(3, false)
+		c.requireWaiting(2)
+		c.requireFinding(2, raftnode.FindingJoining, "node 3 has data, but its cluster has no leader")
+		if all := c.nodes[3].Node().Findings(); len(all) > 0 {
+			t.Errorf("node 3: %+v", all)
+		}
+	})
+}
+
+// Node 1 has the data, and all three nodes list all three. The two empty nodes are interchangeable.
+func TestNodeWithDataGrowsInAnyOrderOfStarting(t *testing.T) {
+	for name, prepare := range map[string]func(c *testCluster){
+		"restored": func(c *testCluster) { c.restoreTo(1, backupOfOneAppend(c.t)) },
+		"single node": func(c *testCluster) {
+			c.wipe(1)
+			b := startBroker(c.t, memoryOptions(c.disks[1], c.wals[1], func(err error) { c.t.Error("fatal:", err) }))
+			mustPush(c.t, b, "orders", "p", 0, 1)
+			must(c.t, b.Close())
+		},
+		"sole voter": func(c *testCluster) {
+			c.configure = func(_ int, opts *Options) { opts.Cluster.InitialVoters = []peer.Member{testMember(1)} }
+			c.start(1, false)
+			c.push(1, "p", 0, 1, 10)
+			c.stop(1)
+			c.configure = nil
+		},
+	} {
+		for _, order := range [][]int{{1, 2, 3}, {2, 1, 3}, {2, 3, 1}} {
+			t.Run(fmt.Sprint(name, order), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := newCluster(t, 3)
+					defer c.stopAll()
+					prepare(c)
+					for _, id := range order {
+						c.start(id, false)
+						time.Sleep(10 * time.Second)
+					}
+					c.addWaitingNodes(1, 1)
+				})
+			})
+		}
+	}
+}
+
+func TestRestoredNodeWaitsAcrossRestartsUntilItsPeersAreEmpty(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.stopAll()
+		c.restoreTo(1, backupOfOneAppend(t))
+		c.start(2, false)
+		for range 2 {
+			c.start(1, false)
+			c.requireWaiting(1, 2)
+			c.requireFinding(1, raftnode.FindingRestored, "node 3 does not answer")
+			c.requireFinding(2, raftnode.FindingJoining, "node 1 was restored")
+			c.stop(1)
+		}
+		c.start(3, false)
+		c.start(1, false)
+		c.waitReady(1)
+		c.stopAll() // from now on, node 1 needs no peer
+		c.start(1, false)
+		c.waitReady(1)
+	})
+}
+
+func TestRestoredNodeDoesNotSplitALiveCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.pushRange(0, 1)
+		c.waitSameAppends(1, 1, 2, 3)
+		waitForVoters()
+		c.restoreTo(1, readBackup(t, c.nodes[1]))
+		c.push(2, "p", 100, 1, 10)
+		term := c.nodes[2].Status().Term
+		c.start(1, false)
+		c.requireWaiting(1)
+		c.requireFinding(1, raftnode.FindingOtherCluster, "node 2 belongs to another cluster")
+		c.requireFinding(2, raftnode.FindingOtherCluster, "node 1 belongs to another cluster")
+		c.stop(1)
+		c.configure = func(_ int, opts *Options) { opts.Cluster.InitialVoters = []peer.Member{testMember(1)} }
+		c.start(1, false)
+		c.requireWaiting(1) // the live cluster keeps calling this address
+		c.configure = nil
+		c.push(3, "p", 101, 1, 10)
+		if got := c.nodes[2].Status().Term; got != term {
+			t.Errorf("the live cluster went from term %d to %d", term, got)
+		}
+		c.wipe(1)
+		c.start(1, false)
+		c.requireNoFindings()
+		c.waitSameAppends(3, 1, 2, 3)
+	})
+}
+
+// Node 1 lists node 2, which is not a member, so raft never dials it. Node 2 does not list node 1.
+func TestListedPeerOfAnotherClusterIsReportedOnBothSides(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		defer c.stopAll()
+		c.configure = func(id int, opts *Options) { opts.Cluster.InitialVoters = []peer.Member{testMember(id)} }
+		c.start(1, false)
+		c.start(2, false)
+		c.waitReady(1, 2)
+		c.configure = nil
+		for _, stopped := range []int{1, 2} {
+			if c.nodes[1] != nil {
+				c.stop(1)
+			}
+			c.start(1, false)
+			time.Sleep(surveyTime)
+			c.requireFinding(1, raftnode.FindingOtherCluster, "node 2 belongs to another cluster")
+			c.requireFinding(2, raftnode.FindingOtherCluster, "node 1 of another cluster")
+			c.stop(stopped)
+			c.requireNoFindings()
+		}
+	})
+}
