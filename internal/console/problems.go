@@ -88,7 +88,7 @@ type causeSpec struct {
 // causes lists every cause, in the order in which problems of one severity are shown. A root cause
 // comes before its usual consequences. In the advice for a queue's consumers, %[1]s stands for the
 // queue and %[2]s for the group. In the advice for a lag or a loss, %s stands for a command.
-var causes = append([]causeSpec{
+var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
 		"This node serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
 			"Add this node with `queen cluster add`, or stop it.", ""},
@@ -118,8 +118,7 @@ var causes = append([]causeSpec{
 		"An election takes a few seconds. If this lasts, check the logs of the nodes, and that they can connect to " +
 			"this node's raft port.", "#lost-quorum"},
 	{CauseStarting, SeverityError, "Starting", "This node is still starting",
-		"If this lasts, read the node's log. A new cluster with a default retention waits until all its " +
-			"members have started.", "#node-still-starting"},
+		"If this lasts, read the node's log.", "#node-still-starting"},
 	{CauseStale, SeverityError, "Out of date", "This node cannot tell whether the lakes are complete",
 		"Ask another node for the status. If this lasts, check this node's connection to the leader, its disk " +
 			"and its clock.", "#node-out-of-date"},
@@ -237,7 +236,7 @@ var causes = append([]causeSpec{
 		"Mirroring begins with the first push to the queue. If the queue should already exist, check the " +
 			"spelling of its name in the settings.",
 		""},
-}, settingsCauses...)
+}, settingsCauses)
 
 // kafkaAdvice replaces the advice of a cause if the affected group is a Kafka group.
 var kafkaAdvice = map[Cause]string{

@@ -180,7 +180,7 @@ func TestNodeThatHasALeaderButAcceptsNoRequestsIsAProblem(t *testing.T) {
 		n := startNode(t)
 		ready := make(chan struct{})
 		n.console.opts.Ready = ready
-		n.expectProblems(6*time.Second, "starting[]", "503", "default retention")
+		n.expectProblems(6*time.Second, "starting[]", "503", "read the node's log")
 		close(ready)
 		n.expectProblems(6*time.Second, "")
 	})

@@ -34,6 +34,7 @@ type nodeReport struct {
 	Node   Node
 	Sinks  []sinkReport
 	Damage []raftnode.Damage
+	Peers  []raftnode.Finding
 	// Key identifies the node's encryption key, and points to 0 if the node has no key. Key is nil
 	// if the node did not respond, or runs an older version.
 	Key *encryption.Fingerprint
@@ -113,6 +114,7 @@ func (c *Console) report(all bool) nodeReport {
 		DiskGrowthBytesPerSecond: raft.Disk.GrowthPerSecond,
 	}}
 	r.Damage = raft.Damage[:min(len(raft.Damage), maxProblemQueues)]
+	r.Peers = c.opts.Broker.Node().Findings()
 	r.Key = new(c.opts.Key)
 	for _, s := range c.opts.Sinks.Status("").Sinks {
 		cfg, _ := c.opts.Sinks.Bucket(s.Tenant)

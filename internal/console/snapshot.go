@@ -183,7 +183,10 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 		s.nodes = append(s.nodes, r.Node)
 	}
 	problems := problemSet{}
-	noLeader := addClusterProblems(problems, s.nodes, hasLeader)
+	noLeader := addPeerProblems(problems, reports)
+	if noLeader == nil {
+		noLeader = addClusterProblems(problems, s.nodes, hasLeader)
+	}
 	s.noLeader = noLeader
 	for _, r := range reports {
 		addDamageProblems(problems, r.Node.ID, r.Damage)

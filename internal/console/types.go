@@ -52,6 +52,9 @@ type Problem struct {
 	Kafka      bool     `json:"kafka,omitempty"` // Group is a Kafka group
 	// Through is the value for sinkapi.AcknowledgeRequest that acknowledges a problem's losses.
 	Through string `json:"through,omitempty"`
+
+	// adminDetail and adminAdvice, if set, are the texts for administrators, who may see addresses.
+	adminDetail, adminAdvice string
 }
 
 // Severity says how urgent a Problem is.

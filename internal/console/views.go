@@ -42,7 +42,9 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 		Sinks:     []Sink{},
 	}
 	for _, p := range s.problems {
-		if req.Operator {
+		if req.Operator && req.Admin {
+			out.Problems = append(out.Problems, p.forAdmin())
+		} else if req.Operator {
 			out.Problems = append(out.Problems, p)
 		} else if p.Tenant == tenant || (p.Tenant == "" && p.Severity == SeverityError) {
 			out.Problems = append(out.Problems, *forTenant(&p))
@@ -85,7 +87,8 @@ func forTenant(p *Problem) *Problem {
 	p = new(*p)
 	p.Nodes = nil
 	switch p.Cause {
-	case CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
+	case CauseOtherCluster, CauseForming, CauseRestored, CauseDisksLost, CauseJoining,
+		CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
 		CauseDiskStalled, CauseStarting, CauseStale, CauseSinkCrashed, CauseSinkStalled, CauseDiskDamaged,
 		CauseDataDamaged, CauseRebuildNeeded, CauseRecordsUnreadable:
 		p.Detail = ""

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -89,6 +90,32 @@ func growToThree(t *testing.T, c *harness.Cluster, pairs ...string) {
 	requireVoters(t, c.Nodes[1], 1, 2, 3)
 }
 
+// awaitStatus waits until `queen status` prints a text, and returns the output as one line.
+func awaitStatus(t *testing.T, b *harness.Broker, want string) (status string) {
+	t.Helper()
+	harness.Eventually(t, 30*time.Second, func() (bool, string) {
+		_, out := harness.RunCommand(t, "status", "--broker", b.URL)
+		status = strings.Join(strings.Fields(out), " ")
+		return strings.Contains(status, want), out
+	})
+	return status
+}
+
+// addAsTheStatusSays makes nodes 2 and 3 voters, with the commands in the status of node 1.
+func addAsTheStatusSays(t *testing.T, c *harness.Cluster) {
+	t.Helper()
+	status := awaitStatus(t, c.Nodes[1], "queen cluster promote 2 3")
+	command := regexp.MustCompile("`queen (cluster (add|promote) [^`]+)`")
+	for _, match := range command.FindAllStringSubmatch(status, -1) {
+		if match[2] == "promote" {
+			c.Nodes[2].WaitHealthy(t)
+			c.Nodes[3].WaitHealthy(t)
+		}
+		mustRunCommand(t, append(strings.Fields(match[1]), "--broker", c.Nodes[1].URL)...)
+	}
+	requireVoters(t, c.Nodes[1], 1, 2, 3)
+}
+
 // The test backs up a follower and restores the backup twice: first to start a new cluster of three
 // nodes, and then to start a standalone broker.
 func TestRunbookRestoreBackup(t *testing.T) {
@@ -108,10 +135,17 @@ func TestRunbookRestoreBackup(t *testing.T) {
 		removeDataDir(t, c.Dir(id))
 	}
 	mustRunCommand(t, "restore", backup, "--dir", c.Dir(1))
-	requireRefusal(t, c.Launch(1), "list only this node in QUEEN_RAFT_PEERS")
-	c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1)).WaitHealthy(t)
+	requireRefusal(t, c.Launch(1, "QUEEN_RAFT_JOIN", "true"), "unset QUEEN_RAFT_JOIN")
+	c.Launch(2)
+	awaitStatus(t, c.Launch(1), "was restored from a backup, and waits for its peers")
+	if status, out, err := c.Nodes[1].Do("GET", "/health", nil); status != 503 ||
+		!strings.Contains(string(out), "node 3 does not answer") {
+		t.Errorf("/health of the restored node: %d %s %v", status, out, err)
+	}
+	c.Launch(3)
+	c.Nodes[1].WaitHealthy(t)
 	lake.resume(c.Nodes[1], before, "would skip")
-	growToThree(t, c)
+	addAsTheStatusSays(t, c)
 	pushIDs(t, c.Nodes[3], "b", "c") // b is a duplicate
 	for _, b := range c.Nodes {
 		waitForIDs(t, b, "a", "b", "c")
