@@ -6,7 +6,8 @@ spec:
   # Changing this number does not change the members of the cluster: see docs/deploy.md.
   replicas: 3
   serviceName: queen-peers
-  # No pod is ready without a quorum, so they start together. Updates still replace one at a time.
+  # No pod of a new or restored cluster is ready until all have started, so they start together.
+  # Updates still replace one at a time.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:

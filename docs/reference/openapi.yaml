@@ -4013,6 +4013,9 @@ components:
         raft: {$ref: '#/components/schemas/api.RaftStatus'}
         status: {description: '"healthy", "storage_full", "settling" or "stalled"', type: string}
         version: {type: string}
+        waiting:
+          description: Waiting says which nodes this node waits for, and why. It is absent unless the node is empty or restored, or a majority of the voters is empty.
+          type: string
     api.IcebergConfigResponse:
       description: 'IcebergConfigResponse is the response of GET /iceberg/v1/config. It has no properties: readers bring their own settings for the bucket.'
       type: object
@@ -4736,6 +4739,12 @@ components:
       description: Cause identifies a kind of Problem. Scripts may branch on it.
       type: string
       enum:
+        - other_cluster
+        - forming
+        - restored
+        - disks_lost
+        - joining
+        - not_added
         - not_a_member
         - raft_token
         - lost_quorum
