@@ -3,6 +3,7 @@ package broker
 import (
 	"bytes"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -187,6 +188,30 @@ func TestWipedMajorityWaitsForTheSurvivor(t *testing.T) {
 		c.configure = func(id int, opts *Options) { opts.ForceRecover = id == 3 }
 		c.start(3, false)
 		c.addWaitingNodes(3, 3)
+	})
+}
+
+// Node 2 has not finished copying the data to its new disk when node 1 loses its disk too.
+func TestNodeThatCannotVoteDoesNotPreventARecovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.waitReady(1, 2, 3)
+		waitForVoters()
+		c.stopAll()
+		c.wipe(1)
+		store, err := memoryOptions(c.disks[2], c.wals[2], nil).OpenStore("/data/raft")
+		must(t, err)
+		must(t, errors.Join(store.SetUint64([]byte("Fresh"), 1), store.Close()))
+		for id := 1; id <= 3; id++ {
+			c.start(id, false)
+		}
+		c.requireWaiting(1, 2, 3)
+		survivor := c.requireFinding(2, raftnode.FindingDisksLost, "").Via
+		c.stop(survivor)
+		c.configure = func(_ int, opts *Options) { opts.ForceRecover = true }
+		c.start(survivor, false)
+		c.requireVoters(3, 3)
 	})
 }
 

@@ -104,7 +104,7 @@ func (b *Broker) forceRecover(ctx context.Context, storedID [16]byte) error {
 	return b.recoverCluster()
 }
 
-// checkQuorumLost fails if this node and the other voters that respond make a majority. A node in
+// checkQuorumLost fails if this node and the other voters that can vote make a majority. A node in
 // single-node mode has no cluster token, so it cannot ask other voters and skips the check.
 func (b *Broker) checkQuorumLost(ctx context.Context, storedID [16]byte) error {
 	r := b.recovery()
@@ -117,7 +117,7 @@ func (b *Broker) checkQuorumLost(ctx context.Context, storedID [16]byte) error {
 	for _, m := range voters {
 		if m.ID == r.Self.ID {
 			needed--
-		} else if peer.InSameCluster(ctx, b.peerOptions(storedID), m) {
+		} else if raftnode.CanVote(ctx, peer.NewDialer(b.peerOptions(storedID)), m) {
 			others = append(others, m.ID)
 		}
 	}

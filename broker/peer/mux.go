@@ -130,12 +130,10 @@ func (m *Mux) ProbeVersion(ctx context.Context, to, address string, version int)
 	return ignoreClosed(c.Close())
 }
 
-// InSameCluster reports whether a member responds and has the cluster ID of o. It needs no running
-// Mux, and accepts no connections.
-func InSameCluster(ctx context.Context, o Options, member Member) bool {
+// NewDialer returns a Mux that accepts no connections. It needs no Listener, and must not be closed.
+func NewDialer(o Options) *Mux {
 	o.setDefaults()
-	clusterID, err := (&Mux{opts: o}).ProbeClusterID(ctx, member.ID, member.Address())
-	return err == nil && clusterID == o.ClusterID()
+	return &Mux{opts: o}
 }
 
 // HasClusterID reports whether this node knows the ID of its cluster.

@@ -101,11 +101,11 @@ func (f *forwarder) handleStanding(w http.ResponseWriter, _ *http.Request) {
 
 // askStanding uses a new stream for each question. The node need not be a member, and only a handshake
 // compares the cluster IDs.
-func (n *Node) askStanding(ctx context.Context, m peer.Member) (s standing, err error) {
+func askStanding(ctx context.Context, mux *peer.Mux, m peer.Member) (s standing, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout,
 		fmt.Errorf("node %s at %s: no response within %v", m.ID, m.Raft, probeTimeout))
 	defer cancel()
-	conn, err := n.opts.Cluster.Mux.Dial(ctx, m.ID, m.Address(), peer.Forward)
+	conn, err := mux.Dial(ctx, m.ID, m.Address(), peer.Forward)
 	if err != nil {
 		return s, err
 	}
@@ -125,6 +125,12 @@ func (n *Node) askStanding(ctx context.Context, m peer.Member) (s standing, err 
 	defer drain(resp.Body)
 	err = json.NewDecoder(io.LimitReader(resp.Body, maxStandingBytes)).Decode(&s)
 	return s, err
+}
+
+// CanVote reports whether a member responds, has data of the cluster of mux, and may vote.
+func CanVote(ctx context.Context, mux *peer.Mux, m peer.Member) bool {
+	s, err := askStanding(ctx, mux, m)
+	return err == nil && s.HasData && s.Voting
 }
 
 // newSurvey returns a survey in which no node has answered yet.
@@ -174,7 +180,7 @@ func (n *Node) watchPeers(ctx context.Context) {
 		var asking sync.WaitGroup
 		for i := range s.answers {
 			a := &s.answers[i]
-			asking.Go(func() { a.standing, a.err = n.askStanding(ctx, a.node) })
+			asking.Go(func() { a.standing, a.err = askStanding(ctx, n.opts.Cluster.Mux, a.node) })
 		}
 		asking.Wait()
 		if ctx.Err() != nil {

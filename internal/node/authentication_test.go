@@ -38,12 +38,16 @@ func TestFailedAuthenticationIsCountedOnEveryPort(t *testing.T) {
 		Token:     "guess",
 		ClusterID: func() [16]byte { return [16]byte{} },
 	}
+	isAccepted := func() bool {
+		_, err := peer.NewDialer(intruder).ProbeClusterID(t.Context(), raft.ID, raft.Address())
+		return err == nil
+	}
 	anonymous := identity{url: f.node.URL()}
 	for range 50 {
 		anonymous.with("Authorization: Bearer hunter2").expect(t, 401, "GET", "/status", "")
 		f.send("GET", "/api/cp/tenants", "", controlplane.TokenHeader, "hunter2").expect("401 unauthorized")
 		f.withKey("hunter2", "GET", "/status", "").expect("401 unauthorized")
-		if peer.InSameCluster(t.Context(), intruder, raft) {
+		if isAccepted() {
 			t.Fatal("a wrong raft token was accepted")
 		}
 	}
@@ -51,7 +55,7 @@ func TestFailedAuthenticationIsCountedOnEveryPort(t *testing.T) {
 	withRole(t, f.node, "admin").expect(t, 200, "GET", "/status", "")
 	f.control("GET", "unknown", "").expect("404 not_found")
 	intruder.Token = "hunter2"
-	if !peer.InSameCluster(t.Context(), intruder, raft) {
+	if !isAccepted() {
 		t.Error("the right raft token was rejected")
 	}
 
