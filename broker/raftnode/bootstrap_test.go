@@ -87,6 +87,22 @@ func (c *testCluster) requireOneCluster() {
 	}
 }
 
+// wipeNodeWithOldList follows the advice for a node that has campaigned before its list was corrected.
+func (c *testCluster) wipeNodeWithOldList() {
+	for range 100 { // long enough for an election, if a majority has the old list
+		if slices.ContainsFunc(c.ids(), func(id string) bool { return c.nodes[id].IsLeader() }) {
+			return
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+	if f := c.nodes["1"].waitingFor(); strings.Contains(f.Summary, "on an empty data directory") {
+		id := strconv.Itoa(f.Nodes[0])
+		c.stop(id)
+		delete(c.stores, id)
+		c.start(id, false)
+	}
+}
+
 // All nodes lose power after each write of a cluster's formation. They restart with the same list of peers,
 // or with a corrected one.
 func TestFormationSurvivesPowerLossAtEachStep(t *testing.T) {
@@ -116,13 +132,8 @@ func TestFormationSurvivesPowerLossAtEachStep(t *testing.T) {
 					c.initialVoters[0].HTTP = "corrected"
 				}
 				c.startAll()
-				time.Sleep(10 * time.Second)
-				f := c.nodes["1"].waitingFor()
-				if corrected && strings.Contains(f.Summary, "on an empty data directory") {
-					id := strconv.Itoa(f.Nodes[0])
-					c.stop(id)
-					delete(c.stores, id)
-					c.start(id, false)
+				if corrected {
+					c.wipeNodeWithOldList()
 				}
 				c.requireOneCluster()
 			})

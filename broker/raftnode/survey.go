@@ -76,7 +76,7 @@ func (n *Node) standing() standing {
 		LastLog:   n.raft.LastIndex(),
 		Members:   map[string]bool{},
 	}
-	s.HasData = s.HasLeader || s.LastLog > BootstrapEntries || n.opts.Suspended || c.Mux.HasClusterID()
+	s.HasData = s.HasLeader || s.Restored || s.LastLog > BootstrapEntries || n.opts.Suspended || c.Mux.HasClusterID()
 	list := n.Members()
 	for _, m := range list {
 		s.Members[string(m.ID)] = m.Suffrage == raft.Voter
