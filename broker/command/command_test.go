@@ -196,6 +196,10 @@ func TestRoundTrip(t *testing.T) {
 	if got, err := command.DecodeDelete(lossless.Append(nil)); got != lossless || err != nil {
 		t.Errorf("lossless delete: %+v, %v", got, err)
 	}
+	lossless.CountsMirroredTopic = true
+	if got, err := command.DecodeDelete(lossless.Append(nil)); got != lossless || err != nil {
+		t.Errorf("delete with both flags: %+v, %v", got, err)
+	}
 }
 
 // TestCorruptEntryIsRejected checks that Decode rejects an entry with a flipped bit. Decode must

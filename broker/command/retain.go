@@ -67,14 +67,30 @@ type Delete struct {
 	MaxAppends uint64
 	// IfLossless means that the queue stays if a sink would lose any of its records.
 	IfLossless bool
+	// CountsMirroredTopic means that a paused compacted topic loses its unread records like any paused
+	// queue, if the lake has a window of it. Only deletes of earlier builds lack it.
+	CountsMirroredTopic bool
 }
+
+// The bits of a delete's last byte, which is left out if it is 0.
+const (
+	deleteIfLossless = 1 << iota
+	deleteCountsMirroredTopic
+)
 
 // Append appends the encoded body.
 func (d Delete) Append(dst []byte) []byte {
 	dst = wire.AppendString(append(dst, d.Tenant[:]...), d.Queue)
 	dst = binary.AppendUvarint(dst, cmp.Or(d.MaxAppends, DefaultMaxAppends))
+	var flags byte
 	if d.IfLossless {
-		dst = append(dst, 1)
+		flags |= deleteIfLossless
+	}
+	if d.CountsMirroredTopic {
+		flags |= deleteCountsMirroredTopic
+	}
+	if flags != 0 {
+		dst = append(dst, flags)
 	}
 	return dst
 }
@@ -84,7 +100,9 @@ func DecodeDelete(body []byte) (Delete, error) {
 	in := wire.NewReader(body)
 	d := Delete{Tenant: in.ID(), Queue: in.String(), MaxAppends: uint64(in.Bounded(1, math.MaxInt64))}
 	if in.Len() > 0 {
-		d.IfLossless = in.Bounded(1, 1) == 1
+		flags := in.Bounded(1, deleteIfLossless|deleteCountsMirroredTopic)
+		d.IfLossless = flags&deleteIfLossless != 0
+		d.CountsMirroredTopic = flags&deleteCountsMirroredTopic != 0
 	}
 	if err := in.End(); err != nil {
 		return d, fmt.Errorf("delete: %w", err)

@@ -45,7 +45,9 @@ func (c *Call) DeleteQueues(names []string, opts DeleteOptions) []Deletion {
 		if err == nil && !slices.Contains(gone, name) {
 			topic, _ := c.findTopic(name) // if the state has failed, so does the delete
 			hadTopics = hadTopics || topic != nil
-			cmd := command.Delete{Tenant: c.tenantID, Queue: name, IfLossless: opts.IfLossless}
+			cmd := command.Delete{
+				Tenant: c.tenantID, Queue: name, IfLossless: opts.IfLossless, CountsMirroredTopic: true,
+			}
 			deletions[i].DeleteResult, err = c.deleteQueue(ctx, cmd)
 		}
 		deletions[i].Err = err

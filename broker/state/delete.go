@@ -45,7 +45,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err := tx.appendFrames(); err != nil {
 		return nil, err
 	}
-	sinks, err := tx.sinkReader(d.Tenant).sinksAtDelete(q.config)
+	sinks, left, err := d.sinks(tx.sinkReader(d.Tenant), q.config)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err := tx.batch.Delete(queueNameKey(d.Tenant, d.Queue), nil); err != nil {
 		return nil, err
 	}
-	if err := tx.dropSinkOptions(q.config, len(sinks) > 0); err != nil {
+	if err := tx.dropSinkOptions(q.config, left, len(sinks) > 0); err != nil {
 		return nil, err
 	}
 	for _, sink := range sinks {
@@ -85,20 +85,34 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	return out, err
 }
 
-// sinksAtDelete is like sinksOf, for a queue that is being deleted. The delete ends sinkEnabled=false, so a
-// sink that was only paused covers the name again, and loses what it has not read.
-func (r sinkReader) sinksAtDelete(config *QueueConfig) ([]retention.Sink, error) {
-	sinks, err := r.sinksOf(config.Name)
+// sinks is like sinksOf, for a queue that is being deleted. The delete ends sinkEnabled=false, so a
+// sink that was only paused covers the name again, and loses what it has not read. left has ByNameOnly
+// and NextByNameOnly as the name has them after the delete.
+func (d deleteEffect) sinks(
+	r sinkReader, config *QueueConfig,
+) (sinks []retention.Sink, left sinkapi.QueueOptions, err error) {
+	left.ByNameOnly = config.leavesByNameOnly()
+	sinks, err = r.sinksOf(config.Name)
 	if err != nil || !config.SinkOptions().IsDisabled() {
-		return sinks, err
+		return sinks, left, err
+	}
+	for _, s := range sinks {
+		// A pointer that ends before the queue was created is that of an earlier queue with this name.
+		end, committed, err := r.readPointer(sinkKeyPrefix(s.Name, config.Name))
+		if err != nil {
+			return nil, left, err
+		}
+		if left.ByNameOnly && d.CountsMirroredTopic && committed && end > config.Created {
+			left = sinkapi.QueueOptions{NextByNameOnly: true}
+		}
 	}
 	registered, err := r.readRegistrations()
 	for i, s := range sinks {
 		registration, _ := registered.sinks.Find(s.Name)
-		_, covered := registration.Coverage(config.Name, sinkapi.QueueOptions{ByNameOnly: config.leavesByNameOnly()})
+		_, covered := registration.Coverage(config.Name, left)
 		sinks[i].Retired = !covered
 	}
-	return sinks, err
+	return sinks, left, err
 }
 
 // hasUnread reports whether the queue has records that a sink must mirror, and that are neither in the

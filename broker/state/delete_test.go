@@ -201,3 +201,28 @@ func TestLosslessDeleteKeepsAQueueThatASinkHasNotRead(t *testing.T) {
 	end = n.Now() + 1
 	check("the lake has all records", deleted, intentCmd(3, end), pointerCmd(3, end))
 }
+
+// A restart replays the deletes of earlier builds, which must have the effect that they had then.
+func TestOnlyANewDeleteCountsTheRecordsOfAMirroredCompactedTopic(t *testing.T) {
+	for counts, want := range map[bool]state.DeleteResult{
+		true:  {KeptFor: "s"},
+		false: {Existed: true, RetainResult: state.RetainResult{{Queue: "q", Records: 1}}}, // removed, but not lost
+	} {
+		n, next := newNode(t), uint32(0)
+		n.apply(1, bootstrapCmd([16]byte{1}), registerCmd("s"), pushToEach(&next, 0, 1))
+		end := n.Now() + 1
+		n.apply(1, startCmd("s"), intentCmd(1, end), pointerCmd(1, end))
+		pause := command.Configure{
+			Tenant: tenantOne, Queue: "q", Mode: command.Merge,
+			Options: []command.Option{{Number: command.OptSinkEnabled, Type: command.TypeBool}},
+			Topic:   &command.TopicChange{Topic: command.Topic{Partitions: 1, KeepsAll: true}},
+		}
+		n.read(func(r *state.Reader) { pause.Topic.IfVersion = r.Queues(tenantOne)[0].Version })
+		n.apply(1, command.Command{Kind: command.KindConfigure, Body: pause.Append(nil)}, pushToEach(&next, 0, 1))
+		d := command.Delete{Tenant: tenantOne, Queue: "q", IfLossless: true, CountsMirroredTopic: counts}
+		got := n.apply(1, command.Command{Kind: command.KindDelete, Body: d.Append(nil)})[0].(*state.DeleteResult)
+		if diff := cmp.Diff(want, *got); diff != "" {
+			t.Errorf("CountsMirroredTopic=%t:\n%s", counts, diff)
+		}
+	}
+}

@@ -83,21 +83,22 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
 // dropSinkOptions ends the options of a queue that is being deleted. sinkEnabled=true stays, because
 // nothing else may tell the sinks to list the queue's losses. Otherwise an entry stays if a sink
 // knows the queue, so that the sink still finishes its open window. It keeps sinkTableDays, because the
-// table and the bucket's lifecycle rule outlive the queue, and it keeps ByNameOnly (see inheritOptions).
-func (tx *transaction) dropSinkOptions(config *QueueConfig, hasSinks bool) error {
+// table and the bucket's lifecycle rule outlive the queue, and it has the fields of left (see inheritOptions).
+func (tx *transaction) dropSinkOptions(config *QueueConfig, left sinkapi.QueueOptions, hasSinks bool) error {
 	o, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
 	key := sinkOptionsKey(config.Name)
 	switch {
 	case err != nil || o.Changed == 0 || config.Bool(command.OptSinkEnabled):
 		return err
 	case hasSinks || o.TableDays > 0 || config.leavesByNameOnly():
-		kept := sinkapi.QueueOptions{TableDays: o.TableDays, ByNameOnly: config.leavesByNameOnly(), Changed: tx.now()}
-		return tx.putJSON(config.Tenant, key, kept)
+		left.TableDays = o.TableDays
+		left.Changed = tx.now()
+		return tx.putJSON(config.Tenant, key, left)
 	}
 	return tx.writeEntries(config.Tenant, kv.Op{Kind: kv.Delete, NS: SinkNamespace, Key: key})
 }
 
-// leavesByNameOnly reports whether the queue's name has ByNameOnly once the queue is deleted. That includes a
+// leavesByNameOnly reports whether the next queue with this queue's name has ByNameOnly. That includes a
 // topic that became compacted too late for ByNameOnly, and that an administrator has kept out of the lake.
 func (q *QueueConfig) leavesByNameOnly() bool {
 	return q.ByNameOnly || (q.Topic.KeepsAll && q.SinkOptions().IsDisabled())
@@ -117,6 +118,6 @@ func (r sinkReader) inheritOptions(config *QueueConfig) error {
 		days := command.Option{Number: command.OptSinkTableDays, Type: command.TypeInt, Int: o.TableDays}
 		config.Options = append(config.Options, days)
 	}
-	config.ByNameOnly = o.ByNameOnly
+	config.ByNameOnly = o.ByNameOnly || o.NextByNameOnly
 	return err
 }

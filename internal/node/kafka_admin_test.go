@@ -375,27 +375,41 @@ func TestDeleteOfAPausedTopicHidesNoLoss(t *testing.T) {
 	f, _ := newHourFixture(t)
 	f.restart(f.sink(kafkaOn, "QUEEN_S3_QUEUES=*")...)
 	c := dialKafka(t, f.node)
-	for _, topic := range []string{"configs", "orders"} {
-		c.mustCreate(topic, 1)
+	c.mustCreate("orders", 1)
+	c.mustCreate("configs", 1)
+	for _, topic := range []string{"customers", "unmirrored"} {
+		c.expect("create", c.create(newTopic(topic, 1, "cleanup.policy=compact")), "ok")
+	}
+	f.configure(200, "customers", `"sinkEnabled":true`)
+	mirrored := []string{"configs", "customers", "orders"}
+	for _, topic := range mirrored {
 		c.expect("produce", c.produce(topic, plainBatch("a")), "offset 0")
 		f.awaitComplete(topic)
 		f.configure(200, topic, `"sinkEnabled":false`)
 		c.expect("produce", c.produce(topic, plainBatch("b")), "offset 1")
 	}
 	c.expect("alter", c.alter("configs", "cleanup.policy=compact"), "ok")
-	c.expect("delete", c.deleteTopics("orders", "configs"), "POLICY_VIOLATION ok")
-	c.expect("what is kept", c.fetch("orders", 0), "a b")
+	f.configure(200, "unmirrored", `"sinkEnabled":false`)
+	c.expect("produce", c.produce("unmirrored", plainBatch("password")), "offset 0")
+	c.expect("delete", c.deleteTopics("configs", "customers", "orders", "unmirrored"),
+		"POLICY_VIOLATION POLICY_VIOLATION POLICY_VIOLATION ok")
 
+	for _, topic := range mirrored {
+		c.expect("what is kept", c.fetch(topic, 0), "a b")
+		response := f.call(200, "DELETE", "/api/v1/resources/queues/"+topic, "")
+		if !strings.Contains(response, `"lost":[{"sink":"default","records":1}]`) {
+			t.Errorf("the delete of %s over HTTP does not report the loss: %s", topic, response)
+		}
+		f.awaitComplete(topic)
+	}
 	c.expect("a worker creates the topic again", c.partitions("configs", true), "1")
 	c.expect("produce", c.produce("configs", plainBatch("password")), "offset 0")
-	response := f.call(200, "DELETE", "/api/v1/resources/queues/orders", "")
-	if !strings.Contains(response, `"lost":[{"sink":"default","records":1}]`) {
-		t.Errorf("the delete over HTTP does not report the loss: %s", response)
+	f.await(0, "records_lost default[configs customers orders], compacted_topic_not_mirrored [configs]")
+	for _, topic := range mirrored {
+		f.expectWindows(topic, "parquet 1, parquet 0 lost 1")
 	}
-	f.awaitComplete("orders")
-	f.await(0, "records_lost default[orders], compacted_topic_not_mirrored [configs]")
-	f.expectWindows("orders", "parquet 1, parquet 0 lost 1")
-	f.expectWindows("configs", "parquet 1")
+	f.configure(200, "configs", `"sinkEnabled":false`)
+	c.expect("the windows are those of the earlier topic", c.deleteTopics("configs"), "ok")
 }
 
 // A sink's registration keeps a name after a pattern has taken its place in the settings.

@@ -17,6 +17,9 @@ type QueueOptions struct {
 	// ByNameOnly means that no pattern selects the queue, because it was created as a compacted Kafka topic.
 	// Programs keep their own state in such topics, and Kafka Connect keeps passwords there.
 	ByNameOnly bool `json:"byNameOnly,omitempty"`
+	// NextByNameOnly means that the next queue with this name gets ByNameOnly. Until then, a pattern selects
+	// the name, so that the lake lists what the delete of a mirrored topic has lost.
+	NextByNameOnly bool `json:"nextByNameOnly,omitempty"`
 	// Since is when Enabled or ByNameOnly last changed, and Changed is when any field above did. Both are
 	// on the log clock, in microseconds since the epoch.
 	Since   record.Micros `json:"since,omitempty"`
