@@ -17,15 +17,23 @@ Every setting is an environment variable that is read once, at startup. Values a
 value counts as unset, and enumerated values are case-insensitive. If settings are missing or invalid,
 Queen logs one line for each and exits with code 78. An unknown ` + "`QUEEN_*`" + ` variable causes a
 warning that suggests the closest name.
+
+A setting that **must agree** needs the same value on all nodes of a cluster. If two nodes have differed
+for three minutes, [the status warns](../troubleshoot.md#settings-differ).
 `)
 	scope := Scope("")
 	for _, s := range Settings() {
 		if s.Scope != scope {
 			scope = s.Scope
-			fmt.Fprintf(&b, "\n## %s\n\n%s\n\n| variable | default | values | description |\n|---|---|---|---|\n",
-				scopeTitle(scope), scopeDescription(scope))
+			fmt.Fprintf(&b, "\n## %s\n\n%s\n\n", scopeTitle(scope), scopeDescription(scope))
+			b.WriteString("| variable | default | values | must agree | description |\n|---|---|---|---|---|\n")
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", s.Env, s.defaultText("`"), s.valuesText("`"), s.purposeText())
+		mustAgree := ""
+		if s.Shared {
+			mustAgree = "yes"
+		}
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n",
+			s.Env, s.defaultText("`"), s.valuesText("`"), mustAgree, s.purposeText())
 	}
 	return b.String()
 }
@@ -43,6 +51,9 @@ func Table() string {
 			s.Env, s.Purpose, s.defaultText(""), s.valuesText(""))
 		for _, o := range s.Options {
 			fmt.Fprintf(&b, "        %s %s\n", o.Value, o.describe())
+		}
+		if s.Shared {
+			b.WriteString("      must be the same on all nodes\n")
 		}
 		b.WriteString("\n")
 	}

@@ -49,9 +49,7 @@ func Effective(environ []string) ([]Value, error) {
 	return values, err
 }
 
-// display returns a value in its canonical form, with secrets masked. Even a setting that is not
-// meant for a secret can hold one: a URL may have credentials, and a key may be given in place of
-// its path.
+// display returns a value in its canonical form, with secrets masked.
 func (s *Setting) display(v string) string {
 	switch {
 	case s.FromFile, strings.Contains(v, "PRIVATE KEY"):
@@ -63,7 +61,19 @@ func (s *Setting) display(v string) string {
 	case s.Kind == Choice:
 		choice, _ := s.parseChoice(v)
 		return cmp.Or(choice, v)
-	case s.Env == "QUEEN_S3_ENDPOINT", strings.Contains(v, "://"):
+	case s.Env == "QUEEN_S3_ENDPOINT":
+		return hidePassword(v)
+	}
+	return maskText(v)
+}
+
+// maskText masks the secrets in a setting that is not meant for one: a URL may have credentials, and a
+// key may be given in place of its path.
+func maskText(v string) string {
+	switch {
+	case strings.Contains(v, "PRIVATE KEY"):
+		return secret.Mask
+	case strings.Contains(v, "://"):
 		return hidePassword(v)
 	}
 	return v

@@ -109,6 +109,7 @@ func (l *loader) loadSink() {
 		l.reject("QUEEN_S3_QUEUES", fmt.Errorf("%s is set but QUEEN_S3_QUEUES is not. QUEEN_S3_QUEUES is what turns "+
 			"the environment's sink on: set it to the queues to mirror, such as orders,events, or to `*`", given))
 	}
+	l.reject("QUEEN_S3_QUEUES", checkNoRegexp(l.env))
 	if given != "" || l.c.Proxy == nil { // with the proxy, a node may run only tenants' sinks
 		l.loadPerSink()
 	}

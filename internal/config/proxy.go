@@ -25,10 +25,11 @@ type Proxy struct {
 func proxySettings() []Setting {
 	return []Setting{
 		{
-			Env: "QUEEN_PROXY_EMBEDDED", Scope: Broker, Kind: Boolean, Default: "false",
+			Env: "QUEEN_PROXY_EMBEDDED", Scope: Broker, Shared: true, Kind: Boolean, Default: "false",
 			Purpose: "whether this node serves tenants with API keys on a second port; if false, all other proxy " +
 				"settings are ignored (see `queen docs tenants`)",
-			parse: parseProxyEmbedded,
+			parse:     parseProxyEmbedded,
+			effective: func(c *Config) any { return new(c.Proxy != nil) },
 		},
 		{
 			Env: "QUEEN_PROXY_PORT", Scope: Broker, Kind: Number, Default: "6711", Max: 65535, Unit: 1,
@@ -41,26 +42,31 @@ func proxySettings() []Setting {
 			parse:   parseProxyBind,
 		},
 		{
-			Env: "QUEEN_PROXY_CP_TOKEN", Scope: Broker, FromFile: true,
-			Purpose: "the secret that requests to /api/cp send in x-queen-cp-token; without it, they get 404",
-			parse:   parseProxyField(func(p *Proxy) any { return &p.Token }),
+			Env: "QUEEN_PROXY_CP_TOKEN", Scope: Broker, Shared: true, FromFile: true,
+			Purpose:   "the secret that requests to /api/cp send in x-queen-cp-token; without it, they get 404",
+			parse:     parseProxyField(func(p *Proxy) any { return &p.Token }),
+			effective: func(c *Config) any { return &c.Proxy.Token },
 		},
 		{
-			Env: "QUEEN_PROXY_SHARED_HOSTS", Scope: Broker,
+			Env: "QUEEN_PROXY_SHARED_HOSTS", Scope: Broker, Shared: true,
 			Purpose: "the comma-separated host names or IP addresses on which the API key selects the cluster; " +
 				"on any other host, the first label of the host name selects the cluster",
-			parse: parseSharedHosts,
+			parse:     parseSharedHosts,
+			effective: func(c *Config) any { return &c.Proxy.SharedHosts },
 		},
 		{
-			Env: "QUEEN_PROXY_TENANT_HEADER", Scope: Broker, Kind: Boolean, Default: "true",
-			Purpose: "whether each cluster has its own queues; if false, all use the default tenant's queues",
-			parse:   parseProxyField(func(p *Proxy) any { return &p.TenantHeader }),
+			Env: "QUEEN_PROXY_TENANT_HEADER", Scope: Broker, Shared: true, Kind: Boolean, Default: "true",
+			Purpose:   "whether each cluster has its own queues; if false, all use the default tenant's queues",
+			parse:     parseProxyField(func(p *Proxy) any { return &p.TenantHeader }),
+			effective: func(c *Config) any { return &c.Proxy.TenantHeader },
 		},
 		{
-			Env: "QUEEN_PROXY_S3_ALLOW", Scope: Broker, DefaultDoc: "any but link-local addresses and Queen's ports",
+			Env: "QUEEN_PROXY_S3_ALLOW", Scope: Broker, Shared: true,
+			DefaultDoc: "any but link-local addresses and Queen's ports",
 			Purpose: "the comma-separated networks (10.1.0.0/16), IP addresses and host names, with their " +
 				"subdomains, that tenants' sinks may connect to",
-			parse: parseS3Allow,
+			parse:     parseS3Allow,
+			effective: effectiveS3Allow,
 		},
 	}
 }

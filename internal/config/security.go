@@ -66,8 +66,8 @@ func securitySettings() []Setting {
 	return []Setting{
 		{
 			Env: "QUEEN_TLS_CERT", Scope: Broker,
-			Purpose: "the path of a PEM certificate and its chain; it enables HTTPS on the client and proxy ports, " +
-				"and is reloaded when it changes",
+			Purpose: "the path of a PEM certificate and its chain; it enables TLS on the client, proxy and Kafka " +
+				"ports, and is reloaded when it changes",
 			parse: parsePEMPath(func(c *Config) *string { return &c.Security.TLSCert }),
 		},
 		{
@@ -83,7 +83,7 @@ func securitySettings() []Setting {
 			parse: parseAllowedHosts,
 		},
 		{
-			Env: "QUEEN_TENANCY_HEADER", Scope: Broker, Kind: Boolean, Default: "false",
+			Env: "QUEEN_TENANCY_HEADER", Scope: Broker, Shared: true, Kind: Boolean, Default: "false",
 			Purpose: "whether the x-queen-tenant header selects the tenant on the client port; " +
 				"the embedded proxy does not need it",
 			field: func(c *Config) any { return &c.Security.TenancyHeader },
@@ -95,12 +95,13 @@ func securitySettings() []Setting {
 			field: func(c *Config) any { return &c.Security.TrustedProxy },
 		},
 		{
-			Env: "JWT_ENABLED", Scope: Broker, Kind: Boolean, Default: "false",
+			Env: "JWT_ENABLED", Scope: Broker, Shared: true, Kind: Boolean, Default: "false",
 			Purpose: "whether requests to the client port need a JSON Web Token",
 			field:   func(c *Config) any { return &c.Security.JWT.Enabled },
 		},
 		{
-			Env: "JWT_ALGORITHM", Scope: Broker, Kind: Choice, Default: "HS256", Noun: "supported algorithm",
+			Env: "JWT_ALGORITHM", Scope: Broker, Shared: true, Kind: Choice,
+			Default: "HS256", Noun: "supported algorithm",
 			Options: []Option{
 				{Value: "HS256", Description: "HMAC with SHA-256"},
 				{Value: "HS384", Description: "HMAC with SHA-384"},
@@ -115,68 +116,72 @@ func securitySettings() []Setting {
 			field:   func(c *Config) any { return &c.Security.JWT.Algorithm },
 		},
 		{
-			Env: "JWT_SECRET", Scope: Broker, FromFile: true,
+			Env: "JWT_SECRET", Scope: Broker, Shared: true, FromFile: true,
 			Purpose: "the shared secret for HMAC tokens; use at least 32 random bytes",
 			field:   func(c *Config) any { return &c.Security.JWT.Secret },
 		},
 		{
-			Env: "JWT_PUBLIC_KEY", Scope: Broker, FromFile: true,
-			Purpose: "the RSA or Ed25519 public key that verifies tokens, as PEM text",
-			parse:   parsePublicKey,
+			Env: "JWT_PUBLIC_KEY", Scope: Broker, Shared: true, FromFile: true,
+			Purpose:   "the RSA or Ed25519 public key that verifies tokens, as PEM text",
+			parse:     parsePublicKey,
+			effective: effectivePublicKey,
 		},
 		{
-			Env: "JWT_JWKS_URL", Scope: Broker,
-			Purpose: "the URL of a JSON Web Key Set with the public keys that verify tokens",
-			parse:   parseJWKSURL,
+			Env: "JWT_JWKS_URL", Scope: Broker, Shared: true,
+			Purpose:   "the URL of a JSON Web Key Set with the public keys that verify tokens",
+			parse:     parseJWKSURL,
+			effective: func(c *Config) any { return &c.Security.JWT.JWKSURL },
 		},
 		{
-			Env: "JWT_ISSUER", Scope: Broker,
+			Env: "JWT_ISSUER", Scope: Broker, Shared: true,
 			Purpose: "the required `iss` claim; unset accepts any",
 			field:   func(c *Config) any { return &c.Security.JWT.Issuer },
 		},
 		{
-			Env: "JWT_AUDIENCE", Scope: Broker,
+			Env: "JWT_AUDIENCE", Scope: Broker, Shared: true,
 			Purpose: "the value that the `aud` claim must contain; unset accepts any",
 			field:   func(c *Config) any { return &c.Security.JWT.Audience },
 		},
 		{
-			Env: "JWT_CLOCK_SKEW", Scope: Broker, Kind: Number, Default: "30", Max: 3600, Unit: int64(time.Second),
+			Env: "JWT_CLOCK_SKEW", Scope: Broker, Shared: true, Kind: Number,
+			Default: "30", Max: 3600, Unit: int64(time.Second),
 			Purpose: "the number of seconds by which the times in a token may be off; it applies to the `exp`, `nbf` " +
 				"and `iat` claims",
 			field: func(c *Config) any { return &c.Security.JWT.ClockSkew },
 		},
 		{
-			Env: "JWT_SKIP_PATHS", Scope: Broker, Default: "/health,/metrics/prometheus,/metrics,/",
-			Purpose: "the comma-separated exact paths that need no token; /health, /livez and / never need one",
-			parse:   parseSkipPaths,
+			Env: "JWT_SKIP_PATHS", Scope: Broker, Shared: true, Default: "/health,/metrics/prometheus,/metrics,/",
+			Purpose:   "the comma-separated exact paths that need no token; /health, /livez and / never need one",
+			parse:     parseSkipPaths,
+			effective: func(c *Config) any { return &c.Security.JWT.SkipPaths },
 		},
 		{
-			Env: "JWT_ROLES_CLAIM", Scope: Broker, Default: "role",
+			Env: "JWT_ROLES_CLAIM", Scope: Broker, Shared: true, Default: "role",
 			Purpose: "the claim that holds a token's role",
 			field:   func(c *Config) any { return &c.Security.JWT.RolesClaim },
 		},
 		{
-			Env: "JWT_ROLES_ARRAY_CLAIM", Scope: Broker, Default: "roles",
+			Env: "JWT_ROLES_ARRAY_CLAIM", Scope: Broker, Shared: true, Default: "roles",
 			Purpose: "the claim that holds a list of further roles",
 			field:   func(c *Config) any { return &c.Security.JWT.RolesArrayClaim },
 		},
 		{
-			Env: "JWT_ROLE_ADMIN", Scope: Broker, Default: "admin",
+			Env: "JWT_ROLE_ADMIN", Scope: Broker, Shared: true, Default: "admin",
 			Purpose: "the role that may use every route",
 			field:   func(c *Config) any { return &c.Security.JWT.RoleAdmin },
 		},
 		{
-			Env: "JWT_ROLE_READ_WRITE", Scope: Broker, Default: "read-write",
+			Env: "JWT_ROLE_READ_WRITE", Scope: Broker, Shared: true, Default: "read-write",
 			Purpose: "the role that may read, push, configure queues and write KV entries",
 			field:   func(c *Config) any { return &c.Security.JWT.RoleReadWrite },
 		},
 		{
-			Env: "JWT_ROLE_READ_ONLY", Scope: Broker, Default: "read-only",
+			Env: "JWT_ROLE_READ_ONLY", Scope: Broker, Shared: true, Default: "read-only",
 			Purpose: "the role that may only read",
 			field:   func(c *Config) any { return &c.Security.JWT.RoleReadOnly },
 		},
 		{
-			Env: "JWT_ROLE_WRITE_ONLY", Scope: Broker, Default: "write-only",
+			Env: "JWT_ROLE_WRITE_ONLY", Scope: Broker, Shared: true, Default: "write-only",
 			Purpose: "the role that may only push",
 			field:   func(c *Config) any { return &c.Security.JWT.RoleWriteOnly },
 		},

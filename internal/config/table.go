@@ -45,6 +45,7 @@ type Setting struct {
 	DefaultDoc string // describes a computed default in the docs
 	Required   bool
 	FromFile   bool // the variable Env+"_FILE" may name a file with the value; set for all secrets
+	Shared     bool // all nodes of a cluster must have the same value; see Config.SharedValues
 	Min, Max   int64
 	Unit       int64    // Number: multiplier that converts to the field's unit
 	Noun       string   // Choice: completes the error "is not a <noun>"
@@ -57,6 +58,8 @@ type Setting struct {
 	field func(*Config) any // returns a pointer to the target field
 	// parse, if set, is used instead of field, for a value that needs custom parsing.
 	parse func(s *Setting, c *Config, env environment, v string) error
+	// effective returns a pointer to the value that parse has stored. A Shared setting without field needs it.
+	effective func(*Config) any
 }
 
 const (
@@ -138,7 +141,7 @@ func brokerSettings() []Setting {
 			field: func(c *Config) any { return &c.WriteTimeout },
 		},
 		{
-			Env: "QUEEN_RAFT_CLUSTER_VERSION_MS", Scope: Broker, Kind: Number, Default: "1000", Min: 0,
+			Env: "QUEEN_RAFT_CLUSTER_VERSION_MS", Scope: Broker, Shared: true, Kind: Number, Default: "1000", Min: 0,
 			Max: 3_600_000, Unit: ms,
 			Purpose: "the number of milliseconds between the leader's attempts to raise the cluster version; 0 keeps " +
 				"the current version, so that an upgrade can be rolled back",
@@ -152,14 +155,15 @@ func brokerSettings() []Setting {
 			parse: parseListen,
 		},
 		{
-			Env: "QUEEN_RAFT_TOKEN", Scope: Broker, FromFile: true,
-			Purpose: "the shared secret that authenticates cluster nodes",
-			parse:   parseToken,
+			Env: "QUEEN_RAFT_TOKEN", Scope: Broker, Shared: true, FromFile: true,
+			Purpose:   "the shared secret that authenticates cluster nodes",
+			parse:     parseToken,
+			effective: func(c *Config) any { return &c.Cluster.Token },
 		},
 		{
 			Env: "QUEEN_RAFT_TLS_CERT", Scope: Broker,
 			Purpose: "the path of this node's PEM certificate, valid as server and client for the host of its raft " +
-				"address; it enables mutual TLS 1.3 between nodes",
+				"address; it enables mutual TLS 1.3 between nodes. All three files are reloaded when they change",
 			parse: parsePEMPath(func(c *Config) *string { return &c.ensureCluster().TLS.Cert }),
 		},
 		{
@@ -173,8 +177,8 @@ func brokerSettings() []Setting {
 			parse:   parsePEMPath(func(c *Config) *string { return &c.ensureCluster().TLS.CA }),
 		},
 		{
-			Env: "QUEEN_MAX_CLOCK_JUMP_DAYS", Scope: Broker, Kind: Number, Default: "30", Min: 1, Max: 36_500,
-			Unit: day,
+			Env: "QUEEN_MAX_CLOCK_JUMP_DAYS", Scope: Broker, Shared: true, Kind: Number,
+			Default: "30", Min: 1, Max: 36_500, Unit: day,
 			Purpose: "the number of days that the log clock may jump ahead; this includes downtime, and a larger " +
 				"jump needs QUEEN_CONFIRM_CLOCK_DATE",
 			field: func(c *Config) any { return &c.MaxClockJump },
@@ -187,7 +191,7 @@ func brokerSettings() []Setting {
 			parse: parseConfirmedDate,
 		},
 		{
-			Env: "QUEEN_MAX_BODY_BYTES", Scope: Broker, Kind: Number, Default: "33554432", Min: 1,
+			Env: "QUEEN_MAX_BODY_BYTES", Scope: Broker, Shared: true, Kind: Number, Default: "33554432", Min: 1,
 			Max: MaxBodyLimit, Unit: 1,
 			Purpose: "the maximum number of bytes in a request body; it also applies after decompression, and larger " +
 				"requests are rejected with 413",
@@ -207,12 +211,13 @@ func brokerSettings() []Setting {
 			field:   func(c *Config) any { return &c.Limits.Connections },
 		},
 		{
-			Env: "QUEEN_MAX_QUEUES", Scope: Broker, Kind: Number, Default: "20000", Min: 1, Max: math.MaxInt32, Unit: 1,
+			Env: "QUEEN_MAX_QUEUES", Scope: Broker, Shared: true, Kind: Number,
+			Default: "20000", Min: 1, Max: math.MaxInt32, Unit: 1,
 			Purpose: "the maximum number of queues; requests that would create more are rejected with 409",
 			field:   func(c *Config) any { return &c.Limits.Queues },
 		},
 		{
-			Env: "QUEEN_MAX_PARTITIONS", Scope: Broker, Kind: Number, Default: "5000000", Min: 1,
+			Env: "QUEEN_MAX_PARTITIONS", Scope: Broker, Shared: true, Kind: Number, Default: "5000000", Min: 1,
 			Max: math.MaxInt32, Unit: 1,
 			Purpose: "the maximum number of partitions of all queues together; each counts once per consumer group, " +
 				"and requests that would create more are rejected with 409",
@@ -226,7 +231,7 @@ func brokerSettings() []Setting {
 			field: func(c *Config) any { return &c.Limits.DiskReserve },
 		},
 		{
-			Env: "QUEEN_ERASE_DEADLINE_SECONDS", Scope: Broker, Kind: Number, Default: "86400",
+			Env: "QUEEN_ERASE_DEADLINE_SECONDS", Scope: Broker, Shared: true, Kind: Number, Default: "86400",
 			Min: 120, Max: math.MaxInt32, Unit: 1000 * ms,
 			Purpose: "the number of seconds that a removed payload may stay on this node's disk; this applies to " +
 				"retention and to deletes",
@@ -239,43 +244,45 @@ func brokerSettings() []Setting {
 			field:   func(c *Config) any { return &c.ScrubInterval },
 		},
 		{
-			Env: "QUEEN_DEFAULT_RETENTION_SECONDS", Scope: Broker, Kind: Number, Default: "0",
+			Env: "QUEEN_DEFAULT_RETENTION_SECONDS", Scope: Broker, Shared: true, Kind: Number, Default: "0",
 			Max: math.MaxInt32, Unit: 1,
-			Purpose: "the number of seconds that a new queue keeps its records; it sets retentionSeconds, must be " +
-				"the same on every node, and 0 means no limit",
+			Purpose: "the number of seconds that a new queue keeps its records; it sets retentionSeconds, and 0 " +
+				"means no limit",
 			field: func(c *Config) any { return &c.DefaultRetention.Seconds },
 		},
 		{
-			Env: "QUEEN_DEFAULT_RETENTION_BYTES", Scope: Broker, Kind: Number, Default: "0", Max: 1 << 50, Unit: 1,
-			Purpose: "the number of bytes that a new queue keeps; it sets retentionBytes, must be the same on every " +
-				"node, and 0 means no limit",
-			field: func(c *Config) any { return &c.DefaultRetention.Bytes },
+			Env: "QUEEN_DEFAULT_RETENTION_BYTES", Scope: Broker, Shared: true, Kind: Number,
+			Default: "0", Max: 1 << 50, Unit: 1,
+			Purpose: "the number of bytes that a new queue keeps; it sets retentionBytes, and 0 means no limit",
+			field:   func(c *Config) any { return &c.DefaultRetention.Bytes },
 		},
 		{
-			Env: "QUEEN_QUOTA_STORED_MB", Scope: Broker, Kind: Number, Default: "0", Max: math.MaxInt32, Unit: mib,
+			Env: "QUEEN_QUOTA_STORED_MB", Scope: Broker, Shared: true, Kind: Number,
+			Default: "0", Max: math.MaxInt32, Unit: mib,
 			Purpose: "the number of MiB that a tenant may store by default; 0 means no limit " +
 				"(see `queen docs tenants quotas`)",
 			field: func(c *Config) any { return &c.Quotas.StoredBytes },
 		},
 		{
-			Env: "QUEEN_QUOTA_REQUESTS_PER_SECOND", Scope: Broker, Kind: Number, Default: "0",
+			Env: "QUEEN_QUOTA_REQUESTS_PER_SECOND", Scope: Broker, Shared: true, Kind: Number, Default: "0",
 			Max: math.MaxInt32, Unit: 1,
 			Purpose: "the number of requests per second that a tenant may send to each node by default; 0 means no " +
 				"limit",
 			field: func(c *Config) any { return &c.Quotas.RequestsPerSecond },
 		},
 		{
-			Env: "QUEEN_QUOTA_BYTES_PER_SECOND", Scope: Broker, Kind: Number, Default: "0",
+			Env: "QUEEN_QUOTA_BYTES_PER_SECOND", Scope: Broker, Shared: true, Kind: Number, Default: "0",
 			Max: math.MaxInt32, Unit: 1,
 			Purpose: "the number of bytes per second that a tenant may send to each node by default; request bodies " +
 				"count after decompression, and 0 means no limit",
 			field: func(c *Config) any { return &c.Quotas.BytesPerSecond },
 		},
 		{
-			Env: "QUEEN_ENCRYPTION_KEY", Scope: Broker, FromFile: true,
+			Env: "QUEEN_ENCRYPTION_KEY", Scope: Broker, Shared: true, FromFile: true,
 			Purpose: "the key that encrypts payloads at rest; it applies to queues with encryptionEnabled, has 64 " +
-				"hex digits (32 bytes), is the same on every node, and is never logged or returned",
-			parse: parseEncryptionKey,
+				"hex digits (32 bytes), and is never logged or returned",
+			parse:     parseEncryptionKey,
+			effective: effectiveEncryptionKey,
 		},
 		{
 			Env: "QUEEN_LOG_FORMAT", Scope: Broker, Kind: Choice, Default: "text", Noun: "log format",
@@ -332,11 +339,12 @@ func processSettings() []Setting {
 func targetSettings() []Setting {
 	return []Setting{
 		{
-			Env: "QUEEN_S3_QUEUES", Scope: PerSink, Required: true,
+			Env: "QUEEN_S3_QUEUES", Scope: PerSink, Shared: true, Required: true,
 			Purpose: "the list of queues to mirror, such as `orders,events`, or `*` for all queues; the list may " +
 				"have patterns such as `events.*` and exclusions such as `!events.debug`. No pattern selects a " +
 				"compacted topic",
-			parse: parseQueues,
+			parse:     parseQueues,
+			effective: effectiveQueues,
 		},
 		{
 			Env: "QUEEN_S3_ENDPOINT", Scope: PerSink, Required: true,
@@ -351,9 +359,10 @@ func targetSettings() []Setting {
 			parse: parseRegion,
 		},
 		{
-			Env: "QUEEN_S3_BUCKET", Scope: PerSink, Required: true,
-			Purpose: "the name of the bucket that holds the lake; it has no slash or space",
-			parse:   parseBucket,
+			Env: "QUEEN_S3_BUCKET", Scope: PerSink, Shared: true, Required: true,
+			Purpose:   "the name of the bucket that holds the lake; it has no slash or space",
+			parse:     parseBucket,
+			effective: func(c *Config) any { return &c.Sink.Bucket },
 		},
 		{
 			Env: "QUEEN_S3_ACCESS_KEY", Scope: PerSink, FromFile: true,
@@ -374,9 +383,10 @@ func targetSettings() []Setting {
 			field: func(c *Config) any { return &c.Sink.SessionToken },
 		},
 		{
-			Env: "QUEEN_S3_PREFIX", Scope: PerSink, Default: "queen",
-			Purpose: "the path of the lake inside the bucket, such as queen or data/raw; outer slashes are dropped",
-			parse:   parsePrefix,
+			Env: "QUEEN_S3_PREFIX", Scope: PerSink, Shared: true, Default: "queen",
+			Purpose:   "the path of the lake inside the bucket, such as queen or data/raw; outer slashes are dropped",
+			parse:     parsePrefix,
+			effective: func(c *Config) any { return &c.Sink.Prefix },
 		},
 		{
 			Env: "QUEEN_S3_PATH_STYLE", Scope: PerSink, Kind: Boolean, Default: "false",
@@ -384,7 +394,7 @@ func targetSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.PathStyle },
 		},
 		{
-			Env: "QUEEN_S3_SSE", Scope: PerSink, Kind: Choice, Noun: "mode of encryption",
+			Env: "QUEEN_S3_SSE", Scope: PerSink, Shared: true, Kind: Choice, Noun: "mode of encryption",
 			Options: []Option{
 				{Value: "AES256", Description: "encrypts with the store's own keys"},
 				{Value: "aws:kms", Aliases: []string{"kms"}, Description: "encrypts with a KMS key"},
@@ -394,7 +404,7 @@ func targetSettings() []Setting {
 			field: func(c *Config) any { return &c.Sink.SSE },
 		},
 		{
-			Env: "QUEEN_S3_SSE_KMS_KEY_ID", Scope: PerSink,
+			Env: "QUEEN_S3_SSE_KMS_KEY_ID", Scope: PerSink, Shared: true,
 			Purpose: "the KMS key of QUEEN_S3_SSE=aws:kms; unset uses the account's default key",
 			field:   func(c *Config) any { return &c.Sink.SSEKMSKeyID },
 		},
@@ -409,7 +419,7 @@ func targetSettings() []Setting {
 func outputSettings() []Setting {
 	return []Setting{
 		{
-			Env: "QUEEN_S3_FORMAT", Scope: PerSink, Kind: Choice, Default: "jsonl", Noun: "format",
+			Env: "QUEEN_S3_FORMAT", Scope: PerSink, Shared: true, Kind: Choice, Default: "jsonl", Noun: "format",
 			Options: []Option{
 				{Value: "jsonl", Aliases: []string{"json", "ndjson"}, Description: "one JSON line per record"},
 				{Value: "parquet", Description: "a columnar format"},
@@ -418,7 +428,7 @@ func outputSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.Format },
 		},
 		{
-			Env: "QUEEN_S3_COMPRESSION", Scope: PerSink, Kind: Choice, Default: "zstd", Noun: "codec",
+			Env: "QUEEN_S3_COMPRESSION", Scope: PerSink, Shared: true, Kind: Choice, Default: "zstd", Noun: "codec",
 			Options: []Option{
 				{Value: "zstd", Aliases: []string{"zst"}, Description: "smallest and fastest"},
 				{Value: "gzip", Aliases: []string{"gz"}, Description: "most widely supported"},
@@ -431,7 +441,7 @@ func outputSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.Compression },
 		},
 		{
-			Env: "QUEEN_S3_PARQUET_CODEC", Scope: PerSink, Kind: Choice, Default: "zstd", Noun: "codec",
+			Env: "QUEEN_S3_PARQUET_CODEC", Scope: PerSink, Shared: true, Kind: Choice, Default: "zstd", Noun: "codec",
 			Options: []Option{
 				{Value: "zstd", Aliases: []string{"zst"}, Description: "smallest"},
 				{Value: "snappy", Aliases: []string{"snap"}, Description: "quickest to read"},
@@ -440,13 +450,14 @@ func outputSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.ParquetCodec },
 		},
 		{
-			Env: "QUEEN_S3_COMPRESSION_LEVEL", Scope: PerSink, Kind: Number, Default: "0", Max: 9, Unit: 1,
+			Env: "QUEEN_S3_COMPRESSION_LEVEL", Scope: PerSink, Shared: true, Kind: Number,
+			Default: "0", Max: 9, Unit: 1,
 			Purpose: "the compression level of zstd or gzip; a higher one is slower, and usually smaller; 0 selects " +
 				"1 for zstd and 6 for gzip, and zstd rounds down to 1, 3 or 6",
 			field: func(c *Config) any { return &c.Sink.CompressionLevel },
 		},
 		{
-			Env: "QUEEN_S3_LAYOUT", Scope: PerSink, Kind: Choice, Default: "merged", Noun: "layout",
+			Env: "QUEEN_S3_LAYOUT", Scope: PerSink, Shared: true, Kind: Choice, Default: "merged", Noun: "layout",
 			Options: []Option{
 				{Value: "merged", Description: "one object per window"},
 				{
@@ -458,7 +469,7 @@ func outputSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.Layout },
 		},
 		{
-			Env: "QUEEN_S3_ALIGN", Scope: PerSink, Kind: Choice, Default: "hour", Noun: "alignment",
+			Env: "QUEEN_S3_ALIGN", Scope: PerSink, Shared: true, Kind: Choice, Default: "hour", Noun: "alignment",
 			Options: []Option{
 				{
 					Value: "hour", Aliases: []string{"hourly"},
@@ -474,33 +485,34 @@ func outputSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.Align },
 		},
 		{
-			Env: "QUEEN_S3_HOUR_MARKERS", Scope: PerSink, Kind: Boolean, Default: "false",
+			Env: "QUEEN_S3_HOUR_MARKERS", Scope: PerSink, Shared: true, Kind: Boolean, Default: "false",
 			Purpose: "whether to write a marker object when an hour of a queue is complete; " +
 				"this needs the alignment hour",
 			field: func(c *Config) any { return &c.Sink.HourMarkers },
 		},
 		{
-			Env: "QUEEN_S3_ICEBERG", Scope: PerSink, Kind: Boolean, Default: "false",
+			Env: "QUEEN_S3_ICEBERG", Scope: PerSink, Shared: true, Kind: Boolean, Default: "false",
 			Purpose: "whether to publish each queue as an Apache Iceberg table; " +
 				"this needs the format parquet, and the alignment hour or day",
 			field: func(c *Config) any { return &c.Sink.Iceberg },
 		},
 		{
-			Env: "QUEEN_S3_ICEBERG_INTERVAL_MS", Scope: PerSink, Kind: Number, Default: "60000", Min: 1000,
-			Max: 600_000, Unit: ms,
+			Env: "QUEEN_S3_ICEBERG_INTERVAL_MS", Scope: PerSink, Shared: true, Kind: Number,
+			Default: "60000", Min: 1000, Max: 600_000, Unit: ms,
 			Purpose: "the number of milliseconds between two versions of a busy Iceberg table; the table trails the " +
 				"lake by up to this long, and a shorter time writes more metadata",
 			field: func(c *Config) any { return &c.Sink.IcebergInterval },
 		},
 		{
-			Env: "QUEEN_S3_ICEBERG_SNAPSHOT_HOURS", Scope: PerSink, Kind: Number, Default: "24", Max: 8760,
-			Unit: 3_600_000 * ms,
+			Env: "QUEEN_S3_ICEBERG_SNAPSHOT_HOURS", Scope: PerSink, Shared: true, Kind: Number,
+			Default: "24", Max: 8760, Unit: 3_600_000 * ms,
 			Purpose: "the number of hours that an Iceberg table keeps a snapshot after a newer one has replaced it; " +
 				"a table keeps at most 1,000 snapshots",
 			field: func(c *Config) any { return &c.Sink.IcebergSnapshotAge },
 		},
 		{
-			Env: "QUEEN_S3_START", Scope: PerSink, Kind: Choice, Default: "latest", Noun: "start position",
+			Env: "QUEEN_S3_START", Scope: PerSink, Shared: true, Kind: Choice,
+			Default: "latest", Noun: "start position",
 			Options: []Option{
 				{
 					Value: "latest", Aliases: []string{"now", "end"},
@@ -515,12 +527,13 @@ func outputSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.Start },
 		},
 		{
-			Env: "QUEEN_S3_TARGET_MB", Scope: PerSink, Kind: Number, Default: "128", Min: 1, Max: 5120, Unit: mib,
+			Env: "QUEEN_S3_TARGET_MB", Scope: PerSink, Shared: true, Kind: Number,
+			Default: "128", Min: 1, Max: 5120, Unit: mib,
 			Purpose: "the number of MiB of uncompressed records at which a window closes",
 			field:   func(c *Config) any { return &c.Sink.TargetBytes },
 		},
 		{
-			Env: "QUEEN_S3_MAX_WINDOW_MS", Scope: PerSink, Kind: Number, Default: "300000", Min: 100,
+			Env: "QUEEN_S3_MAX_WINDOW_MS", Scope: PerSink, Shared: true, Kind: Number, Default: "300000", Min: 100,
 			Max: 86_400_000, Unit: ms,
 			Purpose: "the number of milliseconds that a window may stay open; the lake trails the log by about this " +
 				"long",
@@ -539,16 +552,17 @@ func nodeSettings() []Setting {
 		{
 			// A tenant cannot set this, because compaction parses the Parquet objects in the
 			// bucket. The Parquet library can allocate gigabytes for a crafted file.
-			Env: "QUEEN_S3_ICEBERG_COMPACT", Scope: Node, Kind: Boolean, Default: "false",
+			Env: "QUEEN_S3_ICEBERG_COMPACT", Scope: Node, Shared: true, Kind: Boolean, Default: "false",
 			Purpose: "whether to compact the small objects of finished days; the Iceberg tables then list merged " +
 				"copies instead. This does not apply to the sinks of tenants",
 			field: func(c *Config) any { return &c.Sink.IcebergCompact },
 		},
 		{
-			Env: "QUEEN_S3_GLUE_DATABASE", Scope: Node, Kind: Text,
+			Env: "QUEEN_S3_GLUE_DATABASE", Scope: Node, Shared: true, Kind: Text,
 			Purpose: "the database of AWS Glue in which the sink keeps its Iceberg tables current; " +
 				"this does not apply to the sinks of tenants",
-			parse: parseGlueDatabase,
+			parse:     parseGlueDatabase,
+			effective: func(c *Config) any { return &c.Sink.GlueDatabase },
 		},
 		{
 			Env: "QUEEN_S3_GLUE_ENDPOINT", Scope: Node, Kind: Text,
@@ -567,7 +581,8 @@ func nodeSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.DiscoveryInterval },
 		},
 		{
-			Env: "QUEEN_S3_SAFE_GUARD_MS", Scope: Node, Kind: Number, Default: "5000", Min: 0, Max: 3_600_000, Unit: ms,
+			Env: "QUEEN_S3_SAFE_GUARD_MS", Scope: Node, Shared: true, Kind: Number,
+			Default: "5000", Min: 0, Max: 3_600_000, Unit: ms,
 			Purpose: "the number of milliseconds that the sink stays behind the end of the log; a window ends at " +
 				"least this long before safeTime",
 			field: func(c *Config) any { return &c.Sink.SafeGuard },
@@ -591,7 +606,8 @@ func nodeSettings() []Setting {
 			},
 		},
 		{
-			Env: "QUEEN_S3_CHECKPOINT_EVERY", Scope: Node, Kind: Number, Default: "20", Min: 1, Max: 100_000, Unit: 1,
+			Env: "QUEEN_S3_CHECKPOINT_EVERY", Scope: Node, Shared: true, Kind: Number,
+			Default: "20", Min: 1, Max: 100_000, Unit: 1,
 			Purpose: "the number of windows between two checkpoint objects; a checkpoint records each partition's " +
 				"next offset, and the sink never reads it",
 			field: func(c *Config) any { return &c.Sink.CheckpointEvery },

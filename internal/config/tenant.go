@@ -74,6 +74,16 @@ func (s Sink) ForTenant(tenant string, document []byte, secretKey secret.String)
 	return nil, err
 }
 
+// CheckTenantQueues returns an error if the queues in a tenant's new document have a regular expression.
+// ForTenant reports all other errors, but has to accept such a document if it is already stored.
+func CheckTenantQueues(document []byte) error {
+	env, _ := parseDocument(document)
+	if err := checkNoRegexp(env); err != nil {
+		return errors.New(sinkVar.ReplaceAllStringFunc(err.Error(), fieldName))
+	}
+	return nil
+}
+
 // nodeWide returns a Sink with only the settings that all sinks of a node share.
 func (s Sink) nodeWide() *Sink {
 	return &Sink{

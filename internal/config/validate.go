@@ -115,6 +115,17 @@ func parseQueues(s *Setting, c *Config, _ environment, v string) error {
 	return nil
 }
 
+// checkNoRegexp rejects a regular expression in QUEEN_S3_QUEUES. It is not part of parseQueues, which
+// also reads the stored settings of tenants.
+func checkNoRegexp(env environment) error {
+	v := env["QUEEN_S3_QUEUES"]
+	if err := sinkapi.CheckNoRegexp(splitList(v)); err != nil {
+		return fmt.Errorf("QUEEN_S3_QUEUES=%s %w. To mirror the records that these queues already have, "+
+			"also set QUEEN_S3_START=earliest", oneLine(v), err)
+	}
+	return nil
+}
+
 func parseEndpoint(s *Setting, c *Config, _ environment, v string) error {
 	endpoint, err := checkEndpoint(v)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/encryption"
 	"queen/broker/state"
+	"queen/internal/config"
 	"queen/internal/secret"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -223,6 +224,9 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	stored, _ := s.decrypt(row.EncryptedSecret)
 	secretKey := cmp.Or(req.secretKey, stored, secret.Mask)
 	cfg, err := s.opts.Sink.ForTenant(row.BrokerTenant, req.config, secretKey)
+	if err == nil && req.enabled { // it must be possible to disable any stored sink
+		err = config.CheckTenantQueues(req.config)
+	}
 	if err != nil {
 		return resp, CodeInvalid.Errorf("%v", err)
 	}

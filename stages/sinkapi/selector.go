@@ -18,10 +18,18 @@ const (
 	maxPatterns = 64
 
 	exclusionSeparator = ",!"
+	// notInPattern has the wildcards of other syntaxes.
+	notInPattern = `?[]{}()|^$\`
 )
 
 // IsPattern reports whether a selector is a pattern, and not the name of one queue.
 func IsPattern(selector string) bool { return strings.Contains(selector, "*") }
+
+// WithoutExclusions returns the name or the pattern with which a selector begins.
+func WithoutExclusions(selector string) string {
+	pattern, _, _ := strings.Cut(selector, exclusionSeparator)
+	return pattern
+}
 
 // ParseSelectors splits the entries of QUEEN_S3_QUEUES into names, and patterns with the exclusions
 // that concern them. The error is the rest of a sentence that begins with the setting.
@@ -30,7 +38,7 @@ func ParseSelectors(entries []string) (names, patterns []string, _ error) {
 	for _, entry := range entries {
 		text, excludes := strings.CutPrefix(entry, "!")
 		switch {
-		case IsPattern(text) && strings.ContainsAny(text, `?[]{}()|^$\`):
+		case IsPattern(text) && strings.ContainsAny(text, notInPattern):
 			return nil, nil, fmt.Errorf("has the pattern %.80q, but `*` is the only wildcard: list each alternative",
 				entry)
 		case excludes && (text == "" || text != strings.TrimSpace(text)):

@@ -67,3 +67,27 @@ func TestNewPatternsKeepTheStartOfQueuesThatWereSelected(t *testing.T) {
 		t.Errorf("wrong result of Covers for %+v", sinks)
 	}
 }
+
+func TestRegularExpressionIsRefusedWithThePatternThatWasMeant(t *testing.T) {
+	for entry, want := range map[string]string{
+		".*":            "write `*`",
+		".+":            "write `*`",
+		".*-events":     "write `*-events`",
+		"events_.*":     "write `events_*`",
+		`^events\..*$`:  "write `events.*`",
+		"events..*":     "write `events.*`",
+		"^orders$":      "write `orders`",
+		`shard-\d+`:     "write `shard-*`",
+		"shard-[0-9]":   "write `shard-*`",
+		"!.*debug":      "write `!*debug`",
+		"(orders|logs)": "list each alternative",
+	} {
+		if err := CheckNoRegexp([]string{"a", entry}); err == nil || !strings.HasSuffix(err.Error(), want) {
+			t.Errorf("%s: got %v, want %s", entry, err, want)
+		}
+	}
+	valid := []string{"*", "events.*", "*.*", "*.debug", "a.*.b", "!a.*", ".hidden", "a|b", "events.[a]", "c++", "$sys"}
+	if err := CheckNoRegexp(valid); err != nil {
+		t.Error(err)
+	}
+}
