@@ -23,7 +23,8 @@ type Cluster struct {
 	Join          bool
 	Token         string       // shared by all nodes of the cluster
 	Listener      net.Listener // accepts connections on the raft port
-	TLS           *tls.Config  // for the streams between nodes; nil: not encrypted
+	// TLS returns a new configuration of mutual TLS for each connection between nodes. Nil: no encryption.
+	TLS func() *tls.Config
 	// Failures is told of each wrong token or certificate. It may be nil.
 	Failures *authfail.Guard
 	// Dial opens a connection to host:port; nil means plain TCP.

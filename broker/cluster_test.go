@@ -27,10 +27,7 @@ func TestClusterReplicatesOverTLS(t *testing.T) {
 	ca := certtest.New(t)
 	testReplication(t, func(id int, opts *Options) {
 		cert, key := ca.Node(t, fmt.Sprintf("raft-%d", id))
-		var err error
-		if opts.Cluster.TLS, err = (peer.TLSFiles{Cert: cert, Key: key, CA: ca.CA}).Load(); err != nil {
-			t.Error(err)
-		}
+		opts.Cluster.TLS = ca.Open(t, cert, key).Mutual
 	})
 }
 

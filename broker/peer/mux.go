@@ -38,7 +38,8 @@ type Options struct {
 	Listener net.Listener // closed by Mux.Close
 	// Dial opens a connection to host:port. Nil: TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	TLS  *tls.Config // mutual TLS; nil disables encryption
+	// TLS returns a new configuration of mutual TLS for each connection. Nil: no encryption.
+	TLS func() *tls.Config
 	// Failures is told of each wrong token or certificate. It may be nil.
 	Failures *authfail.Guard
 	// ClusterID returns the cluster ID, or zeros while it is not known.

@@ -3,47 +3,13 @@ package peer
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
-	"os"
 )
 
-// TLSFiles names the PEM files that a node needs to use TLS with the others. Either all nodes of a
-// cluster use TLS, or none.
-type TLSFiles struct {
-	// Cert holds this node's certificate, followed by the certificate chain. The certificate must
-	// be issued for the host of the node's raft address. Key holds the certificate's private key.
-	Cert, Key string
-	CA        string // the CA that signs the certificates of all nodes
-}
-
-// Load reads the files. Both ends of a stream must present a certificate signed by the CA. The
-// token handshake then follows as it does without TLS.
-func (f TLSFiles) Load() (*tls.Config, error) {
-	cert, err := tls.LoadX509KeyPair(f.Cert, f.Key)
-	if err != nil {
-		return nil, fmt.Errorf("certificate %s with key %s: %w", f.Cert, f.Key, err)
-	}
-	text, err := os.ReadFile(f.CA)
-	if err != nil {
-		return nil, err
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("no PEM certificate in %s", f.CA)
-	}
-	return &tls.Config{
-		MinVersion:   tls.VersionTLS13,
-		Certificates: []tls.Certificate{cert},
-		RootCAs:      pool,
-		ClientCAs:    pool,
-		ClientAuth:   tls.RequireAndVerifyClientCert,
-	}, nil
-}
-
-// wrapTLS adds TLS to accepted and dialled connections.
+// wrapTLS adds TLS to accepted and dialled connections. The token handshake then follows as it does
+// without TLS. Either all nodes of a cluster use TLS, or none.
 func (o *Options) wrapTLS() {
 	if o.TLS == nil {
 		return
@@ -59,7 +25,7 @@ func (o *Options) wrapTLS() {
 		if err != nil {
 			return nil, err
 		}
-		config := o.TLS.Clone()
+		config := o.TLS()
 		config.ServerName = host
 		client := tls.Client(c, config)
 		if err := client.HandshakeContext(ctx); err != nil {
@@ -72,7 +38,7 @@ func (o *Options) wrapTLS() {
 // tlsListener adds TLS to accepted connections. The TLS handshake counts towards handshakeTimeout.
 type tlsListener struct {
 	net.Listener
-	config *tls.Config
+	config func() *tls.Config
 }
 
 // Accept waits for a connection.
@@ -81,7 +47,7 @@ func (l tlsListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return tlsConn{Conn: tls.Server(c, l.config)}, nil
+	return tlsConn{Conn: tls.Server(c, l.config())}, nil
 }
 
 // tlsConn is a TLS connection that closes without sending close_notify, which could block. Every

@@ -5,8 +5,6 @@ import (
 	"crypto/tls"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -23,11 +21,7 @@ import (
 func nodeTLSConfig(t *testing.T, a *certtest.Authority, ip string) *tls.Config {
 	t.Helper()
 	cert, key := a.Node(t, ip)
-	c, err := TLSFiles{Cert: cert, Key: key, CA: a.CA}.Load()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c
+	return a.Open(t, cert, key).Mutual()
 }
 
 // TestTLSEncryptsStreams checks that a stream with TLS carries bytes both ways, and that the bytes
@@ -131,25 +125,6 @@ func mustReject(t *testing.T, a, b *Mux, address, want string) {
 	}
 }
 
-// TestTLSLoadErrorNamesFile checks that an error about a file names the file.
-func TestTLSLoadErrorNamesFile(t *testing.T) {
-	ca, dir := certtest.New(t), t.TempDir()
-	cert, key := ca.Node(t, "127.0.0.1")
-	at := func(name string) string { return filepath.Join(dir, name) }
-	if err := os.WriteFile(at("empty"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for _, f := range []TLSFiles{
-		{at("none"), key, ca.CA}, {cert, at("none"), ca.CA}, {cert, key, at("none")},
-		{at("empty"), key, ca.CA}, {cert, at("empty"), ca.CA}, {cert, key, at("empty")},
-	} {
-		if _, err := f.Load(); err == nil || (!strings.Contains(err.Error(), at("none")) &&
-			!strings.Contains(err.Error(), at("empty"))) {
-			t.Errorf("%+v: %v", f, err)
-		}
-	}
-}
-
 // openTLS opens a Mux on n, or on TCP if n is nil. It also returns its address and a function that
 // reports the raw bytes received.
 func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Mux, string, func() string) {
@@ -166,12 +141,16 @@ func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Mux, stri
 	}
 	self := Member{ID: id, Raft: l.Addr().String(), HTTP: "127.0.0.1:1"}
 	tap := &recordingListener{Listener: l}
+	var config func() *tls.Config
+	if c != nil {
+		config = c.Clone
+	}
 	p, err := New(Options{
 		Self:     self,
 		Token:    "secret",
 		Listener: tap,
 		Dial:     dial,
-		TLS:      c,
+		TLS:      config,
 		ClusterID: func() [16]byte {
 			return [16]byte{}
 		},

@@ -100,6 +100,33 @@ groups:
           summary: "{{ $labels.instance }} can store only {{ $value | humanize1024 }}B more."
           description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See queen docs troubleshoot.
 
+      # The node decides when a certificate is expiring, because that depends on its lifetime.
+      - alert: QueenCertificateExpiring
+        expr: queen_tls_expiry_timestamp_seconds - time() > 0 and queen_tls_expiring == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.port }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          description: Run queen status, which names the file. Replace it; the node needs no restart.
+
+      - alert: QueenCertificateExpired
+        expr: queen_tls_expiry_timestamp_seconds <= time()
+        labels:
+          severity: critical
+        annotations:
+          summary: "The {{ $labels.port }} certificate of {{ $labels.instance }} has expired."
+          description: Run queen status, which names the file. Replace it; the node needs no restart.
+
+      - alert: QueenCertificateNotReloaded
+        expr: queen_tls_reload_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the new files of its {{ $labels.port }} certificate."
+          description: Run queen status, and correct the files before the node restarts.
+
       - alert: QueenMetricsIncomplete
         expr: max by (job) (queen_metrics_incomplete) == 1
         for: 15m

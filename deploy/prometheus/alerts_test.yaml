@@ -487,6 +487,52 @@ tests:
               summary: Records of queue orders were removed before they were mirrored.
               description: The manifests list them as lost. Set retentionSinkHold or a longer retention.
 
+  - name: a certificate alerts before and after it expires, unless it is short-lived or was renewed
+    interval: 1m
+    input_series:
+      - series: queen_tls_expiry_timestamp_seconds{job="queen", instance="n1", port="raft"}
+        values: 3600x69 9000000x20
+      - series: queen_tls_expiring{job="queen", instance="n1", port="raft"}
+        values: 1x69 0x20
+      - series: queen_tls_expiry_timestamp_seconds{job="queen", instance="n1", port="client"}
+        values: 86400x90
+      - series: queen_tls_expiring{job="queen", instance="n1", port="client"}
+        values: 0x90
+    alert_rule_test:
+      - alertname: QueenCertificateExpiring
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, instance: n1, port: raft}
+            exp_annotations:
+              summary: The raft certificate of n1 expires in 30m 0s.
+              description: Run queen status, which names the file. Replace it; the node needs no restart.
+      - {alertname: QueenCertificateExpired, eval_time: 59m, exp_alerts: []}
+      - {alertname: QueenCertificateExpiring, eval_time: 61m, exp_alerts: []}
+      - alertname: QueenCertificateExpired
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen, instance: n1, port: raft}
+            exp_annotations:
+              summary: The raft certificate of n1 has expired.
+              description: Run queen status, which names the file. Replace it; the node needs no restart.
+      - {alertname: QueenCertificateExpired, eval_time: 80m, exp_alerts: []}
+      - {alertname: QueenCertificateExpiring, eval_time: 80m, exp_alerts: []}
+
+  - name: a broken renewal alerts, but not a key that follows its certificate within minutes
+    interval: 1m
+    input_series:
+      - series: queen_tls_reload_failing{job="queen", instance="n1", port="client"}
+        values: 0 1x2 0x5 1x10
+    alert_rule_test:
+      - {alertname: QueenCertificateNotReloaded, eval_time: 3m, exp_alerts: []}
+      - alertname: QueenCertificateNotReloaded
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, instance: n1, port: client}
+            exp_annotations:
+              summary: n1 cannot use the new files of its client certificate.
+              description: Run queen status, and correct the files before the node restarts.
+
   - name: a registered sink that no node runs alerts, and its loss alerts until it is acknowledged
     interval: 1m
     input_series:

@@ -4739,6 +4739,9 @@ components:
       description: Cause identifies a kind of Problem. Scripts may branch on it.
       type: string
       enum:
+        - certificate_expired
+        - certificate_expiring
+        - certificate_reload
         - other_cluster
         - forming
         - restored
@@ -4798,6 +4801,8 @@ components:
         - future_start
         - compacted_topic_not_mirrored
         - compacted_topic_large
+        - settings_differ
+        - unmatched_pattern
     console.Column:
       description: Column is a typed column of a queue.
       type: object
@@ -5925,6 +5930,9 @@ components:
           type: integer
           format: int64
         maxWindowMs: {description: the option sinkMaxWindowMs, type: integer, format: int64}
+        nextByNameOnly:
+          description: NextByNameOnly means that the next queue with this name gets ByNameOnly. Until then, a pattern selects the name, so that the lake lists what the delete of a mirrored topic has lost.
+          type: boolean
         since:
           description: Since is when Enabled or ByNameOnly last changed, and Changed is when any field above did. Both are on the log clock, in microseconds since the epoch.
           type: integer

@@ -22,6 +22,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/sink/status"
+	"queen/internal/tlsfiles"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
@@ -61,6 +62,9 @@ type Options struct {
 	// LakeDir, if not "", is the absolute path of a directory that has the objects of the default
 	// tenant's bucket as files.
 	LakeDir string
+	// Settings are compared with those of the other nodes.
+	Settings     []config.SharedValue
+	Certificates []*tlsfiles.Reloader // of this node's ports
 }
 
 // Console implements api.Console. It is safe for concurrent use.

@@ -94,6 +94,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"Add this node with `queen cluster add`, or stop it.", ""},
 	{CauseRaftToken, SeverityError, "Wrong token", "The other nodes reject this node's token",
 		"Give every node the same QUEEN_RAFT_TOKEN, and restart this node.", ""},
+	certificateExpired,
 	{CauseLostQuorum, SeverityError, "No quorum", "The cluster has lost its quorum",
 		"Nothing can be pushed, consumed or mirrored. Start the missing nodes, or repair the network between them. " +
 			"Only if they are gone for good, recover the cluster (docs/recovery.md).", "#lost-quorum"},
@@ -190,6 +191,9 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"faster one. Restarting a slow leader makes another node the leader.", "#disk-slow"},
 	{CauseDiskFilling, SeverityWarning, "Disk filling", "A disk will soon be full", freeDiskAdvice, "#disk-filling-up"},
 	{CauseDiskLow, SeverityWarning, "Disk low", "A disk is nearly full", freeDiskAdvice, "#disk-filling-up"},
+	certificateReload,
+	certificateExpiring,
+	settingsDiffer,
 	{CauseStuckGroup, SeverityWarning, "Stuck group", "A consumer group is stuck",
 		"Check that its consumers run, and read their logs. `queen group describe %[2]s` shows where they " +
 			"stopped. If the group is no longer used, run `queen group delete %[2]s --queue %[1]s`.",
@@ -233,9 +237,10 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 		"A table cannot have a window that is JSONL or spans two days, so read those windows from the lake " +
 			"(docs/iceberg.md). An operator clears this problem with `%s`.", "#records-missing-from-the-lake"},
 	{CauseMissingQueue, SeverityWarning, "Missing queue", "The settings name a queue that does not exist",
-		"Mirroring begins with the first push to the queue. If the queue should already exist, check the " +
-			"spelling of its name in the settings.",
-		""},
+		"Mirroring begins with the first push to the queue. If the queue should already exist, correct the " +
+			"spelling of its name in the settings. " + misspellingAdvice,
+		"#queue-or-pattern-not-found"},
+	unmatchedPattern,
 }, settingsCauses)
 
 // kafkaAdvice replaces the advice of a cause if the affected group is a Kafka group.

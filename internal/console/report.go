@@ -14,6 +14,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/sink/status"
+	"queen/internal/tlsfiles"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/window"
@@ -35,6 +36,9 @@ type nodeReport struct {
 	Sinks  []sinkReport
 	Damage []raftnode.Damage
 	Peers  []raftnode.Finding
+	// Settings has digests of secrets, which must not be copied to a response or a log.
+	Settings     []config.SharedValue
+	Certificates []tlsfiles.Status
 	// Key identifies the node's encryption key, and points to 0 if the node has no key. Key is nil
 	// if the node did not respond, or runs an older version.
 	Key *encryption.Fingerprint
@@ -113,6 +117,10 @@ func (c *Console) report(all bool) nodeReport {
 		DiskReserveBytes:         raft.Disk.Reserve,
 		DiskGrowthBytesPerSecond: raft.Disk.GrowthPerSecond,
 	}}
+	r.Settings = c.opts.Settings
+	for _, files := range c.opts.Certificates {
+		r.Certificates = append(r.Certificates, files.Status())
+	}
 	r.Damage = raft.Damage[:min(len(raft.Damage), maxProblemQueues)]
 	r.Peers = c.opts.Broker.Node().Findings()
 	r.Key = new(c.opts.Key)

@@ -77,6 +77,9 @@ func (c *Console) snapshot() *snapshot {
 		}
 		c.latest.addLakes(check, reports, now, stale)
 		c.latest.addProblems(c.settingsProblems(reports))
+		c.latest.addProblems(c.patternProblems(reports))
+		c.latest.addProblems(agreementProblems(reports))
+		c.latest.addProblems(certificateProblems(reports))
 		c.latest.addQueueProblems(c.consumers.problems())
 		c.latest.taken = c.opts.Now()
 	}

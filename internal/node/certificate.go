@@ -1,73 +1,90 @@
 package node
 
 import (
-	"bytes"
-	"crypto/tls"
 	"fmt"
-	"slices"
-	"sync"
-	"sync/atomic"
+	"net"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"queen/internal/config"
 	"queen/internal/logline"
+	"queen/internal/tlsfiles"
 )
 
-// certCheckInterval is the minimum time between two reads of the certificate files.
-const certCheckInterval = time.Second
-
-// certReloader provides the certificate of the HTTP ports. A handshake rereads the certificate and
-// key files, at most once a second. Rereading works no matter how the files are replaced. While the
-// files are unusable, for example when only one of the two has been updated, the previous
-// certificate stays in use.
-type certReloader struct {
-	opts    Options
-	current atomic.Pointer[tls.Certificate]
-
-	mu        sync.Mutex // held while the files are read; other handshakes do not wait for it
-	checked   time.Time
-	lastError string // so that each failure is logged once
-}
-
-// newTLSConfig returns the TLS configuration of the HTTP ports, or nil if TLS is off.
-func newTLSConfig(opts Options) (*tls.Config, error) {
-	if opts.Config.Security.TLSCert == "" {
+// openClientTLS loads the certificate of the client, proxy and Kafka ports. It returns nil if TLS is off.
+func openClientTLS(c config.Config, now func() time.Time, log zerolog.Logger) (*tlsfiles.Reloader, error) {
+	if c.Security.TLSCert == "" {
 		return nil, nil
 	}
-	r := &certReloader{opts: opts}
-	if err := r.load(); err != nil {
-		return nil, err
-	}
-	return &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}, GetCertificate: r.get}, nil
-}
-
-func (r *certReloader) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-	if !r.mu.TryLock() {
-		return r.current.Load(), nil
-	}
-	defer r.mu.Unlock()
-	if r.opts.Now().Sub(r.checked) >= certCheckInterval {
-		if err := r.load(); err != nil && err.Error() != r.lastError {
-			r.lastError = err.Error()
-			log := logline.Named(r.opts.Log, "http")
-			log.Warn().Err(err).Msg("cannot reload the TLS certificate, keeping the previous one")
-		}
-	}
-	return r.current.Load(), nil
-}
-
-// load reads the files and makes their certificate current. The caller holds mu.
-func (r *certReloader) load() error {
-	r.checked = r.opts.Now()
-	files := r.opts.Config.Security
-	cert, err := tls.LoadX509KeyPair(files.TLSCert, files.TLSKey)
+	r, err := tlsfiles.Open(tlsfiles.Options{Cert: c.Security.TLSCert, Key: c.Security.TLSKey, Now: now, Log: log})
 	if err != nil {
-		return fmt.Errorf("load QUEEN_TLS_CERT=%s and QUEEN_TLS_KEY=%s: %w", files.TLSCert, files.TLSKey, err)
+		return nil, fmt.Errorf("load QUEEN_TLS_CERT and QUEEN_TLS_KEY: %w", err)
 	}
-	r.lastError = ""
-	if old := r.current.Swap(&cert); old == nil || !slices.EqualFunc(old.Certificate, cert.Certificate, bytes.Equal) {
-		log := logline.Named(r.opts.Log, "http")
-		log.Info().Str("file", files.TLSCert).Str("expires", cert.Leaf.NotAfter.Format(time.RFC3339)).
-			Msg("loaded TLS certificate")
+	return r, nil
+}
+
+// openRaftTLS is openClientTLS for the connections between nodes.
+func openRaftTLS(c config.Config, now func() time.Time, log zerolog.Logger) (*tlsfiles.Reloader, error) {
+	if c.Cluster == nil || c.Cluster.TLS.Cert == "" {
+		return nil, nil
 	}
-	return nil
+	files := c.Cluster.TLS
+	host, _, _ := net.SplitHostPort(c.Cluster.Self.Raft) // "" if QUEEN_RAFT_PEERS does not list this node
+	r, err := tlsfiles.Open(tlsfiles.Options{
+		Cert: files.Cert, Key: files.Key, CA: files.CA, Host: host, Now: now, Log: log,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("load raft TLS files (QUEEN_RAFT_TLS_*): %w", err)
+	}
+	return r, nil
+}
+
+// openCertificates loads the certificates of all ports, and keeps them current until the node stops.
+func (n *Node) openCertificates() error {
+	log := logline.Named(n.opts.Log, "tls")
+	client, err := openClientTLS(n.opts.Config, n.opts.Now, log)
+	if err != nil {
+		return err
+	}
+	if client != nil {
+		n.watchCertificate("client", client)
+		n.tls = client.Server()
+		n.tls.NextProtos = []string{"http/1.1"}
+	}
+	raft, err := openRaftTLS(n.opts.Config, n.opts.Now, log)
+	if raft != nil {
+		n.watchCertificate("raft", raft)
+		n.raftTLS = raft.Mutual
+	}
+	return err
+}
+
+// watchCertificate reloads the files of a port, and reports them in the status and the metrics.
+func (n *Node) watchCertificate(port string, r *tlsfiles.Reloader) {
+	n.certificates = append(n.certificates, r)
+	n.serving.Go(func() { r.Run(n.stopping) })
+	register := func(name, help string, value func() float64) {
+		opts := prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"port": port}}
+		n.portMetrics.MustRegister(prometheus.NewGaugeFunc(opts, value))
+	}
+	register("queen_tls_expiry_timestamp_seconds",
+		"Unix time at which the port's certificate expires, or the one in its chain or CA file that has to be "+
+			"renewed first. The port is raft, or client, which includes the proxy and Kafka ports.",
+		func() float64 { return float64(r.Status().NotAfter.Unix()) })
+	register("queen_tls_expiring",
+		"1 if the port's certificate has expired or expires within two weeks. "+
+			"For a lifetime of up to a week, only its last quarter counts. Alert on this.",
+		func() float64 { return gaugeOf(r.Status().Expiring) })
+	register("queen_tls_reload_failing",
+		"1 if the port's TLS files are unusable, so that the previous ones stay in use until a restart.",
+		func() float64 { return gaugeOf(r.Status().ReloadError != "") })
+}
+
+func gaugeOf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }

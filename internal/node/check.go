@@ -19,6 +19,7 @@ import (
 	"queen/broker"
 	"queen/internal/config"
 	"queen/internal/sink"
+	"queen/internal/tlsfiles"
 	"queen/upload/s3client"
 )
 
@@ -62,30 +63,44 @@ const needsSettings = "this check needs a setting that is missing or invalid"
 // is running.
 func Check(ctx context.Context, c config.Config, invalid config.Errors, now func() time.Time) (results []CheckResult) {
 	// add runs a check, unless a setting whose name has this prefix is invalid.
-	add := func(name, settings, detail string, check func() error) {
+	add := func(name, settings string, check func(name string) CheckResult) {
 		if invalid.Concern(func(setting string) bool { return strings.HasPrefix(setting, settings) }) {
 			results = append(results, skipCheck(name, needsSettings))
 		} else {
-			results = append(results, resultOf(name, detail, check()))
+			results = append(results, check(name))
 		}
 	}
-	add("data directory", "QUEEN_DISK_RESERVE_MB", c.Dir+" is writable and has free space", func() error {
+	add("data directory", "QUEEN_DISK_RESERVE_MB", func(name string) CheckResult {
 		_, err := broker.IsNewDir(vfs.Default, c.Dir)
-		return cmp.Or(checkDir(c.Dir, c.Limits.DiskReserve), err)
+		err = cmp.Or(checkDir(c.Dir, c.Limits.DiskReserve), err)
+		return resultOf(name, c.Dir+" is writable and has free space", err)
 	})
 	if c.Security.TLSCert != "" {
-		add("TLS", "QUEEN_TLS_", c.Security.TLSCert+" matches its key", func() error {
-			_, err := newTLSConfig(Options{Config: c, Now: now, Log: zerolog.Nop()})
-			return err
+		add("TLS", "QUEEN_TLS_", func(name string) CheckResult {
+			files, err := openClientTLS(c, now, zerolog.Nop())
+			return certificateResult(name, files, err)
 		})
 	}
 	if c.Cluster != nil && c.Cluster.TLS.Cert != "" {
-		add("TLS between nodes", "QUEEN_RAFT_TLS_", c.Cluster.TLS.Cert+" matches its key", func() error {
-			_, err := clusterOptions(c, nil)
-			return err
+		add("TLS between nodes", "QUEEN_RAFT_TLS_", func(name string) CheckResult {
+			files, err := openRaftTLS(c, now, zerolog.Nop())
+			return certificateResult(name, files, err)
 		})
 	}
 	return append(results, checkSink(ctx, c, invalid)...)
+}
+
+// certificateResult fails for an expired certificate, and warns of one that expires soon. err is the
+// error of loading the files.
+func certificateResult(name string, files *tlsfiles.Reloader, err error) CheckResult {
+	if err != nil {
+		return resultOf(name, "", err)
+	}
+	s := files.Status()
+	if s.Expiring {
+		return CheckResult{Name: name, Warning: !s.Expired, Detail: s.String() + ": renew it"}
+	}
+	return resultOf(name, "the key matches, and "+s.String(), nil)
 }
 
 // checkSink checks the bucket, and then the lake in that bucket.

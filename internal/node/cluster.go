@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"strconv"
 
@@ -51,9 +50,8 @@ func (n *Node) openBroker(ctx context.Context) error {
 		if err != nil {
 			return listenError(c.Listen, "QUEEN_RAFT_LISTEN", err)
 		}
-		if opts.Cluster, err = clusterOptions(n.opts.Config, l); err != nil {
-			return errors.Join(err, l.Close())
-		}
+		opts.Cluster = clusterOptions(n.opts.Config, l)
+		opts.Cluster.TLS = n.raftTLS
 		opts.Cluster.Failures = n.newAuthGuard("raft", peer.MaxHandshakes)
 	}
 	b, err := broker.New(opts)
@@ -67,7 +65,7 @@ func (n *Node) openBroker(ctx context.Context) error {
 	return b.Open(ctx)
 }
 
-func clusterOptions(c config.Config, l net.Listener) (*broker.Cluster, error) {
+func clusterOptions(c config.Config, l net.Listener) *broker.Cluster {
 	out := &broker.Cluster{
 		Self:     peerMember(c.Cluster.Self),
 		Token:    c.Cluster.Token.Reveal(),
@@ -78,14 +76,7 @@ func clusterOptions(c config.Config, l net.Listener) (*broker.Cluster, error) {
 	for _, p := range c.Cluster.Peers {
 		out.InitialVoters = append(out.InitialVoters, peerMember(p))
 	}
-	if t := c.Cluster.TLS; t != (config.TLS{}) {
-		tlsConfig, err := peer.TLSFiles{Cert: t.Cert, Key: t.Key, CA: t.CA}.Load()
-		if err != nil {
-			return nil, fmt.Errorf("load raft TLS files (QUEEN_RAFT_TLS_*): %w", err)
-		}
-		out.TLS = tlsConfig
-	}
-	return out, nil
+	return out
 }
 
 func peerMember(p config.Peer) peer.Member {

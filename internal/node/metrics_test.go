@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"queen/internal/sink/status"
+	"queen/internal/testutil/certtest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -31,6 +32,14 @@ func TestDocMetrics(t *testing.T) {
 	for _, name := range []string{"go_goroutines", "process_cpu_seconds_total"} {
 		if !strings.Contains(scrape, "\n"+name+" ") {
 			t.Errorf("the scrape has no %s", name)
+		}
+	}
+
+	cert, key := certtest.New(t).Node(t, "127.0.0.1")
+	secured, _ := openNode(t, t.TempDir(), "QUEEN_TLS_CERT="+cert, "QUEEN_TLS_KEY="+key)
+	for line := range strings.Lines(getOverTLS(t, secured.URL()+"/metrics/prometheus")) {
+		if strings.Contains(line, "queen_tls_") {
+			scrape += line
 		}
 	}
 

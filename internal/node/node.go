@@ -34,6 +34,7 @@ import (
 	"queen/internal/controlplane"
 	"queen/internal/fdlimit"
 	"queen/internal/logline"
+	"queen/internal/tlsfiles"
 )
 
 // Version is the version of this program, as /health shows it. The sink has a separate version,
@@ -109,7 +110,9 @@ type Node struct {
 	controlPlane *controlplane.Store // nil: the proxy is off
 	quotas       *quota.Limiter
 
-	authMetrics *prometheus.Registry // counts the failed authentications on all ports
+	raftTLS      func() *tls.Config   // nil if TLS between nodes is off
+	certificates []*tlsfiles.Reloader // of the ports with TLS
+	portMetrics  *prometheus.Registry // the failed authentications and the certificates of all ports
 }
 
 // New returns a node that is not open yet. It does no I/O.
@@ -138,7 +141,7 @@ func New(o Options) (*Node, error) {
 		key:         key,
 		ready:       make(chan struct{}),
 		stopping:    make(chan struct{}),
-		authMetrics: prometheus.NewRegistry(),
+		portMetrics: prometheus.NewRegistry(),
 	}, nil
 }
 
@@ -170,7 +173,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	for _, w := range n.opts.Config.Warnings {
 		n.opts.Log.Warn().Str(logline.Component, "boot").Msg(w)
 	}
-	if n.tls, err = newTLSConfig(n.opts); err != nil {
+	if err := n.openCertificates(); err != nil {
 		return err
 	}
 	// Bind first, so that a port conflict is reported and /livez responds before the log is
@@ -301,7 +304,7 @@ func (n *Node) newHandler(svc *service.Service, security api.Security) (*api.Han
 		o.Tables = n.sink
 		o.Gatherers = []prometheus.Gatherer{n.sink}
 	}
-	o.Gatherers = append(o.Gatherers, n.console, n.processMetrics(), n.authMetrics)
+	o.Gatherers = append(o.Gatherers, n.console, n.processMetrics(), n.portMetrics)
 	o.Security = security
 	return api.New(o)
 }
@@ -314,6 +317,9 @@ func (n *Node) newConsole() *console.Console {
 		Ready:   n.ready,
 		Key:     n.key.Fingerprint(),
 		LakeDir: n.opts.LakeDir,
+
+		Settings:     n.opts.Config.SharedValues(),
+		Certificates: n.certificates,
 	}
 	if n.sink != nil {
 		o.Sinks = n.sink

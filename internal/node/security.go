@@ -63,7 +63,7 @@ func (n *Node) newAuthGuard(port string, connections int) *authfail.Guard {
 	})
 	register := func(name, help string, value func() int64) {
 		opts := prometheus.CounterOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"port": port}}
-		n.authMetrics.MustRegister(prometheus.NewCounterFunc(opts, func() float64 { return float64(value()) }))
+		n.portMetrics.MustRegister(prometheus.NewCounterFunc(opts, func() float64 { return float64(value()) }))
 	}
 	register("queen_auth_failures_total",
 		"Authentications that failed because a token, key or certificate was missing or invalid. "+

@@ -2,14 +2,12 @@ package node
 
 import (
 	"crypto/ed25519"
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,9 +18,6 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/service"
-	"queen/internal/config"
-	"queen/internal/logline"
-	"queen/internal/testutil/certtest"
 	"queen/stages/record"
 )
 
@@ -308,41 +303,6 @@ func TestDefaultsKeepWebPagesOut(t *testing.T) {
 		page.with(headers...).expect(t, 403, "POST", "/api/v1/configure", `{"queue":"q"}`)
 	}
 	page.with("Host: queen.example").expect(t, 404, "GET", "/api/v1/resources/queues/q", "")
-}
-
-func TestCertificateIsReloaded(t *testing.T) {
-	ca := certtest.New(t)
-	cert, key := ca.Node(t, "old")
-	newCert, newKey := ca.Node(t, "new")
-	now := time.Unix(1, 0)
-	logs := &logBuffer{}
-	opts := Options{
-		Config: config.Config{Security: config.Security{TLSCert: cert, TLSKey: newKey}},
-		Now:    func() time.Time { return now },
-		Log:    logline.New(logs, false, time.Now),
-	}
-	if _, err := newTLSConfig(opts); err == nil {
-		t.Error("started with the key of another certificate")
-	}
-	opts.Config.Security.TLSKey = key
-	server, err := newTLSConfig(opts)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, step := range []struct{ from, to, want string }{{newCert, cert, "old"}, {newKey, key, "new"}} {
-		if err := os.Rename(step.from, step.to); err != nil {
-			t.Fatal(err)
-		}
-		for range 2 {
-			now = now.Add(certCheckInterval)
-			if got, _ := server.GetCertificate(&tls.ClientHelloInfo{}); got.Leaf.DNSNames[0] != step.want {
-				t.Errorf("serving %s, want %s", got.Leaf.DNSNames, step.want)
-			}
-		}
-	}
-	if text := logs.String(); strings.Count(text, "cannot reload") != 1 || strings.Count(text, "loaded TLS") != 2 {
-		t.Errorf("log:\n%s", text)
-	}
 }
 
 // After DNS rebinding, a web page can send a GET without an Origin header, so the node must check

@@ -92,6 +92,21 @@ var table = []mutation{
 		wantMessage: `the assignment of kept: got "UNKNOWN_MEMBER_ID"`,
 	},
 	{
+		invariant: health, description: "the delete of a paused compacted topic hides what the lake lacks",
+		file: "broker/service/delete.go", from: "CountsMirroredTopic: true,", to: "",
+		pkg: "internal/node", test: "TestDeleteOfAPausedTopicHidesNoLoss", wantMessage: `delete: got "ok ok`,
+	},
+	{
+		invariant: health, description: "nodes with different settings are not reported",
+		file: "internal/console/agreement.go", from: "len(settled) < 2", to: "len(settled) < 3",
+		pkg: "internal/console", test: "TestDifferentSettingsNameTheOddNodes", wantMessage: "one odd node",
+	},
+	{
+		invariant: health, description: "a certificate that the peers would reject replaces one that works",
+		file: "internal/tlsfiles/tlsfiles.go", from: "err != nil && r.verify(old) == nil", to: "false",
+		pkg: "internal/tlsfiles", test: "TestBrokenRenewalKeepsThePreviousFiles", wantMessage: "unknown authority",
+	},
+	{
 		invariant: tables, description: "a publisher that is out of date may write the table's entry",
 		file: "iceberg/publisher.go", from: "Expect:   new(s.entryVersion),", to: "Expect: nil,",
 		pkg: "iceberg", test: "TestStalePublisherWritesTheSameBytes",

@@ -14,11 +14,16 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"queen/internal/tlsfiles"
 )
 
 // Authority signs certificates.
 type Authority struct {
-	CA   string // path of the CA certificate
+	CA string // path of the CA certificate
+	// NotBefore and NotAfter are the dates of the certificates that are issued from now on.
+	NotBefore, NotAfter time.Time
+
 	dir  string
 	key  *ecdsa.PrivateKey
 	cert *x509.Certificate
@@ -27,7 +32,14 @@ type Authority struct {
 // New creates a certificate authority. Its files are removed when the test ends.
 func New(t *testing.T) *Authority {
 	t.Helper()
-	a := &Authority{dir: t.TempDir(), key: newKey(t)}
+	return NewUntil(t, time.Unix(1<<32, 0))
+}
+
+// NewUntil is New for a CA that expires at notAfter.
+func NewUntil(t *testing.T, notAfter time.Time) *Authority {
+	t.Helper()
+	// The clock of a synctest bubble starts in 2000.
+	a := &Authority{NotBefore: time.Unix(0, 0), NotAfter: notAfter, dir: t.TempDir(), key: newKey(t)}
 	der := a.sign(t, &x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign},
 		&a.key.PublicKey)
 	a.CA = a.write(t, "ca.pem", "CERTIFICATE", der)
@@ -39,7 +51,7 @@ func New(t *testing.T) *Authority {
 }
 
 // Node issues a certificate for a host name or IP address and returns the paths of the certificate
-// and its key.
+// and its key. Another call for the same host replaces these files.
 func (a *Authority) Node(t *testing.T, host string) (cert, key string) {
 	t.Helper()
 	k := newKey(t)
@@ -59,6 +71,16 @@ func (a *Authority) Node(t *testing.T, host string) (cert, key string) {
 	return a.write(t, host+".pem", "CERTIFICATE", signed), a.write(t, host+"-key.pem", "EC PRIVATE KEY", der)
 }
 
+// Open loads a certificate and its key for mutual TLS with this CA.
+func (a *Authority) Open(t *testing.T, cert, key string) *tlsfiles.Reloader {
+	t.Helper()
+	r, err := tlsfiles.Open(tlsfiles.Options{Cert: cert, Key: key, CA: a.CA, Now: time.Now})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
 func newKey(t *testing.T) *ecdsa.PrivateKey {
 	t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -72,8 +94,8 @@ func (a *Authority) sign(t *testing.T, c *x509.Certificate, key *ecdsa.PublicKey
 	t.Helper()
 	c.SerialNumber = big.NewInt(1)
 	c.Subject = pkix.Name{CommonName: "queen"}
-	c.NotBefore = time.Unix(0, 0)
-	c.NotAfter = time.Unix(1<<32, 0) // the clock of a synctest bubble starts in 2000
+	c.NotBefore = a.NotBefore
+	c.NotAfter = a.NotAfter
 	parent := a.cert
 	if parent == nil {
 		parent = c

@@ -1,0 +1,99 @@
+package node
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/broker/api"
+	"queen/internal/console"
+)
+
+// freeAddresses returns different addresses on which nothing listens.
+func freeAddresses(t *testing.T, n int) (addresses []string) {
+	t.Helper()
+	for range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		addresses = append(addresses, l.Addr().String())
+	}
+	return addresses
+}
+
+// The test is not parallel, so that no other test takes the addresses.
+func TestEveryNodeNamesTheNodeWithOtherSettings(t *testing.T) {
+	f := newHealthFixture(t)
+	now := func() time.Time { return time.Now().Add(time.Duration(f.skipped.Load())) }
+	raft := freeAddresses(t, 3)
+	peers := fmt.Sprintf("QUEEN_RAFT_PEERS=1=%s/a:1,2=%s/a:2,3=%s/a:3", raft[0], raft[1], raft[2])
+	var nodes []*Node
+	for i, settings := range [][]string{
+		{"QUEEN_S3_QUEUES=clicks,orders", "QUEEN_S3_ALIGN=hourly"},
+		{"QUEEN_S3_FORMAT=jsonl", "QUEEN_S3_SSE=kms", "QUEEN_ENCRYPTION_KEY=" + strings.Repeat("ab", 32)},
+		{"QUEEN_S3_MEMORY_MB=100"},
+	} {
+		settings = append(settings, peers, fmt.Sprint("QUEEN_RAFT_NODE_ID=", i+1), "QUEEN_RAFT_LISTEN="+raft[i],
+			"QUEEN_RAFT_TOKEN=hunter2", "QUEEN_S3_SHUTDOWN_GRACE_MS=100")
+		n, _ := openNodeWithClock(t, t.TempDir(), now, f.sink(settings...)...)
+		nodes = append(nodes, n)
+	}
+	for _, n := range nodes {
+		<-n.ready
+	}
+	f.skipped.Add(int64(3 * time.Minute))
+	const want = `QUEEN_ENCRYPTION_KEY is one secret on node 2, and another on nodes 1, 3. ` +
+		`QUEEN_S3_FORMAT is "jsonl" on node 2, and "parquet" on nodes 1, 3. ` +
+		`QUEEN_S3_SSE is "aws:kms" on node 2, and not set on nodes 1, 3.`
+	for _, f.node = range nodes {
+		var body string
+		waitUntil(t, "the status says: "+want, func() bool {
+			var overview console.Overview
+			body = f.call(200, "GET", api.ConsolePath+"overview", "")
+			return json.Unmarshal([]byte(body), &overview) == nil &&
+				slices.ContainsFunc(overview.Problems, func(p console.Problem) bool {
+					return p.Detail == want && slices.Equal(p.Nodes, []int{2})
+				})
+		})
+		if regexp.MustCompile(`[0-9a-f]{64}`).MatchString(body) {
+			t.Errorf("the status has a key or its digest: %s", body)
+		}
+	}
+}
+
+func TestAdviceForAMisspelledPatternCompletesTheLake(t *testing.T) {
+	t.Parallel()
+	f, _ := newHourFixture(t)
+	f.restart(f.sink("QUEEN_S3_QUEUES=odrer*,click*", "QUEEN_S3_START=latest")...)
+	f.await(0, "") // there is no queue yet
+	f.push()
+	p := f.await(time.Second, "unmatched_pattern []").Problems[0]
+	if !strings.HasPrefix(p.Detail, "No queue matches `odrer*`.") {
+		t.Errorf("the detail is %q", p.Detail)
+	}
+	start := regexp.MustCompile(`QUEEN_S3_START=\w+`).FindString(p.Advice)
+	f.restart(f.sink("QUEEN_S3_QUEUES=order*,click*", start, "QUEEN_S3_START=latest")...)
+	f.awaitComplete("orders")
+	f.expectWindows("orders", "parquet 1")
+	f.await(0, "")
+}
+
+func TestRegularExpressionOfATenantIsRefused(t *testing.T) {
+	f := openProxy(t, t.TempDir())
+	defer f.close()
+	f.provision("acme")
+	const settings = `{"endpoint":"http://127.0.0.1:1","region":"r","bucket":"b","accessKey":"a","secretKey":"hunter2",
+		"queues":".*","enabled":%t}`
+	response := f.control("PUT", "clusters/acme/s3", fmt.Sprintf(settings, true))
+	if !strings.Contains(response.body, "write `*`") {
+		t.Errorf("the response is %s", response.body)
+	}
+	f.control("PUT", "clusters/acme/s3", fmt.Sprintf(settings, false)).expect("200")
+}
