@@ -57,8 +57,8 @@ func (c *Console) patternProblems(reports []nodeReport) problemSet {
 			return slices.ContainsFunc(queues, matches)
 		})
 		if len(queues) > 0 && len(unmatched) > 0 {
-			p := newProblem(CauseUnmatchedPattern, "No queue matches `%s`. There are %d queue(s), such as %.256q.",
-				strings.Join(unmatched, "` or `"), len(queues), queues[0].Name)
+			p := newProblem(CauseUnmatchedPattern, "No queue matches `%s`. One that exists is %.256q.",
+				strings.Join(unmatched, "` or `"), queues[0].Name)
 			problems.add(p, tenant, 0, "")
 		}
 	}
