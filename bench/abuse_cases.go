@@ -116,6 +116,7 @@ func (a *abuser) nodeCases() []abuseCase {
 		{request: "POST /api/v1/system/s3/move", body: text(`{"mode":"again"}`), status: http.StatusBadRequest},
 		{request: "POST /api/v1/system/s3/remirror", body: text(`{"queue":"unknown"}`), status: http.StatusBadRequest},
 		{request: "POST /api/v1/system/give-up", body: text(`{"queue":"unknown"}`), status: http.StatusBadRequest},
+		{request: "POST /api/v1/system/recovery/confirm", body: text(`{"answer":"no"}`), status: http.StatusBadRequest},
 		{request: "POST " + members + "/learners", body: text(`{}`), status: http.StatusBadRequest},
 		{request: "POST " + members + "/promote", body: text(`{"ids":[2]}`), status: http.StatusBadRequest},
 		{request: "PUT " + members + "/voters", body: text(`{"voters":[2]}`), status: http.StatusBadRequest},

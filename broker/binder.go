@@ -68,6 +68,9 @@ func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Bin
 	if b.tenantErr != nil {
 		return sinkapi.Binding{}, b.tenantErr
 	}
+	if err := b.checkRecovery(req.Spec); err != nil {
+		return sinkapi.Binding{}, err
+	}
 	if err := b.announce(ctx, req); err != nil {
 		return sinkapi.Binding{}, fmt.Errorf("announce the settings of the sink: %w", err)
 	}
@@ -81,13 +84,14 @@ func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Bin
 				binding.Fence = fence.Version
 				registered, err = r.Registrations(b.tenant)
 			}
-			return err
+			return cmp.Or(err, b.checkRecovery(spec)) // before announce, the state may have been older
 		})
 		switch r, found := registered.Match(spec); {
 		case err != nil:
 		case b.isDefault() && !registered.Covers(spec):
-			// An operator has unregistered the sink through a node that does not run it.
-			if err = b.broker.RegisterSink(ctx, record.DefaultTenant, spec); err == nil {
+			// An operator has unregistered the sink through a node that does not run it. Or the sink
+			// is about to start in a copy, which has just removed all registrations.
+			if err = b.broker.RegisterSink(ctx, record.DefaultTenant, spec); err == nil && !req.Starting {
 				b.broker.opts.Log.Warn().Str("sink", spec.Name).
 					Msg("registered the sink again, because this node still runs it: change its settings first")
 			}
@@ -108,6 +112,13 @@ func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Bin
 		}
 	}
 	return sinkapi.Binding{}, context.Cause(ctx)
+}
+
+// checkRecovery fails if a restore or a forced recovery keeps a sink from running. A sink sends no
+// request to its bucket or to Glue before it has a binding.
+func (b *binder) checkRecovery(spec sinkapi.SinkSpec) error {
+	recovery := b.broker.state.Recovery()
+	return cmp.Or(recovery.CheckConfirmed(), recovery.CheckRegistration(spec))
 }
 
 // update keeps the registration of a node's sink current.

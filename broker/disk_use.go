@@ -62,7 +62,7 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 		}
 	case command.KindTick, command.KindRetain, command.KindExpire, command.KindSweep,
 		command.KindBootstrap, command.KindUpgrade, command.KindRecover, command.KindRebind, command.KindRewind,
-		command.KindGiveUp:
+		command.KindGiveUp, command.KindConfirm:
 		use.class = essential
 	case command.KindKeepAlive:
 		// Groups expire even while the disk is full, so their consumers must be able to keep them.

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"queen/broker/peer"
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
@@ -25,6 +27,7 @@ import (
 //   - The old and the new cluster have different entries at the same log indexes, so they must
 //     never exchange raft messages. Each recovery generates a new ID, and the handshake rejects a
 //     node with another ID.
+//   - The old cluster may still run, so the new cluster is unconfirmed (state.Recovery).
 //   - A recovery that has begun is finished by the next start, whatever options that start has.
 //   - ForceRecover has no effect if the previous start also had ForceRecover.
 //
@@ -37,6 +40,12 @@ const (
 	// could by then arrive as a snapshot, and replace the only copy of this one.
 	recoveryNeeded = "diverged\n"
 )
+
+// IsRestoredDir reports whether Restore has made dir, and no node has started on it yet.
+func IsRestoredDir(disk vfs.FS, dir string) bool {
+	stage, _ := readSmallFile(disk, filepath.Join(dir, recoveryFile)) // Open reports errors
+	return stage == recoveryFromBackup
+}
 
 // rejectIfDiverged fails if this node has met another history, unless it is started for a recovery.
 func (b *Broker) rejectIfDiverged() error {

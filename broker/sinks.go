@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -17,7 +18,7 @@ import (
 
 // RegisterSink records in the log that a sink mirrors the queues in spec from now on. Queues that
 // were registered for the sink earlier stay registered (sinkapi.Registrations.Add). A repeated call
-// changes nothing.
+// changes nothing. In a copy, the error may be one of state.Recovery.CheckRegistration.
 func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.SinkSpec) error {
 	id, err := parseTenantID(tenant)
 	if err != nil {
@@ -39,9 +40,14 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.S
 	if err != nil {
 		return err
 	}
-	return b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, now record.Micros) sinkapi.Registrations {
+	var refusal error
+	err = b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, now record.Micros) sinkapi.Registrations {
+		if refusal = b.state.Recovery().CheckRegistration(spec); refusal != nil {
+			return rs
+		}
 		return rs.Add(spec, now)
 	})
+	return cmp.Or(err, refusal)
 }
 
 // registrations returns the sinks of a tenant, as this node has applied them.

@@ -62,6 +62,8 @@ type Options struct {
 	Resume func(ctx context.Context, tenant string, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error)
 	// Unregister ends the registration of a sink. It may return a RequestError.
 	Unregister func(ctx context.Context, req sinkapi.UnregisterRequest) error
+	// Confirm ends the unconfirmed state of the cluster. It may fail with a sinkapi.Refusal.
+	Confirm func(ctx context.Context, answer sinkapi.Answer) (sinkapi.ConfirmResponse, error)
 	// OverrideFetchConcurrency replaces QUEEN_S3_FETCH_CONCURRENCY on all nodes. A nil value clears
 	// the override. The function may return a RequestError.
 	OverrideFetchConcurrency func(ctx context.Context, value *int) error

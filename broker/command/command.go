@@ -45,6 +45,8 @@ const (
 	KindRebind      Kind = 20 // body: Rebind
 	KindRewind      Kind = 21 // body: Rewind
 	KindGiveUp      Kind = 22 // body: GiveUp
+	KindUnconfirm   Kind = 23 // no body: follows KindRecover, and stops sinks and retention
+	KindConfirm     Kind = 24 // body: Confirm
 )
 
 // Sizes, in bytes.
@@ -78,7 +80,7 @@ type Command struct {
 
 // isKnown reports whether this build can apply commands of this kind.
 func (k Kind) isKnown() bool {
-	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindGiveUp)
+	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindConfirm)
 }
 
 // String returns the name used in docs/internals/formats.md.
@@ -126,6 +128,10 @@ func (k Kind) String() string {
 		return "rewind"
 	case KindGiveUp:
 		return "give-up"
+	case KindUnconfirm:
+		return "unconfirm"
+	case KindConfirm:
+		return "confirm"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }

@@ -80,6 +80,17 @@ func NextKey(tx Reader, tenant [16]byte, ns, from string) (next string, ok bool,
 	return next, ok, err
 }
 
+// NextTenant returns the first tenant above the given one that has a document, live or expired.
+func NextTenant(tx Reader, after [16]byte) (next [16]byte, ok bool, err error) {
+	from := prefixEnd(append([]byte{tableDocument}, after[:]...))
+	err = tx.Scan(from, []byte{tableDocument + 1}, func(key, _ []byte) bool {
+		next = [16]byte(key[1:])
+		ok = true
+		return false
+	})
+	return next, ok, err
+}
+
 // List returns up to limit live documents whose keys have this prefix, in byte order of the keys.
 // more reports whether the result was truncated.
 func List(

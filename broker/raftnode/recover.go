@@ -46,11 +46,11 @@ func (r Recovery) Voters() ([]peer.Member, error) {
 	return voters, nil
 }
 
-// Run appends two entries: a configuration in which this node is the only member, and a recover
-// command with the given ID. It applies the whole log, including entries that may not have been
-// committed. Run then calls snapshot, which must make a durable snapshot of the state. Finally, Run
-// truncates the log. Nodes that join later therefore start from that snapshot, and never take on
-// the identity of the old cluster.
+// Run appends two entries: a configuration in which this node is the only member, and an entry that
+// sets the recovery ID and makes the cluster unconfirmed. It applies the whole log, including entries
+// that may not have been committed. Run then calls snapshot, which must make a durable snapshot of the
+// state. Finally, Run truncates the log. Nodes that join later therefore start from that snapshot, and
+// never take on the identity of the old cluster.
 //
 // After a failure or a crash, Run must be repeated before raft starts.
 func (r Recovery) Run(id [16]byte, snapshot func(SnapshotMeta) error) error {
@@ -85,7 +85,7 @@ func (r Recovery) Run(id [16]byte, snapshot func(SnapshotMeta) error) error {
 	return l.DeleteRange(first, last-1)
 }
 
-// appendEntries writes the new configuration and the recover command in a new term, and lets this
+// appendEntries writes the new configuration and the two commands in a new term, and lets this
 // node vote.
 func (r Recovery) appendEntries(l *raftlog.Log, id [16]byte) (SnapshotMeta, error) {
 	last, err := l.LastIndex()
@@ -110,6 +110,7 @@ func (r Recovery) appendEntries(l *raftlog.Log, id [16]byte) (SnapshotMeta, erro
 	}
 	entry := command.AppendCommand(command.AppendEntry(nil),
 		command.Command{Kind: command.KindRecover, Time: r.State.Now(), Body: id[:]})
+	entry = command.AppendCommand(entry, command.Command{Kind: command.KindUnconfirm, Time: r.State.Now()})
 	if err := l.StoreLogs([]*raft.Log{
 		{Index: last + 1, Term: term, Type: raft.LogConfiguration, Data: members.data},
 		{Index: last + 2, Term: term, Type: raft.LogCommand, Data: entry},

@@ -185,6 +185,11 @@ func decodeEffect(c command.Command) (effect, error) {
 	case command.KindRecover:
 		id, err := command.DecodeRecover(c.Body)
 		return recoverEffect{id: id}, err
+	case command.KindUnconfirm:
+		return unconfirmEffect{}, checkNoBody(c)
+	case command.KindConfirm:
+		body, err := command.DecodeConfirm(c.Body)
+		return confirmEffect{Confirm: body}, err
 	case command.KindPop:
 		body, err := command.DecodePop(c.Body)
 		return popEffect{Pop: body}, err

@@ -65,7 +65,9 @@ func (s *State) PrepareCleanup(cursor *CleanupCursor) (expire command.Expire, mo
 	}
 	var searches []letterSearch
 	err = s.Read(func(r *Reader) error {
-		expire.Groups, searches = cursor.visitQueues(r)
+		if !s.retentionRests() {
+			expire.Groups, searches = cursor.visitQueues(r)
+		}
 		s.entryReads.Add(1)
 		return nil
 	})
@@ -159,6 +161,9 @@ type ExpireResult struct {
 // cleanUp removes the dead letters and groups that a command names. Since the leader's search, a
 // group may have been used, and an option may have changed.
 func (tx *transaction) cleanUp(e command.Expire) (out ExpireResult, err error) {
+	if tx.s.retentionRests() {
+		return out, nil
+	}
 	ctx := tx.consumers()
 	for _, id := range e.DeadLetters {
 		letter, ok, err := consume.FindLetter(ctx, id)

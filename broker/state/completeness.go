@@ -188,6 +188,7 @@ func (s *State) Completeness(
 		}
 		return cmp.Or(startErr, pointerErr, gapsErr, recoveredErr, tableErr)
 	})
+	c.Unconfirmed = s.Recovery().Unconfirmed()
 	c.DropDue = b.Drop != 0
 	c.TableBehind = b.Table < c.Through
 	c.Through = min(c.Through, b.Table)

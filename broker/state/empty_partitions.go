@@ -41,7 +41,7 @@ func (q *queue) mayHaveEmptyPartitions() bool {
 // findEmptyPartitions returns the indexes of the first partitions that may be removed, at most
 // limit. It reads only arrays, so a million partitions take a few milliseconds.
 func (q *queue) findEmptyPartitions(reader sinkReader, limit uint64) (indexes []int, err error) {
-	if !q.mayHaveEmptyPartitions() {
+	if !q.mayHaveEmptyPartitions() || reader.s.retentionRests() {
 		return nil, nil
 	}
 	before, err := q.emptyBefore(reader)

@@ -40,6 +40,7 @@ const (
 	tableErasure         = 'e'
 	tableProducerCount   = 'n'
 	tableProducer        = 'p'
+	tableRecovery        = 'u'
 
 	formatVersion = 1
 

@@ -223,7 +223,7 @@ func (s *State) load() error {
 		}
 		s.ids.ClusterID = s.meta.clusterID
 	}
-	if err := s.loadPauses(); err != nil {
+	if err := errors.Join(s.loadPauses(), s.loadRecovery()); err != nil {
 		return err
 	}
 	for _, t := range []struct {

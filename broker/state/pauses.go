@@ -21,13 +21,18 @@ func (tx *transaction) notePause(previous record.Micros) error {
 	if previous == 0 || tx.now()-previous <= maxTTLStep {
 		return nil
 	}
-	tx.s.pauses = retention.AddPause(tx.s.pauses, retention.Span{From: previous + maxTTLStep, To: tx.now()})
+	pauses := retention.AddPause(tx.s.pauses, retention.Span{From: previous + maxTTLStep, To: tx.now()})
+	return errors.Join(tx.setPauses(pauses), tx.extendRecoveryGap(previous))
+}
+
+func (tx *transaction) setPauses(pauses []retention.Span) error {
+	tx.s.pauses = pauses
 	value := binary.AppendUvarint([]byte{formatVersion}, uint64(len(tx.s.pauses)))
 	for _, pause := range tx.s.pauses {
 		value = binary.BigEndian.AppendUint64(value, uint64(pause.From))
 		value = binary.BigEndian.AppendUint64(value, uint64(pause.To))
 	}
-	return errors.Join(tx.set([]byte{tablePauses}, value), tx.extendRecoveryGap(previous))
+	return tx.set([]byte{tablePauses}, value)
 }
 
 func (s *State) loadPauses() error {

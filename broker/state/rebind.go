@@ -175,11 +175,15 @@ func (r sinkReader) blockLease(key, reason string) (kv.Op, error) {
 
 func blockedLease(reason string) []byte { return fmt.Appendf(nil, `{"instance":%q}`, reason) }
 
-// scanEntries calls fn for each KV entry whose key has the prefix, until fn fails.
+// scanEntries calls fn for each entry of SinkNamespace whose key has the prefix, until fn fails.
 func (r sinkReader) scanEntries(prefix string, fn func(kv.Entry) error) error {
+	return r.scanNamespace(SinkNamespace, prefix, fn)
+}
+
+func (r sinkReader) scanNamespace(namespace, prefix string, fn func(kv.Entry) error) error {
 	after := ""
 	for more := true; more; {
-		op := kv.Op{NS: SinkNamespace, Key: prefix, After: &after, Limit: scanPageSize}
+		op := kv.Op{NS: namespace, Key: prefix, After: &after, Limit: scanPageSize}
 		page, err := kv.Page(r.tx, r.tenant, r.s.meta.now, r.s.meta.ttlNow, op)
 		if err != nil {
 			return err

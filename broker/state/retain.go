@@ -101,6 +101,11 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	if p.sinks, err = reader.sinksOf(q.config.Name); err != nil {
 		return p, err
 	}
+	p.before = q.removed.Below
+	p.frozen = retention.Frozen(p.sinks)
+	if reader.s.retentionRests() {
+		return p, nil
+	}
 	var end record.Micros
 	var known bool
 	if rules.Hold != "" {
@@ -112,7 +117,6 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 		return p, err
 	}
 	p.before = max(rules.Cutoff(reader.s.retentionClock(), p.sinks, end, known), q.removed.Below)
-	p.frozen = retention.Frozen(p.sinks)
 	return p, nil
 }
 

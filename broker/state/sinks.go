@@ -119,6 +119,9 @@ func (r sinkReader) sinkNames() (names []string, err error) {
 
 // sinksOf returns the sinks that cover the named queue, or have ever started to mirror it.
 func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
+	if r.s.Recovery().Removal != nil {
+		return nil, nil
+	}
 	names, err := r.sinkNames()
 	for _, name := range names {
 		s, found, err := r.readSink(name, queue)

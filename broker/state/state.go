@@ -90,7 +90,8 @@ type State struct {
 	purged  []record.QueueID // queues whose files the next Reclaim may remove
 	failed  error            // the first fatal error; never cleared
 
-	pauses []retention.Span // in which the cluster did not run (pauses.go)
+	pauses   []retention.Span         // in which the cluster did not run (pauses.go)
+	recovery atomic.Pointer[Recovery] // nil if there was none; replaced only under the write lock
 
 	coordinator *consume.Coordinator
 	owners      ownerTable

@@ -4,6 +4,7 @@ package state
 //   - A million consumer leases expire together.
 //   - A configure command ends a million delivery delays.
 //   - A sink commits a window that reports a million lost ranges of offsets (lost.go).
+//   - A copy of a cluster removes the sinks of the original (sink_removal.go).
 //
 // The remaining work is part of the state, and the leader proposes sweep commands until the work is
 // done.
@@ -18,6 +19,9 @@ type sweepEffect struct{}
 
 func (sweepEffect) apply(tx *transaction) (any, error) {
 	if err := tx.s.coordinator.Wake(tx.consumers(), maxSweep); err != nil {
+		return nil, err
+	}
+	if err := tx.continueSinkRemoval(); err != nil {
 		return nil, err
 	}
 	if next := tx.s.losses.nextSweep(); next != nil {
@@ -41,7 +45,7 @@ func (s *State) announceWork() {
 		signal(s.deleteDue)
 	}
 	isDue := len(s.losses.sweeps) > 0 || s.coordinator.IsWaking() || s.coordinator.HasExpired(s.meta.now, s.meta.ttlNow)
-	if isDue {
+	if isDue || s.Recovery().Removal != nil {
 		signal(s.sweepDue)
 	}
 }

@@ -36,7 +36,11 @@ The directory must be empty or missing, and is left as it was if the backup is t
 Afterwards, start a single node on the directory, or the first node of a new cluster. See
 "queen docs recovery restore-a-backup".
 
-` + restoreWarning
+` + restoreNextStep + "\n\n" + restoreWarning
+
+const restoreNextStep = `The restored cluster runs no sink and no retention until you confirm it.
+Start its node, and run "queen cluster confirm --original-stopped" if it replaces the original, or
+"queen cluster confirm --copy" if the original goes on running, as in a drill.`
 
 const restoreWarning = `API keys that were revoked after the backup are valid again, and tenants and accounts that were
 suspended or deleted after the backup are back. Repeat those changes before you let clients in.`
@@ -97,7 +101,7 @@ func newRestoreCommand() *cobra.Command {
 				}), progress))
 			})
 			if err == nil {
-				fmt.Fprintln(cmd.ErrOrStderr(), "warning: "+restoreWarning)
+				fmt.Fprintln(cmd.ErrOrStderr(), "warning: "+restoreWarning+"\nnext: "+restoreNextStep)
 			}
 			return err
 		}),

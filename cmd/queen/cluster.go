@@ -30,7 +30,7 @@ leave the cluster without a quorum.`
 func newClusterCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:     "cluster",
-		Short:   "List, add, promote and remove nodes",
+		Short:   "List, add, promote and remove nodes; confirm a restored cluster",
 		Long:    clusterHelp,
 		Example: "  queen cluster list\n  queen cluster add 4 --raft 10.0.0.4:7400 --http 10.0.0.4:6632",
 	}
@@ -110,6 +110,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 	}), describeRemoval, func(ids []int) (string, string, any) {
 		return http.MethodDelete, "/members/" + strconv.Itoa(ids[0]), nil
 	})
+	parent.AddCommand(newConfirmCommand(environ))
 	return parent
 }
 

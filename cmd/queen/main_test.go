@@ -80,6 +80,8 @@ func TestArguments(t *testing.T) {
 		{"push q --id=", exitUsage, "", "--id must not be empty"},
 		{"group seek g --to 2026-10-02T10:00:00", exitUsage, "", "add a time zone: 2026-10-02T10:00:00Z for UTC"},
 		{"group seek g --to +2h", exitUsage, "", "--to must be end, or a time"},
+		{"cluster confirm", exitUsage, "", "give one answer"},
+		{"cluster confirm --copy --original-stopped", exitUsage, "", "give one answer"},
 		{"cluster set-voters 1 2 2", exitUsage, "", "node 2 is given twice"},
 		{"lake verify --token t a", exitUsage, "", "--token needs --broker or QUEEN_BROKER"},
 		{"tail q --from yesterday", exitUsage, "", "use a date (2026-10-02)"},

@@ -33,7 +33,7 @@ The command closes no window. To get the newest records into the lake now, use "
 
 const waitExitHelp = `The exit code is:
     0  the range is complete
-    1  a queue is paused or not mirrored, or the broker cannot be asked
+    1  a queue is paused or not mirrored, the cluster is unconfirmed, or the broker cannot be asked
     2  the range is not complete after --timeout
     3  the lake has all that it will get, but may lack records of the range`
 
@@ -215,6 +215,9 @@ func (f *waitFlags) ask(ctx context.Context, c *client.Client) (results []waitRe
 		for _, q := range queues {
 			r := waitResult{Sink: q.Sink, Queue: q.Queue, tableBehind: q.TableBehind}
 			r.Outcome, r.Detail = f.judge(q)
+			if r.Outcome == outcomeWaiting && q.Unconfirmed {
+				return nil, sinkapi.ErrUnconfirmed
+			}
 			since := max(q.Since, q.UnknownBefore)
 			if f.from.at == nil && since > 0 {
 				why := "the queue has no window yet"

@@ -264,6 +264,15 @@ groups:
   # Every node computes these metrics from the log, even if no node runs the sink.
   - name: queen-registered-sinks
     rules:
+      - alert: QueenClusterUnconfirmed
+        expr: max by (job) (queen_cluster_unconfirmed) == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The cluster is unconfirmed after a restore or a recovery, so it runs no sink and no retention.
+          description: Run queen status, and then queen cluster confirm.
+
       - alert: QueenLakeOverdue
         expr: max by (job, tenant, sink) (queen_sink_overdue_queues) > 0
         for: 5m

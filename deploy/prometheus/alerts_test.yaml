@@ -533,6 +533,21 @@ tests:
               summary: n1 cannot use the new files of its client certificate.
               description: Run queen status, and correct the files before the node restarts.
 
+  - name: a restored cluster alerts until it is confirmed
+    interval: 1m
+    input_series:
+      - series: queen_cluster_unconfirmed{job="queen", instance="n1"}
+        values: 1x9 0x10
+    alert_rule_test:
+      - alertname: QueenClusterUnconfirmed
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen}
+            exp_annotations:
+              summary: The cluster is unconfirmed after a restore or a recovery, so it runs no sink and no retention.
+              description: Run queen status, and then queen cluster confirm.
+      - {alertname: QueenClusterUnconfirmed, eval_time: 11m, exp_alerts: []}
+
   - name: a registered sink that no node runs alerts, and its loss alerts until it is acknowledged
     interval: 1m
     input_series:

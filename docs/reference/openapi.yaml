@@ -1754,6 +1754,30 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/system/recovery/confirm:
+    post:
+      operationId: confirmCluster
+      tags: [Node]
+      summary: Say whether a restored or recovered cluster replaces the original, or is a copy
+      description: >-
+        The same answer can be repeated. Any other request to a cluster that is not unconfirmed gets 400, and changes
+        nothing. For a copy, the response comes once the inherited sinks are removed.
+      security: [{operatorToken: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.ConfirmRequest'}
+            example: {answer: copy}
+      responses:
+        '200':
+          description: The cluster is confirmed.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.ConfirmResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/system/give-up:
     post:
       operationId: giveUpRecords

@@ -64,10 +64,18 @@ func (c *Console) Gather() ([]*dto.MetricFamily, error) {
 		overdue.WithLabelValues(labels...).Set(queues)
 		overdueTables.WithLabelValues(labels...).Set(tables)
 	}
+	unconfirmed := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "queen_cluster_unconfirmed",
+		Help: "1 from a restore or a forced recovery until `queen cluster confirm`, otherwise 0. Alert on this.",
+	})
+	registry.MustRegister(unconfirmed)
+	if c.opts.Broker.State().Recovery().Unconfirmed() {
+		unconfirmed.Set(1)
+	}
 	families, err := registry.Gather()
 	for _, family := range families {
 		for _, series := range family.Metric {
-			if series.Label[1].GetValue() == record.DefaultTenant {
+			if len(series.Label) > 1 && series.Label[1].GetValue() == record.DefaultTenant {
 				series.Label = series.Label[:1] // as in all other metrics
 			}
 		}

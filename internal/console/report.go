@@ -186,9 +186,13 @@ func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 	if s.Bucket.Err != nil {
 		problems = append(problems, diagnose(s.Tenant, s.Bucket.Err))
 	}
-	if s.Health.Reason == status.ReasonMismatch && s.Tenant == record.DefaultTenant {
+	switch isDefault := s.Tenant == record.DefaultTenant; {
+	case s.Health.Reason == status.ReasonUnconfirmed: // see unconfirmedProblem
+	case s.Health.Reason == status.ReasonMismatch && isDefault:
 		problems = append(problems, newProblem(CauseLakeMismatch, "%s", s.Error))
-	} else if s.Error != "" {
+	case s.Health.Reason == status.ReasonOriginalLake && isDefault:
+		problems = append(problems, newProblem(CauseOriginalLake, "%s", s.Error))
+	case s.Error != "":
 		problems = append(problems, newProblem(CauseSinkSettings, "%s", s.Error))
 	}
 	switch s.Health.Reason {

@@ -75,7 +75,13 @@ func (c *Console) snapshot() *snapshot {
 			stale = cmp.Or(c.startProblem(), check.staleProblem(now, catchUpErr))
 			c.latest.addNodeProblem(stale, members.NodeID)
 		}
-		c.latest.addLakes(check, reports, now, stale)
+		// A node that is behind may not know the answer yet.
+		if p := unconfirmedProblem(c.opts.Broker.State().Recovery()); p != nil && stale == nil {
+			c.latest.addLakes(check, reports, now, p)
+			c.latest.addUnconfirmed(p)
+		} else {
+			c.latest.addLakes(check, reports, now, stale)
+		}
 		c.latest.addProblems(c.settingsProblems(reports))
 		c.latest.addProblems(c.patternProblems(reports))
 		c.latest.addProblems(agreementProblems(reports))

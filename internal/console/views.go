@@ -90,7 +90,7 @@ func forTenant(p *Problem) *Problem {
 	case CauseOtherCluster, CauseForming, CauseRestored, CauseDisksLost, CauseJoining,
 		CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
 		CauseDiskStalled, CauseStarting, CauseStale, CauseSinkCrashed, CauseSinkStalled, CauseDiskDamaged,
-		CauseDataDamaged, CauseRebuildNeeded, CauseRecordsUnreadable, CauseCertificateExpired:
+		CauseDataDamaged, CauseRebuildNeeded, CauseRecordsUnreadable, CauseCertificateExpired, CauseUnconfirmed:
 		p.Detail = ""
 		p.Advice = "Tell the operator of this cluster."
 	}

@@ -230,6 +230,9 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	if err != nil {
 		return resp, CodeInvalid.Errorf("%v", err)
 	}
+	if err := s.opts.Broker.State().Recovery().CheckRegistration(cfg.Spec()); err != nil {
+		return resp, CodeConflict.Errorf("%v", err)
+	}
 	switch {
 	case req.secretKey.Set():
 		if row.EncryptedSecret, err = s.encrypt(req.secretKey); err != nil {

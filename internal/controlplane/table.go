@@ -14,7 +14,7 @@ const (
 	tenants    table[Tenant]    = "px.tenants"
 	clusters   table[Cluster]   = "px.clusters"
 	apiKeys    table[keyRow]    = "px.keys"
-	sinks      table[sinkRow]   = "px.s3sinks"
+	sinks      table[sinkRow]   = state.TenantSinkNamespace
 	tombstones table[tombstone] = "px.purged"
 )
 

@@ -151,6 +151,9 @@ func checkLake(ctx context.Context, c config.Config, lake string) CheckResult {
 	switch isNew, err := broker.IsNewDir(vfs.Default, c.Dir); {
 	case err != nil:
 		return skipCheck(name, "this check needs a data directory that can be read")
+	case broker.IsRestoredDir(vfs.Default, c.Dir):
+		return CheckResult{Name: name, Warning: true, Detail: c.Dir + " was restored from a backup, so the sink will " +
+			`not run until "queen cluster confirm". A copy needs another QUEEN_S3_PREFIX than the original`}
 	case !isNew:
 		return skipCheck(name, c.Dir+` is not new, so only its broker can compare it with the lake: run "queen status"`)
 	case c.Cluster != nil && c.Cluster.Join:

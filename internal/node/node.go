@@ -297,6 +297,7 @@ func (n *Node) newHandler(svc *service.Service, security api.Security) (*api.Han
 		OverrideFetchConcurrency: n.overrideFetchConcurrency,
 
 		Unregister: n.unregisterSink,
+		Confirm:    n.confirm,
 	}
 	if n.sink != nil {
 		o.Status = func(tenant string) any { return n.sink.Status(tenant) }

@@ -28,16 +28,8 @@ const registerTimeout = 10 * time.Second
 // in the log before the first push too, so registerSinks also stores that, and the address of the
 // Kafka listener.
 func (n *Node) registerSinks(ctx context.Context) error {
-	cfg := n.opts.Config.Sink
-	if cfg != nil && cfg.HasQueues() {
-		err := n.broker.RegisterSink(ctx, cfg.Tenant, cfg.Spec())
-		if errors.Is(err, state.ErrTooManyNames) {
-			return fmt.Errorf("QUEEN_S3_QUEUES: %w: set it to *, "+
-				"or run `queen sink unregister` for queues that you no longer mirror", err)
-		}
-		if err != nil {
-			return fmt.Errorf("register sink %q: %w", cfg.Name, err)
-		}
+	if err := n.registerOwnSink(ctx); err != nil {
+		return err
 	}
 	if err := n.broker.SetDefaultRetention(ctx, state.DefaultRetention(n.opts.Config.DefaultRetention)); err != nil {
 		return fmt.Errorf("set the default retention: %w", err)
@@ -46,8 +38,41 @@ func (n *Node) registerSinks(ctx context.Context) error {
 		return fmt.Errorf("store the address of the Kafka listener: %w", err)
 	}
 	n.warnAboutUnusedRegistrations()
+	if n.broker.State().Recovery().Unconfirmed() {
+		log := logline.Named(n.opts.Log, "queen")
+		log.Error().AnErr("why", sinkapi.ErrUnconfirmed).Msg("the cluster is unconfirmed, so retention removes nothing")
+	}
 	close(n.ready)
 	return nil
+}
+
+// registerOwnSink registers the sink in this node's settings, if there is one. In a copy that refuses
+// the sink, the node serves clients all the same. The sink then reports why, and keeps trying.
+func (n *Node) registerOwnSink(ctx context.Context) error {
+	cfg := n.opts.Config.Sink
+	if cfg == nil || !cfg.HasQueues() {
+		return nil
+	}
+	err := n.broker.RegisterSink(ctx, cfg.Tenant, cfg.Spec())
+	_, isOriginal := errors.AsType[*sinkapi.OriginalLakeError](err)
+	switch {
+	case err == nil, isOriginal, errors.Is(err, sinkapi.ErrRemovingSinks):
+		return nil
+	case errors.Is(err, state.ErrTooManyNames):
+		return fmt.Errorf("QUEEN_S3_QUEUES: %w: set it to *, "+
+			"or run `queen sink unregister` for queues that you no longer mirror", err)
+	}
+	return fmt.Errorf("register sink %q: %w", cfg.Name, err)
+}
+
+// confirm implements api.Options.Confirm. A copy has lost all registrations, so confirm registers this
+// node's sink again. The sink would do that a second later, but skip the pushes of that second.
+func (n *Node) confirm(ctx context.Context, answer sinkapi.Answer) (sinkapi.ConfirmResponse, error) {
+	resp, err := n.broker.Confirm(ctx, answer)
+	if err == nil && answer == sinkapi.AnswerCopy {
+		err = n.registerOwnSink(ctx)
+	}
+	return resp, err
 }
 
 // registerSinksInCluster calls registerSinks once the node has replayed its log, and retries until

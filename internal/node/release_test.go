@@ -20,6 +20,7 @@ import (
 	cli "queen/internal/cli/client"
 	"queen/internal/lake"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // releasesDir has the fixtures of the released formats; see the README.md there.
@@ -89,6 +90,9 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 
 				f.startAt(f.facts.Killed, "QUEEN_S3_EMBEDDED=true") // no sink changes what is compared
 				f.checkFormatIsRaised()
+				if name == "backup" {
+					f.confirm(200, sinkapi.AnswerOriginalStopped)
+				}
 				f.checkAnswers()
 				f.checkProducers()
 				f.checkKafka()

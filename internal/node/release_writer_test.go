@@ -36,7 +36,7 @@ const (
 	maxReleaseBytes = 500_000
 
 	// What a fixture lacks. The README gives the reasons.
-	commandsNotInRelease = "bootstrap upgrade recover sweep rewind give-up"
+	commandsNotInRelease = "bootstrap upgrade recover unconfirm sweep rewind give-up"
 )
 
 // writeRelease runs a node that stores something of every kind, and writes a fixture with what the
@@ -48,6 +48,7 @@ func writeRelease(t *testing.T, path string) {
 	}
 	f := &releaseFixture{healthFixture: newHealthFixture(t)}
 	hour := time.Date(2026, 10, 2, 10, 0, 0, 0, time.UTC)
+	f.writeCopy(hour.Add(-3 * time.Hour))
 	f.startAt(hour.Add(-10*time.Minute), f.mirroring()...)
 	f.writeFirstRecords()
 	f.startAt(hour.Add(time.Minute), f.mirroring()...)
@@ -55,6 +56,7 @@ func writeRelease(t *testing.T, path string) {
 	f.writeSnapshot()
 
 	// Everything from here on is in the raft log as commands, and in the backup as state.
+	f.confirm(200, sinkapi.AnswerCopy) // changes nothing the second time
 	f.writeTenants()
 	f.writeKafka()
 	f.writeConsumers()
@@ -92,6 +94,14 @@ func (f *releaseFixture) pushIDs(queue, partition string, ids ...string) {
 	f.send("POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
 }
 
+// writeCopy makes the node a copy of an empty cluster that has a sink.
+func (f *releaseFixture) writeCopy(at time.Time) {
+	f.startAt(at, f.sink("QUEEN_S3_PREFIX=original")...)
+	f.restore()
+	f.startAt(at.Add(time.Minute))
+	f.confirm(200, sinkapi.AnswerCopy)
+}
+
 func (f *releaseFixture) writeFirstRecords() {
 	f.configure(200, "lake.orders", `"columns":[{"name":"total","type":"double"}],"dedupWindowSeconds":7200,`+
 		`"sinkFormat":"parquet","sinkMaxWindowMs":200,"sinkTableDays":400,`+
@@ -102,6 +112,8 @@ func (f *releaseFixture) writeFirstRecords() {
 
 // writeSnapshot gives up a damaged record. That makes the node seal a segment and take a snapshot.
 func (f *releaseFixture) writeSnapshot() {
+	snapshots := filepath.Join(f.dir, "snapshots", "0*", "SNAPSHOT")
+	earlier, _ := filepath.Glob(snapshots)
 	for _, id := range []string{"before", "unreadable", "after"} {
 		f.pushIDs("damaged", "a", id)
 	}
@@ -115,9 +127,9 @@ func (f *releaseFixture) writeSnapshot() {
 	waitUntil(f.t, "the record is given up", func() bool {
 		return strings.Contains(f.send("POST", sinkapi.GiveUpPath, `{"queue":"damaged","force":true}`), `"records":1`)
 	})
-	waitUntil(f.t, "the node has a snapshot", func() bool {
-		found, _ := filepath.Glob(filepath.Join(f.dir, "snapshots", "0*", "SNAPSHOT"))
-		return len(found) > 0
+	waitUntil(f.t, "the node has a new snapshot", func() bool {
+		found, _ := filepath.Glob(snapshots)
+		return slices.ContainsFunc(found, func(path string) bool { return !slices.Contains(earlier, path) })
 	})
 	f.pushIDs("damaged", "a", "in the next segment")
 }

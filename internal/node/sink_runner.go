@@ -77,9 +77,11 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 	return r, nil
 }
 
-// tenantSinks returns the sinks that the control plane wants to run.
+// tenantSinks returns the sinks that the control plane wants to run. There are none while the cluster
+// is unconfirmed, so that no inherited settings are left in memory when a copy has removed them.
 func (n *Node) tenantSinks(ctx context.Context) (settings []sink.TenantSettings, err error) {
-	if n.controlPlane == nil {
+	isConfirmed := n.broker.State().Recovery().CheckConfirmed() == nil
+	if n.controlPlane == nil || !isConfirmed {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, registerTimeout)

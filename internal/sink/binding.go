@@ -10,6 +10,7 @@ import (
 
 	"queen/commit"
 	"queen/internal/retry"
+	"queen/internal/sink/status"
 	"queen/stages/sinkapi"
 )
 
@@ -17,11 +18,16 @@ import (
 // sink, which waits until the settings and the binding agree again.
 var errRebound = errors.New("the sink's name or lake has changed in the cluster")
 
-// boundKV is the KV store of a sink. Its batches fail while the sink's settings contradict the
-// cluster's binding, and once the sink's own binding is out of date.
+// errMismatch replaces a *sinkapi.MismatchError in the response to a client.
+var errMismatch = errors.New("this node's settings name another lake or sink than the cluster: " +
+	"use another node, or see `queen status`")
+
+// boundKV is the KV store of a sink. Its batches fail while the cluster refuses the sink a
+// binding, and once the sink's own binding is out of date.
 type boundKV struct {
 	binder  sinkapi.Binder
 	binding atomic.Pointer[sinkapi.Binding] // set once
+	refusal atomic.Pointer[error]           // why there is no binding yet
 	// compared is closed once the settings have been compared with the binding.
 	compared    <-chan struct{}
 	setCompared func()
@@ -41,8 +47,7 @@ func (k *boundKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result
 	}
 	binding := k.binding.Load()
 	if binding == nil {
-		return nil, nil, errors.New("this node's settings name another lake or sink than the cluster: " +
-			"use another node, or see `queen status`")
+		return nil, nil, *k.refusal.Load()
 	}
 	return k.binder.KV(*binding).Batch(ctx, ops)
 }
@@ -55,17 +60,20 @@ func (e *env) bindInterval() time.Duration { return min(time.Second, e.renewInte
 func (s *Sink) waitForBinding(ctx context.Context) bool {
 	for {
 		binding, err := s.bind(ctx)
-		_, mismatched := errors.AsType[*sinkapi.MismatchError](err)
-		switch {
+		switch reason := refusalReason(err); {
 		case err == nil:
-			s.reporter.Mismatched(nil)
+			s.reporter.Refused("", nil)
 			s.output.spec.Endpoint = binding.Location.Endpoint
 			s.output.otherEndpoints.Store(binding.OtherEndpoints)
 			s.bound.binding.Store(&binding)
 			s.bound.setCompared()
 			return true
-		case mismatched:
-			s.reporter.Mismatched(err)
+		case reason != "":
+			s.reporter.Refused(reason, err)
+			if reason == status.ReasonMismatch {
+				err = errMismatch
+			}
+			s.bound.refusal.Store(&err)
 			s.bound.setCompared()
 		case ctx.Err() == nil:
 			s.reporter.Retrying("kv", err)
@@ -74,6 +82,19 @@ func (s *Sink) waitForBinding(ctx context.Context) bool {
 			return false
 		}
 	}
+}
+
+// refusalReason returns why the cluster has refused a binding, or "" if err is no refusal.
+func refusalReason(err error) status.Reason {
+	switch {
+	case errors.As(err, new(*sinkapi.MismatchError)):
+		return status.ReasonMismatch
+	case errors.As(err, new(*sinkapi.OriginalLakeError)):
+		return status.ReasonOriginalLake
+	case errors.Is(err, sinkapi.ErrUnconfirmed), errors.Is(err, sinkapi.ErrRemovingSinks):
+		return status.ReasonUnconfirmed
+	}
+	return ""
 }
 
 // watchBinding keeps this node's settings announced until ctx ends, and aborts the sink if the

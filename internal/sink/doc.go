@@ -16,7 +16,8 @@
 //
 //	manager.go           runs one Sink for each tenant
 //	sink.go, drain.go    start and stop a Sink; supervisor.go restarts a Sink after a panic
-//	binding.go           mirrors only while the settings name the lake that the cluster has
+//	binding.go           mirrors only while the settings name the lake that the cluster has,
+//	                     and never in a cluster that is unconfirmed
 //	runner.go            the loop of one queue: claim, recover, run the pipeline, retry (retry.go)
 //	ownership.go         who owns a queue, as a state machine; placer.go balances the nodes
 //	cursor.go            a queue's committed position and its open window

@@ -34,6 +34,9 @@ type Binder interface {
 	// settings agree with it. Before the sink's first commit, Bind adopts settings on which all
 	// running nodes agree. Otherwise it fails with a *MismatchError. A node counts as running as long
 	// as it calls Bind at least three times per TTL.
+	//
+	// After a restore or a forced recovery, Bind may also fail with ErrUnconfirmed, ErrRemovingSinks
+	// or an *OriginalLakeError.
 	Bind(ctx context.Context, req BindRequest) (Binding, error)
 	// KV returns a KV whose batches fail once the sink is bound differently.
 	KV(Binding) KV

@@ -46,6 +46,8 @@ type Completeness struct {
 	// NameTooLong means that the sink selects the queue, but can never mirror it, because its name has more
 	// than 249 bytes after percent-encoding. Through is then 0.
 	NameTooLong bool `json:"nameTooLong,omitempty"`
+	// Unconfirmed means that no sink runs until an operator has confirmed the cluster (see ConfirmPath).
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// TableBehind means that Through is held back by the Iceberg table, and not by the lake.
 	TableBehind bool `json:"tableBehind,omitempty"`
 	// GlueBehind means that Through is held back by AWS Glue, which names an older version of the table.

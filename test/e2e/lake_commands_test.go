@@ -169,6 +169,7 @@ func TestWaitReportsTheTimeBetweenABackupAndItsRestore(t *testing.T) {
 	restored := t.TempDir()
 	mustRunCommand(t, "restore", backup, "--dir", restored)
 	b = harness.StartBroker(t, restored, l.env)
+	expectCommand(t, b, 0, "cluster confirm --original-stopped")
 	l.runAgainst(b, 3, "wait --through 0s --timeout 1m", "may be lost")
 	l.runAgainst(b, 0, "wait --from "+time.Now().Add(2*time.Second).Format(time.RFC3339)+
 		" --through "+time.Now().Add(3*time.Second).Format(time.RFC3339)+" --timeout 1m")
@@ -196,6 +197,7 @@ func TestOrdinaryRestoreResumesWithoutAcceptingLoss(t *testing.T) {
 		restored := t.TempDir()
 		mustRunCommand(t, "restore", backup, "--dir", restored)
 		b = harness.StartBroker(t, restored, env)
+		expectCommand(t, b, 0, "cluster confirm --original-stopped")
 		l.resume(b, before, `partition "p": offsets 3 to 5: in the lake`)
 		l.push(b)
 		l.runAgainst(b, 0, "verify --wait 1m "+l.dir, " 12 records")

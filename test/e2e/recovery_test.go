@@ -144,6 +144,7 @@ func TestRunbookRestoreBackup(t *testing.T) {
 	}
 	c.Launch(3)
 	c.Nodes[1].WaitHealthy(t)
+	expectCommand(t, c.Nodes[1], 0, "cluster confirm --original-stopped")
 	lake.resume(c.Nodes[1], before, "would skip")
 	addAsTheStatusSays(t, c)
 	pushIDs(t, c.Nodes[3], "b", "c") // b is a duplicate
@@ -222,6 +223,7 @@ func TestRunbookLostQuorum(t *testing.T) {
 	c.Launch(1, force...).WaitHealthy(t)
 	requireVoters(t, c.Nodes[1], 1)
 	pushIDs(t, c.Nodes[1], "c")
+	expectCommand(t, c.Nodes[1], 0, "cluster confirm --original-stopped")
 	lake.resume(c.Nodes[1], before, "would skip")
 
 	// An old member comes back with its data.
@@ -249,4 +251,32 @@ func TestRunbookLostQuorum(t *testing.T) {
 	}
 	lake.waitFor("a", "b", "only on the lost nodes", "c", "d")
 	lake.audit(c.Nodes[1], before, 0)
+}
+
+// The copy first has all settings of production, which keeps running.
+func TestRunbookDrill(t *testing.T) {
+	t.Parallel()
+	lake := newLakeFixture(t)
+	production := harness.StartBroker(t, t.TempDir(), lake.env)
+	lake.commit(production, 1)
+	backup := filepath.Join(t.TempDir(), "queen.backup")
+	mustRunCommand(t, "backup", backup, "--broker", production.URL)
+	dir := t.TempDir()
+	mustRunCommand(t, "restore", backup, "--dir", dir)
+
+	drill := harness.StartBroker(t, dir, lake.env)
+	pushIDs(t, drill, "before the answer")
+	lake.runAgainst(drill, 1, "wait --through 0s", "queen cluster confirm --copy")
+	expectCommand(t, drill, 1, "status", "queen cluster confirm --copy")
+	expectCommand(t, production, 1, "cluster confirm --copy", "nothing was changed")
+	expectCommand(t, drill, 0, "cluster confirm --copy", "confirmed as a copy")
+	pushIDs(t, drill, "after the answer")
+	waitForText(t, drill, "/status", `"reason":"original_lake"`)
+	drill.Kill()
+
+	drill = harness.StartBroker(t, dir, lake.env.With("QUEEN_S3_PREFIX", "drill", "QUEEN_S3_START", "earliest"))
+	expectCommand(t, drill, 0, "sink flush --timeout 1m")
+	lake.runAgainst(drill, 0, "verify s3://lake/drill --wait 1m", " 5 records")
+	lake.commit(production, 2)
+	lake.runAgainst(production, 0, "verify s3://lake/queen --wait 1m", " 6 records")
 }

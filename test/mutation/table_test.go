@@ -22,6 +22,9 @@ const health = "health"
 // formation stands for the rule that empty or restored nodes never start a second cluster.
 const formation = "formation"
 
+// copies stands for the rules of a restored or recovered cluster (broker/state/recovery.go).
+const copies = "copies"
+
 // kafka stands for the invariants of the Kafka listener (broker/kafka/doc.go).
 const kafka = "kafka"
 
@@ -105,6 +108,48 @@ var table = []mutation{
 		invariant: health, description: "a certificate that the peers would reject replaces one that works",
 		file: "internal/tlsfiles/tlsfiles.go", from: "err != nil && r.verify(old) == nil", to: "false",
 		pkg: "internal/tlsfiles", test: "TestBrokenRenewalKeepsThePreviousFiles", wantMessage: "unknown authority",
+	},
+	{
+		invariant: copies, description: "a sink runs in an unconfirmed cluster",
+		file: "broker/binder.go",
+		from: "recovery.CheckConfirmed(), ", to: "",
+		pkg: "broker", test: "TestRecoveredClusterIsUnconfirmedOnEveryNodeUntilItIsAnswered",
+		wantMessage: "may run",
+	},
+	{
+		invariant: copies, description: "a copy may use the lake of the original",
+		file: "broker/state/recovery.go",
+		from: "r.Forbidden = r.Forbidden.union(r.Inherited)", to: "",
+		pkg: "broker", test: "TestRecoveredClusterIsUnconfirmedOnEveryNodeUntilItIsAnswered",
+		wantMessage: "belongs to the original",
+	},
+	{
+		invariant: copies, description: "retention runs in an unconfirmed cluster",
+		file: "broker/state/retain.go",
+		from: "if reader.s.retentionRests() {", to: "if false {",
+		pkg: "broker/state", test: "TestRetentionWaitsForTheConfirmationAndThenForTheSink",
+		wantMessage: "want 5 and 0",
+	},
+	{
+		invariant: copies, description: "the wait for a sink does not start at the confirmation",
+		file: "broker/state/recovery.go",
+		from: "[]retention.Span{{To: tx.now()}}", to: "[]retention.Span(tx.s.pauses)",
+		pkg: "broker/state", test: "TestRetentionWaitsForTheConfirmationAndThenForTheSink",
+		wantMessage: "want 5 and 0",
+	},
+	{
+		invariant: copies, description: "a cluster that was never restored takes an answer",
+		file: "broker/state/recovery.go",
+		from: "case !r.Unconfirmed():", to: "case false:",
+		pkg: "broker/state", test: "TestOnlyAnUnconfirmedClusterTakesAnAnswer",
+		wantMessage: "want not waiting",
+	},
+	{
+		invariant: copies, description: "a copy keeps the sinks of tenants",
+		file: "broker/state/sink_removal.go",
+		from: "{TenantSinkNamespace, ", to: "{",
+		pkg: "broker/state", test: "TestCopyRemovesAllSinksInSteps",
+		wantMessage: "commands have left",
 	},
 	{
 		invariant: tables, description: "a publisher that is out of date may write the table's entry",

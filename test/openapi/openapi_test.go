@@ -49,6 +49,7 @@ func TestResponsesMatchDescription(t *testing.T) {
 	for _, part := range []struct{ name, url, filter string }{
 		{name: "control plane", url: f.proxy, filter: "--include-tag=Control plane"},
 		{name: "data", url: f.broker, filter: "--exclude-tag-regex=Control plane|Membership"},
+		{name: "recovery", url: f.recovered, filter: "--include-operation-id=confirmCluster"},
 		{name: "membership", url: f.broker, filter: "--include-tag=Membership"},
 	} {
 		t.Run(part.name, func(t *testing.T) {
@@ -82,6 +83,7 @@ func TestResponsesMatchDescription(t *testing.T) {
 type fuzzer struct {
 	bins          harness.Binaries
 	broker, proxy string // URLs
+	recovered     string // the URL of another broker, which is unconfirmed
 	headers       map[string]string
 	successes     string // a file to which hooks.py appends the operation ID of each 2xx response
 	settings      []byte // JSON that is passed to hooks.py
@@ -141,7 +143,17 @@ func startFuzzer(t *testing.T) *fuzzer {
 	b.WaitHealthy(t)
 	c.Launch(2, "QUEEN_RAFT_PEERS", c.Peers(1, 2), "QUEEN_RAFT_JOIN", "true", "QUEEN_S3_EMBEDDED", "false")
 
+	// Only a cluster that was restored or recovered accepts the operation confirmCluster.
+	other := harness.StartBroker(t, t.TempDir(), nil)
+	if err := other.Push(harness.Item{Queue: "clicks", Partition: "p", Payload: `1`}); err != nil {
+		t.Fatal(err)
+	}
+	other.Kill()
+	other = harness.StartBroker(t, other.Dir,
+		harness.Env{"QUEEN_RAFT_FORCE_RECOVER": "1", "JWT_ENABLED": "true", "JWT_SECRET": secret})
+
 	f := &fuzzer{
+		recovered: other.URL,
 		bins:      bins,
 		broker:    b.URL,
 		proxy:     "http://127.0.0.1:" + port,

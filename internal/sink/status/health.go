@@ -26,8 +26,11 @@ type Health struct {
 // Reason says why a queue is not being mirrored; docs/reference/status.md says what to do.
 type Reason string
 
-// The reasons. The first five affect every queue of a sink.
+// The reasons. Those up to ReasonStalled affect every queue of a sink.
 const (
+	ReasonUnconfirmed  Reason = "unconfirmed"   // no operator has confirmed the cluster after a restore
+	ReasonOriginalLake Reason = "original_lake" // the cluster is a copy, and the settings name the original's lake
+
 	ReasonSettings  Reason = "settings"  // PhaseError, or unusable settings that add queues
 	ReasonMismatch  Reason = "mismatch"  // the cluster has another lake for this name, or another name for this lake
 	ReasonBucket    Reason = "bucket"    // the bucket has not been reachable since the start
@@ -66,8 +69,8 @@ func (r *Reporter) newHealthCheck() *healthCheck {
 	switch {
 	case r.phase == PhaseBackoff:
 		c.sinkReason = ReasonCrashed
-	case r.mismatch != nil:
-		c.sinkReason = ReasonMismatch
+	case r.refusal != nil:
+		c.sinkReason = r.refusalReason
 	case r.awaitsBucketLocked():
 		c.sinkReason = ReasonBucket
 	case now.Sub(r.advancedAt) > minLagLimit:

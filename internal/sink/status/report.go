@@ -185,8 +185,8 @@ func (r *Reporter) Report(placement Placement) Report {
 		sink.Bucket.CheckedAt = timestamp(record.MicrosOf(r.probedAt))
 		sink.Bucket.Reachable = new(r.probeErr == nil)
 	}
-	if r.mismatch != nil {
-		sink.Error = NullString(r.mismatch.Error())
+	if r.refusal != nil {
+		sink.Error = NullString(r.refusal.Error())
 	}
 	if r.probeErr != nil {
 		sink.Bucket.Error = NullString(r.probeErr.Error())

@@ -77,17 +77,18 @@ type Reporter struct {
 	counters *counters
 	registry *prometheus.Registry
 
-	mu           sync.Mutex
-	phase        Phase
-	started      time.Time
-	lastExit     string
-	restartDelay time.Duration
-	probedAt     time.Time
-	probeErr     error
-	mismatch     error         // see Mismatched
-	polledAt     time.Time     // when discovery last polled the log successfully
-	safeTime     record.Micros // as last observed
-	advancedAt   time.Time     // when safeTime was last seen to change
+	mu            sync.Mutex
+	phase         Phase
+	started       time.Time
+	lastExit      string
+	restartDelay  time.Duration
+	probedAt      time.Time
+	probeErr      error
+	refusal       error // see Refused
+	refusalReason Reason
+	polledAt      time.Time     // when discovery last polled the log successfully
+	safeTime      record.Micros // as last observed
+	advancedAt    time.Time     // when safeTime was last seen to change
 }
 
 // NewReporter returns a reporter in PhaseStarting.
@@ -211,17 +212,24 @@ func (r *Reporter) Crashed(err error, delay time.Duration) {
 	line.Msg("S3 sink panicked, restarting; no data lost; please report this bug")
 }
 
-// Mismatched reports that the sink mirrors nothing, because its settings contradict the name or the
-// lake that the cluster has. A nil error ends that state.
-func (r *Reporter) Mismatched(err error) {
+// Refused reports that the sink mirrors nothing, because the cluster refuses it a binding. A nil error
+// ends that.
+func (r *Reporter) Refused(reason Reason, err error) {
 	r.mu.Lock()
-	r.mismatch = err
+	r.refusal = err
+	r.refusalReason = reason
 	r.mu.Unlock()
-	if err == nil {
+	var message string
+	switch reason {
+	case ReasonMismatch:
+		message = "the settings of the sink differ from the cluster's"
+	case ReasonOriginalLake:
+		message = "the settings of the sink name the lake of the original cluster"
+	default: // the node logs that the cluster is unconfirmed
 		return
 	}
-	if _, ok := r.throttle.allow("mismatch", longInterval); ok {
-		r.log.Error().AnErr("why", err).Msg("the settings of the sink differ from the cluster's")
+	if _, ok := r.throttle.allow(string(reason), longInterval); ok {
+		r.log.Error().AnErr("why", err).Msg(message)
 	}
 }
 

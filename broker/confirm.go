@@ -1,0 +1,35 @@
+package broker
+
+import (
+	"context"
+
+	"queen/broker/command"
+	"queen/stages/sinkapi"
+)
+
+// Confirm gives the operator's answer to a cluster that is unconfirmed after a restore or a forced
+// recovery (state.Recovery). For a copy, Confirm returns once the inherited sinks are removed; the leader
+// finishes that work even if ctx ends first. The same answer may be repeated. Any other request to a
+// cluster that is not unconfirmed fails with a sinkapi.Refusal, and changes nothing.
+func (b *Broker) Confirm(ctx context.Context, answer sinkapi.Answer) (resp sinkapi.ConfirmResponse, _ error) {
+	if answer != sinkapi.AnswerOriginalStopped && answer != sinkapi.AnswerCopy {
+		return resp, sinkapi.Refusef("answer %.64q is neither %q nor %q",
+			answer, sinkapi.AnswerOriginalStopped, sinkapi.AnswerCopy)
+	}
+	result, err := b.Propose(ctx, command.KindConfirm, command.Confirm{Copy: answer == sinkapi.AnswerCopy}.Append(nil))
+	if err := refusalOf(result, err); err != nil {
+		return resp, err
+	}
+	resp, _ = result.(sinkapi.ConfirmResponse)
+	for {
+		changed := b.state.Changed()
+		if b.state.Recovery().Removal == nil {
+			return resp, nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return resp, context.Cause(ctx)
+		}
+	}
+}

@@ -1,0 +1,182 @@
+package state
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"queen/broker/command"
+	"queen/broker/kv"
+	"queen/broker/retention"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// After a restore or a forced recovery, the state has the sinks of the original cluster, which may
+// still run. Its records may also have expired long ago. So the cluster is unconfirmed: no sink runs,
+// and retention removes nothing, until an operator gives one of two answers.
+//
+//   - The original is stopped. The sinks continue, and every wait for a sink starts again.
+//   - This is a copy. Sweep commands remove all sinks (sink_removal.go), and the lakes of the original
+//     are forbidden from then on, also in any cluster that is restored from the copy.
+
+// copyGrace is how long retention still rests after a copy has removed its sinks. Nodes whose settings
+// name a lake of the copy's own register that sink within a second, and retention then waits for it.
+const copyGrace = record.Micros(5_000_000)
+
+// Recovery is what the state knows about the latest restore or forced recovery. It is the zero value if
+// there was none. A Recovery is replaced as a whole, never modified.
+type Recovery struct {
+	// At is the time of the last command of the original cluster, on the log clock.
+	At     record.Micros  `json:"at"`
+	Answer sinkapi.Answer `json:"answer,omitempty"` // "" while the cluster is unconfirmed
+	// Inherited has the outputs of the sinks that were registered at the recovery. It is empty once
+	// the cluster is confirmed.
+	Inherited Outputs `json:"inherited,omitzero"`
+	// Forbidden has the outputs of all clusters of which this cluster is a copy.
+	Forbidden Outputs `json:"forbidden,omitzero"`
+	// Removal is set while the sinks are being removed.
+	Removal *sinkRemoval `json:"removal,omitempty"`
+	// RetentionFrom is the time on the TTL clock before which retention removes nothing.
+	RetentionFrom record.Micros `json:"retentionFrom,omitempty"`
+}
+
+// Outputs are the places to which some sinks write. Both lists are sorted.
+type Outputs struct {
+	Lakes []string `json:"lakes,omitempty"` // each as s3://bucket/prefix
+	Glue  []string `json:"glue,omitempty"`  // databases of AWS Glue
+}
+
+func (o Outputs) union(other Outputs) Outputs {
+	merge := func(a, b []string) []string { return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b)))) }
+	return Outputs{Lakes: merge(o.Lakes, other.Lakes), Glue: merge(o.Glue, other.Glue)}
+}
+
+// Recovery returns the current Recovery. It takes no lock, so it may be called within Read.
+func (s *State) Recovery() Recovery {
+	if r := s.recovery.Load(); r != nil {
+		return *r
+	}
+	return Recovery{}
+}
+
+// Unconfirmed reports whether the cluster waits for the operator's answer.
+func (r Recovery) Unconfirmed() bool { return r.At != 0 && r.Answer == "" }
+
+// CheckConfirmed returns a sinkapi.Refusal if no sink at all may run now.
+func (r Recovery) CheckConfirmed() error {
+	switch {
+	case r.Unconfirmed():
+		return sinkapi.ErrUnconfirmed
+	case r.Removal != nil:
+		return sinkapi.ErrRemovingSinks
+	}
+	return nil
+}
+
+// CheckRegistration returns sinkapi.ErrRemovingSinks or a *sinkapi.OriginalLakeError if a sink may not
+// be registered. An unconfirmed cluster does register sinks, so that they skip no record if they continue.
+func (r Recovery) CheckRegistration(spec sinkapi.SinkSpec) error {
+	overlaps := func(lake string) bool { return sinkapi.LakesOverlap(lake, spec.Lake) }
+	if i := slices.IndexFunc(r.Forbidden.Lakes, overlaps); i >= 0 {
+		return &sinkapi.OriginalLakeError{Lake: r.Forbidden.Lakes[i]}
+	}
+	if slices.Contains(r.Forbidden.Glue, spec.Glue) {
+		return &sinkapi.OriginalLakeError{Glue: spec.Glue}
+	}
+	if r.Removal != nil {
+		return sinkapi.ErrRemovingSinks
+	}
+	return nil
+}
+
+// retentionRests reports whether records, partitions, dead letters and groups are kept, whatever their age.
+func (s *State) retentionRests() bool {
+	r := s.Recovery()
+	return r.CheckConfirmed() != nil || s.meta.ttlNow < r.RetentionFrom
+}
+
+func (tx *transaction) setRecovery(r Recovery) error {
+	value, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	tx.s.recovery.Store(&r)
+	return tx.set([]byte{tableRecovery}, append([]byte{formatVersion}, value...))
+}
+
+func (s *State) loadRecovery() error {
+	value, err := get(s.db, []byte{tableRecovery})
+	if value == nil || err != nil {
+		return err
+	}
+	var r Recovery
+	if _, err = newValueReader(value); err == nil {
+		err = json.Unmarshal(value[1:], &r)
+	}
+	if err != nil {
+		return fmt.Errorf("entry of the latest recovery: %w", err)
+	}
+	s.recovery.Store(&r)
+	return nil
+}
+
+// unconfirmEffect makes the cluster unconfirmed. It reads the registrations of all tenants, which is
+// more than other commands may do. But only a recovery applies this command, before the node serves.
+type unconfirmEffect struct{}
+
+func (unconfirmEffect) apply(tx *transaction) (any, error) {
+	var found Outputs
+	err := tx.sinkReader(RegistrationTenant).scanNamespace(registrationNamespace, "", func(e kv.Entry) error {
+		var sinks sinkapi.Registrations
+		_ = json.Unmarshal(e.Value, &sinks) // a damaged entry counts as empty, as in readRegistrations
+		for _, sink := range sinks {
+			found.Lakes = append(found.Lakes, sink.Lake)
+			if sink.Glue != "" {
+				found.Glue = append(found.Glue, sink.Glue)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	r := tx.s.Recovery()
+	r.At = tx.now()
+	r.Answer = ""
+	r.Inherited = r.Inherited.union(found)
+	return nil, tx.setRecovery(r)
+}
+
+// confirmEffect stores the operator's answer.
+type confirmEffect struct{ command.Confirm }
+
+// apply returns a sinkapi.ConfirmResponse or a sinkapi.Refusal.
+func (c confirmEffect) apply(tx *transaction) (any, error) {
+	answer := sinkapi.AnswerOriginalStopped
+	if c.Copy {
+		answer = sinkapi.AnswerCopy
+	}
+	r := tx.s.Recovery()
+	switch {
+	case r.Answer == answer:
+		return sinkapi.ConfirmResponse{Answer: answer, Repeated: true}, nil
+	case r.Answer != "":
+		return sinkapi.Refusef("nothing was changed, because this cluster is already confirmed with --%s: check the "+
+			"broker's address; to give another answer, restore the backup again", r.Answer), nil
+	case !r.Unconfirmed():
+		return sinkapi.Refusal("nothing was changed, because this cluster is not waiting for a confirmation: " +
+			"check the broker's address"), nil
+	}
+	// No sink could work so far, so all earlier time counts as one pause.
+	err := tx.setPauses([]retention.Span{{To: tx.now()}})
+	if c.Copy {
+		r.Forbidden = r.Forbidden.union(r.Inherited)
+		r.Removal = &sinkRemoval{}
+		err = errors.Join(err, tx.forgetLosses())
+	}
+	r.Answer = answer
+	r.Inherited = Outputs{}
+	return sinkapi.ConfirmResponse{Answer: answer}, errors.Join(err, tx.setRecovery(r))
+}

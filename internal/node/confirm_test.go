@@ -1,0 +1,117 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/broker"
+	"queen/stages/sinkapi"
+)
+
+// restore stops the node, and replaces its data directory by a restored backup.
+func (f *healthFixture) restore() {
+	f.t.Helper()
+	backup := f.call(200, "GET", "/api/v1/system/backup", "")
+	closeNode(f.t, f.node)
+	f.dir = f.t.TempDir()
+	_, err := broker.Restore(f.t.Context(), f.dir, strings.NewReader(backup))
+	must(f.t, err)
+}
+
+func (f *healthFixture) confirm(status int, answer sinkapi.Answer) string {
+	f.t.Helper()
+	return f.call(status, "POST", sinkapi.ConfirmPath, fmt.Sprintf(`{"answer":%q}`, answer))
+}
+
+func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
+	t.Parallel()
+	f := &releaseFixture{healthFixture: newHealthFixture(t)}
+	glue := startGlue(t)
+	start := func(settings ...string) {
+		t.Helper()
+		f.startAt(f.now(), f.sink(append(settings, "QUEEN_S3_ICEBERG=true", hourMarkers)...)...)
+	}
+	setTenantSink := func(status int, prefix string) string {
+		t.Helper()
+		operator := identity{url: f.node.ProxyURL()}.with("x-queen-cp-token: " + controlToken)
+		return operator.expect(t, status, "PUT", "/api/cp/clusters/acme/s3", f.tenantSink(prefix, withSecret))
+	}
+	start(glue...)
+	f.writeTenants()
+	setTenantSink(200, "acme")
+	f.push()
+	f.awaitComplete("orders")
+	f.confirm(400, sinkapi.AnswerCopy) // a mistyped address
+	f.restore()
+	requests := len(f.store.Requests())
+
+	start(glue...)
+	f.push()
+	f.call(200, "GET", "/health", "")
+	waitUntil(t, "the sink has asked for a binding", func() bool {
+		return strings.Contains(f.call(200, "GET", "/status", ""), `"reason":"unconfirmed"`)
+	})
+	f.await(0, "unconfirmed []")
+	f.expectMetrics("queen_cluster_unconfirmed 1")
+	for _, path := range []string{
+		sinkapi.FlushPath, sinkapi.ResumePath, sinkapi.MovePath, sinkapi.RemirrorPath, sinkapi.DropPath,
+	} {
+		if text := f.call(400, "POST", path, `{}`); !strings.Contains(text, "queen cluster confirm --copy") {
+			t.Errorf("%s: %s", path, text)
+		}
+	}
+
+	f.confirm(400, "yes")
+	f.confirm(200, sinkapi.AnswerCopy)
+	f.expectMetrics("queen_cluster_unconfirmed 0")
+	f.await(0, "original_lake [clicks orders]")
+	for _, settings := range [][]string{
+		{"QUEEN_S3_SINK=other", "QUEEN_S3_ENDPOINT=" + strings.Replace(f.endpoint, "127.0.0.1", "localhost", 1)},
+		{"QUEEN_S3_PREFIX=acme/drill"},
+		slices.Concat(glue, []string{"QUEEN_S3_PREFIX=drill"}),
+	} {
+		start(settings...)
+		waitUntil(t, fmt.Sprint("the cluster has refused ", settings), func() bool {
+			return strings.Contains(f.call(200, "GET", "/status", ""), `"reason":"original_lake"`)
+		})
+	}
+	f.expect("GET", sinkapi.SinksPath, "", `{"sinks":[]}`)
+	if sinks, err := f.node.controlPlane.Sinks(t.Context()); len(sinks) > 0 || err != nil {
+		t.Errorf("tenants have %d sinks (%v)", len(sinks), err)
+	}
+	setTenantSink(409, "acme")
+	setTenantSink(409, "queen")
+	if sent := f.store.Requests()[requests:]; len(sent) > 0 {
+		t.Fatalf("the copy has sent %d requests to the bucket", len(sent))
+	}
+
+	// Both new lakes begin with window 1.
+	start("QUEEN_S3_PREFIX=drill")
+	setTenantSink(200, "acme-drill")
+	f.mirrorAsTenant(1)
+	if c := f.awaitComplete("orders"); c.Since != 0 || len(c.Losses) > 0 {
+		t.Errorf("the new lake may lack records: %+v", c)
+	}
+	f.await(0, "")
+}
+
+func TestOldBackupIsMirroredOnceTheOriginalIsStopped(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	f.restart(f.sink()...)
+	f.restart()
+	f.configure(200, "orders", `"retentionEnabled":true,"retentionSeconds":3600`)
+	f.push()
+	f.restore()
+	f.skipped.Add(int64(7 * 24 * time.Hour))
+	f.restart(f.sink()...)
+	f.await(0, "unconfirmed []")
+
+	f.confirm(200, sinkapi.AnswerOriginalStopped)
+	f.awaitComplete("orders")
+	f.expectWindows("orders", "parquet 1")
+	f.await(0, "")
+}
