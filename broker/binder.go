@@ -114,8 +114,8 @@ func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Bin
 	return sinkapi.Binding{}, context.Cause(ctx)
 }
 
-// checkRecovery fails if a restore or a forced recovery keeps a sink from running. A sink sends no
-// request to its bucket or to Glue before it has a binding.
+// checkRecovery fails if a restore or a forced recovery keeps a sink from running. A sink writes
+// nothing to its bucket or to Glue before it has a binding.
 func (b *binder) checkRecovery(spec sinkapi.SinkSpec) error {
 	recovery := b.broker.state.Recovery()
 	return cmp.Or(recovery.CheckConfirmed(), recovery.CheckRegistration(spec))

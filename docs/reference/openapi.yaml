@@ -4820,6 +4820,8 @@ components:
         - remirror
         - records_lost
         - missing_queue
+        - unconfirmed
+        - original_lake
         - encryption_key
         - queue_option
         - future_start
@@ -5719,6 +5721,10 @@ components:
         through:
           description: Through acknowledges the losses that are left, if it is sent in the next request.
           type: string
+    sinkapi.Answer:
+      description: Answer says what has become of the original cluster.
+      type: string
+      enum: [original-stopped, copy]
     sinkapi.Column:
       description: Column is an entry of the queue option `columns`. It copies one member of each payload into a Parquet column of its own.
       type: object
@@ -5771,6 +5777,9 @@ components:
           description: TableBehind means that Through is held back by the Iceberg table, and not by the lake.
           type: boolean
         through: {type: integer, format: int64}
+        unconfirmed:
+          description: Unconfirmed means that no sink runs until an operator has confirmed the cluster (see ConfirmPath).
+          type: boolean
         unknownBefore:
           description: UnknownBefore is set until the queue's first window is committed. It is when this broker got the sink or the queue, whichever was earlier. The lake may be from a broker that has lost its data directory, so nothing is known about earlier records.
           type: integer
@@ -5780,6 +5789,20 @@ components:
       type: object
       required: [queues]
       properties: {queues: {type: array, items: {$ref: '#/components/schemas/sinkapi.Completeness'}}}
+    sinkapi.ConfirmRequest:
+      description: ConfirmRequest ends the unconfirmed state of a cluster.
+      type: object
+      required: [answer]
+      properties: {answer: {$ref: '#/components/schemas/sinkapi.Answer'}}
+    sinkapi.ConfirmResponse:
+      description: ConfirmResponse describes the confirmation of a cluster.
+      type: object
+      required: [answer, repeated]
+      properties:
+        answer: {$ref: '#/components/schemas/sinkapi.Answer'}
+        repeated:
+          description: Repeated means that the cluster had this answer already, so nothing was changed.
+          type: boolean
     sinkapi.DeletedQueue:
       description: DeletedQueue counts the records of a deleted queue that are not in the lake, and that no manifest lists as lost yet. If Kept is set, the broker keeps the records for a window that is being uploaded. Otherwise the records are lost, and the count includes any losses of a new queue with the same name.
       type: object
@@ -6293,7 +6316,18 @@ components:
     status.Reason:
       description: Reason says why a queue is not being mirrored; docs/reference/status.md says what to do.
       type: string
-      enum: [settings, mismatch, bucket, crashed, stalled, failed, unclaimed, lag, missing]
+      enum:
+        - unconfirmed
+        - original_lake
+        - settings
+        - mismatch
+        - bucket
+        - crashed
+        - stalled
+        - failed
+        - unclaimed
+        - lag
+        - missing
     status.Report:
       description: Report is the `s3` object of GET /status. Here and in the types below, fields are in alphabetical order (contract S12), and timestamps are ISO 8601 in UTC with six fractional digits.
       type: object

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"queen/broker"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/upload"
 )
 
 // restore stops the node, and replaces its data directory by a restored backup.
@@ -63,6 +65,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 			t.Errorf("%s: %s", path, text)
 		}
 	}
+	f.call(400, "GET", "/iceberg/v1/namespaces/queen/tables", "")
 
 	f.confirm(400, "yes")
 	f.confirm(200, sinkapi.AnswerCopy)
@@ -91,7 +94,14 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	// Both new lakes begin with window 1.
 	start("QUEEN_S3_PREFIX=drill")
 	setTenantSink(200, "acme-drill")
-	f.mirrorAsTenant(1)
+	sinks, err := f.node.controlPlane.Sinks(t.Context())
+	must(t, err)
+	for prefix, tenant := range map[string]string{"drill": record.DefaultTenant, "acme-drill": sinks[0].Tenant} {
+		waitUntil(t, prefix+" has window 1", func() bool {
+			_, found := f.store.Object(upload.ManifestKey(prefix, tenant, "orders", 1))
+			return found
+		})
+	}
 	if c := f.awaitComplete("orders"); c.Since != 0 || len(c.Losses) > 0 {
 		t.Errorf("the new lake may lack records: %+v", c)
 	}
@@ -111,6 +121,9 @@ func TestOldBackupIsMirroredOnceTheOriginalIsStopped(t *testing.T) {
 	f.await(0, "unconfirmed []")
 
 	f.confirm(200, sinkapi.AnswerOriginalStopped)
+	if text := f.call(200, "POST", sinkapi.ResumePath, `{}`); strings.Contains(text, "unconfirmed") {
+		t.Errorf("a resume right after the confirmation: %s", text)
+	}
 	f.awaitComplete("orders")
 	f.expectWindows("orders", "parquet 1")
 	f.await(0, "")

@@ -68,6 +68,9 @@ func (s *Sink) waitForBinding(ctx context.Context) bool {
 			s.bound.binding.Store(&binding)
 			s.bound.setCompared()
 			return true
+		case reason == status.ReasonUnconfirmed:
+			// The settings are not compared yet, so a resume right after the confirmation waits for that.
+			s.reporter.Refused(reason, err)
 		case reason != "":
 			s.reporter.Refused(reason, err)
 			if reason == status.ReasonMismatch {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"queen/internal/config"
+	"queen/internal/retry"
 	"queen/internal/sink/status"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
@@ -181,6 +182,10 @@ func (m *Manager) Resume(
 	ctx context.Context, tenant string, req sinkapi.ResumeRequest,
 ) (sinkapi.ResumeResponse, error) {
 	supervisor := m.supervisor(tenant)
+	// A resume usually follows the confirmation of the cluster, so the sink may be about to start.
+	if supervisor == nil && retry.Sleep(ctx, 2*reconcileInterval) == nil {
+		supervisor = m.supervisor(tenant)
+	}
 	if supervisor == nil {
 		return sinkapi.ResumeResponse{},
 			fmt.Errorf("this node runs no sink for tenant %s: GET /status lists the tenants that have one", tenant)
