@@ -378,6 +378,10 @@ func (b *Broker) CatchUp(ctx context.Context) error {
 // (raftnode.Node.Outage).
 func (b *Broker) Outage() <-chan struct{} { return b.node.Outage() }
 
+// CheckKey returns a *raftnode.KeyError unless a majority of the voters has this node's encryption key
+// (raftnode.Node.CheckKey).
+func (b *Broker) CheckKey(ctx context.Context) error { return b.node.CheckKey(ctx) }
+
 // awaitState waits until done reports true. It checks after each raft entry.
 func (b *Broker) awaitState(ctx context.Context, done func() bool) error {
 	for !done() {

@@ -216,6 +216,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 		NodeID:    strconv.Itoa(b.opts.NodeID),
 		Now:       b.opts.Now,
 		Elapsed:   b.opts.Elapsed,
+		Key:       b.opts.Key.String(),
 		JumpLimit: b.opts.JumpLimit,
 		Log:       b.opts.Log,
 		OpenStore: func(string) (raftlog.Store, error) {

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/stages/record"
 )
 
 const (
@@ -16,13 +15,11 @@ const (
 )
 
 // timerLoop proposes fire commands while this node leads. As long as timers are due, it proposes
-// the next command without a pause. The wall clock only decides when to propose: the log clock
-// decides whether a timer fires.
+// the next command without a pause. The estimate of the log clock only decides when to propose:
+// apply decides whether a timer fires.
 func (b *Broker) timerLoop(ctx context.Context) {
-	var clock logClockEstimate
 	for ctx.Err() == nil {
-		wall := record.MicrosOf(b.opts.Now())
-		now := clock.at(wall, b.state.Now())
+		now := b.node.EstimateTime()
 		delay := min(b.state.NextTimer().Sub(now), maxTimerSleep)
 		if delay <= 0 {
 			fire, due, err := b.state.PrepareFire(now)
@@ -30,7 +27,6 @@ func (b *Broker) timerLoop(ctx context.Context) {
 				continue
 			}
 			if err == nil && b.proposeIfLeader(ctx, command.KindFire, fire.Append(nil)) {
-				clock.observe(wall, b.state.Now(), record.MicrosOf(b.opts.Now()))
 				continue
 			}
 			delay = timerRetryDelay // after an error, such as a full disk, the timers stay due
@@ -50,23 +46,4 @@ func (b *Broker) proposeIfLeader(ctx context.Context, kind command.Kind, body []
 	}
 	_, err := b.Propose(ctx, kind, body)
 	return err == nil
-}
-
-// logClockEstimate predicts the timestamp of the next command. The timestamp is normally the wall
-// clock, except while the leader refuses to follow a jump of the wall clock (raftnode.Clock).
-// Timers then look due although they are not. The first fire command shows how far the wall clock
-// is ahead, and later estimates subtract that amount.
-type logClockEstimate struct{ ahead record.Micros }
-
-func (c *logClockEstimate) at(wall, logNow record.Micros) record.Micros {
-	return max(wall-c.ahead, logNow)
-}
-
-// observe updates the estimate after a command. logNow is the log clock after the command.
-// wallBefore and wallAfter are the wall clock before and after the command.
-func (c *logClockEstimate) observe(wallBefore, logNow, wallAfter record.Micros) {
-	c.ahead = 0
-	if logNow < wallBefore {
-		c.ahead = max(wallAfter-logNow, 0)
-	}
 }

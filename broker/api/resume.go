@@ -54,7 +54,7 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) e
 	case err != nil:
 		return service.NewError(service.CodeBadRequest,
 			fmt.Sprintf("before is %.64q, which is not a date like 2026-01-31", req.Before))
-	case before.After(s.shared.Now()):
+	case before.After(s.opts.Broker.State().Now().Time()):
 		return service.NewError(service.CodeBadRequest, fmt.Sprintf("before is %s, which is after today in UTC: "+
 			"the table would stay empty until then", req.Before))
 	}

@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"slices"
 	"time"
 
 	"queen/stages/record"
@@ -34,8 +35,24 @@ func (l JumpLimit) confirms(wall record.Micros) bool {
 	return !t.Before(l.Confirmed) && t.Before(l.Confirmed.Add(confirmationLifetime))
 }
 
+// MajorityTime returns the time nearest to t that the wall clocks of the voters support: a majority of
+// them has reached it, and a majority has not passed it. clocks has the voters that have answered, and
+// gets sorted. The result is t if they are fewer than quorum.
+//
+// With three clocks of three, the result is the middle one. With two of three, nobody can tell which
+// clock is right, so any t between the two stays as it is.
+func MajorityTime(t record.Micros, clocks []record.Micros, quorum int) record.Micros {
+	if len(clocks) < quorum {
+		return t
+	}
+	slices.Sort(clocks)
+	reached := clocks[len(clocks)-quorum]
+	notPassed := clocks[quorum-1]
+	return min(max(t, reached), notPassed)
+}
+
 // Clock decides which time a leader proposes. It reads no clock itself, and is not safe for
-// concurrent use.
+// concurrent use. The "wall clock" that it gets is that of a majority of the voters (Node.majorityWall).
 //
 // Clock remembers one reference point: the value of the log clock at some moment of the monotonic
 // clock. From that point it extrapolates two values: "steady" advances at the rate of the monotonic
@@ -45,8 +62,8 @@ func (l JumpLimit) confirms(wall record.Micros) bool {
 //     monotonic clock, however far the wall clock was set back.
 //   - If the wall clock is more than 10 s above steady, the wall clock has jumped. A jump is
 //     accepted after it has lasted for 60 s. Until then the log clock follows steady, so that a
-//     jump which is corrected leaves no trace. The first proposal of a process trusts the wall
-//     clock immediately, because there is no monotonic time to compare with.
+//     jump which is corrected leaves no trace. A process that has not seen the log clock run
+//     trusts the wall clock immediately, because the whole cluster may have been off.
 //   - Within one term, the log clock gains at most Limit.Max on the monotonic clock. With a limit
 //     of 30 days, the log clock follows one jump of 20 days but not a second jump. Beyond the limit
 //     the log clock follows steady, until the wall clock is corrected or the operator confirms the
@@ -64,9 +81,8 @@ type Clock struct {
 	// baseOffset is the lowest value of log clock minus monotonic clock since the term began or the
 	// date was confirmed. Limit.Max counts from this value.
 	baseOffset  record.Micros
-	seenRunning bool // this process has seen a leader advance the log clock
+	seenRunning bool // this process has advanced the log clock, or has seen a leader do so
 
-	started     bool          // if set, a forward jump has to last for jumpAcceptDelay
 	jumpPending bool          // a jump has not lasted for jumpAcceptDelay yet
 	jumpAt      time.Duration // monotonic moment of the jump
 	jumpOffset  record.Micros // wall minus monotonic clock at jumpAt; changes with another jump
@@ -115,7 +131,7 @@ func (c *Clock) Propose(wall record.Micros, mono time.Duration) record.Micros {
 	if offset < c.baseOffset || c.Limit.confirms(p) {
 		c.baseOffset = offset
 	}
-	c.started = true
+	c.seenRunning = true
 	c.last = p
 	c.lastAt = max(mono, c.lastAt)
 	return p
@@ -127,7 +143,7 @@ func (c *Clock) choose(wall record.Micros, mono time.Duration) record.Micros {
 		c.jumpPending = false
 		return steady
 	}
-	if !c.started || wall-steady <= micros(jumpThreshold) {
+	if !c.seenRunning || wall-steady <= micros(jumpThreshold) {
 		c.jumpPending = false
 		return max(wall, c.floor(mono))
 	}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
@@ -335,5 +336,107 @@ func TestClusterThatWasOffNeedsConfirmation(t *testing.T) {
 		leader := c.waitForLeader(ids...)
 		pushOnAll(t, c)
 		requireLogClock(t, c.states[leader], 40*day)
+	})
+}
+
+// leadWith makes a node the leader.
+func leadWith(c *testCluster, id string) {
+	c.t.Helper()
+	if leader := c.waitForLeader(c.ids()...); leader != id {
+		if err := c.nodes[leader].raft.LeadershipTransferToServer(raft.ServerID(id),
+			serverAddress(testMember(id))).Error(); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	c.waitForLeader(id)
+}
+
+// restartWithNode1Leading stops the cluster, which node 1 leads, and starts some nodes after a downtime. Only
+// node 1 can be elected then, because it has the longest log, and the other two cannot reach each other.
+func restartWithNode1Leading(c *testCluster, downtime time.Duration, ids ...string) {
+	c.t.Helper()
+	c.partition("2", []string{"3"}, true)
+	c.partition("1", []string{"2", "3"}, true)
+	if err := c.push("1", "uncommitted"); !errors.Is(err, ErrOutcomeUnknown) {
+		c.t.Fatalf("a push without a quorum: %v", err)
+	}
+	c.stopAll()
+	c.partition("1", []string{"2", "3"}, false)
+	time.Sleep(downtime)
+	for _, id := range ids {
+		c.start(id, false)
+	}
+	c.waitForLeader("1")
+}
+
+// requireTimestamp pushes through a node, and checks that the push gets the true time.
+func requireTimestamp(c *testCluster, id string) {
+	c.t.Helper()
+	result, err := c.nodes[id].Propose(c.t.Context(), command.KindPush, []byte("x"))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	if off := time.Until(result.(record.Micros).Time()); off.Abs() > time.Second {
+		c.t.Fatalf("the timestamp is off by %s", off)
+	}
+}
+
+func TestLogClockIgnoresTheWrongClockOfOneNode(t *testing.T) {
+	for _, wrong := range []time.Duration{10 * day, year, 9 * time.Second, -10 * day} {
+		t.Run(wrong.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, machines := newMachines(t)
+				defer c.stopAll()
+				leadWith(c, "1")
+				machines["1"].setAhead(wrong)
+				time.Sleep(2 * jumpAcceptDelay)
+				requireTimestamp(c, "1")
+
+				// After a downtime, the very first entry has the time of the majority.
+				restartWithNode1Leading(c, day, "1", "2", "3")
+				requireTimestamp(c, "1")
+
+				// Two clocks that disagree are no majority, so the log clock runs on.
+				c.stop("3")
+				time.Sleep(2 * jumpAcceptDelay)
+				requireTimestamp(c, "1")
+				if machines["1"].hasFailed() {
+					t.Fatal("the node has stopped")
+				}
+			})
+		})
+	}
+}
+
+func TestNewClusterBeginsAtTheTimeOfTheMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// Any node may be elected, and only node 2 has the right time.
+		machines := map[string]*machine{"1": {}, "2": {}, "3": {}}
+		machines["1"].setAhead(10 * day)
+		machines["3"].setAhead(-10 * day)
+		c := newClusterWith(t, 3, func(id string, _ *peer.Options, o *Options) { machines[id].configure(o) })
+		defer c.stopAll()
+		requireTimestamp(c, c.waitForLeader(c.ids()...))
+	})
+}
+
+func TestLeaderCannotMoveTheLogClockInSmallSteps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, machines := newMachines(t)
+		defer c.stopAll()
+		leadWith(c, "1")
+		for step := range time.Duration(10) {
+			machines["1"].setAhead(step * jumpThreshold / 2)
+			time.Sleep(time.Second)
+		}
+		requireTimestamp(c, "1")
+		time.Sleep(clockCheckInterval)
+		if machines["1"].countLogged("ahead of the other nodes") != 1 {
+			t.Error("want one warning about the clock")
+		}
+		for range 5 {
+			restartWithNode1Leading(c, 0, "1", "2")
+			requireTimestamp(c, "1")
+		}
 	})
 }

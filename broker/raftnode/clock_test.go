@@ -152,9 +152,7 @@ func TestNewLeaderDelaysClockJump(t *testing.T) {
 		for _, id := range c.ids() {
 			c.waitCaughtUp(id)
 		}
-		if err := c.push(first, "before"); err != nil {
-			t.Fatal(err)
-		}
+		pushOnAll(t, c) // every node has now seen the log clock run
 		for _, id := range c.others(first) {
 			ahead[id[0]-'0'].Store(int64(time.Hour))
 		}

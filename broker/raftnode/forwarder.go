@@ -95,6 +95,7 @@ func newForwarder(n *Node) *forwarder {
 	mux.HandleFunc("GET "+standingPath, f.handleStanding)
 	mux.HandleFunc("GET "+diskPath, f.handleDiskProbe)
 	mux.HandleFunc("GET "+spacePath, f.handleSpace)
+	mux.HandleFunc("GET "+voterPath, f.handleVoter)
 	mux.HandleFunc("GET "+filesPath+"{kind}", f.handleFile)
 	f.server = &http.Server{Handler: mux, ReadHeaderTimeout: rpcTimeout, IdleTimeout: 2 * idleTimeout}
 	return f

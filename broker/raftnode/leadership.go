@@ -35,7 +35,7 @@ func (n *Node) leadershipLoop(ctx context.Context) {
 			continue
 		}
 		// If leadership was lost, LeaderCh signals the next election.
-		if err := n.beginTerm(); err != nil && n.raft.State() == raft.Leader {
+		if err := n.beginTerm(ctx); err != nil && n.raft.State() == raft.Leader {
 			if !logged {
 				n.opts.Log.Warn().Err(err).Uint64("term", n.raft.CurrentTerm()).
 					Msg("elected leader but cannot accept commands yet, retrying")
@@ -47,12 +47,15 @@ func (n *Node) leadershipLoop(ctx context.Context) {
 
 // beginTerm starts to accept proposals once a barrier of this term is applied. At that point the
 // state holds everything that earlier leaders committed.
-func (n *Node) beginTerm() error {
+func (n *Node) beginTerm(ctx context.Context) error {
 	if err := n.raft.Barrier(0).Error(); err != nil {
 		return err
 	}
 	if n.hasFailed() || n.opts.Suspended { // only a sole voter is elected while it is suspended
 		return nil
+	}
+	if err := n.awaitVoterClocks(ctx); err != nil {
+		return err
 	}
 	if err := n.beginClockTerm(); err != nil {
 		n.fail(err)

@@ -19,7 +19,6 @@ import (
 	"queen/broker/command"
 	"queen/broker/peer"
 	"queen/broker/raftlog"
-	"queen/stages/record"
 )
 
 const (
@@ -55,6 +54,8 @@ type Options struct {
 	// an error for such a command. Otherwise Check returns the command's tenant and cost.
 	Check func(kind command.Kind, body []byte) (command.Load, error)
 	Now   func() time.Time // wall clock
+	// Key is the fingerprint of this node's encryption key, or "" if it has none (see CheckKey).
+	Key string
 	// JumpLimit limits how far the log clock follows a wall clock that jumps ahead.
 	JumpLimit JumpLimit
 	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of
@@ -122,8 +123,8 @@ func (o Options) withDefaults() Options {
 
 // Node is one member of a cluster. In addition to raft's goroutines, it runs leadershipLoop,
 // watchDisk, watchClock and the proposer's two loops. In a multi-node cluster it also runs the
-// forwarder, watchLeader, watchCatchUp, watchPeers and waitUntilCanVote. Close waits for all these
-// goroutines.
+// forwarder, watchLeader, watchCatchUp, watchPeers, pollClocks and waitUntilCanVote. Close waits for
+// all these goroutines.
 type Node struct {
 	opts      Options
 	store     raftlog.Store
@@ -145,8 +146,11 @@ type Node struct {
 	membersMu      sync.Mutex
 	members        configEntry // latest applied configuration
 
-	clockMu sync.Mutex
-	clock   Clock
+	clockMu     sync.Mutex
+	clock       Clock
+	voterClocks poll // the latest answers that this node got as the leader
+
+	keyCheckedAt atomic.Pointer[time.Duration] // Options.Elapsed at the last success of CheckKey
 
 	leading      atomic.Bool   // this node leads, and has applied all entries of earlier terms
 	becameLeader chan struct{} // closed when leading becomes true for the first time
@@ -259,7 +263,6 @@ func (n *Node) start(applied uint64) error {
 	ctx, stop := context.WithCancel(context.Background())
 	n.stop = stop
 	n.proposer = newProposer(n.raft, n.nextTime, n.IsLeader)
-	n.wg.Go(func() { n.leadershipLoop(ctx) })
 	n.wg.Go(func() { n.proposer.packLoop(ctx) })
 	n.wg.Go(n.proposer.respondLoop)
 	n.wg.Go(func() { n.watchClock(ctx) })
@@ -271,7 +274,9 @@ func (n *Node) start(applied uint64) error {
 		n.survey.Store(n.newSurvey())
 		n.wg.Go(func() { n.watchPeers(ctx) })
 		n.wg.Go(func() { n.watchCatchUp(ctx) })
+		n.wg.Go(func() { n.pollClocks(ctx) })
 	}
+	n.wg.Go(func() { n.leadershipLoop(ctx) }) // uses the forwarder
 	n.wg.Go(func() { n.watchDisk(ctx) })
 	return nil
 }
@@ -376,14 +381,6 @@ func (n *Node) hasFailed() bool {
 	default:
 		return false
 	}
-}
-
-func (n *Node) nextTime() record.Micros {
-	wall := record.Micros(n.opts.Now().UnixMicro())
-	mono := n.opts.Elapsed()
-	n.clockMu.Lock()
-	defer n.clockMu.Unlock()
-	return n.clock.Propose(wall, mono)
 }
 
 // observeAppliedTime tells the clock that an entry of the given term was applied. Only an entry of

@@ -33,7 +33,7 @@ func (n *Node) watchCatchUp(ctx context.Context) {
 		}
 		if interval == startupInterval && n.hasCaughtUp() {
 			interval = catchUpInterval
-			n.finishStartup()
+			close(n.caughtUp)
 		}
 		n.leaveIfUnreachable()
 		select {
@@ -74,17 +74,6 @@ func (n *Node) hasCaughtUp() bool {
 	}
 	at := n.caughtUpAt.Load()
 	return at != nil && n.opts.Elapsed()-*at <= maxCatchUpAge
-}
-
-func (n *Node) finishStartup() {
-	// The log clock comes from another node. A local wall clock that is far ahead therefore counts as
-	// a jump, and is accepted only after jumpAcceptDelay.
-	if _, leader := n.raft.LeaderWithID(); string(leader) != n.opts.NodeID {
-		n.clockMu.Lock()
-		n.clock.started = true
-		n.clockMu.Unlock()
-	}
-	close(n.caughtUp)
 }
 
 // CaughtUp returns a channel that is closed once this node has first applied everything that was

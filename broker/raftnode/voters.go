@@ -1,0 +1,160 @@
+package raftnode
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"queen/stages/record"
+)
+
+// Two things that come from one machine cannot be undone once they are in the log: a time, and the
+// encryption key of a queue. So a node compares both with the voters before it proposes them.
+const (
+	// voterPath is the HTTP path that returns a node's voterReport as JSON (docs/internals/formats.md
+	// section 9).
+	voterPath = "/voter"
+	// pollTimeout is how long a voter has to answer.
+	pollTimeout = time.Second
+	// keyCheckLifetime is how long CheckKey reuses a success, so that steady pushes ask once a second.
+	keyCheckLifetime = time.Second
+)
+
+// voterReport is what one voter has answered.
+type voterReport struct {
+	Wall record.Micros // the wall clock
+	Key  string        // Options.Key
+
+	at time.Duration // Options.Elapsed of the node that asked, when the answer arrived
+}
+
+// poll has the answers of the voters, by their IDs. A voter that asks also answers itself.
+type poll struct {
+	voters  []string
+	answers map[string]voterReport
+}
+
+func (p poll) quorum() int { return len(p.voters)/2 + 1 }
+
+func (p poll) count(matches func(voterReport) bool) (n int) {
+	for _, report := range p.answers {
+		if matches(report) {
+			n++
+		}
+	}
+	return n
+}
+
+// pollVoters asks all voters in parallel. It returns as soon as the answers of a majority satisfy
+// agrees, and otherwise when every voter has answered or has missed pollTimeout.
+func (n *Node) pollVoters(ctx context.Context, agrees func(voterReport) bool) poll {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	p := poll{answers: map[string]voterReport{}}
+	for _, s := range n.Members() {
+		if s.Suffrage == raft.Voter {
+			p.voters = append(p.voters, string(s.ID))
+		}
+	}
+	type answer struct {
+		id     string
+		report voterReport
+		err    error
+	}
+	answers := make(chan answer)
+	for _, id := range p.voters {
+		go func() {
+			report, err := n.askVoter(ctx, id)
+			report.at = n.opts.Elapsed()
+			answers <- answer{id: id, report: report, err: err}
+		}()
+	}
+	for range p.voters {
+		if a := <-answers; a.err == nil {
+			p.answers[a.id] = a.report
+		}
+		if p.count(agrees) >= p.quorum() {
+			cancel()
+		}
+	}
+	return p
+}
+
+func (n *Node) askVoter(ctx context.Context, id string) (report voterReport, _ error) {
+	if id == n.opts.NodeID {
+		return n.ownReport(), nil
+	}
+	text, err := n.forwarder.get(ctx, id, voterPath)
+	if err != nil {
+		return report, err
+	}
+	err = json.Unmarshal(text, &report)
+	return report, err
+}
+
+func (n *Node) ownReport() voterReport {
+	return voterReport{Wall: record.MicrosOf(n.opts.Now()), Key: n.opts.Key}
+}
+
+func (f *forwarder) handleVoter(w http.ResponseWriter, _ *http.Request) {
+	_ = json.NewEncoder(w).Encode(f.node.ownReport()) // the caller may be gone
+}
+
+// KeyError means that no majority of the voters is known to have this node's encryption key. Its text
+// has the fingerprint of each voter's key, and says what to do.
+type KeyError struct {
+	// Temporary is set if the voters that did not respond could complete the majority.
+	Temporary bool
+	text      string
+}
+
+func (e *KeyError) Error() string { return e.text }
+
+// CheckKey returns nil if a majority of the voters has the same Options.Key as this node, or if both
+// have none. Otherwise it returns a *KeyError. It takes at most a second.
+func (n *Node) CheckKey(ctx context.Context) error {
+	asked := n.opts.Elapsed()
+	if at := n.keyCheckedAt.Load(); at != nil && asked-*at < keyCheckLifetime {
+		return nil
+	}
+	hasSameKey := func(r voterReport) bool { return r.Key == n.opts.Key }
+	p := n.pollVoters(ctx, hasSameKey)
+	same := p.count(hasSameKey)
+	if same >= p.quorum() {
+		n.keyCheckedAt.Store(&asked)
+		return nil
+	}
+	var others []string
+	for _, id := range slices.Sorted(slices.Values(p.voters)) {
+		switch report, answered := p.answers[id]; {
+		case !answered:
+			others = append(others, "node "+id+" does not respond")
+		case id != n.opts.NodeID:
+			others = append(others, "node "+id+" has "+describeKey(report.Key))
+		}
+	}
+	temporary := same+len(p.voters)-len(p.answers) >= p.quorum()
+	advice := "restart node " + n.opts.NodeID + " with the QUEEN_ENCRYPTION_KEY of the others"
+	switch {
+	case temporary:
+		advice = "try again, start the nodes that are down, and give every node the same QUEEN_ENCRYPTION_KEY"
+	case p.count(func(r voterReport) bool { return r.Key == "" }) >= p.quorum():
+		advice = "restart the others with the QUEEN_ENCRYPTION_KEY of node " + n.opts.NodeID
+	}
+	return &KeyError{Temporary: temporary, text: fmt.Sprintf(
+		"this node (%s) has %s, and no majority of the voters agrees (%s): %s",
+		n.opts.NodeID, describeKey(n.opts.Key), strings.Join(others, ", "), advice)}
+}
+
+func describeKey(fingerprint string) string {
+	if fingerprint == "" {
+		return "no key"
+	}
+	return "key " + fingerprint
+}
