@@ -13,6 +13,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/encryption"
+	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
@@ -303,4 +304,26 @@ func TestPushTooLargeAfterEncryption(t *testing.T) {
 	if f.proposed != before {
 		t.Error("the push was proposed")
 	}
+}
+
+func TestOnlyAMajorityDecidesTheKeyOfAQueue(t *testing.T) {
+	push := string(pushBody([]byte("1")))
+	keyed := newFixture(t, withKey(t, encryptiontest.KeyHex))
+	for _, f := range []*fixture{keyed, newFixture(t, nil)} {
+		f.setEncryption(t, "q", true)
+		proposed := f.proposed
+		f.keyErr = &raftnode.KeyError{}
+		f.expect(t, http.StatusConflict, "POST", "/api/v1/push", push)
+		f.expect(t, http.StatusConflict, "POST", "/api/v1/timers", operations(scheduleOp("a", 1000, "1")))
+		f.keyErr = &raftnode.KeyError{Temporary: true}
+		f.expect(t, http.StatusServiceUnavailable, "POST", "/api/v1/push", push)
+		if f.proposed != proposed {
+			t.Error("a command was proposed")
+		}
+		f.keyErr = nil
+		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", push)
+	}
+	// The queue has its key now, so the other nodes are not asked again.
+	keyed.keyErr = &raftnode.KeyError{}
+	keyed.expect(t, http.StatusCreated, "POST", "/api/v1/push", push)
 }

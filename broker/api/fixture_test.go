@@ -40,6 +40,7 @@ type fakeBroker struct {
 	skipApply  bool  // apply no entry for a stale push
 	readErr    error // if set, reading records fails with this error after the first append
 	key        *encryption.Key
+	keyErr     error // returned by CheckKey
 	proposed   int
 	status     raftnode.Status
 	outage     chan struct{}
@@ -91,6 +92,8 @@ func (d *fakeBroker) CatchUp(context.Context) error { return nil }
 func (d *fakeBroker) PrepareDelete(context.Context, [16]byte, []string, time.Duration) ([]string, error) {
 	return nil, nil
 }
+
+func (d *fakeBroker) CheckKey(context.Context) error { return d.keyErr }
 
 func (d *fakeBroker) Outage() <-chan struct{} { return d.outage }
 func (d *fakeBroker) State() *state.State     { return d.st }

@@ -1,6 +1,8 @@
 package service
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -9,6 +11,7 @@ import (
 
 	"queen/broker/encryption"
 	"queen/broker/producer"
+	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -36,9 +39,11 @@ func (e *pushEncryptor) addQueue(i, queues int, meta *state.QueueConfig) {
 }
 
 // prepareEncryption decides whether payloads are encrypted. A queue that already has encrypted
-// payloads is bound to their key. If this node has no key or another key, the push is rejected. For
-// a queue without encrypted payloads, a node without a key stores plaintext and logs a warning.
-func (s *Service) prepareEncryption(e *pushEncryptor, p *Push, tenant [16]byte) error {
+// payloads is bound to their key. If this node has no key or another key, the push is rejected.
+//
+// The first encrypted payload binds the queue for good, so until then a majority of the voters has to
+// have this node's key. If neither has a key, the node stores plaintext and logs a warning.
+func (s *Service) prepareEncryption(ctx context.Context, e *pushEncryptor, p *Push, tenant [16]byte) error {
 	for _, meta := range e.queues {
 		if meta.Key == 0 || meta.Key == s.opts.Key.Fingerprint() {
 			continue
@@ -55,6 +60,11 @@ func (s *Service) prepareEncryption(e *pushEncryptor, p *Push, tenant [16]byte) 
 	if len(e.queues) == 0 {
 		return nil
 	}
+	if i := slices.IndexFunc(e.queues, func(q *state.QueueConfig) bool { return q.Key == 0 }); i >= 0 {
+		if err := s.checkKey(ctx, e.queues[i].Name); err != nil {
+			return err
+		}
+	}
 	if s.opts.Key == nil {
 		s.warnPlaintext(uuid.UUID(tenant).String(), e.queues[0].Name)
 		e.encrypted = nil
@@ -64,6 +74,20 @@ func (s *Service) prepareEncryption(e *pushEncryptor, p *Push, tenant [16]byte) 
 	e.key = s.opts.Key
 	e.ivs = make([]byte, len(p.Items)*encryption.IVBytes)
 	return s.ids.readRandom(e.ivs)
+}
+
+// checkKey rejects a push to an encrypted queue that has no key yet, unless a majority agrees with this node.
+func (s *Service) checkKey(ctx context.Context, queue string) error {
+	err := s.opts.Broker.CheckKey(ctx)
+	keyErr, ok := errors.AsType[*raftnode.KeyError](err)
+	if !ok {
+		return err
+	}
+	code := CodeEncryption
+	if keyErr.Temporary {
+		code = CodeTimeout
+	}
+	return NewError(code, fmt.Sprintf("nothing was stored, because queue %q has encryptionEnabled, but %v", queue, err))
 }
 
 // plaintextWarningInterval is how often a node without a key warns that it stores plain text.

@@ -226,7 +226,7 @@ func (c *Call) pushCommand(p *Push, form pushForm) ([]byte, error) {
 		return nil
 	})
 	if err == nil {
-		err = cmp.Or(p.checkCost(costs), s.prepareEncryption(&enc, p, c.tenantID))
+		err = cmp.Or(p.checkCost(costs), s.prepareEncryption(c.ctx, &enc, p, c.tenantID))
 	}
 	if err != nil {
 		return nil, err

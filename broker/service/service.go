@@ -27,6 +27,9 @@ type Broker interface {
 	CatchUp(ctx context.Context) error
 	// Outage returns a channel that is closed once this node has been without a leader for 5 s.
 	Outage() <-chan struct{}
+	// CheckKey returns a *raftnode.KeyError unless a majority of the voters has this node's encryption key,
+	// or has none like this node.
+	CheckKey(ctx context.Context) error
 	// PrepareDelete waits until the sinks have mirrored some queues, for at most wait. gone has those
 	// that another request has deleted meanwhile.
 	PrepareDelete(ctx context.Context, tenant [16]byte, queues []string, wait time.Duration) (gone []string, err error)

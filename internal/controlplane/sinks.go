@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"queen/broker/encryption"
+	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/secret"
@@ -189,6 +190,24 @@ func (s *Store) checkEndpoint(ctx context.Context, req sinkRequest) error {
 	return nil
 }
 
+// checkKey rejects a secret that most nodes could not decrypt. It asks the other nodes, so it must run
+// outside of a transaction.
+func (s *Store) checkKey(ctx context.Context, req sinkRequest) error {
+	if !req.secretKey.Set() {
+		return nil
+	}
+	err := s.opts.Broker.CheckKey(ctx)
+	keyErr, ok := errors.AsType[*raftnode.KeyError](err)
+	if !ok {
+		return err
+	}
+	code := CodeEncryptionRequired
+	if keyErr.Temporary {
+		code = CodeUnavailable
+	}
+	return code.Errorf("secretKey is only stored encrypted, but %v", err)
+}
+
 // findSink returns a cluster and its sink, which is nil if none is set. It fails if the cluster may
 // not have a sink.
 func (s *Store) findSink(tx *transaction, ref string) (*ClusterInfo, *sinkRow, error) {
@@ -271,6 +290,9 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 		return err
 	}
 	if err := h.store.checkEndpoint(r.Context(), req); err != nil {
+		return err
+	}
+	if err := h.store.checkKey(r.Context(), req); err != nil {
 		return err
 	}
 	if req.abandon, err = r.flag("abandon"); err != nil {

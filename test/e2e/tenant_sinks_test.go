@@ -87,9 +87,13 @@ func (c *tenantCell) provision(slug, format string) *testTenant {
 }
 
 func (n *testTenant) putSink(secret string) {
-	n.cell.control("PUT", "clusters/"+n.slug+"/s3", fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1","pathStyle":true,`+
+	n.cell.control("PUT", "clusters/"+n.slug+"/s3", n.sinkSettings(secret))
+}
+
+func (n *testTenant) sinkSettings(secret string) string {
+	return fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1","pathStyle":true,`+
 		`"bucket":%[2]q,"accessKey":%[2]q,"secretKey":%q,"queues":"*","format":%q,"maxWindowMs":1000}`,
-		n.store.URL, n.slug, secret, n.format))
+		n.store.URL, n.slug, secret, n.format)
 }
 
 // push sends the next record to one of three queues. If the record is not acknowledged, the next
@@ -197,6 +201,11 @@ func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
 	waitForText(t, c.Nodes[3], "/status", `"phase":"error"`, "QUEEN_ENCRYPTION_KEY")
 	waitForText(t, c.Nodes[3], "/metrics/prometheus", `queen_s3_healthy{tenant="`+acme.uuid+`"} 0`)
 	bothProgress("it came back with another key")
+	status, out := c.call(3, "PUT", "/api/cp/clusters/acme/s3", acme.sinkSettings("hidden-rotated"),
+		http.Header{"X-Queen-Cp-Token": {walkthroughToken}})
+	if status != http.StatusConflict || !strings.Contains(out, "restart node 3 with the QUEEN_ENCRYPTION_KEY") {
+		t.Errorf("a secret for the node with another key: %d %s", status, out)
+	}
 
 	c.control("PUT", "tenants/globex/status", `{"status":"suspended"}`)
 	globex.waitUntilGone("queen_s3_") // the sink stops, but the queues still take disk space
