@@ -241,7 +241,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"spelling of its name in the settings. " + misspellingAdvice,
 		"#queue-or-pattern-not-found"},
 	unmatchedPattern,
-}, recoveryCauses, settingsCauses)
+}, recoveryCauses, clockCauses, settingsCauses)
 
 // kafkaAdvice replaces the advice of a cause if the affected group is a Kafka group.
 var kafkaAdvice = map[Cause]string{

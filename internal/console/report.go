@@ -42,6 +42,10 @@ type nodeReport struct {
 	// Key identifies the node's encryption key, and points to 0 if the node has no key. Key is nil
 	// if the node did not respond, or runs an older version.
 	Key *encryption.Fingerprint
+	// Clock is the node's wall clock. It is 0 if the node did not respond.
+	Clock record.Micros
+
+	clockOffset time.Duration // how far Clock is ahead of the clock of the node that collects the reports
 }
 
 type sinkReport struct {
@@ -168,6 +172,7 @@ func (c *Console) report(all bool) nodeReport {
 		r.Node.OwnedQueues += s.Placement.Held
 		r.Sinks = append(r.Sinks, sink)
 	}
+	r.Clock = record.MicrosOf(c.opts.Now())
 	return r
 }
 

@@ -69,7 +69,8 @@ func (c *Console) snapshot() *snapshot {
 		c.latest = merge(reports, members.Leader != nil)
 
 		check := c.lakes.check()
-		now := record.MicrosOf(c.opts.Now())
+		now, clockProblems := compareClocks(reports, record.MicrosOf(c.opts.Now()), c.opts.Broker.State().Now())
+		c.latest.addProblems(clockProblems)
 		stale := c.latest.noLeader
 		if stale == nil {
 			stale = cmp.Or(c.startProblem(), check.staleProblem(now, catchUpErr))
@@ -165,6 +166,7 @@ func (c *Console) collect(membership raftnode.Membership) []nodeReport {
 					r.Node.Role = roleUnknown
 				}
 			}
+			r.clockOffset = r.Clock.Sub(record.MicrosOf(c.opts.Now()))
 			r.Node.Voter = member.Voter
 			r.Node.Address = member.Raft
 		})

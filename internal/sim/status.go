@@ -36,7 +36,7 @@ const (
 // Healthy.
 var unrelatedCauses = []console.Cause{
 	console.CauseMissedMessages, console.CauseDeadLetters, console.CauseStuckGroup, console.CauseQueueOption,
-	console.CauseNodeDown, console.CauseRemirror,
+	console.CauseNodeDown, console.CauseRemirror, console.CauseClockDiffers, console.CauseLogClockAhead,
 }
 
 // status returns what `queen status` shows on this node. ok is false if the node has stopped.
