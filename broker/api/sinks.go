@@ -94,7 +94,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 	if err != nil {
 		return err
 	}
-	resp := sinkapi.CompletenessResponse{Queues: []sinkapi.Completeness{}}
+	resp := sinkapi.CompletenessResponse{Queues: []sinkapi.Completeness{}, Now: st.Now() + 1}
 	entries := 0
 	for _, sink := range registered {
 		names := []string{r.URL.Query().Get("queue")}

@@ -238,13 +238,15 @@ const timeHelp = `A time can be a timestamp with a zone (2026-10-02T10:00:00Z, 2
 
 // timeFlag is a flag that takes a time in one of the forms that timeHelp lists.
 type timeFlag struct {
-	at *record.Micros // nil if the flag was not given
+	at  *record.Micros // nil if the flag was not given
+	age *time.Duration // nil unless the flag is an age
 }
 
 func (*timeFlag) String() string { return "" }
 func (*timeFlag) Type() string   { return "time" }
 
 func (f *timeFlag) Set(text string) error {
+	f.age = nil
 	if text == "start" {
 		f.at = new(record.Micros(0))
 		return nil
@@ -256,7 +258,8 @@ func (f *timeFlag) Set(text string) error {
 	}
 	// "0" and "+2h" are not accepted as ages. The user may mean offset 0, or a time in the future.
 	if ago, err := time.ParseDuration(text); err == nil && text != "0" && text[0] != '+' {
-		f.at = new(record.MicrosOf(time.Now().Add(-ago.Abs())))
+		f.age = new(ago.Abs())
+		f.countFrom(record.MicrosOf(time.Now()))
 		return nil
 	}
 	for _, layout := range []string{time.RFC3339, time.DateOnly} {
@@ -272,6 +275,13 @@ func (f *timeFlag) Set(text string) error {
 			t.Format("2006-01-02T15:04:05.999999"))
 	}
 	return errors.New("use a date (2026-10-02), a timestamp (2026-10-02T10:00:00Z), an age (15m) or start")
+}
+
+// countFrom makes an age count back from now. It does not change a time of another form.
+func (f *timeFlag) countFrom(now record.Micros) {
+	if f.age != nil {
+		f.at = new(now.Add(-*f.age))
+	}
 }
 
 func (f *timeFlag) or(otherwise record.Micros) record.Micros { return *cmp.Or(f.at, &otherwise) }

@@ -72,6 +72,8 @@ func (f *waitFlags) requestFlush(ctx context.Context, c *client.Client, queue st
 	f.flushed = time.Now()
 	if f.through.at == nil {
 		f.through.at = &resp.Through
+		f.from.countFrom(resp.Through)
+		f.onLogClock = true
 	}
 	if f.from.or(0) >= *f.through.at {
 		return usagef("--from must be before the broker's time, which is %s", f.through.at.ISO())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/raftnode"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/retry"
@@ -22,7 +23,8 @@ If the sink updates AWS Glue, Glue then has that version of the table too.
 
 Run the command before a job that reads an hour or a day. Once the command has succeeded, the lake gets
 no more records from before --through, unless an operator mirrors the queue again. Times are those at
-which the broker has stored the records, not those in the payloads.
+which the broker has stored the records, not those in the payloads. An age counts back from the broker's
+log clock, so "--through 0s" covers every record that was acknowledged before the command.
 
 Without --queue, the command waits for all mirrored queues. Without --from, the range begins where
 this lake begins, so a single loss since then fails every later run. Give --from in a scheduled job.
@@ -48,6 +50,8 @@ type waitFlags struct {
 	queues        []string
 	from, through timeFlag
 	timeout       time.Duration
+
+	onLogClock bool // from and through have been related to the broker's log clock
 
 	flush   bool      // ask the broker to close the windows, and take through from its response
 	flushed time.Time // when the broker was last asked for that
@@ -101,8 +105,6 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	switch {
 	case f.through.at == nil && !f.flush:
 		return usagef("--through is required")
-	case !f.flush && f.from.or(record.Beginning) >= *f.through.at:
-		return usagef("--from must be before --through")
 	case f.timeout < 0:
 		return usagef("--timeout must not be negative")
 	case slices.Contains(f.queues, ""):
@@ -165,7 +167,7 @@ func (f *waitFlags) poll(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	nextNotice := firstNotice
 	for {
 		asked := time.Now()
-		results, err = f.ask(ctx, c)
+		results, err = f.ask(ctx, cmd, c)
 		// A paused or failed queue decides the exit code, but a flush still has to get the others into the lake.
 		giveUp := !f.flush && (hasOutcome(results, outcomePaused) || hasOutcome(results, outcomeFailed))
 		// A restart of the broker may take longer than client.RetryTime.
@@ -190,7 +192,29 @@ func (f *waitFlags) poll(ctx context.Context, cmd *cobra.Command, c *client.Clie
 	}
 }
 
-func (f *waitFlags) ask(ctx context.Context, c *client.Client) (results []waitResult, _ error) {
+// useLogClock relates --from and --through to the log clock, which reads now. Records get their timestamps
+// from that clock, and it may differ from this machine's.
+func (f *waitFlags) useLogClock(cmd *cobra.Command, now record.Micros) error {
+	if now == 0 {
+		return errors.New("the broker runs an older version, which does not report its log clock: upgrade it")
+	}
+	f.onLogClock = true
+	f.from.countFrom(now)
+	f.through.countFrom(now)
+	if f.from.or(record.Beginning) >= *f.through.at {
+		return usagef("--from must be before --through")
+	}
+	// Any record so far may have been acknowledged before --through, as this machine counts time.
+	ahead := now.Sub(record.MicrosOf(time.Now()))
+	if ahead > raftnode.ClockTolerance && f.through.age == nil && *f.through.at < now {
+		f.through.at = &now
+		fmt.Fprintf(cmd.ErrOrStderr(), "the broker's log clock is %v ahead of this machine's clock, "+
+			"so the command waits for all records that the broker has now\n", ahead.Round(time.Second))
+	}
+	return nil
+}
+
+func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *client.Client) (results []waitResult, _ error) {
 	names := f.queues
 	if len(names) == 0 {
 		names = []string{""}
@@ -201,18 +225,21 @@ func (f *waitFlags) ask(ctx context.Context, c *client.Client) (results []waitRe
 		}
 	}
 	for _, name := range names {
-		queues, err := c.Log().Completeness(ctx, name)
+		resp, err := c.Completeness(ctx, name)
+		if err == nil && !f.onLogClock {
+			err = f.useLogClock(cmd, resp.Now)
+		}
 		switch {
 		case err != nil:
 			return nil, err
-		case len(queues) > 0:
+		case len(resp.Queues) > 0:
 		case name == "":
 			return nil, errors.New("no sink mirrors any queue: `queen sink list` shows the sinks")
 		default:
 			return nil, fmt.Errorf("queue %q does not exist, or no sink mirrors it: "+
 				"`queen sink list` shows the sinks and their queues", name)
 		}
-		for _, q := range queues {
+		for _, q := range resp.Queues {
 			r := waitResult{Sink: q.Sink, Queue: q.Queue, tableBehind: q.TableBehind}
 			r.Outcome, r.Detail = f.judge(q)
 			if r.Outcome == outcomeWaiting && q.Unconfirmed {

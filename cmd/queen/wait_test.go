@@ -1,10 +1,14 @@
 package main
 
 import (
+	"context"
 	"testing"
+	"time"
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"queen/internal/config"
+	"queen/internal/node"
 	"queen/internal/testutil/fakes3"
 )
 
@@ -102,4 +106,49 @@ func TestReplayWithoutAdminRoleRefusesAMirroredName(t *testing.T) {
 		user.expect(exitFailed, "queue describe "+name, "does not exist")
 	}
 	user.expect(exitOK, into+"copy", "orders copy 3 0")
+}
+
+// startBrokerWithClock starts a broker in this process, whose clock is ahead of this machine's. Its windows
+// close only at a flush.
+func startBrokerWithClock(t *testing.T, ahead time.Duration) shell {
+	_, bucket := startBucket(t)
+	c, err := config.FromEnv(append([]string{
+		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + t.TempDir(),
+		"QUEEN_S3_MAX_WINDOW_MS=3600000", "QUEEN_S3_ALIGN=none",
+	}, bucket...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, err := node.New(node.Options{
+		Config:  c,
+		Now:     func() time.Time { return time.Now().Add(ahead) },
+		Fatal:   func(err error) { t.Error("fatal:", err) },
+		Restart: func() { t.Error("unexpected restart") },
+	})
+	if err == nil {
+		err = n.Open(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := n.Close(context.Background()); err != nil {
+			t.Error(err)
+		}
+	})
+	return shell{t: t, env: []string{"QUEEN_BROKER=" + n.URL()}}
+}
+
+func TestLakeWaitTakesNowFromTheLogClock(t *testing.T) {
+	t.Parallel()
+	for _, ahead := range []time.Duration{240 * time.Hour, -240 * time.Hour} {
+		sh := startBrokerWithClock(t, ahead)
+		sh.run(exitOK, numbers(0, 1), "push orders -")
+		sh.expect(exitOK, "sink flush --from 1h")
+		sh.expect(exitOK, "lake wait --from 1h --through 0s --timeout 20s")
+
+		sh.run(exitOK, numbers(1, 2), "push orders -")
+		sh.expect(exitTimeout, "lake wait --through 0s --timeout 0")
+		sh.expect(exitTimeout, "lake wait --timeout 0 --through "+time.Now().UTC().Format(time.RFC3339Nano))
+	}
 }

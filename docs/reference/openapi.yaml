@@ -4766,6 +4766,8 @@ components:
         - certificate_expired
         - certificate_expiring
         - certificate_reload
+        - clock_differs
+        - log_clock_ahead
         - other_cluster
         - forming
         - restored
@@ -5787,8 +5789,13 @@ components:
     sinkapi.CompletenessResponse:
       description: CompletenessResponse has an element for each sink and each queue that the sink selects or has paused, sorted by both. A deleted queue is listed while it has a backlog, if it has lost records, or if the request names it.
       type: object
-      required: [queues]
-      properties: {queues: {type: array, items: {$ref: '#/components/schemas/sinkapi.Completeness'}}}
+      required: [queues, now]
+      properties:
+        now:
+          description: Now is the present on the log clock, in microseconds since the epoch. Every record that was acknowledged before the request has an earlier timestamp.
+          type: integer
+          format: int64
+        queues: {type: array, items: {$ref: '#/components/schemas/sinkapi.Completeness'}}
     sinkapi.ConfirmRequest:
       description: ConfirmRequest ends the unconfirmed state of a cluster.
       type: object

@@ -17,6 +17,9 @@ const CompletenessPath = SinksPath + "/completeness"
 // or if the request names it.
 type CompletenessResponse struct {
 	Queues []Completeness `json:"queues"`
+	// Now is the present on the log clock, in microseconds since the epoch. Every record that was
+	// acknowledged before the request has an earlier timestamp.
+	Now record.Micros `json:"now"`
 }
 
 // Completeness says for which timestamps a lake has all records of a queue (contract B19). Each

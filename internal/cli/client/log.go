@@ -80,13 +80,19 @@ func (l brokerLog) Sinks(ctx context.Context) (resp sinkapi.SinksResponse, err e
 }
 
 func (l brokerLog) Completeness(ctx context.Context, queue string) ([]sinkapi.Completeness, error) {
+	resp, err := l.client.Completeness(ctx, queue)
+	return resp.Queues, err
+}
+
+// Completeness says how complete the lakes are for a queue, or for all queues if queue is "".
+func (c *Client) Completeness(ctx context.Context, queue string) (sinkapi.CompletenessResponse, error) {
 	path := sinkapi.CompletenessPath
 	if queue != "" {
 		path += "?queue=" + url.QueryEscape(queue)
 	}
 	var resp sinkapi.CompletenessResponse
-	err := l.client.Get(ctx, path, &resp)
-	return resp.Queues, err
+	err := c.Get(ctx, path, &resp)
+	return resp, err
 }
 
 func (l brokerLog) Partitions(ctx context.Context, queue string) (partitions []lake.Partition, _ error) {
