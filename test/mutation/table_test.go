@@ -28,6 +28,9 @@ const copies = "copies"
 // kafka stands for the invariants of the Kafka listener (broker/kafka/doc.go).
 const kafka = "kafka"
 
+// majority stands for the rule that one node's clock or encryption key decides nothing.
+const majority = "majority"
+
 // table lists the mutations that unit tests must detect.
 var table = []mutation{
 	{
@@ -150,6 +153,33 @@ var table = []mutation{
 		from: "{TenantSinkNamespace, ", to: "{",
 		pkg: "broker/state", test: "TestCopyRemovesAllSinksInSteps",
 		wantMessage: "commands have left",
+	},
+	{
+		invariant: majority, description: "the log clock follows the most advanced clock",
+		file: "broker/raftnode/clock.go", from: "clocks[len(clocks)-quorum]", to: "clocks[len(clocks)-1]",
+		pkg: "broker/raftnode", test: "TestLeaderCannotMoveTheLogClockInSmallSteps",
+		wantMessage: "the timestamp is off by",
+	},
+	{
+		invariant: majority, description: "the first entry after a downtime does not wait for the voters' clocks",
+		file: "broker/raftnode/clock_check.go", from: "if seenRunning {", to: "if seenRunning || true {",
+		pkg: "broker/raftnode", test: "TestLogClockIgnoresTheWrongClockOfOneNode",
+		wantMessage: "the timestamp is off by",
+	},
+	{
+		invariant: majority, description: "a node's own key is enough",
+		file: "broker/raftnode/voters.go", from: "if same >= p.quorum() {", to: "if same >= 1 {",
+		pkg: "broker/raftnode", test: "TestKeyNeedsAMajorityOfTheVoters", wantMessage: "want a refusal",
+	},
+	{
+		invariant: majority, description: "a push binds a queue to a key that no majority has",
+		file: "broker/service/encrypt.go", from: "{ return q.Key == 0 }", to: "{ return false }",
+		pkg: "broker/api", test: "TestOnlyAMajorityDecidesTheKeyOfAQueue", wantMessage: "409",
+	},
+	{
+		invariant: majority, description: "`lake wait` counts an age on the client's clock",
+		file: "cmd/queen/wait.go", from: "f.through.countFrom(now)", to: "",
+		pkg: "cmd/queen", test: "TestLakeWaitTakesNowFromTheLogClock", wantMessage: "want exit code",
 	},
 	{
 		invariant: tables, description: "a publisher that is out of date may write the table's entry",
