@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -176,6 +177,9 @@ func (n *Node) addressOf(id string) (string, bool) {
 // tryUpdateAddress stores this node's address in the raft configuration. The stored address is
 // missing if the node was bootstrapped in single-node mode, and stale if the node has moved. The
 // call may block, so it runs in its own goroutine at the start of each term.
+//
+// A mistyped address would cut this node off from the other members, and they could not learn the
+// correction. So unless this node is the only member, it must first reach itself at the new address.
 func (n *Node) tryUpdateAddress() {
 	if n.opts.Cluster == nil || n.opts.Cluster.Self.Raft == "" {
 		return
@@ -183,6 +187,13 @@ func (n *Node) tryUpdateAddress() {
 	current, ok := n.addressOf(n.opts.NodeID)
 	if !ok || current == string(n.opts.address()) {
 		return
+	}
+	if len(n.Members()) > 1 {
+		if err := n.probe(context.Background(), n.opts.Cluster.Self); err != nil {
+			n.opts.Log.Warn().Err(err).Str("kept", current).
+				Msg("this node does not respond at its address in QUEEN_RAFT_PEERS: correct the setting")
+			return
+		}
 	}
 	// The result does not matter: the next term tries again.
 	n.raft.AddVoter(raft.ServerID(n.opts.NodeID), n.opts.address(), 0, rpcTimeout)

@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,7 @@ type testCluster struct {
 	initialVoters []peer.Member
 	// configure, if set, adjusts a node's options each time it starts.
 	configure func(id string, p *peer.Options, o *Options)
+	moved     map[string]peer.Member // the nodes that start at another address than testMember's
 }
 
 func testMember(id string) peer.Member {
@@ -60,15 +62,16 @@ func (c *testCluster) start(id string, join bool) {
 	if c.stores[id] == nil {
 		c.stores[id], c.states[id] = newMemStore(), &fakeState{}
 	}
-	l, err := c.net.Listen(testMember(id).Raft)
+	self := cmp.Or(c.moved[id], testMember(id))
+	l, err := c.net.Listen(self.Raft)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	p := peer.Options{
-		Self:      testMember(id),
+		Self:      self,
 		Token:     "secret",
 		Listener:  l,
-		Dial:      c.net.Dialer(testMember(id).Raft),
+		Dial:      c.net.Dialer(self.Raft),
 		ClusterID: func() [16]byte { return [16]byte{} },
 		Now:       time.Now,
 		Log:       zerolog.Nop(),
@@ -82,7 +85,7 @@ func (c *testCluster) start(id string, join bool) {
 		},
 		Log:          zerolog.Nop(),
 		Fatal:        func(err error) { c.t.Errorf("node %s: fatal: %v", id, err) },
-		Cluster:      &Cluster{Self: testMember(id), InitialVoters: c.initialVoters},
+		Cluster:      &Cluster{Self: self, InitialVoters: c.initialVoters},
 		NeedSnapshot: func() { c.t.Error("a snapshot is needed") },
 	}
 	if join {

@@ -26,7 +26,9 @@ type Change struct {
 
 // The operations of Change.
 const (
-	OpAdd     = "add"     // IDs[0] becomes a learner: it receives the log but does not vote
+	// OpAdd makes IDs[0] a learner, which receives the log but does not vote. A member that has moved
+	// gets the new addresses instead, and keeps its role.
+	OpAdd     = "add"
 	OpPromote = "promote" // learners become voters
 	// OpVoters makes IDs the exact set of voters, promoting and demoting members as needed.
 	OpVoters = "voters"
@@ -108,26 +110,57 @@ func (n *Node) addLearner(ctx context.Context, m Membership, c Change) error {
 	if id < 1 {
 		return changeErrorf("bad_request", "invalid node ID %d: must be a positive integer", id)
 	}
-	for _, existing := range m.Members {
-		switch {
-		case existing.NodeID != id && existing.Raft == c.Raft:
-			return changeErrorf("address_mismatch", "node %d already uses raft address %s", existing.NodeID, c.Raft)
-		case existing.NodeID == id && (existing.Raft != c.Raft || existing.HTTP != c.HTTP):
-			return changeErrorf("address_mismatch",
-				"node %d is already a member at %s/%s: remove it before adding it with different addresses",
-				id, existing.Raft, existing.HTTP)
-		case existing.NodeID == id && existing.Voter:
-			return changeErrorf("already_voter", "node %d is already a voter", id)
-		case existing.NodeID == id:
-			return nil
+	for _, other := range m.Members {
+		if other.NodeID != id && other.Raft == c.Raft {
+			return changeErrorf("address_mismatch", "node %d already uses raft address %s", other.NodeID, c.Raft)
 		}
 	}
 	at := peer.Member{ID: strconv.Itoa(id), Raft: c.Raft, HTTP: c.HTTP}
+	switch existing, isMember := findMember(m, id); {
+	case !isMember:
+	case existing.Raft != c.Raft || existing.HTTP != c.HTTP:
+		if err := n.checkHasMoved(ctx, existing, at); err != nil {
+			return err
+		}
+	case existing.Voter:
+		return changeErrorf("already_voter", "node %d is already a voter", id)
+	default:
+		return nil
+	}
 	if err := n.checkCanJoin(ctx, at); err != nil {
 		return err
 	}
+	// For a member, AddNonvoter changes only the address.
 	return n.awaitChange(ctx, n.raft.AddNonvoter(raft.ServerID(at.ID), raft.ServerAddress(at.Address()),
 		m.MembershipIndex, timeLeft(ctx)))
+}
+
+// checkHasMoved fails unless a member responds at its new address, and no longer at its old one. So a
+// mistyped ID or address cannot cut off a member that works.
+//
+// The leader does not take a new address from the member itself, because a copy of the member's volume
+// would then take the member's place.
+func (n *Node) checkHasMoved(ctx context.Context, member Member, to peer.Member) error {
+	if n.probe(ctx, peer.Member{ID: to.ID, Raft: member.Raft, HTTP: member.HTTP}) == nil {
+		return changeErrorf("address_mismatch",
+			"node %d is already a member at %s/%s, and responds there: "+
+				"remove it before adding it with different addresses",
+			member.NodeID, member.Raft, member.HTTP)
+	}
+	if err := n.probe(ctx, to); err != nil {
+		return changeErrorf("address_mismatch",
+			"node %d is already a member at %s/%s: to move it, first start it at the new address (%v)",
+			member.NodeID, member.Raft, member.HTTP, err)
+	}
+	return nil
+}
+
+// probe fails unless the node m responds at its address, and may be a member of this cluster.
+func (n *Node) probe(ctx context.Context, m peer.Member) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	const anyVersion = 1
+	return n.opts.Cluster.Mux.ProbeVersion(ctx, m.ID, m.Address(), anyVersion)
 }
 
 func (n *Node) promoteLearners(ctx context.Context, m Membership, c Change) error {

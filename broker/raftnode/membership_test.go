@@ -4,9 +4,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
+
+	"queen/broker/peer"
 )
 
 // TestQueuedChangeRespectsDeadline checks that a membership change waits no longer than its
@@ -67,4 +72,84 @@ func TestSetVotersCompletesAllDemotions(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestMovedFollowerReturnsWithItsVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.stopAll()
+		leader := c.waitForLeader(c.ids()...)
+		id := c.others(leader)[0]
+		moved := peer.Member{ID: id, Raft: "new:7400", HTTP: "new:6632"}
+		move := func() (Membership, error) {
+			return c.nodes[leader].ChangeMembership(t.Context(),
+				Change{Op: OpAdd, IDs: []int{numericID(raft.ServerID(id))}, Raft: moved.Raft, HTTP: moved.HTTP})
+		}
+		wantRejected := func(reason string) {
+			t.Helper()
+			_, err := move()
+			if e, ok := errors.AsType[*ChangeError](err); !ok || e.Code != "address_mismatch" ||
+				!strings.Contains(e.Message, reason) {
+				t.Fatalf("got %v, want address_mismatch with %q", err, reason)
+			}
+		}
+		wantRejected("and responds there")
+		c.stop(id)
+		wantRejected("first start it at the new address")
+
+		c.moved = map[string]peer.Member{id: moved}
+		c.start(id, false)
+		time.Sleep(time.Minute)
+		if c.nodes[id].Status().CaughtUp {
+			t.Fatal("the cluster took the new address without being asked to")
+		}
+		if m, err := move(); err != nil || len(m.Voters) != 3 {
+			t.Fatalf("%+v, %v", m, err)
+		}
+		c.waitCaughtUp(id)
+		c.stop(leader)
+		if err := c.push(c.waitForLeader(c.ids()...), "needs the moved node"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// The other nodes could never learn the correction, because they would no longer reach the node.
+func TestLeaderDoesNotStoreItsMistypedAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.stopAll()
+		c.waitForLeader(c.ids()...)
+		c.stop("1")
+		c.configure = func(_ string, _ *peer.Options, o *Options) { o.Cluster.Self.Raft = "typo" }
+		c.start("1", false)
+		c.waitCaughtUp("1")
+		for id := c.waitForLeader(c.ids()...); id != "1"; id = c.waitForLeader(c.ids()...) {
+			c.nodes[id].raft.LeadershipTransferToServer("1", serverAddress(testMember("1")))
+			time.Sleep(transferTimeout)
+		}
+		time.Sleep(rpcTimeout)
+		if got := c.nodes["2"].Membership().Members[0].Raft; got != testMember("1").Raft {
+			t.Errorf("node 1 is now at %q", got)
+		}
+	})
+}
+
+func TestRemovedNodeIsNotCaughtUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.stopAll()
+		leader := c.waitForLeader(c.ids()...)
+		for _, id := range []string{c.others(leader)[0], leader} {
+			c.waitCaughtUp(id)
+			remove := Change{Op: OpRemove, IDs: []int{numericID(raft.ServerID(id))}}
+			if _, err := c.nodes[leader].ChangeMembership(t.Context(), remove); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(100 * time.Millisecond)
+			if c.nodes[id].Status().CaughtUp {
+				t.Errorf("node %s was removed, and still counts as caught up (the leader was node %s)", id, leader)
+			}
+		}
+	})
 }

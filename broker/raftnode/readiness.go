@@ -64,7 +64,8 @@ func (n *Node) hasCaughtUp() bool {
 	if n.opts.Cluster == nil {
 		return n.IsLeader()
 	}
-	if n.opts.Suspended {
+	// A node that was removed gets no further entries.
+	if _, isMember := n.addressOf(n.opts.NodeID); !isMember || n.opts.Suspended {
 		return false
 	}
 	select {

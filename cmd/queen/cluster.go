@@ -65,8 +65,10 @@ func newClusterCommand(environ []string) *cobra.Command {
 
 	var learner api.AddLearnerRequest
 	join := &cobra.Command{
-		Use:     "add ID --raft ADDRESS --http ADDRESS",
-		Short:   "Add a node as a learner, which has no vote",
+		Use:   "add ID --raft ADDRESS --http ADDRESS",
+		Short: "Add a node as a learner, or give a member a new address",
+		Long: "Add a node as a learner, which has no vote. For a member that no longer responds at its old address,\n" +
+			"the command stores the new address, and the member keeps its role.",
 		Example: "  queen cluster add 4 --raft 10.0.0.4:7400 --http 10.0.0.4:6632",
 		Args:    exactArgs(0, "ID"),
 	}

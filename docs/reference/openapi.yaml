@@ -1981,6 +1981,9 @@ paths:
       operationId: addLearner
       tags: [Membership]
       summary: Add a node without a vote
+      description: >-
+        A member that responds at the given raft address, and no longer at its old one, gets the new
+        addresses and keeps its role.
       security: [{operatorToken: [admin]}]
       parameters:
         - {$ref: '#/components/parameters/timeoutMs'}
@@ -4768,6 +4771,9 @@ components:
         - certificate_reload
         - clock_differs
         - log_clock_ahead
+        - node_moved
+        - learner_not_promoted
+        - two_voters
         - other_cluster
         - forming
         - restored

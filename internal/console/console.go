@@ -56,6 +56,7 @@ type Options struct {
 	Now     func() time.Time
 	Ready   <-chan struct{}        // closed once the node accepts requests; nil means that it does
 	Key     encryption.Fingerprint // identifies this node's encryption key; 0 if the node has no key
+	Peers   []config.Peer          // QUEEN_RAFT_PEERS
 	// PausedTenants returns the UUIDs of the tenants whose sinks are paused on purpose. It may be
 	// nil.
 	PausedTenants func() (map[string]bool, error)

@@ -66,7 +66,7 @@ var peerCauses = []causeSpec{
 		label:    "Joining",
 		title:    "This node is empty, and waits for the existing cluster",
 		advice: "If this lasts, ask node %d for the status, and check that the other nodes can connect to this " +
-			"node's raft port.",
+			"node's raft port. If this node has a new address, give it to the cluster with `queen cluster add`.",
 		docs: "#waiting-for-peers",
 	},
 	{

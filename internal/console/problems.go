@@ -95,6 +95,10 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseRaftToken, SeverityError, "Wrong token", "The other nodes reject this node's token",
 		"Give every node the same QUEEN_RAFT_TOKEN, and restart this node.", ""},
 	certificateExpired,
+	{CauseNodeMoved, SeverityError, "Other address", "A node's address differs from the one that the cluster knows",
+		"If QUEEN_RAFT_PEERS is wrong, correct it and restart. If the node has moved, run " +
+			"`queen cluster add %d --raft %s --http %s`, with --broker set to a node that works. The node keeps " +
+			"its data and its vote.", "#node-has-moved"},
 	{CauseLostQuorum, SeverityError, "No quorum", "The cluster has lost its quorum",
 		"Nothing can be pushed, consumed or mirrored. Start the missing nodes, or repair the network between them. " +
 			"Only if they are gone for good, recover the cluster (docs/recovery.md).", "#lost-quorum"},
@@ -181,11 +185,17 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseNodeDown, SeverityWarning, "Node down", "A node is down",
 		"The other nodes take over its queues, and the node catches up when it returns. Read the end of its log, " +
 			"which says if its disk must be kept. Then start the node again, or replace it (docs/recovery.md), " +
-			"before another node fails. If it runs, check that the other nodes can connect to its raft port.",
+			"before another node fails. If it runs, ask it for its own status, and check that the other nodes can " +
+			"connect to its raft port.",
 		"#node-down"},
 	{CauseNodeBehind, SeverityWarning, "Node behind", "A node has not caught up with the leader",
 		"A node that has just returned needs some time. If its applied index does not rise, check that it and the " +
 			"leader can reach each other's raft port.", "#node-behind"},
+	{CauseLearner, SeverityWarning, "Not promoted", "A node has caught up, but has no vote",
+		"A learner does not help the cluster to survive a failure. Run `queen cluster promote %s`, or remove a " +
+			"node that you no longer need.", "#too-few-voters"},
+	{CauseTwoVoters, SeverityWarning, "Two voters", "The cluster stops if either of its two voters fails",
+		"Add and promote a third node (docs/operate.md#add-a-node).", "#too-few-voters"},
 	{CauseDiskSlow, SeverityWarning, "Disk slow", "A node's disk is slow",
 		"Pushes wait for the disk of the leader, and of one follower. Move other work off the disk, or use a " +
 			"faster one. Restarting a slow leader makes another node the leader.", "#disk-slow"},

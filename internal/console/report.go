@@ -39,6 +39,8 @@ type nodeReport struct {
 	// Settings has digests of secrets, which must not be copied to a response or a log.
 	Settings     []config.SharedValue
 	Certificates []tlsfiles.Status
+	// Members has the IDs of all members, as far as the node knows them.
+	Members []int
 	// Key identifies the node's encryption key, and points to 0 if the node has no key. Key is nil
 	// if the node did not respond, or runs an older version.
 	Key *encryption.Fingerprint
@@ -128,6 +130,8 @@ func (c *Console) report(all bool) nodeReport {
 	r.Damage = raft.Damage[:min(len(raft.Damage), maxProblemQueues)]
 	r.Peers = c.opts.Broker.Node().Findings()
 	r.Key = new(c.opts.Key)
+	members := c.opts.Broker.Node().Membership()
+	r.Members = slices.Concat(members.Voters, members.Learners)
 	for _, s := range c.opts.Sinks.Status("").Sinks {
 		cfg, _ := c.opts.Sinks.Bucket(s.Tenant)
 		sink := sinkReport{

@@ -83,6 +83,7 @@ func (c *Console) snapshot() *snapshot {
 		} else {
 			c.latest.addLakes(check, reports, now, stale)
 		}
+		c.latest.addProblems(c.memberProblems(members, c.latest.nodes))
 		c.latest.addProblems(c.settingsProblems(reports))
 		c.latest.addProblems(c.patternProblems(reports))
 		c.latest.addProblems(agreementProblems(reports))
@@ -157,9 +158,6 @@ func (c *Console) collect(membership raftnode.Membership) []nodeReport {
 			if member.NodeID == membership.NodeID {
 				*r = c.report(true)
 				r.Node.Self = true
-				if !isMember {
-					r.Node.Role = roleNonMember
-				}
 			} else if err := c.ask(ctx, member.NodeID, query{}, r); err != nil {
 				*r = nodeReport{Node: Node{ID: member.NodeID, Role: roleUnreachable, Error: err.Error()}}
 				if errors.Is(err, raftnode.ErrQueryUnsupported) {
@@ -172,6 +170,11 @@ func (c *Console) collect(membership raftnode.Membership) []nodeReport {
 		})
 	}
 	wg.Wait()
+	for i := range reports {
+		if n := &reports[i].Node; n.Self && (!isMember || wasRemoved(n.ID, reports)) {
+			n.Role = roleNonMember
+		}
+	}
 	return reports
 }
 

@@ -325,6 +325,9 @@ func (n *Node) newConsole() *console.Console {
 	if n.sink != nil {
 		o.Sinks = n.sink
 	}
+	if c := n.opts.Config.Cluster; c != nil {
+		o.Peers = c.Peers
+	}
 	// The stored sinks can be read even if this node has the proxy off.
 	o.PausedTenants = controlplane.NewStore(controlplane.Options{Broker: n.broker}).PausedTenants
 	return console.New(o)

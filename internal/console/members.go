@@ -1,0 +1,78 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"queen/broker/raftnode"
+)
+
+// The causes that lie in the list of members.
+const (
+	CauseNodeMoved Cause = "node_moved"
+	CauseLearner   Cause = "learner_not_promoted"
+	CauseTwoVoters Cause = "two_voters"
+)
+
+// memberProblems checks the list of members. nodes has the same members, and says how they are.
+func (c *Console) memberProblems(m raftnode.Membership, nodes []Node) problemSet {
+	problems := problemSet{}
+	var learners []int
+	for _, n := range nodes {
+		switch {
+		case n.Role == roleNonMember:
+			return nil // this node's list is out of date
+		case !n.Voter && n.CaughtUp:
+			learners = append(learners, n.ID)
+		case n.Role == roleUnreachable, n.Self && m.Leader == nil:
+			if p := c.addressProblem(m, n.ID); p != nil {
+				problems.add(p, "", n.ID, "")
+			}
+		}
+	}
+	var ids []string
+	for _, id := range learners {
+		ids = append(ids, strconv.Itoa(id))
+	}
+	for _, id := range learners {
+		p := newProblem(CauseLearner, "Only %d of %d members can vote.", len(m.Voters), len(m.Members))
+		p.Advice = fmt.Sprintf(p.Advice, strings.Join(ids, " "))
+		problems.add(p, "", id, "")
+	}
+	if len(m.Voters) == 2 && len(learners) == 0 {
+		p := newProblem(CauseTwoVoters, "Every write needs both node %d and node %d.", m.Voters[0], m.Voters[1])
+		problems.add(p, "", 0, "")
+	}
+	return problems
+}
+
+// addressProblem returns a problem if this node's settings give a member another raft address than the
+// cluster has stored, and otherwise nil.
+func (c *Console) addressProblem(m raftnode.Membership, id int) *Problem {
+	stored := m.Members[slices.IndexFunc(m.Members, func(member raftnode.Member) bool { return member.NodeID == id })]
+	for _, listed := range c.opts.Peers {
+		if listed.ID != id || listed.Raft == stored.Raft || stored.Raft == "" {
+			continue
+		}
+		p := newProblem(CauseNodeMoved, "The settings of node %d give node %d another address.", m.NodeID, id)
+		p.adminDetail = fmt.Sprintf("The cluster has node %d at %s, but the settings of node %d say %s.",
+			id, stored.Raft, m.NodeID, listed.Raft)
+		p.adminAdvice = fmt.Sprintf(p.Advice, id, listed.Raft, listed.HTTP)
+		p.Advice = fmt.Sprintf(p.Advice, id, "ADDRESS", "ADDRESS")
+		if id != m.NodeID {
+			p.Severity = SeverityWarning // like a node that is down
+		}
+		return p
+	}
+	return nil
+}
+
+// wasRemoved reports whether the leader's report lacks this node. A node that was down or cut off during
+// its removal never gets the entry that says so.
+func wasRemoved(self int, reports []nodeReport) bool {
+	return slices.ContainsFunc(reports, func(r nodeReport) bool {
+		return r.Node.Role == "leader" && !slices.Contains(r.Members, self)
+	})
+}
