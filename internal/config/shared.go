@@ -23,9 +23,8 @@ type SharedValue struct {
 	Name string
 	// Sink is QUEEN_S3_SINK for a setting of that sink, and otherwise "". Only nodes with the same Sink
 	// have to agree.
-	Sink   string `json:",omitempty"`
-	Text   string `json:",omitempty"` // safe to show; "" if the setting is unset or Secret
-	Secret bool   `json:",omitempty"`
+	Sink string `json:",omitempty"`
+	Text string `json:",omitempty"` // safe to show: "" if the setting is unset, and secret.Mask for any secret
 	// Digest identifies the value if Text hides any part of it. Its key is QUEEN_RAFT_TOKEN. It is for
 	// other nodes only: with a weak token, it would let a reader test guesses of the secret.
 	Digest string `json:",omitempty"`
@@ -45,10 +44,10 @@ func (c *Config) SharedValues() (values []SharedValue) {
 		if s.Scope != Broker {
 			v.Sink = c.Sink.Name
 		}
-		var text string
-		text, v.Secret = s.effectiveText(c)
-		if !v.Secret {
-			v.Text = maskText(text)
+		text, isSecret := s.effectiveText(c)
+		v.Text = maskText(text)
+		if isSecret {
+			v.Text = secret.Mask
 		}
 		if v.Text != text {
 			mac := hmac.New(sha256.New, []byte(c.Cluster.Token.Reveal()))

@@ -107,24 +107,24 @@ func oddNodes(variants []*variant) (nodes []int) {
 	return nodes
 }
 
-// describeVariants returns a sentence such as `X is "a" on node 3, and "b" on nodes 1, 2.`
+// describeVariants returns a sentence such as `X is "a" on node 3, and "b" on nodes 1, 2.` It has no
+// values if they are secret, or differ only in a masked part.
 func describeVariants(variants []*variant) string {
 	texts := shortTexts(variants)
-	var clauses []string
+	var groups, clauses []string
+	hidden := false
 	for i, v := range variants {
-		text := texts[i]
-		switch {
-		case v.Secret && i == 0:
-			text = "one secret"
-		case v.Secret, slices.Contains(texts[:i], text): // the difference is in a masked part
-			text = "another"
-		}
-		noun := "nodes "
+		group := "nodes "
 		if len(v.nodes) == 1 {
-			noun = "node "
+			group = "node "
 		}
-		ids := strings.ReplaceAll(strings.Trim(fmt.Sprint(v.nodes), "[]"), " ", ", ")
-		clauses = append(clauses, text+" on "+noun+ids)
+		group += strings.ReplaceAll(strings.Trim(fmt.Sprint(v.nodes), "[]"), " ", ", ")
+		groups = append(groups, group)
+		clauses = append(clauses, texts[i]+" on "+group)
+		hidden = hidden || slices.Contains(texts[:i], texts[i])
+	}
+	if hidden {
+		return variants[0].Name + " differs between " + strings.Join(groups, " and ") + "."
 	}
 	return variants[0].Name + " is " + strings.Join(clauses, ", and ") + "."
 }

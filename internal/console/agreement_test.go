@@ -18,8 +18,7 @@ func TestDifferentSettingsNameTheOddNodes(t *testing.T) {
 	text := func(uptime float64, text string) nodeReport {
 		return node(uptime, config.SharedValue{Sink: "default", Text: text})
 	}
-	secret := func(digest string) nodeReport { return node(old, config.SharedValue{Secret: true, Digest: digest}) }
-	masked := func(digest string) nodeReport { return node(old, config.SharedValue{Text: "***@h", Digest: digest}) }
+	secret := func(digest string) nodeReport { return node(old, config.SharedValue{Text: "***", Digest: digest}) }
 	a, b := text(old, "a"), text(old, "b")
 	otherLake := text(old, "b")
 	otherLake.Sinks = []sinkReport{
@@ -43,11 +42,7 @@ func TestDifferentSettingsNameTheOddNodes(t *testing.T) {
 			[]nodeReport{a, text(old, ""), {}}, `[1 2] X is "a" on node 1, and not set on node 2.`,
 		},
 		"a secret": {
-			[]nodeReport{secret("1"), secret("1"), secret("2")},
-			`[3] X is one secret on node 3, and another on nodes 1, 2.`,
-		},
-		"a password in a URL": {
-			[]nodeReport{masked("1"), masked("2")}, `[1 2] X is "***@h" on node 1, and another on node 2.`,
+			[]nodeReport{secret("1"), secret("1"), secret("2")}, `[3] X differs between node 3 and nodes 1, 2.`,
 		},
 		"long lists": {
 			[]nodeReport{text(old, long+"a"), text(old, long+"b")},

@@ -49,7 +49,7 @@ func TestEveryNodeNamesTheNodeWithOtherSettings(t *testing.T) {
 		<-n.ready
 	}
 	f.skipped.Add(int64(3 * time.Minute))
-	const want = `QUEEN_ENCRYPTION_KEY is one secret on node 2, and another on nodes 1, 3. ` +
+	const want = `QUEEN_ENCRYPTION_KEY differs between node 2 and nodes 1, 3. ` +
 		`QUEEN_S3_FORMAT is "jsonl" on node 2, and "parquet" on nodes 1, 3. ` +
 		`QUEEN_S3_SSE is "aws:kms" on node 2, and not set on nodes 1, 3.`
 	for _, f.node = range nodes {
