@@ -54,6 +54,11 @@ func TestCertificateIsReloaded(t *testing.T) {
 		})
 	}
 	expect("certificate_expired", "queen_tls_expiring", "1")
+	for _, result := range Check(t.Context(), n.opts.Config, nil, time.Now) {
+		if strings.HasPrefix(result.Name, "TLS") && !result.Failed() {
+			t.Errorf("the check accepts an expired certificate: %+v", result)
+		}
+	}
 
 	ca.NotAfter = time.Now().Add(13 * 24 * time.Hour)
 	ca.Node(t, "127.0.0.1")

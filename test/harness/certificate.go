@@ -20,7 +20,7 @@ func SelfSigned(t testing.TB) (cert, key string) {
 	public, private, keyErr := ed25519.GenerateKey(nil)
 	template := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: "queen"}, // Java rejects a certificate without a name
-		NotAfter:    time.Now().Add(time.Hour),
+		NotAfter:    time.Now().AddDate(1, 0, 0),    // so that the status does not warn
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 	}
 	certDER, certErr := x509.CreateCertificate(rand.Reader, template, template, public, private)
