@@ -74,7 +74,8 @@ func (a *Authority) Node(t *testing.T, host string) (cert, key string) {
 // Open loads a certificate and its key for mutual TLS with this CA.
 func (a *Authority) Open(t *testing.T, cert, key string) *tlsfiles.Reloader {
 	t.Helper()
-	r, err := tlsfiles.Open(tlsfiles.Options{Cert: cert, Key: key, CA: a.CA, Now: time.Now})
+	now := time.Now //nolint:forbidigo // crypto/tls checks the dates on this clock too.
+	r, err := tlsfiles.Open(tlsfiles.Options{Cert: cert, Key: key, CA: a.CA, Now: now})
 	if err != nil {
 		t.Fatal(err)
 	}
