@@ -14,7 +14,13 @@ func (o *Options) wrapTLS() {
 	if o.TLS == nil {
 		return
 	}
-	o.Listener = tlsListener{Listener: o.Listener, config: o.TLS}
+	newConfig := func() *tls.Config {
+		config := o.TLS()
+		// Otherwise a new connection begins with small packets, and a probe of the MTU would pass.
+		config.DynamicRecordSizingDisabled = true
+		return config
+	}
+	o.Listener = tlsListener{Listener: o.Listener, config: newConfig}
 	plain := o.Dial
 	o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		host, _, err := net.SplitHostPort(address)
@@ -25,7 +31,7 @@ func (o *Options) wrapTLS() {
 		if err != nil {
 			return nil, err
 		}
-		config := o.TLS()
+		config := newConfig()
 		config.ServerName = host
 		client := tls.Client(c, config)
 		if err := client.HandshakeContext(ctx); err != nil {

@@ -42,13 +42,7 @@ func (f *forwarder) askApplied(ctx context.Context) (uint64, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, responseGrace)
 	defer cancel()
-	// The leader counts a node as connected only if its answers arrive in time (leaveIfUnreachable).
-	path := appliedPath
-	if !f.unanswered.Load() {
-		path += "?from=" + f.node.opts.NodeID
-	}
-	text, err := f.get(ctx, string(leader), path)
-	f.unanswered.Store(err != nil)
+	text, err := f.get(ctx, string(leader), appliedPath)
 	if err != nil {
 		return 0, err
 	}
@@ -57,11 +51,15 @@ func (f *forwarder) askApplied(ctx context.Context) (uint64, error) {
 
 // get sends a GET to another member, and returns the body of a short response with the status 200.
 func (f *forwarder) get(ctx context.Context, id, path string) ([]byte, error) {
+	return get(ctx, f.client, id, path)
+}
+
+func get(ctx context.Context, client *http.Client, id, path string) ([]byte, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+hostPrefix+id+path, nil)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := f.client.Do(r)
+	resp, err := client.Do(r)
 	if err != nil {
 		return nil, err
 	}
@@ -72,8 +70,7 @@ func (f *forwarder) get(ctx context.Context, id, path string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
 }
 
-func (f *forwarder) handleApplied(w http.ResponseWriter, r *http.Request) {
-	f.node.progress.recordQuestion(r.URL.Query().Get("from"))
+func (f *forwarder) handleApplied(w http.ResponseWriter, _ *http.Request) {
 	if !f.node.IsLeader() {
 		w.WriteHeader(statusNoLeader)
 		return

@@ -61,7 +61,6 @@ type forwarder struct {
 	wg     sync.WaitGroup
 
 	received     atomic.Uint64 // commands from other nodes
-	unanswered   atomic.Bool   // the last askApplied has failed
 	queryHandler atomic.Pointer[QueryHandler]
 	fileHandler  atomic.Pointer[FileHandler]
 }
@@ -69,19 +68,7 @@ type forwarder struct {
 func newForwarder(n *Node) *forwarder {
 	f := &forwarder{node: n}
 	f.client = &http.Client{Transport: &http.Transport{
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			id, _, _ := strings.Cut(address, ":")
-			id = strings.TrimPrefix(id, hostPrefix)
-			peerAddr, ok := n.addressOf(id)
-			if !ok {
-				return nil, fmt.Errorf("%w: node %s is not a member", errNotSent, id)
-			}
-			conn, err := n.opts.Cluster.Mux.Dial(ctx, id, peerAddr, peer.Forward)
-			if err != nil {
-				return nil, fmt.Errorf("%w: %w", errNotSent, err)
-			}
-			return conn, nil
-		},
+		DialContext:         n.dialMember,
 		MaxConnsPerHost:     fdlimit.Current().ForwardConns,
 		MaxIdleConnsPerHost: maxIdleConns,
 		IdleConnTimeout:     idleTimeout,
@@ -94,6 +81,8 @@ func newForwarder(n *Node) *forwarder {
 	mux.HandleFunc("POST "+queryPath, f.handleQuery)
 	mux.HandleFunc("GET "+standingPath, f.handleStanding)
 	mux.HandleFunc("GET "+diskPath, f.handleDiskProbe)
+	mux.HandleFunc("GET "+linksPath, f.handleLinks)
+	mux.HandleFunc("POST "+echoPath, handleEcho)
 	mux.HandleFunc("GET "+spacePath, f.handleSpace)
 	mux.HandleFunc("GET "+voterPath, f.handleVoter)
 	mux.HandleFunc("GET "+filesPath+"{kind}", f.handleFile)
@@ -102,6 +91,21 @@ func newForwarder(n *Node) *forwarder {
 }
 
 const hostPrefix = "node-" // the prefix keeps a node ID from being read as an IP address
+
+// dialMember opens a stream for HTTP requests to the member that a URL's host names.
+func (n *Node) dialMember(ctx context.Context, _, address string) (net.Conn, error) {
+	id, _, _ := strings.Cut(address, ":")
+	id = strings.TrimPrefix(id, hostPrefix)
+	peerAddr, ok := n.addressOf(id)
+	if !ok {
+		return nil, fmt.Errorf("%w: node %s is not a member", errNotSent, id)
+	}
+	conn, err := n.opts.Cluster.Mux.Dial(ctx, id, peerAddr, peer.Forward)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errNotSent, err)
+	}
+	return conn, nil
+}
 
 func (f *forwarder) start(l net.Listener) {
 	f.wg.Go(func() {

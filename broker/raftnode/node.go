@@ -123,8 +123,8 @@ func (o Options) withDefaults() Options {
 
 // Node is one member of a cluster. In addition to raft's goroutines, it runs leadershipLoop,
 // watchDisk, watchClock and the proposer's two loops. In a multi-node cluster it also runs the
-// forwarder, watchLeader, watchCatchUp, watchPeers, pollClocks and waitUntilCanVote. Close waits for
-// all these goroutines.
+// forwarder, watchLeader, watchCatchUp, watchPeers, pollClocks, waitUntilCanVote and two loops of
+// probeLinks. Close waits for all these goroutines.
 type Node struct {
 	opts      Options
 	store     raftlog.Store
@@ -168,6 +168,8 @@ type Node struct {
 	// has not applied by now. It is nil at startup.
 	caughtUpAt atomic.Pointer[time.Duration]
 	disk       diskState
+	links      linkTable
+	giveWay    giveWayState
 
 	running atomic.Bool // raft has started
 	// noticedMembers is what the leader has told a suspended node, whose own log may not name the leader.
@@ -275,6 +277,8 @@ func (n *Node) start(applied uint64) error {
 		n.wg.Go(func() { n.watchPeers(ctx) })
 		n.wg.Go(func() { n.watchCatchUp(ctx) })
 		n.wg.Go(func() { n.pollClocks(ctx) })
+		n.wg.Go(func() { n.probeLinks(ctx, smallProbeInterval, n.probeSmall, n.checkCutOff) })
+		n.wg.Go(func() { n.probeLinks(ctx, largeProbeInterval, n.probeLarge, func() {}) })
 	}
 	n.wg.Go(func() { n.leadershipLoop(ctx) }) // uses the forwarder
 	n.wg.Go(func() { n.watchDisk(ctx) })
@@ -467,6 +471,8 @@ type Status struct {
 	DiskSlow bool   // several log writes of the last minute took a second or more, or one has stalled
 	Failure  string // the fatal error, if there was one
 	Waiting  string // the Summary of the Finding that keeps this node from serving, if there is one
+	// LargePacketsLost has the IDs of the members with which this node can exchange only small packets.
+	LargePacketsLost []string
 
 	// The owner of the state sets the remaining fields.
 	Disk DiskStatus
@@ -523,6 +529,8 @@ func (n *Node) Status() Status {
 		Stalled:  n.isStalled(),
 		DiskSlow: n.disk.slow.Load(),
 		Waiting:  n.waitingFor().Summary,
+
+		LargePacketsLost: n.links.droppingLargePackets(),
 	}
 	if n.hasFailed() {
 		s.Failure = n.cause.Error()

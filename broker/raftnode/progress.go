@@ -9,7 +9,6 @@ import (
 type progress struct {
 	matched       uint64        // highest index known to be replicated
 	lastAck       time.Duration // monotonic time of the follower's last response
-	lastQuestion  time.Duration // when the follower last asked for the applied index, or first responded
 	snapshotIndex uint64        // index of the latest snapshot sent to the follower
 }
 
@@ -38,10 +37,7 @@ func (f *progressTracker) recordAck(id string, matched uint64, success bool) {
 	now := f.elapsed()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p, known := f.byID[id]
-	if !known || now-p.lastAck > livenessTimeout {
-		p.lastQuestion = now
-	}
+	p := f.byID[id]
 	p.lastAck = now
 	if success {
 		p.matched = max(p.matched, matched)
@@ -49,23 +45,6 @@ func (f *progressTracker) recordAck(id string, matched uint64, success bool) {
 		p.matched = min(p.matched, matched)
 	}
 	f.byID[id] = p
-}
-
-// recordQuestion records that a follower has reached this node.
-func (f *progressTracker) recordQuestion(id string) {
-	now := f.elapsed()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if p, known := f.byID[id]; known {
-		p.lastQuestion = now
-		f.byID[id] = p
-	}
-}
-
-// isCutOff reports whether a follower responds, but has not reached this node for maxCatchUpAge.
-func (f *progressTracker) isCutOff(id string) bool {
-	p, known := f.get(id)
-	return known && f.elapsed()-p.lastAck <= livenessTimeout && p.lastAck-p.lastQuestion > maxCatchUpAge
 }
 
 // recordSnapshot records that a snapshot is being sent to a follower. The follower will not respond

@@ -17,8 +17,7 @@ const (
 	maxCatchUpAge = 10 * time.Second
 )
 
-// watchCatchUp keeps Node.caughtUpAt current. On the leader, it also hands over the leadership if the
-// followers' questions do not arrive.
+// watchCatchUp keeps Node.caughtUpAt current.
 func (n *Node) watchCatchUp(ctx context.Context) {
 	// goal is the oldest answer of the leader that this node has not applied yet. With the newest answer
 	// instead, a node that trails a busy leader by a moment would never catch up.
@@ -35,7 +34,6 @@ func (n *Node) watchCatchUp(ctx context.Context) {
 			interval = catchUpInterval
 			close(n.caughtUp)
 		}
-		n.leaveIfUnreachable()
 		select {
 		case <-time.After(interval):
 		case <-ctx.Done():
@@ -68,6 +66,9 @@ func (n *Node) hasCaughtUp() bool {
 	if _, isMember := n.addressOf(n.opts.NodeID); !isMember || n.opts.Suspended {
 		return false
 	}
+	if _, leader := n.raft.LeaderWithID(); n.links.get(string(leader)).dropsLargePackets() {
+		return false // the node may be up to date, but it can forward or receive only the smallest commands
+	}
 	select {
 	case <-n.Outage():
 		return false
@@ -80,23 +81,3 @@ func (n *Node) hasCaughtUp() bool {
 // CaughtUp returns a channel that is closed once this node has first applied everything that was
 // committed at some moment after its start.
 func (n *Node) CaughtUp() <-chan struct{} { return n.caughtUp }
-
-// leaveIfUnreachable hands over the leadership if a majority of the voters responds to this leader, but
-// cannot reach it. raft does not notice that, because only the leader opens raft's connections.
-func (n *Node) leaveIfUnreachable() {
-	if !n.IsLeader() {
-		return
-	}
-	others, quorum := n.otherVoters()
-	cutOff := 0
-	for _, id := range others {
-		if n.progress.isCutOff(id) {
-			cutOff++
-		}
-	}
-	if cutOff >= quorum {
-		n.opts.Log.Error().Int("voters", cutOff).Dur("for", maxCatchUpAge).
-			Msg("the other nodes cannot reach this node's raft port, handing over the leadership")
-		n.tryTransferLeadership()
-	}
-}

@@ -67,6 +67,10 @@ func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 			rpc.Respond(nil, errSuspended)
 			return false
 		}
+		if r.node.giveWay.abstaining.Load() {
+			rpc.Respond(nil, errCutOff)
+			return false
+		}
 	}
 	return true
 }

@@ -67,6 +67,11 @@ func (n *Node) isStalled() bool {
 	return time.Duration(n.disk.busyFor.Load()) >= min(stalledAfter, n.opts.WriteTimeout)
 }
 
+// canJoinQuorum reports whether this node can vote and store entries, as far as it knows.
+func (n *Node) canJoinQuorum() bool {
+	return !n.hasFailed() && !n.voteGate.isClosed() && !n.isStalled()
+}
+
 func (n *Node) watchDisk(ctx context.Context) {
 	entries := operationTimer{name: "a write to the raft log", steps: n.raftLog.WriteSteps}
 	vote := operationTimer{name: "storing raft's term or vote", steps: n.stable.WriteSteps}
@@ -158,7 +163,7 @@ func (n *Node) countWorkingDisks(ctx context.Context) (working, quorum int) {
 // because a leader that hangs sends no entries.
 func (f *forwarder) handleDiskProbe(w http.ResponseWriter, _ *http.Request) {
 	n := f.node
-	if n.hasFailed() || n.voteGate.isClosed() || n.isStalled() || !n.disk.probing.CompareAndSwap(false, true) {
+	if !n.canJoinQuorum() || !n.disk.probing.CompareAndSwap(false, true) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}

@@ -104,13 +104,18 @@ func (n *Node) HandOverToIntactVoter(ctx context.Context) {
 		if err != nil || report.Damaged || report.Applied < applied {
 			continue
 		}
-		address, _ := n.addressOf(id)
 		n.opts.Log.Warn().Str("to", id).Msg("handing over the leadership, because this node has a damaged file")
-		n.awaitTransfer(func() raft.Future {
-			return n.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(address))
-		})
+		n.transferTo(id)
 		return
 	}
+}
+
+// transferTo transfers the leadership to a voter, and reports whether that has succeeded in time.
+func (n *Node) transferTo(id string) bool {
+	address, _ := n.addressOf(id)
+	return n.awaitTransfer(func() raft.Future {
+		return n.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(address))
+	})
 }
 
 // awaitTransfer starts a transfer of the leadership, and reports whether it has succeeded in time.

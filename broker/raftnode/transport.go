@@ -112,13 +112,16 @@ func (c *peerTransport) AppendEntriesPipeline(
 		return nil, err
 	}
 	observe := func(f raft.AppendFuture) { c.recordResponse(id, f.Request(), f.Response(), f.Error()) }
-	return newPipeline(p, c.log, observe), nil
+	return silenceablePipeline{AppendPipeline: newPipeline(p, c.log, observe), state: &c.node.giveWay}, nil
 }
 
 // AppendEntries sends a size-limited request and records the response.
 func (c *peerTransport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
+	if c.node.giveWay.isSilent(args) {
+		return errCutOff
+	}
 	resizeEntries(c.log, args)
 	addPrevChecksum(c.log, args)
 	err := c.NetworkTransport.AppendEntries(id, peerAddress(id, target), args, resp)
@@ -137,7 +140,8 @@ func (c *peerTransport) RequestVote(
 func (c *peerTransport) RequestPreVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
-	if c.node.opts.Suspended { // a refusal keeps this node from ever starting an election
+	// A refusal keeps this node from starting an election.
+	if c.node.opts.Suspended || c.node.giveWay.abstaining.Load() {
 		return nil
 	}
 	return c.NetworkTransport.RequestPreVote(id, peerAddress(id, target), args, resp)

@@ -4789,6 +4789,7 @@ components:
         - node_down
         - node_failed
         - node_behind
+        - large_packets_lost
         - disk_stalled
         - disk_damaged
         - data_damaged
@@ -5044,7 +5045,7 @@ components:
         id: {type: integer}
         ownedQueues: {description: 'queues that the node mirrors, of all tenants', type: integer}
         role:
-          description: Role is leader, follower, candidate or shutdown, as in raft. It is unreachable if the node did not respond, and unknown if the node runs an older version. It is nonmember if the node that served the request is not in the cluster.
+          description: Role is leader, follower, candidate or shutdown, as in raft. It is unreachable if the node did not respond, and unknown if the node runs an older version or its link drops large packets. It is nonmember if the node that served the request is not in the cluster.
           type: string
         self: {description: this node served the request, type: boolean}
         stalled:

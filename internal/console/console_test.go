@@ -29,6 +29,9 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 		return nodeReport{Node: Node{ID: id, Voter: true, Role: "follower", CaughtUp: true}, Sinks: []sinkReport{sink}}
 	}
 	down := func(id int) nodeReport { return nodeReport{Node: Node{ID: id, Voter: true, Role: roleUnreachable}} }
+	lossy := func(id int, others ...string) nodeReport {
+		return nodeReport{Node: Node{ID: id, Voter: true}, LargePacketsLost: others}
+	}
 	rejecting := down(2)
 	rejecting.Node.Error = "peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node"
 	older := nodeReport{Node: Node{ID: 3, Voter: true, Role: roleUnknown, Error: "older"}}
@@ -56,6 +59,12 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 			{Node: Node{ID: 2, Voter: true, CaughtUp: true, DiskSlow: true}},
 			{Node: Node{ID: 3, Voter: true}},
 		}, []string{"error disk_stalled [1] []", "warning node_behind [3] []", "warning disk_slow [2] []"}},
+		{"a leader with a wrong MTU", true, []nodeReport{down(1), lossy(2, "1"), lossy(3, "1")},
+			[]string{"error large_packets_lost [1] []"}},
+		{"a wrong MTU on this node", false, []nodeReport{lossy(1, "2", "3"), down(2), down(3)},
+			[]string{"error large_packets_lost [1] []", "error no_leader [] []"}},
+		{"a wrong MTU on one link", true, []nodeReport{lossy(1, "2"), lossy(2, "1"), down(3)},
+			[]string{"error large_packets_lost [1 2] []", "warning node_down [3] []"}},
 		{"an election", false, []nodeReport{up(1, nil), up(2, nil), down(3)},
 			[]string{"error no_leader [] []", "warning node_down [3] []"}},
 		{"a removed node", false, []nodeReport{up(1, nil), {Node: Node{ID: 2, Role: roleNonMember}}},

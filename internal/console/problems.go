@@ -119,6 +119,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseDiskFull, SeverityError, "Disk full", "The disk is full",
 		"Pushes are rejected, and nothing is lost. Free up space in the data directory, enlarge the volume, or " +
 			"delete a queue. Pushes then resume without a restart.", "#disk-full"},
+	packetsLostCause,
 	{CauseNoLeader, SeverityError, "No leader", "The cluster has no leader",
 		"An election takes a few seconds. If this lasts, check the logs of the nodes, and that they can connect to " +
 			"this node's raft port.", "#lost-quorum"},

@@ -41,6 +41,8 @@ type nodeReport struct {
 	Certificates []tlsfiles.Status
 	// Members has the IDs of all members, as far as the node knows them.
 	Members []int
+	// LargePacketsLost is as in raftnode.Status.
+	LargePacketsLost []string
 	// Key identifies the node's encryption key, and points to 0 if the node has no key. Key is nil
 	// if the node did not respond, or runs an older version.
 	Key *encryption.Fingerprint
@@ -129,6 +131,7 @@ func (c *Console) report(all bool) nodeReport {
 	}
 	r.Damage = raft.Damage[:min(len(raft.Damage), maxProblemQueues)]
 	r.Peers = c.opts.Broker.Node().Findings()
+	r.LargePacketsLost = raft.LargePacketsLost
 	r.Key = new(c.opts.Key)
 	members := c.opts.Broker.Node().Membership()
 	r.Members = slices.Concat(members.Voters, members.Learners)

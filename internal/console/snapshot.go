@@ -193,14 +193,16 @@ func (c *Console) ask(ctx context.Context, node int, q query, response any) erro
 // merge combines the reports of the nodes. hasLeader says whether this node knows a leader.
 func merge(reports []nodeReport, hasLeader bool) *snapshot {
 	s := &snapshot{mirrors: map[string]map[string]*Mirror{}, stopped: map[string]*Problem{}}
+	lossy := findLossyLinks(reports)
 	for _, r := range reports {
-		s.nodes = append(s.nodes, r.Node)
+		s.nodes = append(s.nodes, lossy.explain(r.Node))
 	}
 	problems := problemSet{}
 	noLeader := addPeerProblems(problems, reports)
 	if noLeader == nil {
-		noLeader = addClusterProblems(problems, s.nodes, hasLeader)
+		noLeader = addClusterProblems(problems, s.nodes, lossy, hasLeader)
 	}
+	lossy.addProblems(problems)
 	s.noLeader = noLeader
 	for _, r := range reports {
 		addDamageProblems(problems, r.Node.ID, r.Damage)
@@ -302,7 +304,7 @@ func authority(m *Mirror) int {
 
 // addClusterProblems adds the problems of the nodes. If a problem stops the whole cluster, such as
 // a lost quorum, that problem is also returned.
-func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLeader *Problem) {
+func addClusterProblems(problems problemSet, nodes []Node, lossy lossyLinks, hasLeader bool) (noLeader *Problem) {
 	voters := 0
 	var down []int
 	rejected := 0 // voters that reject this node's raft token
@@ -357,6 +359,7 @@ func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLe
 	}
 	for _, n := range nodes {
 		switch {
+		case len(lossy[n.ID]) > 0: // that explains why the node is behind
 		case n.Role == roleUnreachable:
 			problems.add(newProblem(CauseNodeDown, "%s", counts), "", n.ID, "")
 		case !n.CaughtUp && hasLeader && !n.Stalled && !n.Self && n.Role != roleUnknown: // for Self, see staleProblem

@@ -290,7 +290,7 @@ func (t *tracer) detach() error {
 
 // missingTools returns the tools that the suite needs and this machine lacks.
 func missingTools() (names []string) {
-	for _, tool := range []string{"ip", "strace"} {
+	for _, tool := range []string{"ip", "tc", "strace"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			names = append(names, tool)
 		}

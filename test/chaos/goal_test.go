@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/http"
@@ -58,7 +59,12 @@ func watchSickNode(c *cluster, n *node) *sickNode {
 // probe pushes to one node until ctx ends.
 func (s *sickNode) probe(ctx context.Context, to *node) {
 	httpClient := client(pushTimeout)
-	body := harness.PushBody([]harness.Item{{Queue: probeQueue, Partition: "p", Payload: "1"}})
+	// The push needs several packets, even when it is compressed.
+	payload := `"`
+	for len(payload) < 4096 {
+		payload += rand.Text()
+	}
+	body := harness.PushBody([]harness.Item{{Queue: probeQueue, Partition: "p", Payload: payload + `"`}})
 	for ; ctx.Err() == nil; wait(ctx, 200*time.Millisecond) {
 		sent := time.Now()
 		if status, _, err := post(httpClient, to.url+"/api/v1/push", body); err != nil || status != http.StatusCreated {

@@ -24,7 +24,8 @@ func nodeAddr(i int) string { return fmt.Sprintf("10.77.%d.1", i) }
 // To partition two nodes, the router silently drops the packets from one node to the other. Traffic
 // with clients and the store is not affected.
 type network struct {
-	rules []string // the routing rules that drop packets
+	rules   []string // the routing rules that drop packets
+	limited []string // the interfaces that drop large packets, as arguments of tc with %s for the verb
 }
 
 func newNetwork(t testing.TB, nodes int) *network {
@@ -49,9 +50,11 @@ func newNetwork(t testing.TB, nodes int) *network {
 	return &network{}
 }
 
-func ip(line string) error {
-	if out, err := exec.Command("ip", strings.Fields(line)...).CombinedOutput(); err != nil {
-		return fmt.Errorf("ip %s: %w: %s", line, err, out)
+func ip(line string) error { return runTool("ip", line) }
+
+func runTool(tool, line string) error {
+	if out, err := exec.Command(tool, strings.Fields(line)...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s %s: %w: %s", tool, line, err, out)
 	}
 	return nil
 }
@@ -73,11 +76,30 @@ func (n *network) drop(from, to int, selector string) error {
 	return nil
 }
 
+// dropLargePackets makes a node's link silently drop the packets above 1,200 bytes in one direction, as a
+// wrong MTU does. That includes the traffic with clients and the store.
+func (n *network) dropLargePackets(node int, inbound bool) error {
+	command := fmt.Sprintf("-n n%d qdisc %%s dev eth0 root", node)
+	if inbound {
+		command = fmt.Sprintf("qdisc %%s dev v%d root", node)
+	}
+	// A token bucket filter drops every packet that is larger than its bucket.
+	if err := runTool("tc", fmt.Sprintf(command, "add")+" tbf burst 1200 rate 100mbit limit 1mb"); err != nil {
+		return err
+	}
+	n.limited = append(n.limited, command)
+	return nil
+}
+
 // heal removes all blocks.
 func (n *network) heal() (err error) {
 	for _, rule := range n.rules {
 		err = errors.Join(err, ip("rule del "+rule))
 	}
+	for _, command := range n.limited {
+		err = errors.Join(err, runTool("tc", fmt.Sprintf(command, "del")))
+	}
 	n.rules = nil
+	n.limited = nil
 	return err
 }

@@ -29,6 +29,7 @@ func sickNodeFaults() []fault {
 		{"hung disk", hangDisk},
 		{"no connections in", refuseConnections(true)},
 		{"no connections out", refuseConnections(false)},
+		{"large packets dropped", dropLargePackets},
 		{"replaced disk", replaceDisk},
 		{"flipped bit in a segment", damageSegment},
 		{"flipped bit in the state", damageState},
@@ -128,6 +129,26 @@ func refuseConnections(inbound bool) func(*sickNode, *rand.Rand) error {
 		}
 		return errors.Join(append(errs, s.checkGoal("node_down", "node_behind"), s.c.net.heal())...)
 	}
+}
+
+// dropLargePackets drops the large packets to a node, from it, or both. Heartbeats still pass. The node
+// must fail its health check, so that a load balancer takes it out.
+func dropLargePackets(s *sickNode, r *rand.Rand) error {
+	s.busyQueues = queues() // the Kafka producer may keep sending to this node
+	directions := [][]bool{{true}, {false}, {true, false}}[r.IntN(3)]
+	s.t.Logf("  node %d: dropping large packets, inbound: %v", s.id, directions)
+	var errs []error
+	for _, inbound := range directions {
+		errs = append(errs, s.c.net.dropLargePackets(s.id, inbound))
+	}
+	errs = append(errs, s.checkGoal("large_packets_lost"), poll(goalLimit, func() error {
+		h, err := s.health(s.c.clients.quick)
+		if err == nil && h.ok {
+			err = fmt.Errorf("node %d passes its health check", s.id)
+		}
+		return err
+	}))
+	return errors.Join(append(errs, s.c.net.heal())...)
 }
 
 func replaceDisk(s *sickNode, _ *rand.Rand) error {

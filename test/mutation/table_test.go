@@ -31,6 +31,9 @@ const kafka = "kafka"
 // majority stands for the rule that one node's clock or encryption key decides nothing.
 const majority = "majority"
 
+// leadership stands for the rules by which a leader with broken links gives way.
+const leadership = "leadership"
+
 // table lists the mutations that unit tests must detect.
 var table = []mutation{
 	{
@@ -443,6 +446,21 @@ var table = []mutation{
 		file: "commit/ledger.go", from: "Forever: true, Expect: &version, Required: true}",
 		to:  "Forever: true, Required: version < 1<<63}",
 		pkg: "commit", test: "TestDelayedIntentIsNotOverwritten", wantMessage: "was overwritten",
+	},
+	{
+		invariant: leadership, description: "a leader that cannot transfer its leadership keeps it",
+		file: "broker/raftnode/giveway.go", from: "n.giveWay.silentTerm.Store(term)", to: "_ = term",
+		pkg: "broker/raftnode", test: "TestNodeThatLosesLargePacketsStallsNobody", wantMessage: "no push has succeeded",
+	},
+	{
+		invariant: leadership, description: "a leader gives way although the others are no working majority",
+		file: "broker/raftnode/giveway.go", from: "if votes >= quorum {", to: "if votes > 0 {",
+		pkg: "broker/raftnode", test: "TestLeaderStaysIfTheOthersWouldDoNoBetter", wantMessage: "has lost the leadership",
+	},
+	{
+		invariant: leadership, description: "a node that gave way stays out of elections although nobody leads",
+		file: "broker/raftnode/giveway.go", from: " && g.leaderlessFor < maxLeaderlessRounds", to: "",
+		pkg: "broker/raftnode", test: "TestLeaderThatGaveWayReturnsIfNobodyIsElected", wantMessage: "is still Candidate",
 	},
 	{
 		invariant: fence, description: "an unknown outcome counts as success",

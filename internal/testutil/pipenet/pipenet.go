@@ -4,6 +4,7 @@
 // A cut link loses nothing and reports nothing. A write waits until the link heals, its deadline
 // passes or the stream is closed; a dial waits until its context ends. The other side also learns
 // of a Close only when the link heals. That is what a network partition looks like to a program.
+// A link can also hold up only the large writes, which is what a wrong MTU looks like.
 // The network does not delay, lose or reorder data in any other way.
 package pipenet
 
@@ -21,6 +22,7 @@ type Net struct {
 	mu           sync.Mutex
 	listeners    map[string]*listener
 	cut          map[[2]string]bool
+	maxWrite     map[[2]string]int
 	conns        map[*conn]bool
 	pendingClose map[*conn]bool // streams that were closed on a cut link; the other side does not know yet
 	changed      chan struct{}  // closed at each change of a link
@@ -128,6 +130,19 @@ func (n *Net) Cut(from, to string, cut bool) {
 	n.changed = nil
 }
 
+// LimitWrites makes writes of more than size bytes from `from` to `to` wait, as on a cut link. The
+// size 0 removes the limit.
+func (n *Net) LimitWrites(from, to string, size int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.maxWrite == nil {
+		n.maxWrite = map[[2]string]int{}
+	}
+	n.maxWrite[[2]string{from, to}] = size
+	close(n.changeSignal())
+	n.changed = nil
+}
+
 // blocked reports whether either direction between two nodes is cut. A new stream needs both
 // directions. The caller holds mu.
 func (n *Net) blocked(from, to string) bool {
@@ -189,11 +204,13 @@ type conn struct {
 	deadline time.Time // write deadline
 }
 
-// Write waits while the link is cut.
+// Write waits while the link is cut, or its limit is below the size of b.
 func (c *conn) Write(b []byte) (int, error) {
 	for {
 		c.net.mu.Lock()
-		cut := c.net.cut[[2]string{c.from, c.to}]
+		link := [2]string{c.from, c.to}
+		limit := c.net.maxWrite[link]
+		cut := c.net.cut[link] || (limit > 0 && len(b) > limit)
 		changed := c.net.changeSignal()
 		c.net.mu.Unlock()
 		if !cut {

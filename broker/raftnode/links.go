@@ -1,0 +1,226 @@
+package raftnode
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+)
+
+// raft keeps a leader for as long as its heartbeats pass. They are small, and only the leader opens
+// their connections. So raft notices neither a link that drops large packets, as one with a wrong MTU
+// does, nor a leader to which nobody can connect.
+//
+// Each node therefore sends two probes to every other member. The small probe fetches the member's
+// linkReport, and the large probe is echoed. Each probe keeps a connection of its own, so it does not
+// wait behind entries or forwarded commands, and never touches a disk. A link that is only slow or busy
+// passes both probes, or neither.
+const (
+	// HTTP paths of the probes (docs/internals/formats.md section 9).
+	linksPath = "/links"
+	echoPath  = "/echo"
+
+	// The interval of a probe is also its timeout.
+	smallProbeInterval = time.Second
+	largeProbeInterval = 4 * time.Second
+	largeProbeBytes    = 10 << 10 // more than a jumbo frame
+
+	// A link is broken once this many probes in a row have failed.
+	maxSmallFailures = 7
+	maxLargeFailures = 2
+)
+
+// link is what the probes have found out about the connection to one member.
+type link struct {
+	report        *linkReport // nil unless the last small probe has passed
+	echoed        bool        // the last large probe has passed
+	smallFailures int
+	largeFailures int // while the small probes passed
+}
+
+func (l link) dropsLargePackets() bool { return l.largeFailures >= maxLargeFailures }
+
+// linkReport tells other members about a node's links. It has to fit into a small packet.
+type linkReport struct {
+	Working []string // the members that have passed the last probe of both sizes
+	Broken  []string // the members that have failed a probe several times in a row
+	CanVote bool
+	CanLead bool
+}
+
+// linkTable has a node's links, by member.
+type linkTable struct {
+	mu   sync.Mutex
+	byID map[string]link
+}
+
+func (t *linkTable) get(id string) link {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.byID[id]
+}
+
+func (t *linkTable) all() map[string]link {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return maps.Clone(t.byID)
+}
+
+func (t *linkTable) update(id string, change func(*link)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.byID == nil {
+		t.byID = map[string]link{}
+	}
+	l := t.byID[id]
+	change(&l)
+	t.byID[id] = l
+}
+
+// keepOnly forgets the nodes that are no longer members.
+func (t *linkTable) keepOnly(ids []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.byID, func(id string, _ link) bool { return !slices.Contains(ids, id) })
+}
+
+// droppingLargePackets returns the members with which only small packets can be exchanged, sorted.
+func (t *linkTable) droppingLargePackets() (ids []string) {
+	for id, l := range t.all() {
+		if l.dropsLargePackets() {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// probeLinks probes all other members once per interval, until ctx ends. It calls afterRound after each round.
+func (n *Node) probeLinks(
+	ctx context.Context, interval time.Duration, probe func(context.Context, *http.Client, string), afterRound func(),
+) {
+	// With this buffer, the large probe is a single write, and so fills a packet.
+	client := &http.Client{Transport: &http.Transport{
+		DialContext:        n.dialMember,
+		WriteBufferSize:    2 * largeProbeBytes,
+		IdleConnTimeout:    idleTimeout,
+		DisableCompression: true,
+	}}
+	defer client.CloseIdleConnections()
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		ids, _ := n.OtherMembers()
+		n.links.keepOnly(ids)
+		roundCtx, cancel := context.WithTimeout(ctx, interval)
+		var probes sync.WaitGroup
+		for _, id := range ids {
+			probes.Go(func() { probe(roundCtx, client, id) })
+		}
+		probes.Wait()
+		cancel()
+		if ctx.Err() == nil {
+			afterRound()
+		}
+	}
+}
+
+func (n *Node) probeSmall(ctx context.Context, client *http.Client, id string) {
+	report := new(linkReport)
+	text, err := get(ctx, client, id, linksPath)
+	if err == nil {
+		err = json.Unmarshal(text, report)
+	}
+	n.links.update(id, func(l *link) {
+		if err == nil {
+			l.report = report
+			l.smallFailures = 0
+			return
+		}
+		l.report = nil
+		l.smallFailures++
+		if l.smallFailures >= maxSmallFailures { // the size no longer matters
+			l.largeFailures = 0
+		}
+	})
+}
+
+func (n *Node) probeLarge(ctx context.Context, client *http.Client, id string) {
+	before := n.links.get(id)
+	err := echo(ctx, client, id)
+	timedOut := err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
+	n.links.update(id, func(l *link) {
+		l.echoed = err == nil
+		if err == nil {
+			l.largeFailures = 0
+		} else if timedOut && before.report != nil && l.report != nil {
+			l.largeFailures++
+		}
+	})
+	switch drops := n.links.get(id).dropsLargePackets(); {
+	case drops && !before.dropsLargePackets():
+		n.opts.Log.Error().Str("node", id).
+			Msg("large packets are lost between this node and another, while small ones pass: check the MTU of both")
+	case err == nil && before.dropsLargePackets():
+		n.opts.Log.Info().Str("node", id).Msg("large packets pass again")
+	}
+}
+
+// echo sends largeProbeBytes to a member, and reads as many.
+func echo(ctx context.Context, client *http.Client, id string) error {
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+id+echoPath,
+		bytes.NewReader(make([]byte, largeProbeBytes)))
+	if err != nil {
+		return err
+	}
+	resp, err := client.Do(r)
+	if err != nil {
+		return err
+	}
+	defer drain(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("node %s: %s", id, resp.Status)
+	}
+	_, err = io.CopyN(io.Discard, resp.Body, largeProbeBytes)
+	return err
+}
+
+func handleEcho(w http.ResponseWriter, r *http.Request) {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, largeProbeBytes))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	// Without the header, the body is a single write.
+	if http.NewResponseController(w).Flush() == nil {
+		_, _ = w.Write(body) // the caller may be gone
+	}
+}
+
+func (f *forwarder) handleLinks(w http.ResponseWriter, _ *http.Request) {
+	n := f.node
+	report := linkReport{CanVote: n.canJoinQuorum(), CanLead: n.canJoinQuorum() && !n.opts.Suspended}
+	for id, l := range n.links.all() {
+		switch {
+		case l.report != nil && l.echoed:
+			report.Working = append(report.Working, id)
+		case l.smallFailures >= maxSmallFailures || l.dropsLargePackets():
+			report.Broken = append(report.Broken, id)
+		}
+	}
+	_ = json.NewEncoder(w).Encode(report) // the caller may be gone
+}
