@@ -21,6 +21,10 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	if leader == "" || string(leader) == n.opts.NodeID || n.hasFailed() {
 		return nil, ErrNoLeader
 	}
+	// A large command would hang. Small commands would renew the leases of a sink that cannot finish a window.
+	if n.links.get(string(leader)).dropsLargePackets() {
+		return nil, fmt.Errorf("%w (large packets are lost between this node and node %s)", ErrNoLeader, leader)
+	}
 	request, err := n.newRequestID()
 	if err != nil {
 		return nil, err

@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"context"
+	"errors"
 	"net"
 	"slices"
 	"strings"
@@ -113,6 +114,9 @@ func TestNodeThatLosesLargePacketsStallsNobody(t *testing.T) {
 					if s.CaughtUp == (id == sick) || !slices.Equal(s.LargePacketsLost, want) {
 						t.Errorf("node %s is sick, and node %s reports %+v", sick, id, s)
 					}
+				}
+				if err := c.push(sick, "small"); !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrOutcomeUnknown) {
+					t.Errorf("a command on the sick node returned %v, want it refused", err)
 				}
 
 				c.limitWrites(c.ids(), c.ids(), 0)

@@ -67,7 +67,7 @@ func (n *Node) hasCaughtUp() bool {
 		return false
 	}
 	if _, leader := n.raft.LeaderWithID(); n.links.get(string(leader)).dropsLargePackets() {
-		return false // the node may be up to date, but it can forward or receive only the smallest commands
+		return false // the node may be up to date, but it forwards no commands
 	}
 	select {
 	case <-n.Outage():
