@@ -4789,7 +4789,6 @@ components:
         - node_down
         - node_failed
         - node_behind
-        - large_packets_lost
         - disk_stalled
         - disk_damaged
         - data_damaged
@@ -4836,6 +4835,7 @@ components:
         - future_start
         - compacted_topic_not_mirrored
         - compacted_topic_large
+        - large_packets_lost
         - settings_differ
         - unmatched_pattern
     console.Column:
