@@ -192,7 +192,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 		"/api/v1/kv/n/k":             `{"value":"OWNER","forever":true}`,
 		"/api/v1/configure":          `{"queue":"q","namespace":"OWNER"}`,
 	}
-	changesOverTime := regexp.MustCompile(`"timeRange":{[^}]*}|"(lagSeconds|diskBytes)":\d+`)
+	changesOverTime := regexp.MustCompile(`"timeRange":{[^}]*}|"(lagSeconds|diskBytes|now)":\d+`)
 	// call sends a request to each tenant route with one of the given access levels, and returns
 	// the responses.
 	call := func(id identity, owner string, deletes bool, levels ...service.Access) (responses string) {
