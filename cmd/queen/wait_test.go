@@ -145,7 +145,7 @@ func TestLakeWaitTakesNowFromTheLogClock(t *testing.T) {
 		sh := startBrokerWithClock(t, ahead)
 		sh.run(exitOK, numbers(0, 1), "push orders -")
 		sh.expect(exitOK, "sink flush --from 1h")
-		sh.expect(exitOK, "lake wait --from 1h --through 0s --timeout 20s")
+		sh.expect(exitOK, "lake wait --from 1h --through 0s --timeout 0")
 
 		sh.run(exitOK, numbers(1, 2), "push orders -")
 		sh.expect(exitTimeout, "lake wait --through 0s --timeout 0")

@@ -177,7 +177,7 @@ var table = []mutation{
 	{
 		invariant: majority, description: "a push binds a queue to a key that no majority has",
 		file: "broker/service/encrypt.go", from: "{ return q.Key == 0 }", to: "{ return false }",
-		pkg: "broker/api", test: "TestOnlyAMajorityDecidesTheKeyOfAQueue", wantMessage: "409",
+		pkg: "broker/api", test: "TestOnlyAMajorityDecidesTheKeyOfAQueue", wantMessage: ": 201 ",
 	},
 	{
 		invariant: majority, description: "`lake wait` counts an age on the client's clock",
