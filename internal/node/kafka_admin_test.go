@@ -393,6 +393,9 @@ func TestDeleteOfAPausedTopicHidesNoLoss(t *testing.T) {
 	c.expect("produce", c.produce("unmirrored", plainBatch("password")), "offset 0")
 	c.expect("delete", c.deleteTopics("configs", "customers", "orders", "unmirrored"),
 		"POLICY_VIOLATION POLICY_VIOLATION POLICY_VIOLATION ok")
+	if t.Failed() {
+		return // the rest would wait for losses that do not come
+	}
 
 	for _, topic := range mirrored {
 		c.expect("what is kept", c.fetch(topic, 0), "a b")
