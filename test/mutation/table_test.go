@@ -455,12 +455,12 @@ var table = []mutation{
 	{
 		invariant: leadership, description: "a leader gives way although the others are no working majority",
 		file: "broker/raftnode/giveway.go", from: "if votes >= quorum {", to: "if votes > 0 {",
-		pkg: "broker/raftnode", test: "TestLeaderStaysIfTheOthersWouldDoNoBetter", wantMessage: "has lost the leadership",
+		pkg: "broker/raftnode", test: "TestLeaderStaysIfTheOthersWouldDoNoBetter", wantMessage: "lost the leadership",
 	},
 	{
 		invariant: leadership, description: "a node that gave way stays out of elections although nobody leads",
 		file: "broker/raftnode/giveway.go", from: " && g.leaderlessFor < maxLeaderlessRounds", to: "",
-		pkg: "broker/raftnode", test: "TestLeaderThatGaveWayReturnsIfNobodyIsElected", wantMessage: "is still Candidate",
+		pkg: "broker/raftnode", test: "TestLeaderThatGaveWayReturnsIfNobodyIsElected", wantMessage: "still Candidate",
 	},
 	{
 		invariant: fence, description: "an unknown outcome counts as success",
