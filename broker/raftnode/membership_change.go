@@ -173,6 +173,9 @@ func (n *Node) promoteLearners(ctx context.Context, m Membership, c Change) erro
 			return changeErrorf("learner_behind",
 				"node %d is unreachable or more than %d entries behind: wait, or set force", id, promoteMaxLag)
 		}
+		if !member.Voter && !c.Force && !n.awaitVoting(ctx, member) {
+			return changeErrorf("learner_behind", "node %d is still catching up, and cannot vote yet: wait", id)
+		}
 	}
 	if err := checkQuorum(m, append(slices.Clone(m.Voters), c.IDs...)); err != nil {
 		return err
@@ -183,6 +186,22 @@ func (n *Node) promoteLearners(ctx context.Context, m Membership, c Change) erro
 		}
 	}
 	return nil
+}
+
+// awaitVoting reports whether a learner has opened its vote gate, and gives it a moment to do so. Only a
+// leader can open that gate. So if the leader failed, a voter with a closed gate would be lost for good.
+func (n *Node) awaitVoting(ctx context.Context, m Member) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	learner := peer.Member{ID: strconv.Itoa(m.NodeID), Raft: m.Raft, HTTP: m.HTTP}
+	for !CanVote(ctx, n.opts.Cluster.Mux, learner) {
+		select {
+		case <-time.After(probeInterval):
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
 }
 
 func (n *Node) makeVoter(ctx context.Context, id int) error {

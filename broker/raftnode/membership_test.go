@@ -153,3 +153,25 @@ func TestRemovedNodeIsNotCaughtUp(t *testing.T) {
 		}
 	})
 }
+
+// Two voters need each other's votes, also after the leader has restarted.
+func TestPromotedLearnerCanVoteAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		defer c.stopAll()
+		c.waitForLeader("1")
+		c.moved = map[string]peer.Member{"2": {ID: "2", Raft: "new:7400", HTTP: "new:6632"}}
+		c.start("2", true)
+		add := Change{Op: OpAdd, IDs: []int{2}, Raft: "new:7400", HTTP: "new:6632"}
+		if _, err := c.nodes["1"].ChangeMembership(t.Context(), add); err != nil {
+			t.Fatal(err)
+		}
+		waitFor(t, func() bool {
+			_, err := c.nodes["1"].ChangeMembership(t.Context(), Change{Op: OpPromote, IDs: []int{2}})
+			return err == nil
+		})
+		if c.nodes["2"].voteGate.isClosed() {
+			t.Error("node 2 is a voter, but cannot vote")
+		}
+	})
+}
