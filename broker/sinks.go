@@ -202,7 +202,7 @@ const flushPollInterval = 50 * time.Millisecond
 func (b *Broker) PrepareDelete(
 	ctx context.Context, tenant [16]byte, names []string, wait time.Duration,
 ) (gone []string, err error) {
-	if wait == 0 {
+	if wait == 0 || b.state.Recovery().Unconfirmed() { // no sink runs in an unconfirmed cluster
 		return nil, nil
 	}
 	if err := b.barrier(ctx); err != nil {

@@ -4,7 +4,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+
+	"github.com/google/uuid"
 
 	"queen/broker/command"
 	"queen/broker/kv"
@@ -31,8 +34,8 @@ type Recovery struct {
 	// At is the time of the last command of the original cluster, on the log clock.
 	At     record.Micros  `json:"at"`
 	Answer sinkapi.Answer `json:"answer,omitempty"` // "" while the cluster is unconfirmed
-	// Inherited has the outputs of the sinks that were registered at the recovery. It is empty once
-	// the cluster is confirmed.
+	// Inherited has the outputs of the sinks that were registered at the recovery, with the lakes that
+	// they have last moved from. It is empty once the cluster is confirmed.
 	Inherited Outputs `json:"inherited,omitzero"`
 	// Forbidden has the outputs of all clusters of which this cluster is a copy.
 	Forbidden Outputs `json:"forbidden,omitzero"`
@@ -122,26 +125,40 @@ func (s *State) loadRecovery() error {
 	return nil
 }
 
-// unconfirmEffect makes the cluster unconfirmed. It reads the registrations of all tenants, which is
-// more than other commands may do. But only a recovery applies this command, before the node serves.
+// unconfirmEffect makes the cluster unconfirmed. It reads the registrations and commit pointers of all
+// tenants, which is more than other commands may do. But only a recovery applies this command, before the
+// node serves.
 type unconfirmEffect struct{}
 
 func (unconfirmEffect) apply(tx *transaction) (any, error) {
 	var found Outputs
+	lakes := map[string]bool{}
+	// After a move, only the commit pointers name the lake that has the earlier windows.
+	addPointer := func(e kv.Entry) error {
+		if _, _, isPointer := parsePointerKey(e.Key); isPointer {
+			p, _ := sinkapi.ParsePointerWithoutColumns(e.Value) // a damaged pointer names no lake
+			lakes[p.Series.Lake] = true
+			lakes[p.Series.Earlier.Lake] = true
+		}
+		return nil
+	}
 	err := tx.sinkReader(RegistrationTenant).scanNamespace(registrationNamespace, "", func(e kv.Entry) error {
 		var sinks sinkapi.Registrations
 		_ = json.Unmarshal(e.Value, &sinks) // a damaged entry counts as empty, as in readRegistrations
 		for _, sink := range sinks {
-			found.Lakes = append(found.Lakes, sink.Lake)
+			lakes[sink.Lake] = true
 			if sink.Glue != "" {
 				found.Glue = append(found.Glue, sink.Glue)
 			}
 		}
-		return nil
+		tenant, _ := uuid.Parse(e.Key)
+		return tx.sinkReader(tenant).scanEntries("", addPointer)
 	})
 	if err != nil {
 		return nil, err
 	}
+	delete(lakes, "")
+	found.Lakes = slices.Collect(maps.Keys(lakes)) // union sorts them
 	r := tx.s.Recovery()
 	r.At = tx.now()
 	r.Answer = ""

@@ -214,7 +214,8 @@ func TestRetentionResumesInACopyOnceItsOwnSinkCouldRegister(t *testing.T) {
 
 func TestCopyMayNeverUseTheLakesOfTheOriginal(t *testing.T) {
 	n := newNode(t)
-	n.apply(record.Micros(1), registerCmd("queen", "a/b"))
+	n.apply(record.Micros(1), registerCmd("queen", "a/b"),
+		sinkEntryCmd("queen", "committed", `{"k":1,"tEnd":1,"series":{"earlier":{"lake":"s3://lake/moved"}}}`))
 	n.restore()
 	n.apply(0, registerCmd("drill")) // the original's lakes are those at the restore
 	n.confirm(true)
@@ -223,7 +224,7 @@ func TestCopyMayNeverUseTheLakesOfTheOriginal(t *testing.T) {
 	expectForbidden := func(want string) {
 		t.Helper()
 		var got []string
-		for _, prefix := range []string{"queen", "queen/drill", "queen2", "a", "a/c", "drill"} {
+		for _, prefix := range []string{"queen", "queen/drill", "queen2", "a", "a/c", "moved", "drill"} {
 			if n.Recovery().CheckRegistration(sinkapi.SinkSpec{Lake: "s3://lake/" + prefix}) != nil {
 				got = append(got, prefix)
 			}
@@ -232,15 +233,15 @@ func TestCopyMayNeverUseTheLakesOfTheOriginal(t *testing.T) {
 			t.Errorf("forbidden are %v, want %s", got, want)
 		}
 	}
-	expectForbidden("queen queen/drill a")
+	expectForbidden("queen queen/drill a moved")
 
 	n = n.restarted()
 	n.restore() // replaces the copy
 	n.confirm(false)
-	expectForbidden("queen queen/drill a")
+	expectForbidden("queen queen/drill a moved")
 
 	n.restore() // a copy of the copy
 	n.confirm(true)
 	n.sweep(0)
-	expectForbidden("queen queen/drill a drill")
+	expectForbidden("queen queen/drill a moved drill")
 }

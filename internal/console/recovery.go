@@ -44,9 +44,9 @@ func unconfirmedProblem(r state.Recovery) *Problem {
 	var lakes string
 	switch inherited := r.Inherited.Lakes; {
 	case len(inherited) == 1:
-		lakes = fmt.Sprintf(" The original writes to %s.", inherited[0])
+		lakes = fmt.Sprintf(" The original has the lake %s.", inherited[0])
 	case len(inherited) > 1:
-		lakes = fmt.Sprintf(" The original writes to %s and %d more.", inherited[0], len(inherited)-1)
+		lakes = fmt.Sprintf(" The original has the lake %s and %d more.", inherited[0], len(inherited)-1)
 	}
 	return newProblem(CauseUnconfirmed, "No sink runs, and retention removes nothing. "+
 		"The cluster has the original's data up to %s.%s", r.At.ISO(), lakes)
