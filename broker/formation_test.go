@@ -344,3 +344,78 @@ func TestListedPeerOfAnotherClusterIsReportedOnBothSides(t *testing.T) {
 		}
 	})
 }
+
+// Node 1 is the only voter of a cluster of its own by the time it gets the list of the live cluster.
+func TestSoleVoterDoesNotServeBesideAnotherCluster(t *testing.T) {
+	for name, prepare := range map[string]func(c *testCluster){
+		"restored": func(c *testCluster) { c.restoreTo(1, readBackup(c.t, c.nodes[1])) },
+		"wiped":    func(c *testCluster) { c.wipe(1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startCluster(t, 3)
+				defer c.stopAll()
+				c.waitReady(1, 2, 3)
+				waitForVoters()
+				prepare(c)
+				alone := startBroker(t, memoryOptions(c.disks[1], c.wals[1], func(err error) { t.Error("fatal:", err) }))
+				must(t, alone.Close())
+				c.start(1, false)
+				select {
+				case <-c.nodes[1].Ready():
+					t.Fatal("node 1 serves beside the live cluster")
+				case <-time.After(surveyTime):
+				}
+				if got := c.nodes[1].Status().Waiting; !strings.Contains(got, "node 2 belongs to another cluster") {
+					t.Errorf("node 1 waits for %q", got)
+				}
+				c.stop(2)
+				c.stop(3)
+				c.waitReady(1)
+			})
+		})
+	}
+}
+
+func TestRecoveryIsRefusedBesideNodesThatRejectTheToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.waitReady(1, 2, 3)
+		c.stop(3)
+		c.configure = func(_ int, opts *Options) {
+			opts.ForceRecover = true
+			opts.Cluster.Token = "typo"
+		}
+		b, err := New(c.options(3, false))
+		must(t, err)
+		if err := b.Open(t.Context()); err == nil || !strings.Contains(err.Error(), "node 1 is running") {
+			t.Errorf("got %v", errors.Join(err, b.Close()))
+		}
+	})
+}
+
+func TestLearnerIsRecoveredIfTheOnlyVoterLosesItsDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.pushRange(0, 1)
+		c.waitSameAppends(1, 1, 2, 3)
+		waitForVoters()
+		c.changeMembers(1, raftnode.Change{Op: raftnode.OpVoters, IDs: []int{1}})
+		time.Sleep(surveyTime)
+		c.stop(3)
+		c.wipe(1)
+		c.start(1, false)
+		c.requireWaiting(1, 2)
+		c.requireFinding(1, raftnode.FindingDisksLost, "node 1 lacks the data")
+		if via := c.requireFinding(2, raftnode.FindingDisksLost, "").Via; via != 2 {
+			t.Fatalf("the survivor is node %d", via)
+		}
+		c.stop(2)
+		c.configure = func(id int, opts *Options) { opts.ForceRecover = id == 2 }
+		c.start(2, false)
+		c.waitReady(2)
+		c.waitSameAppends(1, 2)
+	})
+}

@@ -126,7 +126,14 @@ func (b *Broker) checkQuorumLost(ctx context.Context, storedID [16]byte) error {
 	for _, m := range voters {
 		if m.ID == r.Self.ID {
 			needed--
-		} else if raftnode.CanVote(ctx, peer.NewDialer(b.peerOptions(storedID)), m) {
+			continue
+		}
+		canVote, err := raftnode.CanVote(ctx, peer.NewDialer(b.peerOptions(storedID)), m)
+		if peer.IsIncompatible(err) {
+			return fmt.Errorf("QUEEN_RAFT_FORCE_RECOVER is set, but node %s is running, so the quorum may not be "+
+				"lost: unset it, or stop that node for good (%w)", m.ID, err)
+		}
+		if canVote {
 			others = append(others, m.ID)
 		}
 	}

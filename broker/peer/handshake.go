@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/subtle"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -68,13 +69,22 @@ var errOtherRelease = errors.New("run the same release on both")
 var errBadProof = errors.New(
 	"peer failed authentication: QUEEN_RAFT_TOKEN must be the same on every node")
 
+var errTokenRejected = errors.New("peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node")
+
+// IsIncompatible reports whether a dial has reached a running node, and has failed only because the two
+// nodes differ in their token, their release or their certificates.
+func IsIncompatible(err error) bool {
+	return errors.Is(err, errTokenRejected) || errors.Is(err, errBadProof) || errors.Is(err, errOtherRelease) ||
+		errors.As(err, new(*tls.CertificateVerificationError))
+}
+
 // resultError returns the error for a result.
 func resultError(result byte) error {
 	switch result {
 	case resultOK:
 		return nil
 	case resultBadProof:
-		return errors.New("peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node")
+		return errTokenRejected
 	case resultWrongNode:
 		return errors.New("a different node is listening at this address")
 	case resultWrongCluster:

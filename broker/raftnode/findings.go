@@ -119,6 +119,30 @@ func (n *Node) waitingFor() Finding {
 	return f
 }
 
+// findRival returns what keeps a sole voter from becoming ready: a listed peer that belongs to another
+// cluster, or that has not been asked yet. Its Summary is empty if there is none.
+//
+// A sole voter needs nobody's vote. So nothing else would keep it from taking pushes in the place of a
+// member, for example after its directory was restored or wiped, and then started once without the list.
+// A node that is ready stays ready, because the other cluster may be the newcomer.
+func (n *Node) findRival() (f Finding) {
+	select {
+	case <-n.caughtUp:
+		return f
+	default:
+	}
+	s := n.survey.Load()
+	if _, quorum := n.otherVoters(); s == nil || quorum > 1 || !n.isRaftLeader() {
+		return f
+	}
+	for _, a := range s.listed() {
+		if errors.Is(a.err, peer.ErrWrongCluster) || errors.Is(a.err, errNotAsked) {
+			f.addFailure(a)
+		}
+	}
+	return f
+}
+
 // compareData orders nodes by how much they know of their cluster.
 func compareData(a, b answer) int {
 	rank := func(s standing) int {
@@ -139,7 +163,8 @@ func compareData(a, b answer) int {
 // findDisksLost checks whether the voters that may vote are too few to ever elect a leader. Only a leader
 // could open the gates of the others.
 func findDisksLost(all []answer, survivor answer) Finding {
-	if !survivor.HasData || !survivor.Voting || survivor.HasLeader || !survivor.Members[survivor.node.ID] {
+	_, isMember := survivor.Members[survivor.node.ID] // a learner can be recovered too
+	if !survivor.HasData || !survivor.Voting || survivor.HasLeader || !isMember {
 		return Finding{}
 	}
 	f := Finding{Kind: FindingDisksLost, Via: numericID(raft.ServerID(survivor.node.ID))}

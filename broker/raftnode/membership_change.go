@@ -118,10 +118,11 @@ func (n *Node) addLearner(ctx context.Context, m Membership, c Change) error {
 	at := peer.Member{ID: strconv.Itoa(id), Raft: c.Raft, HTTP: c.HTTP}
 	switch existing, isMember := findMember(m, id); {
 	case !isMember:
-	case existing.Raft != c.Raft || existing.HTTP != c.HTTP:
+	case existing.Raft != c.Raft:
 		if err := n.checkHasMoved(ctx, existing, at); err != nil {
 			return err
 		}
+	case existing.HTTP != c.HTTP: // the nodes do not use this address
 	case existing.Voter:
 		return changeErrorf("already_voter", "node %d is already a voter", id)
 	default:
@@ -194,14 +195,16 @@ func (n *Node) awaitVoting(ctx context.Context, m Member) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	learner := peer.Member{ID: strconv.Itoa(m.NodeID), Raft: m.Raft, HTTP: m.HTTP}
-	for !CanVote(ctx, n.opts.Cluster.Mux, learner) {
+	for {
+		if canVote, _ := CanVote(ctx, n.opts.Cluster.Mux, learner); canVote {
+			return true
+		}
 		select {
 		case <-time.After(probeInterval):
 		case <-ctx.Done():
 			return false
 		}
 	}
-	return true
 }
 
 func (n *Node) makeVoter(ctx context.Context, id int) error {

@@ -107,6 +107,10 @@ func TestMovedFollowerReturnsWithItsVote(t *testing.T) {
 			t.Fatalf("%+v, %v", m, err)
 		}
 		c.waitCaughtUp(id)
+		moved.HTTP = "corrected:6632"
+		if m, err := move(); err != nil || m.Members[numericID(raft.ServerID(id))-1].HTTP != moved.HTTP {
+			t.Fatalf("%+v, %v", m, err)
+		}
 		c.stop(leader)
 		if err := c.push(c.waitForLeader(c.ids()...), "needs the moved node"); err != nil {
 			t.Error(err)

@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -528,7 +529,7 @@ func (n *Node) Status() Status {
 		CaughtUp: n.hasCaughtUp(),
 		Stalled:  n.isStalled(),
 		DiskSlow: n.disk.slow.Load(),
-		Waiting:  n.waitingFor().Summary,
+		Waiting:  cmp.Or(n.waitingFor().Summary, n.findRival().Summary),
 
 		LargePacketsLost: n.links.droppingLargePackets(),
 	}

@@ -128,9 +128,10 @@ func askStanding(ctx context.Context, mux *peer.Mux, m peer.Member) (s standing,
 }
 
 // CanVote reports whether a member responds, has data of the cluster of mux, and may vote.
-func CanVote(ctx context.Context, mux *peer.Mux, m peer.Member) bool {
+// The error says why the member has not answered.
+func CanVote(ctx context.Context, mux *peer.Mux, m peer.Member) (bool, error) {
 	s, err := askStanding(ctx, mux, m)
-	return err == nil && s.HasData && s.Voting
+	return err == nil && s.HasData && s.Voting, err
 }
 
 // newSurvey returns a survey in which no node has answered yet.

@@ -1983,7 +1983,7 @@ paths:
       summary: Add a node without a vote
       description: >-
         A member that responds at the given raft address, and no longer at its old one, gets the new
-        addresses and keeps its role.
+        addresses and keeps its role. So does a member of which only the HTTP address differs.
       security: [{operatorToken: [admin]}]
       parameters:
         - {$ref: '#/components/parameters/timeoutMs'}

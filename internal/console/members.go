@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"queen/broker/raftnode"
+	"queen/internal/config"
 )
 
 // The causes that lie in the list of members.
@@ -26,10 +27,9 @@ func (c *Console) memberProblems(m raftnode.Membership, nodes []Node) problemSet
 			return nil // this node's list is out of date
 		case !n.Voter && n.CaughtUp:
 			learners = append(learners, n.ID)
-		case n.Role == roleUnreachable, n.Self && m.Leader == nil:
-			if p := c.addressProblem(m, n.ID); p != nil {
-				problems.add(p, "", n.ID, "")
-			}
+		}
+		if p := c.addressProblem(m, n); p != nil {
+			problems.add(p, "", n.ID, "")
 		}
 	}
 	var ids []string
@@ -48,25 +48,30 @@ func (c *Console) memberProblems(m raftnode.Membership, nodes []Node) problemSet
 	return problems
 }
 
-// addressProblem returns a problem if this node's settings give a member another raft address than the
-// cluster has stored, and otherwise nil.
-func (c *Console) addressProblem(m raftnode.Membership, id int) *Problem {
-	stored := m.Members[slices.IndexFunc(m.Members, func(member raftnode.Member) bool { return member.NodeID == id })]
-	for _, listed := range c.opts.Peers {
-		if listed.ID != id || listed.Raft == stored.Raft || stored.Raft == "" {
-			continue
-		}
-		p := newProblem(CauseNodeMoved, "The settings of node %d give node %d another address.", m.NodeID, id)
-		p.adminDetail = fmt.Sprintf("The cluster has node %d at %s, but the settings of node %d say %s.",
-			id, stored.Raft, m.NodeID, listed.Raft)
-		p.adminAdvice = fmt.Sprintf(p.Advice, id, listed.Raft, listed.HTTP)
-		p.Advice = fmt.Sprintf(p.Advice, id, "ADDRESS", "ADDRESS")
-		if id != m.NodeID {
-			p.Severity = SeverityWarning // like a node that is down
-		}
-		return p
+// addressProblem returns a problem if this node's settings give a member other addresses than the cluster
+// has stored, and otherwise nil. Another raft address does not matter while the stored one works.
+func (c *Console) addressProblem(m raftnode.Membership, n Node) *Problem {
+	i := slices.IndexFunc(c.opts.Peers, func(p config.Peer) bool { return p.ID == n.ID })
+	if i < 0 || n.Address == "" {
+		return nil
 	}
-	return nil
+	listed := c.opts.Peers[i]
+	stored := m.Members[slices.IndexFunc(m.Members, func(member raftnode.Member) bool { return member.NodeID == n.ID })]
+	isCutOff := n.Self && m.Leader == nil
+	hasMoved := listed.Raft != stored.Raft && (isCutOff || n.Role == roleUnreachable)
+	hasOtherHTTP := n.Self && listed.Raft == stored.Raft && listed.HTTP != stored.HTTP
+	if !hasMoved && !hasOtherHTTP {
+		return nil
+	}
+	p := newProblem(CauseNodeMoved, "The settings of node %d give node %d another address.", m.NodeID, n.ID)
+	p.adminDetail = fmt.Sprintf("The cluster has node %d at %s/%s, but the settings of node %d say %s/%s.",
+		n.ID, stored.Raft, stored.HTTP, m.NodeID, listed.Raft, listed.HTTP)
+	p.adminAdvice = fmt.Sprintf(p.Advice, n.ID, listed.Raft, listed.HTTP)
+	p.Advice = fmt.Sprintf(p.Advice, n.ID, "ADDRESS", "ADDRESS")
+	if !hasMoved || !isCutOff {
+		p.Severity = SeverityWarning
+	}
+	return p
 }
 
 // wasRemoved reports whether the leader's report lacks this node. A node that was down or cut off during

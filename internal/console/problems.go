@@ -91,14 +91,15 @@ type causeSpec struct {
 var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
 		"This node serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
-			"Add this node with `queen cluster add`, or stop it.", ""},
+			"Add this node with `queen cluster add`, or stop it. To form a new cluster, start all its nodes " +
+			"without QUEEN_RAFT_JOIN.", ""},
 	{CauseRaftToken, SeverityError, "Wrong token", "The other nodes reject this node's token",
 		"Give every node the same QUEEN_RAFT_TOKEN, and restart this node.", ""},
 	certificateExpired,
 	{CauseNodeMoved, SeverityError, "Other address", "A node's address differs from the one that the cluster knows",
 		"If QUEEN_RAFT_PEERS is wrong, correct it and restart. If the node has moved, run " +
 			"`queen cluster add %d --raft %s --http %s`, with --broker set to a node that works. The node keeps " +
-			"its data and its vote.", "#node-has-moved"},
+			"its data and its vote. If no node works, first return to the old address.", "#node-has-moved"},
 	{CauseLostQuorum, SeverityError, "No quorum", "The cluster has lost its quorum",
 		"Nothing can be pushed, consumed or mirrored. Start the missing nodes, or repair the network between them. " +
 			"Only if they are gone for good, recover the cluster (docs/recovery.md).", "#lost-quorum"},

@@ -85,6 +85,11 @@ var table = []mutation{
 		pkg: "broker", test: "TestRestoredNodeDoesNotSplitALiveCluster", wantMessage: "does not wait",
 	},
 	{
+		invariant: formation, description: "a sole voter serves beside a listed peer of another cluster",
+		file: "broker/raftnode/readiness.go", from: ` && n.findRival().Summary == ""`, to: "",
+		pkg: "broker", test: "TestSoleVoterDoesNotServeBesideAnotherCluster", wantMessage: "serves beside",
+	},
+	{
 		invariant: formation, description: "a restored node starts beside a peer that may vote already",
 		file: "broker/raftnode/bootstrap.go", from: " || a.HasData || a.Voting", to: " || a.HasData",
 		pkg: "broker/raftnode", test: "TestRestoredNodeWaitsForAPeerThatHasBootstrapped", wantMessage: "waits for",
