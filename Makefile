@@ -67,7 +67,7 @@ MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|Te
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test race-core e2e-core console-core \
 	sim-fixed static release deploy-test ci-full test-long race race-rest e2e console minio corruption compat \
-	openapi clients kafka abuse mutation chaos chaos-checks soak sim fuzz stress release-check
+	openapi clients kafka abuse mutation chaos chaos-checks soak sim sim-stories fuzz stress release-check
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-13s %s\n", $$1, $$2}' Makefile
@@ -132,7 +132,7 @@ e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points,
 console-core: .venv/ready ## follow a queue through the console in Chromium, and check that it names common causes
 	cd test && $(GO) test -count=1 -vet=off -timeout 20m -run '^(TestOrders|TestCauses)$$' ./console
 
-sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
+sim-fixed: ## run both scenarios of the simulation with fixed seeds
 	$(GO) test -count=1 -vet=off -timeout 20m ./internal/sim
 
 ##@ Slow or randomized
@@ -218,8 +218,11 @@ chaos: .venv/ready ## inject faults into three real nodes for at least CHAOS=5m 
 soak: .venv/ready ## look for leaks in three real nodes under kills and bucket outages, for SOAK=1h, at least 18m (needs root)
 	cd test && SOAK=$(SOAK) $(GO) test -count=1 -timeout 0 -v -run '^TestSoak$$' ./chaos
 
-sim: ## run the simulation with new seeds: SIM=3m, or SIM=200 seeds (SEED=n repeats one)
-	SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestSeedsThatHaveFailed)$$' ./internal/sim
+sim: ## run both scenarios of the simulation with new seeds: SIM=3m each, or SIM=200 seeds (SEED=n repeats one)
+	SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestStories|Test.*ThatHaveFailed)$$' ./internal/sim
+
+sim-stories: ## run only the short scenario, which forms, grows, wipes and restores clusters (SIM and SEED as for sim)
+	SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^TestStories$$' ./internal/sim
 
 fuzz: ## run each fuzz target for FUZZ=20s
 	test/fuzz.sh $(FUZZ)

@@ -20,6 +20,7 @@ const aheadQueue = "ahead"
 // time. The sink calls Preview to list the records of such a window.
 type previewLog struct {
 	sinkapi.Log
+	sim  *simulation
 	proc *process
 }
 
@@ -28,7 +29,7 @@ func (l previewLog) Preview(
 ) (record.Listing, error) {
 	listing, err := l.Log.Preview(ctx, queue, sink, k, start, end)
 	if info, _ := l.proc.broker.Queues(record.DefaultTenant, sink).Find(aheadQueue); err == nil && info.ID == queue {
-		l.proc.machine.sim.lastPreview.Store(l.proc)
+		l.sim.lastPreview.Store(l.proc)
 	}
 	return listing, err
 }

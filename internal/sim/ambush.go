@@ -243,7 +243,7 @@ func (a *ambushes) loseResponse(_ generator, in versionIntent) bool {
 // meanwhile.
 func (a *ambushes) stallUntilTakeover(_ generator, in versionIntent) bool {
 	in.author.stall(9 * time.Second)
-	entry := in.author.machine.tableEntry(in.queue)
+	entry := a.sim.tableEntry(in.author.machine, in.queue)
 	return entry.LastVersion > in.version || (entry.LastVersion == in.version && entry.Intent == nil)
 }
 

@@ -4,6 +4,11 @@
 // errors, sinks that stall beyond their lease TTL, and downtime long enough to require a snapshot.
 // Only the environment is simulated: hashicorp/raft, raft-wal, pebble and the AWS SDK are real.
 //
+// There are two scenarios, which share world.go, machine.go and process.go. TestSim keeps one cluster
+// under heavy faults. TestStories forms, grows, wipes and restores clusters.
+//
+// # The long scenario
+//
 // A run starts with a failing bucket. In half of the runs, this outage lasts so long that retention
 // stops waiting for the sink. The seed also chooses QUEEN_S3_START, and whether the queues have
 // records before the sink is configured. Later, clients create queues with every kind of retention,
@@ -62,4 +67,30 @@
 // See simulation.go and setup.go for the setup, machine.go and process.go for a node, faults.go,
 // clients.go, queues.go, columns.go and consumers.go for the workload, and check.go, balance.go,
 // kv.go, states.go, tables.go and versions.go for the checks.
+//
+// # Stories
+//
+// A story (story.go) has a beginning and two events, which the seed chooses (plots.go). In the beginning,
+// three nodes form a cluster in any order, perhaps with a late node, a wrong clock or a mistyped list of
+// peers, or one node grows to three. The events are:
+//   - one or two nodes lose their disks, and start before or after the others;
+//   - a backup is restored to one volume, beside running members or after a disaster;
+//   - a drill restores a backup at other addresses, with production's sink settings;
+//   - a node whose clock is ten days ahead becomes the leader.
+//
+// Meanwhile nodes crash, also while they start, links are cut, and a client pushes to each node. An
+// operator does what the status advises (site_operator.go), and always answers truthfully whether the
+// original is stopped. After each chapter, the cluster must become Healthy with three voters.
+//
+// A witness (witness.go) sees every acknowledgement and every request to the bucket, and checks that:
+//   - no cluster forms until every listed node has run with the same list;
+//   - at most one cluster acknowledges pushes at the listed addresses;
+//   - at most one cluster writes to a lake;
+//   - an unconfirmed cluster writes nothing to the bucket, and loses no record to retention;
+//   - the log clock is never ahead of the clocks of the majority;
+//   - every acknowledged record is in the lake once. The exception is a record that the operator has
+//     given up, because the backup or the survivor of a forced recovery lacks it.
+//
+// A cluster may take the place of another only if the operator has replaced that cluster by a restore
+// or a recovery. A story that fails prints its steps and the logs of the nodes.
 package sim

@@ -53,7 +53,7 @@ var faults = append(aheadFaults(), []fault{
 	{name: "partition", inject: func(in injection) {
 		oneWay := in.rand.oneIn(2)
 		in.notef("node %d, one way: %t", in.machine.id, oneWay)
-		in.sim.partition(in.machine.id, oneWay, in.rand.duration(500*time.Millisecond, 12*time.Second))
+		in.machine.partition(oneWay, in.rand.duration(500*time.Millisecond, 12*time.Second))
 	}},
 	{name: "clock", inject: func(in injection) {
 		offset := pick(in.rand, time.Hour, -time.Hour, 9*time.Second, -9*time.Second, 0)
@@ -216,29 +216,6 @@ func (in injection) changeVoters(ids []int) {
 		in.sim.count(fmt.Sprintf("voters are %d of the nodes", len(ids)))
 	} else {
 		in.sim.count("voter change rejected or outcome unknown")
-	}
-}
-
-// partition cuts a node off from the others.
-func (sim *simulation) partition(id int, oneWay bool, duration time.Duration) {
-	set := func(cut bool) {
-		for other := 1; other <= nodes; other++ {
-			if other == id {
-				continue
-			}
-			sim.net.Cut(memberOf(id).Raft, memberOf(other).Raft, cut)
-			if !oneWay {
-				sim.net.Cut(memberOf(other).Raft, memberOf(id).Raft, cut)
-			}
-		}
-	}
-	set(true)
-	time.Sleep(duration)
-	set(false)
-	if oneWay {
-		sim.count("partition one way")
-	} else {
-		sim.count("partition")
 	}
 }
 

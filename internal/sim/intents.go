@@ -36,7 +36,7 @@ type versionIntent struct {
 
 // observe notes the intents in a batch that was applied. If the batch begins or publishes a
 // compaction, an ambush may strike.
-func (l *intentLog) observe(proc *process, ops []sinkapi.Op) {
+func (l *intentLog) observe(sim *simulation, proc *process, ops []sinkapi.Op) {
 	if proc.settings.name == secondSink {
 		return
 	}
@@ -47,18 +47,18 @@ func (l *intentLog) observe(proc *process, ops []sinkapi.Op) {
 		var err error
 		switch {
 		case strings.HasPrefix(op.Key, sinkapi.TableKeyPrefix):
-			err = l.observeTable(proc, op.Value)
+			err = l.observeTable(sim, proc, op.Value)
 		case strings.HasSuffix(op.Key, ":intent"):
 			err = l.observeWindow(strings.Split(op.Key, ":")[2], op.Value) // s3:SINK:QUEUE:intent
 		case strings.HasSuffix(op.Key, ":committed"):
 			var p sinkapi.Pointer
 			p, err = sinkapi.ParsePointer(op.Value)
 			if !p.Rewound() {
-				proc.machine.sim.lakes.noteCommit(strings.Split(op.Key, ":")[2], p.K)
+				sim.lakes.noteCommit(strings.Split(op.Key, ":")[2], p.K)
 			}
 		}
 		if err != nil {
-			proc.machine.sim.fail("node %d wrote %s: %v", proc.machine.id, op.Key, err)
+			sim.fail("node %d wrote %s: %v", proc.machine.id, op.Key, err)
 		}
 	}
 }
@@ -74,7 +74,7 @@ func (l *intentLog) observeWindow(queue string, value []byte) error {
 	return err
 }
 
-func (l *intentLog) observeTable(proc *process, value []byte) error {
+func (l *intentLog) observeTable(sim *simulation, proc *process, value []byte) error {
 	table, err := sinkapi.ParseTable(value)
 	id := versionID{table: sinkapi.TableName(table.Queue), version: table.LastVersion}
 	l.mu.Lock()
@@ -90,7 +90,6 @@ func (l *intentLog) observeTable(proc *process, value []byte) error {
 	}
 	l.mu.Unlock()
 
-	sim := proc.machine.sim
 	switch {
 	case in.Compact && begins:
 		sim.count("compaction begun")

@@ -19,11 +19,12 @@ import (
 // checks.
 type faultyKV struct {
 	sinkapi.KV
+	sim  *simulation
 	proc *process
 }
 
 func (r faultyKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
-	sim := r.proc.machine.sim
+	sim := r.sim
 	roll := rand.IntN(120) // not from the seed: the scheduler decides the order of batches
 	if roll < 3 {
 		sim.count("KV batch lost")
@@ -41,7 +42,7 @@ func (r faultyKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result
 	results, conflict, err := r.KV.Batch(ctx, ops)
 	if err == nil && conflict == nil {
 		sim.owners.record(sim, r.proc.machine.id, ops, results)
-		sim.intents.observe(r.proc, ops)
+		sim.intents.observe(sim, r.proc, ops)
 	}
 	if err == nil && roll < 8 && roll >= 5 {
 		sim.count("KV response lost")
@@ -138,9 +139,10 @@ func (o *ownershipChecker) check(sim *simulation) {
 // faultyBinder gives a sink a faultyKV.
 type faultyBinder struct {
 	sinkapi.Binder
+	sim  *simulation
 	proc *process
 }
 
 func (b faultyBinder) KV(binding sinkapi.Binding) sinkapi.KV {
-	return faultyKV{KV: b.Binder.KV(binding), proc: b.proc}
+	return faultyKV{KV: b.Binder.KV(binding), sim: b.sim, proc: b.proc}
 }

@@ -12,6 +12,7 @@ import (
 
 	"queen/broker"
 	"queen/broker/api"
+	"queen/broker/peer"
 	"queen/broker/service"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
@@ -19,21 +20,68 @@ import (
 
 // machine is the part of a node that outlives its process: disks and a clock.
 type machine struct {
-	sim  *simulation
-	id   int
-	disk *crashdisk.FS
-	wal  *crashwal.FS
-	hook *diskHook // receives the events of wal
-	log  *journal  // shared by all processes that run on this machine
+	world    *world
+	scenario scenario
+	site     string // what the names of its cluster's hosts begin with
+	id       int
+	disk     *crashdisk.FS
+	wal      *crashwal.FS
+	hook     *diskHook // receives the events of wal
+	log      *journal  // shared by all processes that run on this machine
 
 	// lifecycle serializes starts and stops. It is a semaphore because simulated time does not
 	// advance while a goroutine waits for a mutex.
 	lifecycle *semaphore.Weighted
-	settings  settings // of the next process; only the operator writes it, holding lifecycle
+	// The settings of the next process. Only the operator writes them, holding lifecycle.
+	settings settings
+	raft     raftSettings
 
 	mu          sync.Mutex
 	clockOffset time.Duration // how far the machine's wall clock is from the true time
 	proc        *process      // nil while the machine is off
+}
+
+// raftSettings say how a node finds its cluster.
+type raftSettings struct {
+	peers        []peer.Member // QUEEN_RAFT_PEERS, which includes the node; empty in single-node mode
+	join         bool          // QUEEN_RAFT_JOIN
+	forceRecover bool          // QUEEN_RAFT_FORCE_RECOVER names the node
+}
+
+// newMachine returns a machine with empty disks, which lists the three nodes of its site.
+func (w *world) newMachine(s scenario, site string, id int) *machine {
+	m := &machine{
+		world:     w,
+		scenario:  s,
+		site:      site,
+		id:        id,
+		log:       newJournal(),
+		lifecycle: semaphore.NewWeighted(1),
+		raft:      raftSettings{peers: membersOf(site)},
+	}
+	m.replaceDisks()
+	return m
+}
+
+// membersOf returns the true addresses of the nodes of a site.
+func membersOf(site string) (members []peer.Member) {
+	for id := 1; id <= nodes; id++ {
+		host := fmt.Sprint(site, "-", id)
+		members = append(members, peer.Member{ID: fmt.Sprint(id), Raft: host + ":7400", HTTP: host + ":6632"})
+	}
+	return members
+}
+
+// member returns the machine's true addresses, whatever its settings say.
+func (m *machine) member() peer.Member { return membersOf(m.site)[m.id-1] }
+
+func (m *machine) String() string { return fmt.Sprint(m.site, " ", m.id) }
+
+// replaceDisks gives the machine empty disks. The machine must be off.
+func (m *machine) replaceDisks() {
+	m.hook = &diskHook{}
+	m.disk = crashdisk.New()
+	m.wal = crashwal.New(m.hook.event)
 }
 
 // diskHook forwards disk events to the process that is using the disk.
@@ -70,10 +118,22 @@ func (m *machine) running() *process {
 
 // start starts a process on the machine's disks, unless the operator has forgotten the machine.
 func (m *machine) start() {
-	if m.settings.absent {
-		return
+	if !m.settings.absent {
+		m.launch(m.newProcess())
 	}
-	proc := &process{
+}
+
+// startAndCrash cuts the power at a random disk operation of a start, or of the two seconds after it.
+func (m *machine) startAndCrash(g generator, percent int) {
+	proc := m.newProcess()
+	proc.schedulePowerLoss(g, percent, 1+g.IntN(300))
+	if m.launch(proc) {
+		m.awaitPowerLoss(proc)
+	}
+}
+
+func (m *machine) newProcess() *process {
+	return &process{
 		machine:   m,
 		settings:  m.settings,
 		wal:       m.wal,
@@ -83,17 +143,24 @@ func (m *machine) start() {
 		crashed:   make(chan struct{}),
 		conns:     map[net.Conn]bool{},
 	}
+}
+
+// launch opens the broker and runs the node. It reports whether the broker has opened.
+func (m *machine) launch(proc *process) bool {
 	m.hook.Store(proc)
 	m.log.printf("process starts")
 	b, err := broker.New(proc.options())
 	if err == nil {
-		err = b.Open(m.sim.t.Context())
+		err = b.Open(m.world.t.Context())
 	}
 	if err != nil {
-		m.sim.fail("node %d failed to start: %v", m.id, err)
-		return
+		if !proc.poweredOff.Load() {
+			m.world.fail("%s failed to start: %v", m, err)
+		}
+		return false
 	}
 	proc.broker = b
+	proc.newSinkAndConsole()
 	svc, err := service.New(service.Options{
 		Broker:  b,
 		MaxBody: 1 << 20,
@@ -103,12 +170,11 @@ func (m *machine) start() {
 		Ready:   b.Ready(),
 	})
 	if err == nil {
-		proc.handler, err = api.New(api.Options{Service: svc, Broker: b, Members: b.Node()})
+		proc.handler, err = api.New(proc.apiOptions(svc))
 	}
 	if err != nil {
-		m.sim.fail("node %d: %v", m.id, err)
+		m.world.fail("%s: %v", m, err)
 	}
-	proc.newSinkAndConsole()
 	ctx, cancel := context.WithCancel(context.Background())
 	proc.ctx = ctx
 	proc.cancel = cancel
@@ -117,17 +183,19 @@ func (m *machine) start() {
 	m.mu.Unlock()
 	proc.done.Go(func() { proc.runSink(ctx) })
 	proc.done.Go(func() { proc.console.Run(ctx.Done()) })
+	return true
 }
 
 // crash cuts the power at a random disk operation. The given percentage of unsynced data survives.
 func (m *machine) crash(g generator, percent int) {
-	proc := m.running()
-	if proc == nil {
-		return
+	if proc := m.running(); proc != nil {
+		proc.schedulePowerLoss(g.split(), percent, 1+g.IntN(60))
+		m.awaitPowerLoss(proc)
 	}
-	proc.unsyncedPercent = percent
-	proc.crashRand = g.split()
-	proc.eventsUntilCrash.Store(int64(1 + g.IntN(60)))
+}
+
+// awaitPowerLoss waits for the power loss that is scheduled, and ends the process.
+func (m *machine) awaitPowerLoss(proc *process) {
 	select {
 	case <-proc.crashed:
 	case <-time.After(2 * time.Second): // the disks are idle
@@ -139,7 +207,7 @@ func (m *machine) crash(g generator, percent int) {
 	proc.cancel()
 	proc.done.Wait()
 	_ = proc.broker.Close() // writes only to the discarded disks
-	m.sim.count(fmt.Sprintf("power loss, %d %% of unsynced data kept", percent))
+	m.world.count(fmt.Sprintf("power loss, %d %% of unsynced data kept", proc.unsyncedPercent))
 }
 
 func (m *machine) detach(proc *process) {
@@ -159,7 +227,7 @@ func (m *machine) stop(drain bool) {
 	m.log.printf("process stops")
 	m.detach(proc)
 	proc.shutdown(drain)
-	m.sim.count("stop")
+	m.world.count("stop")
 }
 
 // restartForSnapshot restarts the node after it has received a raft snapshot.
@@ -177,12 +245,36 @@ func (m *machine) restartForSnapshot(proc *process) {
 	m.start()
 }
 
+// partition cuts the machine off from the other machines of its site for a while.
+func (m *machine) partition(oneWay bool, duration time.Duration) {
+	self := m.member()
+	set := func(cut bool) {
+		for _, other := range membersOf(m.site) {
+			if other == self {
+				continue
+			}
+			m.world.net.Cut(self.Raft, other.Raft, cut)
+			if !oneWay {
+				m.world.net.Cut(other.Raft, self.Raft, cut)
+			}
+		}
+	}
+	set(true)
+	time.Sleep(duration)
+	set(false)
+	if oneWay {
+		m.world.count("partition one way")
+	} else {
+		m.world.count("partition")
+	}
+}
+
 // setClockOffset sets how far a node's wall clock is from the true time.
 func (m *machine) setClockOffset(offset time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.clockOffset != offset {
 		m.clockOffset = offset
-		m.sim.count("clock step")
+		m.world.count("clock step")
 	}
 }

@@ -46,7 +46,7 @@ type objectChecker struct {
 func (l previewLog) Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error) {
 	listing, err := l.Log.Listing(ctx, queue, sink, k)
 	if err == nil {
-		c := &l.proc.machine.sim.objects
+		c := &l.sim.objects
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.listed[windowEnd{k: listing.K, end: listing.End}] = true

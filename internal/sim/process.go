@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,8 +23,10 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"queen/broker"
+	"queen/broker/api"
 	"queen/broker/peer"
 	"queen/broker/raftlog"
+	"queen/broker/service"
 	cli "queen/internal/cli/client"
 	"queen/internal/config"
 	"queen/internal/console"
@@ -31,11 +34,12 @@ import (
 	"queen/internal/secret"
 	"queen/internal/sink"
 	"queen/internal/testutil/crashwal"
-	"queen/stages"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const (
+	dataDir      = "/data"
 	sinkName     = "default"
 	secretKey    = "never-to-be-seen"
 	walFileBytes = 64 << 10
@@ -45,16 +49,17 @@ const (
 
 // process is one run of a node, from start to shutdown or crash.
 type process struct {
-	machine  *machine
-	settings settings
-	wal      *crashwal.FS
-	broker   *broker.Broker
-	handler  http.Handler
-	sink     *sink.Manager // nil if the sink is off
-	console  *console.Console
-	asking   *semaphore.Weighted // held while the console is asked, which holds a mutex for seconds
-	serving  chan struct{}       // closed once the sink is registered
-	ready    atomic.Bool         // the node is serving, and its sink is running if it has one
+	machine      *machine
+	settings     settings
+	wal          *crashwal.FS
+	broker       *broker.Broker
+	handler      http.Handler
+	sink         *sink.Manager // nil if the sink is off
+	sinkSettings *config.Sink
+	console      *console.Console
+	asking       *semaphore.Weighted // held while the console is asked, which holds a mutex for seconds
+	serving      chan struct{}       // closed once the sink is registered
+	ready        atomic.Bool         // the node is serving, and its sink is running if it has one
 
 	eventsUntilCrash atomic.Int64 // disk events until power loss; 0 if none is scheduled
 	unsyncedPercent  int          // share of unsynced data that survives the crash
@@ -77,39 +82,53 @@ type process struct {
 
 func (proc *process) options() broker.Options {
 	m := proc.machine
-	listener, err := m.sim.net.Listen(memberOf(m.id).Raft)
-	if err != nil {
-		m.sim.fail("node %d: %v", m.id, err)
-	}
-	var first []peer.Member
-	for i := range nodes {
-		first = append(first, memberOf(i+1))
-	}
 	return broker.Options{
-		Dir: "/data", NodeID: m.id, Now: m.now, Elapsed: newMonotonicClock(), Log: proc.logger(),
+		Dir: dataDir, NodeID: m.id, Now: m.now, Elapsed: newMonotonicClock(), Log: proc.logger(),
 		FS:        errorfs.Wrap(m.disk, proc),
 		SealBytes: 32 << 10, SnapshotBytes: 128 << 10, UpgradeInterval: time.Second,
 		EraseDeadline: 2 * time.Minute, ScrubInterval: time.Minute,
-		Cluster: &broker.Cluster{
-			Self:          memberOf(m.id),
-			InitialVoters: first,
-			Token:         "secret",
-			Listener:      listener,
-			Dial:          proc.dialPeer,
-		},
+		Cluster: proc.clusterOptions(), ForceRecover: m.raft.forceRecover,
 		OpenStore: func(string) (raftlog.Store, error) {
 			return raftlog.OpenWAL(crashwal.Dir, proc.wal, proc.wal.Meta(), walFileBytes, proc.logger())
 		},
 		Fatal: func(err error) {
 			if !proc.poweredOff.Load() {
-				m.sim.fail("node %d: fatal: %v", m.id, err)
+				m.world.fail("%s: fatal: %v", m, err)
 			}
 		},
 		Restart: func() {
-			m.sim.count("snapshot to a node")
+			m.world.count("snapshot to a node")
 			go m.withLifecycleLock(func() { m.restartForSnapshot(proc) })
 		},
 	}
+}
+
+// clusterOptions returns nil in single-node mode. The node listens at its true address even if its
+// list has another, as with QUEEN_RAFT_LISTEN=0.0.0.0:7400.
+func (proc *process) clusterOptions() *broker.Cluster {
+	m := proc.machine
+	if len(m.raft.peers) == 0 {
+		return nil
+	}
+	listener, err := m.world.net.Listen(m.member().Raft)
+	if err != nil {
+		m.world.fail("%s: %v", m, err)
+	}
+	self := slices.IndexFunc(m.raft.peers, func(p peer.Member) bool { return p.ID == m.member().ID })
+	return &broker.Cluster{
+		Self: m.raft.peers[self], InitialVoters: m.raft.peers, Join: m.raft.join,
+		Token: "secret", Listener: listener, Dial: proc.dialPeer,
+	}
+}
+
+// apiOptions connects the API to the rest of the node, as internal/node does.
+func (proc *process) apiOptions(svc *service.Service) api.Options {
+	o := api.Options{Service: svc, Broker: proc.broker, Members: proc.broker.Node(), Backup: proc.broker.Backup}
+	o.Confirm = proc.broker.Confirm
+	if proc.sink != nil {
+		o.Resume = proc.sink.Resume
+	}
+	return o
 }
 
 // newMonotonicClock is a monotonic clock: steps of the wall clock do not move it.
@@ -129,6 +148,14 @@ func (proc *process) MaybeError(op errorfs.Op) error {
 
 func (proc *process) String() string { return "power" }
 
+// schedulePowerLoss makes the power fail after a number of disk events. The given percentage of
+// unsynced data survives.
+func (proc *process) schedulePowerLoss(g generator, percent, events int) {
+	proc.unsyncedPercent = percent
+	proc.crashRand = g
+	proc.eventsUntilCrash.Store(int64(events))
+}
+
 // onDiskEvent counts down to a scheduled power loss.
 func (proc *process) onDiskEvent() {
 	if proc.eventsUntilCrash.Load() > 0 && proc.eventsUntilCrash.Add(-1) == 0 {
@@ -143,7 +170,7 @@ func (proc *process) cutPower() {
 		m := proc.machine
 		proc.poweredOff.Store(true)
 		m.log.printf("power is lost")
-		m.sim.net.Kill(memberOf(m.id).Raft)
+		m.world.net.Kill(m.member().Raft)
 		proc.closeBucketConns()
 		disk := m.disk.CrashClone(vfs.CrashCloneCfg{
 			UnsyncedDataPercent: proc.unsyncedPercent,
@@ -170,10 +197,14 @@ func (proc *process) closeBucketConns() {
 func (proc *process) newSinkAndConsole() {
 	m := proc.machine
 	options := console.Options{Broker: proc.broker, Now: m.now, Ready: proc.serving}
-	if m.sim.hasSink.Load() && !proc.settings.sinkOff {
+	for _, p := range m.raft.peers {
+		options.Peers = append(options.Peers, config.Peer{ID: int(leadingNumber(p.ID)), Raft: p.Raft, HTTP: p.HTTP})
+	}
+	proc.sinkSettings = m.scenario.sinkOf(proc)
+	if proc.sinkSettings != nil {
 		var err error
 		proc.sink, err = sink.NewManager(sink.ManagerOptions{
-			Config:  proc.sinkConfig(),
+			Config:  proc.sinkSettings,
 			Connect: proc.sinkOptions,
 			Tenants: func(context.Context) ([]sink.TenantSettings, error) { return nil, nil },
 			Logger:  proc.logger(),
@@ -187,18 +218,20 @@ func (proc *process) newSinkAndConsole() {
 }
 
 func (proc *process) sinkOptions(cfg *config.Sink) sink.Options {
-	return sink.Options{
+	o := sink.Options{
 		Config:  cfg,
-		Log:     previewLog{Log: proc.broker.Log(cfg.Tenant), proc: proc},
-		Binder:  faultyBinder{Binder: proc.broker.Binder(cfg.Tenant), proc: proc},
+		Log:     proc.broker.Log(cfg.Tenant),
+		Binder:  proc.broker.Binder(cfg.Tenant),
 		Applied: proc.broker.LocalKV(cfg.Tenant),
 		Queues:  proc.broker.Queues(cfg.Tenant, cfg.Name),
-		Now:     stages.Now(time.Now),
+		Now:     time.Now,
 		Logger:  proc.logger(),
 		Dial:    proc.dialBucket,
 
 		VersionBurst: 1,
 	}
+	proc.machine.scenario.instrument(proc, &o)
+	return o
 }
 
 // runSink runs the sink once the node has applied what was in its log.
@@ -209,7 +242,7 @@ func (proc *process) runSink(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	if proc.sink != nil && !proc.registerSink(ctx, proc.sinkConfig()) {
+	if proc.sink != nil && !proc.registerSink(ctx, proc.sinkSettings) {
 		return
 	}
 	close(proc.serving)
@@ -219,7 +252,7 @@ func (proc *process) runSink(ctx context.Context) {
 	}
 	// An error is expected if the sink is being stopped.
 	if err := proc.sink.Run(ctx); err != nil && ctx.Err() == nil && !proc.poweredOff.Load() && proc.ready.Load() {
-		proc.machine.sim.fail("node %d: the sink ended: %v", proc.machine.id, err)
+		proc.machine.world.fail("%s: the sink ended: %v", proc.machine, err)
 	}
 }
 
@@ -230,7 +263,8 @@ func (proc *process) registerSink(ctx context.Context, cfg *config.Sink) bool {
 		attemptCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		err := proc.broker.RegisterSink(attemptCtx, cfg.Tenant, cfg.Spec())
 		cancel()
-		if err == nil {
+		_, isOriginal := errors.AsType[*sinkapi.OriginalLakeError](err)
+		if err == nil || isOriginal || errors.Is(err, sinkapi.ErrRemovingSinks) { // the sink of a copy keeps trying
 			return true
 		}
 		proc.machine.log.printf("cannot register the sink, retrying: %v", err)
@@ -239,10 +273,9 @@ func (proc *process) registerSink(ctx context.Context, cfg *config.Sink) bool {
 	return false
 }
 
-func (proc *process) sinkConfig() *config.Sink {
-	sim := proc.machine.sim
+// sinkConfig returns the settings of the sink that the scenarios start from.
+func (proc *process) sinkConfig(tables bool) *config.Sink {
 	id := proc.machine.id
-	tables := sim.hasTables()
 	format := "jsonl"
 	memory := int64(64 << 20)
 	if tables {
@@ -266,19 +299,18 @@ func (proc *process) sinkConfig() *config.Sink {
 		ParquetCodec:       "snappy",
 		Iceberg:            tables,
 		IcebergCompact:     tables,
-		IcebergSnapshotAge: sim.setup.snapshotAges[id-1],
 		IcebergInterval:    tableInterval,
 		Layout:             "merged",
 		Align:              "hour",
 		HourMarkers:        true,
-		Start:              sim.setup.start,
+		Start:              "earliest",
 		TargetBytes:        targetBytes,
 		MaxWindow:          maxWindow,
 		MemoryBytes:        memory,
 		FetchConcurrency:   2,
 		DiscoveryInterval:  200 * time.Millisecond,
 		SafeGuard:          safeGuard,
-		LeaseTTL:           sim.setup.leaseTTL,
+		LeaseTTL:           3 * time.Second,
 		MultipartThreshold: multipartThreshold,
 		CheckpointEvery:    20,
 		Instance:           fmt.Sprintf("node-%d@sim/node-%d", id, id),
@@ -290,7 +322,7 @@ func (proc *process) sinkConfig() *config.Sink {
 
 // dialPeer opens a connection to another node, unless the power is gone.
 func (proc *process) dialPeer(ctx context.Context, to string) (net.Conn, error) {
-	c, err := proc.machine.sim.net.Dialer(memberOf(proc.machine.id).Raft)(ctx, to)
+	c, err := proc.machine.world.net.Dialer(proc.machine.member().Raft)(ctx, to)
 	if err == nil && proc.poweredOff.Load() {
 		return nil, errors.Join(net.ErrClosed, c.Close())
 	}
@@ -302,7 +334,7 @@ func (proc *process) dialBucket(ctx context.Context, network, address string) (n
 	if proc.poweredOff.Load() {
 		return nil, net.ErrClosed
 	}
-	c, err := proc.machine.sim.s3.Dial(ctx, network, address)
+	c, err := proc.machine.world.s3.Dial(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
@@ -324,7 +356,7 @@ func (proc *process) shutdown(drain bool) {
 	proc.cancel()
 	proc.done.Wait()
 	if err := proc.broker.Close(); err != nil {
-		proc.machine.sim.fail("node %d: close: %v", proc.machine.id, err)
+		proc.machine.world.fail("%s: close: %v", proc.machine, err)
 	}
 }
 
@@ -362,7 +394,7 @@ func (proc *process) stall(duration time.Duration) {
 	proc.mu.Unlock()
 	time.Sleep(duration)
 	close(done)
-	proc.machine.sim.count("sink stalled")
+	proc.machine.world.count("sink stalled")
 }
 
 // resumed returns a channel that blocks while the sink is stalled.

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -24,12 +25,14 @@ const (
 	operatorStream
 	optionStream
 	flushStream
+	plotStream
+	chapterStream
 )
 
 // newGenerator returns the generator of the nth fault or client. Its numbers depend only on the
 // seed, the stream and n.
-func (sim *simulation) newGenerator(s stream, n int) generator {
-	return generator{Rand: rand.New(rand.NewPCG(sim.seed, uint64(s)<<32|uint64(n)))}
+func (w *world) newGenerator(s stream, n int) generator {
+	return generator{Rand: rand.New(rand.NewPCG(w.seed, uint64(s)<<32|uint64(n)))}
 }
 
 // split returns a new generator, which another goroutine may use.
@@ -47,3 +50,10 @@ func (g generator) oneIn(n int) bool { return g.IntN(n) == 0 }
 
 // pick returns one of the choices.
 func pick[T any](g generator, choices ...T) T { return choices[g.IntN(len(choices))] }
+
+// shuffled returns the items in a random order.
+func shuffled[T any](g generator, items []T) []T {
+	items = slices.Clone(items)
+	g.Shuffle(len(items), func(i, j int) { items[i], items[j] = items[j], items[i] })
+	return items
+}

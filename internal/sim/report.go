@@ -87,6 +87,8 @@ func (sim *simulation) report() {
 	sim.t.Logf("faults:\n%s", sim.faultLog)
 	sim.t.Logf("partitions:\n%s", formatBalances(sim.balances))
 	for _, m := range sim.machines {
-		sim.t.Logf("log of node %d:\n%s", m.id, m.log)
+		m.report()
 	}
 }
+
+func (m *machine) report() { m.world.t.Logf("log of %s:\n%s", m, m.log) }

@@ -58,21 +58,33 @@ func TestSim(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	runSeeds(t, fixedSeeds, situations(), func(seed uint64) map[string]int {
+		return run(t, seed, chosen, withConsumers)
+	})
+}
+
+// runSeeds runs the seeds that SEED or SIM asks for, or else the fixed seeds. The fixed seeds must
+// reach all situations.
+func runSeeds(t *testing.T, fixed []uint64, situations []string, run func(seed uint64) (counts map[string]int)) {
 	if text := os.Getenv("SEED"); text != "" {
 		n, err := strconv.ParseUint(text, 10, 64)
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Log("\n" + formatCounts(run(t, n, chosen, withConsumers)))
+		t.Log("\n" + formatCounts(run(n)))
 		return
 	}
+	total := map[string]int{}
 	if os.Getenv("SIM") == "" {
-		total := map[string]int{}
-		for _, seed := range fixedSeeds {
-			addCounts(total, run(t, seed, chosen, withConsumers))
+		for _, seed := range fixed {
+			addCounts(total, run(seed))
 		}
 		t.Logf("the fixed seeds:\n%s", formatCounts(total))
-		checkSituations(t, total)
+		for _, situation := range situations {
+			if total[situation] == 0 {
+				t.Errorf("no seed has reached this situation: %s", situation)
+			}
+		}
 		return
 	}
 	// SIM is a number of seeds, or else a duration.
@@ -86,9 +98,8 @@ func TestSim(t *testing.T) {
 	}
 	first := uint64(time.Now().UnixNano())
 	start, seeds := time.Now(), 0
-	total := map[string]int{}
 	for time.Since(start) < duration || seeds < count {
-		addCounts(total, run(t, first+uint64(seeds), chosen, withConsumers))
+		addCounts(total, run(first+uint64(seeds)))
 		seeds++
 		if t.Failed() && duration > 0 {
 			break
@@ -97,9 +108,9 @@ func TestSim(t *testing.T) {
 	t.Logf("%d seeds from %d in %s:\n%s", seeds, first, time.Since(start).Round(time.Second), formatCounts(total))
 }
 
-// checkSituations fails if the fixed seeds have missed a situation. One run may miss a situation,
-// because the order of goroutines varies. But at least two seeds lead to each situation.
-func checkSituations(t *testing.T, total map[string]int) {
+// situations lists what fixedSeeds must reach. One run may miss a situation, because the order of
+// goroutines varies. But at least two seeds lead to each situation.
+func situations() []string {
 	situations := []string{
 		columnBeforeRedo, columnRetyped, mismatchCounted, compactionPublished, compactionAbandoned, copyWithColumns,
 		latePut, lostResponse, takeover, concurrentDrop, snapshotExpired, snapshotKept,
@@ -109,11 +120,7 @@ func checkSituations(t *testing.T, total map[string]int) {
 	for _, s := range compactionSteps {
 		situations = append(situations, crashAt(s))
 	}
-	for _, situation := range situations {
-		if total[situation] == 0 {
-			t.Errorf("no seed has reached this situation: %s", situation)
-		}
-	}
+	return situations
 }
 
 func addCounts(total, counts map[string]int) {
@@ -225,15 +232,4 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 		})
 	})
 	return counts
-}
-
-// background runs work until stop is called.
-func background(ctx context.Context, work func(context.Context)) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	running.Go(func() { work(ctx) })
-	return func() {
-		cancel()
-		running.Wait()
-	}
 }

@@ -1,33 +1,24 @@
 package sim
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
-	"queen/broker/peer"
-	"queen/internal/testutil/crashdisk"
-	"queen/internal/testutil/crashwal"
+	"queen/internal/config"
+	"queen/internal/sink"
 	"queen/internal/testutil/fakes3"
-	"queen/internal/testutil/pipenet"
 	"queen/stages/sinkapi"
 )
 
 const nodes = 3
 
-// simulation is three nodes, a network, a bucket, and clients.
+// simulation is the long scenario: one cluster of three nodes, with many clients and faults.
 type simulation struct {
-	t        *testing.T
-	seed     uint64
+	*world
 	setup    setup
-	net      pipenet.Net
-	s3       *fakes3.Server
 	machines [nodes]*machine
 	history  *history
 	lakes    *lakeHistory
@@ -46,15 +37,11 @@ type simulation struct {
 	intents  intentLog
 	ambushes ambushes
 
-	faultLog *journal
 	balances []balance // set by check
-
-	countMu sync.Mutex
-	counts  map[string]int
 }
 
 func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
-	sim := &simulation{t: t, seed: seed, counts: map[string]int{},
+	sim := &simulation{world: newWorld(t, seed),
 		owners: ownershipChecker{writes: map[string][]leaseWrite{}},
 		states: stateChecker{digests: map[uint64]stateDigest{}}}
 	sim.intents = intentLog{windows: map[windowID][]sinkapi.LakeColumn{}, versions: map[versionID]versionIntent{}}
@@ -81,19 +68,29 @@ func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
 		askedRewinds: map[string]bool{},
 	}
 	for i := range sim.machines {
-		hook := &diskHook{}
-		sim.machines[i] = &machine{
-			sim:       sim,
-			id:        i + 1,
-			disk:      crashdisk.New(),
-			wal:       crashwal.New(hook.event),
-			hook:      hook,
-			settings:  sim.operator.intended,
-			log:       newJournal(),
-			lifecycle: semaphore.NewWeighted(1),
-		}
+		m := sim.newMachine(sim, "node", i+1)
+		m.settings = sim.operator.intended
+		sim.machines[i] = m
 	}
 	return sim
+}
+
+// sinkOf implements scenario.
+func (sim *simulation) sinkOf(proc *process) *config.Sink {
+	if !sim.hasSink.Load() || proc.settings.sinkOff {
+		return nil
+	}
+	cfg := proc.sinkConfig(sim.hasTables())
+	cfg.IcebergSnapshotAge = sim.setup.snapshotAges[proc.machine.id-1]
+	cfg.Start = sim.setup.start
+	cfg.LeaseTTL = sim.setup.leaseTTL
+	return cfg
+}
+
+// instrument implements scenario.
+func (sim *simulation) instrument(proc *process, o *sink.Options) {
+	o.Log = previewLog{Log: o.Log, sim: sim, proc: proc}
+	o.Binder = faultyBinder{Binder: o.Binder, sim: sim, proc: proc}
 }
 
 // hasTables reports whether the sinks write Parquet and publish Iceberg tables. Tables need a
@@ -122,23 +119,4 @@ func (sim *simulation) newestNode() (newest *process) {
 		}
 	}
 	return newest
-}
-
-// elapsed returns the time on the scale of the journals.
-func (sim *simulation) elapsed() time.Duration { return time.Since(sim.faultLog.start) }
-
-func (sim *simulation) count(kind string) { sim.add(kind, 1) }
-
-func (sim *simulation) add(kind string, n int) {
-	sim.countMu.Lock()
-	defer sim.countMu.Unlock()
-	sim.counts[kind] += n
-}
-
-func (sim *simulation) fail(format string, args ...any) {
-	sim.t.Errorf("seed %d: "+format, append([]any{sim.seed}, args...)...)
-}
-
-func memberOf(id int) peer.Member {
-	return peer.Member{ID: fmt.Sprint(id), Raft: fmt.Sprintf("node-%d:7400", id), HTTP: fmt.Sprintf("node-%d:6632", id)}
 }

@@ -153,7 +153,7 @@ func (sim *simulation) publishedRecords(queue string) int64 {
 // newestEntry returns the KV entry of a table, from a node that has its newest published version.
 func (sim *simulation) newestEntry(queue string) (newest sinkapi.Table) {
 	for _, m := range sim.machines {
-		entry := m.tableEntry(queue)
+		entry := sim.tableEntry(m, queue)
 		if entry.Published.Version >= newest.Published.Version {
 			newest = entry
 		}
@@ -162,19 +162,19 @@ func (sim *simulation) newestEntry(queue string) (newest sinkapi.Table) {
 }
 
 // tableEntry returns the KV entry of a table in the node's state. It is zero if there is none.
-func (m *machine) tableEntry(queue string) (table sinkapi.Table) {
+func (sim *simulation) tableEntry(m *machine, queue string) (table sinkapi.Table) {
 	proc := m.running()
 	if proc == nil {
 		return table
 	}
-	name, in := m.sim.lakes.binding()
+	name, in := sim.lakes.binding()
 	key := sinkapi.TableKey(name, queue)
-	entries, err := proc.broker.LocalKV(record.DefaultTenant).Entries(m.sim.t.Context(), []string{key})
+	entries, err := proc.broker.LocalKV(record.DefaultTenant).Entries(sim.t.Context(), []string{key})
 	if err == nil && len(entries) > 0 {
 		table, err = sinkapi.ParseTable(entries[0].Value)
 	}
 	if err != nil {
-		m.sim.fail("node %d: read %s: %v", m.id, key, err)
+		sim.fail("node %d: read %s: %v", m.id, key, err)
 	}
 	if table.Location != "s3://"+in.bucket+"/"+in.tableRoot(queue) {
 		table.Reset() // the sink has moved, and has published nothing since
@@ -204,7 +204,7 @@ func (sim *simulation) describeTable(queue string) string {
 		time.Since(start).Seconds(), sim.lakeRecords(queue), sim.readHeads()[queue])
 	var lastVersion int64
 	for _, m := range sim.machines {
-		entry := m.tableEntry(queue)
+		entry := sim.tableEntry(m, queue)
 		lastVersion = max(lastVersion, entry.LastVersion)
 		reports := slices.DeleteFunc(m.queueReports(), func(q status.QueueReport) bool { return q.Name != queue })
 		entryText, _ := json.Marshal(entry)

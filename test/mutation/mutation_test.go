@@ -30,6 +30,8 @@ type mutation struct {
 	moreEdits  [][2]string // further replacements in file
 	faults     string      // SIM_FAULTS, for simulationTable
 	actions    string      // SIM_ACTIONS, for simulationTable; the default is none
+	plot       string      // SIM_PLOT, for storyTable
+	seed       int         // SEED, for storyTable
 	altMessage string      // a message that is accepted instead of wantMessage
 }
 
@@ -39,7 +41,7 @@ func root() string {
 }
 
 func TestMutationsApply(t *testing.T) {
-	for _, m := range slices.Concat(table, simulationTable) {
+	for _, m := range slices.Concat(table, simulationTable, storyTable) {
 		t.Run(m.description, func(t *testing.T) { writeOverlay(t, m) })
 	}
 }

@@ -86,6 +86,67 @@ var simulationTable = []mutation{
 		pkg: "internal/sim", test: "TestSim", wantMessage: "an ack was undone", faults: "crash,stop"},
 }
 
+// storyTable lists the mutations that the simulation's stories must detect, each with one seed.
+var storyTable = []mutation{
+	{invariant: formation, description: "a majority of empty nodes forms a cluster",
+		file: "broker/raftnode/bootstrap.go", from: "return a.err != nil || a.HasData || a.Join || !slices",
+		to:   "if a.err != nil { return false }; return a.HasData || a.Join || !slices",
+		plot: "form,wipe-two", seed: 8, wantMessage: "two clusters acknowledge pushes"},
+	{invariant: formation, description: "the lists of peers are not compared",
+		file: "broker/raftnode/bootstrap.go", from: " || !slices.Equal(a.Peers, s.self.Peers)", to: "",
+		plot: "typo", seed: 1, wantMessage: "a cluster has formed although the lists of peers differ"},
+	{invariant: formation, description: "a restored node serves beside the running members",
+		file: "broker/raftnode/bootstrap.go", from: "fresh == 1 || restored == 1", to: "fresh == 1",
+		plot: "form,restore-beside", seed: 1, wantMessage: "two clusters acknowledge pushes"},
+	{invariant: copies, description: "an unconfirmed cluster runs its sinks",
+		file: "broker/binder.go", from: "recovery.CheckConfirmed(), ", to: "",
+		plot: "form,drill", seed: 1, wantMessage: "an unconfirmed cluster writes to the bucket"},
+	{invariant: copies, description: "an unconfirmed cluster removes expired records",
+		file: "broker/state/recovery.go",
+		from: "return r.CheckConfirmed() != nil || s.meta.ttlNow", to: "return s.meta.ttlNow",
+		plot: "form,drill", seed: 1, wantMessage: "an unconfirmed cluster has removed records"},
+	{invariant: copies, description: "a copy takes the lake of the original",
+		file: "broker/state/recovery.go", from: "r.Forbidden = r.Forbidden.union(r.Inherited)", to: "",
+		plot: "form,drill", seed: 1, wantMessage: "two clusters write to one lake"},
+	{invariant: timestamps, description: "the log clock follows the leader's clock alone",
+		file: "broker/raftnode/clock_check.go",
+		from: "return MajorityTime(n.clock.steady(mono), clocks, n.voterClocks.quorum())",
+		to:   "_ = clocks; return wall",
+		plot: "late-node,clock", seed: 1, wantMessage: "ahead of the majority's clocks"},
+}
+
+// TestStoriesDetectBrokenRules checks that each story passes with the source as it is, and fails with
+// its mutation.
+func TestStoriesDetectBrokenRules(t *testing.T) {
+	if testing.Short() {
+		t.Skip("run by make mutation")
+	}
+	unchanged := buildSimulation(t, "")
+	for _, m := range storyTable {
+		t.Run(m.invariant+": "+m.description, func(t *testing.T) {
+			t.Parallel()
+			if out, err := runStory(unchanged, m); err != nil || !strings.Contains(out, "--- PASS: TestStories ") {
+				t.Fatalf("%s fails without any change: %v\n%s", m.plot, err, head(out))
+			}
+			overlay, line := writeOverlay(t, m)
+			out, _ := runStory(buildSimulation(t, overlay), m) // only a failure prints the message
+			found := findLine(out, m.wantMessage)
+			if found == "" {
+				t.Fatalf("%s does not report %q with this:\n  %s:%d\n  - %s\n  + %s\n%s",
+					m.plot, m.wantMessage, m.file, line, m.from, m.to, head(out))
+			}
+			t.Logf("\n  %s:%d\n  - %s\n  + %s\n  %s", m.file, line, m.from, m.to, found)
+		})
+	}
+}
+
+func runStory(binary string, m mutation) (string, error) {
+	cmd := exec.Command(binary, "-test.v", "-test.run", "^TestStories$", "-test.timeout", maxSeedTime.String())
+	cmd.Env = append(os.Environ(), fmt.Sprint("SEED=", m.seed), "SIM_PLOT="+m.plot)
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
 // Time limits for finding a seed that exposes a mutation.
 const (
 	// One of the first three seeds usually exposes the mutation.

@@ -1,0 +1,70 @@
+package sim
+
+import (
+	"fmt"
+	"os"
+	"runtime/debug"
+	"slices"
+	"testing"
+	"testing/synctest"
+)
+
+// fixedStories are run by CI. Together they have every chapter, and reach storySituations.
+var fixedStories = []uint64{4, 5, 8, 9, 13, 22, 24}
+
+var storySituations = []string{
+	"grown with the first node last", "the survivor keeps running", "the survivor starts first",
+	"the survivor starts last", "forced recovery", "restore abandoned", "restore completed node by node",
+	"answered late", "answer: original-stopped", "answer: copy", "lake resumed", "a copy gets its own lake",
+	"node promoted", "crash during a start", skewedLeader,
+}
+
+// failedStories are run by `make sim`, like failedSeeds.
+var failedStories = []uint64{1798618920531293016}
+
+// TestStories tells one story per seed. By default it runs fixedStories. It reads SEED, SIM and
+// SIM_REPORT as TestSim does. SIM_PLOT=grow,drill replaces the chapters that the seed would choose.
+func TestStories(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes about 2 s per seed: run make sim-fixed")
+	}
+	situations := slices.Clone(storySituations)
+	for _, c := range slices.Concat(beginnings, events) {
+		situations = append(situations, "chapter: "+c.name)
+	}
+	runSeeds(t, fixedStories, situations, func(seed uint64) map[string]int { return runStory(t, seed) })
+}
+
+func TestStoriesThatHaveFailed(t *testing.T) {
+	if os.Getenv("SIM") == "" || os.Getenv("SEED") != "" {
+		t.Skip("run by make sim")
+	}
+	for _, seed := range failedStories {
+		runStory(t, seed)
+	}
+}
+
+func runStory(t *testing.T, seed uint64) (counts map[string]int) {
+	t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
+		defer debug.SetGCPercent(debug.SetGCPercent(300)) // a run allocates much, and keeps little
+		synctest.Test(t, func(t *testing.T) {
+			st := newStory(t, seed)
+			defer func() {
+				st.end()
+				if t.Failed() || os.Getenv("SIM_REPORT") == "true" {
+					st.report()
+				}
+				counts = st.counts
+			}()
+			plot := st.choosePlot()
+			if list := os.Getenv("SIM_PLOT"); list != "" {
+				var err error
+				if plot, err = parsePlot(list); err != nil {
+					t.Fatal(err)
+				}
+			}
+			st.tell(plot)
+		})
+	})
+	return counts
+}
