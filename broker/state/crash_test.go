@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -67,6 +68,45 @@ func TestCrashLosesNothingFlushed(t *testing.T) {
 			t.Parallel()
 			runCrashTest(t, seed, workload(seed, 120), (*state.State).Dump, 20, nil)
 		})
+	}
+}
+
+// TestPowerLossKeepsTheManifestOfEachMarker checks the order in which pebble's files become durable. A
+// disk may keep any of the names that were created since the last sync of their directory. So the
+// manifest must be durable by the time its marker exists.
+func TestPowerLossKeepsTheManifestOfEachMarker(t *testing.T) {
+	disk := crashdisk.New()
+	markers := 0
+	fs := errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		_, manifest, found := strings.Cut(op.Path, ".MANIFEST-")
+		if found && op.Kind == errorfs.OpCreate {
+			markers++
+			if _, err := disk.CrashClone(vfs.CrashCloneCfg{}).Stat("state/MANIFEST-" + manifest); err != nil {
+				t.Errorf("%s is created before its manifest is durable: %v", op.Path, err)
+			}
+		}
+		return nil
+	}))
+	for range 2 { // the first start creates a manifest, and the second replaces it
+		segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", SealBytes: sealBytes, Generation: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
+			t.Error(err)
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Apply(s.Applied()+1, workload(1, 2)[s.Applied()]); err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(s.Close(), segments.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if markers < 2 {
+		t.Errorf("pebble has created %d markers, want at least 2", markers)
 	}
 }
 

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/internal/durable"
 	"queen/stages/record"
 )
 
@@ -181,6 +183,13 @@ var _ vfs.FS = syncingFS{}
 func (g syncingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if ext := path.Ext(name); ext == ".sst" || ext == ".blob" {
 		g.sync()
+	}
+	// A marker names the current manifest. pebble creates both files before it syncs their directory,
+	// so a power loss could keep the marker and lose the manifest.
+	if strings.HasPrefix(g.PathBase(name), "marker.manifest.") {
+		if err := durable.SyncDir(g.FS, g.PathDir(name)); err != nil {
+			return nil, err
+		}
 	}
 	select {
 	case <-g.writeFailed:
