@@ -167,10 +167,13 @@ func TestCluster(t *testing.T) {
 		peers = append(peers, fmt.Sprintf("%d=127.0.0.1:%d/127.0.0.1:%d", i+1, harness.FreePort(t), 6632+i))
 	}
 	c.peers = strings.Join(peers, ",")
-	c.start(0)
-	c.start(1)
-	c.broker(0).WaitHealthy(t)
-	c.broker(1).WaitHealthy(t)
+	for i := range 3 { // a cluster forms only with all its nodes
+		c.start(i)
+	}
+	for i := range 3 {
+		c.broker(i).WaitHealthy(t)
+	}
+	c.detach(2).Kill()
 	stop := sync.OnceFunc(c.load())
 	defer stop()
 	c.waitShares(60*time.Second, 0, 3, 3)
