@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"sync/atomic"
@@ -103,34 +104,33 @@ func (n *Node) giveWayTo(successor string) {
 }
 
 // findSuccessor returns a voter that can lead without the node self, if self is cut off. Otherwise it
-// returns "". voters does not include self.
-func findSuccessor(self string, voters []string, quorum int, links map[string]link) string {
-	reports := map[string]*linkReport{}
+// returns "". voters does not include self. One voter's report is enough, because a node that is cut off
+// may not get the others.
+func findSuccessor(self string, voters []string, quorum int, links map[string]link) (successor string) {
 	connected := 1
 	for _, id := range voters {
-		if r := links[id].report; r != nil {
-			reports[id] = r
-			if !slices.Contains(r.Broken, self) {
-				connected++
-			}
+		switch r := links[id].report; {
+		case r == nil:
+		case !slices.Contains(r.Broken, self):
+			connected++
+		case r.CanLead:
+			successor = cmp.Or(successor, id)
 		}
 	}
 	if connected >= quorum {
 		return ""
 	}
-	for _, id := range voters {
-		if reports[id] == nil || !reports[id].CanLead {
-			continue
-		}
-		votes := 1
-		for other, r := range reports {
-			if r.CanVote && slices.Contains(r.Working, id) && slices.Contains(reports[id].Working, other) {
-				votes++
-			}
-		}
-		if votes >= quorum {
-			return id
-		}
+	return successor
+}
+
+// losesLargePackets reports whether the large commands of this node's clients cannot be committed. A
+// follower needs its link to the leader, and the leader needs its links to a majority.
+func (n *Node) losesLargePackets() bool {
+	_, leader := n.raft.LeaderWithID()
+	if string(leader) != n.opts.NodeID {
+		return n.links.get(string(leader)).dropsLargePackets()
 	}
-	return ""
+	voters, quorum := n.otherVoters()
+	intact := slices.DeleteFunc(voters, func(id string) bool { return n.links.get(id).dropsLargePackets() })
+	return len(intact)+1 < quorum
 }

@@ -153,6 +153,60 @@ func TestLeaderStaysIfTheOthersWouldDoNoBetter(t *testing.T) {
 				}
 				c.dropLargePackets(leader, "both")
 				c.expectSteadyLeader(leader, giveWayGoal)
+				if fault != "a node is down" && c.nodes[leader].Status().CaughtUp {
+					t.Error("the leader cannot replicate, but counts as caught up")
+				}
+			})
+		})
+	}
+}
+
+// stallingConn reads nothing until a time.
+type stallingConn struct {
+	net.Conn
+	until *atomic.Int64 // Unix nanoseconds
+}
+
+func (c stallingConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	time.Sleep(time.Until(time.Unix(0, c.until.Load())))
+	return n, err
+}
+
+// A TLS handshake needs large packets. So the leader keeps only the connections that it has.
+func TestLeaderGivesWayWithoutNewConnections(t *testing.T) {
+	for _, event := range []string{"a follower restarts", "one follower pauses, and then the other"} {
+		t.Run(event, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var noHandshakes atomic.Value // the ID of a node
+				pauses := map[string]*atomic.Int64{"raft-1": {}, "raft-2": {}, "raft-3": {}}
+				c, sick := startSettledCluster(t, 3, func(id string, p *peer.Options, _ *Options) {
+					dial := p.Dial
+					p.Dial = func(ctx context.Context, to string) (net.Conn, error) {
+						if sick, ok := noHandshakes.Load().(string); ok && (id == sick || to == testMember(sick).Raft) {
+							<-ctx.Done()
+							return nil, ctx.Err()
+						}
+						conn, err := dial(ctx, to)
+						if err != nil {
+							return nil, err
+						}
+						return stallingConn{Conn: conn, until: pauses[to]}, nil
+					}
+				})
+				others := c.others(sick)
+				c.dropLargePackets(sick, "both")
+				noHandshakes.Store(sick)
+				if event == "a follower restarts" {
+					c.stop(others[0])
+					c.start(others[0], false)
+				} else {
+					for _, id := range others {
+						pauses[testMember(id).Raft].Store(time.Now().Add(2200 * time.Millisecond).UnixNano())
+						time.Sleep(3 * time.Second)
+					}
+				}
+				c.pushWithinGoal(others)
 			})
 		})
 	}
@@ -172,7 +226,7 @@ func (c throttledConn) Write(b []byte) (int, error) {
 }
 
 // At the higher rate the probes pass, although an entry takes longer than raft waits. At the lower rate,
-// the large probes fail too.
+// a probe of the size of a jumbo frame fails too.
 func TestSlowClusterKeepsItsLeader(t *testing.T) {
 	for _, bytesPerSecond := range []int64{20_000, 2_000} {
 		synctest.Test(t, func(t *testing.T) {
@@ -192,7 +246,7 @@ func TestSlowClusterKeepsItsLeader(t *testing.T) {
 				t.Error("the push is not slow")
 			}
 			c.expectSteadyLeader(leader, time.Minute)
-			if lost := c.nodes[leader].Status().LargePacketsLost; bytesPerSecond > largeProbeBytes && len(lost) > 0 {
+			if lost := c.nodes[leader].Status().LargePacketsLost; bytesPerSecond > jumboMTU && len(lost) > 0 {
 				t.Errorf("the slow links to %v count as dropping packets", lost)
 			}
 			rate.Store(0)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"slices"
 	"strconv"
@@ -21,17 +22,20 @@ import (
 //
 // Each node therefore sends two probes to every other member. The small probe fetches the member's
 // linkReport, and the large probe is echoed. Each probe keeps a connection of its own, so it does not
-// wait behind entries or forwarded commands, and never touches a disk. A link that is only slow or busy
-// passes both probes, or neither.
+// wait behind entries or forwarded commands, and never touches a disk. The large probe fills just one
+// packet. So it adds little load to a slow link, and passes there about as often as the small probe.
 const (
 	// HTTP paths of the probes (docs/internals/formats.md section 9).
 	linksPath = "/links"
 	echoPath  = "/echo"
 
-	// The interval of a probe is also its timeout.
+	// A probe has failed unless it passes within its interval.
 	smallProbeInterval = time.Second
 	largeProbeInterval = 4 * time.Second
-	largeProbeBytes    = 10 << 10 // more than a jumbo frame
+
+	// The limits of the size of a large probe, in bytes.
+	ethernetMTU = 1500
+	jumboMTU    = 9216
 
 	// A link is broken once this many probes in a row have failed.
 	maxSmallFailures = 7
@@ -43,7 +47,8 @@ type link struct {
 	report        *linkReport // nil unless the last small probe has passed
 	echoed        bool        // the last large probe has passed
 	smallFailures int
-	largeFailures int // while the small probes passed
+	largeFailures int  // while the small probes passed
+	asking        bool // the request of a small probe is still on its way
 }
 
 func (l link) dropsLargePackets() bool { return l.largeFailures >= maxLargeFailures }
@@ -53,6 +58,8 @@ type linkReport struct {
 	Working []string // the members that have passed the last probe of both sizes
 	Broken  []string // the members that have failed a probe several times in a row
 	CanVote bool
+	// CanLead means that this node could win an election with the voters to which its links work, and
+	// whose links to this node work too.
 	CanLead bool
 }
 
@@ -110,7 +117,7 @@ func (n *Node) probeLinks(
 	// With this buffer, the large probe is a single write, and so fills a packet.
 	client := &http.Client{Transport: &http.Transport{
 		DialContext:        n.dialMember,
-		WriteBufferSize:    2 * largeProbeBytes,
+		WriteBufferSize:    2 * jumboMTU,
 		IdleConnTimeout:    idleTimeout,
 		DisableCompression: true,
 	}}
@@ -139,13 +146,9 @@ func (n *Node) probeLinks(
 }
 
 func (n *Node) probeSmall(ctx context.Context, client *http.Client, id string) {
-	report := new(linkReport)
-	text, err := get(ctx, client, id, linksPath)
-	if err == nil {
-		err = json.Unmarshal(text, report)
-	}
+	report := n.askLinks(ctx, client, id)
 	n.links.update(id, func(l *link) {
-		if err == nil {
+		if report != nil {
 			l.report = report
 			l.smallFailures = 0
 			return
@@ -158,9 +161,51 @@ func (n *Node) probeSmall(ctx context.Context, client *http.Client, id string) {
 	})
 }
 
+// askLinks returns a member's report, or nil if it has not arrived when ctx ends. A late request goes on
+// for as long as raft's would, because canceling it would close its connection. If large packets are lost,
+// the TLS handshake of a new connection fails, while the heartbeats still pass on the old ones.
+func (n *Node) askLinks(ctx context.Context, client *http.Client, id string) *linkReport {
+	if n.links.get(id).asking {
+		return nil
+	}
+	n.links.update(id, func(l *link) { l.asking = true })
+	result := make(chan *linkReport, 1)
+	n.wg.Go(func() {
+		ctx, cancel := context.WithTimeout(n.lifetime, rpcTimeout)
+		defer cancel()
+		var report *linkReport
+		if text, err := get(ctx, client, id, linksPath); err != nil || json.Unmarshal(text, &report) != nil {
+			report = nil
+		}
+		n.links.update(id, func(l *link) { l.asking = false })
+		result <- report
+	})
+	select {
+	case report := <-result:
+		return report
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// largestPacket returns the highest MTU of this machine's network interfaces, within the usual limits.
+func largestPacket() int {
+	interfaces, err := net.Interfaces()
+	if err != nil {
+		return jumboMTU
+	}
+	size := ethernetMTU
+	for _, i := range interfaces {
+		if i.Flags&net.FlagUp != 0 && i.Flags&net.FlagLoopback == 0 {
+			size = max(size, i.MTU)
+		}
+	}
+	return min(size, jumboMTU)
+}
+
 func (n *Node) probeLarge(ctx context.Context, client *http.Client, id string) {
 	before := n.links.get(id)
-	err := echo(ctx, client, id)
+	err := echo(ctx, client, id, largestPacket())
 	timedOut := err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
 	n.links.update(id, func(l *link) {
 		l.echoed = err == nil
@@ -179,10 +224,10 @@ func (n *Node) probeLarge(ctx context.Context, client *http.Client, id string) {
 	}
 }
 
-// echo sends largeProbeBytes to a member, and reads as many.
-func echo(ctx context.Context, client *http.Client, id string) error {
+// echo sends size bytes to a member, and reads as many.
+func echo(ctx context.Context, client *http.Client, id string, size int) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+id+echoPath,
-		bytes.NewReader(make([]byte, largeProbeBytes)))
+		bytes.NewReader(make([]byte, size)))
 	if err != nil {
 		return err
 	}
@@ -194,12 +239,12 @@ func echo(ctx context.Context, client *http.Client, id string) error {
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("node %s: %s", id, resp.Status)
 	}
-	_, err = io.CopyN(io.Discard, resp.Body, largeProbeBytes)
+	_, err = io.CopyN(io.Discard, resp.Body, int64(size))
 	return err
 }
 
 func handleEcho(w http.ResponseWriter, r *http.Request) {
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, largeProbeBytes))
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, jumboMTU))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -213,14 +258,20 @@ func handleEcho(w http.ResponseWriter, r *http.Request) {
 
 func (f *forwarder) handleLinks(w http.ResponseWriter, _ *http.Request) {
 	n := f.node
-	report := linkReport{CanVote: n.canJoinQuorum(), CanLead: n.canJoinQuorum() && !n.opts.Suspended}
+	report := linkReport{CanVote: n.canJoinQuorum()}
+	voters, quorum := n.otherVoters()
+	votes := 1
 	for id, l := range n.links.all() {
 		switch {
 		case l.report != nil && l.echoed:
 			report.Working = append(report.Working, id)
+			if l.report.CanVote && slices.Contains(l.report.Working, n.opts.NodeID) && slices.Contains(voters, id) {
+				votes++
+			}
 		case l.smallFailures >= maxSmallFailures || l.dropsLargePackets():
 			report.Broken = append(report.Broken, id)
 		}
 	}
+	report.CanLead = report.CanVote && !n.opts.Suspended && votes >= quorum
 	_ = json.NewEncoder(w).Encode(report) // the caller may be gone
 }

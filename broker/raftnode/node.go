@@ -176,6 +176,7 @@ type Node struct {
 	// noticedMembers is what the leader has told a suspended node, whose own log may not name the leader.
 	noticedMembers atomic.Pointer[[]raft.Server]
 
+	lifetime  context.Context // ends with stop
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
 	closeOnce sync.Once
@@ -264,6 +265,7 @@ func (n *Node) start(applied uint64) error {
 		return fmt.Errorf("start raft in %s: %w", n.opts.Dir, err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
+	n.lifetime = ctx
 	n.stop = stop
 	n.proposer = newProposer(n.raft, n.nextTime, n.IsLeader)
 	n.wg.Go(func() { n.proposer.packLoop(ctx) })

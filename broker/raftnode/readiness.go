@@ -66,8 +66,8 @@ func (n *Node) hasCaughtUp() bool {
 	if _, isMember := n.addressOf(n.opts.NodeID); !isMember || n.opts.Suspended {
 		return false
 	}
-	if _, leader := n.raft.LeaderWithID(); n.links.get(string(leader)).dropsLargePackets() {
-		return false // the node may be up to date, but it forwards no commands
+	if n.losesLargePackets() {
+		return false // the node may be up to date, but its clients' writes fail
 	}
 	select {
 	case <-n.Outage():

@@ -148,6 +148,11 @@ func (n *Node) newSurvey() *survey {
 	for _, m := range n.Members() {
 		add(peer.ParseMember(string(m.ID), string(m.Address)), false)
 	}
+	// Each question costs a handshake, and a member of a working cluster has nothing to add.
+	s.answers = slices.DeleteFunc(s.answers, func(a answer) bool {
+		address, _ := n.addressOf(a.node.ID)
+		return s.self.HasLeader && n.links.get(a.node.ID).report != nil && address == a.node.Address()
+	})
 	// A listed peer is asked itself. The call of any other node keeps an empty node from bootstrapping.
 	if previous := n.survey.Load(); previous != nil {
 		s.callers = maps.Clone(previous.callers)

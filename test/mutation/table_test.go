@@ -459,7 +459,7 @@ var table = []mutation{
 	},
 	{
 		invariant: leadership, description: "a leader gives way although the others are no working majority",
-		file: "broker/raftnode/giveway.go", from: "if votes >= quorum {", to: "if votes > 0 {",
+		file: "broker/raftnode/links.go", from: "&& votes >= quorum", to: "&& votes > 0*quorum",
 		pkg: "broker/raftnode", test: "TestLeaderStaysIfTheOthersWouldDoNoBetter", wantMessage: "lost the leadership",
 	},
 	{
