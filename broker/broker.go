@@ -60,6 +60,8 @@ type Options struct {
 	DiskReserve int64
 	// WriteTimeout is raftnode.Options.WriteTimeout.
 	WriteTimeout time.Duration
+	// DefaultRetention is the retention that this node wants for new queues (see SyncDefaultRetention).
+	DefaultRetention state.DefaultRetention
 	// EraseDeadline is how long a removed payload may stay on this node's disk; 0 means a day.
 	EraseDeadline time.Duration
 	// Fatal is called once, with an error after which only a restart is safe. The function must not
@@ -268,6 +270,9 @@ func (b *Broker) open(ctx context.Context) error {
 	b.loops.Go(func() { b.timerLoop(loopCtx) })
 	b.loops.Go(func() { b.expiryLoop(loopCtx) })
 	b.loops.Go(func() { b.cleanupLoop(loopCtx) })
+	if b.opts.Cluster != nil {
+		b.loops.Go(func() { b.defaultRetentionLoop(loopCtx) })
+	}
 	if b.opts.UpgradeInterval > 0 {
 		b.loops.Go(func() { b.upgradeLoop(loopCtx) })
 	}

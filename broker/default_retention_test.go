@@ -1,54 +1,116 @@
 package broker
 
 import (
-	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
-	"github.com/rs/zerolog"
+	"github.com/google/uuid"
 
 	"queen/broker/command"
+	"queen/broker/raftnode"
 	"queen/broker/state"
+	"queen/stages/record"
 )
 
+// defaultsCluster is a new cluster of three nodes whose settings have a default retention.
+type defaultsCluster struct {
+	*testCluster
+	seconds map[int]int64 // by node, for its next start
+}
+
+func startDefaultsCluster(t *testing.T, seconds map[int]int64) defaultsCluster {
+	c := defaultsCluster{testCluster: newCluster(t, 3), seconds: seconds}
+	c.configure = func(id int, opts *Options) { opts.DefaultRetention.Seconds = seconds[id] }
+	for id := 1; id <= 3; id++ {
+		c.start(id, false)
+	}
+	c.waitReady(1, 2, 3)
+	return c
+}
+
+// restartWith restarts a node with another default, and does what a node does before it serves.
+func (c defaultsCluster) restartWith(id int, seconds int64) {
+	c.t.Helper()
+	c.stop(id)
+	c.seconds[id] = seconds
+	c.start(id, false)
+	c.waitReady(id)
+	must(c.t, c.nodes[id].SyncDefaultRetention(c.t.Context()))
+}
+
+// requireNewQueueGets creates a queue with a push through a node, and checks its retentionSeconds.
+func (c defaultsCluster) requireNewQueueGets(id int, queue string, want int64) {
+	c.t.Helper()
+	mustPush(c.t, c.nodes[id], queue, "p", 0, 1)
+	must(c.t, c.nodes[id].CatchUp(c.t.Context()))
+	must(c.t, c.nodes[id].State().Read(func(r *state.Reader) error {
+		meta, found := r.Queue(uuid.MustParse(record.DefaultTenant), queue)
+		if got := meta.Int(command.OptRetentionSeconds); !found || got != want {
+			c.t.Errorf("queue %q has retentionSeconds=%d, want %d", queue, got, want)
+		}
+		return nil
+	}))
+}
+
 func TestDefaultRetentionInANewCluster(t *testing.T) {
+	for name, seconds := range map[string]map[int]int64{
+		"all agree":                    {1: 600, 2: 600, 3: 600},
+		"the first to serve differs":   {1: 600, 2: 600, 3: 10},
+		"the first to serve has none":  {1: 600, 2: 600},
+		"only the first has a default": {3: 10},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startDefaultsCluster(t, seconds)
+				defer c.stopAll()
+				must(t, c.nodes[3].SyncDefaultRetention(t.Context()))
+				c.requireNewQueueGets(3, "first", seconds[1])
+			})
+		})
+	}
+}
+
+func TestDefaultRetentionNeedsAMajorityOfTheVoters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var logs lockedBuffer
-		c := newCluster(t, 3)
+		c := startDefaultsCluster(t, map[int]int64{1: 600, 2: 600, 3: 600, 4: 10})
 		defer c.stopAll()
-		c.configure = func(_ int, opts *Options) {
-			opts.Log = zerolog.New(&logs)
-		}
+		must(t, c.nodes[1].SyncDefaultRetention(t.Context()))
+
+		c.restartWith(3, 10)
+		c.requireNewQueueGets(3, "one-odd-node", 600)
+
+		c.stop(1)
+		c.restartWith(3, 10)
+		c.requireNewQueueGets(3, "one-odd-node-and-one-down", 600)
 		c.start(1, false)
-		c.start(2, false)
-		c.start(3, false)
-		c.waitReady(1, 2, 3)
+		c.waitReady(1)
 
-		synctest.Wait()
-		applied := c.nodes[1].State().Applied()
-		must(t, c.nodes[1].SetDefaultRetention(t.Context(), state.DefaultRetention{}))
-		if c.nodes[1].State().Applied() != applied {
-			t.Error("a node without a default has proposed a command")
-		}
+		c.start(4, true)
+		must(t, c.nodes[4].SyncDefaultRetention(t.Context()))
+		c.changeMembers(1, raftnode.Change{
+			Op: raftnode.OpAdd, IDs: []int{4}, Raft: testMember(4).Raft, HTTP: testMember(4).HTTP,
+		})
+		c.waitReady(4)
+		must(t, c.nodes[4].SyncDefaultRetention(t.Context()))
+		time.Sleep(2 * defaultRetentionInterval)
+		c.requireNewQueueGets(4, "an-odd-learner-too", 600)
 
-		day := state.DefaultRetention{Seconds: 86400}
-		must(t, c.nodes[1].SetDefaultRetention(t.Context(), day))
-		mustPush(t, c.nodes[1], "first", "p", 0, 1)
-		must(t, c.nodes[3].SetDefaultRetention(t.Context(), day))
-		must(t, c.nodes[2].SetDefaultRetention(t.Context(), state.DefaultRetention{}))
-		mustPush(t, c.nodes[1], "second", "p", 0, 1)
+		c.restartWith(2, 10)
+		c.requireNewQueueGets(2, "two-of-three", 10)
+	})
+}
 
-		c.requireSameState("two queues", 1, 2, 3)
-		must(t, c.nodes[3].State().Read(func(r *state.Reader) error {
-			first, _ := r.QueueByID(1)
-			second, _ := r.QueueByID(2)
-			if first.Int(command.OptRetentionSeconds) != day.Seconds || second.Bool(command.OptRetentionEnabled) {
-				t.Errorf("options %v and %v, want the default only for the first queue", first.Options, second.Options)
-			}
-			return nil
-		}))
-		if n := strings.Count(logs.String(), "changing the default retention"); n != 2 {
-			t.Errorf("%d changes were logged, want 2", n)
-		}
+func TestDefaultRetentionFollowsAMajorityThatNoStartHasSeen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startDefaultsCluster(t, map[int]int64{3: 600})
+		defer c.stopAll()
+		c.isolate(3, true)
+		c.restartWith(2, 600)
+		c.requireNewQueueGets(2, "cut-off", 0)
+
+		c.isolate(3, false)
+		time.Sleep(2 * defaultRetentionInterval)
+		c.requireNewQueueGets(2, "connected", 600)
 	})
 }

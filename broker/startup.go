@@ -217,6 +217,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 		Now:       b.opts.Now,
 		Elapsed:   b.opts.Elapsed,
 		Key:       b.opts.Key.String(),
+		Retention: raftnode.Retention(b.opts.DefaultRetention),
 		JumpLimit: b.opts.JumpLimit,
 		Log:       b.opts.Log,
 		OpenStore: func(string) (raftlog.Store, error) {

@@ -90,7 +90,7 @@ func TestOptionsOfANewQueueWinOverTheDefaultRetention(t *testing.T) {
 	f.contains(t, 200, "POST configure", `{"queue":"slow","strict":true,"delayedProcessing":600,"retentionSeconds":0}`)
 }
 
-// A new cluster with a default retention has a leader while it waits for its last member.
+// A node may have a leader while it still registers its sink or stores the default retention.
 func TestNodeThatIsStartingDoesNotBlameTheLeader(t *testing.T) {
 	f := newFixture(t, func(o *options) { o.Ready = make(chan struct{}) })
 	f.contains(t, 503, "POST push", `{"items":[{"queue":"q","payload":1}]}`, `"no_leader"`, "still starting")

@@ -57,6 +57,8 @@ type Options struct {
 	Now   func() time.Time // wall clock
 	// Key is the fingerprint of this node's encryption key, or "" if it has none (see CheckKey).
 	Key string
+	// Retention is this node's vote in MajorityRetention.
+	Retention Retention
 	// JumpLimit limits how far the log clock follows a wall clock that jumps ahead.
 	JumpLimit JumpLimit
 	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of

@@ -14,8 +14,8 @@ import (
 	"queen/stages/record"
 )
 
-// Two things that come from one machine cannot be undone once they are in the log: a time, and the
-// encryption key of a queue. So a node compares both with the voters before it proposes them.
+// Three things that come from one machine cannot be undone once they take effect: a time, the encryption
+// key of a queue, and the default retention. So a node compares them with the voters before it proposes them.
 const (
 	// voterPath is the HTTP path that returns a node's voterReport as JSON (docs/internals/formats.md
 	// section 9).
@@ -28,8 +28,9 @@ const (
 
 // voterReport is what one voter has answered.
 type voterReport struct {
-	Wall record.Micros // the wall clock
-	Key  string        // Options.Key
+	Wall      record.Micros // the wall clock
+	Key       string        // Options.Key
+	Retention Retention     // Options.Retention
 
 	at time.Duration // Options.Elapsed of the node that asked, when the answer arrived
 }
@@ -99,11 +100,26 @@ func (n *Node) askVoter(ctx context.Context, id string) (report voterReport, _ e
 }
 
 func (n *Node) ownReport() voterReport {
-	return voterReport{Wall: record.MicrosOf(n.opts.Now()), Key: n.opts.Key}
+	return voterReport{Wall: record.MicrosOf(n.opts.Now()), Key: n.opts.Key, Retention: n.opts.Retention}
 }
 
 func (f *forwarder) handleVoter(w http.ResponseWriter, _ *http.Request) {
 	_ = json.NewEncoder(w).Encode(f.node.ownReport()) // the caller may be gone
+}
+
+// Retention is the default retention in a node's settings. 0 means no limit.
+type Retention struct{ Seconds, Bytes int64 }
+
+// MajorityRetention returns the Options.Retention that a majority of the voters has, or false if the
+// voters that respond have no such majority. It takes at most a second.
+func (n *Node) MajorityRetention(ctx context.Context) (Retention, bool) {
+	p := n.pollVoters(ctx, func(voterReport) bool { return false })
+	for _, candidate := range p.answers {
+		if p.count(func(r voterReport) bool { return r.Retention == candidate.Retention }) >= p.quorum() {
+			return candidate.Retention, true
+		}
+	}
+	return Retention{}, false
 }
 
 // KeyError means that no majority of the voters is known to have this node's encryption key. Its text

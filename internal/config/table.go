@@ -247,14 +247,15 @@ func brokerSettings() []Setting {
 			Env: "QUEEN_DEFAULT_RETENTION_SECONDS", Scope: Broker, Shared: true, Kind: Number, Default: "0",
 			Max: math.MaxInt32, Unit: 1,
 			Purpose: "the number of seconds that a new queue keeps its records; it sets retentionSeconds, and 0 " +
-				"means no limit",
+				"means no limit; in a cluster, a majority of the voters decides",
 			field: func(c *Config) any { return &c.DefaultRetention.Seconds },
 		},
 		{
 			Env: "QUEEN_DEFAULT_RETENTION_BYTES", Scope: Broker, Shared: true, Kind: Number,
 			Default: "0", Max: 1 << 50, Unit: 1,
-			Purpose: "the number of bytes that a new queue keeps; it sets retentionBytes, and 0 means no limit",
-			field:   func(c *Config) any { return &c.DefaultRetention.Bytes },
+			Purpose: "the number of bytes that a new queue keeps; it sets retentionBytes, and 0 means no limit; " +
+				"in a cluster, a majority of the voters decides",
+			field: func(c *Config) any { return &c.DefaultRetention.Bytes },
 		},
 		{
 			Env: "QUEEN_QUOTA_STORED_MB", Scope: Broker, Shared: true, Kind: Number,

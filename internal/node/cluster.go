@@ -11,6 +11,7 @@ import (
 	"queen/broker"
 	"queen/broker/peer"
 	"queen/broker/raftnode"
+	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/logline"
 )
@@ -30,6 +31,8 @@ func (n *Node) openBroker(ctx context.Context) error {
 		FilterBytes: dedupFilterBytes(n.opts.Memory),
 		Key:         n.key,
 		Log:         logline.Named(n.opts.Log, "broker"),
+
+		DefaultRetention: state.DefaultRetention(n.opts.Config.DefaultRetention),
 
 		WriteTimeout:    n.opts.Config.WriteTimeout,
 		EraseDeadline:   n.opts.Config.EraseDeadline,

@@ -31,7 +31,7 @@ func (n *Node) registerSinks(ctx context.Context) error {
 	if err := n.registerOwnSink(ctx); err != nil {
 		return err
 	}
-	if err := n.broker.SetDefaultRetention(ctx, state.DefaultRetention(n.opts.Config.DefaultRetention)); err != nil {
+	if err := n.broker.SyncDefaultRetention(ctx); err != nil {
 		return fmt.Errorf("set the default retention: %w", err)
 	}
 	if err := n.announceKafka(ctx); err != nil {

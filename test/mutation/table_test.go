@@ -28,7 +28,7 @@ const copies = "copies"
 // kafka stands for the invariants of the Kafka listener (broker/kafka/doc.go).
 const kafka = "kafka"
 
-// majority stands for the rule that one node's clock or encryption key decides nothing.
+// majority stands for the rule that one node's clock, encryption key or default retention decides nothing.
 const majority = "majority"
 
 // leadership stands for the rules by which a leader with broken links gives way.
@@ -178,6 +178,13 @@ var table = []mutation{
 		invariant: majority, description: "a node's own key is enough",
 		file: "broker/raftnode/voters.go", from: "if same >= p.quorum() {", to: "if same >= 1 {",
 		pkg: "broker/raftnode", test: "TestKeyNeedsAMajorityOfTheVoters", wantMessage: "want a refusal",
+	},
+	{
+		invariant: majority, description: "a node's own default retention is enough",
+		file: "broker/raftnode/voters.go",
+		from: "return candidate.Retention, true", to: "return n.opts.Retention, true",
+		pkg: "broker", test: "TestDefaultRetentionNeedsAMajorityOfTheVoters",
+		wantMessage: "has retentionSeconds=10, want 600",
 	},
 	{
 		invariant: majority, description: "a push binds a queue to a key that no majority has",
