@@ -358,7 +358,8 @@ func TestSoleVoterDoesNotServeBesideAnotherCluster(t *testing.T) {
 				c.waitReady(1, 2, 3)
 				waitForVoters()
 				prepare(c)
-				alone := startBroker(t, memoryOptions(c.disks[1], c.wals[1], func(err error) { t.Error("fatal:", err) }))
+				fatal := func(err error) { t.Error("fatal:", err) }
+				alone := startBroker(t, memoryOptions(c.disks[1], c.wals[1], fatal))
 				must(t, alone.Close())
 				c.start(1, false)
 				select {
