@@ -435,7 +435,11 @@ func (a *admin) explainDeletion(topic string, d service.Deletion) failure {
 	}
 	a.conn.server.warn(a.call.Log(), "lossy delete").Str("topic", topic).Str("sink", d.KeptFor).
 		Msg("Kafka topic not deleted, because the sink has not mirrored its newest records")
+	advice := "stop the producers"
+	if d.Paused {
+		advice = "its mirroring is paused, so set sinkEnabled=true with `queen queue configure`, stop the producers"
+	}
 	return failuref(kerr.PolicyViolation, "topic %q was not deleted, because sink %q has not mirrored its newest "+
-		"records: stop the producers and let the sink catch up (see `queen sink list`), or give up those records "+
-		"with `queen queue delete`", topic, d.KeptFor)
+		"records: %s and let the sink catch up (see `queen sink list`), or give up those records "+
+		"with `queen queue delete`", topic, d.KeptFor, advice)
 }

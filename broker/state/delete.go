@@ -14,8 +14,9 @@ import (
 type DeleteResult struct {
 	Existed bool
 	// KeptFor names the sink that would have lost records, if command.Delete.IfLossless has kept the queue.
-	// The other fields are then empty.
+	// The other fields are then empty, except Paused, which means that this sink does not mirror the queue now.
 	KeptFor string
+	Paused  bool
 	RetainResult
 	// Rest is nil if this command has recorded all the records that sinks lose. Otherwise later
 	// commands record the remaining losses, and RetainResult is empty. The result then arrives on
@@ -50,7 +51,8 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		return nil, err
 	}
 	if losing := slices.IndexFunc(sinks, q.hasUnread); d.IfLossless && losing >= 0 {
-		return &DeleteResult{KeptFor: sinks[losing].Name}, nil
+		present, _, err := tx.sinkReader(d.Tenant).readSink(sinks[losing].Name, d.Queue)
+		return &DeleteResult{KeptFor: sinks[losing].Name, Paused: present.Retired}, err
 	}
 	if err := errors.Join(q.consumers.Drop(tx.consumers()), tx.dropTimers(q), tx.dropProducers(q)); err != nil {
 		return nil, err
@@ -85,26 +87,31 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	return out, err
 }
 
-// sinks is like sinksOf, for a queue that is being deleted. The delete ends sinkEnabled=false, so a
-// sink that was only paused covers the name again, and loses what it has not read. left has ByNameOnly
-// and NextByNameOnly as the name has them after the delete.
+// sinks is like sinksOf, for a queue that is being deleted. The delete ends a pause, so a sink that was
+// only paused covers the name again, and loses what it has not read. A queue is paused by sinkEnabled=false,
+// or by ByNameOnly once the lake has a window of it. left has ByNameOnly and NextByNameOnly as the name has
+// them after the delete.
 func (d deleteEffect) sinks(
 	r sinkReader, config *QueueConfig,
 ) (sinks []retention.Sink, left sinkapi.QueueOptions, err error) {
 	left.ByNameOnly = config.leavesByNameOnly()
 	sinks, err = r.sinksOf(config.Name)
-	if err != nil || !config.SinkOptions().IsDisabled() {
+	if err != nil || config.Bool(command.OptSinkEnabled) {
 		return sinks, left, err
 	}
+	disabled := config.SinkOptions().IsDisabled()
 	for _, s := range sinks {
 		// A pointer that ends before the queue was created is that of an earlier queue with this name.
 		end, committed, err := r.readPointer(sinkKeyPrefix(s.Name, config.Name))
 		if err != nil {
 			return nil, left, err
 		}
-		if left.ByNameOnly && d.CountsMirroredTopic && committed && end > config.Created {
+		if left.ByNameOnly && d.CountsMirroredTopic && s.Retired && committed && end > config.Created {
 			left = sinkapi.QueueOptions{NextByNameOnly: true}
 		}
+	}
+	if !disabled && !left.NextByNameOnly {
+		return sinks, left, nil
 	}
 	registered, err := r.readRegistrations()
 	for i, s := range sinks {

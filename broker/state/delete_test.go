@@ -205,7 +205,7 @@ func TestLosslessDeleteKeepsAQueueThatASinkHasNotRead(t *testing.T) {
 // A restart replays the deletes of earlier builds, which must have the effect that they had then.
 func TestOnlyANewDeleteCountsTheRecordsOfAMirroredCompactedTopic(t *testing.T) {
 	for counts, want := range map[bool]state.DeleteResult{
-		true:  {KeptFor: "s"},
+		true:  {KeptFor: "s", Paused: true},
 		false: {Existed: true, RetainResult: state.RetainResult{{Queue: "q", Records: 1}}}, // removed, but not lost
 	} {
 		n, next := newNode(t), uint32(0)

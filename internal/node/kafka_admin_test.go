@@ -415,6 +415,31 @@ func TestDeleteOfAPausedTopicHidesNoLoss(t *testing.T) {
 	c.expect("the windows are those of the earlier topic", c.deleteTopics("configs"), "ok")
 }
 
+func TestCompactedTopicThatIsPausedByItsDefaultHidesNoLoss(t *testing.T) {
+	t.Parallel()
+	f, _ := newHourFixture(t)
+	f.restart(f.sink(kafkaOn, "QUEEN_S3_QUEUES=*")...)
+	c := dialKafka(t, f.node)
+	c.expect("create", c.create(newTopic("e", 1, "cleanup.policy=compact")), "ok")
+	f.configure(200, "e", `"sinkEnabled":true`)
+	c.expect("produce", c.produce("e", plainBatch("a")), "offset 0")
+	f.awaitComplete("e")
+	f.configure(200, "e", `"sinkEnabled":null`)
+	c.expect("produce", c.produce("e", plainBatch("b")), "offset 1")
+
+	request := &kmsg.DeleteTopicsRequest{Version: 5, TopicNames: []string{"e"}}
+	refusal := c.roundTrip(request).(*kmsg.DeleteTopicsResponse).Topics[0].ErrorMessage
+	if refusal == nil {
+		t.Fatal("the topic was deleted")
+	}
+	if !strings.Contains(*refusal, "set sinkEnabled=true") {
+		t.Errorf("the advice is %q", *refusal)
+	}
+	f.call(200, "DELETE", "/api/v1/resources/queues/e", "")
+	f.awaitComplete("e")
+	f.expectWindows("e", "parquet 1, parquet 0 lost 1")
+}
+
 // A sink's registration keeps a name after a pattern has taken its place in the settings.
 func TestCompactedTopicThatIsNoLongerNamedAwaitsAChoice(t *testing.T) {
 	t.Parallel()
