@@ -118,6 +118,14 @@ groups:
           summary: "The {{ $labels.port }} certificate of {{ $labels.instance }} has expired."
           description: Run queen status, which names the file. Replace it; the node needs no restart.
 
+      - alert: QueenCertificateNotYetValid
+        expr: queen_tls_not_yet_valid == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "The {{ $labels.port }} certificate of {{ $labels.instance }} is not valid yet."
+          description: Check the node's clock. Run queen status, which names the file.
+
       - alert: QueenCertificateNotReloaded
         expr: queen_tls_reload_failing == 1
         for: 5m

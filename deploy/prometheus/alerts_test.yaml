@@ -518,6 +518,21 @@ tests:
       - {alertname: QueenCertificateExpired, eval_time: 80m, exp_alerts: []}
       - {alertname: QueenCertificateExpiring, eval_time: 80m, exp_alerts: []}
 
+  - name: a certificate alerts until it becomes valid
+    interval: 1m
+    input_series:
+      - series: queen_tls_not_yet_valid{job="queen", instance="n1", port="client"}
+        values: 1x2 0x2
+    alert_rule_test:
+      - alertname: QueenCertificateNotYetValid
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen, instance: n1, port: client}
+            exp_annotations:
+              summary: The client certificate of n1 is not valid yet.
+              description: Check the node's clock. Run queen status, which names the file.
+      - {alertname: QueenCertificateNotYetValid, eval_time: 4m, exp_alerts: []}
+
   - name: a broken renewal alerts, but not a key that follows its certificate within minutes
     interval: 1m
     input_series:

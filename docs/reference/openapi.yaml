@@ -4769,6 +4769,8 @@ components:
         - certificate_expired
         - certificate_expiring
         - certificate_reload
+        - certificate_not_yet_valid
+        - certificate_untrusted
         - clock_differs
         - log_clock_ahead
         - node_moved

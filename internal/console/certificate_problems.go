@@ -2,14 +2,19 @@ package console
 
 import (
 	"fmt"
+	"slices"
 	"strings"
+
+	"queen/internal/tlsfiles"
 )
 
 // The causes that lie in a node's TLS files.
 const (
-	CauseCertificateExpired  Cause = "certificate_expired"
-	CauseCertificateExpiring Cause = "certificate_expiring"
-	CauseCertificateReload   Cause = "certificate_reload"
+	CauseCertificateExpired     Cause = "certificate_expired"
+	CauseCertificateExpiring    Cause = "certificate_expiring"
+	CauseCertificateReload      Cause = "certificate_reload"
+	CauseCertificateNotYetValid Cause = "certificate_not_yet_valid"
+	CauseCertificateUntrusted   Cause = "certificate_untrusted"
 )
 
 const renewAdvice = "Replace the file with a renewed certificate, and its key if that has changed. " +
@@ -23,6 +28,23 @@ var (
 		title:    "A TLS certificate has expired, so new connections fail",
 		advice:   renewAdvice,
 		docs:     "#certificate-expires",
+	}
+	certificateNotYetValid = causeSpec{
+		cause:    CauseCertificateNotYetValid,
+		severity: SeverityError,
+		label:    "Certificate not yet valid",
+		title:    "A TLS certificate is not valid yet, so new connections fail",
+		advice:   "Check the node's clock. If it is right, replace the file with a certificate that is valid now.",
+		docs:     "#certificate-not-yet-valid",
+	}
+	certificateUntrusted = causeSpec{
+		cause:    CauseCertificateUntrusted,
+		severity: SeverityWarning,
+		label:    "Certificate not trusted",
+		title:    "A node does not trust the raft certificate of another node",
+		advice: "Append the CA that has signed the certificate to the file in QUEEN_RAFT_TLS_CA on every node. " +
+			"Restart no node before this warning has ended: only the connections that are already open still work.",
+		docs: "#certificate-not-trusted",
 	}
 	certificateExpiring = causeSpec{
 		cause:    CauseCertificateExpiring,
@@ -53,13 +75,26 @@ func certificateProblems(reports []nodeReport) problemSet {
 	}
 	for _, r := range reports {
 		for _, s := range r.Certificates {
-			if s.Expired {
+			if s.NotYetValid {
+				add(CauseCertificateNotYetValid, r.Node.ID, s.String())
+			} else if s.Expired {
 				add(CauseCertificateExpired, r.Node.ID, s.String())
 			} else if s.Expiring {
 				add(CauseCertificateExpiring, r.Node.ID, s.String())
 			}
 			if s.ReloadError != "" {
 				add(CauseCertificateReload, r.Node.ID, s.ReloadError)
+			}
+			var rejecting []string
+			for _, other := range reports {
+				rejects := func(theirs tlsfiles.Status) bool { return theirs.Rejects(s) }
+				if other.Node.ID != r.Node.ID && slices.ContainsFunc(other.Certificates, rejects) {
+					rejecting = append(rejecting, fmt.Sprintf("node %d", other.Node.ID))
+				}
+			}
+			if len(rejecting) > 0 {
+				add(CauseCertificateUntrusted, r.Node.ID,
+					"the CA of its certificate is missing on "+strings.Join(rejecting, " and "))
 			}
 		}
 	}

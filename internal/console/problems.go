@@ -96,6 +96,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseRaftToken, SeverityError, "Wrong token", "The other nodes reject this node's token",
 		"Give every node the same QUEEN_RAFT_TOKEN, and restart this node.", ""},
 	certificateExpired,
+	certificateNotYetValid,
 	{CauseNodeMoved, SeverityError, "Other address", "A node's address differs from the one that the cluster knows",
 		"If QUEEN_RAFT_PEERS is wrong, correct it and restart. If the node has moved, run " +
 			"`queen cluster add %d --raft %s --http %s`, with --broker set to a node that works. The node keeps " +
@@ -203,6 +204,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"faster one. Restarting a slow leader makes another node the leader.", "#disk-slow"},
 	{CauseDiskFilling, SeverityWarning, "Disk filling", "A disk will soon be full", freeDiskAdvice, "#disk-filling-up"},
 	{CauseDiskLow, SeverityWarning, "Disk low", "A disk is nearly full", freeDiskAdvice, "#disk-filling-up"},
+	certificateUntrusted,
 	certificateReload,
 	certificateExpiring,
 	settingsDiffer,

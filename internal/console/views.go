@@ -90,7 +90,8 @@ func forTenant(p *Problem) *Problem {
 	case CauseOtherCluster, CauseForming, CauseRestored, CauseDisksLost, CauseJoining, CauseNodeMoved,
 		CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
 		CauseDiskStalled, CauseStarting, CauseStale, CauseSinkCrashed, CauseSinkStalled, CauseDiskDamaged,
-		CauseDataDamaged, CauseRebuildNeeded, CauseRecordsUnreadable, CauseCertificateExpired, CauseUnconfirmed:
+		CauseDataDamaged, CauseRebuildNeeded, CauseRecordsUnreadable, CauseUnconfirmed,
+		CauseCertificateExpired, CauseCertificateNotYetValid:
 		p.Detail = ""
 		p.Advice = "Tell the operator of this cluster."
 	}

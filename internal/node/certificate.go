@@ -70,13 +70,16 @@ func (n *Node) watchCertificate(port string, r *tlsfiles.Reloader) {
 		n.portMetrics.MustRegister(prometheus.NewGaugeFunc(opts, value))
 	}
 	register("queen_tls_expiry_timestamp_seconds",
-		"Unix time at which the port's certificate expires, or the one in its chain or CA file that has to be "+
+		"Unix time at which the port's certificate expires; for raft, the one on the path to its CA that has to be "+
 			"renewed first. The port is raft, or client, which includes the proxy and Kafka ports.",
 		func() float64 { return float64(r.Status().NotAfter.Unix()) })
 	register("queen_tls_expiring",
 		"1 if the port's certificate has expired or expires within two weeks. "+
 			"For a lifetime of up to a week, only its last quarter counts. Alert on this.",
 		func() float64 { return gaugeOf(r.Status().Expiring) })
+	register("queen_tls_not_yet_valid",
+		"1 if the port's certificate is not valid yet on the node's clock.",
+		func() float64 { return gaugeOf(r.Status().NotYetValid) })
 	register("queen_tls_reload_failing",
 		"1 if the port's TLS files are unusable, so that the previous ones stay in use until a restart.",
 		func() float64 { return gaugeOf(r.Status().ReloadError != "") })

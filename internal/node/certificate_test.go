@@ -54,12 +54,22 @@ func TestCertificateIsReloaded(t *testing.T) {
 		})
 	}
 	expect("certificate_expired", "queen_tls_expiring", "1")
-	for _, result := range Check(t.Context(), n.opts.Config, nil, time.Now) {
-		if strings.HasPrefix(result.Name, "TLS") && !result.Failed() {
-			t.Errorf("the check accepts an expired certificate: %+v", result)
+	checkFails := func() {
+		t.Helper()
+		for _, result := range Check(t.Context(), n.opts.Config, nil, time.Now) {
+			if strings.HasPrefix(result.Name, "TLS") && !result.Failed() {
+				t.Errorf("the check accepts a certificate that is not valid: %+v", result)
+			}
 		}
 	}
+	checkFails()
 
+	ca.NotBefore, ca.NotAfter = time.Now().Add(time.Hour), time.Unix(4e9, 0)
+	ca.Node(t, "127.0.0.1")
+	expect("certificate_not_yet_valid", "queen_tls_not_yet_valid", "1")
+	checkFails()
+
+	ca.NotBefore = time.Unix(0, 0)
 	ca.NotAfter = time.Now().Add(13 * 24 * time.Hour)
 	ca.Node(t, "127.0.0.1")
 	expect("certificate_expiring", "queen_tls_expiring", "1")

@@ -90,15 +90,15 @@ func Check(ctx context.Context, c config.Config, invalid config.Errors, now func
 	return append(results, checkSink(ctx, c, invalid)...)
 }
 
-// certificateResult fails for an expired certificate, and warns of one that expires soon. err is the
-// error of loading the files.
+// certificateResult fails for a certificate that is not valid now, and warns of one that expires soon.
+// err is the error of loading the files.
 func certificateResult(name string, files *tlsfiles.Reloader, err error) CheckResult {
 	if err != nil {
 		return resultOf(name, "", err)
 	}
 	s := files.Status()
-	if s.Expiring {
-		return CheckResult{Name: name, Warning: !s.Expired, Detail: s.String() + ": renew it"}
+	if advice := s.Advice(); advice != "" {
+		return CheckResult{Name: name, Warning: !s.Expired && !s.NotYetValid, Detail: s.String() + ": " + advice}
 	}
 	return resultOf(name, "the key matches, and "+s.String(), nil)
 }

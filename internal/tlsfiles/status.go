@@ -14,10 +14,12 @@ const (
 	// A certificate with a lifetime below shortLived would always be expiring. A program renews
 	// such a certificate, usually when a third of the lifetime is left. So only the last quarter counts.
 	shortLived = 8 * day
+	// maxShared limits the certificates in a Status, which nodes send to each other.
+	maxShared = 16
 )
 
-// Status describes the files that are in use. Of the certificate, its chain and the CA that has
-// signed it, Status names the one that has to be renewed first.
+// Status describes the files that are in use. With a CA file, it names the certificate that has to
+// be renewed first on the path from the leaf to the CA. Otherwise it names the leaf.
 type Status struct {
 	File     string // the path of the file with that certificate
 	Subject  string
@@ -25,12 +27,21 @@ type Status struct {
 	// Expiring means that less than two weeks are left, or less than a quarter of a lifetime of up to
 	// a week. An expired certificate has both Expiring and Expired.
 	Expiring, Expired bool
+	// NotBefore is when the leaf becomes valid. With NotYetValid, that is in the future, and Status names the leaf.
+	NotBefore   time.Time
+	NotYetValid bool
+	// Chain and CAs have the certificates of the two files in DER, for Rejects. They are nil without a
+	// CA file, and for a file with more than 16 certificates.
+	Chain, CAs []byte
 	// ReloadError says why the present content of the files is not in use. It is "" if it is in use.
 	ReloadError string
 }
 
 // String says when the certificate expires, as in `certificate "CN=a" in a.pem expires at …`.
 func (s Status) String() string {
+	if s.NotYetValid {
+		return fmt.Sprintf("certificate %.200q in %s is not valid until %s", s.Subject, s.File, formatTime(s.NotBefore))
+	}
 	verb := "expires"
 	if s.Expired {
 		verb = "expired"
@@ -38,11 +49,34 @@ func (s Status) String() string {
 	return fmt.Sprintf("certificate %.200q in %s %s at %s", s.Subject, s.File, verb, formatTime(s.NotAfter))
 }
 
+// Advice says what to do about the dates of the certificate. It is "" if they are fine.
+func (s Status) Advice() string {
+	switch {
+	case s.NotYetValid:
+		return "check the clock, or use a certificate that is valid now"
+	case s.Expiring:
+		return "renew it"
+	}
+	return ""
+}
+
+// Rejects reports whether none of the CAs of s has signed the certificate of peer, whatever the dates.
+// It returns false if that is unknown.
+func (s Status) Rejects(peer Status) bool {
+	cas, _ := x509.ParseCertificates(s.CAs)
+	chain, _ := x509.ParseCertificates(peer.Chain)
+	return len(cas) > 0 && len(chain) > 0 && findPath(chain, cas) == nil
+}
+
 // Status reads no file.
 func (r *Reloader) Status() Status {
 	b := r.current.Load()
 	now := r.opts.Now()
-	certs := b.path()
+	certs, leaf := b.path, b.path[0]
+	early := now.Before(leaf.NotBefore)
+	if early {
+		certs = certs[:1]
+	}
 	expiring := slices.DeleteFunc(slices.Clone(certs), func(c *x509.Certificate) bool { return !isExpiring(c, now) })
 	if len(expiring) > 0 {
 		certs = expiring
@@ -54,12 +88,27 @@ func (r *Reloader) Status() Status {
 		NotAfter:    first.NotAfter,
 		Expiring:    len(expiring) > 0,
 		Expired:     now.After(first.NotAfter),
+		NotBefore:   leaf.NotBefore,
+		NotYetValid: early,
 		ReloadError: *r.failure.Load(),
 	}
-	if first == b.issuer {
+	if !slices.Contains(b.chain, first) {
 		s.File = r.opts.CA
 	}
+	if r.opts.CA != "" {
+		s.Chain, s.CAs = share(b.chain), share(b.cas)
+	}
 	return s
+}
+
+func share(certs []*x509.Certificate) (der []byte) {
+	if len(certs) > maxShared {
+		return nil
+	}
+	for _, c := range certs {
+		der = append(der, c.Raw...)
+	}
+	return der
 }
 
 func isExpiring(c *x509.Certificate, now time.Time) bool {
@@ -72,24 +121,30 @@ func isExpiring(c *x509.Certificate, now time.Time) bool {
 
 func compareExpiry(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
-// path returns the certificates that must all be valid.
-func (b *bundle) path() []*x509.Certificate {
-	if b.issuer == nil {
-		return b.chain
+// findPath returns the certificates that lead from the first of a chain to one of cas, or nil. It ignores
+// the dates, so that an expired certificate can be named. The other certificates do not matter, because
+// bundles often keep old ones. Of several certificates with the same key, the one that expires last counts.
+func findPath(chain, cas []*x509.Certificate) (path []*x509.Certificate) {
+	for next := chain[0]; next != nil; {
+		path = append(path, next)
+		if slices.ContainsFunc(cas, next.Equal) {
+			return path
+		}
+		if ca := findIssuer(next, cas, nil); ca != nil {
+			return append(path, ca)
+		}
+		next = findIssuer(next, chain, path)
 	}
-	return append(slices.Clip(b.chain), b.issuer)
+	return nil
 }
 
-// findIssuer returns the CA that has signed the end of a chain, or nil. The other CAs do not matter,
-// because a bundle often keeps an old CA. If the CA was renewed with the same key, its last
-// certificate counts.
-func findIssuer(chain, cas []*x509.Certificate) *x509.Certificate {
-	last := chain[len(chain)-1]
-	cas = slices.DeleteFunc(slices.Clone(cas), func(ca *x509.Certificate) bool {
-		return last.CheckSignatureFrom(ca) != nil
+// findIssuer returns the candidate that has signed c and is not among used, or nil.
+func findIssuer(c *x509.Certificate, candidates, used []*x509.Certificate) *x509.Certificate {
+	issuers := slices.DeleteFunc(slices.Clone(candidates), func(issuer *x509.Certificate) bool {
+		return slices.Contains(used, issuer) || c.CheckSignatureFrom(issuer) != nil
 	})
-	if len(cas) == 0 {
+	if len(issuers) == 0 {
 		return nil
 	}
-	return slices.MaxFunc(cas, compareExpiry)
+	return slices.MaxFunc(issuers, compareExpiry)
 }

@@ -45,11 +45,12 @@ type Reloader struct {
 
 // bundle is the content of the files at one time. It is immutable.
 type bundle struct {
-	text   [3][]byte // of Cert, Key and CA
-	pair   tls.Certificate
-	chain  []*x509.Certificate // the certificates in Cert, beginning with the leaf
-	roots  *x509.CertPool      // the certificates in CA
-	issuer *x509.Certificate   // the root that has signed the chain, or nil
+	text  [3][]byte // of Cert, Key and CA
+	pair  tls.Certificate
+	chain []*x509.Certificate // the certificates in Cert, beginning with the leaf
+	cas   []*x509.Certificate // the certificates in CA
+	roots *x509.CertPool      // cas as a pool
+	path  []*x509.Certificate // from the leaf to one of cas; only the leaf if there is no such path
 }
 
 // Open reads the files. It fails if they cannot be parsed, or if the key belongs to another
@@ -90,15 +91,15 @@ func (r *Reloader) Mutual() *tls.Config {
 }
 
 // Run reloads the files until stop is closed. It logs each failure once, and once a day a
-// certificate that expires soon.
+// certificate that expires soon or is not valid yet.
 func (r *Reloader) Run(stop <-chan struct{}) {
 	ticker := time.NewTicker(reloadInterval)
 	defer ticker.Stop()
 	var warned time.Time
 	for {
-		if s := r.Status(); s.Expiring && r.opts.Now().Sub(warned) >= day {
+		if s := r.Status(); s.Advice() != "" && r.opts.Now().Sub(warned) >= day {
 			warned = r.opts.Now()
-			r.opts.Log.Warn().Msg(s.String() + ": renew it")
+			r.opts.Log.Warn().Msg(s.String() + ": " + s.Advice())
 		}
 		select {
 		case <-ticker.C:
@@ -152,37 +153,54 @@ func (r *Reloader) read(old *bundle) (b *bundle, err error) {
 	if b.pair, err = tls.X509KeyPair(b.text[0], b.text[1]); err != nil {
 		return nil, fmt.Errorf("certificate %s with key %s: %w", r.opts.Cert, r.opts.Key, err)
 	}
-	b.chain = parseCertificates(b.text[0])
-	cas := parseCertificates(b.text[2])
-	if r.opts.CA != "" && len(cas) == 0 {
-		return nil, fmt.Errorf("no PEM certificate in %s", r.opts.CA)
+	if b.chain, err = parseCertificates(r.opts.Cert, b.text[0]); err != nil {
+		return nil, err
 	}
-	for _, ca := range cas {
+	if b.cas, err = parseCertificates(r.opts.CA, b.text[2]); err != nil {
+		return nil, err
+	}
+	for _, ca := range b.cas {
 		b.roots.AddCert(ca)
 	}
-	b.issuer = findIssuer(b.chain, cas)
+	if b.path = findPath(b.chain, b.cas); b.path == nil {
+		b.path = b.chain[:1]
+	}
 	return b, nil
 }
 
-// parseCertificates skips what is not a valid certificate, as x509.CertPool does.
-func parseCertificates(text []byte) (certs []*x509.Certificate) {
+// parseCertificates skips a PEM block that is not a valid certificate, as x509.CertPool does. But it fails
+// if a block is incomplete, because the file may be half written. file is "" if there is no such file.
+func parseCertificates(file string, text []byte) (certs []*x509.Certificate, err error) {
+	const begin = "-----BEGIN"
+	incomplete := 0
+	for line := range bytes.Lines(text) {
+		if bytes.HasPrefix(line, []byte(begin)) || bytes.HasPrefix([]byte(begin), line) {
+			incomplete++
+		}
+	}
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		incomplete--
 		if cert, err := x509.ParseCertificate(block.Bytes); err == nil && block.Type == "CERTIFICATE" {
 			certs = append(certs, cert)
 		}
 	}
-	return certs
+	if incomplete > 0 {
+		return nil, fmt.Errorf("%s has an incomplete or damaged PEM block: write the whole file again", file)
+	}
+	if file != "" && len(certs) == 0 {
+		return nil, fmt.Errorf("no PEM certificate in %s", file)
+	}
+	return certs, nil
 }
 
-// verify checks a certificate as the other end would. Without a CA file, only its dates can be checked.
+// verify checks a certificate as the other end would. Without a CA file, only the dates of the leaf
+// can be checked, because a client may need none of the other certificates in the chain.
 func (r *Reloader) verify(b *bundle) error {
 	leaf := b.pair.Leaf
 	now := r.opts.Now()
-	for _, cert := range b.path() {
-		if now.Before(cert.NotBefore) || now.After(cert.NotAfter) {
-			return fmt.Errorf("%q is valid only from %s to %s",
-				cert.Subject, formatTime(cert.NotBefore), formatTime(cert.NotAfter))
-		}
+	if now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
+		return fmt.Errorf("%q is valid only from %s to %s",
+			leaf.Subject, formatTime(leaf.NotBefore), formatTime(leaf.NotAfter))
 	}
 	if r.opts.CA == "" {
 		return nil

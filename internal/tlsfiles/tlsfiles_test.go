@@ -206,7 +206,8 @@ func TestStatusNamesWhatHasToBeRenewed(t *testing.T) {
 		"short-lived":             {lifetime: day, left: 7 * time.Hour, caLeft: far},
 		"short-lived, overdue":    {lifetime: day, left: 5 * time.Hour, caLeft: far, want: "expiring cert"},
 		"the CA of a short-lived": {lifetime: day, left: day, caLeft: 10 * day, want: "expiring CA"},
-		"the chain":               {lifetime: far, left: 90 * day, caLeft: -day, inChain: true, want: "expired cert"},
+		"the chain":               {lifetime: far, left: 90 * day, caLeft: -day, inChain: true},
+		"the CA":                  {lifetime: far, left: 90 * day, caLeft: -day, want: "expired CA"},
 	} {
 		ca := certtest.NewUntil(t, now.Add(c.caLeft))
 		ca.NotAfter = now.Add(c.left)
@@ -249,4 +250,65 @@ func TestErrorOfOpenNamesTheFile(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestHalfWrittenFileIsKeptOut(t *testing.T) {
+	for _, written := range []int{3, 28, 300} {
+		for _, file := range []string{"cert", "CA"} {
+			synctest.Test(t, func(t *testing.T) {
+				ca := certtest.New(t)
+				cert, key := ca.Node(t, "node")
+				r := run(t, tlsfiles.Options{Cert: cert, Key: key, CA: ca.CA})
+				path := map[string]string{"cert": cert, "CA": ca.CA}[file]
+				before, err := os.Stat(path)
+				must(t, err)
+				write(t, path, path, certtest.New(t).CA)
+				must(t, os.Truncate(path, before.Size()+int64(written)))
+				pass(time.Second)
+				if got := r.Status().ReloadError; !strings.Contains(got, path+" has an incomplete") {
+					t.Errorf("%s with %d bytes of another block: the status has %q", file, written, got)
+				}
+			})
+		}
+	}
+}
+
+func TestExpiredCertificateThatIsNotNeededIsIgnored(t *testing.T) {
+	for _, mutual := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			ca := certtest.New(t)
+			var opts tlsfiles.Options
+			opts.Cert, opts.Key = ca.Node(t, "old")
+			if mutual {
+				opts.CA = ca.CA
+			}
+			r := run(t, opts)
+			cert, key := ca.Node(t, "new")
+			write(t, opts.Cert, cert, ca.CA, certtest.NewUntil(t, time.Now().Add(-day)).CA)
+			write(t, opts.Key, key)
+			pass(time.Second)
+			if s := r.Status(); servedHost(r.Server()) != "new" || s.Expiring {
+				t.Errorf("mutual=%t: serving %s; %s; %s", mutual, servedHost(r.Server()), s, s.ReloadError)
+			}
+		})
+	}
+}
+
+func TestPathLeadsThroughAnIntermediateCA(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		root := certtest.New(t)
+		root.NotAfter = time.Now().Add(day)
+		intermediate := root.Intermediate(t)
+		intermediate.NotAfter = time.Now().Add(90 * day)
+		cert, key := intermediate.Node(t, "node")
+		alone := root.Open(t, cert, key).Status()
+		write(t, cert, cert, intermediate.CA)
+		s := root.Open(t, cert, key).Status()
+		if !s.Expiring || !s.NotAfter.Equal(root.NotAfter) || s.File != cert {
+			t.Errorf("the status says: %s", s)
+		}
+		if s.Rejects(s) || !s.Rejects(alone) {
+			t.Errorf("rejected with the intermediate CA: %t; without it: %t", s.Rejects(s), s.Rejects(alone))
+		}
+	})
 }

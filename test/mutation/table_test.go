@@ -111,6 +111,11 @@ var table = []mutation{
 		pkg: "internal/node", test: "TestDeleteOfAPausedTopicHidesNoLoss", wantMessage: `delete: got "ok ok`,
 	},
 	{
+		invariant: health, description: "a half-written TLS file replaces a working one",
+		file: "internal/tlsfiles/tlsfiles.go", from: "incomplete > 0", to: "false",
+		pkg: "internal/tlsfiles", test: "TestHalfWrittenFileIsKeptOut", wantMessage: "bytes of another block",
+	},
+	{
 		invariant: health, description: "nodes with different settings are not reported",
 		file: "internal/console/agreement.go", from: "len(settled) < 2", to: "len(settled) < 3",
 		pkg: "internal/console", test: "TestDifferentSettingsNameTheOddNodes", wantMessage: "one odd node",

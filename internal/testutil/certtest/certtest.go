@@ -50,6 +50,14 @@ func NewUntil(t *testing.T, notAfter time.Time) *Authority {
 	return a
 }
 
+// Intermediate returns a CA whose certificate this one has signed.
+func (a *Authority) Intermediate(t *testing.T) *Authority {
+	t.Helper()
+	b := NewUntil(t, a.NotAfter)
+	b.CA = b.write(t, "ca.pem", "CERTIFICATE", a.sign(t, b.cert, &b.key.PublicKey))
+	return b
+}
+
 // Node issues a certificate for a host name or IP address and returns the paths of the certificate
 // and its key. Another call for the same host replaces these files.
 func (a *Authority) Node(t *testing.T, host string) (cert, key string) {
