@@ -19,7 +19,7 @@ const (
 )
 
 // Status describes the files that are in use. With a CA file, it names the certificate that has to
-// be renewed first on the path from the leaf to the CA. Otherwise it names the leaf.
+// be renewed first on the path from the leaf to the CA. Otherwise it names the leaf or its issuer.
 type Status struct {
 	File     string // the path of the file with that certificate
 	Subject  string

@@ -50,7 +50,7 @@ type bundle struct {
 	chain []*x509.Certificate // the certificates in Cert, beginning with the leaf
 	cas   []*x509.Certificate // the certificates in CA
 	roots *x509.CertPool      // cas as a pool
-	path  []*x509.Certificate // from the leaf to one of cas; only the leaf if there is no such path
+	path  []*x509.Certificate // from the leaf to one of cas; without such a path, the leaf and its issuer
 }
 
 // Open reads the files. It fails if they cannot be parsed, or if the key belongs to another
@@ -163,7 +163,11 @@ func (r *Reloader) read(old *bundle) (b *bundle, err error) {
 		b.roots.AddCert(ca)
 	}
 	if b.path = findPath(b.chain, b.cas); b.path == nil {
-		b.path = b.chain[:1]
+		// Only a client knows where its path ends, but the path nearly always includes the leaf's issuer.
+		b.path = b.chain[:1:1]
+		if issuer := findIssuer(b.chain[0], b.chain, b.path); issuer != nil {
+			b.path = append(b.path, issuer)
+		}
 	}
 	return b, nil
 }
@@ -198,9 +202,11 @@ func parseCertificates(file string, text []byte) (certs []*x509.Certificate, err
 func (r *Reloader) verify(b *bundle) error {
 	leaf := b.pair.Leaf
 	now := r.opts.Now()
-	if now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
-		return fmt.Errorf("%q is valid only from %s to %s",
-			leaf.Subject, formatTime(leaf.NotBefore), formatTime(leaf.NotAfter))
+	for _, cert := range b.path {
+		if now.Before(cert.NotBefore) || now.After(cert.NotAfter) {
+			return fmt.Errorf("%q is valid only from %s to %s",
+				cert.Subject, formatTime(cert.NotBefore), formatTime(cert.NotAfter))
+		}
 	}
 	if r.opts.CA == "" {
 		return nil

@@ -206,7 +206,7 @@ func TestStatusNamesWhatHasToBeRenewed(t *testing.T) {
 		"short-lived":             {lifetime: day, left: 7 * time.Hour, caLeft: far},
 		"short-lived, overdue":    {lifetime: day, left: 5 * time.Hour, caLeft: far, want: "expiring cert"},
 		"the CA of a short-lived": {lifetime: day, left: day, caLeft: 10 * day, want: "expiring CA"},
-		"the chain":               {lifetime: far, left: 90 * day, caLeft: -day, inChain: true},
+		"the issuer":              {lifetime: far, left: 90 * day, caLeft: -day, inChain: true, want: "expired cert"},
 		"the CA":                  {lifetime: far, left: 90 * day, caLeft: -day, want: "expired CA"},
 	} {
 		ca := certtest.NewUntil(t, now.Add(c.caLeft))
