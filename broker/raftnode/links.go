@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 )
@@ -48,6 +49,7 @@ type link struct {
 	echoed        bool        // the last large probe has passed
 	smallFailures int
 	largeFailures int  // while the small probes passed
+	mtu           int  // of this node's interface to the member; 0 if it is unknown
 	asking        bool // the request of a small probe is still on its way
 }
 
@@ -116,7 +118,7 @@ func (n *Node) probeLinks(
 ) {
 	// With this buffer, the large probe is a single write, and so fills a packet.
 	client := &http.Client{Transport: &http.Transport{
-		DialContext:        n.dialMember,
+		DialContext:        n.dialProbe,
 		WriteBufferSize:    2 * jumboMTU,
 		IdleConnTimeout:    idleTimeout,
 		DisableCompression: true,
@@ -188,24 +190,38 @@ func (n *Node) askLinks(ctx context.Context, client *http.Client, id string) *li
 	}
 }
 
-// largestPacket returns the highest MTU of this machine's network interfaces, within the usual limits.
-func largestPacket() int {
-	interfaces, err := net.Interfaces()
-	if err != nil {
-		return jumboMTU
+// dialProbe opens the connection of a probe, and notes how large a packet on that connection can be.
+func (n *Node) dialProbe(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := n.dialMember(ctx, network, address)
+	if err == nil {
+		id, _, _ := strings.Cut(strings.TrimPrefix(address, hostPrefix), ":")
+		mtu := interfaceMTU(conn.LocalAddr())
+		n.links.update(id, func(l *link) { l.mtu = mtu })
 	}
-	size := ethernetMTU
+	return conn, err
+}
+
+// interfaceMTU returns the MTU of the network interface that has a local address, or 0 if it is unknown.
+func interfaceMTU(local net.Addr) int {
+	tcp, ok := local.(*net.TCPAddr)
+	if !ok {
+		return 0
+	}
+	interfaces, _ := net.Interfaces()
 	for _, i := range interfaces {
-		if i.Flags&net.FlagUp != 0 && i.Flags&net.FlagLoopback == 0 {
-			size = max(size, i.MTU)
+		addresses, _ := i.Addrs()
+		for _, a := range addresses {
+			if network, ok := a.(*net.IPNet); ok && network.IP.Equal(tcp.IP) {
+				return i.MTU
+			}
 		}
 	}
-	return min(size, jumboMTU)
+	return 0
 }
 
 func (n *Node) probeLarge(ctx context.Context, client *http.Client, id string) {
 	before := n.links.get(id)
-	err := echo(ctx, client, id, largestPacket())
+	err := echo(ctx, client, id, min(max(before.mtu, ethernetMTU), jumboMTU))
 	timedOut := err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
 	n.links.update(id, func(l *link) {
 		l.echoed = err == nil
