@@ -340,6 +340,11 @@ func TestListedPeerOfAnotherClusterIsReportedOnBothSides(t *testing.T) {
 			c.requireFinding(1, raftnode.FindingOtherCluster, "node 2 belongs to another cluster")
 			c.requireFinding(2, raftnode.FindingOtherCluster, "node 1 of another cluster")
 			c.stop(stopped)
+			if stopped == 2 { // node 1 was the later one to start, so it does not serve
+				c.requireFinding(1, raftnode.FindingRival, "node 2")
+				c.stop(1)
+				c.start(1, false)
+			}
 			c.requireNoFindings()
 		}
 	})
@@ -361,17 +366,30 @@ func TestSoleVoterDoesNotServeBesideAnotherCluster(t *testing.T) {
 				fatal := func(err error) { t.Error("fatal:", err) }
 				alone := startBroker(t, memoryOptions(c.disks[1], c.wals[1], fatal))
 				must(t, alone.Close())
+				requireHeld := func(reason string) {
+					t.Helper()
+					select {
+					case <-c.nodes[1].Ready():
+						t.Fatal("node 1 serves beside the live cluster")
+					case <-time.After(surveyTime):
+					}
+					c.requireWaiting(1)
+					c.requireFinding(1, raftnode.FindingRival, reason)
+				}
+				c.configure = func(_ int, opts *Options) { opts.Cluster.Token = "typo" }
 				c.start(1, false)
-				select {
-				case <-c.nodes[1].Ready():
-					t.Fatal("node 1 serves beside the live cluster")
-				case <-time.After(surveyTime):
-				}
-				if got := c.nodes[1].Status().Waiting; !strings.Contains(got, "node 2 belongs to another cluster") {
-					t.Errorf("node 1 waits for %q", got)
-				}
+				requireHeld("node 2 has rejected this node")
+				c.stop(1)
+				c.configure = nil
+				c.start(1, false)
+				requireHeld("node 2 has answered that it belongs to another cluster")
 				c.stop(2)
 				c.stop(3)
+				requireHeld("node 3 has answered") // they may only be restarting
+				for _, id := range []int{2, 3} {
+					c.wipe(id)
+					c.start(id, false)
+				}
 				c.waitReady(1)
 			})
 		})

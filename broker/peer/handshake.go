@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 )
 
 // The handshake (docs/internals/formats.md section 9):
@@ -71,12 +72,22 @@ var errBadProof = errors.New(
 
 var errTokenRejected = errors.New("peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node")
 
-// IsIncompatible reports whether a dial has reached a running node, and has failed only because the two
-// nodes differ in their token, their release or their certificates.
-func IsIncompatible(err error) bool {
-	return errors.Is(err, errTokenRejected) || errors.Is(err, errBadProof) || errors.Is(err, errOtherRelease) ||
+// IsRejected reports whether a dial has failed although it has reached a running node: the two nodes differ
+// in their cluster, their token, their release or their TLS settings.
+func IsRejected(err error) bool {
+	alert, isNetError := errors.AsType[*net.OpError](err)
+	isTLS := (isNetError && alert.Op == "remote error") || errors.As(err, new(tls.RecordHeaderError)) ||
 		errors.As(err, new(*tls.CertificateVerificationError))
+	return isTLS || errors.Is(err, ErrWrongCluster) || errors.Is(err, errTokenRejected) ||
+		errors.Is(err, errBadProof) || errors.Is(err, errOtherRelease)
 }
+
+// SilentError means that a peer has accepted the connection, but has not finished the handshake in time.
+// The peer hangs, or it expects TLS and this node does not use it.
+type SilentError struct{ error }
+
+// Unwrap returns the cause of the timeout.
+func (e SilentError) Unwrap() error { return e.error }
 
 // resultError returns the error for a result.
 func resultError(result byte) error {

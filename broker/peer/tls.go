@@ -35,6 +35,9 @@ func (o *Options) wrapTLS() {
 		config.ServerName = host
 		client := tls.Client(c, config)
 		if err := client.HandshakeContext(ctx); err != nil {
+			if ctx.Err() != nil {
+				err = SilentError{err}
+			}
 			return nil, errors.Join(fmt.Errorf("TLS handshake with %s: %w", address, err), ignoreClosed(c.Close()))
 		}
 		return tlsConn{Conn: client}, nil

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"strings"
@@ -83,6 +84,9 @@ func TestTLSRejectsInvalidPeers(t *testing.T) {
 			a, _, _ := openTLS(t, nil, "1", c.client)
 			b, address, _ := openTLS(t, nil, "2", c.server)
 			mustReject(t, a, b, address, c.want)
+			if _, err := a.ProbeClusterID(t.Context(), "2", address); !IsRejected(err) {
+				t.Errorf("the peer does not count as running: %v", err)
+			}
 		})
 	}
 }
@@ -96,6 +100,11 @@ func TestPlaintextClientIsRejected(t *testing.T) {
 		a, _, _ := openTLS(t, &n, "1", nil)
 		b, address, _ := openTLS(t, &n, "2", nodeTLSConfig(t, ca, "127.0.0.1"))
 		mustReject(t, a, b, address, "")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := a.ProbeClusterID(ctx, "2", address); !errors.As(err, new(SilentError)) {
+			t.Errorf("the peer does not count as running: %v", err)
+		}
 	})
 	local, remote := net.Pipe()
 	closeConn(remote)

@@ -22,6 +22,7 @@ const (
 	FindingRestored  FindingKind = "restored"   // the node was restored, and Nodes are not known to be empty
 	FindingJoining   FindingKind = "joining"    // the node is empty, and waits for the cluster of Via
 	FindingNotMember FindingKind = "not_member" // the node is empty, and has to be added to the cluster of Via
+	FindingRival     FindingKind = "rival"      // the node is the only voter, and Nodes may run another cluster
 	FindingDisksLost FindingKind = "disks_lost" // Nodes have lost their data, so only a recovery of Via helps
 )
 
@@ -84,6 +85,9 @@ func (n *Node) Findings() []Finding {
 
 // waitingFor returns the finding that keeps this node from serving. Its Summary is empty if there is none.
 func (n *Node) waitingFor() Finding {
+	if rival := n.findRival(); rival.Summary != "" {
+		return rival
+	}
 	s := n.survey.Load()
 	if s == nil || s.self.HasLeader || n.hasLeader() {
 		return Finding{}
@@ -119,24 +123,30 @@ func (n *Node) waitingFor() Finding {
 	return f
 }
 
-// findRival returns what keeps a sole voter from becoming ready: a listed peer that belongs to another
-// cluster, or that has not been asked yet. Its Summary is empty if there is none.
+// findRival returns what keeps a sole voter from accepting its first command: a listed peer that has
+// rejected this node, or that has not been asked yet. Its Summary is empty if there is none.
 //
 // A sole voter needs nobody's vote. So nothing else would keep it from taking pushes in the place of a
 // member, for example after its directory was restored or wiped, and then started once without the list.
-// A node that is ready stays ready, because the other cluster may be the newcomer.
-func (n *Node) findRival() (f Finding) {
+// A node that has begun to serve goes on, because the other cluster may be the newcomer.
+func (n *Node) findRival() Finding {
 	select {
-	case <-n.caughtUp:
-		return f
+	case <-n.becameLeader:
+		return Finding{}
 	default:
 	}
 	s := n.survey.Load()
 	if _, quorum := n.otherVoters(); s == nil || quorum > 1 || !n.isRaftLeader() {
-		return f
+		return Finding{}
 	}
+	f := Finding{Kind: FindingRival}
 	for _, a := range s.listed() {
-		if errors.Is(a.err, peer.ErrWrongCluster) || errors.Is(a.err, errNotAsked) {
+		switch rejection := s.rejections[a.node.ID]; {
+		case errors.Is(rejection, peer.ErrWrongCluster):
+			f.add(a.node.ID, "has answered that it belongs to another cluster", "at "+a.node.Raft)
+		case rejection != nil:
+			f.add(a.node.ID, "has rejected this node", rejection.Error())
+		case errors.Is(a.err, errNotAsked):
 			f.addFailure(a)
 		}
 	}
@@ -307,6 +317,9 @@ func (n *Node) logFindings(previous []Finding) []Finding {
 		case FindingOtherCluster:
 			level = zerolog.ErrorLevel
 			message = "a peer belongs to another cluster: stop one of the two clusters, and keep its data directories"
+		case FindingRival:
+			level = zerolog.ErrorLevel
+			message = "not serving, because a listed peer may belong to another cluster: see `queen status`"
 		case FindingJoining:
 		}
 		n.opts.Log.WithLevel(level).Str("why", f.Detail).Msg(message)

@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -48,6 +49,9 @@ func (n *Node) leadershipLoop(ctx context.Context) {
 // beginTerm starts to accept proposals once a barrier of this term is applied. At that point the
 // state holds everything that earlier leaders committed.
 func (n *Node) beginTerm(ctx context.Context) error {
+	if f := n.findRival(); f.Summary != "" {
+		return errors.New(f.Summary)
+	}
 	if err := n.raft.Barrier(0).Error(); err != nil {
 		return err
 	}

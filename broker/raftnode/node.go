@@ -1,7 +1,6 @@
 package raftnode
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -533,7 +532,7 @@ func (n *Node) Status() Status {
 		CaughtUp: n.hasCaughtUp(),
 		Stalled:  n.isStalled(),
 		DiskSlow: n.disk.slow.Load(),
-		Waiting:  cmp.Or(n.waitingFor().Summary, n.findRival().Summary),
+		Waiting:  n.waitingFor().Summary,
 
 		LargePacketsLost: n.links.droppingLargePackets(),
 	}

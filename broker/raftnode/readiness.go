@@ -30,7 +30,7 @@ func (n *Node) watchCatchUp(ctx context.Context) {
 		if err == nil && goal == nil {
 			goal = n.checkGoal(&leaderProgress{applied: index, at: asked})
 		}
-		if interval == startupInterval && n.hasCaughtUp() && n.findRival().Summary == "" {
+		if interval == startupInterval && n.hasCaughtUp() {
 			interval = catchUpInterval
 			close(n.caughtUp)
 		}

@@ -64,6 +64,9 @@ type survey struct {
 	answers []answer
 	// callers are the nodes with data whose calls still matter, with the Options.Elapsed of the last call.
 	callers map[peer.Caller]time.Duration
+	// rejections has the last error of each node that has rejected this node, and has not answered since.
+	// A node that is down stays here, because it may only be restarting.
+	rejections map[string]error
 }
 
 func (n *Node) standing() standing {
@@ -136,7 +139,7 @@ func CanVote(ctx context.Context, mux *peer.Mux, m peer.Member) (bool, error) {
 
 // newSurvey returns a survey in which no node has answered yet.
 func (n *Node) newSurvey() *survey {
-	s := &survey{self: n.standing(), callers: map[peer.Caller]time.Duration{}}
+	s := &survey{self: n.standing(), callers: map[peer.Caller]time.Duration{}, rejections: map[string]error{}}
 	add := func(m peer.Member, listed bool) {
 		if m.ID != n.opts.NodeID && !slices.ContainsFunc(s.answers, func(a answer) bool { return a.node.ID == m.ID }) {
 			s.answers = append(s.answers, answer{node: m, listed: listed, err: errNotAsked})
@@ -156,6 +159,7 @@ func (n *Node) newSurvey() *survey {
 	// A listed peer is asked itself. The call of any other node keeps an empty node from bootstrapping.
 	if previous := n.survey.Load(); previous != nil {
 		s.callers = maps.Clone(previous.callers)
+		s.rejections = maps.Clone(previous.rejections)
 	}
 	maps.DeleteFunc(s.callers, func(c peer.Caller, at time.Duration) bool {
 		if c.OtherCluster {
@@ -169,6 +173,16 @@ func (n *Node) newSurvey() *survey {
 func (s *survey) addCallers(callers []peer.Caller, now time.Duration) {
 	for _, c := range callers {
 		s.callers[c] = now
+	}
+}
+
+func (s *survey) recordRejections() {
+	for _, a := range s.answers {
+		if a.err == nil {
+			delete(s.rejections, a.node.ID)
+		} else if peer.IsRejected(a.err) {
+			s.rejections[a.node.ID] = a.err
+		}
 	}
 }
 
@@ -192,6 +206,7 @@ func (n *Node) watchPeers(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		s.recordRejections()
 		if err := n.startIfPeersAreEmpty(s, n.opts.Elapsed()-start); err != nil {
 			n.fail(fmt.Errorf("bootstrap cluster: %w", err))
 			return

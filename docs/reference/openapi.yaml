@@ -4777,6 +4777,7 @@ components:
         - learner_not_promoted
         - two_voters
         - other_cluster
+        - not_serving_alone
         - forming
         - restored
         - disks_lost

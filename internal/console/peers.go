@@ -12,6 +12,7 @@ import (
 // The causes that a node finds by asking its listed peers (raftnode.Finding).
 const (
 	CauseOtherCluster Cause = "other_cluster"
+	CauseRival        Cause = "not_serving_alone"
 	CauseForming      Cause = "forming"
 	CauseRestored     Cause = "restored"
 	CauseDisksLost    Cause = "disks_lost"
@@ -28,6 +29,17 @@ var peerCauses = []causeSpec{
 		advice: "Clients may reach either cluster, and each may have records that the other lacks. Stop the nodes " +
 			"of one cluster, and keep their data directories. To use those nodes in the remaining cluster, start " +
 			"them on empty directories. If both clusters are wanted, give each its own QUEEN_RAFT_PEERS.",
+		docs: "#two-clusters",
+	},
+	{
+		cause:    CauseRival,
+		severity: SeverityError,
+		label:    "Not serving",
+		title:    "This node is the only voter, and does not serve beside a peer that rejects it",
+		advice: "If a token or a certificate is wrong, correct it. Otherwise find out which side has your data, for " +
+			"example with `queen queue list` on the other side. If it is this node, start those peers on empty " +
+			"directories, or stop them and then restart this node. If it is the other side, start this node on " +
+			"an empty directory. Keep the old directories.",
 		docs: "#two-clusters",
 	},
 	{
@@ -110,6 +122,7 @@ func addPeerProblems(problems problemSet, reports []nodeReport) (noLeader *Probl
 func peerProblem(f raftnode.Finding, node int) *Problem {
 	cause, known := map[raftnode.FindingKind]Cause{
 		raftnode.FindingOtherCluster: CauseOtherCluster,
+		raftnode.FindingRival:        CauseRival,
 		raftnode.FindingForming:      CauseForming,
 		raftnode.FindingRestored:     CauseRestored,
 		raftnode.FindingDisksLost:    CauseDisksLost,

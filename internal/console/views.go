@@ -87,7 +87,8 @@ func forTenant(p *Problem) *Problem {
 	p = new(*p)
 	p.Nodes = nil
 	switch p.Cause {
-	case CauseOtherCluster, CauseForming, CauseRestored, CauseDisksLost, CauseJoining, CauseNodeMoved,
+	case CauseOtherCluster, CauseRival,
+		CauseForming, CauseRestored, CauseDisksLost, CauseJoining, CauseNodeMoved,
 		CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
 		CauseDiskStalled, CauseStarting, CauseStale, CauseSinkCrashed, CauseSinkStalled, CauseDiskDamaged,
 		CauseDataDamaged, CauseRebuildNeeded, CauseRecordsUnreadable, CauseUnconfirmed,

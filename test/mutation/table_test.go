@@ -86,7 +86,7 @@ var table = []mutation{
 	},
 	{
 		invariant: formation, description: "a sole voter serves beside a listed peer of another cluster",
-		file: "broker/raftnode/readiness.go", from: ` && n.findRival().Summary == ""`, to: "",
+		file: "broker/raftnode/leadership.go", from: `f.Summary != ""`, to: `f.Summary == "never"`,
 		pkg: "broker", test: "TestSoleVoterDoesNotServeBesideAnotherCluster", wantMessage: "serves beside",
 	},
 	{
