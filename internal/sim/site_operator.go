@@ -305,7 +305,12 @@ func (s *site) wipeOtherSide(source *process, ids []int) {
 	for _, id := range ids {
 		m := s.machines[id-1]
 		isMember := slices.Contains(members.Voters, id) || slices.Contains(members.Learners, id)
-		if proc := m.running(); proc != nil && members.NodeID != 0 && !isMember && proc.membership().LastLogIndex > 0 {
+		proc := m.running()
+		if proc == nil || members.NodeID == 0 || isMember {
+			continue
+		}
+		// A node that has begun to download a snapshot of the other side has no entry yet.
+		if proc.membership().LastLogIndex > 0 || proc.broker.Status().Suspended != "" {
 			others = append(others, m)
 		}
 	}
