@@ -61,6 +61,11 @@ func (b *Broker) handshakeID(storedID [16]byte) [16]byte {
 	return storedID
 }
 
+func (b *Broker) isRecovered() bool {
+	_, recovered := b.state.RecoveryID()
+	return recovered
+}
+
 func (b *Broker) peerOptions(storedID [16]byte) peer.Options {
 	c := b.opts.Cluster
 	return peer.Options{
@@ -71,6 +76,7 @@ func (b *Broker) peerOptions(storedID [16]byte) peer.Options {
 		TLS:            c.TLS,
 		Failures:       c.Failures,
 		ClusterID:      func() [16]byte { return b.handshakeID(storedID) },
+		Recovered:      b.isRecovered,
 		ClusterVersion: b.state.ClusterVersion,
 		MaxVersion:     b.opts.maxClusterVersion,
 		Now:            b.opts.Now,

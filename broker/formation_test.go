@@ -438,3 +438,27 @@ func TestLearnerIsRecoveredIfTheOnlyVoterLosesItsDisk(t *testing.T) {
 		c.waitSameAppends(1, 2)
 	})
 }
+
+// A node of the old cluster can lead before it knows its cluster ID: it was wiped, has received the log,
+// and has crashed before applying it. Its entries would contradict those of the restored node.
+func TestRestoredNodeTakesNoEntriesFromANodeWithoutID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.stopAll()
+		c.restoreTo(1, backupOfOneAppend(t))
+		c.start(1, false)
+		node2 := peer.NewDialer(peer.Options{
+			Self: testMember(2), Token: "secret", Dial: c.net.Dialer(testMember(2).Raft),
+			ClusterID: func() [16]byte { return [16]byte{} }, Now: time.Now,
+		})
+		for kind, want := range map[peer.Kind]error{peer.Raft: peer.ErrWrongCluster, peer.Forward: nil} {
+			conn, err := node2.Dial(t.Context(), "1", testMember(1).Address(), kind)
+			if !errors.Is(err, want) {
+				t.Errorf("stream of kind %d: got %v, want %v", kind, err, want)
+			}
+			if err == nil {
+				must(t, conn.Close())
+			}
+		}
+	})
+}

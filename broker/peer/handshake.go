@@ -182,7 +182,9 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 //
 // If the error is errBadProof, no result has been sent yet. The caller sends it with rejectProof,
 // and may delay that call.
-func serverHandshake(c io.ReadWriter, token, self string, clusterID [clusterIDLen]byte, supported int) (hello, error) {
+func serverHandshake(c io.ReadWriter, o Options) (hello, error) {
+	token := o.Token
+	clusterID := o.ClusterID()
 	var nonce [nonceLen]byte
 	if _, err := rand.Read(nonce[:]); err != nil {
 		return hello{}, err
@@ -201,14 +203,15 @@ func serverHandshake(c io.ReadWriter, token, self string, clusterID [clusterIDLe
 	case h.kind != Raft && h.kind != Forward && h.kind != Probe:
 		result = resultBadKind
 		err = fmt.Errorf("unknown stream kind %d", h.kind)
-	case h.version > supported:
+	case h.version > o.MaxVersion:
 		result = resultBadKind
 		err = fmt.Errorf("peer asks for cluster version %d, this build supports up to %d: upgrade this node",
-			h.version, supported)
-	case h.to != self:
+			h.version, o.MaxVersion)
+	case h.to != o.Self.ID:
 		result = resultWrongNode
-		err = fmt.Errorf("peer expected node %s, but this is node %s", h.to, self)
-	case !clusterIDsMatch(clusterID, h.clusterID):
+		err = fmt.Errorf("peer expected node %s, but this is node %s", h.to, o.Self.ID)
+	case !clusterIDsMatch(clusterID, h.clusterID),
+		h.kind == Raft && h.clusterID == [clusterIDLen]byte{} && o.Recovered != nil && o.Recovered():
 		result = resultWrongCluster
 		err = ErrWrongCluster
 	}

@@ -44,6 +44,10 @@ type Options struct {
 	Failures *authfail.Guard
 	// ClusterID returns the cluster ID, or zeros while it is not known.
 	ClusterID func() [16]byte
+	// Recovered reports whether the cluster was made by a recovery. Nil means false. The members of such a
+	// cluster get its ID with their first snapshot. So a node that votes or leads without an ID belongs to
+	// another cluster, and has not replayed its log yet. Its raft streams are rejected.
+	Recovered func() bool
 	// ClusterVersion returns the cluster version. No stream is opened to a node that does not
 	// support this version. Nil means 1.
 	ClusterVersion func() int
@@ -260,7 +264,7 @@ func (m *Mux) acceptLoop() {
 
 func (m *Mux) handleConn(c net.Conn) {
 	timeout := time.AfterFunc(handshakeTimeout, func() { closeConn(c) })
-	h, err := serverHandshake(c, m.opts.Token, m.opts.Self.ID, m.opts.ClusterID(), m.opts.MaxVersion)
+	h, err := serverHandshake(c, m.opts)
 	unauthenticated := errors.Is(err, errBadProof) || errors.As(err, new(*tls.CertificateVerificationError))
 	// Fail may delay the reply. Meanwhile the connection still counts as a pending handshake, so
 	// trackConn can evict it in favour of a real peer.

@@ -180,7 +180,9 @@ func TestReplayedHandshakeIsRejected(t *testing.T) {
 			_, _ = io.Copy(io.Discard, local)
 		}
 	}()
-	if _, err := serverHandshake(remote, "secret", "2", [16]byte{}, 1); err == nil {
+	server := Options{Token: "secret", Self: Member{ID: "2"}, MaxVersion: 1}
+	server.ClusterID = func() [16]byte { return [16]byte{} }
+	if _, err := serverHandshake(remote, server); err == nil {
 		t.Error("replayed handshake was accepted")
 	}
 	closeConn(remote)

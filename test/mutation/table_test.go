@@ -90,6 +90,11 @@ var table = []mutation{
 		pkg: "broker", test: "TestSoleVoterDoesNotServeBesideAnotherCluster", wantMessage: "serves beside",
 	},
 	{
+		invariant: formation, description: "a restored node takes entries from a leader without a cluster ID",
+		file: "broker/cluster.go", from: "return recovered", to: "return recovered && false",
+		pkg: "broker", test: "TestRestoredNodeTakesNoEntriesFromANodeWithoutID", wantMessage: "stream of kind 1",
+	},
+	{
 		invariant: formation, description: "a restored node starts beside a peer that may vote already",
 		file: "broker/raftnode/bootstrap.go", from: " || a.HasData || a.Voting", to: " || a.HasData",
 		pkg: "broker/raftnode", test: "TestRestoredNodeWaitsForAPeerThatHasBootstrapped", wantMessage: "waits for",
