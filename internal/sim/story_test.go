@@ -20,7 +20,9 @@ var storySituations = []string{
 }
 
 // failedStories are run by `make sim`, like failedSeeds.
-var failedStories = []uint64{1798618920531293016}
+var failedStories = []uint64{
+	1798618920531293016, 1798622073407679674, 1798622073407679713, 1798622073407679736, 1798622073407679747,
+}
 
 // TestStories tells one story per seed. By default it runs fixedStories. It reads SEED, SIM and
 // SIM_REPORT as TestSim does. SIM_PLOT=grow,drill replaces the chapters that the seed would choose.
