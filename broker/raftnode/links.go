@@ -192,6 +192,10 @@ func (n *Node) askLinks(ctx context.Context, client *http.Client, id string) *li
 
 // dialProbe opens the connection of a probe, and notes how large a packet on that connection can be.
 func (n *Node) dialProbe(ctx context.Context, network, address string) (net.Conn, error) {
+	// net/http lets a dial outlive its request.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(n.lifetime, cancel)()
 	conn, err := n.dialMember(ctx, network, address)
 	if err == nil {
 		id, _, _ := strings.Cut(strings.TrimPrefix(address, hostPrefix), ":")
