@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/broker/api"
 	"queen/internal/console"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -130,6 +131,11 @@ func (o *operator) followAdvice() {
 		switch p.Cause {
 		case console.CauseNodeDown, console.CauseLostQuorum:
 			o.correct(p.Nodes, func(s settings) bool { return s.absent })
+		case console.CauseLearner: // a fault's second change of the voters has failed
+			if proc := o.sim.anyNode(); proc != nil {
+				err := proc.call("POST", membershipPath+"/promote", api.PromoteRequest{IDs: p.Nodes}, new(any))
+				o.sim.faultLog.printf("operator: promote %v: error %v", p.Nodes, err)
+			}
 		case console.CauseWrongCredentials:
 			o.correct(p.Nodes, func(s settings) bool { return s.secret != o.intended.secret })
 		case console.CauseSinkOff, console.CauseUnclaimed, console.CauseTableBehind, console.CauseMissingQueue,
