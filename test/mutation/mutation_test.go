@@ -28,6 +28,7 @@ type mutation struct {
 	wantMessage string // a part of the message with which it must fail
 
 	moreEdits  [][2]string // further replacements in file
+	also       *mutation   // removes a second guard of the same rule, in another file
 	faults     string      // SIM_FAULTS, for simulationTable
 	actions    string      // SIM_ACTIONS, for simulationTable; the default is none
 	plot       string      // SIM_PLOT, for storyTable
@@ -101,9 +102,29 @@ func checkDetected(t *testing.T, m mutation) {
 		m.pkg, m.test, time.Since(start).Seconds(), found)
 }
 
-// writeOverlay writes the mutated file, and an overlay file that makes go use it instead of the
-// real file. It returns the name of the overlay file and the number of the changed line.
+// writeOverlay writes the mutated files, and an overlay file that makes go use them instead of the
+// real files. It returns the name of the overlay file and the number of the changed line.
 func writeOverlay(t *testing.T, m mutation) (name string, line int) {
+	t.Helper()
+	replace := map[string]string{}
+	line = writeMutated(t, m, replace)
+	if m.also != nil {
+		writeMutated(t, *m.also, replace)
+	}
+	list, err := json.Marshal(map[string]any{"Replace": replace})
+	if err != nil {
+		t.Fatal(err)
+	}
+	name = filepath.Join(t.TempDir(), "overlay.json")
+	if err := os.WriteFile(name, list, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	return name, line
+}
+
+// writeMutated writes a changed copy of m's file, and adds its path to replace, under the path of the
+// real file. It returns the number of the changed line.
+func writeMutated(t *testing.T, m mutation, replace map[string]string) (line int) {
 	t.Helper()
 	path := filepath.Join(root(), filepath.FromSlash(m.file))
 	source, err := os.ReadFile(path)
@@ -123,20 +144,11 @@ func writeOverlay(t *testing.T, m mutation) (name string, line int) {
 		}
 		text = strings.Replace(text, edit[0], edit[1], 1)
 	}
-	dir := t.TempDir()
-	changed := filepath.Join(dir, filepath.Base(m.file))
-	if err := os.WriteFile(changed, []byte(text), 0o644); err != nil {
+	replace[path] = filepath.Join(t.TempDir(), filepath.Base(m.file))
+	if err := os.WriteFile(replace[path], []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	list, err := json.Marshal(map[string]any{"Replace": map[string]string{path: changed}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	name = filepath.Join(dir, "overlay.json")
-	if err := os.WriteFile(name, list, 0o644); err != nil {
-		t.Fatal(err)
-	}
-	return name, strings.Count(before, "\n") + 1
+	return strings.Count(before, "\n") + 1
 }
 
 // goTest runs tests of one package. With an overlay, go takes no results from its test cache.

@@ -97,6 +97,8 @@ var storyTable = []mutation{
 		plot: "typo", seed: 1, wantMessage: "a cluster has formed although the lists of peers differ"},
 	{invariant: formation, description: "a restored node serves beside the running members",
 		file: "broker/raftnode/bootstrap.go", from: "fresh == 1 || restored == 1", to: "fresh == 1",
+		also: &mutation{file: "broker/raftnode/leadership.go",
+			from: `n.findRival(); f.Summary != ""`, to: "n.findRival(); false"},
 		plot: "form,restore-beside", seed: 1, wantMessage: "two clusters acknowledge pushes"},
 	{invariant: copies, description: "an unconfirmed cluster runs its sinks",
 		file: "broker/binder.go", from: "recovery.CheckConfirmed(), ", to: "",
