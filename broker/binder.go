@@ -100,6 +100,7 @@ func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Bin
 		case r.Accepts(spec.Name, spec.Location()):
 			binding.Location = r.Location()
 			binding.OtherEndpoints = len(r.Endpoints) > 0
+			binding.Wait = r.Wait
 			return binding, b.update(ctx, r, req)
 		default:
 			err = b.resolve(ctx, r, req)

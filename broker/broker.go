@@ -62,6 +62,8 @@ type Options struct {
 	WriteTimeout time.Duration
 	// DefaultRetention is the retention that this node wants for new queues (see SyncDefaultRetention).
 	DefaultRetention state.DefaultRetention
+	// SinkWait is the wait that this node's settings ask for (see RegisterSink).
+	SinkWait raftnode.SinkWait
 	// EraseDeadline is how long a removed payload may stay on this node's disk; 0 means a day.
 	EraseDeadline time.Duration
 	// Fatal is called once, with an error after which only a restart is safe. The function must not

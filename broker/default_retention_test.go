@@ -11,6 +11,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // defaultsCluster is a new cluster of three nodes whose settings have a default retention.
@@ -112,5 +113,51 @@ func TestDefaultRetentionFollowsAMajorityThatNoStartHasSeen(t *testing.T) {
 		c.isolate(3, false)
 		time.Sleep(2 * defaultRetentionInterval)
 		c.requireNewQueueGets(2, "connected", 600)
+	})
+}
+
+func TestShorterWaitForASinkNeedsAMajorityOfTheVoters(t *testing.T) {
+	const short, usual, long = record.Micros(67e6), record.Micros(665e6), record.Micros(7265e6)
+	synctest.Test(t, func(t *testing.T) {
+		waits := map[int]record.Micros{1: usual, 2: usual, 3: short}
+		c := newCluster(t, 3)
+		c.configure = func(id int, opts *Options) {
+			if waits[id] > 0 {
+				opts.SinkWait = raftnode.SinkWait{Sink: "lake", Wait: waits[id]}
+			}
+		}
+		for id := 1; id <= 3; id++ {
+			c.start(id, false)
+		}
+		defer c.stopAll()
+		c.waitReady(1, 2, 3)
+		restart := func(id int, wait record.Micros) {
+			c.stop(id)
+			waits[id] = wait
+			c.start(id, false)
+			c.waitReady(id)
+		}
+		requireBinding := func(step string, id int, want record.Micros) {
+			t.Helper()
+			spec := sinkapi.SinkSpec{Name: "lake", Endpoint: "http://s3", Lake: "s3://b/p", All: true, Wait: waits[id]}
+			must(t, c.nodes[id].RegisterSink(t.Context(), record.DefaultTenant, spec))
+			binding, err := c.nodes[id].Binder(record.DefaultTenant).Bind(t.Context(),
+				sinkapi.BindRequest{Spec: spec, Instance: "node", TTL: time.Minute, Starting: true})
+			if err != nil || binding.Wait != want {
+				t.Fatalf("%s: retention waits for %d µs, want %d: %v", step, binding.Wait, want, err)
+			}
+		}
+		requireBinding("the odd node registers first", 3, usual)
+		c.stop(1)
+		restart(3, short)
+		requireBinding("one voter is down", 3, usual)
+		waits[1] = 0
+		c.start(1, false)
+		c.waitReady(1)
+		requireBinding("one voter has no sink", 3, usual)
+		restart(1, short)
+		requireBinding("two of three", 1, short)
+		restart(2, long)
+		requireBinding("one node needs a longer wait", 2, long)
 	})
 }

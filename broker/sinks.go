@@ -19,6 +19,9 @@ import (
 // RegisterSink records in the log that a sink mirrors the queues in spec from now on. Queues that
 // were registered for the sink earlier stay registered (sinkapi.Registrations.Add). A repeated call
 // changes nothing. In a copy, the error may be one of state.Recovery.CheckRegistration.
+//
+// spec.Wait is raised to what a majority of the voters needs. Otherwise one node with a mistyped window
+// could make retention remove records that the other nodes are about to mirror.
 func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.SinkSpec) error {
 	id, err := parseTenantID(tenant)
 	if err != nil {
@@ -28,7 +31,12 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.S
 		return err
 	}
 	registered, err := b.registrations(id)
-	if _, found := registered.Match(spec); err == nil && !found {
+	current, found := registered.Match(spec)
+	if !found || spec.Wait < current.Wait {
+		agreed := b.node.MajoritySinkWait(ctx, spec.Name, cmp.Or(current.Wait, sinkapi.DefaultWait))
+		spec.Wait = max(spec.Wait, agreed)
+	}
+	if err == nil && !found {
 		// Commit pointers outlive a registration, and are still valid only for their own lake.
 		var last sinkapi.Pointer
 		_, last, err = b.newestCommit(id, spec.Name, func(p sinkapi.Pointer) bool { return p.Series.Lake != "" })

@@ -218,6 +218,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 		Elapsed:   b.opts.Elapsed,
 		Key:       b.opts.Key.String(),
 		Retention: raftnode.Retention(b.opts.DefaultRetention),
+		SinkWait:  b.opts.SinkWait,
 		JumpLimit: b.opts.JumpLimit,
 		Log:       b.opts.Log,
 		OpenStore: func(string) (raftlog.Store, error) {

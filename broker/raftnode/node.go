@@ -58,6 +58,8 @@ type Options struct {
 	Key string
 	// Retention is this node's vote in MajorityRetention.
 	Retention Retention
+	// SinkWait is this node's vote in MajoritySinkWait.
+	SinkWait SinkWait
 	// JumpLimit limits how far the log clock follows a wall clock that jumps ahead.
 	JumpLimit JumpLimit
 	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of

@@ -14,8 +14,9 @@ import (
 	"queen/stages/record"
 )
 
-// Three things that come from one machine cannot be undone once they take effect: a time, the encryption
-// key of a queue, and the default retention. So a node compares them with the voters before it proposes them.
+// Some values that come from one machine cannot be undone once they take effect: a time, the encryption
+// key of a queue, the default retention, and retention's wait for a sink. So a node compares them with the
+// voters before it proposes them.
 const (
 	// voterPath is the HTTP path that returns a node's voterReport as JSON (docs/internals/formats.md
 	// section 9).
@@ -31,6 +32,7 @@ type voterReport struct {
 	Wall      record.Micros // the wall clock
 	Key       string        // Options.Key
 	Retention Retention     // Options.Retention
+	SinkWait  SinkWait      // Options.SinkWait
 
 	at time.Duration // Options.Elapsed of the node that asked, when the answer arrived
 }
@@ -100,7 +102,12 @@ func (n *Node) askVoter(ctx context.Context, id string) (report voterReport, _ e
 }
 
 func (n *Node) ownReport() voterReport {
-	return voterReport{Wall: record.MicrosOf(n.opts.Now()), Key: n.opts.Key, Retention: n.opts.Retention}
+	return voterReport{
+		Wall:      record.MicrosOf(n.opts.Now()),
+		Key:       n.opts.Key,
+		Retention: n.opts.Retention,
+		SinkWait:  n.opts.SinkWait,
+	}
 }
 
 func (f *forwarder) handleVoter(w http.ResponseWriter, _ *http.Request) {
@@ -120,6 +127,33 @@ func (n *Node) MajorityRetention(ctx context.Context) (Retention, bool) {
 		}
 	}
 	return Retention{}, false
+}
+
+// SinkWait is how long a node's settings make retention wait for its sink. It is the zero value on a node
+// without a sink.
+type SinkWait struct {
+	Sink string
+	Wait record.Micros
+}
+
+// MajoritySinkWait returns the shortest wait that is long enough for a majority of the voters that run a
+// sink, or 0 if no voter runs that sink. A voter that does not respond within a second votes for current.
+func (n *Node) MajoritySinkWait(ctx context.Context, sink string, current record.Micros) record.Micros {
+	p := n.pollVoters(ctx, func(voterReport) bool { return false })
+	var waits []record.Micros
+	for _, id := range p.voters {
+		switch report, answered := p.answers[id]; {
+		case !answered:
+			waits = append(waits, current)
+		case report.SinkWait.Sink == sink:
+			waits = append(waits, report.SinkWait.Wait)
+		}
+	}
+	if len(waits) == 0 {
+		return 0
+	}
+	slices.Sort(waits)
+	return waits[len(waits)/2]
 }
 
 // KeyError means that no majority of the voters is known to have this node's encryption key. Its text

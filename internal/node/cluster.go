@@ -44,6 +44,9 @@ func (n *Node) openBroker(ctx context.Context) error {
 			Confirmed: n.opts.Config.ConfirmedDate,
 		},
 	}
+	if s := n.opts.Config.Sink; s != nil && s.HasQueues() {
+		opts.SinkWait = raftnode.SinkWait{Sink: s.Name, Wait: s.RetentionWait()}
+	}
 	if id := n.opts.Config.ForceRecover; id != 0 && !opts.ForceRecover {
 		opts.Log.Warn().Int("names", id).Int("node", opts.NodeID).
 			Msg("ignoring QUEEN_RAFT_FORCE_RECOVER because it names another node")

@@ -65,6 +65,7 @@ func (s *Sink) waitForBinding(ctx context.Context) bool {
 			s.reporter.Refused("", nil)
 			s.output.spec.Endpoint = binding.Location.Endpoint
 			s.output.otherEndpoints.Store(binding.OtherEndpoints)
+			s.leases.store.RetentionWait = max(s.cfg.RetentionWait(), binding.Wait)
 			s.bound.binding.Store(&binding)
 			s.bound.setCompared()
 			return true

@@ -20,6 +20,7 @@ type switchableBinder struct {
 	sinkapi.Binder
 	mismatched     atomic.Bool
 	otherEndpoints bool
+	wait           record.Micros
 }
 
 func (b *switchableBinder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Binding, error) {
@@ -28,6 +29,7 @@ func (b *switchableBinder) Bind(ctx context.Context, req sinkapi.BindRequest) (s
 	}
 	binding, err := b.Binder.Bind(ctx, req)
 	binding.OtherEndpoints = b.otherEndpoints
+	binding.Wait = b.wait
 	return binding, err
 }
 
@@ -60,6 +62,25 @@ func TestSinkMirrorsOnlyWhileItsSettingsMatchTheBinding(t *testing.T) {
 			}
 		}
 		w.audit("orders")
+	})
+}
+
+func TestQueueKeepsTheWaitOfTheRegistration(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		const wait = record.Micros(24 * 3600e6)
+		opts := w.options(&process{w: w}, settings(w.s3.Endpoint()))
+		opts.Binder = &switchableBinder{Binder: opts.Binder, wait: wait}
+		supervisor, err := NewSupervisor(opts)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		defer supervisor.start(w.t.Context(), func(err error) { w.t.Error(err) })()
+		w.broker.push("orders", "p", 5)
+		elapse(time.Minute)
+		entries, err := opts.Applied.Entries(w.t.Context(), []string{kvKeys(opts.Config, "orders").Start()})
+		if err != nil || len(entries) != 1 || sinkapi.ParseWait(entries[0].Value) != wait {
+			w.t.Fatalf("the start entry is %+v, want a wait of %d: %v", entries, wait, err)
+		}
 	})
 }
 

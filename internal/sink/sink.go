@@ -192,9 +192,7 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		Instance: cfg.Instance,
 		TTL:      cfg.LeaseTTL,
 		Backoff:  s.backoff,
-
-		RetentionWait: cfg.RetentionWait(),
-	}
+	} // waitForBinding sets RetentionWait
 	incarnation, err := commit.NewIncarnation(opts.Rand)
 	if err != nil {
 		return nil, err

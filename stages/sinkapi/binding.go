@@ -26,6 +26,8 @@ type Binding struct {
 	Fence uint64
 	// OtherEndpoints means that the lake has been written through more than one endpoint.
 	OtherEndpoints bool
+	// Wait is Registration.Wait. It may be longer than this node's settings ask for.
+	Wait record.Micros
 }
 
 // Binder checks the settings of one tenant's sinks against their registrations.

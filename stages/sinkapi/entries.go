@@ -194,7 +194,7 @@ type Start struct {
 	T     *record.Micros `json:"t,omitempty"`
 	// Wait is how long retention keeps an expired record that this sink has not mirrored yet, in
 	// microseconds. It applies to every kind of retention (contract S10). The value comes from the
-	// settings of the node that owns the queue.
+	// settings of the node that owns the queue, or from the registration if that has a longer wait.
 	Wait record.Micros `json:"wait"`
 }
 

@@ -197,6 +197,11 @@ var table = []mutation{
 		wantMessage: "has retentionSeconds=10, want 600",
 	},
 	{
+		invariant: majority, description: "one node shortens the wait for a sink",
+		file: "broker/raftnode/voters.go", from: "return waits[len(waits)/2]", to: "return waits[0]",
+		pkg: "broker", test: "TestShorterWaitForASinkNeedsAMajorityOfTheVoters", wantMessage: "retention waits for",
+	},
+	{
 		invariant: majority, description: "a push binds a queue to a key that no majority has",
 		file: "broker/service/encrypt.go", from: "{ return q.Key == 0 }", to: "{ return false }",
 		pkg: "broker/api", test: "TestOnlyAMajorityDecidesTheKeyOfAQueue", wantMessage: ": 201 ",
