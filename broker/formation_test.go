@@ -2,9 +2,11 @@ package broker
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -376,6 +378,15 @@ func TestSoleVoterDoesNotServeBesideAnotherCluster(t *testing.T) {
 					c.requireWaiting(1)
 					c.requireFinding(1, raftnode.FindingRival, reason)
 				}
+				c.configure = func(_ int, opts *Options) {
+					opts.Cluster.Dial = func(context.Context, string) (net.Conn, error) {
+						silent, _ := net.Pipe() // as a peer that hangs, or that waits for a TLS handshake
+						return silent, nil
+					}
+				}
+				c.start(1, false)
+				requireHeld("hangs or has other QUEEN_RAFT_TLS_* settings")
+				c.stop(1)
 				c.configure = func(_ int, opts *Options) { opts.Cluster.Token = "typo" }
 				c.start(1, false)
 				requireHeld("node 2 has rejected this node")

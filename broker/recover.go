@@ -129,7 +129,7 @@ func (b *Broker) checkQuorumLost(ctx context.Context, storedID [16]byte) error {
 			continue
 		}
 		canVote, err := raftnode.CanVote(ctx, peer.NewDialer(b.peerOptions(storedID)), m)
-		if peer.IsRejected(err) || errors.As(err, new(peer.SilentError)) {
+		if peer.IsRejected(err) {
 			return fmt.Errorf("QUEEN_RAFT_FORCE_RECOVER is set, but node %s is running, so the quorum may not be "+
 				"lost: unset it, or stop that node for good (%w)", m.ID, err)
 		}

@@ -68,26 +68,31 @@ const (
 var errOtherRelease = errors.New("run the same release on both")
 
 var errBadProof = errors.New(
-	"peer failed authentication: QUEEN_RAFT_TOKEN must be the same on every node")
+	"peer failed authentication: QUEEN_RAFT_TOKEN must be the same on every node, and all or none must use TLS")
 
 var errTokenRejected = errors.New("peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node")
 
 // IsRejected reports whether a dial has failed although it has reached a running node: the two nodes differ
-// in their cluster, their token, their release or their TLS settings.
+// in their cluster, their token, their release or their TLS settings. A peer that hangs counts too, because
+// a peer that expects TLS is just as silent.
 func IsRejected(err error) bool {
 	alert, isNetError := errors.AsType[*net.OpError](err)
 	isTLS := (isNetError && alert.Op == "remote error") || errors.As(err, new(tls.RecordHeaderError)) ||
 		errors.As(err, new(*tls.CertificateVerificationError))
 	return isTLS || errors.Is(err, ErrWrongCluster) || errors.Is(err, errTokenRejected) ||
-		errors.Is(err, errBadProof) || errors.Is(err, errOtherRelease)
+		errors.Is(err, errBadProof) || errors.Is(err, errOtherRelease) || errors.As(err, new(silentError))
 }
 
-// SilentError means that a peer has accepted the connection, but has not finished the handshake in time.
+// silentError means that a peer has accepted the connection, but has not finished the handshake in time.
 // The peer hangs, or it expects TLS and this node does not use it.
-type SilentError struct{ error }
+type silentError struct{ error }
+
+func (e silentError) Error() string {
+	return e.error.Error() + " (it accepts connections, but hangs or has other QUEEN_RAFT_TLS_* settings)"
+}
 
 // Unwrap returns the cause of the timeout.
-func (e SilentError) Unwrap() error { return e.error }
+func (e silentError) Unwrap() error { return e.error }
 
 // resultError returns the error for a result.
 func resultError(result byte) error {

@@ -223,7 +223,7 @@ func (m *Mux) dial(
 		to:        to,
 	})
 	if !stop() { // ctx closed the connection; report why
-		err = SilentError{context.Cause(ctx)}
+		err = silentError{context.Cause(ctx)}
 	}
 	if errors.Is(err, errOtherRelease) {
 		// The peer sees only a closed connection, so this node has to log the reason.

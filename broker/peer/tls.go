@@ -36,7 +36,7 @@ func (o *Options) wrapTLS() {
 		client := tls.Client(c, config)
 		if err := client.HandshakeContext(ctx); err != nil {
 			if ctx.Err() != nil {
-				err = SilentError{err}
+				err = silentError{err}
 			}
 			return nil, errors.Join(fmt.Errorf("TLS handshake with %s: %w", address, err), ignoreClosed(c.Close()))
 		}

@@ -3,7 +3,6 @@ package peer
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"io"
 	"net"
 	"strings"
@@ -102,7 +101,7 @@ func TestPlaintextClientIsRejected(t *testing.T) {
 		mustReject(t, a, b, address, "")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := a.ProbeClusterID(ctx, "2", address); !errors.As(err, new(SilentError)) {
+		if _, err := a.ProbeClusterID(ctx, "2", address); !IsRejected(err) {
 			t.Errorf("the peer does not count as running: %v", err)
 		}
 	})
