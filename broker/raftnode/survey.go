@@ -105,8 +105,7 @@ func (f *forwarder) handleStanding(w http.ResponseWriter, _ *http.Request) {
 // askStanding uses a new stream for each question. The node need not be a member, and only a handshake
 // compares the cluster IDs.
 func askStanding(ctx context.Context, mux *peer.Mux, m peer.Member) (s standing, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout,
-		fmt.Errorf("node %s at %s: no response within %v", m.ID, m.Raft, probeTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, fmt.Errorf("no response within %v", probeTimeout))
 	defer cancel()
 	conn, err := mux.Dial(ctx, m.ID, m.Address(), peer.Forward)
 	if err != nil {

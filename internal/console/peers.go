@@ -36,7 +36,7 @@ var peerCauses = []causeSpec{
 		severity: SeverityError,
 		label:    "Not serving",
 		title:    "This node is the only voter, and does not serve beside a peer that rejects it",
-		advice: "If a token or a certificate is wrong, correct it. Otherwise find out which side has your data, for " +
+		advice: "If a token or a TLS setting is wrong, correct it. Otherwise find out which side has your data, for " +
 			"example with `queen queue list` on the other side. If it is this node, stop all those peers. Then " +
 			"start them on empty directories, or restart this node. If it is the other side, start this node on " +
 			"an empty directory. Keep the old directories.",
