@@ -47,8 +47,6 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 		Redo:    w.Reason == stages.Redo,
 		Backlog: w.Reason == stages.Size || w.Reason == stages.Boundary || w.Reason == stages.Pressure,
 	}
-	// A redo may follow a timeout. Small parts get through a slow network, on which one PUT does not.
-	job.Backlog = job.Backlog || job.Redo
 	if !job.Redo {
 		s.columns = sinkapi.NextColumns(s.columns, s.opts.Columns(), w.KeyStart)
 	} else if s.ledger.open != nil { // a redo is the first window of its run, so no commit is changing the ledger

@@ -85,32 +85,3 @@ func TestBacklogKeepsParallelPuts(t *testing.T) {
 		})
 	}
 }
-
-// A redo may follow a PUT that was too large for the network, so neither the layout nor the user's
-// threshold keeps it from using parts.
-func TestRedoIsSentInSmallParts(t *testing.T) {
-	for _, keepThreshold := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			b := newTestBucket(t, fakes3.Options{}, nil)
-			w := newPartitionedWindow()
-			w.job.Redo = true
-			w.job.Backlog = true // as in every redo of the intent stage
-			for _, name := range []string{"a", "b"} {
-				w.add(name, 0, 0, fakes3.Pattern(twoParts))
-				w.job.Listing.Partitions = append(w.job.Listing.Partitions, record.Partition{Name: name})
-			}
-			s := NewStage(StageOptions{
-				Client: b.Client, Sink: "default", Tenant: testTenant, Threshold: 64 * mib,
-				KeepThreshold: keepThreshold, Describe: describe,
-			})
-			up, err := w.upload(t.Context(), s, &stages.ChunkPool{}, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			w.checkStored(t, b, up)
-			if parts := b.count("multipart_part 200"); parts != 4 {
-				t.Errorf("KeepThreshold=%v: two objects were sent in %d parts, want 4", keepThreshold, parts)
-			}
-		})
-	}
-}

@@ -20,7 +20,7 @@ const (
 	// MinPart and MaxPart limit the size of every part but the last, in bytes. The protocol allows
 	// no smaller parts, and larger parts make no upload faster. The part size does not change the
 	// object's bytes, only how they are sent.
-	MinPart = 5 << 20
+	MinPart = s3client.MinPart
 	MaxPart = 16 << 20
 	// MinPartsInMemory is the least number of parts that a window needs memory for.
 	MinPartsInMemory = 3

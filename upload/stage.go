@@ -44,8 +44,7 @@ type StageOptions struct {
 	// MaxSinglePut caps it at one and a half parts.
 	Threshold int64
 	// KeepThreshold keeps Threshold unchanged during a backlog (see Job.Backlog), when the stage
-	// would otherwise lower it to MinPart. Set KeepThreshold if the user has chosen Threshold. It does
-	// not apply to a redo.
+	// would otherwise lower it to MinPart. Set KeepThreshold if the user has chosen Threshold.
 	KeepThreshold bool
 	// PartSize is the size in bytes of every part but the last. It must be a whole number of chunks
 	// between MinPart and MaxPart, and 0 means MaxPart.
@@ -118,9 +117,6 @@ func (o *StageOptions) Validate() error {
 // smallest parts, which puts the most requests in flight, and the limit for a single PUT is lowered
 // to one part. A window with several objects keeps its limit, because single PUTs run in parallel,
 // whereas multipart uploads run one after the other.
-//
-// A redo counts as a backlog, and always gets the lower limit. It may follow a PUT that is too large
-// for the network, and that PUT would time out in every attempt.
 func (o *StageOptions) limits(job *stages.Job, singleObject bool) objectLimits {
 	l := objectLimits{
 		partSize: o.PartSize,
@@ -129,7 +125,7 @@ func (o *StageOptions) limits(job *stages.Job, singleObject bool) objectLimits {
 	}
 	if job.Backlog {
 		l.partSize = MinPart
-		if job.Redo || (singleObject && !o.KeepThreshold) {
+		if singleObject && !o.KeepThreshold {
 			l.putLimit = min(l.putLimit, MinPart)
 		}
 	}

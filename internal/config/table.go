@@ -599,8 +599,8 @@ func nodeSettings() []Setting {
 			Env: "QUEEN_S3_MULTIPART_THRESHOLD_MB", Scope: Node, Kind: Number, Default: "64", Min: 5,
 			Max: 5120, Unit: mib,
 			Purpose: "the number of MiB above which an object is uploaded in parts; it is capped at one and a half " +
-				"parts (a part is a twelfth of the memory, 5 to 16 MiB). A redo is uploaded in parts above 5 MiB, " +
-				"and so is a backlog unless this is set",
+				"parts (a part is a twelfth of the memory, 5 to 16 MiB). Unless this is set, a backlog is " +
+				"uploaded in parts above 5 MiB. A slow link lowers the limit in any case",
 			parse: func(s *Setting, c *Config, env environment, v string) error {
 				_, c.Sink.MultipartThresholdSet = env[s.Env]
 				return s.store(&c.Sink.MultipartThreshold, v)

@@ -32,6 +32,7 @@ const (
 type bucketMonitor struct {
 	*env
 	client    *s3client.Client // has its own connections, see s3client.Client.ForProbes
+	link      func() s3client.LinkStatus
 	reporter  *status.Reporter
 	requested chan struct{}
 
@@ -75,7 +76,7 @@ func (m *bucketMonitor) run(ctx context.Context, onRecovery func()) {
 		if ctx.Err() != nil {
 			return
 		}
-		if outcome.err != nil || outcome.late {
+		if outcome.err != nil || (outcome.late && !m.link().Saturated) {
 			result = placement.AccessFailing
 			m.requestProbe()
 		}
@@ -152,6 +153,9 @@ func (m *bucketMonitor) hedge(ctx context.Context, send probeFunc) probeOutcome 
 			return outcome
 		case <-time.After(probeTimeout):
 		}
+		if m.link().Saturated { // the probe shares the link with uploads that make progress
+			continue
+		}
 		m.setResult(placement.AccessFailing)
 		probes.Go(func() {
 			short, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -181,9 +185,13 @@ func (m *bucketMonitor) state() (down bool, recoveries int) {
 }
 
 // watchAttempt is called before each attempt at a request, except for probes. It requests a probe
-// if the attempt is slow or fails with a transient error.
+// if the attempt fails with a transient error, or is slow although the link is not saturated.
 func (m *bucketMonitor) watchAttempt(op s3client.Op) (done func(*s3client.Error)) {
-	slow := time.AfterFunc(stallTimeout, m.requestProbe)
+	slow := time.AfterFunc(stallTimeout, func() {
+		if !m.link().Saturated {
+			m.requestProbe()
+		}
+	})
 	return func(err *s3client.Error) {
 		slow.Stop()
 		switch {

@@ -20,7 +20,6 @@ import (
 
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
-	"golang.org/x/time/rate"
 
 	"queen/encode"
 	"queen/internal/config"
@@ -28,6 +27,7 @@ import (
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/slowlink"
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -40,6 +40,7 @@ const testSecret = "never-to-be-seen"
 
 // fixture is an in-memory broker and bucket, and the processes of the sinks that use them.
 type fixture struct {
+	link   *link // of the processes that start from now on
 	t      *testing.T
 	broker *fakeBroker
 	s3     *fakes3.Server
@@ -98,7 +99,7 @@ type link struct {
 	refuses bool           // connections are refused
 	hangs   bool           // requests are dropped, and never get a response
 	server  *fakes3.Server // responds instead of the bucket
-	uplink  *rate.Limiter  // the bytes per second that all connections share
+	uplink  *slowlink.Link // limits how fast all connections send
 }
 
 var (
@@ -129,6 +130,7 @@ func (w *fixture) start(change func(*config.Sink)) *process {
 	}
 	ctx, cancel := context.WithCancel(w.t.Context())
 	l := &process{w: w, cancel: cancel, ended: make(chan struct{})}
+	l.link.Store(w.link)
 	s, err := New(w.options(l, cfg))
 	if err != nil {
 		w.t.Fatal(err)
@@ -239,6 +241,9 @@ func (l *process) dial(ctx context.Context, network, addr string) (net.Conn, err
 		server = link.server
 	}
 	c, err := server.Dial(ctx, network, addr)
+	if err == nil && link != nil && link.uplink != nil {
+		c = link.uplink.Wrap(c)
+	}
 	return processConn{c, l, link}, err
 }
 
@@ -265,10 +270,6 @@ func (c processConn) Write(p []byte) (int, error) {
 		return len(p), nil
 	case link != c.link:
 		return 0, errRefused
-	case link != nil && link.uplink != nil:
-		for packet := range slices.Chunk(p, link.uplink.Burst()) {
-			_ = link.uplink.WaitN(context.Background(), len(packet))
-		}
 	}
 	return c.Conn.Write(p)
 }

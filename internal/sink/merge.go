@@ -56,7 +56,7 @@ func (m merger) Merge(
 	ctx context.Context, key string, objects []iceberg.Original, columns []sinkapi.LakeColumn,
 ) (iceberg.Copy, error) {
 	uploadOptions := m.out.uploadOptions()
-	uploadOptions.Client = m.out.leased.WithAbortTimeout(compactionAbortTimeout).WithOwnUploadLimit()
+	uploadOptions.Client = m.out.leased.WithAbortTimeout(compactionAbortTimeout)
 	w := &copyWriter{
 		ctx:    ctx,
 		upload: upload.NewSidecar(uploadOptions, key, m.format.ContentType()),

@@ -107,6 +107,7 @@ func newOutput(
 		return nil, err
 	}
 	o.bucket.client = o.client.ForProbes()
+	o.bucket.link = o.client.Link
 	return o, nil
 }
 

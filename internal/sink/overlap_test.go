@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"queen/internal/config"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
@@ -217,58 +215,6 @@ func TestHungEarlyPartsLeaveConnectionsToThePreviousWindow(t *testing.T) {
 		w.waitFor(time.Minute, "the parts of window 2", func() bool { return w.sent("multipart_part", 2) >= 1 })
 		w.waitFor(10*time.Second, "window 1", func() bool { return l.k("orders") == 1 })
 		l.killAndWait()
-	})
-}
-
-// A part takes 35 s alone, and would time out beside three others. The backlog needs 7 minutes.
-func TestSlowNetworkGetsFewerPartsAtOnce(t *testing.T) {
-	withFixture(t, func(w *fixture) {
-		l := w.start(overlapSettings)
-		l.link.Store(&link{uplink: rate.NewLimiter(150_000, 32<<10)})
-		w.broker.pad = 520_000
-		for range 3 {
-			w.broker.push("orders", "p", 40)
-		}
-		w.waitFor(15*time.Minute, "the backlog", func() bool { return l.k("orders") == 3 })
-		l.stop()
-		w.checkExactlyOnce("orders")
-		if n := w.sent("multipart_create", 1); n != 1 {
-			w.t.Errorf("window 1 was uploaded %d times", n)
-		}
-	})
-}
-
-// An object takes 10 s alone, and would time out beside 15 others. The window needs 160 s.
-func TestSlowNetworkGetsFewerObjectsAtOnce(t *testing.T) {
-	withFixture(t, func(w *fixture) {
-		l := w.start(func(c *config.Sink) { overlapSettings(c); c.Layout = "per-partition" })
-		defer l.killAndWait()
-		l.link.Store(&link{uplink: rate.NewLimiter(20_000, 4<<10)})
-		w.broker.pad = 200_000
-		for _, partition := range names(16) {
-			w.broker.push("orders", partition, 1)
-		}
-		w.waitFor(15*time.Minute, "the window", func() bool { return l.k("orders") == 1 })
-		w.checkExactlyOnce("orders")
-	})
-}
-
-// The first parts of all queues time out together, so their windows are redone. The backlog needs 11
-// minutes.
-func TestRedoGetsThroughASlowNetwork(t *testing.T) {
-	withFixture(t, func(w *fixture) {
-		queues := names(4)
-		l := w.start(func(c *config.Sink) { overlapSettings(c); c.Queues = queues })
-		l.link.Store(&link{uplink: rate.NewLimiter(250_000, 32<<10)})
-		w.broker.pad = 520_000
-		for _, q := range queues {
-			w.broker.push(q, "p", 40)
-			w.broker.push(q, "p", 40)
-		}
-		for _, q := range queues {
-			w.waitFor(time.Hour, "the backlog", func() bool { return l.k(q) == 2 })
-		}
-		l.stop()
 	})
 }
 

@@ -348,7 +348,7 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 	q.out = &queueOutput{output: s.output, name: name, lease: lease, status: q.status}
 	q.out.named = slices.Contains(s.cfg.Queues, name)
 	q.out.selected = s.cfg.Selects(name)
-	q.out.leased = s.output.client.WithPermit(lease.Check).WithOwnUploadLimit()
+	q.out.leased = s.output.client.WithPermit(lease.Check)
 	q.task = s.pool.NewTask(name, q, &q.mu)
 	if s.cfg.Iceberg {
 		q.table = newTableRunner(q.out, s.tablePool, s.versionBurst)

@@ -1,9 +1,6 @@
 package s3client
 
-import (
-	"context"
-	"time"
-)
+import "context"
 
 // A window may send its parts early, while the previous window is still being finished. Those parts
 // may hang, and must not keep the previous window from a connection or from a slot of a limiter.
@@ -21,41 +18,32 @@ func WithEarly(ctx context.Context, confirmed <-chan struct{}) context.Context {
 	return context.WithValue(ctx, confirmedKey{}, confirmed)
 }
 
-// WithOwnUploadLimit returns a copy of the client that limits its parts and PUTs separately (see
-// admit). Requests that hang in one such copy then take no slots from another.
-func (c *Client) WithOwnUploadLimit() *Client {
-	clone := *c
-	clone.uploadLimiter = &adaptiveLimiter{}
-	return &clone
-}
-
 // MaxConcurrency returns how many requests one window should have in flight: a quarter of the
 // connections. Requests that hang then leave connections to other queues.
 func (c *Client) MaxConcurrency() int { return max(1, c.transport.MaxConnsPerHost/4) }
 
-// admit waits until an attempt may be sent. The caller passes the attempt's error to done.
-//
-// The parts in flight share the network. At 1 MB/s, 31 parts of 5 MiB would all time out together,
-// and so would their retries. So a part that takes over half of RequestTimeout lowers the number of
-// parts in flight. The wait for a part's slot has no timeout, because it is long on such a network.
-// A PUT counts as a part, because a window may have many PUTs in flight instead.
-func (c *Client) admit(ctx context.Context, op Op) (done func(*Error), _ error) {
+// admit waits until an attempt may be sent. The caller passes the attempt's outcome to done.
+func (c *Client) admit(ctx context.Context, t *transfer) (done func(e *Error, timedOut bool), err error) {
 	early, err := c.admitEarly(ctx)
-	report := (*adaptiveLimiter).observe
-	if err == nil && !early {
-		err = c.acquireSlots(ctx, op)
-		report = (*adaptiveLimiter).release
-	}
 	if err != nil {
 		return nil, err
 	}
-	halfTimeout := time.AfterFunc(c.opts.RequestTimeout/2, func() {})
-	return func(e *Error) {
-		wasSlow := !halfTimeout.Stop()
-		report(c.limiter, e == nil, isThrottled(e))
-		if op.isUpload() {
-			report(c.uploadLimiter, e == nil, wasSlow)
-		}
+	if err := c.uplink.acquire(ctx, t, early); err != nil { // never for an early request
+		return nil, err
+	}
+	report := c.limiter.observe
+	if !early {
+		report = c.limiter.release
+		err = c.acquireSlot(ctx)
+	}
+	if err != nil {
+		c.uplink.release(t, false, false)
+		return nil, err
+	}
+	c.uplink.start(t)
+	return func(e *Error, timedOut bool) {
+		report(e == nil, isThrottled(e))
+		c.uplink.release(t, e == nil, timedOut)
 		if early {
 			<-c.early
 		}
@@ -69,7 +57,7 @@ func (c *Client) admitEarly(ctx context.Context) (early bool, _ error) {
 		return false, nil
 	}
 	connections := c.early
-	if c.limiter.isActive() || c.uploadLimiter.isActive() {
+	if c.limiter.isActive() || c.uplink.isLimited() {
 		connections = nil
 	}
 	select {
@@ -82,24 +70,12 @@ func (c *Client) admitEarly(ctx context.Context) (early bool, _ error) {
 	}
 }
 
-// acquireSlots takes a slot of each limiter that applies to op, or of none if it fails.
-func (c *Client) acquireSlots(ctx context.Context, op Op) error {
-	if op.isUpload() {
-		if err := c.uploadLimiter.acquire(ctx); err != nil {
-			return err
-		}
-	}
+// acquireSlot waits for a slot of the limiter, for at most ResponseTimeout.
+func (c *Client) acquireSlot(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.opts.ResponseTimeout, errThrottled)
 	defer cancel()
-	err := c.limiter.acquire(ctx)
-	if err != nil && op.isUpload() {
-		c.uploadLimiter.release(false, false)
-	}
-	return err
+	return c.limiter.acquire(ctx)
 }
-
-// isUpload reports whether the request carries the bytes of an object.
-func (op Op) isUpload() bool { return op == OpPut || op == OpMultipartPart }
 
 func isClosed(c <-chan struct{}) bool {
 	select {

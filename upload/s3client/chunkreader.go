@@ -15,7 +15,8 @@ import (
 // returns. After that the chunks are never read and may be reused for another window. (The current
 // SDK has a similar guard, but correctness must not depend on it.)
 type chunkReader struct {
-	size int64
+	size   int64
+	onRead func(n int) // called with the length of each read; may be nil
 
 	mu       sync.Mutex
 	chunks   [][]byte
@@ -62,6 +63,9 @@ func (r *chunkReader) Read(p []byte) (int, error) {
 	n := copy(p, r.chunks[r.chunk][r.off:])
 	r.off += n
 	r.pos += int64(n)
+	if r.onRead != nil {
+		r.onRead(n)
+	}
 	return n, nil
 }
 

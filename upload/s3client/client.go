@@ -9,6 +9,7 @@
 //   - A check before each attempt that the caller may still write (WithPermit). The sink checks its
 //     lease there.
 //   - A limit on concurrent requests, which is halved whenever the store responds with 503 or 429.
+//   - On a slow link, a limit on the bytes in flight, and parts instead of large PUTs (see uplink).
 //   - Reloading of credentials that the store has rejected.
 //   - Errors that tell an operator what to do, for example which permission is missing.
 //
@@ -40,14 +41,14 @@ import (
 // Options.Attempts attempts with backoff and then returns an *Error. Cancelling ctx ends it
 // immediately.
 type Client struct {
-	opts          Options
-	api           *s3.Client
-	transport     *http.Transport
-	creds         *credentialSource
-	limiter       *adaptiveLimiter
-	uploadLimiter *adaptiveLimiter // limits parts and PUTs on a slow network (see admit)
-	early         chan struct{}    // semaphore; see WithEarly
-	permit        func() error     // see WithPermit; may be nil
+	opts      Options
+	api       *s3.Client
+	transport *http.Transport
+	creds     *credentialSource
+	limiter   *adaptiveLimiter
+	uplink    *uplink
+	early     chan struct{} // semaphore; see WithEarly
+	permit    func() error  // see WithPermit; may be nil
 
 	partsNeedMD5 *atomic.Bool // see UploadPart
 	wakeups      *broadcast   // see RetryNow
@@ -86,7 +87,8 @@ type Options struct {
 	// error or nil. It may be nil.
 	OnAttempt func(op Op) (done func(*Error))
 	Attempts  int // maximum attempts per request; the default is 6
-	// RequestTimeout limits one attempt, including the body. The default is 120 s.
+	// RequestTimeout limits one attempt, including the body. The default is 120 s. A part of a multipart
+	// upload publishes nothing, so its timeout starts again whenever it makes progress.
 	RequestTimeout time.Duration
 	// ResponseTimeout limits the wait for the response headers. The default is 60 s.
 	ResponseTimeout time.Duration
@@ -186,7 +188,7 @@ func (c *Client) connect(transport *http.Transport) {
 	o := c.opts
 	c.transport = transport
 	c.limiter = &adaptiveLimiter{}
-	c.uploadLimiter = &adaptiveLimiter{}
+	c.uplink = &uplink{}
 	c.early = make(chan struct{}, transport.MaxConnsPerHost/2)
 	c.wakeups = &broadcast{}
 	var roundTripper http.RoundTripper = &observingTransport{next: transport, observe: o.Observe}

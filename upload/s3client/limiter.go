@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// adaptiveLimiter limits concurrent requests to one bucket once they overload the store or the
-// network. Backoff slows down a single request; the limiter slows down all requests to the bucket.
+// adaptiveLimiter limits concurrent requests to one bucket once they overload the store.
+// Backoff slows down a single request; the limiter slows down all requests to the bucket.
 //
 // Each overload halves the limit, to no less than 1, and each success adds 1 (AIMD). Once the
 // limit exceeds maxLimit, requests are unlimited again. Waiters are served in FIFO order.

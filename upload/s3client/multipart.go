@@ -3,6 +3,7 @@ package s3client
 import (
 	"context"
 	"crypto/md5"
+	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
 	"errors"
@@ -53,6 +54,55 @@ func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (
 	return id, err
 }
 
+// MinPart is the protocol's lower limit on the size of every part but the last, in bytes.
+const MinPart = 5 << 20
+
+// putInParts writes chunks as a multipart upload, one part at a time and without copying them.
+func (c *Client) putInParts(ctx context.Context, key, contentType string, chunks [][]byte) (err error) {
+	id, err := c.CreateMultipart(ctx, key, contentType)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			c.AbortMultipart(ctx, key, id)
+		}
+	}()
+	var etags []string
+	var size int64
+	for _, part := range splitChunks(chunks, MinPart) {
+		sha := sha256.New()
+		for _, chunk := range part {
+			sha.Write(chunk)
+			size += int64(len(chunk))
+		}
+		etag, err := c.UploadPart(ctx, key, id, int32(len(etags)+1), part, hex.EncodeToString(sha.Sum(nil)))
+		if err != nil {
+			return err
+		}
+		etags = append(etags, etag)
+	}
+	return c.CompleteMultipart(ctx, key, id, etags, size)
+}
+
+// splitChunks divides the bytes of chunks into parts of exactly size bytes. The last part may be shorter.
+func splitChunks(chunks [][]byte, size int) (parts [][][]byte) {
+	room := 0
+	for _, chunk := range chunks {
+		for len(chunk) > 0 {
+			if room == 0 {
+				parts = append(parts, nil)
+				room = size
+			}
+			n := min(room, len(chunk))
+			parts[len(parts)-1] = append(parts[len(parts)-1], chunk[:n])
+			chunk = chunk[n:]
+			room -= n
+		}
+	}
+	return parts
+}
+
 // delayCancel returns a context that ends delay() after parent ends. If parent has already ended,
 // there is no delay.
 func delayCancel(parent context.Context, delay func() time.Duration) (context.Context, context.CancelFunc) {
@@ -96,9 +146,7 @@ func (c *Client) UploadPart(
 func (c *Client) uploadPart(
 	ctx context.Context, key, id string, n int32, chunks [][]byte, sha256Hex string, md5Base64 *string,
 ) (etag string, err error) {
-	err = c.retry(ctx, OpMultipartPart, key, func(ctx context.Context) error {
-		b := newChunkReader(chunks)
-		defer b.detach()
+	err = c.retryWithBody(ctx, OpMultipartPart, key, chunks, func(ctx context.Context, b *chunkReader) error {
 		out, err := c.api.UploadPart(ctx, &s3.UploadPartInput{
 			Bucket:        aws.String(c.opts.Bucket),
 			Key:           aws.String(key),

@@ -18,13 +18,12 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
-// Put writes one object in one request. Content-MD5 lets the store reject a body that was corrupted
-// in transit. Put is for small objects, such as the metadata of a table. So it takes no slot from
-// the uploads of a window, and does not lower their limit.
+// Put writes one object, as PutChunks does. Content-MD5 lets the store reject a body that was corrupted
+// in transit. Put is for small objects, such as the metadata of a table.
 func (c *Client) Put(ctx context.Context, key, contentType string, data []byte) error {
 	sha := sha256.Sum256(data)
 	sum := md5.Sum(data)
-	return c.WithOwnUploadLimit().PutChunks(ctx, key, contentType, [][]byte{data}, Digests{
+	return c.PutChunks(ctx, key, contentType, [][]byte{data}, Digests{
 		SHA256: hex.EncodeToString(sha[:]),
 		MD5:    base64.StdEncoding.EncodeToString(sum[:]),
 	})
@@ -36,11 +35,10 @@ type Digests struct {
 	MD5    string // base64
 }
 
-// PutChunks writes chunks as one object. The chunks are not read after PutChunks returns.
+// PutChunks writes chunks as one object, in one request. If the link is too slow for that, it uses a
+// multipart upload. The chunks are not read after PutChunks returns.
 func (c *Client) PutChunks(ctx context.Context, key, contentType string, chunks [][]byte, sums Digests) error {
-	return c.retry(ctx, OpPut, key, func(ctx context.Context) error {
-		b := newChunkReader(chunks)
-		defer b.detach()
+	err := c.retryWithBody(ctx, OpPut, key, chunks, func(ctx context.Context, b *chunkReader) error {
 		out, err := c.api.PutObject(ctx, &s3.PutObjectInput{
 			Bucket:               aws.String(c.opts.Bucket),
 			Key:                  aws.String(key),
@@ -57,6 +55,10 @@ func (c *Client) PutChunks(ctx context.Context, key, contentType string, chunks 
 		}
 		return err
 	})
+	if errors.Is(err, errNeedsParts) {
+		return c.putInParts(ctx, key, contentType, chunks)
+	}
+	return err
 }
 
 func (c *Client) kmsKey() *string {

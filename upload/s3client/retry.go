@@ -30,8 +30,8 @@ var errAttemptTimeout = errors.New("request timed out")
 // those retries total at most 23 s, unless Retry-After asks for more.
 //
 // A timeout is not retried either once the time for all attempts has passed, 12 minutes by default.
-// Uploads that hang take turns in a single slot (see admit), so 16 of them would otherwise need an
-// hour or more to report their first error.
+// An upload that hangs also waits for a trial (see uplink), so it would otherwise take twice as long
+// to report its first error.
 //
 // A permanent error gets one immediate retry if the credentials have changed or the clock skew has
 // been corrected.
@@ -39,6 +39,15 @@ var errAttemptTimeout = errors.New("request timed out")
 // retry returns nil, or the *Error of the last attempt. If ctx ends or the permit check fails (see
 // WithPermit), retry returns that error, wrapped.
 func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx context.Context) error) error {
+	return c.retryWithBody(ctx, op, key, nil, func(ctx context.Context, _ *chunkReader) error { return attempt(ctx) })
+}
+
+// sendFunc sends one attempt at a request.
+type sendFunc func(ctx context.Context, body *chunkReader) error
+
+// retryWithBody is like retry, and gives each attempt a new reader of the chunks. The chunks are not read
+// after retryWithBody has returned. For a PUT, the error may be errNeedsParts.
+func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks [][]byte, send sendFunc) error {
 	if watch, ok := ctx.Value(watchKey{}).(func() func()); ok {
 		defer watch()()
 	}
@@ -53,7 +62,7 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 	defer stop()
 	for n := 1; ; n++ {
 		gen := c.creds.generation()
-		e, timedOut, denied := c.attemptOnce(woken, op, key, attempt)
+		e, timedOut, denied := c.attemptOnce(woken, op, key, chunks, send)
 		if denied != nil {
 			return c.WrapError(op, key, denied)
 		}
@@ -62,6 +71,10 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 		}
 		if ctx.Err() != nil {
 			return c.WrapError(op, key, context.Cause(ctx))
+		}
+		if errors.Is(e, errInterrupted) {
+			n--
+			continue
 		}
 		if woken.Err() != nil {
 			woken = ctx
@@ -89,10 +102,13 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 
 // RetryNow makes the requests in progress start a new attempt at once, on new connections. Call it
 // when the store works again after an outage. An attempt that was sent during the outage may
-// otherwise wait for its whole timeout.
+// otherwise wait for its whole timeout. On a saturated link, the attempts continue instead, because
+// their progress would be lost.
 func (c *Client) RetryNow() {
 	c.transport.CloseIdleConnections()
-	c.wakeups.send()
+	if !c.Link().Saturated {
+		c.wakeups.send()
+	}
 }
 
 // broadcast cancels the contexts of its current subscribers. The zero value is ready to use.
@@ -134,16 +150,24 @@ func WithWatch(ctx context.Context, watch func() (done func())) context.Context 
 	return context.WithValue(ctx, watchKey{}, watch)
 }
 
-// attemptOnce makes one attempt, subject to the limiters. denied is the error of the permit check.
+// attemptOnce makes one attempt, subject to the limiters. denied is the error of the permit check, or
+// errNeedsParts.
 func (c *Client) attemptOnce(
-	ctx context.Context, op Op, key string, attempt func(ctx context.Context) error,
+	ctx context.Context, op Op, key string, chunks [][]byte, send sendFunc,
 ) (e *Error, timedOut bool, denied error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	body := newChunkReader(chunks)
+	t := &transfer{op: op, key: key, size: body.size, interrupt: cancel}
 	if op != OpMultipartAbort { // aborts free the store's resources, so they are not limited
-		done, err := c.admit(ctx, op)
+		done, err := c.admit(ctx, t)
+		if errors.Is(err, errNeedsParts) {
+			return nil, false, err
+		}
 		if err != nil {
 			return c.notSentError(op, key, err), true, nil
 		}
-		defer func() { done(e) }()
+		defer func() { done(e, timedOut) }()
 	}
 	// The lease may have expired during the wait.
 	if err := c.checkPermit(op); err != nil {
@@ -153,14 +177,24 @@ func (c *Client) attemptOnce(
 		done := c.opts.OnAttempt(op)
 		defer func() { done(e) }()
 	}
-	attemptCtx, cancel := context.WithTimeoutCause(ctx, c.opts.RequestTimeout, errAttemptTimeout)
-	defer cancel()
-	err := attempt(attemptCtx)
+	deadline := time.AfterFunc(c.opts.RequestTimeout, func() { cancel(errAttemptTimeout) })
+	defer deadline.Stop()
+	defer body.detach()
+	body.onRead = func(n int) {
+		c.uplink.addSent(t, n)
+		if op == OpMultipartPart {
+			deadline.Reset(c.opts.RequestTimeout)
+		}
+	}
+	err := send(ctx, body)
 	if err == nil {
 		return nil, false, nil
 	}
+	if errors.Is(context.Cause(ctx), errInterrupted) {
+		return c.notSentError(op, key, errInterrupted), false, nil
+	}
 	e = c.newError(op, key, err)
-	expired := errors.Is(context.Cause(attemptCtx), errAttemptTimeout)
+	expired := errors.Is(context.Cause(ctx), errAttemptTimeout)
 	if expired && e.Status < 300 {
 		e.Retryable = true
 		e.Err = fmt.Errorf("%w after %v", errAttemptTimeout, c.opts.RequestTimeout)

@@ -1,0 +1,350 @@
+package s3client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// All uploads of a client share one link to the store. If that link is slow, they can keep each other
+// from ever finishing: 50 PUTs of 3 MB need 300 s at 0.5 MB/s, so all of them time out, and so do their
+// retries. An uplink prevents that by limiting the bytes in flight to what the link carries in 30 s.
+//
+// There is no limit at first, so a fast link loses nothing. Three observations set a limit:
+//
+//   - Bodies are being sent, but would need more than a minute to finish. This is known after about 10 s.
+//     The uploads that exceed the new limit are interrupted, and wait for their turn.
+//   - An upload has succeeded, but took nearly as long as a response may take.
+//   - An upload has timed out, and then succeeds alone, in a trial. A proxy that buffers the bodies
+//     hides their progress, so until then a slow link behind that proxy looks like a store that hangs.
+//
+// An upload that hangs sets no limit, and its trial delays only uploads that have timed out too. So one
+// queue whose requests hang does not stall the others.
+//
+// Later successes raise the limit. The limit ends when it is very high, or has not mattered for a while.
+type uplink struct {
+	sent atomic.Int64 // bytes that the transport has taken from the bodies
+
+	mu        sync.Mutex
+	limit     int64       // bytes in flight; 0 = no limit
+	neededAt  time.Time   // when the limit was last set, or made an upload wait
+	active    []*transfer // oldest first
+	waiting   []*transfer // oldest first
+	delivered int64       // bytes of all uploads that have succeeded
+
+	// Until a trial succeeds, the uploads to a key that has timed out are suspects, and only one of them
+	// is sent at a time.
+	timedOut map[string]time.Time // the latest timeout of each such key
+	suspects []*transfer
+	trial    *transfer
+
+	ticker      *time.Timer // calls measure while an upload is active
+	ticks       int         // since the ticker was started
+	sentAtTick  int64
+	rate        float64   // bytes per second
+	saturatedAt time.Time // when measure last found that uploads wait for the link
+}
+
+const (
+	// flightTime is how long the link needs for as many bytes as the limit allows. A PUT may take four
+	// times as long.
+	flightTime = 30 * time.Second
+	// slowUpload is a little less than the default ResponseTimeout. If a proxy buffers the body, the
+	// whole upload counts as a wait for the response.
+	slowUpload      = 50 * time.Second
+	measureInterval = 5 * time.Second
+	// A link that allows maxFlightBytes, about 9 MB/s, needs no limit.
+	maxFlightBytes = 256 << 20
+	limitLifetime  = 10 * time.Minute
+	// A body of up to smallBody bytes, such as a manifest, never waits for the link.
+	smallBody = 16 << 10
+)
+
+var (
+	// errInterrupted ends an attempt that has to make room for others. The attempt has not failed.
+	errInterrupted = fmt.Errorf("too many uploads for a slow link: %w", context.Canceled)
+	// errTrialTimedOut fails the attempts that have waited for a trial, so that their callers learn of
+	// a store that hangs.
+	errTrialTimedOut = fmt.Errorf("%w, and so did an upload that was sent alone", errAttemptTimeout)
+	// errNeedsParts refuses a PUT that might not finish before its deadline.
+	errNeedsParts = errors.New("too large for one request on a slow link")
+)
+
+// transfer is one attempt at a request. size is the length of its body in bytes.
+type transfer struct {
+	op        Op
+	key       string
+	size      int64
+	interrupt context.CancelCauseFunc
+	sent      atomic.Int64
+
+	admitted chan error // gets one value: nil, or why the attempt is not sent
+
+	// The uplink's mutex guards the remaining fields.
+	started        time.Time // zero until the request is sent
+	deliveredStart int64     // uplink.delivered at the start
+	// The first bytes only fill the socket's buffer, so the rate is measured from a later mark.
+	markedAt   time.Time
+	sentAtMark int64
+	sentAtTick int64
+}
+
+func (t *transfer) isSmall() bool { return t.size <= smallBody }
+
+// LinkStatus describes the link to the store.
+type LinkStatus struct {
+	// Saturated means that the speed of the link has limited the uploads within the last minute.
+	Saturated bool
+	// BytesPerSecond is how fast the uploads are sent, averaged over up to a minute. It is 0 unless the
+	// link is saturated.
+	BytesPerSecond float64
+}
+
+// Link returns the status of the link that all copies of the client share.
+func (c *Client) Link() LinkStatus {
+	l := c.uplink
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Since(l.saturatedAt) >= time.Minute {
+		return LinkStatus{}
+	}
+	return LinkStatus{Saturated: true, BytesPerSecond: l.rate}
+}
+
+// isLimited reports whether the bytes in flight are limited.
+func (l *uplink) isLimited() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.currentLimit() > 0
+}
+
+func (l *uplink) currentLimit() int64 {
+	if l.limit >= maxFlightBytes || time.Since(l.neededAt) >= limitLifetime {
+		l.limit = 0
+	}
+	return l.limit
+}
+
+func (l *uplink) setLimit(bytes int64) {
+	l.limit = max(1, bytes)
+	l.neededAt = time.Now()
+}
+
+// acquire waits until t may be sent. The wait has no timeout, because it is long on a slow link. An early
+// request (see WithEarly) never waits. If acquire returns nil, the caller must call release. The error is
+// errNeedsParts, errTrialTimedOut or the cause of ctx.
+func (l *uplink) acquire(ctx context.Context, t *transfer, early bool) error {
+	if t.isSmall() {
+		return nil
+	}
+	t.admitted = make(chan error, 1)
+	l.mu.Lock()
+	_, suspect := l.timedOut[t.key]
+	switch {
+	case early:
+		l.activate(t)
+	case suspect:
+		l.suspects = append(l.suspects, t)
+	default:
+		l.waiting = append(l.waiting, t)
+	}
+	l.admitNext()
+	l.mu.Unlock()
+	select {
+	case err := <-t.admitted:
+		return err
+	case <-ctx.Done():
+		l.release(t, false, false)
+		return context.Cause(ctx)
+	}
+}
+
+// admitNext starts a trial if one is due, and admits the waiting uploads in order while they fit. An upload
+// above the limit is admitted alone.
+func (l *uplink) admitNext() {
+	limit := l.currentLimit()
+	refuseLargePut := func(t *transfer) bool {
+		refused := t.op == OpPut && limit > 0 && t.size > limit
+		if refused {
+			t.admitted <- errNeedsParts
+		}
+		return refused
+	}
+	l.suspects = slices.DeleteFunc(l.suspects, refuseLargePut)
+	l.waiting = slices.DeleteFunc(l.waiting, refuseLargePut)
+	l.startTrial()
+
+	var inFlight int64
+	for _, t := range l.active {
+		if t != l.trial { // the trial may hang
+			inFlight += t.size
+		}
+	}
+	for len(l.waiting) > 0 {
+		t := l.waiting[0]
+		if limit > 0 && inFlight > 0 && inFlight+t.size > limit {
+			l.neededAt = time.Now()
+			return
+		}
+		l.waiting = slices.Delete(l.waiting, 0, 1)
+		inFlight += t.size
+		l.activate(t)
+	}
+}
+
+// startTrial admits one of the suspects, unless a trial is running. Their keys take turns.
+func (l *uplink) startTrial() {
+	if l.trial != nil || len(l.suspects) == 0 {
+		return
+	}
+	byTimeout := func(a, b *transfer) int { return l.timedOut[a.key].Compare(l.timedOut[b.key]) }
+	l.trial = slices.MinFunc(l.suspects, byTimeout)
+	l.suspects = slices.DeleteFunc(l.suspects, func(t *transfer) bool { return t == l.trial })
+	l.activate(l.trial)
+}
+
+func (l *uplink) activate(t *transfer) {
+	l.active = append(l.active, t)
+	t.admitted <- nil
+	if l.ticker == nil {
+		l.ticker = time.AfterFunc(measureInterval, l.measure)
+		l.ticks = 0
+		l.sentAtTick = l.sent.Load()
+	}
+}
+
+// start is called when the request of t is sent.
+func (l *uplink) start(t *transfer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t.started = time.Now()
+	t.deliveredStart = l.delivered
+}
+
+// addSent is called when the transport has taken n bytes of t's body.
+func (l *uplink) addSent(t *transfer, n int) {
+	t.sent.Add(int64(n))
+	l.sent.Add(int64(n))
+}
+
+// release ends t, adjusts the limit, and admits further uploads.
+func (l *uplink) release(t *transfer, succeeded, timedOut bool) {
+	if t.isSmall() {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	isThis := func(other *transfer) bool { return other == t }
+	l.active = slices.DeleteFunc(l.active, isThis)
+	l.waiting = slices.DeleteFunc(l.waiting, isThis)
+	l.suspects = slices.DeleteFunc(l.suspects, isThis)
+	wasTrial := t == l.trial
+	if wasTrial {
+		l.trial = nil
+	}
+	switch {
+	case succeeded:
+		l.recordSuccess(t, wasTrial)
+	case timedOut:
+		l.recordTimeout(t, wasTrial)
+	}
+	l.admitNext()
+	if len(l.active) == 0 && l.ticker != nil && l.ticker.Stop() {
+		l.ticker = nil
+	}
+}
+
+// recordSuccess measures the link by the uploads that have succeeded while t was in flight. The link may
+// have been partly idle, so only a slow upload lowers the limit.
+func (l *uplink) recordSuccess(t *transfer, wasTrial bool) {
+	l.delivered += t.size
+	took := max(time.Since(t.started), time.Second) // a link may allow short bursts at a much higher rate
+	measured := int64(float64(l.delivered-t.deliveredStart) * flightTime.Seconds() / took.Seconds())
+	limit := l.currentLimit()
+	switch {
+	case took >= slowUpload, wasTrial && limit == 0:
+		l.setLimit(measured)
+	case limit > 0:
+		l.limit = max(limit, measured)
+	}
+	if wasTrial {
+		l.timedOut = nil
+		l.waiting = append(l.waiting, l.suspects...)
+		l.suspects = nil
+	}
+}
+
+func (l *uplink) recordTimeout(t *transfer, wasTrial bool) {
+	if l.timedOut == nil {
+		l.timedOut = map[string]time.Time{}
+	}
+	l.timedOut[t.key] = time.Now()
+	if !wasTrial {
+		return
+	}
+	l.limit = 0 // the store seems to hang, and a limit would let uploads that hang block the others
+	l.startTrial()
+	for _, suspect := range l.suspects {
+		suspect.admitted <- errTrialTimedOut
+	}
+	l.suspects = nil
+}
+
+// measure compares the progress of the active uploads with what they have left to send.
+func (l *uplink) measure() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.active) == 0 {
+		l.ticker = nil
+		return
+	}
+	l.ticker.Reset(measureInterval)
+	now := time.Now()
+	var rate float64 // of the uploads that have a mark
+	var unsent int64 // of the uploads that have a mark and still make progress
+	for _, t := range l.active {
+		sent := t.sent.Load()
+		switch {
+		case !t.markedAt.IsZero():
+			rate += float64(sent-t.sentAtMark) / now.Sub(t.markedAt).Seconds()
+			if sent > t.sentAtTick {
+				unsent += t.size - sent
+			}
+		case !t.started.IsZero() && now.Sub(t.started) >= time.Second:
+			t.markedAt = now
+			t.sentAtMark = sent
+		}
+		t.sentAtTick = sent
+	}
+	if limit := int64(rate * flightTime.Seconds()); unsent > 2*limit {
+		l.setLimit(limit)
+		l.interruptExcess()
+	}
+
+	sent := l.sent.Load() - l.sentAtTick
+	l.sentAtTick += sent
+	l.ticks++
+	weight := 1 / float64(min(l.ticks, int(time.Minute/measureInterval)))
+	l.rate += weight * (float64(sent)/measureInterval.Seconds() - l.rate)
+	if unsent > 0 || (sent > 0 && len(l.waiting) > 0) {
+		l.saturatedAt = now
+	}
+}
+
+// interruptExcess keeps the oldest uploads that fit the limit, and interrupts the others. A part has no
+// deadline, so it is kept even if it exceeds the limit alone.
+func (l *uplink) interruptExcess() {
+	var kept int64
+	for _, t := range l.active {
+		unsent := t.size - t.sent.Load()
+		if unsent == 0 || kept+unsent <= l.limit || (kept == 0 && t.op == OpMultipartPart) {
+			kept += unsent
+			continue
+		}
+		t.interrupt(errInterrupted)
+	}
+}

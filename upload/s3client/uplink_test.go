@@ -1,0 +1,133 @@
+package s3client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/slowlink"
+)
+
+// newSlowBucket returns a bucket behind a link with the given speed.
+func newSlowBucket(t *testing.T, bytesPerSecond float64) (*testBucket, *slowlink.Link) {
+	link := slowlink.New(bytesPerSecond, slowlink.SocketBuffer)
+	t.Cleanup(link.Close)
+	return newTestBucket(t, fakes3.Options{}, func(o *Options) {
+		dial := o.Dial
+		o.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			c, err := dial(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return link.Wrap(c), nil
+		}
+	}), link
+}
+
+// Each part takes 260 s. Only a part may take that long, because it publishes nothing.
+func TestLargePutOnASlowLinkIsSentInParts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, _ := newSlowBucket(t, 20_000)
+		data := fakes3.Pattern(2*MinPart + 1)
+		if err := b.Put(t.Context(), "k", "text/plain", data); err != nil {
+			t.Fatal(err)
+		}
+		if stored, _ := b.s3.Object("k"); !bytes.Equal(stored, data) || b.count("multipart_part 200") != 3 {
+			t.Errorf("%d bytes are stored, after %s", len(stored), fakes3.Transcript(b.s3.Requests()))
+		}
+		if link := b.Link(); !link.Saturated || link.BytesPerSecond < 18_000 || link.BytesPerSecond > 22_000 {
+			t.Errorf("the link is reported as %+v", link)
+		}
+		time.Sleep(2 * time.Minute)
+		if link := b.Link(); link.Saturated {
+			t.Errorf("an idle link is reported as %+v", link)
+		}
+	})
+}
+
+// Neither request ever stops making progress.
+func TestRequestsThatPublishKeepTheirDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
+		b.s3.Script(fakes3.Rule{Op: "multipart_complete", Trickle: 10 * time.Second})
+		id, err := b.CreateMultipart(t.Context(), "k", "text/plain")
+		if err != nil {
+			t.Fatal(err)
+		}
+		checkDuration(t, 2*time.Minute, 2*time.Minute, func() {
+			if err := b.CompleteMultipart(t.Context(), "k", id, []string{"x"}, 1); !errors.Is(err, errAttemptTimeout) {
+				t.Errorf("got %v", err)
+			}
+		})
+	})
+	synctest.Test(t, func(t *testing.T) {
+		// The PUT is almost done when the link becomes slower.
+		b, link := newSlowBucket(t, 60_000)
+		b.opts.Attempts = 1
+		time.AfterFunc(45*time.Second, func() { link.SetRate(3_000) })
+		checkDuration(t, 2*time.Minute, 2*time.Minute, func() {
+			if err := b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(3_200_000)); !errors.Is(err, errAttemptTimeout) {
+				t.Errorf("got %v", err)
+			}
+		})
+	})
+}
+
+func TestUploadsThatHangDoNotDelayOtherKeys(t *testing.T) {
+	for name, inBody := range map[string]bool{"in the body": true, "after the body": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				never := make(chan struct{})
+				rule := fakes3.Rule{Key: "hung", Hold: never}
+				if inBody {
+					rule.Stall = never
+				}
+				b := newTestBucket(t, fakes3.Options{}, nil)
+				b.s3.Script(rule)
+				data := fakes3.Pattern(100_000)
+				ctx, cancel := context.WithCancel(t.Context())
+				var hung sync.WaitGroup
+				defer hung.Wait()
+				defer cancel()
+				for range 16 {
+					hung.Go(func() {
+						for ctx.Err() == nil {
+							_ = b.Put(ctx, "hung", "text/plain", data)
+						}
+					})
+				}
+				for range 20 {
+					time.Sleep(17 * time.Second)
+					checkDuration(t, 0, 0, func() { b.putUntilSuccess(t, "healthy", data) })
+				}
+				// A key that has timed out once waits for one trial of the other key at most.
+				b.s3.Script(fakes3.Rule{Key: "unlucky", Hold: never, Times: 1})
+				checkDuration(t, time.Minute, 5*time.Minute, func() { b.putUntilSuccess(t, "unlucky", data) })
+			})
+		})
+	}
+}
+
+func TestManyHungUploadsFailInTheTimeOfOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Script(fakes3.Rule{Hold: make(chan struct{})})
+		uploads, ctx := errgroup.WithContext(t.Context())
+		for range 16 {
+			uploads.Go(func() error { return b.Put(ctx, "k", "text/plain", fakes3.Pattern(100_000)) })
+		}
+		checkDuration(t, 6*time.Minute, 14*time.Minute, func() {
+			if err := uploads.Wait(); !errors.As(err, new(*Error)) {
+				t.Errorf("got %v", err)
+			}
+		})
+	})
+}
