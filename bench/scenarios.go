@@ -24,6 +24,7 @@ var scenarios = map[string]scenario{
 	"iceberg":    (*suite).iceberg,
 	"idle":       (*suite).idle,
 	"kafka":      (*suite).kafka,
+	"link":       (*suite).link,
 	"pop":        (*suite).popCosts,
 	"push":       (*suite).push,
 	"restart":    (*suite).restart,
