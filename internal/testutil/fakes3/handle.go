@@ -75,6 +75,7 @@ func (s *Server) record(r *http.Request) (*Request, Rule) {
 		Op: s3server.Operation(r), Method: r.Method, Host: r.Host, Path: r.URL.EscapedPath(), Key: key,
 		Query: r.URL.Query(), Header: r.Header.Clone(), Arrived: time.Now(),
 	}
+	rec.Conn, _ = r.Context().Value(connKey{}).(int)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	rec.Seq = len(s.requests) + 1

@@ -18,6 +18,7 @@ import (
 type Request struct {
 	Seq    int    // order of arrival, starting at 1
 	Op     string // put, get, head, list, delete, multipart_create, multipart_part, multipart_complete, multipart_abort
+	Conn   int    // number of the connection, starting at 1
 	Method string
 	Host   string
 	Path   string // as on the wire, still escaped
@@ -54,6 +55,9 @@ type Rule struct {
 	Skip      int    // ignore this many matching requests first
 	Times     int    // then apply this many times; 0 = always
 	SkipEvery int    // ignore every nth matching request; 0 = none
+	// Sticky makes the connection of a matching request sick: all its later requests follow this rule,
+	// whatever they are, until ClearRules. Times then counts connections.
+	Sticky bool
 
 	Delay      time.Duration   // wait this long before doing anything else
 	Hold       <-chan struct{} // if set, read the body, then wait for this channel
@@ -88,10 +92,24 @@ func (s *Server) ClearRules() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.rules = nil
+	clear(s.sick)
+}
+
+// SickenConnections makes all requests on the connections that are open now follow a rule, until
+// ClearRules. New connections work, as if the server's name had moved to another address.
+func (s *Server) SickenConnections(rule Rule) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for conn := 1; conn <= s.conns; conn++ {
+		s.sick[conn] = &rule
+	}
 }
 
 // matchRule returns a copy of the rule for a request. The caller holds mu.
 func (s *Server) matchRule(rec *Request) Rule {
+	if r := s.sick[rec.Conn]; r != nil {
+		return *r
+	}
 	for _, r := range s.rules {
 		if (r.Op != "" && r.Op != rec.Op) || (r.Key != "" && !matches(r.Key, rec.Key)) ||
 			(r.Part != 0 && rec.Query.Get("partNumber") != strconv.Itoa(r.Part)) {
@@ -103,6 +121,9 @@ func (s *Server) matchRule(rec *Request) Rule {
 		}
 		if r.SkipEvery > 0 && (r.seen-r.Skip)%r.SkipEvery == 0 {
 			continue
+		}
+		if r.Sticky {
+			s.sick[rec.Conn] = r
 		}
 		return *r
 	}

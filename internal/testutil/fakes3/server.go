@@ -54,7 +54,9 @@ type Server struct {
 	nextID    int
 	requests  []*Request
 	rules     []*Rule
-	accepted  *Credentials // if nil, only Options.Secret is checked
+	conns     int           // connections accepted so far
+	sick      map[int]*Rule // by Request.Conn
+	accepted  *Credentials  // if nil, only Options.Secret is checked
 	blackhole bool
 	isClosed  bool
 }
@@ -69,11 +71,28 @@ type object struct {
 func New(o Options) *Server {
 	s := &Server{
 		opts: o, pipes: newPipeListener(), closed: make(chan struct{}),
-		objects: map[string]object{}, uploads: map[string]*upload{},
+		objects: map[string]object{}, uploads: map[string]*upload{}, sick: map[int]*Rule{},
 	}
-	s.http = &http.Server{Handler: http.HandlerFunc(s.handle)}
+	s.http = &http.Server{Handler: http.HandlerFunc(s.handle), ConnContext: s.numberConnection}
 	s.serve.Go(func() { _ = s.http.Serve(s.pipes) })
 	return s
+}
+
+// connKey is the context key of Request.Conn.
+type connKey struct{}
+
+func (s *Server) numberConnection(ctx context.Context, _ net.Conn) context.Context {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.conns++
+	return context.WithValue(ctx, connKey{}, s.conns)
+}
+
+// Connections returns how many connections the server has accepted.
+func (s *Server) Connections() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.conns
 }
 
 // ListenTCP also serves a free port of the loopback interface and returns its endpoint.
