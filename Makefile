@@ -55,6 +55,7 @@ SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDir|Test
 # repeat one outage or repair for many kinds of fault. race-core runs them without the detector, and
 # race-rest with it.
 BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold
+BULKY      := $(BULKY)|TestBacklogUsesASlowLink|TestUploadsFollowTheSpeed|TestTableKeepsUpDuring|TestSlowLinksOfOther
 OUTAGES    := TestQueuesLeaveNodeThatCannot|TestQueuesStayWhileNoNode|TestMirroringResumesSoon|TestSlowNetwork
 REPAIRS    := TestDamageOnAllNodes|TestCatchingUpCosts|TestDownloadContinues|TestLargeAppendsAre|TestTrailingLog
 # The race detector would change the memory that the first four tests measure. With the detector, pebble

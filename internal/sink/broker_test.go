@@ -3,8 +3,10 @@ package sink
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"fmt"
 	"iter"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -42,6 +44,7 @@ type fakeBroker struct {
 	reads    map[record.QueueID]int // number of reads that had to wait, by queue
 	failFrom int64                  // if not 0, the appends from this offset on are corrupt
 	pad      int                    // minimum length of the text field in payloads
+	noise    bool                   // the text field is hard to compress
 }
 
 type memQueue struct {
@@ -119,6 +122,11 @@ func (m *fakeBroker) push(queue, partition string, n int) {
 	m.clock = max(m.safe(), m.clock+1) + 1
 	a := memAppend{h: record.Header{TS: m.clock, Partition: id, Base: q.next[id], Count: int32(n)}}
 	padding := strings.Repeat("0", max(0, m.pad-32))
+	if m.noise {
+		noise := make([]byte, len(padding)/2)
+		_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // never fails
+		padding = hex.EncodeToString(noise)
+	}
 	for i := range n {
 		offset := q.next[id] + int64(i)
 		r := record.Record{Offset: offset, TxID: fmt.Appendf(nil, "tx-%d-%d", id, offset),

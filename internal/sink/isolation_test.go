@@ -6,6 +6,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/slowlink"
 )
 
 // addSink starts another sink, with its own broker and bucket. The new sink shares w's memory
@@ -14,13 +15,7 @@ import (
 func (w *fixture) addSink(rules ...fakes3.Rule) (*fixture, *process) {
 	other := &fixture{t: w.t, broker: newFakeBroker(), shared: w.shared, rand: w.rand}
 	other.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret})
-	for _, rule := range rules {
-		other.s3.Script(rule)
-		if rule.Op == "put" { // the redo of such a window is sent in parts
-			rule.Op = "multipart_part"
-			other.s3.Script(rule)
-		}
-	}
+	other.s3.Script(rules...)
 	other.broker.push("orders", "p", 1)
 	other.broker.pad = 1_000_000
 	l := other.start(func(c *config.Sink) {
@@ -105,5 +100,31 @@ func TestSlowBucketGetsItsWindowsWhileOthersWaitForMemory(t *testing.T) {
 		slow.checkExactlyOnce("orders")
 		stop()
 		l.stop()
+	})
+}
+
+// A part has no deadline while it makes progress, so each of these windows takes over half an hour.
+func TestSlowLinksOfOtherSinksDelayNoWindow(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.shared = NewShared(SharedOptions{Memory: 160 << 20, Threads: 1})
+		for range 10 {
+			uplink := slowlink.New(3_000, slowlink.SocketBuffer)
+			w.t.Cleanup(uplink.Close)
+			slow, s := w.addSink()
+			s.link.Store(&link{uplink: uplink})
+			slow.broker.push("orders", "p", 6)
+		}
+		l := w.start(nil)
+		defer l.stop()
+		for range 30 {
+			began := time.Now()
+			l.mirror(1)
+			if took := time.Since(began); took > 22*time.Second {
+				w.t.Fatalf("a window of 10 s took %v", took)
+			}
+		}
+		if !w.shared.budget.Waiting() {
+			w.t.Error("the slow windows do not compete for memory")
+		}
 	})
 }

@@ -132,3 +132,35 @@ func TestFailedProbeDoesNotRestartUploadsOnASlowLink(t *testing.T) {
 		}
 	})
 }
+
+// Records arrive faster than the link carries them, so windows always wait for memory and for the link.
+// The table's metadata is large enough to need the link too.
+func TestTableKeepsUpDuringABacklogOnASlowLink(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		const versions = 40
+		b := backlog{queues: 20, records: 1, recordBytes: 200_000}
+		uplink := slowlink.New(math.MaxFloat64, slowlink.SocketBuffer)
+		defer uplink.Close()
+		w.link = &link{uplink: uplink}
+		l := w.start(func(c *config.Sink) {
+			withIceberg(c)
+			c.Queues = append(names(b.queues), "orders")
+		})
+		defer l.killAndWait()
+		for range versions {
+			l.mirror(1)
+		}
+		uplink.SetRate(10_000)
+		w.broker.noise = true
+		for minute := 0; l.table().Records <= versions; minute++ {
+			b.push(w)
+			if minute == 1 {
+				w.broker.push("orders", "p", 1)
+			}
+			if minute == 25 {
+				t.Fatalf("window %d is committed, and the table is %+v", l.k("orders"), l.table())
+			}
+			elapse(time.Minute)
+		}
+	})
+}

@@ -373,6 +373,9 @@ func (o *output) publisher(client *s3client.Client, queue string) *iceberg.Publi
 // withTableMemory reserves bytes of the memory budget and calls fn. Windows have priority over
 // tables, so a slow fn is cancelled if anyone is waiting for memory. fn is slow if one request
 // takes longer than stallTimeout (2 s), or the whole call takes longer than maxTableHold (10 s).
+//
+// On a saturated link, fn gives way only to other sinks. More memory would not speed up this sink's
+// windows, and no version would be published until their backlog has ended.
 func (o *output) withTableMemory(ctx context.Context, bytes int64, fn func(context.Context) error) error {
 	if err := o.bucket.waitUntilResponsive(ctx); err != nil {
 		return err
@@ -404,7 +407,7 @@ func (o *output) withTableMemory(ctx context.Context, bytes int64, fn func(conte
 				return
 			case <-stalled.C:
 			}
-			if o.shared.budget.Waiting() {
+			if o.account.OthersWaiting() || (o.shared.budget.Waiting() && !o.client.Link().Saturated) {
 				cancel(errPublishStalled)
 			}
 			stalled.Reset(stallTimeout / 8)
