@@ -1,9 +1,11 @@
 package s3client
 
 import (
+	"context"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"queen/internal/testutil/fakes3"
 )
@@ -30,5 +32,23 @@ func TestEarlyRequestsOfAllQueuesGetHalfOfTheConnections(t *testing.T) {
 		checkDuration(t, 0, 0, func() { b.putUntilSuccess(t, "confirmed", []byte("x")) })
 		close(hold)
 		queues.Wait()
+	})
+}
+
+func TestCancelledEarlyPartsReturnTheirConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.MaxConns = 2 })
+		early := WithEarly(t.Context(), make(chan struct{}))
+		cancelled, cancel := context.WithCancel(early)
+		cancel()
+		part := [][]byte{fakes3.Pattern(100_000)}
+		for range 200 { // a select decides how far each request gets
+			_, _ = b.UploadPart(cancelled, "k", "id", 1, part, "")
+		}
+		ctx, cancel := context.WithTimeout(early, time.Second)
+		defer cancel()
+		if _, err := b.CreateMultipart(ctx, "k", "text/plain"); err != nil {
+			t.Error(err)
+		}
 	})
 }

@@ -154,6 +154,9 @@ func (l *uplink) acquire(ctx context.Context, t *transfer, early bool) error {
 	}
 	l.admitNext()
 	l.mu.Unlock()
+	if early {
+		return nil
+	}
 	select {
 	case err := <-t.admitted:
 		return err
@@ -336,15 +339,22 @@ func (l *uplink) measure() {
 }
 
 // interruptExcess keeps the oldest uploads that fit the limit, and interrupts the others. A part has no
-// deadline, so it is kept even if it exceeds the limit alone.
+// deadline, so it is kept even if it exceeds the limit alone. As in admitNext, the trial has the limit to
+// itself. An upload that is interrupted because of the trial would only be admitted again at once.
 func (l *uplink) interruptExcess() {
 	var kept int64
 	for _, t := range l.active {
 		unsent := t.size - t.sent.Load()
-		if unsent == 0 || kept+unsent <= l.limit || (kept == 0 && t.op == OpMultipartPart) {
-			kept += unsent
-			continue
+		before := kept
+		if t == l.trial {
+			before = 0
 		}
-		t.interrupt(errInterrupted)
+		fits := unsent == 0 || before+unsent <= l.limit || (before == 0 && t.op == OpMultipartPart)
+		switch {
+		case !fits:
+			t.interrupt(errInterrupted)
+		case t != l.trial:
+			kept += unsent
+		}
 	}
 }

@@ -131,3 +131,24 @@ func TestManyHungUploadsFailInTheTimeOfOne(t *testing.T) {
 		})
 	})
 }
+
+// An upload is admitted beside a trial. It must not be interrupted because of that trial, again and again.
+func TestTrialSharesASlowLinkWithoutWaste(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, link := newSlowBucket(t, 20_000)
+		b.s3.Script(fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{}), Times: 1})
+		data := fakes3.Pattern(3_000_000)
+		var uploads sync.WaitGroup
+		uploads.Go(func() { b.putUntilSuccess(t, "trial", data) })
+		for b.count("multipart_part 0") == 0 {
+			time.Sleep(time.Second)
+		}
+		time.Sleep(5 * time.Second)
+		before := link.Sent()
+		b.putUntilSuccess(t, "other", data)
+		uploads.Wait()
+		if sent := link.Sent() - before; sent > 6_600_000 {
+			t.Errorf("%d bytes were sent for 6 MB", sent)
+		}
+	})
+}
