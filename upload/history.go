@@ -239,7 +239,7 @@ listing:
 // window of manifest m (docs/reference/formats.md 7.6). It is safe to call twice.
 func (h History) MarkResumed(ctx context.Context, m *Manifest) error {
 	key := fmt.Sprintf("%sresume/%010d.json", sinkapi.MetadataRoot(h.Prefix, m.Tenant, m.Queue), m.K)
-	marker := NewSidecar(StageOptions{Client: h.Client}, key, "application/json")
+	marker := NewSidecar(StageOptions{Client: h.Client.ForMetadata()}, key, "application/json")
 	defer marker.Abort()
 	if err := marker.Write(ctx, fmt.Appendf(nil, `{"k":%d,"tEnd":%d}`, m.K, m.End)); err != nil {
 		return err

@@ -12,6 +12,7 @@ type manifestWriter struct {
 
 // newManifestWriter starts the manifest m under its key. It sends nothing.
 func newManifestWriter(o StageOptions, key string, m *Manifest) *manifestWriter {
+	o.Client = o.Client.ForMetadata()
 	return &manifestWriter{sidecar: NewSidecar(o, key, "application/json"), first: true, buf: m.appendHead(nil)}
 }
 

@@ -46,7 +46,7 @@ func (h History) MarkHour(ctx context.Context, hour record.Micros, records int64
 	if err != nil {
 		return err
 	}
-	return h.Client.Put(ctx, key, "application/json", text)
+	return h.Client.ForMetadata().Put(ctx, key, "application/json", text)
 }
 
 // Manifest returns the manifest of window k without its objects and lost ranges. It returns nil if

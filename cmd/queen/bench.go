@@ -18,6 +18,7 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/node"
+	"queen/internal/sink"
 	"queen/upload/s3client"
 )
 
@@ -211,20 +212,20 @@ func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench
 	return err
 }
 
-func scratchLocation(sink *config.Sink) string {
-	return fmt.Sprintf("s3://%s/%s/", sink.Bucket, sink.Prefix)
+func scratchLocation(s *config.Sink) string {
+	return fmt.Sprintf("s3://%s/%s/", s.Bucket, s.Prefix)
 }
 
 // deleteScratch deletes the objects of a benchmark, even if ctx has ended. A failure is only a
 // warning, because a sink's credentials often lack the permission to list or delete.
-func deleteScratch(ctx context.Context, cmd *cobra.Command, sink *config.Sink) {
+func deleteScratch(ctx context.Context, cmd *cobra.Command, s *config.Sink) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
-	location := scratchLocation(sink)
-	client, err := s3client.New(node.BucketOptions(sink))
+	location := scratchLocation(s)
+	client, err := s3client.New(sink.BucketOptions(s))
 	if err == nil {
 		defer client.Close()
-		err = bench.DeleteObjects(ctx, client, sink.Prefix)
+		err = bench.DeleteObjects(ctx, client, s.Prefix)
 	}
 	if err != nil {
 		warnf(cmd, "the benchmark's objects are left under %s, and you can delete all of them: %v", location, err)

@@ -464,13 +464,13 @@ func TestSettingsAreEffectiveAndMasked(t *testing.T) {
 		"QUEEN_TLS_KEY=-----BEGIN PRIVATE KEY----- hunter2", "JWT_SECRET_FILE="+writeFile(t, "hunter2"))
 	for _, name := range []string{
 		"QUEEN_S3_SECRET_KEY", "QUEEN_S3_SESSION_TOKEN", "QUEEN_RAFT_TOKEN", "QUEEN_ENCRYPTION_KEY",
-		"QUEEN_PROXY_CP_TOKEN",
+		"QUEEN_PROXY_CP_TOKEN", "QUEEN_S3_EXTERNAL_ID",
 	} {
 		sh = sh.with(name + "=hunter2")
 	}
 	for _, line := range []string{"settings", "settings --json"} {
 		if stdout, stderr := sh.run(exitConfig, "", line); strings.Contains(stdout+stderr, "hunter2") ||
-			strings.Count(stdout, "***") != 9 {
+			strings.Count(stdout, "***") != 10 {
 			t.Error(stdout, stderr)
 		}
 	}

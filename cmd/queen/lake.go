@@ -18,7 +18,7 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/lake"
-	"queen/internal/node"
+	"queen/internal/sink"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
@@ -412,7 +412,8 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 	if !remote {
 		env = []string{"QUEEN_S3_BUCKET=none", "QUEEN_S3_ENDPOINT=http://localhost", "QUEEN_S3_REGION=none",
 			"QUEEN_S3_ACCESS_KEY=none", "QUEEN_S3_SECRET_KEY=none",
-			"QUEEN_S3_ACCESS_KEY_FILE=", "QUEEN_S3_SECRET_KEY_FILE=", "QUEEN_S3_SESSION_TOKEN_FILE="}
+			"QUEEN_S3_ACCESS_KEY_FILE=", "QUEEN_S3_SECRET_KEY_FILE=", "QUEEN_S3_SESSION_TOKEN_FILE=",
+			"QUEEN_S3_EXTERNAL_ID_FILE="}
 	}
 	if prefix != "" {
 		env = append(env, "QUEEN_S3_PREFIX="+prefix)
@@ -430,7 +431,7 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 		l.location.Dir, err = filepath.Abs(l.target)
 		return l, err
 	}
-	client, err := s3client.New(node.BucketOptions(c.Sink))
+	client, err := s3client.New(sink.BucketOptions(c.Sink))
 	if err != nil {
 		return nil, exitError{code: exitConfig, err: fmt.Errorf("%s: %w", l.target, err)}
 	}

@@ -110,6 +110,11 @@ type Sink struct {
 	PathStyle                        bool
 	SSE, SSEKMSKeyID                 string
 
+	// These are never set for a tenant's sink.
+	RoleARN                          string
+	ExternalID                       secret.String
+	ExpectedOwner, StorageClass, ACL string
+
 	Format, Compression, ParquetCodec, Layout, Align, Start string
 	CompressionLevel                                        int // 0 = the codec's default
 	Iceberg, HourMarkers                                    bool

@@ -153,6 +153,18 @@ func TestEverySetting(t *testing.T) {
 			"KMS":    func(c *Config) { c.Sink.SSE = "aws:kms" },
 		},
 		"QUEEN_S3_SSE_KMS_KEY_ID": {"key-1": func(c *Config) { c.Sink.SSE, c.Sink.SSEKMSKeyID = "aws:kms", "key-1" }},
+		"QUEEN_S3_ROLE_ARN": {
+			testRole:                  func(c *Config) { c.Sink.RoleARN = testRole },
+			"arn:aws:iam:::role/ceph": func(c *Config) { c.Sink.RoleARN = "arn:aws:iam:::role/ceph" },
+		},
+		"QUEEN_S3_EXTERNAL_ID": {}, // needs a role; see aws_test.go
+		"QUEEN_S3_EXPECTED_BUCKET_OWNER": {
+			"012345678901": func(c *Config) { c.Sink.ExpectedOwner = "012345678901" }},
+		"QUEEN_S3_STORAGE_CLASS": {
+			"glacier_ir": func(c *Config) { c.Sink.StorageClass = "GLACIER_IR" },
+			"hdd.Pool-2": func(c *Config) { c.Sink.StorageClass = "hdd.Pool-2" },
+		},
+		"QUEEN_S3_ACL": {"Bucket-Owner-Read": func(c *Config) { c.Sink.ACL = "bucket-owner-read" }},
 		"QUEEN_S3_SINK": {
 			"a.B_c-9":               func(c *Config) { c.Sink.Name = "a.B_c-9" },
 			strings.Repeat("s", 64): func(c *Config) { c.Sink.Name = strings.Repeat("s", 64) },
@@ -302,6 +314,8 @@ func TestEveryFieldIsFilled(t *testing.T) {
 		"QUEEN_S3_COMPRESSION_LEVEL=3", "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true",
 		"QUEEN_S3_ICEBERG_COMPACT=true", "QUEEN_S3_HOUR_MARKERS=true", "QUEEN_S3_QUEUES=a,b.*",
 		"QUEEN_S3_GLUE_DATABASE=db", "QUEEN_S3_GLUE_ENDPOINT=http://glue",
+		"QUEEN_S3_ROLE_ARN="+testRole, "QUEEN_S3_EXTERNAL_ID=id", "QUEEN_S3_EXPECTED_BUCKET_OWNER=123456789012",
+		"QUEEN_S3_STORAGE_CLASS=STANDARD", "QUEEN_S3_ACL=private",
 		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true",
 		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1", "QUEEN_PROXY_EMBEDDED=true",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca",

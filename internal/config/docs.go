@@ -129,6 +129,9 @@ func (s *Setting) purposeText() string {
 	if field := s.Field(); field != "" {
 		text += ". For a tenant: `" + field + "`"
 	}
+	if s.NotForTenants {
+		text += ". Not for tenants"
+	}
 	return strings.ReplaceAll(text, "|", "\\|")
 }
 

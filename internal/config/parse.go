@@ -64,7 +64,8 @@ func BucketFromEnv(environ []string) (Config, error) {
 	l.readFiles(PerSink)
 	for _, s := range targetSettings() {
 		switch s.Env {
-		case "QUEEN_S3_QUEUES", "QUEEN_S3_SINK", "QUEEN_S3_SSE", "QUEEN_S3_SSE_KMS_KEY_ID":
+		case "QUEEN_S3_QUEUES", "QUEEN_S3_SINK", "QUEEN_S3_SSE", "QUEEN_S3_SSE_KMS_KEY_ID",
+			"QUEEN_S3_STORAGE_CLASS", "QUEEN_S3_ACL":
 			continue // only for writing
 		}
 		l.loadSetting(&s)

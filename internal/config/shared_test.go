@@ -21,6 +21,9 @@ func TestSharedValuesDifferOnlyIfTheEffectDoes(t *testing.T) {
 	for _, c := range []struct{ a, b, want string }{
 		{a: "QUEEN_S3_FORMAT=parquet", want: "QUEEN_S3_FORMAT=parquet"},
 		{a: "QUEEN_S3_SSE=kms", want: "QUEEN_S3_SSE=aws:kms"},
+		{a: "QUEEN_S3_STORAGE_CLASS=onezone_ia", want: "QUEEN_S3_STORAGE_CLASS=ONEZONE_IA"},
+		{a: "QUEEN_S3_ACL=private", want: "QUEEN_S3_ACL=private"},
+		{a: "QUEEN_S3_EXPECTED_BUCKET_OWNER=123456789012", want: "QUEEN_S3_EXPECTED_BUCKET_OWNER=123456789012"},
 		{a: "QUEEN_S3_TARGET_MB=64", want: "QUEEN_S3_TARGET_MB=64"},
 		{a: "QUEEN_MAX_CLOCK_JUMP_DAYS=2", want: "QUEEN_MAX_CLOCK_JUMP_DAYS=2"},
 		{a: "QUEEN_S3_QUEUES=b,a*,!ab", b: "QUEEN_S3_QUEUES=b,a*", want: "QUEEN_S3_QUEUES=!ab,a*,b"},
@@ -36,6 +39,7 @@ func TestSharedValuesDifferOnlyIfTheEffectDoes(t *testing.T) {
 		{a: "QUEEN_PROXY_S3_ALLOW=S3.example,10.0.0.1", b: "QUEEN_PROXY_S3_ALLOW=10.0.0.1/32,s3.example"},
 		{a: "QUEEN_ENCRYPTION_KEY=" + encryptionKey, b: "QUEEN_ENCRYPTION_KEY=" + strings.ToUpper(encryptionKey)},
 		{a: "PORT=1 QUEEN_RAFT_NODE_ID=2 QUEEN_S3_ACCESS_KEY=k QUEEN_S3_SECRET_KEY=s QUEEN_S3_MEMORY_MB=9"},
+		{a: "QUEEN_S3_ROLE_ARN=" + testRole + " QUEEN_S3_EXTERNAL_ID=id"},
 		{a: "QUEEN_S3_EMBEDDED=false QUEEN_S3_FORMAT=parquet"},
 		{a: "JWT_ENABLED=false JWT_ISSUER=x", want: "JWT_ENABLED=false"},
 		{a: "QUEEN_PROXY_EMBEDDED=false QUEEN_PROXY_CP_TOKEN=t", want: "QUEEN_PROXY_EMBEDDED=false"},

@@ -54,6 +54,8 @@ type Setting struct {
 	// Purpose begins with a phrase that errors quote: a singular noun phrase that completes "It is",
 	// or for a Boolean a clause that begins with "whether". Remarks for the docs may follow after "; ".
 	Purpose string
+	// NotForTenants marks a PerSink setting that only the sink of the environment can have.
+	NotForTenants bool
 
 	field func(*Config) any // returns a pointer to the target field
 	// parse, if set, is used instead of field, for a value that needs custom parsing.
@@ -338,7 +340,7 @@ func processSettings() []Setting {
 }
 
 func targetSettings() []Setting {
-	return []Setting{
+	return append([]Setting{
 		{
 			Env: "QUEEN_S3_QUEUES", Scope: PerSink, Shared: true, Required: true,
 			Purpose: "the list of queues to mirror, such as `orders,events`, or `*` for all queues; the list may " +
@@ -414,7 +416,7 @@ func targetSettings() []Setting {
 			Purpose: "the name of this sink; it scopes the KV documents and is what retentionSinkHold refers to",
 			parse:   parseSinkName,
 		},
-	}
+	}, awsSettings()...)
 }
 
 func outputSettings() []Setting {

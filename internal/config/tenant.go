@@ -32,7 +32,7 @@ func fieldName(env string) string {
 // Field returns the setting's name in a tenant's document, or "" if a tenant cannot set it. Secrets
 // have no field, because a document is stored and shown in plain text.
 func (s *Setting) Field() string {
-	if s.Scope != PerSink {
+	if s.Scope != PerSink || s.NotForTenants {
 		return ""
 	}
 	if s.field != nil {
@@ -139,6 +139,8 @@ func settingOfField(name string) (*Setting, error) {
 			return &s, nil
 		case field != "":
 			known = append(known, field)
+		case s.NotForTenants && fieldName(s.Env) == name:
+			return nil, fmt.Errorf("%s is not available to tenants: remove it", name)
 		case (s.Scope == Node || s.Scope == Process) && fieldName(s.Env) == name:
 			return nil, fmt.Errorf("%s is shared by all sinks of a node: set %s in its environment", name, s.Env)
 		}

@@ -137,7 +137,7 @@ func CheckBucket(ctx context.Context, s *config.Sink) error {
 }
 
 func newCheckClient(s *config.Sink) (*s3client.Client, error) {
-	opts := BucketOptions(s)
+	opts := sink.BucketOptions(s)
 	opts.Attempts = 1
 	opts.ResponseTimeout = bucketCheckTimeout
 	return s3client.New(opts)
@@ -208,20 +208,4 @@ func checkDir(dir string, reserve int64) error {
 			"free disk space, or lower QUEEN_DISK_RESERVE_MB", dir, usage.AvailBytes>>20, wanted>>20)
 	}
 	return nil
-}
-
-// BucketOptions returns the options for a client of a sink's bucket.
-func BucketOptions(s *config.Sink) s3client.Options {
-	return s3client.Options{
-		Endpoint:              s.Endpoint,
-		Region:                s.Region,
-		Bucket:                s.Bucket,
-		AccessKey:             s.AccessKey,
-		SecretKey:             s.SecretKey,
-		SessionToken:          s.SessionToken,
-		UseDefaultCredentials: s.Ambient,
-		PathStyle:             s.PathStyle,
-		SSE:                   s.SSE,
-		KMSKeyID:              s.SSEKMSKeyID,
-	}
 }

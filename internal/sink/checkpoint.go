@@ -66,7 +66,9 @@ func (c checkpointer) write(ctx context.Context, w commit.CommittedWindow) (int,
 		return 0, err
 	}
 	key := upload.CheckpointKey(w.Intent.Prefix, c.out.cfg.Tenant, c.out.name, w.Pointer.K)
-	object := upload.NewSidecar(c.out.uploadOptions(), key, encode.CheckpointType)
+	options := c.out.uploadOptions()
+	options.Client = options.Client.ForMetadata()
+	object := upload.NewSidecar(options, key, encode.CheckpointType)
 	defer object.Abort()
 	writer := writerFunc(func(p []byte) (int, error) { return len(p), object.Write(ctx, p) })
 	if err := c.out.shared.formats.Checkpoint(writer, w.Pointer.K, w.Pointer.End, positions); err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"queen/commit"
 	"queen/encode"
+	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/stages"
 	"queen/stages/record"
@@ -77,38 +78,48 @@ func newOutput(
 		tableMemory: semaphore.NewWeighted(tableShare(cfg.MemoryBytes)),
 		newWindows:  semaphore.NewWeighted(maxNewWaiters),
 	}
-	var policy *s3client.EndpointPolicy
-	if cfg.Tenant != record.DefaultTenant {
-		policy = &opts.TenantPolicy
-	}
 	o.bucket = &bucketMonitor{env: env, reporter: reporter, requested: make(chan struct{}, 1)}
+	client := BucketOptions(cfg)
+	if cfg.Tenant != record.DefaultTenant {
+		client.Policy = &opts.TenantPolicy
+	}
+	client.Dial = opts.Dial
+	client.MaxConns = opts.MaxConns
+	client.Random = env.random
+	client.Contended = contended
+	client.AbortTimeout = o.abortTimeout
+	client.Observe = func(op s3client.Op, code int) { reporter.CountRequest(string(op), code) }
+	client.OnAttempt = o.bucket.watchAttempt
 	var err error
-	o.client, err = s3client.New(s3client.Options{
-		Endpoint:              cfg.Endpoint,
-		Region:                cfg.Region,
-		Bucket:                cfg.Bucket,
-		AccessKey:             cfg.AccessKey,
-		SecretKey:             cfg.SecretKey,
-		SessionToken:          cfg.SessionToken,
-		UseDefaultCredentials: cfg.Ambient,
-		PathStyle:             cfg.PathStyle,
-		SSE:                   cfg.SSE,
-		KMSKeyID:              cfg.SSEKMSKeyID,
-		Dial:                  opts.Dial,
-		Policy:                policy,
-		MaxConns:              opts.MaxConns,
-		Random:                env.random,
-		Contended:             contended,
-		AbortTimeout:          o.abortTimeout,
-		Observe:               func(op s3client.Op, code int) { reporter.CountRequest(string(op), code) },
-		OnAttempt:             o.bucket.watchAttempt,
-	})
+	o.client, err = s3client.New(client)
 	if err != nil {
 		return nil, err
 	}
 	o.bucket.client = o.client.ForProbes()
 	o.bucket.link = o.client.Link
 	return o, nil
+}
+
+// BucketOptions returns the options for a client of a sink's bucket. The sink and all commands build
+// their clients from it, so that a setting applies to each of them.
+func BucketOptions(s *config.Sink) s3client.Options {
+	return s3client.Options{
+		Endpoint:              s.Endpoint,
+		Region:                s.Region,
+		Bucket:                s.Bucket,
+		AccessKey:             s.AccessKey,
+		SecretKey:             s.SecretKey,
+		SessionToken:          s.SessionToken,
+		UseDefaultCredentials: s.Ambient,
+		RoleARN:               s.RoleARN,
+		ExternalID:            s.ExternalID,
+		PathStyle:             s.PathStyle,
+		ExpectedOwner:         s.ExpectedOwner,
+		SSE:                   s.SSE,
+		KMSKeyID:              s.SSEKMSKeyID,
+		StorageClass:          s.StorageClass,
+		ACL:                   s.ACL,
+	}
 }
 
 // abortTimeout limits the request that aborts a failed multipart upload.

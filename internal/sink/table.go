@@ -431,7 +431,7 @@ func (l tableLake) Get(ctx context.Context, key string, limit int64) ([]byte, bo
 }
 
 func (l tableLake) Put(ctx context.Context, key, contentType string, data []byte) error {
-	return l.history.Client.Put(ctx, key, contentType, data)
+	return l.history.Client.ForMetadata().Put(ctx, key, contentType, data)
 }
 
 func (l tableLake) ListKeys(ctx context.Context, prefix string) iter.Seq2[string, error] {

@@ -70,10 +70,19 @@ type Options struct {
 	// chain's credentials belong to the operator, so never use them for a bucket that somebody else
 	// configures.
 	UseDefaultCredentials bool
-	PathStyle             bool // put the bucket in the URL path instead of the host name
+	// RoleARN, if set, is an IAM role to assume. The credentials above then sign only the requests to STS.
+	RoleARN    string
+	ExternalID Secret // sent to STS with RoleARN, if set
+
+	PathStyle bool // put the bucket in the URL path instead of the host name
+	// ExpectedOwner, if set, is an AWS account ID. AWS rejects every request if another account owns the bucket.
+	ExpectedOwner string
 
 	SSE      string // "", AES256 or aws:kms
 	KMSKeyID string // with aws:kms
+
+	StorageClass string // of new objects; "" is the store's default. See also ForMetadata
+	ACL          string // the canned ACL of new objects; "" sends none
 
 	// Dial opens connections. The default has a timeout of 5 s. HTTP_PROXY, HTTPS_PROXY and
 	// AWS_CA_BUNDLE apply only if Dial is nil.
@@ -161,7 +170,7 @@ func New(o Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{opts: o, creds: o.newCredentialSource(), partsNeedMD5: new(atomic.Bool)}
+	c := &Client{opts: o, creds: o.newCredentialSource(transport), partsNeedMD5: new(atomic.Bool)}
 	c.connect(transport)
 	return c, nil
 }
@@ -209,7 +218,7 @@ func (c *Client) connect(transport *http.Transport) {
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 		ContinueHeaderThresholdBytes: -1, // no Expect header: several gateways mishandle it
-		APIOptions:                   apiOptions(),
+		APIOptions:                   o.apiOptions(),
 
 		DisableLogOutputChecksumValidationSkipped: true,
 	})
@@ -222,6 +231,15 @@ func (c *Client) connect(transport *http.Transport) {
 func (c *Client) WithPermit(permit func() error) *Client {
 	clone := *c
 	clone.permit = permit
+	return &clone
+}
+
+// ForMetadata returns a copy of the client that writes in the store's default storage class. Metadata
+// objects are small, often read and soon replaced. A class such as STANDARD_IA charges for each read,
+// and for at least 128 KB and 30 days per object.
+func (c *Client) ForMetadata() *Client {
+	clone := *c
+	clone.opts.StorageClass = ""
 	return &clone
 }
 

@@ -29,7 +29,8 @@ import (
 // identity token, the shared files (static keys, a role, a credential_process), the container
 // endpoint and the instance profile. Temporary credentials are refreshed a minute before they
 // expire. When the store rejects the credentials, the whole chain is reloaded, because keys in a
-// file are rotated without an expiry date.
+// file are rotated without an expiry date. With Options.RoleARN, either kind of credentials is used to
+// assume that role (see assumedRole).
 type credentialSource struct {
 	load func(ctx context.Context) (aws.CredentialsProvider, error) // nil for static credentials
 
@@ -53,6 +54,9 @@ type credentialsError struct{ err error }
 
 func (e *credentialsError) Error() string {
 	text := e.err.Error()
+	if errors.As(e.err, new(*roleError)) {
+		return text
+	}
 	// The SDK quotes the output of a credential_process, which contains the secret key.
 	if strings.Contains(text, "parse failed of process output") {
 		text = "the output of credential_process is not valid JSON in the expected format"
@@ -63,14 +67,14 @@ func (e *credentialsError) Error() string {
 
 func (e *credentialsError) Unwrap() error { return e.err }
 
-func (o *Options) newCredentialSource() *credentialSource {
+func (o *Options) newCredentialSource(transport *http.Transport) *credentialSource {
+	var static aws.CredentialsProvider // nil selects the default chain
 	if !o.UseDefaultCredentials {
-		return &credentialSource{
-			provider: credentials.NewStaticCredentialsProvider(o.AccessKey, string(o.SecretKey),
-				string(o.SessionToken)),
+		static = credentials.NewStaticCredentialsProvider(o.AccessKey, string(o.SecretKey), string(o.SessionToken))
+		if o.RoleARN == "" {
+			return &credentialSource{provider: static}
 		}
 	}
-	region := o.Region
 	load := func(ctx context.Context) (aws.CredentialsProvider, error) {
 		// Connections are not kept, since this runs about once an hour. The SDK adds AWS_CA_BUNDLE.
 		client := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
@@ -79,7 +83,8 @@ func (o *Options) newCredentialSource() *credentialSource {
 			t.DisableKeepAlives = true
 		})
 		c, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client),
-			awsconfig.WithDefaultRegion(region),
+			awsconfig.WithDefaultRegion(o.Region),
+			awsconfig.WithCredentialsProvider(static),
 			awsconfig.WithLogger(logging.Nop{}), // the default writes to stderr, which may block
 			awsconfig.WithWebIdentityRoleCredentialOptions(func(o *stscreds.WebIdentityRoleOptions) {
 				o.TokenRetriever = trimmedIdentityToken{next: o.TokenRetriever}
@@ -96,12 +101,15 @@ func (o *Options) newCredentialSource() *credentialSource {
 			awsconfig.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) {
 				o.ExpiryWindow = expiryWindow
 			}))
+		if err == nil && o.RoleARN != "" {
+			return o.assumeRole(c, transport), nil
+		}
 		return c.Credentials, err
 	}
 	return &credentialSource{load: load, renewing: semaphore.NewWeighted(1)}
 }
 
-// SetKeys replaces the keys of a client that does not use the default credentials. A request in
+// SetKeys replaces the keys of a client that has neither a role nor the default credentials. A request in
 // flight that is rejected for its old keys is retried with the new keys.
 func (c *Client) SetKeys(accessKey string, secretKey Secret) {
 	c.creds.mu.Lock()

@@ -130,6 +130,10 @@ func (c *Client) nonS3Hint(e *Error) string {
 
 // transportHint returns the hint for a request without a response.
 func (c *Client) transportHint(e *Error) string {
+	if role, ok := errors.AsType[*roleError](e.Err); ok {
+		e.Cause = CauseCredentials
+		return role.advice
+	}
 	text := e.Err.Error()
 	op, _ := errors.AsType[*net.OpError](e.Err)
 	dns, _ := errors.AsType[*net.DNSError](e.Err)

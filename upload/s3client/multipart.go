@@ -27,7 +27,7 @@ const MaxAbortTimeout = 10 * time.Second
 // errNoETag is returned for a successful write whose response lacks an ETag.
 var errNoETag = errors.New("the response has no ETag")
 
-// CreateMultipart starts a multipart upload. Server-side encryption is set here, not on the parts.
+// CreateMultipart starts a multipart upload. Encryption, storage class and ACL are set here, not on the parts.
 //
 // An upload can be aborted only by its id. So a request that is in flight when ctx ends gets a
 // quarter of the abort timeout, and at most a second, to return that id.
@@ -40,7 +40,9 @@ func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (
 			Key:                  aws.String(key),
 			ContentType:          aws.String(contentType),
 			ServerSideEncryption: types.ServerSideEncryption(c.opts.SSE),
-			SSEKMSKeyId:          c.kmsKey(),
+			SSEKMSKeyId:          optional(c.opts.KMSKeyID),
+			StorageClass:         types.StorageClass(c.opts.StorageClass),
+			ACL:                  types.ObjectCannedACL(c.opts.ACL),
 		})
 		if err != nil {
 			return err

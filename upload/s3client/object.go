@@ -47,7 +47,9 @@ func (c *Client) PutChunks(ctx context.Context, key, contentType string, chunks 
 			ContentType:          aws.String(contentType),
 			ContentMD5:           aws.String(sums.MD5),
 			ServerSideEncryption: types.ServerSideEncryption(c.opts.SSE),
-			SSEKMSKeyId:          c.kmsKey(),
+			SSEKMSKeyId:          optional(c.opts.KMSKeyID),
+			StorageClass:         types.StorageClass(c.opts.StorageClass),
+			ACL:                  types.ObjectCannedACL(c.opts.ACL),
 		}, withPayloadHash(sums.SHA256))
 		if err == nil && aws.ToString(out.ETag) == "" {
 			// Stores always return an ETag, so this response came from something else.
@@ -61,11 +63,12 @@ func (c *Client) PutChunks(ctx context.Context, key, contentType string, chunks 
 	return err
 }
 
-func (c *Client) kmsKey() *string {
-	if c.opts.KMSKeyID == "" {
+// optional returns nil for "", so that the SDK leaves the value out.
+func optional(value string) *string {
+	if value == "" {
 		return nil
 	}
-	return aws.String(c.opts.KMSKeyID)
+	return &value
 }
 
 // Get reads an object of at most limit bytes into memory. A missing object is not an error.

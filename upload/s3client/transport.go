@@ -126,9 +126,9 @@ type errorReader struct{ err error }
 
 func (r errorReader) Read([]byte) (int, error) { return 0, r.err }
 
-// apiOptions adapts the SDK's requests to stores other than AWS.
-func apiOptions() []func(*middleware.Stack) error {
-	return []func(*middleware.Stack) error{
+// apiOptions returns the changes that apply to every request of the SDK.
+func (o *Options) apiOptions() []func(*middleware.Stack) error {
+	changes := []func(*middleware.Stack) error{
 		// Some front ends rewrite Accept-Encoding, which breaks the signature. Removing the header
 		// is safe because the transport does not request compression either.
 		func(s *middleware.Stack) error {
@@ -141,6 +141,10 @@ func apiOptions() []func(*middleware.Stack) error {
 				}), "Signing", middleware.Before)
 		},
 	}
+	if o.ExpectedOwner != "" {
+		changes = append(changes, smithyhttp.SetHeaderValue("X-Amz-Expected-Bucket-Owner", o.ExpectedOwner))
+	}
+	return changes
 }
 
 // withPayloadHash makes the SDK send and sign sha256Hex as the hash of the request's body, even

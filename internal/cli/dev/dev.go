@@ -174,6 +174,9 @@ func (e *Environment) rejectUnsupported(locations []string) error {
 	c := e.config
 	reject("QUEEN_S3_EMBEDDED", c.Sink == nil)
 	reject("QUEEN_S3_SSE", true)
+	reject("QUEEN_S3_ROLE_ARN", true)
+	reject("QUEEN_S3_EXTERNAL_ID", true)
+	reject("QUEEN_S3_EXTERNAL_ID_FILE", true)
 	reject("QUEEN_S3_GLUE_DATABASE", true)
 	reject("QUEEN_RAFT_PEERS", true)
 	reject("QUEEN_RAFT_JOIN", c.Cluster != nil)

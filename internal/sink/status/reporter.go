@@ -163,6 +163,8 @@ func (r *Reporter) Starting() {
 		Strs("queues", c.Spec().Selectors()).Str("partitions", "discovery").
 		Str("s3", c.Endpoint).Str("bucket", c.Bucket).Str("prefix", c.Prefix).Str("region", c.Region).
 		Str("addressing", addressing).Str("credentials", credentials).Str("sse", sse).
+		Str("role", c.RoleARN).Str("expected_owner", c.ExpectedOwner).
+		Str("storage_class", c.StorageClass).Str("acl", c.ACL).
 		Str("format", c.Format).Str("compression", c.Codec()).Str("layout", c.Layout).Str("align", c.Align).
 		Int64("target_mb", c.TargetBytes>>20).Int64("max_window_ms", c.MaxWindow.Milliseconds()).
 		Str("start", c.Start).Int("checkpoint_every", c.CheckpointEvery).
