@@ -49,6 +49,7 @@ type Client struct {
 	uplink    *uplink
 	early     chan struct{} // semaphore; see WithEarly
 	permit    func() error  // see WithPermit; may be nil
+	urgent    bool          // see Put
 
 	partsNeedMD5 *atomic.Bool // see UploadPart
 	wakeups      *broadcast   // see RetryNow

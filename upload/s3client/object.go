@@ -19,11 +19,14 @@ import (
 )
 
 // Put writes one object, as PutChunks does. Content-MD5 lets the store reject a body that was corrupted
-// in transit. Put is for small objects, such as the metadata of a table.
+// in transit. Put is for small objects, such as the metadata of a table. So on a slow link,
+// it is sent before the uploads that are waiting.
 func (c *Client) Put(ctx context.Context, key, contentType string, data []byte) error {
 	sha := sha256.Sum256(data)
 	sum := md5.Sum(data)
-	return c.PutChunks(ctx, key, contentType, [][]byte{data}, Digests{
+	clone := *c
+	clone.urgent = true
+	return clone.PutChunks(ctx, key, contentType, [][]byte{data}, Digests{
 		SHA256: hex.EncodeToString(sha[:]),
 		MD5:    base64.StdEncoding.EncodeToString(sum[:]),
 	})

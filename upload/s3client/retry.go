@@ -158,7 +158,7 @@ func (c *Client) attemptOnce(
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	body := newChunkReader(chunks)
-	t := &transfer{op: op, key: key, size: body.size, interrupt: cancel}
+	t := &transfer{op: op, key: key, size: body.size, urgent: c.urgent, interrupt: cancel}
 	if op != OpMultipartAbort { // aborts free the store's resources, so they are not limited
 		done, err := c.admit(ctx, t)
 		if errors.Is(err, errNeedsParts) {

@@ -79,6 +79,7 @@ type transfer struct {
 	op        Op
 	key       string
 	size      int64
+	urgent    bool // goes before the waiting transfers that are not urgent
 	interrupt context.CancelCauseFunc
 	sent      atomic.Int64
 
@@ -149,6 +150,12 @@ func (l *uplink) acquire(ctx context.Context, t *transfer, early bool) error {
 		l.activate(t)
 	case suspect:
 		l.suspects = append(l.suspects, t)
+	case t.urgent:
+		firstOther := slices.IndexFunc(l.waiting, func(other *transfer) bool { return !other.urgent })
+		if firstOther < 0 {
+			firstOther = len(l.waiting)
+		}
+		l.waiting = slices.Insert(l.waiting, firstOther, t)
 	default:
 		l.waiting = append(l.waiting, t)
 	}

@@ -53,6 +53,23 @@ func TestLargePutOnASlowLinkIsSentInParts(t *testing.T) {
 	})
 }
 
+// A version of a table takes several PUTs in a row, and each would otherwise wait for the whole backlog.
+func TestMetadataPassesTheUploadsThatWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, _ := newSlowBucket(t, 20_000)
+		ctx, cancel := context.WithCancel(t.Context())
+		var backlog sync.WaitGroup
+		defer backlog.Wait()
+		defer cancel()
+		part := fakes3.Pattern(500_000)
+		for range 20 {
+			backlog.Go(func() { _ = b.putInParts(ctx, "window", "text/plain", [][]byte{part}) })
+		}
+		time.Sleep(3 * time.Minute)
+		checkDuration(t, 0, time.Minute, func() { b.putUntilSuccess(t, "metadata", fakes3.Pattern(50_000)) })
+	})
+}
+
 // Neither request ever stops making progress.
 func TestRequestsThatPublishKeepTheirDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
