@@ -37,20 +37,20 @@ func TestChangeFromJSONLToIcebergHidesNoRecords(t *testing.T) {
 func TestLifecycleRulesMatchTheOption(t *testing.T) {
 	t.Parallel()
 	l := startLake(t, "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true")
-	l.expect(exitFailed, "lake lifecycle s3://lake", "no queue has the option sinkTableDays")
+	l.expect(exitOK, "lake lifecycle s3://lake --margin-days 1", "DaysAfterInitiation") // no margin is needed yet
 	l.expect(exitFailed, "queue create a/b sinkTableDays=0", "sinkTableDays")
 	l.expect(exitOK, "queue create a/b sinkTableDays=30")
 	l.run(exitOK, "1", "push a/b")
 	l.run(exitOK, "1", "push a/b2")
 	l.expect(exitOK, "lake wait --through 0s")
 	l.expect(exitOK, "queue describe a/b2", "sinkTableDays all days")
-	l.expect(exitFailed, "lake lifecycle s3://other", `no sink publishes Iceberg tables in bucket "other"`)
+	l.expect(exitFailed, "lake lifecycle s3://other", `no sink writes to bucket "other"`)
 	l.expect(exitUsage, "lake lifecycle s3://lake/queen", "is not s3://BUCKET")
 	l.expect(exitUsage, "lake lifecycle s3://lake --margin-days 0", "--margin-days is 0")
 	l.expect(exitUsage, "lake lifecycle s3://lake --margin-days 1", "snapshots for 24 hours", "at least 2")
 	l.expect(exitUsage, "lake lifecycle s3://lake --merge "+writeFile(t, ""), "leave out --merge")
 
-	text, warning := l.run(exitOK, "", "lake lifecycle s3://lake")
+	text, warning := l.run(exitOK, "", "lake lifecycle s3://lake --upload-days 0")
 	var printed struct{ Rules []lifecycleRule }
 	if err := json.Unmarshal([]byte(text), &printed); err != nil || !strings.Contains(warning, "removes all other") {
 		t.Fatal(err, text, warning)
@@ -68,16 +68,16 @@ func TestLifecycleRulesMatchTheOption(t *testing.T) {
 		t.Errorf("the rules expire %q", expiring)
 	}
 
-	const uploads = `{"ID":"uploads","AbortIncompleteMultipartUpload":{"DaysAfterInitiation":7}},`
+	const uploads = `{"ID":"uploads","AbortIncompleteMultipartUpload":{"DaysAfterInitiation":3}},`
 	merge := "lake lifecycle s3://lake --merge " + writeFile(t, strings.Replace(text, "[", "["+uploads, 1))
 	l.expect(exitOK, "queue configure a/b sinkTableDays=90", "sinkTableDays was 30", "replace the rule")
 	text, _ = l.run(exitOK, "", merge)
 	if strings.Count(text, `"Days"`) != 2 || strings.Count(text, `"Days": 96`) != 2 ||
-		!strings.Contains(text, `"DaysAfterInitiation": 7`) {
+		!strings.Contains(text, `"DaysAfterInitiation": 3`) {
 		t.Errorf("after raising the option: %s", text)
 	}
 	l.expect(exitOK, "queue configure a/b sinkTableDays=", "sinkTableDays was 90")
-	if text, _ = l.run(exitOK, "", merge); strings.Count(text, `"ID"`) != 1 {
+	if text, _ = l.run(exitOK, "", merge); strings.Count(text, `"ID"`) != 2 {
 		t.Errorf("after removing the option: %s", text)
 	}
 
@@ -85,6 +85,19 @@ func TestLifecycleRulesMatchTheOption(t *testing.T) {
 	l.store.Script(fakes3.Rule{Op: "get", Key: "version-hint.text", Status: 403, Code: "AccessDenied"})
 	l.expect(exitOK, "queue configure a/b2 sinkTableDays=1")
 	l.expect(exitFailed, merge, `the table of queue "a/b2" has not dropped its old days yet`)
+}
+
+func TestLifecycleRemovesIncompleteUploadsOfEveryLake(t *testing.T) {
+	t.Parallel()
+	l := startLake(t)
+	l.expect(exitOK, "lake lifecycle", "removes all other rules", `"Filter": { "Prefix": "queen/" }, `+
+		`"AbortIncompleteMultipartUpload": { "DaysAfterInitiation": 7 } } ]`)
+	l.expect(exitFailed, "lake lifecycle --upload-days 0", "no rule is left")
+	text, _ := l.run(exitOK, "", "lake lifecycle --merge "+writeFile(t, `{"Rules":[{"ID":"mine"}]}`))
+	text, _ = l.run(exitOK, "", "lake lifecycle --upload-days 2 --merge "+writeFile(t, text))
+	if strings.Count(text, `"ID"`) != 2 || !strings.Contains(text, `"mine"`) || !strings.Contains(text, `": 2`) {
+		t.Errorf("after two merges: %s", text)
+	}
 }
 
 func TestRemovingATableSaysThatItStaysInGlue(t *testing.T) {

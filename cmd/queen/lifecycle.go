@@ -18,11 +18,14 @@ import (
 	"queen/stages/sinkapi"
 )
 
-const lifecycleHelp = `Print the S3 lifecycle rules that delete the days which Iceberg tables have dropped.
+const lifecycleHelp = `Print the S3 lifecycle rules for the lakes in a bucket.
+
+Each lake gets a rule that removes incomplete multipart uploads. A node that is killed leaves them behind.
+No listing of objects shows them, but the store charges for them.
 
 Each queue with the option sinkTableDays gets a rule for its data objects, and a rule for the copies of
-its compacted days. Both delete an object some days after the table has dropped it. Manifests and the
-table's metadata are never deleted. The command changes nothing. The default bucket is QUEEN_S3_BUCKET.
+its compacted days. Both delete an object some days after the Iceberg table has dropped it. Manifests and
+the table's metadata are never deleted. The command changes nothing. The default bucket is QUEEN_S3_BUCKET.
 
 "aws s3api put-bucket-lifecycle-configuration" replaces all rules of a bucket. So give --merge the output
 of "aws s3api get-bucket-lifecycle-configuration". The result then keeps the bucket's rules, except for
@@ -38,21 +41,24 @@ type lifecycleRule struct {
 	ID         string
 	Status     string
 	Filter     struct{ Prefix string }
-	Expiration struct{ Days int64 }
+	Expiration struct{ Days int64 } `json:",omitzero"`
+
+	AbortIncompleteMultipartUpload struct{ DaysAfterInitiation int64 } `json:",omitzero"`
 }
 
 // lifecycleFlags are the flags of "lake lifecycle".
 type lifecycleFlags struct {
-	margin int64
-	merge  string
-	bucket string // the default
+	margin     int64
+	uploadDays int64
+	merge      string
+	bucket     string // the default
 }
 
 func newLifecycleCommand(environ []string) *cobra.Command {
 	f := lifecycleFlags{bucket: config.ClientBucket(environ)}
 	cmd := &cobra.Command{
 		Use:   "lifecycle [s3://BUCKET]",
-		Short: "Print the lifecycle rules that match the queue option sinkTableDays",
+		Short: "Print the lifecycle rules for incomplete uploads and for the queue option sinkTableDays",
 		Long:  lifecycleHelp,
 		Example: "  aws s3api get-bucket-lifecycle-configuration --bucket lake > old.json\n" +
 			"  queen lake lifecycle s3://lake --merge old.json > new.json\n" +
@@ -61,6 +67,8 @@ func newLifecycleCommand(environ []string) *cobra.Command {
 	}
 	cmd.Flags().Int64Var(&f.margin, "margin-days", 5,
 		"`days` between a drop and the deletion; must exceed QUEEN_S3_ICEBERG_SNAPSHOT_HOURS and any outage")
+	cmd.Flags().Int64Var(&f.uploadDays, "upload-days", 7,
+		"`days` after which an incomplete upload is removed; 0 leaves that rule out, as MinIO requires")
 	cmd.Flags().StringVar(&f.merge, "merge", "", "`file` with the bucket's current rules, to keep them")
 	return withBroker(environ, cmd, f.print)
 }
@@ -75,6 +83,8 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 		return usagef("%q is not s3://BUCKET: lifecycle rules belong to a whole bucket", target)
 	case f.margin < 1 || f.margin > 1000:
 		return usagef("--margin-days is %d: it must be between 1 and 1000", f.margin)
+	case f.uploadDays < 0 || f.uploadDays > 1000:
+		return usagef("--upload-days is %d: it must be between 0 and 1000", f.uploadDays)
 	}
 	rules, err := readLifecycleRules(f.merge)
 	if err != nil {
@@ -93,14 +103,20 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 	if err != nil {
 		return err
 	}
+	dropsDays := slices.ContainsFunc(slices.Collect(maps.Values(registered.Options)),
+		func(o sinkapi.QueueOptions) bool { return o.TableDays > 0 })
 	found := false
 	for _, sink := range registered.Sinks {
 		sinkBucket, prefix := sink.Location().Split()
-		if sinkBucket != bucket || !sink.Iceberg {
+		if sinkBucket != bucket {
 			continue
 		}
 		found = true
-		if hours := int64(sink.SnapshotAge.Sub(0).Hours()); f.margin*24 <= hours {
+		rules = f.replaceUploadRule(rules, prefix)
+		if !sink.Iceberg {
+			continue
+		}
+		if hours := int64(sink.SnapshotAge.Sub(0).Hours()); dropsDays && f.margin*24 <= hours {
 			return usagef("--margin-days is %d, but the tables of sink %q keep snapshots for %d hours, "+
 				"so a rule would delete objects that they list: pass at least %d",
 				f.margin, sink.Name, hours, hours/24+1)
@@ -115,10 +131,10 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 	}
 	switch {
 	case !found:
-		return fmt.Errorf("no sink publishes Iceberg tables in bucket %q: `queen sink list` shows the sinks", bucket)
+		return fmt.Errorf("no sink writes to bucket %q: `queen sink list` shows the sinks", bucket)
 	case len(rules) == 0:
-		return errors.New("no queue has the option sinkTableDays: set it with `queen queue configure`, " +
-			"or remove the bucket's rules with `aws s3api delete-bucket-lifecycle`")
+		return errors.New("no rule is left, because no table has the option sinkTableDays and --upload-days is 0: " +
+			"remove the bucket's rules with `aws s3api delete-bucket-lifecycle`")
 	case len(rules) > maxLifecycleRules:
 		return fmt.Errorf("%d rules are needed, and S3 accepts %d: write one rule for all queues instead "+
 			"(see `queen docs iceberg with-a-rule-of-your-own`)", len(rules), maxLifecycleRules)
@@ -131,6 +147,33 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 	return out.Encode(map[string]any{"Rules": rules})
 }
 
+// replaceUploadRule returns rules with the current rule for the incomplete uploads of a lake in place of
+// the earlier one. Queen cannot abort those uploads itself: a node that has lost a queue without knowing
+// it would abort the uploads of the new owner.
+func (f *lifecycleFlags) replaceUploadRule(rules []any, prefix string) []any {
+	lake := sha256.Sum256([]byte(prefix))
+	rule := lifecycleRule{ID: fmt.Sprintf("queen-uploads-%x", lake[:6]), Status: "Enabled"}
+	rule.Filter.Prefix = prefix + "/"
+	rule.AbortIncompleteMultipartUpload.DaysAfterInitiation = f.uploadDays
+	rules = deleteRules(rules, rule.ID)
+	if f.uploadDays == 0 {
+		return rules
+	}
+	return append(rules, rule)
+}
+
+// deleteRules removes the rules whose ID begins with idPrefix.
+func deleteRules(rules []any, idPrefix string) []any {
+	return slices.DeleteFunc(rules, func(rule any) bool {
+		members, _ := rule.(map[string]any) // a rule from --merge
+		id, _ := members["ID"].(string)
+		if own, ok := rule.(lifecycleRule); ok { // two sinks may have the same prefix
+			id = own.ID
+		}
+		return strings.HasPrefix(id, idPrefix)
+	})
+}
+
 // replaceRules returns rules with the current rules of one lake and tenant in place of their earlier rules.
 //
 // A rule counts an object's age from its upload, which is never before the day of its records. That holds
@@ -141,11 +184,7 @@ func (f *lifecycleFlags) replaceRules(
 ) []any {
 	lake := sha256.Sum256([]byte(prefix + "/" + tenant))
 	idPrefix := fmt.Sprintf("queen-%x-", lake[:6])
-	rules = slices.DeleteFunc(rules, func(rule any) bool {
-		members, _ := rule.(map[string]any)
-		id, _ := members["ID"].(string)
-		return strings.HasPrefix(id, idPrefix)
-	})
+	rules = deleteRules(rules, idPrefix)
 	for _, queue := range slices.Sorted(maps.Keys(options)) {
 		days := options[queue].TableDays
 		if days == 0 {
