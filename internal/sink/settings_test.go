@@ -66,7 +66,9 @@ func (r *settingsFixture) first() *process {
 // are tested in cmd/queen.
 func TestEverySetting(t *testing.T) {
 	cases := map[string][]settingCase{}
-	for _, group := range []map[string][]settingCase{requestCases(), objectCases(), windowCases(), nodeCases()} {
+	for _, group := range []map[string][]settingCase{
+		requestCases(), awsCases(), objectCases(), windowCases(), nodeCases(),
+	} {
 		for env := range group {
 			if cases[env] != nil {
 				t.Errorf("%s is in two groups", env)

@@ -158,6 +158,7 @@ func TestDevSaysWhatIsInTheWay(t *testing.T) {
 		"queen dev --dir running":                               "another queen dev is running",
 		"QUEEN_S3_EMBEDDED=false queen dev":                     "unset QUEEN_S3_EMBEDDED",
 		"QUEEN_S3_SSE=AES256 queen dev":                         "unset QUEEN_S3_SSE",
+		"QUEEN_S3_ROLE_ARN=arn:aws:iam:::role/r queen dev":      "unset QUEEN_S3_ROLE_ARN",
 		"QUEEN_S3_FROMAT=jsonl PORT=x queen dev":                "QUEEN_S3_FORMAT",
 		"QUEEN_S3_FORMAT=csv queen dev":                         "QUEEN_S3_FORMAT=csv",
 		"QUEEN_S3_FORMAT=jsonl QUEEN_S3_ICEBERG=true queen dev": "needs Parquet",

@@ -54,9 +54,6 @@ type credentialsError struct{ err error }
 
 func (e *credentialsError) Error() string {
 	text := e.err.Error()
-	if errors.As(e.err, new(*roleError)) {
-		return text
-	}
 	// The SDK quotes the output of a credential_process, which contains the secret key.
 	if strings.Contains(text, "parse failed of process output") {
 		text = "the output of credential_process is not valid JSON in the expected format"

@@ -49,6 +49,9 @@ const (
 
 // Error formats the request, the store's response and the hint on one line.
 func (e *Error) Error() string {
+	if role, ok := errors.AsType[*roleError](e.Err); ok {
+		return fmt.Sprintf("%v (%s)", role, e.Hint) // the bucket has no part in this failure
+	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s s3://%s/%s: ", e.Op, e.Bucket, e.Key)
 	switch {

@@ -21,6 +21,9 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	if e.Status == 0 {
 		return c.transportHint(e)
 	}
+	if hint := c.awsHint(e); hint != "" {
+		return hint
+	}
 	switch e.Code {
 	case "RequestTimeTooSkewed":
 		return clockHint(e.skew)
@@ -35,7 +38,7 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 		return "the secret key is wrong, or a proxy modifies requests"
 	case "AccessDenied":
 		e.Cause = CausePermission
-		return accessDeniedHint(e)
+		return c.accessDeniedHint(e)
 	case "InvalidBucketName":
 		return "correct the bucket name" + c.pathStyleHint(requestHost(resp))
 	case "NoSuchBucket":
@@ -77,14 +80,14 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 // case.
 func mentions(e *Error, text string) bool { return strings.Contains(strings.ToLower(e.Message), text) }
 
-func accessDeniedHint(e *Error) string {
+func (c *Client) accessDeniedHint(e *Error) string {
 	switch {
 	case mentions(e, "explicit deny"), mentions(e, "object lock"), mentions(e, "not signed"):
 		return "" // granting a permission would not help
 	case mentions(e, "kms:"):
 		return "the key must allow kms:GenerateDataKey and, for multipart uploads, kms:Decrypt"
 	}
-	return "the access key needs " + requiredPermission(e.Op) + " on this bucket and prefix"
+	return c.permissionHint(e.Op)
 }
 
 const proxyLoginHint = "the proxy requires a valid login: put user:password@ in HTTPS_PROXY or HTTP_PROXY"

@@ -95,12 +95,12 @@ func (e *roleError) Unwrap() error { return e.err }
 // describeSTSError returns what happened to a request to STS, and advice for the operator.
 func describeSTSError(err error) (answer, advice string) {
 	const checkEndpoint = "check that STS can be reached from here, or set AWS_ENDPOINT_URL_STS to its URL"
+	if send, ok := errors.AsType[*url.Error](err); ok {
+		return "no response: " + send.Error(), checkEndpoint
+	}
 	resp, ok := errors.AsType[*smithyhttp.ResponseError](err)
 	if !ok || resp.HTTPStatusCode() == 0 {
-		if send, ok := errors.AsType[*url.Error](err); ok {
-			err = send // names the endpoint
-		}
-		return "no response: " + err.Error(), checkEndpoint
+		return strings.TrimPrefix(err.Error(), "failed to refresh cached credentials, "), checkEndpoint
 	}
 	status := resp.HTTPStatusCode()
 	api, ok := errors.AsType[smithy.APIError](err)
@@ -110,14 +110,16 @@ func describeSTSError(err error) (answer, advice string) {
 	// After its first line, the message about a wrong signature quotes the request with the session token.
 	message, _, _ := strings.Cut(api.ErrorMessage(), "\n")
 	answer = fmt.Sprintf("%d %s: %s", status, api.ErrorCode(), strings.TrimRight(message, "."))
-	switch api.ErrorCode() {
-	case "AccessDenied":
-		advice = "check QUEEN_S3_ROLE_ARN and QUEEN_S3_EXTERNAL_ID; the role's trust policy must allow the caller, " +
-			"and the caller needs sts:AssumeRole on the role"
-	case "InvalidClientTokenId", "SignatureDoesNotMatch", "ExpiredToken":
-		advice = "STS rejects the credentials that assume the role: check them, and this machine's clock"
-	case "RegionDisabledException":
-		advice = "activate STS in this region, or set AWS_REGION to a region in which it is active"
+	switch code := api.ErrorCode(); {
+	case code == "AccessDenied":
+		return answer, "check QUEEN_S3_ROLE_ARN and QUEEN_S3_EXTERNAL_ID; the role's trust policy must allow the " +
+			"caller, and the caller needs sts:AssumeRole on the role"
+	case code == "InvalidClientTokenId", code == "SignatureDoesNotMatch", code == "ExpiredToken":
+		return answer, "STS rejects the credentials that assume the role: check them, and this machine's clock"
+	case code == "RegionDisabledException":
+		return answer, "activate STS in this region, or set AWS_REGION to a region in which it is active"
+	case code == "Throttling", status >= 500:
+		return answer, "STS is overloaded or failing; retrying"
 	}
-	return answer, advice
+	return answer, "see `queen docs deploy assume-a-role`"
 }

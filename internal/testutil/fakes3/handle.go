@@ -27,6 +27,10 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 	s.handlers.Add(1)
 	s.mu.Unlock()
 	defer s.handlers.Done()
+	if isSTS(r) {
+		s.assumeRole(w, r)
+		return
+	}
 	rec, rule := s.record(r)
 	if !s.sleep(r, rule.Delay) {
 		disconnect()

@@ -54,6 +54,8 @@ type Server struct {
 	nextID    int
 	requests  []*Request
 	rules     []*Rule
+	role      Role          // see SetRole
+	sessions  int           // of that role
 	conns     int           // connections accepted so far
 	sick      map[int]*Rule // by Request.Conn
 	accepted  *Credentials  // if nil, only Options.Secret is checked
