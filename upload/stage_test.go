@@ -136,7 +136,7 @@ func TestCompletionWithErrorBodyIsRetried(t *testing.T) {
 			"multipart_complete multipart_complete head put"},
 		{"gone at once", []fakes3.Rule{{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}},
 			"404 NoSuchUpload",
-			"multipart_complete multipart_abort get"},
+			"multipart_complete multipart_abort"},
 		{"gone, and no object", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Status: 500},
 			{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}}, "the object is incomplete",
 			"multipart_complete multipart_complete head multipart_abort"},

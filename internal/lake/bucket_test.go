@@ -1,6 +1,7 @@
 package lake
 
 import (
+	"path"
 	"strings"
 	"testing"
 
@@ -58,6 +59,26 @@ func TestStoreErrorIsNotALakeProblem(t *testing.T) {
 		unreadable := len(problems) == 1 && strings.HasPrefix(problems[0].What, "could not be verified")
 		if (rule.Op == "list") != (err != nil) || (rule.Op == "get") != unreadable {
 			t.Errorf("%s: %v, problems %q", name, err, problems)
+		}
+	}
+}
+
+// An audit sees the whole lake behind an empty page, and ignores folder keys, also in a copy on disk.
+func TestVerifySkipsEmptyPagesAndFolderKeys(t *testing.T) {
+	m := validLake(t)
+	addFolders := func(suffix string) {
+		for key := range validLake(t) {
+			for dir := path.Dir(key); dir != "."; dir = path.Dir(dir) {
+				m[dir+suffix] = nil
+			}
+		}
+	}
+	addFolders("_$folder$")
+	onDisk := stores(t, m)["directory"]
+	addFolders("/")
+	for _, store := range []Store{onDisk, bucket(t, m, fakes3.Rule{Op: "list", Times: 1, EmptyPage: true})} {
+		if s, problems := verify(t, store, Options{}); len(problems) > 0 || s.Records != 7 {
+			t.Errorf("%T: %s, problems: %q", store, s, problems)
 		}
 	}
 }

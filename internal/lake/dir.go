@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"queen/upload/s3client"
 )
 
 // Dir is a lake in a directory: the root stands for the bucket, keys are paths below it.
@@ -36,7 +38,7 @@ func (f Dir) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 				return err
 			}
 			object, err := f.object(path, entry)
-			if err != nil || !strings.HasPrefix(object.Key, prefix) {
+			if err != nil || !strings.HasPrefix(object.Key, prefix) || s3client.IsFolderKey(object.Key) {
 				return err
 			}
 			if !yield(object, nil) {

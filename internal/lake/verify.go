@@ -190,9 +190,6 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 		if err != nil {
 			return nil, err
 		}
-		if object.Key == prefix && object.Size == 0 {
-			continue // an empty directory marker, created by an S3 console or by the sink's probe
-		}
 		if a.tables.add(a.options, object) {
 			continue
 		}

@@ -243,7 +243,8 @@ func (in injection) failSomeRequests() {
 func (sim *simulation) resetBucket() {
 	sim.s3.ClearRules()
 	if sim.seed%2 == 0 && !sim.operator.plans(moveAgain, mirrorAgain) {
-		sim.s3.Script(fakes3.Rule{Op: "list", Status: 200, Body: "<ListBucketResult/>"},
+		const empty = "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>"
+		sim.s3.Script(fakes3.Rule{Op: "list", Status: 200, Body: empty},
 			fakes3.Rule{Op: "get", Status: 404, Code: "NoSuchKey"})
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -147,14 +146,12 @@ func (o *queueOutput) checkEmptied(ctx context.Context, p commit.Position) error
 		return err
 	}
 	for _, dir := range sinkapi.QueueDirectories(o.cfg.Prefix, o.cfg.Tenant, o.name) {
-		for object, err := range o.leased.ListPaged(ctx, dir, "", tablePageSize) {
-			if err != nil {
-				return err
-			}
-			// Some stores list a directory that is left after its files were removed.
-			if !strings.HasSuffix(object.Key, "/") {
-				return &pausedError{key: object.Key}
-			}
+		key, err := firstKey(ctx, o.leased, dir, "")
+		if err != nil {
+			return err
+		}
+		if key != "" {
+			return &pausedError{key: key}
 		}
 	}
 	return nil

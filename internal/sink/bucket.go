@@ -217,10 +217,11 @@ func (m *bucketMonitor) access() placement.Access {
 }
 
 // retryDelay returns the delay after a request has failed with err, given the number of earlier
-// failures. The delay may be long if the bucket is down, because a recovery ends the delay.
+// failures. The delay may be long if the bucket is down, because a recovery ends the delay. It also
+// grows if the store loses upload after upload, because each attempt then sends a whole object.
 func (m *bucketMonitor) retryDelay(err *s3client.Error, failures int) time.Duration {
 	delay := m.backoff.Delay(failures)
-	if down, _ := m.state(); !down && err.Retryable {
+	if down, _ := m.state(); !down && err.Retryable && !err.UploadLost() {
 		delay = min(delay, maxRetryDelay)
 	}
 	return max(delay, err.RetryAfter)

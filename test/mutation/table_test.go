@@ -410,6 +410,11 @@ var table = []mutation{
 		pkg: "internal/sink", test: "TestEarlyPartsAreCompletedOnlyAfterTheIntent", wantMessage: "before its intent",
 	},
 	{
+		invariant: copies, description: "a listing ends at an empty page, so a wiped broker misses the old lake",
+		file: "upload/s3client/list.go", from: "if isLastPage(page) {", to: "if empty || isLastPage(page) {",
+		pkg: "internal/sink", test: "TestOldLakeIsFoundBehindEmptyPage", wantMessage: "written into the old lake",
+	},
+	{
 		invariant: set, description: "a read that comes up short is taken for the whole window",
 		file: "encode/rows/scan.go", from: "if err == nil && next != len(appends) {", to: "if false {",
 		pkg: "internal/sink", test: "TestShortReadFailsTheWindow", wantMessage: "lost: record",

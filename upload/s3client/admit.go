@@ -20,7 +20,7 @@ func WithEarly(ctx context.Context, confirmed <-chan struct{}) context.Context {
 
 // MaxConcurrency returns how many requests one window should have in flight: a quarter of the
 // connections. Requests that hang then leave connections to other queues.
-func (c *Client) MaxConcurrency() int { return max(1, c.transport.MaxConnsPerHost/4) }
+func (c *Client) MaxConcurrency() int { return max(1, c.conns.template.MaxConnsPerHost/4) }
 
 // admit waits until an attempt may be sent. The caller passes the attempt's outcome to done.
 func (c *Client) admit(ctx context.Context, t *transfer) (done func(e *Error, timedOut bool), err error) {

@@ -6,9 +6,10 @@
 // package adds the following to every request:
 //
 //   - Retries with backoff: by default 6 attempts, each with a timeout of 120 s.
+//   - A new connection for each retry, if possible to another address (see connPool).
 //   - A check before each attempt that the caller may still write (WithPermit). The sink checks its
 //     lease there.
-//   - A limit on concurrent requests, which is halved whenever the store responds with 503 or 429.
+//   - A limit on concurrent requests, which is halved whenever the store throttles one.
 //   - On a slow link, a limit on the bytes in flight, and parts instead of large PUTs (see uplink).
 //   - Reloading of credentials that the store has rejected.
 //   - Errors that tell an operator what to do, for example which permission is missing.
@@ -41,15 +42,15 @@ import (
 // Options.Attempts attempts with backoff and then returns an *Error. Cancelling ctx ends it
 // immediately.
 type Client struct {
-	opts      Options
-	api       *s3.Client
-	transport *http.Transport
-	creds     *credentialSource
-	limiter   *adaptiveLimiter
-	uplink    *uplink
-	early     chan struct{} // semaphore; see WithEarly
-	permit    func() error  // see WithPermit; may be nil
-	urgent    bool          // see Put
+	opts    Options
+	api     *s3.Client
+	conns   *connPool
+	creds   *credentialSource
+	limiter *adaptiveLimiter
+	uplink  *uplink
+	early   chan struct{} // semaphore; see WithEarly
+	permit  func() error  // see WithPermit; may be nil
+	urgent  bool          // see Put
 
 	partsNeedMD5 *atomic.Bool // see UploadPart
 	wakeups      *broadcast   // see RetryNow
@@ -167,16 +168,17 @@ func New(o Options) (*Client, error) {
 		return nil, err
 	}
 	o.setDefaults()
-	transport, err := o.newTransport()
+	addresses := &addressBook{}
+	transport, err := o.newTransport(addresses)
 	if err != nil {
 		return nil, err
 	}
 	c := &Client{opts: o, creds: o.newCredentialSource(transport), partsNeedMD5: new(atomic.Bool)}
-	c.connect(transport)
+	c.connect(newConnPool(transport, addresses))
 	return c, nil
 }
 
-// probeConns is enough for two probes, and the TLS handshake that a cancelled probe has left behind.
+// probeConns is enough for two probes, and a cancelled probe that has not ended yet.
 const probeConns = 3
 
 // ForProbes returns a client with the same credentials, for checking whether the store works. It
@@ -186,24 +188,24 @@ func (c *Client) ForProbes() *Client {
 	clone := *c
 	clone.opts.Attempts = 1
 	clone.opts.OnAttempt = nil
-	transport := c.transport.Clone()
+	transport := c.conns.template.Clone()
 	transport.MaxConnsPerHost = probeConns
 	transport.MaxIdleConnsPerHost = 1
-	clone.connect(transport)
+	clone.connect(newConnPool(transport, c.conns.addresses))
 	return &clone
 }
 
-// connect makes the client send its requests through transport.
-func (c *Client) connect(transport *http.Transport) {
+// connect makes the client send its requests through conns.
+func (c *Client) connect(conns *connPool) {
 	o := c.opts
-	c.transport = transport
+	c.conns = conns
 	c.limiter = &adaptiveLimiter{}
 	c.uplink = &uplink{}
-	c.early = make(chan struct{}, transport.MaxConnsPerHost/2)
+	c.early = make(chan struct{}, conns.template.MaxConnsPerHost/2)
 	c.wakeups = &broadcast{}
-	var roundTripper http.RoundTripper = &observingTransport{next: transport, observe: o.Observe}
+	var roundTripper http.RoundTripper = &observingTransport{next: conns, observe: o.Observe}
 	if o.Policy != nil {
-		roundTripper = &untrustedTransport{next: roundTripper, transport: transport}
+		roundTripper = &untrustedTransport{next: roundTripper, transport: conns.template}
 	}
 	c.api = s3.New(s3.Options{
 		BaseEndpoint:               aws.String(strings.TrimRight(o.Endpoint, "/")),
@@ -252,4 +254,4 @@ func (c *Client) WithAbortTimeout(limit time.Duration) *Client {
 }
 
 // Close closes idle connections. Requests in flight are not affected.
-func (c *Client) Close() { c.transport.CloseIdleConnections() }
+func (c *Client) Close() { c.conns.CloseIdleConnections() }

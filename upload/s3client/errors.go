@@ -13,6 +13,7 @@ import (
 	"time"
 	"unicode"
 
+	awsretry "github.com/aws/aws-sdk-go-v2/aws/retry"
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
@@ -28,7 +29,7 @@ type Error struct {
 	RequestID  string        // the store's request ID, if any
 	Hint       string        // advice for the operator, if any
 	Cause      Cause         // "" unless the failure has a common, known cause
-	Retryable  bool          // the same request may succeed later
+	Retryable  bool          // the same request may succeed later, or a new upload if UploadLost
 	RetryAfter time.Duration // from the Retry-After header, at most 60 s
 	Err        error         // the underlying error; not printed if the store sent an error response
 
@@ -78,6 +79,19 @@ func (e *Error) Error() string {
 
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
+
+// UploadLost reports whether the store no longer has a multipart upload, or one of its parts. No retry
+// of the request can succeed, but a new upload of the object may.
+func (e *Error) UploadLost() bool {
+	return (e.Op == OpMultipartPart || e.Op == OpMultipartComplete) &&
+		(e.Code == "NoSuchUpload" || e.Code == "NoSuchKey" || e.Code == "InvalidPart")
+}
+
+// mayBeMissingKey reports whether e is how a store that works may answer a read of a missing object.
+func mayBeMissingKey(e *Error) bool {
+	isRead := e.Op == OpGet || e.Op == OpHead
+	return IsNotFound(e) || (isRead && e.Status == http.StatusForbidden)
+}
 
 // IsNotFound reports whether err means that the key does not exist. Some stores also return 404 for
 // an unknown bucket or access key, so the error code is checked too. A HEAD response has no body
@@ -216,13 +230,16 @@ type badResponseError struct {
 func (s *badResponseError) Error() string { return s.err.Error() }
 
 // isRetryable classifies a failure. Transport errors, 408, 429, 5xx and invalid responses are
-// retryable; other 3xx and 4xx responses are permanent.
+// retryable; other 3xx and 4xx responses are permanent, unless their code says otherwise.
 func isRetryable(e *Error, err error) bool {
+	if _, ok := awsretry.DefaultRetryableErrorCodes[e.Code]; ok || isThrottlingCode(e.Code) || e.UploadLost() {
+		return true
+	}
 	switch e.Code {
-	// These may come with status 400, but they mean that a body was corrupted or stalled in
-	// transit, or that the store is overloaded.
-	case "RequestTimeout", "BadDigest", "IncompleteBody", "XAmzContentSHA256Mismatch", "SlowDown", "InternalError",
-		"ServiceUnavailable":
+	// These may come with status 400, but they mean that a body was corrupted in transit, or that the
+	// store or its key service has failed.
+	case "BadDigest", "IncompleteBody", "XAmzContentSHA256Mismatch", "InternalError", "ServiceUnavailable",
+		"KMS.KMSInternalException", "KMS.DependencyTimeoutException", "KMS.KeyUnavailableException":
 		return true
 	// These come with status 409: a concurrent request, possibly a delayed one of ours, used the
 	// same key.
@@ -230,7 +247,7 @@ func isRetryable(e *Error, err error) bool {
 		return true
 	}
 	switch {
-	case e.Status == http.StatusRequestTimeout, e.Status == http.StatusTooManyRequests, e.Status >= 500:
+	case isRetryableStatus(e.Status):
 		return true
 	case e.Status >= 300:
 		return false
@@ -243,4 +260,19 @@ func isRetryable(e *Error, err error) bool {
 	var sendErr *smithyhttp.RequestSendError
 	var cancelled *smithy.CanceledError
 	return errors.As(err, &sendErr) || errors.As(err, &cancelled) || errors.Is(err, context.DeadlineExceeded)
+}
+
+func isRetryableStatus(status int) bool {
+	return status == http.StatusRequestTimeout || status == http.StatusTooManyRequests || status >= 500
+}
+
+// isThrottlingCode reports whether an error code asks for fewer requests. Such a code may come with any
+// status. S3 passes on the codes of KMS with a prefix.
+func isThrottlingCode(code string) bool {
+	switch code {
+	case "TooManyRequests", "QpsLimitExceeded", "SlowDownRead", "SlowDownWrite": // of stores other than AWS
+		return true
+	}
+	_, ok := awsretry.DefaultThrottleErrorCodes[strings.TrimPrefix(code, "KMS.")]
+	return ok
 }

@@ -35,6 +35,7 @@ type Glue struct {
 
 	creds  *credentialSource
 	signer signer
+	conns  *connPool
 	http   *http.Client
 	now    func() time.Time
 }
@@ -46,21 +47,23 @@ func (c *Client) Glue(endpoint, database string, now func() time.Time) *Glue {
 	if strings.HasPrefix(c.opts.Region, "cn-") {
 		regional += ".cn"
 	}
+	conns := newConnPool(c.conns.template, &addressBook{})
 	return &Glue{
 		endpoint: cmp.Or(endpoint, regional),
 		region:   c.opts.Region,
 		database: database,
 		creds:    c.creds,
 		now:      now,
+		conns:    conns,
 		http: &http.Client{
-			Transport:     c.transport.Clone(),
+			Transport:     conns,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 	}
 }
 
 // Close closes idle connections.
-func (g *Glue) Close() { g.http.CloseIdleConnections() }
+func (g *Glue) Close() { g.conns.CloseIdleConnections() }
 
 // GlueTable has the fields of a table that Queen writes or preserves. The names are those of Glue's API.
 type GlueTable struct {
@@ -115,8 +118,10 @@ func (g *Glue) PutTable(ctx context.Context, t GlueTable) error {
 
 // call sends one request for the database, and decodes the response unless response is nil.
 func (g *Glue) call(ctx context.Context, action string, request map[string]any, response any) (err error) {
+	ctx, discardConn := g.conns.track(ctx, false)
 	defer func() {
 		if err != nil {
+			discardConn()
 			err = fmt.Errorf("%s at %s: %w", action, g.endpoint, err)
 		}
 	}()

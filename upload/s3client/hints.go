@@ -68,9 +68,12 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 		return "the request was corrupted or stalled in transit; retrying"
 	case "OperationAborted", "ConditionalRequestConflict":
 		return "conflict with a concurrent request for the same key; retrying"
-	case "NoSuchUpload":
-		return "the multipart upload was aborted externally, for example by a lifecycle rule; restarting it"
-	case "SlowDown", "QpsLimitExceeded":
+	}
+	switch {
+	case e.UploadLost():
+		return "the store has lost the multipart upload; restarting it; if this repeats, check that no job or " +
+			"lifecycle rule aborts running uploads, and that all servers behind the endpoint share their uploads"
+	case isThrottlingCode(e.Code):
 		return "throttled by the store; retrying at a lower rate"
 	}
 	return c.statusHint(e, resp)
@@ -96,7 +99,8 @@ const proxyLoginHint = "the proxy requires a valid login: put user:password@ in 
 func (c *Client) statusHint(e *Error, resp *smithyhttp.ResponseError) string {
 	switch {
 	case e.Status < 300:
-		if _, unparsable := errors.AsType[*xml.SyntaxError](e.Err); unparsable || errors.Is(e.Err, errNoETag) {
+		if _, unparsable := errors.AsType[*xml.SyntaxError](e.Err); unparsable || errors.Is(e.Err, errNoETag) ||
+			errors.Is(e.Err, errNotAListing) {
 			return "the response may not be from the store: check any proxy in front of " + c.opts.Endpoint
 		}
 	case e.Status < 400 && bucketRegion(resp) != "":

@@ -98,5 +98,5 @@ func (l *adaptiveLimiter) isActive() bool {
 
 // isThrottled reports whether e is a throttling response.
 func isThrottled(e *Error) bool {
-	return e != nil && (e.Status == 429 || e.Status == 503 || e.Code == "SlowDown")
+	return e != nil && (e.Status == 429 || e.Status == 503 || isThrottlingCode(e.Code))
 }

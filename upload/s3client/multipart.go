@@ -204,7 +204,6 @@ func (c *Client) CompleteMultipart(ctx context.Context, key, id string, etags []
 	case headErr != nil:
 		return headErr
 	case !found || got != size:
-		e.Retryable = true // uploading the same bytes again is safe
 		e.Hint = fmt.Sprintf("the upload no longer exists and the object is incomplete (%d of %d bytes); restarting it",
 			got, size)
 		return e

@@ -41,8 +41,8 @@ func loadCABundle() (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// newTransport returns the transport for requests to the store.
-func (o *Options) newTransport() (*http.Transport, error) {
+// newTransport returns the template for the connections to the store (see connPool).
+func (o *Options) newTransport(addresses *addressBook) (*http.Transport, error) {
 	t := &http.Transport{
 		DialContext:           o.Dial,
 		TLSHandshakeTimeout:   tlsTimeout,
@@ -62,11 +62,15 @@ func (o *Options) newTransport() (*http.Transport, error) {
 		return nil, err
 	}
 	dialer := net.Dialer{Timeout: dialTimeout, KeepAlive: 15 * time.Second}
-	t.DialContext = dialer.DialContext
-	if o.Policy != nil {
-		t.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			return o.Policy.dial(ctx, dialer, network, addr)
+	t.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if o.Policy == nil {
+			return addresses.dial(ctx, dialer, network, addr)
 		}
+		restricted, err := o.Policy.restrict(ctx, dialer, addr)
+		if err != nil {
+			return nil, err
+		}
+		return addresses.dial(ctx, restricted, network, addr)
 	}
 	t.TLSClientConfig = &tls.Config{RootCAs: roots}
 	t.Proxy = http.ProxyFromEnvironment

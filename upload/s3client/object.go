@@ -9,9 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
 	"net/http"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -160,57 +158,4 @@ func (c *Client) Delete(ctx context.Context, key string) error {
 		return nil
 	}
 	return err
-}
-
-// ObjectInfo is one object of a listing.
-type ObjectInfo struct {
-	Key      string
-	Size     int64
-	Modified time.Time // on the store's clock
-}
-
-// List yields the objects under a prefix in key order, starting after the key `after`. Exactly-once
-// delivery must not depend on a listing, because the access key may lack s3:ListBucket and a
-// store's listing may be out of date.
-func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[ObjectInfo, error] {
-	return c.ListPaged(ctx, prefix, after, 1000)
-}
-
-// ListPaged is like List, with pageSize keys per request. The size of a response is limited to 32
-// KiB plus 2 KiB for each requested key.
-func (c *Client) ListPaged(ctx context.Context, prefix, after string, pageSize int32) iter.Seq2[ObjectInfo, error] {
-	return func(yield func(ObjectInfo, error) bool) {
-		for {
-			var out *s3.ListObjectsV2Output
-			err := c.retry(ctx, OpList, prefix, func(ctx context.Context) (err error) {
-				in := &s3.ListObjectsV2Input{
-					Bucket:  aws.String(c.opts.Bucket),
-					Prefix:  aws.String(prefix),
-					MaxKeys: aws.Int32(pageSize),
-				}
-				if after != "" {
-					in.StartAfter = aws.String(after)
-				}
-				out, err = c.api.ListObjectsV2(ctx, in)
-				for i := 0; err == nil && i < len(out.Contents); i++ {
-					err = checkIdentifier("a key", aws.ToString(out.Contents[i].Key))
-				}
-				return err
-			})
-			if err != nil {
-				yield(ObjectInfo{}, err)
-				return
-			}
-			for _, o := range out.Contents {
-				after = aws.ToString(o.Key)
-				info := ObjectInfo{Key: after, Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified)}
-				if !yield(info, nil) {
-					return
-				}
-			}
-			if !aws.ToBool(out.IsTruncated) || len(out.Contents) == 0 {
-				return
-			}
-		}
-	}
 }

@@ -82,7 +82,7 @@ func newTenantClient(t *testing.T, endpoint string, policy *EndpointPolicy) *Cli
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.transport.Proxy = nil // ignore any proxy in the environment
+	c.conns.template.Proxy = nil // ignore any proxy in the environment
 	t.Cleanup(c.Close)
 	return c
 }
@@ -129,7 +129,7 @@ func TestPolicyAppliesToTheTargetBehindAProxy(t *testing.T) {
 		"http://10.0.0.1":        reasonUnlisted,
 	} {
 		c := newTenantClient(t, endpoint, policy)
-		c.transport.Proxy = http.ProxyURL(&url.URL{Scheme: "http", Host: proxy})
+		c.conns.template.Proxy = http.ProxyURL(&url.URL{Scheme: "http", Host: proxy})
 		err := c.Probe(t.Context(), "queen")
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %v, want %q", endpoint, err, want)

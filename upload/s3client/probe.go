@@ -26,6 +26,15 @@ const probeSendTimeout = 5 * time.Second
 // later requests with the store's time. A HEAD that was rejected for clock skew is therefore sent
 // once more.
 func (c *Client) Probe(ctx context.Context, prefix string) error {
+	ctx, discardConn := c.conns.track(ctx, false)
+	err := c.probeRead(ctx, prefix)
+	if errors.As(err, new(*Error)) {
+		discardConn()
+	}
+	return err
+}
+
+func (c *Client) probeRead(ctx context.Context, prefix string) error {
 	key := prefix + "/"
 	// The limit is longer than ResponseTimeout, so that a missing response is reported as a
 	// response timeout.
@@ -54,7 +63,7 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 		get = nil
 	}
 	if get, ok := errors.AsType[*Error](get); ok && isCredentialsRejected(get) && c.creds.renew(attemptCtx, gen) {
-		return c.Probe(ctx, prefix)
+		return c.probeRead(ctx, prefix)
 	}
 	e, _ := errors.AsType[*Error](get)
 	if e != nil && head.Status == http.StatusForbidden && IsAccessDenied(get) {

@@ -22,7 +22,7 @@ const (
 var errAttemptTimeout = errors.New("request timed out")
 
 // retry calls attempt until it succeeds, fails permanently, ctx ends or the attempts are exhausted.
-// Each attempt has its own deadline.
+// Each attempt has its own deadline, and each retry has a new connection.
 //
 // While Options.Contended returns true, a timeout is not retried. A hung store would otherwise tie
 // up the caller's resources for minutes per attempt. Fast failures are still retried, because
@@ -62,7 +62,8 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 	defer stop()
 	for n := 1; ; n++ {
 		gen := c.creds.generation()
-		e, timedOut, denied := c.attemptOnce(woken, op, key, chunks, send)
+		tracked, discardConn := c.conns.track(woken, n > 1)
+		e, timedOut, denied := c.attemptOnce(tracked, op, key, chunks, send)
 		if denied != nil {
 			return c.WrapError(op, key, denied)
 		}
@@ -79,6 +80,12 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 		if woken.Err() != nil {
 			woken = ctx
 			continue
+		}
+		if !mayBeMissingKey(e) {
+			discardConn()
+		}
+		if e.UploadLost() {
+			return e
 		}
 		if !e.Retryable && rejection == nil && c.refreshSigning(ctx, e, gen) {
 			rejection = e
@@ -105,7 +112,7 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 // otherwise wait for its whole timeout. On a saturated link, the attempts continue instead, because
 // their progress would be lost.
 func (c *Client) RetryNow() {
-	c.transport.CloseIdleConnections()
+	c.conns.CloseIdleConnections()
 	if !c.Link().Saturated {
 		c.wakeups.send()
 	}

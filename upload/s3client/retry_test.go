@@ -286,3 +286,20 @@ func TestTimeoutIsNotRetriedWhenContended(t *testing.T) {
 		})
 	}
 }
+
+// Some transient errors come with status 400. Those that mean throttling also limit the requests.
+func TestTransientCodesAreRetried(t *testing.T) {
+	for code, throttles := range map[string]bool{
+		"ThrottlingException": true, "KMS.ThrottlingException": true, "Throttling": true, "RequestThrottled": true,
+		"RequestLimitExceeded": true, "QpsLimitExceeded": true,
+		"RequestTimeoutException": false, "KMS.KMSInternalException": false, "KMS.DependencyTimeoutException": false,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, nil)
+			b.s3.Script(fakes3.Rule{Times: 1, Status: 400, Code: code})
+			if err := b.put(t); err != nil || b.limiter.isActive() != throttles {
+				t.Errorf("%s: %v, limited: %v", code, err, b.limiter.isActive())
+			}
+		})
+	}
+}

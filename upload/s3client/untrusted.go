@@ -23,18 +23,15 @@ import (
 // request's URL. net/http passes the request's context values on to the dial function.
 type proxiedKey struct{}
 
-// dial connects with dialer if the policy allows it.
-func (p *EndpointPolicy) dial(ctx context.Context, dialer net.Dialer, network, addr string) (net.Conn, error) {
+// restrict returns a dialer for addr that connects only where the policy allows it.
+func (p *EndpointPolicy) restrict(ctx context.Context, dialer net.Dialer, addr string) (net.Dialer, error) {
 	target, proxied := ctx.Value(proxiedKey{}).(*url.URL)
 	if proxied { // addr is the proxy, which the operator has chosen
-		if err := p.checkProxied(ctx, target); err != nil {
-			return nil, err
-		}
-		return dialer.DialContext(ctx, network, addr)
+		return dialer, p.checkProxied(ctx, target)
 	}
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
-		return nil, err
+		return dialer, err
 	}
 	dialer.ControlContext = func(ctx context.Context, _, resolved string, _ syscall.RawConn) error {
 		addr, err := netip.ParseAddrPort(resolved)
@@ -43,14 +40,14 @@ func (p *EndpointPolicy) dial(ctx context.Context, dialer net.Dialer, network, a
 		}
 		return p.check(ctx, host, addr)
 	}
-	return dialer.DialContext(ctx, network, addr)
+	return dialer, nil
 }
 
 // untrustedTransport removes from responses and errors any text that may come from a service other
 // than an S3 store.
 type untrustedTransport struct {
 	next      http.RoundTripper
-	transport *http.Transport // the transport underneath next
+	transport *http.Transport // the template of the connections underneath next
 }
 
 func (t *untrustedTransport) RoundTrip(r *http.Request) (*http.Response, error) {

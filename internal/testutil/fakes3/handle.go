@@ -2,6 +2,8 @@ package fakes3
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/base64"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
@@ -106,11 +108,22 @@ func (s *Server) respond(rec *Request, rule Rule, r *http.Request, data []byte) 
 		}
 		return resp
 	}
+	if rule.EmptyPage {
+		return emptyPage(rec)
+	}
 	resp := s.execute(rec, r, data)
 	if rule.EditHeader != nil {
 		rule.EditHeader(resp.header)
 	}
 	return resp
+}
+
+// emptyPage relies on the form of s3server's tokens: the key after which a listing continues, in base64.
+func emptyPage(rec *Request) response {
+	start := base64.RawURLEncoding.EncodeToString([]byte(rec.Query.Get("start-after") + "\x00"))
+	return response{status: http.StatusOK, body: []byte("<ListBucketResult><IsTruncated>true</IsTruncated>" +
+		"<NextContinuationToken>" + cmp.Or(rec.Query.Get("continuation-token"), start) + "</NextContinuationToken>" +
+		"</ListBucketResult>")}
 }
 
 func (s *Server) writeResponse(w http.ResponseWriter, r *http.Request, rec *Request, resp response, rule Rule) {

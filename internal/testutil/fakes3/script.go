@@ -72,6 +72,8 @@ type Rule struct {
 	Body   string
 	Header http.Header
 	Apply  bool
+	// EmptyPage answers a listing with no keys, and with a continuation token for the same position.
+	EmptyPage bool
 	// EditHeader modifies the headers of the real response.
 	EditHeader func(h http.Header)
 

@@ -1,0 +1,177 @@
+package s3client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+)
+
+// ObjectInfo is one object of a listing.
+type ObjectInfo struct {
+	Key      string
+	Size     int64
+	Modified time.Time // on the store's clock
+}
+
+// IsFolderKey reports whether a key stands for a directory. The consoles of cloud providers and stores
+// on a file system have keys such as "dir/", and Hadoop writes "dir_$folder$". No object of a lake has
+// such a key.
+func IsFolderKey(key string) bool {
+	return strings.HasSuffix(key, "/") || strings.HasSuffix(key, "_$folder$")
+}
+
+// A page may have no object although more follow: it has only folder keys, or the store has spent its
+// time on deleted objects.
+const (
+	// maxEmptyPages is how many such pages in a row a listing accepts.
+	maxEmptyPages = 1000
+	// minPageAfterEmpty is the least page size after such a page, in keys.
+	minPageAfterEmpty = 100
+)
+
+var (
+	errNotAListing = errors.New("the response is not a listing")
+	errNoToken     = errors.New("the listing is incomplete and has no continuation token")
+	errPageRepeats = errors.New("the listing repeats a page")
+	errEmptyPages  = fmt.Errorf("the listing has %d pages in a row without an object", maxEmptyPages)
+)
+
+// List yields the objects under a prefix in key order, starting after the key `after`. It leaves out
+// folder keys (see IsFolderKey). A listing that cannot be finished ends with an *Error.
+//
+// Exactly-once delivery must not depend on a listing, because the access key may lack s3:ListBucket and a
+// store's listing may be out of date.
+func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[ObjectInfo, error] {
+	return c.ListPaged(ctx, prefix, after, 1000)
+}
+
+// ListPaged is like List, with pageSize keys per request, or at least 100 after a page without an object.
+// The size of a response is limited to 32 KiB plus 2 KiB for each requested key.
+func (c *Client) ListPaged(ctx context.Context, prefix, after string, pageSize int32) iter.Seq2[ObjectInfo, error] {
+	return func(yield func(ObjectInfo, error) bool) {
+		cursor := listCursor{after: after, pageSize: pageSize}
+		for {
+			page, err := c.listPage(ctx, prefix, &cursor)
+			if err != nil {
+				yield(ObjectInfo{}, err)
+				return
+			}
+			empty := true
+			for _, o := range page.Contents {
+				key := aws.ToString(o.Key)
+				if IsFolderKey(key) {
+					continue
+				}
+				empty = false
+				if !yield(ObjectInfo{Key: key, Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified)}, nil) {
+					return
+				}
+			}
+			if isLastPage(page) {
+				return
+			}
+			if err := cursor.advance(page, empty); err != nil {
+				yield(ObjectInfo{}, c.listError(prefix, err))
+				return
+			}
+		}
+	}
+}
+
+func (c *Client) listPage(
+	ctx context.Context, prefix string, cursor *listCursor,
+) (page *s3.ListObjectsV2Output, err error) {
+	in := &s3.ListObjectsV2Input{
+		Bucket:  aws.String(c.opts.Bucket),
+		Prefix:  aws.String(prefix),
+		MaxKeys: aws.Int32(cursor.pageSize),
+	}
+	switch { // some stores reject a request that has both
+	case cursor.token != "":
+		in.ContinuationToken = aws.String(cursor.token)
+	case cursor.after != "":
+		in.StartAfter = aws.String(cursor.after)
+	}
+	err = c.retry(ctx, OpList, prefix, func(ctx context.Context) (err error) {
+		page, err = c.api.ListObjectsV2(ctx, in)
+		if err != nil {
+			return err
+		}
+		// The SDK takes an empty body, or any XML, for a listing without keys.
+		if page.Name == nil && page.IsTruncated == nil && page.KeyCount == nil && len(page.Contents) == 0 {
+			return &badResponseError{status: http.StatusOK, err: errNotAListing}
+		}
+		for _, o := range page.Contents {
+			if err := checkIdentifier("a key", aws.ToString(o.Key)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return page, err
+}
+
+func isLastPage(page *s3.ListObjectsV2Output) bool {
+	if page.IsTruncated == nil {
+		return aws.ToString(page.NextContinuationToken) == ""
+	}
+	return !*page.IsTruncated
+}
+
+// listError describes a listing that does not end. It is not a rejection (see IsRejected), which callers
+// take for a bucket that may not be listed.
+func (c *Client) listError(prefix string, cause error) *Error {
+	hint := "the store, or a proxy in front of it, must support ListObjectsV2 with continuation tokens"
+	if errors.Is(cause, errEmptyPages) {
+		hint = "remove the delete markers and empty folders under this prefix, or use another prefix"
+	}
+	return &Error{Op: OpList, Bucket: c.opts.Bucket, Key: prefix, Status: http.StatusOK, Err: cause, Hint: hint}
+}
+
+// listCursor is the position of a listing.
+type listCursor struct {
+	token    string
+	after    string // the last key; used if the store has returned no token
+	pageSize int32
+
+	pages      int
+	emptyPages int // in a row
+	// landmark is the end of page 1, 2, 4, 8 and so on. A listing that goes in a circle meets it again.
+	landmark string
+}
+
+// advance moves the cursor behind a page that is not the last. empty means that the page has no object.
+func (c *listCursor) advance(page *s3.ListObjectsV2Output, empty bool) error {
+	c.token = aws.ToString(page.NextContinuationToken)
+	end := c.token
+	if n := len(page.Contents); n > 0 {
+		c.after = aws.ToString(page.Contents[n-1].Key)
+		end = c.after
+	}
+	if empty {
+		c.emptyPages++
+		c.pageSize = max(c.pageSize, minPageAfterEmpty)
+	} else {
+		c.emptyPages = 0
+	}
+	switch {
+	case end == "":
+		return errNoToken
+	case end == c.landmark:
+		return errPageRepeats
+	case c.emptyPages == maxEmptyPages:
+		return errEmptyPages
+	}
+	c.pages++
+	if c.pages&(c.pages-1) == 0 {
+		c.landmark = end
+	}
+	return nil
+}
