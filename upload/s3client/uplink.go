@@ -43,10 +43,11 @@ type uplink struct {
 	trial    *transfer
 
 	ticker      *time.Timer // calls measure while an upload is active
-	ticks       int         // since the ticker was started
+	tickedAt    time.Time
 	sentAtTick  int64
-	rate        float64   // bytes per second
-	saturatedAt time.Time // when measure last found that uploads wait for the link
+	rate        float64       // bytes per second while an upload is active
+	ratePeriod  time.Duration // over which rate is averaged
+	saturatedAt time.Time     // when measure last found that uploads wait for the link
 }
 
 const (
@@ -110,11 +111,13 @@ func (c *Client) Link() LinkStatus {
 	l := c.uplink
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if time.Since(l.saturatedAt) >= time.Minute {
+	if !l.isSaturated() {
 		return LinkStatus{}
 	}
 	return LinkStatus{Saturated: true, BytesPerSecond: l.rate}
 }
+
+func (l *uplink) isSaturated() bool { return time.Since(l.saturatedAt) < time.Minute }
 
 // isLimited reports whether the bytes in flight are limited.
 func (l *uplink) isLimited() bool {
@@ -222,7 +225,7 @@ func (l *uplink) activate(t *transfer) {
 	t.admitted <- nil
 	if l.ticker == nil {
 		l.ticker = time.AfterFunc(measureInterval, l.measure)
-		l.ticks = 0
+		l.tickedAt = time.Now()
 		l.sentAtTick = l.sent.Load()
 	}
 }
@@ -265,6 +268,7 @@ func (l *uplink) release(t *transfer, succeeded, timedOut bool) {
 	l.admitNext()
 	if len(l.active) == 0 && l.ticker != nil && l.ticker.Stop() {
 		l.ticker = nil
+		l.updateRate()
 	}
 }
 
@@ -335,14 +339,25 @@ func (l *uplink) measure() {
 		l.interruptExcess()
 	}
 
-	sent := l.sent.Load() - l.sentAtTick
-	l.sentAtTick += sent
-	l.ticks++
-	weight := 1 / float64(min(l.ticks, int(time.Minute/measureInterval)))
-	l.rate += weight * (float64(sent)/measureInterval.Seconds() - l.rate)
+	sent := l.updateRate()
 	if unsent > 0 || (sent > 0 && len(l.waiting) > 0) {
 		l.saturatedAt = now
 	}
+}
+
+// updateRate adds the time since the last tick to the average, and returns the bytes that were sent in that
+// time. The average begins with the saturation: earlier bytes have crossed a faster link, or filled buffers.
+func (l *uplink) updateRate() (sent int64) {
+	sent = l.sent.Load() - l.sentAtTick
+	elapsed := max(time.Since(l.tickedAt), time.Millisecond)
+	l.sentAtTick += sent
+	l.tickedAt = time.Now()
+	if !l.isSaturated() {
+		l.ratePeriod = 0
+	}
+	l.ratePeriod = max(elapsed, min(l.ratePeriod+elapsed, time.Minute))
+	l.rate += (float64(sent) - l.rate*elapsed.Seconds()) / l.ratePeriod.Seconds()
+	return sent
 }
 
 // interruptExcess keeps the oldest uploads that fit the limit, and interrupts the others. A part has no

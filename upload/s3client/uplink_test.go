@@ -53,6 +53,23 @@ func TestLargePutOnASlowLinkIsSentInParts(t *testing.T) {
 	})
 }
 
+// The first bytes of each upload only fill the socket's buffer, which takes no time.
+func TestRateOfTheLinkIsAveragedOverSeveralUploads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, _ := newSlowBucket(t, 20_000)
+		for i := range 8 {
+			check := time.AfterFunc(7*time.Second, func() {
+				if link := b.Link(); i >= 4 && (link.BytesPerSecond < 18_000 || link.BytesPerSecond > 23_000) {
+					t.Errorf("during upload %d, the link is reported as %+v", i, link)
+				}
+			})
+			if err := b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(450_000)); err != nil || check.Stop() {
+				t.Fatalf("upload %d has ended early, with error %v", i, err)
+			}
+		}
+	})
+}
+
 // A version of a table takes several PUTs in a row, and each would otherwise wait for the whole backlog.
 func TestMetadataPassesTheUploadsThatWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
