@@ -227,6 +227,8 @@ func writeSinks(cmd *cobra.Command, w io.Writer, sinks []console.Sink) {
 			state = "paused"
 		case s.Off:
 			state = "off"
+		case s.Severity == "" && len(s.Links) > 0:
+			state = "ok, slow link"
 		}
 		lake := ""
 		if s.Bucket != "" {
@@ -237,6 +239,16 @@ func writeSinks(cmd *cobra.Command, w io.Writer, sinks []console.Sink) {
 	}
 	table.Flush()
 	printOmitted(w, omitted, "sinks", "with problems")
+	for _, s := range shown {
+		for _, link := range s.Links {
+			from := ""
+			if link.Node != 0 {
+				from = fmt.Sprint(" on node ", link.Node)
+			}
+			fmt.Fprintf(w, "Sink %s%s is limited by its link to the bucket. The link %v.\n",
+				terminal.Escape(cmp.Or(s.Cluster, s.Name)), from, link)
+		}
+	}
 	for _, s := range sinks {
 		if g := s.Glue; g != nil {
 			fmt.Fprintf(w, "Glue database %s: lag %s\n", terminal.Escape(g.Database), formatSeconds(&g.LagSeconds))

@@ -198,7 +198,7 @@ groups:
           severity: warning
         annotations:
           summary: Queue {{ $labels.queue }} is not being mirrored, or lags too far.
-          description: Read the queue's lastError in /status. This is expected during a backfill.
+          description: Run queen status to find the cause, or read the queue's lastError in /status. This is expected during a backfill.
 
       - alert: QueenSinkUnhealthy
         expr: min by (job, tenant) (queen_s3_healthy) == 0

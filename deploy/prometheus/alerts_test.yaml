@@ -327,7 +327,7 @@ tests:
           - exp_labels: {severity: warning, job: queen, queue: orders, tenant: t1}
             exp_annotations:
               summary: Queue orders is not being mirrored, or lags too far.
-              description: Read the queue's lastError in /status. This is expected during a backfill.
+              description: Run queen status to find the cause, or read the queue's lastError in /status. This is expected during a backfill.
 
   - name: each tenant alerts separately, even if only one node is affected
     interval: 1m

@@ -4756,7 +4756,9 @@ components:
         bytesPerSecond:
           description: BytesPerSecond is how fast the backlog has shrunk since its peak.
           type: number
-        etaSeconds: {description: null while the backlog is not shrinking, type: [number, "null"]}
+        etaSeconds:
+          description: null while the backlog is not shrinking, or waits for a Link
+          type: [number, "null"]
         remainingBytes: {type: integer, format: int64}
         totalBytes:
           description: the largest backlog since the sink fell behind
@@ -4838,6 +4840,8 @@ components:
         - future_start
         - compacted_topic_not_mirrored
         - compacted_topic_large
+        - link_too_slow
+        - slow_link
         - large_packets_lost
         - settings_differ
         - unmatched_pattern
@@ -4948,6 +4952,20 @@ components:
       type: object
       required: [at, problem]
       properties: {at: {type: string}, problem: {$ref: '#/components/schemas/console.Problem'}}
+    console.Link:
+      description: Link is the link from one node to a sink's bucket, while that link limits the uploads.
+      type: object
+      required: [bytesPerSecond, neededBytesPerSecond, trend, etaSeconds]
+      properties:
+        bytesPerSecond: {description: 'what the link carries, averaged over up to 5 minutes', type: number}
+        etaSeconds:
+          description: ETASeconds is the time until the node has uploaded its backlog. It is null unless the sink is clearly gaining, and a window has been committed over the saturated link.
+          type: [number, "null"]
+        neededBytesPerSecond:
+          description: NeededBytesPerSecond is what the link has to carry for the records that have arrived in the same time, after compression. It is null while the trend is unknown.
+          type: [number, "null"]
+        node: {description: shown only to operators, type: integer}
+        trend: {$ref: '#/components/schemas/console.Trend'}
     console.Mirror:
       description: Mirror is the state of a queue in its sink.
       type: object
@@ -5249,6 +5267,10 @@ components:
           $ref: '#/components/schemas/console.LakeSum'
           description: Lake is the sum over the queues that exist. It is omitted if the sink is not registered.
         layout: {type: string}
+        links:
+          description: Links has the links that limit the uploads, one for each such node. That alone is not a problem.
+          type: array
+          items: {$ref: '#/components/schemas/console.Link'}
         maxWindowSeconds:
           description: MaxWindowSeconds is the age at which a window closes, unless its queue overrides that. It is 0 if no node runs the sink.
           type: number
@@ -5281,6 +5303,10 @@ components:
         deadLetters: {type: integer, format: int64}
         pushRate: {type: number}
         queues: {type: integer}
+    console.Trend:
+      description: Trend says whether a backlog shrinks.
+      type: string
+      enum: [unknown, gaining, falling_behind]
     console.Window:
       description: Window summarizes a manifest. If the manifest cannot be read, only K and Error are set.
       type: object
@@ -6259,6 +6285,12 @@ components:
       type: object
       required: [at, message]
       properties: {at: {type: string}, message: {type: string}}
+    status.LinkReport:
+      description: LinkReport describes a link to the bucket whose speed has limited the uploads within the last minute.
+      type: object
+      required: [bytesPerSecond]
+      properties:
+        bytesPerSecond: {description: 'what the link carries, averaged over a minute', type: number}
     status.Memory:
       description: Memory describes the budget that all sinks of the process share.
       type: object
@@ -6411,6 +6443,9 @@ components:
         instance: {type: string}
         lastExit: {description: 'the last panic, at most 512 characters', type: [string, "null"]}
         layout: {type: string}
+        link:
+          $ref: '#/components/schemas/status.LinkReport'
+          description: set while the link to the bucket is saturated
         memory: {$ref: '#/components/schemas/status.Memory'}
         ok: {description: 'healthy, and the last probe did not fail', type: boolean}
         phase: {$ref: '#/components/schemas/status.Phase'}

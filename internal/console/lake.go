@@ -261,6 +261,7 @@ type runningSink struct {
 	failing  bool                  // a node reports a problem of the whole sink
 	queues   map[string]*Mirror    // the queues that a node has selected
 	settings map[int]*sinkSettings // by node
+	links    []Link
 }
 
 func runningSinks(reports []nodeReport) map[sinkKey]*runningSink {
@@ -273,6 +274,7 @@ func runningSinks(reports []nodeReport) map[sinkKey]*runningSink {
 			}
 			run := running[key]
 			run.failing = run.failing || len(sink.Problems) > 0
+			run.links = append(run.links, sink.Sink.Links...)
 			if sink.Settings != nil {
 				run.settings[r.Node.ID] = sink.Settings
 			}
@@ -491,6 +493,8 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 	case m == nil:
 		cause = CauseUnclaimed
 		unregister += " --queue " + s.selection(b.Queue)
+	case run.link(m) != nil:
+		return run.link(m).problem(s.name, detail)
 	case m.Backfill != nil && m.Backfill.ETASeconds != nil:
 		cause = CauseBackfill
 	default:

@@ -62,7 +62,10 @@ func (n *testNode) pass(d time.Duration) {
 	time.Sleep(running)
 }
 
-func startNode(t *testing.T) *testNode {
+func startNode(t *testing.T) *testNode { return startNodeWith(t, func(*testNode) Sinks { return nil }) }
+
+// startNodeWith calls sinks once the broker is open.
+func startNodeWith(t *testing.T, sinks func(*testNode) Sinks) *testNode {
 	n := &testNode{t: t, disk: &testDisk{FS: crashdisk.New()}}
 	wal := crashwal.New(nil)
 	b, err := broker.New(broker.Options{
@@ -76,7 +79,7 @@ func startNode(t *testing.T) *testNode {
 	n.must(err)
 	n.must(b.Open(t.Context()))
 	n.broker = b
-	n.console = New(Options{Broker: b, Now: n.now})
+	n.console = New(Options{Broker: b, Sinks: sinks(n), Now: n.now})
 	svc, err := service.New(service.Options{Broker: b, MaxBody: 1 << 20, Now: n.now, Rand: rand.Reader})
 	if err == nil {
 		n.handler, err = api.New(api.Options{Service: svc, Broker: b})

@@ -157,6 +157,10 @@ func (c *Console) report(all bool) nodeReport {
 			},
 			Problems: sinkProblems(&s),
 		}
+		if link := c.sampler.link(s.Tenant); link != nil {
+			sink.Sink.Links = []Link{*link}
+			sink.Sink.Links[0].Node = r.Node.ID
+		}
 		if cfg != nil {
 			sink.Sink.MaxWindowSeconds = cfg.MaxWindow.Seconds()
 			sink.Settings = &sinkSettings{
@@ -196,7 +200,9 @@ func (c *Console) hasQueue(tenant, name string) (exists bool) {
 // sinkProblems returns the problems that affect all queues of a sink.
 func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 	if s.Bucket.Err != nil {
-		problems = append(problems, diagnose(s.Tenant, s.Bucket.Err))
+		if p := diagnose(s.Tenant, s.Bucket.Err); !isCongestion(s, p) {
+			problems = append(problems, p)
+		}
 	}
 	switch isDefault := s.Tenant == record.DefaultTenant; {
 	case s.Health.Reason == status.ReasonUnconfirmed: // see unconfirmedProblem
@@ -214,6 +220,12 @@ func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 		problems = append(problems, newProblem(CauseSinkStalled, "The node's safeTime has stopped advancing."))
 	}
 	return problems
+}
+
+// isCongestion reports whether p is about a request that got no response while uploads filled the link.
+// The bucket accepts those uploads, so it is not unreachable.
+func isCongestion(s *status.SinkReport, p *Problem) bool {
+	return s.Link != nil && p.Cause == CauseBucketUnreachable
 }
 
 // mirror describes a queue of a sink. cfg may be nil.
@@ -236,6 +248,9 @@ func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Queue
 		// Check the backlog again, because the queue may have caught up since the last sample.
 		if b := c.sampler.backfill(key); b != nil && cfg != nil && c.sampler.backlog(key, *q, cfg) > 0 {
 			m.Backfill = b
+			if s.Link != nil { // the queues take turns, so only the link has an estimate
+				m.Backfill = newBackfill(b.TotalBytes, b.RemainingBytes, 0)
+			}
 		}
 	}
 	retrying := false
@@ -246,7 +261,7 @@ func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Queue
 		}
 		at, _ := record.ParseISO(e.At)
 		retrying = q.OwnedHere && !e.Recovered && record.MicrosOf(c.opts.Now()).Sub(at) < recentError &&
-			m.LastError.Problem.Cause != CauseQueueError
+			m.LastError.Problem.Cause != CauseQueueError && !isCongestion(s, &m.LastError.Problem)
 	}
 	switch {
 	case q.Reason == status.ReasonFailed && m.LastError != nil:

@@ -63,19 +63,24 @@ type sampler struct {
 	state *state.State
 	sinks Sinks
 
+	meters map[string]*linkMeter // by tenant; used only by sample
+
 	mu        sync.Mutex
 	timelines map[queueKey]*timeline
+	links     map[string]*Link // by tenant
 	sampledAt time.Time
 }
 
 // sample takes a sample of every queue, and returns the delay until the next sample.
 func (s *sampler) sample(now time.Time) time.Duration {
-	observations := s.observe()
+	sinks := s.sinks.Status("").Sinks
+	observations := s.observe(sinks)
 	s.record(now, observations)
+	s.sampleLinks(now, sinks)
 	return sampleInterval + time.Duration(len(observations))*sampleIntervalPerQueue
 }
 
-func (s *sampler) observe() map[queueKey]observation {
+func (s *sampler) observe(sinks []status.SinkReport) map[queueKey]observation {
 	observations := map[queueKey]observation{}
 	_ = s.state.Read(func(rd *state.Reader) error { // a state that has failed has no queues
 		for _, id := range rd.QueueIDs() {
@@ -89,7 +94,7 @@ func (s *sampler) observe() map[queueKey]observation {
 		}
 		return nil
 	})
-	for _, sink := range s.sinks.Status("").Sinks {
+	for _, sink := range sinks {
 		tenant, _ := uuid.Parse(sink.Tenant)
 		cfg, _ := s.sinks.Bucket(sink.Tenant)
 		for _, q := range sink.Queues {
@@ -111,8 +116,17 @@ func (s *sampler) backlog(key queueKey, q status.QueueReport, cfg *config.Sink) 
 	if err != nil || q.LagSeconds == nil {
 		return 0
 	}
-	var log segment.View
-	var maxWindow time.Duration
+	log, maxWindow := s.log(key)
+	size, plain, _ := log.SizeFrom(through) // the sink reports a log that cannot be read
+	normalLag := max(maxWindow, cfg.MaxWindow) + cfg.SafeGuard + cfg.DiscoveryInterval + backfillSlack
+	if *q.LagSeconds <= normalLag.Seconds() && plain <= 2*cfg.TargetBytes {
+		return 0
+	}
+	return size
+}
+
+// log returns the log of a queue, and its option sinkMaxWindowMs. Both are zero if there is no such queue.
+func (s *sampler) log(key queueKey) (log segment.View, maxWindow time.Duration) {
 	_ = s.state.Read(func(rd *state.Reader) error {
 		if queue, ok := rd.Queue(key.Tenant, key.Queue); ok {
 			log = rd.Segments(queue.ID)
@@ -120,12 +134,7 @@ func (s *sampler) backlog(key queueKey, q status.QueueReport, cfg *config.Sink) 
 		}
 		return nil
 	})
-	size, plain, _ := log.SizeFrom(through) // the sink reports a log that cannot be read
-	normalLag := max(maxWindow, cfg.MaxWindow) + cfg.SafeGuard + cfg.DiscoveryInterval + backfillSlack
-	if *q.LagSeconds <= normalLag.Seconds() && plain <= 2*cfg.TargetBytes {
-		return 0
-	}
-	return size
+	return log, maxWindow
 }
 
 // record adds the observations to the timelines, and forgets the queues that were not observed.
@@ -200,6 +209,41 @@ func newBackfill(total, remaining int64, bytesPerSecond float64) *Backfill {
 		b.ETASeconds = new(math.Ceil(float64(remaining) / b.BytesPerSecond))
 	}
 	return b
+}
+
+// sampleLinks measures the sinks whose links are saturated, or were until recently.
+func (s *sampler) sampleLinks(now time.Time, sinks []status.SinkReport) {
+	meters := map[string]*linkMeter{}
+	links := map[string]*Link{}
+	for _, sink := range sinks {
+		meter := s.meters[sink.Tenant]
+		if meter == nil && sink.Link != nil {
+			meter = &linkMeter{trend: TrendUnknown}
+		}
+		cfg, _ := s.sinks.Bucket(sink.Tenant)
+		if meter == nil || cfg == nil {
+			continue
+		}
+		tenant, _ := uuid.Parse(sink.Tenant)
+		links[sink.Tenant] = meter.sample(now, &sink, cfg.MaxWindow, func(queue string) segment.View {
+			log, _ := s.log(queueKey{Tenant: tenant, Queue: queue})
+			return log
+		})
+		if now.Sub(meter.saturatedAt) < linkPeriod {
+			meters[sink.Tenant] = meter
+		}
+	}
+	s.meters = meters
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.links = links
+}
+
+// link returns the link of a tenant's sink on this node, or nil unless a backlog waits for that link.
+func (s *sampler) link(tenant string) *Link {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.links[tenant]
 }
 
 // rates returns the current messages per second.

@@ -210,6 +210,7 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 
 	sinks := map[string]*Sink{}
 	glue := map[string]*status.GlueReport{}
+	links := map[string][]Link{}
 	for _, r := range reports {
 		for _, sink := range r.Sinks {
 			tenant := sink.Sink.Tenant
@@ -219,6 +220,7 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 			if sinks[tenant] == nil || r.Node.Self {
 				sinks[tenant] = &sink.Sink
 			}
+			links[tenant] = append(links[tenant], sink.Sink.Links...)
 			if g := sink.Sink.Glue; g != nil {
 				if glue[tenant] == nil || g.LagSeconds > glue[tenant].LagSeconds {
 					glue[tenant] = g
@@ -259,6 +261,7 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 	}
 	for _, tenant := range slices.Sorted(maps.Keys(sinks)) {
 		sinks[tenant].Glue = glue[tenant]
+		sinks[tenant].Links = links[tenant]
 		s.sinks = append(s.sinks, sinks[tenant])
 		summarize(sinks[tenant], s.mirrors[tenant], problems, noLeader)
 	}
@@ -391,6 +394,9 @@ func summarize(sink *Sink, mirrors map[string]*Mirror, problems problemSet, noLe
 			remaining += b.RemainingBytes
 			rate += b.BytesPerSecond
 		}
+	}
+	if len(sink.Links) > 0 {
+		rate = 0 // the rate would lack the queues that wait for a link
 	}
 	if total > 0 {
 		sink.Backfill = newBackfill(total, remaining, rate)

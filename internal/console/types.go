@@ -126,6 +126,8 @@ type Sink struct {
 	Queues     int       `json:"queues"`
 	LagSeconds *float64  `json:"lagSeconds"` // the largest lake lag of any queue
 	Backfill   *Backfill `json:"backfill"`   // the sum over all queues that are behind
+	// Links has the links that limit the uploads, one for each such node. That alone is not a problem.
+	Links []Link `json:"links,omitempty"`
 	// MaxWindowSeconds is the age at which a window closes, unless its queue overrides that. It is 0 if no
 	// node runs the sink.
 	MaxWindowSeconds float64 `json:"maxWindowSeconds"`
@@ -173,7 +175,7 @@ type Backfill struct {
 	RemainingBytes int64 `json:"remainingBytes"`
 	// BytesPerSecond is how fast the backlog has shrunk since its peak.
 	BytesPerSecond float64  `json:"bytesPerSecond"`
-	ETASeconds     *float64 `json:"etaSeconds"` // null while the backlog is not shrinking
+	ETASeconds     *float64 `json:"etaSeconds"` // null while the backlog is not shrinking, or waits for a Link
 }
 
 // Mirror is the state of a queue in its sink.

@@ -51,8 +51,10 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 		}
 	}
 	for _, sink := range s.sinks {
-		if req.Operator || sink.Tenant == tenant {
+		if req.Operator {
 			out.Sinks = append(out.Sinks, *sink)
+		} else if sink.Tenant == tenant {
+			out.Sinks = append(out.Sinks, sink.forTenant())
 		}
 	}
 	if req.Operator {
@@ -97,6 +99,16 @@ func forTenant(p *Problem) *Problem {
 		p.Advice = "Tell the operator of this cluster."
 	}
 	return p
+}
+
+// forTenant returns a copy of s that does not name the nodes of its links.
+func (s *Sink) forTenant() Sink {
+	out := *s
+	out.Links = slices.Clone(s.Links)
+	for i := range out.Links {
+		out.Links[i].Node = 0
+	}
+	return out
 }
 
 // listedQueue is a queue in a list. Until describeQueue has measured the queue, the embedded Queue

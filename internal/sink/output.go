@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -120,6 +121,15 @@ func BucketOptions(s *config.Sink) s3client.Options {
 		StorageClass:          s.StorageClass,
 		ACL:                   s.ACL,
 	}
+}
+
+// linkReport returns nil unless the link to the bucket is saturated.
+func (o *output) linkReport() *status.LinkReport {
+	link := o.client.Link()
+	if !link.Saturated {
+		return nil
+	}
+	return &status.LinkReport{BytesPerSecond: math.Round(link.BytesPerSecond)}
 }
 
 // abortTimeout limits the request that aborts a failed multipart upload.

@@ -177,6 +177,7 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 
 		Concurrency: func() status.Concurrency { return s.shared.concurrency(cfg, format) },
 		Glue:        func() *status.GlueReport { return s.glue.report() },
+		Link:        func() *status.LinkReport { return s.output.linkReport() },
 	})
 	if s.output, err = newOutput(s.env, opts, format, s.reporter, s.contended); err != nil {
 		return nil, err

@@ -20,7 +20,8 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
     ${problems.slice(0, MAX_PROBLEMS).map((p) => html`<${ProblemBox} problem=${p} tenant=${ownTenant} />`)}
     ${problems.length > MAX_PROBLEMS &&
     html`<p class="muted">And ${problems.length - MAX_PROBLEMS} more: <code>queen status</code> lists them all.</p>`}
-    ${sink?.backfill && html`<${BackfillBar} backfill=${sink.backfill} />`}
+    ${sink?.links?.map((l) => html`<${SlowLink} link=${l} />`)}
+    ${sink?.backfill && !sink.links && html`<${BackfillBar} backfill=${sink.backfill} />`}
     ${totals.queues === 0
       ? html`<${Welcome} />`
       : html`
@@ -42,6 +43,27 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
     ${overview.operator && html`<${Nodes} nodes=${nodes} />`}
     <${Sink} sink=${sink} />
     ${others.length > 0 && html`<${OtherSinks} sinks=${others} ownTenant=${ownTenant} />`}
+  `;
+}
+
+const TRENDS = {
+  unknown: "It is too early to tell whether the sink is gaining",
+  gaining: "The sink is gaining",
+  falling_behind: "The sink is falling behind",
+};
+
+function SlowLink({ link: l }) {
+  const rate = (bytes) => (bytes < 1e6 ? `${Math.ceil(bytes / 1e3)} kB/s` : format.megabytesPerSecond(bytes / 1e6));
+  const needed = l.neededBytesPerSecond ? `, and new records need ${rate(l.neededBytesPerSecond)}` : "";
+  const left = l.etaSeconds ? `, about ${format.duration(Math.ceil(l.etaSeconds / 60) * 60)} left` : "";
+  return html`
+    <section class="card backfill" aria-label="Slow link">
+      <p>
+        <strong>Slow link${l.node && ` on node ${l.node}`}</strong>
+        <span>The link to the bucket carries ${rate(l.bytesPerSecond)}${needed}</span>
+        <span class="muted">${TRENDS[l.trend]}${left}</span>
+      </p>
+    </section>
   `;
 }
 

@@ -89,6 +89,11 @@ func Families() []Family {
 			Help: "Requests that the sink has sent to S3, by operation and HTTP status code.",
 		},
 		{
+			Name: "queen_s3_saturated_link_bytes_per_second", Type: gauge,
+			Help: "Bytes per second that the link to the bucket carries. The series exists only while that link " +
+				"limits the uploads.",
+		},
+		{
 			Name: "queen_s3_commit_precondition_lost_total", Type: counter,
 			Help: "Writes of an intent or a commit pointer that the broker rejected because this node had " +
 				"lost the sink lease of the queue.",

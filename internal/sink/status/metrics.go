@@ -52,7 +52,7 @@ type queueMetrics struct {
 	tableLag, tableWindows, tableFailing    *prometheus.Desc
 	tableExcluded, tableMissing             *prometheus.Desc
 	compactions, compactionFailing          *prometheus.Desc
-	glueLag, glueFailing                    *prometheus.Desc
+	glueLag, glueFailing, link              *prometheus.Desc
 }
 
 var _ prometheus.Collector = (*queueMetrics)(nil)
@@ -84,6 +84,8 @@ func newQueueMetrics(r *Reporter) *queueMetrics {
 
 		glueLag:     desc("queen_s3_glue_lag_seconds"),
 		glueFailing: desc("queen_s3_glue_failing"),
+
+		link: desc("queen_s3_saturated_link_bytes_per_second"),
 	}
 }
 
@@ -93,7 +95,7 @@ func (g *queueMetrics) Describe(ch chan<- *prometheus.Desc) {
 		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint,
 		g.healthy, g.queueHealthy, g.missing, g.mismatches,
 		g.tableLag, g.tableWindows, g.tableFailing, g.tableExcluded, g.tableMissing,
-		g.compactions, g.compactionFailing, g.glueLag, g.glueFailing,
+		g.compactions, g.compactionFailing, g.glueLag, g.glueFailing, g.link,
 	} {
 		ch <- d
 	}
@@ -142,6 +144,9 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	gauge(g.healthy, oneIf(health.verdict.OK))
+	if link := g.reporter.opts.Link(); link != nil {
+		gauge(g.link, link.BytesPerSecond)
+	}
 	if glue := g.reporter.opts.Glue(); glue != nil {
 		gauge(g.glueLag, glue.LagSeconds)
 		gauge(g.glueFailing, oneIf(glue.LastError != ""))

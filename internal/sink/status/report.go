@@ -46,6 +46,7 @@ type SinkReport struct {
 	Instance         string        `json:"instance"`
 	LastExit         NullString    `json:"lastExit"` // the last panic, at most 512 characters
 	Layout           string        `json:"layout"`
+	Link             *LinkReport   `json:"link,omitempty"` // set while the link to the bucket is saturated
 	Memory           Memory        `json:"memory"`
 	OK               bool          `json:"ok"` // healthy, and the last probe did not fail
 	Phase            Phase         `json:"phase"`
@@ -71,6 +72,11 @@ type Bucket struct {
 	Region    string     `json:"region"`
 
 	Err error `json:"-"` // the Go error whose text is in Error
+}
+
+// LinkReport describes a link to the bucket whose speed has limited the uploads within the last minute.
+type LinkReport struct {
+	BytesPerSecond float64 `json:"bytesPerSecond"` // what the link carries, averaged over a minute
 }
 
 // Memory describes the budget that all sinks of the process share.
@@ -195,6 +201,7 @@ func (r *Reporter) Report(placement Placement) Report {
 	r.mu.Unlock()
 
 	sink.Glue = r.opts.Glue()
+	sink.Link = r.opts.Link()
 	sink.Memory = Memory{BufferedBytes: r.opts.Budget.Used(), LimitBytes: cfg.MemoryBytes}
 	health := r.newHealthCheck()
 	var mismatches mismatchLimit

@@ -50,6 +50,7 @@ type Options struct {
 
 	Concurrency func() Concurrency // called with no lock held
 	Glue        func() *GlueReport // likewise; returns nil if the sink does not update Glue
+	Link        func() *LinkReport // likewise; returns nil unless the link is saturated
 }
 
 // Concurrency is the fetch concurrency of a sink on this node: how many workers read and encode one
