@@ -111,11 +111,12 @@ func describeSTSError(err error) (answer, advice string) {
 	message, _, _ := strings.Cut(api.ErrorMessage(), "\n")
 	answer = fmt.Sprintf("%d %s: %s", status, api.ErrorCode(), strings.TrimRight(message, "."))
 	switch code := api.ErrorCode(); {
+	case code == "InvalidClientTokenId", code == "SignatureDoesNotMatch", code == "ExpiredToken",
+		strings.Contains(message, "request signature"): // MinIO reports that as AccessDenied
+		return answer, "STS rejects the credentials that assume the role: check them, and this machine's clock"
 	case code == "AccessDenied":
 		return answer, "check QUEEN_S3_ROLE_ARN and QUEEN_S3_EXTERNAL_ID; the role's trust policy must allow the " +
 			"caller, and the caller needs sts:AssumeRole on the role"
-	case code == "InvalidClientTokenId", code == "SignatureDoesNotMatch", code == "ExpiredToken":
-		return answer, "STS rejects the credentials that assume the role: check them, and this machine's clock"
 	case code == "RegionDisabledException":
 		return answer, "activate STS in this region, or set AWS_REGION to a region in which it is active"
 	case code == "Throttling", status >= 500:

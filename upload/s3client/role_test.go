@@ -97,6 +97,7 @@ func TestErrorOfSTSNamesTheRoleAndNoSecret(t *testing.T) {
 	}{
 		{answer(403, "AccessDenied", "User: u is not authorized"), "403 AccessDenied: User: u", "trust policy"},
 		{answer(403, "SignatureDoesNotMatch", "No match.\n\nx-amz-security-token:hunter2"), "No match", "rejects"},
+		{answer(403, "AccessDenied", "The request signature we calculated does not match"), "403", "rejects"},
 		{answer(400, "ValidationError", "Value '"+testExternalID+"' is bad"), "Value '***' is bad", "docs"},
 		{http.NotFound, "404 Not Found", "AWS_ENDPOINT_URL_STS"},
 		{func(http.ResponseWriter, *http.Request) {}, "STS: validate credentials", "AWS_ENDPOINT_URL_STS"},
