@@ -38,3 +38,23 @@ func TestErrorNamesTheAWSSettingThatCausedIt(t *testing.T) {
 		})
 	}
 }
+
+func TestMultipartUploadHasTheAWSHeaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
+			o.StorageClass, o.ACL, o.ExpectedOwner = "STANDARD_IA", "private", "123456789012"
+		})
+		upload := b.StartUpload(t.Context(), UploadOptions{Key: "k", PartSize: MinPart, Buffers: 2})
+		if _, err := upload.Finish(); err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, r := range b.s3.Requests() {
+			h := r.Header.Get
+			got = append(got, h("X-Amz-Storage-Class")+" "+h("X-Amz-Acl")+" "+h("X-Amz-Expected-Bucket-Owner"))
+		}
+		if want := "STANDARD_IA private 123456789012,  123456789012,  123456789012"; strings.Join(got, ",") != want {
+			t.Errorf("the start, the part and the completion have %q", got)
+		}
+	})
+}
