@@ -69,7 +69,7 @@ func TestOldLakeIsFoundBehindEmptyPage(t *testing.T) {
 			}
 		}
 		before := w.objects()
-		w.s3.Script(fakes3.Rule{Op: "list", EmptyPage: true, SkipEvery: 2})
+		w.s3.Script(fakes3.Rule{Op: "list", EmptyPage: true})
 		l := w.start(nil)
 		defer l.stop()
 		failed := hasState(l, "orders", "failed")

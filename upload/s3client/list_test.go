@@ -1,6 +1,7 @@
 package s3client
 
 import (
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"slices"
@@ -42,6 +43,7 @@ func TestListingIsCompleteOrFails(t *testing.T) {
 		endless = append(endless, truncatedPage(fmt.Sprint(i)))
 		sameKeys = append(sameKeys, truncatedPage(fmt.Sprint(i), "a"))
 	}
+	afterA := base64.RawURLEncoding.EncodeToString([]byte("queen/a")) // a token of the fake server
 	circle := []fakes3.Rule{truncatedPage("1", "a"), truncatedPage("2", "b"), truncatedPage("3", "c")}
 	for _, c := range []struct {
 		name     string
@@ -50,7 +52,7 @@ func TestListingIsCompleteOrFails(t *testing.T) {
 		requests int
 	}{
 		{"empty first page", []fakes3.Rule{{Op: "list", Times: 1, EmptyPage: true}}, nil, 2},
-		{"empty page in the middle", []fakes3.Rule{{Op: "list", Skip: 1, Times: 1, EmptyPage: true}}, nil, 3},
+		{"empty page in the middle", []fakes3.Rule{truncatedPage("1", "a"), truncatedPage(afterA)}, nil, 3},
 		{"keys without a token", []fakes3.Rule{truncatedPage("", "a")}, nil, 2},
 		{"neither keys nor a token", []fakes3.Rule{truncatedPage("")}, errNoToken, 1},
 		{"the same token", slices.Repeat([]fakes3.Rule{truncatedPage("1")}, 9), errPageRepeats, 2},

@@ -2,7 +2,6 @@ package fakes3
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/base64"
 	"net/http"
 	"net/http/httptest"
@@ -108,7 +107,7 @@ func (s *Server) respond(rec *Request, rule Rule, r *http.Request, data []byte) 
 		}
 		return resp
 	}
-	if rule.EmptyPage {
+	if rule.EmptyPage && !rec.Query.Has("continuation-token") {
 		return emptyPage(rec)
 	}
 	resp := s.execute(rec, r, data)
@@ -122,8 +121,7 @@ func (s *Server) respond(rec *Request, rule Rule, r *http.Request, data []byte) 
 func emptyPage(rec *Request) response {
 	start := base64.RawURLEncoding.EncodeToString([]byte(rec.Query.Get("start-after") + "\x00"))
 	return response{status: http.StatusOK, body: []byte("<ListBucketResult><IsTruncated>true</IsTruncated>" +
-		"<NextContinuationToken>" + cmp.Or(rec.Query.Get("continuation-token"), start) + "</NextContinuationToken>" +
-		"</ListBucketResult>")}
+		"<NextContinuationToken>" + start + "</NextContinuationToken></ListBucketResult>")}
 }
 
 func (s *Server) writeResponse(w http.ResponseWriter, r *http.Request, rec *Request, resp response, rule Rule) {

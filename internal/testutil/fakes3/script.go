@@ -72,7 +72,7 @@ type Rule struct {
 	Body   string
 	Header http.Header
 	Apply  bool
-	// EmptyPage answers a listing with no keys, and with a continuation token for the same position.
+	// EmptyPage makes a listing begin with a page that has a continuation token and no keys.
 	EmptyPage bool
 	// EditHeader modifies the headers of the real response.
 	EditHeader func(h http.Header)
