@@ -130,7 +130,7 @@ type linkMeter struct {
 	rate        float64 // of the link, when it was last saturated
 	saturatedAt time.Time
 	totals      []linkTotals // of the last linkPeriod, oldest first
-	uncommitted float64      // bytes that the link has carried for windows that are not committed yet
+	uncommitted float64      // roughly the bytes that were sent of the windows that are not committed yet
 
 	trend, measured Trend
 	measuredSince   time.Time
@@ -181,8 +181,8 @@ func (m *linkMeter) sample(
 	totals.capacity += carried
 	backlog, committed := m.measureQueues(sink.Queues, logOf, &totals)
 	m.uncommitted = max(0, m.uncommitted+carried-committed)
-	if m.uncommitted > backlog { // the link has been idle
-		m.uncommitted = backlog
+	if committed > 0 {
+		m.uncommitted /= 2 // or bytes that were sent in vain would count as progress for ever
 	}
 	needed, rate := m.average(totals)
 	m.updateTrend(now, needed, rate)
