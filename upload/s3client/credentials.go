@@ -262,7 +262,7 @@ func sameCredentials(a, b aws.Credentials) bool {
 // isCredentialsRejected reports whether a response is about the credentials, so that new
 // credentials may help.
 func isCredentialsRejected(e *Error) bool {
-	switch e.Code {
+	switch e.standardCode() {
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAccessKeyId", "UnknownAccessKey",
 		"InvalidTokenId", "XAdminUserNotFound", "SignatureDoesNotMatch":
 		return true

@@ -93,6 +93,25 @@ func mayBeMissingKey(e *Error) bool {
 	return IsNotFound(e) || (isRead && e.Status == http.StatusForbidden)
 }
 
+// standardCode returns the error code that other stores use for this failure. Garage reports several
+// failures with one code, and only its message tells them apart.
+func (e *Error) standardCode() string {
+	denied := e.Code == "AccessDenied"
+	switch {
+	case denied && mentions(e, "forbidden: invalid signature"):
+		return "SignatureDoesNotMatch"
+	case denied && mentions(e, "forbidden: no such key"):
+		return "InvalidAccessKeyId"
+	case denied && mentions(e, "forbidden: access key") && mentions(e, "has expired"):
+		return "ExpiredToken"
+	case denied && mentions(e, "quota is reached"):
+		return "QuotaExceeded"
+	case e.Code == "InvalidRequest" && mentions(e, "date is too old"):
+		return "RequestTimeTooSkewed"
+	}
+	return e.Code
+}
+
 // IsNotFound reports whether err means that the key does not exist. Some stores also return 404 for
 // an unknown bucket or access key, so the error code is checked too. A HEAD response has no body
 // and therefore no code.
@@ -101,11 +120,11 @@ func IsNotFound(err error) bool {
 	return ok && e.Status == http.StatusNotFound && (e.Code == "" || e.Code == "NoSuchKey" || e.Code == "NotFound")
 }
 
-// IsAccessDenied reports whether err is 403 AccessDenied. Stores also return it for a missing
-// object if the access key lacks s3:ListBucket.
+// IsAccessDenied reports whether err is 403 AccessDenied for valid credentials. Stores also return it
+// for a missing object if the access key lacks s3:ListBucket.
 func IsAccessDenied(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && e.Status == http.StatusForbidden && e.Code == "AccessDenied"
+	return ok && e.Status == http.StatusForbidden && e.standardCode() == "AccessDenied"
 }
 
 // IsRejected reports whether the store does not permit or support the request, so that a retry

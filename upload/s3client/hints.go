@@ -24,7 +24,7 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	if hint := c.awsHint(e); hint != "" {
 		return hint
 	}
-	switch e.Code {
+	switch e.standardCode() {
 	case "RequestTimeTooSkewed":
 		return clockHint(e.skew)
 	case "InvalidAccessKeyId", "UnknownAccessKey", "XAdminUserNotFound":
@@ -45,7 +45,7 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 		e.Cause = CauseNoBucket
 		return fmt.Sprintf("there is no bucket %q at %s: create it or correct its name%s",
 			c.opts.Bucket, c.opts.Endpoint, c.pathStyleHint(requestHost(resp)))
-	case "KeyTooLongError", "XMinioInvalidObjectName":
+	case "KeyTooLongError", "InvalidObjectName", "XMinioInvalidObjectName":
 		return "the key is too long or not allowed in this store: use a shorter prefix or queue name"
 	case "ObjectParentIsFile", "XMinioParentIsObject":
 		return "a parent directory of this key is an object that queen did not write: use another prefix"
@@ -57,6 +57,15 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 		// A message with "mal-formed" is about the access key, even if it mentions the region.
 		if mentions(e, "region") && !mentions(e, "mal-formed") {
 			return c.regionHint(e, resp)
+		}
+		if mentions(e, "unexpected scope") { // Garage, which has a single region and a single endpoint
+			e.Cause = CauseRegion
+			return fmt.Sprintf("the store's region is not %s: set the region to s3_region of garage.toml, "+
+				"which is usually \"garage\"", c.opts.Region)
+		}
+	case "InvalidRequest", "InvalidArgument":
+		if hint := c.cephEncryptionHint(e); hint != "" {
+			return hint
 		}
 	case "KMS.NotFoundException", "KMS.DisabledException", "KMS.KMSInvalidStateException":
 		key := "the default KMS key"
@@ -89,8 +98,31 @@ func (c *Client) accessDeniedHint(e *Error) string {
 		return "" // granting a permission would not help
 	case mentions(e, "kms:"):
 		return "the key must allow kms:GenerateDataKey and, for multipart uploads, kms:Decrypt"
+	case mentions(e, "not allowed for this key"): // Garage, which has no IAM policies
+		return "the access key needs access to this bucket: run `garage bucket allow --read --write " +
+			c.opts.Bucket + " --key ACCESS_KEY`"
 	}
 	return c.permissionHint(e.Op)
+}
+
+// cephEncryptionHint returns the hint for an upload that Ceph rejects because of QUEEN_S3_SSE. Ceph uses
+// general error codes for that, often without a message.
+func (c *Client) cephEncryptionHint(e *Error) string {
+	if !createsObject(e.Op) {
+		return ""
+	}
+	switch {
+	case c.opts.SSE != "" && e.Code == "InvalidRequest" && e.Message == "":
+		return "the store seems to refuse server-side encryption, for which Ceph needs TLS and a key server: " +
+			"set up both, or unset QUEEN_S3_SSE"
+	case mentions(e, "failed to retrieve the actual key"):
+		return "the store cannot get the key from its key server: correct QUEEN_S3_SSE_KMS_KEY_ID, " +
+			"set up the key server, or unset QUEEN_S3_SSE and QUEEN_S3_SSE_KMS_KEY_ID"
+	case mentions(e, "requires http header x-amz-server-side-encryption"):
+		return "the store encrypts only with a named KMS key: set QUEEN_S3_SSE=aws:kms and " +
+			"QUEEN_S3_SSE_KMS_KEY_ID, or unset QUEEN_S3_SSE"
+	}
+	return ""
 }
 
 const proxyLoginHint = "the proxy requires a valid login: put user:password@ in HTTPS_PROXY or HTTP_PROXY"
