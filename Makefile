@@ -15,18 +15,18 @@ SOAK ?= 1h
 STRESS   ?= 10
 # The packages of `make test` and `make stress`.
 PACKAGES ?= ./...
+# The stores of `make stores`.
+STORES   ?= minio garage ceph
 
 GOLANGCI_VERSION    := v2.15.0
 GOVULNCHECK_VERSION := v1.10.0
 ICEBERG_VERSION     := 1.12.0
 KCAT_VERSION        := 1.7.1
-MINIO_VERSION       := 2025.01.20.14.49.07
 RUST_CLIENT_VERSION := 2.7.0
 VERSITYGW_VERSION   := $(shell sed -n 's|.*/versitygw \(v[^ ]*\).*|\1|p' test/go.mod)
 GOLANGCI    := bin/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
 GOVULNCHECK := bin/govulncheck-$(GOVULNCHECK_VERSION)/govulncheck
 VERSITYGW   := bin/versitygw-$(VERSITYGW_VERSION)/versitygw
-MINIO       ?= bin/minio-$(MINIO_VERSION)/bin/minio
 MAVEN_URL   ?= https://repo.maven.apache.org/maven2
 PROMTOOL    ?= $(or $(shell command -v promtool),bin/promtool)
 
@@ -64,10 +64,9 @@ NO_RACE    := TestFirstPartStaysWithinOverhead|TestCraftedRequestTakesLimitedMem
 NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
 SLOW       := ^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES)|$(REPAIRS)|$(NO_RACE))
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
-MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test race-core e2e-core console-core \
-	sim-fixed static release deploy-test ci-full test-long race race-rest e2e console minio corruption compat \
+	sim-fixed static release deploy-test ci-full test-long race race-rest e2e console stores corruption compat \
 	openapi clients kafka abuse mutation chaos chaos-checks soak sim sim-stories fuzz stress release-check
 
 help:
@@ -143,7 +142,7 @@ sim-fixed: ## run both scenarios of the simulation with fixed seeds
 ci-full: .venv/compat .venv/openapi build ## run the slow suites, three at a time, and print the time of each (needs root on Linux)
 	@status=0; \
 	test/steps.sh -j 3 "make e2e" "make --keep-going race-rest test-long" "make clients" "make kafka" "make console" \
-		"make deploy-test" "make openapi" "make minio" "make chaos-checks" || status=1; \
+		"make deploy-test" "make openapi" "make stores" "make chaos-checks" || status=1; \
 	test/steps.sh -j 3 "make compat" "make abuse" "make sim SIM=3" || status=1; \
 	exit $$status
 
@@ -182,8 +181,8 @@ e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 s
 console: .venv/ready ## test the console and `queen status` (needs chromium; SCREENSHOTS=directory saves pictures)
 	cd test && $(GO) test -count=1 -timeout 40m -v ./console
 
-minio: $(MINIO) .venv/ready ## run the guide, crash points and error advice against MinIO (needs micromamba, or MINIO=path)
-	cd test && QUEEN_TEST_MINIO="$(abspath $(MINIO))" $(GO) test -count=1 -timeout 20m -v -run '^($(MINIO_E2E))' ./e2e
+stores: $(STORES:%=bin/stores/%/ready) .venv/ready ## run the guide, crash points and error advice against MinIO, Garage and Ceph (needs micromamba, apt-get; STORES=garage picks one)
+	cd test && QUEEN_TEST_STORES="$(STORES)" $(GO) test -count=1 -parallel 4 -timeout 20m -v -run '^TestStores$$' ./e2e
 
 corruption: ## simulate bit flips and power loss in a data directory, with a new seed (SEED=n repeats one)
 	QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
@@ -234,10 +233,14 @@ $(GOLANGCI):
 $(GOVULNCHECK):
 	GOBIN="$(CURDIR)/$(@D)" $(GO) install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
 
-bin/minio-$(MINIO_VERSION)/bin/minio:
-	@command -v micromamba >/dev/null || { echo "install micromamba, or set MINIO to the path of a MinIO server"; exit 1; }
-	micromamba create --yes --quiet --prefix "$(CURDIR)/bin/minio-$(MINIO_VERSION)" \
-		--override-channels --channel conda-forge minio-server=$(MINIO_VERSION)
+# conda-forge has no Ceph. Debian's is unpacked, with the libraries that this machine lacks.
+bin/stores/ceph/ready:
+	@command -v apt-get >/dev/null || { echo "Ceph needs apt-get: run make stores STORES='minio garage'"; exit 1; }
+	rm -rf $(@D) && mkdir -p $(@D)
+	cd $(@D) && apt-get download --quiet radosgw ceph-mon ceph-osd ceph-base ceph-common $$(apt-get install --simulate \
+		--no-install-recommends radosgw ceph-mon ceph-osd | awk '/^Inst lib/{print $$2}') && \
+		for deb in *.deb; do dpkg -x "$$deb" . && rm "$$deb" || exit; done
+	touch $@
 
 # The program and the entry point of versitygw's image, which conda-forge does not have.
 $(VERSITYGW):
@@ -252,7 +255,9 @@ bin/busybox:
 bin/deploy-tools/ready: test/deploy/tools.txt
 bin/kafka/postgres/ready: test/kafka/postgres.txt
 bin/trino/ready: test/compat/trino.txt
-bin/deploy-tools/ready bin/kafka/postgres/ready bin/trino/ready:
+bin/stores/minio/ready: test/harness/minio.txt
+bin/stores/garage/ready: test/harness/garage.txt
+bin/deploy-tools/ready bin/kafka/postgres/ready bin/trino/ready bin/stores/minio/ready bin/stores/garage/ready:
 	rm -rf $(@D)
 	micromamba create --yes --quiet --prefix "$(CURDIR)/$(@D)" --override-channels --channel conda-forge --file $<
 	touch $@

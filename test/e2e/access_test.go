@@ -91,7 +91,7 @@ func expectAdvice(t *testing.T, env harness.Env, advice string) {
 
 func TestProxyAndCABundle(t *testing.T) {
 	t.Parallel()
-	store := harness.StartStore(t, t.TempDir(), "lake")
+	store := harness.StartGateway(t, t.TempDir(), "lake")
 	secure := httptest.NewTLSServer(forwardTo(store.URL))
 	t.Cleanup(secure.Close)
 	bundle := filepath.Join(t.TempDir(), "ca.pem")
@@ -146,7 +146,7 @@ func TestProxyAndCABundle(t *testing.T) {
 
 func TestAWSVariablesAreTrimmed(t *testing.T) {
 	t.Parallel()
-	env := quickSinkEnv(harness.StartStore(t, t.TempDir(), "lake").URL).
+	env := quickSinkEnv(harness.StartGateway(t, t.TempDir(), "lake").URL).
 		With("QUEEN_S3_ACCESS_KEY", "", "QUEEN_S3_SECRET_KEY", "", "AWS_EC2_METADATA_DISABLED", "true")
 	t.Run("keys", func(t *testing.T) {
 		t.Parallel()
@@ -172,28 +172,4 @@ func TestAdviceForProxyBodyLimit(t *testing.T) {
 		http.Error(w, "<html>413 Request Entity Too Large</html>", http.StatusRequestEntityTooLarge)
 	}))
 	expectAdvice(t, quickSinkEnv(proxy.URL), "limits the size of request bodies")
-}
-
-func TestMinIOAdvice(t *testing.T) {
-	t.Parallel()
-	store := harness.StartMinIO(t, t.TempDir(), "lake")
-	proxy := "user:hunter2@" + startForwardProxy(t, store.URL, "") // reaches lake.minio.test without DNS
-	for advice, settings := range map[string][]string{
-		"the secret key is wrong":           {"QUEEN_S3_SECRET_KEY", "hunter2"},
-		"unknown access key":                {"QUEEN_S3_ACCESS_KEY", "nobody"},
-		"the session token is invalid":      {"QUEEN_S3_SESSION_TOKEN", "hunter2"},
-		"the bucket is in region us-east-1": {"QUEEN_S3_REGION", "eu-west-1"},
-		"there is no bucket":                {"QUEEN_S3_BUCKET", "missing"},
-		"correct the bucket name":           {"QUEEN_S3_BUCKET", "A_b"},
-		"use a shorter prefix":              {"QUEEN_S3_PREFIX", strings.Repeat("p", 300)},
-		"unset QUEEN_S3_SSE":                {"QUEEN_S3_SSE", "AES256"},
-		"set QUEEN_S3_PATH_STYLE=true": {
-			"QUEEN_S3_PATH_STYLE", "false", "QUEEN_S3_ENDPOINT", "http://minio.test", "HTTP_PROXY", proxy,
-		},
-	} {
-		t.Run(advice, func(t *testing.T) {
-			t.Parallel()
-			expectAdvice(t, quickSinkEnv(store.URL).With(settings...), advice)
-		})
-	}
 }

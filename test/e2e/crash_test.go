@@ -30,12 +30,16 @@ func TestCrashPoints(t *testing.T) {
 	if testing.Short() {
 		t.Parallel() // to run alongside TestCluster
 	}
+	testCrashPoints(t, harness.GatewayBucket)
+}
+
+func testCrashPoints(t *testing.T, newBucket harness.NewBucket) {
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 60, randomPayload)
 	perPartition := []string{"QUEEN_S3_LAYOUT", "per-partition"}
 	wants := map[string]result{
-		"merged":        mirror(t, origin, t.TempDir(), "", nil),
-		"per-partition": mirror(t, origin, t.TempDir(), "", perPartition),
+		"merged":        mirror(t, origin, newBucket(t), "", nil),
+		"per-partition": mirror(t, origin, newBucket(t), "", perPartition),
 	}
 	for layout, want := range wants {
 		if want.puts == 0 {
@@ -63,7 +67,7 @@ func TestCrashPoints(t *testing.T) {
 			more = append(more, "QUEEN_S3_MULTIPART_THRESHOLD_MB", "5")
 		}
 		t.Run(name, func(t *testing.T) {
-			got, want := mirror(t, origin, t.TempDir(), c.point, more), wants[c.layout]
+			got, want := mirror(t, origin, newBucket(t), c.point, more), wants[c.layout]
 			if !maps.Equal(got.data, want.data) {
 				t.Errorf("objects differ from the clean run:\n got %v\nwant %v", got.data, want.data)
 			}
@@ -116,13 +120,12 @@ type result struct {
 	puts            int
 }
 
-func mirror(t *testing.T, origin, work, point string, more []string) result {
+func mirror(t *testing.T, origin string, bucket harness.Bucket, point string, more []string) result {
 	t.Helper()
-	dir := filepath.Join(work, "data")
+	dir := filepath.Join(t.TempDir(), "data")
 	harness.CopyDir(t, origin, dir)
-	g := harness.StartStore(t, filepath.Join(work, "s3"), "lake")
-	proxy := harness.StartProxy(t, g.URL)
-	env := crashEnv(proxy.URL).With(more...)
+	proxy := harness.StartProxy(t, bucket.URL)
+	env := crashEnv(proxy.URL).With(bucket.Settings...).With(more...)
 	if point == "" {
 		// Use the default lease TTL, which is longer. A short lease can expire during an upload,
 		// and the sink would then upload the window again. Only the runs with a crash need a short
@@ -140,16 +143,17 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 	before := proxy.Uploads("/w-0000000001-")
 	b := harness.StartBroker(t, dir, env)
 	b.WaitWindows(t, "orders", 2, 60*time.Second)
-	harness.MustBeClean(t, g.Lake("lake"), b.URL)
+	lake := bucket.Lake()
+	harness.MustBeClean(t, lake, b.URL)
 	// Read the lake before stopping the broker. Stopping commits one more window, which ends at the
 	// current time and so differs between runs.
-	r := readLake(t, g.Lake("lake"))
+	r := readLake(t, lake)
 	r.puts = proxy.Uploads("/w-0000000001-") - before
 	b.Signal(syscall.SIGTERM)
 	if code, err := b.Wait(time.Minute); err != nil || code != 0 {
 		t.Errorf("stop: exit %d, %v", code, err)
 	}
-	harness.MustBeClean(t, g.Lake("lake"), "")
+	harness.MustBeClean(t, bucket.Lake(), "")
 	return r
 }
 

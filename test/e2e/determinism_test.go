@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"queen/test/harness"
 )
 
 // TestObjectBytesDoNotDependOnResources checks B1 and S2 of docs/reference/contract.md for
@@ -35,8 +37,8 @@ func TestObjectBytesDoNotDependOnResources(t *testing.T) {
 		t.Run(s.String(), func(t *testing.T) {
 			t.Parallel()
 			env := append(s.env(), "QUEEN_S3_TARGET_MB", "10")
-			one := mirror(t, origin, t.TempDir(), "", slices.Concat(env, small))
-			two := mirror(t, origin, t.TempDir(), "", slices.Concat(env, large))
+			one := mirror(t, origin, harness.GatewayBucket(t), "", slices.Concat(env, small))
+			two := mirror(t, origin, harness.GatewayBucket(t), "", slices.Concat(env, large))
 			if len(one.data) < map[string]int{"merged": 2, "per-partition": 6}[s.layout] ||
 				!maps.Equal(one.data, two.data) {
 				t.Errorf("the two made different objects:\n%v\n%v", one.data, two.data)

@@ -23,9 +23,13 @@ const tenantPath = "tenant=00000000-0000-0000-0000-000000000001/queue=orders"
 // payloads as the producer wrote them. DuckDB must be able to read the result.
 func TestGuide(t *testing.T) {
 	t.Parallel()
-	g := harness.StartStore(t, t.TempDir(), "lake")
-	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake"))
-	checkGuide(t, b, func() string { return g.Lake("lake") })
+	testGuide(t, harness.GatewayBucket)
+}
+
+func testGuide(t *testing.T, newBucket harness.NewBucket) {
+	bucket := newBucket(t)
+	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(bucket.URL, bucket.Name).With(bucket.Settings...))
+	checkGuide(t, b, bucket.Lake)
 }
 
 // checkGuide calls currentLake after the commit, because the directory that it returns may be a copy.

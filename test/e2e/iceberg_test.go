@@ -36,12 +36,16 @@ func tableOfOrders(t *testing.T, lake string) tabletest.Head {
 // manifest file with that of version 1.
 func TestCrashPointsOfTables(t *testing.T) {
 	t.Parallel()
+	testCrashPointsOfTables(t, harness.GatewayBucket)
+}
+
+func testCrashPointsOfTables(t *testing.T, newBucket harness.NewBucket) {
 	for _, point := range []string{"manifest", "list", "metadata", "hint"} {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			dir := filepath.Join(t.TempDir(), "data")
-			g := harness.StartStore(t, t.TempDir(), "lake")
-			env := icebergEnv(g.URL).With("QUEEN_S3_LAYOUT", "per-partition")
+			bucket := newBucket(t)
+			env := icebergEnv(bucket.URL).With(bucket.Settings...).With("QUEEN_S3_LAYOUT", "per-partition")
 			for k := int64(1); k <= 2; k++ {
 				b := harness.StartBroker(t, dir, env.With("QUEEN_S3_CRASH_AT", "after_iceberg_"+point))
 				if err := b.Push(
@@ -57,18 +61,18 @@ func TestCrashPointsOfTables(t *testing.T) {
 				if point == "hint" {
 					visible = k
 				}
-				if got := tableOfOrders(t, g.Lake("lake")); got.Records != 2*visible {
+				if got := tableOfOrders(t, bucket.Lake()); got.Records != 2*visible {
 					t.Errorf("after crash %d: %+v", k, got)
 				}
-				before := harness.Keys(t, g.Lake("lake"))
+				before := harness.Keys(t, bucket.Lake())
 
 				b = harness.StartBroker(t, dir, env)
 				b.WaitTable(t, "orders", k, time.Minute)
 				want := tabletest.Head{Version: k, K: uint64(k), Records: 2 * k}
-				if got := tableOfOrders(t, g.Lake("lake")); got != want {
+				if got := tableOfOrders(t, bucket.Lake()); got != want {
 					t.Errorf("after restart %d: %+v, want %+v", k, got, want)
 				}
-				after := harness.Keys(t, g.Lake("lake"))
+				after := harness.Keys(t, bucket.Lake())
 				for key, sum := range before {
 					if after[key] != sum && !strings.HasSuffix(key, "/version-hint.text") {
 						t.Errorf("%s has changed", key)
@@ -106,7 +110,7 @@ func TestCompactionSurvivesACrash(t *testing.T) {
 		"old")
 	push(harness.StartBroker(t, dir, nil), "new")
 
-	g := harness.StartStore(t, t.TempDir(), "lake")
+	g := harness.StartGateway(t, t.TempDir(), "lake")
 	env := icebergEnv(g.URL).With("QUEEN_S3_LAYOUT", "per-partition", "QUEEN_S3_START", "earliest",
 		"QUEEN_S3_ICEBERG_COMPACT", "true", "QUEEN_S3_MEMORY_MB", "256")
 	for _, point := range []string{"copy", "copy_manifest"} {
@@ -137,7 +141,7 @@ func TestCompactionSurvivesACrash(t *testing.T) {
 
 func TestDropRoute(t *testing.T) {
 	t.Parallel()
-	g := harness.StartStore(t, t.TempDir(), "lake")
+	g := harness.StartGateway(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, filepath.Join(t.TempDir(), "data"), icebergEnv(g.URL))
 	if err := b.Push(harness.Item{Queue: "orders", Partition: "a", TxID: "1", Payload: "1"}); err != nil {
 		t.Fatal(err)

@@ -69,10 +69,15 @@ var oneWindow = regexp.MustCompile(`^queen_s3_windows_committed_total\{queue="([
 // that queue reports an error in its status, and the other queues are not affected.
 func TestUnusualQueueNamesAreMirrored(t *testing.T) {
 	t.Parallel()
-	g := harness.StartGateway(t, t.TempDir(), "lake")
-	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake").
+	testUnusualQueueNames(t, harness.GatewayBucket)
+}
+
+func testUnusualQueueNames(t *testing.T, newBucket harness.NewBucket) {
+	bucket := newBucket(t)
+	env := harness.SinkEnv(bucket.URL, bucket.Name).With(bucket.Settings...).
 		With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
-			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50"))
+			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")
+	b := harness.StartBroker(t, t.TempDir(), env)
 	mirrored := 0
 	for _, n := range nameCases() {
 		partition := n.text
@@ -108,7 +113,8 @@ func TestUnusualQueueNamesAreMirrored(t *testing.T) {
 			})
 		}
 	}
-	checkQueueKeys(t, g.Lake("lake"))
+	lake := bucket.Lake()
+	checkQueueKeys(t, lake)
 	_, metrics, err := b.Do("GET", "/metrics/prometheus", nil)
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +128,9 @@ func TestUnusualQueueNamesAreMirrored(t *testing.T) {
 	if len(series) != mirrored {
 		t.Errorf("%d series of windows for %d queues, each on a line of its own: %s", len(series), mirrored, metrics)
 	}
-	harness.MustBeClean(t, g.Lake("lake"), "")
+	harness.MustBeClean(t, lake, "")
+	// This audit reads the store's own listing, in which the names are encoded once more.
+	expectOutput(t, env, 0, fmt.Sprintf(" %d records", mirrored), "lake", "verify", "s3://"+bucket.Name)
 }
 
 // checkQueueKeys looks for the two keys of each name, and for unexpected keys.

@@ -6,66 +6,295 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/sts"
 )
 
-// minioVar names a variable with the path of the MinIO server. `make minio` sets it.
-const minioVar = "QUEEN_TEST_MINIO"
+// Bucket is a bucket that belongs to one test.
+type Bucket struct {
+	URL  string
+	Name string
+	// Settings has the bucket's name and credentials, as arguments for Env.With.
+	Settings []string
+	// Lake returns a directory with the current objects. It may be a copy.
+	Lake func() string
+}
 
-// Store is a running S3 server.
+// NewBucket creates an empty bucket in region us-east-1.
+type NewBucket func(t testing.TB) Bucket
+
+// GatewayBucket is a NewBucket that starts a gateway for the bucket.
+func GatewayBucket(t testing.TB) Bucket {
+	t.Helper()
+	g := StartGateway(t, t.TempDir(), "lake")
+	return Bucket{URL: g.URL, Name: "lake", Lake: func() string { return g.Lake("lake") }}
+}
+
+// Store is a running MinIO, Garage or Ceph. It listens only on loopback.
 type Store struct {
-	URL string
-	// Lake returns a directory with the current objects of a bucket. It may be a copy.
-	Lake func(bucket string) string
+	// Stranger has valid credentials without access to any bucket, as arguments for Env.With.
+	Stranger []string
+
+	url       string
+	accessKey string
+	secretKey string
+	// createBucket is nil if the store's buckets are created with the S3 API.
+	createBucket func(t testing.TB, name string)
+	buckets      atomic.Int64
 }
 
-// StartStore starts MinIO under `make minio`, and otherwise the gateway.
-func StartStore(t testing.TB, root, bucket string) Store {
+// StartStore starts "minio", "garage" or "ceph", which `make stores` has installed.
+func StartStore(t testing.TB, name string) *Store {
 	t.Helper()
-	if os.Getenv(minioVar) != "" {
-		return StartMinIO(t, root, bucket)
+	bins, err := Build()
+	if err != nil {
+		t.Fatal(err)
 	}
-	g := StartGateway(t, root, bucket)
-	return Store{URL: g.URL, Lake: g.Lake}
+	start, known := map[string]func(t testing.TB, installed string) *Store{
+		"minio": startMinIO, "garage": startGarage, "ceph": startCeph,
+	}[name]
+	if !known {
+		t.Fatalf("unknown store %q: use minio, garage or ceph", name)
+	}
+	return start(t, filepath.Join(bins.Root, "bin", "stores", name))
 }
 
-// StartMinIO starts MinIO in region us-east-1, with one bucket. It skips the test unless it runs
-// under `make minio`.
-func StartMinIO(t testing.TB, root, bucket string) Store {
+// NewBucket creates a bucket with a new name.
+func (s *Store) NewBucket(t testing.TB) Bucket {
 	t.Helper()
-	program := os.Getenv(minioVar)
-	if program == "" {
-		t.Skip("needs MinIO: run make minio")
+	name := fmt.Sprint("lake-", s.buckets.Add(1))
+	client := s.client()
+	if s.createBucket != nil {
+		s.createBucket(t, name)
+	} else if _, err := client.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: &name}); err != nil {
+		t.Fatal(err)
 	}
-	address := fmt.Sprint("127.0.0.1:", FreePort(t))
-	cmd := exec.Command(program, "server", "--address", address, filepath.Join(root, "data"))
-	cmd.Env = Env{
-		"HOME": root, "MINIO_ROOT_USER": AccessKey, "MINIO_ROOT_PASSWORD": SecretKey,
-		"MINIO_SITE_REGION": "us-east-1", "MINIO_BROWSER": "off", "MINIO_UPDATE": "off",
-	}.List()
-	if _, err := Start(t, cmd).WaitLine("API: ", time.Minute); err != nil {
-		t.Fatalf("minio: %v", err)
+	return Bucket{
+		URL:  s.url,
+		Name: name,
+		Settings: []string{
+			"QUEEN_S3_BUCKET", name, "QUEEN_S3_ACCESS_KEY", s.accessKey, "QUEEN_S3_SECRET_KEY", s.secretKey,
+		},
+		Lake: func() string { return download(t, client, name) },
 	}
-	url := "http://" + address
-	client := s3.New(s3.Options{
-		BaseEndpoint: aws.String(url),
+}
+
+func (s *Store) config() aws.Config {
+	return aws.Config{
+		BaseEndpoint: &s.url,
 		Region:       "us-east-1",
-		UsePathStyle: true,
-		Credentials:  credentials.NewStaticCredentialsProvider(AccessKey, SecretKey, ""),
-	})
-	Eventually(t, time.Minute, func() (bool, string) {
-		_, err := client.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: &bucket})
+		Credentials:  credentials.NewStaticCredentialsProvider(s.accessKey, s.secretKey, ""),
+	}
+}
+
+func (s *Store) client() *s3.Client {
+	return s3.NewFromConfig(s.config(), func(o *s3.Options) { o.UsePathStyle = true })
+}
+
+func (s *Store) waitReady(t testing.TB) {
+	t.Helper()
+	Eventually(t, 2*time.Minute, func() (bool, string) {
+		_, err := s.client().ListBuckets(t.Context(), nil, func(o *s3.Options) { o.RetryMaxAttempts = 1 })
 		return err == nil, fmt.Sprint(err)
 	})
-	return Store{URL: url, Lake: func(bucket string) string { return download(t, client, bucket) }}
 }
 
-// download copies a bucket to a new directory, because MinIO does not store objects as plain files.
+func startMinIO(t testing.TB, installed string) *Store {
+	root := t.TempDir()
+	address := fmt.Sprint("127.0.0.1:", FreePort(t))
+	minio := programs{dir: filepath.Join(installed, "bin"), env: Env{
+		"HOME": root, "MINIO_ROOT_USER": AccessKey, "MINIO_ROOT_PASSWORD": SecretKey,
+		"MINIO_SITE_REGION": "us-east-1", "MINIO_BROWSER": "off", "MINIO_UPDATE": "off",
+	}}
+	Start(t, minio.command("minio", "server", "--address", address, filepath.Join(root, "data")))
+	s := &Store{url: "http://" + address, accessKey: AccessKey, secretKey: SecretKey}
+	s.waitReady(t)
+
+	// A second user would need MinIO's admin API, so the stranger is a session with a narrow policy.
+	request := &sts.AssumeRoleInput{
+		RoleArn:         aws.String("arn:minio:iam:::role/ignored"),
+		RoleSessionName: aws.String("stranger"),
+		Policy: aws.String(`{"Version":"2012-10-17","Statement":[` +
+			`{"Effect":"Allow","Action":["s3:GetObject"],"Resource":["arn:aws:s3:::other/*"]}]}`),
+	}
+	var session *sts.AssumeRoleOutput
+	Eventually(t, time.Minute, func() (bool, string) { // MinIO loads its accounts after it starts to serve
+		var err error
+		session, err = sts.NewFromConfig(s.config()).AssumeRole(t.Context(), request)
+		return err == nil, fmt.Sprint(err)
+	})
+	s.Stranger = []string{
+		"QUEEN_S3_ACCESS_KEY", *session.Credentials.AccessKeyId,
+		"QUEEN_S3_SECRET_KEY", *session.Credentials.SecretAccessKey,
+		"QUEEN_S3_SESSION_TOKEN", *session.Credentials.SessionToken,
+	}
+	return s
+}
+
+const garageConfig = `metadata_dir = "%[1]s/meta"
+data_dir = "%[1]s/data"
+replication_factor = 1
+rpc_bind_addr = "127.0.0.1:%[2]d"
+rpc_public_addr = "127.0.0.1:%[2]d"
+rpc_secret = "%[3]s"
+
+[s3_api]
+s3_region = "us-east-1"
+api_bind_addr = "%[4]s"
+`
+
+func startGarage(t testing.TB, installed string) *Store {
+	// Garage accepts only keys in its own format.
+	const accessKey, strangerKey = "GK000000000000000000000001", "GK000000000000000000000002"
+	secretKey := strings.Repeat("5e", 32)
+
+	root := t.TempDir()
+	address := fmt.Sprint("127.0.0.1:", FreePort(t))
+	config := writeConfig(t, garageConfig, root, FreePort(t), secretKey, address)
+	garage := programs{dir: filepath.Join(installed, "bin"), env: Env{"GARAGE_CONFIG_FILE": config}}
+	Start(t, garage.command("garage", "server"))
+	Eventually(t, time.Minute, func() (bool, string) {
+		out, err := garage.command("garage", "status").CombinedOutput()
+		return err == nil, string(out)
+	})
+	node, _, _ := strings.Cut(garage.run(t, "garage", "node", "id", "--quiet"), "@")
+	garage.run(t, "garage", "layout", "assign", "--zone", "test", "--capacity", "2G", node)
+	garage.run(t, "garage", "layout", "apply", "--version", "1")
+	garage.run(t, "garage", "key", "import", "--yes", accessKey, secretKey)
+	garage.run(t, "garage", "key", "import", "--yes", strangerKey, secretKey)
+	s := &Store{
+		Stranger:  []string{"QUEEN_S3_ACCESS_KEY", strangerKey},
+		url:       "http://" + address,
+		accessKey: accessKey,
+		secretKey: secretKey,
+		// With the S3 API, only the key that creates a bucket would know its name.
+		createBucket: func(t testing.TB, name string) {
+			garage.run(t, "garage", "bucket", "create", name)
+			garage.run(t, "garage", "bucket", "allow", "--read", "--write", name, "--key", accessKey)
+		},
+	}
+	s.waitReady(t)
+	return s
+}
+
+// cephConfig describes one monitor, one OSD that keeps its objects in memory, and the S3 gateway.
+const cephConfig = `[global]
+fsid = 11111111-1111-1111-1111-111111111111
+mon host = %[3]s
+public addr = 127.0.0.1
+cluster addr = 127.0.0.1
+rgw frontends = beast endpoint=%[4]s
+
+auth cluster required = none
+auth service required = none
+auth client required = none
+ms mon client mode = crc
+
+run dir = %[1]s
+crash dir = %[1]s
+mon data = %[1]s/mon
+osd data = %[1]s
+rgw data = %[1]s
+admin socket =
+log file =
+mon cluster log file =
+mon data avail crit = 0
+
+plugin dir = %[2]s/ceph
+erasure code dir = %[2]s/ceph/erasure-code
+osd class dir = %[2]s/rados-classes
+osd class load list = *
+osd class default list = *
+
+osd objectstore = memstore
+memstore device bytes = 2147483648
+osd crush chooseleaf type = 0
+osd pool default size = 1
+osd pool default min size = 1
+osd pool default pg num = 4
+osd pool default pgp num = 4
+osd pool default pg autoscale mode = off
+paxos propose interval = 0.02
+`
+
+func startCeph(t testing.TB, installed string) *Store {
+	// Debian's libraries are in usr/lib/<architecture>, and a few in lib/<architecture>.
+	classes, err := filepath.Glob(filepath.Join(installed, "usr", "lib", "*", "rados-classes"))
+	if err != nil || len(classes) != 1 {
+		t.Fatalf("%s has the directories %q of Ceph's plugins, want one: %v", installed, classes, err)
+	}
+	lib := filepath.Dir(classes[0])
+	libraries := []string{lib, filepath.Join(lib, "ceph"), filepath.Join(installed, "lib", filepath.Base(lib))}
+
+	root := t.TempDir()
+	address := fmt.Sprint("127.0.0.1:", FreePort(t))
+	monitor := fmt.Sprintf("[v2:127.0.0.1:%d]", FreePort(t))
+	ceph := programs{dir: filepath.Join(installed, "usr", "bin"), env: Env{
+		"CEPH_CONF":       writeConfig(t, cephConfig, root, lib, monitor, address),
+		"LD_LIBRARY_PATH": strings.Join(libraries, ":"),
+	}}
+	t.Log(ceph.run(t, "radosgw", "--version")) // depends on the release of Debian
+	monitors := filepath.Join(root, "monmap")
+	ceph.run(t, "monmaptool", "--create", "--addv", "a", monitor, monitors)
+	ceph.run(t, "ceph-mon", "--id", "a", "--mkfs", "--monmap", monitors)
+	Start(t, ceph.command("ceph-mon", "--id", "a", "-d"))
+	ceph.run(t, "ceph-osd", "--id", "0", "--mkfs", "--no-mon-config")
+	Start(t, ceph.command("ceph-osd", "--id", "0", "-d")) // registers itself with the monitor
+	for _, user := range []string{AccessKey, "stranger"} {
+		ceph.run(t, "radosgw-admin", "user", "create", "--uid", user, "--display-name", user,
+			"--access-key", user, "--secret-key", SecretKey)
+	}
+	Start(t, ceph.command("radosgw", "-d"))
+	s := &Store{
+		Stranger:  []string{"QUEEN_S3_ACCESS_KEY", "stranger"},
+		url:       "http://" + address,
+		accessKey: AccessKey,
+		secretKey: SecretKey,
+	}
+	s.waitReady(t)
+	return s
+}
+
+// programs are the programs of a store, with their environment.
+type programs struct {
+	dir string
+	env Env
+}
+
+func (p programs) command(name string, args ...string) *exec.Cmd {
+	cmd := exec.Command(filepath.Join(p.dir, name), args...)
+	cmd.Env = p.env.List()
+	return cmd
+}
+
+// run returns the output of a program, which must succeed.
+func (p programs) run(t testing.TB, name string, args ...string) string {
+	t.Helper()
+	process := Start(t, p.command(name, args...))
+	if code, err := process.Wait(2 * time.Minute); err != nil || code != 0 {
+		t.Fatalf("%s %q: exit %d, %v", name, args, code, err)
+	}
+	return strings.Join(process.Lines(), "\n")
+}
+
+// writeConfig returns the path of a new file with the formatted text.
+func writeConfig(t testing.TB, format string, args ...any) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "store.conf")
+	if err := os.WriteFile(path, fmt.Appendf(nil, format, args...), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// download copies a bucket to a new directory, because real stores do not store objects as plain files.
 func download(t testing.TB, client *s3.Client, bucket string) string {
 	t.Helper()
 	check := func(err error) {
