@@ -188,7 +188,7 @@ func (c *Client) CompleteMultipart(ctx context.Context, key, id string, etags []
 			MultipartUpload: &types.CompletedMultipartUpload{Parts: parts},
 		})
 		if err == nil {
-			err = checkCompleted(aws.ToString(out.ETag), len(parts))
+			err = checkCompleted(out, key, len(parts))
 		}
 		return err
 	})
@@ -213,8 +213,10 @@ func (c *Client) CompleteMultipart(ctx context.Context, key, id string, etags []
 
 // checkCompleted checks the ETag of a completed upload. ETags are opaque, but most have the form
 // "<digest>-<number of parts>". If that number is wrong, the store has not completed what was sent.
-func checkCompleted(etag string, parts int) error {
-	if etag == "" {
+// Ceph 16 leaves the ETag empty, so the key is accepted instead as proof that the store has responded.
+func checkCompleted(out *s3.CompleteMultipartUploadOutput, key string, parts int) error {
+	etag := aws.ToString(out.ETag)
+	if etag == "" && aws.ToString(out.Key) != key {
 		return &badResponseError{status: http.StatusOK, err: errNoETag}
 	}
 	digest, count, _ := strings.Cut(strings.Trim(etag, `"`), "-")

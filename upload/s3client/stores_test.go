@@ -85,3 +85,17 @@ func TestErrorsOfRealStoresNameTheCause(t *testing.T) {
 		})
 	}
 }
+
+// Ceph 16 completes an upload with an empty ETag. That is no failure, and so needs no retry.
+func TestCompletionWithoutETagMustNameTheKey(t *testing.T) {
+	for key, accepted := range map[string]bool{testKey: true, "other": false, "": false} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
+			b.s3.Script(fakes3.Rule{Status: 200, Body: "<CompleteMultipartUploadResult><Bucket>lake</Bucket><Key>" +
+				key + "</Key><ETag></ETag></CompleteMultipartUploadResult>"})
+			if err := b.CompleteMultipart(t.Context(), testKey, "id", []string{"x"}, 1); (err == nil) != accepted {
+				t.Errorf("the response names %q: %v", key, err)
+			}
+		})
+	}
+}
