@@ -124,7 +124,8 @@ func TestRoleNeedsCredentialsToAssumeIt(t *testing.T) {
 	fakes3.IsolateCredentials(t)
 	synctest.Test(t, func(t *testing.T) {
 		err := newRoleBucket(t, nil, withoutKeys).Probe(t.Context(), "queen")
-		if text := fmt.Sprint(err); !strings.Contains(text, "set QUEEN_S3_ACCESS_KEY") || strings.Contains(text, "STS") {
+		text := fmt.Sprint(err)
+		if !strings.Contains(text, "set QUEEN_S3_ACCESS_KEY") || strings.Contains(text, "STS") {
 			t.Error(err)
 		}
 	})
