@@ -181,17 +181,16 @@ func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench
 	}
 	o.Builds = []bench.Build{{Name: "queen", Path: self, Environ: environ, Settings: setup.Settings}}
 	o.Bucket = setup.Bucket
-	if o.Bucket != nil {
-		if err := node.CheckBucket(ctx, setup.Config.Sink); err != nil {
-			return err
-		}
-	}
 	runner, err := bench.NewRunner(o)
 	if err != nil {
 		return err
 	}
 	leftovers := runner.Work
 	if o.Bucket != nil {
+		if err := node.CheckBucket(ctx, setup.Config.Sink); err != nil {
+			runner.Close()
+			return err
+		}
 		leftovers += " and " + scratchLocation(setup.Config.Sink)
 	}
 	defer warnOnForcedExit(cmd, leftovers)()

@@ -75,6 +75,16 @@ func (u benchUser) checkUntouched(t *testing.T, output string) {
 	}
 }
 
+// benchObjects matches the data objects of a benchmark, but not the object of its first check.
+const benchObjects = "w-*"
+
+// hasSent reports whether the benchmark has sent a request, other than the PUT of its first check.
+func (u benchUser) hasSent(op string) bool {
+	return slices.ContainsFunc(u.bucket.Requests(), func(r fakes3.Request) bool {
+		return r.Op == op && (op != "put" || !strings.HasSuffix(r.Key, "/_queen/probe"))
+	})
+}
+
 // confirmDeletes makes the bucket confirm each delete. The bucket still keeps the object.
 var confirmDeletes = fakes3.Rule{Op: "delete", Status: http.StatusNoContent}
 
@@ -119,7 +129,7 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 	if result.NoSinkP99Ms.Median <= 0 || result.Recommended != 0 || result.Settings != nil {
 		t.Errorf("want a push p99 without a sink, and no recommendation from a single run:\n%s", &stdout)
 	}
-	if !slices.ContainsFunc(u.bucket.Requests(), func(r fakes3.Request) bool { return r.Op == "put" }) {
+	if !u.hasSent("put") {
 		t.Error("nothing was written to the bucket")
 	}
 	u.checkObjectsDeleted(t)
@@ -183,7 +193,7 @@ func (u benchUser) startUntil(t *testing.T, c *exec.Cmd, op string) <-chan error
 
 func (u benchUser) waitForRequest(t *testing.T, exited <-chan error, op string) {
 	t.Helper()
-	for !slices.ContainsFunc(u.bucket.Requests(), func(r fakes3.Request) bool { return r.Op == op }) {
+	for !u.hasSent(op) {
 		select {
 		case err := <-exited:
 			t.Fatalf("exited before the first %s: %v", op, err)
@@ -208,7 +218,7 @@ func TestInterruptedBenchRemovesItsDataAndNamesWhatItCannotDelete(t *testing.T) 
 			u := newBenchUser(t)
 			upload := make(chan struct{})
 			u.bucket.Script(
-				fakes3.Rule{Op: "put", Hold: upload},
+				fakes3.Rule{Op: "put", Key: benchObjects, Hold: upload},
 				fakes3.Rule{Op: "delete", Status: http.StatusForbidden, Code: "AccessDenied"})
 			var output bytes.Buffer
 			c := u.command(t, &output)
@@ -231,7 +241,7 @@ func TestInterruptedBenchRemovesItsDataAndNamesWhatItCannotDelete(t *testing.T) 
 func TestBenchCleansUpWhenItsOutputIsClosed(t *testing.T) {
 	u := newBenchUser(t)
 	upload := make(chan struct{})
-	u.bucket.Script(fakes3.Rule{Op: "put", Hold: upload}, confirmDeletes)
+	u.bucket.Script(fakes3.Rule{Op: "put", Key: benchObjects, Hold: upload}, confirmDeletes)
 	reader, writer := newPipe(t)
 	exited := u.startUntil(t, u.command(t, writer), "put")
 	reader.Close()
@@ -248,7 +258,7 @@ func TestBenchNamesItsLeftoversAtTheSecondInterrupt(t *testing.T) {
 	upload := make(chan struct{})
 	deletes := make(chan struct{})
 	defer close(deletes)
-	u.bucket.Script(fakes3.Rule{Op: "put", Hold: upload}, fakes3.Rule{Op: "delete", Hold: deletes})
+	u.bucket.Script(fakes3.Rule{Op: "put", Key: benchObjects, Hold: upload}, fakes3.Rule{Op: "delete", Hold: deletes})
 	var output bytes.Buffer
 	c := u.command(t, &output)
 	exited := u.startUntil(t, c, "put")
@@ -272,7 +282,7 @@ func TestKilledBenchLeavesNoBrokerRunning(t *testing.T) {
 	u := newBenchUser(t)
 	upload := make(chan struct{})
 	defer close(upload)
-	u.bucket.Script(fakes3.Rule{Op: "put", Hold: upload})
+	u.bucket.Script(fakes3.Rule{Op: "put", Key: benchObjects, Hold: upload})
 	// The benchmark and its broker inherit the pipe, so the reader gets EOF once both have ended.
 	reader, writer := newPipe(t)
 	c := u.command(t, io.Discard)

@@ -411,8 +411,8 @@ func TestCheck(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	sh := shell{t: t, env: append(env, "QUEEN_RAFT_DIR="+dir)}
 	sh.with("QUEEN_S3_FROMAT=x").expect(exitOK, "check", "ok bucket s3://lake/queen/", "did you mean QUEEN_S3_FORMAT")
-	if _, err := os.Stat(dir); err == nil || len(store.Keys())+store.OpenUploads() > 0 {
-		t.Errorf("the check left something behind: %v %v", err, store.Keys())
+	if _, err := os.Stat(dir); err == nil || !slices.Equal(store.Keys(), []string{"queen/_queen/probe"}) {
+		t.Errorf("the check left something else than its object behind: %v %v", err, store.Keys())
 	}
 	sh.with("PORT=x").expect(exitConfig, "check --json", `"ok": false`, "PORT=x")
 	sh.with("QUEEN_S3_SECRET_KEY=wrong").expect(exitFailed, "check", "FAILED bucket", "the secret key is wrong")
@@ -431,6 +431,30 @@ func TestCheck(t *testing.T) {
 	shell{t: t, env: []string{"QUEEN_RAFT_DIR=" + dir}}.expect(exitOK, "check", "skipped bucket the sink is off")
 	sh.expect(exitOK, "lake stats s3://lake", "the lake is empty")
 	sh.expect(exitOK, "lake ls s3://lake --json", `"empty": true`)
+	sh.expect(exitFailed, "lake verify s3://lake", "the lake is empty", "nothing was verified")
+}
+
+func TestCheckFailsIfAnOrdinaryPutIsRefused(t *testing.T) {
+	t.Parallel()
+	store, env := startBucket(t)
+	sh := shell{t: t, env: append(env, "QUEEN_RAFT_DIR="+t.TempDir())}
+	store.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"})
+	sh.expect(exitFailed, "check", "FAILED bucket", "needs s3:PutObject")
+}
+
+func TestCheckFailsUnlessTheStoreConfirmsTheEncryption(t *testing.T) {
+	t.Parallel()
+	store, env := startBucket(t)
+	sh := shell{t: t, env: append(env, "QUEEN_RAFT_DIR="+t.TempDir(), "QUEEN_S3_SSE=aws:kms")}
+	sh.expect(exitOK, "check", "ok encryption")
+	for _, answer := range []string{"", "AES256"} {
+		store.Script(fakes3.Rule{Op: "put", Times: 1, EditHeader: func(h http.Header) {
+			h.Set("X-Amz-Server-Side-Encryption", answer)
+		}})
+		sh.expect(exitFailed, "check", "ok bucket", "FAILED encryption", "unset QUEEN_S3_SSE")
+	}
+	store.Script(fakes3.Rule{Op: "put", Key: "probe", Status: 403, Code: "AccessDenied"})
+	sh.expect(exitOK, "check", "ok bucket", "warning encryption")
 }
 
 func TestCheckFindsALakeThatTheSinkWouldRefuse(t *testing.T) {

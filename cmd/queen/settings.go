@@ -87,7 +87,8 @@ func printSettings(w io.Writer, values []config.Value, short bool) {
 const checkHelp = `Check the settings in this environment without starting a broker.
 
 The command reports every missing or invalid setting, loads the TLS certificates, and tests the data
-directory, its free space and the bucket. To test the bucket, it starts an upload and aborts it. If
+directory, its free space and the bucket. To test the bucket, it writes and reads the small object
+PREFIX/_queen/probe, which stays there. With QUEEN_S3_SSE, the store must confirm the encryption. If
 the data directory is new, it also looks for an existing lake, which the sink would refuse to continue.
 
 You can run the command while a broker is running. It does not ask that broker for its settings, so

@@ -4768,6 +4768,8 @@ components:
       description: Cause identifies a kind of Problem. Scripts may branch on it.
       type: string
       enum:
+        - no_credentials
+        - encryption_unconfirmed
         - certificate_expired
         - certificate_expiring
         - certificate_reload
@@ -6245,6 +6247,9 @@ components:
       required: [checkedAt, endpoint, error, name, prefix, reachable, region]
       properties:
         checkedAt: {type: [string, "null"]}
+        encryptionError:
+          description: EncryptionError is set if the store has not confirmed the requested encryption of the last PUT.
+          type: string
         endpoint: {type: string}
         error: {type: [string, "null"]}
         name: {type: string}
@@ -6447,7 +6452,7 @@ components:
           $ref: '#/components/schemas/status.LinkReport'
           description: set while the link to the bucket is saturated
         memory: {$ref: '#/components/schemas/status.Memory'}
-        ok: {description: 'healthy, and the last probe did not fail', type: boolean}
+        ok: {description: 'healthy, and the bucket is not down', type: boolean}
         phase: {$ref: '#/components/schemas/status.Phase'}
         placement: {$ref: '#/components/schemas/status.Placement'}
         queues:

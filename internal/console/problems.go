@@ -130,8 +130,10 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseStale, SeverityError, "Out of date", "This node cannot tell whether the lakes are complete",
 		"Ask another node for the status. If this lasts, check this node's connection to the leader, its disk " +
 			"and its clock.", "#node-out-of-date"},
+	noCredentials,
 	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The bucket rejects the credentials",
-		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart.",
+		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart. " +
+			"If they are not set, correct the source of the process's AWS credentials instead.",
 		"#wrong-credentials"},
 	{CauseAccessDenied, SeverityError, "Access denied", "The bucket denies access",
 		"Grant the permission in the policy of the bucket or the key. The sink then continues by itself.",
@@ -208,6 +210,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	certificateReload,
 	certificateExpiring,
 	settingsDiffer,
+	unencrypted,
 	{CauseStuckGroup, SeverityWarning, "Stuck group", "A consumer group is stuck",
 		"Check that its consumers run, and read their logs. `queen group describe %[2]s` shows where they " +
 			"stopped. If the group is no longer used, run `queen group delete %[2]s --queue %[1]s`.",
@@ -299,6 +302,8 @@ func diagnose(tenant string, err error) *Problem {
 	}
 	cause := CauseBucketError
 	switch {
+	case s3Err.Cause == s3client.CauseNoCredentials:
+		cause = CauseNoCredentials
 	case s3Err.Cause == s3client.CauseCredentials:
 		cause = CauseWrongCredentials
 	case s3Err.Cause == s3client.CausePermission:

@@ -204,6 +204,9 @@ func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 			problems = append(problems, p)
 		}
 	}
+	if s.Bucket.EncryptionError != "" {
+		problems = append(problems, unencryptedProblem(s.Tenant, s.Bucket.EncryptionError))
+	}
 	switch isDefault := s.Tenant == record.DefaultTenant; {
 	case s.Health.Reason == status.ReasonUnconfirmed: // see unconfirmedProblem
 	case s.Health.Reason == status.ReasonMismatch && isDefault:

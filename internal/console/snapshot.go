@@ -237,7 +237,8 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 					problems.add(p, tenant, r.Node.ID, "")
 				}
 				// Invalid settings explain nothing, because the sink keeps its previous settings.
-				if p.Cause != CauseSinkSettings {
+				// Nor does a warning, which stops no queue.
+				if p.Cause != CauseSinkSettings && p.Severity == SeverityError {
 					explanation = cmp.Or(explanation, p)
 				}
 			}

@@ -190,6 +190,9 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 		if err != nil {
 			return nil, err
 		}
+		if strings.HasPrefix(object.Key, prefix+"_queen/probe") {
+			continue // written by `queen check` and by the sink, to test their access
+		}
 		if a.tables.add(a.options, object) {
 			continue
 		}

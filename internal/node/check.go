@@ -115,32 +115,57 @@ func checkSink(ctx context.Context, c config.Config, invalid config.Errors) []Ch
 		return []CheckResult{skipCheck("bucket", "only tenants have sinks, because QUEEN_S3_QUEUES is not set")}
 	}
 	lake := fmt.Sprintf("s3://%s/%s/", s.Bucket, s.Prefix)
-	bucket := resultOf("bucket", lake+" can be read and written", CheckBucket(ctx, s))
-	if !bucket.OK {
-		return []CheckResult{bucket}
+	results := checkBucketAndEncryption(ctx, s, lake)
+	if !results[0].OK {
+		return results
 	}
 	decidesLake := []string{"QUEEN_S3_QUEUES", "QUEEN_RAFT_PEERS", "QUEEN_RAFT_JOIN"}
 	if invalid.Concern(func(setting string) bool { return slices.Contains(decidesLake, setting) }) {
-		return []CheckResult{bucket, skipCheck("lake", needsSettings)}
+		return append(results, skipCheck("lake", needsSettings))
 	}
-	return []CheckResult{bucket, checkLake(ctx, c, lake)}
+	return append(results, checkLake(ctx, c, lake))
 }
 
-// CheckBucket fails if a sink cannot read and write its bucket. It starts an upload and aborts it.
+// checkBucketAndEncryption returns the result for the bucket. If the bucket works and the settings ask
+// for server-side encryption, a second result says whether the store has confirmed it.
+func checkBucketAndEncryption(ctx context.Context, s *config.Sink, lake string) []CheckResult {
+	const name = "encryption"
+	encryption := CheckResult{Name: name, Warning: true, Detail: "the store refuses to overwrite the object of an " +
+		`earlier check, so it has not confirmed the encryption: "queen status" tells after the first window`}
+	opts := checkOptions(s)
+	opts.OnEncryption = func(err error) {
+		if err != nil {
+			err = fmt.Errorf("%w, so the lake may be stored unencrypted: "+
+				"enable server-side encryption in the store, or unset QUEEN_S3_SSE", err)
+		}
+		encryption = resultOf(name, "the store confirms the encryption with "+s.SSE, err)
+	}
+	bucket := resultOf("bucket", lake+" can be read and written", checkAccess(ctx, opts, s.Prefix))
+	if !bucket.OK || s.SSE == "" {
+		return []CheckResult{bucket}
+	}
+	return []CheckResult{bucket, encryption}
+}
+
+// CheckBucket fails if a sink cannot read and write its bucket. It writes <prefix>/_queen/probe.
 func CheckBucket(ctx context.Context, s *config.Sink) error {
-	client, err := newCheckClient(s)
+	return checkAccess(ctx, checkOptions(s), s.Prefix)
+}
+
+func checkAccess(ctx context.Context, opts s3client.Options, prefix string) error {
+	client, err := s3client.New(opts)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	return client.ProbeWrite(ctx, s.Prefix)
+	return client.Check(ctx, prefix)
 }
 
-func newCheckClient(s *config.Sink) (*s3client.Client, error) {
+func checkOptions(s *config.Sink) s3client.Options {
 	opts := sink.BucketOptions(s)
 	opts.Attempts = 1
 	opts.ResponseTimeout = bucketCheckTimeout
-	return s3client.New(opts)
+	return opts
 }
 
 // checkLake tells whether the sink would refuse to mirror a queue, because the lake has windows that
@@ -159,7 +184,7 @@ func checkLake(ctx context.Context, c config.Config, lake string) CheckResult {
 	case c.Cluster != nil && c.Cluster.Join:
 		return skipCheck(name, `this node joins a cluster, which knows what is in the lake: run "queen status"`)
 	}
-	client, err := newCheckClient(c.Sink)
+	client, err := s3client.New(checkOptions(c.Sink))
 	if err != nil {
 		return resultOf(name, "", err)
 	}

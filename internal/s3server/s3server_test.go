@@ -127,7 +127,7 @@ func TestObjectsAreFiles(t *testing.T) {
 	s := newStore(t)
 	c := s.client()
 	const key = "q/queue=a%20b+ü c/w-1.json"
-	check(t, c.ProbeWrite(t.Context(), "q"))
+	check(t, c.Probe(t.Context(), "q"))
 	check(t, c.Put(t.Context(), key, "application/json", []byte("old")))
 	check(t, c.Put(t.Context(), key, "application/json", []byte("0123456789")))
 	check(t, c.Probe(t.Context(), "q"))

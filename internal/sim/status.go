@@ -37,7 +37,7 @@ const (
 var unrelatedCauses = []console.Cause{
 	console.CauseMissedMessages, console.CauseDeadLetters, console.CauseStuckGroup, console.CauseQueueOption,
 	console.CauseNodeDown, console.CauseRemirror, console.CauseClockDiffers, console.CauseLogClockAhead,
-	console.CauseLearner, console.CauseTwoVoters,
+	console.CauseLearner, console.CauseTwoVoters, console.CauseUnencrypted,
 }
 
 // status returns what `queen status` shows on this node. ok is false if the node has stopped.

@@ -23,12 +23,17 @@ const (
 	maxProbeDelay = 3 * time.Second
 	// probeTimeout is how long a probe may take before the bucket counts as down.
 	probeTimeout = 5 * time.Second
+	// A bucket that has worked counts as down when this many probes in a row have failed, because every
+	// store fails a request now and then. confirmDelay is the time between those probes.
+	failuresForOutage = 3
+	confirmDelay      = 200 * time.Millisecond
 	// maxRetryDelay limits the backoff after a transient error that the probes do not see.
 	maxRetryDelay = 5 * time.Second
 )
 
 // bucketMonitor probes the bucket, and knows whether this node can use it. A periodic probe only
-// reads. A probe that was requested, or that follows a failed probe, also writes.
+// reads. A probe that follows a failed probe also writes. So does a probe that was requested, unless a
+// PUT of the sink has succeeded since the request.
 type bucketMonitor struct {
 	*env
 	client    *s3client.Client // has its own connections, see s3client.Client.ForProbes
@@ -43,6 +48,7 @@ type bucketMonitor struct {
 	result     placement.Access // of the last probe
 	recoveries int              // how often the bucket has come back
 	uploadedAt time.Time        // when an object or a part was last uploaded
+	putWorks   bool             // a PUT has succeeded since a probe was last requested
 }
 
 func (m *bucketMonitor) probeDelay() time.Duration { return min(maxProbeDelay, m.renewInterval()) }
@@ -52,6 +58,7 @@ func (m *bucketMonitor) probeDelay() time.Duration { return min(maxProbeDelay, m
 func (m *bucketMonitor) waitForBucket(ctx context.Context, onFailure func()) bool {
 	stopping := m.lifecycle.isStopping
 	for n := 0; m.probe(ctx, m.client.Probe).err != nil; n++ {
+		m.setResult(placement.AccessFailing)
 		onFailure()
 		if stopping() || m.backoff.Wait(ctx, min(m.backoff.Delay(n), maxProbeDelay)) != nil || stopping() {
 			return false
@@ -69,6 +76,9 @@ func (m *bucketMonitor) run(ctx context.Context, onRecovery func()) {
 		case <-ctx.Done():
 			return
 		case <-m.requested:
+			if !m.needsWriteProbe() {
+				send = m.client.Probe
+			}
 		case <-time.After(min(maxProbeInterval, m.leaseTTL()) - m.probeDelay()):
 			send, result = m.client.Probe, placement.AccessUnknown
 		}
@@ -91,7 +101,18 @@ func (m *bucketMonitor) run(ctx context.Context, onRecovery func()) {
 
 // requestProbe asks for a probe soon. It is called when a request fails or is slow, because the
 // cause may be the bucket, which all queues share.
-func (m *bucketMonitor) requestProbe() { notify(m.requested) }
+func (m *bucketMonitor) requestProbe() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.putWorks = false
+	notify(m.requested)
+}
+
+func (m *bucketMonitor) needsWriteProbe() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.result == placement.AccessFailing || !m.putWorks
+}
 
 // probeFunc is Probe or ProbeWrite of an s3client.Client.
 type probeFunc func(ctx context.Context, prefix string) error
@@ -101,9 +122,16 @@ type probeOutcome struct {
 	late bool // the probe took longer than probeTimeout
 }
 
-// probe probes the bucket and reports the outcome.
+// probe probes the bucket and reports the outcome. It confirms a failure first, unless the bucket is
+// already known to be down.
 func (m *bucketMonitor) probe(ctx context.Context, send probeFunc) probeOutcome {
 	outcome := m.hedge(ctx, send)
+	for failures := 1; outcome.err != nil && failures < failuresForOutage; failures++ {
+		if down, _ := m.state(); down || retry.Sleep(ctx, confirmDelay) != nil {
+			break
+		}
+		outcome = m.hedge(ctx, send)
+	}
 	if outcome.err != nil && ctx.Err() != nil {
 		return outcome
 	}
@@ -125,7 +153,8 @@ func (m *bucketMonitor) probe(ctx context.Context, send probeFunc) probeOutcome 
 
 // hedge sends a probe, which may wait a minute for a slow bucket. But a probe that was sent during
 // an outage may never get a response. So hedge sends a further, short probe every probeTimeout, and
-// returns the first outcome.
+// returns the first outcome. One more is sent halfway to the first probeTimeout, so that a single request
+// that hangs does not count as an outage.
 func (m *bucketMonitor) hedge(ctx context.Context, send probeFunc) probeOutcome {
 	var probes sync.WaitGroup
 	defer probes.Wait()
@@ -145,24 +174,34 @@ func (m *bucketMonitor) hedge(ctx context.Context, send probeFunc) probeOutcome 
 		}
 	}
 	probes.Go(func() { attempt(ctx) })
-	for {
+	for n := 0; ; n++ {
 		select {
 		case <-ctx.Done():
 			return probeOutcome{err: context.Cause(ctx)}
 		case outcome := <-outcomes:
 			return outcome
-		case <-time.After(probeTimeout):
+		case <-time.After(hedgeDelay(n)):
 		}
 		if m.link().Saturated { // the probe shares the link with uploads that make progress
 			continue
 		}
-		m.setResult(placement.AccessFailing)
+		if n > 0 {
+			m.setResult(placement.AccessFailing)
+		}
 		probes.Go(func() {
-			short, cancel := context.WithTimeout(ctx, probeTimeout)
+			short, cancel := context.WithTimeout(ctx, hedgeDelay(n+1))
 			defer cancel()
 			attempt(short)
 		})
 	}
+}
+
+// hedgeDelay returns the time between the probes n and n+1 of hedge, counted from 0.
+func hedgeDelay(n int) time.Duration {
+	if n < 2 {
+		return probeTimeout / 2
+	}
+	return probeTimeout
 }
 
 // setResult records the result of a probe, and reports whether the bucket has come back.
@@ -201,6 +240,7 @@ func (m *bucketMonitor) watchAttempt(op s3client.Op) (done func(*s3client.Error)
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			m.uploadedAt = m.now()
+			m.putWorks = m.putWorks || op == s3client.OpPut
 		}
 	}
 }

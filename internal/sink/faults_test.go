@@ -50,11 +50,11 @@ func TestBucketIsProbedAgain(t *testing.T) {
 func TestWindowSurvivesFiftyFailedPuts(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 500)
-		w.s3.Script(fakes3.Rule{Op: "put", Status: 500, Times: 15}, fakes3.Rule{
-			Op: "put", Status: 503, Code: "SlowDown", Times: 15,
-		},
-			fakes3.Rule{Op: "put", Disconnect: fakes3.MidBody, Times: 10},
-			fakes3.Rule{Op: "put", Disconnect: fakes3.BeforeBody, Times: 10})
+		w.s3.Script(
+			fakes3.Rule{Op: "put", Key: "w-*", Status: 500, Times: 15},
+			fakes3.Rule{Op: "put", Key: "w-*", Status: 503, Code: "SlowDown", Times: 15},
+			fakes3.Rule{Op: "put", Key: "w-*", Disconnect: fakes3.MidBody, Times: 10},
+			fakes3.Rule{Op: "put", Key: "w-*", Disconnect: fakes3.BeforeBody, Times: 10})
 		l := w.start(nil)
 		w.waitFor(time.Hour, "a red health", func() bool { return !l.report().OK })
 		w.waitFor(2*time.Hour, "window 1", func() bool { return l.k("orders") == 1 })

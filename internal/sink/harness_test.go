@@ -314,10 +314,13 @@ func lagOf(q status.QueueReport) (seconds float64, known bool) {
 
 func reachableIs(b status.Bucket, want bool) bool { return b.Reachable != nil && *b.Reachable == want }
 
-// objects returns the key and sha256 of every object in the bucket.
+// objects returns the key and sha256 of every object in the bucket, except for the object of the probes.
 func (w *fixture) objects() map[string]string {
 	all := map[string]string{}
 	for _, key := range w.s3.Keys() {
+		if strings.HasSuffix(key, "/_queen/probe") {
+			continue
+		}
 		data, _ := w.s3.Object(key)
 		sum := sha256.Sum256(data)
 		all[key] = hex.EncodeToString(sum[:])
@@ -432,7 +435,7 @@ func (w *fixture) logged(line string) int { return strings.Count(w.logs.String()
 // requests counts the requests of one type, except for the writes of probes.
 func (w *fixture) requests(op string) (n int) {
 	for _, r := range w.s3.Requests() {
-		if r.Op == op && !strings.HasSuffix(r.Key, "/_queen/probe") {
+		if r.Op == op && !strings.Contains(r.Key, "/_queen/probe") {
 			n++
 		}
 	}

@@ -153,7 +153,7 @@ func TestSinksFollowTheControlPlane(t *testing.T) {
 func TestUnusableSettingsLeaveTheOldSinkRunning(t *testing.T) {
 	withManager(t, 1, func(n *managedNode) {
 		tenant := n.tenants["t0"]
-		tenant.s3.Script(fakes3.Rule{Op: "multipart_create", Status: 403, Code: "AccessDenied"})
+		tenant.s3.Script(fakes3.Rule{Op: "put", Key: "new/*/*", Status: 403, Code: "AccessDenied"})
 		elapse(time.Second)
 		for i, c := range []struct {
 			key          secret.String
@@ -173,7 +173,7 @@ func TestUnusableSettingsLeaveTheOldSinkRunning(t *testing.T) {
 		}
 		tenant.s3.ClearRules()
 		if got := n.after(time.Minute, "t0"); got.Error != "" || got.Bucket.Prefix != "new" ||
-			tenant.s3.OpenUploads() != 0 || !strings.Contains(n.metrics(), `queen_s3_settings_applied{tenant="t0"} 1`) {
+			!strings.Contains(n.metrics(), `queen_s3_settings_applied{tenant="t0"} 1`) {
 			n.t.Errorf("after access was granted: %+v", got)
 		}
 	})

@@ -91,6 +91,7 @@ func newOutput(
 	client.AbortTimeout = o.abortTimeout
 	client.Observe = func(op s3client.Op, code int) { reporter.CountRequest(string(op), code) }
 	client.OnAttempt = o.bucket.watchAttempt
+	client.OnEncryption = reporter.EncryptionChecked
 	var err error
 	o.client, err = s3client.New(client)
 	if err != nil {

@@ -89,7 +89,7 @@ func TestDrainRetriesTheOpenWindow(t *testing.T) {
 		for range 40 { // enough for several windows; the drain finishes only the first
 			w.broker.push("orders", "p", 10)
 		}
-		w.s3.Script(fakes3.Rule{Op: "put", Status: 500, Times: 9})
+		w.s3.Script(fakes3.Rule{Op: "put", Key: "w-*", Status: 500, Times: 9})
 		l := w.start(func(c *config.Sink) { c.TargetBytes = 16 << 10 })
 		w.waitFor(5*time.Minute, "a failed attempt", func() bool { return l.queue("orders").LastError != nil })
 		l.stop()

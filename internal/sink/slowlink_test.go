@@ -115,7 +115,7 @@ func TestUploadsFollowTheSpeedOfTheLink(t *testing.T) {
 	})
 }
 
-// One failed probe would otherwise count as an outage, whose end restarts all requests.
+// The end of a short outage would otherwise restart all requests.
 func TestFailedProbeDoesNotRestartUploadsOnASlowLink(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		b := backlog{queues: 1, records: 8, recordBytes: 500_000}
@@ -125,7 +125,7 @@ func TestFailedProbeDoesNotRestartUploadsOnASlowLink(t *testing.T) {
 		l := b.start(w, uplink)
 		defer l.killAndWait()
 		elapse(2 * time.Minute)
-		w.s3.Script(fakes3.Rule{Op: "head", Status: 500, Times: 2})
+		w.s3.Script(fakes3.Rule{Op: "head", Status: 500, Times: failuresForOutage + 1})
 		b.waitForWindow(l, 1)
 		if sent := float64(uplink.Sent()); sent > 1.2*b.bytes() {
 			t.Errorf("%.1f MB were sent for 4 MB", sent/1e6)

@@ -210,8 +210,9 @@ func bucketStates() []stateCase {
 	return []stateCase{
 		{
 			name: "the store is busy", state: "filling", ok: true, wantText: "retrying at a lower rate",
-			change:  func(c *config.Sink) { c.MaxWindow = time.Minute },
-			prepare: rejecting("put", 503, "SlowDown"), until: failing,
+			change: func(c *config.Sink) { c.MaxWindow = time.Minute },
+			// The small PUTs of the probes get through.
+			prepare: rejecting("put", 503, "SlowDown", fakes3.Rule{Op: "put", Key: "probe"}), until: failing,
 		},
 		{
 			name: "the store is busy, for long", state: "upload", wantText: "retrying at a lower rate",

@@ -154,7 +154,7 @@ func (t *tenantSink) prepare(ctx context.Context, settings TenantSettings) *Supe
 	backoff := retry.Backoff{First: firstTrialDelay, Max: maxTrialDelay}
 	for n := 0; ; n++ {
 		trial, cancel := context.WithTimeoutCause(ctx, trialTimeout, fmt.Errorf("no success within %v", trialTimeout))
-		err := out.client.ProbeWrite(trial, out.cfg.Prefix)
+		err := out.client.Check(trial, out.cfg.Prefix)
 		cancel()
 		if err == nil {
 			break

@@ -92,7 +92,6 @@ func (b *bucket) recordRequest(r *http.Request, body []byte) bucketFault {
 		}
 		b.bodies[r.URL.Path][hex.EncodeToString(sum[:])] = true
 	case r.Method == http.MethodGet, r.Method == http.MethodHead:
-	case strings.HasSuffix(r.URL.Path, "/_queen/probe"): // a multipart upload that is never completed
 	default:
 		b.unsupported = append(b.unsupported, r.Method+" "+r.URL.String())
 	}

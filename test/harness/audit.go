@@ -89,7 +89,7 @@ func MustBeClean(t testing.TB, lake, broker string, args ...string) {
 	}
 }
 
-// Keys returns the SHA-256 of every object in a lake, by key.
+// Keys returns the SHA-256 of every object in a lake, by key. It leaves out the object of the probes.
 func Keys(t testing.TB, lake string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -97,7 +97,7 @@ func Keys(t testing.TB, lake string) map[string]string {
 		if err == nil && d.IsDir() && d.Name() == ".sgwtmp" {
 			return fs.SkipDir // the gateway keeps the parts of unfinished uploads here
 		}
-		if err != nil || d.IsDir() {
+		if err != nil || d.IsDir() || strings.HasSuffix(path, "/_queen/probe") {
 			return err
 		}
 		data, err := os.ReadFile(path)

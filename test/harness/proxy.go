@@ -79,7 +79,7 @@ func StartProxy(t testing.TB, target string) *Proxy {
 func (p *Proxy) beginRequest(r *http.Request) (int, <-chan struct{}) {
 	req := Request{Method: r.Method, Key: r.URL.Path}
 	put := r.Method == http.MethodPut
-	req.Manifest = put && strings.Contains(req.Key, "/_queen/")
+	req.Manifest = put && strings.Contains(req.Key, "/_queen/") && !strings.Contains(req.Key, "/_queen/probe")
 	req.Data = put && strings.Contains(req.Key, "/w-")
 	p.mu.Lock()
 	defer p.mu.Unlock()

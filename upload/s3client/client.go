@@ -54,6 +54,7 @@ type Client struct {
 
 	partsNeedMD5 *atomic.Bool // see UploadPart
 	wakeups      *broadcast   // see RetryNow
+	probes       *probeState
 }
 
 // Secret is a string that prints as stars. Convert a string with Secret(s).
@@ -109,6 +110,11 @@ type Options struct {
 	MaxConns int
 	// Random returns values in [0, 1) for backoff jitter. The default is rand.Float64.
 	Random func() float64
+	// OnEncryption is called after each successful PUT if SSE is set. The error is nil if the response
+	// confirms that encryption. Some stores ignore the request, and store the object as it is. Multipart
+	// uploads are not judged, because stores that do encrypt them differ in which response says so.
+	// OnEncryption may be nil.
+	OnEncryption func(unconfirmed error)
 	// Contended reports whether others are waiting for a resource that the caller holds. While it
 	// returns true, an attempt that times out is not retried. It may be nil.
 	Contended func() bool
@@ -174,6 +180,7 @@ func New(o Options) (*Client, error) {
 		return nil, err
 	}
 	c := &Client{opts: o, creds: o.newCredentialSource(transport), partsNeedMD5: new(atomic.Bool)}
+	c.probes = &probeState{}
 	c.connect(newConnPool(transport, addresses))
 	return c, nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/logging"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
 	"golang.org/x/sync/semaphore"
 )
 
@@ -64,6 +65,41 @@ func (e *credentialsError) Error() string {
 
 func (e *credentialsError) Unwrap() error { return e.err }
 
+// hint returns advice about the source that has failed. The SDK names that source only in its text.
+func (e *credentialsError) hint() string {
+	if role, ok := errors.AsType[*roleError](e.err); ok {
+		return role.advice
+	}
+	says := func(text string) bool { return strings.Contains(e.err.Error(), text) }
+	webIdentity := says("AssumeRoleWithWebIdentity")
+	switch hint := connectionHint(e.err); {
+	case hint != "":
+		return hint
+	case says("no EC2 IMDS role found"):
+		// The SDK tries the EC2 metadata service last, so no other source is configured.
+		return "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, or give this process AWS credentials: " +
+			"see `queen docs deploy credentials`"
+	case webIdentity && says("AccessDenied"):
+		return "check AWS_ROLE_ARN, and that the role's trust policy allows sts:AssumeRoleWithWebIdentity " +
+			"for the subject of the token in AWS_WEB_IDENTITY_TOKEN_FILE"
+	case webIdentity && says("ExpiredToken"):
+		return "the token in AWS_WEB_IDENTITY_TOKEN_FILE has expired: check what should renew that file"
+	case webIdentity && says("InvalidIdentityToken"):
+		return "check that the token in AWS_WEB_IDENTITY_TOKEN_FILE is from an identity provider of the role's account"
+	case says("failed to retrieve jwt"):
+		return "set AWS_WEB_IDENTITY_TOKEN_FILE to a file that this process can read"
+	case errors.As(e.err, new(*smithyhttp.RequestSendError)), errors.Is(e.err, errNoAnswer):
+		return "check that the service that issues the credentials, such as STS, can be reached from here"
+	case says("failed to load credentials"):
+		return "the container's credential endpoint has failed: check the role of the ECS task, or the pod " +
+			"identity association in EKS"
+	}
+	return "check the source of this process's AWS credentials: see `queen docs deploy credentials`"
+}
+
+// errNoAnswer means that a request ended while it was still waiting for its credentials.
+var errNoAnswer = errors.New("their source has not answered in time")
+
 func (o *Options) newCredentialSource(transport *http.Transport) *credentialSource {
 	var static aws.CredentialsProvider // nil selects the default chain
 	if !o.UseDefaultCredentials {
@@ -78,7 +114,7 @@ func (o *Options) newCredentialSource(transport *http.Transport) *credentialSour
 			t.Proxy = credentialsProxy
 			t.OnProxyConnectResponse = checkTunnel
 			t.DisableKeepAlives = true
-		})
+		}).WithTimeout(time.Minute) // the SDK continues a request that nobody waits for any more
 		c, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client),
 			awsconfig.WithDefaultRegion(o.Region),
 			awsconfig.WithCredentialsProvider(static),
@@ -162,6 +198,9 @@ func (s *credentialSource) Retrieve(ctx context.Context) (aws.Credentials, error
 	if err != nil {
 		if s.load != nil && s.loads == n {
 			s.provider = nil // reload on the next request
+		}
+		if ctx.Err() != nil && !errors.As(err, new(*roleError)) {
+			err = fmt.Errorf("%w: %w", errNoAnswer, ctx.Err())
 		}
 		return aws.Credentials{}, &credentialsError{err: err}
 	}

@@ -1,6 +1,7 @@
 package s3client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -180,15 +181,60 @@ func TestMissingCredentialsAreReportedAndReloaded(t *testing.T) {
 	}
 }
 
-func TestRefusalOfTheMetadataServiceIsNotTakenForTheStores(t *testing.T) {
-	fakes3.IsolateCredentials(t)
-	metadata := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
-	t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
-	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", metadata.URL)
-	b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A", Secret: "S"})
-	err := b.Probe(t.Context(), "queen")
-	if IsRejected(err) || !strings.Contains(fmt.Sprint(err), "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY") {
-		t.Errorf("got %v", err)
+func TestErrorOfACredentialServiceIsNotTakenForTheStores(t *testing.T) {
+	const (
+		metadata  = "AWS_EC2_METADATA_SERVICE_ENDPOINT"
+		sts       = "AWS_ENDPOINT_URL_STS"
+		container = "AWS_CONTAINER_CREDENTIALS_FULL_URI"
+	)
+	for _, c := range []struct {
+		variable string
+		status   int // 0 = no response
+		code     string
+		want     string
+	}{
+		{metadata, 404, "", "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY"},
+		{metadata, 403, "", "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY"},
+		{sts, 403, "AccessDenied", "trust policy"},
+		{sts, 400, "ExpiredTokenException", "AWS_WEB_IDENTITY_TOKEN_FILE has expired"},
+		{sts, 0, "", "the service that issues the credentials"},
+		{container, 404, "", "the role of the ECS task"},
+	} {
+		t.Run(fmt.Sprint(c.variable, c.status), func(t *testing.T) {
+			dir := fakes3.IsolateCredentials(t)
+			service := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) {
+				if c.status == 0 {
+					<-t.Context().Done()
+				}
+				w.WriteHeader(cmp.Or(c.status, http.StatusForbidden))
+				fmt.Fprintf(w, "<ErrorResponse><Error><Code>%s</Code></Error></ErrorResponse>", c.code)
+			})
+			t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
+			t.Setenv(c.variable, service.URL)
+			if c.variable == sts {
+				writeFile(t, dir, "token", "web")
+				t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", filepath.Join(dir, "token"))
+				t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::1:role/queen")
+			}
+			b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A", Secret: "S"})
+			b.opts.Attempts = 1
+			if c.status == 0 {
+				b.opts.RequestTimeout = 20 * time.Millisecond
+			}
+			_, _, err := b.Get(t.Context(), "k", 1)
+			e, ok := errors.AsType[*Error](err)
+			if !ok || e.Cause != CauseNoCredentials || IsRejected(e) || !strings.Contains(e.Hint, c.want) {
+				t.Errorf("got %v, want %q", err, c.want)
+			}
+			if c.status == 0 {
+				return // Glue waits for 10 s
+			}
+			glue := b.Glue(b.s3.Endpoint(), "db", time.Now)
+			defer glue.Close()
+			if _, err := glue.GetTable(t.Context(), "t"); !strings.Contains(fmt.Sprint(err), c.want) {
+				t.Errorf("Glue: got %v, want %q", err, c.want)
+			}
+		})
 	}
 }
 

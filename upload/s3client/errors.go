@@ -46,6 +46,8 @@ const (
 	CausePermission  Cause = "permission"
 	CauseNoBucket    Cause = "no bucket"
 	CauseRegion      Cause = "region"
+	// CauseNoCredentials means that the source of the credentials has failed, so the store was not asked.
+	CauseNoCredentials Cause = "no credentials"
 )
 
 // Error formats the request, the store's response and the hint on one line.
@@ -56,7 +58,7 @@ func (e *Error) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s s3://%s/%s: ", e.Op, e.Bucket, e.Key)
 	switch {
-	case e.Status == 0 && (!e.Retryable || errors.Is(e.Err, errThrottled) || errors.As(e.Err, new(*credentialsError))):
+	case e.Status == 0 && (!e.Retryable || errors.Is(e.Err, errThrottled) || e.Cause == CauseNoCredentials):
 		fmt.Fprintf(&b, "not sent: %v", e.Err)
 	case e.Status == 0:
 		fmt.Fprintf(&b, "no response: %v", e.Err)
@@ -111,6 +113,9 @@ func (e *Error) standardCode() string {
 	}
 	return e.Code
 }
+
+// awaitedStore reports whether a request that has timed out was waiting for the store.
+func (e *Error) awaitedStore() bool { return e.Status < 300 && e.Cause != CauseNoCredentials }
 
 // IsNotFound reports whether err means that the key does not exist. Some stores also return 404 for
 // an unknown bucket or access key, so the error code is checked too. A HEAD response has no body
@@ -172,7 +177,8 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 		// STS, and must not be taken for the store's. The provider may be temporarily unavailable.
 		e.Err = credsErr
 		e.Retryable = true
-		e.Hint = c.hint(e, nil)
+		e.Cause = CauseNoCredentials
+		e.Hint = credsErr.hint()
 		return e
 	}
 	var resp *smithyhttp.ResponseError

@@ -129,8 +129,8 @@ func (g *Glue) call(ctx context.Context, action string, request map[string]any, 
 	defer cancel()
 	generation := g.creds.generation()
 	creds, err := g.creds.Retrieve(ctx)
-	if err != nil {
-		return err
+	if failure, ok := errors.AsType[*credentialsError](err); ok {
+		return fmt.Errorf("not sent: %w (%s)", err, failure.hint())
 	}
 	request["DatabaseName"] = g.database
 	status, body, err := g.send(ctx, creds, action, request)

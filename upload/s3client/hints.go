@@ -169,32 +169,13 @@ func (c *Client) nonS3Hint(e *Error) string {
 
 // transportHint returns the hint for a request without a response.
 func (c *Client) transportHint(e *Error) string {
-	if role, ok := errors.AsType[*roleError](e.Err); ok {
-		e.Cause = CauseCredentials
-		return role.advice
-	}
 	text := e.Err.Error()
 	op, _ := errors.AsType[*net.OpError](e.Err)
 	dns, _ := errors.AsType[*net.DNSError](e.Err)
-	tunnel, _ := errors.AsType[*tunnelError](e.Err)
 	hostname, wrongHost := errors.AsType[x509.HostnameError](e.Err)
-	switch {
-	case tunnel != nil && tunnel.status == http.StatusProxyAuthRequired:
-		return proxyLoginHint
-	case tunnel != nil && tunnel.status == http.StatusForbidden:
-		return "allow this host in the proxy, or add it to NO_PROXY"
-	case errors.As(e.Err, new(x509.UnknownAuthorityError)):
-		return "set AWS_CA_BUNDLE to a PEM file that includes the certificate's CA"
-	case op != nil && op.Op == "proxyconnect":
-		return "cannot connect to the proxy: correct HTTPS_PROXY or HTTP_PROXY, or bypass it with NO_PROXY"
-	case errors.As(e.Err, new(*credentialsError)):
-		e.Cause = CauseCredentials
-		// The SDK tries the EC2 metadata service last, so this error means that no other source of
-		// credentials is configured.
-		if strings.Contains(text, "no EC2 IMDS role found") {
-			return "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, or give this process AWS credentials: " +
-				"see `queen docs deploy credentials`"
-		}
+	switch hint := connectionHint(e.Err); {
+	case hint != "":
+		return hint
 	case errors.Is(e.Err, errThrottled):
 		return "retrying; no data is lost"
 	case dns != nil:
@@ -212,6 +193,23 @@ func (c *Client) transportHint(e *Error) string {
 	case e.Retryable:
 		// There is no advice. Name the endpoint, because the error itself may not.
 		return "endpoint " + c.opts.Endpoint
+	}
+	return ""
+}
+
+// connectionHint returns the hint for a problem with the proxy or the CA, which can affect any service.
+func connectionHint(err error) string {
+	op, _ := errors.AsType[*net.OpError](err)
+	tunnel, _ := errors.AsType[*tunnelError](err)
+	switch {
+	case tunnel != nil && tunnel.status == http.StatusProxyAuthRequired:
+		return proxyLoginHint
+	case tunnel != nil && tunnel.status == http.StatusForbidden:
+		return "allow this host in the proxy, or add it to NO_PROXY"
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return "set AWS_CA_BUNDLE to a PEM file that includes the certificate's CA"
+	case op != nil && op.Op == "proxyconnect":
+		return "cannot connect to the proxy: correct HTTPS_PROXY or HTTP_PROXY, or bypass it with NO_PROXY"
 	}
 	return ""
 }

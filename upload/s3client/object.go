@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -56,12 +57,31 @@ func (c *Client) PutChunks(ctx context.Context, key, contentType string, chunks 
 			// Stores always return an ETag, so this response came from something else.
 			return &badResponseError{status: http.StatusOK, err: errNoETag}
 		}
+		if err == nil {
+			c.observePut(key, out)
+		}
 		return err
 	})
 	if errors.Is(err, errNeedsParts) {
 		return c.putInParts(ctx, key, contentType, chunks)
 	}
 	return err
+}
+
+// observePut notes what the response to a successful PUT says about the bucket.
+func (c *Client) observePut(key string, out *s3.PutObjectOutput) {
+	version := aws.ToString(out.VersionId)
+	c.probes.keepsVersions.Store(version != "" && version != "null")
+	isMarker := strings.HasSuffix(key, "/") // a directory marker has no content to encrypt
+	if c.opts.SSE == "" || c.opts.OnEncryption == nil || isMarker {
+		return
+	}
+	var unconfirmed error
+	if string(out.ServerSideEncryption) != c.opts.SSE {
+		unconfirmed = fmt.Errorf("%s accepts uploads, but does not confirm their encryption with %s",
+			c.opts.Endpoint, c.opts.SSE)
+	}
+	c.opts.OnEncryption(unconfirmed)
 }
 
 // optional returns nil for "", so that the SDK leaves the value out.

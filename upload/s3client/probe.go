@@ -2,10 +2,13 @@ package s3client
 
 import (
 	"context"
+	"crypto/md5"
 	"crypto/sha256"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -13,8 +16,25 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// probeSendTimeout is how long a probe may take to connect and send.
-const probeSendTimeout = 5 * time.Second
+const (
+	// probeSendTimeout is how long a probe may take to connect and send.
+	probeSendTimeout = 5 * time.Second
+
+	// probeKey is the key, below the prefix, of the object that ProbeWrite writes.
+	probeKey = "/_queen/probe"
+	// dryRunKey is the key of a PUT that the store rejects on purpose, so no object has this key.
+	dryRunKey = probeKey + "-dry-run"
+	probeBody = `{"note":"Queen writes this object to check its access. It can be deleted."}` + "\n"
+
+	// markerInterval is how often a marker that cannot be read is written again, if the bucket keeps versions.
+	markerInterval = 24 * time.Hour
+)
+
+// probeState keeps probes from piling up versions in a bucket that has versioning or object lock.
+type probeState struct {
+	keepsVersions atomic.Bool               // the response to the last PUT had a version ID
+	unreadMarker  atomic.Pointer[time.Time] // when probeWithMarker wrote its object; nil once that was read
+}
 
 // Probe checks that the bucket is accessible, so that a wrong setting is reported before the first
 // upload. It sends a HEAD of "<prefix>/", which need not exist. A HEAD response has no error code.
@@ -50,7 +70,7 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 		return c.WrapError(OpHead, key, context.Cause(ctx))
 	}
 	head := c.newError(OpHead, key, err)
-	if head.Status < 300 && errors.Is(context.Cause(attemptCtx), errAttemptTimeout) {
+	if errors.Is(context.Cause(attemptCtx), errAttemptTimeout) && head.awaitedStore() {
 		head.Retryable = true
 		head.Err = fmt.Errorf("timed out after %v", limit)
 		head.Hint = c.hint(head, nil)
@@ -80,20 +100,53 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 	return get
 }
 
-// ProbeWrite calls Probe, and also checks that objects may be written under the prefix. It starts a
-// multipart upload, sends one byte and aborts the upload, which leaves no object.
+// ProbeWrite calls Probe, and also checks that objects may be written under the prefix. It puts a small
+// object at "<prefix>/_queen/probe", with the same headers as any other object. If the bucket is known
+// to keep versions, that would add a version each time, so ProbeWrite only makes a dry run.
+//
+// A bucket with a retention policy may refuse to overwrite the object, often with the same error as for
+// a missing permission. The sink can work with such a bucket, so ProbeWrite succeeds if the object
+// exists and a dry run for a new key passes.
 func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 	if err := c.Probe(ctx, prefix); err != nil {
 		return err
 	}
-	key := prefix + "/_queen/probe"
-	id, err := c.CreateMultipart(ctx, key, "application/octet-stream")
-	if err != nil {
+	if c.probes.keepsVersions.Load() {
+		return c.dryRunPut(ctx, prefix+dryRunKey)
+	}
+	err := c.Put(ctx, prefix+probeKey, "application/json", []byte(probeBody))
+	if !IsRejected(err) {
 		return err
 	}
-	defer c.AbortMultipart(ctx, key, id)
-	part := []byte{0}
-	_, err = c.UploadPart(ctx, key, id, 1, [][]byte{part}, fmt.Sprintf("%x", sha256.Sum256(part)))
+	if _, exists, _ := c.Head(ctx, prefix+probeKey); exists && c.dryRunPut(ctx, prefix+dryRunKey) == nil {
+		return nil
+	}
+	return err
+}
+
+// Check calls ProbeWrite, and reads the object back. With a KMS key, that needs kms:Decrypt, as a
+// multipart upload does.
+func (c *Client) Check(ctx context.Context, prefix string) error {
+	if err := c.ProbeWrite(ctx, prefix); err != nil {
+		return err
+	}
+	_, _, err := c.Get(ctx, prefix+probeKey, maxDocument)
+	return err
+}
+
+// dryRunPut checks that a PUT is permitted, and stores nothing. It sends a wrong Content-MD5. A store
+// authorizes a request before it reads the body, so an error about the digest means that the rest is fine.
+func (c *Client) dryRunPut(ctx context.Context, key string) error {
+	once := *c
+	once.opts.Attempts = 1
+	once.opts.OnAttempt = nil
+	err := once.PutChunks(ctx, key, "application/json", [][]byte{[]byte(probeBody)}, Digests{
+		SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(probeBody))),
+		MD5:    base64.StdEncoding.EncodeToString(make([]byte, md5.Size)),
+	})
+	if e, ok := errors.AsType[*Error](err); ok && (e.Code == "BadDigest" || e.Code == "InvalidDigest") {
+		return nil
+	}
 	return err
 }
 
@@ -102,9 +155,14 @@ func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 // probeWithMarker writes an empty object (a directory marker) under the key, and reads it back.
 // Later probes find that object with their first request.
 func (c *Client) probeWithMarker(ctx context.Context, key string, denied *Error) error {
+	written := c.probes.unreadMarker.Load()
+	if written != nil && c.probes.keepsVersions.Load() && time.Since(*written) < markerInterval {
+		return denied
+	}
 	if err := c.Put(ctx, key, "application/x-directory", nil); err != nil {
 		return err
 	}
+	c.probes.unreadMarker.Store(new(time.Now()))
 	if c.probeHead(ctx, key) != nil {
 		return denied
 	}
@@ -121,6 +179,9 @@ func (c *Client) probeHead(ctx context.Context, key string) error {
 	if errors.As(err, &resp) && resp.HTTPStatusCode() == http.StatusForbidden && clockSkew(resp.Response).
 		Abs() > skewThreshold {
 		_, err = c.api.HeadObject(ctx, in)
+	}
+	if err == nil {
+		c.probes.unreadMarker.Store(nil)
 	}
 	return err
 }

@@ -96,3 +96,73 @@ func TestProbeNamesTheRegion(t *testing.T) {
 		}
 	})
 }
+
+// A policy may refuse an overwrite with the same error as any PUT.
+func TestProbeTellsRefusedOverwriteFromRefusedPut(t *testing.T) {
+	for name, c := range map[string]struct {
+		refused      string
+		exists, pass bool
+	}{
+		"overwrite":      {refused: "probe", exists: true, pass: true},
+		"any PUT":        {refused: "*", exists: true},
+		"the first PUT":  {refused: "probe"},
+		"nothing at all": {refused: "other", exists: true, pass: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, nil)
+			if c.exists {
+				b.s3.Put("queen/_queen/probe", nil)
+			}
+			b.s3.Script(fakes3.Rule{Op: "put", Key: c.refused, Status: 403, Code: "AccessDenied"})
+			err := b.Check(t.Context(), "queen")
+			if (err == nil) != c.pass || (err != nil && !IsAccessDenied(err)) || len(b.s3.Keys()) > 1 {
+				t.Errorf("%s is refused: %v, keys %q", name, err, b.s3.Keys())
+			}
+		})
+	}
+}
+
+func TestCheckFailsIfItsObjectCannotBeRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied", Body: "not authorized: kms:Decrypt"})
+		if err := b.Check(t.Context(), "queen"); !IsAccessDenied(err) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestProbesPileUpNothingInAVersionedBucket(t *testing.T) {
+	for _, mayList := range []bool{true, false} {
+		for _, denied := range [][]string{{}, {"multipart_abort", "delete"}, {"put"}, {"get", "head"}} {
+			synctest.Test(t, func(t *testing.T) {
+				b := newTestBucket(t, fakes3.Options{Versioned: true, DenyMissingKeys: !mayList}, nil)
+				for _, op := range denied {
+					b.s3.Script(fakes3.Rule{Op: op, Status: 403, Code: "AccessDenied"})
+				}
+				works := !slices.Contains(denied, "put") && !slices.Contains(denied, "get")
+				for range 10 {
+					if err := b.ProbeWrite(t.Context(), "queen"); (err == nil) != works {
+						t.Errorf("list %v, without %v: %v", mayList, denied, err)
+					}
+				}
+				if versions := b.count("put 200"); versions > 1 || b.s3.OpenUploads() > 0 {
+					t.Errorf("list %v, without %v: %d versions, %d uploads",
+						mayList, denied, versions, b.s3.OpenUploads())
+				}
+				b.s3.ClearRules()
+				if err := b.ProbeWrite(t.Context(), "queen"); err != nil {
+					t.Errorf("after %v was granted: %v", denied, err)
+				}
+				b.s3.Delete("queen/") // as a lifecycle rule would
+				if err := b.ProbeWrite(t.Context(), "queen"); err != nil {
+					t.Errorf("after the marker has expired: %v", err)
+				}
+				b.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"})
+				if err := b.ProbeWrite(t.Context(), "queen"); !IsAccessDenied(err) {
+					t.Errorf("after s3:PutObject was revoked: %v", err)
+				}
+			})
+		}
+	}
+}

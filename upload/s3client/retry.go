@@ -202,7 +202,7 @@ func (c *Client) attemptOnce(
 	}
 	e = c.newError(op, key, err)
 	expired := errors.Is(context.Cause(ctx), errAttemptTimeout)
-	if expired && e.Status < 300 {
+	if expired && e.awaitedStore() {
 		e.Retryable = true
 		e.Err = fmt.Errorf("%w after %v", errAttemptTimeout, c.opts.RequestTimeout)
 		e.Hint = c.hint(e, nil)

@@ -48,7 +48,7 @@ type SinkReport struct {
 	Layout           string        `json:"layout"`
 	Link             *LinkReport   `json:"link,omitempty"` // set while the link to the bucket is saturated
 	Memory           Memory        `json:"memory"`
-	OK               bool          `json:"ok"` // healthy, and the last probe did not fail
+	OK               bool          `json:"ok"` // healthy, and the bucket is not down
 	Phase            Phase         `json:"phase"`
 	Placement        Placement     `json:"placement"`
 	Queues           []QueueReport `json:"queues"` // sorted by name
@@ -64,6 +64,9 @@ type SinkReport struct {
 // Bucket describes the bucket and the result of its last probe.
 type Bucket struct {
 	CheckedAt NullString `json:"checkedAt"`
+	// EncryptionError is set if the store has not confirmed the requested encryption of the last PUT.
+	EncryptionError string `json:"encryptionError,omitempty"`
+
 	Endpoint  string     `json:"endpoint"`
 	Error     NullString `json:"error"`
 	Name      string     `json:"name"`
@@ -193,6 +196,9 @@ func (r *Reporter) Report(placement Placement) Report {
 	}
 	if r.refusal != nil {
 		sink.Error = NullString(r.refusal.Error())
+	}
+	if r.encryptionErr != nil {
+		sink.Bucket.EncryptionError = r.encryptionErr.Error()
 	}
 	if r.probeErr != nil {
 		sink.Bucket.Error = NullString(r.probeErr.Error())

@@ -85,6 +85,7 @@ type Reporter struct {
 	restartDelay  time.Duration
 	probedAt      time.Time
 	probeErr      error
+	encryptionErr error // see EncryptionChecked
 	refusal       error // see Refused
 	refusalReason Reason
 	polledAt      time.Time     // when discovery last polled the log successfully
@@ -248,6 +249,20 @@ func (r *Reporter) Probed(err error) {
 	if _, ok := r.throttle.allow("probe", longInterval); ok {
 		r.log.Warn().Err(err).Str("bucket", r.opts.Config.Bucket).Str("endpoint", r.opts.Config.Endpoint).
 			Msg("the bucket cannot be reached")
+	}
+}
+
+// EncryptionChecked reports whether the store has confirmed the server-side encryption of an upload.
+func (r *Reporter) EncryptionChecked(unconfirmed error) {
+	r.mu.Lock()
+	r.encryptionErr = unconfirmed
+	r.mu.Unlock()
+	if unconfirmed == nil {
+		return
+	}
+	if _, ok := r.throttle.allow("encryption", longInterval); ok {
+		r.log.Warn().Err(unconfirmed).Str("bucket", r.opts.Config.Bucket).
+			Msg("the lake may be stored without the requested encryption; mirroring continues")
 	}
 }
 

@@ -2,6 +2,7 @@ package fakes3
 
 import (
 	"bytes"
+	"crypto/md5"
 	"encoding/base64"
 	"net/http"
 	"net/http/httptest"
@@ -182,7 +183,25 @@ func (s *Server) execute(rec *Request, r *http.Request, data []byte) response {
 	}
 	r = r.Clone(r.Context())
 	r.Body = body{data: data, Reader: bytes.NewReader(data)}
-	return capture(func(w http.ResponseWriter) { s3server.Serve(w, r, b, rec.Key) })
+	if want := r.Header.Get("Content-Md5"); want != "" && want != contentMD5(data) {
+		return errorResponse(r, s3server.Errorf(http.StatusBadRequest, "BadDigest",
+			"The Content-MD5 you specified did not match what we received."))
+	}
+	return capture(func(w http.ResponseWriter) {
+		const encryption = "X-Amz-Server-Side-Encryption" // Rule.EditHeader can remove the confirmation
+		if mode := r.Header.Get(encryption); mode != "" {
+			w.Header().Set(encryption, mode)
+		}
+		if s.opts.Versioned && rec.Op == "put" {
+			w.Header().Set("X-Amz-Version-Id", strconv.Itoa(rec.Seq))
+		}
+		s3server.Serve(w, r, b, rec.Key)
+	})
+}
+
+func contentMD5(data []byte) string {
+	sum := md5.Sum(data)
+	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
 // capture returns the response that write produces, so that a rule can still change or delay it.

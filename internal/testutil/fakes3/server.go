@@ -31,6 +31,8 @@ type Options struct {
 	// DenyMissingKeys returns 403 for a key that does not exist, as AWS does when the access key
 	// lacks s3:ListBucket.
 	DenyMissingKeys bool
+	// Versioned gives each PUT a version ID, as a bucket with versioning or object lock does.
+	Versioned bool
 	// ETag computes the ETag of an object or part. The default is the quoted MD5.
 	ETag func(data []byte) string
 }
