@@ -30,16 +30,28 @@ func TestCrashPoints(t *testing.T) {
 	if testing.Short() {
 		t.Parallel() // to run alongside TestCluster
 	}
-	testCrashPoints(t, harness.GatewayBucket)
+	testCrashPoints(t, harness.GatewayBucket, []crashCase{
+		{"after_intent", "merged", false}, {"mid_upload", "merged", false}, {"mid_upload", "merged", true},
+		{"after_upload", "merged", false},
+		{"before_commit", "merged", false}, {"after_commit", "merged", false},
+		{"mid_upload", "per-partition", false}, {"mid_upload", "per-partition", true},
+		{"after_upload", "per-partition", false},
+	})
 }
 
-func testCrashPoints(t *testing.T, newBucket harness.NewBucket) {
+type crashCase struct {
+	point, layout string
+	multi         bool // use multipart uploads
+}
+
+func testCrashPoints(t *testing.T, newBucket harness.NewBucket, cases []crashCase) {
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 60, randomPayload)
-	perPartition := []string{"QUEEN_S3_LAYOUT", "per-partition"}
-	wants := map[string]result{
-		"merged":        mirror(t, origin, newBucket(t), "", nil),
-		"per-partition": mirror(t, origin, newBucket(t), "", perPartition),
+	wants := map[string]result{}
+	for _, c := range cases {
+		if _, done := wants[c.layout]; !done {
+			wants[c.layout] = mirror(t, origin, newBucket(t), "", []string{"QUEEN_S3_LAYOUT", c.layout})
+		}
 	}
 	for layout, want := range wants {
 		if want.puts == 0 {
@@ -50,16 +62,7 @@ func testCrashPoints(t *testing.T, newBucket harness.NewBucket) {
 			t.Fatalf("clean run of %s made %d objects; the test needs two windows or more", layout, n)
 		}
 	}
-	for _, c := range []struct {
-		point, layout string
-		multi         bool
-	}{
-		{"after_intent", "merged", false}, {"mid_upload", "merged", false}, {"mid_upload", "merged", true},
-		{"after_upload", "merged", false},
-		{"before_commit", "merged", false}, {"after_commit", "merged", false},
-		{"mid_upload", "per-partition", false}, {"mid_upload", "per-partition", true},
-		{"after_upload", "per-partition", false},
-	} {
+	for _, c := range cases {
 		name := c.point + "-" + c.layout
 		more := []string{"QUEEN_S3_LAYOUT", c.layout}
 		if c.multi {

@@ -29,7 +29,7 @@ func TestStores(t *testing.T) {
 			store := harness.StartStore(t, name)
 			for name, test := range map[string]func(*testing.T, harness.NewBucket){
 				"guide":            testGuide,
-				"crash points":     testCrashPoints,
+				"crash points":     testCrashesDuringUploads,
 				"names":            testUnusualQueueNames,
 				"tables":           testCrashPointsOfTables,
 				"check and verify": testCheckAndVerify,
@@ -58,10 +58,21 @@ func expectOutput(t *testing.T, env harness.Env, code int, text string, args ...
 	}
 }
 
+// testCrashesDuringUploads tries the crash points after which the sink depends on what the store has kept.
+func testCrashesDuringUploads(t *testing.T, newBucket harness.NewBucket) {
+	testCrashPoints(t, newBucket, []crashCase{
+		{point: "mid_upload", layout: "merged"},
+		{point: "mid_upload", layout: "merged", multi: true},
+		{point: "after_upload", layout: "merged", multi: true},
+	})
+}
+
 // testCheckAndVerify runs `queen check` before and after a window, and audits the lake in the store.
 func testCheckAndVerify(t *testing.T, newBucket harness.NewBucket) {
 	bucket := newBucket(t)
-	env := quickSinkEnv(bucket.URL).With(bucket.Settings...)
+	// None of the stores has AWS accounts, so they all ignore the expected owner.
+	env := quickSinkEnv(bucket.URL).With(bucket.Settings...).
+		With("QUEEN_S3_ACL", "bucket-owner-full-control", "QUEEN_S3_EXPECTED_BUCKET_OWNER", "111122223333")
 	expectOutput(t, env, 0, "can be read and written", "check")
 	b := harness.StartBroker(t, t.TempDir(), env)
 	push(t, b)
@@ -153,6 +164,10 @@ func testAdvice(t *testing.T, name string, store *harness.Store) {
 		{
 			name: "encryption", settings: []string{"QUEEN_S3_SSE", "AES256"},
 			cause: "bucket_error", adviceOf: byStore{"minio": "unset QUEEN_S3_SSE", "ceph": "unset QUEEN_S3_SSE"},
+		},
+		{
+			name: "ignored encryption", settings: []string{"QUEEN_S3_SSE", "AES256"},
+			cause: "encryption_unconfirmed", adviceOf: byStore{"garage": "unset QUEEN_S3_SSE"},
 		},
 		{
 			name: "storage class", settings: []string{"QUEEN_S3_STORAGE_CLASS", "STANDARD_IA"}, // Garage ignores it
