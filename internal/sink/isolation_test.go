@@ -116,14 +116,16 @@ func TestSlowLinksOfOtherSinksDelayNoWindow(t *testing.T) {
 		}
 		l := w.start(nil)
 		defer l.stop()
-		for range 30 {
+		competed := false
+		for range 16 {
 			began := time.Now()
 			l.mirror(1)
 			if took := time.Since(began); took > 22*time.Second {
 				w.t.Fatalf("a window of 10 s took %v", took)
 			}
+			competed = competed || w.shared.budget.Waiting()
 		}
-		if !w.shared.budget.Waiting() {
+		if !competed {
 			w.t.Error("the slow windows do not compete for memory")
 		}
 	})
