@@ -2,8 +2,6 @@ package sim
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"strings"
 	"time"
 
@@ -69,7 +67,7 @@ func (sim *simulation) holdBacklog(op, text string) (release func()) {
 	releaseFirst := hold()
 	defer releaseFirst()
 	for range 4 {
-		sim.history.pushAheadWindow(text)
+		sim.history.pushWindow(aheadQueue, text)
 		time.Sleep(time.Second)
 	}
 	sim.resetBucket()
@@ -93,15 +91,4 @@ func aheadFaults() []fault {
 		earlyPartsFault("parts-crash", crashSender),
 		earlyPartsFault("parts-fence", fenceSender),
 	}
-}
-
-// pushAheadWindow pushes one record to aheadQueue. Its text must be long enough to fill a window.
-func (h *history) pushAheadWindow(text string) {
-	h.aheadPushes++
-	h.pushUntilAcked([]pushedRecord{{
-		Queue:         aheadQueue,
-		Partition:     "c0",
-		TransactionID: fmt.Sprintf("ahead-%d-0", h.aheadPushes),
-		Payload:       json.RawMessage(fmt.Sprintf(`"%d%s"`, h.aheadPushes, text)),
-	}})
 }

@@ -255,13 +255,19 @@ func (sim *simulation) checkTimestamps() {
 // checkPuts checks that all uploads to one key had the same body, except for checkpoints and
 // version hints. A manifest names its sink, so the first manifest may also change with that name.
 // A queue that is mirrored again gets new hour markers.
-// The request that completes a multipart upload stands for the body, because it lists the MD5 of
-// each part.
+// A multipart upload has a single part, which counts as the body once the upload is completed.
 func (sim *simulation) checkPuts() {
 	mayRename := sim.operator.plans(wrongName)
 	mayRewind := sim.operator.plans(mirrorAgain, moveAgain)
 	sums := map[string]string{}
+	parts := map[string]string{} // by upload id
 	for _, r := range sim.s3.Requests() {
+		if r.Op == "multipart_part" && r.Status == http.StatusOK {
+			parts[r.Query.Get("uploadId")] = r.SHA256
+		}
+		if r.Op == "multipart_complete" {
+			r.SHA256 = parts[r.Query.Get("uploadId")]
+		}
 		writesObject := r.Op == "put" || r.Op == "multipart_complete"
 		if !writesObject || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
 			strings.HasSuffix(r.Key, "/version-hint.text") ||

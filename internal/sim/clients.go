@@ -134,6 +134,17 @@ func (h *history) pushUntilAcked(batch []pushedRecord) {
 	h.sim.fail("batch %s was not acknowledged within ten minutes of the last fault", batch[0].TransactionID)
 }
 
+// pushWindow pushes one record. Its text must be long enough to fill a window.
+func (h *history) pushWindow(queue, text string) {
+	n := h.windowPushes.Add(1)
+	h.pushUntilAcked([]pushedRecord{{
+		Queue:         queue,
+		Partition:     "c0",
+		TransactionID: fmt.Sprintf("%s-%d-0", queue, n),
+		Payload:       fmt.Appendf(nil, `"%d%s"`, n, text),
+	}})
+}
+
 func newBatch(g generator, id, n int) []pushedRecord {
 	size := 1 + g.IntN(6)
 	var out []pushedRecord

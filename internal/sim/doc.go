@@ -36,6 +36,12 @@
 // Two clients flush a queue, or all queues, at random times (flush.go). When a flush has succeeded, every
 // record that was acknowledged before it must be in the lake and the table.
 //
+// In a quarter of the runs, the link to the bucket has faults too (link.go). Connections become sick: they
+// answer 503 for good, while new connections work. Towards the end of the faults, the link becomes slow and
+// gets a backlog that needs about three minutes. After the last other fault, the rest of that backlog must
+// reach the lake in a time that follows from the link's rate, and a sick connection may delay a window by
+// at most 20 s.
+//
 // Each run audits the lake against the log, and checks that:
 //   - every acknowledged record is either in one of the sink's lakes or listed as lost, exactly
 //     once, or else only in a part of a lake that the operator has chosen to empty (lakes.go);

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"queen/stages/record"
@@ -17,7 +18,7 @@ type history struct {
 	mu     sync.Mutex
 	queues map[string]*queueHistory
 
-	aheadPushes int // see pushAheadWindow
+	windowPushes atomic.Int64 // see pushWindow
 }
 
 // queueHistory is the history of one queue name, across deletes and recreations of the queue.

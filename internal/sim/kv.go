@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -26,6 +27,9 @@ type faultyKV struct {
 func (r faultyKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	sim := r.sim
 	roll := rand.IntN(120) // not from the seed: the scheduler decides the order of batches
+	if sim.link.measuring.Load() {
+		roll = math.MaxInt
+	}
 	if roll < 3 {
 		sim.count("KV batch lost")
 		return nil, nil, fmt.Errorf("the batch was lost: %w", sinkapi.ErrOutcomeUnknown)

@@ -163,7 +163,7 @@ func (m *machine) launch(proc *process) bool {
 	proc.newSinkAndConsole()
 	svc, err := service.New(service.Options{
 		Broker:  b,
-		MaxBody: 1 << 20,
+		MaxBody: maxRequestBytes,
 		Now:     m.now,
 		Rand:    randomReader{},
 		Log:     proc.logger(),

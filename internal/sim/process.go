@@ -344,6 +344,9 @@ func (proc *process) dialBucket(ctx context.Context, network, address string) (n
 		return nil, errors.Join(net.ErrClosed, c.Close())
 	}
 	proc.conns[c] = true
+	if uplink := proc.machine.world.uplink; uplink != nil {
+		return uplink.Wrap(c), nil
+	}
 	return c, nil
 }
 

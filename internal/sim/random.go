@@ -27,6 +27,7 @@ const (
 	flushStream
 	plotStream
 	chapterStream
+	linkStream
 )
 
 // newGenerator returns the generator of the nth fault or client. Its numbers depend only on the

@@ -50,6 +50,7 @@ func TestSeedsThatHaveFailed(t *testing.T) {
 //     is twice as likely.
 //   - SIM_ACTIONS lists the operator's mistakes and commands in the same way (see mistakes.go), or
 //     is "none". By default, a quarter of the seeds have none, among them the seeds 0 to 7.
+//   - SIM_LINK lists the faults of the link to the bucket (see link.go): "slow", "sick", both, or "none".
 //   - SIM_CONSUMERS=false leaves out the consumers.
 //   - SIM_REPORT=true prints the detailed report even if the seed passes.
 func TestSim(t *testing.T) {
@@ -116,6 +117,7 @@ func situations() []string {
 		latePut, lostResponse, takeover, concurrentDrop, snapshotExpired, snapshotKept,
 		mistakeOn(1, "before"), mistakeOn(1, "after"), mistakeOn(nodes, "before"), mistakeOn(nodes, "after"),
 		lakeMoved, queueRewound, queueDisabled, markerChecked, lossExplained, flushChecked, slowQueueFlushed,
+		slowLinkChecked, sickConnChecked,
 	}
 	for _, s := range compactionSteps {
 		situations = append(situations, crashAt(s))
@@ -176,11 +178,18 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 	if err != nil {
 		t.Fatal(err)
 	}
+	link := chooseLinkFaults(seed)
+	if list := os.Getenv("SIM_LINK"); list != "" {
+		if link, err = parseLinkFaults(list); err != nil {
+			t.Fatal(err)
+		}
+	}
 	t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 		defer debug.SetGCPercent(debug.SetGCPercent(300)) // a run allocates much, and keeps little
 		synctest.Test(t, func(t *testing.T) {
 			sim := newSimulation(t, seed, mix)
 			defer sim.s3.Close()
+			defer sim.link.setFaults(link)()
 			defer func() {
 				if t.Failed() || os.Getenv("SIM_REPORT") == "true" {
 					sim.report()
@@ -211,19 +220,24 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 			work.Go(func() { sim.history.runColumnClient(ctx) })
 			work.Go(func() { sim.history.runOptionClients(ctx) })
 			work.Go(func() { sim.runFlushes(ctx) })
+			work.Go(func() { sim.link.slowDown(ctx, runTime) })
+			work.Go(func() { sim.link.sickenConnections(ctx) })
 			stopWatching := background(t.Context(), func(ctx context.Context) { sim.states.watch(ctx, sim) })
 			sim.runFaults(ctx, chosen)
 			stopWatching()
 			work.Wait()
+			stopLinkCheck := background(t.Context(), sim.link.watchBacklog)
 			if withConsumers {
 				sim.finishConsumers(consumers)
 			}
 			stopOperator()
 			sim.operator.restoreHealth()
+			stopLinkCheck()
 			stopStatusChecks()
 			sim.checkStatusWasChecked()
 			// Some mistakes do no harm, so the status need not report them.
 			sim.operator.correctAll()
+			sim.link.checkSickConnections()
 			sim.check()
 			for _, m := range sim.machines {
 				m.withLifecycleLock(func() { m.stop(true) })

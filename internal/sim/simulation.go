@@ -23,6 +23,7 @@ type simulation struct {
 	history  *history
 	lakes    *lakeHistory
 	operator *operator
+	link     bucketLink
 
 	lastPreview atomic.Pointer[process] // the last node to encode a window of aheadQueue before its intent
 
@@ -48,6 +49,7 @@ func newSimulation(t *testing.T, seed uint64, mix []action) *simulation {
 	sim.objects.listed = map[windowEnd]bool{}
 	sim.ambushes = ambushes{sim: sim, interrupted: map[string]time.Time{}}
 	sim.completeness = completenessChecker{sim: sim, promises: map[string]promise{}}
+	sim.link.sim = sim
 	sim.setup = sim.chooseSetup()
 	if sim.hasTables() {
 		time.Sleep(24*time.Hour - sim.setup.firstOutage - sim.setup.untilMidnight)
@@ -84,6 +86,9 @@ func (sim *simulation) sinkOf(proc *process) *config.Sink {
 	cfg.IcebergSnapshotAge = sim.setup.snapshotAges[proc.machine.id-1]
 	cfg.Start = sim.setup.start
 	cfg.LeaseTTL = sim.setup.leaseTTL
+	if sim.link.slow {
+		cfg.MultipartThreshold = maxRequestBytes
+	}
 	return cfg
 }
 

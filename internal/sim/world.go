@@ -11,6 +11,7 @@ import (
 	"queen/internal/sink"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/pipenet"
+	"queen/internal/testutil/slowlink"
 )
 
 // world is what the machines of a run share: the seed, the network, the bucket and the results.
@@ -19,6 +20,7 @@ type world struct {
 	seed     uint64
 	net      pipenet.Net
 	s3       *fakes3.Server // set by the scenario
+	uplink   *slowlink.Link // carries all requests to the bucket; nil if the link is always fast
 	faultLog *journal       // set by the scenario, when its time begins
 
 	countMu sync.Mutex

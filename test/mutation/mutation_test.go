@@ -31,6 +31,7 @@ type mutation struct {
 	also       *mutation   // removes a second guard of the same rule, in another file
 	faults     string      // SIM_FAULTS, for simulationTable
 	actions    string      // SIM_ACTIONS, for simulationTable; the default is none
+	link       string      // SIM_LINK, for simulationTable; the default is none
 	plot       string      // SIM_PLOT, for storyTable
 	seed       int         // SEED, for storyTable
 	altMessage string      // a message that is accepted instead of wantMessage

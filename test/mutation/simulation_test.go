@@ -74,6 +74,16 @@ var simulationTable = []mutation{
 	{invariant: health, description: "a flush leaves out the records of the last two seconds",
 		file: "broker/sinks.go", from: "resp.Through = b.state.Now() + 1", to: "resp.Through = b.state.Now() - 2e6",
 		pkg: "internal/sim", test: "TestSim", wantMessage: "a flush of", faults: "crash,stop"},
+	{invariant: progress, description: "the bytes in flight have no limit",
+		file: "upload/s3client/uplink.go", from: "return t.size <= smallBody", to: "return true",
+		pkg: "internal/sim", test: "TestSim", wantMessage: "too little progress", faults: "stall", link: "slow"},
+	{invariant: progress, description: "a part has a fixed deadline",
+		file: "upload/s3client/retry.go", from: "deadline.Reset(c.opts.RequestTimeout)", to: "",
+		pkg: "internal/sim", test: "TestSim", wantMessage: "too little progress", faults: "stall", link: "slow"},
+	{invariant: progress, description: "a retry reuses the connection that has failed",
+		file: "upload/s3client/pool.go", from: "for !isRetry && len(p.idle) > 0 {", to: "for len(p.idle) > 0 {",
+		moreEdits: [][2]string{{"\tc.failed = true\n", ""}, {"i := slices.Index(p.idle, c)", "i := -1"}},
+		pkg:       "internal/sim", test: "TestSim", wantMessage: "a window is delayed", faults: "stall", link: "sick"},
 	{invariant: consumers, description: "an ack without effect does not roll a transaction back",
 		file: "broker/state/atomic.go", from: "return r.Rejection != 0 || r.Noop }", to: "return r.Rejection != 0 }",
 		pkg: "internal/sim", test: "TestSim", wantMessage: "did not take effect exactly once", faults: "crash,stop"},
@@ -166,7 +176,7 @@ func TestSimulationDetectsBrokenInvariants(t *testing.T) {
 		sim := buildSimulation(t, "")
 		var tried []string
 		for _, m := range simulationTable {
-			setup := fmt.Sprint(m.faults, m.actions, m.invariant == consumers)
+			setup := fmt.Sprint(m.faults, m.actions, m.link, m.invariant == consumers)
 			if slices.Contains(tried, setup) {
 				continue
 			}
@@ -245,7 +255,7 @@ func runSimulation(binary string, m mutation, setting string) (string, error) {
 		}
 	}
 	cmd.Env = append(cmd.Env, setting, "SIM_FAULTS="+m.faults, "SIM_ACTIONS="+cmp.Or(m.actions, "none"),
-		fmt.Sprint("SIM_CONSUMERS=", m.invariant == consumers))
+		"SIM_LINK="+cmp.Or(m.link, "none"), fmt.Sprint("SIM_CONSUMERS=", m.invariant == consumers))
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

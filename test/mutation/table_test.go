@@ -19,6 +19,9 @@ const tables = "tables"
 // health stands for the rule that the status is Healthy only while the lakes are complete.
 const health = "health"
 
+// progress stands for the rule that a slow link or a sick connection does not stall a sink.
+const progress = "progress"
+
 // formation stands for the rule that empty or restored nodes never start a second cluster.
 const formation = "formation"
 
