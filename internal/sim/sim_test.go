@@ -18,7 +18,8 @@ import (
 	"queen/internal/testutil/consumetest"
 )
 
-// fixedSeeds are run by CI. The last four together plan every action of the operator.
+// fixedSeeds are run by CI. The last four together plan every action of the operator. In seed 94,
+// the link to the bucket has faults.
 var fixedSeeds = []uint64{1, 3, 4, 5, 53, 94, 1796047441712697917, 1798272274690808945}
 
 // failedSeeds are run by `make sim`. Add every seed that has ever failed. A seed fixes the faults but
@@ -110,7 +111,8 @@ func runSeeds(t *testing.T, fixed []uint64, situations []string, run func(seed u
 }
 
 // situations lists what fixedSeeds must reach. One run may miss a situation, because the order of
-// goroutines varies. But at least two seeds lead to each situation.
+// goroutines varies. But at least two seeds lead to each situation, except for those of the link,
+// which do not depend on that order.
 func situations() []string {
 	situations := []string{
 		columnBeforeRedo, columnRetyped, mismatchCounted, compactionPublished, compactionAbandoned, copyWithColumns,
@@ -144,7 +146,8 @@ func formatCounts(counts map[string]int) string {
 func TestFaultsBetweenEncodingAheadAndTheIntent(t *testing.T) {
 	for _, f := range aheadFaults() {
 		t.Run(f.name, func(t *testing.T) {
-			counts := run(t, 2, []fault{f}, false) // these faults do not affect consumers
+			// These faults do not affect consumers. They begin after the first outage, which is short in this seed.
+			counts := run(t, 34, []fault{f}, false)
 			removesRecords := f.name == "ahead-retention" || f.name == "ahead-delete"
 			if counts[f.name] == 0 || (removesRecords && counts["lost in "+aheadQueue] == 0) {
 				t.Errorf("the fault had no effect: %v", counts)
