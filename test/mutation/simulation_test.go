@@ -83,7 +83,7 @@ var simulationTable = []mutation{
 	{invariant: progress, description: "a retry reuses the connection that has failed",
 		file: "upload/s3client/pool.go", from: "for !isRetry && len(p.idle) > 0 {", to: "for len(p.idle) > 0 {",
 		moreEdits: [][2]string{{"\tc.failed = true\n", ""}, {"i := slices.Index(p.idle, c)", "i := -1"}},
-		pkg:       "internal/sim", test: "TestSim", wantMessage: "a window is delayed", faults: "stall", link: "sick"},
+		pkg:       "internal/sim", test: "TestSim", wantMessage: "a window is delayed", faults: "bucket", link: "sick"},
 	{invariant: consumers, description: "an ack without effect does not roll a transaction back",
 		file: "broker/state/atomic.go", from: "return r.Rejection != 0 || r.Noop }", to: "return r.Rejection != 0 }",
 		pkg: "internal/sim", test: "TestSim", wantMessage: "did not take effect exactly once", faults: "crash,stop"},
