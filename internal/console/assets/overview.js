@@ -53,7 +53,7 @@ const TRENDS = {
 };
 
 function SlowLink({ link: l }) {
-  const rate = (bytes) => (bytes < 1e6 ? `${Math.ceil(bytes / 1e3)} kB/s` : format.megabytesPerSecond(bytes / 1e6));
+  const rate = (n) => (n < 1e6 ? `${Math.ceil(n / 1e3)} kB/s` : format.megabytesPerSecond(n / 1e6));
   const needed = l.neededBytesPerSecond ? `, and new records need ${rate(l.neededBytesPerSecond)}` : "";
   const left = l.etaSeconds ? `, about ${format.duration(Math.ceil(l.etaSeconds / 60) * 60)} left` : "";
   return html`
