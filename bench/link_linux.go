@@ -10,12 +10,13 @@ import (
 )
 
 // listenIn listens on a TCP address in a network namespace that `ip netns add` has created.
-func listenIn(namespace, address string) (listener net.Listener, _ error) {
+func listenIn(namespace, address string) (net.Listener, error) {
 	file, err := os.Open("/run/netns/" + namespace)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
+	var listener net.Listener
 	var thread errgroup.Group
 	thread.Go(func() error {
 		runtime.LockOSThread() // never unlocked, so the thread ends with this goroutine

@@ -85,8 +85,9 @@ func TestBacklogUsesASlowLinkWell(t *testing.T) {
 				defer l.killAndWait()
 				took := test.waitForWindow(l, 1)
 				sent := float64(uplink.Sent())
-				t.Logf("sent %.2f times the backlog, used %.2f of the link", sent/test.bytes(), sent/took.Seconds()/test.rate)
-				if sent > test.maxSent*test.bytes() || sent/took.Seconds() < 0.8*test.rate {
+				used := sent / took.Seconds() / test.rate
+				t.Logf("sent %.2f times the backlog, used %.2f of the link", sent/test.bytes(), used)
+				if sent > test.maxSent*test.bytes() || used < 0.8 {
 					t.Errorf("%.1f MB of backlog took %v and %.1f MB", test.bytes()/1e6, took, sent/1e6)
 				}
 				w.checkExactlyOnce("q1")

@@ -90,9 +90,10 @@ type transfer struct {
 	started        time.Time // zero until the request is sent
 	deliveredStart int64     // uplink.delivered at the start
 	// The first bytes only fill the socket's buffer, so the rate is measured from a later mark.
-	markedAt   time.Time
-	sentAtMark int64
-	sentAtTick int64
+	markedAt       time.Time
+	linkSentAtMark int64     // uplink.sent at the mark
+	movedAt        time.Time // the last tick after the mark that found progress
+	sentAtTick     int64
 }
 
 func (t *transfer) isSmall() bool { return t.size <= smallBody }
@@ -193,7 +194,7 @@ func (l *uplink) admitNext() {
 
 	var inFlight int64
 	for _, t := range l.active {
-		if t != l.trial { // the trial may hang
+		if !l.runsAside(t) {
 			inFlight += t.size
 		}
 	}
@@ -207,6 +208,13 @@ func (l *uplink) admitNext() {
 		inFlight += t.size
 		l.activate(t)
 	}
+}
+
+// runsAside reports whether an active upload counts for nothing against the limit, because it could block
+// all others. The trial may hang, and an old part may have a connection that trickles on a fast link.
+func (l *uplink) runsAside(t *transfer) bool {
+	isOld := !t.started.IsZero() && time.Since(t.started) > 2*flightTime
+	return t == l.trial || (t == l.active[0] && isOld)
 }
 
 // startTrial admits one of the suspects, unless a trial is running. Their keys take turns.
@@ -318,29 +326,32 @@ func (l *uplink) measure() {
 	}
 	l.ticker.Reset(measureInterval)
 	now := time.Now()
-	var rate float64 // of the uploads that have a mark
-	var unsent int64 // of the uploads that have a mark and still make progress
-	for _, t := range l.active {
-		sent := t.sent.Load()
+	sent := l.updateRate()
+	var rate float64 // of the whole link, since the oldest mark
+	var unsent int64 // of the uploads that have made progress after their mark, and recently
+	for _, t := range slices.Backward(l.active) {
+		progress := t.sent.Load()
 		switch {
 		case !t.markedAt.IsZero():
-			rate += float64(sent-t.sentAtMark) / now.Sub(t.markedAt).Seconds()
-			if sent > t.sentAtTick {
-				unsent += t.size - sent
+			rate = float64(l.sentAtTick-t.linkSentAtMark) / now.Sub(t.markedAt).Seconds()
+			if progress > t.sentAtTick {
+				t.movedAt = now
 			}
 		case !t.started.IsZero() && now.Sub(t.started) >= time.Second:
 			t.markedAt = now
-			t.sentAtMark = sent
+			t.linkSentAtMark = l.sentAtTick
 		}
-		t.sentAtTick = sent
+		t.sentAtTick = progress
+		if now.Sub(t.movedAt) < flightTime {
+			unsent += t.size - progress
+		}
 	}
-	if limit := int64(rate * flightTime.Seconds()); unsent > 2*limit {
+	if limit := int64(rate * flightTime.Seconds()); sent > 0 && unsent > 2*limit {
 		l.setLimit(limit)
 		l.interruptExcess()
 	}
-
-	sent := l.updateRate()
-	if unsent > 0 || (sent > 0 && len(l.waiting) > 0) {
+	l.admitNext()
+	if sent > 0 && (unsent > 0 || len(l.waiting) > 0) {
 		l.saturatedAt = now
 	}
 }
@@ -361,21 +372,21 @@ func (l *uplink) updateRate() (sent int64) {
 }
 
 // interruptExcess keeps the oldest uploads that fit the limit, and interrupts the others. A part has no
-// deadline, so it is kept even if it exceeds the limit alone. As in admitNext, the trial has the limit to
-// itself. An upload that is interrupted because of the trial would only be admitted again at once.
+// deadline, so it is kept even if it exceeds the limit alone. An upload that runs aside has the limit to
+// itself, because an upload that is interrupted for its sake would only be admitted again at once.
 func (l *uplink) interruptExcess() {
 	var kept int64
 	for _, t := range l.active {
 		unsent := t.size - t.sent.Load()
 		before := kept
-		if t == l.trial {
+		if l.runsAside(t) {
 			before = 0
 		}
 		fits := unsent == 0 || before+unsent <= l.limit || (before == 0 && t.op == OpMultipartPart)
 		switch {
 		case !fits:
 			t.interrupt(errInterrupted)
-		case t != l.trial:
+		case !l.runsAside(t):
 			kept += unsent
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,6 +21,11 @@ import (
 func newSlowBucket(t *testing.T, bytesPerSecond float64) (*testBucket, *slowlink.Link) {
 	link := slowlink.New(bytesPerSecond, slowlink.SocketBuffer)
 	t.Cleanup(link.Close)
+	return newBucketBehind(t, func() *slowlink.Link { return link }), link
+}
+
+// newBucketBehind returns a bucket whose connections each use the link that choose returns.
+func newBucketBehind(t *testing.T, choose func() *slowlink.Link) *testBucket {
 	return newTestBucket(t, fakes3.Options{}, func(o *Options) {
 		dial := o.Dial
 		o.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -27,9 +33,9 @@ func newSlowBucket(t *testing.T, bytesPerSecond float64) (*testBucket, *slowlink
 			if err != nil {
 				return nil, err
 			}
-			return link.Wrap(c), nil
+			return choose().Wrap(c), nil
 		}
-	}), link
+	})
 }
 
 // Each part takes 260 s. Only a part may take that long, because it publishes nothing.
@@ -87,6 +93,58 @@ func TestMetadataPassesTheUploadsThatWait(t *testing.T) {
 	})
 }
 
+// firstThen chooses one link for the first connection, and another for all later connections.
+func firstThen(first, others *slowlink.Link) func() *slowlink.Link {
+	var used atomic.Bool
+	return func() *slowlink.Link {
+		if used.Swap(true) {
+			return others
+		}
+		return first
+	}
+}
+
+// The part takes 40 minutes, and until another upload is sent, the whole link seems that slow.
+func TestPartThatTricklesDoesNotBlockAFastLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		trickle := slowlink.New(2_000, slowlink.SocketBuffer)
+		defer trickle.Close()
+		fast := slowlink.New(1e8, slowlink.SocketBuffer)
+		defer fast.Close()
+		b := newBucketBehind(t, firstThen(trickle, fast))
+		ctx, cancel := context.WithCancel(t.Context())
+		var slow sync.WaitGroup
+		defer slow.Wait()
+		defer cancel()
+		slow.Go(func() { _ = b.putInParts(ctx, "slow", "text/plain", [][]byte{fakes3.Pattern(MinPart)}) })
+		for range 5 {
+			time.Sleep(50 * time.Second)
+			checkDuration(t, 0, 20*time.Second, func() { b.putUntilSuccess(t, "other", fakes3.Pattern(500_000)) })
+		}
+	})
+}
+
+// TCP does not share a link equally, so one connection may starve while the others do well.
+func TestOneSlowConnectionInterruptsNoUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		starved := slowlink.New(20_000, slowlink.SocketBuffer)
+		defer starved.Close()
+		others := slowlink.New(500_000, slowlink.SocketBuffer)
+		defer others.Close()
+		b := newBucketBehind(t, firstThen(starved, others))
+		var first sync.WaitGroup
+		first.Go(func() { b.putUntilSuccess(t, "starved", fakes3.Pattern(2_000_000)) })
+		synctest.Wait()
+		for range 20 {
+			b.putUntilSuccess(t, "other", fakes3.Pattern(1_000_000))
+		}
+		first.Wait()
+		if b.count("put 200") != 21 || b.count("put 0") != 0 {
+			t.Errorf("the requests were %v", b.counts)
+		}
+	})
+}
+
 // Neither request ever stops making progress.
 func TestRequestsThatPublishKeepTheirDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -108,7 +166,8 @@ func TestRequestsThatPublishKeepTheirDeadline(t *testing.T) {
 		b.opts.Attempts = 1
 		time.AfterFunc(45*time.Second, func() { link.SetRate(3_000) })
 		checkDuration(t, 2*time.Minute, 2*time.Minute, func() {
-			if err := b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(3_200_000)); !errors.Is(err, errAttemptTimeout) {
+			err := b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(3_200_000))
+			if !errors.Is(err, errAttemptTimeout) {
 				t.Errorf("got %v", err)
 			}
 		})
