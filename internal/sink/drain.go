@@ -9,8 +9,11 @@ import (
 	"queen/internal/sink/status"
 )
 
-// errGraceExpired cancels the pipelines that a drain or a handoff cannot wait for.
+// errGraceExpired cancels the pipelines that a drain cannot wait for.
 var errGraceExpired = errors.New("the shutdown grace period expired")
+
+// errHandoffOverdue cancels the pipeline that a handoff cannot wait for.
+var errHandoffOverdue = errors.New("the queue is moving to another node, which will write the open window")
 
 // Drain shuts the sink down gracefully. It stops reading, finishes the windows that have an intent
 // or are large enough, releases the sink leases and waits for Run to return.

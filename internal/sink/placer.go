@@ -265,7 +265,7 @@ func (p *placer) applyPlan(now placement.Instant) time.Duration {
 		q.status.HandoffSettled(newOwner)
 	}
 	if q := p.queues.get(handoff); q != nil && elapsed >= p.cfg.ShutdownGrace {
-		q.abandon(errGraceExpired)
+		q.abandon(errHandoffOverdue)
 	}
 	if overShare {
 		p.beginHandoff(now)
