@@ -92,7 +92,7 @@ func TestLifecycleRemovesIncompleteUploadsOfEveryLake(t *testing.T) {
 	l := startLake(t)
 	l.expect(exitOK, "lake lifecycle", "removes all other rules", `"Filter": { "Prefix": "queen/" }, `+
 		`"AbortIncompleteMultipartUpload": { "DaysAfterInitiation": 7 } } ]`)
-	l.expect(exitFailed, "lake lifecycle --upload-days 0", "no rule is left")
+	l.expect(exitFailed, "lake lifecycle --upload-days 0", "no rule is needed")
 	text, _ := l.run(exitOK, "", "lake lifecycle --merge "+writeFile(t, `{"Rules":[{"ID":"mine"}]}`))
 	text, _ = l.run(exitOK, "", "lake lifecycle --upload-days 2 --merge "+writeFile(t, text))
 	if strings.Count(text, `"ID"`) != 2 || !strings.Contains(text, `"mine"`) || !strings.Contains(text, `": 2`) {

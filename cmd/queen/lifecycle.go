@@ -132,6 +132,9 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 	switch {
 	case !found:
 		return fmt.Errorf("no sink writes to bucket %q: `queen sink list` shows the sinks", bucket)
+	case len(rules) == 0 && f.merge == "":
+		return errors.New("no rule is needed, because no table has the option sinkTableDays and --upload-days is 0: " +
+			"to take Queen's earlier rules out of the bucket's rules, use --merge")
 	case len(rules) == 0:
 		return errors.New("no rule is left, because no table has the option sinkTableDays and --upload-days is 0: " +
 			"remove the bucket's rules with `aws s3api delete-bucket-lifecycle`")
