@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -33,6 +34,8 @@ const (
 // probeState keeps probes from piling up versions in a bucket that has versioning or object lock.
 type probeState struct {
 	keepsVersions atomic.Bool               // the response to the last PUT had a version ID
+	wroteProbe    atomic.Bool               // the object of ProbeWrite was stored
+	storesDryRuns atomic.Bool               // the store ignores Content-MD5
 	unreadMarker  atomic.Pointer[time.Time] // when probeWithMarker wrote its object; nil once that was read
 }
 
@@ -102,7 +105,7 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 
 // ProbeWrite calls Probe, and also checks that objects may be written under the prefix. It puts a small
 // object at "<prefix>/_queen/probe", with the same headers as any other object. If the bucket is known
-// to keep versions, that would add a version each time, so ProbeWrite only makes a dry run.
+// to keep versions, that would add a version each time, so later calls only make a dry run.
 //
 // A bucket with a retention policy may refuse to overwrite the object, often with the same error as for
 // a missing permission. The sink can work with such a bucket, so ProbeWrite succeeds if the object
@@ -111,10 +114,13 @@ func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 	if err := c.Probe(ctx, prefix); err != nil {
 		return err
 	}
-	if c.probes.keepsVersions.Load() {
+	if c.probes.keepsVersions.Load() && c.probes.wroteProbe.Load() {
 		return c.dryRunPut(ctx, prefix+dryRunKey)
 	}
 	err := c.Put(ctx, prefix+probeKey, "application/json", []byte(probeBody))
+	if err == nil {
+		c.probes.wroteProbe.Store(true)
+	}
 	if !IsRejected(err) {
 		return err
 	}
@@ -125,10 +131,16 @@ func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 }
 
 // Check calls ProbeWrite, and reads the object back. With a KMS key, that needs kms:Decrypt, as a
-// multipart upload does.
+// multipart upload does. Check also tries the headers of a manifest, if they differ (see ForMetadata).
 func (c *Client) Check(ctx context.Context, prefix string) error {
 	if err := c.ProbeWrite(ctx, prefix); err != nil {
 		return err
+	}
+	if c.opts.StorageClass != "" {
+		if err := c.ForMetadata().dryRunPut(ctx, prefix+dryRunKey); err != nil {
+			return fmt.Errorf("manifests are written without QUEEN_S3_STORAGE_CLASS, so a policy must not require "+
+				"a storage class under %s/_queen/: %w", prefix, err)
+		}
 	}
 	_, _, err := c.Get(ctx, prefix+probeKey, maxDocument)
 	return err
@@ -136,7 +148,11 @@ func (c *Client) Check(ctx context.Context, prefix string) error {
 
 // dryRunPut checks that a PUT is permitted, and stores nothing. It sends a wrong Content-MD5. A store
 // authorizes a request before it reads the body, so an error about the digest means that the rest is fine.
+// If the store ignores the digest and keeps versions, only the first dry run is sent.
 func (c *Client) dryRunPut(ctx context.Context, key string) error {
+	if c.probes.storesDryRuns.Load() && c.probes.keepsVersions.Load() {
+		return nil
+	}
 	once := *c
 	once.opts.Attempts = 1
 	once.opts.OnAttempt = nil
@@ -147,6 +163,7 @@ func (c *Client) dryRunPut(ctx context.Context, key string) error {
 	if e, ok := errors.AsType[*Error](err); ok && (e.Code == "BadDigest" || e.Code == "InvalidDigest") {
 		return nil
 	}
+	c.probes.storesDryRuns.Store(err == nil)
 	return err
 }
 
@@ -159,7 +176,11 @@ func (c *Client) probeWithMarker(ctx context.Context, key string, denied *Error)
 	if written != nil && c.probes.keepsVersions.Load() && time.Since(*written) < markerInterval {
 		return denied
 	}
-	if err := c.Put(ctx, key, "application/x-directory", nil); err != nil {
+	err := c.Put(ctx, key, "application/x-directory", nil)
+	if IsRejected(err) && c.dryRunPut(ctx, strings.TrimSuffix(key, "/")+dryRunKey) == nil {
+		return denied // the marker exists, and the bucket refuses to overwrite it
+	}
+	if err != nil {
 		return err
 	}
 	c.probes.unreadMarker.Store(new(time.Now()))

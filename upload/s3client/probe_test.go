@@ -132,6 +132,57 @@ func TestCheckFailsIfItsObjectCannotBeRead(t *testing.T) {
 	})
 }
 
+func TestFirstCheckOfAVersionedBucketPassesWithoutListPermission(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{Versioned: true, DenyMissingKeys: true}, nil)
+		if err := b.Check(t.Context(), "queen"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestCheckFailsIfManifestsNeedTheStorageClass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.StorageClass = "STANDARD_IA" })
+		b.s3.Script(fakes3.Rule{Op: "put", Skip: 1, Status: 403, Code: "AccessDenied"})
+		err := b.Check(t.Context(), "queen")
+		requests := b.s3.Requests()
+		class := requests[len(requests)-1].Header.Get("X-Amz-Storage-Class")
+		if !IsAccessDenied(err) || !strings.Contains(err.Error(), "QUEEN_S3_STORAGE_CLASS") || class != "" {
+			t.Errorf("got %v after a PUT with the class %q", err, class)
+		}
+	})
+}
+
+func TestProbeNamesTheReadPermissionIfItsMarkerCannotBeReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		for _, rule := range []fakes3.Rule{{Op: "get"}, {Op: "head"}, {Op: "put", Key: "queen/"}} {
+			rule.Status = 403
+			rule.Code = "AccessDenied"
+			b.s3.Script(rule)
+		}
+		if err := b.Probe(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), "s3:GetObject") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestDryRunsEndIfTheStoreKeepsThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Script(fakes3.Rule{Op: "put", Status: 200, Header: http.Header{"Etag": {"x"}, "X-Amz-Version-Id": {"1"}}})
+		for range 10 {
+			if err := b.ProbeWrite(t.Context(), "queen"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if versions := b.count("put 200"); versions != 2 {
+			t.Errorf("%d versions, want one of the probe and one of the dry run", versions)
+		}
+	})
+}
+
 func TestProbesPileUpNothingInAVersionedBucket(t *testing.T) {
 	for _, mayList := range []bool{true, false} {
 		for _, denied := range [][]string{{}, {"multipart_abort", "delete"}, {"put"}, {"get", "head"}} {
@@ -146,7 +197,7 @@ func TestProbesPileUpNothingInAVersionedBucket(t *testing.T) {
 						t.Errorf("list %v, without %v: %v", mayList, denied, err)
 					}
 				}
-				if versions := b.count("put 200"); versions > 1 || b.s3.OpenUploads() > 0 {
+				if versions := b.count("put 200"); versions > 2 || b.s3.OpenUploads() > 0 {
 					t.Errorf("list %v, without %v: %d versions, %d uploads",
 						mayList, denied, versions, b.s3.OpenUploads())
 				}
