@@ -19,6 +19,11 @@ linters:
     rules:
       - path: ^(cmd|bench|examples|test|internal/(sim|cli/bench|testutil/fakes3))/|_test\.go$
         linters: [forbidigo]
+      # The S3 client compares durations with its own timers, so both must use the same clock. No such time
+      # reaches an object or the log.
+      - path: ^upload/s3client/(uplink|pool|probe)\.go$
+        linters: [forbidigo]
+        text: time\.
       # Tests compare errors by identity to check that they are passed on unchanged.
       - path: _test\.go$
         linters: [errorlint]
