@@ -2,6 +2,7 @@ package lake
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -15,7 +16,7 @@ import (
 // its last record, and is one of:
 //   - too old for the lake: written before the sink became responsible for ("covered") the queue,
 //     or before the lake's first window after an expiry or a `queen lake resume`;
-//   - not mirrored yet, because it is newer than the lake's last window;
+//   - not mirrored yet, because it is newer than the last window that the listing found;
 //   - missing, which is a problem.
 //
 // A record that is still in the log is classified by its timestamp. If retention has removed the
@@ -40,7 +41,9 @@ type logAudit struct {
 // checkLog runs a logAudit for one queue. h is the history of the queue's windows.
 func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c coverage) (err error) {
 	l := &logAudit{audit: a, log: a.options.Log, keys: q, queue: unescapeName(q.queue), history: h, oldest: never}
-	l.setBounds(c)
+	if err := l.setBounds(ctx, c); err != nil {
+		return err
+	}
 	if l.createdAt, err = l.log.CreatedAt(ctx, l.queue); err != nil {
 		return err
 	}
@@ -87,15 +90,24 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 	return a.addBacklog(ctx, q, l.backlog, l.oldest)
 }
 
-func (l *logAudit) setBounds(c coverage) {
+func (l *logAudit) setBounds(ctx context.Context, c coverage) error {
 	h := l.history
 	l.begin = h.begin
 	l.end = h.end
 	l.whole = l.keys.expired == 0 && len(l.keys.resumes) == 0 && len(l.keys.unread) == 0 &&
 		(c.firstWindow() == 1 || c.movedAway)
-	if h.end == record.Beginning && c.pointer != nil { // the queue's windows have expired, or are elsewhere
+	// If no window was audited, the committed windows have expired or are elsewhere, except for those
+	// that were written after the listing. Their records count as not mirrored yet.
+	if late := l.keys.firstLate; h.end == record.Beginning && c.pointer != nil && late != 1 {
 		l.begin = c.pointer.End
-		l.end = c.pointer.End
+		if late > 0 {
+			m, err := l.audit.readManifest(ctx, fmt.Sprintf("%s%010d.json", l.audit.manifestDir(l.keys), late))
+			if err != nil {
+				return err
+			}
+			l.begin = min(l.begin, m.Start)
+		}
+		l.end = l.begin
 		l.whole = false
 	}
 	switch {
@@ -107,6 +119,7 @@ func (l *logAudit) setBounds(c coverage) {
 	}
 	l.end = max(l.end, l.begin)
 	l.since = max(c.since, l.begin)
+	return nil
 }
 
 // isCovered reports whether the sink already covered the queue when the partition got its first
@@ -262,6 +275,7 @@ func (a *audit) addBacklog(ctx context.Context, q *queueKeys, records int64, old
 	if records == 0 {
 		return nil
 	}
+	q.hasBacklog = true
 	now, err := a.options.Log.SafeTime(ctx)
 	if err != nil {
 		return err

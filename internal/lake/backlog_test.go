@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -275,6 +276,80 @@ func TestWaitFailsOnlyIfRecordsDoNotArriveInTime(t *testing.T) {
 				t.Errorf("after %v of %v: %s", time.Since(began), wait, findings)
 			}
 		})
+	}
+}
+
+// listedStore calls afterListing once, when the first listing is complete.
+type listedStore struct {
+	memStore
+	afterListing func()
+}
+
+func (s *listedStore) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
+	return func(yield func(Object, error) bool) {
+		s.memStore.List(ctx, prefix)(yield)
+		s.afterListing()
+		s.afterListing = func() {}
+	}
+}
+
+// Each of three windows has one record. The sink goes on while Verify runs.
+func TestRecordsCommittedAfterTheListingCountAsNotMirrored(t *testing.T) {
+	for name, c := range map[string]struct {
+		data, manifests string // the windows whose objects the listing finds
+		before, after   int    // the commit pointer before and after the listing
+		pending         int64
+	}{
+		"first window":            {"", "", 0, 1, 3},
+		"all windows":             {"", "", 0, 3, 3},
+		"first manifest":          {"1", "", 0, 3, 3},
+		"later windows":           {"1", "1", 1, 3, 2},
+		"after expired data":      {"", "1", 1, 3, 2},
+		"after expired manifests": {"", "", 1, 3, 2},
+		"first window still open": {"1", "", 0, 0, 3},
+		"later window still open": {"123", "12", 2, 2, 1},
+	} {
+		for _, wait := range []time.Duration{0, time.Second} {
+			synctest.Test(t, func(t *testing.T) {
+				complete := memStore{}.addWindows(t, "orders", "jsonl", "merged",
+					testWindow{offsets: []int64{0}}, testWindow{offsets: []int64{1}}, testWindow{offsets: []int64{2}})
+				log := newMemLog("earliest", &memQueue{created: 6, times: []int{10, 20, 30}}, c.before)
+				store := &listedStore{memStore: maps.Clone(complete)}
+				maps.DeleteFunc(store.memStore, func(key string, _ []byte) bool {
+					p := parseKey("queen/", key)
+					if p.kind == manifestKey {
+						return !strings.Contains(c.manifests, fmt.Sprint(p.k))
+					}
+					return !strings.Contains(c.data, fmt.Sprint(p.k))
+				})
+				store.afterListing = func() {
+					for key, content := range complete {
+						if k := int(parseKey("queen/", key).k); c.before < k && k <= c.after {
+							store.memStore[key] = content
+						}
+					}
+					log.windows["orders"] = c.after
+				}
+				s, problems := verify(t, store, Options{Log: log, Wait: wait})
+				if b := s.Broker.NotMirrored; len(b) != 1 || b[0].Records != c.pending {
+					t.Errorf("%s, wait %v: %s", name, wait, s)
+				}
+				overdue := len(problems) == 1 && strings.Contains(problems[0], "after a wait of 1s")
+				if (wait == 0 && len(problems) > 0) || (wait > 0 && !overdue) {
+					t.Errorf("%s, wait %v: problems %q", name, wait, problems)
+				}
+			})
+		}
+	}
+}
+
+func TestObjectOfTheNextWindowIsAProblemIfAllIsMirrored(t *testing.T) {
+	m := memStore{}.addWindows(t, "orders", "jsonl", "merged",
+		testWindow{offsets: []int64{0}}, testWindow{offsets: []int64{1}})
+	delete(m, manifestDir+"0000000002.json")
+	_, problems := verify(t, m, Options{Log: newMemLog("earliest", &memQueue{times: []int{10}}, 1)})
+	if len(problems) != 1 || !strings.Contains(problems[0], "is not listed in any manifest") {
+		t.Errorf("problems %q", problems)
 	}
 }
 

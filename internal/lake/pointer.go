@@ -1,6 +1,7 @@
 package lake
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -74,6 +75,11 @@ func (a *audit) checkPointer(ctx context.Context, q *queueKeys, c coverage) erro
 		}
 		for listed[next] {
 			next++
+		}
+		for k := range listed {
+			if k > q.last && k >= c.firstWindow() {
+				q.firstLate = min(k, cmp.Or(q.firstLate, k))
+			}
 		}
 		maps.DeleteFunc(q.data, func(key string, _ Object) bool {
 			k := parseKey(a.options.Prefix+"/", key).k

@@ -135,8 +135,10 @@ type queueKeys struct {
 	expiredEnd    record.Micros  // end of that window, if it has a manifest
 	dropped       record.Micros  // the table has dropped the days before this time; set only by Verify
 	last          uint64         // the last window that has a manifest, expired or not
+	firstLate     uint64         // the first window that was written after the listing, or 0; set by checkPointer
 	sink          string         // the sink that the most recently read valid manifest names
 	unread        map[string]int // for each unknown format, how many windows Verify could not read
+	hasBacklog    bool           // the broker has records that are not mirrored yet; set by addBacklog
 	columns       columnHistory
 	markers       *hourMarkers // nil if the queue has none
 }
@@ -387,12 +389,30 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	if err := cmp.Or(a.checkEnd(ctx, q, c), a.checkMarkers(ctx, q)); err != nil {
 		return err
 	}
+	if a.options.Log != nil && c.otherLake == "" {
+		if q.last < c.firstWindow() && !c.movedAway { // the lake's windows say nothing about what comes next
+			h = newHistory(record.Beginning)
+		}
+		err = a.checkLog(ctx, q, h, c)
+	}
+	a.checkLeftovers(q, c, named)
+	return err
+}
+
+// checkLeftovers reports the data objects and checkpoints that belong to no manifest.
+func (a *audit) checkLeftovers(q *queueKeys, c coverage, named map[string]bool) {
+	open := c.firstWindow() // the window that the sink commits next
+	if c.pointer != nil {
+		open = max(open, c.pointer.K+1)
+	}
 	for _, key := range slices.Sorted(maps.Keys(q.data)) {
-		switch {
+		switch k := parseKey(a.options.Prefix+"/", key).k; {
 		case named[key]:
-		case c.belongsElsewhere(parseKey(a.options.Prefix+"/", key).k):
+		case c.belongsElsewhere(k):
 			a.warnf(key, "is left from a window that was open when the sink moved away: "+
 				"the other lake has its records, so remove it")
+		case k == open && q.hasBacklog:
+			a.warnf(key, "is not listed in any manifest yet, so it was not verified: its window is still open")
 		default:
 			a.reportf(key,
 				"is not listed in any manifest (while the sink runs, an upload may be in progress: "+
@@ -404,13 +424,6 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 			a.reportf(q.checkpoints[k].Key, "is a checkpoint of a window that has no manifest")
 		}
 	}
-	if a.options.Log == nil || c.otherLake != "" {
-		return nil
-	}
-	if q.last < c.firstWindow() && !c.movedAway { // the lake's windows say nothing about what comes next
-		h = newHistory(record.Beginning)
-	}
-	return a.checkLog(ctx, q, h, c)
 }
 
 // checkWindow reads one manifest and its objects.
