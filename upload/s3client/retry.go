@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http/httptrace"
 	"sync"
 	"time"
 
@@ -188,12 +189,13 @@ func (c *Client) attemptOnce(
 	defer deadline.Stop()
 	defer body.detach()
 	body.onRead = func(n int) {
-		c.uplink.addSent(t, n)
+		t.read.Add(int64(n))
 		if op == OpMultipartPart {
 			deadline.Reset(c.opts.RequestTimeout)
 		}
 	}
-	err := send(ctx, body)
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { c.uplink.connect(t, info.Conn) }}
+	err := send(httptrace.WithClientTrace(ctx, trace), body)
 	if err == nil {
 		return nil, false, nil
 	}

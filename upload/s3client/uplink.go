@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,7 +19,8 @@ import (
 //
 //   - Bodies are being sent, but would need more than a minute to finish. This is known after about 10 s.
 //     The uploads that exceed the new limit are interrupted, and wait for their turn.
-//   - An upload has succeeded, but took nearly as long as a response may take.
+//   - An upload has succeeded, but has needed over 15 s for its body, or nearly as long for its response
+//     as a response may take.
 //   - An upload has timed out, and then succeeds alone, in a trial. A proxy that buffers the bodies
 //     hides their progress, so until then a slow link behind that proxy looks like a store that hangs.
 //
@@ -27,14 +29,13 @@ import (
 //
 // Later successes raise the limit. The limit ends when it is very high, or has not mattered for a while.
 type uplink struct {
-	sent atomic.Int64 // bytes that the transport has taken from the bodies
-
 	mu        sync.Mutex
 	limit     int64       // bytes in flight; 0 = no limit
 	neededAt  time.Time   // when the limit was last set, or made an upload wait
 	active    []*transfer // oldest first
 	waiting   []*transfer // oldest first
 	delivered int64       // bytes of all uploads that have succeeded
+	sent      int64       // sum of transfer.sent over all uploads so far
 
 	// Until a trial succeeds, the uploads to a key that has timed out are suspects, and only one of them
 	// is sent at a time.
@@ -57,12 +58,19 @@ const (
 	// slowUpload is a little less than the default ResponseTimeout. If a proxy buffers the body, the
 	// whole upload counts as a wait for the response.
 	slowUpload      = 50 * time.Second
+	slowBody        = 15 * time.Second
 	measureInterval = 5 * time.Second
 	// A link that allows maxFlightBytes, about 9 MB/s, needs no limit.
 	maxFlightBytes = 256 << 20
 	limitLifetime  = 10 * time.Minute
 	// A body of up to smallBody bytes, such as a manifest, never waits for the link.
-	smallBody = 16 << 10
+	smallBody = 4 << 10
+	// An upload takes at least minShare bytes of the limit. Hundreds of connections on a slow link would
+	// lose so many packets that most of them stall.
+	minShare = 64 << 10
+	// slowSendQueue limits the bytes that wait in a socket on a slow link. A socket may otherwise take 4 MB
+	// at once. The request then seems to make no progress, and its ResponseTimeout begins too early.
+	slowSendQueue = 64 << 10
 )
 
 var (
@@ -82,21 +90,25 @@ type transfer struct {
 	size      int64
 	urgent    bool // goes before the waiting transfers that are not urgent
 	interrupt context.CancelCauseFunc
-	sent      atomic.Int64
+	read      atomic.Int64 // bytes that the transport has taken from the body
 
 	admitted chan error // gets one value: nil, or why the attempt is not sent
 
 	// The uplink's mutex guards the remaining fields.
 	started        time.Time // zero until the request is sent
 	deliveredStart int64     // uplink.delivered at the start
-	// The first bytes only fill the socket's buffer, so the rate is measured from a later mark.
+	conn           net.Conn  // nil until the request has a connection
+	sent           int64     // bytes that had crossed the link at the last tick
+	// The first bytes may only fill buffers on the way, so the rate is measured from a later mark.
 	markedAt       time.Time
 	linkSentAtMark int64     // uplink.sent at the mark
 	movedAt        time.Time // the last tick after the mark that found progress
-	sentAtTick     int64
 }
 
 func (t *transfer) isSmall() bool { return t.size <= smallBody }
+
+// share returns how many bytes of the limit t takes.
+func (t *transfer) share() int64 { return max(t.size, minShare) }
 
 // LinkStatus describes the link to the store.
 type LinkStatus struct {
@@ -195,17 +207,17 @@ func (l *uplink) admitNext() {
 	var inFlight int64
 	for _, t := range l.active {
 		if !l.runsAside(t) {
-			inFlight += t.size
+			inFlight += t.share()
 		}
 	}
 	for len(l.waiting) > 0 {
 		t := l.waiting[0]
-		if limit > 0 && inFlight > 0 && inFlight+t.size > limit {
+		if limit > 0 && inFlight > 0 && inFlight+t.share() > limit {
 			l.neededAt = time.Now()
 			return
 		}
 		l.waiting = slices.Delete(l.waiting, 0, 1)
-		inFlight += t.size
+		inFlight += t.share()
 		l.activate(t)
 	}
 }
@@ -234,7 +246,7 @@ func (l *uplink) activate(t *transfer) {
 	if l.ticker == nil {
 		l.ticker = time.AfterFunc(measureInterval, l.measure)
 		l.tickedAt = time.Now()
-		l.sentAtTick = l.sent.Load()
+		l.sentAtTick = l.sent
 	}
 }
 
@@ -246,10 +258,24 @@ func (l *uplink) start(t *transfer) {
 	t.deliveredStart = l.delivered
 }
 
-// addSent is called when the transport has taken n bytes of t's body.
-func (l *uplink) addSent(t *transfer, n int) {
-	t.sent.Add(int64(n))
-	l.sent.Add(int64(n))
+// connect is called when the request of t has got its connection.
+func (l *uplink) connect(t *transfer, conn net.Conn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t.conn = conn
+	if !t.isSmall() && (l.currentLimit() > 0 || t == l.trial) {
+		limitSendQueue(conn, slowSendQueue)
+	}
+}
+
+// setSent records how many bytes of t have crossed the link, and reports whether that is progress.
+func (l *uplink) setSent(t *transfer, sent int64) (moved bool) {
+	if sent <= t.sent {
+		return false
+	}
+	l.sent += sent - t.sent
+	t.sent = sent
+	return true
 }
 
 // release ends t, adjusts the limit, and admits further uploads.
@@ -286,9 +312,14 @@ func (l *uplink) recordSuccess(t *transfer, wasTrial bool) {
 	l.delivered += t.size
 	took := max(time.Since(t.started), time.Second) // a link may allow short bursts at a much higher rate
 	measured := int64(float64(l.delivered-t.deliveredStart) * flightTime.Seconds() / took.Seconds())
+	bodyWasSlow := took >= slowBody && t.sent < t.size
+	l.setSent(t, t.size)
+	if bodyWasSlow {
+		l.saturatedAt = time.Now()
+	}
 	limit := l.currentLimit()
 	switch {
-	case took >= slowUpload, wasTrial && limit == 0:
+	case took >= slowUpload, (wasTrial || bodyWasSlow) && limit == 0:
 		l.setLimit(measured)
 	case limit > 0:
 		l.limit = max(limit, measured)
@@ -326,24 +357,24 @@ func (l *uplink) measure() {
 	}
 	l.ticker.Reset(measureInterval)
 	now := time.Now()
+	for _, t := range l.active {
+		if l.setSent(t, t.read.Load()-unacknowledged(t.conn)) && !t.markedAt.IsZero() {
+			t.movedAt = now
+		}
+	}
 	sent := l.updateRate()
 	var rate float64 // of the whole link, since the oldest mark
 	var unsent int64 // of the uploads that have made progress after their mark, and recently
 	for _, t := range slices.Backward(l.active) {
-		progress := t.sent.Load()
 		switch {
 		case !t.markedAt.IsZero():
-			rate = float64(l.sentAtTick-t.linkSentAtMark) / now.Sub(t.markedAt).Seconds()
-			if progress > t.sentAtTick {
-				t.movedAt = now
-			}
+			rate = float64(l.sent-t.linkSentAtMark) / now.Sub(t.markedAt).Seconds()
 		case !t.started.IsZero() && now.Sub(t.started) >= time.Second:
 			t.markedAt = now
-			t.linkSentAtMark = l.sentAtTick
+			t.linkSentAtMark = l.sent
 		}
-		t.sentAtTick = progress
 		if now.Sub(t.movedAt) < flightTime {
-			unsent += t.size - progress
+			unsent += t.size - t.sent
 		}
 	}
 	if limit := int64(rate * flightTime.Seconds()); sent > 0 && unsent > 2*limit {
@@ -359,7 +390,7 @@ func (l *uplink) measure() {
 // updateRate adds the time since the last tick to the average, and returns the bytes that were sent in that
 // time. The average begins with the saturation: earlier bytes have crossed a faster link, or filled buffers.
 func (l *uplink) updateRate() (sent int64) {
-	sent = l.sent.Load() - l.sentAtTick
+	sent = l.sent - l.sentAtTick
 	elapsed := max(time.Since(l.tickedAt), time.Millisecond)
 	l.sentAtTick += sent
 	l.tickedAt = time.Now()
@@ -377,7 +408,7 @@ func (l *uplink) updateRate() (sent int64) {
 func (l *uplink) interruptExcess() {
 	var kept int64
 	for _, t := range l.active {
-		unsent := t.size - t.sent.Load()
+		unsent := t.size - t.sent
 		before := kept
 		if l.runsAside(t) {
 			before = 0

@@ -126,5 +126,5 @@ func (c *conn) Write(p []byte) (n int, _ error) {
 // Close ends reads and writes at once. The other side sees the end after the buffered bytes.
 func (c *conn) Close() error {
 	c.closeOnce.Do(func() { close(c.closed) })
-	return c.SetReadDeadline(time.Now())
+	return c.SetReadDeadline(time.Unix(1, 0)) // in the past
 }
