@@ -95,16 +95,17 @@ func New(opts Options) *Console {
 	if opts.PausedTenants == nil {
 		opts.PausedTenants = func() (map[string]bool, error) { return nil, nil }
 	}
+	lakes := &lakeChecker{opts: opts}
 	c := &Console{
 		opts:    opts,
 		started: opts.Now(),
 		files:   loadFiles(),
-		sampler: &sampler{state: opts.Broker.State(), sinks: opts.Sinks},
+		sampler: &sampler{state: opts.Broker.State(), sinks: opts.Sinks, lakes: lakes},
 		reads:   newBucketLimiter(),
 		queries: semaphore.NewWeighted(maxHistoryQueries),
 
 		consumers: &consumerChecker{state: opts.Broker.State()},
-		lakes:     &lakeChecker{opts: opts},
+		lakes:     lakes,
 	}
 	opts.Broker.Node().HandleQueries(c.handleQuery)
 	return c

@@ -490,11 +490,11 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 	case !lake && (m != nil || b.Deleted):
 		cause = CauseTableBehind
 		unregister += " --tables"
+	case lake && run.link(b) != nil:
+		return run.link(b).problem(s.name, detail)
 	case m == nil:
 		cause = CauseUnclaimed
 		unregister += " --queue " + s.selection(b.Queue)
-	case run.link(m) != nil:
-		return run.link(m).problem(s.name, detail)
 	case m.Backfill != nil && m.Backfill.ETASeconds != nil:
 		cause = CauseBackfill
 	default:

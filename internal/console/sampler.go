@@ -62,6 +62,7 @@ type observation struct {
 type sampler struct {
 	state *state.State
 	sinks Sinks
+	lakes *lakeChecker
 
 	meters map[string]*linkMeter // by tenant; used only by sample
 
@@ -225,7 +226,8 @@ func (s *sampler) sampleLinks(now time.Time, sinks []status.SinkReport) {
 			continue
 		}
 		tenant, _ := uuid.Parse(sink.Tenant)
-		links[sink.Tenant] = meter.sample(now, &sink, cfg.MaxWindow, func(queue string) segment.View {
+		oldest := s.lakes.check().unmirrored(sinkKey{tenant: sink.Tenant, name: sink.Sink})
+		links[sink.Tenant] = meter.sample(now, &sink, cfg.MaxWindow, oldest, func(queue string) segment.View {
 			log, _ := s.log(queueKey{Tenant: tenant, Queue: queue})
 			return log
 		})

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/state"
 	"queen/internal/sink/status"
 	"queen/stages/record"
 )
@@ -21,6 +23,8 @@ const (
 	// linkPeriod is the time over which both rates are averaged. It is also how long a linkMeter outlives the
 	// saturation, so that a pause between two windows does not start the measurement over.
 	linkPeriod = 5 * time.Minute
+	// The measurement starts over when the link's rate of the last minute differs from the average by this factor.
+	changeFactor = 1.5
 	// A new trend is reported once it has been measured for trendDelay without a break.
 	trendDelay = time.Minute
 	// A sink starts to gain when new records need less than gainingShare of the link, and stops when they
@@ -100,10 +104,15 @@ func formatBytesPerSecond(rate float64) string {
 	return fmt.Sprintf("%.2f MB/s", rate/1e6)
 }
 
-// link returns the saturated link that a queue waits for, or nil. A queue without an owner waits for
-// a worker of any node.
-func (r *runningSink) link(m *Mirror) *Link {
-	i := slices.IndexFunc(r.links, func(l Link) bool { return l.Node == m.OwnerNode || m.State == status.Claiming })
+// link returns the saturated link that a queue waits for, or nil. A queue without an owner, which may be
+// a deleted one, waits for a worker of any node.
+func (r *runningSink) link(b state.Backlog) *Link {
+	m := r.mirror(b.Queue)
+	if m == nil && !r.selects(b.Queue, b.Options) {
+		return nil
+	}
+	unowned := m == nil || m.State == status.Claiming || m.State == status.Missing
+	i := slices.IndexFunc(r.links, func(l Link) bool { return unowned || l.Node == m.OwnerNode })
 	if i < 0 {
 		return nil
 	}
@@ -122,6 +131,22 @@ func (l Link) problem(sink, overdue string) *Problem {
 	return p
 }
 
+// unmirrored returns the timestamp of the oldest record that a sink has to mirror, for each queue that has one.
+func (l *lakeCheck) unmirrored(key sinkKey) map[string]record.Micros {
+	oldest := map[string]record.Micros{}
+	for _, sink := range l.sinks {
+		if sink.sinkKey != key {
+			continue
+		}
+		for _, b := range sink.backlogs {
+			if b.Lake != retention.Forever && !sink.exempts(b) {
+				oldest[b.Queue] = b.Lake
+			}
+		}
+	}
+	return oldest
+}
+
 // linkMeter measures the trend of one sink on this node. It is not safe for concurrent use.
 type linkMeter struct {
 	queues  map[string]meteredQueue
@@ -130,7 +155,9 @@ type linkMeter struct {
 	rate        float64 // of the link, when it was last saturated
 	saturatedAt time.Time
 	totals      []linkTotals // of the last linkPeriod, oldest first
-	uncommitted float64      // roughly the bytes that were sent of the windows that are not committed yet
+	// uncommitted is roughly the bytes that were sent of the windows that are not committed yet. It is NaN
+	// from a change of the rate until the next commit.
+	uncommitted float64
 
 	trend, measured Trend
 	measuredSince   time.Time
@@ -165,8 +192,10 @@ func (c *compression) add(lake, plain float64) {
 func (c compression) ratio() float64 { return c.lake / max(c.plain, 1) }
 
 // sample returns the link, or nil if no backlog waits for it. maxWindow is the age at which windows close.
+// oldest is the result of lakeCheck.unmirrored, and is modified.
 func (m *linkMeter) sample(
-	now time.Time, sink *status.SinkReport, maxWindow time.Duration, logOf func(queue string) segment.View,
+	now time.Time, sink *status.SinkReport, maxWindow time.Duration, oldest map[string]record.Micros,
+	logOf func(queue string) segment.View,
 ) *Link {
 	if sink.Link != nil {
 		m.rate = sink.Link.BytesPerSecond
@@ -179,12 +208,20 @@ func (m *linkMeter) sample(
 	carried := m.rate * now.Sub(totals.at).Seconds()
 	totals.at = now
 	totals.capacity += carried
-	backlog, committed := m.measureQueues(sink.Queues, logOf, &totals)
+	backlog, committed := m.measureQueues(sink.Queues, oldest, logOf, &totals)
 	m.uncommitted = max(0, m.uncommitted+carried-committed)
-	if committed > 0 {
+	if committed > 0 && math.IsNaN(m.uncommitted) {
+		m.uncommitted = 0
+	} else if committed > 0 {
 		m.uncommitted /= 2 // or bytes that were sent in vain would count as progress for ever
 	}
 	needed, rate := m.average(totals)
+	if max(rate, m.rate) > changeFactor*min(rate, m.rate) {
+		m.totals = nil
+		m.uncommitted = math.NaN()
+		m.trend = TrendUnknown
+		needed, rate = m.average(totals)
+	}
 	m.updateTrend(now, needed, rate)
 	if sink.Link == nil || backlog == 0 {
 		return nil
@@ -195,6 +232,7 @@ func (m *linkMeter) sample(
 	}
 	// A sink that has caught up still has the records of an open window.
 	left := backlog - m.uncommitted - needed*maxWindow.Seconds()
+	rate = min(rate, m.rate) // the link may still be slowing down
 	if m.trend == TrendGaining && needed < estimateShare*rate && left > 0 {
 		link.ETASeconds = new(math.Ceil(left / (rate - needed)))
 	}
@@ -203,23 +241,39 @@ func (m *linkMeter) sample(
 
 // measureQueues adds the records that have arrived since the last call to totals. It returns the backlog of
 // this node's queues, and what they have committed since the last call, in bytes of the lake. The backlog is
-// NaN if no committed window tells its size.
+// NaN if its size is unknown: no committed window tells how it compresses, it has records of a deleted queue,
+// or a queue has no owner yet.
 func (m *linkMeter) measureQueues(
-	reports []status.QueueReport, logOf func(queue string) segment.View, totals *linkTotals,
+	reports []status.QueueReport, oldest map[string]record.Micros, logOf func(queue string) segment.View,
+	totals *linkTotals,
 ) (backlog, committed float64) {
 	queues := make(map[string]meteredQueue, len(m.queues))
 	for _, report := range reports {
-		through, err := record.ParseISO(string(report.CompleteThrough))
-		safeTime, safeErr := record.ParseISO(string(report.SafeTime))
-		if err != nil || safeErr != nil || !report.OwnedHere || report.Reason == status.ReasonFailed {
+		if report.State == status.Held || report.Reason == status.ReasonFailed {
+			delete(oldest, report.Name) // it does not wait for this link
 			continue
+		}
+		safeTime, err := record.ParseISO(string(report.SafeTime))
+		if err != nil || !report.OwnedHere {
+			continue
+		}
+		log := logOf(report.Name)
+		first, waits := oldest[report.Name]
+		if waits && plainSize(log, first, first+1) > 0 { // otherwise the record is of a deleted queue
+			delete(oldest, report.Name)
+		}
+		through, err := record.ParseISO(string(report.CompleteThrough))
+		if err != nil { // for example, while the first window is redone
+			if !waits {
+				continue
+			}
+			through = first
 		}
 		last, known := m.queues[report.Name]
 		q := meteredQueue{through: through, safeTime: safeTime, lakeBytes: report.Bytes, compression: last.compression}
 		if !known {
 			last = q
 		}
-		log := logOf(report.Name)
 		if lake := float64(q.lakeBytes - last.lakeBytes); lake > 0 {
 			committed += lake
 			m.addWindows(&q, lake, plainSize(log, last.through, through))
@@ -235,6 +289,9 @@ func (m *linkMeter) measureQueues(
 		queues[report.Name] = q
 	}
 	m.queues = queues
+	if len(oldest) > 0 { // these queues could not be measured
+		backlog = math.NaN()
+	}
 	return backlog, committed
 }
 

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,11 +37,21 @@ type slowSink struct {
 	sink   *sink.Sink
 	cfg    *config.Sink
 	random *rand.ChaCha8
+	link   *slowlink.Link
+	// edit, unless it is nil, changes what the sink reports.
+	edit atomic.Pointer[func(*status.SinkReport)]
 	// history has each state that the status has shown, such as "gaining slow_link", in order.
 	history []string
 }
 
-func (s *slowSink) Status(string) status.Report                    { return s.sink.Status() }
+func (s *slowSink) Status(string) status.Report {
+	report := s.sink.Status()
+	if edit := s.edit.Load(); edit != nil {
+		(*edit)(&report.Sinks[0])
+	}
+	return report
+}
+
 func (s *slowSink) Bucket(string) (*config.Sink, *s3client.Client) { return s.cfg, nil }
 
 func startSlowSink(t *testing.T) *slowSink {
@@ -51,7 +62,7 @@ func startSlowSink(t *testing.T) *slowSink {
 		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_ACCESS_KEY=a", "QUEEN_S3_SECRET_KEY=s",
 		"QUEEN_S3_FORMAT=jsonl", "QUEEN_S3_COMPRESSION=none", "QUEEN_S3_MAX_WINDOW_MS=30000",
 	})
-	s := &slowSink{cfg: cfg.Sink, random: rand.NewChaCha8([32]byte{})}
+	s := &slowSink{cfg: cfg.Sink, link: link, random: rand.NewChaCha8([32]byte{})}
 	s.testNode = startNodeWith(t, func(n *testNode) Sinks {
 		n.must(err)
 		b, tenant := n.broker, record.DefaultTenant
@@ -199,6 +210,72 @@ func TestSteadyPushesNearTheRateOfTheLinkHaveASteadyTrend(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestQueueOfUnknownProgressWaitsForTheLink(t *testing.T) {
+	for name, change := range map[string]func(*slowSink){
+		"redo of the first window": func(s *slowSink) {
+			s.edit.Store(new(func(r *status.SinkReport) {
+				r.Queues[0].CompleteThrough, r.Queues[0].LagSeconds = "", nil
+			}))
+		},
+		"no owner": func(s *slowSink) {
+			s.edit.Store(new(func(r *status.SinkReport) {
+				r.Queues[0] = status.QueueReport{Name: "q", State: status.Claiming}
+			}))
+		},
+		"not reported": func(s *slowSink) {
+			s.edit.Store(new(func(r *status.SinkReport) { r.Queues = nil }))
+		},
+		"deleted": func(s *slowSink) { s.do("DELETE", "/api/v1/resources/queues/q", "") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := startSlowSink(t)
+				for range 6 {
+					s.pushFor("q", 32)
+				}
+				for range 5 {
+					s.step()
+				}
+				change(s)
+				for range 10 {
+					s.step()
+				}
+				s.expectHistory("", "unknown", "gaining", "gaining slow_link")
+			})
+		})
+	}
+}
+
+func TestEstimateStartsOverWhenTheLinkSlowsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startSlowSink(t)
+		for i := range 20 {
+			s.pushFor(fmt.Sprint("q", i), 15)
+		}
+		for range 14 {
+			s.step()
+		}
+		s.link.SetRate(linkRate / 5)
+		for range 6 { // the client's own rate needs a minute to show the change
+			s.step()
+		}
+		estimates := map[time.Time]time.Duration{}
+		for links := s.step().Sinks[0].Links; len(links) > 0; links = s.step().Sinks[0].Links {
+			if eta := links[0].ETASeconds; eta != nil {
+				estimates[time.Now()] = time.Duration(*eta) * time.Second
+			}
+		}
+		if len(estimates) < 15 {
+			t.Errorf("only %d estimates", len(estimates))
+		}
+		for at, estimate := range estimates {
+			if took := time.Since(at); (took - estimate).Abs() > time.Minute+took/2 {
+				t.Errorf("the estimate was %v, and the backlog took %v", estimate, took)
+			}
+		}
+	})
 }
 
 func TestOverdueQueueGetsTheLinkOfItsOwner(t *testing.T) {
