@@ -74,7 +74,7 @@ const (
 )
 
 var (
-	// errInterrupted ends an attempt that has to make room for others. The attempt has not failed.
+	// errInterrupted ends an attempt that exceeds a new limit. The attempt has not failed.
 	errInterrupted = fmt.Errorf("too many uploads for a slow link: %w", context.Canceled)
 	// errTrialTimedOut fails the attempts that have waited for a trial, so that their callers learn of
 	// a store that hangs.
