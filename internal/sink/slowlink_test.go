@@ -71,6 +71,8 @@ func TestBacklogUsesASlowLinkWell(t *testing.T) {
 		"multipart windows":  {backlog{3, 68, 500_000, ""}, 500_000, slowlink.SocketBuffer, 1.2},
 		"many objects":       {backlog{1, 40, 400_000, "per-partition"}, 20_000, slowlink.SocketBuffer, 1.2},
 		"a modem":            {backlog{2, 12, 500_000, ""}, 8_000, slowlink.SocketBuffer, 1.2},
+		// The proxy needs 80 s for the end of each part, after the sink has sent it.
+		"through a slow proxy": {backlog{1, 24, 500_000, ""}, 50_000, 4 << 20, 1.5},
 		// The proxy still forwards the first attempts after they have timed out.
 		"behind a proxy": {backlog{20, 4, 500_000, ""}, 250_000, proxyBuffer, 2.5},
 	} {

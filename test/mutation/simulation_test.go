@@ -78,7 +78,7 @@ var simulationTable = []mutation{
 		file: "upload/s3client/uplink.go", from: "return t.size <= smallBody", to: "return true",
 		pkg: "internal/sim", test: "TestSim", wantMessage: "too little progress", faults: "stall", link: "slow"},
 	{invariant: progress, description: "a part has a fixed deadline",
-		file: "upload/s3client/retry.go", from: "deadline.Reset(c.opts.RequestTimeout)", to: "",
+		file: "upload/s3client/retry.go", from: "deadline.Reset(c.opts.RequestTimeout + drainTime)", to: "",
 		pkg: "internal/sim", test: "TestSim", wantMessage: "too little progress", faults: "stall", link: "slow"},
 	{invariant: progress, description: "a retry reuses the connection that has failed",
 		file: "upload/s3client/pool.go", from: "for !isRetry && len(p.idle) > 0 {", to: "for len(p.idle) > 0 {",

@@ -60,6 +60,9 @@ type connUse struct {
 
 type connUseKey struct{}
 
+// extraWaitKey holds a time.Duration that is added to a request's timeout for the response.
+type extraWaitKey struct{}
+
 // track returns a context for requests that are sent one at a time. The caller calls discard if the
 // latest of them has failed.
 func (p *connPool) track(ctx context.Context, isRetry bool) (_ context.Context, discard func()) {
@@ -88,6 +91,8 @@ func (p *connPool) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	c := p.take(use.isRetry)
 	use.conn = c
+	extraWait, _ := ctx.Value(extraWaitKey{}).(time.Duration)
+	c.transport.ResponseHeaderTimeout = p.template.ResponseHeaderTimeout + extraWait // only this request uses c
 	resp, err := c.transport.RoundTrip(r)
 	switch {
 	case err == nil && !isRetryableStatus(resp.StatusCode):

@@ -185,13 +185,15 @@ func (c *Client) attemptOnce(
 		done := c.opts.OnAttempt(op)
 		defer func() { done(e) }()
 	}
+	drainTime := c.uplink.drainTime(t)
+	ctx = context.WithValue(ctx, extraWaitKey{}, drainTime)
 	deadline := time.AfterFunc(c.opts.RequestTimeout, func() { cancel(errAttemptTimeout) })
 	defer deadline.Stop()
 	defer body.detach()
 	body.onRead = func(n int) {
 		t.read.Add(int64(n))
 		if op == OpMultipartPart {
-			deadline.Reset(c.opts.RequestTimeout)
+			deadline.Reset(c.opts.RequestTimeout + drainTime)
 		}
 	}
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { c.uplink.connect(t, info.Conn) }}

@@ -63,6 +63,7 @@ const (
 	// A link that allows maxFlightBytes, about 9 MB/s, needs no limit.
 	maxFlightBytes = 256 << 20
 	limitLifetime  = 10 * time.Minute
+	maxDrainTime   = 15 * time.Minute
 	// A body of up to smallBody bytes, such as a manifest, never waits for the link.
 	smallBody = 4 << 10
 	// An upload takes at least minShare bytes of the limit. Hundreds of connections on a slow link would
@@ -258,6 +259,18 @@ func (l *uplink) start(t *transfer) {
 	t.deliveredStart = l.delivered
 }
 
+// drainTime returns how much longer than usual a part may seem to make no progress. A proxy may have taken
+// the whole part, and still be passing it on over the slow link, possibly beside another part.
+func (l *uplink) drainTime(t *transfer) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	limit := l.currentLimit()
+	if t.op != OpMultipartPart || limit == 0 || t.size <= limit || !l.isSaturated() {
+		return 0
+	}
+	return time.Duration(min(3*float64(t.size)/float64(limit)*float64(flightTime), float64(maxDrainTime)))
+}
+
 // connect is called when the request of t has got its connection.
 func (l *uplink) connect(t *transfer, conn net.Conn) {
 	l.mu.Lock()
@@ -314,10 +327,10 @@ func (l *uplink) recordSuccess(t *transfer, wasTrial bool) {
 	measured := int64(float64(l.delivered-t.deliveredStart) * flightTime.Seconds() / took.Seconds())
 	bodyWasSlow := took >= slowBody && t.sent < t.size
 	l.setSent(t, t.size)
-	if bodyWasSlow {
+	limit := l.currentLimit()
+	if bodyWasSlow || (limit > 0 && took >= slowUpload) {
 		l.saturatedAt = time.Now()
 	}
-	limit := l.currentLimit()
 	switch {
 	case took >= slowUpload, (wasTrial || bodyWasSlow) && limit == 0:
 		l.setLimit(measured)
