@@ -108,6 +108,8 @@ type transfer struct {
 
 func (t *transfer) isSmall() bool { return t.size <= smallBody }
 
+func (t *transfer) isOld() bool { return !t.started.IsZero() && time.Since(t.started) > 2*flightTime }
+
 // share returns how many bytes of the limit t takes.
 func (t *transfer) share() int64 { return max(t.size, minShare) }
 
@@ -205,29 +207,40 @@ func (l *uplink) admitNext() {
 	l.waiting = slices.DeleteFunc(l.waiting, refuseLargePut)
 	l.startTrial()
 
-	var inFlight int64
+	var inFlight, silent int64 // silent is the part of inFlight that may hang
 	for _, t := range l.active {
-		if !l.runsAside(t) {
-			inFlight += t.share()
+		if l.runsAside(t) {
+			continue
+		}
+		inFlight += t.share()
+		if t.isOld() && time.Since(t.movedAt) > flightTime {
+			silent += t.share()
 		}
 	}
-	for len(l.waiting) > 0 {
-		t := l.waiting[0]
-		if limit > 0 && inFlight > 0 && inFlight+t.share() > limit {
-			l.neededAt = time.Now()
+	for i := 0; i < len(l.waiting); {
+		t := l.waiting[i]
+		ahead := inFlight
+		if t.share() <= limit { // a proxy may still be passing the silent bytes on, so add at most the limit
+			ahead -= silent
+		}
+		if limit == 0 || ahead == 0 || ahead+t.share() <= limit {
+			l.waiting = slices.Delete(l.waiting, i, i+1)
+			inFlight += t.share()
+			l.activate(t)
+			continue
+		}
+		l.neededAt = time.Now()
+		if inFlight > silent {
 			return
 		}
-		l.waiting = slices.Delete(l.waiting, 0, 1)
-		inFlight += t.share()
-		l.activate(t)
+		i++ // the link may be idle, so a smaller upload may pass
 	}
 }
 
 // runsAside reports whether an active upload counts for nothing against the limit, because it could block
 // all others. The trial may hang, and an old part may have a connection that trickles on a fast link.
 func (l *uplink) runsAside(t *transfer) bool {
-	isOld := !t.started.IsZero() && time.Since(t.started) > 2*flightTime
-	return t == l.trial || (t == l.active[0] && isOld)
+	return t == l.trial || (t == l.active[0] && t.isOld())
 }
 
 // startTrial admits one of the suspects, unless a trial is running. Their keys take turns.

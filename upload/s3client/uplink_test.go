@@ -3,6 +3,8 @@ package s3client
 import (
 	"bytes"
 	"context"
+	"crypto/md5"
+	"encoding/base64"
 	"errors"
 	"net"
 	"sync"
@@ -207,6 +209,31 @@ func TestUploadsThatHangDoNotDelayOtherKeys(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The store takes each large part, and never answers. Those parts wait long, because a proxy looks the same.
+func TestPartsThatHangOnASlowLinkLetSmallUploadsPass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, _ := newSlowBucket(t, 30_000)
+		b.s3.Script(fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})})
+		ctx, cancel := context.WithCancel(t.Context())
+		var hung sync.WaitGroup
+		defer hung.Wait()
+		defer cancel()
+		for _, key := range []string{"a", "b", "c", "d"} {
+			hung.Go(func() { _ = b.Put(ctx, key, "text/plain", fakes3.Pattern(1_500_000)) })
+		}
+		data := fakes3.Pattern(20_000)
+		sums := md5.Sum(data)
+		digests := Digests{SHA256: fakes3.SHA256(data), MD5: base64.StdEncoding.EncodeToString(sums[:])}
+		time.Sleep(20 * time.Second)
+		// The first two parts are sent in turn, and the second has been silent for 30 s after about 140 s.
+		checkDuration(t, 0, 150*time.Second, func() {
+			if err := b.PutChunks(ctx, "healthy", "text/plain", [][]byte{data}, digests); err != nil {
+				t.Error(err)
+			}
+		})
+	})
 }
 
 func TestManyHungUploadsFailInTheTimeOfOne(t *testing.T) {
