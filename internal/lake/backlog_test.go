@@ -405,3 +405,14 @@ func TestLakeKnowsTheSinkThatWritesToIt(t *testing.T) {
 		}
 	}
 }
+
+func TestCopyOfACommittedObjectIsAProblemDespiteABacklog(t *testing.T) {
+	m := memStore{}.addWindows(t, "orders", "jsonl", "merged", testWindow{offsets: []int64{0}})
+	for key, data := range maps.Clone(m) {
+		m[strings.Replace(key, "w-0000000001", "w-0000000002", 1)] = data
+	}
+	_, problems := verify(t, m, Options{Log: newMemLog("earliest", &memQueue{times: []int{10, 70}}, 1)})
+	if len(problems) != 1 || !strings.Contains(problems[0], "is not listed in any manifest") {
+		t.Errorf("problems %q", problems)
+	}
+}

@@ -402,16 +402,19 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 // checkLeftovers reports the data objects and checkpoints that belong to no manifest.
 func (a *audit) checkLeftovers(q *queueKeys, c coverage, named map[string]bool) {
 	open := c.firstWindow() // the window that the sink commits next
+	committed := record.Beginning
 	if c.pointer != nil {
 		open = max(open, c.pointer.K+1)
+		committed = c.pointer.End
 	}
 	for _, key := range slices.Sorted(maps.Keys(q.data)) {
-		switch k := parseKey(a.options.Prefix+"/", key).k; {
+		parsed := parseKey(a.options.Prefix+"/", key)
+		switch k := parsed.k; {
 		case named[key]:
 		case c.belongsElsewhere(k):
 			a.warnf(key, "is left from a window that was open when the sink moved away: "+
 				"the other lake has its records, so remove it")
-		case k == open && q.hasBacklog:
+		case k == open && q.hasBacklog && parsed.end > committed:
 			a.warnf(key, "is not listed in any manifest yet, so it was not verified: its window is still open")
 		default:
 			a.reportf(key,
