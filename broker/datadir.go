@@ -51,12 +51,34 @@ const formatRemedy = "restore the file from one of its copies: the data director
 // CheckFormat rejects a data directory that this build cannot read. Open calls it before changing
 // anything, so that the build that wrote the directory can still open it.
 func CheckFormat(disk vfs.FS, dir string) error {
+	if err := checkLevel(disk, dir); err != nil {
+		return err
+	}
 	text, err := readSmallFile(disk, filepath.Join(dir, formatFile))
 	if err != nil {
 		return nil //nolint:nilerr // The directory is new, or the steps that follow report the error.
 	}
 	_, err = parseFormat(dir, text)
 	return err
+}
+
+// checkLevel rejects a directory that is one level above or below a data directory. The container image keeps
+// its data in /var/lib/queen/raft, and a data directory has a subdirectory "raft" too. So a volume that moves
+// between the image's two mount points would otherwise look like an empty log, or like a damaged one.
+func checkLevel(disk vfs.FS, dir string) error {
+	isDataDir := func(path string) bool {
+		_, err := disk.Stat(filepath.Join(path, segmentsDir, formatFile))
+		return err == nil
+	}
+	actual := filepath.Join(dir, raftDir)
+	if filepath.Base(dir) == raftDir && !isDataDir(actual) {
+		actual = filepath.Dir(filepath.Clean(dir))
+	}
+	if isDataDir(dir) || !isDataDir(actual) {
+		return nil
+	}
+	return fmt.Errorf("the data directory is set to %s, but the data is in %s; nothing was changed: "+
+		"set QUEEN_RAFT_DIR=%[2]s, or mount the volume where it was mounted before", dir, actual)
 }
 
 // IsNewDir reports whether Open would begin a new log in dir, which need not exist. Like Open, it

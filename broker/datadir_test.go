@@ -123,3 +123,18 @@ func TestDataDirLockIsExclusive(t *testing.T) {
 		t.Errorf("LOCK: %v, %v", info, err)
 	}
 }
+
+func TestDirectoryOneLevelFromTheDataIsRejected(t *testing.T) {
+	for data, wrong := range map[string]string{"/queen": "/queen/raft", "/queen/raft": "/queen"} {
+		disk := vfs.NewMem()
+		must(t, createDataDir(disk, data))
+		clusterID, err := loadOrCreateClusterID(disk, data, bytes.NewReader(testClusterID), false)
+		must(t, err)
+		must(t, createSubdirs(disk, data, clusterID))
+		must(t, CheckFormat(disk, data))
+		must(t, CheckFormat(disk, data+"/other"))
+		if err := CheckFormat(disk, wrong); err == nil || !strings.Contains(err.Error(), "QUEEN_RAFT_DIR="+data+",") {
+			t.Errorf("with the data in %s, %s gives %v", data, wrong, err)
+		}
+	}
+}

@@ -5,8 +5,98 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"queen/internal/durable"
 )
+
+// ChownDataDir gives a data directory to a user and a group, and creates the directory if it is missing. The
+// caller must be root. If the user already owns the top level, the call changes nothing and is cheap.
+//
+// A mistyped path must not do harm. So only Queen's own files change their owner, no symbolic link is
+// followed, and the call fails if a node is running on the directory.
+func ChownDataDir(dir string, uid, gid int) (err error) {
+	if err := os.MkdirAll(filepath.Dir(filepath.Clean(dir)), 0o755); err != nil {
+		return err
+	}
+	if err := createDataDir(vfs.Default, dir); err != nil {
+		return err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	foreign, err := foreignFiles(root, uid)
+	if err != nil || len(foreign) == 0 {
+		return err
+	}
+	lock, err := lockDataDir(dir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, lock.release()) }()
+	for _, name := range append(foreign, lockFile) {
+		if name == "." {
+			err = root.Lchown(name, uid, gid)
+		} else {
+			err = chownTree(root, name, uid, gid)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// foreignFiles returns Queen's files at the top of a data directory that uid does not own. That includes the
+// directory itself, as ".", unless it has the sticky bit and so is meant for all users.
+func foreignFiles(root *os.Root, uid int) (names []string, _ error) {
+	own := []string{
+		formatFile, lockFile, ballastFile, recoveryFile, receivingFile, damagedFile, restoreFile,
+		raftDir, stateDir, segmentsDir, snapshotsDir, outgoingDir,
+	}
+	entries, err := fs.ReadDir(root.FS(), ".")
+	if err != nil {
+		return nil, err
+	}
+	names = []string{"."}
+	for _, e := range entries {
+		if slices.Contains(own, strings.TrimSuffix(e.Name(), durable.TempExt)) {
+			names = append(names, e.Name())
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool {
+		info, err := root.Lstat(name) // a running node may have removed the file
+		return err != nil || ownerOf(info) == uid || info.Mode()&fs.ModeSticky != 0
+	}), nil
+}
+
+// chownTree changes a directory after its contents, so that the next call resumes an interrupted one.
+func chownTree(root *os.Root, name string, uid, gid int) error {
+	info, err := root.Lstat(name)
+	if err != nil {
+		return err
+	}
+	if info.IsDir() {
+		entries, err := fs.ReadDir(root.FS(), name)
+		if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			if err := chownTree(root, filepath.Join(name, e.Name()), uid, gid); err != nil {
+				return err
+			}
+		}
+	}
+	return root.Lchown(name, uid, gid)
+}
+
+func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
 
 // restrictDataDir closes a data directory to other users. An existing directory may be readable by
 // everyone, because an operator created it.
@@ -50,7 +140,7 @@ func restrictDir(dir string) error {
 	if mode&fs.ModeSetgid != 0 {
 		unwanted = 0o007
 	}
-	owned := int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
+	owned := ownerOf(info) == os.Geteuid()
 	if !owned || mode&fs.ModeSticky != 0 || mode&unwanted == 0 {
 		return nil
 	}

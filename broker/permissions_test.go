@@ -32,3 +32,38 @@ func TestExistingDataDirIsClosedToOtherUsers(t *testing.T) {
 		}
 	}
 }
+
+func TestChownDataDirChangesOnlyTheFilesOfQueen(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	const user = 4321
+	dir, outside := t.TempDir(), t.TempDir()
+	for _, name := range []string{"segments/1", "photos"} {
+		must(t, os.MkdirAll(filepath.Join(dir, name), 0o700))
+	}
+	must(t, os.Symlink(outside, filepath.Join(dir, raftDir)))
+	must(t, os.Symlink(outside, filepath.Join(dir, segmentsDir, "link")))
+	expectOwner := func(want int, paths ...string) {
+		t.Helper()
+		for _, path := range paths {
+			info, err := os.Stat(path)
+			must(t, err)
+			if ownerOf(info) != want {
+				t.Errorf("%s belongs to user %d, want %d", path, ownerOf(info), want)
+			}
+		}
+	}
+
+	lock, err := lockDataDir(dir)
+	must(t, err)
+	if ChownDataDir(dir, user, user) == nil {
+		t.Error("the directory of a running node was accepted")
+	}
+	expectOwner(0, dir, dir+"/segments/1")
+	must(t, lock.release())
+
+	must(t, ChownDataDir(dir, user, user))
+	expectOwner(user, dir, dir+"/segments/1", dir+"/"+lockFile)
+	expectOwner(0, dir+"/photos", outside)
+}
