@@ -13,7 +13,7 @@ import (
 //   - A leased message may still be completed. If it is not, it is counted when its lease ends
 //     (countMissedInLease).
 
-// recentMissPeriod is how long a miss is reported as a problem. deploy/prometheus/alerts.yaml has
+// recentMissPeriod is how long a miss is reported as a problem. deploy/chart/files/alerts.yaml has
 // the same period.
 const recentMissPeriod = time.Hour
 

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -17,6 +18,7 @@ import (
 	"queen/broker"
 	"queen/broker/api"
 	"queen/broker/snapshot"
+	"queen/internal/cli/backupdir"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/durable"
@@ -27,10 +29,15 @@ const backupHelp = `Save a consistent backup of a running node to FILE, or to st
 The backup has every write that was acknowledged before the command started. Any node of a cluster
 can provide it. FILE is replaced only when the backup is complete and its checksums match.
 
+For scheduled backups, name a directory and add --keep. The backup then gets a name such as
+queen-20261002T030000Z.backup, and the oldest of those files are deleted once it is complete. So the
+directory needs room for one more backup than it keeps. Give each cluster its own directory.
+
 The backup contains the data of all tenants, so connect to the client port (6632 by default), not to
 the proxy. If authentication is on, you need the admin role.`
 
 const restoreHelp = `Verify the backup in FILE, or on standard input if FILE is -, and make a data directory from it.
+If FILE is a directory of "queen backup --keep", its newest backup is used.
 
 The directory must be empty or missing, and is left as it was if the backup is truncated or corrupt.
 Afterwards, start a single node on the directory, or the first node of a new cluster. See
@@ -49,28 +56,50 @@ suspended or deleted after the backup are back. Repeat those changes before you 
 const backupStallTimeout = 5 * time.Minute
 
 func newBackupCommand(environ []string) *cobra.Command {
-	var stale bool
+	var (
+		stale bool
+		keep  int
+	)
 	cmd := withJSON(&cobra.Command{
-		Use:     "backup FILE",
-		Short:   "Save a backup of a running node",
-		Long:    backupHelp,
-		Example: "  queen backup queen.backup --broker 10.0.0.1:6632\n  queen backup - | zstd > backup.zst",
-		Args:    exactArgs(0, "FILE"),
+		Use:   "backup FILE",
+		Short: "Save a backup of a running node",
+		Long:  backupHelp,
+		Example: "  queen backup queen.backup --broker 10.0.0.1:6632\n  queen backup - | zstd > backup.zst\n" +
+			"  queen backup /var/backups/queen --keep 7",
+		Args: exactArgs(0, "FILE"),
 	})
+	cmd.Flags().IntVar(&keep, "keep", 0, "FILE is a directory, which keeps the newest `N` backups")
 	cmd.Flags().BoolVar(&stale, "stale", false, "save what the node has, even if it is behind or has lost its quorum")
-	do := func(ctx context.Context, cmd *cobra.Command, from *client.Client, args []string) error {
-		if args[0] == "-" && wantsJSON(cmd) {
+	do := func(ctx context.Context, cmd *cobra.Command, from *client.Client, args []string) (err error) {
+		path := args[0]
+		switch rotates := cmd.Flags().Changed("keep"); {
+		case path == "-" && wantsJSON(cmd):
 			return usagef("--json needs a FILE other than -, because both would go to standard output")
+		case rotates && (keep < 1 || path == "-"):
+			return usagef("--keep must be at least 1, and needs a directory")
+		case rotates:
+			if path, err = backupdir.Prepare(path, time.Now()); err != nil {
+				return fmt.Errorf("backup failed: %w", err)
+			}
 		}
-		return runTransfer(cmd, 0, func(progress io.Writer) (*snapshot.Manifest, error) {
+		err = runTransfer(cmd, 0, func(progress io.Writer) (*snapshot.Manifest, error) {
 			download := func(to io.Writer) (*snapshot.Manifest, error) {
 				return downloadBackup(ctx, from, stale, io.MultiWriter(to, progress))
 			}
-			if args[0] == "-" {
+			if path == "-" {
 				return download(cmd.OutOrStdout())
 			}
-			return saveBackup(args[0], download)
+			return saveBackup(path, download)
 		})
+		if err != nil || keep == 0 {
+			return err
+		}
+		kept, err := backupdir.Prune(path, keep)
+		if err != nil {
+			return fmt.Errorf("the backup is saved as %s, but older backups were not deleted: %w", path, err)
+		}
+		fmt.Fprintln(cmd.ErrOrStderr(), "kept:", strings.Join(kept, " "))
+		return nil
 	}
 	return withBroker(environ, cmd, do)
 }
@@ -87,7 +116,7 @@ func newRestoreCommand() *cobra.Command {
 			if dir == "" {
 				return usagef("restore needs --dir: the data directory to make")
 			}
-			in, size, err := openInput(cmd, args[0])
+			in, size, err := openBackup(cmd, args[0])
 			if err != nil {
 				return fmt.Errorf("restore failed: %w", err)
 			}
@@ -108,6 +137,17 @@ func newRestoreCommand() *cobra.Command {
 	})
 	cmd.Flags().StringVar(&dir, "dir", "", "the data `directory` to make (required)")
 	return cmd
+}
+
+// openBackup is like openInput, but opens the newest backup if path is a directory.
+func openBackup(cmd *cobra.Command, path string) (io.ReadCloser, int64, error) {
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		if path, err = backupdir.Newest(path); err != nil {
+			return nil, 0, err
+		}
+		fmt.Fprintln(cmd.ErrOrStderr(), "restoring", path)
+	}
+	return openInput(cmd, path)
 }
 
 // runTransfer runs a backup or a restore with a progress bar. size is in bytes, or 0 if unknown.
@@ -131,7 +171,8 @@ func runTransfer(cmd *cobra.Command, size int64, transfer func(progress io.Write
 // it.
 func saveBackup(path string, download func(io.Writer) (*snapshot.Manifest, error)) (*snapshot.Manifest, error) {
 	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s is not a regular file: name a file, or - for standard output", path)
+		return nil, fmt.Errorf("%s is not a regular file: name a file, or - for standard output, "+
+			"or add --keep for a directory", path)
 	}
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*"+durable.TempExt)
 	if err != nil {

@@ -135,6 +135,11 @@ func (f *clientFlags) newClient(environ []string) (_ *client.Client, err error) 
 	if opts.Token, err = f.readToken(environ); err != nil {
 		return nil, err
 	}
+	if !opts.Token.Set() {
+		if opts.NewToken, err = tokenSource(environ); err != nil {
+			return nil, err
+		}
+	}
 	return client.New(opts)
 }
 

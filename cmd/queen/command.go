@@ -20,6 +20,7 @@ import (
 
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
+	"queen/internal/privileges"
 	"queen/stages/record"
 )
 
@@ -115,7 +116,7 @@ func printError(cmd *cobra.Command, err error) int {
 	case exit.code == exitUsage:
 		fmt.Fprintf(stderr, "queen: %v (see %s --help)\n", exit.err, cmd.CommandPath())
 	case exit.err != nil:
-		fmt.Fprintf(stderr, "queen: %v\n", exit.err)
+		fmt.Fprintf(stderr, "queen: %v\n", privileges.Explain(exit.err))
 	}
 	return exit.code
 }
@@ -251,13 +252,8 @@ func (f *timeFlag) Set(text string) error {
 		f.at = new(record.Micros(0))
 		return nil
 	}
-	if number, ok := strings.CutSuffix(text, "d"); ok {
-		if days, err := strconv.ParseUint(number, 10, 16); err == nil {
-			text = fmt.Sprint(days*24, "h")
-		}
-	}
 	// "0" and "+2h" are not accepted as ages. The user may mean offset 0, or a time in the future.
-	if ago, err := time.ParseDuration(text); err == nil && text != "0" && text[0] != '+' {
+	if ago, err := parseDuration(text); err == nil && text != "0" && text[0] != '+' {
 		f.age = new(ago.Abs())
 		f.countFrom(record.MicrosOf(time.Now()))
 		return nil
@@ -275,6 +271,16 @@ func (f *timeFlag) Set(text string) error {
 			t.Format("2006-01-02T15:04:05.999999"))
 	}
 	return errors.New("use a date (2026-10-02), a timestamp (2026-10-02T10:00:00Z), an age (15m) or start")
+}
+
+// parseDuration is like time.ParseDuration, and also accepts whole days, such as 7d.
+func parseDuration(text string) (time.Duration, error) {
+	if number, ok := strings.CutSuffix(text, "d"); ok {
+		if days, err := strconv.ParseUint(number, 10, 16); err == nil {
+			return time.Duration(days) * 24 * time.Hour, nil
+		}
+	}
+	return time.ParseDuration(text)
 }
 
 // countFrom makes an age count back from now. It does not change a time of another form.

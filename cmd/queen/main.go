@@ -34,6 +34,10 @@ To use your own bucket, set the variables that "queen docs deploy connect-a-buck
 them with "queen check", and run "queen serve". Without a command, queen also serves.`
 
 func main() {
+	if err := dropPrivileges(os.Environ(), os.Stderr); err != nil {
+		fmt.Fprintln(os.Stderr, "queen:", err)
+		os.Exit(exitConfig)
+	}
 	// Every file that Queen creates holds user data, so files get mode 0600 and directories 0700.
 	// The umask enforces that, because pebble and raft-wal have no option for the mode.
 	syscall.Umask(0o077)
@@ -85,6 +89,7 @@ func newRootCommand(environ []string) *cobra.Command {
 		newDevCommand(environ),
 		newServeCommand(environ),
 		newStatusCommand(environ),
+		newHealthCommand(environ),
 	)
 	addGroup(root, "Push and read records",
 		newPushCommand(environ),
@@ -110,6 +115,8 @@ func newRootCommand(environ []string) *cobra.Command {
 		newRestoreCommand(),
 		newClusterCommand(environ),
 		newTenantCommand(environ),
+		newTokenCommand(environ),
+		newRolloutCommand(),
 	)
 	root.AddCommand(
 		&cobra.Command{Use: "exit-codes", Short: "What each exit code means", Long: exitCodesHelp},
@@ -162,15 +169,22 @@ func printVersion(cmd *cobra.Command, _ []string) error {
 	})
 }
 
+// commit is set by the linker. The builder of the container image has no repository from which Go could
+// record the commit.
+var commit string
+
 // version returns the version, followed by the commit hash if the build recorded one.
 func version() string {
-	text := node.Version
+	hash := commit
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
-			if s.Key == "vcs.revision" && len(s.Value) >= 12 {
-				text += " (" + s.Value[:12] + ")"
+			if s.Key == "vcs.revision" {
+				hash = s.Value
 			}
 		}
 	}
-	return text
+	if hash == "" {
+		return node.Version
+	}
+	return fmt.Sprintf("%s (%.12s)", node.Version, hash)
 }

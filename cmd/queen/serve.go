@@ -19,6 +19,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/logline"
 	"queen/internal/node"
+	"queen/internal/privileges"
 	"queen/upload/s3client"
 )
 
@@ -313,7 +314,7 @@ func (s service) awaitClose(closeNode func() error, limit time.Duration, code in
 // failStartup logs why startup failed, with one line for each line of err, and returns code.
 func failStartup(log zerolog.Logger, err error, code int) int {
 	boot := logline.Named(log, "boot")
-	for line := range strings.SplitSeq(err.Error(), "\n") {
+	for line := range strings.SplitSeq(privileges.Explain(err).Error(), "\n") {
 		boot.Error().Msg("FATAL: " + line)
 	}
 	return code

@@ -33,6 +33,9 @@ func unreadableSecret(err error) error {
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		err = pathErr.Err
 	}
+	if errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("cannot read the file: %w: let user %d read it", err, os.Geteuid())
+	}
 	return fmt.Errorf("cannot read the file: %w", err)
 }
 
@@ -85,8 +88,18 @@ const (
 	brokerVar = "QUEEN_BROKER"
 	proxyVar  = "QUEEN_PROXY"
 	tokenVar  = "QUEEN_TOKEN"
+	roleVar   = "QUEEN_TOKEN_ROLE"
 	caFileVar = "QUEEN_CA_FILE"
 )
+
+// runAsVar is set by the container image. All commands read it, before any other setting.
+const runAsVar = "QUEEN_RUN_AS"
+
+// RunAs returns QUEEN_RUN_AS and QUEEN_RAFT_DIR. Each is "" if it is not set.
+func RunAs(environ []string) (user, dataDir string) {
+	env := parseEnviron(environ)
+	return env[runAsVar], env["QUEEN_RAFT_DIR"]
+}
 
 // ClientBroker returns QUEEN_BROKER, or "" if it is not set.
 func ClientBroker(environ []string) string { return parseEnviron(environ)[brokerVar] }
@@ -96,6 +109,9 @@ func ClientBucket(environ []string) string { return parseEnviron(environ)["QUEEN
 
 // ClientToken returns QUEEN_TOKEN or the content of QUEEN_TOKEN_FILE, or "" if neither is set.
 func ClientToken(environ []string) (secret.String, error) { return clientSecret(environ, tokenVar) }
+
+// ClientTokenRole returns QUEEN_TOKEN_ROLE, or "" if it is not set.
+func ClientTokenRole(environ []string) string { return parseEnviron(environ)[roleVar] }
 
 // ClientProxy returns QUEEN_PROXY, or "" if it is not set.
 func ClientProxy(environ []string) string { return parseEnviron(environ)[proxyVar] }

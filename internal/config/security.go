@@ -53,6 +53,40 @@ func (j JWT) Algorithms() []string {
 	return []string{j.Algorithm}
 }
 
+// Roles maps the default name of each role, such as read-only, to its configured name.
+func (j JWT) Roles() map[string]string {
+	return map[string]string{
+		"admin":      j.RoleAdmin,
+		"read-write": j.RoleReadWrite,
+		"read-only":  j.RoleReadOnly,
+		"write-only": j.RoleWriteOnly,
+	}
+}
+
+// SigningFromEnv reads only the JWT_* settings, for a command that signs tokens. It fails unless a broker
+// with these settings would accept a token that is signed with JWT_SECRET.
+func SigningFromEnv(environ []string) (JWT, error) {
+	l := loader{env: parseEnviron(environ)}
+	l.reject("JWT_SECRET", l.env.readFile("JWT_SECRET"))
+	for _, s := range securitySettings() {
+		if strings.HasPrefix(s.Env, "JWT_") {
+			l.loadSetting(&s)
+		}
+	}
+	j := l.c.Security.JWT
+	switch {
+	case l.err() != nil:
+		return j, l.err()
+	case !strings.HasPrefix(j.Algorithms()[0], "HS"):
+		return j, fmt.Errorf("JWT_ALGORITHM=%s accepts only tokens that are signed with a private key, "+
+			"which Queen does not have: get a token from your identity provider", j.Algorithm)
+	case !j.Secret.Set():
+		return j, errors.New("a token needs the broker's secret: set JWT_SECRET or JWT_SECRET_FILE, " +
+			"or run the command in the broker's environment")
+	}
+	return j, j.checkKeys()
+}
+
 // Minimum key sizes (RFC 7518, sections 3.2 and 3.3).
 const (
 	minSecretBytes = 32

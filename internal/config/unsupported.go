@@ -55,8 +55,8 @@ func isKubernetesVar(name, value string) bool {
 // warnings returns one message for each variable that has no effect.
 func warnings(env environment) []string {
 	known := map[string]bool{
-		"QUEEN_S3_PARTITIONS": true,
-		brokerVar:             true, proxyVar: true, tokenVar: true, tokenVar + fileSuffix: true, caFileVar: true,
+		brokerVar: true, proxyVar: true, tokenVar: true, tokenVar + fileSuffix: true, roleVar: true, caFileVar: true,
+		runAsVar: true, "QUEEN_S3_PARTITIONS": true,
 	}
 	for _, s := range Settings() {
 		known[s.Env] = true

@@ -18,7 +18,7 @@ import (
 	"queen/stages/record"
 )
 
-// deploy/prometheus/alerts.yaml has the same thresholds.
+// deploy/chart/files/alerts.yaml has the same thresholds.
 const (
 	// stuckAfter is how long a group may have messages waiting without completing any.
 	stuckAfter = 5 * time.Minute

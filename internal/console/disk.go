@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// deploy/prometheus/alerts.yaml has the same thresholds.
+// deploy/chart/files/alerts.yaml has the same thresholds.
 const (
 	// The reserve is the free space below which a node rejects pushes. A disk is nearly full if the
 	// free space above the reserve is less than a tenth of the disk, and also less than

@@ -18,6 +18,7 @@ import (
 
 	"queen/broker"
 	"queen/internal/config"
+	"queen/internal/privileges"
 	"queen/internal/sink"
 	"queen/internal/tlsfiles"
 	"queen/upload/s3client"
@@ -45,7 +46,7 @@ func (r CheckResult) Failed() bool { return !r.OK && !r.Skipped && !r.Warning }
 // resultOf returns a result with detail if err is nil, and otherwise a failure.
 func resultOf(name, detail string, err error) CheckResult {
 	if err != nil {
-		detail = err.Error()
+		detail = privileges.Explain(err).Error()
 	}
 	return CheckResult{Name: name, OK: err == nil, Detail: detail}
 }
@@ -222,7 +223,7 @@ func checkDir(dir string, reserve int64) error {
 		err = unix.Access(dir, unix.W_OK|unix.X_OK)
 	}
 	if err != nil {
-		return fmt.Errorf("cannot write to %s: %w: set QUEEN_RAFT_DIR to a writable directory", dir, err)
+		return fmt.Errorf("QUEEN_RAFT_DIR: %w", &fs.PathError{Op: "cannot write to", Path: dir, Err: err})
 	}
 	if err := broker.CheckFormat(vfs.Default, dir); err != nil {
 		return err

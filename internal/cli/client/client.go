@@ -79,6 +79,8 @@ type Options struct {
 	Token  secret.String // a JWT or an API key
 	Tenant string        // a UUID, sent as record.TenantHeader
 	CAFile string        // a PEM file of CA certificates to trust instead of the system's
+	// NewToken, if set instead of Token, returns the token for one request.
+	NewToken func() (secret.String, error)
 	// ControlPlaneToken is set instead of Token for a client of the control plane.
 	ControlPlaneToken secret.String
 	// Retrying, if set, is called with the first error when Retry begins to repeat a request.
@@ -132,8 +134,15 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { c.reached.Store(true) }}
 	req = req.Clone(httptrace.WithClientTrace(req.Context(), trace))
-	if c.opts.Token.Set() {
-		req.Header.Set("Authorization", "Bearer "+c.opts.Token.Reveal())
+	token := c.opts.Token
+	if c.opts.NewToken != nil {
+		var err error
+		if token, err = c.opts.NewToken(); err != nil {
+			return nil, err
+		}
+	}
+	if token.Set() {
+		req.Header.Set("Authorization", "Bearer "+token.Reveal())
 	}
 	if c.opts.ControlPlaneToken.Set() {
 		req.Header.Set(controlplane.TokenHeader, c.opts.ControlPlaneToken.Reveal())
@@ -192,8 +201,9 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 	}
 	_ = json.Unmarshal(text, &failure) // a body that is not JSON is shown as it is
 	message := string(cmp.Or(failure.Detail, failure.Error, api.Text(bytes.TrimSpace(text))))
-	if resp.StatusCode == http.StatusUnauthorized && !c.opts.Token.Set() && !c.opts.ControlPlaneToken.Set() {
-		message += ": set QUEEN_TOKEN or --token-file"
+	hasToken := c.opts.Token.Set() || c.opts.NewToken != nil || c.opts.ControlPlaneToken.Set()
+	if resp.StatusCode == http.StatusUnauthorized && !hasToken {
+		message += `: set QUEEN_TOKEN or --token-file; "queen token" makes a token from the broker's secret`
 	}
 	return nil, &Error{Status: resp.StatusCode, Code: failure.Code, Message: message}
 }

@@ -1,0 +1,77 @@
+// Package backupdir manages a directory of scheduled backups, which are named after the time at which
+// they began. It never touches a file with another name.
+package backupdir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"queen/internal/durable"
+)
+
+// layout is the name of a backup, such as queen-20261002T030000Z.backup. The names sort by time.
+const layout = "queen-20060102T150405Z.backup"
+
+// Prepare removes what interrupted backups have left in dir, and returns the path for a new backup.
+func Prepare(dir string, now time.Time) (string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return "", err
+	}
+	for _, e := range entries {
+		if name := e.Name(); strings.HasSuffix(name, durable.TempExt) && isBackup(name[:min(len(name), len(layout))]) {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
+		}
+	}
+	return filepath.Join(dir, now.UTC().Format(layout)), err
+}
+
+// Prune removes the oldest backups beside the new backup at path, until at most keep backups remain. It
+// returns their names, oldest first. The new backup remains even if a wrong clock makes it look old.
+func Prune(path string, keep int) ([]string, error) {
+	dir, name := filepath.Split(path)
+	older, err := list(filepath.Clean(dir))
+	if err != nil {
+		return nil, err
+	}
+	older = slices.DeleteFunc(older, func(other string) bool { return other == name })
+	for ; len(older) >= max(keep, 1); older = older[1:] {
+		if err := os.Remove(filepath.Join(dir, older[0])); err != nil {
+			return nil, err
+		}
+	}
+	return append(older, name), nil
+}
+
+// Newest returns the path of the newest backup in dir. It fails if there is none.
+func Newest(dir string) (string, error) {
+	names, err := list(dir)
+	if err != nil {
+		return "", err
+	}
+	if len(names) == 0 {
+		return "", fmt.Errorf(`the directory %s has no backup of "queen backup --keep": name a file`, dir)
+	}
+	return filepath.Join(dir, names[len(names)-1]), nil
+}
+
+// list returns the names of the backups in dir, oldest first.
+func list(dir string) (names []string, _ error) {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if e.Type().IsRegular() && isBackup(e.Name()) {
+			names = append(names, e.Name())
+		}
+	}
+	return names, err
+}
+
+func isBackup(name string) bool {
+	_, err := time.Parse(layout, name)
+	return err == nil
+}

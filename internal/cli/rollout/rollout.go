@@ -1,0 +1,119 @@
+// Package rollout upgrades a Kubernetes StatefulSet without ever stopping a second pod while one is down.
+//
+// Queen's pods need the management policy Parallel, because no pod is ready until a majority runs. With that
+// policy, a rolling update does not look at the pods that it has not reached yet: it stops queen-2 although
+// queen-0 is down, and the cluster loses its quorum. So the Helm chart uses the update strategy OnDelete,
+// and this package evicts the outdated pods. The API server checks each eviction against the disruption
+// budget, so a rollout cannot race with the drain of a node either.
+package rollout
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+)
+
+const pollInterval = 3 * time.Second
+
+// Controller replaces the outdated pods of one StatefulSet. As an http.Handler, it is a readiness probe that
+// succeeds while all pods are current and available. That is how `helm upgrade --wait` follows a rollout.
+type Controller struct {
+	API         *API
+	StatefulSet string
+	Log         zerolog.Logger
+
+	complete atomic.Bool
+}
+
+// Run works until ctx ends. It retries after errors, and logs each change of what it does or waits for.
+func (c *Controller) Run(ctx context.Context) {
+	logged := ""
+	for ctx.Err() == nil {
+		next, err := c.step(ctx)
+		c.complete.Store(err == nil && next.complete)
+		level := zerolog.InfoLevel
+		if err != nil {
+			level = zerolog.WarnLevel
+			next.reason = "rollout failed, retrying: " + err.Error()
+		}
+		if next.reason != logged && ctx.Err() == nil {
+			c.Log.WithLevel(level).Str("statefulset", c.StatefulSet).Msg(next.reason)
+			logged = next.reason
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (c *Controller) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	if !c.complete.Load() {
+		http.Error(w, "the rollout is not complete; the log says why", http.StatusServiceUnavailable)
+	}
+}
+
+// step evicts at most one pod.
+func (c *Controller) step(ctx context.Context) (decision, error) {
+	set, err := c.API.statefulSet(ctx, c.StatefulSet)
+	if err != nil {
+		return decision{}, err
+	}
+	pods := make([]pod, set.Spec.Replicas)
+	for i := range pods {
+		if pods[i], err = c.API.pod(ctx, fmt.Sprintf("%s-%d", c.StatefulSet, i)); err != nil {
+			return decision{}, err
+		}
+	}
+	next := decide(set, pods)
+	if next.evict != nil {
+		err = c.API.evict(ctx, *next.evict)
+	}
+	return next, err
+}
+
+// decision is what to do next.
+type decision struct {
+	evict    *pod // nil to wait
+	complete bool
+	reason   string
+}
+
+func decide(set statefulSet, pods []pod) decision {
+	if set.Status.ObservedGeneration < set.Metadata.Generation {
+		return decision{reason: "waiting for Kubernetes to process the new revision"}
+	}
+	var down []string
+	for _, p := range pods {
+		if !p.ready() {
+			down = append(down, p.Metadata.Name)
+		}
+	}
+	// A pod is available once it has been ready for minReadySeconds.
+	settled := len(down) == 0 && set.Status.AvailableReplicas >= len(pods)
+	for _, p := range slices.Backward(pods) {
+		if !p.exists() || p.revision() == set.Status.UpdateRevision {
+			continue
+		}
+		// The new revision may be what repairs a pod, so a pod that is not ready need not wait. But such a
+		// pod still votes while it runs. If another pod is down too, the ready pods may depend on that vote.
+		mayBeNeeded := p.running() && len(down) > 1 && len(down) < len(pods)
+		if settled || (!p.ready() && !mayBeNeeded) {
+			return decision{evict: &p, reason: fmt.Sprintf("replacing %s with revision %s",
+				p.Metadata.Name, set.Status.UpdateRevision)}
+		}
+	}
+	switch {
+	case settled:
+		return decision{complete: true, reason: "all pods are ready, and have revision " + set.Status.UpdateRevision}
+	case len(down) == 0:
+		return decision{reason: "waiting until all pods have been ready for minReadySeconds"}
+	}
+	return decision{reason: "waiting for pods to become ready: " + strings.Join(down, ", ")}
+}
