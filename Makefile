@@ -18,24 +18,32 @@ PACKAGES ?= ./...
 # The stores of `make stores`.
 STORES   ?= minio garage ceph
 
+# The container image that `make image` builds, and further flags for `docker build`.
+IMAGE       ?= queen:dev
+IMAGE_FLAGS ?=
+# The command with which `make deploy-test` copies IMAGE to the Kubernetes nodes; `true` if they have it.
+LOAD_IMAGE  ?= kind load docker-image
+
+CYCLONEDX_VERSION   := v1.10.0
 GOLANGCI_VERSION    := v2.15.0
 GOVULNCHECK_VERSION := v1.10.0
 ICEBERG_VERSION     := 1.12.0
 KCAT_VERSION        := 1.7.1
 RUST_CLIENT_VERSION := 2.7.0
-VERSITYGW_VERSION   := $(shell sed -n 's|.*/versitygw \(v[^ ]*\).*|\1|p' test/go.mod)
+CYCLONEDX   := bin/cyclonedx-gomod-$(CYCLONEDX_VERSION)/cyclonedx-gomod
 GOLANGCI    := bin/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
 GOVULNCHECK := bin/govulncheck-$(GOVULNCHECK_VERSION)/govulncheck
-VERSITYGW   := bin/versitygw-$(VERSITYGW_VERSION)/versitygw
 MAVEN_URL   ?= https://repo.maven.apache.org/maven2
 PROMTOOL    ?= $(or $(shell command -v promtool),bin/promtool)
 
 VERSION   := $(shell sed -n 's/^const Version = "\(.*\)"/\1/p' internal/node/node.go)
+COMMIT    ?= $(shell git rev-parse HEAD 2>/dev/null)
 PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
 
 # Only the binaries that we ship use -trimpath. Go caches packages per set of flags, so with it, any
 # other target would compile all dependencies again instead of sharing them with `go test`.
-BUILD_STATIC := CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w'
+BUILD_STATIC  = CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.commit=$(COMMIT)'
+CHECKSUMS    := $$(command -v sha256sum || echo shasum -a 256) queen* > SHA256SUMS
 
 # On two threads, Go's race detector can crash when timers of one synctest bubble fire at the same time
 # (https://go.dev/issue/78156). It finds races by the order of events, so it needs no second thread.
@@ -66,7 +74,8 @@ SLOW       := ^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES)|$(REPAIRS)|$(NO_RACE))
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test race-core e2e-core console-core \
-	sim-fixed static release deploy-test ci-full test-long race race-rest e2e console stores corruption compat \
+	sim-fixed static image version release package deploy-tools deploy-files deploy-test \
+	ci-full test-long race race-rest e2e console stores corruption compat \
 	openapi clients kafka abuse mutation chaos chaos-checks soak sim sim-stories fuzz stress release-check
 
 help:
@@ -79,6 +88,12 @@ build: ## build bin/queen
 
 static: ## build bin/queen-static, the binary of the image
 	$(BUILD_STATIC) -o bin/queen-static ./cmd/queen
+
+image: ## build the container image, named IMAGE=queen:dev (needs Docker)
+	docker build --build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) --tag $(IMAGE) $(IMAGE_FLAGS) .
+
+version: ## print the version
+	@echo $(VERSION)
 
 dev: build ## run `queen dev`: a broker, its sink and a local S3 store, with the data in queen-dev/ (DEV=--demo adds traffic)
 	bin/queen dev $(DEV)
@@ -142,7 +157,7 @@ sim-fixed: ## run both scenarios of the simulation with fixed seeds
 ci-full: .venv/compat .venv/openapi build ## run the slow suites, three at a time, and print the time of each (needs root on Linux)
 	@status=0; \
 	test/steps.sh -j 3 "make e2e" "make --keep-going race-rest test-long" "make clients" "make kafka" "make console" \
-		"make deploy-test" "make openapi" "make stores" "make chaos-checks" || status=1; \
+		"make deploy-files" "make openapi" "make stores" "make chaos-checks" || status=1; \
 	test/steps.sh -j 3 "make compat" "make abuse" "make sim SIM=3" || status=1; \
 	exit $$status
 
@@ -155,13 +170,31 @@ release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums,
 	for p in $(PLATFORMS); do \
 		GOOS=$${p%-*} GOARCH=$${p#*-} $(BUILD_STATIC) -o dist/queen-$(VERSION)-$$p ./cmd/queen || exit; \
 	done
-	cd dist && $$(command -v sha256sum || echo shasum -a 256) queen-* > SHA256SUMS
+	cd dist && $(CHECKSUMS)
 
-deploy-test: static bin/deploy-tools/ready bin/busybox $(VERSITYGW) $(PROMTOOL) ## test the Dockerfile and deploy/ without a container engine (needs root, micromamba, apt-get)
+package: release $(CYCLONEDX) ## add SBOMs, the systemd unit and a chart for the image REPOSITORY=ghcr.io/OWNER/NAME to dist/ (needs helm)
+	$(if $(REPOSITORY),,$(error set REPOSITORY to the repository of the image, such as ghcr.io/OWNER/NAME))
+	for binary in $(PLATFORMS:%=dist/queen-$(VERSION)-%); do \
+		$(CYCLONEDX) bin -json -std -version v$(VERSION) -output $$binary.cdx.json $$binary || exit; \
+	done
+	cp deploy/systemd/queen.service dist
+	cp -R deploy/chart dist/chart
+	sed 's|^  repository: ""|  repository: $(REPOSITORY)|' deploy/chart/values.yaml > dist/chart/values.yaml
+	helm package dist/chart --version $(VERSION) --app-version $(VERSION) --destination dist
+	rm -r dist/chart
+	cd dist && $(CHECKSUMS)
+
+deploy-tools: bin/deploy-tools/ready $(PROMTOOL) ## download the programs of the next two targets (needs micromamba, apt-get)
+
+deploy-files: deploy-tools build ## check the chart, the alerts, the systemd unit and the workflows without running them
 	$(PROMTOOL) check config --syntax-only deploy/prometheus/prometheus.yaml
 	$(PROMTOOL) test rules deploy/prometheus/alerts_test.yaml
-	cd test && QUEEN_TEST_DEPLOY=1 $(GO) test -count=1 -timeout 20m -v \
-		-exec 'unshare --net --pid --mount-proc --kill-child' ./deploy
+	PATH="$(CURDIR)/bin/deploy-tools/bin:$$PATH" actionlint
+	cd test && QUEEN_TEST_DEPLOY=files $(GO) test -count=1 ./deploy
+
+deploy-test: deploy-files image ## run the image in Docker, and the chart in kubectl's current cluster (DEPLOY=TestDocker picks tests)
+	$(LOAD_IMAGE) $(IMAGE)
+	cd test && QUEEN_TEST_DEPLOY=all QUEEN_TEST_IMAGE=$(IMAGE) $(GO) test -count=1 -timeout 60m -v -run '$(DEPLOY)' ./deploy
 
 test-long: ## run the tests of `make test` with more rounds and larger inputs, except those of sim-fixed
 	$(UNIT_TEST) $(CONCURRENT) $(filter-out ./internal/sim,$(OTHERS))
@@ -230,6 +263,9 @@ fuzz: ## run each fuzz target for FUZZ=20s
 $(GOLANGCI):
 	GOBIN="$(CURDIR)/$(@D)" $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 
+$(CYCLONEDX):
+	GOBIN="$(CURDIR)/$(@D)" $(GO) install github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@$(CYCLONEDX_VERSION)
+
 $(GOVULNCHECK):
 	GOBIN="$(CURDIR)/$(@D)" $(GO) install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
 
@@ -241,16 +277,6 @@ bin/stores/ceph/ready:
 		--no-install-recommends radosgw ceph-mon ceph-osd | awk '/^Inst lib/{print $$2}') && \
 		for deb in *.deb; do dpkg -x "$$deb" . && rm "$$deb" || exit; done
 	touch $@
-
-# The program and the entry point of versitygw's image, which conda-forge does not have.
-$(VERSITYGW):
-	install -D "$$($(GO) -C test mod download -json github.com/versity/versitygw | \
-		sed -n 's/.*"Dir": "\(.*\)",/\1/p')/docker-entrypoint.sh" $(@D)/docker-entrypoint.sh
-	GOBIN="$(CURDIR)/$(@D)" CGO_ENABLED=0 $(GO) install github.com/versity/versitygw/cmd/versitygw@$(VERSITYGW_VERSION)
-
-bin/busybox:
-	dir=$$(mktemp -d) && cd "$$dir" && apt-get download busybox-static && dpkg -x *.deb . && \
-		install -D "$$(find . -type f -path '*bin/busybox')" "$(CURDIR)/$@" && rm -r "$$dir"
 
 bin/deploy-tools/ready: test/deploy/tools.txt
 bin/kafka/postgres/ready: test/kafka/postgres.txt

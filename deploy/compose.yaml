@@ -6,6 +6,7 @@ services:
   s3:
     image: versity/versitygw:v1.8.0
     command: [posix, /data]
+    restart: unless-stopped
     environment:
       ROOT_ACCESS_KEY: queen
       ROOT_SECRET_KEY: queen-secret-key
@@ -21,6 +22,8 @@ services:
 
   queen:
     build: ..
+    # A node exits after an error that only a restart can fix, such as a disk that hangs.
+    restart: unless-stopped
     environment:
       QUEEN_S3_EMBEDDED: "true"
       QUEEN_S3_QUEUES: orders

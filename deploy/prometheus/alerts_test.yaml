@@ -1,6 +1,6 @@
 # Unit tests for `promtool test rules`. Samples are one minute apart.
 rule_files:
-  - alerts.yaml
+  - ../chart/files/alerts.yaml
 
 tests:
   - name: one node goes down, then all

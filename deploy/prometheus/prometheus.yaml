@@ -1,13 +1,13 @@
-# Scrapes the pods of deploy/kubernetes in the namespace "queen". Copy the job into your own
+# Scrapes the pods of the chart's release "queen" in the namespace "queen". Copy the job into your own
 # configuration. The rules and the dashboard treat each job as one cluster.
 rule_files:
-  - alerts.yaml
+  - ../chart/files/alerts.yaml
 
 scrape_configs:
   - job_name: queen
     metrics_path: /metrics/prometheus
     scrape_interval: 15s
-    # A JWT with the role read-only (docs/security.md). Without it, there are no series for queues,
+    # The output of `queen token --role read-only`. Without it, there are no series for queues,
     # groups and tenants.
     authorization:
       credentials_file: queen-token

@@ -1,6 +1,6 @@
-// Package deploy tests the Dockerfile and the files in deploy/ without a container engine.
+// Package deploy tests the container image and the files in deploy/.
 //
-// Docker Compose and a Kubernetes control plane interpret the files. The tests take the place of
-// the container runtime: they start each program in a root directory and a network namespace of its
-// own, with the user, environment and volumes that the files specify. Run `make deploy-test`.
+// `make deploy-files` runs the tests that only read those files. `make deploy-test` also runs the image in
+// the Docker of this environment, and installs the chart in a new namespace of kubectl's current cluster.
+// That cluster needs a default storage class, and may have a single node.
 package deploy

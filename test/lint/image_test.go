@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// .dockerignore lists the directories that reach the image's builder. No test runs a container
-// engine, so a new directory that the list lacks would break `docker build` unnoticed.
+// .dockerignore lists the directories that reach the image's builder. The gate runs no container
+// engine, so it would not notice otherwise that a new directory breaks `docker build`.
 func TestImageBuilderGetsEveryPackageOfTheBinary(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(root, ".dockerignore"))
 	if err != nil {

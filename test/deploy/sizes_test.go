@@ -1,26 +1,31 @@
 package deploy
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"go/constant"
 	"go/token"
 	"go/types"
+	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
+
+	"queen/test/harness"
 )
 
-// These tests put the settings that the binary reports in a pod into the formulas of the reference.
-// So they also fail if a default or a formula outgrows the manifests. All sizes are in MiB.
+// These tests put the settings that the binary reports for a pod into the formulas of the reference.
+// So they also fail if a default or a formula outgrows the chart. All sizes are in MiB.
 
-// testMemoryFitsTheWorstCase checks that a node whose limits are all reached at once neither
-// collects its garbage without pause nor exceeds its container.
-func testMemoryFitsTheWorstCase(t *testing.T, p *pod) {
-	setting := settingsOf(t, p)
-	limit := mebibytes(t, p.spec.Resources.Limits.Memory)
-	if request := mebibytes(t, p.spec.Resources.Requests.Memory); request < limit {
+// A node whose limits are all reached at once must neither collect its garbage without pause nor exceed its
+// container.
+func TestMemoryFitsTheWorstCase(t *testing.T) {
+	size, env := broker(t, withBucket)
+	setting := settingsOf(t, env)
+	limit := mebibytes(t, size.Limits.Memory)
+	if request := mebibytes(t, cmp.Or(size.Requests.Memory, size.Limits.Memory)); request < limit {
 		t.Errorf("the pod requests %.0f of its %.0f MiB, so Kubernetes may evict it under load", request, limit)
 	}
 	filters := limit / 8
@@ -36,7 +41,7 @@ func testMemoryFitsTheWorstCase(t *testing.T, p *pod) {
 	worst += setting("QUEEN_BODY_MEMORY_MB")                 // the members of Kafka groups
 	worst += 8 * setting("QUEEN_MAX_BODY_BYTES") / (1 << 20) // the largest record, in Parquet
 	outsideOfHeap := filters - 64
-	heapLimit := mebibytes(t, strings.TrimSuffix(p.env["GOMEMLIMIT"], "B"))
+	heapLimit := mebibytes(t, strings.TrimSuffix(env["GOMEMLIMIT"], "B"))
 	t.Logf("the worst case is %.0f of %.0f MiB", worst, limit)
 
 	if heap := worst - outsideOfHeap; heapLimit < 1.25*heap {
@@ -47,12 +52,12 @@ func testMemoryFitsTheWorstCase(t *testing.T, p *pod) {
 	}
 }
 
-func testVolumeFitsTheRetention(t *testing.T, k *controlPlane, p *pod) {
-	const hourlyRate = 1024 // as docs/deploy.md promises
-	var claim struct{ Spec struct{ Resources resources } }
-	k.get(t, "persistentvolumeclaim/data-"+p.name, &claim)
+func TestVolumeFitsTheRetention(t *testing.T) {
+	const hourlyRate = 1024 // as docs/kubernetes.md promises
+	_, env := broker(t, withBucket)
+	claim := render(t, "StatefulSet")[0].Spec.VolumeClaimTemplates[0]
 	volume := mebibytes(t, claim.Spec.Resources.Requests.Storage)
-	hours := settingsOf(t, p)("QUEEN_DEFAULT_RETENTION_SECONDS") / 3600
+	hours := settingsOf(t, env)("QUEEN_DEFAULT_RETENTION_SECONDS") / 3600
 	if hours == 0 {
 		t.Fatal("queues keep their records forever")
 	}
@@ -65,10 +70,13 @@ func testVolumeFitsTheRetention(t *testing.T, k *controlPlane, p *pod) {
 }
 
 // settingsOf returns a function that looks up a number in the effective settings of a pod.
-func settingsOf(t *testing.T, p *pod) func(name string) float64 {
+func settingsOf(t *testing.T, env harness.Env) func(name string) float64 {
 	t.Helper()
+	cmd := exec.Command(repoPath("bin/queen"), "settings", "--json")
+	cmd.Env = env.With("HOSTNAME", "queen-0").List()
+	out, _ := cmd.Output() // the command also reports that the files of the Secret are missing
 	var settings []struct{ Name, Value string }
-	check(t, json.Unmarshal(output(t, p.command("queen", "settings", "--json")), &settings))
+	check(t, json.Unmarshal(out, &settings))
 	values := map[string]string{}
 	for _, s := range settings {
 		values[s.Name] = s.Value

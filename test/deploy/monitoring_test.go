@@ -2,10 +2,10 @@ package deploy
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/url"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -13,29 +13,20 @@ import (
 	"queen/test/harness"
 )
 
-const prometheusURL = "http://127.0.0.1:9090"
-
 var (
 	metricName      = regexp.MustCompile(`\bqueen_\w+`)
 	histogramSuffix = regexp.MustCompile(`_(bucket|sum|count)$`)
 	labelValues     = regexp.MustCompile(`^label_values\((.*), (\w+)\)$`)
 )
 
-// testMonitoring checks the rules and the dashboard against a healthy cluster that has committed a
-// window.
-func testMonitoring(t *testing.T, brokerURL, token string) {
-	rules := readFile(t, "deploy/prometheus/alerts.yaml")
-	dashboard := readFile(t, "deploy/grafana/queen.json")
-	// The panels about consumers need a group.
-	const pop = "/api/v1/pop/queue/orders?consumerGroup=monitoring&subscriptionMode=all&batch=100&autoAck=true"
-	status, popped := request(t, "GET", brokerURL+pop, token, "")
-	if status != http.StatusOK {
-		t.Fatalf("pop: %d %s", status, popped)
-	}
-	status, metrics := request(t, "GET", brokerURL+"/metrics/prometheus", token, "")
-	if status != http.StatusOK {
-		t.Fatalf("metrics: %d %s", status, metrics)
-	}
+// testMonitoring checks the rules and the dashboard against a healthy cluster.
+func testMonitoring(t *testing.T, r release) {
+	rules := readFile(t, "deploy/chart/files/alerts.yaml")
+	dashboard := readFile(t, "deploy/chart/files/dashboard.json")
+	// The panels need a committed window and a consumer group.
+	output(t, r.queen("sink", "flush"))
+	output(t, r.queen("consume", "orders", "--limit=1"))
+	defer func() { output(t, r.queen("group", "delete", "queen-cli", "--yes")) }() // or it would be reported as stuck
 	// Look the metrics up in the reference, because a healthy cluster does not export all of them.
 	// TestDocMetrics checks that the reference is complete.
 	reference := readFile(t, "docs/reference/metrics.md")
@@ -47,27 +38,33 @@ func testMonitoring(t *testing.T, brokerURL, token string) {
 	}
 
 	dir := t.TempDir()
-	config := filepath.Join(dir, "prometheus.yaml")
-	writeFile(t, config, strings.Replace(readFile(t, "deploy/prometheus/prometheus.yaml"), "15s", "1s", 1), 0o644)
-	writeFile(t, filepath.Join(dir, "alerts.yaml"), rules, 0o644)
-	writeFile(t, filepath.Join(dir, "queen-token"), token, 0o600)
-	server := harness.Start(t, exec.Command(tool("prometheus"), "--config.file", config, "--storage.tsdb.path", dir))
-	waitStatus(t, server, prometheusURL+"/-/ready", http.StatusOK)
-	waitQuery(t, "sum(up) == 3", true)
+	changes := []string{"15s", "1s", "../chart/files/", ""}
+	for i := range 3 {
+		changes = append(changes, fmt.Sprintf("queen-%d.queen-peers.queen.svc:6632", i), r.forward(t, r.pod(i), 6632))
+	}
+	config := strings.NewReplacer(changes...).Replace(readFile(t, "deploy/prometheus/prometheus.yaml"))
+	writeFile(t, dir, "alerts.yaml", rules)
+	writeFile(t, dir, "queen-token", r.token(t, "read-only"))
+	p := prometheus(fmt.Sprint("127.0.0.1:", harness.FreePort(t)))
+	server := harness.Start(t, exec.Command(tool("prometheus"), "--storage.tsdb.path", dir,
+		"--config.file", writeFile(t, dir, "prometheus.yaml", config), "--web.listen-address", string(p)))
+	_, err := server.WaitLine("Server is ready", timeout)
+	check(t, err)
+	p.waitQuery(t, "sum(up) == 3", true)
 	for _, query := range dashboardQueries(t, dashboard) {
-		waitQuery(t, query, true)
+		p.waitQuery(t, query, true)
 	}
 
 	var loaded struct {
 		Groups []struct{ Rules []struct{ Query string } }
 	}
-	prometheusAPI(t, "rules", &loaded)
+	p.get(t, "rules", &loaded)
 	if len(loaded.Groups) == 0 {
 		t.Error("Prometheus has loaded no rules")
 	}
 	for _, group := range loaded.Groups {
 		for _, rule := range group.Rules {
-			waitQuery(t, rule.Query, false)
+			p.waitQuery(t, rule.Query, false)
 		}
 	}
 }
@@ -100,20 +97,23 @@ func dashboardQueries(t *testing.T, text string) []string {
 	return queries
 }
 
+// prometheus is the address of a Prometheus server.
+type prometheus string
+
 // waitQuery waits until a query returns some series, or none. An invalid query fails at once.
-func waitQuery(t *testing.T, query string, wantSeries bool) {
+func (p prometheus) waitQuery(t *testing.T, query string, wantSeries bool) {
 	t.Helper()
 	harness.Eventually(t, timeout, func() (bool, string) {
 		var data struct{ Result []any }
-		body := prometheusAPI(t, "query?query="+url.QueryEscape(query), &data)
+		body := p.get(t, "query?query="+url.QueryEscape(query), &data)
 		return (len(data.Result) > 0) == wantSeries, query + " returns " + body
 	})
 }
 
-// prometheusAPI decodes the field "data" of a response, and returns the whole body.
-func prometheusAPI(t *testing.T, path string, data any) string {
+// get decodes the field "data" of a response, and returns the whole body.
+func (p prometheus) get(t *testing.T, path string, data any) string {
 	t.Helper()
-	status, body := request(t, "GET", prometheusURL+"/api/v1/"+path, "", "")
+	status, body := request(t, "GET", "http://"+string(p)+"/api/v1/"+path, "", "")
 	if status != http.StatusOK {
 		t.Fatalf("Prometheus %s: %d %s", path, status, body)
 	}

@@ -1,5 +1,5 @@
 # Each job is one cluster, and its name has to contain "queen". Series of the default tenant have no
-# tenant label. After a change, run `promtool test rules alerts_test.yaml`.
+# tenant label. After a change, run `make deploy-files`.
 groups:
   - name: queen-broker
     rules:
