@@ -1,0 +1,34 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    # .ci/run installs Debian's packages as root. Some tests attach strace to a running broker.
+    container:
+      image: golang:1.26-bookworm
+      options: --init --cap-add SYS_PTRACE --shm-size 1g
+    env:
+      GOTOOLCHAIN: auto
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      # The checkout belongs to another user than root, and Go asks git for the commit.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /go/pkg/mod
+            /root/.cache/go-build
+          key: go-${{ hashFiles('go.sum', 'test/go.sum', 'Makefile') }}
+      - run: .ci/run

@@ -1,0 +1,68 @@
+# A tag such as v0.1.0 publishes a release under the repository that holds this file: the image and the
+# chart in its container registry, and the files of `make package` on its releases page.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  ci:
+    uses: ./.github/workflows/ci.yaml
+
+  publish:
+    needs: ci
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    permissions:
+      contents: write
+      packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+          cache: false
+
+      - name: Check that the tag is the version of the binary
+        run: |
+          version=$(make --silent version)
+          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
+            echo "::error::the tag is $GITHUB_REF_NAME, but internal/node/node.go has the version $version"
+            exit 1
+          fi
+          # The name of an image must be in lower case.
+          printf 'RELEASE=%s\nREPOSITORY=ghcr.io/%s\n' "$version" "${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"
+
+      - name: Build the binaries, their SBOMs, the chart and the checksums
+        run: make package REPOSITORY="$REPOSITORY"
+
+      - name: Log in to the registry
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+
+      - name: Publish the image
+        run: |
+          docker buildx create --use
+          flags="--push --platform linux/amd64,linux/arm64"
+          flags+=" --label org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+          # A version such as 0.2.0-rc.1 is not the latest.
+          [[ $RELEASE == *-* ]] || flags+=" --tag $REPOSITORY:latest"
+          make image IMAGE="$REPOSITORY:$RELEASE" IMAGE_FLAGS="$flags"
+
+      - name: Publish the chart
+        run: helm push "dist/queen-$RELEASE.tgz" "oci://$REPOSITORY/charts"
+
+      - name: Publish the release
+        run: |
+          flags=(--verify-tag --notes "See $GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md")
+          [[ $RELEASE != *-* ]] || flags+=(--prerelease)
+          gh release create "$GITHUB_REF_NAME" "${flags[@]}" dist/*
