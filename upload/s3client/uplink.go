@@ -29,13 +29,13 @@ import (
 //
 // Later successes raise the limit. The limit ends when it is very high, or has not mattered for a while.
 type uplink struct {
-	mu        sync.Mutex
-	limit     int64       // bytes in flight; 0 = no limit
-	neededAt  time.Time   // when the limit was last set, or made an upload wait
-	active    []*transfer // oldest first
-	waiting   []*transfer // oldest first
-	delivered int64       // bytes of all uploads that have succeeded
-	sent      int64       // sum of transfer.sent over all uploads so far
+	mu       sync.Mutex
+	limit    int64       // bytes in flight; 0 = no limit
+	neededAt time.Time   // when the limit was last set, or made an upload wait
+	nextPass time.Time   // see takePass
+	active   []*transfer // oldest first
+	waiting  []*transfer // oldest first
+	sent     int64       // sum of transfer.sent over all uploads so far
 
 	// Until a trial succeeds, the uploads to a key that has timed out are suspects, and only one of them
 	// is sent at a time.
@@ -96,10 +96,10 @@ type transfer struct {
 	admitted chan error // gets one value: nil, or why the attempt is not sent
 
 	// The uplink's mutex guards the remaining fields.
-	started        time.Time // zero until the request is sent
-	deliveredStart int64     // uplink.delivered at the start
-	conn           net.Conn  // nil until the request has a connection
-	sent           int64     // bytes that had crossed the link at the last tick
+	started   time.Time // zero until the request is sent
+	delivered int64     // bytes that other uploads have delivered since the start; see recordSuccess
+	conn      net.Conn  // nil until the request has a connection
+	sent      int64     // bytes that had crossed the link at the last tick
 	// The first bytes may only fill buffers on the way, so the rate is measured from a later mark.
 	markedAt       time.Time
 	linkSentAtMark int64     // uplink.sent at the mark
@@ -208,22 +208,25 @@ func (l *uplink) admitNext() {
 	l.startTrial()
 
 	var inFlight, silent int64 // silent is the part of inFlight that may hang
+	paced := false             // see takePass
 	for _, t := range l.active {
+		isSilent := t.isOld() && time.Since(t.movedAt) > flightTime
+		paced = paced || (isSilent && t != l.trial)
 		if l.runsAside(t) {
 			continue
 		}
 		inFlight += t.share()
-		if t.isOld() && time.Since(t.movedAt) > flightTime {
+		if isSilent {
 			silent += t.share()
 		}
 	}
 	for i := 0; i < len(l.waiting); {
 		t := l.waiting[i]
-		ahead := inFlight
-		if t.share() <= limit { // a proxy may still be passing the silent bytes on, so add at most the limit
-			ahead -= silent
+		fits := limit == 0 || inFlight == 0
+		if t.share() <= limit {
+			fits = inFlight-silent+t.share() <= limit && (!paced || l.takePass(t))
 		}
-		if limit == 0 || ahead == 0 || ahead+t.share() <= limit {
+		if fits {
 			l.waiting = slices.Delete(l.waiting, i, i+1)
 			inFlight += t.share()
 			l.activate(t)
@@ -235,6 +238,19 @@ func (l *uplink) admitNext() {
 		}
 		i++ // the link may be idle, so a smaller upload may pass
 	}
+}
+
+// takePass reports whether t may pass the silent uploads now, and if so charges t for that. A proxy may still
+// be forwarding the silent bytes, and must finish within their drainTime. So the uploads that pass get a
+// quarter of the link.
+func (l *uplink) takePass(t *transfer) bool {
+	if time.Until(l.nextPass) > 0 {
+		return false
+	}
+	unused := min(time.Since(l.nextPass), flightTime)
+	cost := time.Duration(4 * float64(t.share()) / float64(l.limit) * float64(flightTime))
+	l.nextPass = time.Now().Add(cost - unused)
+	return true
 }
 
 // runsAside reports whether an active upload counts for nothing against the limit, because it could block
@@ -269,7 +285,6 @@ func (l *uplink) start(t *transfer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t.started = time.Now()
-	t.deliveredStart = l.delivered
 }
 
 // drainTime returns how much longer than usual a part may seem to make no progress. A proxy may have taken
@@ -335,9 +350,16 @@ func (l *uplink) release(t *transfer, succeeded, timedOut bool) {
 // recordSuccess measures the link by the uploads that have succeeded while t was in flight. The link may
 // have been partly idle, so only a slow upload lowers the limit.
 func (l *uplink) recordSuccess(t *transfer, wasTrial bool) {
-	l.delivered += t.size
 	took := max(time.Since(t.started), time.Second) // a link may allow short bursts at a much higher rate
-	measured := int64(float64(l.delivered-t.deliveredStart) * flightTime.Seconds() / took.Seconds())
+	// A part of ten minutes says little about the link during an upload that began ten seconds ago. So each
+	// upload counts only for the share of its time in which the other was in flight too.
+	for _, other := range l.active {
+		if !other.started.IsZero() {
+			overlap := max(time.Since(other.started), time.Second)
+			other.delivered += int64(float64(t.size) * min(1, overlap.Seconds()/took.Seconds()))
+		}
+	}
+	measured := int64(float64(t.size+t.delivered) * flightTime.Seconds() / took.Seconds())
 	bodyWasSlow := took >= slowBody && t.sent < t.size
 	l.setSent(t, t.size)
 	limit := l.currentLimit()

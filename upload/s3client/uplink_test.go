@@ -6,6 +6,7 @@ import (
 	"crypto/md5"
 	"encoding/base64"
 	"errors"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -233,6 +234,34 @@ func TestPartsThatHangOnASlowLinkLetSmallUploadsPass(t *testing.T) {
 				t.Error(err)
 			}
 		})
+	})
+}
+
+// A proxy takes the first 4 MB of each part at once, and is silent for as long as it passes them on.
+func TestSmallUploadsLeaveTheLinkToPartsInAProxy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := slowlink.New(50_000, 4<<20)
+		t.Cleanup(link.Close)
+		b := newBucketBehind(t, func() *slowlink.Link { return link })
+		var uploads errgroup.Group
+		put := func(count, size int) {
+			for i := range count {
+				uploads.Go(func() error {
+					return b.Put(t.Context(), fmt.Sprint(size, "-", i), "text/plain", fakes3.Pattern(size))
+				})
+			}
+		}
+		put(2, 1_300_000) // shows that the link is slow
+		time.Sleep(time.Minute)
+		put(3, 2*MinPart)
+		time.Sleep(100 * time.Second)
+		put(280, 70_000)
+		if err := uploads.Wait(); err != nil {
+			t.Fatal(err)
+		}
+		if parts, puts := b.count("multipart_part 0"), b.count("put 0"); parts+puts > 0 {
+			t.Errorf("%d parts and %d PUTs were sent again", parts, puts)
+		}
 	})
 }
 
