@@ -254,6 +254,7 @@ func (n namespace) underPushes(t *testing.T, step func()) {
 	count := len(acknowledged) - len(acknowledgedBefore)
 	t.Logf("%d pushes were acknowledged, and %d failed", count, len(failed))
 	if count == 0 || len(failed) > 0 {
-		t.Errorf("failed: %v\n%s", failed, output(t, n.kubectl("logs", "producer", "--timestamps", "--tail=2000")))
+		lines := slices.Collect(strings.Lines(output(t, n.kubectl("logs", "producer", "--timestamps"))))
+		t.Error(slices.DeleteFunc(lines, func(line string) bool { return strings.Contains(line, "acknowledged") }))
 	}
 }

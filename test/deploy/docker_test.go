@@ -132,7 +132,7 @@ func TestDockerKeepsTheLogInAMountAtEitherPath(t *testing.T) {
 				// A copy that root has made belongs to root.
 				rootShell(t, "chown -R 0:0 /data", "-v", source+":/data")
 				second := startQueen(t, "-v", source+":"+target)
-				expectOnce(t, output(t, second.queen("tail", "orders", "--from", "start", "--json")), "kept")
+				expectOnce(t, output(t, second.queen("tail", "orders", "--from", "start", "--json")), "kept:1")
 			})
 		}
 	}

@@ -45,10 +45,12 @@ func testInstall(t *testing.T, r release) {
 	r.follow(t, notes, "queen token")
 	r.waitHealthy(t, 3)
 	checkLog(t, r.kubectl("logs", r.pod(0)))
-	if got, want := output(t, r.queen("version")), output(t, docker("run", "--rm", queenImage(t), "version")); got != want {
+	want := output(t, docker("run", "--rm", queenImage(t), "version"))
+	if got := output(t, r.queen("version")); got != want {
 		t.Fatalf("the nodes have an old image, with %s instead of %s", got, want)
 	}
-	if status, body := request(t, "GET", "http://"+r.forward(t, r.pod(0), 6632)+"/status", "", ""); status != http.StatusUnauthorized {
+	url := "http://" + r.forward(t, r.pod(0), 6632)
+	if status, body := request(t, "GET", url+"/status", "", ""); status != http.StatusUnauthorized {
 		t.Errorf("without a token: %d %s", status, body)
 	}
 	r.startShell(t, "producer", fmt.Sprintf(producerScript, r.token(t, "write-only")))
@@ -146,8 +148,10 @@ func testScaling(t *testing.T, r release) {
 		r.addMembers(t, output(t, scale(5)), 3, 4)
 		r.waitHealthy(t, 5)
 	})
-	expectFailure(t, scale(3), "queen cluster remove 4")
+	expectFailure(t, scale(3), "first remove node 4")
 	r.underPushes(t, func() {
+		output(t, r.kubectl("label", r.pod(3), r.pod(4), "queen/serving-"))
+		<-time.After(10 * time.Second)
 		output(t, r.queen("cluster", "remove", "5", "--yes"))
 		output(t, r.queen("cluster", "remove", "4", "--yes"))
 		r.wait(t, "condition=Ready=false", r.pod(3), r.pod(4))

@@ -13,6 +13,7 @@
 metadata:
   labels:
     {{- merge (include "queen.brokerLabels" . | fromYaml) .Values.podLabels | toYaml | nindent 4 }}
+    queen/serving: "true"
   {{- with .Values.podAnnotations }}
   annotations:
     {{- toYaml . | nindent 4 }}

@@ -64,7 +64,7 @@
 {{- $pod := printf "%s-%d" $name $ordinal }}
 {{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "conditions" list }}
 {{- if and (eq .type "Ready") (eq .status "True") }}
-{{- fail (printf "replicas=%v would stop %s, which still serves: run `%s exec %s-0 -- queen cluster remove %d --yes`, and wait until the pod is not ready" $.Values.replicas $pod $kubectl $name (add1 $ordinal)) }}
+{{- fail (printf "replicas=%v would stop %s, which is still ready: first remove node %d from the cluster, as `queen docs kubernetes scale` shows" $.Values.replicas $pod (add1 $ordinal)) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -15,6 +15,9 @@ spec:
   type: {{ .Values.service.type }}
   selector:
     {{- include "queen.brokerLabels" . | nindent 4 }}
+    # A node that is removed from the cluster rejects pushes at once, but its pod stays ready for 15 s.
+    # So an operator first removes this label from the pod.
+    queen/serving: "true"
   ports:
     {{- range $port, $number := $ports }}
     - name: {{ $port }}
