@@ -185,10 +185,10 @@ func expectOnce(t *testing.T, records string, ids ...string) {
 // verifyLake checks that the lake matches the log, and has each of the transaction ids exactly once.
 func verifyLake(t *testing.T, queen runner, broker string, ids ...string) {
 	t.Helper()
-	output(t, queen("sink", "flush"))
+	output(t, queen("sink", "flush", "--from=1s")) // the whole range would include the writes that a restore has undone
 	output(t, queen("lake", "verify", "--broker", broker, "--wait", "2m"))
 	expectOnce(t, output(t, queen("lake", "cat", "--queue", "orders")), ids...)
-	t.Logf("the lake matches the log, and has all %d acknowledged records", len(ids))
+	t.Logf("the lake matches the log, and was searched for %d acknowledged records", len(ids))
 }
 
 // checkLog fails the test if a broker has warned about a variable that has no effect.

@@ -16,7 +16,7 @@ import (
 )
 
 // TestKubernetes takes one cluster through the procedures of docs/kubernetes.md. Each step needs the
-// steps before it.
+// first one, and the steps end at a failure.
 func TestKubernetes(t *testing.T) {
 	r := release{namespace: newNamespace(t), name: "queen"}
 	for _, step := range []struct {
@@ -184,11 +184,12 @@ func testDrill(t *testing.T, r release) {
 	const values = "replicas=1,bucket.name=,bucket.endpoint=,backup.schedule="
 	r.underPushes(t, func() {
 		expectFailure(t, r.helm("upgrade", "--set", "restore.file=newest"), "the cluster queen exists")
-		output(t, drill.helm("install", "--set", values+",restore.file=-"))
+		notes := output(t, drill.helm("install", "--set", values+",restore.file=-"))
 		expectFailure(t, drill.helm("upgrade", "--set", values), "the restore has not succeeded")
+		drill.follow(t, notes, "status.ready")
 		output(t, withInput(r.kubectl("attach", "-i", "job/queen-drill-restore"), backup))
-		r.wait(t, "condition=Complete", "job/queen-drill-restore")
-		notes := output(t, drill.helm("upgrade", "--wait", "--set", values))
+		drill.follow(t, notes, "condition=Complete")
+		notes = output(t, drill.helm("upgrade", "--wait", "--set", values))
 		expectOnce(t, output(t, drill.queen("tail", "orders", "--from", "start", "--json")), acknowledged...)
 		drill.follow(t, notes, "confirm --copy")
 		drill.waitHealthy(t, 1)
@@ -211,16 +212,15 @@ func testBackupAndRestore(t *testing.T, r release) {
 	r.underPushes(t, func() { r.backUp(t) })
 	output(t, r.kubectl("exec", "producer", "--", "touch", "/data/stop"))
 	waitOutput(t, "stopped", func() *exec.Cmd { return r.kubectl("logs", "producer", "--tail=1") })
-	output(t, r.queen("push", "orders", "{}", "--id", "after the backup"))
+	output(t, r.queen("push", "orders", "{}", "--id", "after-backup"))
 	acknowledged, _ := r.pushes(t)
-	acknowledged = append(acknowledged, "after the backup")
+	acknowledged = append(acknowledged, "after-backup:1")
 	verifyLake(t, r.queen, "localhost", acknowledged...)
 
 	r.uninstall(t)
 	expectFailure(t, r.helm("install", "--set", "restore.file=newest"), "data-queen-0 exists")
 	output(t, r.kubectl("delete", "pvc", "--selector=app.kubernetes.io/instance=queen"))
-	output(t, r.helm("install", "--set", "restore.file=newest"))
-	r.wait(t, "condition=Complete", "job/queen-restore")
+	output(t, r.helm("install", "--set", "restore.file=newest", "--wait", "--wait-for-jobs"))
 
 	domain := r.namespace.name + ".svc"
 	r.createCertificate(t, "client-tls", "queen."+domain, "*.queen-peers."+domain)
@@ -231,9 +231,9 @@ func testBackupAndRestore(t *testing.T, r release) {
 	r.follow(t, notes, "confirm --original-stopped")
 	r.follow(t, notes, "lake resume")
 	r.addMembers(t, notes, 1, 2)
-	output(t, r.queen("push", "orders", "{}", "--id", "after the restore"))
+	output(t, r.queen("push", "orders", "{}", "--id", "after-restore"))
 	r.waitHealthy(t, 3)
-	verifyLake(t, r.queen, "https://queen."+domain+":6632", append(acknowledged, "after the restore")...)
+	verifyLake(t, r.queen, "https://queen."+domain+":6632", append(acknowledged, "after-restore:1")...)
 	if log := r.backUp(t); strings.Count(log, ".backup") != 1 {
 		t.Errorf("want one backup to be kept:\n%s", log)
 	}
