@@ -32,7 +32,6 @@ type uplink struct {
 	mu       sync.Mutex
 	limit    int64       // bytes in flight; 0 = no limit
 	neededAt time.Time   // when the limit was last set, or made an upload wait
-	nextPass time.Time   // see takePass
 	active   []*transfer // oldest first
 	waiting  []*transfer // oldest first
 	sent     int64       // sum of transfer.sent over all uploads so far
@@ -208,25 +207,22 @@ func (l *uplink) admitNext() {
 	l.startTrial()
 
 	var inFlight, silent int64 // silent is the part of inFlight that may hang
-	paced := false             // see takePass
 	for _, t := range l.active {
-		isSilent := t.isOld() && time.Since(t.movedAt) > flightTime
-		paced = paced || (isSilent && t != l.trial)
 		if l.runsAside(t) {
 			continue
 		}
 		inFlight += t.share()
-		if isSilent {
+		if t.isOld() && time.Since(t.movedAt) > flightTime {
 			silent += t.share()
 		}
 	}
 	for i := 0; i < len(l.waiting); {
 		t := l.waiting[i]
-		fits := limit == 0 || inFlight == 0
-		if t.share() <= limit {
-			fits = inFlight-silent+t.share() <= limit && (!paced || l.takePass(t))
+		ahead := inFlight
+		if t.share() <= limit { // a proxy may still be passing the silent bytes on, so add at most the limit
+			ahead -= silent
 		}
-		if fits {
+		if limit == 0 || ahead == 0 || ahead+t.share() <= limit {
 			l.waiting = slices.Delete(l.waiting, i, i+1)
 			inFlight += t.share()
 			l.activate(t)
@@ -238,19 +234,6 @@ func (l *uplink) admitNext() {
 		}
 		i++ // the link may be idle, so a smaller upload may pass
 	}
-}
-
-// takePass reports whether t may pass the silent uploads now, and if so charges t for that. A proxy may still
-// be forwarding the silent bytes, and must finish within their drainTime. So the uploads that pass get a
-// quarter of the link.
-func (l *uplink) takePass(t *transfer) bool {
-	if time.Until(l.nextPass) > 0 {
-		return false
-	}
-	unused := min(time.Since(l.nextPass), flightTime)
-	cost := time.Duration(4 * float64(t.share()) / float64(l.limit) * float64(flightTime))
-	l.nextPass = time.Now().Add(cost - unused)
-	return true
 }
 
 // runsAside reports whether an active upload counts for nothing against the limit, because it could block

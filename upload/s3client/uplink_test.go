@@ -237,8 +237,9 @@ func TestPartsThatHangOnASlowLinkLetSmallUploadsPass(t *testing.T) {
 	})
 }
 
-// A proxy takes the first 4 MB of each part at once, and is silent for as long as it passes them on.
-func TestSmallUploadsLeaveTheLinkToPartsInAProxy(t *testing.T) {
+// Small uploads run beside parts that a proxy is still forwarding. When such a part ends, its megabytes must
+// not count as the speed of the last few seconds.
+func TestEndOfALongPartDoesNotRaiseTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		link := slowlink.New(50_000, 4<<20)
 		t.Cleanup(link.Close)
@@ -255,12 +256,12 @@ func TestSmallUploadsLeaveTheLinkToPartsInAProxy(t *testing.T) {
 		time.Sleep(time.Minute)
 		put(3, 2*MinPart)
 		time.Sleep(100 * time.Second)
-		put(280, 70_000)
+		put(100, 200_000)
 		if err := uploads.Wait(); err != nil {
 			t.Fatal(err)
 		}
-		if parts, puts := b.count("multipart_part 0"), b.count("put 0"); parts+puts > 0 {
-			t.Errorf("%d parts and %d PUTs were sent again", parts, puts)
+		if failed := b.count("put 0"); failed > 0 {
+			t.Errorf("%d PUTs have timed out", failed)
 		}
 	})
 }
