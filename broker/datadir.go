@@ -66,9 +66,11 @@ func CheckFormat(disk vfs.FS, dir string) error {
 // its data in /var/lib/queen/raft, and a data directory has a subdirectory "raft" too. So a volume that moves
 // between the image's two mount points would otherwise look like an empty log, or like a damaged one.
 func checkLevel(disk vfs.FS, dir string) error {
+	// Only the top level is looked at, because the subdirectories may belong to another user.
 	isDataDir := func(path string) bool {
-		_, err := disk.Stat(filepath.Join(path, segmentsDir, formatFile))
-		return err == nil
+		_, formatErr := disk.Stat(filepath.Join(path, formatFile))
+		_, segmentsErr := disk.Stat(filepath.Join(path, segmentsDir))
+		return formatErr == nil && segmentsErr == nil
 	}
 	actual := filepath.Join(dir, raftDir)
 	if filepath.Base(dir) == raftDir && !isDataDir(actual) {
@@ -178,7 +180,10 @@ func listDataFiles(disk vfs.FS, dir string) ([]string, error) {
 func checkNoData(disk vfs.FS, dir string) error {
 	for _, name := range []string{raftDir, stateDir, segmentsDir, snapshotsDir} {
 		names, err := disk.List(filepath.Join(dir, name))
-		if err == nil && len(names) > 0 {
+		if errors.Is(err, fs.ErrPermission) {
+			return fmt.Errorf("data directory: %w", err)
+		}
+		if len(names) > 0 {
 			return fmt.Errorf("data directory %s contains %s but no %s: "+
 				"use an empty directory, or %s", dir, name, formatFile, formatRemedy)
 		}
@@ -318,12 +323,16 @@ type dirLock struct{ file *os.File }
 
 // lockDataDir locks the data directory, and fails at once if another process holds the lock.
 func lockDataDir(dir string) (*dirLock, error) {
-	name := filepath.Join(dir, lockFile)
-	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
-	err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+	return lockOpenFile(f, dir)
+}
+
+// lockOpenFile locks f, which is the LOCK file of dir. It closes f if it fails.
+func lockOpenFile(f *os.File, dir string) (*dirLock, error) {
+	err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	if err == nil {
 		return &dirLock{file: f}, nil
 	}
@@ -331,7 +340,7 @@ func lockDataDir(dir string) (*dirLock, error) {
 		err = fmt.Errorf("data directory %s is in use by another process: stop that process, "+
 			"or set QUEEN_RAFT_DIR to another directory", dir)
 	} else {
-		err = fmt.Errorf("lock %s: %w", name, err)
+		err = fmt.Errorf("lock %s: %w", f.Name(), err)
 	}
 	return nil, errors.Join(err, f.Close())
 }

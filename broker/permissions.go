@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,85 +16,85 @@ import (
 )
 
 // ChownDataDir gives a data directory to a user and a group, and creates the directory if it is missing. The
-// caller must be root. If the user already owns the top level, the call changes nothing and is cheap.
+// caller must be root.
 //
-// A mistyped path must not do harm. So only Queen's own files change their owner, no symbolic link is
-// followed, and the call fails if a node is running on the directory.
+// A mistyped path must not do harm, and neither must a link that the user has planted. So only an empty
+// directory or the files of a data directory change their owner, no link can lead out of the directory's
+// parent, and the call fails if a running node's files would change.
 func ChownDataDir(dir string, uid, gid int) (err error) {
-	if err := os.MkdirAll(filepath.Dir(filepath.Clean(dir)), 0o755); err != nil {
+	dir = filepath.Clean(dir)
+	if err := CheckFormat(vfs.Default, dir); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return err
 	}
 	if err := createDataDir(vfs.Default, dir); err != nil {
 		return err
 	}
-	root, err := os.OpenRoot(dir)
+	parent, err := os.OpenRoot(filepath.Dir(dir))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	root, err := parent.OpenRoot(filepath.Base(dir))
 	if err != nil {
 		return err
 	}
 	defer root.Close()
+	if _, err := root.Lstat(formatFile); err != nil {
+		if err := checkEmpty(dir); err != nil {
+			return err
+		}
+	}
 	foreign, err := foreignFiles(root, uid)
 	if err != nil || len(foreign) == 0 {
 		return err
 	}
-	lock, err := lockDataDir(dir)
+	f, err := root.OpenFile(lockFile, os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return err
+	}
+	lock, err := lockOpenFile(f, dir)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.release()) }()
 	for _, name := range append(foreign, lockFile) {
-		if name == "." {
-			err = root.Lchown(name, uid, gid)
-		} else {
-			err = chownTree(root, name, uid, gid)
-		}
-		if err != nil {
+		if err := root.Lchown(name, uid, gid); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// foreignFiles returns Queen's files at the top of a data directory that uid does not own. That includes the
-// directory itself, as ".", unless it has the sticky bit and so is meant for all users.
+// foreignFiles returns Queen's files in a data directory that uid does not own. That includes the directory
+// itself, as ".", unless it has the sticky bit and so is meant for all users.
 func foreignFiles(root *os.Root, uid int) (names []string, _ error) {
 	own := []string{
-		formatFile, lockFile, ballastFile, recoveryFile, receivingFile, damagedFile, restoreFile,
+		".", formatFile, lockFile, ballastFile, recoveryFile, receivingFile, damagedFile, restoreFile,
 		raftDir, stateDir, segmentsDir, snapshotsDir, outgoingDir,
 	}
-	entries, err := fs.ReadDir(root.FS(), ".")
-	if err != nil {
-		return nil, err
-	}
-	names = []string{"."}
-	for _, e := range entries {
-		if slices.Contains(own, strings.TrimSuffix(e.Name(), durable.TempExt)) {
-			names = append(names, e.Name())
-		}
-	}
-	return slices.DeleteFunc(names, func(name string) bool {
-		info, err := root.Lstat(name) // a running node may have removed the file
-		return err != nil || ownerOf(info) == uid || info.Mode()&fs.ModeSticky != 0
-	}), nil
-}
-
-// chownTree changes a directory after its contents, so that the next call resumes an interrupted one.
-func chownTree(root *os.Root, name string, uid, gid int) error {
-	info, err := root.Lstat(name)
-	if err != nil {
-		return err
-	}
-	if info.IsDir() {
-		entries, err := fs.ReadDir(root.FS(), name)
-		if err != nil {
-			return err
-		}
-		for _, e := range entries {
-			if err := chownTree(root, filepath.Join(name, e.Name()), uid, gid); err != nil {
-				return err
+	err := fs.WalkDir(root.FS(), ".", func(name string, e fs.DirEntry, err error) error {
+		if err == nil && path.Dir(name) == "." && !slices.Contains(own, strings.TrimSuffix(name, durable.TempExt)) {
+			if e.IsDir() {
+				return fs.SkipDir
 			}
+			return nil
 		}
-	}
-	return root.Lchown(name, uid, gid)
+		var info fs.FileInfo
+		if err == nil {
+			info, err = root.Lstat(name)
+		}
+		if errors.Is(err, fs.ErrNotExist) { // a running node has removed the file
+			return nil
+		}
+		if err == nil && ownerOf(info) != uid && info.Mode()&fs.ModeSticky == 0 {
+			names = append(names, name)
+		}
+		return err
+	})
+	return names, err
 }
 
 func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }

@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 func TestExistingDataDirIsClosedToOtherUsers(t *testing.T) {
@@ -54,16 +56,34 @@ func TestChownDataDirChangesOnlyTheFilesOfQueen(t *testing.T) {
 			}
 		}
 	}
+	expectRefusal := func(path, what string) {
+		t.Helper()
+		if ChownDataDir(path, user, user) == nil {
+			t.Errorf("%s was accepted", what)
+		}
+		expectOwner(0, dir, dir+"/segments/1", outside)
+	}
 
+	expectRefusal(dir, "a directory of another program")
+	must(t, writeFormat(vfs.Default, dir, [16]byte{1}))
+	expectRefusal(dir+"/raft", "the level below the data")
+	link := filepath.Join(t.TempDir(), "link")
+	must(t, os.Symlink(outside, link))
+	expectRefusal(link, "a link")
+	must(t, os.Symlink(outside+"/planted", filepath.Join(dir, lockFile)))
+	expectRefusal(dir, "a link in place of LOCK")
+	must(t, os.Remove(filepath.Join(dir, lockFile)))
 	lock, err := lockDataDir(dir)
 	must(t, err)
-	if ChownDataDir(dir, user, user) == nil {
-		t.Error("the directory of a running node was accepted")
-	}
-	expectOwner(0, dir, dir+"/segments/1")
+	expectRefusal(dir, "the directory of a running node")
 	must(t, lock.release())
 
 	must(t, ChownDataDir(dir, user, user))
 	expectOwner(user, dir, dir+"/segments/1", dir+"/"+lockFile)
 	expectOwner(0, dir+"/photos", outside)
+
+	// A node that ran as root has added a file.
+	must(t, os.WriteFile(dir+"/segments/1/new", nil, 0o600))
+	must(t, ChownDataDir(dir+"/", user, user))
+	expectOwner(user, dir+"/segments/1/new")
 }

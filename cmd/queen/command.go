@@ -176,7 +176,8 @@ func orEmpty[T any](list []T) []T { return append([]T{}, list...) }
 
 // openInput opens a file, or standard input if path is -. size is 0 if it is not known.
 func openInput(cmd *cobra.Command, path string) (in io.ReadCloser, size int64, err error) {
-	if path == "-" {
+	// In the container image, the pipe behind /dev/stdin belongs to root, and cannot be opened again.
+	if path == "-" || path == "/dev/stdin" {
 		return io.NopCloser(cmd.InOrStdin()), 0, nil
 	}
 	f, err := os.Open(path)

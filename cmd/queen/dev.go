@@ -51,7 +51,8 @@ func newDevCommand(environ []string) *cobra.Command {
 		if err := rejectEmptyFlags(cmd); err != nil {
 			return err
 		}
-		return runDev(cmd, dev.Options{Dir: dir, StorePort: int(storePort), Environ: environ}, demo)
+		options := dev.Options{Dir: dir, StorePort: int(storePort), Environ: withoutImageDataDir(environ)}
+		return runDev(cmd, options, demo)
 	}
 	return cmd
 }

@@ -34,7 +34,7 @@ To use your own bucket, set the variables that "queen docs deploy connect-a-buck
 them with "queen check", and run "queen serve". Without a command, queen also serves.`
 
 func main() {
-	if err := dropPrivileges(os.Environ(), os.Stderr); err != nil {
+	if err := dropPrivileges(os.Args[1:], os.Environ(), os.Stderr); err != nil {
 		fmt.Fprintln(os.Stderr, "queen:", err)
 		os.Exit(exitConfig)
 	}

@@ -1,22 +1,29 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
 
 	"queen/broker"
 	"queen/internal/config"
 	"queen/internal/privileges"
 )
 
-// imageVolume is the volume of the container image. The default data directory lies below it.
-const imageVolume = "/var/lib/queen"
+// The volume of the container image, and its default data directory.
+const (
+	imageVolume  = "/var/lib/queen"
+	imageDataDir = imageVolume + "/raft"
+)
 
 // dropPrivileges does nothing unless the process runs as root and QUEEN_RUN_AS is set, as in the container
-// image. Then it gives the data directory to that user, and continues as that user.
-func dropPrivileges(environ []string, stderr io.Writer) error {
+// image. Then it continues as that user. If the command uses the data directory, the user first gets it.
+func dropPrivileges(args, environ []string, stderr io.Writer) error {
 	setting, dir := config.RunAs(environ)
 	if setting == "" || os.Geteuid() != 0 {
 		return nil
@@ -25,26 +32,41 @@ func dropPrivileges(environ []string, stderr io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("QUEEN_RUN_AS: %w", err)
 	}
-	// Most commands do not use the directory, and it may be writable even if its owner cannot be changed.
-	if err := takeOver(dir, user); err != nil {
-		fmt.Fprintf(stderr, "queen: warning: cannot give the data directory to user %d: %v\n", user.UID, err)
+	var chownErr error
+	cmd, _, err := newRootCommand(environ).Find(args)
+	if dir != "" && err == nil && slices.Contains([]string{"queen", "serve", "dev", "check", "restore"}, cmd.Name()) {
+		chownErr = takeOver(dir, user)
 	}
 	if err := privileges.Drop(user); err != nil {
 		return fmt.Errorf("cannot continue as user %d (QUEEN_RUN_AS): %w: start the container with --user %s, "+
 			"or set QUEEN_RUN_AS to an empty value to stay root", user.UID, err, user)
 	}
+	// The directory may be writable even if its owner cannot be changed.
+	if chownErr != nil && unix.Access(dir, unix.W_OK) != nil {
+		fmt.Fprintf(stderr, "queen: warning: cannot give the data directory to user %d: %v\n", user.UID, chownErr)
+	}
 	return nil
 }
 
-func takeOver(dir string, user privileges.User) (err error) {
-	if dir != "" {
-		err = broker.ChownDataDir(dir, user.UID, user.GID)
+func takeOver(dir string, user privileges.User) error {
+	if err := broker.ChownDataDir(dir, user.UID, user.GID); err != nil || filepath.Clean(dir) != imageDataDir {
+		return err
 	}
-	// A directory of the host that is mounted here may have mode 0700, and would hide the data directory.
-	if dir == imageVolume+"/raft" {
-		if info, statErr := os.Stat(imageVolume); statErr == nil && info.Mode()&0o001 == 0 {
-			err = errors.Join(err, os.Chown(imageVolume, user.UID, user.GID))
-		}
+	// A directory of the host that is mounted as the volume may have mode 0700, and would hide the data
+	// directory. One with other files may have been mounted by mistake.
+	entries, err := os.ReadDir(imageVolume)
+	isOther := func(e fs.DirEntry) bool { return e.Name() != filepath.Base(imageDataDir) && e.Name() != "lost+found" }
+	if err != nil || slices.ContainsFunc(entries, isOther) {
+		return err
 	}
-	return err
+	return os.Chown(imageVolume, user.UID, user.GID)
+}
+
+// withoutImageDataDir removes QUEEN_RAFT_DIR if the container image has set it, and not the user.
+func withoutImageDataDir(environ []string) []string {
+	if user, _ := config.RunAs(environ); user == "" {
+		return environ
+	}
+	isDefault := func(entry string) bool { return entry == "QUEEN_RAFT_DIR="+imageDataDir }
+	return slices.DeleteFunc(slices.Clone(environ), isDefault)
 }

@@ -51,11 +51,11 @@ func Explain(err error) error {
 	failure, ok := errors.AsType[*fs.PathError](err)
 	switch {
 	case ok && errors.Is(failure, syscall.EACCES):
-		return fmt.Errorf("%w: Queen runs as user %d, so give that user access, for example with "+
-			"`chown -R %s` on the directory, or use another directory",
+		return fmt.Errorf("%w (Queen runs as user %d, who needs access to that path; "+
+			"if it is a directory for Queen's data, run `chown -R %s` on it)",
 			err, os.Geteuid(), User{UID: os.Geteuid(), GID: os.Getegid()})
 	case ok && errors.Is(failure, syscall.EROFS):
-		return fmt.Errorf("%w: mount a volume there that user %d may write to, or use another directory",
+		return fmt.Errorf("%w (mount a volume there that user %d may write to, or use another directory)",
 			err, os.Geteuid())
 	}
 	return err

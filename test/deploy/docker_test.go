@@ -131,6 +131,7 @@ func TestDockerKeepsTheLogInAMountAtEitherPath(t *testing.T) {
 				expectFailure(t, docker("run", "--rm", "-v", source+":"+other, queenImage(t)), "but the data is in")
 				// A copy that root has made belongs to root.
 				rootShell(t, "chown -R 0:0 /data", "-v", source+":/data")
+				expectFailure(t, docker("run", "--rm", "-v", source+":"+other, queenImage(t)), "but the data is in")
 				second := startQueen(t, "-v", source+":"+target)
 				expectOnce(t, output(t, second.queen("tail", "orders", "--from", "start", "--json")), "kept:1")
 			})
@@ -174,6 +175,35 @@ func TestDockerExplainsMissingPermissions(t *testing.T) {
 	queen := startQueen(t, "--user=1234", "-v", dir+":"+dataDir)
 	expectFailure(t, run("-v", dir+":"+dataDir, image), "in use by another process")
 	output(t, queen.queen("push", "orders", "{}"))
+}
+
+func TestDockerLeavesOtherFilesToTheirOwner(t *testing.T) {
+	image := queenImage(t)
+	dir := hostDir(t, "750")
+	expectOwner := func(when string) {
+		t.Helper()
+		if files := rootShell(t, "find /data ! -user 0 ! -path '/data/raft*'", "-v", dir+":/data"); files != "" {
+			t.Errorf("%s, these files have another owner: %s", when, files)
+		}
+	}
+	output(t, docker("run", "--rm", "-v", dir+":"+dataDir, image, "version"))
+	expectOwner("after a command that needs no data")
+	rootShell(t, "mkdir /data/state && touch /data/state/file", "-v", dir+":/data")
+	for _, target := range []string{dataDir, volumeDir} {
+		expectFailure(t, docker("run", "--rm", "-v", dir+":"+target, image), "user 65532")
+		expectOwner("after a mount by mistake at " + target)
+	}
+}
+
+func TestDockerRunsDevAndReadsStandardInput(t *testing.T) {
+	queen := startContainer(t, queenImage(t), "dev")
+	waitOutput(t, "healthy", func() *exec.Cmd { return queen.queen("health") })
+	push := docker("exec", "--interactive", string(queen), "queen", "push", "orders", "/dev/stdin")
+	output(t, withInput(push, `{"total": 42}`))
+	output(t, queen.queen("sink", "flush"))
+	if lake := output(t, queen.queen("lake", "cat", "queen-dev/lake")); !strings.Contains(lake, "total") {
+		t.Errorf("the lake has %q", lake)
+	}
 }
 
 func TestDockerImageNamesItsCommit(t *testing.T) {
