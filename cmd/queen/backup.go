@@ -142,7 +142,7 @@ func newRestoreCommand() *cobra.Command {
 // openBackup is like openInput, but opens the newest backup if path is a directory.
 func openBackup(cmd *cobra.Command, path string) (io.ReadCloser, int64, error) {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
-		if path, err = backupdir.Newest(path); err != nil {
+		if path, err = backupdir.Newest(path, time.Now()); err != nil {
 			return nil, 0, err
 		}
 		fmt.Fprintln(cmd.ErrOrStderr(), "restoring", path)

@@ -129,4 +129,8 @@ func TestBackupKeepsTheNewestFilesOfADirectory(t *testing.T) {
 	}
 	sh.expect(exitOK, "restore "+dir+" --dir "+t.TempDir(), got[1], "ok: restore")
 	sh.expect(exitFailed, "restore "+t.TempDir()+" --dir "+t.TempDir(), "has no backup")
+	if err := os.Rename(filepath.Join(dir, newer), filepath.Join(dir, "queen-29990101T000000Z.backup")); err != nil {
+		t.Fatal(err)
+	}
+	sh.expect(exitFailed, "restore "+dir+" --dir "+t.TempDir(), "dated in the future")
 }

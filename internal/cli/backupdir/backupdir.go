@@ -48,8 +48,9 @@ func Prune(path string, keep int) ([]string, error) {
 	return append(older, name), nil
 }
 
-// Newest returns the path of the newest backup in dir. It fails if there is none.
-func Newest(dir string) (string, error) {
+// Newest returns the path of the newest backup in dir. It fails if there is none, or if a wrong clock has
+// dated a backup more than an hour after now.
+func Newest(dir string, now time.Time) (string, error) {
 	names, err := list(dir)
 	if err != nil {
 		return "", err
@@ -57,7 +58,11 @@ func Newest(dir string) (string, error) {
 	if len(names) == 0 {
 		return "", fmt.Errorf(`the directory %s has no backup of "queen backup --keep": name a file`, dir)
 	}
-	return filepath.Join(dir, names[len(names)-1]), nil
+	newest := names[len(names)-1]
+	if newest > now.Add(time.Hour).UTC().Format(layout) {
+		return "", fmt.Errorf("the backup %s is dated in the future, so the newest one is unknown: name a file", newest)
+	}
+	return filepath.Join(dir, newest), nil
 }
 
 // list returns the names of the backups in dir, oldest first.
