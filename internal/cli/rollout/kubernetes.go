@@ -78,7 +78,8 @@ type pod struct {
 type condition struct{ Type, Status string }
 
 type containerStatus struct {
-	State struct{ Running *struct{} }
+	State        struct{ Running *struct{} }
+	RestartCount int
 }
 
 // exists is false for a pod that is being deleted.
@@ -93,6 +94,10 @@ func (p pod) ready() bool {
 func (p pod) running() bool {
 	isRunning := func(c containerStatus) bool { return c.State.Running != nil }
 	return slices.ContainsFunc(p.Status.ContainerStatuses, isRunning)
+}
+
+func (p pod) restarted() bool {
+	return slices.ContainsFunc(p.Status.ContainerStatuses, func(c containerStatus) bool { return c.RestartCount > 0 })
 }
 
 func (a *API) statefulSet(ctx context.Context, name string) (set statefulSet, err error) {

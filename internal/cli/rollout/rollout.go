@@ -89,10 +89,19 @@ func decide(set statefulSet, pods []pod) decision {
 	if set.Status.ObservedGeneration < set.Metadata.Generation {
 		return decision{reason: "waiting for Kubernetes to process the new revision"}
 	}
-	var down []string
+	var down, failing, stuck []string
 	for _, p := range pods {
-		if !p.ready() {
-			down = append(down, p.Metadata.Name)
+		name := p.Metadata.Name
+		if p.ready() {
+			continue
+		}
+		down = append(down, name)
+		switch {
+		case !p.exists():
+		case p.revision() != set.Status.UpdateRevision:
+			stuck = append(stuck, name)
+		case !p.running() || p.restarted():
+			failing = append(failing, name)
 		}
 	}
 	// A pod is available once it has been ready for minReadySeconds.
@@ -101,10 +110,11 @@ func decide(set statefulSet, pods []pod) decision {
 		if !p.exists() || p.revision() == set.Status.UpdateRevision {
 			continue
 		}
-		// The new revision may be what repairs a pod, so a pod that is not ready need not wait. But such a
-		// pod still votes while it runs. If another pod is down too, the ready pods may depend on that vote.
-		mayBeNeeded := p.running() && len(down) > 1 && len(down) < len(pods)
-		if settled || (!p.ready() && !mayBeNeeded) {
+		// The new revision may be what repairs a pod that is not ready. But a running pod still votes, so it
+		// must be the only pod that is down. And a crashed pod may come back with its old revision, so it
+		// keeps that revision while another pod fails with the new one.
+		mayRepair := !p.ready() && (len(down) == 1 || (!p.running() && len(failing) == 0))
+		if settled || mayRepair {
 			return decision{evict: &p, reason: fmt.Sprintf("replacing %s with revision %s",
 				p.Metadata.Name, set.Status.UpdateRevision)}
 		}
@@ -115,5 +125,9 @@ func decide(set statefulSet, pods []pod) decision {
 	case len(down) == 0:
 		return decision{reason: "waiting until all pods have been ready for minReadySeconds"}
 	}
-	return decision{reason: "waiting for pods to become ready: " + strings.Join(down, ", ")}
+	reason := "waiting for pods to become ready: " + strings.Join(down, ", ")
+	if len(stuck) > 0 && len(failing) == 0 {
+		reason += "; if only the new revision can repair them, run kubectl delete pod " + strings.Join(stuck, " ")
+	}
+	return decision{reason: reason}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // podsOf makes a pod for each word. A word is the revision, old or new, and then the state: ready, unready
-// (running), crashed, stopping (still ready) or missing.
+// (running), restarted (running, but unready), crashed, stopping (still ready) or missing.
 func podsOf(words string) (pods []pod) {
 	for i, word := range strings.Fields(words) {
 		revision, state, _ := strings.Cut(word, "/")
@@ -23,6 +23,9 @@ func podsOf(words string) (pods []pod) {
 		}
 		if state == "ready" || state == "stopping" {
 			p.Status.Conditions = []condition{{Type: "Ready", Status: "True"}}
+		}
+		if state == "restarted" {
+			p.Status.ContainerStatuses[0].RestartCount = 1
 		}
 		if state == "stopping" {
 			p.Metadata.DeletionTimestamp = "2026-10-02T10:00:00Z"
@@ -54,10 +57,15 @@ func TestAWorkingPodIsStoppedOnlyWhileAllOthersAreReady(t *testing.T) {
 		// An upgrade may repair a pod.
 		{pods: "old/crashed old/ready old/ready", available: 2, want: "queen-0"},
 		{pods: "old/unready old/ready old/ready", available: 2, want: "queen-0"},
-		{pods: "old/unready old/unready new/unready", want: "queen-1"},
+		{pods: "old/crashed old/crashed new/unready", want: "queen-1"},
 		{pods: "old/crashed old/unready old/ready", available: 1, want: "queen-0"},
 		// queen-2 is ready only because queen-1 still votes.
 		{pods: "new/crashed old/unready old/ready", available: 1, want: "wait"},
+		// A pod stalls or restarts while the new revision does not work.
+		{pods: "old/unready old/unready new/crashed", want: "wait"},
+		{pods: "old/unready old/unready new/unready", want: "wait"},
+		{pods: "old/ready old/crashed new/crashed", want: "wait"},
+		{pods: "old/ready old/crashed new/restarted", want: "wait"},
 	} {
 		pods := podsOf(c.pods)
 		var set statefulSet
