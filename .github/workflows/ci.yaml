@@ -19,6 +19,7 @@ jobs:
       options: --init --cap-add SYS_PTRACE --shm-size 1g
     env:
       GOTOOLCHAIN: auto
+      GOCACHE: /go/cache
     steps:
       - uses: actions/checkout@v4
         with:
@@ -29,6 +30,6 @@ jobs:
         with:
           path: |
             /go/pkg/mod
-            /root/.cache/go-build
+            /go/cache
           key: go-${{ hashFiles('go.sum', 'test/go.sum', 'Makefile') }}
       - run: .ci/run

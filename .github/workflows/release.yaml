@@ -51,8 +51,7 @@ jobs:
 
       - name: Publish the image
         run: |
-          docker buildx create --use
-          flags="--push --platform linux/amd64,linux/arm64"
+          flags="--builder $(docker buildx create) --push --platform linux/amd64,linux/arm64"
           flags+=" --label org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
           # A version such as 0.2.0-rc.1 is not the latest.
           [[ $RELEASE == *-* ]] || flags+=" --tag $REPOSITORY:latest"
