@@ -7,7 +7,7 @@ replicas: 3
 image:
   # Required, unless this chart comes from a release.
   repository: ""
-  # The default is the chart's appVersion.
+  # The default is the chart's appVersion. To pin a digest, use TAG@sha256:DIGEST.
   tag: ""
   pullPolicy: IfNotPresent
   # The names of Secrets.

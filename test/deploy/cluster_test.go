@@ -172,7 +172,8 @@ func (r release) helm(command string, flags ...string) *exec.Cmd {
 
 func (r release) uninstall(t *testing.T) {
 	t.Helper()
-	output(t, exec.Command(tool("helm"), "uninstall", r.name, "--namespace", r.namespace.name, "--wait"))
+	output(t, exec.Command(tool("helm"), "uninstall", r.name, "--namespace", r.namespace.name, "--wait",
+		"--cascade=foreground"))
 }
 
 func (r release) pod(ordinal int) string { return fmt.Sprintf("pod/%s-%d", r.name, ordinal) }

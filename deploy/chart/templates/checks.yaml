@@ -29,8 +29,15 @@
 {{- fail "backup.existingClaim is not set: name the PersistentVolumeClaim that holds the backups" }}
 {{- end }}
 
+{{- if hasKey .Values.podLabels "queen/serving" }}
+{{- fail "podLabels.queen/serving is set by the chart: remove it" }}
+{{- end }}
+{{- if lt (include "queen.heapLimit" . | trimSuffix "MiB" | int) 400 }}
+{{- fail "resources.limits.memory is too small for a node: use at least 512Mi, and see `queen docs kubernetes sizes`" }}
+{{- end }}
+
 {{- $owned := include "queen.derivedSettings" . | fromYaml | keys }}
-{{- $owned = concat $owned (list "PORT" "QUEEN_BIND_ADDR" "QUEEN_KAFKA_PORT" "QUEEN_PROXY_PORT" "QUEEN_TLS_CERT") }}
+{{- $owned = concat $owned (list "POD_NAME" "PORT" "QUEEN_BIND_ADDR" "QUEEN_KAFKA_PORT" "QUEEN_PROXY_PORT" "QUEEN_TLS_CERT") }}
 {{- $owned = concat $owned (list "QUEEN_RAFT_DIR" "QUEEN_RAFT_PEERS" "QUEEN_RAFT_LISTEN" "QUEEN_S3_BUCKET") }}
 {{- range $setting := keys .Values.settings }}
 {{- if has $setting $owned }}
@@ -56,7 +63,7 @@
 {{- end }}
 {{- $restore := lookup "batch/v1" "Job" .Release.Namespace (print $name "-restore") }}
 {{- if and $restore (not $restoring) (not (dig "status" "succeeded" 0 $restore)) }}
-{{- fail (printf "the restore has not succeeded, so the cluster would start empty: see `%s logs job/%s-restore`" $kubectl $name) }}
+{{- fail (printf "the restore has not succeeded, so the cluster might start empty: see `%s logs job/%s-restore`. If `helm rollback` has started that job again, the volumes are intact: delete the job, and upgrade again" $kubectl $name) }}
 {{- end }}
 
 {{- /* A node that has been removed from the cluster is not ready. */}}
