@@ -47,7 +47,8 @@ func newHealthCommand(environ []string) *cobra.Command {
 		Example:    "  queen health\n  queen health --broker 10.0.0.1:6632",
 		Args:       cobra.NoArgs,
 	}
-	cmd.Flags().StringVar(&address, "broker", "", "`address` of the node, as HOST:PORT or a URL (default: QUEEN_BROKER)")
+	cmd.Flags().StringVar(&address, "broker", "",
+		"`address` of the node, as HOST:PORT or a URL (default: QUEEN_BROKER)")
 	cmd.Flags().StringVar(&caFile, "ca-file", "", "PEM `file` of the CA of an https broker (default: QUEEN_CA_FILE)")
 	cmd.Flags().BoolVar(&live, "live", false, "only check that the process responds (/livez instead of /health)")
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, _ []string) (err error) {
