@@ -93,8 +93,8 @@ func newNamespace(t *testing.T) namespace {
 	n.createSecret(t, "keys", "raft-token="+key, "jwt-secret="+key, "encryption-key="+key)
 	n.createSecret(t, "bucket", "access-key="+harness.AccessKey, "secret-key="+harness.SecretKey)
 	n.apply(t, supportObjects)
-	n.startShell(t, "s3", fmt.Sprintf("mkdir -p /data/lake && exec versitygw --quiet --access %s --secret %s posix /data",
-		harness.AccessKey, harness.SecretKey))
+	const server = "mkdir -p /data/lake && exec versitygw --quiet --access %s --secret %s posix /data"
+	n.startShell(t, "s3", fmt.Sprintf(server, harness.AccessKey, harness.SecretKey))
 	return n
 }
 

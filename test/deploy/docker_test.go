@@ -141,7 +141,8 @@ func TestDockerKeepsTheLogInAMountAtEitherPath(t *testing.T) {
 
 func TestDockerRunsNoCommandAsRoot(t *testing.T) {
 	queen := startQueen(t, "--group-add=4000")
-	status := strings.Join(strings.Fields(rootShell(t, "cat /proc/1/task/*/status", "--pid=container:"+string(queen))), " ")
+	status := rootShell(t, "cat /proc/1/task/*/status", "--pid=container:"+string(queen))
+	status = strings.Join(strings.Fields(status), " ")
 	threads := strings.Count(status, "Name:")
 	for _, want := range []string{
 		"Uid: 65532 65532 65532 65532", "Gid: 65532 65532 65532 65532", "Groups: 4000 N", "CapPrm: 0000000000000000",
