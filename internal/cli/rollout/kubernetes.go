@@ -70,16 +70,19 @@ type pod struct {
 		Labels                       map[string]string
 	}
 	Status struct {
+		StartTime         time.Time
 		Conditions        []condition
 		ContainerStatuses []containerStatus
 	}
 }
 
-type condition struct{ Type, Status string }
+type condition struct {
+	Type, Status       string
+	LastTransitionTime time.Time
+}
 
 type containerStatus struct {
-	State        struct{ Running *struct{} }
-	RestartCount int
+	State struct{ Running *struct{} }
 }
 
 // exists is false for a pod that is being deleted.
@@ -87,17 +90,26 @@ func (p pod) exists() bool { return p.Metadata.UID != "" && p.Metadata.DeletionT
 
 func (p pod) revision() string { return p.Metadata.Labels["controller-revision-hash"] }
 
-func (p pod) ready() bool {
-	return p.exists() && slices.Contains(p.Status.Conditions, condition{Type: "Ready", Status: "True"})
+func (p pod) readiness() condition {
+	for _, c := range p.Status.Conditions {
+		if c.Type == "Ready" {
+			return c
+		}
+	}
+	return condition{}
+}
+
+func (p pod) ready() bool { return p.exists() && p.readiness().Status == "True" }
+
+// wasReady reports whether the pod's readiness has ever changed. The kubelet first reports a pod as not
+// ready when it sets StartTime, and both times are in whole seconds.
+func (p pod) wasReady() bool {
+	return p.readiness().LastTransitionTime.After(p.Status.StartTime.Add(2 * time.Second))
 }
 
 func (p pod) running() bool {
 	isRunning := func(c containerStatus) bool { return c.State.Running != nil }
 	return slices.ContainsFunc(p.Status.ContainerStatuses, isRunning)
-}
-
-func (p pod) restarted() bool {
-	return slices.ContainsFunc(p.Status.ContainerStatuses, func(c containerStatus) bool { return c.RestartCount > 0 })
 }
 
 func (a *API) statefulSet(ctx context.Context, name string) (set statefulSet, err error) {

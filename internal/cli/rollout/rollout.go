@@ -89,19 +89,14 @@ func decide(set statefulSet, pods []pod) decision {
 	if set.Status.ObservedGeneration < set.Metadata.Generation {
 		return decision{reason: "waiting for Kubernetes to process the new revision"}
 	}
-	var down, failing, stuck []string
+	var down, outdated []string
 	for _, p := range pods {
-		name := p.Metadata.Name
 		if p.ready() {
 			continue
 		}
-		down = append(down, name)
-		switch {
-		case !p.exists():
-		case p.revision() != set.Status.UpdateRevision:
-			stuck = append(stuck, name)
-		case !p.running() || p.restarted():
-			failing = append(failing, name)
+		down = append(down, p.Metadata.Name)
+		if p.exists() && p.revision() != set.Status.UpdateRevision {
+			outdated = append(outdated, p.Metadata.Name)
 		}
 	}
 	// A pod is available once it has been ready for minReadySeconds.
@@ -110,10 +105,10 @@ func decide(set statefulSet, pods []pod) decision {
 		if !p.exists() || p.revision() == set.Status.UpdateRevision {
 			continue
 		}
-		// The new revision may be what repairs a pod that is not ready. But a running pod still votes, so it
-		// must be the only pod that is down. And a crashed pod may come back with its old revision, so it
-		// keeps that revision while another pod fails with the new one.
-		mayRepair := !p.ready() && (len(down) == 1 || (!p.running() && len(failing) == 0))
+		// The new revision may be what repairs a pod that is not ready. But if several pods are down, the new
+		// revision may also be the cause. A pod then keeps its revision if it runs, and so votes, or if it
+		// has worked with that revision before.
+		mayRepair := !p.ready() && (len(down) == 1 || (!p.running() && !p.wasReady()))
 		if settled || mayRepair {
 			return decision{evict: &p, reason: fmt.Sprintf("replacing %s with revision %s",
 				p.Metadata.Name, set.Status.UpdateRevision)}
@@ -126,8 +121,9 @@ func decide(set statefulSet, pods []pod) decision {
 		return decision{reason: "waiting until all pods have been ready for minReadySeconds"}
 	}
 	reason := "waiting for pods to become ready: " + strings.Join(down, ", ")
-	if len(stuck) > 0 && len(failing) == 0 {
-		reason += "; if only the new revision can repair them, run kubectl delete pod " + strings.Join(stuck, " ")
+	if len(outdated) > 0 {
+		reason += "; outdated, and kept in case the new revision does not work: " + strings.Join(outdated, ", ") +
+			"; if you are sure that it works, delete those pods"
 	}
 	return decision{reason: reason}
 }

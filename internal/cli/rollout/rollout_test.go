@@ -4,10 +4,11 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 )
 
 // podsOf makes a pod for each word. A word is the revision, old or new, and then the state: ready, unready
-// (running), restarted (running, but unready), crashed, stopping (still ready) or missing.
+// (running), crashed (since its creation), killed (after it was ready), stopping (still ready) or missing.
 func podsOf(words string) (pods []pod) {
 	for i, word := range strings.Fields(words) {
 		revision, state, _ := strings.Cut(word, "/")
@@ -18,14 +19,15 @@ func podsOf(words string) (pods []pod) {
 			p.Metadata.Labels = map[string]string{"controller-revision-hash": revision}
 			p.Status.ContainerStatuses = make([]containerStatus, 1)
 		}
-		if state != "missing" && state != "crashed" {
+		if state != "missing" && state != "crashed" && state != "killed" {
 			p.Status.ContainerStatuses[0].State.Running = &struct{}{}
 		}
 		if state == "ready" || state == "stopping" {
 			p.Status.Conditions = []condition{{Type: "Ready", Status: "True"}}
 		}
-		if state == "restarted" {
-			p.Status.ContainerStatuses[0].RestartCount = 1
+		if state == "killed" {
+			later := p.Status.StartTime.Add(time.Hour)
+			p.Status.Conditions = []condition{{Type: "Ready", Status: "False", LastTransitionTime: later}}
 		}
 		if state == "stopping" {
 			p.Metadata.DeletionTimestamp = "2026-10-02T10:00:00Z"
@@ -64,8 +66,10 @@ func TestAWorkingPodIsStoppedOnlyWhileAllOthersAreReady(t *testing.T) {
 		// A pod stalls or restarts while the new revision does not work.
 		{pods: "old/unready old/unready new/crashed", want: "wait"},
 		{pods: "old/unready old/unready new/unready", want: "wait"},
-		{pods: "old/ready old/crashed new/crashed", want: "wait"},
-		{pods: "old/ready old/crashed new/restarted", want: "wait"},
+		{pods: "old/unready old/killed new/crashed", want: "wait"},
+		{pods: "old/unready old/killed new/unready", want: "wait"},
+		// The user has gone back to the revision of queen-0.
+		{pods: "new/killed old/crashed old/crashed", want: "queen-2"},
 	} {
 		pods := podsOf(c.pods)
 		var set statefulSet
