@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -37,12 +38,15 @@ func ChownDataDir(dir string, uid, gid int) (err error) {
 		return err
 	}
 	defer parent.Close()
+	if target, err := parent.Readlink(filepath.Base(dir)); err == nil {
+		return fmt.Errorf("%s is a symbolic link to %s", dir, target)
+	}
 	root, err := parent.OpenRoot(filepath.Base(dir))
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	if _, err := root.Lstat(formatFile); err != nil {
+	if info, err := root.Lstat(formatFile); err != nil || !info.Mode().IsRegular() {
 		if err := checkEmpty(dir); err != nil {
 			return err
 		}

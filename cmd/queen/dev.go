@@ -36,6 +36,7 @@ func newDevCommand(environ []string) *cobra.Command {
 		storePort uint16
 		demo      bool
 	)
+	environ, defaultDir := devDefaults(environ)
 	cmd := &cobra.Command{
 		Use:        "dev",
 		SuggestFor: []string{"demo", "local", "try"},
@@ -44,14 +45,14 @@ func newDevCommand(environ []string) *cobra.Command {
 		Example:    devExamples,
 		Args:       cobra.NoArgs,
 	}
-	cmd.Flags().StringVar(&dir, "dir", dev.DefaultDir, "`directory` for the log and the lake")
+	cmd.Flags().StringVar(&dir, "dir", defaultDir, "`directory` for the log and the lake")
 	cmd.Flags().Uint16Var(&storePort, "s3-port", dev.DefaultStorePort, "`port` of the S3 store; 0 picks a free one")
 	cmd.Flags().BoolVar(&demo, "demo", false, "also push and consume the records of a small shop, for an hour")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := rejectEmptyFlags(cmd); err != nil {
 			return err
 		}
-		options := dev.Options{Dir: dir, StorePort: int(storePort), Environ: withoutImageDataDir(environ)}
+		options := dev.Options{Dir: dir, StorePort: int(storePort), Environ: environ}
 		return runDev(cmd, options, demo)
 	}
 	return cmd

@@ -7,10 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"queen/broker"
+	"queen/internal/cli/dev"
 	"queen/internal/config"
 	"queen/internal/privileges"
 )
@@ -62,11 +64,14 @@ func takeOver(dir string, user privileges.User) error {
 	return os.Chown(imageVolume, user.UID, user.GID)
 }
 
-// withoutImageDataDir removes QUEEN_RAFT_DIR if the container image has set it, and not the user.
-func withoutImageDataDir(environ []string) []string {
-	if user, _ := config.RunAs(environ); user == "" {
-		return environ
+// devDefaults returns the environment and the default directory of "queen dev". That command refuses a
+// QUEEN_RAFT_DIR of the user. If the container image has set the variable, the command works below that
+// directory instead, so that a mount at either of the image's paths keeps its data.
+func devDefaults(environ []string) (_ []string, dir string) {
+	isRunAs := func(entry string) bool { return strings.HasPrefix(entry, "QUEEN_RUN_AS=") }
+	i := slices.Index(environ, "QUEEN_RAFT_DIR="+imageDataDir)
+	if i < 0 || !slices.ContainsFunc(environ, isRunAs) {
+		return environ, dev.DefaultDir
 	}
-	isDefault := func(entry string) bool { return entry == "QUEEN_RAFT_DIR="+imageDataDir }
-	return slices.DeleteFunc(slices.Clone(environ), isDefault)
+	return slices.Concat(environ[:i], environ[i+1:]), filepath.Join(imageDataDir, dev.DefaultDir)
 }

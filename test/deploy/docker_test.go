@@ -202,7 +202,7 @@ func TestDockerRunsDevAndReadsStandardInput(t *testing.T) {
 	push := docker("exec", "--interactive", string(queen), "queen", "push", "orders", "/dev/stdin")
 	output(t, withInput(push, `{"total": 42}`))
 	output(t, queen.queen("sink", "flush"))
-	if lake := output(t, queen.queen("lake", "cat", "queen-dev/lake")); !strings.Contains(lake, "total") {
+	if lake := output(t, queen.queen("lake", "cat", dataDir+"/queen-dev/lake")); !strings.Contains(lake, "total") {
 		t.Errorf("the lake has %q", lake)
 	}
 }
