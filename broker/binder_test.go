@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -159,7 +160,7 @@ func TestAnotherEndpointIsTheSameLakeIfItServesTheNewestManifest(t *testing.T) {
 	f.mustBind("node-1", "s http://b queen")
 	f.mustMismatch("node-1", "s http://a queen", "does not serve the newest manifest", "at http://b")
 	f.mustMismatch("node-2", "s http://a queen")
-	_, err := f.b.MoveSink(t.Context(), sinkapi.MoveRequest{Sink: "s", Mode: sinkapi.MoveContinue})
+	_, err := f.b.MoveSink(t.Context(), sinkadmin.MoveRequest{Sink: "s", Mode: sinkadmin.MoveContinue})
 	requireText(t, err, "use a new prefix")
 }
 
@@ -199,7 +200,7 @@ func TestRemirrorStartsAtTheOldestRecordOnceTheSettingsSayEarliest(t *testing.T)
 	spec := specOf("s http://a queen")
 	for _, spec.Start = range []string{"latest", "earliest"} {
 		must(t, f.b.RegisterSink(t.Context(), f.tenant, spec))
-		resp, err := f.b.Remirror(t.Context(), f.tenant, sinkapi.RemirrorRequest{Queue: "q", DryRun: true})
+		resp, err := f.b.Remirror(t.Context(), f.tenant, sinkadmin.RemirrorRequest{Queue: "q", DryRun: true})
 		if want := map[string]int64{"latest": 2, "earliest": 7}[spec.Start]; err != nil || resp.Again != want {
 			t.Errorf("with %s: %+v, %v, want %d records again", spec.Start, resp, err, want)
 		}
@@ -220,7 +221,7 @@ func TestRemirrorLeavesNoGapAfterTheOpenWindowOfAnotherSink(t *testing.T) {
 	f.retainAfter(2 * time.Second)
 	f.push(4)
 	f.commitWindow(binding, 4)
-	resp, err := f.b.Remirror(t.Context(), f.tenant, sinkapi.RemirrorRequest{Queue: "q"})
+	resp, err := f.b.Remirror(t.Context(), f.tenant, sinkadmin.RemirrorRequest{Queue: "q"})
 	if err != nil || resp.Again != 4 || resp.OnlyInLake != 3 {
 		t.Errorf("got %+v, %v, want 4 records again and 3 only in the lake", resp, err)
 	}
@@ -324,9 +325,9 @@ func TestTenantsSinkContinuesInItsNewLake(t *testing.T) {
 }
 
 func TestMove(t *testing.T) {
-	for mode, want := range map[sinkapi.MoveMode]sinkapi.QueueContents{
-		sinkapi.MoveContinue: {Queue: "q", OnlyInLake: 5},
-		sinkapi.MoveAgain:    {Queue: "q", OnlyInLake: 2, Again: 3},
+	for mode, want := range map[sinkadmin.MoveMode]sinkadmin.QueueContents{
+		sinkadmin.MoveContinue: {Queue: "q", OnlyInLake: 5},
+		sinkadmin.MoveAgain:    {Queue: "q", OnlyInLake: 2, Again: 3},
 	} {
 		t.Run(string(mode), func(t *testing.T) {
 			f := newBindingFixture(t)
@@ -339,12 +340,12 @@ func TestMove(t *testing.T) {
 			f.commitWindow(old, 3)
 			before := f.pointer("s")
 
-			req := sinkapi.MoveRequest{Sink: "s", Mode: mode, DryRun: true}
+			req := sinkadmin.MoveRequest{Sink: "s", Mode: mode, DryRun: true}
 			f.mustMismatch("node-1", "s http://a new")
 			_, err := f.b.MoveSink(t.Context(), req)
 			requireText(t, err, "node-2 has")
 			f.mustMismatch("node-2", "s http://a new")
-			_, err = f.b.MoveSink(t.Context(), sinkapi.MoveRequest{Sink: "s", Mode: mode, To: "s3://lake/expected"})
+			_, err = f.b.MoveSink(t.Context(), sinkadmin.MoveRequest{Sink: "s", Mode: mode, To: "s3://lake/expected"})
 			requireText(t, err, "not s3://lake/expected")
 			for _, req.DryRun = range []bool{true, false} {
 				f.mustMismatch("node-1", "s http://a new")
@@ -373,7 +374,7 @@ func TestMoveAgainLetsADeletedQueueFinishItsOpenWindow(t *testing.T) {
 	f.open(old, 2)
 	f.delete()
 	f.mustMismatch("node-1", "s http://a new")
-	_, err := f.b.MoveSink(t.Context(), sinkapi.MoveRequest{Sink: "s", Mode: sinkapi.MoveAgain})
+	_, err := f.b.MoveSink(t.Context(), sinkadmin.MoveRequest{Sink: "s", Mode: sinkadmin.MoveAgain})
 	must(t, err)
 	kept, _ := f.b.Queues(f.tenant, "s").Find("q")
 	listing, err := f.b.Log(f.tenant).Listing(t.Context(), kept.ID, "s", 2)
@@ -386,8 +387,8 @@ func TestRemirror(t *testing.T) {
 	f := newBindingFixture(t)
 	f.push(1) // before the start position
 	binding := f.mustBind("node-1", "s http://a queen")
-	remirror := func(dryRun bool) (sinkapi.RemirrorResponse, error) {
-		return f.b.Remirror(t.Context(), f.tenant, sinkapi.RemirrorRequest{Queue: "q", DryRun: dryRun})
+	remirror := func(dryRun bool) (sinkadmin.RemirrorResponse, error) {
+		return f.b.Remirror(t.Context(), f.tenant, sinkadmin.RemirrorRequest{Queue: "q", DryRun: dryRun})
 	}
 	_, err := remirror(false)
 	requireText(t, err, "has committed no window")

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"queen/broker/command"
+	"queen/internal/sinkadmin"
 	"queen/stages/sinkapi"
 )
 
@@ -11,16 +12,16 @@ import (
 // recovery (state.Recovery). For a copy, Confirm returns once the inherited sinks are removed; the leader
 // finishes that work even if ctx ends first. The same answer may be repeated. Any other request to a
 // cluster that is not unconfirmed fails with a sinkapi.Refusal, and changes nothing.
-func (b *Broker) Confirm(ctx context.Context, answer sinkapi.Answer) (resp sinkapi.ConfirmResponse, _ error) {
-	if answer != sinkapi.AnswerOriginalStopped && answer != sinkapi.AnswerCopy {
+func (b *Broker) Confirm(ctx context.Context, answer sinkadmin.Answer) (resp sinkadmin.ConfirmResponse, _ error) {
+	if answer != sinkadmin.AnswerOriginalStopped && answer != sinkadmin.AnswerCopy {
 		return resp, sinkapi.Refusef("answer %.64q is neither %q nor %q",
-			answer, sinkapi.AnswerOriginalStopped, sinkapi.AnswerCopy)
+			answer, sinkadmin.AnswerOriginalStopped, sinkadmin.AnswerCopy)
 	}
-	result, err := b.Propose(ctx, command.KindConfirm, command.Confirm{Copy: answer == sinkapi.AnswerCopy}.Append(nil))
+	result, err := b.Propose(ctx, command.KindConfirm, command.Confirm{Copy: answer == sinkadmin.AnswerCopy}.Append(nil))
 	if err := refusalOf(result, err); err != nil {
 		return resp, err
 	}
-	resp, _ = result.(sinkapi.ConfirmResponse)
+	resp, _ = result.(sinkadmin.ConfirmResponse)
 	for {
 		changed := b.state.Changed()
 		if b.state.Recovery().Removal == nil {

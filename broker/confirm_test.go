@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"queen/broker/raftnode"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -41,7 +42,7 @@ func TestRecoveredClusterIsUnconfirmedOnEveryNodeUntilItIsAnswered(t *testing.T)
 			}
 		}
 
-		_, err := c.nodes[4].Confirm(t.Context(), sinkapi.AnswerCopy)
+		_, err := c.nodes[4].Confirm(t.Context(), sinkadmin.AnswerCopy)
 		must(t, err)
 		for _, id := range []int{4, 1} {
 			requireText(t, bind(id, specOf("other elsewhere queen")), "s3://lake/queen belongs to the original")

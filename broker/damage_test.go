@@ -26,9 +26,9 @@ import (
 	"queen/broker/snapshot"
 	"queen/broker/state"
 	"queen/internal/durable"
+	"queen/internal/sinkadmin"
 	"queen/internal/testutil/crashwal"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 const (
@@ -528,7 +528,7 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 			}
 			c.waitReady(1, 2, 3)
 			leader := c.nodes[c.leader()] // is ahead of the nodes that it asks
-			req := sinkapi.GiveUpRequest{Queue: "orders", Force: true}
+			req := sinkadmin.GiveUpRequest{Queue: "orders", Force: true}
 			resp, err := leader.GiveUp(t.Context(), record.DefaultTenant, req)
 			if err != nil || resp.Records != 4 {
 				t.Fatalf("gave up %+v, %v", resp, err)
@@ -594,7 +594,7 @@ func TestGiveUpIsRefusedIfTheRecordsCannotBeListed(t *testing.T) {
 	path, index := b.segments.Paths(id)
 	must(t, errors.Join(os.Truncate(path, firstEnd), os.Remove(index)))
 	b.checkSegment(t.Context(), id)
-	_, err := b.GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "orders"})
+	_, err := b.GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "orders"})
 	if !errors.Is(err, errUnlisted) {
 		t.Errorf("the give-up has ended with %v", err)
 	}
@@ -654,7 +654,7 @@ func TestGiveUpIsRefusedWhileAnyNodeCanBeRebuilt(t *testing.T) {
 		}
 		_ = c.readAll(1)
 		time.Sleep(20 * time.Second)
-		req := sinkapi.GiveUpRequest{Queue: "orders"}
+		req := sinkadmin.GiveUpRequest{Queue: "orders"}
 		expectRefusal := func(node string) {
 			t.Helper()
 			_, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, req)
@@ -684,7 +684,7 @@ func TestGiveUpOfOldRecordsIsRefusedWhileNewOnesCanBeRebuilt(t *testing.T) {
 		mustPush(t, f.b, newer, "p", 100, 1)
 		f.damage(testMessage(1, 10).Payload)
 		f.damage(testMessage(100, 10).Payload)
-		_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "q"})
+		_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "q"})
 		if !errors.Is(err, errRebuild) {
 			t.Errorf("with newer damage in the queue %s, the give-up has ended with %v", newer, err)
 		}
@@ -700,7 +700,7 @@ func TestGiveUpWaitsForTheRepairOfAnotherQueue(t *testing.T) {
 		c.flipBit(2, segmentFile(1), inBody)
 		_ = c.readAll(1)
 		time.Sleep(20 * time.Second)
-		_, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "other"})
+		_, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "other"})
 		if !strings.Contains(fmt.Sprint(err), "waiting for a copy from node 3") {
 			t.Errorf("the give-up has ended with %v", err)
 		}

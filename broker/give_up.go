@@ -7,6 +7,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/retention"
 	"queen/broker/state"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -15,13 +16,13 @@ import (
 // includes a deleted queue of the same name, which is kept for a sink's open window. If the request
 // cannot be carried out, the error is a sinkapi.Refusal. The request can be repeated after any error.
 func (b *Broker) GiveUp(
-	ctx context.Context, tenant string, req sinkapi.GiveUpRequest,
-) (resp sinkapi.GiveUpResponse, err error) {
+	ctx context.Context, tenant string, req sinkadmin.GiveUpRequest,
+) (resp sinkadmin.GiveUpResponse, err error) {
 	queues, err := b.queuesNamed(ctx, tenant, req.Queue)
 	if err != nil {
 		return resp, err
 	}
-	resp = sinkapi.GiveUpResponse{Queue: req.Queue, DryRun: req.DryRun, Ranges: []sinkapi.GivenUpRange{}}
+	resp = sinkadmin.GiveUpResponse{Queue: req.Queue, DryRun: req.DryRun, Ranges: []sinkadmin.GivenUpRange{}}
 	var commands []command.GiveUp
 	for _, id := range queues {
 		appends, ranges, err := b.planGiveUp(ctx, id, req.Force)
@@ -66,7 +67,7 @@ func (b *Broker) queuesNamed(ctx context.Context, tenant, name string) (queues [
 // planGiveUp returns the appends of a queue that no node can read, and their offsets for an operator.
 func (b *Broker) planGiveUp(
 	ctx context.Context, queue record.QueueID, force bool,
-) (appends retention.GivenUp, ranges []sinkapi.GivenUpRange, _ error) {
+) (appends retention.GivenUp, ranges []sinkadmin.GivenUpRange, _ error) {
 	headers, err := b.unrecoverable(ctx, queue, force)
 	if err != nil {
 		// The operator needs the reason, which is usually a member that cannot be asked.
@@ -85,7 +86,7 @@ func (b *Broker) planGiveUp(
 		appends = appends.With(found)
 		for _, run := range appends.Merged() {
 			name, _ := r.PartitionName(queue, run.Partition)
-			ranges = append(ranges, sinkapi.GivenUpRange{Partition: name, From: run.Base, To: run.End - 1})
+			ranges = append(ranges, sinkadmin.GivenUpRange{Partition: name, From: run.Base, To: run.End - 1})
 		}
 		return r.CheckGiveUp(queue, len(appends))
 	})

@@ -14,6 +14,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/retention"
 	"queen/broker/state"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -42,7 +43,7 @@ func (f *sinkFixture) damage(text []byte) {
 
 func (f *sinkFixture) giveUp(dryRun bool, want string) {
 	f.t.Helper()
-	req := sinkapi.GiveUpRequest{Queue: "q", DryRun: dryRun, Force: true}
+	req := sinkadmin.GiveUpRequest{Queue: "q", DryRun: dryRun, Force: true}
 	resp, err := f.b.GiveUp(f.t.Context(), record.DefaultTenant, req)
 	if got := fmt.Sprint(resp.Ranges); err != nil || got != want {
 		f.t.Fatalf("gave up %s (%v), want %s", got, err, want)
@@ -97,7 +98,7 @@ func TestGivenUpRecordsAreLostForEverySinkThatLacksThem(t *testing.T) {
 	f := newDamagedFixture(t)
 	f.commit("done", 1)
 	f.giveUp(true, "[{p 2 5}]")
-	_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, sinkapi.GiveUpRequest{Queue: "q", Records: 2, Force: true})
+	_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "q", Records: 2, Force: true})
 	if _, refused := errors.AsType[sinkapi.Refusal](err); !refused {
 		t.Errorf("a request for other records than the damaged ones: %v", err)
 	}

@@ -7,8 +7,8 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // AcknowledgeLosses acknowledges a sink's losses from each queue whose last loss happened at or
@@ -16,7 +16,7 @@ import (
 // 0 it only lists the losses. After an error, some losses may have been acknowledged.
 func (b *Broker) AcknowledgeLosses(
 	ctx context.Context, tenant [16]byte, sink string, through record.Micros,
-) (resp sinkapi.AcknowledgeResponse, _ error) {
+) (resp sinkadmin.AcknowledgeResponse, _ error) {
 	if err := b.barrier(ctx); err != nil {
 		return resp, err
 	}
@@ -46,13 +46,13 @@ func (b *Broker) AcknowledgeLosses(
 	if tallies, err = b.state.SinkLossTallies(tenant, sink); err != nil {
 		return resp, err
 	}
-	resp.Remaining = []sinkapi.Loss{}
+	resp.Remaining = []sinkadmin.Loss{}
 	var last record.Micros
 	for _, t := range tallies {
 		resp.RemainingRecords += t.Records
 		last = max(last, t.Last)
-		if len(resp.Remaining) < sinkapi.MaxListedLosses {
-			loss := sinkapi.Loss{Queue: t.Queue, Records: t.Records, Last: t.Last.ISO(), TableOnly: t.TableOnly}
+		if len(resp.Remaining) < sinkadmin.MaxListedLosses {
+			loss := sinkadmin.Loss{Queue: t.Queue, Records: t.Records, Last: t.Last.ISO(), TableOnly: t.TableOnly}
 			resp.Remaining = append(resp.Remaining, loss)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/retention"
 	"queen/broker/state"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -18,9 +19,9 @@ import (
 // MoveSink binds a sink of the default tenant to the lake that all running nodes have in their
 // settings. If the request cannot be carried out, the error is a sinkapi.Refusal. After any other
 // error, repeat the request: some queues may be paused until then.
-func (b *Broker) MoveSink(ctx context.Context, req sinkapi.MoveRequest) (resp sinkapi.MoveResponse, err error) {
-	if req.Mode != sinkapi.MoveContinue && req.Mode != sinkapi.MoveAgain {
-		return resp, sinkapi.Refusef("mode %q is neither %q nor %q", req.Mode, sinkapi.MoveContinue, sinkapi.MoveAgain)
+func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp sinkadmin.MoveResponse, err error) {
+	if req.Mode != sinkadmin.MoveContinue && req.Mode != sinkadmin.MoveAgain {
+		return resp, sinkapi.Refusef("mode %q is neither %q nor %q", req.Mode, sinkadmin.MoveContinue, sinkadmin.MoveAgain)
 	}
 	tenant := uuid.MustParse(record.DefaultTenant)
 	registered, r, err := b.findSink(ctx, tenant, req.Sink)
@@ -41,7 +42,7 @@ func (b *Broker) MoveSink(ctx context.Context, req sinkapi.MoveRequest) (resp si
 	if _, err := registered.Rebind(r.Name, r.Name, target.Location); err != nil {
 		return resp, err
 	}
-	resp = sinkapi.MoveResponse{DryRun: req.DryRun, From: r.Location(), To: target.Location}
+	resp = sinkadmin.MoveResponse{DryRun: req.DryRun, From: r.Location(), To: target.Location}
 	var rewinds []string
 	if resp.Queues, rewinds, err = b.planMove(ctx, r, req.Mode); err != nil || req.DryRun {
 		return resp, err
@@ -58,16 +59,16 @@ func (b *Broker) MoveSink(ctx context.Context, req sinkapi.MoveRequest) (resp si
 
 // planMove counts the committed records of each queue, and returns the queues to mirror again.
 func (b *Broker) planMove(
-	ctx context.Context, r sinkapi.Registration, mode sinkapi.MoveMode,
-) (queues []sinkapi.QueueContents, rewinds []string, err error) {
+	ctx context.Context, r sinkapi.Registration, mode sinkadmin.MoveMode,
+) (queues []sinkadmin.QueueContents, rewinds []string, err error) {
 	tenant := uuid.MustParse(record.DefaultTenant)
-	queues = []sinkapi.QueueContents{}
+	queues = []sinkadmin.QueueContents{}
 	err = b.state.ScanPointers(tenant, r.Name, func(queue string, p sinkapi.Pointer, _ uint64) error {
 		queues = append(queues, contentsOf(queue, p, r.Location()))
 		return ctx.Err()
 	})
-	slices.SortFunc(queues, func(a, b sinkapi.QueueContents) int { return strings.Compare(a.Queue, b.Queue) })
-	if err != nil || mode == sinkapi.MoveContinue {
+	slices.SortFunc(queues, func(a, b sinkadmin.QueueContents) int { return strings.Compare(a.Queue, b.Queue) })
+	if err != nil || mode == sinkadmin.MoveContinue {
 		return queues, nil, err
 	}
 	for i, q := range queues {
@@ -96,8 +97,8 @@ func (b *Broker) planMove(
 // the lake is empty. If the request cannot be carried out, the error is a sinkapi.Refusal. The
 // request can be repeated while the queue is paused.
 func (b *Broker) Remirror(
-	ctx context.Context, tenant string, req sinkapi.RemirrorRequest,
-) (resp sinkapi.RemirrorResponse, err error) {
+	ctx context.Context, tenant string, req sinkadmin.RemirrorRequest,
+) (resp sinkadmin.RemirrorResponse, err error) {
 	id, err := parseTenantID(tenant)
 	if err != nil {
 		return resp, err
@@ -106,7 +107,7 @@ func (b *Broker) Remirror(
 	if err != nil {
 		return resp, err
 	}
-	resp = sinkapi.RemirrorResponse{
+	resp = sinkadmin.RemirrorResponse{
 		DryRun:      req.DryRun,
 		Sink:        r.Name,
 		Directories: sinkapi.QueueDirectories(r.Lake, tenant, req.Queue),
@@ -143,9 +144,9 @@ func (b *Broker) findSink(
 }
 
 // contentsOf returns what a lake has of a queue, if none of the records is mirrored again.
-func contentsOf(queue string, p sinkapi.Pointer, lake sinkapi.Location) sinkapi.QueueContents {
+func contentsOf(queue string, p sinkapi.Pointer, lake sinkapi.Location) sinkadmin.QueueContents {
 	totals := p.TotalsIn(lake)
-	contents := sinkapi.QueueContents{Queue: queue, OnlyInLake: totals.Records}
+	contents := sinkadmin.QueueContents{Queue: queue, OnlyInLake: totals.Records}
 	if totals.RecordsSince > 0 {
 		contents.UncountedWindows = totals.RecordsSince - 1
 	}
@@ -156,7 +157,7 @@ func contentsOf(queue string, p sinkapi.Pointer, lake sinkapi.Location) sinkapi.
 // that it would not. It reads the headers of the queue's appends, and holds no lock meanwhile.
 func (b *Broker) countRewind(
 	ctx context.Context, tenant [16]byte, r sinkapi.Registration, queue string,
-) (sinkapi.QueueContents, error) {
+) (sinkadmin.QueueContents, error) {
 	var before, after sinkapi.Pointer
 	var id record.QueueID
 	var givenUp retention.GivenUp
@@ -169,7 +170,7 @@ func (b *Broker) countRewind(
 		return err
 	})
 	if err != nil {
-		return sinkapi.QueueContents{}, err
+		return sinkadmin.QueueContents{}, err
 	}
 	series := before.SeriesIn(r.Location())
 	contents := contentsOf(queue, before, r.Location())

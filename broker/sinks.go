@@ -12,6 +12,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/retention"
 	"queen/broker/state"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -146,8 +147,8 @@ type flushRequest struct {
 // FlushSinks asks the sinks of a tenant to close their open windows, and does not wait for them. It
 // writes one KV entry, however many queues the tenant has.
 func (b *Broker) FlushSinks(
-	ctx context.Context, tenant [16]byte, req sinkapi.FlushRequest,
-) (resp sinkapi.FlushResponse, _ error) {
+	ctx context.Context, tenant [16]byte, req sinkadmin.FlushRequest,
+) (resp sinkadmin.FlushResponse, _ error) {
 	if err := b.barrier(ctx); err != nil {
 		return resp, err
 	}
@@ -193,7 +194,7 @@ func clientFlushOps(r *state.Reader, tenant [16]byte, request flushRequest) ([]s
 	}
 	value, err := sinkapi.MarshalEntry(request)
 	return []sinkapi.Op{{
-		Kind: sinkapi.OpPut, Key: key, Value: value, TTL: sinkapi.FlushLifetime, Expect: &entry.Version, Required: true,
+		Kind: sinkapi.OpPut, Key: key, Value: value, TTL: sinkadmin.FlushLifetime, Expect: &entry.Version, Required: true,
 	}}, err
 }
 

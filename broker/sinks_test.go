@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -229,7 +230,7 @@ func TestDeletingAQueueThatNoSinkCanMirrorLeavesNothing(t *testing.T) {
 func TestFlushRequestsNeverGoBackAndExpire(t *testing.T) {
 	f := newSinkFixture(t)
 	queues := f.b.Queues(record.DefaultTenant, "s")
-	flush := func(req sinkapi.FlushRequest) record.Micros {
+	flush := func(req sinkadmin.FlushRequest) record.Micros {
 		resp, err := f.b.FlushSinks(t.Context(), uuid.MustParse(record.DefaultTenant), req)
 		must(t, err)
 		return resp.Through
@@ -242,15 +243,15 @@ func TestFlushRequestsNeverGoBackAndExpire(t *testing.T) {
 	}
 	f.register("s", "latest")
 	f.push(1)
-	first := flush(sinkapi.FlushRequest{})
+	first := flush(sinkadmin.FlushRequest{})
 	f.push(1)
-	second := flush(sinkapi.FlushRequest{Through: math.MaxInt64})
+	second := flush(sinkadmin.FlushRequest{Through: math.MaxInt64})
 	f.push(1)
 	tick(15)
-	if got := flush(sinkapi.FlushRequest{Through: first}); got != first {
+	if got := flush(sinkadmin.FlushRequest{Through: first}); got != first {
 		t.Errorf("a repeated flush covers up to %d, want %d", got, first)
 	}
-	flush(sinkapi.FlushRequest{Queue: "unknown"})
+	flush(sinkadmin.FlushRequest{Queue: "unknown"})
 	tick(15)
 	if got := queues.Urgent(); len(got) != 1 || got[0] != (sinkapi.UrgentQueue{Name: "q", FlushThrough: second - 1}) {
 		t.Errorf("the sink finds %+v, want q through %d", got, second-1)

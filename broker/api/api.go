@@ -13,6 +13,7 @@ import (
 
 	"queen/broker/raftnode"
 	"queen/broker/service"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -24,15 +25,15 @@ type Broker interface {
 	// losses that are left.
 	AcknowledgeLosses(
 		ctx context.Context, tenant [16]byte, sink string, through record.Micros,
-	) (sinkapi.AcknowledgeResponse, error)
+	) (sinkadmin.AcknowledgeResponse, error)
 	// FlushSinks asks a tenant's sinks to close their open windows, and does not wait for them.
-	FlushSinks(ctx context.Context, tenant [16]byte, req sinkapi.FlushRequest) (sinkapi.FlushResponse, error)
+	FlushSinks(ctx context.Context, tenant [16]byte, req sinkadmin.FlushRequest) (sinkadmin.FlushResponse, error)
 	// MoveSink binds a sink to another lake, and Remirror mirrors a queue again. Both may fail with a
 	// sinkapi.Refusal.
-	MoveSink(ctx context.Context, req sinkapi.MoveRequest) (sinkapi.MoveResponse, error)
-	Remirror(ctx context.Context, tenant string, req sinkapi.RemirrorRequest) (sinkapi.RemirrorResponse, error)
+	MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (sinkadmin.MoveResponse, error)
+	Remirror(ctx context.Context, tenant string, req sinkadmin.RemirrorRequest) (sinkadmin.RemirrorResponse, error)
 	// GiveUp gives up the records of a queue that no node can read. It may fail with a sinkapi.Refusal.
-	GiveUp(ctx context.Context, tenant string, req sinkapi.GiveUpRequest) (sinkapi.GiveUpResponse, error)
+	GiveUp(ctx context.Context, tenant string, req sinkadmin.GiveUpRequest) (sinkadmin.GiveUpResponse, error)
 	// HasDamage reports whether this node knows of a damaged file that is not repaired yet.
 	HasDamage() bool
 	// Status describes this node's replication.
@@ -59,16 +60,16 @@ type Options struct {
 	Status func(tenant string) any
 	// Resume makes a tenant's sink continue after its lake's last window. An error means that the
 	// request is invalid. Resume is nil if the node runs no sink.
-	Resume func(ctx context.Context, tenant string, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error)
+	Resume func(ctx context.Context, tenant string, req sinkadmin.ResumeRequest) (sinkadmin.ResumeResponse, error)
 	// Unregister ends the registration of a sink. It may return a RequestError.
 	Unregister func(ctx context.Context, req sinkapi.UnregisterRequest) error
 	// Confirm ends the unconfirmed state of the cluster. It may fail with a sinkapi.Refusal.
-	Confirm func(ctx context.Context, answer sinkapi.Answer) (sinkapi.ConfirmResponse, error)
+	Confirm func(ctx context.Context, answer sinkadmin.Answer) (sinkadmin.ConfirmResponse, error)
 	// OverrideFetchConcurrency replaces QUEEN_S3_FETCH_CONCURRENCY on all nodes. A nil value clears
 	// the override. The function may return a RequestError.
 	OverrideFetchConcurrency func(ctx context.Context, value *int) error
 	// Tables has the Iceberg tables of the sinks. It is nil if the node runs no sink.
-	Tables sinkapi.Tables
+	Tables sinkadmin.Tables
 	// Console serves the web console. Nil disables its routes.
 	Console Console
 	// Gatherers are added to /metrics/prometheus.

@@ -19,6 +19,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/internal/sinkadmin"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -103,12 +104,12 @@ func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{broker: d} }
 
 func (d *fakeBroker) AcknowledgeLosses(
 	context.Context, [16]byte, string, record.Micros,
-) (sinkapi.AcknowledgeResponse, error) {
-	return sinkapi.AcknowledgeResponse{Remaining: []sinkapi.Loss{}}, nil
+) (sinkadmin.AcknowledgeResponse, error) {
+	return sinkadmin.AcknowledgeResponse{Remaining: []sinkadmin.Loss{}}, nil
 }
 
-func (d *fakeBroker) FlushSinks(context.Context, [16]byte, sinkapi.FlushRequest) (sinkapi.FlushResponse, error) {
-	return sinkapi.FlushResponse{Through: d.st.Now() + 1}, nil
+func (d *fakeBroker) FlushSinks(context.Context, [16]byte, sinkadmin.FlushRequest) (sinkadmin.FlushResponse, error) {
+	return sinkadmin.FlushResponse{Through: d.st.Now() + 1}, nil
 }
 
 // fakeLog is a Log of which only Bodies is used.

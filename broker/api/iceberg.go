@@ -112,7 +112,7 @@ func rejectIceberg(w http.ResponseWriter, r *http.Request) {
 		"this catalog is read-only: only Queen writes its tables; push records to the queue instead"))
 }
 
-// catalogError converts an error of sinkapi.Tables. The text of a bucket error is safe to send: it
+// catalogError converts an error of sinkadmin.Tables. The text of a bucket error is safe to send: it
 // contains no secret, and /status shows the same text to the same callers.
 func catalogError(err error) error {
 	if errors.Is(err, sinkapi.ErrNoIceberg) {

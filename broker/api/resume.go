@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/service"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -23,7 +24,7 @@ func (s *server) handleResume(w http.ResponseWriter, r *request, _ []string) err
 		return service.NewError(service.CodeBadRequest,
 			"this node runs no S3 sink: use a node with QUEEN_S3_EMBEDDED=true")
 	}
-	var req sinkapi.ResumeRequest
+	var req sinkadmin.ResumeRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err
@@ -42,7 +43,7 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) e
 	if s.opts.Tables == nil {
 		return service.NewError(service.CodeBadRequest, sinkapi.ErrNoIceberg.Error())
 	}
-	var req sinkapi.DropRequest
+	var req sinkadmin.DropRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err

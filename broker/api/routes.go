@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"queen/broker/service"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkadmin"
 )
 
 // Route is one entry of the route table. In a pattern, `:name` matches one non-empty segment, and a
@@ -118,9 +118,9 @@ func routeTable() []routeRow {
 		{"GET", "/api/v1/status", readOnly, ScopeTenant, formatStandard, (*server).handleTenantStatus},
 		{"GET", "/api/v1/status/queues", readOnly, ScopeTenant, formatStandard, (*server).handleListQueues},
 		{"GET", "/api/v1/status/queues/:queue", readOnly, ScopeTenant, formatStandard, (*server).handleQueueStatus},
-		{"GET", sinkapi.SinksPath, readOnly, ScopeTenant, formatStandard, (*server).handleListSinks},
-		{"GET", sinkapi.CompletenessPath, readOnly, ScopeTenant, formatStandard, (*server).handleCompleteness},
-		{"POST", sinkapi.FlushPath, readWrite, ScopeTenant, formatStandard, needsSinks((*server).handleFlush)},
+		{"GET", sinkadmin.SinksPath, readOnly, ScopeTenant, formatStandard, (*server).handleListSinks},
+		{"GET", sinkadmin.CompletenessPath, readOnly, ScopeTenant, formatStandard, (*server).handleCompleteness},
+		{"POST", sinkadmin.FlushPath, readWrite, ScopeTenant, formatStandard, needsSinks((*server).handleFlush)},
 		{"GET", IcebergPath + "/v1/config", readOnly, ScopeTenant, formatIceberg, (*server).handleIcebergConfig},
 		{"GET", namespacesPath, readOnly, ScopeTenant, formatIceberg, (*server).handleListNamespaces},
 		{"GET", namespacesPath + "/:namespace", readOnly, ScopeTenant, formatIceberg, (*server).handleGetNamespace},
@@ -135,14 +135,14 @@ func routeTable() []routeRow {
 		{"PUT", membershipPath + "/voters?timeoutMs", admin, ScopeNode, formatSystem, (*server).handleSetVoters},
 		{"DELETE", membershipPath + "/members/:id?timeoutMs", admin, ScopeNode, formatSystem,
 			(*server).handleRemoveMember},
-		{"POST", sinkapi.ConfirmPath, admin, ScopeNode, formatStandard, (*server).handleConfirm},
-		{"POST", sinkapi.ResumePath, admin, ScopeNode, formatStandard, needsSinks((*server).handleResume)},
-		{"POST", sinkapi.UnregisterPath, admin, ScopeNode, formatStandard, (*server).handleUnregisterSink},
-		{"POST", sinkapi.AcknowledgePath, admin, ScopeNode, formatStandard, (*server).handleAcknowledgeLosses},
-		{"POST", sinkapi.MovePath, admin, ScopeNode, formatStandard, needsSinks((*server).handleMoveSink)},
-		{"POST", sinkapi.RemirrorPath, admin, ScopeNode, formatStandard, needsSinks((*server).handleRemirror)},
-		{"POST", sinkapi.GiveUpPath, admin, ScopeNode, formatStandard, (*server).handleGiveUp},
-		{"POST", sinkapi.DropPath, admin, ScopeNode, formatStandard, needsSinks((*server).handleDropDays)},
+		{"POST", sinkadmin.ConfirmPath, admin, ScopeNode, formatStandard, (*server).handleConfirm},
+		{"POST", sinkadmin.ResumePath, admin, ScopeNode, formatStandard, needsSinks((*server).handleResume)},
+		{"POST", sinkadmin.UnregisterPath, admin, ScopeNode, formatStandard, (*server).handleUnregisterSink},
+		{"POST", sinkadmin.AcknowledgePath, admin, ScopeNode, formatStandard, (*server).handleAcknowledgeLosses},
+		{"POST", sinkadmin.MovePath, admin, ScopeNode, formatStandard, needsSinks((*server).handleMoveSink)},
+		{"POST", sinkadmin.RemirrorPath, admin, ScopeNode, formatStandard, needsSinks((*server).handleRemirror)},
+		{"POST", sinkadmin.GiveUpPath, admin, ScopeNode, formatStandard, (*server).handleGiveUp},
+		{"POST", sinkadmin.DropPath, admin, ScopeNode, formatStandard, needsSinks((*server).handleDropDays)},
 		{"PUT", FetchConcurrencyPath, admin, ScopeNode, formatStandard, (*server).handleSetFetchConcurrency},
 		{"DELETE", FetchConcurrencyPath, admin, ScopeNode, formatStandard, (*server).handleClearFetchConcurrency},
 		{"GET", "/health", public, ScopeTenant, formatStandard, (*server).handleHealth},

@@ -14,6 +14,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -30,7 +31,7 @@ func (s *server) handleListSinks(w http.ResponseWriter, r *request, _ []string) 
 }
 
 func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant [16]byte) error {
-	resp := sinkapi.SinksResponse{Sinks: []sinkapi.Registration{}}
+	resp := sinkadmin.SinksResponse{Sinks: []sinkapi.Registration{}}
 	err := s.scanCurrent(r, func(rd *state.Reader) error {
 		registered, err := rd.Registrations(tenant)
 		resp.Sinks = append(resp.Sinks, registered...)
@@ -94,7 +95,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 	if err != nil {
 		return err
 	}
-	resp := sinkapi.CompletenessResponse{Queues: []sinkapi.Completeness{}, Now: st.Now() + 1}
+	resp := sinkadmin.CompletenessResponse{Queues: []sinkapi.Completeness{}, Now: st.Now() + 1}
 	entries := 0
 	for _, sink := range registered {
 		names := []string{r.URL.Query().Get("queue")}
@@ -122,7 +123,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 
 // handleFlush serves POST /api/v1/sinks/flush.
 func (s *server) handleFlush(w http.ResponseWriter, r *request, _ []string) error {
-	var req sinkapi.FlushRequest
+	var req sinkadmin.FlushRequest
 	if r.ContentLength != 0 { // a request without a body flushes all queues
 		if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
 			return err
@@ -232,7 +233,7 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []str
 
 // handleAcknowledgeLosses serves POST /api/v1/system/s3/acknowledge.
 func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *request, _ []string) error {
-	var req sinkapi.AcknowledgeRequest
+	var req sinkadmin.AcknowledgeRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err
@@ -268,7 +269,7 @@ func (s *server) handleAcknowledgeLosses(w http.ResponseWriter, r *request, _ []
 
 // handleMoveSink serves POST /api/v1/system/s3/move.
 func (s *server) handleMoveSink(w http.ResponseWriter, r *request, _ []string) error {
-	var req sinkapi.MoveRequest
+	var req sinkadmin.MoveRequest
 	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
 		return err
 	}
@@ -284,7 +285,7 @@ func (s *server) handleMoveSink(w http.ResponseWriter, r *request, _ []string) e
 
 // handleRemirror serves POST /api/v1/system/s3/remirror.
 func (s *server) handleRemirror(w http.ResponseWriter, r *request, _ []string) error {
-	var req sinkapi.RemirrorRequest
+	var req sinkadmin.RemirrorRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err

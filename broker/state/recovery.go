@@ -12,6 +12,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/retention"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -32,8 +33,8 @@ const copyGrace = record.Micros(5_000_000)
 // there was none. A Recovery is replaced as a whole, never modified.
 type Recovery struct {
 	// At is the time of the last command of the original cluster, on the log clock.
-	At     record.Micros  `json:"at"`
-	Answer sinkapi.Answer `json:"answer,omitempty"` // "" while the cluster is unconfirmed
+	At     record.Micros    `json:"at"`
+	Answer sinkadmin.Answer `json:"answer,omitempty"` // "" while the cluster is unconfirmed
 	// Inherited has the outputs of the sinks that were registered at the recovery, with the lakes that
 	// they have last moved from. It is empty once the cluster is confirmed.
 	Inherited Outputs `json:"inherited,omitzero"`
@@ -169,16 +170,16 @@ func (unconfirmEffect) apply(tx *transaction) (any, error) {
 // confirmEffect stores the operator's answer.
 type confirmEffect struct{ command.Confirm }
 
-// apply returns a sinkapi.ConfirmResponse or a sinkapi.Refusal.
+// apply returns a sinkadmin.ConfirmResponse or a sinkapi.Refusal.
 func (c confirmEffect) apply(tx *transaction) (any, error) {
-	answer := sinkapi.AnswerOriginalStopped
+	answer := sinkadmin.AnswerOriginalStopped
 	if c.Copy {
-		answer = sinkapi.AnswerCopy
+		answer = sinkadmin.AnswerCopy
 	}
 	r := tx.s.Recovery()
 	switch {
 	case r.Answer == answer:
-		return sinkapi.ConfirmResponse{Answer: answer, Repeated: true}, nil
+		return sinkadmin.ConfirmResponse{Answer: answer, Repeated: true}, nil
 	case r.Answer != "":
 		return sinkapi.Refusef("nothing was changed, because this cluster is already confirmed with --%s: check the "+
 			"broker's address; to give another answer, restore the backup again", r.Answer), nil
@@ -195,5 +196,5 @@ func (c confirmEffect) apply(tx *transaction) (any, error) {
 	}
 	r.Answer = answer
 	r.Inherited = Outputs{}
-	return sinkapi.ConfirmResponse{Answer: answer}, errors.Join(err, tx.setRecovery(r))
+	return sinkadmin.ConfirmResponse{Answer: answer}, errors.Join(err, tx.setRecovery(r))
 }

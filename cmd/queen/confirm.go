@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/internal/cli/client"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkadmin"
 )
 
 const confirmHelp = `Say whether a restored or recovered cluster replaces the original, or is a copy of it.
@@ -48,12 +48,12 @@ func newConfirmCommand(environ []string) *cobra.Command {
 			return usagef("give one answer: --original-stopped if this cluster replaces the original, " +
 				"or --copy if the original goes on running")
 		}
-		req := sinkapi.ConfirmRequest{Answer: sinkapi.AnswerOriginalStopped}
+		req := sinkadmin.ConfirmRequest{Answer: sinkadmin.AnswerOriginalStopped}
 		if isCopy {
-			req.Answer = sinkapi.AnswerCopy
+			req.Answer = sinkadmin.AnswerCopy
 		}
-		var resp sinkapi.ConfirmResponse
-		if err := c.CallWithRetry(ctx, http.MethodPost, sinkapi.ConfirmPath, req, &resp); err != nil {
+		var resp sinkadmin.ConfirmResponse
+		if err := c.CallWithRetry(ctx, http.MethodPost, sinkadmin.ConfirmPath, req, &resp); err != nil {
 			return err
 		}
 		return report(cmd, resp, func(w io.Writer) {

@@ -15,7 +15,7 @@ import (
 	"queen/broker/api"
 	"queen/internal/cli/client"
 	"queen/internal/console"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkadmin"
 )
 
 // This file has `queen sink flush`, and the texts that tell a user why records are not in the lake yet.
@@ -64,9 +64,9 @@ func newFlushCommand(environ []string) *cobra.Command {
 // requestFlush asks the broker to flush a queue, or all queues if the name is empty. The first response
 // sets f.through, because this machine's clock may be behind the log clock.
 func (f *waitFlags) requestFlush(ctx context.Context, c *client.Client, queue string) error {
-	var resp sinkapi.FlushResponse
-	req := sinkapi.FlushRequest{Queue: queue, Through: f.through.or(0)}
-	if err := c.Call(ctx, http.MethodPost, sinkapi.FlushPath, req, &resp); err != nil {
+	var resp sinkadmin.FlushResponse
+	req := sinkadmin.FlushRequest{Queue: queue, Through: f.through.or(0)}
+	if err := c.Call(ctx, http.MethodPost, sinkadmin.FlushPath, req, &resp); err != nil {
 		return err
 	}
 	f.flushed = time.Now()

@@ -9,7 +9,7 @@ import (
 
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkadmin"
 )
 
 const giveUpHelp = `Give up the records of a queue that no node can read. This cannot be undone.
@@ -26,7 +26,7 @@ stuck first waits about two and a half minutes for requests that are still on th
 ` + adminTenantHelp
 
 func newGiveUpCommand(environ []string) *cobra.Command {
-	var req sinkapi.GiveUpRequest
+	var req sinkadmin.GiveUpRequest
 	cmd := withConfirmation(withJSON(&cobra.Command{
 		Use:     "give-up QUEUE",
 		Short:   "Give up the records of a queue that no node can read",
@@ -39,10 +39,10 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&req.Force, "force", false, "give up the records even if a node's raft log still has them")
 	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Queue = args[0]
-		var resp sinkapi.GiveUpResponse
+		var resp sinkadmin.GiveUpResponse
 		first := req
 		first.DryRun = req.DryRun || !isConfirmed(cmd)
-		if err := postAndWait(ctx, c, sinkapi.GiveUpPath, first, &resp); err != nil {
+		if err := postAndWait(ctx, c, sinkadmin.GiveUpPath, first, &resp); err != nil {
 			return err
 		}
 		if first.DryRun && !req.DryRun && resp.Records > 0 {
@@ -52,7 +52,7 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 				return err
 			}
 			req.Records = resp.Records
-			if err := postAndWait(ctx, c, sinkapi.GiveUpPath, req, &resp); err != nil {
+			if err := postAndWait(ctx, c, sinkadmin.GiveUpPath, req, &resp); err != nil {
 				return err
 			}
 		}
@@ -74,7 +74,7 @@ func newGiveUpCommand(environ []string) *cobra.Command {
 	return withBroker(environ, cmd, run)
 }
 
-func printUnreadable(w io.Writer, resp sinkapi.GiveUpResponse) {
+func printUnreadable(w io.Writer, resp sinkadmin.GiveUpResponse) {
 	t := terminal.NewTable(w, "PARTITION", "FROM", "TO", "RECORDS")
 	for _, r := range resp.Ranges {
 		t.Row(r.Partition, r.From, r.To, r.To-r.From+1)

@@ -17,6 +17,7 @@ import (
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/lake"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -157,7 +158,7 @@ the table's files are gone. The table returns if a new queue with that name gets
 ` + adminTenantHelp
 
 func newDropCommand(environ []string) *cobra.Command {
-	var req sinkapi.DropRequest
+	var req sinkadmin.DropRequest
 	cmd := withConfirmation(withJSON(&cobra.Command{
 		Use:   "drop (--before DATE | --remove-table --queue NAME)",
 		Short: "Drop old days from Iceberg tables, or the table of a deleted queue",
@@ -189,19 +190,19 @@ func newDropCommand(environ []string) *cobra.Command {
 				return err
 			}
 		}
-		var result sinkapi.DropResponse
-		if err := postAndWait(ctx, c, sinkapi.DropPath, req, &result); err != nil {
+		var result sinkadmin.DropResponse
+		if err := postAndWait(ctx, c, sinkadmin.DropPath, req, &result); err != nil {
 			return err
 		}
 		err := report(cmd, result, func(w io.Writer) { printDropped(cmd, w, result, req.Before) })
-		if slices.ContainsFunc(result.Tables, func(t sinkapi.DroppedTable) bool { return t.Error != "" }) {
+		if slices.ContainsFunc(result.Tables, func(t sinkadmin.DroppedTable) bool { return t.Error != "" }) {
 			return errors.New("some tables may still list those days: run the command again")
 		}
 		return err
 	})
 }
 
-func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req sinkapi.DropRequest) error {
+func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req sinkadmin.DropRequest) error {
 	if req.Queue == "" || req.Before != "" {
 		return usagef("--remove-table needs --queue, and excludes --before")
 	}
@@ -218,8 +219,8 @@ func removeTable(ctx context.Context, cmd *cobra.Command, c *client.Client, req 
 			return err
 		}
 	}
-	var result sinkapi.DropResponse
-	if err := postAndWait(ctx, c, sinkapi.DropPath, req, &result); err != nil {
+	var result sinkadmin.DropResponse
+	if err := postAndWait(ctx, c, sinkadmin.DropPath, req, &result); err != nil {
 		return err
 	}
 	if len(result.Tables) == 1 && result.Tables[0].Error != "" {
@@ -257,7 +258,7 @@ func postAndWait(ctx context.Context, c *client.Client, path string, request, re
 	return json.NewDecoder(resp.Body).Decode(response)
 }
 
-func printDropped(cmd *cobra.Command, w io.Writer, resp sinkapi.DropResponse, before string) {
+func printDropped(cmd *cobra.Command, w io.Writer, resp sinkadmin.DropResponse, before string) {
 	dropped := "dropped"
 	if resp.DryRun {
 		dropped = "would drop"
@@ -266,7 +267,7 @@ func printDropped(cmd *cobra.Command, w io.Writer, resp sinkapi.DropResponse, be
 	tables := resp.Tables
 	var omitted terminal.Omitted
 	if resp.DryRun {
-		tables, omitted = shorten(cmd, tables, func(t sinkapi.DroppedTable) bool {
+		tables, omitted = shorten(cmd, tables, func(t sinkadmin.DroppedTable) bool {
 			return t.Error != "" || t.Records > 0
 		})
 	}
@@ -284,7 +285,7 @@ func printDropped(cmd *cobra.Command, w io.Writer, resp sinkapi.DropResponse, be
 		fmt.Fprintln(w, "nothing to drop: no table has been published")
 	case resp.DryRun:
 		fmt.Fprintln(w, "dry run: nothing was changed")
-	case slices.ContainsFunc(resp.Tables, func(t sinkapi.DroppedTable) bool { return t.Compacted && t.Records > 0 }):
+	case slices.ContainsFunc(resp.Tables, func(t sinkadmin.DroppedTable) bool { return t.Compacted && t.Records > 0 }):
 		fmt.Fprintln(w, "compaction may have copied these records: queen lake gc --delete removes the copies, "+
 			"once its --min-age has passed")
 	}

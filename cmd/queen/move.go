@@ -9,7 +9,7 @@ import (
 
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkadmin"
 )
 
 const moveHelp = `Move a sink to another lake.
@@ -40,7 +40,7 @@ Retention goes on in the meantime. See "queen docs operate mirror-a-queue-again"
 ` + adminTenantHelp
 
 func newMoveCommand(environ []string) *cobra.Command {
-	var req sinkapi.MoveRequest
+	var req sinkadmin.MoveRequest
 	var continuing, again bool
 	cmd := withConfirmation(withJSON(&cobra.Command{
 		Use:     "move SINK",
@@ -58,15 +58,15 @@ func newMoveCommand(environ []string) *cobra.Command {
 				"(all records that the log still has)")
 		}
 		req.Sink = args[0]
-		req.Mode = sinkapi.MoveContinue
+		req.Mode = sinkadmin.MoveContinue
 		if again {
-			req.Mode = sinkapi.MoveAgain
+			req.Mode = sinkadmin.MoveAgain
 		}
-		var resp sinkapi.MoveResponse
+		var resp sinkadmin.MoveResponse
 		if !req.DryRun && !isConfirmed(cmd) {
 			trial := req
 			trial.DryRun = true
-			if err := postAndWait(ctx, c, sinkapi.MovePath, trial, &resp); err != nil {
+			if err := postAndWait(ctx, c, sinkadmin.MovePath, trial, &resp); err != nil {
 				return err
 			}
 			printLeftBehind(cmd.ErrOrStderr(), resp)
@@ -75,7 +75,7 @@ func newMoveCommand(environ []string) *cobra.Command {
 			}
 			req.To = resp.To.Lake
 		}
-		if err := postAndWait(ctx, c, sinkapi.MovePath, req, &resp); err != nil {
+		if err := postAndWait(ctx, c, sinkadmin.MovePath, req, &resp); err != nil {
 			return err
 		}
 		return report(cmd, resp, func(w io.Writer) {
@@ -90,13 +90,13 @@ func newMoveCommand(environ []string) *cobra.Command {
 	return withBroker(environ, cmd, run)
 }
 
-func printLeftBehind(w io.Writer, resp sinkapi.MoveResponse) {
+func printLeftBehind(w io.Writer, resp sinkadmin.MoveResponse) {
 	for _, q := range resp.Queues {
 		printContents(w, q, resp.From.Lake)
 	}
 }
 
-func printContents(w io.Writer, q sinkapi.QueueContents, lake string) {
+func printContents(w io.Writer, q sinkadmin.QueueContents, lake string) {
 	if q.UncountedWindows > 0 {
 		fmt.Fprintf(w, "queue %q: an unknown number of records (at least %d) only in %s, because windows 1 to %d "+
 			"are from before a move, a resume or the current pause\n", q.Queue, q.OnlyInLake, lake, q.UncountedWindows)
@@ -107,7 +107,7 @@ func printContents(w io.Writer, q sinkapi.QueueContents, lake string) {
 }
 
 func newRemirrorCommand(environ []string) *cobra.Command {
-	var req sinkapi.RemirrorRequest
+	var req sinkadmin.RemirrorRequest
 	cmd := withConfirmation(withJSON(&cobra.Command{
 		Use:     "remirror QUEUE",
 		Short:   "Mirror a queue again, once its part of the lake is empty",
@@ -120,11 +120,11 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "count the records, and change nothing")
 	run := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Queue = args[0]
-		var resp sinkapi.RemirrorResponse
+		var resp sinkadmin.RemirrorResponse
 		if !req.DryRun && !isConfirmed(cmd) {
 			trial := req
 			trial.DryRun = true
-			if err := postAndWait(ctx, c, sinkapi.RemirrorPath, trial, &resp); err != nil {
+			if err := postAndWait(ctx, c, sinkadmin.RemirrorPath, trial, &resp); err != nil {
 				return err
 			}
 			printContents(cmd.ErrOrStderr(), resp.QueueContents, "the lake")
@@ -133,7 +133,7 @@ func newRemirrorCommand(environ []string) *cobra.Command {
 				return err
 			}
 		}
-		if err := postAndWait(ctx, c, sinkapi.RemirrorPath, req, &resp); err != nil {
+		if err := postAndWait(ctx, c, sinkadmin.RemirrorPath, req, &resp); err != nil {
 			return err
 		}
 		return report(cmd, resp, func(w io.Writer) {

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/internal/cli/client"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkadmin"
 )
 
 const resumeHelp = `Continue mirroring after the last window of the lake.
@@ -31,7 +31,7 @@ changes a queue only if the lake is ahead of the broker. See
 ` + adminTenantHelp
 
 func newResumeCommand(environ []string) *cobra.Command {
-	var req sinkapi.ResumeRequest
+	var req sinkadmin.ResumeRequest
 	cmd := withJSON(&cobra.Command{
 		Use:     "resume",
 		Short:   "Continue mirroring after the last window of the lake",
@@ -44,12 +44,12 @@ func newResumeCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show which records would be skipped, and change nothing")
 	cmd.Flags().BoolVar(&req.AcceptLoss, "accept-loss", false, "also skip records that the lake lacks or may lack")
 	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
-		var result sinkapi.ResumeResponse
-		if err := postAndWait(ctx, c, sinkapi.ResumePath, req, &result); err != nil {
+		var result sinkadmin.ResumeResponse
+		if err := postAndWait(ctx, c, sinkadmin.ResumePath, req, &result); err != nil {
 			return err
 		}
 		err := report(cmd, result, func(w io.Writer) { printResume(w, result) })
-		if slices.ContainsFunc(result.Queues, func(q sinkapi.ResumedQueue) bool { return q.Error != "" }) {
+		if slices.ContainsFunc(result.Queues, func(q sinkadmin.ResumedQueue) bool { return q.Error != "" }) {
 			return errors.New("some queues cannot be resumed")
 		}
 		return err
@@ -57,15 +57,15 @@ func newResumeCommand(environ []string) *cobra.Command {
 }
 
 // printResume prints the result for each queue.
-func printResume(w io.Writer, resp sinkapi.ResumeResponse) {
+func printResume(w io.Writer, resp sinkadmin.ResumeResponse) {
 	resumed, skipped := "resumed", "skipped"
 	if resp.DryRun {
 		resumed, skipped = "would resume", "would skip"
 	}
-	presence := map[sinkapi.Presence]string{
-		sinkapi.Present: "in the lake",
-		sinkapi.Absent:  "NOT in the lake",
-		sinkapi.Unknown: "may not be in the lake",
+	presence := map[sinkadmin.Presence]string{
+		sinkadmin.Present: "in the lake",
+		sinkadmin.Absent:  "NOT in the lake",
+		sinkadmin.Unknown: "may not be in the lake",
 	}
 	for _, q := range resp.Queues {
 		if q.Error != "" {

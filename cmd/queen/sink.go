@@ -17,6 +17,7 @@ import (
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
+	"queen/internal/sinkadmin"
 	"queen/stages/sinkapi"
 )
 
@@ -115,7 +116,7 @@ func newSinkCommand(environ []string) *cobra.Command {
 }
 
 func newAcknowledgeCommand(environ []string) *cobra.Command {
-	var req sinkapi.AcknowledgeRequest
+	var req sinkadmin.AcknowledgeRequest
 	cmd := withJSON(&cobra.Command{
 		Use:   "acknowledge SINK",
 		Short: "List a sink's lost records, or acknowledge them",
@@ -128,8 +129,8 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 	cmd.Flags().StringVar(&req.Through, "through", "", "acknowledge the losses up to this `TIME` from the status")
 	acknowledge := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		req.Sink = args[0]
-		var resp sinkapi.AcknowledgeResponse
-		if err := c.Call(ctx, http.MethodPost, sinkapi.AcknowledgePath, req, &resp); err != nil {
+		var resp sinkadmin.AcknowledgeResponse
+		if err := c.Call(ctx, http.MethodPost, sinkadmin.AcknowledgePath, req, &resp); err != nil {
 			return err
 		}
 		// A mistyped name has no losses either. The route of the sinks lists only the caller's own.
@@ -152,7 +153,7 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 	return withBroker(environ, cmd, acknowledge)
 }
 
-func printLosses(w io.Writer, req sinkapi.AcknowledgeRequest, resp sinkapi.AcknowledgeResponse) {
+func printLosses(w io.Writer, req sinkadmin.AcknowledgeRequest, resp sinkadmin.AcknowledgeResponse) {
 	if req.Through != "" {
 		fmt.Fprintf(w, "acknowledged %d lost record(s)\n", resp.AcknowledgedRecords)
 	}
@@ -202,8 +203,8 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 }
 
 func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
-	var resp sinkapi.SinksResponse
-	if err := c.Get(ctx, sinkapi.SinksPath, &resp); err != nil {
+	var resp sinkadmin.SinksResponse
+	if err := c.Get(ctx, sinkadmin.SinksPath, &resp); err != nil {
 		return err
 	}
 	return report(cmd, resp.Sinks, func(w io.Writer) { printSinks(cmd, w, resp) })
@@ -215,8 +216,8 @@ func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	req.Markers, _ = cmd.Flags().GetBool("markers")
 	req.Glue, _ = cmd.Flags().GetBool("glue")
 	req.Abandon, _ = cmd.Flags().GetBool("abandon")
-	var resp sinkapi.SinksResponse
-	if err := c.Call(ctx, http.MethodPost, sinkapi.UnregisterPath, req, &resp); err != nil {
+	var resp sinkadmin.SinksResponse
+	if err := c.Call(ctx, http.MethodPost, sinkadmin.UnregisterPath, req, &resp); err != nil {
 		return err
 	}
 	return report(cmd, resp.Sinks, func(w io.Writer) {
@@ -225,7 +226,7 @@ func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	})
 }
 
-func printSinks(cmd *cobra.Command, w io.Writer, resp sinkapi.SinksResponse) {
+func printSinks(cmd *cobra.Command, w io.Writer, resp sinkadmin.SinksResponse) {
 	if len(resp.Sinks) == 0 {
 		fmt.Fprintln(w, "no sink is registered")
 		return

@@ -14,6 +14,7 @@ import (
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/retry"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -219,7 +220,7 @@ func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *client.Clien
 	if len(names) == 0 {
 		names = []string{""}
 	}
-	if f.flush && time.Since(f.flushed) >= sinkapi.FlushLifetime/2 {
+	if f.flush && time.Since(f.flushed) >= sinkadmin.FlushLifetime/2 {
 		if err := f.requestFlush(ctx, c, names[0]); err != nil {
 			return nil, err
 		}

@@ -15,6 +15,7 @@ import (
 	"queen/broker/retention"
 	"queen/broker/state"
 	"queen/internal/sink/status"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -438,7 +439,7 @@ func (s *snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally
 	// The check may have missed a loss that happened while it ran, so the advice stops before that.
 	p.Through = min(last.Last, s.checkedAt).ISO()
 	p.Advice = fmt.Sprintf(p.Advice,
-		AcknowledgeCommand(sinkapi.AcknowledgeRequest{Tenant: sink.tenant, Sink: sink.name, Through: p.Through}))
+		AcknowledgeCommand(sinkadmin.AcknowledgeRequest{Tenant: sink.tenant, Sink: sink.name, Through: p.Through}))
 	for i, loss := range losses {
 		if i == 0 || losses[i-1].Queue != loss.Queue { // the tallies of one queue are adjacent
 			problems.add(p, sink.tenant, 0, loss.Queue)
@@ -533,7 +534,7 @@ func (s *sinkCheck) selection(queue string) string {
 }
 
 // AcknowledgeCommand returns the command line that sends a request.
-func AcknowledgeCommand(req sinkapi.AcknowledgeRequest) string {
+func AcknowledgeCommand(req sinkadmin.AcknowledgeRequest) string {
 	command := "queen sink acknowledge " + argument(req.Sink, "SINK")
 	if req.Tenant != "" && req.Tenant != record.DefaultTenant {
 		command += " --tenant " + req.Tenant

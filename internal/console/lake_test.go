@@ -16,6 +16,7 @@ import (
 	"queen/broker/retention"
 	"queen/broker/state"
 	"queen/internal/sink/status"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -52,7 +53,7 @@ func (n *testNode) lose(queue string, records int) {
 
 func (n *testNode) acknowledge(through string) string {
 	n.t.Helper()
-	return n.do("POST", sinkapi.AcknowledgePath, fmt.Sprintf(`{"sink":"s","through":%q}`, through))
+	return n.do("POST", sinkadmin.AcknowledgePath, fmt.Sprintf(`{"sink":"s","through":%q}`, through))
 }
 
 func TestBacklogBecomesAProblemAndThenALoss(t *testing.T) {

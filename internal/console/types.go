@@ -50,7 +50,7 @@ type Problem struct {
 	QueueCount int      `json:"queueCount,omitempty"`
 	Group      string   `json:"group,omitempty"` // the affected consumer group of the first queue
 	Kafka      bool     `json:"kafka,omitempty"` // Group is a Kafka group
-	// Through is the value for sinkapi.AcknowledgeRequest that acknowledges a problem's losses.
+	// Through is the value for sinkadmin.AcknowledgeRequest that acknowledges a problem's losses.
 	Through string `json:"through,omitempty"`
 
 	// adminDetail and adminAdvice, if set, are the texts for administrators, who may see addresses.

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -56,13 +57,13 @@ func (l *memLog) RecentlyMirrored(context.Context) ([]string, error) { return ni
 
 func (l *memLog) SafeTime(context.Context) (record.Micros, error) { return second(100), nil }
 
-func (l *memLog) Sinks(context.Context) (sinkapi.SinksResponse, error) {
+func (l *memLog) Sinks(context.Context) (sinkadmin.SinksResponse, error) {
 	if l.selection.Start == "" {
-		return sinkapi.SinksResponse{}, nil
+		return sinkadmin.SinksResponse{}, nil
 	}
 	r := sinkapi.Registration{Name: "default", Endpoint: "https://s3", Lake: "s3://lake/queen"}
 	r.Selections = []sinkapi.Selection{l.selection}
-	return sinkapi.SinksResponse{Sinks: []sinkapi.Registration{r}}, nil
+	return sinkadmin.SinksResponse{Sinks: []sinkapi.Registration{r}}, nil
 }
 
 func (l *memLog) Start(_ context.Context, _, queue string) (record.Micros, bool, error) {
@@ -356,7 +357,7 @@ func TestObjectOfTheNextWindowIsAProblemIfAllIsMirrored(t *testing.T) {
 // pausedLog is a log whose queue "orders" has sinkEnabled=false.
 type pausedLog struct{ *memLog }
 
-func (l pausedLog) Sinks(ctx context.Context) (sinkapi.SinksResponse, error) {
+func (l pausedLog) Sinks(ctx context.Context) (sinkadmin.SinksResponse, error) {
 	resp, err := l.memLog.Sinks(ctx)
 	resp.Options = map[string]sinkapi.QueueOptions{"orders": {Enabled: new(false)}}
 	return resp, err

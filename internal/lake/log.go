@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -19,7 +20,7 @@ type Log interface {
 	// Pointer returns the commit pointer that a sink has for a queue, or nil.
 	Pointer(ctx context.Context, sink, queue string) (*Pointer, error)
 	// Sinks returns the registered sinks. An older broker has none.
-	Sinks(ctx context.Context) (sinkapi.SinksResponse, error)
+	Sinks(ctx context.Context) (sinkadmin.SinksResponse, error)
 	// Completeness says how complete the lakes are for a queue, or for all queues if queue is "".
 	Completeness(ctx context.Context, queue string) ([]sinkapi.Completeness, error)
 	// Start returns the time from which a sink mirrors a queue. The result found is false until the

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -40,8 +41,8 @@ func (*lineLog) RecentlyMirrored(context.Context) ([]string, error) { return nil
 
 func (*lineLog) Pointer(context.Context, string, string) (*Pointer, error) { return nil, nil }
 
-func (*lineLog) Sinks(context.Context) (sinkapi.SinksResponse, error) {
-	return sinkapi.SinksResponse{}, nil
+func (*lineLog) Sinks(context.Context) (sinkadmin.SinksResponse, error) {
+	return sinkadmin.SinksResponse{}, nil
 }
 
 func (*lineLog) Start(context.Context, string, string) (record.Micros, bool, error) {

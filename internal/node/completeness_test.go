@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -43,8 +44,8 @@ func (f *healthFixture) configure(status int, queue, options string) string {
 
 func (f *healthFixture) completeness(queue string) (c sinkapi.Completeness, found bool) {
 	f.t.Helper()
-	var resp sinkapi.CompletenessResponse
-	text := f.call(200, "GET", sinkapi.CompletenessPath+"?queue="+url.QueryEscape(queue), "")
+	var resp sinkadmin.CompletenessResponse
+	text := f.call(200, "GET", sinkadmin.CompletenessPath+"?queue="+url.QueryEscape(queue), "")
 	if err := json.Unmarshal([]byte(text), &resp); err != nil || len(resp.Queues) == 0 {
 		return c, false
 	}
@@ -202,7 +203,7 @@ func TestCompletenessWaitsForGlue(t *testing.T) {
 	f.restart(withGlue...)
 	f.push()
 	f.awaitComplete("orders")
-	f.call(400, "POST", sinkapi.UnregisterPath, `{"sink":"default","glue":true}`)
+	f.call(400, "POST", sinkadmin.UnregisterPath, `{"sink":"default","glue":true}`)
 
 	f.restart(withoutGlue...)
 	f.push()
@@ -220,7 +221,7 @@ func TestCompletenessWaitsForGlue(t *testing.T) {
 	f.restart(withoutGlue...)
 	f.push()
 	awaitOnlyGlueBehind()
-	f.call(200, "POST", sinkapi.UnregisterPath, `{"sink":"default","glue":true}`)
+	f.call(200, "POST", sinkadmin.UnregisterPath, `{"sink":"default","glue":true}`)
 	f.awaitComplete("orders")
 }
 
@@ -241,11 +242,11 @@ func TestMissingMarkersAreAProblemAndAreWrittenLater(t *testing.T) {
 	f.skipHours(1, f.sink(hourMarkers)...)
 	f.expectMarkers("orders", hour, "1 1 -")
 	f.await(0, "")
-	f.call(400, "POST", sinkapi.UnregisterPath, `{"sink":"default","markers":true}`)
+	f.call(400, "POST", sinkadmin.UnregisterPath, `{"sink":"default","markers":true}`)
 
 	f.skipHours(2, f.sink()...)
 	f.await(0, problem)
-	f.call(200, "POST", sinkapi.UnregisterPath, `{"sink":"default","markers":true}`)
+	f.call(200, "POST", sinkadmin.UnregisterPath, `{"sink":"default","markers":true}`)
 	f.await(time.Second, "")
 }
 
@@ -314,7 +315,7 @@ func TestBrokerThatIsBehindItsLakeWritesNoMarker(t *testing.T) {
 		t.Errorf("the broker vouches for the time of an earlier broker: %+v", c)
 	}
 
-	f.call(200, "POST", sinkapi.ResumePath, `{}`)
+	f.call(200, "POST", sinkadmin.ResumePath, `{}`)
 	f.expectMarkers("orders", hour, "- 0? -")
 }
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"queen/broker"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 	"queen/upload"
 )
 
@@ -23,9 +23,9 @@ func (f *healthFixture) restore() {
 	must(f.t, err)
 }
 
-func (f *healthFixture) confirm(status int, answer sinkapi.Answer) string {
+func (f *healthFixture) confirm(status int, answer sinkadmin.Answer) string {
 	f.t.Helper()
-	return f.call(status, "POST", sinkapi.ConfirmPath, fmt.Sprintf(`{"answer":%q}`, answer))
+	return f.call(status, "POST", sinkadmin.ConfirmPath, fmt.Sprintf(`{"answer":%q}`, answer))
 }
 
 func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
@@ -46,7 +46,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	setTenantSink(200, "acme")
 	f.push()
 	f.awaitComplete("orders")
-	f.confirm(400, sinkapi.AnswerCopy) // a mistyped address
+	f.confirm(400, sinkadmin.AnswerCopy) // a mistyped address
 	f.restore()
 	requests := len(f.store.Requests())
 
@@ -59,7 +59,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	f.await(0, "unconfirmed []")
 	f.expectMetrics("queen_cluster_unconfirmed 1")
 	for _, path := range []string{
-		sinkapi.FlushPath, sinkapi.ResumePath, sinkapi.MovePath, sinkapi.RemirrorPath, sinkapi.DropPath,
+		sinkadmin.FlushPath, sinkadmin.ResumePath, sinkadmin.MovePath, sinkadmin.RemirrorPath, sinkadmin.DropPath,
 	} {
 		if text := f.call(400, "POST", path, `{}`); !strings.Contains(text, "queen cluster confirm --copy") {
 			t.Errorf("%s: %s", path, text)
@@ -68,7 +68,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 	f.call(400, "GET", "/iceberg/v1/namespaces/queen/tables", "")
 
 	f.confirm(400, "yes")
-	f.confirm(200, sinkapi.AnswerCopy)
+	f.confirm(200, sinkadmin.AnswerCopy)
 	f.expectMetrics("queen_cluster_unconfirmed 0")
 	f.await(0, "original_lake [clicks orders]")
 	for _, settings := range [][]string{
@@ -81,7 +81,7 @@ func TestCopyNeverTouchesTheLakesOfTheOriginal(t *testing.T) {
 			return strings.Contains(f.call(200, "GET", "/status", ""), `"reason":"original_lake"`)
 		})
 	}
-	f.expect("GET", sinkapi.SinksPath, "", `{"sinks":[]}`)
+	f.expect("GET", sinkadmin.SinksPath, "", `{"sinks":[]}`)
 	if sinks, err := f.node.controlPlane.Sinks(t.Context()); len(sinks) > 0 || err != nil {
 		t.Errorf("tenants have %d sinks (%v)", len(sinks), err)
 	}
@@ -120,8 +120,8 @@ func TestOldBackupIsMirroredOnceTheOriginalIsStopped(t *testing.T) {
 	f.restart(f.sink()...)
 	f.await(0, "unconfirmed []")
 
-	f.confirm(200, sinkapi.AnswerOriginalStopped)
-	if text := f.call(200, "POST", sinkapi.ResumePath, `{}`); strings.Contains(text, "unconfirmed") {
+	f.confirm(200, sinkadmin.AnswerOriginalStopped)
+	if text := f.call(200, "POST", sinkadmin.ResumePath, `{}`); strings.Contains(text, "unconfirmed") {
 		t.Errorf("a resume right after the confirmation: %s", text)
 	}
 	f.awaitComplete("orders")

@@ -11,8 +11,8 @@ import (
 
 	"queen/broker/api"
 	"queen/internal/console"
+	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
-	"queen/stages/sinkapi"
 )
 
 // pastAllowedLag is more than the allowed lag of a lake or a table with windows of 100 ms.
@@ -179,13 +179,13 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 			f.await(pastAllowedLag, c.problem)
 			request := c.unregister
 			if !strings.Contains(request, "tables") {
-				if text := f.call(400, "POST", sinkapi.UnregisterPath, request); !strings.Contains(text, "--abandon") {
+				if text := f.call(400, "POST", sinkadmin.UnregisterPath, request); !strings.Contains(text, "--abandon") {
 					t.Errorf("the refusal does not say how to go on: %s", text)
 				}
 				f.await(0, c.problem)
 				request = strings.TrimSuffix(request, "}") + `,"abandon":true}`
 			}
-			f.call(200, "POST", sinkapi.UnregisterPath, request)
+			f.call(200, "POST", sinkadmin.UnregisterPath, request)
 			f.await(time.Second, "")
 		})
 	}
@@ -204,19 +204,19 @@ func TestLossStaysAProblemUntilItIsAcknowledged(t *testing.T) {
 
 	f.restart(f.sink("QUEEN_S3_QUEUES=*")...)
 	waitUntil(t, "a manifest lists the loss", func() bool {
-		return !strings.Contains(f.call(200, "GET", sinkapi.SinksPath, ""), `"deleted"`)
+		return !strings.Contains(f.call(200, "GET", sinkadmin.SinksPath, ""), `"deleted"`)
 	})
 	f.await(pastAllowedLag, problem)
 	f.restart()
-	f.call(200, "POST", sinkapi.UnregisterPath, `{"sink":"default"}`)
+	f.call(200, "POST", sinkadmin.UnregisterPath, `{"sink":"default"}`)
 	through := f.await(time.Second, problem).Problems[0].Through
 
-	f.call(400, "POST", sinkapi.AcknowledgePath, `{"sink":"default","through":"2999-01-01T00:00:00.000000Z"}`)
-	f.call(400, "POST", sinkapi.AcknowledgePath, `{"sink":"default","through":"now"}`)
+	f.call(400, "POST", sinkadmin.AcknowledgePath, `{"sink":"default","through":"2999-01-01T00:00:00.000000Z"}`)
+	f.call(400, "POST", sinkadmin.AcknowledgePath, `{"sink":"default","through":"now"}`)
 	for _, body := range []string{`{"sink":"default"}`, fmt.Sprintf(`{"sink":"other","through":%q}`, through)} {
-		f.call(200, "POST", sinkapi.AcknowledgePath, body)
+		f.call(200, "POST", sinkadmin.AcknowledgePath, body)
 	}
-	text := f.call(200, "POST", sinkapi.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
+	text := f.call(200, "POST", sinkadmin.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
 	if !strings.Contains(text, `"acknowledgedRecords":1,"remainingRecords":0`) {
 		t.Error(text)
 	}
@@ -236,7 +236,7 @@ func TestRecordsThatATableLeavesOutAreAProblem(t *testing.T) {
 	// The advice covers only what was lost before the check began, so it is taken from a later check.
 	through := f.await(time.Second, problem).Problems[0].Through
 	f.expectMetrics(`queen_sink_unacknowledged_lost_records{sink="default"} 0`)
-	f.call(200, "POST", sinkapi.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
+	f.call(200, "POST", sinkadmin.AcknowledgePath, fmt.Sprintf(`{"sink":"default","through":%q}`, through))
 	f.push()
 	f.await(pastAllowedLag, "")
 }

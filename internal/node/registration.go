@@ -15,6 +15,7 @@ import (
 	"queen/commit"
 	"queen/internal/logline"
 	"queen/internal/retry"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -67,9 +68,9 @@ func (n *Node) registerOwnSink(ctx context.Context) error {
 
 // confirm implements api.Options.Confirm. A copy has lost all registrations, so confirm registers this
 // node's sink again. The sink would do that a second later, but skip the pushes of that second.
-func (n *Node) confirm(ctx context.Context, answer sinkapi.Answer) (sinkapi.ConfirmResponse, error) {
+func (n *Node) confirm(ctx context.Context, answer sinkadmin.Answer) (sinkadmin.ConfirmResponse, error) {
 	resp, err := n.broker.Confirm(ctx, answer)
-	if err == nil && answer == sinkapi.AnswerCopy {
+	if err == nil && answer == sinkadmin.AnswerCopy {
 		err = n.registerOwnSink(ctx)
 	}
 	return resp, err

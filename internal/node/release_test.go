@@ -19,8 +19,8 @@ import (
 	"queen/broker"
 	cli "queen/internal/cli/client"
 	"queen/internal/lake"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // releasesDir has the fixtures of the released formats; see the README.md there.
@@ -91,7 +91,7 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 				f.startAt(f.facts.Killed, "QUEEN_S3_EMBEDDED=true") // no sink changes what is compared
 				f.checkFormatIsRaised()
 				if name == "backup" {
-					f.confirm(200, sinkapi.AnswerOriginalStopped)
+					f.confirm(200, sinkadmin.AnswerOriginalStopped)
 				}
 				f.checkAnswers()
 				f.checkProducers()

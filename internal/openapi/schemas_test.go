@@ -38,6 +38,7 @@ var packageDirs = map[string]string{
 	"lake":         "internal/lake",
 	"raftnode":     "broker/raftnode",
 	"service":      "broker/service",
+	"sinkadmin":    "internal/sinkadmin",
 	"sinkapi":      "stages/sinkapi",
 	"status":       "internal/sink/status",
 }

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // The faults in faults.go begin at random times. A compaction takes milliseconds, so those faults
@@ -256,7 +256,7 @@ func (a *ambushes) drop(_ generator, in versionIntent) bool {
 	}
 	ctx, cancel := context.WithTimeout(proc.ctx, 20*time.Second)
 	defer cancel()
-	request := sinkapi.DropRequest{Queue: in.queue, Before: secondDay}
+	request := sinkadmin.DropRequest{Queue: in.queue, Before: secondDay}
 	response, err := proc.sink.DropDays(ctx, record.DefaultTenant, request)
 	if err != nil || response.Tables[0].Error != "" || proc.poweredOff.Load() {
 		return false

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // This file has the clients that do what `queen sink flush` does, and checks the lake after each success.
@@ -58,13 +58,13 @@ func (sim *simulation) flush(ctx context.Context, queue string) {
 	if queue == "" {
 		waiting = sim.history.mirroredQueues()
 	}
-	req := sinkapi.FlushRequest{Queue: queue}
+	req := sinkadmin.FlushRequest{Queue: queue}
 	var requested time.Time
 	for ; len(waiting) > 0 && ctx.Err() == nil; sleep(ctx, 500*time.Millisecond) {
-		if time.Since(requested) >= sinkapi.FlushLifetime/2 {
+		if time.Since(requested) >= sinkadmin.FlushLifetime/2 {
 			body, _ := json.Marshal(req)
-			status, text, _ := sim.requestAnyNode(http.MethodPost, sinkapi.FlushPath, body)
-			var resp sinkapi.FlushResponse
+			status, text, _ := sim.requestAnyNode(http.MethodPost, sinkadmin.FlushPath, body)
+			var resp sinkadmin.FlushResponse
 			if status != http.StatusOK || json.Unmarshal(text, &resp) != nil {
 				continue
 			}

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // secondSink is the name and the prefix of a sink that the operator starts by mistake. Its lake is
@@ -73,9 +73,9 @@ var actions = []action{
 		s.prefix = secondSink
 	}},
 	{name: "move-continue", changes: "lake", command: func(o *operator, g generator) {
-		o.moveLake(g, sinkapi.MoveContinue)
+		o.moveLake(g, sinkadmin.MoveContinue)
 	}},
-	{name: moveAgain, changes: "lake", command: func(o *operator, g generator) { o.moveLake(g, sinkapi.MoveAgain) }},
+	{name: moveAgain, changes: "lake", command: func(o *operator, g generator) { o.moveLake(g, sinkadmin.MoveAgain) }},
 	{name: mirrorAgain, command: (*operator).mirrorQueueAgain},
 }
 
@@ -189,7 +189,7 @@ func (o *operator) makeMistake(a plannedAction, apply func(m *machine, s setting
 }
 
 // moveLake restarts the nodes with a new lake. The status then advises the move.
-func (o *operator) moveLake(g generator, mode sinkapi.MoveMode) {
+func (o *operator) moveLake(g generator, mode sinkadmin.MoveMode) {
 	o.moves++
 	o.moveMode = mode
 	if g.oneIn(2) {
@@ -210,7 +210,7 @@ func (o *operator) mirrorQueueAgain(g generator) {
 		queue := pick(g, "q0", "q1", "q2", shortRetentionQueue, "kept0", "kept3", "churn1", "deleted0", "deleted1")
 		o.notef("mirrors %s again", queue)
 		o.sim.lakes.locked(func() { o.sim.lakes.askedRewinds[queue] = true })
-		request := sinkapi.RemirrorRequest{Sink: sink, Queue: queue}
+		request := sinkadmin.RemirrorRequest{Sink: sink, Queue: queue}
 		_, err := proc.broker.Remirror(ctx, record.DefaultTenant, request)
 		if err == nil {
 			o.sim.count(queueRewound)

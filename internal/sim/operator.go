@@ -13,8 +13,8 @@ import (
 
 	"queen/broker/api"
 	"queen/internal/console"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // recoveryTime is how long the status may take to become Healthy after the last fault.
@@ -29,7 +29,7 @@ type operator struct {
 
 	intended settings // what every node should have
 	moves    int
-	moveMode sinkapi.MoveMode // of the next move
+	moveMode sinkadmin.MoveMode // of the next move
 	// finishing is set once the clients have stopped. The operator may then change their queues.
 	finishing bool
 	listed    partialLake // at the end of the last round of followAdvice
@@ -49,7 +49,7 @@ func newOperator(sim *simulation, mix []action) *operator {
 	o := &operator{
 		sim:          sim,
 		intended:     settings{name: sinkName, bucket: "lake", prefix: "queen", secret: secretKey},
-		moveMode:     sinkapi.MoveContinue,
+		moveMode:     sinkadmin.MoveContinue,
 		emptied:      map[lakePart]bool{},
 		acknowledged: map[string]int{},
 	}
@@ -219,15 +219,15 @@ func (o *operator) resolveMismatch(p console.Problem) {
 	case bound != target:
 		lakes.locked(func() {
 			lakes.askedMove = target
-			lakes.askedRewinds["*"] = lakes.askedRewinds["*"] || o.moveMode == sinkapi.MoveAgain
+			lakes.askedRewinds["*"] = lakes.askedRewinds["*"] || o.moveMode == sinkadmin.MoveAgain
 		})
 		o.command(fmt.Sprintf("move to %s, %s", target, o.moveMode), func(ctx context.Context, proc *process) error {
-			_, err := proc.broker.MoveSink(ctx, sinkapi.MoveRequest{Sink: sink, Mode: o.moveMode})
+			_, err := proc.broker.MoveSink(ctx, sinkadmin.MoveRequest{Sink: sink, Mode: o.moveMode})
 			if err == nil {
 				o.sim.count(lakeMoved)
 				o.sim.count("operator: move-" + string(o.moveMode))
 			} else if strings.Contains(err.Error(), "after a move that continues") {
-				o.moveMode = sinkapi.MoveContinue
+				o.moveMode = sinkadmin.MoveContinue
 				o.sim.count("operator: advised to continue")
 			}
 			return err
@@ -276,8 +276,8 @@ func (o *operator) acknowledge(sink string) {
 		response, err := proc.broker.AcknowledgeLosses(ctx, tenant, sink, through)
 		if err == nil && response.AcknowledgedRecords < listed.RemainingRecords {
 			// A queue that has lost more records meanwhile keeps all of its losses.
-			o.noteAcknowledged(sink, slices.DeleteFunc(listed.Remaining, func(old sinkapi.Loss) bool {
-				return !slices.ContainsFunc(response.Remaining, func(l sinkapi.Loss) bool {
+			o.noteAcknowledged(sink, slices.DeleteFunc(listed.Remaining, func(old sinkadmin.Loss) bool {
+				return !slices.ContainsFunc(response.Remaining, func(l sinkadmin.Loss) bool {
 					return l.Queue == old.Queue && l.Records > old.Records
 				})
 			}), -1)
@@ -287,7 +287,7 @@ func (o *operator) acknowledge(sink string) {
 	})
 }
 
-func (o *operator) noteAcknowledged(sink string, losses []sinkapi.Loss, sign int) {
+func (o *operator) noteAcknowledged(sink string, losses []sinkadmin.Loss, sign int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, loss := range losses {

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"queen/broker/peer"
+	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
-	"queen/stages/sinkapi"
 )
 
 // chapter is something that happens to production. It tells what the operator does on their own, and
@@ -246,7 +246,7 @@ func (s *site) restoreAfterDisaster(g generator) {
 func (s *site) replaceWith(restored *machine, b backup) {
 	s.witness.giveUp(b.of, b.through)
 	s.source = restored
-	s.answer = sinkapi.AnswerOriginalStopped
+	s.answer = sinkadmin.AnswerOriginalStopped
 }
 
 // drill restores a backup at other addresses, with production's sink settings, while production runs.
@@ -267,7 +267,7 @@ func (s *site) drill(g generator) {
 	d.startInAnyOrder(g, machines)
 	d.followAdviceFor(g.duration(15*time.Second, 25*time.Second)) // the operator has no answer yet
 
-	d.answer = sinkapi.AnswerCopy
+	d.answer = sinkadmin.AnswerCopy
 	d.prefix = ""
 	d.retry("answer", d.confirm)
 	// The settings still name production's lake. Neither a restart nor a command may lead there.

@@ -14,7 +14,7 @@ import (
 	"queen/broker/peer"
 	"queen/broker/raftnode"
 	"queen/internal/console"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkadmin"
 )
 
 // This file is the operator of a site. They start, stop and wipe machines, and otherwise use the HTTP API.
@@ -248,7 +248,7 @@ func (s *site) resolve(proc *process, p console.Problem) {
 
 func (s *site) confirm(proc *process) error {
 	s.witness.onAnswer(proc.cluster(), s.answer)
-	err := s.command(proc, sinkapi.ConfirmPath, sinkapi.ConfirmRequest{Answer: s.answer}, nil)
+	err := s.command(proc, sinkadmin.ConfirmPath, sinkadmin.ConfirmRequest{Answer: s.answer}, nil)
 	if err == nil {
 		s.count("answer: " + string(s.answer))
 	}
@@ -291,7 +291,7 @@ func (s *site) forceRecovery(survivor *machine) {
 	s.witness.giveUp(old, s.witness.lastAcknowledged(old, survivor))
 	s.disksLost = false
 	s.source = survivor
-	s.answer = sinkapi.AnswerOriginalStopped
+	s.answer = sinkadmin.AnswerOriginalStopped
 	survivor.withLifecycleLock(func() { survivor.raft.forceRecover = true })
 	s.start(s.newGenerator(operatorStream, 0), survivor)
 	survivor.withLifecycleLock(func() { survivor.raft.forceRecover = false })
@@ -331,11 +331,11 @@ func (s *site) startEmpty(machines []*machine) {
 // resume follows "Resume the lake" in docs/recovery.md. The operator accepts the loss of records that
 // the lake lacks: checkLake finds out whether one of them was acknowledged.
 func (s *site) resume(proc *process) {
-	var response sinkapi.ResumeResponse
-	if s.answer != sinkapi.AnswerOriginalStopped {
+	var response sinkadmin.ResumeResponse
+	if s.answer != sinkadmin.AnswerOriginalStopped {
 		return // the status's advice is to resume only after a restore
 	}
-	if s.command(proc, sinkapi.ResumePath, sinkapi.ResumeRequest{}, &response) != nil {
+	if s.command(proc, sinkadmin.ResumePath, sinkadmin.ResumeRequest{}, &response) != nil {
 		return
 	}
 	for _, q := range response.Queues {
@@ -345,7 +345,7 @@ func (s *site) resume(proc *process) {
 			s.count("lake resumed")
 		case q.AbsentRecords > 0:
 			s.count("resumed with --accept-loss")
-			_ = s.command(proc, sinkapi.ResumePath, sinkapi.ResumeRequest{Queue: q.Queue, AcceptLoss: true}, nil)
+			_ = s.command(proc, sinkadmin.ResumePath, sinkadmin.ResumeRequest{Queue: q.Queue, AcceptLoss: true}, nil)
 		default:
 			for _, key := range s.lake().Keys() {
 				if dataKey.MatchString(key) && strings.Contains(q.Error, key) {
@@ -361,6 +361,6 @@ func (s *site) resume(proc *process) {
 func (s *site) tryToTakeLake() {
 	proc := s.anyReady()
 	// The commands should fail. If they do not, the witness sees the writes.
-	_ = s.command(proc, sinkapi.ResumePath, sinkapi.ResumeRequest{AcceptLoss: true}, nil)
-	_ = s.command(proc, sinkapi.MovePath, sinkapi.MoveRequest{Sink: sinkName, Mode: sinkapi.MoveContinue}, nil)
+	_ = s.command(proc, sinkadmin.ResumePath, sinkadmin.ResumeRequest{AcceptLoss: true}, nil)
+	_ = s.command(proc, sinkadmin.MovePath, sinkadmin.MoveRequest{Sink: sinkName, Mode: sinkadmin.MoveContinue}, nil)
 }

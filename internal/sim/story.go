@@ -16,8 +16,8 @@ import (
 	"queen/internal/config"
 	"queen/internal/durable"
 	"queen/internal/sink"
+	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
-	"queen/stages/sinkapi"
 )
 
 // The queues of a story. Each has one partition.
@@ -52,11 +52,11 @@ type site struct {
 
 // intent is what the operator knows and wants.
 type intent struct {
-	voters    int            // how many nodes the cluster is to have
-	prefix    string         // of the cluster's lake; empty if it is to have none
-	answer    sinkapi.Answer // the true answer, if the status asks whether the cluster is a copy
-	source    *machine       // after a restore or a recovery, the machine whose data is to be kept
-	disksLost bool           // a majority of the disks is gone for good
+	voters    int              // how many nodes the cluster is to have
+	prefix    string           // of the cluster's lake; empty if it is to have none
+	answer    sinkadmin.Answer // the true answer, if the status asks whether the cluster is a copy
+	source    *machine         // after a restore or a recovery, the machine whose data is to be kept
+	disksLost bool             // a majority of the disks is gone for good
 }
 
 func newStory(t *testing.T, seed uint64) *story {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"queen/internal/lake"
+	"queen/internal/sinkadmin"
 	"queen/stages/sinkapi"
 )
 
@@ -49,8 +50,8 @@ type clusterHistory struct {
 	// The successor must have the records up to the raft index keptThrough.
 	givenUp     bool
 	keptThrough uint64
-	answer      sinkapi.Answer // what the operator has answered, even if the outcome is unknown
-	firstOffset *int64         // of briefQueue, when the cluster was first seen unconfirmed
+	answer      sinkadmin.Answer // what the operator has answered, even if the outcome is unknown
+	firstOffset *int64           // of briefQueue, when the cluster was first seen unconfirmed
 }
 
 // ack is an acknowledged record.
@@ -111,7 +112,7 @@ func (w *witness) giveUp(c cluster, keptThrough uint64) {
 }
 
 // onAnswer is called before the operator's answer is sent.
-func (w *witness) onAnswer(c cluster, answer sinkapi.Answer) {
+func (w *witness) onAnswer(c cluster, answer sinkadmin.Answer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.historyOf(c).answer = answer
@@ -189,7 +190,7 @@ func (w *witness) onBucketRequest(r *http.Request) {
 		w.violation("an unconfirmed cluster writes to the bucket: %s sends %s %s", proc.machine, r.Method, r.URL.Path)
 	}
 	last, ok := w.writing[prefix]
-	if ok && last != c && (!w.succeeds(c, last) || w.historyOf(c).answer != sinkapi.AnswerOriginalStopped) {
+	if ok && last != c && (!w.succeeds(c, last) || w.historyOf(c).answer != sinkadmin.AnswerOriginalStopped) {
 		w.violation("two clusters write to one lake: %s on %s sends %s %s, after %s",
 			c, proc.machine, r.Method, r.URL.Path, last)
 	}

@@ -10,15 +10,16 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"queen/iceberg"
+	"queen/internal/sinkadmin"
 	"queen/stages"
 	"queen/stages/sinkapi"
 )
 
-// This file implements sinkapi.Tables, which serves the Iceberg catalog. Any node that runs the
+// This file implements sinkadmin.Tables, which serves the Iceberg catalog. Any node that runs the
 // tenant's sink can answer, even if another node owns the queue. If the sink's bucket or prefix has
 // changed, the catalog hides the tables in the old location.
 
-var _ sinkapi.Tables = (*Manager)(nil)
+var _ sinkadmin.Tables = (*Manager)(nil)
 
 // catalogReadLimit returns how many metadata files the catalog reads at once for one sink. Each
 // file takes up to 1 MiB outside the memory budget, for as long as the bucket likes. A node may run
@@ -30,7 +31,7 @@ func catalogReadLimit(tableWorkers, maxConns int) int64 {
 	return int64(tableWorkers)
 }
 
-// Tables implements sinkapi.Tables.
+// Tables implements sinkadmin.Tables.
 func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkapi.Table, error) {
 	s, err := m.publishingSink(tenant)
 	if err != nil {
@@ -39,7 +40,7 @@ func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkapi.Table, e
 	return s.Tables(ctx)
 }
 
-// LoadTable implements sinkapi.Tables.
+// LoadTable implements sinkadmin.Tables.
 func (m *Manager) LoadTable(ctx context.Context, tenant, table string) (sinkapi.Table, []byte, error) {
 	s, err := m.publishingSink(tenant)
 	if err != nil {
@@ -48,11 +49,11 @@ func (m *Manager) LoadTable(ctx context.Context, tenant, table string) (sinkapi.
 	return s.LoadTable(ctx, table)
 }
 
-// DropDays implements sinkapi.Tables.
-func (m *Manager) DropDays(ctx context.Context, tenant string, req sinkapi.DropRequest) (sinkapi.DropResponse, error) {
+// DropDays implements sinkadmin.Tables.
+func (m *Manager) DropDays(ctx context.Context, tenant string, req sinkadmin.DropRequest) (sinkadmin.DropResponse, error) {
 	s, err := m.publishingSink(tenant)
 	if err != nil {
-		return sinkapi.DropResponse{}, err
+		return sinkadmin.DropResponse{}, err
 	}
 	return s.DropDays(ctx, req)
 }
@@ -135,7 +136,7 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byt
 // DropDays removes old days from one table or from all tables, or removes one table. It fails with
 // sinkapi.ErrNoTable if req names a queue without a table. If a single table fails, its error is in the
 // response.
-func (s *Sink) DropDays(ctx context.Context, req sinkapi.DropRequest) (sinkapi.DropResponse, error) {
+func (s *Sink) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadmin.DropResponse, error) {
 	tables, err := s.Tables(ctx)
 	if req.Queue != "" {
 		tables = slices.DeleteFunc(tables, func(t sinkapi.Table) bool { return t.Queue != req.Queue })
@@ -144,14 +145,14 @@ func (s *Sink) DropDays(ctx context.Context, req sinkapi.DropRequest) (sinkapi.D
 		}
 	}
 	if err != nil {
-		return sinkapi.DropResponse{}, err
+		return sinkadmin.DropResponse{}, err
 	}
-	results := make([]sinkapi.DroppedTable, len(tables))
+	results := make([]sinkadmin.DroppedTable, len(tables))
 	var group errgroup.Group
 	group.SetLimit(s.tableWorkers)
 	for i, table := range tables {
 		result := &results[i]
-		*result = sinkapi.DroppedTable{Queue: table.Queue, Table: sinkapi.TableName(table.Queue)}
+		*result = sinkadmin.DroppedTable{Queue: table.Queue, Table: sinkapi.TableName(table.Queue)}
 		// The count leaves out abandoned copies, and a restored broker may have an older count.
 		result.Compacted = s.cfg.IcebergCompact || table.Compaction.Copies > 0
 		group.Go(func() (err error) {
@@ -171,7 +172,7 @@ func (s *Sink) DropDays(ctx context.Context, req sinkapi.DropRequest) (sinkapi.D
 		})
 	}
 	_ = group.Wait() // errors are in the results
-	return sinkapi.DropResponse{DryRun: req.DryRun, Tables: results}, nil
+	return sinkadmin.DropResponse{DryRun: req.DryRun, Tables: results}, nil
 }
 
 // dropDays removes the days before a date from a table. It works on any node.

@@ -9,8 +9,8 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/lake"
+	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
-	"queen/stages/sinkapi"
 )
 
 func withCompaction(c *config.Sink) {
@@ -82,7 +82,7 @@ func TestCompactionGivesWayToWindowsAndToShutdown(t *testing.T) {
 		l.finishDay(2)
 		w.waitFor(time.Minute, "a compaction", compacting)
 
-		request := sinkapi.DropRequest{Before: "2000-01-01", DryRun: true}
+		request := sinkadmin.DropRequest{Before: "2000-01-01", DryRun: true}
 		if response, err := l.s.DropDays(w.t.Context(), request); err != nil || !response.Tables[0].Compacted {
 			w.t.Errorf("a drop does not mention the copy that is being written: %+v, %v", response, err)
 		}

@@ -15,6 +15,7 @@ import (
 	"queen/commit"
 	"queen/internal/config"
 	"queen/internal/sink/status"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
@@ -141,11 +142,11 @@ func firstKey(ctx context.Context, client *s3client.Client, prefix, after string
 //
 // Resume returns an error only if req names a queue that the sink does not mirror. If a single
 // queue fails, its error is in the response.
-func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error) {
+func (s *Sink) Resume(ctx context.Context, req sinkadmin.ResumeRequest) (sinkadmin.ResumeResponse, error) {
 	names := slices.Clone(s.cfg.Queues)
 	switch {
 	case req.Queue != "" && !slices.Contains(names, req.Queue) && !s.needsRunner(req.Queue):
-		return sinkapi.ResumeResponse{}, fmt.Errorf(
+		return sinkadmin.ResumeResponse{}, fmt.Errorf(
 			"queue %q is not in QUEEN_S3_QUEUES, or has sinkEnabled=false", req.Queue)
 	case req.Queue != "":
 		names = []string{req.Queue}
@@ -158,13 +159,13 @@ func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.R
 	}
 	slices.Sort(names)
 	names = slices.Compact(names)
-	results := make([]sinkapi.ResumedQueue, len(names))
+	results := make([]sinkadmin.ResumedQueue, len(names))
 	limits, cancel := newReadbackLimits(ctx)
 	defer cancel()
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentResumes)
 	for i, name := range names {
-		results[i] = sinkapi.ResumedQueue{Queue: name, Skipped: []sinkapi.SkippedRange{}}
+		results[i] = sinkadmin.ResumedQueue{Queue: name, Skipped: []sinkadmin.SkippedRange{}}
 		group.Go(func() error {
 			if err := s.resumeQueue(ctx, &results[i], req, limits); err != nil {
 				results[i].Error = err.Error()
@@ -173,14 +174,14 @@ func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.R
 		})
 	}
 	_ = group.Wait() // errors are in the results
-	results = slices.DeleteFunc(results, func(r sinkapi.ResumedQueue) bool { return r.LakeK == 0 && r.Error == "" })
-	return sinkapi.ResumeResponse{DryRun: req.DryRun, Checked: len(names), Queues: results}, nil
+	results = slices.DeleteFunc(results, func(r sinkadmin.ResumedQueue) bool { return r.LakeK == 0 && r.Error == "" })
+	return sinkadmin.ResumeResponse{DryRun: req.DryRun, Checked: len(names), Queues: results}, nil
 }
 
 // resumeQueue resumes one queue and fills in result. If the lake is not ahead of the broker, there
 // is nothing to resume, and result stays as it is.
 func (s *Sink) resumeQueue(
-	ctx context.Context, result *sinkapi.ResumedQueue, req sinkapi.ResumeRequest, limits readbackLimits,
+	ctx context.Context, result *sinkadmin.ResumedQueue, req sinkadmin.ResumeRequest, limits readbackLimits,
 ) error {
 	name := result.Queue
 	position, err := commit.Inspect(ctx, s.kv, kvKeys(s.cfg, name))

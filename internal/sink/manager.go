@@ -16,7 +16,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/retry"
 	"queen/internal/sink/status"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkadmin"
 	"queen/upload/s3client"
 )
 
@@ -179,15 +179,15 @@ func (m *Manager) Bucket(tenant string) (*config.Sink, *s3client.Client) {
 
 // Resume calls Sink.Resume of a tenant's sink.
 func (m *Manager) Resume(
-	ctx context.Context, tenant string, req sinkapi.ResumeRequest,
-) (sinkapi.ResumeResponse, error) {
+	ctx context.Context, tenant string, req sinkadmin.ResumeRequest,
+) (sinkadmin.ResumeResponse, error) {
 	supervisor := m.supervisor(tenant)
 	// A resume usually follows the confirmation of the cluster, so the sink may be about to start.
 	if supervisor == nil && retry.Sleep(ctx, 2*reconcileInterval) == nil {
 		supervisor = m.supervisor(tenant)
 	}
 	if supervisor == nil {
-		return sinkapi.ResumeResponse{},
+		return sinkadmin.ResumeResponse{},
 			fmt.Errorf("this node runs no sink for tenant %s: GET /status lists the tenants that have one", tenant)
 	}
 	return supervisor.current().Resume(ctx, req)

@@ -11,15 +11,15 @@ import (
 	"time"
 
 	"queen/internal/config"
+	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 	"queen/upload"
 )
 
-func (l *process) resume(dryRun bool) []sinkapi.ResumedQueue {
+func (l *process) resume(dryRun bool) []sinkadmin.ResumedQueue {
 	l.w.t.Helper()
-	resp, err := l.s.Resume(l.w.t.Context(), sinkapi.ResumeRequest{DryRun: dryRun})
+	resp, err := l.s.Resume(l.w.t.Context(), sinkadmin.ResumeRequest{DryRun: dryRun})
 	if err != nil {
 		l.w.t.Fatal(err)
 	}
@@ -67,9 +67,9 @@ func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
 					admin = w.start(func(c *config.Sink) { c.Instance = "node-2@h" })
 					defer admin.stop()
 				}
-				want := []sinkapi.SkippedRange{
-					{Partition: "new", From: 0, To: 1, InLake: sinkapi.Present},
-					{Partition: "p", From: 5, To: 9, InLake: sinkapi.Present},
+				want := []sinkadmin.SkippedRange{
+					{Partition: "new", From: 0, To: 1, InLake: sinkadmin.Present},
+					{Partition: "p", From: 5, To: 9, InLake: sinkadmin.Present},
 				}
 				for _, dryRun := range []bool{true, false} {
 					if health := owner.report().Health; health.Reason != "failed" || !maps.Equal(before, w.objects()) {
@@ -112,18 +112,18 @@ func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
 		// shared is the number of unmirrored records that both backups have. later is the number of
 		// records that are pushed after the first restore.
 		shared, later int
-		want          []sinkapi.SkippedRange
+		want          []sinkadmin.SkippedRange
 	}{
-		"same offsets, other records": {0, 3, []sinkapi.SkippedRange{
-			{Partition: "p", From: 5, To: 7, InLake: sinkapi.Absent},
+		"same offsets, other records": {0, 3, []sinkadmin.SkippedRange{
+			{Partition: "p", From: 5, To: 7, InLake: sinkadmin.Absent},
 		}},
-		"after the last record of a window": {2, 0, []sinkapi.SkippedRange{
-			{Partition: "p", From: 7, To: 9, InLake: sinkapi.Absent},
-			{Partition: "p", From: 5, To: 6, InLake: sinkapi.Present},
+		"after the last record of a window": {2, 0, []sinkadmin.SkippedRange{
+			{Partition: "p", From: 7, To: 9, InLake: sinkadmin.Absent},
+			{Partition: "p", From: 5, To: 6, InLake: sinkadmin.Present},
 		}},
-		"between the records of a window": {2, 3, []sinkapi.SkippedRange{
-			{Partition: "p", From: 7, To: 9, InLake: sinkapi.Absent},
-			{Partition: "p", From: 5, To: 6, InLake: sinkapi.Present},
+		"between the records of a window": {2, 3, []sinkadmin.SkippedRange{
+			{Partition: "p", From: 7, To: 9, InLake: sinkadmin.Absent},
+			{Partition: "p", From: 5, To: 6, InLake: sinkadmin.Present},
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -154,7 +154,7 @@ func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
 						t.Fatalf("dry run %v: %+v", dryRun, got)
 					}
 				}
-				resp, err := l.s.Resume(w.t.Context(), sinkapi.ResumeRequest{AcceptLoss: true})
+				resp, err := l.s.Resume(w.t.Context(), sinkadmin.ResumeRequest{AcceptLoss: true})
 				if err != nil || resp.Queues[0].Error != "" || !slices.Equal(resp.Queues[0].Skipped, c.want) {
 					t.Fatalf("accepted: %+v, %v", resp, err)
 				}
@@ -200,9 +200,9 @@ func TestResumeReadsTheWindowThatWasOpenDuringTheBackup(t *testing.T) {
 			w.restoreMidWindow(change)
 			l := w.start(change)
 			defer l.stop()
-			want := []sinkapi.SkippedRange{
-				{Partition: "p", From: 5, To: 7, InLake: sinkapi.Present},
-				{Partition: "q", From: 0, To: 1, InLake: sinkapi.Present},
+			want := []sinkadmin.SkippedRange{
+				{Partition: "p", From: 5, To: 7, InLake: sinkadmin.Present},
+				{Partition: "q", From: 0, To: 1, InLake: sinkadmin.Present},
 			}
 			if got := l.resume(false); len(got) != 1 || got[0].Error != "" || !slices.Equal(got[0].Skipped, want) {
 				t.Errorf("%v: %+v", shape, got)
@@ -304,11 +304,11 @@ func TestResumeAfterAWindowWithOnlyLosses(t *testing.T) {
 		w.s3.Put(upload.ManifestKey("queen", record.DefaultTenant, "orders", 2), m.Append(nil))
 		l := w.start(nil)
 		defer l.stop()
-		want := []sinkapi.SkippedRange{{Partition: "p", From: 5, To: 6, InLake: sinkapi.Absent}}
+		want := []sinkadmin.SkippedRange{{Partition: "p", From: 5, To: 6, InLake: sinkadmin.Absent}}
 		if got := l.resume(false); len(got) != 1 || got[0].Error == "" || !slices.Equal(got[0].Skipped, want) {
 			t.Errorf("%+v", got)
 		}
-		resp, err := l.s.Resume(w.t.Context(), sinkapi.ResumeRequest{AcceptLoss: true})
+		resp, err := l.s.Resume(w.t.Context(), sinkadmin.ResumeRequest{AcceptLoss: true})
 		if err != nil || resp.Queues[0].Error != "" {
 			t.Fatalf("accepted: %+v, %v", resp, err)
 		}
@@ -328,7 +328,7 @@ func TestResumeNamesTheOpenWindowOfADeletedQueue(t *testing.T) {
 		w.broker.hidden = true
 		l := w.start(nil)
 		defer l.stop()
-		want := []sinkapi.SkippedRange{{Partition: "p", From: 5, To: 9, InLake: sinkapi.Unknown}}
+		want := []sinkadmin.SkippedRange{{Partition: "p", From: 5, To: 9, InLake: sinkadmin.Unknown}}
 		if got := l.resume(false); len(got) != 1 || got[0].Error == "" || !slices.Equal(got[0].Skipped, want) {
 			t.Errorf("%+v", got)
 		}
@@ -396,7 +396,7 @@ func TestResumeOfAnUnknownQueueFails(t *testing.T) {
 		l := w.start(func(c *config.Sink) { c.All, c.Queues = true, nil })
 		defer l.stop()
 		for queue, failures := range map[string]int{"orders": 0, "ordres": 1} {
-			resp, err := l.s.Resume(w.t.Context(), sinkapi.ResumeRequest{Queue: queue})
+			resp, err := l.s.Resume(w.t.Context(), sinkadmin.ResumeRequest{Queue: queue})
 			if err != nil || len(resp.Queues) != failures ||
 				(failures > 0 && !strings.Contains(resp.Queues[0].Error, "check the name")) {
 				t.Errorf("%s: %+v, %v", queue, resp, err)
@@ -433,7 +433,7 @@ func TestResumeRefusesTheLakeOfAnotherSink(t *testing.T) {
 		l := w.start(func(c *config.Sink) { c.Name = "renamed" })
 		defer l.stop()
 		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
-		resp, err := l.s.Resume(w.t.Context(), sinkapi.ResumeRequest{AcceptLoss: true})
+		resp, err := l.s.Resume(w.t.Context(), sinkadmin.ResumeRequest{AcceptLoss: true})
 		if err != nil || len(resp.Queues) != 1 || !strings.Contains(resp.Queues[0].Error, `belongs to sink "default"`) {
 			t.Errorf("%+v, %v", resp, err)
 		}

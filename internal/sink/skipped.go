@@ -10,6 +10,7 @@ import (
 	"sort"
 
 	"queen/commit"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
@@ -42,7 +43,7 @@ const (
 type skippedSpan struct {
 	first, last record.Micros
 	records     int64
-	inLake      sinkapi.Presence
+	inLake      sinkadmin.Presence
 	undecided   error // why the span could not be compared with the objects, or nil
 }
 
@@ -54,7 +55,7 @@ var errNotInLake = errors.New("save those that the lake lacks, then resume with 
 // lake may lack any of these records, listSkipped still fills in all of result, and returns an
 // error that wraps errNotInLake.
 func (s *Sink) listSkipped(
-	ctx context.Context, result *sinkapi.ResumedQueue,
+	ctx context.Context, result *sinkadmin.ResumedQueue,
 	history upload.History, limits readbackLimits, p commit.Position, last *upload.Manifest,
 ) error {
 	info, ok := s.catalog.Find(result.Queue)
@@ -74,10 +75,10 @@ func (s *Sink) listSkipped(
 		}
 		if list.MinTS < last.End {
 			spans = appendSpan(spans,
-				skippedSpan{first: list.MinTS, last: list.MaxTS, records: list.Records, inLake: sinkapi.Unknown})
+				skippedSpan{first: list.MinTS, last: list.MaxTS, records: list.Records, inLake: sinkadmin.Unknown})
 		}
 	}
-	for _, presence := range []sinkapi.Presence{sinkapi.Absent, sinkapi.Unknown, sinkapi.Present} {
+	for _, presence := range []sinkadmin.Presence{sinkadmin.Absent, sinkadmin.Unknown, sinkadmin.Present} {
 		for _, span := range spans {
 			if span.inLake != presence {
 				continue
@@ -126,7 +127,7 @@ func (s *Sink) compareWithLake(
 			}
 			span.inLake = span.presenceIn(m)
 			parts := []skippedSpan{span}
-			if span.records > 0 && span.inLake == sinkapi.Unknown {
+			if span.records > 0 && span.inLake == sinkadmin.Unknown {
 				parts = s.decideSpan(queue, history, limits, m.K, span)
 			}
 			for _, part := range parts {
@@ -175,12 +176,12 @@ func (f *fingerprint) add(seed maphash.Seed, offset int64, ts record.Micros) {
 }
 
 func (p piece) span() skippedSpan {
-	span := skippedSpan{first: p.first, last: p.last, records: p.log.records, inLake: sinkapi.Unknown}
+	span := skippedSpan{first: p.first, last: p.last, records: p.log.records, inLake: sinkadmin.Unknown}
 	switch {
 	case p.lake == p.log:
-		span.inLake = sinkapi.Present
+		span.inLake = sinkadmin.Present
 	case p.lake.records == 0:
-		span.inLake = sinkapi.Absent
+		span.inLake = sinkadmin.Absent
 	}
 	return span
 }
@@ -250,14 +251,14 @@ func (s *Sink) measureSpan(
 	return span, nil
 }
 
-func (s skippedSpan) presenceIn(m *upload.Manifest) sinkapi.Presence {
+func (s skippedSpan) presenceIn(m *upload.Manifest) sinkadmin.Presence {
 	switch {
 	case m.MinTS == nil || s.last < *m.MinTS || s.first > *m.MaxTS:
-		return sinkapi.Absent
+		return sinkadmin.Absent
 	case s.first == *m.MinTS && s.last == *m.MaxTS && s.records == m.Records:
-		return sinkapi.Present
+		return sinkadmin.Present
 	}
-	return sinkapi.Unknown
+	return sinkadmin.Unknown
 }
 
 // appendSpan adds a span unless it is empty. If the previous span has the same inLake, the two are
@@ -278,13 +279,13 @@ func appendSpan(spans []skippedSpan, span skippedSpan) []skippedSpan {
 
 // addSkipped adds the records of a span to result, with one range for each partition.
 func (s *Sink) addSkipped(
-	ctx context.Context, result *sinkapi.ResumedQueue, queue record.QueueID, span skippedSpan,
+	ctx context.Context, result *sinkadmin.ResumedQueue, queue record.QueueID, span skippedSpan,
 ) error {
 	result.SkippedRecords += span.records
 	switch span.inLake {
-	case sinkapi.Absent:
+	case sinkadmin.Absent:
 		result.AbsentRecords += span.records
-	case sinkapi.Unknown:
+	case sinkadmin.Unknown:
 		result.UnknownRecords += span.records
 	}
 	starts, err := s.log.Positions(ctx, queue, span.first)
@@ -296,7 +297,7 @@ func (s *Sink) addSkipped(
 		return err
 	}
 	for _, end := range ends {
-		skipped := sinkapi.SkippedRange{Partition: end.Name, To: end.Offset - 1, InLake: span.inLake}
+		skipped := sinkadmin.SkippedRange{Partition: end.Name, To: end.Offset - 1, InLake: span.inLake}
 		i, found := slices.BinarySearchFunc(starts, end.Name, func(p sinkapi.Position, name string) int {
 			return cmp.Compare(p.Name, name)
 		})
@@ -307,7 +308,7 @@ func (s *Sink) addSkipped(
 			continue
 		}
 		result.SkippedRanges++
-		if result.SkippedRanges <= sinkapi.MaxSkippedRanges {
+		if result.SkippedRanges <= sinkadmin.MaxSkippedRanges {
 			result.Skipped = append(result.Skipped, skipped)
 		}
 	}

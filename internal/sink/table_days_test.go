@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"queen/internal/config"
+	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/sinkapi"
 )
@@ -108,7 +109,7 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		l.mirror(3)
 		l.waitForTable(3)
 		remove := func(dryRun bool) string {
-			resp, err := l.s.DropDays(w.t.Context(), sinkapi.DropRequest{Queue: "orders", Remove: true, DryRun: dryRun})
+			resp, err := l.s.DropDays(w.t.Context(), sinkadmin.DropRequest{Queue: "orders", Remove: true, DryRun: dryRun})
 			if err != nil {
 				t.Fatal(err)
 			}

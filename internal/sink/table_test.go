@@ -12,6 +12,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/sink/status"
+	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/tabletest"
 	"queen/stages/record"
@@ -467,8 +468,8 @@ func TestDaysAreDroppedThroughAnyNode(t *testing.T) {
 		other := w.start(func(c *config.Sink) { withIceberg(c); c.Instance = "node-2@h" })
 		defer other.stop()
 
-		req := sinkapi.DropRequest{Before: "2000-01-02"}
-		want := sinkapi.DroppedTable{Queue: "orders", Table: "orders", Records: 3}
+		req := sinkadmin.DropRequest{Before: "2000-01-02"}
+		want := sinkadmin.DroppedTable{Queue: "orders", Table: "orders", Records: 3}
 		resp, err := other.s.DropDays(w.t.Context(), req)
 		if err != nil || len(resp.Tables) != 1 || resp.Tables[0] != want {
 			t.Errorf("%+v, %v", resp, err)

@@ -8,20 +8,6 @@ import (
 	"queen/stages/record"
 )
 
-// CompletenessPath is the route that returns a CompletenessResponse. The query parameter `queue`
-// limits the response to one queue.
-const CompletenessPath = SinksPath + "/completeness"
-
-// CompletenessResponse has an element for each sink and each queue that the sink selects or has
-// paused, sorted by both. A deleted queue is listed while it has a backlog, if it has lost records,
-// or if the request names it.
-type CompletenessResponse struct {
-	Queues []Completeness `json:"queues"`
-	// Now is the present on the log clock, in microseconds since the epoch. Every record that was
-	// acknowledged before the request has an earlier timestamp.
-	Now record.Micros `json:"now"`
-}
-
 // Completeness says for which timestamps a lake has all records of a queue (contract B19). Each
 // record with Since <= timestamp < Through is in the lake and in its table, unless the timestamp is
 // in one of Losses. No record is added to that range later, unless an operator mirrors the queue

@@ -9,32 +9,6 @@ import (
 // cluster, and cannot tell whether the original still runs. Two writers would ruin a lake. So such a
 // cluster is unconfirmed until an operator answers that question (docs/recovery.md).
 
-// ConfirmPath is the route that takes a ConfirmRequest by POST.
-const ConfirmPath = "/api/v1/system/recovery/confirm"
-
-// Answer says what has become of the original cluster.
-type Answer string
-
-// The values of Answer.
-const (
-	// AnswerOriginalStopped lets the inherited sinks continue.
-	AnswerOriginalStopped Answer = "original-stopped"
-	// AnswerCopy removes the inherited sinks, and bars the cluster from their lakes for good.
-	AnswerCopy Answer = "copy"
-)
-
-// ConfirmRequest ends the unconfirmed state of a cluster.
-type ConfirmRequest struct {
-	Answer Answer `json:"answer"`
-}
-
-// ConfirmResponse describes the confirmation of a cluster.
-type ConfirmResponse struct {
-	Answer Answer `json:"answer"`
-	// Repeated means that the cluster had this answer already, so nothing was changed.
-	Repeated bool `json:"repeated"`
-}
-
 // ErrUnconfirmed is the reason why no sink runs in an unconfirmed cluster.
 const ErrUnconfirmed = Refusal("no sink runs, because the cluster is unconfirmed after a restore or a forced " +
 	"recovery: run `queen cluster confirm --original-stopped` if this cluster replaces the original, " +

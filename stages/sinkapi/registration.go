@@ -396,22 +396,6 @@ func (m coverageByQueue) selections() (list []Selection) {
 	return list
 }
 
-// SinksPath is the route that returns a SinksResponse.
-const SinksPath = "/api/v1/sinks"
-
-// SinksResponse lists the registered sinks of a tenant, sorted by name.
-type SinksResponse struct {
-	Sinks []Registration `json:"sinks"`
-	// Deleted has the deleted queues with records that the lake neither contains nor lists as lost.
-	// It is sorted by sink and queue.
-	Deleted []DeletedQueue `json:"deleted,omitempty"`
-	// Options has the queues that have or had options for their sinks, by name.
-	Options map[string]QueueOptions `json:"options,omitempty"`
-	// RecentlyMirrored has the sorted names of the deleted queues of which a sink has committed a
-	// window within the last day. It is set only if the request has recentlyMirrored=true.
-	RecentlyMirrored []string `json:"recentlyMirrored,omitempty"`
-}
-
 // DeletedQueue counts the records of a deleted queue that are not in the lake, and that no manifest
 // lists as lost yet. If Kept is set, the broker keeps the records for a window that is being
 // uploaded. Otherwise the records are lost, and the count includes any losses of a new queue with
@@ -423,10 +407,6 @@ type DeletedQueue struct {
 	Oldest  record.Micros `json:"oldest"`         // timestamp of the oldest record, in microseconds
 	Kept    bool          `json:"kept,omitempty"` // the records are in an open window, and will be mirrored
 }
-
-// UnregisterPath is the route that takes an UnregisterRequest by POST. It returns a SinksResponse
-// with the registrations that are left.
-const UnregisterPath = "/api/v1/system/s3/unregister"
 
 // UnregisterRequest ends the registration of a sink of the default tenant.
 type UnregisterRequest struct {

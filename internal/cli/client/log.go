@@ -10,6 +10,7 @@ import (
 	"net/url"
 
 	"queen/internal/lake"
+	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -57,8 +58,8 @@ func (l brokerLog) Pointer(ctx context.Context, sink, queue string) (*lake.Point
 }
 
 func (l brokerLog) RecentlyMirrored(ctx context.Context) ([]string, error) {
-	var resp sinkapi.SinksResponse
-	err := l.client.Get(ctx, sinkapi.SinksPath+"?recentlyMirrored=true", &resp)
+	var resp sinkadmin.SinksResponse
+	err := l.client.Get(ctx, sinkadmin.SinksPath+"?recentlyMirrored=true", &resp)
 	return resp.RecentlyMirrored, err
 }
 
@@ -71,8 +72,8 @@ func (l brokerLog) Start(ctx context.Context, sink, queue string) (at record.Mic
 	return at, true, err
 }
 
-func (l brokerLog) Sinks(ctx context.Context) (resp sinkapi.SinksResponse, err error) {
-	err = l.client.Get(ctx, sinkapi.SinksPath, &resp)
+func (l brokerLog) Sinks(ctx context.Context) (resp sinkadmin.SinksResponse, err error) {
+	err = l.client.Get(ctx, sinkadmin.SinksPath, &resp)
 	if HasStatus(err, http.StatusNotFound) { // an older broker lacks this route
 		return resp, nil
 	}
@@ -85,12 +86,12 @@ func (l brokerLog) Completeness(ctx context.Context, queue string) ([]sinkapi.Co
 }
 
 // Completeness says how complete the lakes are for a queue, or for all queues if queue is "".
-func (c *Client) Completeness(ctx context.Context, queue string) (sinkapi.CompletenessResponse, error) {
-	path := sinkapi.CompletenessPath
+func (c *Client) Completeness(ctx context.Context, queue string) (sinkadmin.CompletenessResponse, error) {
+	path := sinkadmin.CompletenessPath
 	if queue != "" {
 		path += "?queue=" + url.QueryEscape(queue)
 	}
-	var resp sinkapi.CompletenessResponse
+	var resp sinkadmin.CompletenessResponse
 	err := c.Get(ctx, path, &resp)
 	return resp, err
 }

@@ -19,9 +19,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/internal/config"
+	"queen/internal/sinkadmin"
 	"queen/stages"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // Phase is the state of a sink as a whole.
@@ -304,7 +304,7 @@ func (r *Reporter) logRetry(warn func() *zerolog.Event, step string, err error) 
 }
 
 // Resumed logs that an operator moved a commit pointer to the end of the lake.
-func (r *Reporter) Resumed(q sinkapi.ResumedQueue) {
+func (r *Reporter) Resumed(q sinkadmin.ResumedQueue) {
 	r.log.Warn().Str("queue", q.Queue).Uint64("from_k", q.BrokerK).Uint64("k", q.LakeK).Str("t_end", q.TEnd).
 		Int64("skipped", q.SkippedRecords).Int64("not_in_lake", q.AbsentRecords).
 		Int64("maybe_not_in_lake", q.UnknownRecords).Msg("queue resumed after the lake's last window")

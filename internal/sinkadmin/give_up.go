@@ -1,4 +1,4 @@
-package sinkapi
+package sinkadmin
 
 // GiveUpPath is the route that takes a GiveUpRequest by POST.
 const GiveUpPath = "/api/v1/system/give-up"

@@ -1,4 +1,4 @@
-package sinkapi
+package sinkadmin
 
 // AcknowledgePath is the route that takes an AcknowledgeRequest by POST.
 const AcknowledgePath = "/api/v1/system/s3/acknowledge"

@@ -1,4 +1,4 @@
-package sinkapi
+package sinkadmin
 
 // ResumePath is the route that takes a ResumeRequest by POST.
 const ResumePath = "/api/v1/system/s3/resume"
