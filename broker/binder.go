@@ -16,6 +16,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -32,7 +33,7 @@ type announcement struct {
 	sinkapi.Location
 }
 
-// binder implements sinkapi.Binder.
+// binder implements sinkstate.Binder.
 type binder struct {
 	broker    *Broker
 	tenant    [16]byte
@@ -42,13 +43,13 @@ type binder struct {
 }
 
 // Binder returns the Binder for the sinks of one tenant. The broker must be open.
-func (b *Broker) Binder(tenant string) sinkapi.Binder {
+func (b *Broker) Binder(tenant string) sinkstate.Binder {
 	id, err := parseTenantID(tenant)
 	return &binder{broker: b, tenant: id, tenantErr: err}
 }
 
-// KV implements sinkapi.Binder.
-func (b *binder) KV(binding sinkapi.Binding) sinkapi.KV {
+// KV implements sinkstate.Binder.
+func (b *binder) KV(binding sinkstate.Binding) sinkapi.KV {
 	fence := kv.Op{
 		Kind:     kv.Check,
 		NS:       sinkNamespace,
@@ -63,21 +64,21 @@ func (b *binder) KV(binding sinkapi.Binding) sinkapi.KV {
 // plane. The control plane registers its sinks itself, and their settings cannot differ by mistake.
 func (b *binder) isDefault() bool { return b.tenant == uuid.MustParse(record.DefaultTenant) }
 
-// Bind implements sinkapi.Binder.
-func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Binding, error) {
+// Bind implements sinkstate.Binder.
+func (b *binder) Bind(ctx context.Context, req sinkstate.BindRequest) (sinkstate.Binding, error) {
 	if b.tenantErr != nil {
-		return sinkapi.Binding{}, b.tenantErr
+		return sinkstate.Binding{}, b.tenantErr
 	}
 	if err := b.checkRecovery(req.Spec); err != nil {
-		return sinkapi.Binding{}, err
+		return sinkstate.Binding{}, err
 	}
 	if err := b.announce(ctx, req); err != nil {
-		return sinkapi.Binding{}, fmt.Errorf("announce the settings of the sink: %w", err)
+		return sinkstate.Binding{}, fmt.Errorf("announce the settings of the sink: %w", err)
 	}
 	spec := req.Spec
 	for ctx.Err() == nil {
-		var registered sinkapi.Registrations
-		binding := sinkapi.Binding{Name: spec.Name, Location: spec.Location()}
+		var registered sinkstate.Registrations
+		binding := sinkstate.Binding{Name: spec.Name, Location: spec.Location()}
 		err := b.broker.state.Read(func(r *state.Reader) error {
 			fence, _, err := r.Document(b.tenant, sinkNamespace, state.FenceKey(spec.Name))
 			if err == nil {
@@ -104,15 +105,15 @@ func (b *binder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Bin
 			return binding, b.update(ctx, r, req)
 		default:
 			err = b.resolve(ctx, r, req)
-			if refusal, ok := errors.AsType[sinkapi.Refusal](err); ok {
-				err = &sinkapi.MismatchError{Registered: r, Configured: spec, Remedy: string(refusal)}
+			if refusal, ok := errors.AsType[sinkstate.Refusal](err); ok {
+				err = &sinkstate.MismatchError{Registered: r, Configured: spec, Remedy: string(refusal)}
 			}
 		}
 		if err != nil {
-			return sinkapi.Binding{}, err
+			return sinkstate.Binding{}, err
 		}
 	}
-	return sinkapi.Binding{}, context.Cause(ctx)
+	return sinkstate.Binding{}, context.Cause(ctx)
 }
 
 // checkRecovery fails if a restore or a forced recovery keeps a sink from running. A sink writes
@@ -123,7 +124,7 @@ func (b *binder) checkRecovery(spec sinkapi.SinkSpec) error {
 }
 
 // update keeps the registration of a node's sink current.
-func (b *binder) update(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) error {
+func (b *binder) update(ctx context.Context, r sinkstate.Registration, req sinkstate.BindRequest) error {
 	// The node registered its settings when it started, but they may have taken effect only now.
 	otherTables := r.TableInterval != req.Spec.TableInterval || r.SnapshotAge != req.Spec.SnapshotAge
 	otherTimes := r.Wait != req.Spec.Wait || (req.Spec.Iceberg && otherTables)
@@ -153,7 +154,7 @@ const endpointRecheckInterval = 5 * time.Second
 
 // recheckEndpoint withdraws a node's endpoint if it no longer serves the newest manifest. A fresh copy
 // of the bucket passes the first check, but then gets only the windows of the nodes that use it.
-func (b *binder) recheckEndpoint(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) error {
+func (b *binder) recheckEndpoint(ctx context.Context, r sinkstate.Registration, req sinkstate.BindRequest) error {
 	now := b.broker.state.Now()
 	if now.Sub(record.Micros(b.recheckedAt.Load())) < endpointRecheckInterval {
 		return nil
@@ -174,21 +175,21 @@ func (b *binder) recheckEndpoint(ctx context.Context, r sinkapi.Registration, re
 
 // newestManifest returns the newest commit pointer whose manifest is in the registered lake. K is 0 if
 // there is none.
-func (b *binder) newestManifest(r sinkapi.Registration) (queue string, p sinkapi.Pointer, err error) {
+func (b *binder) newestManifest(r sinkstate.Registration) (queue string, p sinkapi.Pointer, err error) {
 	return b.broker.newestCommit(b.tenant, r.Name, func(p sinkapi.Pointer) bool {
 		return !p.Rewound() && p.Series.Location == r.Location()
 	})
 }
 
-func (b *binder) setEndpoints(ctx context.Context, r sinkapi.Registration, endpoints []string) error {
-	set := func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
+func (b *binder) setEndpoints(ctx context.Context, r sinkstate.Registration, endpoints []string) error {
+	set := func(rs sinkstate.Registrations, _ record.Micros) sinkstate.Registrations {
 		return rs.SetEndpoints(r, endpoints)
 	}
 	return b.broker.changeRegistrations(ctx, uuid.UUID(b.tenant).String(), set)
 }
 
 // announce writes the node's announcement if that has changed, or if a third of its TTL has passed.
-func (b *binder) announce(ctx context.Context, req sinkapi.BindRequest) error {
+func (b *binder) announce(ctx context.Context, req sinkstate.BindRequest) error {
 	key := announcementPrefix + record.EscapeName(req.Instance)
 	own := announcement{Instance: req.Instance, Name: req.Spec.Name, Location: req.Spec.Location()}
 	value, err := sinkapi.MarshalEntry(own)
@@ -204,8 +205,8 @@ func (b *binder) announce(ctx context.Context, req sinkapi.BindRequest) error {
 	return err
 }
 
-// resolve changes a registration so that it accepts a node's settings, or returns a sinkapi.Refusal.
-func (b *binder) resolve(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) error {
+// resolve changes a registration so that it accepts a node's settings, or returns a sinkstate.Refusal.
+func (b *binder) resolve(ctx context.Context, r sinkstate.Registration, req sinkstate.BindRequest) error {
 	spec := req.Spec
 	var committed bool
 	err := b.broker.state.Read(func(rd *state.Reader) (err error) {
@@ -225,10 +226,10 @@ func (b *binder) resolve(ctx context.Context, r sinkapi.Registration, req sinkap
 		}
 	}
 	if committed && spec.Location() == r.Location() {
-		return sinkapi.Refusal(reason) + refuseReturn(r)
+		return sinkstate.Refusal(reason) + refuseReturn(r)
 	}
 	if committed && b.isDefault() {
-		return sinkapi.Refusef("%scorrect QUEEN_S3_ENDPOINT, QUEEN_S3_BUCKET and QUEEN_S3_PREFIX, and restart "+
+		return sinkstate.Refusef("%scorrect QUEEN_S3_ENDPOINT, QUEEN_S3_BUCKET and QUEEN_S3_PREFIX, and restart "+
 			"this node; or, to change the lake, give every node the new settings and run `queen sink move %s`",
 			reason, r.Name)
 	}
@@ -237,22 +238,22 @@ func (b *binder) resolve(ctx context.Context, r sinkapi.Registration, req sinkap
 		return err
 	}
 	if target.Name != spec.Name || target.Lake != spec.Lake { // this node's own announcement has expired
-		return sinkapi.Refusal("the other nodes have other settings: give every node the same settings")
+		return sinkstate.Refusal("the other nodes have other settings: give every node the same settings")
 	}
 	return b.broker.rebind(ctx, b.tenant, r, spec.Name, spec.Location(), !b.isDefault())
 }
 
 // refuseReturn refuses a move to the endpoint at which a lake began, after the lake has continued at
 // another endpoint. The commit pointers could not tell the two stores apart.
-func refuseReturn(r sinkapi.Registration) sinkapi.Refusal {
-	return sinkapi.Refusef("the lake began as %s, but has later windows only at %s: "+
+func refuseReturn(r sinkstate.Registration) sinkstate.Refusal {
+	return sinkstate.Refusef("the lake began as %s, but has later windows only at %s: "+
 		"use that endpoint, copy the windows back, or use a new prefix",
 		r.Location().Describe(), strings.Join(r.KnownEndpoints(), " or "))
 }
 
 // addEndpoint registers a node's endpoint as another way to reach the lake, if the endpoint serves the
 // newest committed manifest. Otherwise it returns the reason, as the beginning of a remedy.
-func (b *binder) addEndpoint(ctx context.Context, r sinkapi.Registration, req sinkapi.BindRequest) (string, error) {
+func (b *binder) addEndpoint(ctx context.Context, r sinkstate.Registration, req sinkstate.BindRequest) (string, error) {
 	queue, pointer, err := b.newestManifest(r)
 	if err != nil {
 		return "", err
@@ -262,7 +263,7 @@ func (b *binder) addEndpoint(ctx context.Context, r sinkapi.Registration, req si
 	}
 	switch served, err := req.Serves(ctx, queue, pointer); {
 	case err != nil:
-		return "", sinkapi.Refusef("check the endpoint and the credentials, because this node cannot read "+
+		return "", sinkstate.Refusef("check the endpoint and the credentials, because this node cannot read "+
 			"the newest manifest: %v", err)
 	case !served:
 		return fmt.Sprintf("this node's endpoint does not serve the newest manifest, %s; ", pointer.Manifest), nil
@@ -271,7 +272,7 @@ func (b *binder) addEndpoint(ctx context.Context, r sinkapi.Registration, req si
 }
 
 // announcements returns the announcements that have the name or the lake of a registration.
-func (b *Broker) announcements(tenant [16]byte, r sinkapi.Registration) (nodes []announcement, err error) {
+func (b *Broker) announcements(tenant [16]byte, r sinkstate.Registration) (nodes []announcement, err error) {
 	err = b.state.ScanDocuments(tenant, sinkNamespace, announcementPrefix, func(_ *state.Reader, e kv.Entry) error {
 		var a announcement
 		if json.Unmarshal(e.Value, &a) == nil && (a.Name == r.Name || a.Lake == r.Lake) {
@@ -283,15 +284,15 @@ func (b *Broker) announcements(tenant [16]byte, r sinkapi.Registration) (nodes [
 }
 
 // agreedSettings returns the name and the lake that the running nodes have instead of those of a
-// registration. It returns a sinkapi.Refusal if the nodes differ, or if a node still mirrors to the
+// registration. It returns a sinkstate.Refusal if the nodes differ, or if a node still mirrors to the
 // registered lake. Nodes that run another sink, or none, do not count.
-func (b *Broker) agreedSettings(tenant [16]byte, r sinkapi.Registration) (announcement, error) {
+func (b *Broker) agreedSettings(tenant [16]byte, r sinkstate.Registration) (announcement, error) {
 	nodes, err := b.announcements(tenant, r)
 	if err != nil {
 		return announcement{}, err
 	}
 	if len(nodes) == 0 {
-		return announcement{}, sinkapi.Refusef("no node runs sink %q: start the nodes with the new settings", r.Name)
+		return announcement{}, sinkstate.Refusef("no node runs sink %q: start the nodes with the new settings", r.Name)
 	}
 	var described []string
 	agreed := true
@@ -300,7 +301,7 @@ func (b *Broker) agreedSettings(tenant [16]byte, r sinkapi.Registration) (announ
 		agreed = agreed && a.Name == nodes[0].Name && a.Lake == nodes[0].Lake && !r.Accepts(a.Name, a.Location)
 	}
 	if !agreed {
-		return announcement{}, sinkapi.Refusef("the lake and the name change only when all running nodes have "+
+		return announcement{}, sinkstate.Refusef("the lake and the name change only when all running nodes have "+
 			"the new settings (%s): restart each node that has the wrong settings", strings.Join(described, "; "))
 	}
 	return nodes[0], nil
@@ -308,7 +309,7 @@ func (b *Broker) agreedSettings(tenant [16]byte, r sinkapi.Registration) (announ
 
 // rebind binds a sink to another name or lake. Unless move is set, the sink must have no commit.
 func (b *Broker) rebind(
-	ctx context.Context, tenant [16]byte, r sinkapi.Registration, name string, to sinkapi.Location, move bool,
+	ctx context.Context, tenant [16]byte, r sinkstate.Registration, name string, to sinkapi.Location, move bool,
 ) error {
 	c := command.Rebind{
 		Tenant: tenant,
@@ -325,7 +326,7 @@ func (b *Broker) rebind(
 	return nil
 }
 
-// refusalOf returns the error of a command whose result is nil or a sinkapi.Refusal.
+// refusalOf returns the error of a command whose result is nil or a sinkstate.Refusal.
 func refusalOf(result any, err error) error {
 	refusal, _ := result.(error)
 	return cmp.Or(err, refusal)

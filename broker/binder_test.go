@@ -13,6 +13,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/state"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -45,12 +46,12 @@ func specOf(settings string) sinkapi.SinkSpec {
 }
 
 // start does what a node does when it starts with these settings.
-func (f *bindingFixture) start(node, settings string) (sinkapi.Binding, error) {
+func (f *bindingFixture) start(node, settings string) (sinkstate.Binding, error) {
 	f.t.Helper()
 	spec := specOf(settings)
 	spec.Wait = record.Micros(f.wait.Microseconds())
 	must(f.t, f.b.RegisterSink(f.t.Context(), f.tenant, spec))
-	return f.b.Binder(f.tenant).Bind(f.t.Context(), sinkapi.BindRequest{
+	return f.b.Binder(f.tenant).Bind(f.t.Context(), sinkstate.BindRequest{
 		Spec:     spec,
 		Starting: true,
 		Instance: node,
@@ -59,7 +60,7 @@ func (f *bindingFixture) start(node, settings string) (sinkapi.Binding, error) {
 	})
 }
 
-func (f *bindingFixture) mustBind(node, settings string) sinkapi.Binding {
+func (f *bindingFixture) mustBind(node, settings string) sinkstate.Binding {
 	f.t.Helper()
 	binding, err := f.start(node, settings)
 	must(f.t, err)
@@ -69,7 +70,7 @@ func (f *bindingFixture) mustBind(node, settings string) sinkapi.Binding {
 func (f *bindingFixture) mustMismatch(node, settings string, texts ...string) {
 	f.t.Helper()
 	_, err := f.start(node, settings)
-	if _, ok := errors.AsType[*sinkapi.MismatchError](err); !ok {
+	if _, ok := errors.AsType[*sinkstate.MismatchError](err); !ok {
 		f.t.Fatalf("%s with %q: got %v, want a mismatch", node, settings, err)
 	}
 	requireText(f.t, err, texts...)
@@ -85,14 +86,14 @@ func requireText(t *testing.T, err error, texts ...string) {
 }
 
 // write stores an entry as a node with this binding would.
-func (f *bindingFixture) write(binding sinkapi.Binding, name string, value []byte) error {
+func (f *bindingFixture) write(binding sinkstate.Binding, name string, value []byte) error {
 	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: "s3:" + binding.Name + ":q:" + name, Value: value, Forever: true}
 	_, _, err := f.b.Binder(f.tenant).KV(binding).Batch(f.t.Context(), []sinkapi.Op{op})
 	return err
 }
 
 // open writes the intent of window k, with everything that was pushed so far, and returns its end.
-func (f *bindingFixture) open(binding sinkapi.Binding, k uint64) record.Micros {
+func (f *bindingFixture) open(binding sinkstate.Binding, k uint64) record.Micros {
 	f.t.Helper()
 	end := f.b.state.Now() + 1
 	must(f.t, f.write(binding, "intent", fmt.Appendf(nil, `{"k":%d,"tStart":0,"tEnd":%d}`, k, end)))
@@ -100,7 +101,7 @@ func (f *bindingFixture) open(binding sinkapi.Binding, k uint64) record.Micros {
 }
 
 // commitWindow commits the next window, which has the given number of records.
-func (f *bindingFixture) commitWindow(binding sinkapi.Binding, records int64) {
+func (f *bindingFixture) commitWindow(binding sinkstate.Binding, records int64) {
 	f.t.Helper()
 	previous := f.pointer(binding.Name)
 	p := sinkapi.Pointer{K: previous.K + 1, Manifest: "m", Series: previous.SeriesIn(binding.Location)}
@@ -113,7 +114,7 @@ func (f *bindingFixture) commitWindow(binding sinkapi.Binding, records int64) {
 	must(f.t, errors.Join(err, f.write(binding, "committed", value)))
 }
 
-func (f *bindingFixture) entry(key string) (entry sinkapi.LiveEntry) {
+func (f *bindingFixture) entry(key string) (entry sinkstate.LiveEntry) {
 	f.t.Helper()
 	entries, err := f.b.LocalKV(f.tenant).Entries(f.t.Context(), []string{key})
 	must(f.t, err)
@@ -414,7 +415,7 @@ func TestRemirror(t *testing.T) {
 	if resp, err = remirror(false); err != nil || resp.UncountedWindows != 3 { // changes nothing
 		t.Errorf("during the pause: %+v, %v", resp, err)
 	}
-	table, _ := sinkapi.ParseTable(f.entry("iceberg:s:q").Value)
+	table, _ := sinkstate.ParseTable(f.entry("iceberg:s:q").Value)
 	if p := f.pointer("s"); p.K != 3 || !p.Paused || table.Published.Version != 0 || table.LastVersion != 2 {
 		t.Errorf("the pointer is %+v, and the table %+v", p, table)
 	}

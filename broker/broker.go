@@ -24,6 +24,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/durable"
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -454,9 +455,15 @@ func (b *Broker) KV(tenant string) sinkapi.KV {
 }
 
 // Queues returns the queues of one tenant as one sink sees them. The broker must be open.
-func (b *Broker) Queues(tenant, sink string) sinkapi.Queues {
+func (b *Broker) Queues(tenant, sink string) sinkstate.Queues {
 	id, err := parseTenantID(tenant)
 	return &tenantQueues{state: b.state, tenant: id, sink: sink, tenantErr: err}
+}
+
+// FindQueue returns a queue of a tenant, as commit.Open needs it. A deleted queue is found until the
+// sink with this name has finished with it. The broker must be open.
+func (b *Broker) FindQueue(tenant, sink, name string) (sinkapi.QueueInfo, bool) {
+	return b.Queues(tenant, sink).Find(name)
 }
 
 // parseTenantID parses a tenant's UUID. A tenant whose name is not a UUID has no queues and no KV

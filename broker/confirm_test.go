@@ -8,6 +8,7 @@ import (
 
 	"queen/broker/raftnode"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -32,12 +33,12 @@ func TestRecoveredClusterIsUnconfirmedOnEveryNodeUntilItIsAnswered(t *testing.T)
 		})
 		c.installSnapshot(4, true)
 		bind := func(id int, spec sinkapi.SinkSpec) error {
-			req := sinkapi.BindRequest{Spec: spec, Instance: "node", TTL: time.Minute, Starting: true}
+			req := sinkstate.BindRequest{Spec: spec, Instance: "node", TTL: time.Minute, Starting: true}
 			_, err := c.nodes[id].Binder(record.DefaultTenant).Bind(t.Context(), req)
 			return err
 		}
 		for _, id := range []int{1, 4} {
-			if err := bind(id, original); !errors.Is(err, sinkapi.ErrUnconfirmed) {
+			if err := bind(id, original); !errors.Is(err, sinkstate.ErrUnconfirmed) {
 				t.Errorf("the sink of node %d may run: %v", id, err)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/raftnode"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -142,7 +143,7 @@ func TestShorterWaitForASinkNeedsAMajorityOfTheVoters(t *testing.T) {
 			spec := sinkapi.SinkSpec{Name: "lake", Endpoint: "http://s3", Lake: "s3://b/p", All: true, Wait: waits[id]}
 			must(t, c.nodes[id].RegisterSink(t.Context(), record.DefaultTenant, spec))
 			binding, err := c.nodes[id].Binder(record.DefaultTenant).Bind(t.Context(),
-				sinkapi.BindRequest{Spec: spec, Instance: "node", TTL: time.Minute, Starting: true})
+				sinkstate.BindRequest{Spec: spec, Instance: "node", TTL: time.Minute, Starting: true})
 			if err != nil || binding.Wait != want {
 				t.Fatalf("%s: retention waits for %d µs, want %d: %v", step, binding.Wait, want, err)
 			}

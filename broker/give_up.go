@@ -8,13 +8,13 @@ import (
 	"queen/broker/retention"
 	"queen/broker/state"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // GiveUp gives up the records of a queue that no node can read (broker/state/give_up.go). That
 // includes a deleted queue of the same name, which is kept for a sink's open window. If the request
-// cannot be carried out, the error is a sinkapi.Refusal. The request can be repeated after any error.
+// cannot be carried out, the error is a sinkstate.Refusal. The request can be repeated after any error.
 func (b *Broker) GiveUp(
 	ctx context.Context, tenant string, req sinkadmin.GiveUpRequest,
 ) (resp sinkadmin.GiveUpResponse, err error) {
@@ -36,7 +36,7 @@ func (b *Broker) GiveUp(
 		}
 	}
 	if req.Records != 0 && req.Records != resp.Records {
-		return resp, sinkapi.Refusef("the number of unreadable records is now %d, not %d, so nothing was given up: "+
+		return resp, sinkstate.Refusef("the number of unreadable records is now %d, not %d, so nothing was given up: "+
 			"try again", resp.Records, req.Records)
 	}
 	for i := 0; i < len(commands) && !req.DryRun && err == nil; i++ {
@@ -59,7 +59,7 @@ func (b *Broker) queuesNamed(ctx context.Context, tenant, name string) (queues [
 		return nil
 	})
 	if err == nil && len(queues) == 0 {
-		err = sinkapi.Refusef("queue %q does not exist", name)
+		err = sinkstate.Refusef("queue %q does not exist", name)
 	}
 	return queues, err
 }
@@ -71,7 +71,7 @@ func (b *Broker) planGiveUp(
 	headers, err := b.unrecoverable(ctx, queue, force)
 	if err != nil {
 		// The operator needs the reason, which is usually a member that cannot be asked.
-		return nil, nil, fmt.Errorf("%w: %w", sinkapi.Refusal("nothing was given up"), err)
+		return nil, nil, fmt.Errorf("%w: %w", sinkstate.Refusal("nothing was given up"), err)
 	}
 	err = b.state.Read(func(r *state.Reader) error {
 		var found []retention.Append

@@ -15,6 +15,7 @@ import (
 	"queen/broker/retention"
 	"queen/broker/state"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -99,7 +100,7 @@ func TestGivenUpRecordsAreLostForEverySinkThatLacksThem(t *testing.T) {
 	f.commit("done", 1)
 	f.giveUp(true, "[{p 2 5}]")
 	_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "q", Records: 2, Force: true})
-	if _, refused := errors.AsType[sinkapi.Refusal](err); !refused {
+	if _, refused := errors.AsType[sinkstate.Refusal](err); !refused {
 		t.Errorf("a request for other records than the damaged ones: %v", err)
 	}
 	f.expectTally("s", 0)
@@ -192,7 +193,7 @@ func TestGivenUpAppendsOfAQueueAreLimited(t *testing.T) {
 	if got := giveUp(0, retention.MaxGivenUp); got != (state.GiveUpResult{Records: retention.MaxGivenUp}) {
 		t.Fatal(got)
 	}
-	if _, refused := giveUp(1, retention.MaxGivenUp+1).(sinkapi.Refusal); !refused {
+	if _, refused := giveUp(1, retention.MaxGivenUp+1).(sinkstate.Refusal); !refused {
 		t.Error("one more append was given up")
 	}
 }

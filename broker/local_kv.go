@@ -7,8 +7,8 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // localKV reads the sink's KV entries from this node's applied state, without going through raft.
@@ -18,11 +18,11 @@ type localKV struct {
 	tenantErr error // set if the tenant name is not a UUID
 }
 
-var _ sinkapi.LocalKV = (*localKV)(nil)
+var _ sinkstate.LocalKV = (*localKV)(nil)
 
 // LocalKV returns a local, possibly stale view of one tenant's queen-s3 namespace. The broker must
 // be open.
-func (b *Broker) LocalKV(tenant string) sinkapi.LocalKV {
+func (b *Broker) LocalKV(tenant string) sinkstate.LocalKV {
 	id, err := parseTenantID(tenant)
 	return &localKV{state: b.state, tenant: id, tenantErr: err}
 }
@@ -31,11 +31,11 @@ func (b *Broker) LocalKV(tenant string) sinkapi.LocalKV {
 const entriesPerLock = 256
 
 // Entries returns the unexpired entries with these keys.
-func (l *localKV) Entries(ctx context.Context, keys []string) ([]sinkapi.LiveEntry, error) {
+func (l *localKV) Entries(ctx context.Context, keys []string) ([]sinkstate.LiveEntry, error) {
 	if l.tenantErr != nil {
 		return nil, l.tenantErr
 	}
-	var out []sinkapi.LiveEntry
+	var out []sinkstate.LiveEntry
 	for len(keys) > 0 {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -62,11 +62,11 @@ func (l *localKV) Entries(ctx context.Context, keys []string) ([]sinkapi.LiveEnt
 }
 
 // Prefix returns all unexpired entries whose keys begin with prefix.
-func (l *localKV) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveEntry, error) {
+func (l *localKV) Prefix(_ context.Context, prefix string) ([]sinkstate.LiveEntry, error) {
 	if l.tenantErr != nil {
 		return nil, l.tenantErr
 	}
-	var out []sinkapi.LiveEntry
+	var out []sinkstate.LiveEntry
 	err := l.state.ScanDocuments(l.tenant, sinkNamespace, prefix, func(r *state.Reader, entry kv.Entry) error {
 		out = append(out, toLiveEntry(entry, r.SafeTime()))
 		return nil
@@ -77,10 +77,10 @@ func (l *localKV) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveEntry,
 	return out, nil
 }
 
-func toLiveEntry(entry kv.Entry, now record.Micros) sinkapi.LiveEntry {
+func toLiveEntry(entry kv.Entry, now record.Micros) sinkstate.LiveEntry {
 	ttl := time.Duration(-1)
 	if entry.Expires != kv.Never {
 		ttl = time.Duration(max(0, entry.Expires-now)) * time.Microsecond
 	}
-	return sinkapi.LiveEntry{Entry: toSinkEntry(entry), TTL: ttl}
+	return sinkstate.LiveEntry{Entry: toSinkEntry(entry), TTL: ttl}
 }

@@ -12,16 +12,17 @@ import (
 	"queen/broker/retention"
 	"queen/broker/state"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
 // MoveSink binds a sink of the default tenant to the lake that all running nodes have in their
-// settings. If the request cannot be carried out, the error is a sinkapi.Refusal. After any other
+// settings. If the request cannot be carried out, the error is a sinkstate.Refusal. After any other
 // error, repeat the request: some queues may be paused until then.
 func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp sinkadmin.MoveResponse, err error) {
 	if req.Mode != sinkadmin.MoveContinue && req.Mode != sinkadmin.MoveAgain {
-		return resp, sinkapi.Refusef("mode %q is neither %q nor %q", req.Mode, sinkadmin.MoveContinue, sinkadmin.MoveAgain)
+		return resp, sinkstate.Refusef("mode %q is neither %q nor %q", req.Mode, sinkadmin.MoveContinue, sinkadmin.MoveAgain)
 	}
 	tenant := uuid.MustParse(record.DefaultTenant)
 	registered, r, err := b.findSink(ctx, tenant, req.Sink)
@@ -37,7 +38,7 @@ func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp 
 	case target.Location == r.Location():
 		return resp, refuseReturn(r)
 	case req.To != "" && req.To != target.Lake:
-		return resp, sinkapi.Refusef("the settings of the nodes have %s, not %s", target.Lake, req.To)
+		return resp, sinkstate.Refusef("the settings of the nodes have %s, not %s", target.Lake, req.To)
 	}
 	if _, err := registered.Rebind(r.Name, r.Name, target.Location); err != nil {
 		return resp, err
@@ -59,7 +60,7 @@ func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp 
 
 // planMove counts the committed records of each queue, and returns the queues to mirror again.
 func (b *Broker) planMove(
-	ctx context.Context, r sinkapi.Registration, mode sinkadmin.MoveMode,
+	ctx context.Context, r sinkstate.Registration, mode sinkadmin.MoveMode,
 ) (queues []sinkadmin.QueueContents, rewinds []string, err error) {
 	tenant := uuid.MustParse(record.DefaultTenant)
 	queues = []sinkadmin.QueueContents{}
@@ -94,7 +95,7 @@ func (b *Broker) planMove(
 }
 
 // Remirror pauses a queue and its table, so that the sink mirrors the queue again once its part of
-// the lake is empty. If the request cannot be carried out, the error is a sinkapi.Refusal. The
+// the lake is empty. If the request cannot be carried out, the error is a sinkstate.Refusal. The
 // request can be repeated while the queue is paused.
 func (b *Broker) Remirror(
 	ctx context.Context, tenant string, req sinkadmin.RemirrorRequest,
@@ -110,7 +111,7 @@ func (b *Broker) Remirror(
 	resp = sinkadmin.RemirrorResponse{
 		DryRun:      req.DryRun,
 		Sink:        r.Name,
-		Directories: sinkapi.QueueDirectories(r.Lake, tenant, req.Queue),
+		Directories: sinkstate.QueueDirectories(r.Lake, tenant, req.Queue),
 	}
 	if resp.QueueContents, err = b.countRewind(ctx, id, r, req.Queue); err != nil || req.DryRun {
 		return resp, err
@@ -123,7 +124,7 @@ func (b *Broker) Remirror(
 // name stands for the tenant's only sink.
 func (b *Broker) findSink(
 	ctx context.Context, tenant [16]byte, name string,
-) (registered sinkapi.Registrations, found sinkapi.Registration, err error) {
+) (registered sinkstate.Registrations, found sinkstate.Registration, err error) {
 	if err := b.barrier(ctx); err != nil {
 		return nil, found, err
 	}
@@ -136,9 +137,9 @@ func (b *Broker) findSink(
 	found, ok := registered.Find(name)
 	switch {
 	case !ok && name == "":
-		err = sinkapi.Refusef("%d sinks are registered: name one from `queen sink list`", len(registered))
+		err = sinkstate.Refusef("%d sinks are registered: name one from `queen sink list`", len(registered))
 	case !ok:
-		err = sinkapi.Refusef("no sink %q is registered: `queen sink list` shows the sinks", name)
+		err = sinkstate.Refusef("no sink %q is registered: `queen sink list` shows the sinks", name)
 	}
 	return registered, found, err
 }
@@ -156,7 +157,7 @@ func contentsOf(queue string, p sinkapi.Pointer, lake sinkapi.Location) sinkadmi
 // countRewind counts the committed records of a queue that a rewind would mirror again, and those
 // that it would not. It reads the headers of the queue's appends, and holds no lock meanwhile.
 func (b *Broker) countRewind(
-	ctx context.Context, tenant [16]byte, r sinkapi.Registration, queue string,
+	ctx context.Context, tenant [16]byte, r sinkstate.Registration, queue string,
 ) (sinkadmin.QueueContents, error) {
 	var before, after sinkapi.Pointer
 	var id record.QueueID

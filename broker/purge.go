@@ -8,6 +8,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -67,7 +68,7 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 // gone, deleting a queue does not keep the queue for an open window, and does not list its records
 // as lost.
 func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind command.Kind, body []byte, err error) {
-	unregister, err := r.RegistrationOps(tenant, func(sinkapi.Registrations) sinkapi.Registrations { return nil })
+	unregister, err := r.RegistrationOps(tenant, func(sinkstate.Registrations) sinkstate.Registrations { return nil })
 	if err != nil {
 		return 0, nil, err
 	}

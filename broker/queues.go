@@ -7,6 +7,7 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -19,9 +20,9 @@ type tenantQueues struct {
 	tenantErr error // set if the tenant name is not a UUID
 }
 
-var _ sinkapi.Queues = (*tenantQueues)(nil)
+var _ sinkstate.Queues = (*tenantQueues)(nil)
 
-// Find implements sinkapi.Queues.
+// Find implements sinkstate.Queues.
 func (q *tenantQueues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 	if q.tenantErr != nil {
 		return found, false
@@ -67,7 +68,7 @@ func toQueueInfo(r *state.Reader, meta *state.QueueConfig) sinkapi.QueueInfo {
 	}
 }
 
-// List implements sinkapi.Queues. It returns nil if the state has failed.
+// List implements sinkstate.Queues. It returns nil if the state has failed.
 func (q *tenantQueues) List() []sinkapi.QueueInfo {
 	if q.tenantErr != nil {
 		return nil
@@ -108,7 +109,7 @@ func (q *tenantQueues) List() []sinkapi.QueueInfo {
 	return list
 }
 
-// CreatedAfter implements sinkapi.Queues. It returns nil if the state has failed.
+// CreatedAfter implements sinkstate.Queues. It returns nil if the state has failed.
 func (q *tenantQueues) CreatedAfter(id record.QueueID) (created []sinkapi.QueueInfo) {
 	if q.tenantErr != nil {
 		return nil
@@ -122,11 +123,11 @@ func (q *tenantQueues) CreatedAfter(id record.QueueID) (created []sinkapi.QueueI
 	return created
 }
 
-// Urgent implements sinkapi.Queues. It returns nil if the state has failed.
-func (q *tenantQueues) Urgent() (urgent []sinkapi.UrgentQueue) {
+// Urgent implements sinkstate.Queues. It returns nil if the state has failed.
+func (q *tenantQueues) Urgent() (urgent []sinkstate.UrgentQueue) {
 	_ = q.state.Read(func(r *state.Reader) error {
 		for _, l := range r.DeletedWithLosses(q.tenant, q.sink) {
-			urgent = append(urgent, sinkapi.UrgentQueue{Name: l.Queue})
+			urgent = append(urgent, sinkstate.UrgentQueue{Name: l.Queue})
 		}
 		return nil
 	})
@@ -144,14 +145,14 @@ func (q *tenantQueues) Urgent() (urgent []sinkapi.UrgentQueue) {
 		for _, queue := range queues {
 			// If the guard has already passed the queue's last record, the window can close at once.
 			last, _ := r.LastTimestamp(queue.ID)
-			urgent = append(urgent, sinkapi.UrgentQueue{Name: queue.Name, FlushThrough: min(last, request.Through)})
+			urgent = append(urgent, sinkstate.UrgentQueue{Name: queue.Name, FlushThrough: min(last, request.Through)})
 		}
 		return nil
 	})
 	return urgent
 }
 
-// Start implements sinkapi.Queues. If the sink's registration does not cover the queue, the sink is
+// Start implements sinkstate.Queues. If the sink's registration does not cover the queue, the sink is
 // about to be replaced. Until then the sink must not skip anything, so it starts at the queue's
 // first record.
 func (q *tenantQueues) Start(name string) (start record.Micros, err error) {
@@ -167,8 +168,8 @@ func (q *tenantQueues) Start(name string) (start record.Micros, err error) {
 	return start, cmp.Or(q.tenantErr, err)
 }
 
-// UnreportedLosses implements sinkapi.Queues. It returns no losses if the state has failed.
-func (q *tenantQueues) UnreportedLosses(name string) (losses sinkapi.Losses) {
+// UnreportedLosses implements sinkstate.Queues. It returns no losses if the state has failed.
+func (q *tenantQueues) UnreportedLosses(name string) (losses sinkstate.Losses) {
 	_ = q.state.Read(func(r *state.Reader) error {
 		found := r.Losses(q.tenant, q.sink, name)
 		losses.Records = found.Records
@@ -178,8 +179,8 @@ func (q *tenantQueues) UnreportedLosses(name string) (losses sinkapi.Losses) {
 	return losses
 }
 
-// Options implements sinkapi.Queues. It returns no options if the state has failed.
-func (q *tenantQueues) Options(name string) (options sinkapi.QueueOptions) {
+// Options implements sinkstate.Queues. It returns no options if the state has failed.
+func (q *tenantQueues) Options(name string) (options sinkstate.QueueOptions) {
 	_ = q.state.Read(func(r *state.Reader) (err error) {
 		options, err = r.SinkOptions(q.tenant, name)
 		return err
@@ -187,7 +188,7 @@ func (q *tenantQueues) Options(name string) (options sinkapi.QueueOptions) {
 	return options
 }
 
-// HasOpenIntent implements sinkapi.Queues. It returns false if the state has failed.
+// HasOpenIntent implements sinkstate.Queues. It returns false if the state has failed.
 func (q *tenantQueues) HasOpenIntent(name string) (open bool) {
 	_ = q.state.Read(func(r *state.Reader) error {
 		window, err := r.OpenWindow(q.tenant, q.sink, name)
@@ -197,20 +198,20 @@ func (q *tenantQueues) HasOpenIntent(name string) (open bool) {
 	return open
 }
 
-// Completeness implements sinkapi.Queues.
-func (q *tenantQueues) Completeness(name string) (sinkapi.Completeness, error) {
-	var registered sinkapi.Registrations
+// Completeness implements sinkstate.Queues.
+func (q *tenantQueues) Completeness(name string) (sinkstate.Completeness, error) {
+	var registered sinkstate.Registrations
 	err := q.state.Read(func(r *state.Reader) (err error) {
 		registered, err = r.Registrations(q.tenant)
 		return err
 	})
 	registration, found := registered.Find(q.sink)
 	if !found {
-		return sinkapi.Completeness{}, cmp.Or(q.tenantErr, err)
+		return sinkstate.Completeness{}, cmp.Or(q.tenantErr, err)
 	}
 	c, found, err := q.state.Completeness(q.tenant, registration, name)
 	if !found {
-		return sinkapi.Completeness{}, err
+		return sinkstate.Completeness{}, err
 	}
 	return c, err
 }

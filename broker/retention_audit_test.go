@@ -15,6 +15,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"
@@ -267,7 +268,7 @@ func (a *retentionAudit) putStart(l *modelSink, value string) {
 	spec := sinkapi.SinkSpec{Name: l.sink, Lake: "s3://lake/" + l.sink, Queues: []string{l.queue}, Start: "earliest"}
 	batch := command.KV{Tenant: state.RegistrationTenant}
 	must(a.t, a.run.Read(func(r *state.Reader) (err error) {
-		batch.Ops, err = r.RegistrationOps(a.tenant(), func(rs sinkapi.Registrations) sinkapi.Registrations {
+		batch.Ops, err = r.RegistrationOps(a.tenant(), func(rs sinkstate.Registrations) sinkstate.Registrations {
 			return rs.Add(spec, r.SafeTime()+1)
 		})
 		return err

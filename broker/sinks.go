@@ -13,12 +13,13 @@ import (
 	"queen/broker/retention"
 	"queen/broker/state"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
 // RegisterSink records in the log that a sink mirrors the queues in spec from now on. Queues that
-// were registered for the sink earlier stay registered (sinkapi.Registrations.Add). A repeated call
+// were registered for the sink earlier stay registered (sinkstate.Registrations.Add). A repeated call
 // changes nothing. In a copy, the error may be one of state.Recovery.CheckRegistration.
 //
 // spec.Wait is raised to what a majority of the voters needs. Otherwise one node with a mistyped window
@@ -50,7 +51,7 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.S
 		return err
 	}
 	var refusal error
-	err = b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, now record.Micros) sinkapi.Registrations {
+	err = b.changeRegistrations(ctx, tenant, func(rs sinkstate.Registrations, now record.Micros) sinkstate.Registrations {
 		if refusal = b.state.Recovery().CheckRegistration(spec); refusal != nil {
 			return rs
 		}
@@ -60,7 +61,7 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.S
 }
 
 // registrations returns the sinks of a tenant, as this node has applied them.
-func (b *Broker) registrations(tenant [16]byte) (registered sinkapi.Registrations, err error) {
+func (b *Broker) registrations(tenant [16]byte) (registered sinkstate.Registrations, err error) {
 	err = b.state.Read(func(r *state.Reader) error {
 		registered, err = r.Registrations(tenant)
 		return err
@@ -69,10 +70,10 @@ func (b *Broker) registrations(tenant [16]byte) (registered sinkapi.Registration
 }
 
 // UnregisterSink ends the registration of a sink. If queue is not empty, it removes only that queue
-// from the registration (sinkapi.Registrations.Remove). found is false if there was nothing to
+// from the registration (sinkstate.Registrations.Remove). found is false if there was nothing to
 // remove.
 func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string) (found bool, err error) {
-	err = b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
+	err = b.changeRegistrations(ctx, tenant, func(rs sinkstate.Registrations, _ record.Micros) sinkstate.Registrations {
 		rs, found = rs.Remove(sink, queue)
 		return rs
 	})
@@ -80,11 +81,11 @@ func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string)
 }
 
 // UnregisterOutputs ends the registration of a sink's tables, markers or Glue database
-// (sinkapi.Registrations.RemoveOutputs).
+// (sinkstate.Registrations.RemoveOutputs).
 func (b *Broker) UnregisterOutputs(
-	ctx context.Context, tenant string, req sinkapi.UnregisterRequest,
+	ctx context.Context, tenant string, req sinkstate.UnregisterRequest,
 ) (found bool, err error) {
-	err = b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
+	err = b.changeRegistrations(ctx, tenant, func(rs sinkstate.Registrations, _ record.Micros) sinkstate.Registrations {
 		rs, found = rs.RemoveOutputs(req)
 		return rs
 	})
@@ -95,7 +96,7 @@ func (b *Broker) UnregisterOutputs(
 // change. The function's second argument is the lowest timestamp that a new record can have. If
 // another node changes the registrations first, change is called again.
 func (b *Broker) changeRegistrations(
-	ctx context.Context, tenant string, change func(sinkapi.Registrations, record.Micros) sinkapi.Registrations,
+	ctx context.Context, tenant string, change func(sinkstate.Registrations, record.Micros) sinkstate.Registrations,
 ) error {
 	id, err := parseTenantID(tenant)
 	if err != nil {
@@ -107,7 +108,7 @@ func (b *Broker) changeRegistrations(
 	for {
 		var ops []kv.Op
 		err := b.state.Read(func(r *state.Reader) (err error) {
-			ops, err = r.RegistrationOps(id, func(rs sinkapi.Registrations) sinkapi.Registrations {
+			ops, err = r.RegistrationOps(id, func(rs sinkstate.Registrations) sinkstate.Registrations {
 				return change(rs, r.SafeTime()+1)
 			})
 			return err

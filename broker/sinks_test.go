@@ -13,6 +13,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/state"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -253,7 +254,7 @@ func TestFlushRequestsNeverGoBackAndExpire(t *testing.T) {
 	}
 	flush(sinkadmin.FlushRequest{Queue: "unknown"})
 	tick(15)
-	if got := queues.Urgent(); len(got) != 1 || got[0] != (sinkapi.UrgentQueue{Name: "q", FlushThrough: second - 1}) {
+	if got := queues.Urgent(); len(got) != 1 || got[0] != (sinkstate.UrgentQueue{Name: "q", FlushThrough: second - 1}) {
 		t.Errorf("the sink finds %+v, want q through %d", got, second-1)
 	}
 	tick(6)

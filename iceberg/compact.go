@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -158,7 +159,7 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 		s.LastVersion = lastCopy
 		return p.store(ctx, s)
 	}
-	in := sinkapi.TableIntent{Compact: true, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
+	in := sinkstate.TableIntent{Compact: true, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
 	s.LastVersion++
 	s.Intent = &in
 	if err := p.store(ctx, s); err != nil {
@@ -201,7 +202,7 @@ type smallObjects struct {
 // findSmallObjects returns the first small objects after the cursor and before end. It reads only
 // the manifest files of one day.
 func (w *versionWriter) findSmallObjects(
-	ctx context.Context, cursor sinkapi.TableCompaction, end record.Micros,
+	ctx context.Context, cursor sinkstate.TableCompaction, end record.Micros,
 ) (smallObjects, error) {
 	day := int32(math.MaxInt32)
 	for _, m := range w.list {
@@ -294,7 +295,7 @@ func (t Table) copyPrefix(day int32) string {
 	return t.copyDir() + time.UnixMicro(int64(startOfDay(day))).UTC().Format(time.DateOnly) + "-"
 }
 
-func (t Table) copyDir() string { return sinkapi.TableRoot(t.Prefix, t.Tenant, t.Queue) + "/data/" }
+func (t Table) copyDir() string { return sinkstate.TableRoot(t.Prefix, t.Tenant, t.Queue) + "/data/" }
 
 // versionOfCopy returns the version in the file name of a copy: "7" for 2026-01-31-7-1f0c9a3e.pq.
 func versionOfCopy(name string) string {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/tabletest"
 	"queen/stages/record"
@@ -179,8 +180,8 @@ func (f *fixture) drop(date string, dryRun bool) int64 {
 	return records
 }
 
-func (f *fixture) entry() sinkapi.Table {
-	table, _ := sinkapi.ParseTable(f.kv.Get(f.table.EntryKey()).Value)
+func (f *fixture) entry() sinkstate.Table {
+	table, _ := sinkstate.ParseTable(f.kv.Get(f.table.EntryKey()).Value)
 	return table
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -17,7 +18,7 @@ import (
 type Table struct{ Bucket, Prefix, Tenant, Queue, Sink string }
 
 // Location returns the table's URL.
-func (t Table) Location() string { return t.url(sinkapi.TableRoot(t.Prefix, t.Tenant, t.Queue)) }
+func (t Table) Location() string { return t.url(sinkstate.TableRoot(t.Prefix, t.Tenant, t.Queue)) }
 
 // MetadataKey returns the key of a version's metadata file.
 func (t Table) MetadataKey(version int64) string { return t.key("v%d.metadata.json", version) }
@@ -30,12 +31,12 @@ func (t Table) hintKey() string { return t.key("version-hint.text") }
 func (t Table) avroKey(name string, id uuid.UUID) string { return t.key("%s-%x.avro", name, id[:4]) }
 
 // newUUID returns the UUID of a table whose first version has the given number and intent.
-func (t Table) newUUID(version int64, in sinkapi.TableIntent) uuid.UUID {
+func (t Table) newUUID(version int64, in sinkstate.TableIntent) uuid.UUID {
 	return uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "%s#%d-%d", t.Location(), version, int64(in.At)))
 }
 
 func (t Table) key(format string, args ...any) string {
-	return sinkapi.TableRoot(t.Prefix, t.Tenant, t.Queue) + "/metadata/" + fmt.Sprintf(format, args...)
+	return sinkstate.TableRoot(t.Prefix, t.Tenant, t.Queue) + "/metadata/" + fmt.Sprintf(format, args...)
 }
 
 // url returns the s3:// URL of a key. The key is not escaped, because readers do not unescape it.
@@ -96,7 +97,7 @@ var omittedIfZero = []string{"queen.excluded-records", "queen.missing-windows", 
 
 // summaryFields returns pointers to the numeric fields of v, keyed by their names in a snapshot's
 // summary.
-func summaryFields(v *sinkapi.TableVersion) map[string]any {
+func summaryFields(v *sinkstate.TableVersion) map[string]any {
 	return map[string]any{
 		"total-records":          &v.Records,
 		"total-data-files":       &v.Files,
@@ -112,7 +113,7 @@ func summaryFields(v *sinkapi.TableVersion) map[string]any {
 
 // queenProperties returns the queen.* values of v. They appear both in the table's properties and
 // in the snapshot's summary.
-func queenProperties(v sinkapi.TableVersion) map[string]string {
+func queenProperties(v sinkstate.TableVersion) map[string]string {
 	properties := map[string]string{
 		"queen.k":                strconv.FormatUint(v.K, 10),
 		"queen.t-end":            decimal(int64(v.End)),
@@ -130,7 +131,7 @@ func queenProperties(v sinkapi.TableVersion) map[string]string {
 func decimal(n int64) string { return strconv.FormatInt(n, 10) }
 
 // newSnapshot returns the snapshot of the version that is being written.
-func (w *versionWriter) newSnapshot(in sinkapi.TableIntent) snapshot {
+func (w *versionWriter) newSnapshot(in sinkstate.TableIntent) snapshot {
 	base, v := w.base, w.next
 	summary := queenProperties(v)
 	maps.DeleteFunc(summary, func(name, value string) bool {
@@ -183,7 +184,7 @@ func (w *versionWriter) newSnapshot(in sinkapi.TableIntent) snapshot {
 // Snapshot 7 is current until snapshot 8 is published. No file has that time, and the intent of 8
 // may be much older if the bucket was down. But 8 was published before the intent of 9 was
 // recorded. So snapshot 7 expires when the intent of 9 is older than the age.
-func (h *history) unexpired(in sinkapi.TableIntent) []storedSnapshot {
+func (h *history) unexpired(in sinkstate.TableIntent) []storedSnapshot {
 	first := max(0, len(h.snapshots)-2)
 	for first > 0 && h.snapshots[first+1].intentTime() > in.At-in.SnapshotAge {
 		first--
@@ -193,7 +194,7 @@ func (h *history) unexpired(in sinkapi.TableIntent) []storedSnapshot {
 
 // encodeMetadata returns the metadata file of the version that is being written. The file has the
 // new snapshot, and as many of the unexpired snapshots as maxSnapshots and MaxMetadataBytes allow.
-func (w *versionWriter) encodeMetadata(in sinkapi.TableIntent) ([]byte, error) {
+func (w *versionWriter) encodeMetadata(in sinkstate.TableIntent) ([]byte, error) {
 	current := w.newSnapshot(in)
 	m := metadata{
 		FormatVersion:   2,

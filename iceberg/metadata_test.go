@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -91,7 +92,7 @@ func TestMetadataFileStaysWithinItsLimits(t *testing.T) {
 			f.addColumn(fmt.Sprintf("c%063d", i), sinkapi.Timestamp, fmt.Sprintf("%02d", i)+strings.Repeat(`"`, 126))
 		}
 		w := versionWriter{table: f.table, history: history{schema: f.columns, schemas: map[int]json.RawMessage{}}}
-		in := sinkapi.TableIntent{At: f.clock, SnapshotAge: 1}
+		in := sinkstate.TableIntent{At: f.clock, SnapshotAge: 1}
 		for version := range int64(maxSnapshots + 1) {
 			w.next.Version = version + 1
 			s := storedSnapshot{ID: version + 1, Schema: w.schema.id(), text: mustMarshal(w.newSnapshot(in))}

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/internal/jsontext"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -69,9 +70,9 @@ func (t Table) CheckMetadata(file []byte, version int64) error {
 
 // parseMetadata parses the metadata file of a version. It also returns the values in the summary of
 // the file's last snapshot. The history refers to the bytes of file.
-func parseMetadata(file []byte, version int64) (history, sinkapi.TableVersion, error) {
+func parseMetadata(file []byte, version int64) (history, sinkstate.TableVersion, error) {
 	h := history{schemas: map[int]json.RawMessage{}}
-	v := sinkapi.TableVersion{Version: version}
+	v := sinkstate.TableVersion{Version: version}
 	parts, err := findMembers(file, "location", "table-uuid", "properties", "schemas", "snapshots")
 	err = errors.Join(err,
 		decodePart(parts["location"], maxPartBytes, &h.location),

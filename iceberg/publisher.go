@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -60,7 +61,7 @@ type Publisher struct {
 
 // state holds the table's entry and the queue's commit pointer, which are read together.
 type state struct {
-	sinkapi.Table
+	sinkstate.Table
 	entryVersion uint64          // 0 if the table has no entry
 	pointer      sinkapi.Pointer // K is 0 if no window is committed
 }
@@ -70,7 +71,7 @@ type state struct {
 var errChanged = errors.New("the entry has changed")
 
 // EntryKey returns the KV key of the table's entry.
-func (t Table) EntryKey() string { return sinkapi.TableKey(t.Sink, t.Queue) }
+func (t Table) EntryKey() string { return sinkstate.TableKey(t.Sink, t.Queue) }
 
 // Step publishes at most one version. It reports whether the table has caught up with the commit
 // pointer that Step read at its start. If not, the caller should call Step again.
@@ -165,10 +166,10 @@ func (p *Publisher) advanceHint(ctx context.Context, version int64) error {
 }
 
 // countBefore returns how many records of a version are older than a date.
-func (p *Publisher) countBefore(ctx context.Context, v sinkapi.TableVersion, date string) (records int64, err error) {
+func (p *Publisher) countBefore(ctx context.Context, v sinkstate.TableVersion, date string) (records int64, err error) {
 	err = p.WithMemory(ctx, versionMemory(v), func(ctx context.Context) error {
 		w := versionWriter{table: p.Table, lake: readOnly{p.Lake}, hook: func(string) {}, base: v}
-		next, err := w.write(ctx, v.Version+1, sinkapi.TableIntent{DropBefore: date}, nil)
+		next, err := w.write(ctx, v.Version+1, sinkstate.TableIntent{DropBefore: date}, nil)
 		records = v.Records - next.Records
 		return err
 	})
@@ -195,7 +196,7 @@ func (p *Publisher) step(ctx context.Context, s *state) error {
 	// The hint names a compaction only after the entry does. So in the second case, the entry comes
 	// from a backup that was taken during that compaction.
 	case newest > s.LastVersion, hint == s.LastVersion && s.Intent != nil && s.Intent.Compact:
-		return p.WithMemory(ctx, versionMemory(sinkapi.TableVersion{}), func(ctx context.Context) error {
+		return p.WithMemory(ctx, versionMemory(sinkstate.TableVersion{}), func(ctx context.Context) error {
 			return p.adopt(ctx, s, newest)
 		})
 	case s.Intent != nil && s.Intent.Writer != writer: // another build's intent, or a compaction
@@ -251,14 +252,14 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 	}
 	isDrop := s.Intent.DropBefore != ""
 	if next.MissingWindows > s.Published.MissingWindows {
-		missing := sinkapi.Span{From: s.Published.End, To: s.pointer.End}
+		missing := sinkstate.Span{From: s.Published.End, To: s.pointer.End}
 		if len(windows) > 0 {
 			missing.To = windows[0].Start
 		}
 		w.excluded = append(w.excluded, missing)
 	}
 	s.Published = next
-	s.Excluded = sinkapi.AddSpans(s.Excluded, w.excluded...)
+	s.Excluded = sinkstate.AddSpans(s.Excluded, w.excluded...)
 	s.Intent = nil
 	if isDrop {
 		return p.storeThenWriteHint(ctx, s)
@@ -288,7 +289,7 @@ func (p *Publisher) storeThenWriteHint(ctx context.Context, s *state) error {
 // plan stores the next intent and returns the intent's windows. If the table has to be built again,
 // plan resets s and stores no intent. A drop that removes nothing needs no intent either.
 func (p *Publisher) plan(ctx context.Context, s *state) (windows []*Window, err error) {
-	in := sinkapi.TableIntent{Writer: writer, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
+	in := sinkstate.TableIntent{Writer: writer, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
 	switch {
 	case s.dropPending():
 		w := versionWriter{table: p.Table, lake: p.Lake, base: s.Published}
@@ -467,9 +468,9 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 	return errChanged // the next step checks the adopted version's windows and the hint
 }
 
-// excludedUpTo returns sinkapi.Table.Excluded for an adopted version. The metadata has only the number
+// excludedUpTo returns sinkstate.Table.Excluded for an adopted version. The metadata has only the number
 // of the excluded records, so those that the entry did not know may be in any of the later windows.
-func excludedUpTo(adopted sinkapi.TableVersion, known sinkapi.Table) []sinkapi.Span {
+func excludedUpTo(adopted sinkstate.TableVersion, known sinkstate.Table) []sinkstate.Span {
 	isKnown := adopted.ExcludedRecords == known.Published.ExcludedRecords &&
 		adopted.MissingWindows == known.Published.MissingWindows
 	switch {
@@ -478,7 +479,7 @@ func excludedUpTo(adopted sinkapi.TableVersion, known sinkapi.Table) []sinkapi.S
 	case isKnown || adopted.End <= known.Published.End:
 		return known.Excluded
 	}
-	return sinkapi.AddSpans(known.Excluded, sinkapi.Span{From: known.Published.End, To: adopted.End})
+	return sinkstate.AddSpans(known.Excluded, sinkstate.Span{From: known.Published.End, To: adopted.End})
 }
 
 // readHint returns the version that the hint names, or 0 if the hint is missing or is not a number.
@@ -502,11 +503,11 @@ func (p *Publisher) load(ctx context.Context) (*state, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read KV entry %s: %w", key, err)
 	}
-	s := &state{Table: sinkapi.Table{Queue: p.Table.Queue}}
+	s := &state{Table: sinkstate.Table{Queue: p.Table.Queue}}
 	for _, entry := range results[0].Entries {
 		if entry.Key == key {
 			s.entryVersion = entry.Version
-			s.Table, err = sinkapi.ParseTable(entry.Value)
+			s.Table, err = sinkstate.ParseTable(entry.Value)
 		} else {
 			s.pointer, err = sinkapi.ParsePointer(entry.Value)
 		}

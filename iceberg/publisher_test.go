@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/tabletest"
-	"queen/stages/sinkapi"
 )
 
 // atEachRequest publishes two windows again and again, and injects a fault at another request each
@@ -110,7 +110,7 @@ func TestCatchUpCountsWhatCannotBeInTheTable(t *testing.T) {
 	}
 	f.publish()
 	f.check(5960)
-	table := sinkapi.Completeness{Losses: f.entry().Excluded}
+	table := sinkstate.Completeness{Losses: f.entry().Excluded}
 	for _, window := range missing {
 		if _, found := table.FindLoss(window.MinTS, window.MinTS+1); !found {
 			t.Errorf("%v lacks the missing window at %d", table.Losses, window.MinTS)
@@ -387,7 +387,7 @@ func TestRestoredBrokerKnowsWhereRecordsMayBeLeftOut(t *testing.T) {
 	f := newFixture(t)
 	f.addDays(1)
 	backup := f.kv.Get(f.table.EntryKey())
-	want := []sinkapi.Span{{From: f.clock, To: f.clock.Add(time.Hour)}}
+	want := []sinkstate.Span{{From: f.clock, To: f.clock.Add(time.Hour)}}
 	f.commit("jsonl", time.Hour, 1)
 	f.publish()
 	f.kv.Put(backup.Key, string(backup.Value), 0)

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // writer identifies how this build encodes a table version, and is recorded in intents. Increment
@@ -50,7 +50,7 @@ const (
 // result covers the windows, two manifest files (one is read, one is written), the previous
 // metadata file, and the manifest list. The new metadata file is encoded when the manifest files
 // are no longer in memory.
-func versionMemory(base sinkapi.TableVersion) int64 {
+func versionMemory(base sinkstate.TableVersion) int64 {
 	return 3*MaxWindowMemory + 4*maxManifestBytes + MaxMetadataBytes + base.Manifests*listBytesPerManifest
 }
 
@@ -66,18 +66,18 @@ type versionWriter struct {
 	hook  func(point string) // called after each PUT
 
 	history    // of base; only the schema changes
-	base, next sinkapi.TableVersion
-	list       []manifestFile // oldest first
-	written    int            // number of manifest files written for this version
-	copy       *dataFile      // the copy that a compaction adds
-	excluded   []sinkapi.Span // the records that this version leaves out
+	base, next sinkstate.TableVersion
+	list       []manifestFile   // oldest first
+	written    int              // number of manifest files written for this version
+	copy       *dataFile        // the copy that a compaction adds
+	excluded   []sinkstate.Span // the records that this version leaves out
 }
 
 // write writes the version that the intent in describes, and returns that version. windows must be
 // the windows that the intent names.
 func (w *versionWriter) write(
-	ctx context.Context, version int64, in sinkapi.TableIntent, windows []*Window,
-) (sinkapi.TableVersion, error) {
+	ctx context.Context, version int64, in sinkstate.TableIntent, windows []*Window,
+) (sinkstate.TableVersion, error) {
 	w.next = w.base
 	w.next.Version = version
 	w.uuid = w.table.newUUID(version, in) // readBase replaces it, unless this is the first version
@@ -155,7 +155,7 @@ func (w *versionWriter) addWindows(ctx context.Context, windows []*Window) error
 			continue
 		case window.Format != "parquet" || day != dayOf(window.MaxTS):
 			w.next.ExcludedRecords += window.Records
-			w.excluded = append(w.excluded, sinkapi.Span{From: window.MinTS, To: window.MaxTS + 1})
+			w.excluded = append(w.excluded, sinkstate.Span{From: window.MinTS, To: window.MaxTS + 1})
 			continue
 		case day < firstDay:
 			w.next.DroppedRecords += window.Records
@@ -316,7 +316,7 @@ func (w *versionWriter) listKey() string {
 }
 
 // finish writes the manifest list and the metadata file.
-func (w *versionWriter) finish(ctx context.Context, in sinkapi.TableIntent) (err error) {
+func (w *versionWriter) finish(ctx context.Context, in sinkstate.TableIntent) (err error) {
 	w.next.Manifests = int64(len(w.list))
 	var records []byte
 	for i := range w.list {

@@ -14,8 +14,8 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/service"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // Broker is what the routes need from a broker.
@@ -29,10 +29,10 @@ type Broker interface {
 	// FlushSinks asks a tenant's sinks to close their open windows, and does not wait for them.
 	FlushSinks(ctx context.Context, tenant [16]byte, req sinkadmin.FlushRequest) (sinkadmin.FlushResponse, error)
 	// MoveSink binds a sink to another lake, and Remirror mirrors a queue again. Both may fail with a
-	// sinkapi.Refusal.
+	// sinkstate.Refusal.
 	MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (sinkadmin.MoveResponse, error)
 	Remirror(ctx context.Context, tenant string, req sinkadmin.RemirrorRequest) (sinkadmin.RemirrorResponse, error)
-	// GiveUp gives up the records of a queue that no node can read. It may fail with a sinkapi.Refusal.
+	// GiveUp gives up the records of a queue that no node can read. It may fail with a sinkstate.Refusal.
 	GiveUp(ctx context.Context, tenant string, req sinkadmin.GiveUpRequest) (sinkadmin.GiveUpResponse, error)
 	// HasDamage reports whether this node knows of a damaged file that is not repaired yet.
 	HasDamage() bool
@@ -62,8 +62,8 @@ type Options struct {
 	// request is invalid. Resume is nil if the node runs no sink.
 	Resume func(ctx context.Context, tenant string, req sinkadmin.ResumeRequest) (sinkadmin.ResumeResponse, error)
 	// Unregister ends the registration of a sink. It may return a RequestError.
-	Unregister func(ctx context.Context, req sinkapi.UnregisterRequest) error
-	// Confirm ends the unconfirmed state of the cluster. It may fail with a sinkapi.Refusal.
+	Unregister func(ctx context.Context, req sinkstate.UnregisterRequest) error
+	// Confirm ends the unconfirmed state of the cluster. It may fail with a sinkstate.Refusal.
 	Confirm func(ctx context.Context, answer sinkadmin.Answer) (sinkadmin.ConfirmResponse, error)
 	// OverrideFetchConcurrency replaces QUEEN_S3_FETCH_CONCURRENCY on all nodes. A nil value clears
 	// the override. The function may return a RequestError.

@@ -12,7 +12,7 @@ import (
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 const configureTimeout = 30 * time.Second
@@ -88,7 +88,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 }
 
 // sinkOptions returns the sink options that a queue has before a request, and whether the queue exists.
-func (s *server) sinkOptions(req *parsedConfigure) (options sinkapi.QueueOptions, exists bool) {
+func (s *server) sinkOptions(req *parsedConfigure) (options sinkstate.QueueOptions, exists bool) {
 	// Read fails only if the state is closed or has failed, which is reported elsewhere.
 	_ = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 		_, exists = rd.Queue(req.Tenant, req.Queue)
@@ -164,7 +164,7 @@ func (s *server) checkStrictly(r *request, req *parsedConfigure) error {
 
 // optionProblems returns the options of a queue that do not do what they say on this node.
 func (s *server) optionProblems(meta *state.QueueConfig) []state.OptionProblem {
-	var sinks sinkapi.Registrations
+	var sinks sinkstate.Registrations
 	// Read fails only if the state is closed or has failed, which is reported elsewhere.
 	_ = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 		sinks, err = rd.Registrations(meta.Tenant)

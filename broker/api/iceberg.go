@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"queen/broker/service"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // This file is the read-only part of Apache Iceberg's REST catalog protocol (docs/iceberg.md).
@@ -115,20 +115,20 @@ func rejectIceberg(w http.ResponseWriter, r *http.Request) {
 // catalogError converts an error of sinkadmin.Tables. The text of a bucket error is safe to send: it
 // contains no secret, and /status shows the same text to the same callers.
 func catalogError(err error) error {
-	if errors.Is(err, sinkapi.ErrNoIceberg) {
+	if errors.Is(err, sinkstate.ErrNoIceberg) {
 		return service.NewError(service.CodeNotFound, err.Error())
 	}
 	return service.NewError(service.CodeTimeout, fmt.Sprintf("the catalog is unavailable: %.1024s", err.Error()))
 }
 
-// checkNamespace fails unless namespace is sinkapi.TableNamespace, the only namespace. That
+// checkNamespace fails unless namespace is sinkstate.TableNamespace, the only namespace. That
 // namespace exists even without tables.
 func checkNamespace(namespace string) error {
-	if namespace == sinkapi.TableNamespace {
+	if namespace == sinkstate.TableNamespace {
 		return nil
 	}
 	e := service.NewError(service.CodeNotFound,
-		fmt.Sprintf("namespace %.128q does not exist: all tables are in %q", namespace, sinkapi.TableNamespace))
+		fmt.Sprintf("namespace %.128q does not exist: all tables are in %q", namespace, sinkstate.TableNamespace))
 	e.Reason = "NoSuchNamespaceException"
 	return e
 }
@@ -139,7 +139,7 @@ func checkNamespace(namespace string) error {
 func noSuchTable(namespace, table string) error {
 	e := service.NewError(service.CodeNotFound, fmt.Sprintf("table %.128q does not exist in namespace %.128q: "+
 		"a queue is %s.%s once its first window is published", table, namespace,
-		sinkapi.TableNamespace, sinkapi.TableName(table)))
+		sinkstate.TableNamespace, sinkstate.TableName(table)))
 	e.Reason = "NoSuchTableException"
 	return e
 }
@@ -156,7 +156,7 @@ func (s *server) handleIcebergConfig(w http.ResponseWriter, _ *request, _ []stri
 
 // handleListNamespaces serves GET /iceberg/v1/namespaces.
 func (s *server) handleListNamespaces(w http.ResponseWriter, r *request, _ []string) error {
-	namespaces := [][]string{{sinkapi.TableNamespace}}
+	namespaces := [][]string{{sinkstate.TableNamespace}}
 	if parent := r.URL.Query().Get("parent"); parent != "" {
 		if err := checkNamespace(parent); err != nil {
 			return err
@@ -180,7 +180,7 @@ func (s *server) handleListTables(w http.ResponseWriter, r *request, params []st
 		return err
 	}
 	if s.opts.Tables == nil {
-		return catalogError(sinkapi.ErrNoIceberg)
+		return catalogError(sinkstate.ErrNoIceberg)
 	}
 	// Reserve memory before reading the list. That limits how many lists are being read at once.
 	if err := r.call.ReserveResponse(s.queueCount(r) * listedTableBytes); err != nil {
@@ -193,7 +193,7 @@ func (s *server) handleListTables(w http.ResponseWriter, r *request, params []st
 			return resp, 0, catalogError(err)
 		}
 		for i, t := range tables {
-			resp.Identifiers[i] = IcebergIdentifier{Namespace: params, Name: sinkapi.TableName(t.Queue)}
+			resp.Identifiers[i] = IcebergIdentifier{Namespace: params, Name: sinkstate.TableName(t.Queue)}
 		}
 		return resp, len(tables) * listedTableBytes, nil
 	})
@@ -206,11 +206,11 @@ func (s *server) handleListTables(w http.ResponseWriter, r *request, params []st
 // handleLoadTable serves GET /iceberg/v1/namespaces/:namespace/tables/:table.
 func (s *server) handleLoadTable(w http.ResponseWriter, r *request, params []string) error {
 	namespace, name := params[0], params[1]
-	if namespace != sinkapi.TableNamespace {
+	if namespace != sinkstate.TableNamespace {
 		return noSuchTable(namespace, name)
 	}
 	if s.opts.Tables == nil {
-		return catalogError(sinkapi.ErrNoIceberg)
+		return catalogError(sinkstate.ErrNoIceberg)
 	}
 	poll := r.call.NewLongPoll(s.waitOf(r, loadTableTimeout))
 	defer poll.Close()
@@ -220,7 +220,7 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *request, params []str
 	resp, err := loadReserved(r, func() (resp IcebergTableResponse, size int, _ error) {
 		table, metadata, err := s.opts.Tables.LoadTable(poll.Context(), r.client.Tenant, name)
 		switch {
-		case errors.Is(err, sinkapi.ErrNoTable):
+		case errors.Is(err, sinkstate.ErrNoTable):
 			return resp, 0, noSuchTable(namespace, name)
 		case err != nil && errors.Is(poll.Context().Err(), context.DeadlineExceeded):
 			return resp, 0, catalogError(fmt.Errorf("no result within %v, see /status: %w", loadTableTimeout, err))

@@ -14,8 +14,8 @@ import (
 
 	"queen/broker/service"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // handleResume serves POST /api/v1/system/s3/resume.
@@ -41,7 +41,7 @@ func (s *server) handleResume(w http.ResponseWriter, r *request, _ []string) err
 // handleDropDays serves POST /api/v1/system/s3/iceberg/drop.
 func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Tables == nil {
-		return service.NewError(service.CodeBadRequest, sinkapi.ErrNoIceberg.Error())
+		return service.NewError(service.CodeBadRequest, sinkstate.ErrNoIceberg.Error())
 	}
 	var req sinkadmin.DropRequest
 	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
@@ -62,7 +62,7 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *request, _ []string) e
 	s.logChange(r).Str("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
 		Str("before", req.Before).Bool("remove", req.Remove).Msg("drop of Iceberg days requested")
 	resp, err := s.opts.Tables.DropDays(r.Context(), tenant, req)
-	if errors.Is(err, sinkapi.ErrNoIceberg) || errors.Is(err, sinkapi.ErrNoTable) {
+	if errors.Is(err, sinkstate.ErrNoIceberg) || errors.Is(err, sinkstate.ErrNoTable) {
 		return service.NewError(service.CodeBadRequest, err.Error())
 	}
 	if err != nil {

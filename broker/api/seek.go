@@ -13,8 +13,8 @@ import (
 	"queen/broker/state"
 	"queen/internal/jsontext"
 	"queen/internal/shell"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // MaxClockSkew is how far a client's clock may be ahead of the log clock. A seek to a time that is
@@ -128,7 +128,7 @@ func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) 
 	if preview.Oldest != 0 {
 		removed.Oldest = new(preview.Oldest.ISO())
 	}
-	var sinks sinkapi.Registrations
+	var sinks sinkstate.Registrations
 	var progress []retention.Sink // includes the sinks that have paused the queue
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 		if sinks, err = rd.Registrations(seek.Tenant); err == nil {

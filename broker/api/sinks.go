@@ -15,8 +15,8 @@ import (
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // maxSinkName is the longest name that QUEEN_S3_SINK accepts, in bytes.
@@ -31,13 +31,13 @@ func (s *server) handleListSinks(w http.ResponseWriter, r *request, _ []string) 
 }
 
 func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant [16]byte) error {
-	resp := sinkadmin.SinksResponse{Sinks: []sinkapi.Registration{}}
+	resp := sinkadmin.SinksResponse{Sinks: []sinkstate.Registration{}}
 	err := s.scanCurrent(r, func(rd *state.Reader) error {
 		registered, err := rd.Registrations(tenant)
 		resp.Sinks = append(resp.Sinks, registered...)
 		for _, sink := range registered {
 			for _, l := range rd.DeletedWithLosses(tenant, sink.Name) {
-				deleted := sinkapi.DeletedQueue{Sink: sink.Name, Queue: l.Queue, Records: l.Records, Oldest: l.First}
+				deleted := sinkstate.DeletedQueue{Sink: sink.Name, Queue: l.Queue, Records: l.Records, Oldest: l.First}
 				_, covered, err := rd.Coverage(tenant, sink.Name, l.Queue)
 				if err != nil {
 					return err
@@ -62,8 +62,8 @@ func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant [16]byte) 
 			return err
 		}
 	}
-	resp.Options = map[string]sinkapi.QueueOptions{}
-	err = s.opts.Broker.State().ScanSinkOptions(tenant, func(queue string, o sinkapi.QueueOptions) {
+	resp.Options = map[string]sinkstate.QueueOptions{}
+	err = s.opts.Broker.State().ScanSinkOptions(tenant, func(queue string, o sinkstate.QueueOptions) {
 		resp.Options[queue] = o
 	})
 	if err != nil {
@@ -73,7 +73,7 @@ func (s *server) writeSinks(w http.ResponseWriter, r *request, tenant [16]byte) 
 	if err := r.call.ReserveResponse(entries * entryMemory); err != nil {
 		return err
 	}
-	slices.SortStableFunc(resp.Deleted, func(a, b sinkapi.DeletedQueue) int {
+	slices.SortStableFunc(resp.Deleted, func(a, b sinkstate.DeletedQueue) int {
 		return cmp.Or(cmp.Compare(a.Sink, b.Sink), cmp.Compare(a.Queue, b.Queue))
 	})
 	return writeJSON(w, http.StatusOK, resp)
@@ -87,7 +87,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 	}
 	st := s.opts.Broker.State()
 	tenant := r.call.Tenant()
-	var registered sinkapi.Registrations
+	var registered sinkstate.Registrations
 	err := st.Read(func(rd *state.Reader) (err error) {
 		registered, err = rd.Registrations(tenant)
 		return err
@@ -95,7 +95,7 @@ func (s *server) handleCompleteness(w http.ResponseWriter, r *request, _ []strin
 	if err != nil {
 		return err
 	}
-	resp := sinkadmin.CompletenessResponse{Queues: []sinkapi.Completeness{}, Now: st.Now() + 1}
+	resp := sinkadmin.CompletenessResponse{Queues: []sinkstate.Completeness{}, Now: st.Now() + 1}
 	entries := 0
 	for _, sink := range registered {
 		names := []string{r.URL.Query().Get("queue")}
@@ -146,8 +146,8 @@ func (s *server) handleFlush(w http.ResponseWriter, r *request, _ []string) erro
 // name count.
 func (s *server) keptRecords(
 	ctx context.Context, tenant [16]byte, name string,
-) (kept []sinkapi.DeletedQueue, _ error) {
-	var registered sinkapi.Registrations
+) (kept []sinkstate.DeletedQueue, _ error) {
+	var registered sinkstate.Registrations
 	names := []string{name}
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 		if name == "" {
@@ -161,7 +161,7 @@ func (s *server) keptRecords(
 	}
 	for _, sink := range registered {
 		for _, name := range names {
-			k := sinkapi.DeletedQueue{Sink: sink.Name, Queue: name, Kept: true}
+			k := sinkstate.DeletedQueue{Sink: sink.Name, Queue: name, Kept: true}
 			err := s.opts.Broker.State().InTurn(ctx, tenant, func() error { return s.countKept(ctx, tenant, &k) })
 			if err != nil {
 				return nil, err
@@ -176,7 +176,7 @@ func (s *server) keptRecords(
 
 // countKept counts the records that the deleted queue kept.Queue still holds for the open window of
 // kept.Sink, and stores the result in kept.
-func (s *server) countKept(ctx context.Context, tenant [16]byte, kept *sinkapi.DeletedQueue) error {
+func (s *server) countKept(ctx context.Context, tenant [16]byte, kept *sinkstate.DeletedQueue) error {
 	var view segment.View
 	var spans []retention.Span
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
@@ -210,7 +210,7 @@ func (s *server) handleUnregisterSink(w http.ResponseWriter, r *request, _ []str
 	if s.opts.Unregister == nil {
 		return service.NewError(service.CodeBadRequest, "this node cannot unregister sinks")
 	}
-	var req sinkapi.UnregisterRequest
+	var req sinkstate.UnregisterRequest
 	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
 		return err
 	}
@@ -302,7 +302,7 @@ func (s *server) handleRemirror(w http.ResponseWriter, r *request, _ []string) e
 }
 
 func refusalToBadRequest(err error) error {
-	if _, refused := errors.AsType[sinkapi.Refusal](err); refused {
+	if _, refused := errors.AsType[sinkstate.Refusal](err); refused {
 		return badRequestf("%.1000s", err.Error())
 	}
 	return err

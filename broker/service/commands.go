@@ -11,7 +11,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // commandTimeout is how long a command may wait until it is applied.
@@ -81,7 +81,7 @@ func (c *Call) checkSinkOptions(cmd *command.Configure) error {
 	}
 	_ = c.CatchUp() // an older state can only cause a wrong rejection, or a problem in the status
 	meta := &state.QueueConfig{}
-	var sinks sinkapi.Registrations
+	var sinks sinkstate.Registrations
 	err := c.service.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 		if current, exists := rd.Queue(cmd.Tenant, cmd.Queue); exists {
 			meta = current

@@ -12,6 +12,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -26,7 +27,7 @@ type Backlog struct {
 	// Disabled means that the sink has begun to mirror the queue, which now has sinkEnabled=false.
 	Disabled bool
 	// Options are those of the queue.
-	Options sinkapi.QueueOptions
+	Options sinkstate.QueueOptions
 	// Committed is what the lake already has.
 	Committed sinkapi.Totals
 	// Lake is the timestamp of the oldest record that no committed window has, or retention.Forever.
@@ -49,7 +50,7 @@ type Backlog struct {
 //
 // The state is locked for one queue at a time, for a few lookups. Commands are applied in between,
 // so each Backlog is from some moment during the call.
-func (s *State) Backlogs(tenant [16]byte, sink sinkapi.Registration) (backlogs []Backlog, _ error) {
+func (s *State) Backlogs(tenant [16]byte, sink sinkstate.Registration) (backlogs []Backlog, _ error) {
 	names, err := s.backlogNames(tenant, sink)
 	if err != nil {
 		return nil, err
@@ -69,7 +70,7 @@ func (s *State) Backlogs(tenant [16]byte, sink sinkapi.Registration) (backlogs [
 
 // Unmirrored describes the records that a sink has not mirrored, in the queues that it would no
 // longer cover if its registration changed from before to after. The result is nil if there are none.
-func (s *State) Unmirrored(tenant [16]byte, before, after sinkapi.Registration) (*sinkapi.Unmirrored, error) {
+func (s *State) Unmirrored(tenant [16]byte, before, after sinkstate.Registration) (*sinkstate.Unmirrored, error) {
 	backlogs, err := s.Backlogs(tenant, before)
 	backlogs = slices.DeleteFunc(backlogs, func(b Backlog) bool {
 		_, covered := after.Coverage(b.Queue, b.Options)
@@ -79,11 +80,11 @@ func (s *State) Unmirrored(tenant [16]byte, before, after sinkapi.Registration) 
 		return nil, err
 	}
 	oldest := slices.MinFunc(backlogs, func(a, b Backlog) int { return cmp.Compare(a.Lake, b.Lake) })
-	return &sinkapi.Unmirrored{Queues: len(backlogs), Queue: oldest.Queue, Oldest: oldest.Lake}, nil
+	return &sinkstate.Unmirrored{Queues: len(backlogs), Queue: oldest.Queue, Oldest: oldest.Lake}, nil
 }
 
 // backlogNames returns the queue names for which a sink may have a backlog, sorted.
-func (s *State) backlogNames(tenant [16]byte, sink sinkapi.Registration) ([]string, error) {
+func (s *State) backlogNames(tenant [16]byte, sink sinkstate.Registration) ([]string, error) {
 	names := map[string]bool{}
 	err := s.Read(func(r *Reader) error {
 		if t := s.tenants[tenant]; t != nil {
@@ -97,14 +98,14 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkapi.Registration) ([]stri
 		return nil
 	})
 	if err == nil && sink.Iceberg {
-		prefix := sinkapi.OpenTablePrefix(sink.Name)
+		prefix := sinkstate.OpenTablePrefix(sink.Name)
 		err = s.ScanDocuments(tenant, SinkNamespace, prefix, func(_ *Reader, entry kv.Entry) error {
 			if name, err := url.PathUnescape(entry.Key[len(prefix):]); err == nil {
 				names[name] = true
 			}
 			return nil
 		})
-		err = cmp.Or(err, s.ScanSinkOptions(tenant, func(name string, o sinkapi.QueueOptions) {
+		err = cmp.Or(err, s.ScanSinkOptions(tenant, func(name string, o sinkstate.QueueOptions) {
 			if o.TableDays > 0 {
 				names[name] = true
 			}
@@ -118,17 +119,17 @@ func (s *State) backlogNames(tenant [16]byte, sink sinkapi.Registration) ([]stri
 
 // addGlueBacklogs adds to names the queues whose tables have windows that Glue lacks. The table of a deleted
 // queue is closed without waiting for Glue.
-func (s *State) addGlueBacklogs(tenant [16]byte, sink sinkapi.Registration, names map[string]bool) error {
+func (s *State) addGlueBacklogs(tenant [16]byte, sink sinkstate.Registration, names map[string]bool) error {
 	known := make(map[string]bool, len(names))
 	for name := range names {
-		known[sinkapi.TableKey(sink.Name, name)] = true
+		known[sinkstate.TableKey(sink.Name, name)] = true
 	}
-	prefix := sinkapi.SinkTablesPrefix(sink.Name)
+	prefix := sinkstate.SinkTablesPrefix(sink.Name)
 	return s.ScanDocuments(tenant, SinkNamespace, prefix, func(r *Reader, entry kv.Entry) error {
 		if known[entry.Key] {
 			return nil
 		}
-		table, _ := sinkapi.ParseTable(entry.Value) // an invalid entry is not in the catalog
+		table, _ := sinkstate.ParseTable(entry.Value) // an invalid entry is not in the catalog
 		confirmed, err := r.sinkReader(tenant).readGlue(sink, table)
 		if table.InCatalog() && confirmed.K < table.Published.K {
 			names[table.Queue] = true
@@ -139,7 +140,7 @@ func (s *State) addGlueBacklogs(tenant [16]byte, sink sinkapi.Registration, name
 
 // backlog returns the backlog of one queue name. covered is false if the sink neither covers the name
 // nor has paused it, or could never mirror a queue with such a long name.
-func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string) (b Backlog, covered bool, _ error) {
+func (s *State) backlog(tenant [16]byte, sink sinkstate.Registration, name string) (b Backlog, covered bool, _ error) {
 	type unreadSpan struct {
 		retention.Span
 		log segment.View
@@ -188,11 +189,11 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 			}
 		}
 		if sink.Iceberg && pointer.K > 0 {
-			var table sinkapi.Table
+			var table sinkstate.Table
 			table, err = reader.readTable(sink, name)
 			b.Table = oldestUnpublished(sink, table.Published, pointer)
 			if err == nil && sink.Glue != "" && table.InCatalog() {
-				var confirmed sinkapi.TableVersion
+				var confirmed sinkstate.TableVersion
 				confirmed, err = reader.readGlue(sink, table)
 				b.Glue = oldestUnpublished(sink, confirmed, pointer)
 				if confirmed.K > 0 { // readers of Glue need the objects of a day until Glue has the drop too
@@ -203,8 +204,8 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 		}
 		if err == nil && sink.Markers != 0 && live != nil {
 			// Without an entry, no node has begun the markers. That is due when the next hour begins.
-			markers := sinkapi.Markers{Hour: max(sink.Markers, live.config.Created, b.Options.Since).Floor(time.Hour)}
-			err = reader.getJSON(sinkapi.MarkersKey(sink.Name, name), &markers)
+			markers := sinkstate.Markers{Hour: max(sink.Markers, live.config.Created, b.Options.Since).Floor(time.Hour)}
+			err = reader.getJSON(sinkstate.MarkersKey(sink.Name, name), &markers)
 			b.Marker = markers.End()
 		}
 		return err
@@ -226,35 +227,35 @@ func (s *State) backlog(tenant [16]byte, sink sinkapi.Registration, name string)
 }
 
 // readTable returns the entry of a queue's table. It is zero unless the table is in the sink's lake.
-func (r sinkReader) readTable(sink sinkapi.Registration, queue string) (sinkapi.Table, error) {
-	value, err := r.get(sinkapi.TableKey(sink.Name, queue))
-	table, invalid := sinkapi.ParseTable(value)
-	if invalid != nil || table.Location != sinkapi.TableRoot(sink.Lake, uuid.UUID(r.tenant).String(), queue) {
-		return sinkapi.Table{}, err
+func (r sinkReader) readTable(sink sinkstate.Registration, queue string) (sinkstate.Table, error) {
+	value, err := r.get(sinkstate.TableKey(sink.Name, queue))
+	table, invalid := sinkstate.ParseTable(value)
+	if invalid != nil || table.Location != sinkstate.TableRoot(sink.Lake, uuid.UUID(r.tenant).String(), queue) {
+		return sinkstate.Table{}, err
 	}
 	return table, err
 }
 
 // readGlue returns what is known of the version of a table that the sink's Glue database has confirmed.
-func (r sinkReader) readGlue(sink sinkapi.Registration, table sinkapi.Table) (sinkapi.TableVersion, error) {
-	var glue sinkapi.GlueEntry
-	err := r.getJSON(sinkapi.GlueKey(sink.Name, table.Queue), &glue)
+func (r sinkReader) readGlue(sink sinkstate.Registration, table sinkstate.Table) (sinkstate.TableVersion, error) {
+	var glue sinkstate.GlueEntry
+	err := r.getJSON(sinkstate.GlueKey(sink.Name, table.Queue), &glue)
 	if glue.Database != sink.Glue || glue.Location != table.Location || glue.Version <= table.ResetAfter {
-		return sinkapi.TableVersion{}, err
+		return sinkstate.TableVersion{}, err
 	}
-	return sinkapi.TableVersion{K: glue.K, End: glue.End, DroppedBefore: glue.DroppedBefore}, err
+	return sinkstate.TableVersion{K: glue.K, End: glue.End, DroppedBefore: glue.DroppedBefore}, err
 }
 
 // oldestUnpublished returns Backlog.Table. The log may no longer have the records of a committed
 // window, so the result comes from the commit pointer and the table's entry alone. It is exact if
 // the table lacks one window. Otherwise it is the end of the table's last window.
 func oldestUnpublished(
-	sink sinkapi.Registration, published sinkapi.TableVersion, pointer sinkapi.Pointer,
+	sink sinkstate.Registration, published sinkstate.TableVersion, pointer sinkapi.Pointer,
 ) record.Micros {
 	// After a move or a remirror, the earlier windows are not in this lake. A resume leaves them.
 	series := pointer.SeriesIn(sink.Location())
 	if series.Origin != sinkapi.OriginResume && published.K+1 < series.First {
-		published = sinkapi.TableVersion{K: series.First - 1, End: series.From}
+		published = sinkstate.TableVersion{K: series.First - 1, End: series.From}
 	}
 	lacksOne := published.K+1 == pointer.K
 	switch {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"queen/broker/command"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // ClusterVersion returns the cluster version. Until the bootstrap command is applied, that is
@@ -61,5 +61,5 @@ type recoverEffect struct{ id [16]byte }
 
 func (f recoverEffect) apply(tx *transaction) (any, error) {
 	tx.s.meta.recoveryID = f.id
-	return nil, tx.addGaps(recoveries, "", sinkapi.Span{From: tx.now(), To: tx.now() + maxTTLStep})
+	return nil, tx.addGaps(recoveries, "", sinkstate.Span{From: tx.now(), To: tx.now() + maxTTLStep})
 }

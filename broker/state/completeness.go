@@ -8,6 +8,7 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/retention"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -21,8 +22,8 @@ import (
 type gapsEntry struct {
 	// Since is set if retention had removed records before the sink covered the queue. Those records
 	// are before Since, and are no loss.
-	Since  record.Micros  `json:"since,omitempty"`
-	Losses []sinkapi.Span `json:"losses,omitempty"` // sorted, and not adjacent
+	Since  record.Micros    `json:"since,omitempty"`
+	Losses []sinkstate.Span `json:"losses,omitempty"` // sorted, and not adjacent
 }
 
 func gapsPrefix(sink string) string { return "gaps:" + sink + ":" }
@@ -35,7 +36,7 @@ func (r sinkReader) readGaps(sink, queue string) (gaps gapsEntry, err error) {
 }
 
 // addGaps notes that records with timestamps in the given spans may be lost.
-func (tx *transaction) addGaps(sink sinkID, queue string, spans ...sinkapi.Span) error {
+func (tx *transaction) addGaps(sink sinkID, queue string, spans ...sinkstate.Span) error {
 	if len(spans) == 0 {
 		return nil
 	}
@@ -43,7 +44,7 @@ func (tx *transaction) addGaps(sink sinkID, queue string, spans ...sinkapi.Span)
 	if err != nil {
 		return err
 	}
-	gaps.Losses = sinkapi.AddSpans(gaps.Losses, spans...)
+	gaps.Losses = sinkstate.AddSpans(gaps.Losses, spans...)
 	return tx.putJSON(sink.tenant, gapsKey(sink.name, queue), gaps)
 }
 
@@ -58,7 +59,7 @@ func (tx *transaction) extendRecoveryGap(previous record.Micros) error {
 	if last := len(gaps.Losses) - 1; err != nil || last < 0 || gaps.Losses[last].To <= previous {
 		return err
 	}
-	return tx.addGaps(recoveries, "", sinkapi.Span{From: previous, To: tx.now()})
+	return tx.addGaps(recoveries, "", sinkstate.Span{From: previous, To: tx.now()})
 }
 
 // handleStart sets gapsEntry.Since when a sink has written the start entry of a queue for the first time.
@@ -82,14 +83,14 @@ func (tx *transaction) handleStart(sink sinkID, queue string) error {
 
 // givenUpSpans returns the timestamps of the given-up appends of a window, as one span for each queue
 // with this name.
-func (s *State) givenUpSpans(name queueName, window retention.Span) (spans []sinkapi.Span) {
+func (s *State) givenUpSpans(name queueName, window retention.Span) (spans []sinkstate.Span) {
 	for _, q := range append(s.hiddenQueues(name), s.findQueue(name.tenant, name.name)) {
 		if q == nil {
 			continue
 		}
-		span := sinkapi.Span{From: retention.Forever}
+		span := sinkstate.Span{From: retention.Forever}
 		for _, a := range q.removed.GivenUp.Within(window) {
-			span = sinkapi.Span{From: min(span.From, a.TS), To: max(span.To, a.TS+1)}
+			span = sinkstate.Span{From: min(span.From, a.TS), To: max(span.To, a.TS+1)}
 		}
 		if span.From < span.To {
 			spans = append(spans, span)
@@ -100,7 +101,7 @@ func (s *State) givenUpSpans(name queueName, window retention.Span) (spans []sin
 
 // CompletenessNames returns the sorted names of a tenant's queues, and of the deleted queues for which a
 // sink has work left or has lost records.
-func (s *State) CompletenessNames(ctx context.Context, tenant [16]byte, sink sinkapi.Registration) ([]string, error) {
+func (s *State) CompletenessNames(ctx context.Context, tenant [16]byte, sink sinkstate.Registration) ([]string, error) {
 	names, err := s.backlogNames(tenant, sink)
 	if err != nil {
 		return nil, err
@@ -120,8 +121,8 @@ func (s *State) CompletenessNames(ctx context.Context, tenant [16]byte, sink sin
 // if the sink neither selects the name nor has paused it, or if it has never seen such a queue. On a
 // node that is behind, the result is older but still true.
 func (s *State) Completeness(
-	tenant [16]byte, sink sinkapi.Registration, name string,
-) (c sinkapi.Completeness, found bool, _ error) {
+	tenant [16]byte, sink sinkstate.Registration, name string,
+) (c sinkstate.Completeness, found bool, _ error) {
 	// The order of the three steps matters. The backlog has every record up to a time that was read
 	// before it. Retention turns a backlog into a loss, so the losses are read last.
 	now := s.Now()
@@ -133,12 +134,12 @@ func (s *State) Completeness(
 			}
 			return nil
 		})
-		return sinkapi.Completeness{Sink: sink.Name, Queue: name, NameTooLong: true}, found, err
+		return sinkstate.Completeness{Sink: sink.Name, Queue: name, NameTooLong: true}, found, err
 	}
 	if !found || err != nil {
 		return c, false, err
 	}
-	c = sinkapi.Completeness{Sink: sink.Name, Queue: name, Through: min(now+1, b.Lake), Created: now}
+	c = sinkstate.Completeness{Sink: sink.Name, Queue: name, Through: min(now+1, b.Lake), Created: now}
 	err = s.Read(func(r *Reader) error {
 		reader := r.sinkReader(tenant)
 		base := sinkKeyPrefix(sink.Name, name)
@@ -149,7 +150,7 @@ func (s *State) Completeness(
 		c.Disabled = b.Disabled
 		c.Paused = b.Disabled || b.Paused || c.Pointer.Paused
 		recovered, recoveredErr := r.sinkReader(recoveries.tenant).readGaps(recoveries.name, "")
-		var table sinkapi.Table
+		var table sinkstate.Table
 		var tableErr error
 		if sink.Iceberg && c.Pointer.K > 0 {
 			table, tableErr = reader.readTable(sink, name)

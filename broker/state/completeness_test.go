@@ -7,13 +7,13 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
-func (n *node) completeness() sinkapi.Completeness {
+func (n *node) completeness() sinkstate.Completeness {
 	n.t.Helper()
-	var sinks sinkapi.Registrations
+	var sinks sinkstate.Registrations
 	n.read(func(r *state.Reader) { sinks, _ = r.Registrations(tenantOne) })
 	c, found, err := n.Completeness(tenantOne, sinks[0], "q")
 	if !found || err != nil {
@@ -22,7 +22,7 @@ func (n *node) completeness() sinkapi.Completeness {
 	return c
 }
 
-func (n *node) expectCompleteness(when string, through record.Micros, losses ...sinkapi.Span) {
+func (n *node) expectCompleteness(when string, through record.Micros, losses ...sinkstate.Span) {
 	n.t.Helper()
 	if c := n.completeness(); c.Through != through || !reflect.DeepEqual(c.Losses, losses) {
 		n.t.Errorf("%s: complete through %d with the losses %v, want %d and %v",
@@ -57,7 +57,7 @@ func TestCompletenessEndsAtTheOldestRecordThatNoManifestAccountsFor(t *testing.T
 	n.expectCompleteness("after window 1", atSecond(20))
 
 	n.apply(atSecond(40), retainFirstQueueCmd())
-	first := sinkapi.Span{From: atSecond(20), To: atSecond(30) + 1}
+	first := sinkstate.Span{From: atSecond(20), To: atSecond(30) + 1}
 	n.expectCompleteness("before the loss is listed", atSecond(20), first)
 	// This window lists a lost range that goes on after its end.
 	n.commitAt(atSecond(41), 2, atSecond(25))
@@ -69,7 +69,7 @@ func TestCompletenessEndsAtTheOldestRecordThatNoManifestAccountsFor(t *testing.T
 	n.commitAt(atSecond(80), 3, atSecond(75))
 	n = n.restarted()
 	n.expectCompleteness("after a delete", atSecond(80)+1,
-		first, sinkapi.Span{From: atSecond(50), To: atSecond(60) + 1})
+		first, sinkstate.Span{From: atSecond(50), To: atSecond(60) + 1})
 }
 
 func TestRecoveryLeavesAGapUntilTheFirstEntryOfTheNewCluster(t *testing.T) {
@@ -79,7 +79,7 @@ func TestRecoveryLeavesAGapUntilTheFirstEntryOfTheNewCluster(t *testing.T) {
 	n.apply(atSecond(5), command.Command{Kind: command.KindRecover, Body: bytes.Repeat([]byte{1}, 16)})
 	n.apply(atSecond(100), tickCmd())
 	n.apply(atSecond(200), tickCmd()) // an ordinary outage loses nothing
-	n.expectCompleteness("after a recovery", atSecond(200)+1, sinkapi.Span{From: atSecond(5) + 1, To: atSecond(100)})
+	n.expectCompleteness("after a recovery", atSecond(200)+1, sinkstate.Span{From: atSecond(5) + 1, To: atSecond(100)})
 }
 
 func TestOldestLossesAreMergedAndNeverForgotten(t *testing.T) {
@@ -116,5 +116,5 @@ func TestShorterWindowsDoNotEndTheWaitForAnOpenWindow(t *testing.T) {
 	n.pushAt(atSecond(114), &next)
 	n.tickSeconds(100)
 	n.apply(atSecond(215), retainFirstQueueCmd())
-	n.expectCompleteness("with short windows", atSecond(114), sinkapi.Span{From: atSecond(114), To: atSecond(114) + 1})
+	n.expectCompleteness("with short windows", atSecond(114), sinkstate.Span{From: atSecond(114), To: atSecond(114) + 1})
 }

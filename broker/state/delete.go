@@ -7,7 +7,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/retention"
 	"queen/broker/watch"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // DeleteResult is the result of a delete command.
@@ -93,7 +93,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 // them after the delete.
 func (d deleteEffect) sinks(
 	r sinkReader, config *QueueConfig,
-) (sinks []retention.Sink, left sinkapi.QueueOptions, err error) {
+) (sinks []retention.Sink, left sinkstate.QueueOptions, err error) {
 	left.ByNameOnly = config.leavesByNameOnly()
 	sinks, err = r.sinksOf(config.Name)
 	if err != nil || config.Bool(command.OptSinkEnabled) {
@@ -107,7 +107,7 @@ func (d deleteEffect) sinks(
 			return nil, left, err
 		}
 		if left.ByNameOnly && d.CountsMirroredTopic && s.Retired && committed && end > config.Created {
-			left = sinkapi.QueueOptions{NextByNameOnly: true}
+			left = sinkstate.QueueOptions{NextByNameOnly: true}
 		}
 	}
 	if !disabled && !left.NextByNameOnly {

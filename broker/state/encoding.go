@@ -108,7 +108,7 @@ type QueueConfig struct {
 	Options []command.Option // only the options that were set, sorted by number; Option adds the defaults
 	Columns []sinkapi.Column // decoded from Options
 	Topic   command.Topic
-	// ByNameOnly means that no pattern of a sink selects the queue (sinkapi.QueueOptions.ByNameOnly).
+	// ByNameOnly means that no pattern of a sink selects the queue (sinkstate.QueueOptions.ByNameOnly).
 	ByNameOnly bool
 	// Key is the fingerprint of the queue's encryption key. It is 0 until the first encrypted
 	// payload is stored.

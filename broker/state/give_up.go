@@ -6,8 +6,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/retention"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // If no node can read an append, an operator may give it up. The append then stays in the log, and
@@ -38,7 +38,7 @@ type GiveUpResult struct {
 
 type giveUpEffect struct{ command.GiveUp }
 
-// apply returns a GiveUpResult or a sinkapi.Refusal.
+// apply returns a GiveUpResult or a sinkstate.Refusal.
 func (c giveUpEffect) apply(tx *transaction) (any, error) {
 	q := tx.s.queues[c.Queue]
 	if q == nil {
@@ -63,19 +63,19 @@ func (c giveUpEffect) apply(tx *transaction) (any, error) {
 	return GiveUpResult{Records: added.Records()}, tx.set(queueKey(tableRemoved, c.Queue), appendRemoved(q.removed))
 }
 
-// checkGiveUp returns a sinkapi.Refusal if the queue cannot give up this many more appends.
+// checkGiveUp returns a sinkstate.Refusal if the queue cannot give up this many more appends.
 func (q *queue) checkGiveUp(appends int) error {
 	if q.deletion != nil {
-		return sinkapi.Refusef("queue %q is being deleted: try again in a moment", q.config.Name)
+		return sinkstate.Refusef("queue %q is being deleted: try again in a moment", q.config.Name)
 	}
 	if total := len(q.removed.GivenUp) + appends; total > retention.MaxGivenUp {
-		return sinkapi.Refusef("queue %q would have %d given-up appends, and the limit is %d: restore a backup, "+
+		return sinkstate.Refusef("queue %q would have %d given-up appends, and the limit is %d: restore a backup, "+
 			"or let retention or a delete remove the records", q.config.Name, total, retention.MaxGivenUp)
 	}
 	return nil
 }
 
-// CheckGiveUp returns the sinkapi.Refusal that a give-up of this many more appends would get, or nil.
+// CheckGiveUp returns the sinkstate.Refusal that a give-up of this many more appends would get, or nil.
 func (r *Reader) CheckGiveUp(id record.QueueID, appends int) error {
 	if q := r.s.queues[id]; q != nil {
 		return q.checkGiveUp(appends)

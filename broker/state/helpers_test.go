@@ -13,6 +13,7 @@ import (
 	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"
@@ -118,7 +119,7 @@ func bootstrapCmd(clusterID [16]byte) command.Command {
 // registerCmd makes these the registered sinks of tenantOne. Each mirrors all queues, and retention
 // does not wait for it until it has a start entry.
 func registerCmd(sinks ...string) command.Command {
-	var registered sinkapi.Registrations
+	var registered sinkstate.Registrations
 	for _, name := range sinks {
 		spec := sinkapi.SinkSpec{Name: name, Lake: "s3://lake/" + name, All: true, Start: "earliest"}
 		registered = registered.Add(spec, 1)

@@ -1,6 +1,6 @@
 package state
 
-import "queen/stages/sinkapi"
+import "queen/internal/sinkstate"
 
 // A deleted queue takes memory, here and in a sink, until the sink has committed its open window
 // and listed the lost records. If the sink's bucket stays down, that never happens. To bound this
@@ -110,7 +110,7 @@ func (r *Reader) coverageOf(tenant [16]byte) coverageFunc {
 	for _, sink := range registered {
 		for _, s := range sink.Selections {
 			for _, selector := range s.Names() {
-				if sinkapi.IsPattern(selector) {
+				if sinkstate.IsPattern(selector) {
 					patterns[sink.Name] = append(patterns[sink.Name], selector)
 				} else {
 					named[selection{sink: sink.Name, queue: selector}] = true
@@ -121,9 +121,9 @@ func (r *Reader) coverageOf(tenant [16]byte) coverageFunc {
 	return func(r *Reader, sink, queue string) bool {
 		options, optionsErr := r.sinkReader(tenant).readOptions(queue)
 		_, isRegistered := registered.Find(sink)
-		selected := sinkapi.HowSelected(patterns[sink], queue)
+		selected := sinkstate.HowSelected(patterns[sink], queue)
 		if named[selection{sink: sink, queue: queue}] {
-			selected = sinkapi.ByName
+			selected = sinkstate.ByName
 		}
 		return err != nil || optionsErr != nil || (isRegistered && options.Mirrored(selected))
 	}

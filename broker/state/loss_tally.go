@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -70,7 +71,7 @@ func (tx *transaction) tallyLoss(sink sinkID, queue string, kind lossKind, recor
 	return err
 }
 
-// exclusion is a write of a table's entry that changes sinkapi.TableVersion.ExcludedRecords.
+// exclusion is a write of a table's entry that changes sinkstate.TableVersion.ExcludedRecords.
 type exclusion struct {
 	op      int // index in the KV batch
 	sink    sinkID
@@ -82,7 +83,7 @@ type exclusion struct {
 func (tx *transaction) findExclusions(batch command.KV) (found []exclusion, _ error) {
 	for i := range batch.Ops {
 		op := &batch.Ops[i]
-		name, isTable := strings.CutPrefix(op.Key, sinkapi.TableKeyPrefix)
+		name, isTable := strings.CutPrefix(op.Key, sinkstate.TableKeyPrefix)
 		if op.NS != SinkNamespace || op.Kind != kv.Put || !isTable {
 			continue
 		}
@@ -91,8 +92,8 @@ func (tx *transaction) findExclusions(batch command.KV) (found []exclusion, _ er
 			return nil, err
 		}
 		// A missing or invalid entry has excluded nothing.
-		old, _ := sinkapi.ParseTable(value)
-		next, _ := sinkapi.ParseTable(op.Value)
+		old, _ := sinkstate.ParseTable(value)
+		next, _ := sinkstate.ParseTable(op.Value)
 		if records := next.Published.ExcludedRecords - old.Published.ExcludedRecords; records != 0 {
 			sink, _, _ := strings.Cut(name, ":")
 			id := sinkID{tenant: batch.Tenant, name: sink}

@@ -13,8 +13,8 @@ import (
 	"queen/broker/command/wire"
 	"queen/broker/kv"
 	"queen/broker/retention"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // Retention or a delete may remove records before a sink has read them. Such a loss must never be
@@ -223,7 +223,7 @@ func (l *lossRecorder) store() error {
 	if l.count > 0 {
 		l.tx.s.losses.add(l.sink, l.queue, l.count, l.oldest, l.newestRange)
 		// All losses that no manifest lists yet form one span, or an outage would add one every second.
-		span := sinkapi.Span{From: l.tx.s.losses.bySink[l.sink][l.queue].First, To: l.last + 1}
+		span := sinkstate.Span{From: l.tx.s.losses.bySink[l.sink][l.queue].First, To: l.last + 1}
 		if err := l.tx.addGaps(l.sink, l.queue, span); err != nil {
 			return err
 		}

@@ -6,7 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/encryption"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // The public clients expect the broker to store any option that has the right type, even if the
@@ -22,7 +22,7 @@ type OptionProblem struct {
 
 // OptionProblems checks the options that differ from their defaults. key is the encryption key of
 // the node, or 0, and sinks are the registered sinks of the queue's tenant.
-func (q *QueueConfig) OptionProblems(key encryption.Fingerprint, sinks sinkapi.Registrations) []OptionProblem {
+func (q *QueueConfig) OptionProblems(key encryption.Fingerprint, sinks sinkstate.Registrations) []OptionProblem {
 	var problems []OptionProblem
 	for _, o := range q.Options {
 		spec := specOf(o.Number)
@@ -50,7 +50,7 @@ func optionValue(o command.Option) any {
 // checkOption returns what is wrong with an option, as the rest of a sentence that begins with
 // "name=value". It returns "" if the option works.
 func (q *QueueConfig) checkOption(
-	spec *OptionSpec, o command.Option, key encryption.Fingerprint, sinks sinkapi.Registrations,
+	spec *OptionSpec, o command.Option, key encryption.Fingerprint, sinks sinkstate.Registrations,
 ) string {
 	const needsRetention = "has no effect: set retentionEnabled=true too"
 	switch {
@@ -119,9 +119,9 @@ func (q *QueueConfig) checkOption(
 }
 
 // checkSinkOption is checkOption for the options of the sinks (IsSinkOption).
-func (q *QueueConfig) checkSinkOption(o command.Option, sinks sinkapi.Registrations) string {
+func (q *QueueConfig) checkSinkOption(o command.Option, sinks sinkstate.Registrations) string {
 	options := q.SinkOptions()
-	isMirroring := func(sink sinkapi.Registration) bool {
+	isMirroring := func(sink sinkstate.Registration) bool {
 		_, covered := sink.Coverage(q.Name, options)
 		return covered
 	}
@@ -140,15 +140,15 @@ func (q *QueueConfig) checkSinkOption(o command.Option, sinks sinkapi.Registrati
 
 // CheckSinkFormat returns why o is a sinkFormat that does not suit the sinks, as the rest of a
 // sentence that begins with "sinkFormat=jsonl". It returns "" for any other option.
-func CheckSinkFormat(o command.Option, sinks sinkapi.Registrations) string {
+func CheckSinkFormat(o command.Option, sinks sinkstate.Registrations) string {
 	if o.Number == command.OptSinkFormat && o.Str == "jsonl" && hasTables(sinks) {
 		return "keeps the queue's records out of its Iceberg table, which needs Parquet: remove the option"
 	}
 	return ""
 }
 
-func hasTables(sinks sinkapi.Registrations) bool {
-	return slices.ContainsFunc(sinks, func(sink sinkapi.Registration) bool { return sink.Iceberg })
+func hasTables(sinks sinkstate.Registrations) bool {
+	return slices.ContainsFunc(sinks, func(sink sinkstate.Registration) bool { return sink.Iceberg })
 }
 
 // checkRetryOption is checkOption for retryLimit, retryDelay and retryDelayMax.
@@ -198,7 +198,7 @@ func (q *QueueConfig) CheckEncryptionKey(key encryption.Fingerprint) string {
 }
 
 // checkSinkHold is checkOption for a retentionSinkHold of a queue with retentionEnabled.
-func (q *QueueConfig) checkSinkHold(sinks sinkapi.Registrations) string {
+func (q *QueueConfig) checkSinkHold(sinks sinkstate.Registrations) string {
 	rules := q.retentionRules()
 	sink, _ := sinks.Find(rules.Hold)
 	options := q.SinkOptions()

@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -23,11 +24,11 @@ func FenceKey(sink string) string { return "binding:" + sink }
 // those name their lake, and the next owner of each queue notices the difference.
 type rebindEffect struct{ command.Rebind }
 
-// apply returns a sinkapi.Refusal, or nil.
+// apply returns a sinkstate.Refusal, or nil.
 func (c rebindEffect) apply(tx *transaction) (any, error) { return refusalAsResult(c.run(tx)) }
 
 func refusalAsResult(err error) (any, error) {
-	if refusal, ok := errors.AsType[sinkapi.Refusal](err); ok {
+	if refusal, ok := errors.AsType[sinkstate.Refusal](err); ok {
 		return refusal, nil
 	}
 	return nil, err
@@ -41,15 +42,15 @@ func (c rebindEffect) run(tx *transaction) error {
 	}
 	r, _ := current.sinks.Find(c.From.Name)
 	if c.From != (command.SinkBinding{Name: r.Name, Endpoint: r.Endpoint, Lake: r.Lake}) {
-		return sinkapi.Refusef("sink %q has just been changed: try again", c.From.Name)
+		return sinkstate.Refusef("sink %q has just been changed: try again", c.From.Name)
 	}
 	next, err := current.sinks.Rebind(r.Name, c.To.Name, sinkapi.Location{Endpoint: c.To.Endpoint, Lake: c.To.Lake})
 	if err != nil {
 		return err
 	}
-	register, err := reader.registrationOps(func(sinkapi.Registrations) sinkapi.Registrations { return next })
+	register, err := reader.registrationOps(func(sinkstate.Registrations) sinkstate.Registrations { return next })
 	if errors.Is(err, ErrTooManyNames) {
-		return sinkapi.Refusal(err.Error())
+		return sinkstate.Refusal(err.Error())
 	} else if err != nil {
 		return err
 	}
@@ -69,7 +70,7 @@ func (c rebindEffect) run(tx *transaction) error {
 
 func refuseCommitted(sink string, e kv.Entry) error {
 	if _, _, isPointer := parsePointerKey(e.Key); isPointer {
-		return sinkapi.Refusef("sink %q has just committed its first window", sink)
+		return sinkstate.Refusef("sink %q has just committed its first window", sink)
 	}
 	return nil
 }
@@ -79,7 +80,7 @@ func refuseCommitted(sink string, e kv.Entry) error {
 func (tx *transaction) renameSink(old sinkID, name string) error {
 	renamed := sinkID{tenant: old.tenant, name: name}
 	reader := tx.sinkReader(old.tenant)
-	used := sinkapi.Refusef("an earlier sink had the name %q: to continue that sink, run `queen sink unregister %s` "+
+	used := sinkstate.Refusef("an earlier sink had the name %q: to continue that sink, run `queen sink unregister %s` "+
 		"(a tenant deletes its sink instead); otherwise use another name", name, old.name)
 	if len(tx.s.losses.bySink[renamed]) > 0 {
 		return used
@@ -89,9 +90,9 @@ func (tx *transaction) renameSink(old sinkID, name string) error {
 	}
 	hidden := tx.s.hiddenOf(old.tenant)
 	if slices.ContainsFunc(hidden, func(q *queue) bool { return q.deletion != nil }) {
-		return sinkapi.Refusal("the new name takes effect when a queue's delete has finished")
+		return sinkstate.Refusal("the new name takes effect when a queue's delete has finished")
 	}
-	tooLarge := sinkapi.Refusef("sink %q has too many queues or losses to be renamed: keep that name", old.name)
+	tooLarge := sinkstate.Refusef("sink %q has too many queues or losses to be renamed: keep that name", old.name)
 
 	var entries []kv.Entry
 	collect := func(e kv.Entry) error {

@@ -13,6 +13,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/retention"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -68,29 +69,29 @@ func (s *State) Recovery() Recovery {
 // Unconfirmed reports whether the cluster waits for the operator's answer.
 func (r Recovery) Unconfirmed() bool { return r.At != 0 && r.Answer == "" }
 
-// CheckConfirmed returns a sinkapi.Refusal if no sink at all may run now.
+// CheckConfirmed returns a sinkstate.Refusal if no sink at all may run now.
 func (r Recovery) CheckConfirmed() error {
 	switch {
 	case r.Unconfirmed():
-		return sinkapi.ErrUnconfirmed
+		return sinkstate.ErrUnconfirmed
 	case r.Removal != nil:
-		return sinkapi.ErrRemovingSinks
+		return sinkstate.ErrRemovingSinks
 	}
 	return nil
 }
 
-// CheckRegistration returns sinkapi.ErrRemovingSinks or a *sinkapi.OriginalLakeError if a sink may not
+// CheckRegistration returns sinkstate.ErrRemovingSinks or a *sinkstate.OriginalLakeError if a sink may not
 // be registered. An unconfirmed cluster does register sinks, so that they skip no record if they continue.
 func (r Recovery) CheckRegistration(spec sinkapi.SinkSpec) error {
-	overlaps := func(lake string) bool { return sinkapi.LakesOverlap(lake, spec.Lake) }
+	overlaps := func(lake string) bool { return sinkstate.LakesOverlap(lake, spec.Lake) }
 	if i := slices.IndexFunc(r.Forbidden.Lakes, overlaps); i >= 0 {
-		return &sinkapi.OriginalLakeError{Lake: r.Forbidden.Lakes[i]}
+		return &sinkstate.OriginalLakeError{Lake: r.Forbidden.Lakes[i]}
 	}
 	if slices.Contains(r.Forbidden.Glue, spec.Glue) {
-		return &sinkapi.OriginalLakeError{Glue: spec.Glue}
+		return &sinkstate.OriginalLakeError{Glue: spec.Glue}
 	}
 	if r.Removal != nil {
-		return sinkapi.ErrRemovingSinks
+		return sinkstate.ErrRemovingSinks
 	}
 	return nil
 }
@@ -144,7 +145,7 @@ func (unconfirmEffect) apply(tx *transaction) (any, error) {
 		return nil
 	}
 	err := tx.sinkReader(RegistrationTenant).scanNamespace(registrationNamespace, "", func(e kv.Entry) error {
-		var sinks sinkapi.Registrations
+		var sinks sinkstate.Registrations
 		_ = json.Unmarshal(e.Value, &sinks) // a damaged entry counts as empty, as in readRegistrations
 		for _, sink := range sinks {
 			lakes[sink.Lake] = true
@@ -170,7 +171,7 @@ func (unconfirmEffect) apply(tx *transaction) (any, error) {
 // confirmEffect stores the operator's answer.
 type confirmEffect struct{ command.Confirm }
 
-// apply returns a sinkadmin.ConfirmResponse or a sinkapi.Refusal.
+// apply returns a sinkadmin.ConfirmResponse or a sinkstate.Refusal.
 func (c confirmEffect) apply(tx *transaction) (any, error) {
 	answer := sinkadmin.AnswerOriginalStopped
 	if c.Copy {
@@ -181,10 +182,10 @@ func (c confirmEffect) apply(tx *transaction) (any, error) {
 	case r.Answer == answer:
 		return sinkadmin.ConfirmResponse{Answer: answer, Repeated: true}, nil
 	case r.Answer != "":
-		return sinkapi.Refusef("nothing was changed, because this cluster is already confirmed with --%s: check the "+
+		return sinkstate.Refusef("nothing was changed, because this cluster is already confirmed with --%s: check the "+
 			"broker's address; to give another answer, restore the backup again", r.Answer), nil
 	case !r.Unconfirmed():
-		return sinkapi.Refusal("nothing was changed, because this cluster is not waiting for a confirmation: " +
+		return sinkstate.Refusal("nothing was changed, because this cluster is not waiting for a confirmation: " +
 			"check the broker's address"), nil
 	}
 	// No sink could work so far, so all earlier time counts as one pause.

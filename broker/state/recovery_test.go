@@ -12,6 +12,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -169,7 +170,7 @@ func TestCopyRemovesAllSinksInSteps(t *testing.T) {
 	n.apply(0, deleteCmd("deleted")) // must leave no loss behind
 	commands := 0
 	for ; n.Recovery().Removal != nil; commands++ {
-		if err := n.Recovery().CheckConfirmed(); !errors.Is(err, sinkapi.ErrRemovingSinks) {
+		if err := n.Recovery().CheckConfirmed(); !errors.Is(err, sinkstate.ErrRemovingSinks) {
 			t.Fatalf("sinks may run during the removal: %v", err)
 		}
 		n.apply(0, command.Command{Kind: command.KindSweep})

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/kv"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -25,7 +26,7 @@ var RegistrationTenant = [16]byte(uuid.MustParse(record.ProxyTenant))
 // registrationEntry is the parsed KV entry of a tenant. version is 0 if the tenant has no entry.
 type registrationEntry struct {
 	version uint64
-	sinks   sinkapi.Registrations
+	sinks   sinkstate.Registrations
 }
 
 // readRegistrations returns a tenant's entry. Retention reads the entry for every queue, and the
@@ -52,7 +53,7 @@ func (r sinkReader) readRegistrations() (registrationEntry, error) {
 }
 
 // Registrations returns the registered sinks of a tenant. The caller must not modify them.
-func (r *Reader) Registrations(tenant [16]byte) (sinkapi.Registrations, error) {
+func (r *Reader) Registrations(tenant [16]byte) (sinkstate.Registrations, error) {
 	entry, err := r.sinkReader(tenant).readRegistrations()
 	return entry.sinks, err
 }
@@ -72,12 +73,12 @@ func (s *State) ScanRegisteredTenants(fn func(tenant [16]byte)) error {
 // of change. It returns no operation if the result is the same as before. The operation fails its
 // batch if the registrations have changed since r read them.
 func (r *Reader) RegistrationOps(
-	tenant [16]byte, change func(sinkapi.Registrations) sinkapi.Registrations,
+	tenant [16]byte, change func(sinkstate.Registrations) sinkstate.Registrations,
 ) ([]kv.Op, error) {
 	return r.sinkReader(tenant).registrationOps(change)
 }
 
-func (r sinkReader) registrationOps(change func(sinkapi.Registrations) sinkapi.Registrations) ([]kv.Op, error) {
+func (r sinkReader) registrationOps(change func(sinkstate.Registrations) sinkstate.Registrations) ([]kv.Op, error) {
 	current, err := r.readRegistrations()
 	if err != nil {
 		return nil, err

@@ -9,6 +9,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/crashdisk"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -45,7 +46,7 @@ func (q *sizedQueue) addSink() {
 	batch := command.KV{Tenant: state.RegistrationTenant}
 	spec := sinkapi.SinkSpec{Name: "s", All: true, Start: "earliest", Wait: sizedWait * sizedSecond}
 	err := q.Read(func(r *state.Reader) (err error) {
-		batch.Ops, err = r.RegistrationOps(tenantOne, func(rs sinkapi.Registrations) sinkapi.Registrations {
+		batch.Ops, err = r.RegistrationOps(tenantOne, func(rs sinkstate.Registrations) sinkstate.Registrations {
 			return rs.Add(spec, 1)
 		})
 		return err

@@ -8,6 +8,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/retention"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -21,7 +22,7 @@ const remirrorWait = record.Micros(5 * 60 * 1_000_000)
 // command on, retention waits for the sink again, and lists what it removes as lost.
 type rewindEffect struct{ command.Rewind }
 
-// apply returns a sinkapi.Refusal, or nil.
+// apply returns a sinkstate.Refusal, or nil.
 func (c rewindEffect) apply(tx *transaction) (any, error) { return refusalAsResult(c.run(tx)) }
 
 func (c rewindEffect) run(tx *transaction) error {
@@ -59,21 +60,21 @@ func (r sinkReader) resetTableOps(sink, queue string) ([]kv.Op, error) {
 		return nil, err
 	}
 	registration, _ := registered.sinks.Find(sink)
-	key := sinkapi.TableKey(sink, queue)
+	key := sinkstate.TableKey(sink, queue)
 	value, err := r.get(key)
 	if err != nil || (value == nil && !registration.Iceberg) {
 		return nil, err
 	}
-	table, _ := sinkapi.ParseTable(value)
+	table, _ := sinkstate.ParseTable(value)
 	table.Queue = queue
-	table.Location = sinkapi.TableRoot(registration.Lake, uuid.UUID(r.tenant).String(), queue)
+	table.Location = sinkstate.TableRoot(registration.Lake, uuid.UUID(r.tenant).String(), queue)
 	table.Reset()
 	value, err = sinkapi.MarshalEntry(table)
 	return []kv.Op{putSinkEntry(key, value)}, err
 }
 
 // PlanRewind returns the commit pointer of a sink's queue as it is, and as a rewind command would
-// leave it. If the queue cannot be rewound, the error is a sinkapi.Refusal.
+// leave it. If the queue cannot be rewound, the error is a sinkstate.Refusal.
 func (r *Reader) PlanRewind(tenant [16]byte, sink, queue string) (before, after sinkapi.Pointer, err error) {
 	return r.sinkReader(tenant).planRewind(sink, queue)
 }
@@ -90,7 +91,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 		return before, after, err
 	}
 	if !covered || q == nil {
-		return before, after, sinkapi.Refusef("queue %q does not exist, or sink %q does not mirror it: "+
+		return before, after, sinkstate.Refusef("queue %q does not exist, or sink %q does not mirror it: "+
 			"`queen sink list` shows the queues of the sink", queue, sink)
 	}
 	value, err := r.get(sinkKeyPrefix(sink, queue) + "committed")
@@ -98,7 +99,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 		return before, after, err
 	}
 	if before, err = sinkapi.ParsePointer(value); err != nil {
-		return before, after, sinkapi.Refusef("sink %q has committed no window of queue %q", sink, queue)
+		return before, after, sinkstate.Refusef("sink %q has committed no window of queue %q", sink, queue)
 	}
 	progress, _, err := r.readSink(sink, queue)
 	if err != nil {
@@ -108,7 +109,7 @@ func (r sinkReader) planRewind(sink, queue string) (before, after sinkapi.Pointe
 	hold := windowHold{sink: sink, window: progress.Open}
 	for _, deleted := range r.s.hiddenQueues(q.name()) {
 		if slices.Contains(deleted.holds, hold) {
-			return before, after, sinkapi.Refusef("an earlier queue %q was deleted while its window %d was open: "+
+			return before, after, sinkstate.Refusef("an earlier queue %q was deleted while its window %d was open: "+
 				"let the sink finish that window first, if necessary after a move that continues", queue, before.K+1)
 		}
 	}

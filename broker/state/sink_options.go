@@ -7,8 +7,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // The options sinkEnabled, sinkFormat, sinkMaxWindowMs and sinkTableDays are for a tenant's sinks.
@@ -25,7 +25,7 @@ func IsSinkOption(o command.Option) bool {
 }
 
 // SinkOptions returns the queue's options for its sinks, without the history of their changes.
-func (q *QueueConfig) SinkOptions() (o sinkapi.QueueOptions) {
+func (q *QueueConfig) SinkOptions() (o sinkstate.QueueOptions) {
 	if q.IsSet(command.OptSinkEnabled) {
 		o.Enabled = new(q.Bool(command.OptSinkEnabled))
 	}
@@ -37,22 +37,22 @@ func (q *QueueConfig) SinkOptions() (o sinkapi.QueueOptions) {
 }
 
 // SinkOptions returns the options for the sinks of the named queue, which may be deleted.
-func (r *Reader) SinkOptions(tenant [16]byte, queue string) (sinkapi.QueueOptions, error) {
+func (r *Reader) SinkOptions(tenant [16]byte, queue string) (sinkstate.QueueOptions, error) {
 	if q, exists := r.Queue(tenant, queue); exists && !canMirrorName(queue) { // such a name has no entry
 		return q.SinkOptions(), nil
 	}
 	return r.sinkReader(tenant).readOptions(queue)
 }
 
-func (r sinkReader) readOptions(queue string) (o sinkapi.QueueOptions, err error) {
+func (r sinkReader) readOptions(queue string) (o sinkstate.QueueOptions, err error) {
 	err = r.getJSON(sinkOptionsKey(queue), &o)
 	return o, err
 }
 
 // ScanSinkOptions calls fn for each queue name of a tenant that has or had options for its sinks.
-func (s *State) ScanSinkOptions(tenant [16]byte, fn func(queue string, o sinkapi.QueueOptions)) error {
+func (s *State) ScanSinkOptions(tenant [16]byte, fn func(queue string, o sinkstate.QueueOptions)) error {
 	return s.ScanDocuments(tenant, SinkNamespace, sinkOptionsPrefix, func(_ *Reader, entry kv.Entry) error {
-		var o sinkapi.QueueOptions
+		var o sinkstate.QueueOptions
 		queue, err := url.PathUnescape(entry.Key[len(sinkOptionsPrefix):])
 		if err == nil && json.Unmarshal(entry.Value, &o) == nil {
 			fn(queue, o)
@@ -84,7 +84,7 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
 // nothing else may tell the sinks to list the queue's losses. Otherwise an entry stays if a sink
 // knows the queue, so that the sink still finishes its open window. It keeps sinkTableDays, because the
 // table and the bucket's lifecycle rule outlive the queue, and it has the fields of left (see inheritOptions).
-func (tx *transaction) dropSinkOptions(config *QueueConfig, left sinkapi.QueueOptions, hasSinks bool) error {
+func (tx *transaction) dropSinkOptions(config *QueueConfig, left sinkstate.QueueOptions, hasSinks bool) error {
 	o, err := tx.sinkReader(config.Tenant).readOptions(config.Name)
 	key := sinkOptionsKey(config.Name)
 	switch {
@@ -110,7 +110,7 @@ func (q *QueueConfig) leavesByNameOnly() bool {
 // ByNameOnly, a worker of Kafka Connect whose topics were deleted would write its passwords to the lake.
 func (r sinkReader) inheritOptions(config *QueueConfig) error {
 	o, err := r.readOptions(config.Name)
-	if o.Mirrored(sinkapi.NotSelected) {
+	if o.Mirrored(sinkstate.NotSelected) {
 		enabled := command.Option{Number: command.OptSinkEnabled, Type: command.TypeBool, Bool: true}
 		config.Options = append(config.Options, enabled)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/retention"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -75,7 +76,7 @@ func (tx *transaction) putJSON(tenant [16]byte, key string, value any) error {
 // readCoverage returns the options of a queue, and whether and since when a sink covers the queue.
 func (r sinkReader) readCoverage(
 	sink, queue string,
-) (options sinkapi.QueueOptions, coverage sinkapi.Coverage, covered bool, _ error) {
+) (options sinkstate.QueueOptions, coverage sinkstate.Coverage, covered bool, _ error) {
 	registered, err := r.readRegistrations()
 	options, optionsErr := r.readOptions(queue)
 	registration, _ := registered.sinks.Find(sink)
@@ -84,7 +85,7 @@ func (r sinkReader) readCoverage(
 }
 
 // Coverage returns whether and since when a sink covers a queue.
-func (r *Reader) Coverage(tenant [16]byte, sink, queue string) (_ sinkapi.Coverage, covered bool, _ error) {
+func (r *Reader) Coverage(tenant [16]byte, sink, queue string) (_ sinkstate.Coverage, covered bool, _ error) {
 	_, coverage, covered, err := r.sinkReader(tenant).readCoverage(sink, queue)
 	return coverage, covered, err
 }
@@ -138,7 +139,7 @@ func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
 // readStart returns the state of a sink before its first window. The state comes from the sink's
 // start entry, which says where mirroring of the queue began. If the sink has not written that
 // entry yet, the state comes from the registration.
-func (r sinkReader) readStart(name, queue string, o sinkapi.QueueOptions) (s retention.Sink, found bool, err error) {
+func (r sinkReader) readStart(name, queue string, o sinkstate.QueueOptions) (s retention.Sink, found bool, err error) {
 	value, err := r.get(sinkKeyPrefix(name, queue) + "start")
 	if err != nil {
 		return s, false, err
@@ -275,7 +276,7 @@ func (s *State) ScanPointers(
 func (r *Reader) HasCommitted(tenant [16]byte, sink string) (bool, error) {
 	refuse := func(e kv.Entry) error { return refuseCommitted(sink, e) }
 	err := r.sinkReader(tenant).scanEntries(sinkEntryPrefix(sink), refuse)
-	if _, committed := errors.AsType[sinkapi.Refusal](err); committed {
+	if _, committed := errors.AsType[sinkstate.Refusal](err); committed {
 		return true, nil
 	}
 	return false, err
@@ -348,7 +349,7 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 	if pointerErr != nil || intentErr != nil || intent.K != pointer.K {
 		if written && pointer.Series.Origin == sinkapi.OriginResume {
 			// The broker has lost its state, and with it whatever was pushed after the lake's last window.
-			return tx.addGaps(sink, queue, sinkapi.Span{From: pointer.End, To: tx.now()})
+			return tx.addGaps(sink, queue, sinkstate.Span{From: pointer.End, To: tx.now()})
 		}
 		return nil
 	}

@@ -18,8 +18,8 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/lake"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // This file has the commands for Iceberg tables (docs/iceberg.md).
@@ -238,7 +238,7 @@ func warnAboutGlue(ctx context.Context, cmd *cobra.Command, c *client.Client, qu
 		if sink.Glue != "" {
 			warnf(cmd, "a removed table stays in AWS Glue, where its queries fail once its files are deleted or "+
 				"expire: afterwards run `aws glue delete-table --database-name %s --name %s`",
-				sink.Glue, sinkapi.TableName(queue))
+				sink.Glue, sinkstate.TableName(queue))
 		}
 	}
 	return err

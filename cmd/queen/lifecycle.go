@@ -15,6 +15,7 @@ import (
 
 	"queen/internal/cli/client"
 	"queen/internal/config"
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -104,7 +105,7 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 		return err
 	}
 	dropsDays := slices.ContainsFunc(slices.Collect(maps.Values(registered.Options)),
-		func(o sinkapi.QueueOptions) bool { return o.TableDays > 0 })
+		func(o sinkstate.QueueOptions) bool { return o.TableDays > 0 })
 	found := false
 	for _, sink := range registered.Sinks {
 		sinkBucket, prefix := sink.Location().Split()
@@ -121,7 +122,7 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 				"so a rule would delete objects that they list: pass at least %d",
 				f.margin, sink.Name, hours, hours/24+1)
 		}
-		i := slices.IndexFunc(queues, func(q sinkapi.Completeness) bool { return q.Sink == sink.Name && q.DropDue })
+		i := slices.IndexFunc(queues, func(q sinkstate.Completeness) bool { return q.Sink == sink.Name && q.DropDue })
 		if i >= 0 {
 			return fmt.Errorf("the table of queue %q has not dropped its old days yet, or Glue names an older "+
 				"version, so a rule could delete objects that it lists: try again in a minute, or see `queen status`",
@@ -183,7 +184,7 @@ func deleteRules(rules []any, idPrefix string) []any {
 // for a backfill and for a copy too. The table drops a day once sinkTableDays more days have ended, which
 // is sinkTableDays+1 days after the day began.
 func (f *lifecycleFlags) replaceRules(
-	rules []any, prefix, tenant string, options map[string]sinkapi.QueueOptions,
+	rules []any, prefix, tenant string, options map[string]sinkstate.QueueOptions,
 ) []any {
 	lake := sha256.Sum256([]byte(prefix + "/" + tenant))
 	idPrefix := fmt.Sprintf("queen-%x-", lake[:6])
@@ -194,13 +195,13 @@ func (f *lifecycleFlags) replaceRules(
 			continue
 		}
 		add := func(kind, keyPrefix string) {
-			rule := lifecycleRule{ID: idPrefix + sinkapi.TableName(queue) + "-" + kind, Status: "Enabled"}
+			rule := lifecycleRule{ID: idPrefix + sinkstate.TableName(queue) + "-" + kind, Status: "Enabled"}
 			rule.Filter.Prefix = keyPrefix
 			rule.Expiration.Days = days + 1 + f.margin
 			rules = append(rules, rule)
 		}
 		add("objects", sinkapi.DataRoot(prefix, tenant, queue))
-		add("copies", sinkapi.TableRoot(prefix, tenant, queue)+"/data/")
+		add("copies", sinkstate.TableRoot(prefix, tenant, queue)+"/data/")
 	}
 	return rules
 }

@@ -18,7 +18,7 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
 	"queen/internal/sinkadmin"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 const listSinksHelp = `List the registered sinks, with their queues and the time at which those queues were registered.
@@ -139,7 +139,7 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !slices.ContainsFunc(registered.Sinks, func(r sinkapi.Registration) bool { return r.Name == req.Sink }) {
+			if !slices.ContainsFunc(registered.Sinks, func(r sinkstate.Registration) bool { return r.Name == req.Sink }) {
 				return fmt.Errorf("sink %q is not registered, and has no losses: `queen sink list` shows the sinks",
 					req.Sink)
 			}
@@ -211,7 +211,7 @@ func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []st
 }
 
 func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	req := sinkapi.UnregisterRequest{Sink: args[0], Queue: cmd.Flag("queue").Value.String()}
+	req := sinkstate.UnregisterRequest{Sink: args[0], Queue: cmd.Flag("queue").Value.String()}
 	req.Tables, _ = cmd.Flags().GetBool("tables")
 	req.Markers, _ = cmd.Flags().GetBool("markers")
 	req.Glue, _ = cmd.Flags().GetBool("glue")
@@ -235,8 +235,8 @@ func printSinks(cmd *cobra.Command, w io.Writer, resp sinkadmin.SinksResponse) {
 	for _, r := range resp.Sinks {
 		for _, s := range r.Selections {
 			// A pattern has a row of its own, because its exclusions follow it after a comma.
-			names := slices.DeleteFunc(slices.Clone(s.Names()), sinkapi.IsPattern)
-			rows := slices.DeleteFunc(slices.Clone(s.Names()), func(n string) bool { return !sinkapi.IsPattern(n) })
+			names := slices.DeleteFunc(slices.Clone(s.Names()), sinkstate.IsPattern)
+			rows := slices.DeleteFunc(slices.Clone(s.Names()), func(n string) bool { return !sinkstate.IsPattern(n) })
 			if names, omitted := shorten(cmd, names, nil); len(names) > 0 {
 				var text strings.Builder
 				printOmitted(&text, omitted, "queues", "")

@@ -18,7 +18,7 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/controlplane"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 const setSinkHelp = `Create the sink of a tenant, or change some of its settings. All other settings keep their values.
@@ -226,7 +226,7 @@ func deleteSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	})
 }
 
-func printUnmirrored(w io.Writer, u *sinkapi.Unmirrored) {
+func printUnmirrored(w io.Writer, u *sinkstate.Unmirrored) {
 	if u != nil {
 		fmt.Fprintf(w, "warning: %s, and no sink mirrors these queues any more\n", u)
 	}

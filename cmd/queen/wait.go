@@ -15,8 +15,8 @@ import (
 	"queen/internal/cli/terminal"
 	"queen/internal/retry"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 const waitHelp = `Wait until every record before a time is in the lake, and in its Iceberg table.
@@ -244,7 +244,7 @@ func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *client.Clien
 			r := waitResult{Sink: q.Sink, Queue: q.Queue, tableBehind: q.TableBehind}
 			r.Outcome, r.Detail = f.judge(q)
 			if r.Outcome == outcomeWaiting && q.Unconfirmed {
-				return nil, sinkapi.ErrUnconfirmed
+				return nil, sinkstate.ErrUnconfirmed
 			}
 			since := max(q.Since, q.UnknownBefore)
 			if f.from.at == nil && since > 0 {
@@ -261,7 +261,7 @@ func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *client.Clien
 	return results, nil
 }
 
-func (f *waitFlags) judge(q sinkapi.Completeness) (outcome, detail string) {
+func (f *waitFlags) judge(q sinkstate.Completeness) (outcome, detail string) {
 	through := *f.through.at
 	from := f.from.or(q.Since)
 	loss, hasLoss := q.FindLoss(from, through)

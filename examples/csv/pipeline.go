@@ -26,7 +26,7 @@ func mirror(ctx context.Context, b *broker.Broker, bucket s3client.Options, out 
 		return err
 	}
 	defer client.Close()
-	queue, found := b.Queues(tenant, sinkName).Find(queueName)
+	queue, found := b.FindQueue(tenant, sinkName, queueName)
 	if !found {
 		return fmt.Errorf("queue %q does not exist: push a record first", queueName)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/internal/secret"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -100,7 +101,7 @@ type Sink struct {
 
 	All    bool     // QUEEN_S3_QUEUES=*
 	Queues []string // names in the order given
-	// Patterns are the other entries of QUEEN_S3_QUEUES, each with its exclusions (sinkapi.Selects).
+	// Patterns are the other entries of QUEEN_S3_QUEUES, each with its exclusions (sinkstate.Selects).
 	Patterns []string
 
 	Endpoint, Region, Bucket, Prefix string
@@ -143,18 +144,18 @@ type Sink struct {
 // HasQueues reports whether s describes a sink. Otherwise s has only the node-wide settings.
 func (s Sink) HasQueues() bool { return s.All || len(s.Queues)+len(s.Patterns) > 0 }
 
-// MatchesPattern returns sinkapi.ByPattern if QUEEN_S3_QUEUES selects a queue other than by its name.
-func (s Sink) MatchesPattern(queue string) sinkapi.Selected {
+// MatchesPattern returns sinkstate.ByPattern if QUEEN_S3_QUEUES selects a queue other than by its name.
+func (s Sink) MatchesPattern(queue string) sinkstate.Selected {
 	if s.All {
-		return sinkapi.ByPattern
+		return sinkstate.ByPattern
 	}
-	return sinkapi.HowSelected(s.Patterns, queue)
+	return sinkstate.HowSelected(s.Patterns, queue)
 }
 
 // Selects returns how QUEEN_S3_QUEUES selects a queue.
-func (s Sink) Selects(queue string) sinkapi.Selected {
+func (s Sink) Selects(queue string) sinkstate.Selected {
 	if slices.Contains(s.Queues, queue) {
-		return sinkapi.ByName
+		return sinkstate.ByName
 	}
 	return s.MatchesPattern(queue)
 }

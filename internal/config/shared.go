@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"queen/internal/secret"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // SharedValue is the effective value of a setting that must agree on all nodes. Two nodes agree if
@@ -106,7 +106,7 @@ func effectiveEncryptionKey(c *Config) any {
 func effectiveQueues(c *Config) any {
 	entries := slices.Clone(c.Sink.Queues)
 	if c.Sink.All {
-		entries = append(entries, sinkapi.AllQueues)
+		entries = append(entries, sinkstate.AllQueues)
 	}
 	for _, selector := range c.Sink.Patterns {
 		entries = append(entries, strings.Split(selector, ",")...)

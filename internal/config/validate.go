@@ -14,7 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/internal/secret"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 func parseNodeID(s *Setting, c *Config, env environment, v string) error {
@@ -109,7 +109,7 @@ func parseQueues(s *Setting, c *Config, _ environment, v string) error {
 		return fmt.Errorf("%s=%s has `*` inside a list: use `*` by itself to select every queue", s.Env, oneLine(v))
 	}
 	var err error
-	if c.Sink.Queues, c.Sink.Patterns, err = sinkapi.ParseSelectors(names); err != nil {
+	if c.Sink.Queues, c.Sink.Patterns, err = sinkstate.ParseSelectors(names); err != nil {
 		return fmt.Errorf("%s=%s %w", s.Env, oneLine(v), err)
 	}
 	return nil
@@ -119,7 +119,7 @@ func parseQueues(s *Setting, c *Config, _ environment, v string) error {
 // also reads the stored settings of tenants.
 func checkNoRegexp(env environment) error {
 	v := env["QUEEN_S3_QUEUES"]
-	if err := sinkapi.CheckNoRegexp(splitList(v)); err != nil {
+	if err := sinkstate.CheckNoRegexp(splitList(v)); err != nil {
 		return fmt.Errorf("QUEEN_S3_QUEUES=%s %w. To mirror the records that these queues already have, "+
 			"also set QUEEN_S3_START=earliest", oneLine(v), err)
 	}

@@ -13,6 +13,7 @@ import (
 	"queen/broker/state"
 	"queen/commit"
 	"queen/encode/extract"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -78,7 +79,7 @@ func (c *Console) writtenColumns(
 func (c *Console) TypedColumns(
 	ctx context.Context, config *state.QueueConfig,
 ) ([]sinkapi.Column, func([]byte) []api.ColumnValue, error) {
-	var sinks sinkapi.Registrations
+	var sinks sinkstate.Registrations
 	err := c.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 		sinks, err = rd.Registrations(config.Tenant)
 		return err

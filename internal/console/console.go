@@ -22,6 +22,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
 	"queen/internal/tlsfiles"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
@@ -33,8 +34,8 @@ type Broker interface {
 	Status() raftnode.Status
 	Node() *raftnode.Node
 	Log(tenant string) sinkapi.Log
-	Queues(tenant, sink string) sinkapi.Queues
-	LocalKV(tenant string) sinkapi.LocalKV
+	Queues(tenant, sink string) sinkstate.Queues
+	LocalKV(tenant string) sinkstate.LocalKV
 	Ready() <-chan struct{}
 	CatchUp(ctx context.Context) error
 }

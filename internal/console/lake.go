@@ -16,8 +16,8 @@ import (
 	"queen/broker/state"
 	"queen/internal/sink/status"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // A sink reports only the queues that it runs, and forgets its losses when it restarts. So what the
@@ -55,7 +55,7 @@ type lakeCheck struct {
 
 type sinkCheck struct {
 	sinkKey
-	registration *sinkapi.Registration // nil if the sink has only left losses behind
+	registration *sinkstate.Registration // nil if the sink has only left losses behind
 	paused       bool
 	backlogs     []state.Backlog
 	losses       []state.LossTally // records that the lake lacks
@@ -108,7 +108,7 @@ func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
 		return byKey[key]
 	}
 	for _, tenant := range tenants {
-		var registered sinkapi.Registrations
+		var registered sinkstate.Registrations
 		err := st.Read(func(rd *state.Reader) (err error) {
 			registered, err = rd.Registrations(tenant)
 			return err
@@ -299,7 +299,7 @@ func (r *runningSink) mirror(queue string) *Mirror {
 
 // selects reports whether a node will take up a queue that no node reports yet. A sink notices
 // sinkEnabled=true only every ten discovery intervals. The receiver may be nil.
-func (r *runningSink) selects(queue string, o sinkapi.QueueOptions) bool {
+func (r *runningSink) selects(queue string, o sinkstate.QueueOptions) bool {
 	if r == nil {
 		return false
 	}
@@ -393,7 +393,7 @@ func (s *snapshot) addBacklogs(
 		}
 		// On a node that is behind, the pause may be long over, and the advice would delete new windows.
 		if b.Paused && stale == nil {
-			dirs := sinkapi.QueueDirectories(c.registration.Lake, c.tenant, b.Queue)
+			dirs := sinkstate.QueueDirectories(c.registration.Lake, c.tenant, b.Queue)
 			p := newProblem(CauseRemirror, "The directories of queue %.256q are %s.", b.Queue, strings.Join(dirs, ", "))
 			p.Sink = c.name
 			problems.add(p, c.tenant, 0, b.Queue)
@@ -525,7 +525,7 @@ func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Mic
 func (s *sinkCheck) selection(queue string) string {
 	for _, selection := range s.registration.Selections {
 		for _, selector := range selection.Names() {
-			if sinkapi.IsPattern(selector) && sinkapi.Selects(selector, queue) {
+			if sinkstate.IsPattern(selector) && sinkstate.Selects(selector, queue) {
 				return "'" + strings.ReplaceAll(selector, "'", `'\''`) + "'"
 			}
 		}

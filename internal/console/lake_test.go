@@ -17,6 +17,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/sink/status"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -225,7 +226,7 @@ func TestOverdueQueueIsAProblemWhateverItsOwnerReports(t *testing.T) {
 	now := record.Micros(0).Add(time.Hour)
 	check := &lakeCheck{at: now, sinks: []*sinkCheck{{
 		sinkKey:      sinkKey{tenant: "t", name: "s"},
-		registration: &sinkapi.Registration{Wait: 1},
+		registration: &sinkstate.Registration{Wait: 1},
 		backlogs:     []state.Backlog{{Queue: "q", Lake: 1, Table: retention.Forever}},
 	}}}
 	for want, m := range map[string]Mirror{
@@ -252,18 +253,18 @@ func TestOverdueQueueIsAProblemWhateverItsOwnerReports(t *testing.T) {
 
 func TestQueueThatTheSinkHasNotFoundYetHasAStateAndADueTime(t *testing.T) {
 	now := record.Micros(0).Add(58 * time.Minute)
-	backlog := func(queue string, age time.Duration, o sinkapi.QueueOptions) state.Backlog {
+	backlog := func(queue string, age time.Duration, o sinkstate.QueueOptions) state.Backlog {
 		return state.Backlog{Queue: queue, Options: o, Lake: now.Add(-age), Table: retention.Forever}
 	}
 	check := &lakeCheck{at: now, sinks: []*sinkCheck{{
 		sinkKey:      sinkKey{tenant: record.DefaultTenant, name: "s"},
-		registration: &sinkapi.Registration{Wait: now},
+		registration: &sinkstate.Registration{Wait: now},
 		backlogs: []state.Backlog{
-			backlog("by age", 4*time.Minute, sinkapi.QueueOptions{}),
-			backlog("by the hour", 0, sinkapi.QueueOptions{}),
-			backlog("by option", 0, sinkapi.QueueOptions{MaxWindowMs: 1000}),
-			backlog("by now", 6*time.Minute, sinkapi.QueueOptions{}),
-			backlog("deselected", 0, sinkapi.QueueOptions{}),
+			backlog("by age", 4*time.Minute, sinkstate.QueueOptions{}),
+			backlog("by the hour", 0, sinkstate.QueueOptions{}),
+			backlog("by option", 0, sinkstate.QueueOptions{MaxWindowMs: 1000}),
+			backlog("by now", 6*time.Minute, sinkstate.QueueOptions{}),
+			backlog("deselected", 0, sinkstate.QueueOptions{}),
 			{Queue: "by nothing", Lake: retention.Forever, Table: retention.Forever},
 		},
 	}}}
@@ -321,7 +322,7 @@ func TestCheckOfManyQueuesIsReused(t *testing.T) {
 func TestNodeThatIsBehindDoesNotAdviseEmptyingALake(t *testing.T) {
 	check := &lakeCheck{sinks: []*sinkCheck{{
 		sinkKey:      sinkKey{tenant: record.DefaultTenant, name: "default"},
-		registration: &sinkapi.Registration{Name: "default", Lake: "s3://lake/queen"},
+		registration: &sinkstate.Registration{Name: "default", Lake: "s3://lake/queen"},
 		backlogs:     []state.Backlog{{Queue: "orders", Paused: true}},
 	}}}
 	for stale, want := range map[*Problem]bool{nil: true, newProblem(CauseStale, "behind"): false} {

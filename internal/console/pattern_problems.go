@@ -7,7 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/state"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // CauseUnmatchedPattern means that a pattern in the settings of a sink matches none of its tenant's queues.
@@ -38,7 +38,7 @@ func (c *Console) patternProblems(reports []nodeReport) problemSet {
 				continue
 			}
 			for _, selector := range sink.Settings.Patterns {
-				patterns[sink.Sink.Tenant] = append(patterns[sink.Sink.Tenant], sinkapi.WithoutExclusions(selector))
+				patterns[sink.Sink.Tenant] = append(patterns[sink.Sink.Tenant], sinkstate.WithoutExclusions(selector))
 			}
 		}
 	}
@@ -53,7 +53,7 @@ func (c *Console) patternProblems(reports []nodeReport) problemSet {
 		})
 		slices.Sort(list)
 		unmatched := slices.DeleteFunc(slices.Compact(list), func(pattern string) bool {
-			matches := func(q *state.QueueConfig) bool { return sinkapi.Selects(pattern, q.Name) }
+			matches := func(q *state.QueueConfig) bool { return sinkstate.Selects(pattern, q.Name) }
 			return slices.ContainsFunc(queues, matches)
 		})
 		if len(queues) > 0 && len(unmatched) > 0 {

@@ -14,9 +14,9 @@ import (
 	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
 	"queen/internal/tlsfiles"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 	"queen/window"
 )
 
@@ -69,7 +69,7 @@ type sinkSettings struct {
 	Align            window.Align
 }
 
-func (s *sinkSettings) selects(queue string, o sinkapi.QueueOptions) bool {
+func (s *sinkSettings) selects(queue string, o sinkstate.QueueOptions) bool {
 	return o.Mirrored(config.Sink{All: s.All, Patterns: s.Patterns}.MatchesPattern(queue))
 }
 

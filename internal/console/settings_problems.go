@@ -8,8 +8,8 @@ import (
 	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // For compatibility with the public clients, the API accepts some settings that do not do what the
@@ -87,7 +87,7 @@ func (c *Console) settingsProblems(reports []nodeReport) problemSet {
 		return nil
 	})
 	problems := problemSet{}
-	sinks := map[[16]byte]sinkapi.Registrations{} // by tenant
+	sinks := map[[16]byte]sinkstate.Registrations{} // by tenant
 	future := st.Now() + record.Micros(api.MaxClockSkew.Microseconds())
 	for _, id := range ids {
 		var q *state.QueueConfig
@@ -128,7 +128,7 @@ func (c *Console) settingsProblems(reports []nodeReport) problemSet {
 
 // addOptionProblem adds a problem for a queue's first ineffective option. It leaves encryption to
 // addKeyProblem.
-func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkapi.Registrations) {
+func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkstate.Registrations) {
 	for _, p := range q.OptionProblems(0, sinks) {
 		if p.Option.Number != command.OptEncryptionEnabled {
 			problem := newProblem(CauseQueueOption, "Queue %.256q: %s.", q.Name, p.Text)
@@ -139,9 +139,9 @@ func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkapi.R
 }
 
 // addTopicProblems checks a compacted Kafka topic. size is that of its log if it keeps all records.
-func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkapi.Registrations, size int64) {
+func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkstate.Registrations, size int64) {
 	tenant := uuid.UUID(q.Tenant).String()
-	awaitsChoice := func(sink sinkapi.Registration) bool { return sink.AwaitsChoice(q.Name, q.SinkOptions()) }
+	awaitsChoice := func(sink sinkstate.Registration) bool { return sink.AwaitsChoice(q.Name, q.SinkOptions()) }
 	if q.ByNameOnly && slices.ContainsFunc(sinks, awaitsChoice) {
 		problem := newProblem(CauseTopicNotChosen,
 			"Topic %q began with cleanup.policy=compact, or has the name of a deleted topic that did.", q.Name)

@@ -8,6 +8,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/secret"
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -22,7 +23,7 @@ import (
 // later.
 
 func (tx *transaction) changeRegistrations(
-	tenant uuid.UUID, change func(sinkapi.Registrations) sinkapi.Registrations,
+	tenant uuid.UUID, change func(sinkstate.Registrations) sinkstate.Registrations,
 ) error {
 	ops, err := tx.reader.RegistrationOps(tenant, change)
 	tx.writes = append(tx.writes, ops...)
@@ -32,7 +33,7 @@ func (tx *transaction) changeRegistrations(
 // register adds the queues of spec to the tenant's registration. If replace is set, it also removes
 // all other queues.
 func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, replace bool) error {
-	return tx.changeRegistrations(tenant, func(rs sinkapi.Registrations) sinkapi.Registrations {
+	return tx.changeRegistrations(tenant, func(rs sinkstate.Registrations) sinkstate.Registrations {
 		if replace {
 			return rs.Replace(spec, tx.reader.SafeTime()+1)
 		}
@@ -60,12 +61,12 @@ func (tx *transaction) checkSinkName(tenant uuid.UUID, spec sinkapi.SinkSpec, st
 }
 
 func (tx *transaction) unregister(tenant uuid.UUID) error {
-	return tx.changeRegistrations(tenant, func(sinkapi.Registrations) sinkapi.Registrations { return nil })
+	return tx.changeRegistrations(tenant, func(sinkstate.Registrations) sinkstate.Registrations { return nil })
 }
 
 // backlog describes the records that a change of a tenant's sink would leave out of the lake.
 type backlog struct {
-	unmirrored *sinkapi.Unmirrored // nil if there are none
+	unmirrored *sinkstate.Unmirrored // nil if there are none
 	// stuck is false for the usual lag of a sink that works. Such records are of the last minutes.
 	stuck bool
 }
@@ -78,7 +79,7 @@ func (s *Store) findBacklog(ctx context.Context, ref string, settings json.RawMe
 	}
 	var c *ClusterInfo
 	var row *sinkRow
-	var registered sinkapi.Registrations
+	var registered sinkstate.Registrations
 	err := s.view(func(tx *transaction) (err error) {
 		if c, row, err = s.findSink(tx, ref); err == nil {
 			registered, err = tx.reader.Registrations(c.BrokerTenant)
@@ -88,7 +89,7 @@ func (s *Store) findBacklog(ctx context.Context, ref string, settings json.RawMe
 	if err != nil || row == nil || len(registered) == 0 {
 		return b, err
 	}
-	var after sinkapi.Registration
+	var after sinkstate.Registration
 	if settings != nil {
 		cfg, err := s.opts.Sink.ForTenant(row.BrokerTenant, settings, secret.Mask)
 		if err != nil {
@@ -124,7 +125,7 @@ func (s *Store) SinkStarted(ctx context.Context, cfg *config.Sink, updatedAt int
 		if row == nil || int64(row.UpdatedAt) != updatedAt {
 			return err
 		}
-		return tx.changeRegistrations(tenant, func(rs sinkapi.Registrations) sinkapi.Registrations {
+		return tx.changeRegistrations(tenant, func(rs sinkstate.Registrations) sinkstate.Registrations {
 			return rs.Replace(cfg.Spec(), row.UpdatedAt)
 		})
 	})

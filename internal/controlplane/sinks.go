@@ -15,6 +15,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/secret"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -43,7 +44,7 @@ type SinkResponse struct {
 	SecretKeySet bool            `json:"secretKeySet"`
 	UpdatedAt    string          `json:"updatedAt"`
 	// Unmirrored is set if a PUT drops queues of which the lake lacks records.
-	Unmirrored *sinkapi.Unmirrored `json:"unmirrored,omitempty"`
+	Unmirrored *sinkstate.Unmirrored `json:"unmirrored,omitempty"`
 }
 
 // DeleteSinkResponse is the response to DELETE clusters/{slug}/s3.
@@ -51,7 +52,7 @@ type DeleteSinkResponse struct {
 	Cluster string `json:"cluster"`
 	Removed bool   `json:"removed"`
 	// Unmirrored is set if the lake lacks records.
-	Unmirrored *sinkapi.Unmirrored `json:"unmirrored,omitempty"`
+	Unmirrored *sinkstate.Unmirrored `json:"unmirrored,omitempty"`
 }
 
 // sinkRow is a sink as it is stored.

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -39,7 +40,7 @@ type icebergReader struct {
 }
 
 func icebergReaders() map[string]icebergReader {
-	const namespace = sinkapi.TableNamespace
+	const namespace = sinkstate.TableNamespace
 	return map[string]icebergReader{
 		"pyiceberg": {
 			comment:   "#",

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // memQueue is a queue with a single partition, p. Its times are in seconds (see the function
@@ -30,7 +30,7 @@ type memQueue struct {
 type memLog struct {
 	queues    map[string]*memQueue
 	windows   map[string]int // each queue's last committed window, numbered as in addWindows
-	selection sinkapi.Selection
+	selection sinkstate.Selection
 	starts    map[string]record.Micros
 	onRead    func() // called before a commit pointer or records are read
 }
@@ -40,7 +40,7 @@ func newMemLog(start string, orders *memQueue, windows int) *memLog {
 	return &memLog{
 		queues:    map[string]*memQueue{"orders": orders},
 		windows:   map[string]int{"orders": windows},
-		selection: sinkapi.Selection{All: true, Start: start, Since: second(5)},
+		selection: sinkstate.Selection{All: true, Start: start, Since: second(5)},
 		onRead:    func() {},
 	}
 }
@@ -49,7 +49,7 @@ func (l *memLog) Queues(context.Context) ([]string, error) {
 	return slices.Sorted(maps.Keys(l.queues)), nil
 }
 
-func (l *memLog) Completeness(context.Context, string) ([]sinkapi.Completeness, error) {
+func (l *memLog) Completeness(context.Context, string) ([]sinkstate.Completeness, error) {
 	return nil, nil
 }
 
@@ -61,9 +61,9 @@ func (l *memLog) Sinks(context.Context) (sinkadmin.SinksResponse, error) {
 	if l.selection.Start == "" {
 		return sinkadmin.SinksResponse{}, nil
 	}
-	r := sinkapi.Registration{Name: "default", Endpoint: "https://s3", Lake: "s3://lake/queen"}
-	r.Selections = []sinkapi.Selection{l.selection}
-	return sinkadmin.SinksResponse{Sinks: []sinkapi.Registration{r}}, nil
+	r := sinkstate.Registration{Name: "default", Endpoint: "https://s3", Lake: "s3://lake/queen"}
+	r.Selections = []sinkstate.Selection{l.selection}
+	return sinkadmin.SinksResponse{Sinks: []sinkstate.Registration{r}}, nil
 }
 
 func (l *memLog) Start(_ context.Context, _, queue string) (record.Micros, bool, error) {
@@ -194,7 +194,7 @@ func TestExpiryAndResumeExplainAFirstOffset(t *testing.T) {
 
 func TestOnlyQueuesWithASinkAreExpectedInTheLake(t *testing.T) {
 	m := memStore{}.addWindows(t, "orders", "jsonl", "merged", testWindow{offsets: []int64{0}})
-	for name, selection := range map[string]sinkapi.Selection{
+	for name, selection := range map[string]sinkstate.Selection{
 		"registered":   {Queues: []string{"orders", "new"}, Start: "earliest"},
 		"older broker": {},
 	} {
@@ -359,7 +359,7 @@ type pausedLog struct{ *memLog }
 
 func (l pausedLog) Sinks(ctx context.Context) (sinkadmin.SinksResponse, error) {
 	resp, err := l.memLog.Sinks(ctx)
-	resp.Options = map[string]sinkapi.QueueOptions{"orders": {Enabled: new(false)}}
+	resp.Options = map[string]sinkstate.QueueOptions{"orders": {Enabled: new(false)}}
 	return resp, err
 }
 
@@ -381,24 +381,24 @@ func TestLakeKnowsTheSinkThatWritesToIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := sinkapi.Selection{All: true, Start: "latest"}
+	all := sinkstate.Selection{All: true, Start: "latest"}
 	same := Location{Endpoint: "https://s3", Bucket: "lake"}
 	alias := Location{Endpoint: "https://alias", Bucket: "lake"}
 	for name, c := range map[string]struct {
-		selection sinkapi.Selection
+		selection sinkstate.Selection
 		at        Location
 		pointer   int
 		want      string
 	}{
 		"same bucket":               {all, same, 0, "default"},
 		"another bucket":            {all, Location{Endpoint: "https://s3", Bucket: "old"}, 1, ""},
-		"another queue":             {sinkapi.Selection{Queues: []string{"x"}, Start: "latest"}, same, 1, ""},
+		"another queue":             {sinkstate.Selection{Queues: []string{"x"}, Start: "latest"}, same, 1, ""},
 		"another address":           {all, alias, 1, "default"},
 		"another store":             {all, alias, 0, ""},
 		"its directory":             {all, Location{Dir: "/lake"}, 1, "default"},
 		"directory of another lake": {all, Location{Dir: "/lake"}, 2, ""},
-		"older broker":              {sinkapi.Selection{}, same, 1, "default"},
-		"no sink":                   {sinkapi.Selection{}, same, 0, ""},
+		"older broker":              {sinkstate.Selection{}, same, 1, "default"},
+		"no sink":                   {sinkstate.Selection{}, same, 0, ""},
 	} {
 		log := &memLog{selection: c.selection, windows: map[string]int{"orders": c.pointer}, onRead: func() {}}
 		if got, err := queues[0].MirroredBy(t.Context(), log, c.at); got != c.want || err != nil {

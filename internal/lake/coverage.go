@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -109,7 +110,7 @@ func (a *audit) openLog(ctx context.Context) error {
 		}
 	}
 	here := a.options.Location.Lake
-	isHere := func(r sinkapi.Registration) bool { return r.Lake == here }
+	isHere := func(r sinkstate.Registration) bool { return r.Lake == here }
 	if here != "" && len(a.sinks) > 0 && !slices.ContainsFunc(a.sinks, isHere) {
 		a.warnf(here, "is not the lake of sink %q, which is registered to %s: the sink does not write here",
 			a.sinks[0].Name, a.sinks[0].Location().Describe())
@@ -276,7 +277,7 @@ func (a *audit) waitForSinks(ctx context.Context) error {
 	}
 	for {
 		deleted, err := a.deletedQueues(ctx)
-		isAwaited := func(q sinkapi.DeletedQueue) bool { return q.Oldest <= a.deadline }
+		isAwaited := func(q sinkstate.DeletedQueue) bool { return q.Oldest <= a.deadline }
 		tables, tablesErr := a.lateTables(ctx)
 		if !slices.ContainsFunc(deleted, isAwaited) && len(tables) == 0 {
 			return cmp.Or(err, tablesErr)
@@ -291,13 +292,13 @@ func (a *audit) waitForSinks(ctx context.Context) error {
 
 // lateTables returns the selected queues whose Iceberg table may lack committed records up to
 // a.deadline.
-func (a *audit) lateTables(ctx context.Context) ([]sinkapi.Completeness, error) {
-	if a.options.Wait <= 0 || !slices.ContainsFunc(a.sinks, func(r sinkapi.Registration) bool { return r.Iceberg }) {
+func (a *audit) lateTables(ctx context.Context) ([]sinkstate.Completeness, error) {
+	if a.options.Wait <= 0 || !slices.ContainsFunc(a.sinks, func(r sinkstate.Registration) bool { return r.Iceberg }) {
 		return nil, nil
 	}
 	queues, err := a.options.Log.Completeness(ctx, a.options.Queue)
-	return slices.DeleteFunc(queues, func(c sinkapi.Completeness) bool {
-		_, writesHere := sinkapi.Registrations(a.sinks).Find(c.Sink)
+	return slices.DeleteFunc(queues, func(c sinkstate.Completeness) bool {
+		_, writesHere := sinkstate.Registrations(a.sinks).Find(c.Sink)
 		return !writesHere || !c.TableBehind || c.Through > a.deadline
 	}), err
 }
@@ -314,10 +315,10 @@ func (a *audit) checkLateTables(ctx context.Context) error {
 
 // deletedQueues returns the deleted queues whose records a sink of this lake still has to list as
 // lost. It returns only queues that the options select.
-func (a *audit) deletedQueues(ctx context.Context) ([]sinkapi.DeletedQueue, error) {
+func (a *audit) deletedQueues(ctx context.Context) ([]sinkstate.DeletedQueue, error) {
 	registered, err := a.options.Log.Sinks(ctx)
-	return slices.DeleteFunc(registered.Deleted, func(q sinkapi.DeletedQueue) bool {
-		_, writesHere := sinkapi.Registrations(a.sinks).Find(q.Sink)
+	return slices.DeleteFunc(registered.Deleted, func(q sinkstate.DeletedQueue) bool {
+		_, writesHere := sinkstate.Registrations(a.sinks).Find(q.Sink)
 		return !writesHere || q.Queue != cmp.Or(a.options.Queue, q.Queue)
 	}), err
 }

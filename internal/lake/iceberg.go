@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/avro"
 	"github.com/twmb/avro/ocf"
 
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 	"queen/upload/s3client"
 )
 
@@ -78,7 +78,7 @@ func (s tableSet) add(o Options, object Object) bool {
 		return false
 	}
 	tenant, name := strings.ReplaceAll(m[1], "_", "-"), m[2]
-	if (o.Tenant != "" && tenant != o.Tenant) || (o.Queue != "" && name != sinkapi.TableName(o.Queue)) {
+	if (o.Tenant != "" && tenant != o.Tenant) || (o.Queue != "" && name != sinkstate.TableName(o.Queue)) {
 		return true
 	}
 	file := tableFile{Object: object}

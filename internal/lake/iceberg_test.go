@@ -17,6 +17,7 @@ import (
 
 	"queen/encode"
 	"queen/iceberg"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/committest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -476,7 +477,7 @@ func TestGCAfterEveryPutOfThePublisher(t *testing.T) {
 	l.publisher.Hook = func(point string) {
 		g := l.gc(0)
 		removed += g.Files
-		entry, _ := sinkapi.ParseTable(l.kv.Get(l.publisher.Table.EntryKey()).Value)
+		entry, _ := sinkstate.ParseTable(l.kv.Get(l.publisher.Table.EntryKey()).Value)
 		served := strings.TrimPrefix(entry.MetadataLocation(), "s3://lake/")
 		if g.Error != "" || (entry.Published.Version > 0 && l.memStore[served] == nil) {
 			t.Fatalf("%s: the catalog serves %s; %+v", point, served, g)

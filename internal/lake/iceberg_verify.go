@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -231,7 +232,7 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 		{"default spec", strconv.Itoa(m.DefaultSpec), "0"},
 		{"property gc.enabled", m.Properties["gc.enabled"], "false"},
 		{"property queen.tenant", m.Properties["queen.tenant"], t.tenant},
-		{"queue of table", sinkapi.TableName(t.queue), t.name},
+		{"queue of table", sinkstate.TableName(t.queue), t.name},
 	} {
 		if c.got != c.want {
 			t.reportf(t.metadataKey(version), "has the %s %q, not %q", c.what, c.got, c.want)

@@ -5,7 +5,7 @@
 //
 // The package deliberately has its own code for keys, manifests, lines and Iceberg metadata. If it
 // shared that code with the writer, a bug in the writer would pass the audit. It shares only the
-// naming of queues and tables (record.EscapeName, sinkapi.TableName) and the rules for a list of
+// naming of queues and tables (record.EscapeName, sinkstate.TableName) and the rules for a list of
 // typed columns. Start with verify.go, which describes the order of an audit.
 package lake
 

@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -22,7 +23,7 @@ type Log interface {
 	// Sinks returns the registered sinks. An older broker has none.
 	Sinks(ctx context.Context) (sinkadmin.SinksResponse, error)
 	// Completeness says how complete the lakes are for a queue, or for all queues if queue is "".
-	Completeness(ctx context.Context, queue string) ([]sinkapi.Completeness, error)
+	Completeness(ctx context.Context, queue string) ([]sinkstate.Completeness, error)
 	// Start returns the time from which a sink mirrors a queue. The result found is false until the
 	// sink has chosen that time.
 	Start(ctx context.Context, sink, queue string) (at record.Micros, found bool, err error)

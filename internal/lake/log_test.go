@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
@@ -33,7 +33,7 @@ func (b broker) log() *lineLog {
 
 func (*lineLog) Queues(context.Context) ([]string, error) { return []string{"orders"}, nil }
 
-func (*lineLog) Completeness(context.Context, string) ([]sinkapi.Completeness, error) {
+func (*lineLog) Completeness(context.Context, string) ([]sinkstate.Completeness, error) {
 	return nil, nil
 }
 

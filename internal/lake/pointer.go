@@ -7,6 +7,7 @@ import (
 	"maps"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -141,7 +142,7 @@ func (a *audit) wasDropped(ctx context.Context, q *queueKeys, k uint64, end reco
 // newestSnapshot returns the current snapshot of a queue's table, and the time before which the table has
 // dropped all days. That time is 0 if there is no table, or no drop.
 func (a *audit) newestSnapshot(ctx context.Context, q *queueKeys) (_ snapshot, droppedBefore record.Micros) {
-	table := a.tables[sinkapi.TableRoot(a.options.Prefix, unescapeName(q.tenant), unescapeName(q.queue))]
+	table := a.tables[sinkstate.TableRoot(a.options.Prefix, unescapeName(q.tenant), unescapeName(q.queue))]
 	if table == nil {
 		return snapshot{}, 0
 	}

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -117,9 +118,9 @@ type audit struct {
 	summary Summary
 	tables  tableSet // set by listKeys
 
-	allSinks     sinkapi.Registrations
-	sinks        []sinkapi.Registration // the sinks that write under the prefix
-	queueOptions map[string]sinkapi.QueueOptions
+	allSinks     sinkstate.Registrations
+	sinks        []sinkstate.Registration // the sinks that write under the prefix
+	queueOptions map[string]sinkstate.QueueOptions
 	sinkNames    []string      // names of those sinks, and of the sinks in the manifests read so far
 	deadline     record.Micros // records up to this time must be mirrored; see Options.Wait
 }
@@ -256,7 +257,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 		q := found[name]
 		q.markers = markers[name]
 		out[i] = q
-		if t := a.tables[sinkapi.TableRoot(a.options.Prefix, unescapeName(q.tenant), unescapeName(q.queue))]; t != nil {
+		if t := a.tables[sinkstate.TableRoot(a.options.Prefix, unescapeName(q.tenant), unescapeName(q.queue))]; t != nil {
 			t.manifests = maps.Clone(q.manifests)
 			t.data = maps.Clone(q.data)
 		}

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 	"queen/upload"
 )
 
@@ -42,7 +42,7 @@ func (f *healthFixture) configure(status int, queue, options string) string {
 	return f.call(status, "POST", "/api/v1/configure", fmt.Sprintf(`{"queue":%q,"options":{%s}}`, queue, options))
 }
 
-func (f *healthFixture) completeness(queue string) (c sinkapi.Completeness, found bool) {
+func (f *healthFixture) completeness(queue string) (c sinkstate.Completeness, found bool) {
 	f.t.Helper()
 	var resp sinkadmin.CompletenessResponse
 	text := f.call(200, "GET", sinkadmin.CompletenessPath+"?queue="+url.QueryEscape(queue), "")
@@ -53,7 +53,7 @@ func (f *healthFixture) completeness(queue string) (c sinkapi.Completeness, foun
 }
 
 // awaitComplete waits until the lake has all that it will get of the records that a queue has now.
-func (f *healthFixture) awaitComplete(queue string) (c sinkapi.Completeness) {
+func (f *healthFixture) awaitComplete(queue string) (c sinkstate.Completeness) {
 	f.t.Helper()
 	now := f.node.broker.State().Now()
 	waitUntil(f.t, queue+" is complete", func() bool {
@@ -373,7 +373,7 @@ func TestDisabledQueueFinishesItsIntentAndLaterListsItsLosses(t *testing.T) {
 			f.configure(200, "orders", `"sinkEnabled":true`)
 			f.store.Script(fakes3.Rule{Op: "put", Key: "0000000001.json", Status: 403, Code: "AccessDenied"})
 			f.push()
-			catalog := func() sinkapi.Queues { return f.node.broker.Queues(record.DefaultTenant, "default") }
+			catalog := func() sinkstate.Queues { return f.node.broker.Queues(record.DefaultTenant, "default") }
 			waitUntil(t, "window 1 has an intent", func() bool { return catalog().HasOpenIntent("orders") })
 			f.configure(200, "orders", `"sinkEnabled":false`)
 			f.push()

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"queen/broker/api"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
-	"queen/stages/sinkapi"
 )
 
 const tablesPath = "/iceberg/v1/namespaces/queen/tables"
@@ -125,7 +125,7 @@ func TestCatalogErrors(t *testing.T) {
 		{reader, "GET", "/iceberg/v1/namespaces/x/tables", 404, "NoSuchNamespaceException", `are in "queen"`},
 		{reader, "GET", "/iceberg/v1/namespaces?parent=x", 404, "NoSuchNamespaceException", ""},
 		{reader, "GET", "/iceberg/v1/namespaces/queen%1Forders/tables/snapshots", 404, noTable, ""},
-		{reader, "GET", tablesPath + "/Or.ders", 404, noTable, sinkapi.TableName("Or.ders")},
+		{reader, "GET", tablesPath + "/Or.ders", 404, noTable, sinkstate.TableName("Or.ders")},
 		{reader, "GET", tablesPath + "/" + strings.Repeat("x", 5000), 404, noTable, ""},
 		{reader, "GET", tablesPath + "/%ff", 400, "BadRequestException", "UTF-8"},
 		{reader, "GET", "/iceberg/v1/v1/config", 404, "NotFoundException", "without /v1"},
@@ -142,7 +142,7 @@ func TestCatalogErrors(t *testing.T) {
 		checkIcebergError(t, reader.expect(t, 503, "GET", tablesPath+"/orders", ""), 503,
 			"ServiceUnavailableException", message)
 	}
-	key := sinkapi.TableRoot("queen", "00000000-0000-0000-0000-000000000001", "orders") + "/metadata/v1.metadata.json"
+	key := sinkstate.TableRoot("queen", "00000000-0000-0000-0000-000000000001", "orders") + "/metadata/v1.metadata.json"
 	store.Put(key, []byte(`{"cut`))
 	unavailable("not in the form that Queen writes")
 	store.Script(fakes3.Rule{Op: "get", Key: "v1.metadata.json", Status: 403, Code: "AccessDenied"})

@@ -16,8 +16,8 @@ import (
 	"queen/internal/logline"
 	"queen/internal/retry"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // registerTimeout limits one attempt of a cluster member to register its sinks.
@@ -41,7 +41,7 @@ func (n *Node) registerSinks(ctx context.Context) error {
 	n.warnAboutUnusedRegistrations()
 	if n.broker.State().Recovery().Unconfirmed() {
 		log := logline.Named(n.opts.Log, "queen")
-		log.Error().AnErr("why", sinkapi.ErrUnconfirmed).Msg("the cluster is unconfirmed, so retention removes nothing")
+		log.Error().AnErr("why", sinkstate.ErrUnconfirmed).Msg("the cluster is unconfirmed, so retention removes nothing")
 	}
 	close(n.ready)
 	return nil
@@ -55,9 +55,9 @@ func (n *Node) registerOwnSink(ctx context.Context) error {
 		return nil
 	}
 	err := n.broker.RegisterSink(ctx, cfg.Tenant, cfg.Spec())
-	_, isOriginal := errors.AsType[*sinkapi.OriginalLakeError](err)
+	_, isOriginal := errors.AsType[*sinkstate.OriginalLakeError](err)
 	switch {
-	case err == nil, isOriginal, errors.Is(err, sinkapi.ErrRemovingSinks):
+	case err == nil, isOriginal, errors.Is(err, sinkstate.ErrRemovingSinks):
 		return nil
 	case errors.Is(err, state.ErrTooManyNames):
 		return fmt.Errorf("QUEEN_S3_QUEUES: %w: set it to *, "+
@@ -108,7 +108,7 @@ func (n *Node) registerSinksInCluster() {
 }
 
 // registrations returns the sinks of the default tenant.
-func (n *Node) registrations() (registered sinkapi.Registrations) {
+func (n *Node) registrations() (registered sinkstate.Registrations) {
 	// Read fails only if the state is closed or has failed, which is reported elsewhere.
 	_ = n.broker.State().Read(func(r *state.Reader) (err error) {
 		registered, err = r.Registrations(uuid.MustParse(record.DefaultTenant))
@@ -138,7 +138,7 @@ func (n *Node) selects(sink, queue string) bool {
 		return false
 	}
 	return queue == "" || slices.Contains(cfg.Queues, queue) ||
-		cfg.All || sinkapi.AnyIncludes(cfg.Patterns, queue)
+		cfg.All || sinkstate.AnyIncludes(cfg.Patterns, queue)
 }
 
 // warnAboutUnusedRegistrations warns about the default tenant's sinks and queues that are
@@ -162,7 +162,7 @@ func (n *Node) warnAboutUnusedRegistrations() {
 }
 
 // unregisterSink implements api.Options.Unregister.
-func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest) error {
+func (n *Node) unregisterSink(ctx context.Context, req sinkstate.UnregisterRequest) error {
 	if len(req.Outputs()) > 0 {
 		return n.unregisterOutputs(ctx, req)
 	}
@@ -203,7 +203,7 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest
 	return err
 }
 
-func (n *Node) unregisterOutputs(ctx context.Context, req sinkapi.UnregisterRequest) error {
+func (n *Node) unregisterOutputs(ctx context.Context, req sinkstate.UnregisterRequest) error {
 	switch {
 	case !n.selects(req.Sink, ""):
 	case req.Tables && n.opts.Config.Sink.Iceberg:

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -80,7 +81,7 @@ func TestDropIsDueUntilGlueHasIt(t *testing.T) {
 	f.awaitComplete("clicks")
 
 	f.skipHours(50, withoutGlue...)
-	var c sinkapi.Completeness
+	var c sinkstate.Completeness
 	waitUntil(t, "the table has dropped the day", func() bool {
 		c, _ = f.completeness("orders")
 		return c.Since > 0
@@ -111,7 +112,7 @@ func TestGlueMustConfirmATableThatHasStartedAgain(t *testing.T) {
 		}
 	}
 	f.push()
-	var c sinkapi.Completeness
+	var c sinkstate.Completeness
 	waitUntil(t, "only Glue is behind", func() bool {
 		c, _ = f.completeness("orders")
 		return c.GlueBehind && !c.TableBehind
@@ -138,7 +139,7 @@ func TestDeletedQueueIsBehindUntilGlueHasItsTable(t *testing.T) {
 	f.call(200, "DELETE", "/api/v1/resources/queues/clicks", "")
 
 	// The owner closes the table like this, but only after sinkapi.RequestDeadline.
-	closeTable := sinkapi.Op{Kind: sinkapi.OpDelete, Key: sinkapi.OpenTablePrefix("default") + "clicks"}
+	closeTable := sinkapi.Op{Kind: sinkapi.OpDelete, Key: sinkstate.OpenTablePrefix("default") + "clicks"}
 	if _, _, err := f.node.broker.KV(record.DefaultTenant).Batch(t.Context(), []sinkapi.Op{closeTable}); err != nil {
 		t.Fatal(err)
 	}

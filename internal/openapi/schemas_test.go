@@ -40,6 +40,7 @@ var packageDirs = map[string]string{
 	"service":      "broker/service",
 	"sinkadmin":    "internal/sinkadmin",
 	"sinkapi":      "stages/sinkapi",
+	"sinkstate":    "internal/sinkstate",
 	"status":       "internal/sink/status",
 }
 

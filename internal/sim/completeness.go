@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 	"queen/upload"
 )
 
@@ -110,7 +110,7 @@ func (sim *simulation) mayHaveBeenDisabled(queue string, since instant) bool {
 
 // promise is an answer of a node: the lake gets no more records from before Through.
 type promise struct {
-	sinkapi.Completeness
+	sinkstate.Completeness
 	records int // that the lakes had from before Through
 }
 
@@ -126,7 +126,7 @@ func (c *completenessChecker) check() {
 	sim := c.sim
 	start := time.Now()
 	sink, in := sim.lakes.binding()
-	answers := map[string]sinkapi.Completeness{}
+	answers := map[string]sinkstate.Completeness{}
 	if proc := sim.anyNode(); proc != nil {
 		for _, queue := range sim.history.mirroredQueues() {
 			// An error means that the node has stopped.
@@ -150,7 +150,7 @@ func (c *completenessChecker) check() {
 	}
 }
 
-func (c *completenessChecker) checkPromise(answer sinkapi.Completeness, earlier promise, windows []countedWindow) {
+func (c *completenessChecker) checkPromise(answer sinkstate.Completeness, earlier promise, windows []countedWindow) {
 	sim := c.sim
 	count := func(through record.Micros) (records int) {
 		for _, w := range windows {
@@ -202,7 +202,7 @@ func (c *completenessChecker) checkMarkers(markers []upload.Marker, windows []co
 }
 
 // rewoundSince reports whether a queue was mirrored again after a node gave an answer.
-func (h *lakeHistory) rewoundSince(answer sinkapi.Completeness) bool {
+func (h *lakeHistory) rewoundSince(answer sinkstate.Completeness) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q := h.queues[answer.Queue]

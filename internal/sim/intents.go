@@ -4,6 +4,7 @@ import (
 	"strings"
 	"sync"
 
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -21,13 +22,13 @@ type windowID struct {
 }
 
 type versionID struct {
-	table   string // see sinkapi.TableName
+	table   string // see sinkstate.TableName
 	version int64
 }
 
 // versionIntent is the intent of a table version.
 type versionIntent struct {
-	sinkapi.TableIntent
+	sinkstate.TableIntent
 	queue     string
 	version   int64
 	author    *process
@@ -46,7 +47,7 @@ func (l *intentLog) observe(sim *simulation, proc *process, ops []sinkapi.Op) {
 		}
 		var err error
 		switch {
-		case strings.HasPrefix(op.Key, sinkapi.TableKeyPrefix):
+		case strings.HasPrefix(op.Key, sinkstate.TableKeyPrefix):
 			err = l.observeTable(sim, proc, op.Value)
 		case strings.HasSuffix(op.Key, ":intent"):
 			err = l.observeWindow(strings.Split(op.Key, ":")[2], op.Value) // s3:SINK:QUEUE:intent
@@ -75,8 +76,8 @@ func (l *intentLog) observeWindow(queue string, value []byte) error {
 }
 
 func (l *intentLog) observeTable(sim *simulation, proc *process, value []byte) error {
-	table, err := sinkapi.ParseTable(value)
-	id := versionID{table: sinkapi.TableName(table.Queue), version: table.LastVersion}
+	table, err := sinkstate.ParseTable(value)
+	id := versionID{table: sinkstate.TableName(table.Queue), version: table.LastVersion}
 	l.mu.Lock()
 	in, known := l.versions[id]
 	begins := !known && table.Intent != nil

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -142,11 +143,11 @@ func (o *ownershipChecker) check(sim *simulation) {
 
 // faultyBinder gives a sink a faultyKV.
 type faultyBinder struct {
-	sinkapi.Binder
+	sinkstate.Binder
 	sim  *simulation
 	proc *process
 }
 
-func (b faultyBinder) KV(binding sinkapi.Binding) sinkapi.KV {
+func (b faultyBinder) KV(binding sinkstate.Binding) sinkapi.KV {
 	return faultyKV{KV: b.Binder.KV(binding), sim: b.sim, proc: b.proc}
 }

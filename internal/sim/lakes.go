@@ -18,6 +18,7 @@ import (
 
 	"queen/broker/state"
 	"queen/internal/lake"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -54,7 +55,7 @@ func (l lakeStore) Open(_ context.Context, key string) (io.ReadCloser, error) {
 }
 
 func (l lakeStore) tableRoot(queue string) string {
-	return sinkapi.TableRoot(l.prefix, record.DefaultTenant, queue)
+	return sinkstate.TableRoot(l.prefix, record.DefaultTenant, queue)
 }
 
 func (l lakeStore) hintKey(queue string) string {
@@ -74,7 +75,7 @@ func (l partialLake) Keys() []string { return l.keys }
 
 // part leaves out the keys that belong neither to a queue nor to its table.
 func (l partialLake) part(queue string) partialLake {
-	directories := sinkapi.QueueDirectories(l.prefix, record.DefaultTenant, queue)
+	directories := sinkstate.QueueDirectories(l.prefix, record.DefaultTenant, queue)
 	l.keys = slices.DeleteFunc(slices.Clone(l.keys), func(key string) bool {
 		return !slices.ContainsFunc(directories, func(dir string) bool { return strings.HasPrefix(key, dir) })
 	})
@@ -233,7 +234,7 @@ func (h *lakeHistory) readBinding(proc *process) {
 }
 
 // registrations returns the registered sinks, or none if the node has stopped.
-func (proc *process) registrations() (registered sinkapi.Registrations) {
+func (proc *process) registrations() (registered sinkstate.Registrations) {
 	_ = proc.broker.State().Read(func(r *state.Reader) (err error) {
 		registered, err = r.Registrations(uuid.MustParse(record.DefaultTenant))
 		return err

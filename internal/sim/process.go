@@ -33,9 +33,9 @@ import (
 	"queen/internal/lake"
 	"queen/internal/secret"
 	"queen/internal/sink"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/crashwal"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 const (
@@ -263,8 +263,8 @@ func (proc *process) registerSink(ctx context.Context, cfg *config.Sink) bool {
 		attemptCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		err := proc.broker.RegisterSink(attemptCtx, cfg.Tenant, cfg.Spec())
 		cancel()
-		_, isOriginal := errors.AsType[*sinkapi.OriginalLakeError](err)
-		if err == nil || isOriginal || errors.Is(err, sinkapi.ErrRemovingSinks) { // the sink of a copy keeps trying
+		_, isOriginal := errors.AsType[*sinkstate.OriginalLakeError](err)
+		if err == nil || isOriginal || errors.Is(err, sinkstate.ErrRemovingSinks) { // the sink of a copy keeps trying
 			return true
 		}
 		proc.machine.log.printf("cannot register the sink, retrying: %v", err)

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/tabletest"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // hintRepairTime is how long a table's hint (the file version-hint.text) may name an older version
@@ -151,7 +151,7 @@ func (sim *simulation) publishedRecords(queue string) int64 {
 }
 
 // newestEntry returns the KV entry of a table, from a node that has its newest published version.
-func (sim *simulation) newestEntry(queue string) (newest sinkapi.Table) {
+func (sim *simulation) newestEntry(queue string) (newest sinkstate.Table) {
 	for _, m := range sim.machines {
 		entry := sim.tableEntry(m, queue)
 		if entry.Published.Version >= newest.Published.Version {
@@ -162,16 +162,16 @@ func (sim *simulation) newestEntry(queue string) (newest sinkapi.Table) {
 }
 
 // tableEntry returns the KV entry of a table in the node's state. It is zero if there is none.
-func (sim *simulation) tableEntry(m *machine, queue string) (table sinkapi.Table) {
+func (sim *simulation) tableEntry(m *machine, queue string) (table sinkstate.Table) {
 	proc := m.running()
 	if proc == nil {
 		return table
 	}
 	name, in := sim.lakes.binding()
-	key := sinkapi.TableKey(name, queue)
+	key := sinkstate.TableKey(name, queue)
 	entries, err := proc.broker.LocalKV(record.DefaultTenant).Entries(sim.t.Context(), []string{key})
 	if err == nil && len(entries) > 0 {
-		table, err = sinkapi.ParseTable(entries[0].Value)
+		table, err = sinkstate.ParseTable(entries[0].Value)
 	}
 	if err != nil {
 		sim.fail("node %d: read %s: %v", m.id, key, err)

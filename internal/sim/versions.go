@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"queen/internal/lake"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // This file checks the history of a table. tabletest.Check compares the objects of every snapshot
@@ -124,7 +124,7 @@ func (sim *simulation) checkVersions(queue string) {
 // age in its intent, and no others. Snapshot 7 is as old as the intent of snapshot 9
 // (docs/reference/formats.md 7.7).
 func (sim *simulation) checkExpiry(queue string, version int64, m, parent tableMetadata) {
-	in, known := sim.intents.find(sinkapi.TableName(queue), version)
+	in, known := sim.intents.find(sinkstate.TableName(queue), version)
 	if !known {
 		return
 	}
@@ -180,7 +180,7 @@ func (l earlierLake) Open(ctx context.Context, key string) (io.ReadCloser, error
 func (sim *simulation) waitForCompactions() {
 	midnight, _ := time.Parse(time.DateOnly, secondDay)
 	for _, queue := range sim.history.mirroredQueues() {
-		var entry sinkapi.Table
+		var entry sinkstate.Table
 		done := waitFor(func() bool {
 			entry = sim.newestEntry(queue)
 			return entry.Compaction.TS >= record.MicrosOf(midnight) ||

@@ -10,6 +10,7 @@ import (
 	"queen/commit"
 	"queen/internal/retry"
 	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -17,22 +18,22 @@ import (
 // sink, which waits until the settings and the binding agree again.
 var errRebound = errors.New("the sink's name or lake has changed in the cluster")
 
-// errMismatch replaces a *sinkapi.MismatchError in the response to a client.
+// errMismatch replaces a *sinkstate.MismatchError in the response to a client.
 var errMismatch = errors.New("this node's settings name another lake or sink than the cluster: " +
 	"use another node, or see `queen status`")
 
 // boundKV is the KV store of a sink. Its batches fail while the cluster refuses the sink a
 // binding, and once the sink's own binding is out of date.
 type boundKV struct {
-	binder  sinkapi.Binder
-	binding atomic.Pointer[sinkapi.Binding] // set once
-	refusal atomic.Pointer[error]           // why there is no binding yet
+	binder  sinkstate.Binder
+	binding atomic.Pointer[sinkstate.Binding] // set once
+	refusal atomic.Pointer[error]             // why there is no binding yet
 	// compared is closed once the settings have been compared with the binding.
 	compared    <-chan struct{}
 	setCompared func()
 }
 
-func newBoundKV(binder sinkapi.Binder) *boundKV {
+func newBoundKV(binder sinkstate.Binder) *boundKV {
 	k := &boundKV{binder: binder}
 	k.compared, k.setCompared = newLatch()
 	return k
@@ -90,11 +91,11 @@ func (s *Sink) waitForBinding(ctx context.Context) bool {
 // refusalReason returns why the cluster has refused a binding, or "" if err is no refusal.
 func refusalReason(err error) status.Reason {
 	switch {
-	case errors.As(err, new(*sinkapi.MismatchError)):
+	case errors.As(err, new(*sinkstate.MismatchError)):
 		return status.ReasonMismatch
-	case errors.As(err, new(*sinkapi.OriginalLakeError)):
+	case errors.As(err, new(*sinkstate.OriginalLakeError)):
 		return status.ReasonOriginalLake
-	case errors.Is(err, sinkapi.ErrUnconfirmed), errors.Is(err, sinkapi.ErrRemovingSinks):
+	case errors.Is(err, sinkstate.ErrUnconfirmed), errors.Is(err, sinkstate.ErrRemovingSinks):
 		return status.ReasonUnconfirmed
 	}
 	return ""
@@ -105,7 +106,7 @@ func refusalReason(err error) status.Reason {
 func (s *Sink) watchBinding(ctx context.Context) {
 	for retry.Sleep(ctx, s.bindInterval()) == nil {
 		binding, err := s.bind(ctx)
-		_, mismatched := errors.AsType[*sinkapi.MismatchError](err)
+		_, mismatched := errors.AsType[*sinkstate.MismatchError](err)
 		switch {
 		case mismatched, err == nil && binding.Fence != s.bound.binding.Load().Fence,
 			err == nil && binding.Location != s.output.spec.Location():
@@ -116,10 +117,10 @@ func (s *Sink) watchBinding(ctx context.Context) {
 	}
 }
 
-func (s *Sink) bind(ctx context.Context) (sinkapi.Binding, error) {
+func (s *Sink) bind(ctx context.Context) (sinkstate.Binding, error) {
 	ctx, cancel := context.WithTimeout(ctx, kvTimeout)
 	defer cancel()
-	return s.bound.binder.Bind(ctx, sinkapi.BindRequest{
+	return s.bound.binder.Bind(ctx, sinkstate.BindRequest{
 		Spec:     s.cfg.Spec(),
 		Instance: s.cfg.Instance,
 		TTL:      s.leaseTTL(),
@@ -145,7 +146,7 @@ func (o *queueOutput) checkEmptied(ctx context.Context, p commit.Position) error
 	if err := o.checkHistory(ctx, p); err != nil {
 		return err
 	}
-	for _, dir := range sinkapi.QueueDirectories(o.cfg.Prefix, o.cfg.Tenant, o.name) {
+	for _, dir := range sinkstate.QueueDirectories(o.cfg.Prefix, o.cfg.Tenant, o.name) {
 		key, err := firstKey(ctx, o.leased, dir, "")
 		if err != nil {
 			return err

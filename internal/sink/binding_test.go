@@ -9,6 +9,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -17,15 +18,15 @@ import (
 
 // switchableBinder refuses the settings while mismatched is set.
 type switchableBinder struct {
-	sinkapi.Binder
+	sinkstate.Binder
 	mismatched     atomic.Bool
 	otherEndpoints bool
 	wait           record.Micros
 }
 
-func (b *switchableBinder) Bind(ctx context.Context, req sinkapi.BindRequest) (sinkapi.Binding, error) {
+func (b *switchableBinder) Bind(ctx context.Context, req sinkstate.BindRequest) (sinkstate.Binding, error) {
 	if b.mismatched.Load() {
-		return sinkapi.Binding{}, &sinkapi.MismatchError{Configured: req.Spec, Remedy: "the remedy"}
+		return sinkstate.Binding{}, &sinkstate.MismatchError{Configured: req.Spec, Remedy: "the remedy"}
 	}
 	binding, err := b.Binder.Bind(ctx, req)
 	binding.OtherEndpoints = b.otherEndpoints
@@ -169,7 +170,7 @@ func TestReturningToALakeDoesNotRepeatItsRecords(t *testing.T) {
 func TestPausedQueueIsMirroredAgainOnceItsDirectoriesAreEmpty(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.commitAndRewind("previous", true) // the sink has moved since
-		w.s3.Put(sinkapi.TableRoot("queen", record.DefaultTenant, "orders")+"/metadata/version-hint.text", []byte("1"))
+		w.s3.Put(sinkstate.TableRoot("queen", record.DefaultTenant, "orders")+"/metadata/version-hint.text", []byte("1"))
 
 		l := w.start(func(c *config.Sink) {
 			c.Format = "parquet"

@@ -14,6 +14,7 @@ import (
 
 	"queen/commit"
 	"queen/internal/config"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/committest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -22,13 +23,13 @@ import (
 // fakeBroker is an in-memory broker. Its log clock is the clock of the test, and it applies every
 // push at once.
 type fakeBroker struct {
-	options sync.Map // sinkapi.QueueOptions by queue
+	options sync.Map // sinkstate.QueueOptions by queue
 	kv      *committest.KV
 
 	mu     sync.Mutex
 	clock  record.Micros
 	queues []*memQueue
-	sinks  sinkapi.Registrations
+	sinks  sinkstate.Registrations
 	nextID record.QueueID
 	parts  record.PartitionID
 	behind bool // this node has not applied the intents yet
@@ -74,8 +75,8 @@ type memLost struct {
 }
 
 var (
-	_ sinkapi.Log    = (*fakeBroker)(nil)
-	_ sinkapi.Queues = (*fakeBroker)(nil)
+	_ sinkapi.Log      = (*fakeBroker)(nil)
+	_ sinkstate.Queues = (*fakeBroker)(nil)
 )
 
 func newFakeBroker() *fakeBroker { return &fakeBroker{kv: committest.New(time.Now)} }
@@ -232,7 +233,7 @@ func (m *fakeBroker) Start(name string) (record.Micros, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, sink := range m.sinks {
-		coverage, covered := sink.Coverage(name, sinkapi.QueueOptions{})
+		coverage, covered := sink.Coverage(name, sinkstate.QueueOptions{})
 		if q := m.queue(name); covered && q != nil && q.info.CreatedAt <= coverage.Start {
 			return coverage.Start, nil
 		}
@@ -240,27 +241,27 @@ func (m *fakeBroker) Start(name string) (record.Micros, error) {
 	return record.Beginning, nil
 }
 
-func (m *fakeBroker) Urgent() []sinkapi.UrgentQueue { return nil }
+func (m *fakeBroker) Urgent() []sinkstate.UrgentQueue { return nil }
 
 func (m *fakeBroker) HasOpenIntent(string) bool { return false }
 
 // configure sets the options of a queue. Most tests of options are in package node, which has the real broker.
-func (m *fakeBroker) configure(queue string, o sinkapi.QueueOptions) {
+func (m *fakeBroker) configure(queue string, o sinkstate.QueueOptions) {
 	o.Changed = m.SafeTime()
 	m.options.Store(queue, o)
 }
 
-func (m *fakeBroker) Options(queue string) sinkapi.QueueOptions {
-	o, _ := m.options.LoadOrStore(queue, sinkapi.QueueOptions{})
-	return o.(sinkapi.QueueOptions)
+func (m *fakeBroker) Options(queue string) sinkstate.QueueOptions {
+	o, _ := m.options.LoadOrStore(queue, sinkstate.QueueOptions{})
+	return o.(sinkstate.QueueOptions)
 }
 
-func (m *fakeBroker) Completeness(name string) (sinkapi.Completeness, error) {
+func (m *fakeBroker) Completeness(name string) (sinkstate.Completeness, error) {
 	pointer, _ := sinkapi.ParsePointer(m.kv.Get(commit.NewKeys("default", name).Committed()).Value)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := cmp.Or(m.queue(name), &memQueue{})
-	c := sinkapi.Completeness{
+	c := sinkstate.Completeness{
 		Sink: "default", Queue: name, Through: m.safe(), Pointer: pointer, Created: q.info.CreatedAt,
 	}
 	for _, a := range q.appends {
@@ -271,7 +272,7 @@ func (m *fakeBroker) Completeness(name string) (sinkapi.Completeness, error) {
 	return c, nil
 }
 
-func (m *fakeBroker) UnreportedLosses(name string) (losses sinkapi.Losses) {
+func (m *fakeBroker) UnreportedLosses(name string) (losses sinkstate.Losses) {
 	m.mu.Lock()
 	lost := cmp.Or(m.queue(name), &memQueue{}).lost
 	m.mu.Unlock()
@@ -483,8 +484,8 @@ func (b memBody) Records() iter.Seq2[record.Record, error] {
 // fixedBinder accepts all settings. Package broker tests the real Binder.
 type fixedBinder struct{ kv sinkapi.KV }
 
-func (b fixedBinder) KV(sinkapi.Binding) sinkapi.KV { return b.kv }
+func (b fixedBinder) KV(sinkstate.Binding) sinkapi.KV { return b.kv }
 
-func (fixedBinder) Bind(_ context.Context, req sinkapi.BindRequest) (sinkapi.Binding, error) {
-	return sinkapi.Binding{Name: req.Spec.Name, Location: req.Spec.Location()}, nil
+func (fixedBinder) Bind(_ context.Context, req sinkstate.BindRequest) (sinkstate.Binding, error) {
+	return sinkstate.Binding{Name: req.Spec.Name, Location: req.Spec.Location()}, nil
 }

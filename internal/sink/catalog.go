@@ -11,6 +11,7 @@ import (
 
 	"queen/iceberg"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages"
 	"queen/stages/sinkapi"
 )
@@ -32,7 +33,7 @@ func catalogReadLimit(tableWorkers, maxConns int) int64 {
 }
 
 // Tables implements sinkadmin.Tables.
-func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkapi.Table, error) {
+func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkstate.Table, error) {
 	s, err := m.publishingSink(tenant)
 	if err != nil {
 		return nil, err
@@ -41,10 +42,10 @@ func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkapi.Table, e
 }
 
 // LoadTable implements sinkadmin.Tables.
-func (m *Manager) LoadTable(ctx context.Context, tenant, table string) (sinkapi.Table, []byte, error) {
+func (m *Manager) LoadTable(ctx context.Context, tenant, table string) (sinkstate.Table, []byte, error) {
 	s, err := m.publishingSink(tenant)
 	if err != nil {
-		return sinkapi.Table{}, nil, err
+		return sinkstate.Table{}, nil, err
 	}
 	return s.LoadTable(ctx, table)
 }
@@ -61,21 +62,21 @@ func (m *Manager) DropDays(ctx context.Context, tenant string, req sinkadmin.Dro
 func (m *Manager) publishingSink(tenant string) (*Sink, error) {
 	supervisor := m.supervisor(tenant)
 	if supervisor == nil || !supervisor.opts.Config.Iceberg {
-		return nil, sinkapi.ErrNoIceberg
+		return nil, sinkstate.ErrNoIceberg
 	}
 	return supervisor.current(), nil
 }
 
 // readTables reads the KV entries of tables through the raft log. The local state may be behind,
 // and a client that asks two nodes could then see a table go back to an older version.
-func (s *Sink) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkapi.Table, err error) {
+func (s *Sink) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkstate.Table, err error) {
 	for {
 		results, _, err := s.kv.Batch(ctx, []sinkapi.Op{op})
 		if err != nil {
 			return nil, fmt.Errorf("read the KV entries of tables: %w", err)
 		}
 		for _, entry := range results[0].Entries {
-			table, err := sinkapi.ParseTable(entry.Value)
+			table, err := sinkstate.ParseTable(entry.Value)
 			if err == nil && table.InCatalog() && table.Location == s.output.table(table.Queue).Location() {
 				tables = append(tables, table)
 			}
@@ -88,26 +89,26 @@ func (s *Sink) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkapi.
 }
 
 // Tables returns the tables that have a published version, sorted by table name.
-func (s *Sink) Tables(ctx context.Context) ([]sinkapi.Table, error) {
-	prefix := sinkapi.SinkTablesPrefix(s.cfg.Name)
+func (s *Sink) Tables(ctx context.Context) ([]sinkstate.Table, error) {
+	prefix := sinkstate.SinkTablesPrefix(s.cfg.Name)
 	return s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: prefix, Limit: 1000})
 }
 
-// readTable returns one table, or sinkapi.ErrNoTable.
-func (s *Sink) readTable(ctx context.Context, name string) (sinkapi.Table, error) {
-	if !sinkapi.IsTableName(name) {
-		return sinkapi.Table{}, sinkapi.ErrNoTable
+// readTable returns one table, or sinkstate.ErrNoTable.
+func (s *Sink) readTable(ctx context.Context, name string) (sinkstate.Table, error) {
+	if !sinkstate.IsTableName(name) {
+		return sinkstate.Table{}, sinkstate.ErrNoTable
 	}
-	key := sinkapi.SinkTablesPrefix(s.cfg.Name) + name
+	key := sinkstate.SinkTablesPrefix(s.cfg.Name) + name
 	tables, err := s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetMany, Keys: []string{key}})
 	if len(tables) == 0 {
-		return sinkapi.Table{}, cmp.Or(err, sinkapi.ErrNoTable)
+		return sinkstate.Table{}, cmp.Or(err, sinkstate.ErrNoTable)
 	}
 	return tables[0], nil
 }
 
-// LoadTable returns a table and the JSON of its published metadata, or sinkapi.ErrNoTable.
-func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byte, error) {
+// LoadTable returns a table and the JSON of its published metadata, or sinkstate.ErrNoTable.
+func (s *Sink) LoadTable(ctx context.Context, name string) (sinkstate.Table, []byte, error) {
 	table, err := s.readTable(ctx, name)
 	if err != nil {
 		return table, nil, err
@@ -134,14 +135,14 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byt
 }
 
 // DropDays removes old days from one table or from all tables, or removes one table. It fails with
-// sinkapi.ErrNoTable if req names a queue without a table. If a single table fails, its error is in the
+// sinkstate.ErrNoTable if req names a queue without a table. If a single table fails, its error is in the
 // response.
 func (s *Sink) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadmin.DropResponse, error) {
 	tables, err := s.Tables(ctx)
 	if req.Queue != "" {
-		tables = slices.DeleteFunc(tables, func(t sinkapi.Table) bool { return t.Queue != req.Queue })
+		tables = slices.DeleteFunc(tables, func(t sinkstate.Table) bool { return t.Queue != req.Queue })
 		if err == nil && len(tables) == 0 {
-			err = fmt.Errorf("queue %q: %w", req.Queue, sinkapi.ErrNoTable)
+			err = fmt.Errorf("queue %q: %w", req.Queue, sinkstate.ErrNoTable)
 		}
 	}
 	if err != nil {
@@ -152,7 +153,7 @@ func (s *Sink) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadm
 	group.SetLimit(s.tableWorkers)
 	for i, table := range tables {
 		result := &results[i]
-		*result = sinkadmin.DroppedTable{Queue: table.Queue, Table: sinkapi.TableName(table.Queue)}
+		*result = sinkadmin.DroppedTable{Queue: table.Queue, Table: sinkstate.TableName(table.Queue)}
 		// The count leaves out abandoned copies, and a restored broker may have an older count.
 		result.Compacted = s.cfg.IcebergCompact || table.Compaction.Copies > 0
 		group.Go(func() (err error) {

@@ -13,6 +13,7 @@ import (
 
 	"queen/commit"
 	"queen/internal/config"
+	"queen/internal/sinkstate"
 	"queen/stages"
 	"queen/stages/sinkapi"
 )
@@ -22,7 +23,7 @@ type env struct {
 	cfg       *config.Sink
 	log       sinkapi.Log
 	kv        sinkapi.KV
-	catalog   sinkapi.Queues
+	catalog   sinkstate.Queues
 	now       stages.Now
 	random    func() float64 // in [0, 1)
 	shared    *Shared

@@ -17,6 +17,7 @@ import (
 
 	"queen/iceberg"
 	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
@@ -32,7 +33,7 @@ import (
 //  2. Before an update, the table's pin is at most the version that Glue names, and at most the version
 //     that is sent. `queen lake gc` keeps every version from the pin on. The pin is raised only after Glue
 //     has confirmed a version, so a lost response or a late PUT only makes gc keep more.
-//  3. The KV entry sinkapi.GlueEntry names only windows that Glue has confirmed. `queen lake wait`, the
+//  3. The KV entry sinkstate.GlueEntry names only windows that Glue has confirmed. `queen lake wait`, the
 //     hour markers and the status rely on that entry. A node that finds in Glue neither that version
 //     nor a later one of the table empties the entry before it does anything else.
 //
@@ -60,11 +61,11 @@ type glueUpdater struct {
 type glueProgress struct {
 	entry     uint64 // the version of the KV entry that the next two fields are from
 	queue     string
-	published sinkapi.TableVersion
+	published sinkstate.TableVersion
 
-	sent     sinkapi.TableVersion // what published was before the last successful update
-	next     time.Time            // of the next attempt after a failure, or of the next check
-	since    time.Time            // since when Glue may be behind, or zero
+	sent     sinkstate.TableVersion // what published was before the last successful update
+	next     time.Time              // of the next attempt after a failure, or of the next check
+	since    time.Time              // since when Glue may be behind, or zero
 	failures int
 	err      error
 }
@@ -97,7 +98,7 @@ func (g *glueUpdater) run(ctx context.Context) {
 
 // findDue reads this node's copy of the KV store, and returns the tables to update now.
 func (g *glueUpdater) findDue(ctx context.Context) (due []*glueProgress, err error) {
-	entries, err := g.output.applied.Prefix(ctx, sinkapi.SinkTablesPrefix(g.cfg.Name))
+	entries, err := g.output.applied.Prefix(ctx, sinkstate.SinkTablesPrefix(g.cfg.Name))
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +112,7 @@ func (g *glueUpdater) findDue(ctx context.Context) (due []*glueProgress, err err
 			p = &glueProgress{}
 		}
 		if p.entry != entry.Version {
-			table, err := sinkapi.ParseTable(entry.Value)
+			table, err := sinkstate.ParseTable(entry.Value)
 			if err != nil || !table.InCatalog() || table.Location != g.output.table(table.Queue).Location() {
 				continue // the catalog does not serve this table either
 			}
@@ -182,15 +183,15 @@ func (g *glueUpdater) send(ctx context.Context, queue string) error {
 		err = g.update(ctx, queue)
 	}
 	if err != nil {
-		return fmt.Errorf("table %s.%s: %w", g.cfg.GlueDatabase, sinkapi.TableName(queue), err)
+		return fmt.Errorf("table %s.%s: %w", g.cfg.GlueDatabase, sinkstate.TableName(queue), err)
 	}
 	return nil
 }
 
 // update makes Glue name the published version of a queue's table.
 func (g *glueUpdater) update(ctx context.Context, queue string) error {
-	name, table := sinkapi.TableName(queue), g.output.table(queue)
-	key := sinkapi.GlueKey(g.cfg.Name, queue)
+	name, table := sinkstate.TableName(queue), g.output.table(queue)
+	key := sinkstate.GlueKey(g.cfg.Name, queue)
 	results, _, err := g.kv.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: key}})
 	if err != nil {
 		return fmt.Errorf("read KV entry %s: %w", key, err)
@@ -202,7 +203,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 		return err
 	}
 	entry, metadata, err := g.LoadTable(ctx, name)
-	if errors.Is(err, sinkapi.ErrNoTable) {
+	if errors.Is(err, sinkstate.ErrNoTable) {
 		return nil // the table has just left the catalog
 	} else if err != nil {
 		return err
@@ -216,10 +217,10 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 	if old != nil {
 		named, err = g.checkReplaceable(ctx, table, old.Parameters["metadata_location"], version)
 	}
-	var known sinkapi.GlueEntry
+	var known sinkstate.GlueEntry
 	_ = json.Unmarshal(stored.Value, &known) // a missing entry confirms nothing
 	if old == nil || err != nil || named < known.Version || named > version {
-		if err := cmp.Or(g.store(ctx, key, &stored, sinkapi.GlueEntry{}), err); err != nil {
+		if err := cmp.Or(g.store(ctx, key, &stored, sinkstate.GlueEntry{}), err); err != nil {
 			return err
 		}
 	}
@@ -233,7 +234,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 			return err
 		}
 	}
-	confirmed := sinkapi.GlueEntry{
+	confirmed := sinkstate.GlueEntry{
 		Database: g.cfg.GlueDatabase, Location: entry.Location, Version: version,
 		K: entry.Published.K, End: entry.Published.End, DroppedBefore: entry.Published.DroppedBefore,
 	}
@@ -245,7 +246,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 
 // store replaces a table's GlueEntry, and updates stored. stored is from before Glue and the table were
 // read, so a late write cannot undo a later confirmation.
-func (g *glueUpdater) store(ctx context.Context, key string, stored *sinkapi.Entry, next sinkapi.GlueEntry) error {
+func (g *glueUpdater) store(ctx context.Context, key string, stored *sinkapi.Entry, next sinkstate.GlueEntry) error {
 	value, err := sinkapi.MarshalEntry(next)
 	if err != nil || bytes.Equal(value, stored.Value) {
 		return err
@@ -288,7 +289,7 @@ func (g *glueUpdater) checkReplaceable(
 
 // glueTable returns what Glue is to have for the published version. It keeps the description, the owner
 // and the other parameters of old, which is nil for a new table.
-func glueTable(old *s3client.GlueTable, entry sinkapi.Table, columns []iceberg.Column) (t s3client.GlueTable) {
+func glueTable(old *s3client.GlueTable, entry sinkstate.Table, columns []iceberg.Column) (t s3client.GlueTable) {
 	parameters := map[string]string{}
 	if old != nil {
 		t = *old
@@ -296,7 +297,7 @@ func glueTable(old *s3client.GlueTable, entry sinkapi.Table, columns []iceberg.C
 	}
 	parameters["table_type"] = "ICEBERG"
 	parameters["metadata_location"] = entry.MetadataLocation()
-	t.Name = sinkapi.TableName(entry.Queue)
+	t.Name = sinkstate.TableName(entry.Queue)
 	t.TableType = "EXTERNAL_TABLE"
 	t.Parameters = parameters
 	t.StorageDescriptor = s3client.GlueStorage{Location: entry.Location}

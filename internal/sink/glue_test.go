@@ -15,6 +15,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/pipenet"
 	"queen/stages/record"
@@ -174,7 +175,7 @@ func TestGlueFollowsTheTable(t *testing.T) {
 		defer l.stop()
 		l.publish()
 		l.waitForGlue(1)
-		other := sinkapi.TableName("Orders")
+		other := sinkstate.TableName("Orders")
 		w.waitFor(time.Minute, other, func() bool { return versionIn(glue.get(other)) == 1 })
 
 		glue.set(map[string]string{"metadata_location": metadataURL(1), "team": "data"})
@@ -185,7 +186,7 @@ func TestGlueFollowsTheTable(t *testing.T) {
 		l.publish()
 		l.waitForGlue(2)
 		want := "{orders ours  EXTERNAL_TABLE map[metadata_location:" + metadataURL(2) +
-			" table_type:ICEBERG team:data] {s3://lake/" + sinkapi.TableRoot("queen", record.DefaultTenant, "orders") +
+			" table_type:ICEBERG team:data] {s3://lake/" + sinkstate.TableRoot("queen", record.DefaultTenant, "orders") +
 			" [{partition string} {offset bigint} {transaction_id string} {ts timestamp} {payload string} " +
 			"{total double}]} 101}"
 		if got := fmt.Sprint(glue.get("orders")); got != want {
@@ -349,8 +350,8 @@ func TestConfirmationEndsWhenGlueLacksTheTable(t *testing.T) {
 		withFixture(t, func(w *fixture) {
 			glue := w.startGlue()
 			confirmed := func() uint64 {
-				var entry sinkapi.GlueEntry
-				_ = json.Unmarshal(w.broker.kv.Get(sinkapi.GlueKey("default", "orders")).Value, &entry)
+				var entry sinkstate.GlueEntry
+				_ = json.Unmarshal(w.broker.kv.Get(sinkstate.GlueKey("default", "orders")).Value, &entry)
 				return entry.K
 			}
 			l := w.start(withGlue)

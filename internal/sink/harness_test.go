@@ -24,6 +24,7 @@ import (
 	"queen/encode"
 	"queen/internal/config"
 	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/fakes3"
@@ -206,7 +207,7 @@ type processLocalKV struct {
 	l  *process
 }
 
-func (v processLocalKV) Entries(ctx context.Context, keys []string) ([]sinkapi.LiveEntry, error) {
+func (v processLocalKV) Entries(ctx context.Context, keys []string) ([]sinkstate.LiveEntry, error) {
 	v.l.stall.wait(ctx)
 	if v.l.dead.Load() {
 		return nil, errDead
@@ -214,7 +215,7 @@ func (v processLocalKV) Entries(ctx context.Context, keys []string) ([]sinkapi.L
 	return v.kv.Entries(ctx, keys)
 }
 
-func (v processLocalKV) Prefix(ctx context.Context, prefix string) ([]sinkapi.LiveEntry, error) {
+func (v processLocalKV) Prefix(ctx context.Context, prefix string) ([]sinkstate.LiveEntry, error) {
 	v.l.hooks.at("applied")
 	v.l.stall.wait(ctx)
 	if v.l.dead.Load() {

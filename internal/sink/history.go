@@ -16,6 +16,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
@@ -121,7 +122,7 @@ func selectedQueues(ctx context.Context, client *s3client.Client, cfg *config.Si
 				escaped, _, _ := strings.Cut(strings.TrimPrefix(key, root), "/")
 				after = max(key, root+escaped+"0") // skips the rest of the directory: 0 follows / in ASCII
 				queue, err := url.PathUnescape(escaped)
-				if err == nil && cfg.MatchesPattern(queue) != sinkapi.NotSelected && !yield(queue, nil) {
+				if err == nil && cfg.MatchesPattern(queue) != sinkstate.NotSelected && !yield(queue, nil) {
 					return
 				}
 			}

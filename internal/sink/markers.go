@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
@@ -18,7 +19,7 @@ import (
 // A marker tells a job that an hour of a queue is complete (contract B19). Like the Iceberg table, the
 // markers are written outside the pipeline, so they never delay a window.
 //
-// The broker says which hours are complete (sinkapi.Completeness), and the manifests say how many
+// The broker says which hours are complete (sinkstate.Completeness), and the manifests say how many
 // records those hours have. Neither changes once an hour is complete. So the queue's owner writes a
 // marker first and notes its progress afterwards, and a repeated marker has the same bytes.
 
@@ -99,7 +100,7 @@ func (q *queueRunner) runMarkerStep(ctx context.Context) {
 }
 
 // writeMarkers counts the records of new windows, and writes the markers of the hours that are complete.
-func (q *queueRunner) writeMarkers(ctx context.Context, c sinkapi.Completeness) error {
+func (q *queueRunner) writeMarkers(ctx context.Context, c sinkstate.Completeness) error {
 	entry, err := q.loadMarkers(ctx, c)
 	if err != nil {
 		return err
@@ -115,7 +116,7 @@ func (q *queueRunner) writeMarkers(ctx context.Context, c sinkapi.Completeness) 
 
 // advanceMarkers updates m after each request, and returns when to call it again.
 func (q *queueRunner) advanceMarkers(
-	ctx context.Context, c sinkapi.Completeness, m *sinkapi.Markers,
+	ctx context.Context, c sinkstate.Completeness, m *sinkstate.Markers,
 ) (next markerSchedule, err error) {
 	history := q.out.history(q.out.leased, q.name)
 	var window *upload.Manifest // of window m.K+1, once it has been read
@@ -148,7 +149,7 @@ func (q *queueRunner) advanceMarkers(
 }
 
 // countWindow adds window m.K+1, which begins before the end of the hour m.Hour.
-func (q *queueRunner) countWindow(m *sinkapi.Markers, window *upload.Manifest) {
+func (q *queueRunner) countWindow(m *sinkstate.Markers, window *upload.Manifest) {
 	m.K++
 	switch {
 	case window.Records == 0 || window.End <= m.Hour:
@@ -161,8 +162,8 @@ func (q *queueRunner) countWindow(m *sinkapi.Markers, window *upload.Manifest) {
 
 // skipMarkers continues after window k, which ends at end. The hours up to there get no marker, because
 // the number of their records is unknown.
-func (q *queueRunner) skipMarkers(m *sinkapi.Markers, k uint64, end record.Micros, why string) {
-	hour := max(m.Hour, sinkapi.CeilHour(end))
+func (q *queueRunner) skipMarkers(m *sinkstate.Markers, k uint64, end record.Micros, why string) {
+	hour := max(m.Hour, sinkstate.CeilHour(end))
 	q.status.MarkersSkipped(m.Hour, hour, why)
 	m.Hour = hour
 	m.K = k
@@ -171,7 +172,7 @@ func (q *queueRunner) skipMarkers(m *sinkapi.Markers, k uint64, end record.Micro
 
 // markersEntry is a queue's Markers entry with its version, which is 0 if the entry does not exist.
 type markersEntry struct {
-	sinkapi.Markers
+	sinkstate.Markers
 	version uint64
 }
 
@@ -191,8 +192,8 @@ func (q *queueRunner) openMarkers(ctx context.Context) error {
 
 // loadMarkers reads the queue's entry. If the queue's current series of windows has none, loadMarkers
 // writes an entry for the first hour of which the lake gets every record.
-func (q *queueRunner) loadMarkers(ctx context.Context, c sinkapi.Completeness) (entry markersEntry, _ error) {
-	key := sinkapi.MarkersKey(q.cfg.Name, q.name)
+func (q *queueRunner) loadMarkers(ctx context.Context, c sinkstate.Completeness) (entry markersEntry, _ error) {
+	key := sinkstate.MarkersKey(q.cfg.Name, q.name)
 	results, _, err := q.kv.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: key}})
 	if err != nil {
 		return entry, fmt.Errorf("read KV entry %s: %w", key, err)
@@ -203,12 +204,12 @@ func (q *queueRunner) loadMarkers(ctx context.Context, c sinkapi.Completeness) (
 	if isValid && entry.Lake == series.Lake && entry.First == series.First {
 		return entry, nil
 	}
-	entry.Markers = sinkapi.Markers{Lake: series.Lake, First: series.First, K: c.Pointer.K}
+	entry.Markers = sinkstate.Markers{Lake: series.Lake, First: series.First, K: c.Pointer.K}
 	switch {
 	case c.Pointer.K >= series.First: // the markers were turned on later
-		entry.Hour = sinkapi.CeilHour(c.Pointer.End)
+		entry.Hour = sinkstate.CeilHour(c.Pointer.End)
 	case c.Since > 0:
-		entry.Hour = sinkapi.CeilHour(c.Since)
+		entry.Hour = sinkstate.CeilHour(c.Since)
 	default:
 		entry.Hour = c.Created.Floor(time.Hour)
 	}
@@ -216,7 +217,7 @@ func (q *queueRunner) loadMarkers(ctx context.Context, c sinkapi.Completeness) (
 }
 
 func (q *queueRunner) storeMarkers(ctx context.Context, entry *markersEntry) error {
-	key := sinkapi.MarkersKey(q.cfg.Name, q.name)
+	key := sinkstate.MarkersKey(q.cfg.Name, q.name)
 	value, err := sinkapi.MarshalEntry(entry.Markers)
 	if err != nil {
 		return err

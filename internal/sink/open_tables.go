@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strings"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -22,7 +23,7 @@ import (
 // queue may be deleted before they are corrected.
 
 func (q *queueRunner) openTableKey() string {
-	return sinkapi.OpenTablePrefix(q.cfg.Name) + record.EscapeName(q.name)
+	return sinkstate.OpenTablePrefix(q.cfg.Name) + record.EscapeName(q.name)
 }
 
 // openTable marks the queue's table as open. It writes the entry even if the entry exists: the new
@@ -63,7 +64,7 @@ func (s *Sink) addOpenTables(ctx context.Context) map[string]bool {
 	if !s.cfg.Iceberg {
 		return nil
 	}
-	prefix := sinkapi.OpenTablePrefix(s.cfg.Name)
+	prefix := sinkstate.OpenTablePrefix(s.cfg.Name)
 	entries, err := s.output.applied.Prefix(ctx, prefix)
 	if err != nil {
 		s.reporter.Retrying("list", err)
@@ -71,7 +72,7 @@ func (s *Sink) addOpenTables(ctx context.Context) map[string]bool {
 	names := make(map[string]bool, len(entries))
 	for _, entry := range entries {
 		name, err := url.PathUnescape(strings.TrimPrefix(entry.Key, prefix))
-		matches := s.cfg.MatchesPattern(name) != sinkapi.NotSelected
+		matches := s.cfg.MatchesPattern(name) != sinkstate.NotSelected
 		if err != nil || (!matches && s.catalog.Options(name).Changed == 0) {
 			continue
 		}

@@ -16,6 +16,7 @@ import (
 	"queen/encode"
 	"queen/internal/config"
 	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -34,7 +35,7 @@ type output struct {
 	*env
 	client   *s3client.Client
 	bucket   *bucketMonitor
-	applied  sinkapi.LocalKV
+	applied  sinkstate.LocalKV
 	reporter *status.Reporter
 	spec     commit.OutputSpec
 	format   encode.Format
@@ -42,7 +43,7 @@ type output struct {
 	key      string     // see Options.Key
 	abort    func()     // see Options.Abort
 
-	otherEndpoints atomic.Bool // see sinkapi.Binding.OtherEndpoints
+	otherEndpoints atomic.Bool // see sinkstate.Binding.OtherEndpoints
 
 	account *stages.Account // active from the first successful probe of the bucket until Run returns
 
@@ -215,8 +216,8 @@ func (o *output) crashPoint(point string) {
 type queueOutput struct {
 	*output
 	name       string
-	named      bool             // QUEEN_S3_QUEUES has the name itself
-	selected   sinkapi.Selected // by QUEEN_S3_QUEUES
+	named      bool               // QUEEN_S3_QUEUES has the name itself
+	selected   sinkstate.Selected // by QUEEN_S3_QUEUES
 	lease      *commit.Lease
 	leased     *s3client.Client // sends requests only while the lease is valid
 	status     *status.Queue

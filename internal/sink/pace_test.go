@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 func withPacedTables(c *config.Sink) {
@@ -81,7 +81,7 @@ func TestWindowsThatWaitForTheirVersionArePublished(t *testing.T) {
 			return l
 		}},
 		"after a pause": {within: time.Minute, event: func(w *fixture, l *process) *process {
-			w.broker.configure("orders", sinkapi.QueueOptions{Enabled: new(false)})
+			w.broker.configure("orders", sinkstate.QueueOptions{Enabled: new(false)})
 			return l
 		}},
 	} {

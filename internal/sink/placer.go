@@ -11,7 +11,7 @@ import (
 	"queen/internal/retry"
 	"queen/internal/sink/placement"
 	"queen/internal/sink/status"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // placementInterval is the longest time between two polls of the local KV state.
@@ -25,7 +25,7 @@ var errGivenUp = errors.New("this node cannot write to the bucket, and leaves th
 type placer struct {
 	*env
 	presence *commit.Presence
-	local    sinkapi.LocalKV
+	local    sinkstate.LocalKV
 	queues   *queueSet
 	bucket   *bucketMonitor
 	reporter *status.Reporter
@@ -42,7 +42,7 @@ type placer struct {
 }
 
 func newPlacer(
-	env *env, presence *commit.Presence, local sinkapi.LocalKV, queues *queueSet, out *output,
+	env *env, presence *commit.Presence, local sinkstate.LocalKV, queues *queueSet, out *output,
 ) *placer {
 	return &placer{
 		env:      env,
@@ -143,7 +143,7 @@ func (p *placer) heartbeat(ctx context.Context) error {
 	}
 	nodes := make([]placement.Entry, len(entries))
 	for i, entry := range entries {
-		nodes[i] = placementEntry(sinkapi.LiveEntry{Entry: entry, TTL: -1})
+		nodes[i] = placementEntry(sinkstate.LiveEntry{Entry: entry, TTL: -1})
 	}
 	now := p.instant()
 	p.mu.Lock()
@@ -155,7 +155,7 @@ func (p *placer) heartbeat(ctx context.Context) error {
 	return nil
 }
 
-func placementEntry(e sinkapi.LiveEntry) placement.Entry {
+func placementEntry(e sinkstate.LiveEntry) placement.Entry {
 	node, bucket := commit.ParsePresence(e.Entry)
 	return placement.Entry{Node: node, Version: e.Version, Access: placement.Access(bucket), TTL: e.TTL}
 }

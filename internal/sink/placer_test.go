@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"queen/internal/config"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/sinkapi"
@@ -183,11 +184,11 @@ func TestShutdownDuringHandoffDrainsQueue(t *testing.T) {
 
 // unreadable is a local KV state that cannot be read. It counts the attempts to read it.
 type unreadable struct {
-	sinkapi.LocalKV
+	sinkstate.LocalKV
 	asked atomic.Int64
 }
 
-func (u *unreadable) Prefix(context.Context, string) ([]sinkapi.LiveEntry, error) {
+func (u *unreadable) Prefix(context.Context, string) ([]sinkstate.LiveEntry, error) {
 	u.asked.Add(1)
 	return nil, errors.New("the state cannot be read")
 }

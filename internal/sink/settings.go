@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
@@ -26,7 +27,7 @@ type queueSettings struct {
 }
 
 // settingsOf returns the current settings of a queue. selected says how QUEEN_S3_QUEUES selects it.
-func (e *env) settingsOf(queue string, selected sinkapi.Selected) queueSettings {
+func (e *env) settingsOf(queue string, selected sinkstate.Selected) queueSettings {
 	o := e.catalog.Options(queue)
 	return queueSettings{
 		active:    o.Mirrored(selected) || (o.Changed != 0 && e.catalog.HasOpenIntent(queue)),

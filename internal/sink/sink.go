@@ -22,6 +22,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
 	"queen/source"
 	"queen/stages"
 	"queen/stages/record"
@@ -52,11 +53,11 @@ const urgentInterval = 500 * time.Millisecond
 type Options struct {
 	Config *config.Sink
 	Log    sinkapi.Log
-	Binder sinkapi.Binder // gives access to the KV store
-	Queues sinkapi.Queues
+	Binder sinkstate.Binder // gives access to the KV store
+	Queues sinkstate.Queues
 	// Applied reads this node's copy of the KV store. It lets the sink watch the leases of other
 	// nodes without writing to the raft log.
-	Applied sinkapi.LocalKV
+	Applied sinkstate.LocalKV
 	Now     stages.Now
 	// Key is the fingerprint of the key that Log decrypts payloads with, or "" if it has none.
 	Key    string

@@ -13,6 +13,7 @@ import (
 	"queen/iceberg"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
 	"queen/stages"
 	"queen/stages/sinkapi"
 	"queen/upload"
@@ -344,16 +345,16 @@ func (o *output) table(queue string) iceberg.Table {
 	return iceberg.Table{Bucket: cfg.Bucket, Prefix: cfg.Prefix, Tenant: cfg.Tenant, Queue: queue, Sink: cfg.Name}
 }
 
-// findTable returns a table's entry from this node's copy of the KV store, or sinkapi.ErrNoTable.
-func (o *output) findTable(ctx context.Context, key string) (sinkapi.Table, error) {
+// findTable returns a table's entry from this node's copy of the KV store, or sinkstate.ErrNoTable.
+func (o *output) findTable(ctx context.Context, key string) (sinkstate.Table, error) {
 	entries, err := o.applied.Entries(ctx, []string{key})
 	switch {
 	case err != nil:
-		return sinkapi.Table{}, err
+		return sinkstate.Table{}, err
 	case len(entries) == 0:
-		return sinkapi.Table{}, sinkapi.ErrNoTable
+		return sinkstate.Table{}, sinkstate.ErrNoTable
 	}
-	return sinkapi.ParseTable(entries[0].Value)
+	return sinkstate.ParseTable(entries[0].Value)
 }
 
 func (o *output) publisher(client *s3client.Client, queue string) *iceberg.Publisher {

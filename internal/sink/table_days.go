@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // The option sinkTableDays drops old days from a queue's table, so that a lifecycle rule of the bucket
@@ -36,7 +36,7 @@ func (s *Sink) dropLoop(ctx context.Context) {
 }
 
 func (s *Sink) dropOldDays(ctx context.Context) {
-	entries, err := s.output.applied.Prefix(ctx, sinkapi.SinkTablesPrefix(s.cfg.Name))
+	entries, err := s.output.applied.Prefix(ctx, sinkstate.SinkTablesPrefix(s.cfg.Name))
 	if err != nil && ctx.Err() == nil {
 		s.reporter.Retrying("drop", err)
 	}
@@ -44,7 +44,7 @@ func (s *Sink) dropOldDays(ctx context.Context) {
 	var drops errgroup.Group
 	drops.SetLimit(s.tableWorkers)
 	for _, entry := range entries {
-		table, err := sinkapi.ParseTable(entry.Value)
+		table, err := sinkstate.ParseTable(entry.Value)
 		if err != nil || table.Location != s.output.table(table.Queue).Location() {
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/sinkapi"
 )
@@ -25,12 +26,12 @@ func TestTableDropsOldDaysWithoutNewWindows(t *testing.T) {
 		"idle":    func(*fixture) {},
 		"deleted": func(w *fixture) { w.broker.drop("orders") },
 		"paused": func(w *fixture) {
-			w.broker.configure("orders", sinkapi.QueueOptions{TableDays: 2, Enabled: new(false)})
+			w.broker.configure("orders", sinkstate.QueueOptions{TableDays: 2, Enabled: new(false)})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(w *fixture) {
-				w.broker.configure("orders", sinkapi.QueueOptions{TableDays: 2})
+				w.broker.configure("orders", sinkstate.QueueOptions{TableDays: 2})
 				l := w.node(1, nil, withAllTables)
 				defer l.stop()
 				l.finishDay(2)
@@ -56,7 +57,7 @@ func TestTableDropsOldDaysWithoutNewWindows(t *testing.T) {
 
 func TestOldDaysOfABackfillNeverEnterTheTable(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		w.broker.configure("orders", sinkapi.QueueOptions{TableDays: 1})
+		w.broker.configure("orders", sinkstate.QueueOptions{TableDays: 1})
 		w.broker.push("orders", "p", 3)
 		w.broker.advanceClock(48 * time.Hour)
 		w.broker.push("orders", "p", 2)
@@ -77,11 +78,11 @@ func TestDroppedDaysDoNotReturnWhenTheOptionIsRaisedOrRemoved(t *testing.T) {
 			l := w.start(withIceberg)
 			defer l.stop()
 			l.finishDay(2)
-			w.broker.configure("orders", sinkapi.QueueOptions{TableDays: 1})
+			w.broker.configure("orders", sinkstate.QueueOptions{TableDays: 1})
 			w.broker.advanceClock(24 * time.Hour)
 			l.waitForTable(1)
 
-			w.broker.configure("orders", sinkapi.QueueOptions{TableDays: days})
+			w.broker.configure("orders", sinkstate.QueueOptions{TableDays: days})
 			w.broker.advanceClock(48 * time.Hour)
 			w.removeTableFiles("/metadata/v") // not even if the table is built again
 			w.broker.push("orders", "p", 4)
@@ -103,7 +104,7 @@ func (w *fixture) removeTableFiles(part string) {
 
 func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		w.broker.configure("orders", sinkapi.QueueOptions{TableDays: 30})
+		w.broker.configure("orders", sinkstate.QueueOptions{TableDays: 30})
 		l := w.node(1, nil, withAllTables)
 		defer l.stop()
 		l.mirror(3)
@@ -132,7 +133,7 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		w.s3.ClearRules()
 		tables, _ := l.s.Tables(w.t.Context())
 		_, _, err = l.s.LoadTable(w.t.Context(), "orders")
-		if refusal != "" || len(tables) > 0 || !errors.Is(err, sinkapi.ErrNoTable) {
+		if refusal != "" || len(tables) > 0 || !errors.Is(err, sinkstate.ErrNoTable) {
 			t.Errorf("after the removal: %q, %+v, %v", refusal, tables, err)
 		}
 		written := w.tableBytes()

@@ -13,6 +13,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/tabletest"
 	"queen/stages/record"
@@ -20,7 +21,7 @@ import (
 	"queen/upload"
 )
 
-var hintKey = sinkapi.TableRoot("queen", record.DefaultTenant, "orders") + "/metadata/version-hint.text"
+var hintKey = sinkstate.TableRoot("queen", record.DefaultTenant, "orders") + "/metadata/version-hint.text"
 
 func withIceberg(c *config.Sink) {
 	c.Format, c.ParquetCodec, c.Align, c.Iceberg = "parquet", "snappy", "hour", true
@@ -167,7 +168,7 @@ func TestNextOwnerFinishesAVersion(t *testing.T) {
 
 				l := w.start(func(c *config.Sink) { withIceberg(c); c.Instance = "node-2@h" })
 				defer l.stop()
-				if _, _, err := l.s.LoadTable(w.t.Context(), "orders"); !errors.Is(err, sinkapi.ErrNoTable) {
+				if _, _, err := l.s.LoadTable(w.t.Context(), "orders"); !errors.Is(err, sinkstate.ErrNoTable) {
 					t.Errorf("the catalog before the takeover: %v", err)
 				}
 				l.waitForTable(5)
@@ -479,7 +480,7 @@ func TestDaysAreDroppedThroughAnyNode(t *testing.T) {
 			t.Errorf("the owner shows %+v", table)
 		}
 		req.Queue = "Orders"
-		if _, err := other.s.DropDays(w.t.Context(), req); !errors.Is(err, sinkapi.ErrNoTable) {
+		if _, err := other.s.DropDays(w.t.Context(), req); !errors.Is(err, sinkstate.ErrNoTable) {
 			t.Error(err)
 		}
 	})

@@ -16,7 +16,7 @@ import (
 	"queen/internal/retry"
 	"queen/internal/secret"
 	"queen/internal/sink/status"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // Before new settings replace working settings, they must pass a trial: writing a probe object to
@@ -203,9 +203,9 @@ func (t *tenantSink) reportProblem(err error, wanted *config.Sink) {
 
 // coversQueues reports whether running selects every queue that wanted does.
 func coversQueues(running, wanted *config.Sink) bool {
-	selectors := running.Spec().Selectors()
-	isNew := func(selector string) bool { return !sinkapi.AnyIncludes(selectors, selector) }
-	return !slices.ContainsFunc(wanted.Spec().Selectors(), isNew)
+	selectors := sinkstate.Selectors(running.Spec())
+	isNew := func(selector string) bool { return !sinkstate.AnyIncludes(selectors, selector) }
+	return !slices.ContainsFunc(sinkstate.Selectors(wanted.Spec()), isNew)
 }
 
 // current returns the sink, or nil.

@@ -1,8 +1,8 @@
 package sinkadmin
 
 import (
+	"queen/internal/sinkstate"
 	"queen/stages/record"
-	"queen/stages/sinkapi"
 )
 
 // SinksPath is the route that returns a SinksResponse.
@@ -10,12 +10,12 @@ const SinksPath = "/api/v1/sinks"
 
 // SinksResponse lists the registered sinks of a tenant, sorted by name.
 type SinksResponse struct {
-	Sinks []sinkapi.Registration `json:"sinks"`
+	Sinks []sinkstate.Registration `json:"sinks"`
 	// Deleted has the deleted queues with records that the lake neither contains nor lists as lost.
 	// It is sorted by sink and queue.
-	Deleted []sinkapi.DeletedQueue `json:"deleted,omitempty"`
+	Deleted []sinkstate.DeletedQueue `json:"deleted,omitempty"`
 	// Options has the queues that have or had options for their sinks, by name.
-	Options map[string]sinkapi.QueueOptions `json:"options,omitempty"`
+	Options map[string]sinkstate.QueueOptions `json:"options,omitempty"`
 	// RecentlyMirrored has the sorted names of the deleted queues of which a sink has committed a
 	// window within the last day. It is set only if the request has recentlyMirrored=true.
 	RecentlyMirrored []string `json:"recentlyMirrored,omitempty"`
@@ -33,7 +33,7 @@ const CompletenessPath = SinksPath + "/completeness"
 // paused, sorted by both. A deleted queue is listed while it has a backlog, if it has lost records,
 // or if the request names it.
 type CompletenessResponse struct {
-	Queues []sinkapi.Completeness `json:"queues"`
+	Queues []sinkstate.Completeness `json:"queues"`
 	// Now is the present on the log clock, in microseconds since the epoch. Every record that was
 	// acknowledged before the request has an earlier timestamp.
 	Now record.Micros `json:"now"`

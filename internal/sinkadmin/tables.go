@@ -3,7 +3,7 @@ package sinkadmin
 import (
 	"context"
 
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // DropPath is the route that takes a DropRequest by POST.
@@ -40,9 +40,9 @@ type DroppedTable struct {
 // Tables gives access to the Iceberg tables of all tenants. Each method may fail with ErrNoIceberg.
 type Tables interface {
 	// Tables returns the tables that have a published version, sorted by table name.
-	Tables(ctx context.Context, tenant string) ([]sinkapi.Table, error)
+	Tables(ctx context.Context, tenant string) ([]sinkstate.Table, error)
 	// LoadTable returns a table and the JSON of its published metadata, or ErrNoTable.
-	LoadTable(ctx context.Context, tenant, table string) (sinkapi.Table, []byte, error)
+	LoadTable(ctx context.Context, tenant, table string) (sinkstate.Table, []byte, error)
 	// DropDays carries out a request that is valid. It fails with ErrNoTable if the request
 	// names a queue without a table; other failures are in the response.
 	DropDays(ctx context.Context, tenant string, req DropRequest) (DropResponse, error)

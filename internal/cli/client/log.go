@@ -11,6 +11,7 @@ import (
 
 	"queen/internal/lake"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -80,7 +81,7 @@ func (l brokerLog) Sinks(ctx context.Context) (resp sinkadmin.SinksResponse, err
 	return resp, err
 }
 
-func (l brokerLog) Completeness(ctx context.Context, queue string) ([]sinkapi.Completeness, error) {
+func (l brokerLog) Completeness(ctx context.Context, queue string) ([]sinkstate.Completeness, error) {
 	resp, err := l.client.Completeness(ctx, queue)
 	return resp.Queues, err
 }

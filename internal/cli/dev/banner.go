@@ -9,7 +9,7 @@ import (
 
 	"queen/internal/cli/client"
 	"queen/internal/shell"
-	"queen/stages/sinkapi"
+	"queen/internal/sinkstate"
 )
 
 // exampleQueue is the queue of the banner's commands.
@@ -49,7 +49,7 @@ func (e *Environment) PrintBanner(w io.Writer, n Node, demo bool) {
 	if demo {
 		row("Demo", "a small shop pushes and consumes records for the next %.0f minutes", demoTime.Minutes())
 	}
-	if sink.Selects(exampleQueue) != sinkapi.NotSelected {
+	if sink.Selects(exampleQueue) != sinkstate.NotSelected {
 		e.printCommands(w, n)
 	}
 	fmt.Fprintln(w, "\nPress Ctrl-C to stop. The next start continues with the same data.")

@@ -11,8 +11,8 @@ import (
 
 	"queen/commit"
 	"queen/internal/sink/placement"
+	"queen/internal/sinkstate"
 	"queen/internal/testutil/committest"
-	"queen/stages/sinkapi"
 )
 
 // testCluster is one KV store and the nodes that share a sink's queues. It has no goroutines: the
@@ -105,7 +105,7 @@ func (m *member) heartbeat() {
 	}
 	var nodes []placement.Entry
 	for _, r := range entries {
-		nodes = append(nodes, toEntry(sinkapi.LiveEntry{Entry: r, TTL: -1}))
+		nodes = append(nodes, toEntry(sinkstate.LiveEntry{Entry: r, TTL: -1}))
 	}
 	m.planner.ObserveNodes(m.w.now, nodes)
 	m.planner.MarkAnnounced(m.w.now)
@@ -129,7 +129,7 @@ func (m *member) refresh() {
 	}
 }
 
-func toEntry(r sinkapi.LiveEntry) placement.Entry {
+func toEntry(r sinkstate.LiveEntry) placement.Entry {
 	node, bucket := commit.ParsePresence(r.Entry)
 	return placement.Entry{Node: node, Version: r.Version, Access: placement.Access(bucket), TTL: r.TTL}
 }

@@ -20,6 +20,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 	"queen/stages"
 	"queen/stages/record"
 )
@@ -162,7 +163,7 @@ func (r *Reporter) Starting() {
 	}
 	r.opts.Logger.Info().
 		Str("version", r.opts.Version).Str("tenant", c.Tenant).Str("sink", c.Name).Str("instance", c.Instance).
-		Strs("queues", c.Spec().Selectors()).Str("partitions", "discovery").
+		Strs("queues", sinkstate.Selectors(c.Spec())).Str("partitions", "discovery").
 		Str("s3", c.Endpoint).Str("bucket", c.Bucket).Str("prefix", c.Prefix).Str("region", c.Region).
 		Str("addressing", addressing).Str("credentials", credentials).Str("sse", sse).
 		Str("role", c.RoleARN).Str("expected_owner", c.ExpectedOwner).

@@ -3,17 +3,18 @@ package status
 import (
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )
 
 // TableProgress is the state of a queue's Iceberg table.
 type TableProgress struct {
-	Published    sinkapi.TableVersion
+	Published    sinkstate.TableVersion
 	Pointer      sinkapi.Pointer // the queue's commit pointer; K is 0 if there is none
 	PendingSince time.Time       // since when this node may have something to publish, or zero
 	Err          error           // of the last attempt to publish
 
-	Compaction    sinkapi.TableCompaction
+	Compaction    sinkstate.TableCompaction
 	CompactionErr error // of the last attempt to compact
 }
 
@@ -74,7 +75,7 @@ func (q *Queue) tableReport(snapshot queueSnapshot) *TableReport {
 		LagWindows:      committed - min(committed, v.K),
 		MissingWindows:  v.MissingWindows,
 		Records:         v.Records,
-		Table:           sinkapi.TableName(q.name),
+		Table:           sinkstate.TableName(q.name),
 		Version:         v.Version,
 	}
 	if report.LagWindows > 0 {

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"queen/internal/sinkstate"
 	"queen/stages"
 	"queen/stages/sinkapi"
 )
@@ -53,8 +54,8 @@ type KV struct {
 }
 
 var (
-	_ sinkapi.KV      = (*KV)(nil)
-	_ sinkapi.LocalKV = (*KV)(nil)
+	_ sinkapi.KV        = (*KV)(nil)
+	_ sinkstate.LocalKV = (*KV)(nil)
 )
 
 // New returns an empty store.
@@ -157,8 +158,8 @@ func (k *KV) Keys() []string {
 	return live
 }
 
-// Entries implements sinkapi.LocalKV, for a node that has applied everything.
-func (k *KV) Entries(ctx context.Context, keys []string) (entries []sinkapi.LiveEntry, err error) {
+// Entries implements sinkstate.LocalKV, for a node that has applied everything.
+func (k *KV) Entries(ctx context.Context, keys []string) (entries []sinkstate.LiveEntry, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, key := range keys {
@@ -169,8 +170,8 @@ func (k *KV) Entries(ctx context.Context, keys []string) (entries []sinkapi.Live
 	return entries, ctx.Err()
 }
 
-// Prefix implements sinkapi.LocalKV.
-func (k *KV) Prefix(ctx context.Context, prefix string) (entries []sinkapi.LiveEntry, err error) {
+// Prefix implements sinkstate.LocalKV.
+func (k *KV) Prefix(ctx context.Context, prefix string) (entries []sinkstate.LiveEntry, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for key := range k.entries {
@@ -181,16 +182,16 @@ func (k *KV) Prefix(ctx context.Context, prefix string) (entries []sinkapi.LiveE
 			entries = append(entries, k.withTTL(entry))
 		}
 	}
-	slices.SortFunc(entries, func(a, b sinkapi.LiveEntry) int { return strings.Compare(a.Key, b.Key) })
+	slices.SortFunc(entries, func(a, b sinkstate.LiveEntry) int { return strings.Compare(a.Key, b.Key) })
 	return entries, ctx.Err()
 }
 
-func (k *KV) withTTL(entry sinkapi.Entry) sinkapi.LiveEntry {
+func (k *KV) withTTL(entry sinkapi.Entry) sinkstate.LiveEntry {
 	expires := k.entries[entry.Key].expires
 	if expires.IsZero() {
-		return sinkapi.LiveEntry{Entry: entry, TTL: -1}
+		return sinkstate.LiveEntry{Entry: entry, TTL: -1}
 	}
-	return sinkapi.LiveEntry{Entry: entry, TTL: expires.Sub(k.Now())}
+	return sinkstate.LiveEntry{Entry: entry, TTL: expires.Sub(k.Now())}
 }
 
 func (k *KV) get(key string) sinkapi.Entry {

@@ -1,4 +1,4 @@
-package sinkapi
+package sinkstate
 
 import (
 	"slices"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 func TestSelectorsChooseQueues(t *testing.T) {
@@ -55,7 +56,9 @@ func TestExclusionChangesOnlyThePatternsThatItConcerns(t *testing.T) {
 }
 
 func TestNewPatternsKeepTheStartOfQueuesThatWereSelected(t *testing.T) {
-	spec := func(selectors ...string) SinkSpec { return SinkSpec{Name: "s", Start: "latest", Queues: selectors} }
+	spec := func(selectors ...string) sinkapi.SinkSpec {
+		return sinkapi.SinkSpec{Name: "s", Start: "latest", Queues: selectors}
+	}
 	sinks := Registrations{}.Replace(spec("a.*", "b.x", "c.*,!c.x"), 10)
 	sinks = sinks.Replace(spec("a.*,!a.x", "b.*", "c.*"), 20)
 	for queue, want := range map[string]record.Micros{"a.x": 0, "a.y": 10, "b.x": 10, "b.y": 20, "c.x": 20, "c.y": 10} {

@@ -1,9 +1,10 @@
-package sinkapi
+package sinkstate
 
 import (
 	"time"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // QueueOptions holds the options with which one queue name overrides the settings of its tenant's
@@ -72,12 +73,5 @@ func (o QueueOptions) MinWait(oldest record.Micros) record.Micros {
 	if o.MaxWindowMs == 0 {
 		return 0
 	}
-	return RetentionWait(o.MaxWindow(), 0)
-}
-
-// RetentionWait returns how long retention keeps an expired record that a sink has not mirrored yet.
-// The wait is two windows, plus the guard, plus a minute, which is enough for a sink that keeps up
-// (contract S10).
-func RetentionWait(maxWindow, guard time.Duration) record.Micros {
-	return record.Micros(0).Add(2*maxWindow + guard + time.Minute)
+	return sinkapi.RetentionWait(o.MaxWindow(), 0)
 }

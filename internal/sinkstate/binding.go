@@ -1,4 +1,4 @@
-package sinkapi
+package sinkstate
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Commit pointers are stored under the sink's name, and say nothing about the records of any other
@@ -14,14 +15,11 @@ import (
 // windows. So a registration binds the name to one lake, and a node mirrors only while its settings
 // agree with that binding (docs/reference/formats.md section 8).
 
-// RequestDeadline is how long a request to a bucket may be in flight.
-const RequestDeadline = 120 * time.Second
-
 // Binding is a node's permission to mirror to a lake.
 type Binding struct {
 	Name string
 	// Location has the endpoint of the registration, even if the node uses another one.
-	Location Location
+	Location sinkapi.Location
 	// Fence is the version of the KV entry that changes whenever the sink is bound differently.
 	Fence uint64
 	// OtherEndpoints means that the lake has been written through more than one endpoint.
@@ -41,24 +39,24 @@ type Binder interface {
 	// or an *OriginalLakeError.
 	Bind(ctx context.Context, req BindRequest) (Binding, error)
 	// KV returns a KV whose batches fail once the sink is bound differently.
-	KV(Binding) KV
+	KV(Binding) sinkapi.KV
 }
 
 // BindRequest describes a node and its sink.
 type BindRequest struct {
-	Spec     SinkSpec
+	Spec     sinkapi.SinkSpec
 	Instance string        // the node's name
 	TTL      time.Duration // whole seconds
 	Starting bool          // the sink has no binding yet
 	// Serves reports whether the node's endpoint has the manifest that a queue's commit pointer names.
-	Serves func(ctx context.Context, queue string, p Pointer) (bool, error)
+	Serves func(ctx context.Context, queue string, p sinkapi.Pointer) (bool, error)
 }
 
 // MismatchError means that a node's settings name another lake for a registered sink, or another
 // name for its lake.
 type MismatchError struct {
 	Registered Registration
-	Configured SinkSpec
+	Configured sinkapi.SinkSpec
 	Remedy     string
 }
 
@@ -76,22 +74,12 @@ func (r Refusal) Error() string { return string(r) }
 // Refusef returns a Refusal with a formatted text.
 func Refusef(format string, args ...any) Refusal { return Refusal(fmt.Sprintf(format, args...)) }
 
-// DataRoot returns the common prefix of the keys of a queue's data objects.
-func DataRoot(prefix, tenant, queue string) string {
-	return fmt.Sprintf("%s/tenant=%s/queue=%s/", prefix, record.EscapeName(tenant), record.EscapeName(queue))
-}
-
-// MetadataRoot returns the common prefix of the keys of a queue's manifests and checkpoints.
-func MetadataRoot(prefix, tenant, queue string) string {
-	return DataRoot(prefix+"/_queen", tenant, queue)
-}
-
 // QueueDirectories returns the directories under a prefix that hold all objects of a queue and of
 // its table. If prefix is a Location.Lake, the results are URLs.
 func QueueDirectories(prefix, tenant, queue string) []string {
 	return []string{
-		DataRoot(prefix, tenant, queue),
-		MetadataRoot(prefix, tenant, queue),
+		sinkapi.DataRoot(prefix, tenant, queue),
+		sinkapi.MetadataRoot(prefix, tenant, queue),
 		TableRoot(prefix, tenant, queue) + "/",
 	}
 }

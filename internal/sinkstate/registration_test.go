@@ -1,4 +1,4 @@
-package sinkapi
+package sinkstate
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 func TestRegistrationsKeepTheTimeAtWhichAQueueWasFirstSelected(t *testing.T) {
@@ -32,7 +33,7 @@ func TestRegistrationsKeepTheTimeAtWhichAQueueWasFirstSelected(t *testing.T) {
 				t.Fatalf("%s: not found", step.do)
 			}
 		} else {
-			spec := SinkSpec{Name: args[1], Lake: args[2], Start: args[3], All: args[4] == "*"}
+			spec := sinkapi.SinkSpec{Name: args[1], Lake: args[2], Start: args[3], All: args[4] == "*"}
 			if !spec.All {
 				spec.Queues = strings.Split(args[4], ",")
 			}
@@ -58,11 +59,11 @@ func TestRegistrationsKeepTheTimeAtWhichAQueueWasFirstSelected(t *testing.T) {
 }
 
 func TestCoverageIsTheEarlierOfNameAndStar(t *testing.T) {
-	sinks := Registrations{}.Add(SinkSpec{Name: "s", Start: "latest", Queues: []string{"a"}}, 10)
+	sinks := Registrations{}.Add(sinkapi.SinkSpec{Name: "s", Start: "latest", Queues: []string{"a"}}, 10)
 	if c, ok := sinks[0].Coverage("b", QueueOptions{}); ok {
 		t.Errorf("b is covered: %+v", c)
 	}
-	sinks = sinks.Add(SinkSpec{Name: "s", Start: "latest", All: true}, 20)
+	sinks = sinks.Add(sinkapi.SinkSpec{Name: "s", Start: "latest", All: true}, 20)
 	for queue, want := range map[string]Coverage{"a": {Since: 10, Start: 10}, "b": {Since: 20, Start: 20}} {
 		if got, _ := sinks[0].Coverage(queue, QueueOptions{}); got != want {
 			t.Errorf("%s: got %+v, want %+v", queue, got, want)

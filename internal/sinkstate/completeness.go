@@ -1,4 +1,4 @@
-package sinkapi
+package sinkstate
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Completeness says for which timestamps a lake has all records of a queue (contract B19). Each
@@ -44,7 +45,7 @@ type Completeness struct {
 	// DropDue means that the table has not dropped all days that the option sinkTableDays excludes.
 	DropDue bool `json:"dropDue,omitempty"`
 
-	Pointer Pointer `json:"-"` // without its columns; it has every window before Through
+	Pointer sinkapi.Pointer `json:"-"` // without its columns; it has every window before Through
 	// Created is when the queue was created, or the first loss of an earlier queue with its name. For a
 	// deleted queue without a loss, it is the present.
 	Created record.Micros `json:"-"`

@@ -1,4 +1,4 @@
-package sinkapi
+package sinkstate
 
 import (
 	"fmt"

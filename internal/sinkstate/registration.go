@@ -1,4 +1,4 @@
-package sinkapi
+package sinkstate
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // A sink may take minutes or days to reach a queue, because its bucket is down or the sink is
@@ -119,10 +120,12 @@ func (r Registration) AwaitsChoice(queue string, o QueueOptions) bool {
 }
 
 // Location returns the lake that the sink is bound to.
-func (r Registration) Location() Location { return Location{Endpoint: r.Endpoint, Lake: r.Lake} }
+func (r Registration) Location() sinkapi.Location {
+	return sinkapi.Location{Endpoint: r.Endpoint, Lake: r.Lake}
+}
 
 // Accepts reports whether a node with this sink name and location may mirror.
-func (r Registration) Accepts(name string, l Location) bool {
+func (r Registration) Accepts(name string, l sinkapi.Location) bool {
 	return name == r.Name && l.Lake == r.Lake && slices.Contains(r.KnownEndpoints(), l.Endpoint)
 }
 
@@ -139,23 +142,8 @@ func (r Registration) RefuseName() Refusal {
 	return Refusef("%s belongs to sink %q: use that name, or a new prefix", r.Lake, r.Name)
 }
 
-// SinkSpec is the part of a sink's settings that is registered.
-type SinkSpec struct {
-	Name, Endpoint, Lake string // as in Registration
-	Wait, TableInterval  record.Micros
-	SnapshotAge          record.Micros
-	All                  bool
-	Queues               []string // selectors (see Selects)
-	Start                string   // earliest or latest
-	Iceberg, Markers     bool
-	Glue                 string
-}
-
-// Location returns the lake in the settings.
-func (s SinkSpec) Location() Location { return Location{Endpoint: s.Endpoint, Lake: s.Lake} }
-
-// Selectors returns the selected queues, as Selection.Names does.
-func (s SinkSpec) Selectors() []string { return Selection{All: s.All, Queues: s.Queues}.Names() }
+// Selectors returns the queues that a sink's settings select, as Selection.Names does.
+func Selectors(s sinkapi.SinkSpec) []string { return Selection{All: s.All, Queues: s.Queues}.Names() }
 
 // Registrations are the sinks of one tenant, sorted by name. No two have the same name or the same
 // Lake. The methods never modify the receiver.
@@ -181,7 +169,7 @@ func (rs Registrations) FindLake(lake string) (Registration, bool) {
 
 // Match returns the registration that a node's settings refer to: the one with the same name, or
 // else the one with the same lake. Settings with another name and another lake describe another sink.
-func (rs Registrations) Match(spec SinkSpec) (Registration, bool) {
+func (rs Registrations) Match(spec sinkapi.SinkSpec) (Registration, bool) {
 	if r, found := rs.Find(spec.Name); found {
 		return r, true
 	}
@@ -194,7 +182,7 @@ func (rs Registrations) Match(spec SinkSpec) (Registration, bool) {
 //
 // If spec matches a registration, that registration gets the queues, but keeps its name and its
 // lake. So no record is skipped while the two differ, whichever of them turns out to be right.
-func (rs Registrations) Add(spec SinkSpec, now record.Micros) Registrations {
+func (rs Registrations) Add(spec sinkapi.SinkSpec, now record.Micros) Registrations {
 	r, covered := rs.configure(spec, now)
 	maps.Copy(covered, covered.selectedBy(spec, now))
 	r.Selections = covered.selections()
@@ -203,7 +191,7 @@ func (rs Registrations) Add(spec SinkSpec, now record.Micros) Registrations {
 
 // Replace is like Add, but the result has only this sink, and covers only the queues that spec
 // selects. Use Replace for settings that supersede all earlier settings.
-func (rs Registrations) Replace(spec SinkSpec, now record.Micros) Registrations {
+func (rs Registrations) Replace(spec sinkapi.SinkSpec, now record.Micros) Registrations {
 	r, covered := rs.configure(spec, now)
 	r.Selections = covered.selectedBy(spec, now).selections()
 	r.Iceberg = spec.Iceberg
@@ -215,7 +203,7 @@ func (rs Registrations) Replace(spec SinkSpec, now record.Micros) Registrations 
 
 // configure returns the registration that matches spec, or a new one, with the settings of spec
 // other than the queues. covered is what the registration has covered so far.
-func (rs Registrations) configure(spec SinkSpec, now record.Micros) (r Registration, covered coverageByQueue) {
+func (rs Registrations) configure(spec sinkapi.SinkSpec, now record.Micros) (r Registration, covered coverageByQueue) {
 	r, found := rs.Match(spec)
 	if !found {
 		r = Registration{Name: spec.Name, Endpoint: spec.Endpoint, Lake: spec.Lake}
@@ -239,10 +227,10 @@ func (rs Registrations) configure(spec SinkSpec, now record.Micros) (r Registrat
 
 // Rebind gives a registered sink another name or location. It returns a Refusal if another sink has
 // that name or that lake.
-func (rs Registrations) Rebind(sink, name string, to Location) (Registrations, error) {
+func (rs Registrations) Rebind(sink, name string, to sinkapi.Location) (Registrations, error) {
 	r, _ := rs.Find(sink)
 	others := rs.without(sink)
-	if other, taken := others.Match(SinkSpec{Name: name, Lake: to.Lake}); taken {
+	if other, taken := others.Match(sinkapi.SinkSpec{Name: name, Lake: to.Lake}); taken {
 		return nil, other.RefuseName()
 	}
 	r.Endpoints = nil
@@ -306,7 +294,7 @@ func (rs Registrations) RemoveOutputs(req UnregisterRequest) (rest Registrations
 
 // Covers reports whether the registration that matches spec covers the queues, tables and markers of
 // spec.
-func (rs Registrations) Covers(spec SinkSpec) bool {
+func (rs Registrations) Covers(spec sinkapi.SinkSpec) bool {
 	r, _ := rs.Match(spec)
 	if (spec.Iceberg && !r.Iceberg) || (spec.Markers && r.Markers == 0) || (spec.Glue != "" && r.Glue == "") {
 		return false
@@ -314,7 +302,7 @@ func (rs Registrations) Covers(spec SinkSpec) bool {
 	covered := coverageByQueue{}
 	covered.addAll(r)
 	patterns := patternsOf(maps.Keys(covered))
-	return !slices.ContainsFunc(spec.Selectors(), func(key string) bool {
+	return !slices.ContainsFunc(Selectors(spec), func(key string) bool {
 		_, known := covered[key]
 		return !known && !AnyIncludes(patterns, key)
 	})
@@ -355,8 +343,8 @@ func (m coverageByQueue) widen(key string, c Coverage) Coverage {
 
 // selectedBy returns the coverage of the queues that spec selects. The result also has every key of m
 // that a pattern of spec includes, so that those queues keep their earlier start.
-func (m coverageByQueue) selectedBy(spec SinkSpec, now record.Micros) coverageByQueue {
-	keys := slices.Clone(spec.Selectors())
+func (m coverageByQueue) selectedBy(spec sinkapi.SinkSpec, now record.Micros) coverageByQueue {
+	keys := slices.Clone(Selectors(spec))
 	wanted := patternsOf(slices.Values(keys))
 	for key := range m {
 		if AnyIncludes(wanted, key) {
@@ -384,7 +372,7 @@ func (m coverageByQueue) selections() (list []Selection) {
 	})
 	for i, key := range keys {
 		if i == 0 || m[key] != m[keys[i-1]] {
-			list = append(list, Selection{Start: StartAt(m[key].Start, 0).Start, Since: m[key].Since})
+			list = append(list, Selection{Start: sinkapi.StartAt(m[key].Start, 0).Start, Since: m[key].Since})
 		}
 		last := &list[len(list)-1]
 		if key == AllQueues {
