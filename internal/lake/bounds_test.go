@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/iceberg"
+	"queen/internal/iceberg"
 	"queen/stages/sinkapi"
 )
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"queen/encode/parquet"
-	"queen/iceberg"
+	"queen/internal/iceberg"
 	"queen/stages/sinkapi"
 )
 

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"queen/encode"
-	"queen/iceberg"
+	"queen/internal/iceberg"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/committest"
 	"queen/stages/record"

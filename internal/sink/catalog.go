@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"queen/iceberg"
+	"queen/internal/iceberg"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages"

@@ -12,7 +12,7 @@ import (
 	"queen/stages"
 )
 
-// This file schedules the compaction of a table (iceberg/compact.go). Nothing depends on a
+// This file schedules the compaction of a table (internal/iceberg/compact.go). Nothing depends on a
 // compaction, so it gives way to all other work. It takes memory only if the memory is free, and is
 // cancelled when anyone waits for memory. It runs on the table's worker, and takes no permit of an
 // encoder.

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"queen/iceberg"
+	"queen/internal/iceberg"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"

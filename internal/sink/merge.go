@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"queen/encode/parquet"
-	"queen/iceberg"
+	"queen/internal/iceberg"
 	"queen/internal/lake/parquetfile"
 	"queen/stages/sinkapi"
 	"queen/upload"

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"queen/iceberg"
+	"queen/internal/iceberg"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"

@@ -17,7 +17,7 @@ import (
 // seeds are enough.
 var simulationTable = []mutation{
 	{invariant: tables, description: "a redo takes in the windows that were committed after its intent",
-		file: "iceberg/publisher.go", from: "p.readWindows(ctx, in.From, in.To)",
+		file: "internal/iceberg/publisher.go", from: "p.readWindows(ctx, in.From, in.To)",
 		to:  "p.readWindows(ctx, in.From, s.pointer.K)",
 		pkg: "internal/sim", test: "TestSim", wantMessage: "is listed twice", faults: "tables,tables,crash"},
 	{invariant: timestamps, description: "the timestamp is what was proposed, not what the applied log allows",
