@@ -88,7 +88,7 @@ func (m *bucketMonitor) run(ctx context.Context, onRecovery func()) {
 		}
 		if outcome.err != nil || (outcome.late && !m.link().Saturated) {
 			result = placement.AccessFailing
-			m.requestProbe()
+			m.RequestProbe()
 		}
 		if m.setResult(result) {
 			onRecovery()
@@ -99,9 +99,9 @@ func (m *bucketMonitor) run(ctx context.Context, onRecovery func()) {
 	}
 }
 
-// requestProbe asks for a probe soon. It is called when a request fails or is slow, because the
+// RequestProbe asks for a probe soon. It is called when a request fails or is slow, because the
 // cause may be the bucket, which all queues share.
-func (m *bucketMonitor) requestProbe() {
+func (m *bucketMonitor) RequestProbe() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.putWorks = false
@@ -127,7 +127,7 @@ type probeOutcome struct {
 func (m *bucketMonitor) probe(ctx context.Context, send probeFunc) probeOutcome {
 	outcome := m.hedge(ctx, send)
 	for failures := 1; outcome.err != nil && failures < failuresForOutage; failures++ {
-		if down, _ := m.state(); down || retry.Sleep(ctx, confirmDelay) != nil {
+		if down, _ := m.State(); down || retry.Sleep(ctx, confirmDelay) != nil {
 			break
 		}
 		outcome = m.hedge(ctx, send)
@@ -216,8 +216,8 @@ func (m *bucketMonitor) setResult(result placement.Access) (recovered bool) {
 	return recovered
 }
 
-// state returns whether the bucket is down, and how often it has come back.
-func (m *bucketMonitor) state() (down bool, recoveries int) {
+// State returns whether the bucket is down, and how often it has come back.
+func (m *bucketMonitor) State() (down bool, recoveries int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.result == placement.AccessFailing, m.recoveries
@@ -228,14 +228,14 @@ func (m *bucketMonitor) state() (down bool, recoveries int) {
 func (m *bucketMonitor) watchAttempt(op s3client.Op) (done func(*s3client.Error)) {
 	slow := time.AfterFunc(stallTimeout, func() {
 		if !m.link().Saturated {
-			m.requestProbe()
+			m.RequestProbe()
 		}
 	})
 	return func(err *s3client.Error) {
 		slow.Stop()
 		switch {
 		case err != nil && err.Retryable && !errors.Is(err, context.Canceled):
-			m.requestProbe()
+			m.RequestProbe()
 		case err == nil && (op == s3client.OpPut || op == s3client.OpMultipartPart):
 			m.mu.Lock()
 			defer m.mu.Unlock()
@@ -256,20 +256,20 @@ func (m *bucketMonitor) access() placement.Access {
 	return m.result
 }
 
-// retryDelay returns the delay after a request has failed with err, given the number of earlier
+// RetryDelay returns the delay after a request has failed with err, given the number of earlier
 // failures. The delay may be long if the bucket is down, because a recovery ends the delay. It also
 // grows if the store loses upload after upload, because each attempt then sends a whole object.
-func (m *bucketMonitor) retryDelay(err *s3client.Error, failures int) time.Duration {
+func (m *bucketMonitor) RetryDelay(err *s3client.Error, failures int) time.Duration {
 	delay := m.backoff.Delay(failures)
-	if down, _ := m.state(); !down && err.Retryable && !err.UploadLost() {
+	if down, _ := m.State(); !down && err.Retryable && !err.UploadLost() {
 		delay = min(delay, maxRetryDelay)
 	}
 	return max(delay, err.RetryAfter)
 }
 
-// waitUntilResponsive blocks while probes get no response. Callers wait here before they reserve
+// WaitUntilResponsive blocks while probes get no response. Callers wait here before they reserve
 // memory, because memory that is held for a silent bucket would delay all other sinks.
-func (m *bucketMonitor) waitUntilResponsive(ctx context.Context) error {
+func (m *bucketMonitor) WaitUntilResponsive(ctx context.Context) error {
 	m.mu.Lock()
 	responded := m.responded
 	m.mu.Unlock()
@@ -289,6 +289,6 @@ func (s *Sink) resumeAfterOutage() {
 	s.output.client.RetryNow()
 	for _, q := range s.queues.all() {
 		q.onBucketRecovered()
-		q.table.onBucketRecovered()
+		q.table.OnBucketRecovered()
 	}
 }

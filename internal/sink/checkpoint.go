@@ -42,7 +42,7 @@ func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow)
 	positions, err := c.write(ctx, w)
 	for n := 0; n < checkpointAttempts-1 && err != nil && ctx.Err() == nil; n++ {
 		c.memory.keep(w.Pointer.K, 0)
-		c.out.bucket.requestProbe()
+		c.out.bucket.RequestProbe()
 		if c.out.backoff.Wait(ctx, backoff.Delay(n)) != nil {
 			break
 		}
@@ -66,9 +66,7 @@ func (c checkpointer) write(ctx context.Context, w commit.CommittedWindow) (int,
 		return 0, err
 	}
 	key := upload.CheckpointKey(w.Intent.Prefix, c.out.cfg.Tenant, c.out.name, w.Pointer.K)
-	options := c.out.uploadOptions()
-	options.Client = options.Client.ForMetadata()
-	object := upload.NewSidecar(options, key, encode.CheckpointType)
+	object := upload.NewSidecar(c.out.uploadOptions(c.out.leased.ForMetadata()), key, encode.CheckpointType)
 	defer object.Abort()
 	writer := writerFunc(func(p []byte) (int, error) { return len(p), object.Write(ctx, p) })
 	if err := c.out.shared.formats.Checkpoint(writer, w.Pointer.K, w.Pointer.End, positions); err != nil {

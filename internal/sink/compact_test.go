@@ -83,7 +83,7 @@ func TestCompactionGivesWayToWindowsAndToShutdown(t *testing.T) {
 		w.waitFor(time.Minute, "a compaction", compacting)
 
 		request := sinkadmin.DropRequest{Before: "2000-01-01", DryRun: true}
-		if response, err := l.s.DropDays(w.t.Context(), request); err != nil || !response.Tables[0].Compacted {
+		if response, err := l.s.tables.DropDays(w.t.Context(), request); err != nil || !response.Tables[0].Compacted {
 			w.t.Errorf("a drop does not mention the copy that is being written: %+v, %v", response, err)
 		}
 
@@ -95,7 +95,7 @@ func TestCompactionGivesWayToWindowsAndToShutdown(t *testing.T) {
 		}
 		other.Release(granted)
 		w.waitFor(time.Second, "the error", func() bool {
-			return strings.Contains(string(l.table().CompactionError), errMemoryWanted.Error())
+			return strings.Contains(string(l.table().CompactionError), "other work needed the memory")
 		})
 		if compacting() {
 			w.t.Error("the compaction was retried at once")
@@ -122,7 +122,7 @@ func TestSlowBucketGetsSmallerCopies(t *testing.T) {
 		w.s3.Script(fakes3.Rule{Op: "get", Key: "*.parquet", Delay: maxMergeTime})
 		l.finishDay(maxPrefetch + 1)
 		l.waitForCopy()
-		entry, err := l.s.readTable(w.t.Context(), "orders")
+		entry, _, err := l.s.tables.LoadTable(w.t.Context(), "orders")
 		if err != nil || entry.Published.Files != 3 {
 			w.t.Errorf("want a copy, the last object of its day, and one of the next day: %+v, %v", entry, err)
 		}

@@ -403,7 +403,7 @@ func TestGlueFollowsTheTableOfADeletedQueue(t *testing.T) {
 		l = w.start(func(c *config.Sink) { withGlue(c); all(c) })
 		defer l.stop()
 		l.waitForGlue(1)
-		if _, err := l.s.DropDays(w.t.Context(), sinkadmin.DropRequest{Before: "2100-01-01"}); err != nil {
+		if _, err := l.s.tables.DropDays(w.t.Context(), sinkadmin.DropRequest{Before: "2100-01-01"}); err != nil {
 			t.Fatal(err)
 		}
 		l.waitForGlue(2)
@@ -418,7 +418,7 @@ func TestDropSucceedsOnlyWhenGlueHasIt(t *testing.T) {
 		l.publish()
 		l.waitForGlue(1)
 		drop := func() (failure string) {
-			resp, err := l.s.DropDays(w.t.Context(), sinkadmin.DropRequest{Before: "2100-01-01"})
+			resp, err := l.s.tables.DropDays(w.t.Context(), sinkadmin.DropRequest{Before: "2100-01-01"})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -34,7 +34,7 @@ type Shared struct {
 	pushing  func() bool
 	override func() int
 
-	compacting sync.Mutex // held while a table is compacted; see withFreeMemory
+	compacting sync.Mutex // held while a table is compacted
 }
 
 // SharedOptions configure a Shared.

@@ -39,7 +39,7 @@ func (q *queueRunner) openTable(ctx context.Context) error {
 // closeTable takes the next step towards closing the table of a deleted or disabled queue, and claims
 // the queue if necessary. closed is true if the queue has no open table any more.
 func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
-	if q.table == nil {
+	if !q.cfg.Iceberg {
 		return true, nil
 	}
 	q.historyChecked.Store(false) // so that a new queue of this name opens the table again
@@ -47,7 +47,7 @@ func (q *queueRunner) closeTable(ctx context.Context) (closed bool, err error) {
 	if err != nil || len(entries) == 0 {
 		return err == nil, err
 	}
-	if err := q.claim(ctx); err != nil || !q.table.settle() {
+	if err := q.claim(ctx); err != nil || !q.table.Settle() {
 		return false, err
 	}
 	op := sinkapi.Op{Kind: sinkapi.OpDelete, Key: q.openTableKey(), Expect: &entries[0].Version, Required: true}

@@ -47,10 +47,9 @@ type output struct {
 
 	account *stages.Account // active from the first successful probe of the bucket until Run returns
 
-	slowMu      sync.Mutex          // orders the changes of slowQueues and the calls of account.SetSlow
-	slowQueues  atomic.Int32        // see stallWatch
-	tableMemory *semaphore.Weighted // see tableShare
-	newWindows  *semaphore.Weighted // see acquireMemory
+	slowMu     sync.Mutex          // orders the changes of slowQueues and the calls of account.SetSlow
+	slowQueues atomic.Int32        // see stallWatch
+	newWindows *semaphore.Weighted // see acquireMemory
 }
 
 // newOutput returns the output of a sink, with a new S3 client. While contended returns true, the
@@ -76,9 +75,8 @@ func newOutput(
 		key:      opts.Key,
 		abort:    opts.Abort,
 
-		account:     env.shared.budget.NewAccount(),
-		tableMemory: semaphore.NewWeighted(tableShare(cfg.MemoryBytes)),
-		newWindows:  semaphore.NewWeighted(maxNewWaiters),
+		account:    env.shared.budget.NewAccount(),
+		newWindows: semaphore.NewWeighted(maxNewWaiters),
 	}
 	o.bucket = &bucketMonitor{env: env, reporter: reporter, requested: make(chan struct{}, 1)}
 	client := BucketOptions(cfg)
@@ -143,7 +141,7 @@ func (o *output) linkReport() *status.LinkReport {
 func (o *output) abortTimeout() time.Duration {
 	timeout := s3client.MaxAbortTimeout
 	// Others may be waiting for the window's memory, or another node for the queue.
-	if down, _ := o.bucket.state(); down || o.Slow() {
+	if down, _ := o.bucket.State(); down || o.Slow() {
 		timeout = stallTimeout / 4
 	}
 	if o.lifecycle.isStopping() {
@@ -261,9 +259,9 @@ func (o *queueOutput) readBodies(
 	return err
 }
 
-func (o *queueOutput) uploadOptions() upload.StageOptions {
+func (o *output) uploadOptions(client *s3client.Client) upload.StageOptions {
 	return upload.StageOptions{
-		Client:    o.leased,
+		Client:    client,
 		Chunks:    &o.shared.chunks,
 		Sink:      o.cfg.Name,
 		Tenant:    o.cfg.Tenant,
@@ -349,7 +347,7 @@ func (o *queueOutput) checkEncryptionKey(info sinkapi.QueueInfo) error {
 func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMemory bool) error {
 	o.status.Enter(status.Intent)
 	if !holdsMemory {
-		if err := o.bucket.waitUntilResponsive(ctx); err != nil || w.Reason == stages.Redo {
+		if err := o.bucket.WaitUntilResponsive(ctx); err != nil || w.Reason == stages.Redo {
 			return err
 		}
 	}

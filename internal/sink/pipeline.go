@@ -15,7 +15,7 @@ import (
 // (safeTime minus the guard), and writes and commits every window that is due. While one window is
 // uploaded, the next window may already be encoded and send its parts (see commit.IntentStage and
 // upload.SendStage). The Iceberg table is published after each commit, outside the pipeline
-// (table.go).
+// (package table).
 type pipeline struct {
 	*queueOutput
 	cursor *cursor
@@ -43,7 +43,7 @@ func (p *pipeline) run(ctx context.Context) error {
 	cutter := observe(p.cursor.cutter, p.cursor.observeBatch)
 	intent := observe(commit.NewIntentStage(opts), p.status.WindowCut)
 	encoder := p.newEncoder(memory)
-	sender := watchedSender{SendStage: upload.NewSendStage(p.uploadOptions()), stalls: stalls}
+	sender := watchedSender{SendStage: upload.NewSendStage(p.uploadOptions(p.leased)), stalls: stalls}
 	defer sender.Close()
 	committer := func(ctx context.Context, up *stages.Uploaded) error {
 		p.status.Enter(status.Commit)

@@ -271,7 +271,7 @@ func (p *placer) applyPlan(now placement.Instant) time.Duration {
 		p.beginHandoff(now)
 	}
 	if shouldProbe {
-		p.bucket.requestProbe()
+		p.bucket.RequestProbe()
 	}
 	if giveUp {
 		p.giveUpQueues()

@@ -49,9 +49,9 @@ func TestProbeDoesNotWriteAfterASuccessfulUpload(t *testing.T) {
 		l.mirror(1)
 		before := len(w.s3.Requests())
 		bucket := l.s.output.bucket
-		bucket.requestProbe()
+		bucket.RequestProbe()
 		elapse(time.Millisecond)
-		bucket.requestProbe() // waits for the delay between two probes
+		bucket.RequestProbe() // waits for the delay between two probes
 		if err := l.s.output.client.Put(w.t.Context(), "other", "text/plain", nil); err != nil {
 			w.t.Fatal(err)
 		}

@@ -117,13 +117,13 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 	case errors.As(err, &commitErr):
 		return q.handleCommitError(ctx, err, commitErr, failures)
 	case errors.As(err, &s3Err):
-		q.out.bucket.requestProbe()
+		q.out.bucket.RequestProbe()
 		if !s3Err.Retryable {
 			q.status.Failed(err)
 			return retryDecision{delay: failedDelay, startOver: true, bucket: true}
 		}
 		q.status.Retrying(string(s3Err.Op), err)
-		return retryDecision{delay: q.out.bucket.retryDelay(s3Err, failures), bucket: true}
+		return retryDecision{delay: q.out.bucket.RetryDelay(s3Err, failures), bucket: true}
 	}
 	q.status.Retrying("pipeline", err)
 	if errors.Is(err, errStalled) {
@@ -213,7 +213,7 @@ func (q *queueRunner) sleep(decision retryDecision) bool {
 		}
 	}
 	q.awaitsBucket = decision.bucket
-	_, recoveries := q.out.bucket.state()
+	_, recoveries := q.out.bucket.State()
 	switch {
 	case stopping:
 		delay = scheduler.Forever

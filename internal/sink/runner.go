@@ -11,6 +11,7 @@ import (
 	"queen/commit"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
+	"queen/internal/sink/table"
 	"queen/source"
 	"queen/stages"
 	"queen/stages/record"
@@ -35,7 +36,7 @@ type queueRunner struct {
 	leases    leaseManager
 	discovery *source.Discovery
 	names     *caseIndex
-	table     *tableRunner // nil without Iceberg
+	table     *table.Runner
 
 	// Used only by Run.
 	claimedBefore bool // an earlier attempt to acquire the lease got a response
@@ -44,7 +45,6 @@ type queueRunner struct {
 	// historyChecked means that checkHistory has passed. Only Run changes it: a claim or an error that
 	// is not transient resets it.
 	historyChecked atomic.Bool
-	markers        markerSchedule
 
 	mu        sync.Mutex
 	task      *scheduler.Task
@@ -76,7 +76,7 @@ type leaseManager interface {
 // Runnable implements scheduler.Job: during shutdown, a queue runs only to finish a window.
 func (q *queueRunner) Runnable() bool { return !q.lifecycle.isStopping() || q.cursor.mustFinish() }
 
-// Established implements scheduler.Job.
+// Established implements scheduler.Job and table.Owner.
 func (q *queueRunner) Established() bool { return q.out.established.Load() }
 
 // Run implements scheduler.Job. It returns when the queue is idle, sleeps or has yielded its
@@ -115,7 +115,7 @@ func (q *queueRunner) beginIteration() bool {
 	defer q.mu.Unlock()
 	q.task.Begin()
 	q.awaitsBucket = false
-	_, q.recoveries = q.out.bucket.state()
+	_, q.recoveries = q.out.bucket.State()
 	if !q.Runnable() {
 		q.task.Idle()
 		q.reportDrainedLocked()
@@ -143,11 +143,11 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		}
 		if !q.historyChecked.Load() {
 			if err = q.checkHistory(ctx, cur); err == nil {
-				err = cmp.Or(q.openTable(ctx), q.openMarkers(ctx))
+				err = cmp.Or(q.openTable(ctx), q.table.OpenMarkers(ctx))
 			}
 			q.historyChecked.Store(err == nil)
 			if err == nil {
-				q.table.wake() // an earlier owner may have left windows unpublished
+				q.table.Wake() // an earlier owner may have left windows unpublished
 			}
 		}
 		return err
@@ -248,7 +248,7 @@ func (q *queueRunner) claim(ctx context.Context) error {
 	q.claimedBefore = true
 	q.historyChecked.Store(false)
 	if result.Held {
-		q.table.onClaimed()
+		q.table.OnClaimed()
 		q.transition(leaseAcquired)
 		q.placer.withdrawClaim(q.name)
 		q.status.Claimed()
@@ -487,7 +487,7 @@ func (q *queueRunner) onCommitted(c commit.CommittedWindow) {
 	}
 	q.mu.Unlock()
 	q.status.WindowCommitted(c)
-	q.table.wake()
+	q.table.Wake()
 }
 
 func (q *queueRunner) onClaimGranted() {
@@ -631,7 +631,7 @@ func (q *queueRunner) onShutdown() {
 func (q *queueRunner) tryRemove() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.task.Active() || q.cursor.valid() || q.lease.Held() || !q.table.tryRemove() {
+	if q.task.Active() || q.cursor.valid() || q.lease.Held() || !q.table.TryRemove() {
 		return false
 	}
 	q.task.Remove()
@@ -666,7 +666,7 @@ func (q *queueRunner) Progress() status.Progress {
 }
 
 // Table implements status.Source.
-func (q *queueRunner) Table() *status.TableProgress { return q.table.progress() }
+func (q *queueRunner) Table() *status.TableProgress { return q.table.Progress() }
 
 // UnreportedLosses implements status.Source.
 func (q *queueRunner) UnreportedLosses() int64 { return q.catalog.UnreportedLosses(q.name).Records }

@@ -22,6 +22,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
+	"queen/internal/sink/table"
 	"queen/internal/sinkstate"
 	"queen/source"
 	"queen/stages"
@@ -91,12 +92,7 @@ type Sink struct {
 	queues    *queueSet
 	leases    *leaseKeeper
 	placer    *placer
-
-	tableWorkers int
-	versionBurst int
-	catalogReads *semaphore.Weighted // limits Iceberg catalog reads, which leaves connections for uploads
-	tablePool    *scheduler.Pool
-	glue         *glueUpdater // nil without QUEEN_S3_GLUE_DATABASE
+	tables    *table.Set
 
 	cancelWork    context.CancelCauseFunc // cancels the queues but keeps their leases; set before running is true
 	running       atomic.Bool
@@ -156,11 +152,6 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		done:   make(chan struct{}),
 		stuck:  make(chan struct{}),
 	}
-	s.tableWorkers = tableWorkers(s.shared.budget.Limit(), opts.MaxConns)
-	s.versionBurst = cmp.Or(opts.VersionBurst, 10)
-	s.catalogReads = semaphore.NewWeighted(catalogReadLimit(s.tableWorkers, opts.MaxConns))
-	tableLimits := scheduler.Limits{Workers: s.tableWorkers, NewWorkers: s.tableWorkers}
-	s.tablePool = scheduler.NewPool(tableLimits, lifecycle.abortOnPanic)
 	format, err := s.shared.formats.Lookup(cfg.Format, cfg.Codec(), cfg.CompressionLevel)
 	if err != nil {
 		return nil, err
@@ -177,15 +168,13 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		Level:    format.Level(),
 
 		Concurrency: func() status.Concurrency { return s.shared.concurrency(cfg, format) },
-		Glue:        func() *status.GlueReport { return s.glue.report() },
+		Glue:        func() *status.GlueReport { return s.tables.GlueReport() },
 		Link:        func() *status.LinkReport { return s.output.linkReport() },
 	})
 	if s.output, err = newOutput(s.env, opts, format, s.reporter, s.contended); err != nil {
 		return nil, err
 	}
-	if cfg.GlueDatabase != "" {
-		s.glue = &glueUpdater{Sink: s, client: s.output.client.Glue(cfg.GlueEndpoint, cfg.GlueDatabase, s.now)}
-	}
+	s.tables = s.newTables(opts)
 	store := &commit.Store{
 		KV:       s.kv,
 		Log:      s.log,
@@ -284,15 +273,6 @@ func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
 	start(serving, &loops, "discovery", s.discovery.Run)
 	start(serving, &loops, "list", s.listLoop)
 	start(serving, &loops, "placement", s.placer.run)
-	if s.cfg.HourMarkers {
-		start(serving, &loops, "markers", s.markerLoop)
-	}
-	if s.cfg.Iceberg {
-		start(serving, &loops, "drop", s.dropLoop)
-	}
-	if s.glue != nil {
-		start(serving, &loops, "glue", s.glue.run)
-	}
 
 	// These loops continue during the drain, which needs the sink leases and may wait for the
 	// bucket.
@@ -304,7 +284,9 @@ func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
 
 	publishing, stopPublishing := context.WithCancel(work)
 	defer stopPublishing()
-	s.tablePool.Open(publishing)
+	s.tables.Start(publishing, func(component string, loop func(context.Context)) {
+		start(serving, &loops, component, loop)
+	})
 
 	for _, q := range s.queues.all() {
 		q.wake()
@@ -312,7 +294,7 @@ func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
 	<-serving.Done()
 	loops.Wait()
 	s.drainQueues()
-	s.drainTables(stopPublishing)
+	s.tables.Drain(stopPublishing)
 	stopKeepers()
 	keepers.Wait()
 
@@ -352,9 +334,7 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 	q.out.selected = s.cfg.Selects(name)
 	q.out.leased = s.output.client.WithPermit(lease.Check)
 	q.task = s.pool.NewTask(name, q, &q.mu)
-	if s.cfg.Iceberg {
-		q.table = newTableRunner(q.out, s.tablePool, s.versionBurst)
-	}
+	q.table = s.tables.Add(table.Queue{Name: name, Lease: lease, Leased: q.out.leased, Status: q.status, Owner: q})
 	s.queues.add(q)
 	return q, nil
 }

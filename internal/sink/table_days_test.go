@@ -110,7 +110,7 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		l.mirror(3)
 		l.waitForTable(3)
 		remove := func(dryRun bool) string {
-			resp, err := l.s.DropDays(w.t.Context(), sinkadmin.DropRequest{Queue: "orders", Remove: true, DryRun: dryRun})
+			resp, err := l.s.tables.DropDays(w.t.Context(), sinkadmin.DropRequest{Queue: "orders", Remove: true, DryRun: dryRun})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -123,7 +123,7 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		w.checkTableClosed(3)
 		w.removeTableFiles("")
 		refusal := remove(true)
-		_, _, err := l.s.LoadTable(w.t.Context(), "orders")
+		_, _, err := l.s.tables.LoadTable(w.t.Context(), "orders")
 		if refusal != "" || err == nil || !strings.Contains(err.Error(), "--remove-table") {
 			t.Errorf("after a dry run: %q, %v", refusal, err)
 		}
@@ -131,8 +131,8 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		w.s3.Script(fakes3.Rule{Status: 404, Code: "NoSuchBucket"})
 		refusal = remove(false)
 		w.s3.ClearRules()
-		tables, _ := l.s.Tables(w.t.Context())
-		_, _, err = l.s.LoadTable(w.t.Context(), "orders")
+		tables, _ := l.s.tables.Tables(w.t.Context())
+		_, _, err = l.s.tables.LoadTable(w.t.Context(), "orders")
 		if refusal != "" || len(tables) > 0 || !errors.Is(err, sinkstate.ErrNoTable) {
 			t.Errorf("after the removal: %q, %+v, %v", refusal, tables, err)
 		}
@@ -146,7 +146,7 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		w.broker.push("orders", "p", 1)
 		w.broker.advanceClock(time.Minute)
 		l.waitForTable(4)
-		if _, _, err := l.s.LoadTable(w.t.Context(), "orders"); err != nil {
+		if _, _, err := l.s.tables.LoadTable(w.t.Context(), "orders"); err != nil {
 			t.Errorf("the table of a new queue with that name: %v", err)
 		}
 	})

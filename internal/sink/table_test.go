@@ -21,6 +21,19 @@ import (
 	"queen/upload"
 )
 
+// Package table is tested here, in a whole sink. These are the limits that the tests expect of it.
+const (
+	idleCheckInterval       = time.Hour
+	tableDrainTimeout       = 2 * time.Second
+	maxTableHold            = 10 * time.Second
+	dropInterval            = time.Minute
+	glueCheckInterval       = time.Hour
+	compactionCheckInterval = 20 * time.Millisecond
+	compactionTimeout       = time.Minute
+	maxMergeTime            = 20 * time.Second
+	maxPrefetch             = 8
+)
+
 var hintKey = sinkstate.TableRoot("queen", record.DefaultTenant, "orders") + "/metadata/version-hint.text"
 
 func withIceberg(c *config.Sink) {
@@ -168,11 +181,11 @@ func TestNextOwnerFinishesAVersion(t *testing.T) {
 
 				l := w.start(func(c *config.Sink) { withIceberg(c); c.Instance = "node-2@h" })
 				defer l.stop()
-				if _, _, err := l.s.LoadTable(w.t.Context(), "orders"); !errors.Is(err, sinkstate.ErrNoTable) {
+				if _, _, err := l.s.tables.LoadTable(w.t.Context(), "orders"); !errors.Is(err, sinkstate.ErrNoTable) {
 					t.Errorf("the catalog before the takeover: %v", err)
 				}
 				l.waitForTable(5)
-				table, metadata, err := l.s.LoadTable(w.t.Context(), "orders")
+				table, metadata, err := l.s.tables.LoadTable(w.t.Context(), "orders")
 				if stored, _ := w.s3.Object(strings.TrimPrefix(table.MetadataLocation(), "s3://lake/")); err != nil ||
 					string(metadata) != string(stored) || table.Published.Version != 1 {
 					t.Errorf("the catalog has %+v: %v", table, err)
@@ -348,7 +361,7 @@ func TestIdleTableHasNoGoroutineAndRepairsItsHint(t *testing.T) {
 			w.checkTable(2)
 		}
 		stacks := make([]byte, 1<<20)
-		if strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), "tableRunner") {
+		if strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), "table.(*Runner)") {
 			t.Error("the table has a goroutine")
 		}
 	})
@@ -471,7 +484,7 @@ func TestDaysAreDroppedThroughAnyNode(t *testing.T) {
 
 		req := sinkadmin.DropRequest{Before: "2000-01-02"}
 		want := sinkadmin.DroppedTable{Queue: "orders", Table: "orders", Records: 3}
-		resp, err := other.s.DropDays(w.t.Context(), req)
+		resp, err := other.s.tables.DropDays(w.t.Context(), req)
 		if err != nil || len(resp.Tables) != 1 || resp.Tables[0] != want {
 			t.Errorf("%+v, %v", resp, err)
 		}
@@ -480,7 +493,7 @@ func TestDaysAreDroppedThroughAnyNode(t *testing.T) {
 			t.Errorf("the owner shows %+v", table)
 		}
 		req.Queue = "Orders"
-		if _, err := other.s.DropDays(w.t.Context(), req); !errors.Is(err, sinkstate.ErrNoTable) {
+		if _, err := other.s.tables.DropDays(w.t.Context(), req); !errors.Is(err, sinkstate.ErrNoTable) {
 			t.Error(err)
 		}
 	})
@@ -495,7 +508,7 @@ func TestNewPrefixGetsANewTable(t *testing.T) {
 			l := w.start(func(cfg *config.Sink) { withIceberg(cfg); cfg.Prefix = c.prefix })
 			l.mirror(i + 1)
 			elapse(2 * time.Second)
-			tables, err := l.s.Tables(w.t.Context())
+			tables, err := l.s.tables.Tables(w.t.Context())
 			if err != nil || len(tables) != 1 || !strings.HasPrefix(tables[0].Location, "s3://lake/"+c.prefix) ||
 				tables[0].Published.Records != c.records || tables[0].Published.MissingWindows != c.missing {
 				t.Errorf("%s: %+v, %v", c.prefix, tables, err)

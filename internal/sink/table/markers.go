@@ -1,4 +1,4 @@
-package sink
+package table
 
 import (
 	"context"
@@ -43,7 +43,7 @@ type markerSchedule struct {
 }
 
 // markerLoop writes the markers of the queues that this node owns, until ctx ends.
-func (s *Sink) markerLoop(ctx context.Context) {
+func (s *Set) markerLoop(ctx context.Context) {
 	tick := time.NewTicker(markerInterval)
 	defer tick.Stop()
 	for {
@@ -52,17 +52,17 @@ func (s *Sink) markerLoop(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if down, _ := s.output.bucket.state(); down {
+		if down, _ := s.env.Bucket.State(); down {
 			continue
 		}
 		var steps errgroup.Group
-		steps.SetLimit(s.tableWorkers)
-		for _, q := range s.queues.all() {
-			if !q.markersMayBeDue() {
+		steps.SetLimit(s.workers)
+		for _, t := range s.all() {
+			if !t.markersMayBeDue() {
 				continue
 			}
 			steps.Go(func() error {
-				s.lifecycle.abortOnPanic("markers of "+q.name, func() { q.runMarkerStep(ctx) })
+				s.env.AbortOnPanic("markers of "+t.queue.Name, func() { t.runMarkerStep(ctx) })
 				return nil
 			})
 		}
@@ -71,54 +71,52 @@ func (s *Sink) markerLoop(ctx context.Context) {
 }
 
 // markersMayBeDue is cheap enough to be called for every queue every second.
-func (q *queueRunner) markersMayBeDue() bool {
+func (t *Runner) markersMayBeDue() bool {
 	// After a restore, the lake may have windows that the broker does not know. Their hours would look
 	// empty, so the check of the history comes first.
-	if !q.historyChecked.Load() || q.lease.Check() != nil {
-		q.markers = markerSchedule{}
+	if !t.queue.Owner.HistoryChecked() || t.queue.Lease.Check() != nil {
+		t.markers = markerSchedule{}
 		return false
 	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	manyWindows := q.cursor != nil && q.cursor.committed().K >= q.markers.k
-	return (manyWindows || q.log.SafeTime() >= q.markers.through) && !q.now().Before(q.markers.retryAt)
+	manyWindows := t.queue.Owner.HasCommitted(t.markers.k)
+	return (manyWindows || t.set.env.Log.SafeTime() >= t.markers.through) && !t.set.env.Now().Before(t.markers.retryAt)
 }
 
-func (q *queueRunner) runMarkerStep(ctx context.Context) {
-	c, err := q.catalog.Completeness(q.name)
-	isDue := c.Through >= q.markers.through || c.Pointer.K >= q.markers.k
+func (t *Runner) runMarkerStep(ctx context.Context) {
+	c, err := t.set.env.Queues.Completeness(t.queue.Name)
+	isDue := c.Through >= t.markers.through || c.Pointer.K >= t.markers.k
 	if err == nil && c.Sink != "" && !c.Paused && isDue {
-		err = q.writeMarkers(ctx, c)
+		err = t.writeMarkers(ctx, c)
 	}
-	if err == nil || ctx.Err() != nil || q.lease.Check() != nil {
+	if err == nil || ctx.Err() != nil || t.queue.Lease.Check() != nil {
 		return
 	}
-	q.markers = markerSchedule{retryAt: q.now().Add(markerRetryDelay)}
+	t.markers = markerSchedule{retryAt: t.set.env.Now().Add(markerRetryDelay)}
 	if !errors.Is(err, errMarkersChanged) {
-		q.status.Retrying("marker", fmt.Errorf("write the hour markers: %w", err))
+		t.queue.Status.Retrying("marker", fmt.Errorf("write the hour markers: %w", err))
 	}
 }
 
 // writeMarkers counts the records of new windows, and writes the markers of the hours that are complete.
-func (q *queueRunner) writeMarkers(ctx context.Context, c sinkstate.Completeness) error {
-	entry, err := q.loadMarkers(ctx, c)
+func (t *Runner) writeMarkers(ctx context.Context, c sinkstate.Completeness) error {
+	entry, err := t.loadMarkers(ctx, c)
 	if err != nil {
 		return err
 	}
 	before := entry.Markers
-	next, err := q.advanceMarkers(ctx, c, &entry.Markers)
+	next, err := t.advanceMarkers(ctx, c, &entry.Markers)
 	if entry.Markers != before { // also after an error, so that a bucket that often fails sees progress
-		err = errors.Join(err, q.storeMarkers(ctx, &entry))
+		err = errors.Join(err, t.storeMarkers(ctx, &entry))
 	}
-	q.markers = next
+	t.markers = next
 	return err
 }
 
 // advanceMarkers updates m after each request, and returns when to call it again.
-func (q *queueRunner) advanceMarkers(
+func (t *Runner) advanceMarkers(
 	ctx context.Context, c sinkstate.Completeness, m *sinkstate.Markers,
 ) (next markerSchedule, err error) {
-	history := q.out.history(q.out.leased, q.name)
+	history := t.set.history(t.queue.Leased, t.queue.Name)
 	var window *upload.Manifest // of window m.K+1, once it has been read
 	for range maxMarkerWork {
 		switch {
@@ -127,10 +125,10 @@ func (q *queueRunner) advanceMarkers(
 				return next, err
 			}
 			if window == nil {
-				q.skipMarkers(m, c.Pointer.K, c.Pointer.End, "a manifest is missing or invalid")
+				t.skipMarkers(m, c.Pointer.K, c.Pointer.End, "a manifest is missing or invalid")
 			}
 		case window != nil && window.Start < m.End():
-			q.countWindow(m, window)
+			t.countWindow(m, window)
 			window = nil
 		case m.End() <= c.Through:
 			_, possibleLoss := c.FindLoss(m.Hour, m.End())
@@ -149,12 +147,12 @@ func (q *queueRunner) advanceMarkers(
 }
 
 // countWindow adds window m.K+1, which begins before the end of the hour m.Hour.
-func (q *queueRunner) countWindow(m *sinkstate.Markers, window *upload.Manifest) {
+func (t *Runner) countWindow(m *sinkstate.Markers, window *upload.Manifest) {
 	m.K++
 	switch {
 	case window.Records == 0 || window.End <= m.Hour:
 	case window.Start < m.Hour || window.End > m.End():
-		q.skipMarkers(m, m.K, window.End, "a node with another QUEEN_S3_ALIGN has written a window")
+		t.skipMarkers(m, m.K, window.End, "a node with another QUEEN_S3_ALIGN has written a window")
 	default:
 		m.Records += window.Records
 	}
@@ -162,9 +160,9 @@ func (q *queueRunner) countWindow(m *sinkstate.Markers, window *upload.Manifest)
 
 // skipMarkers continues after window k, which ends at end. The hours up to there get no marker, because
 // the number of their records is unknown.
-func (q *queueRunner) skipMarkers(m *sinkstate.Markers, k uint64, end record.Micros, why string) {
+func (t *Runner) skipMarkers(m *sinkstate.Markers, k uint64, end record.Micros, why string) {
 	hour := max(m.Hour, sinkstate.CeilHour(end))
-	q.status.MarkersSkipped(m.Hour, hour, why)
+	t.queue.Status.MarkersSkipped(m.Hour, hour, why)
 	m.Hour = hour
 	m.K = k
 	m.Records = 0
@@ -178,28 +176,28 @@ type markersEntry struct {
 
 var errMarkersChanged = errors.New("another node has changed the progress of the markers")
 
-// openMarkers fixes the first hour that gets a marker. Call it before the queue's next window.
-func (q *queueRunner) openMarkers(ctx context.Context) error {
-	if !q.cfg.HourMarkers {
+// OpenMarkers fixes the first hour that gets a marker. Call it before the queue's next window.
+func (t *Runner) OpenMarkers(ctx context.Context) error {
+	if !t.set.env.Config.HourMarkers {
 		return nil
 	}
-	c, err := q.catalog.Completeness(q.name)
+	c, err := t.set.env.Queues.Completeness(t.queue.Name)
 	if err == nil && c.Sink != "" {
-		_, err = q.loadMarkers(ctx, c)
+		_, err = t.loadMarkers(ctx, c)
 	}
 	return err
 }
 
 // loadMarkers reads the queue's entry. If the queue's current series of windows has none, loadMarkers
 // writes an entry for the first hour of which the lake gets every record.
-func (q *queueRunner) loadMarkers(ctx context.Context, c sinkstate.Completeness) (entry markersEntry, _ error) {
-	key := sinkstate.MarkersKey(q.cfg.Name, q.name)
-	results, _, err := q.kv.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: key}})
+func (t *Runner) loadMarkers(ctx context.Context, c sinkstate.Completeness) (entry markersEntry, _ error) {
+	key := sinkstate.MarkersKey(t.set.env.Config.Name, t.queue.Name)
+	results, _, err := t.set.env.KV.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: key}})
 	if err != nil {
 		return entry, fmt.Errorf("read KV entry %s: %w", key, err)
 	}
 	entry.version = results[0].Entry.Version
-	series := c.Pointer.SeriesIn(q.out.spec.Location())
+	series := c.Pointer.SeriesIn(t.set.env.Lake())
 	isValid := json.Unmarshal(results[0].Entry.Value, &entry.Markers) == nil
 	if isValid && entry.Lake == series.Lake && entry.First == series.First {
 		return entry, nil
@@ -213,17 +211,17 @@ func (q *queueRunner) loadMarkers(ctx context.Context, c sinkstate.Completeness)
 	default:
 		entry.Hour = c.Created.Floor(time.Hour)
 	}
-	return entry, q.storeMarkers(ctx, &entry)
+	return entry, t.storeMarkers(ctx, &entry)
 }
 
-func (q *queueRunner) storeMarkers(ctx context.Context, entry *markersEntry) error {
-	key := sinkstate.MarkersKey(q.cfg.Name, q.name)
+func (t *Runner) storeMarkers(ctx context.Context, entry *markersEntry) error {
+	key := sinkstate.MarkersKey(t.set.env.Config.Name, t.queue.Name)
 	value, err := sinkapi.MarshalEntry(entry.Markers)
 	if err != nil {
 		return err
 	}
 	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: value, Forever: true, Expect: &entry.version, Required: true}
-	results, conflict, err := q.kv.Batch(ctx, []sinkapi.Op{op})
+	results, conflict, err := t.set.env.KV.Batch(ctx, []sinkapi.Op{op})
 	switch {
 	case err != nil:
 		return fmt.Errorf("write KV entry %s: %w", key, err)

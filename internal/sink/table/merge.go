@@ -1,4 +1,4 @@
-package sink
+package table
 
 import (
 	"bytes"
@@ -48,15 +48,17 @@ func mergeMemory(format parquet.Format) int64 {
 
 // merger implements iceberg.Merger.
 type merger struct {
-	out    *queueOutput
+	set    *Set
+	queue  Queue
 	format parquet.Format
 }
 
 func (m merger) Merge(
 	ctx context.Context, key string, objects []iceberg.Original, columns []sinkapi.LakeColumn,
 ) (iceberg.Copy, error) {
-	uploadOptions := m.out.uploadOptions()
-	uploadOptions.Client = m.out.leased.WithAbortTimeout(compactionAbortTimeout)
+	uploadOptions := m.set.env.Upload
+	// The abort of an upload must be short, because the compaction still holds its memory.
+	uploadOptions.Client = m.queue.Leased.WithAbortTimeout(m.set.env.StallTimeout / 4)
 	w := &copyWriter{
 		ctx:    ctx,
 		upload: upload.NewSidecar(uploadOptions, key, m.format.ContentType()),
@@ -64,7 +66,7 @@ func (m merger) Merge(
 	}
 	defer w.upload.Abort()
 	result := iceberg.Copy{Compression: m.format.Compression()}
-	options := parquet.CopyOptions{Tenant: m.out.cfg.Tenant, Queue: m.out.name, Columns: columns}
+	options := parquet.CopyOptions{Tenant: m.set.env.Config.Tenant, Queue: m.queue.Name, Columns: columns}
 	stats, err := m.format.EncodeCopy(w, options, func(add func(parquet.Row) error) error {
 		return m.addObjects(ctx, objects, &result, add)
 	})
@@ -89,9 +91,9 @@ func (m merger) addObjects(
 ) error {
 	var ahead []download
 	var total int64
-	began := m.out.now()
+	began := m.set.env.Now()
 	for i, o := range objects {
-		outOfTime := i >= 2 && len(ahead) == 0 && m.out.now().Sub(began) >= maxMergeTime
+		outOfTime := i >= 2 && len(ahead) == 0 && m.set.env.Now().Sub(began) >= maxMergeTime
 		if total >= maxCopyWeight || outOfTime {
 			break
 		}
@@ -114,7 +116,7 @@ func (m merger) addObjects(
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case problem != nil:
-			m.out.status.ObjectNotCompacted(o.Key, problem)
+			m.queue.Status.ObjectNotCompacted(o.Key, problem)
 			result.Skipped++
 			continue
 		}
@@ -154,8 +156,8 @@ func (m merger) prefetch(ctx context.Context, objects []iceberg.Original) ([]dow
 }
 
 func (m merger) download(ctx context.Context, o iceberg.Original) (download, error) {
-	client := m.out.leased
-	if !m.out.history(client, m.out.name).OwnsObject(o.Key) {
+	client := m.queue.Leased
+	if !m.set.history(client, m.queue.Name).OwnsObject(o.Key) {
 		return download{problem: errors.New("it belongs to another queue")}, nil
 	}
 	data := make([]byte, o.Bytes+1) // the extra byte reveals an object that is too long
@@ -186,7 +188,7 @@ func (m merger) scan(
 	switch {
 	case err != nil:
 		return 0, err
-	case file.Tenant != m.out.cfg.Tenant || file.Queue != m.out.name:
+	case file.Tenant != m.set.env.Config.Tenant || file.Queue != m.queue.Name:
 		return 0, errors.New("its footer names another queue")
 	case file.Records != o.Records:
 		return 0, fmt.Errorf("it has %d records, but the table lists %d", file.Records, o.Records)

@@ -1,4 +1,4 @@
-package sink
+package table
 
 import (
 	"context"
@@ -23,9 +23,6 @@ const (
 	// maxMergeTime ends a copy early. Otherwise a slow bucket would make every attempt exceed
 	// compactionTimeout, and no day would ever be compacted.
 	maxMergeTime = compactionTimeout / 3
-	// compactionAbortTimeout limits the abort of a copy's upload, during which the compaction still
-	// holds its memory.
-	compactionAbortTimeout = stallTimeout / 4
 	// compactionCheckInterval is how often a running compaction checks whether it must give way.
 	compactionCheckInterval = 20 * time.Millisecond
 	// A failed compaction is retried after a delay that doubles between these two values. The
@@ -58,14 +55,13 @@ type compactionState struct {
 
 // compact runs at most one compaction, unless the next one is not due yet. It reports whether the
 // compaction has started. The table must have caught up.
-func (t *tableRunner) compact(ctx context.Context) (started bool) {
-	out := t.out
-	format, isParquet := out.format.(parquet.Format)
+func (t *Runner) compact(ctx context.Context) (started bool) {
+	format, isParquet := t.set.env.Format.(parquet.Format)
 	state := t.compaction
-	if !out.cfg.IcebergCompact || !isParquet || t.givingUp() || out.now().Before(state.next) {
+	if !t.set.env.Config.IcebergCompact || !isParquet || t.givingUp() || t.set.env.Now().Before(state.next) {
 		return false
 	}
-	publisher := out.publisher(out.leased, out.name)
+	publisher := t.set.publisher(t.queue.Leased, t.queue.Name)
 	publisher.WithMemory = func(ctx context.Context, bytes int64, fn func(context.Context) error) error {
 		return t.withFreeMemory(ctx, bytes+mergeMemory(format), func(ctx context.Context) error {
 			started = true
@@ -74,26 +70,26 @@ func (t *tableRunner) compact(ctx context.Context) (started bool) {
 	}
 	var more bool
 	err := stages.CatchPanic(func() (err error) {
-		more, err = publisher.Compact(ctx, merger{out: out, format: format})
+		more, err = publisher.Compact(ctx, merger{set: t.set, queue: t.queue, format: format})
 		return err
 	})
 	switch {
 	case t.givingUp() || (err == nil && !more):
 		state = compactionState{}
 	case err == nil:
-		state = compactionState{next: out.now().Add(publishInterval)}
+		state = compactionState{next: t.set.env.Now().Add(publishInterval)}
 	case !started:
-		backoff := commit.Backoff{First: publishInterval, Max: maxCompactionWait, Random: out.random}
-		state.next = out.now().Add(backoff.Delay(state.waits))
+		backoff := commit.Backoff{First: publishInterval, Max: maxCompactionWait, Random: t.set.env.Backoff.Random}
+		state.next = t.set.env.Now().Add(backoff.Delay(state.waits))
 		state.waits++
 	default:
-		backoff := commit.Backoff{First: firstCompactionRetry, Max: lastCompactionRetry, Random: out.random}
-		state.next = out.now().Add(backoff.Delay(state.failures))
+		backoff := commit.Backoff{First: firstCompactionRetry, Max: lastCompactionRetry, Random: t.set.env.Backoff.Random}
+		state.next = t.set.env.Now().Add(backoff.Delay(state.failures))
 		state.failures++
 	}
 	if err != nil && !errors.Is(err, errOtherCompaction) && !t.givingUp() {
 		state.err = err
-		out.status.CompactionFailed(err)
+		t.queue.Status.CompactionFailed(err)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -102,27 +98,26 @@ func (t *tableRunner) compact(ctx context.Context) (started bool) {
 }
 
 // givingUp reports whether the sink is stopping, or this node no longer owns the queue.
-func (t *tableRunner) givingUp() bool { return t.out.lifecycle.isStopping() || !t.out.lease.Held() }
+func (t *Runner) givingUp() bool { return t.set.isStopping() || !t.queue.Lease.Held() }
 
 // untilCompaction shortens an idle table's sleep, if a compaction is due before the sleep would
 // end.
-func (t *tableRunner) untilCompaction(sleep time.Duration) time.Duration {
+func (t *Runner) untilCompaction(sleep time.Duration) time.Duration {
 	if t.compaction.next.IsZero() || t.givingUp() {
 		return sleep
 	}
-	return min(sleep, max(publishInterval, t.compaction.next.Sub(t.out.now())))
+	return min(sleep, max(publishInterval, t.compaction.next.Sub(t.set.env.Now())))
 }
 
 // withFreeMemory calls fn with bytes of the memory budget, if they are free and no other table of
 // this node is being compacted. It cancels fn when fn has to give way.
-func (t *tableRunner) withFreeMemory(ctx context.Context, bytes int64, fn func(context.Context) error) error {
-	shared := t.out.shared
-	if !shared.compacting.TryLock() {
+func (t *Runner) withFreeMemory(ctx context.Context, bytes int64, fn func(context.Context) error) error {
+	if !t.set.env.Compacting.TryLock() {
 		return errOtherCompaction
 	}
-	defer shared.compacting.Unlock()
+	defer t.set.env.Compacting.Unlock()
 	// With an account of its own, the compaction sees the windows of its own sink as other waiters.
-	account := shared.budget.NewAccount()
+	account := t.set.env.Budget.NewAccount()
 	if !account.TryAcquire(bytes) {
 		return errNoFreeMemory
 	}

@@ -1,4 +1,4 @@
-package sink
+package table
 
 import (
 	"cmp"
@@ -16,11 +16,9 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// This file implements sinkadmin.Tables, which serves the Iceberg catalog. Any node that runs the
+// This file serves the Iceberg catalog. Any node that runs the
 // tenant's sink can answer, even if another node owns the queue. If the sink's bucket or prefix has
 // changed, the catalog hides the tables in the old location.
-
-var _ sinkadmin.Tables = (*Manager)(nil)
 
 // catalogReadLimit returns how many metadata files the catalog reads at once for one sink. Each
 // file takes up to 1 MiB outside the memory budget, for as long as the bucket likes. A node may run
@@ -32,52 +30,17 @@ func catalogReadLimit(tableWorkers, maxConns int) int64 {
 	return int64(tableWorkers)
 }
 
-// Tables implements sinkadmin.Tables.
-func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkstate.Table, error) {
-	s, err := m.publishingSink(tenant)
-	if err != nil {
-		return nil, err
-	}
-	return s.Tables(ctx)
-}
-
-// LoadTable implements sinkadmin.Tables.
-func (m *Manager) LoadTable(ctx context.Context, tenant, table string) (sinkstate.Table, []byte, error) {
-	s, err := m.publishingSink(tenant)
-	if err != nil {
-		return sinkstate.Table{}, nil, err
-	}
-	return s.LoadTable(ctx, table)
-}
-
-// DropDays implements sinkadmin.Tables.
-func (m *Manager) DropDays(ctx context.Context, tenant string, req sinkadmin.DropRequest) (sinkadmin.DropResponse, error) {
-	s, err := m.publishingSink(tenant)
-	if err != nil {
-		return sinkadmin.DropResponse{}, err
-	}
-	return s.DropDays(ctx, req)
-}
-
-func (m *Manager) publishingSink(tenant string) (*Sink, error) {
-	supervisor := m.supervisor(tenant)
-	if supervisor == nil || !supervisor.opts.Config.Iceberg {
-		return nil, sinkstate.ErrNoIceberg
-	}
-	return supervisor.current(), nil
-}
-
 // readTables reads the KV entries of tables through the raft log. The local state may be behind,
 // and a client that asks two nodes could then see a table go back to an older version.
-func (s *Sink) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkstate.Table, err error) {
+func (s *Set) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkstate.Table, err error) {
 	for {
-		results, _, err := s.kv.Batch(ctx, []sinkapi.Op{op})
+		results, _, err := s.env.KV.Batch(ctx, []sinkapi.Op{op})
 		if err != nil {
 			return nil, fmt.Errorf("read the KV entries of tables: %w", err)
 		}
 		for _, entry := range results[0].Entries {
 			table, err := sinkstate.ParseTable(entry.Value)
-			if err == nil && table.InCatalog() && table.Location == s.output.table(table.Queue).Location() {
+			if err == nil && table.InCatalog() && table.Location == s.table(table.Queue).Location() {
 				tables = append(tables, table)
 			}
 			op.After = entry.Key
@@ -89,17 +52,17 @@ func (s *Sink) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkstat
 }
 
 // Tables returns the tables that have a published version, sorted by table name.
-func (s *Sink) Tables(ctx context.Context) ([]sinkstate.Table, error) {
-	prefix := sinkstate.SinkTablesPrefix(s.cfg.Name)
+func (s *Set) Tables(ctx context.Context) ([]sinkstate.Table, error) {
+	prefix := sinkstate.SinkTablesPrefix(s.env.Config.Name)
 	return s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: prefix, Limit: 1000})
 }
 
 // readTable returns one table, or sinkstate.ErrNoTable.
-func (s *Sink) readTable(ctx context.Context, name string) (sinkstate.Table, error) {
+func (s *Set) readTable(ctx context.Context, name string) (sinkstate.Table, error) {
 	if !sinkstate.IsTableName(name) {
 		return sinkstate.Table{}, sinkstate.ErrNoTable
 	}
-	key := sinkstate.SinkTablesPrefix(s.cfg.Name) + name
+	key := sinkstate.SinkTablesPrefix(s.env.Config.Name) + name
 	tables, err := s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetMany, Keys: []string{key}})
 	if len(tables) == 0 {
 		return sinkstate.Table{}, cmp.Or(err, sinkstate.ErrNoTable)
@@ -108,7 +71,7 @@ func (s *Sink) readTable(ctx context.Context, name string) (sinkstate.Table, err
 }
 
 // LoadTable returns a table and the JSON of its published metadata, or sinkstate.ErrNoTable.
-func (s *Sink) LoadTable(ctx context.Context, name string) (sinkstate.Table, []byte, error) {
+func (s *Set) LoadTable(ctx context.Context, name string) (sinkstate.Table, []byte, error) {
 	table, err := s.readTable(ctx, name)
 	if err != nil {
 		return table, nil, err
@@ -117,8 +80,8 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkstate.Table, []b
 		return table, nil, fmt.Errorf("wait for other reads from the bucket: %w", err)
 	}
 	defer s.catalogReads.Release(1)
-	key := s.output.table(table.Queue).MetadataKey(table.Published.Version)
-	metadata, found, err := s.output.client.Get(ctx, key, iceberg.MaxMetadataBytes)
+	key := s.table(table.Queue).MetadataKey(table.Published.Version)
+	metadata, found, err := s.env.Client.Get(ctx, key, iceberg.MaxMetadataBytes)
 	if err == nil && !found {
 		err = fmt.Errorf("the table's metadata file %s is not in the bucket; "+
 			"the sink rebuilds the table when it commits the queue's next window; "+
@@ -126,7 +89,7 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkstate.Table, []b
 			"if the queue is deleted, run `queen lake drop --remove-table --queue QUEUE`", key)
 	}
 	if err == nil {
-		err = s.output.table(table.Queue).CheckMetadata(metadata, table.Published.Version)
+		err = s.table(table.Queue).CheckMetadata(metadata, table.Published.Version)
 	}
 	if err != nil {
 		return table, nil, err
@@ -137,7 +100,7 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkstate.Table, []b
 // DropDays removes old days from one table or from all tables, or removes one table. It fails with
 // sinkstate.ErrNoTable if req names a queue without a table. If a single table fails, its error is in the
 // response.
-func (s *Sink) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadmin.DropResponse, error) {
+func (s *Set) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadmin.DropResponse, error) {
 	tables, err := s.Tables(ctx)
 	if req.Queue != "" {
 		tables = slices.DeleteFunc(tables, func(t sinkstate.Table) bool { return t.Queue != req.Queue })
@@ -150,12 +113,12 @@ func (s *Sink) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadm
 	}
 	results := make([]sinkadmin.DroppedTable, len(tables))
 	var group errgroup.Group
-	group.SetLimit(s.tableWorkers)
+	group.SetLimit(s.workers)
 	for i, table := range tables {
 		result := &results[i]
 		*result = sinkadmin.DroppedTable{Queue: table.Queue, Table: sinkstate.TableName(table.Queue)}
 		// The count leaves out abandoned copies, and a restored broker may have an older count.
-		result.Compacted = s.cfg.IcebergCompact || table.Compaction.Copies > 0
+		result.Compacted = s.env.Config.IcebergCompact || table.Compaction.Copies > 0
 		group.Go(func() (err error) {
 			if req.Remove {
 				result.Records = table.Published.Records
@@ -177,20 +140,20 @@ func (s *Sink) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadm
 }
 
 // dropDays removes the days before a date from a table. It works on any node.
-func (s *Sink) dropDays(ctx context.Context, queue, before string, dryRun bool) (records int64, _ error) {
+func (s *Set) dropDays(ctx context.Context, queue, before string, dryRun bool) (records int64, _ error) {
 	err := stages.CatchPanic(func() (err error) {
-		records, err = s.output.publisher(s.output.client, queue).DropDays(ctx, before, dryRun)
+		records, err = s.publisher(s.env.Client, queue).DropDays(ctx, before, dryRun)
 		return err
 	})
 	if err == nil && !dryRun {
-		s.reporter.DaysDropped(queue, before, records)
+		s.env.Reporter.DaysDropped(queue, before, records)
 	}
 	return records, err
 }
 
 // sendDropToGlue returns once readers of Glue no longer need the dropped objects, which the operator is
 // about to delete.
-func (s *Sink) sendDropToGlue(ctx context.Context, queue string) error {
+func (s *Set) sendDropToGlue(ctx context.Context, queue string) error {
 	if s.glue == nil {
 		return nil
 	}
@@ -201,13 +164,13 @@ func (s *Sink) sendDropToGlue(ctx context.Context, queue string) error {
 }
 
 // removeTable takes the table of a deleted queue out of the catalog.
-func (s *Sink) removeTable(ctx context.Context, queue string, dryRun bool) error {
+func (s *Set) removeTable(ctx context.Context, queue string, dryRun bool) error {
 	check := func() error {
-		if _, exists := s.catalog.Find(queue); exists {
+		if _, exists := s.env.Queues.Find(queue); exists {
 			return errors.New("the queue exists, so its next window would bring the table back: delete the queue first")
 		}
-		hasWork := s.catalog.HasOpenIntent(queue) || s.catalog.UnreportedLosses(queue).Records > 0
-		if hasWork && s.catalog.Options(queue).Mirrored(s.cfg.Selects(queue)) {
+		hasWork := s.env.Queues.HasOpenIntent(queue) || s.env.Queues.UnreportedLosses(queue).Records > 0
+		if hasWork && s.env.Queues.Options(queue).Mirrored(s.env.Config.Selects(queue)) {
 			return errors.New("the sink has not written the queue's last window yet: try again later")
 		}
 		return nil
@@ -215,5 +178,5 @@ func (s *Sink) removeTable(ctx context.Context, queue string, dryRun bool) error
 	if dryRun {
 		return check()
 	}
-	return s.output.publisher(s.output.client, queue).Remove(ctx, check)
+	return s.publisher(s.env.Client, queue).Remove(ctx, check)
 }

@@ -1,4 +1,4 @@
-package sink
+package table
 
 import (
 	"bytes"
@@ -50,7 +50,7 @@ const (
 
 // glueUpdater updates the tables of one sink.
 type glueUpdater struct {
-	*Sink
+	*Set
 	client *s3client.Glue
 
 	mu     sync.Mutex
@@ -72,7 +72,7 @@ type glueProgress struct {
 
 func (g *glueUpdater) run(ctx context.Context) {
 	defer g.client.Close()
-	tick := time.NewTicker(g.cfg.DiscoveryInterval)
+	tick := time.NewTicker(g.env.Config.DiscoveryInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -82,13 +82,13 @@ func (g *glueUpdater) run(ctx context.Context) {
 		}
 		due, err := g.findDue(ctx)
 		if err != nil && ctx.Err() == nil {
-			g.reporter.Retrying("glue", err)
+			g.env.Reporter.Retrying("glue", err)
 		}
 		var updates errgroup.Group
 		updates.SetLimit(glueWorkers)
 		for _, p := range due {
 			updates.Go(func() error {
-				g.lifecycle.abortOnPanic("glue table of "+p.queue, func() { g.attempt(ctx, p) })
+				g.env.AbortOnPanic("glue table of "+p.queue, func() { g.attempt(ctx, p) })
 				return nil
 			})
 		}
@@ -98,13 +98,13 @@ func (g *glueUpdater) run(ctx context.Context) {
 
 // findDue reads this node's copy of the KV store, and returns the tables to update now.
 func (g *glueUpdater) findDue(ctx context.Context) (due []*glueProgress, err error) {
-	entries, err := g.output.applied.Prefix(ctx, sinkstate.SinkTablesPrefix(g.cfg.Name))
+	entries, err := g.env.Applied.Prefix(ctx, sinkstate.SinkTablesPrefix(g.env.Config.Name))
 	if err != nil {
 		return nil, err
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now := g.now()
+	now := g.env.Now()
 	tables := make(map[string]*glueProgress, len(entries))
 	for _, entry := range entries {
 		p := g.tables[entry.Key]
@@ -113,7 +113,7 @@ func (g *glueUpdater) findDue(ctx context.Context) (due []*glueProgress, err err
 		}
 		if p.entry != entry.Version {
 			table, err := sinkstate.ParseTable(entry.Value)
-			if err != nil || !table.InCatalog() || table.Location != g.output.table(table.Queue).Location() {
+			if err != nil || !table.InCatalog() || table.Location != g.table(table.Queue).Location() {
 				continue // the catalog does not serve this table either
 			}
 			p.entry = entry.Version
@@ -141,10 +141,10 @@ func (g *glueUpdater) findDue(ctx context.Context) (due []*glueProgress, err err
 }
 
 func (g *glueUpdater) hasOtherOwner(ctx context.Context, queue string) bool {
-	if q := g.queues.get(queue); q != nil && q.lease.Held() {
+	if q := g.get(queue); q != nil && q.queue.Lease.Held() {
 		return false
 	}
-	leases, _ := g.output.applied.Entries(ctx, []string{kvKeys(g.cfg, queue).Lease()}) // if in doubt, update
+	leases, _ := g.env.Applied.Entries(ctx, []string{g.kvKeys(queue).Lease()}) // if in doubt, update
 	return len(leases) > 0
 }
 
@@ -155,7 +155,7 @@ func (g *glueUpdater) attempt(ctx context.Context, p *glueProgress) {
 		return
 	}
 	if err != nil {
-		g.reporter.GlueFailed(err)
+		g.env.Reporter.GlueFailed(err)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -164,13 +164,13 @@ func (g *glueUpdater) attempt(ctx context.Context, p *glueProgress) {
 		p.sent = p.published
 		p.since = time.Time{}
 		p.failures = 0
-		p.next = g.now().Add(time.Duration((1 - g.random()/2) * float64(glueCheckInterval)))
+		p.next = g.env.Now().Add(time.Duration((1 - g.env.Backoff.Random()/2) * float64(glueCheckInterval)))
 		return
 	}
 	if p.since.IsZero() {
-		p.since = g.now()
+		p.since = g.env.Now()
 	}
-	p.next = g.now().Add(g.backoff.Delay(p.failures))
+	p.next = g.env.Now().Add(g.env.Backoff.Delay(p.failures))
 	p.failures++
 }
 
@@ -183,16 +183,16 @@ func (g *glueUpdater) send(ctx context.Context, queue string) error {
 		err = g.update(ctx, queue)
 	}
 	if err != nil {
-		return fmt.Errorf("table %s.%s: %w", g.cfg.GlueDatabase, sinkstate.TableName(queue), err)
+		return fmt.Errorf("table %s.%s: %w", g.env.Config.GlueDatabase, sinkstate.TableName(queue), err)
 	}
 	return nil
 }
 
 // update makes Glue name the published version of a queue's table.
 func (g *glueUpdater) update(ctx context.Context, queue string) error {
-	name, table := sinkstate.TableName(queue), g.output.table(queue)
-	key := sinkstate.GlueKey(g.cfg.Name, queue)
-	results, _, err := g.kv.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: key}})
+	name, table := sinkstate.TableName(queue), g.table(queue)
+	key := sinkstate.GlueKey(g.env.Config.Name, queue)
+	results, _, err := g.env.KV.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: key}})
 	if err != nil {
 		return fmt.Errorf("read KV entry %s: %w", key, err)
 	}
@@ -224,7 +224,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 			return err
 		}
 	}
-	lake := tableLake{g.output.history(g.output.client, queue)}
+	lake := tableLake{g.history(g.env.Client, queue)}
 	next := glueTable(old, entry, columns)
 	if old == nil || named != version || !slices.Equal(old.StorageDescriptor.Columns, next.StorageDescriptor.Columns) {
 		if err := table.Pin(ctx, lake, min(named, version)); err != nil {
@@ -235,7 +235,7 @@ func (g *glueUpdater) update(ctx context.Context, queue string) error {
 		}
 	}
 	confirmed := sinkstate.GlueEntry{
-		Database: g.cfg.GlueDatabase, Location: entry.Location, Version: version,
+		Database: g.env.Config.GlueDatabase, Location: entry.Location, Version: version,
 		K: entry.Published.K, End: entry.Published.End, DroppedBefore: entry.Published.DroppedBefore,
 	}
 	if err := g.store(ctx, key, &stored, confirmed); err != nil {
@@ -254,7 +254,7 @@ func (g *glueUpdater) store(ctx context.Context, key string, stored *sinkapi.Ent
 	op := sinkapi.Op{
 		Kind: sinkapi.OpPut, Key: key, Value: value, Forever: true, Expect: new(stored.Version), Required: true,
 	}
-	results, conflict, err := g.kv.Batch(ctx, []sinkapi.Op{op})
+	results, conflict, err := g.env.KV.Batch(ctx, []sinkapi.Op{op})
 	switch {
 	case err != nil:
 		return fmt.Errorf("write KV entry %s: %w", key, err)
@@ -279,7 +279,7 @@ func (g *glueUpdater) checkReplaceable(
 		return named, nil
 	}
 	// After a remirror, the versions may start again at 1.
-	_, exists, err := g.output.client.Get(ctx, table.MetadataKey(named), iceberg.MaxMetadataBytes)
+	_, exists, err := g.env.Client.Get(ctx, table.MetadataKey(named), iceberg.MaxMetadataBytes)
 	if exists {
 		err = fmt.Errorf("it has version %d, but this broker knows only version %d: "+
 			"if you restored the broker from a backup, run `queen lake resume`", named, published)
@@ -319,8 +319,8 @@ func (g *glueUpdater) report() *status.GlueReport {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	report := &status.GlueReport{Database: g.cfg.GlueDatabase}
-	now := g.now()
+	report := &status.GlueReport{Database: g.env.Config.GlueDatabase}
+	now := g.env.Now()
 	var firstFailed string // the same table in each report
 	for key, p := range g.tables {
 		if !p.since.IsZero() {

@@ -1,4 +1,4 @@
-package sink
+package table
 
 import (
 	"context"
@@ -22,7 +22,7 @@ import (
 const dropInterval = time.Minute
 
 // dropLoop applies sinkTableDays until ctx ends.
-func (s *Sink) dropLoop(ctx context.Context) {
+func (s *Set) dropLoop(ctx context.Context) {
 	tick := time.NewTicker(dropInterval)
 	defer tick.Stop()
 	for {
@@ -35,33 +35,33 @@ func (s *Sink) dropLoop(ctx context.Context) {
 	}
 }
 
-func (s *Sink) dropOldDays(ctx context.Context) {
-	entries, err := s.output.applied.Prefix(ctx, sinkstate.SinkTablesPrefix(s.cfg.Name))
+func (s *Set) dropOldDays(ctx context.Context) {
+	entries, err := s.env.Applied.Prefix(ctx, sinkstate.SinkTablesPrefix(s.env.Config.Name))
 	if err != nil && ctx.Err() == nil {
-		s.reporter.Retrying("drop", err)
+		s.env.Reporter.Retrying("drop", err)
 	}
-	now := s.log.SafeTime()
+	now := s.env.Log.SafeTime()
 	var drops errgroup.Group
-	drops.SetLimit(s.tableWorkers)
+	drops.SetLimit(s.workers)
 	for _, entry := range entries {
 		table, err := sinkstate.ParseTable(entry.Value)
-		if err != nil || table.Location != s.output.table(table.Queue).Location() {
+		if err != nil || table.Location != s.table(table.Queue).Location() {
 			continue
 		}
-		options := s.catalog.Options(table.Queue)
+		options := s.env.Queues.Options(table.Queue)
 		if _, due := options.DropDue(table, now); !due {
 			continue
 		}
-		if _, exists := s.catalog.Find(table.Queue); exists && options.Mirrored(s.cfg.Selects(table.Queue)) {
+		if _, exists := s.env.Queues.Find(table.Queue); exists && options.Mirrored(s.env.Config.Selects(table.Queue)) {
 			// After a restore, nothing is written before the check of the history has passed.
-			if q := s.queues.get(table.Queue); q != nil && q.lease.Held() && q.historyChecked.Load() {
-				q.table.wake()
+			if q := s.get(table.Queue); q != nil && q.queue.Lease.Held() && q.queue.Owner.HistoryChecked() {
+				q.Wake()
 			}
 			continue
 		}
 		drops.Go(func() error {
 			if _, err := s.dropDays(ctx, table.Queue, options.DropBefore(now), false); err != nil && ctx.Err() == nil {
-				s.reporter.Retrying("drop", fmt.Errorf("drop old days of queue %q: %w", table.Queue, err))
+				s.env.Reporter.Retrying("drop", fmt.Errorf("drop old days of queue %q: %w", table.Queue, err))
 			}
 			return nil
 		})

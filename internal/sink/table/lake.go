@@ -1,0 +1,75 @@
+package table
+
+import (
+	"context"
+	"fmt"
+	"iter"
+
+	"queen/internal/iceberg"
+	"queen/upload"
+	"queen/upload/s3client"
+)
+
+// tableLake implements iceberg.Lake.
+type tableLake struct{ history upload.History }
+
+func (l tableLake) Get(ctx context.Context, key string, limit int64) ([]byte, bool, error) {
+	data, found, err := l.history.Client.Get(ctx, key, limit)
+	if s3client.IsAccessDenied(err) {
+		err = fmt.Errorf("%w; Iceberg tables need s3:GetObject, and s3:ListBucket to tell what is missing", err)
+	}
+	return data, found, err
+}
+
+func (l tableLake) Put(ctx context.Context, key, contentType string, data []byte) error {
+	return l.history.Client.ForMetadata().Put(ctx, key, contentType, data)
+}
+
+func (l tableLake) ListKeys(ctx context.Context, prefix string) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		for object, err := range l.history.Client.ListPaged(ctx, prefix, "", tablePageSize) {
+			if !yield(object.Key, err) {
+				return
+			}
+		}
+	}
+}
+
+func (l tableLake) NextWindow(ctx context.Context, k uint64) (uint64, error) {
+	return l.history.NextAfter(ctx, k)
+}
+
+func (l tableLake) Window(ctx context.Context, k uint64) (*iceberg.Window, error) {
+	m, err := l.history.OpenManifest(ctx, k)
+	if m == nil {
+		return nil, err
+	}
+	w := &iceberg.Window{
+		Start:   m.Start,
+		End:     m.End,
+		Format:  m.Format,
+		Records: m.Records,
+		Columns: m.LakeColumns(),
+		Stats:   m.ColumnStats(),
+		Memory:  2*m.PageBytes + int64(len(m.Columns))<<10, // the strings, and the structs that hold them
+	}
+	if m.MinTS != nil {
+		w.MinTS = *m.MinTS
+		w.MaxTS = *m.MaxTS
+	}
+	w.Objects = func(yield func(iceberg.Object, error) bool) {
+		for o, err := range m.All(ctx) {
+			object := iceberg.Object{Key: o.Key, Bytes: o.Bytes, Records: o.Records}
+			if r := o.Range; r != nil {
+				object.PerPartition = true
+				object.Partition = r.Partition
+				object.FirstOffset = r.First
+				object.LastOffset = r.Last
+			}
+			if !yield(object, err) {
+				return
+			}
+		}
+	}
+	return w, nil
+}

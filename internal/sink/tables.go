@@ -1,0 +1,86 @@
+package sink
+
+import (
+	"cmp"
+	"context"
+
+	"queen/internal/sink/table"
+	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
+	"queen/stages/sinkapi"
+)
+
+// This file connects the sink to package table.
+
+// newTables returns the tables and markers of the sink.
+func (s *Sink) newTables(opts Options) *table.Set {
+	return table.New(table.Env{
+		Config:       s.cfg,
+		Log:          s.log,
+		KV:           s.kv,
+		Applied:      opts.Applied,
+		Queues:       s.catalog,
+		Reporter:     s.reporter,
+		Now:          s.now,
+		Backoff:      s.backoff,
+		Lake:         func() sinkapi.Location { return s.output.spec.Location() }, // waitForBinding changes spec
+		Client:       s.output.client,
+		Bucket:       s.output.bucket,
+		MaxConns:     opts.MaxConns,
+		Format:       s.output.format,
+		Upload:       s.output.uploadOptions(nil),
+		Budget:       s.shared.budget,
+		Account:      s.output.account,
+		StallTimeout: stallTimeout,
+		Compacting:   &s.shared.compacting,
+		VersionBurst: cmp.Or(opts.VersionBurst, 10),
+		AbortOnPanic: s.lifecycle.abortOnPanic,
+	})
+}
+
+// HistoryChecked implements table.Owner.
+func (q *queueRunner) HistoryChecked() bool { return q.historyChecked.Load() }
+
+// HasCommitted implements table.Owner.
+func (q *queueRunner) HasCommitted(k uint64) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.cursor != nil && q.cursor.committed().K >= k
+}
+
+var _ sinkadmin.Tables = (*Manager)(nil)
+
+// Tables implements sinkadmin.Tables.
+func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkstate.Table, error) {
+	tables, err := m.tablesOf(tenant)
+	if err != nil {
+		return nil, err
+	}
+	return tables.Tables(ctx)
+}
+
+// LoadTable implements sinkadmin.Tables.
+func (m *Manager) LoadTable(ctx context.Context, tenant, name string) (sinkstate.Table, []byte, error) {
+	tables, err := m.tablesOf(tenant)
+	if err != nil {
+		return sinkstate.Table{}, nil, err
+	}
+	return tables.LoadTable(ctx, name)
+}
+
+// DropDays implements sinkadmin.Tables.
+func (m *Manager) DropDays(ctx context.Context, tenant string, req sinkadmin.DropRequest) (sinkadmin.DropResponse, error) {
+	tables, err := m.tablesOf(tenant)
+	if err != nil {
+		return sinkadmin.DropResponse{}, err
+	}
+	return tables.DropDays(ctx, req)
+}
+
+func (m *Manager) tablesOf(tenant string) (*table.Set, error) {
+	supervisor := m.supervisor(tenant)
+	if supervisor == nil || !supervisor.opts.Config.Iceberg {
+		return nil, sinkstate.ErrNoIceberg
+	}
+	return supervisor.current().tables, nil
+}
