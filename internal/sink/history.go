@@ -14,6 +14,7 @@ import (
 
 	"queen/commit"
 	"queen/internal/config"
+	"queen/internal/sink/resume"
 	"queen/internal/sink/status"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
@@ -61,16 +62,16 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 	if committed > 0 {
 		position = fmt.Sprintf("has committed only up to window %d", committed)
 	}
-	resume := "queen lake resume"
+	command := "queen lake resume"
 	if o.cfg.Tenant != record.DefaultTenant {
-		resume += " --tenant " + o.cfg.Tenant
+		command += " --tenant " + o.cfg.Tenant
 	}
 	return &blockedError{err: fmt.Errorf(
 		"the bucket already holds windows of queue %q (%s), but this broker %s: "+
 			"if the broker runs on the wrong data directory, correct QUEEN_RAFT_DIR; "+
 			"if the lake belongs to another broker or sink, use another QUEEN_S3_PREFIX; "+
 			"only after a restore or a loss of data, run `%s` to continue after the lake's last window",
-		o.name, key, position, resume)}
+		o.name, key, position, command)}
 }
 
 // FindBlockedQueue runs checkHistory's test for a broker that has committed nothing, without a
@@ -161,14 +162,14 @@ func (s *Sink) Resume(ctx context.Context, req sinkadmin.ResumeRequest) (sinkadm
 	slices.Sort(names)
 	names = slices.Compact(names)
 	results := make([]sinkadmin.ResumedQueue, len(names))
-	limits, cancel := newReadbackLimits(ctx)
+	comparer, cancel := resume.NewComparer(ctx, s.log)
 	defer cancel()
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentResumes)
 	for i, name := range names {
 		results[i] = sinkadmin.ResumedQueue{Queue: name, Skipped: []sinkadmin.SkippedRange{}}
 		group.Go(func() error {
-			if err := s.resumeQueue(ctx, &results[i], req, limits); err != nil {
+			if err := s.resumeQueue(ctx, &results[i], req, comparer); err != nil {
 				results[i].Error = err.Error()
 			}
 			return nil
@@ -182,7 +183,7 @@ func (s *Sink) Resume(ctx context.Context, req sinkadmin.ResumeRequest) (sinkadm
 // resumeQueue resumes one queue and fills in result. If the lake is not ahead of the broker, there
 // is nothing to resume, and result stays as it is.
 func (s *Sink) resumeQueue(
-	ctx context.Context, result *sinkadmin.ResumedQueue, req sinkadmin.ResumeRequest, limits readbackLimits,
+	ctx context.Context, result *sinkadmin.ResumedQueue, req sinkadmin.ResumeRequest, comparer *resume.Comparer,
 ) error {
 	name := result.Queue
 	position, err := commit.Inspect(ctx, s.kv, kvKeys(s.cfg, name))
@@ -224,10 +225,12 @@ func (s *Sink) resumeQueue(
 	pointer.Series = pointer.NextSeries(s.output.spec.Location(), sinkapi.OriginResume)
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
-	err = s.listSkipped(ctx, result, history, limits, position.Position, last)
-	accepted := req.AcceptLoss && errors.Is(err, errNotInLake)
-	if err != nil && !accepted {
-		return err
+	if info, exists := s.catalog.Find(name); exists {
+		err := comparer.ListSkipped(ctx, result, info.ID, history, position.Position, last)
+		accepted := req.AcceptLoss && errors.Is(err, resume.ErrNotInLake)
+		if err != nil && !accepted {
+			return err
+		}
 	}
 	if req.DryRun {
 		return nil

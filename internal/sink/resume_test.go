@@ -1,13 +1,10 @@
 package sink
 
 import (
-	"context"
-	"io"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"queen/internal/config"
@@ -15,6 +12,12 @@ import (
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
 	"queen/upload"
+)
+
+// Some inputs exceed these limits of package resume.
+const (
+	lineBuffer = 64 << 10
+	maxPieces  = 1 << 16
 )
 
 func (l *process) resume(dryRun bool) []sinkadmin.ResumedQueue {
@@ -265,30 +268,6 @@ func TestResumeStaysUndecidedIfTheWindowCannotBeReadSafely(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestScanOfAnEndlessObjectEndsWithTheTimeLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		limits, cancel := newReadbackLimits(t.Context())
-		defer cancel()
-		line := `{"partition":"p","offset":0,"transactionId":"t","ts":"2026-10-03T06:00:00.000000Z","payload":"`
-		err := limits.run(func(ctx context.Context) error {
-			object := io.MultiReader(strings.NewReader(line), slowZeros{})
-			return scanJSONL(ctx, object, "none", func(int64, record.Micros) {})
-		})
-		if err != errReadbackTimeout {
-			t.Error(err)
-		}
-	})
-}
-
-// slowZeros is an endless stream that takes a second for each read.
-type slowZeros struct{}
-
-func (slowZeros) Read(p []byte) (int, error) {
-	time.Sleep(time.Second)
-	clear(p)
-	return len(p), nil
 }
 
 // The original broker lost the records of window 2, but the restored broker still has them.

@@ -1,4 +1,4 @@
-package sink
+package resume
 
 import (
 	"bufio"
@@ -12,8 +12,6 @@ import (
 	"fmt"
 	"io"
 	"time"
-
-	"golang.org/x/sync/semaphore"
 
 	"queen/encode/codec"
 	"queen/internal/lake/parquetfile"
@@ -33,26 +31,15 @@ const (
 var errReadbackTimeout = fmt.Errorf("reading the lake took more than %v: resume this queue alone, with --queue",
 	readbackTimeout)
 
-// readbackLimits are shared by all queues of one call of Resume.
-type readbackLimits struct {
-	slots   *semaphore.Weighted
-	expired context.Context // ends after readbackTimeout
-}
-
-func newReadbackLimits(ctx context.Context) (readbackLimits, context.CancelFunc) {
-	expired, cancel := context.WithTimeoutCause(ctx, readbackTimeout, errReadbackTimeout)
-	return readbackLimits{slots: semaphore.NewWeighted(maxReadbacks), expired: expired}, cancel
-}
-
-// run waits for a free slot and then calls read, with a context that ends at readbackTimeout.
-func (l readbackLimits) run(read func(context.Context) error) error {
-	if err := l.slots.Acquire(l.expired, 1); err != nil {
-		return context.Cause(l.expired)
+// limitReadback waits for a free slot and then calls read, with a context that ends at readbackTimeout.
+func (c *Comparer) limitReadback(read func(context.Context) error) error {
+	if err := c.slots.Acquire(c.expired, 1); err != nil {
+		return context.Cause(c.expired)
 	}
-	defer l.slots.Release(1)
-	err := read(l.expired)
-	if err != nil && l.expired.Err() != nil {
-		return context.Cause(l.expired)
+	defer c.slots.Release(1)
+	err := read(c.expired)
+	if err != nil && c.expired.Err() != nil {
+		return context.Cause(c.expired)
 	}
 	return err
 }

@@ -1,4 +1,15 @@
-package sink
+// Package resume compares the log with a lake that is ahead of it. When an operator resumes a queue, the
+// sink continues at the end of the lake, and skips all older records. This package finds out which of the
+// skipped records the lake has.
+//
+// An old record is not necessarily in the lake: the lake may have been continued from another
+// backup that lacked the record. Offsets prove nothing either, because they repeat after a restore.
+// So the records are compared with the count and the timestamps in each manifest.
+//
+// The manifests are enough for every window except the one during which the backup was taken. The
+// broker has only a part of that window. So the resume reads the window's objects, and compares
+// their offsets and timestamps with the log.
+package resume
 
 import (
 	"cmp"
@@ -9,23 +20,14 @@ import (
 	"slices"
 	"sort"
 
+	"golang.org/x/sync/semaphore"
+
 	"queen/commit"
 	"queen/internal/sinkadmin"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload"
 )
-
-// When an operator resumes a queue, the sink continues at the end of the lake, and skips all older
-// records. This file finds out which of the skipped records the lake has.
-//
-// An old record is not necessarily in the lake: the lake may have been continued from another
-// backup that lacked the record. Offsets prove nothing either, because they repeat after a restore.
-// So the records are compared with the count and the timestamps in each manifest.
-//
-// The manifests are enough for every window except the one during which the backup was taken. The
-// broker has only a part of that window. So the resume reads the window's objects, and compares
-// their offsets and timestamps with the log.
 
 const (
 	// maxPieces limits the memory of that comparison to about 4 MiB. The comparison divides a
@@ -47,29 +49,39 @@ type skippedSpan struct {
 	undecided   error // why the span could not be compared with the objects, or nil
 }
 
-// errNotInLake means that a resume would skip records that the lake lacks or may lack.
-var errNotInLake = errors.New("save those that the lake lacks, then resume with --accept-loss " +
+// ErrNotInLake means that a resume would skip records that the lake lacks or may lack.
+var ErrNotInLake = errors.New("save those that the lake lacks, then resume with --accept-loss " +
 	"(see `queen docs recovery resume-the-lake`)")
 
-// listSkipped adds the records between p and the end of the lake's last window to result. If the
-// lake may lack any of these records, listSkipped still fills in all of result, and returns an
-// error that wraps errNotInLake.
-func (s *Sink) listSkipped(
+// Comparer does the comparisons of one resume, whose queues share the limits on reading objects. It is
+// safe for concurrent use.
+type Comparer struct {
+	log     sinkapi.Log
+	slots   *semaphore.Weighted
+	expired context.Context // ends after readbackTimeout
+}
+
+// NewComparer returns the comparer of a resume that begins now. Call cancel when the resume has ended.
+func NewComparer(ctx context.Context, log sinkapi.Log) (_ *Comparer, cancel context.CancelFunc) {
+	expired, cancel := context.WithTimeoutCause(ctx, readbackTimeout, errReadbackTimeout)
+	return &Comparer{log: log, slots: semaphore.NewWeighted(maxReadbacks), expired: expired}, cancel
+}
+
+// ListSkipped adds the records between p and the end of the lake's last window to result. If the
+// lake may lack any of these records, ListSkipped still fills in all of result, and returns an
+// error that wraps ErrNotInLake.
+func (c *Comparer) ListSkipped(
 	ctx context.Context, result *sinkadmin.ResumedQueue,
-	history upload.History, limits readbackLimits, p commit.Position, last *upload.Manifest,
+	queue record.QueueID, history upload.History, p commit.Position, last *upload.Manifest,
 ) error {
-	info, ok := s.catalog.Find(result.Queue)
-	if !ok {
-		return nil
-	}
-	spans, err := s.compareWithLake(ctx, info.ID, history, limits, p.At, last)
+	spans, err := c.compareWithLake(ctx, queue, history, p.At, last)
 	if err != nil {
 		return err
 	}
 	if len(spans) == 0 && p.Redo != nil {
 		// If the queue was deleted, only the records of its open window can still be read. The
 		// resume discards that window, so its records count as skipped.
-		list, err := s.log.Listing(ctx, info.ID, s.cfg.Name, p.Redo.K)
+		list, err := c.log.Listing(ctx, queue, history.Identity.Sink, p.Redo.K)
 		if err != nil {
 			return err
 		}
@@ -83,7 +95,7 @@ func (s *Sink) listSkipped(
 			if span.inLake != presence {
 				continue
 			}
-			if err := s.addSkipped(ctx, result, info.ID, span); err != nil {
+			if err := c.addSkipped(ctx, result, queue, span); err != nil {
 				return err
 			}
 		}
@@ -96,17 +108,17 @@ func (s *Sink) listSkipped(
 		reason = fmt.Sprintf(" (%v)", spans[i].undecided)
 	}
 	return fmt.Errorf("%d skipped record(s) are not in the lake, and %d more may not be%s: %w",
-		result.AbsentRecords, result.UnknownRecords, reason, errNotInLake)
+		result.AbsentRecords, result.UnknownRecords, reason, ErrNotInLake)
 }
 
 // compareWithLake divides the records between from and the end of the lake's last window into
 // spans. It reads only the manifests and objects that it needs for them.
-func (s *Sink) compareWithLake(
+func (c *Comparer) compareWithLake(
 	ctx context.Context, queue record.QueueID,
-	history upload.History, limits readbackLimits, from record.Micros, last *upload.Manifest,
+	history upload.History, from record.Micros, last *upload.Manifest,
 ) (spans []skippedSpan, err error) {
 	for k := uint64(0); ; {
-		next, err := s.firstTimestamp(ctx, queue, from, last.End)
+		next, err := c.firstTimestamp(ctx, queue, from, last.End)
 		if err != nil || next == last.End {
 			return spans, err
 		}
@@ -121,14 +133,14 @@ func (s *Sink) compareWithLake(
 			end = max(next, *m.MaxTS+1)
 		}
 		for _, bounds := range [][2]record.Micros{{next, begin}, {begin, end}, {end, m.End}} {
-			span, err := s.measureSpan(ctx, queue, bounds[0], bounds[1])
+			span, err := c.measureSpan(ctx, queue, bounds[0], bounds[1])
 			if err != nil {
 				return nil, err
 			}
 			span.inLake = span.presenceIn(m)
 			parts := []skippedSpan{span}
 			if span.records > 0 && span.inLake == sinkadmin.Unknown {
-				parts = s.decideSpan(queue, history, limits, m.K, span)
+				parts = c.decideSpan(queue, history, m.K, span)
 			}
 			for _, part := range parts {
 				spans = appendSpan(spans, part)
@@ -142,11 +154,11 @@ func (s *Sink) compareWithLake(
 // decideSpan reads the objects of window k, and splits a span into the parts that the lake has,
 // lacks or may lack. If the objects cannot be read, it returns the whole span, with the error in
 // undecided.
-func (s *Sink) decideSpan(
-	queue record.QueueID, history upload.History, limits readbackLimits, k uint64, span skippedSpan,
+func (c *Comparer) decideSpan(
+	queue record.QueueID, history upload.History, k uint64, span skippedSpan,
 ) (parts []skippedSpan) {
-	err := limits.run(func(ctx context.Context) (err error) {
-		parts, err = s.compareWithObjects(ctx, queue, history, k, span)
+	err := c.limitReadback(func(ctx context.Context) (err error) {
+		parts, err = c.compareWithObjects(ctx, queue, history, k, span)
 		return err
 	})
 	if err != nil {
@@ -186,12 +198,12 @@ func (p piece) span() skippedSpan {
 	return span
 }
 
-func (s *Sink) compareWithObjects(
+func (c *Comparer) compareWithObjects(
 	ctx context.Context, queue record.QueueID, history upload.History, k uint64, span skippedSpan,
 ) (spans []skippedSpan, err error) {
 	seed := maphash.MakeSeed()
 	var pieces []piece
-	for h, err := range s.log.Headers(ctx, queue, span.first, span.last+1) {
+	for h, err := range c.log.Headers(ctx, queue, span.first, span.last+1) {
 		if err != nil {
 			return nil, err
 		}
@@ -225,20 +237,20 @@ func (s *Sink) compareWithObjects(
 
 // firstTimestamp returns the timestamp of the first record in [from, before). If there is no such
 // record, it returns the argument before.
-func (s *Sink) firstTimestamp(
+func (c *Comparer) firstTimestamp(
 	ctx context.Context, queue record.QueueID, from, before record.Micros,
 ) (record.Micros, error) {
-	for h, err := range s.log.Headers(ctx, queue, from, before) {
+	for h, err := range c.log.Headers(ctx, queue, from, before) {
 		return h.TS, err
 	}
 	return before, nil
 }
 
 // measureSpan returns the span of the records with from <= timestamp < before.
-func (s *Sink) measureSpan(
+func (c *Comparer) measureSpan(
 	ctx context.Context, queue record.QueueID, from, before record.Micros,
 ) (span skippedSpan, err error) {
-	for h, err := range s.log.Headers(ctx, queue, from, before) {
+	for h, err := range c.log.Headers(ctx, queue, from, before) {
 		if err != nil {
 			return span, err
 		}
@@ -278,7 +290,7 @@ func appendSpan(spans []skippedSpan, span skippedSpan) []skippedSpan {
 }
 
 // addSkipped adds the records of a span to result, with one range for each partition.
-func (s *Sink) addSkipped(
+func (c *Comparer) addSkipped(
 	ctx context.Context, result *sinkadmin.ResumedQueue, queue record.QueueID, span skippedSpan,
 ) error {
 	result.SkippedRecords += span.records
@@ -288,11 +300,11 @@ func (s *Sink) addSkipped(
 	case sinkadmin.Unknown:
 		result.UnknownRecords += span.records
 	}
-	starts, err := s.log.Positions(ctx, queue, span.first)
+	starts, err := c.log.Positions(ctx, queue, span.first)
 	if err != nil {
 		return err
 	}
-	ends, err := s.log.Positions(ctx, queue, span.last+1)
+	ends, err := c.log.Positions(ctx, queue, span.last+1)
 	if err != nil {
 		return err
 	}
