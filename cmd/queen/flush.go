@@ -15,6 +15,7 @@ import (
 	"queen/broker/api"
 	"queen/internal/cli/client"
 	"queen/internal/console"
+	"queen/internal/health"
 	"queen/internal/sinkadmin"
 )
 
@@ -112,7 +113,7 @@ func (f *waitFlags) explainWait(
 	case m == nil:
 	case m.Problem != nil && m.Problem.Through == "": // an earlier loss delays nothing
 		why = describeProblem(*m.Problem)
-	case m.State == console.StateOff:
+	case m.State == health.StateOff:
 		why = "no node runs a sink that selects the queue"
 	case m.State.Writing():
 		why = fmt.Sprintf("window %d has closed, and is still being written to the bucket", m.K+1)
@@ -130,7 +131,7 @@ func (f *waitFlags) explainWait(
 }
 
 // readMirror returns the state of a queue in its sink, or nil if that is unknown.
-func readMirror(ctx context.Context, c *client.Client, queue string) *console.Mirror {
+func readMirror(ctx context.Context, c *client.Client, queue string) *health.Mirror {
 	var detail console.QueueDetail
 	if c.Get(ctx, api.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail) != nil {
 		return nil
@@ -138,7 +139,7 @@ func readMirror(ctx context.Context, c *client.Client, queue string) *console.Mi
 	return detail.Queue.Mirror
 }
 
-func describeProblem(p console.Problem) string {
+func describeProblem(p health.Problem) string {
 	if p.Detail == "" {
 		return p.Title
 	}
@@ -158,7 +159,7 @@ func (l *openLake) explainEmpty(ctx context.Context, cmd *cobra.Command) (_ stri
 	if err != nil || c.Get(ctx, api.ConsolePath+"overview", &overview) != nil {
 		return general, false
 	}
-	i := slices.IndexFunc(overview.Sinks, func(s console.Sink) bool {
+	i := slices.IndexFunc(overview.Sinks, func(s health.Sink) bool {
 		isTenant := s.Tenant == overview.Tenant && (l.options.Tenant == "" || l.options.Tenant == s.Tenant)
 		isBucket := s.Bucket == l.location.Bucket || s.Bucket == filepath.Base(l.location.Dir)
 		return isTenant && isBucket && s.Prefix == l.options.Prefix

@@ -19,7 +19,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
-	"queen/internal/console"
+	"queen/internal/health"
 )
 
 const deleteQueueHelp = `Delete a queue with its records, consumer groups, timers and dead letters.
@@ -99,7 +99,7 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		for _, q := range queues {
 			m := q.Messages
 			t.Row(q.Name, q.Partitions, m.Total, m.Pending, m.Processing, m.DeadLetter,
-				console.FormatBytes(q.DiskBytes))
+				health.FormatBytes(q.DiskBytes))
 		}
 		t.Flush()
 		printOmitted(w, omitted, "queues", "with dead letters")
@@ -132,7 +132,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		t.Row("Pending:", q.Totals.Pending)
 		t.Row("Leased:", q.Totals.Processing)
 		t.Row("Dead letters:", q.Totals.DeadLetter)
-		t.Row("Disk:", console.FormatBytes(q.DiskBytes))
+		t.Row("Disk:", health.FormatBytes(q.DiskBytes))
 		if b := q.OldestUncompleted; b != nil {
 			t.Row("Oldest pending:", fmt.Sprintf("%s, for group %s in partition %s", b.Since, b.Group, b.Partition))
 		}

@@ -16,7 +16,7 @@ import (
 	"queen/broker/api"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
-	"queen/internal/console"
+	"queen/internal/health"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 )
@@ -172,7 +172,7 @@ func printLosses(w io.Writer, req sinkadmin.AcknowledgeRequest, resp sinkadmin.A
 	t.Flush()
 	req.Through = resp.Through
 	fmt.Fprintf(w, "%d lost record(s) are unacknowledged. To acknowledge them, run:\n  %s\n",
-		resp.RemainingRecords, console.AcknowledgeCommand(req))
+		resp.RemainingRecords, health.AcknowledgeCommand(req))
 }
 
 func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {

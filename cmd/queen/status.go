@@ -19,6 +19,7 @@ import (
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
+	"queen/internal/health"
 	"queen/internal/retry"
 )
 
@@ -100,7 +101,7 @@ func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clus
 }
 
 func (s clusterStatus) hasError() bool {
-	return slices.ContainsFunc(s.Problems, func(p console.Problem) bool { return p.Severity == console.SeverityError })
+	return slices.ContainsFunc(s.Problems, func(p health.Problem) bool { return p.Severity == health.SeverityError })
 }
 
 // watchStatus prints the status repeatedly until ctx ends. It keeps going while the broker
@@ -144,8 +145,8 @@ func (s clusterStatus) write(cmd *cobra.Command, w io.Writer) {
 	default:
 		fmt.Fprintln(w, "Healthy")
 	}
-	problems, omitted := shortenTo(cmd, s.Problems, maxProblemsShown, func(p console.Problem) bool {
-		return p.Severity == console.SeverityError
+	problems, omitted := shortenTo(cmd, s.Problems, maxProblemsShown, func(p health.Problem) bool {
+		return p.Severity == health.SeverityError
 	})
 	for _, p := range problems {
 		s.writeProblem(w, p)
@@ -163,7 +164,7 @@ func (s clusterStatus) write(cmd *cobra.Command, w io.Writer) {
 	writeTables(cmd, w, s.Queues.Queues)
 }
 
-func (s clusterStatus) writeProblem(w io.Writer, p console.Problem) {
+func (s clusterStatus) writeProblem(w io.Writer, p health.Problem) {
 	fmt.Fprintf(w, "\n%s: %s\n", strings.ToUpper(string(p.Severity)), p.Title)
 	line := func(label, text string) {
 		if text != "" {
@@ -185,7 +186,7 @@ func (s clusterStatus) writeProblem(w io.Writer, p console.Problem) {
 	line("See:", p.Docs)
 }
 
-func writeNodes(w io.Writer, nodes []console.Node) {
+func writeNodes(w io.Writer, nodes []health.Node) {
 	fmt.Fprintln(w)
 	table := terminal.NewTable(w, "NODE", "ROLE", "QUEUES", "DISK USED", "DISK FREE", "UPTIME", "VERSION", "NOTE")
 	for _, n := range nodes {
@@ -199,8 +200,8 @@ func writeNodes(w io.Writer, nodes []console.Node) {
 		}
 		var used, free string
 		if n.DiskUsedBytes+n.DiskFreeBytes > 0 {
-			used = console.FormatBytes(n.DiskUsedBytes)
-			free = console.FormatBytes(n.DiskFreeBytes)
+			used = health.FormatBytes(n.DiskUsedBytes)
+			free = health.FormatBytes(n.DiskFreeBytes)
 		}
 		if n.Error != "" {
 			table.Row(n.ID, role, "", "", "", "", "", note)
@@ -211,7 +212,7 @@ func writeNodes(w io.Writer, nodes []console.Node) {
 	table.Flush()
 }
 
-func writeSinks(cmd *cobra.Command, w io.Writer, sinks []console.Sink) {
+func writeSinks(cmd *cobra.Command, w io.Writer, sinks []health.Sink) {
 	fmt.Fprintln(w)
 	if len(sinks) == 0 {
 		fmt.Fprintln(w, "No sink is set up, so nothing is mirrored.")
@@ -219,7 +220,7 @@ func writeSinks(cmd *cobra.Command, w io.Writer, sinks []console.Sink) {
 	}
 	table := terminal.NewTable(w,
 		"SINK", "LAKE", "FORMAT", "QUEUES", "FETCH CONCURRENCY", "PAYLOAD MB/S", "LAKE LAG", "STATE")
-	shown, omitted := shorten(cmd, sinks, func(s console.Sink) bool { return s.Severity != "" })
+	shown, omitted := shorten(cmd, sinks, func(s health.Sink) bool { return s.Severity != "" })
 	for _, s := range shown {
 		state := cmp.Or(string(s.Severity), formatBackfill(s.Backfill), "ok")
 		switch {
@@ -289,7 +290,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 		for _, p := range q.Problems {
 			state += ", " + strings.ToLower(p.Label)
 		}
-		table.Row(q.Name, formatRate(q.PushRate), q.Messages, console.FormatBytes(q.DiskBytes), consumerLag,
+		table.Row(q.Name, formatRate(q.PushRate), q.Messages, health.FormatBytes(q.DiskBytes), consumerLag,
 			q.DeadLetters, window, throughput, lag, owner, state)
 	}
 	table.Flush()
@@ -342,7 +343,7 @@ func writeTables(cmd *cobra.Command, w io.Writer, queues []console.Queue) {
 func formatRate(perSecond float64) string { return strconv.FormatFloat(perSecond, 'f', 1, 64) }
 
 // formatConcurrency returns a text like "4 (override: 8, 3 under pushes)".
-func formatConcurrency(c console.FetchConcurrency) string {
+func formatConcurrency(c health.FetchConcurrency) string {
 	if c.Effective == 0 {
 		return ""
 	}
@@ -368,7 +369,7 @@ func formatSeconds(seconds *float64) string {
 }
 
 // formatBackfill returns a text like "backfill 40%, 5m0s left", or "" for nil.
-func formatBackfill(b *console.Backfill) string {
+func formatBackfill(b *health.Backfill) string {
 	if b == nil {
 		return ""
 	}

@@ -13,26 +13,27 @@ import (
 	"queen/broker/state"
 	"queen/commit"
 	"queen/encode/extract"
+	"queen/internal/health"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
 // listColumns compares the columns of a queue with those of its last committed window.
-func (c *Console) listColumns(ctx context.Context, s *snapshot, config *state.QueueConfig) ([]Column, error) {
+func (c *Console) listColumns(ctx context.Context, s *health.Snapshot, config *state.QueueConfig) ([]Column, error) {
 	tenant := uuid.UUID(config.Tenant).String()
-	mirror := s.mirror(config)
-	sink := slices.IndexFunc(s.sinks, func(sink *Sink) bool { return sink.Tenant == tenant })
+	mirror := s.Mirror(config)
+	sink := slices.IndexFunc(s.Sinks, func(sink *health.Sink) bool { return sink.Tenant == tenant })
 	unwritten := ColumnPending
 	var written []sinkapi.LakeColumn
 	switch {
-	case mirror == nil || sink < 0 || s.sinks[sink].Format == "": // no node runs the sink
+	case mirror == nil || sink < 0 || s.Sinks[sink].Format == "": // no node runs the sink
 		unwritten = ColumnUnmirrored
-	case s.sinks[sink].Format != "parquet":
+	case s.Sinks[sink].Format != "parquet":
 		unwritten = ColumnJSONL
 	default:
 		var err error
-		if written, err = c.writtenColumns(ctx, config, s.sinks[sink].Name); err != nil {
+		if written, err = c.writtenColumns(ctx, config, s.Sinks[sink].Name); err != nil {
 			return nil, err
 		}
 	}

@@ -14,8 +14,8 @@ import (
 // those of the newest window, because settings that have changed since then match no object yet.
 func (c *Console) sampleQuery(cfg *config.Sink, queue *state.QueueConfig, newest sinkapi.Intent) string {
 	at := lake.Location{Bucket: cfg.Bucket, Endpoint: cfg.Endpoint, Region: cfg.Region, PathStyle: cfg.PathStyle}
-	if c.opts.LakeDir != "" && cfg.Tenant == record.DefaultTenant {
-		at = lake.Location{Dir: c.opts.LakeDir}
+	if c.lakeDir != "" && cfg.Tenant == record.DefaultTenant {
+		at = lake.Location{Dir: c.lakeDir}
 	}
 	return lake.SampleQuery(at, lake.QueueLayout{
 		Prefix: cfg.Prefix,

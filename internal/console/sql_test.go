@@ -35,7 +35,7 @@ func TestQueryFindsTheObjects(t *testing.T) {
 			Tenant: c.tenant, Endpoint: "http://store:9000", PathStyle: true, Bucket: "lake", Prefix: "queen",
 			Format: "parquet", Align: "hour",
 		}
-		console := &Console{opts: Options{LakeDir: c.dir}}
+		console := &Console{lakeDir: c.dir}
 		sql := console.sampleQuery(cfg, &state.QueueConfig{Name: "it's*"}, c.newest)
 		for _, want := range c.want {
 			if !strings.Contains(sql, want) {

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"queen/broker/api"
@@ -17,58 +16,54 @@ import (
 	"queen/broker/groups"
 	"queen/broker/state"
 	"queen/commit"
+	"queen/internal/health"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
-const (
-	maxGroups = 50 // limits QueueDetail.Groups
-	// maxHistoryQueries limits concurrent history queries to other nodes. The queries use the same
-	// streams as forwarded commands, and must leave most of those streams free.
-	maxHistoryQueries = 4
-)
+const maxGroups = 50 // limits QueueDetail.Groups
 
 // Overview implements api.Console with an Overview.
 func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, error) {
-	s := c.snapshot()
+	s := c.monitor.Snapshot()
 	tenant := req.Tenant.String()
 	out := Overview{
 		Version:   c.opts.Version,
 		Tenant:    tenant,
 		Operator:  req.Operator,
-		CheckedAt: s.checkedAt.ISO(),
-		Problems:  []Problem{},
-		Nodes:     []Node{},
-		Sinks:     []Sink{},
+		CheckedAt: s.CheckedAt.ISO(),
+		Problems:  []health.Problem{},
+		Nodes:     []health.Node{},
+		Sinks:     []health.Sink{},
 	}
-	for _, p := range s.problems {
+	for _, p := range s.Problems {
 		if req.Operator && req.Admin {
-			out.Problems = append(out.Problems, p.forAdmin())
+			out.Problems = append(out.Problems, p.ForAdmin())
 		} else if req.Operator {
 			out.Problems = append(out.Problems, p)
-		} else if p.Tenant == tenant || (p.Tenant == "" && p.Severity == SeverityError) {
+		} else if p.Tenant == tenant || (p.Tenant == "" && p.Severity == health.SeverityError) {
 			out.Problems = append(out.Problems, *forTenant(&p))
 		}
 	}
-	for _, sink := range s.sinks {
+	for _, sink := range s.Sinks {
 		if req.Operator {
 			out.Sinks = append(out.Sinks, *sink)
 		} else if sink.Tenant == tenant {
-			out.Sinks = append(out.Sinks, sink.forTenant())
+			out.Sinks = append(out.Sinks, sinkForTenant(sink))
 		}
 	}
 	if req.Operator {
-		for _, n := range s.nodes {
+		for _, n := range s.Nodes {
 			if !req.Admin {
 				n.Address = ""
 			}
-			if !req.Admin && n.Role == roleUnreachable {
+			if !req.Admin && n.Role == health.RoleUnreachable {
 				n.Error = "no response" // the original error would reveal the address
 			}
 			out.Nodes = append(out.Nodes, n)
 		}
 	}
-	out.Totals.PushRate, out.Totals.ConsumeRate = c.sampler.rates(queueKey{Tenant: req.Tenant})
+	out.Totals.PushRate, out.Totals.ConsumeRate = c.monitor.Rates(health.QueueKey{Tenant: req.Tenant})
 	// Ignore the error: if the state has failed, Problems already says so.
 	_ = c.opts.Broker.State().ReadInTurn(ctx, req.Tenant, func(rd *state.Reader) error {
 		for _, queue := range rd.Queues(req.Tenant) {
@@ -82,27 +77,27 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 
 // forTenant returns a copy of p without the details about nodes, which only operators may see. It
 // returns nil if p is nil.
-func forTenant(p *Problem) *Problem {
+func forTenant(p *health.Problem) *health.Problem {
 	if p == nil {
 		return nil
 	}
 	p = new(*p)
 	p.Nodes = nil
 	switch p.Cause {
-	case CauseOtherCluster, CauseRival,
-		CauseForming, CauseRestored, CauseDisksLost, CauseJoining, CauseNodeMoved,
-		CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
-		CauseDiskStalled, CauseStarting, CauseStale, CauseSinkCrashed, CauseSinkStalled, CauseDiskDamaged,
-		CauseDataDamaged, CauseRebuildNeeded, CauseRecordsUnreadable, CauseUnconfirmed,
-		CauseCertificateExpired, CauseCertificateNotYetValid:
+	case health.CauseOtherCluster, health.CauseRival,
+		health.CauseForming, health.CauseRestored, health.CauseDisksLost, health.CauseJoining, health.CauseNodeMoved,
+		health.CauseNotMember, health.CauseRaftToken, health.CauseLostQuorum, health.CauseNoLeader, health.CauseNodeFailed, health.CauseDiskFull,
+		health.CauseDiskStalled, health.CauseStarting, health.CauseStale, health.CauseSinkCrashed, health.CauseSinkStalled, health.CauseDiskDamaged,
+		health.CauseDataDamaged, health.CauseRebuildNeeded, health.CauseRecordsUnreadable, health.CauseUnconfirmed,
+		health.CauseCertificateExpired, health.CauseCertificateNotYetValid:
 		p.Detail = ""
 		p.Advice = "Tell the operator of this cluster."
 	}
 	return p
 }
 
-// forTenant returns a copy of s that does not name the nodes of its links.
-func (s *Sink) forTenant() Sink {
+// sinkForTenant returns a copy of s that does not name the nodes of its links.
+func sinkForTenant(s *health.Sink) health.Sink {
 	out := *s
 	out.Links = slices.Clone(s.Links)
 	for i := range out.Links {
@@ -119,14 +114,14 @@ type listedQueue struct {
 }
 
 // listQueue returns what the snapshot and the sampler know about a queue.
-func (c *Console) listQueue(s *snapshot, config *state.QueueConfig) listedQueue {
-	key := queueKey{Tenant: config.Tenant, Queue: config.Name}
+func (c *Console) listQueue(s *health.Snapshot, config *state.QueueConfig) listedQueue {
+	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}
 	q := Queue{
 		Name:     config.Name,
-		Mirror:   s.mirror(config),
-		Problems: append([]Problem{}, s.queueProblems[key]...),
+		Mirror:   s.Mirror(config),
+		Problems: append([]health.Problem{}, s.QueueProblems[key]...),
 	}
-	q.PushRate, q.ConsumeRate = c.sampler.rates(key)
+	q.PushRate, q.ConsumeRate = c.monitor.Rates(key)
 	return listedQueue{Queue: q, config: config}
 }
 
@@ -135,7 +130,7 @@ func (q listedQueue) urgency() int {
 	switch {
 	case q.Mirror == nil || q.Mirror.Problem == nil:
 		return min(len(q.Problems), 1) // the problems of consumers are warnings
-	case q.Mirror.Problem.Severity == SeverityWarning:
+	case q.Mirror.Problem.Severity == health.SeverityWarning:
 		return 1
 	}
 	return 2
@@ -247,7 +242,7 @@ func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, erro
 
 // findQueues returns the queues that match the request's search.
 func (c *Console) findQueues(ctx context.Context, req api.ConsoleRequest) (found []listedQueue, err error) {
-	s := c.snapshot()
+	s := c.monitor.Snapshot()
 	search := strings.ToLower(req.Search)
 	st := c.opts.Broker.State()
 	err = st.InTurn(ctx, req.Tenant, func() error {
@@ -358,9 +353,9 @@ func (c *Console) measureGroup(
 		return nil
 	}
 	status, err := c.groupReader(q).Scan(ctx, q, groups.ID{Name: g.Name, Kafka: g.Kafka}, add)
-	stalled := stalledFor(status.StalledSince, now)
+	stalled := health.StalledFor(status.StalledSince, now)
 	g.StalledSeconds = stalled.Round(time.Millisecond).Seconds()
-	g.Stuck = stalled >= stuckAfter
+	g.Stuck = stalled >= health.StuckAfter
 	g.Missed = status.Missed.Messages
 	g.MissedRecently = status.Missed.IsRecent(now)
 	return g, messages, err
@@ -381,7 +376,7 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		return nil, err
 	}
 	tenant := req.Tenant.String()
-	s := c.snapshot()
+	s := c.monitor.Snapshot()
 	q, groups, err := c.describeQueue(ctx, req, c.listQueue(s, config))
 	if err != nil {
 		return nil, err
@@ -444,30 +439,7 @@ func optionText(o command.Option) string {
 	return strconv.FormatInt(o.Int, 10)
 }
 
-// History implements api.Console with a History. Nodes that do not respond are left out.
+// History implements api.Console with a health.History.
 func (c *Console) History(ctx context.Context, req api.ConsoleRequest) (any, error) {
-	key := queueKey{Tenant: req.Tenant, Queue: req.Queue}
-	nodes := c.snapshot().nodes
-	lags := make([]Series, len(nodes))
-	ctx, cancel := withPeerTimeout(ctx)
-	defer cancel()
-	var wg sync.WaitGroup
-	for i, n := range nodes {
-		if n.Self {
-			lags[i] = c.lagSeries(key)
-		} else if n.Error == "" && c.queries.Acquire(ctx, 1) == nil {
-			wg.Go(func() {
-				defer c.queries.Release(1)
-				_ = c.ask(ctx, n.ID, query{Lag: &key}, &lags[i]) // the overview reports nodes that are down
-			})
-		}
-	}
-	wg.Wait()
-	return History{
-		Pushed:   c.sampler.series(key, c.nodeID(), func(s sample) float32 { return s.pushed }),
-		Consumed: c.sampler.series(key, c.nodeID(), func(s sample) float32 { return s.consumed }),
-		Lag: slices.DeleteFunc(lags, func(s Series) bool {
-			return !slices.ContainsFunc(s.Values, func(v *float32) bool { return v != nil })
-		}),
-	}, nil
+	return c.monitor.History(ctx, health.QueueKey{Tenant: req.Tenant, Queue: req.Queue}), nil
 }

@@ -17,6 +17,7 @@ import (
 	"queen/broker/api"
 	"queen/commit"
 	"queen/internal/config"
+	"queen/internal/health"
 	"queen/internal/lake"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -67,7 +68,7 @@ func (l *bucketLimiter) acquire(ctx context.Context, tenant uuid.UUID) (release 
 
 // queueLake reads the committed windows of one queue.
 type queueLake struct {
-	broker Broker
+	broker health.Broker
 	cfg    *config.Sink
 	client *s3client.Client
 	queue  string

@@ -11,6 +11,7 @@ import (
 
 	"queen/broker/api"
 	"queen/internal/console"
+	"queen/internal/health"
 	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"
 )
@@ -75,8 +76,8 @@ func (f *healthFixture) await(skip time.Duration, want string) (overview console
 		if err := json.Unmarshal([]byte(f.call(200, "GET", api.ConsolePath+"overview", "")), &overview); err != nil {
 			f.t.Fatal(err)
 		}
-		overview.Problems = slices.DeleteFunc(overview.Problems, func(p console.Problem) bool {
-			return p.Cause == console.CauseDiskLow // depends on the machine
+		overview.Problems = slices.DeleteFunc(overview.Problems, func(p health.Problem) bool {
+			return p.Cause == health.CauseDiskLow // depends on the machine
 		})
 		var problems []string
 		for _, p := range overview.Problems {

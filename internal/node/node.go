@@ -33,6 +33,7 @@ import (
 	"queen/internal/console"
 	"queen/internal/controlplane"
 	"queen/internal/fdlimit"
+	"queen/internal/health"
 	"queen/internal/logline"
 	"queen/internal/tlsfiles"
 )
@@ -94,7 +95,7 @@ type Node struct {
 	broker    *broker.Broker
 	key       *encryption.Key // encrypts payloads at rest; nil if not configured
 	sink      *sinkRunner     // nil if the sink is off
-	console   *console.Console
+	monitor   *health.Monitor
 	tls       *tls.Config // shared by all ports for clients; nil if TLS is off
 	client    *httpPort   // the port for clients, which the setting PORT selects
 	kafka     *port       // nil: the Kafka listener is off
@@ -204,7 +205,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	n.console = n.newConsole()
+	n.monitor = n.newMonitor()
 	security := n.apiSecurity()
 	svc, err := n.newService()
 	if err != nil {
@@ -227,7 +228,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		n.serveKafka(svc, security.Verify)
 	}
 	n.serving.Go(n.startSink)
-	n.serving.Go(func() { n.console.Run(n.stopping) })
+	n.serving.Go(func() { n.monitor.Run(n.stopping) })
 	return nil
 }
 
@@ -291,7 +292,7 @@ func (n *Node) newHandler(svc *service.Service, security api.Security) (*api.Han
 		Broker:  n.broker,
 		Members: n.broker.Node(),
 		Backup:  n.broker.Backup,
-		Console: n.console,
+		Console: console.New(n.monitor, n.opts.LakeDir),
 		Version: Version,
 
 		OverrideFetchConcurrency: n.overrideFetchConcurrency,
@@ -305,19 +306,18 @@ func (n *Node) newHandler(svc *service.Service, security api.Security) (*api.Han
 		o.Tables = n.sink
 		o.Gatherers = []prometheus.Gatherer{n.sink}
 	}
-	o.Gatherers = append(o.Gatherers, n.console, n.processMetrics(), n.portMetrics)
+	o.Gatherers = append(o.Gatherers, n.monitor, n.processMetrics(), n.portMetrics)
 	o.Security = security
 	return api.New(o)
 }
 
-func (n *Node) newConsole() *console.Console {
-	o := console.Options{
+func (n *Node) newMonitor() *health.Monitor {
+	o := health.Options{
 		Broker:  n.broker,
 		Version: Version,
 		Now:     n.opts.Now,
 		Ready:   n.ready,
 		Key:     n.key.Fingerprint(),
-		LakeDir: n.opts.LakeDir,
 
 		Settings:     n.opts.Config.SharedValues(),
 		Certificates: n.certificates,
@@ -330,7 +330,7 @@ func (n *Node) newConsole() *console.Console {
 	}
 	// The stored sinks can be read even if this node has the proxy off.
 	o.PausedTenants = controlplane.NewStore(controlplane.Options{Broker: n.broker}).PausedTenants
-	return console.New(o)
+	return health.New(o)
 }
 
 // processMetrics returns the metrics of the Go runtime, the process and its log output.

@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/api"
 	"queen/internal/console"
+	"queen/internal/health"
 )
 
 // freeAddresses returns different addresses on which nothing listens.
@@ -58,7 +59,7 @@ func TestEveryNodeNamesTheNodeWithOtherSettings(t *testing.T) {
 			var overview console.Overview
 			body = f.call(200, "GET", api.ConsolePath+"overview", "")
 			return json.Unmarshal([]byte(body), &overview) == nil &&
-				slices.ContainsFunc(overview.Problems, func(p console.Problem) bool {
+				slices.ContainsFunc(overview.Problems, func(p health.Problem) bool {
 					return p.Detail == want && slices.Equal(p.Nodes, []int{2})
 				})
 		})

@@ -35,6 +35,7 @@ var packageDirs = map[string]string{
 	"api":          "broker/api",
 	"console":      "internal/console",
 	"controlplane": "internal/controlplane",
+	"health":       "internal/health",
 	"lake":         "internal/lake",
 	"raftnode":     "broker/raftnode",
 	"service":      "broker/service",

@@ -182,7 +182,7 @@ func (m *machine) launch(proc *process) bool {
 	m.proc = proc
 	m.mu.Unlock()
 	proc.done.Go(func() { proc.runSink(ctx) })
-	proc.done.Go(func() { proc.console.Run(ctx.Done()) })
+	proc.done.Go(func() { proc.monitor.Run(ctx.Done()) })
 	return true
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/api"
-	"queen/internal/console"
+	"queen/internal/health"
 	"queen/internal/sinkadmin"
 	"queen/stages/record"
 )
@@ -74,7 +74,7 @@ func (o *operator) workFor(ctx context.Context, duration time.Duration, work fun
 func (o *operator) restoreHealth() {
 	o.finishing = true
 	queues := o.sim.history.mirroredQueues()
-	var problems []console.Problem
+	var problems []health.Problem
 	for start := time.Now(); time.Since(start) < recoveryTime; time.Sleep(3 * time.Second) {
 		o.followAdvice()
 		healthy := true
@@ -83,8 +83,8 @@ func (o *operator) restoreHealth() {
 			status, ok := m.running().status()
 			// A log clock that has followed two wrong clocks needs two hours to be right again.
 			if o.sim.isLogClockAhead() {
-				status.Problems = slices.DeleteFunc(status.Problems, func(p console.Problem) bool {
-					return p.Cause == console.CauseLogClockAhead
+				status.Problems = slices.DeleteFunc(status.Problems, func(p health.Problem) bool {
+					return p.Cause == health.CauseLogClockAhead
 				})
 			}
 			problems = append(problems, status.Problems...)
@@ -106,14 +106,14 @@ func (sim *simulation) isLogClockAhead() bool {
 }
 
 // problems returns the problems in the status of a random node.
-func (o *operator) problems() []console.Problem {
+func (o *operator) problems() []health.Problem {
 	status, _ := o.sim.machines[rand.IntN(nodes)].running().status()
 	return status.Problems
 }
 
 func (o *operator) acknowledgeOnly() {
 	for _, p := range o.problems() {
-		if p.Cause == console.CauseRecordsLost {
+		if p.Cause == health.CauseRecordsLost {
 			o.acknowledge(p.Sink)
 		}
 	}
@@ -129,28 +129,28 @@ func (o *operator) followAdvice() {
 	for _, p := range o.problems() {
 		o.sim.count("status: " + string(p.Cause))
 		switch p.Cause {
-		case console.CauseNodeDown, console.CauseLostQuorum:
+		case health.CauseNodeDown, health.CauseLostQuorum:
 			o.correct(p.Nodes, func(s settings) bool { return s.absent })
-		case console.CauseLearner: // a fault's second change of the voters has failed
+		case health.CauseLearner: // a fault's second change of the voters has failed
 			if proc := o.sim.anyNode(); proc != nil {
 				err := proc.call("POST", membershipPath+"/promote", api.PromoteRequest{IDs: p.Nodes}, new(any))
 				o.sim.faultLog.printf("operator: promote %v: error %v", p.Nodes, err)
 			}
-		case console.CauseWrongCredentials:
+		case health.CauseWrongCredentials:
 			o.correct(p.Nodes, func(s settings) bool { return s.secret != o.intended.secret })
-		case console.CauseSinkOff, console.CauseUnclaimed, console.CauseTableBehind, console.CauseMissingQueue,
-			console.CauseMarkersBehind:
+		case health.CauseSinkOff, health.CauseUnclaimed, health.CauseTableBehind, health.CauseMissingQueue,
+			health.CauseMarkersBehind:
 			o.correctAll()
 			if p.Sink == secondSink {
 				o.unregister(secondSink)
 			}
-		case console.CauseLakeMismatch:
+		case health.CauseLakeMismatch:
 			o.resolveMismatch(p)
-		case console.CauseRemirror:
+		case health.CauseRemirror:
 			for _, queue := range p.Queues {
 				o.empty(listed.part(queue), queue)
 			}
-		case console.CauseRecordsLost:
+		case health.CauseRecordsLost:
 			o.acknowledge(p.Sink)
 		default:
 			if o.finishing {
@@ -161,14 +161,14 @@ func (o *operator) followAdvice() {
 }
 
 // tidyQueues follows the advice for the warnings about consumers and options.
-func (o *operator) tidyQueues(p console.Problem) {
+func (o *operator) tidyQueues(p health.Problem) {
 	// If a request fails, the status repeats its advice.
 	switch p.Cause {
-	case console.CauseMissedMessages, console.CauseStuckGroup:
+	case health.CauseMissedMessages, health.CauseStuckGroup:
 		_, _, _ = o.sim.requestAnyNode("DELETE", "/api/v1/consumer-groups/"+p.Group+"/queues/"+p.Queues[0], nil)
-	case console.CauseDeadLetters:
+	case health.CauseDeadLetters:
 		_, _, _ = o.sim.requestAnyNode("DELETE", "/api/v1/dlq?queue="+p.Queues[0], nil)
-	case console.CauseQueueOption:
+	case health.CauseQueueOption:
 		sink, _ := o.sim.lakes.binding()
 		_, _, _ = o.sim.requestAnyNode("POST", "/api/v1/configure",
 			fmt.Appendf(nil, `{"queue":%q,"options":{"retentionSinkHold":%q}}`, p.Queues[0], sink))
@@ -204,7 +204,7 @@ func (o *operator) correctAll() (corrected bool) {
 
 // resolveMismatch first makes the nodes agree. If they still contradict the log, it moves the sink
 // to the intended lake. A sink cannot be renamed, so the operator accepts its name.
-func (o *operator) resolveMismatch(p console.Problem) {
+func (o *operator) resolveMismatch(p health.Problem) {
 	lakes := o.sim.lakes
 	lakes.update()
 	sink, bound := lakes.binding()

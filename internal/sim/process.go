@@ -30,6 +30,7 @@ import (
 	cli "queen/internal/cli/client"
 	"queen/internal/config"
 	"queen/internal/console"
+	"queen/internal/health"
 	"queen/internal/lake"
 	"queen/internal/secret"
 	"queen/internal/sink"
@@ -56,6 +57,7 @@ type process struct {
 	handler      http.Handler
 	sink         *sink.Manager // nil if the sink is off
 	sinkSettings *config.Sink
+	monitor      *health.Monitor
 	console      *console.Console
 	asking       *semaphore.Weighted // held while the console is asked, which holds a mutex for seconds
 	serving      chan struct{}       // closed once the sink is registered
@@ -196,7 +198,7 @@ func (proc *process) closeBucketConns() {
 // newSinkAndConsole connects the sink and the console to the broker, as internal/node does.
 func (proc *process) newSinkAndConsole() {
 	m := proc.machine
-	options := console.Options{Broker: proc.broker, Now: m.now, Ready: proc.serving}
+	options := health.Options{Broker: proc.broker, Now: m.now, Ready: proc.serving}
 	for _, p := range m.raft.peers {
 		options.Peers = append(options.Peers, config.Peer{ID: int(leadingNumber(p.ID)), Raft: p.Raft, HTTP: p.HTTP})
 	}
@@ -214,7 +216,8 @@ func (proc *process) newSinkAndConsole() {
 		}
 		options.Sinks = proc.sink
 	}
-	proc.console = console.New(options)
+	proc.monitor = health.New(options)
+	proc.console = console.New(proc.monitor, "")
 }
 
 func (proc *process) sinkOptions(cfg *config.Sink) sink.Options {

@@ -13,7 +13,7 @@ import (
 	"queen/broker/api"
 	"queen/broker/peer"
 	"queen/broker/raftnode"
-	"queen/internal/console"
+	"queen/internal/health"
 	"queen/internal/sinkadmin"
 )
 
@@ -219,25 +219,25 @@ func (proc *process) membership() raftnode.Membership {
 }
 
 // resolve does what one problem advises. For most causes, such as an election, the advice is to wait.
-func (s *site) resolve(proc *process, p console.Problem) {
+func (s *site) resolve(proc *process, p health.Problem) {
 	switch p.Cause {
-	case console.CauseUnconfirmed:
+	case health.CauseUnconfirmed:
 		if s.answer != "" {
 			_ = s.confirm(proc) // if a command fails, the status repeats its advice
 		}
-	case console.CauseLakeAhead:
+	case health.CauseLakeAhead:
 		s.resume(proc)
-	case console.CauseDisksLost:
+	case health.CauseDisksLost:
 		if s.disksLost {
 			s.forceRecovery(s.namedIn(p.Advice, `QUEEN_RAFT_FORCE_RECOVER=(\d)`)[0])
 		} else if s.source == nil {
 			s.fail("%s advises a forced recovery without need: %s", proc.machine, p.Detail)
 		}
-	case console.CauseOtherCluster, console.CauseRestored:
+	case health.CauseOtherCluster, health.CauseRestored:
 		if proc.machine == s.source {
 			s.wipeOtherSide(proc, p.Nodes)
 		}
-	case console.CauseForming:
+	case health.CauseForming:
 		s.startEmpty(s.namedIn(p.Detail, `ode (\d) [^;]*start it on an empty data directory`))
 	default:
 		if strings.Contains(p.Advice, "queen cluster add") || strings.Contains(p.Advice, "queen cluster promote") {

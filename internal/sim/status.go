@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/api"
 	"queen/internal/console"
+	"queen/internal/health"
 	"queen/internal/testutil/consumetest"
 	"queen/stages/record"
 )
@@ -34,10 +35,10 @@ const (
 // unrelatedCauses are the warnings that do not excuse a missing record, except in a paused queue.
 // Some of them last for most of a run, so the checks treat a status that has only these as
 // Healthy.
-var unrelatedCauses = []console.Cause{
-	console.CauseMissedMessages, console.CauseDeadLetters, console.CauseStuckGroup, console.CauseQueueOption,
-	console.CauseNodeDown, console.CauseRemirror, console.CauseClockDiffers, console.CauseLogClockAhead,
-	console.CauseLearner, console.CauseTwoVoters, console.CauseUnencrypted,
+var unrelatedCauses = []health.Cause{
+	health.CauseMissedMessages, health.CauseDeadLetters, health.CauseStuckGroup, health.CauseQueueOption,
+	health.CauseNodeDown, health.CauseRemirror, health.CauseClockDiffers, health.CauseLogClockAhead,
+	health.CauseLearner, health.CauseTwoVoters, health.CauseUnencrypted,
 }
 
 // status returns what `queen status` shows on this node. ok is false if the node has stopped.
@@ -77,9 +78,9 @@ func (sim *simulation) checkStatus(at instant) {
 	for i, m := range sim.machines {
 		asking.Go(func() {
 			status, ok := m.running().status()
-			isRelated := func(p console.Problem) bool { return !slices.Contains(unrelatedCauses, p.Cause) }
+			isRelated := func(p health.Problem) bool { return !slices.Contains(unrelatedCauses, p.Cause) }
 			healthy[i] = ok && !slices.ContainsFunc(status.Problems, isRelated)
-			isPause := func(p console.Problem) bool { return p.Cause == console.CauseRemirror }
+			isPause := func(p health.Problem) bool { return p.Cause == health.CauseRemirror }
 			hidesPause[i] = healthy[i] && !slices.ContainsFunc(status.Problems, isPause)
 		})
 	}

@@ -125,7 +125,7 @@ var table = []mutation{
 	},
 	{
 		invariant: health, description: "nodes with different settings are not reported",
-		file: "internal/console/agreement.go", from: "len(settled) < 2", to: "len(settled) < 3",
+		file: "internal/health/agreement.go", from: "len(settled) < 2", to: "len(settled) < 3",
 		pkg: "internal/console", test: "TestDifferentSettingsNameTheOddNodes", wantMessage: "one odd node",
 	},
 	{

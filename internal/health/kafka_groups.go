@@ -1,0 +1,103 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"queen/broker/consume"
+	"queen/broker/groups"
+	"queen/broker/kafkastore"
+	"queen/broker/state"
+	"queen/stages/record"
+)
+
+// The cost of checking Kafka groups, in visits (sampleIntervalPerVisit). Reading an offset is one
+// visit.
+const (
+	kafkaVisitsPerCheck = 16_384 // for one tenant; a check finishes the subscription that it has begun
+	searchVisits        = 16     // to find a subscription, or a record in the log
+)
+
+// kafkaSweep checks the Kafka groups of one tenant.
+//
+// Nothing about a Kafka group is known in constant time, and a tenant may have 10,000 subscriptions
+// with 1,024 offsets each. So the sweep goes through the subscriptions in rounds. Each check
+// continues the round for kafkaVisitsPerCheck visits. A queue keeps the findings of the previous
+// round until the current round has passed the queue.
+type kafkaSweep struct {
+	last              kafkastore.Subscription // where the round has stopped; zero between rounds
+	previous, current map[record.QueueID]groupFindings
+}
+
+var errVisitsUsedUp = errors.New("the check has used up its visits")
+
+// advance continues the round, and returns the number of visits. queues are those of the tenant.
+func (s *kafkaSweep) advance(
+	reader groups.Reader, tenant [16]byte, queues map[record.QueueID]*state.QueueConfig,
+) (visited int) {
+	ctx := context.Background() // the number of visits bounds the work
+	if s.current == nil {
+		s.current = map[record.QueueID]groupFindings{}
+	}
+	err := reader.Offsets(tenant).SubscriptionsAfter(ctx, s.last, func(sub kafkastore.Subscription) error {
+		if visited >= kafkaVisitsPerCheck {
+			return errVisitsUsedUp
+		}
+		s.last = sub
+		visited += searchVisits
+		queue := queues[sub.Queue]
+		if queue != nil { // offsets may outlive their queue
+			found := s.current[sub.Queue]
+			visited += found.checkKafkaGroup(ctx, reader, queue, sub)
+			s.current[sub.Queue] = found
+		}
+		return nil
+	})
+	if !errors.Is(err, errVisitsUsedUp) { // any other error means that the state has failed
+		*s = kafkaSweep{previous: s.current}
+	}
+	return visited
+}
+
+// findings returns the latest findings for a queue.
+func (s *kafkaSweep) findings(queue record.QueueID) groupFindings {
+	current, reached := s.current[queue]
+	if reached && queue != s.last.Queue {
+		return current
+	}
+	previous := s.previous[queue]
+	return groupFindings{stuck: cmp.Or(current.stuck, previous.stuck), missed: cmp.Or(current.missed, previous.missed)}
+}
+
+// checkKafkaGroup adds what it finds about a group, and returns the number of visits. It searches the
+// log only for a suspect, and only until one group of the queue is known to be stuck.
+func (f *groupFindings) checkKafkaGroup(
+	ctx context.Context, reader groups.Reader, queue *state.QueueConfig, sub kafkastore.Subscription,
+) (visited int) {
+	id := groups.ID{Name: sub.Group, Kafka: true}
+	summary, err := reader.Offsets(queue.Tenant).Summarize(ctx, sub)
+	visited = summary.Offsets
+	if err != nil {
+		return visited // a state that has failed is reported as a problem of its node
+	}
+	now := reader.State.Now()
+	f.missed.add(id, summary.Missed, now)
+	if f.stuck != nil || !isSuspect(summary.HasBacklog, summary.LastProgress, now) {
+		return visited
+	}
+	var s stall
+	status, err := reader.Scan(ctx, queue, id, func(p state.Partition, progress consume.Progress) error {
+		s.lag += p.Next - progress.Next
+		visited++
+		if progress.Head != 0 {
+			visited += searchVisits
+		}
+		return nil
+	})
+	s.since = status.StalledSince
+	if err == nil { // a log that cannot be read is reported as damage
+		f.stuck = stuckGroupProblem(queue.Name, id, s, now)
+	}
+	return visited
+}

@@ -1,0 +1,543 @@
+package health
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/retention"
+	"queen/broker/state"
+	"queen/internal/sink/status"
+	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
+	"queen/stages/record"
+)
+
+// A sink reports only the queues that it runs, and forgets its losses when it restarts. So what the
+// lakes lack is computed here, from the replicated state alone. The reports of the nodes only help
+// to name the cause.
+//
+// Invariant: if the status has no problem, then at Overview.CheckedAt each record of a registered
+// queue was younger than its sink's allowed lag, was in the lake (and the table), or was part of an
+// acknowledged loss. Paused sinks and queues are exempt from the lag, but not from losses.
+
+const (
+	// writeAllowance covers the time that it takes to write a table's version, or a marker.
+	writeAllowance = 10 * time.Second
+	// dropAllowance is how long a table may take to drop a day. A sink looks for such days every minute,
+	// but all its tables have one at midnight.
+	dropAllowance = time.Hour
+	// maxStateAge is how old a node's state may be before the node cannot vouch for the lakes. It
+	// is less than any allowed lag. The alert QueenNodeBehind has the same threshold.
+	maxStateAge = 30 * time.Second
+	// A check is reused for reusePerQueue for each queue and loss that it has found, and for at
+	// most maxReuse. That keeps the checks to a few percent of one core, however many clients ask.
+	reusePerQueue = time.Millisecond
+	maxReuse      = 10 * time.Second
+)
+
+// sinkKey names a sink among those of all tenants.
+type sinkKey struct{ tenant, name string }
+
+// lakeCheck is what the replicated state says about the lakes. It is immutable.
+type lakeCheck struct {
+	at    record.Micros // the log clock when the check began
+	sinks []*sinkCheck  // the sinks that are registered or have losses, sorted by tenant and name
+	err   error         // if set, sinks is empty
+}
+
+type sinkCheck struct {
+	sinkKey
+	registration *sinkstate.Registration // nil if the sink has only left losses behind
+	paused       bool
+	backlogs     []state.Backlog
+	losses       []state.LossTally // records that the lake lacks
+	exclusions   []state.LossTally // records that only the tables lack
+}
+
+// lakeChecker checks the lakes on demand. It is safe for concurrent use.
+type lakeChecker struct {
+	opts Options
+
+	mu     sync.Mutex
+	latest *lakeCheck
+	taken  time.Time
+	reuse  time.Duration
+}
+
+// check returns a recent check.
+func (c *lakeChecker) check() *lakeCheck {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.opts.Now().Sub(c.taken).Abs() < c.reuse {
+		return c.latest
+	}
+	c.latest = &lakeCheck{at: c.opts.Broker.State().Now()}
+	c.latest.sinks, c.latest.err = c.checkSinks()
+	c.taken = c.opts.Now()
+	c.reuse = 0
+	for _, sink := range c.latest.sinks {
+		found := len(sink.backlogs) + len(sink.losses) + len(sink.exclusions)
+		c.reuse = min(c.reuse+time.Duration(found)*reusePerQueue, maxReuse)
+	}
+	return c.latest
+}
+
+func (c *lakeChecker) checkSinks() (sinks []*sinkCheck, _ error) {
+	st := c.opts.Broker.State()
+	var tenants [][16]byte
+	err := st.ScanRegisteredTenants(func(tenant [16]byte) { tenants = append(tenants, tenant) })
+	paused, pausedErr := c.opts.PausedTenants()
+	if err := errors.Join(err, pausedErr); err != nil {
+		return nil, err
+	}
+	byKey := map[sinkKey]*sinkCheck{}
+	find := func(tenant [16]byte, name string) *sinkCheck {
+		key := sinkKey{tenant: uuid.UUID(tenant).String(), name: name}
+		if byKey[key] == nil {
+			byKey[key] = &sinkCheck{sinkKey: key}
+			sinks = append(sinks, byKey[key])
+		}
+		return byKey[key]
+	}
+	for _, tenant := range tenants {
+		var registered sinkstate.Registrations
+		err := st.Read(func(rd *state.Reader) (err error) {
+			registered, err = rd.Registrations(tenant)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		for _, r := range registered {
+			sink := find(tenant, r.Name)
+			sink.registration = &r
+			sink.paused = paused[sink.tenant]
+			if sink.backlogs, err = st.Backlogs(tenant, r); err != nil {
+				return nil, err
+			}
+		}
+	}
+	// Retention turns a backlog into a loss. Reading the losses last ensures that such records are
+	// seen at least once.
+	losses, err := st.LossTallies()
+	if err != nil {
+		return nil, err
+	}
+	for _, loss := range losses {
+		sink := find(loss.Tenant, loss.Sink)
+		if loss.TableOnly {
+			sink.exclusions = append(sink.exclusions, loss)
+		} else {
+			sink.losses = append(sink.losses, loss)
+		}
+	}
+	slices.SortFunc(sinks, func(a, b *sinkCheck) int {
+		return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.name, b.name))
+	})
+	return sinks, nil
+}
+
+func (s *sinkCheck) allowedLag() time.Duration { return s.registration.Wait.Sub(0) }
+
+// tableAllowance is how much a table may lag in addition to its lake. A window waits for at most one
+// interval. But state.Backlog.Table may be the end of the last published window, which has waited too.
+func (s *sinkCheck) tableAllowance() time.Duration {
+	if !s.registration.Iceberg {
+		return writeAllowance
+	}
+	return 2*s.registration.TableInterval.Sub(0) + writeAllowance
+}
+
+// overdue reports whether, at the time now, the lake and the table lack records of a queue that are
+// older than the allowed lag.
+func (s *sinkCheck) overdue(b state.Backlog, now record.Micros) (lake, table bool) {
+	if s.exempts(b) {
+		return false, false
+	}
+	return age(b.Lake, now) > s.allowedLagOf(b), age(b.Table, now) > s.allowedLagOf(b)+s.tableAllowance()
+}
+
+// glueOverdue reports whether Glue lacks records that are older than the table may lag.
+func (s *sinkCheck) glueOverdue(b state.Backlog, now record.Micros) bool {
+	allowed := s.allowedLagOf(b) + s.tableAllowance() + writeAllowance
+	return s.registration.Glue != "" && !s.exempts(b) && age(b.Glue, now) > allowed
+}
+
+// markerOverdue reports whether an hour lacks its marker, although it ended longer ago than the lake
+// and the table may lag.
+func (s *sinkCheck) markerOverdue(b state.Backlog, now record.Micros) bool {
+	allowed := s.allowedLagOf(b) + s.tableAllowance() + writeAllowance
+	return s.registration.Markers != 0 && !s.exempts(b) && age(b.Marker, now) > allowed
+}
+
+func (s *sinkCheck) exempts(b state.Backlog) bool { return s.paused || b.Paused || b.Disabled }
+
+// allowedLagOf is allowedLag for a queue, which may have longer windows than its sink.
+func (s *sinkCheck) allowedLagOf(b state.Backlog) time.Duration {
+	return max(s.allowedLag(), b.Options.MinWait(min(b.Lake, b.Table)).Sub(0))
+}
+
+// age returns the age of a timestamp of a state.Backlog, which is 0 if there is no backlog.
+func age(ts, now record.Micros) time.Duration {
+	if ts == retention.Forever {
+		return 0
+	}
+	return max(now.Sub(ts), 0)
+}
+
+func countRecords(losses []state.LossTally) (records int64) {
+	for _, loss := range losses {
+		records += loss.Records
+	}
+	return records
+}
+
+// staleProblem returns a problem if a check says too little about the present, and otherwise nil.
+// catchUpErr is the result of waiting for the leader's state before the check.
+func (l *lakeCheck) staleProblem(now record.Micros, catchUpErr error) *Problem {
+	switch {
+	case l.err != nil:
+		return newProblem(CauseStale, "The node cannot read its state: %v", l.err)
+	case catchUpErr != nil:
+		return newProblem(CauseStale, "The node has not caught up with the leader: %v", catchUpErr)
+	case now.Sub(l.at) > maxStateAge:
+		return newProblem(CauseStale, "The newest raft entry that the node has applied is %v old.",
+			now.Sub(l.at).Round(time.Second))
+	}
+	return nil
+}
+
+// addLakes adds the registered sinks and their problems to a snapshot that is still being built.
+// stale, unless it is nil, is the problem that makes the check out of date. Lags are then not
+// reported.
+func (s *Snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.Micros, stale *Problem) {
+	s.CheckedAt = check.at
+	now = max(now, check.at)
+	s.running = map[string]*runningSink{}
+	running := runningSinks(reports)
+	shown := map[sinkKey]*Sink{}
+	for _, sink := range s.Sinks {
+		shown[sinkKey{tenant: sink.Tenant, name: sink.Name}] = sink
+	}
+	problems := problemSet{}
+	for _, c := range check.sinks {
+		if c.registration != nil {
+			if shown[c.sinkKey] == nil {
+				shown[c.sinkKey] = &Sink{Tenant: c.tenant, Name: c.name}
+				s.Sinks = append(s.Sinks, shown[c.sinkKey])
+			}
+			c.describe(shown[c.sinkKey], running[c.sinkKey], now)
+			s.addBacklogs(c, shown[c.sinkKey], running[c.sinkKey], now, stale, problems)
+			if running[c.sinkKey] != nil && !c.paused {
+				s.running[c.tenant] = running[c.sinkKey]
+			}
+		}
+		s.addLosses(c.sinkKey, CauseRecordsLost, c.losses, problems)
+		s.addLosses(c.sinkKey, CauseTableIncomplete, c.exclusions, problems)
+	}
+	for key, p := range problems {
+		if sink := shown[sinkKey{tenant: key.tenant, name: key.sink}]; sink != nil {
+			sink.raiseSeverity(p.Severity)
+		}
+	}
+	if stale != nil {
+		for _, sink := range s.Sinks {
+			sink.raiseSeverity(stale.Severity)
+		}
+	}
+	slices.SortStableFunc(s.Sinks, func(a, b *Sink) int { return cmp.Compare(a.Tenant, b.Tenant) })
+	s.addProblems(problems)
+}
+
+// runningSink is what the nodes that respond do for one sink.
+type runningSink struct {
+	failing  bool                  // a node reports a problem of the whole sink
+	queues   map[string]*Mirror    // the queues that a node has selected
+	settings map[int]*sinkSettings // by node
+	links    []Link
+}
+
+func runningSinks(reports []nodeReport) map[sinkKey]*runningSink {
+	running := map[sinkKey]*runningSink{}
+	for _, r := range reports {
+		for _, sink := range r.Sinks {
+			key := sinkKey{tenant: sink.Sink.Tenant, name: sink.Sink.Name}
+			if running[key] == nil {
+				running[key] = &runningSink{queues: map[string]*Mirror{}, settings: map[int]*sinkSettings{}}
+			}
+			run := running[key]
+			run.failing = run.failing || len(sink.Problems) > 0
+			run.links = append(run.links, sink.Sink.Links...)
+			if sink.Settings != nil {
+				run.settings[r.Node.ID] = sink.Settings
+			}
+			for _, q := range sink.Queues {
+				if known := run.queues[q.Name]; known == nil || authority(&q.Mirror) > authority(known) {
+					run.queues[q.Name] = &q.Mirror
+				}
+			}
+		}
+	}
+	return running
+}
+
+// mirror returns what the nodes report about a queue, or nil. The receiver may be nil.
+func (r *runningSink) mirror(queue string) *Mirror {
+	if r == nil {
+		return nil
+	}
+	return r.queues[queue]
+}
+
+// selects reports whether a node will take up a queue that no node reports yet. A sink notices
+// sinkEnabled=true only every ten discovery intervals. The receiver may be nil.
+func (r *runningSink) selects(queue string, o sinkstate.QueueOptions) bool {
+	if r == nil {
+		return false
+	}
+	for _, settings := range r.settings {
+		if settings.selects(queue, o) {
+			return true
+		}
+	}
+	return false
+}
+
+// windowDueSeconds returns Mirror.WindowDueSeconds. The sink itself cannot tell, because it does not
+// read a record before the guard has passed. The receiver may be nil.
+func (r *runningSink) windowDueSeconds(m *Mirror, b state.Backlog, now record.Micros) *float64 {
+	isFilling := m.State == status.Filling || m.State == status.Claiming || m.State == status.Restoring
+	if !isFilling || b.Deleted || b.Lake == retention.Forever {
+		return nil
+	}
+	if r == nil || len(r.settings) == 0 || m.Problem != nil || m.Backfill != nil {
+		return nil // the records wait for something other than their window
+	}
+	anyNode := slices.Min(slices.Collect(maps.Keys(r.settings)))
+	due := cmp.Or(r.settings[m.OwnerNode], r.settings[anyNode]).windowDue(b)
+	return new(max(due.Sub(now), 0).Round(time.Millisecond).Seconds())
+}
+
+// describe completes the description of a registered sink. run is nil if no node runs the sink.
+func (s *sinkCheck) describe(sink *Sink, run *runningSink, now record.Micros) {
+	if sink.Bucket == "" {
+		sink.Endpoint = s.registration.Endpoint
+		sink.Bucket, sink.Prefix = s.registration.Location().Split()
+	}
+	sink.Paused = s.paused
+	sink.Off = run == nil && !s.paused
+	sink.AllowedLagSeconds = s.allowedLag().Seconds()
+	if s.registration.Iceberg {
+		sink.AllowedTableLagSeconds = (s.allowedLag() + s.tableAllowance()).Seconds()
+	}
+	sink.RecordsLost = countRecords(s.losses)
+	sink.Lake = &LakeSum{}
+	for _, b := range s.backlogs {
+		if !b.Deleted {
+			sink.Lake.add(b.Committed)
+		}
+		if b.Deleted || b.Disabled || run.mirror(b.Queue) != nil {
+			continue
+		}
+		sink.Queues++
+		if lag := lagSeconds(b, now); sink.LagSeconds == nil || *lag > *sink.LagSeconds {
+			sink.LagSeconds = lag
+		}
+	}
+}
+
+func lagSeconds(b state.Backlog, now record.Micros) *float64 {
+	return new(age(b.Lake, now).Round(time.Millisecond).Seconds())
+}
+
+// addBacklogs adds the queues of a registered sink that no node reports, and adds the queues that
+// lag too far to problems. It also notes when the open windows are due. run is nil if no node runs the sink.
+func (s *Snapshot) addBacklogs(
+	c *sinkCheck, sink *Sink, run *runningSink, now record.Micros, stale *Problem, problems problemSet,
+) {
+	if s.mirrors[c.tenant] == nil {
+		s.mirrors[c.tenant] = map[string]*Mirror{}
+	}
+	for _, b := range c.backlogs {
+		m := s.mirrors[c.tenant][b.Queue]
+		if m == nil {
+			m = &Mirror{State: StateOff, LagSeconds: lagSeconds(b, now), Problem: stale}
+			// With another sink name in their settings, the nodes do not run the registered sink at all.
+			if p := s.stopped[c.tenant]; p != nil && !c.exempts(b) && (run != nil || p.Cause == CauseLakeMismatch) {
+				m.Problem = cmp.Or(stale, p)
+			}
+			s.mirrors[c.tenant][b.Queue] = m
+		}
+		if m.Lake == nil || run != nil { // of several registered sinks, show the sink that runs
+			m.Lake = new(b.Committed)
+		}
+		switch {
+		case c.exempts(b):
+			m.State = StatePaused
+		case m.State == StateOff && run.selects(b.Queue, b.Options), m.State == StatePaused && stale == nil:
+			m.State = status.Claiming // the sink has not noticed yet that the queue is new, or no longer paused
+		}
+		if due := run.windowDueSeconds(m, b, now); due != nil && stale == nil {
+			m.WindowDueSeconds = due
+			if sink.WindowDueSeconds == nil || *due < *sink.WindowDueSeconds {
+				sink.WindowDueSeconds = due
+			}
+		}
+		// On a node that is behind, the pause may be long over, and the advice would delete new windows.
+		if b.Paused && stale == nil {
+			dirs := sinkstate.QueueDirectories(c.registration.Lake, c.tenant, b.Queue)
+			p := newProblem(CauseRemirror, "The directories of queue %.256q are %s.", b.Queue, strings.Join(dirs, ", "))
+			p.Sink = c.name
+			problems.add(p, c.tenant, 0, b.Queue)
+			m.Problem = cmp.Or(m.Problem, p)
+		}
+		// The lifecycle rule does not pause, so no queue is exempt.
+		if b.Drop != 0 && age(b.Drop, now) > dropAllowance && stale == nil {
+			p := newProblem(CauseDropBehind, "Sink %q should have dropped days from the table of queue %.256q at %s.",
+				c.name, b.Queue, b.Drop.ISO())
+			p.Sink = c.name
+			problems.add(p, c.tenant, 0, b.Queue)
+			m.Problem = cmp.Or(m.Problem, p)
+		}
+		p := c.lagProblem(b, run, now)
+		if p == nil || stale != nil {
+			continue
+		}
+		// Name a cause instead of its consequence. The snapshot has both of these problems already.
+		reported := run.mirror(b.Queue)
+		sinkFails := reported == nil && run != nil && run.failing
+		queueFails := reported != nil && m.Problem != nil && m.Problem.Cause.rank() < p.Cause.rank()
+		if sinkFails || queueFails {
+			continue
+		}
+		node := 0
+		if reported != nil {
+			node = reported.OwnerNode
+		}
+		problems.add(p, c.tenant, node, b.Queue)
+		m.Problem = p
+	}
+}
+
+// addLosses adds losses of one sink to its queues and to problems.
+func (s *Snapshot) addLosses(sink sinkKey, cause Cause, losses []state.LossTally, problems problemSet) {
+	if len(losses) == 0 {
+		return
+	}
+	last := slices.MaxFunc(losses, func(a, b state.LossTally) int { return cmp.Compare(a.Last, b.Last) })
+	p := newProblem(cause, "Records missing from sink %q: %d, most recently of queue %.256q at %s.",
+		sink.name, countRecords(losses), last.Queue, last.Last.ISO())
+	p.Sink = sink.name
+	// The check may have missed a loss that happened while it ran, so the advice stops before that.
+	p.Through = min(last.Last, s.CheckedAt).ISO()
+	p.Advice = fmt.Sprintf(p.Advice,
+		AcknowledgeCommand(sinkadmin.AcknowledgeRequest{Tenant: sink.tenant, Sink: sink.name, Through: p.Through}))
+	for i, loss := range losses {
+		if i == 0 || losses[i-1].Queue != loss.Queue { // the tallies of one queue are adjacent
+			problems.add(p, sink.tenant, 0, loss.Queue)
+		}
+		m := s.mirrors[sink.tenant][loss.Queue]
+		if m == nil {
+			continue
+		}
+		m.Problem = cmp.Or(m.Problem, p)
+		if !loss.TableOnly {
+			m.RecordsLost += loss.Records
+		}
+	}
+}
+
+// lagProblem returns the problem of a queue whose backlog is too old, or nil. run is nil if no node
+// runs the sink.
+func (s *sinkCheck) lagProblem(b state.Backlog, run *runningSink, now record.Micros) *Problem {
+	lake, table := s.overdue(b, now)
+	glue := !lake && !table && s.glueOverdue(b, now)
+	marker := !lake && !table && !glue
+	if marker && !s.markerOverdue(b, now) {
+		return nil
+	}
+	detail := fmt.Sprintf("Sink %q has not mirrored a record of queue %.256q that is %v old. The allowed lag is %v.",
+		s.name, b.Queue, age(b.Lake, now).Round(time.Second), s.allowedLagOf(b))
+	switch {
+	case marker:
+		detail = fmt.Sprintf("Sink %q has written no marker of queue %.256q for the hour that ended at %s.",
+			s.name, b.Queue, b.Marker.ISO())
+	case glue:
+		detail = fmt.Sprintf("Sink %q has not updated the table of queue %.256q in the Glue database %q.",
+			s.name, b.Queue, s.registration.Glue)
+	case !lake:
+		detail = fmt.Sprintf("Sink %q has not published records of queue %.256q within the allowed %v.",
+			s.name, b.Queue, s.allowedLagOf(b)+s.tableAllowance())
+	}
+	unregister := "queen sink unregister " + argument(s.name, "SINK")
+	var cause Cause
+	switch m := run.mirror(b.Queue); {
+	case run == nil:
+		cause = CauseSinkOff
+	case marker && m != nil:
+		cause = CauseMarkersBehind
+		unregister += " --markers"
+	case glue && (m != nil || b.Deleted):
+		cause = CauseGlueBehind
+		unregister += " --glue"
+	case !lake && (m != nil || b.Deleted):
+		cause = CauseTableBehind
+		unregister += " --tables"
+	case lake && run.link(b) != nil:
+		return run.link(b).problem(s.name, detail)
+	case m == nil:
+		cause = CauseUnclaimed
+		unregister += " --queue " + s.selection(b.Queue)
+	case m.Backfill != nil && m.Backfill.ETASeconds != nil:
+		cause = CauseBackfill
+	default:
+		cause = CauseLag
+	}
+	p := newProblem(cause, "%s", detail)
+	p.Sink = s.name
+	switch {
+	case cause == CauseLag || cause == CauseBackfill:
+	case cause == CauseUnclaimed && b.Options.Enabled != nil:
+		p.Advice = "The queue has sinkEnabled=true, and the sink takes it up within ten discovery intervals. " +
+			"If this lasts, look for errors in the logs."
+	case cause == CauseUnclaimed && b.Options.ByNameOnly: // the registration has the name from earlier settings
+		p.Advice = fmt.Sprintf("No pattern selects a compacted Kafka topic, because it may have passwords. An "+
+			"administrator decides with `queen queue configure %s sinkEnabled=true`, or sinkEnabled=false.",
+			argument(b.Queue, "QUEUE"))
+	case s.tenant == record.DefaultTenant:
+		p.Advice = fmt.Sprintf(p.Advice, unregister)
+	default: // the settings of a tenant's sink are in the log, so only a node can be at fault
+		p.Advice = "The operator has to start every node with QUEEN_S3_EMBEDDED=true and the proxy, and to look " +
+			"for errors in the logs. If the sink is no longer wanted, disable or delete it (docs/tenants.md)."
+	}
+	return p
+}
+
+// selection returns the entry of QUEEN_S3_QUEUES that has registered a queue, quoted for a shell.
+func (s *sinkCheck) selection(queue string) string {
+	for _, selection := range s.registration.Selections {
+		for _, selector := range selection.Names() {
+			if sinkstate.IsPattern(selector) && sinkstate.Selects(selector, queue) {
+				return "'" + strings.ReplaceAll(selector, "'", `'\''`) + "'"
+			}
+		}
+	}
+	return argument(queue, "QUEUE")
+}
+
+// AcknowledgeCommand returns the command line that sends a request.
+func AcknowledgeCommand(req sinkadmin.AcknowledgeRequest) string {
+	command := "queen sink acknowledge " + argument(req.Sink, "SINK")
+	if req.Tenant != "" && req.Tenant != record.DefaultTenant {
+		command += " --tenant " + req.Tenant
+	}
+	return command + " --through " + req.Through
+}

@@ -1,0 +1,84 @@
+package health
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
+	"queen/stages/record"
+)
+
+// Gather implements prometheus.Gatherer, with the metrics of the sinks that are registered or have
+// losses. Every node has these metrics, whether or not it runs a sink. They have no series per
+// queue, because the status names the queues. Ages are measured on the log clock, so a node that is
+// cut off repeats its last values.
+func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
+	select {
+	case <-mon.opts.Broker.Ready():
+	default:
+		return nil, nil
+	}
+	check := mon.lakes.check()
+	registry := prometheus.NewRegistry()
+	gauge := func(name, help string) *prometheus.GaugeVec {
+		vec := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, []string{"sink", "tenant"})
+		registry.MustRegister(vec)
+		return vec
+	}
+	lag := gauge("queen_sink_lag_seconds",
+		"Age in seconds of the oldest record that a registered sink has not mirrored, or 0.")
+	allowed := gauge("queen_sink_allowed_lag_seconds",
+		"Age in seconds at which a record has to be in the lake of a registered sink.")
+	overdue := gauge("queen_sink_overdue_queues",
+		"Registered queues whose lake lacks a record that is older than the allowed lag. "+
+			"0 for a paused sink. Alert on this.")
+	overdueTables := gauge("queen_sink_overdue_tables",
+		"Registered Iceberg tables that lack a mirrored record that is older than the allowed lag. "+
+			"0 for a paused sink.")
+	lost := gauge("queen_sink_unacknowledged_lost_records",
+		"Records that a sink has lost, and whose loss no operator has acknowledged yet. Alert on this.")
+	for _, sink := range check.sinks {
+		labels := []string{sink.name, sink.tenant}
+		lost.WithLabelValues(labels...).Set(float64(countRecords(sink.losses)))
+		if sink.registration == nil {
+			continue
+		}
+		var oldest time.Duration
+		var queues, tables float64
+		for _, b := range sink.backlogs {
+			if !b.Disabled {
+				oldest = max(oldest, age(b.Lake, check.at))
+			}
+			lake, table := sink.overdue(b, check.at)
+			if lake {
+				queues++
+			}
+			if table {
+				tables++
+			}
+		}
+		lag.WithLabelValues(labels...).Set(oldest.Seconds())
+		allowed.WithLabelValues(labels...).Set(sink.allowedLag().Seconds())
+		overdue.WithLabelValues(labels...).Set(queues)
+		overdueTables.WithLabelValues(labels...).Set(tables)
+	}
+	unconfirmed := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "queen_cluster_unconfirmed",
+		Help: "1 from a restore or a forced recovery until `queen cluster confirm`, otherwise 0. Alert on this.",
+	})
+	registry.MustRegister(unconfirmed)
+	if mon.opts.Broker.State().Recovery().Unconfirmed() {
+		unconfirmed.Set(1)
+	}
+	families, err := registry.Gather()
+	for _, family := range families {
+		for _, series := range family.Metric {
+			if len(series.Label) > 1 && series.Label[1].GetValue() == record.DefaultTenant {
+				series.Label = series.Label[:1] // as in all other metrics
+			}
+		}
+	}
+	return families, cmp.Or(check.err, err)
+}

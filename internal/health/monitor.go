@@ -1,0 +1,169 @@
+// Package health decides whether a cluster is Healthy, and otherwise names its problems
+// (docs/reference/status.md). `queen status`, the console and the alerts' metrics all show this verdict.
+//
+// Each node samples its own rates and lags (sampler.go) and diagnoses its own sinks (report.go,
+// problems.go). The node that is asked collects these reports over the raft port and merges them
+// (snapshot.go). It computes what the lakes lack from its own copy of the replicated state (lake.go),
+// which also gives the metrics of the registered sinks (metrics.go). Nothing goes through the log, so
+// there is a verdict without a quorum too.
+package health
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"queen/broker/encryption"
+	"queen/broker/raftnode"
+	"queen/broker/state"
+	"queen/internal/config"
+	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
+	"queen/internal/tlsfiles"
+	"queen/stages/sinkapi"
+	"queen/upload/s3client"
+)
+
+// maxHistoryQueries limits concurrent history queries to other nodes. The queries use the same
+// streams as forwarded commands, and must leave most of those streams free.
+const maxHistoryQueries = 4
+
+// Broker is what the monitor and the console need from the broker.
+type Broker interface {
+	State() *state.State
+	Status() raftnode.Status
+	Node() *raftnode.Node
+	Log(tenant string) sinkapi.Log
+	Queues(tenant, sink string) sinkstate.Queues
+	LocalKV(tenant string) sinkstate.LocalKV
+	Ready() <-chan struct{}
+	CatchUp(ctx context.Context) error
+}
+
+// Sinks is what the monitor and the console need from the sinks of this node.
+type Sinks interface {
+	// Status returns the status of one tenant's sink, or of all sinks if tenant is "".
+	Status(tenant string) status.Report
+	// Bucket returns the settings and the S3 client of a tenant's sink, or nil if this node runs no
+	// sink for the tenant.
+	Bucket(tenant string) (*config.Sink, *s3client.Client)
+}
+
+// Options configure a Monitor.
+type Options struct {
+	Broker  Broker // must be open
+	Sinks   Sinks  // nil if the sink is off
+	Version string
+	Now     func() time.Time
+	Ready   <-chan struct{}        // closed once the node accepts requests; nil means that it does
+	Key     encryption.Fingerprint // identifies this node's encryption key; 0 if the node has no key
+	Peers   []config.Peer          // QUEEN_RAFT_PEERS
+	// PausedTenants returns the UUIDs of the tenants whose sinks are paused on purpose. It may be
+	// nil.
+	PausedTenants func() (map[string]bool, error)
+	// Settings are compared with those of the other nodes.
+	Settings     []config.SharedValue
+	Certificates []*tlsfiles.Reloader // of this node's ports
+}
+
+// Monitor watches the cluster from one node. It is safe for concurrent use.
+type Monitor struct {
+	opts    Options
+	started time.Time
+	sampler *sampler
+
+	consumers *consumerChecker
+	lakes     *lakeChecker
+
+	refreshing sync.Mutex // held while latest is read or replaced
+	latest     *Snapshot
+	queries    *semaphore.Weighted // limits the history queries to other nodes
+}
+
+// New returns a monitor, which at once starts to answer the queries of other nodes. The monitor has
+// no history until Run is called.
+func New(opts Options) *Monitor {
+	if opts.Sinks == nil {
+		opts.Sinks = noSinks{}
+	}
+	if opts.PausedTenants == nil {
+		opts.PausedTenants = func() (map[string]bool, error) { return nil, nil }
+	}
+	lakes := &lakeChecker{opts: opts}
+	mon := &Monitor{
+		opts:    opts,
+		started: opts.Now(),
+		sampler: &sampler{state: opts.Broker.State(), sinks: opts.Sinks, lakes: lakes},
+		queries: semaphore.NewWeighted(maxHistoryQueries),
+
+		consumers: &consumerChecker{state: opts.Broker.State()},
+		lakes:     lakes,
+	}
+	opts.Broker.Node().HandleQueries(mon.handleQuery)
+	return mon
+}
+
+// Run samples rates and lags, and checks the consumers, until stop is closed. It begins when the
+// node has replayed its log.
+func (mon *Monitor) Run(stop <-chan struct{}) {
+	select {
+	case <-mon.opts.Broker.Ready():
+	case <-stop:
+		return
+	}
+	for {
+		delay := mon.sampler.sample(mon.opts.Now())
+		delay += time.Duration(mon.consumers.check(mon.opts.Now())) * sampleIntervalPerVisit
+		select {
+		case <-time.After(delay):
+		case <-stop:
+			return
+		}
+	}
+}
+
+// withPeerTimeout limits the wait for other nodes.
+func withPeerTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, peerTimeout, errPeerTimeout)
+}
+
+type noSinks struct{}
+
+func (noSinks) Status(string) status.Report                    { return status.Report{} }
+func (noSinks) Bucket(string) (*config.Sink, *s3client.Client) { return nil, nil }
+
+// History returns the recent samples of a queue. Nodes that do not respond are left out.
+func (mon *Monitor) History(ctx context.Context, key QueueKey) History {
+	nodes := mon.Snapshot().Nodes
+	lags := make([]Series, len(nodes))
+	ctx, cancel := withPeerTimeout(ctx)
+	defer cancel()
+	var wg sync.WaitGroup
+	for i, n := range nodes {
+		if n.Self {
+			lags[i] = mon.lagSeries(key)
+		} else if n.Error == "" && mon.queries.Acquire(ctx, 1) == nil {
+			wg.Go(func() {
+				defer mon.queries.Release(1)
+				_ = mon.ask(ctx, n.ID, query{Lag: &key}, &lags[i]) // the overview reports nodes that are down
+			})
+		}
+	}
+	wg.Wait()
+	return History{
+		Pushed:   mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.pushed }),
+		Consumed: mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.consumed }),
+		Lag: slices.DeleteFunc(lags, func(s Series) bool {
+			return !slices.ContainsFunc(s.Values, func(v *float32) bool { return v != nil })
+		}),
+	}
+}
+
+// Rates returns the messages per second that are pushed to a queue now, and that are consumed.
+func (mon *Monitor) Rates(key QueueKey) (pushed, consumed float64) { return mon.sampler.rates(key) }
+
+// Options returns the options of the monitor, with their defaults.
+func (mon *Monitor) Options() Options { return mon.opts }

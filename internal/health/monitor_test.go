@@ -1,0 +1,194 @@
+package health
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"queen/docs"
+	"queen/internal/sink/status"
+	"queen/stages/record"
+	"queen/upload/s3client"
+)
+
+func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
+	up := func(id int, sinkProblem *Problem, queues ...queueReport) nodeReport {
+		sink := sinkReport{Sink: Sink{Tenant: "t"}, Queues: queues}
+		if sinkProblem != nil {
+			sink.Problems = []*Problem{sinkProblem}
+		}
+		return nodeReport{Node: Node{ID: id, Voter: true, Role: "follower", CaughtUp: true}, Sinks: []sinkReport{sink}}
+	}
+	down := func(id int) nodeReport { return nodeReport{Node: Node{ID: id, Voter: true, Role: RoleUnreachable}} }
+	lossy := func(id int, others ...string) nodeReport {
+		return nodeReport{Node: Node{ID: id, Voter: true}, LargePacketsLost: others}
+	}
+	rejecting := down(2)
+	rejecting.Node.Error = "peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node"
+	older := nodeReport{Node: Node{ID: 3, Voter: true, Role: roleUnknown, Error: "older"}}
+	lagging := func(name string, owner int) queueReport {
+		return queueReport{name, Mirror{State: status.Upload, OwnerNode: owner, Problem: newProblem(CauseLag, "")}}
+	}
+	held := queueReport{"a", Mirror{State: status.Held}}
+	unreachable, stalled := newProblem(CauseBucketUnreachable, ""), newProblem(CauseSinkStalled, "")
+
+	for _, c := range []struct {
+		name      string
+		hasLeader bool
+		reports   []nodeReport
+		want      []string
+	}{
+		{"an upgrade", true, []nodeReport{up(1, nil, held), up(2, nil), older}, nil},
+		{"the owner knows best", true, []nodeReport{up(1, nil, held), up(2, nil, lagging("a", 2))},
+			[]string{"warning lag [2] [a]"}},
+		{"errors first", true, []nodeReport{up(1, unreachable, lagging("a", 1)), up(2, nil, lagging("b", 2)), down(3)},
+			[]string{"error bucket_unreachable [1] [a]", "warning node_down [3] []", "warning lag [2] [b]"}},
+		{"one bucket", true, []nodeReport{up(1, unreachable, lagging("a", 1)), up(2, unreachable, lagging("b", 2))},
+			[]string{"error bucket_unreachable [1 2] [a b]"}},
+		{"sick nodes", true, []nodeReport{
+			{Node: Node{ID: 1, Voter: true, Stalled: true, DiskSlow: true}},
+			{Node: Node{ID: 2, Voter: true, CaughtUp: true, DiskSlow: true}},
+			{Node: Node{ID: 3, Voter: true}},
+		}, []string{"error disk_stalled [1] []", "warning node_behind [3] []", "warning disk_slow [2] []"}},
+		{"a leader with a wrong MTU", true, []nodeReport{down(1), lossy(2, "1"), lossy(3, "1")},
+			[]string{"error large_packets_lost [1] []"}},
+		{"a wrong MTU on this node", false, []nodeReport{lossy(1, "2", "3"), down(2), down(3)},
+			[]string{"error large_packets_lost [1] []", "error no_leader [] []"}},
+		{"a wrong MTU on one link", true, []nodeReport{lossy(1, "2"), lossy(2, "1"), down(3)},
+			[]string{"error large_packets_lost [1 2] []", "warning node_down [3] []"}},
+		{"an election", false, []nodeReport{up(1, nil), up(2, nil), down(3)},
+			[]string{"error no_leader [] []", "warning node_down [3] []"}},
+		{"a removed node", false, []nodeReport{up(1, nil), {Node: Node{ID: 2, Role: roleNonMember}}},
+			[]string{"error not_a_member [2] []"}},
+		{"a wrong token", false, []nodeReport{up(1, stalled), rejecting, down(3)}, []string{"error raft_token [] []"}},
+		{"no quorum", false, []nodeReport{up(1, stalled, lagging("a", 1)), down(2), down(3)},
+			[]string{"error lost_quorum [2 3] []"}},
+	} {
+		var got []string
+		for _, p := range merge(c.reports, c.hasLeader).Problems {
+			got = append(got, fmt.Sprint(p.Severity, " ", p.Cause, " ", p.Nodes, " ", p.Queues))
+		}
+		if diff := cmp.Diff(c.want, got); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", c.name, diff)
+		}
+	}
+}
+
+func TestAdviceToATenantNamesNoVariable(t *testing.T) {
+	err := fmt.Errorf("window 1: %w", &s3client.Error{Status: 403, Cause: s3client.CauseCredentials, Hint: "wrong key"})
+	for tenant, want := range map[string]string{record.DefaultTenant: "QUEEN_S3_SECRET_KEY", "other": "control plane"} {
+		p := diagnose(tenant, err)
+		if p.Cause != CauseWrongCredentials || !strings.HasPrefix(p.Advice, "Wrong key. ") ||
+			!strings.Contains(p.Advice, want) || strings.Contains(p.Detail, "wrong key") {
+			t.Errorf("%s: %+v", tenant, p)
+		}
+	}
+}
+
+func TestAdviceForAHangingBucketNamesAnAction(t *testing.T) {
+	p := diagnose(record.DefaultTenant, &s3client.Error{Err: os.ErrDeadlineExceeded, Hint: "endpoint http://s3.test"})
+	if p.Cause != CauseBucketUnreachable || !strings.Contains(p.Advice, "`queen check`") {
+		t.Errorf("%+v", p)
+	}
+}
+
+func TestRatesAndBackfillEstimate(t *testing.T) {
+	var s sampler
+	a, b, all := QueueKey{Queue: "a"}, QueueKey{Queue: "b"}, QueueKey{}
+	notOwned := float32(math.NaN())
+	now := time.Unix(1000, 0)
+	step := func(pushed, backlog int64) *Backfill {
+		now = now.Add(10 * time.Second)
+		s.record(now, map[QueueKey]observation{
+			a: {pushed: pushed, lag: 7, backlog: backlog},
+			b: {pushed: pushed, consumed: pushed / 2, lag: notOwned},
+		})
+		return s.backfill(a)
+	}
+	// The first million pushes come from the replay of the log, and must not count as a rate.
+	step(1e6, 500)
+	if got := step(1e6+300, 1000); got.TotalBytes != 1000 || got.ETASeconds != nil {
+		t.Errorf("a growing backlog: %+v", got)
+	}
+	if got := step(1e6+600, 800); got.TotalBytes != 1000 || got.BytesPerSecond != 20 || *got.ETASeconds != 40 {
+		t.Errorf("a shrinking backlog: %+v", got)
+	}
+	if pushed, consumed := s.rates(all); pushed != 40 || consumed != 10 {
+		t.Errorf("rates of all queues: %v and %v", pushed, consumed)
+	}
+	lag := func(key QueueKey) *float32 {
+		return s.series(key, 1, func(s sample) float32 { return s.lag }).Values[2]
+	}
+	if lag(b) != nil || lag(all) == nil || *lag(all) != 7 {
+		t.Errorf("lags: %v and %v", lag(b), lag(all))
+	}
+	// The counters return to 0, as if the queues had been deleted and created again.
+	if got := step(0, 0); got != nil {
+		t.Errorf("caught up: %+v", got)
+	}
+	if pushed, _ := s.rates(a); pushed != 20 {
+		t.Errorf("a counter that went back gives the rate %v", pushed)
+	}
+}
+
+func TestHistoryIsBoundedWithManyQueues(t *testing.T) {
+	var s sampler
+	observations := map[QueueKey]observation{}
+	for i := range 10_000 {
+		observations[QueueKey{Queue: fmt.Sprint(i)}] = observation{}
+	}
+	for i := range 25 {
+		s.record(time.Unix(int64(i), 0), observations)
+	}
+	total := 0
+	for _, timeline := range s.timelines {
+		total += len(timeline.samples)
+	}
+	if total > maxSamplesTotal || total < maxSamplesTotal/2 {
+		t.Errorf("%d samples are kept", total)
+	}
+	s.record(time.Unix(99, 0), nil)
+	if len(s.timelines) > 0 {
+		t.Errorf("%d deleted queues are kept", len(s.timelines))
+	}
+}
+
+func TestGlueIsAWarningThatHidesNoOtherProblem(t *testing.T) {
+	node := func(id int, glue status.GlueReport) nodeReport {
+		lagging := Mirror{State: status.Upload, OwnerNode: id, Problem: newProblem(CauseLag, "")}
+		sink := sinkReport{Sink: Sink{Tenant: "t", Glue: &glue}, Queues: []queueReport{{fmt.Sprint(id), lagging}}}
+		return nodeReport{Node: Node{ID: id, Voter: true, Role: "follower", CaughtUp: true}, Sinks: []sinkReport{sink}}
+	}
+	failing := status.GlueReport{LagSeconds: 60, LastError: "403"}
+	s := merge([]nodeReport{node(1, status.GlueReport{}), node(2, failing), node(3, status.GlueReport{})}, true)
+	var got []string
+	for _, p := range s.Problems {
+		got = append(got, fmt.Sprint(p.Severity, " ", p.Cause, " ", p.Nodes))
+	}
+	diff := cmp.Diff([]string{"warning lag [1 2 3]", "warning glue [2]"}, got)
+	if diff != "" || *s.Sinks[0].Glue != failing {
+		t.Errorf("%+v\n%s", s.Sinks[0].Glue, diff)
+	}
+}
+
+// A test of the console checks that it serves each section under the same anchor.
+func TestEveryProblemLinksToASectionOfTheDocumentation(t *testing.T) {
+	link := regexp.MustCompile(`docs/([\w/-]+\.md)(?:#([\w-]+))?`)
+	for _, spec := range causes {
+		p := newProblem(spec.cause, "")
+		for _, match := range link.FindAllStringSubmatch(p.Advice+" "+p.Docs, -1) {
+			path, anchor := match[1], match[2]
+			isTarget := func(s docs.Section) bool { return anchor == "" || s.Anchor == anchor }
+			if !slices.Contains(docs.Paths(), path) || !slices.ContainsFunc(docs.Sections(path), isTarget) {
+				t.Errorf("%s links to %s, which does not exist", p.Cause, match[0])
+			}
+		}
+	}
+}

@@ -1,0 +1,283 @@
+package health
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/encryption"
+	"queen/broker/raftnode"
+	"queen/broker/state"
+	"queen/internal/config"
+	"queen/internal/sink/status"
+	"queen/internal/sinkstate"
+	"queen/internal/tlsfiles"
+	"queen/stages/record"
+	"queen/window"
+)
+
+// recentError is how long an error counts as a problem while the sink retries.
+const recentError = time.Minute
+
+// query is a JSON request from another node. The response is a Series if Lag is set, and otherwise
+// a nodeReport. Nodes of different versions exchange these types, so fields may be added but not
+// changed or removed.
+type query struct {
+	Lag *QueueKey `json:",omitempty"`
+}
+
+// nodeReport is what a node knows about itself.
+type nodeReport struct {
+	Node   Node
+	Sinks  []sinkReport
+	Damage []raftnode.Damage
+	Peers  []raftnode.Finding
+	// Settings has digests of secrets, which must not be copied to a response or a log.
+	Settings     []config.SharedValue
+	Certificates []tlsfiles.Status
+	// Members has the IDs of all members, as far as the node knows them.
+	Members []int
+	// LargePacketsLost is as in raftnode.Status.
+	LargePacketsLost []string
+	// Key identifies the node's encryption key, and points to 0 if the node has no key. Key is nil
+	// if the node did not respond, or runs an older version.
+	Key *encryption.Fingerprint
+	// Clock is the node's wall clock. It is 0 if the node did not respond.
+	Clock record.Micros
+
+	clockOffset time.Duration // how far Clock is ahead of the clock of the node that collects the reports
+}
+
+type sinkReport struct {
+	Sink     Sink
+	Problems []*Problem // problems that affect all of the sink's queues on this node
+	Queues   []queueReport
+	Settings *sinkSettings // nil if the sink has no valid settings, or the node runs an older version
+}
+
+// sinkSettings say what a node will do with a queue, even before its sink has found that queue.
+type sinkSettings struct {
+	// All and Patterns are as in config.Sink. A queue that the settings name is always in the report.
+	All      bool
+	Patterns []string
+
+	MaxWindow, Guard time.Duration
+	Align            window.Align
+}
+
+func (s *sinkSettings) selects(queue string, o sinkstate.QueueOptions) bool {
+	return o.Mirrored(config.Sink{All: s.All, Patterns: s.Patterns}.MatchesPattern(queue))
+}
+
+// windowDue returns when the window that begins with a backlog's oldest record closes at the latest.
+func (s *sinkSettings) windowDue(b state.Backlog) record.Micros {
+	rules := window.Rules{MaxAge: cmp.Or(b.Options.MaxWindow(), s.MaxWindow), Align: s.Align}
+	return rules.Deadline(b.Lake).Add(s.Guard)
+}
+
+type queueReport struct {
+	Name   string
+	Mirror Mirror
+}
+
+func (mon *Monitor) handleQuery(request []byte) ([]byte, error) {
+	var q query
+	if err := json.Unmarshal(request, &q); err != nil {
+		return nil, err
+	}
+	if q.Lag != nil {
+		return json.Marshal(mon.lagSeries(*q.Lag))
+	}
+	return json.Marshal(mon.report(false))
+}
+
+func (mon *Monitor) nodeID() int {
+	id, _ := strconv.Atoi(mon.opts.Broker.Status().ID)
+	return id
+}
+
+func (mon *Monitor) lagSeries(key QueueKey) Series {
+	return mon.sampler.series(key, mon.nodeID(), func(s sample) float32 { return s.lag })
+}
+
+// report describes this node. Queues that another node mirrors are included only if all is set.
+func (mon *Monitor) report(all bool) nodeReport {
+	raft := mon.opts.Broker.Status()
+	r := nodeReport{Node: Node{
+		ID:            mon.nodeID(),
+		Role:          raft.Role,
+		Version:       mon.opts.Version,
+		UptimeSeconds: mon.opts.Now().Sub(mon.started).Round(time.Second).Seconds(),
+		Applied:       raft.Applied,
+		CaughtUp:      raft.CaughtUp,
+		DiskFull:      raft.DiskFull,
+		DiskSlow:      raft.DiskSlow,
+		Stalled:       raft.Stalled,
+		Failure:       raft.Failure,
+		Suspended:     raft.Suspended,
+
+		DiskFreeBytes:            raft.Disk.Free,
+		DiskUsedBytes:            raft.Disk.Used,
+		DiskReserveBytes:         raft.Disk.Reserve,
+		DiskGrowthBytesPerSecond: raft.Disk.GrowthPerSecond,
+	}}
+	r.Settings = mon.opts.Settings
+	for _, files := range mon.opts.Certificates {
+		r.Certificates = append(r.Certificates, files.Status())
+	}
+	r.Damage = raft.Damage[:min(len(raft.Damage), maxProblemQueues)]
+	r.Peers = mon.opts.Broker.Node().Findings()
+	r.LargePacketsLost = raft.LargePacketsLost
+	r.Key = new(mon.opts.Key)
+	members := mon.opts.Broker.Node().Membership()
+	r.Members = slices.Concat(members.Voters, members.Learners)
+	for _, s := range mon.opts.Sinks.Status("").Sinks {
+		cfg, _ := mon.opts.Sinks.Bucket(s.Tenant)
+		sink := sinkReport{
+			Sink: Sink{
+				Tenant:      s.Tenant,
+				Cluster:     string(s.Cluster),
+				Name:        s.Sink,
+				Endpoint:    s.Bucket.Endpoint,
+				Bucket:      s.Bucket.Name,
+				Prefix:      s.Bucket.Prefix,
+				Format:      s.Format,
+				Compression: s.Compression,
+				Layout:      s.Layout,
+				Glue:        s.Glue,
+				FetchConcurrency: FetchConcurrency{
+					Effective:   s.FetchConcurrency,
+					UnderPushes: s.FetchUnderPushes,
+					Override:    s.FetchOverride,
+				},
+			},
+			Problems: sinkProblems(&s),
+		}
+		if link := mon.sampler.link(s.Tenant); link != nil {
+			sink.Sink.Links = []Link{*link}
+			sink.Sink.Links[0].Node = r.Node.ID
+		}
+		if cfg != nil {
+			sink.Sink.MaxWindowSeconds = cfg.MaxWindow.Seconds()
+			sink.Settings = &sinkSettings{
+				All:       cfg.All,
+				Patterns:  cfg.Patterns,
+				MaxWindow: cfg.MaxWindow,
+				Guard:     cfg.SafeGuard,
+				Align:     window.Align(cfg.Align),
+			}
+		}
+		for _, q := range s.Queues {
+			if q.State == status.Missing && mon.hasQueue(s.Tenant, q.Name) {
+				q.State = status.Claiming // the sink has not noticed the queue yet
+			}
+			deleted := q.State == status.Missing && cfg != nil && !slices.Contains(cfg.Queues, q.Name)
+			if !deleted && (all || q.State != status.Held) {
+				sink.Queues = append(sink.Queues, queueReport{Name: q.Name, Mirror: mon.mirror(&s, cfg, &q, r.Node.ID)})
+			}
+		}
+		r.Node.OwnedQueues += s.Placement.Held
+		r.Sinks = append(r.Sinks, sink)
+	}
+	r.Clock = record.MicrosOf(mon.opts.Now())
+	return r
+}
+
+func (mon *Monitor) hasQueue(tenant, name string) (exists bool) {
+	id, _ := uuid.Parse(tenant)
+	// Ignore the error: if the state has failed, the report says so.
+	_ = mon.opts.Broker.State().Read(func(rd *state.Reader) error {
+		_, exists = rd.Queue(id, name)
+		return nil
+	})
+	return exists
+}
+
+// sinkProblems returns the problems that affect all queues of a sink.
+func sinkProblems(s *status.SinkReport) (problems []*Problem) {
+	if s.Bucket.Err != nil {
+		if p := diagnose(s.Tenant, s.Bucket.Err); !isCongestion(s, p) {
+			problems = append(problems, p)
+		}
+	}
+	if s.Bucket.EncryptionError != "" {
+		problems = append(problems, unencryptedProblem(s.Tenant, s.Bucket.EncryptionError))
+	}
+	switch isDefault := s.Tenant == record.DefaultTenant; {
+	case s.Health.Reason == status.ReasonUnconfirmed: // see unconfirmedProblem
+	case s.Health.Reason == status.ReasonMismatch && isDefault:
+		problems = append(problems, newProblem(CauseLakeMismatch, "%s", s.Error))
+	case s.Health.Reason == status.ReasonOriginalLake && isDefault:
+		problems = append(problems, newProblem(CauseOriginalLake, "%s", s.Error))
+	case s.Error != "":
+		problems = append(problems, newProblem(CauseSinkSettings, "%s", s.Error))
+	}
+	switch s.Health.Reason {
+	case status.ReasonCrashed:
+		problems = append(problems, newProblem(CauseSinkCrashed, "%s", s.LastExit))
+	case status.ReasonStalled:
+		problems = append(problems, newProblem(CauseSinkStalled, "The node's safeTime has stopped advancing."))
+	}
+	return problems
+}
+
+// isCongestion reports whether p is about a request that got no response while uploads filled the link.
+// The bucket accepts those uploads, so it is not unreachable.
+func isCongestion(s *status.SinkReport, p *Problem) bool {
+	return s.Link != nil && p.Cause == CauseBucketUnreachable
+}
+
+// mirror describes a queue of a sink. cfg may be nil.
+func (mon *Monitor) mirror(s *status.SinkReport, cfg *config.Sink, q *status.QueueReport, node int) Mirror {
+	m := Mirror{
+		State:           q.State,
+		Owner:           string(q.HeldBy),
+		LagSeconds:      q.LagSeconds,
+		CompleteThrough: string(q.CompleteThrough),
+		K:               q.K,
+		Iceberg:         q.Iceberg,
+	}
+	if q.OwnedHere {
+		m.Owner = s.Instance
+		m.OwnerNode = node
+		m.PayloadMBPerSecond = q.PayloadMBPerSecond
+		m.Mismatches = q.Mismatches
+		tenant, _ := uuid.Parse(s.Tenant)
+		key := QueueKey{Tenant: tenant, Queue: q.Name}
+		// Check the backlog again, because the queue may have caught up since the last sample.
+		if b := mon.sampler.backfill(key); b != nil && cfg != nil && mon.sampler.backlog(key, *q, cfg) > 0 {
+			m.Backfill = b
+			if s.Link != nil { // the queues take turns, so only the link has an estimate
+				m.Backfill = newBackfill(b.TotalBytes, b.RemainingBytes, 0)
+			}
+		}
+	}
+	retrying := false
+	if e := q.LastError; e != nil {
+		m.LastError = &LastError{At: e.At, Problem: *diagnose(s.Tenant, e.Err)}
+		if e.LakeAhead && m.LastError.Problem.Cause == CauseQueueError {
+			m.LastError.Problem = *newProblem(CauseLakeAhead, "%s", e.Message)
+		}
+		at, _ := record.ParseISO(e.At)
+		retrying = q.OwnedHere && !e.Recovered && record.MicrosOf(mon.opts.Now()).Sub(at) < recentError &&
+			m.LastError.Problem.Cause != CauseQueueError && !isCongestion(s, &m.LastError.Problem)
+	}
+	switch {
+	case q.Reason == status.ReasonFailed && m.LastError != nil:
+		m.Problem = new(m.LastError.Problem)
+	case retrying:
+		m.Problem = new(m.LastError.Problem)
+		if q.Reason == "" {
+			m.Problem.Severity = SeverityWarning
+		}
+	case q.Iceberg != nil && q.Iceberg.LastError != "":
+		m.Problem = newProblem(CauseIceberg, "%s", q.Iceberg.LastError)
+	case q.State == status.Missing:
+		m.Problem = newProblem(CauseMissingQueue, "The broker has no queue %q.", q.Name)
+	}
+	return m
+}

@@ -1,0 +1,408 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/raftnode"
+	"queen/broker/state"
+	"queen/internal/sink/status"
+	"queen/stages/record"
+)
+
+const (
+	// snapshotTTL is how long a snapshot is reused. However many clients ask, this node collects
+	// reports from the other nodes at most once per second.
+	snapshotTTL = time.Second
+	peerTimeout = 2 * time.Second
+)
+
+var errPeerTimeout = fmt.Errorf("no response within %v", peerTimeout)
+
+// Values of Node.Role in addition to raft's roles.
+const (
+	RoleUnreachable = "unreachable"
+	roleUnknown     = "unknown"
+	roleNonMember   = "nonmember"
+)
+
+// Snapshot is the state of the cluster and of all tenants. It is immutable.
+type Snapshot struct {
+	taken    time.Time
+	Nodes    []Node
+	Sinks    []*Sink                       // sorted by tenant
+	mirrors  map[string]map[string]*Mirror // by tenant and queue
+	running  map[string]*runningSink       // by tenant; the registered sinks that a node runs
+	stopped  map[string]*Problem           // by tenant; set if a problem stops the tenant's sink on every node
+	Problems []Problem                     // the most urgent first
+
+	noLeader  *Problem      // the problem that stops the whole cluster, or nil
+	CheckedAt record.Micros // when the lakes were checked against the log, on the log clock
+
+	QueueProblems map[QueueKey][]Problem // the problems of each queue's consumers
+}
+
+// Snapshot returns a recent snapshot. It may wait up to peerTimeout for the other nodes.
+func (mon *Monitor) Snapshot() *Snapshot {
+	mon.refreshing.Lock()
+	defer mon.refreshing.Unlock()
+	if mon.latest == nil || mon.opts.Now().Sub(mon.latest.taken).Abs() >= snapshotTTL {
+		members := mon.opts.Broker.Node().Membership()
+		var catchUpErr error
+		var catchingUp sync.WaitGroup
+		if members.Leader != nil {
+			catchingUp.Go(func() { catchUpErr = mon.catchUp() })
+		}
+		reports := mon.collect(members)
+		catchingUp.Wait()
+		mon.latest = merge(reports, members.Leader != nil)
+
+		check := mon.lakes.check()
+		now, clockProblems := compareClocks(reports, record.MicrosOf(mon.opts.Now()), mon.opts.Broker.State().Now())
+		mon.latest.addProblems(clockProblems)
+		stale := mon.latest.noLeader
+		if stale == nil {
+			stale = cmp.Or(mon.startProblem(), check.staleProblem(now, catchUpErr))
+			mon.latest.addNodeProblem(stale, members.NodeID)
+		}
+		// A node that is behind may not know the answer yet.
+		if p := unconfirmedProblem(mon.opts.Broker.State().Recovery()); p != nil && stale == nil {
+			mon.latest.addLakes(check, reports, now, p)
+			mon.latest.addUnconfirmed(p)
+		} else {
+			mon.latest.addLakes(check, reports, now, stale)
+		}
+		mon.latest.addProblems(mon.memberProblems(members, mon.latest.Nodes))
+		mon.latest.addProblems(mon.settingsProblems(reports))
+		mon.latest.addProblems(mon.patternProblems(reports))
+		mon.latest.addProblems(agreementProblems(reports))
+		mon.latest.addProblems(certificateProblems(reports))
+		mon.latest.addQueueProblems(mon.consumers.problems())
+		mon.latest.taken = mon.opts.Now()
+	}
+	return mon.latest
+}
+
+// Mirror returns the state of a queue in its sink, or nil if no sink mirrors the queue. The queue may
+// be newer than the snapshot.
+func (s *Snapshot) Mirror(queue *state.QueueConfig) *Mirror {
+	tenant := uuid.UUID(queue.Tenant).String()
+	m := s.mirrors[tenant][queue.Name]
+	if m == nil && s.running[tenant].selects(queue.Name, queue.SinkOptions()) {
+		return &Mirror{State: status.Claiming, Problem: s.stopped[tenant]}
+	}
+	return m
+}
+
+// catchUp waits until this node has applied what the leader has. Otherwise the node might miss a
+// registration, a loss or an acknowledgement.
+func (mon *Monitor) catchUp() error {
+	ctx, cancel := withPeerTimeout(context.Background())
+	defer cancel()
+	if err := mon.opts.Broker.CatchUp(ctx); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
+}
+
+// startProblem returns a problem if this node does not accept requests yet, and otherwise nil.
+func (mon *Monitor) startProblem() *Problem {
+	if mon.opts.Ready == nil {
+		return nil
+	}
+	select {
+	case <-mon.opts.Ready:
+		return nil
+	default:
+		return newProblem(CauseStarting, "Pushes and pops to this node get 503.")
+	}
+}
+
+// addNodeProblem adds a problem of one node to a snapshot that is still being built, unless p is
+// nil.
+func (s *Snapshot) addNodeProblem(p *Problem, node int) {
+	if p != nil {
+		problems := problemSet{}
+		problems.add(p, "", node, "")
+		s.addProblems(problems)
+	}
+}
+
+// collect returns a report for each member of the cluster, and for this node even if it is not a
+// member.
+func (mon *Monitor) collect(membership raftnode.Membership) []nodeReport {
+	// Other requests share the result, so the context of one request must not cancel the work.
+	ctx, cancel := withPeerTimeout(context.Background())
+	defer cancel()
+	members := membership.Members
+	isMember := slices.ContainsFunc(members, func(m raftnode.Member) bool { return m.NodeID == membership.NodeID })
+	if !isMember {
+		members = append(members, raftnode.Member{NodeID: membership.NodeID})
+	}
+	reports := make([]nodeReport, len(members))
+	var wg sync.WaitGroup
+	for i, member := range members {
+		wg.Go(func() {
+			r := &reports[i]
+			if member.NodeID == membership.NodeID {
+				*r = mon.report(true)
+				r.Node.Self = true
+			} else if err := mon.ask(ctx, member.NodeID, query{}, r); err != nil {
+				*r = nodeReport{Node: Node{ID: member.NodeID, Role: RoleUnreachable, Error: err.Error()}}
+				if errors.Is(err, raftnode.ErrQueryUnsupported) {
+					r.Node.Role = roleUnknown
+				}
+			}
+			r.clockOffset = r.Clock.Sub(record.MicrosOf(mon.opts.Now()))
+			r.Node.Voter = member.Voter
+			r.Node.Address = member.Raft
+		})
+	}
+	wg.Wait()
+	for i := range reports {
+		if n := &reports[i].Node; n.Self && (!isMember || wasRemoved(n.ID, reports)) {
+			n.Role = roleNonMember
+		}
+	}
+	return reports
+}
+
+func (mon *Monitor) ask(ctx context.Context, node int, q query, response any) error {
+	request, err := json.Marshal(q)
+	if err != nil {
+		return err
+	}
+	body, err := mon.opts.Broker.Node().Query(ctx, strconv.Itoa(node), request)
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return json.Unmarshal(body, response)
+}
+
+// merge combines the reports of the nodes. hasLeader says whether this node knows a leader.
+func merge(reports []nodeReport, hasLeader bool) *Snapshot {
+	s := &Snapshot{mirrors: map[string]map[string]*Mirror{}, stopped: map[string]*Problem{}}
+	lossy := findLossyLinks(reports)
+	for _, r := range reports {
+		s.Nodes = append(s.Nodes, lossy.explain(r.Node))
+	}
+	problems := problemSet{}
+	noLeader := addPeerProblems(problems, reports)
+	if noLeader == nil {
+		noLeader = addClusterProblems(problems, s.Nodes, lossy, hasLeader)
+	}
+	lossy.addProblems(problems)
+	s.noLeader = noLeader
+	for _, r := range reports {
+		addDamageProblems(problems, r.Node.ID, r.Damage)
+	}
+
+	sinks := map[string]*Sink{}
+	glue := map[string]*status.GlueReport{}
+	links := map[string][]Link{}
+	for _, r := range reports {
+		for _, sink := range r.Sinks {
+			tenant := sink.Sink.Tenant
+			if sinks[tenant] == nil {
+				s.mirrors[tenant] = map[string]*Mirror{}
+			}
+			if sinks[tenant] == nil || r.Node.Self {
+				sinks[tenant] = &sink.Sink
+			}
+			links[tenant] = append(links[tenant], sink.Sink.Links...)
+			if g := sink.Sink.Glue; g != nil {
+				if glue[tenant] == nil || g.LagSeconds > glue[tenant].LagSeconds {
+					glue[tenant] = g
+				}
+				if g.LastError != "" {
+					problems.add(newProblem(CauseGlue, "%s", g.LastError), tenant, r.Node.ID, "")
+				}
+			}
+			// A problem of the whole sink is the likely cause of the problems of its queues, and
+			// replaces them.
+			var explanation *Problem
+			for _, p := range sink.Problems {
+				if p.Cause != CauseSinkStalled || noLeader == nil {
+					problems.add(p, tenant, r.Node.ID, "")
+				}
+				// Invalid settings explain nothing, because the sink keeps its previous settings.
+				// Nor does a warning, which stops no queue.
+				if p.Cause != CauseSinkSettings && p.Severity == SeverityError {
+					explanation = cmp.Or(explanation, p)
+				}
+			}
+			if _, seen := s.stopped[tenant]; !seen || explanation == nil {
+				s.stopped[tenant] = explanation
+			}
+			for _, q := range sink.Queues {
+				m := &q.Mirror
+				if noLeader != nil {
+					m.Problem = noLeader
+					m.LagSeconds = nil // the lake lag is measured on the log's clock, which has stopped
+				} else if explanation != nil && m.State != status.Held &&
+					(m.Problem == nil || m.Problem.Cause != CauseLakeAhead) {
+					m.Problem = explanation
+				}
+				if known := s.mirrors[tenant][q.Name]; known == nil || authority(m) > authority(known) {
+					s.mirrors[tenant][q.Name] = m
+				}
+			}
+		}
+	}
+	for _, tenant := range slices.Sorted(maps.Keys(sinks)) {
+		sinks[tenant].Glue = glue[tenant]
+		sinks[tenant].Links = links[tenant]
+		s.Sinks = append(s.Sinks, sinks[tenant])
+		summarize(sinks[tenant], s.mirrors[tenant], problems, noLeader)
+	}
+	for _, p := range problems {
+		if sink := sinks[p.Tenant]; sink != nil {
+			sink.raiseSeverity(p.Severity)
+		}
+	}
+	s.addProblems(problems)
+	return s
+}
+
+func (s *Sink) raiseSeverity(severity Severity) {
+	if s.Severity != SeverityError {
+		s.Severity = severity
+	}
+}
+
+// addProblems adds problems to a snapshot that is still being built, and keeps them in order.
+func (s *Snapshot) addProblems(problems problemSet) {
+	for _, p := range problems {
+		s.Problems = append(s.Problems, *p)
+	}
+	slices.SortFunc(s.Problems, func(a, b Problem) int {
+		return cmp.Or(cmp.Compare(a.Severity, b.Severity), // "error" comes before "warning"
+			a.Cause.rank()-b.Cause.rank(), cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Sink, b.Sink))
+	})
+}
+
+// authority ranks the reports of different nodes about the same queue. The highest rank wins, and
+// the owner's report ranks highest.
+func authority(m *Mirror) int {
+	switch {
+	case m.OwnerNode != 0:
+		return 3
+	case m.State == status.Failed || m.State == status.Crashed:
+		return 2
+	case m.State == status.Held:
+		return 1
+	}
+	return 0
+}
+
+// addClusterProblems adds the problems of the nodes. If a problem stops the whole cluster, such as
+// a lost quorum, that problem is also returned.
+func addClusterProblems(problems problemSet, nodes []Node, lossy lossyLinks, hasLeader bool) (noLeader *Problem) {
+	voters := 0
+	var down []int
+	rejected := 0 // voters that reject this node's raft token
+	for _, n := range nodes {
+		if n.Role == roleNonMember {
+			noLeader = newProblem(CauseNotMember, "Node %d has not been added, or was removed.", n.ID)
+			problems.add(noLeader, "", n.ID, "")
+			return noLeader
+		}
+		if n.Voter && strings.Contains(n.Error, "QUEEN_RAFT_TOKEN") {
+			rejected++
+		}
+		if n.Voter {
+			voters++
+		}
+		if n.Voter && n.Role == RoleUnreachable {
+			down = append(down, n.ID)
+		}
+		disk := diskProblem(n)
+		if disk != nil {
+			problems.add(disk, "", n.ID, "")
+		}
+		if n.Stalled {
+			problems.add(newProblem(CauseDiskStalled, "A write to the raft log or the state hangs."), "", n.ID, "")
+		} else if n.DiskSlow {
+			p := newProblem(CauseDiskSlow, "Writes to the raft log take seconds, or a flush or a read is overdue.")
+			problems.add(p, "", n.ID, "")
+		}
+		if n.Suspended != "" {
+			problems.add(newProblem(CauseNodeBehind, "Node %d only votes: %s.", n.ID, n.Suspended), "", n.ID, "")
+		}
+		if n.Failure != "" {
+			problems.add(newProblem(CauseNodeFailed, "%s", n.Failure), "", n.ID, "")
+		}
+	}
+	up, quorum := voters-len(down), voters/2+1
+	counts := fmt.Sprintf("%d of %d voters respond, and the cluster needs %d.", up, voters, quorum)
+	switch {
+	case !hasLeader && up < quorum && up+rejected >= quorum:
+		noLeader = newProblem(CauseRaftToken, "%d of %d voters have another token.", rejected, voters)
+		problems.add(noLeader, "", 0, "")
+		return noLeader
+	case !hasLeader && up < quorum:
+		noLeader = newProblem(CauseLostQuorum, "%s", counts)
+		for _, id := range down {
+			problems.add(noLeader, "", id, "")
+		}
+		return noLeader
+	case !hasLeader:
+		noLeader = newProblem(CauseNoLeader, "%s", counts)
+		problems.add(noLeader, "", 0, "")
+	}
+	for _, n := range nodes {
+		switch {
+		case len(lossy[n.ID]) > 0: // that explains why the node is behind
+		case n.Role == RoleUnreachable:
+			problems.add(newProblem(CauseNodeDown, "%s", counts), "", n.ID, "")
+		case !n.CaughtUp && hasLeader && !n.Stalled && !n.Self && n.Role != roleUnknown: // for Self, see staleProblem
+			problems.add(newProblem(CauseNodeBehind, "Node %d has applied entry %d.", n.ID, n.Applied), "", n.ID, "")
+		}
+	}
+	return noLeader
+}
+
+// summarize computes the totals of a sink from its queues. It also adds the problem of each queue
+// to problems, unless that problem is noLeader.
+func summarize(sink *Sink, mirrors map[string]*Mirror, problems problemSet, noLeader *Problem) {
+	var total, remaining int64
+	var rate float64
+	for _, name := range slices.Sorted(maps.Keys(mirrors)) {
+		m := mirrors[name]
+		if m.Problem != nil && m.Problem != noLeader {
+			problems.add(m.Problem, sink.Tenant, m.OwnerNode, name)
+		}
+		if m.State != status.Missing {
+			sink.Queues++
+		}
+		if m.LagSeconds != nil && (sink.LagSeconds == nil || *m.LagSeconds > *sink.LagSeconds) {
+			sink.LagSeconds = m.LagSeconds
+		}
+		sink.PayloadMBPerSecond += m.PayloadMBPerSecond
+		if b := m.Backfill; b != nil {
+			total += b.TotalBytes
+			remaining += b.RemainingBytes
+			rate += b.BytesPerSecond
+		}
+	}
+	if len(sink.Links) > 0 {
+		rate = 0 // the rate would lack the queues that wait for a link
+	}
+	if total > 0 {
+		sink.Backfill = newBackfill(total, remaining, rate)
+	}
+	if noLeader != nil {
+		sink.Severity = SeverityError
+	}
+}
