@@ -79,7 +79,7 @@ linters:
             - "${base-path}/stages/**"
             - "${base-path}/internal/config/**"
             - "!$test"
-          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/secret]
+          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/base/secret]
           deny:
             - {pkg: queen/, desc: "shared types depend on nothing else"}
         source-and-window:
@@ -96,8 +96,8 @@ linters:
             - queen/stages/record
             - queen/stages/sinkapi
             - queen/encode
-            - queen/internal/jsontext
-            - queen/internal/pagecodec
+            - queen/internal/base/jsontext
+            - queen/internal/base/pagecodec
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         upload:
@@ -108,22 +108,22 @@ linters:
             - queen/stages/record
             - queen/stages/sinkapi
             - queen/upload
-            - queen/internal/fdlimit
-            - queen/internal/jsontext
-            - queen/internal/retry
-            - queen/internal/secret
+            - queen/internal/base/fdlimit
+            - queen/internal/base/jsontext
+            - queen/internal/base/retry
+            - queen/internal/base/secret
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         commit:
           list-mode: lax
           files: ["${base-path}/commit/**", "!$test"]
-          allow: [queen/stages, queen/stages/record, queen/stages/sinkapi, queen/internal/retry]
+          allow: [queen/stages, queen/stages/record, queen/stages/sinkapi, queen/internal/base/retry]
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         iceberg:
           list-mode: lax
           files: ["${base-path}/iceberg/**", "!$test"]
-          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/jsontext]
+          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/base/jsontext]
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         broker:
@@ -133,14 +133,14 @@ linters:
             - queen/broker
             - queen/stages/record
             - queen/stages/sinkapi
-            - queen/internal/authfail
-            - queen/internal/durable
-            - queen/internal/fdlimit
-            - queen/internal/jsontext
-            - queen/internal/retry
-            - queen/internal/rolling
-            - queen/internal/secret
-            - queen/internal/shell
+            - queen/internal/base/authfail
+            - queen/internal/base/durable
+            - queen/internal/base/fdlimit
+            - queen/internal/base/jsontext
+            - queen/internal/base/retry
+            - queen/internal/base/rolling
+            - queen/internal/base/secret
+            - queen/internal/base/shell
           deny:
             - {pkg: queen/, desc: "the broker knows the sink only through stages/sinkapi"}
         service:
@@ -174,7 +174,7 @@ linters:
             - queen/stages/record
             - queen/stages/sinkapi
             - queen/internal/lake/parquetfile
-            - queen/internal/pagecodec
+            - queen/internal/base/pagecodec
             - queen/upload/s3client
           deny:
             - {pkg: queen/, desc: "an audit that shares the writer's code shares its bugs"}
@@ -193,7 +193,7 @@ linters:
             - "!${base-path}/internal/sink/**"
             - "!${base-path}/internal/testutil/**"
             - "!$test"
-          allow: [queen/stages/record, queen/internal/pagecodec]
+          allow: [queen/stages/record, queen/internal/base/pagecodec]
           deny:
             - {pkg: queen/, desc: "utilities do not import their users"}
         bench:
@@ -276,7 +276,7 @@ linters:
             - "!${base-path}/broker/service/decompress.go"
             - "!${base-path}/encode/**"
             - "!${base-path}/internal/lake/**"
-            - "!${base-path}/internal/pagecodec/**"
+            - "!${base-path}/internal/base/pagecodec/**"
             - "!${base-path}/internal/testutil/**"
             - "!${base-path}/test/**"
             - "!${base-path}/internal/sim/**"
@@ -289,6 +289,6 @@ linters:
             - "$all"
             - "!${base-path}/encode/parquet/**"
             - "!${base-path}/internal/lake/parquetfile/**"
-            - "!${base-path}/internal/pagecodec/**"
+            - "!${base-path}/internal/base/pagecodec/**"
           deny:
             - {pkg: github.com/apache/arrow-go, desc: "use encode/parquet or internal/lake/parquetfile"}

@@ -16,7 +16,7 @@ import (
 
 	"queen/broker/snapshot"
 	"queen/broker/state"
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 )
 
 // Backup takes a snapshot of everything that this node has applied, and opens the snapshot as a

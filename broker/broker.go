@@ -23,7 +23,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )

@@ -12,7 +12,7 @@ import (
 
 	"queen/broker/peer"
 	"queen/broker/raftnode"
-	"queen/internal/authfail"
+	"queen/internal/base/authfail"
 )
 
 // Cluster configures a node as a member of a cluster.

@@ -25,7 +25,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/snapshot"
 	"queen/broker/state"
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 	"queen/internal/sinkadmin"
 	"queen/internal/testutil/crashwal"
 	"queen/stages/record"

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 )
 
 // Names in the data directory (docs/internals/formats.md section 1).

@@ -3,7 +3,7 @@ package broker
 import (
 	"time"
 
-	"queen/internal/rolling"
+	"queen/internal/base/rolling"
 )
 
 // Used disk space is a sawtooth even if the amount of data is constant: the raft log grows by 512

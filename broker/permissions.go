@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 )
 
 // ChownDataDir gives a data directory to a user and a group, and creates the directory if it is missing. The

@@ -10,7 +10,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 

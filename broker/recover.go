@@ -16,7 +16,7 @@ import (
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/snapshot"
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 )
 
 // A recovery makes this node the only member of a new cluster that has the old cluster's data. The

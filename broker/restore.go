@@ -12,7 +12,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/snapshot"
 	"queen/broker/state"
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 	"queen/stages/record"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 )
 
 // noLinkFS is a disk without hard links.

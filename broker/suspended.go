@@ -13,7 +13,7 @@ import (
 	"queen/broker/raftlog"
 	"queen/broker/segment"
 	"queen/broker/snapshot"
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 	"queen/stages/record"
 )
 

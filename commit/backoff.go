@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"queen/internal/retry"
+	"queen/internal/base/retry"
 )
 
 // maxShutdownDelay is the longest wait while the process is stopping. It is not zero, because

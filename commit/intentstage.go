@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"time"
 
-	"queen/internal/retry"
+	"queen/internal/base/retry"
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

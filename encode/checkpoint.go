@@ -7,7 +7,7 @@ import (
 
 	"queen/encode/codec"
 	"queen/encode/jsonl"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )

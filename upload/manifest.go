@@ -4,7 +4,7 @@ import (
 	"encoding/base64"
 	"strconv"
 
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

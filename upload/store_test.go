@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 	"queen/internal/testutil/fakes3"
 	"queen/upload/s3client"
 )

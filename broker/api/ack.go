@@ -12,8 +12,8 @@ import (
 	"queen/broker/consume"
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/internal/jsontext"
-	"queen/internal/retry"
+	"queen/internal/base/jsontext"
+	"queen/internal/base/retry"
 	"queen/stages/record"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"queen/broker/service"
-	"queen/internal/authfail"
+	"queen/internal/base/authfail"
 	"queen/stages/record"
 )
 

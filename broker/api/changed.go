@@ -10,7 +10,7 @@ import (
 
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 

@@ -11,7 +11,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/internal/sinkstate"
 )
 

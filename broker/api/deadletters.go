@@ -16,7 +16,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 

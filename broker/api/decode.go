@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"queen/broker/service"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 

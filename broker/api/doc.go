@@ -14,7 +14,7 @@
 // Unless its route is public, a request then becomes a service.Call, as a Kafka request does.
 // broker/service has the quotas, the memory budgets, and the code to push and to fetch.
 //
-// Two rules hold everywhere. First, a payload is never decoded: internal/jsontext slices the
+// Two rules hold everywhere. First, a payload is never decoded: internal/base/jsontext slices the
 // payload from the request, and the bytes are copied into responses unchanged. Second, a path is
 // matched as it was sent, still escaped, and its segments are percent-decoded exactly once. Nothing
 // is cleaned or redirected, so `a%2Fb`, `..` and an empty name stay what the client wrote.

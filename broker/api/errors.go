@@ -8,7 +8,7 @@ import (
 
 	"queen/broker/raftnode"
 	"queen/broker/service"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/sinkapi"
 )
 

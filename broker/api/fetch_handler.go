@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"queen/broker/service"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 

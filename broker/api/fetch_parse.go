@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"queen/broker/service"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 )
 
 // Limits of a fetch.

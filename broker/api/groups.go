@@ -13,8 +13,8 @@ import (
 	"queen/broker/groups"
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/internal/jsontext"
-	"queen/internal/shell"
+	"queen/internal/base/jsontext"
+	"queen/internal/base/shell"
 	"queen/stages/record"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 

@@ -15,7 +15,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 )
 
 // kvTimeout is how long a batch of KV operations may wait for its command to be applied.

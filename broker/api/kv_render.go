@@ -4,7 +4,7 @@ import (
 	"strconv"
 
 	"queen/broker/kv"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 )
 
 // writeResult writes the response to one operation. Values are copied unchanged.

@@ -11,7 +11,7 @@ import (
 	"unicode"
 
 	"queen/broker/kv"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"queen/broker/service"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )

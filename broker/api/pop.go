@@ -17,7 +17,7 @@ import (
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/watch"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )

@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"queen/broker/service"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 )
 
 // handlePush serves POST /api/v1/push. A push is one command: all or nothing, with one timestamp

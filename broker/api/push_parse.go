@@ -8,7 +8,7 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/service"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 )
 
 // pushRequest parses the JSON of a push. The zero value is ready for use.

@@ -6,7 +6,7 @@ import (
 
 	"queen/broker/raftnode"
 	"queen/broker/service"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 )
 
 // This file declares the response bodies that are encoded with encoding/json. Field order is part

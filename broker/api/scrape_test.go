@@ -17,7 +17,7 @@ import (
 
 	"queen/broker/consume"
 	"queen/broker/service"
-	"queen/internal/authfail"
+	"queen/internal/base/authfail"
 	"queen/stages/record"
 )
 

@@ -11,8 +11,8 @@ import (
 	"queen/broker/retention"
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/internal/jsontext"
-	"queen/internal/shell"
+	"queen/internal/base/jsontext"
+	"queen/internal/base/shell"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )

@@ -18,7 +18,7 @@ import (
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/broker/timer"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 

@@ -12,7 +12,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 )
 
 // Limits of a transaction, besides those of its acks, pushes and timers.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 )
 
 // Signer makes tokens with one role, for a Verifier that has the same secret.

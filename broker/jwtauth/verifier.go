@@ -17,7 +17,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/service"
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 	"queen/stages/record"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/service"
-	"queen/internal/authfail"
-	"queen/internal/retry"
+	"queen/internal/base/authfail"
+	"queen/internal/base/retry"
 )
 
 // Options configures a Server. Only Login and Failures may be nil.

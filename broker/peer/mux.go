@@ -13,7 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/internal/authfail"
+	"queen/internal/base/authfail"
 )
 
 // Connection limits. dialTimeout includes the handshake.

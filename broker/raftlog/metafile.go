@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 
 	"queen/broker/command/wire"
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 )
 
 // The meta file (docs/internals/formats.md section 1.2).

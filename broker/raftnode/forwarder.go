@@ -20,7 +20,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/peer"
 	"queen/broker/raftlog"
-	"queen/internal/fdlimit"
+	"queen/internal/base/fdlimit"
 	"queen/stages/sinkapi"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/retention"
-	"queen/internal/durable"
-	"queen/internal/fdlimit"
+	"queen/internal/base/durable"
+	"queen/internal/base/fdlimit"
 	"queen/stages/record"
 )
 

@@ -17,7 +17,7 @@ import (
 	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 	"queen/stages/record"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 	"queen/stages/record"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/segment"
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 )
 
 // Restore converts a snapshot to a state and segments in two empty directories, durably. Files that

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 )
 
 // exampleStream creates a small snapshot, and returns its Info and the stream that Send produces.

@@ -14,7 +14,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 )
 
 // Source is the running node of which a snapshot is taken.

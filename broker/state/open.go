@@ -20,7 +20,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/dedup"
 	"queen/broker/segment"
-	"queen/internal/fdlimit"
+	"queen/internal/base/fdlimit"
 	"queen/stages/record"
 )
 

@@ -18,10 +18,10 @@ import (
 	"queen/broker"
 	"queen/broker/api"
 	"queen/broker/snapshot"
+	"queen/internal/base/durable"
 	"queen/internal/cli/backupdir"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
-	"queen/internal/durable"
 )
 
 const backupHelp = `Save a consistent backup of a running node to FILE, or to standard output if FILE is -.

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/api"
+	"queen/internal/base/secret"
 	"queen/internal/cli/client"
 	"queen/internal/config"
-	"queen/internal/secret"
 	"queen/stages/record"
 )
 

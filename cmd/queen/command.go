@@ -18,9 +18,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"queen/internal/base/privileges"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
-	"queen/internal/privileges"
 	"queen/stages/record"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/internal/base/logline"
 	"queen/internal/config"
-	"queen/internal/logline"
 )
 
 // logFlushTimeout is how long an exiting process waits for its last log lines to be written to

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"queen/broker"
+	"queen/internal/base/privileges"
 	"queen/internal/cli/dev"
 	"queen/internal/config"
-	"queen/internal/privileges"
 )
 
 // The volume of the container image, and its default data directory.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/internal/base/logline"
 	"queen/internal/cli/rollout"
-	"queen/internal/logline"
 )
 
 const rolloutHelp = `Keep the pods of a Kubernetes StatefulSet at its newest revision. The Helm chart runs this command.

@@ -16,10 +16,10 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
+	"queen/internal/base/logline"
+	"queen/internal/base/privileges"
 	"queen/internal/config"
-	"queen/internal/logline"
 	"queen/internal/node"
-	"queen/internal/privileges"
 	"queen/upload/s3client"
 )
 

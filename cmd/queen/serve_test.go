@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/logline"
+	"queen/internal/base/logline"
 )
 
 // TestServiceAlwaysExits checks that the process always exits, within its time limit or at the next

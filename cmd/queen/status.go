@@ -16,11 +16,11 @@ import (
 
 	"queen/broker/api"
 	"queen/docs"
+	"queen/internal/base/retry"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/console"
 	"queen/internal/health"
-	"queen/internal/retry"
 )
 
 const (

@@ -15,12 +15,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/internal/base/retry"
+	"queen/internal/base/secret"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/controlplane"
-	"queen/internal/retry"
-	"queen/internal/secret"
 )
 
 // A tenant has queues, API keys and a sink, and an account owns one or more tenants

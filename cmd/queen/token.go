@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/jwtauth"
+	"queen/internal/base/secret"
 	"queen/internal/config"
-	"queen/internal/secret"
 )
 
 const tokenHelp = `Print a JSON Web Token that is signed with JWT_SECRET or JWT_SECRET_FILE.

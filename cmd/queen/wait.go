@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/raftnode"
+	"queen/internal/base/retry"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
-	"queen/internal/retry"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"

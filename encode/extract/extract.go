@@ -16,7 +16,7 @@ import (
 	"strconv"
 	"time"
 
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/sinkapi"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"queen/encode/rows"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"queen/encode/codec"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/internal/testutil/decodetest"
 	"queen/stages/record"
 )

@@ -18,7 +18,7 @@ import (
 
 	"queen/encode/codec"
 	"queen/encode/rows"
-	"queen/internal/pagecodec"
+	"queen/internal/base/pagecodec"
 	"queen/stages"
 )
 

@@ -1,7 +1,7 @@
 package rows
 
 import (
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 )
 
 // awsSettings returns the settings for features of AWS. They are not for tenants: a tenant must never

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 )
 
 // defaultRaftPort is used if no setting specifies the raft port.

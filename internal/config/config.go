@@ -12,7 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 	"queen/stages/record"
 )
 

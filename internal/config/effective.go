@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 )
 
 // Value is the value that a setting has in an environment.

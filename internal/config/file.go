@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 )
 
 // fileSuffix marks a variable that holds the path of a file with the value, such as JWT_SECRET_FILE

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 	"queen/stages/record"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 )
 
 // Proxy holds the settings of the embedded proxy and its control plane (docs/tenants.md).

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 )
 
 // Security holds the settings that protect the HTTP ports (docs/security.md).

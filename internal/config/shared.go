@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 	"queen/internal/sinkstate"
 )
 

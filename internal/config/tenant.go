@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 )
 
 const sinkVarPrefix = "QUEEN_S3_"

@@ -13,7 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 	"queen/internal/sinkstate"
 )
 

@@ -17,8 +17,8 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/service"
-	"queen/internal/authfail"
-	"queen/internal/secret"
+	"queen/internal/base/authfail"
+	"queen/internal/base/secret"
 	"queen/stages/sinkapi"
 )
 

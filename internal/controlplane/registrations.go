@@ -6,8 +6,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/internal/base/secret"
 	"queen/internal/config"
-	"queen/internal/secret"
 	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )

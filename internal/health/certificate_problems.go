@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"queen/internal/tlsfiles"
+	"queen/internal/base/tlsfiles"
 )
 
 // The causes that lie in a node's TLS files.

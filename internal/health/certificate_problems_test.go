@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"testing"
 
+	"queen/internal/base/tlsfiles"
 	"queen/internal/testutil/certtest"
-	"queen/internal/tlsfiles"
 )
 
 func TestSkippedStepOfACARotationIsReported(t *testing.T) {

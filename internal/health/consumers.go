@@ -14,7 +14,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/groups"
 	"queen/broker/state"
-	"queen/internal/rolling"
+	"queen/internal/base/rolling"
 	"queen/stages/record"
 )
 

@@ -19,10 +19,10 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/raftnode"
 	"queen/broker/state"
+	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
-	"queen/internal/tlsfiles"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )

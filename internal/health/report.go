@@ -12,10 +12,10 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/raftnode"
 	"queen/broker/state"
+	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
-	"queen/internal/tlsfiles"
 	"queen/stages/record"
 	"queen/window"
 )

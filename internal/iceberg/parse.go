@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

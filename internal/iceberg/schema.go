@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strconv"
 
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/sinkapi"
 )
 

@@ -8,9 +8,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"queen/internal/base/logline"
+	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
-	"queen/internal/logline"
-	"queen/internal/tlsfiles"
 )
 
 // openClientTLS loads the certificate of the client, proxy and Kafka ports. It returns nil if TLS is off.

@@ -17,10 +17,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"queen/broker"
+	"queen/internal/base/privileges"
+	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
-	"queen/internal/privileges"
 	"queen/internal/sink"
-	"queen/internal/tlsfiles"
 	"queen/upload/s3client"
 )
 

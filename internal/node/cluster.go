@@ -12,8 +12,8 @@ import (
 	"queen/broker/peer"
 	"queen/broker/raftnode"
 	"queen/broker/state"
+	"queen/internal/base/logline"
 	"queen/internal/config"
-	"queen/internal/logline"
 )
 
 // openBroker opens the broker. In cluster mode, it first listens on the raft port, and the broker

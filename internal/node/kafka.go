@@ -18,7 +18,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/internal/logline"
+	"queen/internal/base/logline"
 	"queen/internal/proxy"
 )
 

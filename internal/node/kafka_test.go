@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/internal/testutil/encryptiontest"
 )
 

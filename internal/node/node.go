@@ -29,13 +29,13 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/quota"
 	"queen/broker/service"
+	"queen/internal/base/fdlimit"
+	"queen/internal/base/logline"
+	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
 	"queen/internal/console"
 	"queen/internal/controlplane"
-	"queen/internal/fdlimit"
 	"queen/internal/health"
-	"queen/internal/logline"
-	"queen/internal/tlsfiles"
 )
 
 // Version is the version of this program, as /health shows it. The sink has a separate version,

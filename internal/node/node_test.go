@@ -18,9 +18,9 @@ import (
 
 	"go.uber.org/goleak"
 
+	"queen/internal/base/logline"
 	"queen/internal/config"
 	"queen/internal/lake"
-	"queen/internal/logline"
 	"queen/internal/testutil/fakes3"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/api"
-	"queen/internal/logline"
+	"queen/internal/base/logline"
 )
 
 // Grace periods for requests at shutdown. Long polls complete immediately.

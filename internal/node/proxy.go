@@ -4,8 +4,8 @@ import (
 	"net/http"
 
 	"queen/broker/quota"
+	"queen/internal/base/logline"
 	"queen/internal/controlplane"
-	"queen/internal/logline"
 	"queen/internal/proxy"
 )
 

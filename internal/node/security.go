@@ -9,8 +9,8 @@ import (
 	"queen/broker/api"
 	"queen/broker/jwtauth"
 	"queen/broker/service"
-	"queen/internal/authfail"
-	"queen/internal/logline"
+	"queen/internal/base/authfail"
+	"queen/internal/base/logline"
 )
 
 // apiSecurity returns the access control of the client port. Call it after that port is bound.

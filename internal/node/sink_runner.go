@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"sync"
 
+	"queen/internal/base/fdlimit"
+	"queen/internal/base/logline"
 	"queen/internal/config"
-	"queen/internal/fdlimit"
-	"queen/internal/logline"
 	"queen/internal/node/processors"
 	"queen/internal/sink"
 )

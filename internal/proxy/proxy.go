@@ -15,9 +15,9 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/service"
-	"queen/internal/authfail"
+	"queen/internal/base/authfail"
+	"queen/internal/base/secret"
 	"queen/internal/controlplane"
-	"queen/internal/secret"
 	"queen/stages/record"
 )
 

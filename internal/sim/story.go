@@ -13,8 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker"
+	"queen/internal/base/durable"
 	"queen/internal/config"
-	"queen/internal/durable"
 	"queen/internal/sink"
 	"queen/internal/sinkadmin"
 	"queen/internal/testutil/fakes3"

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"queen/internal/retry"
+	"queen/internal/base/retry"
 	"queen/internal/sink/placement"
 	"queen/internal/sink/status"
 	"queen/upload/s3client"

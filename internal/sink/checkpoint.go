@@ -8,8 +8,8 @@ import (
 
 	"queen/commit"
 	"queen/encode"
+	"queen/internal/base/retry"
 	"queen/internal/config"
-	"queen/internal/retry"
 	"queen/stages/record"
 	"queen/upload"
 )

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"queen/commit"
+	"queen/internal/base/retry"
 	"queen/internal/config"
-	"queen/internal/retry"
 	"queen/internal/sink/status"
 	"queen/stages"
 	"queen/stages/record"

@@ -13,8 +13,8 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/semaphore"
 
+	"queen/internal/base/retry"
 	"queen/internal/config"
-	"queen/internal/retry"
 	"queen/internal/sink/status"
 	"queen/internal/sinkadmin"
 	"queen/upload/s3client"

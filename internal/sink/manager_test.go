@@ -15,8 +15,8 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/internal/base/secret"
 	"queen/internal/config"
-	"queen/internal/secret"
 	"queen/internal/sink/status"
 	"queen/internal/testutil/fakes3"
 )

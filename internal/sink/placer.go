@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"queen/commit"
-	"queen/internal/retry"
+	"queen/internal/base/retry"
 	"queen/internal/sink/placement"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"

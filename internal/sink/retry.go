@@ -8,7 +8,7 @@ import (
 
 	"queen/commit"
 	"queen/encode"
-	"queen/internal/retry"
+	"queen/internal/base/retry"
 	"queen/internal/sink/scheduler"
 	"queen/stages"
 	"queen/stages/record"

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
-	"queen/internal/retry"
+	"queen/internal/base/retry"
 	"queen/internal/sink/status"
 )
 

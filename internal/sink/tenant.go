@@ -12,9 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 
+	"queen/internal/base/retry"
+	"queen/internal/base/secret"
 	"queen/internal/config"
-	"queen/internal/retry"
-	"queen/internal/secret"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
 )

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 	"queen/test/harness"
 	"queen/upload/s3client"
 )

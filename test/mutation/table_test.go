@@ -120,8 +120,8 @@ var table = []mutation{
 	},
 	{
 		invariant: health, description: "a half-written TLS file replaces a working one",
-		file: "internal/tlsfiles/tlsfiles.go", from: "incomplete > 0", to: "false",
-		pkg: "internal/tlsfiles", test: "TestHalfWrittenFileIsKeptOut", wantMessage: "bytes of another block",
+		file: "internal/base/tlsfiles/tlsfiles.go", from: "incomplete > 0", to: "false",
+		pkg: "internal/base/tlsfiles", test: "TestHalfWrittenFileIsKeptOut", wantMessage: "bytes of another block",
 	},
 	{
 		invariant: health, description: "nodes with different settings are not reported",
@@ -130,8 +130,8 @@ var table = []mutation{
 	},
 	{
 		invariant: health, description: "a certificate that the peers would reject replaces one that works",
-		file: "internal/tlsfiles/tlsfiles.go", from: "err != nil && r.verify(old) == nil", to: "false",
-		pkg: "internal/tlsfiles", test: "TestBrokenRenewalKeepsThePreviousFiles", wantMessage: "unknown authority",
+		file: "internal/base/tlsfiles/tlsfiles.go", from: "err != nil && r.verify(old) == nil", to: "false",
+		pkg: "internal/base/tlsfiles", test: "TestBrokenRenewalKeepsThePreviousFiles", wantMessage: "unknown authority",
 	},
 	{
 		invariant: copies, description: "a sink runs in an unconfirmed cluster",

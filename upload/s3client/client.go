@@ -35,7 +35,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 )
 
 // Client sends requests to one bucket. It is safe for concurrent use. Each call makes up to

@@ -16,7 +16,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 )
 
 // This file is a client for three calls of the AWS Glue Data Catalog. It uses only the SDK's signer;

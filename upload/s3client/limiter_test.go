@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/retry"
+	"queen/internal/base/retry"
 	"queen/internal/testutil/fakes3"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
-	"queen/internal/retry"
+	"queen/internal/base/retry"
 )
 
 // MaxAbortTimeout is the default timeout for aborting a failed upload. The abort must outlive the

@@ -13,7 +13,7 @@ import (
 	"os"
 	"time"
 
-	"queen/internal/fdlimit"
+	"queen/internal/base/fdlimit"
 )
 
 // CheckCABundle returns the error that New would return for an unusable AWS_CA_BUNDLE.

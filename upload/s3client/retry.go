@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"queen/internal/retry"
+	"queen/internal/base/retry"
 )
 
 // The nominal delay d between attempts doubles within these bounds. The actual delay is random in

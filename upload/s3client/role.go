@@ -15,7 +15,7 @@ import (
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
-	"queen/internal/secret"
+	"queen/internal/base/secret"
 )
 
 const (

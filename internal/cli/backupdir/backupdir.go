@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 )
 
 // layout is the name of a backup, such as queen-20261002T030000Z.backup. The names sort by time.

@@ -23,8 +23,8 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/service"
+	"queen/internal/base/secret"
 	"queen/internal/controlplane"
-	"queen/internal/secret"
 	"queen/stages/record"
 )
 

@@ -10,7 +10,7 @@ import (
 	"net/url"
 
 	"queen/broker/api"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 )
 
 // QueuesPath is the route that lists queues.

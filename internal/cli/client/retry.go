@@ -8,7 +8,7 @@ import (
 	"net/url"
 	"time"
 
-	"queen/internal/retry"
+	"queen/internal/base/retry"
 )
 
 // RetryTime is how long Retry continues after the first failure.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"queen/encode/extract"
-	"queen/internal/jsontext"
+	"queen/internal/base/jsontext"
 	"queen/stages/sinkapi"
 )
 

@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
+	"queen/internal/base/retry"
 	"queen/internal/cli/client"
 	"queen/internal/cli/tail"
-	"queen/internal/retry"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"os/exec"
 	"strings"
 
+	"queen/internal/base/shell"
 	"queen/internal/cli/client"
-	"queen/internal/shell"
 	"queen/internal/sinkstate"
 )
 

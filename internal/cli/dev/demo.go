@@ -12,10 +12,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"queen/internal/base/retry"
 	"queen/internal/cli/client"
 	"queen/internal/cli/consumer"
 	"queen/internal/cli/tail"
-	"queen/internal/retry"
 )
 
 const (

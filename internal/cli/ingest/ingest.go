@@ -20,9 +20,9 @@ import (
 	"time"
 
 	"queen/broker/service"
+	"queen/internal/base/jsontext"
 	"queen/internal/cli/client"
 	"queen/internal/config"
-	"queen/internal/jsontext"
 )
 
 const pushPath = "/api/v1/push"

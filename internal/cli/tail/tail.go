@@ -11,10 +11,10 @@ import (
 	"slices"
 	"time"
 
+	"queen/internal/base/jsontext"
+	"queen/internal/base/retry"
 	"queen/internal/cli/client"
-	"queen/internal/jsontext"
 	"queen/internal/lake"
-	"queen/internal/retry"
 	"queen/stages/record"
 )
 

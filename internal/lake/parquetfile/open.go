@@ -19,7 +19,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 	"github.com/apache/arrow-go/v18/parquet/schema"
 
-	_ "queen/internal/pagecodec" // bounds zstd output by the declared page size
+	_ "queen/internal/base/pagecodec" // bounds zstd output by the declared page size
 	"queen/stages/sinkapi"
 )
 

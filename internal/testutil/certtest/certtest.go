@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/tlsfiles"
+	"queen/internal/base/tlsfiles"
 )
 
 // Authority signs certificates.

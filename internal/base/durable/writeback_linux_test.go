@@ -6,7 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/durable"
+	"queen/internal/base/durable"
 )
 
 // TestStartWritebackAcceptsAnyFile checks that StartWriteback does no harm, even to a file for

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/retry"
+	"queen/internal/base/retry"
 )
 
 func TestDelayDoublesUpToMax(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/internal/base/tlsfiles"
 	"queen/internal/testutil/certtest"
-	"queen/internal/tlsfiles"
 )
 
 const day = 24 * time.Hour
