@@ -14,9 +14,9 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"queen/broker/command"
-	"queen/broker/command/wire"
 	"queen/broker/eventtime"
 	"queen/broker/kv"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"queen/broker/command/wire"
+	"queen/broker/wire"
 )
 
 // Option numbers, as in docs/internals/formats.md section 2. Names, defaults and ranges are in

@@ -1,6 +1,6 @@
 package command
 
-import "queen/broker/command/wire"
+import "queen/broker/wire"
 
 // Confirm ends the state that KindUnconfirm has begun.
 type Confirm struct {

@@ -6,8 +6,8 @@ import (
 	"math"
 	"slices"
 
-	"queen/broker/command/wire"
 	"queen/broker/consume"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

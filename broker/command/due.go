@@ -4,10 +4,10 @@ import (
 	"encoding/binary"
 	"math"
 
-	"queen/broker/command/wire"
 	"queen/broker/consume"
 	"queen/broker/kv"
 	"queen/broker/timer"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"math"
 
-	"queen/broker/command/wire"
 	"queen/broker/retention"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

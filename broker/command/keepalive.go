@@ -3,8 +3,8 @@ package command
 import (
 	"encoding/binary"
 
-	"queen/broker/command/wire"
 	"queen/broker/consume"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

@@ -6,9 +6,9 @@ import (
 	"math"
 	"slices"
 
-	"queen/broker/command/wire"
 	"queen/broker/eventtime"
 	"queen/broker/producer"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"math"
 
-	"queen/broker/command/wire"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

@@ -1,7 +1,7 @@
 package command
 
 import (
-	"queen/broker/command/wire"
+	"queen/broker/wire"
 )
 
 // SinkBinding is the name of a sink and the lake that belongs to that name.

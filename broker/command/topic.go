@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"queen/broker/command/wire"
+	"queen/broker/wire"
 )
 
 // Topic is what a queue has in addition once Kafka clients use it. The zero value means that none has.

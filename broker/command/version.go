@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"queen/broker/command/wire"
+	"queen/broker/wire"
 )
 
 // The cluster version says which commands every member can apply. A new cluster starts at the

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"math"
 
-	"queen/broker/command/wire"
 	"queen/broker/kv"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"queen/broker/command/wire"
 	"queen/broker/kv"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

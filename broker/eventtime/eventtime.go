@@ -11,7 +11,7 @@ import (
 	"encoding/binary"
 	"strconv"
 
-	"queen/broker/command/wire"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

@@ -4,7 +4,7 @@ import (
 	"math"
 	"testing"
 
-	"queen/broker/command/wire"
+	"queen/broker/wire"
 )
 
 // Stored indexes depend on these results, so they must never change.

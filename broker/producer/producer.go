@@ -12,7 +12,7 @@ import (
 	"math"
 	"slices"
 
-	"queen/broker/command/wire"
+	"queen/broker/wire"
 )
 
 // Remembered is how many batches a History has at most. Kafka's clients rely on this number.

@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft-wal/types"
 
-	"queen/broker/command/wire"
+	"queen/broker/wire"
 	"queen/internal/base/durable"
 )
 

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"queen/broker/command/wire"
 	"queen/broker/retention"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

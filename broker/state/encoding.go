@@ -8,11 +8,11 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"queen/broker/command"
-	"queen/broker/command/wire"
 	"queen/broker/consume"
 	"queen/broker/encryption"
 	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/wire"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )

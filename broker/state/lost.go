@@ -10,9 +10,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"queen/broker/command/wire"
 	"queen/broker/kv"
 	"queen/broker/retention"
+	"queen/broker/wire"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )

@@ -11,9 +11,9 @@ import (
 	"errors"
 	"fmt"
 
-	"queen/broker/command/wire"
 	"queen/broker/eventtime"
 	"queen/broker/kv"
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 

@@ -6,7 +6,7 @@ import (
 	"math"
 	"testing"
 
-	"queen/broker/command/wire"
+	"queen/broker/wire"
 )
 
 func TestUvarintIsMinimal(t *testing.T) {
