@@ -73,13 +73,26 @@ linters:
 
     depguard:
       rules:
+        shared-types:
+          list-mode: lax
+          files: ["${base-path}/stages/**", "!$test"]
+          allow: [queen/stages/record, queen/stages/sinkapi]
+          deny:
+            - {pkg: queen/, desc: "shared types depend on nothing else"}
         base:
           list-mode: lax
+          files: ["${base-path}/internal/base/**", "!$test"]
+          allow: [queen/internal/base, queen/stages/record]
+          deny:
+            - {pkg: queen/, desc: "utilities do not import their users"}
+        sink-types:
+          list-mode: lax
           files:
-            - "${base-path}/stages/**"
             - "${base-path}/internal/config/**"
+            - "${base-path}/internal/sinkadmin/**"
+            - "${base-path}/internal/sinkstate/**"
             - "!$test"
-          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/base/secret]
+          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/base, queen/internal/sinkstate]
           deny:
             - {pkg: queen/, desc: "shared types depend on nothing else"}
         source-and-window:
@@ -96,8 +109,7 @@ linters:
             - queen/stages/record
             - queen/stages/sinkapi
             - queen/encode
-            - queen/internal/base/jsontext
-            - queen/internal/base/pagecodec
+            - queen/internal/base
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         upload:
@@ -108,24 +120,21 @@ linters:
             - queen/stages/record
             - queen/stages/sinkapi
             - queen/upload
-            - queen/internal/base/fdlimit
-            - queen/internal/base/jsontext
-            - queen/internal/base/retry
-            - queen/internal/base/secret
+            - queen/internal/base
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         commit:
           list-mode: lax
           files: ["${base-path}/commit/**", "!$test"]
-          allow: [queen/stages, queen/stages/record, queen/stages/sinkapi, queen/internal/base/retry]
+          allow: [queen/stages, queen/stages/record, queen/stages/sinkapi, queen/internal/base]
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         iceberg:
           list-mode: lax
-          files: ["${base-path}/iceberg/**", "!$test"]
-          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/base/jsontext]
+          files: ["${base-path}/internal/iceberg/**", "!$test"]
+          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/base, queen/internal/sinkstate]
           deny:
-            - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
+            - {pkg: queen/, desc: "the rules of a table need neither the stages nor the sink"}
         broker:
           list-mode: lax
           files: ["${base-path}/broker/**", "!$test"]
@@ -133,16 +142,11 @@ linters:
             - queen/broker
             - queen/stages/record
             - queen/stages/sinkapi
-            - queen/internal/base/authfail
-            - queen/internal/base/durable
-            - queen/internal/base/fdlimit
-            - queen/internal/base/jsontext
-            - queen/internal/base/retry
-            - queen/internal/base/rolling
-            - queen/internal/base/secret
-            - queen/internal/base/shell
+            - queen/internal/base
+            - queen/internal/sinkadmin
+            - queen/internal/sinkstate
           deny:
-            - {pkg: queen/, desc: "the broker knows the sink only through stages/sinkapi"}
+            - {pkg: queen/, desc: "the broker knows the sink only through sinkapi, sinkstate and sinkadmin"}
         service:
           list-mode: lax
           files: ["${base-path}/broker/service/**"]
@@ -163,10 +167,35 @@ linters:
         sink:
           list-mode: lax
           files: ["${base-path}/internal/sink/**", "!$test"]
-          allow: [queen/internal/lake/parquetfile] # a resume reads objects back
+          allow: [queen/internal/lake/parquetfile]
           deny:
             - {pkg: queen/broker, desc: "the sink is independent of the broker and of the audit"}
             - {pkg: queen/internal/lake, desc: "the sink is independent of the broker and of the audit"}
+        sink-iceberg:
+          list-mode: lax
+          files: ["${base-path}/internal/sink/**", "!${base-path}/internal/sink/table/**", "!$test"]
+          deny:
+            - {pkg: queen/internal/iceberg, desc: "use internal/sink/table"}
+        sink-parquet:
+          list-mode: lax
+          files:
+            - "${base-path}/internal/sink/**"
+            - "!${base-path}/internal/sink/resume/**"
+            - "!${base-path}/internal/sink/table/**"
+            - "!$test"
+          deny:
+            - {pkg: queen/internal/lake/parquetfile, desc: "only a compaction and a resume read objects back"}
+        below-sink:
+          list-mode: lax
+          files: ["${base-path}/internal/sink/resume/**", "${base-path}/internal/sink/table/**"]
+          deny:
+            - {pkg: queen/internal/sink$, desc: "the sink passes in what these packages may use"}
+        health:
+          list-mode: lax
+          files: ["${base-path}/internal/health/**", "!$test"]
+          deny:
+            - {pkg: queen/internal/console, desc: "the verdict does not depend on how it is shown"}
+            - {pkg: net/http, desc: "the verdict does not depend on how it is shown"}
         lake:
           list-mode: lax
           files: ["${base-path}/internal/lake/**", "!$test"]
@@ -174,28 +203,18 @@ linters:
             - queen/stages/record
             - queen/stages/sinkapi
             - queen/internal/lake/parquetfile
-            - queen/internal/base/pagecodec
+            - queen/internal/sinkadmin
+            - queen/internal/sinkstate
+            - queen/internal/base
             - queen/upload/s3client
           deny:
             - {pkg: queen/, desc: "an audit that shares the writer's code shares its bugs"}
-        utilities:
+        s3server:
           list-mode: lax
-          files:
-            - "${base-path}/internal/**"
-            - "!${base-path}/internal/cli/**"
-            - "!${base-path}/internal/config/**"
-            - "!${base-path}/internal/console/**"
-            - "!${base-path}/internal/controlplane/**"
-            - "!${base-path}/internal/lake/**"
-            - "!${base-path}/internal/node/**"
-            - "!${base-path}/internal/proxy/**"
-            - "!${base-path}/internal/sim/**"
-            - "!${base-path}/internal/sink/**"
-            - "!${base-path}/internal/testutil/**"
-            - "!$test"
-          allow: [queen/stages/record, queen/internal/base/pagecodec]
+          files: ["${base-path}/internal/s3server/**", "!$test"]
+          allow: [queen/internal/base]
           deny:
-            - {pkg: queen/, desc: "utilities do not import their users"}
+            - {pkg: queen/, desc: "the local store shares no code with its client"}
         bench:
           list-mode: lax
           files: ["${base-path}/bench/**"]
