@@ -19,9 +19,6 @@ const (
 	maxQueryResponse = 256 << 20
 )
 
-// ErrQueryUnsupported means that a member responds, but runs a build without queries.
-var ErrQueryUnsupported = errors.New("the node runs an older version of queen")
-
 // QueryHandler returns the response to a query. The request and the response are opaque to this
 // package.
 type QueryHandler func(request []byte) ([]byte, error)
@@ -57,10 +54,7 @@ func (n *Node) Query(ctx context.Context, id string, request []byte) ([]byte, er
 	}
 	defer drain(resp.Body)
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxQueryResponse))
-	switch {
-	case resp.StatusCode == http.StatusNotFound:
-		return nil, ErrQueryUnsupported
-	case resp.StatusCode != http.StatusOK:
+	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%.512s", bytes.TrimSpace(body))
 	}
 	return body, err

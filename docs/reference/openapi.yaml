@@ -5068,7 +5068,7 @@ components:
         id: {type: integer}
         ownedQueues: {description: 'queues that the node mirrors, of all tenants', type: integer}
         role:
-          description: Role is leader, follower, candidate or shutdown, as in raft. It is unreachable if the node did not respond, and unknown if the node runs an older version or its link drops large packets. It is nonmember if the node that served the request is not in the cluster.
+          description: Role is leader, follower, candidate or shutdown, as in raft. It is unreachable if the node did not respond, and unknown if its link drops large packets. It is nonmember if the node that served the request is not in the cluster.
           type: string
         self: {description: this node served the request, type: boolean}
         stalled:

@@ -44,7 +44,7 @@ type nodeReport struct {
 	// LargePacketsLost is as in raftnode.Status.
 	LargePacketsLost []string
 	// Key identifies the node's encryption key, and points to 0 if the node has no key. Key is nil
-	// if the node did not respond, or runs an older version.
+	// if the node did not respond.
 	Key *encryption.Fingerprint
 	// Clock is the node's wall clock. It is 0 if the node did not respond.
 	Clock record.Micros
@@ -56,7 +56,7 @@ type sinkReport struct {
 	Sink     Sink
 	Problems []*Problem // problems that affect all of the sink's queues on this node
 	Queues   []queueReport
-	Settings *sinkSettings // nil if the sink has no valid settings, or the node runs an older version
+	Settings *sinkSettings // nil if the sink has no valid settings
 }
 
 // sinkSettings say what a node will do with a queue, even before its sink has found that queue.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -160,9 +159,6 @@ func (mon *Monitor) collect(membership raftnode.Membership) []nodeReport {
 				r.Node.Self = true
 			} else if err := mon.ask(ctx, member.NodeID, query{}, r); err != nil {
 				*r = nodeReport{Node: Node{ID: member.NodeID, Role: RoleUnreachable, Error: err.Error()}}
-				if errors.Is(err, raftnode.ErrQueryUnsupported) {
-					r.Node.Role = roleUnknown
-				}
 			}
 			r.clockOffset = r.Clock.Sub(record.MicrosOf(mon.opts.Now()))
 			r.Node.Voter = member.Voter

@@ -51,7 +51,7 @@ type Node struct {
 	Error   string `json:"error,omitempty"`
 
 	// Role is leader, follower, candidate or shutdown, as in raft. It is unreachable if the node
-	// did not respond, and unknown if the node runs an older version or its link drops large packets.
+	// did not respond, and unknown if its link drops large packets.
 	// It is nonmember if the node that served the request is not in the cluster.
 	Role          string  `json:"role"`
 	Version       string  `json:"version"`

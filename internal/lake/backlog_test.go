@@ -132,7 +132,7 @@ func TestEveryOffsetOfTheLogIsAccountedFor(t *testing.T) {
 	)
 	offsets := func(offsets ...int64) []testWindow { return []testWindow{{offsets: offsets}} }
 	for name, c := range map[string]struct {
-		start           string // the sink's start setting; "" means an older broker that registers no sinks
+		start           string // the sink's start setting; "" means that the sink is not registered
 		queue           memQueue
 		windows         []testWindow
 		broker, finding string
@@ -161,7 +161,7 @@ func TestEveryOffsetOfTheLogIsAccountedFor(t *testing.T) {
 		"first offsets before latest":  {"latest", memQueue{times: []int{1, 2, 10}}, offsets(2), earlier, ""},
 		"first offsets removed before": {"earliest", memQueue{times: []int{1, 2, 10}, low: 2}, offsets(2), earlier, ""},
 		"all offsets before latest":    {"latest", memQueue{times: []int{1, 2}}, nil, earlier, ""},
-		"first offsets, older broker": {"", memQueue{times: []int{6, 7, 10}, low: 2}, offsets(2),
+		"first offsets, unregistered": {"", memQueue{times: []int{6, 7, 10}, low: 2}, offsets(2),
 			nothing, "warning: lacks the first offsets of 1 partition"},
 		"first offsets of a deleted queue": {"latest", memQueue{created: 50, times: []int{50}}, offsets(2),
 			"1 record not mirrored yet (the oldest is 50s old)", "warning: lacks the first offsets of 1 partition"},
@@ -194,19 +194,14 @@ func TestExpiryAndResumeExplainAFirstOffset(t *testing.T) {
 
 func TestOnlyQueuesWithASinkAreExpectedInTheLake(t *testing.T) {
 	m := memStore{}.addWindows(t, "orders", "jsonl", "merged", testWindow{offsets: []int64{0}})
-	for name, selection := range map[string]sinkstate.Selection{
-		"registered":   {Queues: []string{"orders", "new"}, Start: "earliest"},
-		"older broker": {},
-	} {
-		log := newMemLog("", &memQueue{times: []int{10}}, 1)
-		log.selection = selection
-		log.starts = map[string]record.Micros{"new": second(35)} // takes precedence over the setting "earliest"
-		log.queues["new"] = &memQueue{times: []int{30, 40}}
-		log.queues["private"] = &memQueue{times: []int{30}}
-		const want = "1 record not mirrored yet (the oldest is 1m0s old), 1 other queue without a sink"
-		if broker, findings := verifyWith(t, m, Options{Log: log}); broker != want || findings != "" {
-			t.Errorf("%s: %s\n%s", name, broker, findings)
-		}
+	log := newMemLog("", &memQueue{times: []int{10}}, 1)
+	log.selection = sinkstate.Selection{Queues: []string{"orders", "new"}, Start: "earliest"}
+	log.starts = map[string]record.Micros{"new": second(35)} // takes precedence over the setting "earliest"
+	log.queues["new"] = &memQueue{times: []int{30, 40}}
+	log.queues["private"] = &memQueue{times: []int{30}}
+	const want = "1 record not mirrored yet (the oldest is 1m0s old), 1 other queue without a sink"
+	if broker, findings := verifyWith(t, m, Options{Log: log}); broker != want || findings != "" {
+		t.Errorf("%s\n%s", broker, findings)
 	}
 }
 
@@ -397,7 +392,6 @@ func TestLakeKnowsTheSinkThatWritesToIt(t *testing.T) {
 		"another store":             {all, alias, 0, ""},
 		"its directory":             {all, Location{Dir: "/lake"}, 1, "default"},
 		"directory of another lake": {all, Location{Dir: "/lake"}, 2, ""},
-		"older broker":              {sinkstate.Selection{}, same, 1, "default"},
 		"no sink":                   {sinkstate.Selection{}, same, 0, ""},
 	} {
 		log := &memLog{selection: c.selection, windows: map[string]int{"orders": c.pointer}, onRead: func() {}}

@@ -141,8 +141,6 @@ func (q *queueKeys) isNameTooLong() bool { return len("queue="+q.queue) > 255 }
 
 // findCoverage finds the sink that mirrors a queue into the lake. If the queue has manifests, it
 // asks the broker about the sink that they name. Otherwise it asks about each of the lake's sinks.
-// An older broker has no registered sinks, and knows a queue's sink only after that sink has begun
-// to mirror the queue.
 func (a *audit) findCoverage(ctx context.Context, q *queueKeys) (coverage, error) {
 	none := coverage{start: never, since: never}
 	if a.options.Log == nil || q.isNameTooLong() {
@@ -155,8 +153,7 @@ func (a *audit) findCoverage(ctx context.Context, q *queueKeys) (coverage, error
 	}
 	for _, name := range names {
 		c, registered, err := a.readCoverage(ctx, name, unescapeName(q.queue))
-		claimed := len(a.sinks) == 0 && c.start != never
-		if err != nil || q.sink != "" || registered || claimed || a.isUnderPrefix(q, c.pointer) {
+		if err != nil || q.sink != "" || registered || a.isUnderPrefix(q, c.pointer) {
 			return c, err
 		}
 	}
@@ -374,9 +371,6 @@ func (q Queue) MirroredBy(ctx context.Context, log Log, at Location) (string, er
 		return "", err
 	}
 	var candidates []string
-	if len(registered.Sinks) == 0 && q.keys.sink != "" { // an older broker
-		candidates = append(candidates, q.keys.sink)
-	}
 	for _, r := range registered.Sinks {
 		// A paused queue counts too, because it would be mirrored when it is enabled again.
 		options := registered.Options[q.Name]

@@ -20,7 +20,7 @@ type Log interface {
 	RecentlyMirrored(ctx context.Context) ([]string, error)
 	// Pointer returns the commit pointer that a sink has for a queue, or nil.
 	Pointer(ctx context.Context, sink, queue string) (*Pointer, error)
-	// Sinks returns the registered sinks. An older broker has none.
+	// Sinks returns the registered sinks.
 	Sinks(ctx context.Context) (sinkadmin.SinksResponse, error)
 	// Completeness says how complete the lakes are for a queue, or for all queues if queue is "".
 	Completeness(ctx context.Context, queue string) ([]sinkstate.Completeness, error)

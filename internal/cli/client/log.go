@@ -75,9 +75,6 @@ func (l brokerLog) Start(ctx context.Context, sink, queue string) (at record.Mic
 
 func (l brokerLog) Sinks(ctx context.Context) (resp sinkadmin.SinksResponse, err error) {
 	err = l.client.Get(ctx, sinkadmin.SinksPath, &resp)
-	if HasStatus(err, http.StatusNotFound) { // an older broker lacks this route
-		return resp, nil
-	}
 	return resp, err
 }
 
