@@ -30,53 +30,53 @@ type ballast struct {
 
 // releaseBallastIfNeeded removes the ballast if the free space is less than the ballast's size. It
 // runs at startup, before anything is written.
-func (b *Broker) releaseBallastIfNeeded() error {
-	usage, err := b.disk.GetDiskUsage(b.opts.Dir)
+func (s *diskSpace) releaseBallastIfNeeded() error {
+	usage, err := s.fs.GetDiskUsage(s.dir)
 	if err != nil {
 		return nil // a file system that does not report its free space needs no ballast
 	}
 	size := int64(min(maxBallastBytes, usage.TotalBytes/8))
-	path := filepath.Join(b.opts.Dir, ballastFile)
-	info, err := b.disk.Stat(path)
+	path := filepath.Join(s.dir, ballastFile)
+	info, err := s.fs.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		b.ballast.missing.Store(size)
+		s.ballast.missing.Store(size)
 		return nil
 	case err != nil:
 		return fmt.Errorf("data directory: %w", err)
 	case usage.AvailBytes < uint64(size):
-		b.opts.Log.Warn().Str("file", path).Uint64("free", usage.AvailBytes).
+		s.log.Warn().Str("file", path).Uint64("free", usage.AvailBytes).
 			Msg("disk is full, removing the ballast file to start; it is created again when there is room")
 	case info.Size() > 0: // an empty file remains if the process stopped while creating it
 		return nil
 	}
-	b.ballast.missing.Store(size)
-	if err := b.disk.Remove(path); err != nil {
+	s.ballast.missing.Store(size)
+	if err := s.fs.Remove(path); err != nil {
 		return fmt.Errorf("remove the ballast file: %w", err)
 	}
 	return nil
 }
 
 // restoreBallast creates the ballast if the file is missing and the disk has room.
-func (b *Broker) restoreBallast() {
-	size := b.ballast.missing.Load()
-	if size == 0 || b.space.full.Load() {
+func (s *diskSpace) restoreBallast() {
+	size := s.ballast.missing.Load()
+	if size == 0 || s.full.Load() {
 		return
 	}
-	// Hold the lock, or a concurrent checkDiskSpace could count the ballast twice: as used space
+	// Hold the lock, or a concurrent check could count the ballast twice: as used space
 	// and as missing.
-	b.space.checkMu.Lock()
-	defer b.space.checkMu.Unlock()
-	path := filepath.Join(b.opts.Dir, ballastFile)
-	err := allocateFile(b.disk, path, size)
+	s.checkMu.Lock()
+	defer s.checkMu.Unlock()
+	path := filepath.Join(s.dir, ballastFile)
+	err := allocateFile(s.fs, path, size)
 	if errors.Is(err, syscall.ENOSPC) {
 		return // the disk has filled up since the last check
 	}
 	if err != nil {
-		b.opts.Log.Warn().Err(err).Str("file", path).
+		s.log.Warn().Err(err).Str("file", path).
 			Msg("cannot create the ballast file; this node will not start if another program fills its disk")
 	}
-	b.ballast.missing.Store(0)
+	s.ballast.missing.Store(0)
 }
 
 // allocateFile creates a file that takes size bytes of the disk, without writing the bytes. After

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -151,13 +150,12 @@ type Broker struct {
 
 	wakeFlush   chan struct{}         // wakes the flush loop each time wakeFlushBytes were applied
 	ready       chan struct{}         // closed once the log is replayed and the cluster ID is known
-	space       diskSpace             // free disk space, and how much of it commands have claimed
+	space       *diskSpace            // free disk space, and how much of it commands have claimed
 	watchdog    watchdog              // reports an entry that is not applied in time
 	applyTime   atomic.Int64          // nanoseconds spent in Apply since the last flush began
 	mustFlush   atomic.Bool           // a give-up was applied, and the flush loop has not seen that yet
 	gaveUp      atomic.Int64          // the records of these give-ups
 	overdueWork atomic.Int64          // see watchDiskWork
-	ballast     ballast               // a file that is deleted to start on a full disk
 	backingUp   atomic.Bool           // the stream of a backup is open
 	failure     atomic.Pointer[error] // the first fatal error
 
@@ -177,8 +175,6 @@ func New(opts Options) (*Broker, error) {
 	b.running, b.stop = context.WithCancel(context.Background())
 	b.started = make(chan struct{})
 	b.damage.wake = make(chan struct{}, 1)
-	b.space.self = strconv.Itoa(opts.NodeID)
-	b.space.peers = make(map[string]peerSpace)
 	b.watchdog.timeout = stallTimeout
 	b.watchdog.log = opts.Log
 	b.watchdog.current = func() state.Activity { return b.state.Applying() }
@@ -205,6 +201,7 @@ func New(opts Options) (*Broker, error) {
 	if opts.EraseDeadline == 0 {
 		b.opts.EraseDeadline = defaultEraseDeadline
 	}
+	b.space = newDiskSpace(b.disk, b.opts)
 	return b, nil
 }
 
@@ -236,10 +233,10 @@ func (b *Broker) open(ctx context.Context) error {
 			b.opts.Log.Warn().Err(err).Msg("other users of this machine may be able to read the data directory")
 		}
 	}
-	if err := b.releaseBallastIfNeeded(); err != nil {
+	if err := b.space.releaseBallastIfNeeded(); err != nil {
 		return err
 	}
-	b.checkDiskSpace()
+	b.space.check()
 	clusterID, err := loadOrCreateClusterID(b.disk, dir, b.opts.Rand, b.opts.Cluster != nil)
 	if err != nil {
 		return err
@@ -258,11 +255,11 @@ func (b *Broker) open(ctx context.Context) error {
 	}
 	if b.opts.Cluster != nil {
 		b.loops.Go(func() { b.awaitCluster(loopCtx, clusterID) })
-		b.loops.Go(func() { b.peerSpaceLoop(loopCtx) })
+		b.loops.Go(func() { b.space.watchPeers(loopCtx, b.node, b.state) })
 	} else if err := b.bootstrapSingleNode(ctx, clusterID); err != nil {
 		return err
 	}
-	b.checkDiskSpace()
+	b.space.check()
 	b.loops.Go(func() { b.flushLoop(loopCtx) })
 	b.loops.Go(func() { b.compactLoop(loopCtx) })
 	b.loops.Go(func() { b.erasureLoop(loopCtx) })
@@ -416,7 +413,7 @@ func (b *Broker) admit(ctx context.Context, kind command.Kind, body []byte) (rel
 	if err != nil { // a newer build may have forwarded the command
 		return nil, fmt.Errorf("%w: %w", raftnode.ErrUnknownCommand, err)
 	}
-	return b.claimSpace(ctx, use)
+	return b.space.claim(ctx, use, b.state.Written, b.hasSealedLog)
 }
 
 // State returns the applied state of this node.

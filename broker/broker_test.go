@@ -289,7 +289,7 @@ func TestFullDiskRejectsPushes(t *testing.T) {
 	if _, err := b.Propose(t.Context(), command.KindTick, nil); err != nil {
 		t.Errorf("tick: %v", err)
 	}
-	b.checkDiskSpace() // the real disk has free space
+	b.space.check() // the real disk has free space
 	if _, err := push(t.Context(), b, "q", "p", 0, 1, 10); err != nil {
 		t.Errorf("push after space was freed: %v", err)
 	}

@@ -5,9 +5,13 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/rs/zerolog"
 
 	"queen/broker/raftnode"
 )
@@ -49,7 +53,13 @@ const (
 //
 // In a cluster, commands that store data must also fit on the other members (disk_peers.go).
 type diskSpace struct {
-	self    string      // ID of this node
+	fs      vfs.FS
+	dir     string
+	reserve int64  // Options.DiskReserve
+	self    string // ID of this node
+	log     zerolog.Logger
+
+	ballast ballast
 	checkMu sync.Mutex  // one check at a time
 	full    atomic.Bool // less than the reserve is free
 	low     atomic.Bool // less than the reserve plus lowSpaceMargin is free
@@ -65,25 +75,35 @@ type diskSpace struct {
 	changed  chan struct{}        // closed when the room or the claims change; nil if nobody waits
 }
 
+func newDiskSpace(fs vfs.FS, opts Options) *diskSpace {
+	return &diskSpace{
+		fs:      fs,
+		dir:     opts.Dir,
+		reserve: opts.DiskReserve,
+		self:    strconv.Itoa(opts.NodeID),
+		log:     opts.Log,
+		peers:   map[string]peerSpace{},
+	}
+}
+
 // DiskReserve returns how many bytes are kept free on a disk of total bytes. option is the value of
 // Options.DiskReserve.
 func DiskReserve(option int64, total uint64) uint64 {
 	return cmp.Or(uint64(option), min(defaultDiskReserve, total/2))
 }
 
-// checkDiskSpace checks whether the disk still has its reserve. A file system that does not report
+// check checks whether the disk still has its reserve. A file system that does not report
 // its free space (such as an in-memory file system) is never full.
-func (b *Broker) checkDiskSpace() {
-	s := &b.space
+func (s *diskSpace) check() {
 	s.checkMu.Lock()
 	defer s.checkMu.Unlock()
-	usage, err := b.disk.GetDiskUsage(b.opts.Dir)
+	usage, err := s.fs.GetDiskUsage(s.dir)
 	if err != nil {
 		usage.AvailBytes = math.MaxInt64
 	}
 	free := int64(min(usage.AvailBytes, math.MaxInt64))
-	reserve := int64(DiskReserve(b.opts.DiskReserve, usage.TotalBytes))
-	wanted := reserve + b.ballast.missing.Load()
+	reserve := int64(DiskReserve(s.reserve, usage.TotalBytes))
+	wanted := reserve + s.ballast.missing.Load()
 	full := free < wanted
 	s.low.Store(free < wanted+lowSpaceMargin)
 	s.short.Store(free < wanted+lowSpaceMargin/2)
@@ -102,11 +122,11 @@ func (b *Broker) checkDiskSpace() {
 
 	switch {
 	case full && !wasFull:
-		b.opts.Log.Error().Str("dir", b.opts.Dir).Int64("free", free).Int64("wanted", wanted).
+		s.log.Error().Str("dir", s.dir).Int64("free", free).Int64("wanted", wanted).
 			Msg("disk is nearly full, rejecting pushes with 507; " +
 				"free disk space, delete a queue, shorten retention or lower QUEEN_DISK_RESERVE_MB")
 	case wasFull && !full:
-		b.opts.Log.Info().Msg("disk space recovered, accepting pushes again")
+		s.log.Info().Msg("disk space recovered, accepting pushes again")
 	}
 }
 
@@ -117,6 +137,13 @@ func (s *diskSpace) status() raftnode.DiskStatus {
 	return s.disk
 }
 
+// room returns the free bytes above the reserve, as of the last check.
+func (s *diskSpace) room() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.dataRoom
+}
+
 // updateGrowth adds the result of the last check to an estimate of the growth.
 func (s *diskSpace) updateGrowth(growth *diskGrowth, now time.Time) {
 	perSecond := growth.observe(now, s.status().Used)
@@ -125,14 +152,17 @@ func (s *diskSpace) updateGrowth(growth *diskGrowth, now time.Time) {
 	s.disk.GrowthPerSecond = perSecond
 }
 
-// claimSpace waits until the disks have room for a command, or fails with a raftnode.DiskFullError.
-// The caller calls release once the command is applied or has failed.
-func (b *Broker) claimSpace(ctx context.Context, use diskUse) (release func(), err error) {
+// claim waits until the disks have room for a command, or fails with a raftnode.DiskFullError.
+// The caller calls release once the command is applied or has failed. written is state.Written, and
+// hasSealedLog reports whether a snapshot would free a file of the raft log.
+func (s *diskSpace) claim(
+	ctx context.Context, use diskUse, written func() int64, hasSealedLog func() bool,
+) (release func(), err error) {
 	var timeout <-chan time.Time
 	for {
-		changed, err := b.space.tryClaim(use, b.state.Written, b.hasSealedLog)
+		changed, err := s.tryClaim(use, written, hasSealedLog)
 		if err == nil {
-			return func() { b.space.release(use) }, nil
+			return func() { s.release(use) }, nil
 		}
 		if changed == nil {
 			return nil, err
@@ -150,18 +180,7 @@ func (b *Broker) claimSpace(ctx context.Context, use diskUse) (release func(), e
 	}
 }
 
-// hasSealedLog reports whether the raft log has a full file, which a snapshot would free. Without a
-// full file, the log grows only into space that is already allocated.
-func (b *Broker) hasSealedLog() bool {
-	select {
-	case <-b.ready:
-		return b.node.LogBytes(0) >= lowSpaceSnapshotBytes
-	default:
-		return false
-	}
-}
-
-// tryClaim is one attempt of claimSpace. If tryClaim fails and changed is not nil, the caller waits
+// tryClaim is one attempt of claim. If tryClaim fails and changed is not nil, the caller waits
 // for changed and tries again.
 func (s *diskSpace) tryClaim(
 	use diskUse, written func() int64, hasSealedLog func() bool,

@@ -3,11 +3,11 @@ package broker
 import (
 	"context"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
 	"queen/broker/raftnode"
+	"queen/broker/state"
 )
 
 // A follower must store whatever the leader has admitted, and cannot apply a delete before the
@@ -61,33 +61,18 @@ func (marks writeMarks) writtenAt(index uint64) int64 {
 	return marks[0].written
 }
 
-// reportSpace returns this node's report for the other members. A suspended node sends no report.
-// Such a node applies no entries, and must not block writes if its snapshot never fits.
-func (b *Broker) reportSpace() (report raftnode.SpaceReport, ok bool) {
-	// Read the index before the free space, so that the free space includes the effect of that
-	// entry.
-	applied := b.state.Applied()
-	if b.suspension != nil {
-		return report, false
-	}
-	b.checkDiskSpace()
-	b.space.mu.Lock()
-	defer b.space.mu.Unlock()
-	return raftnode.SpaceReport{Room: b.space.dataRoom, Applied: applied, Damaged: b.damage.any()}, true
-}
-
-// peerSpaceLoop keeps the reports of the other members current.
-func (b *Broker) peerSpaceLoop(ctx context.Context) {
+// watchPeers keeps the reports of the other members current.
+func (s *diskSpace) watchPeers(ctx context.Context, node *raftnode.Node, st *state.State) {
 	tick := time.NewTicker(spacePollInterval)
 	defer tick.Stop()
 	var marks writeMarks
 	for {
 		// Read the bytes before the index, so that the mark includes no bytes of later entries.
-		written := b.state.Written()
-		marks = append(marks, writeMark{index: b.state.Applied(), written: written})
+		written := st.Written()
+		marks = append(marks, writeMark{index: st.Applied(), written: written})
 		marks = marks[max(0, len(marks)-maxWriteMarks):]
-		b.pollPeerSpace(ctx, marks)
-		b.expirePeerSpace()
+		s.pollPeers(ctx, node, marks)
+		s.expirePeers()
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -96,28 +81,27 @@ func (b *Broker) peerSpaceLoop(ctx context.Context) {
 	}
 }
 
-// pollPeerSpace asks all other members at once, and keeps each report as it arrives.
-func (b *Broker) pollPeerSpace(ctx context.Context, marks writeMarks) {
+// pollPeers asks all other members at once, and keeps each report as it arrives.
+func (s *diskSpace) pollPeers(ctx context.Context, node *raftnode.Node, marks writeMarks) {
 	ctx, cancel := context.WithTimeout(ctx, spacePollInterval)
 	defer cancel()
 	var polls sync.WaitGroup
-	for _, member := range b.node.Members() {
+	for _, member := range node.Members() {
 		id := string(member.ID)
-		if id == strconv.Itoa(b.opts.NodeID) {
+		if id == s.self {
 			continue
 		}
 		polls.Go(func() {
 			// The error is ignored, because raft already logs a member that does not respond.
-			if report, err := b.node.AskSpace(ctx, id); err == nil {
-				b.setPeerSpace(id, peerSpace{room: report.Room, written: marks.writtenAt(report.Applied)})
+			if report, err := node.AskSpace(ctx, id); err == nil {
+				s.setPeer(id, peerSpace{room: report.Room, written: marks.writtenAt(report.Applied)})
 			}
 		})
 	}
 	polls.Wait()
 }
 
-func (b *Broker) setPeerSpace(id string, p peerSpace) {
-	s := &b.space
+func (s *diskSpace) setPeer(id string, p peerSpace) {
 	s.mu.Lock()
 	wasFull := s.peers[id].full()
 	s.peers[id] = p
@@ -126,17 +110,16 @@ func (b *Broker) setPeerSpace(id string, p peerSpace) {
 
 	switch {
 	case p.full() && !wasFull:
-		b.opts.Log.Error().Str("node", id).Int64("missing", -p.room).
+		s.log.Error().Str("node", id).Int64("missing", -p.room).
 			Msg("disk of another node is nearly full, rejecting pushes with 507; " +
 				"free disk space on that node, delete a queue or shorten retention")
 	case wasFull && !p.full():
-		b.opts.Log.Info().Str("node", id).Msg("disk space of another node recovered")
+		s.log.Info().Str("node", id).Msg("disk space of another node recovered")
 	}
 }
 
-// expirePeerSpace ends a poll. It drops the reports of members that are silent or were removed.
-func (b *Broker) expirePeerSpace() {
-	s := &b.space
+// expirePeers ends a poll. It drops the reports of members that are silent or were removed.
+func (s *diskSpace) expirePeers() {
 	var wereFull []string
 	s.mu.Lock()
 	for id, p := range s.peers {
@@ -154,7 +137,7 @@ func (b *Broker) expirePeerSpace() {
 	s.mu.Unlock()
 
 	for _, id := range wereFull {
-		b.opts.Log.Warn().Str("node", id).
+		s.log.Warn().Str("node", id).
 			Msg("a node with a full disk has stopped reporting its free space, and no longer blocks pushes")
 	}
 }

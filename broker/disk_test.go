@@ -43,7 +43,7 @@ func (r *reportingFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 func (r *reportingFS) setFree(b *Broker, bytes uint64) {
 	r.free.Store(bytes)
-	b.checkDiskSpace()
+	b.space.check()
 }
 
 func reportingOptions(t *testing.T) (Options, *reportingFS) {
@@ -268,7 +268,7 @@ func TestClaimsOfOneTenantLeaveRoomForOthers(t *testing.T) {
 }
 
 func TestLowSpaceShortensTheWaitForALaggingFollower(t *testing.T) {
-	b := &Broker{}
+	b := &Broker{space: &diskSpace{}}
 	// Set the state that compactLog leaves when a lagging follower still needs the log.
 	b.snapshots.delayTicks = snapshotRetryTicks
 	b.snapshots.logHeld = true

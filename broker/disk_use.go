@@ -6,6 +6,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kafkastore"
 	"queen/broker/kv"
+	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -168,4 +169,28 @@ func (b *Broker) queueCommandClass(kind command.Kind, body []byte) (class diskCl
 		}
 	})
 	return class, err
+}
+
+// hasSealedLog reports whether the raft log has a full file, which a snapshot would free. Without a
+// full file, the log grows only into space that is already allocated.
+func (b *Broker) hasSealedLog() bool {
+	select {
+	case <-b.ready:
+		return b.node.LogBytes(0) >= lowSpaceSnapshotBytes
+	default:
+		return false
+	}
+}
+
+// reportSpace returns this node's report for the other members. A suspended node sends no report.
+// Such a node applies no entries, and must not block writes if its snapshot never fits.
+func (b *Broker) reportSpace() (report raftnode.SpaceReport, ok bool) {
+	// Read the index before the free space, so that the free space includes the effect of that
+	// entry.
+	applied := b.state.Applied()
+	if b.suspension != nil {
+		return report, false
+	}
+	b.space.check()
+	return raftnode.SpaceReport{Room: b.space.room(), Applied: applied, Damaged: b.damage.any()}, true
 }

@@ -39,7 +39,7 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 	after := m.Unflushed()
 	wake := after/wakeFlushBytes != before/wakeFlushBytes
 	if m.Written()/diskCheckBytes != written/diskCheckBytes {
-		m.broker.checkDiskSpace()
+		m.broker.space.check()
 		wake = wake || m.broker.space.full.Load() // to truncate the raft log as soon as possible
 	}
 	for _, result := range results {
@@ -89,7 +89,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 			b.snapshots.mu.Unlock()
 		}
 		done := b.watchDiskWork()
-		b.checkDiskSpace()
+		b.space.check()
 		if b.failure.Load() == nil && due {
 			ticks = 0
 			b.applyTime.Store(0)
@@ -108,10 +108,10 @@ func (b *Broker) flushLoop(ctx context.Context) {
 		}
 		b.trySnapshot(ticked)
 		b.expireOffers()
-		b.checkDiskSpace()
+		b.space.check()
 		if ticked {
 			b.space.updateGrowth(growth, b.opts.Now())
-			b.restoreBallast()
+			b.space.restoreBallast()
 		}
 		done()
 	}

@@ -183,7 +183,7 @@ func (b *Broker) suspendedLoop(ctx context.Context, clusterID [16]byte) {
 		case last == nil || (*last).Error() != err.Error():
 			b.opts.Log.Warn().Err(err).Msg("cannot complete this node's data yet, retrying")
 		}
-		b.checkDiskSpace()
+		b.space.check()
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
