@@ -66,13 +66,13 @@ func (b *Broker) sendVerified(snap snapshot.Info) (io.ReadCloser, error) {
 		}
 		file, isSegment := snap.Manifest.Segment(b.disk, snap.Dir, f)
 		if !isSegment {
-			return b.verifyStateFile(b.running, f.In(b.disk, snap.Dir))
+			return b.repairer.verifyStateFile(b.running, f.In(b.disk, snap.Dir))
 		}
 		if file.Path == verified {
 			return nil
 		}
 		verified = file.Path
-		return b.repairSegment(b.running, file, removed[file.Queue].Keeps).err
+		return b.repairer.repairSegment(b.running, file, removed[file.Queue].Keeps).err
 	})
 }
 
@@ -128,10 +128,7 @@ func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Man
 	if err := checkEmpty(dir); err != nil {
 		return nil, errors.Join(err, lock.release())
 	}
-	// Fatal can do nothing here, because every error that it would get is also returned by a call
-	// that reads or closes the state.
-	b := &Broker{disk: vfs.Default, opts: Options{Dir: dir, Rand: rand.Reader, Fatal: func(error) {}}}
-	if m, err = b.unpackBackup(ctx, backup); err == nil {
+	if m, err = newUnpacker(vfs.Default, dir).unpackBackup(ctx, backup); err == nil {
 		_ = restrictDataDir(dir) // the node that opens dir tries again, and logs a failure
 	} else {
 		for _, name := range []string{
@@ -207,4 +204,11 @@ func (b *Broker) verifyData(ctx context.Context, m *snapshot.Manifest) (err erro
 		}
 		return nil
 	})
+}
+
+// newUnpacker returns a broker that is only good for unpackBackup. Its Fatal can do nothing, because every
+// error that Fatal would get is also returned by a call that reads or closes the state.
+func newUnpacker(disk vfs.FS, dir string) *Broker {
+	opts := Options{Dir: dir, Rand: rand.Reader, Fatal: func(error) {}}
+	return &Broker{disk: disk, opts: opts, damage: newDamageList(disk, opts), space: newDiskSpace(disk, opts)}
 }

@@ -142,7 +142,8 @@ type Broker struct {
 	snapshots       snapshotState
 	pendingRemovals []segment.Removal // files that the next reclaim deletes; guarded by snapshots.mu
 	offers          offers
-	damage          damageList
+	damage          *damageList
+	repairer        *repairer   // set with node
 	suspension      *suspension // nil unless the node was started with incomplete data
 	restartOnce     sync.Once
 	started         chan struct{} // closed once node is set
@@ -174,7 +175,6 @@ func New(opts Options) (*Broker, error) {
 	b := &Broker{opts: opts, disk: opts.FS, wakeFlush: make(chan struct{}, 1), ready: make(chan struct{})}
 	b.running, b.stop = context.WithCancel(context.Background())
 	b.started = make(chan struct{})
-	b.damage.wake = make(chan struct{}, 1)
 	b.watchdog.timeout = stallTimeout
 	b.watchdog.log = opts.Log
 	b.watchdog.current = func() state.Activity { return b.state.Applying() }
@@ -201,6 +201,7 @@ func New(opts Options) (*Broker, error) {
 	if opts.EraseDeadline == 0 {
 		b.opts.EraseDeadline = defaultEraseDeadline
 	}
+	b.damage = newDamageList(b.disk, b.opts)
 	b.space = newDiskSpace(b.disk, b.opts)
 	return b, nil
 }
@@ -248,7 +249,7 @@ func (b *Broker) open(ctx context.Context) error {
 		return err
 	}
 	loopCtx := b.running
-	b.loadDamage()
+	b.damage.load()
 	if b.suspension != nil {
 		b.loops.Go(func() { b.suspendedLoop(loopCtx, clusterID) })
 		return nil
@@ -263,8 +264,8 @@ func (b *Broker) open(ctx context.Context) error {
 	b.loops.Go(func() { b.flushLoop(loopCtx) })
 	b.loops.Go(func() { b.compactLoop(loopCtx) })
 	b.loops.Go(func() { b.erasureLoop(loopCtx) })
-	b.loops.Go(func() { b.scrubLoop(loopCtx) })
-	b.loops.Go(func() { b.repairLoop(loopCtx) })
+	b.loops.Go(func() { b.repairer.scrubLoop(loopCtx) })
+	b.loops.Go(func() { b.repairer.repairLoop(loopCtx) })
 	b.loops.Go(func() { b.retentionLoop(loopCtx) })
 	b.loops.Go(func() { b.sweepLoop(loopCtx) })
 	b.loops.Go(func() { b.timerLoop(loopCtx) })
@@ -319,6 +320,9 @@ func (b *Broker) fatal(err error) {
 	}
 	b.opts.Fatal(err)
 }
+
+// restart asks the owner to reopen the broker, unless it has been asked already.
+func (b *Broker) restart() { b.restartOnce.Do(b.opts.Restart) }
 
 // Close stops the node's components in order and flushes the applied state. It is safe to call
 // twice.

@@ -226,7 +226,7 @@ func TestUnreachablePeerIsNotABadCopy(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		for id := 1; id <= 2; id++ {
 			c.requireDamage(id, raftnode.RemedyCopy, "waiting for a copy from node 3")
-			if lost, err := c.nodes[id].unrecoverable(t.Context(), 1, true); err == nil {
+			if lost, err := c.nodes[id].repairer.unrecoverable(t.Context(), 1, true); err == nil {
 				t.Errorf("node %d would give up %d appends", id, len(lost))
 			}
 		}
@@ -253,7 +253,7 @@ func TestRecordsWithoutAGoodCopyAreNamed(t *testing.T) {
 			time.Sleep(20 * time.Second)
 			for id := 1; id <= 3; id++ {
 				c.requireDamage(id, raftnode.RemedyRebuild, `offsets 0 to 3 of partition "p0"`)
-				if lost, err := c.nodes[id].unrecoverable(t.Context(), 1, true); err != nil || len(lost) != 1 {
+				if lost, err := c.nodes[id].repairer.unrecoverable(t.Context(), 1, true); err != nil || len(lost) != 1 {
 					t.Errorf("node %d would give up %+v, %v", id, lost, err)
 				}
 			}
@@ -321,7 +321,7 @@ func TestLeaderWithADamagedStateHandsOver(t *testing.T) {
 		tables, err := c.nodes[leader].state.Tables()
 		must(t, err)
 		c.flipBit(leader, tables[0], 10)
-		c.nodes[leader].checkFile(t.Context(), strings.TrimPrefix(tables[0], "/data/"))
+		c.nodes[leader].repairer.checkFile(t.Context(), strings.TrimPrefix(tables[0], "/data/"))
 		c.requireDamage(leader, raftnode.RemedyNewDisk, ".sst")
 		time.Sleep(2 * repairRetryInterval)
 		if c.leader() == leader {
@@ -501,8 +501,8 @@ func TestScrubRepairsTheSmallFilesThatOnlyStartupReads(t *testing.T) {
 		text[len(text)-2] ^= 1
 		must(t, os.WriteFile(path, text, 0o600))
 	}
-	for _, path := range b.allFiles() {
-		b.checkFile(t.Context(), path)
+	for _, path := range b.repairer.allFiles() {
+		b.repairer.checkFile(t.Context(), path)
 	}
 	must(t, b.Close())
 	mustPush(t, startBroker(t, opts), "orders", "p", 1, 1)
@@ -519,7 +519,7 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 			for id := 1; id <= 3; id++ {
 				damage(c, id)
 			}
-			c.nodes[1].checkFile(t.Context(), strings.TrimPrefix(segmentFile(2), "/data/"))
+			c.nodes[1].repairer.checkFile(t.Context(), strings.TrimPrefix(segmentFile(2), "/data/"))
 			_ = c.readAll(1)
 			time.Sleep(10 * time.Second)
 			c.stopAll()
@@ -546,18 +546,18 @@ func TestScrubReportsLogFilesThatWouldPreventAStart(t *testing.T) {
 	b := startBroker(t, diskOptions(t, t.TempDir()))
 	obstacle := filepath.Join(b.opts.Dir, raftDir, "meta"+durable.TempExt)
 	must(t, os.MkdirAll(filepath.Join(obstacle, "in the way"), 0o700))
-	b.checkFile(t.Context(), raftDir)
+	b.repairer.checkFile(t.Context(), raftDir)
 	if d := b.Status().Damage; len(d) != 1 || d[0].File != raftDir || d[0].Remedy != raftnode.RemedyNewDisk {
 		t.Errorf("the status reports %v", d)
 	}
 	must(t, os.RemoveAll(obstacle))
-	b.checkFile(t.Context(), raftDir)
+	b.repairer.checkFile(t.Context(), raftDir)
 	if d := b.Status().Damage; len(d) > 0 {
 		t.Errorf("the status still reports %v", d)
 	}
 	logs, err := filepath.Glob(filepath.Join(b.opts.Dir, raftDir, "*.wal"))
 	must(t, errors.Join(err, os.Remove(logs[0])))
-	b.checkFile(t.Context(), raftDir)
+	b.repairer.checkFile(t.Context(), raftDir)
 	if d := b.Status().Damage; len(d) != 1 || !strings.Contains(d[0].Detail, filepath.Base(logs[0])) {
 		t.Errorf("without a log file, the status reports %v", d)
 	}
@@ -568,8 +568,8 @@ func TestDeletedSegmentComesBackFromTheSnapshot(t *testing.T) {
 	b, _ := startWithSealedSegment(t)
 	must(t, b.takeSnapshot())
 	id := segment.ID{Queue: 1, Seg: 1}
-	must(t, os.Remove(filepath.Join(b.opts.Dir, b.segmentPath(id))))
-	must(t, b.checkSegment(t.Context(), id).err)
+	must(t, os.Remove(filepath.Join(b.opts.Dir, segmentPath(id))))
+	must(t, b.repairer.checkSegment(t.Context(), id).err)
 	must(t, errors.Join(b.takeSnapshot(), b.Close()))
 	must(t, startBroker(t, b.opts).segments.Verify(t.Context(), 1, retention.Removed{}))
 }
@@ -579,7 +579,7 @@ func TestAppendsReachAnOpenSegmentThatWasDeleted(t *testing.T) {
 		c := startFilledCluster(t, 0)
 		id := c.leader()%3 + 1
 		must(t, errors.Join(c.disks[id].Remove(segmentFile(7)), c.disks[id].Remove("/data/segments/FORMAT")))
-		c.nodes[id].suspectSegment(segment.ID{Queue: 1, Seg: 7})
+		c.nodes[id].damage.suspectSegment(segment.ID{Queue: 1, Seg: 7})
 		c.run(10 * time.Second)
 		c.pushRange(40, 1)
 		c.waitSameAppends(41, 1, 2, 3)
@@ -593,7 +593,7 @@ func TestGiveUpIsRefusedIfTheRecordsCannotBeListed(t *testing.T) {
 	id := segment.ID{Queue: 1, Seg: 1}
 	path, index := b.segments.Paths(id)
 	must(t, errors.Join(os.Truncate(path, firstEnd), os.Remove(index)))
-	b.checkSegment(t.Context(), id)
+	b.repairer.checkSegment(t.Context(), id)
 	_, err := b.GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "orders"})
 	if !errors.Is(err, errUnlisted) {
 		t.Errorf("the give-up has ended with %v", err)
@@ -615,16 +615,16 @@ func TestRecordsAfterTheSnapshotAreRebuiltFromTheLog(t *testing.T) {
 		id := segment.ID{Queue: 1, Seg: 1}
 		second, _, err := b.segments.View(1).First(1, 0, 1)
 		must(t, err)
-		f, err := os.OpenFile(filepath.Join(opts.Dir, b.segmentPath(id)), os.O_WRONLY, 0)
+		f, err := os.OpenFile(filepath.Join(opts.Dir, segmentPath(id)), os.O_WRONLY, 0)
 		must(t, err)
 		_, err = f.WriteAt([]byte("junk"), int64(second.Ref.Off)+inHeader/2)
 		must(t, errors.Join(err, f.Close()))
 
 		var report string
 		if c.noticed == 1 {
-			b.checkSegment(t.Context(), id)
+			b.repairer.checkSegment(t.Context(), id)
 			report = b.Status().Damage[0].Detail
-			b.prepareForRestart(t.Context(), nil)
+			b.repairer.prepareForRestart(t.Context(), nil)
 			b.trySnapshot(true) // the damage must not make one due
 			must(t, b.Close())
 		} else {

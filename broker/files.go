@@ -108,7 +108,7 @@ func (b *Broker) serveFile(ctx context.Context, kind string, args url.Values) ([
 	case kindSegment:
 		return b.serveSegment(req)
 	case kindCheck:
-		b.suspectSegment(segment.ID{Queue: req.Queue, Seg: req.Seg})
+		b.damage.suspectSegment(segment.ID{Queue: req.Queue, Seg: req.Seg})
 		return nil, nil
 	case kindLogged:
 		return json.Marshal(b.logHas(segment.ID{Queue: req.Queue, Seg: req.Seg}, req.Off))
@@ -207,7 +207,7 @@ func (b *Broker) serveDigest(ctx context.Context, req fileRequest) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	if err := b.verifyStateFile(ctx, f.In(b.disk, dir)); err != nil {
+	if err := b.repairer.verifyStateFile(ctx, f.In(b.disk, dir)); err != nil {
 		return nil, err
 	}
 	f.Length = min(f.Length, req.Length)

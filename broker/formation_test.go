@@ -3,7 +3,6 @@ package broker
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -37,8 +36,7 @@ func (c *testCluster) restoreTo(id int, backup []byte) {
 	c.t.Helper()
 	c.wipe(id)
 	must(c.t, createDataDir(c.disks[id], "/data"))
-	b := &Broker{disk: c.disks[id], opts: Options{Dir: "/data", Rand: rand.Reader, Fatal: func(error) {}}}
-	_, err := b.unpackBackup(c.t.Context(), bytes.NewReader(backup))
+	_, err := newUnpacker(c.disks[id], "/data").unpackBackup(c.t.Context(), bytes.NewReader(backup))
 	must(c.t, err)
 }
 

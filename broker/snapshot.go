@@ -2,12 +2,15 @@ package broker
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"queen/broker/raftnode"
+	"queen/broker/segment"
 	"queen/broker/snapshot"
 )
 
@@ -172,3 +175,39 @@ func (b *Broker) snapshotSource(root string, meta func(uint64) (raftnode.Snapsho
 }
 
 func (b *Broker) snapshotsPath() string { return filepath.Join(b.opts.Dir, snapshotsDir) }
+
+// take calls snapshot.Take, and records whether the state could be copied. The caller holds snapshots.mu.
+func (b *Broker) take(source snapshot.Source) (*snapshot.Manifest, error) {
+	m, err := snapshot.Take(source)
+	switch {
+	case err == nil:
+		b.damage.set(stateDir, nil)
+	case errors.Is(err, snapshot.ErrState) && !errors.Is(err, syscall.ENOSPC) && b.running.Err() == nil:
+		b.damage.set(stateDir, &raftnode.Damage{Remedy: raftnode.RemedyNewDisk, Detail: err.Error()})
+	}
+	return m, err
+}
+
+// trialSnapshot takes a snapshot and deletes it again. That reads pebble's list of files, and links every
+// file, so it finds damage of the state's directory.
+func (b *Broker) trialSnapshot() {
+	root := filepath.Join(b.opts.Dir, outgoingDir, "scrub")
+	b.snapshots.mu.Lock()
+	defer b.snapshots.mu.Unlock()
+	_, _ = b.take(b.snapshotSource(root, b.node.SnapshotMeta)) // take records any damage
+	_ = b.disk.RemoveAll(root)                                 // if this fails, the next start does it
+}
+
+// logHas reports whether a segment's bytes from off on are newer than this node's snapshot. A node that
+// starts without its state writes them again, from its raft log.
+func (b *Broker) logHas(id segment.ID, off int64) bool {
+	m := b.snapshots.newest.Load()
+	switch {
+	case m == nil && b.node == nil:
+		return !b.snapshots.forced // startup sets it if there is a snapshot that cannot be used
+	case m == nil:
+		return b.node.Status().FirstLog <= 1
+	}
+	link, _ := m.File(snapshot.SegmentPath(id))
+	return off >= link.Length
+}

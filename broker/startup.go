@@ -89,7 +89,7 @@ func (b *Broker) load(clusterID [16]byte) error {
 		Dir:        filepath.Join(b.opts.Dir, segmentsDir),
 		SealBytes:  b.opts.SealBytes,
 		Generation: binary.BigEndian.Uint32(generation[:]),
-		Damaged:    b.suspectSegment,
+		Damaged:    b.damage.suspectSegment,
 		Repair:     b.repairForReader,
 		IndexRebuilt: func(why error) {
 			b.opts.Log.Warn().AnErr("why", why).Msg("damaged file repaired: rebuilt the index of a segment")
@@ -233,6 +233,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 		WriteTimeout: b.opts.WriteTimeout,
 	}, stateMachine{State: b.state, broker: b})
 	if err == nil {
+		b.repairer = newRepairer(b)
 		close(b.started)
 		b.node.HandleFiles(b.serveFile)
 	}

@@ -155,14 +155,14 @@ func (b *Broker) suspendedLoop(ctx context.Context, clusterID [16]byte) {
 	b.opts.Log.Warn().AnErr("why", s.cause).Msg("this node only votes until its data is complete")
 	d := &snapshot.Download{FS: b.disk, Root: b.snapshotsPath(), Segments: b.segments}
 	downloadAt := b.opts.Now()
-	if s.damaged != nil && b.damage.has(b.segmentPath(*s.damaged)) {
+	if s.damaged != nil && b.damage.has(segmentPath(*s.damaged)) {
 		downloadAt = downloadAt.Add(minSuspension)
 	}
 	for delay := minSuspendedRetry; ; delay = min(2*delay, maxSuspendedRetry) {
 		err := errNoCopy
 		if s.damaged != nil { // a repair needs no leader, so it comes first
 			// If the repair finds nothing to do, a restart would fail again.
-			if check := b.checkSegment(ctx, *s.damaged); check.err != nil || check.written > 0 {
+			if check := b.repairer.checkSegment(ctx, *s.damaged); check.err != nil || check.written > 0 {
 				err = check.err
 			}
 		}
@@ -213,7 +213,7 @@ func (b *Broker) download(ctx context.Context, d *snapshot.Download, clusterID [
 	if err := b.verifySnapshot(&snap, b.state.Now()); err != nil {
 		return err
 	}
-	b.replaceDamage(d.Damaged)
+	b.damage.replace(d.Damaged)
 	// RESTORE is written before the snapshot is renamed into place. Otherwise a startup after a crash would
 	// mistake the snapshot for a local one, and expect the raft log to continue from its index.
 	if err := durable.WriteFile(b.disk, b.opts.Dir, restoreFile, []byte(snap.Name+"\n"+fromLeader+"\n")); err != nil {
@@ -286,7 +286,7 @@ func (s *sender) Repair(
 	id := segment.ID{Queue: f.Queue, Seg: f.Seg}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	copies := s.broker.copiesOf(id, s.members, s.index)
+	copies := s.broker.repairer.copiesOf(id, s.members, s.index)
 	copies[0] = func(ctx context.Context, off int64, n int) ([]byte, error) {
 		req := fileRequest{Snapshot: s.index, Path: snapshot.SegmentPath(id), Off: off, Length: int64(n)}
 		part, err := s.broker.askFile(ctx, s.members[0], kindRead, req)
@@ -299,6 +299,6 @@ func (s *sender) Repair(
 	if ctx.Err() != nil {
 		return result, context.Cause(ctx)
 	}
-	s.broker.reportBadCopies(ctx, id, s.members, result)
+	s.broker.repairer.reportBadCopies(ctx, id, s.members, result)
 	return result, err
 }

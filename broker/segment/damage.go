@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 	"sort"
 	"strconv"
 
@@ -43,6 +44,9 @@ func (s *Store) Paths(id ID) (segment, index string) {
 	dir := s.queueDir(id.Queue)
 	return s.opts.FS.PathJoin(dir, segmentName(id.Seg)), s.opts.FS.PathJoin(dir, indexName(id.Seg))
 }
+
+// Path returns the path of the segment's file, relative to the directory of its store.
+func (id ID) Path() string { return filepath.Join(queueDirName(id.Queue), segmentName(id.Seg)) }
 
 // IDOf is the inverse of Paths.
 func (s *Store) IDOf(path string) (ID, bool) {

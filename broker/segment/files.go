@@ -29,11 +29,13 @@ const (
 	tempExt    = durable.TempExt
 )
 
+func queueDirName(queue record.QueueID) string { return fmt.Sprintf("%016x", uint64(queue)) }
+
 func segmentName(seg uint32) string { return fmt.Sprintf("%08x%s", seg, segmentExt) }
 func indexName(seg uint32) string   { return fmt.Sprintf("%08x%s", seg, indexExt) }
 
 func (s *Store) queueDir(queue record.QueueID) string {
-	return s.opts.FS.PathJoin(s.opts.Dir, fmt.Sprintf("%016x", uint64(queue)))
+	return s.opts.FS.PathJoin(s.opts.Dir, queueDirName(queue))
 }
 
 // parseName parses a file name in a queue's directory. ok is false for unrelated files.
