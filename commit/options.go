@@ -114,6 +114,7 @@ type Options struct {
 	// Memory, if set, limits the memory of windows. A window acquires all of its memory before its
 	// intent is written, and releases the memory after its commit. So no window waits for more
 	// memory while it holds some. Without Memory there is no limit, and no window is encoded ahead.
+	// See NewReservation.
 	Memory Reservation
 }
 
@@ -153,16 +154,3 @@ func (unlimitedMemory) Acquire(context.Context, stages.Window, []sinkapi.LakeCol
 }
 func (unlimitedMemory) AcquireAhead(stages.Window, []sinkapi.LakeColumn) bool { return false }
 func (unlimitedMemory) Release(uint64)                                        {}
-
-// Reservation is a pipeline's share of the node's memory.
-type Reservation interface {
-	// Acquire blocks until all the memory of a window with these typed columns is available.
-	Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error
-	// AcquireAhead acquires the memory of a window that is encoded ahead. Such a window is listed
-	// twice, so it needs memory for two listings. AcquireAhead never waits, and returns false if
-	// the memory is not free. It also returns false if the previous window may call Acquire again,
-	// because the two windows could then deadlock.
-	AcquireAhead(w stages.Window, columns []sinkapi.LakeColumn) bool
-	// Release returns the memory of window k, if any is held.
-	Release(k uint64)
-}

@@ -21,6 +21,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker"
+	"queen/stages"
 	"queen/stages/record"
 	"queen/upload/s3client"
 )
@@ -32,6 +33,7 @@ const (
 	keyPrefix = "csv"
 
 	maxLineMiB = 32 // the default limit of a push over HTTP
+	memoryMiB  = 64 // for the windows, however large the backlog is
 )
 
 func main() {
@@ -86,5 +88,5 @@ func run(ctx context.Context, dir string, bucket s3client.Options, in io.Reader,
 	if err := lines.Err(); err != nil {
 		return err
 	}
-	return mirror(ctx, b, bucket, out)
+	return mirror(ctx, b, bucket, stages.NewBudget(memoryMiB<<20, nil), out)
 }

@@ -12,15 +12,18 @@ import (
 	"queen/broker"
 	"queen/commit"
 	"queen/encode"
+	"queen/encode/rows"
 	"queen/source"
 	"queen/stages"
+	"queen/stages/sinkapi"
 	"queen/upload"
 	"queen/upload/s3client"
 	"queen/window"
 )
 
-// mirror writes the records of the queue that are not in the bucket yet, exactly once.
-func mirror(ctx context.Context, b *broker.Broker, bucket s3client.Options, out io.Writer) error {
+// mirror writes the records of the queue that are not in the bucket yet, exactly once. Its windows take
+// their memory from budget.
+func mirror(ctx context.Context, b *broker.Broker, bucket s3client.Options, budget *stages.Budget, out io.Writer) error {
 	client, err := s3client.New(bucket)
 	if err != nil {
 		return err
@@ -45,7 +48,17 @@ func mirror(ctx context.Context, b *broker.Broker, bucket s3client.Options, out 
 	if err != nil {
 		return err
 	}
+	memory := commit.NewReservation(w.Options.Ledger, budget.NewAccount(), windowSize)
+	defer memory.Close()
+	w.Options.Memory = memory
 	return runPipeline(ctx, w, source.Headers{Log: store.Log, Queue: queue.ID}, client, out)
+}
+
+// windowSize is the memory of one window: the encoder with one worker, the chunk that it fills, the chunk
+// that waits for the upload, and the parts of the upload. That is about 21 MiB.
+func windowSize(stages.Window, []sinkapi.LakeColumn) int64 {
+	return csvFormat{}.Memory(1) + rows.Memory(1) + 2*stages.ChunkBytes +
+		upload.Memory(upload.MinPart, upload.MinPartsInMemory)
 }
 
 // runPipeline composes the stages, and runs them until the source has read the whole log.
@@ -65,7 +78,8 @@ func runPipeline(
 		Client:    client.WithPermit(w.Lease.Check), // send nothing once the lease has expired
 		Sink:      sinkName,
 		Tenant:    tenant,
-		Threshold: 16 << 20,
+		Threshold: upload.MinPart,
+		PartSize:  upload.MinPart,
 		Describe:  formats.Describe,
 	})
 	defer uploader.Close()

@@ -3,7 +3,6 @@ package sink
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -213,6 +212,9 @@ func (p memoryPlan) unusedOutputBytes(weight, objects int64) int64 {
 //
 // Once a small window is encoded, it keeps little more than its encoded bytes (see shrink). A large
 // window keeps all its memory until it is committed or fails.
+//
+// commit.BudgetReservation has the same core. But the sink also shrinks a window, chooses its workers,
+// takes its memory again for a checkpoint, and revokes it from a slow bucket, which would each need a hook.
 type reservation struct {
 	out    *queueOutput
 	cursor *cursor
@@ -243,7 +245,7 @@ func (r *reservation) Acquire(ctx context.Context, w stages.Window, columns []si
 	layout := r.out.spec.Layout
 	if w.Reason == stages.Redo { // an earlier attempt cut the window, possibly with other settings
 		var err error
-		if w.Appends, w.Weight, err = r.measure(ctx, w); err != nil {
+		if w, err = r.cursor.ledger.Measure(ctx, w); err != nil {
 			return err
 		}
 		if in := r.cursor.committed().Redo; in != nil {
@@ -442,18 +444,6 @@ func (r *reservation) shrink(job *stages.Job, chunks int64) {
 	}
 	listings := r.window(job.Intent.K).listings * listingBytes(int64(len(list.Appends)), int64(len(list.Partitions)))
 	r.keep(job.Intent.K, (chunks+1)*stages.ChunkBytes+listings)
-}
-
-// measure returns the size of a window that was cut earlier.
-func (r *reservation) measure(ctx context.Context, w stages.Window) (appends, weight int64, err error) {
-	for h, err := range r.out.log.Headers(ctx, r.cursor.queue.ID, w.Start, w.End) {
-		if err != nil {
-			return 0, 0, fmt.Errorf("count the appends of window %d: %w", w.K, err)
-		}
-		appends++
-		weight += int64(h.Weight)
-	}
-	return appends, weight, nil
 }
 
 // limitedEncoder limits how many windows a process encodes at once. An encoder holds a permit while
