@@ -6,4 +6,6 @@
 //
 // Read next: broker.go (open and close order), startup.go (consistency checks), datadir.go (the
 // data directory), then log.go, kv.go and queues.go (the sink's interfaces).
+//
+// Another program may rely on the names that docs/stages.md lists. The rest may change in any release.
 package broker

@@ -5,6 +5,8 @@
 // docs/recovery.md#restore-a-backup, which the console and `queen status` turn into links to the node.
 // Logs, errors and help texts must work while no node runs, so they name a command such as
 // `queen docs recovery restore-a-backup`.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package docs
 
 import (

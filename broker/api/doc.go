@@ -38,4 +38,6 @@
 // The package makes no decisions about queues, KV entries or offsets. broker/state makes these
 // decisions, at the time when a command is applied. This package uses raft only through Broker and
 // Members, and the sink only through Options.Status.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package api

@@ -7,6 +7,8 @@
 // extra bytes.
 // Whatever a decoder accepts is encoded to the same bytes again. Read push.go, kv.go and
 // configure.go next.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package command
 
 import (

@@ -16,6 +16,8 @@
 // Read group.go for the data, then pop.go and ack.go. retry_delay.go and delivery_limit.go slow
 // down and limit repeated deliveries. address.go has the records that only one group gets, and
 // encoding.go has the storage format.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package consume
 
 import (

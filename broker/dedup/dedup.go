@@ -15,6 +15,8 @@
 // A storage entry holds a group of IDs whose hashes share a prefix. All groups with the same prefix
 // length form a level. As a bucket grows, new IDs go to levels with longer prefixes. So entries
 // stay small, even at hundreds of millions of IDs per hour.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package dedup
 
 import (

@@ -9,6 +9,8 @@
 //
 // The package holds only the key that it is given, and reveals only the fingerprint of that key.
 // broker/state/push.go decides which queues are encrypted, and with which key.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package encryption
 
 import (

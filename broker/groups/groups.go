@@ -1,6 +1,8 @@
 // Package groups reads the consumer groups of both protocols in the same way, for the routes, the
 // metrics and the console. The state machine has Queen's own groups (package consume), and KV
 // entries have the offsets of Kafka groups (package kafkastore). Every node has both.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package groups
 
 import (

@@ -3,6 +3,8 @@
 // A token cannot choose how it is verified. The token's algorithm must be among the configured
 // algorithms. An HMAC is checked only with the shared secret. Keys and URLs in the token's header
 // are ignored.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package jwtauth
 
 import (

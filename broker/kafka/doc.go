@@ -24,4 +24,6 @@
 //
 // Start reading at conn.go, then requests.go and produce.go. Consumer groups start at group.go, and
 // the administration of topics at topic_admin.go.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package kafka

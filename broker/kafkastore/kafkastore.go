@@ -4,6 +4,8 @@
 //
 // Keys have the ID of a queue instead of its name. So a queue that is deleted and created again
 // inherits nothing.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package kafkastore
 
 import (

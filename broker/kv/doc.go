@@ -8,4 +8,6 @@
 // one exception. ParseBatch, which parses the HTTP form of a batch, is here because Apply relies on
 // its validation. See op.go for the types, apply.go for the semantics, and parse.go and validate.go
 // for input validation.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package kv

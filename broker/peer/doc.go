@@ -5,4 +5,6 @@
 //
 // The handshake only authenticates the peers. Without TLS the traffic after the handshake is
 // neither encrypted nor signed, so the port must be on a trusted network.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package peer

@@ -5,6 +5,8 @@
 // to be answered.
 //
 // The package is deterministic, and has no storage of its own.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package producer
 
 import (

@@ -1,6 +1,8 @@
 // Package quota enforces the quotas of tenants on one node: stored bytes, requests per second and
 // bytes per second (docs/tenants.md). Quotas are checked before a command is proposed, so the state
 // machine knows nothing of quotas.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package quota
 
 import (

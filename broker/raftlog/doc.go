@@ -18,4 +18,6 @@
 //     entry, and nothing on disk is changed.
 //   - A write that failed with [ErrDiskFull] may be retried. After any other write error, Log
 //     rejects all further writes.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package raftlog

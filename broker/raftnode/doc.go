@@ -20,4 +20,6 @@
 //   - Startup does not replay entries that the state has already made durable.
 //
 // Start with node.go (lifecycle), proposer.go (group commit) and clock.go (timestamps).
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package raftnode

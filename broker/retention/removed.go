@@ -10,6 +10,8 @@
 // listed in the window's `lost` field, so every listing of the window is the same.
 //
 // Read this file, then rules.go.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package retention
 
 import (

@@ -26,4 +26,6 @@
 //
 // Start with store.go (writing), then read view.go (reading), block.go (compression) and
 // recovery.go (startup).
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package segment

@@ -33,4 +33,6 @@
 // AsError turns any error of this package into an Error, whose Code says nothing about a protocol
 // (codes.go). Payloads are never decoded. The package makes no decisions about queues, KV entries
 // or offsets: broker/state makes these decisions when a command is applied.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package service

@@ -16,4 +16,6 @@
 //     never change. Segments are only appended to, and truncation removes only what the state has
 //     not applied. The exceptions are the repair of damaged bytes, and the erasure of removed records.
 //   - A snapshot that fails a check is never used, and is reported.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package snapshot

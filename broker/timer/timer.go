@@ -4,6 +4,8 @@
 // A timer belongs to a queue and has a key that is unique in that queue. A timer is stored as two
 // entries: the timer itself, and an entry in an index by due time (docs/internals/formats.md
 // section 5).
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package timer
 
 import (

@@ -1,5 +1,7 @@
 // Package watch wakes exactly the long polls that a change concerns. The package is local to a node
 // and never affects the replicated state.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package watch
 
 import (

@@ -4,6 +4,8 @@
 // stop reading after the first. A window that is written twice must get the same bytes, so the
 // output does not depend on the sizes of the writes, the number of workers or the node. The output
 // does depend on the library's version and options, and Codec.Encoder names both.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package codec
 
 import (

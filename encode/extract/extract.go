@@ -7,6 +7,8 @@
 //
 // These rules decide the bytes of Parquet objects. A change to them needs a new layoutVersion in
 // package parquet.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package extract
 
 import (

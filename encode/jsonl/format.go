@@ -4,6 +4,8 @@
 // A JSON library would rewrite payloads, and turn 42.00 into 42, for example. This package builds
 // each line by appending bytes, so a payload keeps the producer's text. Only the line breaks in a
 // payload change: each becomes a space.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package jsonl
 
 import (

@@ -1,4 +1,6 @@
 // Package ordered compresses the pieces of an object in parallel and writes them in order.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package ordered
 
 import "queen/stages"

@@ -5,6 +5,8 @@
 // groups in order, so it does not limit how many cores an object can use.
 //
 // The matching reader is internal/lake/parquetfile.
+//
+// This package is not a supported API (docs/stages.md), and may change in any release.
 package parquet
 
 import (

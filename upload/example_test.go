@@ -1,0 +1,63 @@
+package upload_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"time"
+
+	"queen/internal/testutil/fakes3"
+	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+	"queen/upload"
+	"queen/upload/s3client"
+)
+
+// The stage writes a window's object, and then its manifest. Both keys follow from the window's intent.
+func Example() {
+	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "secret"}) // stands in for a real store
+	defer store.Close()
+	client, err := s3client.New(s3client.Options{
+		Endpoint:  store.Endpoint(),
+		Dial:      store.Dial,
+		Region:    "us-east-1",
+		Bucket:    "lake",
+		AccessKey: "key",
+		SecretKey: "secret",
+		PathStyle: true,
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+	stage := upload.NewStage(upload.StageOptions{
+		Client:    client,
+		Sink:      "example",
+		Tenant:    "acme",
+		Threshold: upload.MinPart,
+		Describe:  func(string, string) (ext, contentType string, err error) { return "csv", "text/csv", nil },
+	})
+	defer stage.Close()
+
+	start := record.MicrosOf(time.Date(2026, 10, 2, 10, 0, 0, 0, time.UTC))
+	job := &stages.Job{
+		Queue: sinkapi.QueueInfo{Name: "orders"},
+		Intent: sinkapi.Intent{
+			K: 1, Start: start, End: start.Add(time.Minute),
+			Format: "csv", Compression: "none", Layout: "merged", Align: "day", Prefix: "queen",
+		},
+	}
+	stats := stages.Stats{Records: 1, Partitions: 1, MinTS: start, MaxTS: start}
+	chunk := stages.Chunk{Job: job, Data: []byte("eu,0,42\n"), EndOfJob: true, Stats: stats}
+	err = stage.Do(context.Background(), chunk, func(up *stages.Uploaded) error {
+		fmt.Printf("%s lists %d bytes\n", up.Manifest, up.Bytes)
+		return nil
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	// Output:
+	// queen/_queen/tenant=acme/queue=orders/windows/0000000001.json lists 8 bytes
+}
