@@ -31,5 +31,5 @@ jobs:
           path: |
             /go/pkg/mod
             /go/cache
-          key: go-${{ hashFiles('go.sum', 'test/go.sum', 'Makefile') }}
+          key: go-${{ hashFiles('go.sum', 'test/go.sum', 'test/tools.mk') }}
       - run: .ci/run

@@ -15,7 +15,7 @@ import (
 	"queen/test/harness"
 )
 
-// rustSuite is a test program of the Rust client that talks to a broker. The Makefile builds these
+// rustSuite is a test program of the Rust client that talks to a broker. test/tools.mk builds these
 // programs.
 type rustSuite struct {
 	name  string

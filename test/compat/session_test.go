@@ -25,7 +25,7 @@ type session struct {
 func startSession(t *testing.T, bins harness.Binaries, reader string) *session {
 	t.Helper()
 	python := bins.Python
-	fallback, err := exec.LookPath(bins.Root + "/bin/iceberg/duckdb/bin/python") // an older DuckDB; see Makefile
+	fallback, err := exec.LookPath(bins.Root + "/bin/iceberg/duckdb/bin/python") // an older DuckDB; see test/tools.mk
 	if err == nil && reader == "duckdb" {
 		python = fallback
 	}
