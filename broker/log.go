@@ -245,8 +245,10 @@ func (l *tenantLog) queueName(r *state.Reader, id record.QueueID, sink string) (
 	return meta.Name, nil
 }
 
-// checkListable rejects a deleted queue or a placeholder unless the sink's next window comes from
-// that queue. Otherwise the window might leave out the records of another queue with the same name.
+// checkListable keeps a window from being listed from the wrong queue. A name can have several queues at
+// once: a deleted queue or its placeholder, which the sink has not finished yet, and a new queue. They
+// share one series of windows, so a window of the wrong queue would skip the records of the other. A
+// deleted queue or a placeholder is therefore listed only if findForSink returns it for the name.
 func (l *tenantLog) checkListable(r *state.Reader, id record.QueueID, sink, name string) error {
 	if !r.IsHidden(id) && !state.IsPlaceholder(id) {
 		return nil

@@ -15,6 +15,12 @@
 // and a large object in parts while the rest is still being encoded. With three parts of 16 MiB
 // in memory, a window holds at most 49 MiB (Memory).
 //
+// During a backlog, window 8 may send parts while window 7 is still completed and committed. These early
+// parts must not harm window 7. So window 8 reports an error only after its own intent, and until then
+// its parts may use only half of the connections. None is sent while the store throttles, or while a slow
+// link limits the uploads in flight. Each window may use a quarter of the connections, so that requests
+// that hang do not stall other queues.
+//
 // Requests are sent through package s3client. An uploaded window is not committed until package
 // commit has advanced the commit pointer. This package also defines the object keys and the format
 // of the manifest (docs/reference/formats.md, section 7).

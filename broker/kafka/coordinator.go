@@ -61,8 +61,11 @@ func (co *coordinator) checkTerm() error {
 	return nil
 }
 
-// withGroup calls use with a group, which may have no members, and returns the error of use. term
-// is the raft term in which this node has led meanwhile. use must not propose, or keep the group.
+// withGroup calls use with a group, which may have no members, and returns the error of use. use must
+// not propose, or keep the group.
+//
+// The members are only in the leader's memory, so what use has seen is valid only while this node leads.
+// withGroup therefore also returns the raft term of that leadership, for the fence of a later write.
 func (co *coordinator) withGroup(name string, use func(g *group, now time.Time) error) (term uint64, err error) {
 	co.mu.Lock()
 	defer co.mu.Unlock()

@@ -10,6 +10,11 @@
 // batches without waiting, and sends a batch again if it gets no response. As in Kafka, the
 // replicated state keeps the last five batches of each producer (broker/producer).
 //
+// A topic's partitions and configs are stored with the queue's options, so that one command changes both
+// (broker/state/topic.go). Programs keep their own state in compacted topics, and Kafka Connect keeps
+// passwords there. So a topic that is created as compacted is marked, and a pattern such as * in the sink's
+// settings does not select it (sinkstate.QueueOptions.ByNameOnly). The sink knows nothing else of topics.
+//
 // Invariants:
 //
 //  1. A batch is acknowledged only after its push is applied, whatever `acks` says.

@@ -55,9 +55,10 @@ func compareValues(t sinkapi.ColumnType, a, b []byte) int {
 
 func doubleOf(value []byte) float64 { return math.Float64frombits(binary.LittleEndian.Uint64(value)) }
 
-// agreesWith reports whether each count and bound of a typed column in the entry follows from the
-// stats of the columns. The stats describe a number of records that include those of the entry. An
-// entry need not have any count or bound.
+// agreesWith checks the counts and bounds of the typed columns in an entry. A reader skips an object by
+// them, so a wrong bound would hide records. They must follow from the stats in columns. Those stats may
+// cover more than the entry's object: a window with 1,000 records can have an object with 10 of them, and
+// records is then 1,000. An entry need not have any count or bound.
 func (e fileEntry) agreesWith(columns []Column, records int64) bool {
 	// holds reports whether id is a fixed column, or a column with valid stats that pass the test.
 	holds := func(id int32, test func(Column) bool) bool {

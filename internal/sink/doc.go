@@ -14,22 +14,28 @@
 // Start with pipeline.go, which connects the stages that do those steps. The other files decide
 // when and on which node a pipeline runs:
 //
-//	manager.go           runs one Sink for each tenant
-//	sink.go, drain.go    start and stop a Sink; supervisor.go restarts a Sink after a panic
-//	binding.go           mirrors only while the settings name the lake that the cluster has,
-//	                     and never in a cluster that is unconfirmed
-//	runner.go            the loop of one queue: claim, recover, run the pipeline, retry (retry.go)
-//	ownership.go         who owns a queue, as a state machine; placer.go balances the nodes
-//	cursor.go            a queue's committed position and its open window
-//	output.go, memory.go how windows are written, with how many workers and how much memory
-//	table.go             publishes committed windows as an Iceberg table
-//	table_days.go        drops the days that a table no longer keeps
-//	glue.go              keeps the tables current in AWS Glue
-//	markers.go           writes a marker for each hour that is complete
-//	settings.go          the options with which a queue overrides the sink's settings
-//	scheduler/           runs many queues on few goroutines
-//	placement/           the rules for claiming and handing off queues
-//	status/              GET /status, health, metrics and log lines
+//	manager.go, tenant.go   run one Sink for each tenant, with the tenant's stored settings
+//	sink.go, drain.go       start and stop a Sink; env.go has what its parts share
+//	supervisor.go           restarts a Sink after a panic
+//	binding.go              mirrors only while the settings name the lake that the cluster has,
+//	                        and never in a cluster that is unconfirmed
+//	bucket.go               probes the bucket, and knows whether it is down
+//	queueset.go, names.go   the runners of a Sink; names that query engines would misread
+//	runner.go, retry.go     the loop of one queue: claim, recover, run the pipeline, retry
+//	ownership.go            who owns a queue, as a state machine
+//	leases.go, placer.go    renew the sink leases; balance the queues between the nodes
+//	cursor.go               a queue's committed position and its open window
+//	settings.go             the options with which a queue overrides the sink's settings
+//	history.go              stops a queue whose lake is ahead of the broker, and resumes it
+//	output.go               where and how windows are written; payload.go counts their bytes
+//	memory.go, stall.go     the workers and memory of a window, also if its bucket hangs
+//	checkpoint.go           writes the offsets of all partitions after some windows
+//	tables.go               connects package table; open_tables.go covers deleted queues
+//	table/                  after the commit: Iceberg, compaction, AWS Glue and hour markers
+//	resume/                 compares the log with a lake, for a resume
+//	scheduler/              runs many queues on few goroutines
+//	placement/              the rules for claiming and handing off queues
+//	status/                 GET /status, metrics and log lines
 //
-// The sink sees the broker only through package sinkapi.
+// The sink sees the broker only through the packages sinkapi and sinkstate.
 package sink
