@@ -45,6 +45,20 @@ var packageDirs = map[string]string{
 	"status":       "internal/sink/status",
 }
 
+// Client generators name their types after the schemas, so a schema keeps its prefix when its type moves
+// to another package. publishedAs has the prefixes that differ from the name of the package.
+var publishedAs = map[string]string{"health": "console", "sinkadmin": "sinkapi", "sinkstate": "sinkapi"}
+
+var qualifiedName = regexp.MustCompile(`\b[a-z]+\.[A-Z]`)
+
+// withPublishedNames applies publishedAs to Go source, including its comments.
+func withPublishedNames(source string) string {
+	return qualifiedName.ReplaceAllStringFunc(source, func(match string) string {
+		pkg, rest, _ := strings.Cut(match, ".")
+		return cmp.Or(publishedAs[pkg], pkg) + "." + rest
+	})
+}
+
 // overrides has the schemas that cannot be derived from a Go declaration. There are three cases:
 // types with their own encoding, members that hold raw JSON, and members that a handler adds to a
 // struct.
@@ -140,7 +154,11 @@ func parseTypes(t *testing.T) map[string]*doc.Type {
 		set := token.NewFileSet()
 		var files []*ast.File
 		for _, path := range paths {
-			file, err := parser.ParseFile(set, path, nil, parser.ParseComments)
+			source, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			file, err := parser.ParseFile(set, path, withPublishedNames(string(source)), parser.ParseComments)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -151,7 +169,7 @@ func parseTypes(t *testing.T) map[string]*doc.Type {
 			t.Fatal(err)
 		}
 		for _, declared := range p.Types {
-			out[name+"."+declared.Name] = declared
+			out[cmp.Or(publishedAs[name], name)+"."+declared.Name] = declared
 		}
 	}
 	return out
