@@ -17,7 +17,8 @@ func (b *Broker) Confirm(ctx context.Context, answer sinkadmin.Answer) (resp sin
 		return resp, sinkstate.Refusef("answer %.64q is neither %q nor %q",
 			answer, sinkadmin.AnswerOriginalStopped, sinkadmin.AnswerCopy)
 	}
-	result, err := b.Propose(ctx, command.KindConfirm, command.Confirm{Copy: answer == sinkadmin.AnswerCopy}.Append(nil))
+	confirm := command.Confirm{Copy: answer == sinkadmin.AnswerCopy}
+	result, err := b.Propose(ctx, command.KindConfirm, confirm.Append(nil))
 	if err := refusalOf(result, err); err != nil {
 		return resp, err
 	}

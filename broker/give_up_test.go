@@ -99,7 +99,8 @@ func TestGivenUpRecordsAreLostForEverySinkThatLacksThem(t *testing.T) {
 	f := newDamagedFixture(t)
 	f.commit("done", 1)
 	f.giveUp(true, "[{p 2 5}]")
-	_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "q", Records: 2, Force: true})
+	_, err := f.b.GiveUp(t.Context(), record.DefaultTenant,
+		sinkadmin.GiveUpRequest{Queue: "q", Records: 2, Force: true})
 	if _, refused := errors.AsType[sinkstate.Refusal](err); !refused {
 		t.Errorf("a request for other records than the damaged ones: %v", err)
 	}

@@ -22,7 +22,8 @@ import (
 // error, repeat the request: some queues may be paused until then.
 func (b *Broker) MoveSink(ctx context.Context, req sinkadmin.MoveRequest) (resp sinkadmin.MoveResponse, err error) {
 	if req.Mode != sinkadmin.MoveContinue && req.Mode != sinkadmin.MoveAgain {
-		return resp, sinkstate.Refusef("mode %q is neither %q nor %q", req.Mode, sinkadmin.MoveContinue, sinkadmin.MoveAgain)
+		return resp, sinkstate.Refusef("mode %q is neither %q nor %q",
+			req.Mode, sinkadmin.MoveContinue, sinkadmin.MoveAgain)
 	}
 	tenant := uuid.MustParse(record.DefaultTenant)
 	registered, r, err := b.findSink(ctx, tenant, req.Sink)

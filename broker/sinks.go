@@ -51,12 +51,13 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.S
 		return err
 	}
 	var refusal error
-	err = b.changeRegistrations(ctx, tenant, func(rs sinkstate.Registrations, now record.Micros) sinkstate.Registrations {
+	add := func(rs sinkstate.Registrations, now record.Micros) sinkstate.Registrations {
 		if refusal = b.state.Recovery().CheckRegistration(spec); refusal != nil {
 			return rs
 		}
 		return rs.Add(spec, now)
-	})
+	}
+	err = b.changeRegistrations(ctx, tenant, add)
 	return cmp.Or(err, refusal)
 }
 
@@ -195,7 +196,8 @@ func clientFlushOps(r *state.Reader, tenant [16]byte, request flushRequest) ([]s
 	}
 	value, err := sinkapi.MarshalEntry(request)
 	return []sinkapi.Op{{
-		Kind: sinkapi.OpPut, Key: key, Value: value, TTL: sinkadmin.FlushLifetime, Expect: &entry.Version, Required: true,
+		Kind: sinkapi.OpPut, Key: key, Value: value, TTL: sinkadmin.FlushLifetime,
+		Expect: &entry.Version, Required: true,
 	}}, err
 }
 

@@ -13,12 +13,14 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// twoAppends is a log in which every range of time has two appends of 500 bytes.
+// twoAppends is a log in which every range of time has two appends of 1,000 bytes together.
 type twoAppends struct{ sinkapi.Log }
 
-func (twoAppends) Headers(context.Context, record.QueueID, record.Micros, record.Micros) iter.Seq2[record.Header, error] {
+func (twoAppends) Headers(
+	context.Context, record.QueueID, record.Micros, record.Micros,
+) iter.Seq2[record.Header, error] {
 	return func(yield func(record.Header, error) bool) {
-		_ = yield(record.Header{Weight: 500}, nil) && yield(record.Header{Weight: 500}, nil)
+		_ = yield(record.Header{Weight: 400}, nil) && yield(record.Header{Weight: 600}, nil)
 	}
 }
 

@@ -116,5 +116,6 @@ func TestShorterWindowsDoNotEndTheWaitForAnOpenWindow(t *testing.T) {
 	n.pushAt(atSecond(114), &next)
 	n.tickSeconds(100)
 	n.apply(atSecond(215), retainFirstQueueCmd())
-	n.expectCompleteness("with short windows", atSecond(114), sinkstate.Span{From: atSecond(114), To: atSecond(114) + 1})
+	n.expectCompleteness("with short windows", atSecond(114),
+		sinkstate.Span{From: atSecond(114), To: atSecond(114) + 1})
 }

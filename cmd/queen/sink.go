@@ -139,7 +139,7 @@ func newAcknowledgeCommand(environ []string) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !slices.ContainsFunc(registered.Sinks, func(r sinkstate.Registration) bool { return r.Name == req.Sink }) {
+			if _, found := sinkstate.Registrations(registered.Sinks).Find(req.Sink); !found {
 				return fmt.Errorf("sink %q is not registered, and has no losses: `queen sink list` shows the sinks",
 					req.Sink)
 			}

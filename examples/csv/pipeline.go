@@ -23,7 +23,9 @@ import (
 
 // mirror writes the records of the queue that are not in the bucket yet, exactly once. Its windows take
 // their memory from budget.
-func mirror(ctx context.Context, b *broker.Broker, bucket s3client.Options, budget *stages.Budget, out io.Writer) error {
+func mirror(
+	ctx context.Context, b *broker.Broker, bucket s3client.Options, budget *stages.Budget, out io.Writer,
+) error {
 	client, err := s3client.New(bucket)
 	if err != nil {
 		return err

@@ -86,8 +86,9 @@ func forTenant(p *health.Problem) *health.Problem {
 	switch p.Cause {
 	case health.CauseOtherCluster, health.CauseRival,
 		health.CauseForming, health.CauseRestored, health.CauseDisksLost, health.CauseJoining, health.CauseNodeMoved,
-		health.CauseNotMember, health.CauseRaftToken, health.CauseLostQuorum, health.CauseNoLeader, health.CauseNodeFailed, health.CauseDiskFull,
-		health.CauseDiskStalled, health.CauseStarting, health.CauseStale, health.CauseSinkCrashed, health.CauseSinkStalled, health.CauseDiskDamaged,
+		health.CauseNotMember, health.CauseRaftToken, health.CauseLostQuorum, health.CauseNoLeader,
+		health.CauseNodeFailed, health.CauseDiskFull, health.CauseDiskStalled, health.CauseStarting,
+		health.CauseStale, health.CauseSinkCrashed, health.CauseSinkStalled, health.CauseDiskDamaged,
 		health.CauseDataDamaged, health.CauseRebuildNeeded, health.CauseRecordsUnreadable, health.CauseUnconfirmed,
 		health.CauseCertificateExpired, health.CauseCertificateNotYetValid:
 		p.Detail = ""

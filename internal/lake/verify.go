@@ -257,7 +257,8 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 		q := found[name]
 		q.markers = markers[name]
 		out[i] = q
-		if t := a.tables[sinkstate.TableRoot(a.options.Prefix, unescapeName(q.tenant), unescapeName(q.queue))]; t != nil {
+		root := sinkstate.TableRoot(a.options.Prefix, unescapeName(q.tenant), unescapeName(q.queue))
+		if t := a.tables[root]; t != nil {
 			t.manifests = maps.Clone(q.manifests)
 			t.data = maps.Clone(q.data)
 		}

@@ -180,7 +180,8 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 			f.await(pastAllowedLag, c.problem)
 			request := c.unregister
 			if !strings.Contains(request, "tables") {
-				if text := f.call(400, "POST", sinkadmin.UnregisterPath, request); !strings.Contains(text, "--abandon") {
+				text := f.call(400, "POST", sinkadmin.UnregisterPath, request)
+				if !strings.Contains(text, "--abandon") {
 					t.Errorf("the refusal does not say how to go on: %s", text)
 				}
 				f.await(0, c.problem)

@@ -41,7 +41,8 @@ func (n *Node) registerSinks(ctx context.Context) error {
 	n.warnAboutUnusedRegistrations()
 	if n.broker.State().Recovery().Unconfirmed() {
 		log := logline.Named(n.opts.Log, "queen")
-		log.Error().AnErr("why", sinkstate.ErrUnconfirmed).Msg("the cluster is unconfirmed, so retention removes nothing")
+		log.Error().AnErr("why", sinkstate.ErrUnconfirmed).
+			Msg("the cluster is unconfirmed, so retention removes nothing")
 	}
 	close(n.ready)
 	return nil

@@ -170,7 +170,8 @@ func TestReturningToALakeDoesNotRepeatItsRecords(t *testing.T) {
 func TestPausedQueueIsMirroredAgainOnceItsDirectoriesAreEmpty(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.commitAndRewind("previous", true) // the sink has moved since
-		w.s3.Put(sinkstate.TableRoot("queen", record.DefaultTenant, "orders")+"/metadata/version-hint.text", []byte("1"))
+		root := sinkstate.TableRoot("queen", record.DefaultTenant, "orders")
+		w.s3.Put(root+"/metadata/version-hint.text", []byte("1"))
 
 		l := w.start(func(c *config.Sink) {
 			c.Format = "parquet"

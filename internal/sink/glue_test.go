@@ -186,7 +186,8 @@ func TestGlueFollowsTheTable(t *testing.T) {
 		l.publish()
 		l.waitForGlue(2)
 		want := "{orders ours  EXTERNAL_TABLE map[metadata_location:" + metadataURL(2) +
-			" table_type:ICEBERG team:data] {s3://lake/" + sinkstate.TableRoot("queen", record.DefaultTenant, "orders") +
+			" table_type:ICEBERG team:data] {s3://lake/" +
+			sinkstate.TableRoot("queen", record.DefaultTenant, "orders") +
 			" [{partition string} {offset bigint} {transaction_id string} {ts timestamp} {payload string} " +
 			"{total double}]} 101}"
 		if got := fmt.Sprint(glue.get("orders")); got != want {

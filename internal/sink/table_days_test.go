@@ -110,7 +110,8 @@ func TestTableOfADeletedQueueCanBeRemoved(t *testing.T) {
 		l.mirror(3)
 		l.waitForTable(3)
 		remove := func(dryRun bool) string {
-			resp, err := l.s.tables.DropDays(w.t.Context(), sinkadmin.DropRequest{Queue: "orders", Remove: true, DryRun: dryRun})
+			req := sinkadmin.DropRequest{Queue: "orders", Remove: true, DryRun: dryRun}
+			resp, err := l.s.tables.DropDays(w.t.Context(), req)
 			if err != nil {
 				t.Fatal(err)
 			}

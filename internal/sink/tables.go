@@ -69,7 +69,9 @@ func (m *Manager) LoadTable(ctx context.Context, tenant, name string) (sinkstate
 }
 
 // DropDays implements sinkadmin.Tables.
-func (m *Manager) DropDays(ctx context.Context, tenant string, req sinkadmin.DropRequest) (sinkadmin.DropResponse, error) {
+func (m *Manager) DropDays(
+	ctx context.Context, tenant string, req sinkadmin.DropRequest,
+) (sinkadmin.DropResponse, error) {
 	tables, err := m.tablesOf(tenant)
 	if err != nil {
 		return sinkadmin.DropResponse{}, err

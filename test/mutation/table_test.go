@@ -224,13 +224,15 @@ var table = []mutation{
 		invariant: tables, description: "a redo takes in the windows that were committed after its intent",
 		file: "internal/iceberg/publisher.go", from: "p.readWindows(ctx, in.From, in.To)",
 		to:  "p.readWindows(ctx, in.From, s.pointer.K)",
-		pkg: "internal/iceberg", test: "TestCrashBeforeOrAfterAnyRequestLeavesWholeVersions", wantMessage: "is listed twice",
+		pkg: "internal/iceberg", test: "TestCrashBeforeOrAfterAnyRequestLeavesWholeVersions",
+		wantMessage: "is listed twice",
 	},
 	{
 		invariant: tables, description: "the version number of a compaction that has failed is used again",
 		file: "internal/iceberg/publisher.go", from: "// another build's intent, or a compaction\n",
 		to:  "\ns.LastVersion--\n",
-		pkg: "internal/iceberg", test: "TestAbandonedCompactionIsNotRepeated", wantMessage: "was sent with two different bodies",
+		pkg: "internal/iceberg", test: "TestAbandonedCompactionIsNotRepeated",
+		wantMessage: "was sent with two different bodies",
 	},
 	{
 		invariant: tables, description: "a compaction keeps an original beside its copy",

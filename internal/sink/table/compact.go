@@ -79,11 +79,11 @@ func (t *Runner) compact(ctx context.Context) (started bool) {
 	case err == nil:
 		state = compactionState{next: t.set.env.Now().Add(publishInterval)}
 	case !started:
-		backoff := commit.Backoff{First: publishInterval, Max: maxCompactionWait, Random: t.set.env.Backoff.Random}
+		backoff := commit.Backoff{First: publishInterval, Max: maxCompactionWait, Random: t.set.random}
 		state.next = t.set.env.Now().Add(backoff.Delay(state.waits))
 		state.waits++
 	default:
-		backoff := commit.Backoff{First: firstCompactionRetry, Max: lastCompactionRetry, Random: t.set.env.Backoff.Random}
+		backoff := commit.Backoff{First: firstCompactionRetry, Max: lastCompactionRetry, Random: t.set.random}
 		state.next = t.set.env.Now().Add(backoff.Delay(state.failures))
 		state.failures++
 	}

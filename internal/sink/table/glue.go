@@ -164,7 +164,7 @@ func (g *glueUpdater) attempt(ctx context.Context, p *glueProgress) {
 		p.sent = p.published
 		p.since = time.Time{}
 		p.failures = 0
-		p.next = g.env.Now().Add(time.Duration((1 - g.env.Backoff.Random()/2) * float64(glueCheckInterval)))
+		p.next = g.env.Now().Add(time.Duration((1 - g.random()/2) * float64(glueCheckInterval)))
 		return
 	}
 	if p.since.IsZero() {

@@ -223,7 +223,7 @@ func (t *Runner) step(ctx context.Context) (again bool) {
 		case !t.settled:
 			t.sleepLocked(t.untilCompaction(sinkapi.RequestDeadline - t.set.env.Now().Sub(t.quietSince)))
 		default: // check at a random time, because thousands of queues may have been claimed at once
-			t.sleepLocked(t.untilCompaction(time.Duration((1 - t.set.env.Backoff.Random()/2) * float64(idleCheckInterval))))
+			t.sleepLocked(t.untilCompaction(time.Duration((1 - t.set.random()/2) * float64(idleCheckInterval))))
 		}
 	}
 	return false

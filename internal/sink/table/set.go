@@ -202,6 +202,9 @@ func (s *Set) Drain(cancel context.CancelFunc) {
 // GlueReport returns the state of the tables in AWS Glue, or nil for a sink without Glue.
 func (s *Set) GlueReport() *status.GlueReport { return s.glue.report() }
 
+// random returns a number in [0, 1).
+func (s *Set) random() float64 { return s.env.Backoff.Random() }
+
 func (s *Set) isStopping() bool {
 	select {
 	case <-s.env.Backoff.Stopping:
