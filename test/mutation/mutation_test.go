@@ -48,6 +48,20 @@ func TestMutationsApply(t *testing.T) {
 	}
 }
 
+// A test that moves to another package would otherwise be noticed only by the slow suite.
+func TestMutationsNameExistingTests(t *testing.T) {
+	for _, m := range table {
+		paths, _ := filepath.Glob(filepath.Join(root(), m.pkg, "*_test.go")) // the pattern is valid
+		declares := func(path string) bool {
+			source, _ := os.ReadFile(path) // an unreadable file declares nothing
+			return strings.Contains(string(source), "\nfunc "+m.test+"(")
+		}
+		if !slices.ContainsFunc(paths, declares) {
+			t.Errorf("%s has no test %s", m.pkg, m.test)
+		}
+	}
+}
+
 func TestUnitTestsDetectBrokenInvariants(t *testing.T) {
 	if testing.Short() {
 		t.Skip("run by make mutation")

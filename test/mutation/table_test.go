@@ -126,7 +126,7 @@ var table = []mutation{
 	{
 		invariant: health, description: "nodes with different settings are not reported",
 		file: "internal/health/agreement.go", from: "len(settled) < 2", to: "len(settled) < 3",
-		pkg: "internal/console", test: "TestDifferentSettingsNameTheOddNodes", wantMessage: "one odd node",
+		pkg: "internal/health", test: "TestDifferentSettingsNameTheOddNodes", wantMessage: "one odd node",
 	},
 	{
 		invariant: health, description: "a certificate that the peers would reject replaces one that works",
