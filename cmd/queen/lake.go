@@ -384,8 +384,9 @@ func lakeTarget(cmd *cobra.Command, environ, args []string) (string, error) {
 	if bucket := config.ClientBucket(environ); bucket != "" {
 		return "s3://" + bucket, nil
 	}
+	_, devDir := devDefaults(environ)
 	return "", usagef("QUEEN_S3_BUCKET is not set, so name the lake: `%[1]s s3://BUCKET`, "+
-		"or `%[1]s queen-dev/lake` for the lake of `queen dev`", cmd.CommandPath())
+		"or `%[1]s %[2]s/lake` for the lake of `queen dev`", cmd.CommandPath(), devDir)
 }
 
 // open returns the lake that args or the environment name. A directory needs no settings; a bucket's
