@@ -68,7 +68,9 @@ func runPipeline(
 	ctx context.Context, w *commit.Writer, headers source.Headers, client *s3client.Client, out io.Writer,
 ) error {
 	// Without a MaxAge, the last window closes at the end of the log.
-	cutter, err := window.New(window.Rules{Target: 16 << 20, Align: window.Hour}, w.At, w.K+1, w.Redo)
+	// MaxAppends limits a window's listing to 10 MB of the budget.
+	rules := window.Rules{Target: 16 << 20, MaxAppends: 100_000, Align: window.Hour}
+	cutter, err := window.New(rules, w.At, w.K+1, w.Redo)
 	if err != nil {
 		return err
 	}
