@@ -177,17 +177,19 @@ func TestBrokenRenewalKeepsThePreviousFiles(t *testing.T) {
 			ca.Node(t, "node")
 		},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			ca := certtest.New(t)
-			cert, key := ca.Node(t, "node")
-			r := run(t, tlsfiles.Options{Cert: cert, Key: key, CA: ca.CA, Host: "node"})
-			peer := ca.Open(t, cert, key)
-			renew(t, ca, cert, key)
-			pass(time.Second)
-			err := errors.Join(connect(r, peer), connect(peer, r))
-			if got := r.Status().ReloadError; err != nil || !strings.Contains(got, want) {
-				t.Errorf("the status has %q, want %q; connecting: %v", got, want, err)
-			}
+		t.Run(want, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ca := certtest.New(t)
+				cert, key := ca.Node(t, "node")
+				r := run(t, tlsfiles.Options{Cert: cert, Key: key, CA: ca.CA, Host: "node"})
+				peer := ca.Open(t, cert, key)
+				renew(t, ca, cert, key)
+				pass(time.Second)
+				err := errors.Join(connect(r, peer), connect(peer, r))
+				if got := r.Status().ReloadError; err != nil || !strings.Contains(got, want) {
+					t.Errorf("the status has %q, want %q; connecting: %v", got, want, err)
+				}
+			})
 		})
 	}
 }
