@@ -14,7 +14,7 @@ SOAK ?= 1h
 # How often `make stress` runs each test, without load and again with it.
 STRESS   ?= 10
 # The packages of `make test` and `make stress`.
-PACKAGES ?= ./...
+PACKAGES ?= $(LARGE) $(OTHERS)
 # The stores of `make stores`.
 STORES   ?= minio garage ceph
 
@@ -41,32 +41,27 @@ CHECKSUMS    := $$(command -v sha256sum || echo shasum -a 256) queen* > SHA256SU
 RACE       := -race -cpu 1
 
 # golangci-lint includes go vet.
-UNIT_TEST  := $(GO) test -vet=off -timeout 30m
+# The tests allocate much and keep little, so collecting garbage less often saves a tenth of their time.
+UNIT_TEST  := GOGC=400 $(GO) test -vet=off -timeout 30m
 
 MODULES    := . test
 # The slowest packages come first, so that the others run beside them.
-CONCURRENT := ./internal/sink ./broker ./internal/node ./upload ./upload/s3client ./stages ./source ./commit \
-	./internal/sink/scheduler ./internal/sink/status ./broker/raftnode ./broker/raftlog
-OTHERS      = $(filter-out $(CONCURRENT),$(patsubst queen/%,./%,$(shell $(GO) list ./...)))
+LARGE      := ./internal/sink ./broker ./internal/node ./broker/raftnode
+# race-core runs all tests of these packages, and of the large ones those that RACY names.
+CONCURRENT := ./upload ./stages ./source ./commit ./internal/sink/scheduler ./internal/sink/status ./broker/raftlog
+RACY       := Concurrent|Race|Random|Drain|Handoff|Takeover|Shutdown|Abort|Overlap|Faults|SameState|Leader
+OTHERS      = $(filter-out $(LARGE),$(patsubst queen/%,./%,$(shell $(GO) list ./...)))
 # These tests repeat sequential work many times, so `make stress` skips them.
 SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDir|TestRetentionWaitsForASink
-# These tests of the concurrent packages are slow under the race detector. They encode much data, or
-# repeat one outage or repair for many kinds of fault. race-core runs them without the detector, and
-# race-rest with it.
-BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold
-BULKY      := $(BULKY)|TestBacklogUsesASlowLink|TestUploadsFollowTheSpeed|TestTableKeepsUpDuring|TestSlowLinksOfOther
-OUTAGES    := TestQueuesLeaveNodeThatCannot|TestQueuesStayWhileNoNode|TestMirroringResumesSoon
-REPAIRS    := TestDamageOnAllNodes|TestCatchingUpCosts|TestDownloadContinues|TestLargeAppendsAre|TestTrailingLog
 # The race detector would change the memory that the first four tests measure. With the detector, pebble
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
 NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
-SLOW       := ^($(SEQUENTIAL)|$(BULKY)|$(OUTAGES)|$(REPAIRS)|$(NO_RACE))
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test race-core e2e-core console-core \
 	sim-fixed static image version release package deploy-tools deploy-files deploy-test \
-	ci-full test-long race race-rest e2e console stores corruption compat \
+	ci-full test-long race e2e console stores corruption compat \
 	openapi clients kafka abuse mutation chaos chaos-checks soak sim sim-stories fuzz stress release-check
 
 help:
@@ -128,9 +123,9 @@ lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutatio
 test: ## run the unit and integration tests; needs only Go
 	$(UNIT_TEST) -short -p 4 -parallel 8 $(PACKAGES)
 
-race-core: ## test the concurrent packages, with the race detector except for the slowest tests
-	$(UNIT_TEST) -short -parallel 4 $(RACE) -skip '$(SLOW)' $(CONCURRENT)
-	$(UNIT_TEST) -short -run '$(SLOW)' $(CONCURRENT)
+race-core: ## run the tests that are most likely to have a data race under the race detector
+	$(UNIT_TEST) -short -parallel 4 $(RACE) -run '$(RACY)' -skip '^($(NO_RACE))' $(LARGE)
+	$(UNIT_TEST) -short -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(CONCURRENT)
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
 	cd test && $(GO) test -count=1 -short -vet=off -parallel 8 -timeout 20m -run '^($(CORE_E2E))' ./e2e
@@ -147,7 +142,7 @@ sim-fixed: ## run both scenarios of the simulation with fixed seeds
 # machine on purpose, which would cause elections in other suites. So it runs beside those without a cluster.
 ci-full: .venv/compat .venv/openapi build ## run the slow suites, three at a time, and print the time of each (needs root on Linux)
 	@status=0; \
-	test/steps.sh -j 3 "make e2e" "make --keep-going race-rest test-long" "make clients" "make kafka" "make console" \
+	test/steps.sh -j 3 "make e2e" "make --keep-going race test-long" "make clients" "make kafka" "make console" \
 		"make deploy-files" "make openapi" "make stores" "make chaos-checks" || status=1; \
 	test/steps.sh -j 3 "make compat" "make abuse" "make sim SIM=3" || status=1; \
 	exit $$status
@@ -188,13 +183,10 @@ deploy-test: deploy-files image ## run the image in Docker, and the chart in kub
 	cd test && QUEEN_TEST_DEPLOY=all QUEEN_TEST_IMAGE=$(IMAGE) $(GO) test -count=1 -timeout 60m -v -run '$(DEPLOY)' ./deploy
 
 test-long: ## run the tests of `make test` with more rounds and larger inputs, except those of sim-fixed
-	$(UNIT_TEST) $(CONCURRENT) $(filter-out ./internal/sim,$(OTHERS))
+	$(UNIT_TEST) $(LARGE) $(filter-out ./internal/sim,$(OTHERS))
 
-race: race-core race-rest ## run all packages under the race detector
-
-race-rest: ## use the race detector on the tests that race-core leaves out
-	$(UNIT_TEST) -short $(RACE) -run '$(SLOW)' -skip '^($(NO_RACE))' $(CONCURRENT)
-	$(UNIT_TEST) -short $(RACE) -skip '^($(NO_RACE))' $(OTHERS)
+race: ## run all tests of `make test` under the race detector
+	$(UNIT_TEST) -short -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(LARGE) $(OTHERS)
 
 stress: ## look for flaky tests: STRESS=10 shuffled runs, without and with CPU load (PACKAGES=./...)
 	GO="$(GO)" test/stress.sh $(STRESS) -skip '^($(SEQUENTIAL))' $(PACKAGES)

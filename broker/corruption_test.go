@@ -256,7 +256,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 		}
 		flips = n
 	}
-	flips = min(flips, rounds.Of(flips, 2))
+	flips = min(flips, rounds.Of(flips, 1))
 	rng := rand.New(rand.NewPCG(testSeed(t), 7))
 	var table strings.Builder
 	fmt.Fprintf(&table, "\n%-32s %7s %12s %16s %16s\n",

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -28,6 +29,7 @@ import (
 	"queen/internal/base/durable"
 	"queen/internal/sinkadmin"
 	"queen/internal/testutil/crashwal"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -177,8 +179,9 @@ func damages() map[string]func(c *testCluster, id int) {
 
 func TestDamageOnAllNodesIsRepaired(t *testing.T) {
 	const interval = 10 * time.Second // short, because every simulated second costs raft heartbeats
-	for name, damage := range damages() {
-		for _, stopped := range []bool{false, true} {
+	for i, name := range slices.Sorted(maps.Keys(damages())) {
+		damage := damages()[name]
+		for _, stopped := range rounds.Every(2, []bool{i%2 == 0, i%2 == 1}) {
 			t.Run(fmt.Sprintf("%s, stopped=%v", name, stopped), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := startFilledCluster(t, interval)

@@ -17,6 +17,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
+	"queen/internal/testutil/rounds"
 )
 
 // surveyTime is longer than a node needs to notice a change of its peers, and to form a cluster.
@@ -252,7 +253,7 @@ func TestNodeWithDataGrowsInAnyOrderOfStarting(t *testing.T) {
 			c.configure = nil
 		},
 	} {
-		for _, order := range [][]int{{1, 2, 3}, {2, 1, 3}, {2, 3, 1}} {
+		for _, order := range rounds.Every(2, [][]int{{1, 2, 3}, {2, 1, 3}, {2, 3, 1}}) {
 			t.Run(fmt.Sprint(name, order), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := newCluster(t, 3)

@@ -6,6 +6,8 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -57,7 +59,10 @@ func testMessage(n uint64, size int) segment.Message {
 	binary.BigEndian.PutUint64(m.ID[8:], n)
 	m.TxID = fmt.Appendf(nil, "tx-%d", n)
 	sum := sha256.Sum256(m.ID[:])
-	m.Payload = fmt.Appendf(nil, `{"n":%d,"sum":"%x","pad":"%0*d"}`, n, sum, size, n)
+	m.Payload = fmt.Appendf(make([]byte, 0, size+128), `{"n":%d,"sum":"%x","pad":"`, n, sum)
+	digits := strconv.FormatUint(n, 10)
+	m.Payload = append(m.Payload, strings.Repeat("0", max(0, size-len(digits)))...) // fmt pads slowly
+	m.Payload = append(m.Payload, digits+`"}`...)
 	return m
 }
 

@@ -355,7 +355,7 @@ func (c *crashRecorder) verifyImages(t *testing.T, minimum int) {
 	}
 	var check errgroup.Group
 	check.SetLimit(4)
-	for _, image := range c.images {
+	for _, image := range rounds.Every(5, c.images) {
 		check.Go(func() error {
 			// Also check a second copy whose state directory is deleted. The broker must rebuild
 			// the state from the snapshot and the raft log.

@@ -74,7 +74,7 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 			// first is the time of the first record of the next window. closed is when the intent
 			// of the open window was written.
 			var first, closed record.Micros
-			for range 1440 { // two hours
+			for range rounds.Of(1440, 960) { // two hours, or 80 minutes
 				a.push(l.queue)
 				for range 4 { // a longer step would count as a pause
 					a.now += 1_000_000

@@ -41,8 +41,8 @@ func newStage(t *testing.T, l *testWindow, chunks *stages.ChunkPool) *Stage {
 
 // The stage cuts an object into chunks of 1 MiB. The last chunk has the statistics.
 func TestStageChunks(t *testing.T) {
+	l := largeWindow(11, 12_000)
 	for _, f := range formats(t) {
-		l := largeWindow(11, 12_000)
 		want, stats := encode(t, f, l, 1)
 		j := newJob(l, f)
 		var got []byte

@@ -14,6 +14,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/peer"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -382,7 +383,7 @@ func requireTimestamp(c *testCluster, id string) {
 }
 
 func TestLogClockIgnoresTheWrongClockOfOneNode(t *testing.T) {
-	for _, wrong := range []time.Duration{10 * day, year, 9 * time.Second, -10 * day} {
+	for _, wrong := range []time.Duration{9 * time.Second, -10 * day, 10 * day, year}[:rounds.Of(4, 3)] {
 		t.Run(wrong.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, machines := newMachines(t)

@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -183,7 +184,7 @@ func TestSafeTimeIsPublishedLast(t *testing.T) {
 		}
 	})
 	var err error
-	for range 200 {
+	for range rounds.Of(200, 50) {
 		err = errors.Join(err, m.whileApplying(push))
 	}
 	close(done)

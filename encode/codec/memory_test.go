@@ -41,7 +41,7 @@ func randomBytes(n int) []byte {
 // the upload hangs, so that all buffers are full.
 func TestMemoryMatchesEstimate(t *testing.T) {
 	data := randomBytes(24 << 20)
-	for _, workers := range []int{1, 2, 5} {
+	for _, workers := range rounds.Every(2, []int{1, 2, 5}) {
 		for _, c := range List() {
 			if c.Name() != "gzip" || c.Level() == 6 || c.Level() == 9 {
 				synctest.Test(t, func(t *testing.T) { checkMemory(t, c, workers, data) })

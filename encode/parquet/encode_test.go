@@ -169,7 +169,7 @@ func TestWriterErrors(t *testing.T) {
 	boom := errors.New("boom")
 	size := len(mustEncode(t, zstd(), w.rows(2)))
 	offsets := []int{0, 1, 3, 4, 5, 1000, size / 2, size - 9, size - 8, size - 4, size - 1}
-	for step := size / 11; step < size; step += size / 11 {
+	for step := size / 11; step < size; step += size / rounds.Of(11, 2) {
 		offsets = append(offsets, step)
 	}
 	for _, at := range offsets {

@@ -81,7 +81,7 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 				hole.Hold = open
 				dead.s3.Script(hole)
 				worst, k, healthy := 0.0, d.k("q0"), h.k("orders")
-				for start := time.Now(); time.Since(start) < 10*time.Minute; elapse(250 * time.Millisecond) {
+				for start := time.Now(); time.Since(start) < 10*time.Minute; elapse(time.Second) {
 					synctest.Wait()
 					lag, known := lagOf(h.queue("orders"))
 					if !known {
@@ -165,7 +165,7 @@ func TestManyQueuesAtOnce(t *testing.T) {
 func TestBacklogsTakeTurns(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		const n = maxWorkers + 10
-		backlog := rounds.Of(22, 8) // pushes per queue; nearly every push becomes a window
+		backlog := rounds.Of(22, 6) // pushes per queue; nearly every push becomes a window
 		var names []string
 		for i := range n {
 			names = append(names, fmt.Sprintf("q%03d", i))

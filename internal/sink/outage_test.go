@@ -7,6 +7,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 // outage keeps one process from using the bucket, until repair is called.
@@ -64,7 +65,7 @@ func TestQueuesLeaveNodeThatCannotUseTheBucket(t *testing.T) {
 		w.waitFor(3*ttl, "the queues have moved", holds(0, 3, 3)(a, b, c))
 		quiet()
 		claims := w.claims()
-		elapse(20 * ttl)
+		elapse(rounds.Of(20*ttl, 8*ttl))
 		if n := w.claims() - claims; n != 0 || claims != 8 {
 			w.t.Errorf("%d claims until the queues had moved, and %d more during the fault; want 8 and 0", claims, n)
 		}
@@ -105,7 +106,7 @@ func TestQueuesStayWhileNoNodeCanUseTheBucket(t *testing.T) {
 		repairs := []func(){begin(a), begin(b), begin(idle)}
 		elapse(ttl)
 		quiet()
-		elapse(20 * ttl)
+		elapse(rounds.Of(20*ttl, 8*ttl))
 		if !holds(1, 1, 0)(a, b, idle)() || w.claims() != 2 || a.report().OK || b.report().OK {
 			w.t.Errorf("%d claims, want 2 and two owners that report the fault:\n%s", w.claims(), w.logs.String())
 		}
@@ -129,7 +130,8 @@ func TestMirroringResumesSoonAfterOutage(t *testing.T) {
 		l := w.start(func(c *config.Sink) { shortWindows(c); withIceberg(c) })
 		l.mirror(1)
 		records := int64(1)
-		for _, length := range []time.Duration{13 * time.Second, 40 * time.Second, 71 * time.Second, 7 * time.Minute} {
+		lengths := []time.Duration{13 * time.Second, 40 * time.Second, 71 * time.Second, 7 * time.Minute}
+		for _, length := range rounds.Every(3, lengths) {
 			repair := begin(l) // the table has yet to publish the last window
 			w.broker.push("orders", "p", 1)
 			records++

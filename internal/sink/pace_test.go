@@ -7,6 +7,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/sinkstate"
+	"queen/internal/testutil/rounds"
 )
 
 func withPacedTables(c *config.Sink) {
@@ -125,7 +126,7 @@ func TestPacedTableKeepsUpWithManyWindows(t *testing.T) {
 		})
 		defer l.stop()
 		var most uint64
-		for range 900 {
+		for range rounds.Of(900, 450) {
 			w.broker.push("orders", "p", 1)
 			elapse(200 * time.Millisecond)
 			most = max(most, l.table().LagWindows)

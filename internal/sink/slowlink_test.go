@@ -7,6 +7,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/slowlink"
 )
 
@@ -66,9 +67,9 @@ func TestBacklogUsesASlowLinkWell(t *testing.T) {
 		buffer  int
 		maxSent float64 // as a multiple of the backlog
 	}{
-		"many small windows": {backlog{50, 6, 500_000, ""}, 500_000, slowlink.SocketBuffer, 1.2},
+		"many small windows": {backlog{rounds.Of(50, 20), 6, 500_000, ""}, 500_000, slowlink.SocketBuffer, 1.2},
 		"one large window":   {backlog{1, 40, 500_000, ""}, 125_000, slowlink.SocketBuffer, 1.2},
-		"multipart windows":  {backlog{3, 68, 500_000, ""}, 500_000, slowlink.SocketBuffer, 1.2},
+		"multipart windows":  {backlog{rounds.Of(3, 1), 68, 500_000, ""}, 500_000, slowlink.SocketBuffer, 1.2},
 		"many objects":       {backlog{1, 40, 400_000, "per-partition"}, 20_000, slowlink.SocketBuffer, 1.2},
 		"a modem":            {backlog{2, 12, 500_000, ""}, 8_000, slowlink.SocketBuffer, 1.2},
 		// The proxy needs 80 s for the end of each part, after the sink has sent it.

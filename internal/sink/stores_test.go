@@ -49,7 +49,7 @@ func TestLostUploadsAreRetriedWithBackoff(t *testing.T) {
 			overlapSettings(c)
 			c.MultipartThreshold = 5 << 20 // a window this small would otherwise be repeated as one PUT
 		})
-		defer l.stop()
+		defer l.killAndWait() // a drain would send the window a hundred times more
 		elapse(time.Minute)
 		message := fmt.Sprint(l.queue("orders").LastError)
 		n := w.requests("multipart_complete")

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 // Accept-Encoding is not signed, because some proxies rewrite that header on the way.
@@ -173,7 +174,7 @@ func TestFailuresLeakNoConnections(t *testing.T) {
 	}
 	run(10)
 	before := openFiles(t)
-	run(1000)
+	run(rounds.Of(1000, 140))
 	if after := openFiles(t); after > before+8 { // idle connections, on both sides
 		t.Errorf("%d open files, %d before", after, before)
 	}

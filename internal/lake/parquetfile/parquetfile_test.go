@@ -13,6 +13,7 @@ import (
 
 	"queen/encode"
 	"queen/internal/lake/parquetfile"
+	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -166,7 +167,7 @@ func (f failingReader) Read([]byte) (int, error) { return 0, f.err }
 // maxAllocated. This test does a random search like FuzzOpen, but in every ordinary test run.
 func TestHostileFiles(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	for i := range 1_500 {
+	for i := range rounds.Of(1_500, 200) {
 		codec := []string{"zstd", "snappy"}[i%2]
 		data := encodeObject(t, codec, []string{"a", "b"}, smallPayloads...)
 		for range 1 + r.IntN(4) {
