@@ -27,7 +27,7 @@ type sickCluster struct {
 
 // hungVoteStore is the store of a node that may be sickCluster.hungVotes.
 type hungVoteStore struct {
-	raftlog.Store
+	crashwal.DelayedStore
 	isHung func() bool
 }
 
@@ -35,7 +35,7 @@ func (s hungVoteStore) SetUint64(key []byte, value uint64) error {
 	for s.isHung() {
 		time.Sleep(100 * time.Millisecond)
 	}
-	return s.Store.SetUint64(key, value)
+	return s.DelayedStore.SetUint64(key, value)
 }
 
 // laggyConn is a connection to a node that may be sickCluster.laggy.
@@ -60,8 +60,8 @@ func startSickCluster(t *testing.T) (c *sickCluster, leader int, followers [2]in
 		open := opts.OpenStore
 		opts.OpenStore = func(dir string) (raftlog.Store, error) {
 			store, err := open(dir)
-			store = hungVoteStore{Store: store, isHung: func() bool { return c.hungVotes.Load() == int64(id) }}
-			return crashwal.DelayedStore{Store: store, Wait: func() { c.delayWrite(id) }}, err
+			delayed := crashwal.DelayedStore{Store: store, Wait: func() { c.delayWrite(id) }}
+			return hungVoteStore{delayed, func() bool { return c.hungVotes.Load() == int64(id) }}, err
 		}
 		opts.Fatal = c.fatal[id].set
 		opts.Cluster.Dial = func(ctx context.Context, to string) (net.Conn, error) {

@@ -18,3 +18,6 @@ func (s CorruptStore) GetLog(index uint64, e *raft.Log) error {
 	}
 	return err
 }
+
+// TruncateTail removes the entries from an index to the end.
+func (s CorruptStore) TruncateTail(from uint64) error { return truncateTail(s.Store, from) }

@@ -31,3 +31,12 @@ func (s DelayedStore) SetUint64(key []byte, value uint64) error {
 	s.Wait()
 	return s.Store.SetUint64(key, value)
 }
+
+// TruncateTail removes the entries from an index to the end.
+func (s DelayedStore) TruncateTail(from uint64) error { return truncateTail(s.Store, from) }
+
+// truncateTail calls the optional method of a raftlog store. A wrapper that hid it would stop every
+// follower whose last entries a new leader overwrites.
+func truncateTail(s Store, from uint64) error {
+	return s.(interface{ TruncateTail(from uint64) error }).TruncateTail(from)
+}
