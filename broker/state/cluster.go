@@ -27,9 +27,21 @@ func (s *State) checkClusterVersion(version int) error {
 // RecoveryID returns the random ID of the latest recovery from a backup or a lost quorum; ok is
 // false if there was none.
 func (s *State) RecoveryID() (id [16]byte, ok bool) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.meta.recoveryID, s.meta.recoveryID != [16]byte{}
+	id = s.identity.Load().recovery
+	return id, id != [16]byte{}
+}
+
+// identity holds the IDs by which nodes recognize their cluster. An ID is zero until it is set.
+type identity struct{ cluster, recovery [16]byte }
+
+// publishMeta copies the parts of meta that are read without the lock.
+func (s *State) publishMeta() {
+	if old := s.identity.Load(); old == nil || old.cluster != s.meta.clusterID || old.recovery != s.meta.recoveryID {
+		s.identity.Store(&identity{cluster: s.meta.clusterID, recovery: s.meta.recoveryID})
+	}
+	s.clusterVersion.Store(int64(s.meta.clusterVersion))
+	s.now.Store(int64(s.meta.now))
+	s.applied.Store(s.meta.applied)
 }
 
 // bootstrapEffect sets the cluster ID and the cluster version. If two leaders have each proposed a

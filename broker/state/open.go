@@ -108,9 +108,7 @@ func Load(opts Options) (*State, error) {
 			return nil, errors.Join(fmt.Errorf("open state %s: %w", opts.Dir, err), s.db.Close())
 		}
 	}
-	s.clusterVersion.Store(int64(s.meta.clusterVersion))
-	s.now.Store(int64(s.meta.now))
-	s.applied.Store(s.meta.applied)
+	s.publishMeta()
 	return s, nil
 }
 

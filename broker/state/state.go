@@ -137,7 +137,8 @@ type State struct {
 	unflushed atomic.Int64 // bytes of raft entries applied since the last flush began
 	written   atomic.Int64 // see Written
 
-	clusterVersion atomic.Int64 // copy of meta.clusterVersion, readable without the lock
+	identity       atomic.Pointer[identity] // copied from meta, so that a handshake never waits for Apply
+	clusterVersion atomic.Int64             // copy of meta.clusterVersion, readable without the lock
 
 	changedMu sync.Mutex
 	changed   chan struct{} // nil means nobody waits
@@ -178,9 +179,8 @@ func (s *State) Now() record.Micros { return record.Micros(s.now.Load()) }
 
 // ClusterID returns the cluster ID; ok is false before the cluster was bootstrapped.
 func (s *State) ClusterID() (id [16]byte, ok bool) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.meta.clusterID, s.meta.clusterID != [16]byte{}
+	id = s.identity.Load().cluster
+	return id, id != [16]byte{}
 }
 
 // Unflushed returns the bytes of raft entries applied since the last flush began. After a crash,
@@ -222,9 +222,7 @@ func (s *State) Read(fn func(r *Reader) error) error {
 func (s *State) publish(size int) {
 	s.unflushed.Add(int64(size))
 	s.written.Add(int64(size))
-	s.clusterVersion.Store(int64(s.meta.clusterVersion))
-	s.now.Store(int64(s.meta.now))
-	s.applied.Store(s.meta.applied)
+	s.publishMeta()
 	s.changedMu.Lock()
 	defer s.changedMu.Unlock()
 	if s.changed != nil {
