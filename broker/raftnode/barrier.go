@@ -72,7 +72,7 @@ func get(ctx context.Context, client *http.Client, id, path string) ([]byte, err
 
 func (f *forwarder) handleApplied(w http.ResponseWriter, _ *http.Request) {
 	if !f.node.IsLeader() {
-		w.WriteHeader(statusNoLeader)
+		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
 	w.Write(strconv.AppendUint(nil, f.node.fsm.state.Applied(), 10))

@@ -2,52 +2,26 @@ package raftnode
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"queen/broker/command"
 	"queen/broker/peer"
-	"queen/broker/raftlog"
 	"queen/internal/base/fdlimit"
-	"queen/stages/sinkapi"
 )
 
-// A follower forwards its commands to the leader, over HTTP on a separate stream
-// (docs/internals/formats.md section 9). The leader responds once the command is applied, and sends
-// no result. The follower recognizes the command by its request ID, and takes the result from its
-// own state machine when it applies the command. So clients of a follower read their own writes,
-// and results need no encoding.
 const (
-	proposePath   = "/propose"
-	headerKind    = "Queen-Command"
-	headerRequest = "Queen-Request"
-	headerFull    = "Queen-Full-Node" // with statusDiskFull: the node that is short of space
-	requestIDLen  = 16
 	maxErrorBytes = 4096 // limit for reading an error response
 	maxIdleConns  = 64
 	idleTimeout   = time.Minute
-)
-
-// HTTP statuses of the leader's response.
-const (
-	statusApplied        = http.StatusNoContent
-	statusNoLeader       = http.StatusServiceUnavailable
-	statusOutcomeUnknown = http.StatusGatewayTimeout
-	statusDiskFull       = http.StatusInsufficientStorage
-	statusTooLarge       = http.StatusRequestEntityTooLarge
-	statusUnknownCommand = http.StatusBadRequest
 )
 
 // errNotSent marks calls that cannot have reached the leader.
@@ -60,7 +34,10 @@ type forwarder struct {
 	server *http.Server
 	wg     sync.WaitGroup
 
-	received     atomic.Uint64 // commands from other nodes
+	mu     sync.Mutex
+	latest *batch // the last batch of small commands
+
+	received     atomic.Uint64 // batches from other nodes
 	queryHandler atomic.Pointer[QueryHandler]
 	fileHandler  atomic.Pointer[FileHandler]
 }
@@ -124,117 +101,6 @@ func (f *forwarder) close() error {
 		return nil
 	}
 	return err
-}
-
-// handlePropose runs on the leader. It proposes a forwarded command like a local command.
-func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
-	f.received.Add(1)
-	kind, err := strconv.ParseUint(r.Header.Get(headerKind), 10, 8)
-	id, err2 := hex.DecodeString(r.Header.Get(headerRequest))
-	if err != nil || err2 != nil || len(id) != requestIDLen {
-		http.Error(w, "missing or invalid command kind or request ID", http.StatusBadRequest)
-		return
-	}
-	var body bytes.Buffer
-	// Allocating once avoids copies while a large push is received.
-	body.Grow(int(min(max(r.ContentLength, 0), command.MaxEntry)) + bytes.MinRead)
-	if _, err := body.ReadFrom(http.MaxBytesReader(w, r.Body, command.MaxEntry)); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-	err = f.propose(r.Context(), command.Kind(kind), [requestIDLen]byte(id), body.Bytes())
-	if err == nil {
-		w.WriteHeader(statusApplied)
-		return
-	}
-	if full, ok := errors.AsType[*DiskFullError](err); ok {
-		w.Header().Set(headerFull, full.Node)
-	}
-	http.Error(w, err.Error(), statusOf(err))
-}
-
-func (f *forwarder) propose(ctx context.Context, kind command.Kind, request [16]byte, body []byte) error {
-	if f.node.opts.Admit != nil {
-		release, err := f.node.opts.Admit(ctx, kind, body)
-		if err != nil {
-			return err
-		}
-		defer release()
-	}
-	_, err := f.node.proposeLocal(ctx, kind, request, body)
-	return err
-}
-
-func statusOf(err error) int {
-	switch {
-	case errors.Is(err, sinkapi.ErrOutcomeUnknown):
-		return statusOutcomeUnknown
-	case errors.Is(err, raftlog.ErrDiskFull):
-		return statusDiskFull
-	case errors.Is(err, ErrTooLarge):
-		return statusTooLarge
-	case errors.Is(err, ErrUnknownCommand), errors.Is(err, errInvalidCommand):
-		return statusUnknownCommand
-	}
-	return statusNoLeader // the command did not happen
-}
-
-// borrowedBody is a request body that the caller may reuse once it is closed.
-type borrowedBody struct {
-	*bytes.Reader
-	once   sync.Once
-	closed chan struct{}
-}
-
-// Close returns the body to the caller.
-func (l *borrowedBody) Close() error {
-	l.once.Do(func() { close(l.closed) })
-	return nil
-}
-
-// send forwards a command to the leader. It returns the same errors as Propose; nil means that the
-// leader has applied the command.
-func (f *forwarder) send(ctx context.Context, leader string, kind command.Kind, request [16]byte, body []byte) error {
-	l := &borrowedBody{Reader: bytes.NewReader(body), closed: make(chan struct{})}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+leader+proposePath, l)
-	if err != nil {
-		return err
-	}
-	r.ContentLength = int64(len(body))
-	if len(body) == 0 {
-		r.Body = http.NoBody
-	} else {
-		defer func() { <-l.closed }()
-	}
-	r.Header.Set(headerKind, strconv.Itoa(int(kind)))
-	r.Header.Set(headerRequest, hex.EncodeToString(request[:]))
-	resp, err := f.client.Do(r)
-	switch {
-	case errors.Is(err, errNotSent):
-		return fmt.Errorf("%w: %w", ErrNoLeader, err)
-	case err != nil:
-		return fmt.Errorf("%w (forwarded to node %s: %w)", ErrOutcomeUnknown, leader, err)
-	}
-	defer drain(resp.Body)
-	if resp.StatusCode == statusApplied {
-		return nil
-	}
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
-	if err != nil {
-		text = []byte(err.Error())
-	}
-	reason := fmt.Sprintf("node %s: %s", leader, strings.TrimSpace(string(text)))
-	switch resp.StatusCode {
-	case statusNoLeader:
-		return fmt.Errorf("%w (%s)", ErrNoLeader, reason)
-	case statusDiskFull:
-		return &DiskFullError{Node: cmp.Or(resp.Header.Get(headerFull), leader)}
-	case statusTooLarge:
-		return ErrTooLarge
-	case statusUnknownCommand:
-		return fmt.Errorf("%w (%s)", ErrUnknownCommand, reason)
-	}
-	return fmt.Errorf("%w (%s)", ErrOutcomeUnknown, reason)
 }
 
 // drain reads the rest of a response, so that its stream can be reused.

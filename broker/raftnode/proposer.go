@@ -195,6 +195,14 @@ func (p *proposer) tick() {
 	}
 }
 
+// announceCommit makes the followers learn of the latest commit now. raft tells them only with the
+// next entry, or else after commitTimeout, and a client of a follower would wait for that.
+func (p *proposer) announceCommit() {
+	if !p.hasQueued() {
+		p.tick()
+	}
+}
+
 // hasQueued reports whether a command can be packed now.
 func (p *proposer) hasQueued() bool {
 	p.mu.Lock()
