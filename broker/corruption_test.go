@@ -159,7 +159,7 @@ func fileKind(path string) string {
 		return path
 	case top == "raft" && ext == ".wal":
 		return "raft/*.wal"
-	case top == "segments" && (ext == ".seg" || ext == ".idx"):
+	case top == "segments" && (ext == ".seg" || ext == ".idx" || ext == ".sum"):
 		return "segments/*" + ext
 	case top == "state" && ext == ".sst":
 		return "state/*.sst"

@@ -132,13 +132,17 @@ func (s *appendScan) scanSealed(sealed *sealedSegment) (more bool, err error) {
 	if !sealed.partitions.mayContain(s.partition) {
 		return true, nil
 	}
-	firstRun, endRun := sealed.runRange(s.partition, s.low)
+	t, err := s.view.tablesOf(sealed)
+	if err != nil {
+		return false, err
+	}
+	firstRun, endRun := t.runRange(s.partition, s.low)
 	f, err := s.view.openIndex(sealed)
 	if err != nil {
 		return false, err
 	}
 	defer s.view.store.handles.release(f)
-	r := newSortedReader(s.view, f, sealed)
+	r := newSortedReader(s.view, f, sealed, t)
 	begin := firstRun * runEntries
 	end := min(endRun*runEntries, sealed.frames)
 	// The first probe is the end of the first run, not the middle of the range. The match is

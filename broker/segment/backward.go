@@ -23,7 +23,11 @@ func (v View) HeadersBackward(from, before record.Micros) iter.Seq2[record.Heade
 			return
 		}
 		for _, sealed := range slices.Backward(v.sealed) {
-			first, end := sealed.chunkRange(from, before)
+			first, end, err := v.chunkRange(sealed, from, before)
+			if err != nil {
+				yield(record.Header{}, err)
+				return
+			}
 			for ; end > first; end -= chunksPerRead {
 				more, err := v.readChunks(sealed, max(first, end-chunksPerRead), end, func(part []byte) (bool, error) {
 					return emit(sealed.seg, part), nil

@@ -20,8 +20,8 @@ func TestBackwardLookupsMatchLinearSearch(t *testing.T) {
 				mustAppend(t, s, 1, gen.batch(10))
 			}
 			v := s.View(1)
-			if seal == 500_000 && len(v.sealed[0].chunks) <= chunksPerRead {
-				t.Fatalf("setup: a segment has only %d chunks", len(v.sealed[0].chunks))
+			if seal == 500_000 && tableRows(v.sealed[0].frames) <= chunksPerRead {
+				t.Fatalf("setup: a segment has only %d chunks", tableRows(v.sealed[0].frames))
 			}
 			all, err := collectHeaders(v.After(Tail{}))
 			if err != nil {

@@ -2,6 +2,8 @@ package segment
 
 import (
 	"fmt"
+	"os"
+	"runtime"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -140,4 +142,40 @@ func BenchmarkAttach(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+}
+
+// BenchmarkAttachSingleRecords measures what a start costs per append in a sealed segment. The appends
+// are single records of about 300 bytes, in 100,000 partitions.
+func BenchmarkAttachSingleRecords(b *testing.B) {
+	b.Chdir(b.TempDir())
+	s := openStore(b, vfs.Default, 0)
+	body := AppendMessage(nil, Message{Payload: make([]byte, 300)})
+	var tail Tail
+	appends := 0
+	for ; tail.Seg < 8 || !tail.Sealed; appends++ {
+		tail = mustAppend(b, s, 1, []Frame{{
+			Partition: record.PartitionID(1 + appends%100_000), Base: int64(appends / 100_000),
+			TS: record.Micros(appends), Count: 1, Weight: 370, Body: body,
+		}})
+	}
+	readBytes := func() (n float64) {
+		text, _ := os.ReadFile("/proc/self/io") // only Linux has it
+		_, _ = fmt.Sscanf(string(text), "rchar: %g", &n)
+		return n
+	}
+	liveHeap := func() float64 {
+		runtime.GC()
+		runtime.GC() // empties the pools
+		var stats runtime.MemStats
+		runtime.ReadMemStats(&stats)
+		return float64(stats.HeapAlloc)
+	}
+	read, heap := readBytes(), liveHeap()
+	for b.Loop() { // the stores stay open until the end
+		if err := openStore(b, vfs.Default, 0).recoverQueue(1, tail); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric((readBytes()-read)/float64(b.N*appends), "read-B/append")
+	b.ReportMetric((liveHeap()-heap)/float64(b.N*appends), "heap-B/append")
 }

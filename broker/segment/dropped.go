@@ -91,7 +91,7 @@ func (s *Store) Remove(removals []Removal) error {
 			continue
 		}
 		for _, seg := range r.Segments {
-			for _, name := range []string{indexName(seg), segmentName(seg)} {
+			for _, name := range []string{summaryName(seg), indexName(seg), segmentName(seg)} {
 				path := s.opts.FS.PathJoin(dir, name)
 				if err := s.opts.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 					return fmt.Errorf("remove %s: %w", path, err)

@@ -98,9 +98,13 @@ func (v View) FirstReaching(
 // scanReachingRuns is like scanSealed, but skips the runs whose event times are all below s.minTime.
 func (s *appendScan) scanReachingRuns(sealed *sealedSegment, reads *int) (more bool, err error) {
 	var r *sortedReader
-	first, end := sealed.runRange(s.partition, s.low)
+	t, err := s.view.tablesOf(sealed)
+	if err != nil {
+		return false, err
+	}
+	first, end := t.runRange(s.partition, s.low)
 	for run := first; run < end; run++ {
-		if sealed.runs[run].maxTime < s.minTime {
+		if t.runs[run].maxTime < s.minTime {
 			continue
 		}
 		if err := countRead(reads); err != nil {
@@ -112,7 +116,7 @@ func (s *appendScan) scanReachingRuns(sealed *sealedSegment, reads *int) (more b
 				return false, err
 			}
 			defer s.view.store.handles.release(f)
-			r = newSortedReader(s.view, f, sealed)
+			r = newSortedReader(s.view, f, sealed, t)
 		}
 		for i := run * runEntries; i < min((run+1)*runEntries, sealed.frames); i++ {
 			e, err := r.entry(i)

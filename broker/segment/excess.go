@@ -73,8 +73,12 @@ func (v View) findLast(matches func(ts record.Micros, start int64) bool) (last p
 	if found || sealed == nil {
 		return last, found, nil
 	}
-	c := sort.Search(len(sealed.chunks), func(c int) bool {
-		chunk := sealed.chunks[c]
+	t, err := v.tablesOf(sealed)
+	if err != nil {
+		return last, false, err
+	}
+	c := sort.Search(len(t.chunks), func(c int) bool {
+		chunk := t.chunks[c]
 		return !matches(chunk.firstTS, start+sizeBefore(int64(chunk.off), c*chunkEntries))
 	}) - 1
 	_, err = v.readChunks(sealed, c, c+1, func(entries []byte) (bool, error) {

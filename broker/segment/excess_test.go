@@ -27,7 +27,7 @@ func TestExcessBelowDependsOnlyOnTheFrames(t *testing.T) {
 	stores[0].Drop(1, []uint32{1, 3, 4})
 	firstKept := slices.IndexFunc(frames, func(f Frame) bool { return f.TS > stores[0].View(1).sealed[0].lastTS })
 	live := frames[firstKept+50:]
-	if sealed := stores[1].View(1).sealed; len(sealed) < 2 || len(sealed[0].chunks) < 2 {
+	if sealed := stores[1].View(1).sealed; len(sealed) < 2 || tableRows(sealed[0].frames) < 2 {
 		t.Fatal("the test needs several segments with several chunks")
 	}
 

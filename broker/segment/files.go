@@ -26,6 +26,7 @@ const writeCategory vfs.DiskWriteCategory = "queen-segment"
 const (
 	segmentExt = ".seg"
 	indexExt   = ".idx"
+	summaryExt = ".sum"
 	tempExt    = durable.TempExt
 )
 
@@ -33,6 +34,7 @@ func queueDirName(queue record.QueueID) string { return fmt.Sprintf("%016x", uin
 
 func segmentName(seg uint32) string { return fmt.Sprintf("%08x%s", seg, segmentExt) }
 func indexName(seg uint32) string   { return fmt.Sprintf("%08x%s", seg, indexExt) }
+func summaryName(seg uint32) string { return fmt.Sprintf("%08x%s", seg, summaryExt) }
 
 func (s *Store) queueDir(queue record.QueueID) string {
 	return s.opts.FS.PathJoin(s.opts.Dir, queueDirName(queue))

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+	"sync/atomic"
 
 	"queen/stages/record"
 )
@@ -17,7 +18,7 @@ import (
 //   - The sorted entries are the same entries, ordered by (partition, offset). A run is runEntries
 //     consecutive sorted entries. So one read finds an append of a partition, and its next appends.
 
-// Each sealed segment has two sparse tables in memory. The chunk table has 16 bytes per chunk, and
+// Each sealed segment has two sparse tables (indexTables). The chunk table has 16 bytes per chunk, and
 // finds a chunk by timestamp or file offset. The run table has 32 bytes per run, and finds a run by
 // (partition, offset). Each element includes the CRC of its part of the index file.
 //
@@ -25,7 +26,7 @@ import (
 // runs would slow down View.Appends, which reads and verifies whole runs.
 const (
 	chunkEntries = 32
-	runEntries   = 32
+	runEntries   = chunkEntries
 )
 
 // indexChunk describes a chunk by its first entry.
@@ -43,15 +44,24 @@ type sortedRun struct {
 	crc       uint32
 }
 
-// sealedSegment describes a sealed segment. It is immutable.
+// indexTables are the tables of a sealed segment. They are immutable.
+type indexTables struct {
+	chunks []indexChunk
+	runs   []sortedRun
+}
+
+// sealedSegment describes a sealed segment. It is immutable, except that its tables come and go.
+//
+// The partition filter stays in memory, because a search for a partition's next append may ask the
+// filter of every segment, while it blocks Apply.
 type sealedSegment struct {
+	indexHeader     [indexHeaderLen]byte
+	tables          *atomic.Pointer[indexTables] // holds nil while they are not loaded; see View.tablesOf
 	seg             uint32
 	frames          int   // number of frames
 	size            int64 // length of the .seg file
 	firstTS, lastTS record.Micros
 	maxWeight       int32 // highest Frame.Weight in the segment
-	chunks          []indexChunk
-	runs            []sortedRun
 	partitions      partitionFilter
 	maxTime         int64           // latest event time in the segment
 	times           []partitionTime // by partition; nil if there are more than maxTimedPartitions
@@ -76,28 +86,35 @@ func encodeIndex(queue record.QueueID, seg uint32, entries []byte) []byte {
 	return b
 }
 
+// newEmptySealed returns a sealedSegment with only the fields that a verified index header determines.
+func newEmptySealed(header [indexHeaderLen]byte) *sealedSegment {
+	return &sealedSegment{
+		indexHeader: header,
+		tables:      new(atomic.Pointer[indexTables]),
+		seg:         binary.BigEndian.Uint32(header[12:]),
+		frames:      int(binary.BigEndian.Uint32(header[24:])),
+	}
+}
+
 // newSealedSegment builds the tables in memory from a verified index file with at least one entry.
-func newSealedSegment(seg uint32, index []byte) *sealedSegment {
+func newSealedSegment(index []byte) *sealedSegment {
 	n := int(binary.BigEndian.Uint32(index[24:]))
 	entries := index[indexHeaderLen : indexHeaderLen+n*entryLen]
 	sorted := index[indexHeaderLen+n*entryLen:]
-	s := &sealedSegment{
-		seg:     seg,
-		frames:  n,
-		size:    entryEnd(entryAt(entries, n-1)),
-		firstTS: entryTS(entries),
-		lastTS:  entryTS(entryAt(entries, n-1)),
-		chunks:  make([]indexChunk, 0, (n+chunkEntries-1)/chunkEntries),
-		runs:    make([]sortedRun, 0, (n+runEntries-1)/runEntries),
-	}
+	s := newEmptySealed([indexHeaderLen]byte(index))
+	s.size = entryEnd(entryAt(entries, n-1))
+	s.firstTS = entryTS(entries)
+	s.lastTS = entryTS(entryAt(entries, n-1))
+	t := &indexTables{chunks: make([]indexChunk, 0, tableRows(n)), runs: make([]sortedRun, 0, tableRows(n))}
+	s.tables.Store(t)
 	s.maxWeight = maxWeight(entries)
 	for i := 0; i < n; i += chunkEntries {
 		part := entries[i*entryLen : min(i+chunkEntries, n)*entryLen]
-		s.chunks = append(s.chunks, indexChunk{firstTS: entryTS(part), off: entryOff(part), crc: checksum(part)})
+		t.chunks = append(t.chunks, indexChunk{firstTS: entryTS(part), off: entryOff(part), crc: checksum(part)})
 	}
 	for i := 0; i < n; i += runEntries {
 		part := sorted[i*entryLen : min(i+runEntries, n)*entryLen]
-		s.runs = append(s.runs, sortedRun{
+		t.runs = append(t.runs, sortedRun{
 			partition: entryPartition(part), base: entryBase(part), maxTime: maxEventTime(part), crc: checksum(part),
 		})
 	}
@@ -121,18 +138,11 @@ func maxWeight(entries []byte) (weight int32) {
 // decodeIndex verifies a whole index file and returns an error if it is unusable. The index is
 // derived data, so the caller can always rebuild it from the segment.
 func decodeIndex(b []byte, queue record.QueueID, seg uint32) (*sealedSegment, error) {
-	if len(b) < indexHeaderLen || string(b[:8]) != indexMagic {
-		return nil, errors.New("not an index file")
+	n, err := checkIndexHeader(b, int64(len(b)), queue, seg)
+	if err != nil {
+		return nil, err
 	}
-	n := int(binary.BigEndian.Uint32(b[24:]))
-	switch {
-	case binary.BigEndian.Uint16(b[8:]) != formatVersion || binary.BigEndian.Uint16(b[10:]) != 0:
-		return nil, errors.New("unknown version")
-	case binary.BigEndian.Uint32(b[12:]) != seg || binary.BigEndian.Uint64(b[16:]) != uint64(queue):
-		return nil, errors.New("wrong queue or segment number")
-	case n == 0 || len(b) != indexHeaderLen+n*indexBytesPerFrame:
-		return nil, fmt.Errorf("invalid length %d for %d frames", len(b), n)
-	case checksum(b[indexHeaderLen:]) != binary.BigEndian.Uint32(b[indexHeaderLen-4:]):
+	if checksum(b[indexHeaderLen:]) != binary.BigEndian.Uint32(b[indexHeaderLen-4:]) {
 		return nil, errors.New("checksum mismatch")
 	}
 	entries := b[indexHeaderLen : indexHeaderLen+n*entryLen]
@@ -145,7 +155,24 @@ func decodeIndex(b []byte, queue record.QueueID, seg uint32) (*sealedSegment, er
 			return nil, fmt.Errorf("sorted entry %d is wrong", i)
 		}
 	}
-	return newSealedSegment(seg, b), nil
+	return newSealedSegment(b), nil
+}
+
+// checkIndexHeader verifies the header of an index file of the given size, except for its checksum.
+func checkIndexHeader(b []byte, size int64, queue record.QueueID, seg uint32) (frames int, _ error) {
+	if len(b) < indexHeaderLen || string(b[:8]) != indexMagic {
+		return 0, errors.New("not an index file")
+	}
+	n := int(binary.BigEndian.Uint32(b[24:]))
+	switch {
+	case binary.BigEndian.Uint16(b[8:]) != formatVersion || binary.BigEndian.Uint16(b[10:]) != 0:
+		return 0, errors.New("unknown version")
+	case binary.BigEndian.Uint32(b[12:]) != seg || binary.BigEndian.Uint64(b[16:]) != uint64(queue):
+		return 0, errors.New("wrong queue or segment number")
+	case n == 0 || size != indexHeaderLen+int64(n)*indexBytesPerFrame:
+		return 0, fmt.Errorf("invalid length %d for %d frames", size, n)
+	}
+	return n, nil
 }
 
 // checkEntries verifies what the writer guarantees: the frames are contiguous from the segment
@@ -178,24 +205,31 @@ func (s *sealedSegment) runExtent(r int) (off int64, length int) {
 
 // runRange returns the range of runs [first, end) that contains all appends of partition p with an
 // offset >= low.
-func (s *sealedSegment) runRange(p record.PartitionID, low int64) (first, end int) {
-	first = sort.Search(len(s.runs), func(i int) bool {
-		return compareKey(s.runs[i].partition, s.runs[i].base, p, low) > 0
+func (t *indexTables) runRange(p record.PartitionID, low int64) (first, end int) {
+	first = sort.Search(len(t.runs), func(i int) bool {
+		return compareKey(t.runs[i].partition, t.runs[i].base, p, low) > 0
 	})
-	return max(first-1, 0), sort.Search(len(s.runs), func(i int) bool { return s.runs[i].partition > p })
+	return max(first-1, 0), sort.Search(len(t.runs), func(i int) bool { return t.runs[i].partition > p })
 }
 
 // chunkRange returns the range of chunks [first, last) that contains all appends with from <= TS <
 // before.
-func (s *sealedSegment) chunkRange(from, before record.Micros) (first, last int) {
+func (v View) chunkRange(s *sealedSegment, from, before record.Micros) (first, last int, _ error) {
 	if s.lastTS < from || s.firstTS >= before {
-		return 0, 0
+		return 0, 0, nil
+	}
+	if from <= s.firstTS && s.lastTS < before {
+		return 0, tableRows(s.frames), nil
+	}
+	t, err := v.tablesOf(s)
+	if err != nil {
+		return 0, 0, err
 	}
 	// Start one chunk before the first chunk with firstTS >= from, because the end of that earlier
 	// chunk may match too.
-	first = sort.Search(len(s.chunks), func(i int) bool { return s.chunks[i].firstTS >= from })
-	last = sort.Search(len(s.chunks), func(i int) bool { return s.chunks[i].firstTS >= before })
-	return max(first-1, 0), last
+	first = sort.Search(len(t.chunks), func(i int) bool { return t.chunks[i].firstTS >= from })
+	last = sort.Search(len(t.chunks), func(i int) bool { return t.chunks[i].firstTS >= before })
+	return max(first-1, 0), last, nil
 }
 
 // sortedReader reads the sorted entries of a sealed segment. It caches the last run.
@@ -203,12 +237,13 @@ type sortedReader struct {
 	view    View
 	file    *handle
 	sealed  *sealedSegment
+	runs    []sortedRun
 	run     int // number of the run that is in entries, or -1
 	entries [runEntries * entryLen]byte
 }
 
-func newSortedReader(view View, f *handle, sealed *sealedSegment) *sortedReader {
-	return &sortedReader{view: view, file: f, sealed: sealed, run: -1}
+func newSortedReader(view View, f *handle, sealed *sealedSegment, t *indexTables) *sortedReader {
+	return &sortedReader{view: view, file: f, sealed: sealed, runs: t.runs, run: -1}
 }
 
 // entry returns sorted entry i. The result is valid until the next call.
@@ -229,7 +264,7 @@ func (r *sortedReader) read(run int) error {
 	if err := readFull(r.file, r.file.path, r.entries[:n], off); err != nil {
 		return err
 	}
-	if checksum(r.entries[:n]) != r.sealed.runs[run].crc {
+	if checksum(r.entries[:n]) != r.runs[run].crc {
 		return corruptionError(r.file.path, off, errIndexChanged)
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -48,6 +49,9 @@ type mapping struct {
 	mapOnce  sync.Once
 	data     []byte // the first size bytes of the file; nil if the file cannot be mapped
 	path     string
+	started  atomic.Int64  // how many steps of loadStep bytes were begun
+	finished atomic.Int64  // how many of them have ended
+	loaded   chan struct{} // closed when all steps have ended
 	refs     int
 	lastUsed uint64
 	evicted  bool // the mapping has left the cache, and the last release unmaps it
@@ -56,7 +60,7 @@ type mapping struct {
 // acquire returns a mapping of at least the first minSize bytes of a segment, and loads the pages.
 // size is the segment's current length. The result is nil if the segment cannot be mapped: the
 // caller then uses plain file reads, which report any error. The first caller creates the mapping,
-// and only callers for the same segment wait meanwhile.
+// and all callers for the segment share the loading.
 func (c *mmapCache) acquire(ctx context.Context, key mapKey, path string, minSize, size int64) *mapping {
 	c.mu.Lock()
 	if c.closed || c.unsupported {
@@ -69,24 +73,41 @@ func (c *mmapCache) acquire(ctx context.Context, key mapKey, path string, minSiz
 		m = nil
 	}
 	if m == nil {
-		m = &mapping{key: key, path: path, size: size}
+		m = &mapping{key: key, path: path, size: size, loaded: make(chan struct{})}
 		c.open[key] = m
 	}
 	c.useClock++
 	m.refs++
 	m.lastUsed = c.useClock
 	c.mu.Unlock()
-	m.mapOnce.Do(func() {
-		m.data = c.tryMap(m.path, m.size)
-		if m.data != nil {
-			tryPopulate(ctx, m.data)
-		}
-	})
+	m.mapOnce.Do(func() { m.data = c.tryMap(m.path, m.size) })
 	if m.data == nil {
 		c.release(m)
 		return nil
 	}
+	m.load(ctx)
 	return m
+}
+
+// loadStep is how many bytes of a mapping one read loads.
+const loadStep = 4 << 20
+
+// load returns when the pages of the mapping are in memory, or ctx has ended. Each caller takes the next
+// step, so there are as many reads in flight as callers.
+func (m *mapping) load(ctx context.Context) {
+	steps := (m.size + loadStep - 1) / loadStep
+	for ctx.Err() == nil && m.started.Load() < steps {
+		if step := m.started.Add(1) - 1; step < steps {
+			tryPopulate(m.data[step*loadStep : min((step+1)*loadStep, m.size)])
+			if m.finished.Add(1) == steps {
+				close(m.loaded)
+			}
+		}
+	}
+	select {
+	case <-m.loaded:
+	case <-ctx.Done():
+	}
 }
 
 // tryMap maps a file. It returns nil if that fails.

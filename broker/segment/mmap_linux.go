@@ -1,7 +1,6 @@
 package segment
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"syscall"
@@ -9,10 +8,6 @@ import (
 
 // populateRead is MADV_POPULATE_READ (Linux 5.14), which package syscall does not define.
 const populateRead = 22
-
-// populateStep is how many bytes one call populates, so that a cancelled context is noticed between
-// calls.
-const populateStep = 4 << 20
 
 // mapFile maps the first size bytes of a file for reading. The mapping stays valid after the file
 // is closed.
@@ -31,13 +26,9 @@ func mapFile(fd uintptr, size int64) ([]byte, error) {
 // disk would block a processor (P) of the Go runtime, and every goroutine queued there. A system
 // call does not, because the runtime hands the processor to another thread. The call is only
 // advice: a page that the kernel does not load causes a page fault later.
-func tryPopulate(ctx context.Context, data []byte) {
-	for ; len(data) > 0 && ctx.Err() == nil; data = data[min(len(data), populateStep):] {
-		step := data[:min(len(data), populateStep)]
-		if err := syscall.Madvise(step, populateRead); errors.Is(err, syscall.EINVAL) {
-			_ = syscall.Madvise(data, syscall.MADV_WILLNEED)
-			return
-		}
+func tryPopulate(data []byte) {
+	if err := syscall.Madvise(data, populateRead); errors.Is(err, syscall.EINVAL) {
+		_ = syscall.Madvise(data, syscall.MADV_WILLNEED)
 	}
 }
 

@@ -3,12 +3,11 @@
 package segment
 
 import (
-	"context"
 	"errors"
 )
 
 // On systems other than Linux, segments are read, not mapped.
 
 func mapFile(uintptr, int64) ([]byte, error) { return nil, errors.ErrUnsupported }
-func tryPopulate(context.Context, []byte)    {}
+func tryPopulate([]byte)                     {}
 func unmapFile([]byte) error                 { return nil }

@@ -24,8 +24,8 @@ import (
 // can replay everything after the tail. After a crash between any two steps, a restart with the
 // same tail reaches the same result.
 //
-//  1. Remove temporary files.
-//  2. Rebuild missing indexes: write to a temporary name, sync, rename.
+//  1. Remove temporary files and obsolete summaries.
+//  2. Rebuild missing indexes: write to a temporary name, sync, rename. Write missing summaries.
 //  3. Remove indexes after the tail and sync the directory, so that no index outlives its frames.
 //  4. Remove later segments, sync the directory and truncate the last segment.
 type queueRecovery struct {
@@ -36,7 +36,7 @@ type queueRecovery struct {
 	lengths        map[uint32]int64 // see Attach
 	segments       map[uint32]int64 // length of each .seg file, by segment number
 	indexes        map[uint32]bool
-	tempFiles      []string       // names of temporary files
+	tempFiles      []string       // names of temporary files and obsolete summaries
 	missingIndexes []missingIndex // indexes that must be rebuilt
 	obsolete       []string       // names of files that will be removed
 	buffers        sync.Pool      // buffers for reading index files
@@ -136,6 +136,11 @@ func (r *queueRecovery) reconcile() error {
 			return err
 		}
 	}
+	for _, sealed := range r.log.sealed {
+		if sealed.tables.Load() != nil { // they come from the index or from a scan
+			r.store.writeSummary(r.log.id, sealed)
+		}
+	}
 	return r.truncateToTail()
 }
 
@@ -156,6 +161,10 @@ func (r *queueRecovery) listFiles() error {
 		seg, ext, ok := parseName(name)
 		switch {
 		case !ok:
+		case ext == summaryExt:
+			if r.dropped.Has(seg) || seg > r.tail.Seg || (seg == r.tail.Seg && !r.tail.Sealed) {
+				r.tempFiles = append(r.tempFiles, name)
+			}
 		case r.dropped.Has(seg) && (ext == segmentExt || ext == indexExt):
 			r.obsolete = append(r.obsolete, name)
 		case ext == segmentExt && seg <= r.tail.Seg:
@@ -282,7 +291,7 @@ func (r *queueRecovery) loadSealed(seg uint32, size int64) (loadedSegment, error
 		if err != nil {
 			return loadedSegment{}, err
 		}
-		sealed = newSealedSegment(seg, r.buildIndex(seg, entries))
+		sealed = newSealedSegment(r.buildIndex(seg, entries))
 	} else if err := r.checkHeader(seg); err != nil {
 		return loadedSegment{}, err
 	}
@@ -296,10 +305,14 @@ func (r *queueRecovery) loadSealed(seg uint32, size int64) (loadedSegment, error
 	}, nil
 }
 
-// readIndex returns nil if there is no usable index.
+// readIndex returns nil if there is no usable index. If the index has a summary, only its header is
+// read. Damage to the rest is then found by a reader or the scrub.
 func (r *queueRecovery) readIndex(seg uint32) (*sealedSegment, error) {
 	if !r.indexes[seg] {
 		return nil, nil
+	}
+	if sealed := r.store.readBounds(ID{Queue: r.log.id, Seg: seg}); sealed != nil {
+		return sealed, nil
 	}
 	path := r.path(indexName(seg))
 	f, err := r.store.opts.FS.Open(path)

@@ -159,7 +159,7 @@ func checkAttach(t *testing.T, fsys vfs.FS, dir string, tail Tail, want, all []F
 	for _, name := range names {
 		seg, ext, ok := parseName(name)
 		sealedHere := seg < tail.Seg || (seg == tail.Seg && tail.Len >= 900)
-		if !ok || seg > tail.Seg || (ext == indexExt && !sealedHere) || (ext != indexExt && ext != segmentExt) {
+		if !ok || seg > tail.Seg || (ext != segmentExt && (!sealedHere || (ext != indexExt && ext != summaryExt))) {
 			t.Errorf("%v: %s was not removed", tail, name)
 		}
 	}
@@ -297,7 +297,7 @@ func TestAttachChangesNothing(t *testing.T) {
 	slices.Sort(names)
 	var wanted []string
 	for seg := uint32(1); seg < tail.Seg; seg++ {
-		wanted = append(wanted, indexName(seg), segmentName(seg))
+		wanted = append(wanted, indexName(seg), segmentName(seg), summaryName(seg))
 	}
 	wanted = append(wanted, segmentName(tail.Seg))
 	if err != nil || !slices.Equal(names, wanted) {

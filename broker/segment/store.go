@@ -87,6 +87,8 @@ type Store struct {
 	opts    Options
 	handles handleCache
 	mmaps   mmapCache
+	ahead   readAhead
+	tables  tableCache
 	buffers bufferPool
 	pieces  sync.Pool // of *[]byte: the buffers of BlockReaders
 
@@ -147,6 +149,7 @@ func Open(opts Options) (*Store, error) {
 		opts:           opts,
 		handles:        handleCache{fs: opts.FS, limit: shares.ReadFiles, open: make(map[string]*handle)},
 		mmaps:          mmapCache{fs: opts.FS, open: make(map[mapKey]*mapping)},
+		tables:         tableCache{limit: maxCachedTables},
 		queues:         make(map[record.QueueID]*queueLog),
 		files:          make(map[*appendFile]struct{}),
 		maxOpenFiles:   shares.AppendFiles,
@@ -278,10 +281,11 @@ func (s *Store) Seal(queue record.QueueID) (Tail, error) {
 	q := s.queues[queue]
 	s.mu.Unlock()
 	index := encodeIndex(q.id, q.tail.Seg, q.entries)
-	sealed := newSealedSegment(q.tail.Seg, index)
+	sealed := newSealedSegment(index)
 	if err := s.writeIndex(q, q.tail.Seg, index); err != nil {
 		return Tail{}, s.fail(err)
 	}
+	s.writeSummary(queue, sealed)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if q.file != nil {
@@ -335,6 +339,7 @@ func (s *Store) View(queue record.QueueID) View {
 // Close closes all files; a file that is being read is closed when its reader is done. Close does
 // not sync, so a crash may still lose unsynced appends. It is safe to call twice.
 func (s *Store) Close() error {
+	s.ahead.close()
 	s.syncMu.Lock()
 	defer s.syncMu.Unlock()
 	s.mu.Lock()

@@ -23,8 +23,8 @@ import (
 // goroutines may use it until the store is closed.
 //
 // Headers of the open segment come from memory. Headers of sealed segments come from index files, a
-// few thousand at a time. Each chunk is verified against the checksum taken at startup or when the
-// segment was sealed. Corruption therefore never yields a wrong or missing header, only an error
+// few thousand at a time. Each chunk is verified against the checksum taken when the index
+// was built. Corruption therefore never yields a wrong or missing header, only an error
 // that wraps record.ErrCorrupt and names the file and offset.
 type View struct {
 	store   *Store
@@ -146,7 +146,12 @@ func (v View) After(t Tail) iter.Seq2[record.Header, error] {
 			if sealed.seg == t.Seg {
 				start = t.Len
 			}
-			c := sort.Search(len(sealed.chunks), func(i int) bool { return int64(sealed.chunks[i].off) > start })
+			tables, err := v.tablesOf(sealed)
+			if err != nil {
+				yield(record.Header{}, err)
+				return
+			}
+			c := sort.Search(len(tables.chunks), func(i int) bool { return int64(tables.chunks[i].off) > start })
 			more, err := v.forEachEntry(sealed, max(c-1, 0), func(e []byte) bool {
 				return int64(entryOff(e)) < start || yield(entryHeader(e, v.store.opts.Generation, sealed.seg), nil)
 			})
@@ -179,7 +184,7 @@ const chunksPerRead = 64
 // forEachEntry calls fn for the entries of a sealed segment from chunk c on, until fn returns
 // false. more is true if fn never returned false.
 func (v View) forEachEntry(sealed *sealedSegment, c int, fn func(e []byte) bool) (more bool, err error) {
-	return v.readChunks(sealed, c, len(sealed.chunks), func(part []byte) (bool, error) {
+	return v.readChunks(sealed, c, tableRows(sealed.frames), func(part []byte) (bool, error) {
 		for ; len(part) > 0; part = part[entryLen:] {
 			if !fn(part[:entryLen]) {
 				return false, nil
@@ -194,6 +199,10 @@ func (v View) forEachEntry(sealed *sealedSegment, c int, fn func(e []byte) bool)
 func (v View) readChunks(
 	sealed *sealedSegment, c, end int, fn func(entries []byte) (more bool, err error),
 ) (more bool, err error) {
+	t, err := v.tablesOf(sealed)
+	if err != nil {
+		return false, err
+	}
 	f, err := v.openIndex(sealed)
 	if err != nil {
 		return false, err
@@ -205,7 +214,8 @@ func (v View) readChunks(
 		start, _ := sealed.chunkExtent(c)
 		stop, length := sealed.chunkExtent(last)
 		b := buf[:stop+int64(length)-start]
-		if err := v.retryWithNewIndex(sealed, func() error { return sealed.readChunks(f, c, last, b) }); err != nil {
+		err := v.retryWithNewIndex(sealed, func() error { return sealed.readChunks(f, t, c, last, b) })
+		if err != nil {
 			return false, err
 		}
 		c = last + 1
@@ -217,14 +227,14 @@ func (v View) readChunks(
 }
 
 // readChunks fills b with the chunks from first to last, and verifies them.
-func (s *sealedSegment) readChunks(f *handle, first, last int, b []byte) error {
+func (s *sealedSegment) readChunks(f *handle, t *indexTables, first, last int, b []byte) error {
 	start, _ := s.chunkExtent(first)
 	if err := readFull(f, f.path, b, start); err != nil {
 		return err
 	}
 	for c := first; c <= last; c++ {
 		off, n := s.chunkExtent(c)
-		if checksum(b[off-start:][:n]) != s.chunks[c].crc {
+		if checksum(b[off-start:][:n]) != t.chunks[c].crc {
 			return corruptionError(f.path, off, errIndexChanged)
 		}
 	}
@@ -341,7 +351,8 @@ func (v View) ListSpans(ctx context.Context, spans []retention.Span) (record.Lis
 // by up to two chunks in each segment that contains a bound of the range.
 func (v View) estimateCount(from, before record.Micros) (n int) {
 	for _, sealed := range v.sealed {
-		if first, last := sealed.chunkRange(from, before); first < last {
+		// The read that follows reports an error.
+		if first, last, _ := v.chunkRange(sealed, from, before); first < last {
 			n += min(last*chunkEntries, sealed.frames) - first*chunkEntries
 		}
 	}
@@ -362,7 +373,10 @@ func (v View) openEntriesInRange(from, before record.Micros) []byte {
 // returns false or an error. Each call gets entries of only one segment.
 func (v View) scanRange(from, before record.Micros, fn func(seg uint32, entries []byte) (more bool, err error)) error {
 	for _, sealed := range v.sealed {
-		first, last := sealed.chunkRange(from, before)
+		first, last, err := v.chunkRange(sealed, from, before)
+		if err != nil {
+			return err
+		}
 		if first >= last {
 			continue
 		}
@@ -405,12 +419,16 @@ func (v View) OldestTimestamp(from record.Micros) (record.Micros, bool, error) {
 		if sealed.firstTS >= from {
 			return sealed.firstTS, true, nil
 		}
-		c := sort.Search(len(sealed.chunks), func(c int) bool { return sealed.chunks[c].firstTS >= from })
-		oldest := sealed.lastTS
-		if c < len(sealed.chunks) {
-			oldest = sealed.chunks[c].firstTS
+		t, err := v.tablesOf(sealed)
+		if err != nil {
+			return 0, false, err
 		}
-		_, err := v.readChunks(sealed, c-1, c, func(part []byte) (bool, error) {
+		c := sort.Search(len(t.chunks), func(c int) bool { return t.chunks[c].firstTS >= from })
+		oldest := sealed.lastTS
+		if c < len(t.chunks) {
+			oldest = t.chunks[c].firstTS
+		}
+		_, err = v.readChunks(sealed, c-1, c, func(part []byte) (bool, error) {
 			for ; len(part) > 0; part = part[entryLen:] {
 				if ts := entryTS(part); ts >= from {
 					oldest = min(oldest, ts)
@@ -433,13 +451,18 @@ const maxTimestamp = record.Micros(1<<63 - 1)
 // segmentSize returns the length of a segment up to its last frame, or 0 if there is no such
 // segment.
 func (v View) segmentSize(seg uint32) int64 {
-	if i, ok := slices.BinarySearchFunc(v.sealed, seg, func(x *sealedSegment, seg uint32) int {
-		return cmp.Compare(x.seg, seg)
-	}); ok {
+	if i, ok := v.findSealed(seg); ok {
 		return v.sealed[i].size
 	}
 	if seg == v.tail.Seg && len(v.entries) > 0 {
 		return v.tail.Len
 	}
 	return 0
+}
+
+// findSealed returns the position in v.sealed that a segment has, or would have.
+func (v View) findSealed(seg uint32) (i int, found bool) {
+	return slices.BinarySearchFunc(v.sealed, seg, func(x *sealedSegment, seg uint32) int {
+		return cmp.Compare(x.seg, seg)
+	})
 }

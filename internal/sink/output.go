@@ -233,10 +233,19 @@ type queueOutput struct {
 func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, stages.Chunk] {
 	// The encoder works on one window at a time, and a failure ends its pipeline.
 	var payload payloadCounter
-	var workers int
+	var workers, readAhead int
 	chooseWorkers := func(job *stages.Job) int {
 		workers = memory.workers(job)
+		readAhead = 0
+		if job.Backlog {
+			readAhead = workers
+		}
 		return workers
+	}
+	read := func(ctx context.Context, list *record.Listing, as []record.Append, into func(int, record.Body) error) error {
+		advised := *list
+		advised.ReadAhead = readAhead
+		return o.readBodies(ctx, &advised, as, into)
 	}
 	encoded := func(job *stages.Job, chunks int64) {
 		memory.shrink(job, chunks)
@@ -245,7 +254,7 @@ func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, 
 			o.status.WindowEncoded(status.Encoding{K: job.Intent.K, PayloadBytes: bytes, Workers: workers})
 		}
 	}
-	encoder := encode.New(o.shared.formats, payload.count(o.readBodies), chooseWorkers, &o.shared.chunks, o.cfg.Tenant)
+	encoder := encode.New(o.shared.formats, payload.count(read), chooseWorkers, &o.shared.chunks, o.cfg.Tenant)
 	return limitedEncoder{Stage: encoder, permits: o.shared.encoders, encoded: encoded}
 }
 

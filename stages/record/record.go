@@ -174,6 +174,9 @@ type Listing struct {
 	// MinOffset lets a reader of one partition begin within an append, without decompressing the
 	// records before this offset. It is 0 in a window.
 	MinOffset int64
+	// ReadAhead is advice to the log: the records after this listing will be read next, and so many
+	// reads may be in flight to load them from disk. With 0, nothing is read ahead.
+	ReadAhead int
 }
 
 // Digest returns a SHA-256 of everything in the listing. It is not stored anywhere.
