@@ -72,7 +72,7 @@ type Options struct {
 	Tables sinkadmin.Tables
 	// Console serves the web console. Nil disables its routes.
 	Console Console
-	// Gatherers are added to /metrics/prometheus.
+	// Gatherers are added to /metrics/prometheus. No two may have a family of the same name.
 	Gatherers []prometheus.Gatherer
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -64,7 +65,14 @@ func (sc *scraper) gather(anonymous bool) []*dto.MetricFamily {
 		sc.registry,
 		prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return groups, nil }),
 	}
-	families, err := append(gatherers, sc.server.opts.Gatherers...).Gather()
+	families, err := gatherers.Gather()
+	// The other gatherers have checked and sorted their series. With 10,000 queues, doing that again is slow.
+	for _, other := range sc.server.opts.Gatherers {
+		more, otherErr := other.Gather()
+		families = append(families, more...)
+		err = errors.Join(err, otherErr)
+	}
+	slices.SortFunc(families, func(a, b *dto.MetricFamily) int { return strings.Compare(a.GetName(), b.GetName()) })
 	wasFailing := sc.failing.Swap(err != nil)
 	if err != nil && !wasFailing {
 		// The error has a line for each rejected series, and there may be thousands.

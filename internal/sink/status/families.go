@@ -196,6 +196,9 @@ func histogram(name string) prometheus.Histogram {
 // turns each gauge into a single series. It adds up the buffered bytes, and takes the safe lag from
 // the first sink, because all sinks report the same value.
 func Merge(sinks ...prometheus.Gatherer) ([]*dto.MetricFamily, error) {
+	if len(sinks) == 1 {
+		return sinks[0].Gather()
+	}
 	const buffer, safeLag = "queen_s3_buffer_bytes", "queen_s3_safe_lag_seconds"
 	first := map[string]*dto.Gauge{}
 	mergeIntoFirst := func(f *dto.MetricFamily) (merged bool) {
