@@ -19,6 +19,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/lake"
 	"queen/internal/sink"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
@@ -132,20 +133,24 @@ func newLakeCommand(environ []string) *cobra.Command {
 	completeFlag(ddl, "for", append(lake.Engines(), "pyiceberg"))
 	ddl.Flags().Bool("iceberg", false, "open the Iceberg tables instead, in "+strings.Join(lake.IcebergReaders(), ", "))
 
+	var from timeFlag
 	verify := add(withJSON(&cobra.Command{
-		Use:     "verify [TARGET]",
-		Short:   "Audit a lake, and exit with code 1 if it has errors",
-		Long:    verifyHelp,
-		Example: "  queen lake verify s3://lake\n  queen lake verify s3://lake --broker 127.0.0.1:6632 --wait 10m",
+		Use:   "verify [TARGET]",
+		Short: "Audit a lake, and exit with code 1 if it has errors",
+		Long:  verifyHelp,
+		Example: "  queen lake verify s3://lake\n  queen lake verify s3://lake --from 25h\n" +
+			"  queen lake verify s3://lake --broker 127.0.0.1:6632 --wait 10m",
 	}), func(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		if err := l.compareWith(ctx, environ, broker); err != nil {
 			return fmt.Errorf("read the broker's log: %w", err)
 		}
+		l.options.From = from.or(record.Beginning)
 		return verifyLake(ctx, cmd, l)
 	})
 	broker.register(withAll(verify))
 	verify.Flag("broker").Usage = "compare with the broker or proxy at this `address` (default: QUEEN_BROKER)"
 	verify.Flags().Duration("wait", 0, "wait this `long` for the broker's records to be mirrored, and fail otherwise")
+	verify.Flags().Var(&from, "from", "skip the windows that ended before this time, except each queue's last")
 	verify.Flags().String("align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	completeFlag(verify, "align", []string{"hour", "day", "none"})
 	parent.AddCommand(newWaitCommand(environ), newReplayCommand(environ), newResumeCommand(environ))

@@ -94,7 +94,7 @@ func (l *logAudit) setBounds(ctx context.Context, c coverage) error {
 	h := l.history
 	l.begin = h.begin
 	l.end = h.end
-	l.whole = l.keys.expired == 0 && len(l.keys.resumes) == 0 && len(l.keys.unread) == 0 &&
+	l.whole = l.keys.unaudited() == 0 && len(l.keys.resumes) == 0 && len(l.keys.unread) == 0 &&
 		(c.firstWindow() == 1 || c.movedAway)
 	// If no window was audited, the committed windows have expired or are elsewhere, except for those
 	// that were written after the listing. Their records count as not mirrored yet.
@@ -239,6 +239,12 @@ func (l *logAudit) reportMissing(
 	ctx context.Context, partition string, from, to int64,
 ) (missing int64, newer *Row, _ error) {
 	var first Row
+	if l.keys.skipped > 0 {
+		var err error
+		if from, err = l.skipOlder(ctx, partition, from, to); err != nil {
+			return 0, nil, err
+		}
+	}
 	for size := int64(firstPage); from < to && newer == nil; size = min(size*pageGrowth, largestPage) {
 		rows, low, _, err := l.log.Fetch(ctx, l.queue, partition, from, size)
 		if err != nil {
@@ -267,6 +273,23 @@ func (l *logAudit) reportMissing(
 			count64(missing, "record"), partition, first.Offset, iso(first.TS))
 	}
 	return missing, newer, nil
+}
+
+// skipOlder returns the first offset in [from, to) that is not older than the audited windows, or to.
+// It looks at the last offset first, because usually all are older.
+func (l *logAudit) skipOlder(ctx context.Context, partition string, from, to int64) (int64, error) {
+	for probe := to - 1; from < to; probe = from + (to-from)/2 {
+		rows, _, _, err := l.log.Fetch(ctx, l.queue, partition, probe, 1)
+		if err != nil {
+			return 0, err
+		}
+		if len(rows) > 0 && rows[0].TS < l.begin {
+			from = probe + 1
+		} else {
+			to = probe
+		}
+	}
+	return from, nil
 }
 
 // addBacklog notes in the summary that a number of records are not mirrored yet. oldest is the

@@ -15,16 +15,22 @@ import (
 // This file audits the stats of typed columns in a manifest, and their counts and bounds in a
 // table. A query skips a file by these numbers, so a wrong one would silently hide records.
 
-// statsOfCell returns the stats of a column that has one cell.
-func statsOfCell(cell parquetfile.Cell, t sinkapi.ColumnType) sinkapi.ColumnStats {
+// addCell adds one cell to the stats of a column.
+func addCell(sum *sinkapi.ColumnStats, t sinkapi.ColumnType, cell parquetfile.Cell) {
 	if !cell.Present {
-		return sinkapi.ColumnStats{Nulls: 1}
+		sum.Nulls++
+		return
 	}
-	value := longBound(int64(cell.Bits))
+	value := binary.LittleEndian.AppendUint64(make([]byte, 0, 8), cell.Bits)
 	if t == sinkapi.String {
-		value = append([]byte{}, cell.Text[:min(len(cell.Text), sinkapi.StatsTextBytes)]...)
+		value = cell.Text[:min(len(cell.Text), sinkapi.StatsTextBytes)]
 	}
-	return sinkapi.ColumnStats{Min: value, Max: value}
+	if sum.Min == nil || compareValues(t, value, sum.Min) < 0 {
+		sum.Min = append([]byte{}, value...)
+	}
+	if sum.Max == nil || compareValues(t, value, sum.Max) > 0 {
+		sum.Max = append([]byte{}, value...)
+	}
 }
 
 // addStats is like ColumnStats.Merge, which the audit must not share with the writer.

@@ -18,7 +18,7 @@ import (
 )
 
 // This file audits typed columns (docs/reference/formats.md 7.4). It computes each cell from the
-// payload with the standard library alone, so that it does not share a bug with the writer.
+// payload with code of its own, so that it does not share a bug with the writer.
 
 // columnHistory has the typed columns of the last window that an audit has read.
 type columnHistory struct {
@@ -60,6 +60,7 @@ func (h *columnHistory) advance(m *Manifest) (bad []string) {
 // manifest, and the rows may come in any order.
 type cellChecker struct {
 	columns    []sinkapi.LakeColumn
+	members    *memberFinder
 	reportf    func(row int64, format string, args ...any)
 	mismatches []int64               // for each column, in the rows that were checked
 	stats      []sinkapi.ColumnStats // as mismatches
@@ -68,6 +69,7 @@ type cellChecker struct {
 func newCellChecker(columns []sinkapi.LakeColumn, reportf func(row int64, format string, args ...any)) *cellChecker {
 	return &cellChecker{
 		columns:    columns,
+		members:    newMemberFinder(columns),
 		reportf:    reportf,
 		mismatches: make([]int64, len(columns)),
 		stats:      make([]sinkapi.ColumnStats, len(columns)),
@@ -100,14 +102,14 @@ func (c *cellChecker) rows(f *parquetfile.File) iter.Seq2[parquetfile.Row, error
 }
 
 func (c *cellChecker) checkRow(n int64, row parquetfile.Row) {
-	for i, member := range findMembers(row.Payload, c.columns) {
-		column := c.columns[i]
+	for i, member := range c.members.find(row.Payload) {
+		column := &c.columns[i]
 		want, mismatch := cellOf(member, column)
 		if mismatch {
 			c.mismatches[i]++
 		}
 		got := row.Cells[i]
-		addStats(&c.stats[i], column.Type, statsOfCell(got, column.Type))
+		addCell(&c.stats[i], column.Type, got)
 		if got.Present != want.Present || got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) {
 			c.reportf(n, "has %s in column %s, but its payload gives %s",
 				formatCell(got, column.Type), column.Name, formatCell(want, column.Type))
@@ -129,80 +131,25 @@ func formatCell(cell parquetfile.Cell, t sinkapi.ColumnType) string {
 	return fmt.Sprint(int64(cell.Bits))
 }
 
-// findMembers returns the JSON text at the path of each column, or nil if the payload has no such
-// member. The payload must be valid JSON or nil.
-func findMembers(payload []byte, columns []sinkapi.LakeColumn) []json.RawMessage {
-	found := make([]json.RawMessage, len(columns))
-	// search looks in value for the columns with the indexes wanted. The first depth names of their
-	// paths have led to value.
-	var search func(value []byte, depth int, wanted []int)
-	search = func(value []byte, depth int, wanted []int) {
-		below := map[string][]int{}
-		for _, i := range wanted {
-			path := columns[i].Path
-			if len(path) == depth {
-				found[i] = value
-			} else {
-				below[path[depth]] = append(below[path[depth]], i)
-			}
-		}
-		if len(below) == 0 {
-			return
-		}
-		for name, member := range members(value) {
-			if len(below[name]) > 0 {
-				search(member, depth+1, below[name])
-				delete(below, name) // of two members with one name, the first counts
-			}
-		}
-	}
-	all := make([]int, len(columns))
-	for i := range all {
-		all[i] = i
-	}
-	search(payload, 0, all)
-	return found
-}
-
-// members yields the members of a JSON object, and nothing for any other value. An unpaired
-// surrogate in a name becomes U+FFFD, which no path contains.
-func members(value []byte) iter.Seq2[string, json.RawMessage] {
-	return func(yield func(string, json.RawMessage) bool) {
-		decoder := json.NewDecoder(bytes.NewReader(value))
-		if token, _ := decoder.Token(); token != json.Delim('{') {
-			return
-		}
-		for decoder.More() {
-			token, _ := decoder.Token()
-			name, ok := token.(string)
-			var member json.RawMessage
-			if !ok || decoder.Decode(&member) != nil || !yield(name, member) {
-				return
-			}
-		}
-	}
-}
-
 // cellOf returns the cell that a column has for a member, and whether the member is a mismatch.
-func cellOf(member json.RawMessage, c sinkapi.LakeColumn) (cell parquetfile.Cell, mismatch bool) {
-	text := string(member)
-	if text == "" || text == "null" {
+func cellOf(member json.RawMessage, c *sinkapi.LakeColumn) (cell parquetfile.Cell, mismatch bool) {
+	if len(member) == 0 || string(member) == "null" {
 		return cell, false
 	}
 	switch c.Type {
 	case sinkapi.String:
-		var s string
-		cell.Present = json.Unmarshal(member, &s) == nil && !hasUnpairedSurrogate(text)
-		cell.Text = []byte(s)
+		if member[0] == '"' && !hasUnpairedSurrogate(member) {
+			cell = parquetfile.Cell{Present: true, Text: unquote(member)}
+		}
 	case sinkapi.Long:
-		n, err := strconv.ParseInt(text, 10, 64)
+		n, err := strconv.ParseInt(string(member), 10, 64)
 		cell = parquetfile.Cell{Present: err == nil, Bits: uint64(n)}
 	case sinkapi.Double:
-		f, err := strconv.ParseFloat(text, 64)
+		f, err := strconv.ParseFloat(string(member), 64)
 		cell = parquetfile.Cell{Present: err == nil, Bits: math.Float64bits(f)}
 	case sinkapi.Boolean:
-		cell.Present = text == "true" || text == "false"
-		if text == "true" {
+		cell.Present = string(member) == "true" || string(member) == "false"
+		if string(member) == "true" {
 			cell.Bits = 1
 		}
 	case sinkapi.Timestamp:
@@ -217,14 +164,15 @@ func cellOf(member json.RawMessage, c sinkapi.LakeColumn) (cell parquetfile.Cell
 // stringEscape matches the escapes of a JSON string, and captures an unpaired surrogate.
 var stringEscape = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f])|\\.`)
 
-func hasUnpairedSurrogate(text string) bool {
-	for {
-		match := stringEscape.FindStringSubmatchIndex(text)
+func hasUnpairedSurrogate(text []byte) bool {
+	for bytes.IndexByte(text, '\\') >= 0 {
+		match := stringEscape.FindSubmatchIndex(text)
 		if match == nil || match[2] >= 0 {
 			return match != nil
 		}
 		text = text[match[1]:]
 	}
+	return false
 }
 
 // afterYearPattern matches what follows the year in a date-time of RFC 3339, in upper case and
@@ -272,10 +220,13 @@ var lenientRewrites = []struct {
 	{from: regexp.MustCompile(`([+-][0-9]{2})([0-9]{2})\z`), to: "${1}:${2}"},
 }
 
-func timestampCell(member json.RawMessage, c sinkapi.LakeColumn) parquetfile.Cell {
-	var text string
-	if json.Unmarshal(member, &text) != nil {
+func timestampCell(member json.RawMessage, c *sinkapi.LakeColumn) parquetfile.Cell {
+	if member[0] != '"' {
 		return epochCell(string(member), c.Unit)
+	}
+	text := string(unquote(member))
+	if at, ok := parsePlainTime(text); ok {
+		return parquetfile.Cell{Present: true, Bits: uint64(at.UnixMicro())}
 	}
 	if c.Lenient {
 		for _, r := range lenientRewrites {
@@ -286,8 +237,18 @@ func timestampCell(member json.RawMessage, c sinkapi.LakeColumn) parquetfile.Cel
 	at, err := time.Parse(time.RFC3339, text)
 	year := at.UTC().Year()
 	valid := err == nil && dateTime.MatchString(text) && year >= 1 && year <= 9999 &&
-		!hasUnpairedSurrogate(string(member))
+		!hasUnpairedSurrogate(member)
 	return parquetfile.Cell{Present: valid, Bits: uint64(at.UnixMicro())}
+}
+
+// parsePlainTime parses the usual times, which need none of the slow regular expressions: those whose
+// date and time are as Go would write them, and that are in UTC.
+func parsePlainTime(text string) (_ time.Time, ok bool) {
+	const secondsEnd = len("2006-01-02T15:04:05")
+	at, err := time.Parse(time.RFC3339, text)
+	// Go also accepts an hour of one digit, and a comma before the fraction.
+	return at, err == nil && at.Year() >= 1 && strings.HasSuffix(text, "Z") && len(text) > secondsEnd &&
+		text[len("2006-01-02T15")] == ':' && text[secondsEnd] != ','
 }
 
 func epochCell(text string, unit sinkapi.TimeUnit) parquetfile.Cell {

@@ -208,9 +208,9 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 				kind.Path = path
 				columns = append(columns, kind)
 			}
-			found := findMembers(payload, columns)
+			found := newMemberFinder(columns).find(payload)
 			for i, want := range extract.New(columns).Extract(payload) {
-				got, mismatch := cellOf(found[i], kind)
+				got, mismatch := cellOf(found[i], &kind)
 				if got.Present != (want.State == extract.Present) || mismatch != (want.State == extract.Mismatch) ||
 					got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) {
 					t.Errorf("%+v: the audit has %+v, the writer %+v", columns[i], got, want)

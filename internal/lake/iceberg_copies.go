@@ -79,6 +79,9 @@ func (t *tableAudit) checkCopy(ctx context.Context, key string, e fileEntry) ([]
 	}
 	t.copies[key] = checked
 	t.checkCopyColumns(manifestKey, m.Columns)
+	if from := t.audit.options.From; from > 0 && day < dayOf(from, false) {
+		return checked.originals, nil
+	}
 	digests, err := t.readCopy(ctx, key, e, m)
 	if err != nil {
 		return nil, err

@@ -54,6 +54,7 @@ type Summary struct {
 	// Expired counts the windows before the first complete window. They have expired, or are stored
 	// under another prefix.
 	Expired int64 `json:"expired"`
+	Skipped int64 `json:"skipped,omitzero"` // windows that Options.From has left out
 	Records int64 `json:"records"`
 	Bytes   int64 `json:"bytes"` // stored, after compression
 	Lost    int64 `json:"lost"`
@@ -136,6 +137,9 @@ func (s Summary) String() string {
 	}
 	if s.Expired > 0 {
 		text += ", " + count64(s.Expired, "earlier window") + " expired or stored elsewhere"
+	}
+	if s.Skipped > 0 {
+		text += ", " + count64(s.Skipped, "window") + " before --from not verified"
 	}
 	if s.Resumes > 0 {
 		text += ", " + count(s.Resumes, "resume")

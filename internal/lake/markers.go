@@ -34,14 +34,14 @@ func (h *hourMarkers) count(m *Manifest) {
 const hourMicros = record.Micros(3600 * 1_000_000)
 
 // checkMarkers compares the markers of a queue with its manifests, except for hours that may have had an
-// expired window.
+// expired or skipped window.
 func (a *audit) checkMarkers(ctx context.Context, q *queueKeys) error {
 	h := q.markers
 	if h == nil {
 		return nil
 	}
 	for _, hour := range slices.Sorted(maps.Keys(h.keys)) {
-		if q.expired > 0 && (len(h.records) == 0 || hour < h.begin) {
+		if q.unaudited() > 0 && (len(h.records) == 0 || hour < h.begin) {
 			continue
 		}
 		text, err := a.read(ctx, h.keys[hour])

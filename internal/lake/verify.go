@@ -12,6 +12,7 @@ import (
 	"math"
 	"reflect"
 	"slices"
+	"sort"
 	"strings"
 	"time"
 
@@ -47,6 +48,9 @@ type Options struct {
 	// all records that were in the log when the audit started. Any such record that is still not in
 	// the lake after the wait is a problem.
 	Wait time.Duration
+	// From, if positive, makes Verify skip the windows that end at or before this time, except for a
+	// queue's last window, and the copies of earlier days in a table.
+	From record.Micros
 	// Warn receives warnings: findings that are not problems, such as records that could not be
 	// verified. It may be nil.
 	Warn func(Problem)
@@ -134,6 +138,7 @@ type queueKeys struct {
 	resumes       []uint64       // windows after which the lake was resumed
 	expired       uint64         // the last expired window, or 0; the maps hold only later windows
 	expiredEnd    record.Micros  // end of that window, if it has a manifest
+	skipped       uint64         // the last window that Options.From leaves out, or 0; the maps hold only later windows
 	dropped       record.Micros  // the table has dropped the days before this time; set only by Verify
 	last          uint64         // the last window that has a manifest, expired or not
 	firstLate     uint64         // the first window that was written after the listing, or 0; set by checkPointer
@@ -301,14 +306,41 @@ func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 	}
 	if q.expired > 0 {
 		a.summary.Expired += int64(q.expired)
-		maps.DeleteFunc(q.manifests, func(k uint64, _ string) bool { return k <= q.expired })
-		maps.DeleteFunc(q.checkpoints, func(k uint64, _ Object) bool { return k <= q.expired })
-		maps.DeleteFunc(q.data, func(key string, _ Object) bool {
-			return parseKey(a.options.Prefix+"/", key).k <= q.expired
-		})
+		a.forgetWindows(q, q.expired)
 	}
 	return nil
 }
+
+// forgetWindows removes the keys of the windows up to last from q.
+func (a *audit) forgetWindows(q *queueKeys, last uint64) {
+	maps.DeleteFunc(q.manifests, func(k uint64, _ string) bool { return k <= last })
+	maps.DeleteFunc(q.checkpoints, func(k uint64, _ Object) bool { return k <= last })
+	maps.DeleteFunc(q.data, func(key string, _ Object) bool { return parseKey(a.options.Prefix+"/", key).k <= last })
+}
+
+// skipEarlier removes the windows that Options.From leaves out from q. It finds them by a binary search.
+// An invalid manifest counts as recent, so that it is reported.
+func (a *audit) skipEarlier(ctx context.Context, q *queueKeys) (err error) {
+	if a.options.From <= 0 {
+		return nil
+	}
+	ks := slices.Sorted(maps.Keys(q.manifests))
+	n := sort.Search(max(0, len(ks)-1), func(i int) bool {
+		text, readErr := a.read(ctx, q.manifests[ks[i]])
+		err = cmp.Or(err, readErr)
+		m, parseErr := parseManifest(text)
+		return parseErr != nil || m.End > a.options.From
+	})
+	if n > 0 && err == nil {
+		q.skipped = ks[n-1]
+		a.summary.Skipped += int64(n)
+		a.forgetWindows(q, q.skipped)
+	}
+	return err
+}
+
+// unaudited returns the last of the windows before the first audited one, or 0.
+func (q *queueKeys) unaudited() uint64 { return max(q.expired, q.skipped) }
 
 // findLastWithoutData returns the index in ks of the last window that had objects and comes before all
 // data that is left, or 0. The earlier manifests need not be read. They never expire under the rules of
@@ -347,10 +379,13 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	if err := a.dropExpired(ctx, q); err != nil {
 		return err
 	}
+	if err := a.skipEarlier(ctx, q); err != nil {
+		return err
+	}
 	h := newHistory(record.Beginning)
 	lastResume := slices.Max(append([]uint64{0}, q.resumes...))
 	named := map[string]bool{}
-	next := q.expired + 1
+	next := q.unaudited() + 1
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		if a.options.Log != nil && h.compare == nil && k > lastResume {
 			h.compare = &comparison{log: a.options.Log, queue: unescapeName(q.queue), safeTime: record.Beginning}
