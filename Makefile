@@ -94,7 +94,7 @@ generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.y
 	mv docs/reference/cli.md.new docs/reference/cli.md
 	$(GO) test -count=1 ./internal/openapi -run Schemas -update
 
-bench: build ## report the backfill speed of each format, in about five minutes (BENCH=-check-speed judges the targets)
+bench: build ## report the backfill speed of each format, in five to ten minutes (BENCH=-check-speed judges the targets)
 	$(GO) run ./bench $(BENCH)
 
 tune: build ## run `queen bench`, which recommends the sink's settings (docs/tuning.md)

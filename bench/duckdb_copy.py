@@ -4,7 +4,7 @@ import sys
 
 import duckdb
 
-lines, output = (path.replace("'", "''") for path in sys.argv[1:])
+lines, output, level = (argument.replace("'", "''") for argument in sys.argv[1:])
 db = duckdb.connect(config={"threads": 2})
 db.execute("SET enable_progress_bar = false")
 db.execute(f"""
@@ -14,5 +14,6 @@ db.execute(f"""
         'partition': 'VARCHAR', 'offset': 'BIGINT', 'transactionId': 'VARCHAR', 'ts': 'TIMESTAMP', 'payload': 'JSON'
     }})""")
 for _ in sys.stdin:
-    db.execute(f"COPY records TO '{output}' (FORMAT parquet, COMPRESSION zstd, USE_TMP_FILE false)")
+    db.execute(f"""COPY records TO '{output}'
+        (FORMAT parquet, COMPRESSION zstd, COMPRESSION_LEVEL {level}, USE_TMP_FILE false)""")
     print("done", flush=True)

@@ -129,7 +129,7 @@ func parseOptions(args []string) (options, error) {
 	for name := range strings.SplitSeq(*only, ",") {
 		switch {
 		case name == "table":
-			o.only = append(o.only, tableGroups...)
+			o.only = append(append(o.only, tableGroups...), "follower", "start")
 		case name == "consume":
 			o.only = append(o.only, "pop", "backlog")
 		case slices.Contains(names, name):
@@ -249,17 +249,18 @@ func (b *suite) close() {
 	}
 }
 
-// tune does what "queen bench" does, with a backlog of its own.
+// tune does what "queen bench --search" does, with a backlog of its own.
 func (b *suite) tune(ctx context.Context) error {
 	setup := b.setup
 	setup.Builds = b.builds[:1]
+	setup.Search = true
 	setup.Prefix += "/tune"
 	runner, err := bench.NewRunner(setup)
 	if err != nil {
 		return err
 	}
 	defer runner.Close()
-	if b.report.Tuning, err = runner.Tune(ctx, bench.DefaultTuneTime); err != nil {
+	if b.report.Tuning, err = runner.Tune(ctx, bench.DefaultSearchTime); err != nil {
 		return err
 	}
 	warning := b.report.Tuning.RateWarning()

@@ -12,17 +12,19 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
+	"queen/encode/codec"
 	"queen/internal/cli/bench"
 )
 
 // The names of the reference trials, which time other programs for comparison.
 const (
-	zstdName   = "zstd -3 -T2"
-	duckdbName = "DuckDB COPY"
+	zstdName   = "zstd -T2, same level"
+	duckdbName = "DuckDB COPY, same level"
 )
 
 //go:embed duckdb_copy.py
@@ -139,11 +141,23 @@ func (b *suite) checkReferences(ctx context.Context) error {
 	return nil
 }
 
+// zstdLevel returns the level with which the measured build compresses.
+func (b *suite) zstdLevel() string {
+	asked, _ := strconv.Atoi(b.Settings["QUEEN_S3_COMPRESSION_LEVEL"]) // 0 if it is not set
+	level := 1
+	for _, supported := range codec.ZstdLevels() {
+		if supported <= asked {
+			level = max(level, supported)
+		}
+	}
+	return strconv.Itoa(level)
+}
+
 // zstdTrial returns the trial of the zstd command.
 func (b *suite) zstdTrial(ctx context.Context) (bench.Trial, error) {
 	lines, err := b.finishedLines(ctx)
 	return b.referenceTrial(zstdName, func(ctx context.Context) error {
-		return exec.CommandContext(ctx, "zstd", "-3", "-T2", "--stdout", lines).Run()
+		return exec.CommandContext(ctx, "zstd", "-"+b.zstdLevel(), "-T2", "--stdout", lines).Run()
 	}), err
 }
 
@@ -162,7 +176,7 @@ func (b *suite) duckdbTrial(ctx context.Context) (trial bench.Trial, stop func()
 		return trial, stop, err
 	}
 	b.Logf("loading the lines into DuckDB")
-	cmd := exec.CommandContext(ctx, b.python, "-c", duckdbScript, lines, output)
+	cmd := exec.CommandContext(ctx, b.python, "-c", duckdbScript, lines, output, b.zstdLevel())
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {

@@ -237,6 +237,9 @@ func (r *report) throughputText() string {
 			cells[2] = "(" + speed(f.name+distantSuffix) + " to the distant store)"
 		}
 		table = append(table, cells)
+		if name := f.name + scatteredSuffix; len(samples[name]) > 0 {
+			table = append(table, []string{"  " + name, speed(name), "(single records in 100,000 partitions)"})
+		}
 	}
 	if len(table) == 0 {
 		return ""

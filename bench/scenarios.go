@@ -14,9 +14,12 @@ import (
 // scenario measures one build. Every successful call returns the same rows in the same order.
 type scenario func(*suite, context.Context, bench.Build) ([]row, error)
 
-// scenarios are the measurements outside the default run, by the names that -only takes.
+// scenarios are the measurements outside the table of backfills, by the names that -only takes.
 var scenarios = map[string]scenario{
 	"abuse":      (*suite).abuse,
+	"audit":      (*suite).audit,
+	"follower":   (*suite).follower,
+	"start":      (*suite).start,
 	"backlog":    (*suite).popBacklog,
 	"churn":      (*suite).churn,
 	"columns":    (*suite).columns,
@@ -161,9 +164,22 @@ func (b *suite) restart(ctx context.Context, bin bench.Build) ([]row, error) {
 	return rows, p.Stop()
 }
 
-// idle measures the cost of a sink that has 10,000 queues and nothing left to mirror.
+const (
+	shortIdleTime = 20 * time.Second // the sink leases are renewed twice
+	longIdleTime  = 5 * time.Minute  // the state is flushed once
+)
+
+// idle measures the cost of a sink that has many queues and nothing left to mirror.
 func (b *suite) idle(ctx context.Context, bin bench.Build) ([]row, error) {
-	const queues = 10_000
+	some, err := b.idleQueues(ctx, bin, 1000, longIdleTime)
+	if err != nil {
+		return nil, err
+	}
+	many, err := b.idleQueues(ctx, bin, 10_000, shortIdleTime)
+	return append(some, many...), err
+}
+
+func (b *suite) idleQueues(ctx context.Context, bin bench.Build, queues int, interval time.Duration) ([]row, error) {
 	d, err := b.Dataset(ctx, bench.Shape{Queues: queues, Partitions: 1, PerAppend: 1, Records: queues})
 	if err != nil {
 		return nil, err
@@ -181,32 +197,40 @@ func (b *suite) idle(ctx context.Context, bin bench.Build) ([]row, error) {
 	if err := p.Stop(); err != nil {
 		return nil, err
 	}
-	off, err := idleUsage(ctx, bin, dir, nil, 0)
+	off, err := idleUsage(ctx, bin, dir, nil, 0, shortIdleTime)
 	if err != nil {
 		return nil, err
 	}
-	on, err := idleUsage(ctx, bin, dir, sink, queues)
+	on, err := idleUsage(ctx, bin, dir, sink, queues, interval)
 	if err != nil {
 		return nil, err
 	}
 	name := fmt.Sprintf("%d idle queues, ", queues)
 	lag := row{Name: name + "lag", Value: on.lag, Unit: "s"}
-	return []row{
+	rows := []row{
 		{Name: name + "CPU", Value: 100 * (on.cores - off.cores), Unit: "% of a core"},
 		{Name: name + "memory", Value: on.memoryMiB - off.memoryMiB, Unit: "MiB"},
+		{Name: name + "a scrape", Value: on.scrapeSeconds, Unit: "CPU-s"},
 		lag.atMost(1, defaultGuard.Seconds()+2, "guard + 2 s"),
-	}, nil
+	}
+	if interval >= longIdleTime {
+		rows = append(rows, row{Name: name + "written", Value: on.writtenGB, Unit: "GB/day"})
+	}
+	return rows, nil
 }
 
 // usage is what a process needed over some time.
 type usage struct {
-	cores     float64
-	memoryMiB float64
-	lag       float64 // the largest lake lag of any queue, in seconds
+	cores         float64
+	memoryMiB     float64
+	writtenGB     float64 // per day
+	scrapeSeconds float64 // CPU time
+	lag           float64 // the largest lake lag of any queue, in seconds
 }
 
-func idleUsage(ctx context.Context, bin bench.Build, dir string, sink bench.Settings, queues int) (usage, error) {
-	const interval = 20 * time.Second // long enough to renew the sink leases twice
+func idleUsage(
+	ctx context.Context, bin bench.Build, dir string, sink bench.Settings, queues int, interval time.Duration,
+) (usage, error) {
 	p, err := bench.Start(ctx, bin, dir, sink)
 	if err != nil {
 		return usage{}, err
@@ -219,10 +243,15 @@ func idleUsage(ctx context.Context, bin bench.Build, dir string, sink bench.Sett
 		return usage{}, err
 	}
 	before := cpuNow(p.PID())
+	written := ioCounter(p.PID(), "write_bytes")
 	if err := bench.Sleep(ctx, interval); err != nil {
 		return usage{}, err
 	}
 	u := usage{cores: cpuNow(p.PID()).coresSince(before), memoryMiB: memoryMiB(p.PID())}
+	u.writtenGB = (ioCounter(p.PID(), "write_bytes") - written) / 1e9 * float64(24*time.Hour/interval)
+	if u.scrapeSeconds, err = scrapeCPU(ctx, p); err != nil {
+		return u, err
+	}
 	if u.lag, err = largestLag(ctx, p, queues); err != nil {
 		return u, err
 	}

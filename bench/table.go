@@ -11,20 +11,23 @@ import (
 )
 
 // tableGroups are the parts of the default run, by the names that -only takes.
-var tableGroups = []string{"jsonl", "parquet", "gzip", "queues", "concurrency", "latency"}
+var tableGroups = []string{"jsonl", "parquet", "gzip", "scattered", "queues", "concurrency", "latency"}
 
 // The names of the table's trials.
 const (
-	jsonlName     = "JSONL+zstd"
-	parquetName   = "Parquet+zstd"
-	gzipName      = "JSONL+gzip"
-	gzipOneName   = "JSONL+gzip, concurrency 1"
-	queuesName    = "1000 small windows, distant"
-	noSinkName    = "push p99, no sink"
-	throttledName = "push p99, concurrency 1"
-	fullSpeedName = "push p99, default concurrency"
-	distantSuffix = ", distant"
-	producersName = "JSONL+zstd, with producers"
+	jsonlName       = "JSONL+zstd"
+	parquetName     = "Parquet+zstd"
+	gzipName        = "JSONL+gzip"
+	gzipOneName     = "JSONL+gzip, concurrency 1"
+	queuesName      = "1000 small windows, distant"
+	noSinkName      = "push p99, no sink"
+	throttledName   = "push p99, concurrency 1"
+	fullSpeedName   = "push p99, default concurrency"
+	distantSuffix   = ", distant"
+	scatteredSuffix = ", scattered"
+	coldName        = jsonlName + scatteredSuffix + ", cold"
+	coldReadName    = "reading the cold log"
+	producersName   = "JSONL+zstd, with producers"
 )
 
 // noSinkMBPerSecond sets the duration of the latency trial without a sink. That trial lasts as long
@@ -112,6 +115,12 @@ func (b *suite) table(ctx context.Context) error {
 			add(gzipOneName, jsonlGzip.With(bench.Concurrency(1)))
 		}
 	}
+	if b.selected("scattered") {
+		trials = append(trials,
+			bench.Trial{Name: jsonlName + scatteredSuffix, Shape: scattered, Settings: jsonlZstd},
+			bench.Trial{Name: parquetName + scatteredSuffix, Shape: scattered, Settings: parquetZstd})
+		trials = append(trials, b.coldTrials()...)
+	}
 	if b.selected("queues") {
 		trials = append(trials, bench.Trial{Name: queuesName, Shape: manyQueues, Settings: jsonlZstd, Distant: true})
 	}
@@ -184,6 +193,12 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 	}
 
 	add(throughput(gzipName, 3).atLeast(1.6, own.Summary(gzipOneName).MBPerSecond, "concurrency 1"))
+
+	warm := throughput(jsonlName+scatteredSuffix, 3)
+	add(warm.compare(own.Summary(jsonlName).MBPerSecond, "batches"))
+	add(throughput(parquetName+scatteredSuffix, 8).compare(own.Summary(parquetName).MBPerSecond, "batches"))
+	slower := min(warm.Value, measured.Summary(coldReadName).MBPerSecond)
+	add(throughput(coldName, 3).atLeast(0.85, slower, "the slower of disk and encoder"))
 
 	queues := throughput(queuesName, 3)
 	windowRate := func(s bench.Samples) float64 {

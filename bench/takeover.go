@@ -67,10 +67,7 @@ func (b *suite) killNode(ctx context.Context, bin bench.Build, leader bool) (tim
 		return 0, err
 	}
 
-	i := slices.IndexFunc(nodes, func(p *bench.Process) bool {
-		var health struct{ Raft struct{ Leader bool } }
-		return p.Get(ctx, "/health", &health) == nil && health.Raft.Leader == leader
-	})
+	i := slices.IndexFunc(nodes, func(p *bench.Process) bool { return isLeader(ctx, p) == leader })
 	if i < 0 {
 		return 0, errors.New("the cluster has no leader")
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"sync"
 	"syscall"
 	"time"
@@ -22,36 +23,42 @@ import (
 	"queen/upload/s3client"
 )
 
-const benchHelp = `Measure how fast this machine backfills a bucket, and print the settings to use.
+const benchHelp = `Measure how fast this machine backfills a bucket, and say whether to change
+QUEEN_S3_FETCH_CONCURRENCY. It takes about a minute. Run it on an idle machine.
 
 The command starts a broker of its own, in a temporary directory and on a free loopback port, and
-pushes a backlog. It then mirrors the backlog several times: on a quiet broker, and on a busy one,
-where a producer pushes to another queue. Each gets its own advice. Run it on an idle machine.
+pushes a backlog. It then mirrors the backlog several times with your concurrency, and with 1, 2, 4
+and so on, up to the number of cores. With --rate, a producer pushes to another queue meanwhile.
 
-In the first half of --time, it tries a QUEEN_S3_FETCH_CONCURRENCY of 1, 2, 4 and so on, up to the
-number of cores. For each value it shows the MB/s of the backfill, the p99 latency of the pushes,
-and what limits the backfill. If the workers are not the limit, it goes on to try a larger
-QUEEN_S3_TARGET_MB (up to 1024) and QUEEN_S3_MEMORY_MB (up to 2048, or a quarter of the memory).
+It advises another value only if that value was clearly faster, or clearly better for the pushes, in
+at least three runs. It advises no change if the machine is busy, or the backlog is below 50 MB.
+
+--search takes ten minutes. It measures with and without pushes, and names what limits each value. If
+the workers are not the limit, it goes on to try a larger QUEEN_S3_TARGET_MB (up to 1024) and
+QUEEN_S3_MEMORY_MB (up to 2048, or a quarter of the memory). Without --rate, it makes 200 pushes per
+second, of at most 6 MB in all.
 
 The sink uses the QUEEN_S3_* settings of this environment, but publishes no Iceberg table. Without
 QUEEN_S3_BUCKET and QUEEN_S3_ENDPOINT, the bucket is simulated. Your data directory, cluster and
 lake are not touched: all objects go under a new prefix, queen-bench-DATE-TIME-RANDOM/. The objects
 are deleted at the end, even after an interrupt. If the bucket denies the deletes, a warning names
-the prefix.
-
-The size of the backlog is chosen so that each value can run three times within --time. With fewer
-runs, the command recommends nothing. The backlog and the producer both use --payloads. Without
---rate, the producer pushes at most 6 MB per second, however large the payloads are.`
+the prefix.`
 
 const benchExamples = `  queen bench
   queen bench --payloads orders.jsonl --rate 5000
   QUEEN_S3_FORMAT=parquet queen bench --payloads orders.jsonl --columns columns.json
-  queen bench --rate 0 --json`
+  queen bench --partitions 100000 --batch 1 --chart backfill.svg
+  queen bench --search --json`
+
+const (
+	maxBenchPartitions = 1_000_000
+	maxBenchBatch      = 10_000
+)
 
 func newBenchCommand(environ []string) *cobra.Command {
 	var o bench.Options
 	var limit time.Duration
-	var parent, columnsFile string
+	var parent, columnsFile, chartFile string
 	cmd := withJSON(&cobra.Command{
 		Use:        "bench",
 		SuggestFor: []string{"benchmark", "tune"},
@@ -65,13 +72,27 @@ func newBenchCommand(environ []string) *cobra.Command {
 		"a `file` with one JSON payload per line (default: synthetic events of 300 bytes)")
 	flags.StringVar(&columnsFile, "columns", "",
 		"a `file` of typed columns, as \"queen queue columns suggest\" prints them; needs Parquet")
-	flags.IntVar(&o.PushRate, "rate", 20_000, "records per second that the busy broker receives; 0 leaves it out")
-	flags.DurationVar(&limit, "time", bench.DefaultTuneTime, "about the longest time to measure")
+	flags.IntVar(&o.Partitions, "partitions", bench.OneQueue.Partitions, "the `number` of partitions of the queue")
+	flags.IntVar(&o.PerPush, "batch", bench.PushBatch, "the `number` of records per push")
+	flags.IntVar(&o.PushRate, "rate", 0, "`records` per second that a producer pushes during the backfill")
+	flags.DurationVar(&limit, "time", 0, "the longest `time` to run (default 1m, or 10m with --search)")
+	flags.BoolVar(&o.Search, "search", false, "also try larger windows and more memory, and name the limits")
+	flags.StringVar(&chartFile, "chart", "", "save a chart of the result in this SVG `file`")
 	flags.IntVar(&o.SizeMB, "max-mb", 2000, "the largest backlog, in MB of payload")
 	flags.StringVar(&o.Dir, "dir", "", "keep the temporary data in this `directory` (default: $TMPDIR or /tmp)")
 	flags.StringVar(&parent, "prefix", "", "create the new prefix below this `prefix` (default: the bucket's root)")
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
+		if !flags.Changed("time") {
+			limit = bench.DefaultTime
+			if o.Search {
+				limit = bench.DefaultSearchTime
+			}
+		}
 		switch {
+		case o.Partitions < 1 || o.Partitions > maxBenchPartitions:
+			return usagef("--partitions must be from 1 to %d", maxBenchPartitions)
+		case o.PerPush < 1 || o.PerPush > maxBenchBatch:
+			return usagef("--batch must be from 1 to %d", maxBenchBatch)
 		case limit <= 0 || o.SizeMB <= 0:
 			return usagef("--time and --max-mb must be positive")
 		case o.PushRate < 0:
@@ -85,16 +106,23 @@ func newBenchCommand(environ []string) *cobra.Command {
 			text, _ := json.Marshal(columns) // strings cannot fail
 			o.Columns = string(text)
 		}
-		if !flags.Changed("rate") {
-			o.MaxPushBytes = o.PushRate * bench.EventBytes
+		if o.Search && !flags.Changed("rate") {
+			o.PushRate = 200 * o.PerPush
+			o.MaxPushBytes = 6e6
 		}
+		if chartFile != "" { // fail now, and not after the measurement
+			if info, err := os.Stat(filepath.Dir(chartFile)); err != nil || !info.IsDir() {
+				return usagef("--chart %s: its directory does not exist", chartFile)
+			}
+		}
+		o.Brief = !o.Search
 		o.MachineMB = int(node.MemoryLimit() >> 20)
 		o.Prefix = bench.ScratchPrefix(parent)
 		o.Dir = cmp.Or(o.Dir, os.TempDir())
 		ctx, progress, stop := watchTerminal(ctx, cmd.ErrOrStderr())
 		defer stop()
 		o.Progress = terminal.NewWriter(progress)
-		err := runBench(ctx, cmd, environ, o, limit)
+		err := runBench(ctx, cmd, environ, o, limit, chartFile)
 		if err != nil && ctx.Err() != nil {
 			return errInterrupted
 		}
@@ -161,7 +189,9 @@ func warnOnForcedExit(cmd *cobra.Command, leftovers string) (stop func()) {
 	}
 }
 
-func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench.Options, limit time.Duration) error {
+func runBench(
+	ctx context.Context, cmd *cobra.Command, environ []string, o bench.Options, limit time.Duration, chartFile string,
+) error {
 	setup, err := bench.ReadSetup(environ, o.Prefix)
 	if err == nil {
 		err = s3client.CheckCABundle()
@@ -207,6 +237,9 @@ func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench
 	warning := result.RateWarning()
 	if warning != "" {
 		warnf(cmd, "%s", warning)
+	}
+	if err == nil && chartFile != "" {
+		err = os.WriteFile(chartFile, []byte(result.SVG()), 0o644)
 	}
 	return err
 }

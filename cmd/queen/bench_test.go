@@ -54,7 +54,7 @@ func newBenchUser(t *testing.T) benchUser {
 
 // args returns a command line for the shortest possible benchmark.
 func (u benchUser) args(more ...string) []string {
-	return append([]string{"bench", "--time=1ms", "--max-mb=1", "--dir", u.dir}, more...)
+	return append([]string{"bench", "--time=1h", "--max-mb=1", "--dir", u.dir}, more...)
 }
 
 // checkUntouched fails the test if the benchmark left files on disk, accessed the bucket outside
@@ -105,8 +105,10 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 	u := newBenchUser(t)
 	u.bucket.Script(confirmDeletes)
 	var stdout, stderr bytes.Buffer
-	args := u.args("--json", "--payloads", "../../examples/orders.jsonl", "--rate=1000")
-	// With one core, the benchmark tries only concurrency 1, whatever the machine.
+	chart := filepath.Join(t.TempDir(), "chart.svg")
+	args := u.args("--json", "--payloads", "../../examples/orders.jsonl", "--rate=1000", "--search",
+		"--partitions=500", "--batch=1", "--chart", chart)
+	// With one core, the benchmark tries only the default concurrency, whatever the machine.
 	c := selfCommand(t, "queen", append(u.environ, "GOMAXPROCS=1")...)
 	c.Args = append(c.Args, args...)
 	c.Stdout = &stdout
@@ -120,14 +122,17 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 	}
 	quiet := advice.Quiet
 	if len(quiet.Steps) != 1 || quiet.Steps[0].MBPerSecond.Median <= 0 || quiet.Steps[0].PushP99Ms.Max != 0 {
-		t.Errorf("want a throughput without pushes for concurrency 1:\n%s", &stdout)
+		t.Errorf("want a throughput without pushes for one concurrency:\n%s", &stdout)
 	}
 	result := advice.Busy
 	if len(result.Steps) != 1 || result.Steps[0].MBPerSecond.Median <= 0 || result.AckedRate <= 0 {
-		t.Errorf("want a throughput for concurrency 1, and a push rate:\n%s", &stdout)
+		t.Errorf("want a throughput for one concurrency, and a push rate:\n%s", &stdout)
 	}
-	if result.NoSinkP99Ms.Median <= 0 || result.Recommended != 0 || result.Settings != nil {
-		t.Errorf("want a push p99 without a sink, and no recommendation from a single run:\n%s", &stdout)
+	if result.NoSinkP99Ms.Median <= 0 || result.Recommended != 4 || result.Settings != nil {
+		t.Errorf("want a push p99 without a sink, and the default for so small a backlog:\n%s", &stdout)
+	}
+	if svg, err := os.ReadFile(chart); err != nil || !bytes.Contains(svg, []byte("(recommended) concurrency 4")) {
+		t.Errorf("the chart is %s (%v)", svg, err)
 	}
 	if !u.hasSent("put") {
 		t.Error("nothing was written to the bucket")
@@ -172,7 +177,7 @@ func (u benchUser) command(t *testing.T, output io.Writer) *exec.Cmd {
 		t.Skip("starts four brokers")
 	}
 	c := selfCommand(t, "queen", u.environ...)
-	c.Args = append(c.Args, u.args("--rate=0", "--time=1h")...)
+	c.Args = append(c.Args, u.args("--max-mb=50")...)
 	c.Stdout = output
 	c.Stderr = output
 	return c
@@ -327,4 +332,15 @@ func TestBenchRejectsASettingAsABrokerDoes(t *testing.T) {
 			t.Errorf("%s: exit code %d and %q, want %d and %q", wrong, code, message, exitConfig, &check)
 		}
 	}
+}
+
+func TestBenchEndsAtItsTimeWithAVerdict(t *testing.T) {
+	u := newBenchUser(t)
+	u.bucket.Script(confirmDeletes)
+	var output bytes.Buffer
+	code := run(u.args("--time=1ms"), u.environ, &output, &output)
+	if code != exitOK || !strings.Contains(output.String(), "Keep QUEEN_S3_FETCH_CONCURRENCY=4: ") {
+		t.Errorf("exit code %d:\n%s", code, &output)
+	}
+	u.checkUntouched(t, output.String())
 }

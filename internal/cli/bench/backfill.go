@@ -19,6 +19,7 @@ type Trial struct {
 	Distant  bool
 	Pushes   bool // also measure the latency of pushes to another queue
 
+	Before    func(dir string) error                // if set, gets the data directory before the broker starts
 	Alongside func(context.Context) error           // if set, starts when the sink begins to work
 	After     func(context.Context, *Process) error // if set, runs after the last commit
 
@@ -109,7 +110,7 @@ func (r *Runner) RunRounds(ctx context.Context, trials []Trial, builds []Build, 
 					return fmt.Errorf("%s: %w", label, err)
 				}
 				r.Samples[bin.Name][t.Name] = append(r.Samples[bin.Name][t.Name], s)
-				r.Logf("run %d, %2d/%d  %s: %v", round, i+1, len(trials), label, s)
+				r.logDetail("run %d, %2d/%d  %s: %v", round, i+1, len(trials), label, s)
 			}
 		}
 		if time.Since(begin) > time.Until(deadline) {
@@ -136,6 +137,11 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	queues := backlogName + "-0"
 	if t.Shape.Queues > 1 {
 		queues = "*"
+	}
+	if t.Before != nil {
+		if err := t.Before(d.Dirs[bin.Name]); err != nil {
+			return Sample{}, err
+		}
 	}
 	sink := r.NewSink(r.Destination(t.Distant), queues)
 	p, err := Start(ctx, bin, d.Dirs[bin.Name], NoWaits.With(bin.Settings, sink, t.Settings, shortDrain))
@@ -244,13 +250,13 @@ func (r *Runner) LiveProducer(p *Process) *Producer {
 
 // pushLive pushes the user's payloads at the user's rate until ctx ends. See pushAtRate.
 func (r *Runner) pushLive(ctx context.Context, p *Process) (p99Ms, ackedRate float64, err error) {
-	return NewProducer(p.URL, liveName, OneQueue, r.Source).pushAtRate(ctx, r.opts.PushRate)
+	return NewProducer(p.URL, liveName, r.shape(), r.Source).pushAtRate(ctx, r.opts.PushRate)
 }
 
 // NoSinkTrial returns a trial that measures the latency of pushes with the sink off.
 func (r *Runner) NoSinkTrial(name string, duration time.Duration) Trial {
-	return Trial{Name: name, Shape: OneQueue, Run: func(ctx context.Context, bin Build) (Sample, error) {
-		p, err := Start(ctx, bin, r.datasets[OneQueue].Dirs[bin.Name], nil)
+	return Trial{Name: name, Shape: r.shape(), Run: func(ctx context.Context, bin Build) (Sample, error) {
+		p, err := Start(ctx, bin, r.datasets[r.shape()].Dirs[bin.Name], nil)
 		if err != nil {
 			return Sample{}, err
 		}

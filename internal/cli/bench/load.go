@@ -91,10 +91,10 @@ func (p *Producer) Push(ctx context.Context, first, n int) error {
 	return nil
 }
 
-// batchSize returns the records per push: PushBatch, or as many as surely fit into maxPushBytes.
-func (p *Producer) batchSize() int {
+// fitting returns n, or fewer if so many records might exceed maxPushBytes.
+func (p *Producer) fitting(n int) int {
 	_, largest := p.source.Sizes()
-	return min(PushBatch, max(1, maxPushBytes/largest))
+	return min(n, max(1, maxPushBytes/largest))
 }
 
 // PushAll pushes n records as fast as they are acknowledged.
@@ -102,7 +102,9 @@ func (p *Producer) PushAll(ctx context.Context, n int) error { return p.pushRang
 
 // pushRange is like PushAll, but pushes only the records with numbers in [from, n).
 func (p *Producer) pushRange(ctx context.Context, from, n int) error {
-	batch := p.batchSize()
+	// To save time, a push has several small appends. Two for one partition would become one.
+	appends := max(1, min(PushBatch/p.shape.PerAppend, p.shape.Queues*p.shape.Partitions))
+	batch := p.fitting(appends * p.shape.PerAppend)
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(PushConnections)
 	for first := from; first < n && groupCtx.Err() == nil; first += batch {
@@ -126,7 +128,7 @@ func (p *Producer) pushAtRate(ctx context.Context, rate int) (p99Ms, ackedRate f
 	)
 	group.SetLimit(PushConnections)
 	inFlight := context.WithoutCancel(ctx)
-	batch := p.batchSize()
+	batch := p.fitting(p.shape.PerAppend)
 	interval := time.Duration(batch) * time.Second / time.Duration(rate)
 	begin := time.Now()
 	for i := 0; ; i++ {
@@ -202,7 +204,7 @@ func (r *Runner) recordsIn(mb int) int {
 // build, but not the reverse. So the oldest build receives the pushes, and the other builds get a
 // copy of its directory.
 func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
-	r.Logf("pushing %d records (queues: %d, partitions: %d)", records-d.Records, d.shape.Queues, d.shape.Partitions)
+	r.logDetail("pushing %d records (queues: %d, partitions: %d)", records-d.Records, d.shape.Queues, d.shape.Partitions)
 	begin := time.Now()
 	builds := r.opts.Builds
 	oldest := builds[len(builds)-1]

@@ -23,7 +23,7 @@ const (
 )
 
 // Client sends the requests to brokers. It uses no proxy.
-var Client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: PushConnections}, Timeout: waitTimeout}
+var Client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: waitTimeout}
 
 // Build is a queen binary, and the environment that it runs in.
 type Build struct {

@@ -12,6 +12,7 @@
 package bench
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net"
@@ -33,6 +34,11 @@ type Options struct {
 	SizeMB   int       // the payload of a backlog; for Tune, the maximum
 	PushRate int       // records per second, in trials with pushes
 	Progress io.Writer // receives a line for each step
+
+	// Partitions and PerPush are the shape of Tune's backlog, and of the timed pushes. 0 is as in OneQueue.
+	Partitions, PerPush int
+	Search              bool // see Tune
+	Brief               bool // Progress receives only the main steps
 
 	// MaxPushBytes, if not 0, lowers PushRate to this many bytes of payload per second. The pushed
 	// records stay on disk until Close, so large payloads at a high rate would fill the disk.
@@ -166,4 +172,19 @@ func (r *Runner) Notes(mb float64) []string {
 func (r *Runner) Logf(format string, args ...any) {
 	elapsed := int(time.Since(r.started).Seconds())
 	fmt.Fprintf(r.opts.Progress, "%2d:%02d  %s\n", elapsed/60, elapsed%60, fmt.Sprintf(format, args...))
+}
+
+func (r *Runner) logDetail(format string, args ...any) {
+	if !r.opts.Brief {
+		r.Logf(format, args...)
+	}
+}
+
+// shape returns the shape that the options ask for.
+func (r *Runner) shape() Shape {
+	return Shape{
+		Queues:     1,
+		Partitions: cmp.Or(r.opts.Partitions, OneQueue.Partitions),
+		PerAppend:  cmp.Or(r.opts.PerPush, OneQueue.PerAppend),
+	}
 }

@@ -9,8 +9,11 @@ import (
 	"time"
 )
 
-// DefaultTuneTime is how long Tune may take, unless the user says otherwise.
-const DefaultTuneTime = 10 * time.Minute
+// How long Tune may take, unless the user says otherwise.
+const (
+	DefaultTime       = time.Minute
+	DefaultSearchTime = 10 * time.Minute // with Options.Search
+)
 
 const (
 	minRuns = 3 // runs of each step, to see how much the results vary
@@ -29,12 +32,16 @@ const (
 	steadyWindows = 3
 
 	noSinkTrialName = "no sink"
+
+	cleanupTime = 5 * time.Second // for stopping a broker, and for removing its files
 )
 
-// Tune finds the settings for a quiet broker and, unless Options.PushRate is 0, for a busy one. It
-// spends half of the given time on the fetch concurrency. If a backfill is then limited by
-// something other than its workers, Tune spends the other half on the window size and the memory
-// budget. The Runner must have exactly one build.
+// Tune compares the user's fetch concurrency with other values, under pushes if Options.PushRate is
+// set. It stops measuring at the limit. The Runner must have exactly one build.
+//
+// With Options.Search, Tune measures both with and without pushes, and finds out what limits each
+// value. That takes half of the time. If a backfill is limited by something other than its workers,
+// Tune spends the other half on the window size and the memory budget.
 func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error) {
 	setup, err := ReadSetup(r.opts.Builds[0].Settings.List(), r.opts.Prefix)
 	if err != nil {
@@ -44,39 +51,54 @@ func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error)
 	cores := runtime.GOMAXPROCS(0) // unlike NumCPU, this respects the CPU limit of a container
 	step := Step{WindowMB: int(sink.TargetBytes >> 20), MemoryMB: int(sink.MemoryBytes >> 20)}
 	var steps []Step
-	for n := 1; step.Setting < min(cores, 64); n *= 2 {
-		step.Setting = min(n, cores)
+	for _, step.Setting = range concurrencies(sink.FetchConcurrency, cores) {
 		steps = append(steps, step)
 	}
 	newTuning := func(pushRate int) *Tuning {
 		return &Tuning{
 			Cores:     cores,
+			Current:   sink.FetchConcurrency,
 			Threads:   sink.Threads,
 			MachineMB: r.opts.MachineMB,
 			PushRate:  pushRate,
 			Steps:     slices.Clone(steps),
 		}
 	}
-	advice := &Advice{Quiet: newTuning(0)}
+	advice := &Advice{search: r.opts.Search}
+	if r.opts.Search || r.opts.PushRate == 0 {
+		advice.Quiet = newTuning(0)
+	}
 	if r.opts.PushRate > 0 {
 		advice.Busy = newTuning(r.opts.PushRate)
 	}
 
-	d := r.newDataset(OneQueue)
-	if err := r.fill(ctx, d, min(r.recordsIn(min(r.opts.SizeMB, firstBacklogMB)), firstBacklogRecords)); err != nil {
+	limit -= min(limit/10, cleanupTime)
+	limited, cancel := context.WithDeadline(ctx, r.started.Add(limit))
+	defer cancel()
+	if r.opts.Search {
+		limit /= 2
+	}
+	d := r.newDataset(r.shape())
+	overloaded := isOverloaded()
+	err = r.sweepConcurrency(limited, d, advice.tunings(), limit)
+	if err != nil && (ctx.Err() != nil || limited.Err() == nil) {
 		return nil, err
 	}
-	if err := r.sweepConcurrency(ctx, d, advice.tunings(), limit/2); err != nil {
-		return nil, err
+	overloaded = overloaded || isOverloaded()
+	for _, t := range advice.tunings() {
+		t.Overloaded = overloaded
+		r.collect(t, d)
 	}
-	if err := r.sweepSizes(ctx, d, advice.tunings(), r.started.Add(limit)); err != nil {
-		if ctx.Err() != nil {
-			return nil, err
-		}
-		// The machine may lack the memory or the disk for the larger sizes.
-		advice.Notes = append(advice.Notes, fmt.Sprintf("Larger windows and budgets could not be measured: %v.", err))
-		for _, t := range advice.tunings() {
-			t.Sizes = nil
+	if r.opts.Search {
+		if err := r.sweepSizes(limited, d, advice.tunings(), r.started.Add(2*limit)); err != nil {
+			if ctx.Err() != nil {
+				return nil, err
+			}
+			// The machine may lack the time, the memory or the disk for the larger sizes.
+			advice.Notes = append(advice.Notes, fmt.Sprintf("Larger windows and budgets could not be measured: %v.", err))
+			for _, t := range advice.tunings() {
+				t.Sizes = nil
+			}
 		}
 	}
 	advice.Notes = append(advice.Notes, r.Notes(d.MB)...)
@@ -84,62 +106,80 @@ func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error)
 }
 
 // sweepConcurrency measures the Steps of each tuning, until limit has passed since the Runner was
-// created. Each step runs against the bucket, and against a simulated store without latency (the
-// instant store). The difference shows how much the upload costs.
+// created. Each step runs against the bucket. In a search, it also runs against a simulated store without
+// latency (the instant store). The difference shows how much the upload costs.
 func (r *Runner) sweepConcurrency(ctx context.Context, d *Dataset, tunings []*Tuning, limit time.Duration) error {
 	deadline := r.started.Add(limit)
-	noSinkTime := limit / 60 // 5 s with DefaultTuneTime
+	if err := r.fill(ctx, d, min(r.recordsIn(min(r.opts.SizeMB, firstBacklogMB)), firstBacklogRecords)); err != nil {
+		return err
+	}
+	noSinkTime := min(limit/30, 5*time.Second)
+	rounds := maxRuns
+	if r.opts.SizeMB < minEvidenceMB { // more runs would not change the verdict
+		noSinkTime /= 10
+		rounds = 1
+	}
+	kinds := []runKind{bucketRun}
+	if r.opts.Search {
+		kinds = append(kinds, instantRun)
+	}
 	var trials []Trial
 	for _, t := range tunings {
 		if t.PushRate > 0 {
 			trials = append(trials, r.NoSinkTrial(noSinkTrialName, noSinkTime))
 		}
 		for _, s := range t.Steps {
-			trials = append(trials, t.trial(s, bucketRun), t.trial(s, instantRun))
+			for _, kind := range kinds {
+				trials = append(trials, t.trial(d, s, kind))
+			}
 		}
 	}
 	estimateRound := func() (seconds float64, err error) {
 		t := tunings[len(tunings)-1] // the slowest
-		lowest, err := r.timeBackfill(ctx, d, t.trial(t.Steps[0], bucketRun))
+		lowest, err := r.timeBackfill(ctx, d, t.trial(d, t.Steps[0], bucketRun))
 		if err != nil {
 			return 0, err
 		}
-		highest, err := r.timeBackfill(ctx, d, t.trial(t.Steps[len(t.Steps)-1], bucketRun))
+		highest, err := r.timeBackfill(ctx, d, t.trial(d, t.Steps[len(t.Steps)-1], bucketRun))
 		for _, s := range t.Steps {
-			seconds += 2 * max(lowest/float64(s.Setting), highest) // each step runs against two stores
+			seconds += max(lowest/float64(s.Setting), highest)
 		}
-		return seconds * float64(len(tunings)), err
+		return seconds * float64(len(tunings)*len(kinds)), err
 	}
-	if err := r.growBacklog(ctx, d, deadline.Add(-minRuns*noSinkTime), estimateRound); err != nil {
+	backfillsEnd := deadline
+	if r.opts.PushRate > 0 {
+		backfillsEnd = deadline.Add(-minRuns * noSinkTime)
+	}
+	if err := r.growBacklog(ctx, d, backfillsEnd, estimateRound); err != nil {
 		return err
 	}
-	if err := r.RunRounds(ctx, trials, r.opts.Builds, maxRuns, deadline); err != nil {
-		return err
-	}
+	r.Logf("mirroring %s MB with each value", Number(d.MB))
+	return r.RunRounds(ctx, trials, r.opts.Builds, rounds, deadline)
+}
 
+// collect fills in the results of sweepConcurrency, which the time limit may have interrupted, and
+// evaluates them.
+func (r *Runner) collect(t *Tuning, d *Dataset) {
 	results := r.Samples[r.opts.Builds[0].Name]
-	for _, t := range tunings {
-		first := t.trial(t.Steps[0], bucketRun).Name
-		t.BacklogMB = d.MB
-		t.Runs = len(results[first])
-		if t.PushRate > 0 {
-			t.NoSinkP99Ms = newSpread(results.values(noSinkTrialName, pushP99))
-			t.AckedRate = results.Summary(noSinkTrialName).AckedRate
-		}
-		for i := range t.Steps {
-			s := &t.Steps[i]
-			name := t.trial(*s, bucketRun).Name
-			s.setResults(results, name)
-			s.InstantMBPerSecond = newSpread(results.values(t.trial(*s, instantRun).Name, throughput))
-			t.AckedRate = min(t.AckedRate, results.Summary(name).AckedRate)
-		}
-		if results.Summary(first).Windows < steadyWindows {
-			t.Notes = append(t.Notes, fmt.Sprintf(
-				"The backlog filled fewer than %d windows. A longer backfill may be faster.", steadyWindows))
-		}
-		t.Evaluate()
+	t.BacklogMB = d.MB
+	t.Runs = maxRuns
+	if t.PushRate > 0 {
+		t.NoSinkP99Ms = newSpread(results.values(noSinkTrialName, pushP99))
+		t.AckedRate = results.Summary(noSinkTrialName).AckedRate
 	}
-	return nil
+	for i := range t.Steps {
+		s := &t.Steps[i]
+		name := t.trial(d, *s, bucketRun).Name
+		s.setResults(results, name)
+		s.InstantMBPerSecond = newSpread(results.values(t.trial(d, *s, instantRun).Name, throughput))
+		t.AckedRate = min(t.AckedRate, results.Summary(name).AckedRate)
+		t.Runs = min(t.Runs, len(results[name]))
+	}
+	if t.Runs > 0 && results.Summary(t.trial(d, t.Steps[0], bucketRun).Name).Windows < steadyWindows {
+		t.Notes = append(t.Notes, fmt.Sprintf(
+			"The backlog filled fewer than %d windows. A longer backfill may be faster.", steadyWindows))
+	}
+	t.Evaluate()
 }
 
 // sweepSizes measures the Sizes of the tunings that may gain from them. It has fewer and faster
@@ -153,7 +193,7 @@ func (r *Runner) sweepSizes(ctx context.Context, d *Dataset, tunings []*Tuning, 
 	estimateRound := func() (seconds float64, err error) {
 		for _, t := range tunings {
 			sizes := t.sizesToTry(mostMB)
-			slowest, err := r.timeBackfill(ctx, d, t.trial(sizes[0], sizesRun))
+			slowest, err := r.timeBackfill(ctx, d, t.trial(d, sizes[0], sizesRun))
 			if err != nil {
 				return 0, err
 			}
@@ -168,7 +208,7 @@ func (r *Runner) sweepSizes(ctx context.Context, d *Dataset, tunings []*Tuning, 
 	for _, t := range tunings {
 		t.Sizes = t.sizesToTry(d.MB)
 		for _, s := range t.Sizes {
-			trials = append(trials, t.trial(s, sizesRun))
+			trials = append(trials, t.trial(d, s, sizesRun))
 		}
 	}
 	if err := r.RunRounds(ctx, trials, r.opts.Builds, maxRuns, deadline); err != nil {
@@ -179,7 +219,7 @@ func (r *Runner) sweepSizes(ctx context.Context, d *Dataset, tunings []*Tuning, 
 	for _, t := range tunings {
 		t.SizesBacklogMB = d.MB
 		for i, s := range t.Sizes {
-			name := t.trial(s, sizesRun).Name
+			name := t.trial(d, s, sizesRun).Name
 			t.Sizes[i].setResults(results, name)
 			t.SizesRuns = len(results[name])
 		}
@@ -197,7 +237,7 @@ const (
 	sizesRun                  // a window size and a memory budget, against the bucket
 )
 
-func (t *Tuning) trial(s Step, kind runKind) Trial {
+func (t *Tuning) trial(d *Dataset, s Step, kind runKind) Trial {
 	name := fmt.Sprintf("%s, concurrency %d", t.load(), s.Setting)
 	switch kind {
 	case instantRun:
@@ -207,7 +247,7 @@ func (t *Tuning) trial(s Step, kind runKind) Trial {
 	}
 	return Trial{
 		Name:     name,
-		Shape:    OneQueue,
+		Shape:    d.shape,
 		Settings: s.settings(),
 		Distant:  kind != instantRun,
 		Pushes:   t.PushRate > 0,
@@ -236,7 +276,7 @@ func (r *Runner) timeBackfill(ctx context.Context, d *Dataset, t Trial) (float64
 	if err != nil {
 		return 0, err
 	}
-	r.Logf("sizing the backlog: %.0f MB, %s: %v", d.MB, t.Name, s)
+	r.logDetail("sizing the backlog: %.0f MB, %s: %v", d.MB, t.Name, s)
 	return time.Since(begin).Seconds(), nil
 }
 

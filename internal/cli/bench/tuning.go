@@ -67,20 +67,22 @@ func (s Spread) below(share float64, other Spread) bool {
 
 // Advice is the result of Tune.
 type Advice struct {
-	Quiet *Tuning  `json:"quiet"`          // for a broker that receives no pushes
-	Busy  *Tuning  `json:"busy,omitempty"` // nil if the push rate is 0
+	Quiet *Tuning  `json:"quiet,omitempty"` // for a broker that receives no pushes; nil if only Busy was measured
+	Busy  *Tuning  `json:"busy,omitempty"`  // nil if the push rate is 0
 	Notes []string `json:"notes,omitempty"`
+
+	search bool // see Options.Search
 }
 
 func (a *Advice) tunings() []*Tuning {
-	if a.Busy == nil {
-		return []*Tuning{a.Quiet}
-	}
-	return []*Tuning{a.Quiet, a.Busy}
+	return slices.DeleteFunc([]*Tuning{a.Quiet, a.Busy}, func(t *Tuning) bool { return t == nil })
 }
 
 // Text returns the tables, and at the end the settings to use.
 func (a *Advice) Text() string {
+	if t := a.tunings()[0]; !a.search {
+		return t.briefText() + strings.Join(slices.Concat(t.Notes, a.Notes, []string{t.Verdict()}), "\n") + "\n"
+	}
 	var out strings.Builder
 	for _, t := range a.tunings() {
 		fmt.Fprintf(&out, "%s BROKER\n%s\n", strings.ToUpper(t.load()), t.Text())
@@ -108,11 +110,13 @@ func (a *Advice) RateWarning() string {
 
 // Tuning holds the measurements and the verdicts for one rate of pushes.
 type Tuning struct {
-	Cores     int     `json:"cores"`
-	Threads   int     `json:"threads"`            // QUEEN_S3_THREADS
-	MachineMB int     `json:"machineMB,omitzero"` // see Options.MachineMB
-	BacklogMB float64 `json:"backlogMB"`
-	PushRate  int     `json:"pushRate"` // records per second, as requested
+	Cores      int     `json:"cores"`
+	Current    int     `json:"current"`            // the user's QUEEN_S3_FETCH_CONCURRENCY, or its default
+	Overloaded bool    `json:"overloaded"`         // other work has used the cores
+	Threads    int     `json:"threads"`            // QUEEN_S3_THREADS
+	MachineMB  int     `json:"machineMB,omitzero"` // see Options.MachineMB
+	BacklogMB  float64 `json:"backlogMB"`
+	PushRate   int     `json:"pushRate"` // records per second, as requested
 	// AckedRate is the records per second that the broker acknowledged. It is the median of the
 	// runs of one step, or of the runs without a sink, whichever median is lowest.
 	AckedRate   float64 `json:"ackedRate,omitzero"`
@@ -126,17 +130,17 @@ type Tuning struct {
 	SizesBacklogMB float64 `json:"sizesBacklogMB,omitzero"`
 	SizesRuns      int     `json:"sizesRuns,omitzero"`
 
-	// Fastest, Recommended, Limit and Settings are verdicts. With fewer than minRuns runs, they are
-	// not set.
+	// Recommended is Current, unless the runs show that another value is better. Reason says why.
+	Recommended int    `json:"recommended"`
+	Reason      string `json:"reason"`
 
-	Fastest int `json:"fastest,omitzero"` // the lowest value that is not clearly slower than the best
-	// Recommended is chosen like Fastest, but only among the values that do not slow pushes. It is
-	// 1 if all values slow pushes.
-	Recommended int      `json:"recommended,omitzero"`
-	Limit       string   `json:"limit,omitzero"`     // what limits the backfill at the recommended value
-	Settings    Settings `json:"settings,omitempty"` // the concurrency, window size and budget to use
-	Noise       []string `json:"noise"`              // sentences about what the runs could not tell apart
-	Notes       []string `json:"notes,omitempty"`
+	// Fastest, Limit and Settings are set only if the runs count as evidence.
+
+	Fastest  int      `json:"fastest,omitzero"`   // the lowest value that is not clearly slower than the best
+	Limit    string   `json:"limit,omitzero"`     // what limits the backfill at the recommended value
+	Settings Settings `json:"settings,omitempty"` // the concurrency, window size and budget to use
+	Noise    []string `json:"noise"`              // sentences about what the runs could not tell apart
+	Notes    []string `json:"notes,omitempty"`
 }
 
 // Step is the result for one combination of settings.
@@ -170,11 +174,9 @@ func (t *Tuning) load() string {
 }
 
 // Evaluate derives the limits, the recommendation and the remarks on noise from the measurements.
-// With fewer than minRuns runs the noise is unknown, so Evaluate gives no verdicts.
 func (t *Tuning) Evaluate() {
-	if t.Runs < minRuns {
-		t.Noise = []string{fmt.Sprintf("No recommendation: it takes %d runs of each value to tell a difference "+
-			"from noise, and there was time for %d. Raise --time.", minRuns, t.Runs)}
+	t.Recommended = t.Current
+	if t.Reason = t.doubt(); t.Reason != "" {
 		return
 	}
 	for i := range t.Steps {
@@ -187,12 +189,13 @@ func (t *Tuning) Evaluate() {
 		}
 	}
 	t.Fastest = lowestNearBest(t.Steps).Setting
-	recommended := lowestNearBest(harmless(t.Steps))
+	recommended, reason := t.choose()
+	t.Reason = reason
 	t.Recommended = recommended.Setting
 	t.Limit = recommended.Limit
 	t.Settings = recommended.settings()
 	if t.SizesRuns >= minRuns {
-		// Sizes[0] has the user's own sizes. If they are good enough, so is the lower concurrency.
+		// Sizes[0] has the user's own sizes. If they are good enough, so is the chosen concurrency.
 		sizes := harmless(t.Sizes)
 		if t.Sizes[0].MBPerSecond.below(nearBest, best(sizes).MBPerSecond) {
 			t.Settings = lowestNearBest(sizes).settings()
@@ -351,26 +354,19 @@ func enumerate(items []string) string {
 // Text returns the result as a table and a recommendation.
 func (t *Tuning) Text() string {
 	var out strings.Builder
-	fmt.Fprintf(&out, "Cores: %d. Backlog: %.0f MB. Pushes: %s.\n", t.Cores, t.BacklogMB, t.pushesText())
-	fmt.Fprintf(&out, "Runs of each value: %d, shown as median (lowest-highest).\n\n", t.Runs)
+	fmt.Fprintln(&out, t.heading())
 	table := [][]string{{"CONCURRENCY", "MB/S", "PUSH P99 MS", "INSTANT MB/S", "CORES", "LIMITED BY"}}
 	if t.PushRate > 0 {
 		table = append(table, []string{"no sink", "", t.NoSinkP99Ms.String(), "", "", ""})
 	}
 	for _, s := range t.Steps {
-		setting := strconv.Itoa(s.Setting)
-		if t.workers(s) < s.Setting {
-			setting += fmt.Sprintf(" (used %d)", t.workers(s))
-		}
 		instant := Number(s.InstantMBPerSecond.Median)
 		cores := fmt.Sprintf("%.1f", s.Cores)
 		limit := cmp.Or(s.Limit, "-")
-		table = append(table, []string{setting, s.MBPerSecond.String(), t.latencyText(s), instant, cores, limit})
+		table = append(table, []string{t.label(s), s.MBPerSecond.String(), t.latencyText(s), instant, cores, limit})
 	}
 	fmt.Fprintln(&out, Align(table))
-	if t.Recommended > 0 {
-		fmt.Fprintf(&out, "Best value: %s=%d, limited by %s.\n", concurrencySetting, t.Recommended, t.Limit)
-	}
+	fmt.Fprintln(&out, t.Verdict())
 	if t.Limit == limitPushes && t.usableCores() < t.Cores-1 {
 		fmt.Fprintf(&out, "With QUEEN_S3_THREADS=1, one queue could use %d cores instead of %d.\n",
 			t.Cores-1, t.usableCores())
@@ -387,7 +383,7 @@ func (t *Tuning) Text() string {
 	if len(t.Sizes) > 0 {
 		fmt.Fprint(&out, "\n", t.sizesText())
 	}
-	if t.Recommended > 0 && len(t.Sizes) < len(t.sizesToTry(math.Inf(1))) {
+	if t.Settings != nil && len(t.Sizes) < len(t.sizesToTry(math.Inf(1))) {
 		fmt.Fprint(&out, "\nThe backlog was too small for larger windows. To try them, raise --time and --max-mb.\n")
 	}
 	return out.String()

@@ -92,7 +92,9 @@ func TestTuningNamesTheLimit(t *testing.T) {
 		{step: Step{Setting: 4, Effective: 4, MBPerSecond: fast, Cores: 2}, want: limitWaiting},
 	} {
 		c.step.InstantMBPerSecond = around(100, 0.01)
-		got := Tuning{Cores: 4, Runs: minRuns, PushRate: c.pushRate, Steps: []Step{c.step}}
+		got := Tuning{
+			Cores: 4, Current: c.step.Setting, BacklogMB: 100, Runs: minRuns, PushRate: c.pushRate, Steps: []Step{c.step},
+		}
 		got.Evaluate()
 		if got.Limit != c.want {
 			t.Errorf("%+v: limited by %s, want %s", c.step, got.Limit, c.want)
@@ -103,7 +105,7 @@ func TestTuningNamesTheLimit(t *testing.T) {
 func TestStepsWithTheSameWorkersHaveTheSameLimit(t *testing.T) {
 	instant := around(100, 0.01)
 	for secondMBPerSecond, want := range map[float64]string{90: limitPushes, 70: limitUpload} {
-		got := Tuning{Cores: 2, Runs: minRuns, PushRate: 1, Steps: []Step{
+		got := Tuning{Cores: 2, Current: 2, BacklogMB: 100, Runs: minRuns, PushRate: 1, Steps: []Step{
 			{Setting: 1, Effective: 1, Cores: 1, InstantMBPerSecond: instant, MBPerSecond: around(80, 0.01)},
 			{Setting: 2, Effective: 2, Cores: 1, InstantMBPerSecond: instant},
 		}}
@@ -117,12 +119,16 @@ func TestStepsWithTheSameWorkersHaveTheSameLimit(t *testing.T) {
 
 // exampleTuning returns an evaluated sweep whose runs vary by this share.
 func exampleTuning(noSinkP99Ms, share float64, runs int) *Tuning {
-	t := &Tuning{Cores: 8, PushRate: 1, Runs: runs, NoSinkP99Ms: around(noSinkP99Ms, share), Steps: []Step{
+	t := &Tuning{Cores: 8, Current: 4, BacklogMB: 100, PushRate: 1, Runs: runs, NoSinkP99Ms: around(noSinkP99Ms, share)}
+	t.Steps = []Step{
 		{Setting: 1, MBPerSecond: around(100, share), PushP99Ms: around(11, share)},
 		{Setting: 2, MBPerSecond: around(190, share), PushP99Ms: around(14, share)},
 		{Setting: 4, MBPerSecond: around(300, share), PushP99Ms: around(25, share)},
 		{Setting: 8, MBPerSecond: around(310, share), PushP99Ms: around(30, share)},
-	}}
+	}
+	for i, s := range t.Steps {
+		t.Steps[i].Effective = s.Setting
+	}
 	t.Evaluate()
 	return t
 }
@@ -139,7 +145,7 @@ func TestTuningRecommendsWhatPushesTolerate(t *testing.T) {
 func TestTuningDoesNotMistakeNoiseForADifference(t *testing.T) {
 	noisy := exampleTuning(10, 0.6, 3).Text()
 	for _, want := range []string{
-		"CONCURRENCY=1,",
+		"Keep QUEEN_S3_FETCH_CONCURRENCY=4: no other value was clearly better",
 		"MB/s between concurrency 1, 2, 4 and 8 cannot be told apart from noise",
 		"concurrency 1, 2, 4 and 8 on push p99 cannot be told apart from noise",
 	} {
@@ -150,11 +156,11 @@ func TestTuningDoesNotMistakeNoiseForADifference(t *testing.T) {
 }
 
 func TestTooFewRunsGiveNoVerdict(t *testing.T) {
-	text := (&Advice{Quiet: exampleTuning(1, 0, minRuns-1)}).Text()
+	text := (&Advice{Quiet: exampleTuning(1, 0, minRuns-1), search: true}).Text()
 	if !strings.Contains(text, "there was time for 2") {
 		t.Errorf("the number of runs is not called out:\n%s", text)
 	}
-	for _, verdict := range []string{"Best value", "Settings", "No value", "is faster", limitUpload, limitMemory} {
+	for _, verdict := range []string{"Set ", "Settings", "No value", "is faster", limitUpload, limitMemory} {
 		if strings.Contains(text, verdict) {
 			t.Errorf("found %q in:\n%s", verdict, text)
 		}
@@ -163,11 +169,11 @@ func TestTooFewRunsGiveNoVerdict(t *testing.T) {
 
 func TestPushesLeaveAWindowItsShareOfTheOtherCores(t *testing.T) {
 	speed := around(100, 0.01)
-	got := Tuning{Cores: 8, Threads: 2, Runs: minRuns, PushRate: 1, Steps: []Step{
+	got := Tuning{Cores: 8, Current: 8, BacklogMB: 100, Threads: 2, Runs: minRuns, PushRate: 1, Steps: []Step{
 		{Setting: 8, Effective: 8, Cores: 3.2, MBPerSecond: speed, InstantMBPerSecond: speed},
 	}}
 	got.Evaluate()
-	for _, want := range []string{"8 (used 3)", "limited by " + limitPushes, "7 cores instead of 3"} {
+	for _, want := range []string{"8 (current, used 3)", limitPushes, "7 cores instead of 3"} {
 		if !strings.Contains(got.Text(), want) {
 			t.Errorf("missing %q in:\n%s", want, got.Text())
 		}
@@ -177,7 +183,7 @@ func TestPushesLeaveAWindowItsShareOfTheOtherCores(t *testing.T) {
 // uploadBound returns an evaluated sweep in which the bucket allows 230 MB/s, which two workers
 // almost reach. The highest concurrency slows pushes.
 func uploadBound(windowMB, memoryMB int) *Tuning {
-	t := &Tuning{Cores: 16, PushRate: 1, Runs: minRuns, NoSinkP99Ms: around(10, 0.01)}
+	t := &Tuning{Cores: 16, Current: 2, BacklogMB: 100, PushRate: 1, Runs: minRuns, NoSinkP99Ms: around(10, 0.01)}
 	for _, n := range []int{1, 2, 4, 8} {
 		t.Steps = append(t.Steps, Step{
 			Setting:            n,
@@ -270,7 +276,7 @@ func TestAdviceHasTheSmallestSizesThatAreClearlyFaster(t *testing.T) {
 			}
 		}
 		busy.Evaluate()
-		text := (&Advice{Quiet: &Tuning{}, Busy: busy}).Text()
+		text := (&Advice{Busy: busy, search: true}).Text()
 		if !strings.HasSuffix(text, c.want+"\n") {
 			t.Errorf("%s: want %q at the end of:\n%s", name, c.want, text)
 		}
@@ -291,6 +297,37 @@ func TestNumberHasNoExponent(t *testing.T) {
 	for v, want := range map[float64]string{4e-6: "0.000004", 1.234: "1.23", 2e6: "2000000"} {
 		if Number(v) != want {
 			t.Errorf("got %s, want %s", Number(v), want)
+		}
+	}
+}
+
+func TestOnlyEvidenceChangesTheConcurrency(t *testing.T) {
+	for want, change := range map[string]func(*Tuning){
+		"Set QUEEN_S3_FETCH_CONCURRENCY=4: it is 3.0 times as fast as 1": func(*Tuning) {},
+		"Keep QUEEN_S3_FETCH_CONCURRENCY=1: other work":                  func(t *Tuning) { t.Overloaded = true },
+		"Keep QUEEN_S3_FETCH_CONCURRENCY=1: a backlog of 1 MB":           func(t *Tuning) { t.BacklogMB = 1 },
+		"Keep QUEEN_S3_FETCH_CONCURRENCY=1: it takes 3 runs":             func(t *Tuning) { t.Runs = 2 },
+		"Keep QUEEN_S3_FETCH_CONCURRENCY=8: no other":                    func(t *Tuning) { t.Current = 8 },
+		// Under pushes on two cores, every value runs one worker. So the differences are chance.
+		"Keep QUEEN_S3_FETCH_CONCURRENCY=1: no other": func(t *Tuning) { t.Cores = 2 },
+	} {
+		tuning := exampleTuning(100, 0.01, minRuns)
+		tuning.Current = 1
+		change(tuning)
+		tuning.Evaluate()
+		lines := strings.Split(strings.TrimSpace((&Advice{Busy: tuning}).Text()), "\n")
+		if !strings.HasPrefix(lines[len(lines)-1], want) || len(lines) > 15 {
+			t.Errorf("want %q at the end of a short text:\n%s", want, strings.Join(lines, "\n"))
+		}
+	}
+}
+
+func TestConcurrenciesDifferInTheirWorkers(t *testing.T) {
+	for c, want := range map[[2]int][]int{
+		{4, 1}: {4}, {4, 2}: {1, 4}, {1, 2}: {1, 2}, {4, 6}: {1, 2, 4, 6}, {3, 8}: {1, 2, 3, 4, 8},
+	} {
+		if got := concurrencies(c[0], c[1]); !slices.Equal(got, want) {
+			t.Errorf("%d on %d cores: got %v, want %v", c[0], c[1], got, want)
 		}
 	}
 }
