@@ -316,8 +316,8 @@ func (r *bodyReader) mapSegments(ctx context.Context, appends []record.Append) {
 		}
 		r.mapped = r.mapped || src.mapping != nil
 	}
-	if all := r.list.Appends; r.mapped && r.list.ReadAhead > 0 && r.files[len(r.files)-1].seg == all[len(all)-1].Seg {
-		view.loadAfter(high, int(high-all[0].Seg)+2, r.list.ReadAhead) // a window like this one, and one segment more
+	if r.mapped && r.list.ReadAhead > 0 {
+		view.loadAfter(r.list)
 	}
 }
 

@@ -284,8 +284,8 @@ func (s *Store) writeFile(q *queueLog, name string, data []byte) error {
 }
 
 // writeIndex writes the index of a segment that is being sealed. Every push waits for this write,
-// so the fsync is left to the next Sync. If a crash comes first, the partial file fails its
-// checksum and recovery rebuilds the index.
+// so the fsync is left to the next Sync. If a crash comes first, the state does not have the seal
+// either, and recovery removes the partial file.
 func (s *Store) writeIndex(q *queueLog, seg uint32, index []byte) error {
 	if err := s.evictAppendFiles(); err != nil {
 		return err

@@ -2,7 +2,10 @@ package segment
 
 import (
 	"context"
+	"sort"
 	"sync"
+
+	"queen/stages/record"
 )
 
 // maxSegmentsAhead limits the page cache that reading ahead fills, for all queues together: 256 MiB.
@@ -21,12 +24,13 @@ type readAhead struct {
 	wg     sync.WaitGroup
 }
 
-// loadAfter starts to load up to n sealed segments that follow seg, with so many reads in flight.
-func (v View) loadAfter(seg uint32, n, reads int) {
-	var next []*sealedSegment
-	for i, _ := v.findSealed(seg + 1); i < len(v.sealed) && len(next) < min(n, maxSegmentsAhead); i++ {
-		next = append(next, v.sealed[i])
-	}
+// loadAfter starts to load the sealed segments that follow a window: as many as the window has, and one
+// more. It goes by the window's timestamps, because the sink has sorted the appends by partition.
+func (v View) loadAfter(window *record.Listing) {
+	begin := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].lastTS >= window.MinTS })
+	end := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].firstTS > window.MaxTS })
+	next := v.sealed[end:min(end+min(max(end-begin, 0)+1, maxSegmentsAhead), len(v.sealed))]
+	reads := window.ReadAhead
 	if len(next) == 0 {
 		return
 	}

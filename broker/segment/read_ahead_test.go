@@ -29,6 +29,7 @@ func TestBackfillLoadsTheNextSealedSegments(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		slices.Reverse(list.Appends) // a sorted window may have any order
 		list.K = 1
 		list.ReadAhead = c.readAhead
 		if err := s.Bodies(t.Context(), &list, list.Appends, func(int, record.Body) error { return nil }); err != nil {

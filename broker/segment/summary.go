@@ -189,10 +189,14 @@ func (v View) tablesOf(sealed *sealedSegment) (*indexTables, error) {
 		t, err = decodeTables(b, sealed)
 	}
 	if err == nil {
-		v.store.tables.add(sealed.tables, t)
+		if sealed.tables.CompareAndSwap(nil, t) { // or else another reader was faster
+			v.store.tables.add(sealed.tables, t)
+		}
 		return t, nil
 	}
-	_ = v.store.opts.FS.Remove(path) // best effort, so that the next startup writes a new one
+	if errors.Is(err, errBadSummary) {
+		_ = v.store.opts.FS.Remove(path) // best effort, so that the next startup writes a new one
+	}
 	_, path = v.store.Paths(id)
 	err = v.retryWithNewIndex(sealed, func() error {
 		index, _, err := v.store.readRange(path, 0, indexHeaderLen+sealed.frames*indexBytesPerFrame)
@@ -227,12 +231,11 @@ type cachedTables struct {
 	bytes int
 }
 
-// add stores tables in a slot, and empties the slots that no longer fit.
+// add counts the tables that a slot has received, and empties the slots that no longer fit.
 func (c *tableCache) add(slot *atomic.Pointer[indexTables], t *indexTables) {
 	const bytesPerRow, bytesPerSegment = 48, 128
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	slot.Store(t)
 	added := cachedTables{slot: slot, bytes: bytesPerSegment + len(t.chunks)*bytesPerRow}
 	c.loaded = append(c.loaded, added)
 	c.bytes += added.bytes

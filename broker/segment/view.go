@@ -451,18 +451,13 @@ const maxTimestamp = record.Micros(1<<63 - 1)
 // segmentSize returns the length of a segment up to its last frame, or 0 if there is no such
 // segment.
 func (v View) segmentSize(seg uint32) int64 {
-	if i, ok := v.findSealed(seg); ok {
+	if i, ok := slices.BinarySearchFunc(v.sealed, seg, func(x *sealedSegment, seg uint32) int {
+		return cmp.Compare(x.seg, seg)
+	}); ok {
 		return v.sealed[i].size
 	}
 	if seg == v.tail.Seg && len(v.entries) > 0 {
 		return v.tail.Len
 	}
 	return 0
-}
-
-// findSealed returns the position in v.sealed that a segment has, or would have.
-func (v View) findSealed(seg uint32) (i int, found bool) {
-	return slices.BinarySearchFunc(v.sealed, seg, func(x *sealedSegment, seg uint32) int {
-		return cmp.Compare(x.seg, seg)
-	})
 }
