@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
@@ -144,7 +145,13 @@ func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (f *forwarder) propose(ctx context.Context, c command.Command) error {
+func (f *forwarder) propose(ctx context.Context, c command.Command) (err error) {
+	defer func() { // as net/http would for the handler's own goroutine
+		if p := recover(); p != nil {
+			f.node.opts.Log.Error().Any("panic", p).Bytes("stack", debug.Stack()).Msg("a forwarded command has panicked")
+			err = fmt.Errorf("%w (panic: %v)", ErrOutcomeUnknown, p)
+		}
+	}()
 	if f.node.opts.Admit != nil {
 		release, err := f.node.opts.Admit(ctx, c.Kind, c.Body)
 		if err != nil {
@@ -152,7 +159,7 @@ func (f *forwarder) propose(ctx context.Context, c command.Command) error {
 		}
 		defer release()
 	}
-	_, err := f.node.proposeLocal(ctx, c.Kind, c.RequestID, c.Body)
+	_, err = f.node.proposeLocal(ctx, c.Kind, c.RequestID, c.Body)
 	return err
 }
 

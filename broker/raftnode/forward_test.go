@@ -115,6 +115,8 @@ func TestCommandsOfOneBatchHaveTheirOwnOutcomes(t *testing.T) {
 				switch text := string(body); {
 				case text == "full":
 					return nil, &DiskFullError{Node: "7"}
+				case text == "panics":
+					panic("a bug")
 				case strings.HasPrefix(text, "waits"):
 					<-ctx.Done()
 					withdrawn <- text
@@ -144,6 +146,7 @@ func TestCommandsOfOneBatchHaveTheirOwnOutcomes(t *testing.T) {
 		propose("waits, in the first batch", time.Second, isUnknown)
 		synctest.Wait()
 		propose("waits, in the second batch", time.Second, isUnknown)
+		propose("panics", 10*gatherTime, isUnknown)
 		propose("full", 10*gatherTime, func(err error) bool {
 			full, ok := errors.AsType[*DiskFullError](err)
 			return ok && full.Node == "7"
