@@ -2,38 +2,58 @@ package main
 
 import (
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
-func TestVerifyFromSkipsOnlyEarlierWindows(t *testing.T) {
+func TestVerifyFromSkipsOnlyWindowsThatWereWrittenEarlier(t *testing.T) {
 	t.Parallel()
 	l := startLake(t, "QUEEN_S3_MAX_WINDOW_MS=500")
-	var times []string
 	for n := range int64(4) {
 		l.run(exitOK, "1\n2", "push q -p p")
 		l.wait(2*n + 2)
-		times = append(times, l.lastTime("q"))
+	}
+	isOf := func(key string, k int) bool { return strings.Contains(filepath.Base(key), fmt.Sprintf("%010d", k)) }
+	// aged copies the lake, as if its first two windows had been written two days ago.
+	aged := func(change func(key string, data []byte) []byte) string {
+		dir := l.copy(change)
+		old := time.Now().Add(-48 * time.Hour)
+		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+			if err != nil || (!isOf(path, 1) && !isOf(path, 2)) {
+				return err
+			}
+			return os.Chtimes(path, old, old)
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return " " + dir
 	}
 	verify := "lake verify --broker " + l.broker.url + " --from "
-	l.expect(exitOK, verify+times[2]+" s3://lake", "2 windows, 2 data objects, 4 records", "2 windows before --from")
-	l.expect(exitOK, verify+"0s s3://lake", "1 window, 1 data object", "3 windows before --from")
-	l.expect(exitOK, verify+"1d s3://lake", "4 windows")
+	intact := aged(func(_ string, data []byte) []byte { return data })
+	l.expect(exitOK, verify+"25h"+intact, "2 windows, 2 data objects, 4 records", "2 windows before --from")
+	l.expect(exitOK, verify+"0s"+intact, "1 window, 1 data object", "3 windows before --from")
+	l.expect(exitOK, verify+"3d"+intact, "4 windows")
+	l.expect(exitOK, verify+"0s s3://lake", "4 windows") // this store reports no modification times
 	for k, want := range map[int]int{2: exitOK, 3: exitFailed} {
-		damaged := l.copy(func(key string, data []byte) []byte {
-			if strings.Contains(key, fmt.Sprintf("/w-%010d", k)) {
+		damaged := aged(func(key string, data []byte) []byte {
+			if isOf(key, k) && strings.Contains(key, "/dt=") {
 				data[len(data)/2] ^= 1
 			}
 			return data
 		})
-		l.expect(want, verify+times[2]+" "+damaged)
-		l.expect(exitFailed, "lake verify "+damaged)
+		l.expect(want, verify+"25h"+damaged)
+		l.expect(exitFailed, "lake verify"+damaged)
 	}
-	without := l.copy(func(key string, data []byte) []byte {
-		if strings.Contains(key, "0000000003") {
+	without := aged(func(key string, data []byte) []byte {
+		if isOf(key, 3) {
 			return nil
 		}
 		return data
 	})
-	l.expect(exitFailed, verify+times[2]+" "+without, "windows 3 to 3 have no manifest")
+	l.expect(exitFailed, verify+"25h"+without, "windows 3 to 3 have no manifest")
 }

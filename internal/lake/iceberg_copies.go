@@ -79,7 +79,8 @@ func (t *tableAudit) checkCopy(ctx context.Context, key string, e fileEntry) ([]
 	}
 	t.copies[key] = checked
 	t.checkCopyColumns(manifestKey, m.Columns)
-	if from := t.audit.options.From; from > 0 && day < dayOf(from, false) {
+	isOld := func(f tableFile) bool { return f.Key == key && t.audit.isBeforeFrom(f.Modified) }
+	if t.audit.options.From > 0 && slices.ContainsFunc(t.files, isOld) {
 		return checked.originals, nil
 	}
 	digests, err := t.readCopy(ctx, key, e, m)

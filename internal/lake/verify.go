@@ -12,7 +12,6 @@ import (
 	"math"
 	"reflect"
 	"slices"
-	"sort"
 	"strings"
 	"time"
 
@@ -48,8 +47,9 @@ type Options struct {
 	// all records that were in the log when the audit started. Any such record that is still not in
 	// the lake after the wait is a problem.
 	Wait time.Duration
-	// From, if positive, makes Verify skip the windows that end at or before this time, except for a
-	// queue's last window, and the copies of earlier days in a table.
+	// From, if positive, makes Verify skip the windows and the tables' copies that were written before
+	// this time, except for a queue's last window. It goes by Object.Modified and not by the time of
+	// the records, so that the windows of a backfill count as new.
 	From record.Micros
 	// Warn receives warnings: findings that are not problems, such as records that could not be
 	// verified. It may be nil.
@@ -138,6 +138,7 @@ type queueKeys struct {
 	resumes       []uint64       // windows after which the lake was resumed
 	expired       uint64         // the last expired window, or 0; the maps hold only later windows
 	expiredEnd    record.Micros  // end of that window, if it has a manifest
+	firstRecent   uint64         // the first window whose manifest was not written before Options.From, or 0
 	skipped       uint64         // the last window that Options.From leaves out, or 0; the maps hold only later windows
 	dropped       record.Micros  // the table has dropped the days before this time; set only by Verify
 	last          uint64         // the last window that has a manifest, expired or not
@@ -246,6 +247,9 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 			}
 			q.manifests[p.k] = object.Key
 			q.last = max(q.last, p.k)
+			if !a.isBeforeFrom(object.Modified) {
+				q.firstRecent = min(p.k, cmp.Or(q.firstRecent, p.k))
+			}
 		case checkpointKey:
 			if want := fmt.Sprintf("/%010d.json.zst", p.k); !strings.HasSuffix(object.Key, want) {
 				a.reportf(object.Key, "is not the canonical key of checkpoint %d", p.k)
@@ -318,25 +322,23 @@ func (a *audit) forgetWindows(q *queueKeys, last uint64) {
 	maps.DeleteFunc(q.data, func(key string, _ Object) bool { return parseKey(a.options.Prefix+"/", key).k <= last })
 }
 
-// skipEarlier removes the windows that Options.From leaves out from q. It finds them by a binary search.
-// An invalid manifest counts as recent, so that it is reported.
-func (a *audit) skipEarlier(ctx context.Context, q *queueKeys) (err error) {
-	if a.options.From <= 0 {
-		return nil
+// isBeforeFrom reports whether an object is known to have been written before Options.From.
+func (a *audit) isBeforeFrom(written time.Time) bool {
+	return !written.IsZero() && a.options.From > 0 && record.MicrosOf(written) < a.options.From
+}
+
+// skipEarlier removes the windows that Options.From leaves out from q.
+func (a *audit) skipEarlier(q *queueKeys) {
+	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
+		if k >= cmp.Or(q.firstRecent, q.last) {
+			break
+		}
+		q.skipped = k
+		a.summary.Skipped++
 	}
-	ks := slices.Sorted(maps.Keys(q.manifests))
-	n := sort.Search(max(0, len(ks)-1), func(i int) bool {
-		text, readErr := a.read(ctx, q.manifests[ks[i]])
-		err = cmp.Or(err, readErr)
-		m, parseErr := parseManifest(text)
-		return parseErr != nil || m.End > a.options.From
-	})
-	if n > 0 && err == nil {
-		q.skipped = ks[n-1]
-		a.summary.Skipped += int64(n)
+	if q.skipped > 0 {
 		a.forgetWindows(q, q.skipped)
 	}
-	return err
 }
 
 // unaudited returns the last of the windows before the first audited one, or 0.
@@ -379,9 +381,7 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	if err := a.dropExpired(ctx, q); err != nil {
 		return err
 	}
-	if err := a.skipEarlier(ctx, q); err != nil {
-		return err
-	}
+	a.skipEarlier(q)
 	h := newHistory(record.Beginning)
 	lastResume := slices.Max(append([]uint64{0}, q.resumes...))
 	named := map[string]bool{}
