@@ -114,6 +114,9 @@ func newBenchCommand(environ []string) *cobra.Command {
 			if info, err := os.Stat(filepath.Dir(chartFile)); err != nil || !info.IsDir() {
 				return usagef("--chart %s: its directory does not exist", chartFile)
 			}
+			if info, err := os.Stat(chartFile); err == nil && info.IsDir() {
+				return usagef("--chart %s is a directory: name a file, such as backfill.svg", chartFile)
+			}
 		}
 		o.Brief = !o.Search
 		o.MachineMB = int(node.MemoryLimit() >> 20)

@@ -40,12 +40,16 @@ type Bar struct {
 // SVG draws the throughput of each concurrency, and the latency of pushes if it was measured.
 func (a *Advice) SVG() string {
 	t := cmp.Or(a.Busy, a.Quiet)
-	return SVG(fmt.Sprintf("Cores: %d. Backlog: %s MB. Pushes: %s. Median (lowest-highest) of %d runs.",
-		t.Cores, Number(t.BacklogMB), t.pushesText(), t.Runs), t.charts()...)
+	if t.Runs == 0 {
+		return SVG(t.Verdict())
+	}
+	return SVG(t.Verdict(), t.charts()...)
 }
 
 func (t *Tuning) charts() []Chart {
-	throughput := Chart{Title: "Backfill throughput, MB/s of payload"}
+	throughput := Chart{
+		Title: fmt.Sprintf("Backfill throughput, MB/s of payload (cores: %d, runs: %d)", t.Cores, t.Runs),
+	}
 	latency := Chart{
 		Title: fmt.Sprintf("Push latency, p99 in ms (line: %v times that without a sink)", LatencyTarget),
 		Bars:  []Bar{{Label: "no sink", Value: t.NoSinkP99Ms.Median, Text: t.NoSinkP99Ms.String(), Color: ColorMuted}},

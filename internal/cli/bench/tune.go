@@ -164,6 +164,10 @@ func (r *Runner) collect(t *Tuning, d *Dataset) {
 	t.BacklogMB = d.MB
 	t.Runs = maxRuns
 	if t.PushRate > 0 {
+		if t.FewPushes = t.PushRate < minPushesPerSecond*d.shape.PerAppend; t.FewPushes {
+			t.Notes = append(t.Notes, fmt.Sprintf("Push p99 was not judged: that takes %d pushes per second. "+
+				"Raise --rate, or lower --batch.", minPushesPerSecond))
+		}
 		t.NoSinkP99Ms = newSpread(results.values(noSinkTrialName, pushP99))
 		t.AckedRate = results.Summary(noSinkTrialName).AckedRate
 	}

@@ -80,7 +80,7 @@ func (a *Advice) tunings() []*Tuning {
 
 // Text returns the tables, and at the end the settings to use.
 func (a *Advice) Text() string {
-	if t := a.tunings()[0]; !a.search {
+	if t := a.tunings()[0]; !a.search || t.Runs == 0 {
 		return t.briefText() + strings.Join(slices.Concat(t.Notes, a.Notes, []string{t.Verdict()}), "\n") + "\n"
 	}
 	var out strings.Builder
@@ -112,6 +112,7 @@ func (a *Advice) RateWarning() string {
 type Tuning struct {
 	Cores      int     `json:"cores"`
 	Current    int     `json:"current"`            // the user's QUEEN_S3_FETCH_CONCURRENCY, or its default
+	FewPushes  bool    `json:"fewPushes,omitzero"` // too few for their p99 to count
 	Overloaded bool    `json:"overloaded"`         // other work has used the cores
 	Threads    int     `json:"threads"`            // QUEEN_S3_THREADS
 	MachineMB  int     `json:"machineMB,omitzero"` // see Options.MachineMB
@@ -185,7 +186,7 @@ func (t *Tuning) Evaluate() {
 	}
 	for _, steps := range [][]Step{t.Steps, t.Sizes} {
 		for i, s := range steps {
-			steps[i].SlowsPushes = t.NoSinkP99Ms.below(1/LatencyTarget, s.PushP99Ms)
+			steps[i].SlowsPushes = !t.FewPushes && t.NoSinkP99Ms.below(1/LatencyTarget, s.PushP99Ms)
 		}
 	}
 	t.Fastest = lowestNearBest(t.Steps).Setting

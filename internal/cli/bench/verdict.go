@@ -14,8 +14,9 @@ import (
 
 // What a measurement needs to count as evidence for a change.
 const (
-	minEvidenceMB = 50  // a smaller backfill mostly measures its first and last request
-	minIdleShare  = 0.7 // of the cores, before and after the runs
+	minEvidenceMB      = 50  // a smaller backfill mostly measures its first and last request
+	minPushesPerSecond = 50  // with fewer, the p99 of a run is that of a single push
+	minIdleShare       = 0.7 // of the cores, before and after the runs
 )
 
 // doubt returns why the runs cannot justify any change, or "" if they can.
