@@ -48,7 +48,8 @@ MODULES    := . test
 # The slowest packages come first, so that the others run beside them.
 LARGE      := ./internal/sink ./broker ./internal/node ./broker/raftnode
 # race-core runs all tests of these packages, and of the large ones those that RACY names.
-CONCURRENT := ./upload ./stages ./source ./commit ./internal/sink/scheduler ./internal/sink/status ./broker/raftlog
+CONCURRENT := ./upload ./upload/s3client ./stages ./source ./commit ./internal/sink/scheduler \
+	./internal/sink/status ./broker/raftlog
 RACY       := Concurrent|Race|Random|Drain|Handoff|Takeover|Shutdown|Abort|Overlap|Faults|SameState|Leader
 OTHERS      = $(filter-out $(LARGE),$(patsubst queen/%,./%,$(shell $(GO) list ./...)))
 # These tests repeat sequential work many times, so `make stress` skips them.

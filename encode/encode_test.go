@@ -100,7 +100,7 @@ func TestOutputMatchesGoldenBytes(t *testing.T) {
 		}
 		for _, procs := range []int{8, 2, 1}[:rounds.Of(3, 1)] {
 			runtime.GOMAXPROCS(procs)
-			for _, readers := range []int{16, 1, 2}[:rounds.Of(3, 1)] {
+			for _, readers := range []int{1, 16, 2}[:rounds.Of(3, 2)] {
 				h := sha256.New()
 				data, _ := encode(t, f, l, readers)
 				small, _ := encode(t, f, edgeCaseWindow(), readers)
