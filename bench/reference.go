@@ -17,7 +17,6 @@ import (
 	"syscall"
 	"time"
 
-	"queen/encode/codec"
 	"queen/internal/cli/bench"
 )
 
@@ -144,13 +143,13 @@ func (b *suite) checkReferences(ctx context.Context) error {
 // zstdLevel returns the level with which the measured build compresses.
 func (b *suite) zstdLevel() string {
 	asked, _ := strconv.Atoi(b.Settings["QUEEN_S3_COMPRESSION_LEVEL"]) // 0 if it is not set
-	level := 1
-	for _, supported := range codec.ZstdLevels() {
-		if supported <= asked {
-			level = max(level, supported)
-		}
+	switch {                                                           // Queen rounds down to one of three levels
+	case asked >= 6:
+		return "6"
+	case asked >= 3:
+		return "3"
 	}
-	return strconv.Itoa(level)
+	return "1"
 }
 
 // zstdTrial returns the trial of the zstd command.

@@ -189,8 +189,8 @@ func (flatEvents) AppendPayload(dst []byte, i int) []byte {
 	separator := '{'
 	for n := range 4 {
 		v := i*7919 + n
-		dst = fmt.Appendf(dst, `%c"string%d":"customer-%d","long%[2]d":%d,"double%[2]d":%[5]d.%02d,"boolean%[2]d":%[7]t,`+
-			`"timestamptz%[2]d":%[8]q`, separator, n, v%50_000, v, v%900, v%100, v%3 == 0,
+		dst = fmt.Appendf(dst, `%c"string%d":"customer-%d","long%[2]d":%d,"double%[2]d":%[5]d.%02d,`+
+			`"boolean%[2]d":%[7]t,"timestamptz%[2]d":%[8]q`, separator, n, v%50_000, v, v%900, v%100, v%3 == 0,
 			time.Unix(1_767_225_600+int64(v%1e7), 0).UTC().Format(time.RFC3339))
 		separator = ','
 	}

@@ -148,7 +148,7 @@ func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
 func (f *forwarder) propose(ctx context.Context, c command.Command) (err error) {
 	defer func() { // as net/http would for the handler's own goroutine
 		if p := recover(); p != nil {
-			f.node.opts.Log.Error().Any("panic", p).Bytes("stack", debug.Stack()).Msg("a forwarded command has panicked")
+			f.node.opts.Log.Error().Any("panic", p).Bytes("stack", debug.Stack()).Msg("panic in a forwarded command")
 			err = fmt.Errorf("%w (panic: %v)", ErrOutcomeUnknown, p)
 		}
 	}()

@@ -242,10 +242,12 @@ func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, 
 		}
 		return workers
 	}
-	read := func(ctx context.Context, list *record.Listing, as []record.Append, into func(int, record.Body) error) error {
+	read := func(
+		ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
+	) error {
 		advised := *list
 		advised.ReadAhead = readAhead
-		return o.readBodies(ctx, &advised, as, into)
+		return o.readBodies(ctx, &advised, appends, into)
 	}
 	encoded := func(job *stages.Job, chunks int64) {
 		memory.shrink(job, chunks)

@@ -204,7 +204,8 @@ func (r *Runner) recordsIn(mb int) int {
 // build, but not the reverse. So the oldest build receives the pushes, and the other builds get a
 // copy of its directory.
 func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
-	r.logDetail("pushing %d records (queues: %d, partitions: %d)", records-d.Records, d.shape.Queues, d.shape.Partitions)
+	r.logDetail("pushing %d records (queues: %d, partitions: %d)",
+		records-d.Records, d.shape.Queues, d.shape.Partitions)
 	begin := time.Now()
 	builds := r.opts.Builds
 	oldest := builds[len(builds)-1]

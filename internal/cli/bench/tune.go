@@ -95,7 +95,8 @@ func (r *Runner) Tune(ctx context.Context, limit time.Duration) (*Advice, error)
 				return nil, err
 			}
 			// The machine may lack the time, the memory or the disk for the larger sizes.
-			advice.Notes = append(advice.Notes, fmt.Sprintf("Larger windows and budgets could not be measured: %v.", err))
+			advice.Notes = append(advice.Notes,
+				fmt.Sprintf("Larger windows and budgets could not be measured: %v.", err))
 			for _, t := range advice.tunings() {
 				t.Sizes = nil
 			}

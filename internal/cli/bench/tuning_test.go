@@ -93,7 +93,8 @@ func TestTuningNamesTheLimit(t *testing.T) {
 	} {
 		c.step.InstantMBPerSecond = around(100, 0.01)
 		got := Tuning{
-			Cores: 4, Current: c.step.Setting, BacklogMB: 100, Runs: minRuns, PushRate: c.pushRate, Steps: []Step{c.step},
+			Cores: 4, Current: c.step.Setting, BacklogMB: 100, Runs: minRuns, PushRate: c.pushRate,
+			Steps: []Step{c.step},
 		}
 		got.Evaluate()
 		if got.Limit != c.want {

@@ -25,8 +25,8 @@ func (t *Tuning) doubt() string {
 	case t.Overloaded:
 		return "other work was using this machine's cores. Run the command again on an idle machine"
 	case t.Runs > 0 && t.BacklogMB < minEvidenceMB:
-		return fmt.Sprintf("a backlog of %s MB is too small to compare values. It takes %d MB: raise --max-mb or --time",
-			Number(t.BacklogMB), minEvidenceMB)
+		return fmt.Sprintf("a backlog of %s MB is too small to compare values. "+
+			"It takes %d MB: raise --max-mb or --time", Number(t.BacklogMB), minEvidenceMB)
 	case t.Runs < minRuns:
 		return fmt.Sprintf("it takes %d runs of each value to tell a difference from noise, "+
 			"and there was time for %d. Raise --time", minRuns, t.Runs)
@@ -48,14 +48,17 @@ func (t *Tuning) choose() (_ Step, reason string) {
 	})
 	if current.SlowsPushes && len(calmer) > 0 {
 		s := best(harmless(calmer))
-		return s, fmt.Sprintf("push p99 falls from %s to %s ms", Number(current.PushP99Ms.Median), Number(s.PushP99Ms.Median))
+		return s, fmt.Sprintf("push p99 falls from %s to %s ms",
+			Number(current.PushP99Ms.Median), Number(s.PushP99Ms.Median))
 	}
 	faster := slices.DeleteFunc(slices.Clone(t.Steps), func(s Step) bool {
-		return t.workers(s) <= t.workers(current) || s.SlowsPushes || !current.MBPerSecond.below(nearBest, s.MBPerSecond)
+		return t.workers(s) <= t.workers(current) || s.SlowsPushes ||
+			!current.MBPerSecond.below(nearBest, s.MBPerSecond)
 	})
 	if len(faster) > 0 {
 		s := lowestNearBest(faster)
-		return s, fmt.Sprintf("it is %.1f times as fast as %d", s.MBPerSecond.Median/current.MBPerSecond.Median, t.Current)
+		return s, fmt.Sprintf("it is %.1f times as fast as %d",
+			s.MBPerSecond.Median/current.MBPerSecond.Median, t.Current)
 	}
 	return current, "no other value was clearly better"
 }
@@ -85,7 +88,8 @@ func (t *Tuning) briefText() string {
 }
 
 func (t *Tuning) heading() string {
-	return fmt.Sprintf("Cores: %d. Backlog: %s MB. Pushes: %s.\nRuns of each value: %d, shown as median (lowest-highest).\n",
+	return fmt.Sprintf("Cores: %d. Backlog: %s MB. Pushes: %s.\n"+
+		"Runs of each value: %d, shown as median (lowest-highest).\n",
 		t.Cores, Number(t.BacklogMB), t.pushesText(), t.Runs)
 }
 
