@@ -242,6 +242,10 @@ func idleUsage(
 	if err := bench.Sleep(ctx, defaultGuard); err != nil {
 		return usage{}, err
 	}
+	// Startup has read the raft log into large pages, and Linux counts such a page in full for each write.
+	if err := forEachFile(dir, ".wal", evictFromPageCache); err != nil {
+		return usage{}, err
+	}
 	before := cpuNow(p.PID())
 	written := ioCounter(p.PID(), "write_bytes")
 	if err := bench.Sleep(ctx, interval); err != nil {
