@@ -89,6 +89,9 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 		}
 	}
 	if err := fatal.get(); !errors.Is(err, raftlog.ErrDiverged) {
+		for id := 1; id <= 3; id++ {
+			t.Logf("node %d: %+v", id, c.nodes[id].Status())
+		}
 		t.Fatalf("the first node has stopped with %v", err)
 	}
 	c.stop(2)

@@ -136,7 +136,9 @@ func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
 			continue
 		}
 		if applied {
-			f.node.proposer.announceCommit()
+			if request, err := f.node.newRequestID(); err == nil { // or else raft's timer announces it
+				f.node.proposer.announceCommit(request)
+			}
 			applied = false
 		}
 		if left > 0 {

@@ -175,7 +175,7 @@ func (p *proposer) packLoop(ctx context.Context) {
 			return
 		case <-p.wake:
 		case <-tick.C:
-			p.tick()
+			p.tick([16]byte{})
 		}
 		for p.hasQueued() {
 			if !p.submitEntry(ctx) {
@@ -189,17 +189,20 @@ func (p *proposer) packLoop(ctx context.Context) {
 
 // tick queues a tick, a command that only advances the log clock, if this node leads. Nobody waits
 // for its response.
-func (p *proposer) tick() {
+func (p *proposer) tick(request [16]byte) {
 	if p.ready() {
-		p.enqueue(&proposal{kind: command.KindTick})
+		p.enqueue(&proposal{kind: command.KindTick, request: request})
 	}
 }
 
 // announceCommit makes the followers learn of the latest commit now. raft tells them only with the
 // next entry, or else after commitTimeout, and a client of a follower would wait for that.
-func (p *proposer) announceCommit() {
+//
+// The tick has a random request ID. It may have the time of the command before it, and checkHistory must
+// still tell it from a tick in another history.
+func (p *proposer) announceCommit(request [16]byte) {
 	if !p.hasQueued() {
-		p.tick()
+		p.tick(request)
 	}
 }
 
