@@ -19,18 +19,22 @@ import (
 // truncated the entries in question. The follower would confirm entries that it never stored, or append
 // one history to the other. So a follower makes two more checks, and stops if one fails:
 //
-//   - Commands with the same index and term must be equal. That includes the command before a request,
+//   - Entries with the same index and term must be equal. That includes the entry before a request,
 //     of which the leader sends a checksum.
 //   - Terms and the log clock only rise along a log. So an entry at or below the applied index cannot
 //     have a later term or time than the applied entry has. This check needs no old entry.
 
-// checksumTag begins a result of commandChecksum. No address begins with it.
+// checksumTag begins a result of entryChecksum. No address begins with it.
 const checksumTag = 0
 
-// commandChecksum identifies the content of a command entry. It returns nil for any other entry.
-func commandChecksum(e *raft.Log) []byte {
-	if e.Type != raft.LogCommand {
+// entryChecksum identifies the content of a command, or the type of any other entry. It returns nil for
+// the no-op that stands in for the last truncated entry, which no leader has appended.
+func entryChecksum(e *raft.Log) []byte {
+	switch {
+	case e.Type == raft.LogNoop && e.AppendedAt.IsZero():
 		return nil
+	case e.Type != raft.LogCommand:
+		return []byte{checksumTag, byte(e.Type)}
 	}
 	return binary.BigEndian.AppendUint32([]byte{checksumTag}, crc32.ChecksumIEEE(e.Data))
 }
@@ -40,7 +44,7 @@ func commandChecksum(e *raft.Log) []byte {
 func addPrevChecksum(log *raftlog.Log, req *raft.AppendEntriesRequest) {
 	var prev raft.Log
 	if req.PrevLogEntry > 0 && log.GetLog(req.PrevLogEntry, &prev) == nil {
-		req.Leader = commandChecksum(&prev) //nolint:staticcheck // see above
+		req.Leader = entryChecksum(&prev) //nolint:staticcheck // see above
 	}
 }
 
@@ -51,7 +55,7 @@ func (n *Node) checkHistory(req *raft.AppendEntriesRequest) error {
 		return n.cause
 	}
 	sum := req.Leader //nolint:staticcheck // see addPrevChecksum
-	if len(sum) > 0 && sum[0] == checksumTag && n.hasOtherCommand(req.PrevLogEntry, req.PrevLogTerm, sum) {
+	if len(sum) > 0 && sum[0] == checksumTag && n.hasOtherEntry(req.PrevLogEntry, req.PrevLogTerm, sum) {
 		return n.failDiverged(req, req.PrevLogEntry)
 	}
 	last, err := n.raftLog.LastIndex()
@@ -59,18 +63,19 @@ func (n *Node) checkHistory(req *raft.AppendEntriesRequest) error {
 		return err
 	}
 	for _, e := range req.Entries {
-		if e.Index <= last && n.hasOtherCommand(e.Index, e.Term, commandChecksum(e)) {
+		if e.Index <= last && n.hasOtherEntry(e.Index, e.Term, entryChecksum(e)) {
 			return n.failDiverged(req, e.Index)
 		}
 	}
 	return n.checkAgainstApplied(req)
 }
 
-// hasOtherCommand reports whether the log has a command with this index and term, but another checksum.
-func (n *Node) hasOtherCommand(index, term uint64, sum []byte) bool {
+// hasOtherEntry reports whether the log has an entry with this index and term, but another checksum.
+func (n *Node) hasOtherEntry(index, term uint64, sum []byte) bool {
 	var own raft.Log
-	found := n.raftLog.GetLog(index, &own) == nil && own.Term == term && own.Type == raft.LogCommand
-	return found && !bytes.Equal(commandChecksum(&own), sum)
+	found := n.raftLog.GetLog(index, &own) == nil && own.Term == term
+	ownSum := entryChecksum(&own)
+	return found && sum != nil && ownSum != nil && !bytes.Equal(ownSum, sum)
 }
 
 func (n *Node) checkAgainstApplied(req *raft.AppendEntriesRequest) error {
