@@ -230,6 +230,19 @@ func TestRetiredSinkKeepsOnlyThePartitionsOfItsOpenWindow(t *testing.T) {
 	}
 }
 
+// The sink never commits its window, and no other record expires.
+func TestExpiredRecordsOfAnOpenWindowAreNotDelivered(t *testing.T) {
+	f := newChurnFixture(t)
+	f.apply(1, startCmd("s"))
+	f.push(1, "open")
+	f.apply(atSecond(2), intentCmd(1, atSecond(2)))
+	f.retain(20)
+	f.requirePartitions("open")
+	if claims := f.pop(21, consume.Pop{Group: "g"}); len(claims) > 0 {
+		t.Errorf("a group got %+v after the retention had ended", claims)
+	}
+}
+
 // A retired sink may never list its lost ranges, so the ranges must not grow with each partition
 // that the queue has ever had.
 func TestRetiredSinkHasBoundedLostRanges(t *testing.T) {

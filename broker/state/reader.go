@@ -423,14 +423,10 @@ func (r *Reader) isDue(q *queue) (bool, error) {
 	if len(q.removed.Removable(q.removed.Below, p.frozen)) > 0 {
 		return true, nil
 	}
-	for _, span := range q.removed.Removable(p.before, p.frozen) {
-		if q.last < span.From {
-			continue
-		}
-		oldest, ok, err := r.s.segments.View(q.config.ID).OldestTimestamp(span.From)
-		if err != nil || (ok && oldest < span.To) {
-			return err == nil, err
-		}
+	if q.last < q.removed.Below || len(q.removed.Removable(p.before, p.frozen)) == 0 {
+		return false, nil
 	}
-	return false, nil
+	// The oldest record may be in an open window. It then stays on disk, but consumers must not get it.
+	oldest, ok, err := r.s.segments.View(q.config.ID).OldestTimestamp(q.removed.Below)
+	return ok && oldest < p.before, err
 }
