@@ -166,7 +166,7 @@ func (b *suite) restart(ctx context.Context, bin bench.Build) ([]row, error) {
 
 const (
 	shortIdleTime = 20 * time.Second // the sink leases are renewed twice
-	longIdleTime  = 5 * time.Minute  // covers several flushes and compactions of the state
+	longIdleTime  = 5 * time.Minute  // the state is flushed once
 )
 
 // idle measures the cost of a sink that has many queues and nothing left to mirror.

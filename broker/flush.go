@@ -13,6 +13,7 @@ const (
 	smallFlushBytes    = 16 << 20        // a flush of fewer bytes waits for maxFlushDelayTicks
 	smallFlushTime     = time.Second     // even a few bytes are flushed if applying them took this long
 	maxFlushDelayTicks = 6               // in units of flushInterval
+	idleFlushTicks     = 60              // replaces maxFlushDelayTicks while nothing is pushed
 	flushBytes         = 256 << 20       // this many bytes are flushed at once, to bound pebble's memory
 	wakeFlushBytes     = 64 << 20        // the loop wakes each time this many bytes were applied
 	compactInterval    = 2 * time.Second // between compactions for deleted entries
@@ -59,13 +60,15 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 }
 
 // flushLoop makes the applied state durable outside of the raft log, every 5 s and after every
-// 256 MiB. If little was applied, the loop waits up to 30 s. Otherwise a broker that only renews
-// sink leases would flush the same keys again and again, and each flush costs pebble a table and
-// compaction work. The loop also checks disk space, deletes obsolete files and takes snapshots.
+// 256 MiB. If little was applied, the loop waits up to 30 s, or five minutes if nothing was pushed.
+// Otherwise a broker that only renews sink leases would flush the same keys again and again, and each
+// flush costs pebble a table and compaction work. The loop also checks disk space, deletes obsolete files
+// and takes snapshots.
 func (b *Broker) flushLoop(ctx context.Context) {
 	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
 	growth := newDiskGrowth()
+	var flushedPushes uint64
 	for ticks := 0; ; {
 		due := false
 		ticked := false
@@ -75,7 +78,9 @@ func (b *Broker) flushLoop(ctx context.Context) {
 		case <-tick.C:
 			ticks++
 			urgent := b.state.ReclaimPending() || time.Duration(b.applyTime.Load()) >= smallFlushTime
-			due = flushDue(b.state.Unflushed(), ticks, urgent)
+			// Deleted entries free their space only after a flush, so a broker that lacks space is not idle.
+			busy := b.state.Pushes() != flushedPushes || b.space.low.Load()
+			due = flushDue(b.state.Unflushed(), ticks, urgent, busy)
 			ticked = true
 		case <-b.wakeFlush:
 			due = b.state.Unflushed() >= flushBytes
@@ -92,6 +97,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 		b.space.check()
 		if b.failure.Load() == nil && due {
 			ticks = 0
+			flushedPushes = b.state.Pushes()
 			b.applyTime.Store(0)
 			if err := b.flush(); err != nil {
 				b.fatal(fmt.Errorf("flush: %w", err))
@@ -140,8 +146,9 @@ func (b *Broker) compactLoop(ctx context.Context) {
 // flushDue reports whether to flush the state, given the ticks since the last flush. If urgent is
 // set, any unflushed data is flushed. The caller sets urgent when files await deletion, or when a
 // replay would take long.
-func flushDue(unflushed int64, ticks int, urgent bool) bool {
-	return unflushed >= smallFlushBytes || (unflushed > 0 && (ticks >= maxFlushDelayTicks || urgent))
+func flushDue(unflushed int64, ticks int, urgent, busy bool) bool {
+	late := ticks >= idleFlushTicks || (busy && ticks >= maxFlushDelayTicks)
+	return unflushed >= smallFlushBytes || (unflushed > 0 && (late || urgent))
 }
 
 // reclaim deletes the files of records removed by retention or a queue deletion. Each call deletes

@@ -8,6 +8,7 @@ func TestFlushDue(t *testing.T) {
 	for _, c := range []struct {
 		unflushed  int64
 		ticks      int
+		idle       bool
 		reclaiming bool
 		due        bool
 	}{
@@ -16,6 +17,8 @@ func TestFlushDue(t *testing.T) {
 		{unflushed: 0, ticks: 100, reclaiming: true},
 		{unflushed: 1, ticks: 1},
 		{unflushed: 1, ticks: maxFlushDelayTicks - 1},
+		{unflushed: 1, ticks: idleFlushTicks - 1, idle: true},
+		{unflushed: 1, ticks: idleFlushTicks, idle: true, due: true},
 		{unflushed: 1, ticks: maxFlushDelayTicks, due: true},
 		{unflushed: 1, ticks: maxFlushDelayTicks + 1, due: true},
 		{unflushed: 1, ticks: 1, reclaiming: true, due: true},
@@ -23,7 +26,7 @@ func TestFlushDue(t *testing.T) {
 		{unflushed: smallFlushBytes, ticks: 1, due: true},
 		{unflushed: flushBytes, ticks: 1, due: true},
 	} {
-		if got := flushDue(c.unflushed, c.ticks, c.reclaiming); got != c.due {
+		if got := flushDue(c.unflushed, c.ticks, c.reclaiming, !c.idle); got != c.due {
 			t.Errorf("flushDue(%d, %d, %v) = %v", c.unflushed, c.ticks, c.reclaiming, got)
 		}
 	}
