@@ -137,3 +137,50 @@ func TestWindowEncodedAheadContinuesItsPredecessor(t *testing.T) {
 		r.finish(second, "[{6 {a long [a]} 1000000} {7 {b string [b]} 2000000}]")
 	})
 }
+
+// widthRecorder notes for how many columns each window reserves memory.
+type widthRecorder struct {
+	commit.Reservation
+	widths *[]int
+}
+
+func (m widthRecorder) Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error {
+	*m.widths = append(*m.widths, len(columns))
+	return m.Reservation.Acquire(ctx, w, columns)
+}
+
+// A second scan could find other columns, because retention or the rules may have changed meanwhile.
+func TestRedoKeepsTheAutomaticColumnsWithoutAScan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newColumnsProcess(t)
+		var widths []int
+		scans := 0
+		scan := func(_ context.Context, w stages.Window, s sinkapi.Schema) (sinkapi.Schema, error) {
+			scans++
+			found := sinkapi.Column{Name: fmt.Sprint("scan", scans), Type: sinkapi.Long, Path: []string{"a"}}
+			leftOut := sinkapi.LeftOut{Path: []string{"b"}, Reason: sinkapi.LeftOutArray}
+			return s.WithAutomatic([]sinkapi.Column{found}, []sinkapi.LeftOut{leftOut}, w.KeyStart), nil
+		}
+		for _, reason := range []stages.Reason{stages.Age, stages.Redo} {
+			startColumnsRun(t, p) // recovers the ledger
+			stage := commit.NewIntentStage(commit.Options{
+				Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, InferColumns: scan,
+				Memory: widthRecorder{Reservation: p.fixture, widths: &widths},
+			})
+			w := stages.Window{K: 1, Start: 1e6, KeyStart: 1e6, End: 2e6, Appends: 1, Reason: reason}
+			err := stage.Do(t.Context(), w, func(job *stages.Job) error {
+				in := job.Intent
+				if len(in.Columns) != 1 || in.Columns[0].Name != "scan1" || len(in.LeftOut) != 1 {
+					t.Errorf("%s: the intent has %v, and leaves out %v", reason, in.Columns, in.LeftOut)
+				}
+				return nil
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		if scans != 1 || fmt.Sprint(widths) != "[64 1]" {
+			t.Errorf("%d scans, and memory was reserved for %v columns", scans, widths)
+		}
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
 	"queen/internal/base/retry"
@@ -25,8 +26,8 @@ import (
 type IntentStage struct {
 	opts   Options
 	ledger *Ledger
-	// columns are the typed columns of the latest window, whose predecessor may not be committed yet.
-	columns []sinkapi.LakeColumn
+	// schema is that of the latest window, whose predecessor may not be committed yet.
+	schema sinkapi.Schema
 }
 
 var _ stages.Stage[stages.Window, *stages.Job] = (*IntentStage)(nil)
@@ -36,7 +37,9 @@ var ErrWindowChanged = errors.New("retention or a delete changed the window befo
 
 // NewIntentStage returns the stage for one pipeline run. Call it after Ledger.Recover.
 func NewIntentStage(opts Options) *IntentStage {
-	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger, columns: opts.Ledger.pointer.Columns}
+	last := opts.Ledger.pointer
+	schema := sinkapi.Schema{Columns: last.Columns, LeftOut: last.LeftOut}
+	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger, schema: schema}
 }
 
 // Do acquires the window lock and the window's memory and emits one job. CommitStage releases
@@ -45,12 +48,12 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 	job := &stages.Job{
 		Queue:   s.ledger.queue,
 		Redo:    w.Reason == stages.Redo,
-		Backlog: w.Reason == stages.Size || w.Reason == stages.Boundary || w.Reason == stages.Pressure,
+		Backlog: w.IsBacklog(),
 	}
 	if !job.Redo {
-		s.columns = sinkapi.NextColumns(s.columns, s.opts.Columns(), w.KeyStart)
+		s.schema.Columns = sinkapi.NextColumns(s.schema.Columns, s.opts.Columns(), w.KeyStart)
 	} else if s.ledger.open != nil { // a redo is the first window of its run, so no commit is changing the ledger
-		s.columns = s.ledger.open.Columns
+		s.schema = sinkapi.Schema{Columns: s.ledger.open.Columns, LeftOut: s.ledger.open.LeftOut}
 	}
 	if !s.opts.WindowLock.tryLock() {
 		if s.preview(ctx, w, job) {
@@ -63,7 +66,7 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 	if err := s.beforeWindow(ctx, w); err != nil {
 		return err
 	}
-	if err := s.opts.Memory.Acquire(ctx, w, s.columns); err != nil {
+	if err := s.opts.Memory.Acquire(ctx, w, s.mostColumns(w)); err != nil {
 		return err
 	}
 	var err error
@@ -89,7 +92,7 @@ func (s *IntentStage) Drain(context.Context, func(*stages.Job) error) error { re
 // After a failed preview, Do handles the window in the ordinary way, and reports any error that
 // occurs again.
 func (s *IntentStage) preview(ctx context.Context, w stages.Window, job *stages.Job) bool {
-	if !s.opts.Memory.AcquireAhead(w, s.columns) {
+	if !s.opts.Memory.AcquireAhead(w, s.mostColumns(w)) {
 		return false
 	}
 	store := s.ledger.store()
@@ -147,8 +150,27 @@ func (s *IntentStage) afterIntent() {
 	}
 }
 
+// mostColumns returns the columns for which a window reserves memory. A window reserves only once, and its
+// automatic columns are not known by then. So it reserves for as many as it could get.
+func (s *IntentStage) mostColumns(w stages.Window) []sinkapi.LakeColumn {
+	if s.opts.InferColumns == nil || w.Reason == stages.Redo {
+		return s.schema.Columns
+	}
+	unknown := []sinkapi.LakeColumn{{Column: sinkapi.Column{Type: sinkapi.String}}}
+	return slices.Concat(s.schema.Columns, slices.Repeat(unknown, max(0, sinkapi.MaxColumns-len(s.schema.Columns))))
+}
+
 // newIntent returns the intent of a new window, without writing the intent.
 func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkapi.Intent, err error) {
+	if s.opts.InferColumns == nil {
+		s.schema.LeftOut = nil
+	} else if w.Appends > 0 {
+		schema, err := s.opts.InferColumns(ctx, w, s.schema)
+		if err != nil {
+			return in, fmt.Errorf("find its columns: %w", err)
+		}
+		s.schema = schema
+	}
 	queue := s.ledger.queue
 	if s.opts.BeforeIntent != nil {
 		if queue, err = s.opts.BeforeIntent(ctx, w); err != nil {
@@ -172,7 +194,8 @@ func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkap
 		Writer:      spec.Writer,
 		Encoder:     spec.Encoder,
 		Key:         queue.Key,
-		Columns:     s.columns,
+		Columns:     s.schema.Columns,
+		LeftOut:     s.schema.LeftOut,
 		OmitEmpty:   w.Reason == stages.Loss,
 	}
 	if w.Start != record.Beginning {
@@ -268,7 +291,7 @@ func (s *IntentStage) waitNotBefore(ctx context.Context, w stages.Window, t reco
 	for waited := false; ; waited = true {
 		remaining := max(t.Sub(store.Log.SafeTime()), localDeadline.Sub(store.Now()))
 		if remaining <= 0 && waited {
-			return s.opts.Memory.Acquire(ctx, w, s.columns)
+			return s.opts.Memory.Acquire(ctx, w, s.mostColumns(w))
 		}
 		if remaining <= 0 {
 			return nil

@@ -45,6 +45,11 @@ type Window struct {
 	Reason   Reason
 }
 
+// IsBacklog reports whether more windows are likely to follow at once.
+func (w Window) IsBacklog() bool {
+	return w.Reason == Size || w.Reason == Boundary || w.Reason == Pressure
+}
+
 // Batch is what the source passes to the window stage: appends in timestamp order, and a watermark.
 // An empty batch with a higher watermark advances time.
 type Batch struct {

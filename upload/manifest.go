@@ -204,6 +204,9 @@ func (c Column) append(dst []byte, first bool) []byte {
 	if c.Lenient {
 		dst = append(dst, `,"lenient":true`...)
 	}
+	if c.Automatic {
+		dst = append(dst, `,"automatic":true`...)
+	}
 	if c.Mismatches > 0 {
 		dst = appendIntField(dst, `,"mismatches":`, c.Mismatches)
 	}

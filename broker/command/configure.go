@@ -42,6 +42,7 @@ const (
 	OptSinkFormat
 	OptSinkMaxWindowMs
 	OptSinkTableDays
+	OptSinkAutoColumns
 )
 
 // OptionType is the type of an option's value.
@@ -69,7 +70,7 @@ type Option struct {
 func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	switch number {
 	case OptDeadLetterQueue, OptDLQAfterMaxRetries, OptRetentionEnabled, OptEncryptionEnabled,
-		OptRemoveEmptyPartitions, OptSinkEnabled:
+		OptRemoveEmptyPartitions, OptSinkEnabled, OptSinkAutoColumns:
 		return TypeBool, true
 	case OptRetentionSinkHold, OptColumns, OptSinkFormat:
 		return TypeString, true

@@ -18,7 +18,7 @@ import (
 )
 
 // Prefix is the text before the time in a payload that has its own time.
-const Prefix = `{"kafka":1,"timestamp":`
+const Prefix = record.EnvelopePrefix
 
 // Own returns the time of a payload. ok is false unless Prefix is followed by a 64-bit integer.
 func Own(payload []byte) (millis int64, ok bool) {

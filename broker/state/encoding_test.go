@@ -168,7 +168,7 @@ func TestOptionTable(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 30 {
+	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 31 {
 		t.Errorf("%d options", len(names))
 	}
 	empty := &QueueConfig{}

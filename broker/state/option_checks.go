@@ -109,6 +109,14 @@ func (q *QueueConfig) checkOption(
 		return q.checkRetryOption(o)
 	case command.OptSinkEnabled, command.OptSinkFormat, command.OptSinkMaxWindowMs:
 		return q.checkSinkOption(o, sinks)
+	case command.OptSinkAutoColumns:
+		if !o.Bool {
+			return ""
+		}
+		if q.SinkOptions().Format == "jsonl" {
+			return "has no effect, because only Parquet has columns: remove sinkFormat=jsonl"
+		}
+		return q.checkSinkOption(o, sinks)
 	case command.OptSinkTableDays:
 		if !hasTables(sinks) {
 			return "has no effect without Iceberg tables: set QUEEN_S3_ICEBERG=true, or iceberg in the tenant's sink"

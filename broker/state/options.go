@@ -71,6 +71,7 @@ func allSpecs() []OptionSpec {
 		withoutDefault(stringOption(command.OptSinkFormat, "sinkFormat")),
 		withoutDefault(intOption(command.OptSinkMaxWindowMs, "sinkMaxWindowMs", 0, 100, 86_400_000)),
 		withoutDefault(intOption(command.OptSinkTableDays, "sinkTableDays", 0, 1, 10_000)),
+		withoutDefault(boolOption(command.OptSinkAutoColumns, "sinkAutoColumns", false)),
 	}
 	ignored := []uint64{command.OptPriority, command.OptMaxSize, command.OptTTL, command.OptMinPopWaitTime}
 	for _, number := range ignored {

@@ -11,7 +11,7 @@ import (
 	"queen/stages/record"
 )
 
-// The options sinkEnabled, sinkFormat, sinkMaxWindowMs and sinkTableDays are for a tenant's sinks.
+// The options whose names begin with "sink", such as sinkEnabled and sinkFormat, are for a tenant's sinks.
 // A sink works by queue name, and still has to list the losses of a queue that is gone. So apply
 // copies these options to a KV entry for the name, which can outlive the queue.
 const sinkOptionsPrefix = "options:"
@@ -21,13 +21,17 @@ func sinkOptionsKey(queue string) string { return sinkOptionsPrefix + record.Esc
 // IsSinkOption reports whether o is one of the options that override the settings of a sink.
 func IsSinkOption(o command.Option) bool {
 	return o.Number == command.OptSinkEnabled || o.Number == command.OptSinkFormat ||
-		o.Number == command.OptSinkMaxWindowMs || o.Number == command.OptSinkTableDays
+		o.Number == command.OptSinkMaxWindowMs || o.Number == command.OptSinkTableDays ||
+		o.Number == command.OptSinkAutoColumns
 }
 
 // SinkOptions returns the queue's options for its sinks, without the history of their changes.
 func (q *QueueConfig) SinkOptions() (o sinkstate.QueueOptions) {
 	if q.IsSet(command.OptSinkEnabled) {
 		o.Enabled = new(q.Bool(command.OptSinkEnabled))
+	}
+	if q.IsSet(command.OptSinkAutoColumns) {
+		o.AutoColumns = new(q.Bool(command.OptSinkAutoColumns))
 	}
 	o.Format = q.Option(command.OptSinkFormat).Str
 	o.MaxWindowMs = q.Int(command.OptSinkMaxWindowMs)
@@ -67,7 +71,7 @@ func (tx *transaction) storeSinkOptions(config *QueueConfig) error {
 	next := config.SinkOptions()
 	sameChoice := reflect.DeepEqual(old.Enabled, next.Enabled) && old.ByNameOnly == next.ByNameOnly
 	unchanged := sameChoice && old.Format == next.Format && old.MaxWindowMs == next.MaxWindowMs &&
-		old.TableDays == next.TableDays
+		old.TableDays == next.TableDays && reflect.DeepEqual(old.AutoColumns, next.AutoColumns)
 	if err != nil || unchanged || !canMirrorName(config.Name) {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -41,7 +42,7 @@ recent records, warns of a path that matches nothing and of values of another ty
 --yes, it adds the columns despite any warning. To correct a type, add the same path under a new
 name.`
 
-const listColumnsHelp = `List the typed columns of a queue.
+const listColumnsHelp = `List the typed columns of a queue, and the members that got no automatic column.
 
 FILLED FROM is the start of the first window that has the column. Earlier objects have NULL there.
 MISMATCHES counts the values that became NULL because they had another type, since the node that
@@ -82,6 +83,7 @@ func newColumnsCommand(environ []string) *cobra.Command {
 		Example: "  queen queue columns list orders",
 		Args:    exactArgs(0, "QUEUE"),
 	})
+	list.Flags().Bool("left-out", false, "list only the members that got no automatic column")
 	parent.AddCommand(
 		withBroker(environ, suggest, suggestColumns),
 		withBroker(environ, add, addColumns),
@@ -107,7 +109,11 @@ func suggestColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	if err != nil {
 		return err
 	}
-	suggestion := columns.Suggest(payloads, existing, int(limit))
+	automatic, err := readAutomaticColumns(ctx, c, args[0])
+	if err != nil {
+		return err
+	}
+	suggestion := columns.Suggest(payloads, slices.Concat(existing, automatic), int(limit)+len(automatic))
 	explainSuggestion(cmd.ErrOrStderr(), suggestion, len(payloads))
 	proposed := []sinkapi.Column{}
 	var lines []string // one per column, so that a column is easy to delete
@@ -162,6 +168,11 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 			return err
 		}
 		explainTrial(cmd, payloads, added)
+		if queueExists {
+			if err := warnOfReplacedColumns(ctx, cmd, c, args[0], added); err != nil {
+				return err
+			}
+		}
 		return confirm(ctx, cmd, change)
 	})
 	if err != nil {
@@ -185,6 +196,29 @@ func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 			terminal.Count(len(names), "column"), queue, strings.Join(names, ", "))
 		fmt.Fprintln(w, `to query the new columns, run "queen lake ddl" with --broker`)
 	})
+}
+
+// warnOfReplacedColumns names the automatic columns that leave the lake if columns are added to a queue.
+func warnOfReplacedColumns(
+	ctx context.Context, cmd *cobra.Command, c *client.Client, queue string, added []sinkapi.Column,
+) error {
+	detail, err := readQueueDetail(ctx, c, queue)
+	var before []sinkapi.LakeColumn
+	for _, column := range detail.Columns {
+		before = append(before, sinkapi.LakeColumn{Column: column.Definition(), Automatic: column.Automatic})
+		if !column.Automatic && column.State != console.ColumnKept {
+			added = append(slices.Clip(added), column.Definition())
+		}
+	}
+	after := sinkapi.NextColumns(before, added, 0)
+	for _, old := range before {
+		stays := slices.ContainsFunc(after, func(c sinkapi.LakeColumn) bool { return c.Equal(old.Column) })
+		if old.Automatic && !stays {
+			warnf(cmd, "the automatic column %s (%s) will be removed from the table, to make way for a new column",
+				old.Name, columns.FormatType(old.Type, old.Unit))
+		}
+	}
+	return err
 }
 
 // explainTrial says what new columns would hold for a sample of payloads.
@@ -247,29 +281,74 @@ func readColumns(cmd *cobra.Command, flag, path string) ([]sinkapi.Column, error
 	return wanted, nil
 }
 
-func listColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	var detail console.QueueDetail
-	err := c.Get(ctx, api.ConsolePath+"queue?queue="+url.QueryEscape(args[0]), &detail)
+// readQueueDetail returns what the console shows of a queue.
+func readQueueDetail(ctx context.Context, c *client.Client, queue string) (detail console.QueueDetail, _ error) {
+	err := c.Get(ctx, api.ConsolePath+"queue?queue="+url.QueryEscape(queue), &detail)
 	if client.HasStatus(err, http.StatusNotFound) {
-		return client.QueueNotFound(args[0])
-	} else if err != nil {
+		err = client.QueueNotFound(queue)
+	}
+	return detail, err
+}
+
+// readAutomaticColumns returns the columns that the sink has chosen for a queue, from the oldest.
+func readAutomaticColumns(ctx context.Context, c *client.Client, queue string) (automatic []sinkapi.Column, _ error) {
+	detail, err := readQueueDetail(ctx, c, queue)
+	for _, column := range detail.Columns {
+		if column.Automatic {
+			automatic = append(automatic, column.Definition())
+		}
+	}
+	return automatic, err
+}
+
+func listColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	detail, err := readQueueDetail(ctx, c, args[0])
+	if err != nil {
 		return err
 	}
+	if leftOut, _ := cmd.Flags().GetBool("left-out"); leftOut {
+		return report(cmd, orEmpty(detail.LeftOut), func(w io.Writer) { printLeftOut(w, detail.LeftOut) })
+	}
 	return report(cmd, orEmpty(detail.Columns), func(w io.Writer) {
-		if len(detail.Columns) == 0 {
-			fmt.Fprintln(w, `no typed columns: "queen queue columns suggest" proposes some`)
-			return
+		printColumns(w, detail.Columns)
+		if len(detail.LeftOut) > 0 {
+			fmt.Fprintln(w)
+			printLeftOut(w, detail.LeftOut)
 		}
-		t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "MISMATCHES", "FILLED FROM")
-		for _, column := range detail.Columns {
-			t.Row(column.Name, columns.FormatType(column.Type, column.Unit), columns.FormatPath(column.Path),
-				cell(column.Mismatches), filledFrom(column))
-		}
-		t.Flush()
 	})
 }
 
+func printColumns(w io.Writer, list []console.Column) {
+	if len(list) == 0 {
+		fmt.Fprintln(w, `no typed columns: "queen docs columns" says how to get them`)
+		return
+	}
+	t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "MISMATCHES", "FILLED FROM")
+	for _, column := range list {
+		t.Row(column.Name, columns.FormatType(column.Type, column.Unit), columns.FormatPath(column.Path),
+			cell(column.Mismatches), filledFrom(column))
+	}
+	t.Flush()
+}
+
+func printLeftOut(w io.Writer, members []console.LeftOut) {
+	t := terminal.NewTable(w, "LEFT OUT", "REASON")
+	for _, m := range members {
+		t.Row(columns.FormatPath(m.Path), m.Reason)
+	}
+	t.Flush()
+	if len(members) == sinkapi.MaxLeftOut {
+		fmt.Fprintf(w, "Only the first %d are listed.\n", sinkapi.MaxLeftOut)
+	}
+}
+
 func filledFrom(c console.Column) string {
+	if c.SecondOf != "" {
+		return c.Since + " (automatic, for values that do not fit " + c.SecondOf + ")"
+	}
+	if c.Automatic {
+		return c.Since + " (automatic)"
+	}
 	switch c.State {
 	case console.ColumnPending:
 		return "the next window"

@@ -28,8 +28,7 @@ import (
 func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	reader := cmd.Flag("for").Value.String()
 	if !slices.Contains(lake.IcebergReaders(), reader) {
-		return usagef("with --iceberg, --for must be one of %s; Athena finds the tables in Glue, "+
-			"if the sink has QUEEN_S3_GLUE_DATABASE", strings.Join(lake.IcebergReaders(), ", "))
+		return usagef("with --iceberg, --for must be one of %s", strings.Join(lake.IcebergReaders(), ", "))
 	}
 	if l.location.Bucket == "" {
 		return usagef("with --iceberg, TARGET must be s3://BUCKET, because a table names its objects by their URLs")

@@ -111,7 +111,7 @@ func TestArguments(t *testing.T) {
 		{"lake ls --broker x a", exitUsage, "", "unknown flag: --broker"},
 		{"lake ddl a", exitUsage, "", "--for must be one of athena, clickhouse, duckdb, spark, trino"},
 		{"lake ddl --for oracle a", exitUsage, "", "--for must be one of athena"},
-		{"lake ddl --for athena --iceberg a", exitUsage, "", "spark, trino; Athena finds the tables in Glue"},
+		{"lake ddl --for oracle --iceberg a", exitUsage, "", "one of athena, clickhouse, duckdb, pyiceberg"},
 		{"lake ddl --for pyiceberg a", exitUsage, "", "TARGET must be s3://BUCKET"},
 		{"lake ddl --for duckdb --broker= a", exitUsage, "", "--broker is invalid"},
 		{"lake gc ../../docs", exitFailed, "", "no Iceberg table under queen/"},

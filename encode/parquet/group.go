@@ -105,7 +105,7 @@ func (b *groupBuilder) add(name string, ts record.Micros, offset int64, txID, pa
 	b.rows++
 	if len(b.typed) > 0 {
 		for i, v := range b.extractor.Extract(payload) {
-			b.typed[i].add(v, b.spec.columns[i].Type, &b.stats[i])
+			b.typed[i].add(v, &b.spec.columns[i], &b.stats[i])
 			if v.State == extract.Mismatch {
 				b.mismatches[i]++
 			}

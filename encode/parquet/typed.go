@@ -33,15 +33,17 @@ type cells struct {
 	open   []byte // the block that is being filled
 }
 
-// add appends the cell of a column with type t, and includes the cell in stats.
-func (c *cells) add(v extract.Value, t sinkapi.ColumnType, stats *sinkapi.ColumnStats) {
-	switch {
+// add appends the cell of a column, and includes the cell in stats.
+func (c *cells) add(v extract.Value, column *sinkapi.LakeColumn, stats *sinkapi.ColumnStats) {
+	switch t := column.Type; {
 	case v.State != extract.Present:
 		c.open = append(c.open, 0)
 		stats.Nulls++
 	case t == sinkapi.String:
 		c.open = append(binary.AppendUvarint(c.open, uint64(len(v.Text))+1), v.Text...)
-		stats.Add(t, v.Text)
+		if column.HasBounds() {
+			stats.Add(t, v.Text)
+		}
 	default:
 		c.open = binary.LittleEndian.AppendUint64(append(c.open, 8+1), v.Bits)
 		stats.Add(t, c.open[len(c.open)-8:])

@@ -118,7 +118,7 @@ type Sink struct {
 
 	Format, Compression, ParquetCodec, Layout, Align, Start string
 	CompressionLevel                                        int // 0 = the codec's default
-	Iceberg, HourMarkers                                    bool
+	Iceberg, HourMarkers, AutoColumns                       bool
 	IcebergSnapshotAge, IcebergInterval                     time.Duration
 	IcebergCompact                                          bool // never set for a tenant's sink
 

@@ -97,6 +97,10 @@ func (l *loader) loadAll() {
 		l.inSink = l.usable(sinkSwitch)
 		l.loadSink()
 	}
+	if s := l.c.Sink; s != nil && s.AutoColumns && s.Format == "jsonl" {
+		l.c.Warnings = append(l.c.Warnings, "QUEEN_S3_AUTO_COLUMNS applies only to the queues with "+
+			"sinkFormat=parquet, because the format is jsonl: set QUEEN_S3_FORMAT=parquet to give all queues columns")
+	}
 }
 
 func (l *loader) loadSink() {

@@ -488,6 +488,12 @@ func outputSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.Align },
 		},
 		{
+			Env: "QUEEN_S3_AUTO_COLUMNS", Scope: PerSink, Shared: true, Kind: Boolean, Default: "false",
+			Purpose: "whether each member of the payloads gets a column of its own; this applies to the queues " +
+				"that are mirrored as Parquet (see `queen docs columns`)",
+			field: func(c *Config) any { return &c.Sink.AutoColumns },
+		},
+		{
 			Env: "QUEEN_S3_HOUR_MARKERS", Scope: PerSink, Shared: true, Kind: Boolean, Default: "false",
 			Purpose: "whether to write a marker object when an hour of a queue is complete; " +
 				"this needs the alignment hour",

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"math"
@@ -20,21 +21,23 @@ import (
 )
 
 // listColumns compares the columns of a queue with those of its last committed window.
-func (c *Console) listColumns(ctx context.Context, s *health.Snapshot, config *state.QueueConfig) ([]Column, error) {
+func (c *Console) listColumns(
+	ctx context.Context, s *health.Snapshot, config *state.QueueConfig,
+) ([]Column, []LeftOut, error) {
 	tenant := uuid.UUID(config.Tenant).String()
 	mirror := s.Mirror(config)
 	sink := slices.IndexFunc(s.Sinks, func(sink *health.Sink) bool { return sink.Tenant == tenant })
 	unwritten := ColumnPending
-	var written []sinkapi.LakeColumn
+	var written sinkapi.Pointer
 	switch {
 	case mirror == nil || sink < 0 || s.Sinks[sink].Format == "": // no node runs the sink
 		unwritten = ColumnUnmirrored
-	case s.Sinks[sink].Format != "parquet":
+	case cmp.Or(config.SinkOptions().Format, s.Sinks[sink].Format) != "parquet":
 		unwritten = ColumnJSONL
 	default:
 		var err error
-		if written, err = c.writtenColumns(ctx, config, s.Sinks[sink].Name); err != nil {
-			return nil, err
+		if written, err = c.lastCommit(ctx, config, s.Sinks[sink].Name); err != nil {
+			return nil, nil, err
 		}
 	}
 
@@ -44,7 +47,7 @@ func (c *Console) listColumns(ctx context.Context, s *health.Snapshot, config *s
 			Name: wanted.Name, Type: wanted.Type, Unit: wanted.Unit, Path: wanted.Path, State: unwritten,
 		})
 	}
-	for _, w := range written {
+	for _, w := range written.Columns {
 		column := Column{
 			Name: w.Name, Type: w.Type, Unit: w.Unit, Path: w.Path, State: ColumnFilled, Since: max(w.Since, 0).ISO(),
 		}
@@ -56,23 +59,61 @@ func (c *Console) listColumns(ctx context.Context, s *health.Snapshot, config *s
 			columns[i] = column
 			continue
 		}
-		column.State = ColumnKept
+		column.Automatic = w.Automatic
+		if !w.Automatic {
+			column.State = ColumnKept
+		}
 		columns = append(columns, column)
 	}
-	return columns, nil
+	markSecondColumns(columns)
+	return columns, describeLeftOut(written.LeftOut), nil
 }
 
-// writtenColumns returns the columns of the last window that a sink has committed for a queue.
-func (c *Console) writtenColumns(
+// markSecondColumns sets SecondOf. A member's first column is the one that the user has declared, or else the
+// automatic column with the shortest name: the sink appends the type to the names of the others.
+func markSecondColumns(columns []Column) {
+	for i, c := range columns {
+		first := c
+		for _, other := range columns {
+			isBefore := first.Automatic && (!other.Automatic || len(other.Name) < len(first.Name))
+			if isBefore && slices.Equal(other.Path, c.Path) {
+				first = other
+			}
+		}
+		if first.Name != c.Name {
+			columns[i].SecondOf = first.Name
+		}
+	}
+}
+
+func describeLeftOut(members []sinkapi.LeftOut) (out []LeftOut) {
+	reasons := map[sinkapi.LeftOutReason]string{
+		sinkapi.LeftOutLimit:       "all 64 columns are taken",
+		sinkapi.LeftOutNestedLimit: "the 32 columns for nested members are taken",
+		sinkapi.LeftOutArray:       "an array",
+		sinkapi.LeftOutDeep:        "an object, whose members are below the second level",
+		sinkapi.LeftOutKeys:        "names that look like data, or like the keys of a map",
+		sinkapi.LeftOutNames:       "names that are too long, or have control characters",
+	}
+	for _, m := range members {
+		if m.Reason == sinkapi.LeftOutKeys || m.Reason == sinkapi.LeftOutNames {
+			m.Path = append(m.Path, "*")
+		}
+		out = append(out, LeftOut{Path: m.Path, Reason: reasons[m.Reason]})
+	}
+	return out
+}
+
+// lastCommit returns a sink's commit pointer for a queue, or the zero value.
+func (c *Console) lastCommit(
 	ctx context.Context, config *state.QueueConfig, sink string,
-) (columns []sinkapi.LakeColumn, _ error) {
+) (pointer sinkapi.Pointer, _ error) {
 	key := commit.NewKeys(sink, record.EscapeName(config.Name)).Committed()
 	entries, err := c.opts.Broker.LocalKV(uuid.UUID(config.Tenant).String()).Entries(ctx, []string{key})
 	for _, entry := range entries {
-		pointer, _ := sinkapi.ParsePointer(entry.Value) // the sink reports an invalid pointer
-		columns = pointer.Columns
+		pointer, _ = sinkapi.ParsePointer(entry.Value) // the sink reports an invalid pointer
 	}
-	return columns, err
+	return pointer, err
 }
 
 // TypedColumns implements api.Console. Like the sink's next window, it continues the columns of the
@@ -85,14 +126,14 @@ func (c *Console) TypedColumns(
 		sinks, err = rd.Registrations(config.Tenant)
 		return err
 	})
-	var written []sinkapi.LakeColumn
-	for i := 0; i < len(sinks) && len(written) == 0 && err == nil; i++ {
-		written, err = c.writtenColumns(ctx, config, sinks[i].Name)
+	var written sinkapi.Pointer
+	for i := 0; i < len(sinks) && len(written.Columns) == 0 && err == nil; i++ {
+		written, err = c.lastCommit(ctx, config, sinks[i].Name)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	next := sinkapi.NextColumns(written, config.Columns, 0)
+	next := sinkapi.NextColumns(written.Columns, config.Columns, 0)
 	columns := make([]sinkapi.Column, len(next))
 	for i := range next {
 		columns[i] = next[i].Column

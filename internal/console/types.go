@@ -105,8 +105,16 @@ type QueueDetail struct {
 	// SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the
 	// sink started at "latest". Records from before that time are not mirrored.
 	SkippedBefore string `json:"skippedBefore,omitempty"`
-	// Columns has the queue's typed columns, followed by those that only the lake still has.
+	// Columns has the queue's typed columns, followed by those that only the lake has.
 	Columns []Column `json:"columns,omitempty"`
+	// LeftOut has the first 32 members that got no automatic column.
+	LeftOut []LeftOut `json:"leftOut,omitempty"`
+}
+
+// LeftOut is a member of some payloads that has no automatic column.
+type LeftOut struct {
+	Path   []string `json:"path"`   // ends with "*" if it stands for several members of an object
+	Reason string   `json:"reason"` // for people to read
 }
 
 // Column is a typed column of a queue.
@@ -121,6 +129,16 @@ type Column struct {
 	Since string `json:"since,omitempty"`
 	// Mismatches is counted since the queue's owner started. It is null if there is no count.
 	Mismatches *int64 `json:"mismatches"`
+	// Automatic means that the sink has chosen the column, and that the queue option `columns` lacks it.
+	Automatic bool `json:"automatic,omitempty"`
+	// SecondOf is set if the sink has added the column because its member had values of another type. It is
+	// the name of the member's first column.
+	SecondOf string `json:"secondOf,omitempty"`
+}
+
+// Definition returns the column as an entry of the queue option `columns`.
+func (c Column) Definition() sinkapi.Column {
+	return sinkapi.Column{Name: c.Name, Type: c.Type, Unit: c.Unit, Path: c.Path}
 }
 
 // ColumnState says whether the lake's objects have a typed column.

@@ -383,7 +383,7 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		return nil, err
 	}
 	out := QueueDetail{Queue: q, Groups: []Group{}, Options: listOptions(config)}
-	if out.Columns, err = c.listColumns(ctx, s, config); err != nil {
+	if out.Columns, out.LeftOut, err = c.listColumns(ctx, s, config); err != nil {
 		return nil, err
 	}
 	for _, g := range groups {

@@ -24,7 +24,8 @@ import (
 // icebergReader has the statements of one reader.
 type icebergReader struct {
 	comment string // the text that begins a comment line
-	// catalog returns the statements that attach the REST catalog at uri, under the name "lake".
+	// catalog returns the statements that attach the REST catalog at uri, under the name "lake". It is nil
+	// for a reader that finds the tables in AWS Glue.
 	catalog   func(at Location, uri string) string
 	reference string // format string for a table's name in a query through the catalog
 	// setUp and open return the statements that make a table available without the catalog. open is
@@ -85,6 +86,7 @@ func icebergReaders() map[string]icebergReader {
 			reference: "lake." + namespace + `."%s"`,
 			typedView: trinoTableView,
 		},
+		"athena": {comment: "--", reference: `"%s"`, typedView: athenaTableView},
 		"spark": {
 			comment:   "--",
 			catalog:   sparkCatalog,
@@ -94,6 +96,19 @@ func icebergReaders() map[string]icebergReader {
 			},
 		},
 	}
+}
+
+// preamble returns what precedes the statements of the first table.
+func (r icebergReader) preamble(at Location, catalog string) string {
+	keys := r.comment + " Replace <ACCESS_KEY> and <SECRET_KEY> with keys that can only read the bucket.\n"
+	switch {
+	case r.catalog == nil:
+		return r.comment + " Run the statements one at a time, in the database that QUEEN_S3_GLUE_DATABASE names.\n" +
+			r.comment + " They were tested with Trino, on which Athena is based, but not with Athena itself.\n"
+	case catalog == "":
+		return keys + r.setUp(at)
+	}
+	return keys + r.comment + " Replace <TOKEN> if the broker requires one.\n" + r.catalog(at, catalog)
 }
 
 // IcebergReaders returns the readers that Attach supports, by the names that --for takes.
@@ -111,7 +126,8 @@ func Attach(
 	ctx context.Context, store Store, o Options, reader string, at Location, catalog string, to io.Writer,
 ) error {
 	r, ok := icebergReaders()[reader]
-	if !ok || (catalog == "" && r.open == nil) {
+	inGlue := ok && r.catalog == nil
+	if !ok || (catalog == "" && r.open == nil && !inGlue) {
 		return fmt.Errorf("%s reads Iceberg tables only through the catalog: add --broker", reader)
 	}
 	a := &audit{store: store, options: o}
@@ -127,12 +143,7 @@ func Attach(
 		return err
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s Replace <ACCESS_KEY> and <SECRET_KEY> with keys that can only read the bucket.\n", r.comment)
-	if catalog == "" {
-		b.WriteString(r.setUp(at))
-	} else {
-		fmt.Fprintf(&b, "%s Replace <TOKEN> if the broker requires one.\n%s", r.comment, r.catalog(at, catalog))
-	}
+	b.WriteString(r.preamble(at, catalog))
 	names := map[string]bool{}
 	for _, t := range tables {
 		version := t.newestVersion(anyFile)
@@ -156,7 +167,7 @@ func Attach(
 		names[name] = true
 		hasView := len(typed.columns) > 0 && r.typedView != nil
 		table := fmt.Sprintf(r.reference, t.name)
-		if catalog != "" {
+		if catalog != "" || inGlue {
 			fmt.Fprintf(&b, "%s queue=%s is %s\n", r.comment, queue, table)
 		} else {
 			opened := name

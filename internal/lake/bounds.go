@@ -16,9 +16,13 @@ import (
 // table. A query skips a file by these numbers, so a wrong one would silently hide records.
 
 // addCell adds one cell to the stats of a column.
-func addCell(sum *sinkapi.ColumnStats, t sinkapi.ColumnType, cell parquetfile.Cell) {
+func addCell(sum *sinkapi.ColumnStats, c *sinkapi.LakeColumn, cell parquetfile.Cell) {
 	if !cell.Present {
 		sum.Nulls++
+		return
+	}
+	t := c.Type
+	if c.Automatic && t == sinkapi.String { // its values must stay out of the metadata
 		return
 	}
 	value := binary.LittleEndian.AppendUint64(make([]byte, 0, 8), cell.Bits)

@@ -109,7 +109,7 @@ func (c *cellChecker) checkRow(n int64, row parquetfile.Row) {
 			c.mismatches[i]++
 		}
 		got := row.Cells[i]
-		addCell(&c.stats[i], column.Type, got)
+		addCell(&c.stats[i], column, got)
 		if got.Present != want.Present || got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) {
 			c.reportf(n, "has %s in column %s, but its payload gives %s",
 				formatCell(got, column.Type), column.Name, formatCell(want, column.Type))

@@ -134,6 +134,8 @@ type columnDialect struct {
 	timestamp string
 	// parseTime converts text in RFC 3339 to a time. Only Trino and Athena have it.
 	parseTime func(text string) string
+	// tableTime is the format that converts a time of an Iceberg table for a view. Only Athena has it.
+	tableTime string
 	envelopes envelopeDialect
 	// storedPayload is the column with the stored text of the payload, in the queries over objects.
 	// It is "" if that column is payload itself.
@@ -149,6 +151,16 @@ func (d columnDialect) name(c sinkapi.LakeColumn) string { return d.quote + c.Na
 
 // listed returns the name of a column as a further element of a list.
 func (d columnDialect) listed(c sinkapi.LakeColumn) string { return ", " + d.name(c) }
+
+// converted returns a function like listed, which converts a stored time with the given format.
+func (d columnDialect) converted(format string) func(sinkapi.LakeColumn) string {
+	return func(c sinkapi.LakeColumn) string {
+		if c.Type != sinkapi.Timestamp {
+			return d.listed(c)
+		}
+		return ",\n    " + fmt.Sprintf(format, d.name(c)) + " AS " + d.name(c)
+	}
+}
 
 // declared is like listed, but adds the column's type.
 func (d columnDialect) declared(c sinkapi.LakeColumn) string {
@@ -238,7 +250,10 @@ func (d columnDialect) tableView(name string, t typedColumns, table, json string
 	var selects []string
 	for _, p := range t.periods() {
 		source := "SELECT *"
-		if len(p.stored) < len(t.columns) {
+		if d.tableTime != "" {
+			source = fmt.Sprintf(`SELECT "partition", "offset", transaction_id, `+d.tableTime+" AS ts, payload%s,\n"+
+				"    %s AS _json", "ts", p.eachStored(d.converted(d.tableTime)), json)
+		} else if len(p.stored) < len(t.columns) {
 			// The stored columns are listed because ClickHouse confuses a column with an alias of
 			// that name.
 			source = fmt.Sprintf("SELECT %s%s,\n    %s AS _json", d.fixedColumns(), p.eachStored(d.listed), json)

@@ -12,7 +12,8 @@ import (
 // get a Kafka record tomorrow. For a payload that is no envelope, the column is NULL.
 //
 // An engine's JSON parser would change the member "value", for example 42.00 into 42.0. So the view
-// cuts the envelope before that member, which is the last one, and parses only the head.
+// cuts the envelope before that member, which is the last one, and parses only the head. Beside
+// "valueBase64" or "text", the member "value" is only a copy.
 
 // kafkaValue is the name of the column. The name of a typed column cannot start with an underscore.
 const kafkaValue = "_kafka_value"
@@ -88,18 +89,18 @@ func (d columnDialect) view(name string, t typedColumns, pathColumns, text strin
 	value := fmt.Sprintf("substr(%[1]s, length(_head) + %[2]d, length(%[1]s) - length(_head) - %[2]d)\n        || ",
 		text, len(valueKey)) + "coalesce(" + member("suffix") + ", '')"
 	return view(name, fmt.Sprintf(`SELECT %s%s,
-    CASE WHEN _head LIKE '%%,"text":%%' THEN %s
+    coalesce(%s,
+      CASE WHEN _head LIKE '%%,"text":%%' THEN %s
       WHEN substr(%s, length(_head), %d) = '%s'
-      THEN %s
-      ELSE %s END AS %s
+      THEN %s END) AS %s
   FROM (SELECT *, nullif(%s, '') || '}' AS _head
   FROM (
 %s))`,
 		d.fixedColumns()+pathColumns, period{stored: t.columns}.eachStored(d.listed),
+		fmt.Sprintf(e.fromBase64, member("valueBase64")),
 		fmt.Sprintf(e.toBytes, member("text")),
 		text, len(valueKey), valueKey,
-		fmt.Sprintf(e.toBytes, value),
-		fmt.Sprintf(e.fromBase64, member("valueBase64")), d.quote+kafkaValue+d.quote,
+		fmt.Sprintf(e.toBytes, value), d.quote+kafkaValue+d.quote,
 		fmt.Sprintf(e.head, text),
 		strings.Join(selects, unionAll)))
 }

@@ -18,6 +18,8 @@ const (
 	trinoSetUp  = "CREATE SCHEMA IF NOT EXISTS hive.default;\n"
 	// trinoTime is the type of the times in Trino's views, as in an Iceberg table.
 	trinoTime = "timestamp(6) with time zone"
+	// athenaTime converts a trinoTime in UTC for a view of Athena, which has only Hive's types.
+	athenaTime = "CAST(%s AS timestamp)"
 )
 
 func athena(t *table) string {
@@ -39,7 +41,7 @@ func athena(t *table) string {
 		// A view of Athena has only Hive's types, so its times are in UTC, without a zone. They have only
 		// milliseconds, which is too coarse to tell the period of a record.
 		compare := compareKey(`regexp_extract("$path", ` + startInKey + ", 1)")
-		return table + t.trinoView(trinoColumns("CAST(%s AS timestamp)"), "", "%s", compare)
+		return table + t.trinoView(trinoColumns(athenaTime), "", "%s", compare)
 	})
 }
 
@@ -102,12 +104,7 @@ func (t *table) trinoView(
     WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))`,
 				d.parseTime("json_extract_scalar(head, '$.ts')"), rest, cutLine("strpos"), source)
 		}
-		rest += p.eachStored(func(c sinkapi.LakeColumn) string {
-			if c.Type != sinkapi.Timestamp {
-				return d.listed(c)
-			}
-			return ",\n    " + fmt.Sprintf(storedTime, d.name(c)) + " AS " + d.name(c)
-		})
+		rest += p.eachStored(d.converted(storedTime))
 		where := p.where(func(operator string, bound record.Micros) string {
 			return fmt.Sprintf("%s AND dt %s= '%s'", compare(operator, bound), operator[:1], dayOf(bound, false))
 		})
@@ -195,4 +192,11 @@ func trinoCatalog(at Location, uri string) string {
 // trinoTableView puts the view into the catalog hive, because the catalog lake is read-only.
 func trinoTableView(name, table string, t typedColumns) string {
 	return trinoSetUp + trinoColumns("%s").tableView(`VIEW `+trinoSchema+`"`+name+`"`, t, table, "payload")
+}
+
+// athenaTableView puts the view beside its table in AWS Glue, so it needs a name of its own.
+func athenaTableView(name, table string, t typedColumns) string {
+	d := trinoColumns(athenaTime)
+	d.tableTime = athenaTime
+	return d.tableView(`VIEW "`+name+`__view"`, t, table, "payload")
 }

@@ -199,6 +199,9 @@ func (c Column) append(b []byte) []byte {
 	if c.Lenient {
 		b = append(b, `,"lenient":true`...)
 	}
+	if c.Automatic {
+		b = append(b, `,"automatic":true`...)
+	}
 	if c.Mismatches != 0 {
 		b = fmt.Appendf(b, `,"mismatches":%d`, c.Mismatches)
 	}

@@ -42,6 +42,7 @@ var compactionSteps = []step{atIntent, atCopy, atCopyManifest, atManifest, atLis
 const (
 	columnBeforeRedo    = "window redone after a column was added"
 	columnRetyped       = "column with a new type under an old name"
+	secondColumnAdded   = "automatic column for a member that has changed its type"
 	mismatchCounted     = "mismatches"
 	compactionPublished = "compaction published"
 	compactionAbandoned = "compaction abandoned after its metadata file"

@@ -149,8 +149,8 @@ func newBatch(g generator, id, n int) []pushedRecord {
 	size := 1 + g.IntN(6)
 	var out []pushedRecord
 	for i := range size {
-		text := fmt.Sprintf(`{"client":%d,"n":%d,"i":%d,%s,"pad":"%0*d"}`,
-			id, n, i, typedMembers(n+i), 1+g.IntN(200), n)
+		text := fmt.Sprintf(`{"client":%d,"n":%d,"i":%d,%s,%s,"pad":"%0*d"}`,
+			id, n, i, typedMembers(n+i), driftingMember(id, n, i), 1+g.IntN(200), n)
 		out = append(out, pushedRecord{
 			Queue:         fmt.Sprint("q", n%queues),
 			Partition:     fmt.Sprintf("c%d", id),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"reflect"
 	"slices"
@@ -33,6 +34,51 @@ func typedMembers(n int) string {
 		return fmt.Sprintf(`"o":%s`, a) // neither path exists
 	}
 	return fmt.Sprintf(`"a":%s,"o":{"b":%s}`, a, memberValues[n/2%len(memberValues)])
+}
+
+// driftingMember returns a member whose name and type seem random. Most payloads have the same few, and
+// about one in 50 has another, so automatic columns are added throughout a run.
+func driftingMember(client, n, i int) string {
+	r := rand.New(rand.NewPCG(uint64(client), uint64(n*10+i)))
+	if r.IntN(50) > 0 {
+		return `"extra_a":1`
+	}
+	return fmt.Sprintf(`"extra_%c":%s`, 'a'+r.IntN(8), memberValues[r.IntN(len(memberValues))])
+}
+
+// hasAutomaticColumns reports whether the sinks add columns to the windows that they write as Parquet.
+func (sim *simulation) hasAutomaticColumns() bool { return sim.seed%4 < 2 }
+
+// checkAutomaticColumns fails unless a window has a column for each value at the top of its payloads.
+func (sim *simulation) checkAutomaticColumns(queue string, w countedWindow) {
+	if !sim.hasAutomaticColumns() || w.Format != "parquet" {
+		return
+	}
+	accepting := map[byte][]sinkapi.ColumnType{ // by the first byte of a value; only times begin with "2000
+		'7': {sinkapi.Double, sinkapi.Long}, '1': {sinkapi.Double, sinkapi.Long}, '-': {sinkapi.Double},
+		't': {sinkapi.Boolean}, '"': {sinkapi.String},
+	}
+	for _, row := range w.rows {
+		var members map[string]json.RawMessage
+		_ = json.Unmarshal(row.Payload, &members) // some payloads are no objects
+		for name, value := range members {
+			types := accepting[value[0]]
+			if strings.HasPrefix(string(value), `"2000-`) {
+				types = []sinkapi.ColumnType{sinkapi.String, sinkapi.Timestamp}
+			}
+			accepts := func(c lake.Column) bool {
+				return slices.Equal(c.Path, []string{name}) && slices.Contains(types, c.Type)
+			}
+			if types != nil && !slices.ContainsFunc(w.Columns, accepts) {
+				sim.fail("window %d of %s has no column for %q: %s", w.K, queue, name, value)
+			}
+		}
+	}
+	for _, c := range w.Columns {
+		if c.Automatic && c.Since == w.Start && w.K > 1 && strings.HasSuffix(c.Name, "_"+string(c.Type)) {
+			sim.count(secondColumnAdded)
+		}
+	}
 }
 
 // addedColumn is a column that was acknowledged.
@@ -136,13 +182,14 @@ func (sim *simulation) checkColumns(queue string) {
 			rewinds = m.rewinds
 			clear(byID)
 		}
+		sim.checkAutomaticColumns(queue, m)
 		columns := m.LakeColumns()
 		pinned, known := sim.intents.columnsOf(queue, m.K)
 		if known && !reflect.DeepEqual(columns, pinned) {
 			sim.fail("window %d of %s has the columns %v, but its intent has %v", m.K, queue, columns, pinned)
 		}
 		for _, c := range m.Columns {
-			if !slices.ContainsFunc(q.columns, c.Equal) {
+			if !c.Automatic && !slices.ContainsFunc(q.columns, c.Equal) {
 				sim.fail("window %d of %s has the column %v, which no client has added", m.K, queue, c)
 			}
 			old, seen := byID[c.ID]

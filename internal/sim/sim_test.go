@@ -116,7 +116,7 @@ func runSeeds(t *testing.T, fixed []uint64, situations []string, run func(seed u
 func situations() []string {
 	situations := []string{
 		columnBeforeRedo, columnRetyped, mismatchCounted, compactionPublished, compactionAbandoned, copyWithColumns,
-		latePut, lostResponse, takeover, concurrentDrop, snapshotExpired, snapshotKept,
+		secondColumnAdded, latePut, lostResponse, takeover, concurrentDrop, snapshotExpired, snapshotKept,
 		mistakeOn(1, "before"), mistakeOn(1, "after"), mistakeOn(nodes, "before"), mistakeOn(nodes, "after"),
 		lakeMoved, queueRewound, queueDisabled, markerChecked, lossExplained, flushChecked, slowQueueFlushed,
 		slowLinkChecked, sickConnChecked,

@@ -83,6 +83,7 @@ func (sim *simulation) sinkOf(proc *process) *config.Sink {
 		return nil
 	}
 	cfg := proc.sinkConfig(sim.hasTables())
+	cfg.AutoColumns = sim.hasAutomaticColumns()
 	cfg.IcebergSnapshotAge = sim.setup.snapshotAges[proc.machine.id-1]
 	cfg.Start = sim.setup.start
 	cfg.LeaseTTL = sim.setup.leaseTTL

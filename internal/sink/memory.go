@@ -424,9 +424,9 @@ func (r *reservation) revocable() bool {
 	return false
 }
 
-// workers returns how many goroutines may encode the next object of a job.
-func (r *reservation) workers(job *stages.Job) int {
-	workers := r.window(job.Intent.K).workers
+// workers returns how many goroutines may scan window k, or encode its next object.
+func (r *reservation) workers(k uint64) int {
+	workers := r.window(k).workers
 	if r.out.shared.pushing() {
 		return r.out.shared.workersUnderPushes(workers)
 	}

@@ -235,7 +235,7 @@ func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, 
 	var payload payloadCounter
 	var workers, readAhead int
 	chooseWorkers := func(job *stages.Job) int {
-		workers = memory.workers(job)
+		workers = memory.workers(job.Intent.K)
 		readAhead = 0
 		if job.Backlog {
 			readAhead = workers
@@ -287,7 +287,7 @@ func (o *output) uploadOptions(client *s3client.Client) upload.StageOptions {
 }
 
 func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *stallWatch) commit.Options {
-	return commit.Options{
+	opts := commit.Options{
 		Ledger:             cur.ledger,
 		WindowLock:         commit.NewWindowLock(),
 		Output:             o.spec.WithFormat(cur.format),
@@ -310,6 +310,10 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *st
 			checkpointer{out: o, queue: cur.queue.ID, memory: memory}.afterCommit(ctx, w)
 		},
 	}
+	if cur.settings.autoColumns {
+		opts.InferColumns = columnScanner{out: o, queue: cur.queue.ID, memory: memory}.inferColumns
+	}
+	return opts
 }
 
 // FindUpload implements commit.UploadFinder.

@@ -10,8 +10,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// The options sinkEnabled, sinkFormat and sinkMaxWindowMs of a queue override the sink's settings, and
-// may change at any time. A cursor keeps the values with which it was recovered. After a change, the
+// The options sinkEnabled, sinkFormat, sinkMaxWindowMs and sinkAutoColumns of a queue override the sink's
+// settings, and may change at any time. A cursor keeps the values with which it was recovered. After a change, the
 // runner recovers a new cursor, so the change applies from the next window on.
 //
 // A queue that is no longer mirrored is treated much like a deleted queue. Its owner finishes the
@@ -21,18 +21,21 @@ var errQueueDisabled = errors.New("the queue is not mirrored any more")
 
 // queueSettings are the settings of the sink as they apply to one queue.
 type queueSettings struct {
-	active    bool // the queue is mirrored, or has an open intent to finish
-	format    string
-	maxWindow time.Duration
+	active      bool // the queue is mirrored, or has an open intent to finish
+	format      string
+	maxWindow   time.Duration
+	autoColumns bool
 }
 
 // settingsOf returns the current settings of a queue. selected says how QUEEN_S3_QUEUES selects it.
 func (e *env) settingsOf(queue string, selected sinkstate.Selected) queueSettings {
 	o := e.catalog.Options(queue)
+	format := cmp.Or(o.Format, e.cfg.Format)
 	return queueSettings{
-		active:    o.Mirrored(selected) || (o.Changed != 0 && e.catalog.HasOpenIntent(queue)),
-		format:    cmp.Or(o.Format, e.cfg.Format),
-		maxWindow: cmp.Or(o.MaxWindow(), e.cfg.MaxWindow),
+		active:      o.Mirrored(selected) || (o.Changed != 0 && e.catalog.HasOpenIntent(queue)),
+		format:      format,
+		maxWindow:   cmp.Or(o.MaxWindow(), e.cfg.MaxWindow),
+		autoColumns: format == "parquet" && *cmp.Or(o.AutoColumns, &e.cfg.AutoColumns),
 	}
 }
 

@@ -348,6 +348,12 @@ func nodeCases() map[string][]settingCase {
 		elapse(time.Minute + time.Second)
 		return fmt.Sprint(count() - before)
 	}
+	columns := func(r *settingsFixture) string {
+		r.broker.push("orders", "p", 1)
+		l := r.first()
+		defer l.stop()
+		return r.committedColumns()
+	}
 	markers := func(r *settingsFixture) string {
 		r.broker.push("orders", "p", 1)
 		defer r.first().stop()
@@ -360,6 +366,8 @@ func nodeCases() map[string][]settingCase {
 	return map[string][]settingCase{
 		"QUEEN_S3_QUEUES": {{nil, "", "orders", names}, {nil, "b,a", "a b", names},
 			{nil, "*", "a b orders", names}, {nil, "*r*,a", "a orders", names}, {nil, "*,!a", "b orders", names}},
+		"QUEEN_S3_AUTO_COLUMNS": {{withTables, "", "", columns},
+			{withTables, "true", "payload_queue n text", columns}},
 		"QUEEN_S3_HOUR_MARKERS":          {{nil, "", "0 markers", markers}, {nil, "true", "1 markers", markers}},
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {{nil, "", "30", polls}, {nil, "10000", "6", polls}},
 		"QUEEN_S3_LEASE_TTL_MS": {{nil, "", "30s every 10s", leaseTTL},

@@ -15,6 +15,7 @@ type QueueOptions struct {
 	Format      string `json:"format,omitempty"`      // the option sinkFormat
 	MaxWindowMs int64  `json:"maxWindowMs,omitempty"` // the option sinkMaxWindowMs
 	TableDays   int64  `json:"tableDays,omitempty"`   // the option sinkTableDays
+	AutoColumns *bool  `json:"autoColumns,omitempty"` // the option sinkAutoColumns
 	// ByNameOnly means that no pattern selects the queue, because it was created as a compacted Kafka topic.
 	// Programs keep their own state in such topics, and Kafka Connect keeps passwords there.
 	ByNameOnly bool `json:"byNameOnly,omitempty"`

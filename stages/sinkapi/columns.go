@@ -114,8 +114,6 @@ var reservedNames = []string{
 
 // Check returns an error that says why a column is invalid, or nil.
 func (c Column) Check() error {
-	unsupported := func(r rune) bool { return unicode.IsControl(r) || r == utf8.RuneError }
-	path := strings.Join(c.Path, "")
 	_, validUnit := c.Unit.Scale()
 	switch {
 	case !columnName.MatchString(c.Name):
@@ -128,10 +126,18 @@ func (c Column) Check() error {
 		return fmt.Errorf("only a timestamptz column can have a unit: remove the unit %.30q", c.Unit)
 	case c.Unit != "" && !validUnit:
 		return fmt.Errorf("the unit %.30q is not one of s, ms, us and ns", c.Unit)
-	case len(c.Path) == 0 || len(c.Path) > MaxPathNames || len(path) > MaxPathBytes:
+	}
+	return CheckPath(c.Path)
+}
+
+// CheckPath returns an error that says why no column can have a path, or nil.
+func CheckPath(path []string) error {
+	unsupported := func(r rune) bool { return unicode.IsControl(r) || r == utf8.RuneError }
+	switch joined := strings.Join(path, ""); {
+	case len(path) == 0 || len(path) > MaxPathNames || len(joined) > MaxPathBytes:
 		return fmt.Errorf("the path must have 1 to %d names, with at most %d bytes in all", MaxPathNames, MaxPathBytes)
-	case strings.ContainsFunc(path, unsupported):
-		return fmt.Errorf("the path %q has a control character or invalid Unicode", c.Path)
+	case strings.ContainsFunc(joined, unsupported):
+		return fmt.Errorf("the path %q has a control character or invalid Unicode", path)
 	}
 	return nil
 }
@@ -204,6 +210,23 @@ type LakeColumn struct {
 	// timestamptz column is lenient. A column that an earlier build has added to a lake is not, because
 	// a payload must give the same value in all objects, copies and views.
 	Lenient bool `json:"lenient,omitempty"`
+	// Automatic means that the sink has chosen the column, and not the queue option `columns`.
+	Automatic bool `json:"automatic,omitempty"`
+}
+
+// HasBounds reports whether manifests and tables store the lowest and the highest value of the column. They
+// outlive the records, and nobody has checked that an automatic string column is free of personal data.
+func (c *LakeColumn) HasBounds() bool { return !c.Automatic || c.Type != String }
+
+func newLakeColumn(id int, c Column, start record.Micros) LakeColumn {
+	return LakeColumn{ID: id, Column: c, Since: start, Lenient: c.Type == Timestamp}
+}
+
+func nextID(columns []LakeColumn) int {
+	if len(columns) == 0 {
+		return FirstColumnID
+	}
+	return columns[len(columns)-1].ID + 1
 }
 
 // CheckLakeColumns returns an error unless the columns are valid and their ids ascend. Call it for
@@ -230,13 +253,10 @@ func CheckLakeColumns(columns []LakeColumn) error {
 // another type, and readers would misread the older objects. So each window continues the list of
 // the previous window, and every new column gets the next id.
 //
-// A column leaves the list only if the queue no longer has it, and a new column conflicts with it
-// or needs its place. The highest id therefore always stays in the list, and no id is used twice.
+// A column leaves the list only if the queue's option lacks it, and a new column of the option conflicts with
+// it or needs its place. The highest id therefore always stays in the list, and no id is used twice.
 func NextColumns(previous []LakeColumn, wanted []Column, start record.Micros) []LakeColumn {
-	id := FirstColumnID
-	if len(previous) > 0 {
-		id = previous[len(previous)-1].ID + 1
-	}
+	id := nextID(previous)
 	next := slices.Clone(previous)
 	for _, c := range wanted {
 		if slices.ContainsFunc(next, func(old LakeColumn) bool { return old.Equal(c) }) {
@@ -244,11 +264,26 @@ func NextColumns(previous []LakeColumn, wanted []Column, start record.Micros) []
 		}
 		next = slices.DeleteFunc(next, func(old LakeColumn) bool { return old.conflictsWith(c) })
 		if len(next) >= MaxColumns {
-			i := slices.IndexFunc(next, func(old LakeColumn) bool { return !slices.ContainsFunc(wanted, old.Equal) })
+			i := displaced(next, wanted)
 			next = slices.Delete(next, i, i+1)
 		}
-		next = append(next, LakeColumn{ID: id, Column: c, Since: start, Lenient: c.Type == Timestamp})
+		next = append(next, newLakeColumn(id, c, start))
 		id++
 	}
 	return next
+}
+
+// displaced returns the index of the column that leaves a full list: the oldest column of an earlier queue,
+// or else the newest automatic column.
+func displaced(columns []LakeColumn, wanted []Column) (index int) {
+	for i, c := range columns {
+		if slices.ContainsFunc(wanted, c.Equal) {
+			continue
+		}
+		if !c.Automatic {
+			return i
+		}
+		index = i
+	}
+	return index
 }

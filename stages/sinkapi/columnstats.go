@@ -14,9 +14,9 @@ const StatsTextBytes = 16
 // its bounds from them, so that a query can skip files.
 type ColumnStats struct {
 	Nulls int64 `json:"nulls"` // includes the mismatches
-	// Min and Max are nil if every value is NULL. For a string they have the first StatsTextBytes
-	// bytes, which may end within a character. For the other types they have 8 bytes, little endian:
-	// a long, the IEEE 754 bits of a double, 0 or 1, or microseconds.
+	// Min and Max are nil if every value is NULL, or unless LakeColumn.HasBounds. For a string they have the
+	// first StatsTextBytes bytes, which may end within a character. For the other types they have 8 bytes,
+	// little endian: a long, the IEEE 754 bits of a double, 0 or 1, or microseconds.
 	Min []byte `json:"min,omitzero"`
 	Max []byte `json:"max,omitzero"`
 }

@@ -35,6 +35,7 @@ type Pointer struct {
 	MinTS record.Micros
 	// Columns are the window's typed columns, which the next window continues (see NextColumns).
 	Columns []LakeColumn
+	LeftOut []LeftOut // as in Schema
 }
 
 type pointerJSON struct {
@@ -48,7 +49,8 @@ type pointerJSON struct {
 	Recent        RecentCommits   `json:"recent,omitempty"`
 	Paused        bool            `json:"paused,omitempty"`
 	MinTS         record.Micros   `json:"minTs,omitempty"`
-	Columns       []LakeColumn    `json:"columns,omitempty"` // must be last (see cutColumns)
+	Columns       []LakeColumn    `json:"columns,omitempty"` // see cutColumns
+	LeftOut       []LeftOut       `json:"leftOut,omitempty"`
 }
 
 // Encode returns the JSON value of the entry.
@@ -69,6 +71,7 @@ func (p Pointer) Encode() ([]byte, error) {
 		Paused:        p.Paused,
 		MinTS:         p.MinTS,
 		Columns:       p.Columns,
+		LeftOut:       p.LeftOut,
 	})
 }
 
@@ -102,7 +105,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 	}{
 		{"manifest", &p.Manifest}, {"records", &p.Records}, {"bytes", &p.Bytes}, {"committedAtMs", &p.CommittedAtMs},
 		{"series", &p.Series}, {"recent", &p.Recent}, {"paused", &p.Paused}, {"minTs", &p.MinTS},
-		{"columns", &p.Columns},
+		{"columns", &p.Columns}, {"leftOut", &p.LeftOut},
 	} {
 		if text, ok := members[f.name]; ok {
 			if err := json.Unmarshal(text, f.into); err != nil {
@@ -146,6 +149,7 @@ func ParseIntent(value []byte) (Intent, error) {
 		"encoder":     &in.Encoder,
 		"key":         &in.Key,
 		"columns":     &in.Columns,
+		"leftOut":     &in.LeftOut,
 		"omitEmpty":   &in.OmitEmpty,
 		"notBefore":   &in.NotBefore,
 	}
@@ -169,11 +173,11 @@ func ParsePointerWithoutColumns(value []byte) (Pointer, error) {
 // ParseIntentWithoutColumns is like ParseIntent, but does not read the columns.
 func ParseIntentWithoutColumns(value []byte) (Intent, error) { return ParseIntent(cutColumns(value)) }
 
-// cutColumns returns an intent or a pointer without its member `columns`.
+// cutColumns returns an intent or a pointer without its member `columns`, and `leftOut`, which follows.
 //
 // Columns can make an entry 27 KB long. One retain command reads up to three entries for each of 64
 // queues, and even skipping their columns with a JSON scanner would stall the broker for over 20
-// ms. So the columns are the last member of both entries, and are cut off unread. The text that
+// ms. So the columns are at the end of both entries, and are cut off unread. The text that
 // marks their start cannot occur inside a string, where quotes are escaped.
 func cutColumns(value []byte) []byte {
 	before, _, found := bytes.Cut(value, []byte(`,"columns":[`))

@@ -83,6 +83,7 @@ func newCluster(t testing.TB, work string, p profile) *cluster {
 	env := harness.SinkEnv("http://"+l.Addr().String(), "lake").With(
 		"QUEEN_S3_QUEUES", strings.Join(mirroredQueues(), ","),
 		"QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true",
+		"QUEEN_S3_AUTO_COLUMNS", "true",
 		"QUEEN_S3_ICEBERG_INTERVAL_MS", "3000", // paced, but with enough versions for the faults to meet
 		"QUEEN_S3_SAFE_GUARD_MS", "200", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "200", "QUEEN_S3_LEASE_TTL_MS",
 		fmt.Sprint(leaseTTL.Milliseconds()),

@@ -4,11 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
-	"strings"
 
 	"queen/encode/extract"
+	"queen/encode/infer"
 	"queen/internal/base/jsontext"
 	"queen/stages/sinkapi"
 )
@@ -76,12 +75,23 @@ func Suggest(payloads [][]byte, existing []sinkapi.Column, limit int) Suggestion
 	if root.objects < len(payloads) {
 		out.omit("(payload)", fmt.Sprintf("%d of %d are not objects", len(payloads)-root.objects, len(payloads)))
 	}
-	out.addChildren(root, len(payloads), existing)
+	isTopic := len(payloads) > 0 && !slices.ContainsFunc(payloads, func(p []byte) bool { return !infer.IsEnvelope(p) })
+	if isTopic {
+		out.addEnvelopes(root, len(payloads), existing)
+	} else {
+		out.addChildren(root, len(payloads), existing)
+	}
 	out.keepBest(max(0, limit-len(existing)), len(payloads))
 	taken := slices.Clone(existing)
 	for i := range out.Proposed {
 		c := &out.Proposed[i].Column
-		c.Name = newName(c.Path, taken)
+		words := c.Path
+		if c.Name != "" {
+			words = []string{c.Name}
+		} else if isTopic && len(words) > 1 {
+			words = words[1:]
+		}
+		c.Name = infer.Name(words, taken)
 		taken = append(taken, *c)
 	}
 	return out
@@ -162,9 +172,14 @@ func (s *survey) child(parent *member, name jsontext.Name) *member {
 	return child
 }
 
-// mapKey matches names that are more likely data than part of a schema: numbers and dates, email
-// addresses, UUIDs and other long hexadecimal numbers.
-var mapKey = regexp.MustCompile(`^[0-9][0-9:.TZ+-]*$|.@.+\.|[0-9a-fA-F-]{24}`)
+// addEnvelopes proposes the time of Kafka's records, and the members of their values.
+func (s *Suggestion) addEnvelopes(root *member, payloads int, existing []sinkapi.Column) {
+	root.children = slices.DeleteFunc(root.children, func(m *member) bool { return m.path[0] != infer.EnvelopeValue })
+	s.addChildren(root, payloads, existing)
+	if !slices.ContainsFunc(existing, infer.EnvelopeTime().Duplicates) {
+		s.Proposed = append(s.Proposed, Proposal{Column: infer.EnvelopeTime(), Filled: payloads})
+	}
+}
 
 // addChildren proposes or omits each member below parent.
 func (s *Suggestion) addChildren(parent *member, payloads int, existing []sinkapi.Column) {
@@ -181,7 +196,7 @@ func (s *Suggestion) addChildren(parent *member, payloads int, existing []sinkap
 	for _, m := range parent.children {
 		path := FormatPath(m.path)
 		switch {
-		case (rare >= minMapKeys && isRare(m)) || mapKey.MatchString(m.path[len(m.path)-1]):
+		case (rare >= minMapKeys && isRare(m)) || infer.LooksLikeData([]byte(m.path[len(m.path)-1])):
 			keys++
 		case m.values == 0:
 			s.omit(path, "always null")
@@ -214,7 +229,7 @@ func (s *Suggestion) add(m, parent *member, existing []sinkapi.Column) (isPropos
 	covering := slices.IndexFunc(existing, func(c sinkapi.Column) bool {
 		return slices.Equal(c.Path, m.path) && slices.Contains(m.fits, c.Type)
 	})
-	pathErr := sinkapi.Column{Name: "any", Type: sinkapi.String, Path: m.path}.Check()
+	pathErr := sinkapi.CheckPath(m.path)
 	switch {
 	case covering >= 0:
 		s.omit(path, "already the column "+existing[covering].Name)
@@ -260,28 +275,4 @@ func (s *Suggestion) keepBest(n, payloads int) {
 	s.Proposed = slices.DeleteFunc(s.Proposed, func(p Proposal) bool {
 		return !slices.ContainsFunc(best, func(kept Proposal) bool { return kept.Equal(p.Column) })
 	})
-}
-
-var (
-	wordStart  = regexp.MustCompile(`([a-z0-9])([A-Z])`)
-	separators = regexp.MustCompile(`[^a-z0-9]+`)
-)
-
-// newName returns a valid name that no column in taken has. The path ["order","totalEUR"] gets
-// order_total_eur, and ["ts"] gets payload_ts, because the lake has a column ts anyway.
-func newName(path []string, taken []sinkapi.Column) string {
-	const maxBase = 52 // leaves room for the prefix and for a number
-	base := strings.ToLower(wordStart.ReplaceAllString(strings.Join(path, "_"), "${1}_${2}"))
-	base = strings.Trim(separators.ReplaceAllString(base, "_"), "_")
-	base = cmp.Or(base[:min(len(base), maxBase)], "member")
-	probe := sinkapi.Column{Name: base, Type: sinkapi.String, Path: path}
-	if probe.Check() != nil {
-		base = "payload_" + base
-	}
-	name := base
-	hasName := func(c sinkapi.Column) bool { return strings.EqualFold(c.Name, name) }
-	for n := 2; slices.ContainsFunc(taken, hasName); n++ {
-		name = fmt.Sprintf("%s_%d", base, n)
-	}
-	return name
 }

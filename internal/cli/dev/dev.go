@@ -149,8 +149,11 @@ func (e *Environment) configure(environ, defaults []string) {
 		}
 	}
 	e.Environ = withDefaults(environ, defaults...)
-	// Iceberg is on by default only where it can be, so that QUEEN_S3_FORMAT=jsonl works by itself.
+	// Columns and Iceberg are on by default only where they can be, so that QUEEN_S3_FORMAT=jsonl works by itself.
 	c, _ := config.FromEnv(e.Environ)
+	if c.Sink != nil && c.Sink.Format == "parquet" {
+		e.Environ = withDefaults(e.Environ, "QUEEN_S3_AUTO_COLUMNS=true")
+	}
 	if c.Sink != nil && c.Sink.Format == "parquet" && c.Sink.Align != "none" {
 		e.Environ = withDefaults(e.Environ, "QUEEN_S3_ICEBERG=true")
 	}

@@ -53,6 +53,7 @@ export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) 
     ${data.sql && html`<${Query} sql=${data.sql} mirror=${m} />`}
     ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
     ${data.columns && html`<${TypedColumns} rows=${data.columns} />`}
+    ${data.leftOut && html`<${LeftOut} rows=${data.leftOut} />`}
     ${lastError &&
     html`<${ProblemBox} problem=${{ ...lastError.problem, title: `Last error: ${lastError.problem.label}` }}
       tone="past" note="${format.time(lastError.at)} UTC" />`}
@@ -114,15 +115,19 @@ const COLUMNS_NOTE = "A mismatch is a value of another type. It is NULL in the c
 
 const NOT_FILLED = { pending: "The next window", jsonl: "Only in views (JSONL)", unmirrored: "Not mirrored" };
 
+function originOf(column) {
+  if (column.secondOf) return `automatic, for values that do not fit ${column.secondOf}`;
+  if (column.automatic) return "automatic";
+  return column.state === "kept" && "of an earlier queue";
+}
+
 function TypedColumns({ rows }) {
   const columns = [
     {
       label: "Column",
       wide: true,
       value: (c) => c.name,
-      cell: (c) => html`
-        <${Name} text=${c.name} />${c.state === "kept" && html` <span class="muted">(of an earlier queue)</span>`}
-      `,
+      cell: (c) => html`<${Name} text=${c.name} />${originOf(c) && html` <span class="muted">(${originOf(c)})</span>`}`,
     },
     { label: "Type", value: (c) => (c.unit ? `${c.type}/${c.unit}` : c.type) },
     { label: "Path", value: (c) => c.path.join("."), cell: (c) => html`<${Name} text=${c.path.join(".")} />` },
@@ -133,6 +138,23 @@ function TypedColumns({ rows }) {
     <${Card} id="typed-columns" title="Typed columns">
       <${Table} columns=${columns} rows=${rows} rowKey=${(c) => `${c.name} ${c.state}`} pageSize=${16} />
       <footer><span><${Prose} text=${COLUMNS_NOTE} /></span></footer>
+    <//>
+  `;
+}
+
+const LEFT_OUT_NOTE = "The payload has these members. At most 32 are listed. " +
+  "`queen queue columns add` gives a member a column, unless it is an array.";
+
+function LeftOut({ rows }) {
+  const path = (m) => m.path.join(".");
+  const columns = [
+    { label: "Member", wide: true, value: path, cell: (m) => html`<${Name} text=${path(m)} />` },
+    { label: "Reason", value: (m) => m.reason },
+  ];
+  return html`
+    <${Card} id="left-out" title="Members without a column">
+      <${Table} columns=${columns} rows=${rows} rowKey=${(m) => JSON.stringify(m)} pageSize=${8} />
+      <footer><span><${Prose} text=${LEFT_OUT_NOTE} /></span></footer>
     <//>
   `;
 }

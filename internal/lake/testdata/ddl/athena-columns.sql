@@ -12,11 +12,11 @@ TBLPROPERTIES (
   'storage.location.template' = '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=${dt}/hour=${hour}/');
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "n", "x", "b", "at",
-    CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
+    coalesce(try(from_base64(json_extract_scalar(_head, '$.valueBase64'))),
+      CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(json_extract_scalar(_head, '$.suffix'), ''))
-      ELSE try(from_base64(json_extract_scalar(_head, '$.valueBase64'))) END AS "_kafka_value"
+        || coalesce(json_extract_scalar(_head, '$.suffix'), '')) END) AS "_kafka_value"
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,

@@ -2,11 +2,11 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "n", "x", "b", "at",
-    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
-      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
   FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,

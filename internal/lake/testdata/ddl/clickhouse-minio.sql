@@ -2,11 +2,11 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
 CREATE OR REPLACE VIEW "a_b_c" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
-      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
   FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
@@ -25,11 +25,11 @@ SELECT partition, offset, transaction_id, ts, payload,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
 CREATE OR REPLACE VIEW "a_b_c_2" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
-      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
   FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
@@ -61,11 +61,11 @@ SELECT partition, offset, transaction_id, ts, payload,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE OR REPLACE VIEW "a_b_c_2_2" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
-      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
   FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
@@ -84,11 +84,11 @@ SELECT partition, offset, transaction_id, ts, payload,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 CREATE OR REPLACE VIEW "events" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
-      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
   FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
@@ -107,11 +107,11 @@ SELECT partition, offset, transaction_id, ts, payload,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
 CREATE OR REPLACE VIEW "mixed" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
-      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
   FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
@@ -130,11 +130,11 @@ SELECT partition, offset, transaction_id, ts, payload,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE OR REPLACE VIEW "order" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
-      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
   FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
@@ -153,11 +153,11 @@ SELECT partition, offset, transaction_id, ts, payload,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
-      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
   FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,

@@ -2,11 +2,11 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "n", "x", "b", "at",
-    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
+      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
       WHEN substr(_text, length(_head), 9) = ',"value":'
       THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
-      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
   FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,

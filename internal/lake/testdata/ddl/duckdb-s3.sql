@@ -2,11 +2,11 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
 CREATE OR REPLACE VIEW "a_b_c" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
+      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
       WHEN substr(_text, length(_head), 9) = ',"value":'
       THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
-      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
   FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
@@ -40,11 +40,11 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
 CREATE OR REPLACE VIEW "a_b_c_2" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
+      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
       WHEN substr(_text, length(_head), 9) = ',"value":'
       THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
-      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
   FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
@@ -106,11 +106,11 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE OR REPLACE VIEW "a_b_c_2_2" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
+      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
       WHEN substr(_text, length(_head), 9) = ',"value":'
       THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
-      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
   FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
@@ -144,11 +144,11 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 CREATE OR REPLACE VIEW "events" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
+      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
       WHEN substr(_text, length(_head), 9) = ',"value":'
       THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
-      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
   FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
@@ -174,11 +174,11 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
 CREATE OR REPLACE VIEW "mixed" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
+      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
       WHEN substr(_text, length(_head), 9) = ',"value":'
       THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
-      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
   FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
@@ -204,11 +204,11 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE OR REPLACE VIEW "order" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
+      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
       WHEN substr(_text, length(_head), 9) = ',"value":'
       THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
-      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
   FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
@@ -242,11 +242,11 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
+      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
       WHEN substr(_text, length(_head), 9) = ',"value":'
       THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
-      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
   FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",

@@ -1,11 +1,11 @@
 -- duckdb
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, "a", "order",
-    CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
+    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
+      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN encode(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), ''))
-      ELSE try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))) END AS "_kafka_value"
+        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload,
@@ -28,11 +28,11 @@ SELECT "partition", "offset", transaction_id, ts, payload,
 -- clickhouse
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, "a", "order",
-    CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
+    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '')
-      ELSE nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), '') END AS "_kafka_value"
+        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
   FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload,
@@ -53,11 +53,11 @@ SELECT "partition", "offset", transaction_id, ts, payload,
 -- spark
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, `a`, `order`,
-    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+    coalesce(try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64'),
+      CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
-      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
   FROM (
 SELECT `partition`, `offset`, transaction_id, ts, payload,

@@ -12,11 +12,11 @@ OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=ord
   basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`, `at`,
-    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+    coalesce(try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64'),
+      CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
-      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
   FROM (
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,

@@ -12,11 +12,11 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c');
 CREATE OR REPLACE TEMPORARY VIEW `a_b_c` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+    coalesce(try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64'),
+      CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
-      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
   FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
@@ -51,11 +51,11 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c');
 CREATE OR REPLACE TEMPORARY VIEW `a_b_c_2` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+    coalesce(try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64'),
+      CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
-      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
   FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, CAST(NULL AS STRING) AS hour
@@ -89,11 +89,11 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2');
 CREATE OR REPLACE TEMPORARY VIEW `a_b_c_2_2` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+    coalesce(try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64'),
+      CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
-      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
   FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
@@ -118,11 +118,11 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events');
 CREATE OR REPLACE TEMPORARY VIEW `events` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+    coalesce(try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64'),
+      CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
-      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
   FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
@@ -147,11 +147,11 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed');
 CREATE OR REPLACE TEMPORARY VIEW `mixed` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+    coalesce(try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64'),
+      CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
-      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
   FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
@@ -176,11 +176,11 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order');
 CREATE OR REPLACE TEMPORARY VIEW `order` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+    coalesce(try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64'),
+      CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
-      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
   FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
@@ -205,11 +205,11 @@ OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queu
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
+    coalesce(try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64'),
+      CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
       WHEN substr(payload, length(_head), 9) = ',"value":'
       THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY)
-      ELSE try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64') END AS `_kafka_value`
+        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
   FROM (
 SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
