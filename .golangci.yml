@@ -275,8 +275,15 @@ linters:
         franz-go:
           list-mode: lax
           files: ["$all", "!${base-path}/broker/kafka/**", "!${base-path}/bench/**", "!${base-path}/test/**", "!$test"]
+          allow: [github.com/twmb/franz-go/pkg/sr]
           deny:
             - {pkg: github.com/twmb/franz-go, desc: "only broker/kafka speaks Kafka's protocol"}
+        schema-registry:
+          list-mode: lax
+          files: ["$all", "!${base-path}/broker/schemaregistry/**", "!$test"]
+          deny:
+            - {pkg: github.com/twmb/franz-go/pkg/sr, desc: "use broker/schemaregistry"}
+            - {pkg: github.com/bufbuild/protocompile, desc: "use broker/schemaregistry"}
         goldmark:
           list-mode: lax
           files: ["$all", "!${base-path}/internal/console/**"]

@@ -27,7 +27,8 @@ import (
 // "value" cannot keep all white space: a parser skips the space around a value, and a JSONL lake
 // has no line breaks. So white space after the JSON, such as a final newline, is in the member
 // "suffix". If the JSON follows white space or has several lines, "text" has the producer's bytes,
-// and "value" is a copy for queries. "value" is always the last member.
+// and "value" is a copy for queries. A value with a schema id may get such a copy too (decode.go).
+// "value" is always the last member.
 const envelopePrefix = eventtime.Prefix
 
 // message is a Kafka record without its offset. A nil key or value is null.
@@ -93,12 +94,22 @@ func appendValue(dst, value []byte) []byte {
 	case len(v.Text) < len(value):
 		dst = appendBytes(dst, `,"suffix`, value[len(v.Text):])
 	}
-	dst = append(append(dst, `,"value":`...), v.Text...)
-	if v.HasLineBreaks {
-		for i := len(dst) - len(v.Text); i < len(dst); i++ {
-			if dst[i] == '\n' || dst[i] == '\r' {
-				dst[i] = ' '
+	return appendJSONValue(dst, v.Text)
+}
+
+const valueMember = `,"value":`
+
+// appendJSONValue appends the member "value" with valid JSON, on one line.
+func appendJSONValue(dst, text []byte) []byte {
+	dst = append(append(dst, valueMember...), text...)
+	for _, lineBreak := range []byte("\n\r") {
+		for rest := dst[len(dst)-len(text):]; ; {
+			i := bytes.IndexByte(rest, lineBreak)
+			if i < 0 {
+				break
 			}
+			rest[i] = ' '
+			rest = rest[i:]
 		}
 	}
 	return dst
@@ -187,7 +198,7 @@ func sliceEnvelope(payload []byte) (m message, ok bool) {
 	if key, hasKey := bytes.CutPrefix(rest, []byte(`,"key":"`)); hasKey {
 		m.key, rest, _ = bytes.Cut(key, []byte(`"`))
 	}
-	value, ok := bytes.CutPrefix(rest, []byte(`,"value":`))
+	value, ok := bytes.CutPrefix(rest, []byte(valueMember))
 	m.value = bytes.TrimSuffix(value, []byte("}"))
 	return m, ok && bytes.IndexByte(m.key, '\\') < 0
 }
@@ -239,7 +250,7 @@ func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 		}
 		value = slices.Concat(value, suffix)
 	}
-	if m.value == nil { // beside "text", "value" is only a copy
+	if m.value == nil { // beside "text" or "valueBase64", "value" is only a copy
 		m.value = value
 	}
 	return nil

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/bits"
@@ -12,6 +13,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/dedup"
+	"queen/broker/schemaregistry"
 	"queen/broker/service"
 )
 
@@ -43,6 +45,7 @@ type batch struct {
 	start, end int
 	records    service.Batch
 	hash       uint64 // see producer.Batch
+	copies     copies
 
 	failure       // once it is set, the batch is not stored
 	offset  int64 // of the first record, after the push
@@ -59,14 +62,21 @@ func (c *conn) answerProduce(first *request) error {
 	}()
 	var merged []*produceRequest
 	var invalid error // the requests before a malformed request are still answered
+	waiting := c.open
+	if c.server.opts.Schemas != nil {
+		var cancel context.CancelFunc
+		waiting, cancel = context.WithTimeout(waiting, schemaregistry.MaxWait)
+		defer cancel()
+	}
 	for size := 0; ; {
 		p, err := c.convert(taken[len(taken)-1])
 		if err != nil {
 			invalid = err
 			break
 		}
+		c.addCopies(waiting, p)
 		merged = append(merged, p)
-		size += len(p.data)
+		size += len(p.data) + len(p.copied)
 		if size >= maxMergedBytes || len(c.queue) == 0 {
 			break
 		}
@@ -85,6 +95,7 @@ func (c *conn) answerProduce(first *request) error {
 	if err := c.store(first.call, batches, new(maxPushes)); err != nil {
 		return err
 	}
+	c.recordCopies(batches)
 	return errors.Join(c.respond(merged), invalid)
 }
 
@@ -320,6 +331,7 @@ func (c *conn) respond(requests []*produceRequest) (err error) {
 			frames = appendResponse(frames, p.header, resp)
 		}
 		p.call.Recycle(p.data)
+		p.call.Recycle(p.copied)
 		p.call.Recycle(p.body)
 	}
 	if len(frames) == 0 {

@@ -12,6 +12,7 @@ type produceRequest struct {
 	transactional bool
 	batches       []*batch
 	data          []byte // the converted records of all batches
+	copied        []byte // the records of some batches again, with copies of their values (decode.go)
 }
 
 // fieldReader reads the fields whose encoding differs in the flexible versions of a request.

@@ -11,12 +11,13 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"queen/broker/schemaregistry"
 	"queen/broker/service"
 	"queen/internal/base/authfail"
 	"queen/internal/base/retry"
 )
 
-// Options configures a Server. Only Login and Failures may be nil.
+// Options configures a Server. Only Login, Failures and Schemas may be nil.
 type Options struct {
 	Service *service.Service
 	// Ready is closed once Service is ready. Until then, connections wait to be accepted. They must
@@ -29,6 +30,8 @@ type Options struct {
 	Login func(password string) (*Session, error)
 	// Failures is told of each invalid password.
 	Failures *authfail.Guard
+	// Schemas decodes the values that have a schema id, for the default tenant.
+	Schemas *schemaregistry.Registry
 	// Cluster describes the nodes to the client of a connection.
 	Cluster func(net.Conn) (Cluster, error)
 	// LeaderTerm returns the raft term in which this node leads, or 0.

@@ -32,15 +32,16 @@ type Config struct {
 	// PprofAddr is QUEEN_PPROF_ADDR, as host:port; unset = no profiles are served.
 	PprofAddr string
 	// EncryptionKey is QUEEN_ENCRYPTION_KEY, 64 hex digits; unset = payloads are not encrypted.
-	EncryptionKey secret.String
-	Security      Security
-	Limits        Limits
-	Cluster       *Cluster // nil in single-node mode
-	Sink          *Sink    // nil: QUEEN_S3_EMBEDDED is off
-	Proxy         *Proxy   // nil: QUEEN_PROXY_EMBEDDED is off
-	Kafka         *Kafka   // nil: QUEEN_KAFKA_PORT is not set
-	Quotas        Quotas
-	Warnings      []string
+	EncryptionKey  secret.String
+	Security       Security
+	Limits         Limits
+	Cluster        *Cluster // nil in single-node mode
+	Sink           *Sink    // nil: QUEEN_S3_EMBEDDED is off
+	Proxy          *Proxy   // nil: QUEEN_PROXY_EMBEDDED is off
+	Kafka          *Kafka   // nil: QUEEN_KAFKA_PORT is not set
+	SchemaRegistry SchemaRegistry
+	Quotas         Quotas
+	Warnings       []string
 
 	ForceRecover    int           // QUEEN_RAFT_FORCE_RECOVER: a node ID; 0 = none
 	UpgradeInterval time.Duration // QUEEN_RAFT_CLUSTER_VERSION_MS, 1 s; 0 = never

@@ -189,6 +189,7 @@ func TestEverySetting(t *testing.T) {
 			"Merged": func(*Config) {}, "per_partition": withLayout("per-partition"),
 			"PerPartition": withLayout("per-partition"),
 		},
+		"QUEEN_S3_AUTO_COLUMNS":        {"off": func(*Config) {}}, // true needs the Parquet format, or it warns
 		"QUEEN_S3_HOUR_MARKERS":        {"true": func(c *Config) { c.Sink.HourMarkers = true }},
 		"QUEEN_S3_ICEBERG":             {"off": func(*Config) {}}, // true needs the Parquet format; see tenant_test.go
 		"QUEEN_S3_ICEBERG_INTERVAL_MS": {"1000": func(c *Config) { c.Sink.IcebergInterval = time.Second }},
@@ -313,6 +314,7 @@ func TestEveryFieldIsFilled(t *testing.T) {
 		"QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t", "QUEEN_PPROF_ADDR=:6060",
 		"QUEEN_S3_COMPRESSION_LEVEL=3", "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true",
 		"QUEEN_S3_ICEBERG_COMPACT=true", "QUEEN_S3_HOUR_MARKERS=true", "QUEEN_S3_QUEUES=a,b.*",
+		"QUEEN_S3_AUTO_COLUMNS=true", "QUEEN_KAFKA_SCHEMA_REGISTRY_URL=http://r", "QUEEN_KAFKA_DECODE_TOPICS=*",
 		"QUEEN_S3_GLUE_DATABASE=db", "QUEEN_S3_GLUE_ENDPOINT=http://glue",
 		"QUEEN_S3_ROLE_ARN="+testRole, "QUEEN_S3_EXTERNAL_ID=id", "QUEEN_S3_EXPECTED_BUCKET_OWNER=123456789012",
 		"QUEEN_S3_STORAGE_CLASS=STANDARD", "QUEEN_S3_ACL=private",

@@ -42,3 +42,26 @@ func TestInvalidKafkaSettingsAreRejected(t *testing.T) {
 		}
 	}
 }
+
+func TestSchemaRegistrySettings(t *testing.T) {
+	const url, topics = "QUEEN_KAFKA_SCHEMA_REGISTRY_URL=", "QUEEN_KAFKA_DECODE_TOPICS="
+	c, err := FromEnv([]string{"QUEEN_KAFKA_PORT=9092", url + "HTTPS://r/v6/", topics + "a, shop.*, !shop.debug"})
+	r := c.SchemaRegistry
+	if err != nil || r.URL != "https://r/v6" || !r.Selects("a") || !r.Selects("shop.x") || r.Selects("shop.debug") {
+		t.Errorf("got %+v, %v", r, err)
+	}
+	for want, env := range map[string][]string{
+		"carries credentials":        {url + "http://ada:hunter2@r", topics + "*"},
+		"starts with http://":        {url + "registry:8081", topics + "*"},
+		"several addresses":          {url + "http://a,http://b", topics + "*"},
+		"DECODE_TOPICS is not":       {url + "http://r"},
+		"SCHEMA_REGISTRY_URL is not": {topics + "*"},
+		"only wildcard":              {url + "http://r", topics + "(a|b)*"},
+		"set both":                   {url + "http://r", topics + "*", "QUEEN_KAFKA_SCHEMA_REGISTRY_PASSWORD=hunter2"},
+	} {
+		_, err := FromEnv(env)
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%q: got %v, want %q", env, err, want)
+		}
+	}
+}

@@ -89,6 +89,7 @@ func (l *loader) loadAll() {
 	l.load(Broker)
 	l.checkCluster()
 	l.checkSecurity()
+	l.checkSchemaRegistry()
 	if !l.usable(sinkSwitch) && len(l.env.settingsBehind(sinkSwitch, sinkVarPrefix)) > 0 {
 		l.c.Sink = &Sink{} // the other settings show that the sink is meant to run
 	}

@@ -31,7 +31,7 @@ type SharedValue struct {
 }
 
 // SharedValues returns the settings that must agree, or nil in single-node mode. It leaves out the
-// settings of a part that is off on this node: the sink, the proxy or JWT.
+// settings of a part that is off on this node: the sink, the proxy, the Kafka listener or JWT.
 func (c *Config) SharedValues() (values []SharedValue) {
 	if c.Cluster == nil {
 		return nil
@@ -68,6 +68,8 @@ func (c *Config) uses(s *Setting) bool {
 		return c.Sink != nil
 	case strings.HasPrefix(s.Env, "QUEEN_PROXY_"):
 		return c.Proxy != nil || s.Env == "QUEEN_PROXY_EMBEDDED"
+	case strings.HasPrefix(s.Env, "QUEEN_KAFKA_"):
+		return c.Kafka != nil
 	case strings.HasPrefix(s.Env, "JWT_"):
 		return c.Security.JWT.Enabled || s.Env == "JWT_ENABLED"
 	}

@@ -82,6 +82,7 @@ func Settings() []Setting {
 	all = append(all, securitySettings()...)
 	all = append(all, proxySettings()...)
 	all = append(all, kafkaSettings()...)
+	all = append(all, schemaRegistrySettings()...)
 	all = append(all, processSettings()...)
 	all = append(all, targetSettings()...)
 	all = append(all, outputSettings()...)

@@ -18,6 +18,7 @@ import (
 
 	"queen/broker/encryption"
 	"queen/broker/raftnode"
+	"queen/broker/schemaregistry"
 	"queen/broker/state"
 	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
@@ -66,7 +67,8 @@ type Options struct {
 	PausedTenants func() (map[string]bool, error)
 	// Settings are compared with those of the other nodes.
 	Settings     []config.SharedValue
-	Certificates []*tlsfiles.Reloader // of this node's ports
+	Certificates []*tlsfiles.Reloader     // of this node's ports
+	Schemas      *schemaregistry.Registry // nil unless this node decodes Kafka values
 }
 
 // Monitor watches the cluster from one node. It is safe for concurrent use.

@@ -260,6 +260,8 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"spelling of its name in the settings. " + misspellingAdvice,
 		"#queue-or-pattern-not-found"},
 	unmatchedPattern,
+	undecodedValues,
+	repartitionTopic,
 }, recoveryCauses, clockCauses, settingsCauses)
 
 // kafkaAdvice replaces the advice of a cause if the affected group is a Kafka group.

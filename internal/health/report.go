@@ -11,6 +11,7 @@ import (
 
 	"queen/broker/encryption"
 	"queen/broker/raftnode"
+	"queen/broker/schemaregistry"
 	"queen/broker/state"
 	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
@@ -39,6 +40,7 @@ type nodeReport struct {
 	// Settings has digests of secrets, which must not be copied to a response or a log.
 	Settings     []config.SharedValue
 	Certificates []tlsfiles.Status
+	Undecoded    []schemaregistry.Undecoded
 	// Members has the IDs of all members, as far as the node knows them.
 	Members []int
 	// LargePacketsLost is as in raftnode.Status.
@@ -126,6 +128,9 @@ func (mon *Monitor) report(all bool) nodeReport {
 		DiskGrowthBytesPerSecond: raft.Disk.GrowthPerSecond,
 	}}
 	r.Settings = mon.opts.Settings
+	if mon.opts.Schemas != nil {
+		r.Undecoded = mon.opts.Schemas.Undecoded()
+	}
 	for _, files := range mon.opts.Certificates {
 		r.Certificates = append(r.Certificates, files.Status())
 	}

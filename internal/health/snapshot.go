@@ -87,6 +87,8 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		mon.latest.addProblems(mon.patternProblems(reports))
 		mon.latest.addProblems(agreementProblems(reports))
 		mon.latest.addProblems(certificateProblems(reports))
+		mon.latest.addProblems(undecodedProblems(reports))
+		mon.latest.addProblems(mon.repartitionProblems())
 		mon.latest.addQueueProblems(mon.consumers.problems())
 		mon.latest.taken = mon.opts.Now()
 	}

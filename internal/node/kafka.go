@@ -12,10 +12,12 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"queen/broker/command"
 	"queen/broker/kafka"
 	"queen/broker/kv"
+	"queen/broker/schemaregistry"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/base/logline"
@@ -31,6 +33,7 @@ func (n *Node) serveKafka(svc *service.Service, verify func(token string) (servi
 		MaxBody:    int(n.opts.Config.MaxBody),
 		Login:      n.newKafkaLogin(verify),
 		Failures:   n.newAuthGuard("kafka", p.listener.limit),
+		Schemas:    n.schemas,
 		Cluster:    n.kafkaCluster,
 		Track:      trackKafkaConn,
 		LeaderTerm: n.broker.Node().LeaderTerm,
@@ -44,6 +47,30 @@ func (n *Node) serveKafka(svc *service.Service, verify func(token string) (servi
 		p.tls.NextProtos = nil
 	}
 	server.Start(p.secured())
+}
+
+// openSchemaRegistry sets n.schemas if the settings name a registry, and registers its metrics.
+func (n *Node) openSchemaRegistry() (err error) {
+	c := n.opts.Config.SchemaRegistry
+	if c.URL == "" {
+		return nil
+	}
+	options := schemaregistry.Options{
+		URL: c.URL, User: c.User, Password: c.Password, Selects: c.Selects, Now: n.opts.Now,
+	}
+	if n.schemas, err = schemaregistry.New(options); err != nil {
+		return err
+	}
+	n.portMetrics.MustRegister(
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "queen_kafka_values_decoded_total",
+			Help: "Kafka values with a schema id that this node has stored with a JSON copy.",
+		}, func() float64 { return float64(n.schemas.Counts().Decoded) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "queen_kafka_values_undecoded_total",
+			Help: "Kafka values with a schema id that this node has stored without a JSON copy.",
+		}, func() float64 { return float64(n.schemas.Counts().Undecoded) }))
+	return nil
 }
 
 // newKafkaLogin returns kafka.Options.Login. With the proxy, tenants can reach the Kafka port, so a

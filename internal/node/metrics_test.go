@@ -36,9 +36,10 @@ func TestDocMetrics(t *testing.T) {
 	}
 
 	cert, key := certtest.New(t).Node(t, "127.0.0.1")
-	secured, _ := openNode(t, t.TempDir(), "QUEEN_TLS_CERT="+cert, "QUEEN_TLS_KEY="+key)
+	optional := append(startRegistry(t), kafkaOn, "QUEEN_TLS_CERT="+cert, "QUEEN_TLS_KEY="+key)
+	secured, _ := openNode(t, t.TempDir(), optional...)
 	for line := range strings.Lines(getOverTLS(t, secured.URL()+"/metrics/prometheus")) {
-		if strings.Contains(line, "queen_tls_") {
+		if strings.Contains(line, "queen_tls_") || strings.Contains(line, "queen_kafka_") {
 			scrape += line
 		}
 	}

@@ -28,6 +28,7 @@ import (
 	"queen/broker/api"
 	"queen/broker/encryption"
 	"queen/broker/quota"
+	"queen/broker/schemaregistry"
 	"queen/broker/service"
 	"queen/internal/base/fdlimit"
 	"queen/internal/base/logline"
@@ -111,9 +112,10 @@ type Node struct {
 	controlPlane *controlplane.Store // nil: the proxy is off
 	quotas       *quota.Limiter
 
-	raftTLS      func() *tls.Config   // nil if TLS between nodes is off
-	certificates []*tlsfiles.Reloader // of the ports with TLS
-	portMetrics  *prometheus.Registry // the failed authentications and the certificates of all ports
+	raftTLS      func() *tls.Config       // nil if TLS between nodes is off
+	schemas      *schemaregistry.Registry // nil unless the Kafka listener decodes values
+	certificates []*tlsfiles.Reloader     // of the ports with TLS
+	portMetrics  *prometheus.Registry     // the failed authentications, certificates and decoded values of all ports
 }
 
 // New returns a node that is not open yet. It does no I/O.
@@ -192,6 +194,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 		bind := cmp.Or(c.Bind, n.opts.Config.Bind)
 		log := logline.Named(n.opts.Log, "kafka")
 		if n.kafka, err = n.bind(bind, c.Port, "QUEEN_KAFKA_PORT", n.client.listener.limit, log); err != nil {
+			return err
+		}
+		if err := n.openSchemaRegistry(); err != nil {
 			return err
 		}
 	}
@@ -321,6 +326,7 @@ func (n *Node) newMonitor() *health.Monitor {
 
 		Settings:     n.opts.Config.SharedValues(),
 		Certificates: n.certificates,
+		Schemas:      n.schemas,
 	}
 	if n.sink != nil {
 		o.Sinks = n.sink
@@ -417,5 +423,8 @@ func (n *Node) stopServing(ctx context.Context) error {
 	}
 	err := group.Wait()
 	n.serving.Wait()
+	if n.schemas != nil {
+		n.schemas.Close()
+	}
 	return err
 }

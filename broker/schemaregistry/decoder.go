@@ -1,0 +1,69 @@
+package schemaregistry
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+)
+
+// headerBytes is the length of what precedes the encoded value: a zero byte, and the id of its schema.
+const headerBytes = 1 + 4
+
+// The JSON of a value may have baseCopyBytes, plus copyFactor times the size of the value, and at most
+// maxCopyBytes. Names and zero values take no bytes in the value, so a copy is often ten times as large.
+const (
+	baseCopyBytes = 64 << 10
+	copyFactor    = 64
+	maxCopyBytes  = 8 << 20
+)
+
+// HasID reports whether a value begins as the serializers of a schema registry write it.
+func HasID(value []byte) bool { return len(value) >= headerBytes && value[0] == 0 }
+
+// Decoder decodes the values of one request. It is not safe for concurrent use.
+type Decoder struct {
+	registry *Registry
+	budget   int
+	writer   writer
+
+	// The result of the last lookup, which is nearly always that of the next value too.
+	id     uint32
+	schema *schema
+	err    error
+}
+
+// NewDecoder returns a Decoder that writes at most budget bytes in all. The bytes of a value that fails
+// count too, so the budget bounds the work.
+func (r *Registry) NewDecoder(budget int) *Decoder { return &Decoder{registry: r, budget: budget} }
+
+// Decode returns the JSON for a value that HasID. The result is valid until the next call, and is not
+// checked if the schema is a JSON Schema. Decode waits for a schema until ctx ends, and for at most MaxWait.
+// An error has no bytes of the value, except for its id.
+func (d *Decoder) Decode(ctx context.Context, value []byte) ([]byte, error) {
+	id := binary.BigEndian.Uint32(value[1:])
+	if id != d.id || (d.schema == nil && d.err == nil) {
+		d.id = id
+		d.schema, d.err = d.registry.schema(ctx, id)
+	}
+	err := d.err
+	if err == nil {
+		d.writer.reset(min(d.budget, maxCopyBytes, baseCopyBytes+copyFactor*len(value)))
+		err = d.writer.run(d.schema, value[headerBytes:])
+		d.budget -= d.writer.cost()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("schema %d: %w", id, err)
+	}
+	return d.writer.out, nil
+}
+
+// Memory returns the size of the Decoder's buffers in bytes.
+func (d *Decoder) Memory() int { return cap(d.writer.out) + cap(d.writer.fields)*wireFieldBytes }
+
+func copyJSON(w *writer, body []byte) error {
+	if !w.hasRoom(len(body)) {
+		return errTooLarge
+	}
+	w.out = append(w.out, body...)
+	return nil
+}

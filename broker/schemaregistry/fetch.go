@@ -1,0 +1,135 @@
+package schemaregistry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/sr"
+)
+
+// The limits of a schema, with all schemas that it refers to.
+const (
+	maxSchemaBytes = 1 << 20
+	maxReferences  = 100
+	// maxNameBytes limits a name with its namespace. The parsers repeat a namespace in the name of everything
+	// within it, so a long one could make them allocate gigabytes.
+	maxNameBytes = 512
+	// memoryPerByte is how many times larger than its text a parsed schema is, roughly.
+	memoryPerByte = 32
+)
+
+var errInvalidSchema = errors.New("the schema cannot be used")
+
+// schema is a schema that is ready to decode values. It is safe for concurrent use.
+type schema struct {
+	// decode writes the JSON for what follows the id in a value.
+	decode func(w *writer, body []byte) error
+	memory int // in bytes
+}
+
+// source is the text of a schema, and the name by which other schemas refer to it.
+type source struct{ name, text string }
+
+// load gets a schema and those that it refers to from the registry, and parses them.
+func (r *Registry) load(ctx context.Context, id uint32) (*schema, error) {
+	root, err := r.client.SchemaByID(ctx, int(id))
+	if err != nil {
+		return nil, explain(err)
+	}
+	if root.Type == sr.TypeJSON { // its values are JSON already
+		return &schema{decode: copyJSON, memory: 1 << 10}, nil
+	}
+	c := collector{client: r.client}
+	if err := c.add(ctx, "", root); err != nil {
+		return nil, err
+	}
+	r.compiling.Lock()
+	defer r.compiling.Unlock()
+	s, err := compile(ctx, root.Type, c.sources)
+	if err != nil && ctx.Err() == nil {
+		return nil, fmt.Errorf("%w: %w", errInvalidSchema, err)
+	}
+	return s, err
+}
+
+// compile parses the last of the sources. Each source refers only to earlier ones.
+func compile(ctx context.Context, t sr.SchemaType, sources []source) (s *schema, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			s, err = nil, fmt.Errorf("its parser has failed: %v", p)
+		}
+	}()
+	s = &schema{memory: 4 << 10}
+	for _, source := range sources {
+		s.memory += memoryPerByte * len(source.text)
+	}
+	if t == sr.TypeProtobuf {
+		s.decode, err = compileProtobuf(ctx, sources)
+	} else {
+		s.decode, err = compileAvro(sources)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// collector follows the references of a schema.
+type collector struct {
+	client  *sr.Client
+	visited []string // the names of the references
+	sources []source // each comes after those that it refers to
+	bytes   int
+}
+
+func (c *collector) add(ctx context.Context, name string, s sr.Schema) error {
+	c.bytes += len(s.Schema)
+	if c.bytes > maxSchemaBytes {
+		return fmt.Errorf("%w: with its references, it has more than %d bytes", errInvalidSchema, maxSchemaBytes)
+	}
+	for _, ref := range s.References {
+		if slices.Contains(c.visited, ref.Name) {
+			continue
+		}
+		if len(c.visited) == maxReferences {
+			return fmt.Errorf("%w: it refers to more than %d schemas", errInvalidSchema, maxReferences)
+		}
+		c.visited = append(c.visited, ref.Name)
+		referred, err := c.client.SchemaByVersion(ctx, ref.Subject, ref.Version)
+		if err != nil {
+			return fmt.Errorf("its reference %.100q: %w", ref.Name, explain(err))
+		}
+		if err := c.add(ctx, ref.Name, referred.Schema); err != nil {
+			return err
+		}
+	}
+	c.sources = append(c.sources, source{name: name, text: s.Schema})
+	return nil
+}
+
+// explain adds the status to an error of the registry, and leaves out the body of an unknown response.
+func explain(err error) error {
+	response, ok := errors.AsType[*sr.ResponseError](err)
+	if !ok {
+		return err
+	}
+	text := fmt.Sprintf("the registry has answered %d %s", response.StatusCode, http.StatusText(response.StatusCode))
+	if response.ErrorCode == 0 {
+		return errors.New(text)
+	}
+	return fmt.Errorf("%s: %.200s", text, response.Message)
+}
+
+// limitedTransport limits the size of a response, which has a schema as a JSON string.
+type limitedTransport struct{ http.RoundTripper }
+
+func (t limitedTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	response, err := t.RoundTripper.RoundTrip(request)
+	if err == nil {
+		response.Body = http.MaxBytesReader(nil, response.Body, 2*maxSchemaBytes)
+	}
+	return response, err
+}

@@ -1,0 +1,93 @@
+package health
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"queen/broker/state"
+	"queen/stages/record"
+)
+
+// The causes that lie in Kafka topics.
+const (
+	CauseUndecodedValues  Cause = "undecoded_values"
+	CauseRepartitionTopic Cause = "repartition_topic"
+)
+
+var (
+	undecodedValues = causeSpec{
+		cause:    CauseUndecodedValues,
+		severity: SeverityWarning,
+		label:    "Not decoded",
+		title:    "Kafka values were stored without a JSON copy",
+		advice: "Their columns are NULL, and `_kafka_value` has their bytes. Check the registry, and " +
+			"QUEEN_KAFKA_SCHEMA_REGISTRY_URL on this node. The warning ends an hour after the last such value.",
+		docs: "#values-not-decoded",
+	}
+	repartitionTopic = causeSpec{
+		cause:    CauseRepartitionTopic,
+		severity: SeverityWarning,
+		label:    "Repartition topic",
+		title:    "A repartition topic of Kafka Streams grows for ever, or is mirrored",
+		advice: "Kafka Streams cannot trim such a topic in Queen. Run `queen queue configure " +
+			"TOPIC retentionEnabled=true retentionSeconds=604800 sinkEnabled=false`.",
+		docs: "#repartition-topic",
+	}
+)
+
+// undecodedProblems reports the topics for which a node has recently stored values without a copy.
+func undecodedProblems(reports []nodeReport) problemSet {
+	problems := problemSet{}
+	listed := map[string]bool{}
+	for _, r := range reports {
+		for _, u := range r.Undecoded {
+			p := newProblem(CauseUndecodedValues,
+				"Node %d could not decode %d of the values of %q. The last reason: %s.",
+				r.Node.ID, u.Values, u.Topic, u.Reason)
+			queue := u.Topic
+			if listed[queue] {
+				queue = ""
+			}
+			listed[u.Topic] = true
+			problems.add(p, record.DefaultTenant, r.Node.ID, queue)
+		}
+	}
+	return problems
+}
+
+// repartitionProblems reports the repartition topics that have no retention, or that only a pattern selects
+// for a sink. Kafka Streams creates them without a retention, and expects to delete their records itself.
+func (mon *Monitor) repartitionProblems() problemSet {
+	problems := problemSet{}
+	// Ignore the error: a state that has failed is reported as a problem of its node.
+	_ = mon.opts.Broker.State().Read(func(rd *state.Reader) error {
+		for _, id := range rd.QueueIDs() {
+			q, ok := rd.QueueByID(id)
+			if !ok || rd.IsHidden(id) || !q.IsTopic() || !strings.HasSuffix(q.Name, "-repartition") {
+				continue
+			}
+			if finding := checkRepartitionTopic(rd, q); finding != "" {
+				p := newProblem(CauseRepartitionTopic, "The topic %q %s.", q.Name, finding)
+				problems.add(p, uuid.UUID(q.Tenant).String(), 0, q.Name)
+			}
+		}
+		return nil
+	})
+	return problems
+}
+
+func checkRepartitionTopic(rd *state.Reader, q *state.QueueConfig) (finding string) {
+	if q.Limits() == (state.Limits{}) {
+		return "has no retention"
+	}
+	sinks, _ := rd.Registrations(q.Tenant)
+	options := q.SinkOptions()
+	for _, sink := range sinks {
+		if _, covered := sink.Coverage(q.Name, options); covered && options.Enabled == nil {
+			return fmt.Sprintf("is mirrored by the sink %q", sink.Name)
+		}
+	}
+	return ""
+}

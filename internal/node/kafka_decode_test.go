@@ -1,0 +1,130 @@
+package node
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/api"
+)
+
+// The values begin with the id of a schema of startRegistry.
+const (
+	avroValue  = "\x00\x00\x00\x00\x01\x54"
+	jsonPrefix = "\x00\x00\x00\x00\x02"
+	nullsValue = "\x00\x00\x00\x00\x03\xc0\xbb\x01\x00" // 12,000 nulls
+)
+
+// startRegistry returns the settings that decode the topics whose names begin with "orders".
+func startRegistry(t *testing.T) []string {
+	schemas := map[string]string{
+		"/schemas/ids/1": `{"schema":"{\"type\":\"record\",\"name\":\"r\",\"fields\":[{\"name\":\"n\",\"type\":\"int\"}]}"}`,
+		"/schemas/ids/2": `{"schemaType":"JSON","schema":"{}"}`,
+		"/schemas/ids/3": `{"schema":"{\"type\":\"array\",\"items\":\"null\"}"}`,
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if user, password, _ := r.BasicAuth(); user != "ada" || password != "hunter2" || schemas[r.URL.Path] == "" {
+			w.WriteHeader(http.StatusNotFound)
+		}
+		_, _ = io.WriteString(w, schemas[r.URL.Path])
+	}))
+	t.Cleanup(server.Close)
+	return []string{
+		"QUEEN_KAFKA_SCHEMA_REGISTRY_URL=" + server.URL, "QUEEN_KAFKA_DECODE_TOPICS=orders*",
+		"QUEEN_KAFKA_SCHEMA_REGISTRY_USER=ada", "QUEEN_KAFKA_SCHEMA_REGISTRY_PASSWORD=hunter2",
+	}
+}
+
+func TestKafkaValuesGetACopyAndComeBackUnchanged(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t, startRegistry(t)...)
+	c.mustCreate("other", 1)
+	values := []struct{ value, end string }{
+		{avroValue, `"valueBase64":"AAAAAAFU","value":{"n":42}}`},
+		{jsonPrefix + " [1,\r\n2.50]\n", `","value":[1,  2.50]}`},
+		{jsonPrefix + `1,"key":"k"`, `"}`},
+		{"\x00\x00\x00\x00\x09", `"valueBase64":"AAAAAAk="}`},
+		{"\x00\x00\x00\x00", `"valueBase64":"AAAAAA=="}`},
+		{`{"valueBase64":"AAAAAAFU"}`, `"value":{"valueBase64":"AAAAAAFU"}}`},
+		{`,"valueBase64":"AAAAAAFU`, `AAAAAAFU"}`},
+	}
+	var records []*kgo.Record
+	for _, v := range values {
+		headers := []kgo.RecordHeader{{Key: "h", Value: []byte(avroValue)}}
+		records = append(records, &kgo.Record{Key: []byte(avroValue), Value: []byte(v.value), Headers: headers})
+	}
+	produceRecords(t, newKafkaClient(t, n), "orders", records...)
+	checkSameRecords(t, consumeRecords(t, n, "orders", len(records)), records)
+	for i, stored := range fetchOverHTTP(t, n, "orders") {
+		if !strings.HasSuffix(string(stored.Payload), values[i].end) {
+			t.Errorf("%q is stored as %s", values[i].value, stored.Payload)
+		}
+	}
+	c.expect("another topic", c.produce("other", plainBatch(avroValue)), "offset 0")
+	if payload := string(fetchOverHTTP(t, n, "other")[0].Payload); strings.Contains(payload, `"value"`) {
+		t.Errorf("a topic that is not selected has %s", payload)
+	}
+
+	get := func(path string) string { return identity{url: n.URL()}.expect(t, 200, "GET", path, "") }
+	shown := get("/metrics/prometheus") + get(api.ConsolePath+"overview")
+	for _, want := range []string{
+		"queen_kafka_values_decoded_total 2", "queen_kafka_values_undecoded_total 2",
+		"could not decode 2 of the values", "schema 9: the registry has answered 404",
+	} {
+		if !strings.Contains(shown, want) {
+			t.Errorf("neither the metrics nor the status have %q", want)
+		}
+	}
+}
+
+func TestKafkaRetryIsRecognizedWhetherOrNotItIsDecoded(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for i, settings := range [][]string{startRegistry(t), nil, startRegistry(t)} {
+		n, _ := openNode(t, dir, append(settings, kafkaOn)...)
+		c := dialKafka(t, n)
+		if i == 0 {
+			c.mustCreate("orders", 1)
+		}
+		for sequence := range i + 1 {
+			batch := batchAt(int32(sequence), kmsg.Record{Value: []byte(avroValue)})
+			c.expect("a batch or its retry", c.produce("orders", batch), fmt.Sprint("offset ", sequence))
+		}
+		if stored := fetchOverHTTP(t, n, "orders"); strings.Contains(string(stored[i].Payload), `"n"`) != (i != 1) {
+			t.Errorf("run %d has stored %s", i, stored[i].Payload)
+		}
+		closeNode(t, n)
+	}
+}
+
+// The copies would have 60 MB, which is more than a push may have.
+func TestKafkaBatchIsStoredIfItsCopiesDoNotFit(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t, startRegistry(t)...)
+	batch := plainBatch(strings.Split(strings.Repeat(" "+nullsValue, 1000)[1:], " ")...)
+	c.expect("the batch", c.produce("orders", batch), "offset 0")
+	counts := n.schemas.Counts()
+	if counts.Decoded < 100 || counts.Decoded > 500 || counts.Decoded+counts.Undecoded != 1000 {
+		t.Errorf("counted %+v", counts)
+	}
+}
+
+func TestRepartitionTopicIsReportedUntilItHasARetention(t *testing.T) {
+	t.Parallel()
+	for options, want := range map[string]bool{`{}`: true, `{"retentionEnabled":true,"retentionSeconds":60}`: false} {
+		n, c := openKafka(t)
+		const topic = "app-KSTREAM-AGGREGATE-0000000003-repartition"
+		c.expect("create", c.create(newTopic(topic, 1, "retention.ms=-1")), "1 partitions")
+		configureQueue(t, n, 200, topic, options)
+		status := identity{url: n.URL()}.expect(t, 200, "GET", api.ConsolePath+"overview", "")
+		if strings.Contains(status, "repartition_topic") != want {
+			t.Errorf("with the options %s, the status is %s", options, status)
+		}
+	}
+}
