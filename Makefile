@@ -54,9 +54,9 @@ RACY       := Concurrent|Race|Random|Drain|Handoff|Takeover|Shutdown|Abort|Overl
 OTHERS      = $(filter-out $(LARGE),$(patsubst queen/%,./%,$(shell $(GO) list ./...)))
 # These tests repeat sequential work many times, so `make stress` skips them.
 SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDir|TestRetentionWaitsForASink
-# The race detector would change the memory that the first four tests measure. With the detector, pebble
+# The race detector would change the memory that the first five tests measure. With the detector, pebble
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
-NO_RACE    := TestFirstPartStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
+NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
 NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 
@@ -205,7 +205,7 @@ corruption: ## simulate bit flips and power loss in a data directory, with a new
 	QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
 		$(GO) test -count=1 -timeout 20m -run 'CorruptionIsDetected|PowerLoss' ./broker
 
-compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, Trino, PyIceberg and more (needs Java 17, micromamba)
+compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/ready bin/webhooks/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, Trino, PyIceberg and more (needs Java 17, micromamba, npm)
 	cd test && $(GO) test -count=1 -timeout 60m -v ./compat
 
 openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)
@@ -215,7 +215,7 @@ clients: bin/clients/ready bin/rust-client/ready ## run the tests of the public 
 	cp test/clients/conftest.py bin/clients/source/tests/
 	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
 
-kafka: bin/kafka/plugins/debezium/ready bin/kafka/postgres/ready
+kafka: bin/kafka/plugins/debezium/ready bin/kafka/postgres/ready bin/kafka/registry/ready
 kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run public Kafka clients, MirrorMaker and Debezium against the Kafka listener (needs Java 17, mvn, apt-get, micromamba)
 	cd test && $(GO) test -count=1 -timeout 30m -v ./kafka
 

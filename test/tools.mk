@@ -6,7 +6,9 @@ GOLANGCI_VERSION    := v2.15.0
 GOVULNCHECK_VERSION := v1.10.0
 ICEBERG_VERSION     := 1.12.0
 KCAT_VERSION        := 1.7.1
+REGISTRY_VERSION    := 2.3.1.Final
 RUST_CLIENT_VERSION := 2.7.0
+WEBHOOKS_VERSION    := 7.6.1
 CYCLONEDX   := bin/cyclonedx-gomod-$(CYCLONEDX_VERSION)/cyclonedx-gomod
 GOLANGCI    := bin/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
 GOVULNCHECK := bin/govulncheck-$(GOVULNCHECK_VERSION)/govulncheck
@@ -68,6 +70,21 @@ bin/kafka/jars/ready bin/kafka/plugins/debezium/ready:
 	rm -rf $(@D)
 	mvn --batch-mode --quiet --strict-checksums --file $< \
 		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory="$(CURDIR)/$(@D)"
+	touch $@
+
+# Apicurio's schema registry has Confluent's API.
+bin/kafka/registry/ready:
+	rm -rf $(@D)
+	mvn --batch-mode --quiet --strict-checksums --file test/kafka/pom.xml \
+		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy -DoutputDirectory="$(CURDIR)/$(@D)" \
+		-Dartifact=io.apicurio:apicurio-registry-app:$(REGISTRY_VERSION):tar.gz:all
+	cd $(@D) && tar -xzf *.tar.gz && rm *.tar.gz && mv *-runner.jar runner.jar
+	touch $@
+
+# Real events, for the test of automatic columns.
+bin/webhooks/ready:
+	rm -rf $(@D) && mkdir -p $(@D)
+	cd $(@D) && npm pack --silent @octokit/webhooks-examples@$(WEBHOOKS_VERSION) && tar -xzf *.tgz
 	touch $@
 
 bin/kafka/Client.class: test/kafka/Client.java bin/kafka/jars/ready

@@ -38,6 +38,7 @@ func TestTrino(t *testing.T) {
 	}
 	t.Run("objects and tables", r.testObjectsAndTables)
 	t.Run("glue", r.testGlue)
+	t.Run("automatic columns", r.testAutomaticColumns)
 }
 
 // startTrino starts the server that `make compat` has installed, and returns its URL.
