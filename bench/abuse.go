@@ -118,6 +118,26 @@ func (b *suite) abuse(ctx context.Context, bin bench.Build) ([]row, error) {
 	}
 	b.report.notef("The largest push has 100,000 partitions. To a single one, it takes %.0f ms.", onePartition)
 
+	rows, attackErr := b.attackAll(ctx, a, cases, largest)
+	if ctx.Err() != nil {
+		return rows, ctx.Err()
+	}
+
+	a.Kill()
+	begin := time.Now()
+	restarted, err := bench.Start(ctx, bin, dir, env)
+	if err != nil {
+		return rows, errors.Join(attackErr, err)
+	}
+	a.Process = restarted
+	restart := row{Name: "restart after kill -9", Value: time.Since(begin).Seconds(), Unit: "s"}
+	a.Kill()
+	decoding, err := b.abuseDecoders(ctx, bin, largest)
+	return append(append(rows, decoding...), restart.atMost(1, replayLimit, "the limit")), errors.Join(attackErr, err)
+}
+
+// attackAll runs the cases one after the other. largest is the time of the largest push, in ms.
+func (b *suite) attackAll(ctx context.Context, a *abuser, cases []abuseCase, largest float64) ([]row, error) {
 	var rows []row
 	var errs []error
 	for _, c := range cases {
@@ -132,16 +152,7 @@ func (b *suite) abuse(ctx context.Context, bin bench.Build) ([]row, error) {
 			errs = append(errs, fmt.Errorf("%s: %w", r.Name, err))
 		}
 	}
-
-	a.Kill()
-	begin := time.Now()
-	restarted, err := bench.Start(ctx, bin, dir, env)
-	if err != nil {
-		return rows, errors.Join(append(errs, err)...)
-	}
-	a.Process = restarted
-	restart := row{Name: "restart after kill -9", Value: time.Since(begin).Seconds(), Unit: "s"}
-	return append(rows, restart.atMost(1, replayLimit, "the limit")), errors.Join(errs...)
+	return rows, errors.Join(errs...)
 }
 
 // routesWithoutCase returns the routes of the broker and the control plane that no case reaches.

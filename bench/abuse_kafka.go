@@ -43,7 +43,7 @@ func (a *abuser) kafkaConn(tenant int, patience time.Duration) *kafkaConn {
 }
 
 func (c *kafkaConn) connect() (err error) {
-	if c.socket, err = net.Dial("tcp", c.addr); err != nil {
+	if c.socket, err = net.Dial("tcp", c.addr); err != nil || c.apiKey == "" {
 		return err
 	}
 	return c.do(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"},

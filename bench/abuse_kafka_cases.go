@@ -288,7 +288,8 @@ func kafkaWriteCases() []abuseCase {
 // kafkaBatch describes a batch of records that are equal, except for lastMillis.
 type kafkaBatch struct {
 	records, valueBytes, headers int
-	fill                         byte // every byte of a value
+	fill                         byte   // every byte of a value
+	value                        []byte // replaces valueBytes and fill
 	codec                        kgo.CompressionCodec
 	producer                     int64 // 0 if the producer is not idempotent
 	sequence                     int32
@@ -297,6 +298,9 @@ type kafkaBatch struct {
 
 func (b kafkaBatch) encode() []byte {
 	record := kmsg.Record{Value: bytes.Repeat([]byte{b.fill}, b.valueBytes), Headers: make([]kmsg.Header, b.headers)}
+	if b.value != nil {
+		record.Value = b.value
+	}
 	content := record.AppendTo(nil)[1:] // without the length, which is not set
 	record.TimestampDelta64 = b.lastMillis
 	others := bytes.Repeat(kbin.AppendVarintBytes(nil, content), b.records-1)

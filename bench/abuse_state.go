@@ -44,6 +44,7 @@ var abuseSettings = bench.Settings{
 	"QUEEN_BODY_MEMORY_MB":   fmt.Sprint(abuseBodyMiB),
 	"QUEEN_MAX_PARTITIONS":   "40000000",
 	"QUEEN_MAX_QUEUES":       "100000",
+	"QUEEN_S3_AUTO_COLUMNS":  "true",
 	"QUEEN_S3_FORMAT":        "parquet",
 	"QUEEN_S3_MAX_WINDOW_MS": "1000",
 	"QUEEN_S3_SAFE_GUARD_MS": "0",

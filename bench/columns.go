@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -52,29 +53,37 @@ func (checkouts) AppendPayload(dst []byte, i int) []byte {
 		pick("created", "paid", "packed", "shipped", "delivered", "returned"))
 }
 
+// withCheckouts returns a suite with a backlog of checkouts, and its data directory for each build. A column
+// cannot be removed, so backfills with other columns need another build. The caller must close the suite.
+func (b *suite) withCheckouts(ctx context.Context, builds ...bench.Build) (_ *suite, dirs map[string]string, err error) {
+	own := *b
+	own.builds = builds
+	own.setup.Builds = builds
+	if own.Runner, err = bench.NewRunner(own.setup); err != nil {
+		return nil, nil, err
+	}
+	own.Source = checkouts{}
+	d, err := own.Dataset(ctx, bench.OneQueue)
+	if err != nil {
+		own.Close()
+		return nil, nil, err
+	}
+	return &own, d.Dirs, nil
+}
+
 // columns measures what five typed columns cost a backfill, and what they save a query.
 func (b *suite) columns(ctx context.Context, bin bench.Build) ([]row, error) {
 	if _, err := b.query(ctx, "", "SELECT 1"); err != nil {
 		return nil, err
 	}
-	// A column cannot be removed, so the backfills without columns need a data directory of their
-	// own. A runner gives one to each build.
 	plain := bin
 	plain.Name = "no columns"
-	own := *b
-	own.builds = []bench.Build{bin, plain}
-	own.setup.Builds = own.builds
-	var err error
-	if own.Runner, err = bench.NewRunner(own.setup); err != nil {
-		return nil, err
-	}
-	defer own.Close()
-	own.Source = checkouts{}
-	d, err := own.Dataset(ctx, bench.OneQueue)
+	own, dirs, err := b.withCheckouts(ctx, bin, plain)
 	if err != nil {
 		return nil, err
 	}
-	if err := addColumns(ctx, bin, d.Dirs[bin.Name], "backlog-0", checkoutColumns); err != nil {
+	defer own.Close()
+	if err := addColumns(ctx, bin, dirs[bin.Name], "backlog-0", checkoutColumns); err != nil {
 		return nil, err
 	}
 
@@ -103,7 +112,59 @@ func (b *suite) columns(ctx context.Context, bin bench.Build) ([]row, error) {
 		own.runs = 1 // for the small budget, to save time
 	}
 	queries, err := own.columnQueries(ctx, bin)
-	return append(rows, queries...), err
+	if err != nil {
+		return rows, err
+	}
+	automatic, err := b.automaticColumns(ctx, bin)
+	return slices.Concat(rows, queries, automatic), err
+}
+
+// allCheckoutColumns returns the columns that the sink chooses for checkouts.
+func allCheckoutColumns() string {
+	var list []string
+	for _, group := range [][2]string{
+		{"string", "id type trace status customer.email customer.tier customer.locale client.ip client.agent " +
+			"shipping.street shipping.city shipping.zip shipping.carrier shipping.tracking " +
+			"payment.method payment.reference payment.currency"},
+		{"timestamptz", "at"}, {"long", "customer.id"}, {"boolean", "shipping.gift"}, {"double", "payment.total"},
+	} {
+		for path := range strings.FieldsSeq(group[1]) {
+			list = append(list, fmt.Sprintf(`{"name":%q,"type":%q,"path":["%s"]}`,
+				strings.ReplaceAll(path, ".", "_"), group[0], strings.ReplaceAll(path, ".", `","`)))
+		}
+	}
+	return "[" + strings.Join(list, ",") + "]"
+}
+
+// automaticColumns compares a backfill with automatic columns with one for which the same columns are declared.
+func (b *suite) automaticColumns(ctx context.Context, bin bench.Build) (rows []row, _ error) {
+	declared := bin
+	declared.Name = "declared"
+	own, dirs, err := b.withCheckouts(ctx, bin, declared)
+	if err != nil {
+		return nil, err
+	}
+	defer own.Close()
+	options := `{"sinkAutoColumns":false,"columns":` + allCheckoutColumns() + "}"
+	if err := configureQueue(ctx, bin, dirs[declared.Name], "backlog-0", options); err != nil {
+		return nil, err
+	}
+	for _, budget := range []int{b.MemoryMB, 64} {
+		own.MemoryMB = budget
+		name := fmt.Sprintf("21 automatic columns, %d MiB budget", budget)
+		settings := bench.Settings{"QUEEN_S3_MEMORY_MB": fmt.Sprint(budget), "QUEEN_S3_AUTO_COLUMNS": "true"}
+		trial := bench.Trial{Name: name, Shape: bench.OneQueue, Settings: parquetZstd.With(settings)}
+		if err := own.repeat(ctx, []bench.Trial{trial}, own.builds); err != nil {
+			return rows, err
+		}
+		with := own.Samples[bin.Name].Summary(name)
+		speed := row{
+			Name: name, Value: with.MBPerSecond, Unit: "MB/s", Cores: with.Cores,
+			MemoryMiB: with.MemoryMiB, BoundMiB: own.memoryBound(8),
+		}
+		rows = append(rows, speed.atLeast(0.65, own.Samples[declared.Name].Summary(name).MBPerSecond, declared.Name))
+	}
+	return rows, nil
 }
 
 // columnQueries mirrors the dataset into a directory, and compares queries on the typed columns
@@ -158,12 +219,17 @@ var lakePrefix = bench.Settings{"QUEEN_S3_PREFIX": "queen"}
 
 // addColumns gives typed columns to a queue in a data directory. columns is a JSON list.
 func addColumns(ctx context.Context, bin bench.Build, dir, queue, columns string) error {
+	return configureQueue(ctx, bin, dir, queue, `{"columns":`+columns+"}")
+}
+
+// configureQueue changes a queue in a data directory. options is a JSON object.
+func configureQueue(ctx context.Context, bin bench.Build, dir, queue, options string) error {
 	p, err := bench.Start(ctx, bin, dir, nil)
 	if err != nil {
 		return err
 	}
 	defer p.Kill()
-	if err := p.SetColumns(ctx, queue, columns); err != nil {
+	if err := p.Configure(ctx, queue, options); err != nil {
 		return err
 	}
 	return p.Stop()

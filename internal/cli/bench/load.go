@@ -219,7 +219,7 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 		return err
 	}
 	if r.opts.Columns != "" {
-		if err := p.SetColumns(ctx, backlogName+"-0", r.opts.Columns); err != nil {
+		if err := p.Configure(ctx, backlogName+"-0", `{"columns":`+r.opts.Columns+"}"); err != nil {
 			return err
 		}
 	}

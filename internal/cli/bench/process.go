@@ -284,9 +284,9 @@ func (p *Process) Sinks(ctx context.Context) ([]SinkStatus, error) {
 	return status.S3.Sinks, err
 }
 
-// SetColumns gives typed columns to a queue. columns is a JSON list.
-func (p *Process) SetColumns(ctx context.Context, queue, columns string) error {
-	body := fmt.Appendf(nil, `{"queue":%q,"options":{"columns":%s}}`, queue, columns)
+// Configure sets options of a queue. options is a JSON object.
+func (p *Process) Configure(ctx context.Context, queue, options string) error {
+	body := fmt.Appendf(nil, `{"queue":%q,"options":%s}`, queue, options)
 	_, err := Request(ctx, http.MethodPost, p.URL+"/api/v1/configure", nil, body)
 	return err
 }
