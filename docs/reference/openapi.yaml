@@ -3449,6 +3449,9 @@ components:
           default: 0
         retryDelayMax: {type: integer, format: int64, minimum: 0, default: 0}
         retryLimit: {type: integer, format: int64, default: 3}
+        sinkAutoColumns:
+          description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
+          type: boolean
         sinkEnabled:
           description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
           type: boolean
@@ -3541,6 +3544,9 @@ components:
           default: 0
         retryDelayMax: {type: [integer, "null"], format: int64, minimum: 0, default: 0}
         retryLimit: {type: [integer, "null"], format: int64, default: 3}
+        sinkAutoColumns:
+          description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
+          type: [boolean, "null"]
         sinkEnabled:
           description: Overrides the settings of the sink. Only an administrator may change it. Absent if not set.
           type: [boolean, "null"]
@@ -3572,6 +3578,9 @@ components:
       properties:
         accessKey: {description: As QUEEN_S3_ACCESS_KEY., type: [string, "null"]}
         align: {description: As QUEEN_S3_ALIGN. The default is "hour"., type: [string, "null"]}
+        autoColumns:
+          description: As QUEEN_S3_AUTO_COLUMNS. The default is "false".
+          type: [boolean, string, "null"]
         bucket: {description: As QUEEN_S3_BUCKET., type: [string, "null"]}
         compression:
           description: As QUEEN_S3_COMPRESSION. The default is "zstd".
@@ -3624,6 +3633,9 @@ components:
       properties:
         accessKey: {description: As QUEEN_S3_ACCESS_KEY., type: [string, "null"]}
         align: {description: As QUEEN_S3_ALIGN. The default is "hour"., type: [string, "null"]}
+        autoColumns:
+          description: As QUEEN_S3_AUTO_COLUMNS. The default is "false".
+          type: [boolean, string, "null"]
         bucket: {description: As QUEEN_S3_BUCKET., type: [string, "null"]}
         compression:
           description: As QUEEN_S3_COMPRESSION. The default is "zstd".
@@ -4844,6 +4856,8 @@ components:
         - compacted_topic_large
         - link_too_slow
         - slow_link
+        - undecoded_values
+        - repartition_topic
         - large_packets_lost
         - settings_differ
         - unmatched_pattern
@@ -4852,12 +4866,18 @@ components:
       type: object
       required: [name, type, path, state, mismatches]
       properties:
+        automatic:
+          description: Automatic means that the sink has chosen the column, and that the queue option `columns` lacks it.
+          type: boolean
         mismatches:
           description: Mismatches is counted since the queue's owner started. It is null if there is no count.
           type: [integer, "null"]
           format: int64
         name: {type: string}
         path: {type: array, items: {type: string}}
+        secondOf:
+          description: SecondOf is set if the sink has added the column because its member had values of another type. It is the name of the member's first column.
+          type: string
         since:
           description: Since is the start of the first window that has the column. It is set if State is filled or kept.
           type: string
@@ -4954,6 +4974,16 @@ components:
       type: object
       required: [at, problem]
       properties: {at: {type: string}, problem: {$ref: '#/components/schemas/console.Problem'}}
+    console.LeftOut:
+      description: LeftOut is a member of some payloads that has no automatic column.
+      type: object
+      required: [path, reason]
+      properties:
+        path:
+          description: ends with "*" if it stands for several members of an object
+          type: array
+          items: {type: string}
+        reason: {description: for people to read, type: string}
     console.Link:
       description: Link is the link from one node to a sink's bucket, while that link limits the uploads.
       type: object
@@ -5181,13 +5211,17 @@ components:
       required: [queue, groups, options, sql]
       properties:
         columns:
-          description: Columns has the queue's typed columns, followed by those that only the lake still has.
+          description: Columns has the queue's typed columns, followed by those that only the lake has.
           type: array
           items: {$ref: '#/components/schemas/console.Column'}
         groups:
           description: the first 50 by name, and then the first 50 Kafka groups
           type: array
           items: {$ref: '#/components/schemas/console.Group'}
+        leftOut:
+          description: LeftOut has the first 32 members that got no automatic column.
+          type: array
+          items: {$ref: '#/components/schemas/console.LeftOut'}
         options: {type: array, items: {$ref: '#/components/schemas/console.Option'}}
         queue: {$ref: '#/components/schemas/console.Queue'}
         skippedBefore:
@@ -6011,6 +6045,7 @@ components:
       type: object
       required: [changed]
       properties:
+        autoColumns: {description: the option sinkAutoColumns, type: boolean}
         byNameOnly:
           description: ByNameOnly means that no pattern selects the queue, because it was created as a compacted Kafka topic. Programs keep their own state in such topics, and Kafka Connect keeps passwords there.
           type: boolean
