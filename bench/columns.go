@@ -55,7 +55,9 @@ func (checkouts) AppendPayload(dst []byte, i int) []byte {
 
 // withCheckouts returns a suite with a backlog of checkouts, and its data directory for each build. A column
 // cannot be removed, so backfills with other columns need another build. The caller must close the suite.
-func (b *suite) withCheckouts(ctx context.Context, builds ...bench.Build) (_ *suite, dirs map[string]string, err error) {
+func (b *suite) withCheckouts(
+	ctx context.Context, builds ...bench.Build,
+) (_ *suite, dirs map[string]string, err error) {
 	own := *b
 	own.builds = builds
 	own.setup.Builds = builds

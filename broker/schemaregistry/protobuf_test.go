@@ -36,7 +36,8 @@ raw: "\xff" took { seconds: 1 nanos: 500000000 }`
 
 func compileFile(t testing.TB, text string) protoreflect.FileDescriptor {
 	sources := &protocompile.SourceResolver{Accessor: protocompile.SourceAccessorFromMap(map[string]string{"f": text})}
-	files, err := (&protocompile.Compiler{Resolver: protocompile.WithStandardImports(sources)}).Compile(t.Context(), "f")
+	compiler := protocompile.Compiler{Resolver: protocompile.WithStandardImports(sources)}
+	files, err := compiler.Compile(t.Context(), "f")
 	if err != nil {
 		t.Fatal(err)
 	}
