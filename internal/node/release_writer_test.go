@@ -165,6 +165,7 @@ func (f *releaseFixture) writeKafka() {
 	c.expect("create", c.create(newTopic("lake.events", 2, "retention.ms=864000000", "max.message.bytes=50000")), "ok")
 	c.expect("alter", c.alter("lake.events", "segment.bytes=1048576"), "ok")
 	c.expect("grow", c.grow("lake.events", 3), "ok")
+	f.configure(200, "lake.events", `"sinkAutoColumns":true`)
 	c.expect("a batch that the log compresses", c.produce("lake.events", sequencedBatch(0, 39)), "offset 0")
 	f.awaitComplete("lake.events")
 	c.expect("commit", c.commit("billing", "lake.events", 40), "ok")

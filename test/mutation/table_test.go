@@ -254,14 +254,15 @@ var table = []mutation{
 	},
 	{
 		invariant: bytes, description: "a redo takes the queue's current columns",
-		file: "commit/intentstage.go", from: "s.columns = s.ledger.open.Columns",
-		to: "s.columns = sinkapi.NextColumns(s.columns, s.opts.Columns(), w.KeyStart); " +
-			"s.ledger.open.Columns = s.columns",
+		file: "commit/intentstage.go",
+		from: "s.schema = sinkapi.Schema{Columns: s.ledger.open.Columns, LeftOut: s.ledger.open.LeftOut}",
+		to: "s.schema.Columns = sinkapi.NextColumns(s.schema.Columns, s.opts.Columns(), w.KeyStart); " +
+			"s.ledger.open.Columns = s.schema.Columns",
 		pkg: "commit", test: "TestRedoKeepsTheColumnsOfItsIntent", wantMessage: "window 1 has the columns",
 	},
 	{
 		invariant: tables, description: "field ids come from the queue's list, not from the previous window",
-		file: "commit/intentstage.go", from: "sinkapi.NextColumns(s.columns, ", to: "sinkapi.NextColumns(nil, ",
+		file: "commit/intentstage.go", from: "sinkapi.NextColumns(s.schema.Columns, ", to: "sinkapi.NextColumns(nil, ",
 		pkg: "commit", test: "TestRedoKeepsTheColumnsOfItsIntent", wantMessage: "window 2 has the columns",
 	},
 	{

@@ -78,6 +78,20 @@ func TestSuggestProposesTheNarrowestTypeAndExplainsTheRest(t *testing.T) {
 	}
 }
 
+func TestSuggestOpensTheEnvelopeOfKafka(t *testing.T) {
+	payloads := [][]byte{
+		[]byte(`{"kafka":1,"timestamp":1,"key":"a","value":{"total":1.5,"address":{"city":"Lyon"}}}`),
+		[]byte(`{"kafka":1,"timestamp":2,"key":"b"}`),
+	}
+	want := []string{
+		"total:double:value.total 1", "address_city:string:value.address.city 1",
+		"kafka_timestamp:timestamptz:timestamp 2",
+	}
+	if d := cmp.Diff(want, suggest(t, payloads, nil, 20)); d != "" {
+		t.Error("-want +got:\n", d)
+	}
+}
+
 func TestSuggestStaysWithinTheLimits(t *testing.T) {
 	deep := strings.Repeat(`{"d":`, 20) + "1" + strings.Repeat("}", 20)
 	long := strings.Repeat("x", sinkapi.MaxPathBytes)
