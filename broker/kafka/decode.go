@@ -2,16 +2,15 @@ package kafka
 
 import (
 	"bytes"
-	"context"
 	"encoding/base64"
 	"errors"
+	"iter"
 	"slices"
 
 	"github.com/google/uuid"
 
 	"queen/broker/command"
 	"queen/broker/schemaregistry"
-	"queen/broker/service"
 	"queen/stages/record"
 )
 
@@ -45,17 +44,57 @@ type copier struct {
 	reserved int    // bytes, for value and for the decoder
 }
 
-// addCopies rewrites the batches whose values are to be decoded. It waits for schemas until waiting ends.
-func (c *conn) addCopies(waiting context.Context, p *produceRequest) {
+// decodes reports whether the values of a batch get copies.
+func (c *conn) decodes(p *produceRequest, b *batch) bool {
 	registry := c.server.opts.Schemas
-	if registry == nil || p.call.Tenant() != uuid.MustParse(record.DefaultTenant) {
+	return registry != nil && !b.failed() && registry.Selects(b.topic) &&
+		p.call.Tenant() == uuid.MustParse(record.DefaultTenant)
+}
+
+// awaitSchemas waits for the schemas of some requests. It runs before any copy is made, because memory that
+// is held during the wait could get other clients rejected.
+func (c *conn) awaitSchemas(requests []*produceRequest) {
+	var ids []uint32
+	for _, p := range requests {
+		for _, b := range p.batches {
+			if !c.decodes(p, b) {
+				continue
+			}
+			for _, stored := range b.storedRecords() {
+				if id, _ := valueWithID(stored); id != 0 && (len(ids) == 0 || ids[len(ids)-1] != id) {
+					ids = append(ids, id)
+				}
+			}
+		}
+	}
+	if len(ids) > 0 {
+		c.server.opts.Schemas.Await(c.open, ids)
+	}
+}
+
+// storedRecords yields the transaction id and the envelope of each converted record, as one slice.
+func (b *batch) storedRecords() iter.Seq2[int, []byte] {
+	return func(yield func(int, []byte) bool) {
+		rest := b.records.Data
+		for i, size := range b.records.Records {
+			if !yield(i, rest[:size.TxID+size.Payload]) {
+				return
+			}
+			rest = rest[size.TxID+size.Payload:]
+		}
+	}
+}
+
+// addCopies rewrites the batches whose values are to be decoded.
+func (c *conn) addCopies(p *produceRequest) {
+	if c.server.opts.Schemas == nil {
 		return
 	}
-	cp := copier{produceRequest: p, decoder: registry.NewDecoder(maxBytesWithCopies - len(p.data))}
+	cp := copier{produceRequest: p, decoder: c.server.opts.Schemas.NewDecoder(maxBytesWithCopies - len(p.data))}
 	ends := make([]int, len(p.batches)) // in p.copied, which may move while it grows
 	for i, b := range p.batches {
-		if !b.failed() && registry.Selects(b.topic) {
-			cp.rewrite(waiting, b)
+		if c.decodes(p, b) {
+			cp.rewrite(b)
 		}
 		ends[i] = len(p.copied)
 	}
@@ -70,19 +109,16 @@ func (c *conn) addCopies(waiting context.Context, p *produceRequest) {
 
 // rewrite appends the records of a batch with their copies to cp.copied. If the memory for that is not free, the
 // batch stays as it is.
-func (cp *copier) rewrite(waiting context.Context, b *batch) {
+func (cp *copier) rewrite(b *batch) {
 	start := len(cp.copied)
 	sizes := slices.Clone(b.records.Records)
-	rest := b.records.Data
 	hasMemory := true
-	for i, size := range sizes {
-		var stored []byte // the transaction id and the envelope
-		stored, rest = rest[:size.TxID+size.Payload], rest[size.TxID+size.Payload:]
+	for i, stored := range b.storedRecords() {
 		var text []byte
-		if encoded := valueWithID(stored[size.TxID:]); encoded != nil {
+		if id, encoded := valueWithID(stored); id != 0 {
 			err := errCopyNoMemory
 			if hasMemory {
-				text, err = cp.decode(waiting, encoded)
+				text, err = cp.decode(encoded)
 			}
 			b.copies.add(err)
 		}
@@ -95,7 +131,7 @@ func (cp *copier) rewrite(waiting context.Context, b *batch) {
 		if text != nil {
 			cp.copied = append(appendJSONValue(cp.copied[:len(cp.copied)-1], text), '}')
 		}
-		sizes[i] = service.RecordSize{TxID: size.TxID, Payload: uint32(len(cp.copied)-before) - size.TxID}
+		sizes[i].Payload += uint32(len(cp.copied) - before - len(stored))
 	}
 	if hasMemory {
 		b.records.Records = sizes
@@ -128,9 +164,9 @@ func (cp *copier) makeRoom(n int) (ok bool) {
 }
 
 // decode returns the JSON for a value in base64. The log takes only valid JSON, so it checks every copy.
-func (cp *copier) decode(waiting context.Context, encoded []byte) ([]byte, error) {
+func (cp *copier) decode(encoded []byte) ([]byte, error) {
 	cp.value, _ = base64.StdEncoding.AppendDecode(cp.value[:0], encoded) // appendEnvelope has written it
-	text, err := cp.decoder.Decode(waiting, cp.value)
+	text, err := cp.decoder.Decode(cp.value)
 	if err != nil {
 		return nil, err
 	}
@@ -141,19 +177,17 @@ func (cp *copier) decode(waiting context.Context, encoded []byte) ([]byte, error
 	return v.Text, nil
 }
 
-// valueWithID returns the base64 in a result of appendEnvelope, or nil unless the value has a schema id.
-func valueWithID(envelope []byte) []byte {
-	rest, endsWithString := bytes.CutSuffix(envelope, []byte(`"}`))
+// valueWithID returns the schema id and the base64 of the value in a record that ends with a result of
+// appendEnvelope. id is 0 if the value has none.
+func valueWithID(stored []byte) (id uint32, encoded []byte) {
+	rest, endsWithString := bytes.CutSuffix(stored, []byte(`"}`))
 	start := bytes.LastIndexByte(rest, '"') + 1
 	if !endsWithString || !bytes.HasSuffix(rest[:start], []byte(`,"valueBase64":"`)) {
-		return nil
+		return 0, nil
 	}
 	var head [6]byte
 	n, _ := base64.StdEncoding.Decode(head[:], rest[start:min(start+8, len(rest))])
-	if !schemaregistry.HasID(head[:n]) {
-		return nil
-	}
-	return rest[start:]
+	return schemaregistry.ID(head[:n]), rest[start:]
 }
 
 // recordCopies counts the values of the batches that were stored.

@@ -1,7 +1,6 @@
 package kafka
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math/bits"
@@ -13,7 +12,6 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/dedup"
-	"queen/broker/schemaregistry"
 	"queen/broker/service"
 )
 
@@ -62,26 +60,39 @@ func (c *conn) answerProduce(first *request) error {
 	}()
 	var merged []*produceRequest
 	var invalid error // the requests before a malformed request are still answered
-	waiting := c.open
-	if c.server.opts.Schemas != nil {
-		var cancel context.CancelFunc
-		waiting, cancel = context.WithTimeout(waiting, schemaregistry.MaxWait)
-		defer cancel()
-	}
 	for size := 0; ; {
 		p, err := c.convert(taken[len(taken)-1])
 		if err != nil {
 			invalid = err
 			break
 		}
-		c.addCopies(waiting, p)
 		merged = append(merged, p)
-		size += len(p.data) + len(p.copied)
+		size += len(p.data)
 		if size >= maxMergedBytes || len(c.queue) == 0 {
 			break
 		}
 		taken = append(taken, <-c.queue)
 	}
+	c.awaitSchemas(merged)
+	for len(merged) > 0 { // copies can make the requests too large for one push
+		n := 0
+		for size := 0; n < len(merged) && size < maxMergedBytes; n++ {
+			c.addCopies(merged[n])
+			size += len(merged[n].copied)
+		}
+		if err := c.storeAndRespond(merged[:n]); err != nil {
+			return err
+		}
+		for _, r := range taken[:n] {
+			c.finish(r)
+		}
+		merged = merged[n:]
+		taken = taken[n:]
+	}
+	return invalid
+}
+
+func (c *conn) storeAndRespond(merged []*produceRequest) error {
 	var batches []*batch
 	for _, p := range merged {
 		for _, b := range p.batches {
@@ -92,11 +103,11 @@ func (c *conn) answerProduce(first *request) error {
 			}
 		}
 	}
-	if err := c.store(first.call, batches, new(maxPushes)); err != nil {
+	if err := c.store(merged[0].call, batches, new(maxPushes)); err != nil {
 		return err
 	}
 	c.recordCopies(batches)
-	return errors.Join(c.respond(merged), invalid)
+	return c.respond(merged)
 }
 
 // convert parses a request, and converts its records to payloads. A batch that cannot be stored

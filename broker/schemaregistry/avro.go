@@ -3,140 +3,14 @@ package schemaregistry
 import (
 	"cmp"
 	"encoding/binary"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"math"
 	"strconv"
-	"strings"
 
 	"github.com/google/uuid"
-	"github.com/twmb/avro"
-
-	"queen/internal/base/jsontext"
 )
 
-// avroType is a node of an Avro schema, in which names are resolved. It may refer to itself.
-//
-// The encoding is specified at https://avro.apache.org/docs/1.12.0/specification/#binary-encoding.
-type avroType struct {
-	kind, logical string
-	// names has the JSON before the value of each field, or the JSON of each symbol of an enum.
-	names []string
-	// types has the fields of a record, the branches of a union, or the one type in an array or a map.
-	types       []*avroType
-	size, scale int
-}
-
-func compileAvro(sources []source) (func(*writer, []byte) error, error) {
-	var cache avro.SchemaCache
-	named := avroNames{}
-	var root *avroType
-	for _, s := range sources {
-		var document any
-		if err := json.Unmarshal([]byte(s.text), &document); err != nil {
-			return nil, err
-		}
-		if err := checkAvroSize(document, 0); err != nil {
-			return nil, err
-		}
-		parsed, err := cache.Parse(s.text)
-		if err != nil {
-			return nil, err
-		}
-		if root, err = named.resolve(parsed.Root(), ""); err != nil {
-			return nil, err
-		}
-	}
-	return func(w *writer, body []byte) error {
-		if root.kind == "bytes" { // Confluent's serializers write such a value without its length
-			return w.bytes(body)
-		}
-		in := avroReader{writer: w, rest: body}
-		if err := in.value(root); err != nil || len(in.rest) == 0 {
-			return err
-		}
-		return errInvalid
-	}, nil
-}
-
-// checkAvroSize limits the names and the depth in the JSON of a schema.
-func checkAvroSize(node any, depth int) (err error) {
-	if depth > 3*maxDepth { // a record, its list of fields, and a field
-		return errors.New("it has too many levels")
-	}
-	switch node := node.(type) {
-	case []any:
-		for _, element := range node {
-			err = cmp.Or(err, checkAvroSize(element, depth+1))
-		}
-	case map[string]any:
-		for key, member := range node {
-			name, _ := member.(string)
-			isName := strings.EqualFold(key, "name") || strings.EqualFold(key, "namespace")
-			if isName && len(name) > maxNameBytes {
-				return fmt.Errorf("a name has more than %d bytes", maxNameBytes)
-			}
-			err = cmp.Or(err, checkAvroSize(member, depth+1))
-		}
-	}
-	return err
-}
-
-// avroNames has the records, enums and fixed types, by their full names.
-type avroNames map[string]*avroType
-
-// resolve converts a node that is within a namespace.
-func (named avroNames) resolve(node *avro.SchemaNode, namespace string) (*avroType, error) {
-	t := &avroType{kind: node.Type, logical: node.LogicalType, size: node.Size, scale: node.Scale}
-	var children []*avro.SchemaNode
-	switch node.Type {
-	case "null", "boolean", "int", "long", "float", "double", "bytes", "string":
-	case "array":
-		children = append(children, node.Items)
-	case "map":
-		children = append(children, node.Values)
-	case "union":
-		for i := range node.Branches {
-			children = append(children, &node.Branches[i])
-		}
-	case "record", "error", "enum", "fixed":
-		name := fullName(node.Name, node.Namespace)
-		named[name] = t
-		namespace = name[:max(0, strings.LastIndex(name, "."))]
-		if node.Type == "enum" {
-			for _, symbol := range node.Symbols {
-				t.names = append(t.names, string(jsontext.AppendQuoted(nil, symbol)))
-			}
-		} else if node.Type != "fixed" {
-			for i, field := range node.Fields {
-				t.names = append(t.names, string(jsontext.AppendQuoted(nil, field.Name))+":")
-				children = append(children, &node.Fields[i].Type)
-			}
-		}
-	default:
-		if t = cmp.Or(named[fullName(node.Type, namespace)], named[node.Type]); t == nil {
-			return nil, fmt.Errorf("the type %.100q is used before it is defined", node.Type)
-		}
-	}
-	for _, child := range children {
-		resolved, err := named.resolve(child, namespace)
-		if err != nil {
-			return nil, err
-		}
-		t.types = append(t.types, resolved)
-	}
-	return t, nil
-}
-
-func fullName(name, namespace string) string {
-	if namespace == "" || strings.Contains(name, ".") {
-		return name
-	}
-	return namespace + "." + name
-}
-
-// avroReader writes the JSON for a value in Avro's binary encoding.
+// avroReader writes the JSON for a value in Avro's binary encoding
+// (https://avro.apache.org/docs/1.12.0/specification/#binary-encoding).
 type avroReader struct {
 	*writer
 	rest []byte
@@ -287,13 +161,20 @@ func (r *avroReader) blocks(open, end string, item func() error) error {
 func (r *avroReader) logicalInteger(t *avroType, n int64) {
 	const secondsPerDay = 24 * 60 * 60
 	inUnits := func(perSecond int64, layout string) { r.time(n/perSecond, n%perSecond*(1e9/perSecond), layout) }
+	sinceMidnight := func(perSecond int64) {
+		if n < 0 || n/perSecond >= secondsPerDay {
+			r.raw("null")
+			return
+		}
+		inUnits(perSecond, timeOfDay)
+	}
 	switch t.logical {
 	case "date":
 		r.time(min(max(n, math.MinInt32), math.MaxInt32)*secondsPerDay, 0, dateOnly)
 	case "time-millis":
-		inUnits(1e3, timeOfDay)
+		sinceMidnight(1e3)
 	case "time-micros":
-		inUnits(1e6, timeOfDay)
+		sinceMidnight(1e6)
 	case "timestamp-millis":
 		inUnits(1e3, withOffset)
 	case "timestamp-micros":

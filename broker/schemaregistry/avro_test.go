@@ -3,6 +3,7 @@ package schemaregistry
 import (
 	"encoding/binary"
 	"encoding/json"
+	"fmt"
 	"math"
 	"math/big"
 	"strings"
@@ -45,6 +46,12 @@ func TestAvroValues(t *testing.T) {
 	long := func(n int64) []byte { return binary.AppendVarint(nil, n) }
 	large, _ := new(big.Rat).SetString("12345678901234567890123456.70")
 	const leaf = `{"kind":"OAK","other":null,"prices":{},"children":[]}`
+	doubling := `"null"` // each record has the previous one twice
+	for n, name := 0, doubling; n < 40; n++ {
+		doubling = fmt.Sprintf(`{"type":"record","name":"r%d","fields":[{"name":"a","type":%s,"default":{}},
+			{"name":"b","type":%s,"default":{}}]}`, n, doubling, name)
+		name = fmt.Sprintf(`"r%d"`, n)
+	}
 	const invalid = "schema 1: the value does not match its schema"
 	for _, c := range []struct {
 		schema string
@@ -71,6 +78,14 @@ func TestAvroValues(t *testing.T) {
 		{`{"type":"fixed","name":"f","size":16,"logicalType":"uuid"}`, []byte("0123456789abcdef"),
 			`"30313233-3435-3637-3839-616263646566"`},
 		{avroLong.Schema, []byte{3, 4, 2, 4, 2, 6, 0}, "[1,2,3]"}, // the first block has its size
+		{avroDecimal, []byte{127}, "1.27"},
+		{logical("int", "time-millis"), long(86_400_000), "null"},
+		{`[{"type":"bytes","logicalType":"decimal","scale":2}]`, []byte{0, 2, 127}, `"fw=="`},
+		{`{"type":"record","name":"r","namespace":"my-db.core","fields":[
+			{"name":"größe","type":"string","default":null,"order":"UP"},
+			{"name":"a-b","type":{"type":{"type":"enum","name":"e","namespace":null,"symbols":["x-y"]}}},
+			{"name":"c","type":"my-db.core.e"}]}`, []byte{0, 0, 0}, `{"größe":"","a-b":"x-y","c":"x-y"}`},
+		{doubling, nil, "schema 1: " + errTooLarge.Error()},
 		{`"long"`, []byte{2, 2}, invalid},
 		{`"string"`, []byte{6, 'a'}, invalid},
 		{`["null","long"]`, []byte{4}, invalid},

@@ -1,7 +1,6 @@
 package schemaregistry
 
 import (
-	"context"
 	"encoding/binary"
 	"fmt"
 )
@@ -17,8 +16,14 @@ const (
 	maxCopyBytes  = 8 << 20
 )
 
-// HasID reports whether a value begins as the serializers of a schema registry write it.
-func HasID(value []byte) bool { return len(value) >= headerBytes && value[0] == 0 }
+// ID returns the schema id with which a value begins, or 0 if it has none. No registry gives out the id 0, and
+// a small number of 64 bits, such as a count of Kafka Streams, begins with it.
+func ID(value []byte) uint32 {
+	if len(value) < headerBytes || value[0] != 0 {
+		return 0
+	}
+	return binary.BigEndian.Uint32(value[1:])
+}
 
 // Decoder decodes the values of one request. It is not safe for concurrent use.
 type Decoder struct {
@@ -36,14 +41,14 @@ type Decoder struct {
 // count too, so the budget bounds the work.
 func (r *Registry) NewDecoder(budget int) *Decoder { return &Decoder{registry: r, budget: budget} }
 
-// Decode returns the JSON for a value that HasID. The result is valid until the next call, and is not
-// checked if the schema is a JSON Schema. Decode waits for a schema until ctx ends, and for at most MaxWait.
-// An error has no bytes of the value, except for its id.
-func (d *Decoder) Decode(ctx context.Context, value []byte) ([]byte, error) {
-	id := binary.BigEndian.Uint32(value[1:])
-	if id != d.id || (d.schema == nil && d.err == nil) {
+// Decode returns the JSON for a value that has an ID. The result is valid until the next call, and is not
+// checked if the schema is a JSON Schema. Decode never waits, so call Registry.Await first. An error has no
+// bytes of the value, except for its id.
+func (d *Decoder) Decode(value []byte) ([]byte, error) {
+	id := ID(value)
+	if id != d.id {
 		d.id = id
-		d.schema, d.err = d.registry.schema(ctx, id)
+		d.schema, d.err = d.registry.cached(id)
 	}
 	err := d.err
 	if err == nil {

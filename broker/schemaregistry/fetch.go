@@ -46,8 +46,10 @@ func (r *Registry) load(ctx context.Context, id uint32) (*schema, error) {
 	if err := c.add(ctx, "", root); err != nil {
 		return nil, err
 	}
-	r.compiling.Lock()
-	defer r.compiling.Unlock()
+	if err := r.compiling.Acquire(ctx, 1); err != nil {
+		return nil, fmt.Errorf("wait for the parsing of other schemas: %w", err)
+	}
+	defer r.compiling.Release(1)
 	s, err := compile(ctx, root.Type, c.sources)
 	if err != nil && ctx.Err() == nil {
 		return nil, fmt.Errorf("%w: %w", errInvalidSchema, err)

@@ -7,7 +7,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"text/scanner"
 
 	"github.com/bufbuild/protocompile"
 	"github.com/bufbuild/protocompile/parser"
@@ -36,43 +38,40 @@ import (
 	_ "google.golang.org/genproto/googleapis/type/timeofday"
 )
 
-// The definitions that Confluent's registry adds, reduced to their names and numbers.
-const (
-	confluentDecimal = `syntax = "proto3"; package confluent.type;
+// confluentDecimal is a definition that Confluent's registry adds.
+const confluentDecimal = `syntax = "proto3"; package confluent.type;
 message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }`
-	confluentMeta = `syntax = "proto3"; package confluent; import "google/protobuf/descriptor.proto";
-message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; }
-extend google.protobuf.FileOptions { Meta file_meta = 1088; }
-extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
-extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
-extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
-extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }`
+
+// The compiler takes gigabytes for a megabyte of nested braces or of dotted names. So a schema must keep these
+// limits, all of its files together.
+const (
+	maxTokens   = 200_000 // of the text; a field has about six
+	maxElements = 30_000  // messages, fields, enums, imports and so on
+	maxNesting  = 32      // of brackets, and of the parts of a name
 )
 
 const rootFile = "schema.proto of the registry" // no import has this name
 
 func compileProtobuf(ctx context.Context, sources []source) (func(*writer, []byte) error, error) {
-	texts := map[string]string{"confluent/type/decimal.proto": confluentDecimal, "confluent/meta.proto": confluentMeta}
+	texts := map[string]string{"confluent/type/decimal.proto": confluentDecimal}
 	for _, s := range sources[:len(sources)-1] {
 		texts[s.name] = s.text
 	}
 	texts[rootFile] = sources[len(sources)-1].text
-	resolve := func(name string) (found protocompile.SearchResult, err error) {
-		text, known := texts[name]
+	var size protoSize
+	resolve := func(name string) (found protocompile.SearchResult, err error) { // one call at a time
 		if strings.HasPrefix(name, "google/") {
 			// Prefer the linked file to a reference, because other linked files import that one.
 			if found.Desc, err = protoregistry.GlobalFiles.FindFileByPath(name); err == nil {
 				return found, nil
 			}
 		}
-		if !known {
-			return found, fmt.Errorf("no reference has the name %.100q", name)
-		}
-		found.Proto, err = parseProtobuf(name, text)
+		// An unknown file counts as empty, because many imports only define options.
+		found.Proto, err = size.parse(name, texts[name])
 		return found, err
 	}
 	compiler := protocompile.Compiler{
-		Resolver:       protocompile.WithStandardImports(protocompile.ResolverFunc(resolve)),
+		Resolver:       protocompile.ResolverFunc(resolve),
 		MaxParallelism: 1,
 	}
 	files, err := compiler.Compile(ctx, rootFile)
@@ -88,61 +87,114 @@ func compileProtobuf(ctx context.Context, sources []source) (func(*writer, []byt
 	}, nil
 }
 
-// parseProtobuf reads a file as text, or as a descriptor in base64, which some clients register.
-func parseProtobuf(name, text string) (*descriptorpb.FileDescriptorProto, error) {
+// protoSize counts the parts of the files of one schema.
+type protoSize struct{ tokens, elements int }
+
+// parse reads a file as text, or as a descriptor in base64, which some clients register.
+func (s *protoSize) parse(name, text string) (*descriptorpb.FileDescriptorProto, error) {
 	file := &descriptorpb.FileDescriptorProto{}
-	if encoded, err := base64.StdEncoding.DecodeString(text); err == nil {
-		if err := (proto.UnmarshalOptions{RecursionLimit: maxDepth}).Unmarshal(encoded, file); err != nil {
-			return nil, err
-		}
-	} else {
-		handler := reporter.NewHandler(nil)
-		syntax, err := parser.Parse(name, strings.NewReader(text), handler)
-		if err != nil {
-			return nil, err
-		}
-		// Validation would refuse the option map_entry, with which Confluent's registry prints some maps.
-		result, err := parser.ResultFromAST(syntax, false, handler)
-		if err != nil {
-			return nil, err
-		}
-		file = result.FileDescriptorProto()
+	encoded, err := base64.StdEncoding.DecodeString(text)
+	if err == nil {
+		err = proto.UnmarshalOptions{RecursionLimit: maxNesting}.Unmarshal(encoded, file)
+	} else if err = s.checkText(text); err == nil {
+		file, err = parseText(name, text)
 	}
-	file.Name = &name
-	if err := checkNames(file.ProtoReflect(), len(file.GetPackage())); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	fillJSONNames(file.MessageType)
-	return file, nil
+	if len(file.Dependency) > 2*maxReferences || strings.Count(file.GetPackage(), ".") > maxNesting {
+		return nil, errors.New("it has too many imports, or its package has too many levels")
+	}
+	file.Name = nil
+	file.SourceCodeInfo = nil
+	s.elements += len(file.Dependency)
+	err = s.prepare(file.ProtoReflect(), len(file.GetPackage()))
+	file.Name = &name
+	return file, err
 }
 
-// fillJSONNames gives each field a json_name, which the compiler requires, and a descriptor from Python lacks.
-func fillJSONNames(messages []*descriptorpb.DescriptorProto) {
-	for _, m := range messages {
-		fillJSONNames(m.NestedType)
-		for _, field := range m.Field {
-			field.JsonName = cmp.Or(field.JsonName, field.Name)
+func (s *protoSize) checkText(text string) error {
+	var in scanner.Scanner
+	in.Init(strings.NewReader(text))
+	in.Mode = scanner.ScanIdents | scanner.ScanChars | scanner.ScanStrings | scanner.ScanComments | scanner.SkipComments
+	in.Error = func(*scanner.Scanner, string) {} // the parser reports errors
+	depth, dots := 0, 0
+	for token := in.Scan(); token != scanner.EOF; token = in.Scan() {
+		switch token {
+		case '{', '[', '<':
+			depth++
+		case '}', ']', '>':
+			depth = max(0, depth-1)
+		case '.':
+			dots++
+		case ';', '=', ',', ':':
+			dots = 0
+		}
+		s.tokens++
+		if depth > maxNesting || dots > maxNesting || s.tokens > maxTokens {
+			return fmt.Errorf("it has more than %d levels or %d tokens", maxNesting, maxTokens)
 		}
 	}
+	return nil
 }
 
-// checkNames limits the full names within a descriptor. prefix is the length of the enclosing names.
-func checkNames(descriptor protoreflect.Message, prefix int) (err error) {
+func parseText(name, text string) (*descriptorpb.FileDescriptorProto, error) {
+	handler := reporter.NewHandler(nil)
+	syntax, err := parser.Parse(name, strings.NewReader(text), handler)
+	if err != nil {
+		return nil, err
+	}
+	// Validation would refuse the option map_entry, with which Confluent's registry prints some maps.
+	result, err := parser.ResultFromAST(syntax, false, handler)
+	if err != nil {
+		return nil, err
+	}
+	return result.FileDescriptorProto(), nil
+}
+
+// prepare checks the size of a descriptor and of those within it, and removes what the compiler would stumble
+// over. prefix is the length of the enclosing names.
+func (s *protoSize) prepare(descriptor protoreflect.Message, prefix int) (err error) {
 	if named, ok := descriptor.Interface().(interface{ GetName() string }); ok {
 		prefix += len(named.GetName())
 	}
-	if prefix > maxNameBytes {
-		return fmt.Errorf("a name has more than %d bytes", maxNameBytes)
+	s.elements++
+	if prefix > maxNameBytes || s.elements > maxElements {
+		return fmt.Errorf("a name has more than %d bytes, or there are more than %d elements", maxNameBytes, maxElements)
+	}
+	if field, ok := descriptor.Interface().(*descriptorpb.FieldDescriptorProto); ok && field.Extendee == nil {
+		field.JsonName = cmp.Or(field.JsonName, field.Name) // a descriptor from Python has none
 	}
 	descriptor.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
-		if field.IsList() && field.Message() != nil {
+		switch {
+		case field.Message() == nil || field.IsMap():
+		case field.Name() == "uninterpreted_option":
+			dropCustomOptions(value.List())
+		case field.IsList():
 			for i := 0; i < value.List().Len() && err == nil; i++ {
-				err = checkNames(value.List().Get(i).Message(), prefix)
+				err = s.prepare(value.List().Get(i).Message(), prefix)
 			}
+		default:
+			err = s.prepare(value.Message(), prefix)
 		}
 		return err == nil
 	})
 	return err
+}
+
+// dropCustomOptions keeps only the simple options of the language, such as default. No other option changes
+// the encoding, and Debezium uses some without importing them.
+func dropCustomOptions(options protoreflect.List) {
+	kept := 0
+	for i := range options.Len() {
+		o, ok := options.Get(i).Message().Interface().(*descriptorpb.UninterpretedOption)
+		if ok && len(o.Name) <= 2 && o.AggregateValue == nil &&
+			!slices.ContainsFunc(o.Name, (*descriptorpb.UninterpretedOption_NamePart).GetIsExtension) {
+			options.Set(kept, options.Get(i))
+			kept++
+		}
+	}
+	options.Truncate(kept)
 }
 
 // cutMessageType reads which message of a file a value has. The value begins with a list of positions, one

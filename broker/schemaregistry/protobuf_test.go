@@ -106,8 +106,8 @@ func TestProtobufValues(t *testing.T) {
 	} {
 		f := newFakeRegistry(t)
 		for id, text := range []string{protoOrder, base64.StdEncoding.EncodeToString(descriptor)} {
-			f.set(uint32(id), sr.Schema{Type: sr.TypeProtobuf, Schema: text}, 0)
-			got := f.decode(uint32(id), c.body)
+			f.set(uint32(1+id), sr.Schema{Type: sr.TypeProtobuf, Schema: text}, 0)
+			got := f.decode(uint32(1+id), c.body)
 			if _, reason, failed := strings.Cut(got, ": "); got != c.want && (!failed || reason != c.want) {
 				t.Errorf("%s, with schema %d: got %.500s, want %s", c.name, id, got, c.want)
 			}
@@ -131,6 +131,11 @@ func TestProtobufSchemasAsRegistriesPrintThem(t *testing.T) {
 			[]byte("\x00\x0a\x05\x0a\x01k\x10\x01"), `{"tags":{"k":1}}`},
 		{`message M { optional sint32 a = 1 [default = -3]; optional bool b = 2; repeated group G = 3 { required bool c = 1; } }`,
 			[]byte("\x00\x1b\x08\x01\x1c"), `{"a":-3,"b":null,"g":[{"c":true}]}`},
+		{`syntax = "proto3"; import "buf/validate/validate.proto"; option (any).thing = 1;
+			message M { int32 a = 1 [(confluent.field_meta) = { params: [{ key: "k" }] }, deprecated = true]; }`,
+			[]byte{0}, `{"a":0}`},
+		{`edition = "2023"; message M { int32 a = 1; int32 b = 2 [features.field_presence = IMPLICIT]; }`,
+			[]byte{0}, `{"a":null,"b":0}`},
 		{withMap + "}", []byte{4, 0, 0}, `{"a":false}`},
 		{withMap + "}", []byte{4, 0, 2}, `{"a":false}`},
 		{withMap + "message B {} }", []byte{4, 0, 2}, "schema 1: " + errAmbiguous.Error()},

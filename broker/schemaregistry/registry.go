@@ -2,8 +2,8 @@
 // the schemas from a registry with Confluent's API, and reads Avro, Protobuf and JSON Schema.
 //
 // The JSON is only a copy for queries, so nothing here may reject a record or stall a producer. Schemas and
-// values both come from clients. The libraries therefore only parse schemas, after a check of their size
-// (fetch.go). This package reads the values itself, and stops at a limit of work (writer.go).
+// values both come from clients. So a library only compiles Protobuf schemas, after a check of their size
+// (protobuf_schema.go). This package reads the rest itself, and stops at a limit of work (writer.go).
 //
 // Read this file, then decoder.go.
 //
@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/sr"
+	"golang.org/x/sync/semaphore"
 
 	"queen/internal/base/secret"
 )
@@ -38,9 +39,10 @@ const (
 	// invalidSchemaDelay replaces retryDelay if the registry has answered with a schema that cannot be used.
 	invalidSchemaDelay = time.Minute
 
-	maxFetches     = 256      // that are running
-	maxFailures    = 1024     // that are remembered
-	maxCacheMemory = 64 << 20 // of the schemas, as estimated by schema.memory
+	maxFetches           = 256 // that are running
+	maxFetchesPerRequest = 32
+	maxFailures          = 1024     // that are remembered
+	maxCacheMemory       = 64 << 20 // of the schemas, as estimated by schema.memory
 
 	// A topic is reported for reportFor after its last value without a copy.
 	reportFor         = time.Hour
@@ -69,7 +71,7 @@ type Registry struct {
 	open      context.Context
 	close     context.CancelFunc
 	running   sync.WaitGroup
-	compiling sync.Mutex // bounds the memory of the parsers
+	compiling *semaphore.Weighted // bounds the memory of the parsers
 
 	mu        sync.Mutex
 	schemas   map[uint32]*schema
@@ -94,6 +96,7 @@ type fetch struct {
 func New(opts Options) (*Registry, error) {
 	r := &Registry{
 		opts:      opts,
+		compiling: semaphore.NewWeighted(1),
 		schemas:   map[uint32]*schema{},
 		fetches:   map[uint32]*fetch{},
 		failures:  map[uint32]*fetch{},
@@ -128,25 +131,45 @@ func (r *Registry) Selects(topic string) bool { return r.opts.Selects(topic) }
 
 var errNoAnswer = fmt.Errorf("the registry has not answered within %v", MaxWait)
 
-// schema returns the schema with this id. Once ctx has ended, it only looks into the cache.
-func (r *Registry) schema(ctx context.Context, id uint32) (*schema, error) {
-	s, f := r.lookUp(id, ctx.Err() == nil)
-	if s != nil {
+// Await fetches the schemas that the cache lacks, and waits for them for at most MaxWait.
+func (r *Registry) Await(ctx context.Context, ids []uint32) {
+	var pending []*fetch
+	for _, id := range ids {
+		_, f := r.lookUp(id, true)
+		if f == nil || f.isDone() || slices.Contains(pending, f) {
+			continue
+		}
+		if pending = append(pending, f); len(pending) == maxFetchesPerRequest {
+			break
+		}
+	}
+	for _, f := range pending { // each began no later than now, so the waits overlap
+		select {
+		case <-f.done:
+		case <-f.overdue:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// cached returns the schema with this id, or why the cache lacks it.
+func (r *Registry) cached(id uint32) (*schema, error) {
+	s, f := r.lookUp(id, false)
+	switch {
+	case s != nil:
 		return s, nil
-	}
-	if f == nil {
-		return nil, errNoAnswer
-	}
-	select {
-	case <-f.done:
-	case <-f.overdue:
-	case <-ctx.Done():
-	}
-	select {
-	case <-f.done:
+	case f != nil && f.isDone():
 		return f.schema, f.err
+	}
+	return nil, errNoAnswer
+}
+
+func (f *fetch) isDone() bool {
+	select {
+	case <-f.done:
+		return true
 	default:
-		return nil, errNoAnswer
+		return false
 	}
 }
 

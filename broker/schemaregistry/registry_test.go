@@ -82,7 +82,8 @@ func withID(id uint32, body []byte) []byte {
 
 // decode returns the JSON of a value, or the error.
 func (f *fakeRegistry) decode(id uint32, body []byte) string {
-	text, err := f.NewDecoder(24<<20).Decode(context.Background(), withID(id, body))
+	f.Await(context.Background(), []uint32{id})
+	text, err := f.NewDecoder(24 << 20).Decode(withID(id, body))
 	if err != nil {
 		return err.Error()
 	}
@@ -126,6 +127,20 @@ func TestHangingSchemaDelaysOnlyItsFirstValues(t *testing.T) {
 	})
 }
 
+func TestHangingSchemaDoesNotHideTheNextOfItsRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeRegistry(t)
+		f.set(1, avroLong, time.Hour)
+		f.set(2, avroLong, time.Hour)
+		f.set(3, sr.Schema{Schema: `"long"`}, time.Second)
+		start := time.Now()
+		f.Await(t.Context(), []uint32{1, 2, 1, 3})
+		if _, err := f.NewDecoder(100).Decode(withID(3, []byte{2})); err != nil || time.Since(start) != MaxWait {
+			t.Errorf("got %v after %v", err, time.Since(start))
+		}
+	})
+}
+
 func TestMissingSchemaIsAskedForOnceASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeRegistry(t)
@@ -140,12 +155,11 @@ func TestMissingSchemaIsAskedForOnceASecond(t *testing.T) {
 
 func TestCachesAreBounded(t *testing.T) {
 	f := newFakeRegistry(t)
-	f.set(0, sr.Schema{Schema: `"long"`}, 0)
-	f.decode(0, nil)
+	f.set(1, sr.Schema{Schema: `"long"`}, 0)
 	for id := range uint32(2 * maxFailures) {
-		f.decode(id, nil)
+		f.decode(1+id, nil)
 	}
-	if len(f.failures) > maxFailures || f.schemas[0] == nil {
+	if len(f.failures) > maxFailures || f.schemas[1] == nil {
 		t.Errorf("%d failures and %d schemas are cached", len(f.failures), len(f.schemas))
 	}
 	for id := range uint32(5) {
@@ -174,11 +188,15 @@ func TestExpensiveSchemasAreRefused(t *testing.T) {
 		{sr.Schema{Schema: strings.Repeat("[", 1000) + strings.Repeat("]", 1000)}, "too many levels"},
 		{sr.Schema{Type: sr.TypeProtobuf, Schema: "message " + long + " {}"}, "a name has more"},
 		{sr.Schema{Type: sr.TypeProtobuf, Schema: strings.Repeat("message m {", 999) + strings.Repeat("}", 999)},
-			"depth"},
-		{sr.Schema{Type: sr.TypeProtobuf, Schema: `import "/etc/passwd";`}, "no reference has the name"},
+			"32 levels"},
+		{sr.Schema{Type: sr.TypeProtobuf, Schema: "option (x)" + strings.Repeat(" ./**/a", 99) + "=1;"}, "32 levels"},
+		{sr.Schema{Type: sr.TypeProtobuf, Schema: "option (x)=" + strings.Repeat("{a:'}' b", 99)}, "32 levels"},
+		{sr.Schema{Type: sr.TypeProtobuf, Schema: strings.Repeat(";", 1+maxTokens)}, "tokens"},
+		{sr.Schema{Type: sr.TypeProtobuf, Schema: `import "/etc/passwd"; message m { optional root a = 1; }`},
+			"unknown type root"},
 	} {
-		f.set(uint32(i), c.Schema, 0)
-		if got := f.decode(uint32(i), []byte{0}); !strings.Contains(got, c.want) {
+		f.set(uint32(1+i), c.Schema, 0)
+		if got := f.decode(uint32(1+i), []byte{0}); !strings.Contains(got, c.want) {
 			t.Errorf("case %d: got %.200q, want %q", i, got, c.want)
 		}
 	}
@@ -188,14 +206,15 @@ func TestBudgetCountsTheWorkOnValuesThatFail(t *testing.T) {
 	f := newFakeRegistry(t)
 	f.set(1, sr.Schema{Schema: `{"type":"array","items":"null"}`}, 0)
 	f.set(2, avroLong, 0)
+	f.Await(t.Context(), []uint32{1, 2})
 	d := f.NewDecoder(1 << 20)
 	endless := withID(1, binary.AppendVarint(nil, 1<<60))
 	for n := range 20 {
-		_, err := d.Decode(t.Context(), withID(2, []byte{0}))
+		_, err := d.Decode(withID(2, []byte{0}))
 		if hasBudget := n < 16; (err == nil) != hasBudget {
 			t.Fatalf("after %d endless arrays: %v", n, err)
 		}
-		if _, err := d.Decode(t.Context(), endless); err == nil || d.Memory() > 2*baseCopyBytes {
+		if _, err := d.Decode(endless); err == nil || d.Memory() > 2*baseCopyBytes {
 			t.Fatalf("an endless array gave %v, and took %d bytes", err, d.Memory())
 		}
 	}

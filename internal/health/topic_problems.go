@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/google/uuid"
@@ -22,8 +23,8 @@ var (
 		severity: SeverityWarning,
 		label:    "Not decoded",
 		title:    "Kafka values were stored without a JSON copy",
-		advice: "Their columns are NULL, and `_kafka_value` has their bytes. Check the registry, and " +
-			"QUEEN_KAFKA_SCHEMA_REGISTRY_URL on this node. The warning ends an hour after the last such value.",
+		advice: "Their columns are NULL, and `_kafka_value` has their bytes. The guide has the remedy for each " +
+			"reason. The warning ends an hour after the last such value.",
 		docs: "#values-not-decoded",
 	}
 	repartitionTopic = causeSpec{
@@ -65,7 +66,7 @@ func (mon *Monitor) repartitionProblems() problemSet {
 	_ = mon.opts.Broker.State().Read(func(rd *state.Reader) error {
 		for _, id := range rd.QueueIDs() {
 			q, ok := rd.QueueByID(id)
-			if !ok || rd.IsHidden(id) || !q.IsTopic() || !strings.HasSuffix(q.Name, "-repartition") {
+			if !ok || rd.IsHidden(id) || !q.IsTopic() || !isRepartitionTopic(q.Name) {
 				continue
 			}
 			if finding := checkRepartitionTopic(rd, q); finding != "" {
@@ -76,6 +77,13 @@ func (mon *Monitor) repartitionProblems() problemSet {
 		return nil
 	})
 	return problems
+}
+
+// joinTopic matches the repartition topics of a foreign-key join.
+var joinTopic = regexp.MustCompile(`(?i)-subscription-(registration|response)(-[0-9]+)?-topic$`)
+
+func isRepartitionTopic(name string) bool {
+	return strings.HasSuffix(name, "-repartition") || (strings.HasSuffix(name, "-topic") && joinTopic.MatchString(name))
 }
 
 func checkRepartitionTopic(rd *state.Reader, q *state.QueueConfig) (finding string) {

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,6 +51,7 @@ func TestKafkaValuesGetACopyAndComeBackUnchanged(t *testing.T) {
 		{jsonPrefix + " [1,\r\n2.50]\n", `","value":[1,  2.50]}`},
 		{jsonPrefix + `1,"key":"k"`, `"}`},
 		{"\x00\x00\x00\x00\x09", `"valueBase64":"AAAAAAk="}`},
+		{"\x00\x00\x00\x00\x00\x00\x00\x07", `"valueBase64":"AAAAAAAAAAc="}`},
 		{"\x00\x00\x00\x00", `"valueBase64":"AAAAAA=="}`},
 		{`{"valueBase64":"AAAAAAFU"}`, `"value":{"valueBase64":"AAAAAAFU"}}`},
 		{`,"valueBase64":"AAAAAAFU`, `AAAAAAFU"}`},
@@ -115,12 +117,31 @@ func TestKafkaBatchIsStoredIfItsCopiesDoNotFit(t *testing.T) {
 	}
 }
 
+// Each request has 3 MB of copies, so requests that were merged are stored in several pushes.
+func TestKafkaQueuedRequestsWithLargeCopiesKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t, startRegistry(t)...)
+	const requests, records = 5, 50
+	var all []kmsg.Request
+	for i := range int32(requests) {
+		batch := batchAt(i*records, slices.Repeat([]kmsg.Record{{Value: []byte(nullsValue)}}, records)...)
+		all = append(all, produceRequest("orders", 0, encodeBatch(batch)))
+	}
+	c.send(all...)
+	for i, request := range all {
+		c.expect("a queued request", produceOutcome(c.receive(request)), fmt.Sprint("offset ", i*records))
+	}
+	if counts := n.schemas.Counts(); counts.Decoded != requests*records {
+		t.Errorf("counted %+v", counts)
+	}
+}
+
 func TestRepartitionTopicIsReportedUntilItHasARetention(t *testing.T) {
 	t.Parallel()
 	for options, want := range map[string]bool{`{}`: true, `{"retentionEnabled":true,"retentionSeconds":60}`: false} {
 		n, c := openKafka(t)
-		const topic = "app-KSTREAM-AGGREGATE-0000000003-repartition"
-		c.expect("create", c.create(newTopic(topic, 1, "retention.ms=-1")), "1 partitions")
+		const topic = "app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000014-topic"
+		c.expect("create", c.create(newTopic(topic, 1, "retention.ms=-1")), "ok")
 		configureQueue(t, n, 200, topic, options)
 		status := identity{url: n.URL()}.expect(t, 200, "GET", api.ConsolePath+"overview", "")
 		if strings.Contains(status, "repartition_topic") != want {
