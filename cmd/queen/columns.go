@@ -214,7 +214,8 @@ func warnOfReplacedColumns(
 	for _, old := range before {
 		stays := slices.ContainsFunc(after, func(c sinkapi.LakeColumn) bool { return c.Equal(old.Column) })
 		if old.Automatic && !stays {
-			warnf(cmd, "the automatic column %s (%s) will be removed from the table, to make way for a new column",
+			warnf(cmd, "the automatic column %s (%s) will be removed from the table. Its replacement is NULL for the "+
+				`earlier records, except in a view. Run "queen lake ddl" again, or the old view shows NULL`,
 				old.Name, columns.FormatType(old.Type, old.Unit))
 		}
 	}
@@ -338,7 +339,7 @@ func printLeftOut(w io.Writer, members []console.LeftOut) {
 	}
 	t.Flush()
 	if len(members) == sinkapi.MaxLeftOut {
-		fmt.Fprintf(w, "Only the first %d are listed.\n", sinkapi.MaxLeftOut)
+		fmt.Fprintf(w, "Only %d are listed, beginning with the latest window.\n", sinkapi.MaxLeftOut)
 	}
 }
 

@@ -150,7 +150,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 	broker.register(withAll(verify))
 	verify.Flag("broker").Usage = "compare with the broker or proxy at this `address` (default: QUEEN_BROKER)"
 	verify.Flags().Duration("wait", 0, "wait this `long` for the broker's records to be mirrored, and fail otherwise")
-	verify.Flags().Var(&from, "from", "skip what was written before this time, except each queue's last window")
+	verify.Flags().Var(&from, "from", "skip the windows that were committed before this time, except the last")
 	verify.Flags().String("align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	completeFlag(verify, "align", []string{"hour", "day", "none"})
 	parent.AddCommand(newWaitCommand(environ), newReplayCommand(environ), newResumeCommand(environ))

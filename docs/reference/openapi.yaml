@@ -5219,7 +5219,7 @@ components:
           type: array
           items: {$ref: '#/components/schemas/console.Group'}
         leftOut:
-          description: LeftOut has the first 32 members that got no automatic column.
+          description: LeftOut has up to 32 members that got no automatic column, those of the latest window first.
           type: array
           items: {$ref: '#/components/schemas/console.LeftOut'}
         options: {type: array, items: {$ref: '#/components/schemas/console.Option'}}

@@ -46,19 +46,22 @@ func choose(schema sinkapi.Schema, s *survey, since record.Micros) sinkapi.Schem
 		return cmp.Or(cmp.Compare(a.level, b.level), cmp.Compare(b.weight, a.weight))
 	})
 	nested := countNested(schema.Columns)
+	var accepted []*candidate
 	var unplaced []sinkapi.LeftOut
 	for _, next := range ranked {
 		switch {
-		case slices.ContainsFunc(c.columns, next.Duplicates): // a payload and an envelope have the same path
-		case len(c.columns) >= sinkapi.MaxColumns:
+		case slices.ContainsFunc(accepted, func(other *candidate) bool { return next.Duplicates(other.Column) }):
+			// a payload and an envelope have the same path
+		case len(c.columns)+len(accepted) >= sinkapi.MaxColumns:
 			unplaced = append(unplaced, sinkapi.LeftOut{Path: next.Path, Reason: sinkapi.LeftOutLimit})
 		case next.level > 0 && nested >= maxNestedColumns:
 			unplaced = append(unplaced, sinkapi.LeftOut{Path: next.Path, Reason: sinkapi.LeftOutNestedLimit})
 		default:
-			c.accept(next)
+			accepted = append(accepted, next)
 			nested += next.level
 		}
 	}
+	c.name(accepted)
 	var added []sinkapi.Column
 	for _, next := range c.candidates {
 		if next.Name != "" {
@@ -83,20 +86,32 @@ func countNested(columns []sinkapi.LakeColumn) (n int) {
 	return n
 }
 
-// accept gives a candidate its name. The second column of a member has its type in the name.
-func (c *chooser) accept(next *candidate) {
-	words := next.words
-	if slices.ContainsFunc(c.columns, func(old sinkapi.Column) bool { return slices.Equal(old.Path, next.Path) }) {
-		words = append(slices.Clone(words), string(next.Type))
+// name names the accepted candidates. The member user_name comes before userName, so that it keeps its own
+// name. The second column of a member has its type in the name.
+func (c *chooser) name(accepted []*candidate) {
+	for _, ownNamesOnly := range []bool{true, false} {
+		for _, next := range accepted {
+			words := next.words
+			if next.Name != "" || (ownNamesOnly && Name(words, nil) != words[0]) {
+				continue
+			}
+			hasPath := func(old sinkapi.Column) bool { return slices.Equal(old.Path, next.Path) }
+			if next.Unit == "" && slices.ContainsFunc(c.columns, hasPath) {
+				words = append(slices.Clone(words), string(next.Type))
+			}
+			next.Name = Name(words, c.columns)
+			c.columns = append(c.columns, next.Column)
+		}
 	}
-	next.Name = Name(words, c.columns)
-	c.columns = append(c.columns, next.Column)
 }
 
 func (c *chooser) addEnvelopes(s *survey) {
 	path := []string{EnvelopeValue}
 	c.addMember(&s.value, path, path) // a value may be a number or a string itself
 	c.addChildren(&s.value, path, nil)
+	if slices.ContainsFunc(c.columns, EnvelopeTime().Duplicates) {
+		return
+	}
 	timestamp := &candidate{Column: EnvelopeTime(), weight: float64(s.envelopes)}
 	timestamp.words = []string{timestamp.Name}
 	timestamp.Name = ""
@@ -185,14 +200,15 @@ func (c *chooser) addMember(m *member, path, words []string) {
 	add(timeText, sinkapi.Timestamp)
 	add(fraction, sinkapi.Double)
 	add(largeInteger, sinkapi.Long)
+	whole := sinkapi.Double // JavaScript writes 42.00 as 42, so the next value may have a fraction
 	if isID(words[len(words)-1]) {
-		add(integer, sinkapi.Long)
-	} else {
-		add(integer, sinkapi.Double) // JavaScript writes 42.00 as 42, so the next value may have a fraction
+		whole = sinkapi.Long // an oversized id is then a mismatch, whereas a double would merge it with others
 	}
+	add(integer, whole)
+	add(oversized, whole)
 }
 
-// fits reports whether a column holds the values of this kind as they are meant.
+// fits reports whether a column is the right one for the values of this kind.
 func (k kind) fits(c sinkapi.Column) bool {
 	switch c.Type {
 	case sinkapi.Boolean:
@@ -200,11 +216,11 @@ func (k kind) fits(c sinkapi.Column) bool {
 	case sinkapi.String:
 		return k == text || k == timeText
 	case sinkapi.Long:
-		return k == integer || k == largeInteger
+		return k == integer || k == largeInteger || k == oversized
 	case sinkapi.Double:
-		return k == integer || k == fraction
+		return k == integer || k == fraction || k == oversized
 	}
-	isNumber := k == integer || k == largeInteger || k == fraction
+	isNumber := k == integer || k == largeInteger || k == oversized || k == fraction
 	return k == timeText || (isNumber && c.Unit != "")
 }
 

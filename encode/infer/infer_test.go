@@ -106,7 +106,7 @@ func TestRules(t *testing.T) {
 				fmt.Fprintf(&out, "%s %s%s %q\n", c.Name, c.Type, c.Unit, c.Path)
 			}
 		}
-		for _, m := range schema.LeftOut[min(len(before.LeftOut), len(schema.LeftOut)):] {
+		for _, m := range schema.LeftOut[:len(schema.LeftOut)-len(before.LeftOut)] {
 			fmt.Fprintf(&out, "left out: %s %q\n", m.Reason, m.Path)
 		}
 		return out.String()

@@ -33,14 +33,16 @@ var (
 )
 
 // Name returns a valid name that no column in taken has. The words ["order","totalEUR"] give
-// order_total_eur, and ["ts"] gives payload_ts, because the lake has a column ts anyway.
+// order_total_eur, and ["ts"] gives payload_ts, because the lake has a column ts anyway. ["_id"] gives
+// payload_id, which leaves the name id to the member id.
 func Name(words []string, taken []sinkapi.Column) string {
 	const maxBase = 52 // leaves room for the prefix and for a number
 	base := strings.ToLower(wordStart.ReplaceAllString(strings.Join(words, "_"), "${1}_${2}"))
+	hasSigil := strings.IndexAny(base, "_$@") == 0
 	base = strings.Trim(separators.ReplaceAllString(base, "_"), "_")
 	base = cmp.Or(base[:min(len(base), maxBase)], "member")
 	probe := sinkapi.Column{Name: base, Type: sinkapi.String, Path: []string{base}}
-	if probe.Check() != nil {
+	if probe.Check() != nil || hasSigil {
 		base = "payload_" + base
 	}
 	name := base

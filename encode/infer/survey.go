@@ -30,6 +30,7 @@ const (
 	timeText          // a string with a date, a time and an offset
 	integer           // a double holds it exactly
 	largeInteger      // it has 64 bits, but a double would round it
+	oversized         // an integer with more than 64 bits
 	fraction          // any other number
 	array
 	object
@@ -159,7 +160,7 @@ func kindOfNumber(number []byte) kind {
 	}
 	switch n, err := strconv.ParseInt(string(number), 10, 64); {
 	case err != nil:
-		return fraction
+		return oversized
 	case n > maxExact || n < -maxExact:
 		return largeInteger
 	}

@@ -76,7 +76,7 @@ func markSecondColumns(columns []Column) {
 		first := c
 		for _, other := range columns {
 			isBefore := first.Automatic && (!other.Automatic || len(other.Name) < len(first.Name))
-			if isBefore && slices.Equal(other.Path, c.Path) {
+			if isBefore && other.Type != c.Type && slices.Equal(other.Path, c.Path) {
 				first = other
 			}
 		}

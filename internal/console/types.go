@@ -107,7 +107,7 @@ type QueueDetail struct {
 	SkippedBefore string `json:"skippedBefore,omitempty"`
 	// Columns has the queue's typed columns, followed by those that only the lake has.
 	Columns []Column `json:"columns,omitempty"`
-	// LeftOut has the first 32 members that got no automatic column.
+	// LeftOut has up to 32 members that got no automatic column, those of the latest window first.
 	LeftOut []LeftOut `json:"leftOut,omitempty"`
 }
 

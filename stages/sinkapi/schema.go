@@ -11,7 +11,8 @@ import (
 type Schema struct {
 	// Columns are the window's typed columns (see NextColumns).
 	Columns []LakeColumn
-	// LeftOut has the first MaxLeftOut members that got no automatic column. It is only for information.
+	// LeftOut has up to MaxLeftOut members that got no automatic column, those of the latest window first. It is
+	// only for information.
 	LeftOut []LeftOut
 }
 
@@ -48,7 +49,7 @@ func (s Schema) WithAutomatic(columns []Column, leftOut []LeftOut, start record.
 		column.Automatic = true
 		next.Columns = append(next.Columns, column)
 	}
-	for _, m := range slices.Concat(s.LeftOut, leftOut) {
+	for _, m := range slices.Concat(leftOut, s.LeftOut) {
 		isDeclared := func(c LakeColumn) bool { return !c.Automatic && slices.Equal(c.Path, m.Path) }
 		isListed := func(other LeftOut) bool { return other.Reason == m.Reason && slices.Equal(other.Path, m.Path) }
 		if len(next.LeftOut) < MaxLeftOut && !slices.ContainsFunc(next.Columns, isDeclared) &&
