@@ -160,7 +160,7 @@ func (s *protoSize) prepare(descriptor protoreflect.Message, prefix int) (err er
 	}
 	s.elements++
 	if prefix > maxNameBytes || s.elements > maxElements {
-		return fmt.Errorf("a name has more than %d bytes, or there are more than %d elements", maxNameBytes, maxElements)
+		return fmt.Errorf("a name has more than %d bytes, or it has over %d elements", maxNameBytes, maxElements)
 	}
 	if field, ok := descriptor.Interface().(*descriptorpb.FieldDescriptorProto); ok && field.Extendee == nil {
 		field.JsonName = cmp.Or(field.JsonName, field.Name) // a descriptor from Python has none
