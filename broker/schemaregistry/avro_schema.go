@@ -54,7 +54,7 @@ type avroNames map[string]*avroType
 
 // parse converts the JSON of a type that is within a namespace.
 func (named avroNames) parse(node any, namespace string, depth int) (*avroType, error) {
-	if depth > maxDepth {
+	if depth > 3*maxDepth { // a value need not reach the deepest level of its schema
 		return nil, errors.New("it has too many levels")
 	}
 	object, _ := node.(map[string]any)

@@ -45,35 +45,33 @@ message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }`
 // The compiler takes gigabytes for a megabyte of nested braces or of dotted names. So a schema must keep these
 // limits, all of its files together.
 const (
-	maxTokens   = 200_000 // of the text; a field has about six
-	maxElements = 30_000  // messages, fields, enums, imports and so on
-	maxNesting  = 32      // of brackets, and of the parts of a name
+	maxTokens   = 200_000    // of the text; a field has about six
+	maxElements = 30_000     // messages, fields, enums, imports and so on
+	maxLookups  = 10_000_000 // of a name, in each enclosing scope of each element and in each import
+	maxNesting  = 32         // of brackets, and of the parts of a name
 )
 
 const rootFile = "schema.proto of the registry" // no import has this name
 
 func compileProtobuf(ctx context.Context, sources []source) (func(*writer, []byte) error, error) {
-	texts := map[string]string{"confluent/type/decimal.proto": confluentDecimal}
-	for _, s := range sources[:len(sources)-1] {
-		texts[s.name] = s.text
+	set := protoFiles{
+		texts:  map[string]string{"confluent/type/decimal.proto": confluentDecimal},
+		loaded: map[string]*protoFile{},
 	}
-	texts[rootFile] = sources[len(sources)-1].text
-	var size protoSize
-	resolve := func(name string) (found protocompile.SearchResult, err error) { // one call at a time
-		if strings.HasPrefix(name, "google/") {
-			// Prefer the linked file to a reference, because other linked files import that one.
-			if found.Desc, err = protoregistry.GlobalFiles.FindFileByPath(name); err == nil {
-				return found, nil
-			}
+	for _, s := range sources {
+		set.texts[s.name] = s.text
+	}
+	set.texts[rootFile] = sources[len(sources)-1].text
+	if _, err := set.load(rootFile); err != nil {
+		return nil, err
+	}
+	resolve := func(name string) (protocompile.SearchResult, error) {
+		if file := set.loaded[name]; file != nil {
+			return file.SearchResult, nil
 		}
-		// An unknown file counts as empty, because many imports only define options.
-		found.Proto, err = size.parse(name, texts[name])
-		return found, err
+		return protocompile.SearchResult{}, protoregistry.NotFound
 	}
-	compiler := protocompile.Compiler{
-		Resolver:       protocompile.ResolverFunc(resolve),
-		MaxParallelism: 1,
-	}
+	compiler := protocompile.Compiler{Resolver: protocompile.ResolverFunc(resolve), MaxParallelism: 1}
 	files, err := compiler.Compile(ctx, rootFile)
 	if err != nil {
 		return nil, err
@@ -87,11 +85,77 @@ func compileProtobuf(ctx context.Context, sources []source) (func(*writer, []byt
 	}, nil
 }
 
-// protoSize counts the parts of the files of one schema.
-type protoSize struct{ tokens, elements int }
+// protoFiles prepares the files of one schema for the compiler, and counts their parts.
+type protoFiles struct {
+	texts  map[string]string
+	loaded map[string]*protoFile
+
+	tokens, elements, lookups int
+	scopes                    int // the sum over the elements of the current file
+}
+
+type protoFile struct {
+	protocompile.SearchResult
+	exports []string // the file itself, and all that it imports publicly; nil while it is being loaded
+}
+
+// load prepares a file and its imports, and returns the files that an import of it makes visible. An unknown
+// file is left out, because many imports only define options.
+//
+// The compiler would follow every path through public imports, of which 60 files can have a trillion. So each
+// file gets a plain list of all files that it can see.
+func (s *protoFiles) load(name string) (exports []string, _ error) {
+	if file := s.loaded[name]; file != nil {
+		return file.exports, nil
+	}
+	// Prefer a linked file to a reference, because other linked files import that one.
+	linked, err := protoregistry.GlobalFiles.FindFileByPath(name)
+	if err == nil && strings.HasPrefix(name, "google/") {
+		s.loaded[name] = &protoFile{SearchResult: protocompile.SearchResult{Desc: linked}, exports: []string{name}}
+		for i := range linked.Imports().Len() {
+			_, _ = s.load(linked.Imports().Get(i).Path()) // it is linked too
+		}
+		return []string{name}, nil
+	}
+	text, known := s.texts[name]
+	if !known {
+		return nil, nil
+	}
+	s.scopes = 0
+	file, err := s.parse(name, text)
+	if err != nil {
+		return nil, err
+	}
+	scopes := s.scopes
+	s.loaded[name] = &protoFile{SearchResult: protocompile.SearchResult{Proto: file}}
+	var visible []string
+	exports = []string{name}
+	for i, imported := range file.Dependency {
+		names, err := s.load(imported)
+		if err != nil {
+			return nil, err
+		}
+		visible = union(visible, names)
+		if slices.Contains(file.PublicDependency, int32(i)) {
+			exports = union(exports, names)
+		}
+	}
+	if s.lookups += scopes * (1 + len(visible)); s.lookups > maxLookups {
+		return nil, errors.New("it has too many elements for so many imports and levels")
+	}
+	file.Dependency = visible
+	file.PublicDependency = nil
+	file.WeakDependency = nil
+	s.loaded[name].exports = exports
+	return exports, nil
+}
+
+func union(a, b []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+}
 
 // parse reads a file as text, or as a descriptor in base64, which some clients register.
-func (s *protoSize) parse(name, text string) (*descriptorpb.FileDescriptorProto, error) {
+func (s *protoFiles) parse(name, text string) (*descriptorpb.FileDescriptorProto, error) {
 	file := &descriptorpb.FileDescriptorProto{}
 	encoded, err := base64.StdEncoding.DecodeString(text)
 	if err == nil {
@@ -102,18 +166,17 @@ func (s *protoSize) parse(name, text string) (*descriptorpb.FileDescriptorProto,
 	if err != nil {
 		return nil, err
 	}
-	if len(file.Dependency) > 2*maxReferences || strings.Count(file.GetPackage(), ".") > maxNesting {
-		return nil, errors.New("it has too many imports, or its package has too many levels")
+	if len(file.Dependency) > 2*maxReferences || len(file.PublicDependency) > len(file.Dependency) {
+		return nil, errors.New("it has too many imports")
 	}
 	file.Name = nil
 	file.SourceCodeInfo = nil
-	s.elements += len(file.Dependency)
-	err = s.prepare(file.ProtoReflect(), len(file.GetPackage()))
+	err = s.prepare(file.ProtoReflect(), len(file.GetPackage()), strings.Count(file.GetPackage(), "."))
 	file.Name = &name
 	return file, err
 }
 
-func (s *protoSize) checkText(text string) error {
+func (s *protoFiles) checkText(text string) error {
 	var in scanner.Scanner
 	in.Init(strings.NewReader(text))
 	in.Mode = scanner.ScanIdents | scanner.ScanChars | scanner.ScanStrings | scanner.ScanComments | scanner.SkipComments
@@ -123,6 +186,7 @@ func (s *protoSize) checkText(text string) error {
 		switch token {
 		case '{', '[', '<':
 			depth++
+			dots = 0
 		case '}', ']', '>':
 			depth = max(0, depth-1)
 		case '.':
@@ -153,12 +217,13 @@ func parseText(name, text string) (*descriptorpb.FileDescriptorProto, error) {
 }
 
 // prepare checks the size of a descriptor and of those within it, and removes what the compiler would stumble
-// over. prefix is the length of the enclosing names.
-func (s *protoSize) prepare(descriptor protoreflect.Message, prefix int) (err error) {
+// over. prefix is the length of the enclosing names, and depth is their number.
+func (s *protoFiles) prepare(descriptor protoreflect.Message, prefix, depth int) (err error) {
 	if named, ok := descriptor.Interface().(interface{ GetName() string }); ok {
 		prefix += len(named.GetName())
 	}
 	s.elements++
+	s.scopes += depth + 1
 	if prefix > maxNameBytes || s.elements > maxElements {
 		return fmt.Errorf("a name has more than %d bytes, or it has over %d elements", maxNameBytes, maxElements)
 	}
@@ -172,10 +237,10 @@ func (s *protoSize) prepare(descriptor protoreflect.Message, prefix int) (err er
 			dropCustomOptions(value.List())
 		case field.IsList():
 			for i := 0; i < value.List().Len() && err == nil; i++ {
-				err = s.prepare(value.List().Get(i).Message(), prefix)
+				err = s.prepare(value.List().Get(i).Message(), prefix, depth+1)
 			}
 		default:
-			err = s.prepare(value.Message(), prefix)
+			err = s.prepare(value.Message(), prefix, depth+1)
 		}
 		return err == nil
 	})
@@ -188,7 +253,7 @@ func dropCustomOptions(options protoreflect.List) {
 	kept := 0
 	for i := range options.Len() {
 		o, ok := options.Get(i).Message().Interface().(*descriptorpb.UninterpretedOption)
-		if ok && len(o.Name) <= 2 && o.AggregateValue == nil &&
+		if ok && len(o.Name) <= 2 && len(o.GetAggregateValue()) <= maxNameBytes &&
 			!slices.ContainsFunc(o.Name, (*descriptorpb.UninterpretedOption_NamePart).GetIsExtension) {
 			options.Set(kept, options.Get(i))
 			kept++

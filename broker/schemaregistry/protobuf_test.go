@@ -3,6 +3,7 @@ package schemaregistry
 import (
 	"bytes"
 	"encoding/base64"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -136,6 +137,9 @@ func TestProtobufSchemasAsRegistriesPrintThem(t *testing.T) {
 			[]byte{0}, `{"a":0}`},
 		{`edition = "2023"; message M { int32 a = 1; int32 b = 2 [features.field_presence = IMPLICIT]; }`,
 			[]byte{0}, `{"a":null,"b":0}`},
+		{`edition = "2023"; option features = { field_presence: IMPLICIT }; message M { int32 a = 1; }
+			service S { rpc A(.a.b.c.d.e.f.g.h.M) returns (.a.b.c.d.e.f.g.h.M) {}
+			rpc B(.a.b.c.d.e.f.g.h.M) returns (.a.b.c.d.e.f.g.h.M) {} } package a.b.c.d.e.f.g.h;`, []byte{0}, `{"a":0}`},
 		{withMap + "}", []byte{4, 0, 0}, `{"a":false}`},
 		{withMap + "}", []byte{4, 0, 2}, `{"a":false}`},
 		{withMap + "message B {} }", []byte{4, 0, 2}, "schema 1: " + errAmbiguous.Error()},
@@ -147,6 +151,24 @@ func TestProtobufSchemasAsRegistriesPrintThem(t *testing.T) {
 		if got := f.decode(1, c.body); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.schema, got, c.want)
 		}
+	}
+}
+
+// Each file imports the previous two publicly, so there are a trillion paths to the first.
+func TestProtobufPublicImports(t *testing.T) {
+	f := newFakeRegistry(t)
+	refs := []sr.SchemaReference{
+		f.refer("f0", sr.Schema{Schema: `syntax = "proto3"; package p; message First { bool a = 1; }`}),
+		f.refer("f1", sr.Schema{Schema: `import public "f60";`}), // a cycle
+	}
+	for n := 2; n <= 60; n++ {
+		text := fmt.Sprintf(`import public "f%d"; import public "f%d";`, n-1, n-2)
+		refs = append(refs, f.refer(fmt.Sprint("f", n), sr.Schema{Schema: text}))
+	}
+	f.set(1, sr.Schema{Type: sr.TypeProtobuf, References: refs,
+		Schema: `syntax = "proto3"; package q.r; import "f60"; message M { p.First first = 1; }`}, 0)
+	if got := f.decode(1, []byte{0, 1<<3 | 2, 0}); got != `{"first":{"a":false}}` {
+		t.Error(got)
 	}
 }
 

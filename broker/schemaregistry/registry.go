@@ -39,8 +39,8 @@ const (
 	// invalidSchemaDelay replaces retryDelay if the registry has answered with a schema that cannot be used.
 	invalidSchemaDelay = time.Minute
 
-	maxFetches           = 256 // that are running
-	maxFetchesPerRequest = 32
+	maxFetches           = 256      // that are running
+	maxFetchesPerRequest = 32       // at a time
 	maxFailures          = 1024     // that are remembered
 	maxCacheMemory       = 64 << 20 // of the schemas, as estimated by schema.memory
 
@@ -133,21 +133,21 @@ var errNoAnswer = fmt.Errorf("the registry has not answered within %v", MaxWait)
 
 // Await fetches the schemas that the cache lacks, and waits for them for at most MaxWait.
 func (r *Registry) Await(ctx context.Context, ids []uint32) {
-	var pending []*fetch
-	for _, id := range ids {
-		_, f := r.lookUp(id, true)
-		if f == nil || f.isDone() || slices.Contains(pending, f) {
-			continue
+	ctx, cancel := context.WithTimeout(ctx, MaxWait)
+	defer cancel()
+	for len(ids) > 0 && ctx.Err() == nil {
+		var pending []*fetch
+		for ; len(ids) > 0 && len(pending) < maxFetchesPerRequest; ids = ids[1:] {
+			if _, f := r.lookUp(ids[0], true); f != nil && !f.isDone() && !slices.Contains(pending, f) {
+				pending = append(pending, f)
+			}
 		}
-		if pending = append(pending, f); len(pending) == maxFetchesPerRequest {
-			break
-		}
-	}
-	for _, f := range pending { // each began no later than now, so the waits overlap
-		select {
-		case <-f.done:
-		case <-f.overdue:
-		case <-ctx.Done():
+		for _, f := range pending {
+			select {
+			case <-f.done:
+			case <-f.overdue:
+			case <-ctx.Done():
+			}
 		}
 	}
 }

@@ -237,3 +237,17 @@ func TestUndecodedValuesAreReportedForAnHour(t *testing.T) {
 		}
 	})
 }
+
+func TestRequestGetsAnyNumberOfNewSchemas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeRegistry(t)
+		var ids []uint32
+		for id := range uint32(100) {
+			f.set(1+id, avroLong, time.Millisecond)
+			ids = append(ids, 1+id)
+		}
+		if f.Await(t.Context(), ids); len(f.schemas) != len(ids) {
+			t.Errorf("%d schemas are cached", len(f.schemas))
+		}
+	})
+}
