@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/state"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -61,21 +62,29 @@ func undecodedProblems(reports []nodeReport) problemSet {
 // repartitionProblems reports the repartition topics that have no retention, or that only a pattern selects
 // for a sink. Kafka Streams creates them without a retention, and expects to delete their records itself.
 func (mon *Monitor) repartitionProblems() problemSet {
-	problems := problemSet{}
-	// Ignore the error: a state that has failed is reported as a problem of its node.
+	var topics []*state.QueueConfig
+	sinks := map[[16]byte]sinkstate.Registrations{} // by tenant
+	// Ignore the errors: a state that has failed is reported as a problem of its node.
 	_ = mon.opts.Broker.State().Read(func(rd *state.Reader) error {
 		for _, id := range rd.QueueIDs() {
 			q, ok := rd.QueueByID(id)
 			if !ok || rd.IsHidden(id) || !q.IsTopic() || !isRepartitionTopic(q.Name) {
 				continue
 			}
-			if finding := checkRepartitionTopic(rd, q); finding != "" {
-				p := newProblem(CauseRepartitionTopic, "The topic %q %s.", q.Name, finding)
-				problems.add(p, uuid.UUID(q.Tenant).String(), 0, q.Name)
+			topics = append(topics, q)
+			if _, known := sinks[q.Tenant]; !known {
+				sinks[q.Tenant], _ = rd.Registrations(q.Tenant)
 			}
 		}
 		return nil
 	})
+	problems := problemSet{}
+	for _, q := range topics {
+		if finding := checkRepartitionTopic(q, sinks[q.Tenant]); finding != "" {
+			p := newProblem(CauseRepartitionTopic, "The topic %q %s.", q.Name, finding)
+			problems.add(p, uuid.UUID(q.Tenant).String(), 0, q.Name)
+		}
+	}
 	return problems
 }
 
@@ -86,11 +95,10 @@ func isRepartitionTopic(name string) bool {
 	return strings.HasSuffix(name, "-repartition") || (strings.HasSuffix(name, "-topic") && joinTopic.MatchString(name))
 }
 
-func checkRepartitionTopic(rd *state.Reader, q *state.QueueConfig) (finding string) {
+func checkRepartitionTopic(q *state.QueueConfig, sinks sinkstate.Registrations) (finding string) {
 	if q.Limits() == (state.Limits{}) {
 		return "has no retention"
 	}
-	sinks, _ := rd.Registrations(q.Tenant)
 	options := q.SinkOptions()
 	for _, sink := range sinks {
 		if _, covered := sink.Coverage(q.Name, options); covered && options.Enabled == nil {
