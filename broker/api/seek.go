@@ -182,12 +182,13 @@ func (req SeekRequest) target(now record.Micros) (record.Micros, error) {
 }
 
 // textOf returns the request's timestamp as the client wrote it, if the client sent a string and
-// that string denotes the given time. Otherwise textOf returns "".
+// that string denotes the given time. Otherwise textOf returns "". The log clock trails the client's by up to
+// a tick, so a client that sends its present time gets that text back too, although target has lowered it.
 func (req SeekRequest) textOf(to record.Micros) string {
 	timestamp := jsontext.Value{Text: req.Timestamp}
 	text, err := parseString(timestamp, "timestamp")
 	sent, ok := parseTimestamp(timestamp)
-	if err != nil || !ok || sent != to {
+	if err != nil || !ok || sent < to || sent.Sub(to) > time.Second {
 		return ""
 	}
 	return string(text)

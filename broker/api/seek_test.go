@@ -72,6 +72,16 @@ func TestSeekNeverSkipsMessagesThatAreNotPushedYet(t *testing.T) {
 	f.pop(t, query, "2")
 }
 
+// The Rust client sends its present time, and expects to get it back.
+func TestSeekRepeatsATimeThatIsJustAheadOfTheLogClock(t *testing.T) {
+	f := newFixture(t, nil)
+	f.pushIDs(t, "a", "1")
+	f.pop(t, "?consumerGroup=g&subscriptionMode=all", "1") // at 10:00:02
+	const path = "POST consumer-groups/g/subscription"
+	f.contains(t, 200, path, `{"subscriptionTimestamp":"2026-10-02T10:00:02.5Z"}`, `:"2026-10-02T10:00:02.5Z"`)
+	f.contains(t, 200, path, `{"subscriptionTimestamp":"2026-10-02T10:00:50Z"}`, `:"2026-10-02T10:00:03.0`)
+}
+
 func TestSeekAndMessageListReportARemovedTime(t *testing.T) {
 	f := newFixture(t, nil)
 	f.setOptions(t, `"retentionEnabled":true,"retentionSeconds":1`)
