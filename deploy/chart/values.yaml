@@ -67,7 +67,7 @@ resources:
     cpu: 1
   limits:
     # Above the worst case of the limits in settings. Without a request, a pod also requests this much.
-    memory: 6Gi
+    memory: 8Gi
 
 tls:
   # For the HTTP, proxy and Kafka ports. With the release "queen" in the namespace "prod", the certificate

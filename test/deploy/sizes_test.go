@@ -29,6 +29,7 @@ func TestMemoryFitsTheWorstCase(t *testing.T) {
 		t.Errorf("the pod requests %.0f of its %.0f MiB, so Kubernetes may evict it under load", request, limit)
 	}
 	filters := limit / 8
+	claim := render(t, "StatefulSet")[0].Spec.VolumeClaimTemplates[0]
 	worst := evaluate(t, "## All memory of a node", map[string]float64{
 		"B": setting("QUEEN_BODY_MEMORY_MB"),
 		"D": filters,
@@ -36,6 +37,8 @@ func TestMemoryFitsTheWorstCase(t *testing.T) {
 		"C": 2 * setting("QUEEN_MAX_CONNECTIONS"), // HTTP and Kafka
 		"P": setting("QUEEN_MAX_PARTITIONS"),
 		"G": setting("QUEEN_MAX_PARTITIONS"),
+		// Single records in 100,000 partitions give 1,500 per MiB, and the log may take four fifths of the volume.
+		"F": 1500 * 0.8 * mebibytes(t, claim.Spec.Resources.Requests.Storage),
 		"A": 256 * setting("QUEEN_MAX_QUEUES"), // see broker/state/seal.go
 	})
 	worst += setting("QUEEN_BODY_MEMORY_MB")                 // the members of Kafka groups

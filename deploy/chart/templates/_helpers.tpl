@@ -127,7 +127,7 @@ QUEEN_RAFT_TLS_CA: /etc/queen/raft-tls/ca.crt
 {{- end }}
 {{- end }}
 
-{{/* GOMEMLIMIT for the container's memory: 4800MiB of 6Gi. The rest is for what lies outside Go's heap. */}}
+{{/* GOMEMLIMIT for the container's memory: 6400MiB of 8Gi. The rest is for what lies outside Go's heap. */}}
 {{- define "queen.heapLimit" -}}
 {{- $memory := .Values.resources.limits.memory }}
 {{- $unit := get (dict "Mi" 1 "Gi" 1024 "Ti" 1048576) (trunc -2 $memory) }}
