@@ -58,6 +58,8 @@ SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDir|Test
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
 NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
+# With the detector, decoding this test's 24 MiB can take longer than its client waits.
+NO_RACE    := $(NO_RACE)|TestKafkaBatchIsStoredIfItsCopiesDoNotFit
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test race-core e2e-core console-core \

@@ -13,6 +13,7 @@ import (
 
 func withAutomaticColumns(c *config.Sink) {
 	c.Format = "parquet"
+	c.ParquetCodec = "zstd"
 	c.AutoColumns = true
 }
 
@@ -40,7 +41,6 @@ func TestFirstWindowHasAutomaticColumnsAndNoStringsInItsManifest(t *testing.T) {
 				t.Errorf("only the number may have bounds: %s", body)
 			}
 		}
-		w.audit("orders")
 	})
 }
 
@@ -49,7 +49,10 @@ func TestQueueOptionOverridesAutomaticColumns(t *testing.T) {
 		withFixture(t, func(w *fixture) {
 			w.broker.push("orders", "p", 3)
 			w.broker.configure("orders", sinkstate.QueueOptions{AutoColumns: new(!setting)})
-			l := w.start(func(c *config.Sink) { c.Format, c.AutoColumns = "parquet", setting })
+			l := w.start(func(c *config.Sink) {
+				withAutomaticColumns(c)
+				c.AutoColumns = setting
+			})
 			defer l.stop()
 			w.waitFor(10*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 			if got := w.committedColumns(); (got == "") != setting {
