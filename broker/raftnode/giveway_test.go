@@ -125,7 +125,9 @@ func TestNodeThatLosesLargePacketsStallsNobody(t *testing.T) {
 				if s := c.nodes[sick].Status(); !s.CaughtUp || len(s.LargePacketsLost) > 0 {
 					t.Errorf("after the repair, the node reports %+v", s)
 				}
-				c.sendTimeoutNow(leader, sick)
+				// A bare TimeoutNow could overtake the tick that follows a forwarded push. The node would
+				// then lose the election with its shorter log, so let raft bring it up to date first.
+				c.nodes[leader].transferTo(sick)
 				c.waitForLeader(sick)
 			})
 		})

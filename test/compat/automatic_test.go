@@ -170,7 +170,8 @@ func (r *typedReader) testAutomaticColumns(t *testing.T) {
 	compare("issues", "action_double", "after_failover", "filename", "payload_hour")
 	plain := startSession(t, l.bins, "duckdb")
 	plain.execute(t, l.ddl(t, "duckdb", l.lake), "")
-	plain.check(t, wantCells("SELECT filename, line, head FROM issues WHERE file_row_number = 1", [][]string{{"a", "b", "c"}}))
+	const query = "SELECT filename, line, head FROM issues WHERE file_row_number = 1"
+	plain.check(t, wantCells(query, [][]string{{"a", "b", "c"}}))
 
 	start(daysAgo(today, 1, "12:00:00"))
 	push("issues", 1, append(events["issue_comment"], `{"after_compaction":13}`)...)
