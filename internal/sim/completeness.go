@@ -118,13 +118,18 @@ type promise struct {
 type completenessChecker struct {
 	sim      *simulation
 	promises map[string]promise // the latest for each queue
+	since    time.Time          // just before the current check began
+}
+
+func (c *completenessChecker) fail(format string, args ...any) {
+	c.sim.lakes.failUnlessChanged(c.since, format, args...)
 }
 
 // check asks a node how complete the lake is, and compares this answer, earlier answers and the markers
 // with the lake.
 func (c *completenessChecker) check() {
 	sim := c.sim
-	start := time.Now()
+	c.since = time.Now().Add(-time.Millisecond)
 	sink, in := sim.lakes.binding()
 	answers := map[string]sinkstate.Completeness{}
 	if proc := sim.anyNode(); proc != nil {
@@ -137,7 +142,7 @@ func (c *completenessChecker) check() {
 	}
 	markers := in.markers()
 	sim.lakes.update()
-	if sim.lakes.changedSince(start.Add(-time.Millisecond)) || sim.t.Failed() {
+	if sim.lakes.changedSince(c.since) || sim.t.Failed() {
 		return
 	}
 	for _, queue := range sim.history.mirroredQueues() {
@@ -163,7 +168,7 @@ func (c *completenessChecker) checkPromise(answer sinkstate.Completeness, earlie
 		return records
 	}
 	if now := count(earlier.Through); now != earlier.records && !sim.lakes.rewoundSince(earlier.Completeness) {
-		sim.fail("%s was complete through %s with %d records, but now has %d",
+		c.fail("%s was complete through %s with %d records, but now has %d",
 			earlier.Queue, earlier.Through.ISO(), earlier.records, now)
 	}
 	if answer.Sink == "" || answer.Paused || sim.lakes.rewoundSince(answer) {
@@ -177,7 +182,7 @@ func (c *completenessChecker) checkPromise(answer sinkstate.Completeness, earlie
 	o := sim.findMissing(answer.Queue, func(at instant, _ time.Duration) bool { return at.log < answer.Through })
 	switch {
 	case o.notInTable > 0 || (o.notInLake > 0 && !mayBeLost):
-		sim.fail("a node says %+v, but the lake lacks %d of those records, and the table %d",
+		c.fail("a node says %+v, but the lake lacks %d of those records, and the table %d",
 			answer, o.notInLake, o.notInTable)
 	case o.notInLake > 0:
 		sim.count(lossExplained)
@@ -193,7 +198,7 @@ func (c *completenessChecker) checkMarkers(markers []upload.Marker, windows []co
 			}
 		}
 		if records != m.Records {
-			c.sim.fail("the marker %+v is for an hour that has %d records", m, records)
+			c.fail("the marker %+v is for an hour that has %d records", m, records)
 		}
 		if records > 0 {
 			c.sim.count(markerChecked)

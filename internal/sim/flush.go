@@ -92,12 +92,13 @@ func (sim *simulation) checkFlush(queue string, start time.Time, through record.
 	sim.lakes.update()
 	o := sim.findMissing(queue, func(acked instant, _ time.Duration) bool { return acked.time.Before(start) })
 	_, mayBeLost := answer.FindLoss(record.Beginning, through)
-	lakeChanged := sim.lakes.changedSince(start.Add(-time.Millisecond)) || sim.lakes.isPaused(queue) ||
-		sim.lakes.rewoundSince(answer)
+	since := start.Add(-time.Millisecond)
+	lakeChanged := sim.lakes.changedSince(since) || sim.lakes.isPaused(queue) || sim.lakes.rewoundSince(answer)
 	switch {
 	case mayBeLost || lakeChanged || o.records == 0 || sim.t.Failed():
 	case o.notInLake > 0 || o.notInTable > 0:
-		sim.fail("a flush of %s has succeeded at %s, but the lake lacks %d earlier records, and the table %d: %+v",
+		sim.lakes.failUnlessChanged(since,
+			"a flush of %s has succeeded at %s, but the lake lacks %d earlier records, and the table %d: %+v",
 			queue, sim.elapsed(), o.notInLake, o.notInTable, answer)
 	case queue == slowQueue:
 		sim.count(slowQueueFlushed)

@@ -197,6 +197,17 @@ func (h *lakeHistory) changedSince(t time.Time) bool {
 	return h.changed.After(t)
 }
 
+// failUnlessChanged reports what a comparison with the lake has found, unless a move or a rewind has
+// happened since the given time. The cluster keeps running during a comparison, and either command
+// empties the tables at once. So it is not enough to look for one before the comparison.
+func (h *lakeHistory) failUnlessChanged(since time.Time, format string, args ...any) {
+	time.Sleep(time.Millisecond) // so that a node finishes the command that it is applying
+	h.update()
+	if !h.changedSince(since) {
+		h.sim.fail(format, args...)
+	}
+}
+
 // update reads the sink's binding and commit pointers from the log, and new windows from the lake.
 func (h *lakeHistory) update() {
 	h.mu.Lock()

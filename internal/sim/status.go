@@ -101,12 +101,13 @@ func (sim *simulation) checkStatus(at instant) {
 		})
 		checked += o.records
 		if acknowledged := sim.operator.acknowledgedLosses(queue); o.notInLake > acknowledged {
-			sim.fail("node %d says Healthy at %s, but the lake lacks %d overdue records of %s, "+
-				"and the operator has acknowledged the loss of %d",
+			sim.lakes.failUnlessChanged(at.time, "node %d says Healthy at %s, but the lake lacks %d overdue "+
+				"records of %s, and the operator has acknowledged the loss of %d",
 				node, sim.elapsed(), o.notInLake, queue, acknowledged)
 		}
 		if o.notInTable > 0 {
-			sim.fail("node %d says Healthy at %s, but the table lacks %d overdue records of %s:\n%s",
+			sim.lakes.failUnlessChanged(at.time,
+				"node %d says Healthy at %s, but the table lacks %d overdue records of %s:\n%s",
 				node, sim.elapsed(), o.notInTable, queue, sim.describeTable(queue))
 		}
 	}
