@@ -134,7 +134,7 @@ func FuzzAvro(f *testing.F) {
 	f.Add(avroTree, encodeAvro(f, avroTree, sampleTree()))
 	f.Add(`{"type":"array","items":[`+logical("int", "date")+","+logical("long", "timestamp-nanos")+"]}", []byte{2, 0, 9, 0})
 	f.Fuzz(func(t *testing.T, text string, body []byte) {
-		if s, err := compile(t.Context(), sr.TypeAvro, []source{{text: text}}); err == nil && len(text) < 4<<10 {
+		if s, err := compile(sr.TypeAvro, []source{{text: text}}); err == nil && len(text) < 4<<10 {
 			checkDecoding(t, s, body)
 		}
 	})

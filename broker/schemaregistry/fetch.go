@@ -50,15 +50,15 @@ func (r *Registry) load(ctx context.Context, id uint32) (*schema, error) {
 		return nil, fmt.Errorf("wait for the parsing of other schemas: %w", err)
 	}
 	defer r.compiling.Release(1)
-	s, err := compile(ctx, root.Type, c.sources)
-	if err != nil && ctx.Err() == nil {
+	s, err := compile(root.Type, c.sources)
+	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errInvalidSchema, err)
 	}
-	return s, err
+	return s, nil
 }
 
 // compile parses the last of the sources. Each source refers only to earlier ones.
-func compile(ctx context.Context, t sr.SchemaType, sources []source) (s *schema, err error) {
+func compile(t sr.SchemaType, sources []source) (s *schema, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s, err = nil, fmt.Errorf("its parser has failed: %v", p)
@@ -69,7 +69,7 @@ func compile(ctx context.Context, t sr.SchemaType, sources []source) (s *schema,
 		s.memory += memoryPerByte * len(source.text)
 	}
 	if t == sr.TypeProtobuf {
-		s.decode, err = compileProtobuf(ctx, sources)
+		s.decode, err = compileProtobuf(sources)
 	} else {
 		s.decode, err = compileAvro(sources)
 	}

@@ -38,22 +38,20 @@ const (
 type protoReader struct{ *writer }
 
 // message writes a message. If a message occurs several times, its parts are merged.
-func (r protoReader) message(m protoreflect.MessageDescriptor, parts []wireField) error {
+func (r protoReader) message(m *protoMessage, parts []wireField) error {
 	return r.withFields(m, parts, func(found fieldSet) error {
 		if isKnown, err := r.wellKnown(m, found); isKnown {
 			return err
 		}
 		r.raw("{")
-		for i := range m.Fields().Len() {
-			field := m.Fields().Get(i)
+		for _, field := range m.fields {
 			occurrences := found.of(field)
-			oneof := field.ContainingOneof()
-			if oneof != nil && !oneof.IsSynthetic() && len(occurrences) == 0 {
+			if field.oneof != noOneof && len(occurrences) == 0 {
 				r.steps += stepCost
 				continue
 			}
 			r.next()
-			r.out = append(jsontext.AppendQuoted(r.out, string(field.Name())), ':')
+			r.out = append(jsontext.AppendQuoted(r.out, field.name), ':')
 			if err := r.field(field, occurrences); err != nil {
 				return err
 			}
@@ -66,15 +64,15 @@ func (r protoReader) message(m protoreflect.MessageDescriptor, parts []wireField
 // fieldSet has the occurrences of a message's fields, sorted by field.
 type fieldSet []wireField
 
-func (s fieldSet) of(field protoreflect.FieldDescriptor) []wireField {
-	byIndex := func(f wireField, index int) int { return int(f.index) - index }
-	start, _ := slices.BinarySearchFunc(s, field.Index(), byIndex)
-	count, _ := slices.BinarySearchFunc(s[start:], field.Index()+1, byIndex)
+func (s fieldSet) of(field *protoField) []wireField {
+	byIndex := func(f wireField, index int32) int { return int(f.index - index) }
+	start, _ := slices.BinarySearchFunc(s, field.index, byIndex)
+	count, _ := slices.BinarySearchFunc(s[start:], field.index+1, byIndex)
 	return s[start : start+count]
 }
 
 // last returns the occurrence of a field that counts, or the zero value.
-func (s fieldSet) last(field protoreflect.FieldDescriptor) wireField { return lastOf(s.of(field)) }
+func (s fieldSet) last(field *protoField) wireField { return lastOf(s.of(field)) }
 
 func lastOf(occurrences []wireField) wireField {
 	if len(occurrences) == 0 {
@@ -84,19 +82,19 @@ func lastOf(occurrences []wireField) wireField {
 }
 
 // withFields calls use with the fields of a message. Fields that the schema lacks are left out.
-func (r protoReader) withFields(m protoreflect.MessageDescriptor, parts []wireField, use func(fieldSet) error) error {
+func (r protoReader) withFields(m *protoMessage, parts []wireField, use func(fieldSet) error) error {
 	if err := r.enter(); err != nil {
 		return err
 	}
 	start := len(r.fields)
 	for _, part := range parts {
-		if err := r.split(m.Fields(), part.bytes); err != nil {
+		if err := r.split(m, part.bytes); err != nil {
 			return err
 		}
 	}
 	found := r.fields[start:]
-	if m.Oneofs().Len() > 0 {
-		r.steps += m.Oneofs().Len()
+	if m.oneofs > 0 {
+		r.steps += m.oneofs
 		found = dropReplaced(m, found)
 	}
 	slices.SortFunc(found, func(a, b wireField) int { return int(cmp.Or(a.index-b.index, a.order-b.order)) })
@@ -107,24 +105,24 @@ func (r protoReader) withFields(m protoreflect.MessageDescriptor, parts []wireFi
 }
 
 // dropReplaced removes the occurrences of a oneof that precede an occurrence of another of its fields.
-func dropReplaced(m protoreflect.MessageDescriptor, found []wireField) []wireField {
+func dropReplaced(m *protoMessage, found []wireField) []wireField {
 	type choice struct{ index, since int32 }
-	choices := make([]choice, m.Oneofs().Len())
+	choices := make([]choice, m.oneofs)
 	for _, f := range found {
-		if oneof := m.Fields().Get(int(f.index)).ContainingOneof(); oneof != nil {
-			if c := &choices[oneof.Index()]; c.index != f.index {
+		if oneof := m.fields[f.index].oneof; oneof != noOneof {
+			if c := &choices[oneof]; c.index != f.index {
 				*c = choice{index: f.index, since: f.order}
 			}
 		}
 	}
 	return slices.DeleteFunc(found, func(f wireField) bool {
-		oneof := m.Fields().Get(int(f.index)).ContainingOneof()
-		return oneof != nil && f.order < choices[oneof.Index()].since
+		oneof := m.fields[f.index].oneof
+		return oneof != noOneof && f.order < choices[oneof].since
 	})
 }
 
 // split appends the occurrences in an encoded message to r.fields.
-func (r protoReader) split(fields protoreflect.FieldDescriptors, b []byte) error {
+func (r protoReader) split(m *protoMessage, b []byte) error {
 	for len(b) > 0 {
 		r.steps += stepCost
 		if !r.hasRoom(0) || len(r.fields) == maxWireFields {
@@ -143,16 +141,16 @@ func (r protoReader) split(fields protoreflect.FieldDescriptors, b []byte) error
 		if wireType == protowire.StartGroupType { // its end is found by reading it
 			r.steps += size
 		}
-		field := fields.ByNumber(number)
+		field := m.byNumber[number]
 		if field == nil {
 			continue
 		}
-		expected := wireTypeOf(field.Kind())
+		expected := wireTypeOf(field.kind)
 		f.packed = wireType != expected
-		if f.packed && (wireType != protowire.BytesType || !field.IsList() || field.Message() != nil) {
+		if f.packed && (wireType != protowire.BytesType || !field.repeated || field.message != nil) {
 			return errInvalid
 		}
-		f.index = int32(field.Index())
+		f.index = field.index
 		f.order = int32(len(r.fields))
 		r.fields = append(r.fields, f)
 	}
@@ -195,50 +193,24 @@ func wireTypeOf(kind protoreflect.Kind) protowire.Type {
 
 // field writes the value of a field. A field that is not set is null if the schema can tell that from its
 // zero value.
-func (r protoReader) field(field protoreflect.FieldDescriptor, occurrences []wireField) error {
+func (r protoReader) field(field *protoField, occurrences []wireField) error {
 	switch {
 	case !r.hasRoom(1):
 		return errTooLarge
-	case field.IsMap():
+	case field.repeated && field.message != nil && field.message.isMapEntry:
 		return r.entries(field, occurrences)
-	case field.IsList():
+	case field.repeated:
 		return r.list(field, occurrences)
-	case len(occurrences) == 0 && field.HasDefault():
-		return r.value(field, []wireField{defaultOf(field)})
-	case len(occurrences) == 0 && field.HasPresence():
+	case len(occurrences) == 0 && field.byDefault != nil:
+		return r.value(field, field.byDefault)
+	case len(occurrences) == 0 && field.hasPresence:
 		r.raw("null")
 		return nil
 	}
 	return r.value(field, occurrences)
 }
 
-// defaultOf encodes the default that a field of proto2 declares.
-func defaultOf(field protoreflect.FieldDescriptor) (f wireField) {
-	switch v := field.Default().Interface().(type) {
-	case bool:
-		f.bits = protowire.EncodeBool(v)
-	case protoreflect.EnumNumber:
-		f.bits = uint64(v)
-	case int32, int64:
-		f.bits = uint64(field.Default().Int())
-		if field.Kind() == protoreflect.Sint32Kind || field.Kind() == protoreflect.Sint64Kind {
-			f.bits = protowire.EncodeZigZag(field.Default().Int())
-		}
-	case uint32, uint64:
-		f.bits = field.Default().Uint()
-	case float32:
-		f.bits = uint64(math.Float32bits(v))
-	case float64:
-		f.bits = math.Float64bits(v)
-	case string:
-		f.bytes = []byte(v)
-	case []byte:
-		f.bytes = v
-	}
-	return f
-}
-
-func (r protoReader) list(field protoreflect.FieldDescriptor, occurrences []wireField) error {
+func (r protoReader) list(field *protoField, occurrences []wireField) error {
 	r.raw("[")
 	for i, f := range occurrences {
 		if !f.packed {
@@ -249,7 +221,7 @@ func (r protoReader) list(field protoreflect.FieldDescriptor, occurrences []wire
 			continue
 		}
 		for rest := f.bytes; len(rest) > 0; {
-			element, size := consume(field.Number(), wireTypeOf(field.Kind()), rest)
+			element, size := consume(field.number, wireTypeOf(field.kind), rest)
 			if size < 0 {
 				return errInvalid
 			}
@@ -266,15 +238,16 @@ func (r protoReader) list(field protoreflect.FieldDescriptor, occurrences []wire
 
 // entries writes a map as an object. Of two entries with one key, the last counts. Readers of JSON take the
 // first, so the entries are written backwards, and a key is written only once.
-func (r protoReader) entries(field protoreflect.FieldDescriptor, occurrences []wireField) error {
+func (r protoReader) entries(field *protoField, occurrences []wireField) error {
+	key, value := field.message.byNumber[1], field.message.byNumber[2]
 	written := map[string]bool{}
 	r.raw("{")
 	for i := len(occurrences) - 1; i >= 0; i-- {
-		err := r.withFields(field.Message(), occurrences[i:i+1], func(entry fieldSet) error {
+		err := r.withFields(field.message, occurrences[i:i+1], func(entry fieldSet) error {
 			before := len(r.out)
 			r.next()
 			start := len(r.out)
-			if err := r.scalar(field.MapKey(), entry.last(field.MapKey())); err != nil {
+			if err := r.scalar(key, entry.last(key)); err != nil {
 				return err
 			}
 			if r.out[start] != '"' {
@@ -287,7 +260,7 @@ func (r protoReader) entries(field protoreflect.FieldDescriptor, occurrences []w
 			}
 			written[string(r.out[start:])] = true
 			r.raw(":")
-			return r.value(field.MapValue(), entry.of(field.MapValue()))
+			return r.value(value, entry.of(value))
 		})
 		if err != nil {
 			return err
@@ -298,18 +271,18 @@ func (r protoReader) entries(field protoreflect.FieldDescriptor, occurrences []w
 }
 
 // value writes one value of a field, which is the zero value if there is no occurrence.
-func (r protoReader) value(field protoreflect.FieldDescriptor, occurrences []wireField) error {
-	if m := field.Message(); m != nil {
+func (r protoReader) value(field *protoField, occurrences []wireField) error {
+	if m := field.message; m != nil {
 		return r.message(m, occurrences)
 	}
 	return r.scalar(field, lastOf(occurrences))
 }
 
-func (r protoReader) scalar(field protoreflect.FieldDescriptor, f wireField) error {
+func (r protoReader) scalar(field *protoField, f wireField) error {
 	if !r.hasRoom(1) {
 		return errTooLarge
 	}
-	switch field.Kind() {
+	switch field.kind {
 	case protoreflect.StringKind:
 		return r.text(f.bytes)
 	case protoreflect.BytesKind:
@@ -317,7 +290,7 @@ func (r protoReader) scalar(field protoreflect.FieldDescriptor, f wireField) err
 	case protoreflect.BoolKind:
 		r.out = strconv.AppendBool(r.out, f.bits != 0)
 	case protoreflect.EnumKind:
-		r.enum(field.Enum(), int32(f.bits))
+		r.enum(field.enum, int32(f.bits))
 	case protoreflect.FloatKind:
 		r.float(float64(math.Float32frombits(uint32(f.bits))), 32)
 	case protoreflect.DoubleKind:
@@ -339,28 +312,28 @@ func (r protoReader) scalar(field protoreflect.FieldDescriptor, f wireField) err
 }
 
 // enum writes the name of a value. A number without a name becomes a string too, so the member keeps its type.
-func (r protoReader) enum(enum protoreflect.EnumDescriptor, number int32) {
-	value := enum.Values().ByNumber(protoreflect.EnumNumber(number))
+func (r protoReader) enum(enum *protoEnum, number int32) {
+	name := enum.names[number]
 	switch {
-	case enum.FullName() == "google.protobuf.NullValue":
+	case enum.isNullValue:
 		r.raw("null")
-	case value != nil:
-		r.out = jsontext.AppendQuoted(r.out, string(value.Name()))
+	case name != "":
+		r.out = jsontext.AppendQuoted(r.out, name)
 	default:
 		r.out = fmt.Appendf(r.out, `"%d"`, number)
 	}
 }
 
 // wellKnown writes a message that stands for a plain value, such as a time.
-func (r protoReader) wellKnown(m protoreflect.MessageDescriptor, found fieldSet) (isKnown bool, err error) {
+func (r protoReader) wellKnown(m *protoMessage, found fieldSet) (isKnown bool, err error) {
 	// A schema may define these names itself, with any fields.
-	number := func(n protoreflect.FieldNumber) (f wireField) {
-		if field := m.Fields().ByNumber(n); field != nil {
+	number := func(n protowire.Number) (f wireField) {
+		if field := m.byNumber[n]; field != nil {
 			return found.last(field)
 		}
 		return f
 	}
-	switch m.FullName() {
+	switch m.wellKnownName {
 	case "google.protobuf.Timestamp":
 		r.time(int64(number(1).bits), int64(int32(number(2).bits)), withOffset)
 	case "google.protobuf.Duration":
@@ -374,16 +347,16 @@ func (r protoReader) wellKnown(m protoreflect.MessageDescriptor, found fieldSet)
 			r.raw("null")
 			break
 		}
-		field := m.Fields().Get(int(found[0].index))
+		field := m.fields[found[0].index]
 		return true, r.field(field, found.of(field))
 	case "google.protobuf.Struct", "google.protobuf.ListValue", "google.protobuf.BoolValue",
 		"google.protobuf.StringValue", "google.protobuf.BytesValue", "google.protobuf.FloatValue",
 		"google.protobuf.DoubleValue", "google.protobuf.Int32Value", "google.protobuf.Int64Value",
 		"google.protobuf.UInt32Value", "google.protobuf.UInt64Value":
-		if m.Fields().Len() != 1 {
+		if len(m.fields) != 1 {
 			return false, nil
 		}
-		return true, r.field(m.Fields().Get(0), found)
+		return true, r.field(m.fields[0], found)
 	default:
 		return false, nil
 	}

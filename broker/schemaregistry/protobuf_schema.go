@@ -1,23 +1,17 @@
 package schemaregistry
 
 import (
-	"cmp"
-	"context"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
-	"fmt"
+	"maps"
 	"slices"
 	"strings"
-	"text/scanner"
 
-	"github.com/bufbuild/protocompile"
-	"github.com/bufbuild/protocompile/parser"
-	"github.com/bufbuild/protocompile/reporter"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoregistry"
-	"google.golang.org/protobuf/types/descriptorpb"
+	pb "google.golang.org/protobuf/types/descriptorpb"
 
 	// A registry knows these files by itself, so a schema imports them without a reference.
 	_ "google.golang.org/genproto/googleapis/type/calendarperiod"
@@ -36,48 +30,35 @@ import (
 	_ "google.golang.org/genproto/googleapis/type/postaladdress"
 	_ "google.golang.org/genproto/googleapis/type/quaternion"
 	_ "google.golang.org/genproto/googleapis/type/timeofday"
+	_ "google.golang.org/protobuf/types/known/anypb"
+	_ "google.golang.org/protobuf/types/known/apipb"
+	_ "google.golang.org/protobuf/types/known/durationpb"
+	_ "google.golang.org/protobuf/types/known/emptypb"
+	_ "google.golang.org/protobuf/types/known/fieldmaskpb"
+	_ "google.golang.org/protobuf/types/known/structpb"
+	_ "google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // confluentDecimal is a definition that Confluent's registry adds.
 const confluentDecimal = `syntax = "proto3"; package confluent.type;
 message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }`
 
-// The compiler takes gigabytes for a megabyte of nested braces or of dotted names. So a schema must keep these
-// limits, all of its files together.
+// A schema must keep these limits, all of its files together.
 const (
-	maxTokens   = 200_000    // of the text; a field has about six
-	maxElements = 30_000     // messages, fields, enums, imports and so on
-	maxLookups  = 10_000_000 // of a name, in each enclosing scope of each element and in each import
-	maxNesting  = 32         // of brackets, and of the parts of a name
+	maxTokens   = 200_000 // of the text; a field has about six
+	maxElements = 30_000  // messages, fields, enums and their values
+	maxNesting  = 32      // of brackets, and of the parts of a name
 )
 
 const rootFile = "schema.proto of the registry" // no import has this name
 
-func compileProtobuf(ctx context.Context, sources []source) (func(*writer, []byte) error, error) {
-	set := protoFiles{
-		texts:  map[string]string{"confluent/type/decimal.proto": confluentDecimal},
-		loaded: map[string]*protoFile{},
-	}
-	for _, s := range sources {
-		set.texts[s.name] = s.text
-	}
-	set.texts[rootFile] = sources[len(sources)-1].text
-	if _, err := set.load(rootFile); err != nil {
-		return nil, err
-	}
-	resolve := func(name string) (protocompile.SearchResult, error) {
-		if file := set.loaded[name]; file != nil {
-			return file.SearchResult, nil
-		}
-		return protocompile.SearchResult{}, protoregistry.NotFound
-	}
-	compiler := protocompile.Compiler{Resolver: protocompile.ResolverFunc(resolve), MaxParallelism: 1}
-	files, err := compiler.Compile(ctx, rootFile)
+func compileProtobuf(sources []source) (func(*writer, []byte) error, error) {
+	root, err := loadProtobuf(sources)
 	if err != nil {
 		return nil, err
 	}
 	return func(w *writer, body []byte) error {
-		message, body, err := cutMessageType(files[0], body)
+		message, body, err := cutMessageType(root, body)
 		if err != nil {
 			return err
 		}
@@ -85,201 +66,107 @@ func compileProtobuf(ctx context.Context, sources []source) (func(*writer, []byt
 	}, nil
 }
 
-// protoFiles prepares the files of one schema for the compiler, and counts their parts.
+// loadProtobuf returns the messages at the top of the last source.
+func loadProtobuf(sources []source) ([]*protoMessage, error) {
+	set := protoFiles{
+		texts:  map[string]string{"confluent/type/decimal.proto": confluentDecimal},
+		loaded: map[string]*protoFile{},
+		types:  map[string]protoType{},
+	}
+	for _, s := range sources {
+		set.texts[s.name] = s.text
+	}
+	set.texts[rootFile] = sources[len(sources)-1].text
+	root, err := set.load(rootFile)
+	if err != nil {
+		return nil, err
+	}
+	return root.messages, nil
+}
+
+// protoFiles loads the files of one schema, and counts their parts.
 type protoFiles struct {
 	texts  map[string]string
 	loaded map[string]*protoFile
+	types  map[string]protoType // by full name
 
-	tokens, elements, lookups int
-	scopes                    int // the sum over the elements of the current file
+	tokens, elements int
 }
 
 type protoFile struct {
-	protocompile.SearchResult
-	exports []string // the file itself, and all that it imports publicly; nil while it is being loaded
+	*pb.FileDescriptorProto
+	all      *protoFiles
+	visible  map[*protoFile]bool // the files whose types it can use
+	exports  map[*protoFile]bool // the files that an import of it makes visible
+	messages []*protoMessage
 }
 
-// load prepares a file and its imports, and returns the files that an import of it makes visible. An unknown
-// file is left out, because many imports only define options.
-//
-// The compiler would follow every path through public imports, of which 60 files can have a trillion. So each
-// file gets a plain list of all files that it can see.
-func (s *protoFiles) load(name string) (exports []string, _ error) {
+// load reads a file and its imports. An unknown file counts as empty, because many imports only define options.
+func (s *protoFiles) load(name string) (*protoFile, error) {
 	if file := s.loaded[name]; file != nil {
-		return file.exports, nil
+		return file, nil
 	}
-	// Prefer a linked file to a reference, because other linked files import that one.
-	linked, err := protoregistry.GlobalFiles.FindFileByPath(name)
-	if err == nil && strings.HasPrefix(name, "google/") {
-		s.loaded[name] = &protoFile{SearchResult: protocompile.SearchResult{Desc: linked}, exports: []string{name}}
-		for i := range linked.Imports().Len() {
-			_, _ = s.load(linked.Imports().Get(i).Path()) // it is linked too
+	descriptor, err := s.describe(name)
+	if descriptor == nil || err != nil {
+		return &protoFile{}, err
+	}
+	if len(descriptor.Dependency) > 2*maxReferences || len(descriptor.PublicDependency) > 2*maxReferences {
+		return nil, errors.New("it has too many imports")
+	}
+	file := &protoFile{FileDescriptorProto: descriptor, all: s}
+	file.visible = map[*protoFile]bool{file: true}
+	file.exports = map[*protoFile]bool{file: true}
+	s.loaded[name] = file
+	for i, path := range file.Dependency {
+		imported, err := s.load(path)
+		if err != nil {
+			return nil, err
 		}
-		return []string{name}, nil
+		maps.Copy(file.visible, imported.exports)
+		if slices.Contains(file.PublicDependency, int32(i)) {
+			maps.Copy(file.exports, imported.exports)
+		}
+	}
+	return file, file.link()
+}
+
+// describe reads a file as text, or as a descriptor in base64, which some clients register. It returns nil
+// for an unknown file.
+func (s *protoFiles) describe(name string) (*pb.FileDescriptorProto, error) {
+	// Prefer a built-in file to a reference, because other built-in files import that one.
+	builtIn, err := protoregistry.GlobalFiles.FindFileByPath(name)
+	if err == nil && strings.HasPrefix(name, "google/") {
+		return protodesc.ToFileDescriptorProto(builtIn), nil
 	}
 	text, known := s.texts[name]
 	if !known {
 		return nil, nil
 	}
-	s.scopes = 0
-	file, err := s.parse(name, text)
-	if err != nil {
+	if encoded, err := base64.StdEncoding.DecodeString(text); err == nil {
+		file := &pb.FileDescriptorProto{}
+		return file, proto.UnmarshalOptions{RecursionLimit: maxNesting}.Unmarshal(encoded, file)
+	}
+	if err := s.checkText(text); err != nil {
 		return nil, err
 	}
-	scopes := s.scopes
-	s.loaded[name] = &protoFile{SearchResult: protocompile.SearchResult{Proto: file}}
-	var visible []string
-	exports = []string{name}
-	for i, imported := range file.Dependency {
-		names, err := s.load(imported)
-		if err != nil {
-			return nil, err
-		}
-		visible = union(visible, names)
-		if slices.Contains(file.PublicDependency, int32(i)) {
-			exports = union(exports, names)
-		}
-	}
-	if s.lookups += scopes * (1 + len(visible)); s.lookups > maxLookups {
-		return nil, errors.New("it has too many elements for so many imports and levels")
-	}
-	file.Dependency = visible
-	file.PublicDependency = nil
-	file.WeakDependency = nil
-	s.loaded[name].exports = exports
-	return exports, nil
-}
-
-func union(a, b []string) []string {
-	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
-}
-
-// parse reads a file as text, or as a descriptor in base64, which some clients register.
-func (s *protoFiles) parse(name, text string) (*descriptorpb.FileDescriptorProto, error) {
-	file := &descriptorpb.FileDescriptorProto{}
-	encoded, err := base64.StdEncoding.DecodeString(text)
-	if err == nil {
-		err = proto.UnmarshalOptions{RecursionLimit: maxNesting}.Unmarshal(encoded, file)
-	} else if err = s.checkText(text); err == nil {
-		file, err = parseText(name, text)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if len(file.Dependency) > 2*maxReferences || len(file.PublicDependency) > len(file.Dependency) {
-		return nil, errors.New("it has too many imports")
-	}
-	file.Name = nil
-	file.SourceCodeInfo = nil
-	err = s.prepare(file.ProtoReflect(), len(file.GetPackage()), strings.Count(file.GetPackage(), "."))
-	file.Name = &name
-	return file, err
-}
-
-func (s *protoFiles) checkText(text string) error {
-	var in scanner.Scanner
-	in.Init(strings.NewReader(text))
-	in.Mode = scanner.ScanIdents | scanner.ScanChars | scanner.ScanStrings | scanner.ScanComments | scanner.SkipComments
-	in.Error = func(*scanner.Scanner, string) {} // the parser reports errors
-	depth, dots := 0, 0
-	for token := in.Scan(); token != scanner.EOF; token = in.Scan() {
-		switch token {
-		case '{', '[', '<':
-			depth++
-			dots = 0
-		case '}', ']', '>':
-			depth = max(0, depth-1)
-		case '.':
-			dots++
-		case ';', '=', ',', ':':
-			dots = 0
-		}
-		s.tokens++
-		if depth > maxNesting || dots > maxNesting || s.tokens > maxTokens {
-			return fmt.Errorf("it has more than %d levels or %d tokens", maxNesting, maxTokens)
-		}
-	}
-	return nil
-}
-
-func parseText(name, text string) (*descriptorpb.FileDescriptorProto, error) {
-	handler := reporter.NewHandler(nil)
-	syntax, err := parser.Parse(name, strings.NewReader(text), handler)
-	if err != nil {
-		return nil, err
-	}
-	// Validation would refuse the option map_entry, with which Confluent's registry prints some maps.
-	result, err := parser.ResultFromAST(syntax, false, handler)
-	if err != nil {
-		return nil, err
-	}
-	return result.FileDescriptorProto(), nil
-}
-
-// prepare checks the size of a descriptor and of those within it, and removes what the compiler would stumble
-// over. prefix is the length of the enclosing names, and depth is their number.
-func (s *protoFiles) prepare(descriptor protoreflect.Message, prefix, depth int) (err error) {
-	if named, ok := descriptor.Interface().(interface{ GetName() string }); ok {
-		prefix += len(named.GetName())
-	}
-	s.elements++
-	s.scopes += depth + 1
-	if prefix > maxNameBytes || s.elements > maxElements {
-		return fmt.Errorf("a name has more than %d bytes, or it has over %d elements", maxNameBytes, maxElements)
-	}
-	if field, ok := descriptor.Interface().(*descriptorpb.FieldDescriptorProto); ok && field.Extendee == nil {
-		field.JsonName = cmp.Or(field.JsonName, field.Name) // a descriptor from Python has none
-	}
-	descriptor.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
-		switch {
-		case field.Message() == nil || field.IsMap():
-		case field.Name() == "uninterpreted_option":
-			dropCustomOptions(value.List())
-		case field.IsList():
-			for i := 0; i < value.List().Len() && err == nil; i++ {
-				err = s.prepare(value.List().Get(i).Message(), prefix, depth+1)
-			}
-		default:
-			err = s.prepare(value.Message(), prefix, depth+1)
-		}
-		return err == nil
-	})
-	return err
-}
-
-// dropCustomOptions keeps only the simple options of the language, such as default. No other option changes
-// the encoding, and Debezium uses some without importing them.
-func dropCustomOptions(options protoreflect.List) {
-	kept := 0
-	for i := range options.Len() {
-		o, ok := options.Get(i).Message().Interface().(*descriptorpb.UninterpretedOption)
-		if ok && len(o.Name) <= 2 && len(o.GetAggregateValue()) <= maxNameBytes &&
-			!slices.ContainsFunc(o.Name, (*descriptorpb.UninterpretedOption_NamePart).GetIsExtension) {
-			options.Set(kept, options.Get(i))
-			kept++
-		}
-	}
-	options.Truncate(kept)
+	return parseText(name, text)
 }
 
 // cutMessageType reads which message of a file a value has. The value begins with a list of positions, one
 // for each level of nested messages. An empty list stands for the first message.
-func cutMessageType(
-	file protoreflect.FileDescriptor, body []byte,
-) (message protoreflect.MessageDescriptor, rest []byte, err error) {
+func cutMessageType(messages []*protoMessage, body []byte) (message *protoMessage, rest []byte, err error) {
 	count, size := binary.Varint(body)
 	if size <= 0 || count < 0 || count > maxDepth {
 		return nil, nil, errInvalid
 	}
 	rest = body[size:]
-	messages := file.Messages()
 	for range max(count, 1) {
 		position := int64(0)
 		if count > 0 {
 			position, size = binary.Varint(rest)
 			rest = rest[max(size, 0):]
 		}
-		if size <= 0 || position < 0 || position >= int64(messages.Len()) {
+		if size <= 0 || position < 0 || position >= int64(len(messages)) {
 			return nil, nil, errInvalid
 		}
 		if message != nil {
@@ -287,8 +174,8 @@ func cutMessageType(
 				return nil, nil, err
 			}
 		}
-		message = messages.Get(int(position))
-		messages = message.Messages()
+		message = messages[position]
+		messages = message.nested
 	}
 	return message, rest, nil
 }
@@ -298,10 +185,10 @@ var errAmbiguous = errors.New("the value is of a nested message that follows a m
 
 // nestedPosition corrects a position among nested messages. Each map adds a hidden message, which some
 // serializers count and others do not.
-func nestedPosition(messages protoreflect.MessageDescriptors, position int) (int64, error) {
+func nestedPosition(messages []*protoMessage, position int) (int64, error) {
 	withoutMaps := -1
-	for i, seen := 0, 0; i < messages.Len() && withoutMaps < 0; i++ {
-		if messages.Get(i).IsMapEntry() {
+	for i, seen := 0, 0; i < len(messages) && withoutMaps < 0; i++ {
+		if messages[i].isMapEntry {
 			continue
 		}
 		if seen == position {
@@ -309,7 +196,7 @@ func nestedPosition(messages protoreflect.MessageDescriptors, position int) (int
 		}
 		seen++
 	}
-	switch isMap := messages.Get(position).IsMapEntry(); {
+	switch isMap := messages[position].isMapEntry; {
 	case isMap && withoutMaps < 0:
 		return 0, errInvalid
 	case isMap:

@@ -177,7 +177,7 @@ func FuzzProtobufValue(f *testing.F) {
 	withoutMaps := strings.NewReplacer("map<int32, float>", "repeated float", "google.protobuf.Struct", "Order")
 	text := withoutMaps.Replace(protoOrder) // the library writes a map in random order
 	file := compileFile(f, text)
-	s, err := compile(f.Context(), sr.TypeProtobuf, []source{{text: text}})
+	s, err := compile(sr.TypeProtobuf, []source{{text: text}})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -200,7 +200,7 @@ func FuzzProtobufSchema(f *testing.F) {
 	f.Add(protoOrder, append([]byte{0}, encodeProto(f, compileFile(f, protoOrder), sampleOrder)...))
 	f.Add(`package google.protobuf; message Value { repeated Timestamp t = 1; } message Timestamp {}`, []byte{0, 10, 0})
 	f.Fuzz(func(t *testing.T, text string, body []byte) {
-		if s, err := compile(t.Context(), sr.TypeProtobuf, []source{{text: text}}); err == nil && len(text) < 4<<10 {
+		if s, err := compile(sr.TypeProtobuf, []source{{text: text}}); err == nil && len(text) < 4<<10 {
 			checkDecoding(t, s, body)
 		}
 	})

@@ -2,8 +2,8 @@
 // the schemas from a registry with Confluent's API, and reads Avro, Protobuf and JSON Schema.
 //
 // The JSON is only a copy for queries, so nothing here may reject a record or stall a producer. Schemas and
-// values both come from clients. So a library only compiles Protobuf schemas, after a check of their size
-// (protobuf_schema.go). This package reads the rest itself, and stops at a limit of work (writer.go).
+// values both come from clients. So a library only parses the text of Protobuf schemas, after a check of its size
+// (protobuf_text.go). This package reads the rest itself, and stops at a limit of work (writer.go).
 //
 // Read this file, then decoder.go.
 //
