@@ -196,8 +196,6 @@ func (c *chooser) addMember(m *member, path, words []string) {
 	}
 	// A kind that only one type accepts comes before a kind that several types accept.
 	add(boolean, sinkapi.Boolean)
-	add(text, sinkapi.String)
-	add(timeText, sinkapi.Timestamp)
 	add(fraction, sinkapi.Double)
 	add(largeInteger, sinkapi.Long)
 	whole := sinkapi.Double // JavaScript writes 42.00 as 42, so the next value may have a fraction
@@ -206,6 +204,9 @@ func (c *chooser) addMember(m *member, path, words []string) {
 	}
 	add(integer, whole)
 	add(oversized, whole)
+	// Strings come last, so that they lose a tie for the plain name: they are often placeholders, such as "n/a".
+	add(text, sinkapi.String)
+	add(timeText, sinkapi.Timestamp)
 }
 
 // fits reports whether a column is the right one for the values of this kind.
