@@ -69,7 +69,7 @@ func compile(t sr.SchemaType, sources []source) (s *schema, err error) {
 		s.memory += memoryPerByte * len(source.text)
 	}
 	if t == sr.TypeProtobuf {
-		s.decode, err = compileProtobuf(sources)
+		err = s.compileProtobuf(sources)
 	} else {
 		s.decode, err = compileAvro(sources)
 	}

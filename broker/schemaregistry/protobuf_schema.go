@@ -52,22 +52,29 @@ const (
 
 const rootFile = "schema.proto of the registry" // no import has this name
 
-func compileProtobuf(sources []source) (func(*writer, []byte) error, error) {
+// memoryPerElement is for the elements of built-in files too, which have no text.
+const memoryPerElement = 256
+
+// compileProtobuf sets s.decode, and adds to s.memory.
+func (s *schema) compileProtobuf(sources []source) error {
 	root, err := loadProtobuf(sources)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return func(w *writer, body []byte) error {
-		message, body, err := cutMessageType(root, body)
+	s.memory += memoryPerElement * root.all.elements
+	messages := root.messages // so that the descriptors are not kept
+	s.decode = func(w *writer, body []byte) error {
+		message, body, err := cutMessageType(messages, body)
 		if err != nil {
 			return err
 		}
 		return protoReader{w}.message(message, []wireField{{bytes: body}})
-	}, nil
+	}
+	return nil
 }
 
-// loadProtobuf returns the messages at the top of the last source.
-func loadProtobuf(sources []source) ([]*protoMessage, error) {
+// loadProtobuf returns the file of the last source.
+func loadProtobuf(sources []source) (*protoFile, error) {
 	set := protoFiles{
 		texts:  map[string]string{"confluent/type/decimal.proto": confluentDecimal},
 		loaded: map[string]*protoFile{},
@@ -77,11 +84,7 @@ func loadProtobuf(sources []source) ([]*protoMessage, error) {
 		set.texts[s.name] = s.text
 	}
 	set.texts[rootFile] = sources[len(sources)-1].text
-	root, err := set.load(rootFile)
-	if err != nil {
-		return nil, err
-	}
-	return root.messages, nil
+	return set.load(rootFile)
 }
 
 // protoFiles loads the files of one schema, and counts their parts.
@@ -146,10 +149,11 @@ func (s *protoFiles) describe(name string) (*pb.FileDescriptorProto, error) {
 		file := &pb.FileDescriptorProto{}
 		return file, proto.UnmarshalOptions{RecursionLimit: maxNesting}.Unmarshal(encoded, file)
 	}
-	if err := s.checkText(text); err != nil {
+	prepared, err := s.prepareText(text)
+	if err != nil {
 		return nil, err
 	}
-	return parseText(name, text)
+	return parseText(name, prepared)
 }
 
 // cutMessageType reads which message of a file a value has. The value begins with a list of positions, one
@@ -169,12 +173,11 @@ func cutMessageType(messages []*protoMessage, body []byte) (message *protoMessag
 		if size <= 0 || position < 0 || position >= int64(len(messages)) {
 			return nil, nil, errInvalid
 		}
-		if message != nil {
-			if position, err = nestedPosition(messages, int(position)); err != nil {
-				return nil, nil, err
-			}
+		if message == nil {
+			message = messages[position]
+		} else if message, err = message.nestedAt(int(position)); err != nil {
+			return nil, nil, err
 		}
-		message = messages[position]
 		messages = message.nested
 	}
 	return message, rest, nil
@@ -183,26 +186,17 @@ func cutMessageType(messages []*protoMessage, body []byte) (message *protoMessag
 var errAmbiguous = errors.New("the value is of a nested message that follows a map, which serializers count " +
 	"in two ways: define the message at the top of its file")
 
-// nestedPosition corrects a position among nested messages. Each map adds a hidden message, which some
-// serializers count and others do not.
-func nestedPosition(messages []*protoMessage, position int) (int64, error) {
-	withoutMaps := -1
-	for i, seen := 0, 0; i < len(messages) && withoutMaps < 0; i++ {
-		if messages[i].isMapEntry {
-			continue
-		}
-		if seen == position {
-			withoutMaps = i
-		}
-		seen++
+// nestedAt returns the nested message at a position. Each map adds a hidden message, which some serializers
+// count and others do not.
+func (m *protoMessage) nestedAt(position int) (*protoMessage, error) {
+	found := m.nested[position]
+	switch {
+	case position >= len(m.withoutMaps) && found.isMapEntry:
+		return nil, errInvalid
+	case position >= len(m.withoutMaps):
+		return found, nil
+	case found.isMapEntry || found == m.withoutMaps[position]:
+		return m.withoutMaps[position], nil
 	}
-	switch isMap := messages[position].isMapEntry; {
-	case isMap && withoutMaps < 0:
-		return 0, errInvalid
-	case isMap:
-		return int64(withoutMaps), nil
-	case withoutMaps >= 0 && withoutMaps != position:
-		return 0, errAmbiguous
-	}
-	return int64(position), nil
+	return nil, errAmbiguous
 }

@@ -1,6 +1,8 @@
 package schemaregistry
 
 import (
+	"bytes"
+	"cmp"
 	"fmt"
 	"math"
 	"strconv"
@@ -18,15 +20,24 @@ import (
 // The library parses the text. Its own conversion takes cubic time for fields of one name, and quadratic time
 // for reserved names on one line.
 
-// checkText limits the input of the parser, which takes gigabytes for a megabyte of braces or of dotted names.
-func (s *protoFiles) checkText(text string) error {
+// prepareText limits the input of the parser, which takes gigabytes for a megabyte of braces or of dotted names.
+// It also turns comments into spaces, because the parser reads a line again for each comment in it.
+func (s *protoFiles) prepareText(text string) ([]byte, error) {
+	prepared := []byte(text)
 	var in scanner.Scanner
 	in.Init(strings.NewReader(text))
-	in.Mode = scanner.ScanIdents | scanner.ScanChars | scanner.ScanStrings | scanner.ScanComments | scanner.SkipComments
+	in.Mode = scanner.ScanIdents | scanner.ScanChars | scanner.ScanStrings | scanner.ScanComments
 	in.Error = func(*scanner.Scanner, string) {} // the parser reports errors
 	depth, dots := 0, 0
 	for token := in.Scan(); token != scanner.EOF; token = in.Scan() {
 		switch token {
+		case scanner.Comment:
+			for i, end := in.Offset, in.Pos().Offset; i < end; i++ {
+				if prepared[i] != '\n' {
+					prepared[i] = ' '
+				}
+			}
+			continue
 		case '{', '[', '<':
 			depth++
 			dots = 0
@@ -39,14 +50,14 @@ func (s *protoFiles) checkText(text string) error {
 		}
 		s.tokens++
 		if depth > maxNesting || dots > maxNesting || s.tokens > maxTokens {
-			return fmt.Errorf("it has more than %d levels or %d tokens", maxNesting, maxTokens)
+			return nil, fmt.Errorf("it has more than %d levels or %d tokens", maxNesting, maxTokens)
 		}
 	}
-	return nil
+	return prepared, nil
 }
 
-func parseText(name, text string) (*pb.FileDescriptorProto, error) {
-	tree, err := parser.Parse(name, strings.NewReader(text), reporter.NewHandler(nil))
+func parseText(name string, text []byte) (*pb.FileDescriptorProto, error) {
+	tree, err := parser.Parse(name, bytes.NewReader(text), reporter.NewHandler(nil))
 	if err != nil {
 		return nil, err
 	}
@@ -196,14 +207,16 @@ func optionName(option *ast.OptionNode) string {
 // setFeatures reads the two features of editions that change how a value is decoded.
 func setFeatures(features *pb.FeatureSet, option *ast.OptionNode) {
 	set := func(name string, node ast.ValueNode) {
-		value, _ := node.Value().(ast.Identifier)
+		number := func(byName map[string]int32) int32 {
+			name, _ := node.Value().(ast.Identifier)
+			value, _ := node.Value().(uint64)
+			return cmp.Or(int32(value), byName[string(name)])
+		}
 		switch name {
 		case "features.field_presence":
-			number := pb.FeatureSet_FieldPresence_value[string(value)]
-			features.FieldPresence = pb.FeatureSet_FieldPresence(number).Enum()
+			features.FieldPresence = new(pb.FeatureSet_FieldPresence(number(pb.FeatureSet_FieldPresence_value)))
 		case "features.message_encoding":
-			number := pb.FeatureSet_MessageEncoding_value[string(value)]
-			features.MessageEncoding = pb.FeatureSet_MessageEncoding(number).Enum()
+			features.MessageEncoding = new(pb.FeatureSet_MessageEncoding(number(pb.FeatureSet_MessageEncoding_value)))
 		}
 	}
 	name := optionName(option)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -25,7 +26,8 @@ type protoMessage struct {
 	byNumber      map[protowire.Number]*protoField
 	oneofs        int
 	nested        []*protoMessage
-	isMapEntry    bool // it has the fields 1 and 2
+	withoutMaps   []*protoMessage // nested, without the entries of maps
+	isMapEntry    bool            // it has the fields 1 and 2
 }
 
 const maxWellKnownName = 32
@@ -125,6 +127,7 @@ func (f *protoFile) declare(
 		if m.nested, err = f.declare(name, d.NestedType, d.EnumType); err != nil {
 			return nil, err
 		}
+		m.withoutMaps = slices.DeleteFunc(slices.Clone(m.nested), func(n *protoMessage) bool { return n.isMapEntry })
 		declared = append(declared, m)
 	}
 	return declared, nil

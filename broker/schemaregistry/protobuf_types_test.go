@@ -3,6 +3,7 @@ package schemaregistry
 import (
 	"encoding/base64"
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -10,6 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"queen/internal/testutil/heaptest"
 )
 
 func asDescriptor(t testing.TB, file protoreflect.FileDescriptor) string {
@@ -28,7 +31,7 @@ func checkAgainstCompiler(t *testing.T, text string, want protoreflect.FileDescr
 			t.Fatalf("%.100s: %v", form, err)
 		}
 		c := comparison{T: t, same: map[*protoMessage]protoreflect.FullName{}}
-		c.messages(got, want.Messages())
+		c.messages(got.messages, want.Messages())
 	}
 }
 
@@ -94,7 +97,8 @@ func TestProtobufTypesAreThoseOfACompiler(t *testing.T) {
 		`edition = "2023"; option features.message_encoding = DELIMITED; option features.field_presence = IMPLICIT;
 		message M { M a = 1; M b = 2 [features.message_encoding = LENGTH_PREFIXED]; map<int32, M> c = 3; int32 d = 4;
 		int32 e = 5 [features = { field_presence: EXPLICIT }]; oneof o { int32 f = 6; } repeated M g = 7;
-		int32 h = 8 [features.field_presence = LEGACY_REQUIRED]; }`,
+		int32 h = 8 [features.field_presence = LEGACY_REQUIRED]; M i = 9 [features = { message_encoding: 1 }]; }`,
+		"\ufeff// é '\nmessage/* \" \n */M { optional string a = 1 [default = '/*\\'//']; /**/ } // é",
 		`import "google/protobuf/any.proto"; import "google/protobuf/api.proto"; import "google/protobuf/empty.proto";
 		import "google/protobuf/field_mask.proto"; import "google/protobuf/descriptor.proto"; package google.protobuf;
 		message M { optional Any a = 1; optional Api b = 2; optional Empty c = 3; optional FieldMask d = 4; }`,
@@ -106,7 +110,8 @@ func TestProtobufTypesAreThoseOfACompiler(t *testing.T) {
 func TestProtobufDefaults(t *testing.T) {
 	const text = `enum E { option allow_alias = true; A = 1; B = -2; C = -2; } message M {
 		optional sint64 a = 1 [default = -0x10]; optional fixed64 b = 2 [default = 18446744073709551615];
-		optional float c = 3 [default = 0.1]; optional double d = 4 [default = -inf]; optional double e = 5 [default = 7];
+		optional float c = 3 [default = 0.1]; optional double d = 4 [default = -inf];
+		optional double e = 5 [default = 7];
 		optional bool f = 6 [default = true]; optional string g = 7 [default = "a\"" 'é\n'];
 		optional bytes h = 8 [default = "\0\xff'\"\\é"]; optional E i = 9 [default = C];
 		optional uint32 j = 10 [default = 4294967295]; optional sfixed32 k = 11 [default = -1]; }`
@@ -122,14 +127,33 @@ func TestProtobufDefaults(t *testing.T) {
 }
 
 func TestProtobufTypeOfAnIndirectImportIsNotVisible(t *testing.T) {
-	messages, err := loadProtobuf([]source{
+	root, err := loadProtobuf([]source{
 		{name: "hidden", text: `package a.b; message T { optional bool wrong = 1; }`},
 		{name: "direct", text: `package a; import "hidden"; message T { optional bool right = 1; }`},
 		{text: `package a.b; import "direct"; message M { optional T t = 1; }`},
 	})
-	if err != nil || messages[0].fields[0].message.fields[0].name != "right" {
+	if err != nil || root.messages[0].fields[0].message.fields[0].name != "right" {
 		t.Fatalf("T is not that of the direct import (error: %v)", err)
 	}
+}
+
+func TestProtobufMemoryIncludesBuiltInFiles(t *testing.T) {
+	const text = `import "google/protobuf/descriptor.proto";
+		message M { optional google.protobuf.FileDescriptorSet a = 1; }`
+	var schemas []*schema
+	counted, before := 0, int(heaptest.Live())
+	for range 200 {
+		s, err := compile(sr.TypeProtobuf, []source{{text: text}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		schemas = append(schemas, s)
+		counted += s.memory
+	}
+	if kept := int(heaptest.Live()) - before; kept > counted {
+		t.Errorf("the schemas keep %d bytes, and count %d", kept, counted)
+	}
+	runtime.KeepAlive(schemas)
 }
 
 func repeatf(n int, format string) string {
@@ -152,6 +176,7 @@ func BenchmarkHostileProtobufSchemas(b *testing.B) {
 	for name, text := range map[string]string{
 		"maps":     "message M {" + repeatf(5900, "map<int32, M> "+long[:150]+"%[1]d = %[1]d;") + "}",
 		"imports":  deep + `import "` + long + `99"; message M {` + repeatf(18_000, "T f%[1]d = %[1]d;") + "}",
+		"comments": "message M {}" + strings.Repeat("/**/;", 190_000),
 		"one name": "message M {" + repeatf(18_000, "optional bool a = %d;") + "}",
 		"reserved": "/*" + strings.Repeat(long, 50) + "*/ message M { reserved " + repeatf(50_000, `"a%d",`) + `"a"; }`,
 	} {
