@@ -3,6 +3,7 @@ package schemaregistry
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"strconv"
@@ -32,6 +33,9 @@ func (s *protoFiles) prepareText(text string) ([]byte, error) {
 	for token := in.Scan(); token != scanner.EOF; token = in.Scan() {
 		switch token {
 		case scanner.Comment:
+			if body, isBlock := strings.CutPrefix(in.TokenText(), "/*"); isBlock && !strings.HasSuffix(body, "*/") {
+				return nil, errors.New("a block comment is not closed")
+			}
 			for i, end := in.Offset, in.Pos().Offset; i < end; i++ {
 				if prepared[i] != '\n' {
 					prepared[i] = ' '

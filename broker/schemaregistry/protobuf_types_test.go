@@ -137,6 +137,14 @@ func TestProtobufTypeOfAnIndirectImportIsNotVisible(t *testing.T) {
 	}
 }
 
+func TestProtobufBlockCommentMustBeClosed(t *testing.T) {
+	for comment, valid := range map[string]bool{"/**/": true, "// /*": true, "/*/": false, "/* message B {}": false} {
+		if _, err := loadProtobuf([]source{{text: "message A {} " + comment}}); (err == nil) != valid {
+			t.Errorf("a schema that ends with %q: got the error %v, want valid = %t", comment, err, valid)
+		}
+	}
+}
+
 func TestProtobufMemoryIncludesBuiltInFiles(t *testing.T) {
 	const text = `import "google/protobuf/descriptor.proto";
 		message M { optional google.protobuf.FileDescriptorSet a = 1; }`
