@@ -8,7 +8,8 @@
 //
 // The hard part is the idempotent producer. Such a producer numbers its records, sends several
 // batches without waiting, and sends a batch again if it gets no response. As in Kafka, the
-// replicated state keeps the last five batches of each producer (broker/producer).
+// replicated state keeps the last five batches of each producer (broker/producer). An older batch is
+// compared with the log.
 //
 // A topic's partitions and configs are stored with the queue's options, so that one command changes both
 // (broker/state/topic.go). Programs keep their own state in compacted topics, and Kafka Connect keeps
@@ -19,7 +20,7 @@
 //
 //  1. A batch is acknowledged only after its push is applied, whatever `acks` says.
 //  2. A batch of an idempotent producer that is sent again is not stored again, and gets its first
-//     offset. A different batch with the same sequence numbers is refused.
+//     offset. Other records with the same sequence numbers are refused.
 //  3. A batch of an idempotent producer is stored only after the batch before it (sequence.go).
 //  4. A connection has one push in flight, and requests that wait behind that push are merged into
 //     the next push. If the outcome of a push is unknown, the connection is closed.

@@ -167,6 +167,18 @@ func withoutTimestamp(envelope []byte) []byte {
 	return rest
 }
 
+// isSameRecord reports whether two envelopes differ only in the timestamp, and in that one of them has a
+// decoded copy. It allocates nothing, because a tiny retry may be compared with a huge record.
+func isSameRecord(a, b []byte) bool {
+	a, b = withoutTimestamp(a), withoutTimestamp(b)
+	if len(a) > len(b) {
+		a, b = b, a
+	}
+	rest, isPrefix := bytes.CutPrefix(b, a[:len(a)-1])
+	id, _ := valueWithID(a)
+	return isPrefix && (string(rest) == "}" || (id != 0 && bytes.HasPrefix(rest, []byte(valueMember))))
+}
+
 // errNoEnvelope says that a payload only starts like an envelope.
 var errNoEnvelope = errors.New("not an envelope")
 

@@ -129,11 +129,20 @@ func (c *conn) settleRefused(call *service.Call, b *batch, refusal *state.Refusa
 		reject(kerr.OutOfOrderSequenceNumber, "reused sequence", reused("in a different batch: "+
 			"send the records again with a new producer; with KafkaJS, wait for each send before the next"))
 	case producer.TooOld:
-		// Acknowledging the batch could lose records. OUT_OF_ORDER_SEQUENCE_NUMBER could duplicate
-		// them without notice, because most clients answer it by sending the batch again in a new
-		// epoch. So the batch gets an error that reaches the application.
-		reject(kerr.InvalidRecord, "reused sequence", reused("after later batches, so it is unknown whether the "+
-			"batch was stored before: allow at most five requests in flight"))
+		// The Java client allows five requests on each connection. So while it waits for the old leader's
+		// response, it may store any number of batches through the new leader.
+		switch offset, found, err := call.FindBatch(b.records, isSameRecord); {
+		case err != nil:
+			b.failure = c.translate(call, err, retryLater)
+		case found:
+			b.offset = offset
+		default:
+			// Acknowledging the batch could lose records. OUT_OF_ORDER_SEQUENCE_NUMBER could duplicate
+			// them without notice, because most clients answer it by sending the batch again in a new
+			// epoch. So the batch gets an error that reaches the application.
+			reject(kerr.InvalidRecord, "reused sequence", reused("after later batches, and this node cannot find "+
+				"or decrypt these records in the log: send them again only if you accept duplicates"))
+		}
 	}
 	return true
 }

@@ -1,8 +1,8 @@
 // Package producer has the rules for idempotent Kafka producers. Such a producer numbers its records
-// in each partition, sends up to five batches without waiting, and sends a batch again if it gets no
-// response. So the state keeps the last five batches of each producer in each partition
-// (broker/state/producers.go). They say which batch must come next, and what a repeated batch has
-// to be answered.
+// in each partition, sends up to five batches on a connection without waiting, and sends a batch again
+// if it gets no response. So the state keeps the last five batches of each producer in each
+// partition (broker/state/producers.go). They say which batch must come next, and what a repeated batch
+// has to be answered. An older batch must be looked for in the log (service.Call.FindBatch).
 //
 // The package is deterministic, and has no storage of its own.
 //

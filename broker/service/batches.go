@@ -6,6 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/producer"
+	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"
 )
@@ -88,6 +89,84 @@ func (c *Call) JudgeBatch(h producer.History, b producer.Batch) (_ producer.Verd
 	}
 	b.Hash = c.service.opts.Key.ConcealHash(b.Hash)
 	return h.Judge(b)
+}
+
+// minComparedBytes is what FindBatch counts for a lookup, so that a call makes at most 1,024 lookups.
+const minComparedBytes = maxFetchRead / 1024
+
+// FindBatch reports whether the log has the records of an idempotent producer's batch under their
+// transaction ids, and at which offset. same compares two payloads. A batch is not found once its ids have
+// expired, or retention has removed it.
+//
+// FindBatch needs no read access, although it confirms a guess of a record. A client can guess only under a
+// producer id, which is random. FindBatch fails with overloaded once the call has read as much as a fetch may.
+func (c *Call) FindBatch(b Batch, same func(a, b []byte) bool) (offset int64, found bool, err error) {
+	if c.compared >= maxFetchRead {
+		return 0, false, NewError(CodeOverloaded, "the request repeats too many old batches: send this one again")
+	}
+	if c.compared == 0 {
+		if err := c.CatchUp(); err != nil {
+			c.compared = maxFetchRead // otherwise each further batch would wait too
+			return 0, false, err
+		}
+	}
+	c.compared += minComparedBytes
+	cur, offset, err := c.seekBatch(b)
+	if err != nil || len(cur.appends) == 0 || cur.appends[0].Flags&record.FlagKafka == 0 {
+		return 0, false, err
+	}
+	c.compared += int64(cur.appends[0].Weight)
+	defer c.ShrinkResponse(0)
+	if !c.TryReserveResponse(appendsMemory(cur.appends, 0)) { // the waits of many batches would add up
+		return 0, false, c.service.responses.exhausted("responses")
+	}
+	list := segment.NewListing(cur.queue, cur.appends)
+	list.MinOffset = offset
+	err = c.service.opts.Broker.Log(c.client.Tenant).Bodies(c.ctx, &list, list.Appends,
+		func(_ int, body record.Body) (err error) {
+			found, err = b.begins(body, same)
+			return err
+		})
+	return offset, found, err
+}
+
+// seekBatch lists the append that has the first transaction id of a batch, if there is one.
+func (c *Call) seekBatch(b Batch) (cur fetchCursor, offset int64, err error) {
+	err = c.InTurnIf(true, func() error {
+		err := c.service.opts.Broker.State().Read(func(rd *state.Reader) error {
+			q, ok := rd.Queue(c.tenantID, b.Queue)
+			if !ok {
+				return nil
+			}
+			p, _ := rd.Partition(q.ID, b.Partition) // a missing partition has no ids
+			first, ok, err := rd.FindMessage(state.Location{Queue: q, Partition: p}, b.Data[:b.Records[0].TxID])
+			if ok {
+				offset = first.Offset
+				cur.seek(rd, c.tenantID, &FetchPartition{Queue: b.Queue, Partition: b.Partition, Offset: offset})
+			}
+			return err
+		})
+		if err == nil && cur.err == nil && cur.skippedTo == 0 {
+			_, err = cur.listAppends(1, 1)
+		}
+		return err
+	})
+	return cur, offset, err
+}
+
+// begins reports whether body begins with the payloads of b. The ids of an append are consecutive.
+func (b Batch) begins(body record.Body, same func(a, b []byte) bool) (bool, error) {
+	for rec, err := range body.Records() {
+		size := b.Records[0]
+		if err != nil || rec.Encrypted || !same(rec.Payload, b.Data[size.TxID:][:size.Payload]) {
+			return false, err
+		}
+		b.Data = b.Data[size.TxID+size.Payload:]
+		if b.Records = b.Records[1:]; len(b.Records) == 0 {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 func (s *Service) releasePush(p *Push) {

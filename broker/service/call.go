@@ -40,6 +40,7 @@ type Call struct {
 	// may be larger.
 	used         int64
 	decompressed int64         // bytes that DecompressBatch has produced
+	compared     int64         // bytes that FindBatch has counted
 	idle         time.Duration // see Idle
 }
 

@@ -101,6 +101,13 @@ func TestKafkaRetryIsRecognizedWhetherOrNotItIsDecoded(t *testing.T) {
 		if stored := fetchOverHTTP(t, n, "orders"); strings.Contains(string(stored[i].Payload), `"n"`) != (i != 1) {
 			t.Errorf("run %d has stored %s", i, stored[i].Payload)
 		}
+		if i == 2 {
+			c.produceFiveMore(3, 3)
+			for sequence := range 2 { // with a stored copy, and without
+				batch := batchAt(int32(sequence), kmsg.Record{Value: []byte(avroValue)})
+				c.expect("an old retry", c.produce("orders", batch), fmt.Sprint("offset ", sequence))
+			}
+		}
 		closeNode(t, n)
 	}
 }

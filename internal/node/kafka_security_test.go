@@ -107,6 +107,7 @@ func TestKafkaWriteOnlyProducerCanRetry(t *testing.T) {
 	loginKafka(t, f.node, roleToken(t, "admin")).mustCreate("orders", 1)
 	c := loginKafka(t, f.node, roleToken(t, "write-only"))
 	c.expect("first batch", c.produce("orders", sequencedBatch(0, 1)), "offset 0")
+	c.produceFiveMore(2, 2)
 	c.expect("retry", c.produce("orders", sequencedBatch(0, 1)), "offset 0")
 }
 

@@ -534,15 +534,53 @@ func TestKafkaRetryIsRecognizedAfterRetention(t *testing.T) {
 	c.expect("next batch", c.produce("orders", sequencedBatch(10, 11)), "offset 10")
 }
 
-func TestKafkaBatchThatCannotBeComparedIsNotAcknowledged(t *testing.T) {
-	t.Parallel()
-	_, c := openKafka(t)
-	for i := range int32(6) {
-		c.expect("a new batch", c.produce("orders", sequencedBatch(i, i)), fmt.Sprint("offset ", i))
+// produceFiveMore stores five batches of one record, so that the state forgets the batches before them.
+func (c *rawClient) produceFiveMore(sequence int32, offset int) {
+	for i := range 5 {
+		next := sequence + int32(i)
+		c.expect("a later batch", c.produce("orders", sequencedBatch(next, next)), fmt.Sprint("offset ", offset+i))
 	}
-	c.expect("the sixth last batch", c.produce("orders", sequencedBatch(0, 0)), "INVALID_RECORD")
-	c.expect("the fifth last batch", c.produce("orders", sequencedBatch(1, 1)), "offset 1")
-	c.expect("next batch", c.produce("orders", sequencedBatch(6, 7)), "offset 6")
+}
+
+func TestKafkaOldBatchIsComparedWithTheLog(t *testing.T) {
+	t.Parallel()
+	for _, encrypted := range []bool{false, true} {
+		n, _ := openNode(t, t.TempDir(), kafkaOn, "QUEEN_ENCRYPTION_KEY="+encryptiontest.KeyHex)
+		c := dialKafka(t, n)
+		c.mustCreate("orders", 1)
+		configureQueue(t, n, 200, "orders", fmt.Sprintf(`{"encryptionEnabled":%t,"dedupWindowSeconds":0}`, encrypted))
+		records := []kmsg.Record{
+			{},
+			{Key: []byte{0xff}, Value: []byte("{\n}"), Headers: []kmsg.Header{{Key: "h"}, {Value: []byte{}}}},
+			{Value: []byte("1\n")},
+		}
+		c.expect("another producer", c.produce("orders", plainBatch("x")), "offset 0")
+		c.expect("first batch", c.produce("orders", batchAt(0, records...)), "offset 1")
+		c.expect("large batch", c.produce("orders", sequencedBatch(3, 20_002)), "offset 4")
+		c.expect("after a gap", c.produce("orders", sequencedBatch(20_010, 20_010)), retryLater)
+		c.expect("the gap is skipped", c.produce("orders", sequencedBatch(20_010, 20_010)), "offset 20004")
+		c.produceFiveMore(20_011, 20_005)
+
+		c.expect("retry", c.produce("orders", batchAt(0, records...)), "offset 1")
+		c.expect("retry within an append", c.produce("orders", batchAt(1, records[1])), "offset 2")
+		c.expect("retry of the large batch", c.produce("orders", sequencedBatch(3, 20_002)), "offset 4")
+		for name, batch := range map[string]kmsg.RecordBatch{
+			"another last record": batchAt(0, records[0], records[1], records[0]),
+			"no value":            batchAt(2, kmsg.Record{}),
+			"one record more":     sequencedBatch(3, 20_003),
+			"in the gap":          sequencedBatch(20_005, 20_005),
+		} {
+			c.expect(name, c.produce("orders", batch), "INVALID_RECORD")
+		}
+		c.expect("next batch", c.produce("orders", sequencedBatch(20_016, 20_016)), "offset 20010")
+		identity{url: n.URL()}.expect(t, 201, "POST", "/api/v1/push",
+			`{"items":[{"queue":"orders","partition":"0","transactionId":"k7.0.20005","payload":1}]}`)
+		c.expect("an id from HTTP", c.produce("orders", sequencedBatch(20_005, 20_005)), "INVALID_RECORD")
+
+		configureQueue(t, n, 200, "orders", `{"retentionEnabled":true,"retentionSeconds":1}`)
+		waitUntil(t, "retention removes it", func() bool { return c.fetch("orders", 3) == "OFFSET_OUT_OF_RANGE" })
+		c.expect("retry after retention", c.produce("orders", batchAt(0, records...)), "INVALID_RECORD")
+	}
 }
 
 // After a lost response, a producer sends its batches again, and then new ones. The listener may merge

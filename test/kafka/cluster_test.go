@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -145,6 +146,50 @@ func TestMovingLeaderAndLostResponsesLoseAndRepeatNothing(t *testing.T) {
 			t.Errorf("%s lost no response, or used only one node", p.name)
 		}
 	}
+}
+
+// A leader stores a batch, and hangs before it responds. The Java client goes on through the new leader,
+// and repeats that batch only after more batches than the state remembers.
+func TestRetryAfterManyBatchesThroughANewLeader(t *testing.T) {
+	var turn, metadata, responses atomic.Int64
+	var first atomic.Value // the node that answered the first batch
+	hung := make(chan struct{})
+	proxy := newProxy(false)
+	proxy.edit = func(node string, request kmsg.Request, frame []byte) []byte {
+		switch request := request.(type) {
+		case *kmsg.MetadataRequest:
+			metadata.Add(1)
+			return setLeader(t, request, frame, int(turn.Load()))
+		case *kmsg.ProduceRequest:
+			if first.CompareAndSwap(nil, node); first.Load() != node {
+				turn.Store(0)
+				select {
+				case <-hung:
+				case <-t.Context().Done():
+				}
+				return nil
+			}
+			if responses.Add(1) == 20 {
+				close(hung)
+			}
+		}
+		return frame
+	}
+	c := startCluster(t, proxy)
+	librdkafka.run(t, nil, "create", "orders", "1", bootstrap(c.addr))
+	p := java.start(t, "produce", "orders", bootstrap(c.addr), "batch.size=2048", "metadata.max.age.ms=100")
+	records := orders(5000, 1)
+	p.send(records[:1]) // opens the connection on which the client will learn of the new leader
+	p.waitForLines(t, 1)
+	turn.Store(1)
+	before := metadata.Load()
+	harness.Eventually(t, time.Minute, func() (bool, string) { return metadata.Load() > before+2, "no new metadata" })
+	p.send(records[1:])
+	p.finishProducing(t, records)
+	if turn.Load() != 0 {
+		t.Error("the client never used the node that hangs")
+	}
+	java.consume(t, c.addr, "orders", 1, records)
 }
 
 // franz-go gives up its records if a node closes a connection before the first response.

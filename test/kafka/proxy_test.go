@@ -20,6 +20,8 @@ import (
 //   - closes the connection instead of passing on every 23rd produce response.
 type proxy struct {
 	faults bool
+	// edit, if set, may change or hold a response. If it returns nil, the connection is closed.
+	edit func(node string, request kmsg.Request, frame []byte) []byte
 
 	mu     sync.Mutex
 	counts map[event]int
@@ -96,12 +98,15 @@ func (p *proxy) serve(t *testing.T, client net.Conn, node string) {
 	})
 	forward(client, server, func(frame []byte) []byte {
 		request, _ := requests.LoadAndDelete(int32(binary.BigEndian.Uint32(frame)))
+		if p.edit != nil {
+			return p.edit(node, request.(kmsg.Request), frame)
+		}
 		if !p.faults {
 			return frame
 		}
 		switch request := request.(type) {
 		case *kmsg.MetadataRequest:
-			return moveLeader(t, request, frame)
+			return setLeader(t, request, frame, int(time.Now().UnixMilli()/150))
 		case *kmsg.ProduceRequest:
 			n := p.add(event{topic: request.Topics[0].Topic, kind: "response"}, 1)
 			if n%dropEvery == 0 {
@@ -167,8 +172,8 @@ func parseRequest(t *testing.T, frame []byte) (int32, kmsg.Request) {
 	return id, request
 }
 
-// moveLeader rewrites a Metadata response, so that the nodes take turns as the leader.
-func moveLeader(t *testing.T, request *kmsg.MetadataRequest, frame []byte) []byte {
+// setLeader rewrites a Metadata response, so that the node whose turn it is becomes the leader.
+func setLeader(t *testing.T, request *kmsg.MetadataRequest, frame []byte, turn int) []byte {
 	header := 4 // the correlation ID
 	if request.IsFlexible() {
 		header++ // an empty list of tags
@@ -180,7 +185,6 @@ func moveLeader(t *testing.T, request *kmsg.MetadataRequest, frame []byte) []byt
 	}
 	for _, topic := range response.Topics {
 		for i := range topic.Partitions {
-			turn := int(time.Now().UnixMilli() / 150)
 			topic.Partitions[i].Leader = response.Brokers[turn%len(response.Brokers)].NodeID
 		}
 	}

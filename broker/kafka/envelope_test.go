@@ -1,0 +1,24 @@
+package kafka
+
+import "testing"
+
+func TestIsSameRecord(t *testing.T) {
+	const binary = `,"valueBase64":"AAAAAAEC"` // with the schema id 1
+	for _, c := range []struct {
+		a, b string
+		want bool
+	}{
+		{``, ``, true},
+		{`,"value":1`, `,"value":1`, true},
+		{binary, binary + `,"value":{"n":1}`, true},
+		{``, `,"value":1`, false},
+		{`,"key":"k"`, `,"key":"k","value":1`, false},
+		{`,"value":1`, `,"value":12`, false},
+		{binary, `,"valueBase64":"AAAAAAEE","value":{"n":2}`, false},
+	} {
+		a, b := []byte(envelopePrefix+"1"+c.a+"}"), []byte(envelopePrefix+"22"+c.b+"}")
+		if isSameRecord(a, b) != c.want || isSameRecord(b, a) != c.want {
+			t.Errorf("%s and %s: want %t", a, b, c.want)
+		}
+	}
+}
