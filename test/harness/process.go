@@ -204,17 +204,16 @@ func FreePort(t testing.TB) int {
 func Eventually(t testing.TB, limit time.Duration, ok func() (bool, string)) {
 	t.Helper()
 	start := time.Now()
-	timeout := time.After(limit)
 	for {
+		isLast := time.Since(start) >= limit // a slow check that began in time describes an earlier state
 		next := time.After(min(max(20*time.Millisecond, time.Since(start)/20), 100*time.Millisecond))
 		yes, state := ok()
 		if yes {
 			return
 		}
-		select {
-		case <-next:
-		case <-timeout:
+		if isLast {
 			t.Fatalf("timed out after %s: %s", limit, state)
 		}
+		<-next
 	}
 }
