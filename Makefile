@@ -58,8 +58,6 @@ SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDir|Test
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
 NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
-# With the detector, decoding this test's 24 MiB can take longer than its client waits.
-NO_RACE    := $(NO_RACE)|TestKafkaBatchIsStoredIfItsCopiesDoNotFit
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test race-core e2e-core console-core \
@@ -186,10 +184,10 @@ deploy-test: deploy-files image ## run the image in Docker, and the chart in kub
 	cd test && QUEEN_TEST_DEPLOY=all QUEEN_TEST_IMAGE=$(IMAGE) $(GO) test -count=1 -timeout 60m -v -run '$(DEPLOY)' ./deploy
 
 test-long: ## run the tests of `make test` with more rounds and larger inputs, except those of sim-fixed
-	$(UNIT_TEST) $(LARGE) $(filter-out ./internal/sim,$(OTHERS))
+	$(UNIT_TEST) -timeout 90m $(LARGE) $(filter-out ./internal/sim,$(OTHERS))
 
 race: ## run all tests of `make test` under the race detector
-	$(UNIT_TEST) -short -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(LARGE) $(OTHERS)
+	$(UNIT_TEST) -timeout 90m -short -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(LARGE) $(OTHERS)
 
 stress: ## look for flaky tests: STRESS=10 shuffled runs, without and with CPU load (PACKAGES=./...)
 	GO="$(GO)" test/stress.sh $(STRESS) -skip '^($(SEQUENTIAL))' $(PACKAGES)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -112,10 +113,14 @@ func TestKafkaRetryIsRecognizedWhetherOrNotItIsDecoded(t *testing.T) {
 	}
 }
 
+// decodeTimeout is for tests that write many megabytes of copies, which is slow under the race detector.
+const decodeTimeout = 10 * time.Minute
+
 // The copies would have 60 MB, which is more than a push may have.
 func TestKafkaBatchIsStoredIfItsCopiesDoNotFit(t *testing.T) {
 	t.Parallel()
 	n, c := openKafka(t, startRegistry(t)...)
+	c.setTimeout(decodeTimeout)
 	batch := plainBatch(strings.Split(strings.Repeat(" "+nullsValue, 1000)[1:], " ")...)
 	c.expect("the batch", c.produce("orders", batch), "offset 0")
 	counts := n.schemas.Counts()
@@ -128,6 +133,7 @@ func TestKafkaBatchIsStoredIfItsCopiesDoNotFit(t *testing.T) {
 func TestKafkaQueuedRequestsWithLargeCopiesKeepTheirOrder(t *testing.T) {
 	t.Parallel()
 	n, c := openKafka(t, startRegistry(t)...)
+	c.setTimeout(decodeTimeout)
 	const requests, records = 5, 50
 	var all []kmsg.Request
 	for i := range int32(requests) {
