@@ -199,6 +199,33 @@ func TestVoterWithoutClusterIDDoesNotBootstrapAgain(t *testing.T) {
 	})
 }
 
+// An operator stops the next node as soon as a replaced node is ready. That node must then be able to vote.
+func TestReplacedNodeIsReadyOnlyOnceItCanVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.stopAll()
+		for id := 1; id <= 3; id++ {
+			c.start(id, false)
+		}
+		c.waitReady(1, 2, 3)
+		for round := range 9 {
+			id := 1 + round%3
+			time.Sleep(time.Duration(round) * 70 * time.Millisecond) // varies the phase of the leader's retries
+			c.stop(id)
+			delete(c.disks, id)
+			delete(c.wals, id)
+			c.start(id, false)
+			c.waitReady(id)
+			c.stop(id)
+			if !c.canVote(id) {
+				t.Fatalf("round %d: the replaced node %d was ready, but cannot vote", round, id)
+			}
+			c.start(id, false)
+			c.waitReady(1, 2, 3)
+		}
+	})
+}
+
 // stopNodeDuringBootstrap returns a new cluster with one stopped node. That node has an entry from
 // a leader and may vote, but does not know the cluster ID. The function retries until the timing
 // produces such a node.

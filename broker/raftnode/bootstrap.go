@@ -165,7 +165,7 @@ func (n *Node) undoBootstrap(last uint64) error {
 // waitUntilCanVote opens the gate once this node has caught up with an existing cluster. It also
 // returns if startIfPeersAreEmpty opens the gate.
 func (n *Node) waitUntilCanVote(ctx context.Context) {
-	tick := time.NewTicker(probeInterval)
+	tick := time.NewTicker(startupInterval)
 	defer tick.Stop()
 	for n.voteGate.isClosed() && !n.voteGate.isRestored() {
 		done, err := n.reachedLeaderCommit()

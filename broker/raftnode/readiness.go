@@ -66,6 +66,9 @@ func (n *Node) hasCaughtUp() bool {
 	if _, isMember := n.addressOf(n.opts.NodeID); !isMember || n.opts.Suspended {
 		return false
 	}
+	if n.voteGate.isClosed() {
+		return false // an operator may stop another node as soon as this one is ready
+	}
 	if n.losesLargePackets() {
 		return false // the node may be up to date, but its clients' writes fail
 	}
