@@ -69,7 +69,7 @@ type voteGate struct {
 	mu       sync.Mutex
 	closed   bool
 	restored bool   // the gate is closed because the node was restored
-	commit   uint64 // the latest commit index that a leader sent
+	commit   uint64 // a commit index that the newest leader sent, or 0
 	term     uint64 // the term of that leader
 }
 
@@ -85,13 +85,22 @@ func (g *voteGate) isRestored() bool {
 	return g.restored
 }
 
+// observeCommit keeps the first commit index of the newest leader. A node that trails a busy leader would
+// never reach the latest one.
 func (g *voteGate) observeCommit(commit, term uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.closed && commit > 0 {
+	if g.closed && (term > g.term || (term == g.term && g.commit == 0)) {
 		g.commit = commit
 		g.term = term
 	}
+}
+
+// forgetCommit makes observeCommit keep the next commit index.
+func (g *voteGate) forgetCommit() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.commit = 0
 }
 
 // leaderCommit returns the values last recorded by observeCommit.
@@ -216,12 +225,13 @@ func (n *Node) reachedLeaderCommit() (bool, error) {
 	}
 	var e raft.Log
 	switch err := n.raftLog.GetLog(commit, &e); {
-	case errors.Is(err, raft.ErrLogNotFound): // a snapshot covers the entry, so it has an earlier term
-		return false, nil
-	case err != nil:
+	case err == nil && e.Term == term:
+		return true, nil
+	case err != nil && !errors.Is(err, raft.ErrLogNotFound): // a snapshot may cover the entry
 		return false, err
 	}
-	return e.Term == term, nil
+	n.voteGate.forgetCommit()
+	return false, nil
 }
 
 // startIfPeersAreEmpty opens the gate of an empty or a restored node, if the answers of a survey allow

@@ -183,3 +183,21 @@ func TestRestoredNodeWaitsForAPeerThatHasBootstrapped(t *testing.T) {
 		}
 	})
 }
+
+func TestVoteGateAimsAtOneCommitIndexOfTheNewestLeader(t *testing.T) {
+	g := voteGate{closed: true}
+	observe := func(commit, term, wantCommit, wantTerm uint64) {
+		t.Helper()
+		g.observeCommit(commit, term)
+		if commit, term := g.leaderCommit(); commit != wantCommit || term != wantTerm {
+			t.Fatalf("the gate aims at entry %d of term %d, want %d of %d", commit, term, wantCommit, wantTerm)
+		}
+	}
+	observe(0, 2, 0, 2) // a heartbeat has no commit index
+	observe(10, 2, 10, 2)
+	observe(20, 2, 10, 2) // the leader is busy
+	observe(15, 3, 15, 3)
+	g.forgetCommit()
+	observe(30, 2, 0, 3) // a former leader
+	observe(40, 3, 40, 3)
+}

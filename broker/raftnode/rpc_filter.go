@@ -52,17 +52,21 @@ func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 			return false
 		}
 	case *raft.AppendEntriesRequest:
-		r.node.voteGate.observeCommit(c.LeaderCommitIndex, c.Term)
 		if err := r.node.checkHistory(c); err != nil {
 			rpc.Respond(nil, err)
 			return false
 		}
+		r.node.voteGate.observeCommit(c.LeaderCommitIndex, c.Term)
 		r.skipTruncated(c)
 	case *raft.InstallSnapshotRequest:
 		r.node.handleSnapshotNotice(c)
 		rpc.Respond(&raft.InstallSnapshotResponse{}, nil)
 		return false
 	case *raft.TimeoutNowRequest:
+		if r.node.voteGate.isClosed() { // a leader gets no commit index that could open its gate
+			rpc.Respond(nil, errCannotVote)
+			return false
+		}
 		if r.node.opts.Suspended {
 			rpc.Respond(nil, errSuspended)
 			return false
