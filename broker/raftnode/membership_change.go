@@ -189,14 +189,14 @@ func (n *Node) promoteLearners(ctx context.Context, m Membership, c Change) erro
 	return nil
 }
 
-// awaitVoting reports whether a learner has opened its vote gate, and gives it a moment to do so. Only a
+// awaitVoting reports whether a member has opened its vote gate, and gives it a moment to do so. Only a
 // leader can open that gate. So if the leader failed, a voter with a closed gate would be lost for good.
 func (n *Node) awaitVoting(ctx context.Context, m Member) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	learner := peer.Member{ID: strconv.Itoa(m.NodeID), Raft: m.Raft, HTTP: m.HTTP}
+	member := peer.Member{ID: strconv.Itoa(m.NodeID), Raft: m.Raft, HTTP: m.HTTP}
 	for {
-		if canVote, _ := CanVote(ctx, n.opts.Cluster.Mux, learner); canVote {
+		if canVote, _ := CanVote(ctx, n.opts.Cluster.Mux, member); canVote {
 			return true
 		}
 		select {
@@ -231,6 +231,9 @@ func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
 		return err
 	}
 	if err := n.promoteLearners(ctx, m, c); err != nil {
+		return err
+	}
+	if err := n.checkSuccession(ctx, m, c.IDs); err != nil {
 		return err
 	}
 	for _, id := range demotionOrder(m, c.IDs) {
@@ -273,6 +276,9 @@ func (n *Node) removeMember(ctx context.Context, m Membership, id int) error {
 		if err := checkQuorum(m, rest); err != nil {
 			return err
 		}
+		if err := n.checkSuccession(ctx, m, rest); err != nil {
+			return err
+		}
 	}
 	return n.awaitChange(ctx, n.raft.RemoveServer(raft.ServerID(strconv.Itoa(id)), m.MembershipIndex, timeLeft(ctx)))
 }
@@ -292,6 +298,27 @@ func checkQuorum(m Membership, newVoters []int) error {
 			return changeErrorf("no_quorum",
 				"no quorum: of voters %v only %d are reachable", voters, live)
 		}
+	}
+	return nil
+}
+
+// checkSuccession rejects a change that ends this node's leadership, unless the new voters can elect a leader.
+func (n *Node) checkSuccession(ctx context.Context, m Membership, newVoters []int) error {
+	if slices.Contains(newVoters, m.NodeID) {
+		return nil
+	}
+	voters, voting := 0, 0
+	for _, member := range m.Members {
+		if slices.Contains(newVoters, member.NodeID) {
+			voters++
+			if member.Live != nil && *member.Live && n.awaitVoting(ctx, member) {
+				voting++
+			}
+		}
+	}
+	if voting <= voters/2 {
+		return changeErrorf("no_quorum", "no quorum without the leader, node %d: of voters %v only %d can vote; "+
+			"wait until the others have caught up", m.NodeID, newVoters, voting)
 	}
 	return nil
 }
