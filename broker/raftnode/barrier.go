@@ -67,7 +67,7 @@ func get(ctx context.Context, client *http.Client, id, path string) ([]byte, err
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("node %s: %s", id, resp.Status)
 	}
-	return io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
+	return io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes))
 }
 
 func (f *forwarder) handleApplied(w http.ResponseWriter, _ *http.Request) {

@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -19,7 +20,9 @@ import (
 // data. So an empty node neither votes nor campaigns: its vote gate is closed, durably, before it
 // stores any vote or entry. The gate opens in one of two ways:
 //
-//   - The node has every entry that was committed at the time of its start.
+//   - The node has every entry that a leader had at some moment after the node's start. The committed
+//     entries would not be enough: raft still counts the acknowledgements of the lost disk, and may
+//     commit further entries because of them. The node trusts the newest leader that it has heard from.
 //   - Every listed peer has answered that it is empty and has the same list (survey.go). The node then
 //     writes the list as entry 1. A majority of such nodes elects the first leader, and the remaining
 //     nodes catch up.
@@ -52,7 +55,9 @@ const (
 	soleVoterDelay = 6 * time.Second // longer than the peers' dial timeout of 5 s
 	probeInterval  = 200 * time.Millisecond
 	probeTimeout   = 2 * time.Second
-	neverElect     = 24 * time.Hour // election timeout while the node may not campaign
+	// neverElect is the election timeout while the node may not campaign. raft waits for up to twice as
+	// long, which must fit into a Duration.
+	neverElect = 100 * 365 * 24 * time.Hour
 )
 
 // BootstrapEntries is the number of entries that bootstrapping writes. Any further entry comes from
@@ -63,14 +68,11 @@ const BootstrapEntries = 1
 // protocol.
 var errCannotVote = errors.New("this node came with an empty log and does not vote before it has what the cluster has")
 
-// voteGate blocks voting on a node that started with an empty log or from a backup, and tracks the
-// commit index that an empty node must reach.
+// voteGate blocks voting on a node that started with an empty log or from a backup.
 type voteGate struct {
 	mu       sync.Mutex
 	closed   bool
-	restored bool   // the gate is closed because the node was restored
-	commit   uint64 // a commit index that the newest leader sent, or 0
-	term     uint64 // the term of that leader
+	restored bool // the gate is closed because the node was restored
 }
 
 func (g *voteGate) isClosed() bool {
@@ -83,31 +85,6 @@ func (g *voteGate) isRestored() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.restored
-}
-
-// observeCommit keeps the first commit index of the newest leader. A node that trails a busy leader would
-// never reach the latest one.
-func (g *voteGate) observeCommit(commit, term uint64) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.closed && (term > g.term || (term == g.term && g.commit == 0)) {
-		g.commit = commit
-		g.term = term
-	}
-}
-
-// forgetCommit makes observeCommit keep the next commit index.
-func (g *voteGate) forgetCommit() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.commit = 0
-}
-
-// leaderCommit returns the values last recorded by observeCommit.
-func (g *voteGate) leaderCommit() (commit, term uint64) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.commit, g.term
 }
 
 // MarkRestored makes the node that owns s wait until every listed peer has answered that it is empty.
@@ -177,7 +154,7 @@ func (n *Node) waitUntilCanVote(ctx context.Context) {
 	tick := time.NewTicker(startupInterval)
 	defer tick.Stop()
 	for n.voteGate.isClosed() && !n.voteGate.isRestored() {
-		done, err := n.reachedLeaderCommit()
+		done, err := n.catchUpWithLeader(ctx, tick.C)
 		if done {
 			err = n.enableVoting()
 		}
@@ -191,6 +168,46 @@ func (n *Node) waitUntilCanVote(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// catchUpWithLeader asks the leader for its last entry, and reports whether that entry has arrived here. It
+// does not ask again meanwhile, because a node that trails a busy leader never has the latest entry.
+func (n *Node) catchUpWithLeader(ctx context.Context, tick <-chan time.Time) (bool, error) {
+	leader, ok := n.askLeaderStanding(ctx)
+	if !ok {
+		return false, nil
+	}
+	replaced := func() bool { return n.raft.CurrentTerm() > leader.LeaderTerm }
+	for n.raft.LastIndex() < leader.LastLog && !replaced() {
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return false, nil
+		}
+	}
+	if replaced() { // the next leader may have other entries
+		return false, nil
+	}
+	var e raft.Log
+	err := n.raftLog.GetLog(leader.LastLog, &e)
+	if errors.Is(err, raft.ErrLogNotFound) { // the log was truncated meanwhile
+		return false, nil
+	}
+	// Only an entry of the leader's own term proves that this log is a copy of the leader's.
+	return err == nil && e.Term == leader.LeaderTerm, err
+}
+
+// askLeaderStanding returns the standing of the leader, or false if no leader has answered.
+func (n *Node) askLeaderStanding(ctx context.Context) (s standing, ok bool) {
+	_, leader := n.raft.LeaderWithID()
+	if leader == "" {
+		return s, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	text, err := n.forwarder.get(ctx, string(leader), standingPath)
+	ok = err == nil && json.Unmarshal(text, &s) == nil && s.LeaderTerm > 0
+	return s, ok
 }
 
 // enableVoting lets this node vote and stand for election from now on.
@@ -213,25 +230,6 @@ func (n *Node) enableVoting() error {
 	n.voteGate.closed = false
 	n.voteGate.restored = false
 	return nil
-}
-
-// reachedLeaderCommit reports whether this node has everything that was committed when the node
-// started. A new leader's commit index may be too low at first. The index is sure to cover all
-// earlier commits only once it points to an entry of the leader's own term.
-func (n *Node) reachedLeaderCommit() (bool, error) {
-	commit, term := n.voteGate.leaderCommit()
-	if commit == 0 || n.raft.CommitIndex() < commit {
-		return false, nil
-	}
-	var e raft.Log
-	switch err := n.raftLog.GetLog(commit, &e); {
-	case err == nil && e.Term == term:
-		return true, nil
-	case err != nil && !errors.Is(err, raft.ErrLogNotFound): // a snapshot may cover the entry
-		return false, err
-	}
-	n.voteGate.forgetCommit()
-	return false, nil
 }
 
 // startIfPeersAreEmpty opens the gate of an empty or a restored node, if the answers of a survey allow

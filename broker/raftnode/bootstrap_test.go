@@ -9,12 +9,14 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"queen/broker/command"
 	"queen/broker/peer"
 	"queen/broker/raftlog"
 )
@@ -96,10 +98,7 @@ func (c *testCluster) wipeNodeWithOldList() {
 		time.Sleep(200 * time.Millisecond)
 	}
 	if f := c.nodes["1"].waitingFor(); strings.Contains(f.Summary, "on an empty data directory") {
-		id := strconv.Itoa(f.Nodes[0])
-		c.stop(id)
-		delete(c.stores, id)
-		c.start(id, false)
+		c.replace(strconv.Itoa(f.Nodes[0]))
 	}
 }
 
@@ -184,20 +183,173 @@ func TestRestoredNodeWaitsForAPeerThatHasBootstrapped(t *testing.T) {
 	})
 }
 
-func TestVoteGateAimsAtOneCommitIndexOfTheNewestLeader(t *testing.T) {
-	g := voteGate{closed: true}
-	observe := func(commit, term, wantCommit, wantTerm uint64) {
-		t.Helper()
-		g.observeCommit(commit, term)
-		if commit, term := g.leaderCommit(); commit != wantCommit || term != wantTerm {
-			t.Fatalf("the gate aims at entry %d of term %d, want %d of %d", commit, term, wantCommit, wantTerm)
-		}
+// replace starts a node again on an empty disk.
+func (c *testCluster) replace(id string) {
+	c.stop(id)
+	delete(c.stores, id)
+	c.start(id, false)
+}
+
+// holdCommands keeps the nodes from storing commands until the returned function is called.
+func (c *testCluster) holdCommands(ids ...string) (release func()) {
+	gate := make(chan struct{})
+	for _, id := range ids {
+		c.stores[id].gate.Store(&gate)
 	}
-	observe(0, 2, 0, 2) // a heartbeat has no commit index
-	observe(10, 2, 10, 2)
-	observe(20, 2, 10, 2) // the leader is busy
-	observe(15, 3, 15, 3)
-	g.forgetCommit()
-	observe(30, 2, 0, 3) // a former leader
-	observe(40, 3, 40, 3)
+	release = sync.OnceFunc(func() { close(gate) })
+	c.t.Cleanup(release)
+	return release
+}
+
+// A cluster can be without a leader for days, while it waits for the only node that has all entries. Running
+// through those days would take too long, so the test looks at raft's timer.
+func TestNodeThatCannotVoteNeverCampaigns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := stoppedCluster(t)
+		c.start("1", false)
+		defer c.stopAll()
+		timeout := c.nodes["1"].raft.ReloadableConfig().HeartbeatTimeout
+		if timeout < 50*365*24*time.Hour || 2*timeout < 0 { // raft adds up to 100 %
+			t.Errorf("the node campaigns after %s", timeout)
+		}
+	})
+}
+
+// An entry is on the leader and on one of four followers, which then loses its disk. raft commits the entry
+// as soon as one more follower has it, so the replaced node must not vote without it.
+func TestReplacedNodeDoesNotVoteWithoutAnEntryThatItAcknowledged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := startSettledCluster(t, 5, nil)
+		replaced := c.others(leader)[0]
+		releaseOthers := c.holdCommands(c.others(leader)[1:]...)
+		pushed := make(chan error, 1)
+		go func(n *Node) {
+			// So large an entry gets a request of its own.
+			_, err := n.Propose(t.Context(), command.KindPush, make([]byte, maxAppendBytes))
+			pushed <- err
+		}(c.nodes[leader])
+		time.Sleep(100 * time.Millisecond)
+		entry := c.nodes[replaced].raft.LastIndex()
+
+		c.stop(replaced)
+		c.stores[replaced], c.states[replaced] = newMemStore(), &fakeState{}
+		hold := make(chan struct{})
+		release := sync.OnceFunc(func() { close(hold) })
+		defer release()
+		c.configure = func(id string, _ *peer.Options, o *Options) {
+			o.OpenStore = func(string) (raftlog.Store, error) { return holdingStore{c.stores[id], hold}, nil }
+		}
+		c.start(replaced, false)
+		time.Sleep(time.Second)
+		releaseOthers()
+		if err := <-pushed; err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		if n := c.nodes[replaced]; n.raft.LastIndex() >= entry || n.raft.LastIndex() <= BootstrapEntries {
+			t.Fatalf("the node has %d entries, want it to wait for entry %d", n.raft.LastIndex(), entry)
+		}
+		if !c.nodes[replaced].voteGate.isClosed() {
+			t.Error("the node votes without the entry")
+		}
+		release()
+		c.waitForLeader(c.ids()...)
+	})
+}
+
+// holdingStore stores an entry of maxAppendBytes only once the channel is closed.
+type holdingStore struct {
+	*memStore
+	hold <-chan struct{}
+}
+
+func (s holdingStore) StoreLogs(entries []*raft.Log) error {
+	if slices.ContainsFunc(entries, func(e *raft.Log) bool { return len(e.Data) >= maxAppendBytes }) {
+		<-s.hold
+	}
+	return s.memStore.StoreLogs(entries)
+}
+
+// The leader's write hangs, so its commit index stays behind. It can leave only once both others may vote.
+func TestReplacedNodeGetsItsVoteWhileTheLeadersDiskHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := startSettledCluster(t, 3, nil)
+		id := c.others(leader)[0]
+		c.stop(id)
+		delete(c.stores, id)
+		defer c.holdCommands(leader)()
+		go func(n *Node) { _, _ = n.Propose(t.Context(), command.KindPush, []byte("hangs")) }(c.nodes[leader])
+		time.Sleep(100 * time.Millisecond)
+		c.start(id, false)
+		time.Sleep(time.Second)
+		if c.nodes[id].voteGate.isClosed() {
+			t.Error("the node cannot vote")
+		}
+	})
+}
+
+func TestLeaderDoesNotLeaveTheClusterToANodeThatCannotVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := startSettledCluster(t, 3, nil)
+		id := c.others(leader)[0]
+		// A real gate is closed for only a moment after the log has caught up.
+		gate := &c.nodes[id].voteGate
+		gate.mu.Lock()
+		gate.closed = true
+		gate.mu.Unlock()
+		if c.nodes[leader].transferTo(id) {
+			t.Error("the transfer has succeeded")
+		}
+		number := func(id string) int { return numericID(raft.ServerID(id)) }
+		for _, change := range []Change{
+			{Op: OpRemove, IDs: []int{number(leader)}},
+			{Op: OpVoters, IDs: []int{number(id), number(c.others(leader)[1])}},
+		} {
+			_, err := c.nodes[leader].ChangeMembership(t.Context(), change)
+			if err == nil || !strings.Contains(err.Error(), "only 1 can vote") {
+				t.Errorf("%+v: got %v, want a refusal", change, err)
+			}
+		}
+		c.expectSteadyLeader(leader, 5*time.Second, c.ids()...)
+	})
+}
+
+// The link to the replaced node is a little slower than the pushes, so it never has the leader's latest entry.
+func TestReplacedNodeThatTrailsABusyLeaderGetsItsVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var slowAddress atomic.Value
+		var rate atomic.Int64
+		c, leader := startSettledCluster(t, 3, func(_ string, p *peer.Options, _ *Options) {
+			dial := p.Dial
+			p.Dial = func(ctx context.Context, to string) (net.Conn, error) {
+				conn, err := dial(ctx, to)
+				if err != nil || slowAddress.Load() != to {
+					return conn, err
+				}
+				return throttledConn{Conn: conn, rate: &rate}, nil
+			}
+		})
+		const pushBytes, pushInterval = 128 << 10, 100 * time.Millisecond
+		for range 20 {
+			if err := c.push(leader, strings.Repeat("x", pushBytes)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		id := c.others(leader)[0]
+		slowAddress.Store(testMember(id).Raft)
+		rate.Store(int64(pushBytes*time.Second/pushInterval) * 9 / 10)
+		defer rate.Store(0)
+		c.replace(id)
+		for start := time.Now(); c.nodes[id].voteGate.isClosed(); time.Sleep(pushInterval) {
+			if time.Since(start) > 15*time.Second {
+				t.Fatal("the node cannot vote")
+			}
+			if err := c.push(leader, strings.Repeat("x", pushBytes)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if has, all := c.nodes[id].raft.LastIndex(), c.nodes[leader].raft.LastIndex(); has+5 > all {
+			t.Errorf("the node has %d of %d entries, so it does not trail", has, all)
+		}
+	})
 }

@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	maxErrorBytes = 4096 // limit for reading an error response
-	maxIdleConns  = 64
-	idleTimeout   = time.Minute
+	maxErrorBytes  = 4096    // limit for reading an error response
+	maxAnswerBytes = 1 << 20 // limit for reading the response to a GET
+	maxIdleConns   = 64
+	idleTimeout    = time.Minute
 )
 
 // errNotSent marks calls that cannot have reached the leader.

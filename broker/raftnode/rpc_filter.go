@@ -7,8 +7,8 @@ import (
 )
 
 // rpcFilter filters inbound RPCs. It rejects vote requests while this node may not vote (see
-// voteGate), records how far the leader has committed, compares the leader's entries with this
-// node's, skips entries that were truncated here, and handles the notice that a snapshot is needed.
+// voteGate), compares the leader's entries with this node's, skips entries that were truncated here,
+// and handles the notice that a snapshot is needed.
 type rpcFilter struct {
 	in   <-chan raft.RPC
 	out  chan raft.RPC
@@ -56,14 +56,13 @@ func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 			rpc.Respond(nil, err)
 			return false
 		}
-		r.node.voteGate.observeCommit(c.LeaderCommitIndex, c.Term)
 		r.skipTruncated(c)
 	case *raft.InstallSnapshotRequest:
 		r.node.handleSnapshotNotice(c)
 		rpc.Respond(&raft.InstallSnapshotResponse{}, nil)
 		return false
 	case *raft.TimeoutNowRequest:
-		if r.node.voteGate.isClosed() { // a leader gets no commit index that could open its gate
+		if r.node.voteGate.isClosed() { // this node may lack entries, and would vote for itself
 			rpc.Respond(nil, errCannotVote)
 			return false
 		}

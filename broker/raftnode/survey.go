@@ -23,8 +23,7 @@ import (
 // and its members for their standing, in rounds that are called surveys. A survey decides whether an empty
 // or a restored node may start (bootstrap.go), and tells the operator what is wrong (findings.go).
 const (
-	standingPath     = "/standing"
-	maxStandingBytes = 1 << 20
+	standingPath = "/standing"
 	// surveyInterval is the pause between two surveys. A node that waits to start uses probeInterval.
 	surveyInterval = 3 * time.Second
 	// otherClusterTTL is how long a call from another cluster is reported. A running node calls again sooner.
@@ -42,6 +41,8 @@ type standing struct {
 	Restored  bool // the node was restored, and waits for its listed peers
 	HasLeader bool
 	LastLog   uint64
+	// LeaderTerm is the term in which the node led just before it read LastLog, or 0.
+	LeaderTerm uint64
 	// Peers is the list with which an empty node would form a cluster, as sorted items `id=raft/http`.
 	Peers []string
 	// OldList says that Peers is from entry 1, and that the settings have changed since.
@@ -71,13 +72,18 @@ type survey struct {
 
 func (n *Node) standing() standing {
 	c := n.opts.Cluster
+	var leaderTerm uint64
+	if term := n.raft.CurrentTerm(); n.raft.State() == raft.Leader {
+		leaderTerm = term
+	}
 	s := standing{
-		Voting:    n.bootstrapping.Load() || !n.voteGate.isClosed(),
-		Join:      c.joins(),
-		Restored:  n.voteGate.isRestored(),
-		HasLeader: n.hasLeader(),
-		LastLog:   n.raft.LastIndex(),
-		Members:   map[string]bool{},
+		Voting:     n.bootstrapping.Load() || !n.voteGate.isClosed(),
+		Join:       c.joins(),
+		Restored:   n.voteGate.isRestored(),
+		HasLeader:  n.hasLeader(),
+		LastLog:    n.raft.LastIndex(),
+		LeaderTerm: leaderTerm,
+		Members:    map[string]bool{},
 	}
 	s.HasData = s.HasLeader || s.Restored || s.LastLog > BootstrapEntries || n.opts.Suspended || c.Mux.HasClusterID()
 	list := n.Members()
@@ -125,7 +131,7 @@ func askStanding(ctx context.Context, mux *peer.Mux, m peer.Member) (s standing,
 		return s, cmp.Or(errors.Unwrap(err), err) // without the internal URL
 	}
 	defer drain(resp.Body)
-	err = json.NewDecoder(io.LimitReader(resp.Body, maxStandingBytes)).Decode(&s)
+	err = json.NewDecoder(io.LimitReader(resp.Body, maxAnswerBytes)).Decode(&s)
 	return s, err
 }
 
