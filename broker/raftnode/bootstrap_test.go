@@ -306,7 +306,7 @@ func TestLeaderDoesNotLeaveTheClusterToANodeThatCannotVote(t *testing.T) {
 			{Op: OpVoters, IDs: []int{number(id), number(c.others(leader)[1])}},
 		} {
 			_, err := c.nodes[leader].ChangeMembership(t.Context(), change)
-			if err == nil || !strings.Contains(err.Error(), "only 1 can vote") {
+			if err == nil || !strings.Contains(err.Error(), "only 1 could lead") {
 				t.Errorf("%+v: got %v, want a refusal", change, err)
 			}
 		}

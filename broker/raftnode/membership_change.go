@@ -174,7 +174,8 @@ func (n *Node) promoteLearners(ctx context.Context, m Membership, c Change) erro
 			return changeErrorf("learner_behind",
 				"node %d is unreachable or more than %d entries behind: wait, or set force", id, promoteMaxLag)
 		}
-		if !member.Voter && !c.Force && !n.awaitVoting(ctx, member) {
+		// Only a leader can open a vote gate. If the leader failed, a voter with a closed gate would be lost for good.
+		if !member.Voter && !c.Force && !n.awaitStanding(ctx, member, standing.canVote) {
 			return changeErrorf("learner_behind", "node %d is still catching up, and cannot vote yet: wait", id)
 		}
 	}
@@ -189,14 +190,13 @@ func (n *Node) promoteLearners(ctx context.Context, m Membership, c Change) erro
 	return nil
 }
 
-// awaitVoting reports whether a member has opened its vote gate, and gives it a moment to do so. Only a
-// leader can open that gate. So if the leader failed, a voter with a closed gate would be lost for good.
-func (n *Node) awaitVoting(ctx context.Context, m Member) bool {
+// awaitStanding reports whether a member's standing satisfies ok, and gives the member a moment to get there.
+func (n *Node) awaitStanding(ctx context.Context, m Member, ok func(standing) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	member := peer.Member{ID: strconv.Itoa(m.NodeID), Raft: m.Raft, HTTP: m.HTTP}
 	for {
-		if canVote, _ := CanVote(ctx, n.opts.Cluster.Mux, member); canVote {
+		if s, err := askStanding(ctx, n.opts.Cluster.Mux, member); err == nil && ok(s) {
 			return true
 		}
 		select {
@@ -230,10 +230,10 @@ func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
 	if err := checkQuorum(m, c.IDs); err != nil {
 		return err
 	}
-	if err := n.promoteLearners(ctx, m, c); err != nil {
+	if err := n.checkSuccession(ctx, m, c.IDs); err != nil {
 		return err
 	}
-	if err := n.checkSuccession(ctx, m, c.IDs); err != nil {
+	if err := n.promoteLearners(ctx, m, c); err != nil {
 		return err
 	}
 	for _, id := range demotionOrder(m, c.IDs) {
@@ -302,23 +302,33 @@ func checkQuorum(m Membership, newVoters []int) error {
 	return nil
 }
 
-// checkSuccession rejects a change that ends this node's leadership, unless the new voters can elect a leader.
+// checkSuccession rejects a change that ends this node's leadership, unless a majority of the new voters
+// could lead.
 func (n *Node) checkSuccession(ctx context.Context, m Membership, newVoters []int) error {
 	if slices.Contains(newVoters, m.NodeID) {
 		return nil
 	}
-	voters, voting := 0, 0
-	for _, member := range m.Members {
-		if slices.Contains(newVoters, member.NodeID) {
-			voters++
-			if member.Live != nil && *member.Live && n.awaitVoting(ctx, member) {
-				voting++
-			}
+	voters := slices.DeleteFunc(slices.Clone(m.Members), func(v Member) bool {
+		return !slices.Contains(newVoters, v.NodeID)
+	})
+	askCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers := make(chan bool)
+	for _, voter := range voters {
+		go func() { answers <- n.awaitStanding(askCtx, voter, standing.canLead) }()
+	}
+	able, quorum := 0, len(voters)/2+1
+	for range voters {
+		if <-answers {
+			able++
+		}
+		if able >= quorum {
+			cancel()
 		}
 	}
-	if voting <= voters/2 {
-		return changeErrorf("no_quorum", "no quorum without the leader, node %d: of voters %v only %d can vote; "+
-			"wait until the others have caught up", m.NodeID, newVoters, voting)
+	if able < quorum {
+		return changeErrorf("no_quorum", "no quorum without the leader, node %d: of voters %v only %d could lead; "+
+			"wait until the others are ready", m.NodeID, newVoters, able)
 	}
 	return nil
 }

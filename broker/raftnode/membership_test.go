@@ -179,3 +179,20 @@ func TestPromotedLearnerCanVoteAtOnce(t *testing.T) {
 		}
 	})
 }
+
+// The suspended node would be the only voter, and could not even undo the change.
+func TestLeaderIsNotRemovedInFavourOfASuspendedNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := startSettledCluster(t, 2, nil)
+		other := c.others(leader)[0]
+		c.stop(other)
+		c.configure = func(_ string, _ *peer.Options, o *Options) { o.Suspended = true }
+		c.start(other, false)
+		time.Sleep(15 * time.Second)
+		remove := Change{Op: OpRemove, IDs: []int{numericID(raft.ServerID(leader))}}
+		_, err := c.nodes[leader].ChangeMembership(t.Context(), remove)
+		if err == nil || !strings.Contains(err.Error(), "only 0 could lead") {
+			t.Errorf("got %v, want a refusal", err)
+		}
+	})
+}

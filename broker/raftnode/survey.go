@@ -39,6 +39,7 @@ type standing struct {
 	Voting    bool // the vote gate is open, or about to open
 	Join      bool // see Cluster.Join
 	Restored  bool // the node was restored, and waits for its listed peers
+	Suspended bool // see Options.Suspended
 	HasLeader bool
 	LastLog   uint64
 	// LeaderTerm is the term in which the node led just before it read LastLog, or 0.
@@ -50,6 +51,10 @@ type standing struct {
 	// Members has the IDs of the members. The value is true for a voter.
 	Members map[string]bool
 }
+
+func (s standing) canVote() bool { return s.HasData && s.Voting }
+
+func (s standing) canLead() bool { return s.canVote() && !s.Suspended }
 
 // answer is the standing of another node, or the reason why it is unknown.
 type answer struct {
@@ -80,12 +85,13 @@ func (n *Node) standing() standing {
 		Voting:     n.bootstrapping.Load() || !n.voteGate.isClosed(),
 		Join:       c.joins(),
 		Restored:   n.voteGate.isRestored(),
+		Suspended:  n.opts.Suspended,
 		HasLeader:  n.hasLeader(),
 		LastLog:    n.raft.LastIndex(),
 		LeaderTerm: leaderTerm,
 		Members:    map[string]bool{},
 	}
-	s.HasData = s.HasLeader || s.Restored || s.LastLog > BootstrapEntries || n.opts.Suspended || c.Mux.HasClusterID()
+	s.HasData = s.HasLeader || s.Restored || s.LastLog > BootstrapEntries || s.Suspended || c.Mux.HasClusterID()
 	list := n.Members()
 	for _, m := range list {
 		s.Members[string(m.ID)] = m.Suffrage == raft.Voter
@@ -139,7 +145,7 @@ func askStanding(ctx context.Context, mux *peer.Mux, m peer.Member) (s standing,
 // The error says why the member has not answered.
 func CanVote(ctx context.Context, mux *peer.Mux, m peer.Member) (bool, error) {
 	s, err := askStanding(ctx, mux, m)
-	return err == nil && s.HasData && s.Voting, err
+	return err == nil && s.canVote(), err
 }
 
 // newSurvey returns a survey in which no node has answered yet.
