@@ -1,7 +1,6 @@
 package sink
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -91,11 +90,15 @@ func (n *managedNode) change(fn func()) {
 
 // put writes the settings of a tenant. fields is appended to the JSON object of the settings.
 func (n *managedNode) put(tenant string, key secret.String, fields string) {
+	n.putQueues(tenant, key, "*", fields)
+}
+
+func (n *managedNode) putQueues(tenant string, key secret.String, queues, fields string) {
 	n.change(func() {
 		n.settings[tenant] = TenantSettings{
 			Tenant: tenant, SecretKey: key, UpdatedAt: time.Now().UnixMicro(),
 			Config: []byte(`{"endpoint":"http://fakes3.test","region":"us-east-1","bucket":"lake","pathStyle":true,` +
-				`"accessKey":"key","queues":"*","maxWindowMs":10000,"compression":"none"` + fields + `}`),
+				`"accessKey":"key","queues":"` + queues + `","maxWindowMs":10000,"compression":"none"` + fields + `}`),
 		}
 		// The control plane registers a sink together with its settings.
 		if cfg, err := settings("").ForTenant(tenant, n.settings[tenant].Config, key); err == nil {
@@ -194,12 +197,7 @@ func TestUnusableSettingsThatAddAQueueAreUnhealthy(t *testing.T) {
 			{"wrong", "*", 0},
 			{testSecret, "*", 1},
 		} {
-			n.put("t0", c.key, "")
-			n.change(func() {
-				settings := n.settings["t0"]
-				settings.Config = bytes.Replace(settings.Config, []byte("*"), []byte(c.queues), 1)
-				n.settings["t0"] = settings
-			})
+			n.putQueues("t0", c.key, c.queues, "")
 			got := n.after(30*time.Second, "t0")
 			if got.OK != (c.healthy == 1) || got.OK == (got.Health.Reason == status.ReasonSettings) ||
 				strings.Count(n.metrics(), "\nqueen_s3_healthy{") != 1 ||
