@@ -148,6 +148,7 @@ type rawClient struct {
 	t        *testing.T
 	sent     int32 // the correlation id of the last request
 	received int32 // the correlation id of the last response
+	timeout  time.Duration
 }
 
 func dialKafka(t *testing.T, n *Node) *rawClient {
@@ -162,7 +163,9 @@ func dialKafka(t *testing.T, n *Node) *rawClient {
 	return c
 }
 
+// setTimeout limits the time from now on, and from each later call of send.
 func (c *rawClient) setTimeout(d time.Duration) {
+	c.timeout = d
 	_ = c.SetDeadline(time.Now().Add(d)) // fails only on a closed connection, and so does the next read
 }
 
@@ -178,6 +181,7 @@ func (c *rawClient) send(requests ...kmsg.Request) {
 		c.sent++
 		frames = append(frames, encodeRequest(request, c.sent)...)
 	}
+	c.setTimeout(c.timeout)
 	if _, err := c.Write(frames); err != nil {
 		c.t.Fatal(err)
 	}

@@ -120,7 +120,6 @@ func TestKafkaMemberSurvivesRestarts(t *testing.T) {
 	c.mustCreate("events", 1)
 	members := map[string]string{}
 	for group, assignment := range map[string]string{"kept": "p", "left": "p", "large": strings.Repeat("p", 50_000)} {
-		c.setTimeout(kafkaTimeout)
 		members[group] = c.join(joinRequest(group, ""))
 		c.expect("sync", c.sync(group, members[group], 1, assignment), assignment)
 	}
@@ -414,14 +413,11 @@ func TestKafkaLimitsThePairsOfAGroupAndATopic(t *testing.T) {
 		request.Topics = append(request.Topics, commitRequest("", fmt.Sprint("t", i), 1).Topics...)
 	}
 	for i := range groups {
-		c.setTimeout(kafkaTimeout)
 		request.Group = fmt.Sprint("g", i)
 		c.expect(request.Group, c.sendCommit(request), "ok")
 	}
 	c.expect("one pair more", c.commit("new", "t0", 1), "POLICY_VIOLATION")
 	c.expect("an existing pair", c.commit("g0", "t0", 2), "ok")
-	c.setTimeout(kafkaTimeout)
 	c.deleteGroup("g0")
-	c.setTimeout(kafkaTimeout) // each request at the limit counts all 10,000 pairs
 	c.expect("after a delete", c.commit("new", "t0", 1), "ok")
 }
