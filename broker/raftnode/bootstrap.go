@@ -22,7 +22,7 @@ import (
 //
 //   - The node has every entry that a leader had at some moment after the node's start. The committed
 //     entries would not be enough: raft still counts the acknowledgements of the lost disk, and may
-//     commit further entries because of them. The node trusts the newest leader that it has heard from.
+//     commit further entries because of them. term.go makes sure that the leader was not deposed before.
 //   - Every listed peer has answered that it is empty and has the same list (survey.go). The node then
 //     writes the list as entry 1. A majority of such nodes elects the first leader, and the remaining
 //     nodes catch up.
@@ -90,9 +90,12 @@ func (g *voteGate) isRestored() bool {
 // MarkRestored makes the node that owns s wait until every listed peer has answered that it is empty.
 func MarkRestored(s raftlog.Store) error { return s.SetUint64([]byte(restoredKey), 1) }
 
+// StoredTerm returns raft's term in s, or 0 if the node has never been in a term.
+func StoredTerm(s raftlog.Store) (uint64, error) { return storedNumber(s, raftlog.CurrentTermKey) }
+
 // storedNumber returns a value of the stable store, or 0 if the key is missing.
-func (n *Node) storedNumber(key string) (uint64, error) {
-	value, err := n.store.GetUint64([]byte(key))
+func storedNumber(s raftlog.Store, key string) (uint64, error) {
+	value, err := s.GetUint64([]byte(key))
 	if err != nil && err.Error() == notFound {
 		return 0, nil
 	}
@@ -102,9 +105,9 @@ func (n *Node) storedNumber(key string) (uint64, error) {
 // loadVoteGate restores the gate from the stable store. If the log is empty, or was bootstrapped but
 // has seen no election, it durably closes the gate.
 func (n *Node) loadVoteGate(applied uint64) error {
-	fresh, err1 := n.storedNumber(voteGateKey)
-	restored, err2 := n.storedNumber(restoredKey)
-	term, err3 := n.storedNumber(raftlog.CurrentTermKey)
+	fresh, err1 := storedNumber(n.store, voteGateKey)
+	restored, err2 := storedNumber(n.store, restoredKey)
+	term, err3 := StoredTerm(n.store)
 	last, err4 := n.store.LastIndex()
 	switch err := errors.Join(err1, err2, err3, err4); {
 	case err != nil:

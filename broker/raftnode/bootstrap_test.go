@@ -240,7 +240,7 @@ func TestReplacedNodeDoesNotVoteWithoutAnEntryThatItAcknowledged(t *testing.T) {
 			o.OpenStore = func(string) (raftlog.Store, error) { return holdingStore{c.stores[id], hold}, nil }
 		}
 		c.start(replaced, false)
-		time.Sleep(time.Second)
+		time.Sleep(maxElectionTime + time.Second)
 		releaseOthers()
 		if err := <-pushed; err != nil {
 			t.Fatal(err)

@@ -151,17 +151,18 @@ func (n *Node) Members() []raft.Server {
 
 // otherVoters returns the IDs of the voters except this node, and how many voters form a quorum.
 func (n *Node) otherVoters() (ids []string, quorum int) {
-	voters := 0
-	for _, s := range n.Members() {
-		if s.Suffrage != raft.Voter {
-			continue
-		}
-		voters++
-		if string(s.ID) != n.opts.NodeID {
+	voters := voterIDs(n.Members())
+	quorum = len(voters)/2 + 1
+	return slices.DeleteFunc(voters, func(id string) bool { return id == n.opts.NodeID }), quorum
+}
+
+func voterIDs(members []raft.Server) (ids []string) {
+	for _, s := range members {
+		if s.Suffrage == raft.Voter {
 			ids = append(ids, string(s.ID))
 		}
 	}
-	return ids, voters/2 + 1
+	return ids
 }
 
 // addressOf returns the address of a member.

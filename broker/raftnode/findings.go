@@ -114,7 +114,7 @@ func (n *Node) waitingFor() Finding {
 	case !best.HasLeader:
 		f.add(best.node.ID, "has data, but its cluster has no leader", "")
 	case isMember:
-		f.add(best.node.ID, "has data, and its leader has not contacted this node yet", "")
+		f.add(best.node.ID, "has data, but its leader has not reached this node and enough voters yet", "")
 	default:
 		f.Kind = FindingNotMember
 		f.Add = findNotAdded(all, best.standing).Add

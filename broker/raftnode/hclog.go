@@ -123,6 +123,9 @@ func (f *logFilter) logUnreachable(args []any) {
 		f.lastLogged = map[string]time.Time{}
 	}
 	f.lastLogged[id] = now
-	f.log.Warn().Str("node", id).AnErr("why", reason).
-		Msg("peer unreachable, retrying; check that it is running and that its raft port is reachable")
+	message := "peer unreachable, retrying; check that it is running and that its raft port is reachable"
+	if errors.Is(reason, errNotConfirmed) {
+		message = "an empty node gets no data until more voters confirm this leader; check that they are running"
+	}
+	f.log.Warn().Str("node", id).AnErr("why", reason).Msg(message)
 }

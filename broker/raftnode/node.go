@@ -141,6 +141,7 @@ type Node struct {
 	progress  *progressTracker // nil in single-node mode
 	transport *peerTransport   // nil in single-node mode
 	voteGate  voteGate
+	challenge string // see term.go
 	forwards  pendingForwards
 
 	survey        atomic.Pointer[survey] // the latest one; nil in single-node mode
@@ -197,6 +198,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	o = o.withDefaults()
 	n := &Node{
 		opts:           o,
+		challenge:      rand.Text(),
 		clock:          Clock{Limit: o.JumpLimit},
 		becameLeader:   make(chan struct{}),
 		failed:         make(chan struct{}),
@@ -259,23 +261,26 @@ func (n *Node) start(applied uint64) error {
 	if err := n.checkMembership(raft.ServerID(n.opts.NodeID)); err != nil {
 		return err
 	}
+	ctx, stop := context.WithCancel(context.Background())
+	n.lifetime = ctx
+	n.stop = stop
+	if n.opts.Cluster != nil {
+		n.forwarder = newForwarder(n) // raft's transport uses it
+	}
 	snapshots, err := newSnapshotStore(n.raftLog, n.members, applied)
 	if err == nil {
 		snapshots.isLeader = n.isRaftLeader
 		err = n.startRaft(snapshots)
 	}
 	if err != nil {
+		stop()
 		return fmt.Errorf("start raft in %s: %w", n.opts.Dir, err)
 	}
-	ctx, stop := context.WithCancel(context.Background())
-	n.lifetime = ctx
-	n.stop = stop
 	n.proposer = newProposer(n.raft, n.nextTime, n.IsLeader)
 	n.wg.Go(func() { n.proposer.packLoop(ctx) })
 	n.wg.Go(n.proposer.respondLoop)
 	n.wg.Go(func() { n.watchClock(ctx) })
 	if n.opts.Cluster != nil {
-		n.forwarder = newForwarder(n)
 		n.forwarder.start(n.opts.Cluster.Mux.Listener(peer.Forward))
 		n.wg.Go(func() { n.watchLeader(ctx) })
 		n.wg.Go(func() { n.waitUntilCanVote(ctx) })
@@ -286,7 +291,7 @@ func (n *Node) start(applied uint64) error {
 		n.wg.Go(func() { n.probeLinks(ctx, smallProbeInterval, n.probeSmall, n.checkCutOff) })
 		n.wg.Go(func() { n.probeLinks(ctx, largeProbeInterval, n.probeLarge, func() {}) })
 	}
-	n.wg.Go(func() { n.leadershipLoop(ctx) }) // uses the forwarder
+	n.wg.Go(func() { n.leadershipLoop(ctx) })
 	n.wg.Go(func() { n.watchDisk(ctx) })
 	return nil
 }

@@ -7,8 +7,8 @@ import (
 )
 
 // rpcFilter filters inbound RPCs. It rejects vote requests while this node may not vote (see
-// voteGate), compares the leader's entries with this node's, skips entries that were truncated here,
-// and handles the notice that a snapshot is needed.
+// voteGate), and entries while it has no term (term.go). It also compares the leader's entries with this
+// node's, skips entries that were truncated here, and handles the notice that a snapshot is needed.
 type rpcFilter struct {
 	in   <-chan raft.RPC
 	out  chan raft.RPC
@@ -52,7 +52,11 @@ func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 			return false
 		}
 	case *raft.AppendEntriesRequest:
-		if err := r.node.checkHistory(c); err != nil {
+		err := r.node.checkTermConfirmed(c)
+		if err == nil {
+			err = r.node.checkHistory(c)
+		}
+		if err != nil {
 			rpc.Respond(nil, err)
 			return false
 		}

@@ -48,6 +48,7 @@ type peerTransport struct {
 	progress *progressTracker
 	filter   *rpcFilter
 	conns    *connSet
+	election election
 }
 
 var (
@@ -124,16 +125,19 @@ func (c *peerTransport) AppendEntries(
 	}
 	resizeEntries(c.log, args)
 	addPrevChecksum(c.log, args)
-	err := c.NetworkTransport.AppendEntries(id, peerAddress(id, target), args, resp)
+	err := c.sendEntries(id, target, args, resp)
 	c.recordResponse(id, args, resp, err)
 	return err
 }
 
-// RequestVote implements raft.Transport.
+// RequestVote implements raft.Transport. A vote that arrives after maxElectionTime counts as refused.
 func (c *peerTransport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
-	return c.NetworkTransport.RequestVote(id, peerAddress(id, target), args, resp)
+	deadline := c.election.deadlineFor(args.Term, c.node.opts.Elapsed())
+	err := c.NetworkTransport.RequestVote(id, peerAddress(id, target), args, resp)
+	resp.Granted = resp.Granted && c.node.opts.Elapsed() < deadline
+	return err
 }
 
 // RequestPreVote implements raft.WithPreVote.

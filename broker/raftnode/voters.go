@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"queen/stages/record"
 )
 
@@ -33,6 +31,7 @@ type voterReport struct {
 	Key       string        // Options.Key
 	Retention Retention     // Options.Retention
 	SinkWait  SinkWait      // Options.SinkWait
+	Term      uint64        // raft's current term; see confirmTerm
 
 	at time.Duration // Options.Elapsed of the node that asked, when the answer arrived
 }
@@ -59,12 +58,7 @@ func (p poll) count(matches func(voterReport) bool) (n int) {
 func (n *Node) pollVoters(ctx context.Context, agrees func(voterReport) bool) poll {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	p := poll{answers: map[string]voterReport{}}
-	for _, s := range n.Members() {
-		if s.Suffrage == raft.Voter {
-			p.voters = append(p.voters, string(s.ID))
-		}
-	}
+	p := poll{voters: voterIDs(n.Members()), answers: map[string]voterReport{}}
 	type answer struct {
 		id     string
 		report voterReport
@@ -107,6 +101,7 @@ func (n *Node) ownReport() voterReport {
 		Key:       n.opts.Key,
 		Retention: n.opts.Retention,
 		SinkWait:  n.opts.SinkWait,
+		Term:      n.raft.CurrentTerm(),
 	}
 }
 
