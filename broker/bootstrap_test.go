@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -269,5 +270,29 @@ func TestWipedSoleInitialVoterDetectsLeaderlessCluster(t *testing.T) {
 		c.waitReady(1, 2, 3)
 		c.push(1, "p", 1, 1, 10)
 		c.waitSameAppends(2, 1, 2, 3)
+	})
+}
+
+// The node has forgotten its votes like one on an empty disk, but its snapshot makes it look complete.
+func TestVoterThatHasOnlyASnapshotDoesNotStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.waitReady(1, 2, 3)
+		c.push(2, "p", 0, 1, 10)
+		c.takeSnapshots()
+		c.push(2, "p", 1, 1, 10)
+		c.stop(2)
+		c.wals[2] = crashwal.New(nil)
+		must(t, c.disks[2].RemoveAll("/data/"+stateDir))
+		b, err := New(c.options(2, false))
+		must(t, err)
+		if err = b.Open(t.Context()); err == nil {
+			c.nodes[2] = b
+			t.Fatal("the node has started")
+		}
+		if !strings.Contains(err.Error(), "is missing") || !strings.Contains(err.Error(), "replace this node's disk") {
+			t.Error(err)
+		}
 	})
 }

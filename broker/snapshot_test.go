@@ -166,6 +166,25 @@ func TestMissingDataIsRestoredFromSnapshot(t *testing.T) {
 	}
 }
 
+// Without the log, the snapshot would replace the segments that have the later records.
+func TestSnapshotIsNotRestoredWithoutTheLog(t *testing.T) {
+	t.Parallel()
+	f := newSnapshotFixture(t)
+	aside := filepath.Join(t.TempDir(), "raft")
+	must(t, os.Rename(f.path(raftDir), aside))
+	must(t, os.RemoveAll(f.path(stateDir)))
+	before := listFiles(t, f.dir)
+	if _, err := f.reopen(t, false); err == nil || !strings.Contains(err.Error(), "is missing, with all entries") {
+		t.Errorf("got %v, want a refusal", err)
+	}
+	if after := listFiles(t, f.dir); after != before {
+		t.Fatalf("failed startup changed the directory from\n%s\nto\n%s", before, after)
+	}
+	must(t, os.Rename(aside, f.path(raftDir)))
+	_, err := f.reopen(t, true)
+	must(t, err)
+}
+
 // segmentPath returns the path of the first queue's segment i, outside the snapshot. The index -1
 // means the last segment.
 func (f snapshotFixture) segmentPath(t *testing.T, i int) string {

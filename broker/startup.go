@@ -134,7 +134,7 @@ func (b *Broker) unload() error {
 	return errors.Join(errs...)
 }
 
-// openLogIfExists opens the raft log if there is one.
+// openLogIfExists opens the raft log if there is one, and fails if there should be one.
 func (b *Broker) openLogIfExists() error {
 	names, err := listDataFiles(b.disk, filepath.Join(b.opts.Dir, raftDir))
 	if err != nil {
@@ -143,9 +143,27 @@ func (b *Broker) openLogIfExists() error {
 	// Opening would create a log, so check first. Tests use an in-memory log, which has no files in
 	// this directory and is always opened.
 	if b.logStore == nil && (len(names) > 0 || b.opts.FS != nil) {
-		return b.openLog()
+		if err := b.openLog(); err != nil {
+			return err
+		}
 	}
-	return nil
+	return b.rejectIfLogWasDeleted()
+}
+
+// rejectIfLogWasDeleted fails if the node has a snapshot but no raft term. The node would return to its snapshot,
+// and would serve and vote without the later entries. The log alone cannot tell, because it is also empty after
+// a snapshot from the leader. A backup has no log, and its first start begins a new one.
+func (b *Broker) rejectIfLogWasDeleted() error {
+	if b.base.Index == 0 || IsRestoredDir(b.disk, b.opts.Dir) {
+		return nil
+	}
+	if b.logStore != nil {
+		if term, err := raftnode.StoredTerm(b.logStore); err != nil || term > 0 {
+			return err
+		}
+	}
+	return fmt.Errorf("the raft log in %s is missing, with all entries after the snapshot at entry %d: "+
+		"put it back, or restore the directory from a backup", filepath.Join(b.opts.Dir, raftDir), b.base.Index)
 }
 
 // validateLog rejects a log that does not match the state and the segments.

@@ -103,6 +103,16 @@ var table = []mutation{
 		pkg: "broker/raftnode", test: "TestRestoredNodeWaitsForAPeerThatHasBootstrapped", wantMessage: "waits for",
 	},
 	{
+		invariant: formation, description: "a node on an empty disk follows any leader",
+		file: "broker/raftnode/term.go", from: "if hasTerm || ", to: "if true || hasTerm || ",
+		pkg: "broker/raftnode", test: "TestReplacedNodeDoesNotFollowADeposedLeader", wantMessage: "has acknowledged a push",
+	},
+	{
+		invariant: formation, description: "a voter starts from its snapshot without its raft log",
+		file: "broker/startup.go", from: "if b.base.Index == 0 || ", to: "if true || ",
+		pkg: "broker", test: "TestVoterThatHasOnlyASnapshotDoesNotStart", wantMessage: "the node has started",
+	},
+	{
 		invariant: kafka, description: "a commit is applied although its group's fence has changed",
 		file: "broker/kafka/fence.go", from: "Required: true", to: "Required: false",
 		pkg: "broker/kafka", test: "TestLateCommitCannotMoveAnOffsetBack", wantMessage: "the stored offset is 5",
