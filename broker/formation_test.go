@@ -81,11 +81,13 @@ func (c *testCluster) addWaitingNodes(via, appends int) {
 	time.Sleep(surveyTime)
 	c.requireVoters(via, via)
 	f := c.requireFinding(via, raftnode.FindingNotAdded, "")
-	for _, m := range f.Add {
-		id, _ := strconv.Atoi(m.ID)
+	for _, id := range f.Nodes { // once a node is added, the others may name that member instead
 		if got := c.requireFinding(id, raftnode.FindingNotMember, "").Via; got != via {
 			c.t.Errorf("node %d names node %d as a member", id, got)
 		}
+	}
+	for _, m := range f.Add {
+		id, _ := strconv.Atoi(m.ID)
 		c.changeMembers(via, raftnode.Change{Op: raftnode.OpAdd, IDs: []int{id}, Raft: m.Raft, HTTP: m.HTTP})
 		if _, recovered := c.nodes[via].State().RecoveryID(); recovered {
 			c.installSnapshot(id, false)
