@@ -105,7 +105,8 @@ var table = []mutation{
 	{
 		invariant: formation, description: "a node on an empty disk follows any leader",
 		file: "broker/raftnode/term.go", from: "if hasTerm || ", to: "if true || hasTerm || ",
-		pkg: "broker/raftnode", test: "TestReplacedNodeDoesNotFollowADeposedLeader", wantMessage: "has acknowledged a push",
+		pkg: "broker/raftnode", test: "TestReplacedNodeDoesNotFollowADeposedLeader",
+		wantMessage: "has acknowledged a push",
 	},
 	{
 		invariant: formation, description: "a voter starts from its snapshot without its raft log",
