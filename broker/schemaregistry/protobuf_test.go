@@ -45,13 +45,16 @@ func compileFile(t testing.TB, text string) protoreflect.FileDescriptor {
 	return files[0]
 }
 
+// inFieldOrder gives the same bytes in every run. By default, a dynamic message is written in map order.
+var inFieldOrder = proto.MarshalOptions{Deterministic: true}
+
 // encodeProto encodes the first message of a file, without the list of positions.
 func encodeProto(t testing.TB, file protoreflect.FileDescriptor, text string) []byte {
 	m := dynamicpb.NewMessage(file.Messages().Get(0))
 	if err := prototext.Unmarshal([]byte(text), m); err != nil {
 		t.Fatal(err)
 	}
-	body, err := proto.Marshal(m)
+	body, err := inFieldOrder.Marshal(m)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,7 +192,7 @@ func FuzzProtobufValue(f *testing.F) {
 		if !ok || proto.Unmarshal(body, m) != nil {
 			return
 		}
-		canonical, _ := proto.Marshal(m)
+		canonical, _ := inFieldOrder.Marshal(m)
 		if want, ok := checkDecoding(t, s, append([]byte{0}, canonical...)); ok && !bytes.Equal(got, want) {
 			t.Errorf("got %s, want %s", got, want)
 		}
