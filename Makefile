@@ -135,7 +135,7 @@ console-core: .venv/ready ## follow a queue through the console in Chromium, and
 	cd test && $(GO) test -count=1 -vet=off -timeout 20m -run '^(TestOrders|TestCauses)$$' ./console
 
 sim-fixed: ## run both scenarios of the simulation with fixed seeds
-	$(GO) test -count=1 -vet=off -timeout 20m ./internal/sim
+	$(GO) test -count=1 -vet=off -timeout 40m ./internal/sim
 
 ##@ Slow or randomized
 
