@@ -326,6 +326,9 @@ func (s *soak) audit(l *load) {
 	l.kafka.audit(t, s.readLake(kafkaTopic))
 	s.auditTables(t, drainLimit)
 	harness.MustBeClean(t, s.lake, s.survivor.url)
+	if err := poll(drainLimit, s.auditLosses); err != nil {
+		t.Error(err)
+	}
 	problems, _ := s.bucket.audit()
 	problems.report(t)
 	s.auditLogs(t)
@@ -347,28 +350,66 @@ func (s *soak) audit(l *load) {
 	}
 }
 
-// readLake returns the records that the lake has of some queues. No offset may be missing.
-func (s *soak) readLake(queues ...string) map[partitionKey][]fetchedRecord {
+// auditLosses checks that no loss is silent (S10 of the contract). A visitor deletes its queue even
+// while the bucket is down, so its record is either mirrored or listed as lost. No other queue may lose one.
+func (s *soak) auditLosses() error {
+	var stats struct {
+		Queues []struct {
+			Queue         string
+			Records, Lost int
+		}
+	}
+	if err := json.Unmarshal(s.runLakeCommand("stats", "--json"), &stats); err != nil {
+		return err
+	}
+	var mirrored int
+	var lost []string
+	for _, q := range stats.Queues {
+		switch ofVisitor := strings.HasPrefix(q.Queue, mirroredVisit); {
+		case ofVisitor && q.Lost > 0:
+			lost = append(lost, q.Queue)
+		case ofVisitor && q.Records > 0:
+			mirrored++
+		case q.Lost > 0:
+			return fmt.Errorf("%s has lost %d records, although it was not deleted", q.Queue, q.Lost)
+		}
+	}
+	text := fmt.Sprintf("of %d deleted queues, %d are mirrored and %d are listed as lost: %v",
+		s.injected[mirroredVisit], mirrored, len(lost), lost)
+	if mirrored+len(lost) != s.injected[mirroredVisit] {
+		return errors.New(text)
+	}
+	s.t.Log(text)
+	return nil
+}
+
+// runLakeCommand returns the output of a subcommand of "queen lake".
+func (s *soak) runLakeCommand(name string, flags ...string) []byte {
 	bins, err := harness.Build()
 	if err != nil {
 		s.t.Fatal(err)
 	}
+	cmd := exec.Command(bins.Queen, append([]string{"lake", name, s.lake}, flags...)...)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		s.t.Fatalf("%s: %v\n%s", cmd, err, &stderr)
+	}
+	return out
+}
+
+// readLake returns the records that the lake has of some queues. No offset may be missing.
+func (s *soak) readLake(queues ...string) map[partitionKey][]fetchedRecord {
 	lake := map[partitionKey][]fetchedRecord{}
 	for _, queue := range queues {
-		cmd := exec.Command(bins.Queen, "lake", "cat", s.lake, "--queue", queue)
-		var stderr strings.Builder
-		cmd.Stderr = &stderr
-		out, err := cmd.Output()
-		if err != nil {
-			s.t.Fatalf("%s: %v\n%s", cmd, err, &stderr)
-		}
-		for line := range bytes.Lines(out) {
+		for line := range bytes.Lines(s.runLakeCommand("cat", "--queue", queue)) {
 			var r struct {
 				fetchedRecord
 				Partition string
 			}
 			if err := json.Unmarshal(line, &r); err != nil {
-				s.t.Fatalf("%s: %v: %s", cmd, err, line)
+				s.t.Fatalf("the lake of %s: %v: %s", queue, err, line)
 			}
 			at := partitionKey{queue, r.Partition}
 			if r.Offset != int64(len(lake[at])) {
