@@ -307,6 +307,17 @@ func TestSecretsAreNeverPrinted(t *testing.T) {
 	}
 }
 
+func TestNoSettingShowsThePasswordOfAnAddress(t *testing.T) {
+	for _, s := range Settings() {
+		for _, address := range []string{"ada:swordfish@host:1", "https://ada:swordfish@host:1"} {
+			values, err := Effective(sinkEnv(s.Env+"="+address, "QUEEN_KAFKA_PORT=9092"))
+			if strings.Contains(fmt.Sprint(values, err), "swordfish") {
+				t.Errorf("%s=%s shows the password in a value, or in the error: %v", s.Env, address, err)
+			}
+		}
+	}
+}
+
 // Every field of Config and Sink is filled by some setting. A field that no setting changes would
 // be useless.
 func TestEveryFieldIsFilled(t *testing.T) {

@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -60,12 +61,15 @@ func (s *Setting) display(v string) string {
 		}
 	case s.Kind == Choice:
 		choice, _ := s.parseChoice(v)
-		return cmp.Or(choice, v)
-	case s.Env == "QUEEN_S3_ENDPOINT":
+		v = cmp.Or(choice, v)
+	case strings.HasSuffix(s.Env, "_ENDPOINT"), strings.HasSuffix(s.Env, "_URL"):
 		return hidePassword(v)
 	}
 	return maskText(v)
 }
+
+// passwordInAddress matches the middle of user:password@host.
+var passwordInAddress = regexp.MustCompile(`:[^\s/]\S*@`)
 
 // maskText masks the secrets in a setting that is not meant for one: a URL may have credentials, and a
 // key may be given in place of its path.
@@ -73,7 +77,7 @@ func maskText(v string) string {
 	switch {
 	case strings.Contains(v, "PRIVATE KEY"):
 		return secret.Mask
-	case strings.Contains(v, "://"):
+	case strings.Contains(v, "://"), passwordInAddress.MatchString(v):
 		return hidePassword(v)
 	}
 	return v
