@@ -185,7 +185,8 @@ func checkNoData(disk vfs.FS, dir string) error {
 		}
 		if len(names) > 0 {
 			return fmt.Errorf("data directory %s contains %s but no %s: "+
-				"use an empty directory, or %s", dir, name, formatFile, formatRemedy)
+				`if "queen restore" was interrupted, repeat it with an empty directory. `+
+				"Otherwise use an empty directory, or %s", dir, name, formatFile, formatRemedy)
 		}
 	}
 	return nil
