@@ -131,6 +131,14 @@ func (r *Registry) Selects(topic string) bool { return r.opts.Selects(topic) }
 
 var errNoAnswer = fmt.Errorf("the registry has not answered within %v", MaxWait)
 
+// Check fails unless a registry answers at the address within MaxWait, and accepts the credentials.
+func (r *Registry) Check(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, MaxWait, errNoAnswer)
+	defer cancel()
+	_, err := r.client.SupportedTypes(ctx)
+	return explain(err)
+}
+
 // Await fetches the schemas that the cache lacks, and waits for them for at most MaxWait.
 func (r *Registry) Await(ctx context.Context, ids []uint32) {
 	ctx, cancel := context.WithTimeout(ctx, MaxWait)

@@ -434,6 +434,28 @@ func TestCheck(t *testing.T) {
 	sh.expect(exitFailed, "lake verify s3://lake", "the lake is empty", "nothing was verified")
 }
 
+func TestCheckWarnsOfASchemaRegistryThatFails(t *testing.T) {
+	t.Parallel()
+	mux := http.NewServeMux()
+	mux.HandleFunc("/schemas/types", func(w http.ResponseWriter, r *http.Request) {
+		if _, password, _ := r.BasicAuth(); password != "right" {
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		fmt.Fprint(w, `["AVRO"]`)
+	})
+	registry := httptest.NewServer(mux)
+	defer registry.Close()
+	const prefix, warning = "QUEEN_KAFKA_SCHEMA_REGISTRY_", "warning schema registry"
+	sh := shell{t: t}.with("QUEEN_RAFT_DIR="+t.TempDir(), "QUEEN_KAFKA_PORT=9092", "QUEEN_KAFKA_DECODE_TOPICS=*",
+		prefix+"URL="+registry.URL, prefix+"USER=ada", prefix+"PASSWORD=right")
+	sh.expect(exitOK, "check", "ok schema registry")
+	sh.with(prefix+"PASSWORD=wrong").expect(exitOK, "check", warning, "401")
+	sh.with(prefix+"URL="+registry.URL+"/v2").expect(exitOK, "check", warning, "404")
+	sh.with(prefix+"URL=http://127.0.0.1:1").expect(exitOK, "check", warning, "connection refused")
+	sh.with(prefix+"PASSWORD=").expect(exitConfig, "check", "skipped schema registry")
+}
+
 func TestCheckFailsIfAnOrdinaryPutIsRefused(t *testing.T) {
 	t.Parallel()
 	store, env := startBucket(t)

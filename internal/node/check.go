@@ -58,10 +58,10 @@ func skipCheck(name, reason string) CheckResult {
 // needsSettings is the reason to skip a check that depends on a setting with an error.
 const needsSettings = "this check needs a setting that is missing or invalid"
 
-// Check tests what a node needs besides valid settings: its data directory, TLS files, bucket and
-// lake. c and invalid are the results of config.Review; a check that depends on an invalid setting
-// is skipped. Check binds no port and does not open the data directory, so it is safe while a node
-// is running.
+// Check tests what a node needs besides valid settings: its data directory, TLS files, schema registry,
+// bucket and lake. c and invalid are the results of config.Review; a check that depends on an invalid
+// setting is skipped. Check binds no port and does not open the data directory, so it is safe while a
+// node is running.
 func Check(ctx context.Context, c config.Config, invalid config.Errors, now func() time.Time) (results []CheckResult) {
 	// add runs a check, unless a setting whose name has this prefix is invalid.
 	add := func(name, settings string, check func(name string) CheckResult) {
@@ -88,7 +88,26 @@ func Check(ctx context.Context, c config.Config, invalid config.Errors, now func
 			return certificateResult(name, files, err)
 		})
 	}
+	if c.Kafka != nil && c.SchemaRegistry.URL != "" {
+		add("schema registry", "QUEEN_KAFKA_SCHEMA_REGISTRY_", func(name string) CheckResult {
+			return checkSchemaRegistry(ctx, name, c.SchemaRegistry, now)
+		})
+	}
 	return append(results, checkSink(ctx, c, invalid)...)
+}
+
+// checkSchemaRegistry only warns of a registry that fails, because a node must be able to start without it.
+func checkSchemaRegistry(ctx context.Context, name string, c config.SchemaRegistry, now func() time.Time) CheckResult {
+	registry, err := newSchemaRegistry(c, now)
+	if err != nil {
+		return resultOf(name, "", err)
+	}
+	defer registry.Close()
+	if err := registry.Check(ctx); err != nil {
+		return CheckResult{Name: name, Warning: true, Detail: fmt.Sprintf("%.500s. Without %s, values get no "+
+			"JSON copy: check QUEEN_KAFKA_SCHEMA_REGISTRY_URL, the user and the password", err, c.URL)}
+	}
+	return resultOf(name, c.URL+" answers", nil)
 }
 
 // certificateResult fails for a certificate that is not valid now, and warns of one that expires soon.

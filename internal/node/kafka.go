@@ -21,6 +21,7 @@ import (
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/base/logline"
+	"queen/internal/config"
 	"queen/internal/proxy"
 )
 
@@ -49,16 +50,19 @@ func (n *Node) serveKafka(svc *service.Service, verify func(token string) (servi
 	server.Start(p.secured())
 }
 
+func newSchemaRegistry(c config.SchemaRegistry, now func() time.Time) (*schemaregistry.Registry, error) {
+	return schemaregistry.New(schemaregistry.Options{
+		URL: c.URL, User: c.User, Password: c.Password, Selects: c.Selects, Now: now,
+	})
+}
+
 // openSchemaRegistry sets n.schemas if the settings name a registry, and registers its metrics.
 func (n *Node) openSchemaRegistry() (err error) {
 	c := n.opts.Config.SchemaRegistry
 	if c.URL == "" {
 		return nil
 	}
-	options := schemaregistry.Options{
-		URL: c.URL, User: c.User, Password: c.Password, Selects: c.Selects, Now: n.opts.Now,
-	}
-	if n.schemas, err = schemaregistry.New(options); err != nil {
+	if n.schemas, err = newSchemaRegistry(c, n.opts.Now); err != nil {
 		return err
 	}
 	n.portMetrics.MustRegister(
