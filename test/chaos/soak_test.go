@@ -376,7 +376,7 @@ func (s *soak) auditLosses() error {
 	}
 	text := fmt.Sprintf("of %d deleted queues, %d are mirrored and %d are listed as lost: %v",
 		s.injected[mirroredVisit], mirrored, len(lost), lost)
-	if mirrored+len(lost) != s.injected[mirroredVisit] {
+	if mirrored == 0 || mirrored+len(lost) != s.injected[mirroredVisit] {
 		return errors.New(text)
 	}
 	s.t.Log(text)
