@@ -307,14 +307,23 @@ func TestSecretsAreNeverPrinted(t *testing.T) {
 	}
 }
 
-func TestNoSettingShowsThePasswordOfAnAddress(t *testing.T) {
-	for _, s := range Settings() {
-		for _, address := range []string{"ada:swordfish@host:1", "https://ada:swordfish@host:1"} {
-			values, err := Effective(sinkEnv(s.Env+"="+address, "QUEEN_KAFKA_PORT=9092"))
+func TestMisplacedPasswordIsNotShown(t *testing.T) {
+	for _, name := range []string{
+		registryURL, registryUser, "JWT_JWKS_URL", "QUEEN_S3_ENDPOINT", "QUEEN_S3_GLUE_ENDPOINT", "QUEEN_S3_BUCKET",
+	} {
+		for _, address := range []string{"ada:swordfish@host:1", "s3://ada:/swordfish@host:1"} {
+			values, err := Effective(sinkEnv(name+"="+address, "QUEEN_KAFKA_PORT=9092", "JWT_ENABLED=true"))
+			if !strings.Contains(fmt.Sprint(err), name) {
+				t.Errorf("%s=%s is not rejected: %v", name, address, err)
+			}
 			if strings.Contains(fmt.Sprint(values, err), "swordfish") {
-				t.Errorf("%s=%s shows the password in a value, or in the error: %v", s.Env, address, err)
+				t.Errorf("%s=%s shows the password in a value, or in the error: %v", name, address, err)
 			}
 		}
+	}
+	const role = "arn:aws:iam::123456789012:role/ada@example"
+	if shown := settingNamed("QUEEN_S3_ROLE_ARN").display(role); shown != role {
+		t.Errorf("the role %s has no password, but is shown as %s", role, shown)
 	}
 }
 

@@ -2,7 +2,6 @@ package config
 
 import (
 	"cmp"
-	"regexp"
 	"strconv"
 	"strings"
 
@@ -53,7 +52,7 @@ func Effective(environ []string) ([]Value, error) {
 // display returns a value in its canonical form, with secrets masked.
 func (s *Setting) display(v string) string {
 	switch {
-	case s.FromFile, strings.Contains(v, "PRIVATE KEY"):
+	case s.FromFile, strings.Contains(v, "PRIVATE KEY"), s.Env == registryUser && strings.Contains(v, ":"):
 		return secret.Mask
 	case s.Kind == Boolean:
 		if b, err := s.parseBool(v); err == nil {
@@ -61,15 +60,12 @@ func (s *Setting) display(v string) string {
 		}
 	case s.Kind == Choice:
 		choice, _ := s.parseChoice(v)
-		v = cmp.Or(choice, v)
-	case strings.HasSuffix(s.Env, "_ENDPOINT"), strings.HasSuffix(s.Env, "_URL"):
+		return cmp.Or(choice, v)
+	case strings.HasSuffix(s.Env, "_ENDPOINT"), strings.HasSuffix(s.Env, "_URL"), s.Env == "QUEEN_S3_BUCKET":
 		return hidePassword(v)
 	}
 	return maskText(v)
 }
-
-// passwordInAddress matches the middle of user:password@host.
-var passwordInAddress = regexp.MustCompile(`:[^\s/]\S*@`)
 
 // maskText masks the secrets in a setting that is not meant for one: a URL may have credentials, and a
 // key may be given in place of its path.
@@ -77,7 +73,7 @@ func maskText(v string) string {
 	switch {
 	case strings.Contains(v, "PRIVATE KEY"):
 		return secret.Mask
-	case strings.Contains(v, "://"), passwordInAddress.MatchString(v):
+	case strings.Contains(v, "://"):
 		return hidePassword(v)
 	}
 	return v

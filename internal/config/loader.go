@@ -3,8 +3,6 @@ package config
 import (
 	"slices"
 	"strings"
-
-	"queen/internal/base/secret"
 )
 
 // ExitCode is the exit code for a missing or invalid setting (EX_CONFIG).
@@ -79,8 +77,7 @@ func (l *loader) usable(names ...string) bool {
 // rule records err, the result of a rule about the named variables, unless one of them was rejected.
 func (l *loader) rule(err error, names ...string) {
 	if err != nil && l.usable(names...) {
-		message := passwordInAddress.ReplaceAllString(err.Error(), ":"+secret.Mask+"@")
-		l.errs = append(l.errs, &Error{Sink: l.inSink, Message: message, Settings: names})
+		l.errs = append(l.errs, &Error{Sink: l.inSink, Message: err.Error(), Settings: names})
 	}
 }
 

@@ -107,6 +107,8 @@ func (l *loader) checkSchemaRegistry() {
 	case r.URL == "" && len(r.Topics) > 0:
 		l.rule(errors.New(decodeTopics+" is set but "+registryURL+" is not: set it to the address of the schema "+
 			"registry"), decodeTopics, registryURL)
+	case strings.Contains(r.User, ":"): // Confluent's clients take KEY:SECRET as one setting
+		l.rule(errors.New(registryUser+" has a colon: move what follows it to "+registryPassword), registryUser)
 	case r.URL != "" && (r.User != "") != hasPassword:
 		l.rule(errors.New("only one of "+registryUser+" and "+registryPassword+" is set: set both, or neither"),
 			registryUser, registryPassword)

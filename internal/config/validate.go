@@ -205,11 +205,11 @@ func parseBucket(s *Setting, c *Config, _ environment, v string) error {
 		return fmt.Errorf(
 			"%s=%s is not a bucket name: remove the slash or space. "+
 				"A path inside the bucket goes into QUEEN_S3_PREFIX",
-			s.Env, oneLine(v))
+			s.Env, oneLine(hidePassword(v)))
 	}
 	if !bucketName.MatchString(v) || strings.Trim(v, ".") == "" {
 		return fmt.Errorf("%s=%s is not a bucket name: it must have up to 255 letters, digits, hyphens, "+
-			"underscores and dots, and not only dots", s.Env, oneLine(v))
+			"underscores and dots, and not only dots", s.Env, oneLine(hidePassword(v)))
 	}
 	c.Sink.Bucket = v
 	return nil
