@@ -141,9 +141,11 @@ sim-fixed: ## run both scenarios of the simulation with fixed seeds
 
 # The suites share their tools, so install those first. The longest suites start first. abuse overloads the
 # machine on purpose, which would cause elections in other suites. So it runs beside those without a cluster.
-ci-full: .venv/compat .venv/openapi build ## run the slow suites, three at a time, and print the time of each (needs root on Linux)
+# clients runs by itself, because the public clients' own tests have time limits that a busy machine misses.
+ci-full: .venv/compat .venv/openapi build ## run the slow suites, up to three at a time, and print the time of each (needs root on Linux)
 	@status=0; \
-	test/steps.sh -j 3 "make e2e" "make --keep-going race test-long" "make clients" "make kafka" "make console" \
+	test/steps.sh "make clients" || status=1; \
+	test/steps.sh -j 3 "make e2e" "make --keep-going race test-long" "make kafka" "make console" \
 		"make deploy-files" "make openapi" "make stores" "make chaos-checks" || status=1; \
 	test/steps.sh -j 3 "make compat" "make abuse" "make sim SIM=3" || status=1; \
 	exit $$status
