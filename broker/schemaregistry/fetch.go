@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"slices"
 
@@ -35,14 +37,19 @@ type source struct{ name, text string }
 
 // load gets a schema and those that it refers to from the registry, and parses them.
 func (r *Registry) load(ctx context.Context, id uint32) (*schema, error) {
-	root, err := r.client.SchemaByID(ctx, int(id))
+	// A client limits its concurrent requests. If fetches shared one, schemas that hang would delay all others.
+	client, err := sr.NewClient(r.client.Opts()...)
+	if err != nil {
+		return nil, err
+	}
+	root, err := client.SchemaByID(ctx, int(id))
 	if err != nil {
 		return nil, explain(err)
 	}
 	if root.Type == sr.TypeJSON { // its values are JSON already
 		return &schema{decode: copyJSON, memory: 1 << 10}, nil
 	}
-	c := collector{client: r.client}
+	c := collector{client: client}
 	if err := c.add(ctx, "", root); err != nil {
 		return nil, err
 	}
@@ -112,17 +119,34 @@ func (c *collector) add(ctx context.Context, name string, s sr.Schema) error {
 	return nil
 }
 
-// explain adds the status to an error of the registry, and leaves out the body of an unknown response.
+// responseError describes an error of the registry with its status, and without the body of an unknown response.
+type responseError struct{ response *sr.ResponseError }
+
+func (e responseError) Error() string {
+	r := e.response
+	text := fmt.Sprintf("the registry has answered %d %s", r.StatusCode, http.StatusText(r.StatusCode))
+	if r.ErrorCode == 0 {
+		return text
+	}
+	return fmt.Sprintf("%s: %.200s", text, r.Message)
+}
+
+// explain replaces an error of the registry with a responseError.
 func explain(err error) error {
-	response, ok := errors.AsType[*sr.ResponseError](err)
-	if !ok {
-		return err
+	if response, ok := errors.AsType[*sr.ResponseError](err); ok {
+		return responseError{response: response}
 	}
-	text := fmt.Sprintf("the registry has answered %d %s", response.StatusCode, http.StatusText(response.StatusCode))
-	if response.ErrorCode == 0 {
-		return errors.New(text)
+	return err
+}
+
+// isTemporary reports whether an error of load could come from a registry that is restarting or overloaded.
+func isTemporary(err error) bool {
+	if e, ok := errors.AsType[responseError](err); ok {
+		status := e.response.StatusCode
+		return status >= 500 || status == http.StatusRequestTimeout || status == http.StatusTooManyRequests
 	}
-	return fmt.Errorf("%s: %.200s", text, response.Message)
+	_, ofNetwork := errors.AsType[net.Error](err)
+	return ofNetwork || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // limitedTransport limits the size of a response, which has a schema as a JSON string.

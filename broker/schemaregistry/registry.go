@@ -25,6 +25,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 	"golang.org/x/sync/semaphore"
 
+	"queen/internal/base/retry"
 	"queen/internal/base/secret"
 )
 
@@ -33,11 +34,15 @@ const (
 	MaxWait = 5 * time.Second
 	// fetchTimeout is longer than MaxWait, so that later requests get the schemas of a slow registry.
 	fetchTimeout = 30 * time.Second
+	// retryFor is shorter than MaxWait, so that a request learns why the registry is unavailable.
+	retryFor = 4500 * time.Millisecond
 	// A failed fetch is repeated after retryDelay, when a value needs it. Requests wait for the new attempt
 	// only if the last one took less than that.
 	retryDelay = time.Second
 	// invalidSchemaDelay replaces retryDelay if the registry has answered with a schema that cannot be used.
 	invalidSchemaDelay = time.Minute
+	// If no value has needed a schema for rememberFor, its last failure says nothing about the registry.
+	rememberFor = time.Minute
 
 	maxFetches           = 256      // that are running
 	maxFetchesPerRequest = 32       // at a time
@@ -76,20 +81,29 @@ type Registry struct {
 	mu        sync.Mutex
 	schemas   map[uint32]*schema
 	memory    int
-	fetches   map[uint32]*fetch
-	failures  map[uint32]*fetch
+	fetches   map[uint32]<-chan struct{} // see startFetch
+	failures  map[uint32]failure
 	counts    Counts
 	undecoded map[string]Undecoded
 }
 
-// fetch is one attempt to get a schema. The fields after done are valid once done is closed.
-type fetch struct {
-	overdue <-chan struct{} // closed when requests no longer wait for this attempt
-	done    chan struct{}
-	schema  *schema
+// failure is the last attempt of a fetch that got no schema.
+type failure struct {
 	err     error
 	retryAt time.Time
 	slow    bool
+}
+
+func newFailure(err error, start, end time.Time) failure {
+	delay := retryDelay
+	if errors.Is(err, errInvalidSchema) {
+		delay = invalidSchemaDelay
+	}
+	return failure{
+		err:     fmt.Errorf("%.500s", err.Error()), // the cause may hold a whole response
+		retryAt: end.Add(delay),
+		slow:    end.Sub(start) >= retryDelay,
+	}
 }
 
 // New returns a Registry, and sends no request yet. The caller must call Close.
@@ -98,8 +112,8 @@ func New(opts Options) (*Registry, error) {
 		opts:      opts,
 		compiling: semaphore.NewWeighted(1),
 		schemas:   map[uint32]*schema{},
-		fetches:   map[uint32]*fetch{},
-		failures:  map[uint32]*fetch{},
+		fetches:   map[uint32]<-chan struct{}{},
+		failures:  map[uint32]failure{},
 		undecoded: map[string]Undecoded{},
 	}
 	options := []sr.ClientOpt{
@@ -144,16 +158,15 @@ func (r *Registry) Await(ctx context.Context, ids []uint32) {
 	ctx, cancel := context.WithTimeout(ctx, MaxWait)
 	defer cancel()
 	for len(ids) > 0 && ctx.Err() == nil {
-		var pending []*fetch
+		var pending []<-chan struct{}
 		for ; len(ids) > 0 && len(pending) < maxFetchesPerRequest; ids = ids[1:] {
-			if _, f := r.lookUp(ids[0], true); f != nil && !f.isDone() && !slices.Contains(pending, f) {
-				pending = append(pending, f)
+			if waiting := r.startFetch(ids[0]); waiting != nil && !slices.Contains(pending, waiting) {
+				pending = append(pending, waiting)
 			}
 		}
-		for _, f := range pending {
+		for _, waiting := range pending {
 			select {
-			case <-f.done:
-			case <-f.overdue:
+			case <-waiting:
 			case <-ctx.Done():
 			}
 		}
@@ -162,71 +175,77 @@ func (r *Registry) Await(ctx context.Context, ids []uint32) {
 
 // cached returns the schema with this id, or why the cache lacks it.
 func (r *Registry) cached(id uint32) (*schema, error) {
-	s, f := r.lookUp(id, false)
-	switch {
-	case s != nil:
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if s := r.schemas[id]; s != nil {
 		return s, nil
-	case f != nil && f.isDone():
-		return f.schema, f.err
+	}
+	if last, failed := r.failures[id]; failed {
+		return nil, last.err
 	}
 	return nil, errNoAnswer
 }
 
-func (f *fetch) isDone() bool {
-	select {
-	case <-f.done:
-		return true
-	default:
-		return false
-	}
-}
-
-// lookUp returns a cached schema, or else the fetch that decides about the id, or neither.
-func (r *Registry) lookUp(id uint32, mayFetch bool) (*schema, *fetch) {
+// startFetch starts a fetch if the cache lacks the schema and an attempt is due. It returns a channel that is
+// closed when requests should stop waiting for the schema, or nil if no fetch is running.
+func (r *Registry) startFetch(id uint32) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s, f := r.schemas[id], r.fetches[id]; s != nil || f != nil {
-		return s, f
+	if waiting := r.fetches[id]; waiting != nil || r.schemas[id] != nil {
+		return waiting
 	}
-	last := r.failures[id]
-	isRecent := last != nil && r.opts.Now().Before(last.retryAt)
-	if isRecent || !mayFetch || len(r.fetches) == maxFetches || r.open.Err() != nil {
-		return nil, last
+	now := r.opts.Now()
+	last, failed := r.failures[id]
+	if (failed && now.Before(last.retryAt)) || len(r.fetches) == maxFetches || r.open.Err() != nil {
+		return nil
 	}
-	wait := MaxWait
-	if last != nil && last.slow {
-		wait = 0
+	// An outage delays only the first values, or it would slow the producer down for as long as it lasts.
+	wait, retries := MaxWait, retryFor
+	if failed && now.Sub(last.retryAt) < rememberFor {
+		retries = 0
+		if last.slow {
+			wait = 0
+		}
+	} else {
+		delete(r.failures, id)
 	}
 	waiting, cancel := context.WithTimeout(r.open, wait)
-	f := &fetch{overdue: waiting.Done(), done: make(chan struct{})}
-	r.fetches[id] = f
+	r.fetches[id] = waiting.Done()
 	r.running.Go(func() {
 		defer cancel()
-		r.run(id, f)
+		s, f := r.fetch(id, retries)
+		r.store(id, s, f)
 	})
-	return nil, f
+	return waiting.Done()
 }
 
-// run gets a schema, and caches the result.
-func (r *Registry) run(id uint32, f *fetch) {
+// fetch gets a schema, or returns nil and the last failure. While the registry is unavailable, fetch tries again
+// for the given time, because a value that is stored without a copy never gets one.
+func (r *Registry) fetch(id uint32, retries time.Duration) (*schema, failure) {
 	ctx, cancel := context.WithTimeout(r.open, fetchTimeout)
 	defer cancel()
-	start := r.opts.Now()
-	f.schema, f.err = r.load(ctx, id)
-	end := r.opts.Now()
-	f.slow = end.Sub(start) >= retryDelay
-	f.retryAt = end.Add(retryDelay)
-	if errors.Is(f.err, errInvalidSchema) {
-		f.retryAt = end.Add(invalidSchemaDelay)
+	retrying, stop := context.WithTimeout(ctx, retries)
+	defer stop()
+	backoff := retry.Backoff{First: 100 * time.Millisecond, Max: 500 * time.Millisecond}
+	for n := 0; ; n++ {
+		start := r.opts.Now()
+		s, err := r.load(ctx, id)
+		if err == nil {
+			return s, failure{}
+		}
+		if !isTemporary(err) || retry.Sleep(retrying, backoff.Delay(n)) != nil {
+			return nil, newFailure(err, start, r.opts.Now())
+		}
 	}
+}
 
+// store caches the result of a fetch.
+func (r *Registry) store(id uint32, s *schema, f failure) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	defer close(f.done)
 	delete(r.fetches, id)
 	delete(r.failures, id)
-	if f.err != nil {
-		f.err = fmt.Errorf("%.500s", f.err.Error()) // the cause may hold a whole response
+	if s == nil {
 		for other := range r.failures {
 			if len(r.failures) < maxFailures {
 				break
@@ -236,15 +255,15 @@ func (r *Registry) run(id uint32, f *fetch) {
 		r.failures[id] = f
 		return
 	}
-	r.memory += f.schema.memory
-	for other, s := range r.schemas {
+	r.memory += s.memory
+	for other, old := range r.schemas {
 		if r.memory <= maxCacheMemory {
 			break
 		}
-		r.memory -= s.memory
+		r.memory -= old.memory
 		delete(r.schemas, other)
 	}
-	r.schemas[id] = f.schema
+	r.schemas[id] = s
 }
 
 // Counts are numbers of values that begin with a schema id.

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,6 +26,9 @@ type fakeRegistry struct {
 	documents map[string]any           // by path
 	delays    map[string]time.Duration // by path
 	requests  int
+	// Until availableAt, requests get the status outage, or a refused connection if that is 0.
+	availableAt time.Time
+	outage      int
 }
 
 func newFakeRegistry(t testing.TB) *fakeRegistry {
@@ -44,14 +48,20 @@ func (f *fakeRegistry) RoundTrip(request *http.Request) (*http.Response, error) 
 	f.mu.Lock()
 	f.requests++
 	document, delay := f.documents[request.URL.Path], f.delays[request.URL.Path]
+	isDown, outage := time.Now().Before(f.availableAt), f.outage
 	f.mu.Unlock()
+	if isDown && outage == 0 {
+		return nil, syscall.ECONNREFUSED
+	}
 	select {
 	case <-time.After(delay):
 	case <-request.Context().Done():
 		return nil, request.Context().Err()
 	}
 	w := httptest.NewRecorder()
-	if user, password, _ := request.BasicAuth(); user != "ada" || password != "hunter2" {
+	if isDown {
+		w.WriteHeader(outage)
+	} else if user, password, _ := request.BasicAuth(); user != "ada" || password != "hunter2" {
 		w.WriteHeader(http.StatusUnauthorized)
 	} else if document == nil {
 		w.WriteHeader(http.StatusNotFound)
@@ -68,6 +78,13 @@ func (f *fakeRegistry) set(id uint32, s sr.Schema, delay time.Duration) {
 	path := fmt.Sprint("/v6/schemas/ids/", id)
 	f.documents[path] = s
 	f.delays[path] = delay
+}
+
+func (f *fakeRegistry) failFor(d time.Duration, status int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.availableAt = time.Now().Add(d)
+	f.outage = status
 }
 
 // refer stores a schema under a subject, and returns the reference to it.
@@ -141,15 +158,69 @@ func TestHangingSchemaDoesNotHideTheNextOfItsRequest(t *testing.T) {
 	})
 }
 
+func TestManyHangingSchemasDoNotDelayAnotherRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeRegistry(t)
+		var ids []uint32
+		for id := range uint32(1000) {
+			f.set(2+id, avroLong, time.Hour)
+			ids = append(ids, 2+id)
+		}
+		f.Await(t.Context(), ids)
+		f.set(1, enumYes, 0)
+		f.expect(t, 1, `"yes"`, 0)
+	})
+}
+
 func TestMissingSchemaIsAskedForOnceASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeRegistry(t)
 		f.expect(t, 1, "404 Not Found: Schema not found", 0)
-		f.set(1, sr.Schema{Schema: `{"type":"enum","name":"e","symbols":["no","yes"]}`}, time.Millisecond)
+		f.set(1, enumYes, time.Millisecond)
 		f.expect(t, 1, "404", 0)
 		time.Sleep(time.Second)
 		f.expect(t, 1, `"yes"`, time.Millisecond)
 		f.expect(t, 1, `"yes"`, 0)
+	})
+}
+
+var enumYes = sr.Schema{Schema: `{"type":"enum","name":"e","symbols":["no","yes"]}`}
+
+func TestRequestWaitsThroughAShortOutage(t *testing.T) {
+	for _, status := range []int{0, 408, 429, 500, 503} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeRegistry(t)
+			f.set(1, enumYes, 0)
+			f.failFor(4*time.Second, status)
+			f.expect(t, 1, `"yes"`, 4200*time.Millisecond)
+		})
+	}
+}
+
+func TestLongOutageDelaysOnlyItsFirstValues(t *testing.T) {
+	for status, reason := range map[int]string{0: "connection refused", 503: "503 Service Unavailable"} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeRegistry(t)
+			f.set(1, enumYes, 0)
+			f.failFor(retryFor+200*time.Second, status)
+			f.expect(t, 1, reason, retryFor)
+			for range 200 {
+				f.expect(t, 1, reason, 0)
+				time.Sleep(time.Second)
+			}
+			f.expect(t, 1, `"yes"`, 0)
+		})
+	}
+}
+
+func TestRequestWaitsAgainLongAfterAHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeRegistry(t)
+		f.set(1, enumYes, time.Hour)
+		f.expect(t, 1, "has not answered", MaxWait)
+		f.set(1, enumYes, time.Millisecond)
+		time.Sleep(fetchTimeout + rememberFor)
+		f.expect(t, 1, `"yes"`, time.Millisecond)
 	})
 }
 
