@@ -3,10 +3,12 @@ package health
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/google/uuid"
 
+	"queen/broker/schemaregistry"
 	"queen/broker/state"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
@@ -39,22 +41,39 @@ var (
 	}
 )
 
-// undecodedProblems reports the topics for which a node has recently stored values without a copy.
+// maxUndecodedDetails is how many topics the detail of the problem describes.
+const maxUndecodedDetails = 3
+
+// undecodedProblems reports the topics for which a node has recently stored values without a copy. The latest
+// failure comes first, so that a cause that was fixed does not hide a new one.
 func undecodedProblems(reports []nodeReport) problemSet {
-	problems := problemSet{}
-	listed := map[string]bool{}
+	type finding struct {
+		node int
+		schemaregistry.Undecoded
+	}
+	var findings []finding
 	for _, r := range reports {
 		for _, u := range r.Undecoded {
-			p := newProblem(CauseUndecodedValues,
-				"Node %d could not decode %d of the values of %q. The last reason: %s.",
-				r.Node.ID, u.Values, u.Topic, u.Reason)
-			queue := u.Topic
-			if listed[queue] {
-				queue = ""
-			}
-			listed[u.Topic] = true
-			problems.add(p, record.DefaultTenant, r.Node.ID, queue)
+			findings = append(findings, finding{node: r.Node.ID, Undecoded: u})
 		}
+	}
+	slices.SortStableFunc(findings, func(a, b finding) int { return b.At.Compare(a.At) })
+	var details []string
+	listed := map[string]bool{}
+	for i, f := range findings {
+		if listed[f.Topic] {
+			findings[i].Topic = "" // add counts each queue that it is given
+		} else if len(details) < maxUndecodedDetails {
+			details = append(details, fmt.Sprintf(
+				"Node %d could not decode %d of the values of %q. The last reason: %s.",
+				f.node, f.Values, f.Topic, strings.TrimSuffix(f.Reason, ".")))
+		}
+		listed[f.Topic] = true
+	}
+	problems := problemSet{}
+	p := newProblem(CauseUndecodedValues, "%s", strings.Join(details, " "))
+	for _, f := range findings {
+		problems.add(p, record.DefaultTenant, f.node, f.Topic)
 	}
 	return problems
 }

@@ -1,0 +1,35 @@
+package health
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"queen/broker/schemaregistry"
+)
+
+func TestLatestUndecodedTopicsAreDescribed(t *testing.T) {
+	failed := func(topic string, second int64, reason string) schemaregistry.Undecoded {
+		return schemaregistry.Undecoded{Topic: topic, Values: 1, Reason: reason, At: time.Unix(second, 0)}
+	}
+	reports := make([]nodeReport, 2)
+	reports[0].Node.ID = 1
+	reports[0].Undecoded = []schemaregistry.Undecoded{failed("a", 1, "503"), failed("d", 4, "503")}
+	reports[1].Node.ID = 2
+	reports[1].Undecoded = []schemaregistry.Undecoded{
+		failed("b", 2, "401"), failed("c", 3, "404"), failed("d", 5, "no."),
+	}
+	var s Snapshot
+	s.addProblems(undecodedProblems(reports))
+	const want = `Node 2 could not decode 1 of the values of "d". The last reason: no. ` +
+		`Node 2 could not decode 1 of the values of "c". The last reason: 404. ` +
+		`Node 2 could not decode 1 of the values of "b". The last reason: 401.`
+	if len(s.Problems) != 1 {
+		t.Fatalf("the problems are %+v", s.Problems)
+	}
+	p := s.Problems[0]
+	queues := []string{"d", "c", "b", "a"}
+	if p.Detail != want || !slices.Equal(p.Queues, queues) || !slices.Equal(p.Nodes, []int{1, 2}) {
+		t.Errorf("the problem is %+v", p)
+	}
+}
