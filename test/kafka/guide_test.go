@@ -37,7 +37,7 @@ func startGuide(t *testing.T, addresses ...string) *guide {
 	bins := binaries(t)
 	g.addresses = strings.NewReplacer(with(addresses, "127.0.0.1:9092", g.addr, "queen-dev/lake", g.lake,
 		"queen lake ", bins.Queen+" lake ", "queen queue ", "QUEEN_BROKER="+g.broker.URL+" "+bins.Queen+" queue ",
-		"examples/kafka", g.dir)...)
+		"examples/kafka", g.dir, "views.sql", filepath.Join(g.dir, "views.sql"))...)
 	_, g.section, _ = strings.Cut(readFile(t, "../../docs/kafka.md"), "\n## Move from Kafka\n")
 	g.section, _, _ = strings.Cut(g.section, "\n## ")
 
@@ -47,9 +47,10 @@ func startGuide(t *testing.T, addresses ...string) *guide {
 		text := g.addresses.Replace(readFile(t, path))
 		check(t, os.WriteFile(filepath.Join(g.dir, filepath.Base(path)), []byte(text), 0o600))
 	}
-	for _, c := range []client{kcat, duckDB(t)} {
-		g.install(t, c.name, c)
-	}
+	g.install(t, kcat.name, kcat)
+	g.install(t, "duckdb", client{command: []string{
+		"env", "TZ=UTC", filepath.Join(bins.Root, ".venv", "bin", "duckdb"), "-list", "-noheader", "-separator", " ",
+	}})
 	for _, c := range []client{mirrorMaker, distributed, consumerGroups} {
 		g.install(t, c.name+".sh", c)
 	}
