@@ -8,8 +8,10 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/sr"
+	"golang.org/x/sync/semaphore"
 )
 
 // The limits of a schema, with all schemas that it refers to.
@@ -149,13 +151,36 @@ func isTemporary(err error) bool {
 	return ofNetwork || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// limitedTransport limits the size of a response, which has a schema as a JSON string.
-type limitedTransport struct{ http.RoundTripper }
+// limitedTransport bounds the memory of the responses, each of which has a schema as a JSON string. It limits
+// their size, and how many are read at a time. A request that has no response yet delays no other.
+type limitedTransport struct {
+	http.RoundTripper
+	open *semaphore.Weighted
+}
 
 func (t limitedTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := t.RoundTripper.RoundTrip(request)
-	if err == nil {
-		response.Body = http.MaxBytesReader(nil, response.Body, 2*maxSchemaBytes)
+	if err != nil {
+		return nil, err
 	}
-	return response, err
+	if err := t.open.Acquire(request.Context(), 1); err != nil {
+		_ = response.Body.Close() // nothing was read
+		return nil, err
+	}
+	response.Body = releasingBody{
+		ReadCloser: http.MaxBytesReader(nil, response.Body, 2*maxSchemaBytes),
+		release:    sync.OnceFunc(func() { t.open.Release(1) }),
+	}
+	return response, nil
+}
+
+// releasingBody calls release when it is closed.
+type releasingBody struct {
+	io.ReadCloser
+	release func()
+}
+
+func (b releasingBody) Close() error {
+	defer b.release()
+	return b.ReadCloser.Close()
 }

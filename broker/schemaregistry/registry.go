@@ -41,11 +41,12 @@ const (
 	retryDelay = time.Second
 	// invalidSchemaDelay replaces retryDelay if the registry has answered with a schema that cannot be used.
 	invalidSchemaDelay = time.Minute
-	// If no value has needed a schema for rememberFor, its last failure says nothing about the registry.
+	// After rememberFor, a failure says nothing about the registry any more.
 	rememberFor = time.Minute
 
 	maxFetches           = 256      // that are running
-	maxFetchesPerRequest = 32       // at a time
+	maxFetchesPerRequest = 16       // at a time
+	maxOpenResponses     = 16       // whose bodies are being read
 	maxFailures          = 1024     // that are remembered
 	maxCacheMemory       = 64 << 20 // of the schemas, as estimated by schema.memory
 
@@ -85,13 +86,16 @@ type Registry struct {
 	failures  map[uint32]failure
 	counts    Counts
 	undecoded map[string]Undecoded
+	// Until unavailableUntil, or until the registry answers, no fetch retries.
+	unavailableUntil time.Time
 }
 
 // failure is the last attempt of a fetch that got no schema.
 type failure struct {
-	err     error
-	retryAt time.Time
-	slow    bool
+	err       error
+	retryAt   time.Time
+	slow      bool
+	temporary bool
 }
 
 func newFailure(err error, start, end time.Time) failure {
@@ -100,9 +104,10 @@ func newFailure(err error, start, end time.Time) failure {
 		delay = invalidSchemaDelay
 	}
 	return failure{
-		err:     fmt.Errorf("%.500s", err.Error()), // the cause may hold a whole response
-		retryAt: end.Add(delay),
-		slow:    end.Sub(start) >= retryDelay,
+		err:       fmt.Errorf("%.500s", err.Error()), // the cause may hold a whole response
+		retryAt:   end.Add(delay),
+		slow:      end.Sub(start) >= retryDelay,
+		temporary: isTemporary(err),
 	}
 }
 
@@ -116,10 +121,14 @@ func New(opts Options) (*Registry, error) {
 		failures:  map[uint32]failure{},
 		undecoded: map[string]Undecoded{},
 	}
+	transport := limitedTransport{
+		RoundTripper: cmp.Or(opts.Transport, http.DefaultTransport),
+		open:         semaphore.NewWeighted(maxOpenResponses),
+	}
 	options := []sr.ClientOpt{
 		sr.URLs(opts.URL),
 		sr.UserAgent("queen"),
-		sr.HTTPClient(&http.Client{Transport: limitedTransport{cmp.Or(opts.Transport, http.DefaultTransport)}}),
+		sr.HTTPClient(&http.Client{Transport: transport}),
 	}
 	if opts.User != "" {
 		options = append(options, sr.BasicAuth(opts.User, opts.Password.Reveal()))
@@ -196,18 +205,22 @@ func (r *Registry) startFetch(id uint32) <-chan struct{} {
 	}
 	now := r.opts.Now()
 	last, failed := r.failures[id]
-	if (failed && now.Before(last.retryAt)) || len(r.fetches) == maxFetches || r.open.Err() != nil {
+	if failed && now.Sub(last.retryAt) >= rememberFor {
+		delete(r.failures, id)
+		failed = false
+	}
+	wait, limit := MaxWait, maxFetches
+	if failed && last.slow {
+		// No request waits for this fetch, so nothing else keeps such fetches from taking all places.
+		wait, limit = 0, maxFetches/2
+	}
+	if (failed && now.Before(last.retryAt)) || len(r.fetches) >= limit || r.open.Err() != nil {
 		return nil
 	}
-	// An outage delays only the first values, or it would slow the producer down for as long as it lasts.
-	wait, retries := MaxWait, retryFor
-	if failed && now.Sub(last.retryAt) < rememberFor {
+	// An outage delays only the first values, or it would slow the producers down for as long as it lasts.
+	retries := retryFor
+	if failed || now.Before(r.unavailableUntil) {
 		retries = 0
-		if last.slow {
-			wait = 0
-		}
-	} else {
-		delete(r.failures, id)
 	}
 	waiting, cancel := context.WithTimeout(r.open, wait)
 	r.fetches[id] = waiting.Done()
@@ -245,6 +258,10 @@ func (r *Registry) store(id uint32, s *schema, f failure) {
 	defer r.mu.Unlock()
 	delete(r.fetches, id)
 	delete(r.failures, id)
+	r.unavailableUntil = time.Time{}
+	if f.temporary {
+		r.unavailableUntil = f.retryAt.Add(rememberFor)
+	}
 	if s == nil {
 		for other := range r.failures {
 			if len(r.failures) < maxFailures {

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -166,9 +167,53 @@ func TestManyHangingSchemasDoNotDelayAnotherRequest(t *testing.T) {
 			f.set(2+id, avroLong, time.Hour)
 			ids = append(ids, 2+id)
 		}
-		f.Await(t.Context(), ids)
-		f.set(1, enumYes, 0)
-		f.expect(t, 1, `"yes"`, 0)
+		for round := range uint32(200) {
+			f.Await(t.Context(), ids)
+			f.set(5000+round, enumYes, 0)
+			f.expect(t, 5000+round, `"yes"`, 0)
+			time.Sleep(100 * time.Millisecond)
+		}
+	})
+}
+
+// stalledBody is the body of a response that never arrives.
+type stalledBody struct {
+	ctx     context.Context
+	readers *atomic.Int32
+}
+
+func (b stalledBody) Read([]byte) (int, error) {
+	b.readers.Add(1)
+	defer b.readers.Add(-1)
+	<-b.ctx.Done()
+	return 0, b.ctx.Err()
+}
+
+type stalledRegistry struct{ readers atomic.Int32 }
+
+func (s *stalledRegistry) RoundTrip(request *http.Request) (*http.Response, error) {
+	body := io.NopCloser(stalledBody{ctx: request.Context(), readers: &s.readers})
+	return &http.Response{StatusCode: http.StatusOK, Body: body}, nil
+}
+
+func TestFewResponsesAreReadAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var registry stalledRegistry
+		r, err := New(Options{URL: "http://registry", Now: time.Now, Transport: &registry})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		for round := range uint32(2) { // the second finds out whether the first has released its places
+			for id := range uint32(100) {
+				go r.Await(t.Context(), []uint32{100*round + id})
+			}
+			synctest.Wait()
+			if n := registry.readers.Load(); n != maxOpenResponses {
+				t.Errorf("%d responses are being read", n)
+			}
+			time.Sleep(2 * fetchTimeout)
+		}
 	})
 }
 
@@ -204,11 +249,15 @@ func TestLongOutageDelaysOnlyItsFirstValues(t *testing.T) {
 			f.set(1, enumYes, 0)
 			f.failFor(retryFor+200*time.Second, status)
 			f.expect(t, 1, reason, retryFor)
-			for range 200 {
+			for n := range uint32(200) {
 				f.expect(t, 1, reason, 0)
+				f.expect(t, 2+n, reason, 0)
 				time.Sleep(time.Second)
 			}
 			f.expect(t, 1, `"yes"`, 0)
+			f.set(1000, enumYes, 0)
+			f.failFor(time.Millisecond, status)
+			f.expect(t, 1000, `"yes"`, 100*time.Millisecond)
 		})
 	}
 }
