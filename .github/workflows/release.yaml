@@ -28,7 +28,9 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          # The newest patch release has Go's security fixes. go.mod names only the oldest that works.
+          go-version: "1.26"
+          check-latest: true
           cache: false
 
       - name: Check that the tag is the version of the binary
