@@ -3,16 +3,20 @@ package broker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
+	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
@@ -175,8 +179,9 @@ func TestWipedSoleInitialVoterRejoins(t *testing.T) {
 // not bootstrap a second cluster with a node that has lost its disk.
 func TestVoterWithoutClusterIDDoesNotBootstrapAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, stopped := stopNodeDuringBootstrap(t)
+		c := newCluster(t, 3)
 		defer c.stopAll()
+		stopped := c.stopNodeDuringBootstrap()
 		left := slices.DeleteFunc([]int{1, 2, 3}, func(id int) bool { return id == stopped })
 		kept, wiped := left[0], left[1]
 		c.waitReady(left...)
@@ -194,6 +199,7 @@ func TestVoterWithoutClusterIDDoesNotBootstrapAgain(t *testing.T) {
 		}
 		c.start(wiped, false)
 		c.requireNoLeader(stopped, wiped)
+		c.requireFinding(wiped, raftnode.FindingJoining, fmt.Sprintf("node %d has data", stopped))
 		c.start(kept, false)
 		c.waitReady(1, 2, 3)
 		c.waitSameAppends(10, 1, 2, 3)
@@ -227,28 +233,74 @@ func TestReplacedNodeIsReadyOnlyOnceItCanVote(t *testing.T) {
 	})
 }
 
-// stopNodeDuringBootstrap returns a new cluster with one stopped node. That node has an entry from
-// a leader and may vote, but does not know the cluster ID. The function retries until the timing
-// produces such a node.
-func stopNodeDuringBootstrap(t *testing.T) (c *testCluster, stopped int) {
-	t.Helper()
-	for range 200 {
-		c := newCluster(t, 3)
-		for id := 1; id <= 3; id++ {
-			c.start(id, false)
+// observedStore calls a function before the node opens its vote gate, and another before it stores
+// the entry that follows the bootstrap.
+type observedStore struct {
+	crashwal.DelayedStore
+	beforeVoting, beforeFirstEntry func()
+}
+
+func observeStore(opts *Options, beforeVoting, beforeFirstEntry func()) {
+	open := opts.OpenStore
+	opts.OpenStore = func(dir string) (raftlog.Store, error) {
+		store, err := open(dir)
+		return observedStore{
+			DelayedStore:     crashwal.DelayedStore{Store: store, Wait: func() {}}, // keeps the optional methods
+			beforeVoting:     beforeVoting,
+			beforeFirstEntry: beforeFirstEntry,
+		}, err
+	}
+}
+
+func (s observedStore) SetUint64(key []byte, value uint64) error {
+	if string(key) == "Fresh" && value == 0 {
+		s.beforeVoting()
+	}
+	return s.Store.SetUint64(key, value)
+}
+
+func (s observedStore) StoreLogs(entries []*raft.Log) error {
+	if entries[0].Index == raftnode.BootstrapEntries+1 {
+		s.beforeFirstEntry()
+	}
+	return s.Store.StoreLogs(entries)
+}
+
+// stopNodeDuringBootstrap starts three new nodes that may all vote, and stops the first follower that
+// gets an entry. Nothing was committed before that, so the follower does not know the cluster ID.
+func (c *testCluster) stopNodeDuringBootstrap() (stopped int) {
+	c.t.Helper()
+	var voters, copies atomic.Int32
+	allMayVote := make(chan struct{})
+	waitForOthers := func() {
+		if voters.Add(1) == 3 {
+			close(allMayVote)
 		}
-		if id := c.findFollowerWithoutID(); id > 0 {
-			c.isolate(id, true)
-			c.stop(id)
-			c.isolate(id, false)
-			if c.canVote(id) {
-				return c, id
+		<-allMayVote
+	}
+	isolated := make(chan int, 1)
+	c.configure = func(id int, opts *Options) {
+		isolateFirstFollower := func() {
+			if copies.Add(1) == 2 { // the first copy is the leader's
+				c.isolate(id, true)
+				isolated <- id
 			}
 		}
-		c.stopAll()
+		observeStore(opts, waitForOthers, isolateFirstFollower)
 	}
-	t.Fatal("setup: no node had a leader's entry without the cluster ID")
-	return nil, 0
+	for id := 1; id <= 3; id++ {
+		c.start(id, false)
+	}
+	c.configure = nil
+	select {
+	case stopped = <-isolated:
+	case <-time.After(surveyTime):
+		c.t.Fatal("setup: no follower got an entry")
+	}
+	synctest.Wait()
+	c.stop(stopped)
+	c.isolate(stopped, false)
+	return stopped
 }
 
 // The sole initial voter loses its disk while another node is down, so there is no leader. The

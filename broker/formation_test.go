@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -125,6 +126,74 @@ func TestClusterFormsOnlyWhenEveryPeerHasAnswered(t *testing.T) {
 		c.waitSameAppends(1, 3, 1, 2)
 		c.requireNoFindings()
 	})
+}
+
+// Nodes 1 and 2 elect the first leader before node 3 has asked them, and node 2 stops before node 3 has
+// an entry. Node 3 cannot tell that from the loss of its disk, so it must not give node 1 a majority.
+func TestNodeThatMissedTheFirstElectionWaitsForBothOthers(t *testing.T) {
+	for name, resume := range map[string]func(c *testCluster){
+		"node 2 returns": func(c *testCluster) {
+			c.start(2, false)
+			c.waitReady(1, 2, 3)
+			c.waitSameAppends(1, 1, 2, 3)
+			c.stop(1)
+			c.push(3, "p", 1, 1, 10)
+			c.waitSameAppends(2, 2, 3)
+		},
+		"node 2 has lost its disk": func(c *testCluster) {
+			c.wipe(2)
+			c.start(2, false)
+			c.requireWaiting(1, 2, 3)
+			c.requireFinding(1, raftnode.FindingDisksLost, "node 3 lacks the data")
+			c.stop(1)
+			c.configure = func(id int, opts *Options) { opts.ForceRecover = id == 1 }
+			c.start(1, false)
+			c.addWaitingNodes(1, 1)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 3)
+				defer c.stopAll()
+				c.formWithoutNode3()
+				c.push(1, "p", 0, 1, 10)
+				c.stop(2)
+				c.isolate(3, false)
+				c.requireWaiting(3)
+				c.requireFinding(3, raftnode.FindingJoining, "node 1 has data, but its cluster has no leader")
+				resume(c)
+			})
+		})
+	}
+}
+
+// formWithoutNode3 starts three new nodes. Node 3 answers the others but cannot ask them, and is isolated
+// just before they elect a leader.
+func (c *testCluster) formWithoutNode3() {
+	c.t.Helper()
+	var voters atomic.Int32
+	var formed atomic.Bool
+	isolateBeforeElection := func() {
+		if voters.Add(1) == 2 {
+			c.isolate(3, true)
+		}
+	}
+	c.configure = func(id int, opts *Options) {
+		observeStore(opts, isolateBeforeElection, func() {})
+		dial := opts.Cluster.Dial
+		opts.Cluster.Dial = func(ctx context.Context, to string) (net.Conn, error) {
+			if id == 3 && !formed.Load() {
+				return nil, errors.New("connection refused")
+			}
+			return dial(ctx, to)
+		}
+	}
+	for id := 1; id <= 3; id++ {
+		c.start(id, false)
+	}
+	c.configure = nil
+	c.waitReady(1, 2)
+	formed.Store(true)
 }
 
 func TestMistakeOfOneNodeIsRepairedByCorrectingIt(t *testing.T) {

@@ -243,27 +243,6 @@ func (c *testCluster) changeMembers(by int, ch raftnode.Change) {
 	c.t.Fatalf("%+v: no leader", ch)
 }
 
-// findFollowerWithoutID waits for a follower that has an entry from a leader but no cluster ID. It
-// returns 0 if there is none.
-func (c *testCluster) findFollowerWithoutID() int {
-	c.t.Helper()
-	for range 5000 {
-		all := true
-		for id, n := range c.nodes {
-			_, known := n.State().ClusterID()
-			if at := n.Status(); at.LastLog > raftnode.BootstrapEntries && !known && at.Role == "follower" {
-				return id
-			}
-			all = all && known
-		}
-		if all {
-			return 0
-		}
-		time.Sleep(time.Millisecond)
-	}
-	return 0
-}
-
 // canVote reports whether a stopped node may vote when it starts again.
 func (c *testCluster) canVote(id int) bool {
 	c.t.Helper()
