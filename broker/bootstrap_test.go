@@ -32,7 +32,6 @@ func TestWipedVoterDoesNotVoteUntilCaughtUp(t *testing.T) {
 		c.waitReady(1, 2, 3)
 		c.push(1, "p", 0, 1, 10)
 		c.waitSameAppends(1, 1, 2, 3)
-		waitForVoters()
 		c.stop(3)
 		for n := range 10 {
 			c.push(1, "p", uint64(n+1), 1, 10)
@@ -54,11 +53,6 @@ func TestWipedVoterDoesNotVoteUntilCaughtUp(t *testing.T) {
 	})
 }
 
-// waitForVoters gives an initial voter that started slightly late time to catch up. Until then that
-// node does not vote. If a test also wiped a second node, only one voter would be left, and no
-// leader could be elected.
-func waitForVoters() { time.Sleep(time.Second) }
-
 // Node 3 loses power before its state is ever flushed, and node 2 loses its disk. Without a leader,
 // only the FORMAT file tells node 3 that a cluster exists. Node 3 must not bootstrap a second
 // cluster with node 2.
@@ -71,7 +65,6 @@ func TestVoterWithUnflushedStateDoesNotBootstrapAgain(t *testing.T) {
 			c.start(id, false)
 		}
 		c.waitReady(1, 2, 3)
-		waitForVoters()
 		disk, wal := c.disks[3].CrashClone(vfs.CrashCloneCfg{}), c.wals[3].CrashClone(0, nil, nil)
 		c.stop(3)
 		c.disks[3], c.wals[3] = disk, wal

@@ -122,7 +122,6 @@ func TestMemberBelowTheClusterVersionGetsNoEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startNextRelease(t)
 		defer c.stopAll()
-		waitForVoters()
 		c.wipe(3)
 		delete(c.supported, 3)
 		c.start(3, false)
