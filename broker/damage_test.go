@@ -50,7 +50,6 @@ func startFilledCluster(t *testing.T, scrub time.Duration) *testCluster {
 	c.waitReady(1, 2, 3)
 	c.pushRange(0, 40)
 	c.waitSameAppends(40, 1, 2, 3)
-	time.Sleep(time.Second) // a new node may vote only once it has caught up
 	return c
 }
 

@@ -41,7 +41,7 @@ func testRollback(t *testing.T, truncated bool, restartsBefore, restartsAfter in
 	}
 	c.waitReady(1, 2, 3)
 	c.pushRange(0, 5)
-	time.Sleep(time.Second) // a new node may vote only once it has caught up
+	c.waitSameAppends(5, 1, 2, 3)
 	c.stopAll()
 	disks, wals := map[int]*crashdisk.FS{}, map[int]*crashwal.FS{}
 	for id := 1; id <= 2; id++ {
