@@ -482,6 +482,8 @@ type Status struct {
 	DiskSlow bool   // several log writes of the last minute took a second or more, or one has stalled
 	Failure  string // the fatal error, if there was one
 	Waiting  string // the Summary of the Finding that keeps this node from serving, if there is one
+	// CannotVote is set from a start on an empty disk or a backup until the node may vote (bootstrap.go).
+	CannotVote bool
 	// LargePacketsLost has the IDs of the members with which this node can exchange only small packets.
 	LargePacketsLost []string
 
@@ -541,6 +543,7 @@ func (n *Node) Status() Status {
 		DiskSlow: n.disk.slow.Load(),
 		Waiting:  n.waitingFor().Summary,
 
+		CannotVote:       n.voteGate.isClosed(),
 		LargePacketsLost: n.links.droppingLargePackets(),
 	}
 	if n.hasFailed() {

@@ -30,6 +30,7 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 	lossy := func(id int, others ...string) nodeReport {
 		return nodeReport{Node: Node{ID: id, Voter: true}, LargePacketsLost: others}
 	}
+	empty := func(id int) nodeReport { return nodeReport{Node: Node{ID: id, Voter: true}, CannotVote: true} }
 	rejecting := down(2)
 	rejecting.Node.Error = "peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node"
 	older := nodeReport{Node: Node{ID: 3, Voter: true, Role: roleUnknown, Error: "older"}}
@@ -70,6 +71,14 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 		{"a wrong token", false, []nodeReport{up(1, stalled), rejecting, down(3)}, []string{"error raft_token [] []"}},
 		{"no quorum", false, []nodeReport{up(1, stalled, lagging("a", 1)), down(2), down(3)},
 			[]string{"error lost_quorum [2 3] []"}},
+		{"no quorum without an empty node", false, []nodeReport{up(1, nil), down(2), empty(3)},
+			[]string{"error lost_quorum [2] []"}},
+		{"an election without an empty node", false, []nodeReport{up(1, nil), up(2, nil), empty(3)},
+			[]string{"error no_leader [] []"}},
+		{"an empty learner", false, []nodeReport{up(1, nil), up(2, nil), down(3), {Node: Node{ID: 4}, CannotVote: true}},
+			[]string{"error no_leader [] []", "warning node_down [3] []"}},
+		{"two empty nodes before a survey", false, []nodeReport{up(1, nil), empty(2), empty(3)},
+			[]string{"error no_leader [] []"}},
 	} {
 		var got []string
 		for _, p := range merge(c.reports, c.hasLeader).Problems {
@@ -77,6 +86,15 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 		}
 		if diff := cmp.Diff(c.want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", c.name, diff)
+		}
+	}
+}
+
+func TestNodeThatCannotVoteNoticesThatItsLeaderIsGone(t *testing.T) {
+	for role, want := range map[string]bool{"leader": true, "candidate": false, RoleUnreachable: false} {
+		reports := []nodeReport{{Node: Node{ID: 1, Role: role}}, {Node: Node{ID: 2, Self: true}, CannotVote: true}}
+		if got := knowsLeader(new(1), reports); got != want {
+			t.Errorf("node 1 is %s, and node 2 knows a leader: %v", role, got)
 		}
 	}
 }

@@ -102,8 +102,9 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"`queen cluster add %d --raft %s --http %s`, with --broker set to a node that works. The node keeps " +
 			"its data and its vote. If no node works, first return to the old address.", "#node-has-moved"},
 	{CauseLostQuorum, SeverityError, "No quorum", "The cluster has lost its quorum",
-		"Nothing can be pushed, consumed or mirrored. Start the missing nodes, or repair the network between them. " +
-			"Only if they are gone for good, recover the cluster (docs/recovery.md).", "#lost-quorum"},
+		"Nothing can be pushed, consumed or mirrored. Start the missing nodes with their disks, or repair the " +
+			"network between them. Only if they are gone for good, recover the cluster (docs/recovery.md).",
+		"#lost-quorum"},
 	{CauseNodeFailed, SeverityError, "Node failed", "A node has failed",
 		"The node exits by itself. Fix the cause, then start the node again.", "#node-down"},
 	{CauseDiskStalled, SeverityError, "Disk stalled", "A node's disk does not respond",

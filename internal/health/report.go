@@ -43,7 +43,8 @@ type nodeReport struct {
 	Undecoded    []schemaregistry.Undecoded
 	// Members has the IDs of all members, as far as the node knows them.
 	Members []int
-	// LargePacketsLost is as in raftnode.Status.
+	// CannotVote and LargePacketsLost are as in raftnode.Status.
+	CannotVote       bool
 	LargePacketsLost []string
 	// Key identifies the node's encryption key, and points to 0 if the node has no key. Key is nil
 	// if the node did not respond.
@@ -136,6 +137,7 @@ func (mon *Monitor) report(all bool) nodeReport {
 	}
 	r.Damage = raft.Damage[:min(len(raft.Damage), maxProblemQueues)]
 	r.Peers = mon.opts.Broker.Node().Findings()
+	r.CannotVote = raft.CannotVote
 	r.LargePacketsLost = raft.LargePacketsLost
 	r.Key = new(mon.opts.Key)
 	members := mon.opts.Broker.Node().Membership()

@@ -65,7 +65,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		}
 		reports := mon.collect(members)
 		catchingUp.Wait()
-		mon.latest = merge(reports, members.Leader != nil)
+		mon.latest = merge(reports, knowsLeader(members.Leader, reports))
 
 		check := mon.lakes.check()
 		now, clockProblems := compareClocks(reports, record.MicrosOf(mon.opts.Now()), mon.opts.Broker.State().Now())
@@ -188,17 +188,32 @@ func (mon *Monitor) ask(ctx context.Context, node int, q query, response any) er
 	return json.Unmarshal(body, response)
 }
 
+// knowsLeader reports whether this node knows a leader. A node that cannot vote has no election timer, so
+// raft never forgets its last leader. Such a node goes by that leader's report.
+func knowsLeader(leader *int, reports []nodeReport) bool {
+	if leader == nil {
+		return false
+	}
+	cannotVote := slices.ContainsFunc(reports, func(r nodeReport) bool { return r.Node.Self && r.CannotVote })
+	gone := slices.ContainsFunc(reports, func(r nodeReport) bool { return r.Node.ID == *leader && r.Node.Role != "leader" })
+	return !cannotVote || !gone
+}
+
 // merge combines the reports of the nodes. hasLeader says whether this node knows a leader.
 func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 	s := &Snapshot{mirrors: map[string]map[string]*Mirror{}, stopped: map[string]*Problem{}}
 	lossy := findLossyLinks(reports)
+	var cannotVote []int
 	for _, r := range reports {
 		s.Nodes = append(s.Nodes, lossy.explain(r.Node))
+		if r.Node.Voter && r.CannotVote {
+			cannotVote = append(cannotVote, r.Node.ID)
+		}
 	}
 	problems := problemSet{}
 	noLeader := addPeerProblems(problems, reports)
 	if noLeader == nil {
-		noLeader = addClusterProblems(problems, s.Nodes, lossy, hasLeader)
+		noLeader = addClusterProblems(problems, s.Nodes, cannotVote, lossy, hasLeader)
 	}
 	lossy.addProblems(problems)
 	s.noLeader = noLeader
@@ -305,8 +320,10 @@ func authority(m *Mirror) int {
 }
 
 // addClusterProblems adds the problems of the nodes. If a problem stops the whole cluster, such as
-// a lost quorum, that problem is also returned.
-func addClusterProblems(problems problemSet, nodes []Node, lossy lossyLinks, hasLeader bool) (noLeader *Problem) {
+// a lost quorum, that problem is also returned. cannotVote has the voters that respond but may not vote yet.
+func addClusterProblems(
+	problems problemSet, nodes []Node, cannotVote []int, lossy lossyLinks, hasLeader bool,
+) (noLeader *Problem) {
 	voters := 0
 	var down []int
 	rejected := 0 // voters that reject this node's raft token
@@ -344,12 +361,16 @@ func addClusterProblems(problems problemSet, nodes []Node, lossy lossyLinks, has
 	}
 	up, quorum := voters-len(down), voters/2+1
 	counts := fmt.Sprintf("%d of %d voters respond, and the cluster needs %d.", up, voters, quorum)
+	for _, id := range cannotVote {
+		counts += fmt.Sprintf(" Node %d cannot vote until it has copied the data from a leader.", id)
+	}
+	votes := up - len(cannotVote)
 	switch {
 	case !hasLeader && up < quorum && up+rejected >= quorum:
 		noLeader = newProblem(CauseRaftToken, "%d of %d voters have another token.", rejected, voters)
 		problems.add(noLeader, "", 0, "")
 		return noLeader
-	case !hasLeader && up < quorum:
+	case !hasLeader && votes < quorum && len(down) > 0: // if all respond, the next survey finds CauseDisksLost
 		noLeader = newProblem(CauseLostQuorum, "%s", counts)
 		for _, id := range down {
 			problems.add(noLeader, "", id, "")

@@ -202,6 +202,31 @@ func TestFailedBackupOrRestoreLeavesNothing(t *testing.T) {
 	}
 }
 
+// Node 3 loses its disk while node 2 is down, so only node 2 has the last record. Two voters respond,
+// but the status must neither promise an election nor advise replacing node 2.
+func TestRunbookLostDiskWhileANodeIsDown(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.Env{})
+	c.Stop(1)
+	pushIDs(t, c.Nodes[2], "a")
+	c.Nodes[2].Kill()
+	c.Nodes[3].Kill()
+	if err := os.RemoveAll(c.Dir(3)); err != nil {
+		t.Fatal(err)
+	}
+	c.Launch(1)
+	c.Launch(3)
+	expectCommand(t, c.Nodes[1], 1, "status", "lost its quorum", "Node 3 cannot vote", "with their disks")
+	if _, out := harness.RunCommand(t, "status", "--broker", c.Nodes[1].URL); strings.Contains(out, "replace") {
+		t.Errorf("the status advises a replacement:\n%s", out)
+	}
+	c.Launch(2)
+	for _, b := range c.Nodes {
+		b.WaitHealthy(t)
+		waitForIDs(t, b, "a")
+	}
+}
+
 // Nodes 2 and 3 are lost, and node 1 lacks their last record. After the recovery,
 // QUEEN_RAFT_FORCE_RECOVER stays set on all nodes, which must do no harm.
 func TestRunbookLostQuorum(t *testing.T) {
