@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
 	"queen/broker/raftlog"
@@ -226,23 +225,25 @@ func TestReplacedNodeIsReadyOnlyOnceItCanVote(t *testing.T) {
 	})
 }
 
-// observedStore calls a function before the node opens its vote gate, and another before it stores
+// observeStore makes a node call one function before it opens its vote gate, and another before it stores
 // the entry that follows the bootstrap.
-type observedStore struct {
-	crashwal.DelayedStore
-	beforeVoting, beforeFirstEntry func()
-}
-
 func observeStore(opts *Options, beforeVoting, beforeFirstEntry func()) {
 	open := opts.OpenStore
 	opts.OpenStore = func(dir string) (raftlog.Store, error) {
 		store, err := open(dir)
-		return observedStore{
-			DelayedStore:     crashwal.DelayedStore{Store: store, Wait: func() {}}, // keeps the optional methods
-			beforeVoting:     beforeVoting,
-			beforeFirstEntry: beforeFirstEntry,
-		}, err
+		delayed := crashwal.DelayedStore{Store: store, Wait: func() {
+			if last, _ := store.LastIndex(); last == raftnode.BootstrapEntries {
+				beforeFirstEntry()
+			}
+		}}
+		return observedStore{DelayedStore: delayed, beforeVoting: beforeVoting}, err
 	}
+}
+
+// observedStore calls Wait only before entries, and not before numbers.
+type observedStore struct {
+	crashwal.DelayedStore
+	beforeVoting func()
 }
 
 func (s observedStore) SetUint64(key []byte, value uint64) error {
@@ -250,13 +251,6 @@ func (s observedStore) SetUint64(key []byte, value uint64) error {
 		s.beforeVoting()
 	}
 	return s.Store.SetUint64(key, value)
-}
-
-func (s observedStore) StoreLogs(entries []*raft.Log) error {
-	if entries[0].Index == raftnode.BootstrapEntries+1 {
-		s.beforeFirstEntry()
-	}
-	return s.Store.StoreLogs(entries)
 }
 
 // stopNodeDuringBootstrap starts three new nodes that may all vote, and stops the first follower that
