@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"queen/broker/raftnode"
 	"queen/docs"
 	"queen/internal/sink/status"
 	"queen/stages/record"
@@ -75,7 +76,7 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 			[]string{"error lost_quorum [2] []"}},
 		{"an election without an empty node", false, []nodeReport{up(1, nil), up(2, nil), empty(3)},
 			[]string{"error no_leader [] []"}},
-		{"an empty learner", false, []nodeReport{up(1, nil), up(2, nil), down(3), {Node: Node{ID: 4}, CannotVote: true}},
+		{"a new learner", false, []nodeReport{up(1, nil), up(2, nil), down(3), {Node: Node{ID: 4}, CannotVote: true}},
 			[]string{"error no_leader [] []", "warning node_down [3] []"}},
 		{"two empty nodes before a survey", false, []nodeReport{up(1, nil), empty(2), empty(3)},
 			[]string{"error no_leader [] []"}},
@@ -91,10 +92,22 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 }
 
 func TestNodeThatCannotVoteNoticesThatItsLeaderIsGone(t *testing.T) {
-	for role, want := range map[string]bool{"leader": true, "candidate": false, RoleUnreachable: false} {
-		reports := []nodeReport{{Node: Node{ID: 1, Role: role}}, {Node: Node{ID: 2, Self: true}, CannotVote: true}}
-		if got := knowsLeader(new(1), reports); got != want {
-			t.Errorf("node 1 is %s, and node 2 knows a leader: %v", role, got)
+	for silentMs, want := range map[int64]bool{100: true, 5000: false} {
+		if got := knowsLeader(raftnode.Membership{Leader: new(1), ViewAgeMs: silentMs}, true); got != want {
+			t.Errorf("after %d ms of silence, the node knows a leader: %v", silentMs, got)
+		}
+	}
+}
+
+func TestSecondReplacementIsNotAdvisedDuringTheFirst(t *testing.T) {
+	for _, copying := range []bool{false, true} {
+		problems := merge([]nodeReport{
+			{Node: Node{ID: 1, Voter: true, CaughtUp: true}},
+			{Node: Node{ID: 2, Voter: true, Role: RoleUnreachable}},
+			{Node: Node{ID: 3, Voter: true, Self: true}, CannotVote: copying},
+		}, true).Problems
+		if len(problems) != 1 || strings.Contains(problems[0].Advice, "or replace it") == copying {
+			t.Errorf("node 3 is copying: %v; problems: %+v", copying, problems)
 		}
 	}
 }

@@ -58,14 +58,15 @@ func (mon *Monitor) Snapshot() *Snapshot {
 	defer mon.refreshing.Unlock()
 	if mon.latest == nil || mon.opts.Now().Sub(mon.latest.taken).Abs() >= snapshotTTL {
 		members := mon.opts.Broker.Node().Membership()
+		hasLeader := knowsLeader(members, mon.opts.Broker.Status().CannotVote)
 		var catchUpErr error
 		var catchingUp sync.WaitGroup
-		if members.Leader != nil {
+		if hasLeader {
 			catchingUp.Go(func() { catchUpErr = mon.catchUp() })
 		}
 		reports := mon.collect(members)
 		catchingUp.Wait()
-		mon.latest = merge(reports, knowsLeader(members.Leader, reports))
+		mon.latest = merge(reports, hasLeader)
 
 		check := mon.lakes.check()
 		now, clockProblems := compareClocks(reports, record.MicrosOf(mon.opts.Now()), mon.opts.Broker.State().Now())
@@ -189,14 +190,10 @@ func (mon *Monitor) ask(ctx context.Context, node int, q query, response any) er
 }
 
 // knowsLeader reports whether this node knows a leader. A node that cannot vote has no election timer, so
-// raft never forgets its last leader. Such a node goes by that leader's report.
-func knowsLeader(leader *int, reports []nodeReport) bool {
-	if leader == nil {
-		return false
-	}
-	cannotVote := slices.ContainsFunc(reports, func(r nodeReport) bool { return r.Node.Self && r.CannotVote })
-	gone := slices.ContainsFunc(reports, func(r nodeReport) bool { return r.Node.ID == *leader && r.Node.Role != "leader" })
-	return !cannotVote || !gone
+// raft never forgets its last leader, however long that leader has been silent.
+func knowsLeader(m raftnode.Membership, cannotVote bool) bool {
+	gone := cannotVote && m.ViewAgeMs > peerTimeout.Milliseconds()
+	return m.Leader != nil && !gone
 }
 
 // merge combines the reports of the nodes. hasLeader says whether this node knows a leader.
@@ -384,7 +381,11 @@ func addClusterProblems(
 		switch {
 		case len(lossy[n.ID]) > 0: // that explains why the node is behind
 		case n.Role == RoleUnreachable:
-			problems.add(newProblem(CauseNodeDown, "%s", counts), "", n.ID, "")
+			p := newProblem(CauseNodeDown, "%s", counts)
+			if len(cannotVote) > 0 {
+				p.Advice = "Start the node with its disk. Replace no further disk until every running node can vote."
+			}
+			problems.add(p, "", n.ID, "")
 		case !n.CaughtUp && hasLeader && !n.Stalled && !n.Self && n.Role != roleUnknown: // for Self, see staleProblem
 			problems.add(newProblem(CauseNodeBehind, "Node %d has applied entry %d.", n.ID, n.Applied), "", n.ID, "")
 		}
