@@ -11,10 +11,13 @@ CHAOS ?= 5m
 # The length of `make soak`.
 SOAK ?= 1h
 
-# How often `make stress` runs each test, without load and again with it.
-STRESS   ?= 10
-# The packages of `make test` and `make stress`.
-PACKAGES ?= $(LARGE) $(OTHERS)
+# `make stress` repeats each test that matches RUN up to STRESS times, for up to STRESS_SECONDS.
+RUN            ?= .
+STRESS         ?= 200
+STRESS_SECONDS ?= 60
+
+# Limits the targets test, test-long, race and stress to some packages, such as ./broker/...
+PACKAGES ?=
 # The stores of `make stores`.
 STORES   ?= minio garage ceph
 
@@ -23,6 +26,9 @@ IMAGE       ?= queen:dev
 IMAGE_FLAGS ?=
 # The command with which `make deploy-test` copies IMAGE to the Kubernetes nodes; `true` if they have it.
 LOAD_IMAGE  ?= kind load docker-image
+
+# Build, test and measure what we ship. With cgo, pebble would use C's allocator and C's zstd.
+export CGO_ENABLED := 0
 
 include test/tools.mk
 .DEFAULT_GOAL := help
@@ -33,34 +39,32 @@ PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
 
 # Only the binaries that we ship use -trimpath. Go caches packages per set of flags, so with it, any
 # other target would compile all dependencies again instead of sharing them with `go test`.
-BUILD_STATIC  = CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.commit=$(COMMIT)'
+BUILD_STATIC  = $(GO) build -trimpath -ldflags '-s -w -X main.commit=$(COMMIT)'
 CHECKSUMS    := $$(command -v sha256sum || echo shasum -a 256) queen* > SHA256SUMS
 
 # On two threads, Go's race detector can crash when timers of one synctest bubble fire at the same time
 # (https://go.dev/issue/78156). It finds races by the order of events, so it needs no second thread.
-RACE       := -race -cpu 1
+# The detector needs cgo. The tag keeps the zstd that we ship.
+RACE       := -race -cpu 1 -tags pebblegozstd
 
 # golangci-lint includes go vet.
 # The tests allocate much and keep little, so collecting garbage less often saves a tenth of their time.
 UNIT_TEST  := GOGC=400 $(GO) test -vet=off -timeout 30m
+# Turns on the long rounds, the slow tests and the simulation (internal/testutil/rounds).
+LONG       := QUEEN_TEST_LONG=1
 
 MODULES    := . test
 # The slowest packages come first, so that the others run beside them.
 LARGE      := ./internal/sink ./broker ./internal/node ./broker/raftnode
-# race-core runs all tests of these packages, and of the large ones those that RACY names.
-CONCURRENT := ./upload ./upload/s3client ./stages ./source ./commit ./internal/sink/scheduler \
-	./internal/sink/status ./broker/raftlog
-RACY       := Concurrent|Race|Random|Drain|Handoff|Takeover|Shutdown|Abort|Overlap|Faults|SameState|Leader
-OTHERS      = $(filter-out $(LARGE),$(patsubst queen/%,./%,$(shell $(GO) list ./...)))
-# These tests repeat sequential work many times, so `make stress` skips them.
-SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDir|TestRetentionWaitsForASink
+TESTED      = $(shell $(GO) list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' \
+	$(or $(PACKAGES),$(LARGE) ./...))
 # The race detector would change the memory that the first five tests measure. With the detector, pebble
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
 NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 
-.PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test race-core e2e-core console-core \
+.PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test e2e-core \
 	sim-fixed static image version release package deploy-tools deploy-files deploy-test \
 	ci-full test-long race e2e console stores corruption compat \
 	openapi clients kafka abuse mutation chaos chaos-checks soak sim sim-stories fuzz stress release-check
@@ -118,24 +122,14 @@ compile: ## build every package of every module, and the files that need a build
 
 lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutations still apply
 	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done
-	cd test && $(GO) test -count=1 -short -vet=off ./lint ./mutation
+	cd test && $(GO) test -count=1 -vet=off ./lint ./mutation
 
 # Many tests wait for a disk or a timer, so run more of them at once than two cores would.
 test: ## run the unit and integration tests; needs only Go
-	$(UNIT_TEST) -short -p 4 -parallel 8 $(PACKAGES)
-
-race-core: ## run the tests that are most likely to have a data race under the race detector
-	$(UNIT_TEST) -short -parallel 4 $(RACE) -run '$(RACY)' -skip '^($(NO_RACE))' $(LARGE)
-	$(UNIT_TEST) -short -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(CONCURRENT)
+	@$(UNIT_TEST) -p 4 -parallel 8 $(TESTED)
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
-	cd test && $(GO) test -count=1 -short -vet=off -parallel 8 -timeout 20m -run '^($(CORE_E2E))' ./e2e
-
-console-core: .venv/ready ## follow a queue through the console in Chromium, and check that it names common causes
-	cd test && $(GO) test -count=1 -vet=off -timeout 20m -run '^(TestOrders|TestCauses)$$' ./console
-
-sim-fixed: ## run both scenarios of the simulation with fixed seeds
-	$(GO) test -count=1 -vet=off -timeout 40m ./internal/sim
+	cd test && $(GO) test -count=1 -vet=off -parallel 8 -timeout 20m -run '^($(CORE_E2E))' ./e2e
 
 ##@ Slow or randomized
 
@@ -146,7 +140,7 @@ ci-full: .venv/compat .venv/openapi build ## run the slow suites, up to three at
 	@status=0; \
 	test/steps.sh "make clients" || status=1; \
 	test/steps.sh -j 3 "make e2e" "make --keep-going race test-long" "make kafka" "make console" \
-		"make deploy-files" "make openapi" "make stores" "make chaos-checks" || status=1; \
+		"make sim-fixed" "make deploy-files" "make openapi" "make stores" "make chaos-checks" || status=1; \
 	test/steps.sh -j 3 "make compat" "make abuse" "make sim SIM=3" || status=1; \
 	exit $$status
 
@@ -186,25 +180,25 @@ deploy-test: deploy-files image ## run the image in Docker, and the chart in kub
 	cd test && QUEEN_TEST_DEPLOY=all QUEEN_TEST_IMAGE=$(IMAGE) $(GO) test -count=1 -timeout 60m -v -run '$(DEPLOY)' ./deploy
 
 test-long: ## run the tests of `make test` with more rounds and larger inputs, except those of sim-fixed
-	$(UNIT_TEST) -timeout 90m $(LARGE) $(filter-out ./internal/sim,$(OTHERS))
+	@$(LONG) $(UNIT_TEST) -timeout 90m $(filter-out queen/internal/sim,$(TESTED))
 
-race: ## run all tests of `make test` under the race detector
-	$(UNIT_TEST) -timeout 90m -short -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(LARGE) $(OTHERS)
+race: ## run all tests of `make test` under the race detector (needs a C compiler)
+	@CGO_ENABLED=1 $(UNIT_TEST) -timeout 90m -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(TESTED)
 
-stress: ## look for flaky tests: STRESS=10 shuffled runs, without and with CPU load (PACKAGES=./...)
-	GO="$(GO)" test/stress.sh $(STRESS) -skip '^($(SEQUENTIAL))' $(PACKAGES)
+stress: ## look for flaky tests: run each up to STRESS=200 times or STRESS_SECONDS=60 (PACKAGES=./broker and RUN=regexp pick tests)
+	GO="$(GO)" GOGC=400 test/stress.sh $(STRESS) $(STRESS_SECONDS) '$(value RUN)' $(PACKAGES)
 
 e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
-	cd test && $(GO) test -count=1 -parallel 8 -timeout 60m -v ./e2e
+	cd test && $(LONG) $(GO) test -count=1 -parallel 8 -timeout 60m -v ./e2e
 
 console: .venv/ready ## test the console and `queen status` (needs chromium; SCREENSHOTS=directory saves pictures)
 	cd test && $(GO) test -count=1 -timeout 40m -v ./console
 
 stores: $(STORES:%=bin/stores/%/ready) .venv/ready ## run the guide, crash points and error advice against MinIO, Garage and Ceph (needs micromamba, apt-get; STORES=garage picks one)
-	cd test && QUEEN_TEST_STORES="$(STORES)" $(GO) test -count=1 -parallel 4 -timeout 20m -v -run '^TestStores$$' ./e2e
+	cd test && $(LONG) QUEEN_TEST_STORES="$(STORES)" $(GO) test -count=1 -parallel 4 -timeout 20m -v -run '^TestStores$$' ./e2e
 
 corruption: ## simulate bit flips and power loss in a data directory, with a new seed (SEED=n repeats one)
-	QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
+	$(LONG) QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
 		$(GO) test -count=1 -timeout 20m -run 'CorruptionIsDetected|PowerLoss' ./broker
 
 compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/ready bin/webhooks/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, Trino, PyIceberg and more (needs Java 17, micromamba, npm)
@@ -225,7 +219,7 @@ abuse: build ## send the most expensive request of every route, and check the br
 	$(GO) run ./bench -only abuse -mb 20 $(BENCH)
 
 mutation: ## break each exactly-once invariant in the source and check that a test fails
-	cd test && $(GO) test -count=1 -timeout 90m -v ./mutation
+	cd test && $(LONG) $(GO) test -count=1 -timeout 90m -v ./mutation
 
 chaos-checks: ## test the clock, the audits and the growth check that chaos and soak rely on
 	$(GO) test -tags chaosclock -count=1 -run 'Clock' ./cmd/queen
@@ -237,11 +231,14 @@ chaos: .venv/ready ## inject faults into three real nodes for at least CHAOS=5m 
 soak: .venv/ready ## look for leaks in three real nodes under kills and bucket outages, for SOAK=1h, at least 18m (needs root)
 	cd test && SOAK=$(SOAK) $(GO) test -count=1 -timeout 0 -v -run '^TestSoak$$' ./chaos
 
+sim-fixed: ## run both scenarios of the simulation with fixed seeds
+	$(LONG) $(GO) test -count=1 -vet=off -timeout 40m ./internal/sim
+
 sim: ## run both scenarios of the simulation with new seeds: SIM=3m each, or SIM=200 seeds (SEED=n repeats one)
-	SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestStories|Test.*ThatHaveFailed)$$' ./internal/sim
+	$(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestStories|Test.*ThatHaveFailed)$$' ./internal/sim
 
 sim-stories: ## run only the short scenario, which forms, grows, wipes and restores clusters (SIM and SEED as for sim)
-	SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^TestStories$$' ./internal/sim
+	$(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^TestStories$$' ./internal/sim
 
 fuzz: ## run each fuzz target for FUZZ=20s
 	test/fuzz.sh $(FUZZ)

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
 
@@ -84,9 +85,7 @@ func (f *sinkFixture) firstAppend() record.Micros {
 // A node that has not yet got the new settings may go on with a sink that is retired. The sink then
 // compares the digest of each preview with the digest of the open window.
 func TestMergingLostRangesDoesNotChangeAnOpenWindow(t *testing.T) {
-	if testing.Short() {
-		t.Skip("pushes 100,000 records")
-	}
+	rounds.SkipUnlessLong(t, "pushes 100,000 records")
 	f, start := newRemovingFixture(t)
 	log := f.b.Log(record.DefaultTenant)
 	lose := func(partition string, records int) {

@@ -95,7 +95,7 @@ func TestOutputMatchesGoldenBytes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	l := largeWindow(7, 6_000)
 	for _, f := range NewRegistry() {
-		if f.Compression() == "gzip" && f.Level() != 6 && testing.Short() {
+		if f.Compression() == "gzip" && f.Level() != 6 && !rounds.Long() {
 			continue
 		}
 		for _, procs := range []int{8, 2, 1}[:rounds.Of(3, 1)] {

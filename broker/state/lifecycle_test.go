@@ -174,7 +174,7 @@ func TestAllLifecycleOptionsTogetherKeepNodesEqual(t *testing.T) {
 	for seed := range uint64(rounds.Of(5, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			entries := runLifecycle(t, seed, rounds.Of(300, 80), seen)
-			if testing.Short() || seed > 0 {
+			if !rounds.Long() || seed > 0 {
 				return
 			}
 			runCrashTest(t, seed, entries[:150], (*state.State).DumpReplicated, 5, func(n *node) {
@@ -184,7 +184,7 @@ func TestAllLifecycleOptionsTogetherKeepNodesEqual(t *testing.T) {
 			})
 		})
 	}
-	if testing.Short() { // one short run may lack the rare effects
+	if !rounds.Long() { // one short run may lack the rare effects
 		return
 	}
 	for _, effect := range []string{

@@ -11,6 +11,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -222,7 +223,7 @@ func TestSizeLimitRemovesTheSameOnEveryNode(t *testing.T) {
 	if deleted < 5 {
 		t.Errorf("%d file removals, want at least 5", deleted)
 	}
-	if !testing.Short() {
+	if rounds.Long() {
 		runCrashTest(t, 3, entries, (*state.State).DumpReplicated, 10, func(n *node) {
 			if _, err := n.Reclaim(); err != nil {
 				t.Fatal(err)

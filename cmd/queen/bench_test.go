@@ -18,6 +18,7 @@ import (
 
 	"queen/internal/cli/bench"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 const (
@@ -173,9 +174,7 @@ func TestBenchWritesTypedColumnsOnlyWithParquet(t *testing.T) {
 // command returns a benchmark that runs until it is interrupted, and writes to output.
 func (u benchUser) command(t *testing.T, output io.Writer) *exec.Cmd {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("starts four brokers")
-	}
+	rounds.SkipUnlessLong(t, "starts four brokers")
 	c := selfCommand(t, "queen", u.environ...)
 	c.Args = append(c.Args, u.args("--max-mb=50")...)
 	c.Stdout = output

@@ -184,9 +184,7 @@ func heapAtEndOfReads(t *testing.T, r rows.Rows) (peak int64) {
 
 // A worker holds the cells of its row group after reading the group, and then their pages.
 func TestMemoryOfTypedColumns(t *testing.T) {
-	if testing.Short() {
-		t.Skip("encodes several full row groups")
-	}
+	rounds.SkipUnlessLong(t, "encodes several full row groups")
 	random := rand.New(rand.NewPCG(1, 2))
 	text := func(n int) string {
 		b := make([]byte, n)
@@ -269,9 +267,7 @@ func TestMemoryOfALargeRecord(t *testing.T) {
 
 // A copy holds the pages and the cells of one row group, however many groups it has.
 func TestMemoryOfACopy(t *testing.T) {
-	if testing.Short() {
-		t.Skip("encodes several full row groups")
-	}
+	rounds.SkipUnlessLong(t, "encodes several full row groups")
 	random := rand.New(rand.NewPCG(1, 2))
 	text := func(n int) string {
 		b := make([]byte, n)

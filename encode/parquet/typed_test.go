@@ -218,7 +218,7 @@ func TestEdgeCasesOfTypedColumns(t *testing.T) {
 	}
 	hash := sha256.New()
 	for _, c := range cases {
-		if c.slow && testing.Short() {
+		if c.slow && !rounds.Long() {
 			continue
 		}
 		t.Run(c.name, func(t *testing.T) {

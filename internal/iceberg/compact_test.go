@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/tabletest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -219,7 +220,7 @@ func TestBackupDuringACompactionKeepsThatCompaction(t *testing.T) {
 func TestCompactionSurvivesACrashAtAnyRequest(t *testing.T) {
 	errCrash := errors.New("crash")
 	for _, applied := range []bool{true, false} {
-		if !applied && testing.Short() {
+		if !applied && !rounds.Long() {
 			return // a request that is not applied leaves the same state as a crash after the request before
 		}
 		for crashAt, crashed := 1, true; crashed; crashAt++ {

@@ -18,7 +18,7 @@
 // another type. Runs with an odd seed have Iceberg tables, and cross midnight so that the tables
 // are compacted. In these runs, ambushes (ambush.go) crash a node at the steps of a compaction, and
 // between a window's intent and its commit after a column was added. They also add a late PUT, a
-// lost response, a takeover and a drop to a compaction. `go test -v` prints how often each
+// lost response, a takeover and a drop to a compaction. `make sim` prints how often each
 // situation has occurred.
 //
 // In most runs, an operator makes mistakes (mistakes.go): a node is not started, or some nodes get

@@ -16,10 +16,11 @@ import (
 	"time"
 
 	"queen/internal/testutil/consumetest"
+	"queen/internal/testutil/rounds"
 )
 
-// fixedSeeds are run by CI. The last four together plan every action of the operator. In seed 94,
-// the link to the bucket has faults.
+// fixedSeeds are run by `make sim-fixed`. The last four together plan every action of the operator.
+// In seed 94, the link to the bucket has faults.
 var fixedSeeds = []uint64{1, 3, 4, 5, 53, 94, 1796047441712697917, 1798272274690808945}
 
 // failedSeeds are run by `make sim`. Add every seed that has ever failed. A seed fixes the faults but
@@ -170,9 +171,7 @@ func TestTakeoversWhileTablesArePublished(t *testing.T) {
 }
 
 func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts map[string]int) {
-	if testing.Short() {
-		t.Skip("takes about 10 s per seed: run make sim-fixed")
-	}
+	rounds.SkipUnlessLong(t, "takes about 10 s per seed")
 	list := defaultActionMix
 	if seed%32 < 8 {
 		list = "none"

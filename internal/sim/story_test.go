@@ -7,9 +7,11 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+
+	"queen/internal/testutil/rounds"
 )
 
-// fixedStories are run by CI. Together they have every chapter, and reach storySituations.
+// fixedStories are run by `make sim-fixed`. They have every chapter, and reach storySituations.
 var fixedStories = []uint64{4, 5, 8, 9, 13, 22, 24}
 
 var storySituations = []string{
@@ -27,9 +29,7 @@ var failedStories = []uint64{
 // TestStories tells one story per seed. By default it runs fixedStories. It reads SEED, SIM and
 // SIM_REPORT as TestSim does. SIM_PLOT=grow,drill replaces the chapters that the seed would choose.
 func TestStories(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes about 2 s per seed: run make sim-fixed")
-	}
+	rounds.SkipUnlessLong(t, "takes about 2 s per seed")
 	situations := slices.Clone(storySituations)
 	for _, c := range slices.Concat(beginnings, events) {
 		situations = append(situations, "chapter: "+c.name)

@@ -86,7 +86,7 @@ func TestCompleteThroughWaitsForThePointer(t *testing.T) {
 	})
 }
 
-// pushMultipartWindow pushes enough data for an upload in five parts (three with -short). It
+// pushMultipartWindow pushes enough data for an upload in five parts (three in the quick suite). It
 // returns the settings that the sink needs for that upload.
 func pushMultipartWindow(w *fixture) func(*config.Sink) {
 	w.broker.pad = 500_000

@@ -38,10 +38,7 @@ func (w *fixture) tableBytes() (bytes int64) {
 }
 
 func TestPacingWritesUnderATenthOfTheMetadata(t *testing.T) {
-	length := time.Hour
-	if testing.Short() {
-		length = 15 * time.Minute
-	}
+	length := rounds.Of(time.Hour, 15*time.Minute)
 	written := map[time.Duration]int64{}
 	for _, interval := range []time.Duration{time.Second, time.Minute} {
 		withFixture(t, func(w *fixture) {

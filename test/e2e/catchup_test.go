@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/rounds"
 	"queen/test/harness"
 )
 
@@ -119,9 +120,7 @@ func startMeteredCluster(t *testing.T) (nodes []*meteredNode) {
 // A follower is away twice, while retention holds the disks at 70 %. The disks have no room for a
 // second copy of the records. The test needs 8 GB of memory for them.
 func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes minutes")
-	}
+	rounds.SkipUnlessLong(t, "takes minutes")
 	nodes := startMeteredCluster(t)
 	leader := nodes[0].Membership(t).Leader - 1
 	away := nodes[(leader+1)%3]

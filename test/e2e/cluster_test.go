@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/rounds"
 	"queen/test/harness"
 )
 
@@ -251,11 +252,11 @@ func (c *testCluster) checkStable(duration time.Duration) {
 }
 
 // waitSharesWithin is waitShares with a time limit. The limit depends on the machine, so it does
-// not apply with -short; package sink checks the exact times in simulated time.
+// not apply in the quick suite; package sink checks the exact times in simulated time.
 func (c *testCluster) waitSharesWithin(limit time.Duration, want ...int) time.Duration {
 	c.t.Helper()
 	took := c.waitShares(2*time.Minute, want...)
-	if took > limit && !testing.Short() {
+	if took > limit && rounds.Long() {
 		c.t.Errorf("%v after %s, want %s", want, took, limit)
 	}
 	return took

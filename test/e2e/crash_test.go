@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/rounds"
 	"queen/test/harness"
 )
 
@@ -27,7 +28,7 @@ func crashEnv(s3 string) harness.Env {
 // same data directory. For each layout, one run has no crash. The other runs crash at a crash
 // point, restart and finish. All runs of a layout must leave the same objects under the same keys.
 func TestCrashPoints(t *testing.T) {
-	if testing.Short() {
+	if !rounds.Long() {
 		t.Parallel() // to run alongside TestCluster
 	}
 	testCrashPoints(t, harness.GatewayBucket, []crashCase{

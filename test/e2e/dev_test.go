@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/rounds"
 	"queen/test/harness"
 )
 
@@ -104,12 +105,8 @@ func TestDevSurvivesKills(t *testing.T) {
 		t.Fatalf("after the crash: parts %v, objects %v; want only parts", parts, objects)
 	}
 
-	rounds := 10
-	if testing.Short() {
-		rounds = 2
-	}
 	load := &load{acked: map[string]string{}}
-	for round := range rounds {
+	for round := range rounds.Of(10, 2) {
 		b := term.StartDev(start)
 		stop := load.run(b, round)
 		b.WaitWindows(t, "orders", b.WaitWindows(t, "orders", 1, time.Minute).K+1, time.Minute)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"queen/internal/testutil/rounds"
 	"queen/test/harness"
 )
 
@@ -17,9 +18,7 @@ import (
 // It fails if a user of the pipeline stages would need such an import.
 func TestExampleRunsInAnotherModule(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("builds a program")
-	}
+	rounds.SkipUnlessLong(t, "builds a program")
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

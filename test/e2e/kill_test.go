@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/rounds"
 	"queen/test/harness"
 )
 
@@ -17,12 +18,12 @@ import (
 // an object, between an intent and its pointer, and at random. Afterwards every acknowledged record
 // is in the log once, and the lake equals the log.
 //
-// With -short, the test kills six times, and only while the proxy holds a request. It then requires
-// no minimum throughput.
+// In the quick suite, the test kills six times, and only while the proxy holds a request. It then
+// requires no minimum throughput.
 func TestKillLoop(t *testing.T) {
-	rounds, wantPushes, points := 20, int64(20_000), []killPoint{duringObject, duringManifest, atRandom}
-	if testing.Short() {
-		rounds, wantPushes, points = 6, 0, points[:2]
+	wantKills, wantPushes, points := 20, int64(20_000), []killPoint{duringObject, duringManifest, atRandom}
+	if !rounds.Long() {
+		wantKills, wantPushes, points = 6, 0, points[:2]
 	}
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
@@ -35,8 +36,8 @@ func TestKillLoop(t *testing.T) {
 	dir := filepath.Join(work, "data")
 	kills := 0
 	random := rand.New(rand.NewPCG(1, 2))
-	// A slow machine needs more rounds for the same number of pushes.
-	for ; kills < rounds || (load.pushes.Load() <= wantPushes && kills < 4*rounds); kills++ {
+	// A slow machine needs more kills for the same number of pushes.
+	for ; kills < wantKills || (load.pushes.Load() <= wantPushes && kills < 4*wantKills); kills++ {
 		round := kills
 		b := harness.StartBroker(t, dir, env)
 		stop := load.run(b, round)
@@ -59,10 +60,10 @@ func TestKillLoop(t *testing.T) {
 	last, _ := b.QueueStatus("orders")
 	t.Logf("pushes acknowledged %d, records %d, windows %d, kills %d, with an open intent %d, during an upload %d",
 		load.pushes.Load(), len(load.acked), last.K, kills, count.open, count.upload)
-	if load.pushes.Load() <= wantPushes || last.K <= int64(2*rounds) || count.open <= rounds/4 ||
-		count.upload <= rounds/6 {
+	if load.pushes.Load() <= wantPushes || last.K <= int64(2*wantKills) || count.open <= wantKills/4 ||
+		count.upload <= wantKills/6 {
 		t.Errorf("want pushes > %d, windows > %d, kills with an open intent > %d, during an upload > %d",
-			wantPushes, 2*rounds, rounds/4, rounds/6)
+			wantPushes, 2*wantKills, wantKills/4, wantKills/6)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/test/harness"
 )
@@ -108,9 +109,7 @@ func (c *churnFixture) waitForLostMetric(b *harness.Broker, want int64) {
 // queue. The broker then merges the lost ranges of the partitions that it removes, and the
 // manifests have ranges without a partition.
 func TestLakeCountsTheLossesOfRemovedPartitions(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for several rounds of retention")
-	}
+	rounds.SkipUnlessLong(t, "waits for several rounds of retention")
 	t.Parallel()
 	c := &churnFixture{retentionFixture: newRetentionFixture(t, "earliest")}
 	c.env = c.env.With("QUEEN_S3_ALIGN", "none") // the end of an hour must not split window 2

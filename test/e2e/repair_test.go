@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/rounds"
 	"queen/test/harness"
 )
 
@@ -25,9 +26,7 @@ type repairFixture struct {
 }
 
 func newRepairFixture(t *testing.T, settings ...string) *repairFixture {
-	if testing.Short() {
-		t.Skip("writes a gigabyte")
-	}
+	rounds.SkipUnlessLong(t, "writes a gigabyte")
 	lake := newLakeFixture(t)
 	f := &repairFixture{Cluster: harness.StartCluster(t, lake.env.With(settings...)), t: t, lake: lake}
 	for range 140 {

@@ -2,7 +2,7 @@
 // exactly-once invariants (docs/internals/guarantees.md), the consumer rules, Iceberg tables and
 // the Kafka listener. Each mutation changes one line of the real source through `go test -overlay`,
 // without touching the tree, and names a test that must then fail with a given message. Run the
-// suite with `make mutation`. With -short, the suite only checks that the mutations still apply.
+// suite with `make mutation`. Plain `go test` only checks that the mutations still apply.
 package mutation
 
 import (
@@ -16,6 +16,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"queen/internal/testutil/rounds"
 )
 
 // mutation is one change that breaks an invariant.
@@ -63,9 +65,7 @@ func TestMutationsNameExistingTests(t *testing.T) {
 }
 
 func TestUnitTestsDetectBrokenInvariants(t *testing.T) {
-	if testing.Short() {
-		t.Skip("run by make mutation")
-	}
+	rounds.SkipUnlessLong(t, "builds each mutation")
 	t.Run("baseline", func(t *testing.T) { checkBaseline(t, table) })
 	for i, m := range table {
 		t.Run(fmt.Sprintf("%02d %s: %s", i+1, m.invariant, strings.ReplaceAll(m.description, "/", " ")),

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"queen/internal/testutil/rounds"
 )
 
 // simulationTable lists the mutations that the cluster simulation must detect, although no check in
@@ -130,9 +132,7 @@ var storyTable = []mutation{
 // TestStoriesDetectBrokenRules checks that each story passes with the source as it is, and fails with
 // its mutation.
 func TestStoriesDetectBrokenRules(t *testing.T) {
-	if testing.Short() {
-		t.Skip("run by make mutation")
-	}
+	rounds.SkipUnlessLong(t, "builds each mutation")
 	unchanged := buildSimulation(t, "")
 	for _, m := range storyTable {
 		t.Run(m.invariant+": "+m.description, func(t *testing.T) {
@@ -169,9 +169,7 @@ const (
 // TestSimulationDetectsBrokenInvariants checks that the simulation fails with each mutation. It
 // also checks that the unchanged source passes under the same faults.
 func TestSimulationDetectsBrokenInvariants(t *testing.T) {
-	if testing.Short() {
-		t.Skip("run by make mutation")
-	}
+	rounds.SkipUnlessLong(t, "builds each mutation")
 	t.Run("baseline", func(t *testing.T) {
 		sim := buildSimulation(t, "")
 		var tried []string
