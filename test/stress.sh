@@ -1,23 +1,75 @@
 #!/usr/bin/env bash
-# Looks for flaky tests: runs them COUNT times in random order, first one package at a time with no
-# other load, and then while a busy loop runs on every core. A failed package prints its seed, and
-# `go test -shuffle=SEED` repeats that order.
-# usage: test/stress.sh COUNT [flag of go test ...] package ...
+# usage: test/stress.sh RUNS SECONDS PATTERN [PACKAGE...]
+#
+# Looks for flaky tests. Each test that matches PATTERN runs up to RUNS times, as often as fits into
+# SECONDS, with 1, 2 and 8 threads. The default packages are those whose tests link raft or the sink.
+#
+# There are two passes. The first runs six tests per core, which delays goroutines at random points.
+# The second gives each test a core. That is slow, so it gets only 5 % of the runs and of the time.
+#
+# Each test has its own process, so that a panic or a hang hides no other failure. The output of a
+# failed test stays in bin/stress.
 set -u
 cd "$(dirname "$0")/.." || exit
+out=$PWD/bin/stress
 
-count=${1:?usage: test/stress.sh COUNT [flag of go test ...] package ...}
-shift
-go_test=("${GO:-go}" test -short -vet=off -shuffle=on -count="$count" -timeout 2h)
-status=0
+runs=${1:?usage: test/stress.sh RUNS SECONDS PATTERN [PACKAGE...]} seconds=$2 pattern=$3
+shift 3
+go=${GO:-go}
 
-echo "without load"
-"${go_test[@]}" -p 1 "$@" || status=1
+# repeat PERCENT DIRECTORY TEST runs a test in batches, until it fails or has used up its share.
+repeat() {
+	local binary=$out/${2//\//-} threads=(1 2 8) goal=$((runs * $1 / 100)) milliseconds=$((seconds * $1 * 10))
+	local log=$binary.$3.$1.log finished=0 batch=0 count=1 spent=0 took TIMEFORMAT=%3R
+	cd "$2" || return
 
-echo "with every core busy"
-for _ in $(seq "$(getconf _NPROCESSORS_ONLN)"); do
-	# The loop ends with this script, even if the script is killed.
-	while kill -0 $$ 2>/dev/null; do :; done &
+	while ((count > 0)); do
+		local flags=(-test.run "^$3\$" -test.count "$count" -test.cpu "${threads[batch % 3]}")
+		if ! took=$({ time "$binary" "${flags[@]}" -test.timeout 5m >"$log" 2>&1; } 2>&1); then
+			echo "FAIL $2 $3 after $finished runs, with ${flags[*]:2}: $log" | tee -a "$out/results"
+			return 1
+		fi
+		((finished += count, batch += 1, spent += 10#${took//[.,]/} + 1))
+
+		# Each number of threads gets one run, and then a third of the runs that still fit.
+		if ((batch >= 3)); then
+			local fit=$(((milliseconds - spent) * finished / spent)) batches=$((3 - batch % 3))
+			((fit < goal - finished)) || fit=$((goal - finished))
+			count=$(((fit + batches - 1) / batches))
+		fi
+	done
+
+	rm "$log"
+	echo "ok $2 $3 $finished runs in $spent ms" >>"$out/results"
+}
+export -f repeat
+export out runs seconds
+
+if (($#)); then
+	packages=$("$go" list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' "$@") || exit
+else
+	packages=$("$go" list -test -f '{{.ImportPath}} {{join .Deps " "}} ' ./... |
+		sed -nE 's,^([^ ]+)\.test .* (github.com/hashicorp/raft|queen/internal/sink)[ /].*,\1,p')
+fi
+
+rm -rf "$out" && mkdir -p "$out"
+for package in $packages; do
+	dir=${package#queen/}
+	"$go" test -c -vet=off -ldflags=-w -o "$out/${dir//\//-}" "$package" || exit
+	"$out/${dir//\//-}" -test.list "$pattern" | sed -n "s|^Test|$dir Test|p" >>"$out/tests"
 done
-"${go_test[@]}" "$@" || status=1
+[[ -s $out/tests ]] || { echo "no test matches $pattern" >&2 && exit 1; }
+
+# pass TESTS-PER-CORE PERCENT repeats all tests. Sorting by name mixes the packages, and so the load.
+pass() {
+	local jobs=$(($1 * $(getconf _NPROCESSORS_ONLN)))
+	echo "$(wc -l <"$out/tests") tests, $jobs at a time"
+	sort -k 2 "$out/tests" | xargs -P "$jobs" -n 2 bash -c 'repeat "$@"' repeat "$2"
+}
+
+status=0
+pass 6 95 || status=1
+pass 1 5 || status=1
+
+awk '$1 == "ok" {runs += $4} $1 == "FAIL" {failed++} END {print runs + 0, "runs passed,", failed + 0, "failed"}' "$out/results"
 exit "$status"
