@@ -86,7 +86,7 @@ func (c *testCluster) start(id string, join bool) {
 		Log:          zerolog.Nop(),
 		Fatal:        func(err error) { c.t.Errorf("node %s: fatal: %v", id, err) },
 		Cluster:      &Cluster{Self: self, InitialVoters: c.initialVoters},
-		NeedSnapshot: func() { c.t.Error("a snapshot is needed") },
+		NeedSnapshot: sync.OnceFunc(func() { c.t.Errorf("node %s needs a snapshot", id) }),
 	}
 	if join {
 		o.Cluster.InitialVoters = nil
@@ -127,15 +127,17 @@ func (c *testCluster) ids() []string {
 	return ids
 }
 
-// waitForLeader waits until the given nodes agree on a leader and can all vote. Right after
-// bootstrap, some nodes cannot vote yet, and losing the leader then would prevent a new election.
+// waitForLeader waits until the given nodes agree on a leader, and have all joined the cluster: they can
+// vote, and have an entry from a leader. In a new cluster, a node may know the leader before that. With
+// five nodes, its first entry can take maxElectionTime (see confirmTerm). Such a node is not ready yet.
 func (c *testCluster) waitForLeader(among ...string) string {
 	c.t.Helper()
 	for range 2000 {
 		at := slices.IndexFunc(among, func(id string) bool { return c.nodes[id].IsLeader() })
 		if at >= 0 && !slices.ContainsFunc(among, func(id string) bool {
-			_, known := c.nodes[id].raft.LeaderWithID()
-			return string(known) != among[at] || c.nodes[id].voteGate.isClosed()
+			n := c.nodes[id]
+			_, known := n.raft.LeaderWithID()
+			return string(known) != among[at] || n.voteGate.isClosed() || n.raft.LastIndex() <= BootstrapEntries
 		}) {
 			return among[at]
 		}
