@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/raftlog"
 	"queen/internal/testutil/crashwal"
+	"queen/internal/testutil/pipenet"
 )
 
 // sickCluster is a cluster of three whose log writes can be delayed, and whose outgoing connections can
@@ -47,7 +48,7 @@ type laggyConn struct {
 func (c laggyConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if c.isLaggy() {
-		time.Sleep(2 * time.Second)
+		pipenet.Delay(c.Conn, 2*time.Second)
 	}
 	return n, err
 }

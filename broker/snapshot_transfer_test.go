@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/internal/testutil/pipenet"
 	"queen/stages/record"
 )
 
@@ -23,7 +24,7 @@ func (s throttledConn) Read(b []byte) (int, error) {
 		return s.Conn.Read(b)
 	}
 	n, err := s.Conn.Read(b[:min(len(b), 3000)])
-	time.Sleep(time.Duration(n) * time.Second / 30_000)
+	pipenet.Delay(s.Conn, time.Duration(n)*time.Second/30_000)
 	return n, err
 }
 
@@ -32,16 +33,7 @@ func (s throttledConn) Read(b []byte) (int, error) {
 func newLaggingCluster(t *testing.T, wrap func(net.Conn) net.Conn) *testCluster {
 	t.Helper()
 	c := newCluster(t, 3)
-	c.configure = func(_ int, opts *Options) {
-		dial := opts.Cluster.Dial
-		opts.Cluster.Dial = func(ctx context.Context, to string) (net.Conn, error) {
-			conn, err := dial(ctx, to)
-			if err != nil {
-				return nil, err
-			}
-			return wrap(conn), nil
-		}
-	}
+	c.wrap = wrap
 	for id := 1; id <= 3; id++ {
 		c.start(id, false)
 	}
@@ -90,7 +82,6 @@ func TestSnapshotTransferDoesNotDelayShutdown(t *testing.T) {
 		t.Run(end, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, from, _ := startSlowTransfer(t)
-				defer time.Sleep(time.Second) // raft does not wait for a throttled read
 				defer c.stopAll()
 				id := from
 				if end == "receiver" {

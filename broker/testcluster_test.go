@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -35,6 +36,7 @@ type testCluster struct {
 
 	restarts  chan int                    // nodes that ask for a restart
 	configure func(id int, opts *Options) // if set, adjusts a node's options at each start
+	wrap      func(net.Conn) net.Conn     // if set, wraps each connection that a node opens
 }
 
 func testMember(id int) peer.Member {
@@ -71,7 +73,13 @@ func (c *testCluster) options(id int, join bool) Options {
 	opts.NodeID, opts.Now, opts.Log = id, time.Now, zerolog.Nop()
 	opts.Cluster = &Cluster{
 		Self: testMember(id), InitialVoters: c.initialVoters, Token: "secret", Listener: l,
-		Dial: c.net.Dialer(testMember(id).Raft),
+		Dial: func(ctx context.Context, to string) (net.Conn, error) {
+			conn, err := c.net.Dialer(testMember(id).Raft)(ctx, to)
+			if err == nil && c.wrap != nil {
+				conn = c.wrap(conn)
+			}
+			return conn, err
+		},
 	}
 	if join {
 		opts.Cluster.InitialVoters = nil

@@ -16,6 +16,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/peer"
+	"queen/internal/testutil/pipenet"
 )
 
 // withoutAddress configures a node without an address of its own, like a node that waits to be
@@ -67,7 +68,7 @@ func TestOneVotePerTerm(t *testing.T) {
 type slowConn struct{ net.Conn }
 
 func (l slowConn) Write(b []byte) (int, error) {
-	time.Sleep(30 * time.Millisecond)
+	pipenet.Delay(l.Conn, 30*time.Millisecond)
 	return l.Conn.Write(b)
 }
 

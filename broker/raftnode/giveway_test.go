@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/peer"
+	"queen/internal/testutil/pipenet"
 )
 
 // giveWayGoal is the time within which pushes must succeed again.
@@ -171,7 +172,7 @@ type stallingConn struct {
 
 func (c stallingConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	time.Sleep(time.Until(time.Unix(0, c.until.Load())))
+	pipenet.Delay(c.Conn, time.Until(time.Unix(0, c.until.Load())))
 	return n, err
 }
 
@@ -222,7 +223,7 @@ type throttledConn struct {
 
 func (c throttledConn) Write(b []byte) (int, error) {
 	if rate := c.rate.Load(); rate > 0 {
-		time.Sleep(time.Duration(int64(len(b)) * int64(time.Second) / rate))
+		pipenet.Delay(c.Conn, time.Duration(int64(len(b))*int64(time.Second)/rate))
 	}
 	return c.Conn.Write(b)
 }

@@ -238,6 +238,16 @@ func (c *conn) Write(b []byte) (int, error) {
 	}
 }
 
+// Delay waits for d, or until stream, which must come from a Net, is closed at this end. A wrapper that
+// slows a stream down calls Delay instead of time.Sleep. Closing a socket ends its reads and writes at
+// once, and libraries rely on that: a goroutine that slept on would outlive its synctest bubble.
+func Delay(stream net.Conn, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-stream.(*conn).done:
+	}
+}
+
 // Read waits for bytes of the other end.
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
