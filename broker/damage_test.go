@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -43,14 +44,19 @@ const (
 func startFilledCluster(t *testing.T, scrub time.Duration) *testCluster {
 	c := newCluster(t, 3)
 	c.configure = func(_ int, opts *Options) { opts.ScrubInterval = scrub }
+	c.startAndFill()
+	return c
+}
+
+func (c *testCluster) startAndFill() {
 	for id := 1; id <= 3; id++ {
 		c.start(id, false)
 	}
-	t.Cleanup(c.stopAll)
+	c.t.Cleanup(c.stopAll)
 	c.waitReady(1, 2, 3)
+
 	c.pushRange(0, 40)
 	c.waitSameAppends(40, 1, 2, 3)
-	return c
 }
 
 func segmentFile(seg int) string { return fmt.Sprintf("/data/segments/%016x/%08x.seg", 1, seg) }
@@ -379,11 +385,37 @@ func (c *testCluster) deadLetter(through, damaged int) {
 	c.propose(through, command.KindAck, command.Ack{Tenant: tenant, Cursors: []command.CursorAcks{cursor}}.Append(nil))
 }
 
+// staleConn is a connection that breaks when it is used to request a file.
+type staleConn struct {
+	net.Conn
+	requested *atomic.Bool
+}
+
+func (c staleConn) Write(b []byte) (int, error) {
+	if bytes.HasPrefix(b, []byte("GET /files/")) {
+		c.requested.Store(true)
+		c.Close()
+	}
+	return c.Conn.Write(b)
+}
+
 // A follower has to copy a damaged record into a dead letter. The other nodes may have deleted the record.
+//
+// Apply holds the state's lock while it fetches the record. All earlier connections are stale, so the
+// test hangs if the handshake of a new connection needs that lock.
 func TestApplyNeverSkipsADamagedRecord(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			c := startFilledCluster(t, 0)
+			var requested atomic.Bool
+			c := newCluster(t, 3)
+			c.wrap = func(conn net.Conn) net.Conn {
+				if requested.Load() {
+					return conn
+				}
+				return staleConn{Conn: conn, requested: &requested}
+			}
+			c.startAndFill()
+
 			leader := c.leader()
 			follower := leader%3 + 1
 			c.deadLetter(leader, follower)
@@ -394,6 +426,10 @@ func TestApplyNeverSkipsADamagedRecord(t *testing.T) {
 			}
 			c.isolate(follower, false)
 			c.run(time.Minute)
+
+			if !requested.Load() {
+				t.Error("the follower has not asked for the record")
+			}
 			c.requireSameState("after the dead letter", 1, 2, 3)
 			if s := c.nodes[follower].Status(); !s.CaughtUp || len(s.Damage) > 0 {
 				t.Errorf("the follower is not well: %+v", s)
