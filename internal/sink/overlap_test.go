@@ -382,6 +382,7 @@ func TestOverlapNeedsOnlyOneConnection(t *testing.T) {
 func TestPartBuffersFollowTheBudget(t *testing.T) {
 	for memory, want := range map[int64]int{512: 8, 1024: 18} { // MiB, and parts in flight
 		withFixture(t, func(w *fixture) {
+			w.maxConns = 128 // the default follows `ulimit -n`, and a window may use a quarter
 			w.broker.pad = 1 << 20
 			w.broker.push("orders", "p", 5*(want+2))
 			w.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: time.Hour})
