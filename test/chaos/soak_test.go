@@ -217,7 +217,7 @@ func (s *soak) measureSurvivor() error {
 		unit, allowance float64
 	}{
 		{"live heap in MiB", metrics, "go_memstats_heap_alloc_bytes", 1 << 20, 4},
-		// This includes what is outside of Go's heap, such as pebble's cache, which fills slowly.
+		// This includes what is outside of Go's heap, such as the stacks and the large filters of ids.
 		{"anonymous memory in MiB", status, "RssAnon:", 1 << 10, 32},
 		{"goroutines", metrics, "go_goroutines", 1, 24},
 		{"descriptors", metrics, "process_open_fds", 1, 16},
