@@ -1,11 +1,14 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/internal/testutil/freeport"
 )
 
 func TestRemovedTimeIsNoPlainSuccess(t *testing.T) {
@@ -46,7 +49,7 @@ func TestRemovedTimeIsNoPlainSuccess(t *testing.T) {
 
 func TestGroupCommandsShowAKafkaGroupAndNameTheToolThatChangesIt(t *testing.T) {
 	t.Parallel()
-	port := freePort(t)
+	port := fmt.Sprint(freeport.Reserve(t))
 	sh, broker := startBroker(t, "QUEEN_KAFKA_PORT="+port)
 	sh.run(exitOK, "1\n2\n3\n", "push q -p 0")
 	kafka, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:" + port))

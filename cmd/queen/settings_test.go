@@ -11,11 +11,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 
 	"queen/internal/config"
+	"queen/internal/testutil/freeport"
 )
 
 // settingCase is one value of a broker setting and its expected effect on a running process.
@@ -28,7 +28,7 @@ type settingCase struct {
 // brokerSettingCases returns cases for every setting of scope Broker, at its default and at another
 // value. startQueen gives each process a port, an address and a data directory.
 func brokerSettingCases(t *testing.T) map[string][]settingCase {
-	port := freePort(t)
+	port := fmt.Sprint(freeport.Reserve(t))
 	listens := func(_ *testing.T, r *process) string { return fmt.Sprint(strings.HasSuffix(r.url, ":"+port)) }
 	dir := filepath.Join(t.TempDir(), "made", "here")
 	dirCreated := func(t *testing.T, r *process) string {
@@ -52,13 +52,13 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		return fmt.Sprint(strings.Contains(request(t, r, "GET", "/status", ""), `"s3":{`))
 	}
 	sink := []string{
-		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=q", "QUEEN_S3_ENDPOINT=http://127.0.0.1:" + freePort(t),
+		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=q", "QUEEN_S3_ENDPOINT=http://" + freeport.Address(t),
 		"QUEEN_S3_REGION=r",
 		"QUEEN_S3_BUCKET=b", "QUEEN_S3_ACCESS_KEY=a", "QUEEN_S3_SECRET_KEY=s", "QUEEN_S3_SHUTDOWN_GRACE_MS=100",
 		"HOSTNAME=h-2",
 	}
 	with := func(more ...string) []string { return append(more, sink...) }
-	raft := freePort(t)
+	raft := fmt.Sprint(freeport.Reserve(t))
 	cluster := []string{
 		"QUEEN_RAFT_PEERS=1=127.0.0.1:" + raft + "/127.0.0.1:1", "QUEEN_RAFT_TOKEN=a-token-of-this-cluster",
 	}
@@ -77,7 +77,7 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 			}
 		}
 	}
-	listenAt := freePort(t)
+	listenAt := fmt.Sprint(freeport.Reserve(t))
 	reached := func(_ *testing.T, _ *process) string {
 		c, err := net.Dial("tcp", "127.0.0.1:"+listenAt)
 		if err == nil {
@@ -117,7 +117,7 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 
 		"PORT": {{nil, "false", listens}, {[]string{"PORT=" + port}, "true", listens}},
 		"QUEEN_BIND_ADDR": {{nil, "127.0.0.1", hostOf},
-			{[]string{"QUEEN_BIND_ADDR=127.0.0.2"}, "127.0.0.2", hostOf}},
+			{[]string{"QUEEN_BIND_ADDR=0.0.0.0"}, "localhost", hostOf}},
 		"QUEEN_RAFT_DIR":        {{nil, "false", dirCreated}, {[]string{"QUEEN_RAFT_DIR=" + dir}, "true", dirCreated}},
 		"QUEEN_MAX_QUEUES":      {{nil, "201", twoQueues}, {[]string{"QUEEN_MAX_QUEUES=1"}, "409", twoQueues}},
 		"QUEEN_MAX_PARTITIONS":  {{nil, "201", twoQueues}, {[]string{"QUEEN_MAX_PARTITIONS=1"}, "409", twoQueues}},
@@ -223,24 +223,6 @@ func between(text, before, after string) string {
 	_, rest, _ := strings.Cut(text, before)
 	found, _, _ := strings.Cut(rest, after)
 	return found
-}
-
-var portsTried atomic.Int64
-
-// freePort returns a port that is free now. The port is below the range from which the kernel
-// assigns ports, so the kernel cannot give it to someone else before the test uses it. freePort
-// never returns a port twice, and concurrent test runs start their search at different ports.
-func freePort(t *testing.T) string {
-	t.Helper()
-	for range 100 {
-		port := fmt.Sprint(12_000 + (os.Getpid()*101+int(portsTried.Add(1)))%20_000)
-		if l, err := net.Listen("tcp", "127.0.0.1:"+port); err == nil {
-			l.Close()
-			return port
-		}
-	}
-	t.Fatal("no free port after 100 attempts")
-	return ""
 }
 
 // request sends a request to r, and returns the response as "STATUS BODY".

@@ -3,13 +3,15 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"queen/internal/testutil/freeport"
 )
 
 func TestAcknowledgeListsLossesAndPrintsTheCommandThatClearsThem(t *testing.T) {
 	t.Parallel()
-	store, env := startBucket(t)
-	store.Close()
-	sh, broker := startBroker(t, env...)
+	_, env := startBucket(t)
+	unreachable := "QUEEN_S3_ENDPOINT=http://" + freeport.Address(t)
+	sh, broker := startBroker(t, append(env, unreachable)...)
 	request(t, broker, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":1},{"queue":"orders","payload":2}]}`)
 	request(t, broker, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
 

@@ -2,7 +2,6 @@ package node
 
 import (
 	"crypto/rand"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"queen/broker/service"
 	"queen/internal/controlplane"
 	"queen/internal/proxy"
+	"queen/internal/testutil/freeport"
 )
 
 // openAllPorts starts a node with JWT, the proxy and any further settings.
@@ -26,12 +26,7 @@ func openAllPorts(t *testing.T, settings ...string) (*proxyFixture, *logBuffer) 
 }
 
 func TestFailedAuthenticationIsCountedOnEveryPort(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	raft := peer.Member{ID: "1", Raft: l.Addr().String(), HTTP: "127.0.0.1:1"}
-	l.Close()
+	raft := peer.Member{ID: "1", Raft: freeport.Address(t), HTTP: "127.0.0.1:1"}
 	f, logs := openAllPorts(t, "QUEEN_RAFT_JOIN=true", "QUEEN_RAFT_LISTEN="+raft.Raft, "QUEEN_RAFT_TOKEN=hunter2")
 	intruder := peer.Options{
 		Self:      peer.Member{ID: "2"},

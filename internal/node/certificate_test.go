@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/api"
 	"queen/internal/testutil/certtest"
+	"queen/internal/testutil/freeport"
 )
 
 // getOverTLS returns the body of a response, whatever certificate the node has.
@@ -31,15 +32,15 @@ func getOverTLS(t *testing.T, url string) string {
 }
 
 func TestCertificateIsReloaded(t *testing.T) {
+	t.Parallel()
 	ca := certtest.New(t)
 	ca.NotAfter = time.Now().Add(-time.Hour)
 	cert, key := ca.Node(t, "127.0.0.1")
-	raft := freeAddresses(t, 1)[0]
+	raft := freeport.Address(t)
 	n, _ := openNode(t, t.TempDir(), kafkaOn, "QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_PORT=0",
 		"QUEEN_RAFT_PEERS=1="+raft+"/127.0.0.1:1", "QUEEN_RAFT_LISTEN="+raft, "QUEEN_RAFT_TOKEN=hunter2",
 		"QUEEN_TLS_CERT="+cert, "QUEEN_TLS_KEY="+key,
 		"QUEEN_RAFT_TLS_CERT="+cert, "QUEEN_RAFT_TLS_KEY="+key, "QUEEN_RAFT_TLS_CA="+ca.CA)
-	t.Parallel() // only now, so that no other test takes the address
 	<-n.ready
 
 	// expect waits for one cause in the status, and for the same metric on both ports.

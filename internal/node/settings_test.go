@@ -3,7 +3,6 @@ package node
 import (
 	"encoding/json"
 	"fmt"
-	"net"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,27 +12,14 @@ import (
 	"queen/broker/api"
 	"queen/internal/console"
 	"queen/internal/health"
+	"queen/internal/testutil/freeport"
 )
 
-// freeAddresses returns different addresses on which nothing listens.
-func freeAddresses(t *testing.T, n int) (addresses []string) {
-	t.Helper()
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		addresses = append(addresses, l.Addr().String())
-	}
-	return addresses
-}
-
-// The test is not parallel, so that no other test takes the addresses.
 func TestEveryNodeNamesTheNodeWithOtherSettings(t *testing.T) {
+	t.Parallel()
 	f := newHealthFixture(t)
 	now := func() time.Time { return time.Now().Add(time.Duration(f.skipped.Load())) }
-	raft := freeAddresses(t, 3)
+	raft := []string{freeport.Address(t), freeport.Address(t), freeport.Address(t)}
 	peers := fmt.Sprintf("QUEEN_RAFT_PEERS=1=%s/a:1,2=%s/a:2,3=%s/a:3", raft[0], raft[1], raft[2])
 	var nodes []*Node
 	for i, settings := range [][]string{

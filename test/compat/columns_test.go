@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -237,7 +238,7 @@ func (q *typedQueue) ids() (rows [][]string) {
 func newTypedLake(t *testing.T) *typedLake {
 	f := newTableFixture(t)
 	f.env = f.env.With("QUEEN_S3_ICEBERG_INTERVAL_MS", "1000") // the tests wait for a version after each push
-	f.env = f.env.With("PORT", fmt.Sprint(harness.FreePort(t)), "QUEEN_S3_ICEBERG_COMPACT", "true",
+	f.env = f.env.With("PORT", fmt.Sprint(freeport.Reserve(t)), "QUEEN_S3_ICEBERG_COMPACT", "true",
 		"QUEEN_S3_MEMORY_MB", "256")
 	return &typedLake{tableFixture: f, queues: map[string]*typedQueue{}}
 }

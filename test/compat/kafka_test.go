@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -94,7 +95,7 @@ func (l *typedLake) fillTopic(t *testing.T, topic string) (rows [][]string) {
 // producer has sent. The queue named lines has JSONL and no typed column.
 func TestViewsShowTheValuesOfKafkaRecords(t *testing.T) {
 	l, today := newTypedLake(t), time.Now()
-	l.env = l.env.With("QUEEN_KAFKA_PORT", fmt.Sprint(harness.FreePort(t)), "QUEEN_S3_ICEBERG_COMPACT", "false")
+	l.env = l.env.With("QUEEN_KAFKA_PORT", fmt.Sprint(freeport.Reserve(t)), "QUEEN_S3_ICEBERG_COMPACT", "false")
 	l.restart(t, daysAgo(today, 1, "08:00:00"), "QUEEN_S3_FORMAT", "jsonl", "QUEEN_S3_ICEBERG", "false")
 	var lines [][]string
 	for _, row := range l.fillTopic(t, "lines") {

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -50,7 +51,7 @@ func startTrino(t *testing.T, bins harness.Binaries) string {
 			t.Fatal(err)
 		}
 	}
-	port := harness.FreePort(t)
+	port := freeport.Reserve(t)
 	address := fmt.Sprint("http://127.0.0.1:", port)
 	config := writeFile(t, fmt.Appendf(nil, `node.environment=test
 node.bind-ip=127.0.0.1
@@ -297,7 +298,7 @@ type glueServer struct {
 }
 
 func startGlue(t *testing.T, bins harness.Binaries) *glueServer {
-	port := fmt.Sprint(harness.FreePort(t))
+	port := fmt.Sprint(freeport.Reserve(t))
 	moto := harness.Start(t, exec.Command(bins.Python, "-m", "moto.server", "-H", "127.0.0.1", "-p", port))
 	if _, err := moto.WaitLine("Running on", 2*time.Minute); err != nil {
 		t.Fatalf("start moto: %v", err)

@@ -20,6 +20,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 	"github.com/golang-jwt/jwt/v5"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -386,7 +387,7 @@ func TestIcebergTable(t *testing.T) {
 func TestLogin(t *testing.T) {
 	const secret, controlToken = "a-secret-of-at-least-thirty-two-bytes", "a-token-for-the-control-plane"
 	gateway, env := newLake(t, "orders")
-	port := fmt.Sprint(harness.FreePort(t))
+	port := fmt.Sprint(freeport.Reserve(t))
 	b := harness.StartBroker(t, dataDir(t), env.With("JWT_ENABLED", "true", "JWT_SECRET", secret,
 		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_PORT", port, "QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1",
 		"QUEEN_PROXY_CP_TOKEN", controlToken, "QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32)))

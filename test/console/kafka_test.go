@@ -6,12 +6,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
 func TestKafkaGroupShowsItsLag(t *testing.T) {
 	_, env := newLake(t, "orders")
-	port := fmt.Sprint(harness.FreePort(t))
+	port := fmt.Sprint(freeport.Reserve(t))
 	b := harness.StartBroker(t, t.TempDir(), env.With("QUEEN_KAFKA_PORT", port))
 	for range 38 {
 		if err := b.Push(harness.Item{Queue: "orders", Partition: "0", Payload: "1"}); err != nil {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -45,7 +46,7 @@ func testMonitoring(t *testing.T, r release) {
 	config := strings.NewReplacer(changes...).Replace(readFile(t, "deploy/prometheus/prometheus.yaml"))
 	writeFile(t, dir, "alerts.yaml", rules)
 	writeFile(t, dir, "queen-token", r.token(t, "read-only"))
-	p := prometheus(fmt.Sprint("127.0.0.1:", harness.FreePort(t)))
+	p := prometheus(freeport.Address(t))
 	server := harness.Start(t, exec.Command(tool("prometheus"), "--storage.tsdb.path", dir,
 		"--config.file", writeFile(t, dir, "prometheus.yaml", config), "--web.listen-address", string(p)))
 	_, err := server.WaitLine("Server is ready", timeout)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -76,7 +77,7 @@ func TestCorrectedPrefixGetsTheOpenWindow(t *testing.T) {
 func TestCorrectedEndpointAndNameKeepTheStartAndTheLosses(t *testing.T) {
 	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
-	nowhere := fmt.Sprint("http://127.0.0.1:", harness.FreePort(t))
+	nowhere := fmt.Sprint("http://127.0.0.1:", freeport.Reserve(t))
 	b := harness.StartBroker(t, t.TempDir(), coverEnv(nowhere).With("QUEEN_S3_SINK", "mistyped"))
 	pushRecords(t, b, "orders", 7)
 	requestOK(t, b, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/internal/testutil/rounds"
 	"queen/test/harness"
 )
@@ -42,7 +43,7 @@ func (n *meteredNode) launch(t *testing.T) {
 
 // startProxy forwards connections to the node's raft port, and returns its own address.
 func (n *meteredNode) startProxy(t *testing.T, target string) string {
-	l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", harness.FreePort(t)))
+	l, err := net.Listen("tcp", freeport.Address(t))
 	if err != nil {
 		t.Fatal(err)
 	}

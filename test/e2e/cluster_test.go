@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/internal/testutil/rounds"
 	"queen/test/harness"
 )
@@ -165,7 +166,7 @@ func TestCluster(t *testing.T) {
 	c := &testCluster{t: t, proxy: harness.StartProxy(t, g.URL), work: work}
 	var peers []string
 	for i := range 3 {
-		peers = append(peers, fmt.Sprintf("%d=127.0.0.1:%d/127.0.0.1:%d", i+1, harness.FreePort(t), 6632+i))
+		peers = append(peers, fmt.Sprintf("%d=127.0.0.1:%d/127.0.0.1:%d", i+1, freeport.Reserve(t), 6632+i))
 	}
 	c.peers = strings.Join(peers, ",")
 	for i := range 3 { // a cluster forms only with all its nodes

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -21,7 +22,7 @@ func TestConcurrentControlPlaneCallsOnThreeNodes(t *testing.T) {
 		"QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1"))
 	var urls []string
 	for id := 1; id <= 3; id++ {
-		port := fmt.Sprint(harness.FreePort(t))
+		port := fmt.Sprint(freeport.Reserve(t))
 		c.Launch(id, "QUEEN_PROXY_PORT", port)
 		urls = append(urls, "http://127.0.0.1:"+port)
 	}

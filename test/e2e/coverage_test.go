@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -250,7 +251,7 @@ func TestDeleteOnAnyNodeWaitsForTheOwner(t *testing.T) {
 // startTenantNode starts a single node with the proxy and the control plane.
 func startTenantNode(t *testing.T) (*tenantCell, *harness.Broker) {
 	c := &tenantCell{t: t}
-	c.ports[1] = harness.FreePort(t)
+	c.ports[1] = freeport.Reserve(t)
 	return c, harness.StartBroker(t, t.TempDir(), harness.Env{
 		"QUEEN_PROXY_EMBEDDED": "true", "QUEEN_S3_EMBEDDED": "true", "QUEEN_PROXY_SHARED_HOSTS": "127.0.0.1",
 		"QUEEN_PROXY_CP_TOKEN": walkthroughToken, "QUEEN_ENCRYPTION_KEY": strings.Repeat("ab", 32),

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -103,7 +104,7 @@ func TestSIGHUPIsIgnored(t *testing.T) {
 func TestLivenessNeedsNoQuorum(t *testing.T) {
 	t.Parallel()
 	peers := fmt.Sprintf("1=127.0.0.1:%d/127.0.0.1:1,2=127.0.0.1:2/127.0.0.1:2,3=127.0.0.1:3/127.0.0.1:3",
-		harness.FreePort(t))
+		freeport.Reserve(t))
 	b := harness.LaunchBroker(t, t.TempDir(), harness.Env{"QUEEN_RAFT_PEERS": peers, "QUEEN_RAFT_TOKEN": "token"})
 	expectLine(t, b.Process, "listening")
 	requestOK(t, b, "GET", "/livez", "")
@@ -123,7 +124,7 @@ func TestLogLevelHidesLowerLevels(t *testing.T) {
 
 func TestPprofHasItsOwnPort(t *testing.T) {
 	t.Parallel()
-	address := fmt.Sprint("127.0.0.1:", harness.FreePort(t))
+	address := freeport.Address(t)
 	b := harness.StartBroker(t, t.TempDir(), harness.Env{"QUEEN_PPROF_ADDR": address})
 	requestOK(t, &harness.Broker{URL: "http://" + address}, "GET", "/debug/pprof/heap", "")
 	if status, _, err := b.Do("GET", "/debug/pprof/heap", nil); status != http.StatusNotFound {

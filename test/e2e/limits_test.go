@@ -19,6 +19,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -121,7 +122,7 @@ func TestManyQueuesStayWithinFileLimit(t *testing.T) {
 }
 
 func TestIdleConnectionsStayWithinFileLimit(t *testing.T) {
-	raft := fmt.Sprint("127.0.0.1:", harness.FreePort(t))
+	raft := freeport.Address(t)
 	b := harness.StartBroker(t, t.TempDir(), harness.Env{
 		"QUEEN_RAFT_PEERS": "1=" + raft + "/127.0.0.1:1", "QUEEN_RAFT_LISTEN": raft,
 		"QUEEN_RAFT_TOKEN": "a-token-of-the-test",
@@ -138,7 +139,7 @@ func TestIdleConnectionsStayWithinFileLimit(t *testing.T) {
 func TestBusyClientsOfClusterStayWithinFileLimit(t *testing.T) {
 	var addresses, peers []string
 	for id := 1; id <= 3; id++ {
-		addresses = append(addresses, fmt.Sprint("127.0.0.1:", harness.FreePort(t)))
+		addresses = append(addresses, freeport.Address(t))
 		peers = append(peers, fmt.Sprintf("%d=%s/127.0.0.1:%d", id, addresses[id-1], id))
 	}
 	var nodes []*harness.Broker

@@ -1,12 +1,12 @@
 package e2e
 
 import (
-	"fmt"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -39,7 +39,7 @@ func TestStatusLeadsThroughChangesOfMembers(t *testing.T) {
 
 	c.Stop(3)
 	waitForProblem(t, c.Nodes[1], "A node is down")
-	address := fmt.Sprint("127.0.0.1:", harness.FreePort(t))
+	address := freeport.Address(t)
 	peers := c.Peers(1, 2) + ",3=" + address + "/127.0.0.1:3"
 	moved := []string{"QUEEN_RAFT_LISTEN", address, "QUEEN_RAFT_PEERS", peers}
 	status := waitForProblem(t, c.Launch(3, moved...), "the settings of node 3 say "+address)

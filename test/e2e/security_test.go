@@ -16,6 +16,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -95,7 +96,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 		"QUEEN_S3_SECRET_KEY", "", "QUEEN_S3_SECRET_KEY_FILE", secretFile(harness.SecretKey),
 		"QUEEN_ENCRYPTION_KEY_FILE", secretFile(encryptionKey), "QUEEN_PROXY_CP_TOKEN_FILE", secretFile(controlToken),
 		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1",
-		"PORT", fmt.Sprint(harness.FreePort(t)), "QUEEN_PROXY_PORT", fmt.Sprint(harness.FreePort(t)))
+		"PORT", fmt.Sprint(freeport.Reserve(t)), "QUEEN_PROXY_PORT", fmt.Sprint(freeport.Reserve(t)))
 	broker, proxy := "https://127.0.0.1:"+env["PORT"], "https://127.0.0.1:"+env["QUEEN_PROXY_PORT"]
 	b := harness.LaunchBroker(t, t.TempDir(), env)
 	call("", "GET", broker+"/health", "", "healthy")

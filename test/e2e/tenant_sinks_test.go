@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -156,7 +157,7 @@ func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
 	})}
 	var processes []*harness.Broker
 	for id := 1; id <= 3; id++ {
-		c.ports[id] = harness.FreePort(t)
+		c.ports[id] = freeport.Reserve(t)
 		processes = append(processes, c.launch(id))
 	}
 	for _, b := range c.Nodes {

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"queen/internal/testutil/freeport"
 )
 
 // Broker is a running queen process.
@@ -73,7 +75,7 @@ func LaunchBroker(t testing.TB, dir string, env Env, wrap ...string) *Broker {
 	if err != nil {
 		t.Fatal(err)
 	}
-	port := cmp.Or(env["PORT"], fmt.Sprint(FreePort(t)))
+	port := cmp.Or(env["PORT"], fmt.Sprint(freeport.Reserve(t)))
 	line := append(append([]string{}, wrap...), bins.Queen)
 	cmd := exec.Command(line[0], line[1:]...)
 	for _, kv := range os.Environ() {

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"queen/internal/testutil/freeport"
 )
 
 // MembershipPath is the route of the members of a cluster.
@@ -49,7 +51,7 @@ func (c *Cluster) Dir(id int) string { return filepath.Join(c.work, fmt.Sprint("
 
 func (c *Cluster) raftAddress(id int) string {
 	if c.ports[id] == 0 {
-		c.ports[id] = FreePort(c.t)
+		c.ports[id] = freeport.Reserve(c.t)
 	}
 	return fmt.Sprint("127.0.0.1:", c.ports[id])
 }

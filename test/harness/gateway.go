@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"queen/internal/testutil/freeport"
 )
 
 // Credentials of every gateway here.
@@ -27,7 +29,7 @@ type Gateway struct {
 // StartGateway starts a gateway with the given buckets under root.
 func StartGateway(t testing.TB, root string, buckets ...string) *Gateway {
 	t.Helper()
-	g := &Gateway{Root: root, URL: fmt.Sprintf("http://127.0.0.1:%d", FreePort(t)), buckets: buckets}
+	g := &Gateway{Root: root, URL: fmt.Sprintf("http://127.0.0.1:%d", freeport.Reserve(t)), buckets: buckets}
 	g.SetAccount(t, AccessKey, SecretKey)
 	return g
 }

@@ -4,13 +4,11 @@ import (
 	"bufio"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -165,38 +163,6 @@ func Attach(t testing.TB, traced *Process, line ...string) *Process {
 		return len(threads) > 0, fmt.Sprintf("%d threads %v", len(threads), err)
 	})
 	return p
-}
-
-// FreePort picks from a range below the kernel's ephemeral ports, so that no outgoing connection
-// and no listener on port 0 can take the port.
-const (
-	lowestPort = 12_000
-	portCount  = 20_000
-)
-
-var portsUsed atomic.Int64
-
-// FreePort returns a loopback TCP port that nobody listens on. A caller may take a while to start
-// listening, or may restart its server. So FreePort holds the UDP port of the same number until the
-// test ends, which reserves the number against suites that run at the same time.
-func FreePort(t testing.TB) int {
-	t.Helper()
-	for range 100 {
-		// The PID makes test processes that run in parallel start at different ports.
-		port := lowestPort + (os.Getpid()*101+int(portsUsed.Add(1)))%portCount
-		address := fmt.Sprint("127.0.0.1:", port)
-		reservation, err := net.ListenPacket("udp", address)
-		if err != nil {
-			continue
-		}
-		t.Cleanup(func() { reservation.Close() })
-		if l, err := net.Listen("tcp", address); err == nil {
-			l.Close()
-			return port
-		}
-	}
-	t.Fatal("no free port after 100 attempts")
-	return 0
 }
 
 // Eventually calls ok until it returns true. After limit, the test fails with the text of the last

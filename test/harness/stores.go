@@ -15,6 +15,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
+
+	"queen/internal/testutil/freeport"
 )
 
 // Bucket is a bucket that belongs to one test.
@@ -108,7 +110,7 @@ func (s *Store) waitReady(t testing.TB) {
 
 func startMinIO(t testing.TB, installed string) *Store {
 	root := t.TempDir()
-	address := fmt.Sprint("127.0.0.1:", FreePort(t))
+	address := freeport.Address(t)
 	minio := programs{dir: filepath.Join(installed, "bin"), env: Env{
 		"HOME": root, "MINIO_ROOT_USER": AccessKey, "MINIO_ROOT_PASSWORD": SecretKey,
 		"MINIO_SITE_REGION": "us-east-1", "MINIO_BROWSER": "off", "MINIO_UPDATE": "off",
@@ -156,8 +158,8 @@ func startGarage(t testing.TB, installed string) *Store {
 	secretKey := strings.Repeat("5e", 32)
 
 	root := t.TempDir()
-	address := fmt.Sprint("127.0.0.1:", FreePort(t))
-	config := writeConfig(t, garageConfig, root, FreePort(t), secretKey, address)
+	address := freeport.Address(t)
+	config := writeConfig(t, garageConfig, root, freeport.Reserve(t), secretKey, address)
 	garage := programs{dir: filepath.Join(installed, "bin"), env: Env{"GARAGE_CONFIG_FILE": config}}
 	Start(t, garage.command("garage", "server"))
 	Eventually(t, time.Minute, func() (bool, string) {
@@ -234,8 +236,8 @@ func startCeph(t testing.TB, installed string) *Store {
 	libraries := []string{lib, filepath.Join(lib, "ceph"), filepath.Join(installed, "lib", filepath.Base(lib))}
 
 	root := t.TempDir()
-	address := fmt.Sprint("127.0.0.1:", FreePort(t))
-	monitor := fmt.Sprintf("[v2:127.0.0.1:%d]", FreePort(t))
+	address := freeport.Address(t)
+	monitor := fmt.Sprintf("[v2:127.0.0.1:%d]", freeport.Reserve(t))
 	ceph := programs{dir: filepath.Join(installed, "usr", "bin"), env: Env{
 		"CEPH_CONF":       writeConfig(t, cephConfig, root, lib, monitor, address),
 		"LD_LIBRARY_PATH": strings.Join(libraries, ":"),

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"queen/internal/testutil/freeport"
 )
 
 // Terminal runs commands as a new user would: in an empty directory, with the programs queen and
@@ -45,12 +47,12 @@ func NewTerminal(t testing.TB) *Terminal {
 		t.Fatal(err)
 	}
 	home := t.TempDir()
-	port := fmt.Sprint(FreePort(t))
+	port := fmt.Sprint(freeport.Reserve(t))
 	duckdb := filepath.Join(bins.Root, ".venv", "bin", "duckdb")
 	for name, text := range map[string]string{
 		".curlrc": "silent\nshow-error\nconnect-to = 127.0.0.1:6632:127.0.0.1:" + port + "\n",
 		"duckdb":  fmt.Sprintf("#!/bin/sh\nexec '%s' \"$@\"\n", duckdb),
-		"queen":   fmt.Sprintf(queenScript, FreePort(t), bins.Queen),
+		"queen":   fmt.Sprintf(queenScript, freeport.Reserve(t), bins.Queen),
 	} {
 		if err := os.WriteFile(filepath.Join(home, name), []byte(text), 0o700); err != nil {
 			t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -72,7 +73,7 @@ func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
 	var connector struct{ Config map[string]string }
 	check(t, json.Unmarshal([]byte(readFile(t, "../../examples/kafka/debezium.json")), &connector))
 	password := connector.Config["database.password"]
-	port, rest := fmt.Sprint(harness.FreePort(t)), freeAddress(t)
+	port, rest := fmt.Sprint(freeport.Reserve(t)), freeport.Address(t)
 	psql := startPostgres(t, port, password)
 	insert := func(from, to int) {
 		psql.run(t, nil, fmt.Sprintf("INSERT INTO invoices SELECT n, n FROM generate_series(%d, %d) n", from, to))

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -31,7 +32,7 @@ type guide struct {
 func startGuide(t *testing.T, addresses ...string) *guide {
 	g := &guide{dir: t.TempDir()}
 	g.lake, g.env = startLake(t)
-	g.addr, g.env = listener(t, g.env.With("PORT", fmt.Sprint(harness.FreePort(t)), "QUEEN_S3_CHECKPOINT_EVERY", "2"))
+	g.addr, g.env = listener(t, g.env.With("PORT", fmt.Sprint(freeport.Reserve(t)), "QUEEN_S3_CHECKPOINT_EVERY", "2"))
 	g.broker = harness.StartBroker(t, t.TempDir(), g.env)
 
 	bins := binaries(t)

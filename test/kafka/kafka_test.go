@@ -13,12 +13,13 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/golang-jwt/jwt/v5"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
 // listener returns the address of a new Kafka port, and env with that port.
 func listener(t *testing.T, env harness.Env) (string, harness.Env) {
-	port := fmt.Sprint(harness.FreePort(t))
+	port := fmt.Sprint(freeport.Reserve(t))
 	return "127.0.0.1:" + port, env.With("QUEEN_KAFKA_PORT", port)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -31,12 +32,10 @@ transaction.state.log.min.isr=1
 log.retention.hours=168
 log.segment.bytes=1073741824`
 
-func freeAddress(t *testing.T) string { return fmt.Sprint("127.0.0.1:", harness.FreePort(t)) }
-
 // startKafka starts Apache Kafka, and returns its address.
 func startKafka(t *testing.T) string {
-	addr := freeAddress(t)
-	file := writeFile(t, fmt.Sprintf(kafkaProperties, addr, freeAddress(t), t.TempDir()))
+	addr := freeport.Address(t)
+	file := writeFile(t, fmt.Sprintf(kafkaProperties, addr, freeport.Address(t), t.TempDir()))
 	kafka := client{name: "kafka", command: jvm}
 	kafka.run(t, nil, "kafka.tools.StorageTool", "format", "--config", file, "--cluster-id", "source")
 	const ready = "kafka.server.KafkaRaftServer"

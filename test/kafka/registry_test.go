@@ -9,12 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
 // startRegistry starts Apicurio's registry, and returns the address of its version of Confluent's API.
 func startRegistry(t *testing.T) string {
-	port := harness.FreePort(t)
+	port := freeport.Reserve(t)
 	cmd := exec.Command("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m",
 		"-Dquarkus.http.host=127.0.0.1", fmt.Sprint("-Dquarkus.http.port=", port), "-jar", bin+"registry/runner.jar")
 	if _, err := harness.Start(t, cmd).WaitLine("Listening on", 5*time.Minute); err != nil {

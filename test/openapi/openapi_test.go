@@ -15,6 +15,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"queen/internal/testutil/freeport"
 	"queen/test/harness"
 )
 
@@ -108,7 +109,7 @@ func startFuzzer(t *testing.T) *fuzzer {
 	env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000",
 		"QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32), "QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true")
 	c := harness.NewCluster(t, env)
-	port := fmt.Sprint(harness.FreePort(t))
+	port := fmt.Sprint(freeport.Reserve(t))
 	// The example request of the operation unregisterSink needs a sink that is registered but does
 	// not run. So the node first starts once with the sink "retired".
 	c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1), "QUEEN_S3_SINK", "retired", "QUEEN_S3_PREFIX", "retired",
