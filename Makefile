@@ -56,8 +56,8 @@ LONG       := QUEEN_TEST_LONG=1
 MODULES    := . test
 # The slowest packages come first, so that the others run beside them.
 LARGE      := ./internal/sink ./broker ./internal/node ./broker/raftnode
-TESTED      = $(shell $(GO) list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' \
-	$(or $(PACKAGES),$(LARGE) ./...))
+WITH_TESTS  = $(shell $(GO) list -e -f '{{if or .Error .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(LARGE) ./...)
+TESTED      = $(or $(PACKAGES),$(WITH_TESTS))
 # The race detector would change the memory that the first five tests measure. With the detector, pebble
 # also records a stack trace for each search, so that one request of the last test takes 5 s of CPU.
 NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestCraftedRequestTakesLimitedMemory
@@ -145,7 +145,8 @@ ci-full: .venv/compat .venv/openapi build ## run the slow suites, up to three at
 	exit $$status
 
 release-check: ## run mutation, stress and the long random suites, which take hours; run it after ci-full and soak
-	@test/steps.sh "make mutation" "make chaos" "make sim" "make corruption" "make fuzz" "make stress" "make release"
+	@test/steps.sh "make mutation" "make chaos" "make sim" "make corruption" "make fuzz" \
+		"make stress PACKAGES=./..." "make release"
 
 release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums, in dist/
 	$(if $(VERSION),,$(error internal/node/node.go does not declare const Version))
@@ -179,8 +180,8 @@ deploy-test: deploy-files image ## run the image in Docker, and the chart in kub
 	$(LOAD_IMAGE) $(IMAGE)
 	cd test && QUEEN_TEST_DEPLOY=all QUEEN_TEST_IMAGE=$(IMAGE) $(GO) test -count=1 -timeout 60m -v -run '$(DEPLOY)' ./deploy
 
-test-long: ## run the tests of `make test` with more rounds and larger inputs, except those of sim-fixed
-	@$(LONG) $(UNIT_TEST) -timeout 90m $(filter-out queen/internal/sim,$(TESTED))
+test-long: ## run the tests of `make test` in random order, with more rounds and larger inputs, except those of sim-fixed
+	@$(LONG) $(UNIT_TEST) -timeout 90m -shuffle=on $(filter-out queen/internal/sim,$(TESTED))
 
 race: ## run all tests of `make test` under the race detector (needs a C compiler)
 	@CGO_ENABLED=1 $(UNIT_TEST) -timeout 90m -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(TESTED)

@@ -44,7 +44,8 @@ type smallLake struct {
 func (b *suite) compaction(ctx context.Context, bin bench.Build) ([]row, error) {
 	info, err := buildinfo.ReadFile(bin.Path)
 	if err != nil || !strings.Contains(info.String(), "chaosclock") {
-		return nil, fmt.Errorf("the clock of %s cannot be set: run `go build -tags chaosclock -o bin/queen-clock "+
+		return nil, fmt.Errorf("the clock of %s cannot be set: "+
+			"run `CGO_ENABLED=0 go build -tags chaosclock -o bin/queen-clock "+
 			"./cmd/queen`, and add -queen bin/queen-clock", bin.Path)
 	}
 	if _, err := b.query(ctx, "", "SELECT 1", icebergExtensions...); err != nil {

@@ -204,7 +204,7 @@ func (b *suite) popPartitions(ctx context.Context, bin bench.Build) ([]row, erro
 }
 
 // cursorBytes returns how much the live heap grows per partition when a new group reads every
-// partition.
+// partition. That is an upper bound, because pebble's cache and memtables may grow at the same time.
 func cursorBytes(ctx context.Context, p *bench.Process, pprof string, s bench.Shape) (float64, error) {
 	const perPop = 50 // partitions
 	liveHeap := func() (heap float64, err error) {

@@ -4,6 +4,7 @@
 # usage: test/fuzz.sh TIME [package directory ...]
 set -euo pipefail
 cd "$(dirname "$0")/.."
+export CGO_ENABLED=0 # as in the Makefile
 
 time=${1:?usage: test/fuzz.sh TIME [package directory ...]}
 shift

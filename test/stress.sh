@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
 # usage: test/stress.sh RUNS SECONDS PATTERN [PACKAGE...]
 #
-# Looks for flaky tests. Each test that matches PATTERN runs up to RUNS times, as often as fits into
-# SECONDS, with 1, 2 and 8 threads. The default packages are those whose tests link raft or the sink.
+# Looks for flaky tests. Each top-level test that matches PATTERN runs up to RUNS times, as often as fits
+# into SECONDS, but in each pass at least once with 1, 2 and 8 threads. The default packages are those
+# whose tests link raft or the sink.
 #
 # There are two passes. The first runs six tests per core, which delays goroutines at random points.
 # The second gives each test a core. That is slow, so it gets only 5 % of the runs and of the time.
 #
 # Each test has its own process, so that a panic or a hang hides no other failure. The output of a
 # failed test stays in bin/stress.
-set -u
+set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 out=$PWD/bin/stress
 
@@ -25,10 +26,11 @@ repeat() {
 
 	while ((count > 0)); do
 		local flags=(-test.run "^$3\$" -test.count "$count" -test.cpu "${threads[batch % 3]}")
-		if ! took=$({ time "$binary" "${flags[@]}" -test.timeout 5m >"$log" 2>&1; } 2>&1); then
+		if ! took=$({ time "$binary" "${flags[@]}" -test.v -test.timeout 5m >"$log" 2>&1; } 2>&1); then
 			echo "FAIL $2 $3 after $finished runs, with ${flags[*]:2}: $log" | tee -a "$out/results"
 			return 1
 		fi
+		grep -q "^--- SKIP: $3 " "$log" && break
 		((finished += count, batch += 1, spent += 10#${took//[.,]/} + 1))
 
 		# Each number of threads gets one run, and then a third of the runs that still fit.
@@ -49,14 +51,14 @@ if (($#)); then
 	packages=$("$go" list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' "$@") || exit
 else
 	packages=$("$go" list -test -f '{{.ImportPath}} {{join .Deps " "}} ' ./... |
-		sed -nE 's,^([^ ]+)\.test .* (github.com/hashicorp/raft|queen/internal/sink)[ /].*,\1,p')
+		sed -nE 's,^([^ ]+)\.test .* (github.com/hashicorp/raft|queen/internal/sink)[ /].*,\1,p') || exit
 fi
 
 rm -rf "$out" && mkdir -p "$out"
 for package in $packages; do
 	dir=${package#queen/}
 	"$go" test -c -vet=off -ldflags=-w -o "$out/${dir//\//-}" "$package" || exit
-	"$out/${dir//\//-}" -test.list "$pattern" | sed -n "s|^Test|$dir Test|p" >>"$out/tests"
+	"$out/${dir//\//-}" -test.list "$pattern" | sed -n "s|^Test|$dir Test|p" >>"$out/tests" || exit
 done
 [[ -s $out/tests ]] || { echo "no test matches $pattern" >&2 && exit 1; }
 

@@ -43,7 +43,8 @@ func TestSeedsThatHaveFailed(t *testing.T) {
 	}
 }
 
-// TestSim simulates one cluster per seed. By default it runs fixedSeeds. It reads these variables:
+// TestSim simulates one cluster per seed. It needs QUEEN_TEST_LONG=1, which `make sim` and
+// `make sim-fixed` set. It runs fixedSeeds, unless these variables say otherwise:
 //
 //   - SEED=7 runs a single seed.
 //   - SIM=3m tries new seeds for that long, or until one fails. SIM=200 runs 200 new seeds, and
