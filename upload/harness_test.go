@@ -39,6 +39,7 @@ func newTestBucket(t *testing.T, server fakes3.Options, change func(*s3client.Op
 	o := s3client.Options{
 		Endpoint: b.s3.Endpoint(), Region: "us-east-1", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
 		PathStyle: true,
+		MaxConns:  128, // the default follows `ulimit -n`
 		Dial:      b.s3.Dial,
 		Random:    func() float64 { return 1 },
 		Observe: func(op s3client.Op, code int) {
