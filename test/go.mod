@@ -96,6 +96,7 @@ require (
 require (
 	github.com/IBM/sarama v1.61.1
 	github.com/chromedp/chromedp v0.24.8
+	github.com/google/pprof v0.0.0-20261207092506-5fc685c84086
 	github.com/twmb/franz-go v1.22.3
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3
 	queen v0.0.0

@@ -23,6 +23,8 @@ import (
 	"testing"
 	"time"
 
+	pprof "github.com/google/pprof/profile"
+
 	"queen/test/harness"
 )
 
@@ -210,17 +212,22 @@ func (s *soak) measureSurvivor() error {
 	if err != nil {
 		return err
 	}
+	pebble, err := pebbleBytes(heap)
+	if err != nil {
+		return err
+	}
+
 	for _, m := range []struct {
-		name            string
-		text            []byte
-		field           string
-		unit, allowance float64
+		name                      string
+		text                      []byte
+		field                     string
+		excluded, unit, allowance float64
 	}{
-		{"live heap in MiB", metrics, "go_memstats_heap_alloc_bytes", 1 << 20, 4},
-		// This includes what is outside of Go's heap, such as the stacks and the large filters of ids.
-		{"anonymous memory in MiB", status, "RssAnon:", 1 << 10, 32},
-		{"goroutines", metrics, "go_goroutines", 1, 24},
-		{"descriptors", metrics, "process_open_fds", 1, 16},
+		{"live heap in MiB", metrics, "go_memstats_heap_alloc_bytes", pebble, 1 << 20, 4},
+		// This includes pebble's memtables and cache, which grow slowly up to their limits.
+		{"anonymous memory in MiB", status, "RssAnon:", 0, 1 << 10, 32},
+		{"goroutines", metrics, "go_goroutines", 0, 1, 24},
+		{"descriptors", metrics, "process_open_fds", 0, 1, 16},
 	} {
 		match := regexp.MustCompile(`(?m)^` + m.field + `\s+(\S+)`).FindSubmatch(m.text)
 		if match == nil {
@@ -230,7 +237,7 @@ func (s *soak) measureSurvivor() error {
 		if err != nil {
 			return err
 		}
-		s.add(fmt.Sprintf("node %d as %s: %s", n.id, role, m.name), from, to, value/m.unit, m.allowance)
+		s.add(fmt.Sprintf("node %d as %s: %s", n.id, role, m.name), from, to, (value-m.excluded)/m.unit, m.allowance)
 	}
 	// `go tool pprof -diff_base` with two of these files shows what has leaked.
 	if dir := os.Getenv(keepVar); dir != "" {
@@ -238,6 +245,25 @@ func (s *soak) measureSurvivor() error {
 		return errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(filepath.Join(dir, name), heap, 0o644))
 	}
 	return nil
+}
+
+// pebbleBytes returns the live bytes of pebble's memtables and block cache in a heap profile. Without
+// cgo, they are on the Go heap, where a memtable that doubles would look like a leak.
+func pebbleBytes(heap []byte) (total float64, _ error) {
+	p, err := pprof.ParseData(heap)
+	if err != nil {
+		return 0, err
+	}
+	inUse, err := p.SampleIndexByName("inuse_space")
+	if err != nil {
+		return 0, err
+	}
+
+	p.FilterSamplesByName(regexp.MustCompile(`pebble/v\d+/internal/(manual|cache)\.`), nil, nil, nil)
+	for _, sample := range p.Sample {
+		total += float64(sample.Value[inUse])
+	}
+	return total, nil
 }
 
 func (s *soak) download(url string) ([]byte, error) {
