@@ -53,6 +53,10 @@ type conn struct {
 	log     zerolog.Logger
 	client  atomic.Pointer[service.Client] // replaced when the session is renewed
 
+	mechanism string     // of the login; empty if authentication is off
+	sessionMu sync.Mutex // held to renew or replace session
+	session   *Session
+
 	// open ends when the connection is closed. A Produce request needs only that context, because a
 	// producer with acks=0 may leave as soon as it has sent its last request.
 	open  context.Context
@@ -127,9 +131,11 @@ func (s *Server) serve(socket net.Conn) {
 			return
 		}
 	}
-	c.setClient(session.Principal, session.Operator)
+	c.session = session
+	defer func() { c.session.end() }() // only this goroutine replaces the session
+	c.setClient(session.Principal)
 	if session.Renew != nil {
-		goroutines.Go(func() { c.run(func() error { return c.keepSession(session) }) })
+		goroutines.Go(func() { c.run(c.keepSession) })
 	}
 	goroutines.Go(func() {
 		defer close(c.queue)
@@ -144,10 +150,10 @@ func (s *Server) serve(socket net.Conn) {
 	}
 }
 
-func (c *conn) setClient(p service.Principal, operator bool) {
+func (c *conn) setClient(p service.Principal) {
 	c.client.Store(&service.Client{
 		Principal: p,
-		Operator:  operator,
+		Operator:  c.session.Operator,
 		Address:   c.socket.RemoteAddr().String(),
 		Conn:      c.tracker,
 	})

@@ -1,16 +1,18 @@
 package kafka
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"queen/broker/service"
 	"queen/internal/base/retry"
 )
 
@@ -24,7 +26,9 @@ const (
 	maxLoginRequests = 4
 
 	renewInterval = time.Second
-	mechanism     = "PLAIN"
+
+	mechanismPlain  = "PLAIN"       // RFC 4616
+	mechanismBearer = "OAUTHBEARER" // RFC 7628
 )
 
 // login answers the requests that a client may send before it is authenticated: ApiVersions, then
@@ -51,7 +55,7 @@ func (c *conn) login() (*Session, error) {
 }
 
 func (c *conn) rejectAnonymous(h header) error {
-	reason := h.name() + " before authentication: the client must use SASL/PLAIN"
+	reason := h.name() + " before authentication: the client must use SASL/PLAIN or SASL/OAUTHBEARER"
 	c.server.opts.Failures.Fail(c.reading, c.socket.RemoteAddr().String(), reason)
 	return errors.New(reason)
 }
@@ -92,15 +96,17 @@ func (c *conn) writeLoginResponse(h header, resp kmsg.Response) error {
 // handshake answers SaslHandshake, and checks the credentials that follow.
 func (c *conn) handshake(h header, req *kmsg.SASLHandshakeRequest) (session *Session, err error) {
 	resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
-	resp.SupportedMechanisms = []string{mechanism}
-	if req.Mechanism != mechanism {
+	resp.SupportedMechanisms = []string{mechanismPlain, mechanismBearer}
+	if !slices.Contains(resp.SupportedMechanisms, req.Mechanism) {
 		resp.ErrorCode = kerr.UnsupportedSaslMechanism.Code
-		c.logUnsupported(h.name(), "a SASL mechanism other than PLAIN")
+		c.logUnsupported(h.name(), "a SASL mechanism other than PLAIN and OAUTHBEARER")
 		return nil, errors.Join(errors.New("unsupported SASL mechanism"), c.writeLoginResponse(h, resp))
 	}
 	if err := c.writeLoginResponse(h, resp); err != nil {
 		return nil, err
 	}
+
+	c.mechanism = req.Mechanism
 	if h.version == 0 {
 		session, err = c.authenticateRaw()
 	} else {
@@ -135,6 +141,8 @@ func (c *conn) authenticate() (*Session, error) {
 	if err != nil {
 		resp.ErrorCode = kerr.SaslAuthenticationFailed.Code
 		resp.ErrorMessage = new(err.Error())
+	} else {
+		resp.SessionLifetimeMillis = c.lifetimeMillis(session)
 	}
 	return session, errors.Join(err, c.writeLoginResponse(h, resp))
 }
@@ -157,14 +165,26 @@ func (c *conn) authenticateRaw() (*Session, error) {
 	return session, err
 }
 
-// checkCredentials checks a message of the mechanism PLAIN (RFC 4616). Only the password counts.
-func (c *conn) checkCredentials(message []byte) (*Session, error) {
-	var password string
-	fields := bytes.SplitN(message, []byte{0}, 3)
-	if len(fields) == 3 {
-		password = string(fields[2])
+// passwordOf returns the password or the token in a SASL message, or "" if there is none. User
+// names and extensions are ignored.
+func passwordOf(mechanism, message string) string {
+	if mechanism == mechanismPlain {
+		_, rest, _ := strings.Cut(message, "\x00")
+		_, password, _ := strings.Cut(rest, "\x00")
+		return password
 	}
-	session, err := c.server.opts.Login(password)
+
+	_, rest, _ := strings.Cut(message, "\x01auth=")
+	value, _, _ := strings.Cut(rest, "\x01")
+	scheme, token, _ := strings.Cut(value, " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		return ""
+	}
+	return strings.TrimSpace(token)
+}
+
+func (c *conn) checkCredentials(message []byte) (*Session, error) {
+	session, err := c.server.opts.Login(passwordOf(c.mechanism, string(message)))
 	switch {
 	case errors.Is(err, ErrBusy):
 		c.server.warn(&c.log, "busy").Err(err).Msg("closing a Kafka connection")
@@ -174,19 +194,84 @@ func (c *conn) checkCredentials(message []byte) (*Session, error) {
 	return session, err
 }
 
-// keepSession renews the session until the connection is closed, and then ends the session. If the
-// credentials lapse, keepSession closes the connection.
-func (c *conn) keepSession(session *Session) error {
-	defer session.end()
+// lifetimeMillis returns the time within which the client should authenticate again on this
+// connection (KIP-368), or 0 if it need not.
+//
+// The new token waits behind the client's earlier requests. If the old token expired meanwhile, the
+// connection would be closed, and records with acks=0 would be lost. So the client is told only
+// half of the time that is left. If it has no new token by then, it sends the old token again.
+func (c *conn) lifetimeMillis(session *Session) int64 {
+	if c.mechanism != mechanismBearer || session.Expires.IsZero() {
+		return 0
+	}
+	return max(session.Expires.Sub(c.server.opts.Now()).Milliseconds()/2, 1)
+}
+
+// repeatHandshake answers SaslHandshake after the login.
+func (c *conn) repeatHandshake(_ *service.Call, req *kmsg.SASLHandshakeRequest) (kmsg.Response, error) {
+	resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
+	if c.mechanism != mechanismBearer || req.Mechanism != mechanismBearer || req.Version == 0 {
+		c.logUnsupported("SaslHandshake", "SASL while authentication is off, or a second login without OAUTHBEARER")
+		resp.ErrorCode = kerr.IllegalSaslState.Code
+		return resp, nil
+	}
+	resp.SupportedMechanisms = []string{mechanismBearer}
+	return resp, nil
+}
+
+// reauthenticate answers SaslAuthenticate after the login, and replaces the session. The request is
+// held alone, so all earlier requests are answered, and all later requests use the new session.
+//
+// A refusal closes the connection without a response, because clients take an error code for fatal.
+// The client then logs in on a new connection, where it succeeds or learns the reason.
+func (c *conn) reauthenticate(call *service.Call, req *kmsg.SASLAuthenticateRequest) (kmsg.Response, error) {
+	if c.mechanism != mechanismBearer {
+		return c.rejectUnsupported(call, req)
+	}
+	if len(req.SASLAuthBytes) > maxLoginBytes {
+		return nil, malformed("credentials of %d bytes, at most %d are allowed", len(req.SASLAuthBytes), maxLoginBytes)
+	}
+	session, err := c.checkCredentials(req.SASLAuthBytes)
+	if err != nil {
+		return nil, err
+	}
+
+	c.sessionMu.Lock()
+	defer c.sessionMu.Unlock()
+	old := c.session
+	if session.Tenant != old.Tenant || session.Subject != old.Subject || session.Operator != old.Operator {
+		session.end()
+		return nil, errors.New("the new token has another tenant or subject")
+	}
+	old.end()
+	c.session = session
+	c.setClient(session.Principal)
+
+	resp := req.ResponseKind().(*kmsg.SASLAuthenticateResponse)
+	resp.SessionLifetimeMillis = c.lifetimeMillis(session)
+	return resp, nil
+}
+
+// keepSession renews the session until the connection is closed. If the credentials lapse,
+// keepSession closes the connection.
+func (c *conn) keepSession() error {
 	for retry.Sleep(c.open, renewInterval) == nil {
-		principal, err := session.Renew()
-		if err != nil {
+		if err := c.renewSession(); err != nil {
 			c.close()
 			return fmt.Errorf("the credentials are no longer valid: %w", err)
 		}
-		c.setClient(principal, session.Operator)
 	}
 	return nil
+}
+
+func (c *conn) renewSession() error {
+	c.sessionMu.Lock()
+	defer c.sessionMu.Unlock()
+	principal, err := c.session.Renew()
+	if err == nil {
+		c.setClient(principal)
+	}
+	return err
 }
 
 func (s *Session) end() {

@@ -40,7 +40,7 @@ func requestTypes() []requestType {
 		{kmsg.SyncGroup, 0, 5, typed((*conn).syncGroup)},
 		{kmsg.DescribeGroups, 0, 5, typed((*conn).describeGroups)},
 		{kmsg.ListGroups, 0, 5, typed((*conn).listGroups)},
-		{kmsg.SASLHandshake, 0, 1, typed((*conn).rejectHandshake)},
+		{kmsg.SASLHandshake, 0, 1, typed((*conn).repeatHandshake)},
 		{kmsg.ApiVersions, 0, maxAPIVersionsVersion, typed((*conn).apiVersions)},
 		{kmsg.CreateTopics, 0, 6, typed((*conn).createTopics)},
 		{kmsg.DeleteTopics, 0, 5, typed((*conn).deleteTopics)},
@@ -49,7 +49,7 @@ func requestTypes() []requestType {
 		{kmsg.CreateACLs, 0, 3, (*conn).rejectACLs},
 		{kmsg.DeleteACLs, 0, 3, (*conn).rejectACLs},
 		{kmsg.DescribeConfigs, 0, 4, typed((*conn).describeConfigs)},
-		{kmsg.SASLAuthenticate, 0, 2, (*conn).rejectUnsupported}, // see login
+		{kmsg.SASLAuthenticate, 0, 2, typed((*conn).reauthenticate)},
 		{kmsg.CreatePartitions, 0, 3, typed((*conn).createPartitions)},
 		{kmsg.DeleteGroups, 0, 2, typed((*conn).deleteGroups)},
 		{kmsg.IncrementalAlterConfigs, 0, 1, typed((*conn).alterConfigs)},
@@ -131,13 +131,6 @@ func (c *conn) rejectUnsupported(_ *service.Call, req kmsg.Request) (kmsg.Respon
 	if req.GetVersion() > req.MaxVersion() || string(resp.AppendTo(nil)) == success {
 		return nil, kerr.UnsupportedVersion
 	}
-	return resp, nil
-}
-
-func (c *conn) rejectHandshake(_ *service.Call, req *kmsg.SASLHandshakeRequest) (kmsg.Response, error) {
-	c.logUnsupported("SaslHandshake", "SASL while authentication is off, or after the login")
-	resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
-	resp.ErrorCode = kerr.IllegalSaslState.Code
 	return resp, nil
 }
 

@@ -25,8 +25,8 @@ type Options struct {
 	Ready <-chan struct{}
 	// MaxBody is the size limit of a Produce request in bytes.
 	MaxBody int
-	// Login checks the password of SASL/PLAIN. The text of an error is sent to the client. If Login
-	// is nil, every client is an administrator of the default tenant.
+	// Login checks the password of SASL/PLAIN or the token of SASL/OAUTHBEARER. The text of an error
+	// is sent to the client. If Login is nil, every client is an administrator of the default tenant.
 	Login func(password string) (*Session, error)
 	// Failures is told of each invalid password.
 	Failures *authfail.Guard
@@ -50,7 +50,7 @@ type Session struct {
 	// Renew is called every second. It returns the current Principal, whose quotas may have
 	// changed. An error means that the credentials have lapsed, and closes the connection.
 	Renew func() (service.Principal, error)
-	// End, if not nil, is called once when the connection is closed.
+	// End, if not nil, is called once, when the connection is closed or gets a new session.
 	End func()
 }
 

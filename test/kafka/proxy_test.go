@@ -30,7 +30,7 @@ type proxy struct {
 // An event is something that happened to a produce request for a topic.
 type event struct {
 	topic string
-	kind  string // "request", "response", "node" or "codec"
+	kind  string // "request", "response", "node", "codec", or "first" of its connection
 	value any    // the address of the node, or the name of the codec
 }
 
@@ -86,11 +86,13 @@ func (p *proxy) serve(t *testing.T, client net.Conn, node string) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer server.Close()
+		var first sync.Once
 		forward(server, client, func(frame []byte) []byte {
 			id, request := parseRequest(t, frame)
 			requests.Store(id, request)
 			produce, ok := request.(*kmsg.ProduceRequest)
 			if ok {
+				first.Do(func() { p.add(event{topic: produce.Topics[0].Topic, kind: "first"}, 1) })
 				p.beforeProduce(produce, node)
 			}
 			return frame
