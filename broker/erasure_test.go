@@ -57,6 +57,15 @@ func (f *erasureFixture) configure(options ...command.Option) {
 	f.propose(command.KindConfigure, configure.Append(nil))
 }
 
+// deadLetterNext pops a record of the group g, and makes it a dead letter.
+func (f *erasureFixture) deadLetterNext(pop command.Pop) {
+	pop.Lease = consume.LeaseID{1}
+	claim := f.propose(command.KindPop, pop.Append(nil)).(*state.PopResult).Claims[0]
+	acks := []consume.Ack{{Offset: claim.From, Status: consume.DeadLetter}}
+	cursor := command.CursorAcks{Group: "g", Partition: claim.Partition.ID, Acks: acks}
+	f.propose(command.KindAck, command.Ack{Tenant: f.tenant, Cursors: []command.CursorAcks{cursor}}.Append(nil))
+}
+
 func intOption(number uint64, value int64) command.Option {
 	return command.Option{Number: number, Type: command.TypeInt, Int: value}
 }
@@ -152,11 +161,7 @@ func TestDeletedDeadLetterAndTimerLeaveTheDisk(t *testing.T) {
 		pop := command.Pop{Tenant: f.tenant, Queue: "q", Pop: consume.Pop{Group: "g", Batch: 1, Partitions: 1}}
 		f.propose(command.KindPop, pop.Append(nil))
 		mustPush(t, f.b, "q", "p", 0, 1)
-		pop.Lease = consume.LeaseID{1}
-		claim := f.propose(command.KindPop, pop.Append(nil)).(*state.PopResult).Claims[0]
-		acks := []consume.Ack{{Offset: claim.From, Status: consume.DeadLetter}}
-		cursor := command.CursorAcks{Group: "g", Partition: claim.Partition.ID, Acks: acks}
-		f.propose(command.KindAck, command.Ack{Tenant: f.tenant, Cursors: []command.CursorAcks{cursor}}.Append(nil))
+		f.deadLetterNext(pop)
 		f.propose(command.KindTransaction, scheduleBody(t, 3600e6)) // record 1, for the queue orders
 		time.Sleep(testEraseDeadline)
 		f.expectIn(0, stateDir, snapshotsDir)

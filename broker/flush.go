@@ -13,7 +13,7 @@ const (
 	smallFlushBytes    = 16 << 20        // a flush of fewer bytes waits for maxFlushDelayTicks
 	smallFlushTime     = time.Second     // even a few bytes are flushed if applying them took this long
 	maxFlushDelayTicks = 6               // in units of flushInterval
-	idleFlushTicks     = 60              // replaces maxFlushDelayTicks while nothing is pushed
+	idleFlushTicks     = 60              // replaces maxFlushDelayTicks while nothing is pushed or deleted
 	flushBytes         = 256 << 20       // this many bytes are flushed at once, to bound pebble's memory
 	wakeFlushBytes     = 64 << 20        // the loop wakes each time this many bytes were applied
 	compactInterval    = 2 * time.Second // between compactions for deleted entries
@@ -60,7 +60,7 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 }
 
 // flushLoop makes the applied state durable outside of the raft log, every 5 s and after every
-// 256 MiB. If little was applied, the loop waits up to 30 s, or five minutes if nothing was pushed.
+// 256 MiB. If little was applied, the loop waits up to 30 s, or five minutes on an idle broker.
 // Otherwise a broker that only renews sink leases would flush the same keys again and again, and each
 // flush costs pebble a table and compaction work. The loop also checks disk space, deletes obsolete files
 // and takes snapshots.
@@ -78,8 +78,8 @@ func (b *Broker) flushLoop(ctx context.Context) {
 		case <-tick.C:
 			ticks++
 			urgent := b.state.ReclaimPending() || time.Duration(b.applyTime.Load()) >= smallFlushTime
-			// Deleted entries free their space only after a flush, so a broker that lacks space is not idle.
-			busy := b.state.Pushes() != flushedPushes || b.space.low.Load()
+			// Deleted entries free their space only after a flush.
+			busy := b.state.Pushes() != flushedPushes || b.state.DeletesPending() || b.space.low.Load()
 			due = flushDue(b.state.Unflushed(), ticks, urgent, busy)
 			ticked = true
 		case <-b.wakeFlush:

@@ -1,6 +1,63 @@
 package broker
 
-import "testing"
+import (
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/segment"
+)
+
+// The dead letters are deleted after the last push was flushed, so nothing else asks for a flush.
+func TestIdleBrokerFreesTheSpaceOfDeletedDeadLetters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 5 << 20
+		opts := diskOptions(t, t.TempDir())
+		f := &erasureFixture{T: t, b: startBroker(t, opts)}
+		tableBytes := func(dir string) (n int64) {
+			synctest.Wait()
+			files, _ := filepath.Glob(filepath.Join(opts.Dir, dir, "*.sst"))
+			for _, file := range files {
+				info, err := os.Stat(file)
+				must(t, err)
+				n += info.Size()
+			}
+			return n
+		}
+
+		f.configure()
+		pop := command.Pop{Queue: "q", Pop: consume.Pop{Group: "g", Batch: 1, Partitions: 1}}
+		f.propose(command.KindPop, pop.Append(nil))
+		message := testMessage(0, size)
+		_, _ = rand.NewChaCha8([32]byte{}).Read(message.Payload) // does not compress
+		f.propose(command.KindPush, command.Push{
+			Queues:  []command.PushQueue{{Name: "q"}},
+			Appends: []command.PushAppend{{Partition: "p", Count: 1, Block: segment.AppendMessage(nil, message)}},
+		}.Append(nil))
+		f.deadLetterNext(pop)
+		time.Sleep(40 * time.Second)
+		must(t, f.b.takeSnapshot())
+		if n := tableBytes(stateDir); n < size {
+			t.Fatalf("the dead letter takes only %d bytes", n)
+		}
+
+		f.configure(intOption(command.OptDeadLetterRetentionSeconds, 1))
+		time.Sleep(time.Minute)
+		if n := tableBytes(stateDir); n >= size {
+			t.Fatalf("the state still has %d bytes", n)
+		}
+
+		time.Sleep(maxPinnedTicks * flushInterval)
+		if n := tableBytes(snapshotsDir + "/*/state"); n == 0 || n >= size {
+			t.Errorf("the snapshot has %d bytes", n)
+		}
+	})
+}
 
 // At a tick, the flush loop flushes a large amount of data at once, and a small amount after six
 // ticks. If files await deletion, it flushes any amount. It never flushes if there is no data.

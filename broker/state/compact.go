@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -21,37 +22,45 @@ import (
 // CompactDeleted starts the missing compactions. Nothing in this file affects the result of a
 // command.
 
-const (
-	// minGarbageBytes is how much the tombstones of a table must free to be worth a compaction.
-	minGarbageBytes = 4 << 20
-	// largeValueBytes is the size at which a value counts as large. The tombstone of a large value
-	// records the value's size. For other tombstones, pebble assumes the average size of the values
-	// nearby.
-	largeValueBytes = 1 << 10
-)
+// minGarbageBytes is how much tombstones must free to be worth a compaction.
+const minGarbageBytes = 4 << 20
 
-// CompactDeleted compacts the table whose tombstones free the most space, if they free at least
-// minGarbageBytes. It reports whether a table was compacted, and must not run concurrently with
-// Close.
+// DeletesPending reports whether the deletes since the last flush may be worth a compaction.
+// CompactDeleted sees their tombstones only after a flush.
+func (s *State) DeletesPending() bool { return s.unflushedGarbage.Load() >= minGarbageBytes }
+
+// CompactDeleted compacts the table whose tombstones free the most space, if that is worth the
+// writes. It reports whether a table was compacted, and must not run concurrently with Close.
 func (s *State) CompactDeleted(ctx context.Context) (bool, error) {
 	levels, err := s.db.SSTables()
 	if err != nil {
 		return false, fmt.Errorf("list tables: %w", err)
 	}
+
 	var start []byte
-	most := uint64(minGarbageBytes)
-	for _, tables := range levels[:len(levels)-1] { // tombstones in the last level have nothing below them to free
+	var most, garbage, size uint64
+	for level, tables := range levels {
 		for i := range tables {
+			size += tables[i].Size
+			if level == len(levels)-1 { // these tombstones have nothing below them to free
+				continue
+			}
 			stats := &tables[i].TableStats
-			if garbage := stats.PointDeletionsBytesEstimate + stats.RangeDeletionsBytesEstimate; garbage >= most {
-				most = garbage
+			frees := stats.PointDeletionsBytesEstimate + stats.RangeDeletionsBytesEstimate
+			garbage += frees
+			if frees > most {
+				most = frees
 				start = tables[i].Smallest.UserKey
 			}
 		}
 	}
-	if start == nil {
+
+	// Gradual deletes leave many tables that each free little. A large database always has some
+	// such tables, so they count only if together they free a quarter of it.
+	if most < minGarbageBytes && garbage < max(minGarbageBytes, size/4) {
 		return false, nil
 	}
+
 	// A table may span all keys, and compacting that range would rewrite the whole database. One
 	// key is enough to select the table, which then moves down as a whole.
 	err = s.db.Compact(ctx, start, append(bytes.Clone(start), 0), false)
@@ -61,9 +70,9 @@ func (s *State) CompactDeleted(ctx context.Context) (bool, error) {
 	return err == nil, nil
 }
 
-// noteValue remembers the size of a large value that was read, in case it is deleted next.
+// noteValue remembers the size of a payload that was read, in case it is deleted next.
 func (tx *transaction) noteValue(key, value []byte) {
-	if len(value) < largeValueBytes {
+	if len(value) == 0 || !slices.Contains(payloadTables(), key[0]) {
 		return
 	}
 	if tx.valueSizes == nil {
@@ -72,8 +81,8 @@ func (tx *transaction) noteValue(key, value []byte) {
 	tx.valueSizes[string(key)] = uint32(min(len(value), math.MaxInt32))
 }
 
-// deleteEntry deletes an entry. For a large value, it tells pebble how many bytes the delete frees.
-// A wrong size only affects when pebble compacts.
+// deleteEntry deletes an entry. For a payload, it tells pebble how many bytes the delete frees.
+// Otherwise pebble assumes the average size nearby. A wrong size only affects when pebble compacts.
 func (tx *transaction) deleteEntry(docs *pebble.Batch, key []byte) error {
 	size := tx.valueSizes[string(key)]
 	if size == 0 && consume.IsDeadRecordKey(key) {
@@ -83,6 +92,8 @@ func (tx *transaction) deleteEntry(docs *pebble.Batch, key []byte) error {
 	if size == 0 {
 		return docs.Delete(key, nil)
 	}
+
+	tx.s.unflushedGarbage.Add(int64(len(key)) + int64(size))
 	return docs.DeleteSized(key, size, nil)
 }
 

@@ -2,6 +2,7 @@ package state
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"path"
@@ -10,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/segment"
@@ -21,6 +23,21 @@ type compactFixture struct {
 	t     *testing.T
 	state *State
 	free  atomic.Uint64
+}
+
+func newCompactFixture(t *testing.T) *compactFixture {
+	f := &compactFixture{FS: vfs.NewMem(), t: t}
+	f.free.Store(1 << 30)
+	segments, err := segment.Open(segment.Options{FS: f, Dir: "segments", Generation: 1})
+	f.must(err)
+	t.Cleanup(func() { segments.Close() })
+
+	fatal := func(err error) { t.Error(err) }
+	f.state, err = Load(Options{FS: f, Dir: "state", Segments: segments, Fatal: fatal})
+	f.must(err)
+	f.must(f.state.Recover())
+	t.Cleanup(func() { f.state.Close() })
+	return f
 }
 
 func (f *compactFixture) GetDiskUsage(string) (vfs.DiskUsage, error) {
@@ -62,42 +79,35 @@ func (f *compactFixture) tableBytes() (n int64) {
 }
 
 func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
-	const values, valueBytes = 5, 1 << 20
+	take := func(tx consumerTx, key []byte) error {
+		_, _ = tx.Get(key)
+		return errors.Join(tx.Delete(key), tx.Delete(append(key, "-due"...)))
+	}
+	deleteRange := func(tx consumerTx, key []byte) error { return tx.DeleteRange(key, append(key, 0)) }
 	for _, c := range []struct {
-		name   string
-		table  byte
-		remove func(tx consumerTx, key []byte) error
+		name               string
+		table              byte
+		values, valueBytes int
+		remove             func(tx consumerTx, key []byte) error
 	}{
-		{"dead letters", 'B', consumerTx.Delete},
-		{"timers", 'J', func(tx consumerTx, key []byte) error {
-			_, _ = tx.Get(key)
-			return tx.Delete(key)
-		}},
-		{"ranges", 'J', func(tx consumerTx, key []byte) error { return tx.DeleteRange(key, append(key, 0)) }},
+		{"dead letters", 'B', 5, 1 << 20, consumerTx.Delete},
+		{"timers", 'J', 5, 1 << 20, take},
+		{"small timers", 'J', 6000, 1000, take},
+		{"ranges", 'J', 5, 1 << 20, deleteRange},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := &compactFixture{FS: vfs.NewMem(), t: t}
-				f.free.Store(1 << 30)
-				segments, err := segment.Open(segment.Options{FS: f, Dir: "segments", Generation: 1})
-				f.must(err)
-				defer segments.Close()
-				fatal := func(err error) { t.Error(err) }
-				f.state, err = Load(Options{FS: f, Dir: "state", Segments: segments, Fatal: fatal})
-				f.must(err)
-				f.must(f.state.Recover())
-				defer f.state.Close()
-
+				f := newCompactFixture(t)
 				key := func(i int) []byte { return fmt.Appendf(nil, "%c%016d", c.table, i) }
 				f.write(func(tx consumerTx) {
-					value := make([]byte, valueBytes)
-					for i := range values {
+					value := make([]byte, c.valueBytes)
+					for i := range c.values {
 						_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(value)
 						f.must(tx.Set(key(i), value))
 					}
 					// Add small entries, so that pebble's average value size does not reveal the
 					// large values.
-					for i := range 1000 {
+					for i := range max(1000, 5*c.values) {
 						f.must(tx.Set(fmt.Appendf(nil, "%c%016d-%d", c.table, 2, i), nil))
 					}
 				})
@@ -105,18 +115,46 @@ func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
 
 				f.free.Store(minCompactionRoom - 1)
 				f.write(func(tx consumerTx) {
-					for i := range values {
+					for i := range c.values {
 						f.must(c.remove(tx, key(i)))
 					}
+					if !f.state.DeletesPending() {
+						t.Error("the deletes do not ask for a flush")
+					}
 				})
-				if n := f.tableBytes(); n < valueBytes {
+				if f.state.DeletesPending() {
+					t.Error("the deletes ask for a second flush")
+				}
+				if n := f.tableBytes(); n < minGarbageBytes {
 					t.Errorf("%d bytes are left, although there was no room for a compaction", n)
 				}
 				f.free.Store(minCompactionRoom)
-				if n := f.tableBytes(); n >= valueBytes {
+				if n := f.tableBytes(); n >= 1<<20 {
 					t.Errorf("%d bytes are left", n)
 				}
 			})
 		})
 	}
+}
+
+// Each flush leaves a table that frees only 3 MiB. pebble does not compact these tables by itself,
+// because they do not overlap.
+func TestGradualDeletesFreeTheirSpace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newCompactFixture(t)
+		value := make([]byte, 3<<20)
+		_, _ = rand.NewChaCha8([32]byte{}).Read(value)
+		for i := range 3 {
+			f.write(func(tx consumerTx) { f.must(tx.Set(fmt.Appendf(nil, "J%016d", i), value)) })
+		}
+		f.must(f.state.CompactPayloads(t.Context()))
+
+		for i := range 3 {
+			f.must(f.state.db.DeleteSized(fmt.Appendf(nil, "J%016d", i), uint32(len(value)), pebble.NoSync))
+			f.must(f.state.Flush())
+		}
+		if n := f.tableBytes(); n >= minGarbageBytes {
+			t.Errorf("%d bytes are left", n)
+		}
+	})
 }

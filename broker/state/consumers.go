@@ -104,6 +104,7 @@ func (t consumerTx) TTLNow() record.Micros { return t.s.meta.ttlNow }
 
 func (t consumerTx) DeleteRange(lower, upper []byte) error {
 	t.countDeleteRange(lower)
+	t.s.unflushedGarbage.Add(minGarbageBytes) // a range may have any size
 	return t.docs.DeleteRange(lower, upper, nil)
 }
 

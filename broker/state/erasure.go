@@ -43,6 +43,11 @@ func (s *State) SetLastErasure(e Erasure) error {
 	return s.Read(func(*Reader) error { return s.db.Set([]byte{tableErasure}, value, pebble.NoSync) })
 }
 
+// payloadTables returns the tables whose values come from clients.
+func payloadTables() []byte {
+	return []byte{consume.LetterTable, consume.LetterRecordTable, timer.Table, kv.Table}
+}
+
 // CompactPayloads rewrites the files of pebble that have deleted dead letters, timers or KV entries.
 // It must not run concurrently with Close.
 func (s *State) CompactPayloads(ctx context.Context) error {
@@ -50,7 +55,7 @@ func (s *State) CompactPayloads(ctx context.Context) error {
 		return err
 	}
 	var errs []error
-	for _, table := range []byte{consume.LetterTable, consume.LetterRecordTable, timer.Table, kv.Table} {
+	for _, table := range payloadTables() {
 		errs = append(errs, s.db.Compact(ctx, []byte{table}, []byte{table + 1}, false))
 	}
 	if err := errors.Join(errs...); err != nil {

@@ -90,6 +90,7 @@ func (s *State) takeDirty() ([]queueHeads, error) {
 		return nil, s.failed
 	}
 	s.unflushed.Store(0)
+	s.unflushedGarbage.Store(0)
 	taken := make([]queueHeads, 0, len(s.dirty))
 	for _, q := range s.dirty {
 		t := queueHeads{

@@ -134,8 +134,9 @@ type State struct {
 	losses        lossIndex
 	registrations sync.Map // caches the registrationEntry of each tenant
 
-	unflushed atomic.Int64 // bytes of raft entries applied since the last flush began
-	written   atomic.Int64 // see Written
+	unflushed        atomic.Int64 // bytes of raft entries applied since the last flush began
+	unflushedGarbage atomic.Int64 // estimate of the bytes that those entries have deleted
+	written          atomic.Int64 // see Written
 
 	identity       atomic.Pointer[identity] // copied from meta, so that a handshake never waits for Apply
 	clusterVersion atomic.Int64             // copy of meta.clusterVersion, readable without the lock

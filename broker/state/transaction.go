@@ -31,7 +31,7 @@ type transaction struct {
 	lastFrame copiedFrame // the last frame that was read for a dead letter
 	readBytes int         // bytes read and copied for dead letters
 
-	valueSizes map[string]uint32 // sizes of the large values that were read, by key (compact.go)
+	valueSizes map[string]uint32 // sizes of the payloads that were read, by key (compact.go)
 }
 
 func (s *State) begin() *transaction {
