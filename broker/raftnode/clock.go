@@ -28,6 +28,8 @@ type JumpLimit struct {
 	// allows a jump only to that day or the next. So a setting that the operator forgets to remove
 	// allows no later jumps.
 	Confirmed time.Time
+	// NoDelay accepts a jump within the limit at once, without waiting for a correction.
+	NoDelay bool
 }
 
 func (l JumpLimit) confirms(wall record.Micros) bool {
@@ -143,7 +145,7 @@ func (c *Clock) choose(wall record.Micros, mono time.Duration) record.Micros {
 		c.jumpPending = false
 		return steady
 	}
-	if !c.seenRunning || wall-steady <= micros(jumpThreshold) {
+	if !c.seenRunning || c.Limit.NoDelay || wall-steady <= micros(jumpThreshold) {
 		c.jumpPending = false
 		return max(wall, c.floor(mono))
 	}

@@ -68,7 +68,7 @@ func runDev(cmd *cobra.Command, options dev.Options, demo bool) error {
 	}
 	defer env.Close()
 
-	o := serveOptions{lakeDir: env.LakeDir}
+	o := serveOptions{lakeDir: env.LakeDir, maySleep: true}
 	// Stop when the terminal is closed, unless nohup has started this process.
 	if !signal.Ignored(syscall.SIGHUP) {
 		o.stopSignals = []os.Signal{syscall.SIGHUP}

@@ -57,6 +57,7 @@ func newServeCommand(environ []string) *cobra.Command {
 // serveOptions has what "queen dev" adds to a node.
 type serveOptions struct {
 	lakeDir     string      // see node.Options.LakeDir
+	maySleep    bool        // see node.Options.MaySleep
 	stopSignals []os.Signal // besides SIGTERM and SIGINT
 	// whileOpen, if set, runs once the node is open. Its context ends before the node closes.
 	whileOpen func(context.Context, *node.Node)
@@ -126,6 +127,7 @@ func serve(environ []string, stderr io.Writer, o serveOptions) int {
 			Tune:            node.Tune(environ),
 			DroppedLogLines: logOutput.Dropped,
 			LakeDir:         o.lakeDir,
+			MaySleep:        o.maySleep,
 			Abort: func() {
 				logOutput.Close(logFlushTimeout) // the last line says why the process ends
 				abort()

@@ -42,6 +42,7 @@ func (n *Node) openBroker(ctx context.Context) error {
 		JumpLimit: raftnode.JumpLimit{
 			Max:       n.opts.Config.MaxClockJump,
 			Confirmed: n.opts.Config.ConfirmedDate,
+			NoDelay:   n.opts.MaySleep,
 		},
 	}
 	if s := n.opts.Config.Sink; s != nil && s.HasQueues() {

@@ -70,6 +70,9 @@ type Options struct {
 	// LakeDir, if not "", is the absolute path of a directory that has the objects of the default
 	// tenant's bucket as files. The console's query then reads those files instead of the bucket.
 	LakeDir string
+	// MaySleep says that the machine may be suspended, like a laptop. Waking looks like a forward
+	// jump of the wall clock, so the log clock then follows such jumps at once.
+	MaySleep bool
 }
 
 // Validate reports every problem.

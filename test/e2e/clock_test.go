@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -96,6 +97,36 @@ func TestClockJumpNeedsConfirmation(t *testing.T) {
 	}
 	if ahead := logClockAhead(t, b); ahead.Round(time.Hour) != day {
 		t.Fatalf("the log clock is %s ahead, want a day", ahead)
+	}
+}
+
+// A laptop sleeps for 31 days, and is then off for 31 days. Each time, a record expires that is
+// not in the lake yet.
+func TestClockJumpsDoNotHoldUpDev(t *testing.T) {
+	t.Parallel()
+	const month = 31 * 24 * 3600
+	adjustable, err := harness.BuildInto(t.TempDir(), "-tags", "chaosclock")
+	if err != nil {
+		t.Fatal(err)
+	}
+	term := harness.NewTerminal(t)
+	term.Run(fmt.Sprintf("echo %d >clock", -2*month))
+	b := term.StartDev("CHAOS_CLOCK_FILE=clock QUEEN_S3_MAX_WINDOW_MS=600000 " + adjustable.Queen + " dev --s3-port 0")
+	pushIDs(t, b, "before-sleep")
+	term.Run("queen queue configure orders retentionEnabled=true retentionSeconds=3600")
+
+	// Only the jump ends the window this soon. `queen serve` would wait for a minute.
+	term.Run(fmt.Sprintf("echo %d >clock", -month))
+	b.WaitWindows(t, "orders", 1, 45*time.Second)
+	pushIDs(t, b, "before-stop")
+	b.Kill()
+
+	term.StartDev("queen dev")
+	out := term.Run("queen sink flush --timeout 1m && queen lake cat queen-dev/lake --queue orders")
+	for _, id := range []string{"before-sleep", "before-stop"} {
+		if strings.Count(out, `"payload":"`+id) != 1 {
+			t.Errorf("want %s once in the lake:\n%s", id, out)
+		}
 	}
 }
 

@@ -124,6 +124,7 @@ func defaults() []string {
 	return []string{
 		"QUEEN_KAFKA_PORT=9092",
 		"QUEEN_LOG_LEVEL=warn",
+		"QUEEN_MAX_CLOCK_JUMP_DAYS=36500", // the directory may lie unused for any time
 		"QUEEN_S3_EMBEDDED=true",
 		"QUEEN_S3_REGION=us-east-1",
 		"QUEEN_S3_PATH_STYLE=true",
