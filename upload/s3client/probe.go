@@ -53,6 +53,7 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 	err := c.probeRead(ctx, prefix)
 	if errors.As(err, new(*Error)) {
 		discardConn()
+		pauseAfter429(ctx, err)
 	}
 	return err
 }
@@ -109,7 +110,7 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 //
 // A bucket with a retention policy may refuse to overwrite the object, often with the same error as for
 // a missing permission. The sink can work with such a bucket, so ProbeWrite succeeds if the object
-// exists and a dry run for a new key passes.
+// exists and a dry run for a new key passes. The same goes for a 429, because all nodes write this one key.
 func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 	if err := c.Probe(ctx, prefix); err != nil {
 		return err
@@ -121,7 +122,7 @@ func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 	if err == nil {
 		c.probes.wroteProbe.Store(true)
 	}
-	if !IsRejected(err) {
+	if !IsRejected(err) && !is429(err) {
 		return err
 	}
 	if _, exists, _ := c.Head(ctx, prefix+probeKey); exists && c.dryRunPut(ctx, prefix+dryRunKey) == nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/http/httptrace"
 	"sync"
 	"time"
@@ -85,6 +86,7 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 		if !mayBeMissingKey(e) {
 			discardConn()
 		}
+		paused := pauseAfter429(ctx, e)
 		if e.UploadLost() {
 			return e
 		}
@@ -98,7 +100,8 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 		if !e.Retryable || n >= c.opts.Attempts || (timedOut && (c.opts.Contended() || allAttempts.Err() != nil)) {
 			return e
 		}
-		if err := retry.Sleep(woken, max(backoff.Delay(waits), e.RetryAfter)); err != nil {
+		_ = retry.Sleep(woken, max(backoff.Delay(waits), e.RetryAfter)-paused)
+		if woken.Err() != nil {
 			if ctx.Err() != nil {
 				return c.WrapError(op, key, context.Cause(ctx))
 			}
@@ -106,6 +109,21 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 		}
 		waits++
 	}
+}
+
+// pauseAfter429 waits a second if err is a 429, because Google Cloud Storage allows one write per second
+// and key. The pause also follows a request's last attempt, so that it holds for callers that shorten
+// their own delays, for example during a shutdown.
+func pauseAfter429(ctx context.Context, err error) (paused time.Duration) {
+	if !is429(err) || retry.Sleep(ctx, time.Second) != nil {
+		return 0
+	}
+	return time.Second
+}
+
+func is429(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Status == http.StatusTooManyRequests
 }
 
 // RetryNow makes the requests in progress start a new attempt at once, on new connections. Call it

@@ -122,7 +122,7 @@ func TestDelaysHonorJitterAndRetryAfter(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
 					o.Random = func() float64 { return c.random }
 				})
-				rule := fakes3.Rule{Status: 429, Header: http.Header{}}
+				rule := fakes3.Rule{Status: 503, Header: http.Header{}}
 				if c.retryAfter != "" {
 					rule.Header.Set("Retry-After", c.retryAfter)
 				}
@@ -130,7 +130,7 @@ func TestDelaysHonorJitterAndRetryAfter(t *testing.T) {
 				checkDuration(t, c.want, c.want, func() {
 					var e *Error
 					if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); !errors.As(err, &e) ||
-						e.Status != 429 {
+						e.Status != 503 {
 						t.Errorf("got %v", err)
 					}
 				})
@@ -140,6 +140,41 @@ func TestDelaysHonorJitterAndRetryAfter(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNoRetryFollowsA429WithinASecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Random = func() float64 { return 0 } })
+		b.s3.Script(fakes3.Rule{Status: 429})
+		time.AfterFunc(time.Millisecond, b.RetryNow)
+		for range 2 { // a caller without a delay of its own
+			if b.Put(t.Context(), "k", "text/plain", nil) == nil || b.Probe(t.Context(), "queen") == nil {
+				t.Fatal("no error")
+			}
+		}
+
+		requests := b.s3.Requests()
+		for i, r := range requests[1:] {
+			if gap := r.Arrived.Sub(requests[i].Arrived); gap != time.Second {
+				t.Errorf("request %d came after %v", r.Seq, gap)
+			}
+		}
+	})
+}
+
+func TestCheckPassesIfAnotherNodeHasJustWrittenTheProbe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
+		b.s3.Script(fakes3.Rule{Op: "put", Key: "probe", Skip: 1, Status: 429})
+		if err := errors.Join(b.Check(t.Context(), "queen"), b.Check(t.Context(), "queen")); err != nil {
+			t.Error(err)
+		}
+
+		b.s3.Script(fakes3.Rule{Op: "put", Status: 429})
+		if b.Check(t.Context(), "queen") == nil {
+			t.Error("the check passes although no key can be written")
+		}
+	})
 }
 
 // A retry sends the whole body again from its first byte, with the right Content-Length.
