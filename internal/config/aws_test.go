@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -50,5 +51,23 @@ func TestTenantNeitherSetsNorInheritsAWSSettings(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(err), field+" is not available to tenants") {
 			t.Errorf("%s: %v", field, err)
 		}
+	}
+}
+
+func TestKeyFromAPipeIsNotReadAgain(t *testing.T) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	fmt.Fprint(w, "piped")
+	w.Close()
+
+	c, err := FromEnv(sinkEnv("QUEEN_S3_SECRET_KEY=", fmt.Sprint("QUEEN_S3_SECRET_KEY_FILE=/dev/fd/", r.Fd())))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, key, _, err := c.Sink.ReadKeys(); err != nil || key != "piped" {
+		t.Errorf("got %q, %v", key.Reveal(), err)
 	}
 }

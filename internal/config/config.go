@@ -108,6 +108,7 @@ type Sink struct {
 	Endpoint, Region, Bucket, Prefix string
 	AccessKey                        string
 	SecretKey, SessionToken          secret.String
+	KeyFiles                         KeyFiles
 	Ambient                          bool // use the default AWS credential chain (contract B11)
 	PathStyle                        bool
 	SSE, SSEKMSKeyID                 string

@@ -349,7 +349,8 @@ func TestEveryFieldIsFilled(t *testing.T) {
 	}
 	for _, v := range []reflect.Value{reflect.ValueOf(c), reflect.ValueOf(*c.Sink), reflect.ValueOf(*c.Cluster)} {
 		for i := range v.NumField() {
-			if name := v.Type().Field(i).Name; v.Field(i).IsZero() && name != "All" && name != "Ambient" {
+			if name := v.Type().Field(i).Name; v.Field(i).IsZero() && name != "All" && name != "Ambient" &&
+				name != "KeyFiles" {
 				t.Errorf("%s.%s is not filled", v.Type().Name(), name)
 			}
 		}

@@ -1,10 +1,47 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
+	"os"
 	"strings"
 	"unicode"
+
+	"queen/internal/base/secret"
 )
+
+// KeyFiles has the paths from which a sink's keys can be read again, or "" for a key without such a
+// file.
+type KeyFiles struct{ AccessKey, SecretKey, SessionToken string }
+
+// regularFile returns the path in NAME_FILE, or "" unless that is a regular file. A pipe can be
+// read only once.
+func (env environment) regularFile(name string) string {
+	path := env[name+fileSuffix]
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+	return path
+}
+
+// ReadKeys returns the sink's keys, with the current content of KeyFiles.
+func (s Sink) ReadKeys() (accessKey string, secretKey, sessionToken secret.String, err error) {
+	env := environment{}
+	read := func(name, path string, first secret.String) secret.String {
+		if path == "" {
+			return first
+		}
+		env[name+fileSuffix] = path
+		err = cmp.Or(err, env.readFile(name))
+		return secret.String(env[name])
+	}
+
+	accessKey = read("QUEEN_S3_ACCESS_KEY", s.KeyFiles.AccessKey, secret.String(s.AccessKey)).Reveal()
+	secretKey = read("QUEEN_S3_SECRET_KEY", s.KeyFiles.SecretKey, s.SecretKey)
+	sessionToken = read("QUEEN_S3_SESSION_TOKEN", s.KeyFiles.SessionToken, s.SessionToken)
+	err = cmp.Or(err, checkCredentialText(env, "QUEEN_S3_ACCESS_KEY", "QUEEN_S3_SECRET_KEY", "QUEEN_S3_SESSION_TOKEN"))
+	return accessKey, secretKey, sessionToken, err
+}
 
 func (l *loader) checkCredentials() {
 	l.rule(l.c.Sink.resolveCredentials(l.env), "QUEEN_S3_ACCESS_KEY", "QUEEN_S3_SECRET_KEY", "QUEEN_S3_SESSION_TOKEN")
@@ -22,6 +59,11 @@ func (s *Sink) resolveCredentials(env environment) error {
 		}
 	}
 	if s.AccessKey != "" {
+		s.KeyFiles = KeyFiles{
+			AccessKey:    env.regularFile("QUEEN_S3_ACCESS_KEY"),
+			SecretKey:    env.regularFile("QUEEN_S3_SECRET_KEY"),
+			SessionToken: env.regularFile("QUEEN_S3_SESSION_TOKEN"),
+		}
 		return checkCredentialText(env, "QUEEN_S3_ACCESS_KEY", "QUEEN_S3_SECRET_KEY", "QUEEN_S3_SESSION_TOKEN")
 	}
 	if s.SessionToken.Set() {
@@ -59,12 +101,12 @@ func checkAWSPairs(env environment) error {
 		return ""
 	}
 	id := firstSet("AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY")
-	secret := firstSet("AWS_SECRET_ACCESS_KEY", "AWS_SECRET_KEY")
+	key := firstSet("AWS_SECRET_ACCESS_KEY", "AWS_SECRET_KEY")
 	token := firstSet("AWS_WEB_IDENTITY_TOKEN_FILE")
 	role := firstSet("AWS_ROLE_ARN")
 	for _, pair := range []struct{ set, counterpart, required string }{
-		{set: id, counterpart: secret, required: "AWS_SECRET_ACCESS_KEY"},
-		{set: secret, counterpart: id, required: "AWS_ACCESS_KEY_ID"},
+		{set: id, counterpart: key, required: "AWS_SECRET_ACCESS_KEY"},
+		{set: key, counterpart: id, required: "AWS_ACCESS_KEY_ID"},
 		{set: token, counterpart: role, required: "AWS_ROLE_ARN"},
 		{set: role, counterpart: token, required: "AWS_WEB_IDENTITY_TOKEN_FILE"},
 	} {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
 // zeroPublicKey is the Ed25519 key of 32 zero bytes, as it is written in an env file.
@@ -96,7 +97,7 @@ func TestEverySecretCanBeReadFromAFile(t *testing.T) {
 		for _, read := range []func([]string) (Config, error){FromEnv, BucketFromEnv} {
 			want, _ := read(append([]string{s.Env + "=" + encryptionKey}, others...))
 			got, err := read(append([]string{s.Env + "=", s.Env + "_FILE=" + path}, others...))
-			if d := cmp.Diff(want, got); err != nil || d != "" {
+			if d := cmp.Diff(want, got, cmpopts.IgnoreTypes(KeyFiles{})); err != nil || d != "" {
 				t.Errorf("%s_FILE: %v\n%s", s.Env, err, d)
 			}
 		}

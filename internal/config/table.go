@@ -382,8 +382,8 @@ func targetSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_S3_SESSION_TOKEN", Scope: PerSink, FromFile: true,
-			Purpose: "the session token for temporary keys; unlike the AWS credentials of this process, " +
-				"configured keys are not refreshed",
+			Purpose: "the session token for temporary keys; the files of the token and the keys " +
+				"are read again when the store refuses them",
 			field: func(c *Config) any { return &c.Sink.SessionToken },
 		},
 		{

@@ -133,7 +133,8 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"and its clock.", "#node-out-of-date"},
 	noCredentials,
 	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The bucket rejects the credentials",
-		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart. " +
+		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart " +
+			"unless they are in files. " +
 			"If they are not set, correct the source of the process's AWS credentials instead.",
 		"#wrong-credentials"},
 	{CauseAccessDenied, SeverityError, "Access denied", "The bucket denies access",

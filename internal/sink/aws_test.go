@@ -2,10 +2,13 @@ package sink
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
 )
 
@@ -66,5 +69,51 @@ func TestEveryObjectGetsTheACLAndOnlyDataTheStorageClass(t *testing.T) {
 				t.Errorf("no %s in %s", kind, written)
 			}
 		}
+	})
+}
+
+func TestRotatedKeyFilesNeedNoRestart(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		dir := w.t.TempDir()
+		write := func(name, text string) (variable string) {
+			if err := os.WriteFile(filepath.Join(dir, name), []byte(text+"\n"), 0o600); err != nil {
+				w.t.Fatal(err)
+			}
+			return "QUEEN_S3_" + name + "_FILE=" + filepath.Join(dir, name)
+		}
+		c, err := config.FromEnv([]string{
+			"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=" + w.s3.Endpoint(),
+			"QUEEN_S3_REGION=us-east-1", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_START=earliest",
+			"QUEEN_S3_MAX_WINDOW_MS=10000", "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true",
+			write("ACCESS_KEY", "old"), write("SECRET_KEY", "old"), write("SESSION_TOKEN", "old"),
+		})
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		w.s3.SetCredentials(fakes3.Credentials{Access: "old", Secret: "old", Token: "old"})
+		l := (&settingsFixture{w, c.Sink}).run()
+		defer l.stop()
+		write("ACCESS_KEY", "new")
+		l.mirror(1)
+
+		w.s3.SetCredentials(fakes3.Credentials{Access: "new", Secret: "hunter2", Token: "hunter3"})
+		w.broker.push("orders", "p", 1)
+		for _, step := range []struct{ file, text, want string }{
+			{file: "SESSION_TOKEN", text: "hunter3", want: "the secret key is wrong"},
+			{file: "SECRET_KEY", text: "", want: "QUEEN_S3_SECRET_KEY_FILE: the file is empty"},
+			{file: "SECRET_KEY", text: "hunter\n2", want: "control character"},
+			{file: "SECRET_KEY", text: "hunter", want: "the secret key is wrong"},
+		} {
+			write(step.file, step.text)
+			elapse(time.Minute)
+			got := fmt.Sprintf("%+v", l.report().Bucket)
+			if !strings.Contains(got, step.want) || strings.Contains(got, "hunter") {
+				w.t.Errorf("%+v: %s", step, got)
+			}
+		}
+
+		write("SECRET_KEY", "hunter2")
+		w.waitFor(10*time.Second, "window 2", func() bool { return l.k("orders") == 2 })
+		l.waitForTable(2)
 	})
 }

@@ -104,7 +104,7 @@ func newOutput(
 // BucketOptions returns the options for a client of a sink's bucket. The sink and all commands build
 // their clients from it, so that a setting applies to each of them.
 func BucketOptions(s *config.Sink) s3client.Options {
-	return s3client.Options{
+	opts := s3client.Options{
 		Endpoint:              s.Endpoint,
 		Region:                s.Region,
 		Bucket:                s.Bucket,
@@ -121,6 +121,10 @@ func BucketOptions(s *config.Sink) s3client.Options {
 		StorageClass:          s.StorageClass,
 		ACL:                   s.ACL,
 	}
+	if s.KeyFiles != (config.KeyFiles{}) {
+		opts.ReadKeys = s.ReadKeys
+	}
+	return opts
 }
 
 // linkReport returns nil unless the link to the bucket is saturated.

@@ -69,6 +69,10 @@ type Options struct {
 	SecretKey Secret
 	// SessionToken is required with temporary credentials.
 	SessionToken Secret
+	// ReadKeys, if set, returns the current values of the three fields above, for example from
+	// files. It is called when a request is rejected. It must be quick, and its error must not
+	// contain a secret.
+	ReadKeys func() (accessKey string, secretKey, sessionToken Secret, err error)
 	// UseDefaultCredentials selects the default AWS credential chain instead of the keys above. The
 	// chain's credentials belong to the operator, so never use them for a bucket that somebody else
 	// configures.

@@ -30,10 +30,12 @@ import (
 // identity token, the shared files (static keys, a role, a credential_process), the container
 // endpoint and the instance profile. Temporary credentials are refreshed a minute before they
 // expire. When the store rejects the credentials, the whole chain is reloaded, because keys in a
-// file are rotated without an expiry date. With Options.RoleARN, either kind of credentials is used to
-// assume that role (see assumedRole).
+// file are rotated without an expiry date. Options.ReadKeys does the same for static credentials.
+// With Options.RoleARN, either kind of credentials is used to assume that role (see assumedRole).
 type credentialSource struct {
-	load func(ctx context.Context) (aws.CredentialsProvider, error) // nil for static credentials
+	load func(ctx context.Context) (aws.CredentialsProvider, error) // nil if there is nothing to reload
+
+	onlyReadsKeys bool // a reload is a call of Options.ReadKeys, and sends no request
 
 	renewing *semaphore.Weighted // serializes renew
 
@@ -104,11 +106,31 @@ func (o *Options) newCredentialSource(transport *http.Transport) *credentialSour
 	var static aws.CredentialsProvider // nil selects the default chain
 	if !o.UseDefaultCredentials {
 		static = credentials.NewStaticCredentialsProvider(o.AccessKey, string(o.SecretKey), string(o.SessionToken))
-		if o.RoleARN == "" {
-			return &credentialSource{provider: static}
-		}
 	}
-	load := func(ctx context.Context) (aws.CredentialsProvider, error) {
+	readKeys := func(context.Context) (aws.CredentialsProvider, error) {
+		if o.ReadKeys == nil {
+			return static, nil
+		}
+		accessKey, secretKey, token, err := o.ReadKeys()
+		if err != nil {
+			return static, err
+		}
+		return credentials.NewStaticCredentialsProvider(accessKey, secretKey.Reveal(), token.Reveal()), nil
+	}
+
+	source := &credentialSource{renewing: semaphore.NewWeighted(1)}
+	if static != nil && o.RoleARN == "" {
+		source.provider = static
+		if o.ReadKeys != nil {
+			source.load = readKeys
+			source.onlyReadsKeys = true
+		}
+		return source
+	}
+
+	source.load = func(ctx context.Context) (aws.CredentialsProvider, error) {
+		keys, _ := readKeys(ctx) // after an error, STS may still accept the first keys
+
 		// Connections are not kept, since this runs about once an hour. The SDK adds AWS_CA_BUNDLE.
 		client := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
 			t.Proxy = credentialsProxy
@@ -117,7 +139,7 @@ func (o *Options) newCredentialSource(transport *http.Transport) *credentialSour
 		}).WithTimeout(time.Minute) // the SDK continues a request that nobody waits for any more
 		c, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client),
 			awsconfig.WithDefaultRegion(o.Region),
-			awsconfig.WithCredentialsProvider(static),
+			awsconfig.WithCredentialsProvider(keys),
 			awsconfig.WithLogger(logging.Nop{}), // the default writes to stderr, which may block
 			awsconfig.WithWebIdentityRoleCredentialOptions(func(o *stscreds.WebIdentityRoleOptions) {
 				o.TokenRetriever = trimmedIdentityToken{next: o.TokenRetriever}
@@ -139,7 +161,7 @@ func (o *Options) newCredentialSource(transport *http.Transport) *credentialSour
 		}
 		return c.Credentials, err
 	}
-	return &credentialSource{load: load, renewing: semaphore.NewWeighted(1)}
+	return source
 }
 
 // SetKeys replaces the keys of a client that has neither a role nor the default credentials. A request in
@@ -268,6 +290,17 @@ func (s *credentialSource) renew(ctx context.Context, gen int) bool {
 	return true
 }
 
+// renewAfter reloads the credentials of generation gen if others may avoid the error e, and reports
+// whether they have changed. Keys are read again after any rejection: a key may be retired by
+// removing its permissions, and stores have many codes for a key that was read while it was half
+// written.
+func (c *Client) renewAfter(ctx context.Context, e *Error, gen int) bool {
+	ctx, cancel := context.WithTimeout(ctx, c.opts.ResponseTimeout)
+	defer cancel()
+	mayHelp := isCredentialsRejected(e) || (c.creds.onlyReadsKeys && IsRejected(e))
+	return mayHelp && c.creds.renew(ctx, gen)
+}
+
 // signer keeps one SDK signer per secret. The SDK caches signing keys by access key ID only, so it
 // would ignore a secret that is rotated under the same ID.
 type signer struct {
@@ -312,7 +345,7 @@ func isCredentialsRejected(e *Error) bool {
 // validateCredentials checks the credential options.
 func (o *Options) validateCredentials() []error {
 	var problems []error
-	given := o.AccessKey != "" || o.SecretKey != "" || o.SessionToken != ""
+	given := o.AccessKey != "" || o.SecretKey != "" || o.SessionToken != "" || o.ReadKeys != nil
 	switch {
 	case o.UseDefaultCredentials && given:
 		problems = append(problems,

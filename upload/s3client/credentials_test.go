@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -307,6 +308,73 @@ func TestRejectedCredentialsAreReloaded(t *testing.T) {
 			}
 		})
 	}
+}
+
+// withRotatedKey makes a client start with the access key "old", and find "key" when it reads its
+// keys.
+func withRotatedKey(o *Options) {
+	o.AccessKey = "old"
+	o.ReadKeys = func() (string, Secret, Secret, error) { return "key", testSecret, "", nil }
+}
+
+func TestKeysAreReadAgainOnlyAfterARefusal(t *testing.T) {
+	for _, c := range []struct {
+		rule fakes3.Rule
+		want string
+	}{
+		{fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"}, "key"},
+		{fakes3.Rule{Op: "get", Status: 403, Code: "InvalidAccessKeyId"}, "key"},
+		{fakes3.Rule{Op: "get", Status: 400, Code: "InvalidArgument"}, "key"},
+		{fakes3.Rule{Op: "head", Status: 400}, "key"},
+		{fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"}, "old"}, // the object may be missing
+		{fakes3.Rule{Op: "put", Status: 500}, "old"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, withRotatedKey)
+			c.rule.Times = 1
+			b.s3.Script(c.rule)
+			_, _, _ = b.Head(t.Context(), "k")
+			_, _, _ = b.Get(t.Context(), "k", 1)
+			err := b.Put(t.Context(), "k", "text/plain", nil)
+
+			requests := b.s3.Requests()
+			got := requests[len(requests)-1].Header.Get("Authorization")
+			if err != nil || !strings.Contains(got, "Credential="+c.want) {
+				t.Errorf("%s %d %s: signed with %s: %v", c.rule.Op, c.rule.Status, c.rule.Code, got, err)
+			}
+		})
+	}
+}
+
+func TestRotatedKeysReachSTSAndGlue(t *testing.T) {
+	fakes3.IsolateCredentials(t)
+	t.Setenv("AWS_ENDPOINT_URL_STS", "http://sts.test")
+	synctest.Test(t, func(t *testing.T) {
+		key := "key"
+		b := newRoleBucket(t, nil, func(o *Options) {
+			o.ReadKeys = func() (string, Secret, Secret, error) { return key, testSecret, "", nil }
+		})
+		for _, key = range []string{"key", "next"} {
+			b.s3.SetRole(fakes3.Role{ARN: testRole, ExternalID: testExternalID, Caller: key})
+			if err := b.Put(t.Context(), "k", "text/plain", nil); err != nil {
+				t.Error(err)
+			}
+			time.Sleep(roleDuration)
+		}
+
+		refuseOld := func(w http.ResponseWriter, r *http.Request) {
+			if strings.Contains(r.Header.Get("Authorization"), "Credential=old") {
+				http.Error(w, `{"__type":"AccessDeniedException"}`, http.StatusBadRequest)
+			}
+		}
+		b = newRoleBucket(t, refuseOld, func(o *Options) { withRotatedKey(o); o.RoleARN = "" })
+		glue := b.Glue("http://other.test", "db", time.Now)
+		defer glue.Close()
+		_ = glue.PutTable(t.Context(), GlueTable{})
+		if err := glue.PutTable(t.Context(), GlueTable{}); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // hangingProvider is a credentials provider that blocks until the caller's context ends.

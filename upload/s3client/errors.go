@@ -224,6 +224,11 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 	}
 	e.Retryable = isRetryable(e, err)
 	e.Hint = c.hint(e, resp)
+	if e.Cause == CauseCredentials && c.opts.ReadKeys != nil {
+		if _, _, _, err := c.opts.ReadKeys(); err != nil {
+			e.Hint = "cannot read new keys: " + err.Error()
+		}
+	}
 	return e
 }
 

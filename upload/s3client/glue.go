@@ -163,6 +163,9 @@ func (g *Glue) call(ctx context.Context, action string, request map[string]any, 
 	case "AlreadyExistsException", "ConcurrentModificationException":
 		return fmt.Errorf("%s (%w)", text, ErrGlueConflict)
 	case "AccessDeniedException":
+		if g.creds.onlyReadsKeys {
+			g.creds.renew(ctx, generation)
+		}
 		return fmt.Errorf("%s (allow glue:%s on the catalog, the database and its tables)", text, action)
 	case "ExpiredTokenException", "UnrecognizedClientException", "InvalidSignatureException":
 		g.creds.renew(ctx, generation)

@@ -50,7 +50,12 @@ type probeState struct {
 // once more.
 func (c *Client) Probe(ctx context.Context, prefix string) error {
 	ctx, discardConn := c.conns.track(ctx, false)
+	gen := c.creds.generation()
 	err := c.probeRead(ctx, prefix)
+	if e, ok := errors.AsType[*Error](err); ok && c.renewAfter(ctx, e, gen) {
+		err = c.probeRead(ctx, prefix)
+	}
+
 	if errors.As(err, new(*Error)) {
 		discardConn()
 		pauseAfter429(ctx, err)
@@ -65,7 +70,6 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 	limit := c.opts.ResponseTimeout + probeSendTimeout
 	attemptCtx, cancel := context.WithTimeoutCause(ctx, limit, errAttemptTimeout)
 	defer cancel()
-	gen := c.creds.generation()
 	err := c.probeHead(attemptCtx, key)
 	if err == nil {
 		return nil
@@ -85,9 +89,6 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 	get := c.probeGet(attemptCtx, key)
 	if IsNotFound(get) || (head.Status == http.StatusNotFound && IsAccessDenied(get)) {
 		get = nil
-	}
-	if get, ok := errors.AsType[*Error](get); ok && isCredentialsRejected(get) && c.creds.renew(attemptCtx, gen) {
-		return c.probeRead(ctx, prefix)
 	}
 	e, _ := errors.AsType[*Error](get)
 	if e != nil && head.Status == http.StatusForbidden && IsAccessDenied(get) {
@@ -110,7 +111,8 @@ func (c *Client) probeRead(ctx context.Context, prefix string) error {
 //
 // A bucket with a retention policy may refuse to overwrite the object, often with the same error as for
 // a missing permission. The sink can work with such a bucket, so ProbeWrite succeeds if the object
-// exists and a dry run for a new key passes. The same goes for a 429, because all nodes write this one key.
+// exists and a dry run for a new key passes. The same goes for a 429, because all nodes write this
+// one key.
 func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 	if err := c.Probe(ctx, prefix); err != nil {
 		return err

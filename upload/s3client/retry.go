@@ -111,9 +111,9 @@ func (c *Client) retryWithBody(ctx context.Context, op Op, key string, chunks []
 	}
 }
 
-// pauseAfter429 waits a second if err is a 429, because Google Cloud Storage allows one write per second
-// and key. The pause also follows a request's last attempt, so that it holds for callers that shorten
-// their own delays, for example during a shutdown.
+// pauseAfter429 waits a second if err is a 429, because Google Cloud Storage allows one write per
+// second and key. The pause also follows a request's last attempt, so that it holds for callers
+// that shorten their own delays, for example during a shutdown.
 func pauseAfter429(ctx context.Context, err error) (paused time.Duration) {
 	if !is429(err) || retry.Sleep(ctx, time.Second) != nil {
 		return 0
@@ -244,12 +244,14 @@ func (c *Client) notSentError(op Op, key string, cause error) *Error {
 // differently. That is the case if the credentials have changed. It is also the case if this
 // machine's clock is wrong, because the SDK has then learned the store's time from the response.
 func (c *Client) refreshSigning(ctx context.Context, e *Error, gen int) bool {
-	if e.Code == "RequestTimeTooSkewed" || !isCredentialsRejected(e) {
-		return e.skew.Abs() > skewThreshold
+	switch {
+	case isCredentialsRejected(e):
+	case e.skew.Abs() > skewThreshold:
+		return true
+	case mayBeMissingKey(e): // keys that work must not give way to a pair that is half replaced
+		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.opts.ResponseTimeout)
-	defer cancel()
-	return c.creds.renew(ctx, gen)
+	return c.renewAfter(ctx, e, gen)
 }
 
 // checkPermit runs the check that was passed to WithPermit. Aborts are exempt, because they affect
