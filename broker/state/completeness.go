@@ -140,6 +140,7 @@ func (s *State) Completeness(
 		return c, false, err
 	}
 	c = sinkstate.Completeness{Sink: sink.Name, Queue: name, Through: min(now+1, b.Lake), Created: now}
+	var table sinkstate.Table
 	err = s.Read(func(r *Reader) error {
 		reader := r.sinkReader(tenant)
 		base := sinkKeyPrefix(sink.Name, name)
@@ -150,7 +151,6 @@ func (s *State) Completeness(
 		c.Disabled = b.Disabled
 		c.Paused = b.Disabled || b.Paused || c.Pointer.Paused
 		recovered, recoveredErr := r.sinkReader(recoveries.tenant).readGaps(recoveries.name, "")
-		var table sinkstate.Table
 		var tableErr error
 		if sink.Iceberg && c.Pointer.K > 0 {
 			table, tableErr = reader.readTable(sink, name)
@@ -195,5 +195,16 @@ func (s *State) Completeness(
 	c.Through = min(c.Through, b.Table)
 	c.GlueBehind = b.Glue < c.Through
 	c.Through = min(c.Through, b.Glue)
+
+	// Windows whose manifests have vanished have no tally, so nobody has acknowledged them.
+	lacksWindows := table.Published.MissingWindows > 0 &&
+		slices.ContainsFunc(table.Excluded, func(span sinkstate.Span) bool { return span.To > c.Since })
+	if err != nil || len(c.Losses) == 0 || c.Unconfirmed || lacksWindows {
+		return c, found, err
+	}
+
+	// The tallies are read last, so that a new loss cannot pass for an acknowledged one.
+	tallies, err := s.lossTallies(queueTallyPrefix(sinkID{tenant: tenant, name: sink.Name}, name))
+	c.LossesAcknowledged = len(tallies) == 0
 	return c, found, err
 }

@@ -48,7 +48,7 @@ type tallyEntry struct {
 // tallyLoss adds records to a tally. If records is negative, the tally may end.
 func (tx *transaction) tallyLoss(sink sinkID, queue string, kind lossKind, records int64) error {
 	m := &tx.s.meta
-	key := tallyPrefix(sink.tenant) + sink.name + ":" + record.EscapeName(queue) + ":" + string(kind)
+	key := queueTallyPrefix(sink, queue) + string(kind)
 	doc, found, err := kv.Find(tx.documents(), RegistrationTenant, m.now, m.ttlNow, tallyNamespace, key)
 	if err != nil {
 		return err
@@ -114,6 +114,10 @@ func (tx *transaction) tallyExclusions(exclusions []exclusion, results []kv.Resu
 }
 
 func tallyPrefix(tenant [16]byte) string { return uuid.UUID(tenant).String() + ":" }
+
+func queueTallyPrefix(sink sinkID, queue string) string {
+	return tallyPrefix(sink.tenant) + sink.name + ":" + record.EscapeName(queue) + ":"
+}
 
 // LossTally counts the records of one queue name that a sink has lost since an operator last
 // acknowledged a loss of that queue. A sink and a queue may have more than one LossTally.

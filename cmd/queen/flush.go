@@ -32,7 +32,9 @@ two versions of a table (QUEEN_S3_ICEBERG_INTERVAL_MS). Each flush writes small 
 need records sooner, lower QUEEN_S3_MAX_WINDOW_MS or the queue's option sinkMaxWindowMs instead.
 
 The command waits like "queen lake wait --through 0s". The range begins at --from, or else where the
-lake begins. If a queue is paused, the command waits for the other queues, and then fails.
+lake begins. Unlike that command, a flush passes over the gaps that an operator has accepted with
+"queen sink acknowledge", "queen cluster confirm" or "queen lake resume". If a queue is paused, the
+command waits for the other queues, and then fails.
 
 ` + waitExitHelp
 

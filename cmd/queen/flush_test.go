@@ -49,6 +49,40 @@ func TestFlushClosesTheOpenWindows(t *testing.T) {
 	l.expect(exitOK, "lake stats s3://lake", "4 windows", "10 records")
 }
 
+func TestFlushPassesOverAcknowledgedGapsAndWaitDoesNot(t *testing.T) {
+	t.Parallel()
+	l := startSlowLake(t)
+	expectGap := func(sh shell) {
+		t.Helper()
+		sh.run(exitOK, numbers(0, 1), "push orders -")
+		sh.expect(exitOK, "sink flush --timeout 1m", "except for gaps")
+		sh.expect(exitLoss, "lake wait --through 0s --timeout 1m")
+	}
+	l.run(exitOK, numbers(0, 1), "push orders -")
+	l.expect(exitOK, "sink flush --timeout 1m")
+	backups, dir := t.TempDir(), t.TempDir()
+	l.expect(exitOK, "backup --keep 1 "+backups)
+
+	for range 2 { // an acknowledgement does not cover the next loss
+		l.run(exitOK, numbers(0, 1), "push orders -")
+		request(t, l.broker, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
+		l.expect(exitLoss, "sink flush --timeout 1m", "or acknowledge the losses")
+		listing, _ := l.run(exitOK, "", "sink acknowledge default")
+		_, acknowledge, _ := strings.Cut(listing, "run:\n  queen ")
+		l.expect(exitOK, acknowledge)
+		expectGap(l.shell)
+	}
+
+	_ = l.broker.Process.Kill()
+	l.broker.wait(t)
+	l.expect(exitOK, "restore "+backups+" --dir "+dir)
+	restored, _ := startBroker(t, append(l.bucket, "QUEEN_RAFT_DIR="+dir, "QUEEN_S3_LEASE_TTL_MS=1000")...)
+	restored.expect(exitFailed, "sink flush --timeout 1m", "queen cluster confirm")
+	restored.expect(exitOK, "cluster confirm --original-stopped")
+	restored.expect(exitOK, "lake resume")
+	expectGap(restored)
+}
+
 func TestFlushFailsOnASelectedQueueWhoseNameIsTooLong(t *testing.T) {
 	t.Parallel()
 	l := startSlowLake(t, "QUEEN_S3_QUEUES=*,!private*")

@@ -69,6 +69,7 @@ type waitResult struct {
 	Since string `json:"since,omitempty"`
 
 	tableBehind bool
+	hasGaps     bool // the outcome is complete only because the losses are acknowledged
 }
 
 const (
@@ -78,6 +79,8 @@ const (
 	outcomeWaiting  = "waiting"
 	outcomeLoss     = "loss"
 )
+
+const exceptAcknowledged = ", except for gaps that an operator has acknowledged"
 
 func newWaitCommand(environ []string) *cobra.Command {
 	var f waitFlags
@@ -126,8 +129,12 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 		err := fmt.Errorf("the lake is not complete after %v: %s", f.timeout, f.explainWait(ctx, cmd, c, results))
 		failure = exitError{code: exitTimeout, err: err}
 	case hasOutcome(results, outcomeLoss):
-		failure = exitError{code: exitLoss, err: errors.New("the lake may lack records that waiting will not bring: " +
-			"to ignore earlier losses, add --from with a later time")}
+		err := errors.New("the lake may lack records that waiting will not bring: " +
+			"to ignore earlier losses, add --from with a later time")
+		if f.flush {
+			err = fmt.Errorf("%w, or acknowledge the losses that `queen status` lists", err)
+		}
+		failure = exitError{code: exitLoss, err: err}
 	}
 	err = report(cmd, map[string]any{"ok": failure == nil, "queues": results}, func(w io.Writer) {
 		notable := slices.DeleteFunc(slices.Clone(results), func(r waitResult) bool {
@@ -138,10 +145,15 @@ func (f *waitFlags) wait(ctx context.Context, cmd *cobra.Command, c *client.Clie
 			fmt.Fprintf(w, "queue %q of sink %q: %s\n", r.Queue, r.Sink, r.Detail)
 		}
 		printOmitted(w, omitted, "queues", "not complete")
+
+		through := f.through.at.ISO()
+		if slices.ContainsFunc(results, func(r waitResult) bool { return r.hasGaps }) {
+			through += exceptAcknowledged
+		}
 		if failure == nil {
-			fmt.Fprintf(w, "%s complete through %s\n", terminal.Count(len(results), "queue"), f.through.at.ISO())
+			fmt.Fprintf(w, "%s complete through %s\n", terminal.Count(len(results), "queue"), through)
 		} else if n := countOutcome(results, outcomeComplete); n > 0 {
-			fmt.Fprintf(w, "%s complete through %s\n", terminal.Count(n, "other queue"), f.through.at.ISO())
+			fmt.Fprintf(w, "%s complete through %s\n", terminal.Count(n, "other queue"), through)
 		}
 	})
 	if failure != nil {
@@ -243,7 +255,9 @@ func (f *waitFlags) ask(ctx context.Context, cmd *cobra.Command, c *client.Clien
 		for _, q := range resp.Queues {
 			r := waitResult{Sink: q.Sink, Queue: q.Queue, tableBehind: q.TableBehind}
 			r.Outcome, r.Detail = f.judge(q)
-			if r.Outcome == outcomeWaiting && q.Unconfirmed {
+			_, hasLoss := q.FindLoss(f.from.or(q.Since), *f.through.at)
+			r.hasGaps = hasLoss && r.Outcome == outcomeComplete
+			if q.Unconfirmed && (r.Outcome == outcomeWaiting || (f.flush && r.Outcome == outcomeLoss)) {
 				return nil, sinkstate.ErrUnconfirmed
 			}
 			since := max(q.Since, q.UnknownBefore)
@@ -284,6 +298,8 @@ func (f *waitFlags) judge(q sinkstate.Completeness) (outcome, detail string) {
 	case f.from.or(through-1) < q.UnknownBefore:
 		return outcomeLoss, fmt.Sprintf("this broker knows nothing about records from before %s, and has "+
 			"written nothing of this queue to the lake yet", q.UnknownBefore.ISO())
+	case hasLoss && f.flush && q.LossesAcknowledged:
+		return outcomeComplete, "complete through " + q.Through.ISO() + exceptAcknowledged
 	case hasLoss:
 		span := "up to " + loss.To.ISO()
 		if loss.From > 0 {

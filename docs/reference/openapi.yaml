@@ -5835,6 +5835,9 @@ components:
           description: Losses has every timestamp of a record that the lake or the table will never get. A span may also cover records that are not lost. An acknowledgement does not remove a span.
           type: array
           items: {$ref: '#/components/schemas/sinkapi.Span'}
+        lossesAcknowledged:
+          description: 'LossesAcknowledged means that there are Losses, and that an operator has accepted all of them: by acknowledging lost records, confirming the cluster or resuming the lake.'
+          type: boolean
         nameTooLong:
           description: NameTooLong means that the sink selects the queue, but can never mirror it, because its name has more than 249 bytes after percent-encoding. Through is then 0.
           type: boolean

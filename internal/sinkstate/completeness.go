@@ -28,6 +28,9 @@ type Completeness struct {
 	// Losses has every timestamp of a record that the lake or the table will never get. A span may
 	// also cover records that are not lost. An acknowledgement does not remove a span.
 	Losses []Span `json:"losses,omitempty"`
+	// LossesAcknowledged means that there are Losses, and that an operator has accepted all of
+	// them: by acknowledging lost records, confirming the cluster or resuming the lake.
+	LossesAcknowledged bool `json:"lossesAcknowledged,omitempty"`
 	// Paused means that the queue has sinkEnabled=false, or waits to be mirrored again.
 	Paused bool `json:"paused,omitempty"`
 	// Disabled means that the queue has sinkEnabled=false. Any other pause ends when the sink has found
