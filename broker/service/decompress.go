@@ -49,6 +49,9 @@ func (d *decoder) open(encoding string, compressed []byte) (_ io.Reader, err err
 	case "gzip":
 		return &d.gzip, d.gzip.Reset(&d.input)
 	case "lz4":
+		if !isOneLZ4Frame(compressed) {
+			return nil, errors.New("expected exactly one complete frame in the standard format")
+		}
 		return lz4.NewReader(&d.input), nil // the library pools the buffers
 	}
 	if d.zstd == nil {
@@ -58,6 +61,29 @@ func (d *decoder) open(encoding string, compressed []byte) (_ io.Reader, err err
 		}
 	}
 	return d.zstd, d.zstd.Reset(&d.input)
+}
+
+// isOneLZ4Frame reports whether b is one standard frame, with nothing after it. The library also
+// reads any frames that follow, and recurses for each legacy frame until the stack overflows.
+// The format is at https://github.com/lz4/lz4/blob/dev/doc/lz4_Frame_format.md.
+func isOneLZ4Frame(b []byte) bool {
+	const magic, minHeaderBytes, uncompressedBit = "\x04\x22\x4d\x18", 7, 1 << 31
+	const dictionaryID, contentChecksum, contentSize, blockChecksum = 0, 2, 3, 4 // bits of the flags
+	if len(b) < minHeaderBytes || !bytes.HasPrefix(b, []byte(magic)) {
+		return false
+	}
+	flag := func(bit int) int { return int(b[len(magic)]>>bit) & 1 }
+
+	at := minHeaderBytes + 8*flag(contentSize) + 4*flag(dictionaryID)
+	for at+4 <= len(b) {
+		size := binary.LittleEndian.Uint32(b[at:])
+		at += 4
+		if size == 0 { // the end mark
+			return at+4*flag(contentChecksum) == len(b)
+		}
+		at += int(size&^uncompressedBit) + 4*flag(blockChecksum)
+	}
+	return false
 }
 
 // decode is decompress with a decoder.
