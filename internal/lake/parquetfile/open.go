@@ -20,7 +20,6 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/schema"
 
 	_ "queen/internal/base/pagecodec" // bounds zstd output by the declared page size
-	"queen/stages/sinkapi"
 )
 
 // These limits of the format also bound the reader's memory.
@@ -30,6 +29,9 @@ const (
 	maxIDPage    = 2 << 20  // a page of the column partition, offset, transaction_id or ts
 	maxPayload   = 49 << 20 // a page of payloads, which may hold one record of the maximum push size
 )
+
+// tailBytes follow the footer: its length, and the magic bytes.
+const tailBytes = 8
 
 // File is an object with a valid footer.
 type File struct {
@@ -55,6 +57,11 @@ func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (f 
 	if err != nil {
 		return nil, err
 	}
+	meta, err := readFooter(r, footer, size)
+	if err != nil {
+		return nil, err
+	}
+
 	properties := func(page int64) *parquet.ReaderProperties {
 		p := parquet.NewReaderProperties(memory.DefaultAllocator)
 		p.BufferedStreamEnabled = true
@@ -64,7 +71,7 @@ func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (f 
 		return p
 	}
 	open := func(p *parquet.ReaderProperties) (*file.Reader, error) {
-		return file.NewParquetReader(io.NewSectionReader(r, 0, size), file.WithReadProps(p))
+		return file.NewParquetReader(io.NewSectionReader(r, 0, size), file.WithReadProps(p), file.WithMetadata(meta))
 	}
 	f = &File{payloadProperties: properties(min(maxPayload, limit))}
 	if f.ids, err = open(properties(maxIDPage)); err != nil {
@@ -98,7 +105,7 @@ func recoverAsError(err *error) {
 func locateFooter(r io.ReaderAt, size, limit int64) (int64, error) {
 	const magic = "PAR1"
 	var head [4]byte
-	var tail [8]byte
+	var tail [tailBytes]byte
 	if size < int64(len(head)+len(tail)) {
 		return 0, fmt.Errorf("%d bytes are too few for a Parquet file", size)
 	}
@@ -192,10 +199,7 @@ func (want columnSpec) matches(c *schema.Column) bool {
 // readSchema checks the schema, and sets f.Columns and f.specs.
 func (f *File) readSchema(m *metadata.FileMetaData) error {
 	n := m.Schema.NumColumns()
-	if n > len(columns)+sinkapi.MaxColumns {
-		return fmt.Errorf("its schema has %d columns", n)
-	}
-	if m.Schema.Root().Name() != "queen_record" || m.NumSchemaElements() != n+1 || n < len(columns) {
+	if m.Schema.Root().Name() != "queen_record" || n < len(columns) {
 		return fmt.Errorf("unexpected schema %s", m.Schema)
 	}
 	for i, want := range columns {

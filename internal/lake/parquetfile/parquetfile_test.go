@@ -188,6 +188,31 @@ func TestHostileFiles(t *testing.T) {
 	}
 }
 
+// Without their checks, these files take gigabytes of heap or stack if their counts are raised.
+func TestDeclaredCountsAreCheckedBeforeUse(t *testing.T) {
+	count := func(n uint64) string { return string(binary.AppendUvarint(nil, n)) }
+	group := func(fields uint64) string { return "\x48\x00\x15" + count(2*fields) + "\x00" }
+	withSchema := func(n uint64, elements string) []byte {
+		footer := "\x15\x02\x19\xfc" + count(n) + elements + "\x16\x00\x19\x0c\x00"
+		return append(binary.LittleEndian.AppendUint32([]byte("PAR1"+footer), uint32(len(footer))), "PAR1"...)
+	}
+	// A delta page begins with the values per block, the parts per block, and its number of values.
+	delta := encodeObject(t, "snappy", []string{"a", "b"}, smallPayloads...)
+	copy(delta[bytes.Index(delta, []byte(count(128)+"\x04")):], count(1<<26)+"\x01\x02\x00\x00\x00")
+
+	for want, data := range map[string][]byte{
+		"list of 50000000 elements": withSchema(50_000_000, ""),
+		"has 50000000 fields":       withSchema(1, group(50_000_000)),
+		"has 999 columns":           withSchema(1000, strings.Repeat(group(1), 1000)),
+		"with 67108864 values":      delta,
+	} {
+		if _, err := countRows(data, "snappy"); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %.200v, want %s", err, want)
+		}
+		checkBoundedRead(t, data, "snappy")
+	}
+}
+
 func checkBoundedRead(t *testing.T, data []byte, codec string) {
 	t.Helper()
 	var before, after runtime.MemStats

@@ -1,6 +1,7 @@
 package parquetfile
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -181,7 +182,7 @@ func (r *reader) openGroup() error {
 		if err != nil {
 			return err
 		}
-		column, err := from.Column(c)
+		column, err := f.openColumn(from, c)
 		if err != nil {
 			return err
 		}
@@ -293,7 +294,7 @@ func (t *valueReader[T]) next() (v T, present bool, err error) {
 		}
 		n, values, err := t.read(batchSize, t.values[:], levels, nil)
 		if err == nil && (n < 1 || n > batchSize || values > int(n)) {
-			err = fmt.Errorf("ends early: %d levels of %d values", n, values)
+			err = cmp.Or(t.chunk.Err(), fmt.Errorf("ends early: %d levels of %d values", n, values))
 		}
 		if err != nil {
 			return v, false, fmt.Errorf("column %s: %w", t.spec.name, err)

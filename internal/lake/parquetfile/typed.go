@@ -116,7 +116,7 @@ func (f *File) openTyped(group *file.RowGroupReader) ([]*typedChunk, error) {
 		// The library copies these limits when it opens a column. Compression can expand a page.
 		f.payloadProperties.MaxUncompressedPageSize = size
 		f.payloadProperties.MaxCompressedPageSize = 2*size + 1024
-		reader, err := group.Column(index)
+		reader, err := f.openColumn(group, index)
 		if err != nil {
 			return nil, err
 		}
