@@ -22,6 +22,7 @@ type ConfigureRequest struct {
 	Queue   string         `json:"queue"`
 	Options map[string]any `json:"options"`
 	// Strict rejects the request if one of its options is unknown, or would not do what it says.
+	// Only a strict request can turn encryption off.
 	Strict bool `json:"strict"`
 }
 
@@ -30,6 +31,8 @@ type parsedConfigure struct {
 	command.Configure
 	strict  bool
 	unknown []string // up to 8 names in the request that are not options
+	// ignoredOff says that keepProtection has removed encryptionEnabled=false from the options.
+	ignoredOff bool
 }
 
 // handleConfigure serves POST /api/v1/configure. It creates a queue or changes its options, and
@@ -44,6 +47,9 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 		return err
 	}
 	req.Tenant = r.call.Tenant()
+	if err := s.keepProtection(r, req); err != nil {
+		return err
+	}
 	if req.strict {
 		if err := s.checkStrictly(r, req); err != nil {
 			return err
@@ -57,6 +63,10 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 	}
 	s.logChange(r).Str("queue", meta.Name).Dict("options", service.NonDefaultOptions(meta)).Msg("queue configured")
 	warnings := s.optionWarnings(meta)
+	if req.ignoredOff && meta.EncryptionEnabled() {
+		warnings = append(warnings, "encryption stays on: only an administrator can turn it off, with "+
+			"`queen queue configure` or with \"strict\": true")
+	}
 	for _, name := range req.unknown {
 		warnings = append(warnings, Text(fmt.Sprintf("%q is not an option, and is ignored", name)))
 	}
@@ -84,6 +94,29 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 		Storage:    "segments",
 		Options:    encodeOptions(meta),
 		Warnings:   warnings,
+	})
+}
+
+// keepProtection changes a request so that it cannot end the protection of records by accident.
+//
+// create() of the public clients sends encryptionEnabled=false unless the application has chosen
+// true, and without JWT every client is an administrator. So that value counts only in an
+// administrator's strict request. It is removed from any other request, even if this node sees no
+// encrypted queue, because another request may turn encryption on first.
+func (s *server) keepProtection(r *request, req *parsedConfigure) error {
+	turnsOff := func(o command.Option) bool { return o.Number == command.OptEncryptionEnabled && !o.Bool }
+	mayTurnOff := req.strict && r.client.Allows(service.AccessAdmin)
+	req.ignoredOff = !mayTurnOff && slices.ContainsFunc(req.Options, turnsOff)
+	if req.ignoredOff {
+		req.Options = slices.DeleteFunc(req.Options, turnsOff)
+	}
+
+	if req.Mode == command.Merge {
+		return nil
+	}
+	return s.readCurrent(r, func(rd *state.Reader) (err error) {
+		req.Configure, err = rd.ReplaceAsMerge(req.Configure)
+		return err
 	})
 }
 
@@ -138,6 +171,10 @@ func (s *server) checkStrictly(r *request, req *parsedConfigure) error {
 	})
 	if err != nil {
 		return err
+	}
+	if req.ignoredOff && before.EncryptionEnabled() {
+		return service.NewError(service.CodeForbidden,
+			"encryptionEnabled=false needs admin access. Nothing was changed")
 	}
 	stopsRetention := before.Bool(command.OptRetentionEnabled) && !after.Bool(command.OptRetentionEnabled)
 	oldProblems := s.optionProblems(before)

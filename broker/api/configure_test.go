@@ -8,6 +8,8 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/broker/service"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -88,6 +90,53 @@ func TestStrictConfigureChecksItsOwnOptionsAgainstTheQueue(t *testing.T) {
 	configure(400, `"retentionSeconds":30`)
 	configure(200, `"delayedProcessing":600`) // the problem of retentionSeconds is not new
 	configure(400, `"retentionEnabled":true`, "delayedProcessing=600 delays messages until retentionSeconds=90")
+}
+
+func TestOnlyAStrictRequestOfAnAdministratorTurnsEncryptionOff(t *testing.T) {
+	f := newFixture(t, nil)
+	writer := &service.Principal{Tenant: record.DefaultTenant, Levels: []service.Access{service.AccessReadWrite}}
+	for _, c := range []struct {
+		caller        *service.Principal // nil is an administrator
+		members, want string
+		staysOn       bool
+	}{
+		{nil, pythonCreate, "encryption stays on", true},
+		{writer, pythonCreate + `,"mode":"replace"`, "encryption stays on", true},
+		{nil, `"encryptionEnabled":null`, "encryption stays on", true},
+		{nil, `"strict":true,"mode":"replace"`, "configured", true},
+		{writer, `"strict":true,"encryptionEnabled":false`, "needs admin access", true},
+		{nil, `"strict":true,"encryptionEnabled":false`, "configured", false},
+		{nil, `"strict":true,"mode":"replace","encryptionEnabled":null`, "configured", false},
+	} {
+		f.setEncryption(t, "q", true)
+		text := f.send(c.caller, "POST", "/api/v1/configure", `{"queue":"q",`+c.members+"}").Body.String()
+		meta := f.queueMeta(t, "q")
+		if !strings.Contains(text, c.want) || meta.EncryptionEnabled() != c.staysOn {
+			t.Errorf("%s: %s", c.members, text)
+		}
+	}
+}
+
+func TestCreateAndReplaceKeepWhatProtectsRecords(t *testing.T) {
+	f := newFixture(t, nil)
+	configure := func(queue, members string, parts ...string) {
+		t.Helper()
+		f.contains(t, 200, "POST configure", `{"queue":"`+queue+`",`+members+"}", parts...)
+	}
+	const protection = `"dedupWindowSeconds":9000,"encryptionEnabled":true,"retentionSinkHold":"lake",` +
+		`"retentionSinkHoldMaxSeconds":700000`
+	for i, members := range []string{pythonCreate, `"mode":"replace"`} {
+		queue := fmt.Sprint("q", i)
+		// The protection arrives after the first request has read the queue.
+		f.beforeConfigure = func() { configure(queue, protection+`,"retentionSeconds":5`) }
+		for range 2 {
+			configure(queue, members, protection, `"retentionSeconds":0`)
+		}
+	}
+
+	const less = `"dedupWindowSeconds":0,"retentionSinkHold":null,"retentionSinkHoldMaxSeconds":60`
+	configure("q1", `"mode":"replace",`+less, `"dedupWindowSeconds":0`, `"retentionSinkHold":""`)
+	configure("q1", `"mode":"replace"`, `"dedupWindowSeconds":3600`, `"retentionSinkHoldMaxSeconds":604800`)
 }
 
 func TestColumnsOnlyGrow(t *testing.T) {

@@ -43,8 +43,7 @@ func (f *fixture) nodeWithKey(t testing.TB, key *encryption.Key, logs *bytes.Buf
 func (f *fixture) setEncryption(t testing.TB, queue string, on bool) {
 	t.Helper()
 	f.expect(t, http.StatusOK, "POST", "/api/v1/configure",
-		fmt.Sprintf(`{"queue":%q,"options":{"encryptionEnabled":%v}}`,
-			queue, on))
+		fmt.Sprintf(`{"queue":%q,"strict":%t,"options":{"encryptionEnabled":%t}}`, queue, !on, on))
 }
 
 // storedPayloads returns the payloads of a queue as they are in its log, and the flags of their

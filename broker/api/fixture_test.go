@@ -46,11 +46,17 @@ type fakeBroker struct {
 	status     raftnode.Status
 	outage     chan struct{}
 	beforeAck  func() // if set, called before the next ack is proposed
+
+	beforeConfigure func() // likewise
 }
 
 var _ Broker = (*fakeBroker)(nil)
 
 func (d *fakeBroker) Propose(_ context.Context, kind command.Kind, body []byte) (any, error) {
+	if hook := d.beforeConfigure; hook != nil && kind == command.KindConfigure {
+		d.beforeConfigure = nil
+		hook()
+	}
 	if hook := d.beforeAck; hook != nil && kind == command.KindAck {
 		d.beforeAck = nil
 		hook()

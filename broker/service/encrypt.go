@@ -54,7 +54,7 @@ func (s *Service) prepareEncryption(ctx context.Context, e *pushEncryptor, p *Pu
 		}
 		return NewError(CodeEncryption, fmt.Sprintf(
 			"queue %q is encrypted with key %s, but this node %s: set QUEEN_ENCRYPTION_KEY to the queue's key, "+
-				"or configure encryptionEnabled=false to store payloads unencrypted",
+				"or set encryptionEnabled=false with `queen queue configure` to store payloads unencrypted",
 			meta.Name, meta.Key, has))
 	}
 	if len(e.queues) == 0 {

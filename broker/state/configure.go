@@ -87,6 +87,39 @@ func (r *Reader) PreviewConfigure(c command.Configure) (*QueueConfig, error) {
 	return effect.nextConfig(r.sinkReader(c.Tenant), r.s.findQueue(c.Tenant, c.Queue))
 }
 
+// ReplaceAsMerge returns a merge that does what the replace c does, except that it resets no option
+// that protects records. The merge does not name those options, so it keeps even a value that
+// another request sets in the meantime.
+func (r *Reader) ReplaceAsMerge(c command.Configure) (command.Configure, error) {
+	before, beforeErr := r.PreviewConfigure(command.Configure{Tenant: c.Tenant, Queue: c.Queue})
+	after, afterErr := r.PreviewConfigure(c)
+	if err := cmp.Or(beforeErr, afterErr); err != nil {
+		return c, err
+	}
+
+	c.Mode = command.Merge
+	c.Namespace = &after.Namespace
+	c.Task = &after.Task
+	c.Options = slices.Clone(c.Options)
+	for _, spec := range specs {
+		if !after.IsSet(spec.Number) && !before.survivesReplace(spec) {
+			c.Options = append(c.Options, command.Option{Number: spec.Number, Type: command.TypeDefault})
+		}
+	}
+	return c, nil
+}
+
+// survivesReplace reports whether an option keeps its value when a replace leaves it out.
+func (q *QueueConfig) survivesReplace(spec OptionSpec) bool {
+	switch spec.Number {
+	case command.OptEncryptionEnabled, command.OptRetentionSinkHold, command.OptColumns:
+		return true
+	case command.OptRetentionSinkHoldMaxSeconds, command.OptDedupWindowSeconds:
+		return q.Int(spec.Number) >= spec.Default.Int
+	}
+	return IsSinkOption(spec.Default)
+}
+
 // applyTo applies the command's settings to config, and inherited where the command names nothing.
 func (c configureEffect) applyTo(config *QueueConfig, inherited DefaultRetention) {
 	options := slices.Clone(config.Options)

@@ -3098,10 +3098,14 @@ components:
           type: string
           enum: [merge, replace]
           default: merge
-          description: Whether options that are left out keep their values or get their defaults.
+          description: >-
+            Whether options that are left out keep their values or get their defaults. Columns and the
+            sink's options always stay, and encryption, a hold and the dedup window never get weaker.
         strict:
           type: [boolean, 'null']
-          description: Reject the request if one of its options is unknown or would have no effect.
+          description: >-
+            Reject the request if one of its options is unknown or would have no effect. Only an
+            administrator's strict request can turn encryption off.
         namespace: {type: [string, 'null']}
         task: {type: [string, 'null']}
         options: {$ref: '#/components/schemas/QueueOptionsUpdate'}
