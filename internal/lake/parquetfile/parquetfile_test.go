@@ -188,7 +188,7 @@ func TestHostileFiles(t *testing.T) {
 	}
 }
 
-// Without their checks, these files take gigabytes of heap or stack if their counts are raised.
+// Without their checks, files like these take gigabytes of heap or stack, or are read for ever.
 func TestDeclaredCountsAreCheckedBeforeUse(t *testing.T) {
 	count := func(n uint64) string { return string(binary.AppendUvarint(nil, n)) }
 	group := func(fields uint64) string { return "\x48\x00\x15" + count(2*fields) + "\x00" }
@@ -197,14 +197,18 @@ func TestDeclaredCountsAreCheckedBeforeUse(t *testing.T) {
 		return append(binary.LittleEndian.AppendUint32([]byte("PAR1"+footer), uint32(len(footer))), "PAR1"...)
 	}
 	// A delta page begins with the values per block, the parts per block, and its number of values.
-	delta := encodeObject(t, "snappy", []string{"a", "b"}, smallPayloads...)
-	copy(delta[bytes.Index(delta, []byte(count(128)+"\x04")):], count(1<<26)+"\x01\x02\x00\x00\x00")
+	withDelta := func(perBlock uint64) []byte {
+		delta := encodeObject(t, "snappy", []string{"a", "b"}, smallPayloads...)
+		copy(delta[bytes.Index(delta, []byte(count(128)+"\x04")):], count(perBlock)+"\x01\x02\x00\x00\x00")
+		return delta
+	}
 
 	for want, data := range map[string][]byte{
 		"list of 50000000 elements": withSchema(50_000_000, ""),
 		"has 50000000 fields":       withSchema(1, group(50_000_000)),
 		"has 999 columns":           withSchema(1000, strings.Repeat(group(1), 1000)),
-		"with 67108864 values":      delta,
+		"with 67108864 values":      withDelta(1 << 26),
+		"ends early":                withDelta(128),
 	} {
 		if _, err := countRows(data, "snappy"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %.200v, want %s", err, want)

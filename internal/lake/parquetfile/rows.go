@@ -193,7 +193,7 @@ func (r *reader) openGroup() error {
 		case *file.ByteArrayColumnChunkReader:
 			r.strings[c] = newValueReader(columns[c], column, column.ReadBatchInPage)
 		case *file.Int64ColumnChunkReader:
-			r.ints[c] = newValueReader(columns[c], column, column.ReadBatch)
+			r.ints[c] = newValueReader(columns[c], column, column.ReadBatchInPage)
 		default:
 			return fmt.Errorf("column %s is read as %T", columns[c].name, column)
 		}
@@ -280,8 +280,8 @@ type valueReader[T any] struct {
 	value    int // index of the next non-NULL value
 }
 
-// newValueReader returns a reader of a chunk. Strings point into their page, so a batch of strings
-// must not span two pages.
+// newValueReader returns a reader of a chunk. read must be ReadBatchInPage: strings point into
+// their page, and ReadBatch never returns if a page has fewer values than it declares.
 func newValueReader[T any](spec columnSpec, chunk file.ColumnChunkReader, read readBatch[T]) *valueReader[T] {
 	return &valueReader[T]{spec: spec, chunk: chunk, read: read}
 }

@@ -125,11 +125,11 @@ func (f *File) openTyped(group *file.RowGroupReader) ([]*typedChunk, error) {
 		case *file.ByteArrayColumnChunkReader:
 			readCells(t, newValueReader(f.specs[index], r, r.ReadBatchInPage), stringCell)
 		case *file.Int64ColumnChunkReader:
-			readCells(t, newValueReader(f.specs[index], r, r.ReadBatch), longCell)
+			readCells(t, newValueReader(f.specs[index], r, r.ReadBatchInPage), longCell)
 		case *file.Float64ColumnChunkReader:
-			readCells(t, newValueReader(f.specs[index], r, r.ReadBatch), doubleCell)
+			readCells(t, newValueReader(f.specs[index], r, r.ReadBatchInPage), doubleCell)
 		case *file.BooleanColumnChunkReader:
-			readCells(t, newValueReader(f.specs[index], r, r.ReadBatch), booleanCell)
+			readCells(t, newValueReader(f.specs[index], r, r.ReadBatchInPage), booleanCell)
 		default:
 			return nil, fmt.Errorf("column %s is read as %T", c.Name, reader)
 		}
