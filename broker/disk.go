@@ -124,7 +124,7 @@ func (s *diskSpace) check() {
 	case full && !wasFull:
 		s.log.Error().Str("dir", s.dir).Int64("free", free).Int64("wanted", wanted).
 			Msg("disk is nearly full, rejecting pushes with 507; " +
-				"free disk space, delete a queue, shorten retention or lower QUEEN_DISK_RESERVE_MB")
+				"set or shorten a retention, enlarge the volume or lower QUEEN_DISK_RESERVE_MB")
 	case wasFull && !full:
 		s.log.Info().Msg("disk space recovered, accepting pushes again")
 	}

@@ -112,7 +112,7 @@ func (s *diskSpace) setPeer(id string, p peerSpace) {
 	case p.full() && !wasFull:
 		s.log.Error().Str("node", id).Int64("missing", -p.room).
 			Msg("disk of another node is nearly full, rejecting pushes with 507; " +
-				"free disk space on that node, delete a queue or shorten retention")
+				"set or shorten a retention, or enlarge that node's volume")
 	case wasFull && !p.full():
 		s.log.Info().Str("node", id).Msg("disk space of another node recovered")
 	}

@@ -32,7 +32,7 @@ type StorageError struct{ Stored, Request, Quota int64 }
 
 func (e *StorageError) Error() string {
 	return fmt.Sprintf("storage quota exceeded, nothing was stored: %d bytes are stored, the request has %d, "+
-		"and the quota is %d: delete data, shorten retention, or ask for a higher quota", e.Stored, e.Request, e.Quota)
+		"and the quota is %d: shorten retention, delete data, or ask for a higher quota", e.Stored, e.Request, e.Quota)
 }
 
 // storageAccount keeps concurrent requests from each taking the same free space. A request adds its

@@ -99,7 +99,7 @@ func errorTable() []errorSpec {
 		{CodeOutcomeUnknown, transient, "the outcome is unknown, it may have been stored: try again"},
 		{CodeClusterVersion, transient, "not all nodes support this yet: upgrade them"},
 		{CodeStorageFull, nodeFault,
-			"disk full, nothing was stored: free up space in this node's data directory, then try again"},
+			"disk full, nothing was stored: set or shorten a retention, or enlarge this node's volume, then try again"},
 		{CodeEncryption, rejected,
 			"this node does not have the queue's encryption key: set QUEEN_ENCRYPTION_KEY to that key"},
 		{CodeBackupRunning, rejected, "this node is already sending a backup: wait until it is done"},
@@ -181,7 +181,7 @@ func AsError(err error) *Error {
 	case errors.Is(err, raftlog.ErrDiskFull): // may also match ErrOutcomeUnknown, so check it first
 		if full, ok := errors.AsType[*raftnode.DiskFullError](err); ok {
 			return NewError(CodeStorageFull, "disk full, nothing was stored: "+
-				"free up space in the data directory of node "+full.Node+", then try again")
+				"set or shorten a retention, or enlarge the volume of node "+full.Node+", then try again")
 		}
 		return NewError(CodeStorageFull, "")
 	case errors.Is(err, sinkapi.ErrOutcomeUnknown), errors.Is(err, state.ErrFailed):

@@ -129,7 +129,7 @@ tests:
           - exp_labels: {severity: critical, job: queen, instance: n1}
             exp_annotations:
               summary: n1 rejects pushes because its disk is nearly full.
-              description: Grow the volume or shorten the retention.
+              description: Set or shorten a retention, or grow the volume.
       - {alertname: QueenStorageFull, eval_time: 4m, exp_alerts: []}
 
   - name: damage is not repaired
@@ -182,7 +182,7 @@ tests:
           - exp_labels: {severity: warning, job: queen, instance: fast}
             exp_annotations:
               summary: The disk of fast will be full in 2h 0m 0s.
-              description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See queen docs troubleshoot.
+              description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot.
 
   - name: a disk is low if it stays low, both for its size and in bytes
     interval: 1m
@@ -219,7 +219,7 @@ tests:
           - exp_labels: {severity: warning, job: queen, instance: low}
             exp_annotations:
               summary: low can store only 2GiB more.
-              description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See queen docs troubleshoot.
+              description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot.
 
   - name: a stuck group alerts once although a node restarts, and a slow group does not alert
     interval: 1m

@@ -160,7 +160,7 @@ func (s *Store) create(ctx context.Context, fn func(*transaction) error) error {
 			}
 			if !exists && op.Kind.Stores() {
 				return CodeStorageFull.Errorf("disk full, nothing was stored: " +
-					"free up space in this node's data directory, then try again")
+					"set or shorten a retention, or enlarge this node's volume, then try again")
 			}
 		}
 		return nil

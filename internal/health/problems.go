@@ -72,10 +72,11 @@ const (
 	// maxProblemQueues limits Problem.Queues.
 	maxProblemQueues = 5
 
-	freeDiskAdvice = "Enlarge the volume, or find the largest queues with `queen queue list`, and limit them with " +
-		"`queen queue configure QUEUE retentionEnabled=true retentionSeconds=86400`, " +
-		"or by size with retentionBytes. " +
-		"If a sink mirrors the queue, also set retentionSinkHold to the name of the sink."
+	// The advice names a size, because a retention by age frees nothing on a disk that has filled quickly.
+	freeDiskAdvice = "Set a retention for the largest queues in `queen queue list`: " +
+		"`queen queue configure QUEUE retentionEnabled=true retentionBytes=BYTES`. If a sink mirrors the queue, " +
+		"add retentionSinkHold=SINK. The lake keeps its records, but consumers miss those that are removed. " +
+		"Or enlarge the volume."
 )
 
 // causeSpec is the text for one cause.
@@ -120,8 +121,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 		"The other nodes carry on. Replace this node's disk (docs/operate.md#replace-a-lost-disk), but no other disk " +
 			"until the status is healthy. Restore a single node from a backup.", "#damaged-files"},
 	{CauseDiskFull, SeverityError, "Disk full", "The disk is full",
-		"Pushes are rejected, and nothing is lost. Free up space in the data directory, enlarge the volume, or " +
-			"delete a queue. Pushes then resume without a restart.", "#disk-full"},
+		"Pushes are rejected until there is space, and nothing is lost. " + freeDiskAdvice, "#disk-full"},
 	packetsLostCause,
 	{CauseNoLeader, SeverityError, "No leader", "The cluster has no leader",
 		"An election takes a few seconds. If this lasts, check the logs of the nodes, and that they can connect to " +

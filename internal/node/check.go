@@ -250,7 +250,8 @@ func checkDir(dir string, reserve int64) error {
 	usage, err := vfs.Default.GetDiskUsage(dir)
 	if wanted := broker.DiskReserve(reserve, usage.TotalBytes); err == nil && usage.AvailBytes < wanted {
 		return fmt.Errorf("%s has %d MiB free, and pushes are rejected below %d MiB: "+
-			"free disk space, or lower QUEEN_DISK_RESERVE_MB", dir, usage.AvailBytes>>20, wanted>>20)
+			"set or shorten a retention, free disk space, or lower QUEEN_DISK_RESERVE_MB",
+			dir, usage.AvailBytes>>20, wanted>>20)
 	}
 	return nil
 }

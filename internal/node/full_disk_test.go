@@ -1,6 +1,9 @@
 package node
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestControlPlaneAddsNothingOnAFullDisk(t *testing.T) {
 	dir := t.TempDir()
@@ -23,4 +26,19 @@ func TestControlPlaneAddsNothingOnAFullDisk(t *testing.T) {
 	f.control("DELETE", "keys/"+keys.Keys[0].ID, "").expect("200")
 	f.setStatus("tenants/globex", "deleting")
 	f.control("POST", "tenants/globex/purge", "").expect("200")
+}
+
+func TestAdviceForAFullDiskIsARetentionThatCanBeSet(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	f.restart(f.sink()...)
+	f.push()
+
+	f.restart(f.sink("QUEEN_DISK_RESERVE_MB=2000000000")...)
+	refusal := f.call(507, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":1}]}`)
+	advice := f.await(0, "disk_full []").Problems[0].Advice
+	if !strings.Contains(refusal, "retention") || !strings.Contains(advice, "retentionBytes") {
+		t.Errorf("the refusal is %s, and the advice is %q", refusal, advice)
+	}
+	f.configure(200, "orders", `"retentionEnabled":true,"retentionBytes":1000000,"retentionSinkHold":"default"`)
 }

@@ -65,7 +65,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} rejects pushes because its disk is nearly full."
-          description: Grow the volume or shorten the retention.
+          description: Set or shorten a retention, or grow the volume.
 
       - alert: QueenFilesDamaged
         expr: queen_disk_damaged_files > 0
@@ -86,7 +86,7 @@ groups:
           severity: warning
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}."
-          description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See queen docs troubleshoot.
+          description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot.
 
       # Above the reserve, less than a tenth of the disk is free, and less than 10 GiB.
       - alert: QueenDiskLow
@@ -98,7 +98,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} can store only {{ $value | humanize1024 }}B more."
-          description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See queen docs troubleshoot.
+          description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot.
 
       # The node decides when a certificate is expiring, because that depends on its lifetime.
       - alert: QueenCertificateExpiring
