@@ -23,7 +23,7 @@ type coordinator struct {
 	now        func() time.Time
 	caughtUpIn atomic.Uint64 // the last term in which a barrier has passed through the log
 	// room is how many subscriptions may be added before they must be counted again, which takes
-	// 0.1 s near maxSubscriptions.
+	// 0.1 s near kafkastore.MaxSubscriptions.
 	room atomic.Int64
 
 	mu     sync.Mutex

@@ -18,9 +18,6 @@ import (
 )
 
 const (
-	// maxSubscriptions limits the pairs of a group and a topic that have offsets, per tenant. Commits
-	// that are in flight together can exceed the limit.
-	maxSubscriptions = 10_000
 	// maxMetadataBytes is Kafka's default for offset.metadata.max.bytes.
 	maxMetadataBytes = 4096
 	// The offsets in one response may take maxOffsetsBytes. Each takes offsetMemory and its metadata.
@@ -151,7 +148,7 @@ func encodeOffsets(
 	})
 }
 
-// checkGrowth checks the storage quota and maxSubscriptions.
+// checkGrowth checks the storage quota and kafkastore.MaxSubscriptions.
 func (h groupHandle) checkGrowth(call *service.Call, added encodedOffsets) error {
 	growing := map[kafkastore.Subscription]bool{}
 	growth := 0
@@ -174,11 +171,11 @@ func (h groupHandle) checkGrowth(call *service.Call, added encodedOffsets) error
 	if err != nil {
 		return err
 	}
-	room := maxSubscriptions - existing - len(growing)
+	room := kafkastore.MaxSubscriptions - existing - len(growing)
 	h.coordinator.room.Store(int64(room))
 	if len(growing) > 0 && room < 0 {
 		return fmt.Errorf("%w Group %q cannot commit, because at most %d pairs of a group and a topic may have "+
-			"offsets: delete unused groups", kerr.PolicyViolation, h.name, maxSubscriptions)
+			"offsets: delete unused groups", kerr.PolicyViolation, h.name, kafkastore.MaxSubscriptions)
 	}
 	return nil
 }

@@ -34,6 +34,10 @@ const offsetPrefix = "offset/"
 // QueuePrefix returns the prefix of the keys of all offsets in a queue.
 func QueuePrefix(queue record.QueueID) string { return fmt.Sprintf("%s%d/", offsetPrefix, queue) }
 
+// MaxSubscriptions limits the subscriptions of a tenant. Commits that are in flight together can
+// exceed the limit.
+const MaxSubscriptions = 10_000
+
 // Subscription is a group together with one queue in which it has committed offsets.
 type Subscription struct {
 	Queue record.QueueID

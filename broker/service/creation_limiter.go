@@ -161,18 +161,19 @@ func (l *creationLimiter) count(
 		if need == (creation{}) {
 			return nil
 		}
-		var allKept, ownKept int
+		var allKept int
+		var kept map[[16]byte]int
 		// Counting the deleted queues is slow, and matters only if the request creates a queue.
 		if need.Queues > 0 {
-			allKept, ownKept = rd.KeptNames(c.tenantID)
+			allKept, kept = rd.KeptNames()
 		}
 		have.total = rd.Counts()
 		have.total.Queues += allKept
 		have.kept = allKept
 		if !c.operator {
 			have.own = new(rd.TenantCounts(c.tenantID))
-			have.own.Queues += ownKept
-			have.kept = ownKept
+			have.own.Queues += kept[c.tenantID]
+			have.kept = kept[c.tenantID]
 		}
 		return nil
 	})
@@ -244,8 +245,7 @@ func (l *creationLimiter) check(have usage, need state.Counts) error {
 	counted, limit := have.total, l.limit
 	if own := have.own; own != nil {
 		counted = *own
-		limit.Queues = max(limit.Queues-have.total.Queues+own.Queues, 0) / 2
-		limit.Partitions = max(limit.Partitions-have.total.Partitions+own.Partitions, 0) / 2
+		limit = limit.Share(have.total, *own)
 	}
 	return cmp.Or(
 		checkLimit(have.queuesNoun(), "delete queues or raise QUEEN_MAX_QUEUES",

@@ -17,9 +17,10 @@ type queueName struct {
 
 func (q *queue) name() queueName { return queueName{tenant: q.config.Tenant, name: q.config.Name} }
 
-// KeptNames returns the number of kept names of all tenants, and of one tenant. It visits every
-// kept name, so call it only for requests that create a queue.
-func (r *Reader) KeptNames(tenant [16]byte) (all, own int) {
+// KeptNames returns the number of kept names of all tenants, and of each tenant. It visits every
+// kept name, so a request calls it only if it creates a queue.
+func (r *Reader) KeptNames() (all int, byTenant map[[16]byte]int) {
+	byTenant = map[[16]byte]int{}
 	keeps := r.nameKeeper()
 	kept := map[queueName]bool{}
 	add := func(sink sinkID, queue string) {
@@ -28,9 +29,7 @@ func (r *Reader) KeptNames(tenant [16]byte) (all, own int) {
 			return
 		}
 		kept[name] = true
-		if sink.tenant == tenant {
-			own++
-		}
+		byTenant[sink.tenant]++
 	}
 	for sink, losses := range r.s.losses.bySink {
 		for name := range losses {
@@ -44,7 +43,7 @@ func (r *Reader) KeptNames(tenant [16]byte) (all, own int) {
 			}
 		}
 	}
-	return len(kept), own
+	return len(kept), byTenant
 }
 
 // NewNames returns how much the queue count grows if queues with these names are created. A kept

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sort"
 
@@ -36,6 +37,14 @@ type Counts struct{ Queues, Partitions int }
 // queue has no partition, so each group then counts as one partition.
 func CountPartitions(partitions, groups int) int { return max(partitions*groups, partitions, groups) }
 
+// Share returns how much of the limits c a tenant may use: half of what the other tenants leave.
+func (c Counts) Share(total, own Counts) Counts {
+	return Counts{
+		Queues:     max(c.Queues-total.Queues+own.Queues, 0) / 2,
+		Partitions: max(c.Partitions-total.Partitions+own.Partitions, 0) / 2,
+	}
+}
+
 func (c *Counts) add(t *tenant) {
 	c.Queues += len(t.queues)
 	for _, queues := range [][]*queue{t.queues, t.hidden} {
@@ -52,6 +61,17 @@ func (r *Reader) Counts() (counts Counts) {
 		counts.add(t)
 	}
 	return counts
+}
+
+// Tenants returns the tenants that have queues, in any order.
+func (r *Reader) Tenants() [][16]byte { return slices.Collect(maps.Keys(r.s.tenants)) }
+
+// Producers returns what counts against MaxProducers.
+func (r *Reader) Producers(tenant [16]byte) int {
+	if t := r.s.tenants[tenant]; t != nil {
+		return int(t.producers)
+	}
+	return 0
 }
 
 // TenantCounts is Counts for one tenant.

@@ -221,6 +221,22 @@ tests:
               summary: low can store only 2GiB more.
               description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot.
 
+  - name: a limit alerts from 80 %
+    interval: 1m
+    input_series:
+      - series: queen_limit_usage_ratio{job="queen", instance="n1", limit="partitions"}
+        values: 0.8x6
+      - series: queen_limit_usage_ratio{job="queen", instance="n1", limit="queues"}
+        values: 0.79x6
+    alert_rule_test:
+      - alertname: QueenNearLimit
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, limit: partitions}
+            exp_annotations:
+              summary: 80% of the limit on partitions is used.
+              description: At the limit, requests that would create more are rejected. Run queen status for the remedy.
+
   - name: a stuck group alerts once although a node restarts, and a slow group does not alert
     interval: 1m
     input_series:

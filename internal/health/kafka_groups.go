@@ -28,6 +28,7 @@ const (
 type kafkaSweep struct {
 	last              kafkastore.Subscription // where the round has stopped; zero between rounds
 	previous, current map[record.QueueID]groupFindings
+	total, counted    int // the subscriptions of the previous round, and of the current one
 }
 
 var errVisitsUsedUp = errors.New("the check has used up its visits")
@@ -48,6 +49,7 @@ func (s *kafkaSweep) advance(
 		visited += searchVisits
 		queue := queues[sub.Queue]
 		if queue != nil { // offsets may outlive their queue
+			s.counted++
 			found := s.current[sub.Queue]
 			visited += found.checkKafkaGroup(ctx, reader, queue, sub)
 			s.current[sub.Queue] = found
@@ -55,7 +57,7 @@ func (s *kafkaSweep) advance(
 		return nil
 	})
 	if !errors.Is(err, errVisitsUsedUp) { // any other error means that the state has failed
-		*s = kafkaSweep{previous: s.current}
+		*s = kafkaSweep{previous: s.current, total: s.counted}
 	}
 	return visited
 }

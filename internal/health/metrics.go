@@ -72,6 +72,16 @@ func (mon *Monitor) Gather() ([]*dto.MetricFamily, error) {
 	if mon.opts.Broker.State().Recovery().Unconfirmed() {
 		unconfirmed.Set(1)
 	}
+
+	limits := prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		Name: "queen_limit_usage_ratio",
+		Help: "Highest use of a limit on a count by the cluster, a tenant or a queue. 1 is the limit. Alert on this.",
+	}, []string{"limit"})
+	registry.MustRegister(limits)
+	for kind, text := range countLimits {
+		limits.WithLabelValues(text.label).Set(mon.limits.Load().highest(countLimit(kind)))
+	}
+
 	families, err := registry.Gather()
 	for _, family := range families {
 		for _, series := range family.Metric {

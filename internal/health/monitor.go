@@ -9,9 +9,12 @@
 package health
 
 import (
+	"cmp"
 	"context"
+	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -62,6 +65,7 @@ type Options struct {
 	Ready   <-chan struct{}        // closed once the node accepts requests; nil means that it does
 	Key     encryption.Fingerprint // identifies this node's encryption key; 0 if the node has no key
 	Peers   []config.Peer          // QUEEN_RAFT_PEERS
+	Limits  state.Counts           // QUEEN_MAX_QUEUES and QUEEN_MAX_PARTITIONS; zero means no limits
 	// PausedTenants returns the UUIDs of the tenants whose sinks are paused on purpose. It may be
 	// nil.
 	PausedTenants func() (map[string]bool, error)
@@ -79,6 +83,7 @@ type Monitor struct {
 
 	consumers *consumerChecker
 	lakes     *lakeChecker
+	limits    atomic.Pointer[limitUsage] // replaced, never modified
 
 	refreshing sync.Mutex // held while latest is read or replaced
 	latest     *Snapshot
@@ -94,6 +99,8 @@ func New(opts Options) *Monitor {
 	if opts.PausedTenants == nil {
 		opts.PausedTenants = func() (map[string]bool, error) { return nil, nil }
 	}
+	opts.Limits = cmp.Or(opts.Limits, state.Counts{Queues: math.MaxInt, Partitions: math.MaxInt})
+
 	lakes := &lakeChecker{opts: opts}
 	mon := &Monitor{
 		opts:    opts,
@@ -104,12 +111,13 @@ func New(opts Options) *Monitor {
 		consumers: &consumerChecker{state: opts.Broker.State()},
 		lakes:     lakes,
 	}
+	mon.limits.Store(&limitUsage{})
 	opts.Broker.Node().HandleQueries(mon.handleQuery)
 	return mon
 }
 
-// Run samples rates and lags, and checks the consumers, until stop is closed. It begins when the
-// node has replayed its log.
+// Run samples rates and lags, and checks the consumers and the limits, until stop is closed. It
+// begins when the node has replayed its log.
 func (mon *Monitor) Run(stop <-chan struct{}) {
 	select {
 	case <-mon.opts.Broker.Ready():
@@ -119,6 +127,7 @@ func (mon *Monitor) Run(stop <-chan struct{}) {
 	for {
 		delay := mon.sampler.sample(mon.opts.Now())
 		delay += time.Duration(mon.consumers.check(mon.opts.Now())) * sampleIntervalPerVisit
+		mon.limits.Store(new(mon.measureLimits()))
 		select {
 		case <-time.After(delay):
 		case <-stop:

@@ -35,6 +35,7 @@ const (
 	CauseDiskFull          Cause = "disk_full"
 	CauseDiskFilling       Cause = "disk_filling"
 	CauseDiskLow           Cause = "disk_low"
+	CauseNearLimit         Cause = "near_limit"
 	CauseStuckGroup        Cause = "stuck_group"
 	CauseMissedMessages    Cause = "missed_messages"
 	CauseDeadLetters       Cause = "dead_letters"
@@ -208,6 +209,8 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"faster one. Restarting a slow leader makes another node the leader.", "#disk-slow"},
 	{CauseDiskFilling, SeverityWarning, "Disk filling", "A disk will soon be full", freeDiskAdvice, "#disk-filling-up"},
 	{CauseDiskLow, SeverityWarning, "Disk low", "A disk is nearly full", freeDiskAdvice, "#disk-filling-up"},
+	{CauseNearLimit, SeverityWarning, "Near a limit", "A count is near its limit, or has reached it",
+		"At the limit, requests that would create more are rejected.", "#near-a-limit"},
 	certificateUntrusted,
 	certificateReload,
 	certificateExpiring,

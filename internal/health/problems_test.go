@@ -21,6 +21,7 @@ import (
 	"queen/broker/api"
 	"queen/broker/raftlog"
 	"queen/broker/service"
+	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
 	"queen/stages/record"
@@ -84,6 +85,7 @@ type testNode struct {
 	console api.Console
 	service *service.Service
 	handler http.Handler
+	limits  state.Counts
 	skipped atomic.Int64 // nanoseconds by which the node's clock is ahead of the bubble's clock
 }
 
@@ -114,7 +116,8 @@ func startNodeWith(t *testing.T, sinks func(*testNode) Sinks) *testNode {
 	n.must(err)
 	n.must(b.Open(t.Context()))
 	n.broker = b
-	n.monitor = New(Options{Broker: b, Sinks: sinks(n), Now: n.now})
+	s := sinks(n)
+	n.monitor = New(Options{Broker: b, Sinks: s, Now: n.now, Limits: n.limits})
 	n.console = NewConsole(n.monitor)
 	svc, err := service.New(service.Options{Broker: b, MaxBody: 1 << 20, Now: n.now, Rand: rand.Reader})
 	if err == nil {

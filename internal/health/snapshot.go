@@ -90,6 +90,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		mon.latest.addProblems(certificateProblems(reports))
 		mon.latest.addProblems(undecodedProblems(reports))
 		mon.latest.addProblems(mon.repartitionProblems())
+		mon.latest.addProblems(mon.limits.Load().problems())
 		mon.latest.addQueueProblems(mon.consumers.problems())
 		mon.latest.taken = mon.opts.Now()
 	}

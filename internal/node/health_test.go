@@ -277,3 +277,17 @@ func TestDisabledSinkOfATenantIsPaused(t *testing.T) {
 	}
 	f.expectMetrics(fmt.Sprintf(`queen_sink_overdue_queues{sink="default",tenant=%q} 0`, sinks[0].Tenant))
 }
+
+func TestCountsNearTheirLimitsAreOneProblem(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	f.restart()
+	f.push()
+
+	f.restart("QUEEN_MAX_QUEUES=2", "QUEEN_MAX_PARTITIONS=2")
+	p := f.await(0, "near_limit []").Problems[0]
+	if !strings.Contains(p.Detail, "2 of 2 queues") || !strings.Contains(p.Advice, "QUEEN_MAX_PARTITIONS") {
+		t.Errorf("the problem is %+v", p)
+	}
+	f.expectMetrics(`queen_limit_usage_ratio{limit="partitions"} 1`)
+}

@@ -30,6 +30,7 @@ import (
 	"queen/broker/quota"
 	"queen/broker/schemaregistry"
 	"queen/broker/service"
+	"queen/broker/state"
 	"queen/internal/base/fdlimit"
 	"queen/internal/base/logline"
 	"queen/internal/base/tlsfiles"
@@ -326,6 +327,7 @@ func (n *Node) newMonitor() *health.Monitor {
 		Now:     n.opts.Now,
 		Ready:   n.ready,
 		Key:     n.key.Fingerprint(),
+		Limits:  state.Counts{Queues: n.opts.Config.Limits.Queues, Partitions: n.opts.Config.Limits.Partitions},
 
 		Settings:     n.opts.Config.SharedValues(),
 		Certificates: n.certificates,

@@ -100,6 +100,15 @@ groups:
           summary: "{{ $labels.instance }} can store only {{ $value | humanize1024 }}B more."
           description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot.
 
+      - alert: QueenNearLimit
+        expr: max by (job, limit) (queen_limit_usage_ratio) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the limit on {{ $labels.limit }} is used."
+          description: At the limit, requests that would create more are rejected. Run queen status for the remedy.
+
       # The node decides when a certificate is expiring, because that depends on its lifetime.
       - alert: QueenCertificateExpiring
         expr: queen_tls_expiry_timestamp_seconds - time() > 0 and queen_tls_expiring == 1
