@@ -63,7 +63,7 @@ func (r *Reader) Counts() (counts Counts) {
 	return counts
 }
 
-// Tenants returns the tenants that have queues, in any order.
+// Tenants returns the tenants that have or had queues, in any order.
 func (r *Reader) Tenants() [][16]byte { return slices.Collect(maps.Keys(r.s.tenants)) }
 
 // Producers returns what counts against MaxProducers.

@@ -4821,6 +4821,7 @@ components:
         - disk_full
         - disk_filling
         - disk_low
+        - near_limit
         - stuck_group
         - missed_messages
         - dead_letters
@@ -4843,6 +4844,7 @@ components:
         - backfill
         - table_behind
         - table_incomplete
+        - table_broken
         - glue_behind
         - drop_behind
         - markers_behind

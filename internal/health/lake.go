@@ -259,7 +259,7 @@ func (s *Snapshot) addLakes(check *lakeCheck, reports []nodeReport, now record.M
 
 // runningSink is what the nodes that respond do for one sink.
 type runningSink struct {
-	failing  bool                  // a node reports a problem of the whole sink
+	failing  bool                  // a node reports an error of the whole sink
 	queues   map[string]*Mirror    // the queues that a node has selected
 	settings map[int]*sinkSettings // by node
 	links    []Link
@@ -274,7 +274,9 @@ func runningSinks(reports []nodeReport) map[sinkKey]*runningSink {
 				running[key] = &runningSink{queues: map[string]*Mirror{}, settings: map[int]*sinkSettings{}}
 			}
 			run := running[key]
-			run.failing = run.failing || len(sink.Problems) > 0
+			for _, p := range sink.Problems {
+				run.failing = run.failing || p.Severity == SeverityError
+			}
 			run.links = append(run.links, sink.Sink.Links...)
 			if sink.Settings != nil {
 				run.settings[r.Node.ID] = sink.Settings

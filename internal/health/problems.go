@@ -58,6 +58,7 @@ const (
 	CauseBackfill          Cause = "backfill"
 	CauseTableBehind       Cause = "table_behind"
 	CauseTableIncomplete   Cause = "table_incomplete"
+	CauseTableBroken       Cause = "table_broken"
 	CauseGlueBehind        Cause = "glue_behind"
 	CauseDropBehind        Cause = "drop_behind"
 	CauseMarkersBehind     Cause = "markers_behind"
@@ -242,6 +243,10 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseTableBehind, SeverityWarning, "Table behind", "The Iceberg table lacks records that are in the lake",
 		"Start every node with QUEEN_S3_ICEBERG=true. The table then catches up by itself. If the tables are no " +
 			"longer wanted, run `%s`.", "#registered-but-not-mirrored"},
+	{CauseTableBroken, SeverityWarning, "Table broken", "The Iceberg table lists a file that was deleted",
+		"Queries that need the file fail. Check the bucket's lifecycle rules. Drop the expired days with " +
+			"`queen lake drop --queue QUEUE --before DATE`, and set sinkTableDays so that days leave the table " +
+			"before they expire. The warning ends about a minute after the drop.", "#table-lists-a-deleted-file"},
 	{CauseDropBehind, SeverityWarning, "Old days not dropped", "The Iceberg table keeps days beyond sinkTableDays",
 		"Queries fail once the bucket's lifecycle rule deletes the objects of those days. Run the sink with " +
 			"Iceberg tables, and with Glue if it is registered. Look for errors in the logs. Until then, " +

@@ -3,6 +3,7 @@ package health
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -57,7 +58,7 @@ type nodeReport struct {
 
 type sinkReport struct {
 	Sink     Sink
-	Problems []*Problem // problems that affect all of the sink's queues on this node
+	Problems []*Problem // see sinkProblems
 	Queues   []queueReport
 	Settings *sinkSettings // nil if the sink has no valid settings
 }
@@ -204,7 +205,7 @@ func (mon *Monitor) hasQueue(tenant, name string) (exists bool) {
 	return exists
 }
 
-// sinkProblems returns the problems that affect all queues of a sink.
+// sinkProblems returns the problems of a sink that do not depend on which queues this node owns.
 func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 	if s.Bucket.Err != nil {
 		if p := diagnose(s.Tenant, s.Bucket.Err); !isCongestion(s, p) {
@@ -213,6 +214,13 @@ func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 	}
 	if s.Bucket.EncryptionError != "" {
 		problems = append(problems, unencryptedProblem(s.Tenant, s.Bucket.EncryptionError))
+	}
+	if len(s.MissingFiles) > 0 {
+		queues := slices.Sorted(maps.Keys(s.MissingFiles))
+		p := newProblem(CauseTableBroken, "The table of queue %.256q: %s.", queues[0], s.MissingFiles[queues[0]])
+		p.Queues = queues[:min(len(queues), maxProblemQueues)]
+		p.QueueCount = len(queues)
+		problems = append(problems, p)
 	}
 	switch isDefault := s.Tenant == record.DefaultTenant; {
 	case s.Health.Reason == status.ReasonUnconfirmed: // see unconfirmedProblem

@@ -68,6 +68,22 @@ func TestDaysThatAreNotDroppedAreAProblem(t *testing.T) {
 	}
 }
 
+func TestDeletedObjectOfATableIsAProblemAfterARestart(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	f.restart(f.sink("QUEEN_S3_ICEBERG=true")...)
+	f.push()
+	f.awaitComplete("orders")
+	for _, key := range f.store.Keys() {
+		if strings.Contains(key, "orders") && strings.HasSuffix(key, ".parquet") {
+			f.store.Delete(key)
+		}
+	}
+
+	f.restart(f.sink("QUEEN_S3_ICEBERG=true")...)
+	f.await(0, "table_broken [orders]")
+}
+
 // A lifecycle rule would delete objects that the version in Glue still lists.
 func TestDropIsDueUntilGlueHasIt(t *testing.T) {
 	t.Parallel()

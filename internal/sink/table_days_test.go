@@ -93,6 +93,51 @@ func TestDroppedDaysDoNotReturnWhenTheOptionIsRaisedOrRemoved(t *testing.T) {
 	}
 }
 
+func TestMissingFileIsReportedUntilItsDayIsDropped(t *testing.T) {
+	// January 1 is compacted, and January 2 has one object.
+	for deleted, isListed := range map[string]bool{
+		"=2000-01-01/": false, "=2000-01-02/": true, ".pq": true, ".avro": true,
+	} {
+		withFixture(t, func(w *fixture) {
+			l := w.start(withCompaction)
+			l.finishDay(2)
+			l.waitForCopy()
+			l.stop()
+			expire := func() {
+				for _, key := range w.s3.Keys() {
+					if strings.Contains(key, deleted) {
+						w.s3.Delete(key)
+					}
+				}
+			}
+
+			whileRunning := deleted == ".pq" // only once, because 12 hours are slow to simulate
+			if !whileRunning {
+				expire()
+			}
+			l = w.start(func(c *config.Sink) {
+				withIceberg(c)
+				c.LeaseTTL, c.DiscoveryInterval = time.Hour, time.Minute
+			})
+			defer l.stop()
+			elapse(time.Minute)
+			if whileRunning {
+				expire()
+				elapse(12*time.Hour + time.Minute)
+			}
+			if got := l.report().MissingFiles["orders"]; strings.Contains(got, deleted) != isListed {
+				t.Errorf("without %s, the finding is %q", deleted, got)
+			}
+
+			resp, err := l.s.tables.DropDays(w.t.Context(), sinkadmin.DropRequest{Before: "2000-01-03"})
+			elapse(dropInterval + time.Second)
+			if got := l.report().MissingFiles; len(got) > 0 {
+				t.Errorf("after the drop (%+v, %v), the findings are %q", resp, err, got)
+			}
+		})
+	}
+}
+
 // removeTableFiles deletes the files of tables whose keys contain part.
 func (w *fixture) removeTableFiles(part string) {
 	for _, key := range w.s3.Keys() {

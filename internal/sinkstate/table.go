@@ -178,6 +178,12 @@ func (t *Table) Reset() {
 	t.Compaction = TableCompaction{Copies: t.Compaction.Copies} // the old copies are still in the bucket
 }
 
+// MayHaveRemovedFiles reports whether a drop, a compaction or a reset has followed an earlier entry.
+func (t Table) MayHaveRemovedFiles(earlier Table) bool {
+	return t.Published.DroppedBefore != earlier.Published.DroppedBefore ||
+		t.Compaction.Copies != earlier.Compaction.Copies || t.ResetAfter != earlier.ResetAfter
+}
+
 // InCatalog reports whether readers of the catalog see the table.
 func (t Table) InCatalog() bool {
 	return t.Published.Version > 0 && (t.RemovedThrough == 0 || t.Published.K > t.RemovedThrough)

@@ -3,6 +3,7 @@ package status
 import (
 	"bytes"
 	"encoding/json"
+	"maps"
 	"time"
 
 	"queen/stages/record"
@@ -59,6 +60,9 @@ type SinkReport struct {
 	Tenant           string        `json:"tenant"`
 	UptimeMs         int64         `json:"uptimeMs"` // 0 unless running
 	Version          string        `json:"version"`
+
+	// MissingFiles describes a deleted file of each Iceberg table that lists one, by queue.
+	MissingFiles map[string]string `json:"-"`
 }
 
 // Bucket describes the bucket and the result of its last probe.
@@ -204,6 +208,7 @@ func (r *Reporter) Report(placement Placement) Report {
 		sink.Bucket.Error = NullString(r.probeErr.Error())
 		sink.Bucket.Err = r.probeErr
 	}
+	sink.MissingFiles = maps.Clone(r.missingFiles)
 	r.mu.Unlock()
 
 	sink.Glue = r.opts.Glue()

@@ -92,6 +92,8 @@ type Reporter struct {
 	polledAt      time.Time     // when discovery last polled the log successfully
 	safeTime      record.Micros // as last observed
 	advancedAt    time.Time     // when safeTime was last seen to change
+
+	missingFiles map[string]string // see SetMissingFile
 }
 
 // NewReporter returns a reporter in PhaseStarting.
@@ -105,6 +107,8 @@ func NewReporter(opts Options) *Reporter {
 		lastExit:   opts.History.lastExit,
 		safeTime:   opts.SafeTime(),
 		advancedAt: opts.Now(),
+
+		missingFiles: map[string]string{},
 	}
 	if tenant := opts.Config.Tenant; tenant != record.DefaultTenant {
 		r.log = r.log.With().Str("tenant", tenant).Logger()

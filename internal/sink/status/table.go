@@ -125,3 +125,15 @@ func (r *Reporter) DaysDropped(queue, before string, records int64) {
 	r.log.Info().Str("queue", queue).Str("before", before).Int64("records", records).
 		Msg("days dropped from the Iceberg table")
 }
+
+// SetMissingFile reports that the table of a queue lists a file that is not in the bucket. An empty
+// finding ends the report.
+func (r *Reporter) SetMissingFile(queue, finding string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if finding == "" {
+		delete(r.missingFiles, queue)
+	} else {
+		r.missingFiles[queue] = finding
+	}
+}

@@ -3,7 +3,6 @@ package table
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -18,36 +17,12 @@ import (
 // table only has to be woken. A paused or deleted queue has no owner. Any node drops its days, as for
 // `queen lake drop`. If several nodes do so at once, they write the same version.
 
-// dropInterval is how often a node looks for tables with days to drop.
-const dropInterval = time.Minute
-
-// dropLoop applies sinkTableDays until ctx ends.
-func (s *Set) dropLoop(ctx context.Context) {
-	tick := time.NewTicker(dropInterval)
-	defer tick.Stop()
-	for {
-		s.dropOldDays(ctx)
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
-}
-
-func (s *Set) dropOldDays(ctx context.Context) {
-	entries, err := s.env.Applied.Prefix(ctx, sinkstate.SinkTablesPrefix(s.env.Config.Name))
-	if err != nil && ctx.Err() == nil {
-		s.env.Reporter.Retrying("drop", err)
-	}
+// dropOldDays applies sinkTableDays.
+func (s *Set) dropOldDays(ctx context.Context, tables []sinkstate.Table) {
 	now := s.env.Log.SafeTime()
 	var drops errgroup.Group
 	drops.SetLimit(s.workers)
-	for _, entry := range entries {
-		table, err := sinkstate.ParseTable(entry.Value)
-		if err != nil || table.Location != s.table(table.Queue).Location() {
-			continue
-		}
+	for _, table := range tables {
 		options := s.env.Queues.Options(table.Queue)
 		if _, due := options.DropDue(table, now); !due {
 			continue

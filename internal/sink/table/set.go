@@ -9,6 +9,7 @@
 //	runner.go   publishes the versions of one table; lake.go gives it the bucket
 //	compact.go  schedules compactions; merge.go writes their copies
 //	days.go     drops the days that a table no longer keeps
+//	missing.go  notices that a table lists a file that was deleted
 //	catalog.go  serves the Iceberg catalog, and `queen lake drop`
 //	glue.go     keeps the tables current in AWS Glue
 //	markers.go  writes the hour markers
@@ -181,12 +182,42 @@ func (s *Set) Start(ctx context.Context, start func(component string, loop func(
 		start("markers", s.markerLoop)
 	}
 	if s.env.Config.Iceberg {
-		start("drop", s.dropLoop)
+		files := &fileChecker{Set: s}
+		start("drop", func(ctx context.Context) { s.everyMinute(ctx, "drop", s.dropOldDays) })
+		start("table check", func(ctx context.Context) { s.everyMinute(ctx, "table check", files.checkTables) })
 	}
 	if s.glue != nil {
 		start("glue", s.glue.run)
 	}
 	s.pool.Open(ctx)
+}
+
+// everyMinute calls visit with the tables in this node's copy of the KV store, until ctx ends.
+func (s *Set) everyMinute(ctx context.Context, step string, visit func(context.Context, []sinkstate.Table)) {
+	tick := time.NewTicker(time.Minute)
+	defer tick.Stop()
+	for {
+		entries, err := s.env.Applied.Prefix(ctx, sinkstate.SinkTablesPrefix(s.env.Config.Name))
+		var tables []sinkstate.Table
+		for _, entry := range entries {
+			table, err := sinkstate.ParseTable(entry.Value)
+			if err == nil && table.Location == s.table(table.Queue).Location() {
+				tables = append(tables, table)
+			}
+		}
+
+		if err == nil {
+			visit(ctx, tables)
+		} else if ctx.Err() == nil {
+			s.env.Reporter.Retrying(step, err)
+		}
+
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
 }
 
 // Drain publishes the windows that the drain of the queues has committed. If that takes too long, it calls
