@@ -119,7 +119,7 @@ func newBenchCommand(environ []string) *cobra.Command {
 			}
 		}
 		o.Brief = !o.Search
-		o.MachineMB = int(node.MemoryLimit() >> 20)
+		o.MachineMB = int(config.MemoryLimit() >> 20)
 		o.Prefix = bench.ScratchPrefix(parent)
 		o.Dir = cmp.Or(o.Dir, os.TempDir())
 		ctx, progress, stop := watchTerminal(ctx, cmd.ErrOrStderr())

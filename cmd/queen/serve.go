@@ -123,7 +123,7 @@ func serve(environ []string, stderr io.Writer, o serveOptions) int {
 			Config:          c,
 			Now:             now,
 			Log:             log,
-			Memory:          node.MemoryLimit(),
+			Memory:          config.MemoryLimit(),
 			Tune:            node.Tune(environ),
 			DroppedLogLines: logOutput.Dropped,
 			LakeDir:         o.lakeDir,

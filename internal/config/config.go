@@ -2,8 +2,8 @@
 // description. Parsing, error messages, docs/reference/settings.md and `queen settings` are derived
 // from that table. FromEnv reads the environment once, at startup.
 //
-// The package reads no flags, and no files except for what the _FILE variables point to. It only
-// validates values; their effects are documented where they are used.
+// The package reads no flags, and no files except for the memory limit and what the _FILE variables
+// point to. It only validates values; their effects are documented where they are used.
 package config
 
 import (

@@ -54,7 +54,7 @@ func defaults() Config {
 }
 
 func TestDefaults(t *testing.T) {
-	got, err := FromEnv(sinkEnv("QUEEN_S3_THREADS=1"))
+	got, err := FromEnv(sinkEnv("QUEEN_S3_THREADS=1", "QUEEN_S3_MEMORY_MB=512"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,6 +64,14 @@ func TestDefaults(t *testing.T) {
 	none, err := FromEnv([]string{"QUEEN_S3_TARGET_MB=nonsense", "PATH=/bin", "QUEEN_RAFT_DIR= "})
 	if err != nil || none.Sink != nil || none.Dir != DefaultDir || len(none.Warnings) != 1 {
 		t.Errorf("without a sink: %+v %v", none, err)
+	}
+}
+
+func TestDefaultBudgetIsAQuarterOfASmallMemory(t *testing.T) {
+	for limit, want := range map[uint64]int{0: 512, 256 << 20: 64, 1e9: 238, 2 << 30: 512, 1 << 40: 512} {
+		if got := defaultSinkMemoryMB(limit); got != want {
+			t.Errorf("with %d bytes, the budget is %d MiB, want %d", limit, got, want)
+		}
 	}
 }
 
@@ -249,7 +257,7 @@ func TestEverySetting(t *testing.T) {
 					env = append(env, "QUEEN_RAFT_LISTEN=a:1", "QUEEN_RAFT_TLS_CERT=f", "QUEEN_RAFT_TLS_KEY=f",
 						"QUEEN_RAFT_TLS_CA=f")
 				}
-				got, err := FromEnv(sinkEnv(append(env, "QUEEN_S3_THREADS=1")...))
+				got, err := FromEnv(sinkEnv(append(env, "QUEEN_S3_THREADS=1", "QUEEN_S3_MEMORY_MB=512")...))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -276,7 +284,7 @@ func withStart(at string) func(*Config)  { return func(c *Config) { c.Sink.Start
 func noSink(c *Config) {
 	c.Sink = nil
 	c.Warnings = []string{
-		"ignoring QUEEN_S3_THREADS and 6 more settings, because the sink is off: " +
+		"ignoring QUEEN_S3_THREADS and 7 more settings, because the sink is off: " +
 			"set QUEEN_S3_EMBEDDED=true to turn it on",
 	}
 }

@@ -89,8 +89,6 @@ func (s *Setting) computedDefault(c *Config) string {
 		return c.Cluster.Listen
 	case s.Env == "QUEEN_S3_INSTANCE" && c.Sink != nil:
 		return c.Sink.Instance
-	case s.Env == "QUEEN_S3_THREADS" && c.Sink != nil:
-		return strconv.Itoa(c.Sink.Threads)
 	}
-	return ""
+	return s.Default
 }

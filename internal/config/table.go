@@ -555,9 +555,11 @@ func outputSettings() []Setting {
 func nodeSettings() []Setting {
 	return []Setting{
 		{
-			Env: "QUEEN_S3_MEMORY_MB", Scope: Node, Kind: Number, Default: "512", Min: 1, Max: 1_048_576, Unit: mib,
-			Purpose: "the number of MiB of memory that all sinks of this node may use together",
-			field:   func(c *Config) any { return &c.Sink.MemoryBytes },
+			Env: "QUEEN_S3_MEMORY_MB", Scope: Node, Kind: Number, Min: 1, Max: 1_048_576, Unit: mib,
+			Default:    strconv.Itoa(defaultSinkMemoryMB(MemoryLimit())),
+			DefaultDoc: "a quarter of the memory, at most 512",
+			Purpose:    "the number of MiB of memory that all sinks of this node may use together",
+			field:      func(c *Config) any { return &c.Sink.MemoryBytes },
 		},
 		{
 			// A tenant cannot set this, because compaction parses the Parquet objects in the

@@ -271,7 +271,8 @@ func (l *loader) checkTableUpkeep() {
 	}
 	if s.IcebergCompact && s.MemoryBytes < minCompactionMemory {
 		l.rule(fmt.Errorf("QUEEN_S3_ICEBERG_COMPACT=true needs a larger memory budget than %d MiB: "+
-			"set QUEEN_S3_MEMORY_MB to at least %d", s.MemoryBytes>>20, minCompactionMemory>>20),
+			"set QUEEN_S3_MEMORY_MB to at least %d, which is the default with %d MiB of memory",
+			s.MemoryBytes>>20, minCompactionMemory>>20, 4*minCompactionMemory>>20),
 			"QUEEN_S3_ICEBERG_COMPACT", "QUEEN_S3_MEMORY_MB")
 	}
 	if s.GlueDatabase != "" && !s.Iceberg {

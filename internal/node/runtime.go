@@ -4,20 +4,8 @@ import (
 	"runtime/debug"
 	"strings"
 
-	"github.com/KimMachineGun/automemlimit/memlimit"
-
 	"queen/internal/node/processors"
 )
-
-// MemoryLimit returns the memory limit of the process in bytes: the container's limit, or else the
-// machine's memory. It returns 0 if neither is known.
-func MemoryLimit() uint64 {
-	n, err := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)()
-	if err != nil {
-		return 0
-	}
-	return n
-}
 
 // Tune returns an Options.Tune for a process that runs a single node. It does not override what the
 // environment configures: the garbage collector (GOGC, GOMEMLIMIT) or the scheduler (GOMAXPROCS).

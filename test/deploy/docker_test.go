@@ -2,6 +2,9 @@ package deploy
 
 import (
 	"archive/tar"
+	"encoding/base64"
+	"fmt"
+	"math/rand/v2"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -57,6 +60,12 @@ func (c container) inspect(t *testing.T, field string) string {
 	return strings.TrimSpace(output(t, docker("inspect", "--format", "{{"+field+"}}", string(c))))
 }
 
+// url returns the URL of a published port.
+func (c container) url(t *testing.T, port string) string {
+	t.Helper()
+	return "http://" + strings.TrimSpace(output(t, docker("port", string(c), port)))
+}
+
 func (c container) remove(t *testing.T) {
 	t.Helper()
 	output(t, docker("stop", string(c)))
@@ -88,6 +97,22 @@ func create(t *testing.T, kind string) string {
 	return name
 }
 
+// startBucket starts an S3 server in a new network. It returns the flags for `docker run` with which
+// a node mirrors the queue "orders" to that server.
+func startBucket(t *testing.T, host, port string) []string {
+	t.Helper()
+	network := create(t, "network")
+	startContainer(t, "--network", network, "--network-alias", host, "-v", "/data/lake",
+		"-e", "ROOT_ACCESS_KEY="+harness.AccessKey, "-e", "ROOT_SECRET_KEY="+harness.SecretKey,
+		gatewayImage(t), "--port", ":"+port, "--quiet", "posix", "/data")
+
+	flags := []string{"--network", network}
+	for _, variable := range harness.SinkEnv("http://"+host+":"+port, "lake").List() {
+		flags = append(flags, "-e", variable)
+	}
+	return flags
+}
+
 // These are the two commands that Queen MQ publishes for its S3 sink. Only the names of the container, the
 // network and the volume, and the published port, are different, so that the test disturbs nothing else.
 func TestDockerRunsThePublishedCommands(t *testing.T) {
@@ -97,21 +122,62 @@ func TestDockerRunsThePublishedCommands(t *testing.T) {
 		"guide":        {host: "minio", port: "9000", volume: create(t, "volume")},
 	} {
 		t.Run(name, func(t *testing.T) {
-			network := create(t, "network")
-			startContainer(t, "--network", network, "--network-alias", c.host, "-v", "/data/lake",
-				"-e", "ROOT_ACCESS_KEY="+harness.AccessKey, "-e", "ROOT_SECRET_KEY="+harness.SecretKey,
-				gatewayImage(t), "--port", ":"+c.port, "posix", "/data")
-			flags := []string{"--network", network, "-p", "127.0.0.1::6632", "-v", c.volume + ":" + dataDir}
-			for _, variable := range harness.SinkEnv("http://"+c.host+":"+c.port, "lake").List() {
-				flags = append(flags, "-e", variable)
-			}
+			flags := append(startBucket(t, c.host, c.port), "-p", "127.0.0.1::6632", "-v", c.volume+":"+dataDir)
 			queen := startQueen(t, flags...)
-			url := "http://" + strings.TrimSpace(output(t, docker("port", string(queen), "6632")))
+			url := queen.url(t, "6632")
 			push(t, url, "first")
 			push(t, url, "second")
 			verifyLake(t, queen.queen, "localhost", "first", "second")
 			checkLog(t, docker("logs", string(queen)))
 		})
+	}
+}
+
+func TestDockerMirrorsABacklogWithLittleMemory(t *testing.T) {
+	image := queenImage(t)
+	for memory, c := range map[string]struct{ megabytes, partitions int }{
+		"256m": {megabytes: 360, partitions: 100},
+		"512m": {megabytes: 600, partitions: 300_000},
+	} {
+		t.Run(memory, func(t *testing.T) {
+			volume := []string{"-v", create(t, "volume") + ":" + dataDir}
+			withoutSink := startQueen(t, append(volume, "-p", "127.0.0.1::6632")...)
+			pushBacklog(t, withoutSink.url(t, "6632"), c.megabytes, c.partitions)
+			withoutSink.remove(t)
+
+			t.Log("a node with a larger budget leaves an open intent")
+			// With the same host name, the next node need not wait for the sink lease to expire.
+			sink := slices.Concat(volume, startBucket(t, "s3", "7070"), []string{"--hostname=queen"})
+			expectFailure(t, docker(slices.Concat([]string{"run", "--rm", "--init"}, sink, []string{
+				"-e", "QUEEN_S3_MEMORY_MB=512", "-e", "QUEEN_S3_CRASH_AT=mid_upload", image,
+			})...), "mid_upload")
+
+			queen := startQueen(t, append(sink, "--memory", memory, "--memory-swap", memory)...)
+			output(t, queen.queen("sink", "flush"))
+			queen.remove(t)
+
+			// The audit would count against the limit of the node's container.
+			output(t, startQueen(t, sink...).queen("lake", "verify", "--broker", "localhost"))
+		})
+	}
+}
+
+// pushBacklog fills the queue "orders" with records of 2 KB that hardly compress.
+func pushBacklog(t *testing.T, url string, megabytes, partitions int) {
+	t.Helper()
+	random := rand.NewChaCha8([32]byte{})
+	noise := make([]byte, 1500)
+	items := make([]harness.Item, 500)
+	for batch := range megabytes {
+		for i := range items {
+			_, _ = random.Read(noise) // never fails
+			items[i] = harness.Item{
+				Queue:     "orders",
+				Partition: fmt.Sprint("cust-", (batch*len(items)+i)%partitions),
+				Payload:   `"` + base64.StdEncoding.EncodeToString(noise) + `"`,
+			}
+		}
+		pushItems(t, url, items...)
 	}
 }
 

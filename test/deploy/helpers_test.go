@@ -143,8 +143,13 @@ func request(t *testing.T, method, url, token, body string) (int, string) {
 // push stores one record in the queue "orders" of a broker without authentication.
 func push(t *testing.T, url, id string) {
 	t.Helper()
-	items := harness.PushBody([]harness.Item{{Queue: "orders", Partition: "cust-1", TxID: id, Payload: "{}"}})
-	if status, body := request(t, "POST", url+"/api/v1/push", "", string(items)); status != http.StatusCreated {
+	pushItems(t, url, harness.Item{Queue: "orders", Partition: "cust-1", TxID: id, Payload: "{}"})
+}
+
+func pushItems(t *testing.T, url string, items ...harness.Item) {
+	t.Helper()
+	status, body := request(t, "POST", url+"/api/v1/push", "", string(harness.PushBody(items)))
+	if status != http.StatusCreated {
 		t.Fatalf("push: %d %s", status, body)
 	}
 }
