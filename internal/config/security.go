@@ -130,8 +130,9 @@ func securitySettings() []Setting {
 		},
 		{
 			Env: "JWT_ENABLED", Scope: Broker, Shared: true, Kind: Boolean, Default: "false",
-			Purpose: "whether requests to the client port need a JSON Web Token",
-			field:   func(c *Config) any { return &c.Security.JWT.Enabled },
+			Purpose: "whether requests to the client port need a JSON Web Token; it must be set, to true or " +
+				"false, if another JWT setting is set, or if the proxy is on and the client port is not on loopback",
+			field: func(c *Config) any { return &c.Security.JWT.Enabled },
 		},
 		{
 			Env: "JWT_ALGORITHM", Scope: Broker, Shared: true, Kind: Choice,
@@ -173,8 +174,10 @@ func securitySettings() []Setting {
 		},
 		{
 			Env: "JWT_AUDIENCE", Scope: Broker, Shared: true,
-			Purpose: "the value that the `aud` claim must contain; unset accepts any",
-			field:   func(c *Config) any { return &c.Security.JWT.Audience },
+			Purpose: "the value that the `aud` claim must contain; required with JWT_JWKS_URL or JWT_PUBLIC_KEY. " +
+				"`*` or unset accepts any",
+			parse:     parseAudience,
+			effective: func(c *Config) any { return &c.Security.JWT.Audience },
 		},
 		{
 			Env: "JWT_CLOCK_SKEW", Scope: Broker, Shared: true, Kind: Number,
@@ -265,6 +268,13 @@ func parseSkipPaths(s *Setting, c *Config, _ environment, v string) error {
 	return nil
 }
 
+func parseAudience(_ *Setting, c *Config, _ environment, v string) error {
+	if v != "*" {
+		c.Security.JWT.Audience = v
+	}
+	return nil
+}
+
 func parseJWKSURL(s *Setting, c *Config, _ environment, v string) error {
 	u, err := url.ParseRequestURI(v)
 	if err != nil || u.Hostname() == "" || (u.Scheme != "http" && u.Scheme != "https") {
@@ -314,6 +324,47 @@ func (l *loader) checkSecurity() {
 		l.rule(sec.JWT.checkKeys(), "JWT_ALGORITHM", "JWT_SECRET", "JWT_PUBLIC_KEY", "JWT_JWKS_URL")
 	}
 	l.c.Bind = cmp.Or(l.c.Bind, bind)
+
+	l.checkAudience()
+	l.checkOpenAccess()
+}
+
+// checkAudience requires JWT_AUDIENCE if someone else signs the tokens. An identity provider signs
+// the tokens of all its applications with the same keys.
+func (l *loader) checkAudience() {
+	j := l.c.Security.JWT
+	usesPublicKeys := (j.PublicKey != nil || j.JWKSURL != "") && !strings.HasPrefix(j.Algorithm, "HS")
+	if j.Enabled && usesPublicKeys && l.env["JWT_AUDIENCE"] == "" {
+		l.rule(errors.New("JWT_AUDIENCE is not set, so Queen would accept the tokens that your identity provider "+
+			"signs for other applications: set it to the `aud` claim of Queen's tokens, or to `*` to accept any"),
+			"JWT_AUDIENCE", "JWT_ALGORITHM")
+	}
+}
+
+// checkOpenAccess rejects settings that seem to leave authentication off by accident. An explicit
+// JWT_ENABLED=false says that it is off on purpose.
+func (l *loader) checkOpenAccess() {
+	if l.env["JWT_ENABLED"] != "" {
+		return
+	}
+
+	ignored := l.env.settingsBehind("JWT_ENABLED", "JWT_")
+	switch {
+	case len(ignored) > 0:
+		l.rule(fmt.Errorf("JWT_ENABLED is not set, so the broker would ignore %s and let everyone in: "+
+			"set it to true, or to false if you want no authentication", summarize(ignored)), "JWT_ENABLED")
+	case l.c.Proxy != nil && !isLoopback(l.c.Bind):
+		l.rule(fmt.Errorf("QUEEN_PROXY_EMBEDDED=true with QUEEN_BIND_ADDR=%s lets everyone who reaches the client "+
+			"port read all tenants' data: set JWT_ENABLED=true, or open only the proxy with "+
+			"QUEEN_BIND_ADDR=127.0.0.1 and QUEEN_PROXY_BIND_ADDR=%[1]s. If only operators can reach the client "+
+			"port, set JWT_ENABLED=false", oneLine(l.c.Bind)),
+			"JWT_ENABLED", "QUEEN_PROXY_EMBEDDED", "QUEEN_BIND_ADDR")
+	}
+}
+
+// isLoopback reports whether only this machine can reach a listener on host.
+func isLoopback(host string) bool {
+	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
 // checkKeys returns an error unless there is a suitable key for the algorithm.
@@ -364,7 +415,7 @@ func (l *loader) securityWarnings() (out []string) {
 // plaintextWarning returns a warning if other machines can reach the raft port and TLS is off.
 func (c *Cluster) plaintextWarning() []string {
 	host, _, _ := net.SplitHostPort(c.Listen) // the address has been validated
-	if c.TLS.Cert != "" || strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback() {
+	if c.TLS.Cert != "" || isLoopback(host) {
 		return nil
 	}
 	return []string{"the raft port listens on " + oneLine(c.Listen) + " without TLS, so records cross the network " +

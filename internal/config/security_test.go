@@ -83,12 +83,37 @@ func TestUnsafeSecuritySettingsAreRejected(t *testing.T) {
 	}
 }
 
+func TestOpenAccessMustBeChosenOnPurpose(t *testing.T) {
+	const tenants = "QUEEN_PROXY_EMBEDDED=true,QUEEN_PROXY_BIND_ADDR=0.0.0.0,QUEEN_BIND_ADDR="
+	for _, c := range []struct{ unsafe, advice, choice string }{
+		{"JWT_SECRET=hunter2", "set it to true", "JWT_ENABLED=true"},
+		{"JWT_JWKS_URL=https://idp/", "or to false", "JWT_ENABLED=false"},
+		{"JWT_ENABLED= ,JWT_PUBLIC_KEY=" + zeroPublicKey, "or to false", "JWT_ENABLED=false"},
+		{"JWT_ENABLED=1,JWT_ALGORITHM=RS256,JWT_JWKS_URL=https://idp/", "or to `*`", "JWT_AUDIENCE=*"},
+		{"JWT_ENABLED=1,JWT_ALGORITHM=auto,JWT_PUBLIC_KEY=" + zeroPublicKey, "or to `*`", "JWT_AUDIENCE=*"},
+		{tenants + "0.0.0.0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_BIND_ADDR=127.0.0.1"},
+		{tenants + "queen-1", "JWT_ENABLED=false", "JWT_ENABLED=false"},
+	} {
+		env := strings.Split(c.unsafe, ",")
+		_, atStart := FromEnv(env)
+		_, inCheck := Review(env)
+		if atStart == nil || len(inCheck) != 1 || !strings.Contains(inCheck.Error(), c.advice) {
+			t.Errorf("%s: the start says %v, and the check %q, want %q", c.unsafe, atStart, inCheck, c.advice)
+		}
+
+		chosen, err := FromEnv(append([]string{c.choice}, env...))
+		if audience := chosen.Security.JWT.Audience; err != nil || audience != "" {
+			t.Errorf("%s with %s: audience %q, error %v", c.unsafe, c.choice, audience, err)
+		}
+	}
+}
+
 func TestEverySecretCanBeReadFromAFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(path, []byte(encryptionKey+"\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	others := sinkEnv("QUEEN_RAFT_LISTEN=a:1", "QUEEN_RAFT_TOKEN=t", "QUEEN_PROXY_EMBEDDED=true")
+	others := sinkEnv("QUEEN_RAFT_LISTEN=a:1", "QUEEN_RAFT_TOKEN=t", "QUEEN_PROXY_EMBEDDED=true", "JWT_ENABLED=false")
 	isSecret := regexp.MustCompile(`SECRET|TOKEN|PASSWORD|(ACCESS|ENCRYPTION)_KEY`)
 	for _, s := range Settings() {
 		if !isSecret.MatchString(s.Env) {

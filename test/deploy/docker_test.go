@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -130,6 +131,21 @@ func TestDockerRunsThePublishedCommands(t *testing.T) {
 			verifyLake(t, queen.queen, "localhost", "first", "second")
 			checkLog(t, docker("logs", string(queen)))
 		})
+	}
+}
+
+func TestDockerServesTenantsWithTheClientPortOnLoopback(t *testing.T) {
+	flags := []string{"-e", "QUEEN_PROXY_EMBEDDED=true", "-e", "QUEEN_PROXY_SHARED_HOSTS=127.0.0.1",
+		"-e", "QUEEN_PROXY_CP_TOKEN=" + harness.SecretKey, "-p", "127.0.0.1::6711"}
+	const client, proxy = "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_PROXY_BIND_ADDR=0.0.0.0"
+	expectFailure(t, docker(slices.Concat([]string{"run", "--rm"}, flags, []string{queenImage(t), "check"})...),
+		client, proxy)
+
+	queen := startQueen(t, append(flags, "-e", client, "-e", proxy)...)
+	key := strings.TrimSpace(output(t, queen.queen("tenant", "provision", "acme")))
+	status, body := request(t, "GET", queen.url(t, "6711")+"/api/v1/resources/queues", key, "")
+	if status != http.StatusOK {
+		t.Errorf("the tenant gets %d %s", status, body)
 	}
 }
 

@@ -122,6 +122,7 @@ func locations(dir string, store net.Addr) []string {
 // defaults returns the settings that the user may override.
 func defaults() []string {
 	return []string{
+		"JWT_ENABLED=false", // a developer's shell may have the JWT_SECRET of another program
 		"QUEEN_KAFKA_PORT=9092",
 		"QUEEN_LOG_LEVEL=warn",
 		"QUEEN_MAX_CLOCK_JUMP_DAYS=36500", // the directory may lie unused for any time
