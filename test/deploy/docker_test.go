@@ -302,7 +302,7 @@ func TestDockerImageNamesItsCommit(t *testing.T) {
 	}
 }
 
-func TestDockerComposeRestartsANodeThatExits(t *testing.T) {
+func TestDockerComposeChecksTheHostAndRestartsANode(t *testing.T) {
 	queenImage(t)
 	project := uniqueName()
 	compose := func(args ...string) *exec.Cmd {
@@ -316,6 +316,13 @@ func TestDockerComposeRestartsANodeThatExits(t *testing.T) {
 	}
 	const url = "http://127.0.0.1:6632"
 	push(t, url, "before")
+
+	backup := func(host string) *exec.Cmd {
+		return compose("exec", "-T", "s3", "wget", "-O", "/dev/null", "--header", "Host: "+host,
+			"http://queen:6632/api/v1/system/backup")
+	}
+	output(t, backup("queen:6632"))
+	expectFailure(t, backup("evil.example"), "403")
 
 	// Docker does not restart a container that it has killed itself.
 	rootShell(t, "kill -QUIT 1", "--pid=container:"+string(queen))
