@@ -33,3 +33,4 @@ jobs:
             /go/cache
           key: go-${{ hashFiles('go.sum', 'test/go.sum', 'test/tools.mk') }}
       - run: .ci/run
+      - run: make vulncheck
