@@ -99,7 +99,7 @@ networkPolicy:
 monitoring:
   # A PodMonitor and a PrometheusRule need the Prometheus Operator.
   podMonitor: false
-  # Required with podMonitor: a Secret with the key token, from `queen token --role read-only`.
+  # Required with podMonitor: a Secret with the key token, from `queen token --role metrics`.
   existingSecret: ""
   # The alerts cover all Queen clusters of a Prometheus, so turn them on in only one release.
   alerts: false

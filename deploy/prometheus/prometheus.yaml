@@ -7,7 +7,7 @@ scrape_configs:
   - job_name: queen
     metrics_path: /metrics/prometheus
     scrape_interval: 15s
-    # The output of `queen token --role read-only`. Without it, there are no series for queues,
+    # The output of `queen token --role metrics`. Without it, there are no series for queues,
     # groups and tenants.
     authorization:
       credentials_file: queen-token

@@ -108,6 +108,7 @@ func TestChartRejectsBadValues(t *testing.T) {
 		"restore.file=newest":                     "backup.existingClaim is not set",
 		"settings.QUEEN_RAFT_PEERS=1=a:1/a:2":     "is set by the chart",
 		"settings.JWT_ENABLED=false":              "is set by the chart",
+		"settings.JWT_SECRET_PREVIOUS=x":          "use a Secret",
 		"settings.QUEEN_S3_SECRET_KEY=x":          "use a Secret",
 		withBucket + ",settings.QUEEN_S3_PREFIX=": "is set by the chart",
 	} {

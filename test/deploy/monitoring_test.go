@@ -45,7 +45,7 @@ func testMonitoring(t *testing.T, r release) {
 	}
 	config := strings.NewReplacer(changes...).Replace(readFile(t, "deploy/prometheus/prometheus.yaml"))
 	writeFile(t, dir, "alerts.yaml", rules)
-	writeFile(t, dir, "queen-token", r.token(t, "read-only"))
+	writeFile(t, dir, "queen-token", r.token(t, "metrics"))
 	p := prometheus(freeport.Address(t))
 	server := harness.Start(t, exec.Command(tool("prometheus"), "--storage.tsdb.path", dir,
 		"--config.file", writeFile(t, dir, "prometheus.yaml", config), "--web.listen-address", string(p)))

@@ -22,7 +22,7 @@
 {{- fail "serviceAccount.annotations has no effect with serviceAccount.existingName: annotate that account" }}
 {{- end }}
 {{- if and .Values.monitoring.podMonitor (not .Values.monitoring.existingSecret) }}
-{{- fail "monitoring.existingSecret is not set: name a Secret whose key token has a read-only token" }}
+{{- fail "monitoring.existingSecret is not set: name a Secret whose key token is from `queen token --role metrics`" }}
 {{- end }}
 {{- $readsClaim := and $restoring (ne $restoring "-") }}
 {{- if and (or .Values.backup.schedule $readsClaim) (not .Values.backup.existingClaim) }}
@@ -43,7 +43,7 @@
 {{- if has $setting $owned }}
 {{- fail (printf "settings.%s is set by the chart: remove it, and see `helm show values` for its value" $setting) }}
 {{- end }}
-{{- if regexMatch "(_TOKEN|_SECRET|_SECRET_KEY|_SECRET_ACCESS_KEY|_ENCRYPTION_KEY)$" $setting }}
+{{- if regexMatch "(_TOKEN|_SECRET|_SECRET_PREVIOUS|_SECRET_KEY|_SECRET_ACCESS_KEY|_ENCRYPTION_KEY)$" $setting }}
 {{- fail (printf "settings.%s would be visible in every pod's description: use a Secret, with extraEnv" $setting) }}
 {{- end }}
 {{- end }}
