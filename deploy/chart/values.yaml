@@ -55,7 +55,7 @@ extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# Kubernetes does not allow changing these after the installation. To grow a volume, edit its claim.
+# An upgrade alone cannot change these. See `queen docs kubernetes enlarge-the-volumes`.
 storage:
   # For seven days at 1 GiB of records per hour.
   size: 250Gi
