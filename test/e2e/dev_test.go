@@ -159,7 +159,7 @@ func TestDevSaysWhatIsInTheWay(t *testing.T) {
 	defer l.Close()
 	taken := fmt.Sprint(l.Addr().(*net.TCPAddr).Port)
 	term := harness.NewTerminal(t)
-	term.StartDev("queen dev --dir running")
+	term.StartDev("JWT_SECRET=of-another-program queen dev --dir running")
 	term.Env["PORT"] = "0"
 	term.Run(`mkdir -p project/uploads no-lake/.queen-staging no-lake/data/raft no-log/.queen-staging no-log/lake/queen`)
 	for line, want := range map[string]string{
