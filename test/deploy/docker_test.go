@@ -163,7 +163,9 @@ func TestDockerMirrorsABacklogWithLittleMemory(t *testing.T) {
 
 			t.Log("a node with a larger budget leaves an open intent")
 			// With the same host name, the next node need not wait for the sink lease to expire.
-			sink := slices.Concat(volume, startBucket(t, "s3", "7070"), []string{"--hostname=queen"})
+			sink := slices.Concat(volume, startBucket(t, "s3", "7070"), []string{
+				"--hostname=queen", "-e", "QUEEN_S3_QUEUES=*", "-e", "QUEEN_S3_FORMAT=parquet",
+			})
 			expectFailure(t, docker(slices.Concat([]string{"run", "--rm", "--init"}, sink, []string{
 				"-e", "QUEEN_S3_MEMORY_MB=512", "-e", "QUEEN_S3_CRASH_AT=mid_upload", image,
 			})...), "mid_upload")
@@ -173,22 +175,28 @@ func TestDockerMirrorsABacklogWithLittleMemory(t *testing.T) {
 			queen.remove(t)
 
 			// The audit would count against the limit of the node's container.
-			output(t, startQueen(t, sink...).queen("lake", "verify", "--broker", "localhost"))
+			audit := output(t, startQueen(t, sink...).queen("lake", "verify"))
+			if want := fmt.Sprintf(" %d records", c.megabytes*recordsPerMB); !strings.Contains(audit, want) {
+				t.Errorf("the audit says %q, want%s", audit, want)
+			}
 		})
 	}
 }
 
-// pushBacklog fills the queue "orders" with records of 2 KB that hardly compress.
+const recordsPerMB = 500
+
+// pushBacklog pushes records of 2 KB that hardly compress. It uses four queues, because the
+// windows of a single queue do not fill the budget.
 func pushBacklog(t *testing.T, url string, megabytes, partitions int) {
 	t.Helper()
 	random := rand.NewChaCha8([32]byte{})
 	noise := make([]byte, 1500)
-	items := make([]harness.Item, 500)
+	items := make([]harness.Item, recordsPerMB)
 	for batch := range megabytes {
 		for i := range items {
 			_, _ = random.Read(noise) // never fails
 			items[i] = harness.Item{
-				Queue:     "orders",
+				Queue:     fmt.Sprint("orders-", batch%4),
 				Partition: fmt.Sprint("cust-", (batch*len(items)+i)%partitions),
 				Payload:   `"` + base64.StdEncoding.EncodeToString(noise) + `"`,
 			}
