@@ -230,11 +230,16 @@ func (s *server) handleExtend(w http.ResponseWriter, r *request, params []string
 	if seconds < 1 || seconds > maxLeaseSeconds {
 		return badRequestf("seconds is %d, but must be between 1 and %d", seconds, maxLeaseSeconds)
 	}
+	lease := parseLeaseID([]byte(params[0]))
+	if err := s.authorizeLeases(r, lease); err != nil {
+		return err
+	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
 	extension, err := service.Propose[consume.Extension](ctx, r.call, command.KindLease, command.Lease{
 		Tenant:   r.call.Tenant(),
-		ID:       parseLeaseID([]byte(params[0])),
+		ID:       lease,
 		Duration: record.Micros(seconds) * 1_000_000,
 	}.Append(nil))
 	if err != nil {

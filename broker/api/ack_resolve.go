@@ -96,6 +96,10 @@ func (s *server) resolveCursor(r *request, items []*ackItem) (inLease bool, err 
 		}
 		return nil
 	})
+	if exists && !r.call.Queues().Has(at.Queue.Name) {
+		return false, otherQueueError(fmt.Sprintf("partition %d", items[0].partition))
+	}
+
 	failure := unresolvable
 	switch {
 	case items[0].partition == 0:
@@ -124,6 +128,29 @@ func (s *server) resolveCursor(r *request, items []*ackItem) (inLease bool, err 
 	}
 	return inLease, r.call.InPages(len(outside), func(i int) error {
 		return s.resolveOutsideLease(tenant, outside[i])
+	})
+}
+
+// otherQueueError denies the use of a partition or a lease, without revealing the name of its queue.
+func otherQueueError(what string) error {
+	return ForbiddenError(what + " belongs to a queue that the token's claim queues does not include")
+}
+
+// authorizeLeases fails if a lease is in a queue that the caller may not use.
+func (s *server) authorizeLeases(r *request, leases ...consume.LeaseID) error {
+	if r.call.Queues() == nil || len(leases) == 0 {
+		return nil
+	}
+
+	if err := s.catchUp(r.Context()); err != nil { // the pop may have gone to a node that is ahead
+		return err
+	}
+	return r.call.LookUp(len(leases), func(rd *state.Reader, i int) error {
+		queue, leased := rd.LeasedQueue(leases[i])
+		if leased && !r.call.Queues().Has(queue.Name) {
+			return otherQueueError("the lease")
+		}
+		return nil
 	})
 }
 

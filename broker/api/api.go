@@ -149,7 +149,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	req, denied := s.authorize(r, policy)
 	if denied != nil {
-		s.writeDenial(w, r, policy, denied)
+		s.writeDenial(w, req, policy, denied)
 		return
 	}
 	if !req.client.Operator && req.client.Tenant != "" {
@@ -176,12 +176,13 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		req.call, err = s.opts.Service.Begin(r.Context(), req.client, service.Request{
 			Size:       r.ContentLength,
 			Compressed: r.Header.Get("Content-Encoding") != "",
-			Stores:     route.Access != service.AccessReadOnly && route.Access != service.AccessConsume,
+			Stores:     !route.onlyReads() && route.Access != service.AccessConsume,
 			Stateless:  !route.needsState(),
 		})
 	}
 	if req.call != nil {
 		defer req.call.End()
+		err = req.call.RequireIn(route.Access, route.queuesIn(params)...)
 	}
 	if err == nil {
 		s.logIfAdministrative(req, &route.Route)
@@ -201,13 +202,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	e := service.AsError(err)
-	// Only internal errors are logged as errors. Any other error comes from the client, or from a
-	// condition of the node that is reported elsewhere, such as a full disk.
-	if e.Code == service.CodeInternal {
-		s.logFor(req).Error().Err(err).Str("route", route.Method+" "+route.Pattern).Msg("request failed")
-	} else {
-		s.logFor(req).Debug().Str("route", route.Method+" "+route.Pattern).
-			Str("code", string(e.Code)).Msg("request rejected")
+	s.logRejection(req, policy, err)
+	if e.Denied() {
+		s.denied.Add(1)
 	}
 	if e.Code == service.CodeOverloaded {
 		s.overloaded.Add(1)

@@ -21,7 +21,7 @@ type Security struct {
 	// Verify returns the caller that a bearer token identifies. The text of an error is sent to the
 	// client. Nil disables authentication.
 	Verify func(token string) (service.Principal, error)
-	// Failures is told of each missing or invalid token. It may be nil.
+	// Failures is told of each missing or invalid token, and of each 403. It may be nil.
 	Failures *authfail.Guard
 	// SkipPaths are the paths that need no token. Each must equal the whole path, as it was sent.
 	SkipPaths []string
@@ -46,6 +46,9 @@ const (
 	ScopeNode Scope = iota
 	// ScopeTenant routes expose or change only the data of the caller's own tenant.
 	ScopeTenant
+	// ScopeQueues routes are like those of ScopeTenant, but are open to a token that is limited to
+	// some queues. ServeHTTP checks the parameter :queue, and the handler every other queue.
+	ScopeQueues
 )
 
 type principalKey struct{}
@@ -69,23 +72,25 @@ func deny(format errorFormat, code service.Code, text string) *denial {
 }
 
 // authorize identifies the caller of a request and decides whether it may use the route. The caller
-// of a public route has no tenant.
+// of a public route has no tenant. With a denial, the request has what is known of the caller.
 func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
-	principal, inProcess := r.Context().Value(principalKey{}).(service.Principal)
-	if !inProcess && !s.opts.Security.acceptsHost(r) {
-		return nil, deny(formatStandard, service.CodeForbidden, fmt.Sprintf(
-			"host %.255q is not accepted without authentication: use localhost, or add it to QUEEN_ALLOWED_HOSTS",
-			r.Host))
-	}
 	req := &request{Request: r}
 	c := &req.client
 	c.Address = r.RemoteAddr
+
+	principal, inProcess := r.Context().Value(principalKey{}).(service.Principal)
+	if !inProcess && !s.opts.Security.acceptsHost(r) {
+		return req, deny(formatStandard, service.CodeForbidden, fmt.Sprintf(
+			"host %.255q is not accepted without authentication: use localhost, or add it to QUEEN_ALLOWED_HOSTS",
+			r.Host))
+	}
 	if route.Access == service.AccessPublic {
 		return req, nil
 	}
-	if route.Access != service.AccessReadOnly && isCrossOrigin(r) {
-		return nil, deny(formatStandard, service.CodeForbidden, "this route does not accept cross-origin requests")
+	if !route.onlyReads() && isCrossOrigin(r) {
+		return req, deny(formatStandard, service.CodeForbidden, "this route does not accept cross-origin requests")
 	}
+
 	c.Conn = ConnOf(r.Context())
 	c.MainPort = !inProcess
 	format := formatStandard
@@ -96,26 +101,31 @@ func (s *server) authorize(r *http.Request, route *Route) (*request, *denial) {
 		var d *denial
 		c.Principal, c.Operator, d = s.opts.Security.authenticate(r)
 		if d != nil {
-			return nil, d
+			return req, d
 		}
 		format = formatPlain
 	}
+
 	if !c.Allows(route.Access) {
-		return nil, deny(format, service.CodeForbidden, "")
+		return req, deny(format, service.CodeForbidden, "")
+	}
+	if c.Queues != nil && route.Scope != ScopeQueues {
+		return req, &denial{format: format, err: service.LimitedTokenError()}
 	}
 	if _, err := c.ResolveTenant(); err != nil {
 		d := &denial{format: formatPlain, err: service.AsError(err)}
 		if d.err.Code == service.CodeReservedTenant {
 			d.format = formatStandard
 		}
-		return nil, d
+		return req, d
 	}
 	// A tenant header that is not trusted selects no tenant, but it still shows that the request
 	// was made for a tenant.
 	if route.Scope == ScopeNode && (!c.Operator || r.Header.Get(record.TenantHeader) != "") {
-		return nil, deny(formatSystem, service.CodeForbidden,
+		return req, deny(formatSystem, service.CodeForbidden,
 			"tenants cannot access system routes: use the broker's own port, without the x-queen-tenant header")
 	}
+
 	if req.recheck != nil || !c.Expires.IsZero() {
 		req.checked = s.shared.Now()
 	}
@@ -188,10 +198,10 @@ func isCrossOrigin(r *http.Request) bool {
 const deniedDrainTimeout = 10 * time.Second
 
 // writeDenial counts, logs and sends a denial.
-func (s *server) writeDenial(w http.ResponseWriter, r *http.Request, route *Route, d *denial) {
+func (s *server) writeDenial(w http.ResponseWriter, req *request, route *Route, d *denial) {
+	r := req.Request
 	s.denied.Add(1)
-	s.shared.Log.Debug().Str("client", r.RemoteAddr).Str("route", route.Method+" "+route.Pattern).
-		Str("reason", d.err.Text).Msg("request denied")
+	s.logRejection(req, route, d.err)
 	if d.err.Code == service.CodeUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 		if s.opts.Security.Failures.Fail(r.Context(), r.RemoteAddr, d.err.Text) {

@@ -57,7 +57,8 @@ func TestCrossOriginRequestsCannotChangeState(t *testing.T) {
 	}
 	f.handler.routes = compileRoutes(routes)
 	for _, route := range routes {
-		want := route.Access != service.AccessPublic && route.Access != service.AccessReadOnly
+		want := route.Access != service.AccessPublic && route.Access != service.AccessReadOnly &&
+			route.Access != service.AccessMetrics
 		for _, header := range []string{
 			"Origin: http://evil.example", "Origin: null", "Origin: http://localhost:3000",
 			"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site",

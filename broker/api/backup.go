@@ -50,7 +50,7 @@ func (s *server) handleBackup(w http.ResponseWriter, r *request, _ []string) err
 		s.logFor(r).Warn().Err(err).Msg("backup failed")
 		return nil
 	}
-	s.logFor(r).Info().Int64("bytes", size).Msg("backup sent")
+	s.logChange(r).Int64("bytes", size).Msg("backup sent")
 	return nil
 }
 

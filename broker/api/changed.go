@@ -54,6 +54,12 @@ func (s *server) handleChanged(w http.ResponseWriter, r *request, _ []string) er
 	if err != nil {
 		return err
 	}
+	for _, e := range entries {
+		if err := r.call.RequireIn(service.AccessReadOnly, e.queue); err != nil {
+			return err
+		}
+	}
+
 	tenant := r.call.Tenant()
 	st := s.opts.Broker.State()
 	var safe record.Micros

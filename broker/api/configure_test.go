@@ -59,7 +59,7 @@ func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 		lines.Reset()
 		if c.want == "" {
 			text := f.contains(t, 200, "POST configure", body(true)) + f.contains(t, 200, detail, "")
-			if strings.Contains(text, "warnings") || lines.Len() > 0 {
+			if strings.Contains(text, "warnings") || strings.Contains(lines.String(), "ineffective") {
 				t.Errorf("%s: %s%s", c.options, text, &lines)
 			}
 			continue

@@ -1,19 +1,37 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/rs/zerolog"
 
 	"queen/broker/service"
+	"queen/internal/base/logline"
 	"queen/stages/sinkapi"
 )
 
-// logFor returns a logger that names the caller of an authorized request.
+// logFor returns a logger that names the caller of a request.
 func (s *server) logFor(r *request) *zerolog.Logger {
 	return r.client.Logger(s.shared.Log)
+}
+
+// logRejection logs why a request has failed. Only internal errors are logged as errors. Any other
+// error comes from the client, or from a condition that is reported elsewhere, such as a full disk.
+func (s *server) logRejection(r *request, route *Route, err error) {
+	name := cmp.Or(strings.TrimSpace(route.Method+" "+route.Pattern), "unknown")
+	switch e := service.AsError(err); {
+	case e.Code == service.CodeInternal:
+		s.logFor(r).Error().Err(err).Str("route", name).Msg("request failed")
+	case statusOf(e.Code) == http.StatusForbidden:
+		s.opts.Security.Failures.Deny(s.logFor(r), r.client.Subject).Str("route", name).Str("reason", e.Text).
+			Msg("request denied")
+	default:
+		s.logFor(r).Debug().Str("route", name).Str("code", string(e.Code)).Msg("request rejected")
+	}
 }
 
 // logIfAdministrative logs who calls an admin route, if the route changes something or takes a
@@ -29,7 +47,7 @@ func (s *server) logIfAdministrative(r *request, route *Route) {
 // request logs the change, because only that node knows the client. This also means that a replay
 // of the raft log does not repeat the line.
 func (s *server) logChange(r *request) *zerolog.Event {
-	return s.logFor(r).Info()
+	return logline.Audit(s.logFor(r))
 }
 
 // logIfOutcomeUnknown logs a failed change to a queue that may still have been applied, for example

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 
 	"queen/broker/raftnode"
+	"queen/broker/service"
 	"queen/stages/record"
 )
 
@@ -171,7 +172,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 // handlePrometheus serves GET /metrics/prometheus. It always uses text format 0.0.4, whatever the
 // scraper prefers.
 func (s *server) handlePrometheus(w http.ResponseWriter, r *request, _ []string) error {
-	anonymous := s.opts.Security.isAnonymous(w, r.Request)
+	anonymous := s.opts.Security.isAnonymous(w, r.Request, service.AccessMetrics)
 	text, err := loadReserved(r, func() ([]byte, int, error) {
 		text, err := s.scraper.scrape(anonymous)
 		return text, cap(text), err

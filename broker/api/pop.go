@@ -305,7 +305,7 @@ func (s *server) preparePop(r *request, p *popRequest) (found bool, err error) {
 	err = r.call.InTurnIf(p.template.Queue == "" && s.queueCount(r) >= manyQueues, func() error {
 		return s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 			if p.template.Queue == "" {
-				found, ready, err = p.discover(rd)
+				found, ready, err = p.discover(rd, r.call.Queues())
 			} else {
 				found, ready, err = p.inspect(rd)
 			}
@@ -359,7 +359,7 @@ func (p *popRequest) inspect(rd *state.Reader) (found bool, ready int, err error
 // A group that wants only new messages must not miss the first messages of a queue that is created
 // later. So the group starts at the same time in every queue: the time when the group first
 // appeared.
-func (p *popRequest) discover(rd *state.Reader) (found bool, ready int, err error) {
+func (p *popRequest) discover(rd *state.Reader, allowed *service.QueueSet) (found bool, ready int, err error) {
 	p.began = cmp.Or(p.began, rd.SafeTime()+1)
 	since := p.began
 	var unjoined []*state.QueueConfig
@@ -368,7 +368,7 @@ func (p *popRequest) discover(rd *state.Reader) (found bool, ready int, err erro
 	var rejection error
 	joined := false
 	for _, queue := range rd.Queues(p.cmd.Tenant) {
-		if !inNamespace(queue, p.namespace, p.task) {
+		if !inNamespace(queue, p.namespace, p.task) || !allowed.Has(queue.Name) {
 			continue
 		}
 		if err := p.rejected[queue.Name]; err != nil {

@@ -36,7 +36,7 @@ func (s *server) recheck(r *request) error {
 	default:
 		if _, _, denied := s.opts.Security.authenticate(r.Request); denied != nil {
 			route, _, _ := findRoute(s.routes, r.Method, rawPath(r.URL))
-			r.rejection = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			r.rejection = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				s.writeDenial(w, r, &route.Route, denied)
 			})
 		}

@@ -60,6 +60,7 @@ func Routes() (routes []Route) {
 func routeTable() []routeRow {
 	const (
 		public    = service.AccessPublic
+		metrics   = service.AccessMetrics
 		readOnly  = service.AccessReadOnly
 		writeOnly = service.AccessWriteOnly
 		consume   = service.AccessConsume
@@ -67,22 +68,22 @@ func routeTable() []routeRow {
 		admin     = service.AccessAdmin
 	)
 	return []routeRow{
-		{"POST", "/api/v1/push", writeOnly, ScopeTenant, formatStandard, (*server).handlePush},
-		{"POST", "/api/v1/fetch", readOnly, ScopeTenant, formatPlain, (*server).handleFetch},
-		{"POST", "/api/v1/fetch/offsets", readOnly, ScopeTenant, formatPlain, (*server).handleOffsets},
-		{"POST", "/api/v1/partitions/changed", readOnly, ScopeTenant, formatPlain, (*server).handleChanged},
-		{"GET", "/api/v1/pop", consume, ScopeTenant, formatPop, (*server).handlePop},
-		{"GET", "/api/v1/pop/queue/:queue", consume, ScopeTenant, formatPop, (*server).handlePop},
-		{"GET", "/api/v1/pop/queue/:queue/partition/:partition", consume, ScopeTenant, formatPop, (*server).handlePop},
-		{"POST", "/api/v1/ack", consume, ScopeTenant, formatStandard, (*server).handleAck},
-		{"POST", "/api/v1/ack/batch", consume, ScopeTenant, formatStandard, (*server).handleAckBatch},
-		{"POST", "/api/v1/lease/:leaseId/extend", consume, ScopeTenant, formatStandard, (*server).handleExtend},
-		{"POST", "/api/v1/transaction", readWrite, ScopeTenant, formatTransaction, (*server).handleTransaction},
+		{"POST", "/api/v1/push", writeOnly, ScopeQueues, formatStandard, (*server).handlePush},
+		{"POST", "/api/v1/fetch", readOnly, ScopeQueues, formatPlain, (*server).handleFetch},
+		{"POST", "/api/v1/fetch/offsets", readOnly, ScopeQueues, formatPlain, (*server).handleOffsets},
+		{"POST", "/api/v1/partitions/changed", readOnly, ScopeQueues, formatPlain, (*server).handleChanged},
+		{"GET", "/api/v1/pop", consume, ScopeQueues, formatPop, (*server).handlePop},
+		{"GET", "/api/v1/pop/queue/:queue", consume, ScopeQueues, formatPop, (*server).handlePop},
+		{"GET", "/api/v1/pop/queue/:queue/partition/:partition", consume, ScopeQueues, formatPop, (*server).handlePop},
+		{"POST", "/api/v1/ack", consume, ScopeQueues, formatStandard, (*server).handleAck},
+		{"POST", "/api/v1/ack/batch", consume, ScopeQueues, formatStandard, (*server).handleAckBatch},
+		{"POST", "/api/v1/lease/:leaseId/extend", consume, ScopeQueues, formatStandard, (*server).handleExtend},
+		{"POST", "/api/v1/transaction", readWrite, ScopeQueues, formatTransaction, (*server).handleTransaction},
 		{"POST", "/api/v1/locks", readWrite, ScopeTenant, formatLocks, (*server).handleLocks},
-		{"POST", "/api/v1/timers", writeOnly, ScopeTenant, formatTimers, (*server).handleTimers},
-		{"GET", "/api/v1/timers/:queue", readOnly, ScopeTenant, formatTimers, (*server).handleListTimers},
-		{"GET", "/api/v1/timers/:queue/*key", readOnly, ScopeTenant, formatTimers, (*server).handleGetTimer},
-		{"DELETE", "/api/v1/timers/:queue/*key?txn", readWrite, ScopeTenant, formatTimers, (*server).handleCancelTimer},
+		{"POST", "/api/v1/timers", writeOnly, ScopeQueues, formatTimers, (*server).handleTimers},
+		{"GET", "/api/v1/timers/:queue", readOnly, ScopeQueues, formatTimers, (*server).handleListTimers},
+		{"GET", "/api/v1/timers/:queue/*key", readOnly, ScopeQueues, formatTimers, (*server).handleGetTimer},
+		{"DELETE", "/api/v1/timers/:queue/*key?txn", readWrite, ScopeQueues, formatTimers, (*server).handleCancelTimer},
 		{"GET", "/api/v1/dlq", readOnly, ScopeTenant, formatStandard, (*server).handleListLetters},
 		{"DELETE", "/api/v1/dlq?queue consumerGroup partition from to id upTo", admin, ScopeTenant,
 			formatStandard, (*server).handleDeleteLetters},
@@ -107,7 +108,7 @@ func routeTable() []routeRow {
 		{"DELETE", "/api/v1/kv/:ns/*key", readWrite, ScopeTenant, formatKV, (*server).handleKVDelete},
 		{"POST", "/api/v1/configure", readWrite, ScopeTenant, formatStandard, (*server).handleConfigure},
 		{"GET", "/api/v1/resources/queues", readOnly, ScopeTenant, formatStandard, (*server).handleListQueues},
-		{"GET", "/api/v1/resources/queues/:queue", readOnly, ScopeTenant, formatPlain, (*server).handleQueueDetail},
+		{"GET", "/api/v1/resources/queues/:queue", readOnly, ScopeQueues, formatPlain, (*server).handleQueueDetail},
 		{"DELETE", "/api/v1/resources/queues/:queue?wait", admin, ScopeTenant, formatPlain,
 			(*server).handleDeleteQueue},
 		{"GET", "/api/v1/resources/queues/:queue/depth", readOnly, ScopeTenant, formatPlain, (*server).handleDepth},
@@ -148,8 +149,8 @@ func routeTable() []routeRow {
 		{"GET", "/health", public, ScopeTenant, formatStandard, (*server).handleHealth},
 		{"GET", "/livez", public, ScopeTenant, formatStandard, (*server).handleLiveness},
 		{"GET", "/status", readOnly, ScopeTenant, formatStandard, (*server).handleStatus},
-		{"GET", "/metrics", readOnly, ScopeNode, formatStandard, (*server).handleMetrics},
-		{"GET", "/metrics/prometheus", readOnly, ScopeNode, formatStandard, (*server).handlePrometheus},
+		{"GET", "/metrics", metrics, ScopeNode, formatStandard, (*server).handleMetrics},
+		{"GET", "/metrics/prometheus", metrics, ScopeNode, formatStandard, (*server).handlePrometheus},
 		{"GET", ConsolePath + "overview", readOnly, ScopeTenant, formatStandard, consoleView(Console.Overview)},
 		{"GET", ConsolePath + "queues", readOnly, ScopeTenant, formatStandard, consoleView(Console.Queues)},
 		{"GET", ConsolePath + "queue", readOnly, ScopeTenant, formatStandard, consoleView(Console.Queue)},
@@ -178,6 +179,20 @@ const membershipPath = "/api/v1/system/raft/membership"
 func (r *Route) needsState() bool {
 	return (strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, membershipPath) && !r.isConsole()) ||
 		strings.HasPrefix(r.Pattern, namespacesPath)
+}
+
+// onlyReads reports whether a route that needs credentials changes nothing.
+func (r *Route) onlyReads() bool {
+	return r.Access == service.AccessReadOnly || r.Access == service.AccessMetrics
+}
+
+// queuesIn returns the parameter :queue, if the route has it.
+func (r *Route) queuesIn(params []string) []string {
+	before, _, found := strings.Cut(r.Pattern, ":queue")
+	if !found {
+		return nil
+	}
+	return params[strings.Count(before, ":"):][:1]
 }
 
 func (r *Route) isConsole() bool { return r.Pattern == "/" || strings.Contains(r.Pattern, "/console/") }

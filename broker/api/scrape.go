@@ -111,10 +111,10 @@ func hasName(series *dto.Metric) bool {
 	})
 }
 
-// isAnonymous reports whether a request for a read-only route was admitted only because its path
+// isAnonymous reports whether a request that needs an access level was admitted only because its path
 // needs no token. The response reveals whether a token is valid, so the route could be used to
 // guess tokens. An invalid token therefore counts as a failed authentication, as on any other path.
-func (sec *Security) isAnonymous(w http.ResponseWriter, r *http.Request) bool {
+func (sec *Security) isAnonymous(w http.ResponseWriter, r *http.Request, level service.Access) bool {
 	inProcess := r.Context().Value(principalKey{}) != nil
 	if sec.Verify == nil || inProcess || !slices.Contains(sec.SkipPaths, rawPath(r.URL)) {
 		return false
@@ -130,5 +130,5 @@ func (sec *Security) isAnonymous(w http.ResponseWriter, r *http.Request) bool {
 		}
 		return true
 	}
-	return !principal.Allows(service.AccessReadOnly)
+	return !principal.Allows(level) || principal.Queues != nil
 }

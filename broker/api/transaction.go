@@ -194,6 +194,9 @@ func (t *transaction) parseKV(list jsontext.Value) (err error) {
 // runTransaction applies a transaction, with the same checks that each part would get on its own
 // route.
 func (s *server) runTransaction(r *request, t *transaction) (result *state.TransactionResult, err error) {
+	if err := s.authorizeTransaction(r, t); err != nil {
+		return nil, err
+	}
 	if len(t.push.Items)+len(t.scheduled.Items) > 0 {
 		if err := r.call.CheckStorage(r.Context()); err != nil {
 			return nil, err
@@ -214,6 +217,23 @@ func (s *server) runTransaction(r *request, t *transaction) (result *state.Trans
 		return nil, refusal
 	}
 	return result, err
+}
+
+// authorizeTransaction keeps a transaction within the caller's queues. resolveAcks has checked the
+// acks.
+func (s *server) authorizeTransaction(r *request, t *transaction) error {
+	if r.call.Queues() == nil {
+		return nil
+	}
+	if len(t.kv) > 0 { // KV entries belong to no queue
+		return service.LimitedTokenError()
+	}
+
+	queues := slices.Clone(t.push.Queues)
+	for _, op := range t.timers {
+		queues = append(queues, op.Queue)
+	}
+	return cmp.Or(r.call.RequireIn(service.AccessWriteOnly, queues...), s.authorizeLeases(r, t.leases...))
 }
 
 // command returns the command without its records, which Call.Transact adds. The command shares its

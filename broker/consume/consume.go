@@ -200,6 +200,14 @@ func (co *Coordinator) IsLive(tx Tx, tenant [16]byte, id LeaseID) bool {
 	return len(co.liveLeases(tenant, id, tx.TTLNow())) > 0
 }
 
+// QueueOf returns the queue whose partitions a lease covers, or 0.
+func (co *Coordinator) QueueOf(id LeaseID) record.QueueID {
+	if len(co.leases[id]) == 0 {
+		return 0
+	}
+	return co.leases[id][0].group.queue.id
+}
+
 // Extension is the result of Extend.
 type Extension struct {
 	Partitions int           // 0: the lease is unknown or over

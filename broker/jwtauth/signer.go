@@ -15,6 +15,7 @@ type Signer struct {
 	Secret           secret.String
 	Issuer, Audience string // left out if empty
 	RoleClaim, Role  string
+	Queues           []string // see service.NewQueueSet; nil allows all queues
 }
 
 // Sign returns a token for a subject of at most 255 bytes. The token has no iat claim, so a broker whose
@@ -27,6 +28,7 @@ func (s Signer) Sign(subject string, expires time.Time) (secret.String, error) {
 	case len(subject) > maxSubjectBytes:
 		return "", fmt.Errorf("the subject has %d bytes, and may have %d", len(subject), maxSubjectBytes)
 	}
+
 	claims := jwt.MapClaims{"sub": subject, "exp": expires.Unix(), s.RoleClaim: s.Role}
 	if s.Issuer != "" {
 		claims["iss"] = s.Issuer
@@ -34,6 +36,10 @@ func (s Signer) Sign(subject string, expires time.Time) (secret.String, error) {
 	if s.Audience != "" {
 		claims["aud"] = s.Audience
 	}
+	if s.Queues != nil {
+		claims[queuesClaim] = s.Queues
+	}
+
 	token, err := jwt.NewWithClaims(method, claims).SignedString([]byte(s.Secret.Reveal()))
 	return secret.String(token), err
 }

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
@@ -42,25 +43,30 @@ const (
 	ErrIssuer       Error = "Invalid token issuer"
 	ErrAudience     Error = "Invalid token audience"
 	ErrSubject      Error = "Token subject is longer than 255 bytes"
+	ErrQueues       Error = "Token claim queues is not a valid list of names and patterns"
 )
 
 // maxSubjectBytes is OpenID Connect's limit. The subject is stored with every pushed record.
 const maxSubjectBytes = 255
+
+// queuesClaim limits a token to some queues.
+const queuesClaim = "queues"
 
 // maxTimeClaim is the largest magnitude of exp, nbf and iat, in seconds.
 const maxTimeClaim = 1 << 62
 
 // Options configures a Verifier. Now is required.
 type Options struct {
-	Algorithms []string         // accepted values of alg
-	Secret     secret.String    // for HMAC; may be unset
-	PublicKey  crypto.PublicKey // *rsa.PublicKey, ed25519.PublicKey or nil
-	JWKSURL    string           // provides further public keys; may be empty
+	Algorithms     []string         // accepted values of alg
+	Secret         secret.String    // for HMAC; may be unset
+	PreviousSecret secret.String    // is accepted like Secret; may be unset
+	PublicKey      crypto.PublicKey // *rsa.PublicKey, ed25519.PublicKey or nil
+	JWKSURL        string           // provides further public keys; may be empty
 
 	Issuer, Audience string        // not checked if empty
 	ClockSkew        time.Duration // tolerance for exp, nbf and iat
 
-	RoleClaims []string                  // claims that hold a role or a list of roles
+	RoleClaims []string                  // claims that hold roles; see findClaim and hasRole
 	Roles      map[service.Access]string // the role that grants each level
 
 	Now func() time.Time
@@ -103,6 +109,7 @@ func (v *Verifier) Verify(text string) (service.Principal, error) {
 	if err != nil {
 		return service.Principal{}, translateError(err)
 	}
+
 	claims := token.Claims.(jwt.MapClaims)
 	p := service.Principal{Tenant: record.DefaultTenant}
 	if exp, _ := claims.GetExpirationTime(); exp != nil { // the parser has checked its type
@@ -122,8 +129,14 @@ func (v *Verifier) Verify(text string) (service.Principal, error) {
 	case len(p.Subject) > maxSubjectBytes:
 		return service.Principal{}, ErrSubject
 	}
+
+	if claim, limited := claims[queuesClaim]; limited {
+		if p.Queues, err = parseQueues(claim); err != nil {
+			return service.Principal{}, ErrQueues
+		}
+	}
 	for level, role := range v.opts.Roles {
-		if slices.ContainsFunc(v.opts.RoleClaims, func(name string) bool { return claimContains(claims[name], role) }) {
+		if slices.ContainsFunc(v.opts.RoleClaims, func(name string) bool { return hasRole(claims, name, role) }) {
 			p.Levels = append(p.Levels, level)
 		}
 	}
@@ -139,6 +152,9 @@ func (v *Verifier) configuredKey(token *jwt.Token) (any, error) {
 		return nil, ErrAlgorithm
 	case token.Header["crit"] != nil: // no extension is supported (RFC 7515, section 4.1.11)
 		return nil, ErrMalformed
+	case isHMAC(token) && v.opts.PreviousSecret.Set():
+		keys := []jwt.VerificationKey{[]byte(v.opts.Secret.Reveal()), []byte(v.opts.PreviousSecret.Reveal())}
+		return jwt.VerificationKeySet{Keys: keys}, nil
 	case isHMAC(token):
 		return []byte(v.opts.Secret.Reveal()), nil
 	case v.opts.PublicKey == nil:
@@ -163,6 +179,53 @@ func hasPlausibleTimes(token *jwt.Token) bool {
 func isHMAC(token *jwt.Token) bool {
 	_, ok := token.Method.(*jwt.SigningMethodHMAC)
 	return ok
+}
+
+// parseQueues parses a list of strings, or one string with commas.
+func parseQueues(claim any) (*service.QueueSet, error) {
+	var entries []string
+	switch claim := claim.(type) {
+	case string:
+		for entry := range strings.SplitSeq(claim, ",") {
+			entries = append(entries, strings.TrimSpace(entry))
+		}
+	case []any:
+		for _, value := range claim {
+			entry, ok := value.(string)
+			if !ok {
+				return nil, ErrQueues
+			}
+			entries = append(entries, entry)
+		}
+	default:
+		return nil, ErrQueues
+	}
+	return service.NewQueueSet(entries)
+}
+
+// findClaim returns the claim at a path such as realm_access.roles, or nil. A dot may also be part
+// of a name, as in https://example.com/roles.
+func findClaim(claims map[string]any, path string) any {
+	claim := claims[path]
+	for i := 0; i < len(path) && claim == nil; i++ {
+		nested, ok := claims[path[:i]].(map[string]any)
+		if ok && path[i] == '.' {
+			claim = findClaim(nested, path[i+1:])
+		}
+	}
+	return claim
+}
+
+// hasRole reports whether the claim at a path grants a role. Spaces separate roles only in OAuth's
+// scope (RFC 8693, section 4.2), which some providers call scp. Elsewhere, "billing admin" must not
+// pass for "admin".
+func hasRole(claims map[string]any, path, role string) bool {
+	claim := findClaim(claims, path)
+	text, isText := claim.(string)
+	if isText && (path == "scope" || path == "scp") {
+		return slices.Contains(strings.Fields(text), role)
+	}
+	return claimContains(claim, role)
 }
 
 // claimContains reports whether a claim is the string want, or a list that contains it.

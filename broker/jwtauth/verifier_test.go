@@ -143,6 +143,7 @@ func TestClaims(t *testing.T) {
 		{"iss", "other", ErrIssuer}, {"iss", nil, ErrIssuer}, {"iss", []string{"idp"}, ErrIssuer},
 		{"aud", []string{"a", "queen"}, nil}, {"aud", "a", ErrAudience}, {"aud", nil, ErrAudience},
 		{"sub", 7, nil}, {"sub", strings.Repeat("s", 256), ErrSubject},
+		{"queues", nil, ErrQueues}, {"queues", []any{"a", 1}, ErrQueues}, {"queues", "!a", ErrQueues},
 	} {
 		claims := fields{"iss": "idp", "aud": "queen", "sub": "7", "role": "r", "groups": []any{"admin", fields{}, "w"}}
 		claims[c.claim] = c.value
@@ -151,6 +152,36 @@ func TestClaims(t *testing.T) {
 			slices.Equal(p.Levels, []service.Access{service.AccessReadOnly, service.AccessWriteOnly})
 		if err != c.want || granted != (c.want == nil) {
 			t.Errorf("%s=%v: got %+v, %v, want %v", c.claim, c.value, p, err, c.want)
+		}
+	}
+}
+
+func TestRolesAndQueuesAsProvidersWriteThem(t *testing.T) {
+	opts := testOptions()
+	opts.Secret = sharedSecret
+	opts.RoleClaims = []string{"role", "scope", "realm_access.roles", "resource_access.my.app.roles", "https://a.b/r"}
+	opts.Roles = map[service.Access]string{service.AccessAdmin: "admin"}
+	roles := fields{"roles": []string{"x", "admin"}}
+
+	for _, c := range []struct {
+		claims  fields
+		allowed bool
+	}{
+		{fields{"realm_access": roles}, true},
+		{fields{"resource_access": fields{"my.app": roles}}, true},
+		{fields{"resource_access": fields{"other": roles}}, false},
+		{fields{"https://a.b/r": "admin"}, true},
+		{fields{"scope": "openid admin email"}, true},
+		{fields{"scope": "openid administrator"}, false},
+		{fields{"role": "billing admin"}, false},
+		{fields{"role": "admin", "queues": "z, orders,a"}, true},
+		{fields{"role": "admin", "queues": []string{"order", "orders.*"}}, false},
+		{fields{"role": "admin", "queues": []string{}}, false},
+		{fields{"role": "admin", "queues": ""}, false},
+	} {
+		p, err := New(opts).Verify(sign(t, "HS256", []byte(sharedSecret), nil, c.claims))
+		if err != nil || (p.Allows(service.AccessAdmin) && p.Queues.Has("orders")) != c.allowed {
+			t.Errorf("%v: got %+v, %v", c.claims, p, err)
 		}
 	}
 }

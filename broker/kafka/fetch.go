@@ -27,16 +27,12 @@ func (c *conn) checkWanted(call *service.Call, partitions []wanted) (map[string]
 	for i, w := range partitions {
 		names[i] = w.topic
 	}
-	topics, err := c.lookUpTopics(call, names)
-	denied := call.Require(service.AccessReadOnly) != nil
-	if err == nil && !denied { // looking at a queue that shows no records must not make it a topic
+	topics, err := c.lookUpTopics(call, service.AccessReadOnly, names)
+	if err == nil { // looking at a queue that shows no records must not make it a topic
 		markTopics(call, topics, func(t topic) bool { return t.numbered > 0 })
 	}
 	for i, w := range partitions {
 		partitions[i].failure = topics[w.topic].check(w.partition)
-		if denied {
-			partitions[i].failure = failure{code: kerr.TopicAuthorizationFailed}
-		}
 	}
 	return topics, err
 }

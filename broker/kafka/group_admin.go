@@ -220,7 +220,7 @@ func (c *conn) deleteGroup(call *service.Call, name string, subscriptions []kafk
 			return err
 		}
 	}
-	call.Log().Info().Str("group", name).Msg("Kafka group deleted")
+	call.LogChange().Str("group", name).Msg("Kafka group deleted")
 	return nil
 }
 
@@ -238,7 +238,7 @@ func (c *conn) offsetDelete(call *service.Call, req *kmsg.OffsetDeleteRequest) (
 		resp.ErrorCode = c.groupCode(call, err)
 		return resp, nil
 	}
-	topics, err := c.lookUpTopics(call, names)
+	topics, err := c.lookUpTopics(call, service.AccessAdmin, names)
 	if err != nil {
 		return nil, err
 	}
@@ -259,7 +259,7 @@ func (c *conn) offsetDelete(call *service.Call, req *kmsg.OffsetDeleteRequest) (
 	}
 	resp.ErrorCode = c.groupCode(call, h.write(slices.Collect(maps.Values(ops)), requireEmpty))
 	if resp.ErrorCode == 0 {
-		call.Log().Info().Str("group", req.Group).Int("partitions", len(ops)).Msg("Kafka offsets deleted")
+		call.LogChange().Str("group", req.Group).Int("partitions", len(ops)).Msg("Kafka offsets deleted")
 	}
 	return resp, nil
 }

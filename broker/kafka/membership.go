@@ -6,15 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"queen/broker/kafkastore"
 	"queen/broker/service"
 )
 
@@ -30,24 +33,71 @@ const (
 // openGroup checks the caller's access level and the name of a group.
 func (c *conn) openGroup(call *service.Call, name string, level service.Access) (groupHandle, error) {
 	h := groupHandle{coordinator: c.server.coordinatorOf(call), store: call, name: name}
-	if err := call.Require(level); err != nil {
-		return h, err
-	}
-	isText := utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
-	if name == "" || len(name) > maxNameBytes || !isText {
-		return h, fmt.Errorf("%w A group.id has 1 to %d bytes of UTF-8, without control characters",
-			kerr.InvalidGroupID, maxNameBytes)
-	}
-	return h, nil
+	return h, cmp.Or(call.Require(level), checkGroupName(name))
 }
 
-// openAsMember is like openGroup, for a client that consumes. It also restores the group.
+func checkGroupName(name string) error {
+	isText := utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
+	if name == "" || len(name) > maxNameBytes || !isText {
+		return fmt.Errorf("%w A group.id has 1 to %d bytes of UTF-8, without control characters",
+			kerr.InvalidGroupID, maxNameBytes)
+	}
+	return nil
+}
+
+// openAsMember is like openGroup, for a client that consumes, perhaps only in some queues. It also
+// restores the group.
 func (c *conn) openAsMember(call *service.Call, name string) (groupHandle, error) {
-	h, err := c.openGroup(call, name, service.AccessConsume)
-	if err != nil {
+	h := groupHandle{coordinator: c.server.coordinatorOf(call), store: call, name: name}
+	if err := cmp.Or(call.RequireIn(service.AccessConsume), checkGroupName(name)); err != nil {
 		return h, err
 	}
 	return h, c.server.restoreGroup(call, h)
+}
+
+// authorizeOutsider checks a request that changes a group without the random id of a member.
+//
+// Any member can stall its group, for example by taking partitions and not reading them. So a token
+// that is limited to some queues must include all topics of the group: those with its offsets, and
+// those to which its leader subscribes.
+func (h groupHandle) authorizeOutsider(call *service.Call) error {
+	if call.Queues() == nil {
+		return nil
+	}
+	check := func(topic string) error {
+		if call.Queues().Has(topic) {
+			return nil
+		}
+		return service.NewError(service.CodeForbidden, fmt.Sprintf("group %q also reads %.255q, which the token's "+
+			"claim queues does not include: add it, delete the group's offsets there, or use another group",
+			h.name, topic))
+	}
+
+	var subscription kbin.Reader // a version, and then the topics
+	err := h.use(func(g *group, _ time.Time) error {
+		if len(g.members) == 0 {
+			return nil
+		}
+		if g.protocolType != consumerProtocol {
+			return service.LimitedTokenError()
+		}
+		subscription.Src = g.members[0].protocols[0].Metadata
+		return nil
+	})
+	subscription.Int16()
+	for n := min(subscription.ArrayLen(), maxEntries); n > 0 && err == nil; n-- {
+		err = check(subscription.String())
+	}
+	if err != nil {
+		return err
+	}
+
+	return forEachSubscription(call, func(s kafkastore.Subscription, topic string) error {
+		if s.Group != h.name {
+			return nil
+		}
+		return check(topic)
+	})
 }
 
 // groupCode returns the error code of a group request. err is nil, a *kerr.Error, an error of an
@@ -104,6 +154,9 @@ func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.R
 	h, err := c.openAsMember(call, req.Group)
 	m, invalid := c.newMember(req)
 	r := reply{err: cmp.Or(err, invalid)}
+	if r.err == nil && m.isNew {
+		r.err = h.authorizeOutsider(call)
+	}
 	if r.err == nil {
 		r = c.await(call, h, m.waiting, func(g *group, now time.Time) error {
 			if g.memory == nil {
@@ -251,6 +304,10 @@ func (c *conn) leaveGroup(call *service.Call, req *kmsg.LeaveGroupRequest) (kmsg
 	}
 	resp := req.ResponseKind().(*kmsg.LeaveGroupResponse)
 	h, err := c.openAsMember(call, req.Group)
+	byInstance := func(m kmsg.LeaveGroupRequestMember) bool { return m.MemberID == "" }
+	if err == nil && slices.ContainsFunc(req.Members, byInstance) {
+		err = h.authorizeOutsider(call)
+	}
 	if err != nil {
 		resp.ErrorCode = c.groupCode(call, err)
 		return resp, nil

@@ -27,13 +27,20 @@ func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Res
 	if err != nil {
 		return nil, err
 	}
-	topics, err := c.lookUpTopics(call, names)
+
+	level := service.AccessReadOnly
+	mayProduce := call.RequireIn(service.AccessWriteOnly) == nil
+	if mayProduce {
+		level = service.AccessWriteOnly
+	}
+	topics, err := c.lookUpTopics(call, level, names)
 	if err != nil {
 		return nil, err
 	}
-	if !listsAll && (req.Version < 4 || req.AllowAutoTopicCreation) && call.Require(service.AccessWriteOnly) == nil {
+	if !listsAll && (req.Version < 4 || req.AllowAutoTopicCreation) && mayProduce {
 		c.createMissing(call, names, topics)
 	}
+
 	cluster, err := c.server.opts.Cluster(c.socket)
 	if err != nil {
 		return nil, err
@@ -45,14 +52,11 @@ func (c *conn) metadata(call *service.Call, req *kmsg.MetadataRequest) (kmsg.Res
 	if err := call.ReserveResponse(min(entries, maxDescribedPartitions) * describedPartitionMemory); err != nil {
 		return nil, err
 	}
+
 	resp := describeCluster(req, cluster)
-	denied := call.Require(service.AccessReadOnly) != nil && call.Require(service.AccessWriteOnly) != nil
 	described := 0
 	for _, name := range names {
 		t := topics[name]
-		if denied {
-			t = topic{failure: failure{code: kerr.TopicAuthorizationFailed}}
-		}
 		if listsAll && t.failed() {
 			continue
 		}
@@ -81,10 +85,12 @@ func topicNames(call *service.Call, req *kmsg.MetadataRequest, listsAll bool) (n
 			names = append(names, *t.Topic)
 		}
 	}
-	if listsAll && call.Require(service.AccessReadOnly) == nil {
+	if listsAll && call.RequireIn(service.AccessReadOnly) == nil {
 		err = call.LookUp(1, func(rd *state.Reader, _ int) error {
 			for _, q := range rd.Queues(call.Tenant()) {
-				names = append(names, q.Name)
+				if call.Queues().Has(q.Name) {
+					names = append(names, q.Name)
+				}
 			}
 			return nil
 		})

@@ -75,7 +75,7 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 	for i, commit := range commits {
 		names[i] = commit.topic
 	}
-	topics, err := c.lookUpTopics(call, names)
+	topics, err := c.lookUpTopics(call, service.AccessConsume, names)
 	if err != nil {
 		return err
 	}
@@ -105,7 +105,13 @@ func (c *conn) commitOffsets(call *service.Call, req *kmsg.OffsetCommitRequest, 
 	if err != nil || len(added) == 0 {
 		return err
 	}
-	if err = h.checkGrowth(call, added); err == nil {
+	if req.Generation < 0 { // a member was checked when it joined
+		err = h.authorizeOutsider(call)
+	}
+	if err == nil {
+		err = h.checkGrowth(call, added)
+	}
+	if err == nil {
 		err = h.write(putOffsets(added), allowed)
 	}
 	code := kerr.TypedErrorForCode(c.groupCode(call, err))
@@ -193,7 +199,7 @@ func forEachSubscription(call *service.Call, visit func(s kafkastore.Subscriptio
 func (c *conn) offsetFetch(call *service.Call, req *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
 	resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
 	list := offsetList{call: call}
-	_, err := c.openGroup(call, req.Group, service.AccessReadOnly)
+	err := cmp.Or(call.RequireIn(service.AccessReadOnly), checkGroupName(req.Group))
 	if err == nil {
 		// A consumer that finds no offset may start at the end of the partition, and skip records.
 		err = call.Barrier()
@@ -263,7 +269,7 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 			partitions = append(partitions, wanted{topic: t.Topic, partition: partition})
 		}
 	}
-	topics, err := c.lookUpTopics(l.call, names)
+	topics, err := c.lookUpTopics(l.call, service.AccessReadOnly, names)
 	if err != nil {
 		return err
 	}
@@ -284,7 +290,11 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 		})
 		for i := 0; i < len(page) && err == nil; i++ {
 			p := newFetchedOffset(page[i].partition, commits[i])
-			p.ErrorCode = c.checkConsumers(l.call, topics[page[i].topic]).number()
+			t := topics[page[i].topic]
+			p.ErrorCode = c.checkConsumers(l.call, t).number()
+			if t.code == kerr.TopicAuthorizationFailed {
+				p.ErrorCode = t.number()
+			}
 			err = l.add(page[i].topic, p)
 		}
 		if err != nil {
@@ -294,10 +304,10 @@ func (c *conn) addNamed(l *offsetList, req *kmsg.OffsetFetchRequest) error {
 	return nil
 }
 
-// addAll adds all offsets of a group.
+// addAll adds all offsets of a group in the caller's queues.
 func (l *offsetList) addAll(group string) error {
 	return forEachSubscription(l.call, func(s kafkastore.Subscription, topic string) error {
-		if s.Group != group {
+		if s.Group != group || !l.call.Queues().Has(topic) {
 			return nil
 		}
 		return l.call.Offsets().Scan(l.call.Context(), s.Prefix(), func(page []kafkastore.Offset) (err error) {

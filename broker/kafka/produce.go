@@ -179,11 +179,8 @@ func (c *conn) checkBatches(p *produceRequest) error {
 			b.failure = failure{code: kerr.MessageTooLarge, text: errTooLarge.Error()}
 		}
 	}
-	if err := p.call.Require(service.AccessWriteOnly); err != nil {
-		c.refuse(p.batches, c.translate(p.call, err, retryLater))
-		return nil
-	}
-	topics, err := c.lookUpTopics(p.call, names)
+
+	topics, err := c.lookUpTopics(p.call, service.AccessWriteOnly, names)
 	if err != nil {
 		return err
 	}

@@ -137,7 +137,7 @@ func (c *conn) rejectUnsupported(_ *service.Call, req kmsg.Request) (kmsg.Respon
 func (c *conn) rejectACLs(_ *service.Call, req kmsg.Request) (kmsg.Response, error) {
 	c.logUnsupported(kmsg.NameForKey(req.Key()), "ACLs")
 	code := kerr.SecurityDisabled.Code
-	text := new("Queen has no ACLs: use the roles of a JWT or the scopes of an API key")
+	text := new("Queen has no ACLs: use the roles and the claim queues of a JWT, or the scopes of an API key")
 	resp := req.ResponseKind()
 	switch resp := resp.(type) {
 	case *kmsg.DescribeACLsResponse:
@@ -206,7 +206,7 @@ func (c *conn) initProducerID(call *service.Call, req *kmsg.InitProducerIDReques
 	case req.TransactionalID != nil:
 		c.logUnsupported("InitProducerId", "transactions")
 		resp.ErrorCode = noTransactions.code.Code
-	case call.Require(service.AccessWriteOnly) != nil:
+	case c.authorize(call, service.AccessWriteOnly).failed():
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 	default:
 		resp.ProducerID = rand.Int64()
@@ -241,6 +241,14 @@ func (f failure) number() int16 {
 	return f.code.Code
 }
 
+// authorize is service.Call.RequireIn, and logs a denial.
+func (c *conn) authorize(call *service.Call, level service.Access, topics ...string) failure {
+	if err := call.RequireIn(level, topics...); err != nil {
+		return c.translate(call, err, nil)
+	}
+	return failure{}
+}
+
 // translate converts an error of a service.Call, and logs it, because many clients show only the
 // code. retriable is the code that makes the client repeat this kind of request.
 func (c *conn) translate(call *service.Call, err error, retriable *kerr.Error) failure {
@@ -248,7 +256,8 @@ func (c *conn) translate(call *service.Call, err error, retriable *kerr.Error) f
 	f := failure{code: retriable, text: e.Text}
 	switch {
 	case e.Denied():
-		f.code = kerr.TopicAuthorizationFailed
+		c.server.opts.Failures.Deny(call.Log(), call.Subject()).Str("reason", e.Text).Msg("Kafka request denied")
+		return failure{code: kerr.TopicAuthorizationFailed, text: e.Text}
 	case e.NoLeader():
 		// This code makes the client ask for the leader again. The node reports the outage itself.
 		return failure{code: kerr.NotLeaderForPartition, text: e.Text}

@@ -159,7 +159,7 @@ func (a *admin) propose(ch *change) (f failure) {
 		if ch.creates {
 			message = "topic created"
 		}
-		a.call.Log().Info().Str("queue", ch.topic).Int32("partitions", queue.Topic.Partitions).
+		a.call.LogChange().Str("queue", ch.topic).Int32("partitions", queue.Topic.Partitions).
 			RawJSON("configs", []byte(cmp.Or(queue.Topic.Configs, "{}"))).
 			Dict("options", service.NonDefaultOptions(queue)).Msg(message)
 		return failure{}

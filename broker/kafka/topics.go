@@ -61,18 +61,23 @@ func (c *conn) checkConsumers(call *service.Call, t topic) failure {
 
 func partitionName(partition int32) string { return strconv.Itoa(int(partition)) }
 
-// lookUpTopics returns the caller's topics with these names, which may repeat.
-func (c *conn) lookUpTopics(call *service.Call, names []string) (map[string]topic, error) {
+// lookUpTopics returns the caller's topics with these names, which may repeat. A topic in which the
+// caller lacks the access level gets a failure, whether the topic exists or not.
+func (c *conn) lookUpTopics(call *service.Call, level service.Access, names []string) (map[string]topic, error) {
 	topics := map[string]topic{}
-	var distinct []string
+	var allowed []string
 	for _, name := range names {
-		if _, seen := topics[name]; !seen {
-			topics[name] = topic{}
-			distinct = append(distinct, name)
+		if _, seen := topics[name]; seen {
+			continue
+		}
+		topics[name] = topic{failure: c.authorize(call, level, name)}
+		if !topics[name].failed() {
+			allowed = append(allowed, name)
 		}
 	}
-	err := call.LookUp(len(distinct), func(rd *state.Reader, i int) error {
-		topics[distinct[i]] = readTopic(rd, call.Tenant(), distinct[i])
+
+	err := call.LookUp(len(allowed), func(rd *state.Reader, i int) error {
+		topics[allowed[i]] = readTopic(rd, call.Tenant(), allowed[i])
 		return nil
 	})
 	return topics, err

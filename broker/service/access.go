@@ -1,6 +1,7 @@
 package service
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/quota"
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -18,10 +20,11 @@ type Access string
 // Access levels.
 const (
 	AccessPublic    Access = "public" // needs no credentials
-	AccessReadOnly  Access = "read-only"
+	AccessMetrics   Access = "metrics"
+	AccessReadOnly  Access = "read-only" // includes metrics
 	AccessWriteOnly Access = "write-only"
-	AccessConsume   Access = "consume"    // pop, ack and extend
-	AccessReadWrite Access = "read-write" // includes the three above
+	AccessConsume   Access = "consume"    // pop, ack and extend; includes read-only
+	AccessReadWrite Access = "read-write" // includes the levels above
 	AccessAdmin     Access = "admin"      // includes all levels
 )
 
@@ -36,6 +39,8 @@ type Principal struct {
 	Expires time.Time
 	// Levels are the access levels that the caller was granted.
 	Levels []Access
+	// Queues, if not nil, limits the caller to producing and consuming in these queues.
+	Queues *QueueSet
 	// PushBlocked denies every request that would store data: messages, timers, KV values, dead
 	// letters, and new queues and groups.
 	PushBlocked bool
@@ -43,12 +48,17 @@ type Principal struct {
 	Quotas quota.Limits
 }
 
-// Allows reports whether p has this access level, or a higher level that includes it.
+// Allows reports whether p has this access level, or a higher level that includes it. It ignores
+// p.Queues; see Call.Require.
 func (p Principal) Allows(level Access) bool {
 	switch level {
 	case AccessPublic:
 		return true
-	case AccessReadOnly, AccessWriteOnly, AccessConsume:
+	case AccessMetrics:
+		return slices.Contains(p.Levels, level) || p.Allows(AccessReadOnly)
+	case AccessReadOnly:
+		return slices.Contains(p.Levels, level) || p.Allows(AccessConsume)
+	case AccessWriteOnly, AccessConsume:
 		return slices.Contains(p.Levels, level) || p.Allows(AccessReadWrite)
 	case AccessReadWrite:
 		return slices.Contains(p.Levels, level) || p.Allows(AccessAdmin)
@@ -56,6 +66,35 @@ func (p Principal) Allows(level Access) bool {
 		return slices.Contains(p.Levels, level)
 	}
 	return false
+}
+
+// QueueSet is the queues that a token may use. A nil QueueSet has all queues.
+type QueueSet struct {
+	names    []string // sorted
+	patterns []string
+}
+
+// NewQueueSet parses names, patterns and exclusions, as in QUEEN_S3_QUEUES. Without entries, the set
+// is empty. The error is the rest of a sentence that begins with the source of the entries.
+func NewQueueSet(entries []string) (*QueueSet, error) {
+	names, patterns, err := sinkstate.ParseSelectors(entries)
+	slices.Sort(names)
+	return &QueueSet{names: names, patterns: patterns}, err
+}
+
+// Has reports whether the set has a queue, which need not exist.
+func (s *QueueSet) Has(queue string) bool {
+	if s == nil {
+		return true
+	}
+	_, named := slices.BinarySearch(s.names, queue)
+	return named || sinkstate.HowSelected(s.patterns, queue) != sinkstate.NotSelected
+}
+
+// LimitedTokenError returns the error for a request that no caller with Principal.Queues may make.
+func LimitedTokenError() *Error {
+	return NewError(CodeForbidden, "a token with the claim queues may only produce and consume in those queues: "+
+		"use a token without that claim")
 }
 
 // Client is the authenticated sender of requests. Its listener must end the requests when the
@@ -111,5 +150,5 @@ func withTenant(fields zerolog.Context, tenant string) zerolog.Context {
 	if tenant == "" || tenant == record.DefaultTenant {
 		return fields
 	}
-	return fields.Str("tenant", tenant)
+	return fields.Str("tenant", fmt.Sprintf("%.36s", tenant)) // a denied request may have any header
 }

@@ -50,7 +50,7 @@ func (c *Call) PushBatches(batches []Batch) ([]BatchResult, error) {
 		return nil, TooManyRecordsError()
 	}
 	defer c.ReleaseStorage()
-	if err := cmp.Or(c.Require(AccessWriteOnly), c.ReserveStorage(size)); err != nil {
+	if err := cmp.Or(c.RequireIn(AccessWriteOnly), c.ReserveStorage(size)); err != nil {
 		return nil, err
 	}
 	p, ok := s.pushes.Get().(*Push)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"queen/internal/base/logline"
 )
 
 // Request describes a request before its body is read.
@@ -95,13 +97,38 @@ func (c *Call) Tenant() [16]byte { return c.tenantID }
 // Log returns a logger that names the caller.
 func (c *Call) Log() *zerolog.Logger { return c.client.Logger(c.service.opts.Log) }
 
+// LogChange starts the audit line of a change that the caller has made.
+func (c *Call) LogChange() *zerolog.Event { return logline.Audit(c.Log()) }
+
+// Subject returns Principal.Subject.
+func (c *Call) Subject() string { return c.client.Subject }
+
 // Idle returns how long the call has waited for new records in long polls.
 func (c *Call) Idle() time.Duration { return c.idle }
 
-// Require fails with forbidden unless the caller has an access level.
+// Queues returns the queues to which the caller is limited, or nil.
+func (c *Call) Queues() *QueueSet { return c.client.Queues }
+
+// Require fails with forbidden unless the caller has an access level in its whole tenant. So a
+// request that knows nothing of Principal.Queues is denied to a caller that is limited by it.
 func (c *Call) Require(level Access) error {
+	if c.client.Queues != nil {
+		return LimitedTokenError()
+	}
+	return c.RequireIn(level)
+}
+
+// RequireIn fails with forbidden unless the caller has an access level in these queues. Without
+// queues it checks only the level, and the request must check each queue that it goes on to use.
+func (c *Call) RequireIn(level Access, queues ...string) error {
 	if !c.client.Allows(level) {
 		return NewError(CodeForbidden, fmt.Sprintf("this request needs %s access", level))
+	}
+
+	for _, queue := range queues {
+		if !c.client.Queues.Has(queue) {
+			return NewError(CodeForbidden, fmt.Sprintf("the token's claim queues does not include %.255q", queue))
+		}
 	}
 	return nil
 }

@@ -85,7 +85,7 @@ func (c *Call) deleteQueue(ctx context.Context, cmd command.Delete) (state.Delet
 		return state.DeleteResult{}, err
 	}
 	if result.Existed {
-		c.Log().Info().Str("queue", cmd.Queue).Msg("queue deleted")
+		c.LogChange().Str("queue", cmd.Queue).Msg("queue deleted")
 	}
 	return *result, nil
 }

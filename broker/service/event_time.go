@@ -34,9 +34,6 @@ type EventTimeSearch struct {
 // access. Once the call has reached its limits, the remaining searches that have something to read
 // fail with overloaded. The caller can repeat just these.
 func (c *Call) FindEventTimes(searches []EventTimeSearch) error {
-	if err := c.Require(AccessReadOnly); err != nil {
-		return err
-	}
 	f := &timeFinder{call: c, indexReads: maxSearchIndexReads, bytes: maxSearchBytes}
 	return f.find(searches)
 }
@@ -53,7 +50,10 @@ func (f *timeFinder) find(searches []EventTimeSearch) error {
 		cursors := make([]fetchCursor, len(page))
 		err := f.call.InTurnIf(len(searches) > freeLookups, func() error {
 			for i := range page {
-				page[i].Err = f.open(&page[i], &cursors[i])
+				page[i].Err = f.call.RequireIn(AccessReadOnly, page[i].Queue)
+				if page[i].Err == nil {
+					page[i].Err = f.open(&page[i], &cursors[i])
+				}
 			}
 			return nil
 		})

@@ -100,11 +100,20 @@ type FetchStream struct {
 // must have kept f within MaxFetchBytes and MaxFetchWait. ErrOutOfRange is according to this node,
 // which may be behind; compare Call.Fetch.
 func (c *Call) OpenFetch(f *Fetch) (FetchStream, error) {
-	if err := c.Require(AccessReadOnly); err != nil {
+	if err := c.authorizeFetch(f); err != nil {
 		return FetchStream{}, err
 	}
 	cursors, err := c.waitForRecords(f)
 	return FetchStream{call: c, partitions: f.Partitions, cursors: cursors, budget: fetchBudget{left: f.MaxBytes}}, err
+}
+
+func (c *Call) authorizeFetch(f *Fetch) error {
+	for i := range f.Partitions {
+		if err := c.RequireIn(AccessReadOnly, f.Partitions[i].Queue); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Read passes the records of Fetch.Partitions[i] to visit, with the time when each was stored. Call
@@ -426,10 +435,10 @@ type OffsetSearch struct {
 // FindOffsets completes the searches, from this node's applied state. The caller needs read-only
 // access.
 func (c *Call) FindOffsets(searches []OffsetSearch) error {
-	if err := c.Require(AccessReadOnly); err != nil {
-		return err
-	}
 	return c.InPages(len(searches), func(i int) error {
+		if err := c.RequireIn(AccessReadOnly, searches[i].Queue); err != nil {
+			return err
+		}
 		return searches[i].lookUp(c.service.opts.Broker.State(), c.tenantID)
 	})
 }

@@ -25,7 +25,7 @@ const (
 // error is only returned after a command has passed through the log. Without that command, this
 // node could be behind, or be a leader that has been replaced.
 func (c *Call) Fetch(f Fetch, visit func(i int, rec record.Record, h *record.Header)) ([]FetchResult, error) {
-	if err := c.Require(AccessReadOnly); err != nil {
+	if err := c.authorizeFetch(&f); err != nil {
 		return nil, err
 	}
 	f.Wait.Timeout = min(max(f.Wait.Timeout, 0), MaxFetchWait)

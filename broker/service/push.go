@@ -21,7 +21,7 @@ const pushTimeout = 30 * time.Second
 // CheckStorage and the limits on queues and partitions. The caller's subject is stored with each
 // record. The outcomes are valid until p is reset.
 func (c *Call) Push(p *Push) (Outcomes, error) {
-	if err := c.Require(AccessWriteOnly); err != nil {
+	if err := c.RequireIn(AccessWriteOnly, p.Queues...); err != nil {
 		return Outcomes{}, err
 	}
 	// A listener may have made the reservation earlier, to reject the push before it is built.

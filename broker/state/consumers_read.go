@@ -15,6 +15,11 @@ import (
 // only inside the Read callback.
 func (r *Reader) Consumers(id record.QueueID) *consume.Queue { return r.s.queues[id].consumers }
 
+// LeasedQueue returns the queue of a consumer lease, in any tenant.
+func (r *Reader) LeasedQueue(lease consume.LeaseID) (*QueueConfig, bool) {
+	return r.QueueByID(r.s.coordinator.QueueOf(lease))
+}
+
 // Entries returns a reader of raw pebble entries, which the functions of packages consume and timer
 // need.
 func (r *Reader) Entries() kv.Reader { return dbReader{s: r.s} }

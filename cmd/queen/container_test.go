@@ -84,6 +84,9 @@ func TestTokenFitsTheSettingsOfTheBroker(t *testing.T) {
 	producer := withToken("--role write-only --subject checkout --ttl 90d")
 	producer.expect(exitOK, "push orders {}")
 	producer.expect(exitFailed, "queue list", "403")
+	consumer := withToken("--role consume --queues orders,events.*")
+	consumer.expect(exitOK, "tail orders", "{}")
+	consumer.expect(exitFailed, "tail payments", "403", "claim queues")
 	withToken("").expect(exitOK, "queue delete orders --yes")
 
 	inside.with("QUEEN_TOKEN_ROLE=admin").expect(exitOK, "cluster list")
@@ -91,7 +94,9 @@ func TestTokenFitsTheSettingsOfTheBroker(t *testing.T) {
 	inside.with("QUEEN_TOKEN_ROLE=admin").expect(exitFailed, "cluster list --token wrong", "401")
 	inside.with("QUEEN_TOKEN_ROLE=root").expect(exitConfig, "cluster list", `QUEEN_TOKEN_ROLE is "root"`)
 
-	inside.expect(exitUsage, "token --role producers", "use one of admin, read-only, read-write, write-only")
+	inside.expect(exitUsage, "token --role producers", "use one of admin, consume, metrics, read-only")
+	inside.expect(exitUsage, "token --queues=", "has an empty name")
+	inside.expect(exitUsage, "token --queues events-.*", "write `events-*`")
 	inside.expect(exitUsage, "token --ttl 0s", "at least 1s")
 	inside.expect(exitUsage, "token --subject "+strings.Repeat("x", 256), "may have 255")
 	client.expect(exitConfig, "token", "set JWT_SECRET or JWT_SECRET_FILE")

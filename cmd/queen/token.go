@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -14,6 +16,7 @@ import (
 	"queen/broker/jwtauth"
 	"queen/internal/base/secret"
 	"queen/internal/config"
+	"queen/internal/sinkstate"
 )
 
 const tokenHelp = `Print a JSON Web Token that is signed with JWT_SECRET or JWT_SECRET_FILE.
@@ -30,6 +33,7 @@ const defaultSubject = "queen-cli"
 
 func newTokenCommand(environ []string) *cobra.Command {
 	var role, subject string
+	var queues []string
 	lifetime := time.Hour
 	cmd := withJSON(&cobra.Command{
 		Use:        "token",
@@ -37,10 +41,17 @@ func newTokenCommand(environ []string) *cobra.Command {
 		Short:      "Make a token from the broker's secret",
 		Long:       tokenHelp,
 		Example: "  export QUEEN_TOKEN=$(queen token)\n" +
-			"  queen token --role write-only --subject checkout --ttl 90d",
+			"  queen token --role write-only --queues orders --subject checkout --ttl 90d",
 		Args: cobra.NoArgs,
 	})
-	cmd.Flags().StringVar(&role, "role", "admin", "`role`: admin, read-write, read-only or write-only")
+	cmd.Flags().StringVar(&role, "role", "admin", "`role`: admin, read-write, consume, read-only, write-only or metrics")
+	cmd.Flags().Func("queues", "`list` of the only queues to produce and consume in, such as orders,events.*",
+		func(text string) error {
+			for entry := range strings.SplitSeq(text, ",") {
+				queues = append(queues, strings.TrimSpace(entry))
+			}
+			return nil
+		})
 	cmd.Flags().StringVar(&subject, "subject", defaultSubject, "`name` of the user, for logs and for pushed records")
 	cmd.Flags().Func("ttl", "`lifetime` of the token, such as 15m, 12h or 90d (default 1h)", func(text string) error {
 		var err error
@@ -55,6 +66,11 @@ func newTokenCommand(environ []string) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if err := checkTokenQueues(role, queues); err != nil {
+			return usagef("--queues %w", err)
+		}
+		signer.Queues = queues
+
 		expires := time.Now().Add(lifetime).UTC().Truncate(time.Second)
 		token, err := signer.Sign(subject, expires)
 		if err != nil {
@@ -64,6 +80,21 @@ func newTokenCommand(environ []string) *cobra.Command {
 		return report(cmd, result, func(w io.Writer) { fmt.Fprintln(w, token.Reveal()) })
 	})
 	return cmd
+}
+
+// checkTokenQueues rejects a list of queues with which a token would not do what its user expects.
+func checkTokenQueues(role string, queues []string) error {
+	switch {
+	case queues == nil:
+		return nil
+	case slices.Contains(queues, ""):
+		return errors.New("has an empty name: list names or patterns, such as orders,events.*")
+	case role == "metrics":
+		return errors.New("would keep the role metrics from reading any: leave out the flag")
+	}
+
+	_, _, err := sinkstate.ParseSelectors(queues)
+	return cmp.Or(sinkstate.CheckNoRegexp(queues), err)
 }
 
 // newSigner returns a signer of tokens that a broker with this environment accepts. source names the flag or

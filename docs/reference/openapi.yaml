@@ -1616,7 +1616,7 @@ paths:
       tags: [Node]
       summary: Get a few metrics as JSON
       description: Needs no token while it is in `JWT_SKIP_PATHS`, as it is by default.
-      security: [{operatorToken: [read-only]}]
+      security: [{operatorToken: [metrics]}]
       responses:
         '200':
           description: The metrics.
@@ -1633,7 +1633,7 @@ paths:
       description: >-
         Needs no token while it is in `JWT_SKIP_PATHS`, as it is by default. Without one, it has no
         series that names a tenant, a queue or a group.
-      security: [{operatorToken: [read-only]}]
+      security: [{operatorToken: [metrics]}]
       responses:
         '200':
           description: The text exposition format.
@@ -2573,8 +2573,8 @@ components:
       scheme: bearer
       description: >-
         On the client port a JWT, if `JWT_ENABLED` is set; otherwise no token is needed there. On the proxy port an API
-        key. Each operation names its access level: `read-write` includes `read-only`, `write-only` and `consume`, and
-        `admin` includes all.
+        key. Each operation names its access level. Each of `metrics`, `read-only`, `consume`, `read-write` and `admin`
+        includes the levels before it, and `read-write` also includes `write-only`.
     operatorToken:
       type: http
       scheme: bearer

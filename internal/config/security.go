@@ -28,11 +28,12 @@ type Security struct {
 
 // JWT holds the JWT_* settings. If Enabled is set, the settings include a key that suits Algorithm.
 type JWT struct {
-	Enabled   bool
-	Algorithm string
-	Secret    secret.String
-	PublicKey crypto.PublicKey // *rsa.PublicKey, ed25519.PublicKey or nil
-	JWKSURL   string
+	Enabled        bool
+	Algorithm      string
+	Secret         secret.String
+	PreviousSecret secret.String
+	PublicKey      crypto.PublicKey // *rsa.PublicKey, ed25519.PublicKey or nil
+	JWKSURL        string
 
 	Issuer, Audience string
 	ClockSkew        time.Duration
@@ -40,6 +41,7 @@ type JWT struct {
 
 	RolesClaim, RolesArrayClaim                           string
 	RoleAdmin, RoleReadWrite, RoleReadOnly, RoleWriteOnly string
+	RoleConsume, RoleMetrics                              string
 }
 
 // Algorithms returns the accepted values of a token's alg.
@@ -53,13 +55,15 @@ func (j JWT) Algorithms() []string {
 	return []string{j.Algorithm}
 }
 
-// Roles maps the default name of each role, such as read-only, to its configured name.
+// Roles maps each access level, such as read-only, to the name of the role that grants it.
 func (j JWT) Roles() map[string]string {
 	return map[string]string{
 		"admin":      j.RoleAdmin,
 		"read-write": j.RoleReadWrite,
 		"read-only":  j.RoleReadOnly,
 		"write-only": j.RoleWriteOnly,
+		"consume":    j.RoleConsume,
+		"metrics":    j.RoleMetrics,
 	}
 }
 
@@ -156,6 +160,11 @@ func securitySettings() []Setting {
 			field:   func(c *Config) any { return &c.Security.JWT.Secret },
 		},
 		{
+			Env: "JWT_SECRET_PREVIOUS", Scope: Broker, Shared: true, FromFile: true,
+			Purpose: "a second secret whose tokens are accepted while JWT_SECRET is rotated",
+			field:   func(c *Config) any { return &c.Security.JWT.PreviousSecret },
+		},
+		{
 			Env: "JWT_PUBLIC_KEY", Scope: Broker, Shared: true, FromFile: true,
 			Purpose:   "the RSA or Ed25519 public key that verifies tokens, as PEM text",
 			parse:     parsePublicKey,
@@ -194,7 +203,7 @@ func securitySettings() []Setting {
 		},
 		{
 			Env: "JWT_ROLES_CLAIM", Scope: Broker, Shared: true, Default: "role",
-			Purpose: "the claim that holds a token's role",
+			Purpose: "the claim that holds a token's roles, such as `scope`, or a path such as `realm_access.roles`",
 			field:   func(c *Config) any { return &c.Security.JWT.RolesClaim },
 		},
 		{
@@ -221,6 +230,16 @@ func securitySettings() []Setting {
 			Env: "JWT_ROLE_WRITE_ONLY", Scope: Broker, Shared: true, Default: "write-only",
 			Purpose: "the role that may only push",
 			field:   func(c *Config) any { return &c.Security.JWT.RoleWriteOnly },
+		},
+		{
+			Env: "JWT_ROLE_CONSUME", Scope: Broker, Shared: true, Default: "consume",
+			Purpose: "the role that may read, pop and ack",
+			field:   func(c *Config) any { return &c.Security.JWT.RoleConsume },
+		},
+		{
+			Env: "JWT_ROLE_METRICS", Scope: Broker, Shared: true, Default: "metrics",
+			Purpose: "the role that may only read metrics",
+			field:   func(c *Config) any { return &c.Security.JWT.RoleMetrics },
 		},
 	}
 }
@@ -375,6 +394,10 @@ func (j JWT) checkKeys() error {
 	switch {
 	case strings.Contains(j.Secret.Reveal(), "-----BEGIN"):
 		return errors.New("JWT_SECRET is PEM text, and anyone who knows it could sign tokens: use JWT_PUBLIC_KEY")
+	case strings.Contains(j.PreviousSecret.Reveal(), "-----BEGIN"):
+		return errors.New("JWT_SECRET_PREVIOUS is PEM text, and anyone who knows it could sign tokens: unset it")
+	case j.PreviousSecret.Set() && !j.Secret.Set():
+		return errors.New("JWT_SECRET_PREVIOUS is set without JWT_SECRET: put the current secret into JWT_SECRET")
 	case j.Algorithm == "auto":
 		if !j.Secret.Set() && !hasPublicKeys {
 			missing = "JWT_SECRET, JWT_PUBLIC_KEY or JWT_JWKS_URL"
@@ -439,6 +462,7 @@ func (j JWT) warnings() (out []string) {
 		return out
 	}
 	out = shortSecretWarning("JWT_SECRET", j.Secret, minSecretBytes)
+	out = append(out, shortSecretWarning("JWT_SECRET_PREVIOUS", j.PreviousSecret, minSecretBytes)...)
 	if strings.HasPrefix(strings.ToLower(j.JWKSURL), "http:") {
 		out = append(out, "JWT_JWKS_URL does not use https: whoever can alter its response can forge tokens")
 	}

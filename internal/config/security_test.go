@@ -24,6 +24,7 @@ func defaultSecurity() Security {
 		SkipPaths:  []string{"/health", "/metrics/prometheus", "/metrics", "/"},
 		RolesClaim: "role", RolesArrayClaim: "roles",
 		RoleAdmin: "admin", RoleReadWrite: "read-write", RoleReadOnly: "read-only", RoleWriteOnly: "write-only",
+		RoleConsume: "consume", RoleMetrics: "metrics",
 	}}
 }
 
@@ -34,11 +35,12 @@ var securityEnv = []string{
 	"JWT_PUBLIC_KEY=" + zeroPublicKey, "JWT_JWKS_URL=http://idp/keys", "JWT_ISSUER=i", "JWT_AUDIENCE=a",
 	"JWT_CLOCK_SKEW=5", "JWT_SKIP_PATHS=/status,/api/v1/push", "JWT_ROLES_CLAIM=g", "JWT_ROLES_ARRAY_CLAIM=gs",
 	"JWT_ROLE_ADMIN=root", "JWT_ROLE_READ_WRITE=rw", "JWT_ROLE_READ_ONLY=r", "JWT_ROLE_WRITE_ONLY=w",
+	"JWT_ROLE_CONSUME=c", "JWT_ROLE_METRICS=m", "JWT_SECRET_PREVIOUS=old",
 }
 
 func TestSecuritySettings(t *testing.T) {
 	c, err := FromEnv(securityEnv)
-	if err != nil || c.Bind != "0.0.0.0" || len(c.Warnings) != 3 {
+	if err != nil || c.Bind != "0.0.0.0" || len(c.Warnings) != 4 {
 		t.Fatalf("bind %s, warnings %q, error %v", c.Bind, c.Warnings, err)
 	}
 	want := Security{
@@ -48,6 +50,7 @@ func TestSecuritySettings(t *testing.T) {
 			JWKSURL: "http://idp/keys", Issuer: "i", Audience: "a", ClockSkew: 5 * time.Second,
 			SkipPaths: []string{"/status", "/api/v1/push"}, RolesClaim: "g", RolesArrayClaim: "gs",
 			RoleAdmin: "root", RoleReadWrite: "rw", RoleReadOnly: "r", RoleWriteOnly: "w",
+			RoleConsume: "c", RoleMetrics: "m", PreviousSecret: "old",
 		},
 	}
 	if d := cmp.Diff(want, c.Security); d != "" {

@@ -18,6 +18,7 @@ import (
 	"queen/broker/api"
 	"queen/broker/service"
 	"queen/internal/base/authfail"
+	"queen/internal/base/logline"
 	"queen/internal/base/secret"
 	"queen/stages/sinkapi"
 )
@@ -177,7 +178,7 @@ func (h *handler) serveRoute(route Route, w http.ResponseWriter, r *http.Request
 
 // logChange starts the log line of a change.
 func (h *handler) logChange(r *request) *zerolog.Event {
-	return h.log.Info().Str("client", r.RemoteAddr).Str("subject", subject)
+	return logline.Audit(&h.log).Str("client", r.RemoteAddr).Str("subject", subject)
 }
 
 // decode parses the body, a JSON object without unknown fields. The error never quotes a value from

@@ -40,7 +40,7 @@ func accessLevels(scopes []Scope) (levels []service.Access) {
 	if has(ScopeProduce) {
 		levels = append(levels, service.AccessWriteOnly)
 	}
-	if has(ScopeRead) || has(ScopeConsume) {
+	if has(ScopeRead) {
 		levels = append(levels, service.AccessReadOnly)
 	}
 	if has(ScopeConsume) {

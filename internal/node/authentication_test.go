@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -67,7 +68,7 @@ func TestFailedAuthenticationIsCountedOnEveryPort(t *testing.T) {
 }
 
 func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
-	f, logs := openAllPorts(t)
+	f, logs := openAllPorts(t, "QUEEN_LOG_LEVEL=warn")
 	admin := withRole(t, f.node, "admin")
 	expectLine := func(subject, request string, send func()) {
 		before := len(logs.String())
@@ -90,6 +91,29 @@ func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
 			expectLine("control-plane", route.Method+" /api/cp/"+route.Pattern, func() {
 				f.control(route.Method, strings.ReplaceAll(route.Pattern, "{ref}", "hunter2"), "")
 			})
+		}
+	}
+}
+
+func TestDenialsAreLoggedWithTheirCaller(t *testing.T) {
+	f, logs := openAllPorts(t, kafkaOn, "QUEEN_LOG_LEVEL=warn")
+	f.provision("acme")
+	key := f.createKey("acme", `"produce"`)
+
+	f.withKey(key.APIKey, "GET", "/status", "").expect("403 forbidden")
+	withRole(t, f.node, "metrics").expect(t, 403, "GET", "/status", "")
+	identity{url: f.node.URL()}.with("Authorization: "+limitedToken(t, "admin")).
+		expect(t, 403, "POST", "/api/v1/push", `{"items":[{"queue":"other","payload":1}]}`)
+	loginKafka(t, f.node, limitedToken(t, "admin")).fetch("other", 0)
+
+	for _, want := range []string{
+		"request denied .*subject=" + key.ID,
+		"request denied .*subject=me .*GET /status",
+		"request denied .*subject=me .*/push.*other",
+		"Kafka request denied .*subject=me .*other",
+	} {
+		if !regexp.MustCompile(want).MatchString(logs.String()) {
+			t.Errorf("no line matches %q:\n%s", want, logs)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func openNodeWithClock(t *testing.T, dir string, now func() time.Time, settings 
 	n, err := New(Options{
 		Config:           c,
 		Now:              now,
-		Log:              logline.New(logs, false, time.Now),
+		Log:              logline.New(logs, false, time.Now).Level(c.LogLevel),
 		Fatal:            func(err error) { t.Error("fatal:", err) },
 		Restart:          func() { t.Error("unexpected restart") },
 		AuthFailureDelay: time.Microsecond,

@@ -184,7 +184,7 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 			// An API key may not replace another key's timer, so each key uses its own timer.
 			body = strings.Replace(body, `"timerKey":"k"`, fmt.Sprintf(`"timerKey":"k%d"`, len(f.secrets)), 1)
 			resp := f.withKey(key, route.Method, path, body, "Host", "acme.example.com")
-			allowed := route.Scope == api.ScopeTenant && slices.Contains(levels, route.Access)
+			allowed := route.Scope != api.ScopeNode && slices.Contains(levels, route.Access)
 			if !allowed && strings.HasPrefix(path, api.IcebergPath) { // Iceberg errors have their own format
 				resp.expect(denial[:3], `"code":`+denial[:3])
 			} else if !allowed && route.Access != service.AccessPublic {

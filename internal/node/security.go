@@ -28,23 +28,23 @@ func (n *Node) apiSecurity() api.Security {
 		sec.AllowedHosts = append([]string{bind}, c.AllowedHosts...)
 	}
 	if c.JWT.Enabled {
+		roles := map[service.Access]string{}
+		for level, role := range c.JWT.Roles() {
+			roles[service.Access(level)] = role
+		}
 		sec.Verify = jwtauth.New(jwtauth.Options{
-			Algorithms: c.JWT.Algorithms(),
-			Secret:     c.JWT.Secret,
-			PublicKey:  c.JWT.PublicKey,
-			JWKSURL:    c.JWT.JWKSURL,
-			Issuer:     c.JWT.Issuer,
-			Audience:   c.JWT.Audience,
-			ClockSkew:  c.JWT.ClockSkew,
-			RoleClaims: []string{c.JWT.RolesClaim, c.JWT.RolesArrayClaim},
-			Roles: map[service.Access]string{
-				service.AccessAdmin:     c.JWT.RoleAdmin,
-				service.AccessReadWrite: c.JWT.RoleReadWrite,
-				service.AccessReadOnly:  c.JWT.RoleReadOnly,
-				service.AccessWriteOnly: c.JWT.RoleWriteOnly,
-			},
-			Now: n.opts.Now,
-			Log: logline.Named(n.opts.Log, "auth"),
+			Algorithms:     c.JWT.Algorithms(),
+			Secret:         c.JWT.Secret,
+			PreviousSecret: c.JWT.PreviousSecret,
+			PublicKey:      c.JWT.PublicKey,
+			JWKSURL:        c.JWT.JWKSURL,
+			Issuer:         c.JWT.Issuer,
+			Audience:       c.JWT.Audience,
+			ClockSkew:      c.JWT.ClockSkew,
+			RoleClaims:     []string{c.JWT.RolesClaim, c.JWT.RolesArrayClaim},
+			Roles:          roles,
+			Now:            n.opts.Now,
+			Log:            logline.Named(n.opts.Log, "auth"),
 		}).Verify
 	}
 	return sec

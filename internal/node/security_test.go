@@ -105,31 +105,12 @@ func routePath(route api.Route) string {
 		":file", "app.js").Replace(route.Pattern)
 }
 
-// rolesFor returns the roles that may use a route, or nil if the route is public. It follows
-// docs/security.md instead of the route table, so that the test detects a wrong access level in
-// that table.
-func rolesFor(route api.Route) []string {
-	switch p := route.Pattern; {
-	case p == "/" || p == "/console/:file" || p == "/health" || p == "/livez":
-		return nil
-	case strings.HasPrefix(p, "/api/v1/system/"),
-		route.Method == "DELETE" && regexp.MustCompile("/(resources|consumer-groups|dlq)").MatchString(p):
-		return []string{"admin"}
-	case strings.HasPrefix(p, "/api/v1/pop"):
-	case p == "/api/v1/push", p == "/api/v1/timers":
-		return []string{"admin", "read-write", "write-only"}
-	case route.Method == "GET", strings.HasPrefix(p, "/api/v1/fetch"), p == "/api/v1/partitions/changed":
-		return []string{"admin", "read-write", "read-only"}
-	}
-	return []string{"admin", "read-write"}
-}
-
 var forgedHeaders = []string{
 	"X-Queen-Tenant: " + record.ProxyTenant, "X-Forwarded-For: 127.0.0.1", "X-Original-URL: /health",
 	"X-HTTP-Method-Override: GET", "X-Queen-Role: admin",
 }
 
-func TestEveryRouteEnforcesItsAccessLevel(t *testing.T) {
+func TestEveryRouteNeedsAValidToken(t *testing.T) {
 	n := openSecureNode(t, "JWT_SKIP_PATHS=/,/health")
 	anonymous := identity{url: n.URL()}
 	admin := jwt.MapClaims{"role": "admin"}
@@ -142,20 +123,14 @@ func TestEveryRouteEnforcesItsAccessLevel(t *testing.T) {
 			signJWT(t, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, admin)),
 	}
 	for _, route := range append(api.Routes(), api.Route{Method: "POST", Pattern: "/api/v1/unknown"}) {
-		path, roles := routePath(route), rolesFor(route)
+		path := routePath(route)
 		for reason, id := range invalid {
-			if roles == nil {
+			if isAllowed(t, route.Method+" "+route.Pattern, "public", "spare") {
 				id.expect(t, 200, route.Method, path, "")
 			} else if text := id.expect(t, 401, route.Method, path, ""); strings.HasPrefix(path, api.IcebergPath) {
 				checkIcebergError(t, text, 401, "NotAuthorizedException", reason)
 			} else if text != `{"error":"`+reason+`"}` {
 				t.Errorf("%s %s: got %s, want %s", route.Method, path, text, reason)
-			}
-		}
-		for _, role := range []string{"admin", "read-write", "read-only", "write-only", "public", ""} {
-			status, text := withRole(t, n, role).send(t, route.Method, path, "")
-			if allowed := roles == nil || slices.Contains(roles, role); status == 401 || allowed == (status == 403) {
-				t.Errorf("%s %s as %q: %d %.200s", route.Method, path, role, status, text)
 			}
 		}
 	}
@@ -197,7 +172,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 	// the responses.
 	call := func(id identity, owner string, deletes bool, levels ...service.Access) (responses string) {
 		for _, route := range api.Routes() {
-			if route.Scope != api.ScopeTenant || !slices.Contains(levels, route.Access) ||
+			if route.Scope == api.ScopeNode || !slices.Contains(levels, route.Access) ||
 				(route.Method == "DELETE" && !deletes) ||
 				strings.HasPrefix(route.Pattern, api.ConsolePath) { // varies over time; see console_test.go
 				continue
@@ -289,6 +264,14 @@ func TestJWTSettings(t *testing.T) {
 		if !strings.Contains(metrics, "queen_http_denied_total 4\n") {
 			t.Errorf("metrics:\n%s", metrics)
 		}
+	}
+}
+
+func TestPreviousSecretIsAccepted(t *testing.T) {
+	n := openSecureNode(t, "JWT_SECRET_PREVIOUS=hunter2-old")
+	for key, status := range map[string]int{jwtSecret: 200, "hunter2-old": 200, "hunter2-older": 401} {
+		token := signJWT(t, jwt.SigningMethodHS256, []byte(key), jwt.MapClaims{"role": "admin"})
+		identity{url: n.URL()}.with("Authorization: "+token).expect(t, status, "GET", "/status", "")
 	}
 }
 

@@ -97,7 +97,7 @@ func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
 		return p.unauthorized(w, r)
 	}
 	if err := authorize(caller, route); err != nil {
-		return err
+		return p.deny(r, caller, err)
 	}
 	if !p.requests.tryAcquire(caller.Cluster) {
 		return controlplane.CodeRateLimited.Errorf("cluster %s has too many requests in progress: try again",
@@ -129,7 +129,8 @@ func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
 		return nil, controlplane.CodeHostUnknown.Errorf(
 			"host %.64q does not start with the slug of a cluster, and is not in QUEEN_PROXY_SHARED_HOSTS", host)
 	case caller != nil:
-		return nil, controlplane.CodeForbidden.Errorf("the API key does not belong to cluster %s", slug)
+		return nil, p.deny(r, caller,
+			controlplane.CodeForbidden.Errorf("the API key does not belong to cluster %s", slug))
 	}
 	return nil, nil
 }
@@ -142,6 +143,13 @@ func (p *proxy) unauthorized(w http.ResponseWriter, r *http.Request) error {
 		"the API key is missing or not valid: send it as Authorization: Bearer <key>")
 }
 
+// deny logs why a request with a valid key gets 403, and returns that reason.
+func (p *proxy) deny(r *http.Request, caller *controlplane.Caller, reason error) error {
+	client := service.Client{Principal: caller.Principal, Address: r.RemoteAddr}
+	p.opts.Failures.Deny(client.Logger(p.opts.Log), caller.Subject).AnErr("reason", reason).Msg("request denied")
+	return reason
+}
+
 // authorize checks the cluster's status and the key's scopes. If route is nil, the broker responds
 // with 404 or 405.
 func authorize(caller *controlplane.Caller, route *api.Route) error {
@@ -150,7 +158,7 @@ func authorize(caller *controlplane.Caller, route *api.Route) error {
 		return controlplane.CodeSuspended.Errorf("cluster %s has the status %s", caller.Cluster, caller.Status)
 	case route == nil:
 		return nil
-	case route.Scope != api.ScopeTenant:
+	case route.Scope == api.ScopeNode:
 		return controlplane.CodeForbidden.Errorf("this route is for operators, on the broker's own port")
 	case !caller.Allows(route.Access):
 		return controlplane.CodeForbidden.Errorf("the scopes of this API key do not give %s access", route.Access)

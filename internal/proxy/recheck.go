@@ -22,6 +22,7 @@ func (p *proxy) newRecheck(r *http.Request, route *api.Route) func() http.Handle
 			if err = authorize(caller, route); err == nil {
 				return nil
 			}
+			err = p.deny(r, caller, err)
 		}
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if err == nil {

@@ -118,12 +118,12 @@ func TestClockJumpsDoNotHoldUpDev(t *testing.T) {
 	// Only the jump ends the window this soon. `queen serve` would wait for a minute.
 	term.Run(fmt.Sprintf("echo %d >clock", -month))
 	b.WaitWindows(t, "orders", 1, 45*time.Second)
-	pushIDs(t, b, "before-stop")
+	pushIDs(t, b, "before-exit")
 	b.Kill()
 
 	term.StartDev("queen dev")
 	out := term.Run("queen sink flush --timeout 1m && queen lake cat queen-dev/lake --queue orders")
-	for _, id := range []string{"before-sleep", "before-stop"} {
+	for _, id := range []string{"before-sleep", "before-exit"} {
 		if strings.Count(out, `"payload":"`+id) != 1 {
 			t.Errorf("want %s once in the lake:\n%s", id, out)
 		}

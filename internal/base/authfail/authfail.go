@@ -1,5 +1,5 @@
-// Package authfail counts, logs and throttles the failed authentications of a port
-// (docs/security.md).
+// Package authfail counts, logs and throttles the failed authentications of a port, and limits the
+// log of its denied requests (docs/security.md).
 //
 // Many clients can share an address, for example behind a load balancer. Locking an address out
 // would let one bad client lock out all the others. So credentials are always verified at once, and
@@ -11,6 +11,7 @@ package authfail
 import (
 	"cmp"
 	"context"
+	"hash/crc32"
 	"hash/maphash"
 	"net/netip"
 	"sync"
@@ -58,20 +59,43 @@ type Guard struct {
 
 	failures, throttled atomic.Int64
 
-	mu       sync.Mutex
-	limiters [buckets]*rate.Limiter // nil until needed
-	logLines *rate.Limiter
-	unlogged int // failures since the last log line
+	mu         sync.Mutex
+	limiters   [buckets]*rate.Limiter // nil until needed
+	failureLog logLimit
+	denialLogs [16]logLimit // by the hash of the subject, so that one caller rarely hides another
+}
+
+// logLimit limits the rate of warnings. The zero value is ready to use.
+type logLimit struct {
+	lines    *rate.Limiter
+	unlogged int // events since the last warning
+}
+
+// start starts a warning, or a line of the level debug if there have been too many warnings.
+func (l *logLimit) start(log *zerolog.Logger, now time.Time) *zerolog.Event {
+	if l.lines == nil {
+		l.lines = rate.NewLimiter(rate.Every(logInterval), logBurst)
+	}
+	if !l.lines.AllowN(now, 1) {
+		l.unlogged++
+		return log.Debug()
+	}
+
+	line := log.Warn()
+	if l.unlogged > 0 {
+		line = line.Int("more", l.unlogged)
+	}
+	l.unlogged = 0
+	return line
 }
 
 // New returns a Guard.
 func New(opts Options) *Guard {
 	opts.Delay = cmp.Or(opts.Delay, defaultDelay)
 	return &Guard{
-		opts:     opts,
-		delayed:  semaphore.NewWeighted(int64(opts.MaxDelayed)),
-		seed:     maphash.MakeSeed(),
-		logLines: rate.NewLimiter(rate.Every(logInterval), logBurst),
+		opts:    opts,
+		delayed: semaphore.NewWeighted(int64(opts.MaxDelayed)),
+		seed:    maphash.MakeSeed(),
 	}
 }
 
@@ -114,18 +138,21 @@ func (g *Guard) record(address, reason string) (allowed bool) {
 	if g.limiters[bucket] == nil {
 		g.limiters[bucket] = rate.NewLimiter(rate.Every(failureInterval), failureBurst)
 	}
-	allowed = g.limiters[bucket].AllowN(now, 1)
-	if !g.logLines.AllowN(now, 1) {
-		g.unlogged++
-		return allowed
+	g.failureLog.start(&g.opts.Log, now).Str("port", g.opts.Port).Str("client", address).Str("reason", reason).
+		Msg("authentication failed")
+	return g.limiters[bucket].AllowN(now, 1)
+}
+
+// Deny starts the log line of a request that a subject may not make.
+func (g *Guard) Deny(log *zerolog.Logger, subject string) *zerolog.Event {
+	if g == nil {
+		return log.Debug()
 	}
-	line := g.opts.Log.Warn().Str("port", g.opts.Port).Str("client", address).Str("reason", reason)
-	if g.unlogged > 0 {
-		line = line.Int("more", g.unlogged)
-	}
-	g.unlogged = 0
-	line.Msg("authentication failed")
-	return allowed
+
+	bucket := crc32.ChecksumIEEE([]byte(subject)) % uint32(len(g.denialLogs))
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.denialLogs[bucket].start(log, g.opts.Now())
 }
 
 // network returns the addresses that count as one client: an IPv4 address, or the /64 of an IPv6

@@ -16,7 +16,7 @@ import (
 func TestFailuresAreCountedLoggedAndDelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var logs bytes.Buffer
-		g := New(Options{Port: "proxy", MaxDelayed: 1, Now: time.Now, Log: zerolog.New(&logs)})
+		g := New(Options{Port: "proxy", MaxDelayed: 1, Now: time.Now, Log: zerolog.New(&logs).Level(zerolog.WarnLevel)})
 		start := time.Now()
 		for i := range 200 {
 			g.Fail(t.Context(), fmt.Sprintf("192.0.2.1:%d", 1000+i), "wrong token")
@@ -32,6 +32,20 @@ func TestFailuresAreCountedLoggedAndDelayed(t *testing.T) {
 			t.Errorf("log:\n%s", &logs)
 		}
 	})
+}
+
+func TestManyDenialsOfOneSubjectDoNotHideAnother(t *testing.T) {
+	var logs bytes.Buffer
+	log := zerolog.New(&logs).Level(zerolog.WarnLevel)
+	g := New(Options{Now: func() time.Time { return time.Unix(1, 0) }})
+	for range 1000 {
+		g.Deny(&log, "noisy").Msg("noisy")
+	}
+	g.Deny(&log, "quiet").Msg("quiet")
+
+	if strings.Count(logs.String(), "noisy") != logBurst || !strings.Contains(logs.String(), "quiet") {
+		t.Errorf("log:\n%s", &logs)
+	}
 }
 
 func TestOnlyAFewRejectionsWaitAtOnce(t *testing.T) {

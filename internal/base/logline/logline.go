@@ -40,6 +40,12 @@ func Named(log zerolog.Logger, component string) zerolog.Logger {
 	return log.With().Str(Component, component).Logger()
 }
 
+// Audit starts a line that says who has changed what. The line has the level info, but is written at
+// every log level.
+func Audit(log *zerolog.Logger) *zerolog.Event {
+	return new(log.Level(zerolog.InfoLevel)).Info()
+}
+
 // timestampHook puts the time of the injected clock into every event.
 type timestampHook struct{ now func() time.Time }
 

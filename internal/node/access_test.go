@@ -1,0 +1,242 @@
+package node
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/golang-jwt/jwt/v5"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/api"
+)
+
+// accessRules follows docs/security.md, not the code. Each line has an access level, what a token with the
+// claim queues may do, and requests. Such a token may use its "own" queues, is allowed "always", or
+// "never". A route without a leading slash is below /api/v1/.
+const accessRules = `
+public always: GET /, GET /console/:file, GET /health, GET /livez
+public always: ApiVersions, SASLHandshake, SASLAuthenticate, FindCoordinator, ConsumerGroupHeartbeat
+public always: DescribeACLs, CreateACLs, DeleteACLs
+metrics never: GET /metrics, GET /metrics/prometheus
+read-or-write own: Metadata
+write-only own: POST push, POST timers, Produce
+write-only always: InitProducerID
+read-only own: POST fetch, POST fetch/offsets, POST partitions/changed, GET resources/queues/:queue
+read-only own: GET timers/:queue, GET timers/:queue/*key, Fetch, ListOffsets, OffsetFetch
+read-only never: GET dlq, GET messages, GET messages/:partitionId/:transactionId, GET kv/:ns/*key
+read-only never: GET consumer-groups, GET consumer-groups/lagging, GET consumer-groups/:group
+read-only never: GET resources/queues, GET resources/queues/:queue/depth, GET resources/overview
+read-only never: GET resources/namespaces, GET resources/tasks, GET resources/partitions
+read-only never: GET /status, GET status, GET status/queues, GET status/queues/:queue
+read-only never: GET sinks, GET sinks/completeness, DescribeGroups, ListGroups, DescribeConfigs
+read-only never: GET /iceberg/v1/config, GET /iceberg/v1/namespaces, GET /iceberg/v1/namespaces/:namespace
+read-only never: GET /iceberg/v1/namespaces/:namespace/tables, GET /iceberg/v1/namespaces/:namespace/tables/:table
+read-only never: GET console/overview, GET console/queues, GET console/queue, GET console/group
+read-only never: GET console/history, GET console/windows, GET console/window, GET console/messages
+consume own: GET pop/queue/:queue, GET pop/queue/:queue/partition/:partition, POST ack, POST ack/batch
+consume own: POST lease/:leaseId/extend, OffsetCommit, LeaveGroup
+consume always: GET pop, JoinGroup, SyncGroup, Heartbeat
+read-write own: POST transaction, DELETE timers/:queue/*key
+read-write never: POST configure, POST locks, POST kv, PUT kv/:ns/*key, DELETE kv/:ns/*key, POST sinks/flush
+read-write never: DELETE messages/:partitionId/:transactionId, POST messages/:partitionId/:transactionId/retry
+read-write never: POST consumer-groups/:group/subscription, POST consumer-groups/:group/queues/:queue/seek
+read-write never: POST consumer-groups/:group/queues/:queue/partitions/:partition/seek, POST dlq/:id/replay
+read-write never: POST unknown, CreateTopics, CreatePartitions, IncrementalAlterConfigs
+admin never: DELETE resources/queues/:queue, DELETE dlq, DeleteTopics, DeleteGroups, OffsetDelete
+admin never: DELETE consumer-groups/:group, DELETE consumer-groups/:group/queues/:queue
+admin never: GET system/backup, POST system/recovery/confirm, POST system/give-up
+admin never: GET system/raft/membership, POST system/raft/membership/learners, POST system/raft/membership/promote
+admin never: PUT system/raft/membership/voters, DELETE system/raft/membership/members/:id
+admin never: POST system/s3/resume, POST system/s3/unregister, POST system/s3/acknowledge, POST system/s3/move
+admin never: POST system/s3/remirror, POST system/s3/iceberg/drop
+admin never: PUT system/s3/fetch-concurrency, DELETE system/s3/fetch-concurrency
+`
+
+// levelsOfRoles has the levels of accessRules that each role grants.
+var levelsOfRoles = map[string]string{
+	"public":     "public", // is not a role
+	"metrics":    "public metrics",
+	"write-only": "public read-or-write write-only",
+	"read-only":  "public read-or-write metrics read-only",
+	"consume":    "public read-or-write metrics read-only consume",
+	"read-write": "public read-or-write metrics read-only consume write-only read-write",
+	"admin":      "public read-or-write metrics read-only consume write-only read-write admin",
+}
+
+// isAllowed looks a request up in accessRules. The request names a queue, and the token has the claim
+// queues unless that is "spare".
+func isAllowed(t *testing.T, request, role, queue string) bool {
+	for line := range strings.SplitSeq(accessRules, "\n") {
+		rule, requests, _ := strings.Cut(line, ": ")
+		level, limited, _ := strings.Cut(rule, " ")
+		if slices.Contains(strings.Split(requests, ", "), strings.Replace(request, "/api/v1/", "", 1)) {
+			inClaim := queue == "spare" || limited == "always" || limited == queue
+			return inClaim && slices.Contains(strings.Fields(levelsOfRoles[role]), level)
+		}
+	}
+	t.Fatalf("accessRules lacks %s", request)
+	return false
+}
+
+func limitedToken(t *testing.T, role string) string {
+	claims := jwt.MapClaims{"role": role, "sub": "me", "queues": []string{"o*", "!other"}}
+	return signJWT(t, jwt.SigningMethodHS256, []byte(jwtSecret), claims)
+}
+
+// accessBodies has the requests that name a queue outside their path, in each possible way.
+var accessBodies = map[string][]string{
+	"push":               {`{"items":[{"queue":"own","payload":1},{"queue":":queue","payload":1}]}`},
+	"fetch":              {`{"entries":[{"queue":"own"},{"queue":":queue"}]}`},
+	"fetch/offsets":      {`{"entries":[{"queue":":queue","timestamp":0}]}`},
+	"partitions/changed": {`{"entries":[{"queue":"own"},{"queue":":queue"}]}`},
+	"ack":                {`{` + accessAck + `}`},
+	"ack/batch":          {`{"acknowledgments":[{` + accessAck + `}]}`},
+	"timers":             {`{"operations":[{"op":"schedule",` + accessTimer + `}]}`},
+	"transaction": {
+		`{"operations":[{"type":"push","queue":":queue","payload":1}]}`,
+		`{"operations":[{"type":"push","items":[{"queue":":queue","payload":1}]}]}`,
+		`{"operations":[{"type":"ack",` + accessAck + `}]}`,
+		`{"operations":[{"type":"push","queue":"own","payload":1}],"requiredLeases":[":leaseId"]}`,
+		`{"timers":[{"op":"schedule",` + accessTimer + `}]}`,
+		`{"timers":[{"op":"cancel",` + accessTimer + `}]}`,
+	},
+}
+
+const (
+	accessAck   = `"partitionId":":partitionId","transactionId":"1"`
+	accessTimer = `"queue":":queue","timerKey":"k","delayMs":1000000000,"payload":"MQ=="`
+)
+
+// kafkaRequestFor returns a request about a topic, or about the group of the same name.
+func kafkaRequestFor(t *testing.T, kind kmsg.ApiVersionsResponseApiKey, topic string) kmsg.Request {
+	fields := `"Topics":[{"Topic":"T","Partitions":[{}]}]`
+	switch kmsg.Key(kind.ApiKey) {
+	case kmsg.Produce:
+		return produceRequest(topic, 0, encodeBatch(plainBatch("a")))
+	case kmsg.JoinGroup: // see TestLimitedTokenCannotDisturbOtherKafkaGroups for new members
+		return joinRequest(topic, "member")
+	case kmsg.OffsetFetch:
+		fields = `"Topics":[{"Topic":"T","Partitions":[0]}]`
+	case kmsg.DescribeGroups, kmsg.DeleteGroups:
+		fields = `"Groups":["T"]`
+	case kmsg.ConsumerGroupHeartbeat, kmsg.DeleteTopics:
+		fields = `"TopicNames":["T"]`
+	}
+
+	request := kmsg.RequestForKey(kind.ApiKey)
+	request.SetVersion(kind.MaxVersion)
+	fields += `,"Group":"T","Generation":-1,"Members":[{}],"Resources":[{"ResourceType":"TOPIC","ResourceName":"T"}]`
+	if err := json.Unmarshal([]byte("{"+strings.ReplaceAll(fields, `"T"`, `"`+topic+`"`)+"}"), request); err != nil {
+		t.Fatal(err)
+	}
+	return request
+}
+
+func TestEveryRequestKeepsToRolesAndQueues(t *testing.T) {
+	t.Parallel()
+	n := openSecureNode(t, kafkaOn, "JWT_SKIP_PATHS=/")
+	admin, kafkaAdmin := withRole(t, n, "admin"), loginKafka(t, n, roleToken(t, "admin"))
+	kinds := kafkaAdmin.roundTrip(&kmsg.ApiVersionsRequest{}).(*kmsg.ApiVersionsResponse).ApiKeys
+	kafkaDenial := regexp.MustCompile(`ErrorCode:(29|30|31)\b`) // of a topic, a group or the cluster
+
+	for _, queue := range []string{"own", "other", "spare"} {
+		admin.expect(t, 201, "POST", "/api/v1/push",
+			`{"items":[{"queue":"`+queue+`","partition":"0","transactionId":"1","payload":1}]}`)
+		kafkaAdmin.expect("commit", kafkaAdmin.commit(queue, queue, 1), "ok")
+		var pop struct{ PartitionID, LeaseID string }
+		text := admin.expect(t, 200, "GET", "/api/v1/pop/queue/"+queue+"?leaseSeconds=3600", "")
+		if err := json.Unmarshal([]byte(text), &pop); err != nil {
+			t.Fatal(err)
+		}
+		fill := strings.NewReplacer(":queue", queue, ":partitionId", pop.PartitionID, ":leaseId", pop.LeaseID).Replace
+
+		for role := range levelsOfRoles {
+			token := limitedToken(t, role)
+			if queue == "spare" {
+				token = roleToken(t, role)
+			}
+			check := func(request string, denied bool, details string) {
+				if denied == isAllowed(t, request, role, queue) {
+					t.Errorf("%s as %s in queue %s: %.400s", request, role, queue, details)
+				}
+			}
+
+			client := identity{url: n.URL()}.with("Authorization: " + token)
+			for _, route := range append(api.Routes(), api.Route{Method: "POST", Pattern: "/api/v1/unknown"}) {
+				bodies := accessBodies[strings.TrimPrefix(route.Pattern, "/api/v1/")]
+				if bodies == nil {
+					bodies = []string{""}
+				}
+				for _, body := range bodies {
+					status, text := client.send(t, route.Method, fill(route.Pattern), fill(body))
+					check(route.Method+" "+route.Pattern, status == 403, body+text)
+				}
+			}
+
+			for _, kind := range kinds {
+				c := loginKafka(t, n, token)
+				text := fmt.Sprintf("%+v", c.roundTrip(kafkaRequestFor(t, kind, queue)))
+				check(kmsg.NameForKey(kind.ApiKey), kafkaDenial.MatchString(text), text)
+				c.Close()
+			}
+		}
+	}
+
+	kafkaAdmin.expect("the other queue", kafkaAdmin.fetch("other", 0)+" "+kafkaAdmin.committed("other"), "1 other/0:1")
+}
+
+func TestLimitedTokenSeesOnlyItsQueues(t *testing.T) {
+	t.Parallel()
+	n := openSecureNode(t, kafkaOn, "JWT_SKIP_PATHS=/metrics/prometheus")
+	admin, kafkaAdmin := withRole(t, n, "admin"), loginKafka(t, n, roleToken(t, "admin"))
+	for _, queue := range []string{"other", "own"} {
+		admin.expect(t, 200, "POST", "/api/v1/configure", `{"queue":"`+queue+`","namespace":"shop"}`)
+		kafkaAdmin.produce(queue, plainBatch("a"))
+		kafkaAdmin.commit("g", queue, 1)
+	}
+
+	c := loginKafka(t, n, limitedToken(t, "admin"))
+	c.expect("a new topic", c.partitions("new", true)+" "+kafkaAdmin.topics(), topicDenied+" other:1 own:1")
+	c.expect("lists", c.topics()+" "+c.committed("g"), "own:1 own/0:1")
+
+	limited := identity{url: n.URL()}.with("Authorization: " + limitedToken(t, "admin"))
+	limited.expect(t, 403, "POST", "/api/v1/transaction", `{"kv":[{"op":"get","ns":"n","key":"k"}]}`)
+	seen := limited.expect(t, 200, "GET", "/api/v1/pop?namespace=shop", "") +
+		limited.expect(t, 204, "GET", "/api/v1/pop?namespace=shop", "") +
+		limited.expect(t, 200, "GET", "/metrics/prometheus", "")
+	metrics := withRole(t, n, "metrics").expect(t, 200, "GET", "/metrics/prometheus", "")
+	if strings.Contains(seen, `"other"`) || !strings.Contains(metrics, `"other"`) {
+		t.Errorf("the limited token sees\n%s\nand the role metrics\n%s", seen, metrics)
+	}
+}
+
+func TestLimitedTokenCannotDisturbOtherKafkaGroups(t *testing.T) {
+	t.Parallel()
+	n := openSecureNode(t, kafkaOn)
+	admin, c := loginKafka(t, n, roleToken(t, "admin")), loginKafka(t, n, limitedToken(t, "consume"))
+	admin.mustCreate("other", 1)
+	produceRecords(t, newKafkaClient(t, n, withPassword(limitedToken(t, "write-only"))), "own", kgo.StringRecord("a"))
+
+	admin.commit("stopped", "other", 1)
+	c.expect("join a group with other offsets", c.join(joinRequest("stopped", "")), groupDenied)
+	c.expect("add a topic to it", c.commit("stopped", "own", 1), groupDenied)
+
+	running := joinRequest("running", "")
+	running.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{"own", "other"}}).AppendTo(nil)
+	admin.join(running)
+	c.expect("join a group with another subscription", c.join(joinRequest("running", "")), groupDenied)
+
+	member := newKafkaClient(t, n, withPassword(limitedToken(t, "consume")),
+		kgo.ConsumerGroup("mine"), kgo.ConsumeTopics("own"))
+	ctx := kafkaContext(t)
+	if err := cmp.Or(member.PollFetches(ctx).Err(), member.CommitUncommittedOffsets(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	c.expect("its own group", c.committed("mine"), "own/0:1")
+}
