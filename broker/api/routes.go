@@ -94,7 +94,7 @@ func routeTable() []routeRow {
 		{"POST", messagePath + "/retry", readWrite, ScopeTenant, formatStandard, (*server).handleRetryMessage},
 		{"GET", "/api/v1/consumer-groups", readOnly, ScopeTenant, formatStandard, (*server).handleListGroups},
 		{"GET", "/api/v1/consumer-groups/lagging", readOnly, ScopeTenant, formatStandard, (*server).handleLagging},
-		{"GET", groupPath, readOnly, ScopeTenant, formatStandard, (*server).handleGetGroup},
+		{"GET", groupPath, readOnly, ScopeQueues, formatStandard, (*server).handleGetGroup},
 		{"DELETE", groupPath + "?deleteMetadata", admin, ScopeTenant, formatStandard, (*server).handleDeleteGroup},
 		{"DELETE", groupPath + "/queues/:queue?deleteMetadata", admin, ScopeTenant, formatStandard,
 			(*server).handleDeleteGroup},

@@ -14,8 +14,8 @@ import (
 // The members of a group divide partitions among themselves in a rebalance, which has two rounds.
 // First every member sends JoinGroup, and waits until all members have done so. That begins a new
 // generation. Then every member sends SyncGroup, and waits until the group's leader has sent the
-// assignment of each member. The leader is a client, and the broker never looks into the
-// subscriptions and assignments that it passes on. A member learns of the next rebalance from the
+// assignment of each member. The leader is a client, and the broker passes on subscriptions
+// and assignments unchanged. A member learns of the next rebalance from the
 // response to a heartbeat.
 
 // groupState has the names that Kafka's tools print.

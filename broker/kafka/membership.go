@@ -13,11 +13,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/google/uuid"
-	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/kafkastore"
 	"queen/broker/service"
 )
 
@@ -53,51 +51,6 @@ func (c *conn) openAsMember(call *service.Call, name string) (groupHandle, error
 		return h, err
 	}
 	return h, c.server.restoreGroup(call, h)
-}
-
-// authorizeOutsider checks a request that changes a group without the random id of a member.
-//
-// Any member can stall its group, for example by taking partitions and not reading them. So a token
-// that is limited to some queues must include all topics of the group: those with its offsets, and
-// those to which its leader subscribes.
-func (h groupHandle) authorizeOutsider(call *service.Call) error {
-	if call.Queues() == nil {
-		return nil
-	}
-	check := func(topic string) error {
-		if call.Queues().Has(topic) {
-			return nil
-		}
-		return service.NewError(service.CodeForbidden, fmt.Sprintf("group %q also reads %.255q, which the token's "+
-			"claim queues does not include: add it, delete the group's offsets there, or use another group",
-			h.name, topic))
-	}
-
-	var subscription kbin.Reader // a version, and then the topics
-	err := h.use(func(g *group, _ time.Time) error {
-		if len(g.members) == 0 {
-			return nil
-		}
-		if g.protocolType != consumerProtocol {
-			return service.LimitedTokenError()
-		}
-		subscription.Src = g.members[0].protocols[0].Metadata
-		return nil
-	})
-	subscription.Int16()
-	for n := min(subscription.ArrayLen(), maxEntries); n > 0 && err == nil; n-- {
-		err = check(subscription.String())
-	}
-	if err != nil {
-		return err
-	}
-
-	return forEachSubscription(call, func(s kafkastore.Subscription, topic string) error {
-		if s.Group != h.name {
-			return nil
-		}
-		return check(topic)
-	})
 }
 
 // groupCode returns the error code of a group request. err is nil, a *kerr.Error, an error of an
@@ -165,6 +118,10 @@ func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.R
 			return g.join(now, protocolType, m)
 		})
 	}
+	if r.err == nil && r.memberID == r.leader {
+		r.err = h.authorizeLeader(call, r.memberID)
+	}
+
 	resp.ErrorCode = c.groupCode(call, r.err)
 	resp.Protocol = &r.protocol
 	if r.err != nil {

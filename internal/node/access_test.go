@@ -30,7 +30,8 @@ write-only always: InitProducerID
 read-only own: POST fetch, POST fetch/offsets, POST partitions/changed, GET resources/queues/:queue
 read-only own: GET timers/:queue, GET timers/:queue/*key, Fetch, ListOffsets, OffsetFetch
 read-only never: GET dlq, GET messages, GET messages/:partitionId/:transactionId, GET kv/:ns/*key
-read-only never: GET consumer-groups, GET consumer-groups/lagging, GET consumer-groups/:group
+read-only never: GET consumer-groups, GET consumer-groups/lagging
+read-only always: GET consumer-groups/:group
 read-only never: GET resources/queues, GET resources/queues/:queue/depth, GET resources/overview
 read-only never: GET resources/namespaces, GET resources/tasks, GET resources/partitions
 read-only never: GET /status, GET status, GET status/queues, GET status/queues/:queue
@@ -208,6 +209,7 @@ func TestLimitedTokenSeesOnlyItsQueues(t *testing.T) {
 	limited := identity{url: n.URL()}.with("Authorization: " + limitedToken(t, "admin"))
 	limited.expect(t, 403, "POST", "/api/v1/transaction", `{"kv":[{"op":"get","ns":"n","key":"k"}]}`)
 	seen := limited.expect(t, 200, "GET", "/api/v1/pop?namespace=shop", "") +
+		limited.expect(t, 200, "GET", "/api/v1/consumer-groups/g", "") +
 		limited.expect(t, 204, "GET", "/api/v1/pop?namespace=shop", "") +
 		limited.expect(t, 200, "GET", "/metrics/prometheus", "")
 	metrics := withRole(t, n, "metrics").expect(t, 200, "GET", "/metrics/prometheus", "")
@@ -227,10 +229,18 @@ func TestLimitedTokenCannotDisturbOtherKafkaGroups(t *testing.T) {
 	c.expect("join a group with other offsets", c.join(joinRequest("stopped", "")), groupDenied)
 	c.expect("add a topic to it", c.commit("stopped", "own", 1), groupDenied)
 
+	leader := c.join(joinRequest("running", ""))
 	running := joinRequest("running", "")
 	running.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{"own", "other"}}).AppendTo(nil)
-	admin.join(running)
+	admin.send(running)
+	waitUntil(t, "the second member waits", func() bool {
+		beat := c.roundTrip(&kmsg.HeartbeatRequest{Group: "running", MemberID: leader, Generation: 1})
+		return beat.(*kmsg.HeartbeatResponse).ErrorCode != 0
+	})
 	c.expect("join a group with another subscription", c.join(joinRequest("running", "")), groupDenied)
+	c.expect("go on leading it", c.join(joinRequest("running", leader)), groupDenied)
+	admin.receive(running)
+	admin.expect("the group", admin.describeGroup("running"), "PreparingRebalance 1")
 
 	member := newKafkaClient(t, n, withPassword(limitedToken(t, "consume")),
 		kgo.ConsumerGroup("mine"), kgo.ConsumeTopics("own"))
