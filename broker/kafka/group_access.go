@@ -14,12 +14,13 @@ import (
 // that is limited to some queues may enter a group only if it includes all topics of the group: those
 // with the group's offsets, and those to which a member subscribes.
 
-// authorizeOutsider checks a request that changes a group without the random id of a member.
-func (h groupHandle) authorizeOutsider(call *service.Call) error {
+// authorizeOutsider checks a request that changes a group without the random id of a member, or that
+// adds a member.
+func (h groupHandle) authorizeOutsider(call *service.Call, joining ...*member) error {
 	if call.Queues() == nil {
 		return nil
 	}
-	if err := h.authorizeSubscriptions(call); err != nil {
+	if err := h.authorizeSubscriptions(call, joining...); err != nil {
 		return err
 	}
 
@@ -31,27 +32,30 @@ func (h groupHandle) authorizeOutsider(call *service.Call) error {
 	})
 }
 
-// authorizeLeader removes the leader of a new generation if a later member has brought a topic that
-// the leader may not see. Otherwise nobody would get the partitions of that topic.
-func (h groupHandle) authorizeLeader(call *service.Call, id string) error {
-	if call.Queues() == nil {
-		return nil
+// authorizeLeader returns the reply to the leader's JoinGroup. It removes the leader if a later member
+// has brought a topic that the leader may not see, because nobody would get that topic's partitions.
+//
+// A removed leader gets the reply of an ordinary member. Its SyncGroup then fails, so it gives up its
+// partitions, and its next join is denied. After an error of JoinGroup, a cooperative consumer of
+// librdkafka would go on reading partitions that others now own.
+func (h groupHandle) authorizeLeader(call *service.Call, r reply) reply {
+	if call.Queues() == nil || h.authorizeSubscriptions(call) == nil {
+		return r
 	}
 
-	err := h.authorizeSubscriptions(call)
-	if err != nil { // leave fails only if the member is gone
-		_ = h.use(func(g *group, now time.Time) error { return g.leave(now, identity{id: id}) })
-	}
-	return err
+	r.err = h.use(func(g *group, now time.Time) error { return g.leave(now, identity{id: r.memberID}) })
+	r.leader = ""
+	r.members = nil
+	return r
 }
 
-func (h groupHandle) authorizeSubscriptions(call *service.Call) error {
+func (h groupHandle) authorizeSubscriptions(call *service.Call, joining ...*member) error {
 	var subscriptions []kbin.Reader // each has a version, and then the topics
 	err := h.use(func(g *group, _ time.Time) error {
 		if len(g.members) > 0 && g.protocolType != consumerProtocol {
 			return service.LimitedTokenError()
 		}
-		for _, m := range g.members {
+		for _, m := range append(joining, g.members...) {
 			subscriptions = append(subscriptions, kbin.Reader{Src: m.protocols[0].Metadata})
 		}
 		return nil
@@ -83,6 +87,6 @@ func (h groupHandle) authorizeTopic(call *service.Call, topic string) error {
 	if call.Queues().Has(topic) {
 		return nil
 	}
-	return service.NewError(service.CodeForbidden, fmt.Sprintf("group %q also reads %.255q, which the token's "+
+	return service.NewError(service.CodeForbidden, fmt.Sprintf("group %q reads %.255q, which the token's "+
 		"claim queues does not include: add it, delete the group's offsets there, or use another group", h.name, topic))
 }

@@ -108,7 +108,10 @@ func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.R
 	m, invalid := c.newMember(req)
 	r := reply{err: cmp.Or(err, invalid)}
 	if r.err == nil && m.isNew {
-		r.err = h.authorizeOutsider(call)
+		r.err = h.authorizeOutsider(call, m)
+	}
+	if r.err == nil && protocolType != consumerProtocol { // its subscriptions cannot be checked
+		r.err = call.Require(service.AccessConsume)
 	}
 	if r.err == nil {
 		r = c.await(call, h, m.waiting, func(g *group, now time.Time) error {
@@ -119,7 +122,7 @@ func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.R
 		})
 	}
 	if r.err == nil && r.memberID == r.leader {
-		r.err = h.authorizeLeader(call, r.memberID)
+		r = h.authorizeLeader(call, r)
 	}
 
 	resp.ErrorCode = c.groupCode(call, r.err)

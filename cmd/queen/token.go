@@ -44,7 +44,8 @@ func newTokenCommand(environ []string) *cobra.Command {
 			"  queen token --role write-only --queues orders --subject checkout --ttl 90d",
 		Args: cobra.NoArgs,
 	})
-	cmd.Flags().StringVar(&role, "role", "admin", "`role`: admin, read-write, consume, read-only, write-only or metrics")
+	cmd.Flags().StringVar(&role, "role", "admin",
+		"`role`: admin, read-write, consume, read-only, write-only or metrics")
 	cmd.Flags().Func("queues", "`list` of the only queues to produce and consume in, such as orders,events.*",
 		func(text string) error {
 			for entry := range strings.SplitSeq(text, ",") {

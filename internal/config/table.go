@@ -301,7 +301,10 @@ func brokerSettings() []Setting {
 			Env: "QUEEN_LOG_LEVEL", Scope: Broker, Kind: Choice, Default: "info", Noun: "log level",
 			Options: []Option{
 				{Value: "error", Description: "failures and administrative changes"},
-				{Value: "warn", Aliases: []string{"warning"}, Description: "adds retries, denials and ineffective settings"},
+				{
+					Value: "warn", Aliases: []string{"warning"},
+					Description: "adds retries, denials and ineffective settings",
+				},
 				{Value: "info", Description: "adds startup and commits"},
 				{Value: "debug", Description: "adds rejected requests and raft's routine messages"},
 			},

@@ -232,13 +232,14 @@ func TestLimitedTokenCannotDisturbOtherKafkaGroups(t *testing.T) {
 	leader := c.join(joinRequest("running", ""))
 	running := joinRequest("running", "")
 	running.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{"own", "other"}}).AppendTo(nil)
+	c.expect("subscribe to another topic", c.join(running), groupDenied)
 	admin.send(running)
 	waitUntil(t, "the second member waits", func() bool {
 		beat := c.roundTrip(&kmsg.HeartbeatRequest{Group: "running", MemberID: leader, Generation: 1})
 		return beat.(*kmsg.HeartbeatResponse).ErrorCode != 0
 	})
 	c.expect("join a group with another subscription", c.join(joinRequest("running", "")), groupDenied)
-	c.expect("go on leading it", c.join(joinRequest("running", leader)), groupDenied)
+	c.expect("go on leading it", c.sync("running", c.join(joinRequest("running", leader)), 2, ""), "UNKNOWN_MEMBER_ID")
 	admin.receive(running)
 	admin.expect("the group", admin.describeGroup("running"), "PreparingRebalance 1")
 
