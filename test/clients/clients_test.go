@@ -98,7 +98,10 @@ func startNode(t *testing.T, env harness.Env) *harness.Broker {
 
 // startFollower starts three nodes and returns one that is not the leader.
 func startFollower(t *testing.T, env harness.Env) *harness.Broker {
-	cluster := harness.StartCluster(t, env.With("JWT_SKIP_PATHS", harness.MembershipPath))
+	if env["JWT_ENABLED"] != "" {
+		env = env.With("JWT_SKIP_PATHS", harness.MembershipPath)
+	}
+	cluster := harness.StartCluster(t, env)
 	id := cluster.Nodes[1].Membership(t).Leader%3 + 1
 	t.Cleanup(func() {
 		if cluster.Nodes[id].Membership(t).Leader == id {
