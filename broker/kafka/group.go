@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/kv"
+	"queen/broker/service"
 )
 
 // The members of a group divide partitions among themselves in a rebalance, which has two rounds.
@@ -81,6 +82,7 @@ type member struct {
 	sessionTimeout, rebalanceTimeout time.Duration
 	protocols                        []kmsg.JoinGroupRequestProtocol // by preference
 	assignment                       []byte
+	queues                           *service.QueueSet // of its token; nil after an election
 
 	expires time.Time
 	isNew   bool // the client has not been told the id yet

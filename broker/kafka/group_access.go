@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -47,6 +48,28 @@ func (h groupHandle) authorizeLeader(call *service.Call, r reply) reply {
 	r.leader = ""
 	r.members = nil
 	return r
+}
+
+// removeStrangers removes the members whose tokens lack the first topic of a new member. Otherwise a
+// token for unrelated queues could enter an unused group, and delay its first consumer. A member that
+// waits gets an ordinary reply, as in authorizeLeader.
+func (g *group) removeStrangers(now time.Time, joining *member) {
+	subscription := kbin.Reader{Src: joining.protocols[0].Metadata}
+	subscription.Int16()
+	if !joining.isNew || subscription.ArrayLen() <= 0 {
+		return
+	}
+
+	topic := subscription.UnsafeString()
+	isStranger := func(m *member) bool { return !m.queues.Has(topic) }
+	for _, m := range g.members {
+		if isStranger(m) && g.state == stateJoining {
+			m.answer(now, reply{generation: g.generation, protocolType: g.protocolType, protocol: g.protocol, memberID: m.id})
+		}
+	}
+	if slices.ContainsFunc(g.members, isStranger) {
+		g.remove(now, isStranger)
+	}
 }
 
 func (h groupHandle) authorizeSubscriptions(call *service.Call, joining ...*member) error {

@@ -114,10 +114,12 @@ func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.R
 		r.err = call.Require(service.AccessConsume)
 	}
 	if r.err == nil {
+		m.queues = call.Queues()
 		r = c.await(call, h, m.waiting, func(g *group, now time.Time) error {
 			if g.memory == nil {
 				g.memory = call.NewGroupMemory()
 			}
+			g.removeStrangers(now, m)
 			return g.join(now, protocolType, m)
 		})
 	}

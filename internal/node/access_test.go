@@ -243,6 +243,16 @@ func TestLimitedTokenCannotDisturbOtherKafkaGroups(t *testing.T) {
 	admin.receive(running)
 	admin.expect("the group", admin.describeGroup("running"), "PreparingRebalance 1")
 
+	squatter := c.join(joinRequest("unused", ""))
+	first := joinRequest("unused", "")
+	first.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{"other"}}).AppendTo(nil)
+	admin.send(first)
+	waitUntil(t, "the first consumer has arrived", func() bool {
+		beat := c.roundTrip(&kmsg.HeartbeatRequest{Group: "unused", MemberID: squatter, Generation: 1})
+		return beat.(*kmsg.HeartbeatResponse).ErrorCode != 0
+	})
+	c.expect("delay the first consumer", c.sync("unused", squatter, 1, ""), "UNKNOWN_MEMBER_ID")
+
 	member := newKafkaClient(t, n, withPassword(limitedToken(t, "consume")),
 		kgo.ConsumerGroup("mine"), kgo.ConsumeTopics("own"))
 	ctx := kafkaContext(t)
