@@ -14,13 +14,13 @@ import (
 	"queen/stages/record"
 )
 
-// By default, request bodies may take 1/32 of the process's memory, but at least 64 MiB and at most
-// 128 MiB. The fraction is small for two reasons. A push of many small records needs ten times the
-// size of its body until it is stored. And Go's heap may be twice the size of the live data.
+// By default, request bodies may take 1/32 of the process's memory, but at most 128 MiB, and at least
+// twice the largest body. The fraction is small for two reasons. A push of many small records needs ten
+// times the size of its body until it is stored. And Go's heap may be twice the size of the live data.
 const (
 	bodyMemoryDivisor    = 32
-	minDefaultBodyMemory = 64 << 20
 	maxDefaultBodyMemory = 128 << 20
+	assumedMemory        = 2 << 30 // if Options.Memory is unknown
 )
 
 const (
@@ -40,7 +40,8 @@ const (
 
 // bodyMemory returns the budget for request bodies in bytes.
 func (o Options) bodyMemory() int64 {
-	return cmp.Or(o.BodyMemory, int64(min(max(o.Memory/bodyMemoryDivisor, minDefaultBodyMemory), maxDefaultBodyMemory)))
+	share := int64(min(cmp.Or(o.Memory, assumedMemory)/bodyMemoryDivisor, maxDefaultBodyMemory))
+	return cmp.Or(o.BodyMemory, max(share, 2*o.MaxBody))
 }
 
 // memoryBudget limits the memory that all requests together hold for one purpose. The memory that

@@ -25,7 +25,7 @@ type Config struct {
 	Bind    string // QUEEN_BIND_ADDR, 127.0.0.1 (0.0.0.0 if JWT is enabled)
 	Dir     string // QUEEN_RAFT_DIR, ./queen-data
 	NodeID  int    // QUEEN_RAFT_NODE_ID, 1
-	MaxBody int64  // QUEEN_MAX_BODY_BYTES, 32 MiB, at most 48 MiB
+	MaxBody int64  // QUEEN_MAX_BODY_BYTES, at most 48 MiB
 	LogJSON bool   // QUEEN_LOG_FORMAT=json
 	// LogLevel is QUEEN_LOG_LEVEL. The default is info.
 	LogLevel zerolog.Level

@@ -75,6 +75,14 @@ func TestDefaultBudgetIsAQuarterOfASmallMemory(t *testing.T) {
 	}
 }
 
+func TestDefaultBodyLimitFitsASmallMemory(t *testing.T) {
+	for limit, want := range map[uint64]int{0: 32, 128 << 20: 4, 256 << 20: 4, 1e9: 16, 1 << 30: 16, 2e9: 32} {
+		if got := defaultMaxBody(limit); got != want<<20 {
+			t.Errorf("with %d bytes, the limit is %d bytes, want %d MiB", limit, got, want)
+		}
+	}
+}
+
 func withTLS(t TLS) func(*Config) {
 	return func(c *Config) { c.Cluster = &Cluster{Listen: "a:1", Token: "long-raft-secret", TLS: t} }
 }

@@ -28,3 +28,14 @@ func defaultSinkMemoryMB(limit uint64) int {
 	}
 	return int(min(limit/4>>20, most))
 }
+
+// defaultMaxBody is 32 MiB, or less where such a push would get the node killed: a push takes up to 16
+// times its size until it is stored. It is a power of two, so that similar machines agree on it.
+func defaultMaxBody(limit uint64) int {
+	const most, least, share = 32 << 20, 4 << 20, 48
+	size := most
+	for limit > 0 && size > least && uint64(size) > limit/share {
+		size /= 2
+	}
+	return size
+}

@@ -194,15 +194,16 @@ func brokerSettings() []Setting {
 			parse: parseConfirmedDate,
 		},
 		{
-			Env: "QUEEN_MAX_BODY_BYTES", Scope: Broker, Shared: true, Kind: Number, Default: "33554432", Min: 1,
-			Max: MaxBodyLimit, Unit: 1,
+			Env: "QUEEN_MAX_BODY_BYTES", Scope: Broker, Shared: true, Kind: Number, Min: 1, Max: MaxBodyLimit, Unit: 1,
+			Default:    strconv.Itoa(defaultMaxBody(MemoryLimit())),
+			DefaultDoc: "33554432; 16, 8 or 4 MiB with less than 1,536, 768 or 384 MiB of memory",
 			Purpose: "the maximum number of bytes in a request body; it also applies after decompression, and larger " +
 				"requests are rejected with 413",
 			field: func(c *Config) any { return &c.MaxBody },
 		},
 		{
 			Env: "QUEEN_BODY_MEMORY_MB", Scope: Broker, Kind: Number, Min: 1, Max: 1 << 20, Unit: mib,
-			DefaultDoc: "1/32 of the memory, from 64 to 128",
+			DefaultDoc: "1/32 of the memory, at most 128, and at least twice the largest body",
 			Purpose: "the number of MiB of memory for all request bodies together; all responses get the same " +
 				"amount, and so do all waiting requests. Requests that do not fit are rejected with 429",
 			field: func(c *Config) any { return &c.Limits.BodyMemory },

@@ -111,8 +111,5 @@ func (n *Node) logCluster(log zerolog.Logger) {
 // dedupFilterBytes returns the memory budget of the deduplication filters, given the memory limit
 // of the process. It returns 0 if the limit is unknown.
 func dedupFilterBytes(memory uint64) int64 {
-	if memory == 0 {
-		return 0
-	}
-	return int64(min(max(memory/8, 64<<20), 4<<30))
+	return int64(min(memory/8, 4<<30))
 }

@@ -205,6 +205,25 @@ func pushBacklog(t *testing.T, url string, megabytes, partitions int) {
 	}
 }
 
+func TestDockerSurvivesLargePushesWithLittleMemory(t *testing.T) {
+	queen := startQueen(t, "-p", "127.0.0.1::6632", "--memory", "256m", "--memory-swap", "256m")
+	url := queen.url(t, "6632") + "/api/v1/push"
+	push := func(size int) int {
+		item := `{"queue":"orders","payload":"` + strings.Repeat("x", 400) + `"}`
+		status, _ := request(t, "POST", url, "", `{"items":[`+strings.Repeat(item+",", size/(len(item)+1)-2)+item+`]}`)
+		return status
+	}
+
+	if status := push(5 << 20); status != http.StatusRequestEntityTooLarge {
+		t.Errorf("a push of 5 MiB got %d", status)
+	}
+	for range 100 {
+		if status := push(4 << 20); status != http.StatusCreated {
+			t.Fatalf("a push of 4 MiB got %d", status)
+		}
+	}
+}
+
 func TestDockerKeepsTheLogInAMountAtEitherPath(t *testing.T) {
 	queenImage(t)
 	for _, kind := range []string{"volume", "755", "700"} {
