@@ -82,7 +82,7 @@ type member struct {
 	sessionTimeout, rebalanceTimeout time.Duration
 	protocols                        []kmsg.JoinGroupRequestProtocol // by preference
 	assignment                       []byte
-	queues                           *service.QueueSet // of its token; nil after an election
+	queues                           *service.QueueSet // of its token
 
 	expires time.Time
 	isNew   bool // the client has not been told the id yet
@@ -103,7 +103,7 @@ type reply struct {
 }
 
 func (m *member) size() int {
-	size := memberMemory + len(m.assignment)
+	size := memberMemory + len(m.assignment) + len(m.queues.Claim())
 	for _, p := range m.protocols {
 		size += len(p.Name) + len(p.Metadata)
 	}

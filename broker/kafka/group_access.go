@@ -1,27 +1,40 @@
 package kafka
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/kafkastore"
 	"queen/broker/service"
 )
 
 // Any member can stall its group, for example by taking partitions and not reading them. So a token
-// that is limited to some queues may enter a group only if it includes all topics of the group: those
+// that is limited to some queues may be in a group only if it includes all topics of the group: those
 // with the group's offsets, and those to which a member subscribes.
 
 // authorizeOutsider checks a request that changes a group without the random id of a member, or that
 // adds a member.
-func (h groupHandle) authorizeOutsider(call *service.Call, joining ...*member) error {
+func (h groupHandle) authorizeOutsider(call *service.Call) error {
 	if call.Queues() == nil {
 		return nil
 	}
-	if err := h.authorizeSubscriptions(call, joining...); err != nil {
+
+	var protocols []kmsg.JoinGroupRequestProtocol
+	err := h.use(func(g *group, _ time.Time) error {
+		if len(g.members) > 0 && g.protocolType != consumerProtocol {
+			return service.LimitedTokenError()
+		}
+		for _, m := range g.members {
+			protocols = append(protocols, m.protocols...)
+		}
+		return nil
+	})
+	if err = cmp.Or(err, h.authorizeSubscriptions(call, protocols)); err != nil {
 		return err
 	}
 
@@ -33,69 +46,73 @@ func (h groupHandle) authorizeOutsider(call *service.Call, joining ...*member) e
 	})
 }
 
-// authorizeLeader returns the reply to the leader's JoinGroup. It removes the leader if a later member
-// has brought a topic that the leader may not see, because nobody would get that topic's partitions.
-//
-// A removed leader gets the reply of an ordinary member. Its SyncGroup then fails, so it gives up its
-// partitions, and its next join is denied. After an error of JoinGroup, a cooperative consumer of
-// librdkafka would go on reading partitions that others now own.
-func (h groupHandle) authorizeLeader(call *service.Call, r reply) reply {
-	if call.Queues() == nil || h.authorizeSubscriptions(call) == nil {
-		return r
+// authorizeJoin checks a JoinGroup. A member could otherwise get partitions that it may not read.
+func (h groupHandle) authorizeJoin(call *service.Call, protocolType string, m *member) error {
+	switch {
+	case call.Queues() == nil:
+		return nil
+	case protocolType != consumerProtocol: // its subscriptions cannot be checked
+		return service.LimitedTokenError()
 	}
 
-	r.err = h.use(func(g *group, now time.Time) error { return g.leave(now, identity{id: r.memberID}) })
-	r.leader = ""
-	r.members = nil
-	return r
+	if err := h.authorizeSubscriptions(call, m.protocols); err != nil || !m.isNew {
+		return err
+	}
+	return h.authorizeOutsider(call)
 }
 
-// removeStrangers removes the members whose tokens lack the first topic of a new member. Otherwise a
-// token for unrelated queues could enter an unused group, and delay its first consumer. A member that
-// waits gets an ordinary reply, as in authorizeLeader.
-func (g *group) removeStrangers(now time.Time, joining *member) {
-	subscription := kbin.Reader{Src: joining.protocols[0].Metadata}
-	subscription.Int16()
-	if !joining.isNew || subscription.ArrayLen() <= 0 {
+// removeStrangers removes the members whose tokens lack a topic of a consumer that is about to join.
+//
+// A stranger that waits gets an ordinary reply. Its SyncGroup then fails, so it gives up its partitions, and
+// its next join is denied. After an error of JoinGroup, a cooperative consumer of librdkafka would go on
+// reading partitions that others now own.
+func (g *group) removeStrangers(now time.Time, joining *member, topics map[string]bool) {
+	if _, err := g.find(joining.identity); err != nil && !joining.isNew {
 		return
 	}
 
-	topic := subscription.UnsafeString()
-	isStranger := func(m *member) bool { return !m.queues.Has(topic) }
+	lacksTopic := map[string]bool{} // by claim, which most members share
 	for _, m := range g.members {
-		if isStranger(m) && g.state == stateJoining {
-			m.answer(now, reply{generation: g.generation, protocolType: g.protocolType, protocol: g.protocol, memberID: m.id})
-		}
-	}
-	if slices.ContainsFunc(g.members, isStranger) {
-		g.remove(now, isStranger)
-	}
-}
-
-func (h groupHandle) authorizeSubscriptions(call *service.Call, joining ...*member) error {
-	var subscriptions []kbin.Reader // each has a version, and then the topics
-	err := h.use(func(g *group, _ time.Time) error {
-		if len(g.members) > 0 && g.protocolType != consumerProtocol {
-			return service.LimitedTokenError()
-		}
-		for _, m := range append(joining, g.members...) {
-			subscriptions = append(subscriptions, kbin.Reader{Src: m.protocols[0].Metadata})
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-
-	topics := map[string]bool{}
-	for _, subscription := range subscriptions {
-		subscription.Int16()
-		for range subscription.ArrayLen() {
-			topics[subscription.UnsafeString()] = true
-			if len(topics) > maxEntries {
-				return service.LimitedTokenError()
+		claim := m.queues.Claim()
+		if _, isKnown := lacksTopic[claim]; !isKnown && m.queues != nil && m.id != joining.id {
+			lacksTopic[claim] = false
+			for topic := range topics {
+				lacksTopic[claim] = lacksTopic[claim] || !m.queues.Has(topic)
 			}
 		}
+	}
+	isStranger := func(m *member) bool { return m.id != joining.id && lacksTopic[m.queues.Claim()] }
+	if !slices.ContainsFunc(g.members, isStranger) {
+		return
+	}
+
+	for _, m := range g.members {
+		if isStranger(m) && g.state == stateJoining {
+			r := g.replyTo(m)
+			r.leader = ""
+			m.answer(now, r)
+		}
+	}
+	g.remove(now, isStranger)
+}
+
+// subscribedTopics returns the first maxEntries topics in the protocols of consumers.
+func subscribedTopics(protocols []kmsg.JoinGroupRequestProtocol) map[string]bool {
+	topics := map[string]bool{}
+	for _, p := range protocols {
+		subscription := kbin.Reader{Src: p.Metadata}
+		subscription.Int16() // the version
+		for n := subscription.ArrayLen(); n > 0 && len(topics) < maxEntries; n-- {
+			topics[subscription.UnsafeString()] = true
+		}
+	}
+	return topics
+}
+
+func (h groupHandle) authorizeSubscriptions(call *service.Call, protocols []kmsg.JoinGroupRequestProtocol) error {
+	topics := subscribedTopics(protocols)
+	if len(topics) == maxEntries {
+		return service.LimitedTokenError()
 	}
 
 	for topic := range topics {

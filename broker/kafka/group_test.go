@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"queen/broker/service"
 )
 
 // These tests cover the rules of a group that depend on time or on lost connections.
@@ -184,4 +186,19 @@ func TestRestoredMemberFencesNobodyAndExpiresOnTime(t *testing.T) {
 	expectError(t, f.heartbeat(f.now, successor, 2), kerr.FencedInstanceID)
 	f.advance(time.Second)
 	f.expectHeartbeat("a", kerr.UnknownMemberID)
+}
+
+func TestMemberWhoseTokenLacksATopicIsRemovedAlsoAfterAnElection(t *testing.T) {
+	f := newStableGroup(t)
+	f.members[0].queues, _ = service.NewQueueSet([]string{"events.*"})
+	var stored roster
+	expectError(t, json.Unmarshal(f.encodeRoster(maxRosterBytes), &stored), nil)
+	expectError(t, f.restore(f.now, stored, f), nil)
+	topics := map[string]bool{"events.a": true, "payments": true}
+
+	f.removeStrangers(f.now, &member{identity: identity{id: "invented"}}, topics)
+	expectError(t, f.heartbeat(f.now, identity{id: "a"}, 1), nil)
+
+	f.removeStrangers(f.now, f.members[1], topics)
+	expectError(t, f.heartbeat(f.now, identity{id: "a"}, 1), kerr.UnknownMemberID)
 }

@@ -107,24 +107,21 @@ func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.R
 	h, err := c.openAsMember(call, req.Group)
 	m, invalid := c.newMember(req)
 	r := reply{err: cmp.Or(err, invalid)}
-	if r.err == nil && m.isNew {
-		r.err = h.authorizeOutsider(call, m)
-	}
-	if r.err == nil && protocolType != consumerProtocol { // its subscriptions cannot be checked
-		r.err = call.Require(service.AccessConsume)
+	if r.err == nil {
+		r.err = h.authorizeJoin(call, protocolType, m)
 	}
 	if r.err == nil {
 		m.queues = call.Queues()
+		topics := subscribedTopics(m.protocols)
 		r = c.await(call, h, m.waiting, func(g *group, now time.Time) error {
 			if g.memory == nil {
 				g.memory = call.NewGroupMemory()
 			}
-			g.removeStrangers(now, m)
+			if protocolType == consumerProtocol {
+				g.removeStrangers(now, m, topics)
+			}
 			return g.join(now, protocolType, m)
 		})
-	}
-	if r.err == nil && r.memberID == r.leader {
-		r = h.authorizeLeader(call, r)
 	}
 
 	resp.ErrorCode = c.groupCode(call, r.err)

@@ -37,14 +37,15 @@ type roster struct {
 
 // rosterMember lacks the member's subscription, which the member sends again in the next rebalance.
 type rosterMember struct {
-	ID              string   `json:"id"`
-	InstanceID      *string  `json:"instanceId,omitempty"`
-	ClientID        string   `json:"clientId"`
-	Host            string   `json:"host"`
-	SessionMillis   int64    `json:"sessionMs"`
-	RebalanceMillis int64    `json:"rebalanceMs"`
-	Protocols       []string `json:"protocols"`
-	Assignment      []byte   `json:"assignment"`
+	ID              string            `json:"id"`
+	InstanceID      *string           `json:"instanceId,omitempty"`
+	ClientID        string            `json:"clientId"`
+	Host            string            `json:"host"`
+	SessionMillis   int64             `json:"sessionMs"`
+	RebalanceMillis int64             `json:"rebalanceMs"`
+	Protocols       []string          `json:"protocols"`
+	Assignment      []byte            `json:"assignment"`
+	Queues          *service.QueueSet `json:"queues,omitempty"`
 }
 
 // encodeRoster returns the roster of the current generation. If the members take more than limit
@@ -60,6 +61,7 @@ func (g *group) encodeRoster(limit int) []byte {
 			SessionMillis:   m.sessionTimeout.Milliseconds(),
 			RebalanceMillis: m.rebalanceTimeout.Milliseconds(),
 			Assignment:      m.assignment,
+			Queues:          m.queues,
 		}
 		for _, p := range m.protocols {
 			stored.Protocols = append(stored.Protocols, p.Name)
@@ -94,6 +96,7 @@ func (g *group) restore(elected time.Time, r roster, memory reservation) error {
 			sessionTimeout:   time.Duration(stored.SessionMillis) * time.Millisecond,
 			rebalanceTimeout: time.Duration(stored.RebalanceMillis) * time.Millisecond,
 			assignment:       stored.Assignment,
+			queues:           stored.Queues,
 		}
 		m.expires = elected.Add(m.sessionTimeout)
 		m.isRestored = true

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -72,6 +73,7 @@ func (p Principal) Allows(level Access) bool {
 type QueueSet struct {
 	names    []string // sorted
 	patterns []string
+	claim    string
 }
 
 // NewQueueSet parses names, patterns and exclusions, as in QUEEN_S3_QUEUES. Without entries, the set
@@ -79,7 +81,30 @@ type QueueSet struct {
 func NewQueueSet(entries []string) (*QueueSet, error) {
 	names, patterns, err := sinkstate.ParseSelectors(entries)
 	slices.Sort(names)
-	return &QueueSet{names: names, patterns: patterns}, err
+	claim, _ := json.Marshal(append([]string{}, entries...)) // encoding strings cannot fail
+	return &QueueSet{names: names, patterns: patterns, claim: string(claim)}, err
+}
+
+// Claim returns the entries as a JSON list, or "" if s is nil.
+func (s *QueueSet) Claim() string {
+	if s == nil {
+		return ""
+	}
+	return s.claim
+}
+
+// MarshalJSON returns the Claim.
+func (s *QueueSet) MarshalJSON() ([]byte, error) { return []byte(s.claim), nil }
+
+// UnmarshalJSON reverses MarshalJSON.
+func (s *QueueSet) UnmarshalJSON(claim []byte) error {
+	var entries []string
+	if err := json.Unmarshal(claim, &entries); err != nil {
+		return err
+	}
+	parsed, err := NewQueueSet(entries)
+	*s = *parsed
+	return err
 }
 
 // Has reports whether the set has a queue, which need not exist.

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"queen/broker/segment"
 	"queen/stages/record"
 )
@@ -383,9 +385,14 @@ type GroupMemory struct {
 }
 
 // NewGroupMemory returns an empty share for a group of the caller's tenant. A share can last for
-// days, so even an operator's groups may take only a tenant's part of the budget.
+// days, so even an operator's groups may take only a tenant's part of the budget. The tokens that are
+// limited to the same queues count as a tenant of their own, so they cannot lock out other consumers.
 func (c *Call) NewGroupMemory() GroupMemory {
-	return GroupMemory{budget: c.service.kafkaGroups, owner: &holder{tenantID: c.tenantID}}
+	owner := &holder{tenantID: c.tenantID}
+	if c.Queues() != nil {
+		owner.tenantID = uuid.NewSHA1(c.tenantID, []byte(c.Queues().Claim()))
+	}
+	return GroupMemory{budget: c.service.kafkaGroups, owner: owner}
 }
 
 // Resize sets the share to size bytes. It fails at once if the share must grow and does not fit.

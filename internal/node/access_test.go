@@ -233,25 +233,18 @@ func TestLimitedTokenCannotDisturbOtherKafkaGroups(t *testing.T) {
 	running := joinRequest("running", "")
 	running.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{"own", "other"}}).AppendTo(nil)
 	c.expect("subscribe to another topic", c.join(running), groupDenied)
+	again := joinRequest("running", leader)
+	again.Protocols = append(again.Protocols, running.Protocols...)
+	c.expect("do so later, in a second protocol", c.join(again), groupDenied)
 	admin.send(running)
 	waitUntil(t, "the second member waits", func() bool {
 		beat := c.roundTrip(&kmsg.HeartbeatRequest{Group: "running", MemberID: leader, Generation: 1})
 		return beat.(*kmsg.HeartbeatResponse).ErrorCode != 0
 	})
 	c.expect("join a group with another subscription", c.join(joinRequest("running", "")), groupDenied)
-	c.expect("go on leading it", c.sync("running", c.join(joinRequest("running", leader)), 2, ""), "UNKNOWN_MEMBER_ID")
+	c.expect("go on leading it", c.sync("running", leader, 1, ""), "UNKNOWN_MEMBER_ID")
 	admin.receive(running)
-	admin.expect("the group", admin.describeGroup("running"), "PreparingRebalance 1")
-
-	squatter := c.join(joinRequest("unused", ""))
-	first := joinRequest("unused", "")
-	first.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{"other"}}).AppendTo(nil)
-	admin.send(first)
-	waitUntil(t, "the first consumer has arrived", func() bool {
-		beat := c.roundTrip(&kmsg.HeartbeatRequest{Group: "unused", MemberID: squatter, Generation: 1})
-		return beat.(*kmsg.HeartbeatResponse).ErrorCode != 0
-	})
-	c.expect("delay the first consumer", c.sync("unused", squatter, 1, ""), "UNKNOWN_MEMBER_ID")
+	admin.expect("the group", admin.describeGroup("running"), "CompletingRebalance 1")
 
 	member := newKafkaClient(t, n, withPassword(limitedToken(t, "consume")),
 		kgo.ConsumerGroup("mine"), kgo.ConsumeTopics("own"))
