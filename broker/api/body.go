@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 
+	"queen/broker/command"
 	"queen/broker/service"
 )
 
@@ -58,18 +59,19 @@ func (s *server) rejectAndDrain(w http.ResponseWriter, r *http.Request, format e
 	duplex := conn.EnableFullDuplex() == nil
 	format.write(w, r, e)
 	if duplex && conn.Flush() == nil {
-		_, _ = io.CopyN(io.Discard, r.Body, s.shared.MaxBody) // the connection is closed in any case
+		_, _ = io.CopyN(io.Discard, r.Body, command.MaxEntry) // the connection is closed in any case
 	}
 }
 
 // maxDiscardedBody is how many bytes of an unread body net/http discards to keep the connection.
 const maxDiscardedBody = 256 << 10
 
-// rejectsLargeBody reports whether e comes from a quota, and the request's body may be too large
-// for net/http to discard.
+// rejectsLargeBody reports whether e comes from a quota or the size limit, and the request's body may be
+// too large for net/http to discard.
 func rejectsLargeBody(r *http.Request, e *service.Error) bool {
 	large := r.ContentLength < 0 || r.ContentLength > maxDiscardedBody
-	return large && (e.Code == service.CodeRateLimited || e.Code == service.CodeStorageQuota)
+	return large && (e.Code == service.CodeRateLimited || e.Code == service.CodeStorageQuota ||
+		e.Code == service.CodeBodyTooLarge)
 }
 
 // contentEncoding returns "gzip", "zstd", or "" for a body that is not compressed.

@@ -87,6 +87,7 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *service.Er
 	if e.Code == service.CodeBodyTooLarge { // rejected before the body is parsed; clients expect plain text here
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		w.Header().Set("Connection", "close")
+		w.Header().Set("Content-Length", strconv.Itoa(len(e.Text)+1))
 		w.WriteHeader(status)
 		w.Write([]byte(e.Text + "\n"))
 		return
