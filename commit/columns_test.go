@@ -158,8 +158,8 @@ func TestRedoKeepsTheAutomaticColumnsWithoutAScan(t *testing.T) {
 		scan := func(_ context.Context, w stages.Window, s sinkapi.Schema) (sinkapi.Schema, error) {
 			scans++
 			found := sinkapi.Column{Name: fmt.Sprint("scan", scans), Type: sinkapi.Long, Path: []string{"a"}}
-			leftOut := sinkapi.LeftOut{Path: []string{"b"}, Reason: sinkapi.LeftOutArray}
-			return s.WithAutomatic([]sinkapi.Column{found}, []sinkapi.LeftOut{leftOut}, w.KeyStart), nil
+			leftOut := sinkapi.Notice{Path: []string{"b"}, Reason: sinkapi.NoticeArray}
+			return s.WithAutomatic([]sinkapi.Column{found}, []sinkapi.Notice{leftOut}, w.KeyStart), nil
 		}
 		for _, reason := range []stages.Reason{stages.Age, stages.Redo} {
 			startColumnsRun(t, p) // recovers the ledger
@@ -170,8 +170,8 @@ func TestRedoKeepsTheAutomaticColumnsWithoutAScan(t *testing.T) {
 			w := stages.Window{K: 1, Start: 1e6, KeyStart: 1e6, End: 2e6, Appends: 1, Reason: reason}
 			err := stage.Do(t.Context(), w, func(job *stages.Job) error {
 				in := job.Intent
-				if len(in.Columns) != 1 || in.Columns[0].Name != "scan1" || len(in.LeftOut) != 1 {
-					t.Errorf("%s: the intent has %v, and leaves out %v", reason, in.Columns, in.LeftOut)
+				if len(in.Columns) != 1 || in.Columns[0].Name != "scan1" || len(in.Notices) != 1 {
+					t.Errorf("%s: the intent has %v, and leaves out %v", reason, in.Columns, in.Notices)
 				}
 				return nil
 			})

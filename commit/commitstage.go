@@ -54,7 +54,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 		MinTS:         up.MinTS,
 		Recent:        s.ledger.pointer.Recent.Add(up.Job.Intent.K, s.ledger.store().Log.SafeTime()),
 		Columns:       up.Job.Intent.Columns,
-		LeftOut:       up.Job.Intent.LeftOut,
+		Notices:       up.Job.Intent.Notices,
 	}
 	value, err := p.Encode()
 	if err != nil {

@@ -38,7 +38,7 @@ var ErrWindowChanged = errors.New("retention or a delete changed the window befo
 // NewIntentStage returns the stage for one pipeline run. Call it after Ledger.Recover.
 func NewIntentStage(opts Options) *IntentStage {
 	last := opts.Ledger.pointer
-	schema := sinkapi.Schema{Columns: last.Columns, LeftOut: last.LeftOut}
+	schema := sinkapi.Schema{Columns: last.Columns, Notices: last.Notices}
 	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger, schema: schema}
 }
 
@@ -53,7 +53,7 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 	if !job.Redo {
 		s.schema.Columns = sinkapi.NextColumns(s.schema.Columns, s.opts.Columns(), w.KeyStart)
 	} else if s.ledger.open != nil { // a redo is the first window of its run, so no commit is changing the ledger
-		s.schema = sinkapi.Schema{Columns: s.ledger.open.Columns, LeftOut: s.ledger.open.LeftOut}
+		s.schema = sinkapi.Schema{Columns: s.ledger.open.Columns, Notices: s.ledger.open.Notices}
 	}
 	if !s.opts.WindowLock.tryLock() {
 		if s.preview(ctx, w, job) {
@@ -163,7 +163,7 @@ func (s *IntentStage) mostColumns(w stages.Window) []sinkapi.LakeColumn {
 // newIntent returns the intent of a new window, without writing the intent.
 func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkapi.Intent, err error) {
 	if s.opts.InferColumns == nil {
-		s.schema.LeftOut = nil
+		s.schema.Notices = nil
 	} else if w.Appends > 0 {
 		schema, err := s.opts.InferColumns(ctx, w, s.schema)
 		if err != nil {
@@ -195,7 +195,7 @@ func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkap
 		Encoder:     spec.Encoder,
 		Key:         queue.Key,
 		Columns:     s.schema.Columns,
-		LeftOut:     s.schema.LeftOut,
+		Notices:     s.schema.Notices,
 		OmitEmpty:   w.Reason == stages.Loss,
 	}
 	if w.Start != record.Beginning {

@@ -195,6 +195,9 @@ func (c Column) append(dst []byte, first bool) []byte {
 	if c.Unit != "" {
 		dst = appendStringField(dst, `,"unit":`, string(c.Unit))
 	}
+	if c.From != "" {
+		dst = appendStringField(dst, `,"from":`, string(c.From))
+	}
 	separator := `,"path":[`
 	for _, name := range c.Path {
 		dst = appendStringField(dst, separator, name)
@@ -203,6 +206,9 @@ func (c Column) append(dst []byte, first bool) []byte {
 	dst = appendIntField(dst, `],"since":`, int64(c.Since))
 	if c.Lenient {
 		dst = append(dst, `,"lenient":true`...)
+	}
+	if c.Converts {
+		dst = append(dst, `,"converts":true`...)
 	}
 	if c.Automatic {
 		dst = append(dst, `,"automatic":true`...)

@@ -338,9 +338,6 @@ func printLeftOut(w io.Writer, members []console.LeftOut) {
 		t.Row(columns.FormatPath(m.Path), m.Reason)
 	}
 	t.Flush()
-	if len(members) == sinkapi.MaxLeftOut {
-		fmt.Fprintf(w, "Only %d are listed, beginning with the latest window.\n", sinkapi.MaxLeftOut)
-	}
 }
 
 func filledFrom(c console.Column) string {

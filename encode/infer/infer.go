@@ -1,10 +1,10 @@
 // Package infer finds the automatic columns of a window (docs/columns.md). It reads every record of the
-// window before the intent is written, so the first record that has a member already has its column.
+// window before the intent is written, so the first record that has a field already has its column.
 //
 // The intent records the result, and a redo follows the intent. So these rules may change without a new
 // encoder id. The result still does not depend on the number of workers.
 //
-// Read this file, then survey.go and choose.go.
+// Read this file, then survey.go and choose.go. types.go, names.go and maps.go have one rule each.
 //
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package infer
@@ -33,13 +33,14 @@ type Window struct {
 	) error
 	// Start is the start of the window, which becomes the Since of its new columns.
 	Start   record.Micros
+	Now     record.Micros // becomes the At of new notices; not 0
 	Workers int
 }
 
 // Memory returns the peak memory of Extend in bytes, without the listing and rows.Memory.
 func Memory(workers int) int64 { return int64(ordered.MaxPending(workers)+2) * surveyMemory }
 
-// Extend returns the schema with a further column for each member of the window that lacks one. It changes
+// Extend returns the schema with a further column for each field of the window that lacks one. It changes
 // and removes no column. No payload makes it fail: an error comes from w, or from ctx.
 //
 // Retention does not wait for a window without an intent, so a read may fail because its records are gone.
@@ -68,7 +69,16 @@ func Extend(ctx context.Context, schema sinkapi.Schema, w Window) (sinkapi.Schem
 			return schema, failed.err
 		}
 	}
-	return choose(schema, found, w.Start), nil
+	return choose(schema, found, w.Start, w.Now), nil
+}
+
+// FromSample is like Extend, for a window that has these payloads.
+func FromSample(schema sinkapi.Schema, payloads [][]byte) sinkapi.Schema {
+	var found survey
+	for _, payload := range payloads {
+		found.add(payload)
+	}
+	return choose(schema, &found, 0, 0)
 }
 
 // failures are the parts of a listing that could not be read.

@@ -8,84 +8,78 @@ import (
 	"slices"
 	"strings"
 
-	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
-// EnvelopeValue is the member of an envelope that has the value of a Kafka record as JSON
-// (docs/reference/formats.md 11.1).
-const EnvelopeValue = "value"
-
-// IsEnvelope reports whether a payload holds a Kafka record.
-func IsEnvelope(payload []byte) bool { return bytes.HasPrefix(payload, []byte(record.EnvelopePrefix)) }
-
-// EnvelopeTime returns the column for the time that a Kafka producer has given a record.
-func EnvelopeTime() sinkapi.Column {
-	return sinkapi.Column{
-		Name: "kafka_timestamp", Type: sinkapi.Timestamp, Unit: sinkapi.Milliseconds, Path: []string{"timestamp"},
-	}
-}
-
 var (
-	wordStart  = regexp.MustCompile(`([a-z0-9])([A-Z])`)
-	separators = regexp.MustCompile(`[^a-z0-9]+`)
-	idName     = regexp.MustCompile(`^(?i:id)$|(?i:_id)$|Id$|[a-z0-9]ID$`)
+	punctuation      = regexp.MustCompile(`[^` + sinkapi.NameCharacters + `]+`)
+	finalPunctuation = regexp.MustCompile(punctuation.String() + `$`)
+	idName           = regexp.MustCompile(`(?i:(^|[_. @$-])id)$|Id$|[\p{Ll}0-9]ID$`)
 )
 
-// Name returns a valid name that no column in taken has. The words ["order","totalEUR"] give
-// order_total_eur, and ["ts"] gives payload_ts, because the lake has a column ts anyway. ["_id"] gives
-// payload_id, which leaves the name id to the member id.
-func Name(words []string, taken []sinkapi.Column) string {
-	const maxBase = 52 // leaves room for the prefix and for a number
-	base := strings.ToLower(wordStart.ReplaceAllString(strings.Join(words, "_"), "${1}_${2}"))
-	hasSigil := strings.IndexAny(base, "_$@") == 0
-	base = strings.Trim(separators.ReplaceAllString(base, "_"), "_")
-	base = cmp.Or(base[:min(len(base), maxBase)], "member")
-	probe := sinkapi.Column{Name: base, Type: sinkapi.String, Path: []string{base}}
-	if probe.Check() != nil || hasSigil {
-		base = "payload_" + base
+// ownName returns the name of a field's column, unless that name is taken. The path
+// ["order","Total (EUR)"] gives order__Total_EUR.
+func ownName(path []string) string {
+	if len(path) == 0 {
+		return "kafka_value" // a number or a string that is the whole value
 	}
-	name := base
-	hasName := func(c sinkapi.Column) bool { return strings.EqualFold(c.Name, name) }
-	for n := 2; slices.ContainsFunc(taken, hasName); n++ {
-		name = fmt.Sprintf("%s_%d", base, n)
+
+	words := make([]string, len(path))
+	for i, name := range path {
+		words[i] = cmp.Or(punctuation.ReplaceAllString(finalPunctuation.ReplaceAllString(name, ""), "_"), "_")
 	}
-	return name
+	return strings.Join(words, "__")
 }
 
-func isID(name string) bool { return idName.MatchString(name) }
+// freeName returns name if that is free. Otherwise it returns payload_ts for a name that every lake has,
+// and total_2 for the name of a typed column.
+func freeName(name string, taken []string) string {
+	if sinkapi.IsReservedName(name) {
+		name = "payload_" + strings.TrimLeft(name, "_")
+	}
 
-// LooksLikeData reports whether the name of a member is more likely data than part of a schema:
+	free := name
+	for n := 2; hasName(taken, free); n++ {
+		free = fmt.Sprintf("%s_%d", name, n)
+	}
+	return free
+}
+
+func hasName(names []string, name string) bool {
+	return slices.ContainsFunc(names, func(other string) bool { return sinkapi.IsSameName(other, name) })
+}
+
+// looksLikeData reports whether the name of a field is more likely data than part of a schema:
 //
 //   - a number, a date or an IP address: 17, 2026-01-12
 //   - an e-mail address or a URL
-//   - a word with a serial number: user_123, u12345
+//   - a word with a serial number: u12345
 //   - a random id, in which letters and digits take turns: U02AB4C6D, a UUID
 //
-// The names sha256, address_2, p999 and iso8601 are not data. A payload may have a million names, so the
-// function does not use a regular expression.
-func LooksLikeData(name []byte) bool {
-	const serialDigits, serialDigitsAfterSeparator, randomNumbers = 5, 3, 3
-	isLetter := func(c byte) bool { return ('a' <= c|0x20 && c|0x20 <= 'z') || c >= 0x80 }
-	numbers := 0 // runs of digits
-	for i := 0; i < len(name); i++ {
-		start := i
-		for i < len(name) && '0' <= name[i] && name[i] <= '9' {
-			i++
+// The names sha256, status_200, iso8601 and ec2_x86_64 are not data. A payload may have a million names,
+// so the function does not use a regular expression.
+func looksLikeData(name []byte) bool {
+	const serialDigits, randomNumbers = 5, 3
+	digits, numbers := 0, 0 // in a row, and runs of digits since the last underscore
+	for _, c := range name {
+		if c == '_' {
+			numbers = 0
 		}
-		digits := i - start
-		if digits == 0 {
+		if c < '0' || c > '9' {
+			digits = 0
 			continue
 		}
-		numbers++
-		isWholeName := digits == len(name)
-		isSuffix := i == len(name) && start > 0 && !isLetter(name[start-1])
-		if isWholeName || digits >= serialDigits || (isSuffix && digits >= serialDigitsAfterSeparator) {
+		digits++
+		if digits == 1 {
+			numbers++
+		}
+		if digits == serialDigits || numbers == randomNumbers {
 			return true
 		}
 	}
+
 	_, host, _ := bytes.Cut(name[min(1, len(name)):], []byte("@"))
 	isAddress := bytes.Contains(host, []byte(".")) || bytes.Contains(name, []byte("://"))
-	isNumeric := numbers > 0 && len(bytes.Trim(name, "0123456789:.TZ+-")) == 0 && !isLetter(name[0])
-	return numbers >= randomNumbers || isAddress || isNumeric
+	isNumeric := numbers > 0 && len(bytes.Trim(name, "0123456789:.TZ+-")) == 0 && name[0] <= '9'
+	return isAddress || isNumeric
 }

@@ -1,73 +1,83 @@
 package infer
 
 import (
-	"bytes"
-	"strconv"
+	"cmp"
+	"slices"
 
-	"queen/encode/extract"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
 // A survey tracks a limited number of names. The levels have separate limits, so that the keys of a nested
-// map cannot hide a member at the top.
+// map cannot hide a field at the top.
 const (
+	levels            = 3
 	maxTopNames       = 1024
-	maxNestedNames    = 3072
-	maxNamesPerObject = 256 // of a nested object
+	maxNestedNames    = 3072 // at each further level
+	maxNamesPerObject = 512  // of a nested object
 
 	// surveyMemory is the memory of a survey in bytes, if each name is as long as a path may be.
-	surveyMemory = (maxTopNames + maxNestedNames) * 512
+	surveyMemory = (maxTopNames + (levels-1)*maxNestedNames) * 560
 )
 
-// kind is a class of JSON values, all of which the same types of columns accept.
-type kind int
+// origin says where a value was found. Most columns read both origins, but older ones read only one.
+type origin int
 
 const (
-	boolean      kind = iota
-	text              // a string that is no time
-	timeText          // a string with a date, a time and an offset
-	integer           // a double holds it exactly
-	largeInteger      // it has 64 bits, but a double would round it
-	oversized         // an integer with more than 64 bits
-	fraction          // any other number
-	array
-	object
-	kinds
+	inPayload  origin = iota // in a payload that is no envelope
+	inEnvelope               // in the value of a Kafka record
+	origins
 )
 
-// member counts the values at one path.
-type member struct {
-	name   string
-	counts [kinds]int64
-	seen   uint64 // the number of the last payload that had this member
+// field counts the values at one path.
+type field struct {
+	name            string
+	counts          [origins]counts
+	present         int32 // how many payloads have the field, even as null
+	arrays, objects int32
+	seen            int32 // the number of the last payload that had the field
 
-	children []*member // in the order of their first appearance
-	byName   map[string]*member
+	isTyped     bool // a value has come with a schema, so it is an integer only if the schema says so
+	isInexact   bool // a double would round a value
+	hasKeys     bool // some children get no column, because their names look like data or are too many
+	hasUnusable bool // some children get no column, because no path can have their names
+
+	children []*field // in the order of their first appearance
 	// first is the child that came first in the last object, and next is the sibling that followed this
-	// member. Most payloads repeat the order of their members, so these save a lookup in byName.
-	first, next *member
-	hasKeys     bool // some children are not tracked, because their names look like data or are too many
-	hasUnusable bool // some children are not tracked, because no path can have their names
+	// field. Most payloads repeat the order of their fields, so these save a lookup in survey.fields.
+	first, next *field
+
+	columns [origins][]*sinkapi.LakeColumn // those that read the field; set by survey.attach
 }
 
-func (m *member) values() (n int64) {
-	for _, count := range m.counts {
-		n += count
-	}
-	return n
+func (f *field) values() int32 { return sum(f.counts[inPayload][:]) + sum(f.counts[inEnvelope][:]) }
+
+// allColumns returns the columns that read f, from the oldest.
+func (f *field) allColumns() []*sinkapi.LakeColumn {
+	all := slices.Concat(f.columns[:]...)
+	slices.SortFunc(all, func(a, b *sinkapi.LakeColumn) int { return cmp.Compare(a.ID, b.ID) })
+	return slices.Compact(all)
 }
 
-// survey counts the values in the first two levels of some payloads.
+type fieldKey struct {
+	parent *field
+	name   string
+}
+
+// survey counts the values in the first three levels of some payloads.
 type survey struct {
-	payload   member // of the records that are no envelopes of Kafka
-	value     member // the member "value" of envelopes
-	envelopes int64
+	root   field // the value of a Kafka record, or else the payload
+	fields map[fieldKey]*field
+	names  [levels]int // how many are tracked at each level
 
-	names    [2]int // how many are tracked at each level
-	cursor   jsontext.Cursor
-	payloads uint64
+	payloads, envelopes  int32
+	textKeys, binaryKeys int32 // of Kafka records
+
+	// Of the current payload:
+	cursor  jsontext.Cursor
+	origin  origin
+	isTyped bool
 }
 
 func (s *survey) addBody(body record.Body) error {
@@ -82,134 +92,168 @@ func (s *survey) addBody(body record.Body) error {
 	return nil
 }
 
-// add counts the members of a payload. It ignores errors, because the broker stores only valid JSON.
+// add counts the fields of a payload. It ignores errors, because the broker stores only valid JSON.
 func (s *survey) add(payload []byte) {
 	s.payloads++
 	s.cursor.Reset(payload)
-	if !IsEnvelope(payload) {
-		_ = s.read(&s.payload, 0)
+	s.origin = inPayload
+	s.isTyped = false
+	if !record.IsEnvelope(payload) {
+		if next, _ := s.cursor.Peek(); next == jsontext.Object {
+			_ = s.read(&s.root, 0)
+		}
 		return
 	}
+
 	s.envelopes++
+	s.origin = inEnvelope
 	_ = s.cursor.Object(func(name jsontext.Name) error {
-		if !name.Is(EnvelopeValue) || s.value.seen == s.payloads {
-			_, err := s.cursor.Value()
-			return err
+		if name.Is(record.EnvelopeValue) && s.root.seen != s.payloads {
+			return s.read(&s.root, 0)
 		}
-		s.value.seen = s.payloads
-		return s.read(&s.value, 0)
+		switch string(name.Raw) {
+		case "key":
+			s.textKeys++
+		case "keyBase64":
+			s.binaryKeys++
+		case record.EnvelopeTyped:
+			s.isTyped = true
+		}
+		_, err := s.cursor.Value()
+		return err
 	})
 }
 
-// read consumes the next value, which belongs to m. The children of m are at the given level.
-func (s *survey) read(m *member, level int) error {
-	if next, _ := s.cursor.Peek(); next != jsontext.Object || level == len(s.names) {
-		v, err := s.cursor.Value()
-		if !v.Absent() {
-			m.counts[m.kindOf(v)]++
-		}
-		return err
+// read consumes the next value, which belongs to f. The children of f are at the given level.
+func (s *survey) read(f *field, level int) error {
+	f.seen = s.payloads
+	f.present++
+	next, _ := s.cursor.Peek()
+	if next == jsontext.Object && level < levels {
+		f.objects++
+		return s.readObject(f, level)
 	}
-	m.counts[object]++
-	expected := &m.first
+
+	v, err := s.cursor.Value()
+	switch {
+	case v.Absent():
+	case next == jsontext.Object:
+		f.objects++
+	case next == jsontext.Array:
+		f.arrays++
+	default:
+		seen := &f.counts[s.origin]
+		seen[f.kindOf(v, seen)]++
+		f.isTyped = f.isTyped || s.isTyped
+	}
+	return err
+}
+
+func (s *survey) readObject(f *field, level int) error {
+	expected := &f.first
 	return s.cursor.Object(func(name jsontext.Name) error {
 		child := *expected
 		if text, valid := name.Text(); !valid {
-			m.hasUnusable = true
+			f.hasUnusable = true
 			child = nil
 		} else if child == nil || child.name != string(text) {
-			child = s.child(m, level, text)
+			child = s.track(f, level, text)
 		}
-		if child == nil || child.seen == s.payloads { // of two members with one name, the first counts
+		if child == nil || child.seen == s.payloads { // of two fields with one name, the first counts
 			_, err := s.cursor.Value()
 			return err
 		}
-		child.seen = s.payloads
+
 		*expected = child
 		expected = &child.next
 		return s.read(child, level+1)
 	})
 }
 
-// kindOf classifies a value of m that is not null.
-func (m *member) kindOf(v jsontext.Value) kind {
-	switch v.Kind() {
-	case jsontext.Bool:
-		return boolean
-	case jsontext.Number:
-		return kindOfNumber(v.Text)
-	case jsontext.Array:
-		return array
-	case jsontext.Object:
-		return object
+// track returns the child of parent with this name, or nil if the name gets no column.
+func (s *survey) track(parent *field, level int, name []byte) *field {
+	if len(name) > sinkapi.MaxPathBytes {
+		parent.hasUnusable = true
+		return nil
 	}
-	// Once the member needs a string column, that column also holds its times.
-	if m.counts[text] == 0 && extract.Convert(v, sinkapi.Timestamp).State == extract.Present {
-		return timeText
-	}
-	return text
-}
-
-func kindOfNumber(number []byte) kind {
-	const maxExact, alwaysExactDigits = 1 << 53, 15
-	if bytes.ContainsAny(number, ".eE") {
-		return fraction
-	}
-	if len(number) <= alwaysExactDigits {
-		return integer
-	}
-	switch n, err := strconv.ParseInt(string(number), 10, 64); {
-	case err != nil:
-		return oversized
-	case n > maxExact || n < -maxExact:
-		return largeInteger
-	}
-	return integer
-}
-
-// child returns the member of parent with this name, or nil if it is not tracked.
-func (s *survey) child(parent *member, level int, name []byte) *member {
-	if child := parent.byName[string(name)]; child != nil {
+	if child := s.fields[fieldKey{parent: parent, name: string(name)}]; child != nil {
 		return child
 	}
+
 	isFull := s.names[level] == maxTopNames
 	if level > 0 {
 		isFull = s.names[level] == maxNestedNames || len(parent.children) == maxNamesPerObject
 	}
-	switch {
-	case len(name) > sinkapi.MaxPathBytes:
-		parent.hasUnusable = true
-		return nil
-	case isFull || LooksLikeData(name):
+	if isFull || looksLikeData(name) {
 		parent.hasKeys = true
 		return nil
 	}
+
 	s.names[level]++
-	child := &member{name: string(name)}
-	if parent.byName == nil {
-		parent.byName = map[string]*member{}
+	return s.child(parent, string(name))
+}
+
+// child returns the child of parent with this name, and adds it if necessary.
+func (s *survey) child(parent *field, name string) *field {
+	if s.fields == nil {
+		s.fields = map[fieldKey]*field{}
 	}
-	parent.byName[child.name] = child
-	parent.children = append(parent.children, child)
-	return child
+	key := fieldKey{parent: parent, name: name}
+	if s.fields[key] == nil {
+		s.fields[key] = &field{name: name}
+		parent.children = append(parent.children, s.fields[key])
+	}
+	return s.fields[key]
+}
+
+// attach adds a column to the fields that it reads, whether or not the payloads have those fields.
+func (s *survey) attach(c *sinkapi.LakeColumn) {
+	add := func(from origin, path []string) {
+		f := &s.root
+		for _, name := range path {
+			f = s.child(f, name)
+		}
+		f.columns[from] = append(f.columns[from], c)
+	}
+
+	path := c.PathIn(true)
+	if path[0] == record.EnvelopeValue {
+		add(inEnvelope, path[1:])
+	}
+
+	// In a topic, the path ["timestamp"] means the envelope's time, and not a field with that name.
+	meansEnvelope := c.From == "" && record.IsEnvelopeMember(c.Path[0]) && s.envelopes == s.payloads
+	if c.PathIn(false) != nil && !meansEnvelope {
+		add(inPayload, c.Path)
+	}
 }
 
 // merge adds the counts of a survey of later records.
 func (s *survey) merge(later *survey) {
+	s.payloads += later.payloads
 	s.envelopes += later.envelopes
-	s.mergeMember(&s.payload, &later.payload, 0)
-	s.mergeMember(&s.value, &later.value, 0)
+	s.textKeys += later.textKeys
+	s.binaryKeys += later.binaryKeys
+	s.mergeField(&s.root, &later.root, 0)
 }
 
-func (s *survey) mergeMember(m, later *member, level int) {
-	for k, count := range later.counts {
-		m.counts[k] += count
+func (s *survey) mergeField(f, later *field, level int) {
+	for from := range later.counts {
+		for k, count := range later.counts[from] {
+			f.counts[from][k] += count
+		}
 	}
-	m.hasKeys = m.hasKeys || later.hasKeys
-	m.hasUnusable = m.hasUnusable || later.hasUnusable
+	f.present += later.present
+	f.arrays += later.arrays
+	f.objects += later.objects
+	f.isTyped = f.isTyped || later.isTyped
+	f.isInexact = f.isInexact || later.isInexact
+	f.hasKeys = f.hasKeys || later.hasKeys
+	f.hasUnusable = f.hasUnusable || later.hasUnusable
+
 	for _, laterChild := range later.children {
-		if child := s.child(m, level, []byte(laterChild.name)); child != nil {
-			s.mergeMember(child, laterChild, level+1)
+		if child := s.track(f, level, []byte(laterChild.name)); child != nil {
+			s.mergeField(child, laterChild, level+1)
 		}
 	}
 }

@@ -66,7 +66,7 @@ func (c *Console) listColumns(
 		columns = append(columns, column)
 	}
 	markSecondColumns(columns)
-	return columns, describeLeftOut(written.LeftOut), nil
+	return columns, describeLeftOut(written.Notices), nil
 }
 
 // markSecondColumns sets SecondOf. A member's first column is the one that the user has declared, or else the
@@ -86,17 +86,16 @@ func markSecondColumns(columns []Column) {
 	}
 }
 
-func describeLeftOut(members []sinkapi.LeftOut) (out []LeftOut) {
-	reasons := map[sinkapi.LeftOutReason]string{
-		sinkapi.LeftOutLimit:       "all 64 columns are taken",
-		sinkapi.LeftOutNestedLimit: "the 32 columns for nested members are taken",
-		sinkapi.LeftOutArray:       "an array",
-		sinkapi.LeftOutDeep:        "an object, whose members are below the second level",
-		sinkapi.LeftOutKeys:        "names that look like data, or like the keys of a map",
-		sinkapi.LeftOutNames:       "names that are too long, or have control characters",
+func describeLeftOut(members []sinkapi.Notice) (out []LeftOut) {
+	reasons := map[sinkapi.NoticeReason]string{
+		sinkapi.NoticeLimit: "all 64 columns are taken",
+		sinkapi.NoticeArray: "an array",
+		sinkapi.NoticeDeep:  "an object, whose members are below the second level",
+		sinkapi.NoticeKeys:  "names that look like data, or like the keys of a map",
+		sinkapi.NoticeNames: "names that are too long, or have control characters",
 	}
 	for _, m := range members {
-		if m.Reason == sinkapi.LeftOutKeys || m.Reason == sinkapi.LeftOutNames {
+		if m.Reason == sinkapi.NoticeKeys || m.Reason == sinkapi.NoticeNames {
 			m.Path = append(m.Path, "*")
 		}
 		out = append(out, LeftOut{Path: m.Path, Reason: reasons[m.Reason]})

@@ -34,6 +34,8 @@ func (s columnScanner) inferColumns(
 		}
 		return list, err
 	}
-	window := infer.Window{List: list, Read: s.out.log.Bodies, Start: w.KeyStart, Workers: workers}
+	window := infer.Window{
+		List: list, Read: s.out.log.Bodies, Start: w.KeyStart, Now: s.out.log.SafeTime(), Workers: workers,
+	}
 	return infer.Extend(ctx, schema, window)
 }

@@ -97,9 +97,6 @@ type Record struct {
 	Encrypted bool
 }
 
-// EnvelopePrefix begins a payload that holds a Kafka record (docs/reference/formats.md 11.1).
-const EnvelopePrefix = `{"kafka":1,"timestamp":`
-
 // Weight is the size in bytes with which one record counts towards TARGET_MB, MEMORY_MB and
 // bufferedBytes (the "uncompressed records" of contract S5). The weight is 64 plus the lengths of
 // the transaction id, the partition name and the payload text. A missing payload counts as 4 bytes.

@@ -66,14 +66,28 @@ func (u TimeUnit) Scale() (_ TimeScale, valid bool) {
 
 // The limits of a list of columns. Every intent, manifest and commit pointer repeats the list.
 const (
-	MaxColumns   = 64
-	MaxPathNames = 8
-	MaxPathBytes = 128 // all names of one path together
+	MaxColumns = 256
+	// MaxColumnBytes limits the sum of Column.Size. With MaxNoticeBytes, it leaves 6 KiB of a KV entry's
+	// 64 KiB for the rest of an intent or a pointer.
+	MaxColumnBytes = 48 << 10
+	MaxNameBytes   = 160
+	MaxPathNames   = 8
+	MaxPathBytes   = 128 // all names of one path together
 )
 
 // FirstColumnID is the field id of a lake's first typed column. The ids 1 to 5 belong to partition,
 // offset, transaction_id, ts and payload.
 const FirstColumnID = 6
+
+// Root says where the path of a column begins.
+type Root string
+
+// The roots of a path. Without a root, a path begins as with FromValue. But if its first name is a member
+// of Kafka's envelope (record.IsEnvelopeMember), as in ["value","total"], it begins at the stored payload.
+const (
+	FromValue    Root = "value"    // the value of a Kafka record, or else the payload
+	FromEnvelope Root = "envelope" // the envelope of a Kafka record; any other payload gives NULL
+)
 
 // Column is an entry of the queue option `columns`. It copies one member of each payload into a
 // Parquet column of its own.
@@ -82,43 +96,88 @@ type Column struct {
 	Type ColumnType `json:"type"`
 	// Unit lets a timestamptz column accept numbers. Without a unit, a number is a mismatch.
 	Unit TimeUnit `json:"unit,omitempty"`
+	From Root     `json:"from,omitempty"`
 	// Path has the names of the members that lead to the value: ["order","total"] selects the 5 in
 	// {"order":{"total":5}}.
 	Path []string `json:"path"`
 }
 
-// Equal reports whether two columns have the same name, type, unit and path.
+// Equal reports whether two columns have the same name, type, unit, root and path.
 func (c Column) Equal(other Column) bool { return c.Name == other.Name && c.Duplicates(other) }
 
-// Duplicates reports whether two columns have the same type, unit and path.
+// Duplicates reports whether two columns have the same type, unit, root and path.
 func (c Column) Duplicates(other Column) bool {
-	return c.Type == other.Type && c.Unit == other.Unit && slices.Equal(c.Path, other.Path)
+	return c.Type == other.Type && c.Unit == other.Unit && c.From == other.From && slices.Equal(c.Path, other.Path)
 }
 
-// conflictsWith reports whether two columns cannot be in one list. Most query engines ignore the
-// case of a name. A path may have one column of each type and unit, so that a double can be added
-// beside a long that was the wrong choice. With only one string column per path, the strings that
-// are copied from a payload cannot be larger than the payload.
+// Size returns an upper bound for the bytes that the column takes in an intent, as a LakeColumn.
+func (c Column) Size() int {
+	size := len(`{"id":1000000,"name":"","type":"","path":[],"since":1768208400000000,"converts":true,"automatic":true}`)
+	size += len(c.Name) + len(c.Type)
+	if c.Type == Timestamp {
+		size += len(`,"unit":"ms","lenient":true`)
+	}
+	if c.From != "" {
+		size += len(`,"from":"envelope"`)
+	}
+
+	for _, name := range c.Path {
+		size += len(name) + len(`"",`) + strings.Count(name, `"`) + strings.Count(name, `\`) +
+			3*(strings.Count(name, "\u2028")+strings.Count(name, "\u2029"))
+	}
+	return size
+}
+
+// conflictsWith reports whether two columns cannot be in one list. A path may have one column of each
+// type and unit, so that a double can be added beside a long that was the wrong choice.
 func (c Column) conflictsWith(other Column) bool {
-	return strings.EqualFold(c.Name, other.Name) || c.Duplicates(other)
+	return IsSameName(c.Name, other.Name) || c.Duplicates(other)
 }
 
-var columnName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_]{0,63}$`)
+// IsSameName reports whether a query engine may take two names for the same. Most engines ignore case.
+// Unlike strings.EqualFold, those in Java also take the Turkish ı and İ for i.
+func IsSameName(a, b string) bool {
+	for _, x := range a {
+		y, n := utf8.DecodeRuneInString(b)
+		if n == 0 || (x != y && unicode.ToLower(unicode.ToUpper(x)) != unicode.ToLower(unicode.ToUpper(y))) {
+			return false
+		}
+		b = b[n:]
+	}
+	return b == ""
+}
 
-// reservedNames are the columns that readers see anyway: the fields of a record in Parquet and in
-// JSONL, the parts of an object's key, and the partition field of an Iceberg table.
+// NameCharacters is the class of a regular expression for the characters of a column's name: the letters,
+// accents and digits of any script, and the underscore.
+const NameCharacters = `\p{L}\p{M}\p{Nd}_`
+
+var columnName = regexp.MustCompile(`^[` + NameCharacters + `]+$`)
+
+// reservedNames are the columns that readers see anyway.
 var reservedNames = []string{
+	// The fields of a record in Parquet and in JSONL, the parts of an object's key, and the partition
+	// field of an Iceberg table.
 	"partition", "offset", "transaction_id", "transactionid", "ts", "payload",
 	"tenant", "queue", "dt", "hour", "ts_day",
+	// The views of `queen lake ddl`.
+	"_kafka_value", "_head", "_text", "_json",
+	// The metadata columns of Iceberg and of the engines.
+	"_file", "_pos", "_deleted", "_spec_id", "_partition", "_row_id", "_last_updated_sequence_number",
+	"_path", "_metadata",
+}
+
+// IsReservedName reports whether readers see a column with this name in every lake.
+func IsReservedName(name string) bool {
+	return slices.ContainsFunc(reservedNames, func(reserved string) bool { return IsSameName(reserved, name) })
 }
 
 // Check returns an error that says why a column is invalid, or nil.
 func (c Column) Check() error {
 	_, validUnit := c.Unit.Scale()
 	switch {
-	case !columnName.MatchString(c.Name):
-		return errors.New("the name must start with a letter, and have at most 64 letters, digits and underscores")
-	case slices.Contains(reservedNames, strings.ToLower(c.Name)):
+	case len(c.Name) > MaxNameBytes || !columnName.MatchString(c.Name):
+		return fmt.Errorf("the name must have only letters, digits and underscores, and 1 to %d bytes", MaxNameBytes)
+	case IsReservedName(c.Name):
 		return errors.New("the lake already has a column with this name: choose another name")
 	case !slices.Contains([]ColumnType{String, Long, Double, Boolean, Timestamp}, c.Type):
 		return fmt.Errorf("the type %.30q is not one of string, long, double, boolean and timestamptz", c.Type)
@@ -126,6 +185,8 @@ func (c Column) Check() error {
 		return fmt.Errorf("only a timestamptz column can have a unit: remove the unit %.30q", c.Unit)
 	case c.Unit != "" && !validUnit:
 		return fmt.Errorf("the unit %.30q is not one of s, ms, us and ns", c.Unit)
+	case c.From != "" && c.From != FromValue && c.From != FromEnvelope:
+		return fmt.Errorf("from is %.30q: use value or envelope, or leave it out", c.From)
 	}
 	return CheckPath(c.Path)
 }
@@ -147,8 +208,14 @@ func CheckColumns(columns []Column) error {
 	if len(columns) > MaxColumns {
 		return fmt.Errorf("columns: the list has %d entries, the limit is %d", len(columns), MaxColumns)
 	}
+
+	size := 0
 	for i, c := range columns {
 		err := c.Check()
+		size += c.Size()
+		if err == nil && size > MaxColumnBytes {
+			err = fmt.Errorf("the list would take more than %d bytes: use fewer columns or shorter names", MaxColumnBytes)
+		}
 		other := slices.IndexFunc(columns[:i], c.conflictsWith)
 		if err == nil && other >= 0 {
 			err = fmt.Errorf("columns[%d] (%q) has the same name, or the same path and type: remove one of the two",
@@ -165,7 +232,7 @@ func CheckColumns(columns []Column) error {
 // gets its name as the path. The error names the invalid entry.
 func ParseColumns(text []byte) ([]Column, error) {
 	const example = `{"name":"total","type":"double","path":["order","total"]}`
-	const maxText = 256 << 10 // ten times the longest valid list
+	const maxText = 256 << 10 // five times the longest valid list
 	if len(text) > maxText {
 		return nil, fmt.Errorf("columns: the list has %d bytes, the limit is %d", len(text), maxText)
 	}
@@ -184,7 +251,7 @@ func ParseColumns(text []byte) ([]Column, error) {
 			Path []*string `json:"path"` // a []string would turn null into the name ""
 		}
 		if decoder.Decode(&entry) != nil || slices.Contains(entry.Path, nil) {
-			return nil, fmt.Errorf("columns[%d] (%.70q): expected only a name, a type, a unit and a path, as in %s",
+			return nil, fmt.Errorf("columns[%d] (%.70q): expected only name, type, unit, from and path, as in %s",
 				len(columns), entry.Name, example)
 		}
 		c := entry.Column
@@ -210,6 +277,9 @@ type LakeColumn struct {
 	// timestamptz column is lenient. A column that an earlier build has added to a lake is not, because
 	// a payload must give the same value in all objects, copies and views.
 	Lenient bool `json:"lenient,omitempty"`
+	// Converts makes a column accept a value of another JSON type if nothing is lost, and read both
+	// protocols (see Root). Like Lenient, it is set for every new column, and never changes.
+	Converts bool `json:"converts,omitempty"`
 	// Automatic means that the sink has chosen the column, and not the queue option `columns`.
 	Automatic bool `json:"automatic,omitempty"`
 }
@@ -218,8 +288,30 @@ type LakeColumn struct {
 // outlive the records, and nobody has checked that an automatic string column is free of personal data.
 func (c *LakeColumn) HasBounds() bool { return !c.Automatic || c.Type != String }
 
-func newLakeColumn(id int, c Column, start record.Micros) LakeColumn {
-	return LakeColumn{ID: id, Column: c, Since: start, Lenient: c.Type == Timestamp}
+// PathIn returns the names that lead from a stored payload to the column's value, or nil if the column is
+// NULL for such payloads. isEnvelope is the result of record.IsEnvelope.
+func (c *LakeColumn) PathIn(isEnvelope bool) []string {
+	readsValue := c.From == FromValue || (c.From == "" && c.Converts && !record.IsEnvelopeMember(c.Path[0]))
+	switch {
+	case isEnvelope && readsValue:
+		return slices.Concat([]string{record.EnvelopeValue}, c.Path)
+	case !isEnvelope && c.From == FromEnvelope:
+		return nil
+	}
+	return c.Path
+}
+
+// SizeOfColumns returns the sum of Column.Size.
+func SizeOfColumns(columns []LakeColumn) (bytes int) {
+	for _, c := range columns {
+		bytes += c.Size()
+	}
+	return bytes
+}
+
+// NewLakeColumn returns a column with the current rules, for the windows from start on.
+func NewLakeColumn(id int, c Column, start record.Micros) LakeColumn {
+	return LakeColumn{ID: id, Column: c, Since: start, Lenient: c.Type == Timestamp, Converts: true}
 }
 
 func nextID(columns []LakeColumn) int {
@@ -263,11 +355,11 @@ func NextColumns(previous []LakeColumn, wanted []Column, start record.Micros) []
 			continue
 		}
 		next = slices.DeleteFunc(next, func(old LakeColumn) bool { return old.conflictsWith(c) })
-		if len(next) >= MaxColumns {
+		for len(next) >= MaxColumns || SizeOfColumns(next)+c.Size() > MaxColumnBytes {
 			i := displaced(next, wanted)
 			next = slices.Delete(next, i, i+1)
 		}
-		next = append(next, newLakeColumn(id, c, start))
+		next = append(next, NewLakeColumn(id, c, start))
 		id++
 	}
 	return next

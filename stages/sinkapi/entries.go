@@ -35,7 +35,7 @@ type Pointer struct {
 	MinTS record.Micros
 	// Columns are the window's typed columns, which the next window continues (see NextColumns).
 	Columns []LakeColumn
-	LeftOut []LeftOut // as in Schema
+	Notices []Notice // as in Schema
 }
 
 type pointerJSON struct {
@@ -50,7 +50,7 @@ type pointerJSON struct {
 	Paused        bool            `json:"paused,omitempty"`
 	MinTS         record.Micros   `json:"minTs,omitempty"`
 	Columns       []LakeColumn    `json:"columns,omitempty"` // see cutColumns
-	LeftOut       []LeftOut       `json:"leftOut,omitempty"`
+	Notices       []Notice        `json:"leftOut,omitempty"`
 }
 
 // Encode returns the JSON value of the entry.
@@ -71,7 +71,7 @@ func (p Pointer) Encode() ([]byte, error) {
 		Paused:        p.Paused,
 		MinTS:         p.MinTS,
 		Columns:       p.Columns,
-		LeftOut:       p.LeftOut,
+		Notices:       p.Notices,
 	})
 }
 
@@ -105,7 +105,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 	}{
 		{"manifest", &p.Manifest}, {"records", &p.Records}, {"bytes", &p.Bytes}, {"committedAtMs", &p.CommittedAtMs},
 		{"series", &p.Series}, {"recent", &p.Recent}, {"paused", &p.Paused}, {"minTs", &p.MinTS},
-		{"columns", &p.Columns}, {"leftOut", &p.LeftOut},
+		{"columns", &p.Columns}, {"leftOut", &p.Notices},
 	} {
 		if text, ok := members[f.name]; ok {
 			if err := json.Unmarshal(text, f.into); err != nil {
@@ -149,7 +149,7 @@ func ParseIntent(value []byte) (Intent, error) {
 		"encoder":     &in.Encoder,
 		"key":         &in.Key,
 		"columns":     &in.Columns,
-		"leftOut":     &in.LeftOut,
+		"leftOut":     &in.Notices,
 		"omitEmpty":   &in.OmitEmpty,
 		"notBefore":   &in.NotBefore,
 	}

@@ -1,6 +1,7 @@
 package sinkapi
 
 import (
+	"cmp"
 	"slices"
 
 	"queen/stages/record"
@@ -11,51 +12,126 @@ import (
 type Schema struct {
 	// Columns are the window's typed columns (see NextColumns).
 	Columns []LakeColumn
-	// LeftOut has up to MaxLeftOut members that got no automatic column, those of the latest window first. It is
-	// only for information.
-	LeftOut []LeftOut
+	// Notices name the fields for which a query on the automatic columns differs from one on the payloads.
+	// The most serious come first. They have no effect on objects.
+	Notices []Notice
 }
 
-// MaxLeftOut limits Schema.LeftOut.
-const MaxLeftOut = 32
+// MaxNoticeBytes limits the JSON of Schema.Notices.
+const MaxNoticeBytes = 10 << 10
 
-// LeftOut is a member of some payloads that has no automatic column.
-type LeftOut struct {
-	// Path is as in a Column. For LeftOutKeys and LeftOutNames, it leads to the object that has such members,
-	// and is empty if that is the payload itself.
-	Path   []string      `json:"path,omitempty"`
-	Reason LeftOutReason `json:"reason"`
+// Notice names a field whose values are not all in the column with the field's name.
+type Notice struct {
+	// Path leads to the field, from the value of a Kafka record or else from the payload. For NoticeKeys
+	// and NoticeNames, it leads to the object that has such fields, and may be empty.
+	Path   []string     `json:"path,omitempty"`
+	Reason NoticeReason `json:"reason"`
+	// Columns names the field's columns, from the oldest. The last one accepts the most values.
+	Columns []string `json:"in,omitempty"`
+	// At is when the sink first met the case. It is 0 if an earlier build has written the notice.
+	At record.Micros `json:"at,omitempty"`
 }
 
-// LeftOutReason says why a member has no automatic column.
-type LeftOutReason string
+// NoticeReason says what is special about a field.
+type NoticeReason string
 
-// The reasons why a member has no automatic column.
+// The reasons of a Notice.
 const (
-	LeftOutLimit       LeftOutReason = "limit"        // the lake has 64 columns
-	LeftOutNestedLimit LeftOutReason = "nested_limit" // nested members have 32 columns
-	LeftOutArray       LeftOutReason = "array"        // the member is an array
-	LeftOutDeep        LeftOutReason = "deep"         // the member is an object at the second level
-	LeftOutKeys        LeftOutReason = "keys"         // the names look like data, or like the keys of a map
-	LeftOutNames       LeftOutReason = "names"        // the names are too long, or have control characters
+	NoticeSplit   NoticeReason = "split"   // some values do not fit the field's first column
+	NoticeRounded NoticeReason = "rounded" // a double column has rounded a value
+	NoticeHidden  NoticeReason = "hidden"  // the field's name belongs to another column
+	NoticeKeys    NoticeReason = "keys"    // the names look like data, or like the keys of a map
+	NoticeNames   NoticeReason = "names"   // the names are too long, or have control characters
+	NoticeLimit   NoticeReason = "limit"   // the list of columns is full
+	NoticeMore    NoticeReason = "more"    // the list of notices is full, and lacks some of the above
+	NoticeArray   NoticeReason = "array"   // the field is an array
+	NoticeDeep    NoticeReason = "deep"    // the field is an object at the third level
 )
 
-// WithAutomatic returns s with further automatic columns, for a window that starts at start, and with further
-// members that were left out. The columns must fit, and must not conflict with those of s.
-func (s Schema) WithAutomatic(columns []Column, leftOut []LeftOut, start record.Micros) Schema {
-	next := Schema{Columns: slices.Clone(s.Columns)}
-	for _, c := range columns {
-		column := newLakeColumn(nextID(next.Columns), c, start)
-		column.Automatic = true
-		next.Columns = append(next.Columns, column)
+// IsWarning reports whether the status announces the reason. Nobody expects a column for an array, or for
+// a fourth level.
+func (r NoticeReason) IsWarning() bool { return r != NoticeArray && r != NoticeDeep }
+
+// rank is lowest for the reasons that make a query give a wrong answer instead of an error.
+func (n Notice) rank() int {
+	switch {
+	case !n.Reason.IsWarning():
+		return 4
+	case len(n.Columns) > 0:
+		return 0
+	case n.Reason == NoticeLimit:
+		return 2
+	case n.Reason == NoticeMore:
+		return 3
 	}
-	for _, m := range slices.Concat(leftOut, s.LeftOut) {
-		isDeclared := func(c LakeColumn) bool { return !c.Automatic && slices.Equal(c.Path, m.Path) }
-		isListed := func(other LeftOut) bool { return other.Reason == m.Reason && slices.Equal(other.Path, m.Path) }
-		if len(next.LeftOut) < MaxLeftOut && !slices.ContainsFunc(next.Columns, isDeclared) &&
-			!slices.ContainsFunc(next.LeftOut, isListed) {
-			next.LeftOut = append(next.LeftOut, m)
+	return 1
+}
+
+// WithAutomatic returns s with further automatic columns, for a window that starts at start. The columns
+// must fit, and must not conflict with those of s.
+func (s Schema) WithAutomatic(columns []Column, start record.Micros) Schema {
+	s.Columns = slices.Clone(s.Columns)
+	for _, c := range columns {
+		column := NewLakeColumn(nextID(s.Columns), c, start)
+		column.Automatic = true
+		s.Columns = append(s.Columns, column)
+	}
+	return s
+}
+
+// WithNotices returns s with the notices that a window has found at the time now. A case that s already
+// has keeps its time and its place, so a full list does not announce the same cases again and again.
+func (s Schema) WithNotices(found []Notice, now record.Micros) Schema {
+	all := slices.DeleteFunc(slices.Clone(s.Notices), func(n Notice) bool { return n.At == 0 })
+	known := len(all)
+	for _, n := range found {
+		n.At = now
+		isSame := func(old Notice) bool { return old.Reason == n.Reason && slices.Equal(old.Path, n.Path) }
+		i := slices.IndexFunc(all[:known], isSame)
+		if i < 0 {
+			all = append(all, n)
+		} else if len(n.Columns) > len(all[i].Columns) {
+			all[i] = n
 		}
 	}
-	return next
+	slices.SortStableFunc(all, func(a, b Notice) int { return cmp.Compare(a.rank(), b.rank()) })
+
+	more := Notice{Reason: NoticeMore, At: now}
+	i := slices.IndexFunc(all, func(n Notice) bool { return n.Reason == NoticeMore })
+	if i >= 0 {
+		more = all[i]
+	}
+
+	s.Notices = nil
+	room := MaxNoticeBytes - more.size()
+	for _, n := range all {
+		if s.IsSettled(n) {
+			continue
+		}
+		room -= n.size()
+		if room < 0 {
+			if n.Reason.IsWarning() {
+				s.Notices = append(s.Notices, more)
+			}
+			break
+		}
+		s.Notices = append(s.Notices, n)
+	}
+	return s
+}
+
+// IsSettled reports whether the user has dealt with a notice, by adding the newest column of its field.
+func (s Schema) IsSettled(n Notice) bool {
+	inEnvelope := slices.Concat([]string{record.EnvelopeValue}, n.Path)
+	for _, c := range slices.Backward(s.Columns) {
+		if c.From != FromEnvelope && (slices.Equal(c.Path, n.Path) || slices.Equal(c.Path, inEnvelope)) {
+			return !c.Automatic
+		}
+	}
+	return false
+}
+
+func (n Notice) size() int {
+	text, _ := MarshalEntry(n) // encoding strings cannot fail
+	return len(text) + len(",")
 }

@@ -42,10 +42,10 @@ type Intent struct {
 	// NotBefore is set when an intent is rewritten for another encoder. Uploads wait until the safe
 	// time reaches NotBefore, so that the previous owner's in-flight requests finish first.
 	NotBefore record.Micros `json:"notBefore,omitempty"`
-	// Columns are the window's typed columns (see NextColumns). In JSON, only LeftOut may
+	// Columns are the window's typed columns (see NextColumns). In JSON, only Notices may
 	// follow them (see cutColumns).
 	Columns []LakeColumn `json:"columns,omitempty"`
-	LeftOut []LeftOut    `json:"leftOut,omitempty"` // as in Schema
+	Notices []Notice     `json:"leftOut,omitempty"` // as in Schema
 	// Unknown is empty unless the entry has a field that this binary does not understand. It then
 	// describes that field, for error messages. The window is left to a node that knows the field.
 	Unknown string `json:"-"`

@@ -2,7 +2,6 @@ package columns
 
 import (
 	"fmt"
-	"strings"
 
 	"queen/encode/extract"
 	"queen/stages/sinkapi"
@@ -32,27 +31,13 @@ func Try(payloads [][]byte, columns []sinkapi.Column) []Trial {
 			}
 		}
 	}
-	root := surveyAll(payloads)
 	for i, t := range trials {
 		if t.Mismatches > 0 {
 			trials[i].Warning = fmt.Sprintf("%d of %d values are not a %s, and would be NULL",
 				t.Mismatches, t.Mismatches+t.Filled, FormatType(t.Type, t.Unit))
 		} else if t.Filled == 0 {
-			trials[i].Warning = "no sampled record has a value at " + FormatPath(t.Path) + root.arrayHint(t.Path)
+			trials[i].Warning = "no sampled record has a value at " + FormatPath(t.Path)
 		}
 	}
 	return trials
-}
-
-// arrayHint returns an explanation if a path below m seems to lead into an array, and otherwise "".
-func (m *member) arrayHint(path []string) string {
-	for _, name := range path {
-		if m.arrays > 0 || strings.Contains(name, "[") {
-			return "; " + noArrays
-		}
-		if m = m.byName[name]; m == nil {
-			break
-		}
-	}
-	return ""
 }

@@ -1,0 +1,101 @@
+package infer
+
+import "queen/stages/sinkapi"
+
+// The names in {"scores":{"ada":3}} are the keys of a map. They never stop coming, so they would use up the
+// columns, even at one key per window. JSON does not say which objects are maps, but there are two signs:
+//
+//   - The object is uniform: nine in ten of its fields have the same type.
+//   - The object is sparse: most of its fields are rare in the window, or only had values in earlier ones.
+//
+// A record may show one sign, as a row of measurements or the union of many events does.
+const (
+	mapColumns      = 32  // for a nested object with both signs
+	topMapColumns   = 128 // for a payload with both signs
+	maybeMapColumns = 192 // for a nested object with one sign
+
+	// minMapKeys is how many fields an object needs to show a sign.
+	minMapKeys = 8
+	// A field is rare if fewer than one in rareShare of its objects have it.
+	rareShare = 10
+)
+
+// keyLimit limits the columns for the keys of an object that may be a map.
+type keyLimit struct {
+	object  *field
+	keyType sinkapi.ColumnType // of a uniform object, in which a field of another type is no key
+	room    int                // how many more columns the keys may get
+	// skipsRare is set if the keys cannot all get columns. An arbitrary few of the rare ones would be useless.
+	skipsRare bool
+}
+
+// limitKeys returns the limit for an object at the given depth, or nil if it does not look like a map.
+func limitKeys(object *field, depth int) *keyLimit {
+	fields := len(object.children)
+	if fields < minMapKeys {
+		return nil
+	}
+
+	l := &keyLimit{object: object}
+	byType := map[sinkapi.ColumnType]int{}
+	rare := 0
+	for _, f := range object.children {
+		t := f.mainType()
+		byType[t]++
+		if 10*byType[t] >= 9*fields {
+			l.keyType = t
+		}
+		if l.isRare(f) {
+			rare++
+		}
+	}
+
+	isUniform, isSparse := l.keyType != "", 2*rare > fields
+	switch {
+	case isUniform && isSparse:
+		l.room = mapColumns
+		if depth == 0 {
+			l.room = topMapColumns
+		}
+		l.skipsRare = rare > l.room
+	case depth > 0 && (isUniform || isSparse):
+		l.room = maybeMapColumns
+	default:
+		return nil
+	}
+
+	for _, f := range object.children {
+		if l.isKey(f) {
+			l.room -= f.countColumns()
+		}
+	}
+	return l
+}
+
+func (l *keyLimit) isKey(f *field) bool {
+	return l != nil && (l.keyType == "" || f.mainType() == l.keyType)
+}
+
+func (l *keyLimit) isRare(f *field) bool { return int(f.present)*rareShare < int(l.object.objects) }
+
+// mainType returns the type of the first column that f has or needs, or "object", or "" if it has no values.
+func (f *field) mainType() sinkapi.ColumnType {
+	switch columns := f.allColumns(); {
+	case len(f.children) > 0:
+		return "object"
+	case len(columns) > 0:
+		return columns[0].Type
+	case f.values() > 0:
+		return f.missingTypes()[0]
+	}
+	return ""
+}
+
+// countColumns returns how many columns f and the fields below it have.
+func (f *field) countColumns() int {
+	n := len(f.allColumns())
+	for _, child := range f.children {
+		n += child.countColumns()
+	}
+	return n
+}

@@ -1,0 +1,217 @@
+package infer
+
+import (
+	"bytes"
+	"math"
+	"slices"
+	"strconv"
+
+	"queen/encode/extract"
+	"queen/internal/base/jsontext"
+	"queen/stages/sinkapi"
+)
+
+// kind is a class of JSON values, all of which the same columns accept.
+type kind int
+
+const (
+	boolean       kind = iota
+	integer            // up to 2^53
+	largeInteger       // up to 64 signed bits
+	oversized          // any other integer
+	wholeFraction      // such as 7.0 or 1e3, below 2^53
+	fraction           // any other number
+
+	// quoted is added to one of the kinds above for a string with such a value, as in "32.5".
+	quoted
+)
+
+const (
+	text     = 2*quoted + iota // only a string column accepts it
+	timeText                   // a string with a date, a time and an offset
+	scalars                    // the number of kinds
+)
+
+// fits reports whether a column accepts the values of this kind. It tries an example, so that the rules
+// exist only in package extract.
+func (k kind) fits(c *sinkapi.LakeColumn) bool {
+	examples := [scalars]string{
+		boolean: "true", integer: "7", largeInteger: "9007199254740993", oversized: "18446744073709551615",
+		wholeFraction: "7.0", fraction: "0.5", text: `"a"`, timeText: `"2026-01-12T10:00:00Z"`,
+	}
+	example := examples[k]
+	if example == "" {
+		example = `"` + examples[k-quoted] + `"`
+	}
+
+	v, _ := jsontext.Scan([]byte(example))
+	return extract.Convert(v, c).State == extract.Present
+}
+
+func newColumn(t sinkapi.ColumnType) sinkapi.LakeColumn {
+	return sinkapi.NewLakeColumn(0, sinkapi.Column{Type: t}, 0)
+}
+
+// counts has the number of values of each kind.
+type counts [scalars]int32
+
+// of returns how many values have one of the kinds, with or without quotes.
+func (c *counts) of(kinds ...kind) (n int32) {
+	for _, k := range kinds {
+		n += c[k] + c[quoted+k]
+	}
+	return n
+}
+
+func (c *counts) numbers() int32 {
+	return c.of(integer, largeInteger, oversized, wholeFraction, fraction)
+}
+
+func sum(counts []int32) (n int32) {
+	for _, count := range counts {
+		n += count
+	}
+	return n
+}
+
+// kindOf classifies a boolean, a number or a string of f. seen has the earlier values.
+func (f *field) kindOf(v jsontext.Value, seen *counts) kind {
+	literal := extract.Literal(v)
+	k := boolean
+	switch {
+	case literal == nil:
+		// Once the field needs a string column, that column also holds its times.
+		if seen[text] == 0 && extract.IsTime(v) {
+			return timeText
+		}
+		return text
+	case literal[0] != 't' && literal[0] != 'f':
+		k = kindOfNumber(literal)
+		f.isInexact = f.isInexact || (k != text && isRoundedByDouble(literal, k))
+	}
+
+	if v.Kind() == jsontext.String && k != text {
+		return quoted + k
+	}
+	return k
+}
+
+// exactDigits is how many digits a double always keeps.
+const exactDigits = 15
+
+func kindOfNumber(number []byte) kind {
+	const maxExact = 1 << 53
+	hasPoint, hasExponent := false, false
+	for _, c := range number {
+		hasPoint = hasPoint || c == '.'
+		hasExponent = hasExponent || c > '9'
+	}
+	isInteger := !hasPoint && !hasExponent
+
+	switch isShort := len(number) <= exactDigits; {
+	case isShort && isInteger:
+		return integer
+	case isShort && !hasExponent && number[len(number)-1] != '0':
+		return fraction
+	case isInteger:
+		n, err := strconv.ParseInt(string(number), 10, 64)
+		if err == nil && -maxExact <= n && n <= maxExact {
+			return integer
+		} else if err == nil {
+			return largeInteger
+		}
+	}
+
+	switch f, err := strconv.ParseFloat(string(number), 64); {
+	case err != nil: // such as 1e400
+		return text
+	case isInteger:
+		return oversized
+	case f == math.Trunc(f) && math.Abs(f) < maxExact:
+		return wholeFraction
+	}
+	return fraction
+}
+
+// isRoundedByDouble reports whether a double changes an integer, or drops digits of a decimal. Programs
+// print doubles with up to 17 digits, so only a longer decimal counts.
+func isRoundedByDouble(number []byte, k kind) bool {
+	const printedDigits = 17
+	if len(number) <= exactDigits || k == integer {
+		return false
+	}
+	if k == largeInteger || k == oversized {
+		f, _ := strconv.ParseFloat(string(number), 64)
+		return strconv.FormatFloat(f, 'f', 0, 64) != string(number)
+	}
+
+	exponent := bytes.IndexAny(number, "eE")
+	if exponent >= 0 {
+		number = number[:exponent]
+	}
+	digits := bytes.Trim(number, "-0.")
+	return len(digits)-bytes.Count(digits, []byte(".")) > printedDigits
+}
+
+// missingTypes returns the types of the further columns that f needs, so that each value fits a column.
+func (f *field) missingTypes() []sinkapi.ColumnType {
+	var all counts
+	isCovered := true
+	for from := range f.counts {
+		for k, n := range f.counts[from] {
+			all[k] += n
+			isCovered = isCovered && (n == 0 || slices.ContainsFunc(f.columns[from], kind(k).fits))
+		}
+	}
+
+	hasOnly := func(types ...sinkapi.ColumnType) bool {
+		isOther := func(c *sinkapi.LakeColumn) bool { return !slices.Contains(types, c.Type) }
+		return !slices.ContainsFunc(f.allColumns(), isOther)
+	}
+	total := sum(all[:])
+	isNew := hasOnly()
+	isID := idName.MatchString(f.name)
+
+	t := sinkapi.String
+	switch {
+	case isCovered:
+		if !f.isInexact || isNew || !hasOnly(sinkapi.Double) || all.of(oversized, fraction) > 0 {
+			return nil
+		}
+		t = sinkapi.Long // keeps the integers that the double rounds
+	case all[timeText] == total && hasOnly(sinkapi.Timestamp):
+		t = sinkapi.Timestamp
+	case isNew && sum(all[:quoted]) == 0: // "75001" may be followed by "01000"
+	case 2*all.of(boolean) > total && hasOnly(sinkapi.Boolean):
+		t = sinkapi.Boolean
+	case 2*all.numbers() > total && hasOnly(sinkapi.Long, sinkapi.Double):
+		t = f.numberType(&all, isID, isNew)
+	}
+
+	column := newColumn(t)
+	for k, n := range all {
+		if n == 0 || kind(k).fits(&column) {
+			continue
+		}
+		// A few placeholders, such as "n/a", do not take the type from a field that users add up.
+		if isNew && !isID && 2*sum(all[:quoted]) > total {
+			return []sinkapi.ColumnType{t, sinkapi.String}
+		}
+		return []sinkapi.ColumnType{sinkapi.String}
+	}
+	return []sinkapi.ColumnType{t}
+}
+
+// numberType returns the type that holds all numbers of f.
+func (f *field) numberType(all *counts, isID, isNew bool) sinkapi.ColumnType {
+	fitsLong := all.of(oversized, fraction) == 0
+	switch {
+	case isID && !fitsLong && (!isNew || all.of(largeInteger, oversized) > 0): // a double would merge ids
+		return sinkapi.String
+	case !fitsLong, f.isTyped && all[wholeFraction] > 0:
+		return sinkapi.Double
+	case isID, f.isTyped, all.of(largeInteger) > 0:
+		return sinkapi.Long
+	}
+	return sinkapi.Double // JavaScript writes 42.00 as 42, so the next value may have a fraction
+}
