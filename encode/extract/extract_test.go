@@ -214,6 +214,54 @@ func TestColumnsOfDifferentTypesShareAPath(t *testing.T) {
 	}
 }
 
+func newColumns(t *testing.T, list string) *Extractor {
+	t.Helper()
+	columns, err := sinkapi.ParseColumns([]byte(list))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return New(sinkapi.NextColumns(nil, columns, 0))
+}
+
+func TestNewColumnsConvertWhereNothingIsLost(t *testing.T) {
+	for definition, cases := range map[string]map[string]string{
+		`"string"`: {`300`: `"300"`, `1.50`: `"1.50"`, `true`: `"true"`, `[1]`: "!"},
+		`"long"`: {
+			`7.0`: "7", `1e3`: "1000", `"-7"`: "-7", `"\u0037.0"`: "7", `"9223372036854775807"`: "9223372036854775807",
+			`7.5`: "!", `9007199254740993.0`: "!", `9223372036854775808`: "!", `1e400`: "!", `true`: "!",
+		},
+		`"double"`: {
+			`"32.5"`: "32.5", `"1E+2"`: "100", `"007"`: "!", `""`: "!", `" 7"`: "!", `"7\n"`: "!", `"+7"`: "!",
+			`"7."`: "!", `".5"`: "!", `"-"`: "!", `"1e"`: "!", `"NaN"`: "!", `"0x10"`: "!", `"1_0"`: "!",
+		},
+		`"boolean"`:                {`"true"`: "true", `"false"`: "false", `"True"`: "!", `1`: "!"},
+		`"timestamptz","unit":"s"`: {`"1768208400"`: "2026-01-12T09:00:00.000000Z", `"true"`: "!"},
+	} {
+		e := newColumns(t, `[{"name":"v","type":`+definition+`}]`)
+		for value, want := range cases {
+			if got := show(e, `{"v":`+value+`}`); got != want {
+				t.Errorf("%s as %s: got %s, want %s", value, definition, got, want)
+			}
+		}
+	}
+}
+
+func TestNewColumnsReadBothProtocols(t *testing.T) {
+	e := newColumns(t, `[{"name":"n","type":"long"},{"name":"d","type":"double","path":["value","n"]},
+		{"name":"timestamp","type":"long","from":"value"},
+		{"name":"produced","type":"long","from":"envelope","path":["timestamp"]}]`)
+	for payload, want := range map[string]string{
+		`{"n":1,"timestamp":2}`: "1 - 2 -",
+		record.EnvelopePrefix + `9,"value":{"n":1,"timestamp":2}}`: "1 1 2 9",
+		record.EnvelopePrefix + `9,"value":{"n":1.5}}`:             "- 1.5 - 9", // a column holds it
+		record.EnvelopePrefix + `9,"value":{"n":"x"}}`:             "! ! - 9",
+	} {
+		if got := show(e, payload); got != want {
+			t.Errorf("%s: got %s, want %s", payload, got, want)
+		}
+	}
+}
+
 // FuzzTimestamp checks that the time package reads every accepted timestamp the same way.
 func FuzzTimestamp(f *testing.F) {
 	f.Add("2024-02-29T00:30:00.5+05:45")

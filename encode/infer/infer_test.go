@@ -2,6 +2,7 @@ package infer_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
@@ -33,7 +34,7 @@ type fakeLog struct {
 }
 
 func (l *fakeLog) window(workers int) infer.Window {
-	return infer.Window{List: l.list, Read: l.read, Workers: workers}
+	return infer.Window{List: l.list, Read: l.read, Now: 1, Workers: workers}
 }
 
 func (l *fakeLog) list(context.Context) (list record.Listing, _ error) {
@@ -80,10 +81,11 @@ func names(schema sinkapi.Schema) (all []string) {
 	return all
 }
 
-// TestRules has these commands, which print the columns and the members that they add:
+// TestRules has these commands, which print the columns and the notices that they add:
 //
 //	window [new]   scans one payload per line; new begins another queue
 //	declare        sets the queue option `columns`
+//	older          begins a queue with the columns that an earlier build has left
 func TestRules(t *testing.T) {
 	var schema sinkapi.Schema
 	datadriven.RunTest(t, "testdata/rules", func(t *testing.T, d *datadriven.TestData) string {
@@ -97,17 +99,22 @@ func TestRules(t *testing.T) {
 				t.Fatal(err)
 			}
 			schema.Columns = sinkapi.NextColumns(schema.Columns, wanted, 0)
+		} else if d.Cmd == "older" {
+			schema = sinkapi.Schema{}
+			return fmt.Sprint(json.Unmarshal([]byte(d.Input), &schema.Columns))
 		} else {
 			schema = extend(t, schema, strings.Split(d.Input, "\n")...)
 		}
 		var out strings.Builder
 		for _, c := range schema.Columns {
 			if !slices.ContainsFunc(before.Columns, func(old sinkapi.LakeColumn) bool { return old.ID == c.ID }) {
-				fmt.Fprintf(&out, "%s %s%s %q\n", c.Name, c.Type, c.Unit, c.Path)
+				fmt.Fprintf(&out, "%s %s%s %s%q\n", c.Name, c.Type, c.Unit, c.From, c.Path)
 			}
 		}
-		for _, m := range schema.LeftOut[:len(schema.LeftOut)-len(before.LeftOut)] {
-			fmt.Fprintf(&out, "left out: %s %q\n", m.Reason, m.Path)
+		for _, n := range schema.Notices {
+			if !slices.ContainsFunc(before.Notices, func(old sinkapi.Notice) bool { return reflect.DeepEqual(old, n) }) {
+				fmt.Fprintf(&out, "%s: %q %s\n", n.Reason, n.Path, n.Columns)
+			}
 		}
 		return out.String()
 	})
@@ -127,66 +134,92 @@ func object(prefix string, first, count int) string {
 	return "{" + strings.Join(members, ",") + "}"
 }
 
-func TestNestedMembersLeaveRoomForLaterOnes(t *testing.T) {
-	for _, format := range []string{"%s", record.EnvelopePrefix + `1,"value":%s}`} {
-		var schema sinkapi.Schema
-		for first := 0; first < 60; first += 20 {
-			schema = extend(t, schema, fmt.Sprintf(format, `{"o":`+object("n", first, 20)+"}"))
+func TestFullListsFitAndAnnounceNothingTwice(t *testing.T) {
+	for _, prefix := range []string{"m", strings.Repeat("я", 60)} {
+		schema := extend(t, sinkapi.Schema{}, object(prefix, 0, 900))
+		columns, _ := sinkapi.MarshalEntry(schema.Columns)
+		notices, _ := sinkapi.MarshalEntry(schema.Notices)
+		if len(columns) > sinkapi.MaxColumnBytes || len(notices) > sinkapi.MaxNoticeBytes+1 ||
+			len(schema.Columns) < 100 || schema.Notices[len(schema.Notices)-1].Reason != sinkapi.NoticeMore {
+			t.Errorf("%d columns have %d bytes, and the notices are %s", len(schema.Columns), len(columns), notices)
 		}
-		nested := slices.DeleteFunc(names(schema), func(name string) bool { return !strings.HasPrefix(name, "o_") })
-		if len(nested) != 32 || schema.LeftOut[0].Reason != sinkapi.LeftOutNestedLimit {
-			t.Errorf("%d nested columns, and left out %v", len(nested), schema.LeftOut)
-		}
-		schema = extend(t, schema, fmt.Sprintf(format, object("top", 0, 60)))
-		if len(schema.Columns) != sinkapi.MaxColumns || len(schema.LeftOut) != sinkapi.MaxLeftOut {
-			t.Errorf("%d columns, and %d members left out", len(schema.Columns), len(schema.LeftOut))
+
+		later := (&fakeLog{payloads: []string{object(prefix, 0, 1000), `{"` + prefix + `a":"x"}`}}).window(1)
+		later.Now = 2
+		schema, err := infer.Extend(t.Context(), schema, later)
+		fresh := slices.DeleteFunc(schema.Notices, func(n sinkapi.Notice) bool { return n.At == 1 })
+		if err != nil || len(fresh) != 1 || fresh[0].Path[0] != prefix+"a" {
+			t.Errorf("the new notices are %v (%v), want only the field that has changed its type", fresh, err)
 		}
 	}
 }
 
-func TestCommonMembersAtTheTopComeFirst(t *testing.T) {
-	schema := extend(t, sinkapi.Schema{}, `{"o":{"x":1}}`, `{"o":{"x":1}}`, object("once", 0, 64), `{"a":1}`, `{"a":1}`)
-	if all := names(schema); !slices.Contains(all, "a") || slices.Contains(all, "o_x") {
+func TestCommonFieldsAtTheTopComeFirst(t *testing.T) {
+	schema := extend(t, sinkapi.Schema{}, `{"o":{"x":1}}`, `{"o":{"x":1}}`, object("once", 0, 256), `{"a":1}`, `{"a":1}`)
+	if all := names(schema); len(all) != 256 || !slices.Contains(all, "a") || slices.Contains(all, "o__x") {
 		t.Errorf("the columns are %v", all)
 	}
 }
 
-func TestLargeObjectLeavesColumnsForTheNext(t *testing.T) {
-	schema := extend(t, sinkapi.Schema{}, `{"large":`+object("m", 0, 40)+`,"payment":{"id":1,"total":2}}`)
-	if all := names(schema); len(all) != 32 || !slices.Equal(all[30:], []string{"payment_id", "payment_total"}) {
-		t.Errorf("the columns are %v", all)
-	}
-}
-
-func TestDeclaredColumnDisplacesTheNewestAutomaticOne(t *testing.T) {
-	schema := extend(t, sinkapi.Schema{}, object("m", 0, 64))
-	first := schema.Columns[0].Column
-	wanted := []sinkapi.Column{first, {Name: "mine", Type: sinkapi.Long, Path: []string{"mine"}}}
+func TestDeclaredColumnDisplacesTheNewestAutomaticOneAndSettlesItsNotice(t *testing.T) {
+	schema := extend(t, extend(t, sinkapi.Schema{}, object("m", 0, 256)), `{"mine":"x"}`)
+	wanted := []sinkapi.Column{schema.Columns[0].Column, {Name: "mine", Type: sinkapi.String, Path: []string{"mine"}}}
 	next := sinkapi.NextColumns(schema.Columns, wanted, 0)
-	if !reflect.DeepEqual(next[:63], schema.Columns[:63]) || next[63].Name != "mine" || next[63].ID != 70 {
+	if !reflect.DeepEqual(next[:255], schema.Columns[:255]) || next[255].Name != "mine" || next[255].ID != 262 {
 		t.Errorf("the columns are %v", next)
+	}
+
+	after := extend(t, sinkapi.Schema{Columns: next, Notices: schema.Notices}, `{}`)
+	if len(schema.Notices) != 1 || len(after.Notices) != 0 {
+		t.Errorf("the notices %v became %v", schema.Notices, after.Notices)
 	}
 }
 
 func TestKeysOfAMapGetNoColumns(t *testing.T) {
 	var payloads []string
 	for n := range 5000 {
-		payloads = append(payloads, fmt.Sprintf(`{"scores":{"best":1,"%s":2},"at_%s":3}`, letters(n), letters(n%100)))
+		payloads = append(payloads, fmt.Sprintf(`{"scores":{"best":1,"k%s":2},"at%s":3}`, letters(n), letters(n%200)))
 	}
 	schema := extend(t, sinkapi.Schema{}, append(payloads, `{"late":{"x":1}}`)...)
-	keys := []sinkapi.LeftOut{{Path: []string{"scores"}, Reason: sinkapi.LeftOutKeys}, {Reason: sinkapi.LeftOutKeys}}
-	if !slices.Equal(names(schema), []string{"scores_best", "late_x"}) || !reflect.DeepEqual(schema.LeftOut, keys) {
-		t.Errorf("the columns are %v, and left out are %v", names(schema), schema.LeftOut)
+	if got := fmt.Sprint(names(schema), len(schema.Notices)); got != "[scores__best late__x] 2" {
+		t.Errorf("got %s: %v", got, schema.Notices)
 	}
 }
 
-func TestNamesThatLookLikeData(t *testing.T) {
-	data := "17 2026-01-12 10.0.0.1 ada@example.com https://example.com user_123 user-4711 u12345 U02AB4C6D 3.5 " +
+func TestOneMapDoesNotUseUpTheColumnsOverManyWindows(t *testing.T) {
+	for name, c := range map[string]struct {
+		most    int
+		payload func(window int) string
+	}{
+		"one key":    {32, func(n int) string { return `{"m":` + object("k", n, 1) + `}` }},
+		"many keys":  {192, func(n int) string { return `{"m":` + object("k", 100*n, 100) + `}` }},
+		"growing":    {192, func(n int) string { return `{"m":` + object("k", 0, 5*n) + `}` }},
+		"objects":    {40, func(n int) string { return fmt.Sprintf(`{"m":{"k%s":%s}}`, letters(n), object("f", 0, 5)) }},
+		"at the top": {128, func(n int) string { return object("k", 5*n, 5) }},
+		"mixed": {192, func(n int) string {
+			return fmt.Sprintf(`{"m":{"a%[1]s":1,"b%[1]s":"x","c%[1]s":true,"d%[1]s":2,"e%[1]s":"y"}}`, letters(n))
+		}},
+	} {
+		var schema sinkapi.Schema
+		for window := range 60 {
+			schema = extend(t, schema, c.payload(window))
+		}
+		if len(schema.Columns) > c.most || len(schema.Notices) != 1 || schema.Notices[0].Reason != sinkapi.NoticeKeys {
+			t.Errorf("%s: %d columns, and the notices %v", name, len(schema.Columns), schema.Notices)
+		}
+		if !slices.Contains(names(extend(t, schema, `{"status":"paid"}`)), "status") {
+			t.Errorf("%s: a later field got no column", name)
+		}
+	}
+}
+
+func TestNamesThatLookLikeDataGetNoColumn(t *testing.T) {
+	data := "17 2026-01-12 10.0.0.1 ada@example.com https://example.com u12345 U02AB4C6D 3.5 " +
 		"f47ac10b-58cc-4372-a567-0e02b2c3d479 2026-01-12T10:00:00Z"
-	for want, list := range map[bool]string{true: data, false: "sha256 address_2 p999 iso8601 @type 2fa T x1y2"} {
+	for want, list := range []string{data, "sha256 status_200 sales_2026 ec2_x86_64 iso8601 @type 2fa T T1 x1y2"} {
 		for name := range strings.FieldsSeq(list) {
-			if infer.LooksLikeData([]byte(name)) != want {
-				t.Errorf("LooksLikeData(%q) is not %v", name, want)
+			if got := names(extend(t, sinkapi.Schema{}, `{"`+name+`":1}`)); len(got) != want {
+				t.Errorf("%s got the columns %v", name, got)
 			}
 		}
 	}
@@ -249,8 +282,9 @@ func TestScanStaysWithinOverhead(t *testing.T) {
 	long := strings.Repeat("x", 120)
 	for n := range 8 {
 		var members []string
+		nested := strings.ReplaceAll(object(long, n*100, 3), "1", object(long, 0, 1))
 		for i := range 1100 {
-			members = append(members, fmt.Sprintf(`"%s%s":%s`, long, letters(n*10_000+i), object(long, n*100, 4)))
+			members = append(members, fmt.Sprintf(`"%s%s":%s`, long, letters(n*10_000+i), nested))
 		}
 		log.payloads = append(log.payloads, "{"+strings.Join(members, ",")+"}")
 	}
@@ -278,22 +312,46 @@ func TestScanStaysWithinOverhead(t *testing.T) {
 	}
 }
 
-// Whatever a payload has, the columns are valid, a second scan adds none, and each column gets a value.
+// Whatever two windows have, the columns are valid, and a further scan adds none.
 func FuzzExtend(f *testing.F) {
-	f.Add(`{"a":1,"A":"x","a":true,"o":{"id":9007199254740993,"":1.5},"ts":"2026-01-12T10:00:00Z"}`)
-	f.Add(record.EnvelopePrefix + `1,"value":{"kafka_timestamp":1,"\u0000":2,"\ud800":3}}`)
-	f.Fuzz(func(t *testing.T, payload string) {
-		if _, err := jsontext.Scan([]byte(payload)); err != nil {
+	f.Add(`{"a":1,"A":"x","a":true,"o":{"id":9007199254740993,"":1.5},"ts":"2026-01-12T10:00:00Z"}`, `{"a":"7"}`)
+	f.Add(record.EnvelopePrefix+`1,"value":{"kafka_timestamp":1,"\u0000":2,"\ud800":3}}`, `{"value":1}`)
+	f.Fuzz(func(t *testing.T, first, second string) {
+		_, err1 := jsontext.Scan([]byte(first))
+		_, err2 := jsontext.Scan([]byte(second))
+		if err1 != nil || err2 != nil {
 			return
 		}
-		schema := extend(t, sinkapi.Schema{}, payload)
-		if again := extend(t, schema, payload); len(again.Columns) != len(schema.Columns) {
-			t.Errorf("a second scan has made %v of %v", names(again), names(schema))
-		}
-		for i, v := range extract.New(schema.Columns).Extract([]byte(payload)) {
-			if v.State == extract.Missing {
-				t.Errorf("the payload has no value for %v", schema.Columns[i])
-			}
+
+		schema := extend(t, extend(t, sinkapi.Schema{}, first), first, second)
+		if again := extend(t, schema, first, second); len(again.Columns) != len(schema.Columns) {
+			t.Errorf("a further scan has made %v of %v", names(again), names(schema))
 		}
 	})
+}
+
+// The last column of a field holds each of its values, in whatever windows they come. The exception is the
+// long beside a double, which is there only for the integers that the double rounds.
+func TestOneColumnHoldsAllValuesOfAField(t *testing.T) {
+	values := strings.Fields(`true "true" 7 "7" 7.0 0.5 9007199254740993 18446744073709551615 1e400 "a" ` +
+		`"2026-01-12T10:00:00Z"`)
+	n := len(values)
+	for i := range 4 * n * n * n {
+		name, cut := []string{"total", "id"}[i%2], 1+i/2%2
+		var payloads []string
+		for _, at := range []int{i / 4, i / 4 / n, i / 4 / n / n} {
+			payloads = append(payloads, fmt.Sprintf(`{%q:%s}`, name, values[at%n]))
+		}
+
+		schema := extend(t, extend(t, sinkapi.Schema{}, payloads[:cut]...), payloads[cut:]...)
+		last := schema.Columns[len(schema.Columns)-1:]
+		if len(schema.Notices) == 0 || last[0].Type == sinkapi.Long {
+			last = schema.Columns[:1]
+		}
+		for _, payload := range payloads {
+			if extract.New(last).Extract([]byte(payload))[0].State != extract.Present {
+				t.Fatalf("%v, cut at %d: %s of %v lacks %s", payloads, cut, last[0].Name, names(schema), payload)
+			}
+		}
+	}
 }

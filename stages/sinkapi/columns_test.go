@@ -12,7 +12,9 @@ func TestInvalidColumnsAreNamed(t *testing.T) {
 		`{"name":"TOTAL","type":"long"}`:                        `columns[1] ("TOTAL"): columns[0] ("total") has the same`,
 		`{"name":"b","type":"double","path":["order","total"]}`: `columns[1] ("b"): columns[0] ("total") has the same`,
 		`{"name":"Offset","type":"long"}`:                       `columns[1] ("Offset"): the lake already has`,
-		`{"name":"_file","type":"long"}`:                        `columns[1] ("_file"): the name must start`,
+		`{"name":"_file","type":"long"}`:                        `columns[1] ("_file"): the lake already has`,
+		`{"name":"a\"b","type":"long"}`:                         `the name must have only letters`,
+		`{"name":"b","type":"long","from":"key"}`:               `columns[1] ("b"): from is "key"`,
 		`{"name":"b","type":"int"}`:                             `columns[1] ("b"): the type "int"`,
 		`{"name":"b","type":"timestamptz","unit":"MS"}`:         `columns[1] ("b"): the unit "MS" is not one of`,
 		`{"name":"b","type":"long","unit":"ms"}`:                `columns[1] ("b"): only a timestamptz column can have`,
@@ -22,8 +24,8 @@ func TestInvalidColumnsAreNamed(t *testing.T) {
 		`{"name":"b","type":"long","path":["\ud800"]}`:          `columns[1] ("b"): the path`,
 		`{"name":"b","type":"long","path":["a",null]}`:          `columns[1] ("b"): expected only`,
 		`{"name":"b","type":"long","required":true}`:            `columns[1] ("b"): expected only`,
-		`null`:                                   `columns[1] (""): the name must start`,
-		strings.Repeat(first, MaxColumns) + `{}`: `more than 64 entries`,
+		`null`:                                   `columns[1] (""): the name must have`,
+		strings.Repeat(first, MaxColumns) + `{}`: `more than 256 entries`,
 		`{"name":"b","type":"long"}] [{"name":"c"}`: `expected a list`,
 	} {
 		_, err := ParseColumns([]byte("[" + first + entry + "]"))
@@ -76,7 +78,7 @@ func TestLakeColumnsNeverReuseAnID(t *testing.T) {
 	}
 }
 
-func TestOnlyNewTimestampColumnsAreLenient(t *testing.T) {
+func TestOnlyNewColumnsFollowTheNewRules(t *testing.T) {
 	old, err := ParsePointer([]byte(`{"k":1,"tEnd":1,"manifest":"m","columns":` +
 		`[{"id":6,"name":"a","type":"timestamptz","path":["a"],"since":0}]}`))
 	if err != nil {
@@ -88,9 +90,27 @@ func TestOnlyNewTimestampColumnsAreLenient(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = `[{"id":6,"name":"a","type":"timestamptz","path":["a"],"since":0},` +
-		`{"id":7,"name":"b","type":"timestamptz","path":["b"],"since":1,"lenient":true},` +
-		`{"id":8,"name":"c","type":"timestamptz","unit":"ms","path":["a"],"since":1,"lenient":true}]`
+		`{"id":7,"name":"b","type":"timestamptz","path":["b"],"since":1,"lenient":true,"converts":true},` +
+		`{"id":8,"name":"c","type":"timestamptz","unit":"ms","path":["a"],"since":1,"lenient":true,"converts":true}]`
 	if got, _ := MarshalEntry(NextColumns(old.Columns, wanted, 1)); string(got) != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestListIsBoundedInBytes(t *testing.T) {
+	var wanted []Column
+	var columns []LakeColumn
+	for i := range MaxColumns {
+		wanted = append(wanted, Column{
+			Name: fmt.Sprint(strings.Repeat("я", i%70), i), Type: Timestamp, Unit: Milliseconds, From: FromEnvelope,
+			Path: []string{strings.Repeat("\"\u2028", i%30), fmt.Sprint(i)},
+		})
+		columns = NextColumns(columns, wanted[i:], 1768208400000000)
+		columns[len(columns)-1].Automatic = true
+	}
+
+	text, _ := MarshalEntry(columns)
+	if len(text) > MaxColumnBytes || len(text) < MaxColumnBytes*9/10 || CheckColumns(wanted) == nil {
+		t.Errorf("the lake's list has %d bytes, and the option got the error %v", len(text), CheckColumns(wanted))
 	}
 }
