@@ -59,8 +59,12 @@ func startColumnsRun(t *testing.T, p *process) *columnsRun {
 // job once the stage has emitted it.
 func (r *columnsRun) begin(k uint64, reason stages.Reason, name string, columnType sinkapi.ColumnType) *stages.Job {
 	r.option = []sinkapi.Column{{Name: name, Type: columnType, Path: []string{name}}}
+	return <-r.start(k, reason)
+}
+
+func (r *columnsRun) start(k uint64, reason stages.Reason) <-chan *stages.Job {
 	start := record.Micros(k * 1_000_000)
-	w := stages.Window{K: k, Start: start, KeyStart: start, End: start + 1_000_000, Reason: reason}
+	w := stages.Window{K: k, Start: start, KeyStart: start, End: start + 1_000_000, Appends: 1, Reason: reason}
 	jobs := make(chan *stages.Job, 1)
 	go func() {
 		if err := r.intent.Do(r.t.Context(), w, func(job *stages.Job) error { jobs <- job; return nil }); err != nil {
@@ -68,7 +72,7 @@ func (r *columnsRun) begin(k uint64, reason stages.Reason, name string, columnTy
 		}
 	}()
 	synctest.Wait()
-	return <-jobs
+	return jobs
 }
 
 // finish checks the columns of a job, and commits the job.
@@ -138,49 +142,70 @@ func TestWindowEncodedAheadContinuesItsPredecessor(t *testing.T) {
 	})
 }
 
-// widthRecorder notes for how many columns each window reserves memory.
-type widthRecorder struct {
-	commit.Reservation
-	widths *[]int
+// addColumn is a scan that finds a further column in the windows 1 and 2.
+func addColumn(_ context.Context, w stages.Window, s sinkapi.Schema) (sinkapi.Schema, error) {
+	if len(s.Columns) < min(int(w.K), 2) {
+		name := fmt.Sprint("c", w.K)
+		s = s.WithAutomatic([]sinkapi.Column{{Name: name, Type: sinkapi.Long, Path: []string{name}}}, w.KeyStart)
+	}
+	return s.WithNotices([]sinkapi.Notice{{Path: []string{"b"}, Reason: sinkapi.NoticeArray}}, 1), nil
 }
 
-func (m widthRecorder) Acquire(ctx context.Context, w stages.Window, columns []sinkapi.LakeColumn) error {
-	*m.widths = append(*m.widths, len(columns))
-	return m.Reservation.Acquire(ctx, w, columns)
+// A window takes 1,000 bytes, and 1,000 for each column. Window 2 begins before window 1 is committed.
+func TestWindowReservesOnlyForItsOwnColumns(t *testing.T) {
+	for limit, want := range map[int64]string{
+		9000: "[2 5 3 3]", // window 2 is encoded ahead
+		4500: "[2 2 3 3]", // it could be, but for its new column
+		1000: "[1 1 1 1]", // each window needs more than the budget
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newColumnsProcess(t)
+			startColumnsRun(t, p) // recovers the ledger
+			budget := stages.NewBudget(limit, nil)
+			size := func(_ stages.Window, columns []sinkapi.LakeColumn) int64 { return 1000 * int64(1+len(columns)) }
+			o := commit.Options{
+				Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, InferColumns: addColumn,
+				Memory: commit.NewReservation(p.ledger, budget.NewAccount(), size),
+			}
+			r := &columnsRun{t: t, intent: commit.NewIntentStage(o), commit: commit.NewCommitStage(o)}
+
+			const both = "[{6 {c1 long [c1]} 1000000} {7 {c2 long [c2]} 2000000}]"
+			first := r.start(1, stages.Size)
+			held := []int64{budget.Used() / 1000}
+			second := r.start(2, stages.Size)
+			held = append(held, budget.Used()/1000)
+			r.finish(<-first, "[{6 {c1 long [c1]} 1000000}]")
+			held = append(held, budget.Used()/1000)
+			r.finish(<-second, both)
+			third := r.start(3, stages.Size)
+			held = append(held, budget.Used()/1000)
+			r.finish(<-third, both)
+
+			if fmt.Sprint(held) != want || budget.Used() != 0 {
+				t.Errorf("of %d bytes, %v KB were held, want %s; %d are left", limit, held, want, budget.Used())
+			}
+		})
+	}
 }
 
 // A second scan could find other columns, because retention or the rules may have changed meanwhile.
 func TestRedoKeepsTheAutomaticColumnsWithoutAScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newColumnsProcess(t)
-		var widths []int
 		scans := 0
-		scan := func(_ context.Context, w stages.Window, s sinkapi.Schema) (sinkapi.Schema, error) {
+		scan := func(ctx context.Context, w stages.Window, s sinkapi.Schema) (sinkapi.Schema, error) {
 			scans++
-			found := sinkapi.Column{Name: fmt.Sprint("scan", scans), Type: sinkapi.Long, Path: []string{"a"}}
-			leftOut := sinkapi.Notice{Path: []string{"b"}, Reason: sinkapi.NoticeArray}
-			return s.WithAutomatic([]sinkapi.Column{found}, []sinkapi.Notice{leftOut}, w.KeyStart), nil
+			return addColumn(ctx, w, s)
 		}
 		for _, reason := range []stages.Reason{stages.Age, stages.Redo} {
-			startColumnsRun(t, p) // recovers the ledger
-			stage := commit.NewIntentStage(commit.Options{
+			r := startColumnsRun(t, p)
+			r.intent = commit.NewIntentStage(commit.Options{
 				Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, InferColumns: scan,
-				Memory: widthRecorder{Reservation: p.fixture, widths: &widths},
 			})
-			w := stages.Window{K: 1, Start: 1e6, KeyStart: 1e6, End: 2e6, Appends: 1, Reason: reason}
-			err := stage.Do(t.Context(), w, func(job *stages.Job) error {
-				in := job.Intent
-				if len(in.Columns) != 1 || in.Columns[0].Name != "scan1" || len(in.Notices) != 1 {
-					t.Errorf("%s: the intent has %v, and leaves out %v", reason, in.Columns, in.Notices)
-				}
-				return nil
-			})
-			if err != nil {
-				t.Fatal(err)
+			in := (<-r.start(1, reason)).Intent
+			if scans != 1 || len(in.Columns) != 1 || len(in.Notices) != 1 {
+				t.Errorf("%s: after %d scans, the intent has %v and %v", reason, scans, in.Columns, in.Notices)
 			}
-		}
-		if scans != 1 || fmt.Sprint(widths) != "[64 1]" {
-			t.Errorf("%d scans, and memory was reserved for %v columns", scans, widths)
 		}
 	})
 }

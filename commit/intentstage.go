@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"slices"
 	"time"
 
 	"queen/internal/base/retry"
@@ -66,9 +65,12 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 	if err := s.beforeWindow(ctx, w); err != nil {
 		return err
 	}
-	if err := s.opts.Memory.Acquire(ctx, w, s.mostColumns(w)); err != nil {
+
+	acquire := func() error { return s.opts.Memory.Acquire(ctx, w, s.schema.Columns) }
+	if err := s.reserveAndScan(ctx, w, acquire); err != nil {
 		return err
 	}
+
 	var err error
 	if job.Redo {
 		err = s.redoWindow(ctx, w, job)
@@ -92,12 +94,17 @@ func (s *IntentStage) Drain(context.Context, func(*stages.Job) error) error { re
 // After a failed preview, Do handles the window in the ordinary way, and reports any error that
 // occurs again.
 func (s *IntentStage) preview(ctx context.Context, w stages.Window, job *stages.Job) bool {
-	if !s.opts.Memory.AcquireAhead(w, s.mostColumns(w)) {
-		return false
+	err := s.reserveAndScan(ctx, w, func() error {
+		if !s.opts.Memory.AcquireAhead(w, s.schema.Columns) {
+			return errors.New("the memory is not free")
+		}
+		return nil
+	})
+	if err == nil {
+		job.Intent, err = s.newIntent(ctx, w)
 	}
-	store := s.ledger.store()
-	var err error
-	if job.Intent, err = s.newIntent(ctx, w); err == nil {
+	if err == nil {
+		store := s.ledger.store()
 		job.Listing, err = store.Log.Preview(ctx, job.Queue.ID, store.Sink, w.K, w.Start, w.End)
 	}
 	if err != nil {
@@ -150,26 +157,37 @@ func (s *IntentStage) afterIntent() {
 	}
 }
 
-// mostColumns returns the columns for which a window reserves memory. A window reserves only once, and its
-// automatic columns are not known by then. So it reserves for as many as it could get.
-func (s *IntentStage) mostColumns(w stages.Window) []sinkapi.LakeColumn {
-	if s.opts.InferColumns == nil || w.Reason == stages.Redo {
-		return s.schema.Columns
+// reserveAndScan adds the automatic columns of a new window to s.schema. It leaves the window with
+// the memory for all columns of s.schema, which acquire must reserve.
+//
+// The scan needs memory before the new columns are known, and most scans find none. If a scan does
+// find some, the window releases all its memory before it asks for more, so it cannot deadlock.
+func (s *IntentStage) reserveAndScan(ctx context.Context, w stages.Window, acquire func() error) error {
+	if err := acquire(); err != nil {
+		return err
 	}
-	unknown := []sinkapi.LakeColumn{{Column: sinkapi.Column{Type: sinkapi.String}}}
-	return slices.Concat(s.schema.Columns, slices.Repeat(unknown, max(0, sinkapi.MaxColumns-len(s.schema.Columns))))
+	if s.opts.InferColumns == nil || w.Reason == stages.Redo || w.Appends == 0 {
+		return nil
+	}
+
+	known := len(s.schema.Columns)
+	schema, err := s.opts.InferColumns(ctx, w, s.schema)
+	if err != nil {
+		return fmt.Errorf("find the columns of window %d of %s: %w", w.K, s.ledger.queue.Name, err)
+	}
+	s.schema = schema
+	if len(schema.Columns) == known {
+		return nil
+	}
+
+	s.opts.Memory.Release(w.K)
+	return acquire()
 }
 
 // newIntent returns the intent of a new window, without writing the intent.
 func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkapi.Intent, err error) {
 	if s.opts.InferColumns == nil {
 		s.schema.Notices = nil
-	} else if w.Appends > 0 {
-		schema, err := s.opts.InferColumns(ctx, w, s.schema)
-		if err != nil {
-			return in, fmt.Errorf("find its columns: %w", err)
-		}
-		s.schema = schema
 	}
 	queue := s.ledger.queue
 	if s.opts.BeforeIntent != nil {
@@ -291,7 +309,7 @@ func (s *IntentStage) waitNotBefore(ctx context.Context, w stages.Window, t reco
 	for waited := false; ; waited = true {
 		remaining := max(t.Sub(store.Log.SafeTime()), localDeadline.Sub(store.Now()))
 		if remaining <= 0 && waited {
-			return s.opts.Memory.Acquire(ctx, w, s.mostColumns(w))
+			return s.opts.Memory.Acquire(ctx, w, s.schema.Columns)
 		}
 		if remaining <= 0 {
 			return nil

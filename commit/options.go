@@ -84,8 +84,8 @@ type Options struct {
 	// Columns, if set, returns the queue option `columns` as it is now. It is called once for each
 	// new window. Without Columns, the option is taken from the QueueInfo of the Ledger.
 	Columns func() []sinkapi.Column
-	// InferColumns, if set, returns the schema with the automatic columns that a new window needs. It is
-	// called before the intent, while the window holds memory for sinkapi.MaxColumns. A redo does not call it.
+	// InferColumns, if set, appends the automatic columns that a new window needs to the schema. It
+	// is called before the intent, and may use the window's memory. A redo does not call it.
 	InferColumns func(ctx context.Context, w stages.Window, schema sinkapi.Schema) (sinkapi.Schema, error)
 	// Uploads, if set, lets a redo (a window that is repeated after a failure) skip the upload if
 	// an earlier attempt completed it. Without Uploads, a redo encodes the window again.

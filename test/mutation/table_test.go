@@ -266,7 +266,7 @@ var table = []mutation{
 	{
 		invariant: bytes, description: "a redo takes the queue's current columns",
 		file: "commit/intentstage.go",
-		from: "s.schema = sinkapi.Schema{Columns: s.ledger.open.Columns, LeftOut: s.ledger.open.LeftOut}",
+		from: "s.schema = sinkapi.Schema{Columns: s.ledger.open.Columns, Notices: s.ledger.open.Notices}",
 		to: "s.schema.Columns = sinkapi.NextColumns(s.schema.Columns, s.opts.Columns(), w.KeyStart); " +
 			"s.ledger.open.Columns = s.schema.Columns",
 		pkg: "commit", test: "TestRedoKeepsTheColumnsOfItsIntent", wantMessage: "window 1 has the columns",
