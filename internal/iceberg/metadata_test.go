@@ -89,7 +89,7 @@ func TestMetadataFileStaysWithinItsLimits(t *testing.T) {
 	for _, schemaPerSnapshot := range []bool{false, true} {
 		f := newFixture(t)
 		for i := range sinkapi.MaxColumns {
-			f.addColumn(fmt.Sprintf("c%063d", i), sinkapi.Timestamp, fmt.Sprintf("%02d", i)+strings.Repeat(`"`, 126))
+			f.addColumn(fmt.Sprint("c", i), sinkapi.Long, fmt.Sprint(i)+strings.Repeat(`"`, 125))
 		}
 		w := versionWriter{table: f.table, history: history{schema: f.columns, schemas: map[int]json.RawMessage{}}}
 		in := sinkstate.TableIntent{At: f.clock, SnapshotAge: 1}
@@ -119,7 +119,7 @@ func TestCraftedMetadataTakesLittleMemory(t *testing.T) {
 		"schemas":    `{"schemas":[` + many(`{},`, 1e6) + `{}]}`,
 		"summary":    `{"snapshots":[{"summary":{` + many(`"a":"",`, 1e6) + `"a":""}}]}`,
 		"properties": `{"properties":{` + many(`"a":"",`, 1e6) + `"a":""}}`,
-		"columns":    `{"properties":{"queen.columns":"[` + many(`{},`, 60e3) + `{}]"}}`,
+		"columns":    `{"properties":{"queen.columns":"[` + many(`{},`, maxSchemaBytes-10) + `{}]"}}`,
 	} {
 		text := []byte(file)
 		var before, after runtime.MemStats

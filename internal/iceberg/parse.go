@@ -22,9 +22,9 @@ const (
 	// maxPartBytes limits a snapshot, a typed column or the location. Queen's snapshots have about
 	// 600 bytes.
 	maxPartBytes = 8 << 10
-	// maxSchemaBytes limits a schema, and the property queen.columns. With 64 typed columns, each
-	// has at most about 50 KB.
-	maxSchemaBytes = 64 << 10
+	// maxSchemaBytes limits a schema, and the property queen.columns. Both escape the JSON of the
+	// paths once more, which can double its size.
+	maxSchemaBytes = 2 * sinkapi.MaxColumnBytes
 )
 
 // history is what a version takes over from the metadata file of the previous version.

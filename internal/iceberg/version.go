@@ -26,8 +26,8 @@ const (
 	// the file would exceed either limit. A larger file is not read.
 	maxSnapshots     = 1000
 	MaxMetadataBytes = 1 << 20
-	// maxManifestBytes is the size at which a manifest file is full: about 3,000 entries, or 1,000
-	// with 20 typed columns.
+	// maxManifestBytes is the size at which a manifest file is full: about 3,000 entries, 1,000
+	// with 20 typed columns, or 130 with 256.
 	maxManifestBytes = 1 << 20
 )
 
@@ -42,7 +42,7 @@ const (
 	// maxLineOverhead limits the encoded size of one line of the manifest list, not counting the
 	// directory part of the line's path.
 	maxLineOverhead = 256
-	// maxRecordBytes limits one Avro record. Queen's own records have a few KB at most.
+	// maxRecordBytes limits one Avro record. Queen's own records have about 15 KB at most.
 	maxRecordBytes = 64 << 10
 )
 

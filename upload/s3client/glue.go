@@ -24,7 +24,7 @@ import (
 
 const (
 	glueTimeout = 10 * time.Second
-	// maxGlueResponse limits a response, in bytes. A table with 64 typed columns takes about 15 KB.
+	// maxGlueResponse limits a response, in bytes. A table with 256 typed columns takes about 60 KB.
 	maxGlueResponse = 256 << 10
 )
 
