@@ -70,7 +70,7 @@ func (b *suite) compaction(ctx context.Context, bin bench.Build) ([]row, error) 
 	if lake, err = b.mirrorHistory(ctx, bin, worstStore, worst); err != nil {
 		return rows, err
 	}
-	cost, err := b.compact(ctx, lake, "compact records of 2 MB with 64 columns")
+	cost, err := b.compact(ctx, lake, "compact records of 2 MB with 256 columns")
 	return append(rows, cost...), err
 }
 
@@ -289,11 +289,11 @@ func (b *suite) compact(ctx context.Context, l *smallLake, name string) ([]row, 
 	return []row{cost, lag.atMost(1.5, bench.Percentile(lags[during:], 90), "afterwards")}, p.Stop()
 }
 
-// wideRecords generates the largest records that a compaction takes. They consist of 64 random
+// wideRecords generates the largest records that a compaction takes. They consist of 256 random
 // strings, and each string has a typed column.
 type wideRecords struct{}
 
-const wideMembers, wideMemberBytes = 64, 32_000
+const wideMembers, wideMemberBytes = 256, 8000
 
 func wideColumns() string {
 	var columns []string
@@ -304,7 +304,7 @@ func wideColumns() string {
 }
 
 func (wideRecords) Sizes() (mean, largest int) {
-	const size = wideMembers * (wideMemberBytes + len(`"c00":"",`))
+	const size = wideMembers * (wideMemberBytes + len(`"c000":"",`))
 	return size, size
 }
 

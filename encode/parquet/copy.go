@@ -47,13 +47,18 @@ type CopyOptions struct {
 	Columns       []sinkapi.LakeColumn
 }
 
-// CopyMemory is the peak memory of EncodeCopy in bytes, for any list of columns and a file of up to
-// 50 row groups. Besides the memory of one worker, it covers the largest record in two page
-// buffers, the cells of a row group, and the typed columns' part of the footer.
-func (f Format) CopyMemory() int64 {
-	const typedFooter = 50 * sinkapi.MaxColumns * chunkFooterMemory
-	return f.Memory(1) + pageBufferBytes + 2*maxCopyRowWeight + cellMemory(groupWeight, sinkapi.MaxColumns) +
-		typedFooter
+// CopyMemory is the peak memory of EncodeCopy in bytes, for records of the given total weight.
+// Besides the memory of one worker, it covers the largest record in two page buffers, the cells of
+// a row group, and the typed columns' part of the footer.
+func (f Format) CopyMemory(columns []sinkapi.LakeColumn, weight int64) int64 {
+	return f.Memory(1) + pageBufferBytes + 2*maxCopyRowWeight + cellMemory(groupWeight, len(columns)) +
+		typedFooterMemory(columns, weight*groupWeight/copyGroupWeight(columns))
+}
+
+// copyGroupWeight limits the row groups of a copy, so that neither the records of a group nor their
+// cells exceed groupWeight.
+func copyGroupWeight(columns []sinkapi.LakeColumn) int64 {
+	return groupWeight * minWeight / max(minWeight, cellShare(columns))
 }
 
 // EncodeCopy writes one file to w, on the caller's goroutine. It calls fill, which passes the
@@ -68,7 +73,7 @@ func (f Format) EncodeCopy(
 		if err != nil {
 			return err
 		}
-		e := &copyEncoder{out: out}
+		e := &copyEncoder{out: out, limit: copyGroupWeight(o.Columns)}
 		if err := fill(e.add); err != nil {
 			return err
 		}
@@ -81,21 +86,21 @@ func (f Format) EncodeCopy(
 	return stats, err
 }
 
-// copyEncoder ends a row group before the record that would take the group above groupWeight. The
-// weight includes the cells, so that they never need more memory than that.
+// copyEncoder ends a row group before the record that would take its weight above the limit.
 type copyEncoder struct {
 	out     *fileWriter
+	limit   int64
 	buffers buffers
 	group   *groupBuilder // nil between two row groups
-	weight  int           // of the group
+	weight  int64         // of the group
 }
 
 func (e *copyEncoder) add(row Row) (err error) {
 	if err := row.Check(); err != nil {
 		return err
 	}
-	weight := row.Weight() + cellBytes*len(e.out.spec.columns)
-	if e.weight+weight > groupWeight {
+	weight := int64(row.Weight())
+	if e.weight+weight > e.limit {
 		if err := e.flush(); err != nil {
 			return err
 		}

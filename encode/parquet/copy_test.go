@@ -2,12 +2,14 @@ package parquet
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"reflect"
 	"testing"
 
 	"queen/internal/lake/parquetfile"
 	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 func TestCopyHasItsRowsInOrder(t *testing.T) {
@@ -56,5 +58,20 @@ func TestCopyHasItsRowsInOrder(t *testing.T) {
 	}
 	if got := fmt.Sprint(stats[2]); got != "{6 [1 0 0 0 0 0 0 0] [29 0 0 0 0 0 0 0]}" {
 		t.Errorf("the column n has the stats %s", got)
+	}
+}
+
+// Each row group takes memory in the footer, so NULLs must not end a group early.
+func TestCopyOfTinyRecordsHasFewRowGroups(t *testing.T) {
+	var object bytes.Buffer
+	options := CopyOptions{Columns: numberedColumns(sinkapi.MaxColumns, sinkapi.Long)}
+	_, err := snappy().EncodeCopy(&object, options, func(add func(Row) error) (err error) {
+		for range 5000 {
+			err = errors.Join(err, add(Row{Partition: "p"}))
+		}
+		return err
+	})
+	if groups := groupsOf(t, object.Bytes()); err != nil || len(groups) != 1 {
+		t.Errorf("the groups have %v rows: %v", groups, err)
 	}
 }

@@ -92,7 +92,7 @@ func (f Format) Encoder() string {
 //
 // A record larger than a page needs up to eight times its size in addition (contract section 4).
 // Such a record is held in the read buffer, in the page, in the compressor's output and in the row
-// group, and again for a typed column.
+// group, and again for each string column that reads it.
 func (f Format) Memory(workers int) int64 {
 	worker := groupWeight + 2*pageBufferBytes + libraryMemory + pagecodec.Memory + codec.ZstdTables(f.level)
 	return footerMemory + int64(max(1, workers))*worker

@@ -42,6 +42,8 @@ const (
 	// libraryMemory is for the library's dictionary and pages. They need more only in a group of
 	// many small records, whose pages are far smaller than its weight.
 	libraryMemory = 1 << 20
+	// openChunkMemory is for the library's writer of a column chunk, until the row group is written.
+	openChunkMemory = 4 << 10
 	// chunkFooterMemory is what a column chunk takes until the footer is written.
 	chunkFooterMemory = 1 << 10
 	// footerMemory is for the five fixed columns of the largest window: 5 GiB, in 640 full groups.

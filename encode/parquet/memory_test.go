@@ -1,6 +1,7 @@
 package parquet
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"testing/synctest"
 
 	"queen/encode/rows"
+	"queen/internal/lake/parquetfile"
 	"queen/internal/testutil/heaptest"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
@@ -203,8 +205,8 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 		// 32,769 bytes are just above a size class of the allocator.
 		{name: "long strings", columnType: sinkapi.String, columns: 1, records: 300, size: 32_766, value: text},
 		{name: "many rows", columnType: sinkapi.String, columns: 1, records: 60_000, size: 80, value: text},
-		{name: "many strings", columnType: sinkapi.String, columns: 64, records: 1100, size: 120, value: text},
-		{name: "many numbers", columnType: sinkapi.Long, columns: 64, records: 15_000, value: number},
+		{name: "many strings", columnType: sinkapi.String, columns: 256, records: 280, size: 120, value: text},
+		{name: "many numbers", columnType: sinkapi.Long, columns: 256, records: 3700, value: number},
 		{name: "few numbers", columnType: sinkapi.Double, columns: 4, records: 100_000, value: number},
 	} {
 		w := &window{}
@@ -226,26 +228,67 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 	}
 }
 
-// The smallest payload that fills 60 columns has ten numbers, each of which becomes six cells.
-func TestMemoryCoversANumberInEveryUnit(t *testing.T) {
+// overlappingColumns returns, for each letter and each kind, the four columns that read the field
+// with that name in a Kafka record.
+func overlappingColumns(letters string, kinds ...sinkapi.Column) []sinkapi.LakeColumn {
 	var columns []sinkapi.Column
-	var members []string
-	for _, name := range strings.Split("abcdefghij", "") {
-		members = append(members, `"`+name+`":1`)
-		for i, c := range []sinkapi.Column{
-			{Type: sinkapi.Long}, {Type: sinkapi.Double}, {Unit: "s"}, {Unit: "ms"}, {Unit: "us"}, {Unit: "ns"},
-		} {
-			c.Name = fmt.Sprint(name, i)
-			c.Type = cmp.Or(c.Type, sinkapi.Timestamp)
-			c.Path = []string{name}
-			columns = append(columns, c)
+	for name := range strings.SplitSeq(letters, "") {
+		for _, c := range kinds {
+			for i, from := range []sinkapi.Root{"", sinkapi.FromEnvelope, "", sinkapi.FromValue} {
+				c.Name = fmt.Sprint("c", len(columns))
+				c.Type = cmp.Or(c.Type, sinkapi.Timestamp)
+				c.From = from
+				c.Path = []string{"value", name}[i/2:]
+				columns = append(columns, c)
+			}
 		}
 	}
-	records := groupWeight / record.Weight(1, 1, len("{"+strings.Join(members, ",")+"}"))
-	needed := cellMemory(int64(records*len(columns)*cellBytes), int64(len(columns)))
-	if got := ColumnMemory(sinkapi.NextColumns(nil, columns, 0), 1, groupWeight); got < needed {
-		t.Errorf("%d bytes are reserved for cells that take %d", got, needed)
+	return sinkapi.NextColumns(nil, columns, 0)
+}
+
+func envelope(value string) string { return record.EnvelopePrefix + `1,"value":` + value + "}" }
+
+func TestColumnMemoryCoversTheWorstPayloads(t *testing.T) {
+	kinds := []sinkapi.Column{
+		{Type: sinkapi.String}, {Type: sinkapi.Long}, {Type: sinkapi.Double},
+		{Unit: "s"}, {Unit: "ms"}, {Unit: "us"}, {Unit: "ns"},
 	}
+	const digits = `{"a":1,"b":1,"c":1,"d":1,"e":1,"f":1,"g":1,"h":1,"i":1}`
+	for payload, columns := range map[string][]sinkapi.LakeColumn{
+		"{}":             numberedColumns(sinkapi.MaxColumns, sinkapi.Long),
+		envelope(digits): overlappingColumns("abcdefghi", kinds...),
+		envelope(`{"a":"` + strings.Repeat("x", 5000) + `"}`): overlappingColumns("a", kinds[0]),
+	} {
+		w := &window{}
+		w.add("p", 1, 0, repeatRecord(rounds.Of(8, 2)<<20/record.Weight(1, 1, len(payload)), "t", payload)...)
+		r := w.rows(1)
+		without := heapAtEndOfReads(t, r)
+		r.Columns = columns
+		held, limit := heapAtEndOfReads(t, r)-without, ColumnMemory(columns, 1, r.List.Weight)
+		t.Logf("%.50s: %d KiB of %d", payload, held>>10, limit>>10)
+		if held > limit {
+			t.Errorf("%.50s: the columns hold %d bytes, the limit is %d", payload, held, limit)
+		}
+	}
+}
+
+func TestLargestObjectsCanBeRead(t *testing.T) {
+	rounds.SkipUnlessLong(t, "encodes 330,000 column chunks, and a record of 16 MiB")
+	wide := shape{appends: 2 * 5 << 30 / groupWeight, records: 1, txID: 1, payload: 1}.window().rows(1)
+	wide.Columns = numberedColumns(sinkapi.MaxColumns, sinkapi.Long)
+	for i := range wide.Appends {
+		wide.Appends[i].Weight = groupWeight/2 + 1
+	}
+	object := mustEncode(t, snappy(), wide)
+	if _, err := parquetfile.Open(bytes.NewReader(object), int64(len(object)), "snappy"); err != nil {
+		t.Error(err)
+	}
+
+	w := &window{}
+	w.add("p", 1, 0, repeatRecord(1, "t", envelope(`{"a":"`+strings.Repeat("x", 16<<20)+`"}`))...)
+	long := w.rows(1)
+	long.Columns = overlappingColumns("a", sinkapi.Column{Type: sinkapi.String})
+	checkCells(t, snappy(), mustEncode(t, snappy(), long), long.Columns)
 }
 
 // Only one very large record at a time is held, however many workers there are (contract section
@@ -302,7 +345,7 @@ func TestMemoryOfACopy(t *testing.T) {
 			}
 			return nil
 		})
-		limit := zstd().CopyMemory()
+		limit := zstd().CopyMemory(options.Columns, int64(c.groups)*groupWeight)
 		t.Logf("%s: %d KiB of %d", c.name, peak>>10, limit>>10)
 		if err != nil || peak > limit || peak < limit/10 {
 			t.Errorf("%s: %d bytes are held, the limit is %d: %v", c.name, peak, limit, err)

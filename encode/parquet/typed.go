@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
-	"slices"
+	"strings"
 
 	"github.com/apache/arrow-go/v18/parquet/file"
 
@@ -16,41 +16,56 @@ import (
 )
 
 const (
-	// cellBytes is the size of the largest cell, apart from the bytes of a string.
-	cellBytes = 9
+	// cellBytes is the most that a value of one byte takes, with the run of NULLs that it ends.
+	cellBytes = 10
+	// maxNullRun is how many NULLs share one byte.
+	maxNullRun = 64
 	// blockBytes is the size from which a block of cells is full.
-	blockBytes = 16 << 10
+	blockBytes = 4 << 10
 )
 
 // cells holds the values of one typed column until its row group is complete, because the encoding
 // of a chunk depends on all its values.
 //
-// A NULL cell is a zero byte. Any other cell is a uvarint with the length of the value plus 1, and
-// then the value: the bytes of a string, or the 8 bytes of extract.Value.Bits. The cells are stored
-// in small blocks, so that their memory is freed while the column's pages are built.
+// Each cell begins with a uvarint. Below maxNullRun, it stands for that many NULLs plus one, so a
+// tiny record takes little memory even with 256 columns. Otherwise it is maxNullRun plus the length
+// of the value that follows: the bytes of a string, or the 8 bytes of extract.Value.Bits. The cells
+// are stored in small blocks, so that their memory is freed while the column's pages are built.
 type cells struct {
-	blocks [][]byte
-	open   []byte // the block that is being filled
+	blocks     [][]byte
+	open       []byte // the block that is being filled
+	endsInNull bool   // the last cell is a run of NULLs
 }
 
 // add appends the cell of a column, and includes the cell in stats.
 func (c *cells) add(v extract.Value, column *sinkapi.LakeColumn, stats *sinkapi.ColumnStats) {
 	switch t := column.Type; {
 	case v.State != extract.Present:
-		c.open = append(c.open, 0)
+		c.addNull()
 		stats.Nulls++
 	case t == sinkapi.String:
-		c.open = append(binary.AppendUvarint(c.open, uint64(len(v.Text))+1), v.Text...)
+		c.open = append(binary.AppendUvarint(c.open, uint64(len(v.Text))+maxNullRun), v.Text...)
 		if column.HasBounds() {
 			stats.Add(t, v.Text)
 		}
 	default:
-		c.open = binary.LittleEndian.AppendUint64(append(c.open, 8+1), v.Bits)
+		c.open = binary.LittleEndian.AppendUint64(append(c.open, 8+maxNullRun), v.Bits)
 		stats.Add(t, c.open[len(c.open)-8:])
 	}
+
+	c.endsInNull = v.State != extract.Present
 	if len(c.open) >= blockBytes {
 		c.closeBlock()
 	}
+}
+
+func (c *cells) addNull() {
+	last := len(c.open) - 1
+	if c.endsInNull && last >= 0 && c.open[last] < maxNullRun-1 {
+		c.open[last]++
+		return
+	}
+	c.open = append(c.open, 0)
 }
 
 func (c *cells) closeBlock() {
@@ -58,14 +73,14 @@ func (c *cells) closeBlock() {
 	c.open = reuse(c.open, 2*blockBytes)
 }
 
-// cutCell splits the first cell off a block. The value is nil if the cell is NULL.
-func cutCell(block []byte) (value, rest []byte) {
-	length, n := binary.Uvarint(block)
-	if length == 0 {
-		return nil, block[n:]
+// cutCell splits the first cell off a block. The value is nil if the cell is a run of NULLs.
+func cutCell(block []byte) (value []byte, rows int, rest []byte) {
+	head, n := binary.Uvarint(block)
+	if head < maxNullRun {
+		return nil, int(head) + 1, block[n:]
 	}
-	end := n + int(length) - 1
-	return block[n:end], block[end:]
+	end := n + int(head) - maxNullRun
+	return block[n:end], 1, block[end:]
 }
 
 // take yields the values of the closed blocks, and frees the blocks.
@@ -74,10 +89,12 @@ func (c *cells) take() iter.Seq[[]byte] {
 		for i, block := range c.blocks {
 			c.blocks[i] = nil
 			for len(block) > 0 {
-				var value []byte
-				value, block = cutCell(block)
-				if !yield(value) {
-					return
+				value, rows, rest := cutCell(block)
+				block = rest
+				for range rows {
+					if !yield(value) {
+						return
+					}
 				}
 			}
 		}
@@ -92,7 +109,7 @@ func (c *cells) suitsDictionary(rows int) bool {
 	for _, block := range c.blocks {
 		for len(block) > 0 {
 			var value []byte
-			value, block = cutCell(block)
+			value, _, block = cutCell(block)
 			if _, known := distinct[string(value)]; known || value == nil {
 				continue
 			}
@@ -191,25 +208,79 @@ func writeFixed[T any](to fixedWriter[T], c *cells, batch *batchBuffers, fromBit
 // ColumnMemory is how many bytes the typed columns add to Format.Memory, for a window of the given
 // weight: the cells of each worker's row group, and the columns' part of the footer.
 func ColumnMemory(columns []sinkapi.LakeColumn, workers int, weight int64) int64 {
-	// The number of records is not known, so the bound is relative to their weight. A record weighs
-	// 64 bytes more than its strings, which is enough for 7 cells. No number of cells exceeds three
-	// times the weight: at worst, the 6 bytes "a":1, become both a long and a double. They can also
-	// become a time in each of the four units, and 64 such cells have less than five times the weight.
-	const overhead = 64
-	n := int64(len(columns))
-	factor := int64(3)
-	if slices.ContainsFunc(columns, func(c sinkapi.LakeColumn) bool { return c.Unit != "" }) {
-		factor = 5
-	}
-	share := min(n*cellBytes, factor*overhead) // bytes of cells for 64 bytes of weight
-	if slices.ContainsFunc(columns, func(c sinkapi.LakeColumn) bool { return c.Type == sinkapi.String }) {
-		share = max(share, overhead)
-	}
 	held := min(weight, int64(workers)*groupWeight)
-	groups := 2*weight/groupWeight + 1 // any two consecutive groups weigh more than groupWeight
-	return cellMemory(held*share/overhead, n*int64(workers)) + n*groups*chunkFooterMemory
+	return cellMemory(held*cellShare(columns)/minWeight, len(columns)*workers) + typedFooterMemory(columns, weight)
 }
 
-// cellMemory is the memory for size bytes of cells in a number of columns. The allocator rounds a
+// cellMemory is the memory for size bytes of cells in a number of chunks. The allocator rounds a
 // block up by at most a quarter.
-func cellMemory(size, columns int64) int64 { return size*5/4 + columns*2*blockBytes }
+func cellMemory(size int64, chunks int) int64 {
+	return size*5/4 + int64(chunks)*(2*blockBytes+openChunkMemory)
+}
+
+// typedFooterMemory is what the columns add to the footer of a file with the given weight. Each
+// chunk repeats its column's name, and the library has up to three copies of the encoded footer.
+func typedFooterMemory(columns []sinkapi.LakeColumn, weight int64) (size int64) {
+	groups := 2*weight/groupWeight + 1 // any two consecutive groups weigh more than groupWeight
+	for _, c := range columns {
+		size += groups * int64(chunkFooterMemory+3*len(c.Name))
+	}
+	return size
+}
+
+// minWeight is what a record weighs in addition to its strings (record.Weight).
+const minWeight = 64
+
+// cellShare returns how many bytes of cells any record needs at most, per minWeight of its weight.
+//
+// The result is usually minWeight, because a string column may copy almost the whole payload. It is
+// twice that if two string columns read one field. Many short fields raise it too: the 6 bytes
+// "a":1, take cellBytes in each column that reads them.
+func cellShare(columns []sinkapi.LakeColumn) int64 {
+	share := 0
+	for _, isEnvelope := range []bool{false, true} {
+		fields := fieldsOf(columns, isEnvelope)
+		for _, f := range fields {
+			share = max(share, f.stringColumns*minWeight)
+		}
+		for excessCells(fields, share)+(len(columns)+maxNullRun-1)/maxNullRun > share {
+			share += minWeight / 8
+		}
+	}
+	return int64(share)
+}
+
+// field describes a place in a payload that columns read.
+type field struct {
+	columns, stringColumns int
+	minBytes               int // of the name and the shortest value
+}
+
+func fieldsOf(columns []sinkapi.LakeColumn, isEnvelope bool) map[string]field {
+	fields := make(map[string]field, len(columns))
+	for _, c := range columns {
+		path := c.PathIn(isEnvelope)
+		if path == nil {
+			continue
+		}
+
+		key := strings.Join(path, "\x00")
+		f := fields[key]
+		f.minBytes = len(path[len(path)-1]) + len(`"":1,`)
+		f.columns++
+		if c.Type == sinkapi.String {
+			f.stringColumns++
+		}
+		fields[key] = f
+	}
+	return fields
+}
+
+// excessCells returns how many bytes of cells the worst payload needs beyond its share. That
+// payload has only those fields whose cells exceed the share of their own bytes.
+func excessCells(fields map[string]field, share int) (size int) {
+	for _, f := range fields {
+		size += max(0, f.columns*cellBytes-f.minBytes*share/minWeight)
+	}
+	return size
+}

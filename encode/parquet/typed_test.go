@@ -76,7 +76,7 @@ func TestTypedColumnsHaveTheValuesOfThePayloads(t *testing.T) {
 			`"padding":%s}`, kind, i, -i, i, i%2 == 0, i, jsonString(60))
 		cells := []any{kind, i, -i, float64(i) + 0.5, i%2 == 0, i, "NULL", "NULL"}
 		if i%7 >= 5 {
-			payload = []string{"", `{"kind":1,"n":"1","x":null}`}[i%7-5]
+			payload = []string{"", `{"kind":[],"n":"01","x":null}`}[i%7-5]
 			cells = slices.Repeat([]any{"NULL"}, len(cells))
 		}
 		all[i] = record.Record{TxID: []byte("t"), Payload: []byte(payload)}
@@ -231,6 +231,9 @@ func TestEdgeCasesOfTypedColumns(t *testing.T) {
 					members = append(members, `"`+column.Name+`":`+c.value(i))
 				}
 				w.add("p", record.Micros(i+1), int64(i), repeatRecord(1, "t", "{"+strings.Join(members, ",")+"}")...)
+			}
+			for i := range columns {
+				columns[i].Converts = false // the bytes of a column from an earlier build must not change
 			}
 			for _, f := range []Format{zstd(), snappy()} {
 				r := w.rows(1)

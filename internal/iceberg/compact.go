@@ -59,6 +59,8 @@ func (o Original) compare(other Original) int {
 
 // Merger writes copies.
 type Merger interface {
+	// Memory returns how many bytes Merge takes at most with these columns.
+	Memory(columns []sinkapi.LakeColumn) int64
 	// Merge writes the records of the objects to key, in order, with the given typed columns. It
 	// leaves out objects that cannot be merged, and may stop after any object. If that leaves fewer
 	// than two objects, Merge creates no file.
@@ -101,7 +103,9 @@ func (p *Publisher) Compact(ctx context.Context, merger Merger) (more bool, err 
 	case s.Intent != nil || s.dropPending():
 		return true, nil // a drop goes first
 	}
-	err = p.WithMemory(ctx, versionMemory(s.Published), func(ctx context.Context) error {
+
+	memory := versionMemory(s.Published) + merger.Memory(s.pointer.Columns) // the table has caught up with these
+	err = p.WithMemory(ctx, memory, func(ctx context.Context) error {
 		err := p.compact(ctx, s, merger)
 		if errors.Is(err, errFileMissing) {
 			return p.rebuild(ctx, s, err.Error())

@@ -26,6 +26,8 @@ type fakeMerger struct {
 	batches [][]Original
 }
 
+func (*fakeMerger) Memory([]sinkapi.LakeColumn) int64 { return 0 }
+
 func (m *fakeMerger) Merge(ctx context.Context, key string, objects []Original, _ []sinkapi.LakeColumn) (Copy, error) {
 	m.batches = append(m.batches, objects)
 	if m.during != nil {

@@ -26,6 +26,8 @@ type copier struct {
 	err         error                       // returned after the copy is written
 }
 
+func (copier) Memory([]sinkapi.LakeColumn) int64 { return 0 }
+
 func (c copier) Merge(
 	ctx context.Context, key string, objects []iceberg.Original, columns []sinkapi.LakeColumn,
 ) (iceberg.Copy, error) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -72,7 +71,7 @@ func TestParquetWorkersFitTheBudget(t *testing.T) {
 	for _, c := range []struct {
 		memory           int64 // MiB
 		columns, workers int
-	}{{64, 0, 1}, {64, 5, 1}, {512, 0, 7}, {512, 5, 6}, {512, 64, 7}, {2048, 5, 16}} {
+	}{{64, 0, 1}, {64, 5, 1}, {512, 0, 7}, {512, 5, 6}, {512, 64, 6}, {512, 256, 5}, {2048, 5, 16}} {
 		w := &fixture{broker: newFakeBroker()}
 		w.overridable(c.memory<<20, 16, nil)
 		cfg := settings("http://fakes3.test")
@@ -83,7 +82,10 @@ func TestParquetWorkersFitTheBudget(t *testing.T) {
 		}
 		out := s.queues.get("orders").out
 		window := stages.Window{K: 1, Appends: 1000, Weight: 128 << 20}
-		columns := slices.Repeat([]sinkapi.LakeColumn{{Column: sinkapi.Column{Type: sinkapi.String}}}, c.columns)
+		columns := make([]sinkapi.LakeColumn, c.columns)
+		for i := range columns {
+			columns[i].Column = sinkapi.Column{Type: sinkapi.String, Path: []string{fmt.Sprint("field", i)}}
+		}
 		m := newReservation(out, nil).estimate(window, out.format, "merged", columns, 1)
 		plain := newReservation(out, nil).estimateWith(m.workers, window, out.format, "merged", 1)
 		cells := int64(min(c.columns, 1)*m.workers) * 8 << 20 // strings may be as large as the payloads

@@ -21,12 +21,12 @@ import (
 // few bytes can ask for 32 GiB, and Go cannot recover from that or from a stack overflow. So this
 // file checks the counts before the library uses them.
 
-// maxFooterElements limits all lists of a footer together. An object of 5 GiB with 64 typed columns
-// has about 250,000.
-const maxFooterElements = 1 << 20
+// maxFooterElements limits all lists of a footer together, for a limit as in OpenLimited. An object
+// of 5 GiB with 256 typed columns has up to 2.4 million elements, and Open allows 3.2 million.
+func maxFooterElements(limit int64) int { return int(max(1<<20, limit/64)) }
 
 // readFooter reads and parses the footer, which starts at byte at.
-func readFooter(r io.ReaderAt, at, size int64) (*metadata.FileMetaData, error) {
+func readFooter(r io.ReaderAt, at, size, limit int64) (*metadata.FileMetaData, error) {
 	footer := make([]byte, size-tailBytes-at)
 	if _, err := r.ReadAt(footer, at); err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func readFooter(r io.ReaderAt, at, size int64) (*metadata.FileMetaData, error) {
 	raw := newLike(metadata.FileMetaData{}.FileMetaData)
 	in := &boundedLists{
 		TProtocol: thrift.NewTCompactProtocolConf(&thrift.TMemoryBuffer{Buffer: bytes.NewBuffer(footer)}, nil),
-		left:      min(len(footer), maxFooterElements),
+		left:      min(len(footer), maxFooterElements(limit)),
 	}
 	if err := raw.Read(context.Background(), in); err != nil {
 		return nil, fmt.Errorf("invalid footer: %w", err)

@@ -28,6 +28,9 @@ const (
 	maxFooter    = 64 << 20
 	maxIDPage    = 2 << 20  // a page of the column partition, offset, transaction_id or ts
 	maxPayload   = 49 << 20 // a page of payloads, which may hold one record of the maximum push size
+	// maxTyped limits the typed columns of a row group. Up to four string columns can read one field
+	// of a Kafka record, because its path can be spelled in four ways (sinkapi.Root).
+	maxTyped = 4 * maxPayload
 )
 
 // tailBytes follow the footer: its length, and the magic bytes.
@@ -42,22 +45,24 @@ type File struct {
 	// payloadProperties belongs to the reader payloads, which reads the typed columns too.
 	payloadProperties *parquet.ReaderProperties
 	specs             []columnSpec // of all columns
+	typedLimit        int64        // see openTyped
 }
 
 // Open reads the footer of an object that is size bytes long. compression is the expected codec of
 // the object's pages: zstd or snappy.
 func Open(r io.ReaderAt, size int64, compression string) (*File, error) {
-	return OpenLimited(r, size, compression, maxFooter)
+	return OpenLimited(r, size, compression, maxTyped)
 }
 
-// OpenLimited is like Open, but fails on a footer or a page of more than limit bytes.
+// OpenLimited is like Open, but fails if a footer, a page or the typed columns of a row group have
+// more than limit bytes.
 func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (f *File, err error) {
 	defer recoverAsError(&err)
-	footer, err := locateFooter(r, size, limit)
+	footer, err := locateFooter(r, size, min(maxFooter, limit))
 	if err != nil {
 		return nil, err
 	}
-	meta, err := readFooter(r, footer, size)
+	meta, err := readFooter(r, footer, size, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +78,7 @@ func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (f 
 	open := func(p *parquet.ReaderProperties) (*file.Reader, error) {
 		return file.NewParquetReader(io.NewSectionReader(r, 0, size), file.WithReadProps(p), file.WithMetadata(meta))
 	}
-	f = &File{payloadProperties: properties(min(maxPayload, limit))}
+	f = &File{payloadProperties: properties(min(maxPayload, limit)), typedLimit: limit}
 	if f.ids, err = open(properties(maxIDPage)); err != nil {
 		return nil, err
 	}

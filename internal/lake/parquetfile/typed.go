@@ -95,10 +95,9 @@ type typedChunk struct {
 // openTyped opens the typed columns of a row group.
 //
 // Each open column holds one page in memory, and one string may be as large as a payload. A limit
-// for each page would let a file claim 64 times that much. But all strings of a group are copied
-// from its payloads, so the chunks together get the limit of one payload page.
+// for each page would let a file claim 256 times that much, so the chunks share one limit.
 func (f *File) openTyped(group *file.RowGroupReader) ([]*typedChunk, error) {
-	limit := f.payloadProperties.MaxUncompressedPageSize
+	limit := f.typedLimit
 	defer func(saved parquet.ReaderProperties) { *f.payloadProperties = saved }(*f.payloadProperties)
 	left := limit
 	chunks := make([]*typedChunk, len(f.Columns))

@@ -63,7 +63,7 @@ func (t *Runner) compact(ctx context.Context) (started bool) {
 	}
 	publisher := t.set.publisher(t.queue.Leased, t.queue.Name)
 	publisher.WithMemory = func(ctx context.Context, bytes int64, fn func(context.Context) error) error {
-		return t.withFreeMemory(ctx, bytes+mergeMemory(format), func(ctx context.Context) error {
+		return t.withFreeMemory(ctx, bytes, func(ctx context.Context) error {
 			started = true
 			return fn(ctx)
 		})

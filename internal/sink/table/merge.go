@@ -41,16 +41,16 @@ const (
 
 var errTooFewObjects = errors.New("fewer than two objects can be merged")
 
-// mergeMemory returns how many bytes a merge takes at most.
-func mergeMemory(format parquet.Format) int64 {
-	return iceberg.MaxSmallBytes + readerMemory + format.CopyMemory() + upload.SidecarMemory
-}
-
 // merger implements iceberg.Merger.
 type merger struct {
 	set    *Set
 	queue  Queue
 	format parquet.Format
+}
+
+func (m merger) Memory(columns []sinkapi.LakeColumn) int64 {
+	encoder := m.format.CopyMemory(columns, maxCopyWeight+maxObjectWeight)
+	return iceberg.MaxSmallBytes + readerMemory + encoder + upload.SidecarMemory
 }
 
 func (m merger) Merge(
