@@ -43,6 +43,7 @@ const (
 	columnBeforeRedo    = "window redone after a column was added"
 	columnRetyped       = "column with a new type under an old name"
 	secondColumnAdded   = "automatic column for a member that has changed its type"
+	columnsFull         = "window with a full list of columns"
 	mismatchCounted     = "mismatches"
 	compactionPublished = "compaction published"
 	compactionAbandoned = "compaction abandoned after its metadata file"

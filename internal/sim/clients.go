@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"queen/broker/api"
+	"queen/stages/record"
 )
 
 const (
@@ -151,6 +152,9 @@ func newBatch(g generator, id, n int) []pushedRecord {
 	for i := range size {
 		text := fmt.Sprintf(`{"client":%d,"n":%d,"i":%d,%s,%s,"pad":"%0*d"}`,
 			id, n, i, typedMembers(n+i), driftingMember(id, n, i), 1+g.IntN(200), n)
+		if (id+n+i)%4 == 0 {
+			text = fmt.Sprintf(`%s%d,"key":"k%d","value":%s}`, record.EnvelopePrefix, n, i, text)
+		}
 		out = append(out, pushedRecord{
 			Queue:         fmt.Sprint("q", n%queues),
 			Partition:     fmt.Sprintf("c%d", id),

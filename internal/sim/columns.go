@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"queen/encode/extract"
+	"queen/internal/base/jsontext"
 	"queen/internal/lake"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -24,7 +26,10 @@ var (
 	columnPaths = [][]string{{"a"}, {"o", "b"}}
 
 	// memberValues has values of every column type, and values that no column accepts.
-	memberValues = []string{`7`, `"x"`, `-2.5`, `true`, `"2000-01-01T01:00:00+02:00"`, `null`, `[1]`}
+	memberValues = []string{
+		`7`, `"x"`, `-2.5`, `true`, `"2000-01-01T01:00:00+02:00"`, `null`, `[1]`,
+		`"12"`, `7.0`, `18446744073709551615`,
+	}
 )
 
 // typedMembers returns the members that the columns select, for the nth payload of a client.
@@ -37,43 +42,65 @@ func typedMembers(n int) string {
 }
 
 // driftingMember returns a member whose name and type seem random. Most payloads have the same few, and
-// about one in 50 has another, so automatic columns are added throughout a run.
+// about one in 50 has another, so automatic columns are added throughout a run. In the first
+// queue, nested fields come with it, until the list of columns is full.
 func driftingMember(client, n, i int) string {
 	r := rand.New(rand.NewPCG(uint64(client), uint64(n*10+i)))
 	if r.IntN(50) > 0 {
 		return `"extra_a":1`
 	}
-	return fmt.Sprintf(`"extra_%c":%s`, 'a'+r.IntN(8), memberValues[r.IntN(len(memberValues))])
+
+	value := func() string { return memberValues[r.IntN(len(memberValues))] }
+	text := fmt.Sprintf(`"extra_%c":%s`, 'a'+r.IntN(8), value())
+	if n%queues == 0 {
+		for group := range 12 {
+			text += fmt.Sprintf(`,"Größe%d":{"in%d":{"x":%s,"X":%s,"цена":%s,"id":%s}}`,
+				group, r.IntN(7), value(), value(), value(), value())
+		}
+	}
+	return text
 }
 
 // hasAutomaticColumns reports whether the sinks add columns to the windows that they write as Parquet.
 func (sim *simulation) hasAutomaticColumns() bool { return sim.seed%4 < 2 }
 
-// checkAutomaticColumns fails unless a window has a column for each value at the top of its payloads.
+// checkAutomaticColumns fails unless a window has a column for each value at the top of its payloads
+// and Kafka values, or has no room for one.
 func (sim *simulation) checkAutomaticColumns(queue string, w countedWindow) {
 	if !sim.hasAutomaticColumns() || w.Format != "parquet" {
 		return
 	}
-	accepting := map[byte][]sinkapi.ColumnType{ // by the first byte of a value; only times begin with "2000
-		'7': {sinkapi.Double, sinkapi.Long}, '1': {sinkapi.Double, sinkapi.Long}, '-': {sinkapi.Double},
-		't': {sinkapi.Boolean}, '"': {sinkapi.String},
+	if len(w.Columns) == sinkapi.MaxColumns {
+		sim.count(columnsFull)
+		return
 	}
+
 	for _, row := range w.rows {
-		var members map[string]json.RawMessage
-		_ = json.Unmarshal(row.Payload, &members) // some payloads are no objects
-		for name, value := range members {
-			types := accepting[value[0]]
-			if strings.HasPrefix(string(value), `"2000-`) {
-				types = []sinkapi.ColumnType{sinkapi.String, sinkapi.Timestamp}
+		var fields map[string]json.RawMessage
+		_ = json.Unmarshal(row.Payload, &fields) // some payloads are no objects
+		isEnvelope := record.IsEnvelope(row.Payload)
+		var root []string
+		if isEnvelope {
+			root = []string{record.EnvelopeValue}
+			value := fields[record.EnvelopeValue]
+			clear(fields)
+			_ = json.Unmarshal(value, &fields)
+		}
+
+		for name, text := range fields {
+			value, _ := jsontext.Scan(text)
+			path := slices.Concat(root, []string{name})
+			holds := func(c lake.Column) bool {
+				return slices.Equal(c.PathIn(isEnvelope), path) &&
+					extract.Convert(value, &c.LakeColumn).State != extract.Mismatch
 			}
-			accepts := func(c lake.Column) bool {
-				return slices.Equal(c.Path, []string{name}) && slices.Contains(types, c.Type)
-			}
-			if types != nil && !slices.ContainsFunc(w.Columns, accepts) {
-				sim.fail("window %d of %s has no column for %q: %s", w.K, queue, name, value)
+			isScalar := value.Kind() == jsontext.String || extract.Literal(value) != nil
+			if isScalar && !slices.ContainsFunc(w.Columns, holds) {
+				sim.fail("window %d of %s has no column for %q: %s", w.K, queue, path, text)
 			}
 		}
 	}
+
 	for _, c := range w.Columns {
 		if c.Automatic && c.Since == w.Start && w.K > 1 && strings.HasSuffix(c.Name, "_"+string(c.Type)) {
 			sim.count(secondColumnAdded)
