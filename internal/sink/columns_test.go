@@ -2,13 +2,20 @@ package sink
 
 import (
 	"bytes"
+	"fmt"
+	"math"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"queen/broker/kv"
+	"queen/encode"
 	"queen/internal/config"
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
+	"queen/upload"
 )
 
 func withAutomaticColumns(c *config.Sink) {
@@ -59,5 +66,54 @@ func TestQueueOptionOverridesAutomaticColumns(t *testing.T) {
 				t.Errorf("with the setting %v, the columns are %q", setting, got)
 			}
 		})
+	}
+}
+
+// An entry that the KV store refuses would stop its queue for good.
+func TestLargestIntentAndPointerFitTheKVStore(t *testing.T) {
+	const now, k, most = record.Micros(9e15), 9_999_999_999, math.MaxInt64
+	schema := sinkapi.Schema{Columns: []sinkapi.LakeColumn{{ID: 1e6}}}
+	var notices []sinkapi.Notice
+	for i := range 1000 {
+		c := sinkapi.Column{
+			Name: fmt.Sprint("é", i), Type: sinkapi.Timestamp, Unit: "ms", From: sinkapi.FromEnvelope,
+			Path: []string{fmt.Sprint(i), "\"\\<\u2028 long enough"},
+		}
+		if sinkapi.SizeOfColumns(schema.Columns[1:])+c.Size() <= sinkapi.MaxColumnBytes {
+			schema = schema.WithAutomatic([]sinkapi.Column{c}, now)
+		}
+		notices = append(notices, sinkapi.Notice{Path: c.Path, Reason: sinkapi.NoticeLimit})
+	}
+	schema = schema.WithNotices(notices, now)
+
+	// A key has 1,024 bytes. JSON doubles a prefix of quotes, which a longer queue name would shorten.
+	tenant := strings.Repeat("0", 36)
+	prefix := strings.Repeat(`"`, 1024-len(upload.ManifestKey("", tenant, "q", k)))
+	format := slices.MaxFunc(encode.NewRegistry(), func(a, b encode.Format) int {
+		return len(a.Encoder()) - len(b.Encoder())
+	})
+	in := sinkapi.Intent{
+		K: k, Start: now, End: now, From: new(now), At: now.ISO(), NotBefore: now, OmitEmpty: true,
+		Format: "parquet", Compression: "snappy", Layout: "per-partition", Align: "hour",
+		Prefix: prefix, Bucket: strings.Repeat("b", 512), Endpoint: "https://" + strings.Repeat("h", 253) + ":65535",
+		Writer: format.Writer(), Encoder: format.Encoder(), Key: strings.Repeat("f", 64),
+		Columns: schema.Columns, Notices: schema.Notices,
+	}
+	intent, _ := sinkapi.MarshalEntry(in)
+	pointer, _ := sinkapi.Pointer{
+		K: k, End: now, Manifest: upload.ManifestKey(prefix, tenant, "q", k), Records: most, Bytes: most,
+		CommittedAtMs: most, Paused: true, MinTS: now, Columns: in.Columns, Notices: in.Notices,
+		Recent: slices.Repeat(sinkapi.RecentCommits{{First: k, Last: 9e9}}, 25),
+		Series: sinkapi.Series{
+			Location: in.Location(), Earlier: in.Location(), Origin: sinkapi.OriginRemirror,
+			First: k, From: now, Records: most, Bytes: most, BytesFirst: k,
+		},
+	}.Encode()
+
+	for _, value := range [][]byte{intent, pointer} {
+		err := kv.Validate([]kv.Op{{Kind: kv.Put, NS: "sink", Key: "entry", Value: value, Forever: true}})
+		if err != nil || len(value) < sinkapi.MaxColumnBytes+sinkapi.MaxNoticeBytes {
+			t.Errorf("an entry has %d bytes: %v", len(value), err)
+		}
 	}
 }

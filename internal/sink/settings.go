@@ -64,7 +64,7 @@ func (o *queueOutput) warnIfShapeChanges(ctx context.Context, format string) {
 	if err != nil || len(entries) == 0 {
 		return
 	}
-	last, err := sinkapi.ParseIntent(entries[0].Value)
+	last, err := sinkapi.ParseIntentWithoutColumns(entries[0].Value)
 	if err == nil && last.Format != format {
 		o.status.FormatChanged(last.Format, format)
 	}

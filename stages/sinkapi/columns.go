@@ -67,7 +67,7 @@ func (u TimeUnit) Scale() (_ TimeScale, valid bool) {
 // The limits of a list of columns. Every intent, manifest and commit pointer repeats the list.
 const (
 	MaxColumns = 256
-	// MaxColumnBytes limits the sum of Column.Size. With MaxNoticeBytes, it leaves 6 KiB of a KV entry's
+	// MaxColumnBytes limits the sum of Column.Size. With MaxNoticeBytes, it leaves 9 KiB of a KV entry's
 	// 64 KiB for the rest of an intent or a pointer.
 	MaxColumnBytes = 48 << 10
 	MaxNameBytes   = 160

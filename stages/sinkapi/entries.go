@@ -175,7 +175,7 @@ func ParseIntentWithoutColumns(value []byte) (Intent, error) { return ParseInten
 
 // cutColumns returns an intent or a pointer without its member `columns`, and `leftOut`, which follows.
 //
-// Columns can make an entry 27 KB long. One retain command reads up to three entries for each of 64
+// Columns can make an entry 60 KB long. One retain command reads up to three entries for each of 64
 // queues, and even skipping their columns with a JSON scanner would stall the broker for over 20
 // ms. So the columns are at the end of both entries, and are cut off unread. The text that
 // marks their start cannot occur inside a string, where quotes are escaped.

@@ -18,7 +18,7 @@ type Schema struct {
 }
 
 // MaxNoticeBytes limits the JSON of Schema.Notices.
-const MaxNoticeBytes = 10 << 10
+const MaxNoticeBytes = 7 << 10
 
 // Notice names a field whose values are not all in the column with the field's name.
 type Notice struct {
