@@ -16,6 +16,8 @@ import (
 
 // A value with a schema id is binary, so its envelope ends with the member "valueBase64". For the topics
 // that an administrator has selected, the envelope also gets the member "value", with a copy as JSON.
+// The sink never asks the registry, so the member "typed" tells it that a copy's integers are those
+// of a schema.
 //
 // The copies are added to a request that is already converted, for two reasons. The hash of a batch must not
 // depend on them, because its retry may reach a node that cannot decode it. And a request that fits without
@@ -122,14 +124,18 @@ func (cp *copier) rewrite(b *batch) {
 			}
 			b.copies.add(err)
 		}
-		hasMemory = hasMemory && cp.makeRoom(len(stored)+len(valueMember)+len(text))
+		hasMemory = hasMemory && cp.makeRoom(len(stored)+len(typedMember)+len(valueMember)+len(text))
 		if !hasMemory {
 			continue
 		}
 		before := len(cp.copied)
 		cp.copied = append(cp.copied, stored...)
 		if text != nil {
-			cp.copied = append(appendJSONValue(cp.copied[:len(cp.copied)-1], text), '}')
+			cp.copied = cp.copied[:len(cp.copied)-1]
+			if cp.decoder.IsTyped() {
+				cp.copied = append(cp.copied, typedMember...)
+			}
+			cp.copied = append(appendJSONValue(cp.copied, text), '}')
 		}
 		sizes[i].Payload += uint32(len(cp.copied) - before - len(stored))
 	}

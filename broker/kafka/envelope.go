@@ -97,7 +97,10 @@ func appendValue(dst, value []byte) []byte {
 	return appendJSONValue(dst, v.Text)
 }
 
-const valueMember = `,"value":`
+const (
+	typedMember = `,"` + record.EnvelopeTyped + `":true`
+	valueMember = `,"value":`
+)
 
 // appendJSONValue appends the member "value" with valid JSON, on one line.
 func appendJSONValue(dst, text []byte) []byte {
@@ -167,16 +170,27 @@ func withoutTimestamp(envelope []byte) []byte {
 	return rest
 }
 
-// isSameRecord reports whether two envelopes differ only in the timestamp, and in that one of them has a
-// decoded copy. It allocates nothing, because a tiny retry may be compared with a huge record.
+// isSameRecord reports whether two envelopes differ only in the timestamp and in the decoded copy,
+// which one may lack, or another build may have written. It parses only the shorter envelope,
+// because a tiny retry may be compared with a huge record.
 func isSameRecord(a, b []byte) bool {
-	a, b = withoutTimestamp(a), withoutTimestamp(b)
 	if len(a) > len(b) {
 		a, b = b, a
 	}
-	rest, isPrefix := bytes.CutPrefix(b, a[:len(a)-1])
-	id, _ := valueWithID(a)
-	return isPrefix && (string(rest) == "}" || (id != 0 && bytes.HasPrefix(rest, []byte(valueMember))))
+
+	var c jsontext.Cursor
+	c.Reset(a)
+	_ = c.Object(func(name jsontext.Name) error {
+		if name.Is(record.EnvelopeValue) {
+			return errValueSliced
+		}
+		_, err := c.Value()
+		if name.Is("valueBase64") { // only a copy can follow
+			a = a[:c.Offset()]
+		}
+		return err
+	})
+	return bytes.HasPrefix(withoutTimestamp(b), withoutTimestamp(a))
 }
 
 // errNoEnvelope says that a payload only starts like an envelope.
@@ -248,6 +262,10 @@ func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 			suffix, err = readBytes(name, v)
 		case "text", "valueBase64":
 			m.value, err = readBytes(name, v)
+		case record.EnvelopeTyped:
+			if m.value == nil || string(v.Text) != "true" {
+				err = errNoEnvelope
+			}
 		default:
 			err = errNoEnvelope
 		}

@@ -195,7 +195,7 @@ func (r *avroReader) logicalInteger(t *avroType, n int64) {
 func (r *avroReader) logicalBytes(t *avroType, b []byte) error {
 	switch {
 	case t.logical == "decimal":
-		return r.decimal(b, t.scale)
+		return r.decimal(b, t.scale, false)
 	case t.logical == "uuid" && t.kind == "fixed" && len(b) == len(uuid.UUID{}):
 		return r.text([]byte(uuid.UUID(b).String()))
 	}

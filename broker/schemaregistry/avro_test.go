@@ -64,6 +64,8 @@ func TestAvroValues(t *testing.T) {
 		{`"float"`, encodeAvro(t, `"float"`, float32(0.1)), "0.1"},
 		{`"double"`, encodeAvro(t, `"double"`, math.NaN()), "null"},
 		{`"double"`, encodeAvro(t, `"double"`, 1e18), "1e+18"},
+		{`"double"`, encodeAvro(t, `"double"`, 5.0), "5.0"},
+		{`{"type":"bytes","logicalType":"decimal","precision":9}`, []byte{5}, "5"},
 		{`"string"`, []byte("\x06a\xff\n"), "\"a\ufffd\\n\""},
 		{`"bytes"`, []byte{0xff, 0}, `"/wA="`},
 		{`{"type":"fixed","name":"f","size":2}`, []byte{0xff, 0}, `"/wA="`},

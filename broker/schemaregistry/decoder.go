@@ -62,6 +62,10 @@ func (d *Decoder) Decode(value []byte) ([]byte, error) {
 	return d.writer.out, nil
 }
 
+// IsTyped reports whether the value that Decode has just returned is from Avro or Protobuf. Only
+// its integers then lack both a fraction and an exponent.
+func (d *Decoder) IsTyped() bool { return !d.schema.isJSON }
+
 // Memory returns the size of the Decoder's buffers in bytes.
 func (d *Decoder) Memory() int { return cap(d.writer.out) + cap(d.writer.fields)*wireFieldBytes }
 

@@ -32,6 +32,7 @@ type schema struct {
 	// decode writes the JSON for what follows the id in a value.
 	decode func(w *writer, body []byte) error
 	memory int // in bytes
+	isJSON bool
 }
 
 // source is the text of a schema, and the name by which other schemas refer to it.
@@ -49,7 +50,7 @@ func (r *Registry) load(ctx context.Context, id uint32) (*schema, error) {
 		return nil, explain(err)
 	}
 	if root.Type == sr.TypeJSON { // its values are JSON already
-		return &schema{decode: copyJSON, memory: 1 << 10}, nil
+		return &schema{decode: copyJSON, memory: 1 << 10, isJSON: true}, nil
 	}
 	c := collector{client: client}
 	if err := c.add(ctx, "", root); err != nil {

@@ -341,7 +341,7 @@ func (r protoReader) wellKnown(m *protoMessage, found fieldSet) (isKnown bool, e
 	case "google.type.Date":
 		r.out = fmt.Appendf(r.out, `"%04d-%02d-%02d"`, number(1).bits, number(2).bits, number(3).bits)
 	case "confluent.type.Decimal":
-		return true, r.decimal(number(1).bytes, int(int32(number(3).bits)))
+		return true, r.decimal(number(1).bytes, int(int32(number(3).bits)), true)
 	case "google.protobuf.Value":
 		if len(found) == 0 {
 			r.raw("null")

@@ -32,7 +32,7 @@ message Outer { message First { bool a = 1; } message Second { sfixed32 b = 1; r
 
 const sampleOrder = `order_id: 9007199254740993 status: PAID deltas: [-1, 2] note: "" card: "visa"
 rates { key: 7 value: nan } at { seconds: 1768208400 nanos: 500000000 } count { value: 18446744073709551615 }
-extra { fields { key: "k" value { list_value { values { null_value: 0 } values { number_value: 1.5 } } } } }
+extra { fields { key: "k" value { list_value { values { null_value: 0 } values { number_value: 3 } } } } }
 raw: "\xff" took { seconds: 1 nanos: 500000000 }`
 
 func compileFile(t testing.TB, text string) protoreflect.FileDescriptor {
@@ -93,12 +93,13 @@ func TestProtobufValues(t *testing.T) {
 		{"zero values", order(), zero},
 		{"all types", order(sampleOrder), `{"order_id":9007199254740993,"status":"PAID","deltas":[-1,2],"note":"",` +
 			`"card":"visa","rates":{"7":null},"at":"2026-01-12T09:00:00.5Z","count":18446744073709551615,` +
-			`"extra":{"k":[null,1.5]},"raw":"/w==","took":1.5}`},
+			`"extra":{"k":[null,3.0]},"raw":"/w==","took":1.5}`},
 		{"later parts replace, append and merge",
 			order(`status: PAID deltas: 1 card: "x" at { seconds: 1 } rates { key: 1 value: 1 }`,
 				`status: 7 deltas: 2 parent {} at { nanos: 1000 } rates { key: 1 value: 2 }`),
-			with(`"NEW"`, `"7"`, "[]", "[1,2]", `"rates":{}`, `"parent":`+zero+`,"rates":{"1":2}`,
+			with(`"NEW"`, `"7"`, "[]", "[1,2]", `"rates":{}`, `"parent":`+zero+`,"rates":{"1":2.0}`,
 				`"at":null`, `"at":"1970-01-01T00:00:01.000001Z"`)},
+		{"whole seconds", order("took { seconds: 2 }"), with(`"took":null`, `"took":2.0`)},
 		{"unpacked and unknown fields", []byte{0, 3 << 3, 1, 15 << 3, 1, 3 << 3, 2}, with("[]", "[-1,1]")},
 		{"a nested message", []byte{4, 2, 2, 1<<3 | 5, 0xff, 0xff, 0xff, 0xff}, `{"b":-1,"more":[]}`},
 		{"no such message", []byte{2, 4}, errInvalid.Error()},
@@ -130,6 +131,9 @@ func TestProtobufSchemasAsRegistriesPrintThem(t *testing.T) {
 			message M { shop.Line line = 1 [(confluent.field_meta) = { doc: "x" }]; google.type.Date day = 2; }`,
 			[]byte("\x00\x0a\x07\x0a\x05\x0a\x01\xfb\x18\x02\x12\x06\x08\x07\x10\x01\x18\x02"),
 			`{"line":{"price":-0.05},"day":"0007-01-02"}`},
+		{`import "confluent/type/decimal.proto"; message M { repeated confluent.type.Decimal d = 1; }`,
+			[]byte("\x00\x0a\x03\x0a\x01\x05\x0a\x09\x0a\x07\x20\x00\x00\x00\x00\x00\x01"),
+			`{"d":[5.0,9007199254740993]}`},
 		{`syntax = "proto3"; message M { repeated TagsEntry tags = 1;
 			message TagsEntry { option map_entry = true; string key = 1; int32 value = 2; } }`,
 			[]byte("\x00\x0a\x05\x0a\x01k\x10\x01"), `{"tags":{"k":1}}`},

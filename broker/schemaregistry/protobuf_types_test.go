@@ -115,8 +115,8 @@ func TestProtobufDefaults(t *testing.T) {
 		optional bool f = 6 [default = true]; optional string g = 7 [default = "a\"" 'é\n'];
 		optional bytes h = 8 [default = "\0\xff'\"\\é"]; optional E i = 9 [default = C];
 		optional uint32 j = 10 [default = 4294967295]; optional sfixed32 k = 11 [default = -1]; }`
-	const want = `{"a":-16,"b":18446744073709551615,"c":0.1,"d":null,"e":7,"f":true,"g":"a\"é\n","h":"AP8nIlzDqQ==",` +
-		`"i":"B","j":4294967295,"k":-1}`
+	const want = `{"a":-16,"b":18446744073709551615,"c":0.1,"d":null,"e":7.0,"f":true,"g":"a\"é\n",` +
+		`"h":"AP8nIlzDqQ==","i":"B","j":4294967295,"k":-1}`
 	f := newFakeRegistry(t)
 	for i, form := range []string{text, asDescriptor(t, compileFile(t, text))} {
 		f.set(uint32(1+i), sr.Schema{Type: sr.TypeProtobuf, Schema: form}, 0)

@@ -81,8 +81,10 @@ func (w *writer) float(f float64, bits int) {
 	switch size := math.Abs(f); {
 	case math.IsNaN(f) || math.IsInf(f, 0):
 		w.raw("null")
-	case size >= 1e15 || (size < 1e-6 && size != 0): // with all its digits, 1e18 would pass for an integer
+	case size >= 1e15 || (size < 1e-6 && size != 0):
 		w.out = strconv.AppendFloat(w.out, f, 'e', -1, bits)
+	case f == math.Trunc(f): // 5 would pass for an integer
+		w.out = append(strconv.AppendFloat(w.out, f, 'f', -1, bits), ".0"...)
 	default:
 		w.out = strconv.AppendFloat(w.out, f, 'f', -1, bits)
 	}
@@ -130,7 +132,11 @@ func (w *writer) time(seconds, nanos int64, layout string) {
 }
 
 // decimal writes the exact number unscaled × 10^-scale. unscaled is in two's complement, big-endian.
-func (w *writer) decimal(unscaled []byte, scale int) error {
+//
+// If each value has its own scale, 5 may be followed by 5.25, so it is written as 5.0. A number
+// that a double could round stays an integer.
+func (w *writer) decimal(unscaled []byte, scale int, scaleVaries bool) error {
+	const exactBits = 53
 	if len(unscaled) > maxDecimalBytes || scale > maxScale || scale < -maxScale {
 		return errTooLarge
 	}
@@ -146,6 +152,8 @@ func (w *writer) decimal(unscaled []byte, scale int) error {
 		digits = digits[:len(digits)-scale] + "." + digits[len(digits)-scale:]
 	case scale < 0:
 		digits += "e" + strconv.Itoa(-scale)
+	case scaleVaries && n.BitLen() <= exactBits:
+		digits += ".0"
 	}
 	w.raw(digits)
 	return nil

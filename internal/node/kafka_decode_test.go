@@ -48,7 +48,7 @@ func TestKafkaValuesGetACopyAndComeBackUnchanged(t *testing.T) {
 	n, c := openKafka(t, startRegistry(t)...)
 	c.mustCreate("other", 1)
 	values := []struct{ value, end string }{
-		{avroValue, `"valueBase64":"AAAAAAFU","value":{"n":42}}`},
+		{avroValue, `"valueBase64":"AAAAAAFU","typed":true,"value":{"n":42}}`},
 		{jsonPrefix + " [1,\r\n2.50]\n", `","value":[1,  2.50]}`},
 		{jsonPrefix + `1,"key":"k"`, `"}`},
 		{"\x00\x00\x00\x00\x09", `"valueBase64":"AAAAAAk="}`},

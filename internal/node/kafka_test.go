@@ -167,6 +167,7 @@ func TestKafkaConsumerReadsRecordsPushedOverHTTP(t *testing.T) {
 		// These begin like an envelope, but are none.
 		`{"kafka":1,"timestamp":"noon","value":1}`, `{"kafka":1,"timestamp":1,"valueBase64":"?"}`,
 		`{"kafka":1,"timestamp":1,"suffix":"\n"}`, `{"kafka":1,"timestamp":1,"suffix":"Jr.","value":1}`,
+		`{"kafka":1,"timestamp":1,"typed":true,"value":1}`,
 	}
 	for _, payload := range payloads {
 		pushOverHTTP(t, n, "orders", "0", payload)
@@ -176,7 +177,7 @@ func TestKafkaConsumerReadsRecordsPushedOverHTTP(t *testing.T) {
 	for i, stored := range fetchOverHTTP(t, n, "orders") {
 		want = append(want, &kgo.Record{Value: []byte(payloads[i]), Timestamp: stored.TS})
 	}
-	for _, r := range want[len(want)-3:] {
+	for _, r := range want[len(want)-4:] {
 		r.Timestamp = time.UnixMilli(1) // only the beginning of a payload decides its time
 	}
 	checkSameRecords(t, consumeRecords(t, n, "orders", len(payloads)), want)
@@ -190,6 +191,7 @@ func TestKafkaConsumerReadsReplayedEnvelopes(t *testing.T) {
 	for _, c := range [][2]string{
 		{`"suffix":"\r\n","value":{"n":2}`, "{\"n\":2}\r\n"},
 		{`"text":"[\n2]","value":[ 2]`, "[\n2]"},
+		{`"valueBase64":"AAAAAAFU","typed":true,"value":{"n":42}`, avroValue},
 		{`"text":"{\"n\":2}\n"`, "{\"n\":2}\n"},
 		{`"text":"\u0000~"`, "\x00~"},
 	} {
