@@ -40,10 +40,8 @@ const (
 
 // Lines of FORMAT. On disk, the cluster ID is called "seed".
 const (
-	formatLine = "queen data 9" // raise the version of a snapshot with it, which is all that a restore checks
-	// previousFormatLine has the same files, but fewer kinds of commands. See upgradeFormat.
-	previousFormatLine = "queen data 8"
-	noClusterID        = "seed -" // the node does not know its cluster ID yet
+	formatLine  = "queen data 10" // raise the version of a snapshot with it, which is all that a restore checks
+	noClusterID = "seed -"        // the node does not know its cluster ID yet
 )
 
 const formatRemedy = "restore the file from one of its copies: the data directory, raft and segments each have one"
@@ -195,7 +193,7 @@ func checkNoData(disk vfs.FS, dir string) error {
 func parseFormat(dir, text string) (clusterID [16]byte, err error) {
 	first, rest, _ := strings.Cut(text, "\n")
 	switch first {
-	case formatLine, previousFormatLine:
+	case formatLine, "queen data 9", "queen data 8": // the same files; see upgradeFormat
 	case "queen data 1", "queen data 2", "queen data 3", "queen data 4", "queen data 5", "queen data 6",
 		"queen data 7":
 		return clusterID, fmt.Errorf("data directory %s was written by a development build (its %s says %q), "+
@@ -230,13 +228,14 @@ func formatText(clusterID [16]byte) string {
 }
 
 // upgradeFormat raises the format in FORMAT and its copies, so that an older build refuses the
-// directory at once. Otherwise that build would start, and fail at the first command that it does not
-// know. The call must precede any write to the raft log.
+// directory at once. Otherwise that build would start, and ignore the fields that it does not know.
+// The call must follow parseFormat of these files, and precede any write to the raft log.
 func upgradeFormat(disk vfs.FS, dir string) error {
 	for _, subdir := range append([]string{""}, subdirsWithFormat()...) {
 		subdir = filepath.Join(dir, subdir)
 		text, err := readSmallFile(disk, filepath.Join(subdir, formatFile))
-		if rest, isOld := strings.CutPrefix(text, previousFormatLine+"\n"); isOld {
+		first, rest, _ := strings.Cut(text, "\n")
+		if err == nil && first != formatLine {
 			err = durable.WriteFile(disk, subdir, formatFile, []byte(formatLine+"\n"+rest))
 		}
 		if err != nil {

@@ -16,10 +16,7 @@ const (
 	stateName    = "state"
 	segmentsName = "segments"
 
-	firstLine = "queen snapshot 5"
-	// previousFirstLine has the same layout. The higher number only keeps an older build from
-	// restoring a state whose entries it would ignore.
-	previousFirstLine = "queen snapshot 4"
+	firstLine = "queen snapshot 6"
 )
 
 // Manifest is the content of the file SNAPSHOT.
@@ -62,10 +59,14 @@ func (m *Manifest) encode(version string) []byte {
 // trailer returns the last line of a manifest, which holds the checksum of the text before it.
 func trailer(text []byte) string { return fmt.Sprintf("end %08x\n", checksum(text)) }
 
-// Decode parses exactly what Encode writes, also with the previous version, and rejects everything else.
+// Decode parses exactly what Encode writes, and rejects everything else. Versions 4 and 5 have the
+// same layout: the number only keeps an older build from restoring entries that it would ignore.
 func Decode(text []byte) (*Manifest, error) {
+	version := firstLine
 	switch line, _, found := bytes.Cut(text, []byte("\n")); {
-	case !found || string(line) == firstLine || string(line) == previousFirstLine:
+	case !found, string(line) == firstLine:
+	case string(line) == "queen snapshot 4", string(line) == "queen snapshot 5":
+		version = string(line)
 	case string(line) == "queen snapshot 1", string(line) == "queen snapshot 2", string(line) == "queen snapshot 3":
 		return nil, fmt.Errorf("it was written by a development build (format %q), which this build cannot read: "+
 			"use the build that wrote it", line)
@@ -112,7 +113,7 @@ func Decode(text []byte) (*Manifest, error) {
 		}
 		m.Files = append(m.Files, f)
 	}
-	if !bytes.Equal(m.Encode(), text) && !bytes.Equal(m.encode(previousFirstLine), text) {
+	if !bytes.Equal(m.encode(version), text) {
 		return nil, errors.New("manifest is not in canonical form")
 	}
 	return m, nil

@@ -29,7 +29,7 @@ func exampleManifest() *Manifest {
 }
 
 // exampleText is the example of docs/internals/formats.md section 6.2.
-const exampleText = `queen snapshot 5
+const exampleText = `queen snapshot 6
 seed 30313233343536373839616263646566
 applied 4711
 term 3
@@ -39,7 +39,7 @@ file 136 - segments/0000000000000001-00000001.idx
 file 67108990 - segments/0000000000000001-00000001.seg
 file 12345 - state/000008.sst
 file 0 00000000 state/MANIFEST-000009
-end acf69dea
+end bc9e0429
 `
 
 func TestManifestMatchesDocumentedFormat(t *testing.T) {
@@ -68,8 +68,8 @@ func TestCorruptManifestIsRejected(t *testing.T) {
 			}
 		}
 	}
-	_, err := Decode([]byte(strings.Replace(exampleText, "snapshot 5", "snapshot 6", 1)))
-	if err == nil || !strings.Contains(err.Error(), `unsupported version "queen snapshot 6"`) {
+	_, err := Decode([]byte(strings.Replace(exampleText, "snapshot 6", "snapshot 7", 1)))
+	if err == nil || !strings.Contains(err.Error(), `unsupported version "queen snapshot 7"`) {
 		t.Errorf("another version: %v", err)
 	}
 }
@@ -87,7 +87,7 @@ func FuzzManifest(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if !bytes.Equal(m.Encode(), text) && !bytes.Equal(m.encode(previousFirstLine), text) {
+		if !bytes.Equal(m.encode(string(text[:len(firstLine)])), text) {
 			t.Errorf("accepted, and encodes to %q, was %q", m.Encode(), text)
 		}
 		for _, file := range m.Files {

@@ -322,10 +322,10 @@ func TestUnusableDataDirFailsStartup(t *testing.T) {
 	_ = r.Process.Kill()
 	_, _ = io.Copy(io.Discard, pipe)
 	_ = r.Wait()
-	if err := os.WriteFile(dataDir+"/FORMAT", []byte("queen data 10\n"), 0o600); err != nil {
+	if err := os.WriteFile(dataDir+"/FORMAT", []byte("queen data 11\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	checkFails(dataDir, ` has unsupported format "queen data 10"`)
+	checkFails(dataDir, ` has unsupported format "queen data 11"`)
 }
 
 // A client that does not read its response delays shutdown. A second signal exits immediately.
