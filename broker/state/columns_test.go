@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -48,21 +49,21 @@ func TestColumnsCannotBeRemovedAfterARestart(t *testing.T) {
 	}
 }
 
-// longestEntries returns an intent and a commit pointer with the longest possible list of columns.
-func longestEntries(t testing.TB) (intent, pointer []byte) {
+// longestEntries returns an intent and a commit pointer with count columns and a full list of notices.
+func longestEntries(t testing.TB, count int) (intent, pointer []byte) {
 	var columns []sinkapi.LakeColumn
-	for i := range sinkapi.MaxColumns {
-		c := sinkapi.Column{Name: fmt.Sprintf("c%063d", i), Type: sinkapi.Timestamp}
-		for range sinkapi.MaxPathNames { // JSON doubles the length of each quote
-			c.Path = append(c.Path, strings.Repeat(`"`, sinkapi.MaxPathBytes/sinkapi.MaxPathNames))
-		}
-		columns = append(columns, sinkapi.LakeColumn{ID: 1<<29 + i, Column: c, Since: 1e15})
+	for i := range count {
+		name := fmt.Sprintf("c%040d", i)
+		c := sinkapi.Column{Name: name, Type: sinkapi.Long, Path: []string{name}}
+		columns = append(columns, sinkapi.NewLakeColumn(1e6+i, c, 1e15))
 	}
-	intent, err := sinkapi.MarshalEntry(sinkapi.Intent{K: 1, End: 1e15, Columns: columns})
+	notices := slices.Repeat([]sinkapi.Notice{{Path: []string{"a"}, Reason: sinkapi.NoticeArray, At: 1e15}}, 180)
+
+	intent, err := sinkapi.MarshalEntry(sinkapi.Intent{K: 1, End: 1e15, Columns: columns, Notices: notices})
 	if err != nil {
 		t.Fatal(err)
 	}
-	pointer, err = sinkapi.Pointer{K: 1, End: 1e15, Columns: columns}.Encode()
+	pointer, err = sinkapi.Pointer{K: 1, End: 1e15, Columns: columns, Notices: notices}.Encode()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,11 +72,8 @@ func longestEntries(t testing.TB) (intent, pointer []byte) {
 
 // newRetainWithColumns creates queues whose sink has the longest possible entries, and returns a
 // function that applies a retain command to all of them.
-func newRetainWithColumns(t testing.TB, queues int) func() {
-	intent, pointer := longestEntries(t)
-	if len(intent) > kv.MaxValue/2 {
-		t.Fatalf("an intent of %d bytes leaves too little room for its other fields", len(intent))
-	}
+func newRetainWithColumns(t testing.TB, queues, columns int) func() {
+	intent, pointer := longestEntries(t, columns)
 	n := newNode(t)
 	retain := command.Retain{MaxAppends: command.DefaultMaxAppends}
 	for i := range queues {
@@ -96,16 +94,18 @@ func newRetainWithColumns(t testing.TB, queues int) func() {
 	return func() { n.apply(1e15, command.Command{Kind: command.KindRetain, Body: retain.Append(nil)}) }
 }
 
-// Decoding the columns of one entry would take more than 1,000 allocations.
+// Decoding the columns or the notices would take more than 1,000 allocations.
 func TestRetentionDoesNotDecodeColumns(t *testing.T) {
-	allocations := testing.AllocsPerRun(10, newRetainWithColumns(t, 1))
-	if allocations > 1000 {
-		t.Errorf("a retain command for one queue takes %.0f allocations", allocations)
+	for _, columns := range []int{0, sinkapi.MaxColumns} {
+		allocations := testing.AllocsPerRun(10, newRetainWithColumns(t, 1, columns))
+		if allocations > 1000 {
+			t.Errorf("a retain command for a queue with %d columns takes %.0f allocations", columns, allocations)
+		}
 	}
 }
 
 func BenchmarkRetainWithColumns(b *testing.B) {
-	retain := newRetainWithColumns(b, 64)
+	retain := newRetainWithColumns(b, 64, sinkapi.MaxColumns)
 	for b.Loop() {
 		retain()
 	}

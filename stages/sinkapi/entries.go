@@ -182,6 +182,9 @@ func ParseIntentWithoutColumns(value []byte) (Intent, error) { return ParseInten
 func cutColumns(value []byte) []byte {
 	before, _, found := bytes.Cut(value, []byte(`,"columns":[`))
 	if !found {
+		before, _, found = bytes.Cut(value, []byte(`,"leftOut":[`))
+	}
+	if !found {
 		return value
 	}
 	short := slices.Concat(before, []byte("}"))
