@@ -164,6 +164,19 @@ func TestColumnsOnlyGrow(t *testing.T) {
 	f.contains(t, 200, "GET resources/queues/q", "", `"columns":[`+id)
 }
 
+func TestLongestListOfColumnsIsAccepted(t *testing.T) {
+	f := newFixture(t, nil)
+	var list []string
+	for i := range sinkapi.MaxColumns {
+		list = append(list, fmt.Sprintf(`{"name":"c%040d","type":"long","path":["c%040d"]}`, i, i))
+	}
+	option := `"columns":[` + strings.Join(list, ",") + "]"
+
+	f.contains(t, 400, "POST configure", `{"queue":"q",`+strings.ReplaceAll(option, "c0", "c00")+"}", "shorter names")
+	f.contains(t, 200, "POST configure", `{"queue":"q",`+option+"}")
+	f.contains(t, 200, "GET resources/queues", "", option)
+}
+
 func TestQueueChangesAreLogged(t *testing.T) {
 	var lines bytes.Buffer
 	var broker *fakeBroker
