@@ -29,6 +29,8 @@ func startRegistry(t *testing.T) []string {
 		"/schemas/ids/1": `{"schema":"{\"type\":\"record\",\"name\":\"r\",\"fields\":[{\"name\":\"n\",\"type\":\"int\"}]}"}`,
 		"/schemas/ids/2": `{"schemaType":"JSON","schema":"{}"}`,
 		"/schemas/ids/3": `{"schema":"{\"type\":\"array\",\"items\":\"null\"}"}`,
+		"/schemas/ids/4": `{"schemaType":"PROTOBUF","schema":"syntax = 'proto3'; ` +
+			`message M { int64 count = 1; double price = 2; fixed64 wei = 3; fixed64 span_id = 4; }"}`,
 	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); user != "ada" || password != "hunter2" || schemas[r.URL.Path] == "" {
@@ -82,6 +84,32 @@ func TestKafkaValuesGetACopyAndComeBackUnchanged(t *testing.T) {
 	} {
 		if !strings.Contains(shown, want) {
 			t.Errorf("neither the metrics nor the status have %q", want)
+		}
+	}
+}
+
+func TestColumnsHaveTheTypesOfTheSchema(t *testing.T) {
+	t.Parallel()
+	f := newHealthFixture(t)
+	f.restart(f.sink(append(startRegistry(t), kafkaOn, "QUEEN_ENCRYPTION_KEY="+strings.Repeat("ab", 32))...)...)
+	f.configure(200, "orders", `"sinkAutoColumns":true,"encryptionEnabled":true`)
+
+	const five, largest = "\x00\x00\x00\x00\x00\x00\x14\x40", "\xff\xff\xff\xff\xff\xff\xff\xff"
+	records := []*kgo.Record{
+		{Value: []byte(avroValue)},
+		{Value: []byte("\x00\x00\x00\x00\x04\x00\x08\x05\x11" + five + "\x19" + largest + "\x21" + largest)},
+		{Value: []byte(jsonPrefix + `{"plain":5}`)},
+	}
+	produceRecords(t, newKafkaClient(t, f.node), "orders", records...)
+	checkSameRecords(t, consumeRecords(t, f.node, "orders", len(records)), records)
+
+	f.awaitComplete("orders")
+	pointer := f.call(200, "GET", "/api/v1/kv/queen-s3/s3:default:orders:committed", "")
+	for name, want := range map[string]string{
+		"n": "long", "count": "long", "price": "double", "wei": "double", "span_id": "string", "plain": "double",
+	} {
+		if !strings.Contains(pointer, fmt.Sprintf(`"name":%q,"type":%q`, name, want)) {
+			t.Errorf("%s is no %s: %s", name, want, pointer)
 		}
 	}
 }

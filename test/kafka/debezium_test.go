@@ -78,7 +78,12 @@ func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
 	insert := func(from, to int) {
 		psql.run(t, nil, fmt.Sprintf("INSERT INTO invoices SELECT n, n FROM generate_series(%d, %d) n", from, to))
 	}
-	psql.run(t, nil, "CREATE TABLE invoices (id int PRIMARY KEY, total int)")
+	columns := []string{"id int PRIMARY KEY", "total int"}
+	for len(columns) < 25 {
+		columns = append(columns, fmt.Sprintf("note_%c text DEFAULT 'x'", 'a'+len(columns)))
+	}
+	psql.run(t, nil, "CREATE TABLE invoices ("+strings.Join(columns, ",")+")")
+	psql.run(t, nil, "ALTER TABLE invoices REPLICA IDENTITY FULL") // a change also has the row as it was before
 	insert(1, 1000)
 
 	plugins, err := filepath.Abs(bin + "plugins")
@@ -112,6 +117,10 @@ func TestDebeziumCopiesATableAcrossRestarts(t *testing.T) {
 	mustEqual(t, "the guide's query", g.run(t, "shop_public_invoices"), "c 300", "d 50", "r 1000", "u 130")
 	mustEqual(t, "rows that a snapshot read",
 		g.query(t, "SELECT count(*) FROM lake WHERE (payload->>'$.value.op') = 'r'"), "1000")
+	mustEqual(t, "columns of the table", g.query(t,
+		"SELECT count(*) FROM (DESCRIBE lake) WHERE column_name SIMILAR TO '(before|after)__.*'"), "50")
+	mustEqual(t, "the snapshot in columns",
+		g.query(t, "SELECT count(DISTINCT kafka_key), sum(after__total) FROM lake WHERE op = 'r'"), "1000 500500.0")
 	harness.MustBeClean(t, g.lake, g.broker.URL)
 
 	mustEqual(t, "the lake's queues", g.query(t, "SELECT DISTINCT queue FROM lake"), topic)

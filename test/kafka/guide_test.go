@@ -32,7 +32,8 @@ type guide struct {
 func startGuide(t *testing.T, addresses ...string) *guide {
 	g := &guide{dir: t.TempDir()}
 	g.lake, g.env = startLake(t)
-	g.addr, g.env = listener(t, g.env.With("PORT", fmt.Sprint(freeport.Reserve(t)), "QUEEN_S3_CHECKPOINT_EVERY", "2"))
+	g.addr, g.env = listener(t, g.env.With("PORT", fmt.Sprint(freeport.Reserve(t)), "QUEEN_S3_CHECKPOINT_EVERY", "2",
+		"QUEEN_S3_AUTO_COLUMNS", "true"))
 	g.broker = harness.StartBroker(t, t.TempDir(), g.env)
 
 	bins := binaries(t)

@@ -37,7 +37,7 @@ func TestValuesWithASchemaIDBecomeColumns(t *testing.T) {
 	views = views[:strings.LastIndex(views, ";")+1]
 	var original []string
 	for _, topic := range []string{"avro", "protobuf", "json"} {
-		got := duckDB(t).run(t, nil, "-c", `SELECT order_id, total, epoch_us("at"), '<' || address_city || '>', coupon,
+		got := duckDB(t).run(t, nil, "-c", `SELECT order_id, total, epoch_us("at"), '<' || address__city || '>', coupon,
 			kafka_timestamp > now() - INTERVAL 1 HOUR
 			FROM read_parquet('`+lake+`/queen/*/queue=`+topic+`/**/*.parquet', union_by_name = true) ORDER BY "offset"`)
 		mustMatch(t, topic, got, []string{
