@@ -87,6 +87,7 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 				f := &releaseFixture{healthFixture: newHealthFixture(t)}
 				prepare(t, archive, f.dir)
 				f.load(archive)
+				uploaded := f.mixedObject()
 
 				f.startAt(f.facts.Killed, "QUEEN_S3_EMBEDDED=true") // no sink changes what is compared
 				f.checkFormatIsRaised()
@@ -99,7 +100,7 @@ func TestOpensDataDirsAndBackupsOfReleases(t *testing.T) {
 				f.startAt(f.facts.Killed.Add(2*releaseDelay), f.mirroring()...)
 				f.checkConsumers()
 				f.checkTenant()
-				f.checkLake()
+				f.checkLake(uploaded)
 			})
 		}
 	}
@@ -317,15 +318,66 @@ func (f *releaseFixture) checkTenant() {
 	f.mirrorAsTenant(2)
 }
 
+// pushMixed pushes plain payloads and envelopes whose columns depend on the rules of the build.
+func (f *releaseFixture) pushMixed() {
+	var items []string
+	for _, value := range []string{
+		`{"orderTotal":1,"user":{"id":7}}`, `{"orderTotal":2,"user":{"id":8}}`,
+		`{"orderTotal":"32.5","user":{"id":7.0}}`,
+	} {
+		for _, payload := range []string{value, record.EnvelopePrefix + `1,"value":` + value + "}"} {
+			items = append(items, `{"queue":"lake.mixed","payload":`+payload+"}")
+		}
+	}
+	f.send("POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
+}
+
+// mixedObject returns the first object of lake.mixed, or nil.
+func (f *releaseFixture) mixedObject() (data []byte) {
+	for _, key := range f.store.Keys() {
+		if strings.Contains(key, "/queue=lake.mixed/dt=") && strings.Contains(key, "/w-0000000001-") {
+			data, _ = f.store.Object(key)
+		}
+	}
+	return data
+}
+
+// checkAutomaticColumns checks that the open window of lake.mixed is repeated with the same bytes,
+// and that the same payloads need no further column.
+func (f *releaseFixture) checkAutomaticColumns(uploaded []byte) {
+	columns := func() string {
+		f.awaitComplete("lake.mixed")
+		const path = "/api/v1/kv/queen-s3/s3:default:lake.mixed:committed"
+		type pointer struct{ Columns json.RawMessage }
+		return string(getJSON[struct{ Value pointer }](f.t, f.node, path).Value.Columns)
+	}
+	before := columns()
+	hasNewEncoder := notBefore.MatchString(f.send("GET", "/api/v1/kv/queen-s3/s3:default:lake.mixed:intent", ""))
+	if !hasNewEncoder && !bytes.Equal(f.mixedObject(), uploaded) {
+		f.t.Error("the open window was repeated with other bytes")
+	}
+
+	f.pushMixed()
+	after := columns()
+	if before == "" || after != before {
+		f.t.Errorf("the columns were %s, and are now %s", before, after)
+	}
+}
+
 var notBefore = regexp.MustCompile(`"notBefore":(\d+)`)
 
-func (f *releaseFixture) checkLake() {
+// checkLake gets the object of lake.mixed as the fixture has it, or nil if it lacks that queue.
+func (f *releaseFixture) checkLake(uploaded []byte) {
 	f.send("POST", "/api/v1/configure", `{"queue":"lake.paused","options":{"sinkEnabled":true}}`)
-	for queue, want := range map[string]string{
+	windows := map[string]string{
 		"lake.orders":  "parquet 2, parquet 1, parquet 1, parquet 1",
 		"lake.deleted": "parquet 1, parquet 0 lost 1",
 		"lake.paused":  "parquet 1, parquet 0 lost 1",
-	} {
+	}
+	if uploaded != nil {
+		windows["lake.mixed"] = "parquet 6"
+	}
+	for queue, want := range windows {
 		last := ""
 		waitUntil(f.t, fmt.Sprintf("the windows of %s are %q", queue, want), func() bool {
 			// A build with another encoder waits for minutes before it repeats an open window.
@@ -346,6 +398,11 @@ func (f *releaseFixture) checkLake() {
 		f.awaitComplete(queue)
 	}
 	f.expectWindows("lake.config", "") // no pattern selects a compacted topic
+	records := int64(54)
+	if uploaded != nil {
+		f.checkAutomaticColumns(uploaded)
+		records += 12
+	}
 
 	address, err := cli.ParseAddress(f.node.URL())
 	must(f.t, err)
@@ -354,7 +411,7 @@ func (f *releaseFixture) checkLake() {
 	summary, err := lake.Verify(f.t.Context(), fakeLakeStore{f.store}, lake.Options{Prefix: "queen", Log: client.Log()},
 		func(p lake.Problem) { f.t.Error(p) })
 	must(f.t, err)
-	if summary.Compared != 54 || summary.Lost != 2 || summary.Tables < 4 {
+	if summary.Compared != records || summary.Lost != 2 || summary.Tables < 4 {
 		f.t.Errorf("the audit has found %+v", summary)
 	}
 }

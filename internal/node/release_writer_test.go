@@ -252,9 +252,15 @@ func (f *releaseFixture) writeLake() {
 		f.awaitComplete(queue)
 	}
 
-	// Two windows stay open, and the queue of one is deleted.
+	// A window with automatic columns stays open after its object is uploaded.
 	hold := make(chan struct{})
 	f.t.Cleanup(func() { close(hold) })
+	f.store.Script(fakes3.Rule{Op: "put", Key: "queen/_queen/*/queue=lake.mixed/windows/*", Hold: hold})
+	f.configure(200, "lake.mixed", `"sinkAutoColumns":true`)
+	f.pushMixed()
+	waitUntil(f.t, "lake.mixed has an object", func() bool { return f.mixedObject() != nil })
+
+	// Two more windows stay open, and the queue of one is deleted.
 	f.store.Script(fakes3.Rule{Op: "put", Key: "w-*", Hold: hold})
 	for queue, k := range map[string]int{"lake.orders": 3, "lake.deleted": 1} {
 		f.pushIDs(queue, "a", "in the open window")
