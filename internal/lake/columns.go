@@ -61,6 +61,7 @@ func (h *columnHistory) advance(m *Manifest) (bad []string) {
 type cellChecker struct {
 	columns    []sinkapi.LakeColumn
 	members    *memberFinder
+	want       []parquetfile.Cell // of the current row
 	reportf    func(row int64, format string, args ...any)
 	mismatches []int64               // for each column, in the rows that were checked
 	stats      []sinkapi.ColumnStats // as mismatches
@@ -70,6 +71,7 @@ func newCellChecker(columns []sinkapi.LakeColumn, reportf func(row int64, format
 	return &cellChecker{
 		columns:    columns,
 		members:    newMemberFinder(columns),
+		want:       make([]parquetfile.Cell, len(columns)),
 		reportf:    reportf,
 		mismatches: make([]int64, len(columns)),
 		stats:      make([]sinkapi.ColumnStats, len(columns)),
@@ -101,13 +103,36 @@ func (c *cellChecker) rows(f *parquetfile.File) iter.Seq2[parquetfile.Row, error
 	}
 }
 
-func (c *cellChecker) checkRow(n int64, row parquetfile.Row) {
-	for i, member := range c.members.find(row.Payload) {
-		column := &c.columns[i]
-		want, mismatch := cellOf(member, column)
-		if mismatch {
-			c.mismatches[i]++
+// cellsOf returns the cells that a payload must have, and counts its mismatches.
+func (c *cellChecker) cellsOf(payload []byte) []parquetfile.Cell {
+	clear(c.want)
+	for _, member := range c.members.find(payload) {
+		if string(member.text) == "null" {
+			continue
 		}
+
+		isHeld, converts := false, false
+		for _, i := range member.columns {
+			c.want[i] = cellOf(member.text, &c.columns[i])
+			isHeld = isHeld || c.want[i].Present
+			converts = converts || c.columns[i].Converts
+		}
+		if isHeld && converts {
+			continue
+		}
+
+		for _, i := range member.columns {
+			if !c.want[i].Present {
+				c.mismatches[i]++
+			}
+		}
+	}
+	return c.want
+}
+
+func (c *cellChecker) checkRow(n int64, row parquetfile.Row) {
+	for i, want := range c.cellsOf(row.Payload) {
+		column := &c.columns[i]
 		got := row.Cells[i]
 		addCell(&c.stats[i], column, got)
 		if got.Present != want.Present || got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) {
@@ -131,19 +156,35 @@ func formatCell(cell parquetfile.Cell, t sinkapi.ColumnType) string {
 	return fmt.Sprint(int64(cell.Bits))
 }
 
-// cellOf returns the cell that a column has for a member, and whether the member is a mismatch.
-func cellOf(member json.RawMessage, c *sinkapi.LakeColumn) (cell parquetfile.Cell, mismatch bool) {
-	if len(member) == 0 || string(member) == "null" {
-		return cell, false
+// integerPattern and numberPattern match the numbers of JSON, in Go and in all query engines.
+const (
+	integerPattern = `-?(?:0|[1-9][0-9]*)`
+	numberPattern  = integerPattern + `(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?`
+)
+
+// literalText matches the strings that a column with Converts takes for a number or a boolean.
+var literalText = regexp.MustCompile(`^(?:true|false|` + numberPattern + `)\z`)
+
+// cellOf returns the cell that a column has for a member that is not null.
+func cellOf(member json.RawMessage, c *sinkapi.LakeColumn) (cell parquetfile.Cell) {
+	if c.Converts && c.Type != sinkapi.String && member[0] == '"' && literalText.Match(unquote(member)) {
+		member = unquote(member)
 	}
+
 	switch c.Type {
 	case sinkapi.String:
-		if member[0] == '"' && !hasUnpairedSurrogate(member) {
-			cell = parquetfile.Cell{Present: true, Text: unquote(member)}
+		cell = parquetfile.Cell{Present: c.Converts && member[0] != '{' && member[0] != '[', Text: member}
+		if member[0] == '"' {
+			cell = parquetfile.Cell{Present: !hasUnpairedSurrogate(member), Text: unquote(member)}
 		}
 	case sinkapi.Long:
 		n, err := strconv.ParseInt(string(member), 10, 64)
 		cell = parquetfile.Cell{Present: err == nil, Bits: uint64(n)}
+		if err != nil && c.Converts {
+			f, err := strconv.ParseFloat(string(member), 64)
+			isWhole := err == nil && math.Abs(f) < 1<<53 && float64(int64(f)) == f
+			cell = parquetfile.Cell{Present: isWhole, Bits: uint64(int64(f))}
+		}
 	case sinkapi.Double:
 		f, err := strconv.ParseFloat(string(member), 64)
 		cell = parquetfile.Cell{Present: err == nil, Bits: math.Float64bits(f)}
@@ -156,9 +197,9 @@ func cellOf(member json.RawMessage, c *sinkapi.LakeColumn) (cell parquetfile.Cel
 		cell = timestampCell(member, c)
 	}
 	if !cell.Present {
-		return parquetfile.Cell{}, true
+		return parquetfile.Cell{}
 	}
-	return cell, false
+	return cell
 }
 
 // stringEscape matches the escapes of a JSON string, and captures an unpaired surrogate.

@@ -92,7 +92,7 @@ func parseColumns(t testing.TB, option string) []sinkapi.Column {
 // returns with another type.
 func changingColumns() []typedWindow {
 	payloads := []string{`{"n":1,"m":2,"o":{"s":"a"}}`, `{"n":"1","m":"2"}`, `{"n":1.5,"m":2.5,"o":[]}`, "null"}
-	const n, s = `{"name":"n","type":"long"}`, `{"name":"select","type":"string","path":["o","s"]}`
+	const n, s = `{"name":"n","type":"long"}`, `{"name":"select","type":"string","from":"value","path":["o","s"]}`
 	return []typedWindow{
 		{payloads: payloads},
 		{payloads: payloads, option: n},
@@ -123,7 +123,7 @@ func TestVerifyReportsWrongTypedColumns(t *testing.T) {
 	for want, change := range map[string]func(m *Manifest){
 		"row 1 has 1 in column n, but its payload gives 2":    func(m *Manifest) { m.Columns[0].Path = []string{"m"} },
 		"row 1 has 1 in column n, but its payload gives NULL": func(m *Manifest) { m.Columns[0].Path = []string{"x"} },
-		`has 2 mismatches in column "n", its manifest says 1`: func(m *Manifest) { m.Columns[0].Mismatches = 1 },
+		`has 1 mismatches in column "n", its manifest says 2`: func(m *Manifest) { m.Columns[0].Mismatches = 2 },
 		`other values in column "n" than`:                     func(m *Manifest) { m.Columns[0].Stats.Nulls-- },
 		`other values in column "select" than`:                func(m *Manifest) { m.Columns[1].Stats.Max[0]-- },
 		`column "n" has -1 mismatches`:                        func(m *Manifest) { m.Columns[0].Mismatches = -1 },
@@ -152,7 +152,8 @@ func difficultValues() []string {
 		9223372036854775807 9223372036854775808 -9223372036854775808 -9223372036854775809 99999999999999999999
 		1768208400.000001 -1999 2.5 -62135596800 -62135596800.0 -62135596801 253402300799 253402300800000 1e308
 		"" "5" "true" "null" "NaN" "Infinity" "é\u00e9\n\u0000" "\ud83d\ude00" "\ud83d" "\uDE00\ud83d"
-		"\\ud83d" "\ufffd" [] [5] {} {"a":5} "2026-01-12"`)
+		"\\ud83d" "\ufffd" [] [5] {} {"a":5} "2026-01-12" "007" "-0" "7.0" "7." "+7" "1E2" "1e400" "0x10" "1_0"
+		"\u0037" "7\n" "false" "True" "9223372036854775808" 9007199254740991.0 9007199254740992.0`)
 	for _, at := range []string{
 		"2026-01-12T10:00:00Z", "2026-01-12t10:00:00.5z", "2026-01-12T10:00:00.1234567891234567891-01:30",
 		"1969-12-31T23:59:59.9999999Z", "2024-02-29T00:00:00+23:59", "2025-02-29T00:00:00Z", "2026-13-01T00:00:00Z",
@@ -181,6 +182,7 @@ func difficultValues() []string {
 func FuzzAuditAgreesWithWriter(f *testing.F) {
 	for _, v := range difficultValues() {
 		f.Add([]byte(`{"a":` + v + `, "b" : { "a" : ` + v + ` ,"":` + v + `}}`))
+		f.Add([]byte(record.EnvelopePrefix + `1,"a":2,"value":{"a":` + v + `,"value":{"a":3}}}`))
 	}
 	for _, payload := range []string{
 		`{"a":null,"a":1}`, `{"b":1,"b":{"a":1}}`, `{"b":{},"b":{"a":1}}`, `{"\u0061":1,"A":2}`, `[{"a":1}]`, "1e400",
@@ -198,19 +200,35 @@ func FuzzAuditAgreesWithWriter(f *testing.F) {
 		c := sinkapi.Column{Type: sinkapi.Timestamp, Unit: unit}
 		kinds = append(kinds, sinkapi.LakeColumn{Column: c, Lenient: true})
 	}
+
+	// The columns of a path affect each other's mismatches. So the lists have each kind alone, all old
+	// kinds, and all new kinds beside an old one.
+	var lists [][]sinkapi.LakeColumn
+	for _, converts := range []bool{false, true} {
+		var all []sinkapi.LakeColumn
+		for _, c := range kinds {
+			var list []sinkapi.LakeColumn
+			c.Converts = converts
+			for _, c.From = range []sinkapi.Root{"", sinkapi.FromValue, sinkapi.FromEnvelope} {
+				for _, c.Path = range [][]string{{"a"}, {"b"}, {"b", "a"}, {"b", ""}, {"value", "a"}} {
+					list = append(list, c)
+				}
+			}
+			lists = append(lists, list)
+			all = append(all, list...)
+		}
+		lists = append(lists, slices.Concat(lists[0], all))
+	}
+
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		if !json.Valid(payload) || !utf8.Valid(payload) {
 			return
 		}
-		for _, kind := range kinds {
-			var columns []sinkapi.LakeColumn
-			for _, path := range [][]string{{"a"}, {"b"}, {"b", "a"}, {"b", ""}} {
-				kind.Path = path
-				columns = append(columns, kind)
-			}
-			found := newMemberFinder(columns).find(payload)
+		for _, columns := range lists {
+			checker := newCellChecker(columns, nil)
+			cells := checker.cellsOf(payload)
 			for i, want := range extract.New(columns).Extract(payload) {
-				got, mismatch := cellOf(found[i], &kind)
+				got, mismatch := cells[i], checker.mismatches[i] > 0
 				if got.Present != (want.State == extract.Present) || mismatch != (want.State == extract.Mismatch) ||
 					got.Bits != want.Bits || !bytes.Equal(got.Text, want.Text) {
 					t.Errorf("%+v: the audit has %+v, the writer %+v", columns[i], got, want)

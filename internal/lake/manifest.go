@@ -188,6 +188,9 @@ func (c Column) append(b []byte) []byte {
 	if c.Unit != "" {
 		b = quote(append(b, `,"unit":`...), string(c.Unit))
 	}
+	if c.From != "" {
+		b = quote(append(b, `,"from":`...), string(c.From))
+	}
 	b = append(b, `,"path":[`...)
 	for i, name := range c.Path {
 		if i > 0 {
@@ -198,6 +201,9 @@ func (c Column) append(b []byte) []byte {
 	b = fmt.Appendf(b, `],"since":%d`, c.Since)
 	if c.Lenient {
 		b = append(b, `,"lenient":true`...)
+	}
+	if c.Converts {
+		b = append(b, `,"converts":true`...)
 	}
 	if c.Automatic {
 		b = append(b, `,"automatic":true`...)

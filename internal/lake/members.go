@@ -5,15 +5,22 @@ import (
 	"encoding/json"
 	"slices"
 
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
 // memberFinder finds the members of payloads that typed columns name. It shares no code with the
 // writer's scanner, and can be much simpler, because the payloads have been validated.
 type memberFinder struct {
-	root  pathNode
-	found []json.RawMessage
-	round int // counts the calls of find
+	plain, envelope pathNode // the roots for the two kinds of payloads
+	found           []foundMember
+	round           int // counts the calls of find
+}
+
+// foundMember is the JSON text at a path, with the indexes of the columns that read it.
+type foundMember struct {
+	text    json.RawMessage
+	columns []int
 }
 
 // pathNode stands for a path, or for the beginning of some paths.
@@ -24,30 +31,43 @@ type pathNode struct {
 }
 
 func newMemberFinder(columns []sinkapi.LakeColumn) *memberFinder {
-	f := &memberFinder{found: make([]json.RawMessage, len(columns))}
+	f := &memberFinder{}
 	for i, c := range columns {
-		node := &f.root
-		for _, name := range c.Path {
-			if node.below == nil {
-				node.below = map[string]*pathNode{}
-			}
-			if node.below[name] == nil {
-				node.below[name] = &pathNode{}
-			}
-			node = node.below[name]
+		f.envelope.add(c.PathIn(true), i)
+		if path := c.PathIn(false); path != nil {
+			f.plain.add(path, i)
 		}
-		node.columns = append(node.columns, i)
 	}
 	return f
 }
 
-// find returns the JSON text at the path of each column, or nil if the payload has no such member. The
-// payload must be valid JSON or nil. The result is valid until the next call.
-func (f *memberFinder) find(payload []byte) []json.RawMessage {
-	clear(f.found)
+func (n *pathNode) add(path []string, column int) {
+	if len(path) == 0 {
+		n.columns = append(n.columns, column)
+		return
+	}
+
+	if n.below == nil {
+		n.below = map[string]*pathNode{}
+	}
+	if n.below[path[0]] == nil {
+		n.below[path[0]] = &pathNode{}
+	}
+	n.below[path[0]].add(path[1:], column)
+}
+
+// find returns what a payload has at the paths of the columns. The payload must be valid JSON or nil.
+// The result is valid until the next call.
+func (f *memberFinder) find(payload []byte) []foundMember {
+	root := &f.plain
+	if record.IsEnvelope(payload) {
+		root = &f.envelope
+	}
+
+	f.found = f.found[:0]
 	f.round++
 	if rest := skipSeparators(payload); len(rest) > 0 {
-		f.visit(&f.root, rest)
+		f.visit(root, rest)
 	}
 	return f.found
 }
@@ -70,9 +90,7 @@ func (f *memberFinder) visit(node *pathNode, text []byte) (rest []byte) {
 		}
 		rest = rest[1:]
 	}
-	for _, i := range node.columns {
-		f.found[i] = text[:len(text)-len(rest)]
-	}
+	f.found = append(f.found, foundMember{text: text[:len(text)-len(rest)], columns: node.columns})
 	return rest
 }
 
