@@ -213,7 +213,7 @@ def compact(m):
             return str(v)
         if isinstance(v, list):
             return "[" + ",".join(text(x) for x in v) + "]"
-        return "{" + ",".join(quote(k) + ":" + ("true" if k in ("lenient", "automatic") and x is True else text(x)) for k, x in v.items()) + "}"
+        return "{" + ",".join(quote(k) + ":" + ("true" if k in ("lenient", "converts", "automatic") and x is True else text(x)) for k, x in v.items()) + "}"
     return text(m)
 
 
