@@ -136,10 +136,17 @@ func checkNamespace(namespace string) error {
 // noSuchTable returns the error for an unknown table, even if its namespace is unknown too. Spark
 // depends on this: for queen.orders.snapshots, it first asks for the table "snapshots" in the
 // namespace "queen.orders". Only after this error does Spark ask for the snapshots of "orders".
-func noSuchTable(namespace, table string) error {
-	e := service.NewError(service.CodeNotFound, fmt.Sprintf("table %.128q does not exist in namespace %.128q: "+
-		"a queue is %s.%s once its first window is published", table, namespace,
-		sinkstate.TableNamespace, sinkstate.TableName(table)))
+// similarQueue is "", or a queue whose table has a similar name.
+func noSuchTable(namespace, table, similarQueue string) error {
+	advice := fmt.Sprintf("a queue is %s.%s once its first window is published",
+		sinkstate.TableNamespace, sinkstate.TableName(table))
+	if similarQueue != "" {
+		advice = fmt.Sprintf("the queue %.128q is %s.%s",
+			similarQueue, sinkstate.TableNamespace, sinkstate.TableName(similarQueue))
+	}
+
+	e := service.NewError(service.CodeNotFound,
+		fmt.Sprintf("table %.128q does not exist in namespace %.128q: %s", table, namespace, advice))
 	e.Reason = "NoSuchTableException"
 	return e
 }
@@ -207,7 +214,7 @@ func (s *server) handleListTables(w http.ResponseWriter, r *request, params []st
 func (s *server) handleLoadTable(w http.ResponseWriter, r *request, params []string) error {
 	namespace, name := params[0], params[1]
 	if namespace != sinkstate.TableNamespace {
-		return noSuchTable(namespace, name)
+		return noSuchTable(namespace, name, "")
 	}
 	if s.opts.Tables == nil {
 		return catalogError(sinkstate.ErrNoIceberg)
@@ -221,7 +228,7 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *request, params []str
 		table, metadata, err := s.opts.Tables.LoadTable(poll.Context(), r.client.Tenant, name)
 		switch {
 		case errors.Is(err, sinkstate.ErrNoTable):
-			return resp, 0, noSuchTable(namespace, name)
+			return resp, 0, noSuchTable(namespace, name, table.Queue)
 		case err != nil && errors.Is(poll.Context().Err(), context.DeadlineExceeded):
 			return resp, 0, catalogError(fmt.Errorf("no result within %v, see /status: %w", loadTableTimeout, err))
 		case err != nil:

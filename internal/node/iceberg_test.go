@@ -113,6 +113,12 @@ func TestCatalogServesThePublishedVersion(t *testing.T) {
 func TestCatalogErrors(t *testing.T) {
 	n, reader, store := openCatalog(t)
 	admin := withRole(t, n, "admin")
+	pageViews := sinkstate.TableName("page-views")
+	admin.expect(t, 201, "POST", "/api/v1/push", `{"items":[{"queue":"page-views","payload":1}]}`)
+	waitUntil(t, "page-views has a table", func() bool {
+		return strings.Contains(reader.expect(t, 200, "GET", tablesPath, ""), pageViews)
+	})
+
 	const noTable, unsupported = "NoSuchTableException", "UnsupportedOperationException"
 	for _, c := range []struct {
 		caller             identity
@@ -125,6 +131,7 @@ func TestCatalogErrors(t *testing.T) {
 		{reader, "GET", "/iceberg/v1/namespaces/x/tables", 404, "NoSuchNamespaceException", `are in "queen"`},
 		{reader, "GET", "/iceberg/v1/namespaces?parent=x", 404, "NoSuchNamespaceException", ""},
 		{reader, "GET", "/iceberg/v1/namespaces/queen%1Forders/tables/snapshots", 404, noTable, ""},
+		{reader, "GET", tablesPath + "/page_views", 404, noTable, `"page-views" is queen.` + pageViews},
 		{reader, "GET", tablesPath + "/Or.ders", 404, noTable, sinkstate.TableName("Or.ders")},
 		{reader, "GET", tablesPath + "/" + strings.Repeat("x", 5000), 404, noTable, ""},
 		{reader, "GET", tablesPath + "/%ff", 400, "BadRequestException", "UTF-8"},

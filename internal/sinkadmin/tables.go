@@ -41,7 +41,8 @@ type DroppedTable struct {
 type Tables interface {
 	// Tables returns the tables that have a published version, sorted by table name.
 	Tables(ctx context.Context, tenant string) ([]sinkstate.Table, error)
-	// LoadTable returns a table and the JSON of its published metadata, or ErrNoTable.
+	// LoadTable returns a table and the JSON of its published metadata, or ErrNoTable. With that error,
+	// it returns the table that may have been meant, if any: for page_views, that of the queue page-views.
 	LoadTable(ctx context.Context, tenant, table string) (sinkstate.Table, []byte, error)
 	// DropDays carries out a request that is valid. It fails with ErrNoTable if the request
 	// names a queue without a table; other failures are in the response.

@@ -31,8 +31,9 @@ func catalogReadLimit(tableWorkers, maxConns int) int64 {
 }
 
 // readTables reads the KV entries of tables through the raft log. The local state may be behind,
-// and a client that asks two nodes could then see a table go back to an older version.
-func (s *Set) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkstate.Table, err error) {
+// and a client that asks two nodes could then see a table go back to an older version. Without
+// allPages, it reads at most op.Limit entries.
+func (s *Set) readTables(ctx context.Context, op sinkapi.Op, allPages bool) (tables []sinkstate.Table, err error) {
 	for {
 		results, _, err := s.env.KV.Batch(ctx, []sinkapi.Op{op})
 		if err != nil {
@@ -45,7 +46,7 @@ func (s *Set) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkstate
 			}
 			op.After = entry.Key
 		}
-		if !results[0].More {
+		if !results[0].More || !allPages {
 			return tables, nil
 		}
 	}
@@ -54,7 +55,7 @@ func (s *Set) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkstate
 // Tables returns the tables that have a published version, sorted by table name.
 func (s *Set) Tables(ctx context.Context) ([]sinkstate.Table, error) {
 	prefix := sinkstate.SinkTablesPrefix(s.env.Config.Name)
-	return s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: prefix, Limit: 1000})
+	return s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: prefix, Limit: 1000}, true)
 }
 
 // readTable returns one table, or sinkstate.ErrNoTable.
@@ -63,16 +64,29 @@ func (s *Set) readTable(ctx context.Context, name string) (sinkstate.Table, erro
 		return sinkstate.Table{}, sinkstate.ErrNoTable
 	}
 	key := sinkstate.SinkTablesPrefix(s.env.Config.Name) + name
-	tables, err := s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetMany, Keys: []string{key}})
+	tables, err := s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetMany, Keys: []string{key}}, false)
 	if len(tables) == 0 {
 		return sinkstate.Table{}, cmp.Or(err, sinkstate.ErrNoTable)
 	}
 	return tables[0], nil
 }
 
-// LoadTable returns a table and the JSON of its published metadata, or sinkstate.ErrNoTable.
+// similarTable returns a table that is named stem and a hash, or else the zero Table.
+func (s *Set) similarTable(ctx context.Context, stem string) sinkstate.Table {
+	prefix := sinkstate.SinkTablesPrefix(s.env.Config.Name) + stem + "__"
+	tables, err := s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: prefix, Limit: 4}, false)
+	if err != nil || len(tables) == 0 {
+		return sinkstate.Table{}
+	}
+	return tables[0]
+}
+
+// LoadTable is sinkadmin.Tables.LoadTable for this sink.
 func (s *Set) LoadTable(ctx context.Context, name string) (sinkstate.Table, []byte, error) {
 	table, err := s.readTable(ctx, name)
+	if errors.Is(err, sinkstate.ErrNoTable) && sinkstate.IsTableName(name) {
+		return s.similarTable(ctx, name), nil, err
+	}
 	if err != nil {
 		return table, nil, err
 	}
