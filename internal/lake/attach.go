@@ -144,7 +144,7 @@ func Attach(
 	}
 	var b strings.Builder
 	b.WriteString(r.preamble(at, catalog))
-	names := map[string]bool{}
+	tenants := map[string]string{} // by the name of a table
 	for _, t := range tables {
 		version := t.newestVersion(anyFile)
 		if version == 0 {
@@ -160,17 +160,17 @@ func Attach(
 			return err
 		}
 		typed = typed.withQueueColumns(o, unescapeName(t.tenant), m.Properties["queen.queue"])
-		name := t.name
-		for n := 2; names[name]; n++ { // tenants may have queues of the same name
-			name = fmt.Sprintf("%s_%d", t.name, n)
+		if other, isTaken := tenants[t.name]; isTaken {
+			return fmt.Errorf("the tenants %s and %s both have a table named %s: choose one of them with --tenant",
+				other, t.tenant, t.name)
 		}
-		names[name] = true
+		tenants[t.name] = t.tenant
 		hasView := len(typed.columns) > 0 && r.typedView != nil
 		table := fmt.Sprintf(r.reference, t.name)
 		if catalog != "" || inGlue {
 			fmt.Fprintf(&b, "%s queue=%s is %s\n", r.comment, queue, table)
 		} else {
-			opened := name
+			opened := t.name
 			if hasView {
 				opened += "__table" // a table's name has two underscores only before its hash
 			}
@@ -199,10 +199,10 @@ func Attach(
 			b.WriteString(r.afterReplacement)
 		}
 		if hasView {
-			b.WriteString(r.typedView(name, table, typed))
+			b.WriteString(r.typedView(t.name, table, typed))
 		}
 	}
-	if len(names) == 0 {
+	if len(tenants) == 0 {
 		return fmt.Errorf(`no Iceberg table under %s/ has been published yet: "queen status" shows why`, o.Prefix)
 	}
 	for _, path := range slices.Sorted(maps.Keys(lastWindows)) {

@@ -156,11 +156,8 @@ func formatCell(cell parquetfile.Cell, t sinkapi.ColumnType) string {
 	return fmt.Sprint(int64(cell.Bits))
 }
 
-// integerPattern and numberPattern match the numbers of JSON, in Go and in all query engines.
-const (
-	integerPattern = `-?(?:0|[1-9][0-9]*)`
-	numberPattern  = integerPattern + `(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?`
-)
+// numberPattern matches a number of JSON, in Go and in all query engines.
+const numberPattern = `-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?`
 
 // literalText matches the strings that a column with Converts takes for a number or a boolean.
 var literalText = regexp.MustCompile(`^(?:true|false|` + numberPattern + `)\z`)

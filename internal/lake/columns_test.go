@@ -331,11 +331,22 @@ func TestPeriodsAreLimited(t *testing.T) {
 		typed.columns = append(typed.columns, sinkapi.LakeColumn{ID: 6 + i, Since: since})
 	}
 	var got []string
-	for _, p := range typed.periods() {
+	for _, p := range typed.periods(maxPeriods) {
 		got = append(got, fmt.Sprintf("%d-%d:%d", max(p.from, 0), max(p.to, 0), len(p.stored)))
 	}
 	if want := []string{"0-21:1", "21-30:3", "30-42:4", "42-50:7", "50-61:8", "61-0:10"}; !slices.Equal(got, want) {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestWideViewFitsAthena(t *testing.T) {
+	var typed typedColumns
+	for i := range sinkapi.MaxColumns {
+		c := parseColumns(t, fmt.Sprintf(`{"name":"data__object__field_%d","type":"long"}`, i))[0]
+		typed.columns = append(typed.columns, sinkapi.NewLakeColumn(6+i, c, record.Micros(1+i/50)))
+	}
+	if sql := athenaTableView("orders", "orders", typed); len(sql) > 256<<10 || !strings.Contains(sql, unionAll) {
+		t.Errorf("%d bytes, %d periods", len(sql), 1+strings.Count(sql, unionAll))
 	}
 }
 

@@ -69,7 +69,12 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 	if err != nil {
 		return a.summary, err
 	}
-	names := map[string]bool{}
+
+	byName := map[string][]*queueKeys{}
+	for _, q := range queues {
+		byName[q.viewName()] = append(byName[q.viewName()], q)
+	}
+
 	for _, q := range queues {
 		s, err := a.stats(ctx, q)
 		if err != nil {
@@ -82,10 +87,20 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 			a.warnf(q.String(), "gets no table, because it has no data objects")
 			continue
 		}
+
+		// Neither queue gets the name, because nothing says which of them the existing queries mean.
+		sharing := byName[q.viewName()]
+		if i := slices.IndexFunc(sharing, func(other *queueKeys) bool { return other != q }); i >= 0 {
+			a.summary.WithoutTable++
+			a.warnf(q.String(), "gets no table, because %s would have the same name, %s: choose one of them "+
+				"with --queue or --tenant, and use another database for the other", sharing[i], q.viewName())
+			continue
+		}
+
 		t := &table{
 			location: at,
 			path:     o.Prefix + "/" + q.String(),
-			name:     identifier(unescapeName(q.queue)),
+			name:     q.viewName(),
 			first:    q.firstDay(o.Prefix, s.last),
 			shapes:   s.shapes,
 			typed:    s.typed.withQueueColumns(o, unescapeName(q.tenant), unescapeName(q.queue)),
@@ -93,11 +108,6 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 		if d.bothFormats {
 			t.shapes = withBothFormats(s.shapes)
 		}
-		base := t.name
-		for n := 2; names[t.name]; n++ {
-			t.name = fmt.Sprintf("%s_%d", base, n)
-		}
-		names[t.name] = true
 		statements := d.write(t)
 		if statements == "" {
 			a.summary.WithoutTable++
@@ -112,6 +122,8 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 	}
 	return a.summary, nil
 }
+
+func (q *queueKeys) viewName() string { return identifier(unescapeName(q.queue)) }
 
 // firstDay returns the earliest day in the keys of the queue's data objects, or the day of last if there is
 // none. A window's start would not do, because the first window may start at the beginning of time.
@@ -290,7 +302,7 @@ func duckDB(t *table) string {
 			files += ", hour: 'VARCHAR'"
 		}
 		files += "}"
-		rest := "payload AS _text, " + duckDBPayload + " AS payload, dt, " + s.hourOr("NULL::VARCHAR")
+		rest := `payload AS "#text", ` + duckDBPayload + " AS payload, dt, " + s.hourOr("NULL::VARCHAR")
 		if s.format == "parquet" {
 			return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts,
     %s

@@ -64,15 +64,15 @@ func wholeLake() period { return period{from: record.Beginning, to: record.Begin
 const maxPeriods = 6
 
 // periods divides the Parquet objects of a lake at the times when columns were added. If that gives
-// too many periods, the shortest periods join their predecessors, and so use more fallbacks.
-func (t typedColumns) periods() []period {
+// more than limit periods, the shortest join their predecessors, and so use more fallbacks.
+func (t typedColumns) periods(limit int) []period {
 	starts := []record.Micros{t.first}
 	for _, c := range t.written() {
 		starts = append(starts, max(c.Since, t.first))
 	}
 	slices.Sort(starts)
 	starts = slices.Compact(starts)
-	for len(starts) > maxPeriods {
+	for len(starts) > limit {
 		shortest := 1
 		for i := 2; i < len(starts)-1; i++ {
 			if starts[i+1]-starts[i] < starts[shortest+1]-starts[shortest] {
@@ -124,16 +124,27 @@ func (p period) eachStored(format func(c sinkapi.LakeColumn) string) (text strin
 type columnDialect struct {
 	quote string // encloses a column's name, which has only letters, digits and underscores
 	types map[sinkapi.ColumnType]string
-	// fallback returns the expression that computes a column from the JSON in the column named
-	// json. The path comes from a bucket, and may contain any printable character.
-	fallback func(json string, c sinkapi.LakeColumn) string
-	// The formats for a column with a unit: the quotient of two integers, the integer
-	// nearest to a double (the even one in a tie), and the time of a number of microseconds.
+	// lowersNames is set if the engine looks up a name in lower case, but keeps the case of an alias.
+	lowersNames bool
+	// maxBytes is the length of the longest view that the engine accepts, or 0.
+	maxBytes int
+	// beforeLongView has the statements that the engine needs before a view of more than longViewBytes.
+	beforeLongView string
+	// field returns the expressions for a path in the JSON text json. The path comes from a bucket, and
+	// may contain any printable character.
+	field func(json string, path []string) jsonField
+	// literal quotes a string.
+	literal func(string) string
+	// The formats for a regular expression: its match in a text, or else '' or NULL; the text with the
+	// match replaced; and what precedes the number of a group in the replacement.
+	match, replace, groupSign string
+	// The formats that convert text, or give NULL. toLong also takes a double, and toTime takes RFC 3339.
+	toLong, toDouble, toTime string
+	// The formats for a column with a unit: the quotient of two integers, a double for which toLong gives
+	// the nearest integer (the even one in a tie), and the time of a number of microseconds.
 	divide, round, fromMicros string
 	// timestamp is the format of a literal, given a time such as 2026-01-12 10:00:00.000000 in UTC.
 	timestamp string
-	// parseTime converts text in RFC 3339 to a time. Only Trino and Athena have it.
-	parseTime func(text string) string
 	// tableTime is the format that converts a time of an Iceberg table for a view. Only Athena has it.
 	tableTime string
 	envelopes envelopeDialect
@@ -147,7 +158,15 @@ func (d columnDialect) fixedColumns() string {
 	return fmt.Sprintf("%[1]spartition%[1]s, %[1]soffset%[1]s, transaction_id, ts, payload", d.quote)
 }
 
-func (d columnDialect) name(c sinkapi.LakeColumn) string { return d.quote + c.Name + d.quote }
+func (d columnDialect) name(c sinkapi.LakeColumn) string {
+	if d.lowersNames { // İ is the only letter that no longer matches itself in lower case
+		return d.quote + strings.ReplaceAll(c.Name, "İ", "i\u0307") + d.quote
+	}
+	return d.quote + c.Name + d.quote
+}
+
+// helper returns the name of a column that a view needs only inside. No typed column has such a name.
+func (d columnDialect) helper(name string) string { return d.quote + "#" + name + d.quote }
 
 // listed returns the name of a column as a further element of a list.
 func (d columnDialect) listed(c sinkapi.LakeColumn) string { return ", " + d.name(c) }
@@ -182,41 +201,34 @@ func (d columnDialect) compareTSAndDay(operator string, bound record.Micros) str
 // period, with the period's stored columns and the column named json. further is "" or a list
 // of further columns to select, which begins with a comma.
 func (d columnDialect) selectTyped(t typedColumns, p period, source, json, further string) string {
+	f := fallback{columnDialect: d, json: json}
 	var b strings.Builder
 	b.WriteString("SELECT " + d.fixedColumns() + further)
 	for _, c := range t.columns {
 		b.WriteString(",\n    ")
 		if !slices.ContainsFunc(p.stored, func(stored sinkapi.LakeColumn) bool { return stored.ID == c.ID }) {
-			b.WriteString(d.compute(json, c) + " AS ")
+			b.WriteString(f.compute(c) + " AS ")
 		}
 		b.WriteString(d.name(c))
 	}
-	return b.String() + "\n  FROM (" + strings.ReplaceAll(source, "\n", "\n  ") + ")"
+	return b.String() + "\n  FROM (" + f.withInputs(strings.ReplaceAll(source, "\n", "\n  ")) + ")"
 }
 
-// compute returns the expression that computes a column from the JSON in the column named json. It
-// adds the numbers that a column with a unit accepts to the engine's fallback, which reads text.
-func (d columnDialect) compute(json string, c sinkapi.LakeColumn) string {
-	s, hasUnit := c.Unit.Scale()
-	if !hasUnit {
-		return d.fallback(json, c)
+// longViewBytes is a length up to which a view is within the default limits of every engine.
+const longViewBytes = 100_000
+
+// fit returns the result of write for as many periods as the engine accepts. Two always remain, so that
+// new objects need no fallback.
+func (d columnDialect) fit(t typedColumns, write func([]period) string) string {
+	statement := write(t.periods(maxPeriods))
+	for limit := maxPeriods - 1; limit >= 2 && d.maxBytes > 0 && len(statement) > d.maxBytes; limit-- {
+		statement = write(t.periods(limit))
 	}
-	as := func(t sinkapi.ColumnType) string {
-		return d.fallback(json, sinkapi.LakeColumn{Column: sinkapi.Column{Type: t, Path: c.Path}})
+
+	if len(statement) > longViewBytes {
+		return d.beforeLongView + statement
 	}
-	long, double := as(sinkapi.Long), as(sinkapi.Double)
-	exact, scaled := fmt.Sprintf("%s * %d", long, s.Multiplier), fmt.Sprintf("%s * %d", double, s.Multiplier)
-	if s.Divisor > 1 {
-		exact = fmt.Sprintf(d.divide, long, s.Divisor)
-		scaled = fmt.Sprintf("%s / %d", double, s.Divisor)
-	}
-	micros := fmt.Sprintf(`CASE
-      WHEN %[1]s BETWEEN %[3]d AND %[4]d
-      THEN %[5]s
-      WHEN %[2]s > %[3]d
-      AND %[2]s < %[4]d
-      THEN %[6]s END`, long, double, s.First, s.Last, exact, fmt.Sprintf(d.round, scaled))
-	return "coalesce(" + d.fallback(json, c) + ",\n      " + fmt.Sprintf(d.fromMicros, micros) + ")"
+	return statement
 }
 
 // view returns the statement for a view over a queue's objects. source returns the query for the
@@ -228,39 +240,49 @@ func (t *table) view(name string, d columnDialect, source func(s shape, p period
 		text = d.storedPayload
 		further += ", " + text
 	}
-	return d.view(name, t.typed, pathColumns, text, t.eachShape(func(s shape) string {
-		if len(t.typed.columns) == 0 {
-			return source(s, wholeLake())
-		}
-		periods := []period{wholeLake()}
-		if s.format == "parquet" {
-			periods = t.typed.periods()
-		}
-		var selects []string
-		for _, p := range periods {
-			selects = append(selects, d.selectTyped(t.typed, p, source(s, p), "payload", further))
-		}
-		return strings.Join(selects, unionAll)
-	}))
+
+	return d.fit(t.typed, func(parquetPeriods []period) string {
+		return d.view(name, t.typed, pathColumns, text, t.eachShape(func(s shape) string {
+			if len(t.typed.columns) == 0 {
+				return source(s, wholeLake())
+			}
+			periods := []period{wholeLake()}
+			if s.format == "parquet" {
+				periods = parquetPeriods
+			}
+			var selects []string
+			for _, p := range periods {
+				selects = append(selects, d.selectTyped(t.typed, p, source(s, p), "payload", further))
+			}
+			return strings.Join(selects, unionAll)
+		}))
+	})
 }
 
 // tableView returns the statement for a view over an Iceberg table. json is the expression that
 // prepares the payload for the fallback.
 func (d columnDialect) tableView(name string, t typedColumns, table, json string) string {
-	var selects []string
-	for _, p := range t.periods() {
-		source := "SELECT *"
+	prepared := d.helper("json")
+	selectPeriod := func(p period) string {
+		columns := "*"
 		if d.tableTime != "" {
-			source = fmt.Sprintf(`SELECT "partition", "offset", transaction_id, `+d.tableTime+" AS ts, payload%s,\n"+
-				"    %s AS _json", "ts", p.eachStored(d.converted(d.tableTime)), json)
+			columns = fmt.Sprintf(`"partition", "offset", transaction_id, `+d.tableTime+" AS ts, payload%s,\n"+
+				"    %s AS %s", "ts", p.eachStored(d.converted(d.tableTime)), json, prepared)
 		} else if len(p.stored) < len(t.columns) {
 			// The stored columns are listed because ClickHouse confuses a column with an alias of
 			// that name.
-			source = fmt.Sprintf("SELECT %s%s,\n    %s AS _json", d.fixedColumns(), p.eachStored(d.listed), json)
+			columns = fmt.Sprintf("%s%s,\n    %s AS %s", d.fixedColumns(), p.eachStored(d.listed), json, prepared)
 		}
-		selects = append(selects, d.selectTyped(t, p, source+"\n  FROM "+table+p.where(d.compareTS), "_json", ""))
+		return d.selectTyped(t, p, "SELECT "+columns+"\n  FROM "+table+p.where(d.compareTS), prepared, "")
 	}
-	return d.view(name, t, "", "payload", selects)
+
+	return d.fit(t, func(periods []period) string {
+		var selects []string
+		for _, p := range periods {
+			selects = append(selects, selectPeriod(p))
+		}
+		return d.view(name, t, "", "payload", selects)
+	})
 }
 
 // startInKey is a regular expression that captures the start of the window in an object's key.
@@ -273,24 +295,6 @@ func compareKey(start string) func(string, record.Micros) string {
 	return func(operator string, bound record.Micros) string {
 		return fmt.Sprintf("%s %s '%016d'", start, operator, bound)
 	}
-}
-
-// dateTimePattern selects the strings that a fallback passes to the engine's parser, which accepts
-// much more than RFC 3339. It excludes the year 0000, which ClickHouse reads as the current year.
-const dateTimePattern = `^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})` + afterYearPattern
-
-// toRFC3339 returns the expression text, with lenientRewrites applied if the column is lenient. In the
-// engine's SQL, replace is the function that replaces a match, groupSign precedes the number of a
-// group, and literal quotes a string.
-func toRFC3339(c sinkapi.LakeColumn, text, replace, groupSign string, literal func(string) string) string {
-	if !c.Lenient {
-		return text
-	}
-	for _, r := range lenientRewrites {
-		to := strings.NewReplacer("${", groupSign, "}", "").Replace(r.to)
-		text = fmt.Sprintf("%s(%s,\n        %s, %s)", replace, text, literal(r.from.String()), literal(to))
-	}
-	return text
 }
 
 // escapeWith returns text as an SQL string for an engine whose strings have backslash escapes.
@@ -315,47 +319,39 @@ func duckDBColumns() columnDialect {
 			sinkapi.String: "VARCHAR", sinkapi.Long: "BIGINT", sinkapi.Double: "DOUBLE",
 			sinkapi.Boolean: "BOOLEAN", sinkapi.Timestamp: "TIMESTAMPTZ",
 		},
-		fallback:   duckDBFallback,
+		field:      duckDBField,
+		literal:    quoted,
+		match:      "regexp_extract(%s, %s)",
+		replace:    "regexp_replace(%s,\n        %s, %s)",
+		groupSign:  `\`,
+		toLong:     "try_cast(%s AS BIGINT)",
+		toDouble:   "try_cast(%s AS DOUBLE)",
+		toTime:     "try_cast(%s AS TIMESTAMPTZ)",
 		divide:     "%s // %d",
-		round:      "try_cast(%s AS BIGINT)",
+		round:      "%s",
 		fromMicros: "make_timestamptz(%s)",
 		timestamp:  "TIMESTAMPTZ '%s+00'",
 		envelopes:  duckDBEnvelopes(),
 
-		storedPayload: "_text", // see duckDBPayload
+		storedPayload: `"#text"`, // see duckDBPayload
 	}
 }
 
-// duckDBFallback uses a JSON pointer (RFC 6901), because JSONPath cannot express every name.
-func duckDBFallback(json string, c sinkapi.LakeColumn) string {
+// duckDBField uses a JSON pointer (RFC 6901), because JSONPath cannot express every name.
+func duckDBField(json string, path []string) (f jsonField) {
 	pointer := ""
-	guards := ""
-	for _, name := range c.Path {
+	call := func(function string) string { return fmt.Sprintf("%s(%s, %s)", function, json, quoted(pointer)) }
+	for _, name := range path {
 		if name != "" && strings.Trim(name, "0123456789") == "" { // a pointer would also accept an array here
-			guards += fmt.Sprintf(" AND json_type(%s, %s) = 'OBJECT'", json, quoted(pointer))
+			f.guards = append(f.guards, call("json_type")+" = 'OBJECT'")
 		}
 		pointer += "/" + strings.NewReplacer("~", "~0", "/", "~1").Replace(name)
 	}
-	text := fmt.Sprintf("json_extract_string(%s, %s)", json, quoted(pointer))
-	accepted := "= 'VARCHAR'"
-	value := text
-	switch c.Type {
-	case sinkapi.String:
-	case sinkapi.Long:
-		accepted = "IN ('BIGINT', 'UBIGINT')"
-		value = "try_cast(" + text + " AS BIGINT)"
-	case sinkapi.Double:
-		accepted = "IN ('BIGINT', 'UBIGINT', 'DOUBLE')"
-		value = "nullif(nullif(try_cast(" + text + " AS DOUBLE), 'inf'), '-inf')"
-	case sinkapi.Boolean:
-		accepted = "= 'BOOLEAN'"
-		value = text + " = 'true'"
-	case sinkapi.Timestamp:
-		text = toRFC3339(c, text, "regexp_replace", `\`, quoted)
-		value = "try_cast(regexp_extract(upper(" + text + "),\n        " + quoted(dateTimePattern) + ") AS TIMESTAMPTZ)"
-	}
-	return fmt.Sprintf("CASE WHEN json_type(%s, %s) %s%s\n      THEN %s END",
-		json, quoted(pointer), accepted, guards, value)
+
+	f.text = call("json_extract_string")
+	f.isString = call("json_type") + " = 'VARCHAR'"
+	f.isScalar = call("json_type") + " NOT IN ('OBJECT', 'ARRAY')"
+	return f
 }
 
 // duckDBStored returns the query for the Parquet objects of a period, among those that glob matches. The
@@ -379,13 +375,13 @@ func duckDBStored(p period, glob string) string {
 		field(5, "payload", sinkapi.String),
 	}
 	for _, c := range p.stored {
-		fields = append(fields, field(c.ID, fmt.Sprintf("_%d", c.ID), c.Type))
+		fields = append(fields, field(c.ID, fmt.Sprintf("#%d", c.ID), c.Type))
 	}
-	renamed := p.eachStored(func(c sinkapi.LakeColumn) string { return fmt.Sprintf(`, _%d AS "%s"`, c.ID, c.Name) })
+	renamed := p.eachStored(func(c sinkapi.LakeColumn) string { return fmt.Sprintf(`, "#%d" AS "%s"`, c.ID, c.Name) })
 	where := p.where(compareKey("regexp_extract(filename, " + startInKey + ", 1)"))
 	where = "\n  WHERE ends_with(filename, '.parquet')" + strings.Replace(where, "WHERE", "  AND", 1)
 	return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts%s,
-    payload AS _text, %s AS payload,
+    payload AS "#text", %s AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
     nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
   FROM read_parquet(%s,
@@ -400,40 +396,43 @@ func clickHouseColumns() columnDialect {
 			sinkapi.String: "Nullable(String)", sinkapi.Long: "Nullable(Int64)", sinkapi.Double: "Nullable(Float64)",
 			sinkapi.Boolean: "Nullable(Bool)", sinkapi.Timestamp: "Nullable(DateTime64(6, ''UTC''))", // within a string
 		},
-		fallback:   clickHouseFallback,
+		beforeLongView: "SET max_query_size = 20000000, max_ast_elements = 5000000;\n",
+
+		field:     clickHouseField,
+		literal:   clickHouseLiteral,
+		match:     "extract(%s, %s)",
+		replace:   "replaceRegexpOne(%s,\n        %s, %s)",
+		groupSign: `\`,
+		toLong:    "accurateCastOrNull(%s, 'Int64')",
+		// toFloat64 does not always give the nearest double, and the parser of times rejects a long fraction.
+		toDouble:   "JSONExtract(" + clickHouseWithFraction + ", 'Nullable(Float64)')",
+		toTime:     `parseDateTime64BestEffortOrNull(replaceRegexpOne(%s, '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC')`,
 		divide:     "intDiv(%s, %d)",
-		round:      "accurateCastOrNull(round(%s), 'Int64')",
+		round:      "round(%s)",
 		fromMicros: "fromUnixTimestamp64Micro(%s, 'UTC')",
 		timestamp:  "toDateTime64('%s', 6, 'UTC')",
 		envelopes:  clickHouseEnvelopes(),
 	}
 }
 
-func clickHouseFallback(json string, c sinkapi.LakeColumn) string {
-	const escape = `\x%02x`
-	member := json
-	for _, name := range c.Path {
-		member += ", " + escapeWith(escape, name)
+// clickHouseWithFraction is the format that turns the text 5 into 5.0.
+const clickHouseWithFraction = `replaceRegexpOne(%s, '^-?[0-9]+$', '\\0.0')`
+
+func clickHouseLiteral(text string) string { return escapeWith(`\x%02x`, text) }
+
+func clickHouseField(json string, path []string) jsonField {
+	arguments := json
+	for _, name := range path {
+		arguments += ", " + clickHouseLiteral(name)
 	}
-	accepted := "= 'String'"
-	value := "JSONExtractString(" + member + ")"
-	switch c.Type {
-	case sinkapi.String:
-	case sinkapi.Long:
-		accepted = "= 'Int64'" // a larger number is a UInt64
-		value = "JSONExtractInt(" + member + ")"
-	case sinkapi.Double:
-		accepted = "IN ('Int64', 'UInt64', 'Double')"
-		value = "JSONExtractFloat(" + member + ")"
-	case sinkapi.Boolean:
-		accepted = "= 'Bool'"
-		value = "toBool(JSONExtractBool(" + member + "))"
-	case sinkapi.Timestamp: // the parser rejects a long fraction
-		value = toRFC3339(c, value, "replaceRegexpOne", `\`, func(s string) string { return escapeWith(escape, s) })
-		value = "parseDateTime64BestEffortOrNull(replaceRegexpOne(extract(upper(" + value + "),\n        " +
-			escapeWith(escape, dateTimePattern) + `), '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC')`
+
+	kind, text := "JSONType("+arguments+")", "JSONExtractString("+arguments+")"
+	return jsonField{
+		text:       text,
+		numberText: fmt.Sprintf("if(%s = 'Double', "+clickHouseWithFraction+", %[2]s)", kind, text),
+		isString:   kind + " = 'String'",
+		isScalar:   kind + " NOT IN ('Object', 'Array', 'Null')",
 	}
-	return fmt.Sprintf("if(JSONType(%s) %s,\n      %s, NULL)", member, accepted, value)
 }
 
 func sparkColumns() columnDialect {
@@ -443,42 +442,38 @@ func sparkColumns() columnDialect {
 			sinkapi.String: "STRING", sinkapi.Long: "BIGINT", sinkapi.Double: "DOUBLE",
 			sinkapi.Boolean: "BOOLEAN", sinkapi.Timestamp: "TIMESTAMP",
 		},
-		fallback:   sparkFallback,
+		field:      sparkField,
+		literal:    sparkLiteral,
+		match:      "regexp_extract(%s, %s, 0)",
+		replace:    "regexp_replace(%s,\n        %s, %s)",
+		groupSign:  "$",
+		toLong:     "try_cast(%s AS BIGINT)",
+		toDouble:   "try_cast(%s AS DOUBLE)",
+		toTime:     "try_cast(%s AS TIMESTAMP)",
 		divide:     "%s div %d",
-		round:      "try_cast(rint(%s) AS BIGINT)",
+		round:      "rint(%s)",
 		fromMicros: "timestamp_micros(%s)",
 		timestamp:  "TIMESTAMP '%sZ'",
 		envelopes:  sparkEnvelopes(),
 	}
 }
 
-// sparkFallback uses from_json, which gives NULL for a value of another type. There are two
-// exceptions: DOUBLE accepts strings such as "NaN", and STRING accepts every value.
-func sparkFallback(json string, c sinkapi.LakeColumn) string {
-	const escape = `\u%04x`
+func sparkLiteral(text string) string { return escapeWith(`\u%04x`, text) }
+
+// sparkField uses from_json, because a JSON path cannot express every name.
+func sparkField(json string, path []string) jsonField {
 	parse := func(sqlType string) string {
 		schema := sqlType
-		for _, name := range slices.Backward(c.Path) {
+		for _, name := range slices.Backward(path) {
 			schema = "STRUCT<`" + strings.ReplaceAll(name, "`", "``") + "`: " + schema + ">"
 		}
-		value := "from_json(" + json + ", " + escapeWith(escape, schema) + ")"
-		for _, name := range c.Path {
-			value += "[" + escapeWith(escape, name) + "]"
+		value := "from_json(" + json + ", " + sparkLiteral(schema) + ")"
+		for _, name := range path {
+			value += "[" + sparkLiteral(name) + "]"
 		}
 		return value
 	}
-	switch c.Type {
-	case sinkapi.String:
-		return "CASE WHEN schema_of_variant(" + parse("VARIANT") + ") = 'STRING'\n      THEN " +
-			parse("STRING") + " END"
-	case sinkapi.Double: // Spark sorts NaN above infinity
-		return "CASE WHEN abs(" + parse("DOUBLE") + ") < double('inf')\n      THEN " + parse("DOUBLE") + " END"
-	case sinkapi.Timestamp:
-		literal := func(s string) string { return escapeWith(escape, s) }
-		text := toRFC3339(c, parse("STRING"), "regexp_replace", "$", literal)
-		return "try_cast(regexp_extract(upper(" + text + "),\n        " +
-			escapeWith(escape, dateTimePattern) + ", 0) AS TIMESTAMP)"
-	default:
-		return parse(sparkColumns().types[c.Type])
-	}
+
+	kind := "schema_of_variant(" + parse("VARIANT") + ")" // such as STRING or ARRAY<BIGINT>
+	return jsonField{text: parse("STRING"), isString: kind + " = 'STRING'", isScalar: kind + " NOT LIKE '%>'"}
 }

@@ -15,7 +15,7 @@ import (
 // cuts the envelope before that member, which is the last one, and parses only the head. Beside
 // "valueBase64" or "text", the member "value" is only a copy.
 
-// kafkaValue is the name of the column. The name of a typed column cannot start with an underscore.
+// kafkaValue is the name of the column. No typed column can have it (sinkapi.IsReservedName).
 const kafkaValue = "_kafka_value"
 
 // envelopeHead is a regular expression for an envelope up to its member "value", or else up to its
@@ -30,7 +30,7 @@ const (
 // argument. No expression may fail a query.
 type envelopeDialect struct {
 	head       string // the match of envelopeHead in a payload, or else '' or NULL
-	member     string // the string that the member with this name has in the column _head
+	member     string // the string that the member with this name has in the helper column head
 	toBytes    string // the UTF-8 of a text
 	fromBase64 string // NULL if the text is invalid
 }
@@ -44,7 +44,7 @@ func headLiteral(backslash string) string {
 func duckDBEnvelopes() envelopeDialect {
 	return envelopeDialect{
 		head:       "regexp_extract(%s, " + headLiteral(`\`) + ")",
-		member:     "(try_cast(_head AS JSON)->>'%s')",
+		member:     `(try_cast("#head" AS JSON)->>'%s')`,
 		toBytes:    "encode(%s)",
 		fromBase64: "try(from_base64(%s))",
 	}
@@ -53,7 +53,7 @@ func duckDBEnvelopes() envelopeDialect {
 func clickHouseEnvelopes() envelopeDialect {
 	return envelopeDialect{
 		head:       "extract(%s, " + headLiteral(`\\`) + ")",
-		member:     "JSONExtract(_head, '%s', 'Nullable(String)')",
+		member:     `JSONExtract("#head", '%s', 'Nullable(String)')`,
 		toBytes:    "%s",
 		fromBase64: "nullif(tryBase64Decode(%s), '')",
 	}
@@ -64,7 +64,7 @@ func clickHouseEnvelopes() envelopeDialect {
 func sparkEnvelopes() envelopeDialect {
 	return envelopeDialect{
 		head:       "regexp_extract(%s, " + strings.ReplaceAll(headLiteral(`\\`), "*", "*+") + ", 0)",
-		member:     "from_json(_head, '%[1]s STRING').%[1]s",
+		member:     "from_json(`#head`, '%[1]s STRING').%[1]s",
 		toBytes:    "CAST(%s AS BINARY)",
 		fromBase64: "try_to_binary(%s, 'base64')",
 	}
@@ -73,7 +73,7 @@ func sparkEnvelopes() envelopeDialect {
 func trinoEnvelopes() envelopeDialect {
 	return envelopeDialect{
 		head:       "regexp_extract(%s, " + headLiteral(`\`) + ")",
-		member:     "json_extract_scalar(_head, '$.%s')",
+		member:     `json_extract_scalar("#head", '$.%s')`,
 		toBytes:    "to_utf8(%s)",
 		fromBase64: "try(from_base64(%s))",
 	}
@@ -83,24 +83,24 @@ func trinoEnvelopes() envelopeDialect {
 // kafkaValue. pathColumns is "" or a list that begins with a comma. text is the column of selects
 // that has the payload as it is stored.
 func (d columnDialect) view(name string, t typedColumns, pathColumns, text string, selects []string) string {
-	e := d.envelopes
+	e, head := d.envelopes, d.helper("head")
 	member := func(name string) string { return fmt.Sprintf(e.member, name) }
 	const valueKey = `,"value":`
-	value := fmt.Sprintf("substr(%[1]s, length(_head) + %[2]d, length(%[1]s) - length(_head) - %[2]d)\n        || ",
-		text, len(valueKey)) + "coalesce(" + member("suffix") + ", '')"
+	value := fmt.Sprintf("substr(%[1]s, length(%[3]s) + %[2]d, length(%[1]s) - length(%[3]s) - %[2]d)\n        || ",
+		text, len(valueKey), head) + "coalesce(" + member("suffix") + ", '')"
 	return view(name, fmt.Sprintf(`SELECT %s%s,
     coalesce(%s,
-      CASE WHEN _head LIKE '%%,"text":%%' THEN %s
-      WHEN substr(%s, length(_head), %d) = '%s'
+      CASE WHEN %s LIKE '%%,"text":%%' THEN %s
+      WHEN substr(%s, length(%s), %d) = '%s'
       THEN %s END) AS %s
-  FROM (SELECT *, nullif(%s, '') || '}' AS _head
+  FROM (SELECT *, nullif(%s, '') || '}' AS %s
   FROM (
 %s))`,
 		d.fixedColumns()+pathColumns, period{stored: t.columns}.eachStored(d.listed),
 		fmt.Sprintf(e.fromBase64, member("valueBase64")),
-		fmt.Sprintf(e.toBytes, member("text")),
-		text, len(valueKey), valueKey,
+		head, fmt.Sprintf(e.toBytes, member("text")),
+		text, head, len(valueKey), valueKey,
 		fmt.Sprintf(e.toBytes, value), d.quote+kafkaValue+d.quote,
-		fmt.Sprintf(e.head, text),
+		fmt.Sprintf(e.head, text), head,
 		strings.Join(selects, unionAll)))
 }

@@ -2,7 +2,6 @@ package lake
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"queen/stages/record"
@@ -41,7 +40,7 @@ func athena(t *table) string {
 		// A view of Athena has only Hive's types, so its times are in UTC, without a zone. They have only
 		// milliseconds, which is too coarse to tell the period of a record.
 		compare := compareKey(`regexp_extract("$path", ` + startInKey + ", 1)")
-		return table + t.trinoView(trinoColumns(athenaTime), "", "%s", compare)
+		return table + t.trinoView(athenaColumns(), "", "%s", compare)
 	})
 }
 
@@ -102,7 +101,7 @@ func (t *table) trinoView(
   FROM (SELECT *, %s
     FROM %s
     WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))`,
-				d.parseTime("json_extract_scalar(head, '$.ts')"), rest, cutLine("strpos"), source)
+				fmt.Sprintf(d.toTime, "json_extract_scalar(head, '$.ts')"), rest, cutLine("strpos"), source)
 		}
 		rest += p.eachStored(d.converted(storedTime))
 		where := p.where(func(operator string, bound record.Micros) string {
@@ -116,16 +115,22 @@ func (t *table) trinoView(
 // trinoColumns returns the dialect of Trino. viewTime is the format that converts a trinoTime in UTC to the type
 // that a view shows.
 func trinoColumns(viewTime string) columnDialect {
-	parseTime := func(text string) string {
-		return fmt.Sprintf(viewTime, "at_timezone(try_cast(replace("+text+", 'T', ' ') AS "+trinoTime+"), 'UTC')")
-	}
 	return columnDialect{
-		quote:     `"`,
-		parseTime: parseTime,
-		fallback:  func(json string, c sinkapi.LakeColumn) string { return trinoFallback(json, c, parseTime) },
-		divide:    "%s / %d",
-		round: "try_cast(transform(ARRAY[%s], " +
-			"_x -> if(abs(mod(_x, 1)) = 0.5, 2 * round(_x / 2), _x))[1] AS bigint)",
+		quote:       `"`,
+		lowersNames: true,
+		maxBytes:    1_000_000, // query.max-length
+		field:       trinoField,
+		literal:     quoted,
+		match:       "regexp_extract(%s, %s)",
+		replace:     "regexp_replace(%s,\n        %s, %s)",
+		groupSign:   "$",
+		toLong:      "try_cast(%s AS bigint)",
+		toDouble:    "try_cast(%s AS double)",
+		// The parser would round a long fraction.
+		toTime: fmt.Sprintf(viewTime, "at_timezone(try_cast(replace(regexp_replace(%s, '([.][0-9]{6})[0-9]+', '$1'), "+
+			"'T', ' ') AS "+trinoTime+"), 'UTC')"),
+		divide: "%s / %d",
+		round:  "transform(ARRAY[%s], _x -> if(abs(mod(_x, 1)) = 0.5, 2 * round(_x / 2), _x))[1]",
 		fromMicros: fmt.Sprintf(viewTime,
 			"CAST(at_timezone(from_unixtime_nanos(CAST(%s AS decimal(19)) * 1000), 'UTC') AS "+trinoTime+")"),
 		timestamp: "TIMESTAMP '%s UTC'",
@@ -133,39 +138,30 @@ func trinoColumns(viewTime string) columnDialect {
 	}
 }
 
-// trinoFallback takes a value from json_extract_scalar, which gives the same text for 5 and "5". So the
+func athenaColumns() columnDialect {
+	d := trinoColumns(athenaTime)
+	d.tableTime = athenaTime
+	d.maxBytes = 256 << 10
+	return d
+}
+
+// trinoField takes a value from json_extract_scalar, which gives the same text for 5 and "5". So the
 // first character of the member's JSON tells its type.
-func trinoFallback(json string, c sinkapi.LakeColumn, parseTime func(string) string) string {
+func trinoField(json string, names []string) jsonField {
 	path := "$"
 	startsWith := func(char string) string {
 		return fmt.Sprintf("starts_with(json_format(json_extract(%s, %s)), '%s')", json, quoted(path), char)
 	}
 	var guards []string
-	for _, name := range c.Path {
+	for _, name := range names {
 		if strings.ContainsAny(name, "0123456789") && strings.Trim(name, "+-0123456789") == "" {
 			guards = append(guards, startsWith("{")) // the path would also accept an array here
 		}
 		path += `["` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(name) + `"]`
 	}
+
 	text := fmt.Sprintf("json_extract_scalar(%s, %s)", json, quoted(path))
-	accepted, value := "NOT "+startsWith(`"`), text
-	switch c.Type {
-	case sinkapi.String:
-		accepted = startsWith(`"`)
-	case sinkapi.Long:
-		value = "try_cast(" + text + " AS bigint)"
-	case sinkapi.Double:
-		value = "nullif(nullif(try_cast(" + text + " AS double), infinity()), -infinity())"
-	case sinkapi.Boolean:
-		value = "CASE " + text + " WHEN 'true' THEN true WHEN 'false' THEN false END"
-	case sinkapi.Timestamp: // the parser would round a long fraction
-		accepted = startsWith(`"`)
-		text = toRFC3339(c, text, "regexp_replace", "$", quoted)
-		value = parseTime("regexp_replace(regexp_extract(upper(" + text + "),\n        " + quoted(dateTimePattern) +
-			"), '([.][0-9]{6})[0-9]+', '$1')")
-	}
-	return fmt.Sprintf("CASE WHEN %s\n      THEN %s END",
-		strings.Join(slices.Concat(guards, []string{accepted}), " AND "), value)
+	return jsonField{text: text, isString: startsWith(`"`), guards: guards}
 }
 
 func trinoCatalog(at Location, uri string) string {
@@ -196,7 +192,5 @@ func trinoTableView(name, table string, t typedColumns) string {
 
 // athenaTableView puts the view beside its table in AWS Glue, so it needs a name of its own.
 func athenaTableView(name, table string, t typedColumns) string {
-	d := trinoColumns(athenaTime)
-	d.tableTime = athenaTime
-	return d.tableView(`VIEW "`+name+`__view"`, t, table, "payload")
+	return athenaColumns().tableView(`VIEW "`+name+`__view"`, t, table, "payload")
 }

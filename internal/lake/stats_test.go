@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -47,16 +48,13 @@ func TestStats(t *testing.T) {
 // alignments. test/compat runs the statements for all engines except Athena.
 func TestDDL(t *testing.T) {
 	m := validLake(t)
-	// Add more queues. The names "a/b.c" and "a_b_c" give the same SQL identifier, and the paths of
-	// "a_b_c" have no hour=.
+	// Add more queues. The paths of "a_b_c_2" have no hour=.
 	for key, data := range validLake(t) {
 		if strings.Contains(key, "queue=orders") {
 			m[asQueue(key, "a%2Fb.c")] = []byte(asQueue(string(data), "a%2Fb.c"))
 			m[asQueue(key, "order")] = []byte(asQueue(string(data), "order")) // a reserved word of SQL
-			// DDL numbers duplicate identifiers, so it also wants this name for the queue "a_b_c".
-			m[asQueue(key, "a_b_c_2")] = []byte(asQueue(string(data), "a_b_c_2"))
-			m[strings.Replace(asQueue(key, "a_b_c"), "/hour=06", "",
-				1)] = []byte(strings.Replace(asQueue(string(data), "a_b_c"), "/hour=06", "", 1))
+			m[strings.Replace(asQueue(key, "a_b_c_2"), "/hour=06", "",
+				1)] = []byte(strings.Replace(asQueue(string(data), "a_b_c_2"), "/hour=06", "", 1))
 		}
 	}
 	// Add the queue "events" in Parquet, and the queue "mixed", which changes from Parquet to
@@ -88,6 +86,44 @@ func TestDDL(t *testing.T) {
 	if _, err := DDL(t.Context(), m, Options{}, "oracle", Location{}, &strings.Builder{}); err == nil ||
 		!strings.Contains(err.Error(), "athena, clickhouse, duckdb, spark, trino") {
 		t.Errorf("an engine that nobody knows: %v", err)
+	}
+}
+
+func TestQueuesWithTheSameViewNameGetNoView(t *testing.T) {
+	m := validLake(t)
+	for key, data := range validLake(t) {
+		for _, queue := range []string{"order-events", "order_events"} {
+			m[asQueue(key, queue)] = []byte(asQueue(string(data), queue))
+		}
+	}
+
+	for queue, want := range map[string]struct {
+		view    string
+		refused int
+	}{"": {view: `VIEW "orders"`, refused: 2}, "order_events": {view: `VIEW "order_events"`}} {
+		var out strings.Builder
+		s, err := DDL(t.Context(), m, Options{Prefix: "queen", Queue: queue}, "duckdb", Location{}, &out)
+		if err != nil || s.WithoutTable != want.refused || strings.Count(out.String(), "VIEW") != 1 ||
+			!strings.Contains(out.String(), want.view) {
+			t.Errorf("--queue %q: %v, %d without a table\n%s", queue, err, s.WithoutTable, &out)
+		}
+	}
+}
+
+func TestTablesWithTheSameNameAreAnError(t *testing.T) {
+	l := newTableLake(t)
+	l.publish(1)
+	other := strings.NewReplacer("0000-000000000001", "0000-000000000002", "0000_000000000001", "0000_000000000002")
+	for key, data := range maps.Clone(l.memStore) {
+		l.memStore[other.Replace(key)] = []byte(other.Replace(string(data)))
+	}
+
+	for only, want := range map[string]string{"": "--tenant", tenant: "<nil>"} {
+		o := Options{Prefix: "queen", Tenant: only}
+		err := Attach(t.Context(), l, o, "duckdb", Location{Bucket: "lake"}, "", io.Discard)
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("--tenant %q: %v", only, err)
+		}
 	}
 }
 

@@ -160,7 +160,7 @@ var reservedNames = []string{
 	"partition", "offset", "transaction_id", "transactionid", "ts", "payload",
 	"tenant", "queue", "dt", "hour", "ts_day",
 	// The views of `queen lake ddl`.
-	"_kafka_value", "_head", "_text", "_json",
+	"_kafka_value",
 	// The metadata columns of Iceberg and of the engines.
 	"_file", "_pos", "_deleted", "_spec_id", "_partition", "_row_id", "_last_updated_sequence_number",
 	"_path", "_metadata",

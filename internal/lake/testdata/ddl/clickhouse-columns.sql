@@ -2,24 +2,22 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "n", "x", "b", "at",
-    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
-      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
-  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
+    coalesce(nullif(tryBase64Decode(JSONExtract("#head", 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN JSONExtract("#head", 'text', 'Nullable(String)')
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(JSONExtract("#head", 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
+  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS "#head"
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    if(JSONType(payload, 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0') = 'String',
-      JSONExtractString(payload, 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0'), NULL) AS "select",
-    if(JSONType(payload, 'n') = 'Int64',
-      JSONExtractInt(payload, 'n'), NULL) AS "n",
-    if(JSONType(payload, 'x') IN ('Int64', 'UInt64', 'Double'),
-      JSONExtractFloat(payload, 'x'), NULL) AS "x",
-    if(JSONType(payload, 'b') = 'Bool',
-      toBool(JSONExtractBool(payload, 'b')), NULL) AS "b",
-    if(JSONType(payload, 'at') = 'String',
-      parseDateTime64BestEffortOrNull(replaceRegexpOne(extract(upper(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(JSONExtractString(payload, 'at'),
+    CASE WHEN JSONType("#envelope", 'value', 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0') NOT IN ('Object', 'Array', 'Null')
+      THEN JSONExtractString("#envelope", 'value', 'it\x27s \x22a.b\x22\x3b \x5c \x24{x} ~/`', '0') END AS "select",
+    coalesce(accurateCastOrNull(extract("#number7", '^[-0-9]+\x5cz'), 'Int64'),
+      CASE WHEN abs(JSONExtract(replaceRegexpOne("#number7", '^-?[0-9]+$', '\\0.0'), 'Nullable(Float64)')) < 9007199254740992 AND JSONExtract(replaceRegexpOne("#number7", '^-?[0-9]+$', '\\0.0'), 'Nullable(Float64)') % 1 = 0
+      THEN accurateCastOrNull(JSONExtract(replaceRegexpOne("#number7", '^-?[0-9]+$', '\\0.0'), 'Nullable(Float64)'), 'Int64') END) AS "n",
+    CASE WHEN abs(JSONExtract(replaceRegexpOne("#number8", '^-?[0-9]+$', '\\0.0'), 'Nullable(Float64)')) <= 1.7976931348623157e+308 THEN JSONExtract(replaceRegexpOne("#number8", '^-?[0-9]+$', '\\0.0'), 'Nullable(Float64)') END AS "x",
+    CASE JSONExtractString("#envelope", 'value', 'b') WHEN 'true' THEN true WHEN 'false' THEN false END AS "b",
+    parseDateTime64BestEffortOrNull(replaceRegexpOne(extract(upper(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(JSONExtractString("#envelope", 'value', 'at'),
         '^[0-9]{4}-[A-Z]', '?'),
         '^(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun) ([A-Z][a-z]{2}) ([0-9]{1,2}) ', '\x5c2 \x5c1 '),
         '^(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun), )?([0-9] )', '0\x5c1'),
@@ -29,23 +27,26 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         '^(.{16})([^:.])', '\x5c1:00\x5c2'),
         'UTC\x5cz', 'Z'),
         '([+-][0-9]{2})\x5cz', '\x5c1:00'),
-        '([+-][0-9]{2})([0-9]{2})\x5cz', '\x5c1:\x5c2')),
-        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\x5cz'), '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC'), NULL) AS "at"
+        '([+-][0-9]{2})([0-9]{2})\x5cz', '\x5c1:\x5c2')), '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\x5cz'), '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC') AS "at"
+  FROM (SELECT *,
+    extract(if(JSONType("#envelope", 'value', 'n') = 'Double', replaceRegexpOne(JSONExtractString("#envelope", 'value', 'n'), '^-?[0-9]+$', '\\0.0'), JSONExtractString("#envelope", 'value', 'n')), '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\x5cz') AS "#number7",
+    extract(if(JSONType("#envelope", 'value', 'x') = 'Double', replaceRegexpOne(JSONExtractString("#envelope", 'value', 'x'), '^-?[0-9]+$', '\\0.0'), JSONExtractString("#envelope", 'value', 'x')), '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\x5cz') AS "#number8"
+  FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
+      ELSE '{"value":' || payload || '}' END AS "#envelope"
   FROM (SELECT JSONExtractString(head, 'partition') AS partition,
       JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
       parseDateTime64BestEffort(JSONExtractString(head, 'ts'), 6, 'UTC') AS ts, payload, dt, hour
     FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
         substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
         extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-      FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String')))
+      FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String')))))
 UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "select",
     "n",
     "x",
     "b",
-    if(JSONType(payload, 'at') = 'String',
-      parseDateTime64BestEffortOrNull(replaceRegexpOne(extract(upper(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(JSONExtractString(payload, 'at'),
+    parseDateTime64BestEffortOrNull(replaceRegexpOne(extract(upper(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(replaceRegexpOne(JSONExtractString("#envelope", 'value', 'at'),
         '^[0-9]{4}-[A-Z]', '?'),
         '^(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun) ([A-Z][a-z]{2}) ([0-9]{1,2}) ', '\x5c2 \x5c1 '),
         '^(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun), )?([0-9] )', '0\x5c1'),
@@ -55,13 +56,14 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         '^(.{16})([^:.])', '\x5c1:00\x5c2'),
         'UTC\x5cz', 'Z'),
         '([+-][0-9]{2})\x5cz', '\x5c1:00'),
-        '([+-][0-9]{2})([0-9]{2})\x5cz', '\x5c1:\x5c2')),
-        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\x5cz'), '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC'), NULL) AS "at"
+        '([+-][0-9]{2})([0-9]{2})\x5cz', '\x5c1:\x5c2')), '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\x5cz'), '([.][0-9]{6})[0-9]+', '\\1'), 6, 'UTC') AS "at"
+  FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
+      ELSE '{"value":' || payload || '}' END AS "#envelope"
   FROM (SELECT partition, offset, transaction_id, ts, payload, "select", "n", "x", "b",
       extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
     FROM file('/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.parquet', 'Parquet',
       'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String), "select" Nullable(String), "n" Nullable(Int64), "x" Nullable(Float64), "b" Nullable(Bool)')
-    WHERE extract(_path, '/w-[0-9]+-([0-9]+)-[^/]*$') < '1791007201000000')
+    WHERE extract(_path, '/w-[0-9]+-([0-9]+)-[^/]*$') < '1791007201000000'))
 UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "select",

@@ -2,12 +2,12 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
 CREATE OR REPLACE VIEW "a_b_c" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
-      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
-  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
+    coalesce(nullif(tryBase64Decode(JSONExtract("#head", 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN JSONExtract("#head", 'text', 'Nullable(String)')
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(JSONExtract("#head", 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
+  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS "#head"
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
     JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
@@ -22,15 +22,15 @@ SELECT partition, offset, transaction_id, ts, payload,
   FROM s3('https://lake.s3.eu-west-1.amazonaws.com/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%252Fb.c/dt=*/hour=*/w-*.parquet', 'Parquet',
     'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)')));
 
--- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
+-- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE OR REPLACE VIEW "a_b_c_2" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
-      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
-  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
+    coalesce(nullif(tryBase64Decode(JSONExtract("#head", 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN JSONExtract("#head", 'text', 'Nullable(String)')
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(JSONExtract("#head", 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
+  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS "#head"
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
     JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
@@ -38,36 +38,8 @@ SELECT JSONExtractString(head, 'partition') AS partition,
   FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
       substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
       extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-    FROM s3('https://lake.s3.eu-west-1.amazonaws.com/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
+    FROM s3('https://lake.s3.eu-west-1.amazonaws.com/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
 UNION ALL
-SELECT JSONExtractString(head, 'partition') AS partition,
-    JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
-    parseDateTime64BestEffort(JSONExtractString(head, 'ts'), 6, 'UTC') AS ts, payload, dt, hour
-  FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
-      substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
-      extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-    FROM s3('https://lake.s3.eu-west-1.amazonaws.com/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
-UNION ALL
-SELECT partition, offset, transaction_id, ts, payload,
-    extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-  FROM s3('https://lake.s3.eu-west-1.amazonaws.com/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.parquet', 'Parquet',
-    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)')
-UNION ALL
-SELECT partition, offset, transaction_id, ts, payload,
-    extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-  FROM s3('https://lake.s3.eu-west-1.amazonaws.com/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*.parquet', 'Parquet',
-    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)')));
-
--- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
-CREATE OR REPLACE VIEW "a_b_c_2_2" AS
-SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
-      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
-  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
-  FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
     JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
     parseDateTime64BestEffort(JSONExtractString(head, 'ts'), 6, 'UTC') AS ts, payload, dt, hour
@@ -78,18 +50,23 @@ SELECT JSONExtractString(head, 'partition') AS partition,
 UNION ALL
 SELECT partition, offset, transaction_id, ts, payload,
     extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
+  FROM s3('https://lake.s3.eu-west-1.amazonaws.com/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/w-*.parquet', 'Parquet',
+    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)')
+UNION ALL
+SELECT partition, offset, transaction_id, ts, payload,
+    extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
   FROM s3('https://lake.s3.eu-west-1.amazonaws.com/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.parquet', 'Parquet',
     'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 CREATE OR REPLACE VIEW "events" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
-      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
-  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
+    coalesce(nullif(tryBase64Decode(JSONExtract("#head", 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN JSONExtract("#head", 'text', 'Nullable(String)')
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(JSONExtract("#head", 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
+  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS "#head"
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
     JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
@@ -107,12 +84,12 @@ SELECT partition, offset, transaction_id, ts, payload,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
 CREATE OR REPLACE VIEW "mixed" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
-      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
-  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
+    coalesce(nullif(tryBase64Decode(JSONExtract("#head", 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN JSONExtract("#head", 'text', 'Nullable(String)')
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(JSONExtract("#head", 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
+  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS "#head"
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
     JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
@@ -130,12 +107,12 @@ SELECT partition, offset, transaction_id, ts, payload,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE OR REPLACE VIEW "order" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
-      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
-  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
+    coalesce(nullif(tryBase64Decode(JSONExtract("#head", 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN JSONExtract("#head", 'text', 'Nullable(String)')
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(JSONExtract("#head", 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
+  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS "#head"
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
     JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
@@ -153,12 +130,12 @@ SELECT partition, offset, transaction_id, ts, payload,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
-      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
-  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
+    coalesce(nullif(tryBase64Decode(JSONExtract("#head", 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN JSONExtract("#head", 'text', 'Nullable(String)')
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(JSONExtract("#head", 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
+  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS "#head"
   FROM (
 SELECT JSONExtractString(head, 'partition') AS partition,
     JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,

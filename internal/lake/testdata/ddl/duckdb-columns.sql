@@ -2,24 +2,22 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "n", "x", "b", "at",
-    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
-      WHEN substr(_text, length(_head), 9) = ',"value":'
-      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
+      WHEN substr("#text", length("#head"), 9) = ',"value":'
+      THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
+        || coalesce((try_cast("#head" AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract("#text", '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
-SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
-    CASE WHEN json_type(payload, '/it''s "a.b"; \ ${x} ~0~1`/0') = 'VARCHAR' AND json_type(payload, '/it''s "a.b"; \ ${x} ~0~1`') = 'OBJECT'
-      THEN json_extract_string(payload, '/it''s "a.b"; \ ${x} ~0~1`/0') END AS "select",
-    CASE WHEN json_type(payload, '/n') IN ('BIGINT', 'UBIGINT')
-      THEN try_cast(json_extract_string(payload, '/n') AS BIGINT) END AS "n",
-    CASE WHEN json_type(payload, '/x') IN ('BIGINT', 'UBIGINT', 'DOUBLE')
-      THEN nullif(nullif(try_cast(json_extract_string(payload, '/x') AS DOUBLE), 'inf'), '-inf') END AS "x",
-    CASE WHEN json_type(payload, '/b') = 'BOOLEAN'
-      THEN json_extract_string(payload, '/b') = 'true' END AS "b",
-    CASE WHEN json_type(payload, '/at') = 'VARCHAR'
-      THEN try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(json_extract_string(payload, '/at'),
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
+    CASE WHEN json_type("#envelope", '/value/it''s "a.b"; \ ${x} ~0~1`') = 'OBJECT' AND json_type("#envelope", '/value/it''s "a.b"; \ ${x} ~0~1`/0') NOT IN ('OBJECT', 'ARRAY')
+      THEN json_extract_string("#envelope", '/value/it''s "a.b"; \ ${x} ~0~1`/0') END AS "select",
+    coalesce(try_cast(regexp_extract("#number7", '^[-0-9]+\z') AS BIGINT),
+      CASE WHEN abs(try_cast("#number7" AS DOUBLE)) < 9007199254740992 AND try_cast("#number7" AS DOUBLE) % 1 = 0
+      THEN try_cast(try_cast("#number7" AS DOUBLE) AS BIGINT) END) AS "n",
+    CASE WHEN abs(try_cast("#number8" AS DOUBLE)) <= 1.7976931348623157e+308 THEN try_cast("#number8" AS DOUBLE) END AS "x",
+    CASE json_extract_string("#envelope", '/value/b') WHEN 'true' THEN true WHEN 'false' THEN false END AS "b",
+    try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(json_extract_string("#envelope", '/value/at'),
         '^[0-9]{4}-[A-Z]', '?'),
         '^(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun) ([A-Z][a-z]{2}) ([0-9]{1,2}) ', '\2 \1 '),
         '^(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun), )?([0-9] )', '0\1'),
@@ -29,11 +27,15 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
         '^(.{16})([^:.])', '\1:00\2'),
         'UTC\z', 'Z'),
         '([+-][0-9]{2})\z', '\1:00'),
-        '([+-][0-9]{2})([0-9]{2})\z', '\1:\2')),
-        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z') AS TIMESTAMPTZ) END AS "at"
+        '([+-][0-9]{2})([0-9]{2})\z', '\1:\2')), '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z') AS TIMESTAMPTZ) AS "at"
+  FROM (SELECT *,
+    regexp_extract(json_extract_string("#envelope", '/value/n'), '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\z') AS "#number7",
+    regexp_extract(json_extract_string("#envelope", '/value/x'), '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\z') AS "#number8"
+  FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
+      ELSE '{"value":' || payload || '}' END AS "#envelope"
   FROM (SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
       head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-      payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+      payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
     FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -42,15 +44,14 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
         hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
         columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
         max_line_size = 67108864, buffer_size = 67108864, filename = true)
-      WHERE NOT ends_with(filename, '.parquet')))
+      WHERE NOT ends_with(filename, '.parquet')))))
 UNION ALL
-SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
     "select",
     "n",
     "x",
     "b",
-    CASE WHEN json_type(payload, '/at') = 'VARCHAR'
-      THEN try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(json_extract_string(payload, '/at'),
+    try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(json_extract_string("#envelope", '/value/at'),
         '^[0-9]{4}-[A-Z]', '?'),
         '^(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun) ([A-Z][a-z]{2}) ([0-9]{1,2}) ', '\2 \1 '),
         '^(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun), )?([0-9] )', '0\1'),
@@ -60,10 +61,11 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
         '^(.{16})([^:.])', '\1:00\2'),
         'UTC\z', 'Z'),
         '([+-][0-9]{2})\z', '\1:00'),
-        '([+-][0-9]{2})([0-9]{2})\z', '\1:\2')),
-        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z') AS TIMESTAMPTZ) END AS "at"
-  FROM (SELECT partition, "offset", transaction_id, ts, _6 AS "select", _7 AS "n", _8 AS "x", _9 AS "b",
-      payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+        '([+-][0-9]{2})([0-9]{2})\z', '\1:\2')), '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z') AS TIMESTAMPTZ) AS "at"
+  FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
+      ELSE '{"value":' || payload || '}' END AS "#envelope"
+  FROM (SELECT partition, "offset", transaction_id, ts, "#6" AS "select", "#7" AS "n", "#8" AS "x", "#9" AS "b",
+      payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
       regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -75,21 +77,21 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
           3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
           4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
           5: {name: 'payload', type: 'VARCHAR', default_value: NULL},
-          6: {name: '_6', type: 'VARCHAR', default_value: NULL},
-          7: {name: '_7', type: 'BIGINT', default_value: NULL},
-          8: {name: '_8', type: 'DOUBLE', default_value: NULL},
-          9: {name: '_9', type: 'BOOLEAN', default_value: NULL}})
+          6: {name: '#6', type: 'VARCHAR', default_value: NULL},
+          7: {name: '#7', type: 'BIGINT', default_value: NULL},
+          8: {name: '#8', type: 'DOUBLE', default_value: NULL},
+          9: {name: '#9', type: 'BOOLEAN', default_value: NULL}})
     WHERE ends_with(filename, '.parquet')
-      AND regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000')
+      AND regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) < '1791007201000000'))
 UNION ALL
-SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
+SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "#text",
     "select",
     "n",
     "x",
     "b",
     "at"
-  FROM (SELECT partition, "offset", transaction_id, ts, _6 AS "select", _7 AS "n", _8 AS "x", _9 AS "b", _10 AS "at",
-      payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+  FROM (SELECT partition, "offset", transaction_id, ts, "#6" AS "select", "#7" AS "n", "#8" AS "x", "#9" AS "b", "#10" AS "at",
+      payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
         '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
       regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -101,11 +103,11 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, _text,
           3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
           4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
           5: {name: 'payload', type: 'VARCHAR', default_value: NULL},
-          6: {name: '_6', type: 'VARCHAR', default_value: NULL},
-          7: {name: '_7', type: 'BIGINT', default_value: NULL},
-          8: {name: '_8', type: 'DOUBLE', default_value: NULL},
-          9: {name: '_9', type: 'BOOLEAN', default_value: NULL},
-          10: {name: '_10', type: 'TIMESTAMPTZ', default_value: NULL}})
+          6: {name: '#6', type: 'VARCHAR', default_value: NULL},
+          7: {name: '#7', type: 'BIGINT', default_value: NULL},
+          8: {name: '#8', type: 'DOUBLE', default_value: NULL},
+          9: {name: '#9', type: 'BOOLEAN', default_value: NULL},
+          10: {name: '#10', type: 'TIMESTAMPTZ', default_value: NULL}})
     WHERE ends_with(filename, '.parquet')
       AND regexp_extract(filename, '/w-[0-9]+-([0-9]+)-[^/]*$', 1) >= '1791007201000000')));
 

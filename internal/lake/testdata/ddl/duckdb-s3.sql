@@ -2,16 +2,16 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
 CREATE OR REPLACE VIEW "a_b_c" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
-      WHEN substr(_text, length(_head), 9) = ',"value":'
-      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
+      WHEN substr("#text", length("#head"), 9) = ',"value":'
+      THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
+        || coalesce((try_cast("#head" AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract("#text", '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -23,7 +23,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -37,24 +37,24 @@ SELECT partition, "offset", transaction_id, ts,
         5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
   WHERE ends_with(filename, '.parquet')));
 
--- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
+-- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE OR REPLACE VIEW "a_b_c_2" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
-      WHEN substr(_text, length(_head), 9) = ',"value":'
-      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
+      WHEN substr("#text", length("#head"), 9) = ',"value":'
+      THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
+        || coalesce((try_cast("#head" AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract("#text", '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, NULL::VARCHAR AS hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*',
+    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/w-*',
       hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864, filename = true)
@@ -62,60 +62,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
 UNION ALL
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
-    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
-  FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
-      substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
-      columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
-      max_line_size = 67108864, buffer_size = 67108864, filename = true)
-    WHERE NOT ends_with(filename, '.parquet'))
-UNION ALL
-SELECT partition, "offset", transaction_id, ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
-    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
-    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
-    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
-  FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*',
-      hive_partitioning = false, filename = true, schema = MAP {
-        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
-        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
-        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
-        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
-        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
-  WHERE ends_with(filename, '.parquet')
-UNION ALL
-SELECT partition, "offset", transaction_id, ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
-    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
-    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
-    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
-  FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*',
-      hive_partitioning = false, filename = true, schema = MAP {
-        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
-        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
-        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
-        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
-        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
-  WHERE ends_with(filename, '.parquet')));
-
--- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
-CREATE OR REPLACE VIEW "a_b_c_2_2" AS
-SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
-      WHEN substr(_text, length(_head), 9) = ',"value":'
-      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
-  FROM (
-SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
-    head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -127,7 +74,22 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
+    regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
+    nullif(regexp_extract(filename, '/hour=([0-9]+)/[^/]*$', 1), '') AS hour
+  FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/w-*',
+      hive_partitioning = false, filename = true, schema = MAP {
+        1: {name: 'partition', type: 'VARCHAR', default_value: NULL},
+        2: {name: 'offset', type: 'BIGINT', default_value: NULL},
+        3: {name: 'transaction_id', type: 'VARCHAR', default_value: NULL},
+        4: {name: 'ts', type: 'TIMESTAMPTZ', default_value: NULL},
+        5: {name: 'payload', type: 'VARCHAR', default_value: NULL}})
+  WHERE ends_with(filename, '.parquet')
+UNION ALL
+SELECT partition, "offset", transaction_id, ts,
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -144,16 +106,16 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 CREATE OR REPLACE VIEW "events" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
-      WHEN substr(_text, length(_head), 9) = ',"value":'
-      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
+      WHEN substr("#text", length("#head"), 9) = ',"value":'
+      THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
+        || coalesce((try_cast("#head" AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract("#text", '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -165,7 +127,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.parquet',
@@ -174,16 +136,16 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
 CREATE OR REPLACE VIEW "mixed" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
-      WHEN substr(_text, length(_head), 9) = ',"value":'
-      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
+      WHEN substr("#text", length("#head"), 9) = ',"value":'
+      THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
+        || coalesce((try_cast("#head" AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract("#text", '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -195,7 +157,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.parquet',
@@ -204,16 +166,16 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE OR REPLACE VIEW "order" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
-      WHEN substr(_text, length(_head), 9) = ',"value":'
-      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
+      WHEN substr("#text", length("#head"), 9) = ',"value":'
+      THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
+        || coalesce((try_cast("#head" AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract("#text", '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -225,7 +187,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,
@@ -242,16 +204,16 @@ SELECT partition, "offset", transaction_id, ts,
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
-      WHEN substr(_text, length(_head), 9) = ',"value":'
-      THEN encode(substr(_text, length(_head) + 9, length(_text) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(_text, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
+      WHEN substr("#text", length("#head"), 9) = ',"value":'
+      THEN encode(substr("#text", length("#head") + 9, length("#text") - length("#head") - 9)
+        || coalesce((try_cast("#head" AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract("#text", '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
@@ -263,7 +225,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
     WHERE NOT ends_with(filename, '.parquet'))
 UNION ALL
 SELECT partition, "offset", transaction_id, ts,
-    payload AS _text, coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,

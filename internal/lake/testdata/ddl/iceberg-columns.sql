@@ -1,21 +1,21 @@
 -- duckdb
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, "a", "order",
-    coalesce(try(from_base64((try_cast(_head AS JSON)->>'valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN encode((try_cast(_head AS JSON)->>'text'))
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN encode(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce((try_cast(_head AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN encode((try_cast("#head" AS JSON)->>'text'))
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN encode(substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce((try_cast("#head" AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload,
     "a",
-    CASE WHEN json_type(_json, '/b') = 'VARCHAR'
-      THEN json_extract_string(_json, '/b') END AS "order"
+    CASE WHEN json_type("#json", '/b') = 'VARCHAR'
+      THEN json_extract_string("#json", '/b') END AS "order"
   FROM (SELECT "partition", "offset", transaction_id, ts, payload, "a",
       coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
       replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS _json
+        '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS "#json"
     FROM source
     WHERE ts < TIMESTAMPTZ '2026-10-03 06:00:01.000000+00')
 UNION ALL
@@ -28,19 +28,19 @@ SELECT "partition", "offset", transaction_id, ts, payload,
 -- clickhouse
 CREATE OR REPLACE VIEW "orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, "a", "order",
-    coalesce(nullif(tryBase64Decode(JSONExtract(_head, 'valueBase64', 'Nullable(String)')), ''),
-      CASE WHEN _head LIKE '%,"text":%' THEN JSONExtract(_head, 'text', 'Nullable(String)')
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(JSONExtract(_head, 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
-  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS _head
+    coalesce(nullif(tryBase64Decode(JSONExtract("#head", 'valueBase64', 'Nullable(String)')), ''),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN JSONExtract("#head", 'text', 'Nullable(String)')
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(JSONExtract("#head", 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
+  FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS "#head"
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload,
     "a",
-    if(JSONType(_json, 'b') = 'String',
-      JSONExtractString(_json, 'b'), NULL) AS "order"
+    CASE WHEN JSONType("#json", 'b') = 'String'
+      THEN JSONExtractString("#json", 'b') END AS "order"
   FROM (SELECT "partition", "offset", transaction_id, ts, payload, "a",
-      payload AS _json
+      payload AS "#json"
     FROM source
     WHERE ts < toDateTime64('2026-10-03 06:00:01.000000', 6, 'UTC'))
 UNION ALL
@@ -53,19 +53,19 @@ SELECT "partition", "offset", transaction_id, ts, payload,
 -- spark
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, `a`, `order`,
-    coalesce(try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64'),
-      CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
-  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+    coalesce(try_to_binary(from_json(`#head`, 'valueBase64 STRING').valueBase64, 'base64'),
+      CASE WHEN `#head` LIKE '%,"text":%' THEN CAST(from_json(`#head`, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(`#head`), 9) = ',"value":'
+      THEN CAST(substr(payload, length(`#head`) + 9, length(payload) - length(`#head`) - 9)
+        || coalesce(from_json(`#head`, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS `#head`
   FROM (
 SELECT `partition`, `offset`, transaction_id, ts, payload,
     `a`,
-    CASE WHEN schema_of_variant(from_json(_json, 'STRUCT<`b`: VARIANT>')['b']) = 'STRING'
-      THEN from_json(_json, 'STRUCT<`b`: STRING>')['b'] END AS `order`
+    CASE WHEN schema_of_variant(from_json(`#json`, 'STRUCT<`b`: VARIANT>')['b']) = 'STRING'
+      THEN from_json(`#json`, 'STRUCT<`b`: STRING>')['b'] END AS `order`
   FROM (SELECT `partition`, `offset`, transaction_id, ts, payload, `a`,
-      payload AS _json
+      payload AS `#json`
     FROM source
     WHERE ts < TIMESTAMP '2026-10-03 06:00:01.000000Z')
 UNION ALL

@@ -12,21 +12,22 @@ OPTIONS (path '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=ord
   basePath '/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
 CREATE OR REPLACE TEMPORARY VIEW `orders` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`, `at`,
-    coalesce(try_to_binary(from_json(_head, 'valueBase64 STRING').valueBase64, 'base64'),
-      CASE WHEN _head LIKE '%,"text":%' THEN CAST(from_json(_head, 'text STRING').text AS BINARY)
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN CAST(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(from_json(_head, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
-  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS _head
+    coalesce(try_to_binary(from_json(`#head`, 'valueBase64 STRING').valueBase64, 'base64'),
+      CASE WHEN `#head` LIKE '%,"text":%' THEN CAST(from_json(`#head`, 'text STRING').text AS BINARY)
+      WHEN substr(payload, length(`#head`), 9) = ',"value":'
+      THEN CAST(substr(payload, length(`#head`) + 9, length(payload) - length(`#head`) - 9)
+        || coalesce(from_json(`#head`, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS `#head`
   FROM (
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
-    CASE WHEN schema_of_variant(from_json(payload, 'STRUCT<`it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/```: STRUCT<`0`: VARIANT>>')['it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/`']['0']) = 'STRING'
-      THEN from_json(payload, 'STRUCT<`it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/```: STRUCT<`0`: STRING>>')['it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/`']['0'] END AS `select`,
-    from_json(payload, 'STRUCT<`n`: BIGINT>')['n'] AS `n`,
-    CASE WHEN abs(from_json(payload, 'STRUCT<`x`: DOUBLE>')['x']) < double('inf')
-      THEN from_json(payload, 'STRUCT<`x`: DOUBLE>')['x'] END AS `x`,
-    from_json(payload, 'STRUCT<`b`: BOOLEAN>')['b'] AS `b`,
-    try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(from_json(payload, 'STRUCT<`at`: STRING>')['at'],
+    CASE WHEN schema_of_variant(from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/```: STRUCT<`0`: VARIANT>>>')['value']['it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/`']['0']) NOT LIKE '%>'
+      THEN from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/```: STRUCT<`0`: STRING>>>')['value']['it\u0027s \u0022a.b\u0022\u003b \u005c \u0024{x} ~/`']['0'] END AS `select`,
+    coalesce(try_cast(regexp_extract(`#number7`, '^[-0-9]+\u005cz', 0) AS BIGINT),
+      CASE WHEN abs(try_cast(`#number7` AS DOUBLE)) < 9007199254740992 AND try_cast(`#number7` AS DOUBLE) % 1 = 0
+      THEN try_cast(try_cast(`#number7` AS DOUBLE) AS BIGINT) END) AS `n`,
+    CASE WHEN abs(try_cast(`#number8` AS DOUBLE)) <= 1.7976931348623157e+308 THEN try_cast(`#number8` AS DOUBLE) END AS `x`,
+    CASE from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`b`: STRING>>')['value']['b'] WHEN 'true' THEN true WHEN 'false' THEN false END AS `b`,
+    try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`at`: STRING>>')['value']['at'],
         '^[0-9]{4}-[A-Z]', '?'),
         '^(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun) ([A-Z][a-z]{2}) ([0-9]{1,2}) ', '\u00242 \u00241 '),
         '^(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun), )?([0-9] )', '0\u00241'),
@@ -36,20 +37,24 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
         '^(.{16})([^:.])', '\u00241:00\u00242'),
         'UTC\u005cz', 'Z'),
         '([+-][0-9]{2})\u005cz', '\u00241:00'),
-        '([+-][0-9]{2})([0-9]{2})\u005cz', '\u00241:\u00242')),
-        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\u005cz', 0) AS TIMESTAMP) AS `at`
+        '([+-][0-9]{2})([0-9]{2})\u005cz', '\u00241:\u00242')), '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\u005cz', 0) AS TIMESTAMP) AS `at`
+  FROM (SELECT *,
+    regexp_extract(from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`n`: STRING>>')['value']['n'], '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\u005cz', 0) AS `#number7`,
+    regexp_extract(from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`x`: STRING>>')['value']['x'], '^-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?\u005cz', 0) AS `#number8`
+  FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
+      ELSE '{"value":' || payload || '}' END AS `#envelope`
   FROM (SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
     FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
       FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
         substr(line, instr(line, ',"payload":') + 11, length(line) - instr(line, ',"payload":') - 11) AS payload
-        FROM `_orders_jsonl`)))
+        FROM `_orders_jsonl`)))))
 UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     `select`,
     `n`,
     `x`,
     `b`,
-    try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(from_json(payload, 'STRUCT<`at`: STRING>')['at'],
+    try_cast(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(from_json(`#envelope`, 'STRUCT<`value`: STRUCT<`at`: STRING>>')['value']['at'],
         '^[0-9]{4}-[A-Z]', '?'),
         '^(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun) ([A-Z][a-z]{2}) ([0-9]{1,2}) ', '\u00242 \u00241 '),
         '^(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun), )?([0-9] )', '0\u00241'),
@@ -59,11 +64,12 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
         '^(.{16})([^:.])', '\u00241:00\u00242'),
         'UTC\u005cz', 'Z'),
         '([+-][0-9]{2})\u005cz', '\u00241:00'),
-        '([+-][0-9]{2})([0-9]{2})\u005cz', '\u00241:\u00242')),
-        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\u005cz', 0) AS TIMESTAMP) AS `at`
+        '([+-][0-9]{2})([0-9]{2})\u005cz', '\u00241:\u00242')), '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\u005cz', 0) AS TIMESTAMP) AS `at`
+  FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
+      ELSE '{"value":' || payload || '}' END AS `#envelope`
   FROM (SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour, `select`, `n`, `x`, `b`
     FROM `_orders_parquet`
-    WHERE ts < TIMESTAMP '2026-10-03 06:00:01.000000Z' AND dt <= DATE '2026-10-03')
+    WHERE ts < TIMESTAMP '2026-10-03 06:00:01.000000Z' AND dt <= DATE '2026-10-03'))
 UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
     `select`,

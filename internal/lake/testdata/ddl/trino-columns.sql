@@ -13,20 +13,19 @@ WITH (external_location = '/lake/queen/tenant=00000000-0000-0000-0000-0000000000
   format = 'PARQUET', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour, "select", "n", "x", "b", "at",
-    coalesce(try(from_base64(json_extract_scalar(_head, '$.valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(json_extract_scalar(_head, '$.suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64(json_extract_scalar("#head", '$.valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN to_utf8(json_extract_scalar("#head", '$.text'))
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(json_extract_scalar("#head", '$.suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "select",
     "n",
     "x",
     "b",
-    CASE WHEN starts_with(json_format(json_extract(payload, '$["at"]')), '"')
-      THEN at_timezone(try_cast(replace(regexp_replace(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(json_extract_scalar(payload, '$["at"]'),
+    at_timezone(try_cast(replace(regexp_replace(regexp_extract(upper(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(regexp_replace(json_extract_scalar("#envelope", '$["value"]["at"]'),
         '^[0-9]{4}-[A-Z]', '?'),
         '^(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun) ([A-Z][a-z]{2}) ([0-9]{1,2}) ', '$2 $1 '),
         '^(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun), )?([0-9] )', '0$1'),
@@ -36,13 +35,14 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         '^(.{16})([^:.])', '$1:00$2'),
         'UTC\z', 'Z'),
         '([+-][0-9]{2})\z', '$1:00'),
-        '([+-][0-9]{2})([0-9]{2})\z', '$1:$2')),
-        '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z'), '([.][0-9]{6})[0-9]+', '$1'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') END AS "at"
+        '([+-][0-9]{2})([0-9]{2})\z', '$1:$2')), '^(?:000[1-9]|00[1-9][0-9]|0[1-9][0-9]{2}|[1-9][0-9]{3})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])T(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.][0-9]+)?(?:Z|[+-](?:[01][0-9]|2[0-3]):[0-5][0-9])\z'), '([.][0-9]{6})[0-9]+', '$1'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS "at"
+  FROM (SELECT *, CASE WHEN payload LIKE '{"kafka":1,"timestamp":%' THEN payload
+      ELSE '{"value":' || payload || '}' END AS "#envelope"
   FROM (SELECT "partition", "offset", transaction_id,
       CAST(at_timezone(from_unixtime_nanos(CAST(ts AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS ts,
       payload, dt, hour, "select", "n", "x", "b"
     FROM hive.default."_orders_parquet"
-    WHERE ts < 1791007201000000 AND dt <= '2026-10-03')
+    WHERE ts < 1791007201000000 AND dt <= '2026-10-03'))
 UNION ALL
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     "select",

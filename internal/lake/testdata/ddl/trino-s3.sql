@@ -13,49 +13,21 @@ WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000
   format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."a_b_c" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64(json_extract_scalar(_head, '$.valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(json_extract_scalar(_head, '$.suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64(json_extract_scalar("#head", '$.valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN to_utf8(json_extract_scalar("#head", '$.text'))
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(json_extract_scalar("#head", '$.suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
     json_extract_scalar(head, '$.transactionId') AS transaction_id,
-    at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS ts,
+    at_timezone(try_cast(replace(regexp_replace(json_extract_scalar(head, '$.ts'), '([.][0-9]{6})[0-9]+', '$1'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS ts,
     payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM hive.default."_a_b_c_jsonl"
-    WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))));
-
--- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
-DROP TABLE IF EXISTS hive.default."_a_b_c_2_2_jsonl";
-CREATE TABLE hive.default."_a_b_c_2_2_jsonl" (line varchar,
-  dt varchar WITH (partition_projection_type = 'date', partition_projection_format = 'yyyy-MM-dd',
-    partition_projection_range = ARRAY['2026-10-03', 'NOW']),
-  hour varchar WITH (partition_projection_type = 'integer', partition_projection_digits = 2,
-    partition_projection_range = ARRAY['0', '23']))
-WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2',
-  format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
-CREATE OR REPLACE VIEW hive.default."a_b_c_2_2" AS
-SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64(json_extract_scalar(_head, '$.valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(json_extract_scalar(_head, '$.suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
-  FROM (
-SELECT json_extract_scalar(head, '$.partition') AS "partition",
-    CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
-    json_extract_scalar(head, '$.transactionId') AS transaction_id,
-    at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS ts,
-    payload, dt, hour
-  FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
-      substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM hive.default."_a_b_c_2_2_jsonl"
     WHERE CAST(if(starts_with(line, '{'), 'true', 'an object is not JSONL: run queen lake ddl again') AS boolean))));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
@@ -69,12 +41,12 @@ WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000
   format = 'PARQUET', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."events" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64(json_extract_scalar(_head, '$.valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(json_extract_scalar(_head, '$.suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64(json_extract_scalar("#head", '$.valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN to_utf8(json_extract_scalar("#head", '$.text'))
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(json_extract_scalar("#head", '$.suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT "partition", "offset", transaction_id,
     CAST(at_timezone(from_unixtime_nanos(CAST(ts AS decimal(19)) * 1000), 'UTC') AS timestamp(6) with time zone) AS ts,
@@ -92,17 +64,17 @@ WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000
   format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."order" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64(json_extract_scalar(_head, '$.valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(json_extract_scalar(_head, '$.suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64(json_extract_scalar("#head", '$.valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN to_utf8(json_extract_scalar("#head", '$.text'))
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(json_extract_scalar("#head", '$.suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
     json_extract_scalar(head, '$.transactionId') AS transaction_id,
-    at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS ts,
+    at_timezone(try_cast(replace(regexp_replace(json_extract_scalar(head, '$.ts'), '([.][0-9]{6})[0-9]+', '$1'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS ts,
     payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
@@ -120,17 +92,17 @@ WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000
   format = 'TEXTFILE', partitioned_by = ARRAY['dt', 'hour'], partition_projection_enabled = true);
 CREATE OR REPLACE VIEW hive.default."orders" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
-    coalesce(try(from_base64(json_extract_scalar(_head, '$.valueBase64'))),
-      CASE WHEN _head LIKE '%,"text":%' THEN to_utf8(json_extract_scalar(_head, '$.text'))
-      WHEN substr(payload, length(_head), 9) = ',"value":'
-      THEN to_utf8(substr(payload, length(_head) + 9, length(payload) - length(_head) - 9)
-        || coalesce(json_extract_scalar(_head, '$.suffix'), '')) END) AS "_kafka_value"
-  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS _head
+    coalesce(try(from_base64(json_extract_scalar("#head", '$.valueBase64'))),
+      CASE WHEN "#head" LIKE '%,"text":%' THEN to_utf8(json_extract_scalar("#head", '$.text'))
+      WHEN substr(payload, length("#head"), 9) = ',"value":'
+      THEN to_utf8(substr(payload, length("#head") + 9, length(payload) - length("#head") - 9)
+        || coalesce(json_extract_scalar("#head", '$.suffix'), '')) END) AS "_kafka_value"
+  FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
 SELECT json_extract_scalar(head, '$.partition') AS "partition",
     CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
     json_extract_scalar(head, '$.transactionId') AS transaction_id,
-    at_timezone(try_cast(replace(json_extract_scalar(head, '$.ts'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS ts,
+    at_timezone(try_cast(replace(regexp_replace(json_extract_scalar(head, '$.ts'), '([.][0-9]{6})[0-9]+', '$1'), 'T', ' ') AS timestamp(6) with time zone), 'UTC') AS ts,
     payload, dt, hour
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
