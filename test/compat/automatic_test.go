@@ -52,20 +52,27 @@ func (c listedColumn) totals(payloads []string) []string {
 			object, _ := v.(map[string]any)
 			v = object[name]
 		}
+		if text, isString := v.(string); isString && c.Type != "string" {
+			_ = json.Unmarshal([]byte(text), &v) // converts a number or a boolean
+		}
+
+		isHeld := c.Type == "string"
 		switch v := v.(type) {
 		case float64:
 			if c.Type == "double" || c.Type == "long" {
-				count++
+				isHeld = true
 				sum += v
 			}
 		case bool:
-			if c.Type == "boolean" {
-				count++
-			}
+			isHeld = isHeld || c.Type == "boolean"
 		case string:
-			if _, err := time.Parse(time.RFC3339, v); c.Type == "string" || (c.Type == "timestamptz" && err == nil) {
-				count++
-			}
+			_, err := time.Parse(time.RFC3339, v)
+			isHeld = isHeld || (c.Type == "timestamptz" && err == nil)
+		default:
+			continue
+		}
+		if isHeld {
+			count++
 		}
 	}
 	return []string{fmt.Sprint(count), fmt.Sprintf("%.0f", sum)}
@@ -158,23 +165,23 @@ func (r *typedReader) testAutomaticColumns(t *testing.T) {
 	}
 	start(daysAgo(today, 2, "12:00:00"))
 	push("github", 0, append(all, `{"in_last_record":7}`)...)
-	compare("github", "action", "sender_id", "repository_name", "in_last_record")
+	compare("github", "action", "sender__id", "repository__name", "in_last_record")
 
 	// The engines use some of these names themselves.
 	const odd = `{"filename":"a","file_row_number":1,"line":"b","head":"c","select":2,"Hour":3,"_file":"d"}`
-	owner := push("issues", 0, events["issues"]...)
+	owner := push("stars", 0, events["watch"]...) // these leave room for later fields
 	c.Nodes[owner].Kill()
 	delete(c.Nodes, owner)
 	l.broker = cmp.Or(c.Nodes[1], c.Nodes[2])
-	push("issues", 0, append(events["push"], odd, `{"action":5,"after_failover":11}`)...)
-	compare("issues", "action_double", "after_failover", "filename", "payload_hour")
+	push("stars", 0, append(events["star"], odd, `{"action":5,"after_failover":11}`)...)
+	compare("stars", "after_failover", "filename", "payload_Hour")
 	plain := startSession(t, l.bins, "duckdb")
 	plain.execute(t, l.ddl(t, "duckdb", l.lake), "")
-	const query = "SELECT filename, line, head FROM issues WHERE file_row_number = 1"
+	const query = "SELECT filename, line, head FROM stars WHERE file_row_number = 1"
 	plain.check(t, wantCells(query, [][]string{{"a", "b", "c"}}))
 
 	start(daysAgo(today, 1, "12:00:00"))
-	push("issues", 1, append(events["issue_comment"], `{"after_compaction":13}`)...)
-	compare("issues", "after_failover", "after_compaction")
+	push("stars", 1, append(events["issue_comment"], `{"after_compaction":13}`)...)
+	compare("stars", "after_failover", "after_compaction")
 	l.queen(t, "lake", "verify", "s3://tables", "--broker", l.broker.URL)
 }

@@ -66,11 +66,11 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 			return
 		}
 		r.check(t, r.filters("again", again, r.inView)...)
-		// An engine may try to answer this query from metadata. 8 samples have an OrderID, and the
+		// An engine may try to answer this query from metadata. 12 samples have an OrderID, and the
 		// table has that column for 7 windows.
 		query := fmt.Sprintf("SELECT count(*), count(%[1]s), min(%[1]s), max(%[1]s) FROM %[2]s",
 			fmt.Sprintf(r.quote, "OrderID"), table)
-		r.check(t, wantCells(query, [][]string{{total, "56", "-9223372036854775808", "9223372036854775807"}}))
+		r.check(t, wantCells(query, [][]string{{total, "84", "-9223372036854775808", "9223372036854775807"}}))
 	})
 
 	// Let all but three snapshots expire. Then remove the first day as docs/iceberg.md describes.
@@ -171,9 +171,10 @@ func againSamples(replaced bool) []sample {
 	samples := []sample{
 		{payload: `{"v":5,"a":1,"b":2}`, stored: cells{"v": "5", "w": "1"}},
 		{payload: `{"v":"five","a":1}`, stored: cells{"w": "1"}},
+		{payload: `{}`},
 	}
 	if replaced {
-		samples[0].stored = cells{"w": "2"}
+		samples[0].stored = cells{"v": "5", "w": "2"}
 		samples[1].stored = cells{"v": "five"}
 	}
 	return samples

@@ -109,6 +109,10 @@ func TestViewsShowTheValuesOfKafkaRecords(t *testing.T) {
 		return s.Iceberg.Records == int64(len(events)), fmt.Sprintf("%+v %v", s, err)
 	})
 
+	// No window has this column, so the views compute it. One payload with a text "a" is no envelope.
+	option := writeFile(t, []byte(`[{"name":"text","type":"string","from":"envelope"}]`))
+	l.queen(t, "queue", "columns", "add", "events", "--file", option, "--yes", "--broker", l.broker.URL)
+
 	for _, engine := range []struct{ name, columns string }{
 		{name: "duckdb", columns: `"offset", hex(_kafka_value)`},
 		{name: "clickhouse", columns: `"offset", hex(_kafka_value)`},
@@ -116,21 +120,15 @@ func TestViewsShowTheValuesOfKafkaRecords(t *testing.T) {
 		{name: "trino", columns: `"offset", to_hex(_kafka_value)`},
 	} {
 		t.Run(engine.name, func(t *testing.T) {
-			target := l.lake
-			if engine.name == "trino" {
-				target = "s3://tables"
-				t.Setenv("TRINO_URL", startTrino(t, l.bins))
-			}
-			r := &typedReader{session: startSession(t, l.bins, engine.name)}
-			if engine.name == "trino" {
-				r.createHiveCatalog(t, l)
-			}
+			r := &typedReader{name: engine.name}
+			target := r.start(t, l)
 			selectAll := "SELECT " + engine.columns
 			r.execute(t, l.ddl(t, engine.name, target), "")
 			r.check(t, wantCells(selectAll+" FROM lines", lines), wantCells(selectAll+", n FROM events", events))
 
 			r.execute(t, l.ddl(t, engine.name, "s3://tables", "--iceberg", "--broker", l.broker.URL), "")
-			r.check(t, wantCells(selectAll+", n FROM events", events))
+			r.check(t, wantCells(selectAll+", n FROM events", events),
+				wantCells("SELECT text FROM events WHERE text IN ('a', '5')", [][]string{{"5"}}))
 		})
 	}
 }

@@ -1,5 +1,7 @@
 package compat
 
+import "slices"
+
 // This file has the typed columns, the payloads and the filters of columns_test.go. All expected
 // values are written by hand, from docs/reference/formats.md 7.4, and are spelled as Python prints
 // them.
@@ -23,14 +25,43 @@ func eventColumns() []column {
 type cells map[string]string
 
 type sample struct {
-	payload string
-	stored  cells
+	payload   string
+	stored    cells
+	converted cells // replaces stored in eventSamples
 	// fallback has, by engine, the values that a view computes from the payload if they differ from
 	// the stored values. Each difference is listed in docs/reference/lake.md.
 	fallback map[string]cells
 }
 
+// eventSamples returns the payloads for eventColumns, with the values that new columns have.
 func eventSamples() []sample {
+	samples := strictSamples()
+	for i, s := range samples {
+		if s.converted != nil {
+			samples[i].stored = s.converted
+		}
+	}
+
+	return slices.Concat(samples, []sample{
+		{payload: `{"n":"007","o":{"x":""},"b":"True"}`},
+		{payload: `{"n":7.5,"o":{"x":"5\n"},"b":"1","s":[]}`},
+		{payload: `{"n":1e18,"o":{"x":"1e400"},"value":{"s":"not an envelope"}}`},
+		{
+			payload: `{"kafka":1,"timestamp":1,"value":{"s":18446744073709551617,"n":"7.0","o":{"x":"4.25e1"}}}`,
+			stored:  cells{"name": "18446744073709551617", "OrderID": "7", "total": "42.5"},
+		},
+		{
+			payload: `{"s":42.00}`,
+			stored:  cells{"name": "42.00"},
+			fallback: map[string]cells{
+				"duckdb": {"name": "42.0"}, "clickhouse": {"name": "42"}, "spark": {"name": "42.0"},
+			},
+		},
+	})
+}
+
+// strictSamples returns the records of oldLake, with the values of columns that convert nothing.
+func strictSamples() []sample {
 	one := func(payload, name, value string) sample {
 		return sample{payload: payload, stored: cells{name: value}}
 	}
@@ -54,9 +85,18 @@ func eventSamples() []sample {
 		{payload: `null`},
 		{payload: `[{"s":"in an array","n":1}]`},
 		{payload: `{"s":null,"n":null,"o":null,"b":null,"t":null,"S":"capital","N":1}`},
-		{payload: `{"s":5,"n":"5","o":{"x":"5"},"b":1,"t":1768208400}`},
-		{payload: `{"s":{"a":1},"n":5.0,"o":{"x":"NaN"},"b":"true","t":"2026-01-12"}`},
-		{payload: `{"s":true,"n":1e2,"o":[{"x":1}],"b":[true],"t":"2026-01-12T10:00:00"}`},
+		{
+			payload:   `{"s":5,"n":"5","o":{"x":"5"},"b":1,"t":1768208400}`,
+			converted: cells{"name": "5", "OrderID": "5", "total": "5.0"},
+		},
+		{
+			payload:   `{"s":{"a":1},"n":5.0,"o":{"x":"NaN"},"b":"true","t":"2026-01-12"}`,
+			converted: cells{"OrderID": "5", "select": "True"},
+		},
+		{
+			payload:   `{"s":true,"n":1e2,"o":[{"x":1}],"b":[true],"t":"2026-01-12T10:00:00"}`,
+			converted: cells{"name": "true", "OrderID": "100"},
+		},
 		{payload: `{"n":9223372036854775808,"t":"2026-02-30T00:00:00Z"}`},
 		{payload: `{"n":-9223372036854775809,"t":"2016-12-31T23:59:60Z"}`},
 		{payload: `{"o":{"x":1e400},"t":"0000-06-01T00:00:00Z"}`},
@@ -128,7 +168,7 @@ func filters() []filter {
 		where("OrderID", ">", "9007199254740992", "9007199254740993", "9223372036854775807"),
 		where("OrderID", "<", "0", "-9223372036854775808"),
 		where("total", "=", "0.0", "0.0", "-0.0"),
-		where("total", ">=", "0.0", "0.0", "-0.0", "5e-324", "42.5", "9007199254740992.0"),
+		where("total", ">=", "0.0", "0.0", "-0.0", "5e-324", "5.0", "42.5", "9007199254740992.0"),
 		where("total", "IS", "NULL", null),
 		where("select", "=", "false", "False"),
 		where("From", "<", "1970-01-01T00:00:00", "1969-12-31T23:59:59.999999Z", "1969-12-31T23:30:00.250000Z",

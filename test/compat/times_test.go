@@ -30,7 +30,7 @@ func timeSamples() (samples []sample) {
 		"2026-01-12T10:00:00[Europe/Paris]":              null,
 		"2026-02-30 10:00:00+00":                         null,
 		`2026-01-12 10:00:00+00\n`:                       null,
-		"1768208400":                                     null,
+		"01768208400":                                    null,
 
 		"Mon, 12 Jan 2026 10:00:00 +0100 (CET)":          nine,
 		"Mon, 12 Jan 2026 09:00:00 GMT":                  nine,
@@ -47,7 +47,9 @@ func timeSamples() (samples []sample) {
 	}
 	for _, n := range [][3]string{ // the member and its column, the number, the time
 		{"t", "1768208400", null},
+		{"t", `"1768208400"`, null},
 		{"s", "1768208400", nine},
+		{"s", `"1768208400"`, nine},
 		{"s", "1768208400.000001", "2026-01-12T09:00:00.000001Z"},
 		{"s", "1768208400.123456789", "2026-01-12T09:00:00.123457Z"},
 		{"s", "-1.5", "1969-12-31T23:59:58.500000Z"},
@@ -111,14 +113,14 @@ func TestColumnOfAnOlderLakeKeepsItsRules(t *testing.T) {
 	}
 	l.restart(t, "2026-01-10 13:00:00")
 	l.addColumns(t, "events", append(eventColumns(), column{name: "again", kind: "timestamptz/s", path: "t"})...)
-	l.expect("events", eventSamples())
+	l.expect("events", strictSamples())
 	l.queen(t, "lake", "resume", "--broker", l.broker.URL)
 	l.push(t, "events", []sample{{payload: `{"t":"2026-01-12 10:00:00+01"}`}})
 
 	r := typedReaders()[0]
 	r.session = startSession(t, l.bins, r.name)
 	r.execute(t, l.ddl(t, r.name, "s3://tables", "--iceberg", "--broker", l.broker.URL), "")
-	newest := l.queues["events"].records[len(eventSamples())]
+	newest := l.queues["events"].records[len(strictSamples())]
 	want := wantCells(
 		r.inCatalog("events")+`.scan("transaction_id = '`+newest.id+`'", selected_fields=("From", "again"))`,
 		[][]string{{null, "2026-01-12T09:00:00.000000Z"}})

@@ -29,17 +29,34 @@ func TestTrino(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("TRINO_URL", startTrino(t, bins))
-	r := &typedReader{
-		session:      startSession(t, bins, "trino"),
+	r := trinoReader()
+	r.session = startSession(t, bins, r.name)
+	t.Run("objects and tables", r.testObjectsAndTables)
+	t.Run("glue", r.testGlue)
+	t.Run("automatic columns", r.testAutomaticColumns)
+}
+
+func trinoReader() *typedReader {
+	return &typedReader{
 		name:         "trino",
 		quote:        `"%s"`,
 		timeValue:    "%s",
 		timeLiteral:  "from_iso8601_timestamp('%sZ')",
 		catalogTable: "lake.queen.%s",
 	}
-	t.Run("objects and tables", r.testObjectsAndTables)
-	t.Run("glue", r.testGlue)
-	t.Run("automatic columns", r.testAutomaticColumns)
+}
+
+// start starts the reader, with a server for Trino. It returns where the reader finds the objects of l.
+func (r *typedReader) start(t *testing.T, l *typedLake) (target string) {
+	if r.name != "trino" {
+		r.session = startSession(t, l.bins, r.name)
+		return l.lake
+	}
+
+	t.Setenv("TRINO_URL", startTrino(t, l.bins))
+	r.session = startSession(t, l.bins, r.name)
+	r.createHiveCatalog(t, l)
+	return "s3://tables"
 }
 
 // startTrino starts the server that `make compat` has installed, and returns its URL.
