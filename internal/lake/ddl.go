@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"queen/internal/sinkstate"
 	"queen/stages/record"
 )
 
@@ -169,6 +170,10 @@ func identifier(name string) string {
 		}
 		return '_'
 	}, name)
+
+	if name != "" && strings.Trim(out, "_") == "" { // all names in another script would collide
+		out = sinkstate.TableName(name)
+	}
 	if out == "" || (out[0] >= '0' && out[0] <= '9') || out[0] == '_' {
 		return "queue_" + strings.TrimLeft(out, "_")
 	}

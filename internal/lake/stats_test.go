@@ -176,7 +176,7 @@ func golden(t *testing.T, name, got string) {
 func TestIdentifiers(t *testing.T) {
 	for name, want := range map[string]string{
 		"orders": "orders", "Orders.EU-1": "orders_eu_1", "1x": "queue_1x", "_": "queue_", "": "queue_",
-		"клиент": "queue_", "a'; DROP TABLE x": "a___drop_table_x",
+		"клиент": "queue_e363c544576a", "a'; DROP TABLE x": "a___drop_table_x",
 	} {
 		if got := identifier(name); got != want {
 			t.Errorf("%q: %q, want %q", name, got, want)
