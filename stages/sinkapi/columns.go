@@ -112,8 +112,8 @@ func (c Column) Duplicates(other Column) bool {
 
 // Size returns an upper bound for the bytes that the column takes in an intent, as a LakeColumn.
 func (c Column) Size() int {
-	size := len(`{"id":1000000,"name":"","type":"","path":[],"since":1768208400000000,"converts":true,"automatic":true}`)
-	size += len(c.Name) + len(c.Type)
+	size := len(`{"id":1000000,"name":"","type":"","path":[],"since":1768208400000000,`)
+	size += len(`"converts":true,"automatic":true}`) + len(c.Name) + len(c.Type)
 	if c.Type == Timestamp {
 		size += len(`,"unit":"ms","lenient":true`)
 	}
@@ -135,8 +135,10 @@ func (c Column) conflictsWith(other Column) bool {
 }
 
 // IsSameName reports whether a query engine may take two names for the same. Most engines ignore case.
-// Unlike strings.EqualFold, those in Java also take the Turkish ı and İ for i.
+// Unlike strings.EqualFold, those in Java also take the Turkish ı and İ for i, and lower İ to i and a dot.
 func IsSameName(a, b string) bool {
+	const dotAbove = "\u0307"
+	a, b = strings.ReplaceAll(a, dotAbove, ""), strings.ReplaceAll(b, dotAbove, "")
 	for _, x := range a {
 		y, n := utf8.DecodeRuneInString(b)
 		if n == 0 || (x != y && unicode.ToLower(unicode.ToUpper(x)) != unicode.ToLower(unicode.ToUpper(y))) {
@@ -214,7 +216,7 @@ func CheckColumns(columns []Column) error {
 		err := c.Check()
 		size += c.Size()
 		if err == nil && size > MaxColumnBytes {
-			err = fmt.Errorf("the list would take more than %d bytes: use fewer columns or shorter names", MaxColumnBytes)
+			err = fmt.Errorf("the list would exceed %d bytes: use fewer columns or shorter names", MaxColumnBytes)
 		}
 		other := slices.IndexFunc(columns[:i], c.conflictsWith)
 		if err == nil && other >= 0 {
