@@ -13,8 +13,8 @@ import (
 type candidate struct {
 	sinkapi.Column        // has the name that it wants, until it is accepted
 	field          *field // nil for the time and the key of a Kafka record
-	// rank is the depth of the field. It is 0 for a column that is needed more than any new field: the time
-	// or the key of Kafka records, or a further column of a field that users may already query.
+	// rank is 1 for a field at the top, and 2 for a nested one. It is 0 for a column that is needed
+	// more: the time or the key of Kafka records, or a further column of a field that users may query.
 	rank       int
 	values     int32
 	limits     []*keyLimit // of the maps that the field is in
@@ -24,6 +24,7 @@ type candidate struct {
 // chooser decides on the new columns of a window.
 type chooser struct {
 	existing   []sinkapi.LakeColumn
+	earlier    []sinkapi.Notice
 	names      []string     // of the existing and the accepted columns
 	candidates []*candidate // in the order in which the payloads have the fields
 	unplaced   map[*field]bool
@@ -32,7 +33,7 @@ type chooser struct {
 
 // choose adds the columns and the notices that a survey calls for.
 func choose(schema sinkapi.Schema, s *survey, since, now record.Micros) sinkapi.Schema {
-	c := chooser{existing: schema.Columns, unplaced: map[*field]bool{}}
+	c := chooser{existing: schema.Columns, earlier: schema.Notices, unplaced: map[*field]bool{}}
 	for i := range c.existing {
 		s.attach(&c.existing[i])
 		c.names = append(c.names, c.existing[i].Name)
@@ -69,13 +70,14 @@ func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
 			next.Name += "_" + string(t)
 		}
 		if !hasColumn {
-			next.rank = len(path)
+			next.rank = min(len(path), 2)
 			next.limits = limits
 		}
 		c.candidates = append(c.candidates, next)
 	}
 
-	limit := limitKeys(f, len(path))
+	lostKeys := func(n sinkapi.Notice) bool { return n.Reason == sinkapi.NoticeKeys && slices.Equal(n.Path, path) }
+	limit := limitKeys(f, len(path), slices.ContainsFunc(c.earlier, lostKeys))
 	for _, child := range f.children {
 		childPath := append(slices.Clip(path), child.name)
 		switch {
@@ -85,9 +87,6 @@ func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
 			child.present = 0 // no notice may have its name
 		case !limit.isKey(child):
 			c.addField(child, childPath, limits)
-		case limit.skipsRare && limit.isRare(child) && child.countColumns() == 0:
-			f.hasKeys = true
-			child.present = 0
 		default:
 			c.addField(child, childPath, append(slices.Clip(limits), limit))
 		}

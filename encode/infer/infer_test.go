@@ -175,14 +175,37 @@ func TestDeclaredColumnDisplacesTheNewestAutomaticOneAndSettlesItsNotice(t *test
 	}
 }
 
-func TestKeysOfAMapGetNoColumns(t *testing.T) {
+func TestKeyThatWasLeftOutGetsNoColumnLater(t *testing.T) {
 	var payloads []string
 	for n := range 5000 {
 		payloads = append(payloads, fmt.Sprintf(`{"scores":{"best":1,"k%s":2},"at%s":3}`, letters(n), letters(n%200)))
 	}
 	schema := extend(t, sinkapi.Schema{}, append(payloads, `{"late":{"x":1}}`)...)
-	if got := fmt.Sprint(names(schema), len(schema.Notices)); got != "[scores__best late__x] 2" {
-		t.Errorf("got %s: %v", got, schema.Notices)
+	all := names(schema)
+	if len(all) != 32+128+1 || !slices.Contains(all, "scores__best") || !slices.Contains(all, "late__x") {
+		t.Errorf("the columns are %v", all)
+	}
+
+	if later := extend(t, schema, `{"scores":`+object("k", 100, 50)+`}`); len(later.Columns) > len(all) {
+		t.Errorf("these columns lack earlier values: %v", names(later)[len(all):])
+	}
+}
+
+func TestEventsWithAnObjectForEachKindAreNoMap(t *testing.T) {
+	var schema sinkapi.Schema
+	for kind := range 10 {
+		schema = extend(t, schema, fmt.Sprintf(`{"%s":%s}`, letters(kind), object("f", 15*kind, 20)))
+	}
+	if len(schema.Columns) != 200 {
+		t.Errorf("%d columns, and the notices %v", len(schema.Columns), schema.Notices)
+	}
+}
+
+func TestCommonNestedFieldsComeFirstAtAnyLevel(t *testing.T) {
+	const common = `{"a":{"b":{"c":1}}}`
+	all := names(extend(t, sinkapi.Schema{}, object("m", 0, 255), `{"o":{"x":1}}`, common, common))
+	if !slices.Contains(all, "a__b__c") {
+		t.Errorf("the columns are %v", all)
 	}
 }
 

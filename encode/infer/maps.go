@@ -25,12 +25,13 @@ type keyLimit struct {
 	object  *field
 	keyType sinkapi.ColumnType // of a uniform object, in which a field of another type is no key
 	room    int                // how many more columns the keys may get
-	// skipsRare is set if the keys cannot all get columns. An arbitrary few of the rare ones would be useless.
-	skipsRare bool
 }
 
 // limitKeys returns the limit for an object at the given depth, or nil if it does not look like a map.
-func limitKeys(object *field, depth int) *keyLimit {
+//
+// lostKeys says that an earlier window has left keys out. Such an object stays sparse, because a column that
+// came now would lack the earlier values of its key.
+func limitKeys(object *field, depth int, lostKeys bool) *keyLimit {
 	fields := len(object.children)
 	if fields < minMapKeys {
 		return nil
@@ -45,19 +46,20 @@ func limitKeys(object *field, depth int) *keyLimit {
 		if 10*byType[t] >= 9*fields {
 			l.keyType = t
 		}
-		if l.isRare(f) {
+		if int(f.present)*rareShare < int(object.objects) {
 			rare++
 		}
 	}
 
-	isUniform, isSparse := l.keyType != "", 2*rare > fields
+	isUniform, isSparse := l.keyType != "", lostKeys || 2*rare > fields
 	switch {
+	case depth == 0 && l.keyType == "object" && !object.repeatsNames(): // one object for each kind of event
+		return nil
 	case isUniform && isSparse:
 		l.room = mapColumns
 		if depth == 0 {
 			l.room = topMapColumns
 		}
-		l.skipsRare = rare > l.room
 	case depth > 0 && (isUniform || isSparse):
 		l.room = maybeMapColumns
 	default:
@@ -76,7 +78,17 @@ func (l *keyLimit) isKey(f *field) bool {
 	return l != nil && (l.keyType == "" || f.mainType() == l.keyType)
 }
 
-func (l *keyLimit) isRare(f *field) bool { return int(f.present)*rareShare < int(l.object.objects) }
+// repeatsNames reports whether the objects in f have mostly the same names, as the values of a map do.
+func (f *field) repeatsNames() bool {
+	distinct, total := map[string]bool{}, 0
+	for _, object := range f.children {
+		for _, child := range object.children {
+			distinct[child.name] = true
+			total++
+		}
+	}
+	return 3*len(distinct) <= total
+}
 
 // mainType returns the type of the first column that f has or needs, or "object", or "" if it has no values.
 func (f *field) mainType() sinkapi.ColumnType {
