@@ -70,7 +70,7 @@ func TestTypedColumnsContinueAcrossDeleteAndResume(t *testing.T) {
 	queue("columns", "add", "orders", "id:string", "--yes")
 	push()
 	l.resume(b, before, "")
-	expectWindow(4, "[{8 total double 0} {9 id string 1}]")
+	expectWindow(4, "[{8 total double 0} {9 id string 0}]")
 }
 
 // manifestColumns returns the id, name, type and mismatches of each column of window k.

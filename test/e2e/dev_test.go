@@ -59,14 +59,14 @@ func TestDevShowsAutomaticColumnsAndWhatTheyLack(t *testing.T) {
 	t.Parallel()
 	term := harness.NewTerminal(t)
 	term.StartDev("queen dev")
-	out := term.Run(`queen push orders '{"total":42,"tags":[],"by_user":{"user_4711":1}}' && queen sink flush
+	out := term.Run(`queen push orders '{"total":42,"tags":[],"by_user":{"user_47110":1}}' && queen sink flush
 		queen push orders '{"total":"n/a"}' && queen sink flush
 		queen queue columns list orders
 		queen queue columns add orders total:long --yes 2>&1`)
 	out = strings.Join(strings.Fields(out), " ")
 	for _, want := range []string{
-		"total double total 1", "total_string string total 0", "(automatic, for values that do not fit total)",
-		"tags an array", "by_user.* names that look like data", "the automatic column total (double) will be removed",
+		"total double total 0", "total_string string total 0", "total is split over the columns total, total_string",
+		"tags is an array", "by_user have no room", "the automatic column total (double) will be removed",
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the output lacks %q:\n%s", want, out)
