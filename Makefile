@@ -202,7 +202,8 @@ corruption: ## simulate bit flips and power loss in a data directory, with a new
 	$(LONG) QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
 		$(GO) test -count=1 -timeout 20m -run 'CorruptionIsDetected|PowerLoss' ./broker
 
-compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/ready bin/webhooks/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, Trino, PyIceberg and more (needs Java 17, micromamba, npm)
+compat: bin/countries/ready bin/tweets/ready bin/webhooks/ready
+compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, Trino, PyIceberg and more (needs Java 17, micromamba, npm)
 	cd test && $(GO) test -count=1 -timeout 60m -v ./compat
 
 openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)

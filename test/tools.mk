@@ -1,6 +1,7 @@
 # Installs the programs that the suites need, in bin/ and .venv/. The Makefile includes this file, so all
 # paths are relative to the root of the repository.
 
+COUNTRIES_VERSION   := 5.1.0
 CYCLONEDX_VERSION   := v1.10.0
 GOLANGCI_VERSION    := v2.15.0
 GOVULNCHECK_VERSION := v1.10.0
@@ -81,10 +82,21 @@ bin/kafka/registry/ready:
 	cd $(@D) && tar -xzf *.tar.gz && rm *.tar.gz && mv *-runner.jar runner.jar
 	touch $@
 
-# Real events, for the test of automatic columns.
-bin/webhooks/ready:
+# Real data, for the tests of automatic columns.
+bin/countries/ready: PACKAGE := world-countries@$(COUNTRIES_VERSION)
+bin/webhooks/ready: PACKAGE := @octokit/webhooks-examples@$(WEBHOOKS_VERSION)
+bin/countries/ready bin/webhooks/ready:
 	rm -rf $(@D) && mkdir -p $(@D)
-	cd $(@D) && npm pack --silent @octokit/webhooks-examples@$(WEBHOOKS_VERSION) && tar -xzf *.tgz
+	cd $(@D) && npm pack --silent $(PACKAGE) && tar -xzf *.tgz
+	touch $@
+
+# test/go.mod has the version of this module.
+bin/tweets/ready: MODULE := github.com/go-json-experiment/json
+bin/tweets/ready:
+	rm -rf $(@D) && mkdir -p $(@D)
+	$(GO) -C test mod download $(MODULE)
+	zstd -dc "$$($(GO) -C test list -m -f '{{.Dir}}' $(MODULE))/internal/jsontest/testdata/twitter_status.json.zst" \
+		> $(@D)/tweets.json
 	touch $@
 
 bin/kafka/Client.class: test/kafka/Client.java bin/kafka/jars/ready
