@@ -87,6 +87,9 @@ func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
 			child.present = 0 // no notice may have its name
 		case !limit.isKey(child):
 			c.addField(child, childPath, limits)
+		case limit.skipsRare && limit.isRare(child) && child.countColumns() == 0:
+			f.hasKeys = true
+			child.present = 0
 		default:
 			c.addField(child, childPath, append(slices.Clip(limits), limit))
 		}

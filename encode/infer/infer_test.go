@@ -175,18 +175,18 @@ func TestDeclaredColumnDisplacesTheNewestAutomaticOneAndSettlesItsNotice(t *test
 	}
 }
 
-func TestKeyThatWasLeftOutGetsNoColumnLater(t *testing.T) {
+func TestKeysOfAMapGetNoColumnsNowOrLater(t *testing.T) {
 	var payloads []string
 	for n := range 5000 {
 		payloads = append(payloads, fmt.Sprintf(`{"scores":{"best":1,"k%s":2},"at%s":3}`, letters(n), letters(n%200)))
 	}
 	schema := extend(t, sinkapi.Schema{}, append(payloads, `{"late":{"x":1}}`)...)
 	all := names(schema)
-	if len(all) != 32+128+1 || !slices.Contains(all, "scores__best") || !slices.Contains(all, "late__x") {
+	if !slices.Equal(all, []string{"scores__best", "late__x"}) {
 		t.Errorf("the columns are %v", all)
 	}
 
-	if later := extend(t, schema, `{"scores":`+object("k", 100, 50)+`}`); len(later.Columns) > len(all) {
+	if later := extend(t, schema, `{"scores":`+object("k", 100, 2)+`}`); len(later.Columns) > len(all) {
 		t.Errorf("these columns lack earlier values: %v", names(later)[len(all):])
 	}
 }

@@ -25,15 +25,18 @@ type keyLimit struct {
 	object  *field
 	keyType sinkapi.ColumnType // of a uniform object, in which a field of another type is no key
 	room    int                // how many more columns the keys may get
+	// skipsRare is set if the rare keys cannot all get columns. An arbitrary few would be useless, and the
+	// names of columns outlive the records.
+	skipsRare bool
 }
 
 // limitKeys returns the limit for an object at the given depth, or nil if it does not look like a map.
 //
-// lostKeys says that an earlier window has left keys out. Such an object stays sparse, because a column that
-// came now would lack the earlier values of its key.
+// lostKeys says that an earlier window has left keys out. Such an object stays sparse, and a nested map gets no
+// more columns, because they would lack the earlier values of their keys.
 func limitKeys(object *field, depth int, lostKeys bool) *keyLimit {
 	fields := len(object.children)
-	if fields < minMapKeys {
+	if fields < minMapKeys && !lostKeys {
 		return nil
 	}
 
@@ -46,7 +49,7 @@ func limitKeys(object *field, depth int, lostKeys bool) *keyLimit {
 		if 10*byType[t] >= 9*fields {
 			l.keyType = t
 		}
-		if int(f.present)*rareShare < int(object.objects) {
+		if l.isRare(f) {
 			rare++
 		}
 	}
@@ -55,11 +58,13 @@ func limitKeys(object *field, depth int, lostKeys bool) *keyLimit {
 	switch {
 	case depth == 0 && l.keyType == "object" && !object.repeatsNames(): // one object for each kind of event
 		return nil
+	case isUniform && lostKeys && depth > 0:
 	case isUniform && isSparse:
 		l.room = mapColumns
 		if depth == 0 {
 			l.room = topMapColumns
 		}
+		l.skipsRare = rare > l.room
 	case depth > 0 && (isUniform || isSparse):
 		l.room = maybeMapColumns
 	default:
@@ -77,6 +82,8 @@ func limitKeys(object *field, depth int, lostKeys bool) *keyLimit {
 func (l *keyLimit) isKey(f *field) bool {
 	return l != nil && (l.keyType == "" || f.mainType() == l.keyType)
 }
+
+func (l *keyLimit) isRare(f *field) bool { return int(f.present)*rareShare < int(l.object.objects) }
 
 // repeatsNames reports whether the objects in f have mostly the same names, as the values of a map do.
 func (f *field) repeatsNames() bool {
