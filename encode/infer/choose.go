@@ -9,6 +9,16 @@ import (
 	"queen/stages/sinkapi"
 )
 
+// envelopeColumns hold the time and the key of a Kafka record.
+var envelopeColumns = []sinkapi.Column{
+	{
+		Name: "kafka_timestamp", Type: sinkapi.Timestamp, Unit: sinkapi.Milliseconds,
+		From: sinkapi.FromEnvelope, Path: []string{"timestamp"},
+	},
+	{Name: "kafka_key", Type: sinkapi.String, From: sinkapi.FromEnvelope, Path: []string{"key"}},
+	{Name: "kafka_key_base64", Type: sinkapi.String, From: sinkapi.FromEnvelope, Path: []string{"keyBase64"}},
+}
+
 // candidate is a column that some values of a window need.
 type candidate struct {
 	sinkapi.Column        // has the name that it wants, until it is accepted
@@ -40,10 +50,9 @@ func choose(schema sinkapi.Schema, s *survey, since, now record.Micros) sinkapi.
 	}
 
 	c.addField(&s.root, nil, nil)
-	c.addEnvelopeMember("timestamp", s.envelopes,
-		sinkapi.Column{Name: "kafka_timestamp", Type: sinkapi.Timestamp, Unit: sinkapi.Milliseconds})
-	c.addEnvelopeMember("key", s.textKeys, sinkapi.Column{Name: "kafka_key", Type: sinkapi.String})
-	c.addEnvelopeMember("keyBase64", s.binaryKeys, sinkapi.Column{Name: "kafka_key_base64", Type: sinkapi.String})
+	for i, values := range []int32{s.envelopes, s.textKeys, s.binaryKeys} {
+		c.addEnvelopeColumn(envelopeColumns[i], values)
+	}
 	c.name(c.accept())
 
 	var added []sinkapi.Column
@@ -111,9 +120,25 @@ func (c *chooser) column(path []string, t sinkapi.ColumnType) sinkapi.Column {
 	return column
 }
 
-func (c *chooser) addEnvelopeMember(member string, values int32, column sinkapi.Column) {
-	column.From = sinkapi.FromEnvelope
-	column.Path = []string{member}
+// ColumnFor returns a new column that holds every value of the field that a notice names.
+func ColumnFor(path []string, existing []sinkapi.LakeColumn) sinkapi.Column {
+	c := chooser{existing: existing}
+	column := c.column(path, sinkapi.String)
+	for _, old := range existing {
+		c.names = append(c.names, old.Name)
+	}
+
+	i := slices.IndexFunc(envelopeColumns, func(e sinkapi.Column) bool { return slices.Equal(path, []string{e.Name}) })
+	if hasName(c.names, column.Name) {
+		column.Name += "_string"
+	} else if i >= 0 {
+		return envelopeColumns[i]
+	}
+	column.Name = freeName(column.Name, c.names)
+	return column
+}
+
+func (c *chooser) addEnvelopeColumn(column sinkapi.Column, values int32) {
 	exists := slices.ContainsFunc(c.existing, func(old sinkapi.LakeColumn) bool {
 		return old.Type == column.Type && old.Unit == column.Unit && slices.Equal(old.PathIn(true), column.Path)
 	})

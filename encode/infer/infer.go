@@ -78,7 +78,7 @@ func FromSample(schema sinkapi.Schema, payloads [][]byte) sinkapi.Schema {
 	for _, payload := range payloads {
 		found.add(payload)
 	}
-	return choose(schema, &found, 0, 0)
+	return choose(schema, &found, 0, 1)
 }
 
 // failures are the parts of a listing that could not be read.

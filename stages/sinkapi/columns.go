@@ -110,6 +110,13 @@ func (c Column) Duplicates(other Column) bool {
 	return c.Type == other.Type && c.Unit == other.Unit && c.From == other.From && slices.Equal(c.Path, other.Path)
 }
 
+// Reads reports whether the column reads a field from at least one protocol. The path is as in a Notice.
+func (c Column) Reads(path []string) bool {
+	inEnvelope := c.From != FromValue && len(c.Path) > 0 &&
+		c.Path[0] == record.EnvelopeValue && slices.Equal(c.Path[1:], path)
+	return inEnvelope || (c.From != FromEnvelope && slices.Equal(c.Path, path))
+}
+
 // Size returns an upper bound for the bytes that the column takes in an intent, as a LakeColumn.
 func (c Column) Size() int {
 	size := len(`{"id":1000000,"name":"","type":"","path":[],"since":1768208400000000,`)

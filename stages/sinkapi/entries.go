@@ -36,6 +36,8 @@ type Pointer struct {
 	// Columns are the window's typed columns, which the next window continues (see NextColumns).
 	Columns []LakeColumn
 	Notices []Notice // as in Schema
+	// WarnedAt is the LastWarning of Notices, for readers that skip them. Encode computes it.
+	WarnedAt record.Micros
 }
 
 type pointerJSON struct {
@@ -49,6 +51,7 @@ type pointerJSON struct {
 	Recent        RecentCommits   `json:"recent,omitempty"`
 	Paused        bool            `json:"paused,omitempty"`
 	MinTS         record.Micros   `json:"minTs,omitempty"`
+	WarnedAt      record.Micros   `json:"warnedAt,omitempty"`
 	Columns       []LakeColumn    `json:"columns,omitempty"` // see cutColumns
 	Notices       []Notice        `json:"leftOut,omitempty"`
 }
@@ -70,6 +73,7 @@ func (p Pointer) Encode() ([]byte, error) {
 		Recent:        p.Recent,
 		Paused:        p.Paused,
 		MinTS:         p.MinTS,
+		WarnedAt:      LastWarning(p.Notices),
 		Columns:       p.Columns,
 		Notices:       p.Notices,
 	})
@@ -105,7 +109,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 	}{
 		{"manifest", &p.Manifest}, {"records", &p.Records}, {"bytes", &p.Bytes}, {"committedAtMs", &p.CommittedAtMs},
 		{"series", &p.Series}, {"recent", &p.Recent}, {"paused", &p.Paused}, {"minTs", &p.MinTS},
-		{"columns", &p.Columns}, {"leftOut", &p.Notices},
+		{"warnedAt", &p.WarnedAt}, {"columns", &p.Columns}, {"leftOut", &p.Notices},
 	} {
 		if text, ok := members[f.name]; ok {
 			if err := json.Unmarshal(text, f.into); err != nil {

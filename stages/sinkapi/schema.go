@@ -52,6 +52,16 @@ const (
 // a fourth level.
 func (r NoticeReason) IsWarning() bool { return r != NoticeArray && r != NoticeDeep }
 
+// LastWarning returns the latest At of the notices that are warnings, or 0.
+func LastWarning(notices []Notice) (at record.Micros) {
+	for _, n := range notices {
+		if n.Reason.IsWarning() {
+			at = max(at, n.At)
+		}
+	}
+	return at
+}
+
 // rank is lowest for the reasons that make a query give a wrong answer instead of an error.
 func (n Notice) rank() int {
 	switch {
@@ -122,9 +132,10 @@ func (s Schema) WithNotices(found []Notice, now record.Micros) Schema {
 
 // IsSettled reports whether the user has dealt with a notice, by adding the newest column of its field.
 func (s Schema) IsSettled(n Notice) bool {
-	inEnvelope := slices.Concat([]string{record.EnvelopeValue}, n.Path)
 	for _, c := range slices.Backward(s.Columns) {
-		if c.From != FromEnvelope && (slices.Equal(c.Path, n.Path) || slices.Equal(c.Path, inEnvelope)) {
+		// A notice for a part of the envelope has the name of the missing column, such as kafka_key.
+		isMissingPart := n.Reason == NoticeLimit && c.From == FromEnvelope && slices.Equal(n.Path, []string{c.Name})
+		if isMissingPart || c.Reads(n.Path) {
 			return !c.Automatic
 		}
 	}
