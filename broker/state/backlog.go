@@ -30,6 +30,7 @@ type Backlog struct {
 	Options sinkstate.QueueOptions
 	// Committed is what the lake already has.
 	Committed sinkapi.Totals
+	WarnedAt  record.Micros // see sinkapi.Pointer.WarnedAt
 	// Lake is the timestamp of the oldest record that no committed window has, or retention.Forever.
 	Lake record.Micros
 	// Table is at or below the timestamp of the oldest committed record that the Iceberg table
@@ -164,6 +165,7 @@ func (s *State) backlog(tenant [16]byte, sink sinkstate.Registration, name strin
 		}
 		pointer, _ := sinkapi.ParsePointerWithoutColumns(value) // an invalid pointer commits nothing
 		b.Paused = pointer.Paused
+		b.WarnedAt = pointer.WarnedAt
 		b.Committed = pointer.TotalsIn(sink.Location())
 		progress := retention.Sink{Position: pointer.End}
 		queues := s.hiddenQueues(queueName{tenant: tenant, name: name})

@@ -83,7 +83,7 @@ func (s *Snapshot) addQueueProblems(queues []queueProblems) {
 	s.QueueProblems = make(map[QueueKey][]Problem, len(queues))
 	merged := problemSet{}
 	for _, q := range queues {
-		s.QueueProblems[q.key] = q.problems
+		s.QueueProblems[q.key] = append(s.QueueProblems[q.key], q.problems...)
 		for i := range q.problems {
 			merged.add(&q.problems[i], q.key.Tenant.String(), 0, q.key.Queue)
 		}

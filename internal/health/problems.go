@@ -271,6 +271,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 		"#queue-or-pattern-not-found"},
 	unmatchedPattern,
 	undecodedValues,
+	columnNotice,
 	repartitionTopic,
 }, recoveryCauses, clockCauses, settingsCauses)
 

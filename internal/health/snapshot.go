@@ -49,7 +49,7 @@ type Snapshot struct {
 	noLeader  *Problem      // the problem that stops the whole cluster, or nil
 	CheckedAt record.Micros // when the lakes were checked against the log, on the log clock
 
-	QueueProblems map[QueueKey][]Problem // the problems of each queue's consumers
+	QueueProblems map[QueueKey][]Problem // the problems of each queue's consumers and columns
 }
 
 // Snapshot returns a recent snapshot. It may wait up to peerTimeout for the other nodes.
@@ -91,7 +91,7 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		mon.latest.addProblems(undecodedProblems(reports))
 		mon.latest.addProblems(mon.repartitionProblems())
 		mon.latest.addProblems(mon.limits.Load().problems())
-		mon.latest.addQueueProblems(mon.consumers.problems())
+		mon.latest.addQueueProblems(slices.Concat(mon.consumers.problems(), mon.columnProblems(check)))
 		mon.latest.taken = mon.opts.Now()
 	}
 	return mon.latest

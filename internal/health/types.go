@@ -19,7 +19,7 @@ type Problem struct {
 	Docs     string   `json:"docs"`   // a page of the documentation
 
 	Tenant     string   `json:"tenant,omitempty"` // the affected tenant; empty for a problem of the cluster
-	Sink       string   `json:"sink,omitempty"`   // the affected sink, if the problem is a lag or a loss
+	Sink       string   `json:"sink,omitempty"`   // the affected sink, if the problem is in its lake
 	Nodes      []int    `json:"nodes,omitempty"`  // the affected nodes
 	Queues     []string `json:"queues,omitempty"` // the first 5 affected queues
 	QueueCount int      `json:"queueCount,omitempty"`

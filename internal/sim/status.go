@@ -52,7 +52,13 @@ func (proc *process) status() (status console.Overview, ok bool) {
 	if err != nil || proc.poweredOff.Load() || proc.machine.running() != proc {
 		return status, false
 	}
-	return response.(console.Overview), true
+
+	// A notice depends only on the payloads, and outlasts a run.
+	status = response.(console.Overview)
+	status.Problems = slices.DeleteFunc(status.Problems, func(p health.Problem) bool {
+		return p.Cause == health.CauseColumnNotice
+	})
+	return status, true
 }
 
 // watchStatus checks the status of every running node until ctx ends.

@@ -1,0 +1,104 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/state"
+	"queen/commit"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// CauseColumnNotice announces a new sinkapi.Notice. The names of fields come from payloads, so a Snapshot
+// names only the queue. The console adds the fields for callers who may read that queue.
+const CauseColumnNotice Cause = "column_notice"
+
+var columnNotice = causeSpec{
+	cause:    CauseColumnNotice,
+	severity: SeverityWarning,
+	label:    "Check columns",
+	title:    "A query by a field's name may miss values",
+	advice:   "`queen queue columns list %s` shows each field and its remedy. The warning ends after a day.",
+	docs:     "#a-column-lacks-values",
+}
+
+const (
+	noticePeriod = 24 * time.Hour
+	// maxSchemaReads limits the schemas that a snapshot parses, because each may take milliseconds. For
+	// further queues, a column that the user adds ends the warning only with the next window.
+	maxSchemaReads = 16
+)
+
+// columnProblems returns the queues whose commit pointers have a recent warning, from the latest.
+func (mon *Monitor) columnProblems(check *lakeCheck) (queues []queueProblems) {
+	type warning struct {
+		key  QueueKey
+		sink string
+		at   record.Micros
+	}
+	since := max(check.at.Add(-noticePeriod), 0)
+	var warnings []warning
+	for _, sink := range check.sinks {
+		for _, b := range sink.backlogs {
+			if b.WarnedAt > since && !b.Deleted && !b.Paused {
+				key := QueueKey{Tenant: uuid.MustParse(sink.tenant), Queue: b.Queue}
+				warnings = append(warnings, warning{key: key, sink: sink.name, at: b.WarnedAt})
+			}
+		}
+	}
+	slices.SortStableFunc(warnings, func(a, b warning) int { return cmp.Compare(b.at, a.at) })
+
+	for i, w := range warnings {
+		if i < maxSchemaReads {
+			next, _, err := mon.NextSchema(context.Background(), w.key, w.sink)
+			if err == nil && sinkapi.LastWarning(next.Notices) <= since {
+				continue
+			}
+		}
+
+		p := newProblem(CauseColumnNotice, "A field of queue %.256q is split, rounded, hidden or without a column.",
+			w.key.Queue)
+		p.Sink = w.sink
+		p.Advice = fmt.Sprintf(p.Advice, argument(w.key.Queue, "QUEUE"))
+		queues = append(queues, queueProblems{key: w.key, problems: []Problem{*p}})
+	}
+	return queues
+}
+
+// NextSchema returns the schema with which a sink's next window of a queue begins, and the queue option
+// `columns`. The schema has those columns, and lacks the notices that they settle.
+func (mon *Monitor) NextSchema(
+	ctx context.Context, key QueueKey, sink string,
+) (next sinkapi.Schema, declared []sinkapi.Column, _ error) {
+	last, err := mon.LastCommit(ctx, key, sink)
+	if err != nil {
+		return next, nil, err
+	}
+	err = mon.opts.Broker.State().Read(func(rd *state.Reader) error {
+		config, exists := rd.Queue(key.Tenant, key.Queue)
+		if exists {
+			declared = config.Columns
+		}
+		return nil
+	})
+
+	next.Columns = sinkapi.NextColumns(last.Columns, declared, last.End)
+	next.Notices = slices.DeleteFunc(last.Notices, next.IsSettled)
+	return next, declared, err
+}
+
+// LastCommit returns a sink's commit pointer for a queue, or the zero value.
+func (mon *Monitor) LastCommit(ctx context.Context, key QueueKey, sink string) (pointer sinkapi.Pointer, _ error) {
+	name := commit.NewKeys(sink, record.EscapeName(key.Queue)).Committed()
+	entries, err := mon.opts.Broker.LocalKV(key.Tenant.String()).Entries(ctx, []string{name})
+	for _, entry := range entries {
+		pointer, _ = sinkapi.ParsePointer(entry.Value) // the sink reports an invalid pointer
+	}
+	return pointer, err
+}
