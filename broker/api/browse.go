@@ -46,6 +46,7 @@ const (
 	// A response has only the beginning of long texts, so a page fits into browseMemory.
 	shownPayloadBytes = 8 << 10
 	shownTextBytes    = 256
+	shownValuesBytes  = 16 << 10 // of all typed columns of a message
 	shownGroups       = 5
 	browseMemory      = 1 << 20
 )
@@ -107,17 +108,19 @@ func (g *GroupNames) add(name string) {
 
 // ColumnValue is what a typed column holds for one message.
 type ColumnValue struct {
-	// Text is null for NULL. After 256 bytes of a string, an ellipsis replaces the rest.
+	// Text is null for NULL. An ellipsis ends a string after 256 bytes, or after 64 with 256 columns.
 	Text     *Text `json:"text"`
 	Mismatch bool  `json:"mismatch,omitempty"` // the column is NULL because the value has another type
 }
 
-// Shorten returns text, or its first 256 bytes and an ellipsis.
-func Shorten(text []byte) Text {
-	if len(text) <= shownTextBytes {
+// Shorten returns text, or its first 256 bytes and an ellipsis. The text is one of count in its message. If
+// there are more than 64, each gets fewer bytes.
+func Shorten(text []byte, count int) Text {
+	limit := min(shownTextBytes, shownValuesBytes/count)
+	if len(text) <= limit {
 		return Text(text)
 	}
-	return Text(cutText(text, shownTextBytes)) + "…"
+	return Text(cutText(text, limit)) + "…"
 }
 
 // cutText returns at most n bytes of text, and does not split a character.
@@ -527,8 +530,8 @@ func (b *browser) describe(
 		Partition:     Text(p.Partition.Name),
 		Offset:        offset,
 		CreatedAt:     ts.ISO(),
-		TransactionID: Shorten(segment.TxText(m, nil)),
-		ProducerSub:   Shorten(m.Producer),
+		TransactionID: Shorten(segment.TxText(m, nil), 1),
+		ProducerSub:   Shorten(m.Producer, 1),
 		Status:        p.status(offset),
 		Payload:       Text(cutText(payload, shownPayloadBytes)),
 		Truncated:     len(payload) > shownPayloadBytes,

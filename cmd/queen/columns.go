@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -19,20 +20,23 @@ import (
 	"queen/stages/sinkapi"
 )
 
-const suggestColumnsHelp = `Propose typed columns from up to 2,000 recent records of a queue. The command changes
-nothing, and does not affect consumers.
+const suggestColumnsHelp = `Propose typed columns from up to 2,000 recent records of a queue, by the rules of
+automatic columns. The command changes nothing, and does not affect consumers.
 
 Standard output gets a JSON list of the new columns, for "queen queue columns add --file".
-Standard error says how full each column would be, and which members were left out.
+Standard error says how full each column would be, and which fields need care in queries.
 
 A column cannot be removed or changed, so keep only the columns that your queries need.`
 
 const addColumnsHelp = `Add typed columns to a queue. The queue is created if it does not exist. A column that the queue
 already has is skipped, so the command can be repeated.
 
-TYPE is string, long, double, boolean or timestamptz. PATH has the names of nested members with
-dots between them, and is NAME by default. For a member with a dot in its name, use --file. A
-path cannot select an element of an array.
+TYPE is string, long, double, boolean or timestamptz. PATH has the names of nested fields with
+dots between them, or is a JSON list such as ["a.b","c"]. It is NAME by default. A path cannot
+select an element of an array.
+
+In a Kafka record, a path begins at the value. But key, keyBase64, text, timestamp, value and
+valueBase64 mean the parts of the record's envelope, unless you add --from value.
 
 A timestamptz column accepts text with an offset. To accept numbers too, state the unit in which
 they count from 1970: timestamptz/s, timestamptz/ms, timestamptz/us or timestamptz/ns.
@@ -42,14 +46,12 @@ recent records, warns of a path that matches nothing and of values of another ty
 --yes, it adds the columns despite any warning. To correct a type, add the same path under a new
 name.`
 
-const listColumnsHelp = `List the typed columns of a queue, and the members that got no automatic column.
+const listColumnsHelp = `List the typed columns of a queue, and the fields whose values are not all in an automatic
+column with their name.
 
 FILLED FROM is the start of the first window that has the column. Earlier objects have NULL there.
-MISMATCHES counts the values that became NULL because they had another type, since the node that
+MISMATCHES counts the values that no column of their field accepts, since the node that
 mirrors the queue started.`
-
-// maxOmissionsShown limits the members that "suggest" lists as left out.
-const maxOmissionsShown = 50
 
 func newColumnsCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
@@ -65,7 +67,6 @@ func newColumnsCommand(environ []string) *cobra.Command {
 			"  queen queue columns suggest orders | queen queue columns add orders --file - --yes",
 		Args: exactArgs(0, "QUEUE"),
 	})
-	suggest.Flags().Uint("limit", 20, "let the queue have at most this `number` of columns, up to 64")
 	add := withConfirmation(withJSON(&cobra.Command{
 		Use:   "add QUEUE [NAME:TYPE[:PATH]...]",
 		Short: "Add typed columns",
@@ -75,6 +76,7 @@ func newColumnsCommand(environ []string) *cobra.Command {
 		Args: exactArgs(anyNumber, "QUEUE"),
 	}))
 	add.Flags().String("file", "", "read a JSON list of columns from this `file`, or from standard input for -")
+	add.Flags().String("from", "", "begin the paths at this `root` of a Kafka record: value or envelope")
 	list := withJSON(&cobra.Command{
 		Use:     "list QUEUE",
 		Aliases: []string{"ls"},
@@ -83,7 +85,6 @@ func newColumnsCommand(environ []string) *cobra.Command {
 		Example: "  queen queue columns list orders",
 		Args:    exactArgs(0, "QUEUE"),
 	})
-	list.Flags().Bool("left-out", false, "list only the members that got no automatic column")
 	parent.AddCommand(
 		withBroker(environ, suggest, suggestColumns),
 		withBroker(environ, add, addColumns),
@@ -93,10 +94,6 @@ func newColumnsCommand(environ []string) *cobra.Command {
 }
 
 func suggestColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	limit, _ := cmd.Flags().GetUint("limit")
-	if limit == 0 || limit > sinkapi.MaxColumns {
-		return usagef("--limit must be from 1 to %d", sinkapi.MaxColumns)
-	}
 	payloads, err := columns.Sample(ctx, c, args[0])
 	if err != nil {
 		return err
@@ -105,19 +102,18 @@ func suggestColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 		return fmt.Errorf(`queue %q has no records: push some, or name the columns in "queen queue columns add"`,
 			args[0])
 	}
-	existing, _, err := columns.Read(ctx, c, args[0])
+	detail, err := readQueueDetail(ctx, c, args[0])
 	if err != nil {
 		return err
 	}
-	automatic, err := readAutomaticColumns(ctx, c, args[0])
-	if err != nil {
-		return err
-	}
-	suggestion := columns.Suggest(payloads, slices.Concat(existing, automatic), int(limit)+len(automatic))
-	explainSuggestion(cmd.ErrOrStderr(), suggestion, len(payloads))
+
+	trials, notices := columns.Suggest(payloads, detail)
+	explainSuggestion(cmd.ErrOrStderr(), trials, len(payloads))
+	printNotices(cmd.ErrOrStderr(), notices)
+
 	proposed := []sinkapi.Column{}
 	var lines []string // one per column, so that a column is easy to delete
-	for _, p := range suggestion.Proposed {
+	for _, p := range trials {
 		line, _ := sinkapi.MarshalEntry(p.Column) // encoding strings cannot fail
 		lines = append(lines, "\n  "+string(line))
 		proposed = append(proposed, p.Column)
@@ -125,32 +121,21 @@ func suggestColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	return report(cmd, proposed, func(w io.Writer) { fmt.Fprintf(w, "[%s\n]\n", strings.Join(lines, ",")) })
 }
 
-func explainSuggestion(w io.Writer, s columns.Suggestion, records int) {
+func explainSuggestion(w io.Writer, proposed []columns.Trial, records int) {
 	fmt.Fprintf(w, "sampled %s, and found %s\n",
-		terminal.Count(records, "record"), terminal.Count(len(s.Proposed), "new column"))
-	if len(s.Proposed) > 0 {
-		fmt.Fprintln(w)
-		t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "FILLED")
-		for _, p := range s.Proposed {
-			t.Row(p.Name, p.Type, columns.FormatPath(p.Path), fmt.Sprintf("%d%%", 100*p.Filled/records))
-		}
-		t.Flush()
+		terminal.Count(records, "record"), terminal.Count(len(proposed), "new column"))
+	if len(proposed) == 0 {
+		return
 	}
-	if len(s.Omitted) > 0 {
-		fmt.Fprintln(w)
-		t := terminal.NewTable(w, "LEFT OUT", "REASON")
-		for _, o := range s.Omitted[:min(len(s.Omitted), maxOmissionsShown)] {
-			t.Row(fmt.Sprintf("%.80s", o.Path), o.Reason)
-		}
-		t.Flush()
+
+	fmt.Fprintln(w)
+	t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "FILLED")
+	for _, p := range proposed {
+		t.Row(p.Name, console.FormatType(p.Type, p.Unit), columns.FormatSource(p.Column),
+			fmt.Sprintf("%d%%", 100*p.Filled/records))
 	}
-	if len(s.Omitted) > maxOmissionsShown {
-		fmt.Fprintf(w, "and %d more\n", len(s.Omitted)-maxOmissionsShown)
-	}
-	if len(s.Proposed) > 0 {
-		fmt.Fprintln(w, "\nA column cannot be removed or changed. Keep only the columns that your queries need,\n"+
-			"and use double instead of long for a number that may have a fraction.")
-	}
+	t.Flush()
+	fmt.Fprintln(w, "\nA column cannot be removed or changed. Keep only the columns that your queries need.")
 }
 
 func addColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
@@ -203,20 +188,14 @@ func warnOfReplacedColumns(
 	ctx context.Context, cmd *cobra.Command, c *client.Client, queue string, added []sinkapi.Column,
 ) error {
 	detail, err := readQueueDetail(ctx, c, queue)
-	var before []sinkapi.LakeColumn
-	for _, column := range detail.Columns {
-		before = append(before, sinkapi.LakeColumn{Column: column.Definition(), Automatic: column.Automatic})
-		if !column.Automatic && column.State != console.ColumnKept {
-			added = append(slices.Clip(added), column.Definition())
-		}
-	}
-	after := sinkapi.NextColumns(before, added, 0)
+	before, declared := columns.Existing(detail)
+	after := sinkapi.NextColumns(before, slices.Concat(declared, added), 0)
 	for _, old := range before {
 		stays := slices.ContainsFunc(after, func(c sinkapi.LakeColumn) bool { return c.Equal(old.Column) })
 		if old.Automatic && !stays {
-			warnf(cmd, "the automatic column %s (%s) will be removed from the table. Its replacement is NULL for the "+
+			warnf(cmd, "the automatic column %s (%s) will be removed from the table. Your column is NULL for the "+
 				`earlier records, except in a view. Run "queen lake ddl" again, or the old view shows NULL`,
-				old.Name, columns.FormatType(old.Type, old.Unit))
+				old.Name, console.FormatType(old.Type, old.Unit))
 		}
 	}
 	return err
@@ -224,33 +203,36 @@ func warnOfReplacedColumns(
 
 // explainTrial says what new columns would hold for a sample of payloads.
 func explainTrial(cmd *cobra.Command, payloads [][]byte, added []sinkapi.Column) {
+	trials := columns.Try(payloads, added)
 	if len(payloads) == 0 {
 		warnf(cmd, "the queue has no records, so the paths and types cannot be checked")
-		return
+	} else {
+		fmt.Fprintf(cmd.ErrOrStderr(), "sampled %s\n", terminal.Count(len(payloads), "record"))
+		t := terminal.NewTable(cmd.ErrOrStderr(), "COLUMN", "TYPE", "PATH", "VALUES", "MISMATCHES")
+		for _, trial := range trials {
+			t.Row(trial.Name, console.FormatType(trial.Type, trial.Unit), columns.FormatSource(trial.Column),
+				trial.Filled, trial.Mismatches)
+		}
+		t.Flush()
 	}
-	trials := columns.Try(payloads, added)
-	fmt.Fprintf(cmd.ErrOrStderr(), "sampled %s\n", terminal.Count(len(payloads), "record"))
-	t := terminal.NewTable(cmd.ErrOrStderr(), "COLUMN", "TYPE", "PATH", "VALUES", "MISMATCHES")
+
 	for _, trial := range trials {
-		t.Row(trial.Name, columns.FormatType(trial.Type, trial.Unit), columns.FormatPath(trial.Path),
-			trial.Filled, trial.Mismatches)
-	}
-	t.Flush()
-	for _, trial := range trials {
-		if trial.Warning != "" {
-			warnf(cmd, "column %s: %s", trial.Name, trial.Warning)
+		for _, warning := range trial.Warnings {
+			warnf(cmd, "column %s: %s", trial.Name, warning)
 		}
 	}
 }
 
 // wantedColumns returns the columns that the arguments or --file name.
-func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, _ error) {
+func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, err error) {
 	path := cmd.Flag("file").Value.String()
 	if (path == "") == (len(args) == 0) {
 		return nil, usagef("name the columns either as NAME:TYPE[:PATH] or with --file")
 	}
 	if path != "" {
-		return readColumns(cmd, "--file", path)
+		if wanted, err = readColumns(cmd, "--file", path); err != nil {
+			return nil, err
+		}
 	}
 	for _, arg := range args {
 		column, err := columns.Parse(arg)
@@ -258,6 +240,10 @@ func wantedColumns(cmd *cobra.Command, args []string) (wanted []sinkapi.Column, 
 			return nil, usagef("%q: %w", arg, err)
 		}
 		wanted = append(wanted, column)
+	}
+
+	for i, c := range wanted {
+		wanted[i].From = cmp.Or(c.From, sinkapi.Root(cmd.Flag("from").Value.String()))
 	}
 	if err := sinkapi.CheckColumns(wanted); err != nil {
 		return nil, usagef("%w", err)
@@ -291,31 +277,17 @@ func readQueueDetail(ctx context.Context, c *client.Client, queue string) (detai
 	return detail, err
 }
 
-// readAutomaticColumns returns the columns that the sink has chosen for a queue, from the oldest.
-func readAutomaticColumns(ctx context.Context, c *client.Client, queue string) (automatic []sinkapi.Column, _ error) {
-	detail, err := readQueueDetail(ctx, c, queue)
-	for _, column := range detail.Columns {
-		if column.Automatic {
-			automatic = append(automatic, column.Definition())
-		}
-	}
-	return automatic, err
-}
-
 func listColumns(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	detail, err := readQueueDetail(ctx, c, args[0])
 	if err != nil {
 		return err
 	}
-	if leftOut, _ := cmd.Flags().GetBool("left-out"); leftOut {
-		return report(cmd, orEmpty(detail.LeftOut), func(w io.Writer) { printLeftOut(w, detail.LeftOut) })
+	if wantsJSON(cmd) {
+		printNotices(cmd.ErrOrStderr(), detail.Notices)
 	}
 	return report(cmd, orEmpty(detail.Columns), func(w io.Writer) {
 		printColumns(w, detail.Columns)
-		if len(detail.LeftOut) > 0 {
-			fmt.Fprintln(w)
-			printLeftOut(w, detail.LeftOut)
-		}
+		printNotices(w, detail.Notices)
 	})
 }
 
@@ -326,24 +298,19 @@ func printColumns(w io.Writer, list []console.Column) {
 	}
 	t := terminal.NewTable(w, "COLUMN", "TYPE", "PATH", "MISMATCHES", "FILLED FROM")
 	for _, column := range list {
-		t.Row(column.Name, columns.FormatType(column.Type, column.Unit), columns.FormatPath(column.Path),
+		t.Row(column.Name, console.FormatType(column.Type, column.Unit), columns.FormatSource(column.Column),
 			cell(column.Mismatches), filledFrom(column))
 	}
 	t.Flush()
 }
 
-func printLeftOut(w io.Writer, members []console.LeftOut) {
-	t := terminal.NewTable(w, "LEFT OUT", "REASON")
-	for _, m := range members {
-		t.Row(columns.FormatPath(m.Path), m.Reason)
+func printNotices(w io.Writer, notices []console.Notice) {
+	for _, n := range notices {
+		fmt.Fprintf(w, "\n%s\n  %s\n", terminal.Escape(n.Detail), terminal.Escape(n.Advice))
 	}
-	t.Flush()
 }
 
 func filledFrom(c console.Column) string {
-	if c.SecondOf != "" {
-		return c.Since + " (automatic, for values that do not fit " + c.SecondOf + ")"
-	}
 	if c.Automatic {
 		return c.Since + " (automatic)"
 	}

@@ -21,7 +21,7 @@ func TestColumnsAreSuggestedAddedAndListed(t *testing.T) {
 	sh.run(exitOK, list, "queue columns add orders --file - --yes")
 	sh.expect(exitOK, "queue columns add orders id:long id2:string:id --yes", "added 1 column to queue orders: id2")
 	sh.expect(exitFailed, "queue columns add orders id:double", "has the column id:long:id", "Nothing was changed")
-	sh.expect(exitOK, "queue columns list orders", "order_total double order.total - no sink mirrors", "id2 string id")
+	sh.expect(exitOK, "queue columns list orders", "order__total double order.total - no sink mirrors", "id2 string id")
 	sh.expect(exitUsage, "queue columns add orders at:timestamptz/sec:id", `the unit "sec" is not one of`)
 	sh.expect(exitUsage, "queue columns add orders at:timestamptz/:id", "the unit is empty")
 	sh.expect(exitOK, "queue columns add orders at:timestamptz/s:id --yes", "added 1 column")
@@ -31,10 +31,30 @@ func TestColumnsAreSuggestedAddedAndListed(t *testing.T) {
 	sh.expect(exitOK, "queue columns add ordrs id:long --yes", "created queue ordrs")
 }
 
+func TestSuggestedColumnsHoldLaterValuesOfBothProtocols(t *testing.T) {
+	t.Parallel()
+	sh, _ := startBroker(t)
+	wide := ""
+	for i := range 30 {
+		wide += fmt.Sprintf(`"f%d":1,`, i)
+	}
+	sh.run(exitOK, "{"+wide+`"total":42,"text":"a"}`+"\n{\"total\":17}\n{\"total\":5}", "push q")
+	list, _ := sh.run(exitOK, "", "queue columns suggest q")
+	sh.run(exitOK, `{"kafka":1,"timestamp":1,"value":{"total":19.99,"text":"b"}}`, "push q")
+
+	sh.expect(exitUsage, "queue columns add q text:string", "text string text 1 0", "add --from value")
+	sh.expect(exitOK, "queue columns add q text:string --from value --yes", "text (from value) 2 0")
+	_, trial := sh.run(exitOK, list, "queue columns add q --file - --yes")
+	if !strings.Contains(strings.Join(strings.Fields(trial), " "), "total double total 4 0") {
+		t.Error(trial)
+	}
+	sh.expect(exitOK, "queue columns list q", "text string text (from value)", "f29 double")
+}
+
 func TestColumnsAreTriedAndConfirmedBeforeTheyAreAdded(t *testing.T) {
 	t.Parallel()
 	sh, _ := startBroker(t)
-	sh.run(exitOK, `{"id":1,"resources":[{"ARN":"a"}]}`+"\n"+`{"id":"2"}`, "push q")
+	sh.run(exitOK, `{"id":1,"resources":[{"ARN":"a"}]}`+"\n"+`{"id":"02"}`, "push q")
 	const arrays = "cannot select an element of an array"
 	sh.expect(exitUsage, "queue columns add q arn:string:resources[0].ARN --yes", arrays)
 	sh.expect(exitUsage, "queue columns add q arn:string:resources.0.ARN", "value at resources.0.ARN; a path", arrays)
@@ -86,5 +106,5 @@ func TestDDLTakesNewColumnsFromTheBroker(t *testing.T) {
 	}
 	check(l.shell, fake(record.DefaultTenant, "total"), true, "")
 	check(l.shell, fake("00000000-0000-0000-0000-000000000002", "total"), false, "")
-	check(l.shell, fake(record.DefaultTenant, `total"; DROP TABLE t; --`), false, "the name must start with a letter")
+	check(l.shell, fake(record.DefaultTenant, `total"; DROP TABLE t; --`), false, "the name must have only letters")
 }

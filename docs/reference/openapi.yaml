@@ -3407,6 +3407,7 @@ components:
             type: object
             required: [name, type]
             properties:
+              from: {$ref: '#/components/schemas/sinkapi.Root'}
               name: {type: string}
               path: {description: 'By default, only the name.', type: array, items: {type: string}}
               type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
@@ -3492,6 +3493,7 @@ components:
             type: object
             required: [name, type]
             properties:
+              from: {$ref: '#/components/schemas/sinkapi.Root'}
               name: {type: string}
               path: {description: 'By default, only the name.', type: array, items: {type: string}}
               type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
@@ -3784,7 +3786,7 @@ components:
           description: the column is NULL because the value has another type
           type: boolean
         text:
-          description: Text is null for NULL. After 256 bytes of a string, an ellipsis replaces the rest.
+          description: Text is null for NULL. An ellipsis ends a string after 256 bytes, or after 64 with 256 columns.
           type: [string, "null"]
     api.ConfigureResponse:
       description: ConfigureResponse is the body of POST /api/v1/configure.
@@ -4864,32 +4866,42 @@ components:
         - slow_link
         - undecoded_values
         - repartition_topic
+        - column_notice
         - large_packets_lost
         - settings_differ
         - unmatched_pattern
     console.Column:
       description: Column is a typed column of a queue.
       type: object
-      required: [name, type, path, state, mismatches]
+      required: [name, type, path, state, mismatches, converts]
       properties:
         automatic:
           description: Automatic means that the sink has chosen the column, and that the queue option `columns` lacks it.
           type: boolean
+        converts:
+          description: Converts is false if an earlier version has added the column, which then accepts only one JSON type.
+          type: boolean
+        from: {$ref: '#/components/schemas/sinkapi.Root'}
+        id:
+          description: ID is the field id in Parquet and Iceberg. It is set if Since is.
+          type: integer
         mismatches:
           description: Mismatches is counted since the queue's owner started. It is null if there is no count.
           type: [integer, "null"]
           format: int64
         name: {type: string}
-        path: {type: array, items: {type: string}}
-        secondOf:
-          description: SecondOf is set if the sink has added the column because its member had values of another type. It is the name of the member's first column.
-          type: string
+        path:
+          description: 'Path has the names of the members that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
+          type: array
+          items: {type: string}
         since:
           description: Since is the start of the first window that has the column. It is set if State is filled or kept.
           type: string
         state: {$ref: '#/components/schemas/console.ColumnState'}
         type: {$ref: '#/components/schemas/sinkapi.ColumnType'}
-        unit: {$ref: '#/components/schemas/sinkapi.TimeUnit'}
+        unit:
+          $ref: '#/components/schemas/sinkapi.TimeUnit'
+          description: Unit lets a timestamptz column accept numbers. Without a unit, a number is a mismatch.
     console.ColumnState:
       description: ColumnState says whether the lake's objects have a typed column.
       type: string
@@ -4980,16 +4992,6 @@ components:
       type: object
       required: [at, problem]
       properties: {at: {type: string}, problem: {$ref: '#/components/schemas/console.Problem'}}
-    console.LeftOut:
-      description: LeftOut is a member of some payloads that has no automatic column.
-      type: object
-      required: [path, reason]
-      properties:
-        path:
-          description: ends with "*" if it stands for several members of an object
-          type: array
-          items: {type: string}
-        reason: {description: for people to read, type: string}
     console.Link:
       description: Link is the link from one node to a sink's bucket, while that link limits the uploads.
       type: object
@@ -5116,6 +5118,20 @@ components:
         uptimeSeconds: {type: number}
         version: {type: string}
         voter: {type: boolean}
+    console.Notice:
+      description: Notice names a field whose values are not all in an automatic column with the field's name.
+      type: object
+      required: [detail, advice]
+      properties:
+        advice: {type: string}
+        detail: {type: string}
+        path:
+          description: of the field, or of the object that has the fields
+          type: array
+          items: {type: string}
+        reason:
+          $ref: '#/components/schemas/sinkapi.NoticeReason'
+          description: absent if an earlier version has written the notice
     console.Option:
       description: Option is an option of a queue. Its values are text, because a browser rounds large integers.
       type: object
@@ -5161,7 +5177,7 @@ components:
         queueCount: {type: integer}
         queues: {description: the first 5 affected queues, type: array, items: {type: string}}
         severity: {$ref: '#/components/schemas/console.Severity'}
-        sink: {description: 'the affected sink, if the problem is a lag or a loss', type: string}
+        sink: {description: 'the affected sink, if the problem is in its lake', type: string}
         tenant:
           description: the affected tenant; empty for a problem of the cluster
           type: string
@@ -5204,7 +5220,7 @@ components:
         name: {type: string}
         partitions: {type: integer}
         problems:
-          description: Problems has the problems of the queue's consumers. A problem of the queue's sink is in Mirror.
+          description: Problems has the problems of the queue's consumers and columns. A problem of its sink is in Mirror.
           type: array
           items: {$ref: '#/components/schemas/console.Problem'}
         pushRate: {type: number}
@@ -5224,10 +5240,10 @@ components:
           description: the first 50 by name, and then the first 50 Kafka groups
           type: array
           items: {$ref: '#/components/schemas/console.Group'}
-        leftOut:
-          description: LeftOut has up to 32 members that got no automatic column, those of the latest window first.
+        notices:
+          description: Notices has the most serious first. Only the queue's own tenant gets notices and automatic columns.
           type: array
-          items: {$ref: '#/components/schemas/console.LeftOut'}
+          items: {$ref: '#/components/schemas/console.Notice'}
         options: {type: array, items: {$ref: '#/components/schemas/console.Option'}}
         queue: {$ref: '#/components/schemas/console.Queue'}
         skippedBefore:
@@ -5810,6 +5826,7 @@ components:
       type: object
       required: [name, type, path]
       properties:
+        from: {$ref: '#/components/schemas/sinkapi.Root'}
         name: {type: string}
         path:
           description: 'Path has the names of the members that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
@@ -6033,6 +6050,10 @@ components:
           type: array
           items: {$ref: '#/components/schemas/sinkapi.QueueContents'}
         to: {$ref: '#/components/schemas/sinkapi.Location'}
+    sinkapi.NoticeReason:
+      description: NoticeReason says what is special about a field.
+      type: string
+      enum: [split, rounded, hidden, keys, names, limit, more, array, deep]
     sinkapi.Presence:
       description: Presence says whether the lake has the records of a range.
       type: string
@@ -6189,6 +6210,10 @@ components:
           description: skipped records that may or may not be in the lake
           type: integer
           format: int64
+    sinkapi.Root:
+      description: Root says where the path of a column begins.
+      type: string
+      enum: [value, envelope]
     sinkapi.Selection:
       description: Selection is a set of queues that were added to a sink at the same time.
       type: object

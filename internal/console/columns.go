@@ -12,7 +12,6 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/state"
-	"queen/commit"
 	"queen/encode/extract"
 	"queen/internal/health"
 	"queen/internal/sinkstate"
@@ -23,8 +22,9 @@ import (
 // listColumns compares the columns of a queue with those of its last committed window.
 func (c *Console) listColumns(
 	ctx context.Context, s *health.Snapshot, config *state.QueueConfig,
-) ([]Column, []LeftOut, error) {
+) ([]Column, []Notice, error) {
 	tenant := uuid.UUID(config.Tenant).String()
+	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}
 	mirror := s.Mirror(config)
 	sink := slices.IndexFunc(s.Sinks, func(sink *health.Sink) bool { return sink.Tenant == tenant })
 	unwritten := ColumnPending
@@ -36,20 +36,18 @@ func (c *Console) listColumns(
 		unwritten = ColumnJSONL
 	default:
 		var err error
-		if written, err = c.lastCommit(ctx, config, s.Sinks[sink].Name); err != nil {
+		if written, err = c.monitor.LastCommit(ctx, key, s.Sinks[sink].Name); err != nil {
 			return nil, nil, err
 		}
 	}
 
 	var columns []Column
 	for _, wanted := range config.Columns {
-		columns = append(columns, Column{
-			Name: wanted.Name, Type: wanted.Type, Unit: wanted.Unit, Path: wanted.Path, State: unwritten,
-		})
+		columns = append(columns, Column{Column: wanted, State: unwritten, Converts: true})
 	}
 	for _, w := range written.Columns {
 		column := Column{
-			Name: w.Name, Type: w.Type, Unit: w.Unit, Path: w.Path, State: ColumnFilled, Since: max(w.Since, 0).ISO(),
+			Column: w.Column, State: ColumnFilled, Since: max(w.Since, 0).ISO(), ID: w.ID, Converts: w.Converts,
 		}
 		if mirror.Mismatches != nil {
 			column.Mismatches = new(mirror.Mismatches[w.Name])
@@ -65,54 +63,12 @@ func (c *Console) listColumns(
 		}
 		columns = append(columns, column)
 	}
-	markSecondColumns(columns)
-	return columns, describeLeftOut(written.Notices), nil
-}
+	if sink < 0 {
+		return columns, nil, nil
+	}
 
-// markSecondColumns sets SecondOf. A member's first column is the one that the user has declared, or else the
-// automatic column with the shortest name: the sink appends the type to the names of the others.
-func markSecondColumns(columns []Column) {
-	for i, c := range columns {
-		first := c
-		for _, other := range columns {
-			isBefore := first.Automatic && (!other.Automatic || len(other.Name) < len(first.Name))
-			if isBefore && other.Type != c.Type && slices.Equal(other.Path, c.Path) {
-				first = other
-			}
-		}
-		if first.Name != c.Name {
-			columns[i].SecondOf = first.Name
-		}
-	}
-}
-
-func describeLeftOut(members []sinkapi.Notice) (out []LeftOut) {
-	reasons := map[sinkapi.NoticeReason]string{
-		sinkapi.NoticeLimit: "all 64 columns are taken",
-		sinkapi.NoticeArray: "an array",
-		sinkapi.NoticeDeep:  "an object, whose members are below the second level",
-		sinkapi.NoticeKeys:  "names that look like data, or like the keys of a map",
-		sinkapi.NoticeNames: "names that are too long, or have control characters",
-	}
-	for _, m := range members {
-		if m.Reason == sinkapi.NoticeKeys || m.Reason == sinkapi.NoticeNames {
-			m.Path = append(m.Path, "*")
-		}
-		out = append(out, LeftOut{Path: m.Path, Reason: reasons[m.Reason]})
-	}
-	return out
-}
-
-// lastCommit returns a sink's commit pointer for a queue, or the zero value.
-func (c *Console) lastCommit(
-	ctx context.Context, config *state.QueueConfig, sink string,
-) (pointer sinkapi.Pointer, _ error) {
-	key := commit.NewKeys(sink, record.EscapeName(config.Name)).Committed()
-	entries, err := c.opts.Broker.LocalKV(uuid.UUID(config.Tenant).String()).Entries(ctx, []string{key})
-	for _, entry := range entries {
-		pointer, _ = sinkapi.ParsePointer(entry.Value) // the sink reports an invalid pointer
-	}
-	return pointer, err
+	next, declared, err := c.monitor.NextSchema(ctx, key, s.Sinks[sink].Name)
+	return columns, DescribeNotices(config.Name, next, declared), err
 }
 
 // TypedColumns implements api.Console. Like the sink's next window, it continues the columns of the
@@ -126,8 +82,9 @@ func (c *Console) TypedColumns(
 		return err
 	})
 	var written sinkapi.Pointer
+	key := health.QueueKey{Tenant: config.Tenant, Queue: config.Name}
 	for i := 0; i < len(sinks) && len(written.Columns) == 0 && err == nil; i++ {
-		written, err = c.lastCommit(ctx, config, sinks[i].Name)
+		written, err = c.monitor.LastCommit(ctx, key, sinks[i].Name)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -146,7 +103,7 @@ func (c *Console) TypedColumns(
 		for i, v := range extractor.Extract(payload) {
 			values[i].Mismatch = v.State == extract.Mismatch
 			if v.State == extract.Present {
-				values[i].Text = new(formatValue(v, columns[i].Type))
+				values[i].Text = new(formatValue(v, columns[i].Type, len(columns)))
 			}
 		}
 		return values
@@ -155,7 +112,7 @@ func (c *Console) TypedColumns(
 
 // formatValue returns the text of a value that is present. A double gets the fewest digits that
 // identify it.
-func formatValue(v extract.Value, t sinkapi.ColumnType) api.Text {
+func formatValue(v extract.Value, t sinkapi.ColumnType, columns int) api.Text {
 	switch t {
 	case sinkapi.Long:
 		return api.Text(strconv.FormatInt(int64(v.Bits), 10))
@@ -167,5 +124,5 @@ func formatValue(v extract.Value, t sinkapi.ColumnType) api.Text {
 	case sinkapi.Timestamp:
 		return api.Text(record.Micros(v.Bits).ISO())
 	}
-	return api.Shorten(v.Text)
+	return api.Shorten(v.Text, columns)
 }

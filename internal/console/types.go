@@ -56,7 +56,7 @@ type Queue struct {
 	// DiskBytes is the size of the queue's log, indexes, transaction IDs, dead letters and timers
 	// on the node that responded.
 	DiskBytes int64 `json:"diskBytes"`
-	// Problems has the problems of the queue's consumers. A problem of the queue's sink is in
+	// Problems has the problems of the queue's consumers and columns. A problem of its sink is in
 	// Mirror.
 	Problems []health.Problem `json:"problems"`
 }
@@ -107,23 +107,22 @@ type QueueDetail struct {
 	SkippedBefore string `json:"skippedBefore,omitempty"`
 	// Columns has the queue's typed columns, followed by those that only the lake has.
 	Columns []Column `json:"columns,omitempty"`
-	// LeftOut has up to 32 members that got no automatic column, those of the latest window first.
-	LeftOut []LeftOut `json:"leftOut,omitempty"`
+	// Notices has the most serious first. Only the queue's own tenant gets notices and automatic columns.
+	Notices []Notice `json:"notices,omitempty"`
 }
 
-// LeftOut is a member of some payloads that has no automatic column.
-type LeftOut struct {
-	Path   []string `json:"path"`   // ends with "*" if it stands for several members of an object
-	Reason string   `json:"reason"` // for people to read
+// Notice names a field whose values are not all in an automatic column with the field's name.
+type Notice struct {
+	Path   []string             `json:"path,omitempty"`   // of the field, or of the object that has the fields
+	Reason sinkapi.NoticeReason `json:"reason,omitempty"` // absent if an earlier version has written the notice
+	Detail string               `json:"detail"`
+	Advice string               `json:"advice"`
 }
 
 // Column is a typed column of a queue.
 type Column struct {
-	Name  string             `json:"name"`
-	Type  sinkapi.ColumnType `json:"type"`
-	Unit  sinkapi.TimeUnit   `json:"unit,omitempty"`
-	Path  []string           `json:"path"`
-	State ColumnState        `json:"state"`
+	sinkapi.Column
+	State ColumnState `json:"state"`
 	// Since is the start of the first window that has the column. It is set if State is filled or
 	// kept.
 	Since string `json:"since,omitempty"`
@@ -131,14 +130,10 @@ type Column struct {
 	Mismatches *int64 `json:"mismatches"`
 	// Automatic means that the sink has chosen the column, and that the queue option `columns` lacks it.
 	Automatic bool `json:"automatic,omitempty"`
-	// SecondOf is set if the sink has added the column because its member had values of another type. It is
-	// the name of the member's first column.
-	SecondOf string `json:"secondOf,omitempty"`
-}
-
-// Definition returns the column as an entry of the queue option `columns`.
-func (c Column) Definition() sinkapi.Column {
-	return sinkapi.Column{Name: c.Name, Type: c.Type, Unit: c.Unit, Path: c.Path}
+	// ID is the field id in Parquet and Iceberg. It is set if Since is.
+	ID int `json:"id,omitempty"`
+	// Converts is false if an earlier version has added the column, which then accepts only one JSON type.
+	Converts bool `json:"converts"`
 }
 
 // ColumnState says whether the lake's objects have a typed column.

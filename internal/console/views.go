@@ -37,6 +37,9 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 		Sinks:     []health.Sink{},
 	}
 	for _, p := range s.Problems {
+		if p.Cause == health.CauseColumnNotice && p.Tenant == tenant && req.OwnTenant {
+			c.nameFields(ctx, req.Tenant, &p)
+		}
 		if req.Operator && req.Admin {
 			out.Problems = append(out.Problems, p.ForAdmin())
 		} else if req.Operator {
@@ -130,7 +133,7 @@ func (c *Console) listQueue(s *health.Snapshot, config *state.QueueConfig) liste
 func (q listedQueue) urgency() int {
 	switch {
 	case q.Mirror == nil || q.Mirror.Problem == nil:
-		return min(len(q.Problems), 1) // the problems of consumers are warnings
+		return min(len(q.Problems), 1) // the problems of consumers and columns are warnings
 	case q.Mirror.Problem.Severity == health.SeverityWarning:
 		return 1
 	}
@@ -383,8 +386,12 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		return nil, err
 	}
 	out := QueueDetail{Queue: q, Groups: []Group{}, Options: listOptions(config)}
-	if out.Columns, out.LeftOut, err = c.listColumns(ctx, s, config); err != nil {
+	if out.Columns, out.Notices, err = c.listColumns(ctx, s, config); err != nil {
 		return nil, err
+	}
+	if !req.OwnTenant { // these names come from payloads
+		out.Columns = slices.DeleteFunc(out.Columns, func(c Column) bool { return c.Automatic })
+		out.Notices = nil
 	}
 	for _, g := range groups {
 		if !g.Kafka {

@@ -180,7 +180,7 @@ func (n *testNode) consume(queue, group, status string) {
 }
 
 func operatorRequest() api.ConsoleRequest {
-	return api.ConsoleRequest{Operator: true, Tenant: uuid.MustParse(record.DefaultTenant), Limit: 25}
+	return api.ConsoleRequest{Operator: true, Tenant: uuid.MustParse(record.DefaultTenant), OwnTenant: true, Limit: 25}
 }
 
 func (n *testNode) overview(req api.ConsoleRequest) overview {

@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"math"
 	"slices"
 	"strconv"
@@ -58,7 +59,7 @@ func TestBrowserShowsTheValuesOfTheParquetFile(t *testing.T) {
 		`{"l":9223372036854775807,"d":0.30000000000000004,"o":{"s":"K\u00f6ln\n"},"b":true,"t":1768208400123}`,
 		`{"l":-9007199254740993,"l":1,"d":-0,"o":{"s":""},"b":false,"t":"2026-01-12 10:00:00.5+01"}`,
 		`{"pad":"` + strings.Repeat("x", 20_000) + `","l":null,"d":9007199254740993,"t":-1}`,
-		`{"l":5.0,"d":1e999,"o":{"s":"cut \ud83d"},"b":1,"t":"2026-01-12"}`,
+		`{"l":5.5,"d":1e999,"o":{"s":"cut \ud83d"},"b":1,"t":"2026-01-12"}`,
 		`[1]`,
 	}
 	const item = `{"queue":"orders","payload":`
@@ -104,5 +105,25 @@ func TestBrowserShowsTheValuesOfTheParquetFile(t *testing.T) {
 	page = browse()
 	if len(page.Columns) != 5 || string(*page.Messages[0].Values[2].Text) != strings.Repeat("é", 128)+"…" {
 		t.Errorf("%+v", page)
+	}
+}
+
+func TestWideQueueHasASmallPageAndAWarningThatSurvivesARestart(t *testing.T) {
+	f := newHealthFixture(t)
+	settings := f.sink("QUEEN_S3_AUTO_COLUMNS=true", "QUEEN_S3_QUEUES=orders")
+	f.restart(settings...)
+	var fields []string
+	for i := range sinkapi.MaxColumns + 1 {
+		fields = append(fields, fmt.Sprintf(`"цена%d":"%0300d"`, i, i))
+	}
+	items := strings.Repeat(`,{"queue":"orders","payload":{`+strings.Join(fields, ",")+`}}`, 25)
+	f.call(201, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":{"цена0":[]}}`+items+`]}`)
+	f.expectMetrics(`queen_s3_column_mismatches_total{column="цена0",queue="orders"} 1`)
+
+	f.restart(settings...)
+	detail := f.await(0, "column_notice default[orders]").Problems[0].Detail
+	page := f.call(200, "GET", api.ConsolePath+"messages?queue=orders", "")
+	if !strings.Contains(detail, "цена256 has no room") || len(page) > 1<<20 {
+		t.Errorf("the page has %d bytes, and the status says: %s", len(page), detail)
 	}
 }

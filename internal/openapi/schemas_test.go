@@ -330,6 +330,7 @@ func (d *deriver) addQueueOptions() {
 			column := schema{Type: "object", Required: []string{"name", "type"}, Properties: map[string]schema{
 				"name": {Type: "string"},
 				"type": ref("sinkapi.ColumnType"),
+				"from": ref("sinkapi.Root"),
 				"unit": ref("sinkapi.TimeUnit"),
 				"path": {Description: "By default, only the name.", Type: "array", Items: &schema{Type: "string"}},
 			}}

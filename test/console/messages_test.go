@@ -20,7 +20,7 @@ func TestMessagesHaveTypedColumns(t *testing.T) {
 	pushOrders(t, b)
 	const markup = `<img src=x onerror=attacked=1>`
 	push(t, b, "orders", `{"order":9007199254740992}`, poison,
-		`{"order":-2,"total":"12.50","currency":"`+markup+`\u202e"}`)
+		`{"order":-2,"total":"12,50","currency":"`+markup+`\u202e"}`)
 
 	p := openPage(t, b.URL+"/#/messages?queue=orders")
 	p.expect("#messages thead", "^Time .UTC. Partition Offset Status order total currency Payload$")
@@ -51,7 +51,7 @@ func TestEveryTypedColumnIsReadable(t *testing.T) {
 	kinds := []struct{ name, kind, value string }{
 		{"order_id", "long", "9007199254740993"},
 		{"customer_email", "string", `"a.customer.with.a.long.address@example.com"`},
-		{"total", "double", "1234.56"},
+		{"цена", "double", "1234.56"},
 		{"placed_at", "timestamptz", `"2026-10-03T06:37:37.501942Z"`},
 		{"paid", "boolean", "true"},
 	}
@@ -62,7 +62,7 @@ func TestEveryTypedColumnIsReadable(t *testing.T) {
 			k := kinds[i%len(kinds)]
 			name := fmt.Sprint(k.name, i)
 			if i == 20 {
-				name += strings.Repeat("w", 64-len(name))
+				name += strings.Repeat("w", sinkapi.MaxPathBytes-len(name))
 			}
 			names = append(names, name)
 			columns = append(columns, fmt.Sprintf(`{"name":%q,"type":%q}`, name, k.kind))
@@ -91,6 +91,23 @@ func TestEveryTypedColumnIsReadable(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestQueuePageShowsNotices(t *testing.T) {
+	_, env := newLake(t, "orders")
+	b := harness.StartBroker(t, t.TempDir(), env.With("QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_AUTO_COLUMNS", "true"))
+	payload := `{"hour":5,"<img src=x>":20000000000000000001`
+	for i := range sinkapi.MaxColumns {
+		payload += fmt.Sprintf(`,"цена%d":1`, i)
+	}
+	push(t, b, "orders", payload+`,"`+strings.Repeat("w", sinkapi.MaxPathBytes)+`":1}`)
+
+	p := openPage(t, b.URL+"/#/queue?queue=orders")
+	p.expect("#column-notices", `Query payload_hour .*<img src=x>"\] is rounded .* цена255 has no room`)
+	p.expect("#typed-columns", "1–16 of 256")
+	p.screenshot("column-notices")
+	p.do(chromedp.EmulateViewport(400, 800))
+	p.screenshot("column-notices-400")
 }
 
 func TestSearchSaysHowFarItHasLooked(t *testing.T) {

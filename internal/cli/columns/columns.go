@@ -13,14 +13,15 @@ import (
 
 	"queen/broker/api"
 	"queen/internal/cli/client"
+	"queen/internal/console"
 	"queen/stages/sinkapi"
 )
 
-const noArrays = "a path names members of objects, and cannot select an element of an array: " +
+const noArrays = "a path names fields of objects, and cannot select an element of an array: " +
 	"read arrays from the payload with your engine's JSON functions"
 
-// Parse parses an argument of the form NAME:TYPE or NAME:TYPE:dotted.path. TYPE is as FormatType
-// returns it.
+// Parse parses an argument of the form NAME:TYPE or NAME:TYPE:PATH. TYPE and PATH are as
+// console.FormatType and console.FormatPath return them.
 func Parse(arg string) (sinkapi.Column, error) {
 	name, rest, hasType := strings.Cut(arg, ":")
 	columnType, path, hasPath := strings.Cut(rest, ":")
@@ -34,37 +35,30 @@ func Parse(arg string) (sinkapi.Column, error) {
 	if !hasType {
 		return c, errors.New("use NAME:TYPE or NAME:TYPE:PATH, as in total:double:order.total")
 	}
-	if strings.Contains(path, "[") {
-		return c, errors.New(noArrays + ". If the member has [ in its name, use --file")
-	}
-	if hasUnit && unit == "" {
+
+	const asList = `write the path as a JSON list, as in 'total:double:["order","total [EUR]"]'`
+	switch {
+	case hasUnit && unit == "":
 		return c, errors.New("the unit is empty: use s, ms, us or ns, as in timestamptz/ms")
+	case strings.HasPrefix(path, `["`):
+		c.Path = nil
+		if err := json.Unmarshal([]byte(path), &c.Path); err != nil {
+			return c, fmt.Errorf("%w: %s", err, asList)
+		}
+	case strings.Contains(path, "["):
+		return c, errors.New(noArrays + ". If the field has [ in its name, " + asList)
+	case hasPath && slices.Contains(c.Path, ""):
+		return c, errors.New("the path has an empty name: if that is intended, " + asList)
 	}
-	if err := c.Check(); err != nil {
-		return c, err
-	}
-	if slices.Contains(c.Path, "") {
-		return c, errors.New("the path has an empty name: if that is intended, use --file")
-	}
-	return c, nil
+	return c, c.Check()
 }
 
-// FormatType returns a type with its unit, if there is one: timestamptz/ms.
-func FormatType(t sinkapi.ColumnType, unit sinkapi.TimeUnit) string {
-	if unit == "" {
-		return string(t)
+// FormatSource returns the path of a column with its root, if it has one: key (from envelope).
+func FormatSource(c sinkapi.Column) string {
+	if c.From == "" {
+		return console.FormatPath(c.Path)
 	}
-	return string(t) + "/" + string(unit)
-}
-
-// FormatPath returns a path with dots between its names, or as a JSON list if that would be
-// ambiguous.
-func FormatPath(path []string) string {
-	if !slices.ContainsFunc(path, func(name string) bool { return name == "" || strings.Contains(name, ".") }) {
-		return strings.Join(path, ".")
-	}
-	text, _ := sinkapi.MarshalEntry(path) // encoding strings cannot fail
-	return string(text)
+	return fmt.Sprintf("%s (from %s)", console.FormatPath(c.Path), c.From)
 }
 
 // Read returns the columns of a queue, and whether the queue exists.
@@ -88,7 +82,7 @@ type AddResult struct {
 }
 
 // addAttempts is enough for any number of concurrent clients. An attempt is repeated only if
-// another client has added a column, which can happen 64 times.
+// another client has added a column, which can happen 256 times.
 const addAttempts = sinkapi.MaxColumns + 1
 
 // Add adds the columns that a queue lacks. If there are any, it creates the queue if necessary.
@@ -140,10 +134,10 @@ func merge(existing, wanted []sinkapi.Column) ([]sinkapi.Column, error) {
 			continue
 		}
 		for _, old := range existing {
-			if strings.EqualFold(old.Name, c.Name) {
+			if sinkapi.IsSameName(old.Name, c.Name) {
 				return nil, fmt.Errorf("the queue has the column %s:%s:%s, and a column cannot be changed: "+
-					"choose another name for the new column", old.Name, FormatType(old.Type, old.Unit),
-					FormatPath(old.Path))
+					"choose another name for the new column", old.Name, console.FormatType(old.Type, old.Unit),
+					FormatSource(old))
 			}
 			if old.Duplicates(c) {
 				return nil, fmt.Errorf("the queue's column %s already has the path and type of %s: leave %[2]s out",

@@ -6,13 +6,15 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
-	"slices"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
+	"queen/encode/infer"
 	"queen/internal/cli/client"
+	"queen/internal/console"
 	"queen/stages/sinkapi"
 )
 
@@ -28,124 +30,47 @@ func mustParse(t *testing.T, args ...string) (columns []sinkapi.Column) {
 	return columns
 }
 
-// suggest returns a line for each proposal and each omission, and checks that the broker would
-// accept the proposals.
-func suggest(t *testing.T, payloads [][]byte, existing []sinkapi.Column, limit int) (lines []string) {
-	t.Helper()
-	s := Suggest(payloads, existing, limit)
-	all := slices.Clone(existing)
-	for _, p := range s.Proposed {
-		all = append(all, p.Column)
-		lines = append(lines, fmt.Sprintf("%s:%s:%s %d", p.Name, p.Type, FormatPath(p.Path), p.Filled))
-	}
-	for _, o := range s.Omitted {
-		lines = append(lines, o.Path+": "+o.Reason)
-	}
-	if err := sinkapi.CheckColumns(all); err != nil {
-		t.Error(err)
-	}
-	return lines
-}
+const envelope = `{"kafka":1,"timestamp":1,"key":"k","value":%s}`
 
-func TestSuggestProposesTheNarrowestTypeAndExplainsTheRest(t *testing.T) {
-	payloads := [][]byte{[]byte(`{"total":1.5,"day":"today","mixed":"x","rare":1}`), []byte(`[]`)}
-	for i := range 30 {
-		payloads = append(payloads, fmt.Appendf(nil, `{"id":%d,"total":2,"day":"2026-01-12T10:00:00Z","mixed":1,
-			"ts":"2026-01-12T10:00:00Z","order":{"isPaid":%[2]t,"isPaid":7,"is.paid":%[2]t,"v":1},"tags":[],"note":null,
-			"stock":{"sku%[1]d":1},"byYear":{"2026":1},"big":12345678901234567890,"名":"x"}`, i, i == 0))
-	}
-	want := []string{
-		"total_2:double:total 31",
-		"day:string:day 31",
-		"payload_ts:timestamptz:ts 30",
-		"order_is_paid:boolean:order.isPaid 30",
-		`order_is_paid_2:boolean:["order","is.paid"] 30`,
-		"member:string:名 30",
-		"(payload): 1 of 32 are not objects",
-		"mixed: no single type fits all values",
-		"rare: rare: 1 of 32 records have a value",
-		"id: already the column key",
-		"order.v: the same value in all 30 records that have it",
-		"tags: an array",
-		"note: always null",
-		"stock.*: names that look like the keys of a map: 30",
-		"byYear.*: names that look like the keys of a map: 1",
-		"big: integers that are too large for long; double would round them",
-	}
-	got := suggest(t, payloads, mustParse(t, "key:double:id", "Total:long:total"), 20)
-	if d := cmp.Diff(want, got); d != "" {
-		t.Error("-want +got:\n", d)
-	}
-}
-
-func TestSuggestOpensTheEnvelopeOfKafka(t *testing.T) {
-	payloads := [][]byte{
-		[]byte(`{"kafka":1,"timestamp":1,"key":"a","value":{"total":1.5,"address":{"city":"Lyon"}}}`),
-		[]byte(`{"kafka":1,"timestamp":2,"key":"b"}`),
-	}
-	want := []string{
-		"total:double:value.total 1", "address_city:string:value.address.city 1",
-		"kafka_timestamp:timestamptz:timestamp 2",
-	}
-	if d := cmp.Diff(want, suggest(t, payloads, nil, 20)); d != "" {
-		t.Error("-want +got:\n", d)
-	}
-}
-
-func TestSuggestStaysWithinTheLimits(t *testing.T) {
-	deep := strings.Repeat(`{"d":`, 20) + "1" + strings.Repeat("}", 20)
-	long := strings.Repeat("x", sinkapi.MaxPathBytes)
-	payloads := [][]byte{
-		[]byte(`{"half":1,"a":{"b":1},"` + long + `":1,"d":` + deep + `}`), []byte(`{"a":{"b":1},"` + long + `":1}`),
-	}
-	want := []string{
-		long[:52] + ":long:" + long + " 2",
-		"d.d.d.d.d.d.d.d.d: the path must have 1 to 8 names, with at most 128 bytes in all",
-		"a.b: a long, but beyond --limit",
-		"half: a long, but beyond --limit",
-	}
-	if d := cmp.Diff(want, suggest(t, payloads, mustParse(t, "other:long"), 2)); d != "" {
-		t.Error("-want +got:\n", d)
-	}
-}
-
-// The events are those of Debezium for a table with 12 fields: inserts, updates and deletes.
-func TestSuggestFindsTheFieldsOfAChangedRow(t *testing.T) {
-	const fields = 12
-	row := func(n int) string {
-		var members []string
-		for i := range fields {
-			members = append(members, fmt.Sprintf(`"f%d":%d`, i, n))
+func TestSuggestKnowsWhatAnExistingColumnReads(t *testing.T) {
+	for converts, want := range map[bool]string{true: "kafka_timestamp", false: "total_double"} {
+		total := console.Column{Column: mustParse(t, "total:double")[0], ID: 6, Converts: converts}
+		payloads := [][]byte{fmt.Appendf(nil, envelope, `{"total":1}`)}
+		proposed, _ := Suggest(payloads, console.QueueDetail{Columns: []console.Column{total}})
+		if proposed[0].Name != want || proposed[0].Filled != 1 {
+			t.Errorf("converts is %t: %+v", converts, proposed)
 		}
-		return "{" + strings.Join(members, ",") + "}"
 	}
-	event := func(n int) string {
-		before, after, op := row(n), row(n+1), "u"
-		switch n % 10 {
-		case 0, 1:
-			before, op = "null", "c"
-		case 3:
-			after, op = "null", "d"
-		}
-		return fmt.Sprintf(`{"schema":{"type":"struct","fields":[],"optional":false,"name":"db.Envelope","version":2},
-			"payload":{"before":%s,"after":%s,"source":{"version":"3.0","connector":"postgresql","name":"db",
-			"ts_ms":%[3]d,"snapshot":"false","db":"shop","sequence":"%[3]d","ts_us":%[3]d,"ts_ns":%[3]d,
-			"schema":"public","table":"orders","txId":%[3]d,"lsn":%[3]d,"xmin":null},
-			"transaction":null,"op":%[4]q,"ts_ms":%[3]d,"ts_us":%[3]d,"ts_ns":%[3]d}}`, before, after, n, op)
+}
+
+func TestAdvisedCommandHoldsTheValueAndSettlesItsNotice(t *testing.T) {
+	var full []sinkapi.Column
+	for i := range sinkapi.MaxColumns {
+		full = append(full, mustParse(t, fmt.Sprintf("c%d:long", i))...)
 	}
-	for _, envelope := range []string{`%[2]s`, `{"kafka":1,"timestamp":%[1]d,"key":"%[1]d","value":%[2]s}`} {
-		for _, events := range []int{4, 100} {
-			var payloads [][]byte
-			for n := range events {
-				payloads = append(payloads, fmt.Appendf(nil, envelope, n, event(n)))
-			}
-			var paths string
-			for _, p := range Suggest(payloads, nil, 20).Proposed {
-				paths += FormatPath(p.Path) + " "
-			}
-			if strings.Count(paths, "payload.after.") != fields || !strings.Contains(paths, "payload.op ") ||
-				strings.Contains(paths, "schema") {
-				t.Errorf("%d events in %s: %s", events, envelope, paths)
+	command := regexp.MustCompile("`queen queue columns add q (?:'([^'`\u202e]+)'|([\\pL\\w:./]+))(?: --from (\\w+))?`")
+
+	for _, value := range []string{
+		`N`, `{"цена":N}`, `{"ts":N}`, `{"text":N}`, `{"value":{"a":N}}`, `{"a.b":{"":N}}`, "{\"'`$(x)[\u202e\":N}",
+	} {
+		payloads := [][]byte{fmt.Appendf(nil, envelope, strings.ReplaceAll(value, "N", "20000000000000000001"))}
+		for _, existing := range [][]sinkapi.Column{nil, full} { // the value is rounded, or has no room
+			schema := infer.FromSample(sinkapi.Schema{}.WithAutomatic(existing, 0), payloads)
+			for i, n := range console.DescribeNotices("q", schema, nil) {
+				match := command.FindStringSubmatch(n.Advice)
+				if n.Reason == sinkapi.NoticeHidden {
+					continue
+				} else if match == nil {
+					t.Fatalf("%s: %+v", value, n)
+				}
+
+				added := mustParse(t, match[1]+match[2])
+				added[0].From = sinkapi.Root(match[3])
+				next := sinkapi.Schema{Columns: sinkapi.NextColumns(schema.Columns, added, 0)}
+				trial := Try(payloads, added)[0]
+				if trial.Filled != 1 || trial.Warnings != nil || !next.IsSettled(schema.Notices[i]) {
+					t.Errorf("%s: %+v gives %+v", value, n, trial)
+				}
 			}
 		}
 	}

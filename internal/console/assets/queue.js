@@ -53,7 +53,7 @@ export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) 
     ${data.sql && html`<${Query} sql=${data.sql} mirror=${m} />`}
     ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
     ${data.columns && html`<${TypedColumns} rows=${data.columns} />`}
-    ${data.leftOut && html`<${LeftOut} rows=${data.leftOut} />`}
+    ${data.notices && html`<${ColumnNotices} rows=${data.notices} />`}
     ${lastError &&
     html`<${ProblemBox} problem=${{ ...lastError.problem, title: `Last error: ${lastError.problem.label}` }}
       tone="past" note="${format.time(lastError.at)} UTC" />`}
@@ -110,18 +110,18 @@ function IcebergTable({ table: t }) {
   `;
 }
 
-const COLUMNS_NOTE = "A mismatch is a value of another type. It is NULL in the column, and stays in the payload. " +
+const COLUMNS_NOTE = "A mismatch is a value that no column of its field accepts. It stays in the payload. " +
   "Mismatches are counted since the queue's owner started. Add columns with `queen queue columns`.";
 
 const NOT_FILLED = { pending: "The next window", jsonl: "Only in views (JSONL)", unmirrored: "Not mirrored" };
 
 function originOf(column) {
-  if (column.secondOf) return `automatic, for values that do not fit ${column.secondOf}`;
   if (column.automatic) return "automatic";
   return column.state === "kept" && "of an earlier queue";
 }
 
 function TypedColumns({ rows }) {
+  const path = (c) => c.path.join(".") + (c.from ? ` (from ${c.from})` : "");
   const columns = [
     {
       label: "Column",
@@ -130,7 +130,7 @@ function TypedColumns({ rows }) {
       cell: (c) => html`<${Name} text=${c.name} />${originOf(c) && html` <span class="muted">(${originOf(c)})</span>`}`,
     },
     { label: "Type", value: (c) => (c.unit ? `${c.type}/${c.unit}` : c.type) },
-    { label: "Path", value: (c) => c.path.join("."), cell: (c) => html`<${Name} text=${c.path.join(".")} />` },
+    { label: "Path", value: path, cell: (c) => html`<${Name} text=${path(c)} />` },
     { label: "Filled from (UTC)", value: (c) => NOT_FILLED[c.state] ?? format.time(c.since) },
     numberColumn("Mismatches", (c) => c.mismatches),
   ];
@@ -142,19 +142,14 @@ function TypedColumns({ rows }) {
   `;
 }
 
-const LEFT_OUT_NOTE = "The payload has these members. At most 32 are listed. " +
-  "`queen queue columns add` gives a member a column, unless it is an array.";
-
-function LeftOut({ rows }) {
-  const path = (m) => m.path.join(".");
+function ColumnNotices({ rows }) {
   const columns = [
-    { label: "Member", wide: true, value: path, cell: (m) => html`<${Name} text=${path(m)} />` },
-    { label: "Reason", value: (m) => m.reason },
+    { label: "Notice", wide: true, value: (n) => n.detail },
+    { label: "What to do", wide: true, value: (n) => n.advice, cell: (n) => html`<${Prose} text=${n.advice} />` },
   ];
   return html`
-    <${Card} id="left-out" title="Members without a column">
-      <${Table} columns=${columns} rows=${rows} rowKey=${(m) => JSON.stringify(m)} pageSize=${8} />
-      <footer><span><${Prose} text=${LEFT_OUT_NOTE} /></span></footer>
+    <${Card} id="column-notices" title="Fields that need care in queries">
+      <${Table} columns=${columns} rows=${rows} rowKey=${(n) => JSON.stringify(n)} pageSize=${8} />
     <//>
   `;
 }

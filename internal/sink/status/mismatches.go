@@ -46,7 +46,7 @@ func mismatchesByName(c commit.CommittedWindow) *zerolog.Event {
 }
 
 // maxMismatchCounts limits the counts in one report or scrape of a sink. Without a limit, a tenant
-// with 10,000 queues could add 640,000 series to each scrape.
+// with 10,000 queues could add 2,560,000 series to each scrape.
 const maxMismatchCounts = 10_000
 
 // mismatchLimit applies maxMismatchCounts to the queues of one report or scrape.

@@ -1,0 +1,202 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf16"
+
+	"github.com/google/uuid"
+
+	"queen/encode/infer"
+	"queen/internal/health"
+	"queen/stages/sinkapi"
+)
+
+// This file has the wording of notices, for the status, the queue's page, `columns list` and `columns suggest`.
+
+// maxNoticesInStatus is how many notices the status spells out.
+const maxNoticesInStatus = 3
+
+const (
+	queryPayload = "Read it from `payload` with your engine's JSON functions."
+	onlyInViews  = " For earlier records, only a new view of `queen lake ddl` fills the new column."
+)
+
+var (
+	plainName     = regexp.MustCompile(`^[` + sinkapi.NameCharacters + `@-]+$`)
+	plainArgument = regexp.MustCompile(`^[` + sinkapi.NameCharacters + `][` + sinkapi.NameCharacters + `./:@-]*$`)
+	// unsafeCharacter is invisible, or ends a quotation in a shell or in an advice.
+	unsafeCharacter = regexp.MustCompile("['`]|[^\\pL\\pM\\pN\\pP\\pS ]")
+)
+
+// FormatPath returns a path with dots between its names, or as a JSON list if a name has punctuation.
+// Producers choose the names, so the result is safe to show, and to paste between single quotes.
+func FormatPath(path []string) string {
+	if !slices.ContainsFunc(path, func(name string) bool { return !plainName.MatchString(name) }) {
+		return strings.Join(path, ".")
+	}
+
+	list, _ := sinkapi.MarshalEntry(path)                       // encoding strings cannot fail
+	text := strings.ReplaceAll(string(list), "docs/", `docs\/`) // would become a link
+	return unsafeCharacter.ReplaceAllStringFunc(text, func(character string) (escaped string) {
+		for _, unit := range utf16.Encode([]rune(character)) {
+			escaped += fmt.Sprintf(`\u%04x`, unit)
+		}
+		return escaped
+	})
+}
+
+// nameFields adds the latest notices of its first queue to a problem with health.CauseColumnNotice.
+func (c *Console) nameFields(ctx context.Context, tenant uuid.UUID, p *health.Problem) {
+	queue := p.Queues[0]
+	// Ignore the error: a state that has failed is a problem of its own.
+	schema, declared, _ := c.monitor.NextSchema(ctx, health.QueueKey{Tenant: tenant, Queue: queue}, p.Sink)
+	warnings := slices.DeleteFunc(schema.Notices, func(n sinkapi.Notice) bool { return !n.Reason.IsWarning() })
+	if len(warnings) == 0 {
+		return
+	}
+	slices.SortStableFunc(warnings, func(a, b sinkapi.Notice) int { return cmp.Compare(b.At, a.At) })
+	schema.Notices = warnings[:min(len(warnings), maxNoticesInStatus)]
+
+	p.Detail = fmt.Sprintf("In queue %.256q:", queue)
+	remedies := ""
+	for _, n := range DescribeNotices(queue, schema, declared) {
+		p.Detail += " " + n.Detail
+		if !strings.Contains(remedies, n.Advice) {
+			remedies += n.Advice + " "
+		}
+	}
+	if len(warnings) > maxNoticesInStatus {
+		p.Detail += fmt.Sprintf(" And %d more.", len(warnings)-maxNoticesInStatus)
+	}
+	p.Advice = remedies + p.Advice
+}
+
+// DescribeNotices puts the notices of a schema into words. declared is the queue option `columns`.
+func DescribeNotices(queue string, schema sinkapi.Schema, declared []sinkapi.Column) (out []Notice) {
+	w := noticeWriter{queue: "QUEUE", columns: schema.Columns}
+	if plainArgument.MatchString(queue) {
+		w.queue = queue
+	}
+	if len(declared) < sinkapi.MaxColumns {
+		w.room = sinkapi.MaxColumnBytes
+	}
+	for _, c := range declared {
+		w.room -= c.Size()
+	}
+
+	for _, n := range schema.Notices {
+		if n.At == 0 { // the rules that gave the reason no longer apply
+			n.Reason = ""
+		}
+		described := Notice{Path: n.Path, Reason: n.Reason}
+		described.Detail, described.Advice = w.describe(n)
+		out = append(out, described)
+	}
+	return out
+}
+
+// noticeWriter describes the notices of one queue.
+type noticeWriter struct {
+	queue   string // as an argument of a command
+	columns []sinkapi.LakeColumn
+	room    int // bytes for another declared column
+}
+
+func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
+	field, fields := "The value of Kafka records", "Some fields"
+	if len(n.Path) > 0 {
+		field = "The field " + FormatPath(n.Path)
+		fields += " of " + FormatPath(n.Path)
+	}
+	addSome := fmt.Sprintf("Add those that you need with `queen queue columns add %s NAME:TYPE:PATH`.", w.queue)
+
+	switch n.Reason {
+	case sinkapi.NoticeSplit, sinkapi.NoticeRounded, sinkapi.NoticeHidden, sinkapi.NoticeLimit:
+		detail, advice = w.describeScalar(n)
+		return field + " " + detail + ".", advice
+	case sinkapi.NoticeKeys:
+		return fields + " have no room: their names look like data, or like the keys of a map.", addSome
+	case sinkapi.NoticeNames:
+		return fields + " have no room: their names are too long, or have control characters.",
+			"Read them from `payload` with your engine's JSON functions."
+	case sinkapi.NoticeMore:
+		return "This list has no room for further fields.", "Read a field from `payload` if its column lacks values."
+	case sinkapi.NoticeArray:
+		return field + " is an array.", queryPayload
+	case sinkapi.NoticeDeep:
+		return fields + " are below the third level.", addSome
+	}
+	return fmt.Sprintf("Another version has left out values of %s.", cmp.Or(FormatPath(n.Path), "the payload")),
+		"The sink decides again when more such values arrive."
+}
+
+// describeScalar describes a notice about one field. The field may have gained or lost columns since the
+// notice was written.
+func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string) {
+	var names []string
+	var newest string
+	byType := map[sinkapi.ColumnType]string{} // of the columns that convert
+	for _, c := range w.columns {
+		if c.Reads(n.Path) {
+			names = append(names, c.Name)
+			newest = c.Name
+			if c.Converts {
+				byType[c.Type] = c.Name
+			}
+		}
+	}
+	widest := cmp.Or(byType[sinkapi.String], byType[sinkapi.Double], newest)
+
+	switch {
+	case n.Reason == sinkapi.NoticeHidden && len(names) > 0:
+		return "is hidden by another column with its name", fmt.Sprintf("Query `%s` instead.", names[0])
+	case n.Reason == sinkapi.NoticeSplit && len(names) > 1:
+		return "is split over the columns " + strings.Join(names, ", "),
+			fmt.Sprintf("Query `%s`, which accepts all its values.", widest) + onlyInViews
+	case n.Reason == sinkapi.NoticeRounded && len(names) > 0:
+		predicate = "is rounded in the column " + cmp.Or(byType[sinkapi.Double], names[0])
+		if byType[sinkapi.String] != "" {
+			return predicate, fmt.Sprintf("Query `%s` for the exact digits.", widest) + onlyInViews
+		}
+		if byType[sinkapi.Long] != "" {
+			advice = fmt.Sprintf("`%s` is exact for integers of 64 signed bits. ", byType[sinkapi.Long])
+		}
+		return predicate, advice + w.adviseColumn(n.Path, "For all digits, run `%s`.")
+	}
+
+	predicate = "has no room for a column"
+	if len(names) > 0 {
+		predicate += " for the values that do not fit " + widest
+	}
+	return predicate, w.adviseColumn(n.Path, "Run `%s`, or choose another type. That removes an automatic column.")
+}
+
+// adviseColumn puts the command into format that adds a column for all values of a field.
+func (w noticeWriter) adviseColumn(path []string, format string) string {
+	c := infer.ColumnFor(path, w.columns)
+	if c.Size() > w.room {
+		return queryPayload
+	}
+
+	argument := fmt.Sprintf("%s:%s:%s", c.Name, FormatType(c.Type, c.Unit), FormatPath(c.Path))
+	if !plainArgument.MatchString(argument) {
+		argument = "'" + argument + "'"
+	}
+	if c.From != "" {
+		argument += " --from " + string(c.From)
+	}
+	return fmt.Sprintf(format, "queen queue columns add "+w.queue+" "+argument) + onlyInViews
+}
+
+// FormatType returns a type with its unit, if there is one: timestamptz/ms.
+func FormatType(t sinkapi.ColumnType, unit sinkapi.TimeUnit) string {
+	if unit == "" {
+		return string(t)
+	}
+	return string(t) + "/" + string(unit)
+}

@@ -1,0 +1,61 @@
+package health
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/api"
+	"queen/encode/infer"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// commitPayload commits an empty window with the schema of a payload, whose notices have the time at.
+func (n *testNode) commitPayload(queue, payload string, at record.Micros) {
+	n.do("POST", "/api/v1/configure", fmt.Sprintf(`{"queue":%q,"options":{}}`, queue))
+	schema := infer.FromSample(sinkapi.Schema{}, [][]byte{[]byte(payload)})
+	for i := range schema.Notices {
+		schema.Notices[i].At = at
+	}
+	pointer, err := sinkapi.Pointer{K: 1, Columns: schema.Columns, Notices: schema.Notices}.Encode()
+	n.putSinkEntry("s3:s:"+queue+":committed", pointer, err)
+}
+
+func TestNoticeWarnsForADayOrUntilItIsSettled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t)
+		n.register(testRegistration())
+		now := n.broker.State().Now()
+		n.commitPayload("array", `{"tags":[]}`, now)
+		n.commitPayload("earlier", `{"hour":5}`, 0)
+		n.commitPayload("hidden", `{"hour":5}`, now.Add(20*time.Second-24*time.Hour))
+		n.commitPayload("rounded", `{"wei":20000000000000000001}`, now)
+		n.expectProblems(6*time.Second, "column_notice[rounded hidden]", "add rounded wei_string:string:wei`")
+
+		n.do("POST", "/api/v1/configure", `{"queue":"rounded","options":{"columns":[{"name":"wei","type":"string"}]}}`)
+		n.expectProblems(6*time.Second, "column_notice[hidden]", "field hour is hidden", "`payload_hour`")
+
+		view := NewConsole(n.monitor)
+		visitor := api.ConsoleRequest{Operator: true, Admin: true, Tenant: operatorRequest().Tenant, Queue: "hidden"}
+		page, err := view.Queue(t.Context(), visitor)
+		n.must(err)
+		neighbour := api.ConsoleRequest{Operator: true, Tenant: uuid.UUID{1}, OwnTenant: true}
+		seen := fmt.Sprint(page, n.overview(visitor), n.overview(neighbour))
+		if strings.Contains(seen, "hour") {
+			t.Errorf("other tenants see the field: %s", seen)
+		}
+
+		n.expectProblems(12*time.Second, "")
+		for queue, want := range map[string]string{"hidden": "is hidden", "earlier": "Another version"} {
+			owner := api.ConsoleRequest{Tenant: visitor.Tenant, OwnTenant: true, Queue: queue}
+			page, err = view.Queue(t.Context(), owner)
+			n.must(err)
+			n.expectTexts(fmt.Sprint(page), want)
+		}
+	})
+}
