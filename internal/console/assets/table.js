@@ -1,7 +1,7 @@
 // The table that all pages use. Every heading sorts, and no column is ever cut off.
 
 import { link } from "./api.js";
-import { Pager, breakAfter, html } from "./components.js";
+import { Pager, html } from "./components.js";
 import * as format from "./format.js";
 
 const { useLayoutEffect, useRef, useState } = preactHooks;
@@ -19,6 +19,10 @@ function sortRows(rows, column, reverse) {
   if (!column) return rows;
   return rows.toSorted((a, b) => (reverse ? -1 : 1) * compareValues(column, column.value(a), column.value(b)));
 }
+
+// breakLabel lets a heading wrap after underscores, and after 32 other characters.
+const breakLabel = (label) =>
+  label.match(/[^_]{1,32}_*|_+/gu)?.map((part, i) => html`${i > 0 && html`<wbr />`}${part}`);
 
 // A stacked table shows this many typed columns at a time.
 const STACKED_TYPED_COLUMNS = 8;
@@ -99,7 +103,7 @@ export function Table({ columns: all, rows, rowKey, details, order, onOrder, pag
     const direction = Boolean(column.numeric) === Boolean(reverse) ? "ascending" : "descending";
     return html`
       <th class=${classes(column)} aria-sort=${keyOf(column) === sort ? direction : undefined}>
-        <button onClick=${() => toggle(column)}>${breakAfter("_", column.label)}</button>
+        <button onClick=${() => toggle(column)}>${breakLabel(column.label)}</button>
       </th>
     `;
   }
