@@ -37,13 +37,13 @@ type chooser struct {
 	earlier    []sinkapi.Notice
 	names      []string     // of the existing and the accepted columns
 	candidates []*candidate // in the order in which the payloads have the fields
-	unplaced   map[*field]bool
+	unplaced   map[*field]sinkapi.ColumnType
 	notices    []sinkapi.Notice
 }
 
 // choose adds the columns and the notices that a survey calls for.
 func choose(schema sinkapi.Schema, s *survey, since, now record.Micros) sinkapi.Schema {
-	c := chooser{existing: schema.Columns, earlier: schema.Notices, unplaced: map[*field]bool{}}
+	c := chooser{existing: schema.Columns, earlier: schema.Notices, unplaced: map[*field]sinkapi.ColumnType{}}
 	for i := range c.existing {
 		s.attach(&c.existing[i])
 		c.names = append(c.names, c.existing[i].Name)
@@ -67,7 +67,7 @@ func choose(schema sinkapi.Schema, s *survey, since, now record.Micros) sinkapi.
 	}
 
 	c.addNotices(&s.root, nil)
-	return schema.WithNotices(c.notices, now)
+	return schema.WithNotices(c.notices, added, now)
 }
 
 // addField adds the candidates for f and for the fields below it.
@@ -102,6 +102,12 @@ func (c *chooser) addField(f *field, path []string, limits []*keyLimit) {
 		default:
 			c.addField(child, childPath, append(slices.Clip(limits), limit))
 		}
+
+		// In {"visits":{"ada":{"2026-01-12":1}}}, each user would otherwise bring a new notice.
+		if len(path) > 0 && child.hasUnusable && len(child.children) == 0 {
+			child.hasUnusable = false
+			f.hasUnusable = true
+		}
 	}
 }
 
@@ -120,17 +126,18 @@ func (c *chooser) column(path []string, t sinkapi.ColumnType) sinkapi.Column {
 	return column
 }
 
-// ColumnFor returns a new column that holds every value of the field that a notice names.
-func ColumnFor(path []string, existing []sinkapi.LakeColumn) sinkapi.Column {
+// ColumnFor returns a new column for the field of a notice: the one that had no room, or else a string.
+func ColumnFor(n sinkapi.Notice, existing []sinkapi.LakeColumn) sinkapi.Column {
 	c := chooser{existing: existing}
-	column := c.column(path, sinkapi.String)
+	path := n.Path
+	column := c.column(path, cmp.Or(n.Type, sinkapi.String))
 	for _, old := range existing {
 		c.names = append(c.names, old.Name)
 	}
 
 	i := slices.IndexFunc(envelopeColumns, func(e sinkapi.Column) bool { return slices.Equal(path, []string{e.Name}) })
 	if hasName(c.names, column.Name) {
-		column.Name += "_string"
+		column.Name += "_" + string(column.Type)
 	} else if i >= 0 {
 		return envelopeColumns[i]
 	}
@@ -164,8 +171,8 @@ func (c *chooser) accept() (accepted []*candidate) {
 
 		size := next.Size() + len(freeName(next.Name, nil)) - len(next.Name) + len("_256")
 		isFull := len(c.existing)+len(accepted) >= sinkapi.MaxColumns || bytes+size > sinkapi.MaxColumnBytes
-		if isFull || c.unplaced[next.field] {
-			c.unplaced[next.field] = true
+		if isFull || c.unplaced[next.field] != "" {
+			c.unplaced[next.field] = cmp.Or(c.unplaced[next.field], next.Type)
 			if next.field == nil {
 				c.notices = append(c.notices, sinkapi.Notice{Path: []string{next.Name}, Reason: sinkapi.NoticeLimit})
 			}
@@ -205,7 +212,8 @@ func (c *chooser) addNotices(f *field, path []string) {
 
 	var names []string
 	var types []sinkapi.ColumnType
-	for _, column := range f.allColumns() {
+	all := f.allColumns()
+	for _, column := range all {
 		names = append(names, column.Name)
 		types = append(types, column.Type)
 	}
@@ -219,11 +227,15 @@ func (c *chooser) addNotices(f *field, path []string) {
 		own := ownName(path)
 		firstHasAll := slices.Equal(types, []sinkapi.ColumnType{sinkapi.Double, sinkapi.Long}) &&
 			slices.Equal(f.columns[inPayload], f.columns[inEnvelope])
-		add(len(names) > 1 && !firstHasAll, sinkapi.NoticeSplit, names...)
+		isSplit := !f.fits(all[:1]) || (all[len(all)-1].Automatic && !firstHasAll)
+		add(len(names) > 1 && isSplit, sinkapi.NoticeSplit, names...)
 		add(f.isInexact && slices.Contains(types, sinkapi.Double), sinkapi.NoticeRounded, names...)
 		add(!hasName(names, own) && freeName(own, c.names) != own, sinkapi.NoticeHidden, names...)
 	}
-	add(c.unplaced[f], sinkapi.NoticeLimit, names...)
+	if c.unplaced[f] != "" {
+		n := sinkapi.Notice{Path: path, Reason: sinkapi.NoticeLimit, Columns: names, Type: c.unplaced[f]}
+		c.notices = append(c.notices, n)
+	}
 	add(f.hasKeys, sinkapi.NoticeKeys)
 	add(f.hasUnusable, sinkapi.NoticeNames)
 	add(f.arrays > 0 && len(path) > 0, sinkapi.NoticeArray)

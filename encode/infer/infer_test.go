@@ -93,16 +93,17 @@ func TestRules(t *testing.T) {
 			schema = sinkapi.Schema{}
 		}
 		before := schema
-		if d.Cmd == "declare" {
+		switch d.Cmd {
+		case "declare":
 			wanted, err := sinkapi.ParseColumns([]byte(d.Input))
 			if err != nil {
 				t.Fatal(err)
 			}
 			schema.Columns = sinkapi.NextColumns(schema.Columns, wanted, 0)
-		} else if d.Cmd == "older" {
+		case "older":
 			schema = sinkapi.Schema{}
 			return fmt.Sprint(json.Unmarshal([]byte(d.Input), &schema.Columns))
-		} else {
+		default:
 			schema = extend(t, schema, strings.Split(d.Input, "\n")...)
 		}
 		var out strings.Builder
@@ -112,7 +113,8 @@ func TestRules(t *testing.T) {
 			}
 		}
 		for _, n := range schema.Notices {
-			if !slices.ContainsFunc(before.Notices, func(old sinkapi.Notice) bool { return reflect.DeepEqual(old, n) }) {
+			isSame := func(old sinkapi.Notice) bool { return reflect.DeepEqual(old, n) }
+			if !slices.ContainsFunc(before.Notices, isSame) {
 				fmt.Fprintf(&out, "%s: %q %s\n", n.Reason, n.Path, n.Columns)
 			}
 		}
@@ -151,6 +153,22 @@ func TestFullListsFitAndAnnounceNothingTwice(t *testing.T) {
 		if err != nil || len(fresh) != 1 || fresh[0].Path[0] != prefix+"a" {
 			t.Errorf("the new notices are %v (%v), want only the field that has changed its type", fresh, err)
 		}
+	}
+}
+
+func TestNewSplitIsAnnouncedEvenIfTheNoticesAreFull(t *testing.T) {
+	schema := extend(t, sinkapi.Schema{}, object("m", 0, 120), `{"total":1}`)
+	schema = extend(t, schema, strings.ReplaceAll(object("m", 0, 120), "1", `""`))
+	if first := extend(t, schema, `{"total":"n/a"}`).Notices[0]; first.Path[0] != "total" {
+		t.Errorf("the first notice is %v", first)
+	}
+}
+
+func TestNumbersAfterAPlaceholderGetTheirOwnColumn(t *testing.T) {
+	schema := extend(t, sinkapi.Schema{}, `{"total":"n/a","id":"a","title":"Alien"}`)
+	schema = extend(t, schema, append(slices.Repeat([]string{`{"total":9,"id":1}`}, 10), `{"title":300}`)...)
+	if got := fmt.Sprint(names(schema), len(schema.Notices)); got != "[total id title total_double] 1" {
+		t.Errorf("got %s", got)
 	}
 }
 
@@ -214,17 +232,17 @@ func TestOneMapDoesNotUseUpTheColumnsOverManyWindows(t *testing.T) {
 		most    int
 		payload func(window int) string
 	}{
-		"one key":    {32, func(n int) string { return `{"m":` + object("k", n, 1) + `}` }},
+		"one key":    {64, func(n int) string { return `{"m":` + object("k", n, 1) + `}` }},
 		"many keys":  {192, func(n int) string { return `{"m":` + object("k", 100*n, 100) + `}` }},
 		"growing":    {192, func(n int) string { return `{"m":` + object("k", 0, 5*n) + `}` }},
-		"objects":    {40, func(n int) string { return fmt.Sprintf(`{"m":{"k%s":%s}}`, letters(n), object("f", 0, 5)) }},
+		"objects":    {64, func(n int) string { return fmt.Sprintf(`{"m":{"k%s":%s}}`, letters(n), object("f", 0, 5)) }},
 		"at the top": {128, func(n int) string { return object("k", 5*n, 5) }},
 		"mixed": {192, func(n int) string {
 			return fmt.Sprintf(`{"m":{"a%[1]s":1,"b%[1]s":"x","c%[1]s":true,"d%[1]s":2,"e%[1]s":"y"}}`, letters(n))
 		}},
 	} {
 		var schema sinkapi.Schema
-		for window := range 60 {
+		for window := range 70 {
 			schema = extend(t, schema, c.payload(window))
 		}
 		if len(schema.Columns) > c.most || len(schema.Notices) != 1 || schema.Notices[0].Reason != sinkapi.NoticeKeys {
@@ -237,9 +255,9 @@ func TestOneMapDoesNotUseUpTheColumnsOverManyWindows(t *testing.T) {
 }
 
 func TestNamesThatLookLikeDataGetNoColumn(t *testing.T) {
-	data := "17 2026-01-12 10.0.0.1 ada@example.com https://example.com u12345 U02AB4C6D 3.5 " +
+	data := "17 2026-01-12 10.0.0.1 ada@example.com https://example.com u123456 U02AB4C6D 3.5 " +
 		"f47ac10b-58cc-4372-a567-0e02b2c3d479 2026-01-12T10:00:00Z"
-	for want, list := range []string{data, "sha256 status_200 sales_2026 ec2_x86_64 iso8601 @type 2fa T T1 x1y2"} {
+	for want, list := range []string{data, "sha256 status_200 sales_2026 ec2_x86_64 iso27001 customfield_10001 @type 2fa T T1 x1y2"} {
 		for name := range strings.FieldsSeq(list) {
 			if got := names(extend(t, sinkapi.Schema{}, `{"`+name+`":1}`)); len(got) != want {
 				t.Errorf("%s got the columns %v", name, got)

@@ -10,7 +10,7 @@ import "queen/stages/sinkapi"
 //
 // A record may show one sign, as a row of measurements or the union of many events does.
 const (
-	mapColumns      = 32  // for a nested object with both signs
+	mapColumns      = 64  // for a nested object with both signs
 	topMapColumns   = 128 // for a payload with both signs
 	maybeMapColumns = 192 // for a nested object with one sign
 
@@ -25,7 +25,7 @@ type keyLimit struct {
 	object  *field
 	keyType sinkapi.ColumnType // of a uniform object, in which a field of another type is no key
 	room    int                // how many more columns the keys may get
-	// skipsRare is set if the rare keys cannot all get columns. An arbitrary few would be useless, and the
+	// skipsRare is set if there are far too many rare keys. An arbitrary few would be useless, and the
 	// names of columns outlive the records.
 	skipsRare bool
 }
@@ -64,7 +64,7 @@ func limitKeys(object *field, depth int, lostKeys bool) *keyLimit {
 		if depth == 0 {
 			l.room = topMapColumns
 		}
-		l.skipsRare = rare > l.room
+		l.skipsRare = rare > topMapColumns
 	case depth > 0 && (isUniform || isSparse):
 		l.room = maybeMapColumns
 	default:

@@ -53,13 +53,13 @@ func hasName(names []string, name string) bool {
 //
 //   - a number, a date or an IP address: 17, 2026-01-12
 //   - an e-mail address or a URL
-//   - a word with a serial number: u12345
+//   - a word with a serial number: u123456
 //   - a random id, in which letters and digits take turns: U02AB4C6D, a UUID
 //
-// The names sha256, status_200, iso8601 and ec2_x86_64 are not data. A payload may have a million names,
+// The names sha256, status_200, iso27001 and ec2_x86_64 are not data. A payload may have a million names,
 // so the function does not use a regular expression.
 func looksLikeData(name []byte) bool {
-	const serialDigits, randomNumbers = 5, 3
+	const serialDigits, randomNumbers = 6, 3
 	digits, numbers := 0, 0 // in a row, and runs of digits since the last underscore
 	for _, c := range name {
 		if c == '_' {

@@ -40,8 +40,8 @@ type field struct {
 
 	isTyped     bool // a value has come with a schema, so it is an integer only if the schema says so
 	isInexact   bool // a double would round a value
-	hasKeys     bool // some children get no column, because their names look like data or are too many
-	hasUnusable bool // some children get no column, because no path can have their names
+	hasKeys     bool // some children get no column, because they look like the keys of a map
+	hasUnusable bool // some children get no column, because their names look like data or fit no path
 
 	children []*field // in the order of their first appearance
 	// first is the child that came first in the last object, and next is the sibling that followed this
@@ -184,7 +184,11 @@ func (s *survey) track(parent *field, level int, name []byte) *field {
 	if level > 0 {
 		isFull = s.names[level] == maxNestedNames || len(parent.children) == maxNamesPerObject
 	}
-	if isFull || looksLikeData(name) {
+	switch {
+	case looksLikeData(name):
+		parent.hasUnusable = true
+		return nil
+	case isFull:
 		parent.hasKeys = true
 		return nil
 	}

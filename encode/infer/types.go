@@ -153,15 +153,34 @@ func isRoundedByDouble(number []byte, k kind) bool {
 	return len(digits)-bytes.Count(digits, []byte(".")) > printedDigits
 }
 
+// minNumbers is how many numbers of a window show that a field's first string, such as "n/a", was the
+// exception. As text, 9 would be above 100.
+const minNumbers = 10
+
+// fits reports whether each value of f is accepted by one of the given columns.
+func (f *field) fits(columns []*sinkapi.LakeColumn) bool {
+	for from := range f.counts {
+		for k, n := range f.counts[from] {
+			holds := func(c *sinkapi.LakeColumn) bool { return slices.Contains(columns, c) && kind(k).fits(c) }
+			if n > 0 && !slices.ContainsFunc(f.columns[from], holds) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// isSplitByOrigin reports whether f has columns for each protocol but none for both, as in older lakes.
+func (f *field) isSplitByOrigin() bool {
+	plain, kafka := len(f.columns[inPayload]), len(f.columns[inEnvelope])
+	return plain > 0 && kafka > 0 && len(f.allColumns()) == plain+kafka
+}
+
 // missingTypes returns the types of the further columns that f needs, so that each value fits a column.
 func (f *field) missingTypes() []sinkapi.ColumnType {
 	var all counts
-	isCovered := true
-	for from := range f.counts {
-		for k, n := range f.counts[from] {
-			all[k] += n
-			isCovered = isCovered && (n == 0 || slices.ContainsFunc(f.columns[from], kind(k).fits))
-		}
+	for k := range all {
+		all[k] = f.counts[inPayload][k] + f.counts[inEnvelope][k]
 	}
 
 	hasOnly := func(types ...sinkapi.ColumnType) bool {
@@ -171,9 +190,14 @@ func (f *field) missingTypes() []sinkapi.ColumnType {
 	total := sum(all[:])
 	isNew := hasOnly()
 	isID := idName.MatchString(f.name)
+	isCovered := total == 0 || (f.fits(f.allColumns()) && !f.isSplitByOrigin())
+	plainNumbers := sum(all[integer:quoted])
 
 	t := sinkapi.String
 	switch {
+	case isCovered && !isID && plainNumbers >= minNumbers && 2*plainNumbers > total &&
+		hasOnly(sinkapi.String) && f.allColumns()[0].Automatic:
+		return []sinkapi.ColumnType{sinkapi.Double}
 	case isCovered:
 		if !f.isInexact || isNew || !hasOnly(sinkapi.Double) || all.of(oversized, fraction) > 0 {
 			return nil

@@ -13,6 +13,7 @@ import (
 
 	"queen/encode/infer"
 	"queen/internal/health"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
@@ -22,8 +23,9 @@ import (
 const maxNoticesInStatus = 3
 
 const (
-	queryPayload = "Read it from `payload` with your engine's JSON functions."
-	onlyInViews  = " For earlier records, only a new view of `queen lake ddl` fills the new column."
+	queryPayload  = "Read it from `payload` with your engine's JSON functions."
+	onlyInViews   = " For earlier records, only a new view of `queen lake ddl` fills the new column."
+	onlyInPayload = " For earlier records, the exact digits are in the text of `payload`."
 )
 
 var (
@@ -120,10 +122,10 @@ func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
 		detail, advice = w.describeScalar(n)
 		return field + " " + detail + ".", advice
 	case sinkapi.NoticeKeys:
-		return fields + " have no room: their names look like data, or like the keys of a map.", addSome
+		return fields + " have no room: their names look like the keys of a map.", addSome
 	case sinkapi.NoticeNames:
-		return fields + " have no room: their names are too long, or have control characters.",
-			"Read them from `payload` with your engine's JSON functions."
+		return fields + " have no room: their names look like numbers, dates or ids, are too long, or have control " +
+			"characters.", addSome
 	case sinkapi.NoticeMore:
 		return "This list has no room for further fields.", "Read a field from `payload` if its column lacks values."
 	case sinkapi.NoticeArray:
@@ -142,7 +144,8 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 	var newest string
 	byType := map[sinkapi.ColumnType]string{} // of the columns that convert
 	for _, c := range w.columns {
-		if c.Reads(n.Path) {
+		mayReadEnvelope := c.From == "" && record.IsEnvelopeMember(c.Path[0])
+		if c.Reads(n.Path) && (!mayReadEnvelope || slices.Contains(n.Columns, c.Name)) {
 			names = append(names, c.Name)
 			newest = c.Name
 			if c.Converts {
@@ -154,31 +157,34 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 
 	switch {
 	case n.Reason == sinkapi.NoticeHidden && len(names) > 0:
-		return "is hidden by another column with its name", fmt.Sprintf("Query `%s` instead.", names[0])
+		return "is hidden by another column with its name", "Query `" + strings.Join(names, "` or `") + "` instead."
+	case n.Reason == sinkapi.NoticeSplit && len(names) > 1 && names[0] == byType[sinkapi.String]:
+		return "is split over the columns " + strings.Join(names, ", "),
+			fmt.Sprintf("Query `%s` for its numbers, because `%s` has them as text.", newest, widest) + onlyInViews
 	case n.Reason == sinkapi.NoticeSplit && len(names) > 1:
 		return "is split over the columns " + strings.Join(names, ", "),
 			fmt.Sprintf("Query `%s`, which accepts all its values.", widest) + onlyInViews
 	case n.Reason == sinkapi.NoticeRounded && len(names) > 0:
 		predicate = "is rounded in the column " + cmp.Or(byType[sinkapi.Double], names[0])
 		if byType[sinkapi.String] != "" {
-			return predicate, fmt.Sprintf("Query `%s` for the exact digits.", widest) + onlyInViews
+			return predicate, fmt.Sprintf("Query `%s` for the exact digits.", widest) + onlyInPayload
 		}
 		if byType[sinkapi.Long] != "" {
 			advice = fmt.Sprintf("`%s` is exact for integers of 64 signed bits. ", byType[sinkapi.Long])
 		}
-		return predicate, advice + w.adviseColumn(n.Path, "For all digits, run `%s`.")
+		return predicate, advice + w.adviseColumn(n, "For all digits, run `%s`."+onlyInPayload)
 	}
 
 	predicate = "has no room for a column"
 	if len(names) > 0 {
 		predicate += " for the values that do not fit " + widest
 	}
-	return predicate, w.adviseColumn(n.Path, "Run `%s`, or choose another type. That removes an automatic column.")
+	return predicate, w.adviseColumn(n, "Run `%s`. That removes an automatic column."+onlyInViews)
 }
 
-// adviseColumn puts the command into format that adds a column for all values of a field.
-func (w noticeWriter) adviseColumn(path []string, format string) string {
-	c := infer.ColumnFor(path, w.columns)
+// adviseColumn puts the command into format that adds a column for the field of a notice.
+func (w noticeWriter) adviseColumn(n sinkapi.Notice, format string) string {
+	c := infer.ColumnFor(n, w.columns)
 	if c.Size() > w.room {
 		return queryPayload
 	}
@@ -190,7 +196,7 @@ func (w noticeWriter) adviseColumn(path []string, format string) string {
 	if c.From != "" {
 		argument += " --from " + string(c.From)
 	}
-	return fmt.Sprintf(format, "queen queue columns add "+w.queue+" "+argument) + onlyInViews
+	return fmt.Sprintf(format, "queen queue columns add "+w.queue+" "+argument)
 }
 
 // FormatType returns a type with its unit, if there is one: timestamptz/ms.

@@ -172,7 +172,7 @@ var reservedNames = []string{
 	"_kafka_value",
 	// The metadata columns of Iceberg and of the engines.
 	"_file", "_pos", "_deleted", "_spec_id", "_partition", "_row_id", "_last_updated_sequence_number",
-	"_path", "_metadata",
+	"_path", "_metadata", "__filename", "__fragment_index", "__batch_index", "__last_in_fragment",
 }
 
 // IsReservedName reports whether readers see a column with this name in every lake.

@@ -26,8 +26,10 @@ type Notice struct {
 	// and NoticeNames, it leads to the object that has such fields, and may be empty.
 	Path   []string     `json:"path,omitempty"`
 	Reason NoticeReason `json:"reason"`
-	// Columns names the field's columns, from the oldest. The last one accepts the most values.
+	// Columns names the field's columns, from the oldest.
 	Columns []string `json:"in,omitempty"`
+	// Type is that of the column for which a NoticeLimit has found no room.
+	Type ColumnType `json:"type,omitempty"`
 	// At is when the sink first met the case. It is 0 if an earlier build has written the notice.
 	At record.Micros `json:"at,omitempty"`
 }
@@ -37,11 +39,11 @@ type NoticeReason string
 
 // The reasons of a Notice.
 const (
-	NoticeSplit   NoticeReason = "split"   // some values do not fit the field's first column
+	NoticeSplit   NoticeReason = "split"   // the field's first column lacks values, or has numbers as text
 	NoticeRounded NoticeReason = "rounded" // a double column has rounded a value
 	NoticeHidden  NoticeReason = "hidden"  // the field's name belongs to another column
-	NoticeKeys    NoticeReason = "keys"    // the names look like data, or like the keys of a map
-	NoticeNames   NoticeReason = "names"   // the names are too long, or have control characters
+	NoticeKeys    NoticeReason = "keys"    // the names look like the keys of a map
+	NoticeNames   NoticeReason = "names"   // the names look like data, are too long, or have control characters
 	NoticeLimit   NoticeReason = "limit"   // the list of columns is full
 	NoticeMore    NoticeReason = "more"    // the list of notices is full, and lacks some of the above
 	NoticeArray   NoticeReason = "array"   // the field is an array
@@ -90,8 +92,9 @@ func (s Schema) WithAutomatic(columns []Column, start record.Micros) Schema {
 }
 
 // WithNotices returns s with the notices that a window has found at the time now. A case that s already
-// has keeps its time and its place, so a full list does not announce the same cases again and again.
-func (s Schema) WithNotices(found []Notice, now record.Micros) Schema {
+// has keeps its time and its place, so a full list does not announce the same cases again and again. Only a
+// field with a column that the window has added takes the place of another.
+func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) Schema {
 	all := slices.DeleteFunc(slices.Clone(s.Notices), func(n Notice) bool { return n.At == 0 })
 	known := len(all)
 	for _, n := range found {
@@ -104,7 +107,15 @@ func (s Schema) WithNotices(found []Notice, now record.Micros) Schema {
 			all[i] = n
 		}
 	}
-	slices.SortStableFunc(all, func(a, b Notice) int { return cmp.Compare(a.rank(), b.rank()) })
+
+	rank := func(n Notice) int {
+		isAdded := func(c Column) bool { return slices.Contains(n.Columns, c.Name) }
+		if len(n.Columns) > 0 && slices.ContainsFunc(added, isAdded) {
+			return -1
+		}
+		return n.rank()
+	}
+	slices.SortStableFunc(all, func(a, b Notice) int { return cmp.Compare(rank(a), rank(b)) })
 
 	more := Notice{Reason: NoticeMore, At: now}
 	i := slices.IndexFunc(all, func(n Notice) bool { return n.Reason == NoticeMore })
@@ -130,16 +141,21 @@ func (s Schema) WithNotices(found []Notice, now record.Micros) Schema {
 	return s
 }
 
-// IsSettled reports whether the user has dealt with a notice, by adding the newest column of its field.
+// IsSettled reports whether a notice no longer applies. That is so if the user has added the column that had
+// no room, or has chosen all columns of the field.
 func (s Schema) IsSettled(n Notice) bool {
-	for _, c := range slices.Backward(s.Columns) {
-		// A notice for a part of the envelope has the name of the missing column, such as kafka_key.
-		isMissingPart := n.Reason == NoticeLimit && c.From == FromEnvelope && slices.Equal(n.Path, []string{c.Name})
-		if isMissingPart || c.Reads(n.Path) {
-			return !c.Automatic
-		}
+	if n.Reason != NoticeLimit {
+		isAutomatic := func(c LakeColumn) bool { return c.Automatic && slices.Contains(n.Columns, c.Name) }
+		return len(n.Columns) > 0 && !slices.ContainsFunc(s.Columns, isAutomatic)
 	}
-	return false
+
+	return slices.ContainsFunc(s.Columns, func(c LakeColumn) bool {
+		if c.Automatic || slices.Contains(n.Columns, c.Name) {
+			return false
+		}
+		// A notice for a part of the envelope has the name of the missing column, such as kafka_key.
+		return c.Reads(n.Path) || (c.From == FromEnvelope && slices.Equal(n.Path, []string{c.Name}))
+	})
 }
 
 func (n Notice) size() int {
