@@ -30,7 +30,7 @@ func (h groupHandle) authorizeOutsider(call *service.Call) error {
 			return service.LimitedTokenError()
 		}
 		for _, m := range g.members {
-			protocols = append(protocols, m.protocols...)
+			protocols = append(protocols, m.subscriptions()...)
 		}
 		return nil
 	})
@@ -94,6 +94,22 @@ func (g *group) removeStrangers(now time.Time, joining *member, topics map[strin
 		}
 	}
 	g.remove(now, isStranger)
+}
+
+// subscriptions returns the protocols of a consumer. A roster has no subscriptions, so until a restored
+// member joins again, the topics of its assignment stand in for them.
+func (m *member) subscriptions() []kmsg.JoinGroupRequestProtocol {
+	if m.protocols[0].Metadata != nil {
+		return m.protocols
+	}
+
+	var assignment kmsg.ConsumerMemberAssignment
+	_ = assignment.ReadFrom(m.assignment) // the member reads nothing with an invalid assignment
+	var subscription kmsg.ConsumerMemberMetadata
+	for _, t := range assignment.Topics {
+		subscription.Topics = append(subscription.Topics, t.Topic)
+	}
+	return []kmsg.JoinGroupRequestProtocol{{Metadata: subscription.AppendTo(nil)}}
 }
 
 // subscribedTopics returns the first maxEntries topics in the protocols of consumers.

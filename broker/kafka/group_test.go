@@ -191,10 +191,12 @@ func TestRestoredMemberFencesNobodyAndExpiresOnTime(t *testing.T) {
 func TestMemberWhoseTokenLacksATopicIsRemovedAlsoAfterAnElection(t *testing.T) {
 	f := newStableGroup(t)
 	f.members[0].queues, _ = service.NewQueueSet([]string{"events.*"})
+	assigned := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "payments"}}}
+	f.members[1].assignment = assigned.AppendTo(nil)
 	var stored roster
 	expectError(t, json.Unmarshal(f.encodeRoster(maxRosterBytes), &stored), nil)
 	expectError(t, f.restore(f.now, stored, f), nil)
-	topics := map[string]bool{"events.a": true, "payments": true}
+	topics := subscribedTopics(f.members[1].subscriptions())
 
 	f.removeStrangers(f.now, &member{identity: identity{id: "invented"}}, topics)
 	expectError(t, f.heartbeat(f.now, identity{id: "a"}, 1), nil)

@@ -1,7 +1,6 @@
 package kafka
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -114,11 +113,11 @@ func (c *conn) joinGroup(call *service.Call, req *kmsg.JoinGroupRequest) (kmsg.R
 		m.queues = call.Queues()
 		topics := subscribedTopics(m.protocols)
 		r = c.await(call, h, m.waiting, func(g *group, now time.Time) error {
-			if g.memory == nil {
-				g.memory = call.NewGroupMemory()
-			}
 			if protocolType == consumerProtocol {
 				g.removeStrangers(now, m, topics)
+			}
+			if len(g.members) == 0 { // such a group holds no memory
+				g.memory = call.NewGroupMemory(m.queues)
 			}
 			return g.join(now, protocolType, m)
 		})
@@ -173,7 +172,7 @@ func (c *conn) newMember(req *kmsg.JoinGroupRequest) (*member, error) {
 	}
 	for _, p := range req.Protocols {
 		longest = max(longest, len(p.Name))
-		kept := kmsg.JoinGroupRequestProtocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)}
+		kept := kmsg.JoinGroupRequestProtocol{Name: p.Name, Metadata: append([]byte{}, p.Metadata...)} // never nil
 		m.protocols = append(m.protocols, kept)
 	}
 	if longest > maxNameBytes {

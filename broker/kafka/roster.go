@@ -147,7 +147,7 @@ func (s *Server) restoreGroup(call *service.Call, h groupHandle) error {
 		if len(g.members) > 0 || !bytes.Equal(latest.Value, entry.Value) {
 			return err
 		}
-		err = g.restore(elected, fence.Roster, call.NewGroupMemory())
+		err = g.restore(elected, fence.Roster, call.NewGroupMemory(fence.Roster.Members[0].Queues))
 		g.expire(now)
 		return err
 	})

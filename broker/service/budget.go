@@ -387,10 +387,11 @@ type GroupMemory struct {
 // NewGroupMemory returns an empty share for a group of the caller's tenant. A share can last for
 // days, so even an operator's groups may take only a tenant's part of the budget. The tokens that are
 // limited to the same queues count as a tenant of their own, so they cannot lock out other consumers.
-func (c *Call) NewGroupMemory() GroupMemory {
+// queues is from the token of the group's first member.
+func (c *Call) NewGroupMemory(queues *QueueSet) GroupMemory {
 	owner := &holder{tenantID: c.tenantID}
-	if c.Queues() != nil {
-		owner.tenantID = uuid.NewSHA1(c.tenantID, []byte(c.Queues().Claim()))
+	if queues != nil {
+		owner.tenantID = uuid.NewSHA1(c.tenantID, []byte(queues.Claim()))
 	}
 	return GroupMemory{budget: c.service.kafkaGroups, owner: owner}
 }

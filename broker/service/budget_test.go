@@ -91,12 +91,12 @@ func TestTenantCannotUseUpTheBodyBudget(t *testing.T) {
 
 func TestLimitedTokenLeavesMemoryForOtherKafkaGroups(t *testing.T) {
 	s := &Service{kafkaGroups: newMemoryBudget(100, new(atomic.Uint64))}
-	limited, other := &Call{service: s}, &Call{service: s}
-	limited.client.Queues, _ = NewQueueSet([]string{"events"})
+	call := &Call{service: s}
+	limited, _ := NewQueueSet([]string{"events"})
 	for range 100 {
-		_ = limited.NewGroupMemory().Resize(1)
+		_ = call.NewGroupMemory(limited).Resize(1)
 	}
-	if err := other.NewGroupMemory().Resize(20); err != nil {
+	if err := call.NewGroupMemory(nil).Resize(20); err != nil {
 		t.Error(err)
 	}
 }
