@@ -170,6 +170,11 @@ func TestNumbersAfterAPlaceholderGetTheirOwnColumn(t *testing.T) {
 	if got := fmt.Sprint(names(schema), len(schema.Notices)); got != "[total id title total_double] 1" {
 		t.Errorf("got %s", got)
 	}
+
+	schema = extend(t, sinkapi.Schema{}, slices.Repeat([]string{`{"tip":""}`, `{"tip":""}`, `{"tip":9}`}, 10)...)
+	if got := fmt.Sprint(names(schema)); got != "[tip tip_string]" {
+		t.Errorf("got %s", got)
+	}
 }
 
 func TestCommonFieldsAtTheTopComeFirst(t *testing.T) {

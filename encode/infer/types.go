@@ -153,8 +153,8 @@ func isRoundedByDouble(number []byte, k kind) bool {
 	return len(digits)-bytes.Count(digits, []byte(".")) > printedDigits
 }
 
-// minNumbers is how many numbers of a window show that a field's first string, such as "n/a", was the
-// exception. As text, 9 would be above 100.
+// minNumbers is how many numbers of a window show that a field's strings are placeholders, such as "" or
+// "n/a", unless the numbers are rare. As text, 9 would be above 100.
 const minNumbers = 10
 
 // fits reports whether each value of f is accepted by one of the given columns.
@@ -191,12 +191,11 @@ func (f *field) missingTypes() []sinkapi.ColumnType {
 	isNew := hasOnly()
 	isID := idName.MatchString(f.name)
 	isCovered := total == 0 || (f.fits(f.allColumns()) && !f.isSplitByOrigin())
-	plainNumbers := sum(all[integer:quoted])
+	isNumeric := !isID && sum(all[integer:quoted]) >= max(minNumbers, total/rareShare)
 
 	t := sinkapi.String
 	switch {
-	case isCovered && !isID && plainNumbers >= minNumbers && 2*plainNumbers > total &&
-		hasOnly(sinkapi.String) && f.allColumns()[0].Automatic:
+	case isCovered && isNumeric && hasOnly(sinkapi.String) && f.allColumns()[0].Automatic:
 		return []sinkapi.ColumnType{sinkapi.Double}
 	case isCovered:
 		if !f.isInexact || isNew || !hasOnly(sinkapi.Double) || all.of(oversized, fraction) > 0 {
@@ -208,7 +207,7 @@ func (f *field) missingTypes() []sinkapi.ColumnType {
 	case isNew && sum(all[:quoted]) == 0: // "75001" may be followed by "01000"
 	case 2*all.of(boolean) > total && hasOnly(sinkapi.Boolean):
 		t = sinkapi.Boolean
-	case 2*all.numbers() > total && hasOnly(sinkapi.Long, sinkapi.Double):
+	case (isNumeric || 2*all.numbers() > total) && hasOnly(sinkapi.Long, sinkapi.Double):
 		t = f.numberType(&all, isID, isNew)
 	}
 
@@ -217,8 +216,8 @@ func (f *field) missingTypes() []sinkapi.ColumnType {
 		if n == 0 || kind(k).fits(&column) {
 			continue
 		}
-		// A few placeholders, such as "n/a", do not take the type from a field that users add up.
-		if isNew && !isID && 2*sum(all[:quoted]) > total {
+		// Placeholders, such as "n/a", do not take the type from a field that users add up.
+		if isNew && !isID && (isNumeric || 2*sum(all[:quoted]) > total) {
 			return []sinkapi.ColumnType{t, sinkapi.String}
 		}
 		return []sinkapi.ColumnType{sinkapi.String}

@@ -125,7 +125,8 @@ func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
 		return fields + " have no room: their names look like the keys of a map.", addSome
 	case sinkapi.NoticeNames:
 		return fields + " have no room: their names look like numbers, dates or ids, are too long, or have control " +
-			"characters.", addSome
+				"characters.",
+			"Read them from `payload`, or add a column for a name that `queen queue columns add` accepts."
 	case sinkapi.NoticeMore:
 		return "This list has no room for further fields.", "Read a field from `payload` if its column lacks values."
 	case sinkapi.NoticeArray:
@@ -142,12 +143,14 @@ func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
 func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string) {
 	var names []string
 	var newest string
+	var firstType sinkapi.ColumnType
 	byType := map[sinkapi.ColumnType]string{} // of the columns that convert
 	for _, c := range w.columns {
 		mayReadEnvelope := c.From == "" && record.IsEnvelopeMember(c.Path[0])
 		if c.Reads(n.Path) && (!mayReadEnvelope || slices.Contains(n.Columns, c.Name)) {
 			names = append(names, c.Name)
 			newest = c.Name
+			firstType = cmp.Or(firstType, c.Type)
 			if c.Converts {
 				byType[c.Type] = c.Name
 			}
@@ -158,9 +161,11 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 	switch {
 	case n.Reason == sinkapi.NoticeHidden && len(names) > 0:
 		return "is hidden by another column with its name", "Query `" + strings.Join(names, "` or `") + "` instead."
-	case n.Reason == sinkapi.NoticeSplit && len(names) > 1 && names[0] == byType[sinkapi.String]:
+	case n.Reason == sinkapi.NoticeSplit && len(names) > 1 && firstType == sinkapi.String &&
+		byType[sinkapi.Double] != "":
 		return "is split over the columns " + strings.Join(names, ", "),
-			fmt.Sprintf("Query `%s` for its numbers, because `%s` has them as text.", newest, widest) + onlyInViews
+			fmt.Sprintf("Query `%s` for its numbers, because `%s` has only text.", byType[sinkapi.Double], names[0]) +
+				onlyInViews
 	case n.Reason == sinkapi.NoticeSplit && len(names) > 1:
 		return "is split over the columns " + strings.Join(names, ", "),
 			fmt.Sprintf("Query `%s`, which accepts all its values.", widest) + onlyInViews

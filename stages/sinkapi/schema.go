@@ -97,8 +97,12 @@ func (s Schema) WithAutomatic(columns []Column, start record.Micros) Schema {
 func (s Schema) WithNotices(found []Notice, added []Column, now record.Micros) Schema {
 	all := slices.DeleteFunc(slices.Clone(s.Notices), func(n Notice) bool { return n.At == 0 })
 	known := len(all)
+	firstNames := slices.IndexFunc(all, func(n Notice) bool { return n.Reason == NoticeNames })
 	for _, n := range found {
 		n.At = now
+		if n.Reason == NoticeNames && firstNames >= 0 { // below a map, each new key brings such a notice
+			n.At = all[firstNames].At
+		}
 		isSame := func(old Notice) bool { return old.Reason == n.Reason && slices.Equal(old.Path, n.Path) }
 		i := slices.IndexFunc(all[:known], isSame)
 		if i < 0 {
