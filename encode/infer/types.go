@@ -48,10 +48,6 @@ func (k kind) fits(c *sinkapi.LakeColumn) bool {
 	return extract.Convert(v, c).State == extract.Present
 }
 
-func newColumn(t sinkapi.ColumnType) sinkapi.LakeColumn {
-	return sinkapi.NewLakeColumn(0, sinkapi.Column{Type: t}, 0)
-}
-
 // counts has the number of values of each kind.
 type counts [scalars]int32
 
@@ -153,9 +149,22 @@ func isRoundedByDouble(number []byte, k kind) bool {
 	return len(digits)-bytes.Count(digits, []byte(".")) > printedDigits
 }
 
-// minNumbers is how many numbers of a window show that a field's strings are placeholders, such as "" or
-// "n/a", unless the numbers are rare. As text, 9 would be above 100.
-const minNumbers = 10
+func (f *field) isID() bool { return idName.MatchString(f.name) }
+
+func (f *field) isNew() bool { return len(f.allColumns()) == 0 }
+
+// hasOnly reports whether f has no column of another type.
+func (f *field) hasOnly(types ...sinkapi.ColumnType) bool {
+	isOther := func(c *sinkapi.LakeColumn) bool { return !slices.Contains(types, c.Type) }
+	return !slices.ContainsFunc(f.allColumns(), isOther)
+}
+
+// isNumeric reports whether f has so many numbers that its strings are likely placeholders, such as "" or
+// "n/a". As text, 9 would be above 100.
+func (f *field) isNumeric(all *counts) bool {
+	const minNumbers = 10
+	return sum(all[integer:quoted]) >= max(minNumbers, f.values()/rareShare) && !f.isID()
+}
 
 // fits reports whether each value of f is accepted by one of the given columns.
 func (f *field) fits(columns []*sinkapi.LakeColumn) bool {
@@ -182,58 +191,66 @@ func (f *field) missingTypes() []sinkapi.ColumnType {
 	for k := range all {
 		all[k] = f.counts[inPayload][k] + f.counts[inEnvelope][k]
 	}
-
-	hasOnly := func(types ...sinkapi.ColumnType) bool {
-		isOther := func(c *sinkapi.LakeColumn) bool { return !slices.Contains(types, c.Type) }
-		return !slices.ContainsFunc(f.allColumns(), isOther)
-	}
-	total := sum(all[:])
-	isNew := hasOnly()
-	isID := idName.MatchString(f.name)
-	isCovered := total == 0 || (f.fits(f.allColumns()) && !f.isSplitByOrigin())
-	isNumeric := !isID && sum(all[integer:quoted]) >= max(minNumbers, total/rareShare)
-
-	t := sinkapi.String
 	switch {
-	case isCovered && isNumeric && hasOnly(sinkapi.String) && f.allColumns()[0].Automatic:
-		return []sinkapi.ColumnType{sinkapi.Double}
-	case isCovered:
-		if !f.isInexact || isNew || !hasOnly(sinkapi.Double) || all.of(oversized, fraction) > 0 {
-			return nil
-		}
-		t = sinkapi.Long // keeps the integers that the double rounds
-	case all[timeText] == total && hasOnly(sinkapi.Timestamp):
-		t = sinkapi.Timestamp
-	case isNew && sum(all[:quoted]) == 0: // "75001" may be followed by "01000"
-	case 2*all.of(boolean) > total && hasOnly(sinkapi.Boolean):
-		t = sinkapi.Boolean
-	case (isNumeric || 2*all.numbers() > total) && hasOnly(sinkapi.Long, sinkapi.Double):
-		t = f.numberType(&all, isID, isNew)
+	case f.values() == 0:
+		return nil
+	case f.fits(f.allColumns()) && !f.isSplitByOrigin():
+		return f.betterTypes(&all)
 	}
 
-	column := newColumn(t)
+	column := sinkapi.NewLakeColumn(0, sinkapi.Column{Type: f.usualType(&all)}, 0)
+	holdsAll := true
 	for k, n := range all {
-		if n == 0 || kind(k).fits(&column) {
-			continue
-		}
-		// Placeholders, such as "n/a", do not take the type from a field that users add up.
-		if isNew && !isID && (isNumeric || 2*sum(all[:quoted]) > total) {
-			return []sinkapi.ColumnType{t, sinkapi.String}
-		}
-		return []sinkapi.ColumnType{sinkapi.String}
+		holdsAll = holdsAll && (n == 0 || kind(k).fits(&column))
 	}
-	return []sinkapi.ColumnType{t}
+
+	switch {
+	case holdsAll:
+		return []sinkapi.ColumnType{column.Type}
+	case f.isNew() && !f.isID() && (f.isNumeric(&all) || 2*sum(all[:quoted]) > f.values()):
+		// Placeholders, such as "n/a", do not take the type from a field that users add up.
+		return []sinkapi.ColumnType{column.Type, sinkapi.String}
+	}
+	return []sinkapi.ColumnType{sinkapi.String}
+}
+
+// betterTypes is missingTypes for a field whose columns accept all values, but hold numbers as text, or
+// round integers.
+func (f *field) betterTypes(all *counts) []sinkapi.ColumnType {
+	switch {
+	case f.hasOnly(sinkapi.String) && f.allColumns()[0].Automatic && f.isNumeric(all):
+		return []sinkapi.ColumnType{sinkapi.Double}
+	case f.hasOnly(sinkapi.Double) && f.isInexact && all.of(oversized, fraction) == 0:
+		return []sinkapi.ColumnType{sinkapi.Long}
+	}
+	return nil
+}
+
+// usualType returns the type for most values of f. It is a string if earlier windows had values of another
+// sort, so that one column accepts both.
+func (f *field) usualType(all *counts) sinkapi.ColumnType {
+	switch total := f.values(); {
+	case all[timeText] == total && f.hasOnly(sinkapi.Timestamp):
+		return sinkapi.Timestamp
+	case f.isNew() && sum(all[:quoted]) == 0: // "75001" may be followed by "01000"
+		return sinkapi.String
+	case 2*all.of(boolean) > total && f.hasOnly(sinkapi.Boolean):
+		return sinkapi.Boolean
+	case (f.isNumeric(all) || 2*all.numbers() > total) && f.hasOnly(sinkapi.Long, sinkapi.Double):
+		return f.numberType(all)
+	}
+	return sinkapi.String
 }
 
 // numberType returns the type that holds all numbers of f.
-func (f *field) numberType(all *counts, isID, isNew bool) sinkapi.ColumnType {
+func (f *field) numberType(all *counts) sinkapi.ColumnType {
 	fitsLong := all.of(oversized, fraction) == 0
 	switch {
-	case isID && !fitsLong && (!isNew || all.of(largeInteger, oversized) > 0): // a double would merge ids
+	case f.isID() && !fitsLong && (!f.isNew() || all.of(largeInteger, oversized) > 0): // a double would merge ids
 		return sinkapi.String
 	case !fitsLong, f.isTyped && all[wholeFraction] > 0:
 		return sinkapi.Double
-	case isID, f.isTyped, all.of(largeInteger) > 0:
+	case f.isID(), f.isTyped, all.of(largeInteger) > 0:
 		return sinkapi.Long
 	}
 	return sinkapi.Double // JavaScript writes 42.00 as 42, so the next value may have a fraction
