@@ -59,7 +59,7 @@ func TestDevShowsAutomaticColumnsAndWhatTheyLack(t *testing.T) {
 	t.Parallel()
 	term := harness.NewTerminal(t)
 	term.StartDev("queen dev")
-	out := term.Run(`queen push orders '{"total":42,"tags":[],"by_user":{"user_47110":1}}' && queen sink flush
+	out := term.Run(`queen push orders '{"total":42,"tags":[],"by_user":{"user_471100":1}}' && queen sink flush
 		queen push orders '{"total":"n/a"}' && queen sink flush
 		queen queue columns list orders
 		queen queue columns add orders total:long --yes 2>&1`)
