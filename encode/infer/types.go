@@ -244,7 +244,7 @@ func (f *field) usualType(all *counts) sinkapi.ColumnType {
 
 // numberType returns the type that holds all numbers of f.
 func (f *field) numberType(all *counts) sinkapi.ColumnType {
-	fitsLong := all.of(oversized, fraction) == 0
+	fitsLong := all.of(oversized, fraction) == 0 && f.hasOnly(sinkapi.Long) // earlier windows count too
 	switch {
 	case f.isID() && !fitsLong && (!f.isNew() || all.of(largeInteger, oversized) > 0): // a double would merge ids
 		return sinkapi.String

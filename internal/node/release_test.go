@@ -343,7 +343,8 @@ func (f *releaseFixture) mixedObject() (data []byte) {
 }
 
 // checkAutomaticColumns checks that the open window of lake.mixed is repeated with the same bytes,
-// and that the same payloads need no further column.
+// and that the same payloads keep their columns. Each of the two fields must then have one column for both
+// protocols, which format 9 lacks.
 func (f *releaseFixture) checkAutomaticColumns(uploaded []byte) {
 	columns := func() string {
 		f.awaitComplete("lake.mixed")
@@ -359,7 +360,12 @@ func (f *releaseFixture) checkAutomaticColumns(uploaded []byte) {
 
 	f.pushMixed()
 	after := columns()
-	if before == "" || after != before {
+	added, keepsAll := strings.CutPrefix(after, strings.TrimSuffix(before, "]"))
+	want := 2
+	if strings.Contains(before, `"converts"`) {
+		want = 0
+	}
+	if before == "" || !keepsAll || strings.Count(added, `"converts"`) != want {
 		f.t.Errorf("the columns were %s, and are now %s", before, after)
 	}
 }

@@ -84,7 +84,7 @@ func TestLargestIntentAndPointerFitTheKVStore(t *testing.T) {
 		}
 		notices = append(notices, sinkapi.Notice{Path: c.Path, Reason: sinkapi.NoticeLimit})
 	}
-	schema = schema.WithNotices(notices, now)
+	schema = schema.WithNotices(notices, nil, now)
 
 	// A key has 1,024 bytes. JSON doubles a prefix of quotes, which a longer queue name would shorten.
 	tenant := strings.Repeat("0", 36)
