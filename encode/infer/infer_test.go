@@ -262,7 +262,8 @@ func TestOneMapDoesNotUseUpTheColumnsOverManyWindows(t *testing.T) {
 func TestNamesThatLookLikeDataGetNoColumn(t *testing.T) {
 	data := "17 2026-01-12 10.0.0.1 ada@example.com https://example.com u123456 U02AB4C6D 3.5 " +
 		"f47ac10b-58cc-4372-a567-0e02b2c3d479 2026-01-12T10:00:00Z"
-	for want, list := range []string{data, "sha256 status_200 sales_2026 ec2_x86_64 iso27001 customfield_10001 @type 2fa T T1 x1y2"} {
+	fields := "sha256 status_200 sales_2026 ec2_x86_64 iso27001 customfield_10001 @type 2fa T T1 x1y2"
+	for want, list := range []string{data, fields} {
 		for name := range strings.FieldsSeq(list) {
 			if got := names(extend(t, sinkapi.Schema{}, `{"`+name+`":1}`)); len(got) != want {
 				t.Errorf("%s got the columns %v", name, got)
