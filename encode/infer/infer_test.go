@@ -171,7 +171,12 @@ func TestNumbersAfterAPlaceholderGetTheirOwnColumn(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 
-	schema = extend(t, sinkapi.Schema{}, slices.Repeat([]string{`{"tip":""}`, `{"tip":""}`, `{"tip":9}`}, 10)...)
+	schema = extend(t, sinkapi.Schema{}, slices.Repeat([]string{`{"tip":"","zip":"SW1A"}`, `{"zip":7}`}, 10)...)
+	if got := fmt.Sprint(names(schema)); got != "[tip zip zip_double]" {
+		t.Errorf("got %s", got)
+	}
+
+	schema = extend(t, sinkapi.Schema{}, append(slices.Repeat([]string{`{"tip":""}`}, 200), `{"tip":9}`)...)
 	if got := fmt.Sprint(names(schema)); got != "[tip tip_string]" {
 		t.Errorf("got %s", got)
 	}

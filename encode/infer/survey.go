@@ -36,6 +36,7 @@ type field struct {
 	counts          [origins]counts
 	present         int32 // how many payloads have the field, even as null
 	arrays, objects int32
+	blanks          int32 // how many values are ""
 	seen            int32 // the number of the last payload that had the field
 
 	isTyped     bool // a value has come with a schema, so it is an integer only if the schema says so
@@ -250,6 +251,7 @@ func (s *survey) mergeField(f, later *field, level int) {
 		}
 	}
 	f.present += later.present
+	f.blanks += later.blanks
 	f.arrays += later.arrays
 	f.objects += later.objects
 	f.isTyped = f.isTyped || later.isTyped

@@ -75,6 +75,9 @@ func (f *field) kindOf(v jsontext.Value, seen *counts) kind {
 	literal := extract.Literal(v)
 	k := boolean
 	switch {
+	case len(v.Text) == len(`""`) && literal == nil:
+		f.blanks++
+		return text
 	case literal == nil:
 		// Once the field needs a string column, that column also holds its times.
 		if seen[text] == 0 && extract.IsTime(v) {
@@ -159,11 +162,14 @@ func (f *field) hasOnly(types ...sinkapi.ColumnType) bool {
 	return !slices.ContainsFunc(f.allColumns(), isOther)
 }
 
-// isNumeric reports whether f has so many numbers that its strings are likely placeholders, such as "" or
-// "n/a". As text, 9 would be above 100.
+// isMajority reports whether n is more than half of the values of f. An empty string says nothing about
+// the type, so it does not count.
+func (f *field) isMajority(n int32) bool { return 2*n > f.values()-f.blanks }
+
+// isNumeric reports whether f has enough numbers for a numeric column. As text, 9 would be above 100.
 func (f *field) isNumeric(all *counts) bool {
 	const minNumbers = 10
-	return sum(all[integer:quoted]) >= max(minNumbers, f.values()/rareShare) && !f.isID()
+	return sum(all[integer:quoted]) >= max(minNumbers, (f.values()-f.blanks)/rareShare) && !f.isID()
 }
 
 // fits reports whether each value of f is accepted by one of the given columns.
@@ -205,9 +211,11 @@ func (f *field) missingTypes() []sinkapi.ColumnType {
 	}
 
 	switch {
+	case f.isNew() && column.Type == sinkapi.String && f.isNumeric(&all):
+		return []sinkapi.ColumnType{sinkapi.String, sinkapi.Double}
 	case holdsAll:
 		return []sinkapi.ColumnType{column.Type}
-	case f.isNew() && !f.isID() && (f.isNumeric(&all) || 2*sum(all[:quoted]) > f.values()):
+	case f.isNew() && !f.isID() && (f.isNumeric(&all) || f.isMajority(sum(all[:quoted]))):
 		// Placeholders, such as "n/a", do not take the type from a field that users add up.
 		return []sinkapi.ColumnType{column.Type, sinkapi.String}
 	}
@@ -229,14 +237,14 @@ func (f *field) betterTypes(all *counts) []sinkapi.ColumnType {
 // usualType returns the type for most values of f. It is a string if earlier windows had values of another
 // sort, so that one column accepts both.
 func (f *field) usualType(all *counts) sinkapi.ColumnType {
-	switch total := f.values(); {
-	case all[timeText] == total && f.hasOnly(sinkapi.Timestamp):
+	switch {
+	case all[timeText] == f.values() && f.hasOnly(sinkapi.Timestamp):
 		return sinkapi.Timestamp
 	case f.isNew() && sum(all[:quoted]) == 0: // "75001" may be followed by "01000"
 		return sinkapi.String
-	case 2*all.of(boolean) > total && f.hasOnly(sinkapi.Boolean):
+	case f.isMajority(all.of(boolean)) && f.hasOnly(sinkapi.Boolean):
 		return sinkapi.Boolean
-	case (f.isNumeric(all) || 2*all.numbers() > total) && f.hasOnly(sinkapi.Long, sinkapi.Double):
+	case f.isMajority(all.numbers()) && f.hasOnly(sinkapi.Long, sinkapi.Double):
 		return f.numberType(all)
 	}
 	return sinkapi.String

@@ -143,14 +143,12 @@ func (w noticeWriter) describe(n sinkapi.Notice) (detail, advice string) {
 func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string) {
 	var names []string
 	var newest string
-	var firstType sinkapi.ColumnType
 	byType := map[sinkapi.ColumnType]string{} // of the columns that convert
 	for _, c := range w.columns {
 		mayReadEnvelope := c.From == "" && record.IsEnvelopeMember(c.Path[0])
 		if c.Reads(n.Path) && (!mayReadEnvelope || slices.Contains(n.Columns, c.Name)) {
 			names = append(names, c.Name)
 			newest = c.Name
-			firstType = cmp.Or(firstType, c.Type)
 			if c.Converts {
 				byType[c.Type] = c.Name
 			}
@@ -161,10 +159,9 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 	switch {
 	case n.Reason == sinkapi.NoticeHidden && len(names) > 0:
 		return "is hidden by another column with its name", "Query `" + strings.Join(names, "` or `") + "` instead."
-	case n.Reason == sinkapi.NoticeSplit && len(names) > 1 && firstType == sinkapi.String &&
-		byType[sinkapi.Double] != "":
+	case n.Reason == sinkapi.NoticeSplit && byType[sinkapi.String] != "" && byType[sinkapi.Double] != "":
 		return "is split over the columns " + strings.Join(names, ", "),
-			fmt.Sprintf("Query `%s` for its numbers, because `%s` has only text.", byType[sinkapi.Double], names[0]) +
+			fmt.Sprintf("Query `%s` for its numbers, and `%s` for all values as text.", byType[sinkapi.Double], widest) +
 				onlyInViews
 	case n.Reason == sinkapi.NoticeSplit && len(names) > 1:
 		return "is split over the columns " + strings.Join(names, ", "),
