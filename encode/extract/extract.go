@@ -197,7 +197,7 @@ func Convert(v jsontext.Value, c *sinkapi.LakeColumn) Value {
 		}
 	}
 
-	literal := Literal(v)
+	literal := Literal(v.Text)
 	if literal == nil || (isString && !c.Converts) {
 		return Value{State: Mismatch}
 	}
@@ -237,20 +237,20 @@ func valueIf(ok bool, text []byte, bits uint64) Value {
 }
 
 // Literal returns the text of a number or a boolean, which may be the whole content of a string. It returns
-// nil for any other value, such as "007", " 7" or "".
-func Literal(v jsontext.Value) []byte {
-	switch kind := v.Kind(); {
-	case kind == jsontext.Number || kind == jsontext.Bool:
-		return v.Text
-	case kind != jsontext.String:
+// nil for any other JSON value, such as "007", " 7" or "".
+func Literal(value []byte) []byte {
+	if value[0] == '{' || value[0] == '[' || value[0] == 'n' {
 		return nil
 	}
+	if value[0] != '"' {
+		return value
+	}
 
-	first := v.Text[1]
+	first := value[1]
 	if !isDigit(first) && first != '-' && first != 't' && first != 'f' && first != '\\' {
 		return nil
 	}
-	text, _ := v.Unquote()
+	text, _ := jsontext.Value{Text: value}.Unquote()
 	if isNumber(text) || string(text) == "true" || string(text) == "false" {
 		return text
 	}

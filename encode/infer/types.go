@@ -72,7 +72,7 @@ func sum(counts []int32) (n int32) {
 
 // kindOf classifies a boolean, a number or a string of f. seen has the earlier values.
 func (f *field) kindOf(v jsontext.Value, seen *counts) kind {
-	literal := extract.Literal(v)
+	literal := extract.Literal(v.Text)
 	k := boolean
 	switch {
 	case len(v.Text) == len(`""`) && literal == nil:

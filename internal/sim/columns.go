@@ -94,7 +94,7 @@ func (sim *simulation) checkAutomaticColumns(queue string, w countedWindow) {
 				return slices.Equal(c.PathIn(isEnvelope), path) &&
 					extract.Convert(value, &c.LakeColumn).State != extract.Mismatch
 			}
-			isScalar := value.Kind() == jsontext.String || extract.Literal(value) != nil
+			isScalar := value.Kind() == jsontext.String || (!value.Absent() && extract.Literal(value.Text) != nil)
 			if isScalar && !slices.ContainsFunc(w.Columns, holds) {
 				sim.fail("window %d of %s has no column for %q: %s", w.K, queue, path, text)
 			}
