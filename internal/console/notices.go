@@ -155,14 +155,14 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 		}
 	}
 	widest := cmp.Or(byType[sinkapi.String], byType[sinkapi.Double], newest)
+	numeric := cmp.Or(byType[sinkapi.Double], byType[sinkapi.Long])
 
 	switch {
 	case n.Reason == sinkapi.NoticeHidden && len(names) > 0:
 		return "is hidden by another column with its name", "Query `" + strings.Join(names, "` or `") + "` instead."
-	case n.Reason == sinkapi.NoticeSplit && byType[sinkapi.String] != "" && byType[sinkapi.Double] != "":
+	case n.Reason == sinkapi.NoticeSplit && byType[sinkapi.String] != "" && numeric != "":
 		return "is split over the columns " + strings.Join(names, ", "),
-			fmt.Sprintf("Query `%s` for its numbers, and `%s` for all values as text.", byType[sinkapi.Double], widest) +
-				onlyInViews
+			fmt.Sprintf("`%s` has all values as text, and `%s` the numbers that fit it.", widest, numeric) + onlyInViews
 	case n.Reason == sinkapi.NoticeSplit && len(names) > 1:
 		return "is split over the columns " + strings.Join(names, ", "),
 			fmt.Sprintf("Query `%s`, which accepts all its values.", widest) + onlyInViews
