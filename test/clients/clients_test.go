@@ -1,5 +1,6 @@
 // Package clients runs the tests of the public Python and Rust clients, unmodified, against real
 // Queen processes. `make clients` downloads the clients into bin/clients and bin/rust-client.
+// The package also runs the producers and consumers in examples.
 package clients
 
 import (
@@ -10,7 +11,6 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -64,31 +64,6 @@ func TestClientSuitePasses(t *testing.T) {
 			}
 			t.Log(out[strings.LastIndex(out, c.summary):])
 		})
-	}
-}
-
-func TestDocumentedConsumerGetsWhatTheProducerPushed(t *testing.T) {
-	t.Parallel()
-	page, err := os.ReadFile(filepath.Join(root, "docs", "consumers.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	programs := regexp.MustCompile("(?s)```python\n(.*?)```").FindAllStringSubmatch(string(page), -1)
-	if len(programs) != 2 {
-		t.Fatalf("docs/consumers.md has %d Python programs, want a producer and a consumer", len(programs))
-	}
-	broker := startNode(t, nil)
-	address := startProxy(t, broker)
-	var out string
-	for _, program := range programs {
-		out = python(t, time.Minute, nil, "-c", strings.ReplaceAll(program[1], "http://localhost:6632", address))
-	}
-	if want := "{'order': 1, 'total': 42}\n"; !strings.Contains(out, want) {
-		t.Errorf("the consumer printed %q, want %q", out, want)
-	}
-	_, body, err := broker.Do("GET", "/api/v1/consumer-groups", nil)
-	if err != nil || !bytes.Contains(body, []byte(`"totalLag":0`)) {
-		t.Errorf("the consumer did not acknowledge the message: %s, %v", body, err)
 	}
 }
 
