@@ -1,5 +1,5 @@
 // Package docs embeds the documentation, so that it can be read with only the binary. The console
-// serves it as HTML, and `queen docs` prints it.
+// serves it as HTML, and `queen docs` prints it. Both search it with an Index.
 //
 // Messages point to it in two ways. The advice of the console has references such as
 // docs/recovery.md#restore-a-backup, which the console and `queen status` turn into links to the node.

@@ -1,8 +1,11 @@
 package docs
 
 import (
+	"maps"
+	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
 )
 
 func TestLinkLeadsToTheNode(t *testing.T) {
@@ -28,6 +31,52 @@ func TestSectionsCoverTheirPage(t *testing.T) {
 		_, want, _ := strings.Cut(string(page), "\n## ")
 		if sections[0].Text != string(page) || strings.TrimPrefix(joined.String(), "## ") != want {
 			t.Errorf("the sections of %s do not add up", path)
+		}
+	}
+}
+
+func TestSearchRanksTheAnswerHigh(t *testing.T) {
+	index := NewIndex()
+	for query, want := range map[string]string{
+		"retention":       "operate.md#set-a-retention",
+		"dedup":           "consumers.md#deduplicate-retries",
+		`"Dead  letter"`:  "consumers.md#dead-letters",
+		"backups restore": "recovery.md#restore-a-backup",
+		"ack":             "consumers.md#acks",
+		"QUEEN_S3_FORMAT": "reference/settings.md#",
+		"kcat":            "kafka.md#",
+	} {
+		results, _, err := index.Search(query, 3)
+		if !slices.ContainsFunc(results, func(r Result) bool { return strings.HasPrefix(r.Path+"#"+r.Anchor, want) }) {
+			t.Errorf("%s: want %s in %q, %v", query, want, results, err)
+		}
+	}
+
+	for _, query := range []string{"", "* \xff", "retention zzz", strings.Repeat("a ", maxWords+1)} {
+		if _, total, _ := index.Search(query, 3); total > 0 {
+			t.Errorf("%q finds %d sections", query, total)
+		}
+	}
+}
+
+func TestEverySectionHasItsOwnAddressAndValidExcerpts(t *testing.T) {
+	seen := map[string]bool{}
+	for _, e := range NewIndex() {
+		address := e.Path + "#" + e.Anchor
+		if seen[address] {
+			t.Errorf("two sections are %s", address)
+		}
+		seen[address] = true
+
+		for _, phrase := range slices.AppendSeq([]string{" zzz", " w"}, maps.Keys(e.rows)) {
+			if phrase == "" {
+				continue
+			}
+			r := e.excerpt(phrase, nil)
+			plain := utf8.ValidString(r.Before+r.After) && !strings.Contains(r.After, "`")
+			if !plain || (r.Match != "" && !strings.HasPrefix(fold(r.Match), phrase)) {
+				t.Errorf("%q: %q", phrase, r)
+			}
 		}
 	}
 }

@@ -1547,6 +1547,11 @@ paths:
       tags: [Console]
       summary: Get a static file of the console, or a page of the documentation
       security: []
+      parameters:
+        - name: q
+          in: query
+          description: For `search.html`, the words to find in the documentation; 12 words and 200 bytes at most.
+          schema: {type: string}
       responses:
         '200':
           description: The file.

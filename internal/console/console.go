@@ -17,6 +17,7 @@ type Console struct {
 	opts    health.Options // of monitor
 	lakeDir string
 	files   map[string]func() file
+	search  docSearch
 	reads   *bucketLimiter
 }
 

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path"
 	"strings"
+	"sync"
 
 	"github.com/yuin/goldmark"
 	"github.com/yuin/goldmark/ast"
@@ -17,7 +18,8 @@ import (
 	"queen/docs"
 )
 
-// docTemplate is the HTML of a documentation page. Its arguments are the title and the content.
+// docTemplate is the HTML of a documentation page. Its arguments are the title, the text in the
+// search field, and the content.
 const docTemplate = `<!doctype html>
 <html lang="en">
   <head>
@@ -32,6 +34,9 @@ const docTemplate = `<!doctype html>
     <header class="top">
       <a class="brand" href="../"><img src="icon.svg" alt="" />Queen</a>
       <nav><a href="../">Console</a><a href="README.html">Documentation</a></nav>
+      <form class="doc-search" role="search">
+        <input type="search" name="q" value="%s" placeholder="Search the docs" aria-label="Search the docs" />
+      </form>
     </header>
     <main><article class="card doc">%s</article></main>
   </body>
@@ -52,7 +57,44 @@ func renderDoc(docPath string) []byte {
 	var content bytes.Buffer
 	_ = markdown.Renderer().Render(&content, source, root) // writing to a buffer cannot fail
 	heading, _, _ := strings.Cut(string(source), "\n")
-	return fmt.Appendf(nil, docTemplate, html.EscapeString(strings.TrimLeft(heading, "# ")), content.Bytes())
+	return fmt.Appendf(nil, docTemplate, html.EscapeString(strings.TrimLeft(heading, "# ")), "", content.Bytes())
+}
+
+// docSearch searches the documentation. That needs no token, so searches run one at a time, and
+// cannot take more than one core.
+type docSearch struct {
+	mu    sync.Mutex
+	index docs.Index // built by the first search
+}
+
+// render returns the page with the results of a query.
+func (s *docSearch) render(query string) []byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.index == nil {
+		s.index = docs.NewIndex()
+	}
+	results, total, err := s.index.Search(query, 30)
+
+	summary := "These sections have all the words."
+	switch {
+	case err != nil:
+		summary = fmt.Sprintf("No results, because %v.", err)
+	case query == "":
+		summary = "Enter a word, such as retention."
+	case total == 0:
+		summary = "No section has all the words. Use fewer or shorter words."
+	case total > len(results):
+		summary = fmt.Sprintf("The best %d of %d sections. Add a word to narrow the search.", len(results), total)
+	}
+
+	escape := html.EscapeString
+	content := fmt.Appendf(nil, `<h1>Search</h1><p class="muted">%s</p>`, escape(summary))
+	for _, r := range results {
+		content = fmt.Appendf(content, `<section><h2><a href="%s#%s">%s</a></h2><p>%s<mark>%s</mark>%s</p></section>`,
+			docs.FileName(r.Path), r.Anchor, escape(r.Title), escape(r.Before), escape(r.Match), escape(r.After))
+	}
+	return fmt.Appendf(nil, docTemplate, "Search", escape(fmt.Sprintf("%.1000s", query)), content)
 }
 
 // rewriteLinks changes a page's links so that they lead to the pages that the console serves. dir

@@ -62,11 +62,16 @@ func newFile(name string, content []byte) file {
 
 // ServeFile implements api.Console.
 func (c *Console) ServeFile(w http.ResponseWriter, r *http.Request, name string) bool {
-	load, ok := c.files[name]
-	if !ok {
+	var f file
+	switch {
+	case name == "search.html":
+		f = newFile(name, c.search.render(r.URL.Query().Get("q")))
+	case c.files[name] != nil:
+		f = c.files[name]()
+	default:
 		return false
 	}
-	f := load()
+
 	h := w.Header()
 	h.Set("Content-Security-Policy", contentSecurityPolicy)
 	h.Set("X-Content-Type-Options", "nosniff")
