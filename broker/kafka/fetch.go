@@ -79,6 +79,12 @@ func (c *conn) fetch(call *service.Call, req *kmsg.FetchRequest) (kmsg.Response,
 	if err != nil {
 		return nil, err
 	}
+	for _, t := range topics {
+		if t.hidden > 0 {
+			c.server.opts.PartialFetch(t.queue.ID)
+		}
+	}
+
 	f := service.Fetch{
 		Wait:     service.Wait{Timeout: time.Duration(req.MaxWaitMillis) * time.Millisecond},
 		MinBytes: int64(req.MinBytes),

@@ -15,6 +15,7 @@ import (
 	"queen/broker/service"
 	"queen/internal/base/authfail"
 	"queen/internal/base/retry"
+	"queen/stages/record"
 )
 
 // Options configures a Server. Only Login, Failures and Schemas may be nil.
@@ -32,6 +33,8 @@ type Options struct {
 	Failures *authfail.Guard
 	// Schemas decodes the values that have a schema id, for the default tenant.
 	Schemas *schemaregistry.Registry
+	// PartialFetch is told of each Fetch from a queue that has partitions which Kafka cannot see.
+	PartialFetch func(record.QueueID)
 	// Cluster describes the nodes to the client of a connection.
 	Cluster func(net.Conn) (Cluster, error)
 	// LeaderTerm returns the raft term in which this node leads, or 0.

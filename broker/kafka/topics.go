@@ -8,13 +8,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"queen/broker/command"
+	"queen/broker/kafkastore"
 	"queen/broker/service"
 	"queen/broker/state"
 )
 
 const (
-	defaultPartitions = 1     // of a topic that is created automatically, as in Kafka
-	maxPartitions     = 1_024 // of one topic
+	defaultPartitions = 1 // of a topic that is created automatically, as in Kafka
+	maxPartitions     = kafkastore.MaxPartitions
 	// maxTopicChanges is how many topics one request may create, change or delete. Each takes a command.
 	maxTopicChanges = 100
 )
@@ -122,11 +123,10 @@ func numberedPartitions(rd *state.Reader, q *state.QueueConfig) (count int, end 
 		return count, end
 	}
 	for i := range rd.PartitionCount(q.ID) {
-		name := rd.PartitionAt(q.ID, i).Name
-		n, err := strconv.ParseUint(name, 10, 16)
-		if err == nil && n < maxPartitions && (name == "0" || name[0] != '0') {
+		n, visible := kafkastore.PartitionNumber(rd.PartitionAt(q.ID, i).Name)
+		if visible {
 			count++
-			end = max(end, int32(n)+1)
+			end = max(end, n+1)
 		}
 	}
 	return count, end

@@ -34,6 +34,18 @@ const offsetPrefix = "offset/"
 // QueuePrefix returns the prefix of the keys of all offsets in a queue.
 func QueuePrefix(queue record.QueueID) string { return fmt.Sprintf("%s%d/", offsetPrefix, queue) }
 
+// MaxPartitions limits the partitions of a topic.
+const MaxPartitions = 1_024
+
+// PartitionNumber returns the number by which Kafka clients know a partition, if they can see it.
+func PartitionNumber(name string) (_ int32, visible bool) {
+	if name == "" || name[0] < '1' || name[0] > '9' {
+		return 0, name == "0"
+	}
+	n, err := strconv.ParseUint(name, 10, 16)
+	return int32(n), err == nil && n < MaxPartitions
+}
+
 // MaxSubscriptions limits the subscriptions of a tenant. Commits that are in flight together can
 // exceed the limit.
 const MaxSubscriptions = 10_000

@@ -27,6 +27,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/sinkstate"
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
@@ -82,6 +83,7 @@ type Monitor struct {
 	sampler *sampler
 
 	consumers *consumerChecker
+	hidden    *hiddenChecker
 	lakes     *lakeChecker
 	limits    atomic.Pointer[limitUsage] // replaced, never modified
 
@@ -109,6 +111,7 @@ func New(opts Options) *Monitor {
 		queries: semaphore.NewWeighted(maxHistoryQueries),
 
 		consumers: &consumerChecker{state: opts.Broker.State()},
+		hidden:    &hiddenChecker{fetches: map[record.QueueID]fetchSpan{}},
 		lakes:     lakes,
 	}
 	mon.limits.Store(&limitUsage{})
@@ -127,6 +130,7 @@ func (mon *Monitor) Run(stop <-chan struct{}) {
 	for {
 		delay := mon.sampler.sample(mon.opts.Now())
 		delay += time.Duration(mon.consumers.check(mon.opts.Now())) * sampleIntervalPerVisit
+		mon.hidden.check(mon.opts.Broker.State())
 		mon.limits.Store(new(mon.measureLimits()))
 		select {
 		case <-time.After(delay):

@@ -273,6 +273,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	undecodedValues,
 	columnNotice,
 	repartitionTopic,
+	hiddenPartitions,
 }, recoveryCauses, clockCauses, settingsCauses)
 
 // kafkaAdvice replaces the advice of a cause if the affected group is a Kafka group.

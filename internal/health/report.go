@@ -42,6 +42,7 @@ type nodeReport struct {
 	Settings     []config.SharedValue
 	Certificates []tlsfiles.Status
 	Undecoded    []schemaregistry.Undecoded
+	Hidden       []hiddenPartition
 	// Members has the IDs of all members, as far as the node knows them.
 	Members []int
 	// CannotVote and LargePacketsLost are as in raftnode.Status.
@@ -130,6 +131,7 @@ func (mon *Monitor) report(all bool) nodeReport {
 		DiskGrowthBytesPerSecond: raft.Disk.GrowthPerSecond,
 	}}
 	r.Settings = mon.opts.Settings
+	r.Hidden = mon.hidden.findings()
 	if mon.opts.Schemas != nil {
 		r.Undecoded = mon.opts.Schemas.Undecoded()
 	}

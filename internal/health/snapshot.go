@@ -91,7 +91,8 @@ func (mon *Monitor) Snapshot() *Snapshot {
 		mon.latest.addProblems(undecodedProblems(reports))
 		mon.latest.addProblems(mon.repartitionProblems())
 		mon.latest.addProblems(mon.limits.Load().problems())
-		mon.latest.addQueueProblems(slices.Concat(mon.consumers.problems(), mon.columnProblems(check)))
+		mon.latest.addQueueProblems(
+			slices.Concat(mon.consumers.problems(), mon.columnProblems(check), hiddenProblems(reports)))
 		mon.latest.taken = mon.opts.Now()
 	}
 	return mon.latest

@@ -18,6 +18,7 @@ import (
 const (
 	CauseUndecodedValues  Cause = "undecoded_values"
 	CauseRepartitionTopic Cause = "repartition_topic"
+	CauseHiddenPartitions Cause = "hidden_partitions"
 )
 
 var (
@@ -38,6 +39,15 @@ var (
 		advice: "Kafka Streams cannot trim such a topic in Queen. Run `queen queue configure " +
 			"TOPIC retentionEnabled=true retentionSeconds=604800 sinkEnabled=false`.",
 		docs: "#repartition-topic",
+	}
+	hiddenPartitions = causeSpec{
+		cause:    CauseHiddenPartitions,
+		severity: SeverityWarning,
+		label:    "Hidden from Kafka",
+		title:    "A Kafka consumer does not get all records of a queue",
+		advice: "Push to numbered partitions, as with `queen push QUEUE --partition 0`. The warning then ends " +
+			"within an hour. To get the earlier records, consume them over HTTP, or copy them as the guide shows.",
+		docs: "#records-hidden-from-kafka",
 	}
 )
 

@@ -1,8 +1,10 @@
 package health
 
 import (
+	"encoding/json"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"queen/broker/schemaregistry"
@@ -32,4 +34,40 @@ func TestLatestUndecodedTopicsAreDescribed(t *testing.T) {
 	if p.Detail != want || !slices.Equal(p.Queues, queues) || !slices.Equal(p.Nodes, []int{1, 2}) {
 		t.Errorf("the problem is %+v", p)
 	}
+}
+
+func TestHiddenPartitionsAreAProblemUntilProducersOrConsumersStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t)
+		push := func() { n.do("POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"01","payload":1}]}`) }
+		fetch := func(wait time.Duration, want string) {
+			t.Helper()
+			n.monitor.NotePartialFetch(1)
+			n.expectProblems(wait, want)
+		}
+		const warning = "hidden_partitions[q]"
+		n.push("q", 2)
+		push()
+		n.expectProblems(2*time.Hour, "")
+		fetch(40*time.Minute, warning)
+
+		var sent nodeReport
+		body, err := n.monitor.handleQuery([]byte("{}"))
+		n.must(err)
+		n.must(json.Unmarshal(body, &sent))
+		if got := hiddenProblems([]nodeReport{{}, sent, sent}); len(got) != 1 {
+			t.Errorf("another node finds %+v", got)
+		}
+
+		n.push("q", 2) // the remedy
+		fetch(40*time.Minute, "")
+		push()
+		fetch(40*time.Minute, warning)
+		push()
+		n.expectProblems(40*time.Minute, "")
+
+		n.do("POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":1}}`)
+		time.Sleep(6 * time.Second) // retention empties the partitions
+		fetch(10*time.Second, "")
+	})
 }

@@ -40,6 +40,8 @@ func (n *Node) serveKafka(svc *service.Service, verify func(token string) (servi
 		LeaderTerm: n.broker.Node().LeaderTerm,
 		Now:        n.opts.Now,
 		Log:        logline.Named(n.opts.Log, "kafka"),
+
+		PartialFetch: n.monitor.NotePartialFetch,
 	})
 	p.server = server
 	p.listener.evictsNewFirst = true

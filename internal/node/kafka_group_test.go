@@ -421,3 +421,17 @@ func TestKafkaLimitsThePairsOfAGroupAndATopic(t *testing.T) {
 	c.deleteGroup("g0")
 	c.expect("after a delete", c.commit("new", "t0", 1), "ok")
 }
+
+func TestKafkaFetchWithoutAGroupWarnsOfHiddenPartitions(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t)
+	pushOverHTTP(t, n, "orders", "ada", "1")
+	c.fetch("orders", 0)
+	ctx := kafkaContext(t)
+	for len(getJSON[console.QueueDetail](t, n, "/api/v1/console/queue?queue=orders").Queue.Problems) == 0 {
+		if ctx.Err() != nil {
+			t.Fatal("the queue has no warning")
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+}
