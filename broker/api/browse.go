@@ -81,7 +81,7 @@ type BrowsedMessage struct {
 	TransactionID Text   `json:"transactionId"` // after 256 bytes, an ellipsis replaces the rest
 	TraceID       string `json:"traceId,omitempty"`
 	ProducerSub   Text   `json:"producerSub,omitempty"` // shortened like TransactionID
-	Status        string `json:"status"`                // as in MessageInfo
+	Status        string `json:"status"`                // as in MessageInfo, or "stored" without a group
 
 	WaitingFor GroupNames `json:"waitingFor"`
 	PassedBy   GroupNames `json:"passedBy"`
@@ -215,6 +215,9 @@ func (s *server) handleBrowse(w http.ResponseWriter, r *request, _ []string) err
 	if b.resp.Columns, b.extract, err = s.opts.Console.TypedColumns(r.Context(), b.config); err != nil {
 		return err
 	}
+	if b.kafka, err = s.readKafkaOffsets(r, b.config.ID); err != nil {
+		return err
+	}
 	err = b.walk()
 	if errors.Is(err, record.ErrStaleRef) {
 		return service.NewError(service.CodeTimeout, "messages were removed while they were being read: try again")
@@ -245,6 +248,7 @@ type browser struct {
 	view    segment.View
 	only    state.Partition // if the request names a partition
 	givenUp retention.GivenUp
+	kafka   kafkaOffsets
 
 	endTurn  func()
 	turnWork int // bytes examined in the current turn
@@ -499,6 +503,8 @@ func (b *browser) addMessages(h record.Header, offsets []int64) error {
 	if p == nil { // removed since the view was taken
 		return fmt.Errorf("partition %d: %w", h.Partition, record.ErrStaleRef)
 	}
+	p.addKafkaGroups(b.kafka)
+
 	messages := make([]BrowsedMessage, len(offsets))
 	last := slices.Max(offsets)
 	var scratch encryption.Scratch
@@ -540,7 +546,13 @@ func (b *browser) describe(
 	if m.Trace != nil {
 		out.TraceID = string(appendUUID(nil, [16]byte(m.Trace)))
 	}
+	if len(p.groups) == 0 {
+		out.Status = "stored"
+	}
 	for _, g := range p.groups {
+		if g.kafka {
+			g.name += " (Kafka)"
+		}
 		if g.Next > offset {
 			out.PassedBy.add(g.name)
 		} else {

@@ -7,10 +7,12 @@ import (
 	"math"
 	"net/http"
 	"slices"
+	"strconv"
 
 	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/groups"
+	"queen/broker/kafkastore"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/base/jsontext"
@@ -127,19 +129,61 @@ func (l *lag) add(p state.Partition, progress consume.Progress) {
 	l.leased += progress.Leased()
 }
 
-// scanProgress calls state.State.ScanProgress for the caller's tenant.
-func (s *server) scanProgress(
-	r *request, queue record.QueueID, group string, fn func(state.Partition, consume.Progress) error,
-) error {
-	return s.opts.Broker.State().ScanProgress(r.Context(), r.call.Tenant(), queue, group, fn)
+// maxKafkaGroups is how many Kafka groups of a queue count for the states of its messages.
+const maxKafkaGroups = 50
+
+// kafkaOffsets has the committed offsets in a queue, by the name of the partition.
+type kafkaOffsets map[string][]kafkaOffset
+
+type kafkaOffset struct {
+	group string
+	next  int64
 }
 
-func (s *server) measureLag(r *request, queue record.QueueID, group string) (l lag, err error) {
-	err = s.scanProgress(r, queue, group, func(p state.Partition, progress consume.Progress) error {
-		l.add(p, progress)
-		return nil
-	})
-	return l, err
+// readKafkaOffsets waits for turns, so the caller must not hold one.
+func (s *server) readKafkaOffsets(r *request, queue record.QueueID) (kafkaOffsets, error) {
+	offsets := kafkaOffsets{}
+	reader := s.groupReader(r).Offsets(r.call.Tenant())
+	names, _, err := reader.Groups(r.Context(), queue, maxKafkaGroups)
+	for i := 0; i < len(names) && err == nil; i++ {
+		prefix := kafkastore.Subscription{Queue: queue, Group: names[i]}.Prefix()
+		err = reader.Scan(r.Context(), prefix, func(page []kafkastore.Offset) error {
+			for _, o := range page {
+				partition := strconv.Itoa(int(o.Partition))
+				offsets[partition] = append(offsets[partition], kafkaOffset{group: names[i], next: o.Offset})
+			}
+			return nil
+		})
+	}
+	return offsets, err
+}
+
+// scanSlowest visits each partition with the position of the slowest Queen group, or with that of a
+// Kafka group that is further behind in the partition.
+func (s *server) scanSlowest(r *request, q queueSnapshot, fn func(state.Partition, consume.Progress) error) error {
+	visit := func(p state.Partition, progress consume.Progress) error {
+		next := p.Next
+		for _, o := range q.kafka[p.Name] {
+			next = min(next, max(o.next, p.Start))
+		}
+		switch {
+		case len(q.kafka[p.Name]) == 0, q.slowest != "" && progress.Next <= next:
+			return fn(p, progress)
+		case next == p.Next:
+			return fn(p, consume.Progress{Next: next})
+		}
+
+		var head record.Header // stays zero if the record is newer than the view
+		err := r.call.InTurnIf(true, func() (err error) {
+			head, _, err = q.view.Find(p.ID, next)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		return fn(p, consume.Progress{Next: next, Head: cmp.Or(head.TS, p.Last)})
+	}
+	return s.opts.Broker.State().ScanProgress(r.Context(), r.call.Tenant(), q.id, q.slowest, visit)
 }
 
 // age returns the seconds since a timestamp on the log clock, or 0 if ts is 0.

@@ -103,6 +103,7 @@ type MessageStatus struct {
 	Committed      int64   `json:"committed"` // the last offset that the group has passed, or -1
 	Consumed       bool    `json:"consumed"`
 	LeaseExpiresAt *string `json:"leaseExpiresAt"` // null unless the message is leased
+	Kafka          bool    `json:"kafka,omitempty"`
 }
 
 func formatPartitionID(id record.PartitionID) string { return strconv.FormatUint(uint64(id), 10) }
@@ -113,6 +114,7 @@ const groupMemory = 1 << 10
 // groupPosition is the position of a group in one partition.
 type groupPosition struct {
 	name    string
+	kafka   bool
 	expires record.Micros // when the group's lease expires, on the log clock
 	consume.Progress
 }
@@ -143,6 +145,14 @@ func (s *server) snapshotPartition(r *request, id record.PartitionID) (p *partit
 		err = state.ResolveProgress(p.view, id, &p.groups[i].Progress)
 	}
 	return p, err
+}
+
+// addKafkaGroups adds the Kafka groups that have committed an offset in the partition.
+func (p *partitionSnapshot) addKafkaGroups(offsets kafkaOffsets) {
+	for _, o := range offsets[p.Partition.Name] {
+		progress := consume.Progress{Next: max(o.next, 0)}
+		p.groups = append(p.groups, groupPosition{name: o.group, kafka: true, Progress: progress})
+	}
 }
 
 // status returns MessageInfo.Status for an offset.
@@ -197,7 +207,7 @@ func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int6
 		info.TraceID = new(string(appendUUID(nil, [16]byte(m.Trace))))
 	}
 	for _, g := range p.groups {
-		status := MessageStatus{Name: Text(g.name), Committed: g.Next - 1, Consumed: g.Next > offset}
+		status := MessageStatus{Name: Text(g.name), Committed: g.Next - 1, Consumed: g.Next > offset, Kafka: g.kafka}
 		if g.leases(offset) {
 			status.LeaseExpiresAt = optionalTime(g.expires)
 		}
@@ -239,6 +249,12 @@ func (s *server) findPartition(r *request, text string) (*partitionSnapshot, err
 	if p == nil || err != nil {
 		return nil, cmp.Or(err, messageNotFound())
 	}
+
+	kafka, err := s.readKafkaOffsets(r, p.Queue.ID)
+	if err != nil {
+		return nil, err
+	}
+	p.addKafkaGroups(kafka)
 	return p, r.call.ReserveResponse(len(p.groups) * groupMemory)
 }
 
@@ -466,6 +482,11 @@ func (s *server) listMessages(r *request, list *listStream, queue record.QueueID
 	}); err != nil {
 		return err
 	}
+	kafka, err := s.readKafkaOffsets(r, queue)
+	if err != nil {
+		return err
+	}
+
 	from := max(mq.from, removed.Below)
 	appends := view.Headers(from, mq.before)
 	if mq.partition != "" {
@@ -486,6 +507,7 @@ func (s *server) listMessages(r *request, list *listStream, queue record.QueueID
 		var offsets []int64
 		err := r.call.InTurnIf(true, func() (err error) {
 			if p, err = s.snapshotPartition(r, h.Partition); p != nil {
+				p.addKafkaGroups(kafka)
 				offsets = mq.selectOffsets(p, h)
 			}
 			return err

@@ -57,14 +57,23 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *request, _ []string)
 
 // queueSnapshot is what the queue routes show besides the partitions.
 type queueSnapshot struct {
+	id          record.QueueID
 	view        segment.View
-	slowest     string // the group that is furthest behind
+	slowest     string // the Queen group that is furthest behind
+	kafka       kafkaOffsets
 	oldest      *Backlog
 	deadLetters int64
 	diskBytes   int64
 }
 
+func (q queueSnapshot) hasGroup() bool { return q.slowest != "" || len(q.kafka) > 0 }
+
 func (s *server) snapshotQueue(r *request, id record.QueueID) (q queueSnapshot, err error) {
+	q.id = id
+	if q.kafka, err = s.readKafkaOffsets(r, id); err != nil {
+		return q, err
+	}
+
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		if _, ok := rd.QueueByID(id); ok {
 			q.view = rd.Segments(id)
@@ -99,7 +108,11 @@ func (s *server) queueInfo(r *request, meta *state.QueueConfig, partitions int) 
 	if err != nil {
 		return QueueInfo{}, err
 	}
-	l, err := s.measureLag(r, meta.ID, q.slowest)
+	var l lag
+	err = s.scanSlowest(r, q, func(p state.Partition, progress consume.Progress) error {
+		l.add(p, progress)
+		return nil
+	})
 	if err != nil {
 		return QueueInfo{}, err
 	}
@@ -120,6 +133,7 @@ func (s *server) queueInfo(r *request, meta *state.QueueConfig, partitions int) 
 			Completed:  stats.Completed,
 			DeadLetter: q.deadLetters,
 		},
+		NoGroup:   !q.hasGroup(),
 		DiskBytes: q.diskBytes,
 		Options:   encodeOptions(meta),
 		CreatedAt: meta.Created.ISO(),
@@ -153,6 +167,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 		CreatedAt:         meta.Created.ISO(),
 		Options:           encodeOptions(meta),
 		DiskBytes:         q.diskBytes,
+		NoGroup:           !q.hasGroup(),
 		OldestUncompleted: q.oldest,
 		Warnings:          s.optionWarnings(meta),
 	}
@@ -180,7 +195,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *request, params []s
 		page = page[:0]
 		return err
 	}
-	err = s.scanProgress(r, meta.ID, q.slowest, func(p state.Partition, progress consume.Progress) error {
+	err = s.scanSlowest(r, q, func(p state.Partition, progress consume.Progress) error {
 		sum.add(p, progress)
 		page = append(page, partitionProgress{partition: p, progress: progress})
 		if len(page) < service.LookupsPerTurn {

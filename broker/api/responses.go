@@ -148,6 +148,8 @@ type QueueInfo struct {
 	DiskBytes     int64         `json:"diskBytes"`     // approximate, on the node that responded
 	Options       QueueOptions  `json:"options"`
 	CreatedAt     string        `json:"createdAt"`
+	// NoGroup means that the queue has no consumer group, so nobody waits for the pending messages.
+	NoGroup bool `json:"noGroup,omitempty"`
 }
 
 // SegmentCounts has the number of a queue's segment files, and the number of messages in them.
@@ -196,7 +198,9 @@ type QueueDetailResponse struct {
 	RetainedBytes *int64          `json:"retainedBytes"` // not tracked
 	DiskBytes     int64           `json:"diskBytes"`     // approximate, on the node that responded
 
-	OldestUncompleted *Backlog `json:"oldestUncompleted"` // null if no group is behind
+	OldestUncompleted *Backlog `json:"oldestUncompleted"` // null if no Queen group is behind
+	// NoGroup means that the queue has no consumer group, so nobody waits for the pending messages.
+	NoGroup bool `json:"noGroup,omitempty"`
 	// EffectiveRetryDelay is the retryDelay that applies, in milliseconds. Options cannot tell,
 	// because it has 1000 for a queue that has not set retryDelay.
 	EffectiveRetryDelay int64 `json:"effectiveRetryDelay,omitempty"`

@@ -31,7 +31,7 @@ func (s *server) sumQueues(r *request, queues []*state.QueueConfig) (sum queueTo
 			return sum, err
 		}
 		var l lag
-		err = s.scanProgress(r, queue.ID, q.slowest, func(p state.Partition, progress consume.Progress) error {
+		err = s.scanSlowest(r, q, func(p state.Partition, progress consume.Progress) error {
 			sum.partitions++
 			l.add(p, progress)
 			return nil
@@ -45,7 +45,7 @@ func (s *server) sumQueues(r *request, queues []*state.QueueConfig) (sum queueTo
 		sum.messages.Processing += stats.Processing
 		sum.messages.Completed += stats.Completed
 		sum.messages.DeadLetter += q.deadLetters
-		if q.slowest != "" {
+		if q.hasGroup() {
 			sum.lag.Time.add(s.age(l.oldest))
 			sum.lag.Offset.add(float64(l.open))
 		}
@@ -235,7 +235,7 @@ func (s *server) handleListPartitions(w http.ResponseWriter, r *request, _ []str
 		if err != nil {
 			return err
 		}
-		err = s.scanProgress(r, queue.ID, snapshot.slowest,
+		err = s.scanSlowest(r, snapshot,
 			func(p state.Partition, progress consume.Progress) error {
 				var l lag
 				l.add(p, progress)

@@ -280,7 +280,7 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitOK, "queue configure a/b retentionEnabled= retryLimit=9",
 		"warning: retentionSeconds=60 has no effect")
 	sh.run(exitOK, "1\n2\n3\n", "push a/b -p p")
-	sh.expect(exitOK, "queue describe a/b", "leaseTime 7", "retentionEnabled false", "retryLimit 9", "p 3 3 0")
+	sh.expect(exitOK, "queue describe a/b", "leaseTime 7", "retentionEnabled false", "retryLimit 9", "p 3 - -")
 	sh.expect(exitOK, "queue configure a/b retryDelay=1000")
 	sh.expect(exitOK, "queue describe a/b", "retryDelay 1000")
 	sh.expect(exitOK, "queue configure a/b retryDelay=")
@@ -303,7 +303,7 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitFailed, "group delete g --yes", "found no group")
 
 	sh.expect(exitUsage, "queue delete a/b", "add --yes")
-	sh.expect(exitOK, "queue list", "PARTITIONS DEPTH", "a/b 1 3 3 0 0")
+	sh.expect(exitOK, "queue list", "PARTITIONS DEPTH", "a/b 1 3 - - 0")
 	request(t, broker, "GET", "/api/v1/pop/queue/a%2Fb", "")
 	sh.expect(exitOK, "group list", "__QUEUE_MODE__ is the group of")
 	sh.expect(exitOK, "queue delete a/b --yes")

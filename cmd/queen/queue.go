@@ -42,7 +42,7 @@ func newQueueCommand(environ []string) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the queues",
 		Long: "List the queues. DEPTH counts the records that the broker has, consumed or not.\n" +
-			"PENDING and LEASED refer to the consumer group that is furthest behind.\n" +
+			"PENDING and LEASED refer to the consumer group that is furthest behind, if there is a group.\n" +
 			"DISK is the approximate size of the queue on the node that responds.",
 		Example: "  queen queue list\n  queen queue list --json | jq -r '.[].name'",
 		Args:    cobra.NoArgs,
@@ -98,12 +98,20 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		queues, omitted := shorten(cmd, resp.Queues, func(q api.QueueInfo) bool { return q.Messages.DeadLetter > 0 })
 		for _, q := range queues {
 			m := q.Messages
-			t.Row(q.Name, q.Partitions, m.Total, m.Pending, m.Processing, m.DeadLetter,
-				health.FormatBytes(q.DiskBytes))
+			t.Row(q.Name, q.Partitions, m.Total, groupCell(q.NoGroup, m.Pending), groupCell(q.NoGroup, m.Processing),
+				m.DeadLetter, health.FormatBytes(q.DiskBytes))
 		}
 		t.Flush()
 		printOmitted(w, omitted, "queues", "with dead letters")
 	})
+}
+
+// groupCell returns the value for a column that means nothing without a consumer group.
+func groupCell(noGroup bool, messages int64) any {
+	if noGroup {
+		return "-"
+	}
+	return messages
 }
 
 func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
@@ -129,8 +137,8 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		t.Row("Created:", q.CreatedAt)
 		t.Row("Partitions:", len(q.Partitions))
 		t.Row("Depth:", q.Totals.Total)
-		t.Row("Pending:", q.Totals.Pending)
-		t.Row("Leased:", q.Totals.Processing)
+		t.Row("Pending:", groupCell(q.NoGroup, q.Totals.Pending))
+		t.Row("Leased:", groupCell(q.NoGroup, q.Totals.Processing))
 		t.Row("Dead letters:", q.Totals.DeadLetter)
 		t.Row("Disk:", health.FormatBytes(q.DiskBytes))
 		if b := q.OldestUncompleted; b != nil {
@@ -154,7 +162,8 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		t = terminal.NewTable(w, "PARTITION", "DEPTH", "PENDING", "LEASED", "OLDEST", "NEWEST")
 		partitions, omitted := shorten(cmd, q.Partitions, nil)
 		for _, p := range partitions {
-			t.Row(p.Name, p.Messages, p.Stats.Pending, p.Stats.Processing, cell(p.OldestMessage), cell(p.NewestMessage))
+			t.Row(p.Name, p.Messages, groupCell(q.NoGroup, p.Stats.Pending), groupCell(q.NoGroup, p.Stats.Processing),
+				cell(p.OldestMessage), cell(p.NewestMessage))
 		}
 		t.Flush()
 		printOmitted(w, omitted, "partitions", "")

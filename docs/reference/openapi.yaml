@@ -3768,7 +3768,7 @@ components:
           description: Payload is the JSON text of the payload as a string, so that no parser rounds its numbers.
           type: string
         producerSub: {description: shortened like TransactionID, type: string}
-        status: {description: as in MessageInfo, type: string}
+        status: {description: 'as in MessageInfo, or "stored" without a group', type: string}
         traceId: {type: string}
         transactionId: {description: 'after 256 bytes, an ellipsis replaces the rest', type: string}
         truncated: {description: Payload has only the first 8 KiB, type: boolean}
@@ -4304,6 +4304,7 @@ components:
           type: integer
           format: int64
         consumed: {type: boolean}
+        kafka: {type: boolean}
         leaseExpiresAt: {description: null unless the message is leased, type: [string, "null"]}
         name: {type: string}
     api.MessageSubtotal:
@@ -4463,8 +4464,11 @@ components:
         id: {type: string}
         name: {type: string}
         namespace: {type: string}
+        noGroup:
+          description: NoGroup means that the queue has no consumer group, so nobody waits for the pending messages.
+          type: boolean
         oldestUncompleted:
-          description: null if no group is behind
+          description: null if no Queen group is behind
           anyOf: [{$ref: '#/components/schemas/api.Backlog'}, {type: "null"}]
         options: {$ref: '#/components/schemas/QueueOptions'}
         partitions: {type: array, items: {$ref: '#/components/schemas/api.PartitionInfo'}}
@@ -4503,6 +4507,9 @@ components:
         messages: {$ref: '#/components/schemas/api.MessageCounts'}
         name: {type: string}
         namespace: {type: string}
+        noGroup:
+          description: NoGroup means that the queue has no consumer group, so nobody waits for the pending messages.
+          type: boolean
         options: {$ref: '#/components/schemas/QueueOptions'}
         partitions: {type: integer}
         queue: {description: same as Name, type: string}
@@ -4871,6 +4878,7 @@ components:
         - slow_link
         - undecoded_values
         - repartition_topic
+        - hidden_partitions
         - column_notice
         - large_packets_lost
         - settings_differ

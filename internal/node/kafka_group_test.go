@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -434,4 +435,30 @@ func TestKafkaFetchWithoutAGroupWarnsOfHiddenPartitions(t *testing.T) {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
+}
+
+func TestMessageStatesFollowKafkaGroups(t *testing.T) {
+	t.Parallel()
+	n, c := openKafka(t)
+	c.mustCreate("events", 1)
+	c.produce("events", plainBatch("a", "b"))
+	expect := func(want string) {
+		t.Helper()
+		browsed := getJSON[api.BrowseResponse](t, n, "/api/v1/console/messages?queue=events").Messages
+		listed := getJSON[struct{ Total int }](t, n, "/api/v1/messages?status=pending").Total
+		q := getJSON[api.QueueDetailResponse](t, n, "/api/v1/resources/queues/events")
+		c.expect("states", fmt.Sprint([]any{browsed[1].Status, browsed[0].Status, listed, q.Totals.Pending}), want)
+	}
+	expect("[stored stored 2 2]")
+	c.commit("billing", "events", 99)
+	expect("[completed completed 0 0]")
+	c.commit("shipping", "events", 1)
+	expect("[completed pending 1 1]")
+
+	const pop = "/api/v1/pop/queue/events?consumerGroup=g&subscriptionMode=all&autoAck=true&batch=2"
+	identity{url: n.URL()}.expect(t, 200, "GET", pop, "")
+	expect("[completed pending 1 1]")
+	c.produce("events", plainBatch("c"))
+	c.commit("shipping", "events", 3)
+	expect("[completed pending 1 1]") // now for the Queen group
 }
