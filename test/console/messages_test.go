@@ -24,8 +24,8 @@ func TestMessagesHaveTypedColumns(t *testing.T) {
 
 	p := openPage(t, b.URL+"/#/messages?queue=orders")
 	p.expect("#messages thead", "^Time .UTC. Partition Offset Status order total currency Payload$")
-	p.expect("#messages tbody", `^\S+ \S+ cust-1 17 Pending -2 Mismatch `+markup+`\\u\{202e\} .*`+
-		` 16 Pending 9007199254740993 42 NULL .* 15 Pending 9007199254740992 NULL NULL .* 1044 44.5 EUR `)
+	p.expect("#messages tbody", `^\S+ \S+ cust-1 17 Stored -2 Mismatch `+markup+`\\u\{202e\} .*`+
+		` 16 Stored 9007199254740993 42 NULL .* 15 Stored 9007199254740992 NULL NULL .* 1044 44.5 EUR `)
 	p.screenshot("typed-columns")
 	p.do(chromedp.EmulateViewport(400, 800))
 	p.screenshot("typed-columns-400")
@@ -36,7 +36,7 @@ func TestMessagesHaveTypedColumns(t *testing.T) {
 	// As doubles, the two largest orders would be equal, and would keep their places.
 	p.activate("order")
 	p.press(kb.Enter)
-	p.expect("#messages tbody", `^\S+ \S+ cust-1 17 .* 15 Pending 9007199254740992 .* 16 Pending 9007199254740993 `)
+	p.expect("#messages tbody", `^\S+ \S+ cust-1 17 .* 15 Stored 9007199254740992 .* 16 Stored 9007199254740993 `)
 
 	p.fill("search", `"order": 9007199254740993`+kb.Enter)
 	p.expect("#messages footer", "^2 found in 48 messages. The search has reached the end.")

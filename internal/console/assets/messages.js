@@ -6,6 +6,7 @@ import { Filters, PAGE_SIZE, Payload, RecordTable, useBrowsing } from "./records
 const { useEffect, useState } = preactHooks;
 
 const STATUSES = { pending: ["none", "Pending"], processing: ["busy", "Leased"], completed: ["ok", "Passed"] };
+STATUSES.stored = ["none", "Stored"]; // no group reads the partition
 // One request examines a limited number of messages. A search sends up to MAX_REQUESTS requests,
 // and then waits for the user.
 const MAX_REQUESTS = 5;
