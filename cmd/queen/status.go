@@ -52,8 +52,8 @@ func newStatusCommand(environ []string) *cobra.Command {
 			"lag is in the lake, unless the sink is paused or you have acknowledged the record's loss.\n\n" +
 			"LAKE LAG is how far the lake trails the log. It grows while records wait in an open window, and\n" +
 			"STATE says when that window is due. \"queen sink flush\" closes it sooner.\n\n" +
-			"PAYLOAD MB/S is how fast records reach the lake, in millions of bytes of payload before\n" +
-			"compression. FETCH CONCURRENCY is the value in force on the node that reports.\n\n" +
+			"MIRRORED is how fast the recent windows brought payload to the lake, before compression.\n" +
+			"FETCH CONCURRENCY is the value in force on the node that reports.\n\n" +
 			"The exit code is 1 if any problem is reported as ERROR, and 0 if there are only warnings.",
 		Example: "  queen status\n  queen status --watch --search orders\n" +
 			"  queen status --broker 10.0.0.2:6632 --json | jq '.problems[].cause'",
@@ -188,7 +188,7 @@ func (s clusterStatus) writeProblem(w io.Writer, p health.Problem) {
 
 func writeNodes(w io.Writer, nodes []health.Node) {
 	fmt.Fprintln(w)
-	table := terminal.NewTable(w, "NODE", "ROLE", "QUEUES", "DISK USED", "DISK FREE", "UPTIME", "VERSION", "NOTE")
+	table := terminal.NewTable(w, "NODE", "ROLE", "QUEUES", "DISK SIZE", "DISK FREE", "UPTIME", "VERSION", "NOTE")
 	for _, n := range nodes {
 		role := n.Role
 		if !n.Voter && role == "follower" {
@@ -198,15 +198,15 @@ func writeNodes(w io.Writer, nodes []health.Node) {
 		if n.DiskFull {
 			note = cmp.Or(note, "disk full")
 		}
-		var used, free string
+		var size, free string
 		if n.DiskUsedBytes+n.DiskFreeBytes > 0 {
-			used = health.FormatBytes(n.DiskUsedBytes)
+			size = health.FormatBytes(n.DiskUsedBytes + n.DiskFreeBytes)
 			free = health.FormatBytes(n.DiskFreeBytes)
 		}
 		if n.Error != "" {
 			table.Row(n.ID, role, "", "", "", "", "", note)
 		} else {
-			table.Row(n.ID, role, n.OwnedQueues, used, free, formatSeconds(&n.UptimeSeconds), n.Version, note)
+			table.Row(n.ID, role, n.OwnedQueues, size, free, formatSeconds(&n.UptimeSeconds), n.Version, note)
 		}
 	}
 	table.Flush()
@@ -219,7 +219,7 @@ func writeSinks(cmd *cobra.Command, w io.Writer, sinks []health.Sink) {
 		return
 	}
 	table := terminal.NewTable(w,
-		"SINK", "LAKE", "FORMAT", "QUEUES", "FETCH CONCURRENCY", "PAYLOAD MB/S", "LAKE LAG", "STATE")
+		"SINK", "LAKE", "FORMAT", "QUEUES", "FETCH CONCURRENCY", "MIRRORED", "LAKE LAG", "STATE")
 	shown, omitted := shorten(cmd, sinks, func(s health.Sink) bool { return s.Severity != "" })
 	for _, s := range shown {
 		state := cmp.Or(string(s.Severity), formatBackfill(s.Backfill), "ok")
@@ -236,7 +236,7 @@ func writeSinks(cmd *cobra.Command, w io.Writer, sinks []health.Sink) {
 			lake = "s3://" + s.Bucket + "/" + s.Prefix
 		}
 		table.Row(cmp.Or(s.Cluster, s.Name), lake, s.Format, s.Queues, formatConcurrency(s.FetchConcurrency),
-			formatRate(s.PayloadMBPerSecond), formatSeconds(s.LagSeconds), state)
+			formatThroughput(s.PayloadMBPerSecond), formatSeconds(s.LagSeconds), state)
 	}
 	table.Flush()
 	printOmitted(w, omitted, "sinks", "with problems")
@@ -264,7 +264,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 		return
 	}
 	table := terminal.NewTable(w, "QUEUE", "PUSHED/S", "DEPTH", "DISK", "CONSUMER LAG", "DEAD LETTERS",
-		"WINDOW", "PAYLOAD MB/S", "LAKE LAG", "OWNER", "STATE")
+		"WINDOW", "MIRRORED", "LAKE LAG", "OWNER", "STATE")
 	for _, q := range page.Queues {
 		var consumerLag, window, throughput, lag, owner string
 		state := "not mirrored"
@@ -281,7 +281,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 			if m.OwnerNode != 0 {
 				owner = fmt.Sprint("node ", m.OwnerNode)
 				window = fmt.Sprint(m.K)
-				throughput = formatRate(m.PayloadMBPerSecond)
+				throughput = formatThroughput(m.PayloadMBPerSecond)
 			}
 			if m.Problem != nil {
 				state = strings.ToLower(m.Problem.Label)
@@ -341,6 +341,20 @@ func writeTables(cmd *cobra.Command, w io.Writer, queues []console.Queue) {
 }
 
 func formatRate(perSecond float64) string { return strconv.FormatFloat(perSecond, 'f', 1, 64) }
+
+// formatThroughput returns a text like "1.5 kB/s". It returns "" for 0, which only means that no
+// window was committed recently.
+func formatThroughput(mbPerSecond float64) string {
+	switch {
+	case mbPerSecond == 0:
+		return ""
+	case mbPerSecond < 0.001:
+		return fmt.Sprintf("%.0f B/s", mbPerSecond*1e6)
+	case mbPerSecond < 0.1:
+		return formatRate(mbPerSecond*1e3) + " kB/s"
+	}
+	return formatRate(mbPerSecond) + " MB/s"
+}
 
 // formatConcurrency returns a text like "4 (override: 8, 3 under pushes)".
 func formatConcurrency(c health.FetchConcurrency) string {

@@ -119,6 +119,22 @@ func TestOverrideAddsOnlyWorkersThatFitNextToTheListing(t *testing.T) {
 	}
 }
 
+func TestThroughputShowsOneSmallRecordAfterAPauseAndThenEnds(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 1)
+		l := w.start(func(s *config.Sink) { s.MaxWindow = 2 * time.Second })
+		elapse(3 * time.Minute)
+		w.broker.push("orders", "p", 1)
+		w.waitFor(time.Minute, "both records", func() bool { return l.queue("orders").Records == 2 })
+		during := l.queue("orders").PayloadMBPerSecond
+		elapse(time.Minute)
+		if after := l.queue("orders").PayloadMBPerSecond; during == 0 || after != 0 {
+			t.Errorf("%v MB/s at the commit, and %v a minute later", during, after)
+		}
+		l.stop()
+	})
+}
+
 func TestThroughputCountsCommittedPayload(t *testing.T) {
 	for _, c := range []struct{ format, layout string }{{"jsonl", "merged"}, {"parquet", "per-partition"}} {
 		withFixture(t, func(w *fixture) {

@@ -12,9 +12,12 @@ export const compact = orDash((n) =>
 
 export const rate = orDash((n) => `${compact(n)}/s`);
 
-export const megabytesPerSecond = orDash((n) =>
-  n > 0 && n < 0.1 ? `${compact(n * 1000)} kB/s` : `${compact(n)} MB/s`,
-);
+// A sink's rate is measured at its commits. So 0 only means that there is no recent commit.
+export function megabytesPerSecond(n) {
+  if (!n) return "–";
+  if (n < 0.001) return `${compact(n * 1e6)} B/s`;
+  return n < 0.1 ? `${compact(n * 1000)} kB/s` : `${compact(n)} MB/s`;
+}
 
 export const bytes = orDash((n) => {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];

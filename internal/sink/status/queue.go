@@ -257,7 +257,7 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 	var encoding Encoding
 	var elapsed time.Duration
 	q.update(func() {
-		encoding, elapsed = q.statsLocked().throughput.committed(p.K, q.since, q.reporter.opts.Now())
+		encoding, elapsed = q.statsLocked().throughput.committed(p.K, q.since, p.MinTS.Time(), q.reporter.opts.Now())
 		q.state = Filling
 		q.redo = false
 		q.stopped = false

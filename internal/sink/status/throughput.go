@@ -9,6 +9,10 @@ import (
 // commits several windows in that time, which evens out their differences.
 const minRateInterval = 3 * time.Second
 
+// maxRatePause is the longest pause between records that counts for the throughput. Otherwise a
+// burst after an idle day would show as a trickle, for two days.
+const maxRatePause = time.Minute
+
 // Encoding describes how a window was encoded.
 type Encoding struct {
 	K            uint64
@@ -39,9 +43,13 @@ func (t *throughput) encoded(e Encoding) { t.pending[e.K%2] = e }
 
 // committed adds window k to the measurement. e is the window's encoding, or zero if this process
 // has not encoded the window. elapsed is the time since the previous commit, or since the claim of
-// the queue if that was later.
-func (t *throughput) committed(k uint64, claimedAt, now time.Time) (e Encoding, elapsed time.Duration) {
-	t.restartIfClaimed(claimedAt)
+// the queue or the end of a pause if that was later. oldest is the time of the first record.
+func (t *throughput) committed(k uint64, claimedAt, oldest, now time.Time) (e Encoding, elapsed time.Duration) {
+	t.restartAt(claimedAt)
+	if oldest.Sub(t.committedAt) > maxRatePause {
+		t.restartAt(now.Add(-max(now.Sub(oldest), minRateInterval)))
+	}
+
 	if t.pending[k%2].K == k {
 		e = t.pending[k%2]
 	}
@@ -62,7 +70,7 @@ func (t *throughput) committed(k uint64, claimedAt, now time.Time) (e Encoding, 
 // current returns the MB/s of the last interval. The result is 0 once the queue has committed
 // nothing for twice the length of that interval.
 func (t *throughput) current(claimedAt, now time.Time) float64 {
-	t.restartIfClaimed(claimedAt)
+	t.restartAt(claimedAt)
 	switch {
 	case now.Sub(t.committedAt) >= 2*max(t.lastLength, minRateInterval):
 		return 0
@@ -72,17 +80,17 @@ func (t *throughput) current(claimedAt, now time.Time) float64 {
 	return mbPerSecond(t.lastBytes, t.lastLength)
 }
 
-// restartIfClaimed forgets the measurements from before this node last claimed the queue.
-func (t *throughput) restartIfClaimed(claimedAt time.Time) {
-	if claimedAt.After(t.committedAt) {
-		*t = throughput{pending: t.pending, committedAt: claimedAt, start: claimedAt}
+// restartAt forgets the measurements, unless a window was committed at or after start.
+func (t *throughput) restartAt(start time.Time) {
+	if start.After(t.committedAt) {
+		*t = throughput{pending: t.pending, committedAt: start, start: start}
 	}
 }
 
-// mbPerSecond returns a rate in 10^6 bytes per second, with three decimals.
+// mbPerSecond returns a rate in 10^6 bytes per second, rounded up to whole bytes.
 func mbPerSecond(bytes int64, elapsed time.Duration) float64 {
 	if elapsed <= 0 {
 		return 0
 	}
-	return math.Round(float64(bytes)/elapsed.Seconds()/1e3) / 1e3
+	return math.Ceil(float64(bytes)/elapsed.Seconds()) / 1e6
 }
