@@ -100,7 +100,7 @@ function Nodes({ nodes }) {
     nodes.some((n) => n.address) && { label: "Raft address", value: (n) => n.address },
     { label: "Version", value: (n) => (n.error ? "–" : n.version) },
     number("Queues", "ownedQueues", format.count),
-    hasDisk && number("Disk used", "diskUsedBytes", format.bytes),
+    hasDisk && numberColumn("Disk size", (n) => n.diskUsedBytes + n.diskFreeBytes || null, format.bytes),
     hasDisk && number("Disk free", "diskFreeBytes", format.bytes),
     number("Uptime", "uptimeSeconds", format.duration),
   ];
