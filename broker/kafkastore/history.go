@@ -81,6 +81,7 @@ func (o Offset) next(p state.Partition) int64 { return min(max(o.Offset, p.Start
 // Summary sums up the offsets of a subscription.
 type Summary struct {
 	Offsets      int
+	Passed       int64         // records below the offsets, including removed ones
 	HasBacklog   bool          // some partition has records at or after its offset
 	LastProgress record.Micros // when an offset last changed
 	// Missed counts the records that retention has removed before the group committed them. Nothing
@@ -91,6 +92,7 @@ type Summary struct {
 
 func (s *Summary) add(o Offset, p state.Partition, now record.Micros) {
 	s.Offsets++
+	s.Passed += min(max(o.Offset, 0), p.Next)
 	s.HasBacklog = s.HasBacklog || o.next(p) < p.Next
 	s.LastProgress = max(s.LastProgress, o.Since)
 	removed := o.removedBelow(p.Start)

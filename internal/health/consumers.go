@@ -49,6 +49,9 @@ type consumerChecker struct {
 	queues map[record.QueueID]*checkedQueue // used only by check
 	sweeps map[[16]byte]*kafkaSweep         // by tenant; used only by check
 	found  atomic.Pointer[[]queueProblems]  // sorted by queue name; replaced, never modified
+
+	// kafkaConsumed counts the records that Kafka groups have passed. Only Monitor.Run uses it.
+	kafkaConsumed map[record.QueueID]int64
 }
 
 // checkedQueue is what the checker remembers about a queue.
@@ -131,13 +134,16 @@ func (c *consumerChecker) advanceSweeps(queues map[record.QueueID]*state.QueueCo
 	// With the turns of the internal tenant, the check does not wait behind the reads of a real tenant.
 	reader := groups.Reader{State: c.state, Turns: uuid.MustParse(record.InternalTenant)}
 	sweeps := map[[16]byte]*kafkaSweep{}
-	for _, q := range queues {
+	consumed := make(map[record.QueueID]int64, len(queues))
+	for id, q := range queues {
+		consumed[id] += c.kafkaConsumed[id]
 		if sweeps[q.Tenant] == nil {
 			sweeps[q.Tenant] = cmp.Or(c.sweeps[q.Tenant], &kafkaSweep{})
-			visited += sweeps[q.Tenant].advance(reader, q.Tenant, queues)
+			visited += sweeps[q.Tenant].advance(reader, q.Tenant, queues, consumed)
 		}
 	}
 	c.sweeps = sweeps
+	c.kafkaConsumed = consumed
 	return visited
 }
 

@@ -28,18 +28,21 @@ const (
 type kafkaSweep struct {
 	last              kafkastore.Subscription // where the round has stopped; zero between rounds
 	previous, current map[record.QueueID]groupFindings
-	total, counted    int // the subscriptions of the previous round, and of the current one
+	before, summaries map[kafkastore.Subscription]kafkastore.Summary // of the previous round, and the current one
 }
 
 var errVisitsUsedUp = errors.New("the check has used up its visits")
 
 // advance continues the round, and returns the number of visits. queues are those of the tenant.
+// It adds to consumed how far the groups of each queue have moved since the previous round.
 func (s *kafkaSweep) advance(
 	reader groups.Reader, tenant [16]byte, queues map[record.QueueID]*state.QueueConfig,
+	consumed map[record.QueueID]int64,
 ) (visited int) {
 	ctx := context.Background() // the number of visits bounds the work
 	if s.current == nil {
 		s.current = map[record.QueueID]groupFindings{}
+		s.summaries = map[kafkastore.Subscription]kafkastore.Summary{}
 	}
 	err := reader.Offsets(tenant).SubscriptionsAfter(ctx, s.last, func(sub kafkastore.Subscription) error {
 		if visited >= kafkaVisitsPerCheck {
@@ -48,16 +51,27 @@ func (s *kafkaSweep) advance(
 		s.last = sub
 		visited += searchVisits
 		queue := queues[sub.Queue]
-		if queue != nil { // offsets may outlive their queue
-			s.counted++
-			found := s.current[sub.Queue]
-			visited += found.checkKafkaGroup(ctx, reader, queue, sub)
-			s.current[sub.Queue] = found
+		if queue == nil { // offsets may outlive their queue
+			return nil
 		}
+
+		summary, err := reader.Offsets(tenant).Summarize(ctx, sub)
+		if err != nil {
+			return err
+		}
+		s.summaries[sub] = summary
+		before := s.before[sub]
+		if before.Offsets == summary.Offsets { // a first commit does not tell where the group began
+			consumed[sub.Queue] += max(summary.Passed-before.Passed, 0)
+		}
+
+		found := s.current[sub.Queue]
+		visited += summary.Offsets + found.checkKafkaGroup(ctx, reader, queue, sub.Group, summary)
+		s.current[sub.Queue] = found
 		return nil
 	})
 	if !errors.Is(err, errVisitsUsedUp) { // any other error means that the state has failed
-		*s = kafkaSweep{previous: s.current, total: s.counted}
+		*s = kafkaSweep{previous: s.current, before: s.summaries}
 	}
 	return visited
 }
@@ -75,14 +89,9 @@ func (s *kafkaSweep) findings(queue record.QueueID) groupFindings {
 // checkKafkaGroup adds what it finds about a group, and returns the number of visits. It searches the
 // log only for a suspect, and only until one group of the queue is known to be stuck.
 func (f *groupFindings) checkKafkaGroup(
-	ctx context.Context, reader groups.Reader, queue *state.QueueConfig, sub kafkastore.Subscription,
+	ctx context.Context, reader groups.Reader, queue *state.QueueConfig, name string, summary kafkastore.Summary,
 ) (visited int) {
-	id := groups.ID{Name: sub.Group, Kafka: true}
-	summary, err := reader.Offsets(queue.Tenant).Summarize(ctx, sub)
-	visited = summary.Offsets
-	if err != nil {
-		return visited // a state that has failed is reported as a problem of its node
-	}
+	id := groups.ID{Name: name, Kafka: true}
 	now := reader.State.Now()
 	f.missed.add(id, summary.Missed, now)
 	if f.stuck != nil || !isSuspect(summary.HasBacklog, summary.LastProgress, now) {

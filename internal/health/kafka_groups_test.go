@@ -136,3 +136,21 @@ func TestCheckReadsALimitedNumberOfOffsetsAndStillFindsTheStuckKafkaGroup(t *tes
 		expect(1, 0)
 	})
 }
+
+func TestConsumeRateCountsKafkaCommits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t)
+		for offset := range int64(20) {
+			n.push("q", 2)
+			n.commit("q", "billing", 2, offset)
+			if offset > 12 {
+				n.commit("q", "starts at the end", 2, 13)
+			}
+			time.Sleep(time.Second)
+		}
+		_, consumed := n.monitor.Rates(QueueKey{Tenant: operatorRequest().Tenant, Queue: "q"})
+		if consumed < 1.7 || consumed > 2.3 {
+			t.Errorf("%v records per second are consumed, want 2", consumed)
+		}
+	})
+}

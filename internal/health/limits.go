@@ -80,7 +80,8 @@ func (mon *Monitor) measureLimits() limitUsage {
 	})
 
 	for id, sweep := range mon.consumers.sweeps {
-		usage.note(uuid.UUID(id).String(), limitSubscriptions, "The tenant", sweep.total, kafkastore.MaxSubscriptions)
+		usage.note(uuid.UUID(id).String(), limitSubscriptions, "The tenant", len(sweep.before),
+			kafkastore.MaxSubscriptions)
 	}
 	return usage
 }

@@ -128,7 +128,7 @@ func (mon *Monitor) Run(stop <-chan struct{}) {
 		return
 	}
 	for {
-		delay := mon.sampler.sample(mon.opts.Now())
+		delay := mon.sampler.sample(mon.opts.Now(), mon.consumers.kafkaConsumed)
 		delay += time.Duration(mon.consumers.check(mon.opts.Now())) * sampleIntervalPerVisit
 		mon.hidden.check(mon.opts.Broker.State())
 		mon.limits.Store(new(mon.measureLimits()))

@@ -73,22 +73,22 @@ type sampler struct {
 }
 
 // sample takes a sample of every queue, and returns the delay until the next sample.
-func (s *sampler) sample(now time.Time) time.Duration {
+func (s *sampler) sample(now time.Time, kafkaConsumed map[record.QueueID]int64) time.Duration {
 	sinks := s.sinks.Status("").Sinks
-	observations := s.observe(sinks)
+	observations := s.observe(sinks, kafkaConsumed)
 	s.record(now, observations)
 	s.sampleLinks(now, sinks)
 	return sampleInterval + time.Duration(len(observations))*sampleIntervalPerQueue
 }
 
-func (s *sampler) observe(sinks []status.SinkReport) map[QueueKey]observation {
+func (s *sampler) observe(sinks []status.SinkReport, kafkaConsumed map[record.QueueID]int64) map[QueueKey]observation {
 	observations := map[QueueKey]observation{}
 	_ = s.state.Read(func(rd *state.Reader) error { // a state that has failed has no queues
 		for _, id := range rd.QueueIDs() {
 			if queue, _ := rd.QueueByID(id); !rd.IsHidden(id) {
 				observations[QueueKey{Tenant: queue.Tenant, Queue: queue.Name}] = observation{
 					pushed:   rd.Pushed(id),
-					consumed: rd.Consumers(id).Consumed(),
+					consumed: rd.Consumers(id).Consumed() + kafkaConsumed[id],
 					lag:      float32(math.NaN()),
 				}
 			}
