@@ -26,7 +26,7 @@ export function QueueList({ page, params, limit }) {
       `,
     },
     number("Pushed", "rate", (q) => format.rate(q.pushRate)),
-    number("Consumed", "consumeRate", (q) => format.rate(consumeRate(q))),
+    number("Consumed", "consumeRate", (q) => format.rate(q.slowest && q.consumeRate)),
     number("Depth", "depth", (q) => format.count(q.messages)),
     data.queues.some((q) => q.diskBytes != null) && number("Disk", "disk", (q) => format.bytes(q.diskBytes)),
     number("Consumer lag", "consumerLag", (q) => html`<${GroupLag} queue=${q} tenant=${tenant} />`),
@@ -52,6 +52,3 @@ export const QueuesPage = ({ params }) => html`
   <h1 class="hidden">Queues</h1>
   <${QueueList} page="queues" params=${params} limit=${25} />
 `;
-
-// The rate leaves out Kafka groups, so 0 would be misleading for a queue that has such a group.
-const consumeRate = (q) => (q.slowest?.kafka ? q.consumeRate || null : q.slowest && q.consumeRate);
