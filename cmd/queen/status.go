@@ -188,7 +188,8 @@ func (s clusterStatus) writeProblem(w io.Writer, p health.Problem) {
 
 func writeNodes(w io.Writer, nodes []health.Node) {
 	fmt.Fprintln(w)
-	table := terminal.NewTable(w, "NODE", "ROLE", "QUEUES", "DISK SIZE", "DISK FREE", "UPTIME", "VERSION", "NOTE")
+	table := terminal.NewTable(w,
+		"NODE", "ROLE", "MIRRORED QUEUES", "DISK SIZE", "DISK FREE", "UPTIME", "VERSION", "NOTE")
 	for _, n := range nodes {
 		role := n.Role
 		if !n.Voter && role == "follower" {
