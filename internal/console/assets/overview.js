@@ -99,7 +99,7 @@ function Nodes({ nodes }) {
     { label: "Role", value: (n) => n.role, cell: (n) => html`<${NodeBadge} node=${n} />` },
     nodes.some((n) => n.address) && { label: "Raft address", value: (n) => n.address },
     { label: "Version", value: (n) => (n.error ? "–" : n.version) },
-    number("Queues", "ownedQueues", format.count),
+    number("Mirrored queues", "ownedQueues", format.count),
     hasDisk && numberColumn("Disk size", (n) => n.diskUsedBytes + n.diskFreeBytes || null, format.bytes),
     hasDisk && number("Disk free", "diskFreeBytes", format.bytes),
     number("Uptime", "uptimeSeconds", format.duration),
