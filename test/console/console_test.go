@@ -147,7 +147,9 @@ func TestOrders(t *testing.T) {
 	p.expect("#queues tbody", `^orders \S+/s \S+/s 3 \S+ \S*B 2 1 3 \d+ B [\d.]+ s Mirroring Node 1$`)
 	p.expectLine("#lag")
 	p.activate("orders")
+	p.activate("Consumers")
 	p.expect("#groups tbody", "^billing 2 ")
+	p.activate("Lake")
 	p.expect("#windows tbody", `^Window 1 [\d: -]+ 3 \d+ B 1 0$`)
 	p.expect("#mirror", "In the lake 3 records, "+p.text(`#windows [data-label="Size"]`)+"$")
 	expectStatus(t, b, 0, `(?s)^Healthy.*\norders +\S+ +3 +\S+ \S*B +2 +1 +1 +[\d.]+ +\S+ +node 1 +filling`)
@@ -182,7 +184,7 @@ func produce(t *testing.T, b *harness.Broker, queues ...string) {
 	}()
 }
 
-func TestFlushHintNamesItsQueue(t *testing.T) {
+func TestFlushHintIsShownWhileTheLakeIsEmpty(t *testing.T) {
 	_, env := newLake(t, "*")
 	env = env.With("QUEEN_S3_MAX_WINDOW_MS", "3600000", "QUEEN_S3_ALIGN", "none")
 	b := harness.StartBroker(t, dataDir(t), env)
@@ -191,6 +193,16 @@ func TestFlushHintNamesItsQueue(t *testing.T) {
 	p.expect("#window-due code", `^queen sink flush --broker \S+$`)
 	p.activate("-it's $HOME")
 	p.expect("#window-due code", `^queen sink flush --broker \S+ -- `+regexp.QuoteMeta(`'-it'\''s $HOME'`)+"$")
+
+	harness.RunCommand(t, "sink", "flush", "--broker", b.URL)
+	p.expect(".tiles", "In the lake 1 ")
+	push(t, b, "-it's $HOME", "2")
+	p.eval(`setInterval(async () => (window.view = await (await fetch("api/v1/console/overview")).json()), 200)`)
+	p.waitFor("window.view?.sinks[0].windowDueSeconds > 0")
+	p.do(chromedp.Reload())
+	p.expect("#window-due, .tiles dt", "^Depth .* Lake lag$")
+	p.activate("Queen")
+	p.expect("#window-due, .tiles dt", "^Queues .* Lake lag$")
 }
 
 func TestCluster(t *testing.T) {
@@ -218,11 +230,12 @@ func TestCluster(t *testing.T) {
 	p.activate("Dark theme")
 	p.waitFor(`getComputedStyle(document.body).backgroundColor == "rgb(15, 17, 23)"`)
 	p.activate("orders")
+	p.activate("Lake")
 	p.expect("#windows tbody", "Window 1")
 	p.screenshot("queue-dark")
 	p.do(chromedp.Reload())
 	p.activate("Light theme") // the dark theme has survived the reload
-	p.activate("Overview")
+	p.activate("Queen")
 	p.do(chromedp.EmulateViewport(390, 800))
 	p.expect("#nodes", "Leader")
 	p.screenshot("narrow")
@@ -264,7 +277,8 @@ func TestBackfill(t *testing.T) {
 	}))
 	b = harness.StartBroker(t, dir, env.With("QUEEN_S3_ENDPOINT", proxy.URL, "QUEEN_S3_TARGET_MB", "1"))
 	p := openPage(t, b.URL)
-	p.expect(".backfill", `Backfill [1-9]\d% [\d.]+ MiB of [\d.]+ MiB About .+ left`)
+	p.expect(".backfill", `Backfill [1-9]\d% [\d.]+ MiB of [\d.]+ MiB `+
+		`Catching up at [\d.]+ \w+/s · About .+ left · Fetch concurrency [1-9]`)
 	p.expect("#queues tbody", `Backfill \d+%`)
 	p.expect(".tiles", `Mirrored (0\.)?[1-9][\d.]* MB/s`)
 	p.expect("#sink", `Fetch concurrency [1-9]`)
@@ -274,6 +288,7 @@ func TestBackfill(t *testing.T) {
 	proxy.SetFault(nil)
 	p.expect(".backfill", "^$")
 	p.activate("orders")
+	p.activate("Lake")
 	p.activate("Older")
 	p.expect("#windows footer", `^\d+–\d+ of \d\d`)
 	p.activate("Older")
@@ -287,7 +302,7 @@ func TestSkippedBacklogIsShown(t *testing.T) {
 	push(t, b, "orders", "1")
 	b.Kill()
 	b = harness.StartBroker(t, dir, env.With("QUEEN_S3_START", "latest"))
-	openPage(t, b.URL+"/#/queue?queue=orders").expect("#mirror", `Not mirrored Records before .* \(start: latest\)`)
+	openPage(t, b.URL+"/#/lake?queue=orders").expect("#mirror", `Not mirrored Records before .* \(start: latest\)`)
 }
 
 func TestBucketDown(t *testing.T) {
@@ -303,6 +318,7 @@ func TestBucketDown(t *testing.T) {
 	p.screenshot("bucket-down")
 	p.activate("orders")
 	p.expect(".problem", "^The bucket is unreachable")
+	p.activate("Lake")
 	p.expect("#windows", "the bucket did not respond")
 	p.screenshot("bucket-down-queue")
 	// The probe reports the outage at once, while the queue's upload is still being retried.
@@ -367,7 +383,7 @@ func TestIcebergTable(t *testing.T) {
 	b = harness.StartBroker(t, dir,
 		env.With("QUEEN_S3_ENDPOINT", proxy.URL, "QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true"))
 	push(t, b, "orders", "3")
-	p := openPage(t, b.URL+"/#/queue?queue=orders")
+	p := openPage(t, b.URL+"/#/lake?queue=orders")
 	p.expect(".problem.warning", "^The Iceberg table cannot be published.*AccessDenied")
 	p.expect("#iceberg", "None yet .* Behind the lake 2 windows")
 	p.screenshot("iceberg-failing")
@@ -430,6 +446,9 @@ func TestLogin(t *testing.T) {
 	p.screenshot("operator")
 	p.activate("acme")
 	p.activate("invoices")
+	p.expect(".tiles", "^Depth 1 ")
+	p.expect("nav, #latest", "^Overview Queues Docs Overview Consumers Lake Settings$")
+	p.activate("Lake")
 	p.expect("#mirror", "Owner Node 1")
 	p.expect("#windows", "^$") // the operator must not see another tenant's windows
 	p.activate("Sign out")
@@ -443,8 +462,12 @@ func TestLogin(t *testing.T) {
 	p.expect("#nodes, #tenants", "^$")
 	p.screenshot("tenant")
 	p.activate("invoices")
+	p.expect("#latest .payload", `^"classified"$`)
+	p.activate("Lake")
 	p.activate("Window 1")
 	p.expect(".payload", `^"classified"$`)
+	p.activate("Groups")
+	p.expect("#groups", "No group has consumed")
 }
 
 func TestHostileNamesAndPayloads(t *testing.T) {
@@ -481,7 +504,9 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 			want, _ := json.Marshal(payloads)
 			for _, name := range names {
 				p.activate(strings.ReplaceAll(name, "\u202e", `\u{202e}`))
+				p.activate("Consumers")
 				p.expect("#groups", map[bool]string{true: markup, false: "No group"}[name == "__proto__"])
+				p.activate("Lake")
 				p.expect("#windows tbody", "Window 1")
 				expectQuery(p, gateway, payloads...)
 				p.activate("Window 1")
@@ -493,7 +518,7 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 				p.screenshot("hostile-payloads")
 
 				p.eval("history.back()")
-				p.activate("Browse messages")
+				p.activate("Messages")
 				p.waitFor(`JSON.stringify([...document.querySelectorAll("#messages .payload")].map((e) => e.textContent))
 					== JSON.stringify(%s.reverse().map((payload) => payload.slice(0, 500)))`, want)
 				p.activate(payloads[6][:500])

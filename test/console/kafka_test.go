@@ -2,6 +2,8 @@ package console
 
 import (
 	"fmt"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -33,10 +35,68 @@ func TestKafkaGroupShowsItsLag(t *testing.T) {
 	p := openPage(t, b.URL)
 	p.expect("#queues tbody", `^orders .* 37 `)
 	p.activate("orders")
+	p.activate("Consumers")
 	p.expect("#groups tbody", `billing 0 .*billing Kafka 37 `)
 	p.screenshot("kafka-queue")
-	p.activate("37")
+
+	p.activate("Groups")
+	p.expect("#groups tbody", `^billing orders Kafka \w+ 37 .* billing orders HTTP Stable 0 – 0$`)
+	p.screenshot("groups")
+	p.activate("billing")
 	p.expect("#partitions tbody", `^0 37 .* 1 38`)
 	p.waitFor(`document.querySelector("#seek") === null`) // it would move the Queen group
 	p.screenshot("kafka-group")
+}
+
+func TestKafkaRecordShowsKeyValueAndHeaders(t *testing.T) {
+	const value, markup = `{"id":9007199254740993,"total":42.00}`, "<img src=x>"
+	const lookalike = `{"kafka":1,"timestamp":1,"value":1,"more":2}`
+	_, env := newLake(t, "orders")
+	port := fmt.Sprint(freeport.Reserve(t))
+	b := harness.StartBroker(t, t.TempDir(), env.With("QUEEN_KAFKA_PORT", port))
+	call(t, "POST", b.URL+"/api/v1/configure", "", `{"queue":"orders","options":{}}`, nil)
+	producer, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:"+port), kgo.DefaultProduceTopic("orders"),
+		kgo.ManualFlushing()) // one batch, and so one window
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer producer.Close()
+
+	headers := []kgo.RecordHeader{{Key: "h", Value: []byte(markup)}, {Key: "h", Value: []byte{0}}, {Key: "none"}}
+	for _, r := range []*kgo.Record{
+		{Key: []byte("ada"), Value: []byte(value), Headers: headers},
+		{Key: []byte{255, 0}},
+		{Value: []byte{}},
+		// A list has only the beginning of these values.
+		{Value: make([]byte, 9000)},
+		{Value: []byte(strings.Repeat(`"`, 9000))},
+		{Value: []byte("[" + strings.Repeat("1.0,", 3000) + "1]")},
+	} {
+		producer.Produce(t.Context(), r, nil)
+	}
+	if err := producer.Flush(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	b.WaitWindows(t, "orders", 1, patience)
+	push(t, b, "orders", lookalike)
+	m := pop(t, b, "/partition/0?batch=1")[0]
+	call(t, "POST", b.URL+"/api/v1/ack", "", fmt.Sprintf(
+		`{"consumerGroup":"billing","partitionId":%q,"transactionId":%q,"status":"dlq"}`,
+		m.PartitionID, m.TransactionID), nil)
+
+	const others = ` hexff 00 tombstone null empty null hex[0 ]+ null "+ null \[(1\.0,?)+`
+	p := openPage(t, b.URL)
+	for _, c := range [][2]string{
+		{"messages?order=oldest", others + " – " + regexp.QuoteMeta(lookalike)},
+		{"window?k=1", others},
+		{"dead-letters?group=billing", ""},
+	} {
+		p.eval(`location.hash = "/%s&queue=orders"`, c[0])
+		p.expect(`[data-label="Key"], .payload`, "^ada "+regexp.QuoteMeta(value)+c[1]+"$")
+		p.activate(value)
+		p.expect(".record", "^Key ada Headers h: "+markup+` h: hex00 none: null .* 9007199254740993, "total": 42.00 }`)
+		p.screenshot("kafka-record")
+		p.activate("Show the envelope")
+		p.expect(".record", `^\{ "kafka": 1,`)
+	}
 }

@@ -102,7 +102,7 @@ func TestQueuePageShowsNotices(t *testing.T) {
 	}
 	push(t, b, "orders", payload+`,"`+strings.Repeat("w", sinkapi.MaxPathBytes)+`":1}`)
 
-	p := openPage(t, b.URL+"/#/queue?queue=orders")
+	p := openPage(t, b.URL+"/#/lake?queue=orders")
 	p.expect("#column-notices", `Query payload_hour .*<img src=x>"\] is rounded .* цена255 has no room`)
 	p.expect("#typed-columns", "1–16 of 256")
 	p.screenshot("column-notices")

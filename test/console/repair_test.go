@@ -118,8 +118,7 @@ func TestPoisonMessage(t *testing.T) {
 
 			p.activate("cust-1")
 			p.expect("#messages tbody", `^\S+ \S+ cust-1 15 Passed \{"order":9007199254740993, "total":42.00,`)
-			p.activate("orders")
-			p.expect("#options", `leaseTime 60 \(default 300\)`)
+			p.activate("Lake")
 			p.expect("#windows tbody", "Window 1")
 			screenshot("6-queue")
 			p.activate("Window 1")
@@ -138,7 +137,7 @@ func TestBrowseAndSeek(t *testing.T) {
 	p := openPage(t, b.URL+"/#/queue?queue=orders")
 	p.do(chromedp.EmulateViewport(400, 800))
 
-	p.activate("Browse messages")
+	p.activate("Messages")
 	p.expect("#messages footer", `^25 messages\. Show older`)
 	p.expect("#messages tbody", `^\S+ \S+ cust-2 14 .* cust-1 5 Pending \S+$`)
 	// The first page ends in the middle of a push, whose messages all have the same timestamp.
@@ -168,7 +167,7 @@ func TestBrowseAndSeek(t *testing.T) {
 	p.fill("from", "yesterday"+kb.Enter)
 	p.expect("#messages", `"yesterday", but must be a time`)
 
-	p.activate("orders")
+	p.activate("Consumers")
 	p.activate("billing")
 	p.fill("to", "2999-01-01"+kb.Enter)
 	p.expect("[role=alert]", "in the future")
@@ -207,7 +206,7 @@ func TestRemovedTime(t *testing.T) {
 	p.do(chromedp.Navigate(b.URL + "/#/messages?queue=orders&search=EUR"))
 	p.expect("#removed, #messages footer", "^Retention has removed .* UTC. No match in")
 
-	p.activate("orders")
+	p.activate("Consumers")
 	p.activate("billing")
 	p.fill("to", "30d"+kb.Enter)
 	const warning = "Retention has removed the records before 20.* queen lake replay s3://.* --into orders-restored"

@@ -9,6 +9,11 @@ const READ_TIMEOUT_MS = 15000;
 const ACTION_TIMEOUT_MS = 45000; // the broker gives up after 30 s
 // A page of 25 messages can have over 1 GB, so the console stops reading after about 8 MB.
 const MAX_LIST_LENGTH = 8e6;
+const MAX_GROUPS_LENGTH = 2e6; // about 5,000 groups, of possibly millions
+
+// restAfter returns how many milliseconds to wait after an expensive poll that began at `started`.
+// A page then keeps the broker busy for a fifth of the time. The limit is for a laptop that slept.
+export const restAfter = (started) => 4 * Math.min(performance.now() - started, READ_TIMEOUT_MS);
 
 // The token lasts as long as the tab. The token is not a cookie, so no other site can make a
 // request with it.
@@ -71,6 +76,20 @@ async function readMessages(response) {
   }
 }
 
+// readGroups reads a list of groups. If the response is too long, it stops early and sets `cut`.
+async function readGroups(response) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let text = "";
+  while (text.length < MAX_GROUPS_LENGTH) {
+    const { done, value } = await reader.read();
+    if (done) return { groups: JSON.parse(text) };
+    text += value;
+  }
+
+  await reader.cancel();
+  return { groups: JSON.parse(`${text.slice(0, text.lastIndexOf(',{"name":', MAX_GROUPS_LENGTH))}]`), cut: true };
+}
+
 // post carries out an action, given the segments of its path. All actions need read-write access.
 export async function post(segments, body = {}) {
   // A browser would turn the seek of a partition named ".." into a seek of the whole queue.
@@ -94,12 +113,13 @@ export async function post(segments, body = {}) {
 // useResource loads a path, and polls the path while the tab is visible. With `once`, polling stops
 // at the first success. A change of `version` loads the path again. The result keeps the old data
 // until new data arrives. `stale` is true while the data belongs to another path or version.
-function useResource(path, { once = false, version, read }) {
+function useResource(path, { once = false, expensive = false, version, read }) {
   const [result, setResult] = useState({});
   useEffect(() => {
     let timer;
     let active = true;
     async function load(first) {
+      const started = performance.now();
       if (first || !document.hidden) {
         try {
           const data = await request(path, {}, read);
@@ -111,7 +131,8 @@ function useResource(path, { once = false, version, read }) {
         }
       }
       // All views poll at the same moment, so that they show the same state.
-      if (active) timer = setTimeout(load, POLL_INTERVAL_MS - (Date.now() % POLL_INTERVAL_MS));
+      const tick = POLL_INTERVAL_MS - (Date.now() % POLL_INTERVAL_MS);
+      if (active) timer = setTimeout(load, expensive ? Math.max(tick, restAfter(started)) : tick);
     }
     load(true);
     return () => {
@@ -127,6 +148,9 @@ export const useView = (view, params, options = {}) => useResource(`console/${vi
 
 // getView loads one of the console's own routes once.
 export const getView = (view, params) => request(`console/${view}${queryString(params)}`);
+
+// useGroups loads all consumer groups of the caller's tenant.
+export const useGroups = () => useResource("consumer-groups", { expensive: true, read: readGroups });
 
 // useMessages loads a page of the route `messages` or `dlq`. It does not poll, because payloads are
 // large.

@@ -5,24 +5,27 @@ import { Alert, Badge, Empty, Pending, html } from "./components.js";
 import { DeadLettersPage } from "./dead-letters.js";
 import * as format from "./format.js";
 import { GroupPage } from "./group.js";
-import { MessagesPage } from "./messages.js";
+import { GroupsPage } from "./groups.js";
 import { OverviewPage } from "./overview.js";
-import { QueuePage } from "./queue.js";
+import { QUEUE_TABS, QueuePage } from "./queue.js";
 import { QueuesPage } from "./queues.js";
 import { WindowPage } from "./window.js";
 
 const { useEffect, useLayoutEffect, useRef, useState } = preactHooks;
 
-const PAGES = new Map([["queues", QueuesPage], ["queue", QueuePage], ["group", GroupPage]]);
-// These pages show payloads. Even an operator can read only the payloads of its own tenant.
-const RECORD_PAGES = new Map([["messages", MessagesPage], ["dead-letters", DeadLettersPage], ["window", WindowPage]]);
+const PAGES = new Map([
+  ["queues", QueuesPage], ["groups", GroupsPage], ["group", GroupPage], ["dead-letters", DeadLettersPage],
+  ["window", WindowPage], ...QUEUE_TABS.map(({ page }) => [page, QueuePage]),
+]);
+// The routes behind these pages serve only the caller's own tenant, even to an operator.
+const OWN_PAGES = ["messages", "dead-letters", "window", "groups"];
 
 const OtherTenantPage = () => html`
-  <div class="card"><${Empty}>Only a tenant itself can read its records: sign in with one of its API keys.<//></div>
+  <div class="card"><${Empty}>Only a tenant itself can see this page: sign in with one of its API keys.<//></div>
 `;
 
 function findPage({ page, params }) {
-  if (RECORD_PAGES.has(page)) return params.tenant ? OtherTenantPage : RECORD_PAGES.get(page);
+  if (params.tenant && OWN_PAGES.includes(page)) return OtherTenantPage;
   return PAGES.get(page) ?? OverviewPage;
 }
 
@@ -91,7 +94,8 @@ function Session({ theme, toggleTheme, onToken }) {
   const data = result.stale ? undefined : result.data; // never the overview of the previous tenant
   const denied = error?.status === 401 || error?.status === 403;
   const Page = findPage({ page, params });
-  const identity = JSON.stringify([page, params.tenant, params.queue, params.group, params.kafka, params.k]);
+  // The tabs of a queue are one page, so they share its data, and the chosen tab keeps the focus.
+  const identity = JSON.stringify([Page.name, params.tenant, params.queue, params.group, params.kafka, params.k]);
 
   // When the page changes, move the focus to its top, as a browser does when it loads a page.
   // Keyboards and screen readers then start there.
@@ -119,7 +123,8 @@ function Session({ theme, toggleTheme, onToken }) {
       </article>`}
       ${params.tenant &&
       html`<p class="muted">Tenant ${params.tenant} · <a href=${link("")}>Back to your own tenant</a></p>`}
-      <${Page} key=${identity} overview=${data} ownTenant=${params.tenant ? "" : data.tenant} ...${{ params, theme }} />
+      <${Page} key=${identity} overview=${data} ownTenant=${params.tenant ? "" : data.tenant}
+        ...${{ page, params, theme }} />
     `;
   }
   return html`
@@ -128,7 +133,8 @@ function Session({ theme, toggleTheme, onToken }) {
       ${data && !denied && html`
         <nav>
           ${tab("", "Overview", Page === OverviewPage)}
-          ${tab("queues", "Queues", Page !== OverviewPage && Page !== DeadLettersPage)}
+          ${tab("queues", "Queues", ![OverviewPage, GroupsPage, DeadLettersPage].includes(Page))}
+          ${!params.tenant && tab("groups", "Groups", Page === GroupsPage)}
           ${!params.tenant && tab("dead-letters", "Dead letters", Page === DeadLettersPage)}
           <a href=${docLink("docs/README.md")}>Docs</a>
         </nav>

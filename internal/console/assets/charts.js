@@ -4,7 +4,7 @@ import * as format from "./format.js";
 
 const { useEffect, useRef } = preactHooks;
 
-const HEIGHT = 150;
+const HEIGHT = 130;
 const MIN_SPAN_SECONDS = 60;
 // Seconds between the labels of the time axis. uPlot's own steps jump from 1 minute to 5 minutes,
 // which leaves a chart of 6 minutes with a single label.
@@ -39,7 +39,7 @@ function createPlot(element, lines, formatValue) {
     },
     axes: [
       { ...axis, space: 64, size: 28, grid: { show: false }, incrs: TIME_STEPS, values: timeLabels },
-      { ...axis, space: 28, size: 76, values: (_, ticks) => ticks.map(formatValue) },
+      { ...axis, space: 22, size: 76, values: (_, ticks) => ticks.map(formatValue) },
     ],
     series: [
       { label: " ", value: (_, seconds) => (seconds == null ? "" : `${clock(seconds)} UTC`) },

@@ -47,11 +47,11 @@ export const Pending = ({ result }) =>
   html`<${Empty}><${Prose} text=${result.error ? format.sentence(result.error.message) : "Loading…"} /><//>`;
 
 // Heading is the title of a page. If the page belongs to a queue, links to the list of queues and
-// to that queue come before the title.
-export const Heading = ({ queue, tenant, title, actions, children }) => html`
+// to that queue's `tab` come before the title.
+export const Heading = ({ queue, tenant, tab = "queue", title, actions, children }) => html`
   <div class="heading">
     ${queue && html`<a href=${link("queues", { tenant })}>Queues</a><span>/</span>`}
-    ${queue && title && html`<a href=${link("queue", { queue, tenant })}><${Name} text=${queue} /></a><span>/</span>`}
+    ${queue && title && html`<a href=${link(tab, { queue, tenant })}><${Name} text=${queue} /></a><span>/</span>`}
     <h1>${title ?? html`<${Name} text=${queue} />`}</h1>
     ${children}
     ${actions && html`<p class="actions">${actions}</p>`}
@@ -212,23 +212,27 @@ export function ProblemBox({ problem: p, tenant, tone = p.severity, note }) {
   `;
 }
 
-export function BackfillBar({ backfill: b }) {
-  if (b.etaSeconds == null) {
-    return html`
-      <section class="card backfill" aria-label="Backfill">
-        <p>
-          <strong>Backlog</strong><span>${format.bytes(b.remainingBytes)} to mirror</span>
-          <span class="muted">No estimate until the backlog shrinks</span>
-        </p>
-      </section>
-    `;
-  }
+export function concurrencyText({ effective, underPushes, override }) {
+  const notes = [override && `override: ${override}`, underPushes < effective && `${underPushes} under pushes`];
+  const text = notes.filter(Boolean).join(", ");
+  return text ? `${effective} (${text})` : `${effective}`;
+}
+
+// BackfillBar shows the backfill of a sink, or of one of its queues.
+export function BackfillBar({ backfill: b, sink }) {
   const done = b.totalBytes - b.remainingBytes;
+  const unknown = sink?.links ? "Limited by a slow link" : "No estimate until the backlog shrinks";
+  const notes = [
+    b.bytesPerSecond > 0 && `Catching up at ${format.bytes(b.bytesPerSecond)}/s`,
+    b.etaSeconds == null ? unknown : `About ${format.duration(Math.ceil(b.etaSeconds))} left`,
+    sink?.fetchConcurrency.effective > 0 && `Fetch concurrency ${concurrencyText(sink.fetchConcurrency)}`,
+  ];
+
   return html`
     <section class="card backfill" aria-label="Backfill">
       <p>
         <strong>Backfill ${percentDone(b)}%</strong><span>${format.bytes(done)} of ${format.bytes(b.totalBytes)}</span>
-        <span class="muted">About ${format.duration(b.etaSeconds)} left</span>
+        <span class="muted">${notes.filter(Boolean).join(" · ")}</span>
       </p>
       <progress max=${b.totalBytes} value=${done} aria-label="Backfill progress"></progress>
     </section>
@@ -268,16 +272,18 @@ function operand(name) {
   return name.startsWith("-") ? ` -- ${word}` : ` ${word}`;
 }
 
-// WindowDue says why records are not in the lake yet. A command flushes only the tenant of its token, so
-// the pages of other tenants show no command. The line stays when no window is open, so that the page
-// does not jump each time that a window closes.
-export function WindowDue({ of: { windowDueSeconds: seconds }, subject, tenant, queue }) {
+export const isEmptyLake = (lake) => lake?.records === 0 && !lake.recordsSince && !lake.recordsPartial;
+
+// WindowDue says why a lake is still empty. A command flushes only the tenant of its token, so the
+// pages of other tenants show no command.
+export function WindowDue({ of: { lake, windowDueSeconds: seconds }, subject, tenant, queue }) {
+  if (!isEmptyLake(lake) || seconds == null) return null;
+
   const when = seconds > 0 ? `in ${format.duration(Math.ceil(seconds))}` : "now";
-  const due = seconds == null ? "" : `${subject} is due ${when}.`;
   const command = html` To close it now, run <code>queen sink flush --broker ${location.origin}${operand(queue)}</code>`;
   return html`
     <p id="window-due" class="muted">
-      Records reach the lake when their window closes. ${due}${seconds != null && !tenant && command}
+      Records reach the lake when their window closes. ${subject} is due ${when}.${!tenant && command}
     </p>
   `;
 }

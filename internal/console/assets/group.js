@@ -21,7 +21,7 @@ export function GroupPage({ params }) {
   const deadLetters = html`<a class="button" href=${link("dead-letters", { queue, group })}>Show dead letters</a>`;
   const heading = html`
     <${Heading} queue=${queue} tenant=${tenant} title=${html`Group <${Name} text=${groupName(group)} />`}
-      actions=${hasActions && deadLetters}>
+      tab="consumers" actions=${hasActions && deadLetters}>
       <${KafkaBadge} group=${{ kafka }} />
       ${data && html`<${StuckBadge} group=${data.group} /> <${MissedBadge} group=${data.group} />`}
     <//>

@@ -1,5 +1,5 @@
-import { getView, link, useMessages } from "./api.js";
-import { Alert, Badge, Card, Empty, Heading, Name, Pending, groupName, html } from "./components.js";
+import { getView, link, restAfter, useMessages } from "./api.js";
+import { Alert, Badge, Card, Empty, Name, Pending, groupName, html } from "./components.js";
 import * as format from "./format.js";
 import { Filters, PAGE_SIZE, Payload, RecordTable, useBrowsing } from "./records.js";
 
@@ -10,6 +10,8 @@ STATUSES.stored = ["none", "Stored"]; // no group reads the partition
 // One request examines a limited number of messages. A search sends up to MAX_REQUESTS requests,
 // and then waits for the user.
 const MAX_REQUESTS = 5;
+const LIVE_ROWS = 100;
+const LIVE_INTERVAL_MS = 1000;
 
 const EMPTY_LIST = { columns: [], messages: [], examined: 0, unreadable: 0 };
 
@@ -55,17 +57,88 @@ function useList(query) {
   return { ...state, more };
 }
 
+// justAfter returns the time one microsecond after a timestamp of the broker.
+function justAfter(iso) {
+  const micros = Number(iso.slice(23, 26)) + 1;
+  const date = new Date(Date.parse(`${iso.slice(0, 23)}Z`) + Math.floor(micros / 1000));
+  return date.toISOString().replace("Z", `${String(micros % 1000).padStart(3, "0")}Z`);
+}
+
+// advance adds what has arrived to a live list, which has the newest `limit` messages before
+// `live.end`. A push gets a later timestamp than all earlier pushes, so that one time is the
+// position in all partitions.
+//
+// The list never has a hole. If advance cannot read back to `live.end`, it drops the old rows, and
+// `skipped` gets the range of times with the messages that were never shown. `removedBefore` is set
+// once retention has overtaken the list.
+async function advance(live, { queue, partition, search }, limit) {
+  const from = live?.end;
+  const newest = await getView("messages", { queue, partition, from }); // a search does not tell where the log ends
+  const end = newest.messages.length > 0 ? justAfter(newest.messages[0].createdAt) : from;
+  const read = (cursor) => getView("messages", { queue, partition, search, from, to: end, cursor });
+
+  let list = extend(EMPTY_LIST, search && end !== from ? await read() : newest);
+  for (let sent = 1; live && list.next && list.messages.length < limit && sent < MAX_REQUESTS; sent++) {
+    list = extend(list, await read(list.next));
+  }
+
+  const messages = list.messages.slice(0, limit);
+  const overflows = list.messages.length > limit;
+  const next = { ...live, messages, end };
+  if (!live) return next;
+
+  next.removedBefore = list.removedBefore ?? live.removedBefore;
+  if (!list.next && !overflows && list.unreadable === 0) {
+    return list.removedBefore ? next : { ...next, messages: [...messages, ...live.messages].slice(0, limit) };
+  }
+
+  const last = overflows ? messages.at(-1).createdAt : list.next && list.examinedTo;
+  return { ...next, skipped: { from, ...live.skipped, to: last ? justAfter(last) : end } };
+}
+
+// useLive follows a queue while the tab is visible. After a pause or an error, it continues where it
+// has stopped.
+function useLive(query, limit, paused) {
+  const [state, setState] = useState({});
+  useEffect(() => {
+    let { live } = state;
+    let timer;
+    let active = true;
+    async function poll() {
+      const started = performance.now();
+      try {
+        if (!live || !document.hidden) live = await advance(live, query, limit);
+        if (active) setState({ live });
+      } catch (error) {
+        if (active) setState({ live, error });
+      }
+      if (active) timer = setTimeout(poll, Math.max(LIVE_INTERVAL_MS, restAfter(started)));
+    }
+
+    if (!paused) poll();
+    return () => {
+      active = false;
+      clearTimeout(timer);
+    };
+  }, [paused]);
+  return state;
+}
+
 function groupsText({ count, names = [] }) {
   const more = count > names.length ? ` and ${format.count(count - names.length)} more` : "";
   return format.visible(names.map(groupName).join(", ")) + more;
 }
 
-const facts = (m) => [
+const liveFacts = (m) => [
   ["Partition", format.visible(m.partition)],
   ["Timestamp", m.createdAt],
   ["Transaction ID", format.visible(m.transactionId)],
   m.producerSub && ["Producer", format.visible(m.producerSub)],
   m.traceId && ["Trace ID", m.traceId],
+];
+
+const facts = (m) => [
+  ...liveFacts(m),
   m.waitingFor.count > 0 && ["Waiting for", groupsText(m.waitingFor)],
   m.passedBy.count > 0 && ["Passed by", groupsText(m.passedBy)],
 ];
@@ -120,10 +193,12 @@ function removedText({ removedBefore, removedBelow }) {
   return `Retention has removed the messages before ${format.time(removedBefore)} UTC${offsets}.`;
 }
 
-function List({ query }) {
-  const { queue, search, order } = query;
-  const { list, busy, error, more } = useList(query);
-  if (!list) return html`<${Pending} result=${{ error }} />`;
+// The automatic columns with the key and time of a Kafka record would repeat what the record shows.
+const repeatsRecord = (c) => c.from === "envelope" && /^kafka_(timestamp|key|key_base64)$/.test(c.name);
+
+// MessageTable shows a list. A live list reads each message only once, so it leaves out the status,
+// which would soon be wrong.
+function MessageTable({ queue, messages, typed = [], live, onOpen }) {
   const columns = [
     { label: "Time (UTC)", value: (m) => m.createdAt, cell: (m) => format.time(m.createdAt) },
     {
@@ -141,10 +216,20 @@ function List({ query }) {
       value: (m) => STATUSES[m.status][1],
       cell: (m) => html`<${Badge} tone=${STATUSES[m.status][0]}>${STATUSES[m.status][1]}<//>`,
     },
-    ...list.columns.map(typedColumn),
-  ];
+    ...typed.filter((c) => !repeatsRecord(c)).map(typedColumn),
+  ].filter((c) => !live || c.label !== "Status");
   const payload = (m) =>
     m.truncated ? html`<${WholePayload} queue=${queue} message=${m} />` : html`<${Payload} text=${m.payload} />`;
+
+  return html`<${RecordTable} rows=${messages} ...${{ columns, payload, onOpen }} fixed=${live}
+    facts=${live ? liveFacts : facts} rowKey=${(m) => `${m.createdAt} ${m.offset} ${m.partition}`} />`;
+}
+
+function List({ query }) {
+  const { queue, search, order } = query;
+  const { list, busy, error, more } = useList(query);
+  if (!list) return html`<${Pending} result=${{ error }} />`;
+
   // The plain list of the newest messages just ends where retention begins. Any other list may lack
   // messages that the user has asked for, and gets a warning.
   const lacks = order === "oldest" || query.from || query.fromOffset || ((search || query.to) && !list.next);
@@ -154,8 +239,7 @@ function List({ query }) {
   return html`
     ${removed && lacks && html`<p class="body attention" id="removed">${removed}</p>`}
     ${list.messages.length > 0
-      ? html`<${RecordTable} rows=${list.messages} ...${{ columns, facts, payload }}
-          rowKey=${(m) => `${m.createdAt} ${m.offset} ${m.partition}`} />`
+      ? html`<${MessageTable} queue=${queue} messages=${list.messages} typed=${list.columns} />`
       : !search && html`<${Empty}>The broker stores no such message.<//>`}
     ${error && html`<div class="body"><${Alert} error=${error} /></div>`}
     <footer>
@@ -165,14 +249,58 @@ function List({ query }) {
   `;
 }
 
-// MessagesPage browses the log of a queue. Reading leases nothing and moves no group.
-export function MessagesPage({ params }) {
-  const { queue = "", partition, offset } = params;
+// LiveList follows a queue. Opening a message pauses the list, so that the message stays in view.
+function LiveList({ query: { queue, partition, search } }) {
+  const query = { queue, partition, search };
+  const [paused, setPaused] = useState(false);
+  const { live, error } = useLive(query, LIVE_ROWS, paused);
+  if (!live) return html`<${Pending} result=${{ error }} />`;
+
+  let [tone, text] = error ? ["error", "Retrying"] : ["ok", "Live"];
+  if (paused) [tone, text] = ["none", "Paused"];
+  return html`
+    <p class="actions toolbar" id="live">
+      <button onClick=${() => setPaused(!paused)}>${paused ? "Resume" : "Pause"}</button>
+      <span role="status"><${Badge} tone=${tone}>${text}<//></span>
+      ${live.skipped &&
+      html`<span>
+        The list could not keep up, and has skipped messages.${" "}
+        <a href=${link("messages", { ...query, ...live.skipped })}>Show that period</a>
+      </span>`}
+      ${live.removedBefore && html`<span>${removedText(live)}</span>`}
+    </p>
+    ${error && html`<div class="body"><${Alert} error=${error} /></div>`}
+    ${live.messages.length > 0
+      ? html`<${MessageTable} queue=${queue} messages=${live.messages} live
+          onOpen=${(open) => open && setPaused(true)} />`
+      : html`<${Empty}>Waiting for ${search ? "a match" : "messages"}…<//>`}
+    <footer><span>The list keeps up to ${LIVE_ROWS} messages. Following consumes nothing.</span></footer>
+  `;
+}
+
+// LatestMessages shows the newest messages of a queue. It stands still while a message is open.
+export function LatestMessages({ queue, count }) {
+  const [open, setOpen] = useState(false);
+  const { live, error } = useLive({ queue }, PAGE_SIZE, open); // one request per poll
+
+  let body = html`<${Pending} result=${{ error }} />`;
+  if (live && !error) {
+    body = live.messages.length > 0
+      ? html`<${MessageTable} queue=${queue} messages=${live.messages.slice(0, count)} live onOpen=${setOpen} />`
+      : html`<${Empty}>The broker stores no message of this queue.<//>`;
+  }
+  const follow = html`<a href=${link("messages", { queue, follow: true })}>Follow live</a>`;
+  return html`<${Card} id="latest" title="Latest messages" actions=${follow}>${body}<//>`;
+}
+
+// MessagesTab browses or follows the log of a queue. Reading leases nothing and moves no group.
+export function MessagesTab({ params }) {
+  const { queue = "", partition, offset, search, follow } = params;
   const browsing = useBrowsing(params);
   // A list that has a starting point begins there.
   const usual = offset || params.from ? "oldest" : "newest";
   const order = params.order ?? usual;
-  const query = { queue, partition, fromOffset: offset, ...browsing.times, order, search: params.search?.trim() };
+  const query = { queue, partition, fromOffset: offset, ...browsing.times, order, search: search?.trim() };
   const fields = [
     { name: "search", id: "search", label: "Payload contains", placeholder: "Any text (press /)" },
     { name: "partition", label: "Partition", placeholder: "All" },
@@ -180,16 +308,21 @@ export function MessagesPage({ params }) {
     { name: "from", label: "From time (UTC)", placeholder: format.TIME_EXAMPLE },
     { name: "to", label: "Before time (UTC)", placeholder: format.TIME_EXAMPLE },
   ];
+
+  const toggled = link("messages", { queue, partition, search, follow: !follow });
+  const toggle = html`<a key="follow" class="button" href=${toggled}>${follow ? "Stop following" : "Follow live"}</a>`;
   const other = order === "oldest" ? "newest" : "oldest";
   const reversed = link("messages", { ...params, order: other !== usual && other });
   const reverse = html`<a class="button" href=${reversed}>Show ${other} first</a>`;
+  const title = follow ? "Live messages, newest first" : `Stored messages, ${order} first`;
+
   return html`
-    <${Heading} queue=${queue} title="Messages" />
-    <${Card} id="messages" title="Stored messages, ${order} first" actions=${reverse}>
-      <${Filters} page="messages" params=${params} fields=${fields} onSubmit=${browsing.restart} />
+    <${Card} id="messages" title=${title} actions=${[!follow && reverse, toggle]}>
+      <${Filters} page="messages" params=${params} fields=${follow ? fields.slice(0, 2) : fields}
+        onSubmit=${browsing.restart} />
       ${offset && !partition
         ? html`<${Empty}>Each partition has its own offsets: enter a partition.<//>`
-        : html`<${List} key=${browsing.search} query=${query} />`}
+        : html`<${follow ? LiveList : List} key=${browsing.search} query=${query} />`}
     <//>
   `;
 }

@@ -1,8 +1,8 @@
 import { link } from "./api.js";
 import { Charts } from "./charts.js";
 import {
-  BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, Facts, Name, ProblemBox, Prose, Tiles, WindowDue, html,
-  lakeTile,
+  BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, Facts, Name, ProblemBox, Prose, Tiles, WindowDue,
+  concurrencyText, html, lakeTile,
 } from "./components.js";
 import * as format from "./format.js";
 import { QueueList } from "./queues.js";
@@ -21,7 +21,7 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
     ${problems.length > MAX_PROBLEMS &&
     html`<p class="muted">And ${problems.length - MAX_PROBLEMS} more: <code>queen status</code> lists them all.</p>`}
     ${sink?.links?.map((l) => html`<${SlowLink} link=${l} />`)}
-    ${sink?.backfill && !sink.links && html`<${BackfillBar} backfill=${sink.backfill} />`}
+    ${sink?.backfill && html`<${BackfillBar} backfill=${sink.backfill} sink=${sink} />`}
     ${totals.queues === 0
       ? html`<${Welcome} />`
       : html`
@@ -121,12 +121,6 @@ function SinkBadge({ sink: { severity, paused, off } }) {
 }
 
 const lakeURL = (sink) => (sink.bucket ? `s3://${sink.bucket}/${sink.prefix}` : "–");
-
-function concurrencyText({ effective, underPushes, override }) {
-  const notes = [override && `override: ${override}`, underPushes < effective && `${underPushes} under pushes`];
-  const text = notes.filter(Boolean).join(", ");
-  return text ? `${effective} (${text})` : `${effective}`;
-}
 
 function Sink({ sink }) {
   if (!sink) {

@@ -14,7 +14,7 @@ function stringEnd(text, start) {
 
 // valueEnd returns the index of the comma or brace after the value of an object's member. It
 // returns -1 if the text ends first.
-function valueEnd(text, start) {
+export function valueEnd(text, start) {
   let depth = 0;
   for (let i = start; i < text.length; i++) {
     const c = text[i];

@@ -2,32 +2,63 @@ import { link, useView } from "./api.js";
 import { Charts } from "./charts.js";
 import {
   BackfillBar, Card, Code, DeadLetterCount, Empty, Facts, GroupLag, GroupLink, Heading, KafkaBadge, MirrorBadge,
-  MissedBadge, Name, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName, html, lakeTile,
-  ownerOf,
+  MissedBadge, Name, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName, html, isEmptyLake,
+  lakeTile, ownerOf,
 } from "./components.js";
 import * as format from "./format.js";
+import { LatestMessages, MessagesTab } from "./messages.js";
 import { Table, numberColumn } from "./table.js";
 
 const { useState } = preactHooks;
 
-export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) {
+export const QUEUE_TABS = [
+  { page: "queue", label: "Overview", Tab: OverviewTab },
+  { page: "messages", label: "Messages", Tab: MessagesTab },
+  { page: "consumers", label: "Consumers", Tab: ConsumersTab },
+  { page: "lake", label: "Lake", Tab: LakeTab },
+  { page: "settings", label: "Settings", Tab: SettingsTab },
+];
+
+// QueuePage shows what all tabs of a queue share, and the tab that `page` names.
+export function QueuePage({ page, params, overview, ownTenant, theme }) {
+  const { queue = "", tenant } = params;
   const result = useView("queue", { queue, tenant });
   const data = result.error?.status === 404 ? undefined : result.data;
   const q = data?.queue;
-  const m = q?.mirror;
-  const browse = html`<a class="button" href=${link("messages", { queue })}>Browse messages</a>`;
-  const heading = html`
-    <${Heading} queue=${queue} tenant=${tenant} actions=${q && !tenant && browse}>
-      ${q && html`<${MirrorBadge} mirror=${m} />`}
-    <//>
-  `;
-  if (!q) return html`${heading}<div class="card"><${Pending} result=${result} /></div>`;
-  const lastError = m?.lastError?.problem.cause !== m?.problem?.cause && m?.lastError;
+
+  const { Tab } = QUEUE_TABS.find((t) => t.page === page);
+  const tabs = QUEUE_TABS.filter((t) => !tenant || t.Tab !== MessagesTab).map((t) => html`
+    <a href=${link(t.page, { queue, tenant })} aria-current=${t.page === page ? "page" : undefined}>${t.label}</a>
+  `);
   return html`
-    ${heading}
-    ${m?.problem && html`<${ProblemBox} problem=${m.problem} />`}
+    <${Heading} queue=${queue} tenant=${tenant}>${q && html`<${MirrorBadge} mirror=${q.mirror} />`}<//>
+    <nav class="tabs" aria-label="Queue">${tabs}</nav>
+    ${q || Tab === MessagesTab
+      ? html`<${Tab} ...${{ queue, tenant, data, params, overview, ownTenant, theme }} />`
+      : html`<div class="card"><${Pending} result=${result} /></div>`}
+  `;
+}
+
+// MirrorState says why the lake lacks records of a queue, if there is a reason to know.
+function MirrorState({ mirror: m, overview, queue, tenant }) {
+  const sink = overview.sinks.find((s) => s.tenant === overview.tenant);
+  return html`
+    ${m.problem && html`<${ProblemBox} problem=${m.problem} />`}
+    ${m.backfill && html`<${BackfillBar} backfill=${m.backfill} sink=${sink} />`}
+    ${!m.problem && html`<${WindowDue} of=${m} subject="The open window" tenant=${tenant} queue=${queue} />`}
+  `;
+}
+
+function OverviewTab({ queue, tenant, data: { queue: q }, overview, ownTenant, theme }) {
+  const m = q.mirror;
+
+  // With one notice above the tiles, the page still fits into 800 px.
+  let latest = isEmptyLake(m?.lake) ? 4 : 5;
+  if (m?.backfill || m?.problem || q.problems?.length > 0) latest = 2;
+
+  return html`
+    ${m && html`<${MirrorState} mirror=${m} ...${{ overview, queue, tenant }} />`}
     ${q.problems?.map((p) => html`<${ProblemBox} problem=${p} tenant=${ownTenant} />`)}
-    ${m?.backfill && html`<${BackfillBar} backfill=${m.backfill} />`}
     <${Tiles}
       items=${[
         ["Depth", format.count(q.messages), format.plural(q.partitions, "partition")],
@@ -44,21 +75,27 @@ export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) 
         ["Lake lag", format.duration(m?.lagSeconds)],
       ]}
     />
-    ${m && !m.problem && html`<${WindowDue} of=${m} subject="The open window" tenant=${tenant} queue=${queue} />`}
     <${Charts} queue=${queue} tenant=${tenant} theme=${theme} />
+    ${!tenant && q.messages > 0 && html`<${LatestMessages} queue=${queue} count=${latest} />`}
+  `;
+}
+
+function LakeTab({ queue, tenant, data, overview }) {
+  const m = data.queue.mirror;
+  const lastError = m?.lastError?.problem.cause !== m?.problem?.cause && m?.lastError;
+  return html`
+    ${m && html`<${MirrorState} mirror=${m} ...${{ overview, queue, tenant }} />`}
     <div class="columns">
       <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} />
-      <${Groups} queue=${queue} tenant=${tenant} groups=${data.groups} total=${q.groupCount} />
+      ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
     </div>
     ${data.sql && html`<${Query} sql=${data.sql} mirror=${m} />`}
-    ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
-    ${data.columns && html`<${TypedColumns} rows=${data.columns} />`}
-    ${data.notices && html`<${ColumnNotices} rows=${data.notices} />`}
     ${lastError &&
     html`<${ProblemBox} problem=${{ ...lastError.problem, title: `Last error: ${lastError.problem.label}` }}
       tone="past" note="${format.time(lastError.at)} UTC" />`}
     ${m && !tenant && html`<${Windows} queue=${queue} last=${m.k} />`}
-    <${Options} options=${data.options} />
+    ${data.columns && html`<${TypedColumns} rows=${data.columns} />`}
+    ${data.notices && html`<${ColumnNotices} rows=${data.notices} />`}
   `;
 }
 
@@ -144,8 +181,8 @@ function TypedColumns({ rows }) {
 
 function ColumnNotices({ rows }) {
   const columns = [
-    { label: "Notice", wide: true, value: (n) => n.detail },
-    { label: "What to do", wide: true, value: (n) => n.advice, cell: (n) => html`<${Prose} text=${n.advice} />` },
+    { label: "Notice", wide: true, cell: (n) => n.detail },
+    { label: "What to do", wide: true, cell: (n) => html`<${Prose} text=${n.advice} />` },
   ];
   return html`
     <${Card} id="column-notices" title="Fields that need care in queries">
@@ -154,7 +191,7 @@ function ColumnNotices({ rows }) {
   `;
 }
 
-function Groups({ queue, tenant, groups, total }) {
+function ConsumersTab({ queue, tenant, data: { groups, queue: { groupCount: total } } }) {
   const columns = [
     {
       label: "Group",
@@ -172,7 +209,7 @@ function Groups({ queue, tenant, groups, total }) {
   return html`
     <${Card} id="groups" title="Consumer groups">
       ${groups.length > 0
-        ? html`<${Table} columns=${columns} rows=${groups} rowKey=${(g) => `${g.kafka} ${g.name}`} pageSize=${10} />`
+        ? html`<${Table} columns=${columns} rows=${groups} rowKey=${(g) => `${g.kafka} ${g.name}`} pageSize=${25} />`
         : html`<${Empty}>No group has consumed from this queue.<//>`}
       ${total > groups.length &&
       html`<footer><span>The first ${groups.length} of ${format.count(total)} groups, by name</span></footer>`}
@@ -225,7 +262,7 @@ const QUERY_NOTE = "The query reads the objects that have the format and alignme
 const Query = ({ sql, mirror: { lake, problem } }) => html`
   <${Card} id="sql" title="Query the lake with DuckDB">
     <div class="body">
-      ${lake?.records === 0 && !lake.recordsSince && !problem &&
+      ${isEmptyLake(lake) && !problem &&
       html`<p>The lake has no record of this queue yet. Until it has one, DuckDB reports that it finds no files.</p>`}
       ${sql.startsWith("CREATE") && html`<p><${Prose} text=${KEYS_NOTE} /></p>`}
       <${Code} text=${sql} />
@@ -234,19 +271,22 @@ const Query = ({ sql, mirror: { lake, problem } }) => html`
   <//>
 `;
 
-function Options({ options }) {
-  function value(o) {
-    if (o.value === o.default) return o.value || "none";
-    return html`<b>${o.value}</b> <span class="muted">(default ${o.default || "none"})</span>`;
-  }
+const OPTIONS_NOTE = "Change options with `queen queue configure`. See docs/reference/queue-options.md.";
+
+function SettingsTab({ data: { options } }) {
+  const changed = options.filter((o) => o.value !== o.default);
+  const columns = [
+    { label: "Option", wide: true, cell: (o) => html`<code>${o.name}</code>` },
+    { label: "Value", cell: (o) => html`<b><${Name} text=${o.value || "none"} /></b>` },
+    { label: "Default", cell: (o) => html`<span class="muted">${o.default || "none"}</span>` },
+  ];
+
   return html`
-    <${Card} id="options" title="Options">
-      <dl class="options">${options.map((o) => html`<div><dt>${o.name}</dt><dd>${value(o)}</dd></div>`)}</dl>
-      <div class="body">
-        <p class="muted">
-          <${Prose} text="Change them with \`queen queue configure\`. See docs/reference/queue-options.md." />
-        </p>
-      </div>
+    <${Card} id="options" title="Options that differ from their defaults">
+      ${changed.length > 0
+        ? html`<${Table} columns=${columns} rows=${changed} rowKey=${(o) => o.name} />`
+        : html`<${Empty}>Every option has its default.<//>`}
+      <footer><span><${Prose} text=${OPTIONS_NOTE} /></span></footer>
     <//>
   `;
 }

@@ -2,8 +2,9 @@
 // letters use them.
 
 import { link } from "./api.js";
-import { Code, Empty, Facts, Field, Pager, Pending, breakAfter, html } from "./components.js";
+import { Code, Empty, Facts, Field, Name, Pager, Pending, breakAfter, html } from "./components.js";
 import * as format from "./format.js";
+import { parseKafka } from "./kafka.js";
 import { indent } from "./payload.js";
 import { Table } from "./table.js";
 
@@ -14,13 +15,22 @@ export const PAGE_SIZE = 25;
 // PREVIEW_LENGTH characters, and an opened payload at first shows only DETAILS_LENGTH.
 const PREVIEW_LENGTH = 500;
 const DETAILS_LENGTH = 50000;
+const MAX_HEADERS = 100;
 
-export function Payload({ text, truncated }) {
+// prettyJSON indents JSON text. Unless the text is long, it also colours names and strings.
+function prettyJSON(text) {
+  if (text.length > DETAILS_LENGTH) return indent(text);
+  const parts = indent(text).split(/("(?:[^"\\]|\\.)*"?)/s);
+  const kind = (i) => (parts[i + 1].startsWith(":") ? "json-name" : "json-string");
+  return parts.map((part, i) => (i % 2 ? html`<span class=${kind(i)}>${part}</span>` : part));
+}
+
+// LongText shows the beginning of a text, as `layout` formats it.
+function LongText({ text, layout }) {
   const [length, setLength] = useState(DETAILS_LENGTH);
-  const formatted = useMemo(() => indent(text.slice(0, length)), [text, length]);
+  const formatted = useMemo(() => layout(text.slice(0, length)), [text, length, layout]);
   return html`
     <${Code} text=${text} shown=${formatted} />
-    ${truncated && html`<p class="muted">Only the first 8 KiB are shown and copied.</p>`}
     ${text.length > length &&
     html`<p class="actions muted">
       <button onClick=${() => setLength(length * 4)}>Show more</button>
@@ -29,32 +39,98 @@ export function Payload({ text, truncated }) {
   `;
 }
 
+// Kind marks a part of a Kafka record whose text alone would mislead: hex, empty, null or tombstone.
+const Kind = ({ of: { kind } }) => kind !== "json" && kind !== "text" && html`<span class="tag">${kind}</span>`;
+
+function Bytes({ of: bytes }) {
+  const shown = bytes.text.length > PREVIEW_LENGTH ? `${bytes.text.slice(0, PREVIEW_LENGTH)}…` : bytes.text;
+  return html`<${Kind} of=${bytes} />${shown && html`<code><${Name} text=${shown} /></code>`}`;
+}
+
+function KafkaRecord({ record: { timestamp, key, headers, value } }) {
+  const lines = headers.slice(0, MAX_HEADERS).map((h) => html`
+    <p><span class="muted"><${Bytes} of=${h.name} />:</span> <${Bytes} of=${h.value} /></p>
+  `);
+  if (headers.length > MAX_HEADERS) lines.push(`and ${format.count(headers.length - MAX_HEADERS)} more`);
+
+  return html`
+    <${Facts}
+      items=${[
+        ["Key", html`<${Bytes} of=${key} />`],
+        ["Headers", lines.length > 0 ? lines : "None"],
+        ["Produced", timestamp],
+        ["Value", html`<span class="tag">${value.kind}</span>`],
+      ]}
+    />
+    ${value.text &&
+    html`<${LongText} text=${value.text} layout=${value.kind === "json" ? prettyJSON : format.visibleLines} />`}
+  `;
+}
+
+// Payload shows an opened payload. A Kafka record can also be shown as HTTP consumers get it.
+export function Payload({ text, truncated }) {
+  const [raw, setRaw] = useState(false);
+  const record = useMemo(() => parseKafka(text, truncated), [text]);
+  return html`
+    ${record && !raw
+      ? html`<${KafkaRecord} record=${record} />`
+      : html`<${LongText} text=${text} layout=${prettyJSON} />`}
+    ${truncated && html`<p class="muted">Only the first 8 KiB are shown and copied.</p>`}
+    ${record && html`<p><button onClick=${() => setRaw(!raw)}>Show the ${raw ? "record" : "envelope"}</button></p>`}
+  `;
+}
+
+// A table is rendered with each poll, so it remembers the Kafka record of each row.
+const kafkaRecords = new WeakMap();
+
+function kafkaOf(row) {
+  if (!kafkaRecords.has(row)) kafkaRecords.set(row, parseKafka(row.payload, row.truncated));
+  return kafkaRecords.get(row);
+}
+
+const KEY_COLUMN = {
+  label: "Key",
+  value: (row) => kafkaOf(row)?.key.text,
+  cell: (row) => (kafkaOf(row) ? html`<${Bytes} of=${kafkaOf(row).key} />` : html`<span class="muted">–</span>`),
+};
+
+function preview(row) {
+  const value = kafkaOf(row)?.value ?? { kind: "json", text: row.payload };
+  const start = value.text.slice(0, PREVIEW_LENGTH);
+  const text = value.kind === "json" ? start : format.visibleLines(start);
+  return html`<code class="payload"><${Kind} of=${value} />${breakAfter(",", text)}</code>`;
+}
+
 const rowPayload = (row) => html`<${Payload} text=${row.payload} truncated=${row.truncated} />`;
 
 // RecordTable is a Table whose last column is the payload. Choosing a payload opens a panel with
-// `payload(row)`, `facts(row)` and `actions(row)`.
-export function RecordTable({ columns, rowKey, payload = rowPayload, facts, actions, ...table }) {
+// `payload(row)`, `facts(row)` and `actions(row)`. `onOpen` is told whether a panel is open.
+export function RecordTable({ columns, rowKey, payload = rowPayload, facts, actions, onOpen, ...table }) {
   const [open, setOpen] = useState();
   const isOpen = (row) => rowKey(row) === open;
-  const preview = (row) => row.payload.slice(0, PREVIEW_LENGTH);
+  function toggle(row) {
+    onOpen?.(!isOpen(row));
+    setOpen(isOpen(row) ? null : rowKey(row));
+  }
+
+  const hasKafka = table.rows.some(kafkaOf);
   const opener = {
-    label: "Payload",
+    label: hasKafka ? "Value" : "Payload",
     fills: true,
     wide: true,
-    value: preview,
     cell: (row) => html`
-      <button class="opener" aria-expanded=${isOpen(row)} onClick=${() => setOpen(isOpen(row) ? null : rowKey(row))}>
-        <code class="payload">${breakAfter(",", preview(row))}</code>
-      </button>
+      <button class="opener" aria-expanded=${isOpen(row)} onClick=${() => toggle(row)}>${preview(row)}</button>
     `,
   };
+  const all = [...columns.filter((c) => !c.typed), hasKafka && KEY_COLUMN, ...columns.filter((c) => c.typed), opener];
+
   const details = (row) => isOpen(row) && html`
     <div class="record">
       <div>${payload(row)}</div>
       <div><${Facts} items=${facts(row)} />${actions && html`<p class="actions">${actions(row)}</p>`}</div>
     </div>
   `;
-  return html`<${Table} columns=${[...columns, opener]} rowKey=${rowKey} details=${details} ...${table} />`;
+  return html`<${Table} columns=${all} rowKey=${rowKey} details=${details} ...${table} />`;
 }
 
 // useBrowsing remembers which page of a list is shown. Each page has a cursor, which holds the

@@ -1,4 +1,4 @@
-// The table that all pages use. Every heading sorts, and no column is ever cut off.
+// The table that all pages use. No column is ever cut off.
 
 import { link } from "./api.js";
 import { Pager, html } from "./components.js";
@@ -25,7 +25,7 @@ const breakLabel = (label) =>
   label.match(/[^_]{1,32}_*|_+/gu)?.map((part, i) => html`${i > 0 && html`<wbr />`}${part}`);
 
 // A stacked table shows this many typed columns at a time.
-const STACKED_TYPED_COLUMNS = 8;
+const STACKED_TYPED_COLUMNS = 4;
 
 // useFit returns how a table must change to fit its container, because a table that scrolls
 // sideways could cut 12,345 off at 12,3. It takes these steps, in order, until the table fits:
@@ -61,7 +61,7 @@ function useFit(container, key) {
 // Table shows rows. A column has these fields:
 //
 //   label       its heading
-//   value(row)  what the table sorts by
+//   value(row)  what the table sorts by. Without it, the column does not sort
 //   cell(row)   what the table shows; by default, the value
 //   numeric     aligns right, and sorts the largest value first
 //   key         the name of the sort order; by default, the label. If the server sorts, `value` is
@@ -72,8 +72,8 @@ function useFit(container, key) {
 //
 // If the server sorts, `order` is { sort, reverse } and `onOrder` changes it. Otherwise the table
 // sorts its rows itself, and shows `pageSize` rows at a time. `details(row)` may return content to
-// show below a row.
-export function Table({ columns: all, rows, rowKey, details, order, onOrder, pageSize = Infinity }) {
+// show below a row. With `fixed`, the rows keep their order.
+export function Table({ columns: all, rows, rowKey, details, order, onOrder, fixed, pageSize = Infinity }) {
   const container = useRef();
   const [starts, setStarts] = useState([0]); // the first typed column of this page and of earlier pages
   const first = starts.at(-1);
@@ -99,7 +99,10 @@ export function Table({ columns: all, rows, rowKey, details, order, onOrder, pag
     setOffset(0);
   }
   const classes = (column) => ["numeric", "typed", "fills", "wide"].filter((name) => column[name]).join(" ");
+  const sorts = (column) => !fixed && (rows.length > 1 || sort) && (order || column.value);
   function heading(column) {
+    if (!sorts(column)) return html`<th class=${classes(column)}>${breakLabel(column.label)}</th>`;
+
     const direction = Boolean(column.numeric) === Boolean(reverse) ? "ascending" : "descending";
     return html`
       <th class=${classes(column)} aria-sort=${keyOf(column) === sort ? direction : undefined}>

@@ -10,7 +10,7 @@ export function WindowPage({ params: { queue = "", k } }) {
   const w = data?.window;
   const neighbor = (label, k) => html`<a class="button" href=${link("window", { queue, k })}>${label}</a>`;
   const neighbors = [w?.k > 1 && neighbor("Older", w.k - 1), w?.k < data?.last && neighbor("Newer", w.k + 1)];
-  const heading = html`<${Heading} queue=${queue} title="Window ${w?.k ?? k}" actions=${neighbors} />`;
+  const heading = html`<${Heading} queue=${queue} tab="lake" title="Window ${w?.k ?? k}" actions=${neighbors} />`;
   if (!data) return html`${heading}<div class="card"><${Pending} result=${result} /></div>`;
   if (w.error) return html`${heading}<div class="card"><${Empty}>${format.sentence(w.error)}<//></div>`;
   const columns = [

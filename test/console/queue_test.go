@@ -1,0 +1,106 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"queen/test/harness"
+)
+
+// openOrders opens a page of a broker that has the queue of pushOrders.
+func openOrders(t *testing.T, env harness.Env, address string) (*harness.Broker, *page) {
+	b := harness.StartBroker(t, dataDir(t), env)
+	pushOrders(t, b)
+	return b, openPage(t, b.URL+"/#/"+address)
+}
+
+func TestQueueHasTabs(t *testing.T) {
+	_, env := newLake(t, "orders")
+	_, p := openOrders(t, env, "queue?queue=orders")
+	p.do(chromedp.EmulateViewport(1280, 800))
+	p.expect("#latest .payload", `^\{"order":1044\S+( \S+){4}$`)
+	p.waitFor("document.documentElement.scrollHeight <= innerHeight")
+
+	for _, tab := range [][2]string{
+		{"Messages", "Stored messages"}, {"Consumers", "Consumer groups"}, {"Lake", "Sink"}, {"Settings", "Options"},
+	} {
+		p.activate(tab[0])
+		p.expect(".tabs [aria-current]:focus", tab[0])
+		p.do(chromedp.Reload())
+		p.expect("h2", "^"+tab[1])
+	}
+}
+
+func TestSettingsHaveOnlyChangedOptions(t *testing.T) {
+	b, p := openOrders(t, nil, "settings?queue=orders")
+	harness.RunCommand(t, "queue", "configure", "orders", "leaseTime=7", "--broker", b.URL)
+	p.expect("#options tbody", "^leaseTime 7 300$")
+}
+
+func TestOnlyTheSortedColumnHasAnArrow(t *testing.T) {
+	const arrows = `[...document.querySelectorAll("th button")]
+		.filter((e) => getComputedStyle(e, "::after").content != "none").map((e) => e.innerText).join() == %q`
+	_, p := openOrders(t, nil, "messages?queue=orders")
+	p.expect("th:not(:has(button))", "^Payload$")
+	p.activate("Offset")
+	p.waitFor(arrows, "Offset")
+
+	p.activate("Queues")
+	p.expect("#queues tbody", "^orders")
+	p.expect("th button", "^$") // one row has no order
+}
+
+func TestFollow(t *testing.T) {
+	b, p := openOrders(t, nil, "messages?queue=orders")
+	p.activate("Follow live")
+	p.expect("#live", "^Pause Live$")
+	push(t, b, "orders", slices.Repeat([]string{"1"}, 60)...) // three pages with one timestamp
+	p.expect(".payload", `^(1 ){60}\{"order":1044`)
+	push(t, b, "orders", slices.Repeat([]string{"2"}, 60)...)
+	p.expect("#live, .payload", `^Pause Live( 2){60}( 1){40}$`)
+
+	// Opening a message pauses. The overview is polled more slowly, so it serves as a clock.
+	p.activate("2")
+	p.expect("#live", "^Resume Paused$")
+	push(t, b, "orders", `"skipped"`)
+	push(t, b, "orders", slices.Repeat([]string{"3"}, 100)...)
+	p.eval("performance.clearResourceTimings()")
+	p.waitFor(`performance.getEntriesByType("resource").filter((e) => e.name.includes("overview")).length > 1`)
+	p.expect(".payload", "^2 ")
+
+	p.eval(`document.querySelector("main").focus()`)
+	p.activate("Resume")
+	p.expect("#live, .payload", `has skipped messages. Show that period( 3){100}$`)
+	p.screenshot("follow")
+	p.activate("Show that period")
+	p.expect(".payload", `^"skipped" 3 `)
+
+	p.fill("search", "needle"+kb.Enter)
+	p.activate("Follow live")
+	p.expect("#messages", "Waiting for a match")
+	for i, want := range []string{`"needle0"`, `"needle1" "needle0"`} {
+		push(t, b, "orders", append(slices.Repeat([]string{"4"}, 200), fmt.Sprintf(`"needle%d"`, i))...)
+		p.expect("#live, .payload", "^Pause Live "+want+"$")
+	}
+
+	p.activate("Consumers")
+	p.expect("#groups", "No group")
+}
+
+func TestLongListOfGroupsSaysThatItIsCut(t *testing.T) {
+	b, p := openOrders(t, nil, "queues")
+	pop(t, b, "?batch=1")
+	p.eval(`(window.realFetch = fetch, window.fetch = async (url, options) => {
+		const response = await realFetch(url, options);
+		if (!url.endsWith("consumer-groups")) return response;
+		const [group] = await response.json();
+		return Response.json(Array.from({ length: 20000 }, (_, i) => ({ ...group, name: ',{"name":' + i })));
+	})`)
+
+	p.activate("Groups")
+	p.expect("#groups", `Only the first \d,\d+ groups .* 1–25 of \d,`)
+}
