@@ -54,6 +54,13 @@ func (f *ackFields) members() []member {
 	}
 }
 
+// poppedFields are the other fields of a popped message, which may be sent back as its own ack.
+func poppedFields() []string {
+	return []string{
+		"id", "traceId", "data", "producerSub", "createdAt", "queue", "partition", "deliveryAttempt", "offset",
+	}
+}
+
 // unknownLease stands for a lease ID that is not a UUID. No real lease has this ID.
 var unknownLease = consume.LeaseID{15: 1}
 
@@ -104,8 +111,13 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 
 // handleAck serves POST /api/v1/ack.
 func (s *server) handleAck(w http.ResponseWriter, r *request, _ []string) error {
+	body, err := s.readBody(w, r)
+	if err != nil {
+		return err
+	}
+
 	var f ackFields
-	if _, err := s.decodeBody(w, r, f.members()...); err != nil {
+	if err := decodeWhole(jsontext.NewCursor(body), poppedFields(), f.members()...); err != nil {
 		return err
 	}
 	it, err := f.item(0, "")
@@ -131,7 +143,7 @@ func (s *server) handleAckBatch(w http.ResponseWriter, r *request, _ []string) e
 	members := f.members()
 	err = decodeList(c, list, "acknowledgments", maxAcks, func() error {
 		f = ackFields{}
-		if err := decodeObject(c, members...); err != nil {
+		if err := decodeIgnoring(c, poppedFields(), members...); err != nil {
 			return err
 		}
 		it, err := f.item(len(items), group)

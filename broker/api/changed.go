@@ -195,7 +195,7 @@ func (p *changedPage) write(out *stream, queue string, clusterID [16]byte) {
 // parseChanged parses the body. Every error is an *Error.
 func parseChanged(body []byte) ([]changedEntry, error) {
 	var entries []changedEntry
-	err := parseEntries(body, nil, func(c *jsontext.Cursor, i int) error {
+	err := parseEntries(body, func(c *jsontext.Cursor, i int) error {
 		e, err := parseChangedEntry(c, i)
 		entries = append(entries, e)
 		return err
@@ -205,29 +205,21 @@ func parseChanged(body []byte) ([]changedEntry, error) {
 
 func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 	e := changedEntry{since: record.Beginning, limit: maxChangedPage}
-	err := c.Object(func(name jsontext.Name) error {
-		if name.Is("limit") {
-			return parseInteger(c, "limit", &e.limit)
+	var since jsontext.Value
+	err := decodeObject(c,
+		member{name: "queue", to: &e.queue},
+		member{name: "since", to: &since},
+		member{name: "after", to: &e.after},
+		member{name: "limit", to: &e.limit})
+
+	if err == nil && !since.Absent() {
+		t, ok := parseTime(since)
+		if !ok {
+			return e, service.NewError(service.CodeBadBody,
+				fmt.Sprintf("bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i))
 		}
-		v, err := c.Value()
-		if err != nil {
-			return err
-		}
-		switch {
-		case name.Is("queue"):
-			return setText(&e.queue, v, "queue")
-		case name.Is("after"):
-			e.after = v
-		case name.Is("since") && v.Kind() != jsontext.Null:
-			t, ok := parseTime(v)
-			e.since = record.MicrosOf(t)
-			if !ok {
-				return service.NewError(service.CodeBadBody,
-					fmt.Sprintf("bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i))
-			}
-		}
-		return nil
-	})
+		e.since = record.MicrosOf(t)
+	}
 	if err == nil && e.queue == "" {
 		err = service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 	}

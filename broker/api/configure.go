@@ -11,6 +11,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/internal/base/fields"
 	"queen/internal/base/jsontext"
 	"queen/internal/sinkstate"
 )
@@ -21,7 +22,7 @@ const configureTimeout = 30 * time.Second
 type ConfigureRequest struct {
 	Queue   string         `json:"queue"`
 	Options map[string]any `json:"options"`
-	// Strict rejects the request if one of its options is unknown, or would not do what it says.
+	// Strict rejects the request if one of its options would not do what it says.
 	// Only a strict request can turn encryption off.
 	Strict bool `json:"strict"`
 }
@@ -29,8 +30,7 @@ type ConfigureRequest struct {
 // parsedConfigure is a valid request to configure a queue.
 type parsedConfigure struct {
 	command.Configure
-	strict  bool
-	unknown []string // up to 8 names in the request that are not options
+	strict bool
 	// ignoredOff says that keepProtection has removed encryptionEnabled=false from the options.
 	ignoredOff bool
 }
@@ -66,9 +66,6 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 	if req.ignoredOff && meta.EncryptionEnabled() {
 		warnings = append(warnings, "encryption stays on: only an administrator can turn it off, with "+
 			"`queen queue configure` or with \"strict\": true")
-	}
-	for _, name := range req.unknown {
-		warnings = append(warnings, Text(fmt.Sprintf("%q is not an option, and is ignored", name)))
 	}
 	if warning := s.defaultRetentionWarning(req); warning != "" && !req.strict {
 		warnings = append(warnings, warning)
@@ -152,13 +149,10 @@ func (s *server) defaultRetentionWarning(req *parsedConfigure) Text {
 		"send another value, or leave the option out when you create the queue", defaults.Seconds))
 }
 
-// checkStrictly returns an error if an option in the request is unknown or would not do what it
+// checkStrictly returns an error if an option in the request would not do what it
 // says, or if the request would break another option of the queue. The exception is a request that
 // switches retention off, which always works although it leaves retentionSeconds without effect.
 func (s *server) checkStrictly(r *request, req *parsedConfigure) error {
-	if len(req.unknown) > 0 {
-		return badRequestf("%q is not an option", req.unknown[0])
-	}
 	var before, after *state.QueueConfig
 	exists := false
 	err := s.readCurrent(r, func(rd *state.Reader) (err error) {
@@ -226,7 +220,11 @@ func (s *server) queueUUID(meta *state.QueueConfig) string {
 
 // parseConfigure parses the body. Every error is an *Error.
 func parseConfigure(body []byte) (*parsedConfigure, error) {
-	top, _, err := configureMembers(jsontext.Value{Text: body}, "queue", "mode", "strict", "options")
+	c := jsontext.NewCursor(body)
+	top, err := optionFields("queue", "mode", "strict", "options").Values(c)
+	if err == nil {
+		err = c.End()
+	}
 	if err != nil {
 		return nil, badBody(err)
 	}
@@ -258,67 +256,45 @@ func parseConfigure(body []byte) (*parsedConfigure, error) {
 		}
 		cmd.strict = strict.Text[0] == 't'
 	}
-	options, unknown, err := optionMembers(top)
+	options, err := optionMembers(c, top)
 	if err != nil {
 		return nil, err
 	}
 	if cmd.Options, err = parseOptions(options); err != nil {
 		return nil, err
 	}
-	cmd.unknown = unknown
 	return cmd, parseLabels(&cmd.Configure, top, options)
 }
 
-// configureMembers returns the members of an object that are options or have one of the other
-// names. If a name occurs several times, the last occurrence counts. The remaining members are
-// skipped, because two million of them would take 500 MB. Up to 8 of their names are returned as
-// unknown, because a misspelled retention option would silently remove nothing.
-func configureMembers(
-	object jsontext.Value, others ...string,
-) (members map[string]jsontext.Value, unknown []string, err error) {
-	known := map[string]bool{"namespace": true, "task": true}
-	for _, name := range others {
-		known[name] = true
-	}
+// optionFields returns the given names, and those of all options and labels.
+func optionFields(names ...string) *fields.Set {
 	for _, spec := range state.OptionSpecs() {
-		known[spec.Name] = true
-		known[spec.Alias] = true
-	}
-	members = make(map[string]jsontext.Value)
-	c := jsontext.NewCursor(object.Text)
-	err = c.Object(func(name jsontext.Name) error {
-		v, err := c.Value()
-		if err != nil {
-			return err
+		names = append(names, spec.Name)
+		if spec.Alias != "" {
+			names = append(names, spec.Alias)
 		}
-		v.Offset += object.Offset
-		key, ok := name.Text()
-		switch {
-		case !ok || len(key) > 64: // cannot be an option
-		case known[string(key)]:
-			members[string(key)] = v
-		case len(unknown) < 8 && !slices.Contains(unknown, string(key)):
-			unknown = append(unknown, string(key))
-		}
-		return nil
-	})
-	if err == nil {
-		err = c.End()
 	}
-	return members, unknown, err
+	return &fields.Set{Known: append(names, "namespace", "task"), NullCounts: true} // null resets an option
 }
 
-// optionMembers returns the members that hold the options: the object `options`, or else the top
-// level. Only the object `options` has unknown names.
-func optionMembers(top map[string]jsontext.Value) (members map[string]jsontext.Value, unknown []string, err error) {
+// optionMembers returns the options: the fields of the object `options`, or else the top level.
+func optionMembers(c *jsontext.Cursor, top map[string]jsontext.Value) (map[string]jsontext.Value, error) {
 	v := top["options"]
 	switch {
 	case v.Absent():
-		return top, nil, nil
+		return top, nil
 	case v.Kind() != jsontext.Object:
-		return nil, nil, service.NewError(service.CodeBadRequest, "options must be an object")
+		return nil, service.NewError(service.CodeBadRequest, "options must be an object")
 	}
-	return configureMembers(v)
+	for _, spec := range state.OptionSpecs() {
+		if _, misplaced := top[spec.Name]; misplaced {
+			return nil, badRequestf("%s is next to options: move it into options", spec.Name)
+		}
+	}
+
+	c.Seek(v.Offset)
+	options, err := optionFields().Values(c)
+	return options, asBadBody(err)
 }
 
 // parseOptions parses all options that are present.

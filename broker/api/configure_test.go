@@ -72,9 +72,6 @@ func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 			t.Errorf("%s: warnings %q, log %s", c.options, resp.Warnings, &lines)
 		}
 	}
-	const typo = `"queue":"q","options":{"retentionSecond":60}}`
-	f.contains(t, 400, "POST configure", `{"strict":true,`+typo, `retentionSecond\" is not an option`)
-	f.contains(t, 200, "POST configure", `{`+typo, `retentionSecond\" is not an option`)
 }
 
 func TestStrictConfigureChecksItsOwnOptionsAgainstTheQueue(t *testing.T) {

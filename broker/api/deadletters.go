@@ -361,6 +361,11 @@ type DeleteLettersResponse struct {
 func (s *server) handleDeleteLetters(w http.ResponseWriter, r *request, _ []string) error {
 	q := parseQuery(r.Request)
 	name, filter := q.text("queue"), parseLetterFilter(q)
+	for _, param := range []string{"consumerGroup", "partition", "from", "to"} {
+		if q.values.Has(param) && !q.has(param) { // such as an unset variable of a script
+			q.fail(param, "left out to delete without this filter")
+		}
+	}
 	if q.err != nil || name == "" {
 		return cmp.Or(q.err, badRequestf("queue is required"))
 	}
@@ -431,13 +436,8 @@ func (s *server) handleReplay(w http.ResponseWriter, r *request, params []string
 
 // replay pushes a dead letter as a new message and removes the dead letter, in one transaction.
 func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) error {
-	body, err := s.readBody(w, r)
-	if err != nil {
-		return err
-	}
 	var req ReplayRequest
-	// A misspelled groupOnly must not deliver the message to every group.
-	_, err = decodeStrictly(body, "a replay takes queue, partition and groupOnly",
+	_, err := s.decodeBody(w, r,
 		member{name: "queue", to: &req.Queue},
 		member{name: "partition", to: &req.Partition},
 		member{name: "groupOnly", to: &req.GroupOnly})

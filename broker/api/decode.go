@@ -5,19 +5,19 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"queen/broker/service"
+	"queen/internal/base/fields"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
 
 // member says where to store the value of one member of a JSON object. The destination is a
-// *string, *int64, *bool, *jsontext.Value or envelope. A JSON null leaves a *string, *int64 or
-// *bool unchanged.
+// *string, *int64, *bool, *jsontext.Value or envelope, or a func() error that reads the value
+// itself. A JSON null leaves a *string, *int64 or *bool unchanged.
 type member struct {
 	name string
 	to   any
@@ -43,48 +43,36 @@ func skipValue(c *jsontext.Cursor, levels int) error {
 	return err
 }
 
-// decodeObject reads the next value, which must be an object. It skips members that are not in the
-// given list without decoding them, so a large body takes no extra memory.
+// decodeObject reads the next value, which must be an object with only the given fields.
 func decodeObject(c *jsontext.Cursor, members ...member) error {
-	return c.Object(func(name jsontext.Name) error {
-		text, _ := name.Text()
-		for _, m := range members {
-			if string(text) == m.name {
-				return m.decode(c)
-			}
-		}
-		_, err := c.Value()
-		return err
-	})
+	return decodeIgnoring(c, nil, members...)
 }
 
-// decodeStrictly is decodeObject for a whole body in which a misspelled member must not be ignored.
-// It also reports whether the body has no members. takes describes the members, for the error.
-func decodeStrictly(body []byte, takes string, members ...member) (isEmpty bool, err error) {
-	if len(body) == 0 {
-		return true, nil
+// decodeIgnoring is decodeObject for an object that may also have the ignored fields.
+func decodeIgnoring(c *jsontext.Cursor, ignored []string, members ...member) error {
+	names := make([]string, 0, 8)
+	for _, m := range members {
+		names = append(names, m.name)
 	}
-	isEmpty = true
-	c := jsontext.NewCursor(body)
-	err = c.Object(func(name jsontext.Name) error {
-		isEmpty = false
-		text, _ := name.Text()
-		if i := slices.IndexFunc(members, func(m member) bool { return m.name == string(text) }); i >= 0 {
-			return members[i].decode(c)
-		}
-		v, err := c.Value()
-		if err == nil && !v.Absent() { // clients send null for an unset value
-			err = badRequestf("unknown member %.64q: %s", text, takes)
-		}
-		return err
-	})
-	if err == nil {
-		err = c.End()
+	set := fields.Set{Known: names, Ignored: ignored}
+	return set.Read(c, func(i int) error { return members[i].decode(c) })
+}
+
+// decodeWhole is decodeIgnoring for a whole body, which may be empty. Every error is an *Error.
+func decodeWhole(c *jsontext.Cursor, ignored []string, members ...member) error {
+	if len(c.Text()) == 0 {
+		return nil
 	}
-	return isEmpty, asBadBody(err)
+	if err := decodeIgnoring(c, ignored, members...); err != nil {
+		return asBadBody(err)
+	}
+	return asBadBody(c.End())
 }
 
 func (m member) decode(c *jsontext.Cursor) error {
+	if read, ok := m.to.(func() error); ok {
+		return read()
+	}
 	if to, ok := m.to.(*int64); ok {
 		return parseInteger(c, m.name, to)
 	}
@@ -142,13 +130,7 @@ func (s *server) decodeBody(w http.ResponseWriter, r *request, members ...member
 		return nil, err
 	}
 	c := jsontext.NewCursor(body)
-	if len(body) == 0 {
-		return c, nil
-	}
-	if err = decodeObject(c, members...); err == nil {
-		err = c.End()
-	}
-	return c, asBadBody(err)
+	return c, decodeWhole(c, nil, members...)
 }
 
 // asBadBody converts an error from parsing a body to an *Error. If err is nil or already an *Error,

@@ -21,9 +21,12 @@ const (
 func parseFetch(body []byte) (*service.Fetch, error) {
 	f := &service.Fetch{MinBytes: 1, MaxBytes: math.MaxInt64}
 	var waitMs int64
-	fields := map[string]*int64{"maxWaitMs": &waitMs, "minBytes": &f.MinBytes, "maxBytes": &f.MaxBytes}
 	entry := func(c *jsontext.Cursor, i int) error { return parseFetchEntry(f, c, i) }
-	if err := parseEntries(body, fields, entry); err != nil {
+	err := parseEntries(body, entry,
+		member{name: "maxWaitMs", to: &waitMs},
+		member{name: "minBytes", to: &f.MinBytes},
+		member{name: "maxBytes", to: &f.MaxBytes})
+	if err != nil {
 		return nil, err
 	}
 	f.Wait.Timeout = time.Duration(min(max(waitMs, 0), service.MaxFetchWait.Milliseconds())) * time.Millisecond
@@ -33,34 +36,22 @@ func parseFetch(body []byte) (*service.Fetch, error) {
 }
 
 // parseEntries parses the body of a request to fetch, fetch/offsets or partitions/changed. The body
-// is an object with a list of at most maxFetchEntries entries and some integer fields. Every error
+// is an object with a list of at most maxFetchEntries entries and the other fields. Every error
 // is an *Error.
-func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.Cursor, i int) error) error {
+func parseEntries(body []byte, entry func(c *jsontext.Cursor, i int) error, others ...member) error {
 	c := jsontext.NewCursor(body)
 	seen := false
-	err := c.Object(func(name jsontext.Name) error {
-		if name.Is("entries") && !seen {
-			seen = true
-			return c.Array(func(i int) error {
-				if i == maxFetchEntries {
-					return service.NewError(service.CodeBadRequest, fmt.Sprintf(
-						"too many entries: at most %d are allowed",
-						maxFetchEntries))
-				}
-				return entry(c, i)
-			})
-		}
-		for field, to := range fields {
-			if name.Is(field) {
-				return parseInteger(c, field, to)
+	entries := member{name: "entries", to: func() error {
+		seen = true
+		return c.Array(func(i int) error {
+			if i == maxFetchEntries {
+				return badRequestf("too many entries: at most %d are allowed", maxFetchEntries)
 			}
-		}
-		_, err := c.Value()
-		return err
-	})
-	if err == nil {
-		err = c.End()
-	}
+			return entry(c, i)
+		})
+	}}
+
+	err := decodeWhole(c, nil, append(others, entries)...)
 	if err == nil && !seen {
 		err = &jsontext.Error{Offset: 0, Reason: "entries is missing"}
 	}
@@ -70,16 +61,11 @@ func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.
 func parseFetchEntry(f *service.Fetch, c *jsontext.Cursor, i int) error {
 	e := service.FetchPartition{Partition: service.DefaultPartition}
 	maxBytes := int64(defaultMaxBytes)
-	err := c.Object(func(name jsontext.Name) error {
-		switch {
-		case name.Is("offset"):
-			return parseInteger(c, "offset", &e.Offset)
-		case name.Is("maxBytes"):
-			return parseInteger(c, "maxBytes", &maxBytes)
-		}
-		v, err := c.Value()
-		return parseQueueOrPartition(name, v, err, &e.Queue, &e.Partition)
-	})
+	err := decodeObject(c,
+		member{name: "queue", to: &e.Queue},
+		partitionField(c, &e.Partition),
+		member{name: "offset", to: &e.Offset},
+		member{name: "maxBytes", to: &maxBytes})
 	if err != nil {
 		return err
 	}
@@ -94,20 +80,19 @@ func parseFetchEntry(f *service.Fetch, c *jsontext.Cursor, i int) error {
 	return nil
 }
 
-// parseQueueOrPartition stores v in queue or partition, if the member has one of these two names.
-// err is the error from reading v. Other members are ignored.
-func parseQueueOrPartition(name jsontext.Name, v jsontext.Value, err error, queue, partition *string) error {
-	switch {
-	case err != nil:
-		return err
-	case name.Is("queue"):
-		return setText(queue, v, "queue")
-	case name.Is("partition") && v.Kind() == jsontext.Number:
-		*partition = string(v.Text) // the JSON number 7 means the partition "7"
-	case name.Is("partition"):
-		return setText(partition, v, "partition")
-	}
-	return nil
+// partitionField is the partition of an entry. The JSON number 7 means the partition "7".
+func partitionField(c *jsontext.Cursor, to *string) member {
+	return member{name: "partition", to: func() error {
+		v, err := c.Value()
+		if err != nil {
+			return err
+		}
+		if v.Kind() == jsontext.Number {
+			*to = string(v.Text)
+			return nil
+		}
+		return setText(to, v, "partition")
+	}}
 }
 
 // setText stores the JSON string v in *to. An absent, null or empty value leaves *to unchanged.

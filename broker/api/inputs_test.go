@@ -1,14 +1,18 @@
 package api
 
 import (
+	"encoding/json"
+	"regexp"
 	"strings"
 	"testing"
 )
 
 func TestChangesRejectUnknownParametersAndMembers(t *testing.T) {
 	f := newFixture(t, func(o *options) { o.Members = struct{ Members }{} }) // any use of Members panics
+
+	needsSetup := regexp.MustCompile(`/(retry|confirm|resume|unregister|drop)$`) // these fail before the body
 	for _, route := range Routes() {
-		if route.Method == "GET" {
+		if route.Method == "GET" && !strings.HasPrefix(route.Pattern, "/api/v1/pop") {
 			continue
 		}
 		path := strings.NewReplacer(":id", "1", ":", "", "*", "").Replace(route.Pattern)
@@ -24,8 +28,8 @@ func TestChangesRejectUnknownParametersAndMembers(t *testing.T) {
 			want = "kv_no_query_string"
 		}
 		expectRejected("?dryrun=true", "", want)
-		if route.Method == "DELETE" || strings.HasPrefix(path, membershipPath) {
-			expectRejected("", `{"dry":true}`, `\"dry\"`)
+		if !needsSetup.MatchString(path) {
+			expectRejected("", `{"dry":true}`, `unknown field \"dry\"`)
 		}
 	}
 	f.contains(t, 400, "DELETE dlq?queue=q&group=g", "", `\"group\"`, "consumerGroup")
@@ -35,12 +39,68 @@ func TestChangesRejectUnknownParametersAndMembers(t *testing.T) {
 	f.checkNoProposals(t, "rejected requests")
 }
 
+func TestInputIsUsedOrRejected(t *testing.T) {
+	f := newFixture(t, nil)
+	const (
+		item  = `"queue":"q","payload":1`
+		ack   = `"transactionId":"t","partitionId":"1"`
+		entry = `"ns":"n","key":"k"`
+	)
+	list := func(name, fields string) string { return `{"` + name + `":[{` + fields + `}]}` }
+	ops := func(fields string) string { return list("operations", fields) }
+	for _, c := range [][3]string{ // the request, its body, and a part of the error
+		{"POST push", list("items", item+`,"transaction_id":"t"`), "did you mean transactionId?"},
+		{"POST push", list("items", item+`,"headers":{}`), "only queue, partition, payload, transactionId, traceId)"},
+		{"POST push", list("items", item+`,"type":"click"`), `field \"type`},
+		{"POST push", list("items", item+`,"traceId":"abc"`), "traceId must be a UUID"},
+		{"POST push", `{"partition":"p","items":[{` + item + `}]}`, "use only items"},
+		{"GET pop/queue/q?group=billing", "", "did you mean consumerGroup?"},
+		{"GET pop/queue/q?where=x&autoAck=true", "", `parameter \"where`},
+		{"GET pop/queue/q?consumerGroup=a&consumerGroup=b", "", "given 2 times"},
+		{"POST ack", `{` + ack + `,"success":false}`, `field \"success`},
+		{"POST ack", `{` + ack + `,"status":"failed","status":"completed"}`, "given twice"},
+		{"POST ack/batch", list("acknowledgments", ack+`,"group":"g"`), "did you mean consumerGroup?"},
+		{"POST transaction", ops(`"type":"ack","items":[],` + ack), `field \"items`},
+		{"POST transaction", ops(`"type":"push","transactionId":"t","items":[{` + item + `}]`), "only type, items"},
+		{"POST transaction", ops(`"type":"push","key":"k",` + item), `field \"key`},
+		{"POST transaction", list("kv", entry+`,"op":"get","expect":1`), `field \"expect`},
+		{"POST timers", ops(`"op":"cancel","queue":"q","timerKey":"k","transactionId":"t"`), "txn"},
+		{"POST locks", ops(`"op":"get","name":"n","Owner":"o"`), "did you mean owner?"},
+		{"POST kv", ops(entry + `,"op":"put","value":1,"forever":true,"version":1`), "expect"},
+		{"POST kv", ops(entry + `,"op":"delete","value":1`), `field \"value`},
+		{"POST fetch", list("entries", `"queue":"q","fromOffset":9`), "offset"},
+		{"POST fetch/offsets", list("entries", `"queue":"q","timestamp":1,"partitionId":"1"`), "partition,"},
+		{"POST partitions/changed", list("entries", `"queue":"q","cursor":"c"`), "after"},
+		{"POST configure", `{"queue":"q","options":{"sink_hold":"s"}}`, "did you mean retentionSinkHold?"},
+		{"POST configure", `{"queue":"q","options":{"retention_seconds":null}}`, "did you mean retentionSeconds?"},
+		{"POST configure", `{"queue":"q","dedupWindowSeconds":9,"options":{}}`, "move it into options"},
+		{"POST system/give-up", `{"queue":"q","dry_run":true}`, "did you mean dryRun?"},
+		{"POST system/give-up", `{"queue":"q"},"dryRun":true}`, "at byte 13"},
+		{"DELETE dlq?queue=q&consumerGroup=", "", "must be left out"},
+	} {
+		t.Run(c[0]+c[1], func(t *testing.T) { f.contains(t, 400, c[0], c[1], c[2]) })
+	}
+	f.checkNoProposals(t, "rejected requests")
+}
+
+func TestHarmlessInputIsAccepted(t *testing.T) {
+	f := newFixture(t, nil)
+	f.contains(t, 201, "POST push", `{"items":[{"queue":"q","payload":1,"producerSub":"x","traceId":"","key":null}]}`)
+	f.contains(t, 200, "GET resources/queues?search=q", "")
+
+	popped := f.contains(t, 200, "GET pop/queue/q?namespace=n&task=t&frames=true", "")
+	message := string(decodeAs[struct{ Messages []json.RawMessage }](t, popped).Messages[0])
+	f.contains(t, 200, "POST transaction", `{"operations":[{"type":"ack",`+message[1:]+`]}`, `"success":true`)
+	f.contains(t, 200, "POST ack", message)
+	f.contains(t, 200, "POST ack/batch", `{"acknowledgments":[`+message+`]}`)
+}
+
 func TestDeletesAcceptWhatThePublicClientsSend(t *testing.T) {
 	f := newFixture(t, nil)
 	for _, body := range []string{"", "{}"} {
 		f.contains(t, 200, "DELETE consumer-groups/g?deleteMetadata=true", body)
 		f.contains(t, 200, "DELETE consumer-groups/g/queues/q?deleteMetadata=false", body)
-		f.contains(t, 200, "DELETE dlq?queue=q&consumerGroup=", body)
+		f.contains(t, 200, "DELETE dlq?queue=q&consumerGroup=g", body)
 		f.contains(t, 200, "DELETE timers/q/key?txn=t", body)
 		f.contains(t, 200, "DELETE resources/queues/q", body)
 	}

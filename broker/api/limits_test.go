@@ -203,8 +203,8 @@ func TestCraftedBodyTakesLimitedMemory(t *testing.T) {
 		path, body string
 		status     int
 	}{
-		"unknown options": {"configure", `{"queue":"q","options":{` + members + `}}`, 200},
-		"unknown members": {"configure", `{"queue":"q",` + members + `}`, 200},
+		"unknown options": {"configure", `{"queue":"q","options":{` + members + `}}`, 400},
+		"unknown members": {"configure", `{"queue":"q",` + members + `}`, 400},
 		"option value":    {"configure", `{"queue":"q","retentionSinkHold":` + long + `}`, 400},
 		"KV operation":    {"kv", `[{"op":` + long + `}]`, 400},
 	} {

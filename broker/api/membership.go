@@ -1,16 +1,15 @@
 package api
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"net/http"
 	"strconv"
 	"time"
 
 	"queen/broker/raftnode"
+	"queen/broker/service"
 )
 
 // Members is what the membership routes need from a node.
@@ -135,10 +134,8 @@ func (s *server) changeMembership(
 		if err != nil {
 			return err
 		}
-		decoder := json.NewDecoder(io.LimitReader(bytes.NewReader(body), maxChangeBody))
-		decoder.DisallowUnknownFields()
-		if err := decoder.Decode(req); err != nil {
-			writeChangeError(w, "bad_request", "bad body: "+err.Error())
+		if err := decodeStruct(body, req); err != nil {
+			writeChangeError(w, "bad_request", service.AsError(err).Text)
 			return nil
 		}
 	}

@@ -61,30 +61,29 @@ func appendFoundOffset(b []byte, e *service.OffsetSearch) []byte {
 // parseOffsets parses the body. Every error is an *Error.
 func parseOffsets(body []byte) ([]service.OffsetSearch, error) {
 	var entries []service.OffsetSearch
-	err := parseEntries(body, nil, func(c *jsontext.Cursor, i int) error {
+	err := parseEntries(body, func(c *jsontext.Cursor, i int) error {
 		e := service.OffsetSearch{Partition: service.DefaultPartition}
-		hasTimestamp := false
-		err := c.Object(func(name jsontext.Name) error {
-			v, err := c.Value()
-			if err != nil || !name.Is("timestamp") || v.Kind() == jsontext.Null {
-				return parseQueueOrPartition(name, v, err, &e.Queue, &e.Partition)
-			}
-			e.From, hasTimestamp = parseTimestamp(v)
-			if !hasTimestamp {
-				return service.NewError(service.CodeBadBody,
-					fmt.Sprintf("bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a "+
-						"time such as 2026-10-03T06:00:00Z", i))
-			}
-			return nil
-		})
+		var timestamp jsontext.Value
+		err := decodeIgnoring(c, []string{"offset", "maxBytes"}, // `queen tail` sends the entries of its fetch
+			member{name: "queue", to: &e.Queue},
+			partitionField(c, &e.Partition),
+			member{name: "timestamp", to: &timestamp})
 		switch {
 		case err != nil:
 			return err
 		case e.Queue == "":
 			return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
-		case !hasTimestamp:
+		case timestamp.Absent():
 			return service.NewError(service.CodeBadBody, fmt.Sprintf("bad body: entry %d: timestamp is missing", i))
 		}
+
+		from, ok := parseTimestamp(timestamp)
+		if !ok {
+			return service.NewError(service.CodeBadBody,
+				fmt.Sprintf("bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a "+
+					"time such as 2026-10-03T06:00:00Z", i))
+		}
+		e.From = from
 		entries = append(entries, e)
 		return nil
 	})

@@ -8,6 +8,7 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/service"
+	"queen/internal/base/fields"
 	"queen/internal/base/jsontext"
 )
 
@@ -37,16 +38,10 @@ func (p *pushRequest) parse(body []byte) error {
 	c := &p.cursor
 	c.Reset(body)
 	seen := false
-	err := c.Object(func(name jsontext.Name) error {
-		if !name.Is("items") {
-			_, err := c.Value()
-			return err
-		}
-		if seen {
-			return &jsontext.Error{Offset: name.Offset, Reason: "items is given twice"}
-		}
+	top := fields.Set{Known: []string{"items"}}
+	err := top.Read(c, func(int) error {
 		seen = true
-		return c.Array(func(int) error { return p.parseItem(c) })
+		return c.Array(func(int) error { return p.parseItem(c, producerField) })
 	})
 	if err == nil {
 		err = c.End()
@@ -66,11 +61,15 @@ func (p *pushRequest) reset() bool {
 	return p.Reset()
 }
 
+// producerField is set by the broker. The public clients expect an item's own value to be ignored.
+const producerField = "producerSub"
+
 // itemFields are the known members of an item.
 type itemFields struct {
 	queue, partition, payload, tx, trace jsontext.Value
 }
 
+// lookup replaces fields.Set.Read, with which a push would take 8% longer to parse.
 func (f *itemFields) lookup(name jsontext.Name) *jsontext.Value {
 	text, ok := name.Text()
 	if !ok {
@@ -91,7 +90,8 @@ func (f *itemFields) lookup(name jsontext.Name) *jsontext.Value {
 	return nil
 }
 
-func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
+// parseItem adds the next value as a record. The item may also have the ignored fields.
+func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 	if len(p.Items) == service.MaxPushRecords {
 		return service.TooManyRecordsError()
 	}
@@ -102,12 +102,17 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 		if err != nil {
 			return err
 		}
-		if field := f.lookup(name); field != nil {
-			if field.Text != nil {
-				return &jsontext.Error{Offset: name.Offset, Reason: string(name.Raw) + " is given twice"}
-			}
-			*field = v
+
+		field := f.lookup(name)
+		if field == nil {
+			known := []string{"queue", "partition", "payload", "transactionId", "traceId"}
+			set := fields.Set{Known: known, Ignored: ignored}
+			return set.CheckUnknown(name, v)
 		}
+		if field.Text != nil {
+			return &jsontext.Error{Offset: name.Offset, Reason: string(name.Raw) + " is given twice"}
+		}
+		*field = v
 		return nil
 	})
 	if err != nil {
@@ -137,6 +142,8 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	}
 	if id, ok := parseTraceID(f.trace); ok {
 		it.Trace = p.Keep(id[:])
+	} else if !f.trace.Absent() && string(f.trace.Text) != `""` {
+		return &jsontext.Error{Offset: f.trace.Offset, Reason: "traceId must be a UUID"}
 	}
 	if same {
 		it.Group = p.Items[len(p.Items)-1].Group
@@ -204,7 +211,7 @@ func parseString(v jsontext.Value, field string) ([]byte, error) {
 	return b, nil
 }
 
-// parseTraceID parses a trace id. A value that is not a UUID is ignored, for compatibility.
+// parseTraceID parses a trace id, which is a UUID.
 func parseTraceID(v jsontext.Value) (id [16]byte, ok bool) {
 	if v.Kind() != jsontext.String {
 		return id, false

@@ -27,13 +27,13 @@ func parsePush(body []byte) (*pushRequest, error) {
 }
 
 func TestParsePushGroups(t *testing.T) {
-	p, err := parsePush([]byte(`{"x":[1],"items":[
+	p, err := parsePush([]byte(`{"items":[
 		{"queue":"a","payload":1},
 		{"queue":"a","partition":"","payload":[1,
 			2],"transactionId":"t1"},
 		{"queue":"b","partition":"p","payload":null,"transactionId":null,
 			"traceId":"0190A0B0-0000-7000-8000-0000000000FF"},
-		{"queue":"\u0061","partition":"Default","payload":"x","traceId":7,"other":{}},
+		{"queue":"\u0061","partition":"Default","payload":"x"},
 		{"queue":"a","partition":"p","payload":{},"transactionId":""}]}`))
 	if err != nil {
 		t.Fatal(err)

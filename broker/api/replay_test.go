@@ -33,7 +33,7 @@ func TestReplayReachesOtherGroupsOnlyWithoutGroupOnly(t *testing.T) {
 	f := newReplayFixture(t)
 	id := f.billingLetter(t)
 	f.contains(t, 400, "POST dlq/"+id+"/replay", `{"groupOnly":"yes"}`, "true or false")
-	f.contains(t, 400, "POST dlq/"+id+"/replay", `{"group_only":true}`, `unknown member \"group_only\"`)
+	f.contains(t, 400, "POST dlq/"+id+"/replay", `{"group_only":true}`, `unknown field \"group_only\"`)
 	f.contains(t, 400, "POST dlq/"+id+"/replay?groupOnly=true", "", "no query parameters")
 	f.contains(t, 200, "POST dlq/"+id+"/replay", groupOnly, `"result":"moved"`, `"groupOnly":true`)
 	f.contains(t, 200, "POST fetch", `{"entries":[{"queue":"q","partition":"a","offset":1}]}`, "dlq:"+id)

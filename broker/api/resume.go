@@ -1,12 +1,9 @@
 package api
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"time"
 
@@ -79,10 +76,8 @@ func (s *server) readSinkRequest(w http.ResponseWriter, r *request, req any, ten
 	if err != nil {
 		return "", err
 	}
-	decoder := json.NewDecoder(io.LimitReader(bytes.NewReader(body), maxChangeBody))
-	decoder.DisallowUnknownFields() // a misspelled dryRun must not become a real run
-	if err := decoder.Decode(req); err != nil {
-		return "", badBody(err)
+	if err := decodeStruct(body, req); err != nil {
+		return "", err
 	}
 	id, ok := parseUUID([]byte(cmp.Or(*tenant, record.DefaultTenant)))
 	if !ok {

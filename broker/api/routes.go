@@ -21,7 +21,7 @@ type Route struct {
 	Pattern string
 	Access  service.Access
 	Scope   Scope
-	// Query has the query parameters that a route other than GET takes. All others are rejected.
+	// Query has the route's query parameters, if all others are rejected: see checksQuery.
 	Query []string
 
 	errorFormat errorFormat
@@ -72,9 +72,10 @@ func routeTable() []routeRow {
 		{"POST", "/api/v1/fetch", readOnly, ScopeQueues, formatPlain, (*server).handleFetch},
 		{"POST", "/api/v1/fetch/offsets", readOnly, ScopeQueues, formatPlain, (*server).handleOffsets},
 		{"POST", "/api/v1/partitions/changed", readOnly, ScopeQueues, formatPlain, (*server).handleChanged},
-		{"GET", "/api/v1/pop", consume, ScopeQueues, formatPop, (*server).handlePop},
-		{"GET", "/api/v1/pop/queue/:queue", consume, ScopeQueues, formatPop, (*server).handlePop},
-		{"GET", "/api/v1/pop/queue/:queue/partition/:partition", consume, ScopeQueues, formatPop, (*server).handlePop},
+		{"GET", "/api/v1/pop" + popQuery, consume, ScopeQueues, formatPop, (*server).handlePop},
+		{"GET", "/api/v1/pop/queue/:queue" + popQuery, consume, ScopeQueues, formatPop, (*server).handlePop},
+		{"GET", "/api/v1/pop/queue/:queue/partition/:partition" + popQuery, consume, ScopeQueues, formatPop,
+			(*server).handlePop},
 		{"POST", "/api/v1/ack", consume, ScopeQueues, formatStandard, (*server).handleAck},
 		{"POST", "/api/v1/ack/batch", consume, ScopeQueues, formatStandard, (*server).handleAckBatch},
 		{"POST", "/api/v1/lease/:leaseId/extend", consume, ScopeQueues, formatStandard, (*server).handleExtend},
@@ -167,6 +168,11 @@ func routeTable() []routeRow {
 const (
 	groupPath   = "/api/v1/consumer-groups/:group"
 	messagePath = "/api/v1/messages/:partitionId/:transactionId"
+
+	// The public clients send frames, and also send namespace and task when the path names a queue.
+	// Neither has an effect.
+	popQuery = "?namespace task consumerGroup subscriptionMode subscriptionFrom conflation batch partitions " +
+		"autopilot wait timeout leaseSeconds autoAck commitOnDelivery frames"
 )
 
 // membershipPath is the prefix of the routes that manage nodes, not data.

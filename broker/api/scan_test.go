@@ -62,12 +62,12 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 		}
 		synctest.Wait()
 
-		entries := `{"entries":[` + repeatJSON(100, `{"queue":"q","partition":"#","timestamp":0}`) + `]}`
+		entries := func(more string) string { return `{"entries":[` + repeatJSON(100, `{"queue":"q",`+more+`}`) + `]}` }
 		acks := `{"acknowledgments":[` + repeatJSON(100, `{"transactionId":"#","partitionId":"1","status":"completed"}`) + `]}`
 		for request, body := range map[string]string{
-			"POST /api/v1/fetch":                                 entries,
-			"POST /api/v1/fetch/offsets":                         entries,
-			"POST /api/v1/partitions/changed":                    entries,
+			"POST /api/v1/fetch":                                 entries(`"partition":"#"`),
+			"POST /api/v1/fetch/offsets":                         entries(`"partition":"#","timestamp":0`),
+			"POST /api/v1/partitions/changed":                    entries(`"limit":1000`),
 			"POST /api/v1/ack/batch":                             acks,
 			"GET /api/v1/pop?namespace=n":                        "",
 			"GET /api/v1/timers/q":                               "",

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"fmt"
 	"net/http"
 	"slices"
@@ -147,11 +148,10 @@ func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) 
 	return removed, err
 }
 
-// parseSeek parses the body of a seek, and reports whether the body has no members. The body may
-// have no unknown members, because a misspelled dryRun must not become a real seek.
+// parseSeek parses the body of a seek, and reports whether the body has no fields.
 func parseSeek(body []byte) (req SeekRequest, isEmpty bool, err error) {
 	var timestamp jsontext.Value
-	isEmpty, err = decodeStrictly(body, "a seek takes timestamp or toEnd, and dryRun",
+	err = decodeWhole(jsontext.NewCursor(body), nil,
 		member{name: "timestamp", to: &timestamp},
 		member{name: "subscriptionTimestamp", to: &timestamp},
 		member{name: "toEnd", to: &req.ToEnd},
@@ -159,7 +159,7 @@ func parseSeek(body []byte) (req SeekRequest, isEmpty bool, err error) {
 	if !timestamp.Absent() {
 		req.Timestamp = timestamp.Text
 	}
-	return req, isEmpty, err
+	return req, !bytes.ContainsRune(body, ':'), err
 }
 
 // target returns the timestamp to seek to, or consume.FromNow for the end. now is the log clock.

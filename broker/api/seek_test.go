@@ -31,7 +31,7 @@ func TestSeekCountsWhatItSkipsAndRepeats(t *testing.T) {
 	}
 	f.contains(t, 404, path+"partitions/c/seek", `{"dryRun":true,"toEnd":true}`, `has no partition \"c\"`)
 	f.contains(t, 404, "POST consumer-groups/g/queues/typo/seek", `{"dryRun":true,"toEnd":true}`, `queue \"typo\"`)
-	f.contains(t, 400, path+"seek", `{"dry_run":true,"toEnd":true}`, `unknown member \"dry_run\"`)
+	f.contains(t, 400, path+"seek", `{"dry_run":true,"toEnd":true}`, `unknown field \"dry_run\"`)
 	f.contains(t, 400, path+"seek?dryRun=true", "", "no query parameters")
 	f.contains(t, 400, path+"seek", `{"dryRun":true}`, "toEnd")
 	if f.proposed != proposed {

@@ -69,8 +69,9 @@ func testRefusedDeadLetter(t *testing.T, status int, code string) {
 	f.expectAs(t, caller, 200, "POST ack", toJSON(second().as("failed")), `"success":true`)
 	f.expectAs(t, caller, status, "POST ack", toJSON(second().as("failed")), code) // at the retry limit
 	last := second()
-	last.Type = "ack"
-	f.expectAs(t, caller, status, "POST transaction", operations(toJSON(last.as("dlq"))), code)
+	operation := last.as("dlq")
+	operation.Type = "ack"
+	f.expectAs(t, caller, status, "POST transaction", operations(toJSON(operation)), code)
 	f.contains(t, 200, "GET dlq?queue=q", "", `"messages":[]`)
 	f.expectAs(t, caller, 200, "POST ack", toJSON(last), `"success":true`)
 	if waited := time.Since(start); waited != 2*time.Second {

@@ -158,7 +158,7 @@ func (s *server) parseTimerOp(r *request, t *transaction, c *jsontext.Cursor) er
 	var payload jsontext.Value
 	var compressed bool
 	delay := int64(math.MinInt64)
-	err := decodeObject(c,
+	err := decodeIgnoring(c, []string{"encrypted"}, // the Rust client can send it, but the queue decides
 		member{name: "op", to: &kind},
 		member{name: "queue", to: &op.Queue},
 		member{name: "timerKey", to: &op.Key},

@@ -104,37 +104,53 @@ func (s *server) parseTransaction(w http.ResponseWriter, r *request) (*transacti
 }
 
 func (t *transaction) parseOperation(c *jsontext.Cursor) error {
-	var kind string
-	var items jsontext.Value
-	var f ackFields
-	_, start := c.Peek()
-	members := append(f.members(), member{name: "type", to: &kind},
-		member{name: "items", to: envelope{to: &items, levels: 2}})
-	if err := decodeObject(c, members...); err != nil {
+	kind, hasItems, err := peekOperation(c)
+	if err != nil {
 		return err
 	}
-	pushItem := func() error {
-		t.isAck = append(t.isAck, false)
-		if len(t.isAck) > maxTransactionOps {
-			return service.NewError(service.CodeTooLarge, fmt.Sprintf(
-				"a transaction may have at most %d acks and messages",
-				maxTransactionOps))
-		}
-		return t.push.parseItem(c)
-	}
+
+	typeField := member{name: "type", to: &kind}
 	switch {
 	case kind == "ack":
+		var f ackFields
+		if err := decodeIgnoring(c, poppedFields(), append(f.members(), typeField)...); err != nil {
+			return err
+		}
 		it, err := f.item(len(t.isAck), "")
 		t.acks = append(t.acks, it)
 		t.isAck = append(t.isAck, true)
 		return err
 	case kind != "push":
 		return badRequestf("operation %d has the type %.32q: use push or ack", len(t.isAck), kind)
-	case items.Absent(): // without a list of items, the operation itself is the only item
-		c.Seek(start)
-		return pushItem()
+	case !hasItems: // the operation itself is the only item
+		return t.parseItem(c, producerField, "type")
 	}
-	return decodeList(c, items, "items", maxTransactionOps, pushItem)
+	return decodeObject(c, typeField, member{name: "items", to: func() error {
+		return c.Array(func(int) error { return t.parseItem(c, producerField) })
+	}})
+}
+
+// peekOperation returns what decides the fields of the next operation, without moving the cursor.
+func peekOperation(c *jsontext.Cursor) (kind string, hasItems bool, err error) {
+	defer c.Seek(c.Offset())
+	err = c.Object(func(name jsontext.Name) error {
+		if name.Is("type") {
+			return member{name: "type", to: &kind}.decode(c)
+		}
+		next, _ := c.Peek()
+		hasItems = hasItems || (name.Is("items") && next != jsontext.Null)
+		return skipValue(c, 2)
+	})
+	return kind, hasItems, err
+}
+
+func (t *transaction) parseItem(c *jsontext.Cursor, ignored ...string) error {
+	t.isAck = append(t.isAck, false)
+	if len(t.isAck) > maxTransactionOps {
+		return service.NewError(service.CodeTooLarge,
+			fmt.Sprintf("a transaction may have at most %d acks and messages", maxTransactionOps))
+	}
+	return t.push.parseItem(c, ignored...)
 }
 
 func (t *transaction) parseLease(c *jsontext.Cursor) error {

@@ -9,6 +9,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
+	"queen/internal/base/fields"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )
@@ -46,8 +47,14 @@ func splitOperations(body []byte) ([]json.RawMessage, *Error) {
 		return nil, badRequest(BadBody, "not JSON")
 	}
 	all := body
-	if members := objectMembers(body, "operations"); members != nil {
-		all = members["operations"]
+	c := jsontext.NewCursor(body)
+	if kind, _ := c.Peek(); kind == jsontext.Object {
+		set := fields.Set{Known: []string{"operations"}}
+		top, err := set.Values(c)
+		if err != nil {
+			return nil, badRequest(BadBody, "%v", err)
+		}
+		all = top["operations"].Text
 	}
 	list, n, ok := arrayElements(all, MaxOps)
 	if !ok {
@@ -127,10 +134,7 @@ type opParser struct {
 
 func parseOp(raw json.RawMessage, op *Op) *Error {
 	tenant := []string{"tenant", "tenantId", "tenant_id"}
-	known := append(tenant,
-		"op", "ns", "key", "keys", "prefix", "after", "keysOnly", "limit",
-		"required", "expect", "ttlSeconds", "forever", "value", "delta", "min", "max")
-	p := opParser{members: objectMembers(raw, known...)}
+	p := opParser{members: objectMembers(raw, append(tenant, "op")...)}
 	if p.members == nil {
 		return badRequest(BadBody, "an operation is a JSON object")
 	}
@@ -146,8 +150,8 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 		return badRequest(UnknownOp, "unknown operation %.32q", name)
 	}
 	op.Kind = kind
-	if kind == Delete {
-		p.checkDeleteMembers(raw, known)
+	if err, ok := errors.AsType[*jsontext.Error](p.readFields(raw, kind)); ok {
+		return badRequest(BadBody, "%s: %s", kind, err.Reason) // the offset is not one of the body
 	}
 	p.decodeField("ns", BadNamespace, "a string", &op.NS)
 	switch kind {
@@ -174,18 +178,31 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 	return p.err
 }
 
-// checkDeleteMembers rejects a member that no operation has, unless it is null. A misspelled expect
-// would otherwise make the delete unconditional.
-func (p *opParser) checkDeleteMembers(raw json.RawMessage, known []string) {
-	c := jsontext.NewCursor(raw)
-	_ = c.Object(func(name jsontext.Name) error { // objectMembers has checked the syntax
-		v, err := c.Value()
-		text, _ := name.Text()
-		if p.err == nil && !v.Absent() && !slices.Contains(known, string(text)) {
-			p.fail(badRequest(BadBody, "unknown member %.64q: a delete takes ns, key, expect and required", text))
-		}
-		return err
-	})
+// readFields rejects the fields that this kind of operation does not use. A misspelled expect would
+// make a write unconditional, and a get with expect would guard nothing.
+func (p *opParser) readFields(raw json.RawMessage, kind Kind) error {
+	var names []string
+	switch kind {
+	case Get:
+		names = []string{"key"}
+	case GetMany:
+		names = []string{"keys"}
+	case GetPrefix:
+		names = []string{"prefix", "after", "keysOnly", "limit"}
+	case Put, PutIfAbsent:
+		names = []string{"key", "value", "ttlSeconds", "forever", "expect", "required"}
+	case Incr:
+		names = []string{"key", "delta", "min", "max", "ttlSeconds", "forever", "expect", "required"}
+	case Delete, Check:
+		names = []string{"key", "expect", "required"}
+	}
+
+	set := fields.Set{Known: append(names, "op", "ns"), Ignored: []string{"forever"}}
+	values, err := set.Values(jsontext.NewCursor(raw))
+	for name, v := range values {
+		p.members[name] = v.Text
+	}
+	return err
 }
 
 // parseWriteFields parses the members that only writes and checks have.

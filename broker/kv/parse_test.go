@@ -22,8 +22,8 @@ func TestParseBatch(t *testing.T) {
 	for body, want := range map[string][]kv.Op{
 		`{"operations":[]}`: {},
 		` [] `:              {},
-		`[{"op":"get","ns":"n","key":"a/b","unknown":1,"after":7}]`: {{Kind: kv.Get, NS: "n", Key: "a/b"}},
-		`{"operations":[{"op":"getMany","ns":"n","keys":["b","a"]}],"x":1}`: {
+		`[{"op":"get","ns":"n","key":"a/b","unknown":null}]`: {{Kind: kv.Get, NS: "n", Key: "a/b"}},
+		`{"operations":[{"op":"getMany","ns":"n","keys":["b","a"]}]}`: {
 			{Kind: kv.GetMany, NS: "n", Keys: []string{"b", "a"}}},
 		`[{"op":"getPrefix","ns":"n","prefix":"p"},{"op":"getPrefix","ns":"n","prefix":"p","limit":0,"after":"p1","keysOnly":true},{"op":"getPrefix","ns":"n","prefix":"p","limit":5000,"after":null}]`: {
 			{Kind: kv.GetPrefix, NS: "n", Key: "p", Limit: 100},
@@ -74,7 +74,7 @@ func TestParseBatchRejectsInvalidInput(t *testing.T) {
 		{`[{"op":"get","key":"k"}]`, kv.BadNamespace}, {`[{"op":"get","ns":"N","key":"k"}]`, kv.BadNamespace},
 		{`[{"op":"get","ns":".n","key":"k"}]`, kv.BadNamespace},
 		{`[{"op":"get","ns":"` + strings.Repeat("n", 65) + `","key":"k"}]`, kv.BadNamespace},
-		{`[{"op":"get","ns":7,"key":"k"}]`, kv.BadNamespace}, {`[{"op":"get","ns":"n","Key":"k"}]`, kv.BadKey},
+		{`[{"op":"get","ns":7,"key":"k"}]`, kv.BadNamespace}, {`[{"op":"get","ns":"n","Key":"k"}]`, kv.BadBody},
 		{`[{"op":"get","ns":"n"}]`, kv.BadKey}, {`[{"op":"get","ns":"n","key":""}]`, kv.BadKey},
 		{`[{"op":"get","ns":"n","key":"a\u0000"}]`, kv.BadKey},
 		{`[{"op":"get","ns":"n","key":"` + strings.Repeat("k", 513) + `"}]`, kv.BadKey},

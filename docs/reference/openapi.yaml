@@ -7,8 +7,7 @@ info:
     Any node of a cluster accepts any request. Bodies are JSON in UTF-8, and may be compressed (`Content-Encoding: gzip`
     or `zstd`). Percent-encode names in a path, including slashes. HEAD works wherever GET does, except for pops.
     Later versions may add members to responses, and values to their enumerations.
-    An operation other than GET rejects a query parameter that it does not list, and a DELETE rejects the members of a
-    body that it does not list.
+    An unknown or repeated field of a body gets 400. So does such a query parameter, except in a GET that only reads.
 
     Besides those that it lists, any operation can return these errors:
 
@@ -434,7 +433,7 @@ paths:
       summary: Ask the sinks to close their open windows
       description: >-
         The request does not wait. The records are in the lake when `getCompleteness` has reached the `through`
-        of the response. Without a body, all queues are flushed. Unknown members are rejected.
+        of the response. Without a body, all queues are flushed.
       security: [{token: [read-write]}]
       requestBody:
         required: false
@@ -473,6 +472,7 @@ paths:
         - {$ref: '#/components/parameters/leaseSeconds'}
         - {$ref: '#/components/parameters/autoAck'}
         - {$ref: '#/components/parameters/commitOnDelivery'}
+        - {$ref: '#/components/parameters/frames'}
       responses:
         '200': {$ref: '#/components/responses/Messages'}
         '204':
@@ -488,9 +488,11 @@ paths:
       operationId: pop
       tags: [Consumers]
       summary: Lease the next messages of a queue
-      description: The first pop of a group creates it, and the queue too.
+      description: The first pop of a group creates it, and the queue too. `namespace` and `task` have no effect.
       security: [{token: [consume]}]
       parameters:
+        - {$ref: '#/components/parameters/namespace'}
+        - {$ref: '#/components/parameters/task'}
         - {$ref: '#/components/parameters/consumerGroup'}
         - {$ref: '#/components/parameters/subscriptionMode'}
         - {$ref: '#/components/parameters/subscriptionFrom'}
@@ -503,6 +505,7 @@ paths:
         - {$ref: '#/components/parameters/leaseSeconds'}
         - {$ref: '#/components/parameters/autoAck'}
         - {$ref: '#/components/parameters/commitOnDelivery'}
+        - {$ref: '#/components/parameters/frames'}
       responses:
         '200': {$ref: '#/components/responses/Messages'}
         '204':
@@ -519,8 +522,11 @@ paths:
       operationId: popPartition
       tags: [Consumers]
       summary: Lease the next messages of a partition
+      description: The parameters `namespace` and `task` have no effect.
       security: [{token: [consume]}]
       parameters:
+        - {$ref: '#/components/parameters/namespace'}
+        - {$ref: '#/components/parameters/task'}
         - {$ref: '#/components/parameters/consumerGroup'}
         - {$ref: '#/components/parameters/subscriptionMode'}
         - {$ref: '#/components/parameters/subscriptionFrom'}
@@ -533,6 +539,7 @@ paths:
         - {$ref: '#/components/parameters/leaseSeconds'}
         - {$ref: '#/components/parameters/autoAck'}
         - {$ref: '#/components/parameters/commitOnDelivery'}
+        - {$ref: '#/components/parameters/frames'}
       responses:
         '200': {$ref: '#/components/responses/Messages'}
         '204':
@@ -1674,7 +1681,6 @@ paths:
       operationId: resumeLake
       tags: [Node]
       summary: Continue after the last window of a lake that is ahead of the broker
-      description: Unknown members are rejected.
       security: [{operatorToken: [admin]}]
       requestBody:
         required: true
@@ -1697,7 +1703,7 @@ paths:
       tags: [Node]
       summary: End the registration of a sink of the default tenant that is gone for good
       description: >-
-        Unknown members are rejected, and so is a sink that still runs. If the lake lacks records of
+        A sink that still runs is rejected. If the lake lacks records of
         the queues, the request needs `abandon`.
       security: [{operatorToken: [admin]}]
       requestBody:
@@ -1720,7 +1726,7 @@ paths:
       operationId: moveSink
       tags: [Node]
       summary: Move a sink of the default tenant to the lake in the nodes' settings
-      description: All running nodes must have the new settings. Unknown members are rejected.
+      description: All running nodes must have the new settings.
       security: [{operatorToken: [admin]}]
       requestBody:
         required: true
@@ -1742,7 +1748,7 @@ paths:
       operationId: remirrorQueue
       tags: [Node]
       summary: Pause a queue, and mirror it again once its part of the lake is empty
-      description: The sink deletes nothing. Unknown members are rejected.
+      description: The sink deletes nothing.
       security: [{operatorToken: [admin]}]
       requestBody:
         required: true
@@ -1788,7 +1794,7 @@ paths:
       operationId: giveUpRecords
       tags: [Node]
       summary: Give up the records of a queue that no node can read
-      description: Fails if a member cannot be asked for its copy. Unknown members of the body are rejected.
+      description: Fails if a member cannot be asked for its copy.
       security: [{operatorToken: [admin]}]
       requestBody:
         required: true
@@ -1810,7 +1816,7 @@ paths:
       operationId: acknowledgeLosses
       tags: [Node]
       summary: Acknowledge a sink's lost records, so that the status no longer reports them
-      description: Without `through`, the request only lists the losses. Unknown members are rejected.
+      description: Without `through`, the request only lists the losses.
       security: [{operatorToken: [admin]}]
       requestBody:
         required: true
@@ -1832,7 +1838,7 @@ paths:
       operationId: setFetchConcurrency
       tags: [Node]
       summary: Override QUEEN_S3_FETCH_CONCURRENCY on all nodes, for the sinks of all tenants
-      description: The value must be from 1 to 256. Unknown members are rejected.
+      description: The value must be from 1 to 256.
       security: [{operatorToken: [admin]}]
       requestBody:
         required: true
@@ -1954,7 +1960,7 @@ paths:
       operationId: dropIcebergDays
       tags: [Iceberg]
       summary: Drop old days from Iceberg tables, or the table of a deleted queue
-      description: It deletes no object, and cannot be undone. Unknown members are rejected.
+      description: It deletes no object, and cannot be undone.
       security: [{operatorToken: [admin]}]
       requestBody:
         required: true
@@ -2717,6 +2723,11 @@ components:
       in: query
       description: The same as `autoAck`.
       schema: {type: boolean, default: false}
+    frames:
+      name: frames
+      in: query
+      description: Has no effect. The response is always JSON.
+      schema: {type: boolean}
     namespace:
       name: namespace
       in: query
@@ -2885,7 +2896,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/api.MembershipErrorResponse'}
     Invalid:
-      description: The request is invalid. Unknown members are too.
+      description: The request is invalid.
       content:
         application/json:
           schema: {$ref: '#/components/schemas/controlplane.ErrorResponse'}
@@ -3109,7 +3120,7 @@ components:
         strict:
           type: [boolean, 'null']
           description: >-
-            Reject the request if one of its options is unknown or would have no effect. Only an
+            Reject the request if one of its options would have no effect. Only an
             administrator's strict request can turn encryption off.
         namespace: {type: [string, 'null']}
         task: {type: [string, 'null']}

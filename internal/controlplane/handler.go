@@ -79,9 +79,13 @@ func Routes() []Route {
 // checkInputs rejects the query parameters that the route does not take, and the members of a body
 // that its handler does not decode.
 func (route Route) checkInputs(r *http.Request, body []byte) error {
+	if route.Method == http.MethodGet {
+		return nil
+	}
+
 	err := api.CheckQuery(r, route.Query)
 	if err == nil && (route.Method == http.MethodDelete || route.Pattern == purgePattern) {
-		err = api.CheckNoMembers(body)
+		err = api.CheckFields(body, new(struct{}))
 	}
 	if err != nil {
 		return CodeInvalid.Errorf("%s", service.AsError(err).Text)
@@ -187,6 +191,10 @@ func (r *request) decode(into any) error {
 	if !json.Valid(r.body) || bytes.TrimSpace(r.body)[0] != '{' {
 		return CodeInvalid.Errorf("the body is not a JSON object")
 	}
+	if err := api.CheckFields(r.body, into); err != nil {
+		return CodeInvalid.Errorf("%s", service.AsError(err).Text)
+	}
+
 	decoder := json.NewDecoder(bytes.NewReader(r.body))
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(into)

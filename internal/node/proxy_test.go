@@ -137,11 +137,10 @@ func (f *proxyFixture) close() {
 // exampleRequest returns a request for a route. The request names the queue "orders" or the KV
 // entry ns/key.
 func exampleRequest(route api.Route) (path, body string) {
-	const entries = `{"entries":[{"queue":"orders","partition":"private","offset":0,"timestamp":0}]}`
 	bodies := map[string]string{
 		"POST /api/v1/push":               guidePush,
-		"POST /api/v1/fetch":              entries,
-		"POST /api/v1/fetch/offsets":      entries,
+		"POST /api/v1/fetch":              `{"entries":[{"queue":"orders","partition":"private"}]}`,
+		"POST /api/v1/fetch/offsets":      `{"entries":[{"queue":"orders","partition":"private","timestamp":0}]}`,
 		"POST /api/v1/partitions/changed": `{"entries":[{"queue":"orders"}]}`,
 		"POST /api/v1/kv":                 `{"operations":[{"op":"get","ns":"ns","key":"key"}]}`,
 		"PUT /api/v1/kv/:ns/*key":         `{"value":1,"forever":true}`,

@@ -157,12 +157,11 @@ func TestEveryRouteIsolatesTenants(t *testing.T) {
 // checkIsolation stores data for the victims, which are keyed by tenant. It then lets an
 // administrator of another tenant try to read and change that data through every route.
 func checkIsolation(t *testing.T, attacker identity, victims map[string]identity) {
-	const entries = `{"entries":[{"queue":"q","partition":"p","timestamp":0}]}`
 	bodies := map[string]string{
 		"/api/v1/push":               `{"items":[{"queue":"q","partition":"p","transactionId":"1","payload":"OWNER"}]}`,
-		"/api/v1/fetch":              entries,
-		"/api/v1/fetch/offsets":      entries,
-		"/api/v1/partitions/changed": entries,
+		"/api/v1/fetch":              `{"entries":[{"queue":"q","partition":"p"}]}`,
+		"/api/v1/fetch/offsets":      `{"entries":[{"queue":"q","partition":"p","timestamp":0}]}`,
+		"/api/v1/partitions/changed": `{"entries":[{"queue":"q"}]}`,
 		"/api/v1/kv":                 `[{"op":"get","ns":"n","key":"k"}]`,
 		"/api/v1/kv/n/k":             `{"value":"OWNER","forever":true}`,
 		"/api/v1/configure":          `{"queue":"q","namespace":"OWNER"}`,

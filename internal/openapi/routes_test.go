@@ -64,7 +64,7 @@ func TestOperationsMatchRouteTables(t *testing.T) {
 	}
 }
 
-// A route other than GET rejects the query parameters that its table lacks.
+// Except for a GET that only reads, a route rejects the query parameters that its table lacks.
 func TestQueryParametersMatchRouteTables(t *testing.T) {
 	want := map[string][]string{}
 	parameter := regexp.MustCompile(`[:*](\w+)`)
@@ -88,7 +88,7 @@ func TestQueryParametersMatchRouteTables(t *testing.T) {
 	}
 	for name, query := range want {
 		method, path, _ := strings.Cut(name, " ")
-		if method == "GET" {
+		if method == "GET" && len(query) == 0 {
 			continue
 		}
 		var shared []declared

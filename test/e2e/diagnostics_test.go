@@ -76,9 +76,10 @@ func TestBrokenStderrDoesNotAffectBroker(t *testing.T) {
 			}
 			dropped := regexp.MustCompile(`\nqueen_log_lines_dropped_total [1-9]`)
 			harness.Eventually(t, 2*time.Minute, func() (bool, string) {
-				for range 100 { // each unknown option causes a warning
+				for range 100 { // each ineffective option causes a warning
 					requestOK(t, b, "POST", "/api/v1/configure", `{"queue":"`+strings.Repeat("q", 250)+
-						`","options":{"a":1,"b":1,"c":1,"d":1,"e":1,"f":1,"g":1,"h":1}}`)
+						`","options":{"maxSize":1,"priority":1,"ttl":1,"leaseTime":0,"retryLimit":-1,`+
+						`"retentionSeconds":1,"retentionBytes":1000,"deadLetterQueue":false}}`)
 				}
 				return dropped.MatchString(requestOK(t, b, "GET", "/metrics/prometheus", "")), "no line was dropped"
 			})

@@ -205,7 +205,7 @@ type message struct {
 
 func (m message) ack(group, status string) object {
 	return object{
-		"type": "ack", "transactionId": m.TransactionID, "partitionId": m.PartitionID, "leaseId": m.LeaseID,
+		"transactionId": m.TransactionID, "partitionId": m.PartitionID, "leaseId": m.LeaseID,
 		"consumerGroup": group, "status": status,
 	}
 }
@@ -303,7 +303,9 @@ func (w *Workload) forward(r *rand.Rand, d *delivery) {
 	to := resultsOf(d.cursor.partitionKey)
 	var operations []object
 	for _, m := range d.messages {
-		operations = append(operations, m.ack(forwardGroup, "completed"),
+		ack := m.ack(forwardGroup, "completed")
+		ack["type"] = "ack"
+		operations = append(operations, ack,
 			object{"type": "push", "queue": to.queue, "partition": to.partition, "payload": m.Data})
 	}
 	end := d.messages[len(d.messages)-1].Offset + 1
