@@ -19,7 +19,7 @@ import (
 
 // This file has the wording of notices, for the status, the queue's page, `columns list` and `columns suggest`.
 
-// maxNoticesInStatus is how many notices the status spells out.
+// maxNoticesInStatus is how many notices the status spells out. Each has another remedy.
 const maxNoticesInStatus = 3
 
 const (
@@ -62,20 +62,20 @@ func (c *Console) nameFields(ctx context.Context, tenant uuid.UUID, p *health.Pr
 		return
 	}
 	slices.SortStableFunc(warnings, func(a, b sinkapi.Notice) int { return cmp.Compare(b.At, a.At) })
-	schema.Notices = warnings[:min(len(warnings), maxNoticesInStatus)]
+	schema.Notices = warnings
 
 	p.Detail = fmt.Sprintf("In queue %.256q:", queue)
-	remedies := ""
+	var remedies []string
 	for _, n := range DescribeNotices(queue, schema, declared) {
-		p.Detail += " " + n.Detail
-		if !strings.Contains(remedies, n.Advice) {
-			remedies += n.Advice + " "
+		if len(remedies) < maxNoticesInStatus && !slices.Contains(remedies, n.Advice) {
+			p.Detail += " " + n.Detail
+			remedies = append(remedies, n.Advice)
 		}
 	}
-	if len(warnings) > maxNoticesInStatus {
-		p.Detail += fmt.Sprintf(" And %d more.", len(warnings)-maxNoticesInStatus)
+	if len(warnings) > len(remedies) {
+		p.Detail += fmt.Sprintf(" And %d more.", len(warnings)-len(remedies))
 	}
-	p.Advice = remedies + p.Advice
+	p.Advice = strings.Join(append(remedies, p.Advice), " ")
 }
 
 // DescribeNotices puts the notices of a schema into words. declared is the queue option `columns`.
