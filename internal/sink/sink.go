@@ -31,7 +31,7 @@ import (
 	"queen/upload/s3client"
 )
 
-// Version is shown in the status, the startup log line and the writer field of manifests.
+// Version is that of the sink's formats, not of Queen. The sink's status and the manifests have it.
 const Version = "2.0.0"
 
 // maxWorkers is how many queues may run at once. A small window spends most of its time waiting for

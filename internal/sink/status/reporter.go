@@ -166,7 +166,7 @@ func (r *Reporter) Starting() {
 		sse += " ***" + id[max(0, len(id)-4):]
 	}
 	r.opts.Logger.Info().
-		Str("version", r.opts.Version).Str("tenant", c.Tenant).Str("sink", c.Name).Str("instance", c.Instance).
+		Str("tenant", c.Tenant).Str("sink", c.Name).Str("instance", c.Instance).
 		Strs("queues", sinkstate.Selectors(c.Spec())).Str("partitions", "discovery").
 		Str("s3", c.Endpoint).Str("bucket", c.Bucket).Str("prefix", c.Prefix).Str("region", c.Region).
 		Str("addressing", addressing).Str("credentials", credentials).Str("sse", sse).
