@@ -80,7 +80,8 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *request, _ []string) 
 	}
 	if existed && meta.SinkOptions().Format != old.Format {
 		warnings = append(warnings, "if the queue gets both JSONL and Parquet objects, the views of `queen lake ddl` "+
-			"for Trino and Athena fail: use its Iceberg table or another engine")
+			"for Trino and Athena fail: use its Iceberg table or another engine. "+
+			"After a change to JSONL, print the views of other engines again")
 	}
 	return writeJSON(w, http.StatusOK, ConfigureResponse{
 		Configured: true,

@@ -16,7 +16,7 @@ import (
 // its last record, and is one of:
 //   - too old for the lake: written before the sink became responsible for ("covered") the queue,
 //     or before the lake's first window after an expiry or a `queen lake resume`;
-//   - not mirrored yet, because it is newer than the last window that the listing found;
+//   - newer than the listed windows, so not mirrored yet or committed during the audit;
 //   - missing, which is a problem.
 //
 // A record that is still in the log is classified by its timestamp. If retention has removed the
@@ -34,13 +34,26 @@ type logAudit struct {
 	whole      bool          // the lake has every window of this log, starting with the first
 
 	firstWrites map[string]record.Micros // by partition; read on first use
-	backlog     int64                    // records that are not mirrored yet
-	oldest      record.Micros            // timestamp of the oldest record in the backlog
+	tails       []tail
+}
+
+// tail is the records of a partition that are newer than the last window that the listing found.
+type tail struct {
+	Partition
+	records int64
+	oldest  record.Micros
+}
+
+// queueBacklog is the tails of one queue.
+type queueBacklog struct {
+	keys  *queueKeys
+	sink  string // "" for a deleted queue
+	tails []tail
 }
 
 // checkLog runs a logAudit for one queue. h is the history of the queue's windows.
 func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c coverage) (err error) {
-	l := &logAudit{audit: a, log: a.options.Log, keys: q, queue: unescapeName(q.queue), history: h, oldest: never}
+	l := &logAudit{audit: a, log: a.options.Log, keys: q, queue: unescapeName(q.queue), history: h}
 	if err := l.setBounds(ctx, c); err != nil {
 		return err
 	}
@@ -87,7 +100,7 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 	if c.movedAway { // the newer records belong in another lake
 		return nil
 	}
-	return a.addBacklog(ctx, q, l.backlog, l.oldest)
+	return a.addBacklog(ctx, queueBacklog{keys: q, sink: c.sink, tails: l.tails})
 }
 
 func (l *logAudit) setBounds(ctx context.Context, c coverage) error {
@@ -97,7 +110,7 @@ func (l *logAudit) setBounds(ctx context.Context, c coverage) error {
 	l.whole = l.keys.unaudited() == 0 && len(l.keys.resumes) == 0 && len(l.keys.unread) == 0 &&
 		(c.firstWindow() == 1 || c.movedAway)
 	// If no window was audited, the committed windows have expired or are elsewhere, except for those
-	// that were written after the listing. Their records count as not mirrored yet.
+	// that were written after the listing.
 	if late := l.keys.firstLate; h.end == record.Beginning && c.pointer != nil && late != 1 {
 		l.begin = c.pointer.End
 		if late > 0 {
@@ -199,19 +212,23 @@ func (l *logAudit) checkTail(ctx context.Context, p Partition, created record.Mi
 		}
 		return nil
 	}
+
+	t := tail{Partition: p, oldest: p.LastWrite}
 	switch removed := p.Low - next; {
 	case removed <= 0:
 	case p.LastWrite < l.end:
 		l.audit.reportf(l.keys.String(), "lacks offsets %d to %d of partition %q, which the broker has removed "+
 			"and no manifest lists as lost", next, p.Low-1, p.Name)
 	default: // the next window must list the removed records as lost
-		l.backlog += removed
-		l.oldest = min(l.oldest, p.LastWrite)
+		t.records = removed
 	}
 	_, newer, err := l.reportMissing(ctx, p.Name, max(next, p.Low), p.High)
 	if newer != nil {
-		l.backlog += p.High - newer.Offset
-		l.oldest = min(l.oldest, newer.TS)
+		t.records += p.High - newer.Offset
+		t.oldest = newer.TS
+	}
+	if t.records > 0 {
+		l.tails = append(l.tails, t)
 	}
 	return err
 }
@@ -241,7 +258,7 @@ func (l *logAudit) reportMissing(
 	var first Row
 	if l.keys.skipped > 0 {
 		var err error
-		if from, err = l.skipOlder(ctx, partition, from, to); err != nil {
+		if from, _, err = skipOlder(ctx, l.log, l.queue, partition, from, to, l.begin); err != nil {
 			return 0, nil, err
 		}
 	}
@@ -275,43 +292,111 @@ func (l *logAudit) reportMissing(
 	return missing, newer, nil
 }
 
-// skipOlder returns the first offset in [from, to) that is not older than the audited windows, or to.
-// It looks at the last offset first, because usually all are older.
-func (l *logAudit) skipOlder(ctx context.Context, partition string, from, to int64) (int64, error) {
+// skipOlder returns the first offset in [from, to) that is not older than bound, or to. It also
+// returns that record's timestamp, or never. It looks at the last offset first, because usually all
+// are older.
+func skipOlder(
+	ctx context.Context, log Log, queue, partition string, from, to int64, bound record.Micros,
+) (int64, record.Micros, error) {
+	ts := never
 	for probe := to - 1; from < to; probe = from + (to-from)/2 {
-		rows, _, _, err := l.log.Fetch(ctx, l.queue, partition, probe, 1)
-		if err != nil {
-			return 0, err
-		}
-		if len(rows) > 0 && rows[0].TS < l.begin {
-			from = probe + 1
-		} else {
+		rows, _, _, err := log.Fetch(ctx, queue, partition, probe, 1)
+		switch {
+		case err != nil:
+			return 0, 0, err
+		case len(rows) == 0:
 			to = probe
+		case rows[0].TS < bound:
+			from = probe + 1
+		default:
+			to = probe
+			ts = rows[0].TS
 		}
 	}
-	return from, nil
+	return from, ts, nil
 }
 
-// addBacklog notes in the summary that a number of records are not mirrored yet. oldest is the
-// timestamp of the oldest such record.
-func (a *audit) addBacklog(ctx context.Context, q *queueKeys, records int64, oldest record.Micros) error {
-	if records == 0 {
+// addBacklog keeps a backlog for countBacklog, and reports it if it has outlasted Options.Wait.
+func (a *audit) addBacklog(ctx context.Context, b queueBacklog) error {
+	if len(b.tails) == 0 {
 		return nil
 	}
-	q.hasBacklog = true
-	now, err := a.options.Log.SafeTime(ctx)
+	b.keys.hasBacklog = true
+	a.backlogs = append(a.backlogs, b)
+	if !slices.ContainsFunc(b.tails, func(t tail) bool { return t.oldest <= a.deadline }) {
+		return nil
+	}
+
+	total, err := b.sum(ctx, a.options.Log)
+	switch where := b.keys.String(); {
+	case err != nil || total.Records == 0:
+	case a.queueOptions[total.Queue].IsDisabled():
+		a.reportf(where, "has %s, and is paused: set sinkEnabled=true, or verify without --wait", total)
+	default:
+		a.reportf(where, "has %s after a wait of %v: queen status says why", total, a.options.Wait)
+	}
+	return err
+}
+
+func (b queueBacklog) sum(ctx context.Context, log Log) (Backlog, error) {
+	now, err := log.SafeTime(ctx)
+	total := Backlog{Queue: unescapeName(b.keys.queue)}
+	oldest := now
+	for _, t := range b.tails {
+		total.Records += t.records
+		oldest = min(oldest, t.oldest)
+	}
+
+	total.OldestSeconds = now.Time().Sub(oldest.Time()).Round(time.Millisecond).Seconds()
+	return total, err
+}
+
+// countBacklog adds a backlog to the summary. An audit may take hours, in which the sink goes on.
+// So this is the last step, and it counts separately what the sink has committed since the listing.
+func (a *audit) countBacklog(ctx context.Context, b queueBacklog) error {
+	log, summary := a.options.Log, a.summary.Broker
+	end, err := a.lateEnd(ctx, b)
 	if err != nil {
 		return err
 	}
-	age := max(0, now.Time().Sub(oldest.Time())).Round(time.Millisecond)
-	backlog := Backlog{Queue: unescapeName(q.queue), Records: records, OldestSeconds: age.Seconds()}
-	a.summary.Broker.NotMirrored = append(a.summary.Broker.NotMirrored, backlog)
-	switch {
-	case oldest > a.deadline:
-	case a.queueOptions[backlog.Queue].IsDisabled():
-		a.reportf(q.String(), "has %s, and is paused: set sinkEnabled=true, or verify without --wait", backlog)
-	default:
-		a.reportf(q.String(), "has %s after a wait of %v: queen status says why", backlog, a.options.Wait)
+
+	for i, t := range b.tails {
+		if t.oldest >= end {
+			continue
+		}
+		next, oldest := t.High, never
+		if t.LastWrite >= end {
+			from := max(t.Low, t.High-t.records)
+			next, oldest, err = skipOlder(ctx, log, unescapeName(b.keys.queue), t.Name, from, t.High, end)
+			if err != nil {
+				return err
+			}
+		}
+		b.tails[i] = tail{records: t.High - next, oldest: oldest}
+		summary.DuringAudit += t.records - b.tails[i].records
 	}
-	return nil
+
+	total, err := b.sum(ctx, log)
+	if total.Records > 0 {
+		summary.NotMirrored = append(summary.NotMirrored, total)
+	}
+	return err
+}
+
+// lateEnd returns the end of a queue's last window if the sink has committed that window to this
+// lake after the listing. Otherwise it returns record.Beginning.
+func (a *audit) lateEnd(ctx context.Context, b queueBacklog) (record.Micros, error) {
+	if b.sink == "" {
+		return record.Beginning, nil
+	}
+	p, err := a.options.Log.Pointer(ctx, b.sink, unescapeName(b.keys.queue))
+	if err != nil || !a.isUnderPrefix(b.keys, p) || p.K <= b.keys.last {
+		return record.Beginning, err
+	}
+
+	windows, err := a.listManifests(ctx, b.keys)
+	if !windows[p.K] { // the audited lake is a copy
+		return record.Beginning, err
+	}
+	return p.End, nil
 }

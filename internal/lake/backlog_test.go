@@ -290,11 +290,11 @@ func (s *listedStore) List(ctx context.Context, prefix string) iter.Seq2[Object,
 }
 
 // Each of three windows has one record. The sink goes on while Verify runs.
-func TestRecordsCommittedAfterTheListingCountAsNotMirrored(t *testing.T) {
+func TestRecordsCommittedAfterTheListingAreCountedSeparately(t *testing.T) {
 	for name, c := range map[string]struct {
 		data, manifests string // the windows whose objects the listing finds
 		before, after   int    // the commit pointer before and after the listing
-		pending         int64
+		unchecked       int64
 	}{
 		"first window":            {"", "", 0, 1, 3},
 		"all windows":             {"", "", 0, 3, 3},
@@ -327,7 +327,9 @@ func TestRecordsCommittedAfterTheListingCountAsNotMirrored(t *testing.T) {
 					log.windows["orders"] = c.after
 				}
 				s, problems := verify(t, store, Options{Log: log, Wait: wait})
-				if b := s.Broker.NotMirrored; len(b) != 1 || b[0].Records != c.pending {
+				want := Backlog{Records: int64(3 - c.after), OldestSeconds: float64(90 - 10*c.after)}
+				during := c.unchecked - want.Records
+				if !strings.HasPrefix(s.Broker.String(), want.String()) || s.Broker.DuringAudit != during {
 					t.Errorf("%s, wait %v: %s", name, wait, s)
 				}
 				overdue := len(problems) == 1 && strings.Contains(problems[0], "after a wait of 1s")

@@ -255,7 +255,7 @@ func TestDDLWithTypedColumns(t *testing.T) {
 		{payloads: []string{"{}"}, option: option + `,{"name":"at","type":"timestamptz"}`},
 		{payloads: []string{"{}"}, format: "jsonl"},
 	}
-	fallbacks := map[string]string{"duckdb": "json_type", "clickhouse": "JSONType", "spark": "from_json"}
+	fallbacks := map[string]string{"duckdb": "json_type", "clickhouse": "JSONType", "spark": "VARIANT"}
 	for _, engine := range []string{"trino", "athena"} {
 		golden(t, engine+"-columns.sql", typedDDL(t, typedLake(t, nil, windows[:2]...), engine))
 	}
@@ -263,16 +263,18 @@ func TestDDLWithTypedColumns(t *testing.T) {
 		golden(t, engine+"-columns.sql", typedDDL(t, typedLake(t, nil, windows...), engine))
 
 		store := typedLake(t, nil, windows[0], windows[0])
-		forParquet := func() string { // the first query of the view is for JSONL
-			_, sql, _ := strings.Cut(typedDDL(t, store, engine), unionAll)
-			return sql
-		}
-		if sql := forParquet(); strings.Contains(sql, fallback) {
+		if sql := typedDDL(t, store, engine); strings.Contains(sql, fallback) {
 			t.Errorf("a fallback, although every window has the columns:\n%s", sql)
 		}
 		delete(store, manifestDir+"0000000001.json")
-		if sql := forParquet(); !strings.Contains(sql, fallback) {
+		if sql := typedDDL(t, store, engine); !strings.Contains(sql, fallback) {
 			t.Errorf("no fallback for an object whose manifest has expired:\n%s", sql)
+		}
+
+		store = typedLake(t, nil, windows[2], windows[0])
+		delete(store, manifestDir+"0000000001.json")
+		if sql := typedDDL(t, store, engine); !strings.Contains(sql, payloadKey) {
+			t.Errorf("no query for a JSONL object whose manifest has expired:\n%s", sql)
 		}
 	}
 }

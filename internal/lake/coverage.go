@@ -326,7 +326,8 @@ func (a *audit) checkDeletedQueues(ctx context.Context) error {
 	deleted, err := a.deletedQueues(ctx)
 	for _, d := range deleted {
 		q := &queueKeys{tenant: record.EscapeName(a.options.Tenant), queue: record.EscapeName(d.Queue)}
-		err = cmp.Or(err, a.addBacklog(ctx, q, d.Records, d.Oldest))
+		tails := []tail{{records: d.Records, oldest: d.Oldest}}
+		err = cmp.Or(err, a.addBacklog(ctx, queueBacklog{keys: q, tails: tails}))
 	}
 	return err
 }

@@ -29,8 +29,7 @@ func Engines() []string { return slices.Sorted(maps.Keys(dialects())) }
 type dialect struct {
 	header string // precedes the statements of the first queue
 	write  func(t *table) string
-	// bothFormats is set if a view can include a format of which the queue has no object yet. The view then
-	// stays complete when the queue's format changes.
+	// bothFormats is set if a view can include a format of which the queue has no object yet.
 	bothFormats bool
 	// wildcards are the characters that the engine would take for a pattern, and that write does not escape.
 	wildcards string
@@ -105,8 +104,15 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 			first:    q.firstDay(o.Prefix, s.last),
 			shapes:   s.shapes,
 			typed:    s.typed.withQueueColumns(o, unescapeName(q.tenant), unescapeName(q.queue)),
+
+			onlyParquet: !q.hasNonParquet,
 		}
-		if d.bothFormats {
+		title := q.String()
+		switch {
+		case !d.bothFormats:
+		case t.onlyParquet:
+			title += "\n-- If the queue changes to JSONL, queries fail until you run queen lake ddl again."
+		default:
 			t.shapes = withBothFormats(s.shapes)
 		}
 		statements := d.write(t)
@@ -116,7 +122,7 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 				"them to be alike: use --for duckdb, clickhouse or spark", engine)
 			continue
 		}
-		if _, err := fmt.Fprintf(to, "%s-- %s\n%s\n", d.header, q, statements); err != nil {
+		if _, err := fmt.Fprintf(to, "%s-- %s\n%s\n", d.header, title, statements); err != nil {
 			return a.summary, err
 		}
 		d.header = ""
@@ -156,6 +162,11 @@ type table struct {
 	first    string         // day of the first object
 	shapes   map[shape]bool // what the statements read; false if the queue has no such object yet
 	typed    typedColumns
+
+	// onlyParquet means that the view needs no query for JSONL. It must not miss later JSONL objects
+	// silently, so it reads every object as Parquet, which then fails. The reverse does not work,
+	// because any bytes pass for lines of text. So a view over JSONL always includes Parquet.
+	onlyParquet bool
 }
 
 // identifier turns a queue's name into an SQL identifier that every engine accepts: "Web-Clicks"
@@ -201,13 +212,16 @@ func (s shape) glob() string {
 	return "/dt=*/w-*"
 }
 
-// extensions returns a pattern for the end of a key with this format, and any compression. It has whole
-// extensions, because a key may contain a partition name such as "a.jsonl".
-func (s shape) extensions() string {
-	if s.format == "parquet" {
-		return ".parquet"
+// extensions returns a pattern for the end of a key with the format of s, and any compression. It
+// has whole extensions, because a key may contain a partition name such as "a.jsonl".
+func (t *table) extensions(s shape) string {
+	switch {
+	case s.format != "parquet":
+		return ".{jsonl,jsonl.gz,jsonl.zst}"
+	case t.onlyParquet:
+		return ""
 	}
-	return ".{jsonl,jsonl.gz,jsonl.zst}"
+	return ".parquet"
 }
 
 // sourceName names the helper table over the objects of one shape, which some engines need
@@ -297,9 +311,9 @@ func duckDB(t *table) string {
 		glob := t.duckDBGlob(s)
 		if s.format == "parquet" {
 			if len(p.stored) > 0 || !t.shapes[s] {
-				return duckDBStored(p, glob)
+				return t.duckDBStored(p, glob)
 			}
-			glob += s.extensions()
+			glob += t.extensions(s)
 		}
 		files := quoted(glob) + ",\n      "
 		files += "hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE'"
@@ -339,7 +353,7 @@ func duckDBLines(files, rest string) string {
 func clickHouse(t *table) string {
 	d := clickHouseColumns()
 	return t.view(`VIEW "`+t.name+`"`, d, func(s shape, p period) string {
-		glob := s.glob() + s.extensions()
+		glob := s.glob() + t.extensions(s)
 		source := "file(" + quoted(t.url("")+glob)
 		if t.location.Bucket != "" {
 			// s3() takes a URL, so the percent signs in a key must be escaped.
@@ -388,7 +402,7 @@ func spark(t *table) string {
 		// Spark rejects a path that matches nothing, but not such a filter.
 		return fmt.Sprintf("CREATE OR REPLACE TEMPORARY VIEW `%s` (%s)\nUSING %s\n"+
 			"OPTIONS (path %s,\n  pathGlobFilter %s,\n  basePath %s);\n", t.sourceName(s), columns, using,
-			quoted(t.url("s3a")+s.glob()), quoted("*"+s.extensions()), quoted(t.url("s3a")))
+			quoted(t.url("s3a")+s.glob()), quoted("*"+t.extensions(s)), quoted(t.url("s3a")))
 	})
 	return strings.Join(sources, "") + t.view("TEMPORARY VIEW `"+t.name+"`", d, func(s shape, p period) string {
 		rest := "payload, dt, " + s.hourOr("CAST(NULL AS STRING)") + p.eachStored(d.listed)

@@ -250,6 +250,10 @@ func (t *table) view(name string, d columnDialect, source func(s shape, p period
 			if s.format == "parquet" {
 				periods = parquetPeriods
 			}
+			if len(t.shapes) == 1 && len(periods[0].stored) == len(t.typed.columns) { // no union, no fallback
+				return source(s, periods[0])
+			}
+
 			var selects []string
 			for _, p := range periods {
 				selects = append(selects, d.selectTyped(t.typed, p, source(s, p), "payload", further))
@@ -364,10 +368,10 @@ func duckDBField(json string, path []string) (f jsonField) {
 //
 // DuckDB 1.5 skips objects by their key only if the key's column is named filename. A typed column
 // may have that name too, so the typed columns are read under their ids and then renamed.
-func duckDBStored(p period, glob string) string {
-	field := func(id int, name string, t sinkapi.ColumnType) string {
+func (t *table) duckDBStored(p period, glob string) string {
+	field := func(id int, name string, kind sinkapi.ColumnType) string {
 		return fmt.Sprintf("\n        %d: {name: '%s', type: '%s', default_value: NULL}",
-			id, name, duckDBColumns().types[t])
+			id, name, duckDBColumns().types[kind])
 	}
 	fields := []string{
 		field(1, "partition", sinkapi.String), field(2, "offset", sinkapi.Long),
@@ -379,7 +383,9 @@ func duckDBStored(p period, glob string) string {
 	}
 	renamed := p.eachStored(func(c sinkapi.LakeColumn) string { return fmt.Sprintf(`, "#%d" AS "%s"`, c.ID, c.Name) })
 	where := p.where(compareKey("regexp_extract(filename, " + startInKey + ", 1)"))
-	where = "\n  WHERE ends_with(filename, '.parquet')" + strings.Replace(where, "WHERE", "  AND", 1)
+	if !t.onlyParquet {
+		where = "\n  WHERE ends_with(filename, '.parquet')" + strings.Replace(where, "WHERE", "  AND", 1)
+	}
 	return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts%s,
     payload AS "#text", %s AS payload,
     regexp_extract(filename, '/dt=([0-9-]+)/(hour=[0-9]+/)?[^/]*$', 1)::DATE AS dt,

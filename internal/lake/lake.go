@@ -75,6 +75,8 @@ type Summary struct {
 // BrokerSummary counts what the broker has but the lake lacks.
 type BrokerSummary struct {
 	NotMirrored []Backlog `json:"notMirrored"`
+	// DuringAudit counts the records whose windows were committed after the lake was listed.
+	DuringAudit int64 `json:"committedDuringAudit"`
 	// EarlierPartitions counts the partitions whose first records are not in the lake, because
 	// those records were written before the sink became responsible for the queue.
 	EarlierPartitions int `json:"partitionsOlderThanSink"`
@@ -117,6 +119,9 @@ func (s BrokerSummary) String() string {
 		total.OldestSeconds = max(total.OldestSeconds, b.OldestSeconds)
 	}
 	text := total.String()
+	if s.DuringAudit > 0 {
+		text += ", " + count64(s.DuringAudit, "record") + " committed during the audit and not checked"
+	}
 	if s.EarlierPartitions > 0 {
 		text += ", " + count(s.EarlierPartitions, "partition") + " without the offsets from before the sink started"
 	}

@@ -18,7 +18,7 @@ func SampleQuery(at Location, l QueueLayout) string {
 	// Without Hive partitioning, no part of the path can replace a typed column of the same name.
 	query := duckDBLines(quoted(t.duckDBGlob(s))+", hive_partitioning = false", "payload")
 	if s.format == "parquet" {
-		query = "SELECT *\n  FROM read_parquet(" + quoted(t.duckDBGlob(s)+s.extensions()) +
+		query = "SELECT *\n  FROM read_parquet(" + quoted(t.duckDBGlob(s)+t.extensions(s)) +
 			",\n    union_by_name = true, hive_partitioning = false)"
 	}
 	query += "\n  LIMIT 10;"

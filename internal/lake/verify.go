@@ -112,6 +112,9 @@ func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (
 	if o.Log != nil {
 		err = cmp.Or(a.checkUnlistedQueues(ctx, queues), a.checkDeletedQueues(ctx), a.checkLateTables(ctx))
 	}
+	for _, b := range a.backlogs {
+		a.isolate(ctx, b.keys.String(), func() error { return a.countBacklog(ctx, b) })
+	}
 	return a.summary, cmp.Or(ctx.Err(), err)
 }
 
@@ -127,6 +130,7 @@ type audit struct {
 	queueOptions map[string]sinkstate.QueueOptions
 	sinkNames    []string      // names of those sinks, and of the sinks in the manifests read so far
 	deadline     record.Micros // records up to this time must be mirrored; see Options.Wait
+	backlogs     []queueBacklog
 }
 
 // queueKeys holds the keys that listing the store found for one queue.
@@ -146,6 +150,7 @@ type queueKeys struct {
 	sink          string         // the sink that the most recently read valid manifest names
 	unread        map[string]int // for each unknown format, how many windows Verify could not read
 	hasBacklog    bool           // the broker has records that are not mirrored yet; set by addBacklog
+	hasNonParquet bool           // a data object has another format, even if its window has expired
 	columns       columnHistory
 	markers       *hourMarkers // nil if the queue has none
 }
@@ -241,6 +246,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 		switch p.kind {
 		case dataKey:
 			q.data[object.Key] = object
+			q.hasNonParquet = q.hasNonParquet || !strings.HasSuffix(object.Key, ".parquet")
 		case manifestKey:
 			if want := fmt.Sprintf("/%010d.json", p.k); !strings.HasSuffix(object.Key, want) {
 				a.reportf(object.Key, "is not the canonical key of manifest %d", p.k)

@@ -4,6 +4,7 @@
     views.py ENGINE STATEMENTS WANT...
 
 ENGINE is duckdb, clickhouse (chdb) or spark. Each WANT is as for read.py. It prints one line for each, "ok ..." or "FAIL ...".
+The view "outdated" reads only Parquet from a queue that also has JSONL, so its queries must fail.
 """
 
 import json
@@ -64,6 +65,13 @@ def without_unpaired_surrogates(text):
 
 def read_views(engine, statements, queues):
     query, columns, x = {"duckdb": duckdb, "clickhouse": clickhouse, "spark": spark}[engine](statements)
+    for rest in ("", "WHERE transaction_id = 'none'"):
+        try:
+            print("FAIL the outdated view answers", query("SELECT count(*) FROM outdated " + rest))
+        except Exception as e:
+            if ".jsonl" not in str(e):
+                raise
+
     views = {}
     for queue in queues:
         name = re.sub(r"\W", "_", queue)

@@ -32,9 +32,10 @@ func difficultPayloads() []string {
 }
 
 // TestGeneratedViewsShowEveryRecord runs the statements of `queen lake ddl` in each engine, on
-// queues whose format has changed since the statements were printed. The views must show every record
-// with the text of its payload, and no payload may break a search. To prove that the comparison works,
-// the test also runs it with a wrong expected row.
+// queues whose format has changed since the statements were printed. A view over Parquet alone must
+// fail until it is printed again. The views must show every record with the text of its payload, and
+// no payload may break a search. To prove that the comparison works, the test also runs it with a
+// wrong expected row.
 func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 	bins, err := harness.Build()
 	if err != nil {
@@ -50,11 +51,16 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 		{name: "clickhouse-s3", engine: "clickhouse", target: "s3://views"},
 		{name: "spark", engine: "spark", target: g.Lake("views")},
 	}
+	ddl := func(args ...string) []byte {
+		cmd := exec.Command(bins.Queen, append([]string{"lake", "ddl", "--for"}, args...)...)
+		cmd.Env = harness.SinkEnv(g.URL, "views").List()
+		// ClickHouse takes the credentials as arguments after the URL.
+		return regexp.MustCompile(`FROM s3\('[^']*'`).ReplaceAll(output(t, cmd),
+			[]byte("$0, '"+harness.AccessKey+"', '"+harness.SecretKey+"'"))
+	}
 	want, err := json.Marshal(fillBothFormats(t, bins, g, "views", func() {
 		for i, c := range cases {
-			ddl := exec.Command(bins.Queen, "lake", "ddl", "--for", c.engine, c.target)
-			ddl.Env = harness.SinkEnv(g.URL, "views").List()
-			cases[i].printed = output(t, ddl)
+			cases[i].printed = ddl(c.engine, c.target)
 		}
 	}))
 	if err != nil {
@@ -64,9 +70,8 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 	wrong := writeFile(t, bytes.Replace(want, []byte("42.00"), []byte("42.0"), 1))
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			// ClickHouse takes the credentials as arguments after the URL.
-			statements := regexp.MustCompile(`FROM s3\('[^']*'`).ReplaceAll(c.printed,
-				[]byte("$0, '"+harness.AccessKey+"', '"+harness.SecretKey+"'"))
+			statements := slices.Concat(bytes.ReplaceAll(c.printed, []byte("a_b_100_"), []byte("outdated")),
+				ddl(c.engine, c.target, "--queue", "a/b 100%"))
 			views := exec.Command(bins.Python, "-B", filepath.Join(bins.Root, "test", "compat", "views.py"), c.engine,
 				writeFile(t, statements), right, wrong)
 			views.Dir = t.TempDir()

@@ -232,7 +232,8 @@ func (q *Queue) BucketChanged(k uint64, oldBucket, keys string) {
 // FormatChanged logs that the queue's next window will have another format than its last one.
 func (q *Queue) FormatChanged(from, to string) {
 	q.logWarn().Str("from", from).Str("to", to).
-		Msg("the queue's format has changed; the views of `queen lake ddl` for Trino and Athena will fail")
+		Msg("the queue's format has changed; the views of `queen lake ddl` for Trino and Athena will fail, " +
+			"and after a change to JSONL, other views must be printed again")
 }
 
 // AlignmentChanged logs that the keys of the queue's next window will have other directories.

@@ -59,6 +59,7 @@ SELECT partition, offset, transaction_id, ts, payload,
     'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
+-- If the queue changes to JSONL, queries fail until you run queen lake ddl again.
 CREATE OR REPLACE VIEW "events" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     coalesce(nullif(tryBase64Decode(JSONExtract("#head", 'valueBase64', 'Nullable(String)')), ''),
@@ -68,17 +69,9 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         || coalesce(JSONExtract("#head", 'suffix', 'Nullable(String)'), '') END) AS "_kafka_value"
   FROM (SELECT *, nullif(extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*(?:\\\\.[^"\\\\]*)*"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*(?:\\\\.[^"\\\\]*)*")*\\])*'), '') || '}' AS "#head"
   FROM (
-SELECT JSONExtractString(head, 'partition') AS partition,
-    JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
-    parseDateTime64BestEffort(JSONExtractString(head, 'ts'), 6, 'UTC') AS ts, payload, dt, hour
-  FROM (SELECT concat(substr(line, 1, position(line, ',"payload":') - 1), '}') AS head,
-      substr(line, position(line, ',"payload":') + 11, length(line) - position(line, ',"payload":') - 11) AS payload,
-      extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-    FROM s3('http://127.0.0.1:9000/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}', 'LineAsString', 'line String'))
-UNION ALL
 SELECT partition, offset, transaction_id, ts, payload,
     extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour
-  FROM s3('http://127.0.0.1:9000/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.parquet', 'Parquet',
+  FROM s3('http://127.0.0.1:9000/lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*', 'Parquet',
     'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed

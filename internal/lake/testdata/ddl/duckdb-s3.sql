@@ -104,6 +104,7 @@ SELECT partition, "offset", transaction_id, ts,
   WHERE ends_with(filename, '.parquet')));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
+-- If the queue changes to JSONL, queries fail until you run queen lake ddl again.
 CREATE OR REPLACE VIEW "events" AS
 SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
     coalesce(try(from_base64((try_cast("#head" AS JSON)->>'valueBase64'))),
@@ -113,24 +114,11 @@ SELECT "partition", "offset", transaction_id, ts, payload, dt, hour,
         || coalesce((try_cast("#head" AS JSON)->>'suffix'), '')) END) AS "_kafka_value"
   FROM (SELECT *, nullif(regexp_extract("#text", '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\]*(?:\\.[^"\\]*)*"|,"headers":\[(?:[^"\]]|"[^"\\]*(?:\\.[^"\\]*)*")*\])*'), '') || '}' AS "#head"
   FROM (
-SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
-    head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
-    payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
-    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
-      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
-  FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
-      substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
-    FROM read_csv('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*',
-      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
-      columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
-      max_line_size = 67108864, buffer_size = 67108864, filename = true)
-    WHERE NOT ends_with(filename, '.parquet'))
-UNION ALL
 SELECT partition, "offset", transaction_id, ts,
     payload AS "#text", coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
-  FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.parquet',
+  FROM read_parquet('s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*',
       hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'})));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed

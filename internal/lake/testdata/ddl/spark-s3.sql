@@ -77,15 +77,11 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
   FROM `_a_b_c_2_parquet`));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
-CREATE OR REPLACE TEMPORARY VIEW `_events_jsonl` (line STRING, dt DATE, hour STRING)
-USING text
-OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*',
-  pathGlobFilter '*.{jsonl,jsonl.gz,jsonl.zst}',
-  basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events');
+-- If the queue changes to JSONL, queries fail until you run queen lake ddl again.
 CREATE OR REPLACE TEMPORARY VIEW `_events_parquet` (`partition` STRING, `offset` BIGINT, transaction_id STRING, ts TIMESTAMP, payload STRING, dt DATE, hour STRING)
 USING parquet
 OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*',
-  pathGlobFilter '*.parquet',
+  pathGlobFilter '*',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events');
 CREATE OR REPLACE TEMPORARY VIEW `events` AS
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
@@ -96,12 +92,6 @@ SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour,
         || coalesce(from_json(`#head`, 'suffix STRING').suffix, '') AS BINARY) END) AS `_kafka_value`
   FROM (SELECT *, nullif(regexp_extract(payload, '^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+"|,"headers":\\[(?:[^"\\]]|"[^"\\\\]*+(?:\\\\.[^"\\\\]*+)*+")*+\\])*+', 0), '') || '}' AS `#head`
   FROM (
-SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
-  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
-    FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
-      substr(line, instr(line, ',"payload":') + 11, length(line) - instr(line, ',"payload":') - 11) AS payload
-      FROM `_events_jsonl`))
-UNION ALL
 SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
   FROM `_events_parquet`));
 
