@@ -127,7 +127,7 @@ func (s shell) intercept(broker *process, handle func(http.ResponseWriter, *http
 }
 
 func writeFile(t *testing.T, text string) string {
-	path := filepath.Join(t.TempDir(), "input.jsonl")
+	path := filepath.Join(t.TempDir(), "input.json")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -166,7 +166,7 @@ func TestPush(t *testing.T) {
 	// If a file has a bad line, nothing is stored. From a pipe, the lines before the bad line are
 	// stored.
 	sh.expect(exitData, "push bad "+writeFile(t, "1\n\n{3\n4\n"), "line 3: not one JSON value", "Nothing was stored")
-	sh.expect(exitData, "push bad "+writeFile(t, "[\n  1,\n  2\n]\n"), "line 1: not one JSON value", "jq -c '.[]'")
+	sh.expect(exitData, "push bad "+writeFile(t, "[\n  1,\n  2"), "element 2: the input ends", "Nothing was stored")
 	sh.expect(exitFailed, "tail bad", "does not exist")
 	if _, stderr := sh.run(exitData, "1\n\n{3\n4\n", "push bad --id x"); !strings.Contains(stderr, "line 3: ") ||
 		!strings.Contains(stderr, `--skip 1 --id "x"`) {
@@ -174,6 +174,14 @@ func TestPush(t *testing.T) {
 	}
 	sh.run(exitOK, "1\n\n3\n4\n", "push bad --id x --skip 1")
 	sh.expectPayloads("bad", "1\n3\n4\n")
+
+	// An array's elements are not duplicates of the array, and an interrupted push can be repeated.
+	sh.run(exitOK, "[1,23]", "push array --id x --jsonl")
+	if _, stderr := sh.run(exitData, "[1,2", "push array --id x"); !strings.Contains(stderr, "Elements 1 to 1 are") {
+		t.Error(stderr)
+	}
+	sh.expect(exitOK, "push array --id x "+writeFile(t, "[\n 1,\n 23\n]\n"), "of an array; skipped 1 more")
+	sh.expectPayloads("array", "[1,23]\n1\n23\n")
 
 	// Batches shrink to fit the broker's request limit. If a single line exceeds the limit, the
 	// error names that line.
@@ -306,7 +314,7 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitOK, "queue list", "PARTITIONS DEPTH", "a/b 1 3 - - 0")
 	request(t, broker, "GET", "/api/v1/pop/queue/a%2Fb", "")
 	sh.expect(exitOK, "group list", "__QUEUE_MODE__ is the group of")
-	sh.expect(exitOK, "queue delete a/b --yes")
+	sh.expect(exitOK, "queue delete a/b --yes", "stays in the lake")
 	sh.expect(exitFailed, "queue describe a/b", "does not exist")
 
 	sh.expect(exitOK, "cluster list", "1 leader")

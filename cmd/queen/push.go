@@ -20,33 +20,37 @@ import (
 const pushHelp = `Push one RECORD, or each line of FILE or of standard input, to a queue, which is created if necessary.
 
 An argument that begins with {, [ or " is a RECORD in JSON. Any other argument is a FILE, so write a
-file with such a name as ./NAME. A FILE whose name ends in .gz is decompressed.
+file with such a name as ./NAME. Input in gzip or zstd is decompressed. For CSV, Parquet or UTF-16,
+the command says how to convert it.
 
 Each line must be one JSON value, which is stored unchanged as the payload of a record. Blank lines
 are skipped. Records keep their order within each partition.
+
+If the whole input is one JSON array, each element counts as a line. So if a pipe's first line is an
+array, it waits for the next line. With --jsonl, or a FILE named *.jsonl or *.ndjson, no array is split.
 
 At a bad line, the command prints the line's number and exits with code 65. A line is bad if it is
 not valid JSON, or if the line, its partition name or its ID is too long. A file is checked
 completely before anything is pushed. A pipe cannot be checked first, so the lines before the bad
 line are stored. After any failure, the command says which lines are stored and how to continue.
 
-Each record gets the transaction ID "ID:LINE". So the command can retry a failed request, for up to
-a minute, without storing anything twice. By default, ID is random, so pushing a file again stores
-it again. With --id or --id-field, you can safely repeat the command, even after it was killed. The
-queue then drops the records that it has already received within its dedupWindowSeconds (one hour by
-default).`
+Each record gets the transaction ID "ID:LINE", or "ID:[ELEMENT]". So the command can retry a failed
+request, for up to a minute, without storing anything twice. By default, ID is random, so pushing a
+file again stores it again. With --id or --id-field, you can safely repeat the command, even after it
+was killed. The queue then drops the records that it has already received within its
+dedupWindowSeconds (one hour by default).`
 
 const pushExamples = `  queen push orders '{"order": 1}' --partition cust-1
   queen push orders orders.jsonl
-  queen push orders orders.jsonl.gz
-  zstd -dc events.jsonl.zst | queen push events --partition-field user.id --id import-1`
+  queen push orders array.json.gz
+  queen push events events.jsonl.zst --partition-field user.id --id import-1`
 
 func newPushCommand(environ []string) *cobra.Command {
 	var opts ingest.Options
 	cmd := withJSON(&cobra.Command{
 		Use:        "push QUEUE [RECORD | FILE]",
 		SuggestFor: []string{"produce", "publish", "send"},
-		Short:      "Push a JSON record, or JSON lines from a file or standard input",
+		Short:      "Push a JSON record, or the JSON lines or array in a file or standard input",
 		Long:       pushHelp,
 		Example:    pushExamples,
 		Args:       exactArgs(1, "QUEUE"),
@@ -56,19 +60,19 @@ func newPushCommand(environ []string) *cobra.Command {
 	flags.StringVar(&opts.PartitionField, "partition-field", "", "JSON `field` with the partition, such as user.id")
 	flags.StringVar(&opts.ID, "id", "", "the `ID` that begins each transaction ID (default: random)")
 	flags.StringVar(&opts.IDField, "id-field", "", "JSON `field` that holds the transaction ID")
-	flags.Int64Var(&opts.Skip, "skip", 0, "leave out the first `N` lines")
+	flags.Int64Var(&opts.Skip, "skip", 0, "leave out the first `N` lines or elements")
+	flags.BoolVar(&opts.JSONL, "jsonl", false, "push each line as a record, even if the only line is an array")
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
 	cmd.MarkFlagsMutuallyExclusive("id", "id-field")
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		opts.Queue = args[0]
 		source := append(args, "-")[1]
 		opts.OneRecord = isRecord(source)
-		opts.Gzip = !opts.OneRecord && strings.HasSuffix(source, ".gz")
 		switch {
 		case opts.Skip < 0:
 			return usagef("--skip must not be negative")
-		case opts.Skip > 0 && opts.OneRecord:
-			return usagef("--skip needs a FILE or standard input")
+		case (opts.Skip > 0 || opts.JSONL) && opts.OneRecord:
+			return usagef("--skip and --jsonl need a FILE or standard input")
 		case len(args) == 1 && looksLikeFile(opts.Queue):
 			return usagef("%q is a file: name a queue first; if the queue has this name, add - as FILE", opts.Queue)
 		case len(args) == 1 && isRecord(opts.Queue):
@@ -104,6 +108,9 @@ func push(
 	if opts.OneRecord {
 		return ingest.Push(ctx, to, strings.NewReader(source), opts)
 	}
+	if source != "-" {
+		opts.File = source
+	}
 	input, size, err := openInput(cmd, source)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: name a file, or write a record as JSON, such as '{\"total\": 42}'", err)
@@ -123,6 +130,7 @@ func push(
 		}
 	} else if source == "-" && terminal.Is(cmd.InOrStdin()) {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Type one JSON value per line, and Ctrl-D to end.")
+		opts.JSONL = true
 		return ingest.Push(ctx, to, in, opts)
 	}
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "pushing", size, terminal.Bytes)
@@ -145,6 +153,9 @@ func reportPush(cmd *cobra.Command, opts ingest.Options, result ingest.Result, f
 			return
 		}
 		fmt.Fprintf(w, "pushed %s to %s", terminal.Count(result.Stored, "record"), terminal.Escape(opts.Queue))
+		if result.Array {
+			fmt.Fprint(w, " from the elements of an array")
+		}
 		if result.Duplicates > 0 {
 			fmt.Fprintf(w, "; skipped %d more, whose transaction IDs the queue already had", result.Duplicates)
 		}
@@ -164,7 +175,7 @@ func explainPush(ctx context.Context, opts ingest.Options, result ingest.Result,
 	case isBadLine && opts.OneRecord:
 		code = exitData
 		err = fmt.Errorf("the record is invalid: %w", bad.Err)
-	case isBadLine || errors.Is(err, ingest.ErrGzip):
+	case isBadLine || errors.Is(err, ingest.ErrCompression):
 		code = exitData
 	case ctx.Err() != nil:
 		err = errInterrupted
@@ -172,14 +183,20 @@ func explainPush(ctx context.Context, opts ingest.Options, result ingest.Result,
 	if result.LastLine == opts.Skip && result.UnknownUntil == 0 {
 		return exitError{code: code, err: fmt.Errorf("%w\nNothing was stored.", err)} //nolint:staticcheck // sentences
 	}
+
+	unit := "Line"
+	if result.Array {
+		unit = "Element"
+	}
 	var text strings.Builder
 	if result.LastLine > opts.Skip {
-		fmt.Fprintf(&text, "Lines %d to %d are stored. ", opts.Skip+1, result.LastLine)
+		fmt.Fprintf(&text, "%ss %d to %d are stored. ", unit, opts.Skip+1, result.LastLine)
 	}
 	if result.UnknownUntil > 0 {
-		fmt.Fprintf(&text, "Lines %d to %d may be stored. ", result.LastLine+1, result.UnknownUntil)
+		fmt.Fprintf(&text, "%ss %d to %d may be stored. ", unit, result.LastLine+1, result.UnknownUntil)
 	}
-	fmt.Fprintf(&text, "No later line is stored.\nTo continue, push the same input with --skip %d", result.LastLine)
+	fmt.Fprintf(&text, "No later %s is stored.\nTo continue, push the same input with --skip %d",
+		strings.ToLower(unit), result.LastLine)
 	if opts.ID != "" {
 		fmt.Fprintf(&text, " --id %q", opts.ID)
 	}

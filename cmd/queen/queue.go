@@ -272,7 +272,7 @@ func parseOptions(args []string) (map[string]any, error) {
 }
 
 func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	if err := confirm(ctx, cmd, fmt.Sprintf("delete queue %q and all its records", args[0])); err != nil {
+	if err := confirm(ctx, cmd, fmt.Sprintf("delete queue %q and its records (the lake stays)", args[0])); err != nil {
 		return err
 	}
 	var resp api.DeleteQueueResponse
@@ -287,7 +287,7 @@ func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args
 		return client.QueueNotFound(args[0])
 	}
 	return report(cmd, resp, func(w io.Writer) {
-		fmt.Fprintln(w, "deleted queue", terminal.Escape(args[0]))
+		fmt.Fprintf(w, "deleted queue %s: whatever was mirrored stays in the lake\n", terminal.Escape(args[0]))
 		for _, p := range resp.Pending {
 			fmt.Fprintf(w, "%d record(s) are not in the lake yet: sink %q is still writing their window\n",
 				p.Records, p.Sink)

@@ -29,7 +29,7 @@ const tailExamples = `  queen tail orders
   queen tail orders -f --partition cust-1
   queen tail orders --from 15m --json | jq .payload.total
   queen tail orders --partition cust-1 --from 2026-10-02T10:00:00Z --to 2026-10-02T10:05:00Z
-  queen tail orders --from start --raw | queen push orders-copy`
+  queen tail orders --from start --raw | queen push orders-copy --jsonl`
 
 func newTailCommand(environ []string) *cobra.Command {
 	var opts tail.Options

@@ -174,7 +174,7 @@ func TestDeleteWaitsForTheLakeOrListsTheLoss(t *testing.T) {
 		t.Helper()
 		args := append([]string{"queue", "delete", queue, "--yes", "--broker", b.URL}, flags...)
 		code, out := harness.RunCommand(t, args...)
-		if code != 0 || out != "deleted queue "+queue+"\n"+want {
+		if code != 0 || out != "deleted queue "+queue+": whatever was mirrored stays in the lake\n"+want {
 			t.Fatalf("exit code %d:\n%s", code, out)
 		}
 	}

@@ -1,4 +1,5 @@
-// Package ingest pushes JSON lines to a queue, for queen push.
+// Package ingest pushes JSON lines to a queue, for queen push. If the input is one JSON array, each
+// of its elements counts as a line.
 //
 // Batches are sent one at a time. So records keep the order of their lines, and the stored lines
 // are always a prefix of the input. Every record has a transaction ID, so a batch can be sent
@@ -32,10 +33,11 @@ type Options struct {
 	Queue          string
 	Partition      string // the partition of all records; empty means the default partition
 	PartitionField string // if set, the field that holds the partition, such as user.id
-	ID             string // each record gets the transaction ID "ID:LINE"
+	ID             string // each record gets the transaction ID "ID:LINE", or "ID:[ELEMENT]"
 	IDField        string // if set, the field that holds the transaction ID instead
 	Skip           int64  // lines to leave out at the start
-	Gzip           bool   // the input is compressed
+	File           string // the name of the input, if it is a file
+	JSONL          bool   // the input is lines, even if its only line is an array
 	OneRecord      bool   // the input counts as one line, even if it has line breaks
 }
 
@@ -47,21 +49,31 @@ type Result struct {
 	// sent but not confirmed, so they may or may not be stored.
 	LastLine     int64 `json:"lastLine"`
 	UnknownUntil int64 `json:"unknownUntil,omitempty"`
+	Array        bool  `json:"array,omitempty"` // the lines are the elements of an array
 }
 
 // LineError is a line that cannot become a record.
 type LineError struct {
-	Line int64 // counted from 1
-	Err  error
+	Line  int64 // counted from 1
+	Array bool  // as in Result
+	Err   error
 }
 
-func (e *LineError) Error() string { return fmt.Sprintf("line %d: %v", e.Line, e.Err) }
+func (e *LineError) Error() string {
+	if e.Array {
+		return fmt.Sprintf("element %d: %v", e.Line, e.Err)
+	}
+	return fmt.Sprintf("line %d: %v", e.Line, e.Err)
+}
 
 // line is a record with its place in the input.
 type line struct {
-	number int64
+	number  int64
+	inArray bool
 	client.Item
 }
+
+func (l line) errorOf(err error) error { return &LineError{Line: l.number, Array: l.inArray, Err: err} }
 
 // smallRequest is a request size, in bytes, that fits any usable QUEEN_MAX_BODY_BYTES. If every
 // line fits in a request of this size, Check need not test the broker's limit.
@@ -70,24 +82,24 @@ const smallRequest = 4 << 10
 // Check validates the whole input without storing anything. It returns a *LineError for the first
 // bad line, or for the largest line if that line exceeds the broker's request limit.
 func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Options) error {
-	in = opts.decompress(in)
-	var largest int64
+	plain := newDecompressor(in, opts.File)
+	var largest line
 	var request []byte
 	size := smallRequest
-	err := opts.scan(in, func(l line) error {
+	err := opts.scan(plain, func(l line) error {
 		request = appendRequest(request[:0], opts.Queue, l)
 		if len(request) > size {
 			size = len(request)
-			largest = l.number
+			largest = l
 		}
 		return context.Cause(ctx)
 	})
 	// Damaged data can look like a bad line. Only the checksum at the end tells them apart.
-	if opts.Gzip && errors.As(err, new(*LineError)) {
-		_, damage := io.Copy(io.Discard, in)
+	if plain.codec != "" && errors.As(err, new(*LineError)) {
+		_, damage := io.Copy(io.Discard, plain)
 		err = cmp.Or(damage, err)
 	}
-	if err != nil || largest == 0 {
+	if err != nil || largest.number == 0 {
 		return err
 	}
 	// The broker does not publish its limit, so probe it with an empty push that is padded to the
@@ -96,7 +108,7 @@ func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Option
 	request = append(bytes.Repeat([]byte(" "), size-len(empty)), empty...)
 	err = broker.Call(ctx, http.MethodPost, pushPath, request, nil)
 	if client.HasStatus(err, http.StatusRequestEntityTooLarge) {
-		return &LineError{Line: largest, Err: err}
+		return largest.errorOf(err)
 	}
 	return nil
 }
@@ -107,9 +119,10 @@ func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Option
 func Push(ctx context.Context, broker *client.Client, in io.Reader, opts Options) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	in = opts.decompress(in)
+	in = newDecompressor(in, opts.File)
 	p := &pusher{broker: broker, queue: opts.Queue, result: Result{LastLine: opts.Skip}}
 	err := opts.scan(newReadAhead(ctx, in, func() error { return p.flush(ctx) }), func(l line) error {
+		p.result.Array = l.inArray
 		l.Payload = bytes.Clone(l.Payload)
 		p.batch = append(p.batch, l)
 		p.size += l.Size()
@@ -126,59 +139,52 @@ func Push(ctx context.Context, broker *client.Client, in io.Reader, opts Options
 	return p.result, err
 }
 
-func (o *Options) decompress(in io.Reader) io.Reader {
-	if o.Gzip {
-		return &gzipReader{in: in}
-	}
-	return in
-}
-
-// scanAll is a bufio.SplitFunc that returns the whole input.
-func scanAll(data []byte, atEOF bool) (int, []byte, error) {
-	if !atEOF || len(data) == 0 {
-		return 0, nil, nil
-	}
-	return len(data), data, nil
-}
-
 // scan passes every line that is neither skipped nor blank to the function each. The payload is
 // only valid during the call.
 func (o *Options) scan(in io.Reader, each func(line) error) error {
-	lines := bufio.NewScanner(in)
-	lines.Buffer(make([]byte, chunkSize), config.MaxBodyLimit)
-	if o.OneRecord {
-		lines.Split(scanAll)
+	lines, isArray, err := o.newScanner(in)
+	if err != nil {
+		return err
 	}
-	number := int64(1)
+
+	l := line{number: 1, inArray: isArray}
 	// After a read error, Scan still returns the incomplete last line, which must not be pushed.
-	for ; lines.Scan() && lines.Err() == nil; number++ {
-		text := lines.Bytes()
-		if number == 1 {
-			text = bytes.TrimPrefix(text, []byte("\ufeff"))
-		}
-		if number <= o.Skip || len(bytes.Trim(text, " \t\r")) == 0 {
+	for ; lines.Scan() && lines.Err() == nil; l.number++ {
+		if l.number <= o.Skip || (!isArray && isBlank(lines.Bytes())) {
 			continue
 		}
-		item, err := o.parse(text, number)
-		if err != nil {
-			return &LineError{Line: number, Err: err}
+		if l.Item, err = o.parse(lines.Bytes(), l); err != nil {
+			return l.errorOf(err)
 		}
-		if err := each(line{number: number, Item: item}); err != nil {
+		if err := each(l); err != nil {
 			return err
 		}
 	}
-	if errors.Is(lines.Err(), bufio.ErrTooLong) {
-		return &LineError{Line: number, Err: fmt.Errorf("it is longer than %d bytes", config.MaxBodyLimit)}
+
+	switch err = lines.Err(); {
+	case errors.Is(err, bufio.ErrTooLong):
+		return l.errorOf(fmt.Errorf("it is longer than %d bytes", config.MaxBodyLimit))
+	case errors.Is(err, errOpenArray) || errors.Is(err, errAfterArray):
+		return l.errorOf(err)
 	}
-	return lines.Err()
+	return err
 }
 
-func (o *Options) parse(text []byte, number int64) (client.Item, error) {
+func (o *Options) parse(text []byte, at line) (client.Item, error) {
 	value, err := jsontext.Scan(text)
 	if err != nil {
-		return client.Item{}, fmt.Errorf("not one JSON value: %w%s", err, formatHint(text))
+		err = fmt.Errorf("not one JSON value: %w", err)
+		if at.number == 1 && !at.inArray && !o.OneRecord {
+			err = cmp.Or(o.explainFormat(string(text)), err)
+		}
+		return client.Item{}, err
 	}
-	item := client.Item{Partition: o.Partition, TxID: o.ID + ":" + strconv.FormatInt(number, 10), Payload: value.Text}
+
+	place := strconv.FormatInt(at.number, 10)
+	if at.inArray { // or element 1 would be dropped if the array was once pushed as line 1
+		place = "[" + place + "]"
+	}
+	item := client.Item{Partition: o.Partition, TxID: o.ID + ":" + place, Payload: value.Text}
 	if o.PartitionField != "" {
 		item.Partition, err = field(value, o.PartitionField)
 	}
@@ -250,7 +256,7 @@ func (p *pusher) store(ctx context.Context, lines []line) error {
 	case !rejected:
 		return err
 	case len(lines) == 1:
-		return &LineError{Line: lines[0].number, Err: err}
+		return lines[0].errorOf(err)
 	}
 	if err := p.store(ctx, lines[:len(lines)/2]); err != nil {
 		return err
@@ -328,18 +334,4 @@ func DedupWindow(ctx context.Context, broker *client.Client, name string) (secon
 	var options struct{ DedupWindowSeconds float64 }
 	err = json.Unmarshal(queue.Options, &options)
 	return options.DedupWindowSeconds, err == nil, err
-}
-
-// formatHint returns advice if a line looks like the start of a compressed or an indented file, or else "".
-func formatHint(line []byte) string {
-	if bytes.HasPrefix(line, []byte("\x1f\x8b")) {
-		return ". To push gzip, name a file that ends in .gz, or pipe the data through gzip -dc"
-	}
-	switch string(bytes.TrimSpace(line)) {
-	case "[":
-		return `. To push each element of an array, pipe the file through jq -c '.[]'`
-	case "{":
-		return ". To put each value on one line, pipe the file through jq -c ."
-	}
-	return ""
 }
