@@ -53,9 +53,15 @@ func newBenchUser(t *testing.T) benchUser {
 	return u
 }
 
-// args returns a command line for the shortest possible benchmark.
+// args returns a command line for the shortest possible benchmark. more overrides its flags.
 func (u benchUser) args(more ...string) []string {
-	return append([]string{"bench", "--time=1h", "--max-mb=1", "--dir", u.dir}, more...)
+	args := append([]string{"bench"}, more...)
+	for flag, value := range map[string]string{"--time": "1h", "--max-mb": "1", "--dir": u.dir} {
+		if !strings.Contains(strings.Join(more, " "), flag) {
+			args = append(args, flag, value)
+		}
+	}
+	return args
 }
 
 // checkUntouched fails the test if the benchmark left files on disk, accessed the bucket outside

@@ -104,6 +104,35 @@ func rejectEmptyFlags(cmd *cobra.Command) (err error) {
 	return err
 }
 
+// rejectRepeatedFlags fails if a command line gives two values to a flag that is not a list.
+// Otherwise "lake verify --queue a --queue b" would say ok without a look at queue a.
+func rejectRepeatedFlags(cmd *cobra.Command, commandLine []string) error {
+	if cmd.DisableFlagParsing { // shell completion
+		return nil
+	}
+
+	values := map[string]string{}
+	return cmd.Flags().ParseAll(commandLine, func(f *pflag.Flag, value string) error {
+		_, isList := f.Value.(pflag.SliceValue)
+		earlier, repeated := values[f.Name]
+		if repeated && earlier != value && !isList {
+			return usagef("--%s is given twice, but takes only one value", f.Name)
+		}
+		values[f.Name] = value
+		return nil
+	})
+}
+
+// rejectConnectionFlags is for a command that runs without a broker, and would ignore these flags.
+func rejectConnectionFlags(cmd *cobra.Command) error {
+	for _, name := range []string{"token", "token-file", "ca-file"} {
+		if cmd.Flags().Changed(name) {
+			return usagef("--%s needs --broker or QUEEN_BROKER", name)
+		}
+	}
+	return nil
+}
+
 // printError reports the error that ended cmd and returns the exit code. An error that is not an
 // exitError comes from cobra's argument parsing, so it is a usage error.
 func printError(cmd *cobra.Command, err error) int {

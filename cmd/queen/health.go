@@ -54,6 +54,9 @@ func newHealthCommand(environ []string) *cobra.Command {
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, _ []string) (err error) {
 		opts := client.Options{CAFile: cmp.Or(caFile, config.ClientCAFile(environ))}
 		if named := cmp.Or(address, config.ClientBroker(environ)); named == "" {
+			if err := rejectConnectionFlags(cmd); err != nil {
+				return err
+			}
 			opts = localNode(environ)
 		} else if opts.URL, err = client.ParseAddress(named); err != nil {
 			return usagef("--broker or QUEEN_BROKER is invalid: %w", err)

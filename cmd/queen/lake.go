@@ -48,7 +48,7 @@ With --iceberg and --broker, the statements use the broker's catalog.
 The command warns of each queue that gets no table, and of each Iceberg table that lacks records of
 the lake. It exits with code 1 if the lake is empty, or if the engine cannot read a queue: Athena and
 Trino cannot read one that has both JSONL and Parquet. Run the command again after a change of the
-sink's alignment, or the views miss the new objects.`
+sink's alignment, or the views miss the new objects, and after a change from Parquet to JSONL.`
 
 const statsHelp = `Print the windows, records, bytes, gaps and losses of each queue.
 
@@ -141,7 +141,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 		Example: "  queen lake verify s3://lake\n  queen lake verify s3://lake --from 25h\n" +
 			"  queen lake verify s3://lake --broker 127.0.0.1:6632 --wait 10m",
 	}), func(ctx context.Context, cmd *cobra.Command, l *openLake) error {
-		if err := l.compareWith(ctx, environ, broker); err != nil {
+		if err := l.compareWith(ctx, cmd, environ, broker); err != nil {
 			return fmt.Errorf("read the broker's log: %w", err)
 		}
 		l.options.From = from.or(record.Beginning)
@@ -294,11 +294,6 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	case l.options.Log == nil:
 		return usagef("--wait needs --broker or QUEEN_BROKER")
 	}
-	for _, name := range []string{"token", "token-file", "ca-file"} {
-		if l.options.Log == nil && cmd.Flags().Changed(name) {
-			return usagef("--%s needs --broker or QUEEN_BROKER", name)
-		}
-	}
 	l.ifEmpty = errors.New("nothing was verified")
 	if l.options.Log != nil {
 		l.ifEmpty = errors.New("nothing was compared with the broker")
@@ -352,14 +347,7 @@ func (f *lakeFlags) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.prefix, "prefix", "", "root of the object keys (default: QUEEN_S3_PREFIX, or queen)")
 	flags.StringVar(&f.queue, "queue", "", "read only this queue")
-	// "lake ddl" needs no --tenant, because its views have the tenant as a column.
-	if cmd.Name() != "ddl" {
-		addTenantFlag(cmd, &f.tenant, "read only the tenant with this `UUID`")
-	}
-	// --moved has no effect, because a lake may now start at any window. The flag is accepted so
-	// that older scripts keep working.
-	flags.Bool("moved", false, "")
-	flags.Lookup("moved").Hidden = true
+	addTenantFlag(cmd, &f.tenant, "read only the tenant with this `UUID`")
 }
 
 // openLake is the lake that a command reads.
@@ -450,10 +438,10 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ, args []string) (*openLake,
 
 // compareWith sets l.options.Log and l.options.Tenant, so that the audit compares the lake with the
 // broker's log. It does nothing unless --broker or QUEEN_BROKER is set.
-func (l *openLake) compareWith(ctx context.Context, environ []string, broker clientFlags) error {
+func (l *openLake) compareWith(ctx context.Context, cmd *cobra.Command, environ []string, broker clientFlags) error {
 	l.broker = broker
 	if !broker.isSet(environ) {
-		return nil
+		return rejectConnectionFlags(cmd)
 	}
 	broker.tenant = l.options.Tenant
 	c, err := broker.newClient(environ)
@@ -473,7 +461,7 @@ func (l *openLake) takeColumnsFrom(
 ) error {
 	l.broker = broker
 	if !broker.isSet(environ) {
-		return nil
+		return rejectConnectionFlags(cmd)
 	}
 	c, err := broker.newClient(environ)
 	if err != nil {
@@ -584,7 +572,7 @@ func (l *openLake) checkEmpty(ctx context.Context, summary lake.Summary, when st
 	where := fmt.Sprintf("under %s/ in %s", l.options.Prefix, l.target)
 	// If the broker has records that are not mirrored yet, the first window may still be on its
 	// way.
-	awaited := summary.Broker != nil && len(summary.Broker.NotMirrored) > 0
+	awaited := summary.Broker != nil && (len(summary.Broker.NotMirrored) > 0 || summary.Broker.DuringAudit > 0)
 	switch other, found := lake.FindPrefix(ctx, l.store); {
 	case awaited && (!found || other == l.options.Prefix):
 		return nil

@@ -62,6 +62,7 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	root.SetArgs(append([]string{}, args...)) // cobra reads os.Args if given nil
 	root.SetOut(stdout)
 	root.SetErr(stderr)
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return rejectRepeatedFlags(cmd, args) }
 	addBuiltinCommands(root)
 	cmd, err := root.ExecuteC()
 	if err != nil {

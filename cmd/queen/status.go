@@ -65,8 +65,8 @@ func newStatusCommand(environ []string) *cobra.Command {
 	cmd.Flags().Bool("all", false, "show all problems, sinks and tables, also on a terminal")
 	addTenantFlag(cmd, &tenant, "as an operator, show the queues of the tenant with this `UUID`")
 	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
-		if limit == 0 {
-			return usagef("--limit must be at least 1")
+		if limit == 0 || limit > 200 {
+			return usagef(`--limit must be from 1 to 200: "queen queue list" shows all queues`)
 		}
 		query := url.Values{"tenant": {tenant}, "search": {search}, "limit": {fmt.Sprint(limit)}}
 		if watch {

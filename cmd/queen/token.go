@@ -46,13 +46,8 @@ func newTokenCommand(environ []string) *cobra.Command {
 	})
 	cmd.Flags().StringVar(&role, "role", "admin",
 		"`role`: admin, read-write, consume, read-only, write-only or metrics")
-	cmd.Flags().Func("queues", "`list` of the only queues to produce and consume in, such as orders,events.*",
-		func(text string) error {
-			for entry := range strings.SplitSeq(text, ",") {
-				queues = append(queues, strings.TrimSpace(entry))
-			}
-			return nil
-		})
+	lists := cmd.Flags().StringArray("queues", nil,
+		"`list` of the only queues to produce and consume in, such as orders,events.*")
 	cmd.Flags().StringVar(&subject, "subject", defaultSubject, "`name` of the user, for logs and for pushed records")
 	cmd.Flags().Func("ttl", "`lifetime` of the token, such as 15m, 12h or 90d (default 1h)", func(text string) error {
 		var err error
@@ -66,6 +61,11 @@ func newTokenCommand(environ []string) *cobra.Command {
 		signer, err := newSigner(environ, "--role", role, exitUsage)
 		if err != nil {
 			return err
+		}
+		for _, list := range *lists {
+			for entry := range strings.SplitSeq(list, ",") {
+				queues = append(queues, strings.TrimSpace(entry))
+			}
 		}
 		if err := checkTokenQueues(role, queues); err != nil {
 			return usagef("--queues %w", err)
