@@ -88,6 +88,10 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 	if id, err := strconv.ParseUint(strings.Trim(string(f.partition.Text), `"`), 10, 64); err == nil {
 		it.partition = record.PartitionID(id)
 	}
+
+	if len(status) == 0 && !f.text.Absent() && string(f.text.Text) != `""` {
+		return it, badRequestf(`ack %d has an error, but would complete the message: add "status": "failed"`, index)
+	}
 	switch strings.ToLower(string(status)) {
 	case "", "completed":
 		return it, checkGroupName("", it.group)

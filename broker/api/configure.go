@@ -288,7 +288,7 @@ func optionMembers(c *jsontext.Cursor, top map[string]jsontext.Value) (map[strin
 		return nil, service.NewError(service.CodeBadRequest, "options must be an object")
 	}
 	for _, spec := range state.OptionSpecs() {
-		if _, misplaced := top[spec.Name]; misplaced {
+		if top[spec.Name].Text != nil || top[spec.Alias].Text != nil {
 			return nil, badRequestf("%s is next to options: move it into options", spec.Name)
 		}
 	}

@@ -60,7 +60,7 @@ func decodeIgnoring(c *jsontext.Cursor, ignored []string, members ...member) err
 
 // decodeWhole is decodeIgnoring for a whole body, which may be empty. Every error is an *Error.
 func decodeWhole(c *jsontext.Cursor, ignored []string, members ...member) error {
-	if len(c.Text()) == 0 {
+	if len(c.Text()) == 0 || string(c.Text()) == "[]" { // PHP encodes an empty object as []
 		return nil
 	}
 	if err := decodeIgnoring(c, ignored, members...); err != nil {

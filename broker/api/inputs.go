@@ -40,6 +40,10 @@ func (s *server) checkInputs(w http.ResponseWriter, r *request, route *Route) er
 		return nil
 	}
 
+	if isKV && r.Header.Get("If-Match")+r.Header.Get("If-None-Match") != "" {
+		return badRequestf("If-Match and If-None-Match are not supported: use the field expect")
+	}
+
 	err := CheckQuery(r.Request, route.Query)
 	readsBody := isKV || route.Method == http.MethodPost || route.Method == http.MethodPut
 	if err != nil || readsBody || r.ContentLength == 0 {

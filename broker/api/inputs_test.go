@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/json"
+	"net/http/httptest"
 	"regexp"
 	"strings"
 	"testing"
@@ -52,11 +53,12 @@ func TestInputIsUsedOrRejected(t *testing.T) {
 		{"POST push", list("items", item+`,"transaction_id":"t"`), "did you mean transactionId?"},
 		{"POST push", list("items", item+`,"headers":{}`), "only queue, partition, payload, transactionId, traceId)"},
 		{"POST push", list("items", item+`,"type":"click"`), `field \"type`},
-		{"POST push", list("items", item+`,"traceId":"abc"`), "traceId must be a UUID"},
 		{"POST push", `{"partition":"p","items":[{` + item + `}]}`, "use only items"},
 		{"GET pop/queue/q?group=billing", "", "did you mean consumerGroup?"},
 		{"GET pop/queue/q?where=x&autoAck=true", "", `parameter \"where`},
 		{"GET pop/queue/q?consumerGroup=a&consumerGroup=b", "", "given 2 times"},
+		{"GET pop/queue/q?consumerGroup=", "", "consumerGroup is empty"},
+		{"POST ack", `{` + ack + `,"error":"no stock"}`, "would complete"},
 		{"POST ack", `{` + ack + `,"success":false}`, `field \"success`},
 		{"POST ack", `{` + ack + `,"status":"failed","status":"completed"}`, "given twice"},
 		{"POST ack/batch", list("acknowledgments", ack+`,"group":"g"`), "did you mean consumerGroup?"},
@@ -74,18 +76,34 @@ func TestInputIsUsedOrRejected(t *testing.T) {
 		{"POST configure", `{"queue":"q","options":{"sink_hold":"s"}}`, "did you mean retentionSinkHold?"},
 		{"POST configure", `{"queue":"q","options":{"retention_seconds":null}}`, "did you mean retentionSeconds?"},
 		{"POST configure", `{"queue":"q","dedupWindowSeconds":9,"options":{}}`, "move it into options"},
+		{"POST configure", `{"queue":"q","maxQueueSize":9,"options":{}}`, "move it into options"},
+		{"POST configure", `{"queue":"q","options":{"partitions":4}}`, "use only"},
 		{"POST system/give-up", `{"queue":"q","dry_run":true}`, "did you mean dryRun?"},
 		{"POST system/give-up", `{"queue":"q"},"dryRun":true}`, "at byte 13"},
 		{"DELETE dlq?queue=q&consumerGroup=", "", "must be left out"},
 	} {
 		t.Run(c[0]+c[1], func(t *testing.T) { f.contains(t, 400, c[0], c[1], c[2]) })
 	}
+
+	for header, c := range map[string][4]string{
+		"Idempotency-Key": {"POST", "push", list("items", item), "transactionId"},
+		"If-None-Match":   {"PUT", "kv/n/k", `{"value":1,"forever":true}`, "expect"},
+	} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(c[0], "/api/v1/"+c[1], strings.NewReader(c[2]))
+		r.Header.Set(header, "*")
+		f.handler.ServeHTTP(w, r)
+		if w.Code != 400 || !strings.Contains(w.Body.String(), c[3]) {
+			t.Errorf("%s: %d %s", header, w.Code, w.Body)
+		}
+	}
 	f.checkNoProposals(t, "rejected requests")
 }
 
 func TestHarmlessInputIsAccepted(t *testing.T) {
 	f := newFixture(t, nil)
-	f.contains(t, 201, "POST push", `{"items":[{"queue":"q","payload":1,"producerSub":"x","traceId":"","key":null}]}`)
+	f.contains(t, 201, "POST push", `{"items":[{"queue":"q","payload":1,"producerSub":"x","traceId":"a","key":null},
+		{"queue":"traced","payload":1,"traceId":"4bf92f3577b34da6a3ce929d0e0e4736"}]}`)
+	f.contains(t, 200, "GET pop/queue/traced", "", "4bf92f35-77b3-4da6-a3ce-929d0e0e4736")
 	f.contains(t, 200, "GET resources/queues?search=q", "")
 
 	popped := f.contains(t, 200, "GET pop/queue/q?namespace=n&task=t&frames=true", "")
@@ -97,7 +115,7 @@ func TestHarmlessInputIsAccepted(t *testing.T) {
 
 func TestDeletesAcceptWhatThePublicClientsSend(t *testing.T) {
 	f := newFixture(t, nil)
-	for _, body := range []string{"", "{}"} {
+	for _, body := range []string{"", "{}", "[]"} {
 		f.contains(t, 200, "DELETE consumer-groups/g?deleteMetadata=true", body)
 		f.contains(t, 200, "DELETE consumer-groups/g/queues/q?deleteMetadata=false", body)
 		f.contains(t, 200, "DELETE dlq?queue=q&consumerGroup=g", body)

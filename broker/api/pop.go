@@ -167,6 +167,8 @@ func (s *server) parsePop(r *request, params []string) (*popRequest, error) {
 		return nil, q.err
 	case cmd.Queue == "" && p.namespace == "" && p.task == "":
 		return nil, badRequestf("namespace or task is required")
+	case q.values.Has("consumerGroup") && !q.has("consumerGroup"): // such as an unset variable of a script
+		return nil, badRequestf("consumerGroup is empty: name a group, or leave it out for the default group")
 	case cmd.Conflation && cmd.Group == consume.DefaultGroup:
 		return nil, badRequestf("conflation needs a consumerGroup")
 	case cmd.Conflation && p.autoAck:

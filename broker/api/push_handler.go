@@ -2,6 +2,7 @@ package api
 
 import (
 	"net/http"
+	"slices"
 
 	"queen/broker/service"
 	"queen/internal/base/jsontext"
@@ -27,6 +28,11 @@ func (s *server) handlePush(w http.ResponseWriter, r *request, _ []string) error
 	if err := p.parse(body); err != nil {
 		return err
 	}
+	lacksID := func(it service.PushItem) bool { return it.TxID.Size == 0 }
+	if r.Header.Get("Idempotency-Key") != "" && slices.ContainsFunc(p.Items, lacksID) {
+		return badRequestf("the header Idempotency-Key deduplicates nothing: give each item a transactionId")
+	}
+
 	out := s.newStream(w, r, http.StatusCreated)
 	if len(p.Items) == 0 {
 		out.buf = append(out.buf, "[]"...)

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/google/uuid"
+
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/internal/base/fields"
@@ -142,8 +144,6 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 	}
 	if id, ok := parseTraceID(f.trace); ok {
 		it.Trace = p.Keep(id[:])
-	} else if !f.trace.Absent() && string(f.trace.Text) != `""` {
-		return &jsontext.Error{Offset: f.trace.Offset, Reason: "traceId must be a UUID"}
 	}
 	if same {
 		it.Group = p.Items[len(p.Items)-1].Group
@@ -211,10 +211,12 @@ func parseString(v jsontext.Value, field string) ([]byte, error) {
 	return b, nil
 }
 
-// parseTraceID parses a trace id, which is a UUID.
+// parseTraceID parses a trace id, which is a UUID or the 32 digits of W3C Trace Context. Any other
+// value is ignored, because some public clients send it unchecked.
 func parseTraceID(v jsontext.Value) (id [16]byte, ok bool) {
 	if v.Kind() != jsontext.String {
 		return id, false
 	}
-	return parseUUID(v.Text[1 : len(v.Text)-1])
+	id, err := uuid.ParseBytes(v.Text[1 : len(v.Text)-1])
+	return id, err == nil
 }

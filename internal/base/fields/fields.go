@@ -70,7 +70,7 @@ func (s *Set) Values(c *jsontext.Cursor) (map[string]jsontext.Value, error) {
 }
 
 // Explain quotes an unknown name, and adds the known name that was probably meant, or else all
-// known names. The guess is the only name with that ending, such as consumerGroup for group.
+// known names. The guess may have one more word in front, such as consumerGroup for group.
 func Explain(name string, known []string) string {
 	name = fmt.Sprintf("%.64s", name)
 	separators := strings.NewReplacer("_", "", "-", "")
@@ -82,7 +82,8 @@ func Explain(name string, known []string) string {
 			similar = []string{k}
 			break
 		}
-		if len(name) > 2 && strings.HasSuffix(letters(k), letters(name)) {
+		prefix := strings.TrimSuffix(letters(k), letters(name))
+		if len(name) > 2 && prefix != letters(k) && strings.HasPrefix(k, prefix) {
 			similar = append(similar, k)
 		}
 	}
