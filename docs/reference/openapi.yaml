@@ -2667,7 +2667,7 @@ components:
       name: consumerGroup
       in: query
       description: The default group starts with the oldest message.
-      schema: {type: string, default: __QUEUE_MODE__}
+      schema: {type: string, minLength: 1, default: __QUEUE_MODE__}
     subscriptionMode:
       name: subscriptionMode
       in: query
@@ -5254,12 +5254,15 @@ components:
     console.QueueDetail:
       description: QueueDetail is the body of GET queue.
       type: object
-      required: [queue, groups, options, sql]
+      required: [queue, groups, options, createdAt, sql]
       properties:
         columns:
           description: Columns has the queue's typed columns, followed by those that only the lake has.
           type: array
           items: {$ref: '#/components/schemas/console.Column'}
+        createdAt:
+          description: CreatedAt tells the queue from a deleted one with the same name.
+          type: string
         groups:
           description: the first 50 by name, and then the first 50 Kafka groups
           type: array

@@ -19,7 +19,7 @@ import (
 
 // This file has the wording of notices, for the status, the queue's page, `columns list` and `columns suggest`.
 
-// maxNoticesInStatus is how many notices the status spells out. Each has another remedy.
+// maxNoticesInStatus is how many notices the status spells out. Each has another reason.
 const maxNoticesInStatus = 3
 
 const (
@@ -66,8 +66,10 @@ func (c *Console) nameFields(ctx context.Context, tenant uuid.UUID, p *health.Pr
 
 	p.Detail = fmt.Sprintf("In queue %.256q:", queue)
 	var remedies []string
+	isShown := map[sinkapi.NoticeReason]bool{}
 	for _, n := range DescribeNotices(queue, schema, declared) {
-		if len(remedies) < maxNoticesInStatus && !slices.Contains(remedies, n.Advice) {
+		if len(remedies) < maxNoticesInStatus && !isShown[n.Reason] {
+			isShown[n.Reason] = true
 			p.Detail += " " + n.Detail
 			remedies = append(remedies, n.Advice)
 		}

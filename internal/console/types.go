@@ -99,6 +99,8 @@ type QueueDetail struct {
 	Queue   Queue    `json:"queue"`
 	Groups  []Group  `json:"groups"` // the first 50 by name, and then the first 50 Kafka groups
 	Options []Option `json:"options"`
+	// CreatedAt tells the queue from a deleted one with the same name.
+	CreatedAt string `json:"createdAt"`
 	// SQL is a DuckDB script that queries the lake. Its keys are placeholders. It is empty unless the
 	// node that responded runs a sink for the queue.
 	SQL string `json:"sql"`

@@ -385,7 +385,7 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 	if err != nil {
 		return nil, err
 	}
-	out := QueueDetail{Queue: q, Groups: []Group{}, Options: listOptions(config)}
+	out := QueueDetail{Queue: q, Groups: []Group{}, Options: listOptions(config), CreatedAt: config.Created.ISO()}
 	if out.Columns, out.Notices, err = c.listColumns(ctx, s, config); err != nil {
 		return nil, err
 	}

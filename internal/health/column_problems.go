@@ -24,7 +24,7 @@ var columnNotice = causeSpec{
 	severity: SeverityWarning,
 	label:    "Check columns",
 	title:    "A query by a field's name may miss values",
-	advice:   "`queen queue columns list %s` shows each field and its remedy. The warning ends after a day.",
+	advice:   "`queen queue columns list %s` shows each notice and its remedy. The warning ends after a day.",
 	docs:     "#a-column-lacks-values",
 }
 

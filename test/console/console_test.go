@@ -280,7 +280,7 @@ func TestBackfill(t *testing.T) {
 	p.expect(".backfill", `Backfill [1-9]\d% [\d.]+ MiB of [\d.]+ MiB `+
 		`Catching up at [\d.]+ \w+/s · About .+ left · Fetch concurrency [1-9]`)
 	p.expect("#queues tbody", `Backfill \d+%`)
-	p.expect(".tiles", `Mirrored (0\.)?[1-9][\d.]* MB/s`)
+	p.expect(".tiles", `Mirror rate (0\.)?[1-9][\d.]* MB/s`)
 	p.expect("#sink", `Fetch concurrency [1-9]`)
 	p.screenshot("backfill")
 	expectStatus(t, b, 0, `orders .* backfill \d+%, \S+ left`)

@@ -40,7 +40,7 @@ func TestKafkaGroupShowsItsLag(t *testing.T) {
 	p.screenshot("kafka-queue")
 
 	p.activate("Groups")
-	p.expect("#groups tbody", `^billing orders Kafka \w+ 37 .* billing orders HTTP Stable 0 – 0$`)
+	p.expect("#groups tbody", `^billing orders Kafka \S+ 37 .* billing orders HTTP – 0 – 0$`)
 	p.screenshot("groups")
 	p.activate("billing")
 	p.expect("#partitions tbody", `^0 37 .* 1 38`)
@@ -71,6 +71,7 @@ func TestKafkaRecordShowsKeyValueAndHeaders(t *testing.T) {
 		{Value: make([]byte, 9000)},
 		{Value: []byte(strings.Repeat(`"`, 9000))},
 		{Value: []byte("[" + strings.Repeat("1.0,", 3000) + "1]")},
+		{Key: []byte("ben"), Headers: []kgo.RecordHeader{{Key: "trace", Value: make([]byte, 9000)}}},
 	} {
 		producer.Produce(t.Context(), r, nil)
 	}
@@ -84,7 +85,7 @@ func TestKafkaRecordShowsKeyValueAndHeaders(t *testing.T) {
 		`{"consumerGroup":"billing","partitionId":%q,"transactionId":%q,"status":"dlq"}`,
 		m.PartitionID, m.TransactionID), nil)
 
-	const others = ` hexff 00 tombstone null empty null hex[0 ]+ null "+ null \[(1\.0,?)+`
+	const others = ` hexff 00 tombstone null empty null hex[0 ]+ null "+ null \[(1\.0,?)+ ben cut off`
 	p := openPage(t, b.URL)
 	for _, c := range [][2]string{
 		{"messages?order=oldest", others + " – " + regexp.QuoteMeta(lookalike)},

@@ -87,6 +87,10 @@ func TestFollow(t *testing.T) {
 		p.expect("#live, .payload", "^Pause Live "+want+"$")
 	}
 
+	call(t, "DELETE", b.URL+"/api/v1/resources/queues/orders?wait=false", "", "", nil)
+	push(t, b, "orders", `"needle2"`)
+	p.expect(".payload", `^"needle2"$`)
+
 	p.activate("Consumers")
 	p.expect("#groups", "No group")
 }

@@ -289,3 +289,9 @@ export function WindowDue({ of: { lake, windowDueSeconds: seconds }, subject, te
 }
 
 export const ownerOf = (mirror) => (mirror?.ownerNode ? `Node ${mirror.ownerNode}` : mirror?.owner || "–");
+
+// mirrorRateTile returns the tile for the throughput of a sink, or of one queue's mirror.
+export function mirrorRateTile(mirror) {
+  const rate = mirror?.payloadMBPerSecond;
+  return ["Mirror rate", format.megabytesPerSecond(rate), mirror && (rate ? "of payload" : "no recent commit")];
+}

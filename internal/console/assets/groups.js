@@ -19,9 +19,10 @@ const COLUMNS = [
   },
   { label: "Protocol", value: (g) => (isKafka(g) ? "Kafka" : "HTTP") },
   {
-    label: "State",
+    label: "Warning",
     value: (g) => g.state,
-    cell: (g) => html`<${Badge} tone=${g.state === "Stable" ? "ok" : "warning"}>${g.state}<//>`,
+    // To a Kafka user, Stable would mean that consumers are connected.
+    cell: (g) => (g.state === "Stable" ? "–" : html`<${Badge} tone="warning">${g.state}<//>`),
   },
   numberColumn("Lag", (g) => g.totalLag),
   numberColumn("Oldest", (g) => (g.totalLag ? g.maxTimeLag : null), format.duration),

@@ -37,11 +37,12 @@ function cutValue(rest) {
   if (text) return readBytes(JSON.parse(`${text[1]}"`));
 
   const base64 = /^,"valueBase64":"((?:[^"]{4})+)/.exec(rest);
-  return base64 ? readBytes(undefined, base64[1]) : null;
+  if (base64) return readBytes(undefined, base64[1]);
+  return rest.startsWith(',"headers":') ? { kind: "cut off", text: "" } : null;
 }
 
 // parseKafka returns { timestamp, key, headers, value }. It returns null if the payload only looks
-// like an envelope, or is truncated before its value.
+// like an envelope, or is truncated within its key.
 export function parseKafka(payload, truncated) {
   const start = START.exec(payload);
   if (!start) return null;

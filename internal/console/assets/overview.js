@@ -2,7 +2,7 @@ import { link } from "./api.js";
 import { Charts } from "./charts.js";
 import {
   BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, Facts, Name, ProblemBox, Prose, Tiles, WindowDue,
-  concurrencyText, html, lakeTile,
+  concurrencyText, html, lakeTile, mirrorRateTile,
 } from "./components.js";
 import * as format from "./format.js";
 import { QueueList } from "./queues.js";
@@ -31,7 +31,7 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
               ["Pushed", format.rate(totals.pushRate)],
               ["Consumed", format.rate(totals.consumeRate)],
               ["Dead letters", html`<${DeadLetterCount} count=${totals.deadLetters} tenant=${params.tenant} />`],
-              ["Mirrored", format.megabytesPerSecond(sink?.payloadMBPerSecond), sink && "of payload"],
+              mirrorRateTile(sink),
               sink?.lake && lakeTile(sink.lake),
               ["Lake lag", format.duration(sink?.lagSeconds), totals.queues > 1 && sink?.lagSeconds && "at most"],
             ]}

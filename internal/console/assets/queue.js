@@ -3,7 +3,7 @@ import { Charts } from "./charts.js";
 import {
   BackfillBar, Card, Code, DeadLetterCount, Empty, Facts, GroupLag, GroupLink, Heading, KafkaBadge, MirrorBadge,
   MissedBadge, Name, Pager, Pending, ProblemBox, Prose, StuckBadge, Tiles, WindowDue, groupName, html, isEmptyLake,
-  lakeTile, ownerOf,
+  lakeTile, mirrorRateTile, ownerOf,
 } from "./components.js";
 import * as format from "./format.js";
 import { LatestMessages, MessagesTab } from "./messages.js";
@@ -33,8 +33,8 @@ export function QueuePage({ page, params, overview, ownTenant, theme }) {
   return html`
     <${Heading} queue=${queue} tenant=${tenant}>${q && html`<${MirrorBadge} mirror=${q.mirror} />`}<//>
     <nav class="tabs" aria-label="Queue">${tabs}</nav>
-    ${q || Tab === MessagesTab
-      ? html`<${Tab} ...${{ queue, tenant, data, params, overview, ownTenant, theme }} />`
+    ${q || (Tab === MessagesTab && result.error)
+      ? html`<${Tab} key=${data?.createdAt} ...${{ queue, tenant, data, params, overview, ownTenant, theme }} />`
       : html`<div class="card"><${Pending} result=${result} /></div>`}
   `;
 }
@@ -70,7 +70,7 @@ function OverviewTab({ queue, tenant, data: { queue: q }, overview, ownTenant, t
           q.slowest?.lag > 0 && format.duration(q.slowest.lagSeconds),
         ],
         ["Dead letters", html`<${DeadLetterCount} count=${q.deadLetters} queue=${queue} tenant=${tenant} />`],
-        ["Mirrored", format.megabytesPerSecond(m?.payloadMBPerSecond), m && "of payload"],
+        mirrorRateTile(m),
         m?.lake && lakeTile(m.lake),
         ["Lake lag", format.duration(m?.lagSeconds)],
       ]}
@@ -275,6 +275,8 @@ const OPTIONS_NOTE = "Change options with `queen queue configure`. See docs/refe
 
 function SettingsTab({ data: { options } }) {
   const changed = options.filter((o) => o.value !== o.default);
+  const leaseNote = changed.some((o) => o.name === "leaseTime" && o.value === "60") &&
+    "A queue that a push or a pop creates starts with a leaseTime of 60. ";
   const columns = [
     { label: "Option", wide: true, cell: (o) => html`<code>${o.name}</code>` },
     { label: "Value", cell: (o) => html`<b><${Name} text=${o.value || "none"} /></b>` },
@@ -286,7 +288,7 @@ function SettingsTab({ data: { options } }) {
       ${changed.length > 0
         ? html`<${Table} columns=${columns} rows=${changed} rowKey=${(o) => o.name} />`
         : html`<${Empty}>Every option has its default.<//>`}
-      <footer><span><${Prose} text=${OPTIONS_NOTE} /></span></footer>
+      <footer><span>${leaseNote}<${Prose} text=${OPTIONS_NOTE} /></span></footer>
     <//>
   `;
 }

@@ -50,14 +50,17 @@ function Bytes({ of: bytes }) {
 function KafkaRecord({ record: { timestamp, key, headers, value } }) {
   const lines = headers.slice(0, MAX_HEADERS).map((h) => html`
     <p><span class="muted"><${Bytes} of=${h.name} />:</span> <${Bytes} of=${h.value} /></p>
+    ${h.value.text.length > PREVIEW_LENGTH &&
+    html`<details><summary>The whole header</summary><${LongText} text=${h.value.text} layout=${String} /></details>`}
   `);
   if (headers.length > MAX_HEADERS) lines.push(`and ${format.count(headers.length - MAX_HEADERS)} more`);
+  const absent = value.kind === "cut off" ? "Too long for this list" : "None";
 
   return html`
     <${Facts}
       items=${[
         ["Key", html`<${Bytes} of=${key} />`],
-        ["Headers", lines.length > 0 ? lines : "None"],
+        ["Headers", lines.length > 0 ? lines : absent],
         ["Produced", timestamp],
         ["Value", html`<span class="tag">${value.kind}</span>`],
       ]}
