@@ -1,7 +1,7 @@
 // Pushes three invoices. Each is stored once, however often the request is sent.
 import { setTimeout as sleep } from "node:timers/promises";
 
-const broker = process.env.QUEEN_URL ?? "http://127.0.0.1:6632";
+const broker = process.env.QUEEN_BROKER ?? "http://127.0.0.1:6632";
 
 // Stores all items or none. After an exception they may be stored: keep their ids.
 async function push(items) {

@@ -8,7 +8,7 @@ from http.client import HTTPException
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-BROKER = os.environ.get("QUEEN_URL", "http://127.0.0.1:6632")
+BROKER = os.environ.get("QUEEN_BROKER", "http://127.0.0.1:6632")
 
 
 def push(items):

@@ -41,7 +41,7 @@ func TestExamplesHandleEachInvoiceOnce(t *testing.T) {
 				args := command(program)
 				cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 				cmd.Dir = root
-				cmd.Env = append(os.Environ(), "QUEEN_URL="+url)
+				cmd.Env = append(os.Environ(), "QUEEN_BROKER="+url)
 				return cmd
 			})
 		})

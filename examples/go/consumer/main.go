@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-var broker = cmp.Or(os.Getenv("QUEEN_URL"), "http://127.0.0.1:6632")
+var broker = cmp.Or(os.Getenv("QUEEN_BROKER"), "http://127.0.0.1:6632")
 
 const query = "consumerGroup=billing&subscriptionMode=all&batch=100&partitions=25&wait=true"
 
@@ -33,7 +33,10 @@ func main() {
 
 // bill is your work. It must tolerate repeats, and finish a batch within the lease of 60 s.
 func bill(data []byte) error {
-	var invoice struct{ Number, Total int }
+	var invoice struct {
+		Number int
+		Total  float64
+	}
 	if err := json.Unmarshal(data, &invoice); err != nil {
 		return err
 	}

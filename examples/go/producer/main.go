@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-var broker = cmp.Or(os.Getenv("QUEEN_URL"), "http://127.0.0.1:6632")
+var broker = cmp.Or(os.Getenv("QUEEN_BROKER"), "http://127.0.0.1:6632")
 
 func main() {
 	var items []map[string]any
