@@ -44,6 +44,7 @@ func TestSearchRanksTheAnswerHigh(t *testing.T) {
 		"backups restore": "recovery.md#restore-a-backup",
 		"ack":             "consumers.md#acks",
 		"QUEEN_S3_FORMAT": "reference/settings.md#",
+		"How do I ack?":   "consumers.md#acks",
 		"kcat":            "kafka.md#",
 	} {
 		results, _, err := index.Search(query, 3)

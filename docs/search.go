@@ -112,12 +112,16 @@ func term(s string) string {
 	return " " + s
 }
 
+var questionStart = regexp.MustCompile(`(?i)^(how (do i|can i|to)|what (is|are)) `)
+
 // Search returns the best sections that have all words of the query, up to limit, and the number of
 // all such sections. Case does not matter, and a word may be incomplete: dedup finds Deduplication.
 func (index Index) Search(query string, limit int) (results []Result, total int, err error) {
 	if len(query) > maxQueryBytes || len(strings.Fields(query)) > maxWords {
 		return nil, 0, fmt.Errorf("the search is too long: use at most %d words and %d bytes", maxWords, maxQueryBytes)
 	}
+
+	query = questionStart.ReplaceAllString(query, "")
 	var words []string
 	for word := range strings.FieldsSeq(query) {
 		if term(word) != "" {

@@ -314,7 +314,7 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitOK, "queue list", "PARTITIONS DEPTH", "a/b 1 3 - - 0")
 	request(t, broker, "GET", "/api/v1/pop/queue/a%2Fb", "")
 	sh.expect(exitOK, "group list", "__QUEUE_MODE__ is the group of")
-	sh.expect(exitOK, "queue delete a/b --yes", "stays in the lake")
+	sh.expect(exitOK, "queue delete a/b --yes", "its lake stays")
 	sh.expect(exitFailed, "queue describe a/b", "does not exist")
 
 	sh.expect(exitOK, "cluster list", "1 leader")

@@ -287,7 +287,8 @@ func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args
 		return client.QueueNotFound(args[0])
 	}
 	return report(cmd, resp, func(w io.Writer) {
-		fmt.Fprintf(w, "deleted queue %s: whatever was mirrored stays in the lake\n", terminal.Escape(args[0]))
+		fmt.Fprintf(w, "deleted queue %s: its lake stays, and a new queue of this name adds to it\n",
+			terminal.Escape(args[0]))
 		for _, p := range resp.Pending {
 			fmt.Fprintf(w, "%d record(s) are not in the lake yet: sink %q is still writing their window\n",
 				p.Records, p.Sink)

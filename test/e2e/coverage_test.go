@@ -174,7 +174,8 @@ func TestDeleteWaitsForTheLakeOrListsTheLoss(t *testing.T) {
 		t.Helper()
 		args := append([]string{"queue", "delete", queue, "--yes", "--broker", b.URL}, flags...)
 		code, out := harness.RunCommand(t, args...)
-		if code != 0 || out != "deleted queue "+queue+": whatever was mirrored stays in the lake\n"+want {
+		deleted := "deleted queue " + queue + ": its lake stays, and a new queue of this name adds to it\n"
+		if code != 0 || out != deleted+want {
 			t.Fatalf("exit code %d:\n%s", code, out)
 		}
 	}

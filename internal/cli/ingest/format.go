@@ -176,9 +176,10 @@ func (o *Options) explainFormat(line string) error {
 	case strings.HasPrefix(line, "PAR1"):
 		format = "Parquet"
 		command = `duckdb -c "COPY (FROM read_parquet('%s')) TO '%[1]s.jsonl'"`
-	case line == "{":
-		format = "indented JSON"
-		command = "jq -c . < '%s' > '%[1]s.jsonl'"
+	case strings.HasPrefix(line, "{") && strings.LastIndexAny(line, "{[,") == len(line)-1:
+		format = "JSON over several lines"
+		command = "jq -c . < '%s' > '%[1]s.jsonl'\n" +
+			"If the records are in a field such as data, use jq -c '.data[]' instead"
 	case line == "[": // the file's name or --jsonl has promised lines
 		format = "an indented array"
 		command = "jq -c '.[]' < '%s' > '%[1]s.jsonl'"

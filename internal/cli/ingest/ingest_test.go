@@ -38,6 +38,7 @@ func TestInputBecomesRecordsOrIsRefused(t *testing.T) {
 		{"$(a)", "PAR1\x15\x00", "", "read_parquet('FILE')"},
 		{"", "\xff\xfe[\x00]\x00", "", "iconv"},
 		{"", "{\r\n}", "", "jq -c ."},
+		{"", "{\"features\":[{},\n{}]}", "", ".data[]"},
 		{"", "{a:1,b:2}", "", "not one JSON value"},
 	} {
 		for _, reader := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.DataErrReader} {
