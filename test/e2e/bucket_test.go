@@ -118,11 +118,11 @@ func testBucketFault(t *testing.T, f bucketFault) {
 	proxy.SetFault(nil)
 	harness.Eventually(t, 150*time.Second, func() (bool, string) {
 		status := statusOf(t, b)
-		return status.lag < 2 && status.buffered == 0 && status.reachable, fmt.Sprintf("%+v", status)
+		queue, err := b.QueueStatus("orders")
+		hasAll := queue.Records == 60 && queue.RecordsLost == 0
+		return hasAll && status.lag < 2 && status.buffered == 0 && status.reachable,
+			fmt.Sprintf("%+v %+v %v", status, queue, err)
 	})
-	if queue, err := b.QueueStatus("orders"); err != nil || queue.Records != 60 || queue.RecordsLost != 0 {
-		t.Errorf("%+v %v", queue, err)
-	}
 	harness.MustBeClean(t, g.Lake("lake"), b.URL)
 	t.Logf("lag up to %.1f s: %s", maxLag, reported)
 }

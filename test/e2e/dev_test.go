@@ -180,7 +180,10 @@ func TestDevSaysWhatIsInTheWay(t *testing.T) {
 		"QUEEN_S3_FORMAT=csv queen dev":                         "QUEEN_S3_FORMAT=csv",
 		"QUEEN_S3_FORMAT=jsonl QUEEN_S3_ICEBERG=true queen dev": "needs Parquet",
 	} {
-		p := harness.Start(t, term.Command(strings.Replace(line, "queen dev", bins.Queen+" dev --s3-port 0", 1)))
+		if !strings.Contains(line, "--s3-port") {
+			line += " --s3-port 0"
+		}
+		p := harness.Start(t, term.Command(strings.Replace(line, "queen dev", bins.Queen+" dev", 1)))
 		if code, err := p.Wait(time.Minute); code == 0 || p.Count(want) == 0 {
 			t.Errorf("%s: exit %d, %v, want %q in %q", line, code, err, want, p.Lines())
 		}
