@@ -265,11 +265,16 @@ func (mon *Monitor) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Que
 		m.Mismatches = q.Mismatches
 		tenant, _ := uuid.Parse(s.Tenant)
 		key := QueueKey{Tenant: tenant, Queue: q.Name}
-		// Check the backlog again, because the queue may have caught up since the last sample.
-		if b := mon.sampler.backfill(key); b != nil && cfg != nil && mon.sampler.backlog(key, *q, cfg) > 0 {
-			m.Backfill = b
+		if b := mon.sampler.backfill(key); b != nil && cfg != nil {
+			rate := b.BytesPerSecond
 			if s.Link != nil { // the queues take turns, so only the link has an estimate
-				m.Backfill = newBackfill(b.TotalBytes, b.RemainingBytes, 0)
+				rate = 0
+			}
+
+			// Measure the backlog again, because the sink has moved on since the last sample.
+			remaining := mon.sampler.backlog(key, *q, cfg)
+			if remaining > 0 {
+				m.Backfill = newBackfill(max(b.TotalBytes, remaining), remaining, rate)
 			}
 		}
 	}

@@ -152,7 +152,7 @@ func TestOrders(t *testing.T) {
 	p.activate("Lake")
 	p.expect("#windows tbody", `^Window 1 [\d: -]+ 3 \d+ B 1 0$`)
 	p.expect("#mirror", "In the lake 3 records, "+p.text(`#windows [data-label="Size"]`)+"$")
-	expectStatus(t, b, 0, `(?s)^Healthy.*\norders +\S+ +3 +\S+ \S*B +2 +1 +1 +[\d.]+ +\S+ +node 1 +filling`)
+	expectStatus(t, b, 0, `(?s)^Healthy.*\norders +\S+ +3 +\S+ \S*B +2 +1 +1 +(-|\d+ B/s) +\S+ +node 1 +filling`)
 
 	expectQuery(p, gateway, `{"id":9007199254740993,"total":42.00}`, `{"id":2}`, `{"id":3}`)
 
