@@ -90,7 +90,7 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 	}
 
 	if len(status) == 0 && !f.text.Absent() && string(f.text.Text) != `""` {
-		return it, badRequestf(`ack %d has an error, but would complete the message: add "status": "failed"`, index)
+		return it, badRequestf(`ack %d has an error, but no status: add "status": "failed" or "completed"`, index)
 	}
 	switch strings.ToLower(string(status)) {
 	case "", "completed":

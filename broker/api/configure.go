@@ -288,8 +288,10 @@ func optionMembers(c *jsontext.Cursor, top map[string]jsontext.Value) (map[strin
 		return nil, service.NewError(service.CodeBadRequest, "options must be an object")
 	}
 	for _, spec := range state.OptionSpecs() {
-		if top[spec.Name].Text != nil || top[spec.Alias].Text != nil {
-			return nil, badRequestf("%s is next to options: move it into options", spec.Name)
+		for _, name := range []string{spec.Name, spec.Alias} {
+			if top[name].Text != nil {
+				return nil, badRequestf("%s is next to options: move it into options", name)
+			}
 		}
 	}
 

@@ -58,7 +58,7 @@ func TestInputIsUsedOrRejected(t *testing.T) {
 		{"GET pop/queue/q?where=x&autoAck=true", "", `parameter \"where`},
 		{"GET pop/queue/q?consumerGroup=a&consumerGroup=b", "", "given 2 times"},
 		{"GET pop/queue/q?consumerGroup=", "", "consumerGroup is empty"},
-		{"POST ack", `{` + ack + `,"error":"no stock"}`, "would complete"},
+		{"POST ack", `{` + ack + `,"error":"no stock"}`, "no status"},
 		{"POST ack", `{` + ack + `,"success":false}`, `field \"success`},
 		{"POST ack", `{` + ack + `,"status":"failed","status":"completed"}`, "given twice"},
 		{"POST ack/batch", list("acknowledgments", ack+`,"group":"g"`), "did you mean consumerGroup?"},
@@ -85,15 +85,16 @@ func TestInputIsUsedOrRejected(t *testing.T) {
 		t.Run(c[0]+c[1], func(t *testing.T) { f.contains(t, 400, c[0], c[1], c[2]) })
 	}
 
-	for header, c := range map[string][4]string{
-		"Idempotency-Key": {"POST", "push", list("items", item), "transactionId"},
-		"If-None-Match":   {"PUT", "kv/n/k", `{"value":1,"forever":true}`, "expect"},
+	for _, c := range [][5]string{
+		{"POST", "push", list("items", item), "Idempotency-Key", "transactionId"},
+		{"POST", "transaction", ops(`"type":"push",` + item), "Idempotency-Key", "a transactionId"},
+		{"PUT", "kv/n/k", `{"value":1,"forever":true}`, "If-None-Match", "expect"},
 	} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(c[0], "/api/v1/"+c[1], strings.NewReader(c[2]))
-		r.Header.Set(header, "*")
+		r.Header.Set(c[3], "*")
 		f.handler.ServeHTTP(w, r)
-		if w.Code != 400 || !strings.Contains(w.Body.String(), c[3]) {
-			t.Errorf("%s: %d %s", header, w.Code, w.Body)
+		if w.Code != 400 || !strings.Contains(w.Body.String(), c[4]) {
+			t.Errorf("%s: %d %s", c[3], w.Code, w.Body)
 		}
 	}
 	f.checkNoProposals(t, "rejected requests")

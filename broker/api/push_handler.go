@@ -28,9 +28,8 @@ func (s *server) handlePush(w http.ResponseWriter, r *request, _ []string) error
 	if err := p.parse(body); err != nil {
 		return err
 	}
-	lacksID := func(it service.PushItem) bool { return it.TxID.Size == 0 }
-	if r.Header.Get("Idempotency-Key") != "" && slices.ContainsFunc(p.Items, lacksID) {
-		return badRequestf("the header Idempotency-Key deduplicates nothing: give each item a transactionId")
+	if err := p.checkIdempotencyKey(r); err != nil {
+		return err
 	}
 
 	out := s.newStream(w, r, http.StatusCreated)
@@ -44,6 +43,15 @@ func (s *server) handlePush(w http.ResponseWriter, r *request, _ []string) error
 		return err
 	}
 	return p.render(out, outcomes)
+}
+
+// checkIdempotencyKey rejects a request that relies on that header to make its retries safe.
+func (p *pushRequest) checkIdempotencyKey(r *request) error {
+	lacksID := func(it service.PushItem) bool { return it.TxID.Size == 0 }
+	if r.Header.Get("Idempotency-Key") != "" && slices.ContainsFunc(p.Items, lacksID) {
+		return badRequestf("the header Idempotency-Key deduplicates nothing: give each item a transactionId")
+	}
+	return nil
 }
 
 func (s *server) releasePush(p *pushRequest) {

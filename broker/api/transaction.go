@@ -43,6 +43,10 @@ func (s *server) handleTransaction(w http.ResponseWriter, r *request, _ []string
 	if err != nil {
 		return asBadBody(err)
 	}
+	if err := t.push.checkIdempotencyKey(r); err != nil {
+		return err
+	}
+
 	rawID, err := r.call.NewID()
 	if err != nil {
 		return err

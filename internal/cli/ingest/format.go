@@ -3,6 +3,7 @@ package ingest
 import (
 	"bufio"
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -176,6 +177,8 @@ func (o *Options) explainFormat(line string) error {
 	case strings.HasPrefix(line, "PAR1"):
 		format = "Parquet"
 		command = `duckdb -c "COPY (FROM read_parquet('%s')) TO '%[1]s.jsonl'"`
+	case json.Valid([]byte(strings.TrimSuffix(line, ","))): // jq would fail at the comma too
+		return nil
 	case strings.HasPrefix(line, "{") && strings.LastIndexAny(line, "{[,") == len(line)-1:
 		format = "JSON over several lines"
 		command = "jq -c . < '%s' > '%[1]s.jsonl'\n" +

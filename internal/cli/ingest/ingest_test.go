@@ -39,6 +39,7 @@ func TestInputBecomesRecordsOrIsRefused(t *testing.T) {
 		{"", "\xff\xfe[\x00]\x00", "", "iconv"},
 		{"", "{\r\n}", "", "jq -c ."},
 		{"", "{\"features\":[{},\n{}]}", "", ".data[]"},
+		{"", "{},\n{}", "", "not one JSON value"},
 		{"", "{a:1,b:2}", "", "not one JSON value"},
 	} {
 		for _, reader := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.DataErrReader} {
