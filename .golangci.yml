@@ -17,7 +17,7 @@ linters:
   exclusions:
     presets: [std-error-handling] # unchecked Close, Flush, os.Remove and printing
     rules:
-      - path: ^(cmd|bench|examples|test|internal/(sim|cli/bench|testutil/fakes3))/|_test\.go$
+      - path: ^(cmd|bench|examples|test|internal/(cli/bench|testutil/fakes3))/|_test\.go$
         linters: [forbidigo]
       # The S3 client compares durations with its own timers, so both must use the same clock. No such time
       # reaches an object or the log.
@@ -71,6 +71,7 @@ linters:
         - name: unreachable-code
         - name: var-naming
 
+    # "**" and a package without "$" include the packages below; "*.go" and "$" mean one package.
     depguard:
       rules:
         shared-types:
@@ -149,21 +150,21 @@ linters:
             - {pkg: queen/, desc: "the broker knows the sink only through sinkapi, sinkstate and sinkadmin"}
         service:
           list-mode: lax
-          files: ["${base-path}/broker/service/**"]
+          files: ["${base-path}/broker/service/**", "!${base-path}/broker/service/jwtauth/**"] # it fetches keys
           deny:
             - {pkg: net/http, desc: "the service knows no protocol"}
             - {pkg: queen/broker/api, desc: "the service knows no protocol"}
             - {pkg: queen/broker/kafka$, desc: "the service knows no protocol"}
         without-http-api:
           list-mode: lax
-          files: ["${base-path}/broker/kafka/**", "${base-path}/broker/jwtauth/**"]
+          files: ["${base-path}/broker/kafka/**", "${base-path}/broker/service/jwtauth/**"]
           deny:
             - {pkg: queen/broker/api, desc: "use broker/service"}
         without-kafka:
           list-mode: lax
           files: ["${base-path}/broker/api/**"]
           deny:
-            - {pkg: queen/broker/kafka$, desc: "use broker/service or broker/kafkastore"}
+            - {pkg: queen/broker/kafka$, desc: "use broker/service or broker/kafka/kafkastore"}
         sink:
           list-mode: lax
           files: ["${base-path}/internal/sink/**", "!$test"]
@@ -234,7 +235,6 @@ linters:
             - "$all"
             - "!${base-path}/cmd/**"
             - "!${base-path}/test/**"
-            - "!${base-path}/internal/sim/**"
             - "!${base-path}/internal/node/**"
           deny:
             - {pkg: queen/internal/node, desc: "only programs start a node"}
@@ -243,7 +243,6 @@ linters:
           files:
             - "$all"
             - "!${base-path}/test/**"
-            - "!${base-path}/internal/sim/**"
             - "!${base-path}/internal/testutil/**"
             - "!$test"
           deny:
@@ -261,29 +260,29 @@ linters:
           list-mode: lax
           files:
             - "$all"
-            - "!${base-path}/broker/raftnode/**"
-            - "!${base-path}/broker/raftlog/**"
+            - "!${base-path}/broker/raftnode/*.go"
+            - "!${base-path}/broker/raftnode/raftlog/**"
             - "!${base-path}/internal/testutil/crashwal/**"
           deny:
             - {pkg: github.com/hashicorp/raft, desc: "use broker/raftnode"}
         pebble:
           list-mode: lax
-          files: ["$all", "!${base-path}/broker/state/**"]
+          files: ["$all", "!${base-path}/broker/state/*.go"]
           allow: [github.com/cockroachdb/pebble/v2/vfs]
           deny:
             - {pkg: github.com/cockroachdb/pebble, desc: "use broker/state"}
         franz-go:
           list-mode: lax
-          files: ["$all", "!${base-path}/broker/kafka/**", "!${base-path}/bench/**", "!${base-path}/test/**", "!$test"]
+          files: ["$all", "!${base-path}/broker/kafka/*.go", "!${base-path}/bench/**", "!${base-path}/test/**", "!$test"]
           allow: [github.com/twmb/franz-go/pkg/sr]
           deny:
             - {pkg: github.com/twmb/franz-go, desc: "only broker/kafka speaks Kafka's protocol"}
         schema-registry:
           list-mode: lax
-          files: ["$all", "!${base-path}/broker/schemaregistry/**", "!$test"]
+          files: ["$all", "!${base-path}/broker/kafka/schemaregistry/**", "!$test"]
           deny:
-            - {pkg: github.com/twmb/franz-go/pkg/sr, desc: "use broker/schemaregistry"}
-            - {pkg: github.com/bufbuild/protocompile, desc: "use broker/schemaregistry"}
+            - {pkg: github.com/twmb/franz-go/pkg/sr, desc: "use broker/kafka/schemaregistry"}
+            - {pkg: github.com/bufbuild/protocompile, desc: "use broker/kafka/schemaregistry"}
         goldmark:
           list-mode: lax
           files: ["$all", "!${base-path}/internal/console/**"]
@@ -306,7 +305,6 @@ linters:
             - "!${base-path}/internal/base/pagecodec/**"
             - "!${base-path}/internal/testutil/**"
             - "!${base-path}/test/**"
-            - "!${base-path}/internal/sim/**"
             - "!$test"
           deny:
             - {pkg: github.com/klauspost/compress, desc: "the codec determines object bytes; use encode/codec"}

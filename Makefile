@@ -130,6 +130,7 @@ test: ## run the unit and integration tests; needs only Go
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
 	cd test && $(GO) test -count=1 -vet=off -parallel 8 -timeout 20m -run '^($(CORE_E2E))' ./e2e
+	cd test && $(GO) test -count=1 -vet=off ./sim ./consumetest
 
 ##@ Slow or randomized
 
@@ -180,8 +181,8 @@ deploy-test: deploy-files image ## run the image in Docker, and the chart in kub
 	$(LOAD_IMAGE) $(IMAGE)
 	cd test && QUEEN_TEST_DEPLOY=all QUEEN_TEST_IMAGE=$(IMAGE) $(GO) test -count=1 -timeout 60m -v -run '$(DEPLOY)' ./deploy
 
-test-long: ## run the tests of `make test` in random order, with more rounds and larger inputs, except those of sim-fixed
-	@$(LONG) $(UNIT_TEST) -timeout 90m -shuffle=on $(filter-out queen/internal/sim,$(TESTED))
+test-long: ## run the tests of `make test` in random order, with more rounds and larger inputs
+	@$(LONG) $(UNIT_TEST) -timeout 90m -shuffle=on $(TESTED)
 
 race: ## run all tests of `make test` under the race detector (needs a C compiler)
 	@CGO_ENABLED=1 $(UNIT_TEST) -timeout 90m -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(TESTED)
@@ -234,13 +235,13 @@ soak: .venv/ready ## look for leaks in three real nodes under kills and bucket o
 	cd test && SOAK=$(SOAK) $(GO) test -count=1 -timeout 0 -v -run '^TestSoak$$' ./chaos
 
 sim-fixed: ## run both scenarios of the simulation with fixed seeds
-	$(LONG) $(GO) test -count=1 -vet=off -timeout 40m ./internal/sim
+	cd test && $(LONG) $(GO) test -count=1 -vet=off -timeout 40m ./sim
 
 sim: ## run both scenarios of the simulation with new seeds: SIM=3m each, or SIM=200 seeds (SEED=n repeats one)
-	$(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestStories|Test.*ThatHaveFailed)$$' ./internal/sim
+	cd test && $(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestStories|Test.*ThatHaveFailed)$$' ./sim
 
 sim-stories: ## run only the short scenario, which forms, grows, wipes and restores clusters (SIM and SEED as for sim)
-	$(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^TestStories$$' ./internal/sim
+	cd test && $(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^TestStories$$' ./sim
 
 fuzz: ## run each fuzz target for FUZZ=20s
 	test/fuzz.sh $(FUZZ)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/broker/snapshot"
+	"queen/broker/raftnode/snapshot"
 	"queen/broker/state"
 	"queen/internal/base/durable"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/broker/snapshot"
+	"queen/broker/raftnode/snapshot"
 	"queen/stages/record"
 )
 

@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/raftlog"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/raftlog"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 )
 
 func TestRemovalsAreLoggedWithoutAFlood(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"time"
 
-	"queen/broker/peer"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/peer"
 	"queen/internal/base/authfail"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/peer"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/peer"
 	"queen/internal/testutil/certtest"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 	"queen/stages/record"
 )
 

@@ -21,7 +21,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
 
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 	"queen/broker/state"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"

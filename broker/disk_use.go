@@ -4,10 +4,10 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/kafkastore"
-	"queen/broker/kv"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/raftnode"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 )
 
 // startNodeWithClockOffset starts a cluster of one node, whose wall clock is ahead by offset.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/encryption"
 	"queen/broker/segment"
+	"queen/broker/segment/encryption"
 	"queen/broker/state"
 	"queen/internal/testutil/encryptiontest"
 	"queen/stages/record"

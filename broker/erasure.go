@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"queen/broker/raftnode"
-	"queen/broker/retention"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

@@ -18,10 +18,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/retention"
 	"queen/broker/service"
+	"queen/broker/state/retention"
 	"queen/internal/testutil/encryptiontest"
 	"queen/stages/record"
 )

@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
+	"queen/broker/raftnode/snapshot"
 	"queen/broker/segment"
-	"queen/broker/snapshot"
 	"queen/stages/record"
 )
 

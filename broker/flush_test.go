@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/segment"
+	"queen/broker/state/consume"
 )
 
 // The dead letters are deleted after the last push was flushed, so nothing else asks for a flush.

@@ -14,8 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/peer"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/peer"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
 	"queen/internal/testutil/rounds"

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"queen/broker/command"
-	"queen/broker/retention"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"

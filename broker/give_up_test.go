@@ -12,8 +12,8 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
-	"queen/broker/retention"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )

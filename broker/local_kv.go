@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )

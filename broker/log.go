@@ -8,10 +8,10 @@ import (
 	"iter"
 	"slices"
 
-	"queen/broker/encryption"
-	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/segment/encryption"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/sinkadmin"
 	"queen/stages/record"
 )

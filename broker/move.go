@@ -9,8 +9,8 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
-	"queen/broker/retention"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/sinkstate"
 	"queen/stages/sinkapi"
 )

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

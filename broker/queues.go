@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"slices"
 
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

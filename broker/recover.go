@@ -12,10 +12,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/broker/peer"
-	"queen/broker/raftlog"
 	"queen/broker/raftnode"
-	"queen/broker/snapshot"
+	"queen/broker/raftnode/peer"
+	"queen/broker/raftnode/raftlog"
+	"queen/broker/raftnode/snapshot"
 	"queen/internal/base/durable"
 )
 

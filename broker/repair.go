@@ -17,10 +17,10 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/raftnode"
-	"queen/broker/retention"
+	"queen/broker/raftnode/snapshot"
 	"queen/broker/segment"
-	"queen/broker/snapshot"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/internal/base/durable"
 	"queen/stages/record"
 )

@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 	"strings"
 
-	"queen/broker/raftlog"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/raftlog"
+	"queen/broker/raftnode/snapshot"
 	"queen/broker/segment"
-	"queen/broker/snapshot"
 	"queen/broker/state"
 	"queen/internal/base/durable"
 	"queen/stages/record"

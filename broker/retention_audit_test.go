@@ -12,9 +12,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/statetest"

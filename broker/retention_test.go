@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/raftlog"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/raftlog"
 	"queen/broker/state"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 	"queen/internal/testutil/crashwal"
 	"queen/internal/testutil/pipenet"
 )

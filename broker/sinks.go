@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/raftnode"
-	"queen/broker/retention"
 	"queen/broker/state"
+	"queen/broker/state/kv"
+	"queen/broker/state/retention"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"

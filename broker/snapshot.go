@@ -10,8 +10,8 @@ import (
 	"syscall"
 
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/snapshot"
 	"queen/broker/segment"
-	"queen/broker/snapshot"
 )
 
 const (

@@ -12,10 +12,10 @@ import (
 	"strings"
 	"syscall"
 
-	"queen/broker/raftlog"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/raftlog"
+	"queen/broker/raftnode/snapshot"
 	"queen/broker/segment"
-	"queen/broker/snapshot"
 	"queen/broker/state"
 )
 

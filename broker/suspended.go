@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
+	"queen/broker/raftnode/snapshot"
 	"queen/broker/segment"
-	"queen/broker/snapshot"
 	"queen/internal/base/durable"
 	"queen/stages/record"
 )

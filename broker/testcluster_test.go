@@ -15,8 +15,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/peer"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/peer"
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/internal/base/jsontext"
 	"queen/internal/base/retry"
 	"queen/stages/record"

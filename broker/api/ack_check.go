@@ -6,10 +6,10 @@ import (
 	"fmt"
 
 	"queen/broker/command"
-	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

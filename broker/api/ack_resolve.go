@@ -8,11 +8,11 @@ import (
 	"sync"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

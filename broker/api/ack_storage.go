@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/stages/sinkapi"
 )
 

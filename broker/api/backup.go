@@ -8,8 +8,8 @@ import (
 	"strconv"
 
 	"queen/broker/command"
+	"queen/broker/raftnode/snapshot"
 	"queen/broker/service"
-	"queen/broker/snapshot"
 )
 
 // BackupPath is the route that streams a backup.

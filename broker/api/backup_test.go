@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"queen/broker/raftnode"
-	"queen/broker/snapshot"
+	"queen/broker/raftnode/snapshot"
 )
 
 func TestBackupRoute(t *testing.T) {

@@ -10,11 +10,11 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"queen/broker/encryption"
-	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/segment/encryption"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/encryption"
+	"queen/broker/segment/encryption"
 	"queen/broker/service"
 	"queen/stages/record"
 )

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/raftnode"
 	"queen/broker/service"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

@@ -10,12 +10,12 @@ import (
 	"slices"
 	"strconv"
 
-	"queen/broker/consume"
-	"queen/broker/encryption"
-	"queen/broker/kv"
 	"queen/broker/segment"
+	"queen/broker/segment/encryption"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
+	"queen/broker/state/kv"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/raftlog"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/raftlog"
 	"queen/broker/service"
 	"queen/stages/sinkapi"
 )

@@ -14,9 +14,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/encryption"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
+	"queen/broker/segment/encryption"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/sinkadmin"

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/raftnode"
-	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

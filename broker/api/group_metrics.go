@@ -11,9 +11,9 @@ import (
 	"github.com/google/uuid"
 	dto "github.com/prometheus/client_model/go"
 
-	"queen/broker/consume"
-	"queen/broker/groups"
+	"queen/broker/service/groups"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

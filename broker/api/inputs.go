@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 	"queen/internal/base/fields"
 	"queen/internal/base/jsontext"
 )

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/kafkastore"
-	"queen/broker/kv"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/base/jsontext"
 )
 

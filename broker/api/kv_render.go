@@ -3,7 +3,7 @@ package api
 import (
 	"strconv"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 	"queen/internal/base/jsontext"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"unicode"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )

@@ -10,13 +10,13 @@ import (
 	"strconv"
 	"time"
 
-	"queen/broker/consume"
-	"queen/broker/dedup"
-	"queen/broker/encryption"
-	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/segment/encryption"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
+	"queen/broker/state/dedup"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

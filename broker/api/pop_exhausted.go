@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 )
 
 // giveUp acks a message that has reached its queue's deliveryLimit, instead of delivering it. The

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

@@ -7,10 +7,10 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 )
 
 func TestRecordsPerPushAreLimited(t *testing.T) {

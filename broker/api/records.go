@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"queen/broker/encryption"
 	"queen/broker/segment"
+	"queen/broker/segment/encryption"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/stages/record"

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/broker/dedup"
+	"queen/broker/state/dedup"
 	"queen/stages/record"
 )
 

@@ -13,10 +13,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/quota"
 	"queen/broker/raftnode"
+	"queen/broker/service/quota"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

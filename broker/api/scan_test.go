@@ -13,7 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
-	"queen/broker/consume"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

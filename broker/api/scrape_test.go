@@ -15,8 +15,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/rs/zerolog"
 
-	"queen/broker/consume"
 	"queen/broker/service"
+	"queen/broker/state/consume"
 	"queen/internal/base/authfail"
 	"queen/stages/record"
 )

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/retention"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
+	"queen/broker/state/retention"
 	"queen/internal/base/jsontext"
 	"queen/internal/base/shell"
 	"queen/internal/sinkstate"

@@ -10,10 +10,10 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"
 	"queen/stages/record"

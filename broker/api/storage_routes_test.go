@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 	"queen/broker/service"
 	"queen/stages/record"
 )

@@ -6,9 +6,9 @@ import (
 	"net/http"
 	"slices"
 
-	"queen/broker/consume"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

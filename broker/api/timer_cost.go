@@ -5,7 +5,7 @@ import (
 
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/broker/timer"
+	"queen/broker/state/timer"
 )
 
 // maxReplacedTimerBytes limits the total size of the timers that one call replaces or cancels. The

@@ -11,13 +11,13 @@ import (
 	"strings"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/encryption"
-	"queen/broker/kv"
 	"queen/broker/segment"
+	"queen/broker/segment/encryption"
 	"queen/broker/service"
 	"queen/broker/state"
-	"queen/broker/timer"
+	"queen/broker/state/consume"
+	"queen/broker/state/kv"
+	"queen/broker/state/timer"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )

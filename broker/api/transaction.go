@@ -8,10 +8,10 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/kv"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/consume"
+	"queen/broker/state/kv"
 	"queen/internal/base/jsontext"
 )
 

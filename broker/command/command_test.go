@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"queen/broker/command"
-	"queen/broker/eventtime"
-	"queen/broker/kv"
+	"queen/broker/kafka/eventtime"
+	"queen/broker/state/kv"
 	"queen/broker/wire"
 	"queen/stages/record"
 )

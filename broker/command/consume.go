@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"queen/broker/consume"
+	"queen/broker/state/consume"
 	"queen/broker/wire"
 	"queen/stages/record"
 )

@@ -4,9 +4,9 @@ import (
 	"encoding/binary"
 	"math"
 
-	"queen/broker/consume"
-	"queen/broker/kv"
-	"queen/broker/timer"
+	"queen/broker/state/consume"
+	"queen/broker/state/kv"
+	"queen/broker/state/timer"
 	"queen/broker/wire"
 	"queen/stages/record"
 )

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/consume"
+	"queen/broker/state/consume"
 	"queen/internal/testutil/hostile"
 )
 

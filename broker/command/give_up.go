@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"queen/broker/retention"
+	"queen/broker/state/retention"
 	"queen/broker/wire"
 	"queen/stages/record"
 )

@@ -3,7 +3,7 @@ package command
 import (
 	"encoding/binary"
 
-	"queen/broker/consume"
+	"queen/broker/state/consume"
 	"queen/broker/wire"
 	"queen/stages/record"
 )

@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 	"queen/broker/wire"
 	"queen/stages/record"
 )

@@ -6,8 +6,8 @@ import (
 	"math"
 	"slices"
 
-	"queen/broker/eventtime"
-	"queen/broker/producer"
+	"queen/broker/kafka/eventtime"
+	"queen/broker/state/producer"
 	"queen/broker/wire"
 	"queen/stages/record"
 )

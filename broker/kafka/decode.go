@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
-	"queen/broker/schemaregistry"
+	"queen/broker/kafka/schemaregistry"
 	"queen/stages/record"
 )
 

@@ -8,7 +8,7 @@
 //
 // The hard part is the idempotent producer. Such a producer numbers its records, sends several
 // batches without waiting, and sends a batch again if it gets no response. As in Kafka, the
-// replicated state keeps the last five batches of each producer (broker/producer). An older batch is
+// replicated state keeps the last five batches of each producer (broker/state/producer). An older batch is
 // compared with the log.
 //
 // A topic's partitions and configs are stored with the queue's options, so that one command changes both

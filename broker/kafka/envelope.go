@@ -10,7 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
-	"queen/broker/eventtime"
+	"queen/broker/kafka/eventtime"
 	"queen/internal/base/jsontext"
 	"queen/stages/record"
 )

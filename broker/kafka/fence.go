@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"queen/broker/kafkastore"
-	"queen/broker/kv"
+	"queen/broker/kafka/kafkastore"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 

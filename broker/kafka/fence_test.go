@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 )
 
 // memoryStore runs the real KV operations on a map.

@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/kv"
 	"queen/broker/service"
+	"queen/broker/state/kv"
 )
 
 // The members of a group divide partitions among themselves in a rebalance, which has two rounds.

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/kafkastore"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/service"
 )
 

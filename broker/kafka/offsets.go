@@ -11,10 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/kafkastore"
-	"queen/broker/kv"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 )
 
 const (

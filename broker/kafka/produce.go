@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"queen/broker/command"
-	"queen/broker/dedup"
 	"queen/broker/service"
+	"queen/broker/state/dedup"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/kafkastore"
-	"queen/broker/kv"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/service"
+	"queen/broker/state/kv"
 )
 
 // Clients expect a group to survive a restart of its coordinator. If the next coordinator did not

@@ -7,9 +7,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"queen/broker/producer"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/producer"
 )
 
 // An idempotent producer sends batches 1, 2 and 3 without waiting. If batch 1 fails, batch 2 must

@@ -11,7 +11,7 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/broker/schemaregistry"
+	"queen/broker/kafka/schemaregistry"
 	"queen/broker/service"
 	"queen/internal/base/authfail"
 	"queen/internal/base/retry"

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"queen/broker/command"
-	"queen/broker/kafkastore"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/service"
 	"queen/broker/state"
 )

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 )
 
 // A node with an empty log is either new or has lost its disk, and cannot tell which. After a disk

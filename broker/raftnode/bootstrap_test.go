@@ -17,8 +17,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
-	"queen/broker/peer"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/peer"
+	"queen/broker/raftnode/raftlog"
 )
 
 // journal records the writes of all nodes in order. Each prefix is what a power loss could leave.

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 	"queen/stages/record"
 )
 

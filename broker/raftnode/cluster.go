@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 )
 
 // Cluster timeouts. Followers detect a dead leader after 1 to 2 s, and an election takes about one

@@ -14,8 +14,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/peer"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/peer"
+	"queen/broker/raftnode/raftlog"
 	"queen/internal/testutil/pipenet"
 	"queen/stages/record"
 )

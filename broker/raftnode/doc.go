@@ -3,7 +3,7 @@
 // node uses an in-memory transport and opens no port.
 //
 // Commands are opaque here: broker/command encodes them, broker/state executes them and
-// broker/raftlog stores the log. A command takes this path:
+// broker/raftnode/raftlog stores the log. A command takes this path:
 //
 //	Propose -> queue -> entry of up to 256 KiB -> raft (one fsync for all entries in flight)
 //	        -> StateMachine.Apply -> result

@@ -15,7 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 	"queen/internal/testutil/pipenet"
 )
 

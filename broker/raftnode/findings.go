@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 )
 
 // FindingKind says what a Finding is about. Nodes exchange the values.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 	"queen/broker/wire"
 	"queen/stages/sinkapi"
 )

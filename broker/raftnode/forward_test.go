@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 	"queen/internal/testutil/hostile"
 	"queen/stages/sinkapi"
 )

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 	"queen/internal/base/fdlimit"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 	"queen/internal/testutil/pipenet"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 )
 
 // isRoutine matches the warnings and errors that raft logs when nothing is wrong. raft logs them on

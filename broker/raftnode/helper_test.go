@@ -13,7 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/broker/command"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 	"queen/stages/record"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 	"queen/stages/record"
 )
 

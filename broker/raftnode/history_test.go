@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 )
 
 // One history may have a command where the other has the no-op or the barrier of an election.

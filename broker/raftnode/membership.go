@@ -10,8 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/broker/peer"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/peer"
+	"queen/broker/raftnode/raftlog"
 )
 
 // Limits that a membership change is checked against.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 )
 
 // Change is a membership change request. It is forwarded as JSON, so its field names are part of

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 )
 
 // TestQueuedChangeRespectsDeadline checks that a membership change waits no longer than its

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"queen/broker/command"
-	"queen/broker/peer"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/peer"
+	"queen/broker/raftnode/raftlog"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 )
 
 // At every truncation, the leader keeps the entries that a briefly lagging follower needs. For a

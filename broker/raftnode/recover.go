@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
-	"queen/broker/peer"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/peer"
+	"queen/broker/raftnode/raftlog"
 )
 
 // Recovery makes a node the only member of its cluster, while raft is not running. It takes the

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 )
 
 // raft would push a whole snapshot to a follower that needs truncated entries, and the follower could

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 )
 
 // spacePath is the HTTP path that returns a node's SpaceReport as JSON (docs/internals/formats.md

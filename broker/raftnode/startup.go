@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 )
 
 // notFound is the error text of raft's stable stores for a missing key.

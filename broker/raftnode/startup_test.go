@@ -15,8 +15,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/peer"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/peer"
+	"queen/broker/raftnode/raftlog"
 	"queen/internal/testutil/crashwal"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 )
 
 // raft talks only to members, and only once there is a cluster. So each node also asks its listed peers

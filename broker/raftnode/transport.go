@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/broker/peer"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/peer"
+	"queen/broker/raftnode/raftlog"
 )
 
 // streamLayer is the StreamLayer of raft's transport. Its addresses have the form `id=address`, so

@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 )
 
 // TestTruncatedLogNeedsMatchingState checks that a truncated log opens only with a state that has

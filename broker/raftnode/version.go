@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 )
 
 // RaiseClusterVersion raises the cluster version if this node leads and every member, voter or

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 )
 
 // The steps introduce a key, and then replace it, one node at a time.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/broker/retention"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

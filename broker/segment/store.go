@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/broker/retention"
+	"queen/broker/state/retention"
 	"queen/internal/base/durable"
 	"queen/internal/base/fdlimit"
 	"queen/stages/record"

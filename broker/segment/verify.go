@@ -3,7 +3,7 @@ package segment
 import (
 	"context"
 
-	"queen/broker/retention"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

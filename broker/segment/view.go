@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sort"
 
-	"queen/broker/retention"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

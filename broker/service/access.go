@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/rs/zerolog"
 
-	"queen/broker/quota"
+	"queen/broker/service/quota"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/producer"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/producer"
 	"queen/stages/record"
 )
 

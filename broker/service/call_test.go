@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/quota"
+	"queen/broker/service/quota"
 	"queen/stages/record"
 )
 

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"queen/broker/raftlog"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/raftlog"
 	"queen/broker/state"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/kafkastore"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/state"
 	"queen/stages/sinkapi"
 )

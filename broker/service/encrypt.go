@@ -9,11 +9,11 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/encryption"
-	"queen/broker/producer"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
+	"queen/broker/segment/encryption"
 	"queen/broker/state"
+	"queen/broker/state/producer"
 	"queen/stages/record"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"queen/broker/eventtime"
+	"queen/broker/kafka/eventtime"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/stages/record"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"queen/broker/eventtime"
+	"queen/broker/kafka/eventtime"
 	"queen/broker/segment"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/broker/watch"
+	"queen/broker/state/retention"
+	"queen/broker/state/watch"
 	"queen/stages/record"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"queen/broker/raftnode"
-	"queen/broker/watch"
+	"queen/broker/state/watch"
 )
 
 const (

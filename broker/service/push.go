@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/broker/dedup"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/dedup"
 	"queen/stages/record"
 )
 

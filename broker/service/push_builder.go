@@ -4,10 +4,10 @@ import (
 	"fmt"
 
 	"queen/broker/command"
-	"queen/broker/eventtime"
-	"queen/broker/producer"
+	"queen/broker/kafka/eventtime"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/producer"
 	"queen/stages/record"
 )
 

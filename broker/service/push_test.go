@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"queen/broker/encryption"
 	"queen/broker/segment"
+	"queen/broker/segment/encryption"
 	"queen/internal/testutil/encryptiontest"
 	"queen/stages/record"
 )

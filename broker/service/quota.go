@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"queen/broker/quota"
+	"queen/broker/service/quota"
 )
 
 // abandonedHold is how long the reservations of a request are kept after the client disconnects,

@@ -11,8 +11,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/encryption"
-	"queen/broker/quota"
+	"queen/broker/segment/encryption"
+	"queen/broker/service/quota"
 	"queen/broker/state"
 	"queen/stages/sinkapi"
 )

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/kafkastore"
-	"queen/broker/kv"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 )
 
 // ErrTopicChanged says that the queue is no longer as the command.TopicChange of a command requires. The

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )

@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/kv"
-	"queen/broker/timer"
+	"queen/broker/state/consume"
+	"queen/broker/state/kv"
+	"queen/broker/state/timer"
 )
 
 // Rollback is the reason why a transaction changed nothing. Zero means that the transaction was

@@ -9,9 +9,9 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/kv"
-	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/state/kv"
+	"queen/broker/state/retention"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

@@ -2,8 +2,8 @@ package state
 
 import (
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/kv"
+	"queen/broker/state/consume"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/segment"
+	"queen/broker/state/consume"
 	"queen/internal/testutil/hostile"
 )
 

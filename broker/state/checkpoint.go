@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

@@ -7,8 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/dedup"
+	"queen/broker/state/consume"
+	"queen/broker/state/dedup"
 	"queen/stages/record"
 )
 

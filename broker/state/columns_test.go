@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/testutil/crashdisk"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/broker/consume"
+	"queen/broker/state/consume"
 )
 
 // This file frees the disk space of deleted entries. A delete only writes a tombstone, and the

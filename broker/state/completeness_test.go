@@ -9,8 +9,8 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/watch"
+	"queen/broker/state/watch"
 	"queen/stages/sinkapi"
 )
 

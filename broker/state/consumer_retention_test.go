@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

@@ -8,12 +8,12 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/dedup"
-	"queen/broker/encryption"
-	"queen/broker/retention"
 	"queen/broker/segment"
-	"queen/broker/watch"
+	"queen/broker/segment/encryption"
+	"queen/broker/state/consume"
+	"queen/broker/state/dedup"
+	"queen/broker/state/retention"
+	"queen/broker/state/watch"
 	"queen/stages/record"
 )
 

@@ -4,10 +4,10 @@ import (
 	"context"
 	"math"
 
-	"queen/broker/consume"
-	"queen/broker/dedup"
-	"queen/broker/kv"
 	"queen/broker/segment"
+	"queen/broker/state/consume"
+	"queen/broker/state/dedup"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 

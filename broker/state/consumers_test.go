@@ -9,10 +9,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/consume"
+	"queen/broker/state/kv"
 	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"

@@ -9,8 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"queen/broker/dedup"
 	"queen/broker/segment"
+	"queen/broker/state/dedup"
 	"queen/stages/record"
 )
 

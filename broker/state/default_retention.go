@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 )
 
 // DefaultRetention is the retention that a queue gets when it is created. The values become the

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/retention"
-	"queen/broker/watch"
+	"queen/broker/state/retention"
+	"queen/broker/state/watch"
 	"queen/internal/sinkstate"
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 )

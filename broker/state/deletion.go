@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"queen/broker/retention"
+	"queen/broker/state/retention"
 	"queen/broker/wire"
 	"queen/stages/record"
 )

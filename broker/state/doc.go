@@ -4,7 +4,7 @@
 // nothing here depends on a wall clock, a random source, a host name or map order.
 //
 // Metadata is stored in pebble and record bodies in broker/segment. broker/raftnode supplies the
-// raft entries; broker/kv, broker/dedup and broker/consume define the semantics of documents,
+// raft entries; broker/state/kv, broker/state/dedup and broker/state/consume define the semantics of documents,
 // transaction IDs and groups. The package starts goroutines only to rebuild deduplication filters
 // (rebuild.go) and to count what a tenant stores (storage.go).
 //

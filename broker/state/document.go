@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"queen/broker/command"
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 )
 
 // kvEffect is a batch of operations on documents, which are the entries of the KV store.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 	"queen/internal/testutil/crashdisk"
 )
 

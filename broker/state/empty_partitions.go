@@ -7,8 +7,8 @@ import (
 	"sort"
 
 	"queen/broker/command"
-	"queen/broker/dedup"
-	"queen/broker/watch"
+	"queen/broker/state/dedup"
+	"queen/broker/state/watch"
 	"queen/stages/record"
 )
 

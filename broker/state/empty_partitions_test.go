@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/heaptest"
 	"queen/internal/testutil/rounds"

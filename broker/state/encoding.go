@@ -8,19 +8,19 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/encryption"
-	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/segment/encryption"
+	"queen/broker/state/consume"
+	"queen/broker/state/retention"
 	"queen/broker/wire"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
 // The first byte of a pebble key names the key's table (docs/internals/formats.md section 5). These
-// are the tables of this package. `K` and `X` belong to broker/kv. `I` belongs to
-// broker/dedup. `G`, `C`, `E`, `B`, `O` and `r` belong to broker/consume. `J` and `Y` belong to
-// broker/timer.
+// are the tables of this package. `K` and `X` belong to broker/state/kv. `I` belongs to
+// broker/state/dedup. `G`, `C`, `E`, `B`, `O` and `r` belong to broker/state/consume. `J` and `Y` belong to
+// broker/state/timer.
 const (
 	tableMeta            = 'M'
 	tableQueueByName     = 'N'

@@ -8,8 +8,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"queen/broker/command"
-	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/state/retention"
 )
 
 // TestEncodingMatchesSpec compares encoded entries with bytes that were written by hand from

@@ -6,9 +6,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"queen/broker/consume"
-	"queen/broker/kv"
-	"queen/broker/timer"
+	"queen/broker/state/consume"
+	"queen/broker/state/kv"
+	"queen/broker/state/timer"
 	"queen/stages/record"
 )
 

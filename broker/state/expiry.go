@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 

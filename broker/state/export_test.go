@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 )
 
 // Dump returns all pebble entries in key order. It flushes first, because only a flush brings the

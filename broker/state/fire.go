@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/timer"
+	"queen/broker/state/timer"
 	"queen/stages/record"
 )
 

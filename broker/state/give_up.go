@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/retention"
+	"queen/broker/state/retention"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 )

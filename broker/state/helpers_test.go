@@ -9,10 +9,10 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
-	"queen/broker/kv"
-	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/kv"
+	"queen/broker/state/retention"
 	"queen/internal/sinkstate"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/statetest"

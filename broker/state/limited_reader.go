@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 )
 
 // Limits of scans, in steps. A step is one version of a key, and takes 0.1 to 0.5 µs.

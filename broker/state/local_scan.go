@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 )
 
 // LocalScan runs the getMany and getPrefix operations of one KV batch on this node only.

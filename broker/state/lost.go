@@ -10,8 +10,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"queen/broker/kv"
-	"queen/broker/retention"
+	"queen/broker/state/kv"
+	"queen/broker/state/retention"
 	"queen/broker/wire"
 	"queen/internal/sinkstate"
 	"queen/stages/record"

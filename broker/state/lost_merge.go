@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"queen/broker/retention"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

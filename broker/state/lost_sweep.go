@@ -6,7 +6,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"queen/broker/retention"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

@@ -1,7 +1,7 @@
 package state
 
 import (
-	"queen/broker/consume"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

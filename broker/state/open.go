@@ -17,9 +17,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/dedup"
 	"queen/broker/segment"
+	"queen/broker/state/consume"
+	"queen/broker/state/dedup"
 	"queen/internal/base/fdlimit"
 	"queen/stages/record"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/encryption"
+	"queen/broker/segment/encryption"
 	"queen/internal/sinkstate"
 )
 

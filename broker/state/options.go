@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/dedup"
-	"queen/broker/retention"
+	"queen/broker/state/dedup"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

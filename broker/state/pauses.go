@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"queen/broker/retention"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/consume"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"queen/broker/consume"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 )
 
 // pushSizes pushes one append, with a message for each size in KB.

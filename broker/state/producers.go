@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"queen/broker/producer"
+	"queen/broker/state/producer"
 	"queen/stages/record"
 )
 

@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/dedup"
-	"queen/broker/producer"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/dedup"
+	"queen/broker/state/producer"
 	"queen/internal/testutil/crashdisk"
 	"queen/stages/record"
 )

@@ -10,11 +10,11 @@ import (
 	"strings"
 
 	"queen/broker/command"
-	"queen/broker/dedup"
-	"queen/broker/encryption"
-	"queen/broker/producer"
 	"queen/broker/segment"
-	"queen/broker/watch"
+	"queen/broker/segment/encryption"
+	"queen/broker/state/dedup"
+	"queen/broker/state/producer"
+	"queen/broker/state/watch"
 	"queen/stages/record"
 )
 

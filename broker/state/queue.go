@@ -4,12 +4,12 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/dedup"
-	"queen/broker/retention"
 	"queen/broker/segment"
-	"queen/broker/timer"
-	"queen/broker/watch"
+	"queen/broker/state/consume"
+	"queen/broker/state/dedup"
+	"queen/broker/state/retention"
+	"queen/broker/state/timer"
+	"queen/broker/state/watch"
 	"queen/stages/record"
 )
 

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"sort"
 
-	"queen/broker/kv"
-	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/state/kv"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

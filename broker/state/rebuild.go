@@ -3,7 +3,7 @@ package state
 import (
 	"fmt"
 
-	"queen/broker/dedup"
+	"queen/broker/state/dedup"
 	"queen/stages/record"
 )
 

@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/consume"
+	"queen/broker/state/kv"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

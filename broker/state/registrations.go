@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

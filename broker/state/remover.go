@@ -3,9 +3,9 @@ package state
 import (
 	"fmt"
 
-	"queen/broker/consume"
-	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/state/consume"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

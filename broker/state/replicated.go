@@ -5,7 +5,7 @@ import (
 	"cmp"
 	"slices"
 
-	"queen/broker/dedup"
+	"queen/broker/state/dedup"
 )
 
 // ScanReplicated calls fn, in key order, for each pebble entry that depends only on the raft log,

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
-	"queen/broker/retention"
+	"queen/broker/state/retention"
 	"queen/stages/record"
 )
 

@@ -1,6 +1,6 @@
 package state
 
-import "queen/broker/retention"
+import "queen/broker/state/retention"
 
 // Under retentionBytes, a record expires with the push that leaves no room for the record. As with
 // an age, retention then waits for a sink, until the sink's Wait has passed since that push. To

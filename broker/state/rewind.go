@@ -6,8 +6,8 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
-	"queen/broker/kv"
-	"queen/broker/retention"
+	"queen/broker/state/kv"
+	"queen/broker/state/retention"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

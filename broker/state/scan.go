@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 )
 
 func TestLongReadsOfOneTenantLeaveTurnsForOthers(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"queen/broker/command"
-	"queen/broker/consume"
 	"queen/broker/segment"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/consume"
+	"queen/broker/state/consume"
 )
 
 // BenchmarkLargestPush applies the most expensive pushes that the API accepts. Each shape should

@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 )
 
 // A copy removes all that it has inherited from the sinks of the original: registrations, the settings

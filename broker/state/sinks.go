@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"queen/broker/kv"
-	"queen/broker/retention"
+	"queen/broker/state/kv"
+	"queen/broker/state/retention"
 	"queen/internal/sinkstate"
 	"queen/stages/record"
 	"queen/stages/sinkapi"

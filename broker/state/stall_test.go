@@ -3,8 +3,8 @@ package state_test
 import (
 	"testing"
 
-	"queen/broker/consume"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/internal/testutil/crashdisk"
 	"queen/stages/record"
 )

@@ -8,11 +8,11 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/broker/consume"
-	"queen/broker/dedup"
-	"queen/broker/retention"
 	"queen/broker/segment"
-	"queen/broker/watch"
+	"queen/broker/state/consume"
+	"queen/broker/state/dedup"
+	"queen/broker/state/retention"
+	"queen/broker/state/watch"
 	"queen/stages/record"
 )
 

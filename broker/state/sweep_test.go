@@ -10,10 +10,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/consume"
+	"queen/broker/state/retention"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/statetest"
 	"queen/stages/record"

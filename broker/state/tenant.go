@@ -3,7 +3,7 @@ package state
 import (
 	"context"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"queen/broker/segment"
-	"queen/broker/timer"
+	"queen/broker/state/timer"
 )
 
 // checkTimerOwners sets out.Rollback if an operation with OwnOnly would replace the timer of

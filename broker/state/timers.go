@@ -7,9 +7,9 @@ import (
 	"math"
 
 	"queen/broker/command"
-	"queen/broker/encryption"
 	"queen/broker/segment"
-	"queen/broker/timer"
+	"queen/broker/segment/encryption"
+	"queen/broker/state/timer"
 	"queen/stages/record"
 )
 

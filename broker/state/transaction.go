@@ -6,8 +6,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"queen/broker/kv"
 	"queen/broker/segment"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 

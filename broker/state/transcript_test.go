@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 

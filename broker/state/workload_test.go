@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 
 	"queen/broker/command"
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"queen/broker"
 	"queen/broker/api"
-	"queen/broker/snapshot"
+	"queen/broker/raftnode/snapshot"
 	"queen/internal/base/durable"
 	"queen/internal/cli/backupdir"
 	"queen/internal/cli/client"

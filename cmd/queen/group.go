@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/api"
-	"queen/broker/consume"
+	"queen/broker/state/consume"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 )

@@ -148,10 +148,10 @@ var testedElsewhere = map[string]string{
 	"QUEEN_TENANCY_HEADER":   "internal/node: TestEveryRouteIsolatesTenants",
 	"QUEEN_KV_TRUSTED_PROXY": "internal/config: TestUnsafeSecuritySettingsAreRejected",
 
-	"QUEEN_RAFT_TOKEN":    "broker/peer: a node with another token is rejected",
-	"QUEEN_RAFT_TLS_CERT": "broker/peer: a certificate for another host is rejected",
-	"QUEEN_RAFT_TLS_KEY":  "broker/peer: an invalid key is rejected",
-	"QUEEN_RAFT_TLS_CA":   "broker/peer: a certificate from another CA is rejected",
+	"QUEEN_RAFT_TOKEN":    "broker/raftnode/peer: a node with another token is rejected",
+	"QUEEN_RAFT_TLS_CERT": "broker/raftnode/peer: a certificate for another host is rejected",
+	"QUEEN_RAFT_TLS_KEY":  "broker/raftnode/peer: an invalid key is rejected",
+	"QUEEN_RAFT_TLS_CA":   "broker/raftnode/peer: a certificate from another CA is rejected",
 
 	"QUEEN_PROXY_EMBEDDED":      "internal/node: every route through the proxy",
 	"QUEEN_PROXY_PORT":          "internal/node: a proxy port that is in use is reported",

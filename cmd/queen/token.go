@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/broker/jwtauth"
+	"queen/broker/service/jwtauth"
 	"queen/internal/base/secret"
 	"queen/internal/config"
 	"queen/internal/sinkstate"

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"queen/broker/api"
-	"queen/broker/groups"
+	"queen/broker/service/groups"
 	"queen/broker/state"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/command"
-	"queen/broker/consume"
-	"queen/broker/groups"
+	"queen/broker/service/groups"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/commit"
 	"queen/internal/health"
 	"queen/stages/record"

@@ -9,8 +9,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/api"
-	"queen/broker/raftlog"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/raftlog"
 	"queen/broker/state"
 	"queen/stages/sinkapi"
 )

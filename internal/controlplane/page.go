@@ -3,7 +3,7 @@ package controlplane
 import (
 	"strconv"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 )
 
 // maxPageRows limits the rows of one response to GET tenants or GET clusters.

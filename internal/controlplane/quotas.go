@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/quota"
+	"queen/broker/service/quota"
 )
 
 // maxQuota is the largest integer that every JSON parser reads exactly.

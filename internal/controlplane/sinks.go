@@ -10,8 +10,8 @@ import (
 	"net/http"
 	"strings"
 
-	"queen/broker/encryption"
 	"queen/broker/raftnode"
+	"queen/broker/segment/encryption"
 	"queen/broker/state"
 	"queen/internal/base/secret"
 	"queen/internal/config"

@@ -17,11 +17,11 @@ import (
 
 	"queen/broker"
 	"queen/broker/command"
-	"queen/broker/encryption"
-	"queen/broker/kv"
-	"queen/broker/quota"
 	"queen/broker/raftnode"
+	"queen/broker/segment/encryption"
+	"queen/broker/service/quota"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/config"
 	"queen/stages/record"
 )

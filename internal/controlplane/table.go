@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/stages/sinkapi"
 )
 

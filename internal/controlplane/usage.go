@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"queen/broker/quota"
+	"queen/broker/service/quota"
 	"queen/broker/state"
 )
 

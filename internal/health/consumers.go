@@ -11,9 +11,9 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/consume"
-	"queen/broker/groups"
+	"queen/broker/service/groups"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/internal/base/rolling"
 	"queen/stages/record"
 )

@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/kafkastore"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/state"
 	"queen/stages/record"
 )

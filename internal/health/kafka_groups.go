@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 
-	"queen/broker/consume"
-	"queen/broker/groups"
-	"queen/broker/kafkastore"
+	"queen/broker/kafka/kafkastore"
+	"queen/broker/service/groups"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

@@ -10,10 +10,10 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/api"
-	"queen/broker/kafkastore"
-	"queen/broker/kv"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 

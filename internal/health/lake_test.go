@@ -13,8 +13,8 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/raftnode"
-	"queen/broker/retention"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/internal/sink/status"
 	"queen/internal/sinkadmin"
 	"queen/internal/sinkstate"

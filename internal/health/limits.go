@@ -8,9 +8,9 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/consume"
-	"queen/broker/kafkastore"
+	"queen/broker/kafka/kafkastore"
 	"queen/broker/state"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

@@ -3,8 +3,8 @@ package health
 import (
 	"fmt"
 
-	"queen/broker/consume"
-	"queen/broker/groups"
+	"queen/broker/service/groups"
+	"queen/broker/state/consume"
 	"queen/stages/record"
 )
 

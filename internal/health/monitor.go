@@ -19,9 +19,9 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"queen/broker/encryption"
+	"queen/broker/kafka/schemaregistry"
 	"queen/broker/raftnode"
-	"queen/broker/schemaregistry"
+	"queen/broker/segment/encryption"
 	"queen/broker/state"
 	"queen/internal/base/tlsfiles"
 	"queen/internal/config"

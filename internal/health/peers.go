@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
-	"queen/broker/peer"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/peer"
 )
 
 // The causes that a node finds by asking its listed peers (raftnode.Finding).

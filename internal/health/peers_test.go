@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"queen/broker/peer"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/peer"
 )
 
 func TestWaitingNodeReportsOnlyWhyItWaits(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 
 	"queen/broker"
 	"queen/broker/api"
-	"queen/broker/raftlog"
+	"queen/broker/raftnode/raftlog"
 	"queen/broker/service"
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"

@@ -10,9 +10,9 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/encryption"
+	"queen/broker/kafka/schemaregistry"
 	"queen/broker/raftnode"
-	"queen/broker/schemaregistry"
+	"queen/broker/segment/encryption"
 	"queen/broker/state"
 	"queen/internal/base/tlsfiles"
 	"queen/internal/config"

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/encryption"
+	"queen/broker/segment/encryption"
 	"queen/broker/state"
 )
 

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/state/retention"
 	"queen/internal/sink/status"
 	"queen/stages/record"
 )

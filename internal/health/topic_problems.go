@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/broker/schemaregistry"
+	"queen/broker/kafka/schemaregistry"
 	"queen/broker/state"
 	"queen/internal/sinkstate"
 	"queen/stages/record"

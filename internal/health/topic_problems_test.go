@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/broker/schemaregistry"
+	"queen/broker/kafka/schemaregistry"
 )
 
 func TestLatestUndecodedTopicsAreDescribed(t *testing.T) {

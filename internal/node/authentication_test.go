@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"queen/broker/api"
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 	"queen/broker/service"
 	"queen/internal/controlplane"
 	"queen/internal/proxy"

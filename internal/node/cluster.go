@@ -9,8 +9,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker"
-	"queen/broker/peer"
 	"queen/broker/raftnode"
+	"queen/broker/raftnode/peer"
 	"queen/broker/state"
 	"queen/internal/base/logline"
 	"queen/internal/config"

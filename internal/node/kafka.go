@@ -16,10 +16,10 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kafka"
-	"queen/broker/kv"
-	"queen/broker/schemaregistry"
+	"queen/broker/kafka/schemaregistry"
 	"queen/broker/service"
 	"queen/broker/state"
+	"queen/broker/state/kv"
 	"queen/internal/base/logline"
 	"queen/internal/config"
 	"queen/internal/proxy"

@@ -26,10 +26,10 @@ import (
 
 	"queen/broker"
 	"queen/broker/api"
-	"queen/broker/encryption"
-	"queen/broker/quota"
-	"queen/broker/schemaregistry"
+	"queen/broker/kafka/schemaregistry"
+	"queen/broker/segment/encryption"
 	"queen/broker/service"
+	"queen/broker/service/quota"
 	"queen/broker/state"
 	"queen/internal/base/fdlimit"
 	"queen/internal/base/logline"

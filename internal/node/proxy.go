@@ -3,7 +3,7 @@ package node
 import (
 	"net/http"
 
-	"queen/broker/quota"
+	"queen/broker/service/quota"
 	"queen/internal/base/logline"
 	"queen/internal/controlplane"
 	"queen/internal/proxy"

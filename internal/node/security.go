@@ -7,8 +7,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/api"
-	"queen/broker/jwtauth"
 	"queen/broker/service"
+	"queen/broker/service/jwtauth"
 	"queen/internal/base/authfail"
 	"queen/internal/base/logline"
 )

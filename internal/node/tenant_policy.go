@@ -5,7 +5,7 @@ import (
 	"net"
 	"strconv"
 
-	"queen/broker/peer"
+	"queen/broker/raftnode/peer"
 	"queen/upload/s3client"
 )
 

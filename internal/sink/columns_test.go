@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/broker/kv"
+	"queen/broker/state/kv"
 	"queen/encode"
 	"queen/internal/config"
 	"queen/internal/sinkstate"

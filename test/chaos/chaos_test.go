@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/testutil/consumetest"
+	"queen/test/consumetest"
 	"queen/test/harness"
 )
 

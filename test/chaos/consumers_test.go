@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/testutil/consumetest"
+	"queen/test/consumetest"
 )
 
 // mirroredQueues returns the queues that the sink mirrors. The audit needs the whole log of each

@@ -7,7 +7,7 @@
 //	node_test.go       a restartable queen process
 //	bucket_test.go     an S3 proxy that injects faults and records every body sent to a key
 //	load_test.go       clients that push and record the responses
-//	consumers_test.go  consumers, transactions and timers (see internal/testutil/consumetest)
+//	consumers_test.go  consumers, transactions and timers (see test/consumetest)
 //	kafka_test.go      an idempotent Kafka producer and a consumer group (see test/groupaudit)
 //	kv_test.go         KV clients and the linearizability model
 //	faults_test.go     node, network and disk faults

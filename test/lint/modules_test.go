@@ -26,11 +26,13 @@ func moduleVersions(t *testing.T, path string) map[string]string {
 	return versions
 }
 
-// TestVersionsAgree checks that the test module has the broker's version of the compression library,
-// which determines object bytes. Its other libraries may differ: it does not import the broker.
+// The simulation runs the broker inside the test module, so it must get the libraries that we ship.
 func TestVersionsAgree(t *testing.T) {
-	const name = "github.com/klauspost/compress"
-	if got, want := moduleVersions(t, "test/go.mod")[name], moduleVersions(t, "go.mod")[name]; got != want {
-		t.Errorf("test/go.mod has %s %s, the broker has %s", name, got, want)
+	shipped := moduleVersions(t, "go.mod")
+	for name, got := range moduleVersions(t, "test/go.mod") {
+		want, shared := shipped[name]
+		if shared && got != want {
+			t.Errorf("test/go.mod has %s %s, the broker has %s", name, got, want)
+		}
 	}
 }

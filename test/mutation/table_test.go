@@ -9,7 +9,7 @@ const (
 	pointer    = "pointer"
 )
 
-// consumers stands for the rules that internal/testutil/consumetest checks.
+// consumers stands for the rules that test/consumetest checks.
 const consumers = "consumers"
 
 // tables stands for the rules of Iceberg tables. Above all, a snapshot holds exactly the windows up
@@ -47,12 +47,12 @@ var table = []mutation{
 	},
 	{
 		invariant: kafka, description: "a batch is stored although the record before it is missing",
-		file: "broker/producer/producer.go", from: " && a.SkipGap", to: "",
+		file: "broker/state/producer/producer.go", from: " && a.SkipGap", to: "",
 		pkg: "internal/node", test: "TestKafkaBatchAfterAGapIsRefused", wantMessage: `after a gap: got "offset 2"`,
 	},
 	{
 		invariant: kafka, description: "other records with the same sequence numbers count as a retry",
-		file: "broker/producer/producer.go", from: " && stored.Hash == b.Hash", to: "",
+		file: "broker/state/producer/producer.go", from: " && stored.Hash == b.Hash", to: "",
 		pkg: "internal/node", test: "TestKafkaDifferentBatchIsNotADuplicate",
 		wantMessage: `one other value: got "offset 0"`,
 	},
@@ -357,7 +357,7 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "retention does not wait for a sink that keeps up",
-		file: "broker/retention/rules.go", from: "max(s.Position, overdue))", to: "max(overdue, expired))",
+		file: "broker/state/retention/rules.go", from: "max(s.Position, overdue))", to: "max(overdue, expired))",
 		pkg: "broker", test: "TestRetentionWaitsForASinkThatKeepsUp", wantMessage: "records in objects",
 	},
 	{

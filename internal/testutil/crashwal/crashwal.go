@@ -4,7 +4,7 @@
 //
 // The disk is for tests that run the raft log within one process, such as the broker's simulation.
 // There are no files and no fsync, and a crash can come at any moment. The disk gives the same
-// durability guarantees as raft-wal's fs package and broker/raftlog's meta file. It does not
+// durability guarantees as raft-wal's fs package and broker/raftnode/raftlog's meta file. It does not
 // simulate read errors or a full disk.
 //
 // Read FS, then CrashClone.

@@ -143,7 +143,7 @@ func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 //
 // There is one exception, caused by raft-wal (v0.4.2). When a file is full, raft-wal syncs it, and
 // then commits the next file to the meta store. After a crash between those two steps, the log
-// rejects every append. broker/raftlog repairs that when it opens the log.
+// rejects every append. broker/raftnode/raftlog repairs that when it opens the log.
 func TestAcknowledgedEntriesSurvive(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	ops := make(map[Op]int)

@@ -4,7 +4,7 @@ package encryptiontest
 import (
 	"testing"
 
-	"queen/broker/encryption"
+	"queen/broker/segment/encryption"
 )
 
 // KeyHex and OtherKeyHex are two different keys, in the form used by the configuration.

@@ -1,0 +1,201 @@
+package kafkastore
+
+import (
+	"context"
+	"strings"
+
+	"queen/broker/segment"
+	"queen/broker/state"
+	"queen/broker/state/consume"
+	"queen/broker/state/kv"
+	"queen/stages/record"
+)
+
+// pageSize is how many offsets or subscriptions are read in one turn.
+const pageSize = 64
+
+// Reader reads many offsets of one tenant from a node's applied state. It works in pages, and each
+// page waits for a turn (state.State.InTurn).
+type Reader struct {
+	State  *state.State
+	Tenant [16]byte
+	// Turns is the tenant whose turns are used. That is usually Tenant.
+	Turns [16]byte
+}
+
+// Scan passes the offsets whose keys have a prefix to visit, until visit returns an error. A page
+// has 1 to 64 offsets. No turn is held while visit runs.
+func (r Reader) Scan(ctx context.Context, prefix string, visit func(page []Offset) error) error {
+	after := ""
+	for more := true; more; {
+		var page []Offset
+		err := r.State.ReadEntries(ctx, r.Turns, func(entries kv.Reader) error {
+			op := kv.Op{NS: Namespace, Key: prefix, After: &after, Limit: pageSize}
+			result, err := kv.Page(entries, r.Tenant, 0, 0, op) // offsets never expire, so no clock is needed
+			for _, entry := range result.Entries {
+				o, ok := parseEntry(entry)
+				if ok {
+					page = append(page, o)
+				}
+			}
+			after, more = result.NextAfter()
+			return err
+		})
+		if err == nil && len(page) > 0 {
+			err = visit(page)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// scanSubscriptions visits the subscriptions whose keys have a prefix. It takes one search for each
+// subscription, however many offsets the subscription has.
+func (r Reader) scanSubscriptions(ctx context.Context, prefix string, visit func(Subscription) error) error {
+	return r.scanSubscriptionsFrom(ctx, prefix, prefix, visit)
+}
+
+// end returns a key that sorts right after the keys of the subscription's offsets.
+func (s Subscription) end() string { return s.Prefix() + ":" } // sorts after every digit
+
+// scanSubscriptionsFrom is like scanSubscriptions, but begins at the key from.
+func (r Reader) scanSubscriptionsFrom(
+	ctx context.Context, prefix, from string, visit func(Subscription) error,
+) (err error) {
+	for more := true; more && err == nil; {
+		var page []Subscription
+		err = r.State.ReadEntries(ctx, r.Turns, func(entries kv.Reader) error {
+			for range pageSize {
+				key, _, err := kv.NextKey(entries, r.Tenant, Namespace, from)
+				more = strings.HasPrefix(key, prefix)
+				if err != nil || !more {
+					return err
+				}
+				from = key + "\x01"
+				p, ok := parseKey(key)
+				if ok {
+					page = append(page, p.Subscription)
+					from = p.end()
+				}
+			}
+			return nil
+		})
+		for i := 0; i < len(page) && err == nil; i++ {
+			err = visit(page[i])
+		}
+	}
+	return err
+}
+
+// Subscriptions visits all subscriptions, queue by queue, until visit returns an error. topic is
+// the name of the queue. It is empty if the queue has been deleted, but its offsets have not.
+func (r Reader) Subscriptions(ctx context.Context, visit func(s Subscription, topic string) error) error {
+	return r.scanSubscriptions(ctx, offsetPrefix, func(s Subscription) error {
+		topic := ""
+		err := r.State.Read(func(rd *state.Reader) error {
+			q, exists := rd.QueueByID(s.Queue)
+			if exists && !rd.IsHidden(q.ID) && q.Tenant == r.Tenant {
+				topic = q.Name
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		return visit(s, topic)
+	})
+}
+
+// SubscriptionsAfter visits the subscriptions that follow last, queue by queue, until visit returns
+// an error. It includes those of deleted queues. All subscriptions follow the zero Subscription.
+func (r Reader) SubscriptionsAfter(ctx context.Context, last Subscription, visit func(Subscription) error) error {
+	return r.scanSubscriptionsFrom(ctx, offsetPrefix, last.end(), visit)
+}
+
+// EachGroup visits the groups of a queue by name, until visit returns an error.
+func (r Reader) EachGroup(ctx context.Context, queue record.QueueID, visit func(group string) error) error {
+	return r.scanSubscriptions(ctx, QueuePrefix(queue), func(s Subscription) error { return visit(s.Group) })
+}
+
+// Groups returns the first limit groups of a queue by name, and the number of all its groups.
+func (r Reader) Groups(ctx context.Context, queue record.QueueID, limit int) (first []string, total int, err error) {
+	err = r.scanSubscriptions(ctx, QueuePrefix(queue), func(s Subscription) error {
+		total++
+		if total <= limit {
+			first = append(first, s.Group)
+		}
+		return nil
+	})
+	return first, total, err
+}
+
+// Has reports whether a group has committed an offset in a queue.
+func (r Reader) Has(ctx context.Context, s Subscription) (has bool, err error) {
+	err = r.scanSubscriptions(ctx, s.Prefix(), func(Subscription) error {
+		has = true
+		return nil
+	})
+	return has, err
+}
+
+// Summarize sums up the offsets of a subscription, without reading the log.
+func (r Reader) Summarize(ctx context.Context, s Subscription) (summary Summary, err error) {
+	err = r.Scan(ctx, s.Prefix(), func(page []Offset) error {
+		return r.State.Read(func(rd *state.Reader) error {
+			for _, o := range page {
+				summary.add(o, o.find(rd), r.State.Now())
+			}
+			return nil
+		})
+	})
+	return summary, err
+}
+
+// ScanProgress is like state.State.ScanProgress, for a Kafka group, and also returns what Summarize
+// would. A Progress has no lease, and its StalledSince ignores Summary.LastProgress, which is known
+// only at the end. As in Kafka's tools, a partition without a committed offset is left out, because
+// the group may not want to read that partition.
+func (r Reader) ScanProgress(
+	ctx context.Context, s Subscription, visit func(state.Partition, consume.Progress) error,
+) (summary Summary, err error) {
+	err = r.Scan(ctx, s.Prefix(), func(page []Offset) error {
+		for i := range page {
+			page[i].Metadata = "" // may be large, and no budget covers the wait for a turn
+		}
+		partitions := make([]state.Partition, len(page))
+		progress := make([]consume.Progress, len(page))
+		err := r.State.InTurn(ctx, r.Turns, func() (err error) {
+			for i := 0; i < len(page) && err == nil; i++ {
+				partitions[i], progress[i], err = r.measure(page[i])
+			}
+			return err
+		})
+		for i := 0; i < len(page) && err == nil; i++ {
+			summary.add(page[i], partitions[i], r.State.Now())
+			err = visit(partitions[i], progress[i])
+		}
+		return err
+	})
+	return summary, err
+}
+
+// measure compares an offset with its partition.
+func (r Reader) measure(o Offset) (p state.Partition, progress consume.Progress, err error) {
+	var log segment.View
+	err = r.State.Read(func(rd *state.Reader) error {
+		p = o.find(rd)
+		log = rd.Segments(o.Queue)
+		return nil
+	})
+	progress.Next = o.next(p)
+	if err != nil || progress.Next == p.Next {
+		return p, progress, err
+	}
+	header, _, err := log.Find(p.ID, progress.Next)
+	progress.Head = header.TS
+	progress.StalledSince = header.TS
+	progress.Ready = header.TS != 0
+	return p, progress, err
+}
