@@ -14,6 +14,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/broker/datadir"
+	"queen/broker/datadir/repair"
 	"queen/broker/raftnode/snapshot"
 	"queen/broker/state"
 	"queen/internal/base/durable"
@@ -30,7 +32,7 @@ func (b *Broker) Backup() (stream io.ReadCloser, size int64, err error) {
 	if !b.backingUp.CompareAndSwap(false, true) {
 		return nil, 0, snapshot.ErrBackupRunning
 	}
-	root := filepath.Join(b.opts.Dir, outgoingDir, "backup")
+	root := b.path(datadir.OutgoingDir, "backup")
 	release := sync.OnceFunc(func() {
 		if err := b.disk.RemoveAll(root); err != nil {
 			b.opts.Log.Warn().Err(err).Msg("cannot remove the snapshot of a backup; the next backup or start does")
@@ -66,13 +68,13 @@ func (b *Broker) sendVerified(snap snapshot.Info) (io.ReadCloser, error) {
 		}
 		file, isSegment := snap.Manifest.Segment(b.disk, snap.Dir, f)
 		if !isSegment {
-			return b.repairer.verifyStateFile(b.running, f.In(b.disk, snap.Dir))
+			return b.repairer.VerifyStateFile(b.running, f.In(b.disk, snap.Dir))
 		}
 		if file.Path == verified {
 			return nil
 		}
 		verified = file.Path
-		return b.repairer.repairSegment(b.running, file, removed[file.Queue].Keeps).err
+		return b.repairer.RepairSegment(b.running, file, removed[file.Queue].Keeps).Err
 	})
 }
 
@@ -117,67 +119,52 @@ func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Man
 	} else if !errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
-	if err := checkEmpty(dir); err != nil {
+	if err := datadir.CheckEmpty(dir); err != nil {
 		return nil, err
 	}
-	lock, err := lockDataDir(dir)
+	lock, err := datadir.AcquireLock(dir)
 	if err != nil {
 		return nil, err
 	}
 	// Check again: another process may have filled dir before this process got the lock.
-	if err := checkEmpty(dir); err != nil {
-		return nil, errors.Join(err, lock.release())
+	if err := datadir.CheckEmpty(dir); err != nil {
+		return nil, errors.Join(err, lock.Release())
 	}
 	if m, err = newUnpacker(vfs.Default, dir).unpackBackup(ctx, backup); err == nil {
-		_ = restrictDataDir(dir) // the node that opens dir tries again, and logs a failure
+		_ = datadir.Restrict(dir) // the node that opens dir tries again, and logs a failure
 	} else {
 		for _, name := range []string{
-			formatFile, formatTemp, recoveryFile, recoveryFile + durable.TempExt,
-			raftDir, stateDir, segmentsDir, snapshotsDir, lockFile,
+			datadir.FormatFile, datadir.FormatTemp, datadir.RecoveryFile, datadir.RecoveryFile + durable.TempExt,
+			datadir.RaftDir, datadir.StateDir, datadir.SegmentsDir, datadir.SnapshotsDir, datadir.LockFile,
 		} {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
 		}
 	}
-	return m, errors.Join(err, lock.release())
-}
-
-// checkEmpty fails unless dir is empty. It ignores the lock file, the ballast file and lost+found.
-func checkEmpty(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return fmt.Errorf("data directory: %w", err)
-	}
-	for _, e := range entries {
-		if e.Name() != "lost+found" && e.Name() != lockFile && e.Name() != ballastFile {
-			return fmt.Errorf("data directory %s is not empty (it contains %s): move it away or use another directory",
-				dir, e.Name())
-		}
-	}
-	return nil
+	return m, errors.Join(err, lock.Release())
 }
 
 // unpackBackup fills an empty data directory. A killed process may leave the directory half filled.
 // The FORMAT file is therefore written last: no node starts on data without that file.
 func (b *Broker) unpackBackup(ctx context.Context, backup io.Reader) (*snapshot.Manifest, error) {
 	dir := b.opts.Dir
-	snap, err := snapshot.Import(b.disk, b.snapshotsPath(), backup)
+	snap, err := snapshot.Import(b.disk, b.path(datadir.SnapshotsDir), backup)
 	if err != nil {
 		return nil, err
 	}
-	if err := b.unpackSnapshot(&snap, filepath.Join(dir, stateDir), filepath.Join(dir, segmentsDir)); err != nil {
+	if err := b.unpackSnapshot(&snap, b.path(datadir.StateDir), b.path(datadir.SegmentsDir)); err != nil {
 		return nil, err
 	}
 	m := snap.Manifest
 	if err := b.verifyData(ctx, m); err != nil {
 		return nil, fmt.Errorf("verify the data in the backup: %w", err)
 	}
-	if err := createSubdirs(b.disk, dir, m.ClusterID); err != nil {
+	if err := datadir.CreateSubdirs(b.disk, dir, m.ClusterID); err != nil {
 		return nil, err
 	}
-	if err := durable.WriteFile(b.disk, dir, recoveryFile, []byte(recoveryFromBackup)); err != nil {
+	if err := durable.WriteFile(b.disk, dir, datadir.RecoveryFile, []byte(recoveryFromBackup)); err != nil {
 		return nil, err
 	}
-	return m, writeFormat(b.disk, dir, m.ClusterID)
+	return m, datadir.WriteFormat(b.disk, dir, m.ClusterID)
 }
 
 // verifyData reads the whole state and all records. The stream's checksums are not enough: they
@@ -190,7 +177,7 @@ func (b *Broker) verifyData(ctx context.Context, m *snapshot.Manifest) (err erro
 	if applied := b.state.Applied(); applied != m.Applied {
 		return fmt.Errorf("the state is at entry %d, expected %d", applied, m.Applied)
 	}
-	if err := guardStateOpen(filepath.Join(b.opts.Dir, stateDir), b.state.Recover); err != nil {
+	if err := guardStateOpen(b.path(datadir.StateDir), b.state.Recover); err != nil {
 		return err
 	}
 	if _, err := b.state.ScanReplicated(func(_, _ []byte) {}); err != nil {
@@ -210,5 +197,5 @@ func (b *Broker) verifyData(ctx context.Context, m *snapshot.Manifest) (err erro
 // error that Fatal would get is also returned by a call that reads or closes the state.
 func newUnpacker(disk vfs.FS, dir string) *Broker {
 	opts := Options{Dir: dir, Rand: rand.Reader, Fatal: func(error) {}}
-	return &Broker{disk: disk, opts: opts, damage: newDamageList(disk, opts), space: newDiskSpace(disk, opts)}
+	return &Broker{disk: disk, opts: opts, damage: repair.NewDamageList(disk, dir, opts.Log)}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"queen/broker/datadir"
 	"queen/broker/raftnode/snapshot"
 	"queen/stages/record"
 )
@@ -47,7 +48,7 @@ func TestBackupIsIndependentOfLaterWrites(t *testing.T) {
 	if base := mustPush(t, startBroker(t, opts), "orders", "p", 3, 1).Appends[0].Base; base != 3 {
 		t.Errorf("the restored partition continues at offset %d, want 3", base)
 	}
-	if left, _ := os.ReadDir(filepath.Join(b.opts.Dir, outgoingDir)); len(left) > 0 {
+	if left, _ := os.ReadDir(filepath.Join(b.opts.Dir, datadir.OutgoingDir)); len(left) > 0 {
 		t.Error("the snapshot of the backup was not removed")
 	}
 }
@@ -89,13 +90,14 @@ func TestRestoreRejectsDamagedBackup(t *testing.T) {
 
 	// Corrupt a record on the sender's disk. If the sender misses that, the checksums of the stream are
 	// still right, so only Restore's check of each record finds the damage.
-	files, err := filepath.Glob(filepath.Join(opts.Dir, segmentsDir, "*", "*.seg"))
+	files, err := filepath.Glob(filepath.Join(opts.Dir, datadir.SegmentsDir, "*", "*.seg"))
 	must(t, err)
 	content, err := os.ReadFile(files[0])
 	must(t, err)
 	must(t, os.WriteFile(files[0], bytes.Replace(content, []byte(`"pad"`), []byte(`"bad"`), 1), 0o644))
 	must(t, b.takeSnapshot())
-	stream, err := snapshot.Send(b.disk, snapshot.Describe(b.disk, b.snapshotsPath(), b.snapshots.newest.Load()),
+	info := snapshot.Describe(b.disk, b.path(datadir.SnapshotsDir), b.snapshots.newest.Load())
+	stream, err := snapshot.Send(b.disk, info,
 		func(snapshot.File) error { return nil })
 	must(t, err)
 	unverified, err := io.ReadAll(stream)

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/command"
+	"queen/broker/datadir"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/raftlog"
 	"queen/internal/testutil/crashdisk"
@@ -323,7 +324,7 @@ func TestVoterThatHasOnlyASnapshotDoesNotStart(t *testing.T) {
 		c.push(2, "p", 1, 1, 10)
 		c.stop(2)
 		c.wals[2] = crashwal.New(nil)
-		must(t, c.disks[2].RemoveAll("/data/"+stateDir))
+		must(t, c.disks[2].RemoveAll("/data/"+datadir.StateDir))
 		b, err := New(c.options(2, false))
 		must(t, err)
 		if err = b.Open(t.Context()); err == nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
+	"queen/broker/datadir"
+	"queen/broker/datadir/diskspace"
+	"queen/broker/datadir/repair"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
@@ -132,7 +136,7 @@ func (opts Options) Validate() error {
 type Broker struct {
 	opts            Options
 	disk            vfs.FS
-	lock            *dirLock
+	lock            *datadir.Lock
 	segments        *segment.Store
 	state           *state.State
 	logStore        raftlog.Store // the raft log; nil once node owns it
@@ -142,16 +146,16 @@ type Broker struct {
 	snapshots       snapshotState
 	pendingRemovals []segment.Removal // files that the next reclaim deletes; guarded by snapshots.mu
 	offers          offers
-	damage          *damageList
-	repairer        *repairer   // set with node
-	suspension      *suspension // nil unless the node was started with incomplete data
+	damage          *repair.DamageList
+	repairer        *repair.Repairer // set with node
+	suspension      *suspension      // nil unless the node was started with incomplete data
 	restartOnce     sync.Once
 	started         chan struct{} // closed once node is set
 	serving         sync.RWMutex  // read-locked while a file is served to another node
 
 	wakeFlush   chan struct{}         // wakes the flush loop each time wakeFlushBytes were applied
 	ready       chan struct{}         // closed once the log is replayed and the cluster ID is known
-	space       *diskSpace            // free disk space, and how much of it commands have claimed
+	space       *diskspace.Tracker    // free disk space, and how much of it commands have claimed
 	watchdog    watchdog              // reports an entry that is not applied in time
 	applyTime   atomic.Int64          // nanoseconds spent in Apply since the last flush began
 	mustFlush   atomic.Bool           // a give-up was applied, and the flush loop has not seen that yet
@@ -201,8 +205,15 @@ func New(opts Options) (*Broker, error) {
 	if opts.EraseDeadline == 0 {
 		b.opts.EraseDeadline = defaultEraseDeadline
 	}
-	b.damage = newDamageList(b.disk, b.opts)
-	b.space = newDiskSpace(b.disk, b.opts)
+	b.damage = repair.NewDamageList(b.disk, b.opts.Dir, opts.Log)
+	b.space = diskspace.New(diskspace.Options{
+		FS:      b.disk,
+		Dir:     b.opts.Dir,
+		Reserve: opts.DiskReserve,
+		NodeID:  strconv.Itoa(opts.NodeID),
+		MaxWait: maxSpaceWait,
+		Log:     opts.Log,
+	})
 	return b, nil
 }
 
@@ -218,27 +229,27 @@ func (b *Broker) Open(ctx context.Context) error {
 
 func (b *Broker) open(ctx context.Context) error {
 	dir := b.opts.Dir
-	if err := CheckFormat(b.disk, dir); err != nil {
+	if err := datadir.CheckFormat(b.disk, dir); err != nil {
 		return err
 	}
-	if err := createDataDir(b.disk, dir); err != nil {
+	if err := datadir.Create(b.disk, dir); err != nil {
 		return err
 	}
 	if b.opts.FS == nil {
-		l, err := lockDataDir(dir)
+		l, err := datadir.AcquireLock(dir)
 		if err != nil {
 			return err
 		}
 		b.lock = l
-		if err := restrictDataDir(dir); err != nil {
+		if err := datadir.Restrict(dir); err != nil {
 			b.opts.Log.Warn().Err(err).Msg("other users of this machine may be able to read the data directory")
 		}
 	}
-	if err := b.space.releaseBallastIfNeeded(); err != nil {
+	if err := b.space.ReleaseBallastIfNeeded(); err != nil {
 		return err
 	}
-	b.space.check()
-	clusterID, err := loadOrCreateClusterID(b.disk, dir, b.opts.Rand, b.opts.Cluster != nil)
+	b.space.Check()
+	clusterID, err := datadir.LoadOrCreateClusterID(b.disk, dir, b.opts.Rand, b.opts.Cluster != nil)
 	if err != nil {
 		return err
 	}
@@ -249,23 +260,23 @@ func (b *Broker) open(ctx context.Context) error {
 		return err
 	}
 	loopCtx := b.running
-	b.damage.load()
+	b.damage.Load()
 	if b.suspension != nil {
 		b.loops.Go(func() { b.suspendedLoop(loopCtx, clusterID) })
 		return nil
 	}
 	if b.opts.Cluster != nil {
 		b.loops.Go(func() { b.awaitCluster(loopCtx, clusterID) })
-		b.loops.Go(func() { b.space.watchPeers(loopCtx, b.node, b.state) })
+		b.loops.Go(func() { b.space.WatchPeers(loopCtx, b.node, b.state) })
 	} else if err := b.bootstrapSingleNode(ctx, clusterID); err != nil {
 		return err
 	}
-	b.space.check()
+	b.space.Check()
 	b.loops.Go(func() { b.flushLoop(loopCtx) })
 	b.loops.Go(func() { b.compactLoop(loopCtx) })
 	b.loops.Go(func() { b.erasureLoop(loopCtx) })
-	b.loops.Go(func() { b.repairer.scrubLoop(loopCtx) })
-	b.loops.Go(func() { b.repairer.repairLoop(loopCtx) })
+	b.loops.Go(func() { b.repairer.ScrubLoop(loopCtx, b.opts.ScrubInterval) })
+	b.loops.Go(func() { b.repairer.RepairLoop(loopCtx) })
 	b.loops.Go(func() { b.retentionLoop(loopCtx) })
 	b.loops.Go(func() { b.sweepLoop(loopCtx) })
 	b.loops.Go(func() { b.timerLoop(loopCtx) })
@@ -303,18 +314,23 @@ func (b *Broker) proposeBootstrap(ctx context.Context, clusterID [16]byte) error
 // yet has the zero ID, which matches any state.
 func (b *Broker) checkStateClusterID(clusterID [16]byte) error {
 	if appliedID, known := b.state.ClusterID(); known && appliedID != clusterID && clusterID != [16]byte{} {
-		return clusterMismatchError(b.opts.Dir, stateDir, appliedID, clusterID)
+		return datadir.ClusterMismatchError(b.opts.Dir, datadir.StateDir, appliedID, clusterID)
 	}
 	return nil
 }
 
+// path returns the path of a file in the data directory.
+func (b *Broker) path(names ...string) string {
+	return filepath.Join(b.opts.Dir, filepath.Join(names...))
+}
+
 // fatal reports the first fatal error to the owner, and stops proposals and background flushes.
 func (b *Broker) fatal(err error) {
-	if !b.failure.CompareAndSwap(nil, &err) || errors.Is(err, errReceiving) { // a restart is under way
+	if !b.failure.CompareAndSwap(nil, &err) || errors.Is(err, repair.ErrReceiving) { // a restart is under way
 		return
 	}
 	if errors.Is(err, raftlog.ErrDiverged) {
-		if err := durable.WriteFile(b.disk, b.opts.Dir, recoveryFile, []byte(recoveryNeeded)); err != nil {
+		if err := durable.WriteFile(b.disk, b.opts.Dir, datadir.RecoveryFile, []byte(recoveryNeeded)); err != nil {
 			b.opts.Log.Error().Err(err).Msg("cannot mark the data directory: do not start this node again")
 		}
 	}
@@ -346,7 +362,7 @@ func (b *Broker) Close() error {
 		if b.segments != nil {
 			errs = append(errs, b.segments.Close())
 		}
-		errs = append(errs, b.lock.release())
+		errs = append(errs, b.lock.Release())
 		b.closeErr = errors.Join(errs...)
 	})
 	return b.closeErr
@@ -407,19 +423,6 @@ func (b *Broker) awaitState(ctx context.Context, done func() bool) error {
 	return nil
 }
 
-// admit rejects commands that this node may not propose now, and claims disk space for the others.
-// The caller calls release when the proposal has ended.
-func (b *Broker) admit(ctx context.Context, kind command.Kind, body []byte) (release func(), err error) {
-	if b.failure.Load() != nil {
-		return nil, raftnode.ErrNoLeader
-	}
-	use, err := b.diskUseOf(kind, body)
-	if err != nil { // a newer build may have forwarded the command
-		return nil, fmt.Errorf("%w: %w", raftnode.ErrUnknownCommand, err)
-	}
-	return b.space.claim(ctx, use, b.state.Written, b.hasSealedLog)
-}
-
 // State returns the applied state of this node.
 func (b *Broker) State() *state.State { return b.state }
 
@@ -431,10 +434,10 @@ func (b *Broker) Status() raftnode.Status {
 	s := b.node.Status()
 	s.Stalled = s.Stalled || b.watchdog.stalled.Load()
 	s.DiskSlow = s.DiskSlow || b.overdueWork.Load() > 0
-	s.DiskFull = s.DiskFull || b.space.full.Load()
-	s.Disk = b.space.status()
+	s.DiskFull = s.DiskFull || b.space.Full()
+	s.Disk = b.space.Status()
 	s.Suspended = b.suspension.describe()
-	s.Damage = b.damage.list()
+	s.Damage = b.damage.List()
 	if f := b.failure.Load(); f != nil {
 		s.Ready = false
 		s.Failure = (*f).Error()

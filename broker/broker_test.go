@@ -281,15 +281,16 @@ func TestFatalStopsProposals(t *testing.T) {
 }
 
 func TestFullDiskRejectsPushes(t *testing.T) {
-	b := startBroker(t, diskOptions(t, t.TempDir()))
-	b.space.full.Store(true)
+	opts, disk := reportingOptions(t)
+	b := startBroker(t, opts)
+	disk.setFree(b, testReserve-1)
 	if _, err := push(t.Context(), b, "q", "p", 0, 1, 10); !errors.Is(err, raftlog.ErrDiskFull) {
 		t.Errorf("push: %v", err)
 	}
 	if _, err := b.Propose(t.Context(), command.KindTick, nil); err != nil {
 		t.Errorf("tick: %v", err)
 	}
-	b.space.check() // the real disk has free space
+	disk.setFree(b, roomyDisk)
 	if _, err := push(t.Context(), b, "q", "p", 0, 1, 10); err != nil {
 		t.Errorf("push after space was freed: %v", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"queen/broker/datadir"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/peer"
 	"queen/internal/base/authfail"
@@ -158,10 +159,10 @@ func (b *Broker) tryBootstrap(ctx context.Context) {
 
 func (b *Broker) persistClusterID(storedID, appliedID [16]byte) error {
 	if storedID != appliedID && storedID != [16]byte{} {
-		return clusterMismatchError(b.opts.Dir, "the replicated state of node "+strconv.Itoa(b.opts.NodeID),
+		return datadir.ClusterMismatchError(b.opts.Dir, "the replicated state of node "+strconv.Itoa(b.opts.NodeID),
 			appliedID, storedID)
 	}
-	return storeClusterID(b.disk, b.opts.Dir, appliedID)
+	return datadir.StoreClusterID(b.disk, b.opts.Dir, appliedID)
 }
 
 // Ready returns a channel that is closed once this node has first caught up with the cluster

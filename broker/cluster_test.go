@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/broker/datadir"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/peer"
 	"queen/internal/testutil/certtest"
@@ -56,12 +57,11 @@ func testReplication(t *testing.T, configure func(id int, opts *Options)) {
 			}
 			clusterID, known := c.nodes[1].State().ClusterID()
 			for id := 1; id <= 3; id++ {
-				text, err := readSmallFile(c.disks[id], "/data/"+formatFile)
+				text, err := datadir.ReadSmallFile(c.disks[id], "/data/"+datadir.FormatFile)
 				other, _ := c.nodes[id].State().ClusterID()
-				got, parseErr := parseFormat("/data", text)
-				if err != nil || parseErr != nil || !known || got != clusterID || other != clusterID {
-					t.Errorf("node %d: %v %v, cluster ID %x in FORMAT, %x in the state, %x on node 1",
-						id, err, parseErr, got, other, clusterID)
+				if err != nil || !known || text != datadir.FormatText(clusterID) || other != clusterID {
+					t.Errorf("node %d: %v, FORMAT is %q, cluster ID %x in the state, %x on node 1",
+						id, err, text, other, clusterID)
 				}
 			}
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
 
+	"queen/broker/datadir"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/state"
 	"queen/internal/testutil/rounds"
@@ -147,7 +148,7 @@ func copyWhenIdle(t *testing.T, b *Broker, from, to string) {
 func fileKind(path string) string {
 	dir, name := filepath.Split(path)
 	top, _, _ := strings.Cut(dir, "/")
-	if top == snapshotsDir {
+	if top == datadir.SnapshotsDir {
 		parts := strings.SplitN(path, "/", 3)
 		if parts[2] == "SNAPSHOT" || parts[2] == "FORMAT" {
 			return "snapshots/" + parts[2]
@@ -273,7 +274,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 			if strings.Contains(kind, "unknown") {
 				t.Errorf("unclassified file: %s", kind)
 			}
-			if variant == "no state" && !strings.HasPrefix(kind, snapshotsDir) {
+			if variant == "no state" && !strings.HasPrefix(kind, datadir.SnapshotsDir) {
 				continue // already covered by "killed"
 			}
 			var count [numOutcomes]int
@@ -352,7 +353,7 @@ func openWithFlippedBit(dir string, f dataDir, path string, at int64, mask byte)
 // not needed.
 func checksummedInSnapshot(path string) bool {
 	kind := strings.TrimPrefix(fileKind(path), "snapshots/")
-	return strings.HasPrefix(path, snapshotsDir) && (kind == "SNAPSHOT" || kind == "FORMAT" ||
+	return strings.HasPrefix(path, datadir.SnapshotsDir) && (kind == "SNAPSHOT" || kind == "FORMAT" ||
 		(strings.HasPrefix(kind, "state/") && kind != "state/*.sst"))
 }
 
@@ -362,7 +363,7 @@ func withoutState(t *testing.T, f dataDir) dataDir {
 	t.Helper()
 	without := dataDir{dir: filepath.Join(t.TempDir(), "without"), want: f.want}
 	must(t, os.CopyFS(without.dir, os.DirFS(f.dir)))
-	must(t, os.RemoveAll(filepath.Join(without.dir, stateDir)))
+	must(t, os.RemoveAll(filepath.Join(without.dir, datadir.StateDir)))
 	return without
 }
 
@@ -371,7 +372,7 @@ func withoutState(t *testing.T, f dataDir) dataDir {
 // these files list.
 func checkErrorNamesFile(err error, path string) error {
 	text, base := err.Error(), filepath.Base(path)
-	if _, file, linked := strings.Cut(base, "-"); linked && strings.HasPrefix(path, snapshotsDir) &&
+	if _, file, linked := strings.Cut(base, "-"); linked && strings.HasPrefix(path, datadir.SnapshotsDir) &&
 		strings.HasSuffix(base, ".seg") {
 		// A snapshot prefixes each segment's name with its queue directory. The error may name the
 		// segment without that prefix.

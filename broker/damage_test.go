@@ -20,6 +20,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/command"
+	"queen/broker/datadir"
+	"queen/broker/datadir/repair"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/raftnode/snapshot"
@@ -234,7 +236,7 @@ func TestUnreachablePeerIsNotABadCopy(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		for id := 1; id <= 2; id++ {
 			c.requireDamage(id, raftnode.RemedyCopy, "waiting for a copy from node 3")
-			if lost, err := c.nodes[id].repairer.unrecoverable(t.Context(), 1, true); err == nil {
+			if lost, err := c.nodes[id].repairer.Unrecoverable(t.Context(), 1, true); err == nil {
 				t.Errorf("node %d would give up %d appends", id, len(lost))
 			}
 		}
@@ -261,7 +263,7 @@ func TestRecordsWithoutAGoodCopyAreNamed(t *testing.T) {
 			time.Sleep(20 * time.Second)
 			for id := 1; id <= 3; id++ {
 				c.requireDamage(id, raftnode.RemedyRebuild, `offsets 0 to 3 of partition "p0"`)
-				if lost, err := c.nodes[id].repairer.unrecoverable(t.Context(), 1, true); err != nil || len(lost) != 1 {
+				if lost, err := c.nodes[id].repairer.Unrecoverable(t.Context(), 1, true); err != nil || len(lost) != 1 {
 					t.Errorf("node %d would give up %+v, %v", id, lost, err)
 				}
 			}
@@ -314,7 +316,8 @@ func TestBackupIsRepairedOrFails(t *testing.T) {
 			c.flipBit(id, segmentFile(2), inBody)
 		}
 		stream, err = backup()
-		if _, verifyErr := snapshot.Verify(bytes.NewReader(stream)); !errors.Is(err, errNoCopy) || verifyErr == nil {
+		_, verifyErr := snapshot.Verify(bytes.NewReader(stream))
+		if !errors.Is(err, repair.ErrNoCopy) || verifyErr == nil {
 			t.Errorf("a backup of damaged records has ended with %v, and its check with %v", err, verifyErr)
 		}
 	})
@@ -329,9 +332,9 @@ func TestLeaderWithADamagedStateHandsOver(t *testing.T) {
 		tables, err := c.nodes[leader].state.Tables()
 		must(t, err)
 		c.flipBit(leader, tables[0], 10)
-		c.nodes[leader].repairer.checkFile(t.Context(), strings.TrimPrefix(tables[0], "/data/"))
+		c.nodes[leader].repairer.CheckFile(t.Context(), strings.TrimPrefix(tables[0], "/data/"))
 		c.requireDamage(leader, raftnode.RemedyNewDisk, ".sst")
-		time.Sleep(2 * repairRetryInterval)
+		time.Sleep(2 * repair.RetryInterval)
 		if c.leader() == leader {
 			t.Error("the damaged node still leads")
 		}
@@ -464,7 +467,7 @@ func TestStateThatCannotBeCopiedIsReported(t *testing.T) {
 		slices.Sort(names)
 		names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, "MANIFEST-") })
 		c.flipBit(leader, "/data/state/"+names[len(names)-1], 20)
-		time.Sleep(3 * repairRetryInterval)
+		time.Sleep(3 * repair.RetryInterval)
 		c.requireDamage(leader, raftnode.RemedyNewDisk, "cannot copy the state")
 		if c.leader() == leader {
 			t.Error("the damaged node still leads")
@@ -495,7 +498,7 @@ func TestBackupNoticesACutOrMissingSegment(t *testing.T) {
 	must(t, os.Truncate(path, firstEnd))
 	stream, _, err := b.Backup()
 	must(t, err)
-	if _, err := io.Copy(io.Discard, stream); !errors.Is(err, errNoCopy) {
+	if _, err := io.Copy(io.Discard, stream); !errors.Is(err, repair.ErrNoCopy) {
 		t.Errorf("the backup of a cut segment has ended with %v", err)
 	}
 	must(t, stream.Close())
@@ -539,8 +542,8 @@ func TestScrubRepairsTheSmallFilesThatOnlyStartupReads(t *testing.T) {
 		text[len(text)-2] ^= 1
 		must(t, os.WriteFile(path, text, 0o600))
 	}
-	for _, path := range b.repairer.allFiles() {
-		b.repairer.checkFile(t.Context(), path)
+	for _, path := range b.repairer.AllFiles() {
+		b.repairer.CheckFile(t.Context(), path)
 	}
 	must(t, b.Close())
 	mustPush(t, startBroker(t, opts), "orders", "p", 1, 1)
@@ -557,7 +560,7 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 			for id := 1; id <= 3; id++ {
 				damage(c, id)
 			}
-			c.nodes[1].repairer.checkFile(t.Context(), strings.TrimPrefix(segmentFile(2), "/data/"))
+			c.nodes[1].repairer.CheckFile(t.Context(), strings.TrimPrefix(segmentFile(2), "/data/"))
 			_ = c.readAll(1)
 			time.Sleep(10 * time.Second)
 			c.stopAll()
@@ -571,7 +574,7 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 			if err != nil || resp.Records != 4 {
 				t.Fatalf("gave up %+v, %v", resp, err)
 			}
-			time.Sleep(3 * repairRetryInterval)
+			time.Sleep(3 * repair.RetryInterval)
 			must(t, c.readAll(3))
 			c.requireIntact(c.allSegments(1))
 			c.requireSameState("after the give-up", 1, 2, 3)
@@ -582,20 +585,20 @@ func TestNodesRestartBeforeRecordsAreGivenUp(t *testing.T) {
 func TestScrubReportsLogFilesThatWouldPreventAStart(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, diskOptions(t, t.TempDir()))
-	obstacle := filepath.Join(b.opts.Dir, raftDir, "meta"+durable.TempExt)
+	obstacle := filepath.Join(b.opts.Dir, datadir.RaftDir, "meta"+durable.TempExt)
 	must(t, os.MkdirAll(filepath.Join(obstacle, "in the way"), 0o700))
-	b.repairer.checkFile(t.Context(), raftDir)
-	if d := b.Status().Damage; len(d) != 1 || d[0].File != raftDir || d[0].Remedy != raftnode.RemedyNewDisk {
+	b.repairer.CheckFile(t.Context(), datadir.RaftDir)
+	if d := b.Status().Damage; len(d) != 1 || d[0].File != datadir.RaftDir || d[0].Remedy != raftnode.RemedyNewDisk {
 		t.Errorf("the status reports %v", d)
 	}
 	must(t, os.RemoveAll(obstacle))
-	b.repairer.checkFile(t.Context(), raftDir)
+	b.repairer.CheckFile(t.Context(), datadir.RaftDir)
 	if d := b.Status().Damage; len(d) > 0 {
 		t.Errorf("the status still reports %v", d)
 	}
-	logs, err := filepath.Glob(filepath.Join(b.opts.Dir, raftDir, "*.wal"))
+	logs, err := filepath.Glob(filepath.Join(b.opts.Dir, datadir.RaftDir, "*.wal"))
 	must(t, errors.Join(err, os.Remove(logs[0])))
-	b.repairer.checkFile(t.Context(), raftDir)
+	b.repairer.CheckFile(t.Context(), datadir.RaftDir)
 	if d := b.Status().Damage; len(d) != 1 || !strings.Contains(d[0].Detail, filepath.Base(logs[0])) {
 		t.Errorf("without a log file, the status reports %v", d)
 	}
@@ -606,8 +609,8 @@ func TestDeletedSegmentComesBackFromTheSnapshot(t *testing.T) {
 	b, _ := startWithSealedSegment(t)
 	must(t, b.takeSnapshot())
 	id := segment.ID{Queue: 1, Seg: 1}
-	must(t, os.Remove(filepath.Join(b.opts.Dir, segmentPath(id))))
-	must(t, b.repairer.checkSegment(t.Context(), id).err)
+	must(t, os.Remove(filepath.Join(b.opts.Dir, repair.SegmentPath(id))))
+	must(t, b.repairer.CheckSegment(t.Context(), id).Err)
 	must(t, errors.Join(b.takeSnapshot(), b.Close()))
 	must(t, startBroker(t, b.opts).segments.Verify(t.Context(), 1, retention.Removed{}))
 }
@@ -617,7 +620,7 @@ func TestAppendsReachAnOpenSegmentThatWasDeleted(t *testing.T) {
 		c := startFilledCluster(t, 0)
 		id := c.leader()%3 + 1
 		must(t, errors.Join(c.disks[id].Remove(segmentFile(7)), c.disks[id].Remove("/data/segments/FORMAT")))
-		c.nodes[id].damage.suspectSegment(segment.ID{Queue: 1, Seg: 7})
+		c.nodes[id].damage.SuspectSegment(segment.ID{Queue: 1, Seg: 7})
 		c.run(10 * time.Second)
 		c.pushRange(40, 1)
 		c.waitSameAppends(41, 1, 2, 3)
@@ -631,9 +634,9 @@ func TestGiveUpIsRefusedIfTheRecordsCannotBeListed(t *testing.T) {
 	id := segment.ID{Queue: 1, Seg: 1}
 	path, index := b.segments.Paths(id)
 	must(t, errors.Join(os.Truncate(path, firstEnd), os.Remove(index)))
-	b.repairer.checkSegment(t.Context(), id)
+	b.repairer.CheckSegment(t.Context(), id)
 	_, err := b.GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "orders"})
-	if !errors.Is(err, errUnlisted) {
+	if !errors.Is(err, repair.ErrUnlisted) {
 		t.Errorf("the give-up has ended with %v", err)
 	}
 }
@@ -653,16 +656,16 @@ func TestRecordsAfterTheSnapshotAreRebuiltFromTheLog(t *testing.T) {
 		id := segment.ID{Queue: 1, Seg: 1}
 		second, _, err := b.segments.View(1).First(1, 0, 1)
 		must(t, err)
-		f, err := os.OpenFile(filepath.Join(opts.Dir, segmentPath(id)), os.O_WRONLY, 0)
+		f, err := os.OpenFile(filepath.Join(opts.Dir, repair.SegmentPath(id)), os.O_WRONLY, 0)
 		must(t, err)
 		_, err = f.WriteAt([]byte("junk"), int64(second.Ref.Off)+inHeader/2)
 		must(t, errors.Join(err, f.Close()))
 
 		var report string
 		if c.noticed == 1 {
-			b.repairer.checkSegment(t.Context(), id)
+			b.repairer.CheckSegment(t.Context(), id)
 			report = b.Status().Damage[0].Detail
-			b.repairer.prepareForRestart(t.Context(), nil)
+			b.repairer.PrepareForRestart(t.Context(), nil)
 			b.trySnapshot(true) // the damage must not make one due
 			must(t, b.Close())
 		} else {
@@ -671,10 +674,10 @@ func TestRecordsAfterTheSnapshotAreRebuiltFromTheLog(t *testing.T) {
 			must(t, err)
 			report = fmt.Sprint(b.Open(t.Context()))
 		}
-		if advised := strings.Contains(report, errRebuild.Error()); advised != (c.snapshotAfter < 2) {
+		if advised := strings.Contains(report, repair.ErrRebuild.Error()); advised != (c.snapshotAfter < 2) {
 			t.Fatalf("%+v: %s", c, report)
 		} else if advised {
-			must(t, os.RemoveAll(filepath.Join(opts.Dir, stateDir)))
+			must(t, os.RemoveAll(filepath.Join(opts.Dir, datadir.StateDir)))
 			b = startBroker(t, opts)
 			must(t, b.segments.Verify(t.Context(), 1, retention.Removed{}))
 			if _, found, err := b.segments.View(1).First(1, 0, 1); !found {
@@ -696,7 +699,7 @@ func TestGiveUpIsRefusedWhileAnyNodeCanBeRebuilt(t *testing.T) {
 		expectRefusal := func(node string) {
 			t.Helper()
 			_, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, req)
-			if want := node + " " + errRebuild.Error(); !strings.Contains(fmt.Sprint(err), want) {
+			if want := node + " " + repair.ErrRebuild.Error(); !strings.Contains(fmt.Sprint(err), want) {
 				t.Fatalf("the give-up has ended with %v, want %q", err, want)
 			}
 		}
@@ -704,7 +707,7 @@ func TestGiveUpIsRefusedWhileAnyNodeCanBeRebuilt(t *testing.T) {
 		must(t, errors.Join(c.nodes[1].takeSnapshot(), c.nodes[2].takeSnapshot()))
 		expectRefusal("node 3")
 		must(t, c.nodes[3].takeSnapshot())
-		time.Sleep(2 * repairRetryInterval)
+		time.Sleep(2 * repair.RetryInterval)
 		c.requireDamage(1, raftnode.RemedyGiveUp, `offsets 0 to 3 of partition "p0"`)
 		if resp, err := c.nodes[1].GiveUp(t.Context(), record.DefaultTenant, req); err != nil || resp.Records != 4 {
 			t.Errorf("gave up %+v, %v", resp, err)
@@ -723,7 +726,7 @@ func TestGiveUpOfOldRecordsIsRefusedWhileNewOnesCanBeRebuilt(t *testing.T) {
 		f.damage(testMessage(1, 10).Payload)
 		f.damage(testMessage(100, 10).Payload)
 		_, err := f.b.GiveUp(t.Context(), record.DefaultTenant, sinkadmin.GiveUpRequest{Queue: "q"})
-		if !errors.Is(err, errRebuild) {
+		if !errors.Is(err, repair.ErrRebuild) {
 			t.Errorf("with newer damage in the queue %s, the give-up has ended with %v", newer, err)
 		}
 	}
@@ -795,7 +798,7 @@ func TestSegmentWhoseReadsKeepFailingIsReported(t *testing.T) {
 			t.Error("a read that hangs is not reported")
 		}
 		time.Sleep(30 * time.Second)
-		c.requireDamage(1, raftnode.RemedyNewDisk, errNotKept.Error())
+		c.requireDamage(1, raftnode.RemedyNewDisk, "still unreadable after a repair")
 		if c.nodes[1].Status().DiskSlow {
 			t.Error("the disk still counts as slow")
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
+	"queen/broker/datadir/diskspace"
 	"queen/broker/raftnode"
 	"queen/stages/record"
 )
@@ -53,7 +54,7 @@ func (c *spaceCluster) roles() (leader, follower, small int) {
 // setFree sets the free space of a node, and waits until the other nodes know it.
 func (c *spaceCluster) setFree(id int, bytes uint64) {
 	c.space[id].free.Store(bytes)
-	time.Sleep(2 * spacePollInterval)
+	time.Sleep(2 * diskspace.PollInterval)
 }
 
 func (c *spaceCluster) tryPush(via, size int) error {
@@ -117,7 +118,7 @@ func TestUnreachableFollowerDoesNotBlockPushes(t *testing.T) {
 		c.setFree(small, testReserve-1)
 		c.requireFull(c.tryPush(leader, 10), small)
 		c.isolate(small, true)
-		time.Sleep((maxMissedPolls + 2) * spacePollInterval)
+		time.Sleep((diskspace.MaxMissedPolls + 2) * diskspace.PollInterval)
 		must(t, c.tryPush(leader, 10))
 	})
 }
@@ -168,10 +169,10 @@ func TestNodeThatReturnsAfterTheLogWasTruncatedDelaysNoPush(t *testing.T) {
 		c.space[3].free.Store(testReserve + 1<<10) // less room than the missed entries need
 		c.start(3, false)
 		for range 20 {
-			time.Sleep(spacePollInterval / 2)
+			time.Sleep(diskspace.PollInterval / 2)
 			start := time.Now()
 			_, err := push(t.Context(), c.nodes[1], "other", "p", 0, 1, 10)
-			if waited := time.Since(start); err != nil || waited >= spacePollInterval {
+			if waited := time.Since(start); err != nil || waited >= diskspace.PollInterval {
 				t.Fatalf("a push took %s: %v", waited, err)
 			}
 		}

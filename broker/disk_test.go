@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"os"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
@@ -14,6 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/command"
+	"queen/broker/datadir"
+	"queen/broker/datadir/diskspace"
 	"queen/broker/kafka/kafkastore"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/state"
@@ -43,7 +44,7 @@ func (r *reportingFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 func (r *reportingFS) setFree(b *Broker, bytes uint64) {
 	r.free.Store(bytes)
-	b.space.check()
+	b.space.Check()
 }
 
 func reportingOptions(t *testing.T) (Options, *reportingFS) {
@@ -170,34 +171,13 @@ func TestCommandsInFlightMustFitAboveTheReserve(t *testing.T) {
 	})
 }
 
-func TestCommandsThatStoreNothingWaitForTheLogToBeTruncated(t *testing.T) {
-	s := diskSpace{logRoom: -1}
-	sealed := true
-	waits := func(class diskClass) bool {
-		changed, _ := s.tryClaim(diskUse{class: class, bytes: minLogRoom / 2}, nil, func() bool { return sealed })
-		return changed != nil
-	}
-	if !waits(growsLog) {
-		t.Error("a command was admitted although the log has a full file")
-	}
-	sealed = false
-	first, second, third := waits(growsLog), waits(growsLog), waits(growsLog)
-	if first || second || !third {
-		t.Error("after the truncation, half of minLogRoom and one more command must be admitted")
-	}
-	sealed = true
-	if waits(essential) {
-		t.Error("an essential command has to wait")
-	}
-}
-
 func TestBallastIsReleasedOnlyToStartOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts, disk := reportingOptions(t)
 		expectBallast := func(want bool, when string) {
 			t.Helper()
 			time.Sleep(2 * flushInterval)
-			info, err := disk.Stat(filepath.Join(opts.Dir, ballastFile))
+			info, err := disk.Stat(filepath.Join(opts.Dir, datadir.BallastFile))
 			if (err == nil && info.Size() == testDiskBytes/8) != want {
 				t.Fatalf("%s: the ballast is %v, %v", when, info, err)
 			}
@@ -218,12 +198,6 @@ func TestBallastIsReleasedOnlyToStartOnAFullDisk(t *testing.T) {
 		disk.setFree(b, roomyDisk)
 		expectBallast(true, "after space was freed")
 	})
-}
-
-func TestRestoreIgnoresTheBallast(t *testing.T) {
-	dir := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(dir, ballastFile), nil, 0o600))
-	must(t, checkEmpty(dir))
 }
 
 func TestSnapshotKeepsNoDeletedQueueForLong(t *testing.T) {
@@ -268,11 +242,12 @@ func TestClaimsOfOneTenantLeaveRoomForOthers(t *testing.T) {
 }
 
 func TestLowSpaceShortensTheWaitForALaggingFollower(t *testing.T) {
-	b := &Broker{space: &diskSpace{}}
+	disk := &reportingFS{}
+	b := &Broker{space: diskspace.New(diskspace.Options{FS: disk})}
 	// Set the state that compactLog leaves when a lagging follower still needs the log.
 	b.snapshots.delayTicks = snapshotRetryTicks
 	b.snapshots.logHeld = true
-	b.space.low.Store(true)
+	disk.setFree(b, 0)
 	_, err := b.snapshotDue(true)
 	must(t, err)
 	if b.snapshots.delayTicks != 0 {

@@ -99,7 +99,7 @@ func (e *eraser) runIfDue(ctx context.Context) error {
 func (e *eraser) run(ctx context.Context, keepFrom uint64) error {
 	b := e.broker
 	switch {
-	case b.space.full.Load():
+	case b.space.Full():
 		return errors.New("the disk is full")
 	case b.backingUp.Load(): // its snapshot may need the records; a backup that begins later does not
 		return errors.New("a backup is running")

@@ -18,6 +18,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
+	"queen/broker/datadir"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/segment"
 	"queen/broker/state"
@@ -74,7 +75,7 @@ func intOption(number uint64, value int64) command.Option {
 func (f *erasureFixture) filesWith(n uint64) (files []string) {
 	synctest.Wait()
 	must(f.T, filepath.WalkDir(f.opts.Dir, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() || entry.Name() == ballastFile {
+		if err != nil || entry.IsDir() || entry.Name() == datadir.BallastFile {
 			return err
 		}
 		data, err := os.ReadFile(path)
@@ -120,14 +121,14 @@ func TestExpiredPayloadLeavesTheDiskDespiteATrickleOfPushes(t *testing.T) {
 		f := newErasureFixture(t, intOption(command.OptRetentionSeconds, int64(retention.Seconds())))
 		mustPush(t, f.b, "q", "p", 0, 1)
 		must(t, f.b.takeSnapshot())
-		f.expectIn(0, raftDir, segmentsDir, snapshotsDir)
+		f.expectIn(0, datadir.RaftDir, datadir.SegmentsDir, datadir.SnapshotsDir)
 		n := uint64(0)
 		for start := time.Now(); time.Since(start) < retention+testEraseDeadline; time.Sleep(10 * time.Second) {
 			n++
 			mustPush(t, f.b, "q", "p", n, 1)
 		}
 		f.expectErased(0)
-		f.expectIn(n, segmentsDir)
+		f.expectIn(n, datadir.SegmentsDir)
 	})
 }
 
@@ -148,7 +149,7 @@ func TestRemovedPayloadLeavesASegmentThatStays(t *testing.T) {
 
 		must(t, f.b.Close())
 		f.b = startBroker(t, f.opts)
-		f.expectIn(2, segmentsDir)
+		f.expectIn(2, datadir.SegmentsDir)
 		if r := mustPush(t, f.b, "q", "p", 0, 4).Appends[0]; r.Base != 3 || len(r.Duplicates) != 3 {
 			t.Errorf("of three known records and a new one, the push has stored %+v", r)
 		}
@@ -164,8 +165,8 @@ func TestDeletedDeadLetterAndTimerLeaveTheDisk(t *testing.T) {
 		f.deadLetterNext(pop)
 		f.propose(command.KindTransaction, scheduleBody(t, 3600e6)) // record 1, for the queue orders
 		time.Sleep(testEraseDeadline)
-		f.expectIn(0, stateDir, snapshotsDir)
-		f.expectIn(1, stateDir, snapshotsDir)
+		f.expectIn(0, datadir.StateDir, datadir.SnapshotsDir)
+		f.expectIn(1, datadir.StateDir, datadir.SnapshotsDir)
 
 		f.configure(intOption(command.OptRetentionSeconds, 1), intOption(command.OptDeadLetterRetentionSeconds, 1))
 		f.propose(command.KindDelete, command.Delete{Tenant: f.tenant, Queue: "orders"}.Append(nil))
@@ -193,7 +194,7 @@ func TestErasureWaitsForABackupThatNeedsTheRecords(t *testing.T) {
 
 // segmentFiles returns the content of each segment and index file of a queue.
 func (c *testCluster) segmentFiles(id int, queue string) map[string]string {
-	dir := fmt.Sprintf("/data/%s/%016x", segmentsDir, uint64(c.queueID(id, queue)))
+	dir := fmt.Sprintf("/data/%s/%016x", datadir.SegmentsDir, uint64(c.queueID(id, queue)))
 	names, err := c.disks[id].List(dir)
 	must(c.t, err)
 	files := map[string]string{}

@@ -40,8 +40,8 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 	after := m.Unflushed()
 	wake := after/wakeFlushBytes != before/wakeFlushBytes
 	if m.Written()/diskCheckBytes != written/diskCheckBytes {
-		m.broker.space.check()
-		wake = wake || m.broker.space.full.Load() // to truncate the raft log as soon as possible
+		m.broker.space.Check()
+		wake = wake || m.broker.space.Full() // to truncate the raft log as soon as possible
 	}
 	for _, result := range results {
 		if r, ok := result.(state.GiveUpResult); ok {
@@ -67,7 +67,6 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 func (b *Broker) flushLoop(ctx context.Context) {
 	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
-	growth := newDiskGrowth()
 	var flushedPushes uint64
 	for ticks := 0; ; {
 		due := false
@@ -79,7 +78,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 			ticks++
 			urgent := b.state.ReclaimPending() || time.Duration(b.applyTime.Load()) >= smallFlushTime
 			// Deleted entries free their space only after a flush.
-			busy := b.state.Pushes() != flushedPushes || b.state.DeletesPending() || b.space.low.Load()
+			busy := b.state.Pushes() != flushedPushes || b.state.DeletesPending() || b.space.Low()
 			due = flushDue(b.state.Unflushed(), ticks, urgent, busy)
 			ticked = true
 		case <-b.wakeFlush:
@@ -94,7 +93,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 			b.snapshots.mu.Unlock()
 		}
 		done := b.watchDiskWork()
-		b.space.check()
+		b.space.Check()
 		if b.failure.Load() == nil && due {
 			ticks = 0
 			flushedPushes = b.state.Pushes()
@@ -114,10 +113,10 @@ func (b *Broker) flushLoop(ctx context.Context) {
 		}
 		b.trySnapshot(ticked)
 		b.expireOffers()
-		b.space.check()
+		b.space.Check()
 		if ticked {
-			b.space.updateGrowth(growth, b.opts.Now())
-			b.space.restoreBallast()
+			b.space.UpdateGrowth(b.opts.Now())
+			b.space.RestoreBallast()
 		}
 		done()
 	}
@@ -161,7 +160,7 @@ func (b *Broker) reclaim() error {
 	if err := b.segments.Remove(b.pendingRemovals); err != nil {
 		return err
 	}
-	if len(b.pendingRemovals) > 0 && b.space.low.Load() {
+	if len(b.pendingRemovals) > 0 && b.space.Low() {
 		// A removed file that was open for appending keeps its space until a sync closes it.
 		if err := b.segments.Sync(); err != nil {
 			return err

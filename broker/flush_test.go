@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/datadir"
 	"queen/broker/segment"
 	"queen/broker/state/consume"
 )
@@ -42,18 +43,18 @@ func TestIdleBrokerFreesTheSpaceOfDeletedDeadLetters(t *testing.T) {
 		f.deadLetterNext(pop)
 		time.Sleep(40 * time.Second)
 		must(t, f.b.takeSnapshot())
-		if n := tableBytes(stateDir); n < size {
+		if n := tableBytes(datadir.StateDir); n < size {
 			t.Fatalf("the dead letter takes only %d bytes", n)
 		}
 
 		f.configure(intOption(command.OptDeadLetterRetentionSeconds, 1))
 		time.Sleep(time.Minute)
-		if n := tableBytes(stateDir); n >= size {
+		if n := tableBytes(datadir.StateDir); n >= size {
 			t.Fatalf("the state still has %d bytes", n)
 		}
 
 		time.Sleep(maxPinnedTicks * flushInterval)
-		if n := tableBytes(snapshotsDir + "/*/state"); n == 0 || n >= size {
+		if n := tableBytes(datadir.SnapshotsDir + "/*/state"); n == 0 || n >= size {
 			t.Errorf("the snapshot has %d bytes", n)
 		}
 	})

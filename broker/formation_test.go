@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"queen/broker/datadir"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/peer"
 	"queen/internal/testutil/crashdisk"
@@ -37,7 +38,7 @@ func (c *testCluster) wipe(id int) {
 func (c *testCluster) restoreTo(id int, backup []byte) {
 	c.t.Helper()
 	c.wipe(id)
-	must(c.t, createDataDir(c.disks[id], "/data"))
+	must(c.t, datadir.Create(c.disks[id], "/data"))
 	_, err := newUnpacker(c.disks[id], "/data").unpackBackup(c.t.Context(), bytes.NewReader(backup))
 	must(c.t, err)
 }

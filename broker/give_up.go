@@ -68,7 +68,7 @@ func (b *Broker) queuesNamed(ctx context.Context, tenant, name string) (queues [
 func (b *Broker) planGiveUp(
 	ctx context.Context, queue record.QueueID, force bool,
 ) (appends retention.GivenUp, ranges []sinkadmin.GivenUpRange, _ error) {
-	headers, err := b.repairer.unrecoverable(ctx, queue, force)
+	headers, err := b.repairer.Unrecoverable(ctx, queue, force)
 	if err != nil {
 		// The operator needs the reason, which is usually a member that cannot be asked.
 		return nil, nil, fmt.Errorf("%w: %w", sinkstate.Refusal("nothing was given up"), err)

@@ -33,8 +33,8 @@ func (f *sinkFixture) damage(text []byte) {
 			must(f.t, err)
 			_, err = file.WriteAt([]byte{data[at] ^ 1}, int64(at))
 			must(f.t, errors.Join(err, file.Close()))
-			for _, path := range f.b.repairer.allFiles() { // as the scrub would
-				f.b.repairer.checkFile(f.t.Context(), path)
+			for _, path := range f.b.repairer.AllFiles() { // as the scrub would
+				f.b.repairer.CheckFile(f.t.Context(), path)
 			}
 			return
 		}

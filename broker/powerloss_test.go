@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
 
+	"queen/broker/datadir"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/segment"
 	"queen/broker/state"
@@ -364,7 +365,7 @@ func (c *crashRecorder) verifyImages(t *testing.T, minimum int) {
 			if err := verifyCrashImage(image); err != nil {
 				t.Errorf("%s: %v", image.name, err)
 			}
-			err := lost.disk.RemoveAll("/data/" + stateDir)
+			err := lost.disk.RemoveAll("/data/" + datadir.StateDir)
 			if err == nil {
 				err = verifyCrashImage(lost)
 			}

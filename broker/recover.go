@@ -12,11 +12,15 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/broker/command"
+	"queen/broker/datadir"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/peer"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/raftnode/snapshot"
 	"queen/internal/base/durable"
+	"queen/internal/sinkadmin"
+	"queen/internal/sinkstate"
 )
 
 // A recovery makes this node the only member of a new cluster that has the old cluster's data. The
@@ -43,13 +47,13 @@ const (
 
 // IsRestoredDir reports whether Restore has made dir, and no node has started on it yet.
 func IsRestoredDir(disk vfs.FS, dir string) bool {
-	stage, _ := readSmallFile(disk, filepath.Join(dir, recoveryFile)) // Open reports errors
+	stage, _ := datadir.ReadSmallFile(disk, filepath.Join(dir, datadir.RecoveryFile)) // Open reports errors
 	return stage == recoveryFromBackup
 }
 
 // rejectIfDiverged fails if this node has met another history, unless it is started for a recovery.
 func (b *Broker) rejectIfDiverged() error {
-	stage, _ := readSmallFile(b.disk, filepath.Join(b.opts.Dir, recoveryFile)) // recoverIfRequested reports errors
+	stage, _ := datadir.ReadSmallFile(b.disk, b.path(datadir.RecoveryFile)) // recoverIfRequested reports errors
 	if stage == recoveryNeeded && !b.opts.ForceRecover {
 		return fmt.Errorf("data directory %s: %w", b.opts.Dir, raftlog.ErrDiverged)
 	}
@@ -58,8 +62,8 @@ func (b *Broker) rejectIfDiverged() error {
 
 // recoverIfRequested runs a recovery if one is due. storedID is the cluster ID from FORMAT.
 func (b *Broker) recoverIfRequested(ctx context.Context, storedID [16]byte) error {
-	path := filepath.Join(b.opts.Dir, recoveryFile)
-	stage, err := readSmallFile(b.disk, path)
+	path := b.path(datadir.RecoveryFile)
+	stage, err := datadir.ReadSmallFile(b.disk, path)
 	missing := errors.Is(err, fs.ErrNotExist)
 	switch {
 	case missing && !b.opts.ForceRecover:
@@ -85,7 +89,7 @@ func (b *Broker) recoverIfRequested(ctx context.Context, storedID [16]byte) erro
 		return fmt.Errorf("recover cluster: %w", err)
 	}
 	if b.opts.ForceRecover {
-		return durable.WriteFile(b.disk, b.opts.Dir, recoveryFile, []byte(recoveryDone))
+		return durable.WriteFile(b.disk, b.opts.Dir, datadir.RecoveryFile, []byte(recoveryDone))
 	}
 	if err := b.disk.Remove(path); err != nil {
 		return fmt.Errorf("data directory: %w", err)
@@ -107,7 +111,7 @@ func (b *Broker) forceRecover(ctx context.Context, storedID [16]byte) error {
 	if err := b.checkQuorumLost(ctx, storedID); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(b.disk, b.opts.Dir, recoveryFile, []byte(recoveryStarted)); err != nil {
+	if err := durable.WriteFile(b.disk, b.opts.Dir, datadir.RecoveryFile, []byte(recoveryStarted)); err != nil {
 		return err
 	}
 	return b.recoverCluster()
@@ -150,7 +154,7 @@ func (b *Broker) recovery() raftnode.Recovery {
 		self = b.opts.Cluster.Self
 	}
 	return raftnode.Recovery{
-		Dir:   filepath.Join(b.opts.Dir, raftDir),
+		Dir:   b.path(datadir.RaftDir),
 		Self:  self,
 		Store: b.logStore,
 		Base:  b.base,
@@ -165,14 +169,14 @@ func (b *Broker) recoverCluster() error {
 		return fmt.Errorf("generate recovery ID: %w", err)
 	}
 	err := b.recovery().Run(id, func(meta raftnode.SnapshotMeta) error {
-		m, err := snapshot.Take(b.snapshotSource(b.snapshotsPath(),
+		m, err := snapshot.Take(b.snapshotSource(b.path(datadir.SnapshotsDir),
 			func(uint64) (raftnode.SnapshotMeta, error) { return meta, nil }))
 		if err != nil {
 			return fmt.Errorf("take a snapshot: %w", err)
 		}
 		b.snapshots.newest.Store(m)
 		b.base = raftlog.Base{Index: m.Applied, Term: m.Term}
-		return snapshot.Prune(b.disk, b.snapshotsPath(), m.Applied)
+		return snapshot.Prune(b.disk, b.path(datadir.SnapshotsDir), m.Applied)
 	})
 	if err != nil {
 		return err
@@ -180,4 +184,32 @@ func (b *Broker) recoverCluster() error {
 	b.opts.Log.Warn().Uint64("entry", b.state.Applied()).Hex("recovery_id", id[:]).
 		Msg("cluster recovered: this node is its only member; other nodes must join with empty data directories")
 	return nil
+}
+
+// Confirm gives the operator's answer to a cluster that is unconfirmed after a restore or a forced
+// recovery (state.Recovery). For a copy, Confirm returns once the inherited sinks are removed; the leader
+// finishes that work even if ctx ends first. The same answer may be repeated. Any other request to a
+// cluster that is not unconfirmed fails with a sinkstate.Refusal, and changes nothing.
+func (b *Broker) Confirm(ctx context.Context, answer sinkadmin.Answer) (resp sinkadmin.ConfirmResponse, _ error) {
+	if answer != sinkadmin.AnswerOriginalStopped && answer != sinkadmin.AnswerCopy {
+		return resp, sinkstate.Refusef("answer %.64q is neither %q nor %q",
+			answer, sinkadmin.AnswerOriginalStopped, sinkadmin.AnswerCopy)
+	}
+	confirm := command.Confirm{Copy: answer == sinkadmin.AnswerCopy}
+	result, err := b.Propose(ctx, command.KindConfirm, confirm.Append(nil))
+	if err := refusalOf(result, err); err != nil {
+		return resp, err
+	}
+	resp, _ = result.(sinkadmin.ConfirmResponse)
+	for {
+		changed := b.state.Changed()
+		if b.state.Recovery().Removal == nil {
+			return resp, nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return resp, context.Cause(ctx)
+		}
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"queen/broker/datadir"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/raftnode/snapshot"
@@ -16,11 +17,15 @@ import (
 	"queen/stages/record"
 )
 
+// fromLeader is the second line of RESTORE if the snapshot came from another node. In that case the
+// raft log must be made to continue from the snapshot.
+const fromLeader = "from leader"
+
 // findSnapshots returns the newest valid snapshot, if any. It also logs and returns the errors of
 // newer snapshots that are corrupt. A corrupt snapshot is not needed while the state and the log
 // are intact, and a new snapshot will replace it.
 func (b *Broker) findSnapshots(clusterID [16]byte) (snap *snapshot.Info, snapshotErrs error, err error) {
-	found, err := snapshot.Find(b.disk, filepath.Join(b.opts.Dir, snapshotsDir), clusterID)
+	found, err := snapshot.Find(b.disk, b.path(datadir.SnapshotsDir), clusterID)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -63,11 +68,11 @@ func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) 
 	cannotRestore := func(err error) error {
 		return fmt.Errorf("%w; cannot restore snapshot %s: %w", reason, snap.Dir, err)
 	}
-	last, err := raftlog.Check(filepath.Join(b.opts.Dir, raftDir), b.logStore, snap.Index, b.base)
+	last, err := raftlog.Check(b.path(datadir.RaftDir), b.logStore, snap.Index, b.base)
 	if err != nil {
 		return cannotRestore(err)
 	}
-	old, err := state.ReadPosition(b.disk, filepath.Join(b.opts.Dir, stateDir))
+	old, err := state.ReadPosition(b.disk, b.path(datadir.StateDir))
 	if err == nil && old.Applied > last {
 		return cannotRestore(fmt.Errorf("the raft log ends at entry %d but the state had applied entry %d: "+
 			"restore the directory from a backup", last, old.Applied))
@@ -77,7 +82,7 @@ func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) 
 	}
 	b.opts.Log.Warn().AnErr("why", reason).Str("snapshot", snap.Dir).Uint64("last_entry", last).
 		Msg("restoring state and segments from snapshot, then replaying the raft log")
-	if err := durable.WriteFile(b.disk, b.opts.Dir, restoreFile, []byte(snap.Name+"\n")); err != nil {
+	if err := durable.WriteFile(b.disk, b.opts.Dir, datadir.RestoreFile, []byte(snap.Name+"\n")); err != nil {
 		return err
 	}
 	if err := b.installSnapshot(snap); err != nil {
@@ -90,10 +95,10 @@ func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) 
 // manifest cannot: pebble's data, the segment indexes and the ends of the segments. The snapshot's
 // log clock must be at least minTime.
 func (b *Broker) verifySnapshot(snap *snapshot.Info, minTime record.Micros) (err error) {
-	tempDir := filepath.Join(b.opts.Dir, snapshotsDir, snapshot.VerifyDir)
+	tempDir := b.path(datadir.SnapshotsDir, snapshot.VerifyDir)
 	defer func() { err = errors.Join(err, b.disk.RemoveAll(tempDir)) }()
-	statePath := filepath.Join(tempDir, stateDir)
-	segmentsPath := filepath.Join(tempDir, segmentsDir)
+	statePath := filepath.Join(tempDir, datadir.StateDir)
+	segmentsPath := filepath.Join(tempDir, datadir.SegmentsDir)
 	if err := b.unpackSnapshot(snap, statePath, segmentsPath); err != nil {
 		return err
 	}
@@ -150,24 +155,24 @@ func (b *Broker) unpackSnapshot(snap *snapshot.Info, statePath, segmentsPath str
 // beginning, regardless of how far an earlier process got. That is safe because the snapshot is
 // never modified.
 func (b *Broker) installSnapshot(snap *snapshot.Info) error {
-	segmentsPath := filepath.Join(b.opts.Dir, segmentsDir)
-	if err := b.unpackSnapshot(snap, filepath.Join(b.opts.Dir, stateDir), segmentsPath); err != nil {
+	segmentsPath := b.path(datadir.SegmentsDir)
+	if err := b.unpackSnapshot(snap, b.path(datadir.StateDir), segmentsPath); err != nil {
 		return err
 	}
-	text, err := readSmallFile(b.disk, filepath.Join(b.opts.Dir, formatFile))
+	text, err := datadir.ReadSmallFile(b.disk, b.path(datadir.FormatFile))
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
-	if err := durable.WriteFile(b.disk, segmentsPath, formatFile, []byte(text)); err != nil {
+	if err := durable.WriteFile(b.disk, segmentsPath, datadir.FormatFile, []byte(text)); err != nil {
 		return err
 	}
-	if err := b.disk.RemoveAll(filepath.Join(b.opts.Dir, receivingFile)); err != nil {
+	if err := b.disk.RemoveAll(b.path(datadir.ReceivingFile)); err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
 	if err := durable.SyncDir(b.disk, b.opts.Dir); err != nil {
 		return err
 	}
-	if err := b.disk.Remove(filepath.Join(b.opts.Dir, restoreFile)); err != nil {
+	if err := b.disk.Remove(b.path(datadir.RestoreFile)); err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
 	return durable.SyncDir(b.disk, b.opts.Dir)
@@ -178,7 +183,7 @@ func (b *Broker) continueLog(m *snapshot.Manifest) error {
 	if err := b.openLog(); err != nil {
 		return err
 	}
-	err := raftnode.ResumeFromSnapshot(filepath.Join(b.opts.Dir, raftDir), b.logStore, m.Applied, raftnode.SnapshotMeta{
+	err := raftnode.ResumeFromSnapshot(b.path(datadir.RaftDir), b.logStore, m.Applied, raftnode.SnapshotMeta{
 		Term:         m.Term,
 		MembersIndex: m.MembersIndex,
 		Members:      m.Members,
@@ -190,15 +195,15 @@ func (b *Broker) continueLog(m *snapshot.Manifest) error {
 
 // finishRestore completes a restore that an earlier process began.
 func (b *Broker) finishRestore(clusterID [16]byte) error {
-	path := filepath.Join(b.opts.Dir, restoreFile)
-	text, err := readSmallFile(b.disk, path)
+	path := b.path(datadir.RestoreFile)
+	text, err := datadir.ReadSmallFile(b.disk, path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
-	found, err := snapshot.Find(b.disk, filepath.Join(b.opts.Dir, snapshotsDir), clusterID)
+	found, err := snapshot.Find(b.disk, b.path(datadir.SnapshotsDir), clusterID)
 	if err != nil {
 		return err
 	}

@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
 
+	"queen/broker/datadir"
+	"queen/broker/datadir/diskspace"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/snapshot"
 	"queen/broker/segment"
@@ -61,7 +62,7 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
 	// While space is low, retry sooner: the raft log could fill the disk within the usual minute.
-	if b.snapshots.logHeld && b.space.low.Load() {
+	if b.snapshots.logHeld && b.space.Low() {
 		b.snapshots.delayTicks = min(b.snapshots.delayTicks, 1)
 	}
 	if b.snapshots.delayTicks > 0 {
@@ -73,7 +74,7 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	maxLog := b.opts.SnapshotBytes
 	logBytes := b.node.LogBytes(b.snapshots.index())
 	maxPinned := int64(maxPinnedBytes)
-	if b.space.low.Load() {
+	if b.space.Low() {
 		maxLog = min(maxLog, lowSpaceSnapshotBytes)
 		maxPinned = lowSpaceSnapshotBytes
 		logBytes = b.node.LogBytes(0) // the trailing log gives way
@@ -85,7 +86,7 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	if newest == nil || !tick {
 		return false, nil
 	}
-	pinned, err := newest.PinnedBytes(b.disk, filepath.Join(b.opts.Dir, stateDir), b.segments.IsDropped)
+	pinned, err := newest.PinnedBytes(b.disk, b.path(datadir.StateDir), b.segments.IsDropped)
 	if pinned >= lowSpaceSnapshotBytes {
 		b.snapshots.pinnedTicks++
 	}
@@ -132,11 +133,11 @@ func (b *Broker) takeSnapshot() error {
 // logToKeep says how much of the raft log a snapshot leaves for other nodes. As the disk fills, the
 // trailing log gives way first, and then the entries for a follower that is catching up.
 func (b *Broker) logToKeep() (keep raftnode.Keep) {
-	if b.opts.Cluster != nil && !b.space.low.Load() {
+	if b.opts.Cluster != nil && !b.space.Low() {
 		keep.Trail = cmp.Or(b.opts.TrailingLogBytes, b.opts.SnapshotBytes)
 	}
-	if b.space.short.Load() {
-		keep.MaxHeld = lowSpaceMargin / 2
+	if b.space.Short() {
+		keep.MaxHeld = diskspace.LowMargin / 2
 	}
 	return keep
 }
@@ -144,7 +145,7 @@ func (b *Broker) logToKeep() (keep raftnode.Keep) {
 // replaceSnapshot takes a snapshot and removes the older ones. An empty state gets no snapshot. The
 // caller holds snapshots.mu.
 func (b *Broker) replaceSnapshot() error {
-	source := b.snapshotSource(b.snapshotsPath(), b.node.SnapshotMeta)
+	source := b.snapshotSource(b.path(datadir.SnapshotsDir), b.node.SnapshotMeta)
 	source.Latest = b.snapshots.index()
 	m, err := b.take(source)
 	if err != nil {
@@ -159,14 +160,14 @@ func (b *Broker) replaceSnapshot() error {
 	if b.snapshots.index() == 0 {
 		return nil
 	}
-	return snapshot.Prune(b.disk, b.snapshotsPath(), b.snapshots.index())
+	return snapshot.Prune(b.disk, b.path(datadir.SnapshotsDir), b.snapshots.index())
 }
 
 // snapshotSource describes this node for a snapshot in the directory root.
 func (b *Broker) snapshotSource(root string, meta func(uint64) (raftnode.SnapshotMeta, error)) snapshot.Source {
 	return snapshot.Source{
 		FS:       b.disk,
-		Format:   filepath.Join(b.opts.Dir, formatFile),
+		Format:   b.path(datadir.FormatFile),
 		Root:     root,
 		State:    b.state,
 		Segments: b.segments,
@@ -174,16 +175,14 @@ func (b *Broker) snapshotSource(root string, meta func(uint64) (raftnode.Snapsho
 	}
 }
 
-func (b *Broker) snapshotsPath() string { return filepath.Join(b.opts.Dir, snapshotsDir) }
-
 // take calls snapshot.Take, and records whether the state could be copied. The caller holds snapshots.mu.
 func (b *Broker) take(source snapshot.Source) (*snapshot.Manifest, error) {
 	m, err := snapshot.Take(source)
 	switch {
 	case err == nil:
-		b.damage.set(stateDir, nil)
+		b.damage.Set(datadir.StateDir, nil)
 	case errors.Is(err, snapshot.ErrState) && !errors.Is(err, syscall.ENOSPC) && b.running.Err() == nil:
-		b.damage.set(stateDir, &raftnode.Damage{Remedy: raftnode.RemedyNewDisk, Detail: err.Error()})
+		b.damage.Set(datadir.StateDir, &raftnode.Damage{Remedy: raftnode.RemedyNewDisk, Detail: err.Error()})
 	}
 	return m, err
 }
@@ -191,7 +190,7 @@ func (b *Broker) take(source snapshot.Source) (*snapshot.Manifest, error) {
 // trialSnapshot takes a snapshot and deletes it again. That reads pebble's list of files, and links every
 // file, so it finds damage of the state's directory.
 func (b *Broker) trialSnapshot() {
-	root := filepath.Join(b.opts.Dir, outgoingDir, "scrub")
+	root := b.path(datadir.OutgoingDir, "scrub")
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
 	_, _ = b.take(b.snapshotSource(root, b.node.SnapshotMeta)) // take records any damage

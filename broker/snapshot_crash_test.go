@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"queen/broker/datadir"
 	"queen/internal/base/durable"
 )
 
@@ -66,7 +67,9 @@ func TestPowerLossDuringSnapshotLosesNothing(t *testing.T) {
 // operation of the startup that restores them. No acknowledged push may be lost.
 func TestPowerLossDuringRestoreLosesNothing(t *testing.T) {
 	t.Parallel()
-	for _, missing := range [][]string{{stateDir}, {segmentsDir}, {stateDir, segmentsDir}} {
+	for _, missing := range [][]string{
+		{datadir.StateDir}, {datadir.SegmentsDir}, {datadir.StateDir, datadir.SegmentsDir},
+	} {
 		t.Run(fmt.Sprint(missing), func(t *testing.T) {
 			t.Parallel()
 			c := newCrashRecorder(testSeed(t))
@@ -86,7 +89,7 @@ func TestPowerLossDuringRestoreLosesNothing(t *testing.T) {
 			// pebble opens the state once the RESTORE file is gone. While it opens, it cannot
 			// survive losing only a part of its unsynced files.
 			c.allOrNothing = func() bool {
-				_, err := c.disk.Stat("/data/" + restoreFile)
+				_, err := c.disk.Stat("/data/" + datadir.RestoreFile)
 				started = started || err == nil
 				return started && err != nil
 			}
@@ -114,7 +117,7 @@ func TestRestoreNeverDropsAppliedEntries(t *testing.T) {
 	older := c.wal.CrashClone(0, nil, nil)
 	must(t, pushAndRecord(t.Context(), b, c, 50, 60))
 	must(t, b.Close())
-	must(t, c.disk.RemoveAll("/data/"+segmentsDir))
+	must(t, c.disk.RemoveAll("/data/"+datadir.SegmentsDir))
 	again, err := New(memoryOptions(c.disk, older, func(err error) { t.Error("fatal:", err) }))
 	must(t, err)
 	if err := again.Open(t.Context()); err == nil || !strings.Contains(err.Error(), "but the state had applied entry") {

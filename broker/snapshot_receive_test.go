@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"queen/broker/command"
+	"queen/broker/datadir"
 	"queen/stages/record"
 )
 
@@ -85,8 +86,9 @@ func sampleCrashImages(images []crashImage) (kept []crashImage) {
 	for i, m := range images {
 		near := false
 		for _, other := range images[max(0, i-1):min(len(images), i+2)] {
-			near = near || strings.Contains(other.name, restoreFile) ||
-				strings.HasSuffix(other.name, "/"+snapshotsDir) || strings.Contains(other.name, "incoming/SNAPSHOT")
+			near = near || strings.Contains(other.name, datadir.RestoreFile) ||
+				strings.HasSuffix(other.name, "/"+datadir.SnapshotsDir) ||
+				strings.Contains(other.name, "incoming/SNAPSHOT")
 		}
 		if near || i%5 == 0 {
 			kept = append(kept, m)

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/rs/zerolog"
+
+	"queen/broker/datadir"
 )
 
 // snapshotFixture is the directory of a node that got pushes, took a snapshot, got more pushes, and
@@ -28,7 +30,7 @@ func (f snapshotFixture) path(parts ...string) string {
 
 // snapshotPath returns a path in the directory's snapshot.
 func (f snapshotFixture) snapshotPath(parts ...string) string {
-	return f.path(append([]string{snapshotsDir, fmt.Sprintf("%016x", f.index)}, parts...)...)
+	return f.path(append([]string{datadir.SnapshotsDir, fmt.Sprintf("%016x", f.index)}, parts...)...)
 }
 
 func pushWorkload(t *testing.T, b *Broker, want expectedData, from, to int) {
@@ -59,7 +61,7 @@ func newSnapshotFixture(t *testing.T) snapshotFixture {
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.CopyFS(f.oldState, os.DirFS(f.path(stateDir))); err != nil {
+	if err := os.CopyFS(f.oldState, os.DirFS(f.path(datadir.StateDir))); err != nil {
 		t.Fatal(err)
 	}
 	b = startBroker(t, smallFileOptions(f.dir, zerolog.Nop(), func(err error) { t.Error("fatal:", err) }))
@@ -92,7 +94,7 @@ func (f snapshotFixture) reopen(t *testing.T, repush bool) (string, error) {
 		return lines.String(), err
 	}
 	for _, unfinished := range []string{"new", "trial"} {
-		if _, err := os.Stat(f.path(snapshotsDir, unfinished)); err == nil {
+		if _, err := os.Stat(f.path(datadir.SnapshotsDir, unfinished)); err == nil {
 			t.Errorf("snapshots/%s is still there", unfinished)
 		}
 	}
@@ -103,10 +105,10 @@ func (f snapshotFixture) reopen(t *testing.T, repush bool) (string, error) {
 	if err := b.takeSnapshot(); err != nil {
 		t.Error(err)
 	}
-	if _, err := os.Stat(f.path(restoreFile)); err == nil {
+	if _, err := os.Stat(f.path(datadir.RestoreFile)); err == nil {
 		t.Error("RESTORE is still there")
 	}
-	if names, _ := os.ReadDir(f.path(snapshotsDir)); len(names) != 1 {
+	if names, _ := os.ReadDir(f.path(datadir.SnapshotsDir)); len(names) != 1 {
 		t.Errorf("snapshots/ holds %v", names)
 	}
 	if err := errors.Join(err, b.Close(), fatal.get()); err != nil {
@@ -123,28 +125,32 @@ func TestMissingDataIsRestoredFromSnapshot(t *testing.T) {
 		do       func(t *testing.T, f snapshotFixture)
 		replaced bool
 	}{
-		"nothing":     {func(*testing.T, snapshotFixture) {}, false},
-		"no state":    {func(t *testing.T, f snapshotFixture) { must(t, os.RemoveAll(f.path(stateDir))) }, true},
-		"no segments": {func(t *testing.T, f snapshotFixture) { must(t, os.RemoveAll(f.path(segmentsDir))) }, true},
+		"nothing": {func(*testing.T, snapshotFixture) {}, false},
+		"no state": {func(t *testing.T, f snapshotFixture) {
+			must(t, os.RemoveAll(f.path(datadir.StateDir)))
+		}, true},
+		"no segments": {func(t *testing.T, f snapshotFixture) {
+			must(t, os.RemoveAll(f.path(datadir.SegmentsDir)))
+		}, true},
 		"neither": {func(t *testing.T, f snapshotFixture) {
-			must(t, os.RemoveAll(f.path(stateDir)))
-			must(t, os.RemoveAll(f.path(segmentsDir)))
+			must(t, os.RemoveAll(f.path(datadir.StateDir)))
+			must(t, os.RemoveAll(f.path(datadir.SegmentsDir)))
 		}, true},
 		"no segment": {func(t *testing.T, f snapshotFixture) { must(t, os.Remove(f.segmentPath(t, 0))) }, true},
 		"a short segment": {func(t *testing.T, f snapshotFixture) {
 			must(t, os.Truncate(f.segmentPath(t, -1), f.lengthInSnapshot(t)+1))
 		}, true},
 		"an old state": {func(t *testing.T, f snapshotFixture) {
-			must(t, os.RemoveAll(f.path(stateDir)))
-			must(t, os.CopyFS(f.path(stateDir), os.DirFS(f.oldState)))
+			must(t, os.RemoveAll(f.path(datadir.StateDir)))
+			must(t, os.CopyFS(f.path(datadir.StateDir), os.DirFS(f.oldState)))
 		}, true},
 		"interrupted restore": {func(t *testing.T, f snapshotFixture) {
-			must(t, os.WriteFile(f.path(restoreFile), fmt.Appendf(nil, "%016x\n", f.index), 0o600))
-			must(t, os.RemoveAll(f.path(segmentsDir, "FORMAT")))
+			must(t, os.WriteFile(f.path(datadir.RestoreFile), fmt.Appendf(nil, "%016x\n", f.index), 0o600))
+			must(t, os.RemoveAll(f.path(datadir.SegmentsDir, "FORMAT")))
 		}, true},
 		"unfinished work": {func(t *testing.T, f snapshotFixture) {
-			must(t, os.MkdirAll(f.path(snapshotsDir, "new", "state"), 0o700))
-			must(t, os.MkdirAll(f.path(snapshotsDir, "trial", "state"), 0o700))
+			must(t, os.MkdirAll(f.path(datadir.SnapshotsDir, "new", "state"), 0o700))
+			must(t, os.MkdirAll(f.path(datadir.SnapshotsDir, "trial", "state"), 0o700))
 		}, false},
 	}
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
@@ -171,8 +177,8 @@ func TestSnapshotIsNotRestoredWithoutTheLog(t *testing.T) {
 	t.Parallel()
 	f := newSnapshotFixture(t)
 	aside := filepath.Join(t.TempDir(), "raft")
-	must(t, os.Rename(f.path(raftDir), aside))
-	must(t, os.RemoveAll(f.path(stateDir)))
+	must(t, os.Rename(f.path(datadir.RaftDir), aside))
+	must(t, os.RemoveAll(f.path(datadir.StateDir)))
 	before := listFiles(t, f.dir)
 	if _, err := f.reopen(t, false); err == nil || !strings.Contains(err.Error(), "is missing, with all entries") {
 		t.Errorf("got %v, want a refusal", err)
@@ -180,7 +186,7 @@ func TestSnapshotIsNotRestoredWithoutTheLog(t *testing.T) {
 	if after := listFiles(t, f.dir); after != before {
 		t.Fatalf("failed startup changed the directory from\n%s\nto\n%s", before, after)
 	}
-	must(t, os.Rename(aside, f.path(raftDir)))
+	must(t, os.Rename(aside, f.path(datadir.RaftDir)))
 	_, err := f.reopen(t, true)
 	must(t, err)
 }
@@ -189,7 +195,7 @@ func TestSnapshotIsNotRestoredWithoutTheLog(t *testing.T) {
 // means the last segment.
 func (f snapshotFixture) segmentPath(t *testing.T, i int) string {
 	t.Helper()
-	names, err := filepath.Glob(f.path(segmentsDir, "0000000000000001", "*.seg"))
+	names, err := filepath.Glob(f.path(datadir.SegmentsDir, "0000000000000001", "*.seg"))
 	if err != nil || len(names) < 2 {
 		t.Fatal(names, err)
 	}
@@ -229,31 +235,31 @@ func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 			return "SNAPSHOT"
 		},
 		"manifest of another index": func(t *testing.T, f snapshotFixture) string {
-			must(t, os.Rename(f.snapshotPath(), f.path(snapshotsDir, "00000000000fffff")))
+			must(t, os.Rename(f.snapshotPath(), f.path(datadir.SnapshotsDir, "00000000000fffff")))
 			return "SNAPSHOT"
 		},
 		"no segment": func(t *testing.T, f snapshotFixture) string {
 			name := "0000000000000001-00000001.seg"
-			must(t, os.Remove(f.snapshotPath(segmentsDir, name)))
+			must(t, os.Remove(f.snapshotPath(datadir.SegmentsDir, name)))
 			return name
 		},
 		"a short segment": func(t *testing.T, f snapshotFixture) string {
 			name := "0000000000000002-00000001.seg"
-			text, err := os.ReadFile(f.snapshotPath(segmentsDir, name))
+			text, err := os.ReadFile(f.snapshotPath(datadir.SegmentsDir, name))
 			must(t, err)
 			// Remove the hard link first, or the write would also change the live segment.
-			must(t, os.Remove(f.snapshotPath(segmentsDir, name)))
-			must(t, os.WriteFile(f.snapshotPath(segmentsDir, name), text[:len(text)-1], 0o600))
+			must(t, os.Remove(f.snapshotPath(datadir.SegmentsDir, name)))
+			must(t, os.WriteFile(f.snapshotPath(datadir.SegmentsDir, name), text[:len(text)-1], 0o600))
 			return name
 		},
 		"no table": func(t *testing.T, f snapshotFixture) string {
-			names, err := filepath.Glob(f.snapshotPath(stateDir, "*.sst"))
+			names, err := filepath.Glob(f.snapshotPath(datadir.StateDir, "*.sst"))
 			must(t, err)
 			must(t, os.Remove(names[0]))
 			return filepath.Base(names[0])
 		},
 		"corrupt pebble manifest": func(t *testing.T, f snapshotFixture) string {
-			names, err := filepath.Glob(f.snapshotPath(stateDir, "MANIFEST*"))
+			names, err := filepath.Glob(f.snapshotPath(datadir.StateDir, "MANIFEST*"))
 			must(t, err)
 			text, err := os.ReadFile(names[0])
 			must(t, err)
@@ -268,7 +274,7 @@ func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 			f := newSnapshotFixture(t)
 			file := cases[name](t, f)
 			aside := filepath.Join(t.TempDir(), "state")
-			must(t, os.Rename(f.path(stateDir), aside)) // now the snapshot is needed
+			must(t, os.Rename(f.path(datadir.StateDir), aside)) // now the snapshot is needed
 			before := listFiles(t, f.dir)
 			_, err := f.reopen(t, false)
 			if err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), file) ||
@@ -278,7 +284,7 @@ func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 			if after := listFiles(t, f.dir); after != before {
 				t.Errorf("failed startup changed the directory from\n%s\nto\n%s", before, after)
 			}
-			must(t, os.Rename(aside, f.path(stateDir))) // now it is not needed
+			must(t, os.Rename(aside, f.path(datadir.StateDir))) // now it is not needed
 			lines, err := f.reopen(t, false)
 			if err != nil || !strings.Contains(lines, "ignoring corrupt snapshot") ||
 				!strings.Contains(lines, file) {
@@ -296,7 +302,7 @@ func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 func TestSnapshotIsVerifiedBeforeRestore(t *testing.T) {
 	t.Parallel()
 	f := newSnapshotFixture(t)
-	names, err := filepath.Glob(f.snapshotPath(stateDir, "*.sst"))
+	names, err := filepath.Glob(f.snapshotPath(datadir.StateDir, "*.sst"))
 	must(t, err)
 	for _, name := range names {
 		info, err := os.Stat(name)
@@ -305,8 +311,8 @@ func TestSnapshotIsVerifiedBeforeRestore(t *testing.T) {
 		must(t, os.Remove(name))
 		must(t, os.WriteFile(name, make([]byte, info.Size()), 0o600))
 	}
-	must(t, os.RemoveAll(f.path(stateDir)))
-	must(t, os.CopyFS(f.path(stateDir), os.DirFS(f.oldState)))
+	must(t, os.RemoveAll(f.path(datadir.StateDir)))
+	must(t, os.CopyFS(f.path(datadir.StateDir), os.DirFS(f.oldState)))
 	before := listFiles(t, f.dir)
 	if _, err := f.reopen(t, false); err == nil || strings.Contains(err.Error(), "\n") ||
 		!strings.Contains(err.Error(), ".sst") || !strings.Contains(err.Error(), f.snapshotPath()) {
@@ -357,7 +363,7 @@ func TestSnapshotsBoundTheLog(t *testing.T) {
 	}
 	must(t, b.Close())
 	// The files are removed in the background, so check after Close.
-	if names, err := filepath.Glob(filepath.Join(dir, raftDir, "*.wal")); err != nil || len(names) > 2 {
+	if names, err := filepath.Glob(filepath.Join(dir, datadir.RaftDir, "*.wal")); err != nil || len(names) > 2 {
 		t.Errorf("files of the log: %v, %v", names, err)
 	}
 	b = startBroker(t, opts)

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/datadir/diskspace"
+	"queen/broker/raftnode"
 	"queen/internal/testutil/pipenet"
 	"queen/stages/record"
 )
@@ -216,7 +218,7 @@ func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
 				c.waitReady(3)
 				c.waitSameAppends(120, 1, 2, 3)
 				// The damaged append costs one response.
-				if got := bytes.Load(); got < missedBytes || got > missedBytes*12/10+readAheadBytes {
+				if got := bytes.Load(); got < missedBytes || got > missedBytes*12/10+raftnode.ReadAheadBytes {
 					t.Errorf("node 3 has missed %d bytes, and exchanged %d", missedBytes, got)
 				}
 				if name == "snapshot" {
@@ -290,7 +292,7 @@ func TestTrailingLogGivesWayWhenTheDiskIsLow(t *testing.T) {
 		if first := b.Status().FirstLog; first != 1 {
 			t.Errorf("with a roomy disk, the log begins at entry %d", first)
 		}
-		c.space[1].free.Store(testReserve + lowSpaceMargin - 1)
+		c.space[1].free.Store(testReserve + diskspace.LowMargin - 1)
 		time.Sleep(2 * flushInterval)
 		if size := b.Node().LogBytes(0); size > 2*largeAppendBytes {
 			t.Errorf("with a low disk, the log has %d bytes", size)
@@ -301,7 +303,7 @@ func TestTrailingLogGivesWayWhenTheDiskIsLow(t *testing.T) {
 func TestLargeAppendsAreDownloadedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, bytes := startCountingCluster(t, -1, func(conn net.Conn) net.Conn { return conn })
-		const appendBytes = readAheadBytes * 6 / 10
+		const appendBytes = raftnode.ReadAheadBytes * 6 / 10
 		for n := range uint64(10) {
 			c.push(1, "p", 1000+n, 1, appendBytes)
 		}

@@ -7,11 +7,12 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
 
+	"queen/broker/datadir"
+	"queen/broker/datadir/repair"
 	"queen/broker/raftnode"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/raftnode/snapshot"
@@ -32,7 +33,7 @@ func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 	if err := b.finishRestore(clusterID); err != nil {
 		return err
 	}
-	if err := checkSubdirClusterIDs(b.disk, b.opts.Dir, clusterID); err != nil {
+	if err := datadir.CheckSubdirClusterIDs(b.disk, b.opts.Dir, clusterID); err != nil {
 		return err
 	}
 	snap, snapshotErrs, err := b.findSnapshots(clusterID)
@@ -42,7 +43,7 @@ func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 	if receiving, err := b.loadReceivingMark(); err != nil {
 		return err
 	} else if receiving {
-		return b.loadSuspended(clusterID, errReceiving)
+		return b.loadSuspended(clusterID, repair.ErrReceiving)
 	}
 	loadErr := b.load(clusterID)
 	if loadErr != nil && (snap == nil || !errors.Is(loadErr, segment.ErrShort)) {
@@ -61,7 +62,7 @@ func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 
 // withRemedy adds advice to an error of startup.
 func (b *Broker) withRemedy(err error) error {
-	file, off, isDamage := damagedPosition(err)
+	file, off, isDamage := repair.DamagedPosition(err)
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, fs.ErrPermission):
 		return err
@@ -70,7 +71,7 @@ func (b *Broker) withRemedy(err error) error {
 			"(see `queen docs operate replace-a-lost-disk`)", err)
 	case isDamage && b.segments != nil:
 		if id, ok := b.segments.IDOf(file); ok && b.logHas(id, off) {
-			return fmt.Errorf("%w; node %d %w", err, b.opts.NodeID, errRebuild)
+			return fmt.Errorf("%w; node %d %w", err, b.opts.NodeID, repair.ErrRebuild)
 		}
 		return fmt.Errorf("%w; restore a backup (see `queen docs recovery restore-a-backup`)", err)
 	}
@@ -86,10 +87,10 @@ func (b *Broker) load(clusterID [16]byte) error {
 	}
 	b.segments, err = segment.Open(segment.Options{
 		FS:         watchedFS{FS: b.disk, broker: b},
-		Dir:        filepath.Join(b.opts.Dir, segmentsDir),
+		Dir:        b.path(datadir.SegmentsDir),
 		SealBytes:  b.opts.SealBytes,
 		Generation: binary.BigEndian.Uint32(generation[:]),
-		Damaged:    b.damage.suspectSegment,
+		Damaged:    b.damage.SuspectSegment,
 		Repair:     b.repairForReader,
 		IndexRebuilt: func(why error) {
 			b.opts.Log.Warn().AnErr("why", why).Msg("damaged file repaired: rebuilt the index of a segment")
@@ -98,7 +99,7 @@ func (b *Broker) load(clusterID [16]byte) error {
 	if err != nil {
 		return fmt.Errorf("open segments: %w", err)
 	}
-	dir := filepath.Join(b.opts.Dir, stateDir)
+	dir := b.path(datadir.StateDir)
 	err = guardStateOpen(dir, func() error {
 		b.state, err = state.Load(state.Options{
 			FS:          b.disk,
@@ -136,7 +137,7 @@ func (b *Broker) unload() error {
 
 // openLogIfExists opens the raft log if there is one, and fails if there should be one.
 func (b *Broker) openLogIfExists() error {
-	names, err := listDataFiles(b.disk, filepath.Join(b.opts.Dir, raftDir))
+	names, err := datadir.ListDataFiles(b.disk, b.path(datadir.RaftDir))
 	if err != nil {
 		return err
 	}
@@ -163,12 +164,12 @@ func (b *Broker) rejectIfLogWasDeleted() error {
 		}
 	}
 	return fmt.Errorf("the raft log in %s is missing, with all entries after the snapshot at entry %d: "+
-		"put it back, or restore the directory from a backup", filepath.Join(b.opts.Dir, raftDir), b.base.Index)
+		"put it back, or restore the directory from a backup", b.path(datadir.RaftDir), b.base.Index)
 }
 
 // validateLog rejects a log that does not match the state and the segments.
 func (b *Broker) validateLog() error {
-	last, err := raftlog.Check(filepath.Join(b.opts.Dir, raftDir), b.logStore, b.state.Applied(), b.base)
+	last, err := raftlog.Check(b.path(datadir.RaftDir), b.logStore, b.state.Applied(), b.base)
 	if err != nil || last > 0 {
 		return err
 	}
@@ -180,7 +181,7 @@ func (b *Broker) validateLog() error {
 	if len(queues) > 0 {
 		return fmt.Errorf("data directory %s: %s contains records of %d queues but %s and %s are empty: "+
 			"restore the directory from a backup",
-			b.opts.Dir, segmentsDir, len(queues), raftDir, stateDir)
+			b.opts.Dir, datadir.SegmentsDir, len(queues), datadir.RaftDir, datadir.StateDir)
 	}
 	b.opts.Log.Info().Str("dir", b.opts.Dir).Msg("data directory is empty, starting a new log")
 	return nil
@@ -191,17 +192,17 @@ func (b *Broker) openLog() (err error) {
 	if open == nil {
 		open = func(dir string) (raftlog.Store, error) { return raftlog.OpenDisk(dir, 0, b.opts.Log) }
 	}
-	b.logStore, err = open(filepath.Join(b.opts.Dir, raftDir))
+	b.logStore, err = open(b.path(datadir.RaftDir))
 	return err
 }
 
 // startRaft creates missing subdirectories, truncates the segments to match the state, and starts
 // raft, which replays the entries that the state lacks.
 func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
-	if err := createSubdirs(b.disk, b.opts.Dir, clusterID); err != nil {
+	if err := datadir.CreateSubdirs(b.disk, b.opts.Dir, clusterID); err != nil {
 		return err
 	}
-	if err := upgradeFormat(b.disk, b.opts.Dir); err != nil {
+	if err := datadir.UpgradeFormat(b.disk, b.opts.Dir); err != nil {
 		return err
 	}
 	if b.logStore == nil {
@@ -212,7 +213,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 	if err := b.recoverState(ctx, clusterID); err != nil {
 		return err
 	}
-	if err := b.disk.RemoveAll(filepath.Join(b.opts.Dir, outgoingDir)); err != nil {
+	if err := b.disk.RemoveAll(b.path(datadir.OutgoingDir)); err != nil {
 		return fmt.Errorf("remove the snapshots of interrupted transfers: %w", err)
 	}
 	cluster, err := b.openPeerPort(clusterID)
@@ -230,7 +231,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 		Check:     b.state.Check,
 		Suspended: b.suspension != nil,
 		Base:      b.base,
-		Dir:       filepath.Join(b.opts.Dir, raftDir),
+		Dir:       b.path(datadir.RaftDir),
 		NodeID:    strconv.Itoa(b.opts.NodeID),
 		Now:       b.opts.Now,
 		Elapsed:   b.opts.Elapsed,
@@ -251,7 +252,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 		WriteTimeout: b.opts.WriteTimeout,
 	}, stateMachine{State: b.state, broker: b})
 	if err == nil {
-		b.repairer = newRepairer(b)
+		b.repairer = b.newRepairer()
 		close(b.started)
 		b.node.HandleFiles(b.serveFile)
 	}
@@ -264,16 +265,16 @@ func (b *Broker) recoverState(ctx context.Context, clusterID [16]byte) error {
 	if b.suspension != nil {
 		return nil
 	}
-	if err := guardStateOpen(filepath.Join(b.opts.Dir, stateDir), b.state.Recover); err != nil {
+	if err := guardStateOpen(b.path(datadir.StateDir), b.state.Recover); err != nil {
 		if err := b.loadSuspended(clusterID, err); err != nil {
 			return b.withRemedy(err)
 		}
 		return nil
 	}
-	if err := snapshot.Clean(b.disk, b.snapshotsPath(), ""); err != nil {
+	if err := snapshot.Clean(b.disk, b.path(datadir.SnapshotsDir), ""); err != nil {
 		return err
 	}
-	if err := snapshot.CleanIncoming(b.disk, b.snapshotsPath()); err != nil {
+	if err := snapshot.CleanIncoming(b.disk, b.path(datadir.SnapshotsDir)); err != nil {
 		return err
 	}
 	if err := b.clearReceivingMark(); err != nil {

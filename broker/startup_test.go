@@ -16,6 +16,8 @@ import (
 
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
+
+	"queen/broker/datadir"
 )
 
 // The cluster from which a part of a data directory is taken.
@@ -64,7 +66,7 @@ func assembleDataDir(dir string, pair [2]dataDir, from map[string]int) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(dir, lockFile), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, datadir.LockFile), nil, 0o600); err != nil {
 		return err
 	}
 	for part, which := range from {
@@ -72,7 +74,7 @@ func assembleDataDir(dir string, pair [2]dataDir, from map[string]int) error {
 			continue
 		}
 		source := filepath.Join(pair[which-partMine].dir, part)
-		if part == formatFile {
+		if part == datadir.FormatFile {
 			text, err := os.ReadFile(source)
 			if err == nil {
 				err = os.WriteFile(filepath.Join(dir, part), text, 0o600)
@@ -141,7 +143,7 @@ func openOrFailCleanly(dir string, want map[uint64]ackedPush) (startupErr string
 // or from another cluster. Startup either recovers everything, or fails and leaves the directory
 // unchanged.
 func TestMixedDataDirRecoversOrFailsUnchanged(t *testing.T) {
-	parts := []string{formatFile, raftDir, stateDir, segmentsDir}
+	parts := []string{datadir.FormatFile, datadir.RaftDir, datadir.StateDir, datadir.SegmentsDir}
 	for variant, pair := range buildTwoClusters(t) {
 		var group errgroup.Group
 		group.SetLimit(4)
@@ -156,15 +158,15 @@ func TestMixedDataDirRecoversOrFailsUnchanged(t *testing.T) {
 				if err := assembleDataDir(dir, pair, from); err != nil {
 					return err
 				}
-				owner := from[formatFile]
+				owner := from[datadir.FormatFile]
 				same := func(part string, orMissing bool) bool {
 					return from[part] == owner || (orMissing && from[part] == partMissing)
 				}
-				none := from[raftDir]+from[stateDir]+from[segmentsDir] == 0
+				none := from[datadir.RaftDir]+from[datadir.StateDir]+from[datadir.SegmentsDir] == 0
 				// A missing state is rebuilt from the raft log. That also rebuilds the segments, so
 				// the segments may be missing if the state is missing too.
-				recoverable := owner != partMissing && same(raftDir, false) && same(stateDir, true) &&
-					same(segmentsDir, from[stateDir] == partMissing)
+				recoverable := owner != partMissing && same(datadir.RaftDir, false) && same(datadir.StateDir, true) &&
+					same(datadir.SegmentsDir, from[datadir.StateDir] == partMissing)
 				want := map[uint64]ackedPush{}
 				if recoverable && !none {
 					want = pair[owner-partMine].want.pushes
@@ -220,7 +222,8 @@ func TestMissingOrForeignFilesAreDetected(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		if err := assembleDataDir(dir, pair, map[string]int{
-			formatFile: partMine, raftDir: partMine, stateDir: partMine, segmentsDir: partMine,
+			datadir.FormatFile: partMine, datadir.RaftDir: partMine,
+			datadir.StateDir: partMine, datadir.SegmentsDir: partMine,
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -240,7 +243,8 @@ func TestMissingOrForeignFilesAreDetected(t *testing.T) {
 func TestSegmentsWithoutLogAreNeverRemoved(t *testing.T) {
 	pair := buildTwoClusters(t)["closed"]
 	dir := t.TempDir()
-	if err := assembleDataDir(dir, pair, map[string]int{formatFile: partMine, segmentsDir: partMine}); err != nil {
+	parts := map[string]int{datadir.FormatFile: partMine, datadir.SegmentsDir: partMine}
+	if err := assembleDataDir(dir, pair, parts); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {

@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
+	"queen/broker/datadir"
+	"queen/broker/datadir/repair"
+	"queen/broker/raftnode"
 	"queen/broker/raftnode/raftlog"
 	"queen/broker/raftnode/snapshot"
 	"queen/broker/segment"
@@ -36,14 +38,11 @@ const (
 	minSuspension = time.Minute
 )
 
-var (
-	errReceiving     = errors.New("the node is downloading a snapshot")
-	errNoLeaderKnown = errors.New("no leader is known")
-)
+var errNoLeaderKnown = errors.New("no leader is known")
 
 // suspension is the state of a suspended node.
 type suspension struct {
-	cause       error       // errReceiving, or why the segments could not be loaded
+	cause       error       // repair.ErrReceiving, or why the segments could not be loaded
 	damaged     *segment.ID // the segment that cause names, if a repair may help
 	mustReceive atomic.Bool // the node needs a snapshot
 	lastErr     atomic.Pointer[error]
@@ -62,7 +61,7 @@ func (s *suspension) describe() string {
 
 // maySuspend is false if no other node could complete this node's data.
 func (b *Broker) maySuspend() bool {
-	stage, _ := readSmallFile(b.disk, filepath.Join(b.opts.Dir, recoveryFile))
+	stage, _ := datadir.ReadSmallFile(b.disk, b.path(datadir.RecoveryFile))
 	recovering := b.opts.ForceRecover && stage != recoveryDone
 	return b.opts.Cluster != nil && !recovering && (stage == "" || stage == recoveryDone)
 }
@@ -70,14 +69,14 @@ func (b *Broker) maySuspend() bool {
 // loadSuspended loads the state without the segments. It returns cause if a suspension cannot help.
 func (b *Broker) loadSuspended(clusterID [16]byte, cause error) error {
 	s := &suspension{cause: cause}
-	file, _, isDamage := damagedPosition(cause)
+	file, _, isDamage := repair.DamagedPosition(cause)
 	switch {
 	case !b.maySuspend():
 		return cause
 	case isDamage:
 		id, _ := b.segments.IDOf(file)
 		s.damaged = &id
-	case errors.Is(cause, errReceiving):
+	case errors.Is(cause, repair.ErrReceiving):
 		s.mustReceive.Store(true)
 	default:
 		return cause
@@ -92,20 +91,21 @@ func (b *Broker) loadSuspended(clusterID [16]byte, cause error) error {
 	if err := b.openLogIfExists(); err != nil {
 		return err
 	}
-	_, err := raftlog.Check(filepath.Join(b.opts.Dir, raftDir), b.logStore, b.state.Applied(), b.base)
+	_, err := raftlog.Check(b.path(datadir.RaftDir), b.logStore, b.state.Applied(), b.base)
 	return err
 }
 
 // markReceiving writes the file RECEIVING. The download deletes this node's own snapshot, so the file
 // stores the snapshot's last entry, which the raft log may lack.
 func (b *Broker) markReceiving() error {
-	return durable.WriteFile(b.disk, b.opts.Dir, receivingFile, fmt.Appendf(nil, "%d %d\n", b.base.Index, b.base.Term))
+	text := fmt.Appendf(nil, "%d %d\n", b.base.Index, b.base.Term)
+	return durable.WriteFile(b.disk, b.opts.Dir, datadir.ReceivingFile, text)
 }
 
 // loadReceivingMark reports whether the node has to go on with a download.
 func (b *Broker) loadReceivingMark() (receiving bool, _ error) {
-	path := filepath.Join(b.opts.Dir, receivingFile)
-	text, err := readSmallFile(b.disk, path)
+	path := b.path(datadir.ReceivingFile)
+	text, err := datadir.ReadSmallFile(b.disk, path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -125,7 +125,7 @@ func (b *Broker) loadReceivingMark() (receiving bool, _ error) {
 
 // clearReceivingMark removes RECEIVING, if a forced recovery has ignored it.
 func (b *Broker) clearReceivingMark() error {
-	err := b.disk.Remove(filepath.Join(b.opts.Dir, receivingFile))
+	err := b.disk.Remove(b.path(datadir.ReceivingFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -153,20 +153,21 @@ func (b *Broker) needSnapshot() {
 func (b *Broker) suspendedLoop(ctx context.Context, clusterID [16]byte) {
 	s := b.suspension
 	b.opts.Log.Warn().AnErr("why", s.cause).Msg("this node only votes until its data is complete")
-	d := &snapshot.Download{FS: b.disk, Root: b.snapshotsPath(), Segments: b.segments}
+	d := &snapshot.Download{FS: b.disk, Root: b.path(datadir.SnapshotsDir), Segments: b.segments}
 	downloadAt := b.opts.Now()
-	if s.damaged != nil && b.damage.has(segmentPath(*s.damaged)) {
+	if s.damaged != nil && b.damage.Has(repair.SegmentPath(*s.damaged)) {
 		downloadAt = downloadAt.Add(minSuspension)
 	}
 	for delay := minSuspendedRetry; ; delay = min(2*delay, maxSuspendedRetry) {
-		err := errNoCopy
+		err := repair.ErrNoCopy
 		if s.damaged != nil { // a repair needs no leader, so it comes first
 			// If the repair finds nothing to do, a restart would fail again.
-			if check := b.repairer.checkSegment(ctx, *s.damaged); check.err != nil || check.written > 0 {
-				err = check.err
+			if check := b.repairer.CheckSegment(ctx, *s.damaged); check.Err != nil || check.Written > 0 {
+				err = check.Err
 			}
 		}
-		if (err != nil && s.mustReceive.Load()) || (errors.Is(err, errNoCopy) && !b.opts.Now().Before(downloadAt)) {
+		if (err != nil && s.mustReceive.Load()) ||
+			(errors.Is(err, repair.ErrNoCopy) && !b.opts.Now().Before(downloadAt)) {
 			err = b.download(ctx, d, clusterID)
 		}
 		switch last := s.lastErr.Swap(&err); {
@@ -183,7 +184,7 @@ func (b *Broker) suspendedLoop(ctx context.Context, clusterID [16]byte) {
 		case last == nil || (*last).Error() != err.Error():
 			b.opts.Log.Warn().Err(err).Msg("cannot complete this node's data yet, retrying")
 		}
-		b.space.check()
+		b.space.Check()
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
@@ -213,10 +214,11 @@ func (b *Broker) download(ctx context.Context, d *snapshot.Download, clusterID [
 	if err := b.verifySnapshot(&snap, b.state.Now()); err != nil {
 		return err
 	}
-	b.damage.replace(d.Damaged)
+	b.damage.Replace(d.Damaged)
 	// RESTORE is written before the snapshot is renamed into place. Otherwise a startup after a crash would
 	// mistake the snapshot for a local one, and expect the raft log to continue from its index.
-	if err := durable.WriteFile(b.disk, b.opts.Dir, restoreFile, []byte(snap.Name+"\n"+fromLeader+"\n")); err != nil {
+	text := []byte(snap.Name + "\n" + fromLeader + "\n")
+	if err := durable.WriteFile(b.disk, b.opts.Dir, datadir.RestoreFile, text); err != nil {
 		return err
 	}
 	if err := snapshot.Commit(b.disk, snap); err != nil { // startup ignores a RESTORE whose snapshot is missing
@@ -234,7 +236,7 @@ func (b *Broker) askForOffer(ctx context.Context, clusterID [16]byte) (*sender, 
 		return nil, nil, errNoLeaderKnown
 	}
 	var got offerResponse
-	text, err := b.askFile(ctx, members[0], kindOffer, fileRequest{})
+	text, err := b.node.FetchFile(ctx, members[0], raftnode.FileOffer, raftnode.FileRequest{})
 	if err == nil {
 		err = json.Unmarshal(text, &got)
 	}
@@ -266,8 +268,8 @@ type sender struct {
 // Digest implements snapshot.Sender.
 func (s *sender) Digest(ctx context.Context, path string, length int64) (end int64, digest []byte, _ error) {
 	var got digestResponse
-	req := fileRequest{Snapshot: s.index, Path: path, Length: length}
-	text, err := s.broker.askFile(ctx, s.members[0], kindDigest, req)
+	req := raftnode.FileRequest{Snapshot: s.index, Path: path, Length: length}
+	text, err := s.broker.node.FetchFile(ctx, s.members[0], raftnode.FileDigest, req)
 	if err == nil {
 		err = json.Unmarshal(text, &got)
 	}
@@ -276,7 +278,8 @@ func (s *sender) Digest(ctx context.Context, path string, length int64) (end int
 
 // Read implements snapshot.Sender.
 func (s *sender) Read(ctx context.Context, path string, off int64) ([]byte, error) {
-	return s.broker.askFile(ctx, s.members[0], kindRead, fileRequest{Snapshot: s.index, Path: path, Off: off})
+	req := raftnode.FileRequest{Snapshot: s.index, Path: path, Off: off}
+	return s.broker.node.FetchFile(ctx, s.members[0], raftnode.FileRead, req)
 }
 
 // Repair implements snapshot.Sender.
@@ -286,10 +289,10 @@ func (s *sender) Repair(
 	id := segment.ID{Queue: f.Queue, Seg: f.Seg}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	copies := s.broker.repairer.copiesOf(id, s.members, s.index)
+	copies := s.broker.repairer.CopiesOf(id, s.members, s.index)
 	copies[0] = func(ctx context.Context, off int64, n int) ([]byte, error) {
-		req := fileRequest{Snapshot: s.index, Path: snapshot.SegmentPath(id), Off: off, Length: int64(n)}
-		part, err := s.broker.askFile(ctx, s.members[0], kindRead, req)
+		req := raftnode.FileRequest{Snapshot: s.index, Path: snapshot.SegmentPath(id), Off: off, Length: int64(n)}
+		part, err := s.broker.node.FetchFile(ctx, s.members[0], raftnode.FileRead, req)
 		if err != nil {
 			cancel(err)
 		}
@@ -299,6 +302,6 @@ func (s *sender) Repair(
 	if ctx.Err() != nil {
 		return result, context.Cause(ctx)
 	}
-	s.broker.repairer.reportBadCopies(ctx, id, s.members, result)
+	s.broker.repairer.ReportBadCopies(ctx, id, s.members, result)
 	return result, err
 }

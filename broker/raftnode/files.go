@@ -3,6 +3,7 @@ package raftnode
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"queen/stages/record"
 )
 
 // A node that lacks data asks other members for parts of their files (docs/internals/formats.md
@@ -24,7 +27,34 @@ const (
 	fileAnswerTimeout = 3 * stallTimeout
 )
 
-// FileHandler returns the response to another member's FetchFile.
+// The kinds of requests, which repair a segment or download a snapshot.
+const (
+	FileOffer   = "offer"   // takes a snapshot for the caller
+	FileDigest  = "digest"  // of a file of that snapshot
+	FileRead    = "read"    // part of a file of that snapshot
+	FileSegment = "segment" // part of a segment of the node itself
+	FileCheck   = "check"   // asks the node to verify one of its segments
+	FileLogged  = "logged"  // asks whether the node's raft log has a part of a segment
+)
+
+// ReadAheadBytes is how much FetchFile returns, unless the file ends or the caller needs more.
+const ReadAheadBytes = 1 << 20
+
+// FileRequest has the arguments of all kinds of requests.
+type FileRequest struct {
+	From     string         // the node that asks; set by FetchFile
+	Snapshot uint64         `json:",omitzero"` // index of an offer
+	Path     string         `json:",omitzero"` // as in the offer's manifest
+	Queue    record.QueueID `json:",omitzero"`
+	Seg      uint32         `json:",omitzero"`
+	// Applied is an index at which the caller had the requested bytes of a segment.
+	Applied uint64 `json:",omitzero"`
+	Off     int64  `json:",omitzero"`
+	Length  int64  `json:",omitzero"`
+}
+
+// FileHandler returns the response to another member's FetchFile. The argument "request" is a
+// FileRequest as JSON.
 type FileHandler func(ctx context.Context, kind string, args url.Values) ([]byte, error)
 
 // HandleFiles sets the handler for FetchFile. Requests fail until the handler is set.
@@ -35,7 +65,14 @@ func (n *Node) HandleFiles(handler FileHandler) {
 }
 
 // FetchFile calls the FileHandler of another member. It fails if the response stalls.
-func (n *Node) FetchFile(ctx context.Context, id, kind string, args url.Values) ([]byte, error) {
+func (n *Node) FetchFile(ctx context.Context, id, kind string, req FileRequest) ([]byte, error) {
+	req.From = n.opts.NodeID
+	text, err := json.Marshal(req)
+	if err != nil {
+		return nil, err
+	}
+
+	args := url.Values{"request": {string(text)}}
 	body, err := n.forwarder.fetchFile(ctx, "http://"+hostPrefix+id+filesPath+kind+"?"+args.Encode())
 	if urlErr, ok := errors.AsType[*url.Error](err); ok { // as in Query
 		err = errors.New(strings.TrimPrefix(urlErr.Err.Error(), errNotSent.Error()+": "))

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"queen/broker"
+	"queen/broker/datadir"
 	"queen/internal/base/privileges"
 	"queen/internal/cli/dev"
 	"queen/internal/config"
@@ -51,7 +51,7 @@ func dropPrivileges(args, environ []string, stderr io.Writer) error {
 }
 
 func takeOver(dir string, user privileges.User) error {
-	if err := broker.ChownDataDir(dir, user.UID, user.GID); err != nil || filepath.Clean(dir) != imageDataDir {
+	if err := datadir.Chown(dir, user.UID, user.GID); err != nil || filepath.Clean(dir) != imageDataDir {
 		return err
 	}
 	// A directory of the host that is mounted as the volume may have mode 0700, and would hide the data

@@ -17,6 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"queen/broker"
+	"queen/broker/datadir"
+	"queen/broker/datadir/diskspace"
 	"queen/internal/base/privileges"
 	"queen/internal/base/tlsfiles"
 	"queen/internal/config"
@@ -72,7 +74,7 @@ func Check(ctx context.Context, c config.Config, invalid config.Errors, now func
 		}
 	}
 	add("data directory", "QUEEN_DISK_RESERVE_MB", func(name string) CheckResult {
-		_, err := broker.IsNewDir(vfs.Default, c.Dir)
+		_, err := datadir.IsNew(vfs.Default, c.Dir)
 		err = cmp.Or(checkDir(c.Dir, c.Limits.DiskReserve), err)
 		return resultOf(name, c.Dir+" is writable and has free space", err)
 	})
@@ -193,7 +195,7 @@ func checkOptions(s *config.Sink) s3client.Options {
 // knows no window.
 func checkLake(ctx context.Context, c config.Config, lake string) CheckResult {
 	const name = "lake"
-	switch isNew, err := broker.IsNewDir(vfs.Default, c.Dir); {
+	switch isNew, err := datadir.IsNew(vfs.Default, c.Dir); {
 	case err != nil:
 		return skipCheck(name, "this check needs a data directory that can be read")
 	case broker.IsRestoredDir(vfs.Default, c.Dir):
@@ -244,11 +246,11 @@ func checkDir(dir string, reserve int64) error {
 	if err != nil {
 		return fmt.Errorf("QUEEN_RAFT_DIR: %w", &fs.PathError{Op: "cannot write to", Path: dir, Err: err})
 	}
-	if err := broker.CheckFormat(vfs.Default, dir); err != nil {
+	if err := datadir.CheckFormat(vfs.Default, dir); err != nil {
 		return err
 	}
 	usage, err := vfs.Default.GetDiskUsage(dir)
-	if wanted := broker.DiskReserve(reserve, usage.TotalBytes); err == nil && usage.AvailBytes < wanted {
+	if wanted := diskspace.Reserve(reserve, usage.TotalBytes); err == nil && usage.AvailBytes < wanted {
 		return fmt.Errorf("%s has %d MiB free, and pushes are rejected below %d MiB: "+
 			"set or shorten a retention, free disk space, or lower QUEEN_DISK_RESERVE_MB",
 			dir, usage.AvailBytes>>20, wanted>>20)

@@ -1,4 +1,4 @@
-package broker
+package datadir
 
 import (
 	"io/fs"
@@ -20,12 +20,12 @@ func TestExistingDataDirIsClosedToOtherUsers(t *testing.T) {
 		"like /var/lib":       {mode: 0o755, want: 0o755, neighbor: "postgresql"},
 	} {
 		dir := t.TempDir()
-		must(t, os.Mkdir(filepath.Join(dir, segmentsDir), 0o755))
+		must(t, os.Mkdir(filepath.Join(dir, SegmentsDir), 0o755))
 		must(t, os.Mkdir(filepath.Join(dir, c.neighbor), 0o755))
 		must(t, os.Chmod(filepath.Join(dir, c.neighbor), 0o755))
 		must(t, os.Chmod(dir, c.mode))
-		must(t, restrictDataDir(dir))
-		for path, want := range map[string]fs.FileMode{".": c.want, segmentsDir: 0o700, c.neighbor: 0o755} {
+		must(t, Restrict(dir))
+		for path, want := range map[string]fs.FileMode{".": c.want, SegmentsDir: 0o700, c.neighbor: 0o755} {
 			info, err := os.Stat(filepath.Join(dir, path))
 			must(t, err)
 			if got := info.Mode() &^ fs.ModeDir; got != want {
@@ -44,8 +44,8 @@ func TestChownDataDirChangesOnlyTheFilesOfQueen(t *testing.T) {
 	for _, name := range []string{"segments/1", "photos"} {
 		must(t, os.MkdirAll(filepath.Join(dir, name), 0o700))
 	}
-	must(t, os.Symlink(outside, filepath.Join(dir, raftDir)))
-	must(t, os.Symlink(outside, filepath.Join(dir, segmentsDir, "link")))
+	must(t, os.Symlink(outside, filepath.Join(dir, RaftDir)))
+	must(t, os.Symlink(outside, filepath.Join(dir, SegmentsDir, "link")))
 	expectOwner := func(want int, paths ...string) {
 		t.Helper()
 		for _, path := range paths {
@@ -58,32 +58,32 @@ func TestChownDataDirChangesOnlyTheFilesOfQueen(t *testing.T) {
 	}
 	expectRefusal := func(path, what string) {
 		t.Helper()
-		if ChownDataDir(path, user, user) == nil {
+		if Chown(path, user, user) == nil {
 			t.Errorf("%s was accepted", what)
 		}
 		expectOwner(0, dir, dir+"/segments/1", outside)
 	}
 
 	expectRefusal(dir, "a directory of another program")
-	must(t, writeFormat(vfs.Default, dir, [16]byte{1}))
+	must(t, WriteFormat(vfs.Default, dir, [16]byte{1}))
 	expectRefusal(dir+"/raft", "the level below the data")
 	link := filepath.Join(t.TempDir(), "link")
 	must(t, os.Symlink(outside, link))
 	expectRefusal(link, "a link")
-	must(t, os.Symlink(outside+"/planted", filepath.Join(dir, lockFile)))
+	must(t, os.Symlink(outside+"/planted", filepath.Join(dir, LockFile)))
 	expectRefusal(dir, "a link in place of LOCK")
-	must(t, os.Remove(filepath.Join(dir, lockFile)))
-	lock, err := lockDataDir(dir)
+	must(t, os.Remove(filepath.Join(dir, LockFile)))
+	lock, err := AcquireLock(dir)
 	must(t, err)
 	expectRefusal(dir, "the directory of a running node")
-	must(t, lock.release())
+	must(t, lock.Release())
 
-	must(t, ChownDataDir(dir, user, user))
-	expectOwner(user, dir, dir+"/segments/1", dir+"/"+lockFile)
+	must(t, Chown(dir, user, user))
+	expectOwner(user, dir, dir+"/segments/1", dir+"/"+LockFile)
 	expectOwner(0, dir+"/photos", outside)
 
 	// A node that ran as root has added a file.
 	must(t, os.WriteFile(dir+"/segments/1/new", nil, 0o600))
-	must(t, ChownDataDir(dir+"/", user, user))
+	must(t, Chown(dir+"/", user, user))
 	expectOwner(user, dir+"/segments/1/new")
 }

@@ -9,44 +9,23 @@ import (
 	"net/url"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
+	"queen/broker/datadir"
+	"queen/broker/raftnode"
 	"queen/broker/raftnode/snapshot"
 	"queen/broker/segment"
 	"queen/stages/record"
 )
 
-// This file has the requests with which one node reads the files of another, to repair a segment or to
-// download a snapshot (docs/internals/formats.md section 9.2).
+// This file answers the requests with which another node reads the files of this node, to repair a
+// segment or to download a snapshot (docs/internals/formats.md section 9.2).
 const (
-	kindOffer   = "offer"   // takes a snapshot for the caller
-	kindDigest  = "digest"  // of a file of that snapshot
-	kindRead    = "read"    // part of a file of that snapshot
-	kindSegment = "segment" // part of a segment of the node itself
-	kindCheck   = "check"   // asks the node to verify one of its segments
-	kindLogged  = "logged"  // asks whether the node's raft log has a part of a segment
-
-	// readAheadBytes is how much a response has, unless the file ends or the caller needs more.
-	readAheadBytes = 1 << 20
-	maxReadBytes   = 64 << 20 // more than the largest append
+	maxReadBytes = 64 << 20 // more than the largest append
 	// offerIdleTime is how long an offer stays without a request.
 	offerIdleTime = 30 * time.Second
 )
-
-// fileRequest has the arguments of all kinds of requests.
-type fileRequest struct {
-	From     string         // the node that asks
-	Snapshot uint64         `json:",omitzero"` // index of an offer
-	Path     string         `json:",omitzero"` // as in the offer's manifest
-	Queue    record.QueueID `json:",omitzero"`
-	Seg      uint32         `json:",omitzero"`
-	// Applied is an index at which the caller had the requested bytes of a segment.
-	Applied uint64 `json:",omitzero"`
-	Off     int64  `json:",omitzero"`
-	Length  int64  `json:",omitzero"`
-}
 
 type offerResponse struct {
 	Manifest []byte
@@ -71,21 +50,11 @@ type offers struct {
 	byNode map[string]*offer
 }
 
-// askFile sends a request to another member.
-func (b *Broker) askFile(ctx context.Context, id, kind string, req fileRequest) ([]byte, error) {
-	req.From = strconv.Itoa(b.opts.NodeID)
-	text, err := json.Marshal(req)
-	if err != nil {
-		return nil, err
-	}
-	return b.node.FetchFile(ctx, id, kind, url.Values{"request": {string(text)}})
-}
-
-// serveFile answers askFile.
+// serveFile is the raftnode.FileHandler.
 func (b *Broker) serveFile(ctx context.Context, kind string, args url.Values) ([]byte, error) {
 	b.serving.RLock()
 	defer b.serving.RUnlock()
-	var req fileRequest
+	var req raftnode.FileRequest
 	switch err := json.Unmarshal([]byte(args.Get("request")), &req); {
 	case b.running.Err() != nil:
 		return nil, errors.New("the node is stopping")
@@ -95,22 +64,22 @@ func (b *Broker) serveFile(ctx context.Context, kind string, args url.Values) ([
 		return nil, fmt.Errorf("invalid range: %d bytes at %d", req.Length, req.Off)
 	}
 	switch kind {
-	case kindOffer:
+	case raftnode.FileOffer:
 		return b.serveOffer(req.From)
-	case kindDigest:
+	case raftnode.FileDigest:
 		return b.serveDigest(ctx, req)
-	case kindRead:
+	case raftnode.FileRead:
 		dir, f, err := b.offers.find(req, b.opts.Now())
 		if err != nil {
 			return nil, err
 		}
 		return b.readPart(f.In(b.disk, dir), req, f.Length)
-	case kindSegment:
+	case raftnode.FileSegment:
 		return b.serveSegment(req)
-	case kindCheck:
-		b.damage.suspectSegment(segment.ID{Queue: req.Queue, Seg: req.Seg})
+	case raftnode.FileCheck:
+		b.damage.SuspectSegment(segment.ID{Queue: req.Queue, Seg: req.Seg})
 		return nil, nil
-	case kindLogged:
+	case raftnode.FileLogged:
 		return json.Marshal(b.logHas(segment.ID{Queue: req.Queue, Seg: req.Seg}, req.Off))
 	}
 	return nil, fmt.Errorf("unknown request %q", kind)
@@ -125,7 +94,7 @@ func (b *Broker) serveOffer(to string) ([]byte, error) {
 	}
 	b.snapshots.mu.Lock() // keeps segment files and log entries from being removed
 	defer b.snapshots.mu.Unlock()
-	root := filepath.Join(b.opts.Dir, outgoingDir, to)
+	root := b.path(datadir.OutgoingDir, to)
 	if err := b.withdrawOffers(func(o *offer) bool { return filepath.Dir(o.Dir) == root }); err != nil {
 		return nil, err
 	}
@@ -148,7 +117,7 @@ func (b *Broker) serveOffer(to string) ([]byte, error) {
 }
 
 // find returns the file that a request names, and the directory of its snapshot.
-func (all *offers) find(req fileRequest, now time.Time) (dir string, _ snapshot.File, _ error) {
+func (all *offers) find(req raftnode.FileRequest, now time.Time) (dir string, _ snapshot.File, _ error) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	o := all.byNode[req.From]
@@ -190,10 +159,10 @@ func (b *Broker) expireOffers() {
 		if b.opts.Now().Sub(o.usedAt).Abs() > offerIdleTime {
 			return true
 		}
-		if !b.space.short.Load() {
+		if !b.space.Short() {
 			return false
 		}
-		pinned, err := o.Manifest.PinnedBytes(b.disk, filepath.Join(b.opts.Dir, stateDir), b.segments.IsDropped)
+		pinned, err := o.Manifest.PinnedBytes(b.disk, b.path(datadir.StateDir), b.segments.IsDropped)
 		return err != nil || pinned >= lowSpaceSnapshotBytes
 	})
 	if err != nil {
@@ -202,12 +171,12 @@ func (b *Broker) expireOffers() {
 }
 
 // serveDigest also verifies a file of the state. A segment is verified by its receiver.
-func (b *Broker) serveDigest(ctx context.Context, req fileRequest) ([]byte, error) {
+func (b *Broker) serveDigest(ctx context.Context, req raftnode.FileRequest) ([]byte, error) {
 	dir, f, err := b.offers.find(req, b.opts.Now())
 	if err != nil {
 		return nil, err
 	}
-	if err := b.repairer.verifyStateFile(ctx, f.In(b.disk, dir)); err != nil {
+	if err := b.repairer.VerifyStateFile(ctx, f.In(b.disk, dir)); err != nil {
 		return nil, err
 	}
 	f.Length = min(f.Length, req.Length)
@@ -219,7 +188,7 @@ func (b *Broker) serveDigest(ctx context.Context, req fileRequest) ([]byte, erro
 }
 
 // serveSegment takes no lock of the state, because apply may be waiting for a repair on both nodes.
-func (b *Broker) serveSegment(req fileRequest) ([]byte, error) {
+func (b *Broker) serveSegment(req raftnode.FileRequest) ([]byte, error) {
 	applied := b.state.Applied()
 	path, _ := b.segments.Paths(segment.ID{Queue: req.Queue, Seg: req.Seg})
 	end := req.Off + maxReadBytes
@@ -238,7 +207,7 @@ func (b *Broker) serveSegment(req fileRequest) ([]byte, error) {
 
 // readPart returns as much of a requested range as can be read before the position end. A file that is
 // missing or unreadable is a bad copy, and not an error.
-func (b *Broker) readPart(path string, req fileRequest, end int64) ([]byte, error) {
+func (b *Broker) readPart(path string, req raftnode.FileRequest, end int64) ([]byte, error) {
 	f, err := b.disk.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -247,7 +216,7 @@ func (b *Broker) readPart(path string, req fileRequest, end int64) ([]byte, erro
 		return nil, err
 	}
 	defer f.Close()
-	part := make([]byte, max(0, min(max(req.Length, readAheadBytes), maxReadBytes, end-req.Off)))
+	part := make([]byte, max(0, min(max(req.Length, raftnode.ReadAheadBytes), maxReadBytes, end-req.Off)))
 	n, _ := f.ReadAt(part, req.Off)
 	return part[:n], nil
 }

@@ -1,4 +1,4 @@
-package broker
+package datadir
 
 import (
 	"bytes"
@@ -16,18 +16,18 @@ var testClusterID = []byte("0123456789abcdef")
 
 func TestFormatIsCreatedOnce(t *testing.T) {
 	disk := vfs.NewMem()
-	if err := createDataDir(disk, "/data/q"); err != nil {
+	if err := Create(disk, "/data/q"); err != nil {
 		t.Fatal(err)
 	}
-	created, err := loadOrCreateClusterID(disk, "/data/q", bytes.NewReader(testClusterID), false)
+	created, err := LoadOrCreateClusterID(disk, "/data/q", bytes.NewReader(testClusterID), false)
 	if err != nil || !bytes.Equal(created[:], testClusterID) {
 		t.Fatalf("created %x, %v", created, err)
 	}
-	text, err := readSmallFile(disk, "/data/q/FORMAT")
+	text, err := ReadSmallFile(disk, "/data/q/FORMAT")
 	if want := "queen data 10\nseed 30313233343536373839616263646566\n"; err != nil || text != want {
 		t.Errorf("FORMAT is %q, %v, want %q", text, err, want)
 	}
-	again, err := loadOrCreateClusterID(disk, "/data/q", strings.NewReader("another seed 123"), false)
+	again, err := LoadOrCreateClusterID(disk, "/data/q", strings.NewReader("another seed 123"), false)
 	if err != nil || again != created {
 		t.Errorf("read %x, %v, want %x", again, err, created)
 	}
@@ -35,15 +35,15 @@ func TestFormatIsCreatedOnce(t *testing.T) {
 
 func TestFormatSurvivesPowerLoss(t *testing.T) {
 	disk := crashdisk.New()
-	if err := createDataDir(disk, "/data"); err != nil {
+	if err := Create(disk, "/data"); err != nil {
 		t.Fatal(err)
 	}
-	created, err := loadOrCreateClusterID(disk, "/data", bytes.NewReader(testClusterID), false)
+	created, err := LoadOrCreateClusterID(disk, "/data", bytes.NewReader(testClusterID), false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	after := disk.CrashClone(vfs.CrashCloneCfg{})
-	got, err := loadOrCreateClusterID(after, "/data", strings.NewReader(""), false)
+	got, err := LoadOrCreateClusterID(after, "/data", strings.NewReader(""), false)
 	if err != nil || got != created {
 		t.Errorf("after the crash: %x, %v, want %x", got, err, created)
 	}
@@ -66,20 +66,20 @@ func TestInvalidFormatIsRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		writeFile(t, disk, "/d/FORMAT", tt.text)
-		if _, err := loadOrCreateClusterID(disk, "/d", bytes.NewReader(testClusterID), false); err == nil ||
+		if _, err := LoadOrCreateClusterID(disk, "/d", bytes.NewReader(testClusterID), false); err == nil ||
 			!strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 		}
 	}
 	disk := vfs.NewMem()
-	if err := createDataDir(disk, "/d"); err != nil {
+	if err := Create(disk, "/d"); err != nil {
 		t.Fatal(err)
 	}
-	if err := createSubdirs(disk, "/d", [16]byte(testClusterID)); err != nil {
+	if err := CreateSubdirs(disk, "/d", [16]byte(testClusterID)); err != nil {
 		t.Fatal(err)
 	}
 	writeFile(t, disk, "/d/raft/meta", "x")
-	if _, err := loadOrCreateClusterID(disk, "/d", bytes.NewReader(testClusterID), false); err == nil ||
+	if _, err := LoadOrCreateClusterID(disk, "/d", bytes.NewReader(testClusterID), false); err == nil ||
 		!strings.Contains(err.Error(), "contains raft but no FORMAT") {
 		t.Errorf("directory without FORMAT: %v", err)
 	}
@@ -101,22 +101,22 @@ func writeFile(t *testing.T, disk vfs.FS, name, text string) {
 
 func TestDataDirLockIsExclusive(t *testing.T) {
 	dir := t.TempDir()
-	first, err := lockDataDir(dir)
+	first, err := AcquireLock(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := lockDataDir(dir); err == nil || !strings.Contains(err.Error(), dir) ||
+	if _, err := AcquireLock(dir); err == nil || !strings.Contains(err.Error(), dir) ||
 		!strings.Contains(err.Error(), "in use by another process") {
 		t.Errorf("second lock: %v", err)
 	}
-	if err := first.release(); err != nil {
+	if err := first.Release(); err != nil {
 		t.Fatal(err)
 	}
-	again, err := lockDataDir(dir)
+	again, err := AcquireLock(dir)
 	if err != nil {
 		t.Fatalf("after the release: %v", err)
 	}
-	if err := again.release(); err != nil {
+	if err := again.Release(); err != nil {
 		t.Error(err)
 	}
 	if info, err := os.Stat(filepath.Join(dir, "LOCK")); err != nil || info.Size() != 0 {
@@ -127,14 +127,27 @@ func TestDataDirLockIsExclusive(t *testing.T) {
 func TestDirectoryOneLevelFromTheDataIsRejected(t *testing.T) {
 	for data, wrong := range map[string]string{"/queen": "/queen/raft", "/queen/raft": "/queen"} {
 		disk := vfs.NewMem()
-		must(t, createDataDir(disk, data))
-		clusterID, err := loadOrCreateClusterID(disk, data, bytes.NewReader(testClusterID), false)
+		must(t, Create(disk, data))
+		clusterID, err := LoadOrCreateClusterID(disk, data, bytes.NewReader(testClusterID), false)
 		must(t, err)
-		must(t, createSubdirs(disk, data, clusterID))
+		must(t, CreateSubdirs(disk, data, clusterID))
 		must(t, CheckFormat(disk, data))
 		must(t, CheckFormat(disk, data+"/other"))
 		if err := CheckFormat(disk, wrong); err == nil || !strings.Contains(err.Error(), "QUEEN_RAFT_DIR="+data+",") {
 			t.Errorf("with the data in %s, %s gives %v", data, wrong, err)
 		}
+	}
+}
+
+func TestRestoreIgnoresTheBallast(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, BallastFile), nil, 0o600))
+	must(t, CheckEmpty(dir))
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
 	}
 }

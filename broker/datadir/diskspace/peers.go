@@ -1,4 +1,4 @@
-package broker
+package diskspace
 
 import (
 	"context"
@@ -22,8 +22,8 @@ import (
 //
 // A member without a recent report is ignored: the cluster must work while a node is down.
 const (
-	spacePollInterval = time.Second // also the timeout of a poll
-	maxMissedPolls    = 5           // a member's report is dropped after this many missed polls
+	PollInterval   = time.Second // also the timeout of a poll
+	MaxMissedPolls = 5           // a member's report is dropped after this many missed polls
 	// maxWriteMarks covers 10 minutes of polls. If a member lags by more, only the bytes of the
 	// last 10 minutes are subtracted from its room.
 	maxWriteMarks = 600
@@ -61,9 +61,9 @@ func (marks writeMarks) writtenAt(index uint64) int64 {
 	return marks[0].written
 }
 
-// watchPeers keeps the reports of the other members current.
-func (s *diskSpace) watchPeers(ctx context.Context, node *raftnode.Node, st *state.State) {
-	tick := time.NewTicker(spacePollInterval)
+// WatchPeers keeps the reports of the other members current.
+func (t *Tracker) WatchPeers(ctx context.Context, node *raftnode.Node, st *state.State) {
+	tick := time.NewTicker(PollInterval)
 	defer tick.Stop()
 	var marks writeMarks
 	for {
@@ -71,8 +71,8 @@ func (s *diskSpace) watchPeers(ctx context.Context, node *raftnode.Node, st *sta
 		written := st.Written()
 		marks = append(marks, writeMark{index: st.Applied(), written: written})
 		marks = marks[max(0, len(marks)-maxWriteMarks):]
-		s.pollPeers(ctx, node, marks)
-		s.expirePeers()
+		t.pollPeers(ctx, node, marks)
+		t.expirePeers()
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -82,62 +82,62 @@ func (s *diskSpace) watchPeers(ctx context.Context, node *raftnode.Node, st *sta
 }
 
 // pollPeers asks all other members at once, and keeps each report as it arrives.
-func (s *diskSpace) pollPeers(ctx context.Context, node *raftnode.Node, marks writeMarks) {
-	ctx, cancel := context.WithTimeout(ctx, spacePollInterval)
+func (t *Tracker) pollPeers(ctx context.Context, node *raftnode.Node, marks writeMarks) {
+	ctx, cancel := context.WithTimeout(ctx, PollInterval)
 	defer cancel()
 	var polls sync.WaitGroup
 	for _, member := range node.Members() {
 		id := string(member.ID)
-		if id == s.self {
+		if id == t.opts.NodeID {
 			continue
 		}
 		polls.Go(func() {
 			// The error is ignored, because raft already logs a member that does not respond.
 			if report, err := node.AskSpace(ctx, id); err == nil {
-				s.setPeer(id, peerSpace{room: report.Room, written: marks.writtenAt(report.Applied)})
+				t.setPeer(id, peerSpace{room: report.Room, written: marks.writtenAt(report.Applied)})
 			}
 		})
 	}
 	polls.Wait()
 }
 
-func (s *diskSpace) setPeer(id string, p peerSpace) {
-	s.mu.Lock()
-	wasFull := s.peers[id].full()
-	s.peers[id] = p
-	s.wakeWaiters()
-	s.mu.Unlock()
+func (t *Tracker) setPeer(id string, p peerSpace) {
+	t.mu.Lock()
+	wasFull := t.peers[id].full()
+	t.peers[id] = p
+	t.wakeWaiters()
+	t.mu.Unlock()
 
 	switch {
 	case p.full() && !wasFull:
-		s.log.Error().Str("node", id).Int64("missing", -p.room).
+		t.opts.Log.Error().Str("node", id).Int64("missing", -p.room).
 			Msg("disk of another node is nearly full, rejecting pushes with 507; " +
 				"set or shorten a retention, or enlarge that node's volume")
 	case wasFull && !p.full():
-		s.log.Info().Str("node", id).Msg("disk space of another node recovered")
+		t.opts.Log.Info().Str("node", id).Msg("disk space of another node recovered")
 	}
 }
 
 // expirePeers ends a poll. It drops the reports of members that are silent or were removed.
-func (s *diskSpace) expirePeers() {
+func (t *Tracker) expirePeers() {
 	var wereFull []string
-	s.mu.Lock()
-	for id, p := range s.peers {
-		if p.missed < maxMissedPolls {
+	t.mu.Lock()
+	for id, p := range t.peers {
+		if p.missed < MaxMissedPolls {
 			p.missed++
-			s.peers[id] = p
+			t.peers[id] = p
 			continue
 		}
-		delete(s.peers, id)
-		s.wakeWaiters()
+		delete(t.peers, id)
+		t.wakeWaiters()
 		if p.full() {
 			wereFull = append(wereFull, id)
 		}
 	}
-	s.mu.Unlock()
+	t.mu.Unlock()
 
 	for _, id := range wereFull {
-		s.log.Warn().Str("node", id).
+		t.opts.Log.Warn().Str("node", id).
 			Msg("a node with a full disk has stopped reporting its free space, and no longer blocks pushes")
 	}
 }

@@ -1,4 +1,4 @@
-package broker
+package datadir
 
 import (
 	"errors"
@@ -16,13 +16,13 @@ import (
 	"queen/internal/base/durable"
 )
 
-// ChownDataDir gives a data directory to a user and a group, and creates the directory if it is missing. The
+// Chown gives a data directory to a user and a group, and creates the directory if it is missing. The
 // caller must be root.
 //
 // A mistyped path must not do harm, and neither must a link that the user has planted. So only an empty
 // directory or the files of a data directory change their owner, no link can lead out of the directory's
 // parent, and the call fails if a running node's files would change.
-func ChownDataDir(dir string, uid, gid int) (err error) {
+func Chown(dir string, uid, gid int) (err error) {
 	dir = filepath.Clean(dir)
 	if err := CheckFormat(vfs.Default, dir); err != nil {
 		return err
@@ -30,7 +30,7 @@ func ChownDataDir(dir string, uid, gid int) (err error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return err
 	}
-	if err := createDataDir(vfs.Default, dir); err != nil {
+	if err := Create(vfs.Default, dir); err != nil {
 		return err
 	}
 	parent, err := os.OpenRoot(filepath.Dir(dir))
@@ -46,8 +46,8 @@ func ChownDataDir(dir string, uid, gid int) (err error) {
 		return err
 	}
 	defer root.Close()
-	if info, err := root.Lstat(formatFile); err != nil || !info.Mode().IsRegular() {
-		if err := checkEmpty(dir); err != nil {
+	if info, err := root.Lstat(FormatFile); err != nil || !info.Mode().IsRegular() {
+		if err := CheckEmpty(dir); err != nil {
 			return err
 		}
 	}
@@ -55,7 +55,7 @@ func ChownDataDir(dir string, uid, gid int) (err error) {
 	if err != nil || len(foreign) == 0 {
 		return err
 	}
-	f, err := root.OpenFile(lockFile, os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := root.OpenFile(LockFile, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
 	}
@@ -63,8 +63,8 @@ func ChownDataDir(dir string, uid, gid int) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, lock.release()) }()
-	for _, name := range append(foreign, lockFile) {
+	defer func() { err = errors.Join(err, lock.Release()) }()
+	for _, name := range append(foreign, LockFile) {
 		if err := root.Lchown(name, uid, gid); err != nil {
 			return err
 		}
@@ -76,8 +76,8 @@ func ChownDataDir(dir string, uid, gid int) (err error) {
 // itself, as ".", unless it has the sticky bit and so is meant for all users.
 func foreignFiles(root *os.Root, uid int) (names []string, _ error) {
 	own := []string{
-		".", formatFile, lockFile, ballastFile, recoveryFile, receivingFile, damagedFile, restoreFile,
-		raftDir, stateDir, segmentsDir, snapshotsDir, outgoingDir,
+		".", FormatFile, LockFile, BallastFile, RecoveryFile, ReceivingFile, DamagedFile, RestoreFile,
+		RaftDir, StateDir, SegmentsDir, SnapshotsDir, OutgoingDir,
 	}
 	err := fs.WalkDir(root.FS(), ".", func(name string, e fs.DirEntry, err error) error {
 		if err == nil && path.Dir(name) == "." && !slices.Contains(own, strings.TrimSuffix(name, durable.TempExt)) {
@@ -103,12 +103,12 @@ func foreignFiles(root *os.Root, uid int) (names []string, _ error) {
 
 func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
 
-// restrictDataDir closes a data directory to other users. An existing directory may be readable by
+// Restrict closes a data directory to other users. An existing directory may be readable by
 // everyone, because an operator created it.
 //
 // Changing the directory and its subdirectories is enough to protect all files below them. The top
 // directory is left unchanged if it also serves another purpose, as /tmp or /var/lib would.
-func restrictDataDir(dir string) error {
+func Restrict(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func restrictDataDir(dir string) error {
 	shared := false
 	for _, e := range entries {
 		switch e.Name() {
-		case raftDir, stateDir, segmentsDir, snapshotsDir, outgoingDir:
+		case RaftDir, StateDir, SegmentsDir, SnapshotsDir, OutgoingDir:
 			err = errors.Join(err, restrictDir(filepath.Join(dir, e.Name())))
 		case "lost+found":
 		default:

@@ -1,4 +1,4 @@
-package broker
+package diskspace
 
 import (
 	"errors"
@@ -9,6 +9,8 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"queen/broker/datadir"
 )
 
 // maxBallastBytes is the size of the ballast. It is enough for a new raft log file and for what
@@ -28,55 +30,55 @@ type ballast struct {
 	missing atomic.Int64 // size of the file that is still to be created; 0 if there is none to create
 }
 
-// releaseBallastIfNeeded removes the ballast if the free space is less than the ballast's size. It
+// ReleaseBallastIfNeeded removes the ballast if the free space is less than the ballast's size. It
 // runs at startup, before anything is written.
-func (s *diskSpace) releaseBallastIfNeeded() error {
-	usage, err := s.fs.GetDiskUsage(s.dir)
+func (t *Tracker) ReleaseBallastIfNeeded() error {
+	usage, err := t.opts.FS.GetDiskUsage(t.opts.Dir)
 	if err != nil {
 		return nil // a file system that does not report its free space needs no ballast
 	}
 	size := int64(min(maxBallastBytes, usage.TotalBytes/8))
-	path := filepath.Join(s.dir, ballastFile)
-	info, err := s.fs.Stat(path)
+	path := filepath.Join(t.opts.Dir, datadir.BallastFile)
+	info, err := t.opts.FS.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		s.ballast.missing.Store(size)
+		t.ballast.missing.Store(size)
 		return nil
 	case err != nil:
 		return fmt.Errorf("data directory: %w", err)
 	case usage.AvailBytes < uint64(size):
-		s.log.Warn().Str("file", path).Uint64("free", usage.AvailBytes).
+		t.opts.Log.Warn().Str("file", path).Uint64("free", usage.AvailBytes).
 			Msg("disk is full, removing the ballast file to start; it is created again when there is room")
 	case info.Size() > 0: // an empty file remains if the process stopped while creating it
 		return nil
 	}
-	s.ballast.missing.Store(size)
-	if err := s.fs.Remove(path); err != nil {
+	t.ballast.missing.Store(size)
+	if err := t.opts.FS.Remove(path); err != nil {
 		return fmt.Errorf("remove the ballast file: %w", err)
 	}
 	return nil
 }
 
-// restoreBallast creates the ballast if the file is missing and the disk has room.
-func (s *diskSpace) restoreBallast() {
-	size := s.ballast.missing.Load()
-	if size == 0 || s.full.Load() {
+// RestoreBallast creates the ballast if the file is missing and the disk has room.
+func (t *Tracker) RestoreBallast() {
+	size := t.ballast.missing.Load()
+	if size == 0 || t.full.Load() {
 		return
 	}
 	// Hold the lock, or a concurrent check could count the ballast twice: as used space
 	// and as missing.
-	s.checkMu.Lock()
-	defer s.checkMu.Unlock()
-	path := filepath.Join(s.dir, ballastFile)
-	err := allocateFile(s.fs, path, size)
+	t.checkMu.Lock()
+	defer t.checkMu.Unlock()
+	path := filepath.Join(t.opts.Dir, datadir.BallastFile)
+	err := allocateFile(t.opts.FS, path, size)
 	if errors.Is(err, syscall.ENOSPC) {
 		return // the disk has filled up since the last check
 	}
 	if err != nil {
-		s.log.Warn().Err(err).Str("file", path).
+		t.opts.Log.Warn().Err(err).Str("file", path).
 			Msg("cannot create the ballast file; this node will not start if another program fills its disk")
 	}
-	s.ballast.missing.Store(0)
+	t.ballast.missing.Store(0)
 }
 
 // allocateFile creates a file that takes size bytes of the disk, without writing the bytes. After

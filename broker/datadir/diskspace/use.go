@@ -1,22 +1,21 @@
-package broker
+package diskspace
 
 import (
 	"slices"
 
 	"queen/broker/command"
 	"queen/broker/kafka/kafkastore"
-	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/broker/state/kv"
 	"queen/stages/record"
 )
 
-// diskClass says how much of a nearly full disk a command may use (see diskSpace).
+// diskClass says how much of a nearly full disk a command may use (see Tracker).
 type diskClass uint8
 
 const (
 	// storesData commands add data that stays. They are rejected when less than the reserve
-	// (Options.DiskReserve) is free.
+	// (Options.Reserve) is free.
 	storesData diskClass = iota
 	// growsLog commands store nothing: they only read, advance a consumer or delete. But each such
 	// command makes the raft log grow, and a client can send any number of them.
@@ -26,8 +25,8 @@ const (
 	essential
 )
 
-// diskUse is what a command needs of the disk.
-type diskUse struct {
+// Use is what a command needs of the disk.
+type Use struct {
 	tenant [16]byte // zero for the broker's own commands
 	class  diskClass
 	bytes  int64 // about the most that the command writes
@@ -37,29 +36,29 @@ type diskUse struct {
 // ack, or the records of the timers that fire.
 const maxCopiedBytes = 64 << 20
 
-// diskUseOf classifies a command. A new kind that stores data needs a case here.
-func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err error) {
+// UseOf classifies a command. A new kind that stores data needs a case here.
+func (t *Tracker) UseOf(st *state.State, kind command.Kind, body []byte) (use Use, err error) {
 	// A body is written twice at most: to the raft log, and to the segments or pebble.
-	use = diskUse{class: growsLog, bytes: 2 * int64(command.HeaderSize+len(body))}
+	use = Use{class: growsLog, bytes: 2 * int64(command.HeaderSize+len(body))}
 	use.tenant, _ = command.TenantOf(kind, body)
 	switch kind {
 	case command.KindPush:
 		err = use.addPush(body)
 	case command.KindFire:
-		use = diskUse{class: storesData, bytes: maxCopiedBytes}
+		use = Use{class: storesData, bytes: maxCopiedBytes}
 	case command.KindKV:
-		use.class, err = b.kvClass(body)
+		use.class, err = t.kvClass(st, body)
 	case command.KindAck:
 		var ack command.Ack
 		if ack, err = command.DecodeAck(body); err == nil {
 			use.addDeadLetters(ack.Cursors)
 		}
 	case command.KindTransaction:
-		err = b.classifyTransaction(&use, body)
+		err = t.classifyTransaction(st, &use, body)
 	case command.KindPop, command.KindConfigure, command.KindDelete:
 		// These commands write little, so their class is looked up only when a disk is full.
-		if b.space.anyFull() {
-			use.class, err = b.queueCommandClass(kind, body)
+		if t.anyFull() {
+			use.class, err = t.queueCommandClass(st, kind, body)
 		}
 	case command.KindTick, command.KindRetain, command.KindExpire, command.KindSweep,
 		command.KindBootstrap, command.KindUpgrade, command.KindRecover, command.KindRebind, command.KindRewind,
@@ -77,13 +76,13 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 // kvClass classifies a KV batch. Entries of sinks and of the control plane are essential. That is
 // safe because no client can write these entries, and the control plane checks the disk itself
 // before it adds an entry.
-func (b *Broker) kvClass(body []byte) (diskClass, error) {
+func (t *Tracker) kvClass(st *state.State, body []byte) (diskClass, error) {
 	batch, err := command.DecodeKV(body)
 	writesSinkEntry := func(op kv.Op) bool { return op.NS == state.SinkNamespace && op.Kind.Writes() }
 	switch {
 	case batch.Tenant == state.RegistrationTenant, slices.ContainsFunc(batch.Ops, writesSinkEntry):
 		return essential, err
-	case slices.ContainsFunc(batch.Ops, func(op kv.Op) bool { return b.addsData(batch.Tenant, op) }):
+	case slices.ContainsFunc(batch.Ops, func(op kv.Op) bool { return t.addsData(st, batch.Tenant, op) }):
 		return storesData, err
 	}
 	return growsLog, err
@@ -91,11 +90,11 @@ func (b *Broker) kvClass(body []byte) (diskClass, error) {
 
 // addsData reports whether a KV operation adds data that stays. A Kafka group must advance on a full
 // disk, as a Queen group does. So it may write its fence, which expires, and replace its offsets.
-func (b *Broker) addsData(tenant [16]byte, op kv.Op) (adds bool) {
-	if !op.Kind.Stores() || op.NS != kafkastore.Namespace || !b.space.anyFull() {
+func (t *Tracker) addsData(st *state.State, tenant [16]byte, op kv.Op) (adds bool) {
+	if !op.Kind.Stores() || op.NS != kafkastore.Namespace || !t.anyFull() {
 		return op.Kind.Stores()
 	}
-	err := b.state.Read(func(r *state.Reader) error {
+	err := st.Read(func(r *state.Reader) error {
 		old, _, err := r.Document(tenant, op.NS, op.Key)
 		adds = op.Forever && kafkastore.AddsData(old.Value, op.Value)
 		return err
@@ -103,27 +102,27 @@ func (b *Broker) addsData(tenant [16]byte, op kv.Op) (adds bool) {
 	return adds || err != nil
 }
 
-func (b *Broker) classifyTransaction(use *diskUse, body []byte) error {
-	t, err := command.DecodeTransaction(body)
-	if err == nil && len(t.KV) > 0 {
-		use.class, err = b.kvClass(t.KV)
+func (t *Tracker) classifyTransaction(st *state.State, use *Use, body []byte) error {
+	tx, err := command.DecodeTransaction(body)
+	if err == nil && len(tx.KV) > 0 {
+		use.class, err = t.kvClass(st, tx.KV)
 	}
 	if err != nil {
 		return err
 	}
-	if len(t.Push)+len(t.Scheduled) > 0 {
+	if len(tx.Push)+len(tx.Scheduled) > 0 {
 		use.class = storesData
 	}
-	use.addDeadLetters(t.Acks)
-	if len(t.Push) > 0 {
-		return use.addPush(t.Push)
+	use.addDeadLetters(tx.Acks)
+	if len(tx.Push) > 0 {
+		return use.addPush(tx.Push)
 	}
 	return nil
 }
 
 // addPush increases use by the appends that may be stored uncompressed, because some of their
 // records are duplicates.
-func (use *diskUse) addPush(body []byte) error {
+func (use *Use) addPush(body []byte) error {
 	use.class = storesData
 	push, err := command.DecodePush(body)
 	for _, a := range push.Appends {
@@ -135,7 +134,7 @@ func (use *diskUse) addPush(body []byte) error {
 }
 
 // addDeadLetters increases use by the dead letters that the acks may store.
-func (use *diskUse) addDeadLetters(cursors []command.CursorAcks) {
+func (use *Use) addDeadLetters(cursors []command.CursorAcks) {
 	if command.MayStoreDeadLetters(cursors) {
 		use.class = storesData
 		use.bytes += maxCopiedBytes
@@ -144,9 +143,9 @@ func (use *diskUse) addDeadLetters(cursors []command.CursorAcks) {
 
 // queueCommandClass classifies a pop, a configure or a delete. The class depends on whether the
 // queue and the group exist.
-func (b *Broker) queueCommandClass(kind command.Kind, body []byte) (class diskClass, err error) {
+func (t *Tracker) queueCommandClass(st *state.State, kind command.Kind, body []byte) (class diskClass, err error) {
 	class = growsLog
-	err = b.state.Read(func(r *state.Reader) error {
+	err = st.Read(func(r *state.Reader) error {
 		switch kind {
 		case command.KindPop:
 			pop, err := command.DecodePop(body)
@@ -169,28 +168,4 @@ func (b *Broker) queueCommandClass(kind command.Kind, body []byte) (class diskCl
 		}
 	})
 	return class, err
-}
-
-// hasSealedLog reports whether the raft log has a full file, which a snapshot would free. Without a
-// full file, the log grows only into space that is already allocated.
-func (b *Broker) hasSealedLog() bool {
-	select {
-	case <-b.ready:
-		return b.node.LogBytes(0) >= lowSpaceSnapshotBytes
-	default:
-		return false
-	}
-}
-
-// reportSpace returns this node's report for the other members. A suspended node sends no report.
-// Such a node applies no entries, and must not block writes if its snapshot never fits.
-func (b *Broker) reportSpace() (report raftnode.SpaceReport, ok bool) {
-	// Read the index before the free space, so that the free space includes the effect of that
-	// entry.
-	applied := b.state.Applied()
-	if b.suspension != nil {
-		return report, false
-	}
-	b.space.check()
-	return raftnode.SpaceReport{Room: b.space.room(), Applied: applied, Damaged: b.damage.any()}, true
 }
