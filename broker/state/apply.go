@@ -59,8 +59,8 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failed == nil && s.hasWriteFailed() {
-		return nil, s.fail(s.writeErr)
+	if s.failed == nil && s.fs.hasFailed() {
+		return nil, s.fail(s.fs.err)
 	}
 	if s.failed != nil {
 		return nil, s.failed

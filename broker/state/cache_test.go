@@ -12,7 +12,7 @@ import (
 // newBareState returns a state that has nothing but an in-memory pebble. Background work is turned
 // off, because it could read blocks or keep an older memtable alive.
 func newBareState(t *testing.T) *State {
-	s := &State{cache: pebble.NewCache(cacheBytes)}
+	s := &State{cache: pebble.NewCache(cacheBytes), fs: new(syncingFS)}
 	defer s.cache.Unref()
 	o := s.pebbleOptions()
 	o.FS, o.Cache, o.DisableAutomaticCompactions, o.DisableTableStats = vfs.NewMem(), s.cache, true, true

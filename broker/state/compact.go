@@ -141,10 +141,3 @@ func (g *compactionGuardFS) Create(name string, category vfs.DiskWriteCategory) 
 
 // Unwrap returns the underlying file system.
 func (g *compactionGuardFS) Unwrap() vfs.FS { return g.FS }
-
-// handleBackgroundError ends the process after a flush or a compaction has failed.
-func (s *State) handleBackgroundError(err error) {
-	if !errors.Is(err, errNoRoomToCompact) {
-		s.stopWriting(wrapCorruption(err))
-	}
-}

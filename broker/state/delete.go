@@ -161,24 +161,11 @@ func (s *State) hiddenQueues(name queueName) []*queue {
 	return nil
 }
 
-// advanceStartsToEnd moves the start offset of each partition of a hidden queue to the partition's
-// end, because a deleted queue has no consumers.
-func (s *State) advanceStartsToEnd(q *queue) {
-	for _, p := range q.partitions {
-		if p.Start != p.Next {
-			p.Start = p.Next
-			s.markPartitionDirty(q, p)
-		}
-	}
-}
-
 // purgeQueue removes everything that is left of a hidden queue except its files.
 func (tx *transaction) purgeQueue(q *queue) error {
 	s := tx.s
 	id := q.config.ID
-	s.skipHeadsMu.Lock()
-	s.skipHeads[id] = true
-	s.skipHeadsMu.Unlock()
+	s.heads.forget(q)
 	if err := q.ids.Drop(dedupTx{transaction: tx}); err != nil {
 		return err
 	}
@@ -197,7 +184,6 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	if len(t.hiddenByName[q.config.Name]) == 0 {
 		delete(t.hiddenByName, q.config.Name)
 	}
-	s.dirty = slices.DeleteFunc(s.dirty, isPurged)
 	s.unstored = slices.DeleteFunc(s.unstored, isPurged)
 	s.recentBytes -= q.recentBytes
 	s.openAppends -= q.openAppends

@@ -103,7 +103,7 @@ func (tx *transaction) finishDeletion(q *queue) error {
 		return err
 	}
 	if tx.s.queues[q.config.ID] != nil {
-		tx.s.advanceStartsToEnd(q)
+		tx.s.heads.advanceStartsToEnd(q)
 	}
 	return nil
 }

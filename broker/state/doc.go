@@ -10,7 +10,7 @@
 //
 // Start with apply.go. Then read push.go, consumers.go, atomic.go and document.go for the commands,
 // state.go for the in-memory state, reader.go for queries, encoding.go for the storage format, and
-// open.go and flush.go for crash safety.
+// open.go, flush.go and heads.go for crash safety.
 //
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package state

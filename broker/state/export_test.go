@@ -56,9 +56,9 @@ func (s *State) FlushDB() error { return s.flushDB() }
 
 // FlushAround is like Flush, but calls fn after the heads were copied and before they are written.
 func (s *State) FlushAround(fn func()) error {
-	heads, err := s.takeDirty()
+	heads, err := s.beginFlush()
 	fn()
-	return errors.Join(err, s.writeHeads(heads), s.flushDB())
+	return errors.Join(err, s.heads.write(s.db, heads), s.flushDB())
 }
 
 // BlocksRead returns how much Get and iterators have read so far, from disk or cache, in blocks of

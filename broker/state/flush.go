@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"path"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/broker/segment"
 	"queen/internal/base/durable"
-	"queen/stages/record"
 )
 
 // Write ordering. pebble runs without its own write-ahead log, so a crash loses whatever was not
@@ -20,19 +22,7 @@ import (
 //
 //   - State.Flush syncs the segments, writes the changed partition entries (the heads), and flushes
 //     pebble.
-//   - Every pebble flush syncs the segments before it creates its first table file.
-//
-// pebble calls FlushBegin for every flush, including the flushes that pebble starts itself. At that
-// point the contents of the flush are fixed, but not written yet. Apply writes records to a segment
-// first, and commits their pebble entries second. A sync after FlushBegin therefore covers every
-// record that the flush points at.
-//
-// The sync does not run inside FlushBegin: pebble holds its lock there, so pushes would stall for
-// tens of milliseconds. Instead, the sync runs when pebble creates its next table file.
-//
-// A failed sync terminates the process, but not immediately. Until then, or until Close, file
-// creation blocks, so no flush can complete. Unflushed writes are lost and replayed from the raft
-// log.
+//   - Every pebble flush syncs the segments before it creates its first table file (syncingFS).
 
 // Flush makes everything applied before the call durable. It may run concurrently with Apply: after
 // a crash, the state is at or beyond the index that was applied at the time of the call.
@@ -49,11 +39,11 @@ func (s *State) flush() error {
 	if err := s.segments.Sync(); err != nil {
 		return s.abort(fmt.Errorf("sync segments: %w", err))
 	}
-	heads, err := s.takeDirty()
+	heads, err := s.beginFlush()
 	if err != nil {
 		return err
 	}
-	if err := s.writeHeads(heads); err != nil {
+	if err := s.heads.write(s.db, heads); err != nil {
 		return s.abort(fmt.Errorf("write heads: %w", err))
 	}
 	return s.flushDB()
@@ -68,22 +58,13 @@ func (s *State) flushDB() error {
 	select {
 	case <-flushed:
 		return nil
-	case <-s.writeFailed:
-		return s.abort(s.writeErr)
+	case <-s.fs.failed:
+		return s.abort(s.fs.err)
 	}
 }
 
-// queueHeads holds copies of a queue's partition entries (its heads) that changed since the last
-// flush. marker says how much of the queue's log the copies include.
-type queueHeads struct {
-	queue     record.QueueID
-	marker    headsMarker
-	heads     []Partition
-	originals []*partition // what each head is a copy of
-}
-
-// takeDirty returns the heads that changed since the last flush and marks them clean.
-func (s *State) takeDirty() ([]queueHeads, error) {
+// beginFlush resets the counts of unflushed bytes, and returns the heads that the flush must write.
+func (s *State) beginFlush() ([]queueHeads, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failed != nil {
@@ -91,118 +72,8 @@ func (s *State) takeDirty() ([]queueHeads, error) {
 	}
 	s.unflushed.Store(0)
 	s.unflushedGarbage.Store(0)
-	taken := make([]queueHeads, 0, len(s.dirty))
-	for _, q := range s.dirty {
-		t := queueHeads{
-			queue:     q.config.ID,
-			marker:    headsMarker{below: q.tail, removed: q.removed.Below},
-			heads:     make([]Partition, len(q.dirty)),
-			originals: q.dirty,
-		}
-		for i, p := range q.dirty {
-			t.heads[i] = p.Partition
-			p.dirty = false
-		}
-		q.heads = t.marker
-		q.dirty = nil
-		q.inDirtyList = false
-		taken = append(taken, t)
-	}
-	s.dirty = nil
-	s.skipHeadsMu.Lock()
-	defer s.skipHeadsMu.Unlock()
-	clear(s.skipHeads)
-	return taken, nil
+	return s.heads.take(), nil
 }
-
-// writeHeads writes the partition entries and their heads markers in one batch.
-func (s *State) writeHeads(taken []queueHeads) error {
-	if len(taken) == 0 {
-		return nil
-	}
-	batch := s.db.NewBatch()
-	defer batch.Close()
-	// Hold the lock until the commit. A concurrent purgeQueue then runs after the commit, and
-	// deletes the entries that this batch wrote.
-	s.skipHeadsMu.Lock()
-	defer s.skipHeadsMu.Unlock()
-	for _, t := range taken {
-		if s.skipHeads[t.queue] {
-			continue
-		}
-		for i := range t.heads {
-			if t.originals[i].removed {
-				continue
-			}
-			if err := batch.Set(partitionKey(t.queue, t.heads[i].ID), t.heads[i].append(nil), nil); err != nil {
-				return err
-			}
-		}
-		if err := batch.Set(queueKey(tableHeads, t.queue), t.marker.append(), nil); err != nil {
-			return err
-		}
-	}
-	return batch.Commit(pebble.NoSync)
-}
-
-// syncBeforeFlush runs before pebble creates a table file. Concurrent callers also wait for the
-// sync, because any caller may be creating the flush's file.
-func (s *State) syncBeforeFlush() {
-	s.syncMu.Lock()
-	defer s.syncMu.Unlock()
-	if !s.syncPending.Swap(false) {
-		return
-	}
-	if err := s.segments.Sync(); err != nil {
-		s.stopWriting(fmt.Errorf("sync segments before a flush: %w", err))
-	}
-}
-
-// stopWriting records a write error and calls Options.Fatal. It runs on one of pebble's goroutines.
-// Without stopWriting, pebble would retry a failed flush without a pause, and Flush and Close would
-// wait forever.
-func (s *State) stopWriting(err error) {
-	s.writeFailOnce.Do(func() {
-		s.writeErr = err
-		close(s.writeFailed)
-	})
-	s.fatal(failedError{error: s.writeErr})
-}
-
-// syncingFS is the file system that pebble sees. It syncs the segments before the first file of a
-// flush is created. After stopWriting, it creates no more files.
-type syncingFS struct {
-	vfs.FS
-	sync                 func()
-	writeFailed, closing <-chan struct{}
-}
-
-var _ vfs.FS = syncingFS{}
-
-// Create creates a file. After stopWriting it blocks until the state closes, and then fails.
-// Blocking is safe, because pebble holds no lock while it creates the file of a flush.
-func (g syncingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	if ext := path.Ext(name); ext == ".sst" || ext == ".blob" {
-		g.sync()
-	}
-	// A marker names the current manifest. pebble creates both files before it syncs their directory,
-	// so a power loss could keep the marker and lose the manifest.
-	if strings.HasPrefix(g.PathBase(name), "marker.manifest.") {
-		if err := durable.SyncDir(g.FS, g.PathDir(name)); err != nil {
-			return nil, err
-		}
-	}
-	select {
-	case <-g.writeFailed:
-		<-g.closing
-		return nil, errors.New("an earlier write has failed")
-	default:
-		return g.FS.Create(name, category)
-	}
-}
-
-// Unwrap returns the underlying file system.
-func (g syncingFS) Unwrap() vfs.FS { return g.FS }
 
 // abort marks the state as failed and calls Options.Fatal.
 func (s *State) abort(err error) error {
@@ -216,7 +87,7 @@ func (s *State) abort(err error) error {
 // Close flushes and closes the state; a second call does nothing. The caller must not apply or read
 // during the call or afterwards. The segment store stays open.
 func (s *State) Close() error {
-	if s.hasWriteFailed() {
+	if s.fs.hasFailed() {
 		// Close the channel before taking flushMu. A flush may be blocked in syncingFS.Create, and
 		// an Apply may be waiting for that flush.
 		s.closeOnce.Do(func() { close(s.closing) })
@@ -231,7 +102,7 @@ func (s *State) Close() error {
 	failed := s.failed
 	s.mu.RUnlock()
 	var err error
-	if s.recovered && failed == nil && !s.hasWriteFailed() {
+	if s.recovered && failed == nil && !s.fs.hasFailed() {
 		err = s.flush()
 	}
 	s.closeOnce.Do(func() { close(s.closing) })
@@ -246,4 +117,103 @@ func (s *State) Close() error {
 		err = errors.Join(err, s.db.Close())
 	}
 	return err
+}
+
+// syncingFS is the file system that pebble sees. It syncs the segments before the first file of a
+// flush is created.
+//
+// pebble calls FlushBegin for every flush, including the flushes that pebble starts itself. At that
+// point the contents of the flush are fixed, but not written yet. Apply writes records to a segment
+// first, and commits their pebble entries second. A sync after FlushBegin therefore covers every
+// record that the flush points at.
+//
+// The sync does not run inside FlushBegin: pebble holds its lock there, so pushes would stall for
+// tens of milliseconds. Instead, the sync runs when pebble creates its next table file.
+//
+// A failed sync terminates the process, but not immediately. Until then, or until Close, file
+// creation blocks, so no flush can complete. Unflushed writes are lost and replayed from the raft
+// log.
+//
+// The methods run on pebble's goroutines, for which Apply may be waiting. So they never take a lock
+// of the State.
+type syncingFS struct {
+	vfs.FS
+	segments *segment.Store
+	fatal    func(error)
+	closing  <-chan struct{}
+
+	syncMu      sync.Mutex  // held during the sync
+	syncPending atomic.Bool // pebble has begun a flush, and the segments are not synced yet
+
+	failed   chan struct{} // closed when that sync, a flush or a compaction has failed
+	failOnce sync.Once
+	err      error // valid once failed is closed
+}
+
+func (g *syncingFS) handleFlushBegin(pebble.FlushInfo) { g.syncPending.Store(true) }
+
+// Create creates a file. After stopWriting it blocks until the state closes, and then fails.
+// Blocking is safe, because pebble holds no lock while it creates the file of a flush.
+func (g *syncingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if ext := path.Ext(name); ext == ".sst" || ext == ".blob" {
+		g.syncBeforeFlush()
+	}
+	// A marker names the current manifest. pebble creates both files before it syncs their directory,
+	// so a power loss could keep the marker and lose the manifest.
+	if strings.HasPrefix(g.PathBase(name), "marker.manifest.") {
+		if err := durable.SyncDir(g.FS, g.PathDir(name)); err != nil {
+			return nil, err
+		}
+	}
+	select {
+	case <-g.failed:
+		<-g.closing
+		return nil, errors.New("an earlier write has failed")
+	default:
+		return g.FS.Create(name, category)
+	}
+}
+
+// Unwrap returns the underlying file system.
+func (g *syncingFS) Unwrap() vfs.FS { return g.FS }
+
+// syncBeforeFlush runs before pebble creates a table file. Concurrent callers also wait for the
+// sync, because any caller may be creating the flush's file.
+func (g *syncingFS) syncBeforeFlush() {
+	g.syncMu.Lock()
+	defer g.syncMu.Unlock()
+	if !g.syncPending.Swap(false) {
+		return
+	}
+	if err := g.segments.Sync(); err != nil {
+		g.stopWriting(fmt.Errorf("sync segments before a flush: %w", err))
+	}
+}
+
+// stopWriting records a write error and calls Options.Fatal. It runs on one of pebble's goroutines.
+// Without stopWriting, pebble would retry a failed flush without a pause, and Flush and Close would
+// wait forever.
+func (g *syncingFS) stopWriting(err error) {
+	g.failOnce.Do(func() {
+		g.err = err
+		close(g.failed)
+	})
+	g.fatal(failedError{error: g.err})
+}
+
+// handleBackgroundError ends the process after a flush or a compaction has failed.
+func (g *syncingFS) handleBackgroundError(err error) {
+	if !errors.Is(err, errNoRoomToCompact) {
+		g.stopWriting(wrapCorruption(err))
+	}
+}
+
+// hasFailed reports whether stopWriting was called.
+func (g *syncingFS) hasFailed() bool {
+	select {
+	case <-g.failed:
+		return true
+	default:
+		return false
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"math"
 	"runtime"
 	"slices"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -70,9 +71,11 @@ func Load(opts Options) (*State, error) {
 	if opts.MaxClusterVersion == 0 {
 		opts.MaxClusterVersion = command.MaxClusterVersion
 	}
+	var fatalOnce sync.Once
 	s := &State{
 		opts:           opts,
 		segments:       opts.Segments,
+		fatal:          func(err error) { fatalOnce.Do(func() { opts.Fatal(err) }) },
 		meta:           meta{nextQueue: 1, nextPartition: 1, nextVersion: 1, clusterVersion: command.MinClusterVersion},
 		ids:            dedup.Shared{FilterBudget: opts.FilterBytes},
 		maxRecent:      maxRecent,
@@ -83,8 +86,7 @@ func Load(opts Options) (*State, error) {
 		tenants:        make(map[[16]byte]*tenant),
 		queues:         make(map[record.QueueID]*queue),
 		owners:         make(ownerTable),
-		skipHeads:      make(map[record.QueueID]bool),
-		writeFailed:    make(chan struct{}),
+		heads:          headTracker{purged: make(map[record.QueueID]bool)},
 		closing:        make(chan struct{}),
 		coordinator:    consume.NewCoordinator(),
 		turns:          newTurns(runtime.GOMAXPROCS(0)),
@@ -93,6 +95,13 @@ func Load(opts Options) (*State, error) {
 		deleting:       make(map[record.QueueID]*queue),
 		deleteDue:      make(chan struct{}, 1),
 		sweepDue:       make(chan struct{}, 1),
+	}
+	s.fs = &syncingFS{
+		FS:       &compactionGuardFS{FS: opts.FS, dir: opts.Dir, closing: s.closing},
+		segments: s.segments,
+		fatal:    s.fatal,
+		closing:  s.closing,
+		failed:   make(chan struct{}),
 	}
 	s.nextTimer.Store(math.MaxInt64)
 	if err := s.openDB(true); err != nil {
@@ -163,12 +172,7 @@ func (s *State) openDB(readOnly bool) error {
 
 func (s *State) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
-		FS: syncingFS{
-			FS:          &compactionGuardFS{FS: s.opts.FS, dir: s.opts.Dir, closing: s.closing},
-			sync:        s.syncBeforeFlush,
-			writeFailed: s.writeFailed,
-			closing:     s.closing,
-		},
+		FS:                 s.fs,
 		DisableWAL:         true,
 		FormatMajorVersion: pebble.FormatNewest,
 		MaxOpenFiles:       fdlimit.Current().StateFiles,
@@ -176,8 +180,8 @@ func (s *State) pebbleOptions() *pebble.Options {
 		Merger:             newMerger(),
 		Logger:             quietLogger{fatal: s.fatal},
 		EventListener: &pebble.EventListener{
-			FlushBegin:      func(pebble.FlushInfo) { s.syncPending.Store(true) },
-			BackgroundError: s.handleBackgroundError,
+			FlushBegin:      s.fs.handleFlushBegin,
+			BackgroundError: s.fs.handleBackgroundError,
 			// Do nothing, because the failing read returns the error. The default handler would
 			// also call Fatalf.
 			DataCorruption: func(pebble.DataCorruptionInfo) {},
@@ -396,7 +400,7 @@ func (s *State) recoverHeads(q *queue) error {
 			return fmt.Errorf("partition %q: frame starts at offset %d, expected %d: %w",
 				p.Name, h.Base, p.Next, record.ErrCorrupt)
 		}
-		s.advanceHead(q, p, h.Base+int64(h.Count), h.TS)
+		s.heads.advance(q, p, h.Base+int64(h.Count), h.TS)
 	}
 	return s.recoverStartOffsets(q, view)
 }
@@ -405,7 +409,7 @@ func (s *State) recoverHeads(q *queue) error {
 // marker was written.
 func (s *State) recoverStartOffsets(q *queue, view segment.View) error {
 	if q.hidden && q.deletion == nil {
-		s.advanceStartsToEnd(q)
+		s.heads.advanceStartsToEnd(q)
 		return nil
 	}
 	if q.heads.removed == q.removed.Below {
@@ -416,10 +420,10 @@ func (s *State) recoverStartOffsets(q *queue, view segment.View) error {
 			return err
 		}
 		if p := q.partitionByID(h.Partition); p != nil {
-			s.advanceStart(q, p, h)
+			s.heads.advanceStart(q, p, h)
 		}
 	}
-	s.markQueueDirty(q)
+	s.heads.markQueueDirty(q)
 	return nil
 }
 

@@ -387,7 +387,7 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 		}
 	}
 	tx.addFrame(q, frame)
-	tx.s.advanceHead(q, p, base+kept, tx.now())
+	tx.s.heads.advance(q, p, base+kept, tx.now())
 	tx.s.watches.NotifyAll(watch.Key{Tenant: q.config.Tenant, Queue: q.config.Name, Partition: p.Name})
 	if len(q.consumers.Groups()) > 0 {
 		err = q.consumers.Appended(tx.consumers(), p.ID, base, a.addressee)

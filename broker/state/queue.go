@@ -13,9 +13,6 @@ import (
 	"queen/stages/record"
 )
 
-// A partition entry is the pebble entry with a partition's head: its range of offsets and its last
-// timestamp. Only a flush writes changed heads, so memory is often ahead of pebble.
-
 // tenant holds the queues of one tenant.
 type tenant struct {
 	byName map[string]*queue
@@ -40,7 +37,7 @@ type queue struct {
 	liveBytes     int64         // size of the appends from the oldest live one on (segment.AppendSize)
 	heads         headsMarker   // how much of the log the stored partition entries include
 	dirty         []*partition  // partitions whose partition entry is out of date
-	inDirtyList   bool          // the queue is in State.dirty
+	inDirtyList   bool          // the queue is in headTracker.dirty
 	removed       retention.Removed
 	dropped       segment.DroppedSet // segments that are removed or about to be
 	sealedLengths map[uint32]int64   // by segment number; nil once the segments are attached
@@ -196,41 +193,4 @@ func (s *State) addQueue(config *QueueConfig) *queue {
 	t.queues = append(t.queues, q)
 	s.queues[config.ID] = q
 	return q
-}
-
-// advanceHead moves the head of a partition. The next flush writes the partition entry.
-func (s *State) advanceHead(q *queue, p *partition, next int64, ts record.Micros) {
-	q.pushed += next - p.Next
-	p.Next = next
-	p.Last = ts
-	q.lastAppends[q.searchPartition(p.ID)] = ts
-	s.markPartitionDirty(q, p)
-}
-
-// markPartitionDirty marks the partition entry of a partition as out of date.
-func (s *State) markPartitionDirty(q *queue, p *partition) {
-	if p.dirty {
-		return
-	}
-	p.dirty = true
-	q.dirty = append(q.dirty, p)
-	s.markQueueDirty(q)
-}
-
-// markQueueDirty makes the next flush write the queue's changed partition entries and its
-// headsMarker.
-func (s *State) markQueueDirty(q *queue) {
-	if !q.inDirtyList {
-		q.inDirtyList = true
-		s.dirty = append(s.dirty, q)
-	}
-}
-
-// advanceStart moves the start offset of a partition past an append that was removed or that
-// readers may no longer see.
-func (s *State) advanceStart(q *queue, p *partition, h record.Header) {
-	if next := h.Base + int64(h.Count); next > p.Start {
-		p.Start = next
-		s.markPartitionDirty(q, p)
-	}
 }

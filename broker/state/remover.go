@@ -99,7 +99,7 @@ func (r *remover) walk(span retention.Span, advanceStart bool) error {
 				h.TS, h.Partition, record.ErrCorrupt)
 		}
 		if advanceStart {
-			r.tx.s.advanceStart(r.q, p, h)
+			r.tx.s.heads.advanceStart(r.q, p, h)
 			if err := r.countMissed(p, h); err != nil {
 				return err
 			}
@@ -160,7 +160,7 @@ func (tx *transaction) removeRecords(q *queue, plan removalPlan) error {
 	if err := tx.s.measureLive(q); err != nil {
 		return err
 	}
-	tx.s.markQueueDirty(q)
+	tx.s.heads.markQueueDirty(q)
 	tx.s.markReclaimable(q)
 	tx.touched = append(tx.touched, q)
 	return tx.set(queueKey(tableRemoved, q.config.ID), appendRemoved(q.removed))

@@ -79,14 +79,16 @@ type State struct {
 	opts     Options
 	db       *pebble.DB
 	cache    *pebble.Cache // db's block cache
+	fs       *syncingFS    // db's file system
 	segments *segment.Store
+	fatal    func(error) // calls Options.Fatal at most once
 
 	mu      sync.RWMutex
 	meta    meta
 	tenants map[[16]byte]*tenant
 	queues  map[record.QueueID]*queue
 	ids     dedup.Shared
-	dirty   []*queue         // queues whose heads the next flush must write
+	heads   headTracker
 	purged  []record.QueueID // queues whose files the next Reclaim may remove
 	failed  error            // the first fatal error; never cleared
 
@@ -146,25 +148,13 @@ type State struct {
 
 	reclaim []*queue // queues with files that may be removable
 
-	skipHeadsMu sync.Mutex              // always the last lock to be taken; also guards partition.removed
-	skipHeads   map[record.QueueID]bool // queues that were purged during a flush, which must not write their heads
-
-	flushMu   sync.Mutex // allows one flush at a time, and none after Close
+	flushMu   sync.Mutex // allows one flush at a time, and none after Close; taken before mu
 	recovered bool       // Recover has run
 	closed    bool
-
-	// The segments are synced before pebble flushes entries that reference them (flush.go).
-	syncMu      sync.Mutex
-	syncPending atomic.Bool // pebble has begun a flush, and the segments are not synced yet
-
-	writeFailed   chan struct{} // closed when that sync, a flush or a compaction has failed
-	writeFailOnce sync.Once
-	writeErr      error // valid once writeFailed is closed
 
 	closing   chan struct{} // closed by Close
 	closeOnce sync.Once
 	rebuilds  sync.WaitGroup // goroutines of rebuild.go and storage.go; Close waits for them
-	fatalOnce sync.Once
 }
 
 // Applied returns the index of the last raft entry whose effects can be read, or 0 if there is
@@ -212,8 +202,8 @@ func (s *State) Read(fn func(r *Reader) error) error {
 	if s.failed != nil {
 		return s.failed
 	}
-	if s.hasWriteFailed() {
-		return failedError{error: s.writeErr}
+	if s.fs.hasFailed() {
+		return failedError{error: s.fs.err}
 	}
 	return fn(&Reader{s: s})
 }
@@ -250,16 +240,3 @@ func (s *State) fail(err error) error {
 	}
 	return s.failed
 }
-
-// hasWriteFailed reports whether stopWriting was called.
-func (s *State) hasWriteFailed() bool {
-	select {
-	case <-s.writeFailed:
-		return true
-	default:
-		return false
-	}
-}
-
-// fatal calls Options.Fatal at most once.
-func (s *State) fatal(err error) { s.fatalOnce.Do(func() { s.opts.Fatal(err) }) }

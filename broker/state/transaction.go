@@ -103,17 +103,7 @@ func (tx *transaction) commit() error {
 		return err
 	}
 	tx.s.written.Add(int64(tx.batch.Len()))
-	// A concurrent flush may hold copies of the removed partitions, and must not write them back.
-	// Nor may the flush skip them before this batch is committed: a crash could then leave outdated
-	// entries behind a new heads marker. So marking and committing are one step for writeHeads.
-	if len(tx.removedPartitions) > 0 {
-		tx.s.skipHeadsMu.Lock()
-		defer tx.s.skipHeadsMu.Unlock()
-		for _, p := range tx.removedPartitions {
-			p.removed = true
-		}
-	}
-	return tx.batch.Commit(pebble.NoSync)
+	return tx.s.heads.commit(tx.batch, tx.removedPartitions)
 }
 
 // close releases the batches, committed or not.

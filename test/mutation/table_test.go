@@ -362,7 +362,7 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "entries are on the disk before the frames that they name",
-		file: "broker/state/flush.go", from: "if !s.syncPending.Swap(false) {", to: "if true {",
+		file: "broker/state/flush.go", from: "if !g.syncPending.Swap(false) {", to: "if true {",
 		pkg: "broker/state", test: "TestCrashLosesNothingFlushed", wantMessage: "bytes, expected",
 	},
 	{
