@@ -20,7 +20,7 @@ const (
 func (b *Broker) timerLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		now := b.node.EstimateTime()
-		delay := min(b.state.NextTimer().Sub(now), maxTimerSleep)
+		delay := min(b.state.Timers().Next().Sub(now), maxTimerSleep)
 		if delay <= 0 {
 			fire, due, err := b.state.PrepareFire(now)
 			if err == nil && !due {
@@ -33,7 +33,7 @@ func (b *Broker) timerLoop(ctx context.Context) {
 		}
 		select {
 		case <-time.After(delay):
-		case <-b.state.TimerScheduled():
+		case <-b.state.Timers().Scheduled():
 		case <-ctx.Done():
 		}
 	}

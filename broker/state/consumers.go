@@ -340,7 +340,7 @@ func (s *State) loadConsumers() error {
 		return nil
 	})
 	for _, q := range s.queues {
-		err = cmp.Or(err, s.loadFirstTimer(q))
+		err = cmp.Or(err, s.timers.load(dbReader{s: s}, q))
 	}
 	return err
 }

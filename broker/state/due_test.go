@@ -65,7 +65,7 @@ func (n *node) prepareExpire(cursor *state.ExpiryCursor) (c command.Command, mor
 // fireAll prepares and applies fire commands, as the leader does, until no timer is due. It returns
 // the number of PrepareFire calls.
 func (n *node) fireAll(now record.Micros) (searches int) {
-	for ; n.NextTimer() <= now; searches++ {
+	for ; n.Timers().Next() <= now; searches++ {
 		n.apply(now, n.prepareFire(now))
 	}
 	return searches

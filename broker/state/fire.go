@@ -3,9 +3,14 @@ package state
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
 
 	"queen/broker/command"
+	"queen/broker/state/kv"
 	"queen/broker/state/timer"
 	"queen/stages/record"
 )
@@ -19,11 +24,7 @@ const (
 )
 
 // PrepareFire searches for timers that are due at now, with limited work (limitedReader). If due is
-// false there is nothing to propose, and NextTimer says when to call PrepareFire again.
-//
-// Queues take turns. The 64 queues that have waited longest get equal shares of the command. The
-// command lists the first timer of every queue, then the second, and so on. So a backlog of a
-// million timers delays the timer of another queue by only one command.
+// false there is nothing to propose, and TimerSchedule.Next says when to call PrepareFire again.
 func (s *State) PrepareFire(now record.Micros) (fire command.Fire, due bool, err error) {
 	fire.Timers, err = s.findDueTimers(now)
 	if err != nil {
@@ -38,25 +39,87 @@ func (s *State) findDueTimers(now record.Micros) ([]command.DueTimer, error) {
 	if s.failed != nil {
 		return nil, s.failed
 	}
-	queues := s.nextTimerQueues(now)
+	return s.timers.findDue(s.db, now)
+}
+
+// Timers returns the schedule that says when to call PrepareFire.
+func (s *State) Timers() *TimerSchedule { return &s.timers }
+
+// TimerSchedule knows when timers may be due, and which queues fire next. Invariants:
+//   - No timer of a queue is before queue.firstTimer, and no firstTimer is before Next.
+//   - The schedule differs between nodes, so it only decides what the leader proposes.
+//
+// Next and Scheduled need no lock. The other methods need the State's write lock, and only they
+// change queue.firstTimer and queue.timerTurn.
+type TimerSchedule struct {
+	queues    map[*queue]struct{} // queues that may have timers
+	turns     uint64              // the highest queue.timerTurn
+	next      atomic.Int64
+	scheduled chan struct{}
+}
+
+// load finds the earliest timer of a queue at startup.
+func (s *TimerSchedule) load(store kv.Reader, q *queue) error {
+	key, due, err := timer.Next(store, q.config.ID)
+	s.setFirst(q, timer.Position{Due: due, Key: key})
+	return err
+}
+
+func (s *TimerSchedule) setFirst(q *queue, first timer.Position) {
+	q.firstTimer = first
+	if first.Due == 0 {
+		delete(s.queues, q)
+		return
+	}
+	s.queues[q] = struct{}{}
+	if first.Due < s.Next() {
+		s.next.Store(int64(first.Due))
+		signal(s.scheduled)
+	}
+}
+
+// updateNext sets Next to the earliest firstTimer of all queues.
+func (s *TimerSchedule) updateNext() {
+	next := record.Micros(math.MaxInt64)
+	for q := range s.queues {
+		next = min(next, q.firstTimer.Due)
+	}
+	s.next.Store(int64(next))
+}
+
+// Next returns a time on the log clock before which no timer is due. Once that time has
+// passed, the leader should call PrepareFire.
+func (s *TimerSchedule) Next() record.Micros { return record.Micros(s.next.Load()) }
+
+// Scheduled returns a channel that gets a value when Next has moved to an earlier time.
+// Only one goroutine may receive from the channel.
+func (s *TimerSchedule) Scheduled() <-chan struct{} { return s.scheduled }
+
+// findDue returns the timers for one fire command.
+//
+// Queues take turns. The 64 queues that have waited longest get equal shares of the command. The
+// command lists the first timer of every queue, then the second, and so on. So a backlog of a
+// million timers delays the timer of another queue by only one command.
+func (s *TimerSchedule) findDue(db *pebble.DB, now record.Micros) ([]command.DueTimer, error) {
+	queues := s.nextQueues(now)
 	shares := make([][]timer.Position, len(queues))
 	rounds := 0
 	for i, q := range queues {
-		store := &limitedReader{from: s.db, steps: maxDueSteps / len(queues)}
+		store := &limitedReader{from: db, steps: maxDueSteps / len(queues)}
 		due, first, err := timer.FindDue(store, q.config.ID, q.firstTimer, now, command.MaxFiredTimers/len(queues))
 		if err != nil {
 			return nil, fmt.Errorf("timers of queue %d: %w", q.config.ID, err)
 		}
-		s.setFirstTimer(q, first)
+		s.setFirst(q, first)
 		// The search found no due timer, for example only cancelled timers. That counts as a turn
 		// too.
 		if len(due) == 0 {
-			s.endTimerTurn(q)
+			s.endTurn(q)
 		}
 		shares[i] = due
 		rounds = max(rounds, len(due))
 	}
-	s.updateNextTimer()
+	s.updateNext()
 	var timers []command.DueTimer
 	for round := range rounds {
 		for i, share := range shares {
@@ -68,10 +131,10 @@ func (s *State) findDueTimers(now record.Micros) ([]command.DueTimer, error) {
 	return timers, nil
 }
 
-// nextTimerQueues returns up to maxFiredQueues queues that may have a due timer. The queue that has
+// nextQueues returns up to maxFiredQueues queues that may have a due timer. The queue that has
 // waited longest for its turn comes first.
-func (s *State) nextTimerQueues(now record.Micros) (queues []*queue) {
-	for q := range s.timerQueues {
+func (s *TimerSchedule) nextQueues(now record.Micros) (queues []*queue) {
+	for q := range s.queues {
 		if q.firstTimer.Due <= now {
 			queues = append(queues, q)
 		}
@@ -82,9 +145,9 @@ func (s *State) nextTimerQueues(now record.Micros) (queues []*queue) {
 	return queues[:min(len(queues), maxFiredQueues)]
 }
 
-func (s *State) endTimerTurn(q *queue) {
-	s.timerTurns++
-	q.timerTurn = s.timerTurns
+func (s *TimerSchedule) endTurn(q *queue) {
+	s.turns++
+	q.timerTurn = s.turns
 }
 
 // fireEffect pushes the records of the timers that the command names, until it reaches a limit.
@@ -104,7 +167,7 @@ func (f fireEffect) apply(tx *transaction) (any, error) {
 		if q == nil || t.Due > now {
 			continue
 		}
-		tx.s.endTimerTurn(q)
+		tx.s.timers.endTurn(q)
 		exists, err := timer.Exists(tx.documents(), t.Queue, t.Position)
 		if exists {
 			var size int

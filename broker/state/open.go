@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
 	"runtime"
 	"slices"
 	"sync"
@@ -90,8 +89,7 @@ func Load(opts Options) (*State, error) {
 		closing:        make(chan struct{}),
 		coordinator:    consume.NewCoordinator(),
 		turns:          newTurns(runtime.GOMAXPROCS(0)),
-		timerQueues:    make(map[*queue]struct{}),
-		timerScheduled: make(chan struct{}, 1),
+		timers:         TimerSchedule{queues: make(map[*queue]struct{}), scheduled: make(chan struct{}, 1)},
 		deleting:       make(map[record.QueueID]*queue),
 		deleteDue:      make(chan struct{}, 1),
 		sweepDue:       make(chan struct{}, 1),
@@ -103,7 +101,7 @@ func Load(opts Options) (*State, error) {
 		closing:  s.closing,
 		failed:   make(chan struct{}),
 	}
-	s.nextTimer.Store(math.MaxInt64)
+	s.timers.updateNext()
 	if err := s.openDB(true); err != nil {
 		return nil, err
 	}

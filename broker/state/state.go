@@ -98,17 +98,13 @@ type State struct {
 	coordinator *consume.Coordinator
 	owners      ownerTable
 	watches     watch.Registry
+	timers      TimerSchedule
 
 	turns      *Turns         // limits how many long reads run at once (scan.go)
 	entryReads sync.WaitGroup // pebble reads that run without the lock; Close waits for them
 
 	localScans   sync.Map // maps a scan ID to its *LocalScan
 	purgeCursors sync.Map // maps a tenant to the kv.Name at which DocumentNames continues
-
-	timerQueues    map[*queue]struct{} // queues that may have timers
-	timerTurns     uint64              // the highest queue.timerTurn
-	nextTimer      atomic.Int64        // see NextTimer
-	timerScheduled chan struct{}
 
 	unstored    []*queue // queues that may have transaction IDs only in memory (dedup.go)
 	recentBytes int64    // bytes of the frames that hold those IDs

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 
 	"queen/broker/command"
 	"queen/broker/segment"
@@ -98,7 +97,7 @@ func (tx *transaction) replaceTimer(q *queue, key string, next *timer.Timer) (Ti
 	result := TimerResult{Existed: old != nil, Due: shown.Due, TxID: string(segment.TxText(m, nil)), ID: m.ID}
 	from := min(cmp.Or(q.firstTimer.Due, shown.Due), shown.Due)
 	if next != nil && next.Due == from {
-		tx.s.setFirstTimer(q, timer.Position{Due: from})
+		tx.s.timers.setFirst(q, timer.Position{Due: from})
 	}
 	return result, nil
 }
@@ -111,46 +110,6 @@ func (tx *transaction) takeTimer(q *queue, key string) (*timer.Timer, error) {
 	}
 	return t, tx.countTimers(q, t.Partition, -1)
 }
-
-// loadFirstTimer finds the earliest timer of a queue at startup.
-func (s *State) loadFirstTimer(q *queue) error {
-	key, due, err := timer.Next(dbReader{s: s}, q.config.ID)
-	s.setFirstTimer(q, timer.Position{Due: due, Key: key})
-	return err
-}
-
-func (s *State) setFirstTimer(q *queue, first timer.Position) {
-	q.firstTimer = first
-	if first.Due == 0 {
-		delete(s.timerQueues, q)
-		return
-	}
-	s.timerQueues[q] = struct{}{}
-	if first.Due < s.NextTimer() {
-		s.nextTimer.Store(int64(first.Due))
-		select {
-		case s.timerScheduled <- struct{}{}:
-		default:
-		}
-	}
-}
-
-// updateNextTimer sets NextTimer to the earliest firstTimer of all queues.
-func (s *State) updateNextTimer() {
-	next := record.Micros(math.MaxInt64)
-	for q := range s.timerQueues {
-		next = min(next, q.firstTimer.Due)
-	}
-	s.nextTimer.Store(int64(next))
-}
-
-// NextTimer returns a time on the log clock before which no timer is due. Once that time has
-// passed, the leader should call PrepareFire.
-func (s *State) NextTimer() record.Micros { return record.Micros(s.nextTimer.Load()) }
-
-// TimerScheduled returns a channel that gets a value when NextTimer has moved to an earlier time.
-// Only one goroutine may receive from the channel.
-func (s *State) TimerScheduled() <-chan struct{} { return s.timerScheduled }
 
 // fireTimer removes a timer, which must exist, and pushes the timer's record unless the record is a
 // duplicate. It returns the size of the record in bytes.
@@ -176,6 +135,6 @@ func (tx *transaction) dropTimers(q *queue) error {
 	if q.firstTimer.Due == 0 {
 		return nil
 	}
-	tx.s.setFirstTimer(q, timer.Position{})
+	tx.s.timers.setFirst(q, timer.Position{})
 	return timer.DeleteAll(tx.consumers().DeleteRange, q.config.ID)
 }
