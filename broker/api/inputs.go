@@ -30,7 +30,6 @@ func (s *server) checkInputs(w http.ResponseWriter, r *request, route *Route) er
 	isKV := route.errorFormat == formatKV
 	if isKV && (r.URL.RawQuery != "" || r.URL.ForceQuery) { // clients know this error, also from GET
 		return fromKVError(&kv.Error{
-			Status: http.StatusBadRequest,
 			Code:   kv.CodeBadRequest,
 			Reason: kv.NoQueryString,
 			Detail: "a query string is not allowed here",

@@ -226,7 +226,6 @@ func pathMembers(body []byte) ([]byte, error) {
 	}
 	if reserved != "" {
 		return nil, fromKVError(&kv.Error{
-			Status: http.StatusBadRequest,
 			Code:   kv.CodeBadRequest,
 			Reason: kv.FieldInPath,
 			Detail: reserved + " is in the path and can't be in the body",
@@ -238,7 +237,6 @@ func pathMembers(body []byte) ([]byte, error) {
 
 func kvBadBody(detail string) error {
 	return fromKVError(&kv.Error{
-		Status: http.StatusBadRequest,
 		Code:   kv.CodeBadRequest,
 		Reason: kv.BadBody,
 		Detail: detail,

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -270,5 +271,23 @@ func requireFrames(t testing.TB, s *Store, q record.QueueID, want []Frame) {
 	t.Helper()
 	if err := verifyView(s.View(q), q, want); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// Messages yields the records of an uncompressed block, and ends with the first error.
+func Messages(block []byte) iter.Seq2[Message, error] {
+	return func(yield func(Message, error) bool) {
+		for rest := block; len(rest) > 0; {
+			m, after, err := NextMessage(rest)
+			if err != nil {
+				yield(Message{}, fmt.Errorf("record block at byte %d: %w: %w",
+					len(block)-len(rest), err, record.ErrCorrupt))
+				return
+			}
+			if !yield(m, nil) {
+				return
+			}
+			rest = after
+		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"iter"
 	"math"
 
+	"queen/broker/wire"
 	"queen/stages/record"
 )
 
@@ -42,37 +43,12 @@ func AppendMessage(dst []byte, m Message) []byte {
 	}
 	dst = append(dst, flags)
 	dst = append(dst, m.ID[:]...)
-	dst = appendString(dst, m.TxID)
+	dst = wire.AppendBytes(dst, m.TxID)
 	dst = append(dst, m.Trace...)
 	if flags&hasProducer != 0 {
-		dst = appendString(dst, m.Producer)
+		dst = wire.AppendBytes(dst, m.Producer)
 	}
-	return appendString(dst, m.Payload)
-}
-
-func appendString(dst, s []byte) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(s)))
-	return append(dst, s...)
-}
-
-// Messages yields the records of an uncompressed block in offset order. Decoding is strict: a record
-// is accepted only if encoding it again gives the same bytes. Any other input ends the sequence with
-// an error that wraps record.ErrCorrupt.
-func Messages(block []byte) iter.Seq2[Message, error] {
-	return func(yield func(Message, error) bool) {
-		for rest := block; len(rest) > 0; {
-			m, after, err := NextMessage(rest)
-			if err != nil {
-				yield(Message{}, fmt.Errorf("record block at byte %d: %w: %w",
-					len(block)-len(rest), err, record.ErrCorrupt))
-				return
-			}
-			if !yield(m, nil) {
-				return
-			}
-			rest = after
-		}
-	}
+	return wire.AppendBytes(dst, m.Payload)
 }
 
 // MessagesOf yields the records of a Body that Store.Bodies has passed to its callback, including
@@ -92,7 +68,8 @@ var (
 	errNotCanonical    = errors.New("record is not canonically encoded")
 )
 
-// NextMessage decodes the first record of a block and returns the rest of the block.
+// NextMessage decodes the first record of a block and returns the rest of the block. Decoding is
+// strict: a record is accepted only if encoding it again gives the same bytes.
 func NextMessage(b []byte) (m Message, rest []byte, err error) {
 	if len(b) < 17 {
 		return m, nil, errTruncatedRecord

@@ -46,10 +46,7 @@ func (p dedupMarker) append() []byte {
 }
 
 func decodeDedupMarker(value []byte) (p dedupMarker, err error) {
-	r, err := newValueReader(value)
-	if err != nil {
-		return p, err
-	}
+	r := newValueReader(value)
 	p = dedupMarker{below: readTail(r), last: record.Micros(r.I64()), stored: r.U64()}
 	return p, r.End()
 }

@@ -148,10 +148,7 @@ func (d *deletion) append() []byte {
 }
 
 func decodeDeletion(value []byte) (*deletion, error) {
-	r, err := newValueReader(value)
-	if err != nil {
-		return nil, err
-	}
+	r := newValueReader(value)
 	d := &deletion{at: record.Micros(r.I64()), walked: record.Micros(r.I64())}
 	for range r.Count(42) {
 		sink := retention.Sink{

@@ -75,10 +75,7 @@ func (m *meta) append(dst []byte) []byte {
 }
 
 func decodeMeta(value []byte) (m meta, err error) {
-	r, err := newValueReader(value)
-	if err != nil {
-		return m, err
-	}
+	r := newValueReader(value)
 	m = meta{
 		applied:       r.U64(),
 		now:           record.Micros(r.I64()),
@@ -137,10 +134,7 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 		key = encryption.Fingerprint(binary.BigEndian.Uint64(value[1:]))
 		value = append([]byte{formatVersion}, value[9:]...)
 	}
-	r, err := newValueReader(value)
-	if err != nil {
-		return nil, err
-	}
+	r := newValueReader(value)
 	q := &QueueConfig{
 		ID:         id,
 		Key:        key,
@@ -154,7 +148,8 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 		Topic:      command.ReadTopic(r),
 		ByNameOnly: r.Bool(),
 	}
-	if err := r.End(); err != nil {
+	err := r.End()
+	if err != nil {
 		return nil, err
 	}
 	q.Columns, err = decodeColumns(q.Options)
@@ -175,10 +170,7 @@ func (p *Partition) append(dst []byte) []byte {
 }
 
 func decodePartition(id record.PartitionID, value []byte) (p Partition, err error) {
-	r, err := newValueReader(value)
-	if err != nil {
-		return p, err
-	}
+	r := newValueReader(value)
 	p = Partition{
 		ID:      id,
 		Name:    r.String(),
@@ -195,10 +187,7 @@ func appendTail(t segment.Tail, last record.Micros) []byte {
 }
 
 func decodeTail(value []byte) (t segment.Tail, last record.Micros, err error) {
-	r, err := newValueReader(value)
-	if err != nil {
-		return t, 0, err
-	}
+	r := newValueReader(value)
 	t = readTail(r)
 	last = record.Micros(r.I64())
 	return t, last, r.End()
@@ -232,12 +221,7 @@ func decodeHeads(value []byte) (h headsMarker, err error) {
 }
 
 // newValueReader checks the version byte of an entry and returns a reader of the rest.
-func newValueReader(value []byte) (*wire.Reader, error) {
-	if len(value) == 0 || value[0] != formatVersion {
-		return nil, fmt.Errorf("unknown entry version in %x", value[:min(len(value), 1)])
-	}
-	return wire.NewReader(value[1:]), nil
-}
+func newValueReader(value []byte) *wire.Reader { return wire.NewEntryReader(value, formatVersion) }
 
 // queueKey is the key of a queue's entry in a table with one entry per queue.
 func queueKey(table byte, q record.QueueID) []byte {
@@ -316,10 +300,7 @@ func appendRemoved(r retention.Removed) []byte {
 }
 
 func decodeRemoved(value []byte) (removed retention.Removed, err error) {
-	r, err := newValueReader(value)
-	if err != nil {
-		return removed, err
-	}
+	r := newValueReader(value)
 	removed.Below = record.Micros(r.I64())
 	last := record.Beginning
 	for range r.Count(16) {
@@ -349,10 +330,7 @@ func appendDropped(d segment.DroppedSet) []byte {
 }
 
 func decodeDropped(value []byte) (dropped segment.DroppedSet, err error) {
-	r, err := newValueReader(value)
-	if err != nil {
-		return nil, err
-	}
+	r := newValueReader(value)
 	last := uint32(0)
 	for range r.Count(8) {
 		run := segment.Range{From: r.U32(), To: r.U32()}
@@ -377,10 +355,7 @@ func appendHidden(holds []windowHold) []byte {
 }
 
 func decodeHidden(value []byte) (holds []windowHold, err error) {
-	r, err := newValueReader(value)
-	if err != nil {
-		return nil, err
-	}
+	r := newValueReader(value)
 	for range r.Count(17) {
 		holds = append(holds, windowHold{
 			sink:   r.String(),

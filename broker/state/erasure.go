@@ -29,8 +29,8 @@ func (r *Reader) LastErasure() (Erasure, error) {
 	if err != nil || value == nil {
 		return Erasure{}, err
 	}
-	fields, err := newValueReader(value)
-	if err != nil {
+	fields := newValueReader(value)
+	if err := fields.Err(); err != nil {
 		return Erasure{}, fmt.Errorf("erasure entry: %w", err)
 	}
 	return Erasure{Time: record.Micros(fields.I64()), Applied: fields.U64()}, fields.End()

@@ -60,8 +60,8 @@ type TimerSchedule struct {
 
 // load finds the earliest timer of a queue at startup.
 func (s *TimerSchedule) load(store kv.Reader, q *queue) error {
-	key, due, err := timer.Next(store, q.config.ID)
-	s.setFirst(q, timer.Position{Due: due, Key: key})
+	first, err := timer.First(store, q.config.ID)
+	s.setFirst(q, first)
 	return err
 }
 

@@ -67,10 +67,7 @@ func decodeLost(prefix, key, value []byte) (l lostRange, err error) {
 	if len(key) != len(prefix)+16 {
 		return l, fmt.Errorf("entry %q: bad key", key)
 	}
-	r, err := newValueReader(value)
-	if err != nil {
-		return l, fmt.Errorf("entry %q: %w", key, err)
-	}
+	r := newValueReader(value)
 	rest := key[len(prefix):]
 	l = lostRange{
 		id:    record.PartitionID(binary.BigEndian.Uint64(rest)),
@@ -94,7 +91,7 @@ func scanLost(
 	tx kv.Reader, prefix []byte, from lostPosition, limit int, fn func(l lostRange),
 ) (next lostPosition, _ error) {
 	var decodeErr error
-	err := tx.Scan(slices.Concat(prefix, from[:]), prefixEnd(prefix), func(key, value []byte) bool {
+	err := tx.Scan(slices.Concat(prefix, from[:]), kv.PrefixEnd(prefix), func(key, value []byte) bool {
 		var l lostRange
 		if l, decodeErr = decodeLost(prefix, key, value); decodeErr != nil {
 			return false
@@ -108,18 +105,6 @@ func scanLost(
 		return true
 	})
 	return next, cmp.Or(err, decodeErr)
-}
-
-// prefixEnd returns the first key above all keys with this prefix. The prefix must contain a byte
-// below 0xff, such as its table byte.
-func prefixEnd(prefix []byte) []byte {
-	end := bytes.Clone(prefix)
-	for i := len(end) - 1; ; i-- {
-		end[i]++
-		if end[i] != 0 {
-			return end[:i+1]
-		}
-	}
 }
 
 // lossRecorder collects the lost ranges of one sink that a command adds or extends.
@@ -188,7 +173,7 @@ func (l *lossRecorder) newest(id record.PartitionID) (*lostRange, error) {
 	partitionPrefix := binary.BigEndian.AppendUint64(bytes.Clone(l.prefix), uint64(id))
 	// The limit key keeps a seek from stepping over the tombstones of other partitions. Iterator
 	// bounds would do the same, but each change of the bounds would reread the same blocks.
-	end := prefixEnd(partitionPrefix)
+	end := kv.PrefixEnd(partitionPrefix)
 	validity := l.iter.SeekGEWithLimit(partitionPrefix, end)
 	for ; validity == pebble.IterValid &&
 		bytes.HasPrefix(l.iter.Key(), partitionPrefix); validity = l.iter.NextWithLimit(end) {

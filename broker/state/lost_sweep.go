@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"math"
 
+	"queen/broker/state/kv"
 	"queen/broker/state/retention"
 	"queen/stages/record"
 )
@@ -48,7 +49,7 @@ func (tx *transaction) deleteLostRanges(sink sinkID, queue string, below record.
 		delete(x.sweeps, key)
 		x.subtract(sink, queue, losses.Records, retention.Forever)
 		prefix := lostPrefix(sink, queue)
-		return tx.consumers().DeleteRange(prefix, prefixEnd(prefix))
+		return tx.consumers().DeleteRange(prefix, kv.PrefixEnd(prefix))
 	case sweep == nil && below <= losses.First, sweep != nil && below <= sweep.below:
 		return nil
 	}
@@ -125,10 +126,7 @@ func (s *lostSweep) compare(other *lostSweep) int {
 // loadSweep loads a stored sweep. oldestKept is not stored: lossIndex.add restores it while the
 // sweep's ranges are loaded.
 func (x *lossIndex) loadSweep(key lossKey, value []byte) error {
-	r, err := newValueReader(value)
-	if err != nil {
-		return err
-	}
+	r := newValueReader(value)
 	sweep := x.startSweep(key, record.Micros(r.I64()))
 	sweep.next = r.ID()
 	sweep.steps = r.Uvarint()

@@ -40,14 +40,11 @@ func (s *State) loadPauses() error {
 	if value == nil || err != nil {
 		return err
 	}
-	r, err := newValueReader(value)
-	if err == nil {
-		for range r.Count(16) {
-			s.pauses = append(s.pauses, retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())})
-		}
-		err = r.End()
+	r := newValueReader(value)
+	for range r.Count(16) {
+		s.pauses = append(s.pauses, retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())})
 	}
-	if err != nil {
+	if err := r.End(); err != nil {
 		return fmt.Errorf("entry of the pauses of the log clock: %w", err)
 	}
 	return nil

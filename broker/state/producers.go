@@ -94,10 +94,7 @@ func (tx *transaction) admitBatches(q *queue, p *partition, a *producer.Append) 
 }
 
 func decodeHistory(value []byte) (producer.History, error) {
-	r, err := newValueReader(value)
-	if err != nil {
-		return nil, err
-	}
+	r := newValueReader(value)
 	return producer.ReadHistory(r), r.End()
 }
 
@@ -149,10 +146,7 @@ func (s *State) loadProducerCounts(key, value []byte) error {
 	if err != nil {
 		return err
 	}
-	r, err := newValueReader(value)
-	if err != nil {
-		return err
-	}
+	r := newValueReader(value)
 	s.countProducers(q, producerCounts{hour: r.Uvarint(), current: int64(r.Uvarint()), previous: int64(r.Uvarint())})
 	return r.End()
 }

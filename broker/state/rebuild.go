@@ -101,10 +101,8 @@ func (s *State) growFilter(r *dedup.Rebuild) {
 
 // rebuildNeeded reports whether the filter is still needed and the state still runs.
 func (s *State) rebuildNeeded(r *dedup.Rebuild) bool {
-	select {
-	case <-s.closing:
+	if s.isClosing() {
 		return false
-	default:
 	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -117,7 +117,7 @@ func (s *State) loadRecovery() error {
 		return err
 	}
 	var r Recovery
-	if _, err = newValueReader(value); err == nil {
+	if err = newValueReader(value).Err(); err == nil {
 		err = json.Unmarshal(value[1:], &r)
 	}
 	if err != nil {

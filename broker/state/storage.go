@@ -270,7 +270,7 @@ func (s *State) scanCounters(tenant [16]byte, t *tenantCounters) (err error) {
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
 	for i := range scans {
 		c := &scans[i]
-		err := scan(snapshot, c.prefix, prefixEnd(c.prefix), func(key, value []byte) bool {
+		err := scan(snapshot, c.prefix, kv.PrefixEnd(c.prefix), func(key, value []byte) bool {
 			c.found.add(1, int64(len(key)+len(value)))
 			return !s.isClosing()
 		})

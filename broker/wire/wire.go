@@ -49,6 +49,16 @@ type Reader struct {
 // NewReader returns a Reader for b. It does not copy b.
 func NewReader(b []byte) *Reader { return &Reader{rest: b, size: len(b)} }
 
+// NewEntryReader returns a Reader for the fields after the version byte of a state entry. If the
+// entry has another version, the Reader has already failed.
+func NewEntryReader(value []byte, version uint8) *Reader {
+	r := NewReader(value)
+	if found := r.U8(); found != version {
+		r.Failf("unknown entry version %d", found)
+	}
+	return r
+}
+
 // Err returns the first error, or nil.
 func (r *Reader) Err() error { return r.err }
 

@@ -180,7 +180,7 @@ func (s *walStore) TruncateTail(from uint64) error {
 func (s *walStore) Files() (files []File) {
 	for _, f := range *s.listed.Load() {
 		if !f.SealTime.IsZero() {
-			files = append(files, File{First: f.MinIndex, Last: f.MaxIndex, Bytes: int64(f.IndexStart)})
+			files = append(files, File{Last: f.MaxIndex, Bytes: int64(f.IndexStart)})
 		}
 	}
 	return files
@@ -225,8 +225,8 @@ func segmentPath(dir string, info types.SegmentInfo) string {
 
 // File describes a full (sealed) file of the log.
 type File struct {
-	First, Last uint64 // indexes of the entries
-	Bytes       int64
+	Last  uint64 // index of the last entry
+	Bytes int64
 }
 
 // sizer is a Store that knows its full files. The oldest comes first.

@@ -46,13 +46,7 @@ func appendNumbers(dst []byte, numbers ...int64) []byte {
 }
 
 // newReader returns a reader of a value after its version byte.
-func newReader(value []byte) *wire.Reader {
-	r := wire.NewReader(value)
-	if version := r.U8(); version != formatVersion {
-		r.Failf("unknown entry version %d", version)
-	}
-	return r
-}
+func newReader(value []byte) *wire.Reader { return wire.NewEntryReader(value, formatVersion) }
 
 func (g *Group) append(dst []byte) []byte {
 	dst = wire.AppendBool(append(dst, formatVersion), g.Conflation)

@@ -325,7 +325,7 @@ func (b *batch) evalMultiKey(tx Reader, ops []Op) (err error) {
 // getPrefix runs a getPrefix.
 func (b *batch) getPrefix(tx Reader, op *Op, r *Result) error {
 	lower := documentKey(b.tenant, op.NS, op.Key)
-	upper := prefixEnd(lower)
+	upper := PrefixEnd(lower)
 	if op.After != nil {
 		after := append(documentKey(b.tenant, op.NS, *op.After), 0)
 		if bytes.Compare(after, lower) > 0 {

@@ -48,7 +48,6 @@ const (
 
 // Error describes a batch that was rejected before being proposed. Nothing was stored.
 type Error struct {
-	Status int    // HTTP status
 	Code   string // CodeBadRequest or CodeTooLarge
 	Reason string // one of the detailed reasons
 	Detail string // one sentence
@@ -58,9 +57,9 @@ var _ error = (*Error)(nil)
 
 func (e *Error) Error() string { return e.Reason + ": " + e.Detail }
 
-// badRequest returns an Error with status 400.
+// badRequest returns an Error with CodeBadRequest.
 func badRequest(reason, format string, args ...any) *Error {
-	return &Error{Status: 400, Code: CodeBadRequest, Reason: reason, Detail: fmt.Sprintf(format, args...)}
+	return &Error{Code: CodeBadRequest, Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }
 
 // withIndex adds the index of the operation to an error.

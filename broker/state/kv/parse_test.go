@@ -116,12 +116,12 @@ func TestParseBatchRejectsInvalidInput(t *testing.T) {
 			t.Errorf("%.120s: %v, want %s", tc.body, err, tc.reason)
 			continue
 		}
-		status, code := 400, kv.CodeBadRequest
+		code := kv.CodeBadRequest
 		if tc.reason == kv.ValueTooLarge {
-			status, code = 413, kv.CodeTooLarge
+			code = kv.CodeTooLarge
 		}
-		if rejected.Status != status || rejected.Code != code {
-			t.Errorf("%.120s: status %d, code %s", tc.body, rejected.Status, rejected.Code)
+		if rejected.Code != code {
+			t.Errorf("%.120s: code %s", tc.body, rejected.Code)
 		}
 	}
 }

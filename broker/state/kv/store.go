@@ -47,9 +47,9 @@ func writeChange(tx Tx, key []byte, c change) error {
 	return tx.Set(key, next.append(nil))
 }
 
-// prefixEnd returns the first key above all keys with this prefix. Such a key always exists,
+// PrefixEnd returns the first key above all keys with this prefix. Such a key always exists,
 // because a prefix begins with a table byte.
-func prefixEnd(prefix []byte) []byte {
+func PrefixEnd(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	for len(end) > 0 && end[len(end)-1] == 0xff {
 		end = end[:len(end)-1]
@@ -72,7 +72,7 @@ func Find(tx Reader, tenant [16]byte, now, ttlNow record.Micros, ns, key string)
 // expired.
 func NextKey(tx Reader, tenant [16]byte, ns, from string) (next string, ok bool, err error) {
 	base := documentKey(tenant, ns, "")
-	err = tx.Scan(documentKey(tenant, ns, from), prefixEnd(base), func(key, _ []byte) bool {
+	err = tx.Scan(documentKey(tenant, ns, from), PrefixEnd(base), func(key, _ []byte) bool {
 		next = string(key[len(base):])
 		ok = true
 		return false
@@ -82,7 +82,7 @@ func NextKey(tx Reader, tenant [16]byte, ns, from string) (next string, ok bool,
 
 // NextTenant returns the first tenant above the given one that has a document, live or expired.
 func NextTenant(tx Reader, after [16]byte) (next [16]byte, ok bool, err error) {
-	from := prefixEnd(append([]byte{tableDocument}, after[:]...))
+	from := PrefixEnd(append([]byte{tableDocument}, after[:]...))
 	err = tx.Scan(from, []byte{tableDocument + 1}, func(key, _ []byte) bool {
 		next = [16]byte(key[1:])
 		ok = true
@@ -115,7 +115,7 @@ type Name struct{ NS, Key string }
 // documents are included until they are removed. The search begins at the name from.
 func Names(tx Reader, tenant [16]byte, from Name, limit int) (names []Name, err error) {
 	prefix := append([]byte{tableDocument}, tenant[:]...)
-	err = tx.Scan(documentKey(tenant, from.NS, from.Key), prefixEnd(prefix), func(key, _ []byte) bool {
+	err = tx.Scan(documentKey(tenant, from.NS, from.Key), PrefixEnd(prefix), func(key, _ []byte) bool {
 		nsLen := key[len(prefix)]
 		rest := string(key[len(prefix)+1:])
 		names = append(names, Name{NS: rest[:nsLen], Key: rest[nsLen:]})

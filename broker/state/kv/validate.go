@@ -63,7 +63,7 @@ func validateOp(op *Op) *Error {
 	}
 	if op.Kind == Put || op.Kind == PutIfAbsent {
 		if len(op.Value) > MaxValue {
-			return &Error{Status: 413, Code: CodeTooLarge, Reason: ValueTooLarge,
+			return &Error{Code: CodeTooLarge, Reason: ValueTooLarge,
 				Detail: "the value is larger than 65536 bytes of compact JSON"}
 		}
 		if len(op.Value) == 0 {

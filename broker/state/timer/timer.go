@@ -52,10 +52,7 @@ func dueKey(q record.QueueID, due record.Micros, key string) []byte {
 }
 
 func decode(key string, value []byte) (*Timer, error) {
-	r := wire.NewReader(value)
-	if version := r.U8(); version != formatVersion {
-		r.Failf("unknown entry version %d", version)
-	}
+	r := wire.NewEntryReader(value, formatVersion)
 	t := &Timer{Key: key, Due: record.Micros(r.I64()), Partition: r.String(), Flags: r.U32()}
 	t.Times = eventtime.ReadSummary(r)
 	t.Block = r.Bytes()
@@ -105,14 +102,13 @@ func Take(tx kv.Tx, q record.QueueID, key string) (*Timer, error) {
 	return t, errors.Join(tx.Delete(timerKey(q, key)), tx.Delete(dueKey(q, t.Due, key)))
 }
 
-// Next returns the key and due time of the earliest timer of a queue; due is 0 if there is none.
-func Next(store kv.Reader, q record.QueueID) (key string, due record.Micros, err error) {
+// First returns the position of the earliest timer of a queue. Due is 0 if there is none.
+func First(store kv.Reader, q record.QueueID) (first Position, err error) {
 	err = store.Scan(prefix(tableDue, q), prefix(tableDue, q+1), func(entry, _ []byte) bool {
-		due = record.Micros(binary.BigEndian.Uint64(entry[prefixLen:]))
-		key = string(entry[prefixLen+8:])
+		first = positionOf(entry)
 		return false
 	})
-	return key, due, err
+	return first, err
 }
 
 // DeleteAll removes all timers of a queue.
