@@ -141,7 +141,7 @@ func (f *lifecycleFlags) print(ctx context.Context, cmd *cobra.Command, c *clien
 			"remove the bucket's rules with `aws s3api delete-bucket-lifecycle`")
 	case len(rules) > maxLifecycleRules:
 		return fmt.Errorf("%d rules are needed, and S3 accepts %d: write one rule for all queues instead "+
-			"(see `queen docs iceberg with-a-rule-of-your-own`)", len(rules), maxLifecycleRules)
+			"(see `queen docs lake expire-with-your-own-rule`)", len(rules), maxLifecycleRules)
 	case f.merge == "":
 		warnf(cmd, "applying these rules removes all other rules of the bucket: use --merge to keep them")
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 // This file prints the statements with which query engines (readers) open Iceberg tables.
-// docs/iceberg.md shows the same statements.
+// docs/iceberg.md shows those for DuckDB and PyIceberg.
 
 // icebergReader has the statements of one reader.
 type icebergReader struct {

@@ -522,10 +522,7 @@ func TestIcebergPageShowsWhatAttachPrints(t *testing.T) {
 	l := newTableLake(t)
 	l.publish(1)
 	at := Location{Bucket: "lake", Endpoint: "http://127.0.0.1:6639", Region: "us-east-1", PathStyle: true}
-	for _, reader := range IcebergReaders() {
-		if reader == "athena" { // it needs no statement to find a table
-			continue
-		}
+	for _, reader := range []string{"duckdb", "pyiceberg"} {
 		var out bytes.Buffer
 		err := Attach(t.Context(), l, Options{Prefix: "queen"}, reader, at, "http://127.0.0.1:6632/iceberg", &out)
 		_, statements, _ := bytes.Cut(out.Bytes(), []byte("requires one.\n"))

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestSparkStreamGetsEveryRecordOnce runs the example of docs/iceberg.md on a table whose first
-// snapshots have expired. While the stream is stopped, the table gets many windows, a new column, a
-// compaction of records that the stream has not read yet, and a drop.
+// TestSparkStreamGetsEveryRecordOnce runs the example of docs/reference/lake.md on a table whose
+// first snapshots have expired. While the stream is stopped, the table gets many windows, a new
+// column, a compaction of records that the stream has not read yet, and a drop.
 func TestSparkStreamGetsEveryRecordOnce(t *testing.T) {
 	l := newTypedLake(t)
 	push := func(windows int) {
@@ -59,7 +59,7 @@ func TestSparkStreamGetsEveryRecordOnce(t *testing.T) {
 	}
 }
 
-// stream is a run of the example in docs/iceberg.md.
+// stream is a run of the example in docs/reference/lake.md.
 type stream struct {
 	spark *session
 	dir   string // replaces /data
@@ -68,13 +68,13 @@ type stream struct {
 
 // startStream runs all three steps of the example.
 func startStream(t *testing.T, spark *session, root string) *stream {
-	page, err := os.ReadFile(filepath.Join(root, "docs", "iceberg.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "reference", "lake.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	example := regexp.MustCompile("(?s)## Follow a table as a stream.*?```python\n(.*?)```").FindSubmatch(page)
 	if example == nil {
-		t.Fatal("docs/iceberg.md has no example of a stream")
+		t.Fatal("docs/reference/lake.md has no example of a stream")
 	}
 	s := &stream{spark: spark, dir: t.TempDir()}
 	s.code = strings.ReplaceAll(string(example[1]), `"/data/`, `"`+s.dir+"/")
