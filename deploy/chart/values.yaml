@@ -1,4 +1,4 @@
-# `queen docs kubernetes` explains how to install, upgrade, scale, back up and restore.
+# `queen docs kubernetes` explains how to install, upgrade, back up and restore.
 
 # The number of nodes: 1, 3, 5 or 7. After raising it, add the new members. Before lowering it, remove
 # members. No running pod restarts.
@@ -55,7 +55,7 @@ extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# An upgrade alone cannot change these. See `queen docs kubernetes enlarge-the-volumes`.
+# An upgrade alone cannot change these. See `queen docs operations enlarge-the-volumes`.
 storage:
   # For seven days at 1 GiB of records per hour.
   size: 250Gi

@@ -143,7 +143,8 @@ func TestMoveAfterACommit(t *testing.T) {
 	}
 }
 
-// This test follows "Mirror a queue again" in docs/operate.md. It waits two minutes for late requests.
+// This test follows "Mirror a queue again" in docs/reference/operations.md. It waits two minutes
+// for late requests.
 func TestQueueIsMirroredAgainInAnotherFormat(t *testing.T) {
 	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")

@@ -12,7 +12,7 @@ import (
 	"queen/test/harness"
 )
 
-// This test follows "Rebuild a node from its raft log" in docs/recovery.md.
+// This test follows "Rebuild a node from its raft log" in docs/reference/operations.md.
 func TestOperatorRebuildsANode(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.Env{}.With("QUEEN_SCRUB_INTERVAL_SECONDS", "3"))
@@ -46,8 +46,8 @@ func TestOperatorRebuildsANode(t *testing.T) {
 	}
 }
 
-// This test follows "Records that no node can read" in docs/recovery.md. It waits two minutes for
-// late requests.
+// This test follows "Records that no node can read" in docs/reference/operations.md. It waits two
+// minutes for late requests.
 func TestOperatorGivesUpRecordsThatNoNodeCanRead(t *testing.T) {
 	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")

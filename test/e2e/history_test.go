@@ -209,8 +209,8 @@ func TestVerifyReportsDeletedNewestWindows(t *testing.T) {
 	l.fail("windows 1 to 2 are missing", "verify", l.dir, "--broker", b.URL)
 }
 
-// This test follows the runbook "Start again without the data directory" in docs/recovery.md, on a
-// lake whose first window has expired.
+// This test follows the runbook "Start again without the data directory" in
+// docs/reference/operations.md, on a lake whose first window has expired.
 func TestRunbookLostDataDirectory(t *testing.T) {
 	t.Parallel()
 	for _, listing := range []string{"allowed", "denied"} {

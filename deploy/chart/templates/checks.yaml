@@ -71,7 +71,7 @@
 {{- $pod := printf "%s-%d" $name $ordinal }}
 {{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "conditions" list }}
 {{- if and (eq .type "Ready") (eq .status "True") }}
-{{- fail (printf "replicas=%v would stop %s, which is still ready: first remove node %d from the cluster, as `queen docs kubernetes scale` shows" $.Values.replicas $pod (add1 $ordinal)) }}
+{{- fail (printf "replicas=%v would stop %s, which is still ready: first remove node %d from the cluster, as `queen docs operations scale` shows" $.Values.replicas $pod (add1 $ordinal)) }}
 {{- end }}
 {{- end }}
 {{- end }}
