@@ -200,7 +200,7 @@ func (b *Broker) serveSegment(req raftnode.FileRequest) ([]byte, error) {
 	wrote := b.suspension == nil && end >= req.Off+req.Length // so missing bytes are damage
 	if err == nil && int64(len(part)) < req.Length && applied < req.Applied && !wrote {
 		return nil, errors.New("the node has not caught up yet; if it never does, see " +
-			"`queen docs recovery records-that-no-node-can-read`")
+			"`queen docs operations records-that-no-node-can-read`")
 	}
 	return part, err
 }

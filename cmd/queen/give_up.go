@@ -21,7 +21,7 @@ from its raft log, which loses nothing.
 
 Consumers and fetches then pass over the records, and the lake lists them as lost. A sink that was
 stuck first waits about two and a half minutes for requests that are still on their way. See
-"queen docs recovery records-that-no-node-can-read".
+"queen docs operations records-that-no-node-can-read".
 
 ` + adminTenantHelp
 

@@ -22,7 +22,7 @@ clients but mirror nothing, until you say what the new lake gets:
   --again      also the records of the old lake that the log still has
 
 Window numbers continue in both cases, and the old lake stays as it is. A tenant's sink needs no
-command: it continues in the lake of its new settings. See "queen docs operate change-the-lake".
+command: it continues in the lake of its new settings. See "queen docs operations change-the-lake".
 
 ` + adminHelp
 
@@ -35,7 +35,7 @@ their directories in the lake. Empty these directories yourself, because the sin
 The sink waits about two and a half minutes for requests that are still on their way. Once the
 directories are empty, it mirrors what the log still has, from the sink's start position on, with
 the current settings. That includes a change of QUEEN_S3_START to earliest. Window numbers continue.
-Retention goes on in the meantime. See "queen docs operate mirror-a-queue-again".
+Retention goes on in the meantime. See "queen docs operations mirror-a-queue-again".
 
 ` + adminTenantHelp
 

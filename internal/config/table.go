@@ -190,7 +190,7 @@ func brokerSettings() []Setting {
 			Env: "QUEEN_CONFIRM_CLOCK_DATE", Scope: Broker,
 			Purpose: "today's date in UTC, as YYYY-MM-DD, to confirm a jump of more than QUEEN_MAX_CLOCK_JUMP_DAYS; " +
 				"it counts only on that day and the next, and is safe to leave set " +
-				"(see `queen docs operate start-after-more-than-30-days`)",
+				"(see `queen docs operations start-after-more-than-30-days`)",
 			parse: parseConfirmedDate,
 		},
 		{

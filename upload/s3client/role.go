@@ -122,5 +122,5 @@ func describeSTSError(err error) (answer, advice string) {
 	case code == "Throttling", status >= 500:
 		return answer, "STS is overloaded or failing; retrying"
 	}
-	return answer, "see `queen docs deploy assume-a-role`"
+	return answer, "see `queen docs operations assume-a-role`"
 }

@@ -21,7 +21,7 @@ var ErrDiskFull = errors.New("raft log disk is full")
 // ErrDiverged reports that the leader's log contradicts an entry that this node has applied.
 var ErrDiverged = errors.New("the nodes have two histories, for example because a majority has returned to old " +
 	"disk copies; this node may have the only copy of acknowledged records, so preserve its data directory " +
-	"(see `queen docs recovery a-node-contradicts-the-leader`)")
+	"(see `queen docs operations a-node-contradicts-the-leader`)")
 
 var errLogFailed = errors.New("raft log is read-only after a failed write")
 
