@@ -11,7 +11,7 @@ import (
 	"queen/stages/record"
 )
 
-// This is the audit of retention (contract S10, B6; design invariant 2). It mixes pushes, retention
+// This is the audit of retention (design invariant 2). It mixes pushes, retention
 // in small steps, deleted and recreated queues, crashes, file removal, and sinks that lag, redo
 // windows or start late. The listing of an open window must never change. In the end, each record
 // must be in exactly one object or `lost` range, even if a recreated queue has reused its offset.
@@ -39,7 +39,7 @@ func TestEachRecordIsCommittedOrReportedLostOnce(t *testing.T) {
 const minute = record.Micros(60_000_000)
 
 // With a retention of 60 s and windows of 5 minutes, most records expire before their window
-// closes. Retention still loses nothing, because it waits for the sink (contract S10). The same is
+// closes. Retention still loses nothing, because it waits for the sink. The same is
 // true for maxWaitTimeSeconds.
 //
 // Retention waits for two windows, plus the guard, plus one minute. A sink that is further behind

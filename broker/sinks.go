@@ -316,7 +316,7 @@ func (b *Broker) requestFlushes(ctx context.Context, tenant [16]byte, all []pend
 	for _, f := range all {
 		key := flushPrefix + record.EscapeName(f.Queue)
 		if len(key) > kv.MaxKey {
-			// The name is too long for a KV key, so no sink can mirror the queue either (contract B9).
+			// The name is too long for a KV key, so no sink can mirror the queue either.
 			continue
 		}
 		value, err := sinkapi.MarshalEntry(f.flushRequest)

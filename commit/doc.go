@@ -21,7 +21,7 @@
 //	                 (other packages sort, encode and upload the records)
 //	CommitStage      write the commit pointer
 //
-// Invariants (contract S3 to S6, B1, B2):
+// Invariants:
 //
 //   - A process that has lost the lease cannot write. Each write of the other three entries is an
 //     atomic batch that also rewrites the lease, on the condition that nobody else has changed

@@ -16,7 +16,7 @@ import (
 
 // Lease is this process's handle on the sink lease of one queue. The sink lease is a KV entry with
 // a TTL that names the only process that may mirror the queue. If the owner dies, the entry expires
-// and another node takes over (contract S3, S4).
+// and another node takes over.
 //
 // The lease is renewed by Refresh, and by every fenced write. A fenced write is a KV batch that
 // also rewrites the lease entry, and that fails if the entry's version has changed.
@@ -61,8 +61,7 @@ type Store struct {
 	TTL      time.Duration // lease TTL; see RoundTTL
 	Backoff  Backoff       // for retrying fenced writes
 	// RetentionWait is how long retention waits for this sink after a record has expired. If the
-	// sink takes longer, the record is removed and a manifest lists the record as lost (contract
-	// S10).
+	// sink takes longer, the record is removed and a manifest lists the record as lost.
 	RetentionWait record.Micros
 }
 

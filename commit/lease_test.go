@@ -119,7 +119,7 @@ func TestReleaseSkipsUnclaimedLeases(t *testing.T) {
 }
 
 // A refresh and a commit both change the version of the lease. Even on a slow store, neither may
-// make the other's version check fail (contract B2). Each rejected write would cost two more
+// make the other's version check fail. Each rejected write would cost two more
 // batches: one to read the entries, and one to write again.
 func TestLeaseNeverFencesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

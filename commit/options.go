@@ -10,7 +10,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Crash points are the places at which tests stop the process to check recovery (contract S15).
+// Crash points are the places at which tests stop the process to check recovery.
 const (
 	PointAfterIntent  = "after_intent"
 	PointBeforeCommit = "before_commit"

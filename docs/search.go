@@ -165,7 +165,7 @@ func (e *entry) score(phrase string, words []string) (score float64) {
 
 	// Guides come before the reference, and pages for maintainers come last.
 	switch {
-	case strings.HasPrefix(e.Path, "internals/"), e.Path == "DESIGN.md", e.Path == "reference/contract.md":
+	case strings.HasPrefix(e.Path, "internals/"), e.Path == "DESIGN.md":
 		return score * 0.5
 	case strings.HasPrefix(e.Path, "reference/"):
 		return score * 0.85

@@ -63,7 +63,7 @@ func TestLinesHaveExactBytes(t *testing.T) {
 }
 
 // golden has the hash of each encoder's output, by encoder id. If a hash changes, the encoder id
-// must change too (contract B1). Otherwise nodes with the old and the new encoder would write
+// must change too. Otherwise nodes with the old and the new encoder would write
 // different bytes under one key.
 var golden = map[string]string{
 	jsonlEncoder + "gzip 1 b512k":             "073463ad5f2da910e7c5abd675fd230c2f9df7719a64b26b453f88fb898e05e3",
@@ -473,7 +473,7 @@ func (g *blockingWriter) Write(p []byte) (int, error) {
 
 // In every format, a payload that could not be decrypted is written as a JSON string of the stored
 // bytes. That holds even if the bytes are an encryption envelope, which is valid JSON. A decrypted
-// payload is written unchanged (contract S9).
+// payload is written unchanged.
 func TestUndecryptedPayloadsBecomeStrings(t *testing.T) {
 	const envelope = `{"encrypted":"AA==","iv":"AAAAAAAAAAAAAAAAAAAAAA==","authTag":"AAAAAAAAAAAAAAAAAAAAAA=="}`
 	for _, f := range formats(t) {

@@ -30,7 +30,7 @@ type Rows = rows.Rows
 
 // Format writes one kind of object. Its output depends only on the content of the rows: it is
 // identical on every node, for any number of workers and cores. So a window that is redone gets the
-// same bytes (contract B1).
+// same bytes.
 type Format interface {
 	Name() string        // jsonl or parquet
 	Compression() string // zstd, gzip or none for jsonl; zstd or snappy for parquet

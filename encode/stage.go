@@ -17,7 +17,7 @@ type ReadFunc func(
 
 // EncoderError reports that a window's intent specifies an encoder that this binary does not have.
 // Using another encoder would write different bytes under the same key. So the holder of the sink
-// lease must first rewrite the intent (contract B1).
+// lease must first rewrite the intent.
 type EncoderError struct {
 	K          uint64
 	Want, Have string // encoder ids of the intent and of this binary

@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// Budget limits the total memory of all sinks of a node, in bytes (contract B3).
+// Budget limits the total memory of all sinks of a node, in bytes.
 //
 // A window holds its memory until the bucket has stored the window, so a sink whose bucket hangs
 // could keep all other sinks waiting for memory. Each sink therefore has an Account, and the budget

@@ -72,7 +72,7 @@ func TestSimilarNamesHaveDistinctKeys(t *testing.T) {
 	}
 }
 
-// A queue whose keys would be too long for a store is rejected before any upload (contract B9).
+// A queue whose keys would be too long for a store is rejected before any upload.
 func TestOverlongKeysAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		name          string

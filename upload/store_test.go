@@ -95,7 +95,7 @@ func TestRealStoreVerifiesUnnormalizedKeys(t *testing.T) {
 	}
 }
 
-// Errors explain their cause with a real store too, not only with the fake (contract B8).
+// Errors explain their cause with a real store too, not only with the fake.
 func TestRealStoreErrorsHaveHints(t *testing.T) {
 	for wantText, change := range map[string]func(*s3client.Options){
 		"there is no bucket \"other\"":          func(o *s3client.Options) { o.Bucket = "other" },

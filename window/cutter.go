@@ -102,7 +102,7 @@ func (a Align) floor(t record.Micros) record.Micros {
 //	at the watermark only:      close there for age, pressure, drain, flush or loss
 //
 // All records of a backlog are old, so the age rule would cut a backlog into one tiny window for
-// each batch (contract B7). The age rule is therefore suspended while the source is still reading a
+// each batch. The age rule is therefore suspended while the source is still reading a
 // backlog. The cutter recognizes that state by an append whose timestamp equals the watermark.
 type Cutter struct {
 	rules Rules

@@ -1,6 +1,5 @@
 // Package api is the broker's HTTP interface. It turns requests into commands or reads of the
-// applied state. Its responses have the format of the product that Queen is compatible with (R1 and
-// R6 in docs/reference/contract.md).
+// applied state. Its responses have the format of Queen MQ, whose clients must work unchanged.
 //
 // There is one route table (routes.go), and errors.go gives each error code its status. Related
 // routes share a file, such as pop.go, kv.go or queues.go. A handler either returns an error and
@@ -19,7 +18,7 @@
 // matched as it was sent, still escaped, and its segments are percent-decoded exactly once. Nothing
 // is cleaned or redirected, so `a%2Fb`, `..` and an empty name stay what the client wrote.
 //
-// Where the contract leaves a choice, this package does the following:
+// Where Queen MQ's API leaves a choice, this package does the following:
 //
 //   - A known path with an unsupported method gets a 405 with an Allow header, in the standard
 //     error format. HEAD is served wherever GET is, except for pops.

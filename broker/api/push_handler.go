@@ -9,7 +9,7 @@ import (
 )
 
 // handlePush serves POST /api/v1/push. A push is one command: all or nothing, with one timestamp
-// for all its partitions (contract R6). The body is parsed in one pass. Payloads are not copied
+// for all its partitions. The body is parsed in one pass. Payloads are not copied
 // until they are written into the command.
 func (s *server) handlePush(w http.ResponseWriter, r *request, _ []string) error {
 	if err := r.call.CheckStorage(r.Context()); err != nil {

@@ -137,7 +137,7 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 
 // TestParsePushMemoryIsBounded checks that parsing a push of the smallest records takes little more
 // memory than its body. The limit allows twice as much, because slices.Grow allocates twice with
-// the race detector. Parsing once took 18 times the size of the body.
+// the race detector.
 func TestParsePushMemoryIsBounded(t *testing.T) {
 	items := strings.Repeat(`{"queue":"q","payload":1},`, service.MaxPushRecords)
 	body := []byte(`{"items":[` + strings.TrimSuffix(items, ",") + `]}`)

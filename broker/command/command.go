@@ -54,7 +54,7 @@ const (
 // Sizes, in bytes.
 const (
 	// MaxEntry is the maximum size of a raft entry. The raft-wal library cannot reopen a log with
-	// an entry of 64 MiB or more (contract R6).
+	// an entry of 64 MiB or more.
 	MaxEntry   = 48 << 20
 	HeaderSize = 36 // length of a command before its body
 )

@@ -13,7 +13,7 @@ import (
 )
 
 // MaxAppends is the maximum number of appends in one push. An append holds the records for one
-// partition. The limit bounds how long a push blocks other writes (contract R6).
+// partition. The limit bounds how long a push blocks other writes.
 const MaxAppends = 100_000
 
 // MaxNameBytes limits the names of a tenant, a queue and a partition together, and likewise those of a

@@ -9,7 +9,7 @@ import (
 
 // The log clock is the time that the entries of the log carry. These limits say how it follows the
 // wall clock. The log clock never goes back, so if it follows a wrong jump, that cannot be undone
-// (contract R4, design invariant 1).
+// (design invariant 1).
 const (
 	jumpThreshold   = 10 * time.Second // a wall clock further ahead than this has jumped
 	jumpAcceptDelay = 60 * time.Second // how long a jump must persist to be accepted

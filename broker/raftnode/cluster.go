@@ -14,7 +14,7 @@ import (
 )
 
 // Cluster timeouts. Followers detect a dead leader after 1 to 2 s, and an election takes about one
-// more second: clients wait for at most about 4 s while the leader changes (contract R3).
+// more second: clients wait for at most about 4 s while the leader changes.
 const (
 	heartbeatTimeout = time.Second
 	leaseTimeout     = 500 * time.Millisecond // a leader that hears from no majority for this long steps down

@@ -20,7 +20,7 @@ const (
 	promoteMaxLag   = 1000                 // a learner that lags by more entries is not promoted
 )
 
-// Membership describes the cluster membership, in the format of the API (contract R3).
+// Membership describes the cluster membership, in the format of the API.
 type Membership struct {
 	NodeID int `json:"nodeId"`
 	// Source is "leader" if this is the leader's view, otherwise "follower".

@@ -16,8 +16,8 @@ import (
 // pushTimeout is how long a push may wait for its command to be stored.
 const pushTimeout = 30 * time.Second
 
-// Push stores p as one command: all or nothing, with one timestamp for all its partitions (contract
-// R6). p must have at least one record. The caller needs write-only access, and must pass
+// Push stores p as one command: all or nothing, with one timestamp for all its partitions.
+// p must have at least one record. The caller needs write-only access, and must pass
 // CheckStorage and the limits on queues and partitions. The caller's subject is stored with each
 // record. The outcomes are valid until p is reset.
 func (c *Call) Push(p *Push) (Outcomes, error) {

@@ -11,7 +11,7 @@ import (
 
 // maxTTLStep limits how far one command advances the TTL clock: 1 s. Consumer leases and KV entries
 // expire on the TTL clock. Without the limit, a jump of the log clock would expire them all at once
-// (contract R4, docs/internals/formats.md section 2).
+// (docs/internals/formats.md section 2).
 const maxTTLStep = record.Micros(1_000_000)
 
 // step is one decoded command: its proposed time and its effect.

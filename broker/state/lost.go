@@ -18,8 +18,8 @@ import (
 )
 
 // Retention or a delete may remove records before a sink has read them. Such a loss must never be
-// silent, so the records are tracked as lost ranges until the window that reports them is committed
-// (contract B6). A lost range is a range of offsets in one partition. Each sink has one range per
+// silent, so the records are tracked as lost ranges until the window that reports them is
+// committed. A lost range is a range of offsets in one partition. Each sink has one range per
 // partition ID, or two while a window is open.
 //
 // Records that are lost to a delete are reported after their queue is gone. So ranges are keyed by

@@ -22,7 +22,7 @@ const SinkNamespace = "queen-s3"
 const sinkPrefix = "s3:"
 
 // maxEscapedName is the longest queue name that fits into one path component of an object key.
-// Every sink rejects a longer name with an error (contract B9), so no sink could ever list the
+// Every sink rejects a longer name with an error, so no sink could ever list the
 // losses of such a queue.
 const maxEscapedName = 255 - len("queue=")
 

@@ -47,7 +47,7 @@ type Options struct {
 //   - Apply is the only writer, and all effects of a raft entry become visible together: Apply
 //     holds the write lock from the first effect to the last, and readers hold the read lock.
 //   - The log clock increases with every command, whatever time was proposed. So a wall clock that
-//     goes back cannot reorder records (contract R4). The timestamp of a push is the clock after
+//     goes back cannot reorder records. The timestamp of a push is the clock after
 //     that increase, and is the same in all partitions of the push.
 //   - Nothing is added at or before safeTime (design invariant 1). Applied and Now advance only
 //     after the writes to the segments and pebble, and later commands get higher timestamps.

@@ -332,9 +332,8 @@ func reportClose(log zerolog.Logger, err error) int {
 	return exitOK
 }
 
-// abort ends the process with SIGABRT, so that tests can check recovery from a crash
-// (docs/reference/contract.md, S15). As in a real crash, no data is flushed and no deferred call
-// runs.
+// abort ends the process with SIGABRT, so that tests can check recovery from a crash.
+// As in a real crash, no data is flushed and no deferred call runs.
 func abort() {
 	// Without this, the runtime would turn the signal into exit code 2.
 	debug.SetTraceback("crash")

@@ -245,7 +245,7 @@ func request(t *testing.T, r *process, method, path, body string) string {
 }
 
 // TestEveryBrokerSettingTakesEffect checks that each broker setting has a visible effect on a
-// process, by trying a usual value and another value (docs/reference/contract.md, S11). The test
+// process, by trying a usual value and another value. The test
 // fails if a setting has no test case. The sink's settings are tested in package sink.
 func TestEveryBrokerSettingTakesEffect(t *testing.T) {
 	cases := brokerSettingCases(t)

@@ -5743,7 +5743,7 @@ components:
         raft: {type: string}
         voter: {type: boolean}
     raftnode.Membership:
-      description: Membership describes the cluster membership, in the format of the API (contract R3).
+      description: Membership describes the cluster membership, in the format of the API.
       type: object
       required:
         - nodeId
@@ -5868,7 +5868,7 @@ components:
       type: string
       enum: [string, long, double, boolean, timestamptz]
     sinkapi.Completeness:
-      description: Completeness says for which timestamps a lake has all records of a queue (contract B19). Each record with Since <= timestamp < Through is in the lake and in its table, unless the timestamp is in one of Losses. No record is added to that range later, unless an operator mirrors the queue again. All times are on the log clock, in microseconds since the epoch.
+      description: Completeness says for which timestamps a lake has all records of a queue. Each record with Since <= timestamp < Through is in the lake and in its table, unless the timestamp is in one of Losses. No record is added to that range later, unless an operator mirrors the queue again. All times are on the log clock, in microseconds since the epoch.
       type: object
       required: [sink, queue, since, through]
       properties:
@@ -6371,7 +6371,7 @@ components:
           description: tables whose published version Glue has not confirmed
           type: integer
     status.Health:
-      description: Health is the verdict on a sink. A healthy verdict has the number of owned queues. An unhealthy verdict has the reason and the first affected queue, if the sink has any queue. ReasonMissing is the only reason that comes with a healthy verdict, because the missing queue may be created at any time (contract S1).
+      description: Health is the verdict on a sink. A healthy verdict has the number of owned queues. An unhealthy verdict has the reason and the first affected queue, if the sink has any queue. ReasonMissing is the only reason that comes with a healthy verdict, because the missing queue may be created at any time.
       type: object
       required: [ok]
       properties:
@@ -6479,7 +6479,7 @@ components:
         - lag
         - missing
     status.Report:
-      description: Report is the `s3` object of GET /status. Here and in the types below, fields are in alphabetical order (contract S12), and timestamps are ISO 8601 in UTC with six fractional digits.
+      description: Report is the `s3` object of GET /status. Here and in the types below, fields are in alphabetical order, and timestamps are ISO 8601 in UTC with six fractional digits.
       type: object
       required: [controlPlane, mode, phase, sinks, threads]
       properties:

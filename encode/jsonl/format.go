@@ -61,7 +61,7 @@ func (f Format) Writer() string {
 }
 
 // Encoder identifies everything that affects the output: two binaries with the same Encoder write
-// the same bytes for the same rows. A node that redoes a window relies on that (contract B1).
+// the same bytes for the same rows. A node that redoes a window relies on that.
 func (f Format) Encoder() string { return version + " " + f.codec.Encoder() }
 
 // Memory is the peak memory for encoding one object, in bytes. Only the compressor counts.

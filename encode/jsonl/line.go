@@ -50,7 +50,7 @@ const (
 )
 
 // Append writes the lines of one append, byte for byte as docs/reference/formats.md 7.2 says. The
-// payload is copied and never parsed, so the lake has the producer's own text (contract S9).
+// payload is copied and never parsed, so the lake has the producer's own text.
 func (l *lineFormatter) Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error) {
 	if l.prefix == nil || name != l.partition {
 		l.partition = name

@@ -78,7 +78,7 @@ func (Format) ContentType() string { return "application/vnd.apache.parquet" }
 func (f Format) Writer() string { return writerID + f.name }
 
 // Encoder identifies everything that affects the output: two binaries with the same Encoder write
-// the same bytes for the same rows. A node that redoes a window relies on that (contract B1).
+// the same bytes for the same rows. A node that redoes a window relies on that.
 func (f Format) Encoder() string {
 	return fmt.Sprintf("%s groups %d weight, pages %d rows %d bytes, arrow-go %s, %s",
 		layoutVersion, groupWeight, pageRows, pageBytes, arrowVersion, f.id)
@@ -90,7 +90,7 @@ func (f Format) Encoder() string {
 //   - two of the three page buffers (rows.Memory counts the third);
 //   - a compressor, and the library's buffers.
 //
-// A record larger than a page needs up to eight times its size in addition (contract section 4).
+// A record larger than a page needs up to eight times its size in addition.
 // Such a record is held in the read buffer, in the page, in the compressor's output and in the row
 // group, and again for each string column that reads it.
 func (f Format) Memory(workers int) int64 {

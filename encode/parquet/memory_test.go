@@ -291,8 +291,7 @@ func TestLargestObjectsCanBeRead(t *testing.T) {
 	checkCells(t, snappy(), mustEncode(t, snappy(), long), long.Columns)
 }
 
-// Only one very large record at a time is held, however many workers there are (contract section
-// 4).
+// Only one very large record at a time is held, however many workers there are.
 func TestMemoryOfALargeRecord(t *testing.T) {
 	const size = 32<<20 + 1<<10
 	const workers = 16

@@ -165,7 +165,7 @@ func checkCells(t *testing.T, f Format, object []byte, columns []sinkapi.LakeCol
 }
 
 // Each case gives the same JSON value to a column of each type. The hash covers the zstd objects of
-// the fast cases. If it changes, layoutVersion must change too (contract B1).
+// the fast cases. If it changes, layoutVersion must change too.
 func TestEdgeCasesOfTypedColumns(t *testing.T) {
 	const golden = "5f74ac561a5aceb56717306f99f21bc8158b17d197005d527c5575fca44c5aa6"
 	cycle := func(values ...string) func(int) string {

@@ -15,7 +15,7 @@ func PayloadLen(rec *record.Record) int {
 }
 
 // AppendEncrypted appends a payload that could not be decrypted. Every format writes it as a JSON
-// string of the stored bytes, with U+FFFD for invalid UTF-8 (contract S9).
+// string of the stored bytes, with U+FFFD for invalid UTF-8.
 func AppendEncrypted(dst []byte, rec *record.Record) []byte {
 	return jsontext.AppendLossy(dst, rec.Payload)
 }

@@ -76,7 +76,7 @@ type Quotas struct {
 	BytesPerSecond    int64 // QUEEN_QUOTA_BYTES_PER_SECOND
 }
 
-// Cluster holds the settings of a cluster member (contract R3).
+// Cluster holds the settings of a cluster member.
 type Cluster struct {
 	Self   Peer          // this node's entry in Peers; zero if Peers does not list this node
 	Peers  []Peer        // QUEEN_RAFT_PEERS
@@ -95,7 +95,7 @@ type Peer struct {
 	Raft, HTTP string // host:port
 }
 
-// Sink holds the settings of one S3 sink (contract S11).
+// Sink holds the settings of one S3 sink.
 type Sink struct {
 	Tenant string // a sink that is configured in the environment belongs to the default tenant
 	Name   string // QUEEN_S3_SINK, default
@@ -109,7 +109,7 @@ type Sink struct {
 	AccessKey                        string
 	SecretKey, SessionToken          secret.String
 	KeyFiles                         KeyFiles
-	Ambient                          bool // use the default AWS credential chain (contract B11)
+	Ambient                          bool // use the default AWS credential chain
 	PathStyle                        bool
 	SSE, SSEKMSKeyID                 string
 

@@ -48,7 +48,7 @@ func (l *loader) checkCredentials() {
 }
 
 // resolveCredentials selects the credentials that sign requests: the configured keys, or else the
-// default AWS credential chain (contract B11). It rejects an incomplete key pair, because falling
+// default AWS credential chain. It rejects an incomplete key pair, because falling
 // back to another source might pick the wrong identity.
 func (s *Sink) resolveCredentials(env environment) error {
 	for _, pair := range [][2]string{

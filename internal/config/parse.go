@@ -292,7 +292,7 @@ func oneLine(v string) string {
 	return v
 }
 
-// instanceName returns this node's name in sink leases (contract S3). The default contains the node
+// instanceName returns this node's name in sink leases. The default contains the node
 // ID and the host. A configured name gets the suffix /node-<id>, so that two nodes with the same
 // environment never share a name.
 func instanceName(given string, node int, host string) string {

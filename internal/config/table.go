@@ -72,7 +72,7 @@ const (
 	// DefaultDir is the default data directory.
 	DefaultDir = "./queen-data"
 	// MaxBodyLimit is the largest value of QUEEN_MAX_BODY_BYTES: an entry of the log cannot be
-	// larger (contract R6).
+	// larger.
 	MaxBodyLimit = 48 << 20
 )
 

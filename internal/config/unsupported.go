@@ -11,7 +11,7 @@ import (
 
 // unsupportedVars lists variables that have no effect in Queen. They belong to the product whose
 // API Queen implements. Setting such a variable logs a warning, so that the operator does not rely
-// on it (contract R1).
+// on it.
 func unsupportedVars() []string {
 	return []string{
 		"DEFAULT_SUBSCRIPTION_MODE", "PARTITION_CLEANUP_DAYS",
@@ -36,7 +36,7 @@ func unsupportedVars() []string {
 func unsupportedPrefixes() []string { return []string{"QUEEN_RAFT_ADMIT_", "QUEEN_RAFT_SCRUB_"} }
 
 // obsoleteVars lists settings for running the sink as a separate process, which Queen does not do.
-// They are ignored, with one warning for all of them (contract S11).
+// They are ignored, with one warning for all of them.
 func obsoleteVars() []string { return []string{"QUEEN_S3_LISTEN", "QUEEN_S3_LOG_FORMAT"} }
 
 // kubernetesVar matches the variables that Kubernetes sets in every pod for a Service named queen

@@ -234,7 +234,7 @@ func matchGlob(pattern, text string) bool {
 	return text == "" || strings.HasSuffix(pattern, "*")
 }
 
-// Contract B11: without configured keys, the credentials of the process are used. If only one of
+// Without configured keys, the credentials of the process are used. If only one of
 // the two keys is set, the configuration is rejected.
 func TestIncompleteCredentialsAreRejected(t *testing.T) {
 	none := []string{"QUEEN_S3_ACCESS_KEY=", "QUEEN_S3_SECRET_KEY="}

@@ -18,7 +18,7 @@ import (
 // for the sink. The KV batch that writes a sink's row also registers the sink, even if the sink is
 // disabled. The batch that deletes the row unregisters the sink.
 //
-// If new settings turn out to be unusable, the old sink keeps running (contract B10). So new
+// If new settings turn out to be unusable, the old sink keeps running. So new
 // settings at first only add queues to the registration, and SinkStarted removes the old queues
 // later.
 

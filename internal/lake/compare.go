@@ -164,7 +164,7 @@ func (m *Manifest) payloadMatches(want, got []byte) bool {
 	return bytes.Equal(singleLine(want), got)
 }
 
-// singleLine returns a payload as JSONL stores it (contract S9). A record must fit on one line, so
+// singleLine returns a payload as JSONL stores it. A record must fit on one line, so
 // each raw CR or LF becomes a space. A missing payload becomes null.
 func singleLine(payload []byte) []byte {
 	if len(payload) == 0 {

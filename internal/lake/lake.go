@@ -1,6 +1,6 @@
 // Package lake reads a lake: the data objects and manifests that the sink writes, in a bucket or in
 // a directory (docs/reference/formats.md section 7). List shows what the lake holds. Verify audits
-// the whole lake, and can compare each record with the broker's log (contract B12). Only GC changes
+// the whole lake, and can compare each record with the broker's log. Only GC changes
 // a lake.
 //
 // The package deliberately has its own code for keys, manifests, lines and Iceberg metadata. If it

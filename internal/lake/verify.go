@@ -67,7 +67,7 @@ const maxManifest = 512 << 20
 // lake or the broker's queues cannot be listed. A failure to read one queue or table is a problem
 // of that queue or table, and the audit continues with the next.
 //
-// For each queue, Verify checks in this order (contract S2, S8, B12):
+// For each queue, Verify checks in this order:
 //   - Every key has a form that the sink writes.
 //   - From the first window that has not expired, no window is missing and none overlap.
 //   - Each manifest is in canonical form, matches its key, and has correct sums.

@@ -17,7 +17,7 @@ import (
 // TestEncryptedQueueIsMirroredOnlyWithKey checks a queue with encryptionEnabled. Its payloads are
 // plaintext in responses and in the lake, but never on disk, and no output contains the key. A node
 // without the key does not mirror the queue, and reports why. Once the node has the key again,
-// mirroring continues (contract R5, B1).
+// mirroring continues.
 func TestEncryptedQueueIsMirroredOnlyWithKey(t *testing.T) {
 	const key = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "queen-secret-key"})

@@ -403,7 +403,7 @@ func (n *Node) URL() string { return n.client.url() }
 // Close shuts the node down. The node stops accepting connections, /health returns 503 and long
 // polls complete. Concurrently, the sink drains and releases its sink leases, for at most
 // QUEEN_S3_SHUTDOWN_GRACE_MS. Then the broker flushes and closes. If ctx ends first, remaining work
-// is aborted without losing data (contract S13). Close is idempotent.
+// is aborted without losing data. Close is idempotent.
 func (n *Node) Close(ctx context.Context) error {
 	n.closeOnce.Do(func() {
 		close(n.stopping)

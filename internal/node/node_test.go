@@ -285,7 +285,7 @@ func (b fakeLakeStore) Open(_ context.Context, key string) (io.ReadCloser, error
 }
 
 // TestSinkMirrorsPushedRecords pushes the guide's records to a whole node, and audits the objects
-// in the store against the log (contract S1, S2, S9).
+// in the store against the log.
 func TestSinkMirrorsPushedRecords(t *testing.T) {
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "queen-secret-key"})
 	defer store.Close()

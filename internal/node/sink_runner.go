@@ -112,7 +112,7 @@ func (r *sinkRunner) start() {
 
 // drain begins to drain the sinks, and returns a function that waits for them. After the grace
 // period, or when ctx ends, the sinks are aborted. No data is lost: the next owner redoes each
-// window from its intent (contract S13).
+// window from its intent.
 func (r *sinkRunner) drain(ctx context.Context) (wait func()) {
 	if r == nil {
 		return func() {}

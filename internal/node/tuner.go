@@ -16,14 +16,14 @@ import (
 // sinks hold more memory. The growth then stays within 32 MiB while the sinks hold up to 512 MiB.
 // The extra collections are cheap, because the sinks' memory is mostly buffers without pointers.
 //
-// Those 32 MiB are half of the overhead that the contract (section 4) allows. The other half covers
+// Those 32 MiB are half of the 64 MiB that sinks may use beyond their budget. The other half covers
 // freed memory that Go retains (a tenth of the heap) and garbage created during a collection.
 //
 // With many small windows, the sinks reserve far more memory than they use, and collections are
 // expensive. Two rules avoid needless collections. The tuner assumes that the sinks use no more
 // than the live heap, and it lets the heap also grow by half of their unused budget.
 //
-// Ten thousand idle queues must cost less than 50 MB, including heap growth (contract section 4).
+// Ten thousand idle queues must cost less than 50 MB, including heap growth.
 // So GOGC is halved while the node is idle. That is cheap, because there is little garbage.
 //
 // While a window is being written and pushes arrive, GOMAXPROCS exceeds the number of CPUs (see

@@ -15,7 +15,7 @@ import (
 // Mirroring resumes within 10 s after an outage. While the bucket is down, the queues back off and
 // only the probes are frequent. The first probe that succeeds in time ends all delays.
 const (
-	// maxProbeInterval is the time between two probes of a working bucket (contract B8). The
+	// maxProbeInterval is the time between two probes of a working bucket. The
 	// interval is also at most one TTL of the sink leases.
 	maxProbeInterval = time.Minute
 	// maxProbeDelay is the time between two probes of a bucket that is down or under suspicion. The

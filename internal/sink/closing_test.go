@@ -122,8 +122,8 @@ func (s *scenario) run() {
 	l.stop()
 }
 
-// checkWindows reads all manifests and reports what violates contract S5 or B7. It returns the
-// number of windows.
+// checkWindows reads all manifests and reports each window that was closed against the rules. It
+// returns the number of windows.
 func (s *scenario) checkWindows() (n int) {
 	t := s.t
 	end := record.Beginning
@@ -157,7 +157,7 @@ func (s *scenario) checkWindows() (n int) {
 		boundary := unitOf(s.cfg.Align, m.End) == m.End && s.cfg.Align != "none"
 		full := weight >= s.cfg.TargetBytes || appends+1 > s.maxAppends
 		if m.End < s.backlogEnd && !boundary && !full {
-			t.Errorf("window %d of a backlog ends at %d, below %d, with %d appends of weight %d (B7)",
+			t.Errorf("window %d of a backlog ends at %d, below %d, with %d appends of weight %d",
 				k, m.End, s.backlogEnd, appends, weight)
 		}
 		end = m.End
@@ -179,7 +179,7 @@ func unitOf(align string, ts record.Micros) record.Micros {
 	return 0
 }
 
-// The rules for closing windows hold in random histories (contract S5, B7):
+// The rules for closing windows hold in random histories:
 //   - No window ends after safeTime minus the guard, or crosses an aligned hour or day.
 //   - Windows do not overlap, and never split the records of one timestamp.
 //   - No window is empty, and each record is in exactly one window.
@@ -205,7 +205,7 @@ func TestClosingRulesHoldInRandomHistories(t *testing.T) {
 	}
 }
 
-// An old backlog becomes a single window, even if it takes several reads of the log (contract B7).
+// An old backlog becomes a single window, even if it takes several reads of the log.
 // If the age limit applied after each read, the backlog would become many tiny windows.
 func TestBacklogIsOneWindow(t *testing.T) {
 	withFixture(t, func(w *fixture) {

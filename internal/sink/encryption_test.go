@@ -25,8 +25,8 @@ func failedFor(l *process, queue, wantText string) func() bool {
 	}
 }
 
-// Only a node with the key mirrors a queue with encrypted payloads, and the intent names that key
-// (contract B1). A node without the key leaves such a queue alone, even if a window has to be
+// Only a node with the key mirrors a queue with encrypted payloads, and the intent names that key.
+// A node without the key leaves such a queue alone, even if a window has to be
 // redone, but still mirrors the other queues.
 func TestOnlyNodeWithKeyMirrorsEncryptedQueue(t *testing.T) {
 	for _, c := range []struct{ key, wantText string }{

@@ -271,7 +271,7 @@ func (w *fixture) redoWithOtherEncoder() {
 }
 
 // An old owner's delayed write of an intent must fail, because a node without the sink lease may
-// write nothing (contract S4).
+// write nothing.
 func TestLateIntentOfAnOldOwner(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)

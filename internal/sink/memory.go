@@ -91,7 +91,7 @@ const (
 	// smallWindowBytes is the weight below which one worker is as fast as several. The weight of a
 	// window is the approximate size of its records before compression.
 	smallWindowBytes = 1 << 20
-	// maxBytesPerAppend is part of a promise to users (contract B3). A window's listing is the
+	// maxBytesPerAppend is part of a promise to users. A window's listing is the
 	// in-memory list of its appends and partitions. Memory pressure never closes a window while its
 	// listing fits into half of the budget, counting 40 bytes per append.
 	maxBytesPerAppend = 40

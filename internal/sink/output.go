@@ -159,7 +159,7 @@ func (o *output) rules(format encode.Format, maxWindow time.Duration, partitions
 	plan := o.shared.planFor(o.cfg, format, o.cfg.FetchConcurrency)
 	return window.Rules{
 		Target: max(1, o.cfg.TargetBytes),
-		// A window's age is measured on the log's clock (contract S5). But the code that cuts
+		// A window's age is measured on the log's clock. But the code that cuts
 		// windows sees a time that trails the log's clock by SafeGuard, so subtract SafeGuard.
 		MaxAge:     maxWindow - o.cfg.SafeGuard,
 		Align:      window.Align(o.cfg.Align),
@@ -168,7 +168,7 @@ func (o *output) rules(format encode.Format, maxWindow time.Duration, partitions
 }
 
 // adaptIntent checks that this node can redo the window of an intent. The node must have the
-// intent's encryption key, and support its format and layout (contract B1). If a build with another
+// intent's encryption key, and support its format and layout. If a build with another
 // encoder began the window, adaptIntent returns the intent with this build's encoder. Otherwise it
 // returns the intent unchanged.
 func (o *output) adaptIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
@@ -336,7 +336,7 @@ func (o *queueOutput) reportMoved(begun sinkapi.Intent) {
 	o.status.BucketChanged(begun.K, begun.Endpoint+"/"+begun.Bucket, keys)
 }
 
-// checkName rejects a queue name that is too long for object keys or KV keys (contract B9).
+// checkName rejects a queue name that is too long for object keys or KV keys.
 func (o *queueOutput) checkName() error {
 	if err := upload.ValidateKeyLengths(o.cfg.Prefix, o.cfg.Tenant, o.name, o.cfg.Layout); err != nil {
 		return err
@@ -350,7 +350,7 @@ func (o *queueOutput) checkName() error {
 
 // checkEncryptionKey rejects a queue that this node cannot decrypt. This node would write encrypted
 // envelopes where a node with the key writes plain payloads, so two attempts at a window would
-// differ (contract B1).
+// differ.
 func (o *queueOutput) checkEncryptionKey(info sinkapi.QueueInfo) error {
 	if err := o.canDecrypt(info.Key); err != nil {
 		err = fmt.Errorf("queue %q: %w: start this node with that QUEEN_ENCRYPTION_KEY", o.name, err)

@@ -61,7 +61,7 @@ func (r *settingsFixture) first() *process {
 	return l
 }
 
-// TestEverySetting checks contract S11: each setting has a visible effect on a running sink, at its
+// TestEverySetting checks that each setting has a visible effect on a running sink, at its
 // default and at another value. The test fails if a sink setting has no case. The broker's settings
 // are tested in cmd/queen.
 func TestEverySetting(t *testing.T) {

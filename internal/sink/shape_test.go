@@ -52,7 +52,7 @@ func isKind(kind string, v any) bool {
 	return isText && slices.Contains(strings.Split(kind, "/"), text)
 }
 
-// shapes returns the shapes of contract S12.
+// shapes returns the shapes of the `s3` block of GET /status, on which Queen MQ's scripts rely.
 func shapes() (block, sink, bucket, placement, memory, st shape) {
 	block = shape{
 		"mode": "in-process", "phase": "starting/running/stopped", "threads": "int", "controlPlane": "object",

@@ -25,7 +25,7 @@ const (
 var errStalled = fmt.Errorf("the bucket took more than %v for a request while other sinks waited for memory; "+
 	"retrying with a smaller share of the memory: check the bucket, or raise QUEEN_S3_MEMORY_MB", stallTimeout)
 
-// stallWatch keeps a bucket that hangs from delaying the other sinks (contract B10). All sinks
+// stallWatch keeps a bucket that hangs from delaying the other sinks. All sinks
 // share one memory budget, and a window holds its memory until the bucket responds.
 //
 // If a request of a pipeline has taken longer than stallTimeout while another sink waits for

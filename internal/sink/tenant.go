@@ -42,7 +42,7 @@ type TenantSettings struct {
 // Invariants:
 //   - At most one sink of the tenant runs: the next sink starts when the previous sink has drained.
 //   - A running sink is replaced only by a sink that has access to its bucket, so a mistake in new
-//     settings does not stop mirroring (contract B10).
+//     settings does not stop mirroring.
 type tenantSink struct {
 	// opts is nil for the default tenant's sink. The settings of that sink come from the
 	// environment and never change, so run is not called for it.

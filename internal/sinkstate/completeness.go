@@ -9,7 +9,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Completeness says for which timestamps a lake has all records of a queue (contract B19). Each
+// Completeness says for which timestamps a lake has all records of a queue. Each
 // record with Since <= timestamp < Through is in the lake and in its table, unless the timestamp is
 // in one of Losses. No record is added to that range later, unless an operator mirrors the queue
 // again. All times are on the log clock, in microseconds since the epoch.

@@ -57,8 +57,7 @@ type LiveEntry struct {
 
 // LocalKV reads the same entries as KV, but from this node's applied state. A read costs no log
 // entry and never waits. The node may be behind, so the sink uses the result only to decide when to
-// send a KV batch through the log (contract S7). Expired entries are left out. The caller owns the
-// result.
+// send a KV batch through the log. Expired entries are left out. The caller owns the result.
 type LocalKV interface {
 	// Entries returns the live entries under keys, in any order; keys without an entry are left
 	// out.

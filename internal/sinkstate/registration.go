@@ -16,7 +16,7 @@ import (
 // disabled. Retention and deletes go on meanwhile. So a sink is registered in the log as soon as it
 // is configured, before it touches its bucket. From then on the sink "covers" its queues, even
 // queues that do not exist yet. In a covered queue, retention waits for the sink, and any record
-// that is removed before the sink has read it is listed as lost (contract S10).
+// that is removed before the sink has read it is listed as lost.
 
 // Registration is what the log knows about a configured sink (docs/reference/formats.md section 8).
 // It binds the sink's name to one lake: see Binder.

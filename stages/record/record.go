@@ -14,7 +14,7 @@ import (
 
 // Micros is a time on the broker's log clock, in microseconds since the Unix epoch. The sink
 // derives window bounds only from record timestamps and safe times, never from the wall clock,
-// which differs between nodes (contract S5).
+// which differs between nodes.
 type Micros int64
 
 // Beginning precedes every timestamp. A sink with the start `earliest` reads each queue from
@@ -93,13 +93,13 @@ type Record struct {
 	TxID    []byte // transaction id as text, or the message id if the producer sent no transaction id
 	Payload []byte // the producer's own text, byte for byte; empty means "no payload"
 	// Encrypted is set if this node could not decrypt the payload. Payload is then the stored
-	// envelope (contract S9).
+	// envelope.
 	Encrypted bool
 }
 
 // Weight is the size in bytes with which one record counts towards TARGET_MB, MEMORY_MB and
-// bufferedBytes (the "uncompressed records" of contract S5). The weight is 64 plus the lengths of
-// the transaction id, the partition name and the payload text. A missing payload counts as 4 bytes.
+// bufferedBytes. The weight is 64 plus the lengths of the transaction id, the partition name
+// and the payload text. A missing payload counts as 4 bytes.
 func Weight(txID, partition, payload int) int {
 	if payload == 0 {
 		payload = 4

@@ -124,7 +124,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 // Nothing can have been uploaded under such a broken entry, so callers treat the entry as absent.
 //
 // A newer binary may have written unknown fields or types. That is not an error: ParseIntent
-// returns the bounds and sets Unknown, so that the window is left to a newer node (contract B1).
+// returns the bounds and sets Unknown, so that the window is left to a newer node.
 func ParseIntent(value []byte) (Intent, error) {
 	members, err := parseObject(value)
 	if err != nil {
@@ -199,12 +199,12 @@ func cutColumns(value []byte) []byte {
 }
 
 // Start is the entry that records where mirroring of a queue starts. The start is decided once, so
-// a restart or a new owner cannot move it (contract S11).
+// a restart or a new owner cannot move it.
 type Start struct {
 	Start string         `json:"start"` // earliest or latest
 	T     *record.Micros `json:"t,omitempty"`
 	// Wait is how long retention keeps an expired record that this sink has not mirrored yet, in
-	// microseconds. It applies to every kind of retention (contract S10). The value comes from the
+	// microseconds. It applies to every kind of retention. The value comes from the
 	// settings of the node that owns the queue, or from the registration if that has a longer wait.
 	Wait record.Micros `json:"wait"`
 }

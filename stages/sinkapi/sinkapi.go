@@ -14,7 +14,7 @@ import (
 
 // Intent is the entry that fixes window k before anything is uploaded. It has the window's bounds
 // and every value that affects the bytes or the keys, so that another node can write the same
-// window again after a crash (contract B1). The JSON form of an Intent is the stored entry
+// window again after a crash. The JSON form of an Intent is the stored entry
 // (docs/reference/formats.md section 8).
 type Intent struct {
 	K     uint64         `json:"k"`

@@ -22,8 +22,7 @@ type SinkSpec struct {
 func (s SinkSpec) Location() Location { return Location{Endpoint: s.Endpoint, Lake: s.Lake} }
 
 // RetentionWait returns how long retention keeps an expired record that a sink has not mirrored yet.
-// The wait is two windows, plus the guard, plus a minute, which is enough for a sink that keeps up
-// (contract S10).
+// The wait is two windows, plus the guard, plus a minute, which is enough for a sink that keeps up.
 func RetentionWait(maxWindow, guard time.Duration) record.Micros {
 	return record.Micros(0).Add(2*maxWindow + guard + time.Minute)
 }

@@ -376,7 +376,7 @@ func (s *soak) audit(l *load) {
 	}
 }
 
-// auditLosses checks that no loss is silent (S10 of the contract). A visitor deletes its queue even
+// auditLosses checks that no loss is silent. A visitor deletes its queue even
 // while the bucket is down, so its record is either mirrored or listed as lost. No other queue may lose one.
 func (s *soak) auditLosses() error {
 	var stats struct {

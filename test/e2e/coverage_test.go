@@ -14,8 +14,8 @@ import (
 	"queen/test/harness"
 )
 
-// The tests in this file check contract S10: from the moment that a sink is configured, every
-// acknowledged record is in the lake or listed as lost.
+// The tests in this file check that no loss is silent: from the moment that a sink is configured,
+// every acknowledged record is in the lake or listed as lost.
 
 // retentionRounds is long enough for a retention of one second to run twice.
 const retentionRounds = 12 * time.Second

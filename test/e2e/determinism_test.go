@@ -12,7 +12,7 @@ import (
 	"queen/test/harness"
 )
 
-// TestObjectBytesDoNotDependOnResources checks B1 and S2 of docs/reference/contract.md for
+// TestObjectBytesDoNotDependOnResources checks that the objects of a window are identical on
 // different machines. Two processes mirror the same log. The first has one core, little memory, one
 // reader and multipart uploads. The second has eight cores, much memory, many readers and single
 // PUTs. In every format, codec and layout, both must put the same bytes under the same keys. The

@@ -67,7 +67,7 @@ const distinctPartitions = 20_000
 
 // TestDistinctPartitions writes one object with very many partitions. They are all new to the
 // broker, and are pushed ten thousand at a time. The sink keeps a list of the window's partitions
-// and appends, which may take half of the memory budget (contract B3). The test sets a budget that
+// and appends, which may take half of the memory budget. The test sets a budget that
 // is large enough for this list, and the sink must stay within that budget.
 func TestDistinctPartitions(t *testing.T) {
 	partitions := distinctPartitions

@@ -13,7 +13,7 @@ import (
 	"queen/test/harness"
 )
 
-// TestRedoAcrossSettings checks B1 of docs/reference/contract.md with real processes. A broker
+// TestRedoAcrossSettings checks that a retry follows its intent, with real processes. A broker
 // crashes during a window, and restarts with other settings. The broker must redo the window with
 // the old settings, which the intent has recorded, so that no record is in two objects. The next
 // window must use the new settings. The test tries nine changes and every crash point.

@@ -175,7 +175,7 @@ func (o *retentionFixture) audit() {
 	harness.MustBeClean(o.t, o.g.Lake("lake"), b.URL)
 }
 
-// TestRetentionOverrun checks S10 and B6 of docs/reference/contract.md with real processes. If
+// TestRetentionOverrun checks with real processes that the loss of records is never silent. If
 // retention removes records before the sink has read them, one manifest must list their exact
 // offsets as lost. All other records must be in an object. This must hold after a kill -9 between
 // the removal and the commit, at the edges of a window, twice in a row, with the start "latest",

@@ -66,7 +66,7 @@ func wait[T any](ctx context.Context, done <-chan T) error {
 }
 
 // ownershipChecker checks that only the holder of a queue's sink lease writes the queue's KV
-// entries (contract S4). It records every write of a lease entry, and what else the same batch
+// entries. It records every write of a lease entry, and what else the same batch
 // wrote. Versions come from the log, so they give the true order of the writes, even if the
 // responses arrived in another order.
 //

@@ -43,7 +43,7 @@ func writeFile(t *testing.T, dir, name, text string) {
 }
 
 // Requests are signed with credentials from every source of the AWS SDK, including the session
-// token (contract B11). White space around the values is ignored.
+// token. White space around the values is ignored.
 func TestDefaultChainSupportsEverySource(t *testing.T) {
 	want := fakes3.Credentials{Access: "AKIDSOURCE", Secret: "source-secret", Token: "source-token"}
 	for name, prepare := range map[string]func(t *testing.T, dir string){
@@ -145,7 +145,7 @@ func newFakeSTS(t *testing.T, issue func(n int) fakes3.Credentials, ttl time.Dur
 }
 
 // Configured keys take precedence over all other credentials of the process, and a configured
-// session token is sent with them (contract B11).
+// session token is sent with them.
 func TestStaticKeysTakePrecedence(t *testing.T) {
 	fakes3.IsolateCredentials(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "other")
@@ -162,7 +162,7 @@ func TestStaticKeysTakePrecedence(t *testing.T) {
 }
 
 // Without credentials, the error says what is missing and what to do. Credentials that appear later
-// are used at once (contract B11).
+// are used at once.
 func TestMissingCredentialsAreReportedAndReloaded(t *testing.T) {
 	dir := fakes3.IsolateCredentials(t)
 	b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A", Secret: "S"})

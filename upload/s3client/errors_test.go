@@ -11,7 +11,7 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// Each failure is classified as retryable or not, and its error says what to do (contract B8).
+// Each failure is classified as retryable or not, and its error says what to do.
 func TestErrorsAreClassifiedAndHaveHints(t *testing.T) {
 	for _, c := range []struct {
 		status    int

@@ -80,8 +80,7 @@ func TestProbeWorksWithoutListPermission(t *testing.T) {
 	})
 }
 
-// The probe names the bucket's region, although the response to its first request has no body
-// (contract B8).
+// The probe names the bucket's region, although the response to its first request has no body.
 func TestProbeNamesTheRegion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)

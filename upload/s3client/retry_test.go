@@ -200,7 +200,7 @@ func TestRetryResendsWholeBody(t *testing.T) {
 }
 
 // If the clock is off by an hour, the client learns the store's time from the first rejection.
-// Later requests are signed with the store's time, and are accepted (contract B8).
+// Later requests are signed with the store's time, and are accepted.
 func TestClockSkewIsCorrected(t *testing.T) {
 	for _, ahead := range []time.Duration{time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -221,7 +221,7 @@ func TestClockSkewIsCorrected(t *testing.T) {
 }
 
 // If the store also rejects a request that is signed with the store's own time, the client retries
-// only once. The error says how far the two clocks are apart (contract B8).
+// only once. The error says how far the two clocks are apart.
 func TestPersistentClockSkewIsReported(t *testing.T) {
 	for ahead, wantText := range map[time.Duration]string{
 		2 * time.Hour:     "this machine's clock is 2h0m0s behind the store's",

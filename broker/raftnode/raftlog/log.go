@@ -48,7 +48,7 @@ type Options struct {
 //     may have 48 MiB);
 //   - a check that tells a full disk from a broken disk;
 //   - a checksum with each entry, so that a corrupt entry is never applied, but gives an error that
-//     names its index (contract R7).
+//     names its index.
 //
 // The cache is either empty or holds a contiguous run of entries that ends with the entry that was
 // stored last.

@@ -13,7 +13,7 @@ import (
 // remover removes log files in the background.
 //
 // raft-wal removes files while it holds the lock that every append needs. Removing a file of 64 MiB
-// takes 30 ms, so pushes used to stall for 200 to 400 ms when a snapshot replaced eight files.
+// takes 30 ms, so pushes would stall for 200 to 400 ms when a snapshot replaces eight files.
 // Also, every fsync has to wait while a file system frees a lot of space at once. So remover
 // shrinks each file in steps before it removes the file.
 //

@@ -33,7 +33,7 @@ import (
 // Two findings mean corruption, not a torn write: a batch with a wrong checksum that is followed by
 // an intact batch, and a log that ends before the last acknowledged index (tailMarker). Corruption
 // gives an error that names the file, and nothing is changed, because a repair would drop
-// acknowledged entries (contract R7).
+// acknowledged entries.
 type repairingMetaStore struct {
 	types.MetaStore
 	files  types.VFS

@@ -1,7 +1,7 @@
 // Package kv is the document store: versioned JSON values with an optional expiry. Documents are
 // changed by conditional batches, which are applied completely or not at all. The sink's
 // exactly-once guarantee relies on these batches for the sink lease, the fence and the commit
-// pointer (contract S3, S4, S6).
+// pointer.
 //
 // Apply is a pure function of a Tx, the two clocks and the operations, so its outcome is the same
 // on every node. broker/state owns the storage. The package is independent of raft and HTTP, with

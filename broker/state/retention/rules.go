@@ -47,7 +47,7 @@ type Sink struct {
 	Name     string
 	Position record.Micros // earlier records are in the lake or were skipped; initially record.Beginning
 	Open     Span          // the open window, which begins at Position; empty means none
-	Wait     record.Micros // how long all kinds of retention wait for this sink (contract S10)
+	Wait     record.Micros // how long all kinds of retention wait for this sink
 	// Retired means that the sink is no longer registered to mirror the queue. Wait is then 0.
 	// Losses are still recorded, so that the lake has no unexplained gap if the sink comes back.
 	Retired bool

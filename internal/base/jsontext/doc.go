@@ -2,7 +2,7 @@
 //
 // Every payload enters the broker through this package. It accepts one RFC 8259 value in valid
 // UTF-8, nested at most MaxDepth levels deep. It returns a slice of the producer's own text,
-// because payloads must be stored byte for byte (contract S9, R6). It differs from
+// because payloads must be stored byte for byte. It differs from
 // encoding/json.Valid on purpose:
 //   - bytes that are not UTF-8 (overlong forms, surrogate halves as three bytes, 0xf5 and above)
 //     are rejected; encoding/json accepts them and later replaces them;

@@ -1,6 +1,6 @@
 // Package logline creates the process logger and formats its output, either as `time LEVEL
-// component: message key=value` or as one JSON object per line. Programs parse these lines
-// (contract S12), so the format is defined only here.
+// component: message key=value` or as one JSON object per line. Programs parse these lines,
+// so the format is defined only here.
 //
 // Other packages receive a zerolog.Logger whose component is set by Named.
 package logline

@@ -13,7 +13,7 @@ const minLagLimit = 30 * time.Second
 // verdict has the reason and the first affected queue, if the sink has any queue.
 //
 // ReasonMissing is the only reason that comes with a healthy verdict, because the missing queue may
-// be created at any time (contract S1).
+// be created at any time.
 type Health struct {
 	LimitMs int64  `json:"limitMs,omitempty"`
 	OK      bool   `json:"ok"`

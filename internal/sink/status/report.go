@@ -10,7 +10,7 @@ import (
 )
 
 // Report is the `s3` object of GET /status. Here and in the types below, fields are in alphabetical
-// order (contract S12), and timestamps are ISO 8601 in UTC with six fractional digits.
+// order, and timestamps are ISO 8601 in UTC with six fractional digits.
 type Report struct {
 	ControlPlane ControlPlane `json:"controlPlane"`
 	Mode         string       `json:"mode"`

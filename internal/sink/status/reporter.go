@@ -1,8 +1,8 @@
 // Package status turns the events of a sink into GET /status, a health verdict, metrics and log
-// lines (contract S12). Each event is a method of Reporter or Queue. Events take only the locks of
+// lines. Each event is a method of Reporter or Queue. Events take only the locks of
 // this package, so they may be reported while any lock is held.
 //
-// Scripts parse the log messages that docs/reference/contract.md lists, so their wording must not
+// Scripts parse the log messages in internal/sink/testdata/states.txt, so their wording must not
 // change.
 package status
 

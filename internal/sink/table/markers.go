@@ -16,7 +16,7 @@ import (
 	"queen/upload"
 )
 
-// A marker tells a job that an hour of a queue is complete (contract B19). Like the Iceberg table, the
+// A marker tells a job that an hour of a queue is complete. Like the Iceberg table, the
 // markers are written outside the pipeline, so they never delay a window.
 //
 // The broker says which hours are complete (sinkstate.Completeness), and the manifests say how many
