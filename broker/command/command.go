@@ -1,5 +1,5 @@
 // Package command is the codec for the content of the raft log: entries, their commands and the
-// bodies of commands, exactly as defined in docs/internals/formats.md section 2.
+// bodies of commands. docs/internals/formats.md section 2 has the layout of an entry.
 //
 // The package is only a codec. broker/state defines what a command does; broker/raftnode,
 // broker/service and broker/api propose commands. Decoders are strict, because every node must read
@@ -85,7 +85,7 @@ func (k Kind) isKnown() bool {
 	return (k >= KindBootstrap && k <= KindSweep) || (k >= KindKeepAlive && k <= KindConfirm)
 }
 
-// String returns the name used in docs/internals/formats.md.
+// String returns the name of the kind.
 func (k Kind) String() string {
 	switch k {
 	case KindBootstrap:

@@ -120,8 +120,7 @@ func exampleEntry() []byte {
 	return entry
 }
 
-// TestEntryMatchesGoldenFile compares an entry with the bytes of docs/internals/formats.md section
-// 2.
+// TestEntryMatchesGoldenFile compares an entry with the bytes in testdata/entry.hex.
 func TestEntryMatchesGoldenFile(t *testing.T) {
 	entry := exampleEntry()
 	var text strings.Builder

@@ -9,7 +9,7 @@ import (
 	"queen/broker/wire"
 )
 
-// Option numbers, as in docs/internals/formats.md section 2. Names, defaults and ranges are in
+// Option numbers are stored, so they must never change. Names, defaults and ranges are in
 // broker/state/options.go.
 const (
 	OptLeaseTime uint64 = iota + 1

@@ -12,8 +12,7 @@ import (
 	"queen/broker/state/retention"
 )
 
-// TestEncodingMatchesSpec compares encoded entries with bytes that were written by hand from
-// docs/internals/formats.md section 5.
+// TestEncodingMatchesSpec compares encoded entries with bytes that were written by hand.
 func TestEncodingMatchesSpec(t *testing.T) {
 	m := meta{applied: 1, now: 2, ttlNow: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, clusterID: [16]byte{7}}
 	m.clusterVersion = 8
@@ -222,7 +221,7 @@ func TestOptionCheck(t *testing.T) {
 	}
 }
 
-// TestUUID compares UUIDs with docs/internals/formats.md 5.3.
+// TestUUID checks how UUIDs are derived from IDs.
 func TestUUID(t *testing.T) {
 	clusterID := [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
 	seen := make(map[string]bool)

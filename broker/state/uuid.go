@@ -14,7 +14,7 @@ const (
 )
 
 // UUID returns the UUID that users see for a queue or partition. It is a version 8 UUID, made from
-// the first half of the SHA-256 of (cluster ID, kind, ID). See docs/internals/formats.md 5.3.
+// the first half of the SHA-256 of (cluster ID, kind, ID).
 func UUID(clusterID [16]byte, kind byte, id uint64) string {
 	return uuid.UUID(UUIDBytes(clusterID, kind, id)).String()
 }

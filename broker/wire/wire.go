@@ -2,8 +2,8 @@
 // big-endian integers, minimal unsigned LEB128 (uvarint), and strings with a uvarint length in
 // front (str).
 //
-// The package knows only single fields. broker/command and broker/state combine the fields, as
-// docs/internals/formats.md defines. The reader is strict, because what it accepts is replicated: a
+// The package knows only single fields. broker/command and broker/state combine the fields into
+// commands and entries of the state. The reader is strict, because what it accepts is replicated: a
 // uvarint that is longer than necessary is an error, and so are bytes left over.
 //
 // This package is not a supported API (docs/stages.md), and may change in any release.

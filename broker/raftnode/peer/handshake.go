@@ -12,7 +12,7 @@ import (
 	"net"
 )
 
-// The handshake (docs/internals/formats.md section 9):
+// The handshake:
 //
 //	server: "QPEER", version, nonce[32]
 //	client: kind, nonce[32], clusterID[16], len+client ID, len+expected server ID, proof[32]

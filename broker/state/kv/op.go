@@ -6,7 +6,7 @@ import (
 	"queen/stages/record"
 )
 
-// Kind is the kind of an operation; the numbers are defined in docs/internals/formats.md section 2.
+// Kind is the kind of an operation. The numbers are stored, so they must never change.
 type Kind uint8
 
 // The operations.
