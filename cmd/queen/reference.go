@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -11,12 +12,13 @@ import (
 )
 
 const referenceIntro = "# Command line\n\n" +
-	"Generated from the commands in cmd/queen by `make generate`; `queen help COMMAND` prints the same text.\n\n" +
+	"Generated from the commands in cmd/queen by `make generate`. `queen help COMMAND` also prints examples.\n\n" +
 	"Results go to standard output; errors, warnings and progress bars go to standard error. With `--json`, a\n" +
 	"report is one JSON document, and an error is still text. Control characters in names and payloads never\n" +
 	"reach a terminal unescaped. `queen completion --help` explains how to set up completion for your shell.\n\n" +
 	"On a terminal, a command with `[--all]` shortens long lists. It shows the items\n" +
-	"with a problem first, and counts the rest. With `--all` or `--json`, or in a pipe or a file, lists are complete.\n"
+	"with a problem first, and counts the rest. With `--all` or `--json`, or in a pipe or a file, lists are complete.\n" +
+	"With `--yes` or `-y`, a command does not ask for confirmation.\n"
 
 // newReferenceCommand returns the hidden command that prints docs/reference/cli.md.
 func newReferenceCommand() *cobra.Command {
@@ -28,6 +30,50 @@ func newReferenceCommand() *cobra.Command {
 	}
 }
 
+// flagGroup is a set of flags that several commands take. The reference describes it once.
+type flagGroup struct {
+	name     string // stands for the flags in a usage line
+	heading  string // empty if referenceIntro describes the flags
+	register func(*cobra.Command)
+}
+
+var flagGroups = []flagGroup{
+	{name: "--yes", register: func(cmd *cobra.Command) { withConfirmation(cmd) }},
+	{name: "--json", register: func(cmd *cobra.Command) { withJSON(cmd) }},
+	{name: "--all", register: func(cmd *cobra.Command) { withAll(cmd) }},
+	{name: "CONNECTION", heading: "Connecting to a broker",
+		register: func(cmd *cobra.Command) { new(clientFlags).register(cmd) }},
+	{name: "SELECTION", heading: "Selecting a part of a lake",
+		register: func(cmd *cobra.Command) { new(lakeFlags).register(cmd) }},
+	{name: "FILTER", heading: "Filters of queen dlq",
+		register: func(cmd *cobra.Command) { new(letterFlags).register(cmd) }},
+}
+
+func (g flagGroup) flags() *pflag.FlagSet {
+	var cmd cobra.Command
+	g.register(&cmd)
+	return cmd.Flags()
+}
+
+// describes returns the flags of cmd that have the group's description. It returns none unless cmd
+// takes all flags of the group.
+func (g flagGroup) describes(cmd *cobra.Command) (same []*pflag.Flag) {
+	takesAll := true
+	g.flags().VisitAll(func(shared *pflag.Flag) {
+		f := cmd.Flag(shared.Name)
+		if f == nil {
+			takesAll = false
+		} else if f.Usage == shared.Usage {
+			same = append(same, f)
+		}
+	})
+
+	if !takesAll {
+		return nil
+	}
+	return same
+}
+
 // withoutSharedHelp returns the help of a command without the paragraphs that many commands repeat.
 // The reference has each of those paragraphs once.
 func withoutSharedHelp(help string) string {
@@ -37,6 +83,8 @@ func withoutSharedHelp(help string) string {
 		"\n\n"+targetHelp, "",
 		adminHelp, adminNote,
 		adminTenantHelp, adminNote,
+		optionsHelp(), "See [the options](#options-of-a-queue).",
+		waitExitHelp, "See [the exit codes](#exit-codes-of-wait-and-flush).",
 	).Replace(help)
 }
 
@@ -51,15 +99,17 @@ func printReference(w io.Writer, root *cobra.Command) {
 	}
 	_, codes, _ := strings.Cut(exitCodesHelp, "\n")
 	fmt.Fprintf(w, "\n## Exit codes\n\n```text\n%s\n```\n", codes)
+	fmt.Fprintf(w, "\n### Exit codes of wait and flush\n\n```text\n%s\n```\n", waitExitHelp)
 
-	var shared cobra.Command
-	new(clientFlags).register(&shared)
-	fmt.Fprintf(w,
-		"\n## Connecting to a broker\n\nA command with `[CONNECTION]` takes these flags:\n\n```text\n%s```\n",
-		shared.Flags().FlagUsages())
+	for _, g := range flagGroups {
+		if g.heading != "" {
+			fmt.Fprintf(w, "\n## %s\n\nA command with `[%s]` takes these flags:\n\n```text\n%s```\n",
+				g.heading, g.name, g.flags().FlagUsages())
+		}
+	}
 	fmt.Fprintf(w, "\n## Admin commands\n\n%s\n", adminTenantHelp)
 	fmt.Fprintf(w, "\n## Times and targets\n\n%s\n\n%s\n", timeHelp, targetHelp)
-	withAll(withJSON(&shared))
+	fmt.Fprintf(w, "\n## Options of a queue\n\n%s\n", optionsHelp())
 
 	for _, cmd := range commands {
 		heading := "##"
@@ -69,32 +119,31 @@ func printReference(w io.Writer, root *cobra.Command) {
 		help := withoutSharedHelp(cmp.Or(cmd.Long, cmd.Short+"."))
 		fmt.Fprintf(w, "\n%s %s\n\n%s\n", heading, cmd.CommandPath(), help)
 		if !cmd.HasSubCommands() {
-			printUsage(w, cmd, shared.Flags())
+			printUsage(w, cmd)
 		}
 	}
 }
 
-// printUsage prints the arguments, flags and examples of a command. The first line mentions the
+// printUsage prints the arguments and flags of a command. The first line mentions the
 // shared flags, and only the other flags are described.
-func printUsage(w io.Writer, cmd *cobra.Command, shared *pflag.FlagSet) {
+func printUsage(w io.Writer, cmd *cobra.Command) {
+	usage := cmd.Parent().CommandPath() + " " + cmd.Use
+	var shared []*pflag.Flag
+	for _, g := range flagGroups {
+		if same := g.describes(cmd); len(same) > 0 {
+			usage += " [" + g.name + "]"
+			shared = append(shared, same...)
+		}
+	}
+
 	var own cobra.Command
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		same := shared.Lookup(f.Name)
-		if same == nil || same.Usage != f.Usage {
+		if !slices.Contains(shared, f) {
 			own.Flags().AddFlag(f)
 		}
 	})
-	usage := cmd.Parent().CommandPath() + " " + cmd.Use
-	if cmd.Flag("json") != nil && own.Flag("json") == nil {
-		usage += " [--json]"
-	}
-	if cmd.Flag("all") != nil && own.Flag("all") == nil {
-		usage += " [--all]"
-	}
-	if cmd.Flag("token") != nil {
-		usage += " [CONNECTION]"
-	}
-	fmt.Fprintf(w, "\n```text\n%s\n%s\nExamples:\n%s\n```\n", usage, own.Flags().FlagUsages(), cmd.Example)
+
+	fmt.Fprintf(w, "\n```text\n%s\n%s```\n", usage, own.Flags().FlagUsages())
 }
 
 // documentedCommands returns the commands below parent, depth first, without cobra's built-in
