@@ -247,8 +247,8 @@ func writeSinks(cmd *cobra.Command, w io.Writer, sinks []health.Sink) {
 			if link.Node != 0 {
 				from = fmt.Sprint(" on node ", link.Node)
 			}
-			fmt.Fprintf(w, "Sink %s%s is limited by its link to the bucket. The link %v.\n",
-				terminal.Escape(cmp.Or(s.Cluster, s.Name)), from, link)
+			fmt.Fprintf(w, "Sink %s%s is limited by its link to the bucket. The link carries %s.\n",
+				terminal.Escape(cmp.Or(s.Cluster, s.Name)), from, link.Rate())
 		}
 	}
 	for _, s := range sinks {

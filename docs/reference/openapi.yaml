@@ -4885,7 +4885,6 @@ components:
         - future_start
         - compacted_topic_not_mirrored
         - compacted_topic_large
-        - link_too_slow
         - slow_link
         - undecoded_values
         - repartition_topic
@@ -5019,17 +5018,10 @@ components:
     console.Link:
       description: Link is the link from one node to a sink's bucket, while that link limits the uploads.
       type: object
-      required: [bytesPerSecond, neededBytesPerSecond, trend, etaSeconds]
+      required: [bytesPerSecond]
       properties:
-        bytesPerSecond: {description: 'what the link carries, averaged over up to 5 minutes', type: number}
-        etaSeconds:
-          description: ETASeconds is the time until the node has uploaded its backlog. It is null unless the sink is clearly gaining, and a window has been committed over the saturated link.
-          type: [number, "null"]
-        neededBytesPerSecond:
-          description: NeededBytesPerSecond is what the link has to carry for the records that have arrived in the same time, after compression. It is null while the trend is unknown.
-          type: [number, "null"]
+        bytesPerSecond: {description: 'what the link carries, averaged over a minute', type: number}
         node: {description: shown only to operators, type: integer}
-        trend: {$ref: '#/components/schemas/console.Trend'}
     console.Mirror:
       description: Mirror is the state of a queue in its sink.
       type: object
@@ -5388,10 +5380,6 @@ components:
         deadLetters: {type: integer, format: int64}
         pushRate: {type: number}
         queues: {type: integer}
-    console.Trend:
-      description: Trend says whether a backlog shrinks.
-      type: string
-      enum: [unknown, gaining, falling_behind]
     console.Window:
       description: Window summarizes a manifest. If the manifest cannot be read, only K and Error are set.
       type: object

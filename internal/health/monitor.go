@@ -103,16 +103,15 @@ func New(opts Options) *Monitor {
 	}
 	opts.Limits = cmp.Or(opts.Limits, state.Counts{Queues: math.MaxInt, Partitions: math.MaxInt})
 
-	lakes := &lakeChecker{opts: opts}
 	mon := &Monitor{
 		opts:    opts,
 		started: opts.Now(),
-		sampler: &sampler{state: opts.Broker.State(), sinks: opts.Sinks, lakes: lakes},
+		sampler: &sampler{state: opts.Broker.State(), sinks: opts.Sinks},
 		queries: semaphore.NewWeighted(maxHistoryQueries),
 
 		consumers: &consumerChecker{state: opts.Broker.State()},
 		hidden:    &hiddenChecker{fetches: map[record.QueueID]fetchSpan{}},
-		lakes:     lakes,
+		lakes:     &lakeChecker{opts: opts},
 	}
 	mon.limits.Store(&limitUsage{})
 	opts.Broker.Node().HandleQueries(mon.handleQuery)

@@ -229,7 +229,6 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 		"Read their errors with `queen dlq list --queue %[1]s`, and fix the consumer. Then run " +
 			"`queen dlq replay --queue %[1]s`, or `queen dlq delete --queue %[1]s` to discard them.",
 		"#dead-letters-keep-growing"},
-	linkTooSlow,
 	slowLink,
 	{CauseLag, SeverityWarning, "Falling behind", "The lake is falling behind",
 		"The backlog is not shrinking. Check with `queen check` that the bucket responds. If it does, raise " +

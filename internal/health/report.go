@@ -167,9 +167,8 @@ func (mon *Monitor) report(all bool) nodeReport {
 			},
 			Problems: sinkProblems(&s),
 		}
-		if link := mon.sampler.link(s.Tenant); link != nil {
-			sink.Sink.Links = []Link{*link}
-			sink.Sink.Links[0].Node = r.Node.ID
+		if s.Link != nil {
+			sink.Sink.Links = []Link{{Node: r.Node.ID, BytesPerSecond: s.Link.BytesPerSecond}}
 		}
 		if cfg != nil {
 			sink.Sink.MaxWindowSeconds = cfg.MaxWindow.Seconds()
@@ -267,7 +266,7 @@ func (mon *Monitor) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Que
 		key := QueueKey{Tenant: tenant, Queue: q.Name}
 		if b := mon.sampler.backfill(key); b != nil && cfg != nil {
 			rate := b.BytesPerSecond
-			if s.Link != nil { // the queues take turns, so only the link has an estimate
+			if s.Link != nil { // the queues take turns, so the rate of one queue predicts nothing
 				rate = 0
 			}
 

@@ -62,26 +62,20 @@ type observation struct {
 type sampler struct {
 	state *state.State
 	sinks Sinks
-	lakes *lakeChecker
-
-	meters map[string]*linkMeter // by tenant; used only by sample
 
 	mu        sync.Mutex
 	timelines map[QueueKey]*timeline
-	links     map[string]*Link // by tenant
 	sampledAt time.Time
 }
 
 // sample takes a sample of every queue, and returns the delay until the next sample.
 func (s *sampler) sample(now time.Time, kafkaConsumed map[record.QueueID]int64) time.Duration {
-	sinks := s.sinks.Status("").Sinks
-	observations := s.observe(sinks, kafkaConsumed)
+	observations := s.observe(kafkaConsumed)
 	s.record(now, observations)
-	s.sampleLinks(now, sinks)
 	return sampleInterval + time.Duration(len(observations))*sampleIntervalPerQueue
 }
 
-func (s *sampler) observe(sinks []status.SinkReport, kafkaConsumed map[record.QueueID]int64) map[QueueKey]observation {
+func (s *sampler) observe(kafkaConsumed map[record.QueueID]int64) map[QueueKey]observation {
 	observations := map[QueueKey]observation{}
 	_ = s.state.Read(func(rd *state.Reader) error { // a state that has failed has no queues
 		for _, id := range rd.QueueIDs() {
@@ -95,7 +89,7 @@ func (s *sampler) observe(sinks []status.SinkReport, kafkaConsumed map[record.Qu
 		}
 		return nil
 	})
-	for _, sink := range sinks {
+	for _, sink := range s.sinks.Status("").Sinks {
 		tenant, _ := uuid.Parse(sink.Tenant)
 		cfg, _ := s.sinks.Bucket(sink.Tenant)
 		for _, q := range sink.Queues {
@@ -210,42 +204,6 @@ func newBackfill(total, remaining int64, bytesPerSecond float64) *Backfill {
 		b.ETASeconds = new(math.Ceil(float64(remaining) / b.BytesPerSecond))
 	}
 	return b
-}
-
-// sampleLinks measures the sinks whose links are saturated, or were until recently.
-func (s *sampler) sampleLinks(now time.Time, sinks []status.SinkReport) {
-	meters := map[string]*linkMeter{}
-	links := map[string]*Link{}
-	for _, sink := range sinks {
-		meter := s.meters[sink.Tenant]
-		if meter == nil && sink.Link != nil {
-			meter = &linkMeter{trend: TrendUnknown}
-		}
-		cfg, _ := s.sinks.Bucket(sink.Tenant)
-		if meter == nil || cfg == nil {
-			continue
-		}
-		tenant, _ := uuid.Parse(sink.Tenant)
-		oldest := s.lakes.check().unmirrored(sinkKey{tenant: sink.Tenant, name: sink.Sink})
-		links[sink.Tenant] = meter.sample(now, &sink, cfg.MaxWindow, oldest, func(queue string) segment.View {
-			log, _ := s.log(QueueKey{Tenant: tenant, Queue: queue})
-			return log
-		})
-		if now.Sub(meter.saturatedAt) < linkPeriod {
-			meters[sink.Tenant] = meter
-		}
-	}
-	s.meters = meters
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.links = links
-}
-
-// link returns the link of a tenant's sink on this node, or nil unless a backlog waits for that link.
-func (s *sampler) link(tenant string) *Link {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.links[tenant]
 }
 
 // rates returns the current messages per second.

@@ -37,10 +37,9 @@ type slowSink struct {
 	sink   *sink.Sink
 	cfg    *config.Sink
 	random *rand.ChaCha8
-	link   *slowlink.Link
 	// edit, unless it is nil, changes what the sink reports.
 	edit atomic.Pointer[func(*status.SinkReport)]
-	// history has each state that the status has shown, such as "gaining slow_link", in order.
+	// history has the causes that the status has shown, in order.
 	history []string
 }
 
@@ -62,7 +61,7 @@ func startSlowSink(t *testing.T) *slowSink {
 		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_ACCESS_KEY=a", "QUEEN_S3_SECRET_KEY=s",
 		"QUEEN_S3_FORMAT=jsonl", "QUEEN_S3_COMPRESSION=none", "QUEEN_S3_MAX_WINDOW_MS=30000",
 	})
-	s := &slowSink{cfg: cfg.Sink, link: link, random: rand.NewChaCha8([32]byte{})}
+	s := &slowSink{cfg: cfg.Sink, random: rand.NewChaCha8([32]byte{})}
 	s.testNode = startNodeWith(t, func(n *testNode) Sinks {
 		n.must(err)
 		b, tenant := n.broker, record.DefaultTenant
@@ -103,8 +102,7 @@ func (r *lockedReader) Read(p []byte) (int, error) {
 	return r.reader.Read(p)
 }
 
-// pushFor pushes a record that keeps the link busy for the given number of seconds. The log compresses
-// the record, and the sink does not.
+// pushFor pushes a record that keeps the link busy for the given number of seconds.
 func (s *slowSink) pushFor(queue string, seconds float64) {
 	random := make([]byte, int(seconds*linkRate/4))
 	_, _ = s.random.Read(random)
@@ -112,64 +110,25 @@ func (s *slowSink) pushFor(queue string, seconds float64) {
 		queue, random, strings.Repeat(" ", 2*len(random))))
 }
 
-// step waits for 10 s, and returns the status.
-func (s *slowSink) step() overview {
+// step waits for 10 s, and adds the status to the history.
+func (s *slowSink) step() {
 	time.Sleep(10 * time.Second)
 	view := s.overview(operatorRequest())
 	var state []string
-	for _, link := range view.Sinks[0].Links {
-		state = append(state, string(link.Trend))
-	}
 	for _, p := range view.Problems {
 		state = append(state, string(p.Cause))
 	}
 	s.history = slices.Compact(append(s.history, strings.Join(state, " ")))
-	return view
 }
 
 func (s *slowSink) expectHistory(want ...string) {
 	s.t.Helper()
-	// The problem ends with the last commit, and the link goes away at the next sample.
-	got := strings.Replace(strings.Join(s.history, ","), "slow_link,gaining,", "slow_link,", 1)
-	if got != strings.Join(want, ",") {
+	if !slices.Equal(s.history, want) {
 		s.t.Errorf("the status has shown %q, want %q", s.history, want)
 	}
 }
 
-func TestQueuesThatWaitForTheirTurnOnASlowLinkAreGaining(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := startSlowSink(t)
-		for i := range 20 {
-			s.pushFor(fmt.Sprint("q", i), 15)
-		}
-		estimates := map[time.Time]time.Duration{}
-		for range 50 {
-			sink := s.step().Sinks[0]
-			if len(sink.Links) > 0 && sink.Links[0].ETASeconds != nil {
-				estimates[time.Now()] = time.Duration(*sink.Links[0].ETASeconds) * time.Second
-			}
-			if len(estimates) > 0 && len(sink.Links) == 0 {
-				break
-			}
-		}
-		// The order in which the queues reach the link varies. It decides whether the trend is known before the
-		// first record is overdue, and how many bytes are sent in vain at first.
-		s.history = slices.DeleteFunc(s.history, func(shown string) bool {
-			return shown == "gaining" || shown == "unknown slow_link"
-		})
-		s.expectHistory("", "unknown", "gaining slow_link", "")
-		if len(estimates) < 10 {
-			t.Errorf("only %d estimates", len(estimates))
-		}
-		for at, estimate := range estimates {
-			if took := time.Since(at); estimate < took/2-30*time.Second || estimate > 2*took+30*time.Second {
-				t.Errorf("the estimate was %v, and the backlog took %v", estimate, took)
-			}
-		}
-	})
-}
-
-func TestWindowThatTakesMinutesOnASlowLinkIsGaining(t *testing.T) {
+func TestWindowThatTakesMinutesOnASlowLinkIsBlamedOnTheLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := startSlowSink(t)
 		for range 5 {
@@ -179,7 +138,7 @@ func TestWindowThatTakesMinutesOnASlowLinkIsGaining(t *testing.T) {
 			s.push("q", 1) // a trickle
 			s.step()
 		}
-		s.expectProblems(6*time.Second, "slow_link[q]", "; the sink is gaining. ", "retentionSinkHold=default`")
+		s.expectProblems(6*time.Second, "slow_link[q]", " kB/s. ", "retentionSinkHold=default`")
 		if link := s.sink.Status().Sinks[0].Link; math.Abs(link.BytesPerSecond/linkRate-1) > 0.05 {
 			t.Errorf("GET /status has %+v", link)
 		}
@@ -195,26 +154,8 @@ func TestWindowThatTakesMinutesOnASlowLinkIsGaining(t *testing.T) {
 		for range 12 {
 			s.step()
 		}
-		s.expectHistory("", "unknown", "gaining", "gaining slow_link", "")
+		s.expectHistory("", "slow_link", "")
 	})
-}
-
-func TestSteadyPushesNearTheRateOfTheLinkHaveASteadyTrend(t *testing.T) {
-	for share, want := range map[float64]string{0.92: "gaining slow_link", 1.08: "falling_behind link_too_slow"} {
-		t.Run(want, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := startSlowSink(t)
-				for range 5 {
-					s.pushFor("q", 30)
-				}
-				for range 60 {
-					s.pushFor("q", 10*share)
-					s.step()
-				}
-				s.expectHistory("", "unknown", "unknown slow_link", want)
-			})
-		})
-	}
 }
 
 func TestQueueOfUnknownProgressWaitsForTheLink(t *testing.T) {
@@ -247,40 +188,10 @@ func TestQueueOfUnknownProgressWaitsForTheLink(t *testing.T) {
 				for range 10 {
 					s.step()
 				}
-				s.expectHistory("", "unknown", "gaining", "gaining slow_link")
+				s.expectHistory("", "slow_link")
 			})
 		})
 	}
-}
-
-func TestEstimateStartsOverWhenTheLinkSlowsDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := startSlowSink(t)
-		for i := range 20 {
-			s.pushFor(fmt.Sprint("q", i), 15)
-		}
-		for range 14 {
-			s.step()
-		}
-		s.link.SetRate(linkRate / 5)
-		for range 6 { // the client's own rate needs a minute to show the change
-			s.step()
-		}
-		estimates := map[time.Time]time.Duration{}
-		for links := s.step().Sinks[0].Links; len(links) > 0; links = s.step().Sinks[0].Links {
-			if eta := links[0].ETASeconds; eta != nil {
-				estimates[time.Now()] = time.Duration(*eta) * time.Second
-			}
-		}
-		if len(estimates) < 15 {
-			t.Errorf("only %d estimates", len(estimates))
-		}
-		for at, estimate := range estimates {
-			if took := time.Since(at); (took - estimate).Abs() > time.Minute+took/2 {
-				t.Errorf("the estimate was %v, and the backlog took %v", estimate, took)
-			}
-		}
-	})
 }
 
 func TestOverdueQueueGetsTheLinkOfItsOwner(t *testing.T) {
@@ -288,13 +199,12 @@ func TestOverdueQueueGetsTheLinkOfItsOwner(t *testing.T) {
 		n := startNode(t)
 		n.register(testRegistration())
 		var reports []nodeReport
-		for i, trend := range []Trend{TrendGaining, TrendFallingBehind, ""} {
-			id := i + 1
+		for id := 1; id <= 3; id++ {
 			queue := queueReport{fmt.Sprint("q", id), Mirror{State: status.Upload, OwnerNode: id}}
 			n.push(queue.Name, 1)
 			sink := sinkReport{Sink: Sink{Tenant: record.DefaultTenant, Name: "s"}, Queues: []queueReport{queue}}
-			if trend != "" {
-				sink.Sink.Links = []Link{{Node: id, Trend: trend}}
+			if id < 3 {
+				sink.Sink.Links = []Link{{Node: id}}
 			}
 			reports = append(reports, nodeReport{Node: Node{ID: id, CaughtUp: true}, Sinks: []sinkReport{sink}})
 		}
@@ -304,7 +214,7 @@ func TestOverdueQueueGetsTheLinkOfItsOwner(t *testing.T) {
 		for _, p := range s.Problems {
 			got = append(got, fmt.Sprint(p.Cause, p.Nodes))
 		}
-		if fmt.Sprint(got) != "[link_too_slow[2] slow_link[1] lag[3]]" || len(s.Sinks[0].Links) != 2 {
+		if fmt.Sprint(got) != "[slow_link[1 2] lag[3]]" || len(s.Sinks[0].Links) != 2 {
 			t.Errorf("problems %v, links %+v", got, s.Sinks[0].Links)
 		}
 	})

@@ -46,22 +46,13 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
   `;
 }
 
-const TRENDS = {
-  unknown: "It is too early to tell whether the sink is gaining",
-  gaining: "The sink is gaining",
-  falling_behind: "The sink is falling behind",
-};
-
 function SlowLink({ link: l }) {
   const rate = (n) => (n < 1e6 ? `${Math.ceil(n / 1e3)} kB/s` : format.megabytesPerSecond(n / 1e6));
-  const needed = l.neededBytesPerSecond ? `, and new records need ${rate(l.neededBytesPerSecond)}` : "";
-  const left = l.etaSeconds ? `, about ${format.duration(Math.ceil(l.etaSeconds / 60) * 60)} left` : "";
   return html`
     <section class="card backfill" aria-label="Slow link">
       <p>
         <strong>Slow link${l.node && ` on node ${l.node}`}</strong>
-        <span>The link to the bucket carries ${rate(l.bytesPerSecond)}${needed}</span>
-        <span class="muted">${TRENDS[l.trend]}${left}</span>
+        <span>The link to the bucket carries ${rate(l.bytesPerSecond)}</span>
       </p>
     </section>
   `;
