@@ -117,12 +117,12 @@ func newRootCommand(environ []string) *cobra.Command {
 		newClusterCommand(environ),
 		newTenantCommand(environ),
 		newTokenCommand(environ),
-		newRolloutCommand(),
 	)
 	root.AddCommand(
 		&cobra.Command{Use: "exit-codes", Short: "What each exit code means", Long: exitCodesHelp},
 		newDocsCommand(),
 		newReferenceCommand(),
+		newRolloutCommand(),
 		newVersionCommand(),
 	)
 	return root

@@ -27,6 +27,7 @@ func newRolloutCommand() *cobra.Command {
 		Long:    rolloutHelp,
 		Example: "  queen rollout queen",
 		Args:    exactArgs(0, "STATEFULSET"),
+		Hidden:  true,
 	}
 	cmd.Flags().StringVar(&address, "listen", ":8080", "`address` of the readiness probe")
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
