@@ -4809,15 +4809,12 @@ components:
       description: Cause identifies a kind of Problem. Scripts may branch on it.
       type: string
       enum:
-        - no_credentials
         - encryption_unconfirmed
         - certificate_expired
         - certificate_expiring
         - certificate_reload
-        - certificate_not_yet_valid
         - certificate_untrusted
         - clock_differs
-        - log_clock_ahead
         - node_moved
         - learner_not_promoted
         - two_voters
@@ -4832,7 +4829,6 @@ components:
         - raft_token
         - lost_quorum
         - no_leader
-        - starting
         - stale
         - node_down
         - node_failed
@@ -4844,7 +4840,6 @@ components:
         - records_unreadable
         - disk_slow
         - disk_full
-        - disk_filling
         - disk_low
         - near_limit
         - stuck_group
@@ -4853,28 +4848,23 @@ components:
         - wrong_credentials
         - access_denied
         - missing_bucket
-        - wrong_region
         - bucket_unreachable
         - bucket_error
         - lake_ahead
         - lake_mismatch
         - sink_settings
         - sink_crashed
-        - sink_stalled
         - name_too_long
         - queue_error
         - sink_off
-        - unclaimed
         - lag
         - backfill
         - table_behind
         - table_incomplete
         - table_broken
-        - glue_behind
         - drop_behind
         - markers_behind
         - iceberg
-        - glue
         - remirror
         - records_lost
         - missing_queue
@@ -4892,7 +4882,6 @@ components:
         - column_notice
         - large_packets_lost
         - settings_differ
-        - unmatched_pattern
     console.Column:
       description: Column is a typed column of a queue.
       type: object

@@ -90,10 +90,10 @@ func forTenant(p *health.Problem) *health.Problem {
 	case health.CauseOtherCluster, health.CauseRival,
 		health.CauseForming, health.CauseRestored, health.CauseDisksLost, health.CauseJoining, health.CauseNodeMoved,
 		health.CauseNotMember, health.CauseRaftToken, health.CauseLostQuorum, health.CauseNoLeader,
-		health.CauseNodeFailed, health.CauseDiskFull, health.CauseDiskStalled, health.CauseStarting,
-		health.CauseStale, health.CauseSinkCrashed, health.CauseSinkStalled, health.CauseDiskDamaged,
+		health.CauseNodeFailed, health.CauseDiskFull, health.CauseDiskStalled,
+		health.CauseStale, health.CauseSinkCrashed, health.CauseDiskDamaged,
 		health.CauseDataDamaged, health.CauseRebuildNeeded, health.CauseRecordsUnreadable, health.CauseUnconfirmed,
-		health.CauseCertificateExpired, health.CauseCertificateNotYetValid:
+		health.CauseCertificateExpired:
 		p.Detail = ""
 		p.Advice = "Tell the operator of this cluster."
 	}

@@ -10,11 +10,10 @@ import (
 
 // The causes that lie in a node's TLS files.
 const (
-	CauseCertificateExpired     Cause = "certificate_expired"
-	CauseCertificateExpiring    Cause = "certificate_expiring"
-	CauseCertificateReload      Cause = "certificate_reload"
-	CauseCertificateNotYetValid Cause = "certificate_not_yet_valid"
-	CauseCertificateUntrusted   Cause = "certificate_untrusted"
+	CauseCertificateExpired   Cause = "certificate_expired"
+	CauseCertificateExpiring  Cause = "certificate_expiring"
+	CauseCertificateReload    Cause = "certificate_reload"
+	CauseCertificateUntrusted Cause = "certificate_untrusted"
 )
 
 const renewAdvice = "Replace the file with a renewed certificate, and its key if that has changed. " +
@@ -24,18 +23,10 @@ var (
 	certificateExpired = causeSpec{
 		cause:    CauseCertificateExpired,
 		severity: SeverityError,
-		label:    "Certificate expired",
-		title:    "A TLS certificate has expired, so new connections fail",
-		advice:   renewAdvice,
+		label:    "Certificate not valid",
+		title:    "A TLS certificate has expired or is not valid yet, so new connections fail",
+		advice:   "Check the node's clock first. " + renewAdvice,
 		docs:     "#certificate-expires",
-	}
-	certificateNotYetValid = causeSpec{
-		cause:    CauseCertificateNotYetValid,
-		severity: SeverityError,
-		label:    "Certificate not yet valid",
-		title:    "A TLS certificate is not valid yet, so new connections fail",
-		advice:   "Check the node's clock. If it is right, replace the file with a certificate that is valid now.",
-		docs:     "#certificate-not-yet-valid",
 	}
 	certificateUntrusted = causeSpec{
 		cause:    CauseCertificateUntrusted,
@@ -69,15 +60,11 @@ var (
 func certificateProblems(reports []nodeReport) problemSet {
 	problems := problemSet{}
 	add := func(cause Cause, node int, finding string) {
-		problems.add(newProblem(cause, ""), "", node, "")
-		p := problems[problemKey{cause: cause}]
-		p.Detail = strings.TrimSpace(fmt.Sprintf("%s Node %d: %.500s.", p.Detail, node, finding))
+		problems.addFinding(newProblem(cause, "Node %d: %.500s.", node, finding), node)
 	}
 	for _, r := range reports {
 		for _, s := range r.Certificates {
-			if s.NotYetValid {
-				add(CauseCertificateNotYetValid, r.Node.ID, s.String())
-			} else if s.Expired {
+			if s.NotYetValid || s.Expired {
 				add(CauseCertificateExpired, r.Node.ID, s.String())
 			} else if s.Expiring {
 				add(CauseCertificateExpiring, r.Node.ID, s.String())

@@ -1,40 +1,23 @@
 package health
 
 import (
-	"fmt"
-	"strings"
 	"time"
 
 	"queen/broker/raftnode"
 	"queen/stages/record"
 )
 
-// The causes that lie in a clock.
-const (
-	CauseClockDiffers  Cause = "clock_differs"
-	CauseLogClockAhead Cause = "log_clock_ahead"
-)
+// CauseClockDiffers means that a node's clock, or the log clock, differs from those of a majority.
+const CauseClockDiffers Cause = "clock_differs"
 
-var clockCauses = []causeSpec{
-	{
-		cause:    CauseClockDiffers,
-		severity: SeverityWarning,
-		label:    "Clock differs",
-		title:    "A node's clock differs from the others",
-		advice: "Compare `date -u` on the machines, and correct the clock that is wrong. No restart is needed. " +
-			"Timestamps and retention follow only the clocks of a majority.",
-		docs: "#clock-differs",
-	},
-	{
-		cause:    CauseLogClockAhead,
-		severity: SeverityWarning,
-		label:    "Log clock ahead",
-		title:    "The log clock is ahead of the wall clock",
-		advice: "Run `date -u` on the machines, and correct a clock that is behind. If they are right, wait: " +
-			"the log clock never goes back, but runs at half speed until it is right. Until then, records get " +
-			"timestamps in the future, and windows, timers and retention take twice as long.",
-		docs: "#log-clock-ahead",
-	},
+var clockDiffers = causeSpec{
+	cause:    CauseClockDiffers,
+	severity: SeverityWarning,
+	label:    "Clock differs",
+	title:    "A clock differs from the others",
+	advice: "Compare `date -u` on the machines, and correct the clock that is wrong. No restart is needed. " +
+		"If all are right, wait: a log clock that is ahead runs at half speed until it is right.",
+	docs: "#clock-differs",
 }
 
 // compareClocks compares the clocks of the nodes with each other and with the log clock. wall is this
@@ -57,14 +40,12 @@ func compareClocks(reports []nodeReport, wall, logClock record.Micros) (now reco
 	}
 	majority := raftnode.MajorityTime(logClock, clocks, quorum)
 	if ahead := logClock.Sub(majority); ahead > raftnode.ClockTolerance {
-		p := newProblem(CauseLogClockAhead, "The log clock reads %s, which is %v ahead.",
+		p := newProblem(CauseClockDiffers, "The log clock reads %s, which is %v ahead.",
 			logClock.Time().Format(time.RFC3339), ahead.Round(time.Second))
-		problems.add(p, "", 0, "")
+		problems.addFinding(p, 0)
 	}
 
 	now = wall
-	var odd []int
-	var sentences []string
 	for _, r := range reports {
 		clock := wall.Add(r.clockOffset)
 		difference := clock.Sub(majority)
@@ -78,12 +59,9 @@ func compareClocks(reports []nodeReport, wall, logClock record.Micros) (now reco
 		if difference < 0 {
 			direction = "behind"
 		}
-		odd = append(odd, r.Node.ID)
-		sentences = append(sentences, fmt.Sprintf("The clock of node %d reads %s, which is %v %s.",
-			r.Node.ID, clock.Time().Format(time.RFC3339), difference.Abs().Round(time.Second), direction))
-	}
-	for _, id := range odd {
-		problems.add(newProblem(CauseClockDiffers, "%s", strings.Join(sentences, " ")), "", id, "")
+		p := newProblem(CauseClockDiffers, "The clock of node %d reads %s, which is %v %s.",
+			r.Node.ID, clock.Time().Format(time.RFC3339), difference.Abs().Round(time.Second), direction)
+		problems.addFinding(p, r.Node.ID)
 	}
 	return now, problems
 }

@@ -29,8 +29,11 @@ func TestStatusNamesTheClockThatIsWrong(t *testing.T) {
 		{name: "one of two", clocks: []time.Duration{-day, 0, down},
 			want: "clock_differs [1] The clock of node 1 reads 2026-10-01T00:00:00Z, which is 24h0m0s behind."},
 		{name: "no quorum", clocks: []time.Duration{0, down, down}, log: -day},
+		{name: "both", clocks: []time.Duration{0, 0, -day}, log: time.Hour,
+			want: "clock_differs [3] The log clock reads 2026-10-02T01:00:00Z, which is 1h0m0s ahead. " +
+				"The clock of node 3 reads 2026-10-01T00:00:00Z, which is 24h0m0s behind."},
 		{name: "the log clock", clocks: []time.Duration{0}, log: time.Hour,
-			want: "log_clock_ahead [] The log clock reads 2026-10-02T01:00:00Z, which is 1h0m0s ahead."},
+			want: "clock_differs [] The log clock reads 2026-10-02T01:00:00Z, which is 1h0m0s ahead."},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var reports []nodeReport

@@ -30,7 +30,7 @@ func diskProblem(n Node) *Problem {
 	case size == 0: // the node did not respond, or its file system does not report its size
 		return nil
 	case growth > 0 && room/growth < int64(fillingWithin.Seconds()):
-		return newProblem(CauseDiskFilling, "%s At the recent growth of %s per hour, that happens in about %d min.",
+		return newProblem(CauseDiskLow, "%s At the recent growth of %s per hour, that happens in about %d min.",
 			space, FormatBytes(growth*3600), max(room/growth/60, 1))
 	case room < min(size/10, lowDiskBytes):
 		return newProblem(CauseDiskLow, "%s", space)

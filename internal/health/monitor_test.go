@@ -39,7 +39,7 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 		return queueReport{name, Mirror{State: status.Upload, OwnerNode: owner, Problem: newProblem(CauseLag, "")}}
 	}
 	held := queueReport{"a", Mirror{State: status.Held}}
-	unreachable, stalled := newProblem(CauseBucketUnreachable, ""), newProblem(CauseSinkStalled, "")
+	unreachable, stalled := newProblem(CauseBucketUnreachable, ""), newProblem(CauseStale, "")
 
 	for _, c := range []struct {
 		name      string
@@ -203,7 +203,7 @@ func TestGlueIsAWarningThatHidesNoOtherProblem(t *testing.T) {
 	for _, p := range s.Problems {
 		got = append(got, fmt.Sprint(p.Severity, " ", p.Cause, " ", p.Nodes))
 	}
-	diff := cmp.Diff([]string{"warning lag [1 2 3]", "warning glue [2]"}, got)
+	diff := cmp.Diff([]string{"warning lag [1 2 3]", "warning iceberg [2]"}, got)
 	if diff != "" || *s.Sinks[0].Glue != failing {
 		t.Errorf("%+v\n%s", s.Sinks[0].Glue, diff)
 	}

@@ -10,24 +10,6 @@ import (
 	"queen/internal/sinkstate"
 )
 
-// CauseUnmatchedPattern means that a pattern in the settings of a sink matches none of its tenant's queues.
-const CauseUnmatchedPattern Cause = "unmatched_pattern"
-
-// misspellingAdvice follows the advice to correct a name or a pattern. With the default start
-// position, the sink would skip what the intended queues have received before the correction.
-const misspellingAdvice = "In the same change, set QUEEN_S3_START=earliest (for a tenant's sink, start=earliest). " +
-	"Otherwise the lake will lack the records that were pushed before the correction."
-
-var unmatchedPattern = causeSpec{
-	cause:    CauseUnmatchedPattern,
-	severity: SeverityWarning,
-	label:    "Unmatched pattern",
-	title:    "A pattern of the sink matches no queue",
-	advice: "If its queues are yet to be created, there is nothing to do. Otherwise compare the pattern with " +
-		"`queen queue list`, and correct it: `*` is the only wildcard. " + misspellingAdvice,
-	docs: "#queue-or-pattern-not-found",
-}
-
 // patternProblems checks the patterns in the settings of the running sinks. A pattern that is only
 // registered does not count, because the registration keeps it after a correction.
 func (mon *Monitor) patternProblems(reports []nodeReport) problemSet {
@@ -57,7 +39,7 @@ func (mon *Monitor) patternProblems(reports []nodeReport) problemSet {
 			return slices.ContainsFunc(queues, matches)
 		})
 		if len(queues) > 0 && len(unmatched) > 0 {
-			p := newProblem(CauseUnmatchedPattern, "No queue matches `%s`. One that exists is %.256q.",
+			p := newProblem(CauseMissingQueue, "No queue matches `%s`. One that exists is %.256q.",
 				strings.Join(unmatched, "` or `"), queues[0].Name)
 			problems.add(p, tenant, 0, "")
 		}

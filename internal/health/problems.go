@@ -21,7 +21,6 @@ const (
 	CauseRaftToken         Cause = "raft_token"
 	CauseLostQuorum        Cause = "lost_quorum"
 	CauseNoLeader          Cause = "no_leader"
-	CauseStarting          Cause = "starting"
 	CauseStale             Cause = "stale"
 	CauseNodeDown          Cause = "node_down"
 	CauseNodeFailed        Cause = "node_failed"
@@ -33,7 +32,6 @@ const (
 	CauseRecordsUnreadable Cause = "records_unreadable"
 	CauseDiskSlow          Cause = "disk_slow"
 	CauseDiskFull          Cause = "disk_full"
-	CauseDiskFilling       Cause = "disk_filling"
 	CauseDiskLow           Cause = "disk_low"
 	CauseNearLimit         Cause = "near_limit"
 	CauseStuckGroup        Cause = "stuck_group"
@@ -42,28 +40,23 @@ const (
 	CauseWrongCredentials  Cause = "wrong_credentials"
 	CauseAccessDenied      Cause = "access_denied"
 	CauseMissingBucket     Cause = "missing_bucket"
-	CauseWrongRegion       Cause = "wrong_region"
 	CauseBucketUnreachable Cause = "bucket_unreachable"
 	CauseBucketError       Cause = "bucket_error"
 	CauseLakeAhead         Cause = "lake_ahead"
 	CauseLakeMismatch      Cause = "lake_mismatch"
 	CauseSinkSettings      Cause = "sink_settings"
 	CauseSinkCrashed       Cause = "sink_crashed"
-	CauseSinkStalled       Cause = "sink_stalled"
 	CauseNameTooLong       Cause = "name_too_long"
 	CauseQueueError        Cause = "queue_error"
 	CauseSinkOff           Cause = "sink_off"
-	CauseUnclaimed         Cause = "unclaimed"
 	CauseLag               Cause = "lag"
 	CauseBackfill          Cause = "backfill"
 	CauseTableBehind       Cause = "table_behind"
 	CauseTableIncomplete   Cause = "table_incomplete"
 	CauseTableBroken       Cause = "table_broken"
-	CauseGlueBehind        Cause = "glue_behind"
 	CauseDropBehind        Cause = "drop_behind"
 	CauseMarkersBehind     Cause = "markers_behind"
 	CauseIceberg           Cause = "iceberg"
-	CauseGlue              Cause = "glue"
 	CauseRemirror          Cause = "remirror"
 	CauseRecordsLost       Cause = "records_lost"
 	CauseMissingQueue      Cause = "missing_queue"
@@ -79,6 +72,9 @@ const (
 		"`queen queue configure QUEUE retentionEnabled=true retentionBytes=BYTES`. If a sink mirrors the queue, " +
 		"add retentionSinkHold=SINK. The lake keeps its records, but consumers miss those that are removed. " +
 		"Or enlarge the volume."
+	// The arguments are a setting, and the command that ends the registration.
+	registeredAdvice = "Start every node with %s. The sink then catches up by itself. If that is no longer " +
+		"wanted, run `%s`."
 )
 
 // causeSpec is the text for one cause.
@@ -90,7 +86,7 @@ type causeSpec struct {
 
 // causes lists every cause, in the order in which problems of one severity are shown. A root cause
 // comes before its usual consequences. In the advice for a queue's consumers, %[1]s stands for the
-// queue and %[2]s for the group. In the advice for a lag or a loss, %s stands for a command.
+// queue and %[2]s for the group. In the advice for a loss, %s stands for a command.
 var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
 		"This node serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
@@ -99,7 +95,6 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseRaftToken, SeverityError, "Wrong token", "The other nodes reject this node's token",
 		"Give every node the same QUEEN_RAFT_TOKEN, and restart this node.", ""},
 	certificateExpired,
-	certificateNotYetValid,
 	{CauseNodeMoved, SeverityError, "Other address", "A node's address differs from the one that the cluster knows",
 		"If QUEEN_RAFT_PEERS is wrong, correct it and restart. If the node has moved, run " +
 			"`queen cluster add %d --raft %s --http %s`, with --broker set to a node that works. The node keeps " +
@@ -128,13 +123,10 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseNoLeader, SeverityError, "No leader", "The cluster has no leader",
 		"An election takes a few seconds. If this lasts, check the logs of the nodes, and that they can connect to " +
 			"this node's raft port.", "#lost-quorum"},
-	{CauseStarting, SeverityError, "Starting", "This node is still starting",
-		"If this lasts, read the node's log.", "#node-still-starting"},
-	{CauseStale, SeverityError, "Out of date", "This node cannot tell whether the lakes are complete",
-		"Ask another node for the status. If this lasts, check this node's connection to the leader, its disk " +
-			"and its clock.", "#node-out-of-date"},
-	noCredentials,
-	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The bucket rejects the credentials",
+	{CauseStale, SeverityError, "Out of date", "A node is out of date",
+		"Ask another node for the status. If this lasts, read the node's log, and check its connection to the " +
+			"leader, its disk and its clock.", "#node-out-of-date"},
+	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The sink has no valid credentials",
 		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart " +
 			"unless they are in files. " +
 			"If they are not set, correct the source of the process's AWS credentials instead.",
@@ -142,10 +134,9 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseAccessDenied, SeverityError, "Access denied", "The bucket denies access",
 		"Grant the permission in the policy of the bucket or the key. The sink then continues by itself.",
 		"#missing-permission"},
-	{CauseMissingBucket, SeverityError, "Missing bucket", "The bucket does not exist",
-		"The sink starts as soon as the bucket exists. The bucket's name is in QUEEN_S3_BUCKET.", "#missing-bucket"},
-	{CauseWrongRegion, SeverityError, "Wrong region", "The bucket is in another region",
-		"Correct QUEEN_S3_REGION and QUEEN_S3_ENDPOINT, try them with `queen check`, and restart.", "#wrong-region"},
+	{CauseMissingBucket, SeverityError, "Missing bucket", "The bucket does not exist at this endpoint and region",
+		"The sink starts as soon as the bucket exists there. Or correct QUEEN_S3_BUCKET, QUEEN_S3_REGION and " +
+			"QUEEN_S3_ENDPOINT, try them with `queen check`, and restart.", "#missing-bucket"},
 	{CauseBucketUnreachable, SeverityError, "Bucket unreachable", "The bucket is unreachable",
 		"Make sure that the store is running and not overloaded, and that no firewall or proxy holds up the " +
 			"requests. `queen check` tests the connection. The sink keeps retrying, and catches up by itself.",
@@ -170,14 +161,8 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"mirroring it, run `queen queue configure QUEUE sinkEnabled=false`.", "#name-too-long"},
 	{CauseQueueError, SeverityError, "Error", "Mirroring has stopped on an error",
 		"Fix what the message names. The queue is tried again every minute.", ""},
-	{CauseSinkStalled, SeverityError, "Stalled", "A node receives nothing from the leader",
-		"Check that node's network and log. The other nodes take over its queues.", "#node-down"},
-	{CauseSinkOff, SeverityError, "Sink off", "No node runs a registered sink",
-		"Start the nodes with QUEEN_S3_EMBEDDED=true and the settings of this sink. If the sink is gone for " +
-			"good, run `%s`.", "#registered-but-not-mirrored"},
-	{CauseUnclaimed, SeverityError, "Not selected", "No node mirrors a registered queue",
-		"Add the queue to QUEEN_S3_QUEUES, and restart the nodes. If it should no longer be mirrored, run `%s`.",
-		"#registered-but-not-mirrored"},
+	{CauseSinkOff, SeverityError, "Not mirrored", "No node mirrors a registered queue",
+		registeredAdvice, "#registered-but-not-mirrored"},
 	{CauseRemirror, SeverityWarning, "Paused", "A queue waits to be mirrored again",
 		"Empty the queue's directories in the lake. They may have the only copy of older records, so move the " +
 			"objects out of the prefix instead of deleting them. The sink then starts by itself, but no earlier than " +
@@ -208,8 +193,8 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseDiskSlow, SeverityWarning, "Disk slow", "A node's disk is slow",
 		"Pushes wait for the disk of the leader, and of one follower. Move other work off the disk, or use a " +
 			"faster one. Restarting a slow leader makes another node the leader.", "#disk-slow"},
-	{CauseDiskFilling, SeverityWarning, "Disk filling", "A disk will soon be full", freeDiskAdvice, "#disk-filling-up"},
-	{CauseDiskLow, SeverityWarning, "Disk low", "A disk is nearly full", freeDiskAdvice, "#disk-filling-up"},
+	{CauseDiskLow, SeverityWarning, "Disk low", "A disk is running out of space",
+		freeDiskAdvice, "#disk-filling-up"},
 	{CauseNearLimit, SeverityWarning, "Near a limit", "A count is near its limit, or has reached it",
 		"At the limit, requests that would create more are rejected.", "#near-a-limit"},
 	certificateUntrusted,
@@ -240,8 +225,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 		"Fix what the message names. Mirroring goes on, readers see the last snapshot, and the table catches up " +
 			"by itself (docs/iceberg.md).", ""},
 	{CauseTableBehind, SeverityWarning, "Table behind", "The Iceberg table lacks records that are in the lake",
-		"Start every node with QUEEN_S3_ICEBERG=true. The table then catches up by itself. If the tables are no " +
-			"longer wanted, run `%s`.", "#registered-but-not-mirrored"},
+		registeredAdvice, "#registered-but-not-mirrored"},
 	{CauseTableBroken, SeverityWarning, "Table broken", "The Iceberg table lists a file that was deleted",
 		"Queries that need the file fail. Check the bucket's lifecycle rules. Drop the expired days with " +
 			"`queen lake drop --queue QUEUE --before DATE`, and set sinkTableDays so that days leave the table " +
@@ -251,29 +235,22 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 			"Iceberg tables, and with Glue if it is registered. Look for errors in the logs. Until then, " +
 			"disable the rule.",
 		"#old-days-not-dropped"},
-	{CauseGlue, SeverityWarning, "Glue error", "An Iceberg table cannot be updated in AWS Glue",
-		"Fix what the message names. Mirroring goes on, queries through Glue see an older version, and Glue " +
-			"catches up by itself (docs/iceberg.md).", ""},
-	{CauseGlueBehind, SeverityWarning, "Glue behind", "AWS Glue lacks records that are in the Iceberg table",
-		"Start every node with the same QUEEN_S3_GLUE_DATABASE, and fix any error of Glue. Glue then catches up by " +
-			"itself. If it is no longer wanted, run `%s`.", "#registered-but-not-mirrored"},
 	{CauseMarkersBehind, SeverityWarning, "Markers behind", "An hour is in the lake, but has no marker",
-		"Start every node with QUEEN_S3_HOUR_MARKERS=true, and check that the key may read the manifests. The " +
-			"markers then catch up by themselves. If they are no longer wanted, run `%s`.",
-		"#registered-but-not-mirrored"},
+		registeredAdvice, "#registered-but-not-mirrored"},
 	{CauseTableIncomplete, SeverityWarning, "Table incomplete", "The Iceberg table leaves out records of the lake",
 		"A table cannot have a window that is JSONL or spans two days, so read those windows from the lake " +
 			"(docs/iceberg.md). An operator clears this problem with `%s`.", "#records-missing-from-the-lake"},
-	{CauseMissingQueue, SeverityWarning, "Missing queue", "The settings name a queue that does not exist",
-		"Mirroring begins with the first push to the queue. If the queue should already exist, correct the " +
-			"spelling of its name in the settings. " + misspellingAdvice,
-		"#queue-or-pattern-not-found"},
-	unmatchedPattern,
+	{CauseMissingQueue, SeverityWarning, "Missing queue", "A name or a pattern of the sink matches no queue",
+		"If the queue is yet to be created, there is nothing to do. Otherwise compare the settings with " +
+			"`queen queue list`, and correct them: `*` is the only wildcard. In the same change, set " +
+			"QUEEN_S3_START=earliest (for a tenant's sink, start=earliest), or the lake will lack the records that " +
+			"were pushed before the correction.", "#queue-or-pattern-not-found"},
 	undecodedValues,
 	columnNotice,
 	repartitionTopic,
 	hiddenPartitions,
-}, recoveryCauses, clockCauses, settingsCauses)
+	clockDiffers,
+}, recoveryCauses, settingsCauses)
 
 // kafkaAdvice replaces the advice of a cause if the affected group is a Kafka group.
 var kafkaAdvice = map[Cause]string{
@@ -315,16 +292,12 @@ func diagnose(tenant string, err error) *Problem {
 	}
 	cause := CauseBucketError
 	switch {
-	case s3Err.Cause == s3client.CauseNoCredentials:
-		cause = CauseNoCredentials
-	case s3Err.Cause == s3client.CauseCredentials:
+	case s3Err.Cause == s3client.CauseNoCredentials, s3Err.Cause == s3client.CauseCredentials:
 		cause = CauseWrongCredentials
 	case s3Err.Cause == s3client.CausePermission:
 		cause = CauseAccessDenied
-	case s3Err.Cause == s3client.CauseNoBucket:
+	case s3Err.Cause == s3client.CauseNoBucket, s3Err.Cause == s3client.CauseRegion:
 		cause = CauseMissingBucket
-	case s3Err.Cause == s3client.CauseRegion:
-		cause = CauseWrongRegion
 	case s3Err.Status == 0:
 		cause = CauseBucketUnreachable
 	}
@@ -371,4 +344,13 @@ func (s problemSet) add(p *Problem, tenant string, node int, queue string) {
 			merged.Queues = append(merged.Queues, queue)
 		}
 	}
+}
+
+// addFinding adds a problem of the cluster like add, but keeps the detail of every node.
+func (s problemSet) addFinding(p *Problem, node int) {
+	known := s[problemKey{cause: p.Cause}]
+	if known != nil {
+		known.Detail += " " + p.Detail
+	}
+	s.add(p, "", node, "")
 }

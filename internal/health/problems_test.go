@@ -222,7 +222,7 @@ func TestNodeThatHasALeaderButAcceptsNoRequestsIsAProblem(t *testing.T) {
 		n := startNode(t)
 		ready := make(chan struct{})
 		n.monitor.opts.Ready = ready
-		n.expectProblems(6*time.Second, "starting[]", "503", "read the node's log")
+		n.expectProblems(6*time.Second, "stale[]", "503", "read the node's log")
 		close(ready)
 		n.expectProblems(6*time.Second, "")
 	})
@@ -308,7 +308,7 @@ func TestGrowingDiskIsAProblemOnlyForOperators(t *testing.T) {
 			n.expectProblems(11*time.Minute, "")
 		}
 		n.disk.used.Add(7 * gib)
-		n.expectProblems(11*time.Minute, "disk_filling[]", "Node 1 has 72.0 GiB of 100.0 GiB free")
+		n.expectProblems(11*time.Minute, "disk_low[]", "per hour", "Node 1 has 72.0 GiB of 100.0 GiB free")
 		n.expectTexts(n.do("GET", "/metrics/prometheus", ""),
 			fmt.Sprint("\nqueen_disk_free_bytes ", float64(72*gib)),
 			fmt.Sprint("\nqueen_disk_used_bytes ", float64(28*gib)),
@@ -340,7 +340,7 @@ func TestDiskProblems(t *testing.T) {
 		{free: 300, used: 4000},
 		{free: 10, used: 4000, want: CauseDiskLow, detail: "of 3.9 TiB"},
 		{free: 62, used: 38, perHour: 10},
-		{free: 51, used: 49, perHour: 10, want: CauseDiskFilling,
+		{free: 51, used: 49, perHour: 10, want: CauseDiskLow,
 			detail: "10.0 GiB per hour, that happens in about 300 min"},
 	} {
 		p := diskProblem(Node{

@@ -236,7 +236,7 @@ func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 	case status.ReasonCrashed:
 		problems = append(problems, newProblem(CauseSinkCrashed, "%s", s.LastExit))
 	case status.ReasonStalled:
-		problems = append(problems, newProblem(CauseSinkStalled, "The node's safeTime has stopped advancing."))
+		problems = append(problems, newProblem(CauseStale, "The node's sink receives nothing from the leader."))
 	}
 	return problems
 }

@@ -129,7 +129,7 @@ func (mon *Monitor) startProblem() *Problem {
 	case <-mon.opts.Ready:
 		return nil
 	default:
-		return newProblem(CauseStarting, "Pushes and pops to this node get 503.")
+		return newProblem(CauseStale, "This node is still starting, so pushes and pops get 503.")
 	}
 }
 
@@ -238,14 +238,16 @@ func merge(reports []nodeReport, hasLeader bool) *Snapshot {
 					glue[tenant] = g
 				}
 				if g.LastError != "" {
-					problems.add(newProblem(CauseGlue, "%s", g.LastError), tenant, r.Node.ID, "")
+					p := newProblem(CauseIceberg, "A table cannot be updated in AWS Glue: %s", g.LastError)
+					p.Sink = sink.Sink.Name // so that p does not merge with the error of a queue, and hide it
+					problems.add(p, tenant, r.Node.ID, "")
 				}
 			}
 			// A problem of the whole sink is the likely cause of the problems of its queues, and
 			// replaces them.
 			var explanation *Problem
 			for _, p := range sink.Problems {
-				if p.Cause != CauseSinkStalled || noLeader == nil {
+				if p.Cause != CauseStale || noLeader == nil {
 					problems.add(p, tenant, r.Node.ID, "")
 				}
 				// Invalid settings explain nothing, because the sink keeps its previous settings.
@@ -298,7 +300,7 @@ func (s *Snapshot) addProblems(problems problemSet) {
 	for _, p := range problems {
 		s.Problems = append(s.Problems, *p)
 	}
-	slices.SortFunc(s.Problems, func(a, b Problem) int {
+	slices.SortStableFunc(s.Problems, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Severity, b.Severity), // "error" comes before "warning"
 			a.Cause.rank()-b.Cause.rank(), cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Sink, b.Sink))
 	})
@@ -343,7 +345,7 @@ func addClusterProblems(
 		}
 		disk := diskProblem(n)
 		if disk != nil {
-			problems.add(disk, "", n.ID, "")
+			problems.addFinding(disk, n.ID)
 		}
 		if n.Stalled {
 			problems.add(newProblem(CauseDiskStalled, "A write to the raft log or the state hangs."), "", n.ID, "")

@@ -67,7 +67,7 @@ func TestCertificateIsReloaded(t *testing.T) {
 
 	ca.NotBefore, ca.NotAfter = time.Now().Add(time.Hour), time.Unix(4e9, 0)
 	ca.Node(t, "127.0.0.1")
-	expect("certificate_not_yet_valid", "queen_tls_not_yet_valid", "1")
+	expect("certificate_expired", "queen_tls_not_yet_valid", "1")
 	checkFails()
 
 	ca.NotBefore = time.Unix(0, 0)

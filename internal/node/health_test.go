@@ -115,7 +115,7 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 		},
 		"queue dropped": {
 			second:     []string{"QUEEN_S3_QUEUES=orders"},
-			problem:    "unclaimed default[clicks]",
+			problem:    "sink_off default[clicks]",
 			advice:     "`queen sink unregister default --queue clicks`",
 			metric:     `queen_sink_overdue_queues{sink="default"} 1`,
 			unregister: `{"sink":"default","queue":"clicks"}`,
@@ -123,7 +123,7 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 		"list instead of all": {
 			first:      []string{"QUEEN_S3_QUEUES=*"},
 			second:     []string{"QUEEN_S3_QUEUES=orders"},
-			problem:    "unclaimed default[clicks]",
+			problem:    "sink_off default[clicks]",
 			advice:     "`queen sink unregister default --queue '*'`",
 			metric:     `queen_sink_overdue_queues{sink="default"} 1`,
 			unregister: `{"sink":"default","queue":"*"}`,
@@ -131,7 +131,7 @@ func TestRegisteredRecordsThatNobodyMirrorsAreAProblem(t *testing.T) {
 		"new exclusion": {
 			first:      []string{"QUEEN_S3_QUEUES=*s"},
 			second:     []string{"QUEEN_S3_QUEUES=*s,!clicks"},
-			problem:    "unclaimed default[clicks]",
+			problem:    "sink_off default[clicks]",
 			advice:     "`queen sink unregister default --queue '*s'`",
 			metric:     `queen_sink_overdue_queues{sink="default"} 1`,
 			unregister: `{"sink":"default","queue":"*s"}`,

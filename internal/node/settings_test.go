@@ -61,7 +61,7 @@ func TestAdviceForAMisspelledPatternCompletesTheLake(t *testing.T) {
 	f.restart(f.sink("QUEEN_S3_QUEUES=odrer*,click*", "QUEEN_S3_START=latest")...)
 	f.await(0, "") // there is no queue yet
 	f.push()
-	p := f.await(time.Second, "unmatched_pattern []").Problems[0]
+	p := f.await(time.Second, "missing_queue []").Problems[0]
 	if !strings.HasPrefix(p.Detail, "No queue matches `odrer*`.") {
 		t.Errorf("the detail is %q", p.Detail)
 	}

@@ -84,7 +84,7 @@ func (o *operator) restoreHealth() {
 			// A log clock that has followed two wrong clocks needs two hours to be right again.
 			if o.sim.isLogClockAhead() {
 				status.Problems = slices.DeleteFunc(status.Problems, func(p health.Problem) bool {
-					return p.Cause == health.CauseLogClockAhead
+					return p.Cause == health.CauseClockDiffers && len(p.Nodes) == 0
 				})
 			}
 			problems = append(problems, status.Problems...)
@@ -138,8 +138,7 @@ func (o *operator) followAdvice() {
 			}
 		case health.CauseWrongCredentials:
 			o.correct(p.Nodes, func(s settings) bool { return s.secret != o.intended.secret })
-		case health.CauseSinkOff, health.CauseUnclaimed, health.CauseTableBehind, health.CauseMissingQueue,
-			health.CauseMarkersBehind:
+		case health.CauseSinkOff, health.CauseTableBehind, health.CauseMissingQueue, health.CauseMarkersBehind:
 			o.correctAll()
 			if p.Sink == secondSink {
 				o.unregister(secondSink)

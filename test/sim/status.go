@@ -37,7 +37,7 @@ const (
 // Healthy.
 var unrelatedCauses = []health.Cause{
 	health.CauseMissedMessages, health.CauseDeadLetters, health.CauseStuckGroup, health.CauseQueueOption,
-	health.CauseNodeDown, health.CauseRemirror, health.CauseClockDiffers, health.CauseLogClockAhead,
+	health.CauseNodeDown, health.CauseRemirror, health.CauseClockDiffers,
 	health.CauseLearner, health.CauseTwoVoters, health.CauseUnencrypted,
 }
 
