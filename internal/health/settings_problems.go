@@ -138,7 +138,7 @@ func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkstate
 	}
 }
 
-// addTopicProblems checks a compacted Kafka topic. size is that of its log if it keeps all records.
+// addTopicProblems checks a Kafka topic. size is that of its log if it keeps all records.
 func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkstate.Registrations, size int64) {
 	tenant := uuid.UUID(q.Tenant).String()
 	awaitsChoice := func(sink sinkstate.Registration) bool { return sink.AwaitsChoice(q.Name, q.SinkOptions()) }
@@ -146,6 +146,9 @@ func addTopicProblems(problems problemSet, q *state.QueueConfig, sinks sinkstate
 		problem := newProblem(CauseTopicNotChosen,
 			"Topic %q began with cleanup.policy=compact, or has the name of a deleted topic that did.", q.Name)
 		problems.add(problem, tenant, 0, q.Name)
+	}
+	if finding := checkRepartitionTopic(q, sinks); finding != "" {
+		problems.add(newProblem(CauseRepartitionTopic, "The topic %q %s.", q.Name, finding), tenant, 0, q.Name)
 	}
 	if size >= largeTopicBytes {
 		problem := newProblem(CauseTopicLarge,

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"queen/broker/kafka/schemaregistry"
 	"queen/broker/state"
 	"queen/internal/sinkstate"
@@ -26,8 +24,8 @@ var (
 		cause:    CauseUndecodedValues,
 		severity: SeverityWarning,
 		label:    "Not decoded",
-		title:    "Kafka values were stored without a JSON copy",
-		advice: "Their columns are NULL, and `_kafka_value` has their bytes. The guide has the remedy for each " +
+		title:    "Kafka values were stored without being decoded",
+		advice: "Their columns are NULL, and `_kafka_value` has their bytes. The reference has the remedy for each " +
 			"reason. The warning ends an hour after the last such value.",
 		docs: "#values-not-decoded",
 	}
@@ -46,7 +44,7 @@ var (
 		label:    "Hidden from Kafka",
 		title:    "A Kafka consumer does not get all records of a queue",
 		advice: "Push to numbered partitions, as with `queen push QUEUE --partition 0`. The warning then ends " +
-			"within an hour. To get the earlier records, consume them over HTTP, or copy them as the guide shows.",
+			"within an hour. To get the earlier records, consume them over HTTP, or copy them as documented.",
 		docs: "#records-hidden-from-kafka",
 	}
 )
@@ -88,35 +86,6 @@ func undecodedProblems(reports []nodeReport) problemSet {
 	return problems
 }
 
-// repartitionProblems reports the repartition topics that have no retention, or that only a pattern selects
-// for a sink. Kafka Streams creates them without a retention, and expects to delete their records itself.
-func (mon *Monitor) repartitionProblems() problemSet {
-	var topics []*state.QueueConfig
-	sinks := map[[16]byte]sinkstate.Registrations{} // by tenant
-	// Ignore the errors: a state that has failed is reported as a problem of its node.
-	_ = mon.opts.Broker.State().Read(func(rd *state.Reader) error {
-		for _, id := range rd.QueueIDs() {
-			q, ok := rd.QueueByID(id)
-			if !ok || rd.IsHidden(id) || !q.IsTopic() || !isRepartitionTopic(q.Name) {
-				continue
-			}
-			topics = append(topics, q)
-			if _, known := sinks[q.Tenant]; !known {
-				sinks[q.Tenant], _ = rd.Registrations(q.Tenant)
-			}
-		}
-		return nil
-	})
-	problems := problemSet{}
-	for _, q := range topics {
-		if finding := checkRepartitionTopic(q, sinks[q.Tenant]); finding != "" {
-			p := newProblem(CauseRepartitionTopic, "The topic %q %s.", q.Name, finding)
-			problems.add(p, uuid.UUID(q.Tenant).String(), 0, q.Name)
-		}
-	}
-	return problems
-}
-
 // joinTopic matches the repartition topics of a foreign-key join.
 var joinTopic = regexp.MustCompile(`(?i)-subscription-(registration|response)(-[0-9]+)?-topic$`)
 
@@ -124,7 +93,12 @@ func isRepartitionTopic(name string) bool {
 	return strings.HasSuffix(name, "-repartition") || (strings.HasSuffix(name, "-topic") && joinTopic.MatchString(name))
 }
 
+// checkRepartitionTopic describes a repartition topic that has no retention, or that only a pattern
+// selects. Kafka Streams creates such a topic without a retention, and expects to trim it itself.
 func checkRepartitionTopic(q *state.QueueConfig, sinks sinkstate.Registrations) (finding string) {
+	if !q.IsTopic() || !isRepartitionTopic(q.Name) {
+		return ""
+	}
 	if q.Limits() == (state.Limits{}) {
 		return "has no retention"
 	}

@@ -45,66 +45,27 @@ func newRegistry(r *Reporter) *prometheus.Registry {
 // queueMetrics are the families with a queue label, and the health verdict. They are computed at
 // each scrape, so a series takes no memory and does not outlive its queue.
 type queueMetrics struct {
-	reporter                                *Reporter
-	healthy, queueHealthy, missing          *prometheus.Desc
-	windows, records, bytes, lost, fetches  *prometheus.Desc
-	lag, partitions, checkpoint, mismatches *prometheus.Desc
-	tableLag, tableWindows, tableFailing    *prometheus.Desc
-	tableExcluded, tableMissing             *prometheus.Desc
-	compactions, compactionFailing          *prometheus.Desc
-	glueLag, glueFailing, link              *prometheus.Desc
+	reporter *Reporter
+	descs    map[string]*prometheus.Desc // by name
 }
 
 var _ prometheus.Collector = (*queueMetrics)(nil)
 
 func newQueueMetrics(r *Reporter) *queueMetrics {
-	return &queueMetrics{
-		reporter:     r,
-		healthy:      desc("queen_s3_healthy"),
-		queueHealthy: desc("queen_s3_queue_healthy"),
-		missing:      desc("queen_s3_queue_missing"),
-		windows:      desc("queen_s3_windows_committed_total"),
-		records:      desc("queen_s3_records_written_total"),
-		bytes:        desc("queen_s3_bytes_written_total"),
-		lost:         desc("queen_s3_records_lost_total"),
-		mismatches:   desc("queen_s3_column_mismatches_total"),
-		fetches:      desc("queen_s3_fetch_calls_total"),
-		lag:          desc("queen_s3_lag_seconds"),
-		partitions:   desc("queen_s3_discovery_partitions"),
-		checkpoint:   desc("queen_s3_checkpoint_age_windows"),
-
-		tableLag:      desc("queen_s3_iceberg_lag_seconds"),
-		tableWindows:  desc("queen_s3_iceberg_lag_windows"),
-		tableFailing:  desc("queen_s3_iceberg_failing"),
-		tableExcluded: desc("queen_s3_iceberg_excluded_records"),
-		tableMissing:  desc("queen_s3_iceberg_missing_windows"),
-
-		compactions:       desc("queen_s3_iceberg_compactions"),
-		compactionFailing: desc("queen_s3_iceberg_compaction_failing"),
-
-		glueLag:     desc("queen_s3_glue_lag_seconds"),
-		glueFailing: desc("queen_s3_glue_failing"),
-
-		link: desc("queen_s3_saturated_link_bytes_per_second"),
+	g := &queueMetrics{reporter: r, descs: map[string]*prometheus.Desc{}}
+	for _, f := range Families() {
+		g.descs[f.Name] = desc(f.Name)
 	}
+	return g
 }
 
-// Describe implements prometheus.Collector.
-func (g *queueMetrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{
-		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint,
-		g.healthy, g.queueHealthy, g.missing, g.mismatches,
-		g.tableLag, g.tableWindows, g.tableFailing, g.tableExcluded, g.tableMissing,
-		g.compactions, g.compactionFailing, g.glueLag, g.glueFailing, g.link,
-	} {
-		ch <- d
-	}
-}
+// Describe implements prometheus.Collector. It sends nothing, because Families lists the metrics.
+func (g *queueMetrics) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
-	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	gauge := func(name string, value float64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(g.descs[name], prometheus.GaugeValue, value, labels...)
 	}
 	health := g.reporter.newHealthCheck()
 	var mismatches mismatchLimit
@@ -112,44 +73,45 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 		q := queue.snapshot()
 		g.collectCounters(ch, q.Name, q.stats)
 		for column, n := range mismatches.take(q.stats.mismatches) {
-			ch <- prometheus.MustNewConstMetric(g.mismatches, prometheus.CounterValue, float64(n), q.Name, column)
+			ch <- prometheus.MustNewConstMetric(g.descs["queen_s3_column_mismatches_total"],
+				prometheus.CounterValue, float64(n), q.Name, column)
 		}
 		healthy := health.add(q)
 		if q.owned || !healthy {
-			gauge(g.queueHealthy, oneIf(healthy), q.Name)
+			gauge("queen_s3_queue_healthy", oneIf(healthy), q.Name)
 		}
 		if health.isMissing(q) {
-			gauge(g.missing, 1, q.Name)
+			gauge("queen_s3_queue_missing", 1, q.Name)
 		}
 		if q.owned && q.LagSeconds != nil {
-			gauge(g.lag, *q.LagSeconds, q.Name)
+			gauge("queen_s3_lag_seconds", *q.LagSeconds, q.Name)
 		} else if !healthy && !q.State.exempt() { // export an estimate, so that an alert on the lag still fires
-			gauge(g.lag, seconds(health.staleness(q)), q.Name)
+			gauge("queen_s3_lag_seconds", seconds(health.staleness(q)), q.Name)
 		}
 		if table := queue.tableReport(q); table != nil {
-			gauge(g.tableLag, table.LagSeconds, q.Name)
-			gauge(g.tableWindows, float64(table.LagWindows), q.Name)
-			gauge(g.tableFailing, oneIf(table.LastError != ""), q.Name)
-			gauge(g.tableExcluded, float64(table.ExcludedRecords), q.Name)
-			gauge(g.tableMissing, float64(table.MissingWindows), q.Name)
-			gauge(g.compactions, float64(table.Compactions), q.Name)
-			gauge(g.compactionFailing, oneIf(table.CompactionError != ""), q.Name)
+			gauge("queen_s3_iceberg_lag_seconds", table.LagSeconds, q.Name)
+			gauge("queen_s3_iceberg_lag_windows", float64(table.LagWindows), q.Name)
+			gauge("queen_s3_iceberg_failing", oneIf(table.LastError != ""), q.Name)
+			gauge("queen_s3_iceberg_excluded_records", float64(table.ExcludedRecords), q.Name)
+			gauge("queen_s3_iceberg_missing_windows", float64(table.MissingWindows), q.Name)
+			gauge("queen_s3_iceberg_compactions", float64(table.Compactions), q.Name)
+			gauge("queen_s3_iceberg_compaction_failing", oneIf(table.CompactionError != ""), q.Name)
 		}
 		if !q.hasGauges() {
 			continue
 		}
-		gauge(g.partitions, float64(q.Partitions), q.Name)
+		gauge("queen_s3_discovery_partitions", float64(q.Partitions), q.Name)
 		if q.K > 0 || q.checkpointK > 0 {
-			gauge(g.checkpoint, float64(q.K-min(q.K, q.checkpointK)), q.Name)
+			gauge("queen_s3_checkpoint_age_windows", float64(q.K-min(q.K, q.checkpointK)), q.Name)
 		}
 	}
-	gauge(g.healthy, oneIf(health.verdict.OK))
+	gauge("queen_s3_healthy", oneIf(health.verdict.OK))
 	if link := g.reporter.opts.Link(); link != nil {
-		gauge(g.link, link.BytesPerSecond)
+		gauge("queen_s3_saturated_link_bytes_per_second", link.BytesPerSecond)
 	}
 	if glue := g.reporter.opts.Glue(); glue != nil {
-		gauge(g.glueLag, glue.LagSeconds)
-		gauge(g.glueFailing, oneIf(glue.LastError != ""))
+		gauge("queen_s3_glue_lag_seconds", glue.LagSeconds)
+		gauge("queen_s3_glue_failing", oneIf(glue.LastError != ""))
 	}
 }
 
@@ -166,23 +128,23 @@ func (q queueSnapshot) hasGauges() bool { return q.owned && q.State != Crashed }
 // exception is the counter of lost records, because an alert on its increase needs to see the 0
 // first.
 func (g *queueMetrics) collectCounters(ch chan<- prometheus.Metric, queue string, stats queueStats) {
-	count := func(d *prometheus.Desc, n int64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n),
+	count := func(name string, n int64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(g.descs[name], prometheus.CounterValue, float64(n),
 			append([]string{queue}, labels...)...)
 	}
 	if stats.windows > 0 {
-		count(g.windows, stats.windows)
-		count(g.records, stats.records)
+		count("queen_s3_windows_committed_total", stats.windows)
+		count("queen_s3_records_written_total", stats.records)
 	}
 	for _, b := range stats.bytes {
-		count(g.bytes, b.n, b.format)
+		count("queen_s3_bytes_written_total", b.n, b.format)
 	}
-	count(g.lost, stats.lost)
+	count("queen_s3_records_lost_total", stats.lost)
 	if stats.fetches > 0 {
-		count(g.fetches, stats.fetches, "ok")
+		count("queen_s3_fetch_calls_total", stats.fetches, "ok")
 	}
 	if stats.fetchErrors > 0 {
-		count(g.fetches, stats.fetchErrors, "error")
+		count("queen_s3_fetch_calls_total", stats.fetchErrors, "error")
 	}
 }
 
