@@ -61,7 +61,7 @@ tests:
           - exp_labels: {severity: critical, job: queen}
             exp_annotations:
               summary: The cluster has no leader and rejects pushes.
-              description: A majority of the nodes must run and reach each other. See queen docs troubleshoot.
+              description: A majority of the nodes must run and reach each other. See queen docs troubleshoot lost-quorum.
 
   - name: the fifth change of leader alerts
     interval: 1m
@@ -114,7 +114,7 @@ tests:
           - exp_labels: {severity: warning, job: queen, instance: n1}
             exp_annotations:
               summary: The log clock is 1h 0m 0s ahead of n1.
-              description: Check the clocks of all nodes. See queen docs troubleshoot.
+              description: Check the clocks of all nodes. See queen docs status log-clock-ahead.
 
   - name: a disk fills up
     interval: 1m
@@ -182,7 +182,7 @@ tests:
           - exp_labels: {severity: warning, job: queen, instance: fast}
             exp_annotations:
               summary: The disk of fast will be full in 2h 0m 0s.
-              description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot.
+              description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot disk-filling-up.
 
   - name: a disk is low if it stays low, both for its size and in bytes
     interval: 1m
@@ -219,7 +219,7 @@ tests:
           - exp_labels: {severity: warning, job: queen, instance: low}
             exp_annotations:
               summary: low can store only 2GiB more.
-              description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot.
+              description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot disk-filling-up.
 
   - name: a limit alerts from 80 %
     interval: 1m

@@ -70,7 +70,7 @@ var peerCauses = []causeSpec{
 		advice: "If their data directories still exist, start these nodes with them, which loses nothing. " +
 			"Otherwise stop node %[1]d, copy its data directory, and start it with QUEEN_RAFT_FORCE_RECOVER=%[1]d " +
 			"(docs/recovery.md#recover-from-a-lost-quorum). The status then says how to add the other nodes.",
-		docs: "#lost-quorum",
+		docs: "#no-leader",
 	},
 	{
 		cause:    CauseJoining,
@@ -141,7 +141,6 @@ func peerProblem(f raftnode.Finding, node int) *Problem {
 	case len(f.Add) > 0:
 		p.Advice = "The status of an administrator shows the commands that add and promote the waiting nodes."
 		p.adminAdvice = addAdvice(f.Add, cmp.Or(f.Via, node))
-		p.Docs = troubleshoot + "#waiting-for-peers"
 	}
 	return p
 }

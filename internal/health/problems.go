@@ -63,7 +63,7 @@ const (
 )
 
 const (
-	troubleshoot = "docs/troubleshoot.md"
+	catalogue = "docs/reference/status.md"
 	// maxProblemQueues limits Problem.Queues.
 	maxProblemQueues = 5
 
@@ -91,9 +91,9 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
 		"This node serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
 			"Add this node with `queen cluster add`, or stop it. To form a new cluster, start all its nodes " +
-			"without QUEEN_RAFT_JOIN.", ""},
+			"without QUEEN_RAFT_JOIN.", "#waiting-for-peers"},
 	{CauseRaftToken, SeverityError, "Wrong token", "The other nodes reject this node's token",
-		"Give every node the same QUEEN_RAFT_TOKEN, and restart this node.", ""},
+		"Give every node the same QUEEN_RAFT_TOKEN, and restart this node.", "#node-down"},
 	certificateExpired,
 	{CauseNodeMoved, SeverityError, "Other address", "A node's address differs from the one that the cluster knows",
 		"If QUEEN_RAFT_PEERS is wrong, correct it and restart. If the node has moved, run " +
@@ -102,7 +102,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseLostQuorum, SeverityError, "No quorum", "The cluster has lost its quorum",
 		"Nothing can be pushed, consumed or mirrored. Start the missing nodes with their disks, or repair the " +
 			"network between them. Only if they are gone for good, recover the cluster (docs/recovery.md).",
-		"#lost-quorum"},
+		"#no-leader"},
 	{CauseNodeFailed, SeverityError, "Node failed", "A node has failed",
 		"The node exits by itself. Fix the cause, then start the node again.", "#node-down"},
 	{CauseDiskStalled, SeverityError, "Disk stalled", "A node's disk does not respond",
@@ -122,7 +122,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	packetsLostCause,
 	{CauseNoLeader, SeverityError, "No leader", "The cluster has no leader",
 		"An election takes a few seconds. If this lasts, check the logs of the nodes, and that they can connect to " +
-			"this node's raft port.", "#lost-quorum"},
+			"this node's raft port.", "#no-leader"},
 	{CauseStale, SeverityError, "Out of date", "A node is out of date",
 		"Ask another node for the status. If this lasts, read the node's log, and check its connection to the " +
 			"leader, its disk and its clock.", "#node-out-of-date"},
@@ -158,9 +158,9 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 		"#sink-crashed"},
 	{CauseNameTooLong, SeverityError, "Name too long", "A queue's name is too long for a bucket",
 		"No record of the queue reaches the lake. Push to a queue with a shorter name. To keep this queue without " +
-			"mirroring it, run `queen queue configure QUEUE sinkEnabled=false`.", "#name-too-long"},
+			"mirroring it, run `queen queue configure QUEUE sinkEnabled=false`.", "#queue-stopped"},
 	{CauseQueueError, SeverityError, "Error", "Mirroring has stopped on an error",
-		"Fix what the message names. The queue is tried again every minute.", ""},
+		"Fix what the message names. The queue is tried again every minute.", "#queue-stopped"},
 	{CauseSinkOff, SeverityError, "Not mirrored", "No node mirrors a registered queue",
 		registeredAdvice, "#registered-but-not-mirrored"},
 	{CauseRemirror, SeverityWarning, "Paused", "A queue waits to be mirrored again",
@@ -172,7 +172,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseRecordsLost, SeverityError, "Records lost", "Records were removed before they were mirrored",
 		"The manifests list the records under `lost`. Unless they were deleted or given up, retention removed " +
 			"them: make the retention longer than the longest outage of the sink. An operator then clears this " +
-			"problem with `%s`.", "#records-missing-from-the-lake"},
+			"problem with `%s`.", "#records-lost"},
 	{CauseDataDamaged, SeverityWarning, "Damaged file", "A node is repairing a damaged file",
 		"The node fetches a good copy from another node. Start the nodes that are down, and replace no disk until " +
 			"the repair is done.", "#damaged-files"},
@@ -194,7 +194,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 		"Pushes wait for the disk of the leader, and of one follower. Move other work off the disk, or use a " +
 			"faster one. Restarting a slow leader makes another node the leader.", "#disk-slow"},
 	{CauseDiskLow, SeverityWarning, "Disk low", "A disk is running out of space",
-		freeDiskAdvice, "#disk-filling-up"},
+		freeDiskAdvice, "#disk-space"},
 	{CauseNearLimit, SeverityWarning, "Near a limit", "A count is near its limit, or has reached it",
 		"At the limit, requests that would create more are rejected.", "#near-a-limit"},
 	certificateUntrusted,
@@ -205,7 +205,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	{CauseStuckGroup, SeverityWarning, "Stuck group", "A consumer group is stuck",
 		"Check that its consumers run, and read their logs. `queen group describe %[2]s` shows where they " +
 			"stopped. If the group is no longer used, run `queen group delete %[2]s --queue %[1]s`.",
-		"#stuck-consumer-group"},
+		"#stuck-groups"},
 	{CauseMissedMessages, SeverityWarning, "Missed messages", "A consumer group has missed messages",
 		"Start or add consumers, or raise the retention that `queen queue describe %[1]s` shows. If the group " +
 			"is no longer used, run `queen group delete %[2]s --queue %[1]s`.",
@@ -217,13 +217,13 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 	slowLink,
 	{CauseLag, SeverityWarning, "Falling behind", "The lake is falling behind",
 		"The backlog is not shrinking. Check with `queen check` that the bucket responds. If it does, raise " +
-			"the fetch concurrency with `queen sink concurrency` (docs/tuning.md).", "#lag-keeps-growing"},
+			"the fetch concurrency with `queen sink concurrency` (docs/tuning.md).", "#lake-behind"},
 	{CauseBackfill, SeverityWarning, "Catching up", "The lake is catching up",
 		"The backlog is shrinking, so there is nothing to do. `queen sink concurrency` can speed it up " +
-			"(docs/tuning.md).", "#lag-keeps-growing"},
+			"(docs/tuning.md).", "#lake-behind"},
 	{CauseIceberg, SeverityWarning, "Table behind", "The Iceberg table cannot be published",
 		"Fix what the message names. Mirroring goes on, readers see the last snapshot, and the table catches up " +
-			"by itself (docs/iceberg.md).", ""},
+			"by itself (docs/iceberg.md).", "#table-not-published"},
 	{CauseTableBehind, SeverityWarning, "Table behind", "The Iceberg table lacks records that are in the lake",
 		registeredAdvice, "#registered-but-not-mirrored"},
 	{CauseTableBroken, SeverityWarning, "Table broken", "The Iceberg table lists a file that was deleted",
@@ -239,7 +239,7 @@ var causes = slices.Concat(peerCauses, []causeSpec{
 		registeredAdvice, "#registered-but-not-mirrored"},
 	{CauseTableIncomplete, SeverityWarning, "Table incomplete", "The Iceberg table leaves out records of the lake",
 		"A table cannot have a window that is JSONL or spans two days, so read those windows from the lake " +
-			"(docs/iceberg.md). An operator clears this problem with `%s`.", "#records-missing-from-the-lake"},
+			"(docs/iceberg.md). An operator clears this problem with `%s`.", "#records-lost"},
 	{CauseMissingQueue, SeverityWarning, "Missing queue", "A name or a pattern of the sink matches no queue",
 		"If the queue is yet to be created, there is nothing to do. Otherwise compare the settings with " +
 			"`queen queue list`, and correct them: `*` is the only wildcard. In the same change, set " +
@@ -277,7 +277,7 @@ func newProblem(cause Cause, detailFormat string, args ...any) *Problem {
 		Title:    spec.title,
 		Detail:   fmt.Sprintf("%.2000s", fmt.Sprintf(detailFormat, args...)),
 		Advice:   spec.advice,
-		Docs:     troubleshoot + spec.docs,
+		Docs:     catalogue + spec.docs,
 	}
 }
 

@@ -246,7 +246,7 @@ func TestHangingBucketLinksToWhatToDo(t *testing.T) {
 	p := openPage(t, b.URL)
 	expectProblem(p, b, "The bucket is unreachable", "Make sure that the store is running")
 	p.screenshot("bucket-hangs")
-	p.activate("docs/troubleshoot.md#bucket-unreachable")
+	p.activate("docs/reference/status.md#bucket-unreachable")
 	p.expect(":target, :target ~ table", "^Bucket unreachable .*it accepts connections, but hangs")
 	p.screenshot("troubleshoot")
 	p.do(chromedp.EmulateViewport(400, 800))

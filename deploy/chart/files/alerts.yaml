@@ -28,7 +28,7 @@ groups:
           severity: critical
         annotations:
           summary: The cluster has no leader and rejects pushes.
-          description: A majority of the nodes must run and reach each other. See queen docs troubleshoot.
+          description: A majority of the nodes must run and reach each other. See queen docs troubleshoot lost-quorum.
 
       # Each change of leader changes the gauge of up to two nodes. A rolling restart causes up to
       # three of them.
@@ -56,7 +56,7 @@ groups:
           severity: warning
         annotations:
           summary: "The log clock is {{ $value | humanizeDuration }} ahead of {{ $labels.instance }}."
-          description: Check the clocks of all nodes. See queen docs troubleshoot.
+          description: Check the clocks of all nodes. See queen docs status log-clock-ahead.
 
       - alert: QueenStorageFull
         expr: queen_raft_storage_full == 1
@@ -86,7 +86,7 @@ groups:
           severity: warning
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}."
-          description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot.
+          description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot disk-filling-up.
 
       # Above the reserve, less than a tenth of the disk is free, and less than 10 GiB.
       - alert: QueenDiskLow
@@ -98,7 +98,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} can store only {{ $value | humanize1024 }}B more."
-          description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot.
+          description: Set or shorten a retention, or grow the volume. queen queue list shows the largest queues. See queen docs troubleshoot disk-filling-up.
 
       - alert: QueenNearLimit
         expr: max by (job, limit) (queen_limit_usage_ratio) >= 0.8
