@@ -33,7 +33,7 @@ function queryString(params) {
 // browser would remove a name such as ".." from a path.
 export const link = (page, params = {}) => `#/${page}${queryString(params)}`;
 
-// docLink returns the address of a reference such as docs/troubleshoot.md#disk-full (see docs/docs.go).
+// docLink returns the address of a reference such as docs/reference/status.md#disk-full (see docs/docs.go).
 export const docLink = (reference) =>
   `console/${reference.replace("docs/", "").replaceAll("/", "-").replace(".md", ".html")}`;
 
