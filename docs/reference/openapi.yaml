@@ -4809,12 +4809,10 @@ components:
       description: Cause identifies a kind of Problem. Scripts may branch on it.
       type: string
       enum:
-        - encryption_unconfirmed
         - certificate_expired
         - certificate_expiring
         - certificate_reload
         - certificate_untrusted
-        - clock_differs
         - node_moved
         - learner_not_promoted
         - two_voters
@@ -4875,13 +4873,15 @@ components:
         - future_start
         - compacted_topic_not_mirrored
         - compacted_topic_large
-        - slow_link
         - undecoded_values
         - repartition_topic
         - hidden_partitions
+        - clock_differs
         - column_notice
         - large_packets_lost
         - settings_differ
+        - slow_link
+        - encryption_unconfirmed
     console.Column:
       description: Column is a typed column of a queue.
       type: object
