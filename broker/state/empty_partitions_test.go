@@ -327,6 +327,20 @@ func TestManyPartitionsAreRemovedInSteps(t *testing.T) {
 	f.requirePartitions("")
 }
 
+// A producer can use new partition names forever without reaching QUEEN_MAX_PARTITIONS.
+func TestRemovedPartitionsDoNotCountTowardsTheLimit(t *testing.T) {
+	f := newChurnFixture(t)
+	for round := range 5 {
+		f.apply(atSecond(20*round+1), pushToEach(&f.nextID, 10*round, 10*round+10))
+		f.read(func(r *state.Reader) {
+			if got := r.Counts().Partitions; got != 10 {
+				t.Errorf("round %d: %d partitions count, want 10", round, got)
+			}
+		})
+		f.retain(20*round + 20)
+	}
+}
+
 // BenchmarkRemoveMillionPartitions reports the CPU time of the retain commands, and how much the
 // heap shrinks. One group has a cursor in each partition.
 func BenchmarkRemoveMillionPartitions(b *testing.B) {

@@ -302,8 +302,13 @@ func windowCases() map[string][]settingCase {
 		l := r.first()
 		defer l.stop()
 		elapse(time.Minute)
-		lag := *l.queue("orders").LagSeconds
-		return fmt.Sprint(int(lag) / 5 * 5)
+
+		var worst float64
+		for range 100 { // also between the polls
+			elapse(300 * time.Millisecond)
+			worst = max(worst, *l.queue("orders").LagSeconds)
+		}
+		return fmt.Sprintf("%.0f", worst)
 	}
 	return map[string][]settingCase{
 		"QUEEN_S3_START": {{[]string{"QUEEN_S3_START="}, "earliest", "7", records},
