@@ -219,8 +219,7 @@ linters:
         bench:
           list-mode: lax
           files: ["${base-path}/bench/**"]
-          # api and controlplane only for their route tables
-          allow: [queen/internal/cli/bench$, queen/broker/api$, queen/internal/controlplane$]
+          allow: [queen/internal/cli/bench$]
           deny:
             - {pkg: queen/, desc: "the benchmarks measure a binary from the outside"}
         examples:
@@ -273,7 +272,7 @@ linters:
             - {pkg: github.com/cockroachdb/pebble, desc: "use broker/state"}
         franz-go:
           list-mode: lax
-          files: ["$all", "!${base-path}/broker/kafka/*.go", "!${base-path}/bench/**", "!${base-path}/test/**", "!$test"]
+          files: ["$all", "!${base-path}/broker/kafka/*.go", "!${base-path}/test/**", "!$test"]
           allow: [github.com/twmb/franz-go/pkg/sr]
           deny:
             - {pkg: github.com/twmb/franz-go, desc: "only broker/kafka speaks Kafka's protocol"}

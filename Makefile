@@ -102,7 +102,7 @@ generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.y
 bench: build ## report the backfill speed of each format, in five to ten minutes (BENCH=-check-speed judges the targets)
 	$(GO) run ./bench $(BENCH)
 
-tune: build ## run `queen bench`, which recommends the sink's settings (docs/tuning.md)
+tune: build ## run `queen bench`, which recommends a fetch concurrency (docs/tuning.md)
 	bin/queen bench --dir bin $(BENCH)
 
 bench-docs: build .venv/ready ## regenerate bench/results; fails at the end if a target is missed (needs zstd)
@@ -130,7 +130,7 @@ test: ## run the unit and integration tests; needs only Go
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
 	cd test && $(GO) test -count=1 -vet=off -parallel 8 -timeout 20m -run '^($(CORE_E2E))' ./e2e
-	cd test && $(GO) test -count=1 -vet=off ./sim ./consumetest
+	cd test && $(GO) test -count=1 -vet=off ./sim ./consumetest ./abuse
 
 ##@ Slow or randomized
 
@@ -218,8 +218,8 @@ kafka: bin/kafka/plugins/debezium/ready bin/kafka/postgres/ready bin/kafka/regis
 kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run public Kafka clients, MirrorMaker and Debezium against the Kafka listener (needs Java 17, mvn, apt-get, micromamba)
 	cd test && $(GO) test -count=1 -timeout 30m -v ./kafka
 
-abuse: build ## send the most expensive request of every route, and check the broker's memory
-	$(GO) run ./bench -only abuse -mb 20 $(BENCH)
+abuse: ## send the most expensive request of every route, and check the broker's memory (RUN=regexp picks cases)
+	cd test && $(LONG) $(GO) test -count=1 -timeout 90m -v -run '/($(value RUN))' ./abuse $(ABUSE)
 
 mutation: ## break each exactly-once invariant in the source and check that a test fails
 	cd test && $(LONG) $(GO) test -count=1 -timeout 90m -v ./mutation

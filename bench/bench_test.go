@@ -1,9 +1,7 @@
 package main
 
 import (
-	"context"
 	"encoding/xml"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -14,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"queen/internal/cli/bench"
 )
@@ -32,12 +29,6 @@ func TestStoreKeepsDataInOrder(t *testing.T) {
 	}
 	if got, err := os.ReadFile(path); string(got) != "abc" {
 		t.Errorf("kept %q (%v), want abc", got, err)
-	}
-}
-
-func TestCPUTimeAllowsAnyProcessName(t *testing.T) {
-	if got := cpuTime("7 (a) b) S 1 7 7 0 -1 0 9 0 0 0 150 50 8 8 20"); got != 2*time.Second {
-		t.Errorf("got %v, want 2s", got)
 	}
 }
 
@@ -141,7 +132,7 @@ func TestTableVerdicts(t *testing.T) {
 		jsonlName:                 {byDefault: "ok", withCheckSpeed: "ok"},
 		jsonlName + distantSuffix: {byDefault: "ok", withCheckSpeed: "MISSED"},
 		parquetName:               {byDefault: "ok", withCheckSpeed: "ok"}, // two runs are too few for a miss
-		queuesName:                {byDefault: "ok", withCheckSpeed: "skipped: pass -baseline"},
+		queuesName:                {byDefault: "ok", withCheckSpeed: "ok"},
 		concurrencyName(1):        {byDefault: "OVER MEMORY", withCheckSpeed: "OVER MEMORY"},
 		concurrencyName(2):        {byDefault: "ok", withCheckSpeed: "MISSED"},
 		concurrencyName(4):        {byDefault: "ok", withCheckSpeed: "ok"},
@@ -168,79 +159,14 @@ func TestTableVerdicts(t *testing.T) {
 	}
 }
 
-func TestScenarioIsJudgedByItsMedianRun(t *testing.T) {
-	for _, c := range []struct {
-		checkSpeed bool
-		seconds    []float64 // of each run that is expected; the limit is 5
-		memoryMiB  float64   // of the second run; the bound is 100
-		want       string
-	}{
-		{checkSpeed: false, seconds: []float64{9}, want: "ok"},
-		{checkSpeed: true, seconds: []float64{90, 1, 2}, want: "ok"},
-		{checkSpeed: true, seconds: []float64{1, 6, 7}, want: "MISSED"},
-		{checkSpeed: true, seconds: []float64{2, 1, 3}, memoryMiB: 101, want: "OVER MEMORY"},
-	} {
-		runner, err := bench.NewRunner(bench.Options{Dir: t.TempDir(), Progress: t.Output()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(runner.Close)
-		b := &suite{options: options{runs: 3, checkSpeed: c.checkSpeed}, Runner: runner}
-		runs := 0
-		rows, err := b.runScenario(t.Context(), func(*suite, context.Context, bench.Build) ([]row, error) {
-			if runs == len(c.seconds) {
-				return nil, errors.New("too many runs")
-			}
-			r := row{Value: c.seconds[runs], BoundMiB: 100}
-			runs++
-			if runs == 2 {
-				r.MemoryMiB = c.memoryMiB
-			}
-			return []row{r.atMost(1, 5, "the limit")}, nil
-		}, bench.Build{})
-		if err != nil {
-			t.Fatalf("%+v: %v", c, err)
-		}
-		b.report.add(rows)
-		b.report.dropTargets(c.checkSpeed)
-		if got := b.report.Rows[0].verdict(); got != c.want || runs != len(c.seconds) {
-			t.Errorf("%+v: got %q after %d runs", c, got, runs)
-		}
-	}
-}
-
 func TestCheckSpeedNeedsRepeatedRuns(t *testing.T) {
 	if _, err := parseOptions([]string{"-check-speed", "-runs", "2"}); err == nil {
 		t.Error("two runs were accepted")
 	}
 }
 
-func TestGoalVerdicts(t *testing.T) {
-	for _, c := range []struct {
-		goal   goal
-		values []float64 // of the measured build, and of the baseline
-		want   string
-	}{
-		{goal: goal{minOfBaseline: 1.6}, values: []float64{15, 10}, want: "MISSED"},
-		{goal: goal{minOfBaseline: 1.6}, values: []float64{17, 10}, want: "ok"},
-		{goal: goal{atMost: 3}, values: []float64{2, 0}, want: "ok"},
-		{goal: goal{maxOfBaseline: 0.5}, values: []float64{5, 10}, want: "ok"},
-		{goal: goal{maxOfBaseline: 0.5}, values: []float64{6, 10}, want: "MISSED"},
-		{goal: goal{maxOfBaseline: 0.5}, values: []float64{6}, want: "skipped: pass -baseline"},
-		{goal: goal{}, values: []float64{6, 10}, want: ""},
-	} {
-		var samples []map[string][]float64
-		for _, v := range c.values {
-			samples = append(samples, map[string][]float64{c.goal.name: {v}})
-		}
-		if got := c.goal.rows(samples)[0].verdict(); got != c.want {
-			t.Errorf("%+v with %v: got %q, want %q", c.goal, c.values, got, c.want)
-		}
-	}
-}
-
 func TestPlotsAreWellFormed(t *testing.T) {
-	tuning := &bench.Tuning{Steps: []bench.Step{{Setting: 1, Limit: "a < b"}}}
+	tuning := &bench.Tuning{Runs: 1, Reason: "a < b", Steps: []bench.Step{{Setting: 1}}}
 	r := report{Rows: []row{{Name: "a < b & c", Value: 1, Unit: "MB/s"}}, Tuning: &bench.Advice{Busy: tuning}}
 	for _, name := range []string{"backfill.svg", "concurrency.svg"} {
 		if err := xml.NewDecoder(strings.NewReader(r.plots()[name])).Decode(new(struct{})); err != nil {

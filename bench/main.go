@@ -11,7 +11,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -35,13 +34,11 @@ type options struct {
 	queen    string
 	baseline string
 	only     []string
-	match    string
 	runs     int
 	time     time.Duration
 	bucket   string
 	payloads string
 	python   string
-	jars     string
 	dir      string
 	out      string
 	profile  string
@@ -79,11 +76,9 @@ func main() {
 
 func parseOptions(args []string) (options, error) {
 	o := options{Settings: bench.Settings{}}
-	names := slices.Concat([]string{"table"}, tableGroups, []string{"tune", "consume", "datapath"},
-		slices.Sorted(maps.Keys(scenarios)))
+	names := slices.Concat([]string{"table"}, tableGroups, []string{"tune"})
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := f.String("only", "table", "what to measure, comma-separated: "+strings.Join(names, ", "))
-	f.StringVar(&o.match, "match", "", `a regular expression that selects rows of "abuse" and "datapath" by name`)
 	f.StringVar(&o.queen, "queen", "bin/queen", "the binary to measure")
 	f.StringVar(&o.baseline, "baseline", "", "an older binary to measure side by side")
 	f.IntVar(&o.SizeMB, "mb", 1000, "the payload of a backfill, in MB")
@@ -103,7 +98,6 @@ func parseOptions(args []string) (options, error) {
 	f.StringVar(&o.bucket, "bucket", "", "your own bucket; endpoint, region and keys come from the environment")
 	f.StringVar(&o.payloads, "payloads", "", "a file of your own payloads, one JSON value per line")
 	f.StringVar(&o.python, "python", ".venv/bin/python", "a Python that can import duckdb")
-	f.StringVar(&o.jars, "jars", "bin/kafka/jars", "a directory with the jars of Kafka's broker and tools")
 	f.StringVar(&o.dir, "dir", "bin", "a directory on a disk, for scratch data")
 	f.StringVar(&o.out, "out", "bin/bench-results", "a directory for the results as JSON, text and SVG")
 	f.StringVar(&o.profile, "profile", "", "a directory for a CPU profile of each backfill, taken in an extra run")
@@ -129,9 +123,7 @@ func parseOptions(args []string) (options, error) {
 	for name := range strings.SplitSeq(*only, ",") {
 		switch {
 		case name == "table":
-			o.only = append(append(o.only, tableGroups...), "follower", "start")
-		case name == "consume":
-			o.only = append(o.only, "pop", "backlog")
+			o.only = append(o.only, tableGroups...)
 		case slices.Contains(names, name):
 			o.only = append(o.only, name)
 		default:
@@ -249,18 +241,17 @@ func (b *suite) close() {
 	}
 }
 
-// tune does what "queen bench --search" does, with a backlog of its own.
+// tune does what "queen bench --rate" does, with a backlog of its own.
 func (b *suite) tune(ctx context.Context) error {
 	setup := b.setup
 	setup.Builds = b.builds[:1]
-	setup.Search = true
 	setup.Prefix += "/tune"
 	runner, err := bench.NewRunner(setup)
 	if err != nil {
 		return err
 	}
 	defer runner.Close()
-	if b.report.Tuning, err = runner.Tune(ctx, bench.DefaultSearchTime); err != nil {
+	if b.report.Tuning, err = runner.Tune(ctx, b.time); err != nil {
 		return err
 	}
 	warning := b.report.Tuning.RateWarning()
@@ -274,32 +265,8 @@ func (b *suite) measureAll(ctx context.Context) error {
 	if err := b.table(ctx); err != nil {
 		return err
 	}
-	if slices.Contains(b.only, "tune") {
-		if err := b.tune(ctx); err != nil {
-			return err
-		}
-	}
-	if slices.Contains(b.only, "datapath") {
-		if err := b.datapath(ctx); err != nil {
-			return err
-		}
-	}
-	for _, name := range b.only {
-		scenario, ok := scenarios[name]
-		if !ok {
-			continue
-		}
-		var rows [][]row
-		for _, bin := range b.builds {
-			b.Logf("%s (%s)", name, bin.Name)
-			r, err := b.runScenario(ctx, scenario, bin)
-			rows = append(rows, r)
-			if err != nil {
-				b.report.add(rows...)
-				return fmt.Errorf("%s (%s): %w", name, bin.Name, err)
-			}
-		}
-		b.report.add(rows...)
+	if b.selected("tune") {
+		return b.tune(ctx)
 	}
 	return nil
 }

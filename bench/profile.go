@@ -7,25 +7,11 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 
 	"queen/internal/cli/bench"
 )
-
-// repeat runs the trials as often as -runs and -time allow, and then takes the profiles.
-func (b *suite) repeat(ctx context.Context, trials []bench.Trial, builds []bench.Build) error {
-	if err := b.RunRounds(ctx, trials, builds, b.runs, b.deadline()); err != nil {
-		return err
-	}
-	if b.profile == "" || builds[0].Name != measuredBuild {
-		return nil
-	}
-	return b.saveProfiles(ctx, trials)
-}
 
 // saveProfiles runs each backfill once more, and saves its CPU profile. The extra run is needed
 // because the length of a profile must be known in advance, from the earlier runs.
@@ -52,14 +38,14 @@ func (b *suite) saveProfiles(ctx context.Context, trials []bench.Trial) error {
 
 // addProfile makes a backfill write the CPU profile of its first seconds to a file.
 func addProfile(t *bench.Trial, seconds float64, file string) error {
-	address, err := freeAddresses(1)
+	address, err := freeAddress()
 	if err != nil {
 		return err
 	}
-	t.Settings = t.Settings.With(bench.Settings{"QUEEN_PPROF_ADDR": address[0]})
-	url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%.0f", address[0], seconds)
+	t.Settings = t.Settings.With(bench.Settings{"QUEEN_PPROF_ADDR": address})
+	url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%.0f", address, seconds)
 	t.Alongside = func(ctx context.Context) error {
-		profile, err := bench.Request(ctx, http.MethodGet, url, nil, nil)
+		profile, err := bench.Request(ctx, http.MethodGet, url, nil)
 		if err != nil {
 			return err
 		}
@@ -68,32 +54,11 @@ func addProfile(t *bench.Trial, seconds float64, file string) error {
 	return nil
 }
 
-var pprofSummary = regexp.MustCompile(`accounting for \S+, ([\d.e+]+)% of`)
-
-// profilePercent returns the percentage of a CPU profile that pprof's filters select.
-func profilePercent(ctx context.Context, file string, filters ...string) (float64, error) {
-	args := slices.Concat([]string{"tool", "pprof", "-top", "-nodefraction=0"}, filters, []string{file})
-	out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput()
+// freeAddress returns a loopback address that nothing listens on.
+func freeAddress() (string, error) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		return 0, fmt.Errorf("go tool pprof: %w: %.300s", err, out)
+		return "", err
 	}
-	m := pprofSummary.FindSubmatch(out)
-	if m == nil {
-		return 0, fmt.Errorf("go tool pprof printed no summary: %.300s", out)
-	}
-	return parseFloat(string(m[1])), nil
-}
-
-// freeAddresses returns n different loopback addresses that nothing listens on.
-func freeAddresses(n int) ([]string, error) {
-	var addresses []string
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, err
-		}
-		defer l.Close()
-		addresses = append(addresses, l.Addr().String())
-	}
-	return addresses, nil
+	return l.Addr().String(), l.Close()
 }

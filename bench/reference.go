@@ -57,15 +57,6 @@ func (b *suite) finishedLines(ctx context.Context) (string, error) {
 	return path, concatenate(path, dir)
 }
 
-// store is a simulated S3 store without latency, and its HTTP server. The scenarios embed it to
-// change some responses.
-type store struct {
-	bench.FakeStore
-	*httptest.Server
-}
-
-func (s *store) settings() bench.Settings { return bench.StoreSettings(s.URL) }
-
 // keepingStore writes each data object or part to a file in dir. The names sort in record order.
 type keepingStore struct {
 	store

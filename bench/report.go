@@ -42,11 +42,7 @@ type row struct {
 	Ratio     float64 `json:"ratio,omitzero"`
 	Min       float64 `json:"min,omitzero"` // Min and Max are the target for Ratio
 	Max       float64 `json:"max,omitzero"`
-	Skipped   string  `json:"skipped,omitzero"` // advice for the user if the comparison was skipped
 }
-
-// needsBaseline is the value of row.Skipped for a target that is a ratio to an older build.
-const needsBaseline = "pass -baseline"
 
 func (r row) compare(reference float64, name string) row {
 	r.Against = name
@@ -83,7 +79,6 @@ func (r *report) dropTargets(checkSpeed bool) {
 		if !checkSpeed || row.Runs < minRuns {
 			row.Min = 0
 			row.Max = 0
-			row.Skipped = ""
 		}
 	}
 }
@@ -106,9 +101,6 @@ func (r row) verdict() string {
 	}
 	if r.overMemory() {
 		problems = append(problems, "OVER MEMORY")
-	}
-	if r.Skipped != "" {
-		problems = append(problems, "skipped: "+r.Skipped)
 	}
 	if len(problems) == 0 && (r.hasTarget() || r.BoundMiB > 0) {
 		return "ok"

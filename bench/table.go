@@ -11,12 +11,13 @@ import (
 )
 
 // tableGroups are the parts of the default run, by the names that -only takes.
-var tableGroups = []string{"jsonl", "parquet", "gzip", "scattered", "queues", "concurrency", "latency"}
+var tableGroups = []string{"jsonl", "parquet", "columns", "gzip", "scattered", "queues", "concurrency", "latency"}
 
 // The names of the table's trials.
 const (
 	jsonlName       = "JSONL+zstd"
 	parquetName     = "Parquet+zstd"
+	columnsName     = "Parquet, automatic columns, Iceberg"
 	gzipName        = "JSONL+gzip"
 	gzipOneName     = "JSONL+gzip, concurrency 1"
 	queuesName      = "1000 small windows, distant"
@@ -37,11 +38,22 @@ const noSinkMBPerSecond = 80
 
 var (
 	manyQueues       = bench.Shape{Queues: 1000, Partitions: 1, PerAppend: 1, Records: 1000}
+	scattered        = bench.Shape{Queues: 1, Partitions: 100_000, PerAppend: 1}
 	concurrencySteps = []int{1, 2, 4, 16}
+
+	// ownQueue is like bench.OneQueue, but has a backlog of its own. A queue keeps its automatic
+	// columns, which would slow the other trials.
+	ownQueue = bench.Shape{Name: "columns", Queues: 1, Partitions: 10, PerAppend: bench.PushBatch}
 
 	jsonlZstd   = bench.Settings{"QUEEN_S3_FORMAT": "jsonl", "QUEEN_S3_COMPRESSION": "zstd"}
 	jsonlGzip   = bench.Settings{"QUEEN_S3_FORMAT": "jsonl", "QUEEN_S3_COMPRESSION": "gzip"}
 	parquetZstd = bench.Settings{"QUEEN_S3_FORMAT": "parquet", "QUEEN_S3_PARQUET_CODEC": "zstd"}
+
+	columnsAndIceberg = parquetZstd.With(bench.Settings{
+		"QUEEN_S3_AUTO_COLUMNS":        "true",
+		"QUEEN_S3_ICEBERG":             "true",
+		"QUEEN_S3_ICEBERG_INTERVAL_MS": "1000", // shortens the wait for the last version
+	})
 )
 
 // format is a format of the lake that the table measures.
@@ -54,6 +66,7 @@ type format struct {
 var formats = []format{
 	{group: "jsonl", name: jsonlName, settings: jsonlZstd},
 	{group: "parquet", name: parquetName, settings: parquetZstd},
+	{group: "columns", name: columnsName, settings: columnsAndIceberg},
 	{group: "gzip", name: gzipName, settings: jsonlGzip},
 }
 
@@ -109,6 +122,13 @@ func (b *suite) table(ctx context.Context) error {
 		}
 		addBothStores(parquetName, parquetZstd)
 	}
+	if b.selected("columns") {
+		s := newMemoryStore(metadataKeys)
+		defer s.Close()
+		settings := columnsAndIceberg.With(s.settings())
+		trials = append(trials,
+			bench.Trial{Name: columnsName, Shape: ownQueue, Settings: settings, After: waitPublished})
+	}
 	if b.selected("gzip") {
 		add(gzipName, jsonlGzip)
 		if b.checkSpeed {
@@ -137,13 +157,33 @@ func (b *suite) table(ctx context.Context) error {
 			bench.Trial{Name: fullSpeedName, Shape: bench.OneQueue, Settings: jsonlZstd, Pushes: true})
 	}
 	// Report the rows measured so far, even if the run fails or is interrupted.
-	err := b.repeat(ctx, trials, b.builds)
+	err := b.RunRounds(ctx, trials, b.builds, b.runs, b.deadline())
 	var rows [][]row
 	for _, bin := range b.builds {
 		rows = append(rows, b.tableRows(bin.Name, runtime.NumCPU()))
 	}
 	b.report.add(rows...)
-	return err
+	if err != nil || b.profile == "" {
+		return err
+	}
+	return b.saveProfiles(ctx, trials)
+}
+
+// waitPublished waits until the Iceberg table of the only queue has all windows. Otherwise a
+// backfill whose table has failed would count as a result.
+func waitPublished(ctx context.Context, p *bench.Process) error {
+	return p.Wait(ctx, "the table has caught up", func() (bool, error) {
+		sinks, err := p.Sinks(ctx)
+		if err != nil || len(sinks) == 0 || len(sinks[0].Queues) == 0 {
+			return false, err
+		}
+
+		table := sinks[0].Queues[0].Iceberg
+		if table.LastError != "" || table.MissingWindows+table.ExcludedRecords > 0 {
+			return false, p.Errorf("the table is %+v", table)
+		}
+		return table.K >= p.Observed().Windows, nil
+	})
 }
 
 // memoryBound returns the MiB that a sink may add to the broker's memory. Beyond its budget, the
@@ -157,7 +197,6 @@ func (b *suite) memoryBound(copies int) float64 {
 func (b *suite) tableRows(buildName string, cores int) []row {
 	own := b.Samples[buildName]
 	measured := b.Samples[measuredBuild]
-	baseline := b.Samples[baselineBuild]
 	var rows []row
 	add := func(r row) {
 		if len(own[r.Name]) > 0 {
@@ -189,28 +228,21 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 		r := throughput(f.name, f.copies)
 		instant := r.Value
 		add(r.atLeast(f.target, measured.Summary(f.reference).MBPerSecond, f.reference))
-		add(throughput(f.name+distantSuffix, f.copies).atLeast(bench.DistantTarget, instant, "instant store"))
+		add(throughput(f.name+distantSuffix, f.copies).atLeast(0.85, instant, "instant store"))
 	}
 
+	add(throughput(columnsName, 8).compare(own.Summary(parquetName).MBPerSecond, parquetName))
 	add(throughput(gzipName, 3).atLeast(1.6, own.Summary(gzipOneName).MBPerSecond, "concurrency 1"))
 
 	warm := throughput(jsonlName+scatteredSuffix, 3)
-	add(warm.compare(own.Summary(jsonlName).MBPerSecond, "batches"))
+	add(warm.atLeast(0.7, own.Summary(jsonlName).MBPerSecond, "batches"))
 	add(throughput(parquetName+scatteredSuffix, 8).compare(own.Summary(parquetName).MBPerSecond, "batches"))
 	slower := min(warm.Value, measured.Summary(coldReadName).MBPerSecond)
 	add(throughput(coldName, 3).atLeast(0.85, slower, "the slower of disk and encoder"))
 
 	queues := throughput(queuesName, 3)
-	windowRate := func(s bench.Samples) float64 {
-		return bench.Ratio(s.Summary(queuesName).Windows, s.Summary(queuesName).Seconds)
-	}
-	queues.Value = windowRate(own)
+	queues.Value = bench.Ratio(own.Summary(queuesName).Windows, own.Summary(queuesName).Seconds)
 	queues.Unit = "windows/s"
-	if b.baseline == "" {
-		queues.Skipped = needsBaseline
-	} else {
-		queues = queues.atLeast(8, windowRate(baseline), baselineBuild)
-	}
 	add(queues)
 
 	for i, n := range concurrencySteps {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"os/exec"
 	"path/filepath"
 
@@ -20,8 +21,12 @@ const verifiedMB = 50
 func (b *suite) verifyOutput(ctx context.Context) error {
 	bin := b.builds[0]
 	bin.MemoryMiB = nil // saves the wait for the broker's idle memory
-	mb := min(b.SizeMB, verifiedMB)
-	runner, err := b.newRunner(bin, b.Source, mb)
+	setup := b.setup
+	setup.Builds = []bench.Build{bin}
+	setup.Dir = b.Work
+	setup.SizeMB = min(b.SizeMB, verifiedMB)
+	setup.Progress = io.Discard
+	runner, err := bench.NewRunner(setup)
 	if err != nil {
 		return err
 	}
@@ -30,7 +35,7 @@ func (b *suite) verifyOutput(ctx context.Context) error {
 		if !b.selected(f.group) {
 			continue
 		}
-		b.Logf("verifying the output of %d MB as %s", mb, f.name)
+		b.Logf("verifying the output of %d MB as %s", setup.SizeMB, f.name)
 		if err := verifyFormat(ctx, runner, bin, f); err != nil {
 			return fmt.Errorf("%s: %w", f.name, err)
 		}

@@ -33,11 +33,6 @@ and so on, up to the number of cores. With --rate, a producer pushes to another 
 It advises another value only if that value was clearly faster, or clearly better for the pushes, in
 at least three runs. It advises no change if the machine is busy, or the backlog is below 50 MB.
 
---search takes ten minutes. It measures with and without pushes, and names what limits each value. If
-the workers are not the limit, it goes on to try a larger QUEEN_S3_TARGET_MB (up to 1024) and
-QUEEN_S3_MEMORY_MB (up to 2048, or a quarter of the memory). Without --rate, it makes 200 pushes per
-second, of at most 6 MB in all.
-
 The sink uses the QUEEN_S3_* settings of this environment, but publishes no Iceberg table. Without
 QUEEN_S3_BUCKET and QUEEN_S3_ENDPOINT, the bucket is simulated. Your data directory, cluster and
 lake are not touched: all objects go under a new prefix, queen-bench-DATE-TIME-RANDOM/. The objects
@@ -47,8 +42,7 @@ the prefix.`
 const benchExamples = `  queen bench
   queen bench --payloads orders.jsonl --rate 5000
   QUEEN_S3_FORMAT=parquet queen bench --payloads orders.jsonl --columns columns.json
-  queen bench --partitions 100000 --batch 1 --chart backfill.svg
-  queen bench --search --json`
+  queen bench --partitions 100000 --batch 1 --chart backfill.svg`
 
 const (
 	maxBenchPartitions = 1_000_000
@@ -56,13 +50,13 @@ const (
 )
 
 func newBenchCommand(environ []string) *cobra.Command {
-	var o bench.Options
+	o := bench.Options{Brief: true}
 	var limit time.Duration
 	var parent, columnsFile, chartFile string
 	cmd := withJSON(&cobra.Command{
 		Use:        "bench",
 		SuggestFor: []string{"benchmark", "tune"},
-		Short:      "Measure a backfill, and recommend the sink's settings",
+		Short:      "Measure a backfill, and recommend a fetch concurrency",
 		Long:       benchHelp,
 		Example:    benchExamples,
 		Args:       cobra.NoArgs,
@@ -75,19 +69,12 @@ func newBenchCommand(environ []string) *cobra.Command {
 	flags.IntVar(&o.Partitions, "partitions", bench.OneQueue.Partitions, "the `number` of partitions of the queue")
 	flags.IntVar(&o.PerPush, "batch", bench.PushBatch, "the `number` of records per push")
 	flags.IntVar(&o.PushRate, "rate", 0, "`records` per second that a producer pushes during the backfill")
-	flags.DurationVar(&limit, "time", 0, "the longest `time` to run (default 1m, or 10m with --search)")
-	flags.BoolVar(&o.Search, "search", false, "also try larger windows and more memory, and name the limits")
+	flags.DurationVar(&limit, "time", bench.DefaultTime, "the longest `time` to run")
 	flags.StringVar(&chartFile, "chart", "", "save a chart of the result in this SVG `file`")
 	flags.IntVar(&o.SizeMB, "max-mb", 2000, "the largest backlog, in MB of payload")
 	flags.StringVar(&o.Dir, "dir", "", "keep the temporary data in this `directory` (default: $TMPDIR or /tmp)")
 	flags.StringVar(&parent, "prefix", "", "create the new prefix below this `prefix` (default: the bucket's root)")
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
-		if !flags.Changed("time") {
-			limit = bench.DefaultTime
-			if o.Search {
-				limit = bench.DefaultSearchTime
-			}
-		}
 		switch {
 		case o.Partitions < 1 || o.Partitions > maxBenchPartitions:
 			return usagef("--partitions must be from 1 to %d", maxBenchPartitions)
@@ -106,10 +93,6 @@ func newBenchCommand(environ []string) *cobra.Command {
 			text, _ := json.Marshal(columns) // strings cannot fail
 			o.Columns = string(text)
 		}
-		if o.Search && !flags.Changed("rate") {
-			o.PushRate = 200 * o.PerPush
-			o.MaxPushBytes = 6e6
-		}
 		if chartFile != "" { // fail now, and not after the measurement
 			if info, err := os.Stat(filepath.Dir(chartFile)); err != nil || !info.IsDir() {
 				return usagef("--chart %s: its directory does not exist", chartFile)
@@ -118,8 +101,6 @@ func newBenchCommand(environ []string) *cobra.Command {
 				return usagef("--chart %s is a directory: name a file, such as backfill.svg", chartFile)
 			}
 		}
-		o.Brief = !o.Search
-		o.MachineMB = int(config.MemoryLimit() >> 20)
 		o.Prefix = bench.ScratchPrefix(parent)
 		o.Dir = cmp.Or(o.Dir, os.TempDir())
 		ctx, progress, stop := watchTerminal(ctx, cmd.ErrOrStderr())

@@ -113,7 +113,7 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 	u.bucket.Script(confirmDeletes)
 	var stdout, stderr bytes.Buffer
 	chart := filepath.Join(t.TempDir(), "chart.svg")
-	args := u.args("--json", "--payloads", "../../examples/orders.jsonl", "--rate=1000", "--search",
+	args := u.args("--json", "--payloads", "../../examples/orders.jsonl", "--rate=1000",
 		"--partitions=500", "--batch=1", "--chart", chart)
 	// With one core, the benchmark tries only the default concurrency, whatever the machine.
 	c := selfCommand(t, "queen", append(u.environ, "GOMAXPROCS=1")...)
@@ -127,15 +127,11 @@ func TestBenchMeasuresAndLeavesNothing(t *testing.T) {
 	if err := json.Unmarshal(stdout.Bytes(), &advice); err != nil {
 		t.Fatal(err)
 	}
-	quiet := advice.Quiet
-	if len(quiet.Steps) != 1 || quiet.Steps[0].MBPerSecond.Median <= 0 || quiet.Steps[0].PushP99Ms.Max != 0 {
-		t.Errorf("want a throughput without pushes for one concurrency:\n%s", &stdout)
-	}
 	result := advice.Busy
 	if len(result.Steps) != 1 || result.Steps[0].MBPerSecond.Median <= 0 || result.AckedRate <= 0 {
 		t.Errorf("want a throughput for one concurrency, and a push rate:\n%s", &stdout)
 	}
-	if result.NoSinkP99Ms.Median <= 0 || result.Recommended != 4 || result.Settings != nil {
+	if result.NoSinkP99Ms.Median <= 0 || result.Recommended != 4 {
 		t.Errorf("want a push p99 without a sink, and the default for so small a backlog:\n%s", &stdout)
 	}
 	if svg, err := os.ReadFile(chart); err != nil || !bytes.Contains(svg, []byte("(recommended) concurrency 4")) {

@@ -84,7 +84,6 @@ func TestLargeWindowsAreSplitIntoBoundedFiles(t *testing.T) {
 	}
 }
 
-// This test counts only requests and bytes. `make bench` measures a real process.
 func TestCostPerWindowHardlyGrowsWithTheTable(t *testing.T) {
 	f := newFixture(t)
 	costAfter := func(windows uint64) (requests, put int) {

@@ -1,4 +1,4 @@
-<!-- Kafka's Java clients, tools and broker, for `make kafka` and `bench -only kafka`. Nothing is built from this file. -->
+<!-- Kafka's Java clients, tools and broker, for `make kafka`. Nothing is built from this file. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>queen</groupId>

@@ -35,7 +35,6 @@ type Sample struct {
 	StoredMB    float64 `json:"storedMB,omitzero"`
 	Cores       float64 `json:"cores,omitzero"`
 	MemoryMiB   float64 `json:"memoryMiB,omitzero"` // peak, minus the peak with the sink off
-	Reserved    float64 `json:"reserved,omitzero"`  // peak, as a share of the memory budget
 	PushP99Ms   float64 `json:"pushP99Ms,omitzero"`
 	AckedRate   float64 `json:"ackedRate,omitzero"`   // pushed records per second that were acknowledged
 	Concurrency int     `json:"concurrency,omitzero"` // the fetch concurrency that the sink really used
@@ -53,7 +52,7 @@ func (s Samples) values(name string, field func(Sample) float64) []float64 {
 	return values
 }
 
-// Summary combines the runs of a trial. MemoryMiB, Reserved and Concurrency are maximums, and the
+// Summary combines the runs of a trial. MemoryMiB and Concurrency are maximums, and the
 // other fields are medians.
 func (s Samples) Summary(name string) Sample {
 	of := func(p float64, field func(Sample) float64) float64 { return Percentile(s.values(name, field), p) }
@@ -64,7 +63,6 @@ func (s Samples) Summary(name string) Sample {
 		StoredMB:    of(50, func(s Sample) float64 { return s.StoredMB }),
 		Cores:       of(50, func(s Sample) float64 { return s.Cores }),
 		MemoryMiB:   of(100, func(s Sample) float64 { return s.MemoryMiB }),
-		Reserved:    of(100, func(s Sample) float64 { return s.Reserved }),
 		PushP99Ms:   of(50, func(s Sample) float64 { return s.PushP99Ms }),
 		AckedRate:   of(50, func(s Sample) float64 { return s.AckedRate }),
 		Concurrency: int(of(100, func(s Sample) float64 { return float64(s.Concurrency) })),
@@ -143,8 +141,8 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 			return Sample{}, err
 		}
 	}
-	sink := r.NewSink(r.Destination(t.Distant), queues)
-	p, err := Start(ctx, bin, d.Dirs[bin.Name], NoWaits.With(bin.Settings, sink, t.Settings, shortDrain))
+	sink := r.newSink(r.destination(t.Distant), queues)
+	p, err := Start(ctx, bin, d.Dirs[bin.Name], noWaits.With(bin.Settings, sink, t.Settings, shortDrain))
 	if err != nil {
 		return Sample{}, err
 	}
@@ -157,12 +155,12 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	defer finish()
 	group.Go(func() error {
 		defer finish()
-		return WaitMirrored(groupCtx, p, d.Records)
+		return waitMirrored(groupCtx, p, d.Records)
 	})
-	group.Go(func() error { return watchStatus(groupCtx, running.Done(), p, &s) })
+	group.Go(func() error { return watchStatus(groupCtx, running.Done(), p) })
 	if t.Pushes {
 		group.Go(func() error {
-			err := p.WaitRestored(groupCtx, 1)
+			err := p.waitRestored(groupCtx)
 			if err == nil {
 				s.PushP99Ms, s.AckedRate, err = r.pushLive(running, p)
 			}
@@ -171,7 +169,7 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	}
 	if t.Alongside != nil {
 		group.Go(func() error {
-			if err := p.WaitRestored(groupCtx, 1); err != nil {
+			if err := p.waitRestored(groupCtx); err != nil {
 				return err
 			}
 			return t.Alongside(groupCtx)
@@ -183,7 +181,7 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	seen := p.Observed()
 	s.Seconds = seen.workTime().Seconds()
 	s.MBPerSecond = Ratio(d.MB, s.Seconds)
-	s.Windows = float64(len(seen.Commits))
+	s.Windows = float64(seen.Windows)
 	s.StoredMB = float64(seen.stored) / 1e6
 	s.Concurrency = seen.workers
 	if !t.Pushes { // pushes take memory of their own
@@ -199,9 +197,9 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	return s, err
 }
 
-// WaitMirrored waits until the sink has committed this many records. It fails if no window is
+// waitMirrored waits until the sink has committed this many records. It fails if no window is
 // committed for five minutes.
-func WaitMirrored(ctx context.Context, p *Process, records int) error {
+func waitMirrored(ctx context.Context, p *Process, records int) error {
 	for done := 0; done < records; done = p.Observed().records {
 		err := p.Wait(ctx, "the next window is committed", func() (bool, error) {
 			return p.Observed().records > done, nil
@@ -217,9 +215,8 @@ func WaitMirrored(ctx context.Context, p *Process, records int) error {
 	return nil
 }
 
-// watchStatus copies values from /status into s until done is closed. It fails if /status reports
-// an error of the bucket.
-func watchStatus(ctx context.Context, done <-chan struct{}, p *Process, s *Sample) error {
+// watchStatus polls /status until done is closed. It fails if /status reports an error of the bucket.
+func watchStatus(ctx context.Context, done <-chan struct{}, p *Process) error {
 	for last := false; !last; {
 		select {
 		case <-done:
@@ -234,7 +231,6 @@ func watchStatus(ctx context.Context, done <-chan struct{}, p *Process, s *Sampl
 			if sink.Bucket.Error != "" {
 				return errors.New(sink.Bucket.Error)
 			}
-			s.Reserved = max(s.Reserved, Ratio(sink.Memory.BufferedBytes, sink.Memory.LimitBytes))
 		}
 	}
 	return nil
@@ -243,14 +239,9 @@ func watchStatus(ctx context.Context, done <-chan struct{}, p *Process, s *Sampl
 // liveName is the name of the producers whose queue no sink mirrors.
 const liveName = "live"
 
-// LiveProducer returns a producer that pushes Events to a queue that no sink mirrors.
-func (r *Runner) LiveProducer(p *Process) *Producer {
-	return NewProducer(p.URL, liveName, OneQueue, Events{})
-}
-
 // pushLive pushes the user's payloads at the user's rate until ctx ends. See pushAtRate.
 func (r *Runner) pushLive(ctx context.Context, p *Process) (p99Ms, ackedRate float64, err error) {
-	return NewProducer(p.URL, liveName, r.shape(), r.Source).pushAtRate(ctx, r.opts.PushRate)
+	return newProducer(p.URL, liveName, r.shape(), r.Source).pushAtRate(ctx, r.opts.PushRate)
 }
 
 // NoSinkTrial returns a trial that measures the latency of pushes with the sink off.

@@ -20,10 +20,10 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// How a Producer pushes.
+// How a producer pushes.
 const (
 	PushBatch       = 100 // records per push
-	PushConnections = 16
+	pushConnections = 16
 	maxPushBytes    = 2 << 20 // larger payloads get smaller batches
 )
 
@@ -34,16 +34,15 @@ type Shape struct {
 	PerAppend  int // consecutive records that go to the same partition
 	Records    int // 0 means enough records for a payload of Options.SizeMB
 
-	NoIDs bool // let the broker generate the transaction ids
+	Name string // tells the datasets of otherwise equal shapes apart
 }
 
 // OneQueue is the shape of most backfills.
 var OneQueue = Shape{Queues: 1, Partitions: 10, PerAppend: PushBatch}
 
-// Producer pushes numbered records.
-type Producer struct {
+// producer pushes numbered records.
+type producer struct {
 	url    string
-	Header http.Header
 	name   string // the queues are name-0, name-1 and so on
 	shape  Shape
 	source Payloads
@@ -54,13 +53,13 @@ type Producer struct {
 // producerSeeds gives each producer its own seed, so that their transaction ids differ.
 var producerSeeds atomic.Uint64
 
-// NewProducer returns a producer for the broker at url.
-func NewProducer(url, name string, s Shape, source Payloads) *Producer {
-	return &Producer{url: url, name: name, shape: s, source: source, seed: producerSeeds.Add(1)}
+// newProducer returns a producer for the broker at url.
+func newProducer(url, name string, s Shape, source Payloads) *producer {
+	return &producer{url: url, name: name, shape: s, source: source, seed: producerSeeds.Add(1)}
 }
 
 // Push sends n records in one request. Their numbers start at first.
-func (p *Producer) Push(ctx context.Context, first, n int) error {
+func (p *producer) Push(ctx context.Context, first, n int) error {
 	mean, _ := p.source.Sizes()
 	body := append(make([]byte, 0, n*(mean+160)), `{"items":[`...)
 	ids := rand.NewPCG(p.seed, uint64(first))
@@ -68,12 +67,10 @@ func (p *Producer) Push(ctx context.Context, first, n int) error {
 		group := i / p.shape.PerAppend
 		body = append(body, `{"queue":"`+p.name+"-"+strconv.Itoa(group%p.shape.Queues)+
 			`","partition":"customer-`+strconv.Itoa(group/p.shape.Queues%p.shape.Partitions)...)
-		if !p.shape.NoIDs {
-			var id uuid.UUID
-			binary.LittleEndian.PutUint64(id[:8], ids.Uint64())
-			binary.LittleEndian.PutUint64(id[8:], ids.Uint64())
-			body = append(body, `","transactionId":"`+id.String()...)
-		}
+		var id uuid.UUID
+		binary.LittleEndian.PutUint64(id[:8], ids.Uint64())
+		binary.LittleEndian.PutUint64(id[8:], ids.Uint64())
+		body = append(body, `","transactionId":"`+id.String()...)
 		body = append(body, `","payload":`...)
 		before := len(body)
 		body = p.source.AppendPayload(body, i)
@@ -81,7 +78,7 @@ func (p *Producer) Push(ctx context.Context, first, n int) error {
 		body = append(body, "},"...)
 	}
 	body = append(body[:len(body)-1], "]}"...)
-	resp, err := Request(ctx, http.MethodPost, p.url+"/api/v1/push", p.Header, body)
+	resp, err := Request(ctx, http.MethodPost, p.url+"/api/v1/push", body)
 	if err != nil {
 		return err
 	}
@@ -92,21 +89,18 @@ func (p *Producer) Push(ctx context.Context, first, n int) error {
 }
 
 // fitting returns n, or fewer if so many records might exceed maxPushBytes.
-func (p *Producer) fitting(n int) int {
+func (p *producer) fitting(n int) int {
 	_, largest := p.source.Sizes()
 	return min(n, max(1, maxPushBytes/largest))
 }
 
-// PushAll pushes n records as fast as they are acknowledged.
-func (p *Producer) PushAll(ctx context.Context, n int) error { return p.pushRange(ctx, 0, n) }
-
-// pushRange is like PushAll, but pushes only the records with numbers in [from, n).
-func (p *Producer) pushRange(ctx context.Context, from, n int) error {
+// pushRange pushes the records with numbers in [from, n), as fast as they are acknowledged.
+func (p *producer) pushRange(ctx context.Context, from, n int) error {
 	// To save time, a push has several small appends. Two for one partition would become one.
 	appends := max(1, min(PushBatch/p.shape.PerAppend, p.shape.Queues*p.shape.Partitions))
 	batch := p.fitting(appends * p.shape.PerAppend)
 	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(PushConnections)
+	group.SetLimit(pushConnections)
 	for first := from; first < n && groupCtx.Err() == nil; first += batch {
 		group.Go(func() error { return p.Push(groupCtx, first, min(batch, n-first)) })
 	}
@@ -120,13 +114,13 @@ func (p *Producer) pushRange(ctx context.Context, from, n int) error {
 // returns the 99th percentile of the latency, and the records per second that were acknowledged.
 // Latency is measured from the time at which a push was due, so a stall adds to the latency of
 // every push that it delays.
-func (p *Producer) pushAtRate(ctx context.Context, rate int) (p99Ms, ackedRate float64, err error) {
+func (p *producer) pushAtRate(ctx context.Context, rate int) (p99Ms, ackedRate float64, err error) {
 	var (
 		mu        sync.Mutex
 		latencies []float64
 		group     errgroup.Group
 	)
-	group.SetLimit(PushConnections)
+	group.SetLimit(pushConnections)
 	inFlight := context.WithoutCancel(ctx)
 	batch := p.fitting(p.shape.PerAppend)
 	interval := time.Duration(batch) * time.Second / time.Duration(rate)
@@ -156,15 +150,15 @@ type Dataset struct {
 	Records int
 	MB      float64             // total size of the payloads
 	Dirs    map[string]string   // by build
-	idle    map[string]IdleCost // by build
+	idle    map[string]idleCost // by build
 
 	shape       Shape
 	source      Payloads
 	fillSeconds float64 // how long all records take to push, at the speed of the latest pushes
 }
 
-// IdleCost is what a broker needs to start and stop on a dataset with the sink off.
-type IdleCost struct {
+// idleCost is what a broker needs to start and stop on a dataset with the sink off.
+type idleCost struct {
 	cpu     time.Duration
 	PeakMiB float64
 }
@@ -183,7 +177,7 @@ func (r *Runner) Dataset(ctx context.Context, s Shape) (*Dataset, error) {
 }
 
 func (r *Runner) newDataset(s Shape) *Dataset {
-	d := &Dataset{Dirs: map[string]string{}, idle: map[string]IdleCost{}, shape: s, source: r.Source}
+	d := &Dataset{Dirs: map[string]string{}, idle: map[string]idleCost{}, shape: s, source: r.Source}
 	if s.Records > 0 {
 		d.source = Events{}
 	}
@@ -214,7 +208,7 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 		return err
 	}
 	defer p.Kill()
-	producer := NewProducer(p.URL, backlogName, d.shape, d.source)
+	producer := newProducer(p.URL, backlogName, d.shape, d.source)
 	if err := producer.pushRange(ctx, d.Records, records); err != nil {
 		return err
 	}
@@ -239,7 +233,7 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 		// Measure twice and keep the second result. The first start may do extra work that is left
 		// from the pushes, or upgrade the directory.
 		for range 2 {
-			if d.idle[bin.Name], err = MeasureIdle(ctx, bin, d.Dirs[bin.Name]); err != nil {
+			if d.idle[bin.Name], err = measureIdle(ctx, bin, d.Dirs[bin.Name]); err != nil {
 				return err
 			}
 		}
@@ -247,19 +241,19 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 	return nil
 }
 
-// MeasureIdle starts and stops a broker with the sink off.
-func MeasureIdle(ctx context.Context, bin Build, dir string) (IdleCost, error) {
+// measureIdle starts and stops a broker with the sink off.
+func measureIdle(ctx context.Context, bin Build, dir string) (idleCost, error) {
 	p, err := Start(ctx, bin, dir, nil)
 	if err != nil {
-		return IdleCost{}, err
+		return idleCost{}, err
 	}
 	defer p.Kill()
 	if bin.MemoryMiB != nil { // the memory takes a moment to settle
 		if err := Sleep(ctx, time.Second); err != nil {
-			return IdleCost{}, err
+			return idleCost{}, err
 		}
 	}
 	peakMiB := p.Observed().PeakMiB
 	err = p.Stop()
-	return IdleCost{cpu: p.usedCPU(), PeakMiB: peakMiB}, err
+	return idleCost{cpu: p.usedCPU(), PeakMiB: peakMiB}, err
 }

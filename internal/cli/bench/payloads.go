@@ -3,7 +3,6 @@ package bench
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,14 +18,12 @@ type Payloads interface {
 	Sizes() (mean, largest int)
 }
 
-// EventBytes is the default size of each of the Events.
+// EventBytes is the size of each of the Events.
 const EventBytes = 300
 
 // Events generates payloads that look like a shop's orders. Each order has fields with few distinct
 // values, random numbers, and a few words of text.
-type Events struct {
-	Bytes int // the size of each event, at least 150; 0 means EventBytes
-}
+type Events struct{}
 
 var (
 	statuses   = []string{"created", "paid", "packed", "shipped", "delivered", "returned"}
@@ -40,14 +37,12 @@ var (
 )
 
 // Sizes implements Payloads.
-func (e Events) Sizes() (mean, largest int) { return e.size(), e.size() }
-
-func (e Events) size() int { return cmp.Or(e.Bytes, EventBytes) }
+func (Events) Sizes() (mean, largest int) { return EventBytes, EventBytes }
 
 // AppendPayload implements Payloads.
-func (e Events) AppendPayload(dst []byte, i int) []byte {
+func (Events) AppendPayload(dst []byte, i int) []byte {
 	r := rand.New(rand.NewPCG(uint64(i), 0))
-	end := len(dst) + e.size() - len(`"}`)
+	end := len(dst) + EventBytes - len(`"}`)
 	dst = fmt.Appendf(dst,
 		`{"order":"o-%010d","customer":%d,"status":"%s","amount":%d.%02d,"currency":"%s","sku":"A-%04d","n":`,
 		i, r.IntN(50_000), statuses[r.IntN(len(statuses))], 1+r.IntN(900), r.IntN(100),

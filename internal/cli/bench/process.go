@@ -22,14 +22,13 @@ const (
 	logTailLines = 8
 )
 
-// Client sends the requests to brokers. It uses no proxy.
-var Client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: waitTimeout}
+// client sends the requests to brokers. It uses no proxy.
+var client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: waitTimeout}
 
 // Build is a queen binary, and the environment that it runs in.
 type Build struct {
 	Name     string
 	Path     string
-	Args     []string
 	Environ  []string // inherited, except for the variables that configure Queen or the Go runtime
 	Settings Settings
 
@@ -51,30 +50,23 @@ type Process struct {
 
 // Observed is what a process has shown so far, mostly in its log.
 type Observed struct {
-	url       string
-	ProxyURL  string
-	restored  int       // queues that the sink has started to work on
-	FirstWork time.Time // when the sink started to work on the first queue
-	Commits   []Commit  // one for each window
-	records   int
-	stored    int     // bytes that the sink has committed
-	workers   int     // the most workers that have encoded a window; 0 in builds that do not log it
-	PeakMiB   float64 // 0 unless Build.MemoryMiB is set
-}
-
-// Commit is the commit of one window.
-type Commit struct {
-	At    time.Time
-	Bytes int // the size of the window's objects
+	url        string
+	firstWork  time.Time // when the sink started to work on the first queue
+	lastCommit time.Time
+	Windows    int // that the sink has committed
+	records    int
+	stored     int     // bytes that the sink has committed
+	workers    int     // the most workers that have encoded a window; 0 in builds that do not log it
+	PeakMiB    float64 // 0 unless Build.MemoryMiB is set
 }
 
 // workTime returns the time from the sink's first work to its last commit, which must exist.
-func (o *Observed) workTime() time.Duration { return o.Commits[len(o.Commits)-1].At.Sub(o.FirstWork) }
+func (o *Observed) workTime() time.Duration { return o.lastCommit.Sub(o.firstWork) }
 
-// Launch starts a binary on a data directory and a free loopback port. The caller must call Stop or
+// launch starts a binary on a data directory and a free loopback port. The caller must call Stop or
 // Kill.
-func Launch(bin Build, dir string, s Settings) (*Process, error) {
-	p := &Process{cmd: exec.Command(bin.Path, bin.Args...), exited: make(chan struct{})}
+func launch(bin Build, dir string, s Settings) (*Process, error) {
+	p := &Process{cmd: exec.Command(bin.Path), exited: make(chan struct{})}
 	// Put the broker in its own process group, so that it does not get the terminal's SIGINT.
 	// Otherwise the SIGTERM from Stop would be its second signal, which forces an exit and leaves
 	// unfinished uploads in the bucket.
@@ -113,28 +105,28 @@ func Launch(bin Build, dir string, s Settings) (*Process, error) {
 
 // Start launches a binary, and waits until the process serves.
 func Start(ctx context.Context, bin Build, dir string, s Settings) (*Process, error) {
-	p, err := Launch(bin, dir, s)
+	p, err := launch(bin, dir, s)
 	if err != nil {
 		return nil, err
 	}
-	if err := p.WaitHealthy(ctx); err != nil {
+	if err := p.waitHealthy(ctx); err != nil {
 		p.Kill()
 		return nil, err
 	}
 	return p, nil
 }
 
-// WaitHealthy waits until the process serves.
-func (p *Process) WaitHealthy(ctx context.Context) error {
+// waitHealthy waits until the process serves.
+func (p *Process) waitHealthy(ctx context.Context) error {
 	return p.Wait(ctx, "it is healthy", func() (bool, error) {
 		p.URL = p.Observed().url
 		return p.URL != "" && p.Get(ctx, "/health", nil) == nil, nil
 	})
 }
 
-// WaitRestored waits until the sink has started to work on this many queues.
-func (p *Process) WaitRestored(ctx context.Context, queues int) error {
-	return p.Wait(ctx, "the sink has its queues", func() (bool, error) { return p.Observed().restored >= queues, nil })
+// waitRestored waits until the sink has started to work.
+func (p *Process) waitRestored(ctx context.Context) error {
+	return p.Wait(ctx, "the sink has a queue", func() (bool, error) { return !p.Observed().firstWork.IsZero(), nil })
 }
 
 // Wait polls until done returns true or an error, the process exits, or waitTimeout has passed.
@@ -173,9 +165,6 @@ func (p *Process) Kill() {
 	p.wg.Wait()
 }
 
-// PID returns the process ID.
-func (p *Process) PID() int { return p.cmd.Process.Pid }
-
 // usedCPU returns the CPU time of a process that has exited.
 func (p *Process) usedCPU() time.Duration {
 	return p.cmd.ProcessState.UserTime() + p.cmd.ProcessState.SystemTime()
@@ -187,13 +176,6 @@ func (p *Process) Errorf(format string, args ...any) error {
 	defer p.mu.Unlock()
 	return fmt.Errorf("%s: %s; its log ends with:\n%s",
 		p.cmd.Path, fmt.Sprintf(format, args...), strings.Join(p.tail, "\n"))
-}
-
-// ResetPeakMemory forgets the memory samples so far.
-func (p *Process) ResetPeakMemory() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.seen.PeakMiB = 0
 }
 
 // Observed returns what the process has shown so far.
@@ -231,15 +213,13 @@ func (o *Observed) addLogLine(line []byte, now func() time.Time) {
 	switch event.Message {
 	case "listening":
 		o.url = event.URL
-	case "the proxy is on":
-		o.ProxyURL = event.URL
 	case "queue restored":
-		if o.restored == 0 {
-			o.FirstWork = now()
+		if o.firstWork.IsZero() {
+			o.firstWork = now()
 		}
-		o.restored++
 	case "window committed":
-		o.Commits = append(o.Commits, Commit{At: now(), Bytes: event.Bytes})
+		o.lastCommit = now()
+		o.Windows++
 		o.records += event.Records
 		o.stored += event.Bytes
 		o.workers = max(o.workers, event.Workers)
@@ -253,7 +233,7 @@ func (p *Process) sampleMemory(memoryMiB func(pid int) float64) {
 		case <-p.exited:
 			return
 		}
-		mib := memoryMiB(p.PID())
+		mib := memoryMiB(p.cmd.Process.Pid)
 		p.mu.Lock()
 		p.seen.PeakMiB = max(p.seen.PeakMiB, mib)
 		p.mu.Unlock()
@@ -262,17 +242,11 @@ func (p *Process) sampleMemory(memoryMiB func(pid int) float64) {
 
 // SinkStatus is the part of a sink's entry in /status that the benchmarks read.
 type SinkStatus struct {
-	Bucket struct{ Name, Error string }
-	Memory struct{ BufferedBytes, LimitBytes float64 }
+	Bucket struct{ Error string }
 	Queues []struct {
-		Name       string
-		OwnedHere  bool
-		K          int
-		LagSeconds *float64
-		Iceberg    struct {
+		Iceberg struct {
 			K, MissingWindows, ExcludedRecords int
-			Compactions, CompactionSkips       int
-			LastError, CompactionError         string
+			LastError                          string
 		}
 	}
 }
@@ -287,13 +261,13 @@ func (p *Process) Sinks(ctx context.Context) ([]SinkStatus, error) {
 // Configure sets options of a queue. options is a JSON object.
 func (p *Process) Configure(ctx context.Context, queue, options string) error {
 	body := fmt.Appendf(nil, `{"queue":%q,"options":%s}`, queue, options)
-	_, err := Request(ctx, http.MethodPost, p.URL+"/api/v1/configure", nil, body)
+	_, err := Request(ctx, http.MethodPost, p.URL+"/api/v1/configure", body)
 	return err
 }
 
 // Get decodes a JSON response into v, unless v is nil.
 func (p *Process) Get(ctx context.Context, path string, v any) error {
-	body, err := Request(ctx, http.MethodGet, p.URL+path, nil, nil)
+	body, err := Request(ctx, http.MethodGet, p.URL+path, nil)
 	if err != nil || v == nil {
 		return err
 	}
@@ -301,16 +275,13 @@ func (p *Process) Get(ctx context.Context, path string, v any) error {
 }
 
 // Request returns the body of a successful response.
-func Request(ctx context.Context, method, url string, header http.Header, body []byte) ([]byte, error) {
+func Request(ctx context.Context, method, url string, body []byte) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
-	if header != nil {
-		req.Header = header.Clone()
-	}
 	req.Header.Set("Content-Type", "application/json")
-	resp, err := Client.Do(req)
+	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err
 	}

@@ -1,5 +1,5 @@
 // Package bench measures backfills of a queen binary. It is the code of `queen bench`, and the base
-// of the developers' scenarios in the directory bench.
+// of the developers' benchmarks in the directory bench.
 //
 // A backfill mirrors records that are already in the log. To measure a backfill, a Runner starts
 // the binary as a broker on a temporary data directory and a loopback port, and pushes a backlog
@@ -7,8 +7,7 @@
 // whole backlog again. The Runner sees only the broker's log output, its HTTP interface and the CPU
 // time that it used.
 //
-// Tune repeats such trials with several values of the fetch concurrency, the window size and the
-// memory budget, and recommends settings.
+// Tune repeats such trials with several values of the fetch concurrency, and recommends one.
 package bench
 
 import (
@@ -37,14 +36,7 @@ type Options struct {
 
 	// Partitions and PerPush are the shape of Tune's backlog, and of the timed pushes. 0 is as in OneQueue.
 	Partitions, PerPush int
-	Search              bool // see Tune
 	Brief               bool // Progress receives only the main steps
-
-	// MaxPushBytes, if not 0, lowers PushRate to this many bytes of payload per second. The pushed
-	// records stay on disk until Close, so large payloads at a high rate would fill the disk.
-	MaxPushBytes int
-	// MachineMB is the memory of the machine or its container in MiB, or 0 if that is unknown.
-	MachineMB int
 }
 
 // Runner runs trials, one at a time.
@@ -84,16 +76,12 @@ func NewRunner(o Options) (*Runner, error) {
 			return nil, err
 		}
 	}
-	if o.MaxPushBytes > 0 {
-		mean, _ := r.Source.Sizes()
-		r.opts.PushRate = min(o.PushRate, max(1, o.MaxPushBytes/mean))
-	}
 	if r.Work, err = os.MkdirTemp(o.Dir, "queen-bench-"); err != nil {
 		return nil, err
 	}
 	r.instant, err = r.serve(&FakeStore{})
 	if err == nil && o.Bucket == nil {
-		r.distant, err = r.serve(NewDistantStore(1))
+		r.distant, err = r.serve(newDistantStore())
 	}
 	if err != nil {
 		r.Close()
@@ -129,18 +117,18 @@ func (r *Runner) Close() {
 	}
 }
 
-// Destination returns the settings that select the distant store or the instant store. The distant
+// destination returns the settings that select the distant store or the instant store. The distant
 // store may be a real bucket.
-func (r *Runner) Destination(distant bool) Settings {
+func (r *Runner) destination(distant bool) Settings {
 	if distant {
 		return r.distant
 	}
 	return r.instant
 }
 
-// NewSink returns the settings of a sink with a new name and prefix. A new sink mirrors all records
+// newSink returns the settings of a sink with a new name and prefix. A new sink mirrors all records
 // from the start, so one data directory serves any number of backfills.
-func (r *Runner) NewSink(destination Settings, queues string) Settings {
+func (r *Runner) newSink(destination Settings, queues string) Settings {
 	r.sinks++
 	name := "run-" + strconv.Itoa(r.sinks)
 	return destination.With(Settings{

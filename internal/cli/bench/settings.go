@@ -58,9 +58,9 @@ func (s Settings) environ(parent []string) []string {
 	return append(inherited, s.List()...)
 }
 
-// NoWaits shortens the sink's timers, so that a backfill does not wait for them. This matters most
+// noWaits shortens the sink's timers, so that a backfill does not wait for them. This matters most
 // for the last window.
-var NoWaits = Settings{
+var noWaits = Settings{
 	"QUEEN_S3_SAFE_GUARD_MS":         "0",
 	"QUEEN_S3_DISCOVERY_INTERVAL_MS": "20",
 	"QUEEN_S3_MAX_WINDOW_MS":         "100",
@@ -104,7 +104,7 @@ func ReadSetup(environ []string, prefix string) (Setup, error) {
 	}
 	setup.Config, err = config.FromEnv(user.With(sink, Settings{"QUEEN_S3_PREFIX": prefix}).environ(environ))
 	maps.DeleteFunc(user, func(name, _ string) bool {
-		_, isTimer := NoWaits[name]
+		_, isTimer := noWaits[name]
 		return isTimer || slices.Contains(ConnectionSettings, name) || slices.Contains(ignoredSettings, name)
 	})
 	return setup, err

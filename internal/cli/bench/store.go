@@ -23,12 +23,9 @@ type FakeStore struct {
 	bandwidth float64       // bytes per second on each connection; 0 is unlimited
 }
 
-// NewDistantStore returns a store that is slowdown times as slow as a cloud bucket.
-func NewDistantStore(slowdown int) *FakeStore {
-	return &FakeStore{
-		latency:   distantLatency * time.Duration(slowdown),
-		bandwidth: distantBandwidth / float64(slowdown),
-	}
+// newDistantStore returns a store that is as slow as a cloud bucket.
+func newDistantStore() *FakeStore {
+	return &FakeStore{latency: distantLatency, bandwidth: distantBandwidth}
 }
 
 // StoreSettings returns the settings that select the simulated store at url.

@@ -71,8 +71,8 @@ func (t *Tuning) Verdict() string {
 	return fmt.Sprintf("Set %s=%d: %s.", concurrencySetting, t.Recommended, t.Reason)
 }
 
-// briefText returns the speed of each concurrency, or "" if not all were measured.
-func (t *Tuning) briefText() string {
+// table returns the speed of each concurrency, or "" if not all were measured.
+func (t *Tuning) table() string {
 	if t.Runs == 0 {
 		return ""
 	}
@@ -81,7 +81,7 @@ func (t *Tuning) briefText() string {
 		table = [][]string{{"CONCURRENCY", "MB/S", "CORES", "PUSH P99 MS"}, {"no sink", "", "", t.NoSinkP99Ms.String()}}
 	}
 	for _, s := range t.Steps {
-		cells := []string{t.label(s), s.MBPerSecond.String(), fmt.Sprintf("%.1f", s.Cores), t.latencyText(s)}
+		cells := []string{t.label(s), s.MBPerSecond.String(), fmt.Sprintf("%.1f", s.Cores), s.PushP99Ms.String()}
 		table = append(table, cells[:len(table[0])])
 	}
 	return t.heading() + "\n" + Align(table) + "\n"

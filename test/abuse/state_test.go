@@ -1,4 +1,4 @@
-package main
+package abuse
 
 import (
 	"context"
@@ -7,11 +7,10 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
-
-	"queen/internal/cli/bench"
 )
 
 // The limits of a request (docs/reference/limits.md).
@@ -24,7 +23,7 @@ const (
 	maxKVOps       = 256
 )
 
-// Sizes of the attacker's state at -mb 1000.
+// Sizes of the attacker's state at -scale 1.
 const (
 	widePartitions = 1_000_000
 	smallQueues    = 4096
@@ -38,28 +37,22 @@ const (
 // mirroredQueue belongs to the default tenant, and has an Iceberg table.
 const mirroredQueue = "mirrored"
 
-const abuseBodyMiB = 128
-
-var abuseSettings = bench.Settings{
-	"QUEEN_BODY_MEMORY_MB":   fmt.Sprint(abuseBodyMiB),
-	"QUEEN_MAX_PARTITIONS":   "40000000",
-	"QUEEN_MAX_QUEUES":       "100000",
-	"QUEEN_S3_AUTO_COLUMNS":  "true",
-	"QUEEN_S3_FORMAT":        "parquet",
-	"QUEEN_S3_MAX_WINDOW_MS": "1000",
-	"QUEEN_S3_SAFE_GUARD_MS": "0",
-}
+// The broker's memory budgets for request bodies and for sinks.
+const (
+	bodyMiB = 128
+	sinkMiB = 512
+)
 
 // memoryBoundMiB returns the sum of a node's memory budgets (docs/reference/limits.md) for this state.
-func (b *suite) memoryBoundMiB(scale float64) float64 {
+func (a *abuser) memoryBoundMiB() float64 {
 	// The attacker creates 500,000 partitions and 300,000 cursors at any scale. Every partition has
 	// an append in its queue's newest segment. Each partition of the queue "wide" has two cursors.
-	partitions := 500_000 + scale*widePartitions
-	cursors := 300_000 + 2*scale*widePartitions
+	partitions := 500_000 + a.scale*widePartitions
+	cursors := 300_000 + 2*a.scale*widePartitions
 	// The filters may grow to an eighth of the machine's memory, which would hide a leak of gigabytes.
 	// But they take at most 8 bytes per transaction id, so this is enough for 32 million records.
 	const filters = 256
-	budgets := 373 + 14.5*abuseBodyMiB + filters + float64(b.MemoryMB) + 64
+	budgets := 373 + 14.5*bodyMiB + filters + sinkMiB + 64
 	return budgets + 0.2*abuseClients + (partitions+cursors)/2000 + partitions/20_000
 }
 
@@ -110,7 +103,7 @@ func (a *abuser) pushAll(ctx context.Context, n, size int, item string) error {
 // repeat sends req n times, several at once. {n} in req is replaced by 0, 1, 2 and so on.
 func (a *abuser) repeat(ctx context.Context, n int, req string) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(bench.PushConnections)
+	group.SetLimit(16)
 	for i := range n {
 		group.Go(func() error {
 			_, err := a.send(ctx, list(i, 1, req), "")
@@ -125,7 +118,7 @@ func popRequest(queue, group, query string) string {
 }
 
 // fill creates the first tenant's state.
-func (a *abuser) fill(ctx context.Context, logf func(string, ...any)) error {
+func (a *abuser) fill(t *testing.T) {
 	for _, step := range []struct {
 		name string
 		run  func(context.Context) error
@@ -138,30 +131,26 @@ func (a *abuser) fill(ctx context.Context, logf func(string, ...any)) error {
 		{name: "deleted keys and timers", run: a.fillDeleted},
 		{name: "Kafka topics and groups", run: a.fillKafka},
 	} {
-		logf("creating %s", step.name)
-		if err := step.run(ctx); err != nil {
-			return fmt.Errorf("create %s: %w", step.name, err)
+		t.Logf("creating %s", step.name)
+		if err := step.run(t.Context()); err != nil {
+			t.Fatal(err)
 		}
 	}
-	return nil
+	a.waitFor(t, "/iceberg/v1/namespaces/queen/tables/"+mirroredQueue)
 }
 
 // deadSink configures a sink whose bucket cannot be reached. The sink mirrors nothing, so deleting
 // a queue has the extra work of recording which offsets were lost.
 const deadSink = `{"endpoint":"http://127.0.0.1:1","region":"us-east-1","bucket":"dead","pathStyle":true,` +
-	`"accessKey":"bench","secretKey":"bench-secret","queues":"*"}`
+	`"accessKey":"abuse","secretKey":"abuse-secret","queues":"*"}`
 
 func (a *abuser) fillSinks(ctx context.Context) error {
 	if _, err := a.send(ctx, "PUT /api/cp/clusters/t0/s3", deadSink); err != nil {
 		return err
 	}
 	items := array("items", 0, 10_000, `{"queue":"`+mirroredQueue+`","partition":"p{n}","payload":1}`)
-	if _, err := bench.Request(ctx, http.MethodPost, a.URL+"/api/v1/push", nil, []byte(items)); err != nil {
-		return err
-	}
-	return a.Wait(ctx, "the table is published", func() (bool, error) {
-		return a.Get(ctx, "/iceberg/v1/namespaces/queen/tables/"+mirroredQueue, nil) == nil, nil
-	})
+	_, err := call(ctx, http.MethodPost, a.URL+"/api/v1/push", nil, items)
+	return err
 }
 
 // fillWide creates the queue "wide", and gives the group "g" a cursor in every partition.
@@ -280,12 +269,12 @@ func (a *abuser) createExhaustedMessages(ctx context.Context) ([]string, error) 
 // together. They belong to the default tenant, because the attacker's dead sink would keep them.
 func (a *abuser) createExpiringPartitions(ctx context.Context) ([]string, error) {
 	items := array("items", 0, maxPushRecords, `{"queue":"churn","partition":"p{n}","payload":1}`)
-	if _, err := bench.Request(ctx, http.MethodPost, a.URL+"/api/v1/push", nil, []byte(items)); err != nil {
+	if _, err := call(ctx, http.MethodPost, a.URL+"/api/v1/push", nil, items); err != nil {
 		return nil, err
 	}
 	const configure = `{"queue":"churn","options":{"retentionEnabled":true,"retentionSeconds":1,` +
 		`"dedupWindowSeconds":0,"removeEmptyPartitions":true}}`
-	_, err := bench.Request(ctx, http.MethodPost, a.URL+"/api/v1/configure", nil, []byte(configure))
+	_, err := call(ctx, http.MethodPost, a.URL+"/api/v1/configure", nil, configure)
 	return []string{""}, err
 }
 
@@ -363,22 +352,22 @@ func (a *abuser) leases(
 }
 
 // lookUp returns a prepare function that takes the values of {id} from the response to GET path.
-// The parameter array names a list in the response, and member names the field to take from each
+// The parameter array names a list in the response, and field says what to take from each
 // object in that list.
-func (a *abuser) lookUp(path, array, member string) func(context.Context) ([]string, error) {
+func (a *abuser) lookUp(path, array, field string) func(context.Context) ([]string, error) {
 	return func(ctx context.Context) (ids []string, err error) {
 		body, err := a.send(ctx, http.MethodGet+" "+path, "")
 		if err != nil {
 			return nil, err
 		}
-		var members map[string]json.RawMessage
+		var fields map[string]json.RawMessage
 		var objects []map[string]any
-		err = errors.Join(json.Unmarshal(body, &members), json.Unmarshal(members[array], &objects))
+		err = errors.Join(json.Unmarshal(body, &fields), json.Unmarshal(fields[array], &objects))
 		if err != nil || len(objects) == 0 {
 			return nil, fmt.Errorf("%s lists no %s: %.300s", path, array, body)
 		}
 		for _, object := range objects {
-			ids = append(ids, fmt.Sprint(object[member]))
+			ids = append(ids, fmt.Sprint(object[field]))
 		}
 		return ids, nil
 	}

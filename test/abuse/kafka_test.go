@@ -1,4 +1,4 @@
-package main
+package abuse
 
 import (
 	"context"
@@ -163,7 +163,7 @@ func (a *abuser) kafkaClients(ctx context.Context, c abuseCase) (clients []func(
 //
 // A full port closes connections between two requests, to give new clients a turn. So if mayFillPort
 // is set, the consumer connects again, which counts as waiting.
-func (a *abuser) longestKafkaWait(ctx context.Context, stop <-chan struct{}, mayFillPort bool) (float64, error) {
+func (a *abuser) longestKafkaWait(ctx context.Context, stop <-chan struct{}, mayFillPort bool) (time.Duration, error) {
 	conn := a.kafkaConn(1, time.Minute)
 	defer conn.close()
 	send := func(req kmsg.Request) error {
@@ -194,7 +194,7 @@ func (a *abuser) checkKafkaCases() error {
 	for _, offered := range resp.(*kmsg.ApiVersionsResponse).ApiKeys {
 		name := "Kafka " + kmsg.NameForKey(offered.ApiKey)
 		if !slices.ContainsFunc(cases, func(c abuseCase) bool { return c.request == name }) {
-			err = errors.Join(err, fmt.Errorf("add a case for %s to abuse_kafka_cases.go", name))
+			err = errors.Join(err, fmt.Errorf("add a case for %s to kafka_cases_test.go", name))
 		}
 	}
 	return err

@@ -1,20 +1,19 @@
-package main
+package abuse
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path"
 	"strings"
+	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"queen/internal/cli/bench"
+	"queen/test/harness"
 )
 
 // serveSchemas is a schema registry. It never answers for an id that it lacks.
@@ -44,7 +43,7 @@ func decoderCases() []abuseCase {
 	decimal := append(count(62), bytes.Repeat([]byte{0x7f}, 62)...)
 	return []abuseCase{
 		produce("Avro, endless nulls", maxPushRecords, 1, count(1), count(1<<60)),
-		produce("Avro, the largest copies", 1000, 1, count(1), count(12_000), end, end),
+		produce("Avro, the largest decoded values", 1000, 1, count(1), count(12_000), end, end),
 		produce("Avro, long decimals", 100, 2, count(1000), bytes.Repeat(decimal, 1000), end),
 		produce("Protobuf, empty messages", 20, 3, end, bytes.Repeat([]byte{1<<3 | 2, 0}, 190_000)),
 		produce("Protobuf, one key of a map", 20, 3, end, bytes.Repeat([]byte{2<<3 | 2, 0}, 190_000)),
@@ -53,36 +52,17 @@ func decoderCases() []abuseCase {
 	}
 }
 
-// abuseDecoders attacks the decoding of values with a schema id. Only the default tenant has that, so these
-// cases get a broker without the proxy, on which the victim is the same tenant as the attacker.
-func (b *suite) abuseDecoders(ctx context.Context, bin bench.Build, largestPushMs float64) ([]row, error) {
+// startDecoding starts a broker that decodes values with a schema id. Only the default tenant has
+// that, so the victim is the same tenant as the attacker.
+func startDecoding(t *testing.T) *abuser {
 	registry := httptest.NewServer(http.HandlerFunc(serveSchemas))
-	defer registry.Close()
-	dir, err := os.MkdirTemp(b.Work, "decoders-")
-	if err != nil {
-		return nil, err
-	}
-	addresses, err := freeAddresses(1)
-	if err != nil {
-		return nil, err
-	}
-	a := &abuser{kafkaAddr: addresses[0]}
-	env := bench.Settings{
-		"QUEEN_BODY_MEMORY_MB":            abuseSettings["QUEEN_BODY_MEMORY_MB"],
-		"QUEEN_KAFKA_SCHEMA_REGISTRY_URL": registry.URL,
-		"QUEEN_KAFKA_DECODE_TOPICS":       "*",
-	}
-	_, env["QUEEN_KAFKA_PORT"], _ = strings.Cut(a.kafkaAddr, ":")
-	if a.Process, err = bench.Start(ctx, bin, dir, env); err != nil {
-		return nil, err
-	}
-	defer a.Kill()
-	a.proxyURL = a.URL
-	a.headers = []http.Header{{}, {}}
+	t.Cleanup(registry.Close)
+	a := startBroker(t, harness.Env{"QUEEN_KAFKA_SCHEMA_REGISTRY_URL": registry.URL, "QUEEN_KAFKA_DECODE_TOPICS": "*"})
+
 	conn := a.kafkaConn(0, abusePatience)
 	defer conn.close()
 	if err := conn.do(createRequest("topic.", 1)); err != nil {
-		return nil, err
+		t.Fatal(err)
 	}
-	return b.attackAll(ctx, a, decoderCases(), largestPushMs)
+	return a
 }

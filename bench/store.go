@@ -1,0 +1,133 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing/fstest"
+	"time"
+
+	"queen/internal/cli/bench"
+)
+
+// store is a simulated S3 store without latency, and its HTTP server. Other stores embed it to
+// change some responses.
+type store struct {
+	bench.FakeStore
+	*httptest.Server
+}
+
+func (s *store) settings() bench.Settings { return bench.StoreSettings(s.URL) }
+
+// These arguments of newMemoryStore select the objects that the store keeps.
+const (
+	everyKey     = ""
+	metadataKeys = "/_queen/" // what the Iceberg publisher reads back
+)
+
+// memoryStore is a simulated S3 store without latency that keeps objects in memory.
+type memoryStore struct {
+	store
+	keep string // objects are discarded unless their key contains this text
+
+	mu      sync.Mutex
+	objects map[string][]byte
+	parts   map[string][]byte // of unfinished uploads, by the key followed by the part number
+}
+
+func newMemoryStore(keep string) *memoryStore {
+	s := &memoryStore{keep: keep, objects: map[string][]byte{}, parts: map[string][]byte{}}
+	s.Server = httptest.NewServer(s)
+	return s
+}
+
+func (s *memoryStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	key, query := strings.TrimPrefix(r.URL.Path, "/"+bench.StoreBucket+"/"), r.URL.Query()
+	if query.Has("list-type") {
+		s.list(w, query.Get("prefix"), query.Get("start-after"), int(parseFloat(query.Get("max-keys"))))
+		return
+	}
+	if !strings.Contains(key, s.keep) {
+		s.store.ServeHTTP(w, r)
+		return
+	}
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return
+	}
+	if query.Has("uploadId") {
+		s.multipart(r.Method, key, query.Get("partNumber"), body)
+		s.store.ServeHTTP(w, r)
+		return
+	}
+	data, found := s.access(r.Method, key, body)
+	if found && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
+		return
+	}
+	s.store.ServeHTTP(w, r)
+}
+
+// multipart stores a part of an upload, or joins the parts when the upload is completed.
+func (s *memoryStore) multipart(method, key, part string, body []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch method {
+	case http.MethodPut:
+		s.parts[key+part] = body
+	case http.MethodPost:
+		var object []byte
+		for n := 1; s.parts[key+strconv.Itoa(n)] != nil; n++ {
+			object = append(object, s.parts[key+strconv.Itoa(n)]...)
+			delete(s.parts, key+strconv.Itoa(n))
+		}
+		s.objects[key] = object
+	}
+}
+
+// save writes all objects into a directory.
+func (s *memoryStore) save(dir string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	files := fstest.MapFS{}
+	for key, data := range s.objects {
+		files[key] = &fstest.MapFile{Data: data}
+	}
+	return os.CopyFS(dir, files)
+}
+
+// access stores the body of a PUT, and returns the object.
+func (s *memoryStore) access(method, key string, body []byte) (data []byte, found bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if method == http.MethodPut {
+		s.objects[key] = body
+	}
+	data, found = s.objects[key]
+	return data, found
+}
+
+// list responds with a page of keys.
+func (s *memoryStore) list(w io.Writer, prefix, after string, limit int) {
+	var keys []string
+	s.mu.Lock()
+	for key := range s.objects {
+		if strings.HasPrefix(key, prefix) && key > after {
+			keys = append(keys, key)
+		}
+	}
+	s.mu.Unlock()
+	slices.Sort(keys)
+	fmt.Fprintf(w, `<ListBucketResult><IsTruncated>%t</IsTruncated>`, len(keys) > limit)
+	for _, key := range keys[:min(len(keys), limit)] {
+		fmt.Fprintf(w, `<Contents><Key>%s</Key></Contents>`, key)
+	}
+	fmt.Fprint(w, `</ListBucketResult>`)
+}
