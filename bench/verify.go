@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -53,7 +52,10 @@ func verifyFormat(ctx context.Context, runner *bench.Runner, bin bench.Build, f 
 		}
 		// With --wait, a record that is not in the lake is an error.
 		cmd := exec.CommandContext(ctx, bin.Path, "lake", "verify", dir, "--prefix", f.group,
-			"--align", cmp.Or(bin.Settings["QUEEN_S3_ALIGN"], "hour"), "--broker", p.URL, "--wait", "10s")
+			"--broker", p.URL, "--wait", "10s")
+		if bin.Settings["QUEEN_S3_ALIGN"] == "none" {
+			cmd.Args = append(cmd.Args, "--align", "none")
+		}
 		cmd.Env = []string{} // the user's variables may describe another broker
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("WRONG OUTPUT: queen lake verify: %w\n%.2000s", err, out)

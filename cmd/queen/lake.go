@@ -152,7 +152,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 	verify.Flags().Duration("wait", 0, "wait this `long` for the broker's records to be mirrored, and fail otherwise")
 	verify.Flags().Var(&from, "from", "skip the windows that were committed before this time, except the last")
 	verify.Flags().String("align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
-	completeFlag(verify, "align", []string{"hour", "day", "none"})
+	completeFlag(verify, "align", []string{"none"})
 	parent.AddCommand(newWaitCommand(environ), newReplayCommand(environ), newResumeCommand(environ))
 	parent.AddCommand(newGCCommand(environ), newDropCommand(environ), newLifecycleCommand(environ))
 	return parent
@@ -278,14 +278,11 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 }
 
 func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
-	switch cmd.Flag("align").Value.String() {
-	// The audit recognizes these alignments from the object keys.
-	case "", "hour", "day":
-	case "none":
-		l.options.Align = lake.AlignNone
-	default:
-		return usagef("--align must be hour, day or none")
+	align := cmd.Flag("align").Value.String()
+	if align != "" && align != "none" {
+		return usagef("--align must be none, not %q: leave it out for hour and day, which the object keys show", align)
 	}
+	l.options.Unaligned = align == "none"
 	l.options.Wait, _ = cmd.Flags().GetDuration("wait")
 	switch {
 	case !cmd.Flags().Changed("wait"):

@@ -245,7 +245,7 @@ func TestAlignNone(t *testing.T) {
 	delete(m, key3)
 	m[manifestDir+"0000000003.json"] = bytes.ReplaceAll(m[manifestDir+"0000000003.json"], []byte("1791010801000000"),
 		[]byte("1791014400000001"))
-	if _, problems := verify(t, m, Options{Align: AlignNone}); len(problems) > 0 {
+	if _, problems := verify(t, m, Options{Unaligned: true}); len(problems) > 0 {
 		t.Error(problems)
 	}
 }

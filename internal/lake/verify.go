@@ -20,17 +20,6 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Align is the boundary that the lake's windows must not cross.
-type Align string
-
-// By default the path determines the alignment: a window must stay inside its hour if the path has
-// hour=, and otherwise inside its day. A lake that was written with alignment none has hour= too,
-// so the caller must pass AlignNone for such a lake.
-const (
-	AlignByPath Align = ""
-	AlignNone   Align = "none"
-)
-
 // Options of an audit or a listing.
 type Options struct {
 	Prefix string // root of the keys, without outer slashes
@@ -38,8 +27,10 @@ type Options struct {
 	// default tenant. Without a Log, "" means all tenants.
 	Tenant string
 	Queue  string // only this queue; empty = all
-	Align  Align
-	Log    Log // nil: the records are not compared with the log
+	Log    Log    // nil: the records are not compared with the log
+	// Unaligned says that the lake was written with alignment none, which its paths do not show.
+	// Otherwise a window must stay inside its hour if the path has hour=, or else inside its day.
+	Unaligned bool
 	// Location is where the store is. It is zero for a directory, which counts as a copy of any lake
 	// with the same prefix.
 	Location sinkapi.Location
@@ -599,7 +590,7 @@ func (a *audit) checkObject(
 	if want := m.key(a.options.Prefix, o, at); o.Key != want {
 		a.reportf(o.Key, "is not the key of window %d, which is %s", m.K, want)
 	}
-	if limit := dayEnd(m.Start, at.hour); m.End > limit && a.options.Align == AlignByPath {
+	if limit := dayEnd(m.Start, at.hour); m.End > limit && !a.options.Unaligned {
 		a.reportf(o.Key, "ends at %s, outside its path (a lake written with QUEEN_S3_ALIGN=none needs --align none)",
 			iso(m.End))
 	}
