@@ -93,8 +93,7 @@ demo: build ## push three records, show them in a local S3 bucket, and exit
 	@examples/demo.sh bin/queen
 
 generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.yaml in docs/reference
-	$(GO) run ./cmd/queen settings --markdown > docs/reference/settings.md.new
-	mv docs/reference/settings.md.new docs/reference/settings.md
+	$(GO) test -count=1 ./internal/config -run DocsAreGenerated -update
 	$(GO) run ./cmd/queen reference > docs/reference/cli.md.new
 	mv docs/reference/cli.md.new docs/reference/cli.md
 	$(GO) test -count=1 ./internal/openapi -run Schemas -update

@@ -64,7 +64,6 @@ func TestArguments(t *testing.T) {
 		{"version x", exitUsage, "", `unknown command "x"`},
 		{"__complete lake ddl --for d", exitOK, "duckdb\n", ""},
 		{"settings", exitOK, "QUEEN_S3_MAX_WINDOW_MS", ""},
-		{"settings --markdown", exitOK, "| `QUEEN_S3_MAX_WINDOW_MS` | `300000` |", ""},
 		{"settings --html", exitUsage, "", "unknown flag: --html (see queen settings --help)"},
 		{"sevre", exitUsage, "", `queen: unknown command "sevre" for "queen": did you mean serve?`},
 		{"lake verfy a --queue b", exitUsage, "", `unknown command "verfy" for "queen lake": did you mean verify?`},

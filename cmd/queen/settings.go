@@ -23,7 +23,7 @@ Secrets are masked. With TEXT, only settings whose name contains TEXT are shown.
 depends on the machine. If a setting is invalid, the exit code is 78.`
 
 func newSettingsCommand(environ []string) *cobra.Command {
-	var describe, markdown bool
+	var describe bool
 	cmd := withJSON(&cobra.Command{
 		Use:        "settings [TEXT]",
 		SuggestFor: []string{"config", "env"},
@@ -34,16 +34,13 @@ func newSettingsCommand(environ []string) *cobra.Command {
 	})
 	withAll(cmd)
 	cmd.Flags().BoolVar(&describe, "describe", false, "explain all settings, with their defaults and valid values")
-	cmd.Flags().BoolVar(&markdown, "markdown", false, "like --describe, in Markdown")
-	cmd.MarkFlagsMutuallyExclusive("describe", "markdown", "json")
+	cmd.MarkFlagsMutuallyExclusive("describe", "json")
 	cmd.RunE = action(func(_ context.Context, cmd *cobra.Command, args []string) error {
 		switch {
-		case len(args) > 0 && (describe || markdown):
-			return usagef("--describe and --markdown explain all settings, and take no TEXT")
+		case len(args) > 0 && describe:
+			return usagef("--describe explains all settings, and takes no TEXT")
 		case describe:
 			return report(cmd, nil, func(w io.Writer) { fmt.Fprint(w, config.Table()) })
-		case markdown:
-			return report(cmd, nil, func(w io.Writer) { fmt.Fprint(w, config.Markdown()) })
 		}
 		values, invalid := config.Effective(environ)
 		text := strings.ToUpper(strings.Join(args, ""))

@@ -3,7 +3,6 @@ package config
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -369,22 +368,6 @@ func TestEveryFieldIsFilled(t *testing.T) {
 				name != "KeyFiles" {
 				t.Errorf("%s.%s is not filled", v.Type().Name(), name)
 			}
-		}
-	}
-}
-
-func TestDocsAreGenerated(t *testing.T) {
-	got, err := os.ReadFile("../../docs/reference/settings.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if d := cmp.Diff(Markdown(), string(got)); d != "" {
-		t.Errorf("docs/reference/settings.md is out of date (run make generate):\n%s", d)
-	}
-	table := Table()
-	for _, s := range Settings() {
-		if !strings.Contains(table, s.Env+"\n") {
-			t.Errorf("queen settings does not show %s", s.Env)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/config"
 	"queen/test/harness"
 )
 
@@ -33,27 +34,18 @@ func (s outputFormat) env() []string {
 	return []string{"QUEEN_S3_FORMAT", s.format, codec, s.codec, "QUEEN_S3_LAYOUT", s.layout, "QUEEN_S3_ALIGN", s.align}
 }
 
-// outputFormats asks the binary for all formats that it can write, so that new ones are tested
+// outputFormats returns all formats that the settings allow, so that new ones are tested
 // automatically.
 func outputFormats(t *testing.T) (all []outputFormat) {
 	t.Helper()
-	bins, err := harness.Build()
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, err := exec.Command(bins.Queen, "settings", "--markdown").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+	settings := config.Settings()
 	values := func(name string) (vs []string) {
-		line := regexp.MustCompile("(?m)^\\| `" + name + "` \\|[^|]*\\|([^|]*)\\|(.*)$").FindStringSubmatch(string(out))
-		if line == nil {
-			t.Fatalf("queen settings does not list %s", name)
+		i := slices.IndexFunc(settings, func(s config.Setting) bool { return s.Env == name })
+		if i < 0 {
+			t.Fatalf("there is no setting %q", name)
 		}
-		for _, v := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(line[1], -1) {
-			if !regexp.MustCompile("`" + v[1] + "`[^`]*\\(not available").MatchString(line[2]) {
-				vs = append(vs, v[1])
-			}
+		for _, o := range settings[i].Options {
+			vs = append(vs, o.Value)
 		}
 		return vs
 	}
