@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// isoSize is the length of YYYY-MM-DDTHH:MM:SS.ffffffZ.
-const isoSize = len("2006-01-02T15:04:05.000000Z")
+const isoLayout = "2006-01-02T15:04:05.000000Z"
 
 const microsPerDay = int64(24 * time.Hour / time.Microsecond)
 
@@ -19,7 +18,7 @@ func (m Micros) Time() time.Time { return time.UnixMicro(int64(m)).UTC() }
 
 // ISO formats m as YYYY-MM-DDTHH:MM:SS.ffffffZ, in UTC. Years outside 0 to 9999 get a sign or more
 // digits, which ParseISO rejects.
-func (m Micros) ISO() string { return string(m.AppendISO(make([]byte, 0, isoSize))) }
+func (m Micros) ISO() string { return string(m.AppendISO(make([]byte, 0, len(isoLayout)))) }
 
 // AppendISO appends the text of m.ISO() to dst.
 func (m Micros) AppendISO(dst []byte) []byte {
@@ -55,28 +54,12 @@ func appendDigits(dst []byte, v, n int) []byte {
 
 // ParseISO reads exactly what ISO writes for the years 0 to 9999, and nothing else.
 func ParseISO(s string) (Micros, error) {
-	const shape = "dddd-dd-ddTdd:dd:dd.ddddddZ"
-	if len(s) != len(shape) {
-		return 0, fmt.Errorf("time %.40q: want YYYY-MM-DDTHH:MM:SS.ffffffZ", s)
+	// time.Parse alone also accepts an hour of one digit, and a comma before the fraction.
+	t, err := time.Parse(isoLayout, s)
+	if err != nil || MicrosOf(t).ISO() != s {
+		return 0, fmt.Errorf("time %.40q: want YYYY-MM-DDTHH:MM:SS.ffffffZ, with a valid date and time", s)
 	}
-	var f [7]int // year, month, day, hour, minute, second, microsecond
-	field := 0
-	for i := range len(shape) {
-		switch {
-		case shape[i] != 'd' && s[i] == shape[i]:
-			field++
-		case shape[i] == 'd' && s[i] >= '0' && s[i] <= '9':
-			f[field] = f[field]*10 + int(s[i]-'0')
-		default:
-			return 0, fmt.Errorf("time %.40q: want YYYY-MM-DDTHH:MM:SS.ffffffZ", s)
-		}
-	}
-	t := time.Date(f[0], time.Month(f[1]), f[2], f[3], f[4], f[5], f[6]*1000, time.UTC)
-	m := MicrosOf(t)
-	if m.ISO() != s { // time.Date accepts February 30, hour 24 and second 60, and normalizes them
-		return 0, fmt.Errorf("time %q: invalid date or time", s)
-	}
-	return m, nil
+	return MicrosOf(t), nil
 }
 
 // Add returns m + d, with d truncated to microseconds. It saturates on overflow, and Beginning

@@ -27,7 +27,7 @@ func TestISO(t *testing.T) {
 			t.Errorf("%d: %s, want %s", c.m, got, c.want)
 		}
 		m, err := ParseISO(c.want)
-		if four := len(c.want) == isoSize; four != (err == nil) || (four && m != c.m) {
+		if four := len(c.want) == len(isoLayout); four != (err == nil) || (four && m != c.m) {
 			t.Errorf("parse %s: %d %v", c.want, m, err)
 		}
 	}
@@ -60,7 +60,7 @@ func FuzzISO(f *testing.F) {
 			t.Errorf("%q came out as %q", s, m.ISO())
 		}
 		m := Micros(n)
-		if got := m.ISO(); len(got) == isoSize {
+		if got := m.ISO(); len(got) == len(isoLayout) {
 			if want := m.Time().Format("2006-01-02T15:04:05.000000Z"); got != want {
 				t.Errorf("%d: %s, want %s", n, got, want)
 			}
