@@ -163,13 +163,6 @@ func (d *Discovery) pollFeed(ctx context.Context, f *Feed, watermark record.Micr
 	return false
 }
 
-// SafeTime returns the safe time of the last poll. ok is false before the first poll.
-func (d *Discovery) SafeTime() (safe record.Micros, ok bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.safe, d.polled
-}
-
 // Watch registers a queue, replacing the queue's earlier feed. The new feed counts as running, so
 // the caller owns the window until it calls Done. After that, Discovery calls start when a window
 // is due. start runs on the polling goroutine and must not block.

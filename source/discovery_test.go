@@ -164,9 +164,6 @@ func TestDiscovery(t *testing.T) {
 	if through, ok := two.CompleteThrough(); ok {
 		t.Errorf("closed, but through %d", through)
 	}
-	if safe, ok := w.SafeTime(); !ok || safe != 100 {
-		t.Errorf("safe %d %v", safe, ok)
-	}
 }
 
 // Discovery reads about 4096 appends of a backlog, and leaves the rest to the pipeline. It never
