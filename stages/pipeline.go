@@ -68,10 +68,6 @@ func NewPipeline(parent context.Context) *Pipeline {
 	return p
 }
 
-// Context returns the context that the stages receive. After a failure, context.Cause returns the
-// pipeline's first error.
-func (p *Pipeline) Context() context.Context { return p.ctx }
-
 // Fail stops the pipeline with err. Fail does nothing if err is nil or the pipeline has already
 // stopped.
 func (p *Pipeline) Fail(err error) {
