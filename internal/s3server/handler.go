@@ -57,7 +57,7 @@ func (h Handler) serve(w http.ResponseWriter, r *http.Request) error {
 		r = r.Clone(r.Context())
 		r.Body = &verifiedBody{ReadCloser: r.Body, hash: sha256.New(), want: want}
 	}
-	return serve(w, r, h.Bucket, key)
+	return Serve(w, r, h.Bucket, key)
 }
 
 // rejectBrowsers keeps web pages out. The keys of a local store are no secret, so a page could sign

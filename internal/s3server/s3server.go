@@ -96,13 +96,8 @@ func Operation(r *http.Request) string {
 }
 
 // Serve executes a request for a key of the bucket b. It does not authenticate the request.
-func Serve(w http.ResponseWriter, r *http.Request, b Bucket, key string) {
-	if err := serve(w, r, b, key); err != nil {
-		WriteError(w, r, err)
-	}
-}
-
-func serve(w http.ResponseWriter, r *http.Request, b Bucket, key string) error {
+// If it fails, the caller must pass the error to WriteError.
+func Serve(w http.ResponseWriter, r *http.Request, b Bucket, key string) error {
 	switch op := Operation(r); op {
 	case "put":
 		info, err := b.Put(key, r.Header.Get("Content-Type"), r.Body)

@@ -195,7 +195,9 @@ func (s *Server) execute(rec *Request, r *http.Request, data []byte) response {
 		if s.opts.Versioned && rec.Op == "put" {
 			w.Header().Set("X-Amz-Version-Id", strconv.Itoa(rec.Seq))
 		}
-		s3server.Serve(w, r, b, rec.Key)
+		if err := s3server.Serve(w, r, b, rec.Key); err != nil {
+			s3server.WriteError(w, r, err)
+		}
 	})
 }
 
