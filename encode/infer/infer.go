@@ -37,9 +37,6 @@ type Window struct {
 	Workers int
 }
 
-// Memory returns the peak memory of Extend in bytes, without the listing and rows.Memory.
-func Memory(workers int) int64 { return int64(ordered.MaxPending(workers)+2) * surveyMemory }
-
 // Extend returns the schema with a further column for each field of the window that lacks one. It changes
 // and removes no column. No payload makes it fail: an error comes from w, or from ctx.
 //

@@ -17,8 +17,6 @@ const (
 	maxNestedNames    = 3072 // at each further level
 	maxNamesPerObject = 512  // of a nested object
 
-	// surveyMemory is the memory of a survey in bytes, if each name is as long as a path may be.
-	surveyMemory = (maxTopNames + (levels-1)*maxNestedNames) * 560
 )
 
 // origin says where a value was found. Most columns read both origins, but older ones read only one.
