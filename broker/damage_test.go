@@ -31,7 +31,6 @@ import (
 	"queen/broker/state/retention"
 	"queen/internal/base/durable"
 	"queen/internal/sinkadmin"
-	"queen/internal/testutil/crashwal"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 )
@@ -357,7 +356,7 @@ func TestDamagedLogEntryDoesNotKeepAFollowerBehind(t *testing.T) {
 				if id == 3 {
 					return store, err
 				}
-				return crashwal.CorruptStore{Store: store, Index: missed}, err
+				return corruptStore{Store: store, Index: missed}, err
 			}
 		}
 		for id := 1; id <= 3; id++ {
