@@ -64,7 +64,7 @@ NO_RACE    := TestFirstPartStaysWithinOverhead|TestScanStaysWithinOverhead|TestC
 NO_RACE    := $(NO_RACE)|TestParsePushMemoryIsBounded|TestEncodersArePooled|TestKafkaLimitsThePairs
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing|TestDev|TestReadme
 
-.PHONY: help build dev demo generate bench tune bench-docs deps vulncheck compile lint test e2e-core \
+.PHONY: help build dev demo generate bench bench-docs deps vulncheck compile lint test e2e-core \
 	sim-fixed static image version release package deploy-tools deploy-files deploy-test \
 	ci-full test-long race e2e console stores corruption compat \
 	openapi clients kafka abuse mutation chaos chaos-checks soak sim sim-stories fuzz stress release-check
@@ -72,19 +72,10 @@ CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-13s %s\n", $$1, $$2}' Makefile
 
-##@ Build and run
+##@ Every day
 
 build: ## build bin/queen
 	$(GO) build -o bin/queen ./cmd/queen
-
-static: ## build bin/queen-static, the binary of the image
-	$(BUILD_STATIC) -o bin/queen-static ./cmd/queen
-
-image: ## build the container image, named IMAGE=queen:dev (needs Docker)
-	docker build --build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) --tag $(IMAGE) $(IMAGE_FLAGS) .
-
-version: ## print the version
-	@echo $(VERSION)
 
 dev: build ## run `queen dev`: a broker, its sink and a local S3 store, with the data in queen-dev/ (DEV=--demo adds traffic)
 	bin/queen dev $(DEV)
@@ -92,46 +83,28 @@ dev: build ## run `queen dev`: a broker, its sink and a local S3 store, with the
 demo: build ## push three records, show them in a local S3 bucket, and exit
 	@examples/demo.sh bin/queen
 
+# Many tests wait for a disk or a timer, so run more of them at once than two cores would.
+test: ## run the unit and integration tests; needs only Go
+	@$(UNIT_TEST) -p 4 -parallel 8 $(TESTED)
+
+lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutations still apply
+	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done
+	cd test && $(GO) test -count=1 -vet=off ./lint ./mutation
+
 generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.yaml in docs/reference
 	$(GO) test -count=1 ./internal/config -run DocsAreGenerated -update
 	$(GO) run ./cmd/queen reference > docs/reference/cli.md.new
 	mv docs/reference/cli.md.new docs/reference/cli.md
 	$(GO) test -count=1 ./internal/openapi -run Schemas -update
 
+e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
+	cd test && $(LONG) $(GO) test -count=1 -parallel 8 -timeout 60m -v ./e2e
+
+sim: ## run both scenarios of the simulation with new seeds: SIM=3m each, or SIM=200 seeds (SEED=n repeats one)
+	cd test && $(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestStories|Test.*ThatHaveFailed)$$' ./sim
+
 bench: build ## report the backfill speed of each format, in five to ten minutes (BENCH=-check-speed judges the targets)
 	$(GO) run ./bench $(BENCH)
-
-tune: build ## run `queen bench`, which recommends a fetch concurrency (docs/tuning.md)
-	bin/queen bench --dir bin $(BENCH)
-
-bench-docs: build .venv/ready ## regenerate bench/results; fails at the end if a target is missed (needs zstd)
-	$(GO) run ./bench -only table,tune -runs 5 -check-speed -out bench/results $(BENCH)
-
-deps: $(GOLANGCI) .venv/ready ## download the Go modules, the linter and the Python packages that CI needs
-	for module in $(MODULES); do $(GO) -C $$module mod download || exit; done
-
-vulncheck: $(GOVULNCHECK) ## check dependencies for known vulnerabilities (needs the network)
-	$(GOVULNCHECK) $(if $(VULNDB),-db $(VULNDB)) ./...
-
-##@ Required for every change (.ci/run runs them all)
-
-compile: ## build every package of every module, and the files that need a build tag
-	for module in $(MODULES); do $(GO) -C $$module build -o /dev/null ./... || exit; done
-	$(GO) vet -tags chaosclock,store ./cmd/queen ./upload
-
-lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutations still apply
-	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done
-	cd test && $(GO) test -count=1 -vet=off ./lint ./mutation
-
-# Many tests wait for a disk or a timer, so run more of them at once than two cores would.
-test: ## run the unit and integration tests; needs only Go
-	@$(UNIT_TEST) -p 4 -parallel 8 $(TESTED)
-
-e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
-	cd test && $(GO) test -count=1 -vet=off -parallel 8 -timeout 20m -run '^($(CORE_E2E))' ./e2e
-	cd test && $(GO) test -count=1 -vet=off ./sim ./consumetest ./abuse
-
-##@ Slow or randomized
 
 # The suites share their tools, so install those first. The longest suites start first. abuse overloads the
 # machine on purpose, which would cause elections in other suites. So it runs beside those without a cluster.
@@ -143,6 +116,111 @@ ci-full: .venv/compat .venv/openapi build ## run the slow suites, up to three at
 		"make sim-fixed" "make deploy-files" "make openapi" "make stores" "make chaos-checks" || status=1; \
 	test/steps.sh -j 3 "make compat" "make abuse" "make sim SIM=3" || status=1; \
 	exit $$status
+
+##@ Further steps of .ci/run
+
+deps: $(GOLANGCI) .venv/ready ## download the Go modules, the linter and the Python packages that CI needs
+	for module in $(MODULES); do $(GO) -C $$module mod download || exit; done
+
+compile: ## build every package of every module, and the files that need a build tag
+	for module in $(MODULES); do $(GO) -C $$module build -o /dev/null ./... || exit; done
+	$(GO) vet -tags chaosclock,store ./cmd/queen ./upload
+
+e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
+	cd test && $(GO) test -count=1 -vet=off -parallel 8 -timeout 20m -run '^($(CORE_E2E))' ./e2e
+	cd test && $(GO) test -count=1 -vet=off ./sim ./consumetest ./abuse
+
+##@ Suites for one subject (CONTRIBUTING.md says when to run which)
+
+test-long: ## run the tests of `make test` in random order, with more rounds and larger inputs
+	@$(LONG) $(UNIT_TEST) -timeout 90m -shuffle=on $(TESTED)
+
+race: ## run all tests of `make test` under the race detector (needs a C compiler)
+	@CGO_ENABLED=1 $(UNIT_TEST) -timeout 90m -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(TESTED)
+
+console: .venv/ready ## test the console and `queen status` (needs chromium; SCREENSHOTS=directory saves pictures)
+	cd test && $(GO) test -count=1 -timeout 40m -v ./console
+
+stores: $(STORES:%=bin/stores/%/ready) .venv/ready ## run the guide, crash points and error advice against MinIO, Garage and Ceph (needs micromamba, apt-get; STORES=garage picks one)
+	cd test && $(LONG) QUEEN_TEST_STORES="$(STORES)" $(GO) test -count=1 -parallel 4 -timeout 20m -v -run '^TestStores$$' ./e2e
+
+compat: bin/countries/ready bin/tweets/ready bin/webhooks/ready
+compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, Trino, PyIceberg and more (needs Java 17, micromamba, npm)
+	cd test && $(GO) test -count=1 -timeout 60m -v ./compat
+
+openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)
+	cd test && $(GO) test -count=1 -timeout 40m -v ./openapi
+
+clients: bin/clients/ready bin/rust-client/ready ## run the tests of the public Python and Rust clients (needs cargo), and the example producers and consumers (needs node)
+	cp test/clients/conftest.py bin/clients/source/tests/
+	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
+
+kafka: bin/kafka/plugins/debezium/ready bin/kafka/postgres/ready bin/kafka/registry/ready
+kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run public Kafka clients, MirrorMaker and Debezium against the Kafka listener (needs Java 17, mvn, apt-get, micromamba)
+	cd test && $(GO) test -count=1 -timeout 30m -v ./kafka
+
+abuse: ## send the most expensive request of every route, and check the broker's memory (RUN=regexp picks cases)
+	cd test && $(LONG) $(GO) test -count=1 -timeout 90m -v -run '/($(value RUN))' ./abuse $(ABUSE)
+
+mutation: ## break each exactly-once invariant in the source and check that a test fails
+	cd test && $(LONG) $(GO) test -count=1 -timeout 90m -v ./mutation
+
+sim-fixed: ## run both scenarios of the simulation with fixed seeds
+	cd test && $(LONG) $(GO) test -count=1 -vet=off -timeout 40m ./sim
+
+chaos-checks: ## test the clock, the audits and the growth check that chaos and soak rely on
+	$(GO) test -tags chaosclock -count=1 -run 'Clock' ./cmd/queen
+	cd test && $(GO) test -count=1 -skip '^(TestChaos|TestSoak)$$' ./chaos
+
+deploy-tools: bin/deploy-tools/ready $(PROMTOOL) ## download the programs of the next two targets (needs micromamba, apt-get)
+
+deploy-files: deploy-tools build ## check the chart, the alerts, the systemd unit and the workflows without running them
+	$(PROMTOOL) check config --syntax-only deploy/prometheus/prometheus.yaml
+	$(PROMTOOL) test rules deploy/prometheus/alerts_test.yaml
+	PATH="$(CURDIR)/bin/deploy-tools/bin:$$PATH" actionlint
+	cd test && QUEEN_TEST_DEPLOY=files $(GO) test -count=1 ./deploy
+
+deploy-test: deploy-files image ## run the image in Docker, and the chart in kubectl's current cluster (DEPLOY=TestDocker picks tests)
+	$(LOAD_IMAGE) $(IMAGE)
+	cd test && QUEEN_TEST_DEPLOY=all QUEEN_TEST_IMAGE=$(IMAGE) $(GO) test -count=1 -timeout 60m -v -run '$(DEPLOY)' ./deploy
+
+##@ Random searches
+
+stress: ## look for flaky tests: run each up to STRESS=200 times or STRESS_SECONDS=60 (PACKAGES=./broker and RUN=regexp pick tests)
+	GO="$(GO)" GOGC=400 test/stress.sh $(STRESS) $(STRESS_SECONDS) '$(value RUN)' $(PACKAGES)
+
+sim-stories: ## run only the short scenario, which forms, grows, wipes and restores clusters (SIM and SEED as for sim)
+	cd test && $(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^TestStories$$' ./sim
+
+chaos: .venv/ready ## inject faults into three real nodes for at least CHAOS=5m (needs root; CHAOS_SEED=n repeats a run)
+	cd test && CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 24h -v -run '^TestChaos$$' ./chaos
+
+soak: .venv/ready ## look for leaks in three real nodes under kills and bucket outages, for SOAK=1h, at least 18m (needs root)
+	cd test && SOAK=$(SOAK) $(GO) test -count=1 -timeout 0 -v -run '^TestSoak$$' ./chaos
+
+corruption: ## simulate bit flips and power loss in a data directory, with a new seed (SEED=n repeats one)
+	$(LONG) QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
+		$(GO) test -count=1 -timeout 20m -run 'CorruptionIsDetected|PowerLoss' ./broker
+
+fuzz: ## run each fuzz target for FUZZ=20s
+	test/fuzz.sh $(FUZZ)
+
+##@ Release
+
+version: ## print the version
+	@echo $(VERSION)
+
+static: ## build bin/queen-static, the binary of the image
+	$(BUILD_STATIC) -o bin/queen-static ./cmd/queen
+
+image: ## build the container image, named IMAGE=queen:dev (needs Docker)
+	docker build --build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) --tag $(IMAGE) $(IMAGE_FLAGS) .
+
+bench-docs: build .venv/ready ## regenerate bench/results; fails at the end if a target is missed (needs zstd)
+	$(GO) run ./bench -only table,tune -runs 5 -check-speed -out bench/results $(BENCH)
+
+vulncheck: $(GOVULNCHECK) ## check dependencies for known vulnerabilities (needs the network)
+	$(GOVULNCHECK) $(if $(VULNDB),-db $(VULNDB)) ./...
 
 release-check: ## run mutation, stress and the long random suites, which take hours; run it after ci-full and soak
 	@test/steps.sh "make mutation" "make chaos" "make sim" "make corruption" "make fuzz" \
@@ -167,80 +245,3 @@ package: release $(CYCLONEDX) ## add SBOMs, the systemd unit and a chart for the
 	helm package dist/chart --version $(VERSION) --app-version $(VERSION) --destination dist
 	rm -r dist/chart
 	cd dist && $(CHECKSUMS)
-
-deploy-tools: bin/deploy-tools/ready $(PROMTOOL) ## download the programs of the next two targets (needs micromamba, apt-get)
-
-deploy-files: deploy-tools build ## check the chart, the alerts, the systemd unit and the workflows without running them
-	$(PROMTOOL) check config --syntax-only deploy/prometheus/prometheus.yaml
-	$(PROMTOOL) test rules deploy/prometheus/alerts_test.yaml
-	PATH="$(CURDIR)/bin/deploy-tools/bin:$$PATH" actionlint
-	cd test && QUEEN_TEST_DEPLOY=files $(GO) test -count=1 ./deploy
-
-deploy-test: deploy-files image ## run the image in Docker, and the chart in kubectl's current cluster (DEPLOY=TestDocker picks tests)
-	$(LOAD_IMAGE) $(IMAGE)
-	cd test && QUEEN_TEST_DEPLOY=all QUEEN_TEST_IMAGE=$(IMAGE) $(GO) test -count=1 -timeout 60m -v -run '$(DEPLOY)' ./deploy
-
-test-long: ## run the tests of `make test` in random order, with more rounds and larger inputs
-	@$(LONG) $(UNIT_TEST) -timeout 90m -shuffle=on $(TESTED)
-
-race: ## run all tests of `make test` under the race detector (needs a C compiler)
-	@CGO_ENABLED=1 $(UNIT_TEST) -timeout 90m -parallel 4 $(RACE) -skip '^($(NO_RACE))' $(TESTED)
-
-stress: ## look for flaky tests: run each up to STRESS=200 times or STRESS_SECONDS=60 (PACKAGES=./broker and RUN=regexp pick tests)
-	GO="$(GO)" GOGC=400 test/stress.sh $(STRESS) $(STRESS_SECONDS) '$(value RUN)' $(PACKAGES)
-
-e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
-	cd test && $(LONG) $(GO) test -count=1 -parallel 8 -timeout 60m -v ./e2e
-
-console: .venv/ready ## test the console and `queen status` (needs chromium; SCREENSHOTS=directory saves pictures)
-	cd test && $(GO) test -count=1 -timeout 40m -v ./console
-
-stores: $(STORES:%=bin/stores/%/ready) .venv/ready ## run the guide, crash points and error advice against MinIO, Garage and Ceph (needs micromamba, apt-get; STORES=garage picks one)
-	cd test && $(LONG) QUEEN_TEST_STORES="$(STORES)" $(GO) test -count=1 -parallel 4 -timeout 20m -v -run '^TestStores$$' ./e2e
-
-corruption: ## simulate bit flips and power loss in a data directory, with a new seed (SEED=n repeats one)
-	$(LONG) QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
-		$(GO) test -count=1 -timeout 20m -run 'CorruptionIsDetected|PowerLoss' ./broker
-
-compat: bin/countries/ready bin/tweets/ready bin/webhooks/ready
-compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready bin/trino/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, Trino, PyIceberg and more (needs Java 17, micromamba, npm)
-	cd test && $(GO) test -count=1 -timeout 60m -v ./compat
-
-openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)
-	cd test && $(GO) test -count=1 -timeout 40m -v ./openapi
-
-clients: bin/clients/ready bin/rust-client/ready ## run the tests of the public Python and Rust clients (needs cargo), and the example producers and consumers (needs node)
-	cp test/clients/conftest.py bin/clients/source/tests/
-	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
-
-kafka: bin/kafka/plugins/debezium/ready bin/kafka/postgres/ready bin/kafka/registry/ready
-kafka: .venv/ready bin/kafka/Client.class bin/kafka/venv/ready bin/kafka/kcat ## run public Kafka clients, MirrorMaker and Debezium against the Kafka listener (needs Java 17, mvn, apt-get, micromamba)
-	cd test && $(GO) test -count=1 -timeout 30m -v ./kafka
-
-abuse: ## send the most expensive request of every route, and check the broker's memory (RUN=regexp picks cases)
-	cd test && $(LONG) $(GO) test -count=1 -timeout 90m -v -run '/($(value RUN))' ./abuse $(ABUSE)
-
-mutation: ## break each exactly-once invariant in the source and check that a test fails
-	cd test && $(LONG) $(GO) test -count=1 -timeout 90m -v ./mutation
-
-chaos-checks: ## test the clock, the audits and the growth check that chaos and soak rely on
-	$(GO) test -tags chaosclock -count=1 -run 'Clock' ./cmd/queen
-	cd test && $(GO) test -count=1 -skip '^(TestChaos|TestSoak)$$' ./chaos
-
-chaos: .venv/ready ## inject faults into three real nodes for at least CHAOS=5m (needs root; CHAOS_SEED=n repeats a run)
-	cd test && CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 24h -v -run '^TestChaos$$' ./chaos
-
-soak: .venv/ready ## look for leaks in three real nodes under kills and bucket outages, for SOAK=1h, at least 18m (needs root)
-	cd test && SOAK=$(SOAK) $(GO) test -count=1 -timeout 0 -v -run '^TestSoak$$' ./chaos
-
-sim-fixed: ## run both scenarios of the simulation with fixed seeds
-	cd test && $(LONG) $(GO) test -count=1 -vet=off -timeout 40m ./sim
-
-sim: ## run both scenarios of the simulation with new seeds: SIM=3m each, or SIM=200 seeds (SEED=n repeats one)
-	cd test && $(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^(TestSim|TestStories|Test.*ThatHaveFailed)$$' ./sim
-
-sim-stories: ## run only the short scenario, which forms, grows, wipes and restores clusters (SIM and SEED as for sim)
-	cd test && $(LONG) SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v -run '^TestStories$$' ./sim
-
-fuzz: ## run each fuzz target for FUZZ=20s
-	test/fuzz.sh $(FUZZ)

@@ -185,7 +185,7 @@ func (b *suite) deadline() time.Time {
 
 func newSuite(o options) (*suite, error) {
 	if runtime.GOOS != "linux" {
-		return nil, fmt.Errorf("these benchmarks read /proc, which %s does not have: use Linux, or `make tune`",
+		return nil, fmt.Errorf("these benchmarks read /proc, which %s does not have: use Linux, or `queen bench`",
 			runtime.GOOS)
 	}
 	if _, err := exec.LookPath(o.queen); err != nil {
