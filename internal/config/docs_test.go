@@ -50,7 +50,7 @@ Queen logs one line for each and exits with code 78. An unknown ` + "`QUEEN_*`" 
 warning that suggests the closest name.
 
 A setting that **must agree** needs the same value on all nodes of a cluster. If two nodes have differed
-for three minutes, [the status warns](../troubleshoot.md#settings-differ).
+for three minutes, [the status warns](status.md#settings-differ).
 `)
 	scope := Scope("")
 	for _, s := range Settings() {

@@ -57,7 +57,7 @@ var (
 	ErrUnlisted = errors.New("the records cannot be given up, because the list of them is lost too")
 	// ErrRebuild is the advice for damage in appends that are newer than a node's snapshot (LogHas).
 	ErrRebuild = errors.New("still has the records in its raft log, so rebuild that node " +
-		"(see `queen docs recovery rebuild-a-node-from-its-raft-log`)")
+		"(see `queen docs operations rebuild-a-node-from-its-raft-log`)")
 	// ErrReceiving means that the node lacks data which only a snapshot can bring.
 	ErrReceiving = errors.New("the node is downloading a snapshot")
 
