@@ -93,8 +93,7 @@ lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutatio
 
 generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.yaml in docs/reference
 	$(GO) test -count=1 ./internal/config -run DocsAreGenerated -update
-	$(GO) run ./cmd/queen reference > docs/reference/cli.md.new
-	mv docs/reference/cli.md.new docs/reference/cli.md
+	$(GO) test -count=1 ./cmd/queen -run ReferenceIsCurrent -update
 	$(GO) test -count=1 ./internal/openapi -run Schemas -update
 
 e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -527,14 +526,5 @@ func TestSettingsAreEffectiveAndMasked(t *testing.T) {
 			strings.Count(stdout, "***") != 10 {
 			t.Error(stdout, stderr)
 		}
-	}
-}
-
-func TestReferenceIsCurrent(t *testing.T) {
-	var want strings.Builder
-	run([]string{"reference"}, nil, &want, io.Discard)
-	got, err := os.ReadFile("../../docs/reference/cli.md")
-	if d := cmp.Diff(want.String(), string(got)); err != nil || d != "" {
-		t.Errorf("run make generate: %v\n%s", err, d)
 	}
 }

@@ -121,7 +121,6 @@ func newRootCommand(environ []string) *cobra.Command {
 	root.AddCommand(
 		&cobra.Command{Use: "exit-codes", Short: "What each exit code means", Long: exitCodesHelp},
 		newDocsCommand(),
-		newReferenceCommand(),
 		newRolloutCommand(),
 		newVersionCommand(),
 	)

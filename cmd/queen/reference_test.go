@@ -2,10 +2,13 @@ package main
 
 import (
 	"cmp"
+	"flag"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
+	"testing"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -20,13 +23,24 @@ const referenceIntro = "# Command line\n\n" +
 	"with a problem first, and counts the rest. With `--all` or `--json`, or in a pipe or a file, lists are complete.\n" +
 	"With `--yes` or `-y`, a command does not ask for confirmation.\n"
 
-// newReferenceCommand returns the hidden command that prints docs/reference/cli.md.
-func newReferenceCommand() *cobra.Command {
-	return &cobra.Command{
-		Use:    "reference",
-		Hidden: true,
-		Args:   cobra.NoArgs,
-		Run:    func(cmd *cobra.Command, _ []string) { printReference(cmd.OutOrStdout(), cmd.Root()) },
+var update = flag.Bool("update", false, "write docs/reference/cli.md")
+
+func TestReferenceIsCurrent(t *testing.T) {
+	const page = "../../docs/reference/cli.md"
+	root := newRootCommand(nil)
+	addBuiltinCommands(root)
+	var want strings.Builder
+	printReference(&want, root)
+
+	if *update {
+		if err := os.WriteFile(page, []byte(want.String()), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	got, err := os.ReadFile(page)
+	if err != nil || string(got) != want.String() {
+		t.Errorf("docs/reference/cli.md is out of date; run make generate (error: %v)", err)
 	}
 }
 
