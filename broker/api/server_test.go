@@ -11,11 +11,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
-	"queen/broker/state"
+	"queen/internal/testutil/statetest"
 )
 
 // rawRequest sends bytes to a real server on a connection of its own, and returns the response and
@@ -114,7 +115,7 @@ func TestFollowerMetrics(t *testing.T) {
 		"\nqueen_raft_leader 0\n") || !strings.Contains(text, "\nqueen_raft_safe_lag_seconds 0\n") {
 		t.Error(text)
 	}
-	f.st = new(state.State)
+	f.st, _ = statetest.New(t, vfs.NewMem())
 	if text := f.expect(t, http.StatusOK, "GET", "/metrics/prometheus", ""); strings.Contains(text,
 		"queen_raft_safe_lag_seconds") {
 		t.Error(text)
