@@ -125,7 +125,7 @@ compile: ## build every package of every module, and the files that need a build
 	for module in $(MODULES); do $(GO) -C $$module build -o /dev/null ./... || exit; done
 	$(GO) vet -tags chaosclock,store ./cmd/queen ./upload
 
-e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
+e2e-core: .venv/ready ## run the core end-to-end tests: Queen MQ's guide, crash points, fsync, a cluster, kill -9
 	cd test && $(GO) test -count=1 -vet=off -parallel 8 -timeout 20m -run '^($(CORE_E2E))' ./e2e
 	cd test && $(GO) test -count=1 -vet=off ./sim ./consumetest ./abuse
 
@@ -140,7 +140,7 @@ race: ## run all tests of `make test` under the race detector (needs a C compile
 console: .venv/ready ## test the console and `queen status` (needs chromium; SCREENSHOTS=directory saves pictures)
 	cd test && $(GO) test -count=1 -timeout 40m -v ./console
 
-stores: $(STORES:%=bin/stores/%/ready) .venv/ready ## run the guide, crash points and error advice against MinIO, Garage and Ceph (needs micromamba, apt-get; STORES=garage picks one)
+stores: $(STORES:%=bin/stores/%/ready) .venv/ready ## run Queen MQ's guide, crash points and error advice against MinIO, Garage and Ceph (needs micromamba, apt-get; STORES=garage picks one)
 	cd test && $(LONG) QUEEN_TEST_STORES="$(STORES)" $(GO) test -count=1 -parallel 4 -timeout 20m -v -run '^TestStores$$' ./e2e
 
 compat: bin/countries/ready bin/tweets/ready bin/webhooks/ready

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the example of the "S3 sink" guide: three records go to two partitions of a queue, and from
+# Runs the example of Queen MQ's guide: three records go to two partitions of a queue, and from
 # there into a bucket, as one object and its manifest. `make demo` runs this script.
 #
 # Usage: examples/demo.sh PATH-OF-QUEEN [DIRECTORY]

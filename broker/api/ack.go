@@ -38,13 +38,13 @@ type ackItem struct {
 	cursor, index int
 }
 
-// ackFields are the known members of an ack.
+// ackFields are the known fields of an ack.
 type ackFields struct {
 	txID, partition, lease, status, text, group jsontext.Value
 }
 
-func (f *ackFields) members() []member {
-	return []member{
+func (f *ackFields) fields() []field {
+	return []field{
 		{name: "transactionId", to: &f.txID},
 		{name: "partitionId", to: &f.partition},
 		{name: "leaseId", to: &f.lease},
@@ -106,7 +106,7 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 	}
 	text, err := parseString(f.text, "error")
 	if err != nil {
-		// The error member is not a string. It is only shown to people, so its raw JSON will do.
+		// The error field is not a string. It is only shown to people, so its raw JSON will do.
 		text = f.text.Text
 	}
 	it.ack.Error = strings.ToValidUTF8(string(text[:min(len(text), consume.MaxErrorText)]), "")
@@ -121,7 +121,7 @@ func (s *server) handleAck(w http.ResponseWriter, r *request, _ []string) error 
 	}
 
 	var f ackFields
-	if err := decodeWhole(jsontext.NewCursor(body), poppedFields(), f.members()...); err != nil {
+	if err := decodeWhole(jsontext.NewCursor(body), poppedFields(), f.fields()...); err != nil {
 		return err
 	}
 	it, err := f.item(0, "")
@@ -135,7 +135,7 @@ func (s *server) handleAck(w http.ResponseWriter, r *request, _ []string) error 
 func (s *server) handleAckBatch(w http.ResponseWriter, r *request, _ []string) error {
 	var list jsontext.Value
 	var group string
-	c, err := s.decodeBody(w, r, member{name: "acknowledgments", to: &list}, member{name: "consumerGroup", to: &group})
+	c, err := s.decodeBody(w, r, field{name: "acknowledgments", to: &list}, field{name: "consumerGroup", to: &group})
 	if err != nil {
 		return err
 	}
@@ -144,10 +144,10 @@ func (s *server) handleAckBatch(w http.ResponseWriter, r *request, _ []string) e
 	}
 	items := make([]ackItem, 0, min(len(list.Text)/128, maxAcks))
 	var f ackFields
-	members := f.members()
+	fields := f.fields()
 	err = decodeList(c, list, "acknowledgments", maxAcks, func() error {
 		f = ackFields{}
-		if err := decodeIgnoring(c, poppedFields(), members...); err != nil {
+		if err := decodeIgnoring(c, poppedFields(), fields...); err != nil {
 			return err
 		}
 		it, err := f.item(len(items), group)
@@ -197,7 +197,7 @@ func (s *server) serveAcks(w http.ResponseWriter, r *request, items []ackItem) e
 		if failure == "" {
 			b = append(b, `,"success":true,"error":null`...)
 		} else {
-			b = appendMember(append(b, `,"success":false,`...), "error", failure)
+			b = appendField(append(b, `,"success":false,`...), "error", failure)
 		}
 		b = appendBool(append(b, `,"leaseReleased":`...), result.Released)
 		b = appendBool(append(b, `,"dlq":`...), result.DeadLettered)
@@ -240,7 +240,7 @@ func (it *ackItem) outcome(results state.AckResults) (result consume.AckResult, 
 // ended.
 func (s *server) handleExtend(w http.ResponseWriter, r *request, params []string) error {
 	seconds := int64(defaultExtensionSeconds)
-	if _, err := s.decodeBody(w, r, member{name: "seconds", to: &seconds}); err != nil {
+	if _, err := s.decodeBody(w, r, field{name: "seconds", to: &seconds}); err != nil {
 		return err
 	}
 	if seconds < 1 || seconds > maxLeaseSeconds {

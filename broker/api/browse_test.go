@@ -338,7 +338,7 @@ func TestBrowsingDecryptsPayloads(t *testing.T) {
 	f.setEncryption(t, "q", true)
 	f.pushIDs(t, "p", "secret", "other")
 	f.contains(t, 200, browsePath+"search=secret", "", `"payload":"\"secret\""`)
-	f.expectBrowsed(t, "search=authTag", "") // a member of the stored envelope
+	f.expectBrowsed(t, "search=authTag", "") // a field of the stored envelope
 
 	// A node without the key must not report that nothing matches.
 	keyless, err := newHandler(options{Broker: f.fakeBroker, Options: Options{Console: plainConsole{}},

@@ -164,9 +164,9 @@ func (e *changedEntry) readCursor() bool {
 }
 
 func (p *changedPage) write(out *stream, queue string, clusterID [16]byte) {
-	out.buf = appendMember(append(out.buf, '{'), "queue", queue)
+	out.buf = appendField(append(out.buf, '{'), "queue", queue)
 	if p.errCode != "" {
-		out.buf = append(appendMember(append(out.buf, ','), "error", p.errCode), '}')
+		out.buf = append(appendField(append(out.buf, ','), "error", p.errCode), '}')
 		return
 	}
 	if p.removedBefore > 0 {
@@ -177,8 +177,8 @@ func (p *changedPage) write(out *stream, queue string, clusterID [16]byte) {
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		b := appendMember(append(out.buf, '{'), "name", part.Name)
-		b = appendMember(append(b, ','), "id", state.UUID(clusterID, state.KindPartition, uint64(part.ID)))
+		b := appendField(append(out.buf, '{'), "name", part.Name)
+		b = appendField(append(b, ','), "id", state.UUID(clusterID, state.KindPartition, uint64(part.ID)))
 		b = appendInt(append(b, `,"lastOffset":`...), part.Next-1)
 		b = appendInt(append(b, `,"logStart":`...), part.Start)
 		out.buf = append(appendTimestamp(append(b, `,"lastWriteAt":`...), part.Last), '}')
@@ -207,10 +207,10 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 	e := changedEntry{since: record.Beginning, limit: maxChangedPage}
 	var since jsontext.Value
 	err := decodeObject(c,
-		member{name: "queue", to: &e.queue},
-		member{name: "since", to: &since},
-		member{name: "after", to: &e.after},
-		member{name: "limit", to: &e.limit})
+		field{name: "queue", to: &e.queue},
+		field{name: "since", to: &since},
+		field{name: "after", to: &e.after},
+		field{name: "limit", to: &e.limit})
 
 	if err == nil && !since.Absent() {
 		t, ok := parseTime(since)

@@ -257,7 +257,7 @@ func parseConfigure(body []byte) (*parsedConfigure, error) {
 		}
 		cmd.strict = strict.Text[0] == 't'
 	}
-	options, err := optionMembers(c, top)
+	options, err := optionValues(c, top)
 	if err != nil {
 		return nil, err
 	}
@@ -278,8 +278,8 @@ func optionFields(names ...string) *fields.Set {
 	return &fields.Set{Known: append(names, "namespace", "task"), NullCounts: true} // null resets an option
 }
 
-// optionMembers returns the options: the fields of the object `options`, or else the top level.
-func optionMembers(c *jsontext.Cursor, top map[string]jsontext.Value) (map[string]jsontext.Value, error) {
+// optionValues returns the options: the fields of the object `options`, or else the top level.
+func optionValues(c *jsontext.Cursor, top map[string]jsontext.Value) (map[string]jsontext.Value, error) {
 	v := top["options"]
 	switch {
 	case v.Absent():
@@ -301,12 +301,12 @@ func optionMembers(c *jsontext.Cursor, top map[string]jsontext.Value) (map[strin
 }
 
 // parseOptions parses all options that are present.
-func parseOptions(members map[string]jsontext.Value) ([]command.Option, error) {
+func parseOptions(values map[string]jsontext.Value) ([]command.Option, error) {
 	var out []command.Option
 	for _, spec := range state.OptionSpecs() {
-		v, present := members[spec.Name]
+		v, present := values[spec.Name]
 		if !present && spec.Alias != "" {
-			v, present = members[spec.Alias]
+			v, present = values[spec.Alias]
 		}
 		if !present {
 			continue
@@ -399,7 +399,7 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 const unsetRetryDelay = 1000
 
 // encodeOptions returns all options of a queue with their current values. A queue without
-// columns has no member `columns`, so a client can send its options back to a cluster of any
+// columns has no field `columns`, so a client can send its options back to a cluster of any
 // version. An option without a default is left out unless it is set.
 func encodeOptions(meta *state.QueueConfig) QueueOptions {
 	b := []byte{'{'}
@@ -424,6 +424,6 @@ func encodeOptions(meta *state.QueueConfig) QueueOptions {
 		}
 		b = append(b, ',')
 	}
-	b = appendMember(b, "namespace", meta.Namespace)
-	return append(appendMember(append(b, ','), "task", meta.Task), '}')
+	b = appendField(b, "namespace", meta.Namespace)
+	return append(appendField(append(b, ','), "task", meta.Task), '}')
 }

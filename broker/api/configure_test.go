@@ -76,9 +76,9 @@ func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 
 func TestStrictConfigureChecksItsOwnOptionsAgainstTheQueue(t *testing.T) {
 	f := newFixture(t, nil)
-	configure := func(status int, members string, parts ...string) {
+	configure := func(status int, fields string, parts ...string) {
 		t.Helper()
-		f.contains(t, status, "POST configure", `{"queue":"q","strict":true,`+members+"}", parts...)
+		f.contains(t, status, "POST configure", `{"queue":"q","strict":true,`+fields+"}", parts...)
 	}
 	configure(200, `"retentionEnabled":true,"retentionSeconds":60`)
 	configure(200, `"retentionSeconds":90`)
@@ -93,9 +93,9 @@ func TestOnlyAStrictRequestOfAnAdministratorTurnsEncryptionOff(t *testing.T) {
 	f := newFixture(t, nil)
 	writer := &service.Principal{Tenant: record.DefaultTenant, Levels: []service.Access{service.AccessReadWrite}}
 	for _, c := range []struct {
-		caller        *service.Principal // nil is an administrator
-		members, want string
-		staysOn       bool
+		caller       *service.Principal // nil is an administrator
+		fields, want string
+		staysOn      bool
 	}{
 		{nil, pythonCreate, "encryption stays on", true},
 		{writer, pythonCreate + `,"mode":"replace"`, "encryption stays on", true},
@@ -106,28 +106,28 @@ func TestOnlyAStrictRequestOfAnAdministratorTurnsEncryptionOff(t *testing.T) {
 		{nil, `"strict":true,"mode":"replace","encryptionEnabled":null`, "configured", false},
 	} {
 		f.setEncryption(t, "q", true)
-		text := f.send(c.caller, "POST", "/api/v1/configure", `{"queue":"q",`+c.members+"}").Body.String()
+		text := f.send(c.caller, "POST", "/api/v1/configure", `{"queue":"q",`+c.fields+"}").Body.String()
 		meta := f.queueMeta(t, "q")
 		if !strings.Contains(text, c.want) || meta.EncryptionEnabled() != c.staysOn {
-			t.Errorf("%s: %s", c.members, text)
+			t.Errorf("%s: %s", c.fields, text)
 		}
 	}
 }
 
 func TestCreateAndReplaceKeepWhatProtectsRecords(t *testing.T) {
 	f := newFixture(t, nil)
-	configure := func(queue, members string, parts ...string) {
+	configure := func(queue, fields string, parts ...string) {
 		t.Helper()
-		f.contains(t, 200, "POST configure", `{"queue":"`+queue+`",`+members+"}", parts...)
+		f.contains(t, 200, "POST configure", `{"queue":"`+queue+`",`+fields+"}", parts...)
 	}
 	const protection = `"dedupWindowSeconds":9000,"encryptionEnabled":true,"retentionSinkHold":"lake",` +
 		`"retentionSinkHoldMaxSeconds":700000`
-	for i, members := range []string{pythonCreate, `"mode":"replace"`} {
+	for i, fields := range []string{pythonCreate, `"mode":"replace"`} {
 		queue := fmt.Sprint("q", i)
 		// The protection arrives after the first request has read the queue.
 		f.beforeConfigure = func() { configure(queue, protection+`,"retentionSeconds":5`) }
 		for range 2 {
-			configure(queue, members, protection, `"retentionSeconds":0`)
+			configure(queue, fields, protection, `"retentionSeconds":0`)
 		}
 	}
 
@@ -138,9 +138,9 @@ func TestCreateAndReplaceKeepWhatProtectsRecords(t *testing.T) {
 
 func TestColumnsOnlyGrow(t *testing.T) {
 	f := newFixture(t, nil)
-	configure := func(status int, members string, parts ...string) {
+	configure := func(status int, fields string, parts ...string) {
 		t.Helper()
-		f.contains(t, status, "POST configure", `{"queue":"q",`+members+"}", parts...)
+		f.contains(t, status, "POST configure", `{"queue":"q",`+fields+"}", parts...)
 	}
 	const id = `{"name":"id","type":"long","path":["id"]}`
 	const total = `{"name":"total","type":"double","path":["order","total"]}`

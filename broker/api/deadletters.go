@@ -69,7 +69,7 @@ type MessageListResponse struct {
 }
 
 // DeadLetterInfo describes a dead letter. The JSON object also has the payload, in both of the
-// members "data" and "payload".
+// fields "data" and "payload".
 type DeadLetterInfo struct {
 	ID            string `json:"id"`
 	Queue         Text   `json:"queue"`
@@ -438,9 +438,9 @@ func (s *server) handleReplay(w http.ResponseWriter, r *request, params []string
 func (s *server) replay(w http.ResponseWriter, r *request, id consume.LetterID) error {
 	var req ReplayRequest
 	_, err := s.decodeBody(w, r,
-		member{name: "queue", to: &req.Queue},
-		member{name: "partition", to: &req.Partition},
-		member{name: "groupOnly", to: &req.GroupOnly})
+		field{name: "queue", to: &req.Queue},
+		field{name: "partition", to: &req.Partition},
+		field{name: "groupOnly", to: &req.GroupOnly})
 	if err != nil {
 		return err
 	}

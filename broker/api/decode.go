@@ -15,10 +15,10 @@ import (
 	"queen/stages/record"
 )
 
-// member says where to store the value of one member of a JSON object. The destination is a
+// field says where to store the value of one field of a JSON object. The destination is a
 // *string, *int64, *bool, *jsontext.Value or envelope, or a func() error that reads the value
 // itself. A JSON null leaves a *string, *int64 or *bool unchanged.
-type member struct {
+type field struct {
 	name string
 	to   any
 }
@@ -44,39 +44,39 @@ func skipValue(c *jsontext.Cursor, levels int) error {
 }
 
 // decodeObject reads the next value, which must be an object with only the given fields.
-func decodeObject(c *jsontext.Cursor, members ...member) error {
-	return decodeIgnoring(c, nil, members...)
+func decodeObject(c *jsontext.Cursor, known ...field) error {
+	return decodeIgnoring(c, nil, known...)
 }
 
 // decodeIgnoring is decodeObject for an object that may also have the ignored fields.
-func decodeIgnoring(c *jsontext.Cursor, ignored []string, members ...member) error {
+func decodeIgnoring(c *jsontext.Cursor, ignored []string, known ...field) error {
 	names := make([]string, 0, 8)
-	for _, m := range members {
-		names = append(names, m.name)
+	for _, f := range known {
+		names = append(names, f.name)
 	}
 	set := fields.Set{Known: names, Ignored: ignored}
-	return set.Read(c, func(i int) error { return members[i].decode(c) })
+	return set.Read(c, func(i int) error { return known[i].decode(c) })
 }
 
 // decodeWhole is decodeIgnoring for a whole body, which may be empty. Every error is an *Error.
-func decodeWhole(c *jsontext.Cursor, ignored []string, members ...member) error {
+func decodeWhole(c *jsontext.Cursor, ignored []string, known ...field) error {
 	if len(c.Text()) == 0 || string(c.Text()) == "[]" { // PHP encodes an empty object as []
 		return nil
 	}
-	if err := decodeIgnoring(c, ignored, members...); err != nil {
+	if err := decodeIgnoring(c, ignored, known...); err != nil {
 		return asBadBody(err)
 	}
 	return asBadBody(c.End())
 }
 
-func (m member) decode(c *jsontext.Cursor) error {
-	if read, ok := m.to.(func() error); ok {
+func (f field) decode(c *jsontext.Cursor) error {
+	if read, ok := f.to.(func() error); ok {
 		return read()
 	}
-	if to, ok := m.to.(*int64); ok {
-		return parseInteger(c, m.name, to)
+	if to, ok := f.to.(*int64); ok {
+		return parseInteger(c, f.name, to)
 	}
-	if e, ok := m.to.(envelope); ok {
+	if e, ok := f.to.(envelope); ok {
 		_, start := c.Peek()
 		err := skipValue(c, e.levels)
 		*e.to = jsontext.Value{Text: c.Text()[start:max(start, c.Offset())], Offset: start}
@@ -86,16 +86,16 @@ func (m member) decode(c *jsontext.Cursor) error {
 	if err != nil {
 		return err
 	}
-	switch to := m.to.(type) {
+	switch to := f.to.(type) {
 	case *jsontext.Value:
 		*to = v
 	case *string:
-		return setText(to, v, m.name)
+		return setText(to, v, f.name)
 	case *bool:
 		if v.Kind() == jsontext.Bool {
 			*to = v.Text[0] == 't'
 		} else if !v.Absent() {
-			return &jsontext.Error{Offset: v.Offset, Reason: m.name + " must be true or false"}
+			return &jsontext.Error{Offset: v.Offset, Reason: f.name + " must be true or false"}
 		}
 	}
 	return nil
@@ -123,14 +123,14 @@ func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int,
 }
 
 // decodeBody reads a body that is one object, and returns a cursor for decodeList. An empty body
-// has no members.
-func (s *server) decodeBody(w http.ResponseWriter, r *request, members ...member) (*jsontext.Cursor, error) {
+// has no fields.
+func (s *server) decodeBody(w http.ResponseWriter, r *request, known ...field) (*jsontext.Cursor, error) {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return nil, err
 	}
 	c := jsontext.NewCursor(body)
-	return c, decodeWhole(c, nil, members...)
+	return c, decodeWhole(c, nil, known...)
 }
 
 // asBadBody converts an error from parsing a body to an *Error. If err is nil or already an *Error,

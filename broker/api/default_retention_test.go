@@ -65,21 +65,21 @@ func TestOnlyNewQueuesGetTheDefaultRetention(t *testing.T) {
 func TestOptionsOfANewQueueWinOverTheDefaultRetention(t *testing.T) {
 	f := newFixture(t, nil)
 	f.setDefaultRetention(t, state.DefaultRetention{Seconds: 600, Bytes: 9000})
-	for i, c := range []struct{ members, want string }{
-		{members: `"strict":true`, want: "true 600 9000"},
-		{members: `"strict":true,"mode":"replace"`, want: "true 600 9000"},
-		{members: `"strict":true,"retentionSeconds":5`, want: "true 5 9000"},
-		{members: `"strict":true,"retentionEnabled":true`, want: "true 600 9000"},
-		{members: `"strict":true,"retentionEnabled":false`, want: "false 0 0"},
-		{members: `"strict":true,"retentionSeconds":0,"retentionBytes":null`, want: "false 0 0"},
-		{members: `"retentionSeconds":0`, want: "true 0 9000"},
-		{members: pythonCreate, want: "true 0 9000"},
-		{members: pythonCreate + `,"mode":"replace"`, want: "true 0 9000"},
-		{members: pythonCreate + `,"retentionEnabled":false`, want: "false 0 0"},
+	for i, c := range []struct{ fields, want string }{
+		{fields: `"strict":true`, want: "true 600 9000"},
+		{fields: `"strict":true,"mode":"replace"`, want: "true 600 9000"},
+		{fields: `"strict":true,"retentionSeconds":5`, want: "true 5 9000"},
+		{fields: `"strict":true,"retentionEnabled":true`, want: "true 600 9000"},
+		{fields: `"strict":true,"retentionEnabled":false`, want: "false 0 0"},
+		{fields: `"strict":true,"retentionSeconds":0,"retentionBytes":null`, want: "false 0 0"},
+		{fields: `"retentionSeconds":0`, want: "true 0 9000"},
+		{fields: pythonCreate, want: "true 0 9000"},
+		{fields: pythonCreate + `,"mode":"replace"`, want: "true 0 9000"},
+		{fields: pythonCreate + `,"retentionEnabled":false`, want: "false 0 0"},
 	} {
 		queue := fmt.Sprint("q", i)
 		for range 2 { // an application sends the same request at each start
-			f.contains(t, 200, "POST configure", `{"queue":"`+queue+`",`+c.members+`}`)
+			f.contains(t, 200, "POST configure", `{"queue":"`+queue+`",`+c.fields+`}`)
 			f.expectRetention(t, queue, c.want)
 		}
 	}

@@ -23,7 +23,7 @@
 //   - A known path with an unsupported method gets a 405 with an Allow header, in the standard
 //     error format. HEAD is served wherever GET is, except for pops.
 //   - A body over the limit gets a 413 in plain text, and the connection is closed.
-//   - A push is rejected if a JSON member is given twice, or if a name or transaction id has an
+//   - A push is rejected if a JSON field is given twice, or if a name or transaction id has an
 //     unpaired surrogate: either would make the request ambiguous.
 //   - A fetch treats a numeric partition as the name with the same digits.
 //   - The maxBytes of a fetch counts payload bytes. Its minBytes (at most 8 MiB) is approximate,

@@ -51,8 +51,8 @@ func (s *server) handleFetch(w http.ResponseWriter, r *request, _ []string) erro
 
 // writeEntry writes entry i of a fetch. Payloads are copied as they are stored.
 func (s *stream) writeEntry(e *service.FetchPartition, records *service.FetchStream, i int) error {
-	s.buf = appendMember(append(s.buf, '{'), "queue", e.Queue)
-	s.buf = appendMember(append(s.buf, ','), "partition", e.Partition)
+	s.buf = appendField(append(s.buf, '{'), "queue", e.Queue)
+	s.buf = appendField(append(s.buf, ','), "partition", e.Partition)
 	s.buf = append(s.buf, `,"records":[`...)
 	var lastTS record.Micros // of the previous record; 0 if there is none
 	var tsText []byte
@@ -86,9 +86,9 @@ func appendBounds(b []byte, result service.FetchResult) []byte {
 	}
 	switch {
 	case errors.Is(result.Err, service.ErrNoQueue):
-		b = appendMember(append(b, ','), "error", unknownPartition)
+		b = appendField(append(b, ','), "error", unknownPartition)
 	case errors.Is(result.Err, service.ErrOutOfRange):
-		b = appendMember(append(b, ','), "error", outOfRange)
+		b = appendField(append(b, ','), "error", outOfRange)
 	}
 	return b
 }

@@ -23,9 +23,9 @@ func parseFetch(body []byte) (*service.Fetch, error) {
 	var waitMs int64
 	entry := func(c *jsontext.Cursor, i int) error { return parseFetchEntry(f, c, i) }
 	err := parseEntries(body, entry,
-		member{name: "maxWaitMs", to: &waitMs},
-		member{name: "minBytes", to: &f.MinBytes},
-		member{name: "maxBytes", to: &f.MaxBytes})
+		field{name: "maxWaitMs", to: &waitMs},
+		field{name: "minBytes", to: &f.MinBytes},
+		field{name: "maxBytes", to: &f.MaxBytes})
 	if err != nil {
 		return nil, err
 	}
@@ -38,10 +38,10 @@ func parseFetch(body []byte) (*service.Fetch, error) {
 // parseEntries parses the body of a request to fetch, fetch/offsets or partitions/changed. The body
 // is an object with a list of at most maxFetchEntries entries and the other fields. Every error
 // is an *Error.
-func parseEntries(body []byte, entry func(c *jsontext.Cursor, i int) error, others ...member) error {
+func parseEntries(body []byte, entry func(c *jsontext.Cursor, i int) error, others ...field) error {
 	c := jsontext.NewCursor(body)
 	seen := false
-	entries := member{name: "entries", to: func() error {
+	entries := field{name: "entries", to: func() error {
 		seen = true
 		return c.Array(func(i int) error {
 			if i == maxFetchEntries {
@@ -62,10 +62,10 @@ func parseFetchEntry(f *service.Fetch, c *jsontext.Cursor, i int) error {
 	e := service.FetchPartition{Partition: service.DefaultPartition}
 	maxBytes := int64(defaultMaxBytes)
 	err := decodeObject(c,
-		member{name: "queue", to: &e.Queue},
+		field{name: "queue", to: &e.Queue},
 		partitionField(c, &e.Partition),
-		member{name: "offset", to: &e.Offset},
-		member{name: "maxBytes", to: &maxBytes})
+		field{name: "offset", to: &e.Offset},
+		field{name: "maxBytes", to: &maxBytes})
 	if err != nil {
 		return err
 	}
@@ -81,8 +81,8 @@ func parseFetchEntry(f *service.Fetch, c *jsontext.Cursor, i int) error {
 }
 
 // partitionField is the partition of an entry. The JSON number 7 means the partition "7".
-func partitionField(c *jsontext.Cursor, to *string) member {
-	return member{name: "partition", to: func() error {
+func partitionField(c *jsontext.Cursor, to *string) field {
+	return field{name: "partition", to: func() error {
 		v, err := c.Value()
 		if err != nil {
 			return err
@@ -96,8 +96,8 @@ func partitionField(c *jsontext.Cursor, to *string) member {
 }
 
 // setText stores the JSON string v in *to. An absent, null or empty value leaves *to unchanged.
-func setText(to *string, v jsontext.Value, field string) error {
-	b, err := parseString(v, field)
+func setText(to *string, v jsontext.Value, name string) error {
+	b, err := parseString(v, name)
 	if err == nil && len(b) > 0 {
 		*to = string(b)
 	}
@@ -106,14 +106,14 @@ func setText(to *string, v jsontext.Value, field string) error {
 
 // parseInteger reads a whole number. null leaves the value unchanged. A number beyond 64 bits is
 // clamped to the range of int64.
-func parseInteger(c *jsontext.Cursor, field string, to *int64) error {
+func parseInteger(c *jsontext.Cursor, name string, to *int64) error {
 	v, err := c.Value()
 	if err != nil || v.Kind() == jsontext.Null {
 		return err
 	}
 	n, perr := strconv.ParseInt(string(v.Text), 10, 64) // saturates when out of range
 	if perr != nil && (v.Kind() != jsontext.Number || !errors.Is(perr, strconv.ErrRange)) {
-		return &jsontext.Error{Offset: v.Offset, Reason: field + " must be an integer"}
+		return &jsontext.Error{Offset: v.Offset, Reason: name + " must be an integer"}
 	}
 	*to = n
 	return nil

@@ -69,8 +69,8 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 	}
 }
 
-// handleStatus serves GET /status. The sink provides the member "s3", which contains no payloads.
-// That member names tenants and queues, so anonymous callers get a response without it.
+// handleStatus serves GET /status. The sink provides the field "s3", which contains no payloads.
+// That field names tenants and queues, so anonymous callers get a response without it.
 func (s *server) handleStatus(w http.ResponseWriter, r *request, _ []string) error {
 	if s.opts.Security.isAnonymous(w, r.Request, service.AccessReadOnly) || s.opts.Status == nil {
 		return writeJSON(w, http.StatusOK, StatusResponse{Status: "ok", Engine: "raft"})

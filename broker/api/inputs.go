@@ -84,14 +84,14 @@ func CheckFields(body []byte, into any) error {
 		return nil
 	}
 
-	var members []member
+	var known []field
 	for _, f := range reflect.VisibleFields(t) {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if f.IsExported() && !f.Anonymous && name != "-" {
-			members = append(members, member{name: cmp.Or(name, f.Name), to: new(jsontext.Value)})
+			known = append(known, field{name: cmp.Or(name, f.Name), to: new(jsontext.Value)})
 		}
 	}
-	return decodeWhole(jsontext.NewCursor(body), nil, members...)
+	return decodeWhole(jsontext.NewCursor(body), nil, known...)
 }
 
 // decodeStruct decodes the small body of an administrative request. Every error is an *Error.

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestChangesRejectUnknownParametersAndMembers(t *testing.T) {
+func TestChangesRejectUnknownParametersAndFields(t *testing.T) {
 	f := newFixture(t, func(o *options) { o.Members = struct{ Members }{} }) // any use of Members panics
 
 	needsSetup := regexp.MustCompile(`/(retry|confirm|resume|unregister|drop)$`) // these fail before the body

@@ -59,8 +59,8 @@ func appendKVTimestamp(b []byte, t record.Micros) []byte {
 	return append(b, `+00:00"`...)
 }
 
-// appendMember appends "name":"value".
-func appendMember(b []byte, name, value string) []byte {
+// appendField appends "name":"value".
+func appendField(b []byte, name, value string) []byte {
 	b = jsontext.AppendQuoted(b, name)
 	return jsontext.AppendQuoted(append(b, ':'), value)
 }

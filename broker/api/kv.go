@@ -167,16 +167,16 @@ func (s *server) handleKVDelete(w http.ResponseWriter, r *request, params []stri
 }
 
 // serveSingleKV handles the routes that have the key in the path. Such a request is one operation,
-// whose other members are in the body. The response is the result of that operation. A read returns
+// whose other fields are in the body. The response is the result of that operation. A read returns
 // the version as ETag.
 func (s *server) serveSingleKV(w http.ResponseWriter, r *request, op string, params []string, body []byte) error {
-	rest, err := pathMembers(body)
+	rest, err := pathFields(body)
 	if err != nil {
 		return err
 	}
-	b := appendMember([]byte("[{"), "op", op)
-	b = appendMember(append(b, ','), "ns", params[0])
-	b = appendMember(append(b, ','), "key", params[1])
+	b := appendField([]byte("[{"), "op", op)
+	b = appendField(append(b, ','), "ns", params[0])
+	b = appendField(append(b, ','), "key", params[1])
 	if len(rest) > 0 {
 		b = append(append(b, ','), rest...)
 	}
@@ -201,9 +201,9 @@ func (s *server) serveSingleKV(w http.ResponseWriter, r *request, op string, par
 	return nil
 }
 
-// pathMembers returns the text between the braces of the body. It rejects members that the path
+// pathFields returns the text between the braces of the body. It rejects fields that the path
 // sets already.
-func pathMembers(body []byte) ([]byte, error) {
+func pathFields(body []byte) ([]byte, error) {
 	if body == nil {
 		return nil, nil
 	}

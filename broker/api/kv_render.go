@@ -10,12 +10,12 @@ import (
 // writeResult writes the response to one operation. Values are copied unchanged.
 func (s *stream) writeResult(index int, r *kv.Result) {
 	s.buf = appendInt(append(s.buf, `{"index":`...), int64(index))
-	s.writeResultMembers(r)
+	s.writeResultFields(r)
 }
 
-// writeResultMembers writes the rest of a result after its index, up to the closing brace.
-func (s *stream) writeResultMembers(r *kv.Result) {
-	s.buf = appendMember(append(s.buf, ','), "op", r.Kind.String())
+// writeResultFields writes the rest of a result after its index, up to the closing brace.
+func (s *stream) writeResultFields(r *kv.Result) {
+	s.buf = appendField(append(s.buf, ','), "op", r.Kind.String())
 	switch r.Kind {
 	case kv.Get:
 		s.buf = appendGet(s.buf, r)
@@ -30,9 +30,9 @@ func (s *stream) writeResultMembers(r *kv.Result) {
 func appendWrite(b []byte, r *kv.Result) []byte {
 	b = appendBool(append(b, `,"applied":`...), r.Applied)
 	if !r.Applied {
-		b = appendMember(append(b, ','), "reason", r.Reason)
+		b = appendField(append(b, ','), "reason", r.Reason)
 	}
-	b = appendMember(append(b, ','), "key", r.Key)
+	b = appendField(append(b, ','), "key", r.Key)
 	b = appendValue(append(b, `,"value":`...), r.Value)
 	return strconv.AppendUint(append(b, `,"version":`...), r.Version, 10)
 }
@@ -41,7 +41,7 @@ func appendGet(b []byte, r *kv.Result) []byte {
 	b = appendBool(append(b, `,"found":`...), r.Found)
 	b = append(b, ',')
 	if !r.Found {
-		return appendMember(b, "key", r.Key)
+		return appendField(b, "key", r.Key)
 	}
 	return appendKVEntry(b, &r.Entry)
 }
@@ -78,10 +78,10 @@ func (s *stream) writeKVEntries(r *kv.Result) {
 	s.buf = b
 }
 
-// appendKVEntry appends the members of a KV entry, without braces. The value is omitted if it was
+// appendKVEntry appends the fields of a KV entry, without braces. The value is omitted if it was
 // not read.
 func appendKVEntry(b []byte, entry *kv.Entry) []byte {
-	b = appendMember(b, "key", entry.Key)
+	b = appendField(b, "key", entry.Key)
 	if entry.Value != nil {
 		b = append(append(b, `,"value":`...), entry.Value...)
 	}
@@ -99,7 +99,7 @@ func appendKVEntry(b []byte, entry *kv.Entry) []byte {
 // failed.
 func appendConflict(b []byte, conflict *kv.Conflict) []byte {
 	b = appendInt(append(b, `{"ok":false,"reason":"kv_precondition","failedIndex":`...), int64(conflict.FailedIndex))
-	b = appendMember(append(b, ','), "kvReason", conflict.Reason)
+	b = appendField(append(b, ','), "kvReason", conflict.Reason)
 	b = strconv.AppendUint(append(b, `,"version":`...), conflict.Version, 10)
 	return append(appendValue(append(b, `,"value":`...), conflict.Value), '}')
 }

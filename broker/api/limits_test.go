@@ -197,14 +197,14 @@ func TestQueueLimitIsExactForConcurrentPushes(t *testing.T) {
 // copy of a value.
 func TestCraftedBodyTakesLimitedMemory(t *testing.T) {
 	f := newFixture(t, nil)
-	members := repeatJSON(20_000, `"#":0`)
+	fields := repeatJSON(20_000, `"#":0`)
 	long := `"` + strings.Repeat("\x7f", 200_000) + `"` // quoting makes it four times as long
 	for name, c := range map[string]struct {
 		path, body string
 		status     int
 	}{
-		"unknown options": {"configure", `{"queue":"q","options":{` + members + `}}`, 400},
-		"unknown members": {"configure", `{"queue":"q",` + members + `}`, 400},
+		"unknown options": {"configure", `{"queue":"q","options":{` + fields + `}}`, 400},
+		"unknown fields":  {"configure", `{"queue":"q",` + fields + `}`, 400},
 		"option value":    {"configure", `{"queue":"q","retentionSinkHold":` + long + `}`, 400},
 		"KV operation":    {"kv", `[{"op":` + long + `}]`, 400},
 	} {

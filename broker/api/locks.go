@@ -113,7 +113,7 @@ func (s *server) handleLocks(w http.ResponseWriter, r *request, _ []string) erro
 
 func (s *server) parseLockOps(w http.ResponseWriter, r *request) (ops []lockOp, err error) {
 	var list jsontext.Value
-	c, err := s.decodeBody(w, r, member{name: "operations", to: &list})
+	c, err := s.decodeBody(w, r, field{name: "operations", to: &list})
 	if err != nil {
 		return nil, err
 	}
@@ -123,13 +123,13 @@ func (s *server) parseLockOps(w http.ResponseWriter, r *request) (ops []lockOp, 
 	err = decodeList(c, list, "operations", maxLockOps, func() error {
 		op := lockOp{limit: 1}
 		if err := decodeObject(c,
-			member{name: "op", to: &op.kind},
-			member{name: "name", to: &op.name},
-			member{name: "owner", to: &op.owner},
-			member{name: "ttlSeconds", to: &op.ttlSeconds},
-			member{name: "limit", to: &op.limit},
-			member{name: "slot", to: &op.slot},
-			member{name: "token", to: &op.token}); err != nil {
+			field{name: "op", to: &op.kind},
+			field{name: "name", to: &op.name},
+			field{name: "owner", to: &op.owner},
+			field{name: "ttlSeconds", to: &op.ttlSeconds},
+			field{name: "limit", to: &op.limit},
+			field{name: "slot", to: &op.slot},
+			field{name: "token", to: &op.token}); err != nil {
 			return err
 		}
 		if problem := op.problem(); problem != "" {

@@ -20,7 +20,7 @@ import (
 	"queen/stages/record"
 )
 
-// MessageInfo describes a message. The JSON object also has the payload, in both of the members
+// MessageInfo describes a message. The JSON object also has the payload, in both of the fields
 // "data" and "payload".
 type MessageInfo struct {
 	ID            string  `json:"id"`

@@ -47,8 +47,8 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *request, _ []string) er
 
 // appendFoundOffset writes the response to one entry.
 func appendFoundOffset(b []byte, e *service.OffsetSearch) []byte {
-	b = appendMember(append(b, '{'), "queue", e.Queue)
-	b = appendMember(append(b, ','), "partition", e.Partition)
+	b = appendField(append(b, '{'), "queue", e.Queue)
+	b = appendField(append(b, ','), "partition", e.Partition)
 	if e.TS != 0 {
 		b = appendInt(append(b, `,"offset":`...), e.Offset)
 		b = appendTimestamp(append(b, `,"ts":`...), e.TS)
@@ -65,9 +65,9 @@ func parseOffsets(body []byte) ([]service.OffsetSearch, error) {
 		e := service.OffsetSearch{Partition: service.DefaultPartition}
 		var timestamp jsontext.Value
 		err := decodeIgnoring(c, []string{"offset", "maxBytes"}, // `queen tail` sends the entries of its fetch
-			member{name: "queue", to: &e.Queue},
+			field{name: "queue", to: &e.Queue},
 			partitionField(c, &e.Partition),
-			member{name: "timestamp", to: &timestamp})
+			field{name: "timestamp", to: &timestamp})
 		switch {
 		case err != nil:
 			return err

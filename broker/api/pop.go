@@ -533,7 +533,7 @@ func (s *server) deliver(w http.ResponseWriter, r *request, p *popRequest, resul
 func (s *server) writeClaim(
 	r *request, out *stream, p *popRequest, result *state.PopResult, claim *consume.Claim, first bool,
 ) error {
-	common := appendMember([]byte(","), "queue", p.cmd.Queue)
+	common := appendField([]byte(","), "queue", p.cmd.Queue)
 	common = p.appendLease(append(common, ','), &claim.Partition)
 	common = appendInt(append(common, `,"deliveryAttempt":`...), int64(claim.Attempt))
 	common = append(common, `,"offset":`...)
@@ -585,11 +585,11 @@ func (s *server) writeClaim(
 
 // appendHead appends a response up to its first message. partition is nil if there are no messages.
 func (p *popRequest) appendHead(b []byte, queue string, partition *consume.Partition) []byte {
-	b = appendMember(append(b, `{"success":true,`...), "queue", queue)
+	b = appendField(append(b, `{"success":true,`...), "queue", queue)
 	return append(p.appendLease(append(b, ','), partition), `,"messages":[`...)
 }
 
-// appendLease appends the JSON members that the client sends back in an ack.
+// appendLease appends the JSON fields that the client sends back in an ack.
 func (p *popRequest) appendLease(b []byte, partition *consume.Partition) []byte {
 	var name, id, lease string
 	if partition != nil {
@@ -599,13 +599,13 @@ func (p *popRequest) appendLease(b []byte, partition *consume.Partition) []byte 
 	if partition != nil && !p.autoAck {
 		lease = string(appendUUID(nil, p.cmd.Lease))
 	}
-	b = appendMember(b, "partition", name)
-	b = appendMember(append(b, ','), "partitionId", id)
-	b = appendMember(append(b, ','), "leaseId", lease)
-	return appendMember(append(b, ','), "consumerGroup", p.template.Group)
+	b = appendField(b, "partition", name)
+	b = appendField(append(b, ','), "partitionId", id)
+	b = appendField(append(b, ','), "leaseId", lease)
+	return appendField(append(b, ','), "consumerGroup", p.template.Group)
 }
 
-// appendTail appends the members after the messages.
+// appendTail appends the fields after the messages.
 func (p *popRequest) appendTail(b []byte, claims int) []byte {
 	b = appendInt(append(b, `,"partitionsClaimed":`...), int64(claims))
 	if p.conflates {

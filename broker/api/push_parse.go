@@ -66,7 +66,7 @@ func (p *pushRequest) reset() bool {
 // producerField is set by the broker. The public clients expect an item's own value to be ignored.
 const producerField = "producerSub"
 
-// itemFields are the known members of an item.
+// itemFields are the known fields of an item.
 type itemFields struct {
 	queue, partition, payload, tx, trace jsontext.Value
 }
@@ -105,16 +105,16 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor, ignored ...string) error {
 			return err
 		}
 
-		field := f.lookup(name)
-		if field == nil {
+		to := f.lookup(name)
+		if to == nil {
 			known := []string{"queue", "partition", "payload", "transactionId", "traceId"}
 			set := fields.Set{Known: known, Ignored: ignored}
 			return set.CheckUnknown(name, v)
 		}
-		if field.Text != nil {
+		if to.Text != nil {
 			return &jsontext.Error{Offset: name.Offset, Reason: string(name.Raw) + " is given twice"}
 		}
-		*field = v
+		*to = v
 		return nil
 	})
 	if err != nil {
@@ -196,17 +196,17 @@ func (p *pushRequest) addMessage(queue, partition string, m segment.Message, pay
 	return int(group), nil
 }
 
-// parseString decodes a string member. Absent and null count as empty.
-func parseString(v jsontext.Value, field string) ([]byte, error) {
+// parseString decodes a string field. Absent and null count as empty.
+func parseString(v jsontext.Value, name string) ([]byte, error) {
 	if v.Absent() {
 		return nil, nil
 	}
 	if v.Kind() != jsontext.String {
-		return nil, &jsontext.Error{Offset: v.Offset, Reason: field + " must be a string"}
+		return nil, &jsontext.Error{Offset: v.Offset, Reason: name + " must be a string"}
 	}
 	b, err := v.Unquote()
 	if err != nil {
-		return nil, &jsontext.Error{Offset: v.Offset, Reason: field + " has an unpaired surrogate"}
+		return nil, &jsontext.Error{Offset: v.Offset, Reason: name + " has an unpaired surrogate"}
 	}
 	return b, nil
 }

@@ -100,7 +100,7 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 		Items []struct{ Payload json.RawMessage }
 	}
 	if err := json.Unmarshal(body, &ref); err != nil || len(ref.Items) != len(p.Items) {
-		// encoding/json does not distinguish members that differ only in case. Then there is
+		// encoding/json does not distinguish fields that differ only in case. Then there is
 		// nothing to compare.
 		ref.Items = nil
 	}

@@ -108,8 +108,8 @@ func wrongKey(queue *state.QueueConfig) error {
 		queue.Name, queue.Key))
 }
 
-// writeWithPayload writes the struct v as a JSON object, and adds one member for each of the names.
-// The value of each added member is the unchanged payload.
+// writeWithPayload writes the struct v as a JSON object, and adds one field for each of the names.
+// The value of each added field is the unchanged payload.
 func (s *stream) writeWithPayload(v any, payload []byte, names ...string) (err error) {
 	if s.buf, err = appendJSON(s.buf, v); err != nil {
 		return err

@@ -152,10 +152,10 @@ func (s *server) describeRemoved(seek command.Group, preview state.SeekPreview) 
 func parseSeek(body []byte) (req SeekRequest, isEmpty bool, err error) {
 	var timestamp jsontext.Value
 	err = decodeWhole(jsontext.NewCursor(body), nil,
-		member{name: "timestamp", to: &timestamp},
-		member{name: "subscriptionTimestamp", to: &timestamp},
-		member{name: "toEnd", to: &req.ToEnd},
-		member{name: "dryRun", to: &req.DryRun})
+		field{name: "timestamp", to: &timestamp},
+		field{name: "subscriptionTimestamp", to: &timestamp},
+		field{name: "toEnd", to: &req.ToEnd},
+		field{name: "dryRun", to: &req.DryRun})
 	if !timestamp.Absent() {
 		req.Timestamp = timestamp.Text
 	}

@@ -73,7 +73,7 @@ type TimerListResponse struct {
 func (s *server) handleTimers(w http.ResponseWriter, r *request, _ []string) error {
 	var list jsontext.Value
 	t := new(transaction)
-	c, err := s.decodeBody(w, r, member{name: "operations", to: &list})
+	c, err := s.decodeBody(w, r, field{name: "operations", to: &list})
 	if err == nil && list.Absent() {
 		err = badBodyAt(0, "operations is missing")
 	}
@@ -159,14 +159,14 @@ func (s *server) parseTimerOp(r *request, t *transaction, c *jsontext.Cursor) er
 	var compressed bool
 	delay := int64(math.MinInt64)
 	err := decodeIgnoring(c, []string{"encrypted"}, // the Rust client can send it, but the queue decides
-		member{name: "op", to: &kind},
-		member{name: "queue", to: &op.Queue},
-		member{name: "timerKey", to: &op.Key},
-		member{name: "partition", to: &partition},
-		member{name: "txn", to: &op.txn},
-		member{name: "delayMs", to: &delay},
-		member{name: "payload", to: &payload},
-		member{name: "payloadZstd", to: &compressed})
+		field{name: "op", to: &kind},
+		field{name: "queue", to: &op.Queue},
+		field{name: "timerKey", to: &op.Key},
+		field{name: "partition", to: &partition},
+		field{name: "txn", to: &op.txn},
+		field{name: "delayMs", to: &delay},
+		field{name: "payload", to: &payload},
+		field{name: "payloadZstd", to: &compressed})
 	if err := cmp.Or(err, op.CheckNames()); err != nil {
 		return err
 	}
@@ -226,7 +226,7 @@ func keepCallOrder(ops []command.TimerOp) {
 	}
 }
 
-// rejectServerOwned rejects the next object if it has a member that a client may not set. It leaves
+// rejectServerOwned rejects the next object if it has a field that a client may not set. It leaves
 // the cursor where it is.
 func rejectServerOwned(c *jsontext.Cursor) error {
 	defer c.Seek(c.Offset())
@@ -236,10 +236,10 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 			"producersub", "messageid", "tenant", "tenantid", "deliverat", "delayseconds", "attempts", "claimtoken",
 			"claimeduntil",
 		}
-		if field := string(text); strings.HasPrefix(field, "_") ||
-			slices.Contains(owned, strings.ToLower(strings.ReplaceAll(field, "_", ""))) {
+		if key := string(text); strings.HasPrefix(key, "_") ||
+			slices.Contains(owned, strings.ToLower(strings.ReplaceAll(key, "_", ""))) {
 			e := service.NewError(service.CodeBadRequest,
-				fmt.Sprintf("%.64q is set by the server: remove it from the timer", field))
+				fmt.Sprintf("%.64q is set by the server: remove it from the timer", key))
 			e.Reason = "timers_server_owned_field"
 			return e
 		}

@@ -65,7 +65,7 @@ func (s *server) handleTransaction(w http.ResponseWriter, r *request, _ []string
 		return writeJSON(w, http.StatusOK, t.rollbackResponse(id, result))
 	}
 	out := s.newStream(w, r, http.StatusOK)
-	out.buf = append(appendMember([]byte("{"), "transactionId", id), `,"success":true,"results":[`...)
+	out.buf = append(appendField([]byte("{"), "transactionId", id), `,"success":true,"results":[`...)
 	if err := t.writeResults(out, result); err != nil {
 		return s.abort(r, out, err)
 	}
@@ -77,11 +77,11 @@ func (s *server) handleTransaction(w http.ResponseWriter, r *request, _ []string
 func (s *server) parseTransaction(w http.ResponseWriter, r *request) (*transaction, error) {
 	var operations, leases, kvOps, timers, positions jsontext.Value
 	body, err := s.decodeBody(w, r,
-		member{name: "operations", to: envelope{to: &operations, levels: 4}},
-		member{name: "requiredLeases", to: &leases},
-		member{name: "kv", to: &kvOps},
-		member{name: "timers", to: &timers},
-		member{name: "positions", to: &positions})
+		field{name: "operations", to: envelope{to: &operations, levels: 4}},
+		field{name: "requiredLeases", to: &leases},
+		field{name: "kv", to: &kvOps},
+		field{name: "timers", to: &timers},
+		field{name: "positions", to: &positions})
 	if err != nil {
 		return nil, err
 	}
@@ -113,11 +113,11 @@ func (t *transaction) parseOperation(c *jsontext.Cursor) error {
 		return err
 	}
 
-	typeField := member{name: "type", to: &kind}
+	typeField := field{name: "type", to: &kind}
 	switch {
 	case kind == "ack":
 		var f ackFields
-		if err := decodeIgnoring(c, poppedFields(), append(f.members(), typeField)...); err != nil {
+		if err := decodeIgnoring(c, poppedFields(), append(f.fields(), typeField)...); err != nil {
 			return err
 		}
 		it, err := f.item(len(t.isAck), "")
@@ -129,7 +129,7 @@ func (t *transaction) parseOperation(c *jsontext.Cursor) error {
 	case !hasItems: // the operation itself is the only item
 		return t.parseItem(c, producerField, "type")
 	}
-	return decodeObject(c, typeField, member{name: "items", to: func() error {
+	return decodeObject(c, typeField, field{name: "items", to: func() error {
 		return c.Array(func(int) error { return t.parseItem(c, producerField) })
 	}})
 }
@@ -139,7 +139,7 @@ func peekOperation(c *jsontext.Cursor) (kind string, hasItems bool, err error) {
 	defer c.Seek(c.Offset())
 	err = c.Object(func(name jsontext.Name) error {
 		if name.Is("type") {
-			return member{name: "type", to: &kind}.decode(c)
+			return field{name: "type", to: &kind}.decode(c)
 		}
 		next, _ := c.Peek()
 		hasItems = hasItems || (name.Is("items") && next != jsontext.Null)
@@ -159,7 +159,7 @@ func (t *transaction) parseItem(c *jsontext.Cursor, ignored ...string) error {
 
 func (t *transaction) parseLease(c *jsontext.Cursor) error {
 	var text string
-	err := member{name: "a required lease", to: &text}.decode(c)
+	err := field{name: "a required lease", to: &text}.decode(c)
 	if id := parseLeaseID([]byte(text)); text != "" && !slices.Contains(t.leases, id) {
 		t.leases = append(t.leases, id)
 	}
@@ -280,7 +280,7 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 			out.buf = append(out.buf, ',')
 		}
 		out.flushIfFull()
-		out.buf = appendMember(append(appendInt(append(out.buf, `{"index":`...), int64(index)), ','), "type", kind)
+		out.buf = appendField(append(appendInt(append(out.buf, `{"index":`...), int64(index)), ','), "type", kind)
 		index++
 	}
 	acks := t.acks
@@ -301,7 +301,7 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 		it, id, _, duplicate := pushed.Next()
 		b := t.push.appendTransactionID(append(out.buf, `,"success":true,"transactionId":`...), it, id)
 		b = appendUUID(append(b, `,"messageId":"`...), id)
-		b = appendMember(append(b, `",`...), "queueName", t.push.Queues[t.push.Groups[it.Group].Queue])
+		b = appendField(append(b, `",`...), "queueName", t.push.Queues[t.push.Groups[it.Group].Queue])
 		if duplicate {
 			b = append(b, `,"duplicate":true`...)
 		}
@@ -310,15 +310,15 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 	for i := range t.kv {
 		begin("kv")
 		out.buf = appendInt(append(out.buf, `,"opIndex":`...), int64(i))
-		out.writeResultMembers(&result.KV.Results[i])
+		out.writeResultFields(&result.KV.Results[i])
 	}
 	for i, op := range t.timers {
 		begin("timer")
-		members, err := appendJSON(nil, op.response(i, result.Timers[i]))
+		fields, err := appendJSON(nil, op.response(i, result.Timers[i]))
 		if err != nil {
 			return err
 		}
-		out.buf = append(append(out.buf, ','), members[1:]...)
+		out.buf = append(append(out.buf, ','), fields[1:]...)
 	}
 	return out.err
 }

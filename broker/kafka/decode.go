@@ -14,9 +14,9 @@ import (
 	"queen/stages/record"
 )
 
-// A value with a schema id is binary, so its envelope ends with the member "valueBase64". For the topics
-// that an administrator has selected, the envelope also gets the member "value", with a copy as JSON.
-// The sink never asks the registry, so the member "typed" tells it that a copy's integers are those
+// A value with a schema id is binary, so its envelope ends with the field "valueBase64". For the topics
+// that an administrator has selected, the envelope also gets the field "value", with a copy as JSON.
+// The sink never asks the registry, so the field "typed" tells it that a copy's integers are those
 // of a schema.
 //
 // The copies are added to a request that is already converted, for two reasons. The hash of a batch must not
@@ -124,7 +124,7 @@ func (cp *copier) rewrite(b *batch) {
 			}
 			b.copies.add(err)
 		}
-		hasMemory = hasMemory && cp.makeRoom(len(stored)+len(typedMember)+len(valueMember)+len(text))
+		hasMemory = hasMemory && cp.makeRoom(len(stored)+len(typedField)+len(valueField)+len(text))
 		if !hasMemory {
 			continue
 		}
@@ -133,7 +133,7 @@ func (cp *copier) rewrite(b *batch) {
 		if text != nil {
 			cp.copied = cp.copied[:len(cp.copied)-1]
 			if cp.decoder.IsTyped() {
-				cp.copied = append(cp.copied, typedMember...)
+				cp.copied = append(cp.copied, typedField...)
 			}
 			cp.copied = append(appendJSONValue(cp.copied, text), '}')
 		}

@@ -21,14 +21,14 @@ import (
 //
 //	{"kafka":1,"timestamp":1798249336793,"key":"c1","headers":[{"name":"h","value":"1"}],"value":{"total":42}}
 //
-// A value that is JSON goes to the member "value". Other text is a string in the member "text", and
-// binary data goes to a member whose name ends in Base64. A null key or value has no member.
+// A value that is JSON goes to the field "value". Other text is a string in the field "text", and
+// binary data goes to a field whose name ends in Base64. A null key or value has no field.
 //
 // "value" cannot keep all white space: a parser skips the space around a value, and a JSONL lake
-// has no line breaks. So white space after the JSON, such as a final newline, is in the member
+// has no line breaks. So white space after the JSON, such as a final newline, is in the field
 // "suffix". If the JSON follows white space or has several lines, "text" has the producer's bytes,
 // and "value" is a copy for queries. A value with a schema id may get such a copy too (decode.go).
-// "value" is always the last member.
+// "value" is always the last field.
 const envelopePrefix = eventtime.Prefix
 
 // message is a Kafka record without its offset. A nil key or value is null.
@@ -81,7 +81,7 @@ func (m *message) appendEnvelope(dst []byte) []byte {
 	return append(appendValue(dst, m.value), '}')
 }
 
-// appendValue appends the members that store the value of a record.
+// appendValue appends the fields that store the value of a record.
 func appendValue(dst, value []byte) []byte {
 	v, isJSON := scanJSON(value)
 	switch {
@@ -98,13 +98,13 @@ func appendValue(dst, value []byte) []byte {
 }
 
 const (
-	typedMember = `,"` + record.EnvelopeTyped + `":true`
-	valueMember = `,"value":`
+	typedField = `,"` + record.EnvelopeTyped + `":true`
+	valueField = `,"value":`
 )
 
-// appendJSONValue appends the member "value" with valid JSON, on one line.
+// appendJSONValue appends the field "value" with valid JSON, on one line.
 func appendJSONValue(dst, text []byte) []byte {
-	dst = append(append(dst, valueMember...), text...)
+	dst = append(append(dst, valueField...), text...)
 	for _, lineBreak := range []byte("\n\r") {
 		for rest := dst[len(dst)-len(text):]; ; {
 			i := bytes.IndexByte(rest, lineBreak)
@@ -118,7 +118,7 @@ func appendJSONValue(dst, text []byte) []byte {
 	return dst
 }
 
-// appendBytes appends a member whose value is b as a string, unless b is nil. start is the text up
+// appendBytes appends a field whose value is b as a string, unless b is nil. start is the text up
 // to the closing quote of the name.
 func appendBytes(dst []byte, start string, b []byte) []byte {
 	if b == nil {
@@ -157,7 +157,7 @@ func scanJSON(value []byte) (v jsontext.Value, ok bool) {
 	return v, err == nil
 }
 
-// needsText reports whether the members "value" and "suffix" would lose some of the white space
+// needsText reports whether the fields "value" and "suffix" would lose some of the white space
 // that the producer has sent with v.
 func needsText(v jsontext.Value) bool { return v.Offset > 0 || v.HasLineBreaks }
 
@@ -224,7 +224,7 @@ func sliceEnvelope(payload []byte) (m message, ok bool) {
 	if key, hasKey := bytes.CutPrefix(rest, []byte(`,"key":"`)); hasKey {
 		m.key, rest, _ = bytes.Cut(key, []byte(`"`))
 	}
-	value, ok := bytes.CutPrefix(rest, []byte(valueMember))
+	value, ok := bytes.CutPrefix(rest, []byte(valueField))
 	m.value = bytes.TrimSuffix(value, []byte("}"))
 	return m, ok && bytes.IndexByte(m.key, '\\') < 0
 }
@@ -233,7 +233,7 @@ func sliceEnvelope(payload []byte) (m message, ok bool) {
 var errValueSliced = errors.New("the rest of the envelope is its value")
 
 // readEnvelope parses an envelope, but does not set the timestamp. If appendEnvelope has written it,
-// the value is its last member, and is not parsed.
+// the value is its last field, and is not parsed.
 func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 	var c jsontext.Cursor
 	c.Reset(payload)

@@ -192,13 +192,13 @@ func FuzzBatch(f *testing.F) {
 	})
 }
 
-// checkValueMember checks that a query finds JSON in the member "value" if the record's value is JSON,
+// checkValueField checks that a query finds JSON in the field "value" if the record's value is JSON,
 // and that the two differ only in white space.
-func checkValueMember(t *testing.T, payload, value []byte) {
+func checkValueField(t *testing.T, payload, value []byte) {
 	var envelope struct{ Value json.RawMessage }
 	_ = json.Unmarshal(payload, &envelope) // the caller has validated the payload
 	var got, want bytes.Buffer
-	_ = json.Compact(&got, envelope.Value) // writes nothing if there is no such member
+	_ = json.Compact(&got, envelope.Value) // writes nothing if there is no such field
 	if utf8.Valid(value) && json.Valid(fmt.Appendf(nil, "[%s]", value)) {
 		_ = json.Compact(&want, value)
 	}
@@ -258,7 +258,7 @@ func FuzzEnvelope(f *testing.F) {
 				t.Errorf("%s\ngives %s\nwant  %s", payload, got, describe(m))
 			}
 		}
-		checkValueMember(t, payload, m.value)
+		checkValueField(t, payload, m.value)
 
 		// Over HTTP, anybody can push a payload that only looks like an envelope.
 		var w batchWriter

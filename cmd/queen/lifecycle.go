@@ -169,8 +169,8 @@ func (f *lifecycleFlags) replaceUploadRule(rules []any, prefix string) []any {
 // deleteRules removes the rules whose ID begins with idPrefix.
 func deleteRules(rules []any, idPrefix string) []any {
 	return slices.DeleteFunc(rules, func(rule any) bool {
-		members, _ := rule.(map[string]any) // a rule from --merge
-		id, _ := members["ID"].(string)
+		fields, _ := rule.(map[string]any) // a rule from --merge
+		id, _ := fields["ID"].(string)
 		if own, ok := rule.(lifecycleRule); ok { // two sinks may have the same prefix
 			id = own.ID
 		}

@@ -6,7 +6,7 @@ info:
   description: |
     Any node of a cluster accepts any request. Bodies are JSON in UTF-8, and may be compressed (`Content-Encoding: gzip`
     or `zstd`). Percent-encode names in a path, including slashes. HEAD works wherever GET does, except for pops.
-    Later versions may add members to responses, and values to their enumerations.
+    Later versions may add fields to responses, and values to their enumerations.
     An unknown or repeated field of a body gets 400. So does such a query parameter, except in a GET that only reads.
 
     Besides those that it lists, any operation can return these errors:
@@ -3844,7 +3844,7 @@ components:
         batchesConsumed: {type: integer, format: int64}
         totalConsumed: {type: integer, format: int64}
     api.DeadLetterInfo:
-      description: DeadLetterInfo describes a dead letter. The JSON object also has the payload, in both of the members "data" and "payload".
+      description: DeadLetterInfo describes a dead letter. The JSON object also has the payload, in both of the fields "data" and "payload".
       type: object
       required:
         - id
@@ -4239,7 +4239,7 @@ components:
         processing: {type: integer, format: int64}
         total: {type: integer, format: int64}
     api.MessageInfo:
-      description: MessageInfo describes a message. The JSON object also has the payload, in both of the members "data" and "payload".
+      description: MessageInfo describes a message. The JSON object also has the payload, in both of the fields "data" and "payload".
       type: object
       required:
         - id
@@ -4903,7 +4903,7 @@ components:
           format: int64
         name: {type: string}
         path:
-          description: 'Path has the names of the members that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
+          description: 'Path has the names of the fields that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
           type: array
           items: {type: string}
         since:
@@ -5826,14 +5826,14 @@ components:
       type: string
       enum: [original-stopped, copy]
     sinkapi.Column:
-      description: Column is an entry of the queue option `columns`. It copies one member of each payload into a Parquet column of its own.
+      description: Column is an entry of the queue option `columns`. It copies one field of each payload into a Parquet column of its own.
       type: object
       required: [name, type, path]
       properties:
         from: {$ref: '#/components/schemas/sinkapi.Root'}
         name: {type: string}
         path:
-          description: 'Path has the names of the members that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
+          description: 'Path has the names of the fields that lead to the value: ["order","total"] selects the 5 in {"order":{"total":5}}.'
           type: array
           items: {type: string}
         type: {$ref: '#/components/schemas/sinkapi.ColumnType'}

@@ -26,9 +26,9 @@ type State uint8
 
 // The states of a Value.
 const (
-	Missing  State = iota // the member is absent or null, or only another column accepts it
-	Present               // the column accepts the member
-	Mismatch              // the member has another type, or is out of range
+	Missing  State = iota // the field is absent or null, or only another column accepts it
+	Present               // the column accepts the field
+	Mismatch              // the field has another type, or is out of range
 )
 
 // Value is the value of one column in one payload. Text and Bits are valid if State is Present.
@@ -52,14 +52,14 @@ type Extractor struct {
 	undecided int    // columns that the rest of the current payload could still fill
 }
 
-// node is a member name in the tree of all paths.
+// node is a field name in the tree of all paths.
 type node struct {
 	name     string
 	children []*node
 	ends     []int  // the indexes of the columns whose paths end here
 	converts bool   // one of those columns has Converts
 	columns  int    // how many paths end here or below
-	seen     uint64 // the number of the last payload that had this member
+	seen     uint64 // the number of the last payload that had this field
 	expected int    // the index of the child after the one that was found last
 }
 
@@ -93,7 +93,7 @@ func (n *node) add(path []string, column int, converts bool) {
 	at.converts = at.converts || converts
 }
 
-// child continues the search where the last one ended, because most payloads have their members in the
+// child continues the search where the last one ended, because most payloads have their fields in the
 // order of the columns.
 func (n *node) child(name []byte) *node {
 	i := n.expected
@@ -111,7 +111,7 @@ func (n *node) child(name []byte) *node {
 }
 
 // Extract returns one Value per column. The result is valid until the next call, and only while the
-// payload is unchanged. If an object repeats a name, the first member counts, as in DuckDB and
+// payload is unchanged. If an object repeats a name, the first field counts, as in DuckDB and
 // ClickHouse.
 func (e *Extractor) Extract(payload []byte) []Value {
 	root := &e.plain
@@ -136,14 +136,14 @@ var errDecided = errors.New("all columns are decided")
 func (e *Extractor) readObject(parent *node) error {
 	return e.cursor.Object(func(name jsontext.Name) error {
 		text, valid := name.Text()
-		member := parent.child(text)
-		if !valid || member == nil || member.seen == e.payloads {
+		field := parent.child(text)
+		if !valid || field == nil || field.seen == e.payloads {
 			_, err := e.cursor.Value()
 			return err
 		}
-		member.seen = e.payloads
-		remaining := e.undecided - member.columns
-		if err := e.readMember(member); err != nil {
+		field.seen = e.payloads
+		remaining := e.undecided - field.columns
+		if err := e.readField(field); err != nil {
 			return err
 		}
 		e.undecided = remaining
@@ -154,24 +154,24 @@ func (e *Extractor) readObject(parent *node) error {
 	})
 }
 
-// readMember consumes the value of a member that is part of a path.
-func (e *Extractor) readMember(member *node) error {
-	if kind, _ := e.cursor.Peek(); kind == jsontext.Object && len(member.children) > 0 {
-		for _, i := range member.ends {
+// readField consumes the value of a field that is part of a path.
+func (e *Extractor) readField(field *node) error {
+	if kind, _ := e.cursor.Peek(); kind == jsontext.Object && len(field.children) > 0 {
+		for _, i := range field.ends {
 			e.values[i].State = Mismatch
 		}
-		return e.readObject(member)
+		return e.readObject(field)
 	}
 
 	v, err := e.cursor.Value()
 	isHeld := false
-	for _, i := range member.ends {
+	for _, i := range field.ends {
 		e.values[i] = Convert(v, &e.columns[i])
 		isHeld = isHeld || e.values[i].State == Present
 	}
 
-	if isHeld && member.converts {
-		for _, i := range member.ends {
+	if isHeld && field.converts {
+		for _, i := range field.ends {
 			if e.values[i].State == Mismatch {
 				e.values[i].State = Missing
 			}

@@ -176,7 +176,7 @@ func TestNumbersCountInTheUnitOfTheColumn(t *testing.T) {
 	}
 }
 
-func TestPathsSelectTheFirstMemberOfTheirName(t *testing.T) {
+func TestPathsSelectTheFirstFieldOfTheirName(t *testing.T) {
 	e := New([]sinkapi.LakeColumn{
 		column(sinkapi.Long, "a", "b"), column(sinkapi.Long, "a"), column(sinkapi.Long, "a.b"),
 		column(sinkapi.Long, "a", "c", ""),

@@ -120,7 +120,7 @@ func (c *chooser) column(path []string, t sinkapi.ColumnType) sinkapi.Column {
 	case len(path) == 0:
 		column.From = sinkapi.FromEnvelope
 		column.Path = []string{record.EnvelopeValue}
-	case record.IsEnvelopeMember(path[0]) || slices.ContainsFunc(c.existing, isOlderTwin):
+	case record.IsEnvelopeField(path[0]) || slices.ContainsFunc(c.existing, isOlderTwin):
 		column.From = sinkapi.FromValue
 	}
 	return column

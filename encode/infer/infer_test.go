@@ -127,13 +127,13 @@ func letters(n int) string {
 	return strings.Map(func(digit rune) rune { return digit - '0' + 'a' }, fmt.Sprint(n))
 }
 
-// object returns an object with the members prefix+letters(first) and so on.
+// object returns an object with the fields prefix+letters(first) and so on.
 func object(prefix string, first, count int) string {
-	var members []string
+	var fields []string
 	for n := range count {
-		members = append(members, fmt.Sprintf(`"%s%s":1`, prefix, letters(first+n)))
+		fields = append(fields, fmt.Sprintf(`"%s%s":1`, prefix, letters(first+n)))
 	}
-	return "{" + strings.Join(members, ",") + "}"
+	return "{" + strings.Join(fields, ",") + "}"
 }
 
 func TestFullListsFitAndAnnounceNothingTwice(t *testing.T) {
@@ -277,7 +277,7 @@ func TestNamesThatLookLikeDataGetNoColumn(t *testing.T) {
 	}
 }
 
-func manyMembers() (payloads []string) {
+func manyFields() (payloads []string) {
 	for n := range 300 {
 		payloads = append(payloads, fmt.Sprintf(`{"m%s":%d,"o":{"n%s":"x"}}`, letters(n%50), n, letters(n*n%29)))
 	}
@@ -285,7 +285,7 @@ func manyMembers() (payloads []string) {
 }
 
 func TestColumnsDoNotDependOnTheWorkers(t *testing.T) {
-	log := &fakeLog{payloads: manyMembers(), weight: 300 << 10}
+	log := &fakeLog{payloads: manyFields(), weight: 300 << 10}
 	want := extend(t, sinkapi.Schema{}, log.payloads...)
 	for _, workers := range []int{1, 2, 7} {
 		got, err := infer.Extend(t.Context(), sinkapi.Schema{}, log.window(workers))
@@ -316,7 +316,7 @@ func TestRecordsThatRetentionRemovesAreSkipped(t *testing.T) {
 }
 
 func TestUnreadableRecordFailsTheScan(t *testing.T) {
-	log := &fakeLog{payloads: manyMembers(), weight: 300 << 10, onRead: func(position int) error {
+	log := &fakeLog{payloads: manyFields(), weight: 300 << 10, onRead: func(position int) error {
 		if position == 100 {
 			return record.ErrCorrupt
 		}
@@ -333,12 +333,12 @@ func TestScanStaysWithinOverhead(t *testing.T) {
 	log := &fakeLog{weight: 2 << 20}
 	long := strings.Repeat("x", 120)
 	for n := range 8 {
-		var members []string
+		var fields []string
 		nested := strings.ReplaceAll(object(long, n*100, 3), "1", object(long, 0, 1))
 		for i := range 1100 {
-			members = append(members, fmt.Sprintf(`"%s%s":%s`, long, letters(n*10_000+i), nested))
+			fields = append(fields, fmt.Sprintf(`"%s%s":%s`, long, letters(n*10_000+i), nested))
 		}
-		log.payloads = append(log.payloads, "{"+strings.Join(members, ",")+"}")
+		log.payloads = append(log.payloads, "{"+strings.Join(fields, ",")+"}")
 	}
 	before := heaptest.Live()
 	var mu sync.Mutex

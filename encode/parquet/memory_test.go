@@ -211,11 +211,11 @@ func TestMemoryOfTypedColumns(t *testing.T) {
 	} {
 		w := &window{}
 		for i := range c.records {
-			var members []string
+			var fields []string
 			for n := range c.columns {
-				members = append(members, fmt.Sprintf(`"c%d":%s`, n, c.value(c.size)))
+				fields = append(fields, fmt.Sprintf(`"c%d":%s`, n, c.value(c.size)))
 			}
-			w.add("p", record.Micros(i+1), int64(i), repeatRecord(1, "t", "{"+strings.Join(members, ",")+"}")...)
+			w.add("p", record.Micros(i+1), int64(i), repeatRecord(1, "t", "{"+strings.Join(fields, ",")+"}")...)
 		}
 		r := w.rows(1)
 		r.Columns = numberedColumns(c.columns, c.columnType)

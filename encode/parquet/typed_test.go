@@ -226,11 +226,11 @@ func TestEdgeCasesOfTypedColumns(t *testing.T) {
 				sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp)
 			w := &window{}
 			for i := range c.records {
-				var members []string
+				var fields []string
 				for _, column := range columns {
-					members = append(members, `"`+column.Name+`":`+c.value(i))
+					fields = append(fields, `"`+column.Name+`":`+c.value(i))
 				}
-				w.add("p", record.Micros(i+1), int64(i), repeatRecord(1, "t", "{"+strings.Join(members, ",")+"}")...)
+				w.add("p", record.Micros(i+1), int64(i), repeatRecord(1, "t", "{"+strings.Join(fields, ",")+"}")...)
 			}
 			for i := range columns {
 				columns[i].Converts = false // the bytes of a column from an earlier build must not change

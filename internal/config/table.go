@@ -494,7 +494,7 @@ func outputSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_S3_AUTO_COLUMNS", Scope: PerSink, Shared: true, Kind: Boolean, Default: "false",
-			Purpose: "whether each member of the payloads gets a column of its own; this applies to the queues " +
+			Purpose: "whether each field of the payloads gets a column of its own; this applies to the queues " +
 				"that are mirrored as Parquet (see `queen docs columns`)",
 			field: func(c *Config) any { return &c.Sink.AutoColumns },
 		},

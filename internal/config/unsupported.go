@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// unsupportedVars lists variables that have no effect in Queen. They belong to the product whose
+// unsupportedVars lists variables that have no effect in Queen. They belong to Queen MQ, whose
 // API Queen implements. Setting such a variable logs a warning, so that the operator does not rely
 // on it.
 func unsupportedVars() []string {

@@ -147,7 +147,7 @@ func (w noticeWriter) describeScalar(n sinkapi.Notice) (predicate, advice string
 	var newest string
 	byType := map[sinkapi.ColumnType]string{} // of the columns that convert
 	for _, c := range w.columns {
-		mayReadEnvelope := c.From == "" && record.IsEnvelopeMember(c.Path[0])
+		mayReadEnvelope := c.From == "" && record.IsEnvelopeField(c.Path[0])
 		if c.Reads(n.Path) && (!mayReadEnvelope || slices.Contains(n.Columns, c.Name)) {
 			names = append(names, c.Name)
 			newest = c.Name

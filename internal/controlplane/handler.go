@@ -76,7 +76,7 @@ func Routes() []Route {
 	}
 }
 
-// checkInputs rejects the query parameters that the route does not take, and the members of a body
+// checkInputs rejects the query parameters that the route does not take, and the fields of a body
 // that its handler does not decode.
 func (route Route) checkInputs(r *http.Request, body []byte) error {
 	if route.Method == http.MethodGet {

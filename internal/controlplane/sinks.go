@@ -303,7 +303,7 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
-	// The guide has no such parameter, and lets a working sink drop a queue.
+	// Queen MQ's guide has no such parameter, and lets a working sink drop a queue.
 	refuse := left.unmirrored != nil && !req.abandon && (left.stuck || r.URL.Query().Has("abandon"))
 	var resp SinkResponse
 	err = h.store.create(r.Context(), func(tx *transaction) (err error) {

@@ -73,7 +73,7 @@ func (t Table) CheckMetadata(file []byte, version int64) error {
 func parseMetadata(file []byte, version int64) (history, sinkstate.TableVersion, error) {
 	h := history{schemas: map[int]json.RawMessage{}}
 	v := sinkstate.TableVersion{Version: version}
-	parts, err := findMembers(file, "location", "table-uuid", "properties", "schemas", "snapshots")
+	parts, err := findFields(file, "location", "table-uuid", "properties", "schemas", "snapshots")
 	err = errors.Join(err,
 		decodePart(parts["location"], maxPartBytes, &h.location),
 		decodePart(parts["table-uuid"], maxPartBytes, &h.uuid),
@@ -105,7 +105,7 @@ func parseMetadata(file []byte, version int64) (history, sinkstate.TableVersion,
 }
 
 func (h *history) parseColumns(properties []byte) error {
-	parts, err := findMembers(properties, columnsProperty)
+	parts, err := findFields(properties, columnsProperty)
 	if err != nil || parts[columnsProperty] == nil {
 		return err
 	}
@@ -126,19 +126,19 @@ func (h *history) parseSchemas(list []byte) error {
 	return decodeList(list, maxSnapshots, maxSchemaBytes, func(s schemaID, text []byte) { h.schemas[s.ID] = text })
 }
 
-// findMembers returns the text of the named members of a JSON object.
-func findMembers(object []byte, names ...string) (map[string][]byte, error) {
-	members := map[string][]byte{}
+// findFields returns the text of the named fields of a JSON object.
+func findFields(object []byte, names ...string) (map[string][]byte, error) {
+	fields := map[string][]byte{}
 	cursor := jsontext.NewCursor(object)
 	err := cursor.Object(func(name jsontext.Name) error {
 		i := slices.IndexFunc(names, name.Is)
 		value, err := cursor.Value()
 		if i >= 0 {
-			members[names[i]] = value.Text
+			fields[names[i]] = value.Text
 		}
 		return err
 	})
-	return members, errors.Join(err, cursor.End())
+	return fields, errors.Join(err, cursor.End())
 }
 
 // decodeList calls visit with each element of a JSON array, and with the element's text. It fails

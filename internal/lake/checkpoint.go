@@ -67,7 +67,7 @@ func readCheckpoint(stored *hashingReader) (c checkpointHeader, err error) {
 	return c, nil
 }
 
-// parse reads {"k":...,"tEnd":...,"positions":[...]} member by member: there may be millions of
+// parse reads {"k":...,"tEnd":...,"positions":[...]} field by field: there may be millions of
 // positions.
 func (c *checkpointHeader) parse(d *json.Decoder) error {
 	if err := expectDelim(d, '{'); err != nil {
@@ -125,7 +125,7 @@ func checkPositions(d *json.Decoder) error {
 			return err
 		}
 		if len(entry) < 2 {
-			return fmt.Errorf("position %d has %d members", n, len(entry))
+			return fmt.Errorf("position %d has %d elements", n, len(entry))
 		}
 		if err := errors.Join(json.Unmarshal(entry[0], &name), json.Unmarshal(entry[1], &offset)); err != nil {
 			return fmt.Errorf("position %d: %w", n, err)

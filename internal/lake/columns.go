@@ -60,7 +60,7 @@ func (h *columnHistory) advance(m *Manifest) (bad []string) {
 // manifest, and the rows may come in any order.
 type cellChecker struct {
 	columns    []sinkapi.LakeColumn
-	members    *memberFinder
+	fields     *fieldFinder
 	want       []parquetfile.Cell // of the current row
 	reportf    func(row int64, format string, args ...any)
 	mismatches []int64               // for each column, in the rows that were checked
@@ -70,7 +70,7 @@ type cellChecker struct {
 func newCellChecker(columns []sinkapi.LakeColumn, reportf func(row int64, format string, args ...any)) *cellChecker {
 	return &cellChecker{
 		columns:    columns,
-		members:    newMemberFinder(columns),
+		fields:     newFieldFinder(columns),
 		want:       make([]parquetfile.Cell, len(columns)),
 		reportf:    reportf,
 		mismatches: make([]int64, len(columns)),
@@ -106,14 +106,14 @@ func (c *cellChecker) rows(f *parquetfile.File) iter.Seq2[parquetfile.Row, error
 // cellsOf returns the cells that a payload must have, and counts its mismatches.
 func (c *cellChecker) cellsOf(payload []byte) []parquetfile.Cell {
 	clear(c.want)
-	for _, member := range c.members.find(payload) {
-		if string(member.text) == "null" {
+	for _, field := range c.fields.find(payload) {
+		if string(field.text) == "null" {
 			continue
 		}
 
 		isHeld, converts := false, false
-		for _, i := range member.columns {
-			c.want[i] = cellOf(member.text, &c.columns[i])
+		for _, i := range field.columns {
+			c.want[i] = cellOf(field.text, &c.columns[i])
 			isHeld = isHeld || c.want[i].Present
 			converts = converts || c.columns[i].Converts
 		}
@@ -121,7 +121,7 @@ func (c *cellChecker) cellsOf(payload []byte) []parquetfile.Cell {
 			continue
 		}
 
-		for _, i := range member.columns {
+		for _, i := range field.columns {
 			if !c.want[i].Present {
 				c.mismatches[i]++
 			}
@@ -162,36 +162,36 @@ const numberPattern = `-?(?:0|[1-9][0-9]*)(?:[.][0-9]+)?(?:[eE][+-]?[0-9]+)?`
 // literalText matches the strings that a column with Converts takes for a number or a boolean.
 var literalText = regexp.MustCompile(`^(?:true|false|` + numberPattern + `)\z`)
 
-// cellOf returns the cell that a column has for a member that is not null.
-func cellOf(member json.RawMessage, c *sinkapi.LakeColumn) (cell parquetfile.Cell) {
-	if c.Converts && c.Type != sinkapi.String && member[0] == '"' && literalText.Match(unquote(member)) {
-		member = unquote(member)
+// cellOf returns the cell that a column has for a field that is not null.
+func cellOf(field json.RawMessage, c *sinkapi.LakeColumn) (cell parquetfile.Cell) {
+	if c.Converts && c.Type != sinkapi.String && field[0] == '"' && literalText.Match(unquote(field)) {
+		field = unquote(field)
 	}
 
 	switch c.Type {
 	case sinkapi.String:
-		cell = parquetfile.Cell{Present: c.Converts && member[0] != '{' && member[0] != '[', Text: member}
-		if member[0] == '"' {
-			cell = parquetfile.Cell{Present: !hasUnpairedSurrogate(member), Text: unquote(member)}
+		cell = parquetfile.Cell{Present: c.Converts && field[0] != '{' && field[0] != '[', Text: field}
+		if field[0] == '"' {
+			cell = parquetfile.Cell{Present: !hasUnpairedSurrogate(field), Text: unquote(field)}
 		}
 	case sinkapi.Long:
-		n, err := strconv.ParseInt(string(member), 10, 64)
+		n, err := strconv.ParseInt(string(field), 10, 64)
 		cell = parquetfile.Cell{Present: err == nil, Bits: uint64(n)}
 		if err != nil && c.Converts {
-			f, err := strconv.ParseFloat(string(member), 64)
+			f, err := strconv.ParseFloat(string(field), 64)
 			isWhole := err == nil && math.Abs(f) < 1<<53 && float64(int64(f)) == f
 			cell = parquetfile.Cell{Present: isWhole, Bits: uint64(int64(f))}
 		}
 	case sinkapi.Double:
-		f, err := strconv.ParseFloat(string(member), 64)
+		f, err := strconv.ParseFloat(string(field), 64)
 		cell = parquetfile.Cell{Present: err == nil, Bits: math.Float64bits(f)}
 	case sinkapi.Boolean:
-		cell.Present = string(member) == "true" || string(member) == "false"
-		if string(member) == "true" {
+		cell.Present = string(field) == "true" || string(field) == "false"
+		if string(field) == "true" {
 			cell.Bits = 1
 		}
 	case sinkapi.Timestamp:
-		cell = timestampCell(member, c)
+		cell = timestampCell(field, c)
 	}
 	if !cell.Present {
 		return parquetfile.Cell{}
@@ -258,11 +258,11 @@ var lenientRewrites = []struct {
 	{from: regexp.MustCompile(`([+-][0-9]{2})([0-9]{2})\z`), to: "${1}:${2}"},
 }
 
-func timestampCell(member json.RawMessage, c *sinkapi.LakeColumn) parquetfile.Cell {
-	if member[0] != '"' {
-		return epochCell(string(member), c.Unit)
+func timestampCell(field json.RawMessage, c *sinkapi.LakeColumn) parquetfile.Cell {
+	if field[0] != '"' {
+		return epochCell(string(field), c.Unit)
 	}
-	text := string(unquote(member))
+	text := string(unquote(field))
 	if at, ok := parsePlainTime(text); ok {
 		return parquetfile.Cell{Present: true, Bits: uint64(at.UnixMicro())}
 	}
@@ -275,7 +275,7 @@ func timestampCell(member json.RawMessage, c *sinkapi.LakeColumn) parquetfile.Ce
 	at, err := time.Parse(time.RFC3339, text)
 	year := at.UTC().Year()
 	valid := err == nil && dateTime.MatchString(text) && year >= 1 && year <= 9999 &&
-		!hasUnpairedSurrogate(member)
+		!hasUnpairedSurrogate(field)
 	return parquetfile.Cell{Present: valid, Bits: uint64(at.UnixMicro())}
 }
 

@@ -54,7 +54,7 @@ func TestEachCorruptionIsReported(t *testing.T) {
 		}, `"cust-1" at -2`},
 		"checkpoint without an offset": {func(m memStore) {
 			m[checkpointKey1] = packZstd(t, strings.Replace(checkpoint1, `["cust-2",1]`, `["cust-2"]`, 1))
-		}, "position 1 has 1 members"},
+		}, "position 1 has 1 elements"},
 		"checkpoint with long entry": {func(m memStore) {
 			m[checkpointKey1] = packZstd(t, strings.Replace(checkpoint1, `,1]`, long, 1))
 		}, "position 1 has 65548 bytes"},

@@ -6,19 +6,19 @@ import (
 )
 
 // This file adds a column to the views of DDL and Attach: the bytes of a Kafka record's value,
-// whichever member of the envelope holds them (docs/reference/formats.md 11.1).
+// whichever field of the envelope holds them (docs/reference/formats.md 11.1).
 //
 // Every view has the column, because a lake does not say which queues are topics, and any queue may
 // get a Kafka record tomorrow. For a payload that is no envelope, the column is NULL.
 //
-// An engine's JSON parser would change the member "value", for example 42.00 into 42.0. So the view
-// cuts the envelope before that member, which is the last one, and parses only the head. Beside
-// "valueBase64" or "text", the member "value" is only a copy.
+// An engine's JSON parser would change the field "value", for example 42.00 into 42.0. So the view
+// cuts the envelope before that field, which is the last one, and parses only the head. Beside
+// "valueBase64" or "text", the field "value" is only a copy.
 
 // kafkaValue is the name of the column. No typed column can have it (sinkapi.IsReservedName).
 const kafkaValue = "_kafka_value"
 
-// envelopeHead is a regular expression for an envelope up to its member "value", or else up to its
+// envelopeHead is a regular expression for an envelope up to its field "value", or else up to its
 // closing brace. It takes linear time, whatever an HTTP client has pushed.
 const (
 	envelopeHead = `^[{]"kafka":1,"timestamp":-?[0-9]+(?:,"(?:key|keyBase64|suffix|text|valueBase64)":` + jsonString +
@@ -30,7 +30,7 @@ const (
 // argument. No expression may fail a query.
 type envelopeDialect struct {
 	head       string // the match of envelopeHead in a payload, or else '' or NULL
-	member     string // the string that the member with this name has in the helper column head
+	field      string // the string that the field with this name has in the helper column head
 	toBytes    string // the UTF-8 of a text
 	fromBase64 string // NULL if the text is invalid
 }
@@ -44,7 +44,7 @@ func headLiteral(backslash string) string {
 func duckDBEnvelopes() envelopeDialect {
 	return envelopeDialect{
 		head:       "regexp_extract(%s, " + headLiteral(`\`) + ")",
-		member:     `(try_cast("#head" AS JSON)->>'%s')`,
+		field:      `(try_cast("#head" AS JSON)->>'%s')`,
 		toBytes:    "encode(%s)",
 		fromBase64: "try(from_base64(%s))",
 	}
@@ -53,7 +53,7 @@ func duckDBEnvelopes() envelopeDialect {
 func clickHouseEnvelopes() envelopeDialect {
 	return envelopeDialect{
 		head:       "extract(%s, " + headLiteral(`\\`) + ")",
-		member:     `JSONExtract("#head", '%s', 'Nullable(String)')`,
+		field:      `JSONExtract("#head", '%s', 'Nullable(String)')`,
 		toBytes:    "%s",
 		fromBase64: "nullif(tryBase64Decode(%s), '')",
 	}
@@ -64,7 +64,7 @@ func clickHouseEnvelopes() envelopeDialect {
 func sparkEnvelopes() envelopeDialect {
 	return envelopeDialect{
 		head:       "regexp_extract(%s, " + strings.ReplaceAll(headLiteral(`\\`), "*", "*+") + ", 0)",
-		member:     "from_json(`#head`, '%[1]s STRING').%[1]s",
+		field:      "from_json(`#head`, '%[1]s STRING').%[1]s",
 		toBytes:    "CAST(%s AS BINARY)",
 		fromBase64: "try_to_binary(%s, 'base64')",
 	}
@@ -73,7 +73,7 @@ func sparkEnvelopes() envelopeDialect {
 func trinoEnvelopes() envelopeDialect {
 	return envelopeDialect{
 		head:       "regexp_extract(%s, " + headLiteral(`\`) + ")",
-		member:     `json_extract_scalar("#head", '$.%s')`,
+		field:      `json_extract_scalar("#head", '$.%s')`,
 		toBytes:    "to_utf8(%s)",
 		fromBase64: "try(from_base64(%s))",
 	}
@@ -84,10 +84,10 @@ func trinoEnvelopes() envelopeDialect {
 // that has the payload as it is stored.
 func (d columnDialect) view(name string, t typedColumns, pathColumns, text string, selects []string) string {
 	e, head := d.envelopes, d.helper("head")
-	member := func(name string) string { return fmt.Sprintf(e.member, name) }
+	field := func(name string) string { return fmt.Sprintf(e.field, name) }
 	const valueKey = `,"value":`
 	value := fmt.Sprintf("substr(%[1]s, length(%[3]s) + %[2]d, length(%[1]s) - length(%[3]s) - %[2]d)\n        || ",
-		text, len(valueKey), head) + "coalesce(" + member("suffix") + ", '')"
+		text, len(valueKey), head) + "coalesce(" + field("suffix") + ", '')"
 	return view(name, fmt.Sprintf(`SELECT %s%s,
     coalesce(%s,
       CASE WHEN %s LIKE '%%,"text":%%' THEN %s
@@ -97,8 +97,8 @@ func (d columnDialect) view(name string, t typedColumns, pathColumns, text strin
   FROM (
 %s))`,
 		d.fixedColumns()+pathColumns, period{stored: t.columns}.eachStored(d.listed),
-		fmt.Sprintf(e.fromBase64, member("valueBase64")),
-		head, fmt.Sprintf(e.toBytes, member("text")),
+		fmt.Sprintf(e.fromBase64, field("valueBase64")),
+		head, fmt.Sprintf(e.toBytes, field("text")),
 		text, head, len(valueKey), valueKey,
 		fmt.Sprintf(e.toBytes, value), d.quote+kafkaValue+d.quote,
 		fmt.Sprintf(e.head, text), head,

@@ -146,7 +146,7 @@ func athenaColumns() columnDialect {
 }
 
 // trinoField takes a value from json_extract_scalar, which gives the same text for 5 and "5". So the
-// first character of the member's JSON tells its type.
+// first character of the field's JSON tells its type.
 func trinoField(json string, names []string) jsonField {
 	path := "$"
 	startsWith := func(char string) string {

@@ -53,7 +53,7 @@ const (
 	key3 = orders + "hour=07/w-0000000003-1791010800000000-1791010801000000.jsonl"
 )
 
-// The records of the user guide, and a few more difficult ones.
+// The records of Queen MQ's guide, and a few more difficult ones.
 const (
 	lines1 = `{"partition":"cust-1","offset":0,"transactionId":"01a1007b-855d-7001-8107-adfdabd3e51c","ts":"2026-10-03T06:37:37.501942Z","payload":{"order":1,"status":"new","total":42.00}}
 {"partition":"cust-1","offset":1,"transactionId":"01a1007b-855d-7003-ab83-e480f30b0bb6","ts":"2026-10-03T06:37:37.501942Z","payload":{"order":1,"status":"paid","total":42.00}}

@@ -71,7 +71,7 @@ func TestControlPlaneNeedsItsToken(t *testing.T) {
 	}
 }
 
-func TestControlPlaneChangesRejectUnknownParametersAndMembers(t *testing.T) {
+func TestControlPlaneChangesRejectUnknownParametersAndFields(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	for _, route := range controlplane.Routes() {
 		if route.Method == "GET" {

@@ -113,8 +113,8 @@ func TestKafkaRecordIsStoredAsAnEnvelope(t *testing.T) {
 	client := newKafkaClient(t, n)
 	notUTF8 := []byte{0xff}
 	for i, c := range []struct {
-		record  kgo.Record
-		members string
+		record kgo.Record
+		fields string
 	}{
 		{
 			record: kgo.Record{
@@ -122,22 +122,22 @@ func TestKafkaRecordIsStoredAsAnEnvelope(t *testing.T) {
 				Headers: []kgo.RecordHeader{{Key: "h", Value: []byte("1")}},
 				Value:   []byte(`{"total": 42.00}`),
 			},
-			members: `,"key":"cust-1","headers":[{"name":"h","value":"1"}],"value":{"total": 42.00}`,
+			fields: `,"key":"cust-1","headers":[{"name":"h","value":"1"}],"value":{"total": 42.00}`,
 		},
-		{record: kgo.Record{}, members: ``},
-		{record: kgo.Record{Key: []byte{}, Value: []byte{}}, members: `,"key":"","text":""`},
-		{record: kgo.Record{Value: []byte("{\"n\":2}\n")}, members: `,"suffix":"\n","value":{"n":2}`},
-		{record: kgo.Record{Value: []byte("2 \t\r\n")}, members: `,"suffix":" \t\r\n","value":2`},
-		{record: kgo.Record{Value: []byte(" 2\n")}, members: `,"text":" 2\n","value":2`},
-		{record: kgo.Record{Value: []byte("{\r\n}\n")}, members: `,"text":"{\r\n}\n","value":{  }`},
-		{record: kgo.Record{Value: []byte("{}\n{}\n")}, members: `,"text":"{}\n{}\n"`},
-		{record: kgo.Record{Value: []byte("\x1b[31ma\tb\r\n")}, members: `,"text":"\u001b[31ma\tb\r\n"`},
+		{record: kgo.Record{}, fields: ``},
+		{record: kgo.Record{Key: []byte{}, Value: []byte{}}, fields: `,"key":"","text":""`},
+		{record: kgo.Record{Value: []byte("{\"n\":2}\n")}, fields: `,"suffix":"\n","value":{"n":2}`},
+		{record: kgo.Record{Value: []byte("2 \t\r\n")}, fields: `,"suffix":" \t\r\n","value":2`},
+		{record: kgo.Record{Value: []byte(" 2\n")}, fields: `,"text":" 2\n","value":2`},
+		{record: kgo.Record{Value: []byte("{\r\n}\n")}, fields: `,"text":"{\r\n}\n","value":{  }`},
+		{record: kgo.Record{Value: []byte("{}\n{}\n")}, fields: `,"text":"{}\n{}\n"`},
+		{record: kgo.Record{Value: []byte("\x1b[31ma\tb\r\n")}, fields: `,"text":"\u001b[31ma\tb\r\n"`},
 		// The numbers 63 and 64 in Avro, after the id of a schema.
-		{record: kgo.Record{Value: []byte("\x00\x00\x00\x00\x01\x7e")}, members: `,"valueBase64":"AAAAAAF+"`},
-		{record: kgo.Record{Value: []byte("\x00\x00\x00\x00\x01\x80\x01")}, members: `,"valueBase64":"AAAAAAGAAQ=="`},
+		{record: kgo.Record{Value: []byte("\x00\x00\x00\x00\x01\x7e")}, fields: `,"valueBase64":"AAAAAAF+"`},
+		{record: kgo.Record{Value: []byte("\x00\x00\x00\x00\x01\x80\x01")}, fields: `,"valueBase64":"AAAAAAGAAQ=="`},
 		{
-			record:  kgo.Record{Key: []byte{0, 0, 0, 63}, Headers: []kgo.RecordHeader{{Key: "h", Value: []byte{1}}}},
-			members: `,"keyBase64":"AAAAPw==","headers":[{"name":"h","valueBase64":"AQ=="}]`,
+			record: kgo.Record{Key: []byte{0, 0, 0, 63}, Headers: []kgo.RecordHeader{{Key: "h", Value: []byte{1}}}},
+			fields: `,"keyBase64":"AAAAPw==","headers":[{"name":"h","valueBase64":"AQ=="}]`,
 		},
 		{
 			record: kgo.Record{
@@ -145,14 +145,14 @@ func TestKafkaRecordIsStoredAsAnEnvelope(t *testing.T) {
 				Headers: []kgo.RecordHeader{{Key: string(notUTF8), Value: notUTF8}, {Key: "null"}},
 				Value:   notUTF8,
 			},
-			members: `,"keyBase64":"/w==","headers":[{"nameBase64":"/w==","valueBase64":"/w=="},{"name":"null"}],` +
+			fields: `,"keyBase64":"/w==","headers":[{"nameBase64":"/w==","valueBase64":"/w=="},{"name":"null"}],` +
 				`"valueBase64":"/w=="`,
 		},
 	} {
 		c.record.Timestamp = time.UnixMilli(1798249336793)
 		produceRecords(t, client, "orders", &c.record)
 		got := string(fetchOverHTTP(t, n, "orders")[i].Payload)
-		want := `{"kafka":1,"timestamp":1798249336793` + c.members + `}`
+		want := `{"kafka":1,"timestamp":1798249336793` + c.fields + `}`
 		if got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}

@@ -284,8 +284,8 @@ func (b fakeLakeStore) Open(_ context.Context, key string) (io.ReadCloser, error
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-// TestSinkMirrorsPushedRecords pushes the guide's records to a whole node, and audits the objects
-// in the store against the log.
+// TestSinkMirrorsPushedRecords pushes the records of Queen MQ's guide to a whole node, and audits
+// the objects in the store against the log.
 func TestSinkMirrorsPushedRecords(t *testing.T) {
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "queen-secret-key"})
 	defer store.Close()

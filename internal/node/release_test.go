@@ -178,7 +178,7 @@ func (f *releaseFixture) send(method, path, body string) string {
 	return text
 }
 
-// expect is send for a response that must have at least the members of want.
+// expect is send for a response that must have at least the fields of want.
 func (f *releaseFixture) expect(method, path, body, want string) {
 	f.t.Helper()
 	if diff := missingFrom("response", []byte(f.send(method, path, body)), []byte(want)); diff != "" {
@@ -186,11 +186,11 @@ func (f *releaseFixture) expect(method, path, body, want string) {
 	}
 }
 
-// notCompared has the members of responses that depend on the time, the layout of files or wording.
+// notCompared has the fields of responses that depend on the time, the layout of files or wording.
 var notCompared = []string{"timeLagSeconds", "expiresAt", "diskBytes", "segments", "warnings"}
 
 // missingFrom describes the first value of want that got lacks, or returns "". Objects may have
-// gained members. Payloads must have the same bytes.
+// gained fields. Payloads must have the same bytes.
 func missingFrom(path string, got, want json.RawMessage) string {
 	var gotObject, wantObject map[string]json.RawMessage
 	var gotList, wantList []json.RawMessage
@@ -199,8 +199,8 @@ func missingFrom(path string, got, want json.RawMessage) string {
 		return ""
 	case strings.HasSuffix(path, ".payload"):
 	case json.Unmarshal(want, &wantObject) == nil && wantObject != nil && json.Unmarshal(got, &gotObject) == nil:
-		for name, member := range wantObject {
-			diff := missingFrom(path+"."+name, gotObject[name], member)
+		for name, field := range wantObject {
+			diff := missingFrom(path+"."+name, gotObject[name], field)
 			if diff != "" && !slices.Contains(notCompared, name) {
 				return diff
 			}
@@ -298,7 +298,7 @@ func (f *releaseFixture) checkConsumers() {
 	f.pop("workers", "dead")
 }
 
-// tenantSink returns the settings of acme's sink, followed by more members.
+// tenantSink returns the settings of acme's sink, followed by more fields.
 func (f *releaseFixture) tenantSink(prefix, more string) string {
 	return fmt.Sprintf(`{"endpoint":%q,"region":"r","bucket":"lake","prefix":%q,"pathStyle":true,"accessKey":"queen",`+
 		`"queues":"*","start":"earliest","maxWindowMs":100%s}`,

@@ -222,12 +222,12 @@ func (f *releaseFixture) writeLake() {
 	f.configure(200, "lake.secrets", `"encryptionEnabled":true`)
 	f.pushIDs("lake.secrets", "a", "s-1")
 	var items []string
-	for _, member := range []string{
+	for _, field := range []string{
 		`"payload":1,"traceId":"01a0fc0e-7100-7000-8000-000000100000"`,
 		"\"payload\":{\r\n \"n\": 9007199254740993123\n}",
 		`"payload":"é 🛒 \u003c<>&"`, `"payload":[ 1 , -0 ]`, `"payload":null`,
 	} {
-		items = append(items, fmt.Sprintf(`{"queue":%q,"partition":"a",%s}`, oddQueue, member))
+		items = append(items, fmt.Sprintf(`{"queue":%q,"partition":"a",%s}`, oddQueue, field))
 	}
 	producer := identity{url: f.node.ProxyURL()}.with("Authorization: Bearer " + mainKey)
 	producer.expect(f.t, 201, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)

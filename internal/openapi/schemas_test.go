@@ -60,7 +60,7 @@ func withPublishedNames(source string) string {
 }
 
 // overrides has the schemas that cannot be derived from a Go declaration. There are three cases:
-// types with their own encoding, members that hold raw JSON, and members that a handler adds to a
+// types with their own encoding, fields that hold raw JSON, and fields that a handler adds to a
 // struct.
 var overrides = map[string]schema{
 	"string":          {Type: "string"},
@@ -233,14 +233,14 @@ func (d *deriver) add(name string) {
 		})
 	}
 	for _, key := range slices.Sorted(maps.Keys(overrides)) {
-		if member, ok := strings.CutPrefix(key, name+"."); ok {
+		if field, ok := strings.CutPrefix(key, name+"."); ok {
 			override := overrides[key]
-			declared, ok := s.Properties[member]
+			declared, ok := s.Properties[field]
 			if !ok {
-				s.Required = append(s.Required, member)
+				s.Required = append(s.Required, field)
 			}
 			override.Description = declared.Description
-			s.Properties[member] = override
+			s.Properties[field] = override
 		}
 	}
 	if strings.HasSuffix(name, "Request") { // a flag that is left out is false
@@ -311,9 +311,9 @@ func (d *deriver) addField(s *schema, pkg string, field *ast.Field) {
 		s.Required = append(s.Required, name)
 		target = field.Type
 	}
-	member := d.schemaOf(pkg, target)
-	member.Description = oneLine(cmp.Or(field.Doc, field.Comment).Text())
-	s.Properties[name] = member
+	property := d.schemaOf(pkg, target)
+	property.Description = oneLine(cmp.Or(field.Doc, field.Comment).Text())
+	s.Properties[name] = property
 }
 
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }

@@ -82,14 +82,14 @@ const FirstColumnID = 6
 // Root says where the path of a column begins.
 type Root string
 
-// The roots of a path. Without a root, a path begins as with FromValue. But if its first name is a member
-// of Kafka's envelope (record.IsEnvelopeMember), as in ["value","total"], it begins at the stored payload.
+// The roots of a path. Without a root, a path begins as with FromValue. But if its first name is a field
+// of Kafka's envelope (record.IsEnvelopeField), as in ["value","total"], it begins at the stored payload.
 const (
 	FromValue    Root = "value"    // the value of a Kafka record, or else the payload
 	FromEnvelope Root = "envelope" // the envelope of a Kafka record; any other payload gives NULL
 )
 
-// Column is an entry of the queue option `columns`. It copies one member of each payload into a
+// Column is an entry of the queue option `columns`. It copies one field of each payload into a
 // Parquet column of its own.
 type Column struct {
 	Name string     `json:"name"`
@@ -97,7 +97,7 @@ type Column struct {
 	// Unit lets a timestamptz column accept numbers. Without a unit, a number is a mismatch.
 	Unit TimeUnit `json:"unit,omitempty"`
 	From Root     `json:"from,omitempty"`
-	// Path has the names of the members that lead to the value: ["order","total"] selects the 5 in
+	// Path has the names of the fields that lead to the value: ["order","total"] selects the 5 in
 	// {"order":{"total":5}}.
 	Path []string `json:"path"`
 }
@@ -300,7 +300,7 @@ func (c *LakeColumn) HasBounds() bool { return !c.Automatic || c.Type != String 
 // PathIn returns the names that lead from a stored payload to the column's value, or nil if the column is
 // NULL for such payloads. isEnvelope is the result of record.IsEnvelope.
 func (c *LakeColumn) PathIn(isEnvelope bool) []string {
-	readsValue := c.From == FromValue || (c.From == "" && c.Converts && !record.IsEnvelopeMember(c.Path[0]))
+	readsValue := c.From == FromValue || (c.From == "" && c.Converts && !record.IsEnvelopeField(c.Path[0]))
 	switch {
 	case isEnvelope && readsValue:
 		return slices.Concat([]string{record.EnvelopeValue}, c.Path)

@@ -80,25 +80,25 @@ func (p Pointer) Encode() ([]byte, error) {
 }
 
 // ParsePointer parses a commit pointer. tEnd is in the format of Micros.ISO. It may also be an
-// integer number of microseconds, which is what an earlier product wrote. Unknown fields are
+// integer number of microseconds, which is what Queen MQ wrote. Unknown fields are
 // ignored, because only the bounds and the manifest matter.
 func ParsePointer(value []byte) (Pointer, error) {
-	members, err := parseObject(value)
+	fields, err := parseObject(value)
 	if err != nil {
 		return Pointer{}, err
 	}
 	p := Pointer{}
-	if err := requireField(members, "k", &p.K); err != nil {
+	if err := requireField(fields, "k", &p.K); err != nil {
 		return Pointer{}, err
 	}
 	if p.K == 0 {
 		return Pointer{}, errors.New("k is 0: windows are counted from 1")
 	}
 	var iso string
-	if requireField(members, "tEnd", &iso) == nil {
+	if requireField(fields, "tEnd", &iso) == nil {
 		p.End, err = record.ParseISO(iso)
 	} else {
-		err = requireField(members, "tEnd", &p.End)
+		err = requireField(fields, "tEnd", &p.End)
 	}
 	if err != nil {
 		return Pointer{}, err
@@ -111,7 +111,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 		{"series", &p.Series}, {"recent", &p.Recent}, {"paused", &p.Paused}, {"minTs", &p.MinTS},
 		{"warnedAt", &p.WarnedAt}, {"columns", &p.Columns}, {"leftOut", &p.Notices},
 	} {
-		if text, ok := members[f.name]; ok {
+		if text, ok := fields[f.name]; ok {
 			if err := json.Unmarshal(text, f.into); err != nil {
 				return Pointer{}, fmt.Errorf("%s: %w", f.name, err)
 			}
@@ -126,16 +126,16 @@ func ParsePointer(value []byte) (Pointer, error) {
 // A newer binary may have written unknown fields or types. That is not an error: ParseIntent
 // returns the bounds and sets Unknown, so that the window is left to a newer node.
 func ParseIntent(value []byte) (Intent, error) {
-	members, err := parseObject(value)
+	fields, err := parseObject(value)
 	if err != nil {
 		return Intent{}, err
 	}
 	var in Intent
-	if err := errors.Join(requireField(members, "k", &in.K), requireField(members, "tStart", &in.Start),
-		requireField(members, "tEnd", &in.End)); err != nil {
+	if err := errors.Join(requireField(fields, "k", &in.K), requireField(fields, "tStart", &in.Start),
+		requireField(fields, "tEnd", &in.End)); err != nil {
 		return Intent{}, err
 	}
-	fields := map[string]any{
+	targets := map[string]any{
 		"k":           &in.K,
 		"tStart":      &in.Start,
 		"tEnd":        &in.End,
@@ -157,12 +157,12 @@ func ParseIntent(value []byte) (Intent, error) {
 		"omitEmpty":   &in.OmitEmpty,
 		"notBefore":   &in.NotBefore,
 	}
-	for _, name := range slices.Sorted(maps.Keys(members)) {
-		into, known := fields[name]
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		into, known := targets[name]
 		switch {
 		case !known:
 			in.Unknown = fmt.Sprintf("field %q", name)
-		case json.Unmarshal(members[name], into) != nil:
+		case json.Unmarshal(fields[name], into) != nil:
 			in.Unknown = fmt.Sprintf("the value of field %q", name)
 		}
 	}
@@ -177,7 +177,7 @@ func ParsePointerWithoutColumns(value []byte) (Pointer, error) {
 // ParseIntentWithoutColumns is like ParseIntent, but does not read the columns.
 func ParseIntentWithoutColumns(value []byte) (Intent, error) { return ParseIntent(cutColumns(value)) }
 
-// cutColumns returns an intent or a pointer without its member `columns`, and `leftOut`, which follows.
+// cutColumns returns an intent or a pointer without its field `columns`, and `leftOut`, which follows.
 //
 // Columns can make an entry 60 KB long. One retain command reads up to three entries for each of 64
 // queues, and even skipping their columns with a JSON scanner would stall the broker for over 20
@@ -192,7 +192,7 @@ func cutColumns(value []byte) []byte {
 		return value
 	}
 	short := slices.Concat(before, []byte("}"))
-	if !json.Valid(short) { // the member belongs to a nested object that a newer build has written
+	if !json.Valid(short) { // the field belongs to a nested object that a newer build has written
 		return value
 	}
 	return short
@@ -224,9 +224,9 @@ func StartAt(t, wait record.Micros) Start {
 
 // ParseWait returns the Wait of a start entry, or DefaultWait if the field is missing or invalid.
 func ParseWait(value []byte) record.Micros {
-	members, err := parseObject(value)
+	fields, err := parseObject(value)
 	wait := DefaultWait
-	if err != nil || requireField(members, "wait", &wait) != nil || wait < 0 {
+	if err != nil || requireField(fields, "wait", &wait) != nil || wait < 0 {
 		return DefaultWait
 	}
 	return wait
@@ -235,21 +235,21 @@ func ParseWait(value []byte) record.Micros {
 // ParseStart reads a start entry and returns where mirroring starts: record.Beginning for
 // "earliest", or the entry's timestamp for "latest".
 func ParseStart(value []byte) (record.Micros, error) {
-	members, err := parseObject(value)
+	fields, err := parseObject(value)
 	if err != nil {
 		return 0, err
 	}
 	var entry Start
-	if err := requireField(members, "start", &entry.Start); err != nil {
+	if err := requireField(fields, "start", &entry.Start); err != nil {
 		return 0, err
 	}
-	_, hasTimestamp := members["t"]
+	_, hasTimestamp := fields["t"]
 	switch {
 	case entry.Start == "earliest" && !hasTimestamp:
 		return record.Beginning, nil
 	case entry.Start == "latest":
 		var t record.Micros
-		err := requireField(members, "t", &t)
+		err := requireField(fields, "t", &t)
 		return t, err
 	}
 	return 0, errors.New("neither earliest nor latest with a timestamp")
@@ -266,22 +266,22 @@ func MarshalEntry(v any) ([]byte, error) {
 	return bytes.TrimRight(b.Bytes(), "\n"), nil
 }
 
-// parseObject splits a JSON object into its members. Unlike decoding into a struct, this keeps
+// parseObject splits a JSON object into its fields. Unlike decoding into a struct, this keeps
 // names case-sensitive.
 func parseObject(value []byte) (map[string]json.RawMessage, error) {
-	var members map[string]json.RawMessage
-	if err := json.Unmarshal(value, &members); err != nil {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(value, &fields); err != nil {
 		return nil, fmt.Errorf("not a JSON object: %w", err)
 	}
-	if members == nil {
+	if fields == nil {
 		return nil, errors.New("not a JSON object: null")
 	}
-	return members, nil
+	return fields, nil
 }
 
-// requireField decodes a required member; null counts as missing.
-func requireField(members map[string]json.RawMessage, name string, into any) error {
-	text, ok := members[name]
+// requireField decodes a required field; null counts as missing.
+func requireField(fields map[string]json.RawMessage, name string, into any) error {
+	text, ok := fields[name]
 	if !ok || string(text) == "null" {
 		return fmt.Errorf("%s is missing", name)
 	}

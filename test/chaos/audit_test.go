@@ -189,7 +189,7 @@ func (c *cluster) auditState(t testing.TB) {
 	}
 }
 
-// diskBytes matches a member that may differ between nodes. After a restart, a node only estimates
+// diskBytes matches a field that may differ between nodes. After a restart, a node only estimates
 // the size of the transaction IDs of earlier hours.
 var diskBytes = regexp.MustCompile(`"diskBytes":\d+`)
 

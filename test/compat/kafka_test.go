@@ -13,8 +13,8 @@ import (
 	"queen/test/harness"
 )
 
-// kafkaValues returns values for every member of an envelope. A value that starts with {"n":2, after
-// any white space, is JSON whose member n is 2.
+// kafkaValues returns values for every field of an envelope. A value that starts with {"n":2, after
+// any white space, is JSON whose field n is 2.
 func kafkaValues() [][]byte {
 	values := [][]byte{nil}
 	for _, text := range []string{
@@ -31,7 +31,7 @@ func kafkaValues() [][]byte {
 }
 
 // fillTopic produces kafkaValues with and without a key and headers, and then pushes further payloads over
-// HTTP. For each record, it returns the offset, the value in hexadecimal and the member n of the value.
+// HTTP. For each record, it returns the offset, the value in hexadecimal and the field n of the value.
 func (l *typedLake) fillTopic(t *testing.T, topic string) (rows [][]string) {
 	client, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:"+l.env["QUEEN_KAFKA_PORT"]),
 		kgo.DefaultProduceTopic(topic), kgo.AllowAutoTopicCreation())

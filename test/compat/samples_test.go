@@ -81,7 +81,7 @@ func strictSamples() []sample {
 			},
 		},
 
-		// Missing members, and mismatches.
+		// Missing fields, and mismatches.
 		{payload: `null`},
 		{payload: `[{"s":"in an array","n":1}]`},
 		{payload: `{"s":null,"n":null,"o":null,"b":null,"t":null,"S":"capital","N":1}`},

@@ -14,7 +14,7 @@ import sys
 from read import Mismatch, same
 
 # Each engine returns a function that runs a query, the columns of a row with its times as text, and
-# its usual expression for the member x of the payload.
+# its usual expression for the field x of the payload.
 
 
 def duckdb(statements):

@@ -57,7 +57,7 @@ func TestEveryTypedColumnIsReadable(t *testing.T) {
 	}
 	for _, count := range []int{7, sinkapi.MaxColumns} {
 		queue := fmt.Sprint("orders-", count)
-		var names, columns, members []string
+		var names, columns, fields []string
 		for i := range count {
 			k := kinds[i%len(kinds)]
 			name := fmt.Sprint(k.name, i)
@@ -66,11 +66,11 @@ func TestEveryTypedColumnIsReadable(t *testing.T) {
 			}
 			names = append(names, name)
 			columns = append(columns, fmt.Sprintf(`{"name":%q,"type":%q}`, name, k.kind))
-			members = append(members, fmt.Sprintf("%q:%s", name, k.value))
+			fields = append(fields, fmt.Sprintf("%q:%s", name, k.value))
 		}
 		call(t, "POST", b.URL+"/api/v1/configure", "",
 			fmt.Sprintf(`{"queue":%q,"options":{"columns":[%s]}}`, queue, strings.Join(columns, ",")), nil)
-		push(t, b, queue, slices.Repeat([]string{"{" + strings.Join(members, ",") + "}"}, 3)...)
+		push(t, b, queue, slices.Repeat([]string{"{" + strings.Join(fields, ",") + "}"}, 3)...)
 
 		for _, width := range []int64{1280, 400} {
 			p.do(chromedp.Navigate("about:blank"), chromedp.EmulateViewport(width, 800),

@@ -155,13 +155,13 @@ func randomObject(random *rand.Rand, level, fields int) generator {
 	}
 
 	return func(window int) string {
-		var members []string
+		var pairs []string
 		for _, i := range random.Perm(fields) {
 			if window >= from[i] && random.Float64() < share[i] {
-				members = append(members, fmt.Sprintf("%q:%s", names[chosen[i]], values[i](window)))
+				pairs = append(pairs, fmt.Sprintf("%q:%s", names[chosen[i]], values[i](window)))
 			}
 		}
-		return "{" + strings.Join(members, ",") + "}"
+		return "{" + strings.Join(pairs, ",") + "}"
 	}
 }
 

@@ -18,9 +18,9 @@ import (
 
 const tenantPath = "tenant=00000000-0000-0000-0000-000000000001/queue=orders"
 
-// TestGuide runs the example of the user guide, and checks the exact keys and lines. Three records
-// go to two partitions of a new queue. The lake must get one data object and one manifest, with the
-// payloads as the producer wrote them. DuckDB must be able to read the result.
+// TestGuide runs the example of Queen MQ's guide, and checks the exact keys and lines. Three
+// records go to two partitions of a new queue. The lake must get one data object and one manifest,
+// with the payloads as the producer wrote them. DuckDB must be able to read the result.
 func TestGuide(t *testing.T) {
 	t.Parallel()
 	testGuide(t, harness.GatewayBucket)

@@ -48,7 +48,7 @@ func (e Env) List() []string {
 	return out
 }
 
-// SinkEnv returns the settings of the user guide's example, for the S3 endpoint s3. The sink
+// SinkEnv returns the settings of the example of Queen MQ's guide, for the S3 endpoint s3. The sink
 // mirrors the queue "orders" from its first record, in windows of ten seconds.
 func SinkEnv(s3, bucket string) Env {
 	return Env{

@@ -2,5 +2,5 @@
 // real S3 gateway, a proxy between the two that can hold a request, and the two audits of the
 // lake. It uses only loopback, and kills only processes it started.
 //
-// Assertions about the product are in package e2e, not here. Read broker.go first.
+// Assertions about Queen are in package e2e, not here. Read broker.go first.
 package harness

@@ -1,7 +1,7 @@
 """Produces orders with Confluent's serializers, and reads them back with its deserializers.
 
 Usage: registry.py BOOTSTRAP REGISTRY. Each of the topics avro, protobuf and json gets the orders 1 and 2 with
-a first schema, and the order 3 with a second schema, which adds the member coupon.
+a first schema, and the order 3 with a second schema, which adds the field coupon.
 """
 
 import datetime

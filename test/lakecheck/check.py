@@ -427,8 +427,8 @@ def queues(root, prefix):
 
 # ---------------------------------------------------------------- against the log
 
-def members(text, at):
-    """The members of the JSON object at `at`, as (name, text of the value); values are not interpreted."""
+def fields(text, at):
+    """The fields of the JSON object at `at`, as (name, text of the value); values are not interpreted."""
     at = skip(text, at + 1)
     while text[at] != "}":
         name, at = DECODER.raw_decode(text, at)
@@ -494,7 +494,7 @@ def log_records(broker, queue, partition, starts):
     offset = 0
     while True:
         text = post(broker + "/api/v1/fetch", {"entries": [{"queue": queue, "partition": partition, "offset": offset, "maxBytes": 8 << 20}]})
-        entry = dict(members(next(items(dict(members(text, 0))["entries"])), 0))
+        entry = dict(fields(next(items(dict(fields(text, 0))["entries"])), 0))
         if entry.get("error") == '"OFFSET_OUT_OF_RANGE"' and offset < int(entry["logStartOffset"]):
             offset = starts[partition] = int(entry["logStartOffset"])
             continue
@@ -502,7 +502,7 @@ def log_records(broker, queue, partition, starts):
             raise Violation("fetch %s/%s: %s" % (queue, partition, entry["error"]))
         n = 0
         for rec in items(entry["records"]):
-            r = dict(members(rec, 0))
+            r = dict(fields(rec, 0))
             offset = int(r["offset"]) + 1
             n += 1
             yield partition, offset - 1, json.loads(r["transactionId"]), micros(json.loads(r["ts"])), r["payload"]

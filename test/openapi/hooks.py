@@ -88,7 +88,7 @@ used_up = set()
 
 
 def seeded_values(operation):
-    """Returns values of parameters and members with which an operation finds something."""
+    """Returns values of parameters and fields with which an operation finds something."""
     id = operation.definition.raw["operationId"]
     if operation.path.startswith(MEMBERSHIP):
         call("POST", MEMBERSHIP + "/learners", settings["learner"], check=False)  # it may be a voter

@@ -42,7 +42,7 @@ var compactionSteps = []step{atIntent, atCopy, atCopyManifest, atManifest, atLis
 const (
 	columnBeforeRedo    = "window redone after a column was added"
 	columnRetyped       = "column with a new type under an old name"
-	secondColumnAdded   = "automatic column for a member that has changed its type"
+	secondColumnAdded   = "automatic column for a field that has changed its type"
 	columnsFull         = "window with a full list of columns"
 	mismatchCounted     = "mismatches"
 	compactionPublished = "compaction published"

@@ -151,7 +151,7 @@ func newBatch(g generator, id, n int) []pushedRecord {
 	var out []pushedRecord
 	for i := range size {
 		text := fmt.Sprintf(`{"client":%d,"n":%d,"i":%d,%s,%s,"pad":"%0*d"}`,
-			id, n, i, typedMembers(n+i), driftingMember(id, n, i), 1+g.IntN(200), n)
+			id, n, i, typedFields(n+i), driftingField(id, n, i), 1+g.IntN(200), n)
 		if (id+n+i)%4 == 0 {
 			text = fmt.Sprintf(`%s%d,"key":"k%d","value":%s}`, record.EnvelopePrefix, n, i, text)
 		}

@@ -25,32 +25,32 @@ var (
 	columnTypes = []sinkapi.ColumnType{sinkapi.String, sinkapi.Long, sinkapi.Double, sinkapi.Boolean, sinkapi.Timestamp}
 	columnPaths = [][]string{{"a"}, {"o", "b"}}
 
-	// memberValues has values of every column type, and values that no column accepts.
-	memberValues = []string{
+	// fieldValues has values of every column type, and values that no column accepts.
+	fieldValues = []string{
 		`7`, `"x"`, `-2.5`, `true`, `"2000-01-01T01:00:00+02:00"`, `null`, `[1]`,
 		`"12"`, `7.0`, `18446744073709551615`,
 	}
 )
 
-// typedMembers returns the members that the columns select, for the nth payload of a client.
-func typedMembers(n int) string {
-	a := memberValues[n%len(memberValues)]
+// typedFields returns the fields that the columns select, for the nth payload of a client.
+func typedFields(n int) string {
+	a := fieldValues[n%len(fieldValues)]
 	if n%5 == 0 {
 		return fmt.Sprintf(`"o":%s`, a) // neither path exists
 	}
-	return fmt.Sprintf(`"a":%s,"o":{"b":%s}`, a, memberValues[n/2%len(memberValues)])
+	return fmt.Sprintf(`"a":%s,"o":{"b":%s}`, a, fieldValues[n/2%len(fieldValues)])
 }
 
-// driftingMember returns a member whose name and type seem random. Most payloads have the same few, and
+// driftingField returns a field whose name and type seem random. Most payloads have the same few, and
 // about one in 50 has another, so automatic columns are added throughout a run. In the first
 // queue, nested fields come with it, until the list of columns is full.
-func driftingMember(client, n, i int) string {
+func driftingField(client, n, i int) string {
 	r := rand.New(rand.NewPCG(uint64(client), uint64(n*10+i)))
 	if r.IntN(50) > 0 {
 		return `"extra_a":1`
 	}
 
-	value := func() string { return memberValues[r.IntN(len(memberValues))] }
+	value := func() string { return fieldValues[r.IntN(len(fieldValues))] }
 	text := fmt.Sprintf(`"extra_%c":%s`, 'a'+r.IntN(8), value())
 	if n%queues == 0 {
 		for group := range 12 {

@@ -152,7 +152,7 @@ func (c *queueClient) push(g generator) {
 			Queue:         c.queue,
 			Partition:     pick(g, "c0", "c1"),
 			TransactionID: id,
-			Payload:       fmt.Appendf(nil, `{"id":%q,%s}`, id, typedMembers(c.pushes+i)),
+			Payload:       fmt.Appendf(nil, `{"id":%q,%s}`, id, typedFields(c.pushes+i)),
 		})
 	}
 	if c.history.push(batch) != outcomeUnknown {

@@ -3,7 +3,7 @@
 // record has the time at which it was stored.
 //
 // The log indexes event times, so the rule is part of the stored format. That is why the rule
-// depends only on the first bytes of a payload, and not on which members an envelope may have.
+// depends only on the first bytes of a payload, and not on which fields an envelope may have.
 //
 // This package is not a supported API (docs/stages.md), and may change in any release.
 package eventtime

@@ -85,7 +85,7 @@ func (named avroNames) parse(node any, namespace string, depth int) (*avroType, 
 		if namespace, err = named.define(t, object, namespace); err != nil {
 			return nil, err
 		}
-		children = t.readMembers(object)
+		children = t.readNamed(object)
 	default:
 		if known := cmp.Or(named[fullName(t.kind, namespace)], named[t.kind]); known != nil {
 			return known, nil
@@ -127,8 +127,8 @@ func fullName(name, namespace string) string {
 	return namespace + "." + name
 }
 
-// readMembers reads the size, the symbols or the fields of a named type, and returns the types of the fields.
-func (t *avroType) readMembers(object map[string]any) (types []any) {
+// readNamed reads the size, the symbols or the fields of a named type, and returns the types of the fields.
+func (t *avroType) readNamed(object map[string]any) (types []any) {
 	switch t.kind {
 	case "fixed":
 		t.size = int(min(attribute[float64](object, "size"), maxCopyBytes))
@@ -157,7 +157,7 @@ func (t *avroType) readLogicalType(object map[string]any) {
 	}
 }
 
-// attribute returns a member of an object, or the zero value unless the member has the type T.
+// attribute returns a field of a JSON object, or the zero value unless it has the type T.
 func attribute[T any](object map[string]any, name string) T {
 	value, _ := object[name].(T)
 	return value

@@ -311,7 +311,7 @@ func (r protoReader) scalar(field *protoField, f wireField) error {
 	return nil
 }
 
-// enum writes the name of a value. A number without a name becomes a string too, so the member keeps its type.
+// enum writes the name of a value. A number without a name becomes a string too, so the JSON keeps its type.
 func (r protoReader) enum(enum *protoEnum, number int32) {
 	name := enum.names[number]
 	switch {

@@ -226,8 +226,8 @@ func setFeatures(features *pb.FeatureSet, option *ast.OptionNode) {
 	name := optionName(option)
 	set(name, option.Val)
 	if literal, ok := option.Val.(*ast.MessageLiteralNode); ok && name == "features" {
-		for _, member := range literal.Elements {
-			set("features."+member.Name.Value(), member.Val)
+		for _, element := range literal.Elements {
+			set("features."+element.Name.Value(), element.Val)
 		}
 	}
 }

@@ -90,8 +90,8 @@ func (s *protoFiles) count(name string) error {
 	return nil
 }
 
-// countMember is count for a name that appears in the JSON.
-func (s *protoFiles) countMember(name string) error {
+// countJSONName is count for a name that appears in the JSON.
+func (s *protoFiles) countJSONName(name string) error {
 	if !protoreflect.Name(name).IsValid() {
 		return fmt.Errorf("%.100q is not a valid name", name)
 	}
@@ -140,7 +140,7 @@ func (f *protoFile) declareEnum(name string, d *pb.EnumDescriptorProto) error {
 		numbers:     map[string]int32{},
 	}
 	for _, value := range d.Value {
-		if err := f.all.countMember(value.GetName()); err != nil {
+		if err := f.all.countJSONName(value.GetName()); err != nil {
 			return err
 		}
 		enum.names[value.GetNumber()] = cmp.Or(enum.names[value.GetNumber()], value.GetName())
@@ -186,7 +186,7 @@ func (f *protoFile) newField(scope string, m *protoMessage, d *pb.FieldDescripto
 		oneof:    noOneof,
 		repeated: d.GetLabel() == pb.FieldDescriptorProto_LABEL_REPEATED,
 	}
-	if err := f.all.countMember(field.name); err != nil {
+	if err := f.all.countJSONName(field.name); err != nil {
 		return nil, err
 	}
 	if d.OneofIndex != nil && !d.GetProto3Optional() {

@@ -67,7 +67,7 @@ func (w *writer) leave() { w.depth-- }
 
 func (w *writer) raw(text string) { w.out = append(w.out, text...) }
 
-// next writes the comma before an element or a member, unless that is the first.
+// next writes the comma before an element or a field, unless that is the first.
 func (w *writer) next() {
 	if last := w.out[len(w.out)-1]; last != '[' && last != '{' {
 		w.out = append(w.out, ',')
@@ -121,7 +121,7 @@ const (
 )
 
 // time writes a time since 1970 in UTC. A time outside the years 1 to 9999, such as the largest integer for
-// "never", becomes null, so that the member keeps one type.
+// "never", becomes null, so that the JSON field keeps one type.
 func (w *writer) time(seconds, nanos int64, layout string) {
 	const year1, year10000 = -62_135_596_800, 253_402_300_800
 	if t := time.Unix(seconds, nanos).UTC(); seconds >= year1 && seconds < year10000 && t.Year() >= 1 {

@@ -21,13 +21,13 @@ const (
 	MaxTTL = 100 * 366 * 24 * 3600
 )
 
-// Codes of rejected batches (member "error" of the response).
+// Codes of rejected batches (field "error" of the response).
 const (
 	CodeBadRequest = "kv_bad_request"    // 400
 	CodeTooLarge   = "payload_too_large" // 413
 )
 
-// Detailed reasons of rejected batches (member "reason" of the response).
+// Detailed reasons of rejected batches (field "reason" of the response).
 const (
 	BadBody            = "kv_bad_body"
 	BadNamespace       = "kv_bad_namespace"

@@ -66,11 +66,11 @@ func splitOperations(body []byte) ([]json.RawMessage, *Error) {
 	return list, nil
 }
 
-// objectMembers returns the members of an object that have one of these names. If a name occurs
+// objectFields returns the fields of an object that have one of these names. If a name occurs
 // several times, the last occurrence counts. The result is nil if the text, which must be valid
-// JSON, is not an object. Other members are skipped, because decoding a body with millions of
-// members would take fifty times its size in memory.
-func objectMembers(text []byte, names ...string) map[string]json.RawMessage {
+// JSON, is not an object. Other fields are skipped, because decoding a body with millions of
+// fields would take fifty times its size in memory.
+func objectFields(text []byte, names ...string) map[string]json.RawMessage {
 	c := jsontext.NewCursor(text)
 	if kind, _ := c.Peek(); kind != jsontext.Object {
 		return nil
@@ -125,21 +125,21 @@ func indexInvalidUTF8(b []byte) int {
 	return -1
 }
 
-// opParser holds the members of an operation while it is parsed. The first error is kept. A member
-// that is null counts as missing, except for the member "value".
+// opParser holds the fields of an operation while it is parsed. The first error is kept. A field
+// that is null counts as missing, except for the field "value".
 type opParser struct {
-	members map[string]json.RawMessage
-	err     *Error
+	fields map[string]json.RawMessage
+	err    *Error
 }
 
 func parseOp(raw json.RawMessage, op *Op) *Error {
 	tenant := []string{"tenant", "tenantId", "tenant_id"}
-	p := opParser{members: objectMembers(raw, append(tenant, "op")...)}
-	if p.members == nil {
+	p := opParser{fields: objectFields(raw, append(tenant, "op")...)}
+	if p.fields == nil {
 		return badRequest(BadBody, "an operation is a JSON object")
 	}
 	for _, name := range tenant {
-		if _, given := p.members[name]; given {
+		if _, given := p.fields[name]; given {
 			return badRequest(TenantNotAnInput, "%s can't be named in an operation", name)
 		}
 	}
@@ -156,7 +156,7 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 	p.decodeField("ns", BadNamespace, "a string", &op.NS)
 	switch kind {
 	case GetMany:
-		if _, n, _ := arrayElements(p.members["keys"], 0); n > MaxKeys {
+		if _, n, _ := arrayElements(p.fields["keys"], 0); n > MaxKeys {
 			return badRequest(TooManyKeys, "more than %d keys", MaxKeys)
 		}
 		p.decodeField("keys", BadBody, "a list of strings", &op.Keys)
@@ -200,12 +200,12 @@ func (p *opParser) readFields(raw json.RawMessage, kind Kind) error {
 	set := fields.Set{Known: append(names, "op", "ns"), Ignored: []string{"forever"}}
 	values, err := set.Values(jsontext.NewCursor(raw))
 	for name, v := range values {
-		p.members[name] = v.Text
+		p.fields[name] = v.Text
 	}
 	return err
 }
 
-// parseWriteFields parses the members that only writes and checks have.
+// parseWriteFields parses the fields that only writes and checks have.
 func (p *opParser) parseWriteFields(op *Op) {
 	if op.Kind == Get || op.Kind.MultiKey() {
 		return
@@ -228,13 +228,13 @@ func (p *opParser) parseWriteFields(op *Op) {
 	}
 }
 
-// decodeField decodes the named member. If the member has the wrong type, the operation is rejected
+// decodeField decodes the named field. If the field has the wrong type, the operation is rejected
 // with the given reason.
 func (p *opParser) decodeField(name, reason, what string, into any) {
 	if p.missing(name) {
 		return
 	}
-	switch raw := p.members[name]; {
+	switch raw := p.fields[name]; {
 	case json.Unmarshal(raw, into) != nil:
 		p.fail(badRequest(reason, "%s is not %s", name, what))
 	// The decoder turns every lone surrogate into U+FFFD, so two different keys could become equal.
@@ -277,7 +277,7 @@ func decodeEscape(raw []byte) rune {
 }
 
 func (p *opParser) missing(name string) bool {
-	raw, given := p.members[name]
+	raw, given := p.fields[name]
 	return !given || string(raw) == "null"
 }
 
@@ -311,7 +311,7 @@ func (p *opParser) parseExpiry(op *Op) {
 
 // parseValue keeps the producer's text, without whitespace between tokens.
 func (p *opParser) parseValue(op *Op) {
-	raw, given := p.members["value"]
+	raw, given := p.fields["value"]
 	if !given {
 		p.fail(badRequest(BadBody, "value is missing"))
 		return

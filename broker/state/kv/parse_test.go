@@ -145,13 +145,13 @@ func TestParseBatchAcceptsLimits(t *testing.T) {
 // ignored. Parsing may allocate only twice the size of the body.
 func TestSkippedElementsAreNotDecoded(t *testing.T) {
 	const n = 1 << 20
-	var members strings.Builder
+	var fields strings.Builder
 	for i := range n / 8 {
-		fmt.Fprintf(&members, `"%x":0,"\u0061":0,`, i)
+		fmt.Fprintf(&fields, `"%x":0,"\u0061":0,`, i)
 	}
 	for _, body := range []string{
-		repeatedArray(n, "0"), repeatedArray(n, "{}"), `{` + members.String() + `"operations":[]}`,
-		`[{` + members.String() + `"op":"get","ns":"n","key":"k"}]`,
+		repeatedArray(n, "0"), repeatedArray(n, "{}"), `{` + fields.String() + `"operations":[]}`,
+		`[{` + fields.String() + `"op":"get","ns":"n","key":"k"}]`,
 		`[{"op":"getMany","ns":"n","keys":` + repeatedArray(n, `""`) + `}]`,
 	} {
 		// Allow the size of the body twice: once for the []byte copy, and once for unescaping

@@ -62,7 +62,7 @@ func Scan(b []byte) (Value, error) {
 }
 
 // Cursor reads a JSON text in one pass. Value consumes a whole value. Object and Array descend one
-// level and invoke a callback for each member or element. The callback must consume that member or
+// level and invoke a callback for each field or element. The callback must consume that field or
 // element with exactly one call of Value, Object or Array. Everything consumed is validated, so the
 // text is valid if End then succeeds. After an error, the cursor must be reset.
 //
@@ -122,17 +122,17 @@ func (c *Cursor) Peek() (Kind, int) {
 	return 0, c.pos
 }
 
-// Object enters the next value, which must be an object, and calls member for each member. During
-// the call, the cursor is just before the member's value.
-func (c *Cursor) Object(member func(name Name) error) error {
+// Object enters the next value, which must be an object, and calls read for each field. During
+// the call, the cursor is just before the field's value.
+func (c *Cursor) Object(read func(name Name) error) error {
 	return c.walk('{', func(int) error {
 		start := c.pos
 		if end := plainStringEnd(c.b, start); end > 0 && end+1 < len(c.b) && c.b[end] == ':' && c.b[end+1] > ' ' {
 			c.pos = end + 1
-			return member(Name{Raw: c.b[start+1 : end-1 : end-1], Offset: start, plain: true})
+			return read(Name{Raw: c.b[start+1 : end-1 : end-1], Offset: start, plain: true})
 		}
 		if start < len(c.b) && c.b[start] != '"' {
-			return &Error{Offset: start, Reason: "a member name in quotes was expected"}
+			return &Error{Offset: start, Reason: "a field name in quotes was expected"}
 		}
 		next, _, err := scanName(c.b, start, false)
 		if err != nil {
@@ -144,7 +144,7 @@ func (c *Cursor) Object(member func(name Name) error) error {
 			end--
 		}
 		c.pos = next
-		return member(Name{Raw: c.b[start+1 : end : end], Offset: start})
+		return read(Name{Raw: c.b[start+1 : end : end], Offset: start})
 	})
 }
 
@@ -198,7 +198,7 @@ func (c *Cursor) End() error {
 	return nil
 }
 
-// Name is a member's name as it appears in the text.
+// Name is a field's name as it appears in the text.
 type Name struct {
 	Raw    []byte // between the quotes, escapes not decoded
 	Offset int    // position of the opening quote

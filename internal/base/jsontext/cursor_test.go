@@ -53,7 +53,7 @@ func TestCursorWrongShape(t *testing.T) {
 		`"x`:     `unexpected end at byte 2`,
 		``:       `unexpected end at byte 0`,
 		`{"a":1`: `unexpected end at byte 6`,
-		`{,}`:    `a member name in quotes was expected at byte 1`,
+		`{,}`:    `a field name in quotes was expected at byte 1`,
 	} {
 		c := NewCursor([]byte(in))
 		err := c.Object(func(Name) error { _, err := c.Value(); return err })

@@ -13,6 +13,6 @@
 // strings are rejected. Lone surrogate escapes such as "\ud800", duplicate keys and numbers of any
 // size are accepted and kept.
 //
-// The package is not a general decoder: it decodes only strings (Unquote) and member names. Read
+// The package is not a general decoder: it decodes only strings (Unquote) and field names. Read
 // scan.go for the grammar, and cursor.go for walking objects and arrays.
 package jsontext

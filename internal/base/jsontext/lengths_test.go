@@ -8,7 +8,7 @@ import (
 )
 
 // TestStringsOfEveryLength puts a special byte at each position of strings of every length, because
-// the scanner reads 8 or 32 bytes at a time. Each string is tested as a value, as a member name and
+// the scanner reads 8 or 32 bytes at a time. Each string is tested as a value, as a field name and
 // inside nested values, followed by little or much text.
 func TestStringsOfEveryLength(t *testing.T) {
 	odd := []string{"x", `\n`, `\"`, `\\`, "\x1f", "\n", "é", "🛒", "\xff", `\x`, `\u12g4`, "\x7f"}

@@ -69,7 +69,7 @@ func scanValue(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 	object := false // whether the innermost level is an object
 	key := false
 	for {
-		// At this point, i must be the start of a value, or of a member's name if key is set.
+		// At this point, i must be the start of a value, or of a field's name if key is set.
 		if key {
 			if next := plainStringEnd(b, i); next > 0 && next+1 < len(b) && b[next] == ':' && b[next+1] > ' ' {
 				i = next + 1
@@ -162,13 +162,13 @@ func scanAfterValue(b []byte, i, depth int, breaks bool, st *stack) (int, int, b
 	return i, depth, breaks, nil
 }
 
-// scanName consumes a member's name, its colon and the white space up to the value.
+// scanName consumes a field's name, its colon and the white space up to the value.
 func scanName(b []byte, i int, breaks bool) (int, bool, error) {
 	if i >= len(b) {
 		return i, breaks, &Error{Offset: i, Reason: reasonEnd}
 	}
 	if b[i] != '"' {
-		return i, breaks, &Error{Offset: i, Reason: "a member name in quotes was expected"}
+		return i, breaks, &Error{Offset: i, Reason: "a field name in quotes was expected"}
 	}
 	i, err := scanString(b, i)
 	if err != nil {

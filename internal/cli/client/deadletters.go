@@ -85,7 +85,7 @@ func (c *Client) DeadLetterPayload(ctx context.Context, id string) ([]byte, erro
 		return nil, err
 	}
 	var payload json.RawMessage
-	// Decode member by member, because the payload may be nested too deeply to decode the whole
+	// Decode field by field, because the payload may be nested too deeply to decode the whole
 	// response at once. See parseFetchResponse.
 	d := json.NewDecoder(bytes.NewReader(body))
 	readLetter := func() error { return decodeObject(d, map[string]any{"payload": &payload}) }

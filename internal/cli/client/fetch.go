@@ -65,7 +65,7 @@ func (c *Client) Fetch(ctx context.Context, request FetchRequest) ([]FetchResult
 	return results, nil
 }
 
-// parseFetchResponse decodes a response member by member. A payload may be nested 10,000 levels
+// parseFetchResponse decodes a response field by field. A payload may be nested 10,000 levels
 // deep, which is the limit of encoding/json, so decoding the whole response at once could fail.
 func parseFetchResponse(body []byte) (results []FetchResult, err error) {
 	d := json.NewDecoder(bytes.NewReader(body))
@@ -93,7 +93,7 @@ func parseFetchResponse(body []byte) (results []FetchResult, err error) {
 	return results, err
 }
 
-// decodeObject decodes the members of the next object into their targets, and skips members that
+// decodeObject decodes the fields of the next object into their targets, and skips fields that
 // have no target. A target is a pointer, or a function that reads one element of an array.
 func decodeObject(d *json.Decoder, targets map[string]any) error {
 	return decodeEach(d, '{', func() error {
@@ -113,7 +113,7 @@ func decodeObject(d *json.Decoder, targets map[string]any) error {
 	})
 }
 
-// decodeEach calls read for each member or element of the next object or array.
+// decodeEach calls read for each field or element of the next object or array.
 func decodeEach(d *json.Decoder, opening json.Delim, read func() error) error {
 	token, err := d.Token()
 	if err != nil {

@@ -50,14 +50,14 @@ func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailRespon
 	d := json.NewDecoder(resp.Body)
 	_, err = d.Token()
 	for err == nil && (q.ID == "" || q.Options == nil || q.CreatedAt == "") {
-		var member json.Token
-		switch member, err = d.Token(); {
+		var field json.Token
+		switch field, err = d.Token(); {
 		case err != nil:
-		case member == "id":
+		case field == "id":
 			err = d.Decode(&q.ID)
-		case member == "options":
+		case field == "options":
 			err = d.Decode(&q.Options)
-		case member == "createdAt":
+		case field == "createdAt":
 			err = d.Decode(&q.CreatedAt)
 		default:
 			err = d.Decode(new(json.RawMessage))

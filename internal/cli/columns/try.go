@@ -43,8 +43,8 @@ func Try(payloads [][]byte, columns []sinkapi.Column) []Trial {
 			warn("no sampled record has a value at %s", path)
 		}
 
-		mayMeanField := t.Filled == 0 || inValue[i].Filled+inValue[i].Mismatches > 0
-		if t.From == "" && record.IsEnvelopeMember(t.Path[0]) && mayMeanField {
+		mayMeanValue := t.Filled == 0 || inValue[i].Filled+inValue[i].Mismatches > 0
+		if t.From == "" && record.IsEnvelopeField(t.Path[0]) && mayMeanValue {
 			warn("in a Kafka record, the path %s begins at the envelope. For the field %[1]s of the record's value, "+
 				"add --from value", path)
 		}

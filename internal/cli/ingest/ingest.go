@@ -205,9 +205,9 @@ func field(value jsontext.Value, path string) (string, error) {
 		c := jsontext.NewCursor(value.Text)
 		value = jsontext.Value{}
 		// If the value is not an object, this fails, and the field counts as missing.
-		_ = c.Object(func(member jsontext.Name) error {
+		_ = c.Object(func(key jsontext.Name) error {
 			v, err := c.Value()
-			if member.Is(name) {
+			if key.Is(name) {
 				value = v
 			}
 			return err

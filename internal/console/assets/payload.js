@@ -12,7 +12,7 @@ function stringEnd(text, start) {
   return i + 1;
 }
 
-// valueEnd returns the index of the comma or brace after the value of an object's member. It
+// valueEnd returns the index of the comma or brace after the value of an object's field. It
 // returns -1 if the text ends first.
 export function valueEnd(text, start) {
   let depth = 0;
@@ -29,23 +29,23 @@ export function valueEnd(text, start) {
 // parseMessages parses a list of messages or dead letters, and returns each payload as text. If
 // `complete` is false, the text may end in the middle of a message, and that message is left out.
 export function parseMessages(text, complete) {
-  // Each message ends with two copies of its payload, in the members `data` and `payload`. The
+  // Each message ends with two copies of its payload, in the fields `data` and `payload`. The
   // pattern cannot match inside a string, because quotes in a string are escaped.
-  const member = /,"(data|payload)":/g;
+  const field = /,"(data|payload)":/g;
   const payloads = [];
   let envelope = ""; // the text up to `position`, without the payloads
   let position = 0;
   let lastMessageEnd = 0; // an index into envelope
-  for (let match = member.exec(text); match; match = member.exec(text)) {
-    const end = valueEnd(text, member.lastIndex);
+  for (let match = field.exec(text); match; match = field.exec(text)) {
+    const end = valueEnd(text, field.lastIndex);
     if (end < 0) break;
     envelope += text.slice(position, match.index);
     if (match[1] === "payload") {
-      payloads.push(text.slice(member.lastIndex, end));
+      payloads.push(text.slice(field.lastIndex, end));
       lastMessageEnd = envelope.length;
     }
     position = end;
-    member.lastIndex = end;
+    field.lastIndex = end;
   }
   if (!complete && payloads.length === 0) return { messages: [] };
   const list = JSON.parse(complete ? envelope + text.slice(position) : `${envelope.slice(0, lastMessageEnd)}}]}`);

@@ -9,16 +9,16 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// memberFinder finds the members of payloads that typed columns name. It shares no code with the
+// fieldFinder finds the fields of payloads that typed columns name. It shares no code with the
 // writer's scanner, and can be much simpler, because the payloads have been validated.
-type memberFinder struct {
+type fieldFinder struct {
 	plain, envelope pathNode // the roots for the two kinds of payloads
-	found           []foundMember
+	found           []foundField
 	round           int // counts the calls of find
 }
 
-// foundMember is the JSON text at a path, with the indexes of the columns that read it.
-type foundMember struct {
+// foundField is the JSON text at a path, with the indexes of the columns that read it.
+type foundField struct {
 	text    json.RawMessage
 	columns []int
 }
@@ -27,11 +27,11 @@ type foundMember struct {
 type pathNode struct {
 	columns []int // the columns that have exactly this path
 	below   map[string]*pathNode
-	visited int // the last round that has found this member
+	visited int // the last round that has found this field
 }
 
-func newMemberFinder(columns []sinkapi.LakeColumn) *memberFinder {
-	f := &memberFinder{}
+func newFieldFinder(columns []sinkapi.LakeColumn) *fieldFinder {
+	f := &fieldFinder{}
 	for i, c := range columns {
 		f.envelope.add(c.PathIn(true), i)
 		if path := c.PathIn(false); path != nil {
@@ -58,7 +58,7 @@ func (n *pathNode) add(path []string, column int) {
 
 // find returns what a payload has at the paths of the columns. The payload must be valid JSON or nil.
 // The result is valid until the next call.
-func (f *memberFinder) find(payload []byte) []foundMember {
+func (f *fieldFinder) find(payload []byte) []foundField {
 	root := &f.plain
 	if record.IsEnvelope(payload) {
 		root = &f.envelope
@@ -73,24 +73,24 @@ func (f *memberFinder) find(payload []byte) []foundMember {
 }
 
 // visit looks into the value at the beginning of text, and returns what follows that value.
-func (f *memberFinder) visit(node *pathNode, text []byte) (rest []byte) {
+func (f *fieldFinder) visit(node *pathNode, text []byte) (rest []byte) {
 	if node.below == nil || text[0] != '{' {
 		rest = skipValue(text)
 	} else {
 		for rest = skipSeparators(text[1:]); rest[0] != '}'; rest = skipSeparators(rest) {
 			afterName := skipString(rest)
-			member := node.below[string(unquote(rest[:len(rest)-len(afterName)]))]
+			field := node.below[string(unquote(rest[:len(rest)-len(afterName)]))]
 			rest = skipSeparators(afterName)
-			if member == nil || member.visited == f.round { // of two members with one name, the first counts
+			if field == nil || field.visited == f.round { // of two fields with one name, the first counts
 				rest = skipValue(rest)
 				continue
 			}
-			member.visited = f.round
-			rest = f.visit(member, rest)
+			field.visited = f.round
+			rest = f.visit(field, rest)
 		}
 		rest = rest[1:]
 	}
-	f.found = append(f.found, foundMember{text: text[:len(text)-len(rest)], columns: node.columns})
+	f.found = append(f.found, foundField{text: text[:len(text)-len(rest)], columns: node.columns})
 	return rest
 }
 
