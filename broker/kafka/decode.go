@@ -15,46 +15,46 @@ import (
 )
 
 // A value with a schema id is binary, so its envelope ends with the field "valueBase64". For the topics
-// that an administrator has selected, the envelope also gets the field "value", with a copy as JSON.
-// The sink never asks the registry, so the field "typed" tells it that a copy's integers are those
-// of a schema.
+// that an administrator has selected, the envelope also gets the field "value", with the decoded
+// value as JSON. The sink never asks the registry, so the field "typed" tells it that a decoded
+// value's integers are those of a schema.
 //
-// The copies are added to a request that is already converted, for two reasons. The hash of a batch must not
-// depend on them, because its retry may reach a node that cannot decode it. And a request that fits without
-// its copies must not fail because of them.
+// The decoded values are added to a request that is already converted, for two reasons. The hash of
+// a batch must not depend on them, because its retry may reach a node that cannot decode it. And a
+// request that fits without its decoded values must not fail because of them.
 
-// maxBytesWithCopies limits the records of a request together with their copies. The rest of an entry is left
-// for encryption, which makes a payload longer.
-const maxBytesWithCopies = command.MaxEntry / 2
+// maxBytesWithDecoded limits the records of a request together with their decoded values. The rest
+// of an entry is left for encryption, which makes a payload longer.
+const maxBytesWithDecoded = command.MaxEntry / 2
 
 var (
-	errCopyNotJSON  = errors.New("a value with a JSON Schema is not valid JSON")
-	errCopyNoMemory = errors.New("the node had no memory for the copy")
+	errDecodedNotJSON   = errors.New("a value with a JSON Schema is not valid JSON")
+	errNoMemoryToDecode = errors.New("the node had no memory for the decoded value")
 )
 
-// copies describes the values of a batch that have a schema id.
-type copies struct {
+// decodeResult describes the values of a batch that have a schema id.
+type decodeResult struct {
 	schemaregistry.Counts
-	reason error // why the last undecoded value has no copy
+	reason error // why the last undecoded value failed
 }
 
-// copier adds the copies to the batches of one request.
-type copier struct {
+// rewriter adds the decoded values to the batches of one request.
+type rewriter struct {
 	*produceRequest
 	decoder  *schemaregistry.Decoder
 	value    []byte // scratch space
 	reserved int    // bytes, for value and for the decoder
 }
 
-// decodes reports whether the values of a batch get copies.
+// decodes reports whether the values of a batch are decoded.
 func (c *conn) decodes(p *produceRequest, b *batch) bool {
 	registry := c.server.opts.Schemas
 	return registry != nil && !b.failed() && registry.Selects(b.topic) &&
 		p.call.Tenant() == uuid.MustParse(record.DefaultTenant)
 }
 
-// awaitSchemas waits for the schemas of some requests. It runs before any copy is made, because memory that
-// is held during the wait could get other clients rejected.
+// awaitSchemas waits for the schemas of some requests. It runs before any value is decoded, because
+// memory that is held during the wait could get other clients rejected.
 func (c *conn) awaitSchemas(requests []*produceRequest) {
 	var ids []uint32
 	for _, p := range requests {
@@ -87,68 +87,68 @@ func (b *batch) storedRecords() iter.Seq2[int, []byte] {
 	}
 }
 
-// addCopies rewrites the batches whose values are to be decoded.
-func (c *conn) addCopies(p *produceRequest) {
+// addDecodedValues rewrites the batches whose values are to be decoded.
+func (c *conn) addDecodedValues(p *produceRequest) {
 	if c.server.opts.Schemas == nil {
 		return
 	}
-	cp := copier{produceRequest: p, decoder: c.server.opts.Schemas.NewDecoder(maxBytesWithCopies - len(p.data))}
-	ends := make([]int, len(p.batches)) // in p.copied, which may move while it grows
+	rw := rewriter{produceRequest: p, decoder: c.server.opts.Schemas.NewDecoder(maxBytesWithDecoded - len(p.data))}
+	ends := make([]int, len(p.batches)) // in p.rewritten, which may move while it grows
 	for i, b := range p.batches {
 		if c.decodes(p, b) {
-			cp.rewrite(b)
+			rw.rewrite(b)
 		}
-		ends[i] = len(p.copied)
+		ends[i] = len(p.rewritten)
 	}
 	start := 0
 	for i, end := range ends {
 		if end > start {
-			p.batches[i].records.Data = p.copied[start:end]
+			p.batches[i].records.Data = p.rewritten[start:end]
 		}
 		start = end
 	}
 }
 
-// rewrite appends the records of a batch with their copies to cp.copied. If the memory for that is not free, the
-// batch stays as it is.
-func (cp *copier) rewrite(b *batch) {
-	start := len(cp.copied)
+// rewrite appends the records of a batch with their decoded values to rw.rewritten. If the memory
+// for that is not free, the batch stays as it is.
+func (rw *rewriter) rewrite(b *batch) {
+	start := len(rw.rewritten)
 	sizes := slices.Clone(b.records.Records)
 	hasMemory := true
 	for i, stored := range b.storedRecords() {
 		var text []byte
 		if id, encoded := valueWithID(stored); id != 0 {
-			err := errCopyNoMemory
+			err := errNoMemoryToDecode
 			if hasMemory {
-				text, err = cp.decode(encoded)
+				text, err = rw.decode(encoded)
 			}
-			b.copies.add(err)
+			b.decoding.add(err)
 		}
-		hasMemory = hasMemory && cp.makeRoom(len(stored)+len(typedField)+len(valueField)+len(text))
+		hasMemory = hasMemory && rw.makeRoom(len(stored)+len(typedField)+len(valueField)+len(text))
 		if !hasMemory {
 			continue
 		}
-		before := len(cp.copied)
-		cp.copied = append(cp.copied, stored...)
+		before := len(rw.rewritten)
+		rw.rewritten = append(rw.rewritten, stored...)
 		if text != nil {
-			cp.copied = cp.copied[:len(cp.copied)-1]
-			if cp.decoder.IsTyped() {
-				cp.copied = append(cp.copied, typedField...)
+			rw.rewritten = rw.rewritten[:len(rw.rewritten)-1]
+			if rw.decoder.IsTyped() {
+				rw.rewritten = append(rw.rewritten, typedField...)
 			}
-			cp.copied = append(appendJSONValue(cp.copied, text), '}')
+			rw.rewritten = append(appendJSONValue(rw.rewritten, text), '}')
 		}
-		sizes[i].Payload += uint32(len(cp.copied) - before - len(stored))
+		sizes[i].Payload += uint32(len(rw.rewritten) - before - len(stored))
 	}
 	if hasMemory {
 		b.records.Records = sizes
 		return
 	}
-	cp.copied = cp.copied[:start]
-	b.copies.Counts = schemaregistry.Counts{Undecoded: b.copies.Decoded + b.copies.Undecoded}
-	b.copies.reason = errCopyNoMemory
+	rw.rewritten = rw.rewritten[:start]
+	b.decoding.Counts = schemaregistry.Counts{Undecoded: b.decoding.Decoded + b.decoding.Undecoded}
+	b.decoding.reason = errNoMemoryToDecode
 }
 
-func (c *copies) add(err error) {
+func (c *decodeResult) add(err error) {
 	if err == nil {
 		c.Decoded++
 		return
@@ -157,28 +157,29 @@ func (c *copies) add(err error) {
 	c.reason = err
 }
 
-// makeRoom reserves what the scratch space has grown by, and n more bytes of cp.copied.
-func (cp *copier) makeRoom(n int) (ok bool) {
-	scratch := cap(cp.value) + cp.decoder.Memory()
-	if scratch > cp.reserved && cp.call.Reserve(scratch-cp.reserved) != nil {
+// makeRoom reserves what the scratch space has grown by, and n more bytes of rw.rewritten.
+func (rw *rewriter) makeRoom(n int) (ok bool) {
+	scratch := cap(rw.value) + rw.decoder.Memory()
+	if scratch > rw.reserved && rw.call.Reserve(scratch-rw.reserved) != nil {
 		return false
 	}
-	cp.reserved = max(cp.reserved, scratch)
+	rw.reserved = max(rw.reserved, scratch)
 	var err error
-	cp.copied, err = cp.call.Grow(cp.copied, n)
+	rw.rewritten, err = rw.call.Grow(rw.rewritten, n)
 	return err == nil
 }
 
-// decode returns the JSON for a value in base64. The log takes only valid JSON, so it checks every copy.
-func (cp *copier) decode(encoded []byte) ([]byte, error) {
-	cp.value, _ = base64.StdEncoding.AppendDecode(cp.value[:0], encoded) // appendEnvelope has written it
-	text, err := cp.decoder.Decode(cp.value)
+// decode returns the JSON for a value in base64. The log takes only valid JSON, so it checks every
+// decoded value.
+func (rw *rewriter) decode(encoded []byte) ([]byte, error) {
+	rw.value, _ = base64.StdEncoding.AppendDecode(rw.value[:0], encoded) // appendEnvelope has written it
+	text, err := rw.decoder.Decode(rw.value)
 	if err != nil {
 		return nil, err
 	}
 	v, isJSON := scanJSON(text)
 	if !isJSON {
-		return nil, errCopyNotJSON
+		return nil, errDecodedNotJSON
 	}
 	return v.Text, nil
 }
@@ -196,16 +197,16 @@ func valueWithID(stored []byte) (id uint32, encoded []byte) {
 	return schemaregistry.ID(head[:n]), rest[start:]
 }
 
-// recordCopies counts the values of the batches that were stored.
-func (c *conn) recordCopies(batches []*batch) {
+// recordDecoding counts the values of the batches that were stored.
+func (c *conn) recordDecoding(batches []*batch) {
 	for _, b := range batches {
-		if b.failed() || b.copies.Counts == (schemaregistry.Counts{}) {
+		if b.failed() || b.decoding.Counts == (schemaregistry.Counts{}) {
 			continue
 		}
-		c.server.opts.Schemas.Record(b.topic, b.copies.Counts, b.copies.reason)
-		if b.copies.Undecoded > 0 {
-			c.server.warn(&c.log, "undecoded").Str("topic", b.topic).Int64("values", b.copies.Undecoded).
-				Err(b.copies.reason).Msg("Kafka values were stored without a JSON copy")
+		c.server.opts.Schemas.Record(b.topic, b.decoding.Counts, b.decoding.reason)
+		if b.decoding.Undecoded > 0 {
+			c.server.warn(&c.log, "undecoded").Str("topic", b.topic).Int64("values", b.decoding.Undecoded).
+				Err(b.decoding.reason).Msg("Kafka values were stored without being decoded")
 		}
 	}
 }

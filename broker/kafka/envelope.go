@@ -27,8 +27,8 @@ import (
 // "value" cannot keep all white space: a parser skips the space around a value, and a JSONL lake
 // has no line breaks. So white space after the JSON, such as a final newline, is in the field
 // "suffix". If the JSON follows white space or has several lines, "text" has the producer's bytes,
-// and "value" is a copy for queries. A value with a schema id may get such a copy too (decode.go).
-// "value" is always the last field.
+// and "value" is a copy for queries. A value with a schema id may get a decoded value there
+// (decode.go). "value" is always the last field.
 const envelopePrefix = eventtime.Prefix
 
 // message is a Kafka record without its offset. A nil key or value is null.
@@ -170,7 +170,7 @@ func withoutTimestamp(envelope []byte) []byte {
 	return rest
 }
 
-// isSameRecord reports whether two envelopes differ only in the timestamp and in the decoded copy,
+// isSameRecord reports whether two envelopes differ only in the timestamp and in the decoded value,
 // which one may lack, or another build may have written. It parses only the shorter envelope,
 // because a tiny retry may be compared with a huge record.
 func isSameRecord(a, b []byte) bool {
@@ -185,7 +185,7 @@ func isSameRecord(a, b []byte) bool {
 			return errValueSliced
 		}
 		_, err := c.Value()
-		if name.Is("valueBase64") { // only a copy can follow
+		if name.Is("valueBase64") { // only a decoded value can follow
 			a = a[:c.Offset()]
 		}
 		return err
@@ -280,7 +280,7 @@ func (m *message) readEnvelope(payload []byte, isOwn bool) error {
 		}
 		value = slices.Concat(value, suffix)
 	}
-	if m.value == nil { // beside "text" or "valueBase64", "value" is only a copy
+	if m.value == nil { // beside "text" or "valueBase64", "value" is only for queries
 		m.value = value
 	}
 	return nil

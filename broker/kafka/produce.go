@@ -43,7 +43,7 @@ type batch struct {
 	start, end int
 	records    service.Batch
 	hash       uint64 // see producer.Batch
-	copies     copies
+	decoding   decodeResult
 
 	failure       // once it is set, the batch is not stored
 	offset  int64 // of the first record, after the push
@@ -74,11 +74,11 @@ func (c *conn) answerProduce(first *request) error {
 		taken = append(taken, <-c.queue)
 	}
 	c.awaitSchemas(merged)
-	for len(merged) > 0 { // copies can make the requests too large for one push
+	for len(merged) > 0 { // decoded values can make the requests too large for one push
 		n := 0
 		for size := 0; n < len(merged) && size < maxMergedBytes; n++ {
-			c.addCopies(merged[n])
-			size += len(merged[n].copied)
+			c.addDecodedValues(merged[n])
+			size += len(merged[n].rewritten)
 		}
 		if err := c.storeAndRespond(merged[:n]); err != nil {
 			return err
@@ -106,7 +106,7 @@ func (c *conn) storeAndRespond(merged []*produceRequest) error {
 	if err := c.store(merged[0].call, batches, new(maxPushes)); err != nil {
 		return err
 	}
-	c.recordCopies(batches)
+	c.recordDecoding(batches)
 	return c.respond(merged)
 }
 
@@ -339,7 +339,7 @@ func (c *conn) respond(requests []*produceRequest) (err error) {
 			frames = appendResponse(frames, p.header, resp)
 		}
 		p.call.Recycle(p.data)
-		p.call.Recycle(p.copied)
+		p.call.Recycle(p.rewritten)
 		p.call.Recycle(p.body)
 	}
 	if len(frames) == 0 {

@@ -12,7 +12,7 @@ type produceRequest struct {
 	transactional bool
 	batches       []*batch
 	data          []byte // the converted records of all batches
-	copied        []byte // the records of some batches again, with copies of their values (decode.go)
+	rewritten     []byte // the records of some batches again, with their decoded values (decode.go)
 }
 
 // fieldReader reads the fields whose encoding differs in the flexible versions of a request.

@@ -56,12 +56,12 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 }
 
 const gcHelp = `Remove the metadata files of Iceberg tables that newer versions have superseded. In a compacted
-table, also remove the copies of dropped days, and the copies that the table does not use.
+table, also remove the compacted files of dropped days, and those that the table does not use.
 
 Without --delete, the command only shows what it would remove. It never removes the data objects or
 the manifest of a window. It can run while the sink publishes, and can be interrupted and repeated.
 Every version that was current within --min-age stays readable, with all its snapshots. The only
-exception: an older snapshot loses the copies of days that were dropped more than --min-age ago.
+exception: an older snapshot loses the compacted files of days dropped more than --min-age ago.
 With QUEEN_S3_GLUE_DATABASE in the sink, the version that Glue names stays too, however old it is.
 
 `
@@ -72,7 +72,7 @@ func newGCCommand(environ []string) *cobra.Command {
 	var remove bool
 	cmd := withJSON(&cobra.Command{
 		Use:     "gc [TARGET]",
-		Short:   "Remove superseded metadata and unused copies of Iceberg tables",
+		Short:   "Remove superseded metadata and unused compacted files of Iceberg tables",
 		Long:    gcHelp + targetHelp,
 		Example: "  queen lake gc s3://lake\n  queen lake gc s3://lake --delete",
 	})
@@ -148,8 +148,8 @@ cannot be undone. Earlier snapshots list the dropped days until they expire, so 
 QUEEN_S3_ICEBERG_SNAPSHOT_HOURS between the drop and the deletion.
 The queue option sinkTableDays drops days without this command: see "queen lake lifecycle".
 
-If a table is compacted, its copies of the dropped days stay in the bucket until you run
-"queen lake gc --delete". A lifecycle rule for the data objects does not cover the copies.
+The compacted files of the dropped days stay in the bucket until you run "queen lake gc --delete".
+A lifecycle rule for the data objects does not cover them.
 
 With --remove-table, the command takes the whole table of a deleted queue out of the catalog, even if
 the table's files are gone. The table returns if a new queue with that name gets a window.
@@ -285,7 +285,7 @@ func printDropped(cmd *cobra.Command, w io.Writer, resp sinkadmin.DropResponse, 
 	case resp.DryRun:
 		fmt.Fprintln(w, "dry run: nothing was changed")
 	case slices.ContainsFunc(resp.Tables, func(t sinkadmin.DroppedTable) bool { return t.Compacted && t.Records > 0 }):
-		fmt.Fprintln(w, "compaction may have copied these records: queen lake gc --delete removes the copies, "+
+		fmt.Fprintln(w, "compacted files may hold these records: queen lake gc --delete removes those files, "+
 			"once its --min-age has passed")
 	}
 }

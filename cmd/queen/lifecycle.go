@@ -24,8 +24,8 @@ const lifecycleHelp = `Print the S3 lifecycle rules for the lakes in a bucket.
 Each lake gets a rule that removes incomplete multipart uploads. A node that is killed leaves them behind.
 No listing of objects shows them, but the store charges for them.
 
-Each queue with the option sinkTableDays gets a rule for its data objects, and a rule for the copies of
-its compacted days. Both delete an object some days after the Iceberg table has dropped it. Manifests and
+Each queue with the option sinkTableDays gets a rule for its data objects, and a rule for its
+compacted files. Both delete an object some days after the Iceberg table has dropped it. Manifests and
 the table's metadata are never deleted. The command changes nothing. The default bucket is QUEEN_S3_BUCKET.
 
 "aws s3api put-bucket-lifecycle-configuration" replaces all rules of a bucket. So give --merge the output
@@ -181,8 +181,8 @@ func deleteRules(rules []any, idPrefix string) []any {
 // replaceRules returns rules with the current rules of one lake and tenant in place of their earlier rules.
 //
 // A rule counts an object's age from its upload, which is never before the day of its records. That holds
-// for a backfill and for a copy too. The table drops a day once sinkTableDays more days have ended, which
-// is sinkTableDays+1 days after the day began.
+// for a backfill and for a compacted file too. The table drops a day once sinkTableDays more days
+// have ended, which is sinkTableDays+1 days after the day began.
 func (f *lifecycleFlags) replaceRules(
 	rules []any, prefix, tenant string, options map[string]sinkstate.QueueOptions,
 ) []any {

@@ -164,10 +164,10 @@ var testedElsewhere = map[string]string{
 	"QUEEN_KAFKA_BIND_ADDR":       "internal/node: TestKafkaAddresses",
 	"QUEEN_KAFKA_ADVERTISED_ADDR": "internal/node: TestKafkaAddresses",
 
-	"QUEEN_KAFKA_SCHEMA_REGISTRY_URL":      "internal/node: TestKafkaValuesGetACopyAndComeBackUnchanged",
-	"QUEEN_KAFKA_SCHEMA_REGISTRY_USER":     "internal/node: TestKafkaValuesGetACopyAndComeBackUnchanged",
-	"QUEEN_KAFKA_SCHEMA_REGISTRY_PASSWORD": "internal/node: TestKafkaValuesGetACopyAndComeBackUnchanged",
-	"QUEEN_KAFKA_DECODE_TOPICS":            "internal/node: TestKafkaValuesGetACopyAndComeBackUnchanged",
+	"QUEEN_KAFKA_SCHEMA_REGISTRY_URL":      "internal/node: TestKafkaValuesAreDecodedAndComeBackUnchanged",
+	"QUEEN_KAFKA_SCHEMA_REGISTRY_USER":     "internal/node: TestKafkaValuesAreDecodedAndComeBackUnchanged",
+	"QUEEN_KAFKA_SCHEMA_REGISTRY_PASSWORD": "internal/node: TestKafkaValuesAreDecodedAndComeBackUnchanged",
+	"QUEEN_KAFKA_DECODE_TOPICS":            "internal/node: TestKafkaValuesAreDecodedAndComeBackUnchanged",
 
 	"QUEEN_DEFAULT_RETENTION_SECONDS": "internal/node: TestFirstQueueGetsTheDefaultRetention",
 	"QUEEN_DEFAULT_RETENTION_BYTES":   "internal/node: TestFirstQueueGetsTheDefaultRetention",

@@ -5953,7 +5953,7 @@ components:
       required: [queue, table, records]
       properties:
         compacted:
-          description: Compacted means that the table may have copies. Only `queen lake gc` removes them from the bucket.
+          description: Compacted means that the table may have compacted files. Only `queen lake gc` removes them from the bucket.
           type: boolean
         error: {type: string}
         queue: {type: string}
@@ -6581,7 +6581,7 @@ components:
           description: small objects that compaction could not merge
           type: integer
           format: int64
-        compactions: {description: copies that were added to the table, type: integer, format: int64}
+        compactions: {description: compacted files that were added to the table, type: integer, format: int64}
         droppedBefore: {description: days before this UTC date were dropped, type: [string, "null"]}
         excludedRecords:
           description: records that are not Parquet, or whose window spans days

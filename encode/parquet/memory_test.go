@@ -307,8 +307,8 @@ func TestMemoryOfALargeRecord(t *testing.T) {
 	}
 }
 
-// A copy holds the pages and the cells of one row group, however many groups it has.
-func TestMemoryOfACopy(t *testing.T) {
+// A compacted file holds the pages and the cells of one row group, however many groups it has.
+func TestMemoryOfACompactedFile(t *testing.T) {
 	rounds.SkipUnlessLong(t, "encodes several full row groups")
 	random := rand.New(rand.NewPCG(1, 2))
 	text := func(n int) string {
@@ -323,14 +323,14 @@ func TestMemoryOfACopy(t *testing.T) {
 		groups                 int
 		partition, txID, value int // sizes in bytes
 	}{
-		{name: "largest records", groups: 5, partition: 1, value: maxCopyRowWeight - 100},
+		{name: "largest records", groups: 5, partition: 1, value: maxCompactedRowWeight - 100},
 		{name: "long names and ids", groups: 2, partition: 200, txID: 200, value: 1},
 		{name: "many rows", groups: 2, partition: 4, value: 1},
 	} {
 		before := heaptest.Live()
 		var peak int64
-		options := CopyOptions{Tenant: "t", Queue: "q", Columns: numberedColumns(1, sinkapi.String)}
-		_, err := zstd().EncodeCopy(io.Discard, options, func(add func(Row) error) error {
+		options := CompactedOptions{Tenant: "t", Queue: "q", Columns: numberedColumns(1, sinkapi.String)}
+		_, err := zstd().EncodeCompacted(io.Discard, options, func(add func(Row) error) error {
 			for weight := 0; weight < c.groups*groupWeight; {
 				payload := []byte(`{"c0":"` + text(c.value) + `"}`)
 				row := Row{Partition: text(c.partition), Offset: int64(weight), TxID: text(c.txID), Payload: payload}
@@ -344,7 +344,7 @@ func TestMemoryOfACopy(t *testing.T) {
 			}
 			return nil
 		})
-		limit := zstd().CopyMemory(options.Columns, int64(c.groups)*groupWeight)
+		limit := zstd().CompactedMemory(options.Columns, int64(c.groups)*groupWeight)
 		t.Logf("%s: %d KiB of %d", c.name, peak>>10, limit>>10)
 		if err != nil || peak > limit || peak < limit/10 {
 			t.Errorf("%s: %d bytes are held, the limit is %d: %v", c.name, peak, limit, err)

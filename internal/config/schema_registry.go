@@ -36,7 +36,7 @@ func schemaRegistrySettings() []Setting {
 		{
 			Env: registryURL, Scope: Broker, Shared: true,
 			Purpose: "the address of a schema registry with Confluent's API, such as http://registry:8081; " +
-				"values with a schema id then get a JSON copy for queries (see `queen docs kafka`)",
+				"values with a schema id are then decoded to JSON for queries (see `queen docs kafka`)",
 			parse:     parseRegistryURL,
 			effective: func(c *Config) any { return &c.SchemaRegistry.URL },
 		},

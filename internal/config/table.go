@@ -569,8 +569,8 @@ func nodeSettings() []Setting {
 			// A tenant cannot set this, because compaction parses the Parquet objects in the
 			// bucket. The Parquet library can allocate gigabytes for a crafted file.
 			Env: "QUEEN_S3_ICEBERG_COMPACT", Scope: Node, Shared: true, Kind: Boolean, Default: "false",
-			Purpose: "whether to compact the small objects of finished days; the Iceberg tables then list merged " +
-				"copies instead. This does not apply to the sinks of tenants",
+			Purpose: "whether to compact the small objects of finished days; the Iceberg tables then list compacted " +
+				"files instead. This does not apply to the sinks of tenants",
 			field: func(c *Config) any { return &c.Sink.IcebergCompact },
 		},
 		{
@@ -642,8 +642,8 @@ func nodeSettings() []Setting {
 				{Value: "after_upload", Description: "after the manifest"},
 				{Value: "before_commit", Description: "before the pointer moves"},
 				{Value: "after_commit", Description: "right after the pointer has moved"},
-				{Value: "after_iceberg_copy", Description: "after the copy of a compaction"},
-				{Value: "after_iceberg_copy_manifest", Description: "after the JSON file beside the copy"},
+				{Value: "after_iceberg_copy", Description: "after a compacted file"},
+				{Value: "after_iceberg_copy_manifest", Description: "after the JSON file beside a compacted file"},
 				{Value: "after_iceberg_manifest", Description: "after an Iceberg manifest file"},
 				{Value: "after_iceberg_list", Description: "after the manifest list"},
 				{Value: "after_iceberg_metadata", Description: "after the metadata file"},

@@ -52,8 +52,8 @@ var (
 // maxUndecodedDetails is how many topics the detail of the problem describes.
 const maxUndecodedDetails = 3
 
-// undecodedProblems reports the topics for which a node has recently stored values without a copy. The latest
-// failure comes first, so that a cause that was fixed does not hide a new one.
+// undecodedProblems reports the topics for which a node has recently stored undecoded values. The
+// latest failure comes first, so that a cause that was fixed does not hide a new one.
 func undecodedProblems(reports []nodeReport) problemSet {
 	type finding struct {
 		node int

@@ -19,33 +19,34 @@ import (
 
 // This file compacts a table. A quiet queue writes hundreds of small objects a day, and a query
 // pays for each object. A compaction merges small objects of one finished day into one file, the
-// copy, and publishes a version that lists the copy in their place. The objects stay in the bucket.
+// compacted file, and publishes a version that lists it in their place. The objects stay in the
+// bucket.
 //
-// The bytes of a copy depend on the encoder and on which objects can be read, so a compaction
-// cannot be repeated like other versions. Only the publisher that stored the intent writes the
-// version, and only once. The intent has no Writer, so any step that finds the intent open abandons
-// it.
+// The bytes of a compacted file depend on the encoder and on which objects can be read, so a
+// compaction cannot be repeated like other versions. Only the publisher that stored the intent
+// writes the version, and only once. The intent has no Writer, so any step that finds the intent
+// open abandons it.
 
 // These limits keep a compaction to a few seconds, during which the table takes no windows.
 const (
 	// MaxSmallBytes is the size of the largest object that is merged.
 	MaxSmallBytes = 4 << 20
-	// maxMergedObjects and maxMergedBytes limit the objects of one copy.
+	// maxMergedObjects and maxMergedBytes limit the objects of one compacted file.
 	maxMergedObjects = 1024
 	maxMergedBytes   = 64 << 20
 )
 
 // settleTime is how long after midnight, and after its last commit, an idle queue's day counts as
-// finished. Without the second condition, a backfill of an old day would get a copy for every two
-// windows.
+// finished. Without the second condition, a backfill of an old day would get a compacted file for
+// every two windows.
 const settleTime = time.Hour
 
 const (
-	copySuffix   = ".pq" // a glob for *.parquet would count the records of a copy twice
-	microsPerDay = secondsPerDay * 1e6
+	compactedSuffix = ".pq" // a glob for *.parquet would count the records of a compacted file twice
+	microsPerDay    = secondsPerDay * 1e6
 )
 
-// Original is a small object that a copy may replace.
+// Original is a small object that a compacted file may replace.
 type Original struct {
 	Key            string
 	Bytes, Records int64
@@ -57,18 +58,18 @@ func (o Original) compare(other Original) int {
 	return cmp.Or(cmp.Compare(o.MinTS, other.MinTS), strings.Compare(o.Key, other.Key))
 }
 
-// Merger writes copies.
+// Merger writes compacted files.
 type Merger interface {
 	// Memory returns how many bytes Merge takes at most with these columns.
 	Memory(columns []sinkapi.LakeColumn) int64
 	// Merge writes the records of the objects to key, in order, with the given typed columns. It
 	// leaves out objects that cannot be merged, and may stop after any object. If that leaves fewer
 	// than two objects, Merge creates no file.
-	Merge(ctx context.Context, key string, objects []Original, columns []sinkapi.LakeColumn) (Copy, error)
+	Merge(ctx context.Context, key string, objects []Original, columns []sinkapi.LakeColumn) (CompactedFile, error)
 }
 
-// Copy is the result of a merge.
-type Copy struct {
+// CompactedFile is the result of a merge.
+type CompactedFile struct {
 	Originals   []Original // the objects that were merged
 	Skipped     int        // the number of objects that were left out, before the merge stopped
 	Bytes       int64
@@ -77,12 +78,12 @@ type Copy struct {
 	Stats       []sinkapi.ColumnStats // one for each typed column
 }
 
-// copyManifest is the JSON file beside a copy. Only an audit reads it.
-type copyManifest struct {
+// compactedManifest is the JSON file beside a compacted file. Only an audit reads it.
+type compactedManifest struct {
 	SHA256      string               `json:"sha256"`
 	Compression string               `json:"compression"`
 	Columns     []sinkapi.LakeColumn `json:"columns,omitempty"`
-	Replaces    []replacedObject     `json:"replaces"` // in the order of the copy's records
+	Replaces    []replacedObject     `json:"replaces"` // in the order of the compacted file's records
 }
 
 type replacedObject struct {
@@ -152,15 +153,15 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 	if _, found, err := p.readMetadata(ctx, s.LastVersion+1); found || err != nil {
 		return cmp.Or(err, errChanged)
 	}
-	// The bucket may also have copies from failed compactions that the entry does not know. Their
-	// keys must not be used again, because `queen lake gc` may be about to remove them.
+	// The bucket may also have compacted files from failed compactions that the entry does not
+	// know. Their keys must not be used again, because `queen lake gc` may be about to remove them.
 	day := dayOf(batch.objects[0].MinTS)
-	lastCopy, err := p.highestListed(ctx, p.Table.copyPrefix(day), beforeHyphen)
+	lastCompacted, err := p.highestListed(ctx, p.Table.compactedPrefix(day), beforeHyphen)
 	if err != nil {
 		return err
 	}
-	if lastCopy > s.LastVersion {
-		s.LastVersion = lastCopy
+	if lastCompacted > s.LastVersion {
+		s.LastVersion = lastCompacted
 		return p.store(ctx, s)
 	}
 	in := sinkstate.TableIntent{Compact: true, At: p.Now(), SnapshotAge: record.Micros(p.SnapshotAge.Microseconds())}
@@ -170,8 +171,8 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 		return err
 	}
 
-	name := w.copyName(day, s.LastVersion)
-	merged, err := merger.Merge(ctx, name+copySuffix, batch.objects, w.schema)
+	name := w.compactedName(day, s.LastVersion)
+	merged, err := merger.Merge(ctx, name+compactedSuffix, batch.objects, w.schema)
 	if err != nil {
 		return err
 	}
@@ -191,11 +192,11 @@ func (p *Publisher) compact(ctx context.Context, s *state, merger Merger) error 
 		return err
 	}
 	s.Published = w.next
-	s.Compaction.Copies++
+	s.Compaction.Files++
 	return p.storeThenWriteHint(ctx, s)
 }
 
-// smallObjects are the candidates for one copy.
+// smallObjects are the candidates for one compacted file.
 type smallObjects struct {
 	objects []Original // of one day, in the order of their windows
 	// manifests has the paths of the manifest files that list the objects, by key.
@@ -263,13 +264,13 @@ func (b *smallObjects) trim() {
 	b.objects = b.objects[:n]
 }
 
-// smallObject returns the object of an entry, and whether a compaction may merge it. A copy is
-// never merged again.
+// smallObject returns the object of an entry, and whether a compaction may merge it. A compacted
+// file is never merged again.
 func (w *versionWriter) smallObject(f dataFile) (Original, bool) {
 	key, inBucket := strings.CutPrefix(f.Path, w.table.url(""))
 	o := Original{Key: key, Bytes: f.Bytes, Records: f.Records, MinTS: tsBound(f.Lower), MaxTS: tsBound(f.Upper)}
 	isSmall := 0 < o.Bytes && o.Bytes <= MaxSmallBytes
-	return o, isSmall && inBucket && !strings.HasSuffix(key, copySuffix) && dayOf(o.MinTS) == f.Partition.Day
+	return o, isSmall && inBucket && !strings.HasSuffix(key, compactedSuffix) && dayOf(o.MinTS) == f.Partition.Day
 }
 
 // tsBound returns the bound of the column ts, or 0 if there is none.
@@ -288,21 +289,24 @@ func (m *manifestFile) days() (first, last int32) {
 	return int32(binary.LittleEndian.Uint32(bounds.Lower)), int32(binary.LittleEndian.Uint32(bounds.Upper))
 }
 
-// copyName returns the key of a copy, without the suffix. It has a part of the table's UUID for the
-// reason given at avroKey.
-func (w *versionWriter) copyName(day int32, version int64) string {
-	return fmt.Sprintf("%s%d-%x", w.table.copyPrefix(day), version, w.uuid[:4])
+// compactedName returns the key of a compacted file, without the suffix. It has a part of the
+// table's UUID for the reason given at avroKey.
+func (w *versionWriter) compactedName(day int32, version int64) string {
+	return fmt.Sprintf("%s%d-%x", w.table.compactedPrefix(day), version, w.uuid[:4])
 }
 
-// copyPrefix returns what precedes the version in the keys of a day's copies.
-func (t Table) copyPrefix(day int32) string {
-	return t.copyDir() + time.UnixMicro(int64(startOfDay(day))).UTC().Format(time.DateOnly) + "-"
+// compactedPrefix returns what precedes the version in the keys of a day's compacted files.
+func (t Table) compactedPrefix(day int32) string {
+	return t.compactedDir() + time.UnixMicro(int64(startOfDay(day))).UTC().Format(time.DateOnly) + "-"
 }
 
-func (t Table) copyDir() string { return sinkstate.TableRoot(t.Prefix, t.Tenant, t.Queue) + "/data/" }
+func (t Table) compactedDir() string {
+	return sinkstate.TableRoot(t.Prefix, t.Tenant, t.Queue) + "/data/"
+}
 
-// versionOfCopy returns the version in the file name of a copy: "7" for 2026-01-31-7-1f0c9a3e.pq.
-func versionOfCopy(name string) string {
+// versionOfCompacted returns the version in the file name of a compacted file: "7" for
+// 2026-01-31-7-1f0c9a3e.pq.
+func versionOfCompacted(name string) string {
 	return beforeHyphen(name[min(len(name), len(time.DateOnly+"-")):])
 }
 
@@ -312,29 +316,30 @@ func beforeHyphen(text string) string {
 }
 
 // describeReplace turns the summary of a snapshot into that of a compaction, which has added one
-// copy.
+// compacted file.
 func (w *versionWriter) describeReplace(summary map[string]string) {
 	maps.Copy(summary, map[string]string{
 		"operation":          "replace",
 		"added-data-files":   "1",
-		"added-records":      decimal(w.copy.Records),
-		"added-files-size":   decimal(w.copy.Bytes),
+		"added-records":      decimal(w.compacted.Records),
+		"added-files-size":   decimal(w.compacted.Bytes),
 		"deleted-data-files": decimal(w.base.Files + 1 - w.next.Files),
-		"deleted-records":    decimal(w.copy.Records),
-		"removed-files-size": decimal(w.base.Bytes + w.copy.Bytes - w.next.Bytes),
+		"deleted-records":    decimal(w.compacted.Records),
+		"removed-files-size": decimal(w.base.Bytes + w.compacted.Bytes - w.next.Bytes),
 	})
 }
 
-// replace writes the manifest files of a version that lists a copy instead of the copy's originals.
-// name is the result of copyName, and manifests says which manifest file lists each original.
+// replace writes the manifest files of a version that lists a compacted file instead of its
+// originals. name is the result of compactedName, and manifests says which manifest file lists each
+// original.
 func (w *versionWriter) replace(
-	ctx context.Context, version int64, name string, c Copy, manifests map[string]string,
+	ctx context.Context, version int64, name string, c CompactedFile, manifests map[string]string,
 ) error {
 	w.next = w.base
 	w.next.Version = version
-	file := dataFile{Path: w.table.url(name + copySuffix), Format: "PARQUET", Bytes: c.Bytes}
+	file := dataFile{Path: w.table.url(name + compactedSuffix), Format: "PARQUET", Bytes: c.Bytes}
 	minTS, maxTS := c.Originals[0].MinTS, c.Originals[0].MaxTS
-	manifest := copyManifest{SHA256: c.SHA256, Compression: c.Compression, Columns: w.schema}
+	manifest := compactedManifest{SHA256: c.SHA256, Compression: c.Compression, Columns: w.schema}
 	replaced, affected := map[string]bool{}, map[string]bool{}
 	for _, o := range c.Originals {
 		file.Records += o.Records
@@ -350,7 +355,7 @@ func (w *versionWriter) replace(
 	file.addTypedBounds(w.schema, c.Stats, file.Records)
 	w.next.Files++
 	w.next.Bytes += c.Bytes
-	w.copy = &file
+	w.compacted = &file
 
 	text, err := sinkapi.MarshalEntry(manifest)
 	if err != nil {
@@ -361,7 +366,7 @@ func (w *versionWriter) replace(
 	}
 
 	// The remaining entries of the affected manifest files go into new files, together with the
-	// copy.
+	// compacted file.
 	previous := w.list
 	w.list = slices.DeleteFunc(slices.Clone(previous), func(m manifestFile) bool { return affected[m.Path] })
 	var rest manifestBuffer

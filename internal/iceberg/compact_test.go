@@ -17,7 +17,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// fakeMerger writes copies that have other bytes at each attempt.
+// fakeMerger writes compacted files that have other bytes at each attempt.
 type fakeMerger struct {
 	*fixture
 	now     time.Duration // by how much the log's clock is ahead of the last window
@@ -28,13 +28,15 @@ type fakeMerger struct {
 
 func (*fakeMerger) Memory([]sinkapi.LakeColumn) int64 { return 0 }
 
-func (m *fakeMerger) Merge(ctx context.Context, key string, objects []Original, _ []sinkapi.LakeColumn) (Copy, error) {
+func (m *fakeMerger) Merge(
+	ctx context.Context, key string, objects []Original, _ []sinkapi.LakeColumn,
+) (CompactedFile, error) {
 	m.batches = append(m.batches, objects)
 	if m.during != nil {
 		m.during()
 	}
 	data := fmt.Append(nil, "attempt ", len(m.batches))
-	c := Copy{Bytes: int64(len(data)), SHA256: fmt.Sprintf("%x", sha256.Sum256(data))}
+	c := CompactedFile{Bytes: int64(len(data)), SHA256: fmt.Sprintf("%x", sha256.Sum256(data))}
 	for _, o := range objects {
 		if m.damaged != "" && strings.Contains(o.Key, m.damaged) {
 			c.Skipped++
@@ -116,12 +118,12 @@ func TestCompactionWorksThroughTheFinishedDays(t *testing.T) {
 	m.removeFiles("v")
 	m.commitHours(20)
 	m.compact(70, 2) // the rebuilt table starts from the originals
-	if copies := m.entry().Compaction.Copies; copies != int64(len(m.batches)) {
-		t.Errorf("the entry counts %d of %d copies", copies, len(m.batches))
+	if compacted := m.entry().Compaction.Files; compacted != int64(len(m.batches)) {
+		t.Errorf("the entry counts %d of %d compacted files", compacted, len(m.batches))
 	}
 }
 
-func TestLargeDayBecomesSeveralCopies(t *testing.T) {
+func TestLargeDayBecomesSeveralCompactedFiles(t *testing.T) {
 	m := &fakeMerger{fixture: newFixture(t)}
 	m.commit("parquet", 12*time.Hour, maxMergedObjects+10)
 	m.commitHours(12)
@@ -169,7 +171,7 @@ func (m *fakeMerger) failCompaction(text string) {
 func TestAbandonedCompactionIsNotRepeated(t *testing.T) {
 	m := &fakeMerger{fixture: newFixture(t)}
 	m.commitHours(12, 12, 1)
-	m.failCompaction(copySuffix)
+	m.failCompaction(compactedSuffix)
 	m.failCompaction("/m-")
 	m.commit("parquet", time.Hour, 1) // must not take the number of the second attempt either
 	m.compact(40, 3)
@@ -180,19 +182,19 @@ func TestRestoredBrokerSkipsTheNumbersOfFailedCompactions(t *testing.T) {
 	m.commitHours(12, 12)
 	restore := m.backup()
 	m.commitHours(1)
-	m.failCompaction(copySuffix)
-	m.failCompaction(copySuffix)
+	m.failCompaction(compactedSuffix)
+	m.failCompaction(compactedSuffix)
 	restore()
 	m.setPointer() // stands for `queen lake resume`
 	m.compact(30, 2)
 }
 
-func TestRestoredBrokerDoesNotOverwriteAnAbandonedCopy(t *testing.T) {
+func TestRestoredBrokerDoesNotOverwriteAnAbandonedCompactedFile(t *testing.T) {
 	m := &fakeMerger{fixture: newFixture(t)}
 	m.commitHours(12, 12, 1)
 	restore := m.backup() // has the newest version, so there is nothing to adopt
-	m.failCompaction(copySuffix)
-	m.failCompaction(copySuffix)
+	m.failCompaction(compactedSuffix)
+	m.failCompaction(compactedSuffix)
 	restore()
 	m.compact(30, 2)
 }
@@ -201,7 +203,7 @@ func TestRestoredBrokerDoesNotOverwriteAnAbandonedCompaction(t *testing.T) {
 	m := &fakeMerger{fixture: newFixture(t)}
 	m.commitHours(12, 12, 1)
 	restore := m.backup()
-	m.failCompaction(copySuffix)
+	m.failCompaction(compactedSuffix)
 	m.failCompaction(".metadata.json")
 	restore()
 	m.commit("parquet", time.Hour, 1) // takes the number of the first attempt

@@ -14,8 +14,8 @@ import (
 const maxSearchedManifests = 16
 
 // FindMissing looks for the files that a bucket's lifecycle rule deletes first: the table's oldest
-// object, its oldest copy, and the metadata that lists them. It describes a file that is missing, or
-// returns "". head reports whether the bucket has a key.
+// object, its oldest compacted file, and the metadata that lists them. It describes a file that is
+// missing, or returns "". head reports whether the bucket has a key.
 func (p *Publisher) FindMissing(
 	ctx context.Context, head func(ctx context.Context, key string) (size int64, found bool, err error),
 ) (missing string, err error) {
@@ -48,8 +48,9 @@ func (p *Publisher) FindMissing(
 	return missing, nil
 }
 
-// oldestFiles returns the oldest object of the base version, preceded by the oldest copy if that has
-// older records. Copies are in another directory, so a rule may delete only one of the two.
+// oldestFiles returns the oldest object of the base version, preceded by the oldest compacted file
+// if that has older records. Compacted files are in another directory, so a rule may delete only
+// one of the two.
 func (w *versionWriter) oldestFiles(ctx context.Context) ([]*dataFile, error) {
 	if err := w.readBase(ctx); err != nil {
 		return nil, err
@@ -67,7 +68,7 @@ func (w *versionWriter) oldestFiles(ctx context.Context) ([]*dataFile, error) {
 		}
 		err := w.readManifest(ctx, m, func(e manifestEntry) error {
 			file = older(file, &e.File)
-			if !strings.HasSuffix(e.File.Path, copySuffix) {
+			if !strings.HasSuffix(e.File.Path, compactedSuffix) {
 				object = older(object, &e.File)
 			}
 			return nil

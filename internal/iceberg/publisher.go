@@ -273,8 +273,8 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 
 // storeThenWriteHint publishes a drop or a compaction. The hint must never name such a version
 // before the catalog serves it: a compaction may still be abandoned, and `queen lake gc` removes
-// the copies of the days that the hinted version has dropped. If the hint is not written, the next
-// step writes it.
+// the compacted files of the days that the hinted version has dropped. If the hint is not written,
+// the next step writes it.
 func (p *Publisher) storeThenWriteHint(ctx context.Context, s *state) error {
 	if err := p.store(ctx, s); err != nil {
 		return err
@@ -455,12 +455,12 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 			s.Reset()
 		}
 	}
-	// Each compaction that failed has used a number, and may have left only its copy.
-	lastCopy, err := p.highestListed(ctx, p.Table.copyDir(), versionOfCopy)
+	// Each compaction that failed has used a number, and may have left only its compacted file.
+	lastCompacted, err := p.highestListed(ctx, p.Table.compactedDir(), versionOfCompacted)
 	if err != nil {
 		return err
 	}
-	s.LastVersion = max(version, lastCopy) + 1 // the previous broker may have begun one more version
+	s.LastVersion = max(version, lastCompacted) + 1 // the previous broker may have begun one more version
 	if err := p.store(ctx, s); err != nil {
 		return err
 	}

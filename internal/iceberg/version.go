@@ -69,7 +69,7 @@ type versionWriter struct {
 	base, next sinkstate.TableVersion
 	list       []manifestFile   // oldest first
 	written    int              // number of manifest files written for this version
-	copy       *dataFile        // the copy that a compaction adds
+	compacted  *dataFile        // the file that a compaction adds
 	excluded   []sinkstate.Span // the records that this version leaves out
 }
 

@@ -19,7 +19,7 @@ func TestVerifyComparesBoundsWithTheRecords(t *testing.T) {
 	l := newLake()
 	l.publish(3)
 	l.mustBeClean()
-	copier{tableLake: l}.compact()
+	compactor{tableLake: l}.compact()
 	l.distort = func(_ uint64, w *iceberg.Window, o []iceberg.Object) []iceberg.Object {
 		w.Stats = nil // as an earlier build reads the manifest
 		return o
@@ -48,9 +48,9 @@ func TestVerifyComparesBoundsWithTheRecords(t *testing.T) {
 		}
 		l = newLake()
 		l.publish(3)
-		copier{tableLake: l, changeStats: change}.compact()
+		compactor{tableLake: l, changeStats: change}.compact()
 		if problems, _ := l.audit(); !strings.Contains(problems, "bounds that exclude some of its records") {
-			t.Errorf("%s of a copy: %q", name, problems)
+			t.Errorf("%s of a compacted file: %q", name, problems)
 		}
 	}
 }

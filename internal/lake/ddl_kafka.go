@@ -13,7 +13,7 @@ import (
 //
 // An engine's JSON parser would change the field "value", for example 42.00 into 42.0. So the view
 // cuts the envelope before that field, which is the last one, and parses only the head. Beside
-// "valueBase64" or "text", the field "value" is only a copy.
+// "valueBase64" or "text", the field "value" is only for queries.
 
 // kafkaValue is the name of the column. No typed column can have it (sinkapi.IsReservedName).
 const kafkaValue = "_kafka_value"

@@ -29,7 +29,7 @@ type GCOptions struct {
 	Delete func(ctx context.Context, key string) error
 }
 
-// Garbage counts the superseded metadata files and the unused copies of one table.
+// Garbage counts the superseded metadata files and the unused compacted files of one table.
 type Garbage struct {
 	Tenant    string `json:"tenant"`
 	Table     string `json:"table"`
@@ -46,9 +46,9 @@ type Garbage struct {
 }
 
 // GC removes the files of Iceberg tables that neither the sink nor a reader needs any more. It
-// removes metadata and unused copies, but never a window's data objects or manifest. GC may run
-// while the sink publishes, and can be interrupted and repeated. On an error, it also returns the
-// results of the tables that it has finished.
+// removes metadata and unused compacted files, but never a window's data objects or manifest. GC
+// may run while the sink publishes, and can be interrupted and repeated. On an error, it also
+// returns the results of the tables that it has finished.
 func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, error) {
 	tables, err := listTables(ctx, store, o)
 	if err != nil {
@@ -99,11 +99,11 @@ func (r tableReader) garbage(ctx context.Context, cutoff time.Time, result *Garb
 	if err != nil {
 		return nil, err
 	}
-	copies, err := r.unusedCopies(ctx, cutoff, atCutoff)
+	compacted, err := r.unusedCompactedFiles(ctx, cutoff, atCutoff)
 	if err != nil {
 		return nil, err
 	}
-	return append(metadata, copies...), nil
+	return append(metadata, compacted...), nil
 }
 
 // superseded returns the metadata files that may be removed.
@@ -141,7 +141,7 @@ func (r tableReader) superseded(ctx context.Context, atCutoff int64) ([]tableFil
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(r.files), func(f tableFile) bool {
-		return f.kind == copyFile || f.version >= min(base, hint) || needed[path.Base(f.Key)]
+		return f.kind == compactedFile || f.version >= min(base, hint) || needed[path.Base(f.Key)]
 	}), nil
 }
 
@@ -168,10 +168,11 @@ func (r tableReader) addReachable(ctx context.Context, version int64, names map[
 	return nil
 }
 
-// deleteFiles removes metadata files first, then manifest lists, then manifest files, then copies.
-// In that order, an interrupted run leaves no superseded file that refers to a removed file.
+// deleteFiles removes metadata files first, then manifest lists, then manifest files, then
+// compacted files. In that order, an interrupted run leaves no superseded file that refers to a
+// removed file.
 func deleteFiles(ctx context.Context, files []tableFile, remove func(context.Context, string) error) error {
-	for _, kind := range []tableFileKind{metadataFile, listFile, manifestFile, copyFile} {
+	for _, kind := range []tableFileKind{metadataFile, listFile, manifestFile, compactedFile} {
 		group, failed := errgroup.WithContext(ctx)
 		group.SetLimit(maxConcurrentDeletes)
 		for _, f := range files {

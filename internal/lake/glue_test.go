@@ -42,19 +42,19 @@ func TestGCKeepsTheVersionsThatGlueMayName(t *testing.T) {
 	}
 }
 
-func TestGCKeepsTheCopiesOfADropUntilGlueHasIt(t *testing.T) {
+func TestGCKeepsTheCompactedFilesOfADropUntilGlueHasIt(t *testing.T) {
 	l := newTableLake(t)
 	l.publish(3)
-	copier{tableLake: l}.compact()
+	compactor{tableLake: l}.compact()
 	l.pin(4)
 	l.now = l.now.Add(time.Minute)
 	l.drop("2026-10-04")
 	l.publish(3)
-	if g := l.gc(0); g.Error != "" || len(l.copies()) != 1 {
-		t.Errorf("gc has removed a copy that Glue's version lists: %+v", g)
+	if g := l.gc(0); g.Error != "" || len(l.compactedFiles()) != 1 {
+		t.Errorf("gc has removed a compacted file that Glue's version lists: %+v", g)
 	}
 	l.pin(8)
-	if l.gc(0); len(l.copies()) != 0 {
-		t.Errorf("gc has left %q", l.copies())
+	if l.gc(0); len(l.compactedFiles()) != 0 {
+		t.Errorf("gc has left %q", l.compactedFiles())
 	}
 }

@@ -29,11 +29,11 @@ import (
 type tableFileKind uint8
 
 const (
-	hintFile     tableFileKind = iota // version-hint.text, glue-version.text
-	metadataFile                      // v<version>.metadata.json
-	listFile                          // snap-<version>-<table id>.avro
-	manifestFile                      // m-<version>-<n>-<table id>.avro
-	copyFile                          // <day>-<version>-<table id>.pq, and the .json beside it
+	hintFile      tableFileKind = iota // version-hint.text, glue-version.text
+	metadataFile                       // v<version>.metadata.json
+	listFile                           // snap-<version>-<table id>.avro
+	manifestFile                       // m-<version>-<n>-<table id>.avro
+	compactedFile                      // <day>-<version>-<table id>.pq, and the .json beside it
 )
 
 const (
@@ -42,8 +42,8 @@ const (
 )
 
 // tableFilePattern captures the tenant, the table's name and the version. The version is in one of
-// four groups, which are in the order of tableFileKind, from metadataFile to copyFile. The Avro
-// files of earlier builds have no table id in their names.
+// four groups, which are in the order of tableFileKind, from metadataFile to compactedFile. The
+// Avro files of earlier builds have no table id in their names.
 var tableFilePattern = regexp.MustCompile(`^_queen/iceberg/([0-9a-f_]{36})/([a-z0-9_]+)/(?:metadata/(?:` +
 	`(?:version-hint|glue-version)\.text|v([1-9]\d{0,17})\.metadata\.json|` +
 	`(?:snap-([1-9]\d{0,17})|m-([1-9]\d{0,17})-\d+)(?:-[0-9a-f]{8})?\.avro)|` +

@@ -31,7 +31,8 @@ const (
 //
 // A snapshot's summary has a window number, queen.k. The snapshot must list each non-empty object
 // of the windows up to that number exactly once. The exceptions are windows that are not Parquet,
-// that span days, or whose day was dropped. A copy counts as the objects that it replaces.
+// that span days, or whose day was dropped. A compacted file counts as the objects that it
+// replaces.
 //
 // Snapshots are audited from newest to oldest. They share most of their files, so the audit stops
 // at the first snapshot with a problem instead of repeating that problem. For the same reason, only
@@ -53,12 +54,12 @@ type tableAudit struct {
 	// droppedBefore is the latest queen.dropped-before of the snapshots that were audited already.
 	// A lifecycle rule may have removed the objects of earlier days, which older snapshots list.
 	droppedBefore string
-	queue         string                 // the queue's name, according to the table
-	copies        map[string]checkedCopy // by key
-	// droppedCopies has the dropped days of which an older snapshot lists a copy. Such a copy is
-	// not read, so the audit does not know which objects the copy replaces.
-	droppedCopies map[string]bool
-	problems      int
+	queue         string                      // the queue's name, according to the table
+	compacted     map[string]checkedCompacted // by key
+	// droppedCompacted has the dropped days of which an older snapshot lists a compacted file. Such
+	// a file is not read, so the audit does not know which objects it replaces.
+	droppedCompacted map[string]bool
+	problems         int
 }
 
 // tableWindow is a window, and what the audit of the table knows about it.
@@ -81,7 +82,7 @@ type windowObject struct {
 type checkedFile struct {
 	entry   listEntry // the manifest list entry that the file was checked against
 	entries int64
-	keys    []string // of the data objects, and of the originals of the copies
+	keys    []string // of the data objects, and of the originals of the compacted files
 	bytes   int64    // total size of the data objects
 	lastK   uint64   // the last window of the data objects
 }
@@ -95,8 +96,8 @@ func (a *audit) checkTable(ctx context.Context, keys *tableKeys) error {
 		checked:     map[string]*checkedFile{},
 		listed:      map[string]int{},
 
-		copies:        map[string]checkedCopy{},
-		droppedCopies: map[string]bool{},
+		compacted:        map[string]checkedCompacted{},
+		droppedCompacted: map[string]bool{},
 	}
 	a.summary.Tables++
 	err := t.check(ctx)
@@ -358,7 +359,7 @@ func (t *tableAudit) checkWindows(s snapshot, where string, totals map[string]in
 			listed := t.listed[o.Key] > 0
 			if listed && reason != "" {
 				t.reportf(where, "lists %s, which %s", o.Key, reason)
-			} else if !listed && reason == "" && o.Records > 0 && !t.droppedCopies[w.day] {
+			} else if !listed && reason == "" && o.Records > 0 && !t.droppedCompacted[w.day] {
 				t.reportf(where, "does not list %s, so readers miss %s", o.Key, count64(o.Records, "record"))
 			}
 		}
@@ -395,8 +396,8 @@ func (t *tableAudit) checkManifestFile(ctx context.Context, m *tableMetadata, in
 		if !in.hasDay(e.File.Partition.Day) {
 			t.reportf(where, "lists %s, whose day is outside the bounds in the manifest list", key)
 		}
-		if t.isCopy(key) {
-			originals, err := t.checkCopy(ctx, key, e)
+		if t.isCompacted(key) {
+			originals, err := t.checkCompacted(ctx, key, e)
 			if err != nil {
 				return nil, err
 			}

@@ -38,9 +38,9 @@ type Options struct {
 	// all records that were in the log when the audit started. Any such record that is still not in
 	// the lake after the wait is a problem.
 	Wait time.Duration
-	// From, if positive, makes Verify skip the windows and the tables' copies that were written before
-	// this time, except for a queue's last window. It goes by Object.Modified and not by the time of
-	// the records, so that the windows of a backfill count as new.
+	// From, if positive, makes Verify skip the windows and the tables' compacted files that were
+	// written before this time, except for a queue's last window. It goes by Object.Modified and
+	// not by the time of the records, so that the windows of a backfill count as new.
 	From record.Micros
 	// Warn receives warnings: findings that are not problems, such as records that could not be
 	// verified. It may be nil.

@@ -106,8 +106,8 @@ func checkSchemaRegistry(ctx context.Context, name string, c config.SchemaRegist
 	}
 	defer registry.Close()
 	if err := registry.Check(ctx); err != nil {
-		return CheckResult{Name: name, Warning: true, Detail: fmt.Sprintf("%.500s. Without %s, values get no "+
-			"JSON copy: check QUEEN_KAFKA_SCHEMA_REGISTRY_URL, the user and the password", err, c.URL)}
+		return CheckResult{Name: name, Warning: true, Detail: fmt.Sprintf("%.500s. Without %s, values are not "+
+			"decoded: check QUEEN_KAFKA_SCHEMA_REGISTRY_URL, the user and the password", err, c.URL)}
 	}
 	return resultOf(name, c.URL+" answers", nil)
 }

@@ -70,11 +70,11 @@ func (n *Node) openSchemaRegistry() (err error) {
 	n.portMetrics.MustRegister(
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "queen_kafka_values_decoded_total",
-			Help: "Kafka values with a schema id that this node has stored with a JSON copy.",
+			Help: "Kafka values with a schema id that this node has stored with a decoded value.",
 		}, func() float64 { return float64(n.schemas.Counts().Decoded) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "queen_kafka_values_undecoded_total",
-			Help: "Kafka values with a schema id that this node has stored without a JSON copy.",
+			Help: "Kafka values with a schema id that this node has stored without a decoded value.",
 		}, func() float64 { return float64(n.schemas.Counts().Undecoded) }))
 	return nil
 }

@@ -45,7 +45,7 @@ func startRegistry(t *testing.T) []string {
 	}
 }
 
-func TestKafkaValuesGetACopyAndComeBackUnchanged(t *testing.T) {
+func TestKafkaValuesAreDecodedAndComeBackUnchanged(t *testing.T) {
 	t.Parallel()
 	n, c := openKafka(t, startRegistry(t)...)
 	c.mustCreate("other", 1)
@@ -132,7 +132,7 @@ func TestKafkaRetryIsRecognizedWhetherOrNotItIsDecoded(t *testing.T) {
 		}
 		if i == 2 {
 			c.produceFiveMore(3, 3)
-			for sequence := range 2 { // with a stored copy, and without
+			for sequence := range 2 { // with a decoded value, and without
 				batch := batchAt(int32(sequence), kmsg.Record{Value: []byte(avroValue)})
 				c.expect("an old retry", c.produce("orders", batch), fmt.Sprint("offset ", sequence))
 			}
@@ -141,11 +141,12 @@ func TestKafkaRetryIsRecognizedWhetherOrNotItIsDecoded(t *testing.T) {
 	}
 }
 
-// decodeTimeout is for tests that write many megabytes of copies, which is slow under the race detector.
+// decodeTimeout is for tests that write many megabytes of decoded values, which is slow under the
+// race detector.
 const decodeTimeout = 10 * time.Minute
 
-// The copies would have 60 MB, which is more than a push may have.
-func TestKafkaBatchIsStoredIfItsCopiesDoNotFit(t *testing.T) {
+// The decoded values would have 60 MB, which is more than a push may have.
+func TestKafkaBatchIsStoredIfItsDecodedValuesDoNotFit(t *testing.T) {
 	t.Parallel()
 	n, c := openKafka(t, startRegistry(t)...)
 	c.setTimeout(decodeTimeout)
@@ -157,8 +158,9 @@ func TestKafkaBatchIsStoredIfItsCopiesDoNotFit(t *testing.T) {
 	}
 }
 
-// Each request has 3 MB of copies, so requests that were merged are stored in several pushes.
-func TestKafkaQueuedRequestsWithLargeCopiesKeepTheirOrder(t *testing.T) {
+// Each request has 3 MB of decoded values, so requests that were merged are stored in several
+// pushes.
+func TestKafkaQueuedRequestsWithLargeDecodedValuesKeepTheirOrder(t *testing.T) {
 	t.Parallel()
 	n, c := openKafka(t, startRegistry(t)...)
 	c.setTimeout(decodeTimeout)

@@ -30,9 +30,9 @@ func (l *process) finishDay(windows int) {
 	l.w.waitFor(time.Minute, "the next day", func() bool { return l.k("orders") > uint64(windows) })
 }
 
-func (l *process) waitForCopy() {
+func (l *process) waitForCompaction() {
 	l.w.t.Helper()
-	l.w.waitFor(5*time.Minute, "a copy", func() bool { return l.table().Compactions == 1 })
+	l.w.waitFor(5*time.Minute, "a compacted file", func() bool { return l.table().Compactions == 1 })
 	elapse(2 * time.Second)
 	if table := l.table(); table.CompactionError != "" || l.report().Memory.BufferedBytes != 0 {
 		l.w.t.Errorf("%+v, %+v", table, l.report().Memory)
@@ -58,7 +58,7 @@ func TestCompactionSkipsBadObjectsAndSurvivesACrash(t *testing.T) {
 		<-w.start(func(c *config.Sink) { withCompaction(c); c.CrashAt = "after_iceberg_copy" }).ended
 		l = w.start(withCompaction)
 		defer l.stop()
-		l.waitForCopy()
+		l.waitForCompaction()
 		w.checkTable(5)
 		if skips := l.table().CompactionSkips; skips != 2 {
 			w.t.Errorf("%d objects were skipped", skips)
@@ -84,7 +84,7 @@ func TestCompactionGivesWayToWindowsAndToShutdown(t *testing.T) {
 
 		request := sinkadmin.DropRequest{Before: "2000-01-01", DryRun: true}
 		if response, err := l.s.tables.DropDays(w.t.Context(), request); err != nil || !response.Tables[0].Compacted {
-			w.t.Errorf("a drop does not mention the copy that is being written: %+v, %v", response, err)
+			w.t.Errorf("a drop does not mention the compacted file that is being written: %+v, %v", response, err)
 		}
 
 		began := time.Now()
@@ -110,21 +110,22 @@ func TestCompactionGivesWayToWindowsAndToShutdown(t *testing.T) {
 		w.s3.ClearRules()
 		l = w.start(withCompaction)
 		defer l.stop()
-		l.waitForCopy()
+		l.waitForCompaction()
 		w.checkTable(3)
 	})
 }
 
-func TestSlowBucketGetsSmallerCopies(t *testing.T) {
+func TestSlowBucketGetsSmallerCompactedFiles(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l := w.start(withCompaction)
 		defer l.stop()
 		w.s3.Script(fakes3.Rule{Op: "get", Key: "*.parquet", Delay: maxMergeTime})
 		l.finishDay(maxPrefetch + 1)
-		l.waitForCopy()
+		l.waitForCompaction()
 		entry, _, err := l.s.tables.LoadTable(w.t.Context(), "orders")
 		if err != nil || entry.Published.Files != 3 {
-			w.t.Errorf("want a copy, the last object of its day, and one of the next day: %+v, %v", entry, err)
+			w.t.Errorf("want a compacted file, the last object of its day, and one of the next day: %+v, %v",
+				entry, err)
 		}
 	})
 }
@@ -144,9 +145,9 @@ func TestHungCompactionTakesNoSlotFromItsQueue(t *testing.T) {
 		w.broker.advanceClock(24 * time.Hour)
 		w.broker.push("orders", "p", 1)
 		w.broker.advanceClock(time.Minute)
-		w.waitFor(5*time.Minute, "the upload of a copy", func() bool {
-			isCopy := func(r fakes3.Request) bool { return r.Op == "put" && strings.HasSuffix(r.Key, ".pq") }
-			return slices.ContainsFunc(w.s3.Requests(), isCopy)
+		w.waitFor(5*time.Minute, "the upload of a compacted file", func() bool {
+			isCompacted := func(r fakes3.Request) bool { return r.Op == "put" && strings.HasSuffix(r.Key, ".pq") }
+			return slices.ContainsFunc(w.s3.Requests(), isCompacted)
 		})
 		w.broker.push("orders", "p", 1)
 		w.broker.advanceClock(time.Minute)

@@ -382,7 +382,9 @@ func nodeCases() map[string][]settingCase {
 			{withTables, "30000", "19 versions", versions}},
 		"QUEEN_S3_ICEBERG_SNAPSHOT_HOURS": {{withTables, "", "4 snapshots", snapshots},
 			{withTables, "0", "3 snapshots", snapshots}},
-		"QUEEN_S3_ICEBERG_COMPACT": {{withTables, "", "0 copies", copies}, {withTables, "true", "1 copies", copies}},
+		"QUEEN_S3_ICEBERG_COMPACT": {
+			{withTables, "", "0 compactions", compactions}, {withTables, "true", "1 compactions", compactions},
+		},
 		"QUEEN_S3_GLUE_DATABASE": {{withTables, "", "", glueHost},
 			{withTables, "db", "glue.us-east-1.amazonaws.com:443", glueHost}},
 		"QUEEN_S3_GLUE_ENDPOINT": {{withDatabase, "", "glue.us-east-1.amazonaws.com:443", glueHost},
@@ -456,14 +458,15 @@ func snapshots(r *settingsFixture) string {
 	return fmt.Sprint(strings.Count(string(metadata), `"manifest-list"`), " snapshots")
 }
 
-// copies returns the number of compactions after two windows of one day, and a window of the next.
-func copies(r *settingsFixture) string {
+// compactions returns the number of compactions after two windows of one day, and a window of the
+// next.
+func compactions(r *settingsFixture) string {
 	r.cfg.MaxWindow = 10 * time.Second
 	l := r.run()
 	defer l.stop()
 	l.finishDay(2)
 	elapse(5 * time.Second)
-	return fmt.Sprintf("%d copies", l.table().Compactions)
+	return fmt.Sprintf("%d compactions", l.table().Compactions)
 }
 
 func owner(r *settingsFixture) string {

@@ -101,7 +101,7 @@ func TestMissingFileIsReportedUntilItsDayIsDropped(t *testing.T) {
 		withFixture(t, func(w *fixture) {
 			l := w.start(withCompaction)
 			l.finishDay(2)
-			l.waitForCopy()
+			l.waitForCompaction()
 			l.stop()
 			expire := func() {
 				for _, key := range w.s3.Keys() {

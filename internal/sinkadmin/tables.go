@@ -32,8 +32,8 @@ type DroppedTable struct {
 	Table   string `json:"table"`
 	Error   string `json:"error,omitempty"`
 	Records int64  `json:"records"` // dropped by this request
-	// Compacted means that the table may have copies. Only `queen lake gc` removes them from the
-	// bucket.
+	// Compacted means that the table may have compacted files. Only `queen lake gc` removes them
+	// from the bucket.
 	Compacted bool `json:"compacted,omitempty"`
 }
 

@@ -104,7 +104,7 @@ type Table struct {
 	// catalog. The rest of the entry stays, because a new queue with that name continues the table.
 	RemovedThrough uint64 `json:"removedThrough,omitempty"`
 	// Compaction starts from zero whenever the table is built again, except for its count of
-	// copies.
+	// compacted files.
 	Compaction TableCompaction `json:"compaction,omitzero"`
 }
 
@@ -114,7 +114,7 @@ type Table struct {
 type TableCompaction struct {
 	TS             record.Micros `json:"ts"`
 	Key            string        `json:"key,omitempty"`
-	Copies         int64         `json:"copies"`         // published so far, including dropped copies
+	Files          int64         `json:"copies"`         // published so far, including dropped files
 	SkippedObjects int64         `json:"skippedObjects"` // small objects that could not be merged
 }
 
@@ -148,8 +148,8 @@ type TableIntent struct {
 	From       uint64 `json:"from,omitempty"`
 	To         uint64 `json:"to,omitempty"`
 	DropBefore string `json:"dropBefore,omitempty"`
-	// Compact means that the version replaces small objects by a copy instead. Such an intent does
-	// not fix the bytes, so its Writer is 0 and it is never repeated.
+	// Compact means that the version replaces small objects by a compacted file instead. Such an
+	// intent does not fix the bytes, so its Writer is 0 and it is never repeated.
 	Compact bool `json:"compact,omitempty"`
 	// At is the log's safe time when the intent was recorded. The version keeps the snapshots that
 	// were current within SnapshotAge before that time.
@@ -175,13 +175,13 @@ func (t *Table) Reset() {
 	t.Published = TableVersion{DroppedBefore: max(t.DropBefore, t.Published.DroppedBefore)}
 	t.Intent = nil
 	t.Excluded = nil
-	t.Compaction = TableCompaction{Copies: t.Compaction.Copies} // the old copies are still in the bucket
+	t.Compaction = TableCompaction{Files: t.Compaction.Files} // the old files are still in the bucket
 }
 
 // MayHaveRemovedFiles reports whether a drop, a compaction or a reset has followed an earlier entry.
 func (t Table) MayHaveRemovedFiles(earlier Table) bool {
 	return t.Published.DroppedBefore != earlier.Published.DroppedBefore ||
-		t.Compaction.Copies != earlier.Compaction.Copies || t.ResetAfter != earlier.ResetAfter
+		t.Compaction.Files != earlier.Compaction.Files || t.ResetAfter != earlier.ResetAfter
 }
 
 // InCatalog reports whether readers of the catalog see the table.

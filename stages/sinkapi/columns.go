@@ -284,7 +284,7 @@ type LakeColumn struct {
 	Since record.Micros `json:"since"`
 	// Lenient makes a timestamptz column accept more forms of text than RFC 3339. Every new
 	// timestamptz column is lenient. A column that an earlier build has added to a lake is not, because
-	// a payload must give the same value in all objects, copies and views.
+	// a payload must give the same value in all objects, compacted files and views.
 	Lenient bool `json:"lenient,omitempty"`
 	// Converts makes a column accept a value of another JSON type if nothing is lost, and read both
 	// protocols (see Root). Like Lenient, it is set for every new column, and never changes.

@@ -11,7 +11,7 @@ import (
 
 // The records have low values, high values or only NULLs. The table has five files:
 //
-//	January 10  a copy of two windows: low, and NULL
+//	January 10  a compacted file of two windows: low, and NULL
 //	January 11  one object: high
 //	January 12  the two objects of a per-partition window: low, and NULL
 //	January 12  one object: NULL
@@ -26,7 +26,7 @@ func TestFiltersOnTypedColumnsSkipFiles(t *testing.T) {
 	l.push(t, "events", []sample{low})
 	l.push(t, "events", []sample{none})
 	l.restart(t, "2026-01-11 12:00:00")
-	l.waitForCopies(t, "events", "2026-01-10")
+	l.waitForCompactions(t, "events", "2026-01-10")
 	l.push(t, "events", []sample{high})
 	l.restart(t, "2026-01-12 12:00:00", "QUEEN_S3_LAYOUT", "per-partition")
 	l.push(t, "events", []sample{low, none})

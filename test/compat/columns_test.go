@@ -42,7 +42,7 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 		}
 		r.check(t, r.filters("events", events, r.inView)...)
 		r.check(t, r.filters("again", again, r.inView)...)
-		if r.name == "duckdb" { // a glob over the whole bucket must not match the copies
+		if r.name == "duckdb" { // a glob over the whole bucket must not match the compacted files
 			query := "SELECT transaction_id FROM read_parquet('%s/**/*.parquet', hive_partitioning = false)"
 			r.check(t, wantCells(fmt.Sprintf(query, l.lake), slices.Concat(events.ids(), again.ids())))
 		}
@@ -78,12 +78,12 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 	l.push(t, "events", eventSamples())
 	l.push(t, "again", againSamples(true))
 	l.drop(t, "2026-01-11")
-	if len(l.copies(t, "2026-01-10")) == 0 {
-		t.Error("the dropped day had no copy")
+	if len(l.compactedFiles(t, "2026-01-10")) == 0 {
+		t.Error("the dropped day had no compacted file")
 	}
 	l.gc(t)
-	if left := l.copies(t, "2026-01-10"); len(left) > 0 {
-		t.Errorf("gc has left copies of the dropped day: %v", left)
+	if left := l.compactedFiles(t, "2026-01-10"); len(left) > 0 {
+		t.Errorf("gc has left compacted files of the dropped day: %v", left)
 	}
 	for _, object := range l.objects(t, "queue=*", "dt=2026-01-10") {
 		move(t, object, filepath.Join(t.TempDir(), "expired"))
@@ -109,7 +109,7 @@ func TestReadersAgreeOnTypedColumns(t *testing.T) {
 
 // fill writes the queue events on five days, and leaves the broker running:
 //
-//	day         columns of its windows  columns of its copy
+//	day         columns of its windows  columns of its compacted file
 //	January 10  0, 0                    4
 //	January 11  0                       not compacted, because the day has only one object
 //	January 12  2, 4                    4
@@ -151,15 +151,15 @@ func (l *typedLake) fill(t *testing.T) (past []*typedQueue) {
 	l.push(t, "again", againSamples(true))
 
 	l.restart(t, "2026-01-13 12:00:00", keepSnapshots...)
-	l.waitForCopies(t, "events", "2026-01-10", "2026-01-12")
-	l.waitForCopies(t, "again", "2026-01-12")
+	l.waitForCompactions(t, "events", "2026-01-10", "2026-01-12")
+	l.waitForCompactions(t, "again", "2026-01-12")
 	l.push(t, "events", eventSamples())
 	l.addColumns(t, "events", columns[4:]...)
 	l.push(t, "events", eventSamples())
 
 	// Each sample has its own partition. In this layout, it therefore gets its own statistics.
 	l.restart(t, "2026-01-14 12:00:00", slices.Concat(keepSnapshots, []string{"QUEEN_S3_LAYOUT", "per-partition"})...)
-	l.waitForCopies(t, "events", "2026-01-13")
+	l.waitForCompactions(t, "events", "2026-01-13")
 	l.push(t, "events", eventSamples())
 	l.push(t, "again", againSamples(true))
 	return past
@@ -206,19 +206,20 @@ type typedLake struct {
 
 // typedQueue is the expected content of a queue's table.
 type typedQueue struct {
-	name     string
-	columns  []column
-	records  []record
-	sent     int   // includes the records that were dropped
-	copies   int64 // how many compactions there have been
-	snapshot int64 // the snapshot after the last push
+	name        string
+	columns     []column
+	records     []record
+	sent        int   // includes the records that were dropped
+	compactions int64 // how many compactions there have been
+	snapshot    int64 // the snapshot after the last push
 }
 
 type record struct {
 	sample
 	id, day string
-	// The record's object has the queue's first inObject columns, and its copy the first inCopy.
-	inObject, inCopy int
+	// The record's object has the queue's first inObject columns, and its compacted file the first
+	// inCompacted.
+	inObject, inCompacted int
 }
 
 func (q *typedQueue) clone() *typedQueue {
@@ -302,26 +303,26 @@ func (l *typedLake) waitForTable(t *testing.T, q *typedQueue) {
 	harness.Eventually(t, time.Minute, func() (bool, string) {
 		s, err := l.broker.QueueStatus(q.name)
 		q.snapshot = s.Iceberg.Version
-		return s.Iceberg.Records == int64(len(q.records)) && s.Iceberg.Compactions == q.copies,
-			fmt.Sprintf("%+v, %v; want %d records and %d compactions", s, err, len(q.records), q.copies)
+		return s.Iceberg.Records == int64(len(q.records)) && s.Iceberg.Compactions == q.compactions,
+			fmt.Sprintf("%+v, %v; want %d records and %d compactions", s, err, len(q.records), q.compactions)
 	})
 }
 
-// waitForCopies waits until each of the days has been compacted.
-func (l *typedLake) waitForCopies(t *testing.T, queue string, days ...string) {
+// waitForCompactions waits until each of the days has been compacted.
+func (l *typedLake) waitForCompactions(t *testing.T, queue string, days ...string) {
 	t.Helper()
 	q := l.queues[queue]
-	q.copies += int64(len(days))
+	q.compactions += int64(len(days))
 	for i, r := range q.records {
 		if slices.Contains(days, r.day) {
-			q.records[i].inCopy = len(q.columns)
+			q.records[i].inCompacted = len(q.columns)
 		}
 	}
 	l.waitForTable(t, q)
 }
 
-// copies returns the files of a day's copies, including the JSON file beside each copy.
-func (l *typedLake) copies(t *testing.T, day string) []string {
+// compactedFiles returns a day's compacted files, including the JSON file beside each.
+func (l *typedLake) compactedFiles(t *testing.T, day string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(harness.Keys(t, l.lake))), func(key string) bool {
 		return !strings.Contains(key, "/data/"+day)
 	})
@@ -353,7 +354,7 @@ func (c cells) get(name string) string {
 
 // inTable is the expectation for a table, which has NULL where the file lacks the column.
 func (r record) inTable(i int, c column) string {
-	if i >= max(r.inObject, r.inCopy) {
+	if i >= max(r.inObject, r.inCompacted) {
 		return null
 	}
 	return r.stored.get(c.name)

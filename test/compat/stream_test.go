@@ -32,7 +32,7 @@ func TestSparkStreamGetsEveryRecordOnce(t *testing.T) {
 	push(1)
 	first.stop(t)
 	l.restart(t, "2026-01-12 13:00:00")
-	l.waitForCopies(t, "orders", "2026-01-10")
+	l.waitForCompactions(t, "orders", "2026-01-10")
 	second := startStream(t, spark, l.bins.Root)
 	push(1)
 	second.stop(t)
@@ -41,7 +41,7 @@ func TestSparkStreamGetsEveryRecordOnce(t *testing.T) {
 	l.addColumns(t, "orders", column{name: "n", kind: "long", path: "n"})
 	push(1)
 	l.restart(t, "2026-01-13 06:00:00")
-	l.waitForCopies(t, "orders", "2026-01-12")
+	l.waitForCompactions(t, "orders", "2026-01-12")
 	push(1)
 	orders := l.queues["orders"]
 	beforeDrop := orders.clone()

@@ -105,7 +105,8 @@ func TestViewsComputeEventTimesAsTheSinkDoes(t *testing.T) {
 	}
 }
 
-// The column From of oldLake accepts only RFC 3339. That must not change in a new object or a copy.
+// The column From of oldLake accepts only RFC 3339. That must not change in a new object or a
+// compacted file.
 func TestColumnOfAnOlderLakeKeepsItsRules(t *testing.T) {
 	l := newTypedLake(t)
 	if err := os.CopyFS(l.lake, os.DirFS(oldLake)); err != nil {
@@ -126,7 +127,7 @@ func TestColumnOfAnOlderLakeKeepsItsRules(t *testing.T) {
 		[][]string{{null, "2026-01-12T09:00:00.000000Z"}})
 	r.check(t, want)
 	l.restart(t, "2026-01-11 12:00:00")
-	l.waitForCopies(t, "events", "2026-01-10")
+	l.waitForCompactions(t, "events", "2026-01-10")
 	r.check(t, want)
 	l.queen(t, "lake", "verify", "s3://tables")
 }

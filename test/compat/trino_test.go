@@ -252,7 +252,7 @@ func (r *typedReader) testGlue(t *testing.T) {
 			for _, owner = range slices.Sorted(maps.Keys(c.Nodes)) {
 				s, _ := c.Nodes[owner].QueueStatus("events")
 				events.snapshot = s.Iceberg.Version
-				if s.Iceberg.Records == int64(len(events.records)) && s.Iceberg.Compactions == events.copies {
+				if s.Iceberg.Records == int64(len(events.records)) && s.Iceberg.Compactions == events.compactions {
 					return true, ""
 				}
 			}
@@ -280,7 +280,7 @@ func (r *typedReader) testGlue(t *testing.T) {
 	glue.unreachable.Store(true)
 	behind := events.clone()
 	start(daysAgo(today, 1, "12:00:00"))
-	events.copies++
+	events.compactions++
 	for range 3 {
 		push()
 	}

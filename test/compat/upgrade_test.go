@@ -16,7 +16,7 @@ import (
 const oldLake = "testdata/parquet2"
 
 // TestReadersAgreeOnOldAndNewObjects continues oldLake, and compares every cell that each reader
-// returns from the table with both kinds of objects. It then compacts them into one copy.
+// returns from the table with both kinds of objects. It then compacts them into one compacted file.
 func TestReadersAgreeOnOldAndNewObjects(t *testing.T) {
 	l := newTypedLake(t)
 	if err := os.CopyFS(l.lake, os.DirFS(oldLake)); err != nil {
@@ -42,7 +42,7 @@ func TestReadersAgreeOnOldAndNewObjects(t *testing.T) {
 	}
 
 	l.restart(t, "2026-01-11 12:00:00")
-	l.waitForCopies(t, "events", "2026-01-10")
+	l.waitForCompactions(t, "events", "2026-01-10")
 	l.queen(t, "lake", "verify", "s3://tables")
 	harness.MustBeClean(t, l.lake, "")
 

@@ -246,13 +246,13 @@ var table = []mutation{
 		wantMessage: "was sent with two different bodies",
 	},
 	{
-		invariant: tables, description: "a compaction keeps an original beside its copy",
+		invariant: tables, description: "a compaction keeps an original beside its compacted file",
 		file: "internal/iceberg/compact.go", from: "replaced[w.table.url(o.Key)] = true",
 		to:  "replaced[w.table.url(o.Key)] = o != c.Originals[0]",
 		pkg: "internal/iceberg", test: "TestCompactionWorksThroughTheFinishedDays", wantMessage: "is listed twice",
 	},
 	{
-		invariant: tables, description: "a compaction removes an object that is not in its copy",
+		invariant: tables, description: "a compaction removes an object that is not in its compacted file",
 		file: "internal/iceberg/compact.go", from: "if replaced[e.File.Path] {",
 		to:  "if e.File.Partition.Day == file.Partition.Day {",
 		pkg: "internal/iceberg", test: "TestObjectThatCannotBeMergedStaysInTheTable", wantMessage: "is not listed",

@@ -26,34 +26,36 @@ const (
 	atWindowObject step = "a window's object"
 
 	// The steps of a compaction, in order.
-	atIntent       step = "a compaction's intent"
-	atCopy         step = "a compaction's copy"
-	atCopyManifest step = "a compaction's JSON file"
-	atManifest     step = "a compaction's manifest file"
-	atList         step = "a compaction's manifest list"
-	atMetadata     step = "a compaction's metadata file"
-	atEntry        step = "a compaction's KV entry"
-	atHint         step = "a compaction's hint"
+	atIntent            step = "a compaction's intent"
+	atCompactedFile     step = "a compacted file"
+	atCompactedManifest step = "a compaction's JSON file"
+	atManifest          step = "a compaction's manifest file"
+	atList              step = "a compaction's manifest list"
+	atMetadata          step = "a compaction's metadata file"
+	atEntry             step = "a compaction's KV entry"
+	atHint              step = "a compaction's hint"
 )
 
-var compactionSteps = []step{atIntent, atCopy, atCopyManifest, atManifest, atList, atMetadata, atEntry, atHint}
+var compactionSteps = []step{
+	atIntent, atCompactedFile, atCompactedManifest, atManifest, atList, atMetadata, atEntry, atHint,
+}
 
 // The situations that the fixed seeds must reach, besides a crash at each step of a compaction.
 const (
-	columnBeforeRedo    = "window redone after a column was added"
-	columnRetyped       = "column with a new type under an old name"
-	secondColumnAdded   = "automatic column for a field that has changed its type"
-	columnsFull         = "window with a full list of columns"
-	mismatchCounted     = "mismatches"
-	compactionPublished = "compaction published"
-	compactionAbandoned = "compaction abandoned after its metadata file"
-	copyWithColumns     = "copy with typed columns"
-	latePut             = "late PUT of a compaction"
-	lostResponse        = "lost response in a compaction"
-	takeover            = "takeover during a compaction"
-	concurrentDrop      = "drop during a compaction"
-	snapshotExpired     = "snapshot expired"
-	snapshotKept        = "snapshot kept because of its age"
+	columnBeforeRedo     = "window redone after a column was added"
+	columnRetyped        = "column with a new type under an old name"
+	secondColumnAdded    = "automatic column for a field that has changed its type"
+	columnsFull          = "window with a full list of columns"
+	mismatchCounted      = "mismatches"
+	compactionPublished  = "compaction published"
+	compactionAbandoned  = "compaction abandoned after its metadata file"
+	compactedWithColumns = "compacted file with typed columns"
+	latePut              = "late PUT of a compaction"
+	lostResponse         = "lost response in a compaction"
+	takeover             = "takeover during a compaction"
+	concurrentDrop       = "drop during a compaction"
+	snapshotExpired      = "snapshot expired"
+	snapshotKept         = "snapshot kept because of its age"
 )
 
 func crashAt(s step) string { return "crash after " + string(s) }
@@ -85,7 +87,7 @@ type ambushes struct {
 // window.
 func (a *ambushes) lay() {
 	g := a.sim.newGenerator(ambushStream, 0)
-	puts := []step{atCopy, atCopyManifest, atManifest, atList, atMetadata, atHint}
+	puts := []step{atCompactedFile, atCompactedManifest, atManifest, atList, atMetadata, atHint}
 	waiting := []ambush{
 		{situation: lostResponse, step: pick(g, puts...), strike: a.loseResponse},
 		{situation: latePut, step: pick(g, puts...), strike: a.crashAndDelay},
@@ -153,7 +155,8 @@ var (
 	tableFileKey = regexp.MustCompile(`/(\w+)/(?:metadata/|data/\d+-\d+-\d+)(-|m-|snap-|v)(\d+)[-\w]*\.([.\w]+)$`)
 	// tableFileSteps has the steps by the start and the suffix of a file's name.
 	tableFileSteps = map[string]step{
-		"-pq": atCopy, "-json": atCopyManifest, "m-avro": atManifest, "snap-avro": atList, "vmetadata.json": atMetadata,
+		"-pq": atCompactedFile, "-json": atCompactedManifest,
+		"m-avro": atManifest, "snap-avro": atList, "vmetadata.json": atMetadata,
 	}
 )
 

@@ -117,7 +117,8 @@ func runSeeds(t *testing.T, fixed []uint64, situations []string, run func(seed u
 // which do not depend on that order.
 func situations() []string {
 	situations := []string{
-		columnBeforeRedo, columnRetyped, mismatchCounted, compactionPublished, compactionAbandoned, copyWithColumns,
+		columnBeforeRedo, columnRetyped, mismatchCounted, compactionPublished, compactionAbandoned,
+		compactedWithColumns,
 		secondColumnAdded, latePut, lostResponse, takeover, concurrentDrop, snapshotExpired, snapshotKept,
 		mistakeOn(1, "before"), mistakeOn(1, "after"), mistakeOn(nodes, "before"), mistakeOn(nodes, "after"),
 		lakeMoved, queueRewound, queueDisabled, markerChecked, lossExplained, flushChecked, slowQueueFlushed,

@@ -19,8 +19,8 @@ import (
 )
 
 // This file checks the history of a table. tabletest.Check compares the objects of every snapshot
-// with the windows, and lake.Verify reads the copies of the newest version. The checks here cover
-// the other copies, the schemas and the expiry of snapshots.
+// with the windows, and lake.Verify reads the compacted files of the newest version. The checks
+// here cover the other compacted files, the schemas and the expiry of snapshots.
 
 // tableMetadata has the parts of a metadata file that the checks read.
 type tableMetadata struct {
@@ -109,7 +109,7 @@ func (sim *simulation) checkVersions(queue string) {
 			continue
 		}
 		if m.Properties["queen.columns"] != "" {
-			sim.count(copyWithColumns)
+			sim.count(compactedWithColumns)
 		}
 		if !published[version] {
 			sim.count(compactionAbandoned)

@@ -131,7 +131,7 @@ func fullName(name, namespace string) string {
 func (t *avroType) readNamed(object map[string]any) (types []any) {
 	switch t.kind {
 	case "fixed":
-		t.size = int(min(attribute[float64](object, "size"), maxCopyBytes))
+		t.size = int(min(attribute[float64](object, "size"), maxDecodedBytes))
 	case "enum":
 		for _, symbol := range attribute[[]any](object, "symbols") {
 			text, _ := symbol.(string)

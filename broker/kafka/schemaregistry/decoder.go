@@ -8,12 +8,13 @@ import (
 // headerBytes is the length of what precedes the encoded value: a zero byte, and the id of its schema.
 const headerBytes = 1 + 4
 
-// The JSON of a value may have baseCopyBytes, plus copyFactor times the size of the value, and at most
-// maxCopyBytes. Names and zero values take no bytes in the value, so a copy is often ten times as large.
+// The JSON of a value may have baseDecodedBytes, plus decodedFactor times the size of the value,
+// and at most maxDecodedBytes. Names and zero values take no bytes in the value, so a decoded value
+// is often ten times as large.
 const (
-	baseCopyBytes = 64 << 10
-	copyFactor    = 64
-	maxCopyBytes  = 8 << 20
+	baseDecodedBytes = 64 << 10
+	decodedFactor    = 64
+	maxDecodedBytes  = 8 << 20
 )
 
 // ID returns the schema id with which a value begins, or 0 if it has none. No registry gives out the id 0, and
@@ -52,7 +53,7 @@ func (d *Decoder) Decode(value []byte) ([]byte, error) {
 	}
 	err := d.err
 	if err == nil {
-		d.writer.reset(min(d.budget, maxCopyBytes, baseCopyBytes+copyFactor*len(value)))
+		d.writer.reset(min(d.budget, maxDecodedBytes, baseDecodedBytes+decodedFactor*len(value)))
 		err = d.writer.run(d.schema, value[headerBytes:])
 		d.budget -= d.writer.cost()
 	}

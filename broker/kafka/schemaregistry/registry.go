@@ -1,9 +1,10 @@
 // Package schemaregistry turns Kafka values that begin with a schema id into JSON (docs/kafka.md). It gets
 // the schemas from a registry with Confluent's API, and reads Avro, Protobuf and JSON Schema.
 //
-// The JSON is only a copy for queries, so nothing here may reject a record or stall a producer. Schemas and
-// values both come from clients. So a library only parses the text of Protobuf schemas, after a check of its size
-// (protobuf_text.go). This package reads the rest itself, and stops at a limit of work (writer.go).
+// The JSON is only for queries, so nothing here may reject a record or stall a producer. Schemas
+// and values both come from clients. So a library only parses the text of Protobuf schemas, after a
+// check of its size (protobuf_text.go). This package reads the rest itself, and stops at a limit of
+// work (writer.go).
 //
 // Read this file, then decoder.go.
 //
@@ -50,7 +51,7 @@ const (
 	maxFailures          = 1024     // that are remembered
 	maxCacheMemory       = 64 << 20 // of the schemas, as estimated by schema.memory
 
-	// A topic is reported for reportFor after its last value without a copy.
+	// A topic is reported for reportFor after its last undecoded value.
 	reportFor         = time.Hour
 	maxReportedTopics = 100
 )
@@ -233,7 +234,7 @@ func (r *Registry) startFetch(id uint32) <-chan struct{} {
 }
 
 // fetch gets a schema, or returns nil and the last failure. While the registry is unavailable, fetch tries again
-// for the given time, because a value that is stored without a copy never gets one.
+// for the given time, because a value that is stored undecoded stays so.
 func (r *Registry) fetch(id uint32, retries time.Duration) (*schema, failure) {
 	ctx, cancel := context.WithTimeout(r.open, fetchTimeout)
 	defer cancel()
@@ -286,7 +287,7 @@ func (r *Registry) store(id uint32, s *schema, f failure) {
 // Counts are numbers of values that begin with a schema id.
 type Counts struct{ Decoded, Undecoded int64 }
 
-// Undecoded describes the values of a topic that were stored without a copy.
+// Undecoded describes the values of a topic that were stored undecoded.
 type Undecoded struct {
 	Topic  string
 	Values int64  // since the topic was last an hour without such a value
@@ -294,7 +295,7 @@ type Undecoded struct {
 	At     time.Time
 }
 
-// Record counts values of a topic that were stored. reason is why the last of them got no copy.
+// Record counts values of a topic that were stored. reason is why the last of them was not decoded.
 func (r *Registry) Record(topic string, values Counts, reason error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -326,7 +327,7 @@ func (r *Registry) Counts() Counts {
 	return r.counts
 }
 
-// Undecoded returns up to 100 topics that had a value without a copy in the last hour, sorted by name.
+// Undecoded returns up to 100 topics that had an undecoded value in the last hour, sorted by name.
 func (r *Registry) Undecoded() []Undecoded {
 	r.mu.Lock()
 	defer r.mu.Unlock()

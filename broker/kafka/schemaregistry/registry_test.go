@@ -334,7 +334,7 @@ func TestBudgetCountsTheWorkOnValuesThatFail(t *testing.T) {
 		if hasBudget := n < 16; (err == nil) != hasBudget {
 			t.Fatalf("after %d endless arrays: %v", n, err)
 		}
-		if _, err := d.Decode(endless); err == nil || d.Memory() > 2*baseCopyBytes {
+		if _, err := d.Decode(endless); err == nil || d.Memory() > 2*baseDecodedBytes {
 			t.Fatalf("an endless array gave %v, and took %d bytes", err, d.Memory())
 		}
 	}

@@ -20,7 +20,7 @@ const (
 )
 
 var (
-	errTooLarge = errors.New("the copy would be too large")
+	errTooLarge = errors.New("the decoded value would be too large")
 	errTooDeep  = errors.New("the value has more than 100 levels")
 	errInvalid  = errors.New("the value does not match its schema")
 )

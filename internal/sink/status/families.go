@@ -146,7 +146,7 @@ func Families() []Family {
 		},
 		{
 			Name: "queen_s3_iceberg_compactions", Type: gauge, Labels: queue,
-			Help: "Copies that compaction has added to the Iceberg table.",
+			Help: "Compacted files that were added to the Iceberg table.",
 		},
 		{
 			Name: "queen_s3_iceberg_compaction_failing", Type: gauge, Labels: queue,

@@ -35,7 +35,7 @@ func (p *TableProgress) lag(now time.Time) (lag time.Duration) {
 type TableReport struct {
 	CompactionError NullString `json:"compactionError"` // null again after a success
 	CompactionSkips int64      `json:"compactionSkips"` // small objects that compaction could not merge
-	Compactions     int64      `json:"compactions"`     // copies that were added to the table
+	Compactions     int64      `json:"compactions"`     // compacted files that were added to the table
 	DroppedBefore   NullString `json:"droppedBefore"`   // days before this UTC date were dropped
 	ExcludedRecords int64      `json:"excludedRecords"` // records that are not Parquet, or whose window spans days
 	K               uint64     `json:"k"`               // the last window in the table
@@ -68,7 +68,7 @@ func (q *Queue) tableReport(snapshot queueSnapshot) *TableReport {
 	}
 	report := &TableReport{
 		CompactionSkips: progress.Compaction.SkippedObjects,
-		Compactions:     progress.Compaction.Copies,
+		Compactions:     progress.Compaction.Files,
 		DroppedBefore:   NullString(v.DroppedBefore),
 		ExcludedRecords: v.ExcludedRecords,
 		K:               v.K,

@@ -131,8 +131,9 @@ func (s *Set) DropDays(ctx context.Context, req sinkadmin.DropRequest) (sinkadmi
 	for i, table := range tables {
 		result := &results[i]
 		*result = sinkadmin.DroppedTable{Queue: table.Queue, Table: sinkstate.TableName(table.Queue)}
-		// The count leaves out abandoned copies, and a restored broker may have an older count.
-		result.Compacted = s.env.Config.IcebergCompact || table.Compaction.Copies > 0
+		// The count leaves out abandoned compacted files, and a restored broker may have an older
+		// count.
+		result.Compacted = s.env.Config.IcebergCompact || table.Compaction.Files > 0
 		group.Go(func() (err error) {
 			if req.Remove {
 				result.Records = table.Published.Records

@@ -20,13 +20,13 @@ import (
 const (
 	// compactionTimeout limits a compaction, and so how long new windows wait to join the table.
 	compactionTimeout = time.Minute
-	// maxMergeTime ends a copy early. Otherwise a slow bucket would make every attempt exceed
-	// compactionTimeout, and no day would ever be compacted.
+	// maxMergeTime ends a compacted file early. Otherwise a slow bucket would make every attempt
+	// exceed compactionTimeout, and no day would ever be compacted.
 	maxMergeTime = compactionTimeout / 3
 	// compactionCheckInterval is how often a running compaction checks whether it must give way.
 	compactionCheckInterval = 20 * time.Millisecond
 	// A failed compaction is retried after a delay that doubles between these two values. The
-	// longest delay is long, because each attempt may leave a copy in the bucket.
+	// longest delay is long, because each attempt may leave a compacted file in the bucket.
 	firstCompactionRetry = 10 * time.Second
 	lastCompactionRetry  = 6 * time.Hour
 	// maxCompactionWait is the longest delay after an attempt that could not start. All tables

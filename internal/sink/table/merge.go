@@ -21,7 +21,7 @@ import (
 	"queen/upload/s3client"
 )
 
-// This file merges small objects into a copy, for the compaction of a table.
+// This file merges small objects into a compacted file.
 
 const (
 	// maxPrefetch is how many objects are downloaded at once. Together they have at most
@@ -33,10 +33,10 @@ const (
 	// readerMemory is what reading one object takes: a page of each of three string columns, both
 	// compressed and decompressed, and the smaller pages of the two integer columns.
 	readerMemory = 7 * maxMergePage
-	// These limit the uncompressed bytes of an object and of a copy, and so the time of a merge. A
-	// copy ends after the object that reaches maxCopyWeight.
-	maxObjectWeight = 64 << 20
-	maxCopyWeight   = 128 << 20
+	// These limit the uncompressed bytes of an object and of a compacted file, and so the time of a
+	// merge. A compacted file ends after the object that reaches maxCompactedWeight.
+	maxObjectWeight    = 64 << 20
+	maxCompactedWeight = 128 << 20
 )
 
 var errTooFewObjects = errors.New("fewer than two objects can be merged")
@@ -49,25 +49,25 @@ type merger struct {
 }
 
 func (m merger) Memory(columns []sinkapi.LakeColumn) int64 {
-	encoder := m.format.CopyMemory(columns, maxCopyWeight+maxObjectWeight)
+	encoder := m.format.CompactedMemory(columns, maxCompactedWeight+maxObjectWeight)
 	return iceberg.MaxSmallBytes + readerMemory + encoder + upload.SidecarMemory
 }
 
 func (m merger) Merge(
 	ctx context.Context, key string, objects []iceberg.Original, columns []sinkapi.LakeColumn,
-) (iceberg.Copy, error) {
+) (iceberg.CompactedFile, error) {
 	uploadOptions := m.set.env.Upload
 	// The abort of an upload must be short, because the compaction still holds its memory.
 	uploadOptions.Client = m.queue.Leased.WithAbortTimeout(m.set.env.StallTimeout / 4)
-	w := &copyWriter{
+	w := &compactedWriter{
 		ctx:    ctx,
 		upload: upload.NewSidecar(uploadOptions, key, m.format.ContentType()),
 		sum:    sha256.New(),
 	}
 	defer w.upload.Abort()
-	result := iceberg.Copy{Compression: m.format.Compression()}
-	options := parquet.CopyOptions{Tenant: m.set.env.Config.Tenant, Queue: m.queue.Name, Columns: columns}
-	stats, err := m.format.EncodeCopy(w, options, func(add func(parquet.Row) error) error {
+	result := iceberg.CompactedFile{Compression: m.format.Compression()}
+	options := parquet.CompactedOptions{Tenant: m.set.env.Config.Tenant, Queue: m.queue.Name, Columns: columns}
+	stats, err := m.format.EncodeCompacted(w, options, func(add func(parquet.Row) error) error {
 		return m.addObjects(ctx, objects, &result, add)
 	})
 	switch {
@@ -87,14 +87,14 @@ func (m merger) Merge(
 // Records that were added cannot be taken back. So each object is read twice: first to find out
 // whether it is intact, and then to add its records.
 func (m merger) addObjects(
-	ctx context.Context, objects []iceberg.Original, result *iceberg.Copy, add func(parquet.Row) error,
+	ctx context.Context, objects []iceberg.Original, result *iceberg.CompactedFile, add func(parquet.Row) error,
 ) error {
 	var ahead []download
 	var total int64
 	began := m.set.env.Now()
 	for i, o := range objects {
 		outOfTime := i >= 2 && len(ahead) == 0 && m.set.env.Now().Sub(began) >= maxMergeTime
-		if total >= maxCopyWeight || outOfTime {
+		if total >= maxCompactedWeight || outOfTime {
 			break
 		}
 		if len(ahead) == 0 {
@@ -227,15 +227,15 @@ func (m merger) open(data []byte) (*parquetfile.File, error) {
 	return nil, first
 }
 
-// copyWriter uploads a copy, and computes its size and hash.
-type copyWriter struct {
+// compactedWriter uploads a compacted file, and computes its size and hash.
+type compactedWriter struct {
 	ctx    context.Context
 	upload *upload.Sidecar
 	sum    hash.Hash
 	bytes  int64
 }
 
-func (w *copyWriter) Write(p []byte) (int, error) {
+func (w *compactedWriter) Write(p []byte) (int, error) {
 	if err := w.upload.Write(w.ctx, p); err != nil {
 		return 0, err
 	}

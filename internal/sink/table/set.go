@@ -7,7 +7,7 @@
 // they run, and with how much memory.
 //
 //	runner.go   publishes the versions of one table; lake.go gives it the bucket
-//	compact.go  schedules compactions; merge.go writes their copies
+//	compact.go  schedules compactions; merge.go writes their compacted files
 //	days.go     drops the days that a table no longer keeps
 //	missing.go  notices that a table lists a file that was deleted
 //	catalog.go  serves the Iceberg catalog, and `queen lake drop`
@@ -57,7 +57,7 @@ type Env struct {
 	Client   *s3client.Client
 	Bucket   Bucket
 	MaxConns int // of Client, or 0
-	// Format and Upload are those of new windows. A compaction writes its copies with them.
+	// Format and Upload are those of new windows. A compaction writes its files with them.
 	Format encode.Format
 	Upload upload.StageOptions
 

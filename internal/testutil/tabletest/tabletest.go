@@ -60,7 +60,7 @@ type Head struct {
 // Check checks all tables, and returns their heads by queue. Every snapshot of every metadata file
 // must list exactly the objects of the windows 1 to k, each object once, where k is the snapshot's
 // property queen.k. A window must be left out if it is not Parquet, if it spans two days, or if its
-// day was dropped. A copy counts as the objects that it replaces.
+// day was dropped. A compacted file counts as the objects that it replaces.
 func Check(b Bucket) (map[string]Head, error) {
 	c := checker{bucket: b, checked: map[string]bool{}, windows: map[string]*window{}, entries: map[string][]entry{}}
 	heads := map[string]Head{}
@@ -241,8 +241,8 @@ func (c checker) checkObjects(list string, want map[string]object) error {
 			key := keyOf(e.File.Path)
 			got := object{day: date(e.File.Partition.Day.UnixMicro()), bytes: e.File.Bytes, records: e.File.Records}
 			if path.Ext(key) == ".pq" && e.Status <= 1 {
-				if err := c.checkCopy(key, got, want); err != nil {
-					return fmt.Errorf("copy %s: %w", key, err)
+				if err := c.checkCompacted(key, got, want); err != nil {
+					return fmt.Errorf("compacted file %s: %w", key, err)
 				}
 				continue
 			}
@@ -258,9 +258,9 @@ func (c checker) checkObjects(list string, want map[string]object) error {
 	return nil
 }
 
-// checkCopy compares a copy with the JSON file beside it, and removes the objects that the copy
-// replaces from want. It does not read the copy's records; lake.Verify does.
-func (c checker) checkCopy(key string, got object, want map[string]object) error {
+// checkCompacted compares a compacted file with the JSON file beside it, and removes the objects
+// that it replaces from want. It does not read the records; lake.Verify does.
+func (c checker) checkCompacted(key string, got object, want map[string]object) error {
 	var manifest struct {
 		SHA256   string
 		Replaces []struct{ Key string }

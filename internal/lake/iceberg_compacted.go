@@ -20,14 +20,14 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// This file audits and collects the copies of a compacted table (docs/reference/formats.md 7.7). A
-// copy holds the records of several small objects, its originals, and a snapshot lists the copy in
-// their place.
+// This file audits and collects the compacted files of a table (docs/reference/formats.md 7.7). A
+// compacted file holds the records of several small objects, its originals, and a snapshot lists it
+// in their place.
 
-const copySuffix = ".pq"
+const compactedSuffix = ".pq"
 
-// copyManifest is the JSON file beside a copy.
-type copyManifest struct {
+// compactedManifest is the JSON file beside a compacted file.
+type compactedManifest struct {
 	SHA256      string               `json:"sha256"`
 	Compression string               `json:"compression"`
 	Columns     []sinkapi.LakeColumn `json:"columns"`
@@ -37,53 +37,53 @@ type copyManifest struct {
 	} `json:"replaces"`
 }
 
-func (t *tableKeys) isCopy(key string) bool {
-	return path.Ext(key) == copySuffix && key == t.root+"/data/"+path.Base(key)
+func (t *tableKeys) isCompacted(key string) bool {
+	return path.Ext(key) == compactedSuffix && key == t.root+"/data/"+path.Base(key)
 }
 
-// copyStem returns the key of a copy or of its JSON file, without the suffix.
-func copyStem(key string) string { return strings.TrimSuffix(key, path.Ext(key)) }
+// compactedStem returns the key of a compacted file or of its JSON file, without the suffix.
+func compactedStem(key string) string { return strings.TrimSuffix(key, path.Ext(key)) }
 
-// checkedCopy is a copy that was audited.
-type checkedCopy struct {
-	entry     fileEntry // the entry that the copy was checked against
+// checkedCompacted is a compacted file that was audited.
+type checkedCompacted struct {
+	entry     fileEntry // the entry that the compacted file was checked against
 	originals []string
 }
 
-// checkCopy audits a copy and its entry, and returns the keys of the copy's originals.
-func (t *tableAudit) checkCopy(ctx context.Context, key string, e fileEntry) ([]string, error) {
-	known := t.copies[key]
+// checkCompacted audits a compacted file and its entry, and returns the keys of its originals.
+func (t *tableAudit) checkCompacted(ctx context.Context, key string, e fileEntry) ([]string, error) {
+	known := t.compacted[key]
 	if reflect.DeepEqual(known.entry.File, e.File) {
 		return known.originals, nil
 	}
 	day := dayOf(record.Micros(e.File.Partition.Day)*microsPerDay, false)
-	if day < t.droppedBefore { // GC may remove the copy at any time
-		t.droppedCopies[day] = true
+	if day < t.droppedBefore { // GC may remove the compacted file at any time
+		t.droppedCompacted[day] = true
 		return nil, nil
 	}
-	manifestKey := copyStem(key) + ".json"
+	manifestKey := compactedStem(key) + ".json"
 	text, err := t.read(ctx, manifestKey)
 	if err != nil {
 		return nil, err
 	}
-	var m copyManifest
+	var m compactedManifest
 	if err = json.Unmarshal(text, &m); err == nil {
 		err = sinkapi.CheckLakeColumns(m.Columns)
 	}
 	if err != nil {
-		return nil, damagef(manifestKey, "does not describe a copy: %v", err)
+		return nil, damagef(manifestKey, "does not describe a compacted file: %v", err)
 	}
-	checked := checkedCopy{entry: e}
+	checked := checkedCompacted{entry: e}
 	for _, o := range m.Replaces {
 		checked.originals = append(checked.originals, o.Key)
 	}
-	t.copies[key] = checked
-	t.checkCopyColumns(manifestKey, m.Columns)
+	t.compacted[key] = checked
+	t.checkCompactedColumns(manifestKey, m.Columns)
 	isOld := func(f tableFile) bool { return f.Key == key && t.audit.isBeforeFrom(f.Modified) }
 	if t.audit.options.From > 0 && slices.ContainsFunc(t.files, isOld) {
 		return checked.originals, nil
 	}
-	digests, err := t.readCopy(ctx, key, e, m)
+	digests, err := t.readCompacted(ctx, key, e, m)
 	if err != nil {
 		return nil, err
 	}
@@ -102,8 +102,9 @@ func (t *tableAudit) checkCopy(ctx context.Context, key string, e fileEntry) ([]
 	return checked.originals, nil
 }
 
-// checkCopyColumns checks that a copy's columns are those of one of the table's schemas.
-func (t *tableAudit) checkCopyColumns(where string, columns []sinkapi.LakeColumn) {
+// checkCompactedColumns checks that a compacted file's columns are those of one of the table's
+// schemas.
+func (t *tableAudit) checkCompactedColumns(where string, columns []sinkapi.LakeColumn) {
 	i := slices.IndexFunc(t.windows, func(w *tableWindow) bool {
 		return lastColumnID(w.schema) == lastColumnID(columns)
 	})
@@ -112,9 +113,11 @@ func (t *tableAudit) checkCopyColumns(where string, columns []sinkapi.LakeColumn
 	}
 }
 
-// readCopy compares a copy with its entry and its JSON file. It returns a digest of the records
-// that each original must have.
-func (t *tableAudit) readCopy(ctx context.Context, key string, e fileEntry, m copyManifest) ([]rowDigest, error) {
+// readCompacted compares a compacted file with its entry and its JSON file. It returns a digest of
+// the records that each original must have.
+func (t *tableAudit) readCompacted(
+	ctx context.Context, key string, e fileEntry, m compactedManifest,
+) ([]rowDigest, error) {
 	digests := make([]rowDigest, len(m.Replaces))
 	minTS, maxTS := record.Micros(math.MaxInt64), record.Micros(math.MinInt64)
 	var original int
@@ -145,7 +148,7 @@ func (t *tableAudit) readCopy(ctx context.Context, key string, e fileEntry, m co
 	case errors.Is(err, errStore) || ctx.Err() != nil:
 		return nil, errors.Join(err, ctx.Err())
 	case err != nil:
-		return nil, damagef(key, "is not a valid copy: %v", err)
+		return nil, damagef(key, "is not a valid compacted file: %v", err)
 	case stats.sum != m.SHA256:
 		return nil, damagef(key, "has the sha256 %s, its JSON file says %.64q", stats.sum, m.SHA256)
 	case stats.bytes != e.File.Bytes || stats.records != e.File.Records:
@@ -168,16 +171,17 @@ func isTSBound(bounds []bound, holds func(record.Micros) bool) bool {
 		holds(record.Micros(binary.LittleEndian.Uint64(bounds[0].Value)))
 }
 
-// checkOriginal compares an original with its records in a copy. If the original has expired, it
-// checks only the number of records, and only while the window's manifest exists.
-func (t *tableAudit) checkOriginal(ctx context.Context, copyKey, key string, inCopy rowDigest) error {
+// checkOriginal compares an original with its records in a compacted file. If the original has
+// expired, it checks only the number of records, and only while the window's manifest exists.
+func (t *tableAudit) checkOriginal(ctx context.Context, compactedKey, key string, inCompacted rowDigest) error {
 	o, named := t.objects[key]
 	_, exists := t.data[key]
 	switch {
 	case !named && len(t.windows) > 0 && parseKey(t.audit.options.Prefix+"/", key).k >= t.windows[0].K:
-		t.reportf(copyKey, "replaces %s, which no manifest names", key)
-	case named && o.Records != inCopy.rows:
-		t.reportf(copyKey, "has %s of %s, whose manifest says %d", count64(inCopy.rows, "record"), key, o.Records)
+		t.reportf(compactedKey, "replaces %s, which no manifest names", key)
+	case named && o.Records != inCompacted.rows:
+		t.reportf(compactedKey, "has %s of %s, whose manifest says %d",
+			count64(inCompacted.rows, "record"), key, o.Records)
 	case named && exists:
 		var stored rowDigest
 		_, err := readParquet(ctx, t.store, key, o.window.Manifest, nil, func(_ int64, row Row) error {
@@ -188,8 +192,8 @@ func (t *tableAudit) checkOriginal(ctx context.Context, copyKey, key string, inC
 			return err
 		}
 		// The audit of the queue has reported an original that cannot be parsed.
-		if err == nil && !stored.equal(inCopy) {
-			t.reportf(copyKey, "has other records than %s, which it replaces", key)
+		if err == nil && !stored.equal(inCompacted) {
+			t.reportf(compactedKey, "has other records than %s, which it replaces", key)
 		}
 	}
 	return nil
@@ -214,20 +218,21 @@ func (d rowDigest) equal(other rowDigest) bool {
 	return d.rows == other.rows && (d.rows == 0 || bytes.Equal(d.sum.Sum(nil), other.sum.Sum(nil)))
 }
 
-// unusedCopies returns the copies that may be removed, and their JSON files. There are two kinds:
+// unusedCompactedFiles returns the compacted files that may be removed, and their JSON files. There
+// are two kinds:
 //
-//   - A copy of a day that was dropped before the cutoff. Older snapshots may still list the copy.
-//     But in an idle table they never expire, and the records must not outlive their originals.
-//   - A copy that the table has not listed since the cutoff, because its compaction was abandoned
-//     or the table was built again.
+//   - A compacted file of a day that was dropped before the cutoff. Older snapshots may still list
+//     it. But in an idle table they never expire, and the records must not outlive their originals.
+//   - A compacted file that the table has not listed since the cutoff, because its compaction was
+//     abandoned or the table was built again.
 //
-// A copy leaves a table only in these ways. So it is enough to read the current snapshots of a few
-// versions: the newest at the cutoff, the newest now, their parents (see superseded), and the
-// hint's. The sink writes the hint of a drop last, so the catalog has served a drop that the hint
-// names.
-func (r tableReader) unusedCopies(ctx context.Context, cutoff time.Time, atCutoff int64) ([]tableFile, error) {
-	copies := slices.DeleteFunc(slices.Clone(r.files), func(f tableFile) bool { return f.kind != copyFile })
-	if len(copies) == 0 {
+// A compacted file leaves a table only in these ways. So it is enough to read the current snapshots
+// of a few versions: the newest at the cutoff, the newest now, their parents (see superseded), and
+// the hint's. The sink writes the hint of a drop last, so the catalog has served a drop that the
+// hint names.
+func (r tableReader) unusedCompactedFiles(ctx context.Context, cutoff time.Time, atCutoff int64) ([]tableFile, error) {
+	compacted := slices.DeleteFunc(slices.Clone(r.files), func(f tableFile) bool { return f.kind != compactedFile })
+	if len(compacted) == 0 {
 		return nil, nil
 	}
 	hint, err := r.readHint(ctx)
@@ -249,10 +254,10 @@ func (r tableReader) unusedCopies(ctx context.Context, cutoff time.Time, atCutof
 	listed := map[string]bool{}
 	var dates []string
 	for _, version := range []int64{atCutoff, hint, r.newestVersion(anyFile)} {
-		current, err := r.addCopies(ctx, version, listed)
+		current, err := r.addCompactedFiles(ctx, version, listed)
 		parent := current
 		if err == nil && hasMetadata[current.Parent] && current.Parent > 0 {
-			parent, err = r.addCopies(ctx, current.Parent, listed)
+			parent, err = r.addCompactedFiles(ctx, current.Parent, listed)
 		}
 		if err != nil {
 			return nil, err
@@ -263,19 +268,20 @@ func (r tableReader) unusedCopies(ctx context.Context, cutoff time.Time, atCutof
 		dates = append(dates, current.Summary["queen.dropped-before"])
 	}
 	droppedBefore := slices.Min(dates)
-	return slices.DeleteFunc(copies, func(f tableFile) bool {
+	return slices.DeleteFunc(compacted, func(f tableFile) bool {
 		dropped := path.Base(f.Key)[:len(time.DateOnly)] < droppedBefore
 		// A restored broker may use the number of another day's abandoned compaction again, so a
-		// new copy can have a lower number than begun.
+		// new compacted file can have a lower number than begun.
 		mayBeInFlight := f.version >= begun || f.Modified.After(cutoff)
 		mayHaveBeenCurrent := f.version >= atCutoff && hasMetadata[f.version]
-		return !dropped && (mayBeInFlight || mayHaveBeenCurrent || listed[copyStem(f.Key)])
+		return !dropped && (mayBeInFlight || mayHaveBeenCurrent || listed[compactedStem(f.Key)])
 	}), nil
 }
 
-// addCopies adds to listed the stem of each copy in the current snapshot of a version, and returns
-// that snapshot. listed also notes the URLs of the manifest files, so that each file is read once.
-func (r tableReader) addCopies(ctx context.Context, version int64, listed map[string]bool) (snapshot, error) {
+// addCompactedFiles adds to listed the stem of each compacted file in the current snapshot of a
+// version, and returns that snapshot. listed also notes the URLs of the manifest files, so that
+// each file is read once.
+func (r tableReader) addCompactedFiles(ctx context.Context, version int64, listed map[string]bool) (snapshot, error) {
 	m, err := r.readMetadata(ctx, version)
 	if err != nil {
 		return snapshot{}, err
@@ -294,8 +300,8 @@ func (r tableReader) addCopies(ctx context.Context, version int64, listed map[st
 		}
 		for _, e := range entries {
 			key := strings.TrimPrefix(e.File.Path, m.bucketURL)
-			if r.isCopy(key) {
-				listed[copyStem(key)] = true
+			if r.isCompacted(key) {
+				listed[compactedStem(key)] = true
 			}
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-func TestCopyHasItsRowsInOrder(t *testing.T) {
+func TestCompactedFileHasItsRowsInOrder(t *testing.T) {
 	rows := make([]Row, 30)
 	for i := range rows {
 		rows[i] = Row{Partition: fmt.Sprint("p", i/2%3), Offset: int64(100 - i), TS: record.Micros(i)}
@@ -22,15 +22,16 @@ func TestCopyHasItsRowsInOrder(t *testing.T) {
 		}
 	}
 	var object bytes.Buffer
-	options := CopyOptions{Tenant: "t", Queue: "q", Columns: typedColumns()}
-	stats, err := snappy().EncodeCopy(&object, options, func(add func(Row) error) error {
+	options := CompactedOptions{Tenant: "t", Queue: "q", Columns: typedColumns()}
+	stats, err := snappy().EncodeCompacted(&object, options, func(add func(Row) error) error {
 		for _, row := range rows {
 			if err := add(row); err != nil {
 				return err
 			}
 		}
-		if add(Row{Partition: ""}) == nil || add(Row{Partition: "p", Payload: make([]byte, maxCopyRowWeight)}) == nil {
-			t.Error("a record that a copy cannot take was accepted")
+		if add(Row{Partition: ""}) == nil ||
+			add(Row{Partition: "p", Payload: make([]byte, maxCompactedRowWeight)}) == nil {
+			t.Error("a record that a compacted file cannot take was accepted")
 		}
 		return nil
 	})
@@ -62,10 +63,10 @@ func TestCopyHasItsRowsInOrder(t *testing.T) {
 }
 
 // Each row group takes memory in the footer, so NULLs must not end a group early.
-func TestCopyOfTinyRecordsHasFewRowGroups(t *testing.T) {
+func TestCompactedFileOfTinyRecordsHasFewRowGroups(t *testing.T) {
 	var object bytes.Buffer
-	options := CopyOptions{Columns: numberedColumns(sinkapi.MaxColumns, sinkapi.Long)}
-	_, err := snappy().EncodeCopy(&object, options, func(add func(Row) error) (err error) {
+	options := CompactedOptions{Columns: numberedColumns(sinkapi.MaxColumns, sinkapi.Long)}
+	_, err := snappy().EncodeCompacted(&object, options, func(add func(Row) error) (err error) {
 		for range 5000 {
 			err = errors.Join(err, add(Row{Partition: "p"}))
 		}

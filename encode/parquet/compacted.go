@@ -10,14 +10,14 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// This file writes a copy: one Parquet file with the records of many objects, for the compaction of
-// an Iceberg table. The records come from the bucket, one at a time, and there is no listing to cut
-// row groups from.
+// This file writes a compacted file: one Parquet file with the records of many objects, for the
+// compaction of an Iceberg table. The records come from the bucket, one at a time, and there is no
+// listing to cut row groups from.
 
-// maxCopyRowWeight is the weight of the largest record that a copy takes.
-const maxCopyRowWeight = 2 << 20
+// maxCompactedRowWeight is the weight of the largest record that a compacted file takes.
+const maxCompactedRowWeight = 2 << 20
 
-// Row is a record of a copy.
+// Row is a record of a compacted file.
 type Row struct {
 	Partition string
 	Offset    int64
@@ -29,43 +29,43 @@ type Row struct {
 // Weight returns roughly the uncompressed size of the record, in bytes.
 func (r Row) Weight() int { return record.Weight(len(r.TxID), len(r.Partition), len(r.Payload)) }
 
-// Check returns an error if a copy cannot take the record. A copy always has statistics of
-// partition names, so it takes no name for which omitNameStats holds.
+// Check returns an error if a compacted file cannot take the record. A compacted file always has
+// statistics of partition names, so it takes no name for which omitNameStats holds.
 func (r Row) Check() error {
 	switch {
 	case r.Partition == "" || len(r.Partition) > statsBytes:
 		return fmt.Errorf("a partition name has %d bytes, expected 1 to %d", len(r.Partition), statsBytes)
-	case r.Weight() > maxCopyRowWeight:
-		return fmt.Errorf("a record has %d bytes, the limit is %d", r.Weight(), maxCopyRowWeight)
+	case r.Weight() > maxCompactedRowWeight:
+		return fmt.Errorf("a record has %d bytes, the limit is %d", r.Weight(), maxCompactedRowWeight)
 	}
 	return nil
 }
 
-// CopyOptions describe the file that EncodeCopy writes.
-type CopyOptions struct {
+// CompactedOptions describe the file that EncodeCompacted writes.
+type CompactedOptions struct {
 	Tenant, Queue string
 	Columns       []sinkapi.LakeColumn
 }
 
-// CopyMemory is the peak memory of EncodeCopy in bytes, for records of the given total weight.
-// Besides the memory of one worker, it covers the largest record in two page buffers, the cells of
-// a row group, and the typed columns' part of the footer.
-func (f Format) CopyMemory(columns []sinkapi.LakeColumn, weight int64) int64 {
-	return f.Memory(1) + pageBufferBytes + 2*maxCopyRowWeight + cellMemory(groupWeight, len(columns)) +
-		typedFooterMemory(columns, weight*groupWeight/copyGroupWeight(columns))
+// CompactedMemory is the peak memory of EncodeCompacted in bytes, for records of the given total
+// weight. Besides the memory of one worker, it covers the largest record in two page buffers, the
+// cells of a row group, and the typed columns' part of the footer.
+func (f Format) CompactedMemory(columns []sinkapi.LakeColumn, weight int64) int64 {
+	return f.Memory(1) + pageBufferBytes + 2*maxCompactedRowWeight + cellMemory(groupWeight, len(columns)) +
+		typedFooterMemory(columns, weight*groupWeight/compactedGroupWeight(columns))
 }
 
-// copyGroupWeight limits the row groups of a copy, so that neither the records of a group nor their
-// cells exceed groupWeight.
-func copyGroupWeight(columns []sinkapi.LakeColumn) int64 {
+// compactedGroupWeight limits the row groups of a compacted file, so that neither the records of a
+// group nor their cells exceed groupWeight.
+func compactedGroupWeight(columns []sinkapi.LakeColumn) int64 {
 	return groupWeight * minWeight / max(minWeight, cellShare(columns))
 }
 
-// EncodeCopy writes one file to w, on the caller's goroutine. It calls fill, which passes the
+// EncodeCompacted writes one file to w, on the caller's goroutine. It calls fill, which passes the
 // records to add. The file has the records in that order. The result describes each typed column.
 // After an error, the caller must discard the output.
-func (f Format) EncodeCopy(
-	w io.Writer, o CopyOptions, fill func(add func(Row) error) error,
+func (f Format) EncodeCompacted(
+	w io.Writer, o CompactedOptions, fill func(add func(Row) error) error,
 ) (stats []sinkapi.ColumnStats, err error) {
 	r := rows.Rows{List: &record.Listing{}, Tenant: o.Tenant, Queue: o.Queue, Columns: o.Columns}
 	err = stages.CatchPanic(func() error {
@@ -73,7 +73,7 @@ func (f Format) EncodeCopy(
 		if err != nil {
 			return err
 		}
-		e := &copyEncoder{out: out, limit: copyGroupWeight(o.Columns)}
+		e := &compactedEncoder{out: out, limit: compactedGroupWeight(o.Columns)}
 		if err := fill(e.add); err != nil {
 			return err
 		}
@@ -86,8 +86,8 @@ func (f Format) EncodeCopy(
 	return stats, err
 }
 
-// copyEncoder ends a row group before the record that would take its weight above the limit.
-type copyEncoder struct {
+// compactedEncoder ends a row group before the record that would take its weight above the limit.
+type compactedEncoder struct {
 	out     *fileWriter
 	limit   int64
 	buffers buffers
@@ -95,7 +95,7 @@ type copyEncoder struct {
 	weight  int64         // of the group
 }
 
-func (e *copyEncoder) add(row Row) (err error) {
+func (e *compactedEncoder) add(row Row) (err error) {
 	if err := row.Check(); err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (e *copyEncoder) add(row Row) (err error) {
 }
 
 // flush writes the current row group, if there is one.
-func (e *copyEncoder) flush() error {
+func (e *compactedEncoder) flush() error {
 	if e.group == nil {
 		return nil
 	}
