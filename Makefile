@@ -91,9 +91,10 @@ lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutatio
 	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done
 	cd test && $(GO) test -count=1 -vet=off ./lint ./mutation
 
-generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.yaml in docs/reference
+generate: ## regenerate the reference of settings, commands, metrics and OpenAPI schemas
 	$(GO) test -count=1 ./internal/config -run DocsAreGenerated -update
 	$(GO) test -count=1 ./cmd/queen -run ReferenceIsCurrent -update
+	$(GO) test -count=1 ./internal/node -run DocMetrics -update
 	$(GO) test -count=1 ./internal/openapi -run Schemas -update
 
 e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
